@@ -234,6 +234,20 @@ func TestNamespaceThatDisablesReflectionChangesItsPods(t *testing.T) {
 	}
 }
 
+// A setting of a pod that changes nothing now counts when its namespace changes.
+func TestPodKeepsASettingThatItsNamespaceHadToo(t *testing.T) {
+	store := kube.NewStore(nodecache.New(nodecache.Options{}), nil)
+	store.SetNamespace("prod", true)
+	pod := readyPod("a", "u1", "192.0.2.1")
+	store.Upsert(kube.Convert(pod))
+	pod.Annotations = map[string]string{kube.CollectAnnotation: "false"}
+	store.Upsert(kube.Convert(pod))
+	store.SetNamespace("prod", false)
+	if !store.Pod("prod", "a").CollectOff {
+		t.Error("a pod that has opted out is queried")
+	}
+}
+
 func TestBadAnnotationIsLoggedOnce(t *testing.T) {
 	log := &lines{}
 	store := kube.NewStore(nodecache.New(nodecache.Options{}), slog.New(log))

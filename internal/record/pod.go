@@ -114,8 +114,11 @@ func (r *Pod) InNamespace(ns Namespace) *Pod {
 	return &out
 }
 
-// IsEqual reports whether two records are the same in every field.
-func (r *Pod) IsEqual(o *Pod) bool { return r.Equal(&o.Pod) && r.location == o.location }
+// IsEqual reports whether two records are the same in every field, and stay so whatever their
+// namespace says later.
+func (r *Pod) IsEqual(o *Pod) bool {
+	return r.template == o.template && r.location == o.location && r.Equal(&o.Pod)
+}
 
 // Key implements [Object].
 func (r *Pod) Key() nodecache.Name { return nodecache.Name{Namespace: r.Namespace, Name: r.Name} }
