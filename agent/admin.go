@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/http/pprof"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/internal/admin"
 	"github.com/fingerpost/fingerpost/agent/internal/parts"
+	"github.com/fingerpost/fingerpost/agent/internal/podrelay"
 	"github.com/fingerpost/fingerpost/agent/internal/tlsstatus"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/agent/schedule"
@@ -173,12 +175,23 @@ const (
 	maxPods   = 50000
 )
 
-// scaleState returns the state of part scale: whether the cluster is larger.
+// scaleState returns the state of part scale: how the agent gets the pods of other nodes.
 func (a *Agent) scaleState(src kube.Status) string {
-	agents, beyond, see := a.peering.Agents(), "", ""
-	if agents > maxAgents || src.Pods > maxPods {
-		beyond, see = "beyond what is right: ", ", see docs/install.md"
+	agents, watch := a.peering.Agents(), src.PodWatch
+	size := fmt.Sprintf("%s and %s", format.Plural(agents, "agent"), format.Plural(src.Pods, "pod"))
+	switch role := podrelay.Role(watch.Role); {
+	case role == podrelay.RoleRelay:
+		return fmt.Sprintf("on: %s; lean watch: this agent watches all pods and relays them to %s", size, format.Plural(watch.Streams, "agent"))
+	case role == podrelay.RoleFallback:
+		return fmt.Sprintf("off: this agent watches all pods in place of a lean watch: %s; check that agents reach one another at --peer-address", watch.Error)
+	case role == podrelay.RoleLean && len(watch.Relays) < 2:
+		return "on: lean watch: this agent waits for relays"
+	case role == podrelay.RoleLean:
+		return fmt.Sprintf("on: %s; lean watch: pods of other nodes come from the agents of %s", size, strings.Join(watch.Relays, ", "))
+	case a.whyNotLean != nil && (agents > maxAgents || src.Pods > maxPods || a.config.PodWatch == "lean"):
+		return fmt.Sprintf("on: %s; each agent watches all pods, which loads the API server; there is no lean watch since %v", size, a.whyNotLean)
+	case src.Pods > maxPods:
+		return fmt.Sprintf("on: %s; each agent watches all pods, which loads the API server; see --pod-watch lean", size)
 	}
-	return fmt.Sprintf("on: %s%s and %s; up to %d agents and %d pods it is right that each agent watches the cluster%s",
-		beyond, format.Plural(agents, "agent"), format.Plural(src.Pods, "pod"), maxAgents, maxPods, see)
+	return fmt.Sprintf("on: %s; each agent watches all pods", size)
 }

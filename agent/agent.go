@@ -28,6 +28,7 @@ package agent
 import (
 	"cmp"
 	"context"
+	"errors"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -91,6 +92,7 @@ type Agent struct {
 	ready    chan struct{} // closed once clients are answered; see readiness.go
 
 	source     kube.Source
+	whyNotLean error // nil: the source has a lean watch in a large cluster
 	store      *kube.Store
 	directory  *nodecache.Directory
 	checkpoint *checkpoint.Checkpoint
@@ -237,6 +239,7 @@ func newAgent(c Config) (_ *Agent, err error) {
 	}
 	if cluster, ok := a.source.(*kube.Cluster); ok {
 		cluster.AnnounceWith(a.peering.Monitor().AnnounceAPIServer)
+		a.whyNotLean = a.enableLeanWatch(cluster)
 	}
 	collectOptions := collect.Options{
 		Directory: a.directory, Scheduler: a.scheduler, Node: c.nodeName(), Past: restored.Collects,
@@ -299,6 +302,18 @@ func (a *Agent) openSource() (*rest.Config, error) {
 		return nil, err
 	}
 	return config, a.newWriter(config)
+}
+
+// enableLeanWatch applies --pod-watch. The error says why the agent watches all pods in a cluster of
+// any size.
+func (a *Agent) enableLeanWatch(cluster *kube.Cluster) error {
+	switch a.config.PodWatch {
+	case "all":
+		return errors.New("--pod-watch is all")
+	case "lean":
+		return a.peering.RelayPods(cluster, 0)
+	}
+	return a.peering.RelayPods(cluster, maxAgents)
 }
 
 // apiServerAnswers is called when the agent of another node has reached the API server again after an

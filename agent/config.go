@@ -60,6 +60,9 @@ type Config struct {
 	// CollectScope is node or cluster; empty: node, and pods of nodes without an agent.
 	CollectScope string
 
+	// PodWatch is all, lean or auto; empty: auto, which is lean from 1,000 agents on.
+	PodWatch string
+
 	Limits schedule.Flags // as on the command line
 
 	PodName string // of this agent, in LeaseNamespace; empty: unknown
@@ -99,6 +102,7 @@ func Defaults() Config {
 		LeaseNamespace: "fingerpost-system",
 		LeaseName:      "fingerpost-reports",
 
+		PodWatch:      "auto",
 		Locality:      "even",
 		ExportDefault: "none",
 		ExportFrom:    "*",
@@ -138,6 +142,9 @@ func (c *Config) Check() error {
 	if c.LiftTaint && c.Source != "kube" {
 		return usageError("--lift-taint needs --source kube: a file has no node to take a taint off")
 	}
+	if c.PodWatch == "lean" && (c.Source != "kube" || c.PeerAddress == "" || c.PodName == "") {
+		return usageError("--pod-watch lean gets pods from other agents, so it needs --source kube, a --peer-address and POD_NAME")
+	}
 	if err := c.checkSockets(); err != nil {
 		return err
 	}
@@ -173,6 +180,7 @@ func (c *Config) Check() error {
 		allowed     []string
 	}{
 		{"--collect-scope", cmp.Or(c.CollectScope, "node"), []string{"node", "cluster"}},
+		{"--pod-watch", cmp.Or(c.PodWatch, "auto"), []string{"auto", "all", "lean"}},
 		{"--locality", c.Locality, []string{"even", "zone", "node"}},
 		{"--export-default", c.ExportDefault, []string{"none", "all"}},
 		{"--log-format", c.LogFormat, []string{"text", "json"}},

@@ -1,6 +1,8 @@
 package agent
 
 import (
+	"cmp"
+
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/fingerpost/fingerpost/nodecache"
@@ -11,6 +13,7 @@ var (
 	descPods      = prometheus.NewDesc("fingerpost_pods", "Pods in the directory, by state.", []string{"state"}, nil)
 	descStale     = prometheus.NewDesc("fingerpost_source_stale_seconds", "For how long the source has been cut off or broken; 0 while it is well.", nil, nil)
 	descSynced    = prometheus.NewDesc("fingerpost_source_synced", "1 once the source's first list was handled.", nil, nil)
+	descPodWatch  = prometheus.NewDesc("fingerpost_pod_watch_info", "1, with how the agent gets the pods of other nodes: all, relay, lean or fallback.", []string{"role"}, nil)
 	descGateway   = prometheus.NewDesc("fingerpost_gateway_objects", "Objects of the Gateway API that the source holds, by kind.", []string{"kind"}, nil)
 	descUnread    = prometheus.NewDesc("fingerpost_gateway_objects_unreadable", "Those of them that cannot be read and are left out.", []string{"kind"}, nil)
 	descRequested = prometheus.NewDesc("fingerpost_on_demand_clusters", "Clusters that clients have asked for by the name of a Service or a pod, by whether something serves them.", []string{"found"}, nil)
@@ -25,7 +28,7 @@ var (
 type gauges struct{ a *Agent }
 
 func (*gauges) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descOwners, descPods, descStale, descSynced, descGateway, descUnread, descRequested, descLearned, descWaiting, descFiles, descOmitted, descBuild} {
+	for _, d := range []*prometheus.Desc{descOwners, descPods, descStale, descSynced, descPodWatch, descGateway, descUnread, descRequested, descLearned, descWaiting, descFiles, descOmitted, descBuild} {
 		ch <- d
 	}
 }
@@ -47,6 +50,7 @@ func (g *gauges) Collect(ch chan<- prometheus.Metric) {
 		synced = 1
 	}
 	gauge(descSynced, synced)
+	gauge(descPodWatch, 1, cmp.Or(src.PodWatch.Role, "all"))
 	objects, unread := g.a.store.Routes().Counts()
 	for kind, n := range objects {
 		gauge(descGateway, float64(n), kind)

@@ -123,7 +123,7 @@ func (a *Agents) agentPod(r *record.Pod) (AgentPod, bool) {
 }
 
 // update replaces the record of a pod. Either record can be nil. On a nil Agents, and for
-// pods that are no agents, it does nothing.
+// pods that are no agents, it does nothing. With a lean watch each change comes twice.
 func (a *Agents) update(before, now *record.Pod) {
 	old, was := a.agentPod(before)
 	p, is := a.agentPod(now)
@@ -133,10 +133,11 @@ func (a *Agents) update(before, now *record.Pod) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if was {
-		a.setNode(old.Node, slices.DeleteFunc(a.nodes[old.Node], func(p AgentPod) bool { return p == old }))
+		a.setNode(old.Node, slices.DeleteFunc(a.nodes[old.Node], func(o AgentPod) bool { return o.Name == old.Name && o.UID == old.UID }))
 	}
 	if is {
-		a.setNode(p.Node, append(a.nodes[p.Node], p))
+		others := slices.DeleteFunc(a.nodes[p.Node], func(o AgentPod) bool { return o.Name == p.Name && o.UID == p.UID })
+		a.setNode(p.Node, append(others, p))
 	}
 	select {
 	case a.wake <- struct{}{}:

@@ -28,6 +28,7 @@ import (
 	"k8s.io/klog/v2"
 
 	"github.com/fingerpost/fingerpost/agent/gateway"
+	"github.com/fingerpost/fingerpost/agent/internal/podrelay"
 	"github.com/fingerpost/fingerpost/agent/kube/internal/outage"
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/manifest"
@@ -56,6 +57,7 @@ type Cluster struct {
 	pods, namespaces, services, slices *resourceWatch
 	gateway                            *gatewayWatches
 	policies                           *policyWatch
+	lean                               *leanWatch // nil: all pods are watched in a cluster of any size
 	outage                             *outage.Outage
 	onServed                           func(at time.Time) // see AnnounceWith; may be nil
 	httpClient                         *http.Client       // of all watches, so that they share a connection
@@ -198,13 +200,12 @@ func newClient(config *rest.Config, httpClient *http.Client, path string, gv sch
 	return client, nil
 }
 
-// coreWatches are the watches without which the source is not up to date.
-func (c *Cluster) coreWatches() []*resourceWatch {
-	return []*resourceWatch{c.pods, c.namespaces, c.services, c.slices}
-}
-
-func (c *Cluster) allWatches() []*resourceWatch {
-	watches := append(c.coreWatches(), c.policies.resourceWatch)
+// allWatches returns each watch before those into whose queue it writes.
+func (c *Cluster) allWatches() (watches []*resourceWatch) {
+	if c.lean != nil {
+		watches = append(watches, c.lean.node, c.lean.agents)
+	}
+	watches = append(watches, c.pods, c.namespaces, c.services, c.slices, c.policies.resourceWatch)
 	for _, k := range c.gateway.kinds {
 		watches = append(watches, k.resourceWatch)
 	}
@@ -227,31 +228,27 @@ func (c *Cluster) Status() Status {
 	for _, w := range c.allWatches() {
 		st.Pending += w.queue.len()
 	}
-	select {
-	case <-c.synced:
-		st.Synced = true
-	default:
+	st.Synced, st.PodWatch.Role = isClosed(c.synced), string(podrelay.RoleAll)
+	pods := []*resourceWatch{c.pods}
+	if c.lean.hasStarted() {
+		pods = c.lean.describe(&st)
 	}
-	for _, w := range c.coreWatches() {
-		if since, err := w.health.staleSince(); !since.IsZero() {
+	for _, w := range append(pods, c.namespaces, c.services, c.slices) {
+		if since, err := w.health.staleSince(); st.Error == "" && !since.IsZero() {
 			st.setStale(since, err)
-			break
 		}
 	}
 	if c.listsNotStreamed.Load() {
 		st.Warning = fmt.Sprintf("the API server does not stream lists (its feature gate WatchList is off): a list of all pods takes about %d MB of memory", max(1, st.Pods*unstreamedListMemory>>20))
 	}
-	since, _ := c.services.health.staleSince()
-	st.RoutesCurrent = since.IsZero() && c.gateway.isCurrent()
+	st.RoutesCurrent = c.services.health.isCurrent() && c.gateway.isCurrent()
 	return st
 }
 
 // Refresh returns when everything that was received before the call is applied, or when ctx
 // ends. Before the source is synced it returns at once.
 func (c *Cluster) Refresh(ctx context.Context) {
-	select {
-	case <-c.synced:
-	default:
+	if !isClosed(c.synced) {
 		return
 	}
 	for _, w := range c.allWatches() {
@@ -283,17 +280,19 @@ func (c *Cluster) Run(ctx context.Context) error {
 	})
 	checkpoint := make(chan *resumption, 1)
 	reflectors.Go(func() { checkpoint <- c.readCheckpoint() })
+	isLarge := make(chan bool, 1)
+	reflectors.Go(func() { isLarge <- c.lean.isClusterLarge(ctx) })
 	select {
 	case <-c.namespaces.synced:
 	case <-time.After(namespacesWait):
 	case <-ctx.Done():
 	}
 	reflectors.Go(func() {
-		resume := c.checkCluster(<-checkpoint)
-		if resume != nil {
-			reflectors.Go(func() { resume.requestBookmark(ctx) })
+		if c.lean != nil {
+			c.lean.run(ctx, <-isLarge, c.checkCluster(<-checkpoint))
+		} else {
+			c.watchAllPods(ctx, c.checkCluster(<-checkpoint))
 		}
-		c.runReflector(ctx, c.newPodStore(resume), func(error) {})
 	})
 	<-ctx.Done()
 	workers.Wait()
@@ -310,12 +309,8 @@ func (c *Cluster) Run(ctx context.Context) error {
 // waitSynced closes synced when the first list of everything is applied, and then current when
 // the pods are current.
 func (c *Cluster) waitSynced(ctx context.Context) {
-	for _, w := range []*resourceWatch{c.pods, c.services, c.slices} {
-		select {
-		case <-w.synced:
-		case <-ctx.Done():
-			return
-		}
+	if !waitSynced(ctx, c.pods, c.services, c.slices) {
+		return
 	}
 	c.gateway.waitSynced(ctx)
 	close(c.synced)
@@ -326,12 +321,26 @@ func (c *Cluster) waitSynced(ctx context.Context) {
 	}
 }
 
-// newPodStore returns the store of the reflector of pods.
-func (c *Cluster) newPodStore(resume *resumption) *reflectorStore {
-	return &reflectorStore{resourceWatch: c.pods, resume: resume, onVersion: c.setPodsVersion, onReplace: func(objects []record.Object, version string) {
+// watchAllPods runs until ctx ends. resume can be nil.
+func (c *Cluster) watchAllPods(ctx context.Context, resume *resumption) {
+	var bookmark sync.WaitGroup
+	defer bookmark.Wait()
+	if resume != nil {
+		bookmark.Go(func() { resume.requestBookmark(ctx) })
+	}
+	c.runReflector(ctx, c.newPodStore(ctx, resume), func(error) {})
+}
+
+// newPodStore returns the store of the reflector of all pods, which ends with ctx.
+func (c *Cluster) newPodStore(ctx context.Context, resume *resumption) *reflectorStore {
+	return &reflectorStore{resourceWatch: c.pods, resume: resume, onVersion: c.setPodsVersion, onReplace: func(objects []record.Object, version string) error {
+		if c.lean.hasStarted() && !c.lean.watch.Detach(ctx) {
+			return ctx.Err()
+		}
 		c.replacePods(objects)
 		c.setPodsVersion(version)
 		c.scheduleSynced(true)
+		return nil
 	}}
 }
 
@@ -350,11 +359,23 @@ func (c *Cluster) replacePods(objects []record.Object) {
 	c.store.upsertAll(record.GroupByOwner(records))
 }
 
+func asObjects(pods []*record.Pod) []record.Object {
+	objects := make([]record.Object, len(pods))
+	for i, p := range pods {
+		objects[i] = p
+	}
+	return objects
+}
+
 func (c *Cluster) applyPod(name nodecache.Name, ch change) {
+	before := c.store.Pod(name.Namespace, name.Name)
 	if ch.object == nil {
 		c.store.Remove(name.Namespace, name.Name, ch.deletedUIDs...)
 	} else {
 		c.store.Upsert((*Record)(ch.object.(*record.Pod)))
+	}
+	if now := c.store.Pod(name.Namespace, name.Name); c.lean != nil && now != before {
+		c.lean.server.Publish(name, (*record.Pod)(now))
 	}
 }
 

@@ -109,7 +109,7 @@ func (l *listerWatcher) list(ctx context.Context, o metav1.ListOptions) (runtime
 			return nil, err
 		}
 	}
-	l.streamFailed = false
+	l.streamFailed, o.FieldSelector = false, l.selector
 	list, err := l.get(&o).Do(ctx).Get()
 	if err != nil {
 		l.reportError(ctx, err)
@@ -120,13 +120,13 @@ func (l *listerWatcher) list(ctx context.Context, o metav1.ListOptions) (runtime
 
 // get returns a request that client-go sends once.
 func (l *listerWatcher) get(o *metav1.ListOptions) *rest.Request {
-	return l.client.Get().MaxRetries(0).Resource(l.resource).VersionedParams(o, metav1.ParameterCodec)
+	return l.client.Get().MaxRetries(0).NamespaceIfScoped(l.namespace, l.namespace != "").Resource(l.resource).VersionedParams(o, metav1.ParameterCodec)
 }
 
 // watch starts a streamed list, which goes on as a watch, or continues a watch from the
 // version in o.
 func (l *listerWatcher) watch(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
-	o.Watch = true
+	o.Watch, o.FieldSelector = true, l.selector
 	if o.SendInitialEvents != nil && *o.SendInitialEvents {
 		return l.streamList(ctx, o)
 	}
@@ -225,8 +225,11 @@ func (l *listerWatcher) listSpread() time.Duration {
 	if l.cluster.outage.HasJustEnded() {
 		spread -= minRelistSpread // agents did not notice the end of the outage together
 	}
-	if l.resource != "pods" {
-		spread /= 10 // other lists are much shorter, and calls depend on EndpointSlices
+	switch {
+	case l.resource != "pods", l.selector != "":
+		spread /= 10 // these lists are much shorter, and calls depend on them
+	case l.resourceWatch == l.cluster.pods && l.cluster.lean.isRelay():
+		spread /= 10 // there are few relays
 	}
 	return spread
 }

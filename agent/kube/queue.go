@@ -68,6 +68,13 @@ func (q *queue) remove(name nodecache.Name, uid string) {
 	q.setLocked(name, c)
 }
 
+// removeAny enqueues the deletion of the object with the name, whatever its UID.
+func (q *queue) removeAny(name nodecache.Name) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.setLocked(name, change{})
+}
+
 // replace enqueues the objects of a complete list, and deletes all other names: those that
 // the store holds, and those in the queue.
 func (q *queue) replace(objects []record.Object, heldNames func() []nodecache.Name) {

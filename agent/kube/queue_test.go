@@ -1,6 +1,7 @@
 package kube
 
 import (
+	"context"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -27,7 +28,7 @@ func newQueueFixture() *queueFixture {
 	dir := nodecache.New(nodecache.Options{})
 	c := &Cluster{store: NewStore(dir, nil), log: slog.New(slog.DiscardHandler), podsCurrent: make(chan struct{})}
 	c.pods = c.newResourceWatch("pods", nil, c.store.names, c.applyPod)
-	return &queueFixture{reflectorStore: c.newPodStore(nil), c: c, dir: dir}
+	return &queueFixture{reflectorStore: c.newPodStore(context.Background(), nil), c: c, dir: dir}
 }
 
 // apply applies up to n changes.

@@ -1,6 +1,7 @@
 package kube
 
 import (
+	"context"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -21,6 +22,8 @@ import (
 //	listerWatcher ─▶ Reflector ─▶ reflectorStore ─▶ queue ─▶ apply
 type resourceWatch struct {
 	resource  string
+	namespace string // empty: all
+	selector  string // of fields; empty: all objects
 	client    rest.Interface
 	queue     *queue
 	health    *health
@@ -39,6 +42,18 @@ func (c *Cluster) newResourceWatch(resource string, client rest.Interface, heldN
 		heldNames: heldNames, apply: apply,
 		synced: synced, closeSynced: sync.OnceFunc(func() { close(synced) }),
 	}
+}
+
+// waitSynced returns true when the watches are synced, and false if ctx ends before.
+func waitSynced(ctx context.Context, watches ...*resourceWatch) bool {
+	for _, w := range watches {
+		select {
+		case <-w.synced:
+		case <-ctx.Done():
+			return false
+		}
+	}
+	return true
 }
 
 // applyKept returns the apply of a resource whose objects are kept as T.
@@ -74,7 +89,7 @@ func (w *resourceWatch) handleListError(err error) {
 type reflectorStore struct {
 	*resourceWatch
 	resume    *resumption
-	onReplace func(objects []record.Object, version string)
+	onReplace func(objects []record.Object, version string) error
 	onVersion func(version string) // called after each event; can be nil
 }
 
@@ -84,9 +99,12 @@ var (
 	_ cache.ResourceVersionUpdater = (*reflectorStore)(nil)
 )
 
-// newReflectorStore returns the store of a resource other than pods.
+// newReflectorStore returns the store of any watch but that of all pods.
 func (w *resourceWatch) newReflectorStore() *reflectorStore {
-	return &reflectorStore{resourceWatch: w, onReplace: func(objects []record.Object, _ string) { w.replaceList(objects) }}
+	return &reflectorStore{resourceWatch: w, onReplace: func(objects []record.Object, _ string) error {
+		w.replaceList(objects)
+		return nil
+	}}
 }
 
 // Transformer makes the reflector drop the rest of each object while a list is streamed.
@@ -135,7 +153,9 @@ func (s *reflectorStore) Replace(list []any, version string) error {
 		}
 		list[i] = nil // frees memory early
 	}
-	s.onReplace(objects, version)
+	if err := s.onReplace(objects, version); err != nil {
+		return err
+	}
 	s.health.setCurrent(true)
 	return nil
 }
@@ -230,11 +250,17 @@ func (h *health) listCount() int {
 	return h.completeLists
 }
 
-// reset is called when the cluster does not have the resource any more.
+// reset is called when the resource is not watched any more.
 func (h *health) reset() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.completeLists, h.since, h.err, h.loggedError = 0, time.Time{}, "", ""
+}
+
+// isCurrent reports whether the watch is up to date.
+func (h *health) isCurrent() bool {
+	since, _ := h.staleSince()
+	return since.IsZero()
 }
 
 // staleSince returns since when the watch is not up to date, and why. The time is zero if the

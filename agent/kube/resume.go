@@ -23,6 +23,9 @@ var errNotSaved = errors.New("the pods have no version yet")
 // waits until everything that was received before the call is applied. It returns an error
 // before the first list, if the versions of the API server are not numbers, and if ctx ends.
 func (c *Cluster) Checkpoint(ctx context.Context) (nodecache.SavedPods, error) {
+	if c.lean.hasStarted() {
+		return noSavedPods, nil
+	}
 	c.mu.Lock()
 	version, id, saved := c.podsVersion, c.clusterID, c.checkpoint.Version
 	c.checkpoint.Version = max(version, saved) // the highest one that can be on the disk
@@ -44,7 +47,11 @@ func (c *Cluster) checkpointLine(clusterID string) string {
 }
 
 // Version returns the resourceVersion of the last event of pods, or 0 before the first list.
+// With a lean watch it does not change.
 func (c *Cluster) Version() uint64 {
+	if c.lean.hasStarted() {
+		return noSavedPods.Version
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.podsVersion
@@ -254,12 +261,8 @@ func (r *resumption) accept() {
 		return
 	}
 	c, pods := r.cluster, len(r.records)
-	objects := make([]record.Object, pods)
-	for i, p := range r.records {
-		objects[i] = p
-	}
+	c.replacePods(asObjects(r.records))
 	r.records = nil
-	c.replacePods(objects)
 	c.mu.Lock()
 	c.resumed = true
 	c.mu.Unlock()

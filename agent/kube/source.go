@@ -58,6 +58,8 @@ type Status struct {
 	Warning string
 	// Pods is the number of pods, in any state.
 	Pods int
+	// PodWatch is zero for files.
+	PodWatch PodWatch
 	// Pending is the number of changes that are received and not yet applied.
 	Pending int
 	// Routes says in one line whether routes of the Gateway API are read, and in which
@@ -70,6 +72,18 @@ type Status struct {
 	Policies string
 	// Ignored is the number of objects of unknown kinds, by kind. Only files have them.
 	Ignored map[string]int
+}
+
+// PodWatch says how a source gets the pods of other nodes.
+type PodWatch struct {
+	// Role is all, relay, lean or fallback.
+	Role string
+	// Relays are the nodes whose agents send pods to this source.
+	Relays []string
+	// Streams is the number of agents to which this source sends pods.
+	Streams int
+	// Error says in one line why relays are missing; empty if none are.
+	Error string
 }
 
 // setStale fills Since, StaleSeconds and Error.

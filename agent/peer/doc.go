@@ -48,6 +48,11 @@
 // By Observe an agent lets others know that it is alive, and passes on which nodes are silent.
 // The package agent/internal/liveness does so over the connections of [Transport].
 //
+// # Pods
+//
+// By WatchPods agents of large clusters send pods to one another, over the same connections. The
+// package agent/internal/podrelay does so.
+//
 // # Trust
 //
 // The fingerprint of an agent's key is an annotation of the agent's pod, and the API server

@@ -4,12 +4,15 @@ import (
 	"context"
 	"crypto/ed25519"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
 	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
 	"github.com/fingerpost/fingerpost/agent/peer/internal/transport"
@@ -64,6 +67,9 @@ type Transport struct {
 	observe func(from string, stream transport.ObserveStream) error // read-only; nil: Observe is not served
 	members atomic.Pointer[memberSet]
 	pool    transport.Pool
+
+	watchPods  func(from string, stream peerv1.PodService_WatchPodsServer) error // read-only; nil: it is not served
+	isStarting atomic.Bool                                                       // between Introduce and Retain
 }
 
 // NewTransport returns a transport with the identity. Without trust, the keys of the members
@@ -97,6 +103,31 @@ func (t *Transport) Retain(members []Member) {
 		addresses[m.Node] = m.Address
 	}
 	t.pool.Retain(addresses)
+	t.isStarting.Store(false)
+}
+
+// Introduce sets the members of an agent that does not have its pods yet. The exchange knows no
+// owner then, so its requests are refused until Retain is called.
+func (t *Transport) Introduce(members []Member) {
+	t.isStarting.Store(true)
+	t.members.Store(newMemberSet(members))
+}
+
+var errStarting = status.Error(codes.Unavailable, "this agent is starting")
+
+// HandleWatchPods sets the function that serves WatchPods to other agents, before Serve is called.
+// from is the node of the caller, and the error a gRPC status.
+func (t *Transport) HandleWatchPods(serve func(from string, stream peerv1.PodService_WatchPodsServer) error) {
+	t.watchPods = serve
+}
+
+// WatchPods opens a stream of pods from the agent of a node, which ends with ctx.
+func (t *Transport) WatchPods(ctx context.Context, node string) (peerv1.PodService_WatchPodsClient, error) {
+	m := t.members.Load().byNode[node]
+	if m == nil {
+		return nil, errors.New("its pod does not say yet where it answers")
+	}
+	return t.pool.WatchPods(ctx, node, m.Address)
 }
 
 // Fetch implements [Network].
@@ -113,9 +144,20 @@ func (t *Transport) Sync(ctx context.Context, to Member) (ClientStream, error) {
 // every connection in both directions. The error is that of the listener.
 func (t *Transport) Serve(ctx context.Context, l net.Listener, x *Exchange) error {
 	server := transport.Server{
-		Fetch:    x.ServeFetch,
-		Sync:     func(from string, stream transport.Stream) error { return x.ServeSync(from, stream) },
-		Rejected: x.Reject,
+		Fetch: func(ctx context.Context, from string, req *peerv1.FetchRequest) (*peerv1.FetchResponse, error) {
+			if t.isStarting.Load() {
+				return nil, errStarting
+			}
+			return x.ServeFetch(ctx, from, req)
+		},
+		Sync: func(from string, stream transport.Stream) error {
+			if t.isStarting.Load() {
+				return errStarting
+			}
+			return x.ServeSync(from, stream)
+		},
+		WatchPods: t.watchPods,
+		Rejected:  x.Reject,
 	}
 	if t.observe != nil {
 		server.Observe = func(from string, stream transport.ObserveStream) error {

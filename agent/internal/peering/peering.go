@@ -78,6 +78,8 @@ type Peering struct {
 	o            Options
 	offReason    error // nil: the agent shares, and what follows is set
 	agents       *kube.Agents
+	identity     *peer.Identity
+	keyKnown     chan struct{} // closed when other agents can know the key of this one
 	exchange     *peer.Exchange
 	transport    *peer.Transport
 	monitor      *liveness.Monitor
@@ -99,6 +101,7 @@ type Peering struct {
 
 var (
 	errStarting     = errors.New("it has just started")
+	errNoPod        = errors.New("POD_NAME is not set; set it from metadata.name")
 	errCertificates = errors.New("certificates of --peer-cert-dir")
 )
 
@@ -152,6 +155,7 @@ func (p *Peering) open(config *rest.Config) (err error) {
 			return err
 		}
 	}
+	p.identity, p.keyKnown = identity, make(chan struct{})
 	p.agents = o.Store.TrackAgents(o.Namespace)
 	p.transport = peer.NewTransport(identity, trust)
 	p.transport.Register(o.Metrics)
@@ -346,20 +350,23 @@ func (p *Peering) followAgents(ctx context.Context, setReachable func()) {
 				}
 			}
 		}
-		if synced != nil {
-			continue
-		}
 		all, others := make([]peer.Member, 0, len(members)), 0
 		for node, m := range members {
 			if all = append(all, m); node != p.o.Node {
 				others++
 			}
 		}
-		p.exchange.SetMembers(all)
-		p.monitor.SetMembers(all)
-		p.update(func() { p.others = others })
+		if synced != nil {
+			p.transport.Introduce(all) // a lean watch needs other agents to sync
+		} else {
+			p.exchange.SetMembers(all)
+			p.monitor.SetMembers(all)
+			p.update(func() { p.others = others })
+		}
+		p.noteOwnKey()
 		select {
 		case <-pace.C:
+		case <-synced:
 		case <-ctx.Done():
 			return
 		}

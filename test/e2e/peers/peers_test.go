@@ -62,11 +62,23 @@ func (f *fleet) startAgent(node string, args ...string) *nodeAgent {
 // startAgentProgram starts the agent of a node with the program of another release.
 func (f *fleet) startAgentProgram(program, node string, args ...string) *nodeAgent {
 	f.T.Helper()
-	addr := netip.AddrPortFrom(netip.MustParseAddr(testbed.NextAddr()), uint16(harness.FreePort(f.T)))
+	return f.startAgentIn(f.createAgentPod(node), program, args...)
+}
+
+// createAgentPod creates a Ready pod in the namespace of the agents.
+func (f *fleet) createAgentPod(node string, owners ...metav1.OwnerReference) *corev1.Pod {
+	f.T.Helper()
 	pod := f.CreatePod(f.T, &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: "fingerpost", GenerateName: "fingerpost-"}, Spec: corev1.PodSpec{NodeName: node, HostNetwork: true},
+		ObjectMeta: metav1.ObjectMeta{Namespace: "fingerpost", GenerateName: "fingerpost-", OwnerReferences: owners},
+		Spec:       corev1.PodSpec{NodeName: node, HostNetwork: true},
 	})
-	pod = f.SetReady(f.T, pod, true, addr.Addr().String())
+	return f.SetReady(f.T, pod, true, testbed.NextAddr())
+}
+
+// startAgentIn starts the agent of a pod.
+func (f *fleet) startAgentIn(pod *corev1.Pod, program string, args ...string) *nodeAgent {
+	f.T.Helper()
+	node, addr := pod.Spec.NodeName, netip.AddrPortFrom(netip.MustParseAddr(pod.Status.PodIP), uint16(harness.FreePort(f.T)))
 	site := testbed.NewNode(f.T)
 	args = append([]string{"--source", "kube", "--kubeconfig", f.config, "--node-name", node, "--peer-address", addr.String()}, args...)
 	cmd := exec.Command(program, site.AgentArgs(args...)...)

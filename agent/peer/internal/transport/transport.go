@@ -73,6 +73,8 @@ type Server struct {
 	Sync  func(from string, stream Stream) error
 	// Observe is nil if this agent does not serve it.
 	Observe func(from string, stream ObserveStream) error
+	// WatchPods is nil if this agent does not serve it.
+	WatchPods func(from string, stream peerv1.PodService_WatchPodsServer) error
 	// Rejected is called with the reason for each caller that is rejected.
 	Rejected func(reason string)
 }
@@ -234,6 +236,15 @@ func (p *Pool) Observe(ctx context.Context, node string, address netip.AddrPort)
 	return s, classifyError(err)
 }
 
+// WatchPods opens a stream of pods from the agent of a node, which ends with ctx.
+func (p *Pool) WatchPods(ctx context.Context, node string, address netip.AddrPort) (peerv1.PodService_WatchPodsClient, error) {
+	c, err := p.connect(node, address)
+	if err != nil {
+		return nil, err
+	}
+	return peerv1.NewPodServiceClient(c).WatchPods(ctx)
+}
+
 // classifyError adds ErrTooMuch or ErrUnknownKey to the errors for which gRPC has no code.
 // Only their text tells them from a peer that is busy or unavailable.
 func classifyError(err error) error {
@@ -282,6 +293,9 @@ func (p *Pool) Serve(ctx context.Context, l net.Listener, server Server) error {
 	service := &peerService{nodeOf: p.NodeOf, server: server}
 	peerv1.RegisterPeerServiceServer(s, service)
 	peerv1.RegisterNodeServiceServer(s, service)
+	if server.WatchPods != nil {
+		peerv1.RegisterPodServiceServer(s, service)
+	}
 	stopped := context.AfterFunc(ctx, s.Stop)
 	err := s.Serve(&limitedListener{Listener: l, addresses: map[netip.Addr]int{}, refused: func() { server.Rejected(TooManyConnections) }})
 	if !stopped() {
@@ -304,6 +318,7 @@ func (p *Pool) Serve(ctx context.Context, l net.Listener, server Server) error {
 type peerService struct {
 	peerv1.UnsafePeerServiceServer
 	peerv1.UnsafeNodeServiceServer
+	peerv1.UnsafePodServiceServer
 	nodeOf func(*x509.Certificate) (string, error)
 	server Server
 }
@@ -352,6 +367,14 @@ func (s *peerService) Observe(stream ObserveStream) error {
 		return status.Error(codes.Unimplemented, "this agent is not observed")
 	}
 	return s.server.Observe(from, stream)
+}
+
+func (s *peerService) WatchPods(stream peerv1.PodService_WatchPodsServer) error {
+	from, err := s.callerNode(stream.Context())
+	if err != nil {
+		return err
+	}
+	return s.server.WatchPods(from, stream)
 }
 
 // messageBytes is a [stats.Handler] that counts the bytes of messages within TLS.

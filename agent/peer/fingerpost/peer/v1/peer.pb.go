@@ -79,6 +79,125 @@ func (Verdict) EnumDescriptor() ([]byte, []int) {
 	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{0}
 }
 
+type WatchPodsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// For each of 1,024 buckets, SHA-256 of the pods that the caller has; empty if
+	// it has none.
+	Digests       [][]byte `protobuf:"bytes,1,rep,name=digests,proto3" json:"digests,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WatchPodsRequest) Reset() {
+	*x = WatchPodsRequest{}
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WatchPodsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WatchPodsRequest) ProtoMessage() {}
+
+func (x *WatchPodsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WatchPodsRequest.ProtoReflect.Descriptor instead.
+func (*WatchPodsRequest) Descriptor() ([]byte, []int) {
+	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *WatchPodsRequest) GetDigests() [][]byte {
+	if x != nil {
+		return x.Digests
+	}
+	return nil
+}
+
+type WatchPodsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Set in the first response.
+	Release string `protobuf:"bytes,1,opt,name=release,proto3" json:"release,omitempty"`
+	// Records of pods, encoded as in a checkpoint.
+	Pods []byte `protobuf:"bytes,2,opt,name=pods,proto3" json:"pods,omitempty"`
+	// namespace/name.
+	Deleted []string `protobuf:"bytes,3,rep,name=deleted,proto3" json:"deleted,omitempty"`
+	// Set in the response that ends the list. For each bucket: the relay has the
+	// same pods as the caller, and has not sent them.
+	EqualBuckets  []bool `protobuf:"varint,4,rep,packed,name=equal_buckets,json=equalBuckets,proto3" json:"equal_buckets,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WatchPodsResponse) Reset() {
+	*x = WatchPodsResponse{}
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WatchPodsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WatchPodsResponse) ProtoMessage() {}
+
+func (x *WatchPodsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WatchPodsResponse.ProtoReflect.Descriptor instead.
+func (*WatchPodsResponse) Descriptor() ([]byte, []int) {
+	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *WatchPodsResponse) GetRelease() string {
+	if x != nil {
+		return x.Release
+	}
+	return ""
+}
+
+func (x *WatchPodsResponse) GetPods() []byte {
+	if x != nil {
+		return x.Pods
+	}
+	return nil
+}
+
+func (x *WatchPodsResponse) GetDeleted() []string {
+	if x != nil {
+		return x.Deleted
+	}
+	return nil
+}
+
+func (x *WatchPodsResponse) GetEqualBuckets() []bool {
+	if x != nil {
+		return x.EqualBuckets
+	}
+	return nil
+}
+
 type ObserveMessage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// New reports, each of which is sent once to each agent.
@@ -92,7 +211,7 @@ type ObserveMessage struct {
 
 func (x *ObserveMessage) Reset() {
 	*x = ObserveMessage{}
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[0]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -104,7 +223,7 @@ func (x *ObserveMessage) String() string {
 func (*ObserveMessage) ProtoMessage() {}
 
 func (x *ObserveMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[0]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -117,7 +236,7 @@ func (x *ObserveMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ObserveMessage.ProtoReflect.Descriptor instead.
 func (*ObserveMessage) Descriptor() ([]byte, []int) {
-	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{0}
+	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *ObserveMessage) GetReports() []*SignedReport {
@@ -150,7 +269,7 @@ type SignedReport struct {
 
 func (x *SignedReport) Reset() {
 	*x = SignedReport{}
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[1]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -162,7 +281,7 @@ func (x *SignedReport) String() string {
 func (*SignedReport) ProtoMessage() {}
 
 func (x *SignedReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[1]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -175,7 +294,7 @@ func (x *SignedReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignedReport.ProtoReflect.Descriptor instead.
 func (*SignedReport) Descriptor() ([]byte, []int) {
-	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{1}
+	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *SignedReport) GetReport() []byte {
@@ -221,7 +340,7 @@ type Report struct {
 
 func (x *Report) Reset() {
 	*x = Report{}
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[2]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -233,7 +352,7 @@ func (x *Report) String() string {
 func (*Report) ProtoMessage() {}
 
 func (x *Report) ProtoReflect() protoreflect.Message {
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[2]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -246,7 +365,7 @@ func (x *Report) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Report.ProtoReflect.Descriptor instead.
 func (*Report) Descriptor() ([]byte, []int) {
-	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{2}
+	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Report) GetObserver() string {
@@ -281,7 +400,7 @@ type OwnerKey struct {
 
 func (x *OwnerKey) Reset() {
 	*x = OwnerKey{}
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[3]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -293,7 +412,7 @@ func (x *OwnerKey) String() string {
 func (*OwnerKey) ProtoMessage() {}
 
 func (x *OwnerKey) ProtoReflect() protoreflect.Message {
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[3]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -306,7 +425,7 @@ func (x *OwnerKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerKey.ProtoReflect.Descriptor instead.
 func (*OwnerKey) Descriptor() ([]byte, []int) {
-	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{3}
+	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *OwnerKey) GetUid() string {
@@ -340,7 +459,7 @@ type FetchRequest struct {
 
 func (x *FetchRequest) Reset() {
 	*x = FetchRequest{}
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[4]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -352,7 +471,7 @@ func (x *FetchRequest) String() string {
 func (*FetchRequest) ProtoMessage() {}
 
 func (x *FetchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[4]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -365,7 +484,7 @@ func (x *FetchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchRequest.ProtoReflect.Descriptor instead.
 func (*FetchRequest) Descriptor() ([]byte, []int) {
-	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{4}
+	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *FetchRequest) GetOwners() []*OwnerKey {
@@ -409,7 +528,7 @@ type FetchResponse struct {
 
 func (x *FetchResponse) Reset() {
 	*x = FetchResponse{}
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[5]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -421,7 +540,7 @@ func (x *FetchResponse) String() string {
 func (*FetchResponse) ProtoMessage() {}
 
 func (x *FetchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[5]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -434,7 +553,7 @@ func (x *FetchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchResponse.ProtoReflect.Descriptor instead.
 func (*FetchResponse) Descriptor() ([]byte, []int) {
-	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{5}
+	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *FetchResponse) GetResults() []*FetchResult {
@@ -471,7 +590,7 @@ type HistoryRequest struct {
 
 func (x *HistoryRequest) Reset() {
 	*x = HistoryRequest{}
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[6]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -483,7 +602,7 @@ func (x *HistoryRequest) String() string {
 func (*HistoryRequest) ProtoMessage() {}
 
 func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[6]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -496,7 +615,7 @@ func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryRequest.ProtoReflect.Descriptor instead.
 func (*HistoryRequest) Descriptor() ([]byte, []int) {
-	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{6}
+	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *HistoryRequest) GetSums() []uint64 {
@@ -531,7 +650,7 @@ type HistoryResponse struct {
 
 func (x *HistoryResponse) Reset() {
 	*x = HistoryResponse{}
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[7]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -543,7 +662,7 @@ func (x *HistoryResponse) String() string {
 func (*HistoryResponse) ProtoMessage() {}
 
 func (x *HistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[7]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -556,7 +675,7 @@ func (x *HistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryResponse.ProtoReflect.Descriptor instead.
 func (*HistoryResponse) Descriptor() ([]byte, []int) {
-	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{7}
+	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *HistoryResponse) GetSince() int32 {
@@ -599,7 +718,7 @@ type CallingWorkload struct {
 
 func (x *CallingWorkload) Reset() {
 	*x = CallingWorkload{}
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[8]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -611,7 +730,7 @@ func (x *CallingWorkload) String() string {
 func (*CallingWorkload) ProtoMessage() {}
 
 func (x *CallingWorkload) ProtoReflect() protoreflect.Message {
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[8]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -624,7 +743,7 @@ func (x *CallingWorkload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallingWorkload.ProtoReflect.Descriptor instead.
 func (*CallingWorkload) Descriptor() ([]byte, []int) {
-	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{8}
+	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *CallingWorkload) GetCaller() string {
@@ -656,7 +775,7 @@ type CalledMethod struct {
 
 func (x *CalledMethod) Reset() {
 	*x = CalledMethod{}
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[9]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -668,7 +787,7 @@ func (x *CalledMethod) String() string {
 func (*CalledMethod) ProtoMessage() {}
 
 func (x *CalledMethod) ProtoReflect() protoreflect.Message {
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[9]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -681,7 +800,7 @@ func (x *CalledMethod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CalledMethod.ProtoReflect.Descriptor instead.
 func (*CalledMethod) Descriptor() ([]byte, []int) {
-	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{9}
+	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *CalledMethod) GetCallee() string {
@@ -724,7 +843,7 @@ type FetchResult struct {
 
 func (x *FetchResult) Reset() {
 	*x = FetchResult{}
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[10]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -736,7 +855,7 @@ func (x *FetchResult) String() string {
 func (*FetchResult) ProtoMessage() {}
 
 func (x *FetchResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[10]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -749,7 +868,7 @@ func (x *FetchResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchResult.ProtoReflect.Descriptor instead.
 func (*FetchResult) Descriptor() ([]byte, []int) {
-	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{10}
+	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *FetchResult) GetOwner() *OwnerKey {
@@ -789,7 +908,7 @@ type SyncRequest struct {
 
 func (x *SyncRequest) Reset() {
 	*x = SyncRequest{}
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[11]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -801,7 +920,7 @@ func (x *SyncRequest) String() string {
 func (*SyncRequest) ProtoMessage() {}
 
 func (x *SyncRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[11]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -814,7 +933,7 @@ func (x *SyncRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncRequest.ProtoReflect.Descriptor instead.
 func (*SyncRequest) Descriptor() ([]byte, []int) {
-	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{11}
+	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *SyncRequest) GetSums() []uint64 {
@@ -850,7 +969,7 @@ type SyncResponse struct {
 
 func (x *SyncResponse) Reset() {
 	*x = SyncResponse{}
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[12]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -862,7 +981,7 @@ func (x *SyncResponse) String() string {
 func (*SyncResponse) ProtoMessage() {}
 
 func (x *SyncResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[12]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -875,7 +994,7 @@ func (x *SyncResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncResponse.ProtoReflect.Descriptor instead.
 func (*SyncResponse) Descriptor() ([]byte, []int) {
-	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{12}
+	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *SyncResponse) GetRecords() []*Record {
@@ -909,7 +1028,7 @@ type File struct {
 
 func (x *File) Reset() {
 	*x = File{}
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[13]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -921,7 +1040,7 @@ func (x *File) String() string {
 func (*File) ProtoMessage() {}
 
 func (x *File) ProtoReflect() protoreflect.Message {
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[13]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -934,7 +1053,7 @@ func (x *File) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use File.ProtoReflect.Descriptor instead.
 func (*File) Descriptor() ([]byte, []int) {
-	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{13}
+	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *File) GetContent() []byte {
@@ -962,7 +1081,7 @@ type Record struct {
 
 func (x *Record) Reset() {
 	*x = Record{}
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[14]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -974,7 +1093,7 @@ func (x *Record) String() string {
 func (*Record) ProtoMessage() {}
 
 func (x *Record) ProtoReflect() protoreflect.Message {
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[14]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -987,7 +1106,7 @@ func (x *Record) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Record.ProtoReflect.Descriptor instead.
 func (*Record) Descriptor() ([]byte, []int) {
-	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{14}
+	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Record) GetStatement() []byte {
@@ -1041,7 +1160,7 @@ type Statement struct {
 
 func (x *Statement) Reset() {
 	*x = Statement{}
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[15]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1053,7 +1172,7 @@ func (x *Statement) String() string {
 func (*Statement) ProtoMessage() {}
 
 func (x *Statement) ProtoReflect() protoreflect.Message {
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[15]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1066,7 +1185,7 @@ func (x *Statement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Statement.ProtoReflect.Descriptor instead.
 func (*Statement) Descriptor() ([]byte, []int) {
-	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{15}
+	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Statement) GetOwner() *OwnerKey {
@@ -1147,7 +1266,7 @@ type Variant struct {
 
 func (x *Variant) Reset() {
 	*x = Variant{}
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[16]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1159,7 +1278,7 @@ func (x *Variant) String() string {
 func (*Variant) ProtoMessage() {}
 
 func (x *Variant) ProtoReflect() protoreflect.Message {
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[16]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1172,7 +1291,7 @@ func (x *Variant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Variant.ProtoReflect.Descriptor instead.
 func (*Variant) Descriptor() ([]byte, []int) {
-	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{16}
+	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Variant) GetImages() string {
@@ -1229,7 +1348,7 @@ type Port struct {
 
 func (x *Port) Reset() {
 	*x = Port{}
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[17]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1241,7 +1360,7 @@ func (x *Port) String() string {
 func (*Port) ProtoMessage() {}
 
 func (x *Port) ProtoReflect() protoreflect.Message {
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[17]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1254,7 +1373,7 @@ func (x *Port) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Port.ProtoReflect.Descriptor instead.
 func (*Port) Descriptor() ([]byte, []int) {
-	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{17}
+	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Port) GetPort() uint32 {
@@ -1324,7 +1443,7 @@ type Service struct {
 
 func (x *Service) Reset() {
 	*x = Service{}
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[18]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1336,7 +1455,7 @@ func (x *Service) String() string {
 func (*Service) ProtoMessage() {}
 
 func (x *Service) ProtoReflect() protoreflect.Message {
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[18]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1349,7 +1468,7 @@ func (x *Service) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Service.ProtoReflect.Descriptor instead.
 func (*Service) Descriptor() ([]byte, []int) {
-	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{18}
+	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Service) GetName() string {
@@ -1386,7 +1505,7 @@ type Failure struct {
 
 func (x *Failure) Reset() {
 	*x = Failure{}
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[19]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1398,7 +1517,7 @@ func (x *Failure) String() string {
 func (*Failure) ProtoMessage() {}
 
 func (x *Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[19]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1411,7 +1530,7 @@ func (x *Failure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Failure.ProtoReflect.Descriptor instead.
 func (*Failure) Descriptor() ([]byte, []int) {
-	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{19}
+	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Failure) GetReason() string {
@@ -1439,7 +1558,14 @@ var File_fingerpost_peer_v1_peer_proto protoreflect.FileDescriptor
 
 const file_fingerpost_peer_v1_peer_proto_rawDesc = "" +
 	"\n" +
-	"\x1dfingerpost/peer/v1/peer.proto\x12\x12fingerpost.peer.v1\"\x7f\n" +
+	"\x1dfingerpost/peer/v1/peer.proto\x12\x12fingerpost.peer.v1\",\n" +
+	"\x10WatchPodsRequest\x12\x18\n" +
+	"\adigests\x18\x01 \x03(\fR\adigests\"\x80\x01\n" +
+	"\x11WatchPodsResponse\x12\x18\n" +
+	"\arelease\x18\x01 \x01(\tR\arelease\x12\x12\n" +
+	"\x04pods\x18\x02 \x01(\fR\x04pods\x12\x18\n" +
+	"\adeleted\x18\x03 \x03(\tR\adeleted\x12#\n" +
+	"\requal_buckets\x18\x04 \x03(\bR\fequalBuckets\"\x7f\n" +
 	"\x0eObserveMessage\x12:\n" +
 	"\areports\x18\x01 \x03(\v2 .fingerpost.peer.v1.SignedReportR\areports\x121\n" +
 	"\x15api_server_answers_ms\x18\x02 \x01(\x03R\x12apiServerAnswersMs\"\x85\x01\n" +
@@ -1543,7 +1669,10 @@ const file_fingerpost_peer_v1_peer_proto_rawDesc = "" +
 	"\x05Fetch\x12 .fingerpost.peer.v1.FetchRequest\x1a!.fingerpost.peer.v1.FetchResponse\x12M\n" +
 	"\x04Sync\x12\x1f.fingerpost.peer.v1.SyncRequest\x1a .fingerpost.peer.v1.SyncResponse(\x010\x012d\n" +
 	"\vNodeService\x12U\n" +
-	"\aObserve\x12\".fingerpost.peer.v1.ObserveMessage\x1a\".fingerpost.peer.v1.ObserveMessage(\x010\x01BGZEgithub.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1;peerv1b\x06proto3"
+	"\aObserve\x12\".fingerpost.peer.v1.ObserveMessage\x1a\".fingerpost.peer.v1.ObserveMessage(\x010\x012j\n" +
+	"\n" +
+	"PodService\x12\\\n" +
+	"\tWatchPods\x12$.fingerpost.peer.v1.WatchPodsRequest\x1a%.fingerpost.peer.v1.WatchPodsResponse(\x010\x01BGZEgithub.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1;peerv1b\x06proto3"
 
 var (
 	file_fingerpost_peer_v1_peer_proto_rawDescOnce sync.Once
@@ -1558,58 +1687,62 @@ func file_fingerpost_peer_v1_peer_proto_rawDescGZIP() []byte {
 }
 
 var file_fingerpost_peer_v1_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_fingerpost_peer_v1_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_fingerpost_peer_v1_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_fingerpost_peer_v1_peer_proto_goTypes = []any{
-	(Verdict)(0),            // 0: fingerpost.peer.v1.Verdict
-	(*ObserveMessage)(nil),  // 1: fingerpost.peer.v1.ObserveMessage
-	(*SignedReport)(nil),    // 2: fingerpost.peer.v1.SignedReport
-	(*Report)(nil),          // 3: fingerpost.peer.v1.Report
-	(*OwnerKey)(nil),        // 4: fingerpost.peer.v1.OwnerKey
-	(*FetchRequest)(nil),    // 5: fingerpost.peer.v1.FetchRequest
-	(*FetchResponse)(nil),   // 6: fingerpost.peer.v1.FetchResponse
-	(*HistoryRequest)(nil),  // 7: fingerpost.peer.v1.HistoryRequest
-	(*HistoryResponse)(nil), // 8: fingerpost.peer.v1.HistoryResponse
-	(*CallingWorkload)(nil), // 9: fingerpost.peer.v1.CallingWorkload
-	(*CalledMethod)(nil),    // 10: fingerpost.peer.v1.CalledMethod
-	(*FetchResult)(nil),     // 11: fingerpost.peer.v1.FetchResult
-	(*SyncRequest)(nil),     // 12: fingerpost.peer.v1.SyncRequest
-	(*SyncResponse)(nil),    // 13: fingerpost.peer.v1.SyncResponse
-	(*File)(nil),            // 14: fingerpost.peer.v1.File
-	(*Record)(nil),          // 15: fingerpost.peer.v1.Record
-	(*Statement)(nil),       // 16: fingerpost.peer.v1.Statement
-	(*Variant)(nil),         // 17: fingerpost.peer.v1.Variant
-	(*Port)(nil),            // 18: fingerpost.peer.v1.Port
-	(*Service)(nil),         // 19: fingerpost.peer.v1.Service
-	(*Failure)(nil),         // 20: fingerpost.peer.v1.Failure
+	(Verdict)(0),              // 0: fingerpost.peer.v1.Verdict
+	(*WatchPodsRequest)(nil),  // 1: fingerpost.peer.v1.WatchPodsRequest
+	(*WatchPodsResponse)(nil), // 2: fingerpost.peer.v1.WatchPodsResponse
+	(*ObserveMessage)(nil),    // 3: fingerpost.peer.v1.ObserveMessage
+	(*SignedReport)(nil),      // 4: fingerpost.peer.v1.SignedReport
+	(*Report)(nil),            // 5: fingerpost.peer.v1.Report
+	(*OwnerKey)(nil),          // 6: fingerpost.peer.v1.OwnerKey
+	(*FetchRequest)(nil),      // 7: fingerpost.peer.v1.FetchRequest
+	(*FetchResponse)(nil),     // 8: fingerpost.peer.v1.FetchResponse
+	(*HistoryRequest)(nil),    // 9: fingerpost.peer.v1.HistoryRequest
+	(*HistoryResponse)(nil),   // 10: fingerpost.peer.v1.HistoryResponse
+	(*CallingWorkload)(nil),   // 11: fingerpost.peer.v1.CallingWorkload
+	(*CalledMethod)(nil),      // 12: fingerpost.peer.v1.CalledMethod
+	(*FetchResult)(nil),       // 13: fingerpost.peer.v1.FetchResult
+	(*SyncRequest)(nil),       // 14: fingerpost.peer.v1.SyncRequest
+	(*SyncResponse)(nil),      // 15: fingerpost.peer.v1.SyncResponse
+	(*File)(nil),              // 16: fingerpost.peer.v1.File
+	(*Record)(nil),            // 17: fingerpost.peer.v1.Record
+	(*Statement)(nil),         // 18: fingerpost.peer.v1.Statement
+	(*Variant)(nil),           // 19: fingerpost.peer.v1.Variant
+	(*Port)(nil),              // 20: fingerpost.peer.v1.Port
+	(*Service)(nil),           // 21: fingerpost.peer.v1.Service
+	(*Failure)(nil),           // 22: fingerpost.peer.v1.Failure
 }
 var file_fingerpost_peer_v1_peer_proto_depIdxs = []int32{
-	2,  // 0: fingerpost.peer.v1.ObserveMessage.reports:type_name -> fingerpost.peer.v1.SignedReport
-	4,  // 1: fingerpost.peer.v1.FetchRequest.owners:type_name -> fingerpost.peer.v1.OwnerKey
-	7,  // 2: fingerpost.peer.v1.FetchRequest.history:type_name -> fingerpost.peer.v1.HistoryRequest
-	11, // 3: fingerpost.peer.v1.FetchResponse.results:type_name -> fingerpost.peer.v1.FetchResult
-	14, // 4: fingerpost.peer.v1.FetchResponse.files:type_name -> fingerpost.peer.v1.File
-	8,  // 5: fingerpost.peer.v1.FetchResponse.history:type_name -> fingerpost.peer.v1.HistoryResponse
-	9,  // 6: fingerpost.peer.v1.HistoryResponse.workloads:type_name -> fingerpost.peer.v1.CallingWorkload
-	10, // 7: fingerpost.peer.v1.CallingWorkload.methods:type_name -> fingerpost.peer.v1.CalledMethod
-	4,  // 8: fingerpost.peer.v1.FetchResult.owner:type_name -> fingerpost.peer.v1.OwnerKey
+	4,  // 0: fingerpost.peer.v1.ObserveMessage.reports:type_name -> fingerpost.peer.v1.SignedReport
+	6,  // 1: fingerpost.peer.v1.FetchRequest.owners:type_name -> fingerpost.peer.v1.OwnerKey
+	9,  // 2: fingerpost.peer.v1.FetchRequest.history:type_name -> fingerpost.peer.v1.HistoryRequest
+	13, // 3: fingerpost.peer.v1.FetchResponse.results:type_name -> fingerpost.peer.v1.FetchResult
+	16, // 4: fingerpost.peer.v1.FetchResponse.files:type_name -> fingerpost.peer.v1.File
+	10, // 5: fingerpost.peer.v1.FetchResponse.history:type_name -> fingerpost.peer.v1.HistoryResponse
+	11, // 6: fingerpost.peer.v1.HistoryResponse.workloads:type_name -> fingerpost.peer.v1.CallingWorkload
+	12, // 7: fingerpost.peer.v1.CallingWorkload.methods:type_name -> fingerpost.peer.v1.CalledMethod
+	6,  // 8: fingerpost.peer.v1.FetchResult.owner:type_name -> fingerpost.peer.v1.OwnerKey
 	0,  // 9: fingerpost.peer.v1.FetchResult.verdict:type_name -> fingerpost.peer.v1.Verdict
-	15, // 10: fingerpost.peer.v1.FetchResult.record:type_name -> fingerpost.peer.v1.Record
-	15, // 11: fingerpost.peer.v1.SyncResponse.records:type_name -> fingerpost.peer.v1.Record
-	14, // 12: fingerpost.peer.v1.SyncResponse.files:type_name -> fingerpost.peer.v1.File
-	4,  // 13: fingerpost.peer.v1.Statement.owner:type_name -> fingerpost.peer.v1.OwnerKey
-	18, // 14: fingerpost.peer.v1.Statement.ports:type_name -> fingerpost.peer.v1.Port
-	17, // 15: fingerpost.peer.v1.Statement.variants:type_name -> fingerpost.peer.v1.Variant
-	20, // 16: fingerpost.peer.v1.Statement.failure:type_name -> fingerpost.peer.v1.Failure
-	18, // 17: fingerpost.peer.v1.Variant.ports:type_name -> fingerpost.peer.v1.Port
-	19, // 18: fingerpost.peer.v1.Port.services:type_name -> fingerpost.peer.v1.Service
-	5,  // 19: fingerpost.peer.v1.PeerService.Fetch:input_type -> fingerpost.peer.v1.FetchRequest
-	12, // 20: fingerpost.peer.v1.PeerService.Sync:input_type -> fingerpost.peer.v1.SyncRequest
-	1,  // 21: fingerpost.peer.v1.NodeService.Observe:input_type -> fingerpost.peer.v1.ObserveMessage
-	6,  // 22: fingerpost.peer.v1.PeerService.Fetch:output_type -> fingerpost.peer.v1.FetchResponse
-	13, // 23: fingerpost.peer.v1.PeerService.Sync:output_type -> fingerpost.peer.v1.SyncResponse
-	1,  // 24: fingerpost.peer.v1.NodeService.Observe:output_type -> fingerpost.peer.v1.ObserveMessage
-	22, // [22:25] is the sub-list for method output_type
-	19, // [19:22] is the sub-list for method input_type
+	17, // 10: fingerpost.peer.v1.FetchResult.record:type_name -> fingerpost.peer.v1.Record
+	17, // 11: fingerpost.peer.v1.SyncResponse.records:type_name -> fingerpost.peer.v1.Record
+	16, // 12: fingerpost.peer.v1.SyncResponse.files:type_name -> fingerpost.peer.v1.File
+	6,  // 13: fingerpost.peer.v1.Statement.owner:type_name -> fingerpost.peer.v1.OwnerKey
+	20, // 14: fingerpost.peer.v1.Statement.ports:type_name -> fingerpost.peer.v1.Port
+	19, // 15: fingerpost.peer.v1.Statement.variants:type_name -> fingerpost.peer.v1.Variant
+	22, // 16: fingerpost.peer.v1.Statement.failure:type_name -> fingerpost.peer.v1.Failure
+	20, // 17: fingerpost.peer.v1.Variant.ports:type_name -> fingerpost.peer.v1.Port
+	21, // 18: fingerpost.peer.v1.Port.services:type_name -> fingerpost.peer.v1.Service
+	7,  // 19: fingerpost.peer.v1.PeerService.Fetch:input_type -> fingerpost.peer.v1.FetchRequest
+	14, // 20: fingerpost.peer.v1.PeerService.Sync:input_type -> fingerpost.peer.v1.SyncRequest
+	3,  // 21: fingerpost.peer.v1.NodeService.Observe:input_type -> fingerpost.peer.v1.ObserveMessage
+	1,  // 22: fingerpost.peer.v1.PodService.WatchPods:input_type -> fingerpost.peer.v1.WatchPodsRequest
+	8,  // 23: fingerpost.peer.v1.PeerService.Fetch:output_type -> fingerpost.peer.v1.FetchResponse
+	15, // 24: fingerpost.peer.v1.PeerService.Sync:output_type -> fingerpost.peer.v1.SyncResponse
+	3,  // 25: fingerpost.peer.v1.NodeService.Observe:output_type -> fingerpost.peer.v1.ObserveMessage
+	2,  // 26: fingerpost.peer.v1.PodService.WatchPods:output_type -> fingerpost.peer.v1.WatchPodsResponse
+	23, // [23:27] is the sub-list for method output_type
+	19, // [19:23] is the sub-list for method input_type
 	19, // [19:19] is the sub-list for extension type_name
 	19, // [19:19] is the sub-list for extension extendee
 	0,  // [0:19] is the sub-list for field type_name
@@ -1626,9 +1759,9 @@ func file_fingerpost_peer_v1_peer_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fingerpost_peer_v1_peer_proto_rawDesc), len(file_fingerpost_peer_v1_peer_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   20,
+			NumMessages:   22,
 			NumExtensions: 0,
-			NumServices:   2,
+			NumServices:   3,
 		},
 		GoTypes:           file_fingerpost_peer_v1_peer_proto_goTypes,
 		DependencyIndexes: file_fingerpost_peer_v1_peer_proto_depIdxs,

@@ -279,3 +279,111 @@ var NodeService_ServiceDesc = grpc.ServiceDesc{
 	},
 	Metadata: "fingerpost/peer/v1/peer.proto",
 }
+
+const (
+	PodService_WatchPods_FullMethodName = "/fingerpost.peer.v1.PodService/WatchPods"
+)
+
+// PodServiceClient is the client API for PodService service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// PodService relays pods in large clusters. It is served like PeerService.
+type PodServiceClient interface {
+	// WatchPods brings all pods, and then their changes. The relay first names its
+	// release. The caller sends its one request only if it is of the same release,
+	// so all other fields can change with every release. An empty response comes
+	// every 2 s.
+	WatchPods(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[WatchPodsRequest, WatchPodsResponse], error)
+}
+
+type podServiceClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewPodServiceClient(cc grpc.ClientConnInterface) PodServiceClient {
+	return &podServiceClient{cc}
+}
+
+func (c *podServiceClient) WatchPods(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[WatchPodsRequest, WatchPodsResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &PodService_ServiceDesc.Streams[0], PodService_WatchPods_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[WatchPodsRequest, WatchPodsResponse]{ClientStream: stream}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type PodService_WatchPodsClient = grpc.BidiStreamingClient[WatchPodsRequest, WatchPodsResponse]
+
+// PodServiceServer is the server API for PodService service.
+// All implementations must embed UnimplementedPodServiceServer
+// for forward compatibility.
+//
+// PodService relays pods in large clusters. It is served like PeerService.
+type PodServiceServer interface {
+	// WatchPods brings all pods, and then their changes. The relay first names its
+	// release. The caller sends its one request only if it is of the same release,
+	// so all other fields can change with every release. An empty response comes
+	// every 2 s.
+	WatchPods(grpc.BidiStreamingServer[WatchPodsRequest, WatchPodsResponse]) error
+	mustEmbedUnimplementedPodServiceServer()
+}
+
+// UnimplementedPodServiceServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedPodServiceServer struct{}
+
+func (UnimplementedPodServiceServer) WatchPods(grpc.BidiStreamingServer[WatchPodsRequest, WatchPodsResponse]) error {
+	return status.Error(codes.Unimplemented, "method WatchPods not implemented")
+}
+func (UnimplementedPodServiceServer) mustEmbedUnimplementedPodServiceServer() {}
+func (UnimplementedPodServiceServer) testEmbeddedByValue()                    {}
+
+// UnsafePodServiceServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to PodServiceServer will
+// result in compilation errors.
+type UnsafePodServiceServer interface {
+	mustEmbedUnimplementedPodServiceServer()
+}
+
+func RegisterPodServiceServer(s grpc.ServiceRegistrar, srv PodServiceServer) {
+	// If the following call panics, it indicates UnimplementedPodServiceServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&PodService_ServiceDesc, srv)
+}
+
+func _PodService_WatchPods_Handler(srv interface{}, stream grpc.ServerStream) error {
+	return srv.(PodServiceServer).WatchPods(&grpc.GenericServerStream[WatchPodsRequest, WatchPodsResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type PodService_WatchPodsServer = grpc.BidiStreamingServer[WatchPodsRequest, WatchPodsResponse]
+
+// PodService_ServiceDesc is the grpc.ServiceDesc for PodService service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var PodService_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "fingerpost.peer.v1.PodService",
+	HandlerType: (*PodServiceServer)(nil),
+	Methods:     []grpc.MethodDesc{},
+	Streams: []grpc.StreamDesc{
+		{
+			StreamName:    "WatchPods",
+			Handler:       _PodService_WatchPods_Handler,
+			ServerStreams: true,
+			ClientStreams: true,
+		},
+	},
+	Metadata: "fingerpost/peer/v1/peer.proto",
+}

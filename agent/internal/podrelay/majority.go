@@ -1,0 +1,149 @@
+package podrelay
+
+import (
+	"cmp"
+
+	"github.com/fingerpost/fingerpost/internal/record"
+	"github.com/fingerpost/fingerpost/nodecache"
+)
+
+// voterCount is the number of relays that an agent follows.
+const voterCount = 3
+
+// Changes are pods that are new or changed, and the names of deleted pods.
+type Changes struct {
+	Pods    []*record.Pod
+	Deleted []nodecache.Name
+}
+
+// add adds the state of a name. A nil pod is deleted.
+func (c *Changes) add(name nodecache.Name, pod *record.Pod) {
+	if pod == nil {
+		c.Deleted = append(c.Deleted, name)
+	} else {
+		c.Pods = append(c.Pods, pod)
+	}
+}
+
+// ballot is what the voters say of one name; nil: there is no such pod. Equal records are the
+// same pointer.
+type ballot struct {
+	votes   [voterCount]*record.Pod
+	decided *record.Pod // the last record that two voters had at the same time
+}
+
+// majority decides about each pod by the votes of relays. Its zero value has no voters.
+type majority struct {
+	isVoting  [voterCount]bool
+	ballots   map[nodecache.Name]ballot
+	undecided int // ballots without two equal votes
+}
+
+// winner returns the record that two voters have, and false if there is none.
+func (m *majority) winner(b *ballot) (*record.Pod, bool) {
+	for i := range voterCount {
+		if j := (i + 1) % voterCount; m.isVoting[i] && m.isVoting[j] && b.votes[i] == b.votes[j] {
+			return b.votes[i], true
+		}
+	}
+	return nil, false
+}
+
+func (b *ballot) setVote(voter int, pod *record.Pod) {
+	for _, known := range [...]*record.Pod{b.decided, b.votes[0], b.votes[1], b.votes[2]} {
+		if pod != nil && known != nil && known.IsEqual(pod) {
+			pod = known
+			break
+		}
+	}
+	b.votes[voter] = pod
+}
+
+// decide stores the ballot, and reports whether the decision has changed.
+func (m *majority) decide(name nodecache.Name, b ballot) (changed bool) {
+	pod, ok := m.winner(&b)
+	if ok {
+		changed, b.decided = pod != b.decided, pod
+	}
+	if b == (ballot{}) {
+		delete(m.ballots, name)
+		return changed
+	}
+	if !ok {
+		m.undecided++
+	}
+	m.ballots[name] = b
+	return changed
+}
+
+// update applies the changes of a voter, and returns the names whose decision has changed.
+func (m *majority) update(voter int, c Changes) (changed []nodecache.Name) {
+	vote := func(name nodecache.Name, pod *record.Pod) {
+		b, exists := m.ballots[name]
+		if _, ok := m.winner(&b); exists && !ok {
+			m.undecided--
+		}
+		b.setVote(voter, pod)
+		if m.decide(name, b) {
+			changed = append(changed, name)
+		}
+	}
+	for _, p := range c.Pods {
+		vote(p.Key(), p)
+	}
+	for _, name := range c.Deleted {
+		vote(name, nil)
+	}
+	return changed
+}
+
+// addVoter adds a voter with all its pods, and returns the names whose decision has changed.
+func (m *majority) addVoter(voter int, pods []*record.Pod) []nodecache.Name {
+	if m.ballots == nil {
+		m.ballots = make(map[nodecache.Name]ballot, len(pods))
+	}
+	for _, p := range pods {
+		b := m.ballots[p.Key()]
+		b.setVote(voter, p)
+		m.ballots[p.Key()] = b
+	}
+	m.isVoting[voter], m.undecided = true, 0
+	var changed []nodecache.Name
+	for name, b := range m.ballots {
+		if m.decide(name, b) {
+			changed = append(changed, name)
+		}
+	}
+	return changed
+}
+
+// removeVoter changes no decision.
+func (m *majority) removeVoter(voter int) {
+	m.isVoting[voter], m.undecided = false, 0
+	for name, b := range m.ballots {
+		b.votes[voter] = nil
+		m.decide(name, b)
+	}
+}
+
+// isCurrent reports whether the decisions follow the cluster. Three voters differ on a pod only
+// while the pod changes. Of two voters that differ, one can be wrong for good.
+func (m *majority) isCurrent() bool {
+	_, hasTwo := m.winner(&ballot{})
+	return m.isVoting == [voterCount]bool{true, true, true} || hasTwo && m.undecided == 0
+}
+
+// likelyPods returns the pods that a further relay is likely to have.
+func (m *majority) likelyPods() []*record.Pod {
+	pods := make([]*record.Pod, 0, len(m.ballots))
+	for _, b := range m.ballots {
+		pod, ok := m.winner(&b)
+		if !ok {
+			pod = cmp.Or(cmp.Or(b.votes[:]...), b.decided)
+		}
+		if pod != nil {
+			pods = append(pods, pod)
+		}
+	}
+	return pods
+}

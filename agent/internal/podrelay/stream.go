@@ -1,0 +1,125 @@
+package podrelay
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
+	"github.com/fingerpost/fingerpost/internal/record"
+	"github.com/fingerpost/fingerpost/nodecache"
+)
+
+const (
+	// silenceTimeout ends a stream on which nothing arrives.
+	silenceTimeout = 3 * heartbeatInterval
+	// listTimeout ends a stream on which no complete list arrives.
+	listTimeout = 2 * time.Minute
+
+	// A stream ends after so many pods or bytes, which limits the memory that a relay can fill.
+	// Kubernetes supports 150,000 pods.
+	maxStreamPods, maxStreamBytes = 500_000, 128 << 20
+)
+
+var (
+	errSilent  = fmt.Errorf("no answer for %s", silenceTimeout)
+	errNoList  = fmt.Errorf("no complete list after %s", listTimeout)
+	errTooMuch = errors.New("it sent more pods than a cluster has")
+)
+
+// ClientStream is the end of a stream that receives pods.
+type ClientStream interface {
+	Send(*peerv1.WatchPodsRequest) error
+	Recv() (*peerv1.WatchPodsResponse, error)
+}
+
+// Dial opens a stream to the agent of a node. The stream ends with ctx.
+type Dial func(ctx context.Context, node string) (ClientStream, error)
+
+// receiver reads the messages of one stream.
+type receiver struct {
+	stream      ClientStream
+	silent      *time.Timer // ends the stream; runs only while the relay has to answer
+	pods, bytes int         // received so far
+}
+
+// receivePods passes the list of a relay to the majority, and then its changes, until the stream
+// fails.
+func (w *Watch) receivePods(ctx context.Context, r *relay) (err error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer func() { cancel(err); err = context.Cause(ctx) }()
+	in := receiver{silent: time.AfterFunc(silenceTimeout, func() { cancel(errSilent) })}
+	defer in.silent.Stop()
+	noList := time.AfterFunc(listTimeout, func() { cancel(errNoList) })
+	defer noList.Stop()
+	if in.stream, err = w.o.Dial(ctx, r.node); err != nil {
+		return err
+	}
+	first, _, err := in.receive()
+	if err != nil {
+		return err
+	}
+	if first.GetRelease() != w.o.Release {
+		return fmt.Errorf("it runs %.100q, and this agent %q", first.GetRelease(), w.o.Release)
+	}
+	var pods []*record.Pod
+	w.call(ctx, func() { pods = w.majority.likelyPods() })
+	if pods, err = in.receiveList(pods); err != nil {
+		return err
+	}
+	noList.Stop()
+	w.call(ctx, func() { w.addVoter(r, pods); pods = nil })
+	for {
+		_, changes, err := in.receive()
+		if err != nil {
+			return err
+		}
+		w.call(ctx, func() { w.vote(r, changes) })
+	}
+}
+
+// receiveList returns all pods of the relay. The relay does not send the likely pods again.
+func (r *receiver) receiveList(likely []*record.Pod) (pods []*record.Pod, err error) {
+	buckets, request := splitIntoBuckets(likely), &peerv1.WatchPodsRequest{}
+	for _, b := range buckets {
+		request.Digests = append(request.Digests, digestOf(b))
+	}
+	_ = r.stream.Send(request) // Recv returns the cause of an error
+	for {
+		m, changes, err := r.receive()
+		if err != nil {
+			return nil, err
+		}
+		pods = append(pods, changes.Pods...)
+		if len(m.GetEqualBuckets()) != bucketCount {
+			continue
+		}
+		for i, isEqual := range m.GetEqualBuckets() {
+			if isEqual {
+				pods = append(pods, buckets[i]...)
+			}
+		}
+		return pods, nil
+	}
+}
+
+// receive returns the next message and its changes.
+func (r *receiver) receive() (m *peerv1.WatchPodsResponse, c Changes, err error) {
+	r.silent.Reset(silenceTimeout)
+	m, err = r.stream.Recv()
+	r.silent.Stop()
+	if len(m.GetPods()) > 0 {
+		c.Pods, err = record.Decode(m.GetPods())
+	}
+	for _, text := range m.GetDeleted() {
+		namespace, name, _ := strings.Cut(text, "/")
+		c.Deleted = append(c.Deleted, nodecache.Name{Namespace: namespace, Name: name})
+	}
+	r.pods, r.bytes = r.pods+len(c.Pods), r.bytes+len(m.GetPods())
+	if r.pods > maxStreamPods || r.bytes > maxStreamBytes {
+		err = errTooMuch
+	}
+	return m, c, err
+}

@@ -1,0 +1,91 @@
+package kube_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/rest"
+
+	"github.com/fingerpost/fingerpost/agent/internal/podrelay"
+	"github.com/fingerpost/fingerpost/agent/kube"
+	"github.com/fingerpost/fingerpost/nodecache"
+	"github.com/fingerpost/fingerpost/test/harness"
+)
+
+// listCounter counts the requests for all pods.
+type listCounter struct {
+	next  http.RoundTripper
+	lists atomic.Int32
+}
+
+func (c *listCounter) RoundTrip(r *http.Request) (*http.Response, error) {
+	if q := r.URL.Query(); r.URL.Path == "/api/v1/pods" && !q.Has("fieldSelector") && q.Get("limit") != "1" {
+		c.lists.Add(1)
+	}
+	return c.next.RoundTrip(r)
+}
+
+func TestNumberOfAgentsChoosesTheWatch(t *testing.T) {
+	const minAgents = 6
+	api := harness.StartAPIServer(t)
+	ns := api.Namespace(t)
+	addAgent := func(i int) {
+		api.CreatePod(t, &corev1.Pod{
+			ObjectMeta: metav1.ObjectMeta{Namespace: ns, Name: fmt.Sprint("agent-", i), OwnerReferences: []metav1.OwnerReference{harness.OwnedBy("DaemonSet", "agent", "agents")}},
+			Spec:       corev1.PodSpec{NodeName: fmt.Sprint("node-", i)},
+		})
+	}
+	start := func() (*kube.Cluster, *listCounter) {
+		config, counter := rest.CopyConfig(api.Config), &listCounter{}
+		config.Wrap(func(next http.RoundTripper) http.RoundTripper { counter.next = next; return counter })
+		store := kube.NewStore(nodecache.New(nodecache.Options{}), nil)
+		store.SetLocalNode("node-2") // its hash makes it no relay
+		c, err := kube.NewCluster(config, "test", store, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.EnableLeanWatch(nodecache.Name{Namespace: ns, Name: "agent-2"}, minAgents, func(context.Context, string) (podrelay.ClientStream, error) {
+			return nil, errors.New("connection refused")
+		})
+		run(t, c)
+		return c, counter
+	}
+	for i := range minAgents - 1 {
+		addAgent(i)
+	}
+	early, _ := start()
+	waitSynced(t, early)
+	if saved, err := early.Checkpoint(t.Context()); err != nil || len(saved.Data) == 0 || early.Status().PodWatch.Role != "all" {
+		t.Errorf("in a small cluster: %+v; %d bytes are saved, error %v", early.Status(), len(saved.Data), err)
+	}
+
+	addAgent(minAgents - 1)
+	late, counter := start()
+	eventually(t, func() string {
+		if s := late.Status(); s.Synced || s.Pods > 0 || !strings.Contains(s.Error, "connection refused") || counter.lists.Load() > 0 {
+			return fmt.Sprintf("an agent of a large cluster without relays: %+v, %d lists", s, counter.lists.Load())
+		}
+		return ""
+	})
+	eventually(t, func() string { // it keeps its watch, since no relay answers
+		if s := early.Status(); s.PodWatch.Role != "lean" || s.Error != "" || s.Pods != minAgents {
+			return fmt.Sprintf("the cluster has grown: %+v", s)
+		}
+		return ""
+	})
+	saved, err := early.Checkpoint(t.Context())
+	file := nodecache.Checkpoint{Dir: t.TempDir()}
+	if err := errors.Join(err, file.Save(nodecache.Saved{Pods: saved})); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := file.Load(); err != nil || len(got.Pods.Data) > 0 || got.Pods.Line == "" {
+		t.Errorf("the pods of the checkpoint were not replaced: %+v, error %v", got.Pods, err)
+	}
+}
