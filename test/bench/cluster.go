@@ -124,8 +124,8 @@ func (c *testCluster) startLinearServer(ctx context.Context) (*controlPlane, err
 }
 
 // startAPIServer starts an API server with the namespace of the pods.
-func startAPIServer(ctx context.Context) (*harness.APIServer, error) {
-	api, err := harness.NewAPIServer()
+func startAPIServer(ctx context.Context, args ...string) (*harness.APIServer, error) {
+	api, err := harness.NewAPIServerWith(args...)
 	if err != nil {
 		return nil, fmt.Errorf("%w (make test brings it)", err)
 	}
@@ -283,7 +283,11 @@ func watchPods(ctx context.Context, config *rest.Config, f func([]byte) error) e
 	if err != nil {
 		return err
 	}
-	url := config.Host + "/api/v1/pods?watch=1&allowWatchBookmarks=true&sendInitialEvents=true&resourceVersionMatch=NotOlderThan"
+	return watchURL(ctx, client, config.Host+"/api/v1/pods?watch=1&allowWatchBookmarks=true&sendInitialEvents=true&resourceVersionMatch=NotOlderThan", f)
+}
+
+// watchURL is [watchPods] for any watch.
+func watchURL(ctx context.Context, client *http.Client, url string, f func([]byte) error) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return err

@@ -9,15 +9,21 @@ import (
 	"io"
 	"iter"
 	"net/http"
+	"path"
 
 	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/fingerpost/fingerpost/tools"
 )
 
 // NewAPIServer starts a server for a program that is no test. The caller closes the server.
-func NewAPIServer() (*APIServer, error) {
+func NewAPIServer() (*APIServer, error) { return NewAPIServerWith() }
+
+// NewAPIServerWith is [NewAPIServer] with more arguments of kube-apiserver.
+func NewAPIServerWith(args ...string) (*APIServer, error) {
 	etcd, err := tools.Path("etcd")
 	if err != nil {
 		return nil, err
@@ -26,8 +32,11 @@ func NewAPIServer() (*APIServer, error) {
 	if err != nil {
 		return nil, err
 	}
-	return startAPIServer(etcd, api)
+	return startAPIServer(etcd, api, args...)
 }
+
+// PID returns the process ID of kube-apiserver.
+func (s *APIServer) PID() int { return s.api.cmd.Process.Pid }
 
 // Close stops the server and removes its files.
 func (s *APIServer) Close() { s.close() }
@@ -43,6 +52,26 @@ func (s *APIServer) Again() error {
 // validation. The API server reads them by its watch of etcd. A pod must have all fields that the server
 // would have set, such as the UID.
 func (s *APIServer) WritePods(ctx context.Context, pods iter.Seq[*corev1.Pod]) error {
+	return writeObjects(ctx, s, "pods", runtime.TypeMeta{APIVersion: "v1", Kind: "Pod"}, pods)
+}
+
+// WriteServices is [APIServer.WritePods] for Services.
+func (s *APIServer) WriteServices(ctx context.Context, services iter.Seq[*corev1.Service]) error {
+	return writeObjects(ctx, s, "services/specs", runtime.TypeMeta{APIVersion: "v1", Kind: "Service"}, services)
+}
+
+// WriteSlices is [APIServer.WritePods] for EndpointSlices.
+func (s *APIServer) WriteSlices(ctx context.Context, slices iter.Seq[*discoveryv1.EndpointSlice]) error {
+	return writeObjects(ctx, s, "endpointslices", runtime.TypeMeta{APIVersion: "discovery.k8s.io/v1", Kind: "EndpointSlice"}, slices)
+}
+
+type storedObject interface {
+	metav1.Object
+	Marshal() ([]byte, error)
+}
+
+// writeObjects writes objects of one kind below a directory of etcd.
+func writeObjects[T storedObject](ctx context.Context, s *APIServer, dir string, kind runtime.TypeMeta, objects iter.Seq[T]) error {
 	type put struct {
 		Key   string `json:"key"`
 		Value string `json:"value"`
@@ -79,18 +108,18 @@ func (s *APIServer) WritePods(ctx context.Context, pods iter.Seq[*corev1.Pod]) e
 		}
 		return nil
 	}
-	for pod := range pods {
-		raw, err := pod.Marshal()
+	for o := range objects {
+		raw, err := o.Marshal()
 		if err != nil {
 			return err
 		}
-		stored := runtime.Unknown{TypeMeta: runtime.TypeMeta{APIVersion: "v1", Kind: "Pod"}, Raw: raw}
+		stored := runtime.Unknown{TypeMeta: kind, Raw: raw}
 		value, err := stored.Marshal()
 		if err != nil {
 			return err
 		}
 		ops = append(ops, op{put{
-			Key:   base64.StdEncoding.EncodeToString([]byte("/registry/pods/" + pod.Namespace + "/" + pod.Name)),
+			Key:   base64.StdEncoding.EncodeToString([]byte(path.Join("/registry", dir, o.GetNamespace(), o.GetName()))),
 			Value: base64.StdEncoding.EncodeToString(append([]byte("k8s\x00"), value...)),
 		}})
 		if len(ops) == maxOps {
