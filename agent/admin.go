@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -180,10 +181,12 @@ func (a *Agent) scaleState(src kube.Status) string {
 	agents, watch := a.peering.Agents(), src.PodWatch
 	size := fmt.Sprintf("%s and %s", format.Plural(agents, "agent"), format.Plural(src.Pods, "pod"))
 	switch role := podrelay.Role(watch.Role); {
+	case role == podrelay.RoleFallback:
+		return "off: this agent watches all pods in place of a lean watch: " + cmp.Or(watch.Error, "its relays have just returned")
+	case role != podrelay.RoleAll && watch.Error != "":
+		return "on: lean watch, not up to date: " + watch.Error
 	case role == podrelay.RoleRelay:
 		return fmt.Sprintf("on: %s; lean watch: this agent watches all pods and relays them to %s", size, format.Plural(watch.Streams, "agent"))
-	case role == podrelay.RoleFallback:
-		return fmt.Sprintf("off: this agent watches all pods in place of a lean watch: %s; check that agents reach one another at --peer-address", watch.Error)
 	case role == podrelay.RoleLean && len(watch.Relays) < 2:
 		return "on: lean watch: this agent waits for relays"
 	case role == podrelay.RoleLean:

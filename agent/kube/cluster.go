@@ -323,10 +323,9 @@ func (c *Cluster) waitSynced(ctx context.Context) {
 
 // watchAllPods runs until ctx ends. resume can be nil.
 func (c *Cluster) watchAllPods(ctx context.Context, resume *resumption) {
-	var bookmark sync.WaitGroup
-	defer bookmark.Wait()
 	if resume != nil {
-		bookmark.Go(func() { resume.requestBookmark(ctx) })
+		defer resume.running.Wait()
+		resume.running.Go(func() { resume.requestBookmark(ctx) })
 	}
 	c.runReflector(ctx, c.newPodStore(ctx, resume), func(error) {})
 }

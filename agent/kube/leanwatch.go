@@ -1,6 +1,7 @@
 package kube
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -46,7 +47,7 @@ type leanWatch struct {
 	// ctx is that of Cluster.Run. It is set before any watch begins.
 	ctx context.Context
 	// The goroutine of run owns the fields below.
-	resume  *resumption // for the first watch of all pods
+	resume  *resumption // nil once the store has pods
 	stopAll func()
 }
 
@@ -58,7 +59,7 @@ func (c *Cluster) EnableLeanWatch(pod nodecache.Name, minAgents int, dial podrel
 	l.watch = podrelay.NewWatch(podrelay.Options{
 		Node: c.store.node, Pod: pod, Release: c.userAgent, MinAgents: minAgents, Source: l, Dial: dial, Logger: c.log,
 	})
-	l.server = podrelay.NewServer(podrelay.ServerOptions{Release: c.userAgent, IsCurrent: l.canRelay, List: l.list})
+	l.server = podrelay.NewServer(podrelay.ServerOptions{Release: c.userAgent, WatchesAll: l.watchesAll.Load, IsCurrent: l.canRelay, List: l.list})
 	l.agents, l.node = l.newDirectWatch("pods of agents"), l.newDirectWatch("pods of this node")
 	l.agents.namespace = pod.Namespace
 	l.node.selector = fields.AndSelectors(
@@ -99,6 +100,9 @@ func (l *leanWatch) newDirectWatch(description string) *resourceWatch {
 // hasStarted reports whether the cluster is large, or was. It is false for a nil leanWatch.
 func (l *leanWatch) hasStarted() bool { return l != nil && l.isStarted.Load() }
 
+// isAttached reports whether the store has pods from relays. It is false for a nil leanWatch.
+func (l *leanWatch) isAttached() bool { return l != nil && l.watch.State().IsAttached }
+
 // isRelay is false for a nil leanWatch.
 func (l *leanWatch) isRelay() bool { return l != nil && l.watch.State().Role == podrelay.RoleRelay }
 
@@ -136,10 +140,9 @@ func (l *leanWatch) isClusterLarge(ctx context.Context) bool {
 // run fills the store with pods until ctx ends.
 func (l *leanWatch) run(ctx context.Context, isLarge bool, resume *resumption) {
 	c := l.cluster
-	l.ctx = ctx
+	l.ctx, l.resume = ctx, resume
 	defer l.StopWatchOfAll()
 	if !isLarge {
-		l.resume = resume
 		l.StartWatchOfAll()
 		for !isClosed(c.podsCurrent) || len(c.store.InNamespace(l.namespace)) < l.minAgents {
 			if outage.Sleep(ctx, growthInterval) != nil {
@@ -198,11 +201,14 @@ func (l *leanWatch) StopWatchOfAll() {
 	if l.watchesAll.Swap(false) {
 		l.stopAll()
 		l.cluster.pods.health.reset()
+		l.cluster.setPodsVersion("0")
 	}
 }
 
 // Replace implements [podrelay.Source].
 func (l *leanWatch) Replace(pods []*record.Pod) {
+	l.resume = nil
+	l.cluster.pods.health.reset()
 	l.cluster.replacePods(asObjects(pods))
 	l.cluster.scheduleSynced(true)
 }
@@ -234,6 +240,10 @@ func (l *leanWatch) list(ctx context.Context) ([]*record.Pod, error) {
 func (l *leanWatch) describe(st *Status) []*resourceWatch {
 	state := l.watch.State()
 	st.PodWatch = PodWatch{Role: string(state.Role), Relays: state.Relays, Streams: l.server.Streams(), Error: state.Error}
+	for _, w := range []*resourceWatch{l.node, l.agents, l.cluster.pods} {
+		_, err := w.health.staleSince()
+		st.PodWatch.Error = cmp.Or(st.PodWatch.Error, err)
+	}
 	switch {
 	case l.watchesAll.Load() && !state.IsAttached:
 		return []*resourceWatch{l.cluster.pods}

@@ -80,12 +80,7 @@ func TestNumberOfAgentsChoosesTheWatch(t *testing.T) {
 		}
 		return ""
 	})
-	saved, err := early.Checkpoint(t.Context())
-	file := nodecache.Checkpoint{Dir: t.TempDir()}
-	if err := errors.Join(err, file.Save(nodecache.Saved{Pods: saved})); err != nil {
-		t.Fatal(err)
-	}
-	if got, err := file.Load(); err != nil || len(got.Pods.Data) > 0 || got.Pods.Line == "" {
-		t.Errorf("the pods of the checkpoint were not replaced: %+v, error %v", got.Pods, err)
+	if saved, err := early.Checkpoint(t.Context()); err != nil || len(saved.Data) == 0 {
+		t.Errorf("a source that watches all pods saves %d bytes, error %v", len(saved.Data), err)
 	}
 }

@@ -225,11 +225,8 @@ func (l *listerWatcher) listSpread() time.Duration {
 	if l.cluster.outage.HasJustEnded() {
 		spread -= minRelistSpread // agents did not notice the end of the outage together
 	}
-	switch {
-	case l.resource != "pods", l.selector != "":
-		spread /= 10 // these lists are much shorter, and calls depend on them
-	case l.resourceWatch == l.cluster.pods && l.cluster.lean.isRelay():
-		spread /= 10 // there are few relays
+	if l.resource != "pods" || l.namespace != "" || l.selector != "" || l.cluster.lean.isRelay() {
+		spread /= 10 // these lists are much shorter or fewer, and calls depend on them
 	}
 	return spread
 }

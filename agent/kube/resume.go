@@ -23,7 +23,7 @@ var errNotSaved = errors.New("the pods have no version yet")
 // waits until everything that was received before the call is applied. It returns an error
 // before the first list, if the versions of the API server are not numbers, and if ctx ends.
 func (c *Cluster) Checkpoint(ctx context.Context) (nodecache.SavedPods, error) {
-	if c.lean.hasStarted() {
+	if c.lean.isAttached() {
 		return noSavedPods, nil
 	}
 	c.mu.Lock()
@@ -36,8 +36,12 @@ func (c *Cluster) Checkpoint(ctx context.Context) (nodecache.SavedPods, error) {
 	if err := c.pods.queue.waitApplied(ctx); err != nil {
 		return nodecache.SavedPods{}, err
 	}
+	records := c.store.records()
+	if c.Version() < version { // the store may have pods of another watch by now
+		return nodecache.SavedPods{}, errNotSaved
+	}
 	// After a restore of etcd the versions start at an earlier one.
-	return nodecache.SavedPods{Line: c.checkpointLine(id), Version: version, Data: record.Encode(c.store.records()), Force: version < saved}, nil
+	return nodecache.SavedPods{Line: c.checkpointLine(id), Version: version, Data: record.Encode(records), Force: version < saved}, nil
 }
 
 // checkpointLine names what the versions of a checkpoint belong to: the cluster, and the
@@ -47,9 +51,9 @@ func (c *Cluster) checkpointLine(clusterID string) string {
 }
 
 // Version returns the resourceVersion of the last event of pods, or 0 before the first list.
-// With a lean watch it does not change.
+// It does not change while pods come from relays.
 func (c *Cluster) Version() uint64 {
-	if c.lean.hasStarted() {
+	if c.lean.isAttached() {
 		return noSavedPods.Version
 	}
 	c.mu.Lock()
@@ -155,7 +159,8 @@ type resumption struct {
 	line     string
 	version  string
 	records  []*record.Pod
-	accepted chan struct{} // closed when the pods are in the store
+	accepted chan struct{}  // closed when the pods are in the store
+	running  sync.WaitGroup // the goroutines of the resumption
 
 	// mu protects the fields below.
 	mu           sync.Mutex
@@ -307,7 +312,7 @@ func (r *resumption) requestBookmark(ctx context.Context) {
 func (r *resumption) newResumedWatch(inner watch.Interface) watch.Interface {
 	events := make(chan watch.Event)
 	w := watch.NewProxyWatcher(events)
-	go r.forwardEvents(inner, events, w.StopChan())
+	r.running.Go(func() { r.forwardEvents(inner, events, w.StopChan()) })
 	return w
 }
 

@@ -82,7 +82,7 @@ type PodWatch struct {
 	Relays []string
 	// Streams is the number of agents to which this source sends pods.
 	Streams int
-	// Error says in one line why relays are missing; empty if none are.
+	// Error says in one line what the role lacks; empty if nothing.
 	Error string
 }
 

@@ -125,7 +125,7 @@ func (t *Transport) HandleWatchPods(serve func(from string, stream peerv1.PodSer
 func (t *Transport) WatchPods(ctx context.Context, node string) (peerv1.PodService_WatchPodsClient, error) {
 	m := t.members.Load().byNode[node]
 	if m == nil {
-		return nil, errors.New("its pod does not say yet where it answers")
+		return nil, errors.New("the agent has not written its port on its pod yet")
 	}
 	return t.pool.WatchPods(ctx, node, m.Address)
 }

@@ -2,6 +2,8 @@ package peering
 
 import (
 	"context"
+	"errors"
+	"fmt"
 
 	"github.com/fingerpost/fingerpost/agent/internal/podrelay"
 	"github.com/fingerpost/fingerpost/agent/kube"
@@ -27,6 +29,12 @@ func (p *Peering) RelayPods(source *kube.Cluster, minAgents int) error {
 
 // dialRelay waits until the API server shows the key of this agent, since a relay refuses other keys.
 func (p *Peering) dialRelay(ctx context.Context, node string) (podrelay.ClientStream, error) {
+	p.mu.Lock()
+	err := p.announceErr
+	p.mu.Unlock()
+	if err != nil && !errors.Is(err, errStarting) && p.certificates == nil {
+		return nil, fmt.Errorf("it cannot know the key of this agent: %w", err)
+	}
 	select {
 	case <-p.keyKnown:
 		return p.transport.WatchPods(ctx, node)

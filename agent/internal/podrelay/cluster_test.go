@@ -58,6 +58,7 @@ type cluster struct {
 	isDown   bool              // the API server
 	isWalled bool              // agents refuse new connections
 	lists    int               // of all pods
+	relayed  int               // lists that relays have sent
 	bytes    int               // that relays have sent
 }
 
@@ -74,6 +75,7 @@ type agent struct {
 	store     podMap
 	hasListed bool // the watch of all pods writes into the store
 	isFrozen  bool // that watch brings nothing, and reports no error
+	isStale   bool // that watch reports an error
 	isSilent  bool // messages of this agent are lost
 	wrong     int  // pods that were removed though they exist
 }
@@ -107,10 +109,11 @@ func (c *cluster) start(pod *record.Pod) *agent {
 		Node: pod.Node, Pod: pod.Key(), Release: pod.Owner.Revision, MinAgents: c.minAgents, Source: a, Dial: a.dial, Logger: slog.New(slog.DiscardHandler),
 	})
 	a.server = NewServer(ServerOptions{
-		Release:   pod.Owner.Revision,
-		IsCurrent: func() (is bool) { c.do(func() { is = a.hasListed && !c.isDown }); return is },
+		Release:    pod.Owner.Revision,
+		WatchesAll: func() (is bool) { c.do(func() { is = a.hasListed }); return is },
+		IsCurrent:  func() (is bool) { c.do(func() { is = a.hasListed && !c.isDown && !a.isStale }); return is },
 		List: func(context.Context) (pods []*record.Pod, _ error) {
-			c.do(func() { pods = slices.Collect(maps.Values(a.store)) })
+			c.do(func() { pods, c.relayed = slices.Collect(maps.Values(a.store)), c.relayed+1 })
 			return pods, nil
 		},
 	})

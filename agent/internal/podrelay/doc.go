@@ -8,9 +8,9 @@
 //	    │      ─────────▶ relay: Server ───────▶ stream ─┘      ▲
 //	    └──── pods of the node, pods of agents ─────────────────┘
 //
-// A pod counts when two relays have the same record of it. So one relay can die, fall behind or
-// lie without any effect.
+// A pod counts when two relays have the same record of it. So one relay that dies, falls behind
+// or lies changes no pod.
 //
-// Relays are elected among the pods of one revision of the DaemonSet. So both ends of a stream
-// run the same program, and the encoding of records can change with every release.
+// Relays are elected among the pods of one revision of the DaemonSet, and an agent refuses a relay
+// of another release. So the encoding of records can change with every release.
 package podrelay

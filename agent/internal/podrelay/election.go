@@ -17,41 +17,48 @@ const (
 	agentsPerRelay = 32
 	// minRelays leaves three relays when one has failed.
 	minRelays = voterCount + 1
-	// maxCandidates limits the relays that one agent tries, and so the connections of a relay.
-	maxCandidates = 8
+	// maxTried limits the relays that one agent tries, and so the connections of a relay.
+	maxTried = 8
 )
 
 // election is the result for one agent.
 type election struct {
-	agents     int // of all revisions
-	isRelay    bool
-	candidates []string // nodes of relays, the preferred one first
+	agents  int // of all revisions
+	isRelay bool
+	relays  []string // the nodes that the agent tries, the preferred one first
 }
 
 // elect elects relays among the pods of the agent's own revision. Pods count before they run:
 // otherwise each agent of a cluster that starts would elect itself. An agent without a pod, where
-// self is nil, is a relay.
+// self is nil, watches all pods.
 func elect(self *record.Pod, pods iter.Seq[*record.Pod]) election {
 	if self == nil {
 		return election{isRelay: true}
 	}
-	nodes, eligible := map[string]bool{}, []string{}
+	notReady, eligible := map[string]bool{}, []string{} // notReady has each node with an agent
 	for p := range pods {
 		if p.Workload != self.Workload || p.Node == "" {
 			continue
 		}
-		nodes[p.Node] = true
-		if p.Owner == self.Owner && canRelay(p) {
+		notReady[p.Node] = notReady[p.Node] || p.NodeNotReady
+		if p.Owner == self.Owner && isEligible(p) {
 			eligible = append(eligible, p.Node)
 		}
 	}
 	relays := electRelays(eligible)
-	e := election{agents: len(nodes), isRelay: slices.Contains(relays, self.Node)}
+	e := election{agents: len(notReady), isRelay: slices.Contains(relays, self.Node)}
+	var last []string
 	for _, n := range sortByHash(self.Node, relays) {
-		if n.name != self.Node && len(e.candidates) < maxCandidates {
-			e.candidates = append(e.candidates, n.name)
+		switch {
+		case n.name == self.Node:
+		case notReady[n.name]:
+			last = append(last, n.name)
+		default:
+			e.relays = append(e.relays, n.name)
 		}
 	}
+	e.relays = append(e.relays, last...)
+	e.relays = e.relays[:min(len(e.relays), maxTried)]
 	return e
 }
 
@@ -66,9 +73,9 @@ func electRelays(eligible []string) (relays []string) {
 	return relays
 }
 
-// canRelay reports whether the pod runs or is going to. That Kubernetes calls a node NotReady says
+// isEligible reports whether the pod runs or is going to. That Kubernetes calls a node NotReady says
 // little: it can call all nodes so.
-func canRelay(p *record.Pod) bool {
+func isEligible(p *record.Pod) bool {
 	return p.State == nodecache.Serving || p.Reason == record.ReasonNoAddress || p.Reason == record.ReasonNotReady
 }
 

@@ -133,6 +133,27 @@ func (m *majority) isCurrent() bool {
 	return m.isVoting == [voterCount]bool{true, true, true} || hasTwo && m.undecided == 0
 }
 
+// lostVote is a vote against the two other voters.
+type lostVote struct {
+	voter int
+	name  nodecache.Name
+	pod   *record.Pod
+}
+
+// lostVotes returns the votes that differ from two others.
+func (m *majority) lostVotes() map[lostVote]bool {
+	lost := map[lostVote]bool{}
+	for name, b := range m.ballots {
+		winner, ok := m.winner(&b)
+		for voter, pod := range b.votes {
+			if ok && m.isVoting[voter] && pod != winner {
+				lost[lostVote{voter, name, pod}] = true
+			}
+		}
+	}
+	return lost
+}
+
 // likelyPods returns the pods that a further relay is likely to have.
 func (m *majority) likelyPods() []*record.Pod {
 	pods := make([]*record.Pod, 0, len(m.ballots))

@@ -2,6 +2,7 @@ package podrelay
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -12,11 +13,22 @@ import (
 )
 
 const (
-	// The backoff after a relay has failed. It doubles each time.
+	// The backoff after a relay has failed. It doubles each time, and is unneededFactor times as long
+	// while there are three voters. The end of a stream that has lasted stableTime is no failure.
 	minBackoff, maxBackoff = 250 * time.Millisecond, 4 * time.Second
+	unneededFactor         = 120
+	stableTime             = time.Minute
+	// A voter is replaced when its watch is stale for staleTimeout, or when it has lost the same vote in
+	// two audits in a row.
+	staleTimeout, auditInterval = 20 * time.Second, 30 * time.Second
 	// listHeadStart is how long a further stream waits for the list of the last one, so that the
 	// pods are sent once.
 	listHeadStart = time.Second
+)
+
+var (
+	errStale    = errors.New("its watch of pods is not up to date")
+	errOutvoted = errors.New("its pods differ from those of two other relays")
 )
 
 // relay is what a [Watch] knows of the agent of another node. Watch.Run owns it.
@@ -26,21 +38,23 @@ const (
 //	    └──── backoff ─────┴────────────────────┘ the stream fails, or a preferred relay has listed
 type relay struct {
 	node     string
-	close    context.CancelFunc // nil: there is no stream
+	close    context.CancelCauseFunc // nil: there is no stream
 	opened   time.Time
-	failures int // since the last list
-	retryAt  time.Time
+	heard    time.Time // when a voter last said that it is up to date
+	failures int       // in a row
+	failed   time.Time
+	backoff  time.Duration
 }
 
 // preference is lower for a relay that is preferred. A nil relay has the highest.
 func (w *Watch) preference(r *relay) int {
 	if r == nil {
-		return maxCandidates + 1
+		return maxTried + 1
 	}
-	if i := slices.Index(w.election.candidates, r.node); i >= 0 {
+	if i := slices.Index(w.election.relays, r.node); i >= 0 {
 		return i
 	}
-	return maxCandidates
+	return maxTried
 }
 
 // worstVoter returns the index of the voter that is replaced next.
@@ -54,7 +68,7 @@ func (w *Watch) openNextStream(ctx context.Context, now time.Time) {
 	listing := 0
 	for node, r := range w.relays {
 		switch {
-		case r.close == nil && w.preference(r) == maxCandidates:
+		case r.close == nil && w.preference(r) == maxTried:
 			delete(w.relays, node)
 		case r.close == nil, slices.Contains(w.voters[:], r):
 		case now.Sub(r.opened) < listHeadStart:
@@ -68,66 +82,115 @@ func (w *Watch) openNextStream(ctx context.Context, now time.Time) {
 	}
 	// Of the relays that have failed least often, the preferred one is tried.
 	var next *relay
-	for _, node := range w.election.candidates {
+	worst, factor := w.voters[w.worstVoter()], time.Duration(1)
+	if worst != nil {
+		factor = unneededFactor
+	}
+	for _, node := range w.election.relays {
 		r := w.relays[node]
 		if r == nil {
 			r = &relay{node: node}
 			w.relays[node] = r
 		}
-		isBetter := w.preference(r) < w.preference(w.voters[w.worstVoter()])
-		if isBetter && r.close == nil && !now.Before(r.retryAt) && (next == nil || r.failures < next.failures) {
+		isBetter := w.preference(r) < w.preference(worst)
+		if isBetter && r.close == nil && now.Sub(r.failed) >= factor*r.backoff && (next == nil || r.failures < next.failures) {
 			next = r
 		}
 	}
 	if next == nil {
 		return
 	}
-	stream, cancel := context.WithCancel(ctx)
+	stream, cancel := context.WithCancelCause(ctx)
 	next.close, next.opened = cancel, now
 	w.streams.Go(func() {
-		defer cancel()
+		defer cancel(nil)
 		err := w.receivePods(stream, next)
-		if stream.Err() != nil {
-			err = nil
-		}
 		w.call(ctx, func() { w.removeStream(next, err) })
 	})
 }
 
 // addVoter makes a relay that has listed its pods a voter, unless all voters are preferred.
 func (w *Watch) addVoter(r *relay, pods []*record.Pod) {
-	r.failures, w.needsReview = 0, true
+	r.heard, w.needsReview = time.Now(), true
 	i := w.worstVoter()
 	if w.relays[r.node] != r || w.preference(w.voters[i]) <= w.preference(r) {
-		r.close()
+		r.close(nil)
 		return
 	}
 	if old := w.voters[i]; old != nil {
-		old.close()
+		old.close(nil)
 		w.majority.removeVoter(i)
 	}
 	w.voters[i] = r
+	if !slices.Contains(w.voters[:], nil) {
+		w.lastFailure = relayFailure{}
+	}
 	w.publish(w.majority.addVoter(i, pods)...)
 }
 
 func (w *Watch) vote(r *relay, c Changes) {
 	if i := slices.Index(w.voters[:], r); i >= 0 {
+		r.heard = time.Now()
 		w.publish(w.majority.update(i, c)...)
 	}
 }
 
-// removeStream is called when a stream has ended. The error is nil if this agent has closed it.
+// currentAt returns the last time at which two voters were up to date, zero if the majority is not
+// current.
+func (w *Watch) currentAt() time.Time {
+	var heard [voterCount]time.Time
+	for i, r := range w.voters {
+		if r != nil && w.majority.isCurrent() {
+			heard[i] = r.heard
+		}
+	}
+	slices.SortFunc(heard[:], time.Time.Compare)
+	return heard[voterCount-2]
+}
+
+// closeBadVoters closes the streams of voters that are stale or wrong. Such a voter changes no pod,
+// but the pods would stand still when another voter fails.
+func (w *Watch) closeBadVoters(now time.Time) {
+	if now.Sub(w.lastOutage) < staleTimeout {
+		w.lostVotes = nil
+		return
+	}
+	for _, r := range w.voters {
+		if r != nil && now.Sub(r.heard) > staleTimeout {
+			r.close(errStale)
+		}
+	}
+	if now.Sub(w.lastAudit) < auditInterval {
+		return
+	}
+	before := w.lostVotes
+	w.lostVotes, w.lastAudit = w.majority.lostVotes(), now
+	for v := range w.lostVotes {
+		if r := w.voters[v.voter]; before[v] {
+			w.o.Logger.Warn("a relay has a wrong pod and is replaced; check the agent of its node", "node", r.node, "pod", v.name.String())
+			r.close(errOutvoted)
+			return
+		}
+	}
+}
+
+// removeStream is called when a stream has ended. The error is context.Canceled if the stream was
+// not needed any more.
 func (w *Watch) removeStream(r *relay, err error) {
 	r.close, w.needsReview = nil, true
 	if i := slices.Index(w.voters[:], r); i >= 0 {
 		w.voters[i] = nil
 		w.majority.removeVoter(i)
 	}
-	if err == nil {
+	backoff := min(minBackoff<<min(r.failures, 8), maxBackoff)
+	switch {
+	case errors.Is(err, errOutvoted):
+		backoff = maxBackoff
+	case errors.Is(err, context.Canceled), r.heard.Sub(r.opened) > stableTime:
+		r.failures, r.backoff = 0, 0
 		return
 	}
-	backoff := min(minBackoff<<min(r.failures, 8), maxBackoff)
-	r.failures, r.retryAt = r.failures+1, time.Now().Add(backoff/2+rand.N(backoff))
+	r.failures, r.failed, r.backoff = r.failures+1, time.Now(), backoff/2+rand.N(backoff)
 	w.lastFailure = relayFailure{r.node, status.Convert(err).Message()}
 	w.o.Logger.Debug("the stream of a relay has ended", "node", r.node, "error", err)
 }
@@ -136,7 +199,7 @@ func (w *Watch) removeStream(r *relay, err error) {
 func (w *Watch) closeStreams() {
 	for _, r := range w.relays {
 		if r.close != nil {
-			r.close()
+			r.close(nil)
 		}
 	}
 	clear(w.relays)

@@ -3,10 +3,12 @@ package podrelay
 import (
 	"bytes"
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"time"
 
+	"golang.org/x/time/rate"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -17,13 +19,16 @@ import (
 
 const (
 	// heartbeatInterval is the longest time between two messages of a relay.
-	heartbeatInterval = 2 * time.Second
-	// stallTimeout ends a stream whose caller does not read.
+	heartbeatInterval = time.Second
+	// stallTimeout ends a stream whose caller does not read a message, or the whole list.
 	stallTimeout = 30 * time.Second
 	// maxLists limits the lists that are sent at once, and so their memory.
 	maxLists = 4
-	// maxNodeStreams limits the streams of one node, which has two agents during a rollout.
-	maxNodeStreams = 2
+	// maxStreams limits all streams, and maxNodeStreams those of one node, which has two agents
+	// during a rollout.
+	maxStreams, maxNodeStreams = 256, 2
+	// A node can open streamBurst streams, and then one in streamInterval: each costs a list.
+	streamBurst, streamInterval = 8, 10 * time.Second
 
 	// A message has at most so many bytes of pods, or so many names.
 	maxMessageBytes, maxMessageNames = 1 << 20, 1024
@@ -40,8 +45,9 @@ type ServerStream interface {
 // ServerOptions configures a [Server]. All fields are required.
 type ServerOptions struct {
 	Release string // of this program
-	// IsCurrent reports whether the agent watches all pods, and the watch is up to date.
-	IsCurrent func() bool
+	// WatchesAll reports whether the agent watches all pods, and IsCurrent whether the store is up
+	// to date by that watch.
+	WatchesAll, IsCurrent func() bool
 	// List returns all pods. The pods are at least as new as the last change.
 	List func(context.Context) ([]*record.Pod, error)
 }
@@ -55,9 +61,10 @@ type Server struct {
 
 // callerSet has the callers of all open streams.
 type callerSet struct {
-	// mu protects all, and the pending changes of each caller.
-	mu  sync.Mutex
-	all []*caller
+	// mu protects the fields below, and the pending changes of each caller.
+	mu       sync.Mutex
+	all      []*caller
+	limiters map[string]*rate.Limiter // of new streams, by node
 }
 
 type caller struct {
@@ -68,7 +75,7 @@ type caller struct {
 
 // NewServer returns a server without streams.
 func NewServer(o ServerOptions) *Server {
-	return &Server{o: o, lists: make(chan struct{}, maxLists)}
+	return &Server{o: o, lists: make(chan struct{}, maxLists), callers: callerSet{limiters: map[string]*rate.Limiter{}}}
 }
 
 // Publish sends the new state of a pod to all callers. A nil pod is deleted. Publish does not
@@ -103,27 +110,26 @@ func (s *Server) Serve(ctx context.Context, node string, stream ServerStream) er
 	}
 	c := s.callers.add(node)
 	if c == nil {
-		return status.Error(codes.ResourceExhausted, "too many streams of this node")
+		return status.Error(codes.ResourceExhausted, "too many streams")
 	}
 	defer s.callers.remove(c)
 	// Only the return of Serve ends a Send that blocks.
-	out := &sender{stream, time.NewTimer(stallTimeout)}
-	done := make(chan error, 1)
-	go func() { done <- s.sendPods(ctx, c, out) }()
+	stalled, done := time.NewTimer(stallTimeout), make(chan error, 1)
+	go func() { done <- s.sendPods(ctx, c, stream, stalled) }()
 	select {
 	case err := <-done:
 		return err
-	case <-out.stalled.C:
+	case <-stalled.C:
 		return status.Error(codes.DeadlineExceeded, "the caller does not read")
 	}
 }
 
-// sendPods sends the list and then the changes.
-func (s *Server) sendPods(ctx context.Context, c *caller, out *sender) error {
-	if err := out.send(&peerv1.WatchPodsResponse{Release: s.o.Release}); err != nil {
+// sendPods sends the list and then the changes. It resets the timer after each.
+func (s *Server) sendPods(ctx context.Context, c *caller, stream ServerStream, stalled *time.Timer) error {
+	if err := stream.Send(&peerv1.WatchPodsResponse{Release: s.o.Release}); err != nil {
 		return err
 	}
-	request, err := out.stream.Recv()
+	request, err := stream.Recv()
 	if err != nil {
 		return err
 	}
@@ -132,20 +138,21 @@ func (s *Server) sendPods(ctx context.Context, c *caller, out *sender) error {
 	}
 	heartbeat := time.NewTicker(heartbeatInterval)
 	defer heartbeat.Stop()
-	for lists := s.lists; err == nil; {
+	for lists := s.lists; err == nil; stalled.Reset(stallTimeout) {
 		select {
 		case lists <- struct{}{}:
 			s.callers.takeChanges(c) // from now on changes are kept
-			err = s.sendList(ctx, request.GetDigests(), out)
+			err = s.sendList(ctx, request.GetDigests(), stream)
 			<-lists
 			lists = nil
 		case <-c.wake:
-			err = out.sendChanges(s.callers.takeChanges(c))
+			err = sendChanges(stream, s.callers.takeChanges(c))
 		case <-heartbeat.C:
-			if !s.o.IsCurrent() {
+			if !s.o.WatchesAll() {
 				return errNotCurrent
 			}
-			err = out.send(&peerv1.WatchPodsResponse{})
+			// The stream outlasts an outage of the API server. Otherwise all agents would list after it.
+			err = stream.Send(&peerv1.WatchPodsResponse{Stale: !s.o.IsCurrent()})
 		case <-ctx.Done():
 			return status.FromContextError(ctx.Err()).Err()
 		}
@@ -153,24 +160,26 @@ func (s *Server) sendPods(ctx context.Context, c *caller, out *sender) error {
 	return err
 }
 
-func (s *Server) sendList(ctx context.Context, digests [][]byte, out *sender) error {
+func (s *Server) sendList(ctx context.Context, digests [][]byte, stream ServerStream) error {
 	pods, err := s.o.List(ctx)
 	if err != nil {
 		return status.FromContextError(err).Err()
 	}
 	equal := make([]bool, bucketCount)
 	for i, bucket := range splitIntoBuckets(pods) {
-		if equal[i] = len(digests[i]) > 0 && bytes.Equal(digests[i], digestOf(bucket)); equal[i] {
-			continue
+		if equal[i] = len(digests[i]) > 0 && bytes.Equal(digests[i], digestOf(bucket)); !equal[i] {
+			err = sendRecords(stream, bucket)
+		} else if i%128 == 0 { // a busy relay must not seem silent
+			err = stream.Send(&peerv1.WatchPodsResponse{})
 		}
-		if err := out.sendRecords(bucket); err != nil {
+		if err != nil {
 			return err
 		}
 	}
-	return out.send(&peerv1.WatchPodsResponse{EqualBuckets: equal})
+	return stream.Send(&peerv1.WatchPodsResponse{EqualBuckets: equal})
 }
 
-// add returns nil if the node has too many streams.
+// add returns nil if there are too many streams.
 func (s *callerSet) add(node string) *caller {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -180,7 +189,11 @@ func (s *callerSet) add(node string) *caller {
 			streams++
 		}
 	}
-	if streams >= maxNodeStreams {
+	maps.DeleteFunc(s.limiters, func(_ string, l *rate.Limiter) bool { return l.Tokens() >= streamBurst })
+	if s.limiters[node] == nil {
+		s.limiters[node] = rate.NewLimiter(rate.Every(streamInterval), streamBurst)
+	}
+	if streams >= maxNodeStreams || len(s.all) >= maxStreams || !s.limiters[node].Allow() {
 		return nil
 	}
 	c := &caller{node: node, wake: make(chan struct{}, 1)}
@@ -206,33 +219,22 @@ func (s *callerSet) takeChanges(c *caller) (changes Changes) {
 	return changes
 }
 
-// sender sends the messages of one stream.
-type sender struct {
-	stream  ServerStream
-	stalled *time.Timer // fires if nothing was sent for stallTimeout
-}
-
-func (s *sender) send(m *peerv1.WatchPodsResponse) error {
-	defer s.stalled.Reset(stallTimeout)
-	return s.stream.Send(m)
-}
-
-func (s *sender) sendRecords(pods []*record.Pod) error {
+func sendRecords(stream ServerStream, pods []*record.Pod) error {
 	if len(pods) == 0 {
 		return nil
 	}
 	if data := record.Encode(pods); len(data) <= maxMessageBytes || len(pods) == 1 {
-		return s.send(&peerv1.WatchPodsResponse{Pods: data})
+		return stream.Send(&peerv1.WatchPodsResponse{Pods: data})
 	}
-	if err := s.sendRecords(pods[:len(pods)/2]); err != nil {
+	if err := sendRecords(stream, pods[:len(pods)/2]); err != nil {
 		return err
 	}
-	return s.sendRecords(pods[len(pods)/2:])
+	return sendRecords(stream, pods[len(pods)/2:])
 }
 
 // sendChanges sends deletions last, so that an owner whose pods are replaced always has some.
-func (s *sender) sendChanges(c Changes) error {
-	if err := s.sendRecords(c.Pods); err != nil {
+func sendChanges(stream ServerStream, c Changes) error {
+	if err := sendRecords(stream, c.Pods); err != nil {
 		return err
 	}
 	for names := range slices.Chunk(c.Deleted, maxMessageNames) {
@@ -240,7 +242,7 @@ func (s *sender) sendChanges(c Changes) error {
 		for _, name := range names {
 			m.Deleted = append(m.Deleted, name.String())
 		}
-		if err := s.send(m); err != nil {
+		if err := stream.Send(m); err != nil {
 			return err
 		}
 	}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -27,7 +26,7 @@ func (s *sentMessages) Send(m *peerv1.WatchPodsResponse) error {
 
 func sendList(t testing.TB, pods []*record.Pod, digests [][]byte) []*peerv1.WatchPodsResponse {
 	s, stream := NewServer(ServerOptions{List: func(context.Context) ([]*record.Pod, error) { return pods, nil }}), &sentMessages{}
-	if err := s.sendList(t.Context(), digests, &sender{stream, time.NewTimer(0)}); err != nil {
+	if err := s.sendList(t.Context(), digests, stream); err != nil {
 		t.Fatal(err)
 	}
 	return stream.all

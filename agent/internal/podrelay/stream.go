@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"strings"
 	"time"
 
@@ -14,19 +15,19 @@ import (
 
 const (
 	// silenceTimeout ends a stream on which nothing arrives.
-	silenceTimeout = 3 * heartbeatInterval
+	silenceTimeout = 5 * heartbeatInterval
 	// listTimeout ends a stream on which no complete list arrives.
 	listTimeout = 2 * time.Minute
 
-	// A stream ends after so many pods or bytes, which limits the memory that a relay can fill.
-	// Kubernetes supports 150,000 pods.
-	maxStreamPods, maxStreamBytes = 500_000, 128 << 20
+	// A stream is renewed when its pods could fill one to two times streamBudget bytes, which limits
+	// the memory that a relay can waste. A record takes recordSize bytes more than its encoding.
+	streamBudget, recordSize = 192 << 20, 256
 )
 
 var (
 	errSilent  = fmt.Errorf("no answer for %s", silenceTimeout)
 	errNoList  = fmt.Errorf("no complete list after %s", listTimeout)
-	errTooMuch = errors.New("it sent more pods than a cluster has")
+	errTooMuch = errors.New("the stream has reached its limit of pods")
 )
 
 // ClientStream is the end of a stream that receives pods.
@@ -40,9 +41,9 @@ type Dial func(ctx context.Context, node string) (ClientStream, error)
 
 // receiver reads the messages of one stream.
 type receiver struct {
-	stream      ClientStream
-	silent      *time.Timer // ends the stream; runs only while the relay has to answer
-	pods, bytes int         // received so far
+	stream ClientStream
+	silent *time.Timer // ends the stream; runs only while the relay has to answer
+	budget int         // bytes that are left
 }
 
 // receivePods passes the list of a relay to the majority, and then its changes, until the stream
@@ -50,7 +51,7 @@ type receiver struct {
 func (w *Watch) receivePods(ctx context.Context, r *relay) (err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer func() { cancel(err); err = context.Cause(ctx) }()
-	in := receiver{silent: time.AfterFunc(silenceTimeout, func() { cancel(errSilent) })}
+	in := receiver{silent: time.AfterFunc(silenceTimeout, func() { cancel(errSilent) }), budget: streamBudget + rand.N(streamBudget)}
 	defer in.silent.Stop()
 	noList := time.AfterFunc(listTimeout, func() { cancel(errNoList) })
 	defer noList.Stop()
@@ -72,11 +73,13 @@ func (w *Watch) receivePods(ctx context.Context, r *relay) (err error) {
 	noList.Stop()
 	w.call(ctx, func() { w.addVoter(r, pods); pods = nil })
 	for {
-		_, changes, err := in.receive()
+		m, changes, err := in.receive()
 		if err != nil {
 			return err
 		}
-		w.call(ctx, func() { w.vote(r, changes) })
+		if !m.GetStale() {
+			w.call(ctx, func() { w.vote(r, changes) })
+		}
 	}
 }
 
@@ -117,8 +120,7 @@ func (r *receiver) receive() (m *peerv1.WatchPodsResponse, c Changes, err error)
 		namespace, name, _ := strings.Cut(text, "/")
 		c.Deleted = append(c.Deleted, nodecache.Name{Namespace: namespace, Name: name})
 	}
-	r.pods, r.bytes = r.pods+len(c.Pods), r.bytes+len(m.GetPods())
-	if r.pods > maxStreamPods || r.bytes > maxStreamBytes {
+	if r.budget -= len(m.GetPods()) + len(c.Pods)*recordSize; r.budget < 0 {
 		err = errTooMuch
 	}
 	return m, c, err

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,15 +17,15 @@ import (
 )
 
 const (
-	// reviewInterval is how often timeouts are checked and relays are elected at most.
+	// reviewInterval is how often timeouts are checked, and changes of agents lead to an election.
 	reviewInterval = 500 * time.Millisecond
 	// staleAfter is how long relays can be missing before the pods count as stale.
-	staleAfter = 2 * time.Second
+	staleAfter = 3 * heartbeatInterval
 
-	// An agent without relays watches all pods after minPatience, and one to three times
-	// patiencePerAgent for each agent. In a large cluster relays need longer for their own lists,
+	// An agent without relays watches all pods after minFallbackDelay, and one to three times
+	// fallbackDelayPerAgent for each agent. In a large cluster relays need longer for their own lists,
 	// and the lists of all agents must be spread.
-	minPatience, patiencePerAgent = 10 * time.Second, 20 * time.Millisecond
+	minFallbackDelay, fallbackDelayPerAgent = 10 * time.Second, 20 * time.Millisecond
 )
 
 // Role says how an agent gets the pods of other nodes.
@@ -57,7 +58,7 @@ type Options struct {
 	Node    string         // of this agent
 	Pod     nodecache.Name // of this agent
 	Release string         // of this program
-	// MinAgents is the number of agents from which on there are relays. Relays end a tenth below.
+	// MinAgents is the number of agents at which the lean watch begins. It ends below nine tenths of that.
 	MinAgents int
 	Source    Source
 	Dial      Dial
@@ -70,15 +71,15 @@ type State struct {
 	Relays []string // the nodes of the voters, sorted
 	// IsAttached is set while the store gets its pods from the Watch.
 	IsAttached bool
-	// Error says why no majority of relays is there, Since since when. Both are zero if there is
-	// one, or if the role needs none.
+	// Error says why the pods of relays are not up to date, and Since when they last were. Both are
+	// zero if they are, or if the role needs no relays.
 	Error string
 	Since time.Time
 }
 
 // Watch chooses the role of the agent, and fills the store of a lean agent. One writer hands the
-// store over to the next when the next has a complete list, so a change of the role removes no pod.
-// The methods are safe for concurrent use.
+// store over to the next when the next has a complete list. That list can be some milliseconds
+// older than the store. The methods are safe for concurrent use.
 type Watch struct {
 	o       Options
 	calls   chan func() // run by Run
@@ -99,6 +100,8 @@ type Watch struct {
 	lastCurrent   time.Time // when the majority was last current, or not needed
 	lastOutage    time.Time // when the source was last not connected
 	lastFailure   relayFailure
+	lastAudit     time.Time
+	lostVotes     map[lostVote]bool // of the last audit
 }
 
 type relayFailure struct{ node, reason string }
@@ -132,8 +135,8 @@ func (w *Watch) Run(ctx context.Context, listed <-chan struct{}) {
 		case <-ctx.Done():
 			return
 		}
-		if w.majority.isCurrent() {
-			w.lastCurrent = time.Now()
+		if at := w.currentAt(); at.After(w.lastCurrent) {
+			w.lastCurrent = at
 		}
 		if listed == nil && w.needsReview {
 			w.needsReview = false
@@ -216,7 +219,7 @@ func (w *Watch) review(ctx context.Context, now time.Time) {
 	if !isConnected {
 		w.lastOutage = now
 	}
-	isCurrent := isConnected && w.majority.isCurrent()
+	isCurrent := isConnected && now.Sub(w.currentAt()) < staleAfter
 	w.setRole(w.chooseRole(now, isCurrent))
 	switch {
 	case w.role != RoleLean:
@@ -228,6 +231,7 @@ func (w *Watch) review(ctx context.Context, now time.Time) {
 		}
 	}
 	if w.isAttached || w.role == RoleLean || w.role == RoleFallback {
+		w.closeBadVoters(now)
 		w.openNextStream(ctx, time.Now())
 	} else {
 		w.closeStreams()
@@ -243,13 +247,13 @@ func (w *Watch) chooseRole(now time.Time, isCurrent bool) Role {
 	}
 	// During an outage of the API server no relay is current, and a list would not help.
 	waited := min(now.Sub(w.lastCurrent), now.Sub(w.lastOutage))
-	patience := minPatience + time.Duration(w.jitter*float64(w.election.agents))*patiencePerAgent
+	delay := minFallbackDelay + time.Duration(w.jitter*float64(w.election.agents))*fallbackDelayPerAgent
 	switch {
 	case w.election.agents < minAgents:
 		return RoleAll
 	case w.election.isRelay:
 		return RoleRelay
-	case !isCurrent && (w.role == RoleFallback || waited > patience):
+	case !isCurrent && (w.role == RoleFallback || waited > delay):
 		return RoleFallback
 	}
 	return RoleLean
@@ -280,7 +284,9 @@ func (w *Watch) voterNodes() (nodes []string) {
 func (w *Watch) whyNotCurrent() string {
 	nodes := w.voterNodes()
 	why := fmt.Sprintf("%d of the 2 relays that are needed have sent their pods", len(nodes))
-	if len(nodes) > 1 {
+	if w.majority.isCurrent() {
+		why = "no two of the relays on " + strings.Join(nodes, ", ") + " say that they are up to date"
+	} else if len(nodes) > 1 {
 		why = fmt.Sprintf("the relays on %s and %s differ, and no third one has sent its pods", nodes[0], nodes[1])
 	}
 	if f := w.lastFailure; f.node != "" {

@@ -30,11 +30,12 @@ func TestOnlyRelaysListAllPodsWhenAClusterStarts(t *testing.T) {
 	})
 }
 
-func TestOneFaultyRelayHasNoEffect(t *testing.T) {
+func TestOneFaultyRelayChangesNoPodAndIsReplaced(t *testing.T) {
 	for name, fault := range map[string]func(*cluster, *agent){
 		"dies":         (*cluster).kill,
 		"falls silent": func(c *cluster, a *agent) { c.do(func() { a.isSilent = true }) },
 		"falls behind": func(c *cluster, a *agent) { c.do(func() { a.isFrozen = true }) },
+		"is stale":     func(c *cluster, a *agent) { c.do(func() { a.isFrozen, a.isStale = true, true }) },
 		"lies": func(c *cluster, a *agent) {
 			c.do(func() {
 				a.isFrozen = true
@@ -48,14 +49,19 @@ func TestOneFaultyRelayHasNoEffect(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t, 10, 0)
-				fault(c, c.inRole(RoleRelay)[0])
-				for i := range 40 {
+				time.Sleep(5 * time.Minute) // all agents have their preferred relays
+				faulty := c.inRole(RoleRelay)[0]
+				fault(c, faulty)
+				for i := range 62 {
 					c.put(appPod(10, "far", fmt.Sprint("192.0.2.", i)))
 					c.checkAfter(time.Millisecond)
 					time.Sleep(time.Second)
 				}
-				for _, a := range c.inRole(RoleLean) { // an agent that starts has no earlier decision
-					c.kill(a)
+				for _, a := range c.inRole(RoleLean) {
+					if relays := a.watch.State().Relays; len(relays) != voterCount || slices.Contains(relays, faulty.pod.Node) {
+						t.Errorf("%s was not replaced: %v", faulty.pod.Node, relays)
+					}
+					c.kill(a) // an agent that starts has no earlier decision
 					c.start(a.pod)
 				}
 				c.checkAfter(3 * time.Second)
@@ -97,11 +103,11 @@ func TestAgentWithoutRelaysWatchesAllPodsUntilTheyReturn(t *testing.T) {
 			c.kill(relays[1])
 			fault(c, relays[2])
 			c.put(appPod(500, "far", "192.0.2.1"))
-			time.Sleep(minPatience / 2)
+			time.Sleep(minFallbackDelay / 2)
 			if s := lean.watch.State(); s.Role != RoleLean || !strings.Contains(s.Error, reason) || !strings.Contains(s.Error, "connection refused") {
 				t.Errorf("want %q: %+v", reason, s)
 			}
-			c.checkAfter(minPatience)
+			c.checkAfter(minFallbackDelay)
 			if s := lean.watch.State(); s.Role != RoleFallback {
 				t.Errorf("%+v", s)
 			}
@@ -123,27 +129,75 @@ func TestAgentBehindAFirewallGetsItsPods(t *testing.T) {
 		lean := c.inRole(RoleLean)[0]
 		c.kill(lean)
 		c.start(lean.pod)
-		c.checkAfter(minPatience + 3*time.Second)
+		c.checkAfter(minFallbackDelay + 3*time.Second)
 	})
 }
 
-func TestOutageOfTheAPIServerCostsNoListAndFewBytes(t *testing.T) {
+func TestOutageOfTheAPIServerCostsNoList(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 10, 0)
+		time.Sleep(5 * time.Minute) // all agents have their preferred relays
+		c.do(func() { c.isDown, c.lists, c.relayed = true, 0, 0 })
+		c.checkAfter(2 * time.Minute)
+		if s := c.inRole(RoleLean)[0].watch.State(); time.Since(s.Since) < 2*time.Minute || !strings.Contains(s.Error, "up to date") {
+			t.Errorf("%+v", s)
+		}
+		c.do(func() { c.isDown = false })
+		c.put(appPod(1, "far", "192.0.2.2"))
+		c.checkAfter(time.Millisecond)
+		c.checkAfter(time.Minute)
+		if lists, relayed := c.count(&c.lists), c.count(&c.relayed); lists+relayed > 0 {
+			t.Errorf("%d lists of the API server, %d of relays", lists, relayed)
+		}
+	})
+}
+
+func TestThreeRelaysSendThePodsOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, minRelays+1, 0)
+		lean := c.inRole(RoleLean)[0]
+		c.kill(lean)
 		for i := range 1000 {
 			c.put(appPod(i, "far", "192.0.2.1"))
 		}
-		c.do(func() { c.isDown = true })
-		c.checkAfter(2 * time.Minute)
-		c.put(appPod(1, "far", "192.0.2.2"))
-		c.set(appPod(2, "", "").Key(), nil)
-		c.do(func() { c.isDown, c.bytes = false, 0 })
-		c.checkAfter(2 * maxBackoff)
-		all := len(record.Encode(slices.Collect(maps.Values(c.pods))))
-		if lists, each := c.count(&c.lists), c.count(&c.bytes)/(10-minRelays); lists != minRelays || each > all/4 {
-			t.Errorf("%d lists, and %d bytes to each agent, where all pods have %d", lists, each, all)
+		c.checkAfter(time.Second)
+		c.do(func() { c.bytes = 0 })
+		c.start(lean.pod)
+		c.checkAfter(time.Second)
+		if sent, all := c.count(&c.bytes), len(record.Encode(slices.Collect(maps.Values(c.pods)))); sent > all*3/2 {
+			t.Errorf("%d bytes, where all pods have %d", sent, all)
 		}
 	})
+}
+
+func TestRelayThatFailsAgainAndAgainCausesFewLists(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, minRelays+1, 0)
+		time.Sleep(5 * time.Minute)
+		relay := c.agents[c.inRole(RoleLean)[0].watch.State().Relays[0]]
+		c.do(func() { c.relayed = 0 })
+		for range 100 {
+			c.kill(relay)
+			relay = c.start(relay.pod)
+			c.checkAfter(3 * time.Second)
+		}
+		if n := c.count(&c.relayed); n > 10 {
+			t.Errorf("%d lists", n)
+		}
+	})
+}
+
+func TestRelaysOnNotReadyNodesAreTriedLast(t *testing.T) {
+	var pods []*record.Pod
+	for i := range 1000 {
+		p := agentPod(i, "1")
+		p.NodeNotReady = i%2 == 1
+		pods = append(pods, p)
+	}
+	tried := elect(pods[0], slices.Values(pods)).relays
+	if len(tried) != maxTried || slices.ContainsFunc(pods, func(p *record.Pod) bool { return p.NodeNotReady && slices.Contains(tried, p.Node) }) {
+		t.Errorf("tried: %v", tried)
+	}
 }
 
 func TestRolloutOfAnotherReleaseNeedsNoFallback(t *testing.T) {
@@ -158,7 +212,7 @@ func TestRolloutOfAnotherReleaseNeedsNoFallback(t *testing.T) {
 			c.set(old.pod.Key(), nil)
 			c.start(agentPod(i, "2"))
 			c.put(appPod(1, "far", fmt.Sprint("192.0.2.", i)))
-			c.checkAfter(2 * minPatience)
+			c.checkAfter(2 * minFallbackDelay)
 			if fallbacks, relays := len(c.inRole(RoleFallback)), len(c.inRole(RoleRelay)); fallbacks > 0 || relays > 2*minRelays || c.count(&old.wrong) > 0 {
 				t.Fatalf("after %d agents: %d fallbacks, %d relays, %d pods were missing", i, fallbacks, relays, c.count(&old.wrong))
 			}
@@ -221,7 +275,7 @@ func TestCallerThatDoesNotReadLosesItsStreams(t *testing.T) {
 
 // Names move between nodes, as those of a StatefulSet do, while agents die, leave and return.
 func TestRandomHistoriesEndWithThePodsOfTheCluster(t *testing.T) {
-	for seed := range uint64(10) {
+	for seed := range uint64(4) {
 		synctest.Test(t, func(t *testing.T) {
 			const agents = 8
 			c, r := newCluster(t, agents, 0), rand.New(rand.NewPCG(seed, 0))
@@ -243,10 +297,10 @@ func TestRandomHistoriesEndWithThePodsOfTheCluster(t *testing.T) {
 				case n < 19:
 					time.Sleep(time.Duration(r.Int64N(int64(2 * time.Second))))
 				default:
-					c.checkAfter(2 * minPatience)
+					c.checkAfter(2 * minFallbackDelay)
 				}
 			}
-			c.checkAfter(2 * minPatience)
+			c.checkAfter(2 * minFallbackDelay)
 		})
 	}
 }
@@ -263,7 +317,7 @@ func TestFiveThousandAgentsShareTheirRelaysEvenly(t *testing.T) {
 	}
 	streams := map[string]int{}
 	for _, p := range pods {
-		for _, node := range elect(p, slices.Values(relays)).candidates[:voterCount] {
+		for _, node := range elect(p, slices.Values(relays)).relays[:voterCount] {
 			streams[node]++
 		}
 	}

@@ -175,6 +175,13 @@ groups:
         annotations:
           summary: 'The agent at {{ $labels.instance }} has had no news of the API server for {{ $value | humanizeDuration }}. Calls still go to pods that have ended since.'
           runbook: 'Run "kubectl fingerpost status" for the error of the source, then "kubectl fingerpost check".'
+      - alert: FingerpostAgentsWithoutRelays
+        labels: {severity: warning}
+        expr: sum(fingerpost_pod_watch_info{role="fallback"}) > 0
+        for: 15m
+        annotations:
+          summary: '{{ $value }} agents get no pods from other agents and watch all pods themselves, which loads the API server.'
+          runbook: 'Run "kubectl fingerpost status" for the reason in the part scale. Agents must reach one another at port 9642.'
       - alert: FingerpostAgentMemory
         labels: {severity: warning}
         expr: process_resident_memory_bytes{job=~"(.+/)?fingerpost"} > go_gc_gomemlimit_bytes

@@ -2,6 +2,7 @@ package peers_test
 
 import (
 	"fmt"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -61,8 +62,12 @@ func TestLeanAgentsKnowAllPodsWhileRelaysAndTheAPIServerFail(t *testing.T) {
 	}
 	// These pods have no Service, and node-9 has no agent.
 	users := f.serve("users", "shop.Users", false, "node-0", "node-5", "node-9")
+	state := t.TempDir()
+	start := func(pod *corev1.Pod) *nodeAgent {
+		return f.startAgentIn(pod, testbed.Program, "--pod-watch", "lean", "--state-dir", filepath.Join(state, pod.Spec.NodeName))
+	}
 	for _, pod := range pods {
-		f.startAgentIn(pod, testbed.Program, "--pod-watch", "lean")
+		start(pod)
 	}
 	for _, a := range f.agents {
 		a.WaitReady()
@@ -94,12 +99,23 @@ func TestLeanAgentsKnowAllPodsWhileRelaysAndTheAPIServerFail(t *testing.T) {
 	f.removeAgent(relays[0], true)
 	remove("node-9")
 	f.waitRoles(4)
-	f.startAgentIn(f.createAgentPod(relays[0], pods[0].OwnerReferences...), testbed.Program, "--pod-watch", "lean").WaitReady()
+	start(f.createAgentPod(relays[0], pods[0].OwnerReferences...)).WaitReady()
 	f.waitRoles(4)
+
+	// Only a relay has pods in its checkpoint.
+	for node, resumes := range map[string]bool{relays[1]: true, lean[1]: false} {
+		f.agents[node].Stop()
+		next := start(f.agents[node].pod).WaitReady()
+		next.WaitLogged("restored from the checkpoint")
+		f.waitRoles(4)
+		if got := strings.Contains(next.Log.String(), "resumed from the checkpoint"); got != resumes {
+			t.Errorf("the agent of %s has resumed: %t, want %t", node, got, resumes)
+		}
+	}
 
 	f.Stop()
 	harness.Eventually(t, testbed.Timeout, func() error {
-		if s := a.Status(); s.Source.Error == "" || !strings.Contains(s.Parts["scale"], "waits for relays") {
+		if s := a.Status(); s.Source.Error == "" || !strings.Contains(s.Parts["scale"], "no two of the relays") {
 			return fmt.Errorf("the API server is away, but the agent says %+v, %q", s.Source, s.Parts["scale"])
 		}
 		return nil

@@ -135,7 +135,9 @@ type WatchPodsResponse struct {
 	Deleted []string `protobuf:"bytes,3,rep,name=deleted,proto3" json:"deleted,omitempty"`
 	// Set in the response that ends the list. For each bucket: the relay has the
 	// same pods as the caller, and has not sent them.
-	EqualBuckets  []bool `protobuf:"varint,4,rep,packed,name=equal_buckets,json=equalBuckets,proto3" json:"equal_buckets,omitempty"`
+	EqualBuckets []bool `protobuf:"varint,4,rep,packed,name=equal_buckets,json=equalBuckets,proto3" json:"equal_buckets,omitempty"`
+	// The relay's own watch is not up to date.
+	Stale         bool `protobuf:"varint,5,opt,name=stale,proto3" json:"stale,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -196,6 +198,13 @@ func (x *WatchPodsResponse) GetEqualBuckets() []bool {
 		return x.EqualBuckets
 	}
 	return nil
+}
+
+func (x *WatchPodsResponse) GetStale() bool {
+	if x != nil {
+		return x.Stale
+	}
+	return false
 }
 
 type ObserveMessage struct {
@@ -1560,12 +1569,13 @@ const file_fingerpost_peer_v1_peer_proto_rawDesc = "" +
 	"\n" +
 	"\x1dfingerpost/peer/v1/peer.proto\x12\x12fingerpost.peer.v1\",\n" +
 	"\x10WatchPodsRequest\x12\x18\n" +
-	"\adigests\x18\x01 \x03(\fR\adigests\"\x80\x01\n" +
+	"\adigests\x18\x01 \x03(\fR\adigests\"\x96\x01\n" +
 	"\x11WatchPodsResponse\x12\x18\n" +
 	"\arelease\x18\x01 \x01(\tR\arelease\x12\x12\n" +
 	"\x04pods\x18\x02 \x01(\fR\x04pods\x12\x18\n" +
 	"\adeleted\x18\x03 \x03(\tR\adeleted\x12#\n" +
-	"\requal_buckets\x18\x04 \x03(\bR\fequalBuckets\"\x7f\n" +
+	"\requal_buckets\x18\x04 \x03(\bR\fequalBuckets\x12\x14\n" +
+	"\x05stale\x18\x05 \x01(\bR\x05stale\"\x7f\n" +
 	"\x0eObserveMessage\x12:\n" +
 	"\areports\x18\x01 \x03(\v2 .fingerpost.peer.v1.SignedReportR\areports\x121\n" +
 	"\x15api_server_answers_ms\x18\x02 \x01(\x03R\x12apiServerAnswersMs\"\x85\x01\n" +

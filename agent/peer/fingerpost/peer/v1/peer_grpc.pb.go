@@ -292,8 +292,8 @@ const (
 type PodServiceClient interface {
 	// WatchPods brings all pods, and then their changes. The relay first names its
 	// release. The caller sends its one request only if it is of the same release,
-	// so all other fields can change with every release. An empty response comes
-	// every 2 s.
+	// so all other fields can change with every release. A response comes every
+	// second at least.
 	WatchPods(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[WatchPodsRequest, WatchPodsResponse], error)
 }
 
@@ -326,8 +326,8 @@ type PodService_WatchPodsClient = grpc.BidiStreamingClient[WatchPodsRequest, Wat
 type PodServiceServer interface {
 	// WatchPods brings all pods, and then their changes. The relay first names its
 	// release. The caller sends its one request only if it is of the same release,
-	// so all other fields can change with every release. An empty response comes
-	// every 2 s.
+	// so all other fields can change with every release. A response comes every
+	// second at least.
 	WatchPods(grpc.BidiStreamingServer[WatchPodsRequest, WatchPodsResponse]) error
 	mustEmbedUnimplementedPodServiceServer()
 }
