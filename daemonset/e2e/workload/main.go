@@ -4,6 +4,7 @@
 //	workload serve -services shop.v1.Cart,shop.v1.Stock [-port 50051] [-name NAME] [-linger 10s]
 //	workload call  -services shop.v1.Cart,shop.v1.Stock [-target 127.0.0.1:15001]
 //	workload call  -services shop.v1.Cart@cart.shop.svc:50051,shop.v1.Solo@solo.shop.svc:50051
+//	workload once  -services shop.v1.Cart -target cart:50051 [-admin @fingerpost-envoy]
 //	workload order -target orders:7070 [-every 50ms] [-count 400]
 //	workload forge -target AGENT:9642
 //
@@ -36,6 +37,9 @@ type Line struct {
 	//	unary      a unary call failed
 	//	stream     a stream ended that the client had not ended
 	//	tally      counters of the client since its start, once a second
+	//	calling    the command once begins its call
+	//	answered   that call has succeeded
+	//	configured the sidecar has got its listeners
 	Kind string `json:"kind"`
 	// Code and Message are the gRPC status of a call that failed.
 	Code    string `json:"code,omitempty"`
@@ -70,7 +74,9 @@ type Tally struct {
 type out struct{ lines *log.Logger }
 
 func (o *out) write(l Line) {
-	l.Time = time.Now().UTC()
+	if l.Time.IsZero() {
+		l.Time = time.Now().UTC()
+	}
 	text, err := json.Marshal(l)
 	if err != nil {
 		panic(err) // every Line can be encoded
@@ -89,7 +95,7 @@ func main() {
 
 func run(ctx context.Context, args []string) error {
 	if len(args) == 0 {
-		return fmt.Errorf("say serve, call, order or forge")
+		return fmt.Errorf("say serve, call, once, order or forge")
 	}
 	o := &out{lines: log.New(os.Stdout, "", 0)}
 	f := flag.NewFlagSet(args[0], flag.ExitOnError)
@@ -111,6 +117,11 @@ func run(ctx context.Context, args []string) error {
 		c := newCaller(o, *timeout, *every)
 		c.services = strings.Split(*services, ",")
 		return c.run(ctx, *target, *callers, *streams)
+	case "once":
+		target := f.String("target", "127.0.0.1:15001", "`HOST:PORT` to dial")
+		admin := f.String("admin", "", "admin socket of the pod's sidecar, if it has one")
+		_ = f.Parse(args[1:]) // exits
+		return callOnce(ctx, o, *target, *services, *admin)
 	case "order":
 		at := f.String("target", "orders:7070", "comma-separated `HOST:PORT` of the services that take orders")
 		method := f.String("method", storev1.Orders_Process_FullMethodName, "the method that is called")
@@ -126,5 +137,5 @@ func run(ctx context.Context, args []string) error {
 		_ = f.Parse(args[1:]) // exits
 		return forge(ctx, *target)
 	}
-	return fmt.Errorf("%q: say serve, call, order or forge", args[0])
+	return fmt.Errorf("%q: say serve, call, once, order or forge", args[0])
 }
