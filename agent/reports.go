@@ -77,8 +77,8 @@ func (a *Agent) newRejectionReporter() func(ads.Refusal) {
 }
 
 const (
-	// taintPollInterval is how often the agent looks whether it is ready, and the time after
-	// which it tries again to remove the taint. That time doubles up to maxTaintRetry.
+	// taintPollInterval is how often a ready agent looks whether it has the sockets, and the time
+	// after which it tries again to remove the taint. That time doubles up to maxTaintRetry.
 	taintPollInterval = 500 * time.Millisecond
 	maxTaintRetry     = time.Minute
 )
@@ -92,6 +92,10 @@ func (a *Agent) removeStartupTaint(ctx context.Context) {
 	if err != nil {
 		a.parts.Set(part, fmt.Sprintf("off: %v", err))
 		return
+	}
+	select {
+	case <-a.ready:
+	case <-ctx.Done():
 	}
 	for wait := taintPollInterval; ctx.Err() == nil; {
 		if a.Ready(ctx) == nil {
