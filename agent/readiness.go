@@ -25,7 +25,8 @@ const (
 const firstCollectTimeout = 10 * time.Second
 
 // becomeReady answers clients once the source has synced, every listed object is published,
-// and each owner was asked once what it serves, or firstCollectTimeout has passed.
+// each owner was asked once what it serves and redirection has started, or firstCollectTimeout
+// has passed.
 func (a *Agent) becomeReady(ctx context.Context) {
 	select {
 	case <-a.source.Synced():
@@ -42,6 +43,13 @@ func (a *Agent) becomeReady(ctx context.Context) {
 	a.publisher.PublishChanges()
 	// Otherwise clients that connect again would lose the routes of transcoded calls for a moment.
 	a.publisher.WaitForDescriptors(timeout)
+	if a.redirection != nil {
+		// Otherwise an application could start, and dial, before its connections are redirected.
+		select {
+		case <-a.redirection.Started():
+		case <-timeout.Done():
+		}
+	}
 	current := a.isCurrent()
 	if current {
 		a.publisher.MarkSynced()

@@ -52,6 +52,7 @@ type Redirection struct {
 	log       *slog.Logger
 	dir       string // of the pinned programs and maps
 	startedAt time.Time
+	started   chan struct{} // see Started
 
 	stopped atomic.Bool // Run has ended
 
@@ -80,9 +81,13 @@ func NewRedirection(o Options, dir string) *Redirection {
 	o.Parts.Set(parts.Redirect, "off: starting")
 	return &Redirection{
 		o: o, log: o.Logger.With("part", parts.Redirect), dir: cmp.Or(dir, redirect.DefaultDir), startedAt: time.Now(),
-		offReason: reasonStarting, pods: map[string]redirectedPod{}, lastPods: map[netip.Addr]string{},
+		offReason: reasonStarting, pods: map[string]redirectedPod{}, lastPods: map[netip.Addr]string{}, started: make(chan struct{}),
 	}
 }
+
+// Started returns a channel that is closed once Run has tried to attach the programs, or has
+// found that another agent holds the sockets.
+func (r *Redirection) Started() <-chan struct{} { return r.started }
 
 // AllowClient redirects the connections of a client's pod, if the pod is authenticated and
 // the client says that it listens for them. It is called for each new stream.
@@ -148,14 +153,17 @@ func (r *Redirection) Run(ctx context.Context, p *publish.Publisher, holdsSocket
 	var holdsSince, failedAt, checkedAt, sweptAt time.Time
 	tick := time.NewTicker(gatherInterval)
 	defer tick.Stop()
-	for {
+	setStarted := sync.OnceFunc(func() { close(r.started) })
+	wait := func() {
+		setStarted()
 		select {
 		case <-tick.C:
 		case <-ready:
 			ready, isReady = nil, true
 		case <-ctx.Done():
-			return
 		}
+	}
+	for ; ctx.Err() == nil; wait() {
 		if known.Apply(sub.Poll(), sub.PollServices()) {
 			changed = true
 		}
