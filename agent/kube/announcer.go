@@ -29,6 +29,10 @@ const (
 	maxPause   = 5 * time.Minute
 )
 
+// fullPauseAgents is the number of agents that need the whole of firstPause. Fewer agents
+// send no more requests a second within their share of it.
+const fullPauseAgents = 5000
+
 // AnnouncerOptions configures an [Announcer]. All but State are required.
 type AnnouncerOptions struct {
 	Namespace, Pod string // of the pod that this agent runs in
@@ -45,6 +49,7 @@ type Announcer struct {
 	o      AnnouncerOptions
 	client rest.Interface
 	lost   chan struct{} // capacity 1
+	agents chan int      // capacity 1; see SetMaxAgents
 
 	// mu protects the fields below.
 	mu   sync.Mutex
@@ -69,17 +74,12 @@ func NewAnnouncer(config *rest.Config, o AnnouncerOptions) (*Announcer, error) {
 	if o.State == nil {
 		o.State = func(error) {}
 	}
-	return &Announcer{o: o, client: client, lost: make(chan struct{}, 1)}, nil
+	return &Announcer{o: o, client: client, lost: make(chan struct{}, 1), agents: make(chan int, 1)}, nil
 }
 
 // Run writes the annotation until ctx ends.
 func (a *Announcer) Run(ctx context.Context) {
-	for pause := firstPause; ; {
-		select {
-		case <-time.After(pause/2 + rand.N(pause)):
-		case <-ctx.Done():
-			return
-		}
+	for pause := firstPause; a.wait(ctx, pause); {
 		started := time.Now()
 		err := a.writeAnnotation(ctx)
 		if ctx.Err() != nil {
@@ -97,6 +97,37 @@ func (a *Announcer) Run(ctx context.Context) {
 		}
 		if time.Since(started) > maxPause {
 			pause = minPause
+		}
+	}
+}
+
+// SetMaxAgents says how many agents can start together at most. A small number shortens the
+// pause before the first attempt: an agent without a checkpoint is not ready until other
+// agents know its key. SetMaxAgents does not block, and is called once.
+func (a *Announcer) SetMaxAgents(n int) {
+	select {
+	case a.agents <- n:
+	default:
+	}
+}
+
+// wait waits for a random time around pause. It returns false if ctx ends.
+func (a *Announcer) wait(ctx context.Context, pause time.Duration) bool {
+	delay := pause/2 + rand.N(pause)
+	whole := time.After(delay)
+	var share <-chan time.Time
+	for {
+		select {
+		case n := <-a.agents:
+			if pause == firstPause {
+				share = time.After(delay * time.Duration(n) / fullPauseAgents)
+			}
+		case <-share:
+			return true
+		case <-whole:
+			return true
+		case <-ctx.Done():
+			return false
 		}
 	}
 }

@@ -24,3 +24,9 @@ func (a *Announcer) IsAnnotationSeen() bool {
 	defer a.mu.Unlock()
 	return a.seen
 }
+
+// FirstPause is firstPause.
+const FirstPause = firstPause
+
+// Wait waits as before an attempt.
+func (a *Announcer) Wait(ctx context.Context, pause time.Duration) { a.wait(ctx, pause) }

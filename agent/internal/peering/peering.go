@@ -324,6 +324,10 @@ func (p *Peering) followAgents(ctx context.Context, setReachable func()) {
 		select {
 		case <-synced:
 			synced = nil
+			if p.announcer != nil {
+				// Agents are pods. Those that have not written their key yet look like any other pod.
+				p.announcer.SetMaxAgents(p.o.Store.Len())
+			}
 			timer := time.NewTimer(gracePeriod)
 			defer timer.Stop()
 			grace = timer.C
