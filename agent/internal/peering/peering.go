@@ -19,6 +19,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/time/rate"
 	"k8s.io/client-go/rest"
 
 	"github.com/fingerpost/fingerpost/agent/collect"
@@ -37,6 +38,9 @@ const (
 	// memberUpdateInterval is how often changes of the agents are passed on at most: a
 	// rollout of the agents changes many.
 	memberUpdateInterval = 200 * time.Millisecond
+	// memberUpdateBurst is how many changes are passed on without that interval. The key of an
+	// agent that starts follows its first list closely, and the agent waits for the key.
+	memberUpdateBurst = 8
 
 	// gracePeriod is how long an agent waits, after its source has synced, for the others
 	// before it collects in their place: agents that start together see one another's pods
@@ -318,8 +322,7 @@ func (p *Peering) serve(ctx context.Context, setReachable func()) {
 func (p *Peering) followAgents(ctx context.Context, setReachable func()) {
 	synced, grace := p.o.Source.Synced(), (<-chan time.Time)(nil)
 	members := map[string]peer.Member{} // by node
-	pace := time.NewTimer(0)
-	defer pace.Stop()
+	pace := rate.NewLimiter(rate.Every(memberUpdateInterval), memberUpdateBurst)
 	for {
 		select {
 		case <-synced:
@@ -369,12 +372,11 @@ func (p *Peering) followAgents(ctx context.Context, setReachable func()) {
 		}
 		p.noteOwnKey()
 		select {
-		case <-pace.C:
+		case <-time.After(pace.Reserve().Delay()):
 		case <-synced:
 		case <-ctx.Done():
 			return
 		}
-		pace.Reset(memberUpdateInterval)
 	}
 }
 
