@@ -150,9 +150,9 @@ func TestSidecarReportsItsCalls(t *testing.T) {
 }
 
 // startReporting publishes the resources of the directory and runs an Envoy, which reports its calls to the returned agent.
-func startReporting(t *testing.T, w *sidecar, byTLS bool) (*callAgent, *harness.Envoy) {
+func startReporting(t *testing.T, w *sidecar, byTLS bool, stats string) (*callAgent, *harness.Envoy) {
 	t.Helper()
-	o := bootstrap.Options{NodeID: "prod/caller", Clusters: "all", ADSSocket: w.dir + "/ads.sock", AdminSocket: w.dir + "/admin.sock"}
+	o := bootstrap.Options{NodeID: "prod/caller", Clusters: "all", Stats: stats, ADSSocket: w.dir + "/ads.sock", AdminSocket: w.dir + "/admin.sock"}
 	network, address, opts := "unix", o.ADSSocket, []grpc.ServerOption(nil)
 	if byTLS {
 		o.AgentAddress = "127.0.0.10"
@@ -204,7 +204,7 @@ func testReportedCalls(t *testing.T, byTLS bool) {
 		return answering("cart")(nil, s)
 	}), nodecache.Serving, "pkg.Cart")
 	w.pod("gone", netip.MustParseAddrPort("127.0.0.3:1"), nodecache.Serving, "pkg.Gone")
-	agent, e := startReporting(t, w, byTLS)
+	agent, e := startReporting(t, w, byTLS, "calls")
 	conn := w.dial("127.0.0.1")
 	for _, method := range []string{"Get", "Get", "Get", "Deny", "Deny"} {
 		call(t, conn, "/pkg.Cart/"+method)
@@ -317,7 +317,7 @@ func TestReportsStaySmallWithManyClusters(t *testing.T) {
 		services[i] = fmt.Sprintf("pkg.v1.Service%03d", i)
 	}
 	w.pod("many", w.backend("127.0.0.2", answering("many")), nodecache.Serving, services...)
-	agent, _ := startReporting(t, w, false)
+	agent, _ := startReporting(t, w, false, "calls")
 	conn := w.dial("127.0.0.1")
 	for _, s := range services {
 		if got, st := call(t, conn, "/"+s+"/Get"); got != "many" {
@@ -341,4 +341,14 @@ func TestReportsStaySmallWithManyClusters(t *testing.T) {
 		}
 		return nil
 	})
+}
+
+func TestAllStatisticsIncludeThoseOfTheRouter(t *testing.T) {
+	w := newSidecar(t, resources.Options{})
+	w.pod("cart", w.backend("127.0.0.2", answering("cart")), nodecache.Serving, "pkg.Cart")
+	_, e := startReporting(t, w, false, "all")
+	call(t, w.dial("127.0.0.1"), "/pkg.Cart/Get")
+	if n, _ := e.Stat("cluster.prod/pkg_Cart.upstream_rq_200"); n != 1 {
+		t.Errorf("upstream_rq_200 is %d, want 1", n)
+	}
 }

@@ -89,6 +89,11 @@ func (o *Options) build() (*bootstrapv3.Bootstrap, error) {
 		// With both, a cluster costs little memory until it is called.
 		DeferredStatOptions: &bootstrapv3.Bootstrap_DeferredStatOptions{EnableDeferredCreationStats: true},
 		ClusterManager:      &bootstrapv3.ClusterManager{EnableDeferredClusterCreation: true},
+		// Routes look these headers up in each call. For a header that is not inline, Envoy first indexes all headers.
+		InlineHeaders: []*bootstrapv3.CustomInlineHeader{
+			{InlineHeaderName: resources.RedirectHeader, InlineHeaderType: bootstrapv3.CustomInlineHeader_REQUEST_HEADER},
+			{InlineHeaderName: resources.RetryHeader, InlineHeaderType: bootstrapv3.CustomInlineHeader_RESPONSE_HEADER},
+		},
 	}
 	b.Node.Metadata.Fields[resources.MetaCallStats] = structpb.NewStringValue(resources.CallStatsEnvoys)
 	if o.PodUID != "" {

@@ -57,6 +57,7 @@ func reportCalls(b *bootstrapv3.Bootstrap, allStats bool) {
 	if allStats {
 		return
 	}
+	b.Node.Metadata.Fields[resources.MetaStats] = structpb.NewStringValue("calls")
 	prefix := func(p string) *matcherv3.StringMatcher {
 		return &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: p}}
 	}

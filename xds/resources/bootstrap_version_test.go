@@ -92,7 +92,7 @@ func TestShapeThreeKeepsItsBytes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for dir, minor := range map[string]uint32{"shape-3": 39, "shape-3/calls": 40} {
+	for dir, minor := range map[string]uint32{"shape-3": 39, "shape-3/calls": 40, "shape-3/few-stats": 40} {
 		for _, clusters := range []string{"all", "on-demand"} {
 			node := envoyNode(minor)
 			for key, value := range map[string]string{
@@ -100,6 +100,9 @@ func TestShapeThreeKeepsItsBytes(t *testing.T) {
 				resources.MetaRedirect: "true", resources.MetaCallStats: resources.CallStatsEnvoys,
 			} {
 				node.Metadata.Fields[key] = structpb.NewStringValue(value)
+			}
+			if dir != "shape-3/calls" {
+				node.Metadata.Fields[resources.MetaStats] = structpb.NewStringValue("calls")
 			}
 			client, err := resources.ParseClient(node)
 			if err != nil {

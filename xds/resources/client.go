@@ -35,10 +35,11 @@ const unsetVersion = 2
 type listenerSet struct {
 	version   int  // of the bootstrap
 	callStats bool // for Envoys that count the calls of each method
+	fewStats  bool // with callStats; see [Client.FewStats]
 }
 
 // listenerSets are all of them. A client of version 1 has the listeners of version 2.
-var listenerSets = []listenerSet{{version: 2}, {version: 3}, {version: 3, callStats: true}}
+var listenerSets = []listenerSet{{version: 2}, {version: 3}, {version: 3, callStats: true}, {version: 3, callStats: true, fewStats: true}}
 
 // scope returns the scope of a listener of the set.
 func (l listenerSet) scope(scope xds.Scope) xds.Scope {
@@ -46,6 +47,8 @@ func (l listenerSet) scope(scope xds.Scope) xds.Scope {
 	switch {
 	case l.version < 3:
 		return scope
+	case l.fewStats:
+		prefix += "/few-stats"
 	case l.callStats:
 		prefix += "/calls"
 	}
@@ -61,6 +64,7 @@ const (
 	MetaRedirect         = "fingerpost.dev/redirect" // true: listen for redirected connections too, with on-demand
 	MetaTLS              = "fingerpost.dev/tls"      // the UID of the pod: use mutual TLS with other pods, with on-demand
 	MetaCallStats        = "fingerpost.dev/calls"    // the versions of Envoy that count the calls of each method; see CallStatsEnvoys
+	MetaStats            = "fingerpost.dev/stats"    // calls: the bootstrap keeps only the statistics of calls and of what goes wrong
 )
 
 // CallStatsEnvoys are the minor versions of Envoy, with spaces between, that the tests have seen count the calls of each
@@ -139,6 +143,8 @@ type Client struct {
 	Redirect bool
 	// PodUID is the UID that a sidecar with TLS claims for its pod; empty without TLS.
 	PodUID string
+	// FewStats is set if the client's bootstrap discards most of Envoy's own statistics.
+	FewStats bool
 	// Warnings says, one line each, what the client asks for and does not get.
 	Warnings []string
 
@@ -172,7 +178,7 @@ func ParseClient(node *corev3.Node) (Client, error) {
 	}
 	meta := func(key string) string { return node.GetMetadata().GetFields()[key].GetStringValue() }
 	c := Client{
-		Namespace: namespace, Pod: pod, Shape: BootstrapVersion, PodUID: meta(MetaTLS),
+		Namespace: namespace, Pod: pod, Shape: BootstrapVersion, PodUID: meta(MetaTLS), FewStats: meta(MetaStats) == "calls",
 		IPv6: meta(MetaIPv6) == "true", OnDemand: meta(MetaClusters) == "on-demand", Redirect: meta(MetaRedirect) == "true",
 	}
 	if path := meta(MetaUnknown); path != "" && c.OnDemand {
@@ -247,7 +253,7 @@ func (c Client) LimitedScopes() []xds.Scope { return c.scopes(OnDemandLimited) }
 
 func (c Client) scopes(mode ClusterMode) []xds.Scope {
 	var scopes []xds.Scope
-	set := listenerSet{c.Shape, c.silent == ""}
+	set := listenerSet{version: c.Shape, callStats: c.silent == "", fewStats: c.silent == "" && c.FewStats}
 	listeners, listenersIPv6 := xds.Shared, scopeIPv6
 	if mode.OnDemand() {
 		listeners, listenersIPv6 = scopeOnDemand, scopeOnDemandIPv6

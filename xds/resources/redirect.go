@@ -20,6 +20,10 @@ func RedirectedCluster(number netip.Addr, service string) string {
 	return envoy.RedirectedCluster(number, service)
 }
 
+// RedirectHeader is the request header in which a sidecar notes the address of a redirected call. It does not leave the
+// sidecar.
+const RedirectHeader = envoy.RedirectHeader
+
 // IsRedirected reports whether a cluster is one for redirected calls.
 func IsRedirected(cluster string) bool { return strings.HasPrefix(cluster, envoy.RedirectedPrefix) }
 
@@ -60,7 +64,8 @@ func (c *Compiler) RedirectListeners(series uint32) ([]*xds.Resource, error) {
 	c.mu.Unlock()
 	var listeners []*xds.Resource
 	for i, id := range RedirectListenerIDs() {
-		o := envoy.ListenerOptions{Version: listenerSets[i].version, CallStats: listenerSets[i].callStats, OnDemand: true, Tracing: c.tracing}
+		set := listenerSets[i]
+		o := envoy.ListenerOptions{Version: set.version, CallStats: set.callStats, FewStats: set.fewStats, OnDemand: true, Tracing: c.tracing}
 		r, err := xds.NewResource(id, envoy.RedirectListener(c.options.CapturePort, series, o))
 		if err != nil {
 			return nil, err

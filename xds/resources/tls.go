@@ -156,6 +156,8 @@ func (c *Compiler) UsesTLS(caller TLSCaller, pod *nodecache.Pod, port uint16) bo
 type SidecarTLS struct {
 	Pod   *nodecache.Pod
 	Rules authz.Rules // the policies that target the pod
+	// FewStats is that of the sidecar's [Client].
+	FewStats bool
 	// Chain and Key are the certificate, Bundle the CAs, all in PEM. Without them the sidecar keeps what it has, or waits.
 	Chain, Key, Bundle []byte
 	// Version is that of the certificate's secret.
@@ -178,7 +180,7 @@ func (s *SidecarTLS) Resources(scope xds.Scope) (all []*xds.Resource, err error)
 	add(xds.Cluster, envoy.Inbound, envoy.InboundCluster(s.Pod.Policy))
 	add(xds.Listener, envoy.NoTLS, envoy.NoTLSListener())
 	for _, addr := range append([]netip.Addr{s.Pod.Addr}, s.Pod.More...) {
-		l := envoy.InboundListener(addr.Is6())
+		l := envoy.InboundListener(addr.Is6(), s.FewStats)
 		add(xds.Listener, l.GetName(), l)
 	}
 	add(xds.Route, envoy.Inbound, envoy.InboundTable(s.Rules))

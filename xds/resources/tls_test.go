@@ -131,9 +131,11 @@ func TestStrictSidecarCallsNoExternalName(t *testing.T) {
 func TestListenersOfSidecarsWithTLSKeepTheirBytes(t *testing.T) {
 	p := pod("10.0.0.1", nodecache.Serving)
 	p.More = []netip.Addr{netip.MustParseAddr("fd00::1")}
-	all, err := (&resources.SidecarTLS{Pod: p}).Resources("sidecar")
-	if err != nil {
-		t.Fatal(err)
+	for dir, fewStats := range map[string]bool{"shape-3-tls": false, "shape-3-tls/few-stats": true} {
+		all, err := (&resources.SidecarTLS{Pod: p, FewStats: fewStats}).Resources("sidecar")
+		if err != nil {
+			t.Fatal(err)
+		}
+		golden(t, dir, slices.DeleteFunc(all, func(r *xds.Resource) bool { return r.Type != xds.Listener })...)
 	}
-	golden(t, "shape-3-tls", slices.DeleteFunc(all, func(r *xds.Resource) bool { return r.Type != xds.Listener })...)
 }

@@ -13,10 +13,13 @@ import (
 	"testing"
 
 	"github.com/cilium/ebpf"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
+	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
 // CallOnNewConnections makes 12 calls on a new connection each, and returns the names of the
@@ -84,6 +87,20 @@ func TestRedirectedCallsReachThePodsOfTheirDestination(t *testing.T) {
 				t.Errorf("the stream is answered %q, %v", who, err)
 			}
 		}
+	}
+	// These are more paths than a sidecar caches. A pod without the service would answer "unknown service".
+	users := one.Dial("10.96.0.10:80", "users.prod.svc:80")
+	for i := range 600 {
+		path := fmt.Sprintf("/shop.%s/Invented%d", []string{"Users", "Other"}[i%2], i%550)
+		err := users.Invoke(testbed.WithTimeout(t), path, &emptypb.Empty{}, &emptypb.Empty{})
+		if err == nil || !strings.Contains(err.Error(), "unknown method") {
+			t.Fatalf("%s: %v, want an unknown method", path, err)
+		}
+	}
+	// The application cannot choose the destination by the sidecar's header.
+	withHeader := metadata.AppendToOutgoingContext(testbed.WithTimeout(t), resources.RedirectHeader, "127.0.0.9", resources.RedirectHeader, "x")
+	if who, err := demo.Say(withHeader, users, "shop.Other"); who != "odd-1-a" {
+		t.Errorf("a call with %s is answered %q, %v", resources.RedirectHeader, who, err)
 	}
 	clusters := one.Envoy.Admin(t, "/clusters?format=json")
 	if !strings.Contains(clusters, `"to/127.`) || strings.Contains(clusters, `"at/`) {

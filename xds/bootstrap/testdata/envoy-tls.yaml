@@ -26,6 +26,10 @@ dynamic_resources:
     ads: {}
     initial_fetch_timeout: 0s
     resource_api_version: V3
+inline_headers:
+- inline_header_name: fingerpost-to
+- inline_header_name: fingerpost-retry
+  inline_header_type: RESPONSE_HEADER
 layered_runtime:
   layers:
   - name: static
@@ -50,6 +54,7 @@ node:
     fingerpost.dev/calls: "1.40"
     fingerpost.dev/clusters: on-demand
     fingerpost.dev/shape: "3"
+    fingerpost.dev/stats: calls
     fingerpost.dev/unknown: 10.0.0.1@/run/fingerpost
 static_resources:
   clusters:

@@ -111,7 +111,7 @@ func startGuardedServer(t *testing.T, all ...authz.Rules) *guardedServer {
 		host.ResponseHeadersToAdd = []*corev3.HeaderValueOption{{Header: &corev3.HeaderValue{Key: "shadow", Value: "%DYNAMIC_METADATA(" + rbacFilter + ":shadow_engine_result)%"}}}
 		table.VirtualHosts = append(table.VirtualHosts, host)
 	}
-	l, m := InboundListener(false), inboundManager()
+	l, m := InboundListener(false, false), inboundManager()
 	m.RouteSpecifier = &hcmv3.HttpConnectionManager_RouteConfig{RouteConfig: table}
 	m.AccessLogOptions.AccessLogFlushInterval = duration(time.Second)
 	l.Address = tcpAddress("127.0.0.1", uint16(port))

@@ -29,13 +29,17 @@ const handshakeTimeout = 10 * time.Second
 
 // InboundListener returns the listener at which a sidecar accepts TLS from other sidecars. It is the same for all pods:
 // the server name says to which port of the pod's own address calls go. So the listener never changes, and a port that
-// listens on loopback alone stays out of reach.
-func InboundListener(ipv6 bool) *listenerv3.Listener {
+// listens on loopback alone stays out of reach. fewStats is as in [ListenerOptions].
+func InboundListener(ipv6, fewStats bool) *listenerv3.Listener {
 	name, host, local := Inbound, "0.0.0.0", "%DOWNSTREAM_LOCAL_ADDRESS_WITHOUT_PORT%"
 	if ipv6 {
 		name, host, local = Inbound6, "::", "["+local+"]"
 	}
-	l := listener(name, host, mtls.Port, inboundManager())
+	m := inboundManager()
+	if fewStats {
+		dropRouterStats(m)
+	}
+	l := listener(name, host, mtls.Port, m)
 	l.TrafficDirection, l.StatPrefix = corev3.TrafficDirection_INBOUND, Inbound
 	l.ListenerFiltersTimeout = duration(handshakeTimeout)
 	l.ListenerFilters = []*listenerv3.ListenerFilter{{

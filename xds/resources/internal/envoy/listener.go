@@ -66,6 +66,8 @@ type ListenerOptions struct {
 	Tracing  *Tracing // nil for none
 	// CallStats is set for an Envoy that can count the calls of each method. Others count those of each cluster.
 	CallStats bool
+	// FewStats is set if the bootstrap discards the router's statistics; see [dropRouterStats].
+	FewStats bool
 }
 
 // EgressListener returns the listener to which an application sends its calls.
@@ -141,7 +143,16 @@ func egressManager(o ListenerOptions) *hcmv3.HttpConnectionManager {
 			addFilter(clusterStats)
 		}
 	}
+	if o.FewStats {
+		dropRouterStats(m)
+	}
 	return m
+}
+
+// dropRouterStats turns off the statistics of clusters by HTTP status and of response times. The router builds their
+// names for each call, even if the bootstrap discards them.
+func dropRouterStats(m *hcmv3.HttpConnectionManager) {
+	m.HttpFilters[len(m.HttpFilters)-1] = httpFilter(RouterFilter, &routerv3.Router{SuppressEnvoyHeaders: true, DynamicStats: no()})
 }
 
 // pinLimits replaces Envoy's defaults by limits that no application reaches. The client is the
@@ -237,12 +248,17 @@ func accessLog() *accesslogv3.AccessLog {
 	}
 }
 
-// redirectHeader is the request header in which the redirect listener writes the address to which
+// RedirectHeader is the request header in which the redirect listener writes the address to which
 // the connection was redirected. It does not leave the sidecar.
-const redirectHeader = "fingerpost-to"
+const RedirectHeader = "fingerpost-to"
 
-//go:embed redirect.lua
-var redirectCode string
+// The code that computes the cluster of a redirected call, for bootstrap versions 2 and 3. The results are the same.
+var (
+	//go:embed redirect-v2.lua
+	redirectV2 string
+	//go:embed redirect-v3.lua
+	redirectV3 string
+)
 
 // RedirectListener returns the listener to which connections of an application are redirected, each
 // to the loopback address that is the number of its destination. A connection from elsewhere
@@ -256,13 +272,13 @@ func RedirectListener(port uint16, series uint32, o ListenerOptions) *listenerv3
 	m.EarlyHeaderMutationExtensions = []*corev3.TypedExtensionConfig{{
 		Name: "envoy.http.early_header_mutation.header_mutation",
 		TypedConfig: pack(&earlyv3.HeaderMutation{
-			Mutations: []*mutationv3.HeaderMutation{overwriteHeader(redirectHeader, "%DOWNSTREAM_LOCAL_ADDRESS_WITHOUT_PORT%")},
+			Mutations: []*mutationv3.HeaderMutation{overwriteHeader(RedirectHeader, "%DOWNSTREAM_LOCAL_ADDRESS_WITHOUT_PORT%")},
 		}),
 	}}
 	if o.Version >= 3 {
 		m.GetRds().RouteConfigName = RedirectTableName(series)
 	} else {
-		routes := redirectRoutes(Redirect, nil)
+		routes := redirectRoutes(Redirect, redirectV2, nil)
 		retries := routes.GetVirtualHosts()[0].GetRoutes()[0].GetRoute().GetRetryPolicy()
 		retries.NumRetries, retries.RetryPriority = number(2), nil
 		m.RouteSpecifier = &hcmv3.HttpConnectionManager_RouteConfig{RouteConfig: routes}
@@ -287,8 +303,8 @@ func RedirectTableName(series uint32) string { return fmt.Sprintf("%s/%08x", Red
 // RedirectTable returns the routes for redirected calls. The domains of the hosts are the numbers of
 // destinations. Envoy finds the host by the header in which the listener writes the number.
 func RedirectTable(series uint32, hosts []*routev3.VirtualHost) *routev3.RouteConfiguration {
-	table := redirectRoutes(RedirectTableName(series), hosts)
-	table.VhostHeader = redirectHeader
+	table := redirectRoutes(RedirectTableName(series), redirectV3, hosts)
+	table.VhostHeader = RedirectHeader
 	rest := table.GetVirtualHosts()[len(hosts)]
 	rest.RequestBodyBufferLimit = bodyLimit()
 	return WithDeadlineOffset(table)
@@ -296,11 +312,11 @@ func RedirectTable(series uint32, hosts []*routev3.VirtualHost) *routev3.RouteCo
 
 // redirectRoutes returns a route table with the hosts, and a last one that sends each call to the
 // cluster of its destination.
-func redirectRoutes(name string, hosts []*routev3.VirtualHost) *routev3.RouteConfiguration {
-	rest := &routev3.VirtualHost{Name: Redirect, Domains: []string{"*"}, Routes: []*routev3.Route{luaRoute("by-address", redirectCode)}}
+func redirectRoutes(name, code string, hosts []*routev3.VirtualHost) *routev3.RouteConfiguration {
+	rest := &routev3.VirtualHost{Name: Redirect, Domains: []string{"*"}, Routes: []*routev3.Route{luaRoute("by-address", code)}}
 	return &routev3.RouteConfiguration{
 		Name:                   name,
-		RequestHeadersToRemove: []string{redirectHeader},
+		RequestHeadersToRemove: []string{RedirectHeader},
 		VirtualHosts:           append(slices.Clip(hosts), rest),
 	}
 }

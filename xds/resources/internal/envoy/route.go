@@ -39,18 +39,36 @@ var (
 	routesV2 string
 )
 
+// cacheCode follows routesV2, and caches its results.
+//
+//go:embed cache.lua
+var cacheCode string
+
 // DefaultRouteV1 returns the default route of bootstrap version 1 for clients of the namespace.
 func DefaultRouteV1(namespace string) *routev3.Route {
 	return luaRoute(DefaultRoute, "NAMESPACE = "+strconv.Quote(namespace)+"\n"+routesV1)
 }
 
-// DefaultRouteV2 returns the default route of later bootstrap versions. mode is all, on-demand or
-// asking.
+// DefaultRouteV2 returns the default route of bootstrap version 2. mode is all, on-demand or asking.
 func DefaultRouteV2(clusterDomain, namespace, mode string) *routev3.Route {
+	return luaRoute(DefaultRoute, routeCode(clusterDomain, namespace, mode))
+}
+
+// DefaultRouteV3 is [DefaultRouteV2] with a cache in the mode on-demand. In other modes the cluster of a call depends
+// on which clusters exist.
+func DefaultRouteV3(clusterDomain, namespace, mode string) *routev3.Route {
+	code := routeCode(clusterDomain, namespace, mode)
+	if mode == "on-demand" {
+		code += cacheCode
+	}
+	return luaRoute(DefaultRoute, code)
+}
+
+func routeCode(clusterDomain, namespace, mode string) string {
 	luaPattern := strings.NewReplacer(".", "%.", "-", "%-")
 	// Lua and Go quote a DNS label in the same way.
-	return luaRoute(DefaultRoute, "NAMESPACE = "+strconv.Quote(namespace)+"\n"+"MODE = "+strconv.Quote(mode)+"\n"+
-		strings.ReplaceAll(routesV2, luaPattern.Replace(DefaultClusterDomain), luaPattern.Replace(clusterDomain)))
+	return "NAMESPACE = " + strconv.Quote(namespace) + "\n" + "MODE = " + strconv.Quote(mode) + "\n" +
+		strings.ReplaceAll(routesV2, luaPattern.Replace(DefaultClusterDomain), luaPattern.Replace(clusterDomain))
 }
 
 // RouteTable returns the routes of a sidecar: the virtual hosts of Services that have routes, and
