@@ -60,7 +60,7 @@ func (p *Publisher) findTLSPod(c *resources.Client) (own resources.SidecarTLS, e
 	if !ok {
 		return own, unavailable("the agent has not read the AuthorizationPolicies yet")
 	}
-	return resources.SidecarTLS{Pod: &pod.Pod, Rules: rules}, nil
+	return resources.SidecarTLS{Pod: &pod.Pod, Rules: rules, FewStats: c.FewStats}, nil
 }
 
 // addTLS adds TLS to the view of a sidecar.
