@@ -23,7 +23,7 @@ RERUNS ?= 0
 TEST_JSON ?= bin/test.json
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo test test-short test-kind conformance sim sim-nodes bench bench-short lint vulncheck bom generate-check chart image release image-envoy image-docker clean
+.PHONY: help build demo test test-short test-kind conformance sim sim-nodes bench bench-short profile-sidecar lint vulncheck bom generate-check chart image release image-envoy image-docker clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -68,6 +68,10 @@ bench bench-short:
 	@mkdir -p bin
 	$(GO) build -o bin/bench ./test/bench
 	exec bin/bench $(BENCH_FLAGS) -only "$(ONLY)" -o bench.json
+
+profile-sidecar: ## instructions that each part of a sidecar costs a call, three minutes; needs root and valgrind
+	@$(BRING) etcd kube-apiserver envoy
+	FINGERPOST_REQUIRE_TOOLS=1 $(GO) test -count 1 -v -run '^TestProfile$$' ./test/e2e/mtls -callgrind
 
 lint: ## the usual linters on all Go, Python, JavaScript and shell code
 	@$(BRING) lint

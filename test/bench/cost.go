@@ -16,7 +16,8 @@ var cost = benchmark{names: costNames(), run: runCost}
 // compareCosts returns the results of the figures of TestCost.
 func compareCosts(figures map[string]float64) (results []result) {
 	for _, c := range []struct{ name, way, baseline string }{
-		{"tls", "tls", "pair"}, {"tls-to-plaintext", "tls", "plaintext"}, {"plaintext", "plaintext", "minimal"}, {"noise", "pair-again", "pair"},
+		{"tls", "tls", "pair"}, {"tls-to-plaintext", "tls", "plaintext"}, {"plaintext", "plaintext", "minimal"},
+		{"tls-noise", "pair-again", "pair"}, {"plaintext-noise", "minimal-again", "minimal"},
 	} {
 		for _, f := range []struct{ name, unit string }{{"/p50", "us"}, {"/p99", "us"}, {"/cpu", "us"}, {"/memory", "MB"}} {
 			results = append(results, newResult("cost/"+c.name+f.name, f.unit, figures[c.way+f.name], figures[c.baseline+f.name]))
@@ -37,7 +38,7 @@ func runCost(ctx context.Context, r *runner) ([]result, error) {
 	if r.short {
 		blocks = "1"
 	}
-	r.progress("cost: %s blocks of some 20 s", blocks)
+	r.progress("cost: %s blocks of some 25 s", blocks)
 	out, err := exec.CommandContext(ctx, "go", "test", "-count", "1", "-run", "^TestCost$", "github.com/fingerpost/fingerpost/test/e2e/mtls",
 		"-cost-blocks", blocks, "-cost-rounds", "40", "-cost-file", file).CombinedOutput()
 	if err != nil {

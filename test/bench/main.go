@@ -61,7 +61,7 @@ type benchmark struct {
 }
 
 // benchmarks are in the order in which they run.
-var benchmarks = []benchmark{oneChange, propagation, flatness, start, watches, relist, sidecars, reports, cost, redirected, greedy}
+var benchmarks = []benchmark{oneChange, propagation, flatness, start, watches, relist, sidecars, cost, redirected, greedy}
 
 // runner runs the benchmarks that the command line asks for.
 type runner struct {

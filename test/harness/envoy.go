@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -29,6 +30,8 @@ type EnvoyOptions struct {
 	LogLevel string
 	// Args are added to the command line.
 	Args []string
+	// Wrapper is a command that runs Envoy in its own process, such as valgrind with its arguments.
+	Wrapper []string
 	// HotRestart allows Envoy to be the parent or the child of a hot restart, depending on Args. The first
 	// Envoy needs --use-dynamic-base-id, since a base id is unique on the machine. The admin interface of
 	// a parent ends when the child is ready, and the parent after --parent-shutdown-time-s.
@@ -92,7 +95,11 @@ func StartEnvoy(t testing.TB, bootstrap string, opts EnvoyOptions) *Envoy {
 			t.Fatal(err)
 		}
 	}
-	p, err := startAt(location{opts.Network, opts.Cgroup, opts.User}, dir, "envoy", bin, args...)
+	command, timeout := slices.Concat(opts.Wrapper, []string{bin}, args), 30*time.Second
+	if len(opts.Wrapper) > 0 {
+		timeout *= 10
+	}
+	p, err := startAt(location{opts.Network, opts.Cgroup, opts.User}, dir, "envoy", command[0], command[1:]...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -125,7 +132,7 @@ func StartEnvoy(t testing.TB, bootstrap string, opts EnvoyOptions) *Envoy {
 			t.Logf("tail of Envoy's log:\n%s", p.tail())
 		}
 	})
-	Eventually(t, 30*time.Second, func() error {
+	Eventually(t, timeout, func() error {
 		if err := p.exited(); err != nil {
 			return errors.Join(errGiveUp, err)
 		}

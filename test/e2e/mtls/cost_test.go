@@ -9,6 +9,7 @@ import (
 	"encoding/pem"
 	"flag"
 	"fmt"
+	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -33,16 +34,17 @@ var (
 type way struct {
 	name, service string
 	conn          *grpc.ClientConn
+	server        *testbed.TLSPod
 	envoys        []*harness.Envoy
 }
 
 // TestCost measures calls by several ways, which take turns. Each block has new processes, since a process keeps for life
 // the places that it got in memory. Without flags it only shows that all ways work.
 //
-//	tls                  two sidecars in strict mode, with reports on both sides
-//	plaintext            one sidecar
-//	pair, pair-again     two minimal Envoys with mutual TLS: a listener, a route and a static cluster each
-//	minimal              one such Envoy, in plaintext
+//	tls                      two sidecars in strict mode, with reports on both sides
+//	plaintext                one sidecar
+//	pair, pair-again         two minimal Envoys with mutual TLS: a listener, a route and a static cluster each
+//	minimal, minimal-again   one such Envoy, in plaintext
 func TestCost(t *testing.T) {
 	samples := map[string][]float64{}
 	for block := range *costBlocks {
@@ -50,7 +52,8 @@ func TestCost(t *testing.T) {
 			n := testbed.NewTLSNode(t, nil)
 			ways := []way{
 				sidecarWay(n, "tls", mtls.Strict), sidecarWay(n, "plaintext", mtls.Disabled),
-				staticWay(n, "pair", true), staticWay(n, "pair-again", true), staticWay(n, "minimal", false),
+				staticWay(n, "pair", true), staticWay(n, "pair-again", true),
+				staticWay(n, "minimal", false), staticWay(n, "minimal-again", false),
 			}
 			for _, w := range ways {
 				testbed.WaitAnsweredBy(t, w.conn, w.service, w.name+"-1-server")
@@ -130,8 +133,8 @@ func (w *way) cpu(t *testing.T) (sum time.Duration) {
 }
 
 func sidecarWay(n *testbed.TLSNode, name, mode string) way {
-	w := way{name: name, service: "shop.v1." + name}
 	server := n.NewPod(name+"-1-server", mode)
+	w := way{name: name, service: "shop.v1." + name, server: server}
 	if mode != mtls.Disabled {
 		w.envoys = append(w.envoys, server.StartSidecar().Sidecar.Envoy)
 	}
@@ -143,7 +146,7 @@ func sidecarWay(n *testbed.TLSNode, name, mode string) way {
 
 func staticWay(n *testbed.TLSNode, name string, withTLS bool) way {
 	server, caller := n.NewPod(name+"-1-server", mtls.Disabled).Serve(cartService), n.NewPod("web"+name+"-1-a", mtls.Disabled)
-	w := way{name: name, service: cartService, conn: caller.Dial("127.0.0.1:15008")}
+	w := way{name: name, service: cartService, server: server, conn: caller.Dial("127.0.0.1:15008")}
 	start := func(p *testbed.TLSPod, toPort int, downstream, upstream string) {
 		admin := filepath.Join(filepath.Dir(n.AdminSocket), p.Pod.Name)
 		config := fmt.Sprintf(minimalEnvoy, admin, downstream, server.IP, toPort, upstream)
@@ -153,20 +156,28 @@ func staticWay(n *testbed.TLSNode, name string, withTLS bool) way {
 		start(caller, 50051, "", "")
 		return w
 	}
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	must(n.T, err)
-	template := &x509.Certificate{NotAfter: time.Now().Add(time.Hour), NotBefore: time.Now().Add(-time.Hour), DNSNames: []string{name}}
-	certificate, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	must(n.T, err)
-	private, err := x509.MarshalPKCS8PrivateKey(key)
-	must(n.T, err)
-	socket := func(context string) string {
-		return fmt.Sprintf(minimalTLS, context, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private}))
-	}
-	start(server, 50051, socket("DownstreamTlsContext, require_client_certificate: true"), "")
-	start(caller, mtls.Port, "", socket("UpstreamTlsContext"))
+	certificate, key := selfSigned(n.T)
+	start(server, 50051, fmt.Sprintf(minimalTLS, serverContext, certificate, key), "")
+	start(caller, mtls.Port, "", fmt.Sprintf(minimalTLS, "UpstreamTlsContext", certificate, key))
 	return w
 }
+
+// selfSigned returns a certificate with the names of a workload, and its key, in PEM.
+func selfSigned(t *testing.T) (certificate, key []byte) {
+	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	must(t, err)
+	id := mtls.Identity{Namespace: "shop", Workload: "web", ServiceAccount: "web"}
+	template := &x509.Certificate{
+		NotAfter: time.Now().Add(time.Hour), NotBefore: time.Now().Add(-time.Hour), DNSNames: []string{id.WorkloadName()}, URIs: []*url.URL{id.URI()},
+	}
+	certificate, err = x509.CreateCertificate(rand.Reader, template, template, private.Public(), private)
+	must(t, err)
+	key, err = x509.MarshalPKCS8PrivateKey(private)
+	must(t, err)
+	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})
+}
+
+const serverContext = "DownstreamTlsContext, require_client_certificate: true"
 
 const minimalTLS = `transport_socket: {name: tls, typed_config: {"@type": type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.%s,
           common_tls_context: {
