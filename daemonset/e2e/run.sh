@@ -16,6 +16,10 @@ if [ -n "${MODE:-}" ]; then
 		echo "MODE=$MODE is none of: $(cd daemonset/e2e/modes && echo *)" >&2
 		exit 2
 	}
+	if [ "$MODE" = lean ]; then
+		export KIND_WORKERS=5
+		ONLY=${ONLY:-TestLeanWatch}
+	fi
 	ONLY=${ONLY:-'^(TestFirstCallOnAFreshCluster|TestDrainOfEachWorker|TestRollingUpdates|TestRollingUpdateOfTheAgents|TestRedirected.*|TestUninstall.*)$'}
 fi
 

@@ -8,6 +8,7 @@
 #	cluster.sh down               end everything that up has started
 #
 # KIND_NAME            name of the cluster (fingerpost); another name is another cluster
+# KIND_WORKERS         number of workers (2, which most tests need)
 # KIND_SUBNET          addresses of the nodes (172.29.0.0/16)
 # KIND_POD_SUBNET      addresses of pods (10.244.0.0/16)
 # KIND_SERVICE_SUBNET  addresses of Services (10.96.0.0/16)
@@ -104,9 +105,8 @@ config() {
 		  failCgroupV1: false
 		nodes:
 		- role: control-plane
-		- role: worker
-		- role: worker
 	YAML
+	for _ in $(seq "${KIND_WORKERS:-2}"); do echo "- role: worker"; done
 }
 
 # Pods and Services have addresses that mean something in the nodes alone. From
