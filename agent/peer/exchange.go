@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 	"time"
+	"unique"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/time/rate"
@@ -95,6 +96,7 @@ type Exchange struct {
 	log                 *slog.Logger
 	decode              func(*peerv1.Record) (*Record, error)
 
+	started        time.Time
 	metrics        *metrics
 	wantedFetches  *rate.Limiter // fetches for which a caller waits
 	overdueFetches *rate.Limiter // other fetches
@@ -114,23 +116,23 @@ type Exchange struct {
 	ready          bool // to collect: synced, and the nodes are stable
 
 	// The records of owners. Other agents receive each record of recent once.
-	records      map[nodecache.OwnerKey]*Record
-	keptFiles    map[nodecache.OwnerKey][]fileHash // of the records
-	sums         [bucketCount]uint64               // of the ids of the records
-	recent       []receivedRecord                  // the last records, in the order in which they came
-	recentOffset int                               // how many records were removed from the front of recent
+	records      map[ownerKey]*Record
+	keptFiles    map[ownerKey][]fileHash // of the records for which the directory keeps other files than allFiles
+	sums         [bucketCount]uint64     // of the ids of the records
+	recent       []receivedRecord        // the last records, in the order in which they came
+	recentOffset int                     // how many records were removed from the front of recent
 	files        *fileStore
-	changed      chan struct{} // closed and replaced by notifyLocked
+	changed      chan struct{} // closed by notifyLocked; nil while no goroutine waits
 
 	// The records that do not count yet.
-	notYetValid  map[nodecache.OwnerKey]pendingRecord // their pod or key may appear soon
-	withoutFiles map[nodecache.OwnerKey]pendingRecord
-	missingFiles map[fileHash][]nodecache.OwnerKey // owners whose record in withoutFiles needs the file, or did
+	notYetValid  map[ownerKey]pendingRecord // their pod or key may appear soon
+	withoutFiles map[ownerKey]pendingRecord
+	missingFiles map[fileHash][]ownerKey // owners whose record in withoutFiles needs the file, or did
 
 	// The owners.
-	hosted      map[nodecache.OwnerKey]*hostedOwner  // with a pod on this node that may be queried
-	pending     map[nodecache.OwnerKey]*pendingOwner // without any result
-	reviewQueue map[nodecache.OwnerKey]struct{}
+	hosted      map[ownerKey]*hostedOwner  // with a pod on this node that may be queried
+	pending     map[ownerKey]*pendingOwner // without any result
+	reviewQueue map[ownerKey]struct{}
 
 	// The other agents.
 	peers          map[string]*peerState
@@ -146,21 +148,21 @@ func New(o Options) *Exchange {
 		node: o.Node, dir: o.Directory, identity: o.Identity, network: o.Network, scheduler: o.Scheduler, trust: o.Trust,
 		remote: o.Remote, cost: o.Cost, freeDescriptorBytes: o.FreeDescriptorBytes, history: o.History, log: o.Logger, decode: o.decode,
 
+		started:        time.Now(),
 		wantedFetches:  rate.NewLimiter(wantedRate, wantedBurst),
 		overdueFetches: rate.NewLimiter(overdueRate, overdueBurst),
 		newSyncs:       rate.NewLimiter(newSyncRate, newSyncBurst),
 		servedFetches:  rate.NewLimiter(serveRate, serveBurst),
 		wake:           make(chan struct{}, 1),
-		changed:        make(chan struct{}),
-		records:        map[nodecache.OwnerKey]*Record{},
-		keptFiles:      map[nodecache.OwnerKey][]fileHash{},
+		records:        map[ownerKey]*Record{},
+		keptFiles:      map[ownerKey][]fileHash{},
 		files:          newFileStore(),
-		notYetValid:    map[nodecache.OwnerKey]pendingRecord{},
-		withoutFiles:   map[nodecache.OwnerKey]pendingRecord{},
-		missingFiles:   map[fileHash][]nodecache.OwnerKey{},
-		hosted:         map[nodecache.OwnerKey]*hostedOwner{},
-		pending:        map[nodecache.OwnerKey]*pendingOwner{},
-		reviewQueue:    map[nodecache.OwnerKey]struct{}{},
+		notYetValid:    map[ownerKey]pendingRecord{},
+		withoutFiles:   map[ownerKey]pendingRecord{},
+		missingFiles:   map[fileHash][]ownerKey{},
+		hosted:         map[ownerKey]*hostedOwner{},
+		pending:        map[ownerKey]*pendingOwner{},
+		reviewQueue:    map[ownerKey]struct{}{},
 		peers:          map[string]*peerState{},
 		syncs:          map[string]*syncClient{},
 	}
@@ -193,7 +195,7 @@ func (x *Exchange) Run(ctx context.Context) {
 				return
 			}
 			for _, key := range keys {
-				x.review(key)
+				x.review(unique.Make(key))
 			}
 		}
 	})
@@ -219,8 +221,8 @@ func (x *Exchange) Run(ctx context.Context) {
 		x.updateReady(now)
 		x.reviewQueued()
 		x.updateSyncs(ctx, &running)
-		x.considerStableOwners(now)
-		x.startFetches(now)
+		x.considerStableOwners()
+		x.startFetches()
 		x.expirePending(now)
 		if now.Sub(cleaned) >= time.Minute {
 			cleaned = now
@@ -239,9 +241,23 @@ func (x *Exchange) wakeUp() {
 
 // notifyLocked wakes the goroutines that wait for a change.
 func (x *Exchange) notifyLocked() {
-	close(x.changed)
-	x.changed = make(chan struct{})
+	if x.changed != nil {
+		close(x.changed)
+		x.changed = nil
+	}
 }
+
+// changedLocked returns a channel that is closed at the next change.
+func (x *Exchange) changedLocked() <-chan struct{} {
+	if x.changed == nil {
+		x.changed = make(chan struct{})
+	}
+	return x.changed
+}
+
+// uptime is the clock of pending owners. At the start every owner is pending, and a time.Time is
+// three times as large.
+func (x *Exchange) uptime() time.Duration { return time.Since(x.started) }
 
 // SetMembers replaces the members: all agents of the cluster that can be reached, with or
 // without the agent of this node.
@@ -276,11 +292,7 @@ func (x *Exchange) setMemberSet(s *memberSet) {
 	x.notifyLocked()
 	x.mu.Unlock()
 
-	members := make([]Member, len(s.ring))
-	for i, m := range s.ring {
-		members[i] = m.Member
-	}
-	x.network.Retain(members)
+	x.network.Retain(s.ring)
 	x.wakeUp()
 }
 
@@ -307,9 +319,9 @@ func (x *Exchange) updateReady(now time.Time) {
 	}
 	x.ready = true
 	for key, p := range x.pending {
-		p.nextFetch = p.nextFetch.Add(waited) // no agent has collected meanwhile
-		hosts, _ := x.dir.Hosts(key)
-		p.exhausted = firstNode(key, hosts, x.isReachableLocked) == "" // the members may have been unknown before
+		p.nextFetch += waited // no agent has collected meanwhile
+		hosts, _ := x.dir.Hosts(key.Value())
+		p.exhausted = !slices.ContainsFunc(hosts, x.isReachableLocked) // the members may have been unknown before
 	}
 	x.reviewHostedLocked()
 	x.notifyLocked()
@@ -323,8 +335,14 @@ func (x *Exchange) isKeyPublishedLocked() bool {
 
 // Place is that of [collect.Placement].
 func (x *Exchange) Place(o *nodecache.Owner) collect.Place {
+	x.mu.Lock()
+	ready := x.ready // once set, it stays
+	x.mu.Unlock()
+	if !ready {
+		return collect.Elsewhere
+	}
 	nodesOf := func(pods []nodecache.PodView) []string {
-		var nodes []string
+		nodes := make([]string, 0, len(pods))
 		for _, p := range pods {
 			nodes = append(nodes, p.Node)
 		}
@@ -338,13 +356,11 @@ func (x *Exchange) Place(o *nodecache.Owner) collect.Place {
 	}
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if x.members == nil || !x.ready {
-		return collect.Elsewhere
-	}
-	pending := x.pending[o.Key]
+	key := unique.Make(o.Key)
+	pending := x.pending[key]
 	switch first := firstNode(o.Key, hosts, x.isReachableLocked); {
 	case first == x.node, len(newImages) > 0 && firstNode(o.Key, newImages, x.isReachableLocked) == x.node:
-		isStable := pending != nil && pending.areHostsStable(time.Now())
+		isStable := pending != nil && pending.areHostsStable(x.hosted[key], x.uptime())
 		if (o.Knowledge != nodecache.Unknown || isStable) && slices.Contains(hosts, x.node) {
 			return collect.OwnNode
 		}
@@ -359,7 +375,7 @@ func (x *Exchange) Place(o *nodecache.Owner) collect.Place {
 func (x *Exchange) Author(key nodecache.OwnerKey) string {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if r := x.records[key]; r != nil {
+	if r := x.records[unique.Make(key)]; r != nil {
 		return r.node
 	}
 	return ""

@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"time"
+	"unique"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -19,32 +20,33 @@ import (
 // pendingOwner is an owner without any result. Mostly the record of another agent comes by a
 // stream before the first fetch.
 type pendingOwner struct {
-	nextFetch   time.Time
-	fetching    bool
-	wanted      bool // a caller of this node waits
-	notInCharge int  // how many agents have answered that they are not in charge
-	exhausted   bool // there is no further agent to ask now
-
-	since          time.Time
-	hosts          []string // nodes with a pod that may be queried
-	hostsChangedAt time.Time
-	considered     bool // by the collector, since the hosts are stable
+	since, nextFetch time.Duration // see Exchange.uptime
+	notInCharge      int32         // how many agents have answered that they are not in charge
+	fetching         bool
+	wanted           bool // a caller of this node waits
+	exhausted        bool // there is no further agent to ask now
 }
 
 // areHostsStable reports whether the owner may be collected. While its pods become ready one
-// after the other, each pod may put another agent in charge.
-func (p *pendingOwner) areHostsStable(now time.Time) bool {
-	return p.wanted || now.Sub(p.hostsChangedAt) >= hostsStableTime || now.Sub(p.since) >= maxHostsStableWait
+// after the other, each pod may put another agent in charge. own is nil if the pod on this node
+// is so new that the owner has not been reviewed since.
+func (p *pendingOwner) areHostsStable(own *hostedOwner, now time.Duration) bool {
+	return p.wanted || own != nil && now-own.hostsChangedAt >= hostsStableTime || now-p.since >= maxHostsStableWait
 }
 
 // considerStableOwners tells the collector of the owners whose hosts have become stable.
-func (x *Exchange) considerStableOwners(now time.Time) {
+func (x *Exchange) considerStableOwners() {
 	var stable []nodecache.OwnerKey
 	x.mu.Lock()
-	for key := range x.hosted {
-		if p := x.pending[key]; p != nil && !p.considered && p.areHostsStable(now) {
-			p.considered = true
-			stable = append(stable, key)
+	if len(x.pending) == 0 {
+		x.mu.Unlock()
+		return
+	}
+	now := x.uptime()
+	for key, own := range x.hosted {
+		if p := x.pending[key]; p != nil && !own.considered && p.areHostsStable(own, now) {
+			own.considered = true
+			stable = append(stable, key.Value())
 		}
 	}
 	x.mu.Unlock()
@@ -52,51 +54,43 @@ func (x *Exchange) considerStableOwners(now time.Time) {
 }
 
 // updatePendingLocked adds or removes the pending owner after a change in the directory.
-func (x *Exchange) updatePendingLocked(key nodecache.OwnerKey, result nodecache.CollectResult, hosts []string) {
+func (x *Exchange) updatePendingLocked(key ownerKey, result nodecache.CollectResult, hosts []string) {
 	if result.Knowledge != nodecache.Unknown {
 		x.removePendingLocked(key)
 		return
 	}
-	p := x.pending[key]
-	if p != nil && slices.Equal(p.hosts, hosts) {
-		return
-	}
-	now, isHost := time.Now(), slices.Contains(hosts, x.node)
-	if isHost {
+	p, own, now := x.pending[key], x.hosted[key], x.uptime()
+	if own != nil && (p == nil || !slices.Equal(own.hosts, hosts)) {
+		own.hosts, own.hostsChangedAt, own.considered = hosts, now, false
 		time.AfterFunc(hostsStableTime, x.wakeUp)
 	}
 	if p != nil {
-		p.hosts, p.hostsChangedAt, p.considered = hosts, now, false
 		return
 	}
 	delay := fetchDelay
-	if isHost {
+	if own != nil {
 		ranked := slices.Clone(hosts)
-		rankNodes(key, ranked)
+		rankNodes(key.Value(), ranked)
 		delay = hostFetchDelay + time.Duration(slices.Index(ranked, x.node))*hostFetchStep
 	} else if x.members != nil {
 		delay += rand.N(time.Duration(1+len(x.members.ring)) * fetchDelaySpread)
 	}
-	x.pending[key] = &pendingOwner{
-		nextFetch: now.Add(delay), exhausted: firstNode(key, hosts, x.isReachableLocked) == "",
-		since: now, hosts: hosts, hostsChangedAt: now,
-	}
+	exhausted := x.ready && !slices.ContainsFunc(hosts, x.isReachableLocked) // otherwise updateReady sets it
+	x.pending[key] = &pendingOwner{since: now, nextFetch: now + delay, exhausted: exhausted}
 }
 
-func (x *Exchange) removePendingLocked(key nodecache.OwnerKey) {
+func (x *Exchange) removePendingLocked(key ownerKey) {
 	if x.pending[key] == nil {
 		return
 	}
-	delete(x.pending, key)
-	if len(x.pending) == 0 {
-		x.pending = map[nodecache.OwnerKey]*pendingOwner{} // an emptied map keeps its memory
-	}
+	x.pending = deleteAndShrink(x.pending, key)
 	x.notifyLocked()
 }
 
 // Want says that a caller waits for the services of the owner. If another agent is in charge,
 // the owner is fetched now.
-func (x *Exchange) Want(key nodecache.OwnerKey) {
+func (x *Exchange) Want(owner nodecache.OwnerKey) {
+	key := unique.Make(owner)
 	var err error
 	defer func() { x.logSignError(key, err) }()
 	x.mu.Lock()
@@ -109,24 +103,23 @@ func (x *Exchange) Want(key nodecache.OwnerKey) {
 		return
 	}
 	p.wanted = true
-	if now := time.Now(); now.Before(p.nextFetch) {
-		p.nextFetch = now
-	}
+	p.nextFetch = min(p.nextFetch, x.uptime())
 	x.wakeUp()
 }
 
 // Wait returns when there is a result for the owner, when there is no further agent to ask
 // now, or if this agent is in charge. The error is that of ctx.
-func (x *Exchange) Wait(ctx context.Context, key nodecache.OwnerKey) error {
+func (x *Exchange) Wait(ctx context.Context, owner nodecache.OwnerKey) error {
+	key := unique.Make(owner)
 	for {
 		x.mu.Lock()
-		hosts, _ := x.dir.Hosts(key)
-		knowledge, p := x.dir.Learned(key).Knowledge, x.pending[key]
+		hosts, _ := x.dir.Hosts(key.Value())
+		knowledge, p := x.dir.Learned(key.Value()).Knowledge, x.pending[key]
 		done := len(hosts) == 0 || knowledge != nodecache.Unknown && knowledge != nodecache.Collecting
 		if x.ready && x.members != nil {
-			done = done || firstNode(key, hosts, x.isReachableLocked) == x.node || p != nil && p.exhausted
+			done = done || firstNode(key.Value(), hosts, x.isReachableLocked) == x.node || p != nil && p.exhausted
 		}
-		changed := x.changed
+		changed := x.changedLocked()
 		x.mu.Unlock()
 		if done {
 			return ctx.Err()
@@ -141,13 +134,13 @@ func (x *Exchange) Wait(ctx context.Context, key nodecache.OwnerKey) error {
 
 // startFetches fetches the owners that are due, one request for each agent in charge, as far
 // as the rate limits allow.
-func (x *Exchange) startFetches(now time.Time) {
+func (x *Exchange) startFetches() {
 	type batch struct {
 		to       Member
-		keys     []nodecache.OwnerKey
+		keys     []ownerKey
 		priority schedule.Priority
 	}
-	type dueOwners struct{ wanted, others []nodecache.OwnerKey } // with and without a caller
+	type dueOwners struct{ wanted, others []ownerKey } // with and without a caller
 	var batches []batch
 	var own []nodecache.OwnerKey   // this agent may have to collect them
 	due := map[string]*dueOwners{} // by the agent to ask
@@ -156,23 +149,24 @@ func (x *Exchange) startFetches(now time.Time) {
 		x.mu.Unlock()
 		return
 	}
+	now := x.uptime()
 	for key, p := range x.pending {
-		if p.fetching || now.Before(p.nextFetch) {
+		if p.fetching || now < p.nextFetch {
 			continue
 		}
-		hosts, _ := x.dir.Hosts(key)
-		switch node := x.agentToAskLocked(key, hosts, p.notInCharge); node {
+		hosts, _ := x.dir.Hosts(key.Value())
+		switch node := x.agentToAskLocked(key, hosts, int(p.notInCharge)); node {
 		case x.node:
-			p.nextFetch = now.Add(fetchRetry)
-			own = append(own, key)
+			p.nextFetch = now + fetchRetry
+			own = append(own, key.Value())
 		case "":
-			p.nextFetch, p.notInCharge = now.Add(fetchDelay+rand.N(fetchDelay)), 0
+			p.nextFetch, p.notInCharge = now+fetchDelay+rand.N(fetchDelay), 0
 			if !p.exhausted {
 				p.exhausted = true
 				x.notifyLocked()
 			}
 			if p.wanted && x.remote {
-				own = append(own, key)
+				own = append(own, key.Value())
 			}
 		default:
 			if due[node] == nil {
@@ -191,15 +185,15 @@ func (x *Exchange) startFetches(now time.Time) {
 			limiter, priority = x.wantedFetches, schedule.High
 		}
 		for keys := range slices.Chunk(slices.Concat(owners.wanted, owners.others), maxFetch) {
-			isAllowed := limiter.AllowN(now, 1)
+			isAllowed := limiter.Allow()
 			for _, key := range keys {
 				switch p := x.pending[key]; {
 				case isAllowed:
 					p.fetching = true
 				case p.wanted:
-					p.nextFetch = now.Add(time.Second)
+					p.nextFetch = now + time.Second
 				default:
-					p.nextFetch = now.Add(fetchRetry + rand.N(fetchRetry))
+					p.nextFetch = now + fetchRetry + rand.N(fetchRetry)
 				}
 			}
 			if isAllowed {
@@ -216,12 +210,12 @@ func (x *Exchange) startFetches(now time.Time) {
 
 // agentToAskLocked returns the node whose agent is in charge of the owner, after so many agents
 // have answered that they are not; "" if there is none.
-func (x *Exchange) agentToAskLocked(key nodecache.OwnerKey, hosts []string, notInCharge int) string {
+func (x *Exchange) agentToAskLocked(key ownerKey, hosts []string, notInCharge int) string {
 	if notInCharge == 0 {
-		return firstNode(key, hosts, x.isReachableLocked)
+		return firstNode(key.Value(), hosts, x.isReachableLocked)
 	}
 	hosts = slices.DeleteFunc(slices.Clone(hosts), func(n string) bool { return !x.isReachableLocked(n) })
-	rankNodes(key, hosts)
+	rankNodes(key.Value(), hosts)
 	for _, n := range hosts[min(notInCharge, len(hosts)):] {
 		if n != x.node { // this agent is not in charge while the first one is reachable
 			return n
@@ -231,16 +225,16 @@ func (x *Exchange) agentToAskLocked(key nodecache.OwnerKey, hosts []string, notI
 }
 
 // fetch requests the records of owners from one agent.
-func (x *Exchange) fetch(ctx context.Context, to Member, keys []nodecache.OwnerKey) {
+func (x *Exchange) fetch(ctx context.Context, to Member, keys []ownerKey) {
 	req := &peerv1.FetchRequest{Version: version}
 	for _, key := range keys {
-		req.Owners = append(req.Owners, ownerKeyToProto(key))
+		req.Owners = append(req.Owners, ownerKeyToProto(key.Value()))
 	}
 	resp, err := x.callFetch(ctx, to, req)
-	verdicts := map[nodecache.OwnerKey]peerv1.Verdict{}
+	verdicts := map[ownerKey]peerv1.Verdict{}
 	var records []*peerv1.Record
 	for _, r := range resp.GetResults() {
-		key := ownerKeyFromProto(r.GetOwner())
+		key := unique.Make(ownerKeyFromProto(r.GetOwner()))
 		if !slices.Contains(keys, key) {
 			x.metrics.reject(notRequested)
 			continue
@@ -265,7 +259,7 @@ func (x *Exchange) fetch(ctx context.Context, to Member, keys []nodecache.OwnerK
 
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	now := time.Now()
+	now := x.uptime()
 	for _, key := range keys {
 		p := x.pending[key]
 		if p == nil {
@@ -275,17 +269,17 @@ func (x *Exchange) fetch(ctx context.Context, to Member, keys []nodecache.OwnerK
 		verdict, hasVerdict := verdicts[key]
 		switch {
 		case isBusy:
-			p.nextFetch = now.Add(fetchRetry + rand.N(fetchRetry))
+			p.nextFetch = now + fetchRetry + rand.N(fetchRetry)
 		case err != nil, !hasVerdict: // ask the next agent, or for the rest
 			p.nextFetch = now
 		case verdict == peerv1.Verdict_VERDICT_PENDING && p.wanted:
-			p.nextFetch = now.Add(fetchRetry / 3)
+			p.nextFetch = now + fetchRetry/3
 		case verdict == peerv1.Verdict_VERDICT_PENDING:
-			p.nextFetch = now.Add(fetchRetry + rand.N(fetchRetry))
+			p.nextFetch = now + fetchRetry + rand.N(fetchRetry)
 		case verdict == peerv1.Verdict_VERDICT_RECORD: // this agent has rejected the record
-			p.nextFetch, p.notInCharge = now.Add(fetchRetry), p.notInCharge+1
+			p.nextFetch, p.notInCharge = now+fetchRetry, p.notInCharge+1
 		default:
-			p.nextFetch, p.notInCharge = now.Add(time.Second), p.notInCharge+1
+			p.nextFetch, p.notInCharge = now+time.Second, p.notInCharge+1
 		}
 	}
 	x.wakeUp()
@@ -301,7 +295,7 @@ func (x *Exchange) callFetch(ctx context.Context, to Member, req *peerv1.FetchRe
 }
 
 // fetchFiles requests the files that the records of the owners need.
-func (x *Exchange) fetchFiles(ctx context.Context, to Member, keys []nodecache.OwnerKey) error {
+func (x *Exchange) fetchFiles(ctx context.Context, to Member, keys []ownerKey) error {
 	for last := -1; ; {
 		var missing []fileHash
 		x.mu.Lock()
@@ -393,7 +387,7 @@ func (x *Exchange) ServeFetch(ctx context.Context, from string, req *peerv1.Fetc
 	for timedOut := false; ; {
 		x.mu.Lock()
 		resp, isPending := x.answerLocked(req)
-		changed := x.changed
+		changed := x.changedLocked()
 		x.mu.Unlock()
 		if !isPending || timedOut {
 			resp.History = x.history.Answer(req.GetHistory())
@@ -415,9 +409,9 @@ func (x *Exchange) answerLocked(req *peerv1.FetchRequest) (resp *peerv1.FetchRes
 	resp = &peerv1.FetchResponse{}
 	size := 0
 	for _, k := range req.GetOwners()[:min(len(req.GetOwners()), maxFetch)] {
-		key := ownerKeyFromProto(k)
+		key := unique.Make(ownerKeyFromProto(k))
 		result := &peerv1.FetchResult{Owner: k, Verdict: peerv1.Verdict_VERDICT_NOT_MINE}
-		hosts, _ := x.dir.Hosts(key)
+		hosts, _ := x.dir.Hosts(key.Value())
 		switch r := x.records[key]; {
 		case r != nil && x.isValidLocked(r, hosts):
 			if !r.isReadableBy(req.GetVersion()) || !x.hasFilesForLocked(r, req.GetVersion()) {
@@ -430,8 +424,8 @@ func (x *Exchange) answerLocked(req *peerv1.FetchRequest) (resp *peerv1.FetchRes
 		case slices.Contains(hosts, x.node):
 			result.Verdict, isPending = peerv1.Verdict_VERDICT_PENDING, true
 			// The caller thinks that this agent is in charge: the agents before it may be gone.
-			if p := x.pending[key]; p != nil && !p.fetching && p.nextFetch.After(time.Now()) {
-				p.nextFetch = time.Now()
+			if p := x.pending[key]; p != nil && !p.fetching && p.nextFetch > x.uptime() {
+				p.nextFetch = x.uptime()
 				x.wakeUp()
 			}
 		}

@@ -78,6 +78,12 @@ func (s *fileStore) removeUnused() {
 	}
 }
 
+// isUnused reports whether the store has the file, and no record needs it.
+func (s *fileStore) isUnused(h fileHash) bool {
+	f := s.files[h]
+	return f != nil && f.refs == 0
+}
+
 func (s *fileStore) removeIfUnused(h fileHash) {
 	if f := s.files[h]; f != nil && f.refs == 0 {
 		delete(s.files, h)
@@ -86,12 +92,13 @@ func (s *fileStore) removeIfUnused(h fileHash) {
 	}
 }
 
-// hashesOf returns the distinct hashes of the files of an info that the store has.
-func (s *fileStore) hashesOf(info *nodecache.Info) []fileHash {
+// hashesOf returns the distinct hashes of the files of an info that the store has, sorted. The
+// result uses the memory of buffer if it fits.
+func (s *fileStore) hashesOf(info *nodecache.Info, buffer []fileHash) []fileHash {
 	if info == nil {
 		return nil
 	}
-	var hashes []fileHash
+	hashes := buffer[:0]
 	for p := range info.All() {
 		for _, f := range p.Files {
 			if h, ok := s.hashes[f]; ok {

@@ -42,7 +42,8 @@ type Network interface {
 	Fetch(ctx context.Context, to Member, req *peerv1.FetchRequest) (*peerv1.FetchResponse, error)
 	// Sync opens a stream to one agent, which ends with ctx.
 	Sync(ctx context.Context, to Member) (ClientStream, error)
-	// Retain sets the members, and closes the connections to all other agents.
+	// Retain sets the members, and closes the connections to all other agents. It must not
+	// change the slice.
 	Retain([]Member)
 }
 

@@ -150,7 +150,7 @@ func (x *Exchange) Status() []PeerStatus {
 	}
 	out := make([]PeerStatus, 0, len(x.members.ring))
 	for _, m := range x.members.ring {
-		s := PeerStatus{Member: m.Member, State: StateIdle, Records: records[m.Node]}
+		s := PeerStatus{Member: m, State: StateIdle, Records: records[m.Node]}
 		if sync := x.syncs[m.Node]; sync != nil && sync.complete {
 			s.State = StateConnected
 		}

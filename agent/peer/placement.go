@@ -9,8 +9,8 @@ import (
 )
 
 // Every agent computes the agent in charge of an owner, from the names of nodes and owners
-// alone. The functions in this file must never change: in a rollout, two releases would
-// compute different agents.
+// alone. The results of the functions in this file must never change: in a rollout, two releases
+// would compute different agents.
 
 // hashOf is the FNV-1a hash of the parts, each of which ends with a zero byte, mixed.
 func hashOf(parts ...string) uint64 {
@@ -68,12 +68,14 @@ type memberSet struct {
 	byKey  map[Fingerprint]string
 	// ring is sorted by zone, then by hash. So most neighbours share a zone, and a record
 	// that travels along the ring reaches every member.
-	ring []*ringMember
+	ring   []Member
+	hashes []uint64 // of the nodes of ring
 }
 
 type ringMember struct {
 	Member
-	hash uint64
+	hash  uint64
+	index int // in the ring
 }
 
 func newMemberSet(members []Member) *memberSet {
@@ -87,14 +89,18 @@ func newMemberSet(members []Member) *memberSet {
 			s.byKey[k] = m.Node
 		}
 	}
-	s.ring = slices.SortedFunc(maps.Values(s.byNode), func(a, b *ringMember) int {
+	sorted := slices.SortedFunc(maps.Values(s.byNode), func(a, b *ringMember) int {
 		return cmp.Or(cmp.Compare(a.Zone, b.Zone), cmp.Compare(a.hash, b.hash), cmp.Compare(a.Node, b.Node))
 	})
+	s.ring, s.hashes = make([]Member, len(sorted)), make([]uint64, len(sorted))
+	for i, m := range sorted {
+		m.index, s.ring[i], s.hashes[i] = i, m.Member, m.hash
+	}
 	return s
 }
 
 func (s *memberSet) equal(t *memberSet) bool {
-	return slices.EqualFunc(s.ring, t.ring, func(a, b *ringMember) bool {
+	return slices.EqualFunc(s.ring, t.ring, func(a, b Member) bool {
 		return a.Node == b.Node && a.Zone == b.Zone && a.Address == b.Address && slices.Equal(a.Keys, b.Keys)
 	})
 }
@@ -109,11 +115,11 @@ func (s *memberSet) hasSameNodes(t *memberSet) bool {
 // that is no member has the latter alone. Members to avoid are skipped.
 func (s *memberSet) syncSources(node, zone string, isAvoided func(string) bool) []string {
 	out := make([]string, 0, 4)
-	isFree := func(m *ringMember) bool { return m.Node != node && !slices.Contains(out, m.Node) && !isAvoided(m.Node) }
+	isFree := func(m Member) bool { return m.Node != node && !slices.Contains(out, m.Node) && !isAvoided(m.Node) }
 	if self := s.byNode[node]; self != nil {
 		zone = self.Zone
 		for _, step := range [...]int{1, len(s.ring) - 1} {
-			for n, at := 1, slices.Index(s.ring, self); n < len(s.ring); n++ {
+			for n, at := 1, self.index; n < len(s.ring); n++ {
 				at = (at + step) % len(s.ring)
 				if m := s.ring[at]; isFree(m) {
 					out = append(out, m.Node)
@@ -124,17 +130,15 @@ func (s *memberSet) syncSources(node, zone string, isAvoided func(string) bool) 
 	}
 	hash := hashOf("neighbours of", node)
 	for _, sameZone := range [...]bool{true, false} {
-		var first *ringMember
-		for _, m := range s.ring {
-			if sameZone && m.Zone != zone || !isFree(m) {
-				continue
-			}
-			if first == nil || weightOf(hash, m.hash) > weightOf(hash, first.hash) {
-				first = m
+		first, weight := "", uint64(0)
+		for i, h := range s.hashes {
+			// The weight comes first: it rules out nearly every member, and is the cheapest test.
+			if w := weightOf(hash, h); (first == "" || w > weight) && (!sameZone || s.ring[i].Zone == zone) && isFree(s.ring[i]) {
+				first, weight = s.ring[i].Node, w
 			}
 		}
-		if first != nil {
-			out = append(out, first.Node)
+		if first != "" {
+			out = append(out, first)
 		}
 	}
 	return out

@@ -40,13 +40,18 @@ const (
 	maxFiles      = 4096
 )
 
+// ownerKey is an interned key. As the key of a map it takes one word, and a lookup reads no
+// string.
+type ownerKey = unique.Handle[nodecache.OwnerKey]
+
 type fileHash [sha256.Size]byte
 
 func compareHashes(a, b fileHash) int { return bytes.Compare(a[:], b[:]) }
 
 // Record is the signed statement of one agent about one owner. It is immutable.
 type Record struct {
-	key         nodecache.OwnerKey
+	key         ownerKey
+	bucket      int    // of the owner, among the sums of a SyncRequest
 	node        string // of the signing agent
 	collected   int64  // ms
 	signed      int64  // ms
@@ -204,10 +209,12 @@ func decode(raw *peerv1.Record) (*Record, error) {
 	if err := proto.Unmarshal(raw.GetStatement(), &st); err != nil {
 		return nil, fmt.Errorf("%w: %w", errMalformed, err)
 	}
-	r.key, r.node, r.collected, r.signed = ownerKeyFromProto(st.GetOwner()), st.GetNode(), st.GetCollectedMs(), st.GetSignedMs()
-	if r.key.UID == "" || len(r.key.UID) > maxNameLength || len(r.key.Revision) > maxNameLength || r.node == "" || len(r.node) > maxNameLength {
+	key := ownerKeyFromProto(st.GetOwner())
+	r.node, r.collected, r.signed = st.GetNode(), st.GetCollectedMs(), st.GetSignedMs()
+	if key.UID == "" || len(key.UID) > maxNameLength || len(key.Revision) > maxNameLength || r.node == "" || len(r.node) > maxNameLength {
 		return nil, errNotUnderstood
 	}
+	r.key, r.bucket = unique.Make(key), bucketOf(key)
 	r.fingerprint = FingerprintOf(raw.GetPublicKey())
 	hash := sha256.Sum256(slices.Concat(raw.GetStatement(), raw.GetPublicKey()))
 	r.id = binary.BigEndian.Uint64(hash[:])
@@ -307,6 +314,7 @@ func (r *Record) infoWithFiles(files *fileStore) *nodecache.Info {
 		if len(files.missing(r.files[n])) > 0 {
 			p.Linkable, p.Omitted = false, nodecache.OmittedByPeer
 		} else {
+			p.Files = slices.Grow(p.Files, len(r.files[n]))
 			for _, h := range r.files[n] {
 				p.Files = append(p.Files, files.files[h].content)
 			}

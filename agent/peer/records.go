@@ -31,6 +31,11 @@ type hostedOwner struct {
 	lastInfo *nodecache.Info // compared with the current record last
 	// contested is set if another agent has an older record than this agent could sign.
 	contested bool
+
+	// The fields below are kept while the owner is pending.
+	hosts          []string      // nodes with a pod that may be queried
+	hostsChangedAt time.Duration // see Exchange.uptime
+	considered     bool          // by the collector, since the hosts are stable
 }
 
 // isKeyOfNodeLocked reports whether the record is signed with the key of its node's agent.
@@ -65,7 +70,7 @@ func (x *Exchange) receiveRecords(from string, raws []*peerv1.Record) error {
 		if reason := x.receiveRecord(r, from); reason != accepted {
 			x.metrics.reject(reason)
 			if reason == badSignature {
-				return fmt.Errorf("%w: the record of owner %s is not signed by the key that it names", errMalformed, r.key)
+				return fmt.Errorf("%w: the record of owner %s is not signed by the key that it names", errMalformed, r.key.Value())
 			}
 		}
 	}
@@ -112,7 +117,7 @@ func (x *Exchange) receiveRecord(r *Record, from string) rejection {
 // acceptLocked applies a record if it counts. If awaitFiles is set and files are missing, the
 // record is kept until they have come.
 func (x *Exchange) acceptLocked(r *Record, from string, awaitFiles bool) rejection {
-	hosts, exists := x.dir.Hosts(r.key)
+	hosts, exists := x.dir.Hosts(r.key.Value())
 	switch {
 	case !exists:
 		return unknownOwner
@@ -151,9 +156,9 @@ func (x *Exchange) acceptLocked(r *Record, from string, awaitFiles bool) rejecti
 func (x *Exchange) applyLocked(r *Record, from string) rejection {
 	var err error
 	if r.failure != nil {
-		err = x.dir.LearnFailure(r.key, r.node, *r.failure)
+		err = x.dir.LearnFailure(r.key.Value(), r.node, *r.failure)
 	} else {
-		err = x.dir.Learn(r.key, r.node, r.replaceUnknownPorts(r.infoWithFiles(x.files), x.dir.Learned(r.key).Info))
+		err = x.dir.Learn(r.key.Value(), r.node, r.replaceUnknownPorts(r.infoWithFiles(x.files), x.dir.Learned(r.key.Value()).Info))
 	}
 	switch {
 	case err == nil:
@@ -164,7 +169,7 @@ func (x *Exchange) applyLocked(r *Record, from string) rejection {
 	case errors.Is(err, nodecache.ErrBusy):
 		return stale // this agent collects the owner now
 	default: // ErrOlder
-		known := x.dir.Learned(r.key).Info
+		known := x.dir.Learned(r.key.Value()).Info
 		if r.failure != nil || known == nil || known.Latest().UnixMilli() > r.collected {
 			if own := x.hosted[r.key]; own != nil && r.failure == nil {
 				own.contested = true
@@ -183,8 +188,8 @@ func (x *Exchange) applyLocked(r *Record, from string) rejection {
 
 // hasDescriptorSpaceLocked reports whether more than the given bytes of descriptors may be
 // kept for the owner.
-func (x *Exchange) hasDescriptorSpaceLocked(key nodecache.OwnerKey, bytes int) bool {
-	return x.freeDescriptorBytes == nil || x.freeDescriptorBytes(key) > bytes && x.files.unused <= maxUnusedFiles
+func (x *Exchange) hasDescriptorSpaceLocked(key ownerKey, bytes int) bool {
+	return x.freeDescriptorBytes == nil || x.freeDescriptorBytes(key.Value()) > bytes && x.files.unused <= maxUnusedFiles
 }
 
 // receiveFiles stores the requested files, and accepts the records that are complete now. The
@@ -220,18 +225,21 @@ func (x *Exchange) receiveFile(content []byte, s *syncClient) (requested bool) {
 			x.acceptWithoutFilesLocked(key)
 		}
 	}
-	delete(x.missingFiles, hash)
+	x.missingFiles = deleteAndShrink(x.missingFiles, hash)
 	return requested
 }
 
 // acceptWithoutFilesLocked accepts the record of an owner with the files that have come.
-func (x *Exchange) acceptWithoutFilesLocked(key nodecache.OwnerKey) {
+func (x *Exchange) acceptWithoutFilesLocked(key ownerKey) {
 	p := x.withoutFiles[key]
-	delete(x.withoutFiles, key)
+	x.withoutFiles = deleteAndShrink(x.withoutFiles, key)
 	if reason := x.acceptLocked(p.record, p.from, false); reason != accepted {
 		x.metrics.reject(reason)
 	}
 	for _, h := range p.record.allFiles {
+		if !x.files.isUnused(h) {
+			continue
+		}
 		isNeeded := false
 		for _, other := range x.withoutFiles {
 			isNeeded = isNeeded || slices.Contains(other.record.allFiles, h)
@@ -247,7 +255,7 @@ func (x *Exchange) acceptWithoutFilesLocked(key nodecache.OwnerKey) {
 func (x *Exchange) expirePending(now time.Time) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	maps.DeleteFunc(x.notYetValid, func(_ nodecache.OwnerKey, p pendingRecord) bool { return now.Sub(p.at) > notYetValidTime })
+	maps.DeleteFunc(x.notYetValid, func(_ ownerKey, p pendingRecord) bool { return now.Sub(p.at) > notYetValidTime })
 	for key, p := range x.withoutFiles {
 		if now.Sub(p.at) > filesTimeout {
 			x.metrics.reject(filesMissing)
@@ -270,33 +278,33 @@ func (x *Exchange) reviewQueued() {
 	x.mu.Lock()
 	queue := x.reviewQueue
 	if len(queue) > 0 {
-		x.reviewQueue = map[nodecache.OwnerKey]struct{}{}
+		x.reviewQueue = map[ownerKey]struct{}{}
 	}
 	x.mu.Unlock()
 	for key := range queue {
 		x.review(key)
-		x.collector.Consider(key)
+		x.collector.Consider(key.Value())
 	}
 }
 
 // review brings the records of an owner in line with the directory: it accepts a record that
 // counts now, signs what is known, or begins to wait for the record of another agent.
-func (x *Exchange) review(key nodecache.OwnerKey) {
+func (x *Exchange) review(key ownerKey) {
 	x.mu.Lock()
 	err := x.reviewLocked(key)
 	x.mu.Unlock()
 	x.logSignError(key, err)
 }
 
-func (x *Exchange) logSignError(key nodecache.OwnerKey, err error) {
+func (x *Exchange) logSignError(key ownerKey, err error) {
 	if err != nil {
-		x.log.Warn("cannot sign the record of an owner for other agents", "owner", key.String(), "error", err)
+		x.log.Warn("cannot sign the record of an owner for other agents", "owner", key.Value().String(), "error", err)
 	}
 }
 
 // reviewLocked is review. The error is for logSignError, without the lock.
-func (x *Exchange) reviewLocked(key nodecache.OwnerKey) (err error) {
-	hosts, exists := x.dir.Hosts(key)
+func (x *Exchange) reviewLocked(key ownerKey) (err error) {
+	hosts, exists := x.dir.Hosts(key.Value())
 	if p, ok := x.notYetValid[key]; ok {
 		delete(x.notYetValid, key)
 		// A record that still does not count keeps its time.
@@ -311,7 +319,7 @@ func (x *Exchange) reviewLocked(key nodecache.OwnerKey) (err error) {
 		x.removePendingLocked(key)
 		return nil
 	}
-	result := x.dir.Learned(key)
+	result := x.dir.Learned(key.Value())
 	if !slices.Contains(hosts, x.node) {
 		delete(x.hosted, key)
 	} else {
@@ -326,13 +334,17 @@ func (x *Exchange) reviewLocked(key nodecache.OwnerKey) (err error) {
 
 // storeRecordLocked replaces the record of an owner, and forwards the new one.
 func (x *Exchange) storeRecordLocked(r *Record, from string) {
-	files := x.files.hashesOf(x.dir.Learned(r.key).Info) // those that the directory keeps
+	var buffer [8]fileHash
+	files := x.files.hashesOf(x.dir.Learned(r.key.Value()).Info, buffer[:]) // those that the directory keeps
 	x.files.retain(files)
 	x.removeRecordLocked(r.key)
-	x.records[r.key], x.keptFiles[r.key] = r, files
-	x.sums[bucketOf(r.key)] += r.id
+	x.records[r.key] = r
+	if !slices.Equal(files, r.allFiles) {
+		x.keptFiles[r.key] = append([]fileHash(nil), files...)
+	}
+	x.sums[r.bucket] += r.id
 	if len(x.recent) >= maxRecent {
-		x.recent = slices.Clone(x.recent[maxRecent/2:])
+		x.recent = slices.Delete(x.recent, 0, maxRecent/2)
 		x.recentOffset += maxRecent / 2
 	}
 	x.recent = append(x.recent, receivedRecord{r, from})
@@ -342,13 +354,27 @@ func (x *Exchange) storeRecordLocked(r *Record, from string) {
 	x.notifyLocked()
 }
 
-func (x *Exchange) removeRecordLocked(key nodecache.OwnerKey) {
+func (x *Exchange) removeRecordLocked(key ownerKey) {
 	if r := x.records[key]; r != nil {
 		delete(x.records, key)
-		x.sums[bucketOf(key)] -= r.id
-		x.files.release(x.keptFiles[key])
+		x.sums[r.bucket] -= r.id
+		files, ok := x.keptFiles[key]
+		if !ok {
+			files = r.allFiles
+		}
+		x.files.release(files)
 		delete(x.keptFiles, key)
 	}
+}
+
+// deleteAndShrink deletes a key and returns the map, or a new map if the key was the last. An
+// emptied map keeps its memory.
+func deleteAndShrink[K comparable, V any](m map[K]V, key K) map[K]V {
+	delete(m, key)
+	if len(m) == 0 {
+		return map[K]V{}
+	}
+	return m
 }
 
 func bucketOf(key nodecache.OwnerKey) int { return int(hashOfOwner(key) % bucketCount) }
@@ -356,13 +382,13 @@ func bucketOf(key nodecache.OwnerKey) int { return int(hashOfOwner(key) % bucket
 // signLocked signs a record of an owner with a pod on this node, if this agent collected
 // something new, or if this agent is in charge and there is no valid record. The error is for
 // logSignError.
-func (x *Exchange) signLocked(key nodecache.OwnerKey, result nodecache.CollectResult, hosts []string) error {
+func (x *Exchange) signLocked(key ownerKey, result nodecache.CollectResult, hosts []string) error {
 	own, current := x.hosted[key], x.records[key]
 	isValid := current != nil && x.isValidLocked(current, hosts)
 	if isValid && own.lastInfo == result.Info && result.Info != nil && !own.contested {
 		return nil
 	}
-	inCharge := x.ready && firstNode(key, hosts, x.isReachableLocked) == x.node
+	inCharge := x.ready && firstNode(key.Value(), hosts, x.isReachableLocked) == x.node
 	var st *peerv1.Statement
 	switch {
 	case result.Info != nil:
@@ -371,7 +397,7 @@ func (x *Exchange) signLocked(key nodecache.OwnerKey, result nodecache.CollectRe
 		if !isOwn && !inCharge {
 			return nil
 		}
-		st = newStatement(key, x.node, result.Info, x.files)
+		st = newStatement(key.Value(), x.node, result.Info, x.files)
 		if isValid && current.failure == nil {
 			isSame := contentHash(st) == contentHash(current.statement())
 			if !own.contested && (isSame || !isOwn) {
@@ -389,7 +415,7 @@ func (x *Exchange) signLocked(key nodecache.OwnerKey, result nodecache.CollectRe
 			return nil
 		}
 		st = &peerv1.Statement{
-			Owner: ownerKeyToProto(key), Node: x.node, CollectedMs: time.Now().UnixMilli(),
+			Owner: ownerKeyToProto(key.Value()), Node: x.node, CollectedMs: time.Now().UnixMilli(),
 			Failure: &peerv1.Failure{Reason: singleLine(f.Reason), NextMs: f.Next.UnixMilli(), Hung: f.Hung},
 		}
 	default:

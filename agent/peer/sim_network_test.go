@@ -2,7 +2,6 @@ package peer
 
 import (
 	"context"
-	"fmt"
 	"io"
 	"slices"
 	"time"
@@ -22,10 +21,7 @@ func (a *simAgent) reach(ctx context.Context, to Member) (*simAgent, error) {
 	if err := simSleep(ctx, simConnect); err != nil {
 		return nil, err
 	}
-	var n int
-	if _, err := fmt.Sscanf(to.Node, "node-%05d.example", &n); err != nil {
-		panic(err)
-	}
+	n := simNumber(to.Node)
 	a.c.mu.RLock()
 	b := a.c.agents[n]
 	gone := a.c.dead[n]
@@ -60,10 +56,8 @@ func simSleep(ctx context.Context, d time.Duration) error {
 }
 
 // sent counts a message.
-func (a *simAgent) sent(to *simAgent, m proto.Message) {
-	n := int64(proto.Size(m))
-	a.bytesOut.Add(n)
-	to.bytesIn.Add(n)
+func (a *simAgent) sent(m proto.Message) {
+	a.bytesOut.Add(int64(proto.Size(m)))
 }
 
 // Fetch implements [Network].
@@ -72,7 +66,7 @@ func (a *simAgent) Fetch(ctx context.Context, to Member, req *peerv1.FetchReques
 	if err != nil {
 		return nil, err
 	}
-	a.sent(b, req)
+	a.sent(req)
 	if err := simSleep(ctx, simWay); err != nil {
 		return nil, err
 	}
@@ -83,7 +77,7 @@ func (a *simAgent) Fetch(ctx context.Context, to Member, req *peerv1.FetchReques
 	if err != nil {
 		return nil, err
 	}
-	b.sent(a, resp)
+	b.sent(resp)
 	return resp, simSleep(ctx, simWay)
 }
 
@@ -131,8 +125,8 @@ func (a *simAgent) Sync(ctx context.Context, to Member) (ClientStream, error) {
 }
 
 // simSend sends a message.
-func simSend[T proto.Message](ctx context.Context, from, to *simAgent, ch chan simMessage[T], m T) error {
-	from.sent(to, m)
+func simSend[T proto.Message](ctx context.Context, from *simAgent, ch chan simMessage[T], m T) error {
+	from.sent(m)
 	select {
 	case ch <- simMessage[T]{m, time.Now().Add(simWay)}:
 		return nil
@@ -145,10 +139,8 @@ func simSend[T proto.Message](ctx context.Context, from, to *simAgent, ch chan s
 func simReceive[T proto.Message](ctx context.Context, ch chan simMessage[T], ended <-chan struct{}) (m T, err error) {
 	select {
 	case msg := <-ch:
-		if err := simSleep(ctx, time.Until(msg.at)); err != nil {
-			return m, err
-		}
-		return msg.m, nil
+		time.Sleep(time.Until(msg.at))
+		return msg.m, status.FromContextError(ctx.Err()).Err()
 	case <-ended:
 		select {
 		case msg := <-ch:
@@ -164,7 +156,7 @@ func simReceive[T proto.Message](ctx context.Context, ch chan simMessage[T], end
 type simClient simStream
 
 func (s *simClient) Send(m *peerv1.SyncRequest) error {
-	return simSend(s.calling, s.from, s.to, s.requests, m)
+	return simSend(s.calling, s.from, s.requests, m)
 }
 
 func (s *simClient) Recv() (*peerv1.SyncResponse, error) {
@@ -180,7 +172,7 @@ type simServer simStream
 func (s *simServer) Context() context.Context { return s.serving }
 
 func (s *simServer) Send(m *peerv1.SyncResponse) error {
-	return simSend(s.serving, s.to, s.from, s.responses, m)
+	return simSend(s.serving, s.to, s.responses, m)
 }
 
 func (s *simServer) Recv() (*peerv1.SyncRequest, error) {

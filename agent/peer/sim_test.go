@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"net/netip"
 	"slices"
@@ -12,7 +13,6 @@ import (
 	"time"
 	"unique"
 
-	"github.com/fingerpost/fingerpost/agent/collect"
 	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
 	"github.com/fingerpost/fingerpost/agent/peer/internal/transport"
 	"github.com/fingerpost/fingerpost/agent/schedule"
@@ -27,8 +27,9 @@ const (
 	simZones    = 3
 	simPrograms = 500 // distinct programs: owners share their descriptors
 
-	// The latency of a watch.
-	simWatch = 250 * time.Millisecond
+	// The watch of an agent brings the changes once in simWatch. The agents form groups, which
+	// take turns.
+	simWatch, simWatchGroups = 250 * time.Millisecond, 50
 	// A TLS handshake, and one way of a message.
 	simConnect, simWay = 10 * time.Millisecond, time.Millisecond
 	// How long a collect takes.
@@ -55,34 +56,50 @@ type simOwner struct {
 
 // simHosts are the nodes with pods of an owner at one moment.
 type simHosts struct {
-	nodes []string
-	view  *nodecache.Owner
-	at    time.Time // since when
-	prev  *simHosts
+	nodes   []string
+	view    *nodecache.Owner
+	version int64 // how many changes an agent must have seen
+	prev    *simHosts
+}
+
+// simSize is the size of a cluster.
+type simSize struct {
+	nodes, owners int
+	replicas      int // pods of an owner, on average
 }
 
 // simCluster is the state that the agents should learn.
 type simCluster struct {
-	nodes      int
-	infos      []*nodecache.Info
-	memberSets atomic.Pointer[memberSet]
-
-	decoded sync.Map // *peerv1.Record -> *Record
+	nodes, replicas int
+	names           []string          // of the nodes
+	infos           []*nodecache.Info // by program
 
 	// mu guards the fields below.
-	mu      sync.RWMutex
-	owners  map[nodecache.OwnerKey]*simOwner
-	list    []*simOwner // all that ever were, by number
-	agents  []*simAgent // by node: who has its port
-	dead    []bool      // machines, by node
-	running []*simAgent
-	members map[string]Member
+	mu             sync.RWMutex
+	owners         map[nodecache.OwnerKey]*simOwner
+	list           []*simOwner // all that ever were, by number
+	changes        []*simOwner // whose pods changed, in this order
+	agents         []*simAgent // by node: who has its port
+	dead           []bool      // machines, by node
+	running        []*simAgent
+	groups         [simWatchGroups][]*simAgent // of running
+	members        map[string]Member
+	membersChanged bool // since they were published
+	decoded        map[*peerv1.Record]*Record
 
-	live atomic.Int64 // agents
+	published    atomic.Pointer[memberSet]
+	live         atomic.Int64 // agents
+	withoutFiles atomic.Int64 // how often an agent learned an owner without its descriptors
 }
 
-func newSimCluster(nodes, owners int) *simCluster {
-	c := &simCluster{nodes: nodes, owners: map[nodecache.OwnerKey]*simOwner{}, agents: make([]*simAgent, nodes), dead: make([]bool, nodes), members: map[string]Member{}}
+func newSimCluster(size simSize) *simCluster {
+	c := &simCluster{
+		nodes: size.nodes, replicas: size.replicas, owners: map[nodecache.OwnerKey]*simOwner{}, agents: make([]*simAgent, size.nodes), dead: make([]bool, size.nodes),
+		members: map[string]Member{}, decoded: map[*peerv1.Record]*Record{},
+	}
+	for n := range size.nodes {
+		c.names = append(c.names, simNode(n))
+	}
 	common := unique.Make(string(simText(0, 1200)))
 	for n := range simPrograms {
 		own := unique.Make(string(simText(1+n, 2400)))
@@ -97,8 +114,8 @@ func newSimCluster(nodes, owners int) *simCluster {
 		slices.SortFunc(port.Files, func(a, b unique.Handle[string]) int { return cmp.Compare(a.Value(), b.Value()) })
 		c.infos = append(c.infos, &nodecache.Info{Ports: []nodecache.PortInfo{port}, Images: []string{fmt.Sprintf("sha256:%064x", n)}})
 	}
-	for range owners {
-		c.newOwner(time.Time{})
+	for range size.owners {
+		c.host(c.newOwner(time.Time{}))
 	}
 	return c
 }
@@ -113,31 +130,35 @@ func simText(n, size int) []byte {
 	return b
 }
 
-// newOwner makes an owner with pods on one to seven nodes.
-func (c *simCluster) newOwner(at time.Time) *simOwner {
+// newOwner makes an owner without pods, and chooses a node for each of its 1 to 2*replicas-1 pods.
+func (c *simCluster) newOwner(at time.Time) (*simOwner, []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	n := len(c.list)
-	o := &simOwner{n: n, key: nodecache.OwnerKey{UID: fmt.Sprintf("%08x-5d9c-4f1e-8a7b-%012x", n, n), Revision: fmt.Sprintf("%010x", n)}, program: n % simPrograms, at: at}
+	o := &simOwner{n: n, key: nodecache.OwnerKey{UID: fmt.Sprintf("%08d-5d9c-4f1e-8a7b-%012x", n, n), Revision: fmt.Sprintf("%010x", n)}, program: n % simPrograms, at: at}
+	pods := 1 + int(mix(uint64(n/2))%uint64(2*c.replicas-1))
+	if n%2 == 1 {
+		pods = 2*c.replicas - pods // each pair of owners has exactly the average
+	}
 	r := rand.New(rand.NewPCG(uint64(n), 1))
 	var nodes []string
-	for range 1 + r.IntN(7) {
-		if node := simNode(r.IntN(c.nodes)); !slices.Contains(nodes, node) {
+	for len(nodes) < min(pods, c.nodes) {
+		if node := c.names[r.IntN(c.nodes)]; !slices.Contains(nodes, node) {
 			nodes = append(nodes, node)
 		}
 	}
-	o.host(nodes)
+	o.hosted.Store(&simHosts{})
 	c.list = append(c.list, o)
 	c.owners[o.key] = o
-	return o
+	return o, nodes
 }
 
 func simNode(n int) string { return fmt.Sprintf("node-%05d.example", n) }
 
 func simZone(n int) string { return fmt.Sprintf("zone-%d", n%simZones) }
 
-// host moves the owner's pods to the nodes, one on each.
-func (o *simOwner) host(nodes []string) {
+// host moves the owner's pods to the nodes, one on each. Without nodes it deletes the owner.
+func (c *simCluster) host(o *simOwner, nodes []string) {
 	nodes = slices.Sorted(slices.Values(nodes))
 	dir := nodecache.New(nodecache.Options{})
 	common := &nodecache.Common{
@@ -147,19 +168,20 @@ func (o *simOwner) host(nodes []string) {
 	for i, node := range nodes {
 		dir.UpsertPod(&nodecache.Pod{
 			UID: fmt.Sprintf("%d-%s", o.n, node), Name: fmt.Sprintf("app-%d-%d", o.n, i), Common: common, Node: node, State: nodecache.Serving,
-			Addr: netip.AddrFrom4([4]byte{10, byte(o.n >> 10), byte(o.n >> 2), byte(o.n<<6 | i)}),
+			Addr: netip.AddrFrom4([4]byte{10, byte(o.n >> 8), byte(o.n), byte(i)}),
 		})
 	}
 	view := dir.Owner(o.key)
 	if view == nil {
 		view = &nodecache.Owner{Key: o.key}
 	}
-	o.hosted.Store(&simHosts{nodes, view, time.Now(), o.hosted.Load()})
-}
-
-// simLag is how late the agent of a node sees a change.
-func simLag(node int, what uint64) time.Duration {
-	return time.Duration(mix(uint64(node)<<32^what) % uint64(simWatch))
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(nodes) == 0 {
+		delete(c.owners, o.key)
+	}
+	c.changes = append(c.changes, o)
+	o.hosted.Store(&simHosts{nodes, view, int64(len(c.changes)), o.hosted.Load()})
 }
 
 // simAgent is the agent of one node: a [Directory], a [Network] and a [Collector].
@@ -175,18 +197,21 @@ type simAgent struct {
 	// lost is closed if the machine is gone too: then no connection is closed.
 	lost chan struct{}
 
-	calls, bytesIn, bytesOut atomic.Int64
+	calls, bytesOut atomic.Int64
+	version         atomic.Int64 // how many changes of the cluster the agent has seen
+	members         *memberSet   // seen last; only watch uses it
+
 	// mu guards the fields below.
 	mu         sync.Mutex
 	infos      []*nodecache.Info // by owner
 	collecting map[int]bool
-	changed    []nodecache.OwnerKey
+	changed    []int32       // owners
 	feed       chan struct{} // capacity 1
 }
 
 // start runs a new agent on the node. A previous agent keeps the port until it ends.
 func (c *simCluster) start(n int) *simAgent {
-	node := simNode(n)
+	node := c.names[n]
 	id, err := NewIdentity(node)
 	if err != nil {
 		panic(err)
@@ -201,19 +226,24 @@ func (c *simCluster) start(n int) *simAgent {
 		Node: node, Directory: a, Identity: id, Network: a, Scheduler: scheduler, Remote: true, decode: c.decode,
 	})
 	a.x.Attach(a)
+	a.feed <- struct{}{}
+	if members := c.published.Load(); members != nil {
+		a.x.setMemberSet(members)
+	}
 	c.mu.Lock()
-	a.infos = make([]*nodecache.Info, len(c.list))
+	a.infos = make([]*nodecache.Info, len(c.list), len(c.list)+512) // with room for the owners that come
+	a.version.Store(int64(len(c.changes)))
 	for _, o := range c.list {
 		if c.owners[o.key] != nil {
-			a.changed = append(a.changed, o.key)
+			a.changed = append(a.changed, int32(o.n))
 		}
 	}
 	if c.agents[n] == nil {
 		c.agents[n] = a
 	}
 	c.running = append(c.running, a)
+	c.groups[n%simWatchGroups] = append(c.groups[n%simWatchGroups], a)
 	c.mu.Unlock()
-	a.feed <- struct{}{}
 	c.live.Add(1)
 	go func() {
 		defer close(a.done)
@@ -222,9 +252,6 @@ func (c *simCluster) start(n int) *simAgent {
 		running.Go(func() { a.x.Run(a.ctx) })
 		running.Wait()
 	}()
-	if r := c.memberSets.Load(); r != nil {
-		a.x.setMemberSet(r)
-	}
 	return a
 }
 
@@ -235,6 +262,7 @@ func (a *simAgent) end(machine bool, next *simAgent) {
 	c.mu.Lock()
 	c.agents[a.n], c.dead[a.n] = next, machine
 	c.running = slices.DeleteFunc(c.running, func(b *simAgent) bool { return a == b })
+	c.groups[a.n%simWatchGroups] = slices.DeleteFunc(c.groups[a.n%simWatchGroups], func(b *simAgent) bool { return a == b })
 	c.mu.Unlock()
 	if machine {
 		close(a.lost)
@@ -257,22 +285,22 @@ func (a *simAgent) end(machine bool, next *simAgent) {
 
 // decode decodes each record once for all agents, so that each signature is verified once.
 func (c *simCluster) decode(raw *peerv1.Record) (*Record, error) {
-	if r, ok := c.decoded.Load(raw); ok {
-		return r.(*Record), nil
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if r := c.decoded[raw]; r != nil {
+		return r, nil
 	}
 	r, err := decode(raw)
-	if err != nil {
-		return nil, err
-	}
-	was, _ := c.decoded.LoadOrStore(raw, r)
-	return was.(*Record), nil
+	c.decoded[raw] = r
+	return r, err
 }
 
 // addMember sets the keys of a node; without keys the node has no agent.
 func (c *simCluster) addMember(n int, keys ...Fingerprint) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	node := simNode(n)
+	node := c.names[n]
+	c.membersChanged = true
 	if len(keys) == 0 {
 		delete(c.members, node)
 		return
@@ -280,212 +308,38 @@ func (c *simCluster) addMember(n int, keys ...Fingerprint) {
 	c.members[node] = Member{Node: node, Zone: simZone(n), Address: netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 168, byte(n >> 8), byte(n)}), 9642), Keys: keys}
 }
 
-// publish sets the current members of every agent.
-func (c *simCluster) publish() {
-	c.mu.RLock()
-	ms := make([]Member, 0, len(c.members))
-	for _, m := range c.members {
-		ms = append(ms, m)
-	}
-	agents := slices.Clone(c.running)
-	c.mu.RUnlock()
-	r := newMemberSet(ms)
-	at := uint64(time.Now().UnixNano())
-	c.memberSets.Store(r)
-	for _, a := range agents {
-		time.AfterFunc(simLag(a.n, at), func() {
-			if a.ctx.Err() == nil {
-				a.x.setMemberSet(r)
+// watch brings the changes of members and pods to the agents, until ctx ends.
+func (c *simCluster) watch(ctx context.Context) {
+	var agents []*simAgent
+	for turn := 0; simSleep(ctx, simWatch/simWatchGroups) == nil; turn++ {
+		c.mu.Lock()
+		if c.membersChanged {
+			c.membersChanged = false
+			c.published.Store(newMemberSet(slices.Collect(maps.Values(c.members))))
+		}
+		agents = append(agents[:0], c.groups[turn%simWatchGroups]...)
+		members, changes := c.published.Load(), c.changes
+		c.mu.Unlock()
+		for _, a := range agents {
+			if a.members != members {
+				a.members = members
+				a.x.setMemberSet(members)
 			}
-		})
-	}
-}
-
-// applyPods tells every agent of a change of the owner, after the latency of its watch.
-func (c *simCluster) applyPods(o *simOwner) {
-	c.mu.RLock()
-	agents := slices.Clone(c.running)
-	c.mu.RUnlock()
-	for _, a := range agents {
-		time.AfterFunc(simLag(a.n, uint64(o.n)), func() {
-			if a.ctx.Err() == nil {
-				a.change(o.key)
+			for _, o := range changes[a.version.Swap(int64(len(changes))):] {
+				a.change(o)
 				a.Consider(o.key)
 			}
-		})
+		}
 	}
 }
 
-// remove deletes an owner.
-func (c *simCluster) remove(o *simOwner) {
-	c.mu.Lock()
-	delete(c.owners, o.key)
-	c.mu.Unlock()
-	o.hosted.Store(&simHosts{view: &nodecache.Owner{Key: o.key}})
-	c.applyPods(o)
-}
-
+// owner returns an owner by the number with which its UID begins. That is faster than a map.
 func (c *simCluster) owner(key nodecache.OwnerKey) *simOwner {
+	n := 0
+	for i := range 8 {
+		n = 10*n + int(key.UID[i]-'0')
+	}
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	return c.owners[key]
+	return c.list[n]
 }
-
-// change adds a change to the subscription.
-func (a *simAgent) change(key nodecache.OwnerKey) {
-	a.mu.Lock()
-	a.changed = append(a.changed, key)
-	a.mu.Unlock()
-	select {
-	case a.feed <- struct{}{}:
-	default:
-	}
-}
-
-// Changes implements [Directory].
-func (a *simAgent) Changes() Subscription { return (*simFeed)(a) }
-
-type simFeed simAgent
-
-func (f *simFeed) Next(ctx context.Context) ([]nodecache.OwnerKey, error) {
-	select {
-	case <-f.feed:
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	keys := f.changed
-	f.changed = nil
-	return keys, nil
-}
-
-func (f *simFeed) Close() {}
-
-// seen returns the owner and its hosts as the agent sees them.
-func (a *simAgent) seen(key nodecache.OwnerKey) (*simOwner, *simHosts) {
-	o := a.c.owner(key)
-	if o == nil || !o.at.IsZero() && time.Since(o.at) < simLag(a.n, uint64(o.n)) {
-		return nil, nil
-	}
-	h, lag := o.hosted.Load(), simLag(a.n, uint64(o.n))
-	for h.prev != nil && time.Since(h.at) < lag {
-		h = h.prev
-	}
-	if len(h.nodes) == 0 {
-		return nil, nil
-	}
-	return o, h
-}
-
-// Hosts implements [Directory].
-func (a *simAgent) Hosts(key nodecache.OwnerKey) ([]string, bool) {
-	o, h := a.seen(key)
-	if o == nil {
-		return nil, false
-	}
-	return h.nodes, true
-}
-
-// Learned implements [Directory].
-func (a *simAgent) Learned(key nodecache.OwnerKey) nodecache.CollectResult {
-	o, _ := a.seen(key)
-	if o == nil {
-		return nodecache.CollectResult{}
-	}
-	l := nodecache.CollectResult{Generation: 1, Namespace: "prod", Info: a.info(o.n)}
-	if l.Info != nil {
-		l.Knowledge = nodecache.Known
-	}
-	return l
-}
-
-func (a *simAgent) info(n int) *nodecache.Info {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if n >= len(a.infos) {
-		return nil
-	}
-	return a.infos[n]
-}
-
-// learn sets the info of an owner.
-func (a *simAgent) learn(o *simOwner, info *nodecache.Info) {
-	a.mu.Lock()
-	if a.ctx.Err() != nil {
-		a.mu.Unlock()
-		return
-	}
-	for len(a.infos) <= o.n {
-		a.infos = append(a.infos, nil)
-	}
-	first := a.infos[o.n] == nil
-	a.infos[o.n] = info
-	a.mu.Unlock()
-	if first && int64(o.knowing.Add(1)) == a.c.live.Load() && !o.at.IsZero() {
-		o.spread.Store(int64(time.Since(o.at)))
-	}
-	a.change(o.key)
-}
-
-// Learn implements [Directory], as nodecache does.
-func (a *simAgent) Learn(key nodecache.OwnerKey, node string, info *nodecache.Info) error {
-	o, h := a.seen(key)
-	if o == nil {
-		return nodecache.ErrStale
-	}
-	if !slices.Contains(h.nodes, node) {
-		return nodecache.ErrNotHosted
-	}
-	if was := a.info(o.n); was != nil && !info.Collected.After(was.Collected) {
-		return nodecache.ErrOlder
-	}
-	if len(info.Ports) != 1 || info.Ports[0].Hash != a.c.infos[o.program].Ports[0].Hash {
-		panic("learned something else than what was collected")
-	}
-	if c := o.learned.Load(); c != nil && c.Collected.Equal(info.Collected) && c.Pod == info.Pod {
-		info = c
-	} else {
-		o.learned.Store(info)
-	}
-	a.learn(o, info)
-	return nil
-}
-
-// LearnFailure implements [Directory]. No collect fails here.
-func (a *simAgent) LearnFailure(nodecache.OwnerKey, string, nodecache.Failure) error {
-	panic("a collect failed")
-}
-
-// Consider implements [Collector]. Like the real one, it collects an owner without a result if
-// this agent is in charge.
-func (a *simAgent) Consider(keys ...nodecache.OwnerKey) {
-	for _, key := range keys {
-		o, h := a.seen(key)
-		if o == nil || !slices.Contains(h.nodes, a.node) || a.info(o.n) != nil {
-			continue
-		}
-		if a.x.Place(h.view) != collect.OwnNode {
-			continue
-		}
-		a.mu.Lock()
-		busy := a.collecting[o.n]
-		a.collecting[o.n] = true
-		a.mu.Unlock()
-		if busy {
-			continue
-		}
-		o.collects.Add(1)
-		time.AfterFunc(simCollectLeast+rand.N(simCollectMost-simCollectLeast), func() {
-			a.mu.Lock()
-			delete(a.collecting, o.n)
-			a.mu.Unlock()
-			info := *a.c.infos[o.program]
-			info.Origin, info.Collected, info.Pod = nodecache.OriginSelf, time.Now(), "prod/"+o.hosted.Load().view.Name
-			a.learn(o, &info)
-		})
-	}
-}
-
-// Retain implements [Network]; connections cost nothing here.
-func (a *simAgent) Retain([]Member) {}

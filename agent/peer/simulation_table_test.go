@@ -6,36 +6,41 @@ import (
 	"cmp"
 	"fmt"
 	"os"
+	"runtime"
 	"strconv"
-	"strings"
+	"syscall"
 	"testing"
+	"time"
 )
 
 // TestSimulation prints the table of docs/internals/scale.md: make sim.
 func TestSimulation(t *testing.T) {
-	owners, err := strconv.Atoi(cmp.Or(os.Getenv("OWNERS"), "10000"))
-	if err != nil {
-		t.Fatal(err)
+	nodes, err := strconv.Atoi(cmp.Or(os.Getenv("NODES"), "5000"))
+	if err != nil || nodes < 2*simZones {
+		t.Fatalf("NODES must be a number of at least %d", 2*simZones)
 	}
-	var rows []simRow
-	for nodes := range strings.SplitSeq(cmp.Or(os.Getenv("NODES"), "100,1000,5000"), ",") {
-		n, err := strconv.Atoi(nodes)
-		if err != nil {
-			t.Fatal(err)
-		}
-		rows = append(rows, simulate(t, n, owners)...)
+	owners, err := strconv.Atoi(cmp.Or(os.Getenv("OWNERS"), strconv.Itoa(2*nodes)))
+	if err != nil || owners < 1 {
+		t.Fatal("OWNERS must be a positive number")
 	}
-	fmt.Println("| nodes | what happens | owners that came | collects | RPCs for each agent and minute: mean, most | MB sent by each agent: mean, most | until all agents know all |")
+	fmt.Println("| what happens | owners that came | collects | RPCs for each agent and minute: mean, most | MB sent by each agent: mean, most | until all agents know all | the simulation so far: CPU time, peak memory |")
 	fmt.Println("|---|---|---|---|---|---|---|")
-	for _, r := range rows {
-		known := "-"
-		if r.known > 0 {
-			known = fmt.Sprintf("%.1f s", r.known.Seconds())
+	came, collects := 0, 0 // after the cold start
+	simulate(t, simSize{nodes: nodes, owners: owners, replicas: 15}, func(r simRow) {
+		var usage syscall.Rusage
+		if err := syscall.Getrusage(syscall.RUSAGE_SELF, &usage); err != nil {
+			t.Error(err)
 		}
-		fmt.Printf("| %d | %s | %d | %d | %.1f, %.0f | %.1f, %.1f | %s |\n", r.nodes, r.phase, r.owners, r.collects,
-			r.calls.mean/r.lasted, r.calls.most/r.lasted, r.sent.mean/1e6, r.sent.most/1e6, known)
-	}
-	for i := 0; i < len(rows); i += 5 {
-		checkSimulation(t, rows[i:min(i+5, len(rows))])
+		if runtime.GOOS != "darwin" {
+			usage.Maxrss *= 1024 // KiB
+		}
+		cpu := time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
+		fmt.Printf("%v %.0f s, %.1f GB |\n", r, cpu.Seconds(), float64(usage.Maxrss)/1e9)
+		if r.phase != "cold start" {
+			came, collects = came+r.owners, collects+r.collects
+		}
+	})
+	if float64(collects) > float64(came)*simCollects {
+		t.Errorf("%d collects of the %d owners that came after the cold start", collects, came)
 	}
 }

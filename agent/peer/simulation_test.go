@@ -1,19 +1,19 @@
 package peer
 
 import (
+	"fmt"
 	"math/rand/v2"
-	"runtime"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
+	"unique"
 )
 
 // simRow is the cost of one phase of the simulation.
 type simRow struct {
-	nodes    int
 	phase    string
 	owners   int     // new
 	collects int     // made
@@ -23,6 +23,16 @@ type simRow struct {
 	// known is the time until every agent had every record, from the beginning of the phase;
 	// with new owners, the longest time for one of them.
 	known time.Duration
+}
+
+// String returns the cells of the row in Markdown.
+func (r simRow) String() string {
+	known := "-"
+	if r.known > 0 {
+		known = fmt.Sprintf("%.1f s", r.known.Seconds())
+	}
+	return fmt.Sprintf("| %s | %d | %d | %.1f, %.0f | %.1f, %.1f | %s |", r.phase, r.owners, r.collects,
+		r.calls.mean/r.lasted, r.calls.most/r.lasted, r.sent.mean/1e6, r.sent.most/1e6, known)
 }
 
 // distribution is the distribution of a value over all agents.
@@ -43,7 +53,6 @@ func (c *simCluster) mark() {
 	defer c.mu.RUnlock()
 	for _, a := range c.running {
 		a.calls.Store(0)
-		a.bytesIn.Store(0)
 		a.bytesOut.Store(0)
 	}
 	for _, o := range c.list {
@@ -56,7 +65,7 @@ func (c *simCluster) mark() {
 func (c *simCluster) row(phase string, came []*simOwner, since time.Time, known time.Duration) simRow {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	r := simRow{nodes: c.nodes, phase: phase, owners: len(came), known: known, lasted: time.Since(since).Minutes()}
+	r := simRow{phase: phase, owners: len(came), known: known, lasted: time.Since(since).Minutes()}
 	for _, o := range c.list {
 		r.collects += int(o.collects.Load())
 	}
@@ -108,7 +117,7 @@ func (c *simCluster) describe(t *testing.T) {
 		}
 		shown++
 		a.x.mu.Lock()
-		t.Logf("%s lacks %d owners; ready %v, %d records, %d waiting, %d partial, %d quests, links %d", a.node, len(lacks), a.x.ready, len(a.x.records), len(a.x.notYetValid), len(a.x.withoutFiles), len(a.x.pending), len(a.x.syncs))
+		t.Logf("%s lacks %d owners; ready %v, %d records, %d waiting, %d partial, %d pending, %d streams", a.node, len(lacks), a.x.ready, len(a.x.records), len(a.x.notYetValid), len(a.x.withoutFiles), len(a.x.pending), len(a.x.syncs))
 		for node, p := range a.x.peers {
 			if p.reason != "" {
 				t.Logf("  %s: %s until %v", node, p.reason, time.Until(p.backoffUntil))
@@ -116,11 +125,11 @@ func (c *simCluster) describe(t *testing.T) {
 		}
 		o := lacks[0]
 		hosts, _ := a.Hosts(o.key)
-		t.Logf("  owner %d on %v: quest %+v", o.n, hosts, a.x.pending[o.key])
+		t.Logf("  owner %d on %v: pending %+v", o.n, hosts, a.x.pending[unique.Make(o.key)])
 		a.x.mu.Unlock()
 		for _, b := range agents {
 			b.x.mu.Lock()
-			if r := b.x.records[o.key]; r != nil && slices.Contains(hosts, b.node) {
+			if r := b.x.records[unique.Make(o.key)]; r != nil && slices.Contains(hosts, b.node) {
 				t.Logf("  %s has the record of %s: valid %v; knows %v", b.node, r.node, b.x.isValidLocked(r, hosts), b.info(o.n) != nil)
 			}
 			b.x.mu.Unlock()
@@ -159,7 +168,6 @@ func (c *simCluster) current() []*simOwner {
 func (c *simCluster) coldStart(t *testing.T, spread time.Duration) simRow {
 	c.mark()
 	begun := time.Now()
-	publishing := c.publishing()
 	for n := range c.nodes {
 		time.AfterFunc(rand.N(spread), func() {
 			a := c.start(n)
@@ -168,28 +176,11 @@ func (c *simCluster) coldStart(t *testing.T, spread time.Duration) simRow {
 	}
 	time.Sleep(spread + time.Second)
 	known := c.awaitKnown(t, begun)
-	publishing()
+	time.Sleep(2 * simWatch)
+	if n := c.withoutFiles.Load(); n > 0 {
+		t.Errorf("%d times an agent learned an owner without its descriptors", n)
+	}
 	return c.row("cold start", c.current(), begun, known)
-}
-
-// publishing publishes changed members until the returned function is called.
-func (c *simCluster) publishing() func() {
-	stop, stopped := make(chan struct{}), make(chan struct{})
-	go func() {
-		defer close(stopped)
-		tick := time.NewTicker(200 * time.Millisecond)
-		defer tick.Stop()
-		for {
-			select {
-			case <-tick.C:
-				c.publish()
-			case <-stop:
-				c.publish()
-				return
-			}
-		}
-	}()
-	return func() { close(stop); <-stopped; time.Sleep(2 * simWatch) }
 }
 
 // churn creates 100 owners in a minute, and deletes as many.
@@ -197,27 +188,25 @@ func (c *simCluster) churn(d time.Duration) []*simOwner {
 	var came []*simOwner
 	old := c.current()
 	for end, n := time.Now().Add(d), 0; time.Now().Before(end); n++ {
-		o := c.newOwner(time.Now())
+		o, nodes := c.newOwner(time.Now())
 		c.mu.RLock()
-		nodes := slices.DeleteFunc(slices.Clone(o.hosted.Load().nodes), func(node string) bool { return c.dead[simNumber(node)] })
+		nodes = slices.DeleteFunc(nodes, func(node string) bool { return c.dead[simNumber(node)] })
 		c.mu.RUnlock()
 		if len(nodes) == 0 {
 			nodes = []string{simNode(simZones*rand.IntN(c.nodes/simZones-1) + 1)}
 		}
 		// Its pods become Ready one after the other.
-		o.host(nodes[:1])
-		c.applyPods(o)
+		c.host(o, nodes[:1])
 		for n := 2; n <= len(nodes); n++ {
 			time.AfterFunc(time.Duration(n-1)*rand.N(400*time.Millisecond), func() {
 				if len(o.hosted.Load().nodes) < n {
-					o.host(nodes[:n])
-					c.applyPods(o)
+					c.host(o, nodes[:n])
 				}
 			})
 		}
 		came = append(came, o)
 		if n < len(old) {
-			c.remove(old[n])
+			c.host(old[n], nil)
 		}
 		time.Sleep(time.Minute / 100)
 	}
@@ -228,7 +217,6 @@ func (c *simCluster) churn(d time.Duration) []*simOwner {
 // agent run at the same time for some seconds.
 func (c *simCluster) rollout(t *testing.T, from int) time.Duration {
 	begun := time.Now()
-	publishing := c.publishing()
 	var old, fresh []*simAgent
 	for n := from; n < c.nodes; n += 10 {
 		c.mu.RLock()
@@ -245,7 +233,7 @@ func (c *simCluster) rollout(t *testing.T, from int) time.Duration {
 		c.addMember(a.n, fresh[i].id.Fingerprint())
 	}
 	c.awaitKnown(t, begun)
-	publishing()
+	time.Sleep(2 * simWatch)
 	return known
 }
 
@@ -261,17 +249,11 @@ func (c *simCluster) loseZone(zone int) {
 		for n := zone; n < c.nodes; n += simZones {
 			c.addMember(n)
 		}
-		c.publish()
 		for _, o := range c.current() {
 			nodes := o.hosted.Load().nodes
 			left := slices.DeleteFunc(slices.Clone(nodes), func(node string) bool { return simNumber(node)%simZones == zone })
-			switch {
-			case len(left) == len(nodes):
-			case len(left) == 0:
-				c.remove(o)
-			default:
-				o.host(left)
-				c.applyPods(o)
+			if len(left) < len(nodes) {
+				c.host(o, left)
 			}
 		}
 	})
@@ -285,17 +267,20 @@ func simNumber(node string) int {
 	return n
 }
 
-// simulate runs all phases of a cluster.
-func simulate(t *testing.T, nodes, owners int) (rows []simRow) {
+// simulate runs all phases of a cluster, reports each as it ends, and checks the limits.
+func simulate(t *testing.T, size simSize, report func(simRow)) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newSimCluster(nodes, owners)
-		began := time.Now()
+		c := newSimCluster(size)
+		pods := 0
+		for _, o := range c.current() {
+			pods += len(o.hosted.Load().view.Pods)
+		}
+		defer t.Logf("%d nodes, %d pods, %d owners", size.nodes, pods, size.owners)
+		go c.watch(t.Context())
+		var rows []simRow
 		step := func(r simRow) {
 			rows = append(rows, r)
-			var m runtime.MemStats
-			runtime.ReadMemStats(&m)
-			t.Logf("%d nodes, %s: %d collects, %d owners came, calls %.1f (most %.0f), sent %.0f kB (most %.0f kB), all known after %v; at %v, heap %d MB",
-				r.nodes, r.phase, r.collects, r.owners, r.calls.mean, r.calls.most, r.sent.mean/1e3, r.sent.most/1e3, r.known.Round(time.Millisecond), time.Since(began).Round(time.Second), m.HeapAlloc>>20)
+			report(r)
 		}
 		step(c.coldStart(t, 5*time.Second))
 
@@ -332,8 +317,8 @@ func simulate(t *testing.T, nodes, owners int) (rows []simRow) {
 			a.end(false, nil)
 		}
 		time.Sleep(time.Minute) // timers
+		checkSimulation(t, rows)
 	})
-	return rows
 }
 
 func checkSimulation(t *testing.T, rows []simRow) {
@@ -345,28 +330,53 @@ func checkSimulation(t *testing.T, rows []simRow) {
 	for _, r := range rows {
 		// The owners of a lost agent are collected once more at most.
 		if most := float64(r.owners)*simCollects + float64(owners)*(simCollects-1); r.collects < r.owners || r.phase != "cold start" && float64(r.collects) > most {
-			t.Errorf("%d nodes, %s: %d collects of %d owners", r.nodes, r.phase, r.collects, r.owners)
+			t.Errorf("%s: %d collects of %d owners", r.phase, r.collects, r.owners)
 		}
 		switch r.phase {
 		case "cold start":
 			if float64(r.collects) > float64(r.owners)*simCollects {
-				t.Errorf("%d nodes, %s: %d collects of %d owners", r.nodes, r.phase, r.collects, r.owners)
+				t.Errorf("%s: %d collects of %d owners", r.phase, r.collects, r.owners)
 			}
 			if r.known > simColdStart {
-				t.Errorf("%d nodes, %s: everything is known after %v, want %v at most", r.nodes, r.phase, r.known, simColdStart)
+				t.Errorf("%s: everything is known after %v, want %v at most", r.phase, r.known, simColdStart)
 			}
 		case "100 owners a minute":
 			if most := r.calls.most / r.lasted; most > simCalls {
-				t.Errorf("%d nodes, %s: an agent made %.0f calls a minute, want %d at most", r.nodes, r.phase, most, simCalls)
+				t.Errorf("%s: an agent made %.0f calls a minute, want %d at most", r.phase, most, simCalls)
 			}
 		}
 	}
 }
 
 func TestClusterOf100NodesCollectsEachOwnerOnce(t *testing.T) {
-	checkSimulation(t, simulate(t, 100, 1000))
+	simulate(t, simSize{nodes: 100, owners: 1000, replicas: 4}, func(r simRow) { t.Log(r) })
 }
 
 func TestClusterOf300NodesCollectsEachOwnerOnce(t *testing.T) {
-	checkSimulation(t, simulate(t, 300, 300))
+	simulate(t, simSize{nodes: 300, owners: 300, replicas: 4}, func(r simRow) { t.Log(r) })
+}
+
+// The collector and the exchange read the changes of the directory independently.
+func TestNewHostWaitsEvenIfItsCollectorSeesThePodFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newSimCluster(simSize{nodes: 2, replicas: 1})
+		o, _ := c.newOwner(time.Time{})
+		c.host(o, c.names[1:])
+		a := c.start(0)
+		defer a.end(false, nil)
+		a.x.SetMembers(nil)
+		time.Sleep(stableTime + hostsStableTime)
+
+		c.host(o, c.names)
+		a.version.Add(1)
+		a.Consider(o.key)
+		if o.collects.Load() != 0 {
+			t.Error("the owner was collected at the moment when its nodes changed")
+		}
+		a.change(o)
+		time.Sleep(hostsStableTime + tickInterval)
+		if n := o.collects.Load(); n != 1 {
+			t.Errorf("%d collects after the nodes became stable, want 1", n)
+		}
+	})
 }

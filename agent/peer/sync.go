@@ -294,7 +294,7 @@ func (x *Exchange) serveSync(from string, stream ServerStream) error {
 	defer push.Stop()
 	for isDue := false; ; {
 		x.mu.Lock()
-		changed, behind := x.changed, x.recentOffset+len(x.recent)-next
+		changed, behind := x.changedLocked(), x.recentOffset+len(x.recent)-next
 		if behind > len(x.recent) {
 			x.mu.Unlock()
 			return status.Error(codes.Aborted, "the stream fell too far behind")
@@ -356,12 +356,15 @@ func (x *Exchange) differingRecordsLocked(sums []uint64, version uint32) []*Reco
 	if len(sums) != bucketCount {
 		sums = make([]uint64, bucketCount)
 	}
+	if slices.Equal(sums, x.sums[:]) {
+		return nil
+	}
 	var records []*Record
 	for key, r := range x.records {
-		if b := bucketOf(key); sums[b] == x.sums[b] {
+		if sums[r.bucket] == x.sums[r.bucket] {
 			continue
 		}
-		if hosts, _ := x.dir.Hosts(key); x.isValidLocked(r, hosts) && x.hasFilesForLocked(r, version) {
+		if hosts, _ := x.dir.Hosts(key.Value()); x.isValidLocked(r, hosts) && x.hasFilesForLocked(r, version) {
 			records = append(records, r)
 		}
 	}
@@ -371,13 +374,13 @@ func (x *Exchange) differingRecordsLocked(sums []uint64, version uint32) []*Reco
 // newRecordsLocked returns the records of recent from the index on, for an agent with the
 // version, without those that the agent has signed or sent.
 func (x *Exchange) newRecordsLocked(to string, index int, version uint32) []*Record {
-	var records []*Record
+	records := make([]*Record, 0, len(x.recent)-index)
 	for _, e := range x.recent[index:] {
 		r := e.record
 		if e.from == to || r.node == to || x.records[r.key] != r {
 			continue
 		}
-		if hosts, _ := x.dir.Hosts(r.key); x.isValidLocked(r, hosts) && x.hasFilesForLocked(r, version) {
+		if hosts, _ := x.dir.Hosts(r.key.Value()); x.isValidLocked(r, hosts) && x.hasFilesForLocked(r, version) {
 			records = append(records, r)
 		}
 	}
@@ -388,11 +391,15 @@ func (x *Exchange) newRecordsLocked(to string, index int, version uint32) []*Rec
 // last message says that all differing records were sent.
 func sendRecords(stream ServerStream, records []*Record, complete bool) error {
 	for len(records) > 0 || complete {
-		resp := &peerv1.SyncResponse{}
-		for size := 0; len(records) > 0 && size < targetMessageSize; records = records[1:] {
-			size += records[0].size
-			resp.Records = append(resp.Records, records[0].raw)
+		n := 0
+		for size := 0; n < len(records) && size < targetMessageSize; n++ {
+			size += records[n].size
 		}
+		resp := &peerv1.SyncResponse{Records: make([]*peerv1.Record, n)}
+		for i, r := range records[:n] {
+			resp.Records[i] = r.raw
+		}
+		records = records[n:]
 		if complete && len(records) == 0 {
 			resp.Complete, complete = true, false
 		}
