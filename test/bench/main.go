@@ -111,6 +111,8 @@ func runChild(ctx context.Context, args []string) error {
 	switch {
 	case args[0] == "clients" && len(args) == 1:
 		return runClients(ctx, os.Stdin, os.Stdout)
+	case args[0] == "bare" && len(args) == 3:
+		return runBareServer(ctx, args[1], args[2])
 	case args[0] == "informer" && len(args) == 2:
 		return runInformer(ctx, args[1])
 	case args[0] == "linear" && len(args) == 3:

@@ -13,6 +13,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // process is a running program that is measured.
@@ -147,7 +149,10 @@ func (p *process) pause(ctx context.Context, d time.Duration) error {
 }
 
 // footprint is resident memory, in MB of 10^6 bytes.
-type footprint struct{ now, peak float64 }
+type footprint struct {
+	now, peak float64
+	files     float64 // the part of now that is pages of files, such as the program's
+}
 
 // settledMemory returns the memory of the process after a pause in which the Go runtime returns what
 // it does not need.
@@ -156,6 +161,11 @@ func (p *process) settledMemory(ctx context.Context, r *runner) (footprint, erro
 	if r.short {
 		d = 3 * time.Second
 	}
+	return p.memoryAfter(ctx, d)
+}
+
+// memoryAfter returns the memory of the process after a pause.
+func (p *process) memoryAfter(ctx context.Context, d time.Duration) (footprint, error) {
 	if err := p.pause(ctx, d); err != nil {
 		return footprint{}, err
 	}
@@ -177,27 +187,19 @@ func (p *process) memory() (footprint, error) {
 		kb, _ := strconv.ParseFloat(text, 64)
 		return kb * 1024 / 1e6
 	}
-	return footprint{now: field("VmRSS"), peak: field("VmHWM")}, nil
+	return footprint{now: field("VmRSS"), peak: field("VmHWM"), files: field("RssFile")}, nil
 }
 
 // resetPeak sets the peak to what is resident now (proc_pid_clear_refs(5)).
 func (p *process) resetPeak() error { return os.WriteFile(p.proc("clear_refs"), []byte("5"), 0) }
 
 // cpu returns the processor time that the process has used.
-func (p *process) cpu() (time.Duration, error) {
-	stat, err := os.ReadFile(p.proc("stat"))
-	if err != nil {
-		return 0, err
-	}
-	// The name of the program is in parentheses and may contain spaces.
-	fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
-	var ticks int64
-	for _, f := range fields[11:13] { // utime, stime
-		n, err := strconv.ParseInt(f, 10, 64)
-		if err != nil {
-			return 0, err
-		}
-		ticks += n
-	}
-	return time.Duration(ticks) * (time.Second / 100), nil // USER_HZ is 100 everywhere
+func (p *process) cpu() (time.Duration, error) { return processorTime(p.cmd.Process.Pid) }
+
+// processorTime reads the CPU clock of a process (clock_getcpuclockid(3)), which counts nanoseconds.
+func processorTime(pid int) (time.Duration, error) {
+	const scheduled = 2 // CPUCLOCK_SCHED
+	var t unix.Timespec
+	err := unix.ClockGettime(int32(^pid<<3|scheduled), &t)
+	return time.Duration(t.Nano()), err
 }

@@ -2,9 +2,11 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -12,79 +14,117 @@ import (
 // long clients take to connect, and how much memory each client costs.
 var propagation = benchmark{names: []string{
 	"propagation/1-clients/p50", "propagation/1-clients/p99",
-	"propagation/110-clients/p50", "propagation/110-clients/p99", "propagation/110-clients-100-per-second/p99",
-	"connect/110-clients", "connect-peak/110-clients", "memory/per-client",
+	"propagation/1-clients/from-watch/p50", "propagation/1-clients/floor/p50", "propagation/1-clients/floor/watch",
+	"propagation/110-clients/p50", "propagation/110-clients/p99",
+	"propagation/110-clients/floor/p50", "propagation/110-clients/floor/p99",
+	"propagation/110-clients/floor/server-cpu", "propagation/110-clients/floor/clients-cpu",
+	"propagation/110-clients-100-per-second/p99",
+	"connect/110-clients", "connect-peak/110-clients", "connect-peak/110-clients/without-files", "memory/per-client",
 }, run: runPropagation}
 
 // changeTimeout is how long a client may take to receive a change. A change that takes longer counts
 // as this. A service changes again only after a longer time.
 const changeTimeout = 5 * time.Second
 
+// The size of the cluster.
+const propagationServices, propagationReplicas = 1000, 10
+
+// The servers that take turns.
+const (
+	byAgent = iota
+	byLinearCache
+	byBareServer
+	numServers
+)
+
 // load is how many clients there are while pods change.
 type load struct {
 	name      string
 	clients   int
 	perSecond float64 // changes
+	// changes is the number of changes in one round. The time goes to the figures that are close to
+	// their targets.
+	changes [numServers]int
 }
 
 var loads = []load{
-	{"propagation/1-clients", 1, 10},
-	{"propagation/110-clients", 110, 10},
-	{"propagation/110-clients-100-per-second", 110, 100},
+	{"propagation/1-clients", 1, 10, [...]int{80, 80, 30}},
+	{"propagation/110-clients", 110, 10, [...]int{160, 30, 60}},
+	{"propagation/110-clients-100-per-second", 110, 100, [...]int{200, 200, 0}},
 }
 
 func runPropagation(ctx context.Context, r *runner) ([]result, error) {
-	changes, block := 2000, 200
-	if r.short {
-		changes, block = 40, 40
-	}
-	c, err := newTestCluster(ctx, r, 10)
+	c, err := newTestCluster(ctx, r, propagationReplicas)
 	if err != nil {
 		return nil, err
 	}
 	defer c.stop()
 	r.progress("writing 10,000 pods of 1,000 services")
-	if err := c.addServices(ctx, 1000); err != nil {
+	if err := c.addServices(ctx, propagationServices); err != nil {
 		return nil, err
 	}
 	var results []result
-	if r.wants("connect/110-clients", "connect-peak/110-clients", "memory/per-client") {
+	if r.wants("connect/110-clients", "connect-peak/110-clients/without-files", "memory/per-client") {
 		if results, err = c.measureConnect(ctx); err != nil {
 			return nil, err
 		}
 	}
-	wanted := slices.DeleteFunc(slices.Clone(loads), func(l load) bool { return !r.wants(l.name+"/p50", l.name+"/p99") })
+	wanted := slices.DeleteFunc(slices.Clone(loads), func(l load) bool { return !r.wants(l.name) && !strings.HasPrefix(r.only, l.name+"/") })
 	if len(wanted) == 0 {
 		return results, nil
+	}
+	more, err := c.measureLoads(ctx, wanted)
+	return append(results, more...), err
+}
+
+// measureLoads measures in rounds. In a round each server starts anew and gets all loads. Only one
+// server runs at a time, since each change would be work for all of them.
+func (c *testCluster) measureLoads(ctx context.Context, loads []load) ([]result, error) {
+	rounds, limit := 5, math.MaxInt
+	if c.r.short {
+		rounds, limit = 1, 30
 	}
 	w, err := c.newWriter(ctx, 0)
 	if err != nil {
 		return nil, err
 	}
 	defer w.stop()
-	for _, l := range wanted {
-		var all [2]latencies
-		for done := 0; done < changes; done += block {
-			// Only one of the two runs at a time, since each change would be work for both.
-			for i, start := range c.startControlPlanes() {
-				s, err := start(ctx)
-				if err != nil {
-					return nil, err
+	all := make([][numServers]latencies, len(loads))
+	for range rounds {
+		for by, start := range [numServers]func(context.Context) (*controlPlane, error){c.startAgent, c.startLinearServer, c.startBareServer} {
+			s, err := start(ctx)
+			if err != nil {
+				return nil, err
+			}
+			for i, l := range loads {
+				if l.changes[by] == 0 {
+					continue
 				}
-				got, err := w.measureLatencies(ctx, s, l, block)
-				s.stop()
+				got, err := w.measureLatencies(ctx, s, l, min(l.changes[by], limit))
 				if err != nil {
+					s.stop()
 					return nil, fmt.Errorf("%s: %s: %w", l.name, s.name, err)
 				}
-				all[i].add(got)
-				r.progress("%s: %s: %v", l.name, s.name, got)
+				all[i][by].add(got)
+				c.r.progress("%s: %s: %v", l.name, s.name, got)
 			}
+			s.stop()
 		}
-		r.progress("%s: all of fingerpost: %v", l.name, &all[0])
-		r.progress("%s: all of linear-cache: %v", l.name, &all[1])
-		for name, q := range map[string]float64{"/p50": 0.5, "/p99": 0.99} {
-			results = append(results, newResult(l.name+name, "ms", quantile(all[0].fromAck, q), quantile(all[1].fromAck, q)))
+	}
+	var results []result
+	for i, l := range loads {
+		agent, linear, bare := &all[i][byAgent], &all[i][byLinearCache], &all[i][byBareServer]
+		add := func(name string, q float64, values, baselines []float64) {
+			results = append(results, newResult(l.name+name, "ms", quantile(values, q), quantile(baselines, q)))
 		}
+		add("/p50", 0.5, agent.fromAck, linear.fromAck)
+		add("/p99", 0.99, agent.fromAck, linear.fromAck)
+		add("/from-watch/p50", 0.5, agent.fromWatch, linear.fromWatch)
+		add("/floor/p50", 0.5, agent.fromAck, bare.fromAck)
+		add("/floor/p99", 0.99, agent.fromAck, bare.fromAck)
+		add("/floor/watch", 0.5, agent.ackToWatch, bare.ackToWatch)
+		add("/floor/server-cpu", 0.5, agent.serverCPU, bare.serverCPU)
+		add("/floor/clients-cpu", 0.5, agent.clientsCPU, bare.clientsCPU)
 	}
 	return results, nil
 }
@@ -97,6 +137,8 @@ type latencies struct {
 	last        []float64 // of the last client, from the acknowledgement
 	ackToWatch  []float64
 	late, total int // late: at least changeTimeout
+	// Processor time for one change, with the acknowledgements; one value for each round.
+	serverCPU, clientsCPU []float64
 }
 
 func (l *latencies) add(m *latencies) {
@@ -105,14 +147,17 @@ func (l *latencies) add(m *latencies) {
 	l.fromWatch = append(l.fromWatch, m.fromWatch...)
 	l.last = append(l.last, m.last...)
 	l.ackToWatch = append(l.ackToWatch, m.ackToWatch...)
+	l.serverCPU = append(l.serverCPU, m.serverCPU...)
+	l.clientsCPU = append(l.clientsCPU, m.clientsCPU...)
 	l.late += m.late
 	l.total += m.total
 }
 
 func (l *latencies) String() string {
 	pair := func(d []float64) string { return fmt.Sprintf("%.2f/%.2f", quantile(d, 0.5), quantile(d, 0.99)) }
-	return fmt.Sprintf("ms p50/p99 from ack %s, last client %s, from the writer's watch %s, from schedule %s (watch from ack %s); %d of %d past %v",
-		pair(l.fromAck), pair(l.last), pair(l.fromWatch), pair(l.fromDue), pair(l.ackToWatch), l.late, l.total, changeTimeout)
+	return fmt.Sprintf("ms p50/p99 from ack %s, last client %s, from the writer's watch %s, from schedule %s (watch from ack %s); %d of %d past %v; CPU %.2f, of clients %.2f",
+		pair(l.fromAck), pair(l.last), pair(l.fromWatch), pair(l.fromDue), pair(l.ackToWatch), l.late, l.total, changeTimeout,
+		quantile(l.serverCPU, 0.5), quantile(l.clientsCPU, 0.5))
 }
 
 // measureLatencies connects clients to a server, makes n changes, and waits until every client has
@@ -122,13 +167,30 @@ func (w *writer) measureLatencies(ctx context.Context, s *controlPlane, l load, 
 	if _, err := clients.connect(s.path, l.clients, w.cluster); err != nil {
 		return nil, err
 	}
-	if err := s.pause(ctx, time.Second); err != nil {
+	if _, err := w.makeChanges(ctx, 3, 100); err != nil { // to fill caches
 		return nil, err
 	}
-	if _, err := w.makeChanges(ctx, n/20, l.perSecond); err != nil { // to fill caches
+	if err := s.pause(ctx, 500*time.Millisecond); err != nil {
+		return nil, err
+	}
+	cpu := func() ([2]time.Duration, error) {
+		ofServer, serverErr := s.cpu()
+		ofClients, clientsErr := processorTime(clients.cmd.Process.Pid)
+		return [2]time.Duration{ofServer, ofClients}, errors.Join(serverErr, clientsErr)
+	}
+	before, err := cpu()
+	if err != nil {
 		return nil, err
 	}
 	changes, err := w.makeChanges(ctx, n, l.perSecond)
+	if err != nil {
+		return nil, err
+	}
+	// Fetching the events would delay the last change.
+	if err := s.pause(ctx, 50*time.Millisecond); err != nil {
+		return nil, err
+	}
+	after, err := cpu()
 	if err != nil {
 		return nil, err
 	}
@@ -144,6 +206,8 @@ func (w *writer) measureLatencies(ctx context.Context, s *controlPlane, l load, 
 		}
 		got := newLatencies(changes, events, l.clients, w.cluster.each)
 		if got.late == 0 || now()-ended > int64(changeTimeout) {
+			got.serverCPU = []float64{milliseconds(after[0]-before[0]) / float64(n)}
+			got.clientsCPU = []float64{milliseconds(after[1]-before[1]) / float64(n)}
 			return got, clients.disconnect()
 		}
 		if err := s.pause(ctx, 100*time.Millisecond); err != nil {
@@ -202,7 +266,7 @@ func (c *testCluster) measureConnect(ctx context.Context) ([]result, error) {
 	}
 	const clients = 110
 	var took [2][]time.Duration
-	var peak, each [2]float64
+	var peak, withoutFiles, each [2]float64
 	for round := range rounds {
 		for i, start := range c.startControlPlanes() {
 			s, err := start(ctx)
@@ -219,13 +283,15 @@ func (c *testCluster) measureConnect(ctx context.Context) ([]result, error) {
 			}
 			took[i] = append(took[i], cost.took)
 			peak[i], each[i] = max(peak[i], cost.peak), cost.each
-			c.r.progress("connect: %s: %d clients served in %v; %.1f MB resident before, %.1f more at most, %.1f more after",
-				s.name, clients, cost.took.Round(time.Millisecond), cost.before, cost.peak, cost.after)
+			withoutFiles[i] = max(withoutFiles[i], cost.peak-cost.files)
+			c.r.progress("connect: %s: %d clients served in %v; %.1f MB resident before, %.1f more at most, %.1f more after, %.1f of these in files",
+				s.name, clients, cost.took.Round(time.Millisecond), cost.before, cost.peak, cost.after, cost.files)
 		}
 	}
 	return []result{
 		compareMedians("connect/110-clients", took[0], took[1]),
 		newResult("connect-peak/110-clients", "MB", peak[0], peak[1]),
+		newResult("connect-peak/110-clients/without-files", "MB", withoutFiles[0], withoutFiles[1]),
 		newResult("memory/per-client", "kB", each[0], each[1]),
 	}, nil
 }
@@ -234,13 +300,14 @@ func (c *testCluster) measureConnect(ctx context.Context) ([]result, error) {
 type connectCost struct {
 	took                time.Duration
 	before, peak, after float64
+	files               float64 // the part of after that is pages of files
 	each                float64 // kB of each further client
 }
 
 // connectAll connects clients. With further set it then connects more of them, to measure the memory
 // of one.
 func (c *testCluster) connectAll(ctx context.Context, s *controlPlane, clients int, further bool) (cost connectCost, err error) {
-	before, err := s.settledMemory(ctx, c.r)
+	before, err := s.memoryAfter(ctx, 3*time.Second)
 	if err != nil {
 		return cost, err
 	}
@@ -251,11 +318,11 @@ func (c *testCluster) connectAll(ctx context.Context, s *controlPlane, clients i
 	if cost.took, err = c.clients.connect(s.path, clients, c); err != nil {
 		return cost, err
 	}
-	after, err := s.settledMemory(ctx, c.r)
+	after, err := s.memoryAfter(ctx, time.Second)
 	if err != nil {
 		return cost, err
 	}
-	cost.peak, cost.after = after.peak-before.now, after.now-before.now
+	cost.peak, cost.after, cost.files = after.peak-before.now, after.now-before.now, after.files-before.files
 	if !further {
 		return cost, nil
 	}
@@ -263,7 +330,7 @@ func (c *testCluster) connectAll(ctx context.Context, s *controlPlane, clients i
 	if _, err = c.clients.connect(s.path, more, c); err != nil {
 		return cost, err
 	}
-	last, err := s.settledMemory(ctx, c.r)
+	last, err := s.memoryAfter(ctx, time.Second)
 	cost.each = (last.now - after.now) * 1000 / more
 	return cost, err
 }
