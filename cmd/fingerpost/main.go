@@ -61,6 +61,7 @@ const (
 // newRoot returns the command for a program of this name.
 func newRoot(name string) *cobra.Command {
 	isPlugin := name == pluginName || name == completionName
+	var showVersion bool
 	root := &cobra.Command{
 		Use:   "fingerpost",
 		Short: "Tells the sidecars of a node where every gRPC service lives",
@@ -77,12 +78,16 @@ upper case with underscores. A flag goes before its variable.
 Exit codes: 0 good, 1 failed, 2 wrong usage.`,
 		SilenceErrors: true,
 		SilenceUsage:  true,
-		Version:       buildVersion(),
 		Args:          cobra.NoArgs,
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
 			return cli.SetFromEnvironment(cmd.Flags())
 		},
-		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if showVersion {
+				return printVersion(cmd, args)
+			}
+			return cmd.Help()
+		},
 	}
 	if isPlugin {
 		root.Annotations = map[string]string{cobra.CommandDisplayNameAnnotation: "kubectl fingerpost"}
@@ -90,7 +95,10 @@ Exit codes: 0 good, 1 failed, 2 wrong usage.`,
 	if name == completionName {
 		root.SetArgs(append([]string{cobra.ShellCompRequestCmd}, os.Args[1:]...))
 	}
-	root.SetVersionTemplate(versionLine())
+	// cobra's own flag would need a template. Templates find methods by name, so the linker would keep
+	// every exported method, and each agent would map a much larger program.
+	root.Flags().BoolVarP(&showVersion, "version", "v", false, "version for "+root.DisplayName())
+	_ = root.Flags().SetAnnotation("version", cli.OwnEnvironment, []string{""})
 	root.SetFlagErrorFunc(cli.FlagError)
 	root.AddCommand(ask.Commands(isPlugin)...)
 	root.AddCommand(calls.Commands(isPlugin)...)
@@ -181,8 +189,9 @@ func buildVersion() string {
 	return "devel"
 }
 
-func versionLine() string {
-	return fmt.Sprintf("fingerpost %s (%s, %s/%s)\n", buildVersion(), runtime.Version(), runtime.GOOS, runtime.GOARCH)
+func printVersion(cmd *cobra.Command, _ []string) error {
+	_, err := fmt.Fprintf(cmd.OutOrStdout(), "fingerpost %s (%s, %s/%s)\n", buildVersion(), runtime.Version(), runtime.GOOS, runtime.GOARCH)
+	return err
 }
 
 func newVersion() *cobra.Command {
@@ -190,9 +199,6 @@ func newVersion() *cobra.Command {
 		Use:   "version",
 		Short: "Print the version",
 		Args:  cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			_, err := fmt.Fprint(cmd.OutOrStdout(), versionLine())
-			return err
-		},
+		RunE:  printVersion,
 	}
 }
