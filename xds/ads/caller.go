@@ -250,7 +250,7 @@ func (st *stream) identifyClient(node *corev3.Node) error {
 	if err := st.usage.SetClient(client); err != nil {
 		return err
 	}
-	view, err := st.server.opts.View(ClientInfo{Node: node, Delta: st.delta, Proved: caller.Pod != "", Token: bearerToken(st.ctx), Network: caller.Network})
+	view, err := st.server.opts.View(ClientInfo{Node: node, Delta: st.delta, Proved: caller.Pod != "", Token: BearerToken(st.ctx), Network: caller.Network})
 	if status.Code(err) == codes.Unavailable {
 		if caller.Pod != "" && caller.Pod != nodeID {
 			// The client may have the address of a deleted pod. A new connection is authenticated anew.
@@ -281,9 +281,11 @@ func (st *stream) identifyClient(node *corev3.Node) error {
 	return nil
 }
 
-func bearerToken(ctx context.Context) string {
-	for _, value := range metadata.ValueFromIncomingContext(ctx, "authorization") {
-		if token, ok := strings.CutPrefix(value, "Bearer "); ok {
+// BearerToken returns the bearer token of a gRPC call (RFC 6750, 2.1), which it does not check.
+// The token is empty unless the call has exactly one header "authorization", of that scheme.
+func BearerToken(ctx context.Context) string {
+	if values := metadata.ValueFromIncomingContext(ctx, "authorization"); len(values) == 1 {
+		if token, ok := strings.CutPrefix(values[0], "Bearer "); ok {
 			return strings.TrimSpace(token)
 		}
 	}

@@ -8,13 +8,13 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
-	"google.golang.org/grpc/metadata"
 
 	"github.com/fingerpost/fingerpost/agent/internal/inbound"
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/record"
 	"github.com/fingerpost/fingerpost/nodecache"
+	"github.com/fingerpost/fingerpost/xds/ads"
 )
 
 // tlsMetrics count what sidecars with TLS have reported since this agent started.
@@ -37,9 +37,8 @@ func newTLSMetrics(registerer prometheus.Registerer) tlsMetrics {
 
 // hasTokenOfPod reports whether a stream has the token of the pod that its node.id names.
 func (r *Receiver) hasTokenOfPod(st *stream) bool {
-	return r.o.IsTokenOf != nil && slices.ContainsFunc(metadata.ValueFromIncomingContext(st.ctx, "authorization"), func(value string) bool {
-		return r.o.IsTokenOf(st.nodeID, strings.TrimSpace(strings.TrimPrefix(value, "Bearer ")))
-	})
+	token := ads.BearerToken(st.ctx)
+	return token != "" && r.o.IsTokenOf != nil && r.o.IsTokenOf(st.nodeID, token)
 }
 
 // addInboundLocked counts the received calls and the failed handshakes of a flush. The owner is that of the sidecar's

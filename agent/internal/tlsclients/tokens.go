@@ -15,7 +15,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
@@ -115,13 +114,10 @@ func (t *tokens) authenticate(ctx context.Context) (ads.Caller, error) {
 
 // findPod returns "namespace/name" of the caller's pod.
 func (t *tokens) findPod(ctx context.Context) (string, error) {
-	md, _ := metadata.FromIncomingContext(ctx)
-	header := strings.Join(md.Get("authorization"), ",")
-	token, ok := strings.CutPrefix(header, "Bearer ")
-	if !ok {
+	token := ads.BearerToken(ctx)
+	if token == "" {
 		return "", t.refuse(ctx, "", "it sends no token; a gRPC client needs the environment variable GRPC_EXPERIMENTAL_XDS_BOOTSTRAP_CALL_CREDS=true")
 	}
-	token = strings.TrimSpace(token)
 	c, ok := parseClaims(token)
 	switch {
 	case !ok:
