@@ -18,6 +18,7 @@ import (
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	upstreamv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/upstreams/http/v3"
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/structpb"
 
@@ -383,6 +384,7 @@ func Assignment(name string, priorities []endpoints.Priority) *endpointv3.Cluste
 		cla.Policy = &endpointv3.ClusterLoadAssignment_Policy{OverprovisioningFactor: number(10_000)}
 	}
 	serving := slices.ContainsFunc(priorities, func(p endpoints.Priority) bool { return !isLast(p) && endpoints.AnyServing(p.Endpoints) })
+	encoded := map[*nodecache.Common]*corev3.Metadata{}
 	for i, p := range priorities {
 		lbs := make([]*endpointv3.LbEndpoint, len(p.Endpoints))
 		for j, e := range p.Endpoints {
@@ -390,8 +392,15 @@ func Assignment(name string, priorities []endpoints.Priority) *endpointv3.Cluste
 				HealthStatus:   corev3.HealthStatus_HEALTHY,
 				HostIdentifier: &endpointv3.LbEndpoint_Endpoint{Endpoint: &endpointv3.Endpoint{Address: endpointAddress(e)}},
 			}
-			if e.Pod.Name != "" && e.Host == "" {
-				lbs[j].Metadata = ownerMetadata(e.Pod.Common)
+			switch owner := e.Pod.Common; {
+			case e.Pod.Name == "" || e.Host != "":
+			case e.TLS: // callByTLS changes the metadata
+				lbs[j].Metadata = ownerMetadata(owner)
+			default:
+				if encoded[owner] == nil {
+					encoded[owner] = encodeMetadata(ownerMetadata(owner))
+				}
+				lbs[j].Metadata = encoded[owner]
 			}
 			if e.TLS {
 				callByTLS(lbs[j], e)
@@ -417,6 +426,18 @@ func ownerMetadata(c *nodecache.Common) *corev3.Metadata {
 	return &corev3.Metadata{FilterMetadata: map[string]*structpb.Struct{callstats.EndpointMetadata: {
 		Fields: map[string]*structpb.Value{callstats.EndpointOwner: structpb.NewStringValue(c.Namespace + "/" + name)},
 	}}}
+}
+
+// encodeMetadata returns metadata with the same encoding, whose fields cannot be read. Encoding the maps of metadata
+// takes longer than all the rest of an endpoint, so the endpoints of one owner share the result.
+func encodeMetadata(m *corev3.Metadata) *corev3.Metadata {
+	raw, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
+	if err != nil {
+		return m // encoding the assignment reports the error
+	}
+	encoded := &corev3.Metadata{}
+	encoded.ProtoReflect().SetUnknown(raw)
+	return encoded
 }
 
 // endpointAddress ends a DNS name with a dot, so that it is not looked up in the caller's search
