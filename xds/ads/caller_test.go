@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	"github.com/fingerpost/fingerpost/xds"
@@ -268,4 +269,21 @@ func TestRateOfNewStreamsIsLimited(t *testing.T) {
 		t.Errorf("refused after %d", opened)
 	}
 	w.waitFor("one more", func() bool { return open() == nil })
+}
+
+func TestBearerTokenNeedsOneHeaderWithTheScheme(t *testing.T) {
+	for _, row := range []struct {
+		headers []string
+		want    string
+	}{
+		{[]string{"Bearer a "}, "a"},
+		{nil, ""},
+		{[]string{"a"}, ""},
+		{[]string{"Bearer a", "Bearer b"}, ""},
+	} {
+		ctx := metadata.NewIncomingContext(t.Context(), metadata.MD{"authorization": row.headers})
+		if got := ads.BearerToken(ctx); got != row.want {
+			t.Errorf("%q: got %q, want %q", row.headers, got, row.want)
+		}
+	}
 }

@@ -3,6 +3,7 @@ package ads
 import (
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	discovery "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
@@ -10,6 +11,26 @@ import (
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads/internal/table"
 )
+
+// receiveEndpointAck handles the most frequent request: the ACK of CLAs, while no further CLA
+// waits. No other type waits for this ACK, so the sending goroutine can sleep on. For any other
+// request it changes nothing and returns false.
+func (st *stream) receiveEndpointAck(req *discovery.DeltaDiscoveryRequest) bool {
+	names := len(req.GetResourceNamesSubscribe()) + len(req.GetResourceNamesUnsubscribe()) + len(req.GetInitialResourceVersions())
+	if names > 0 || req.GetErrorDetail() != nil || req.GetTypeUrl() != xds.Endpoint.URL() {
+		return false
+	}
+	st.server.mu.RLock()
+	defer st.server.mu.RUnlock()
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	ts := &st.types[xds.Endpoint]
+	if !ts.inFlight || ts.isPending() || ts.quarantine != nil {
+		return false
+	}
+	st.handleReply(xds.Endpoint, req.GetResponseNonce(), nil)
+	return true
+}
 
 func (st *stream) receiveDelta(req *discovery.DeltaDiscoveryRequest) error {
 	t, ok, err := st.identifyRequest(req.GetTypeUrl(), req.GetNode())
@@ -226,12 +247,26 @@ func (st *stream) sendFallbacks() {
 	}
 }
 
+// entryLists holds empty lists for the resources of a response. Clients that connect at once
+// would each allocate a list of all resources.
+var entryLists = sync.Pool{New: func() any { return new([]*table.Entry) }}
+
 // buildDelta builds the next response of a type. It returns false if there is nothing to
 // send. Both locks must be held.
 func (st *stream) buildDelta(t xds.Type, sel selection) (table.Response, bool) {
 	ts, tb := &st.types[t], &st.server.table
+	ts.carried.Reset()
+	if !ts.isPending() && ts.sentVersion != "" {
+		return table.Response{}, false
+	}
 	var removed []string
-	var entries []*table.Entry
+	list := entryLists.Get().(*[]*table.Entry)
+	entries := *list
+	defer func() {
+		clear(entries)
+		*list = entries[:0]
+		entryLists.Put(list)
+	}()
 	size, entriesSize := 0, 0
 	fits := func(n int) bool {
 		if size > 0 && size+n > maxResponse {
@@ -240,9 +275,7 @@ func (st *stream) buildDelta(t xds.Type, sel selection) (table.Response, bool) {
 		size += n
 		return true
 	}
-	ts.carried.Reset()
-	if n := ts.toSend.Count(); sel.additions && n > 0 {
-		entries = make([]*table.Entry, 0, min(n, 2048)) // usually no more fit
+	if sel.additions {
 		for id := range ts.toSend.Except(sel.without) {
 			e := tb.Resolve(t, id, &st.scopes, ts.subscribed.Has(id))
 			if e != nil {

@@ -97,18 +97,51 @@ func (s *Server) serve(g grpc.ServerStream, delta bool, only xds.Type) error {
 	return st.run(g)
 }
 
-// receive reads and applies one request.
+// send sends responses. It waits while the client does not read.
+func (st *stream) send(g grpc.ServerStream, responses []table.Response) error {
+	for i := range responses {
+		r := &responses[i]
+		st.setSendSince(time.Now())
+		if err := g.SendMsg(r); err != nil {
+			return err
+		}
+		st.setSendSince(time.Time{})
+		st.server.metrics.responses[r.Type].Inc()
+		st.server.metrics.resources[r.Type].Add(float64(r.Count))
+	}
+	return nil
+}
+
+// setSendSince stores since when a response waits for the client to read; zero: none waits.
+func (st *stream) setSendSince(since time.Time) {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	st.sendSince = since
+}
+
+// receive reads and applies one request, and wakes the sending goroutine if it may have work.
 func (st *stream) receive(g grpc.ServerStream) error {
 	if st.delta {
 		req := &discovery.DeltaDiscoveryRequest{}
 		if err := g.RecvMsg(req); err != nil {
 			return err
 		}
-		return st.receiveDelta(req)
+		if st.receiveEndpointAck(req) {
+			return nil
+		}
+		if err := st.receiveDelta(req); err != nil {
+			return err
+		}
+		st.wake()
+		return nil
 	}
 	req := &discovery.DiscoveryRequest{}
 	if err := g.RecvMsg(req); err != nil {
 		return err
 	}
-	return st.receiveSotW(req)
+	if err := st.receiveSotW(req); err != nil {
+		return err
+	}
+	st.wake()
+	return nil
 }

@@ -10,7 +10,7 @@ import (
 type metrics struct {
 	ready                       prometheus.Gauge
 	streams                     *prometheus.GaugeVec // by API
-	responses, resources        *prometheus.CounterVec
+	responses, resources        [xds.TypeCount]prometheus.Counter
 	nacks, rejected             *prometheus.CounterVec
 	held, disconnected          prometheus.Counter
 	callers                     *prometheus.CounterVec // by method
@@ -42,11 +42,18 @@ func newMetrics(reg prometheus.Registerer, withheld func(xds.Type) int, slow fun
 		}
 		return c
 	}
+	byType := func(name, help string) (all [xds.TypeCount]prometheus.Counter) {
+		c := counters("type", types, name, help)
+		for t := range all {
+			all[t] = c.WithLabelValues(types[t])
+		}
+		return all
+	}
 	m := &metrics{
 		ready:     factory.NewGauge(prometheus.GaugeOpts{Name: "fingerpost_ads_gate_open", Help: "1 once clients are answered."}),
 		streams:   factory.NewGaugeVec(prometheus.GaugeOpts{Name: "fingerpost_ads_streams", Help: "Open ADS streams by API (delta or sotw)."}, []string{"api"}),
-		responses: counters("type", types, "fingerpost_ads_responses_total", "Responses sent, by resource type."),
-		resources: counters("type", types, "fingerpost_ads_resources_total", "Resource bodies sent, by resource type."),
+		responses: byType("fingerpost_ads_responses_total", "Responses sent, by resource type."),
+		resources: byType("fingerpost_ads_resources_total", "Resource bodies sent, by resource type."),
 		nacks:     counters("type", types, "fingerpost_ads_nacks_total", "Responses that clients refused, by resource type."),
 		rejected:  counters("type", types, "fingerpost_ads_nacked_resources_total", "Resources that refused responses newly carried, by resource type."),
 		held:      counter("fingerpost_ads_held_streams_total", "Streams closed because an answer was withheld for too long."),

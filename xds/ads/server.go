@@ -86,14 +86,12 @@ type Server struct {
 
 	// mu guards the resources and the set of streams. It is taken before the lock of a
 	// stream, and not held while anything is sent or received.
-	mu          sync.RWMutex
-	table       table.Table
-	streams     map[*stream]struct{}
-	ready       bool
-	stopped     bool          // new streams are refused
-	closing     chan struct{} // closed to end the streams that have it
-	closeSpread time.Duration // in which these streams end
-	sweepAt     int           // number of unused names at which their IDs are freed
+	mu      sync.RWMutex
+	table   table.Table
+	streams map[*stream]struct{}
+	ready   bool
+	stopped bool // new streams are refused
+	sweepAt int  // number of unused names at which their IDs are freed
 
 	// loggedMu guards the hashes of messages that were logged.
 	loggedMu sync.Mutex
@@ -124,7 +122,6 @@ func New(opts Options) *Server {
 	s := &Server{
 		opts:    opts,
 		log:     opts.Logger,
-		closing: make(chan struct{}),
 		table:   table.New(),
 		streams: map[*stream]struct{}{},
 		sweepAt: minSweep,
@@ -141,8 +138,17 @@ func (s *Server) Publish(u xds.Update) {
 	if u.Empty() {
 		return
 	}
+	// A stream that woke under the lock would wait for the lock, and have to be woken again.
+	for _, st := range s.applyUpdate(u) {
+		st.wake()
+	}
+}
+
+// applyUpdate changes the table, and returns the streams that may have something to send.
+func (s *Server) applyUpdate(u xds.Update) []*stream {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	marked := make([]*stream, 0, len(s.streams))
 	changes := make([]table.Change, 0, len(u.Set)+len(u.Remove))
 	for _, id := range u.Remove {
 		if c, ok := s.table.Remove(id); ok {
@@ -159,12 +165,13 @@ func (s *Server) Publish(u xds.Update) {
 	}
 	for st := range s.streams {
 		if st.markChanges(changes) || len(u.Evidence) > 0 {
-			st.wake()
+			marked = append(marked, st)
 		}
 	}
 	if s.table.NumUnused() >= s.sweepAt {
 		s.freeIDsLocked()
 	}
+	return marked
 }
 
 // minSweep is the number of unused names below which a sweep is not worth its cost.
@@ -237,9 +244,10 @@ func (s *Server) CloseStreams(ctx context.Context, spread time.Duration) error {
 func (s *Server) closeStreams(ctx context.Context, spread time.Duration, stop bool) error {
 	s.mu.Lock()
 	if !s.stopped {
-		s.stopped, s.closeSpread = stop, spread
-		close(s.closing)
-		s.closing = make(chan struct{})
+		s.stopped = stop
+		for st := range s.streams {
+			time.AfterFunc(rand.N(max(spread, 1)), func() { st.end(errStopping) })
+		}
 	}
 	open := slices.Collect(maps.Keys(s.streams))
 	s.mu.Unlock()
@@ -253,16 +261,6 @@ func (s *Server) closeStreams(ctx context.Context, spread time.Duration, stop bo
 	return nil
 }
 
-// closeDelay returns how long a stream stays open after the server began to close it.
-func (s *Server) closeDelay() time.Duration {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	if s.closeSpread <= 0 {
-		return 0
-	}
-	return rand.N(s.closeSpread)
-}
-
 // addStream returns false if the server refuses new streams.
 func (s *Server) addStream(st *stream) bool {
 	s.mu.Lock()
@@ -270,7 +268,6 @@ func (s *Server) addStream(st *stream) bool {
 	if s.stopped {
 		return false
 	}
-	st.closing = s.closing
 	s.streams[st] = struct{}{}
 	s.metrics.streams.WithLabelValues(st.api()).Inc()
 	return true

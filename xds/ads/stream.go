@@ -45,7 +45,7 @@ type stream struct {
 	delta     bool
 	only      xds.Type // the type of a stream that carries one type; else aggregated
 	connected time.Time
-	closing   <-chan struct{} // closed to end the stream
+	end       context.CancelCauseFunc // ends the stream with a status; io.EOF: without an error
 	usage     *limit.Stream
 	notify    chan struct{} // capacity 1
 	done      chan struct{} // closed when the handler returns
@@ -144,13 +144,6 @@ func (st *stream) closeConnection() bool {
 	return true
 }
 
-// setSendSince stores since when a response waits for the client to read; zero: none waits.
-func (st *stream) setSendSince(since time.Time) {
-	st.mu.Lock()
-	defer st.mu.Unlock()
-	st.sendSince = since
-}
-
 // wake makes the sending goroutine look for responses. It never blocks.
 func (st *stream) wake() {
 	select {
@@ -161,39 +154,41 @@ func (st *stream) wake() {
 
 // run serves the stream until it ends.
 func (st *stream) run(g grpc.ServerStream) error {
+	running, end := context.WithCancelCause(st.ctx)
+	defer end(nil)
+	st.end = end
 	if !st.server.addStream(st) {
 		return errStopping
 	}
 	defer st.server.removeStream(st)
 	st.usage = st.server.usage.Open(st.closeConnection)
 	// The goroutine ends when the handler has returned, since receive then fails.
-	failed := make(chan error, 1)
 	go func() {
 		for {
 			if err := st.receive(g); err != nil {
-				failed <- err
+				end(err)
 				return
 			}
-			st.wake()
 		}
 	}()
-	timer := time.NewTimer(time.Hour)
+	// The end and the timer use notify: each channel of the select costs time at every change.
+	defer context.AfterFunc(running, st.wake)()
+	timer := time.AfterFunc(time.Hour, st.wake)
 	defer timer.Stop()
-	closing := st.closing
-	var stop <-chan time.Time
 	var identify <-chan time.Time // nil for a client whose pod is known, or cannot be
 	for {
+		ended := context.Cause(running)
+		if ended != nil && !errors.Is(ended, io.EOF) {
+			if err := st.ctx.Err(); errors.Is(ended, err) {
+				return status.FromContextError(err).Err()
+			}
+			return ended
+		}
 		st.subscribeInitialClusters()
 		responses, deadline, again := st.nextResponses()
-		for i := range responses {
-			r := &responses[i]
-			st.setSendSince(time.Now())
-			if err := g.SendMsg(r); err != nil {
-				return err
-			}
-			st.setSendSince(time.Time{})
-			st.server.metrics.responses.WithLabelValues(r.Type.String()).Inc()
-			st.server.metrics.resources.WithLabelValues(r.Type.String()).Add(float64(r.Count))
+		// A client that has closed its side still gets the answer to its last request.
+		if err := st.send(g, responses); err != nil || ended != nil {
+			return err
 		}
 		timer.Stop()
 		if !deadline.IsZero() && time.Until(deadline) <= 0 {
@@ -208,12 +203,6 @@ func (st *stream) run(g grpc.ServerStream) error {
 		}
 		select {
 		case <-st.notify:
-		case <-timer.C:
-		case err := <-failed:
-			if errors.Is(err, io.EOF) {
-				return nil
-			}
-			return err
 		case <-st.viewChanged():
 			scopes, err := st.view.Current()
 			if err != nil {
@@ -226,13 +215,6 @@ func (st *stream) run(g grpc.ServerStream) error {
 			if CallerOf(st.ctx).Pod != "" {
 				return errPodKnown
 			}
-		case <-closing:
-			closing = nil
-			stop = time.After(st.server.closeDelay())
-		case <-stop:
-			return errStopping
-		case <-st.ctx.Done():
-			return status.FromContextError(st.ctx.Err()).Err()
 		}
 	}
 }
@@ -438,6 +420,11 @@ func (ts *typeState) setClientVersion(id uint32, version string) {
 // isBusy reports whether no response of the type may be sent now.
 func (ts *typeState) isBusy() bool {
 	return !ts.requested || ts.inFlight || ts.applying || !ts.waitingSince.IsZero()
+}
+
+// isPending reports whether the type may have a reason for a delta response.
+func (ts *typeState) isPending() bool {
+	return ts.responseDue || !ts.toSend.IsEmpty() || !ts.toRemove.IsEmpty() || len(ts.notFound)+len(ts.unconfirmed) > 0
 }
 
 // forget deletes what the stream knows of a resource that the client no longer has.

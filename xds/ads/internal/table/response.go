@@ -5,9 +5,11 @@ import (
 	"sync"
 	"weak"
 
+	discovery "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/fingerpost/fingerpost/xds"
 )
@@ -50,7 +52,8 @@ func (r *Response) Encode() mem.BufferSlice {
 	return append(r.Resources, mem.SliceBuffer(b))
 }
 
-// Codec encodes a [*Response]. The embedded codec handles all other messages.
+// Codec encodes a [*Response] and decodes long delta requests. The embedded codec handles all other
+// messages.
 type Codec struct{ encoding.CodecV2 }
 
 // Marshal implements encoding.CodecV2.
@@ -59,6 +62,31 @@ func (c Codec) Marshal(v any) (mem.BufferSlice, error) {
 		return r.Encode(), nil
 	}
 	return c.CodecV2.Marshal(v)
+}
+
+// Unmarshal implements encoding.CodecV2. It allocates the subscribed names of a long delta request
+// as one list: a list that grows takes more memory than the names.
+func (c Codec) Unmarshal(data mem.BufferSlice, v any) error {
+	const longRequest, subscribeField = 1 << 10, 3
+	req, ok := v.(*discovery.DeltaDiscoveryRequest)
+	if !ok || data.Len() < longRequest {
+		return c.CodecV2.Unmarshal(data, v)
+	}
+	buffer := data.MaterializeToBuffer(mem.DefaultBufferPool())
+	defer buffer.Free()
+	names := 0
+	for b := buffer.ReadOnlyData(); len(b) > 0; {
+		field, _, size := protowire.ConsumeField(b)
+		if size < 0 {
+			return protowire.ParseError(size)
+		}
+		if field == subscribeField {
+			names++
+		}
+		b = b[size:]
+	}
+	*req = discovery.DeltaDiscoveryRequest{ResourceNamesSubscribe: make([]string, 0, names)}
+	return proto.UnmarshalOptions{Merge: true}.Unmarshal(buffer.ReadOnlyData(), req)
 }
 
 // maxBuffers is the number of resources up to which a response has one buffer for each.
@@ -83,7 +111,7 @@ type body struct {
 }
 
 // Buffers returns the encoded resources of a response, of size bytes in all. The slice has
-// room for one more buffer. The cache keeps the entries.
+// room for one more buffer. The caller may reuse the list of entries.
 func (c *BodyCache) Buffers(entries []*Entry, size int, delta bool) mem.BufferSlice {
 	if len(entries) <= maxBuffers {
 		buffers := make(mem.BufferSlice, 0, len(entries)+1)
@@ -99,7 +127,7 @@ func (c *BodyCache) Buffers(entries []*Entry, size int, delta bool) mem.BufferSl
 			return b.buffers()
 		}
 	}
-	b := &body{entries: entries, delta: delta, bytes: make([]byte, 0, size)}
+	b := &body{entries: slices.Clone(entries), delta: delta, bytes: make([]byte, 0, size)}
 	for _, e := range entries {
 		b.bytes = append(b.bytes, e.body(delta).ReadOnlyData()...)
 	}

@@ -6,7 +6,9 @@ import (
 	"slices"
 	"testing"
 
+	discovery "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	"google.golang.org/grpc/mem"
+	"google.golang.org/protobuf/proto"
 )
 
 // Responses with the same resources share their bytes while one of them is on its
@@ -21,7 +23,9 @@ func TestEqualResponsesShareTheirBytes(t *testing.T) {
 	}
 	others = append(slices.Clone(all[:len(all)-1]), &Entry{delta: all[0].delta, sotw: all[0].sotw})
 	join := func(entries []*Entry, delta bool) mem.BufferSlice {
-		return c.Buffers(slices.Clone(entries), size, delta)
+		list := slices.Clone(entries)
+		defer clear(list) // the caller reuses its list
+		return c.Buffers(list, size, delta)
 	}
 	same := func(a, b mem.BufferSlice) bool { return &a[0].ReadOnlyData()[0] == &b[0].ReadOnlyData()[0] }
 	first := join(all, true)
@@ -55,5 +59,27 @@ func TestShortResponseCopiesNothing(t *testing.T) {
 	buffers := c.Buffers([]*Entry{e}, 8, true)
 	if len(buffers) != 1 || &buffers[0].ReadOnlyData()[0] != &e.delta.ReadOnlyData()[0] {
 		t.Errorf("got %d buffers of other bytes", len(buffers))
+	}
+}
+
+func TestNamesOfLongRequestAreAllocatedAsOneList(t *testing.T) {
+	want := &discovery.DeltaDiscoveryRequest{
+		TypeUrl: "type", ResourceNamesSubscribe: slices.Repeat([]string{"name"}, 1000),
+		ResourceNamesUnsubscribe: []string{"other"}, InitialResourceVersions: map[string]string{"name": "1"},
+	}
+	raw, err := proto.Marshal(want)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var c Codec
+	got := &discovery.DeltaDiscoveryRequest{ResponseNonce: "earlier"}
+	if err := c.Unmarshal(mem.BufferSlice{mem.SliceBuffer(raw[:100]), mem.SliceBuffer(raw[100:])}, got); err != nil || !proto.Equal(got, want) {
+		t.Fatalf("got %.200v, %v", got, err)
+	}
+	if n := cap(got.GetResourceNamesSubscribe()); n != 1000 {
+		t.Errorf("the list has room for %d names, want 1000", n)
+	}
+	if c.Unmarshal(mem.BufferSlice{mem.SliceBuffer(raw[:len(raw)-1])}, got) == nil {
+		t.Error("a truncated request is decoded")
 	}
 }
