@@ -11,7 +11,7 @@ import (
 var flatness = benchmark{names: []string{"ads/flatness/cpu", "ads/flatness/bytes"}, run: runFlatness}
 
 func runFlatness(ctx context.Context, r *runner) ([]result, error) {
-	small, large, clients, changes, pause := 1_000, 10_000, 110, 1000, 10*time.Second
+	small, large, clients, changes, pause := 1_000, 10_000, 110, 600, 4*time.Second
 	if r.short {
 		small, large, clients, changes, pause = 200, 2_000, 30, 200, 3*time.Second
 	}

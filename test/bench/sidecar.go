@@ -152,7 +152,7 @@ func (s *sidecarNode) startSidecar(ctx context.Context, clusters string) (*sidec
 	if err != nil {
 		return nil, 0, err
 	}
-	memory, err := e.settledMemory(ctx, s.r)
+	memory, err := e.memoryAfter(ctx, 6*time.Second) // after the first flush of statistics
 	if err != nil {
 		e.close()
 		return nil, 0, err
