@@ -23,7 +23,7 @@ import (
 var greedy = benchmark{names: []string{"greedy-client/others-update", "greedy-client/memory"}, run: runGreedy}
 
 func runGreedy(ctx context.Context, r *runner) ([]result, error) {
-	services, rounds := 1000, 200
+	services, rounds := 1000, 80
 	if r.short {
 		services, rounds = 200, 40
 	}

@@ -31,7 +31,7 @@ import (
 var oneChange = benchmark{names: []string{"ads/one-change/snapshot-cache", "ads/one-change/linear-cache"}, run: runOneChange}
 
 func runOneChange(ctx context.Context, r *runner) ([]result, error) {
-	services, clients, rounds, agentChanges := 10_000, 100, 5, 6
+	services, clients, rounds, agentChanges := 10_000, 100, 3, 10
 	if r.short {
 		services, clients, rounds, agentChanges = 1_000, 20, 3, 5
 	}

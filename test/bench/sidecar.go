@@ -66,7 +66,11 @@ func runSidecars(ctx context.Context, r *runner) ([]result, error) {
 		if err := n.start(ctx, services); err != nil {
 			return nil, err
 		}
-		if memory[size], onDemand, baseline, err = n.measureOnDemand(ctx, rounds); err == nil {
+		calls := rounds
+		if services == small {
+			calls = calledServices // only the memory is a result
+		}
+		if memory[size], onDemand, baseline, err = n.measureOnDemand(ctx, calls); err == nil {
 			baselineMemory[size], baseline.first, err = n.measureAllClusters(ctx)
 		}
 		n.agent.stop()
