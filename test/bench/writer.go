@@ -154,6 +154,11 @@ func (w *writer) patch(ctx context.Context, c *change) error {
 
 // setWatched sets the field watched of each change that is the last one of its pod.
 func (w *writer) setWatched(changes []change) error {
+	select {
+	case err := <-w.ended:
+		return fmt.Errorf("the writer's watch has ended: %w", err)
+	default:
+	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	type state struct {
