@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/sys/unix"
 	"k8s.io/client-go/rest"
 )
 
@@ -193,9 +192,9 @@ func (w *watchers) settledLoad(ctx context.Context) (serverLoad, error) {
 	for events := int64(-1); events != w.events.Load() && ctx.Err() == nil; time.Sleep(300 * time.Millisecond) {
 		events = w.events.Load()
 	}
-	var cpu unix.Timespec
-	if err := unix.ClockGettime(int32(^w.cluster.api.PID()<<3|2), &cpu); err != nil {
+	cpu, err := processorTime(w.cluster.api.PID())
+	if err != nil {
 		return serverLoad{}, err
 	}
-	return serverLoad{float64(w.bytes.Load()), float64(w.events.Load()), float64(cpu.Nano()) / 1e9}, context.Cause(ctx)
+	return serverLoad{float64(w.bytes.Load()), float64(w.events.Load()), cpu.Seconds()}, context.Cause(ctx)
 }
