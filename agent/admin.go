@@ -130,6 +130,9 @@ func (a *Agent) Status() Status {
 	s.Parts["authorization"] = src.Policies
 	if src.Kind == "kube" {
 		s.Parts["scale"] = a.scaleState(src)
+		if role := src.PodWatch.Role; role != string(podrelay.RoleAll) {
+			s.Source.PodWatch = role
+		}
 	}
 	for k, n := range counts.Owners {
 		s.Owners[k.String()] = n
@@ -182,11 +185,11 @@ func (a *Agent) scaleState(src kube.Status) string {
 	size := fmt.Sprintf("%s and %s", format.Plural(agents, "agent"), format.Plural(src.Pods, "pod"))
 	switch role := podrelay.Role(watch.Role); {
 	case role == podrelay.RoleFallback:
-		return "off: this agent watches all pods in place of a lean watch: " + cmp.Or(watch.Error, "its relays have just returned")
+		return fmt.Sprintf("off: fallback: this agent watches all pods itself; %s: %s", podrelay.Advice, cmp.Or(watch.Error, "its relays have just returned"))
 	case role != podrelay.RoleAll && watch.Error != "":
 		return "on: lean watch, not up to date: " + watch.Error
 	case role == podrelay.RoleRelay:
-		return fmt.Sprintf("on: %s; lean watch: this agent watches all pods and relays them to %s", size, format.Plural(watch.Streams, "agent"))
+		return fmt.Sprintf("on: %s; relay: this agent watches all pods and relays them to %s", size, format.Plural(watch.Streams, "agent"))
 	case role == podrelay.RoleLean && len(watch.Relays) < 2:
 		return "on: lean watch: this agent waits for relays"
 	case role == podrelay.RoleLean:

@@ -7,6 +7,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/internal/explain"
 	"github.com/fingerpost/fingerpost/agent/internal/parts"
+	"github.com/fingerpost/fingerpost/agent/internal/podrelay"
 	"github.com/fingerpost/fingerpost/agent/schedule"
 )
 
@@ -52,6 +53,8 @@ type Source struct {
 	Error        string `json:"error"`
 	// Warning names a likely mistake, such as a file without pods.
 	Warning string `json:"warning,omitempty"`
+	// PodWatch is the role in a lean watch: relay, lean or fallback. It is empty if every agent watches all pods.
+	PodWatch string `json:"pod_watch,omitempty"`
 }
 
 // Trouble returns the most important problem in one line; empty if there is none.
@@ -67,6 +70,8 @@ func (s *Status) Trouble() string {
 		return fmt.Sprintf("the source is stale for %s: %s", time.Duration(s.Source.StaleSeconds)*time.Second, s.Source.Error)
 	case s.Nacks > 0:
 		return fmt.Sprintf("%d rejected by clients; see fingerpost proxies", s.Nacks)
+	case s.Source.PodWatch == string(podrelay.RoleFallback):
+		return "the agent has no relays and watches all pods itself; " + podrelay.Advice
 	}
 	return ""
 }

@@ -227,6 +227,10 @@ func TestImageIsSmallAndTheSameWhoeverBuildsItAndRunsWithAReadOnlyRoot(t *testin
 	if len(list) != 1 || list[0].Name != "fingerpost" || list[0].Mode != 0o755 || list[0].Uid != 0 || list[0].Gid != 0 || list[0].ModTime.Unix() != 0 {
 		t.Errorf("the layer has %+v, want the program alone, of root and without a time", list)
 	}
+	// With this function the linker keeps every exported method, which makes the program a fifth larger.
+	if program, err := os.ReadFile(filepath.Join(root, "fingerpost")); err != nil || bytes.Contains(program, []byte("text/template.(*state).evalField")) {
+		t.Errorf("the program executes templates, or cannot be read: %v", err)
+	}
 	runsReadOnly(t, root)
 }
 

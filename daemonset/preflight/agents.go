@@ -21,9 +21,12 @@ const askedAtOnce = 8
 // agentStatus has what is checked of an agent's answer to /status.
 type agentStatus struct {
 	Version string
-	Source  struct{ Error string }
-	Nacks   int
-	Parts   map[string]string
+	Source  struct {
+		Error    string
+		PodWatch string `json:"pod_watch"`
+	}
+	Nacks int
+	Parts map[string]string
 
 	NodesLost              []string `json:"nodes_lost"`
 	NodesNotReadyAnswering []string `json:"nodes_not_ready_answering"`
@@ -70,8 +73,13 @@ func Agents(ctx context.Context, r *Report, client agents.Client) {
 		note("version", s.Version)
 		note("redirection", s.Parts["redirect"])
 		note("TLS for clients", s.Parts["tls-clients"])
-		if s.Source.Error != "" {
+		switch {
+		case s.Source.Error != "" && s.Source.PodWatch != "": // the cause can be the relays
+			note("trouble", "the agent is not up to date: "+s.Source.Error)
+		case s.Source.Error != "":
 			note("trouble", "the API server cannot be watched: "+s.Source.Error)
+		case s.Source.PodWatch == "fallback":
+			note("lean watch", "the agent has no relays and watches all pods itself, which loads the API server")
 		}
 		for _, node := range s.NodesLost {
 			note("nodes", node+" does not answer")
@@ -95,6 +103,9 @@ func (r *Report) addSaid(about string, said map[string]map[string][]string) {
 	}
 	if len(said["unasked"])+len(said["trouble"]) == 0 && len(said["version"]) > 0 {
 		r.add(about, Good, "they know the cluster, and clients accept what they are sent", "")
+	}
+	for what, on := range sortedNodes(said["lean watch"]) {
+		r.add("lean watch", Note, on+": "+what, "open port 9642 between nodes; fingerpost status NODE has the reason")
 	}
 	for what, by := range sortedNodes(said["nodes"]) {
 		r.add("nodes as agents see them", Note, what+", as the agents of "+by+" say", "fingerpost nodes says what follows for calls")

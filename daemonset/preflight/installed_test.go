@@ -188,6 +188,10 @@ func TestAgentsSayWhatIsOff(t *testing.T) {
 	}
 
 	r = &preflight.Report{}
+	preflight.Agents(t.Context(), r, statuses{"n1": on, "n2": {"source": map[string]any{"pod_watch": "fallback"}}})
+	checkFinding(t, r, "lean watch", preflight.Note, "1 node (n2)", "no relays")
+
+	r = &preflight.Report{}
 	preflight.Agents(t.Context(), r, statuses{"n1": nil})
 	checkFinding(t, r, "state of the agents", preflight.Unknown, "exec is forbidden")
 }

@@ -39,6 +39,9 @@ const (
 	RoleFallback Role = "fallback" // this agent watches all pods, since it reaches no two relays
 )
 
+// Advice says what to do about RoleFallback.
+const Advice = "check that its node reaches other nodes at port 9642 (--peer-address)"
+
 // Source has the watches of the API server and the store. One goroutine calls its methods.
 type Source interface {
 	// IsConnected reports whether the watches behind [Watch.SetDirect] are up to date.
@@ -263,7 +266,7 @@ func (w *Watch) setRole(role Role) {
 	switch role {
 	case w.role:
 	case RoleFallback:
-		w.o.Logger.Warn("this agent watches all pods itself until it has two relays; check that agents reach one another at --peer-address", "reason", w.whyNotCurrent())
+		w.o.Logger.Warn("this agent watches all pods itself until it has two relays; "+Advice, "reason", w.whyNotCurrent())
 	default:
 		w.o.Logger.Info("watch of pods", "role", role, "agents", w.election.agents)
 	}
@@ -290,7 +293,7 @@ func (w *Watch) whyNotCurrent() string {
 		why = fmt.Sprintf("the relays on %s and %s differ, and no third one has sent its pods", nodes[0], nodes[1])
 	}
 	if f := w.lastFailure; f.node != "" {
-		why += fmt.Sprintf("; the relay on %s: %.300q", f.node, f.reason)
+		why += fmt.Sprintf("; the last one to fail was on %s: %.300q", f.node, f.reason)
 	}
 	return why
 }

@@ -22,7 +22,7 @@ func (f *fleet) waitRoles(count int) (relays, lean []string) {
 			switch s := a.Status(); {
 			case s.Source.Error != "":
 				return fmt.Errorf("%s: %s", node, s.Source.Error)
-			case strings.Contains(s.Parts["scale"], "relays them"):
+			case s.Source.PodWatch == "relay":
 				relays = append(relays, node)
 			case strings.Count(s.Parts["scale"], "node-") == 3:
 				lean = append(lean, node)
@@ -61,7 +61,7 @@ func TestLeanAgentsKnowAllPodsWhileRelaysAndTheAPIServerFail(t *testing.T) {
 		pods = append(pods, f.createAgentPod(fmt.Sprint("node-", i), harness.OwnedBy("DaemonSet", "fingerpost", "agents")))
 	}
 	// These pods have no Service, and node-9 has no agent.
-	users := f.serve("users", "shop.Users", false, "node-0", "node-5", "node-9")
+	users := f.serve("users", "shop.Users", false, "node-0", "node-5", "node-3", "node-9")
 	state := t.TempDir()
 	start := func(pod *corev1.Pod) *nodeAgent {
 		return f.startAgentIn(pod, testbed.Program, "--pod-watch", "lean", "--state-dir", filepath.Join(state, pod.Spec.NodeName))
@@ -126,4 +126,17 @@ func TestLeanAgentsKnowAllPodsWhileRelaysAndTheAPIServerFail(t *testing.T) {
 	testbed.WaitMoreCalls(t, answered)
 	stop()
 	t.Logf("%d calls; %s", answered(), a.Part("scale"))
+
+	// The pods of the relays stay, so no other agent is elected.
+	for _, node := range relays {
+		f.agents[node].Kill()
+		delete(f.agents, node)
+	}
+	remove("node-5")
+	harness.Eventually(t, testbed.Timeout, func() error {
+		if s := a.Status(); !strings.Contains(s.Trouble(), "port 9642") {
+			return fmt.Errorf("without relays the agent says %q, %+v", s.Trouble(), s.Source)
+		}
+		return nil
+	})
 }

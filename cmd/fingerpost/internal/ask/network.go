@@ -125,8 +125,8 @@ var peersList = &list[agent.PeerView]{
 }
 
 func newPeers(plugin bool) *cobra.Command {
-	return peersList.command(plugin, "List the agents of the cluster, and the state of their connections", `The agent of this node lists the agents that it knows; of a cluster, each AGENT lists itself and those to
-which it has a connection.
+	return peersList.command(plugin, "List the agents of the cluster, and the state of their connections", `The agent of this node lists the agents that it knows; of a cluster, each AGENT lists itself and those with
+which it exchanges what workloads serve. The relays of a large cluster are in status NODE.
 
 An agent is connected to few others. STATE idle means that there is no reason for a
 connection. RECORDS counts the owners whose services that agent collected, even if another

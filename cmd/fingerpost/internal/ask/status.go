@@ -36,6 +36,7 @@ var statusList = &list[agent.Status]{
 		{Head: "PROXIES", Text: func(r *statusRow) string { return fmt.Sprint(r.Value.Proxies) }},
 		{Head: "WITHOUT CALLS", Text: func(r *statusRow) string { return fmt.Sprint(r.Value.Idle) }},
 		{Head: "NACKS", Text: func(r *statusRow) string { return fmt.Sprint(r.Value.Nacks) }},
+		{Head: "POD WATCH", Kind: cli.IfAny, Text: func(r *statusRow) string { return r.Value.Source.PodWatch }},
 		{Head: "SOURCE", Kind: cli.Wide, Text: func(r *statusRow) string { return describeSource(&r.Value.Source) }},
 		{Head: "OFF", Kind: cli.WideIfAny, Text: func(r *statusRow) string { return partsOff(&r.Value) }},
 		{Head: "TROUBLE", Kind: cli.IfAny, Text: func(r *statusRow) string { return r.Value.Trouble() }},
@@ -80,9 +81,9 @@ knows, and which parts are on. For a cluster there is one row for each agent, an
 NODE all about its agent.
 
 With --check the exit code is 1 if the agent does not answer clients yet, if the source is
-stale or not synced, or if a client has rejected a resource. With --ready, which is for
-readiness probes, the exit code is 1 if the agent does not answer clients yet, or if
-another agent has the ADS socket.`,
+stale or not synced, if a client has rejected a resource, or if a lean watch has no relays.
+With --ready, which is for readiness probes, the exit code is 1 if the agent does not answer
+clients yet, or if another agent has the ADS socket.`,
 		RunE:              s.run,
 		ValidArgsFunction: completeRows(&s.flags, s.list),
 	}
