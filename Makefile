@@ -60,11 +60,11 @@ sim: ## peers of 5,000 nodes in simulated time, half an hour and 11 GB: the tabl
 sim-nodes: ## how 5,000 agents find dead nodes, in simulated time: the table of docs/internals/scale.md; NODES=1000 for less, ONLY="a third" for what begins so
 	@NODES="$(NODES)" ONLY="$(ONLY)" GOGC=50 $(GO) test -tags sim -count 1 -timeout 4h -run TestSimulation ./agent/internal/liveness -v
 
-bench: ## benchmarks into bench.json, half an hour or more; ONLY=prefix for some
-bench-short: ## a rough picture of them in two minutes
+bench: ## benchmarks into bench.json, 25 minutes, as root; ONLY=prefix for some
+bench-short: ## a rough picture of them in some minutes
 bench-short: BENCH_FLAGS = -short
 bench bench-short:
-	@$(BRING) etcd kube-apiserver envoy
+	@$(BRING) etcd kube-apiserver envoy $(if $(ONLY),,kernel)
 	@mkdir -p bin
 	$(GO) build -o bin/bench ./test/bench
 	exec bin/bench $(BENCH_FLAGS) -only "$(ONLY)" -o bench.json
