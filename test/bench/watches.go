@@ -3,7 +3,6 @@ package main
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"slices"
@@ -150,31 +149,24 @@ func (w *watchers) add(ctx context.Context, node int, requests []string) error {
 		return err
 	}
 	for _, request := range requests {
-		url := config.Host + strings.ReplaceAll(request, "NODE", fmt.Sprint("node-", node))
-		if err := watchURL(ctx, client, url, w.count(errListed)); !errors.Is(err, errListed) {
-			return fmt.Errorf("%s: %w", request, err)
-		}
-		// The API server compresses each event of a watch that began with a list. An agent has such a watch only for its
-		// first minutes.
+		list, endList := context.WithCancel(ctx)
 		go func() {
 			defer client.CloseIdleConnections()
-			err := watchURL(ctx, client, strings.Replace(url, "sendInitialEvents=true", "sendInitialEvents=false", 1), w.count(nil))
+			defer endList()
+			err := watchURL(ctx, client, config.Host+strings.ReplaceAll(request, "NODE", fmt.Sprint("node-", node)), func(frame []byte) error {
+				if bytes.HasPrefix(frame, bookmarkPrefix) {
+					endList()
+				} else {
+					w.bytes.Add(int64(len(frame)))
+					w.events.Add(1)
+				}
+				return nil
+			})
 			w.fail(fmt.Errorf("%s: %w", request, err))
 		}()
+		<-list.Done()
 	}
 	return context.Cause(ctx)
-}
-
-// count returns a function for [watchURL] that counts events, and returns atBookmark for a bookmark.
-func (w *watchers) count(atBookmark error) func([]byte) error {
-	return func(frame []byte) error {
-		if bytes.HasPrefix(frame, bookmarkPrefix) {
-			return atBookmark
-		}
-		w.bytes.Add(int64(len(frame)))
-		w.events.Add(1)
-		return nil
-	}
 }
 
 // measure returns the load that f causes. The API server collects its garbage before: one collection takes longer than
