@@ -201,13 +201,13 @@ func (l *leanWatch) StopWatchOfAll() {
 	if l.watchesAll.Swap(false) {
 		l.stopAll()
 		l.cluster.pods.health.reset()
-		l.cluster.setPodsVersion("0")
 	}
 }
 
 // Replace implements [podrelay.Source].
 func (l *leanWatch) Replace(pods []*record.Pod) {
 	l.resume = nil
+	l.cluster.setPodsVersion("0") // relayed pods have none
 	l.cluster.pods.health.reset()
 	l.cluster.replacePods(asObjects(pods))
 	l.cluster.scheduleSynced(true)

@@ -42,7 +42,7 @@ func TestNumberOfAgentsChoosesTheWatch(t *testing.T) {
 			Spec:       corev1.PodSpec{NodeName: fmt.Sprint("node-", i)},
 		})
 	}
-	start := func() (*kube.Cluster, *listCounter) {
+	newSource := func() (*kube.Cluster, *listCounter) {
 		config, counter := rest.CopyConfig(api.Config), &listCounter{}
 		config.Wrap(func(next http.RoundTripper) http.RoundTripper { counter.next = next; return counter })
 		store := kube.NewStore(nodecache.New(nodecache.Options{}), nil)
@@ -54,20 +54,35 @@ func TestNumberOfAgentsChoosesTheWatch(t *testing.T) {
 		c.EnableLeanWatch(nodecache.Name{Namespace: ns, Name: "agent-2"}, minAgents, func(context.Context, string) (podrelay.ClientStream, error) {
 			return nil, errors.New("connection refused")
 		})
-		run(t, c)
 		return c, counter
 	}
 	for i := range minAgents - 1 {
 		addAgent(i)
 	}
-	early, _ := start()
+	stopped, _ := newSource()
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	ended := make(chan error, 1)
+	go func() { ended <- stopped.Run(ctx) }()
+	waitSynced(t, stopped)
+	stop()
+	if err := <-ended; err != nil {
+		t.Fatal(err)
+	}
+	if saved, err := stopped.Checkpoint(t.Context()); err != nil || len(saved.Data) == 0 {
+		t.Errorf("an agent that stops saves %d bytes of pods, error %v", len(saved.Data), err)
+	}
+
+	early, _ := newSource()
+	run(t, early)
 	waitSynced(t, early)
 	if saved, err := early.Checkpoint(t.Context()); err != nil || len(saved.Data) == 0 || early.Status().PodWatch.Role != "all" {
 		t.Errorf("in a small cluster: %+v; %d bytes are saved, error %v", early.Status(), len(saved.Data), err)
 	}
 
 	addAgent(minAgents - 1)
-	late, counter := start()
+	late, counter := newSource()
+	run(t, late)
 	eventually(t, func() string {
 		if s := late.Status(); s.Synced || s.Pods > 0 || !strings.Contains(s.Error, "connection refused") || counter.lists.Load() > 0 {
 			return fmt.Sprintf("an agent of a large cluster without relays: %+v, %d lists", s, counter.lists.Load())
