@@ -153,7 +153,7 @@ func TestErrorsNameWhatIsMissing(t *testing.T) {
 		got  error
 		want string
 	}{
-		{cgroup.NotLoaded(&ebpf.VerifierError{Cause: unix.EACCES, Log: []string{"0: R1=ctx()", "R6 pointer arithmetic prohibited"}}, "Linux 5.9"), "refuses the program: permission denied"},
+		{cgroup.NotLoaded(&ebpf.VerifierError{Cause: unix.EACCES, Log: []string{"0: R1=ctx()", "R6 pointer arithmetic prohibited", "processed 2 insns"}}, "Linux 5.9"), "refuses the program: permission denied: R6 pointer arithmetic prohibited"},
 		{cgroup.NotLoaded(&ebpf.VerifierError{Cause: unix.EINVAL}, "Linux 5.9"), "lacks what is needed; Linux 5.9 has it"},
 		{cgroup.NotLoaded(unix.EPERM, "Linux 5.9"), "the kernel does not permit BPF here"},
 		{cgroup.NotLoaded(ebpf.ErrNotSupported, "Linux 5.9"), "lacks what is needed; Linux 5.9 has it"},

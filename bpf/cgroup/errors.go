@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/cilium/ebpf"
@@ -78,9 +79,32 @@ func NotLoaded(err error, needs string) error {
 	case errors.Is(err, ebpf.ErrNotSupported), errors.Is(err, unix.EINVAL) && (!errors.As(err, &refused) || len(refused.Log) == 0):
 		return fmt.Errorf("the kernel, %s, lacks what is needed; %s has it (%w)", Kernel(), needs, err)
 	case errors.As(err, &refused):
-		return fmt.Errorf("the verifier of the kernel, %s, refuses the program: %w", Kernel(), refused.Cause)
+		return fmt.Errorf("the eBPF verifier of Linux %s refuses the program: %w", Kernel(), rejection{refused})
 	}
 	return err
+}
+
+// rejection shortens the text of a verifier's error to its cause and the verifier's reason.
+type rejection struct{ err *ebpf.VerifierError }
+
+func (r rejection) Unwrap() error { return r.err }
+
+func (r rejection) Error() string {
+	// The log ends with the reason and a line of statistics.
+	for _, line := range slices.Backward(r.err.Log) {
+		if !strings.HasPrefix(line, "processed ") {
+			return fmt.Sprintf("%v: %s", r.err.Cause, strings.TrimSpace(line))
+		}
+	}
+	return r.err.Cause.Error()
+}
+
+// VerifierLog returns the complete log of the eBPF verifier, or "" if err is not a rejection by the verifier.
+func VerifierLog(err error) string {
+	if refused, ok := errors.AsType[*ebpf.VerifierError](err); ok {
+		return strings.Join(refused.Log, "\n")
+	}
+	return ""
 }
 
 // NotAttached returns an error of one line for a program that could not be attached to the

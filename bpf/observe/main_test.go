@@ -198,7 +198,7 @@ func newNetwork(t testing.TB) *network {
 // observe starts an observer for the pod's cgroup.
 func (w *network) observe() *network {
 	w.t.Helper()
-	o, err := observe.Open(observe.Options{Cgroup: w.cgroup.Dir})
+	o, err := openAsAgent(w.cgroup.Dir)
 	if err != nil {
 		w.t.Fatalf("nothing can be observed here: %v", err)
 	}
@@ -295,4 +295,8 @@ func (w *network) becomes(addr string, want observe.Counts) {
 		}
 		return nil
 	})
+}
+
+func openAsAgent(cgroup string) (*observe.Observer, error) {
+	return harness.AsAgent(func() (*observe.Observer, error) { return observe.Open(observe.Options{Cgroup: cgroup}) })
 }

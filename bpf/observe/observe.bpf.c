@@ -14,10 +14,7 @@
 //	the caller closed it before that             given up
 //	none of these                                unreachable (ICMP, no neighbour)
 
-#include <linux/bpf.h>
-
-#include <bpf/bpf_endian.h>
-#include <bpf/bpf_helpers.h>
+#include "../words.h"
 
 #define AF_INET 2
 #define AF_INET6 10
@@ -112,30 +109,27 @@ struct {
 } fp_sockets SEC(".maps");
 
 // Notes that a socket connects, or forgets it when it closes.
-static __always_inline void note(const struct destination *from, const struct destination *to, int closed)
+static __always_inline void note(struct ip from, __u16 from_port, struct ip to, __u16 to_port, int closed)
 {
-	struct connection c = {};
-	__u32 zero = 0;
+	__u64 connection[] = {from.first, from.second, to.first, to.second, half_word(from_port, to_port)};
+	__u64 zero = 0;
 
-	__builtin_memcpy(c.local, from->addr, sizeof(c.local));
-	__builtin_memcpy(c.remote, to->addr, sizeof(c.remote));
-	c.local_port = from->port;
-	c.remote_port = to->port;
 	if (closed)
-		bpf_map_delete_elem(&fp_open, &c);
+		bpf_map_delete_elem(&fp_open, connection);
 	else
-		bpf_map_update_elem(&fp_open, &c, &zero, BPF_ANY);
+		bpf_map_update_elem(&fp_open, connection, &zero, BPF_ANY);
 }
 
-static __always_inline struct observed *find(const struct destination *d)
+static __always_inline struct observed *find(struct ip to, __u16 port)
 {
-	struct observed none = {};
-	struct observed *o = bpf_map_lookup_elem(&fp_observed, d);
+	__u64 destination[] = {to.first, to.second, port};
+	__u64 none[sizeof(struct observed) / sizeof(__u64)] = {};
+	struct observed *o = bpf_map_lookup_elem(&fp_observed, destination);
 
 	if (o)
 		return o;
-	bpf_map_update_elem(&fp_observed, d, &none, BPF_NOEXIST);
-	return bpf_map_lookup_elem(&fp_observed, d);
+	bpf_map_update_elem(&fp_observed, destination, none, BPF_NOEXIST);
+	return bpf_map_lookup_elem(&fp_observed, destination);
 }
 
 // One CPU too may be in two sockets' callbacks, one of them by interrupt.
@@ -187,8 +181,7 @@ int fp_sockops(struct bpf_sock_ops *ctx)
 	struct bpf_sock *sk = ctx->sk;
 	asm volatile("" ::: "memory");
 
-	__u32 key = 0;
-	struct destination d = {}, from = {};
+	struct ip from, to;
 	struct observed *o;
 	struct totals *t;
 	struct mark *m;
@@ -206,33 +199,20 @@ int fp_sockops(struct bpf_sock_ops *ctx)
 	if (!sk)
 		return 1;
 	if (family == AF_INET) {
-		d.addr[2] = bpf_htonl(0xffff);
-		d.addr[3] = ip4;
-		from.addr[2] = d.addr[2];
-		from.addr[3] = from4;
+		from = ip_from4(from4);
+		to = ip_from4(ip4);
 	} else if (family == AF_INET6) {
-		d.addr[0] = a0;
-		d.addr[1] = a1;
-		d.addr[2] = a2;
-		d.addr[3] = a3;
-		from.addr[0] = f0;
-		from.addr[1] = f1;
-		from.addr[2] = f2;
-		from.addr[3] = f3;
+		from = ip_from6(f0, f1, f2, f3);
+		to = ip_from6(a0, a1, a2, a3);
 	} else {
 		return 1;
 	}
-	d.port = bpf_ntohl(port);
-	from.port = from_port;
+	port = bpf_ntohl(port);
 
 	if (op == BPF_SOCK_OPS_TCP_CONNECT_CB) {
 		// Loopback leads nowhere: no path has its cost.
-		if (!d.addr[0] && !d.addr[1]) {
-			if (d.addr[2] == bpf_htonl(0xffff) && (bpf_ntohl(d.addr[3]) >> 24) == 127)
-				return 1;
-			if (!d.addr[2] && d.addr[3] == bpf_htonl(1))
-				return 1;
-		}
+		if (ip_is4(to) ? is_loopback4(ip_to4(to)) : !to.first && to.second == word(0, bpf_htonl(1)))
+			return 1;
 		m = bpf_sk_storage_get(&fp_sockets, sk, 0, BPF_SK_STORAGE_GET_F_CREATE);
 		if (!m)
 			return 1;
@@ -254,12 +234,12 @@ int fp_sockops(struct bpf_sock_ops *ctx)
 		return 1;
 	}
 	if (op == BPF_SOCK_OPS_TCP_CONNECT_CB || (op == BPF_SOCK_OPS_STATE_CB && arg1 == BPF_TCP_CLOSE))
-		note(&from, &d, op == BPF_SOCK_OPS_STATE_CB);
+		note(from, from_port, to, port, op == BPF_SOCK_OPS_STATE_CB);
 	if (op == BPF_SOCK_OPS_STATE_CB && (!m->open || arg1 != BPF_TCP_CLOSE))
 		return 1;
 
-	o = find(&d);
-	t = bpf_map_lookup_elem(&fp_totals, &key);
+	o = find(to, port);
+	t = array_element(&fp_totals, 0);
 	if (!o || !t)
 		return 1;
 	o->last = bpf_ktime_get_ns();

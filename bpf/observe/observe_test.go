@@ -71,7 +71,9 @@ func TestFailuresAreCountedByKind(t *testing.T) {
 	w.becomes(otherIP+":50062", counts{Connects: 1, TimedOut: 1, Retransmits: 1})
 	// The kernel gives up.
 	w.sysctl(w.pod, "ipv4/tcp_syn_retries", "1")
-	w.sysctl(w.pod, "ipv4/tcp_syn_linear_timeouts", "0")
+	if harness.KernelAtLeast(6, 5) {
+		w.sysctl(w.pod, "ipv4/tcp_syn_linear_timeouts", "0")
+	}
 	p.do("timed out", "dial i %s:50063", otherIP)
 	w.becomes(otherIP+":50063", counts{Connects: 1, TimedOut: 1, Retransmits: 1})
 	// The process ends.

@@ -17,7 +17,7 @@ import (
 // off checks that a cgroup cannot be observed, for a reason of one line.
 func off(t *testing.T, dir, why string) {
 	t.Helper()
-	o, err := observe.Open(observe.Options{Cgroup: dir})
+	o, err := openAsAgent(dir)
 	if err == nil {
 		o.Close()
 		t.Fatalf("%s is observed, though %s", dir, why)

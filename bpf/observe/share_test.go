@@ -158,7 +158,7 @@ func TestExclusiveProgram(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range 70 {
-		o, err := observe.Open(observe.Options{Cgroup: below.Dir})
+		o, err := openAsAgent(below.Dir)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -166,7 +166,7 @@ func TestExclusiveProgram(t *testing.T) {
 	}
 	var held []*observe.Observer
 	for range 64 {
-		o, err := observe.Open(observe.Options{Cgroup: below.Dir})
+		o, err := openAsAgent(below.Dir)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -5,10 +5,7 @@
 // A process connects under its own user, and its socket has no port yet. When the connection
 // is established the socket has one, and no process is there.
 
-#include <linux/bpf.h>
-
-#include <bpf/bpf_endian.h>
-#include <bpf/bpf_helpers.h>
+#include "../words.h"
 
 #define AF_INET 2
 #define AF_INET6 10
@@ -80,27 +77,17 @@ int established(struct bpf_sock_ops *ctx)
 	struct bpf_sock *sk = ctx->sk;
 	asm volatile("" ::: "memory");
 
-	struct origin *stored, origin = {};
-	struct end end = {};
+	struct origin *stored;
 
 	if (op != BPF_SOCK_OPS_ACTIVE_ESTABLISHED_CB || !sk)
 		return 1;
 	stored = bpf_sk_storage_get(&connecting, sk, 0, 0);
 	if (!stored)
 		return 1;
-	if (family == AF_INET) {
-		end.addr[2] = bpf_htonl(0xffff);
-		end.addr[3] = ip4;
-	} else {
-		end.addr[0] = a0;
-		end.addr[1] = a1;
-		end.addr[2] = a2;
-		end.addr[3] = a3;
-	}
-	end.port = port;
-	origin.network = stored->network;
-	origin.user = stored->user;
-	bpf_map_update_elem(&origins, &end, &origin, BPF_ANY);
+	struct ip local = family == AF_INET ? ip_from4(ip4) : ip_from6(a0, a1, a2, a3);
+	__u64 end[] = {local.first, local.second, port};
+
+	bpf_map_update_elem(&origins, end, stored, BPF_ANY);
 	return 1;
 }
 

@@ -42,7 +42,9 @@ func TestOriginOfConnectionsIsThatOfTheProcess(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer l.Close()
-		r, err := origin.Open(pods.Dir, uint16(l.Addr().(*net.TCPAddr).Port))
+		r, err := harness.AsAgent(func() (*origin.Recorder, error) {
+			return origin.Open(pods.Dir, uint16(l.Addr().(*net.TCPAddr).Port))
+		})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -4,6 +4,8 @@ import (
 	"time"
 
 	"github.com/cilium/ebpf"
+
+	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // Programs returns the attach type of each program, by name.
@@ -20,12 +22,14 @@ func Maps() []string { return pinnedMaps }
 
 // OpenWith is Open with changed maps, as of another version of the agent.
 func OpenWith(o Options, change func(*ebpf.CollectionSpec)) (*Redirector, error) {
-	return open(o, func() (*ebpf.CollectionSpec, error) {
-		spec, err := loadRedirect()
-		if err == nil {
-			change(spec)
-		}
-		return spec, err
+	return harness.AsAgent(func() (*Redirector, error) {
+		return open(o, func() (*ebpf.CollectionSpec, error) {
+			spec, err := loadRedirect()
+			if err == nil {
+				change(spec)
+			}
+			return spec, err
+		})
 	})
 }
 

@@ -434,7 +434,7 @@ func TestUninstallRemovesEverything(t *testing.T) {
 		}
 		o := n.options
 		o.Dir = dir
-		_, err = redirect.Open(o)
+		_, err = openAsAgent(o)
 		reason(t, err, redirect.NoBPFFS, filepath.Dir(n.bpffs))
 	}
 }

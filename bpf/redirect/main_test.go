@@ -129,12 +129,16 @@ func (n *node) enter(cgroup string) {
 // open opens a redirector until the test ends.
 func (n *node) open() *redirect.Redirector {
 	n.t.Helper()
-	r, err := redirect.Open(n.options)
+	r, err := openAsAgent(n.options)
 	if err != nil {
 		n.t.Fatal(err)
 	}
 	n.t.Cleanup(r.Close)
 	return r
+}
+
+func openAsAgent(o redirect.Options) (*redirect.Redirector, error) {
+	return harness.AsAgent(func() (*redirect.Redirector, error) { return redirect.Open(o) })
 }
 
 // set sets the destinations.

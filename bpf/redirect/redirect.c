@@ -5,8 +5,8 @@
 
 #include <linux/bpf.h>
 #include <linux/in.h>
-#include <bpf/bpf_endian.h>
-#include <bpf/bpf_helpers.h>
+
+#include "../words.h"
 
 #ifndef IPPROTO_MPTCP
 #define IPPROTO_MPTCP 262
@@ -124,7 +124,7 @@ const volatile __u16 capture_port = 15002;
 
 static __always_inline void count(__u32 outcome)
 {
-	__u64 *n = bpf_map_lookup_elem(&counters, &outcome);
+	__u64 *n = array_element(&counters, outcome);
 	if (n)
 		*n += 1;
 }
@@ -149,13 +149,11 @@ static __always_inline int is_tcp(struct bpf_sock_addr *ctx)
 // Somebody listens where the connection would go, else it goes its own way.
 static __always_inline int listens(struct bpf_sock_addr *ctx)
 {
-	struct bpf_sock_tuple tuple = {};
+	__u64 tuple[] = {word(0, bpf_htonl(INADDR_LOOPBACK)), half_word(0, bpf_htons(capture_port))};
 	struct bpf_sock *sk;
 	int listen;
 
-	tuple.ipv4.daddr = bpf_htonl(0x7f000001);
-	tuple.ipv4.dport = bpf_htons(capture_port);
-	sk = bpf_sk_lookup_tcp(ctx, &tuple, sizeof(tuple.ipv4), BPF_F_CURRENT_NETNS, 0);
+	sk = bpf_sk_lookup_tcp(ctx, (void *)tuple, TUPLE4_SIZE, BPF_F_CURRENT_NETNS, 0);
 	if (!sk)
 		return 0;
 	listen = sk->state == BPF_TCP_LISTEN;
@@ -167,16 +165,16 @@ static __always_inline int listens(struct bpf_sock_addr *ctx)
 // become old, and the Service's own address is the better one.
 static __always_inline int agent_runs(void)
 {
-	__u32 zero = 0;
-	__u64 *last = bpf_map_lookup_elem(&heartbeat, &zero);
+	__u64 *last = array_element(&heartbeat, 0);
 
 	return last && *last + PATIENCE >= bpf_ktime_get_ns();
 }
 
 // The loopback address to which a connection goes instead, 0 for none. Sets strict
 // if the connection must not go directly.
-static __always_inline __u32 instead(struct bpf_sock_addr *ctx, struct destination *to, int *strict)
+static __always_inline __u32 instead(struct bpf_sock_addr *ctx, struct ip to, int *strict)
 {
+	__u64 destination[] = {to.first, to.second, (__u16)ctx->user_port};
 	struct bpf_sock *sk = ctx->sk;
 	__u64 cookie = bpf_get_netns_cookie(ctx);
 	__u32 *exempt, *address;
@@ -185,7 +183,7 @@ static __always_inline __u32 instead(struct bpf_sock_addr *ctx, struct destinati
 	exempt = bpf_map_lookup_elem(&pods, &cookie);
 	if (!exempt)
 		return 0;
-	address = bpf_map_lookup_elem(&destinations, to);
+	address = bpf_map_lookup_elem(&destinations, destination);
 	if (!address)
 		return 0;
 	tls = bpf_map_lookup_elem(&tls_pods, &cookie);
@@ -210,16 +208,12 @@ static __always_inline __u32 instead(struct bpf_sock_addr *ctx, struct destinati
 SEC("cgroup/connect4")
 int connect4(struct bpf_sock_addr *ctx)
 {
-	struct destination to = {};
 	__u32 address;
 	int strict = 0;
 
 	if (!is_tcp(ctx))
 		return GO;
-	to.addr[2] = bpf_htonl(0xffff);
-	to.addr[3] = ctx->user_ip4;
-	to.port = (__u16)ctx->user_port;
-	address = instead(ctx, &to, &strict);
+	address = instead(ctx, ip_from4(ctx->user_ip4), &strict);
 	if (!address)
 		return strict ? REFUSE : GO;
 	ctx->user_ip4 = address;
@@ -228,25 +222,27 @@ int connect4(struct bpf_sock_addr *ctx)
 	return GO;
 }
 
+// Binds an IPv6 socket to an address, without a port. Returns 0 on success.
+static __always_inline long bind6(struct bpf_sock_addr *ctx, struct ip address)
+{
+	// struct sockaddr_in6: family, port and flow label, then the address and the scope.
+	__u64 sockaddr[] = {AF_INET6, address.first, address.second, 0};
+
+	return bpf_bind(ctx, (struct sockaddr *)sockaddr, sizeof(sockaddr));
+}
+
 // A socket that was bound to loopback (by speaks4, for a connection that it had
 // before) could reach nothing else. Its source is the kernel's to choose again.
 static __always_inline void unbind6(struct bpf_sock_addr *ctx)
 {
 	struct bpf_sock *sk = ctx->sk;
-	struct sockaddr_in6_ {
-		__u16 family, port;
-		__u32 flow, addr[4], scope;
-	} any = {.family = AF_INET6};
-	__u32 s0, s1, s2, s3;
+	struct ip source;
 
 	if (!sk)
 		return;
-	s0 = sk->src_ip6[0];
-	s1 = sk->src_ip6[1];
-	s2 = sk->src_ip6[2];
-	s3 = sk->src_ip6[3];
-	if (s0 == 0 && s1 == 0 && s2 == bpf_htonl(0xffff) && s3 == bpf_htonl(0x7f000001))
-		bpf_bind(ctx, (struct sockaddr *)&any, sizeof(any));
+	source = ip_from6(sk->src_ip6[0], sk->src_ip6[1], sk->src_ip6[2], sk->src_ip6[3]);
+	if (ip_is4(source) && ip_to4(source) == bpf_htonl(INADDR_LOOPBACK))
+		bind6(ctx, (struct ip){});
 }
 
 // A socket that may speak IPv6 alone (IPV6_V6ONLY) cannot go to an address of
@@ -254,39 +250,25 @@ static __always_inline void unbind6(struct bpf_sock_addr *ctx)
 // to the source that the connection has anyway. Nor can one that is bound already.
 static __always_inline int speaks4(struct bpf_sock_addr *ctx)
 {
-	struct sockaddr_in6_ {
-		__u16 family, port;
-		__u32 flow, addr[4], scope;
-	} here = {.family = AF_INET6};
-
-	here.addr[2] = bpf_htonl(0xffff);
-	here.addr[3] = bpf_htonl(0x7f000001);
-	return bpf_bind(ctx, (struct sockaddr *)&here, sizeof(here)) == 0;
+	return bind6(ctx, ip_from4(bpf_htonl(INADDR_LOOPBACK))) == 0;
 }
 
 SEC("cgroup/connect6")
 int connect6(struct bpf_sock_addr *ctx)
 {
-	struct destination to = {};
-	__u32 a0 = ctx->user_ip6[0], a1 = ctx->user_ip6[1], a2 = ctx->user_ip6[2], a3 = ctx->user_ip6[3];
+	struct ip to = ip_from6(ctx->user_ip6[0], ctx->user_ip6[1], ctx->user_ip6[2], ctx->user_ip6[3]);
 	__u32 address;
-	int mapped, strict = 0;
+	int strict = 0;
 
 	if (!is_tcp(ctx))
 		return GO;
-	mapped = a0 == 0 && a1 == 0 && a2 == bpf_htonl(0xffff);
-	to.addr[0] = a0;
-	to.addr[1] = a1;
-	to.addr[2] = a2;
-	to.addr[3] = a3;
-	to.port = (__u16)ctx->user_port;
-	address = instead(ctx, &to, &strict);
-	if (address && !mapped && !speaks4(ctx)) {
+	address = instead(ctx, to, &strict);
+	if (address && !ip_is4(to) && !speaks4(ctx)) {
 		count(IPV6_ALONE);
 		address = 0;
 	}
 	if (!address) {
-		if (!mapped || (bpf_ntohl(a3) >> 24) != 127)
+		if (!ip_is4(to) || !is_loopback4(ip_to4(to)))
 			unbind6(ctx);
 		return strict ? REFUSE : GO;
 	}
@@ -299,13 +281,20 @@ int connect6(struct bpf_sock_addr *ctx)
 	return GO;
 }
 
+static __always_inline struct number *find_number(__u32 address)
+{
+	__u64 key = address;
+
+	return bpf_map_lookup_elem(&numbers, &key);
+}
+
 // The destination behind the peer that the kernel has, if that is one of ours:
 // a socket that has gone elsewhere since has another.
 static __always_inline struct number *behind(struct bpf_sock_addr *ctx, __u32 address, __u16 port)
 {
-	if (port != bpf_htons(capture_port) || (bpf_ntohl(address) >> 24) != 127 || !is_tcp(ctx))
+	if (port != bpf_htons(capture_port) || !is_loopback4(address) || !is_tcp(ctx))
 		return 0;
-	return bpf_map_lookup_elem(&numbers, &address);
+	return find_number(address);
 }
 
 SEC("cgroup/getpeername4")
@@ -339,9 +328,9 @@ int getpeername6(struct bpf_sock_addr *ctx)
 	return GO;
 }
 
-static __always_inline long set_option(struct bpf_sock_ops *ctx, int level, int option, int value)
+static __always_inline long set_option(struct bpf_sock_ops *ctx, int level, int option, __u64 value)
 {
-	return bpf_setsockopt(ctx, level, option, &value, sizeof(value));
+	return bpf_setsockopt(ctx, level, option, &value, sizeof(int));
 }
 
 // Ends redirected connections whose destination has gone for good: the sidecar's end
@@ -353,23 +342,23 @@ SEC("sockops")
 int reset(struct bpf_sock_ops *ctx)
 {
 	__u32 op = ctx->op, address = ctx->local_ip4;
-	char link[] = "eth0";
+	__u64 link = half_word('e' | 't' << 8, 'h' | '0' << 8); // "eth0"
 	struct number *n;
 
 	if ((op != BPF_SOCK_OPS_PASSIVE_ESTABLISHED_CB && op != BPF_SOCK_OPS_RTT_CB) ||
-	    ctx->family != AF_INET || ctx->local_port != capture_port || (bpf_ntohl(address) >> 24) != 127)
+	    ctx->family != AF_INET || ctx->local_port != capture_port || !is_loopback4(address))
 		return GO;
 	if (op == BPF_SOCK_OPS_PASSIVE_ESTABLISHED_CB) {
 		bpf_sock_ops_cb_flags_set(ctx, ctx->bpf_sock_ops_cb_flags | BPF_SOCK_OPS_RTT_CB_FLAG);
 		return GO;
 	}
-	n = bpf_map_lookup_elem(&numbers, &address);
+	n = find_number(address);
 	if (!n || !n->gone)
 		return GO;
 	// Only packets of another link than loopback would be the socket's. No link has
 	// the index; kernels before 6.1 take a name alone.
 	if (set_option(ctx, SOL_SOCKET, SO_BINDTOIFINDEX, 0x7fffffff))
-		bpf_setsockopt(ctx, SOL_SOCKET, SO_BINDTODEVICE, link, sizeof(link));
+		bpf_setsockopt(ctx, SOL_SOCKET, SO_BINDTODEVICE, &link, sizeof(link));
 	// The sidecar notices within seconds: nobody answers its probes.
 	set_option(ctx, IPPROTO_TCP, TCP_USER_TIMEOUT, 1000);
 	set_option(ctx, IPPROTO_TCP, TCP_KEEPIDLE, 1);

@@ -46,6 +46,7 @@ func (n *node) firstRelease() map[string]*ebpf.Map {
 		}
 		kept[name] = m
 	}
+	// As full root: with the agent's capabilities, Linux 6.1 rejects these programs.
 	coll, err := ebpf.NewCollectionWithOptions(spec, ebpf.CollectionOptions{MapReplacements: kept})
 	fatal(err)
 	n.t.Cleanup(coll.Close)

@@ -29,7 +29,7 @@ func reason(t testing.TB, err error, want redirect.Reason, text string) {
 // unavailable checks that Open fails for a reason.
 func (n *node) unavailable(want redirect.Reason, text string) {
 	n.t.Helper()
-	r, err := redirect.Open(n.options)
+	r, err := openAsAgent(n.options)
 	if err == nil {
 		r.Close()
 	}

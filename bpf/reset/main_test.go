@@ -75,7 +75,7 @@ func newHost(t testing.TB) *host {
 		t.Cleanup(func() { h.run(program + " -F FORWARD") })
 	}
 	if err := withCapabilities([]int{unix.CAP_BPF, unix.CAP_NET_ADMIN}, func() (err error) {
-		h.resetter, err = reset.Open(slog.New(slog.DiscardHandler))
+		h.resetter, err = harness.AsAgent(func() (*reset.Resetter, error) { return reset.Open(slog.New(slog.DiscardHandler)) })
 		return err
 	}); err != nil {
 		t.Fatalf("connections cannot be reset here: %v", err)

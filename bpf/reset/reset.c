@@ -6,12 +6,10 @@
 // Ethernet header and without sequence numbers. The program gets these from the pod's socket: a socket accepts a
 // reset only with the sequence number that it expects next.
 
-#include <linux/bpf.h>
 #include <linux/if_ether.h>
 #include <linux/in.h>
 
-#include <bpf/bpf_endian.h>
-#include <bpf/bpf_helpers.h>
+#include "../words.h"
 
 // What the program returns.
 #define NO_SOCKET 0
@@ -38,19 +36,20 @@ int reset(struct __sk_buff *skb)
 {
 	__u32 network = skb->cb[NETWORK], link = skb->cb[LINK], known = skb->cb[SEGMENTS];
 	__u32 ip4 = skb->protocol == bpf_htons(ETH_P_IP);
-	__u32 tcp = ip4 ? TCP4 : TCP6, state, segments, numbers[2] = {};
-	struct bpf_sock_tuple tuple = {};
+	__u32 tcp = ip4 ? TCP4 : TCP6, state, segments;
+	__u64 numbers;
+	STACK_BUFFER(struct bpf_sock_tuple, tuple);
 	struct bpf_tcp_sock *t;
 	struct bpf_sock *sk;
 
 	if (ip4) {
-		if (bpf_skb_load_bytes(skb, SOURCE4, &tuple.ipv4, sizeof(tuple.ipv4)))
+		if (bpf_skb_load_bytes(skb, SOURCE4, &tuple->ipv4, sizeof(tuple->ipv4)))
 			return NO_SOCKET;
-		sk = bpf_sk_lookup_tcp(skb, &tuple, sizeof(tuple.ipv4), network, 0);
+		sk = bpf_sk_lookup_tcp(skb, tuple, sizeof(tuple->ipv4), network, 0);
 	} else {
-		if (bpf_skb_load_bytes(skb, SOURCE6, &tuple.ipv6, sizeof(tuple.ipv6)))
+		if (bpf_skb_load_bytes(skb, SOURCE6, &tuple->ipv6, sizeof(tuple->ipv6)))
 			return NO_SOCKET;
-		sk = bpf_sk_lookup_tcp(skb, &tuple, sizeof(tuple.ipv6), network, 0);
+		sk = bpf_sk_lookup_tcp(skb, tuple, sizeof(tuple->ipv6), network, 0);
 	}
 	if (!sk)
 		return NO_SOCKET;
@@ -61,17 +60,17 @@ int reset(struct __sk_buff *skb)
 		bpf_sk_release(sk);
 		return NO_SOCKET;
 	}
-	numbers[0] = bpf_htonl(t->rcv_nxt);
-	numbers[1] = bpf_htonl(t->snd_nxt); // for a socket that is still connecting
+	// The second is for a socket that is still connecting.
+	numbers = word(bpf_htonl(t->rcv_nxt), bpf_htonl(t->snd_nxt));
 	segments = t->segs_in;
 	bpf_sk_release(sk);
 
 	skb->cb[SEGMENTS] = segments;
 	if (!link || segments != known)
 		return OPEN;
-	if (bpf_skb_store_bytes(skb, tcp + SEQUENCE, numbers, sizeof(numbers), 0) ||
-	    bpf_l4_csum_replace(skb, tcp + CHECKSUM, 0, numbers[0], 4) ||
-	    bpf_l4_csum_replace(skb, tcp + CHECKSUM, 0, numbers[1], 4) || bpf_clone_redirect(skb, link, 0))
+	if (bpf_skb_store_bytes(skb, tcp + SEQUENCE, &numbers, sizeof(numbers), 0) ||
+	    bpf_l4_csum_replace(skb, tcp + CHECKSUM, 0, (__u32)numbers, 4) ||
+	    bpf_l4_csum_replace(skb, tcp + CHECKSUM, 0, numbers >> 32, 4) || bpf_clone_redirect(skb, link, 0))
 		return NOT_SENT;
 	return SENT;
 }

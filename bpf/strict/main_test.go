@@ -10,7 +10,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -61,7 +60,9 @@ func newNode(t *testing.T, f family) *node {
 	n.must(unix.Mount("bpf", bpffs, "bpf", 0, ""))
 	t.Cleanup(func() { n.must(unix.Unmount(bpffs, unix.MNT_DETACH)) })
 	n.pins = filepath.Join(bpffs, "fingerpost")
-	n.redirector, err = redirect.Open(redirect.Options{Cgroup: n.cgroup, Dir: n.pins})
+	n.redirector, err = harness.AsAgent(func() (*redirect.Redirector, error) {
+		return redirect.Open(redirect.Options{Cgroup: n.cgroup, Dir: n.pins})
+	})
 	n.must(err)
 	t.Cleanup(n.redirector.Close)
 	for name, value := range map[string]string{"ipv4/ip_forward": "1", "ipv6/conf/all/forwarding": "1", "ipv6/conf/default/accept_dad": "0"} {
@@ -97,20 +98,9 @@ func (n *node) addPod(name, addr string) *harness.Network {
 // open opens the filter with the agent's capabilities alone, for which the verifier has more rules.
 func (n *node) open() {
 	n.t.Helper()
-	done := make(chan error)
-	go func() {
-		runtime.LockOSThread()
-		head := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
-		var all [2]unix.CapUserData
-		err := unix.Capget(&head, &all[0])
-		few := all
-		few[0].Effective, few[1].Effective = 1<<unix.CAP_NET_ADMIN, 1<<(unix.CAP_BPF-32)
-		if err = errors.Join(err, unix.Capset(&head, &few[0])); err == nil {
-			n.filter, err = strict.Open(n.cgroup, n.pins)
-		}
-		done <- errors.Join(err, unix.Capset(&head, &all[0]))
-	}()
-	n.must(<-done)
+	var err error
+	n.filter, err = harness.AsAgent(func() (*strict.Filter, error) { return strict.Open(n.cgroup, n.pins) })
+	n.must(err)
 	n.t.Cleanup(n.filter.Close)
 }
 

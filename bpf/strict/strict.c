@@ -3,15 +3,13 @@
 // Which TCP packets of pods with TLS are plaintext, and which of them are dropped. See the
 // package's documentation. UAPI only.
 
-#include <linux/bpf.h>
 #include <linux/if_ether.h>
 #include <linux/in.h>
 #include <linux/ip.h>
 #include <linux/ipv6.h>
 #include <linux/tcp.h>
 
-#include <bpf/bpf_endian.h>
-#include <bpf/bpf_helpers.h>
+#include "../words.h"
 
 #define DROP 0
 #define PASS 1
@@ -136,72 +134,69 @@ int listen(struct bpf_sock_ops *ctx)
 	return PASS;
 }
 
+// What the filter knows about a packet. Every field is a whole word; see words.h.
 struct packet {
-	struct connection c;
-	__u8 ip4;
-	__u8 opens; // a SYN without ACK
-	__u8 has_data;
+	struct ip local, remote;
+	__u64 local_port, remote_port;
+	__u64 ip4;
+	__u64 opens; // a SYN without ACK
+	__u64 has_data;
 };
 
 // A packet whose TCP header is not found, as behind IPv6 extension headers, counts as a SYN
 // with data.
 static __always_inline void parse(struct __sk_buff *skb, struct bpf_sock *sk, int ingress, struct packet *p)
 {
-	struct address *from = ingress ? &p->c.remote : &p->c.local, *to = ingress ? &p->c.local : &p->c.remote;
-	struct tcphdr tcp = {};
+	struct ip *from = ingress ? &p->remote : &p->local, *to = ingress ? &p->local : &p->remote;
+	STACK_BUFFER(struct tcphdr, tcp);
 	__u32 offset, protocol;
 
 	p->opens = p->has_data = 1;
-	p->c.local_port = sk->src_port;
-	p->c.remote_port = bpf_ntohs(sk->dst_port);
-	if (skb->protocol == bpf_htons(ETH_P_IP)) {
-		struct iphdr ip = {};
+	p->local_port = (__u16)sk->src_port;
+	p->remote_port = bpf_ntohs(sk->dst_port);
+	p->ip4 = skb->protocol == bpf_htons(ETH_P_IP);
+	if (p->ip4) {
+		STACK_BUFFER(struct iphdr, ip);
 
-		bpf_skb_load_bytes(skb, 0, &ip, sizeof(ip));
-		p->ip4 = 1;
-		from->bytes[10] = from->bytes[11] = to->bytes[10] = to->bytes[11] = 0xff;
-		__builtin_memcpy(from->bytes + 12, &ip.saddr, 4);
-		__builtin_memcpy(to->bytes + 12, &ip.daddr, 4);
-		offset = ip.ihl * 4;
-		protocol = ip.protocol;
+		bpf_skb_load_bytes(skb, 0, ip, sizeof(*ip));
+		*from = ip_from4(ip->saddr);
+		*to = ip_from4(ip->daddr);
+		offset = ip->ihl * 4;
+		protocol = ip->protocol;
 	} else {
-		struct ipv6hdr ip = {};
+		STACK_BUFFER(struct ipv6hdr, ip);
+		__u32 *s = ip->saddr.in6_u.u6_addr32, *d = ip->daddr.in6_u.u6_addr32;
 
-		bpf_skb_load_bytes(skb, 0, &ip, sizeof(ip));
-		__builtin_memcpy(from, &ip.saddr, 16);
-		__builtin_memcpy(to, &ip.daddr, 16);
-		offset = sizeof(ip);
-		protocol = ip.nexthdr;
+		bpf_skb_load_bytes(skb, 0, ip, sizeof(*ip));
+		*from = ip_from6(s[0], s[1], s[2], s[3]);
+		*to = ip_from6(d[0], d[1], d[2], d[3]);
+		offset = sizeof(*ip);
+		protocol = ip->nexthdr;
 	}
-	if (protocol != IPPROTO_TCP || bpf_skb_load_bytes(skb, offset, &tcp, sizeof(tcp)))
+	if (protocol != IPPROTO_TCP || bpf_skb_load_bytes(skb, offset, tcp, sizeof(*tcp)))
 		return;
-	p->c.remote_port = bpf_ntohs(ingress ? tcp.source : tcp.dest);
-	p->opens = tcp.syn && !tcp.ack;
-	p->has_data = skb->len > offset + tcp.doff * 4;
+	p->remote_port = bpf_ntohs(ingress ? tcp->source : tcp->dest);
+	p->opens = tcp->syn && !tcp->ack;
+	p->has_data = skb->len > offset + tcp->doff * 4;
 }
 
 // Returns the state of the socket that would get a packet in a network namespace, 0 if there
 // is none.
-static __always_inline __u32 socket_state(struct __sk_buff *skb, __u64 network, int ip4, struct address *from,
-					  __u16 from_port, struct address *to, __u16 to_port)
+static __always_inline __u32 socket_state(struct __sk_buff *skb, __u64 network, int ip4, struct ip from,
+					  __u16 from_port, struct ip to, __u16 to_port)
 {
-	struct bpf_sock_tuple t;
+	__u64 ports = half_word(bpf_htons(from_port), bpf_htons(to_port));
 	struct bpf_sock *sk;
 	__u32 state;
 
-	__builtin_memset(&t, 0, sizeof(t));
 	if (ip4) {
-		__builtin_memcpy(&t.ipv4.saddr, from->bytes + 12, 4);
-		__builtin_memcpy(&t.ipv4.daddr, to->bytes + 12, 4);
-		t.ipv4.sport = bpf_htons(from_port);
-		t.ipv4.dport = bpf_htons(to_port);
-		sk = bpf_skc_lookup_tcp(skb, &t, sizeof(t.ipv4), network, 0);
+		__u64 tuple[] = {word(ip_to4(from), ip_to4(to)), ports};
+
+		sk = bpf_skc_lookup_tcp(skb, (void *)tuple, TUPLE4_SIZE, network, 0);
 	} else {
-		__builtin_memcpy(t.ipv6.saddr, from, 16);
-		__builtin_memcpy(t.ipv6.daddr, to, 16);
-		t.ipv6.sport = bpf_htons(from_port);
-		t.ipv6.dport = bpf_htons(to_port);
-		sk = bpf_skc_lookup_tcp(skb, &t, sizeof(t.ipv6), network, 0);
+		__u64 tuple[] = {from.first, from.second, to.first, to.second, ports};
+
+		sk = bpf_skc_lookup_tcp(skb, (void *)tuple, TUPLE6_SIZE, network, 0);
 	}
 	if (!sk)
 		return 0;
@@ -214,7 +209,7 @@ static __always_inline __u32 socket_state(struct __sk_buff *skb, __u64 network, 
 // connection nor a handshake.
 static __always_inline int reaches_listener(struct __sk_buff *skb, struct packet *p, __u16 remote_port)
 {
-	return socket_state(skb, BPF_F_CURRENT_NETNS, p->ip4, &p->c.remote, remote_port, &p->c.local, p->c.local_port) == BPF_TCP_LISTEN;
+	return socket_state(skb, BPF_F_CURRENT_NETNS, p->ip4, p->remote, remote_port, p->local, p->local_port) == BPF_TCP_LISTEN;
 }
 
 // Reports whether the other end of the connection is a socket of the node. The source address
@@ -223,7 +218,7 @@ static __always_inline int is_from_node(struct __sk_buff *skb, struct packet *p)
 {
 #pragma unroll
 	for (int network = 0; network < NEIGHBOURS; network++) {
-		__u32 state = socket_state(skb, network, p->ip4, &p->c.local, p->c.local_port, &p->c.remote, p->c.remote_port);
+		__u32 state = socket_state(skb, network, p->ip4, p->local, p->local_port, p->remote, p->remote_port);
 
 		if (state && state != BPF_TCP_LISTEN && state != BPF_TCP_TIME_WAIT)
 			return 1;
@@ -233,40 +228,39 @@ static __always_inline int is_from_node(struct __sk_buff *skb, struct packet *p)
 
 // The address counts only if the namespace of the socket or that of the pod is not known:
 // another pod may have the address by now.
-static __always_inline struct pod *find_pod(__u64 network, struct address *local)
+static __always_inline struct pod *find_pod(__u64 network, struct ip local)
 {
 	struct pod *pod = bpf_map_lookup_elem(&networks, &network);
 
 	if (pod)
 		return pod;
-	pod = bpf_map_lookup_elem(&addresses, local);
+	pod = bpf_map_lookup_elem(&addresses, &local);
 	return pod && (!network || !pod->network) ? pod : 0;
 }
 
 // Reports whether redirection would send the connection to the sidecar if it were opened now.
-static __always_inline int bypasses_sidecar(struct pod *pod, __u32 user, struct connection *c)
+static __always_inline int bypasses_sidecar(__u64 network, __u32 user, struct packet *p)
 {
-	struct destination to = {.addr = c->remote, .port = bpf_htons(c->remote_port)};
-	__u64 network = pod->network;
+	__u64 destination[] = {p->remote.first, p->remote.second, bpf_htons(p->remote_port)};
 	__u32 *sidecar = bpf_map_lookup_elem(&pods, &network);
 
-	return sidecar && *sidecar != user && bpf_map_lookup_elem(&destinations, &to);
+	return sidecar && *sidecar != user && bpf_map_lookup_elem(&destinations, destination);
 }
 
-static __always_inline void record_caller(struct caller *caller, __u32 refused)
+static __always_inline void record_caller(void *caller, __u32 refused)
 {
-	struct seen now = {.last = bpf_ktime_get_ns(), .refused = refused};
+	__u64 seen[] = {bpf_ktime_get_ns(), refused};
 	struct seen *before = bpf_map_lookup_elem(&callers, caller);
 
 	if (before)
-		*before = now;
+		*before = (struct seen){.last = seen[0], .refused = refused};
 	else
-		bpf_map_update_elem(&callers, caller, &now, BPF_ANY);
+		bpf_map_update_elem(&callers, caller, seen, BPF_ANY);
 }
 
 static __always_inline int drop(__u32 outbound)
 {
-	__u64 *n = bpf_map_lookup_elem(&dropped, &outbound);
+	__u64 *n = array_element(&dropped, outbound);
 
 	if (n)
 		__sync_fetch_and_add(n, 1);
@@ -274,20 +268,21 @@ static __always_inline int drop(__u32 outbound)
 }
 
 // Drops a packet of an open connection, which the agent then resets.
-static __always_inline int block(struct connection *c, __u32 outbound)
+static __always_inline int block(struct packet *p, __u32 outbound)
 {
-	__u8 one = 1;
+	__u64 connection[] = {p->local.first, p->local.second, p->remote.first, p->remote.second,
+			      half_word(p->local_port, p->remote_port)};
+	__u64 one = 1;
 
-	bpf_map_update_elem(&blocked, c, &one, BPF_NOEXIST);
+	bpf_map_update_elem(&blocked, connection, &one, BPF_NOEXIST);
 	return drop(outbound);
 }
 
 static __always_inline int filter(struct __sk_buff *skb, int ingress)
 {
 	struct bpf_sock *sk = skb->sk;
-	struct socket *stored, s = {};
-	struct caller caller = {};
-	struct packet p = {};
+	struct socket *stored, s = {}; // s stays in registers: its address is never taken
+	struct packet p;
 	struct pod *pod;
 	int listens;
 
@@ -302,36 +297,40 @@ static __always_inline int filter(struct __sk_buff *skb, int ingress)
 	stored = bpf_sk_storage_get(&sockets, sk, 0, 0);
 	if (stored)
 		s = *stored;
-	pod = find_pod(s.network, &p.c.local);
+	pod = find_pod(s.network, p.local);
 	if (!pod || s.from_node || (!ingress && !pod->strict))
 		return PASS;
 	listens = sk->state == BPF_TCP_LISTEN;
 	if (!stored && !listens) {
 		s.outbound = !reaches_listener(skb, &p, 0);
 		s.user = bpf_get_socket_uid(skb);
-		stored = bpf_sk_storage_get(&sockets, sk, &s, BPF_SK_STORAGE_GET_F_CREATE);
+
+		__u64 socket[] = {0, word(s.user, s.outbound)};
+
+		bpf_sk_storage_get(&sockets, sk, socket, BPF_SK_STORAGE_GET_F_CREATE);
 	}
 	if (s.outbound)
-		return pod->strict && bypasses_sidecar(pod, s.user, &p.c) ? block(&p.c, 1) : PASS;
+		return pod->strict && bypasses_sidecar(pod->network, s.user, &p) ? block(&p, 1) : PASS;
 
-	caller.to.pod = pod->id;
-	caller.to.port = p.c.local_port;
-	caller.from = p.c.remote;
-	if (bpf_map_lookup_elem(&open_ports, &caller.to))
+	// A struct caller, which begins with a struct port.
+	__u64 caller[] = {pod->id, p.local_port, p.remote.first, p.remote.second};
+
+	if (bpf_map_lookup_elem(&open_ports, caller))
 		return PASS;
 	if (is_from_node(skb, &p)) {
+		stored = bpf_sk_storage_get(&sockets, sk, 0, 0); // looked up again; see words.h
 		if (stored && !listens)
 			stored->from_node = 1;
 		return PASS;
 	}
 	// The listener answers data of a connection that has ended with a reset.
-	if (listens && !p.opens && reaches_listener(skb, &p, p.c.remote_port))
+	if (listens && !p.opens && reaches_listener(skb, &p, p.remote_port))
 		return PASS;
 	if (ingress)
-		record_caller(&caller, pod->strict);
+		record_caller(caller, pod->strict);
 	if (!pod->strict)
 		return PASS;
-	return listens ? drop(0) : block(&p.c, 0);
+	return listens ? drop(0) : block(&p, 0);
 }
 
 SEC("cgroup_skb/ingress")

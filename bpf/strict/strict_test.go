@@ -57,7 +57,7 @@ func (n *node) onlyCaller(from string, refused bool) strict.Caller {
 // isReset checks that data on an open connection gets no answer, and that a reset of blocked connections ends it.
 func (n *node) isReset(c net.Conn) {
 	n.t.Helper()
-	resetter, err := reset.Open(slog.New(slog.DiscardHandler))
+	resetter, err := harness.AsAgent(func() (*reset.Resetter, error) { return reset.Open(slog.New(slog.DiscardHandler)) })
 	n.must(err)
 	defer resetter.Close()
 	done := make(chan error, 1)

@@ -60,6 +60,30 @@ func (c *Cgroup) Below(t testing.TB, name string) *Cgroup {
 	return below
 }
 
+// CgroupDriver is a kubelet's cgroup driver.
+type CgroupDriver string
+
+// The cgroup drivers.
+const (
+	Systemd  CgroupDriver = "systemd"
+	Cgroupfs CgroupDriver = "cgroupfs"
+)
+
+// PodCgroup creates the cgroups of a burstable pod below the cgroup of all pods, and returns that of its container.
+func PodCgroup(t testing.TB, podsDir string, driver CgroupDriver, uid string) *Cgroup {
+	t.Helper()
+	class, pod, container := "burstable", "pod"+uid, "0123abcd"
+	if driver == Systemd {
+		class, container = "kubepods-burstable.slice", "cri-containerd-0123abcd.scope"
+		pod = "kubepods-burstable-pod" + strings.ReplaceAll(uid, "-", "_") + ".slice"
+	}
+	parent := &Cgroup{Dir: filepath.Join(podsDir, class)}
+	if _, err := os.Stat(parent.Dir); err != nil {
+		(&Cgroup{Dir: podsDir}).Below(t, class)
+	}
+	return parent.Below(t, pod).Below(t, container)
+}
+
 func makeCgroup(t testing.TB, dir string) (*Cgroup, error) {
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		return nil, err

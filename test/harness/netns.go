@@ -130,6 +130,9 @@ func (n *Network) in(f func() error) func() error {
 // is not in the namespace.
 func (n *Network) Do(f func() error) error { return onThread(n.in(f)) }
 
+// Descriptor returns the namespace, as the target of a new link.
+func (n *Network) Descriptor() netlink.NsFd { return netlink.NsFd(n.ns) }
+
 // Start starts a command in the namespace.
 func (n *Network) Start(cmd *exec.Cmd) error { return n.Do(cmd.Start) }
 
@@ -246,7 +249,7 @@ func (n *Network) Plug(t testing.TB, bridge, name string, pod *Network, addrs ..
 }
 
 func (n *Network) wire(name string, pod *Network, bridge string, addrs []string) error {
-	veth := &netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: name}, PeerName: "eth0", PeerNamespace: netlink.NsFd(pod.ns)}
+	veth := &netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: name}, PeerName: "eth0", PeerNamespace: pod.Descriptor()}
 	if err := n.LinkAdd(veth); err != nil {
 		return fmt.Errorf("veth %s: %w", name, err)
 	}

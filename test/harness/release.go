@@ -10,8 +10,11 @@ import (
 	"github.com/fingerpost/fingerpost/tools"
 )
 
-// FirstRelease is the commit of the first release.
-const FirstRelease = "cb03df21836f41b5f8e042e185e3ae211e0b11f9"
+// The commits of the releases v0.1.0 and v0.2.0.
+const (
+	FirstRelease  = "cb03df21836f41b5f8e042e185e3ae211e0b11f9"
+	SecondRelease = "94d13260b4a5eb752d7c7dca1a6de9c3084e7852"
+)
 
 // Release returns the path of a fingerpost program built from a commit of this repository. The program is built
 // once and stays in the cache of the tools. The test is skipped under -short. In a shallow clone, which lacks
@@ -21,10 +24,6 @@ func Release(t testing.TB, commit string) string {
 	if testing.Short() {
 		t.Skip("-short: no release is built")
 	}
-	if out, err := exec.Command("git", "cat-file", "-e", commit+"^{commit}").CombinedOutput(); err != nil {
-		t.Logf("not tested: the release %.7s is not in the history of this clone (git fetch --unshallow brings it): %v %s", commit, err, out)
-		return ""
-	}
 	cache, err := tools.Dir()
 	if err != nil {
 		t.Fatal(err)
@@ -32,6 +31,10 @@ func Release(t testing.TB, commit string) string {
 	path := filepath.Join(cache, "release-"+commit, "fingerpost")
 	if _, err := os.Stat(path); err == nil {
 		return path
+	}
+	if out, err := exec.Command("git", "cat-file", "-e", commit+"^{commit}").CombinedOutput(); err != nil {
+		t.Logf("not tested: the release %.7s is not in the history of this clone (git fetch --unshallow brings it): %v %s", commit, err, out)
+		return ""
 	}
 	run := func(dir string, command string, args ...string) string {
 		t.Helper()
