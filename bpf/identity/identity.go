@@ -1,12 +1,28 @@
 // Package identity finds out which pod is at the other end of a unix socket's accepted
-// connection. It relies on what the kernel says, never on what the caller says. There are two
+// connection. It relies on what the kernel says, never on what the caller says. There are three
 // methods:
 //
-//	netns  accepted socket ─▶ network namespace ─▶ its addresses ─▶ the host's route to each ─▶ the link of the route
-//	       (SIOCGSKNS)        (nsid)                                                            leads to the namespace
+//	cgroup  accepted socket ─▶ its cgroup ─▶ the pod's UID
+//	        (eBPF)
 //
-//	pidfd  accepted socket ─▶ process ─▶ its cgroup ─▶ the pod's UID
-//	       (SO_PEERPIDFD)
+//	netns   accepted socket ─▶ network namespace ─▶ its addresses ─▶ the host's route to each ─▶ the link of the route
+//	        (SIOCGSKNS)        (nsid)                                                            leads to the namespace
+//
+//	pidfd   accepted socket ─▶ process ─▶ its cgroup ─▶ the pod's UID
+//	        (SO_PEERPIDFD)
+//
+// # By cgroup
+//
+// The kernel creates the socket that accept returns during the caller's connect, so the socket
+// belongs to the caller's cgroup. An eBPF program reads that cgroup, and the name of an ancestor
+// has the pod's UID, with both the systemd and the cgroupfs driver. The caller's network namespace
+// must also have the pod's IP address. No route is consulted, so the method works with any network
+// plugin. Nothing is attached or recorded in advance: it does not matter when the caller started,
+// nor which other processes create sockets in its namespace.
+//
+// The method requires Linux 5.15, CAP_BPF, CAP_NET_ADMIN and the host's cgroup2 hierarchy. If it
+// finds a pod's UID, it decides. The other methods apply to the remaining callers: static pods,
+// the host's network namespace, and all callers where this method is unavailable.
 //
 // # By network namespace
 //
@@ -28,7 +44,7 @@
 // process, and the cgroup of the process names the pod. The method needs Linux 6.5, and a PID
 // namespace that contains the process: the host's (hostPID).
 //
-// # Both
+// # Combining netns and pidfd
 //
 // If both methods find a pod, they must find the same. If only the second finds one, that pod
 // counts, unless the network namespace has the address of another pod.
@@ -69,11 +85,12 @@ type Pods interface {
 // Method is how a caller was authenticated.
 type Method string
 
-// The methods. If both find the pod, the Method is NetNS.
+// The methods. If several find the pod and NetNS is one of them, the Method is NetNS.
 const (
-	None  Method = "none"
-	NetNS Method = "netns"
-	PIDFD Method = "pidfd"
+	None   Method = "none"
+	NetNS  Method = "netns"
+	PIDFD  Method = "pidfd"
+	Cgroup Method = "cgroup"
 )
 
 // Caller is the result for one connection.
@@ -92,16 +109,22 @@ type Caller struct {
 // descriptor of a caller and starts neither process nor goroutine.
 type Authenticator struct {
 	// Set by Open, read-only. Each method is nil if it is off.
-	pods               Pods
-	netns              *netns
-	pidfd              *pidfd
-	netnsOff, pidfdOff string // reasons
+	pods                          Pods
+	netns                         *netns
+	pidfd                         *pidfd
+	cgroup                        *socketCgroup
+	netnsOff, pidfdOff, cgroupOff string // reasons
 }
 
 // Options configures an [Authenticator].
 type Options struct {
 	// Pods must not be nil.
 	Pods Pods
+	// UseCgroups enables the method [Cgroup], which loads an eBPF program.
+	UseCgroups bool
+	// PodsCgroup is the directory of the cgroup v2 that contains all pods. If it is empty, the
+	// kubelet's is searched for.
+	PodsCgroup string
 }
 
 // Open returns an authenticator for connections to this process, which should run in
@@ -119,6 +142,11 @@ func Open(o Options) (*Authenticator, error) {
 	if a.netns == nil && a.pidfd == nil {
 		return nil, fmt.Errorf("netns: %s; pidfd: %s", a.netnsOff, a.pidfdOff)
 	}
+	if o.UseCgroups && a.netns != nil {
+		if a.cgroup, err = openSocketCgroup(o.PodsCgroup); err != nil {
+			a.cgroupOff = err.Error()
+		}
+	}
 	return a, nil
 }
 
@@ -127,34 +155,61 @@ func (a *Authenticator) Close() {
 	if a.netns != nil {
 		a.netns.close()
 	}
+	if a.cgroup != nil {
+		a.cgroup.close()
+	}
 }
 
-// Complete reports whether both methods work.
-func (a *Authenticator) Complete() bool { return a.netns != nil && a.pidfd != nil }
+// Complete reports whether pods are identified with any network plugin: netns works, and so
+// does cgroup or pidfd.
+func (a *Authenticator) Complete() bool {
+	return a.netns != nil && (a.cgroup != nil || a.pidfd != nil)
+}
 
-// Methods says in one line which methods work, and why one does not.
+// Methods says in one line which methods work, and why the others do not.
 func (a *Authenticator) Methods() string {
-	switch {
-	case a.netns == nil:
-		return "pidfd; netns is off: " + a.netnsOff
-	case a.pidfd == nil:
-		return "netns; pidfd is off: " + a.pidfdOff
+	var on, off []string
+	add := func(m Method, works bool, reason string) {
+		if works {
+			on = append(on, string(m))
+		} else if reason != "" {
+			off = append(off, fmt.Sprintf("%s is off: %s", m, reason))
+		}
 	}
-	return "netns, pidfd"
+	add(Cgroup, a.cgroup != nil, a.cgroupOff)
+	add(NetNS, a.netns != nil, a.netnsOff)
+	add(PIDFD, a.pidfd != nil, a.pidfdOff)
+	return strings.Join(slices.Insert(off, 0, strings.Join(on, ", ")), "; ")
 }
 
 // Authenticate returns the caller at the other end of an accepted connection of a unix
-// socket. It makes about ten system calls, takes a fraction of a millisecond, and can be
-// called again as long as the connection is open.
+// socket. It takes less than a millisecond, and can be called again as long as the connection
+// is open. The first call must precede the first read from the connection.
 func (a *Authenticator) Authenticate(c syscall.Conn) Caller {
 	byNetNS, byPIDFD := result{reason: a.netnsOff}, result{reason: a.pidfdOff}
 	if a.netns != nil {
 		byNetNS = a.netns.authenticate(c, a.pods)
 	}
+	cgroupReason := a.cgroupOff
+	// Commands in the agent's own pod use the host's network, and act for the pod that they name.
+	if a.cgroup != nil && !byNetNS.hostNetwork {
+		byCgroup, err := a.cgroup.authenticate(c, a.pods)
+		switch {
+		case err != nil:
+			return unauthenticated(true, "cannot read the cgroup of the socket: %v", err)
+		case byCgroup.uid != "":
+			return confirm(byNetNS, byCgroup)
+		}
+		cgroupReason = byCgroup.reason
+	}
 	if a.pidfd != nil {
 		byPIDFD = a.pidfd.authenticate(c, a.pods)
 	}
-	return combine(byNetNS, byPIDFD)
+	caller := combine(byNetNS, byPIDFD)
+	if caller.Method == None && cgroupReason != "" && !byNetNS.hostNetwork {
+		caller.Reason += "; cgroup: " + cgroupReason
+	}
+	return caller
 }
 
 // result is what one method finds.
@@ -166,32 +221,33 @@ type result struct {
 	// Of netns only.
 	hostNetwork bool  // the caller uses the host's network namespace
 	claims      []Pod // pods whose addresses are set in the namespace, and to which the host has no route there
-	// Of pidfd only: the UID that the cgroup names, even if no such pod is known.
+	// Of cgroup and pidfd only: the UID that the cgroup names, even if no such pod is known.
 	uid string
 }
 
 func notFound(format string, args ...any) result { return result{reason: fmt.Sprintf(format, args...)} }
 
-// combine returns the caller that both methods agree on.
+func unauthenticated(pending bool, format string, args ...any) Caller {
+	return Caller{Method: None, Reason: fmt.Sprintf(format, args...), Pending: pending}
+}
+
+// combine returns the caller that netns and pidfd agree on.
 func combine(byNetNS, byPIDFD result) Caller {
-	none := func(pending bool, format string, args ...any) Caller {
-		return Caller{Method: None, Reason: fmt.Sprintf(format, args...), Pending: pending}
-	}
 	pod, other := byNetNS.pod, byPIDFD.pod
 	switch {
 	case pod != nil && other != nil && pod.UID != other.UID:
-		return none(false, "the network namespace is of pod %s, the process of pod %s", pod, other)
+		return unauthenticated(false, "the network namespace is of pod %s, the process of pod %s", pod, other)
 	case pod != nil && other == nil && byPIDFD.uid != "":
 		// The address belonged to another pod before, or belongs to a later pod of that name.
-		return none(true, "the network namespace is of pod %s (UID %s), the process of one with UID %s, which is not known here", pod, pod.UID, byPIDFD.uid)
+		return unauthenticated(true, "the network namespace is of pod %s (UID %s), the process of one with UID %s, which is not known here", pod, pod.UID, byPIDFD.uid)
 	case pod != nil:
 		return Caller{Pod: *pod, Method: NetNS}
 	case other == nil:
-		return none(byNetNS.pending || byPIDFD.pending, "%s", joinReasons(byNetNS.reason, byPIDFD.reason))
+		return unauthenticated(byNetNS.pending || byPIDFD.pending, "%s", joinReasons(byNetNS.reason, byPIDFD.reason))
 	case byNetNS.hostNetwork && !other.HostNetwork:
-		return none(false, "the socket is of the host's network, the process of pod %s, which has its own", other)
+		return unauthenticated(false, "the socket is of the host's network, the process of pod %s, which has its own", other)
 	case len(byNetNS.claims) > 0 && !slices.ContainsFunc(byNetNS.claims, func(p Pod) bool { return p.UID == other.UID }):
-		return none(false, "the process is of pod %s, and its network namespace claims the address of pod %s", other, byNetNS.claims[0])
+		return unauthenticated(false, "the process is of pod %s, and its network namespace claims the address of pod %s", other, byNetNS.claims[0])
 	}
 	return Caller{Pod: *other, Method: PIDFD}
 }

@@ -169,6 +169,7 @@ func TestPodThatIsNotKnownYetIsPending(t *testing.T) {
 
 // Several pods use the host's network namespace. The process tells them apart.
 func TestPodWithHostNetworkIsFoundByItsProcess(t *testing.T) {
+	requirePIDFD(t)
 	n := newNode(t)
 	n.want(n.from(n.Network), "", identity.None, "netns: the caller has the host's network")
 	const uid, other = "aaaaaaaa-0000-4000-8000-000000000001", "aaaaaaaa-0000-4000-8000-000000000002"
@@ -190,6 +191,7 @@ func TestPodWithHostNetworkIsFoundByItsProcess(t *testing.T) {
 }
 
 func TestNetworkNamespaceAndProcessMustAgree(t *testing.T) {
+	requirePIDFD(t)
 	n := newNode(t)
 	const mine, other = "bbbbbbbb-0000-4000-8000-000000000001", "bbbbbbbb-0000-4000-8000-000000000002"
 	a := harness.NewNetwork(t)
@@ -254,6 +256,7 @@ func enter(t *testing.T, uid string, pid int) {
 
 // Another process may have the PID by now.
 func TestProcessThatEndsDuringAuthentication(t *testing.T) {
+	requirePIDFD(t)
 	n := newNode(t)
 	const uid = "cccccccc-0000-4000-8000-000000000001"
 	n.pods.add("a", uid)

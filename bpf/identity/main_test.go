@@ -87,6 +87,9 @@ func call(path, addr string) error {
 			return fmt.Errorf("claim %s: %w", addr, err)
 		}
 	}
+	if _, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM, 0); err != nil { // as a sidecar or a network plugin does
+		return err
+	}
 	c, err := net.Dial("unix", path)
 	if err != nil {
 		return err
@@ -302,3 +305,10 @@ func (c *child) do() {
 }
 
 func started(c *exec.Cmd) error { return c.Start() }
+
+// requirePIDFD skips a test of the method pidfd on a kernel without it.
+func requirePIDFD(t *testing.T) {
+	if !harness.KernelAtLeast(6, 5) {
+		t.Skip("SO_PEERPIDFD requires Linux 6.5")
+	}
+}

@@ -79,7 +79,11 @@ func (p *pidfd) authenticate(c syscall.Conn, pods Pods) result {
 	if err != nil {
 		return notFound("%v", err)
 	}
-	uids := uidsIn(string(text))
+	return podOfCgroup(uidsIn(string(text)), pods)
+}
+
+// podOfCgroup returns the pod of a process, given the UIDs in the names of its cgroups.
+func podOfCgroup(uids []string, pods Pods) result {
 	switch {
 	case len(uids) == 0:
 		return notFound("the process is in no pod's cgroup")

@@ -22,6 +22,7 @@ import (
 // spiffe/spire-tutorials#121, pelagos-containers/pelagos#299: in a PID namespace of its own, the
 // server must say why it cannot use processes.
 func TestServerInAnotherPIDNamespace(t *testing.T) {
+	requirePIDFD(t)
 	n := newNode(t)
 	a := n.pod("a", "10.16.0.2")
 	s := n.server(func(c *child) { c.SysProcAttr.Cloneflags = unix.CLONE_NEWPID | unix.CLONE_NEWNS })
@@ -36,6 +37,7 @@ func TestServerInAnotherPIDNamespace(t *testing.T) {
 
 // The netns method needs CAP_NET_ADMIN, the pidfd method no capability.
 func TestMethodsByCapability(t *testing.T) {
+	requirePIDFD(t)
 	n := newNode(t)
 	a := n.pod("a", "10.17.0.2")
 	nobody := &syscall.Credential{Uid: 65534, Gid: 65534}

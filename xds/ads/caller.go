@@ -55,7 +55,7 @@ type Caller struct {
 // Identity is the pod of a client, and how the client was authenticated.
 type Identity struct {
 	Pod    string `json:"pod"`
-	Method string `json:"method"` // netns, pidfd, token or none
+	Method string `json:"method"` // cgroup, netns, pidfd, token or none
 	// Reason says why the client is not authenticated, or that its node.id names another
 	// pod.
 	Reason string `json:"reason"`

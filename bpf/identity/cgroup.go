@@ -1,0 +1,154 @@
+package identity
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"syscall"
+
+	"github.com/cilium/ebpf"
+	"golang.org/x/sys/unix"
+
+	"github.com/fingerpost/fingerpost/bpf/cgroup"
+)
+
+//go:generate go -C ../../tools/bpf run . ../../bpf/identity program cgroup.c -no-global-types -type lineage
+
+// cgroupKernel is the first kernel that accepts a unix stream socket in a socket map.
+const cgroupKernel = "Linux 5.15"
+
+// socketCgroup finds the caller's pod by the cgroup of the accepted socket.
+type socketCgroup struct {
+	// Set by openSocketCgroup, read-only.
+	podsDir string // the cgroup of all pods
+	objects programObjects
+
+	// mu guards the only entry of the map Subject, and the results while the program writes them.
+	mu sync.Mutex
+}
+
+// openSocketCgroup returns an error if the method does not work here. An empty podsDir is searched for.
+func openSocketCgroup(podsDir string) (_ *socketCgroup, err error) {
+	if err := cgroup.Capable(); err != nil {
+		return nil, err
+	}
+	if podsDir == "" {
+		if podsDir, err = cgroup.Find(); err != nil {
+			return nil, err
+		}
+	}
+	var fs unix.Statfs_t
+	if err := unix.Statfs(podsDir, &fs); err != nil || fs.Type != unix.CGROUP2_SUPER_MAGIC {
+		return nil, fmt.Errorf("%s is not a directory of a cgroup2 file system", podsDir)
+	}
+	s := &socketCgroup{podsDir: podsDir}
+	if err := loadProgramObjects(&s.objects, nil); err != nil {
+		return nil, cgroup.NotLoaded(err, cgroupKernel)
+	}
+	if err := s.selfTest(); err != nil {
+		s.close()
+		return nil, fmt.Errorf("cannot read the cgroup of a unix socket, which requires %s: %w", cgroupKernel, err)
+	}
+	return s, nil
+}
+
+func (s *socketCgroup) selfTest() error {
+	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(pair[0])
+	defer unix.Close(pair[1])
+	_, err = s.lineage(pair[0])
+	return err
+}
+
+func (s *socketCgroup) close() { _ = s.objects.Close() }
+
+// authenticate returns an error if the cgroup of the socket is unknown. A caller can provoke that, so no other method
+// may decide then.
+func (s *socketCgroup) authenticate(c syscall.Conn, pods Pods) (result, error) {
+	var ids []uint64
+	err := withDescriptor(c, func(fd int) (err error) {
+		ids, err = s.lineage(fd)
+		return err
+	})
+	if err != nil {
+		return result{}, err
+	}
+	uids, err := podUIDsBelow(s.podsDir, ids)
+	if err != nil {
+		return notFound("%v", err), nil
+	}
+	return podOfCgroup(uids, pods), nil
+}
+
+// lineage returns the IDs of a socket's cgroup and of its ancestors.
+//
+// The result is stored with the socket. So a socket is in the socket map only once, for some microseconds, and
+// before the server reads from it: the kernel handles reads differently while a socket is in such a map.
+func (s *socketCgroup) lineage(fd int) ([]uint64, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var l programLineage
+	err := s.objects.Lineages.Lookup(int32(fd), &l)
+	if errors.Is(err, ebpf.ErrKeyNotExist) {
+		if err := s.objects.Subject.Put(uint32(0), uint32(fd)); err != nil {
+			return nil, err
+		}
+		const ethernetHeader = 14 // the kernel runs the program only with a packet
+		_, err = s.objects.ReadCgroup.Run(&ebpf.RunOptions{Data: make([]byte, ethernetHeader)})
+		// The kernel has removed the entry if the caller has shut the connection down.
+		_ = s.objects.Subject.Delete(uint32(0))
+		err = cmp.Or(err, s.objects.Lineages.Lookup(int32(fd), &l))
+	}
+	return l.Ids[:], err
+}
+
+// podUIDsBelow descends from dir through the cgroups with the IDs, and returns the UIDs in the first name of a pod's
+// cgroup. The kubelet has created that cgroup. The names below it do not count, because a pod may choose them.
+func podUIDsBelow(dir string, ids []uint64) ([]string, error) {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return nil, err
+	}
+	for _, e := range entries {
+		// The ID of a cgroup is the inode number of its directory, and is never reused.
+		var st unix.Stat_t
+		child := filepath.Join(dir, e.Name())
+		if !e.IsDir() || unix.Lstat(child, &st) != nil || !slices.Contains(ids, st.Ino) {
+			continue
+		}
+		if uids := uidsIn("0::" + e.Name()); len(uids) > 0 {
+			return uids, nil
+		}
+		return podUIDsBelow(child, ids)
+	}
+	return nil, nil
+}
+
+// confirm returns the caller whose socket is in the cgroup of a pod. The network namespace must be that pod's too:
+// redirection and strict mode apply to the namespace.
+//
+// Most mismatches end when Pods learns of a new pod or of its address, so they are pending.
+func confirm(byNetNS, byCgroup result) Caller {
+	pod := byCgroup.pod
+	isPod := func(p Pod) bool { return p.UID == pod.UID }
+	switch {
+	case pod == nil:
+		return unauthenticated(true, "%s", byCgroup.reason)
+	case pod.HostNetwork:
+		return unauthenticated(false, "the process belongs to pod %s, which uses the host's network, "+
+			"but it connected from another network namespace", pod)
+	case byNetNS.pod != nil && isPod(*byNetNS.pod):
+		return Caller{Pod: *pod, Method: NetNS}
+	case slices.ContainsFunc(byNetNS.claims, isPod):
+		return Caller{Pod: *pod, Method: Cgroup}
+	}
+	return unauthenticated(true, "the process belongs to pod %s, "+
+		"but its network namespace does not have the IP address that the kubelet reported for that pod", pod)
+}
