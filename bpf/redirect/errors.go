@@ -25,6 +25,8 @@ const (
 	Exclusive Reason = "exclusive-program"
 	// Garbage: the path of a pin has something else.
 	Garbage Reason = "garbage-pin"
+	// Denied: a security module such as SELinux, or a file mode, denies access to the pins.
+	Denied Reason = "pins-denied"
 	// Kernel: the kernel does not accept the programs or their maps.
 	Kernel Reason = "kernel"
 	// Busy: another process uses the same pins.
@@ -47,4 +49,12 @@ var ErrHost = errors.New("the network namespace is the host's")
 
 func unavailable(r Reason, format string, args ...any) error {
 	return &Unavailable{Reason: r, Err: fmt.Errorf(format, args...)}
+}
+
+// ReasonOf returns the reason of an [Unavailable] in the error's chain, or "" if there is none.
+func ReasonOf(err error) Reason {
+	if u, ok := errors.AsType[*Unavailable](err); ok {
+		return u.Reason
+	}
+	return ""
 }

@@ -59,7 +59,10 @@ func openPins(dir string) (*pins, error) {
 	default:
 		return nil, unavailable(NoBPFFS, "%w", err)
 	}
-	if err := unix.Access(dir, unix.W_OK); err != nil {
+	switch err := unix.Access(dir, unix.W_OK); {
+	case errors.Is(err, unix.EACCES):
+		return nil, unavailable(Denied, "write to %s: %w", dir, err)
+	case err != nil:
 		return nil, unavailable(ReadOnlyBPFFS, "%q: %w", dir, err)
 	}
 	p := &pins{dir: dir}
@@ -132,23 +135,28 @@ func (p *pins) replace(name string, pin func(string) error) error {
 		return nil
 	case errors.Is(err, unix.EROFS):
 		return unavailable(ReadOnlyBPFFS, "%w", err)
+	case errors.Is(err, unix.EACCES):
+		return unavailable(Denied, "pin %s: %w", p.path(name), err)
 	}
 	return unavailable(NoBPFFS, "pin %q: %w", p.path(name), err)
 }
 
-// maps opens the pinned maps. Those of compatible are usable by the programs as they are.
+// maps opens the pinned maps. Those of compatible are usable by the programs as they are. The error has the reason
+// [Denied] if this process may not open one.
 func (p *pins) maps(spec *ebpf.CollectionSpec) (pinned, compatible map[string]*ebpf.Map, err error) {
 	pinned, compatible = map[string]*ebpf.Map{}, map[string]*ebpf.Map{}
-	defer func() {
+	defer func(opened map[string]*ebpf.Map) {
 		if err != nil {
-			closeAll(pinned)
+			closeAll(opened)
 		}
-	}()
+	}(pinned)
 	for _, name := range pinnedMaps {
 		m, err := ebpf.LoadPinnedMap(p.path(name), nil)
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
 			continue
+		case p.isDenied(name, err):
+			return nil, nil, unavailable(Denied, "open the pinned map %s: %w", p.path(name), err)
 		case err != nil:
 			return nil, nil, p.garbageError(name, err)
 		}
@@ -160,6 +168,15 @@ func (p *pins) maps(spec *ebpf.CollectionSpec) (pinned, compatible map[string]*e
 		}
 	}
 	return pinned, compatible, nil
+}
+
+// isDenied reports whether opening a pin failed for lack of access. The kernel returns the same error for a directory.
+func (p *pins) isDenied(name string, err error) bool {
+	if !errors.Is(err, unix.EACCES) {
+		return false
+	}
+	info, err := os.Lstat(p.path(name))
+	return err != nil || !info.IsDir()
 }
 
 func (p *pins) garbageError(name string, err error) error {
@@ -248,7 +265,8 @@ func (r *Redirector) attach(programs map[string]*ebpf.Program) error {
 func (r *Redirector) updateProgram(name string, program *ebpf.Program) (_ link.Link, usable bool, _ error) {
 	l, err := link.LoadPinnedLink(r.pins.path(name), nil)
 	switch {
-	case errors.Is(err, fs.ErrNotExist):
+	case errors.Is(err, fs.ErrNotExist), r.pins.isDenied(name, err):
+		// The kernel detaches a link that this process may not open when a new link replaces its pin.
 		return nil, false, nil
 	case err != nil:
 		return nil, false, r.pins.garbageError(name, err)
@@ -264,6 +282,13 @@ func (r *Redirector) updateProgram(name string, program *ebpf.Program) (_ link.L
 	r.recreated++
 	r.options.Log.Warn("a pinned program is attached anew", "program", name, "cgroup", r.options.Cgroup, "reason", err.Error())
 	return l, false, nil
+}
+
+// Pinned reports whether the programs of an earlier process may be pinned in the directory. It also returns true if
+// this process may not look into the directory.
+func Pinned(dir string) bool {
+	_, err := os.Lstat(filepath.Join(dir, redirectProgConnect4))
+	return err == nil || errors.Is(err, fs.ErrPermission)
 }
 
 // Uninstall detaches the programs that are pinned in the directory, [DefaultDir] if empty, and

@@ -34,6 +34,10 @@
 // until then. A destination keeps its number over restarts, and for [Options.Grace] after its
 // removal. The number is used for another destination only after all others were used.
 //
+// Under SELinux a map has the label of the process that created it, and another container may be
+// denied access. [Open] then replaces all maps with empty ones; see [Redirector.Renumbered]. If the
+// kernel rejects the new programs, [Adopt] controls the old programs through their maps.
+//
 // [Redirector.Renew] tells the programs that an agent runs. Three minutes after the last call they
 // stop redirecting new connections, so that on a node without an agent applications reach Services
 // at their own addresses. Connections of a [TLSPod] are still redirected.
@@ -100,13 +104,14 @@ func (o Options) withDefaults() Options {
 // Redirector controls which connections are redirected. It is safe for concurrent use.
 type Redirector struct {
 	// Set by Open, read-only.
-	options   Options
-	pins      *pins
-	maps      map[string]*ebpf.Map
-	links     map[string]link.Link
-	host      uint64 // cookie of this process's network namespace
-	recreated int
-	replaced  bool
+	options    Options
+	pins       *pins
+	maps       map[string]*ebpf.Map
+	links      map[string]link.Link
+	host       uint64 // cookie of this process's network namespace
+	recreated  int
+	replaced   bool
+	renumbered bool
 
 	// setting serialises SetDestinations and Reset, which write to the kernel's maps what
 	// they read from numbers.
@@ -114,94 +119,6 @@ type Redirector struct {
 	// mu guards the numbers.
 	mu      sync.RWMutex
 	numbers numbers
-}
-
-// Open attaches the programs, or replaces those that run, and reads the content of their maps. An
-// error is an [Unavailable]. Programs that ran before continue to run after an error.
-func Open(o Options) (*Redirector, error) { return open(o, loadRedirect) }
-
-func open(o Options, load func() (*ebpf.CollectionSpec, error)) (_ *Redirector, err error) {
-	o = o.withDefaults()
-	if err := cgroup.Capable(); err != nil {
-		return nil, unavailable(Capability, "%w", err)
-	}
-	if o.Cgroup == "" {
-		switch o.Cgroup, err = cgroup.Find(); {
-		case errors.Is(err, cgroup.ErrNone):
-			return nil, unavailable(NoCgroup2, "%w", err)
-		case err != nil:
-			return nil, unavailable(AttachPoint, "%w", err)
-		}
-	}
-	if err := checkCgroup2(o.Cgroup); err != nil {
-		return nil, err
-	}
-	r := &Redirector{options: o}
-	if r.host, err = ownCookie(); err != nil {
-		return nil, unavailable(Kernel, "the cookie of a network namespace (SO_NETNS_COOKIE, Linux 5.14): %w", err)
-	}
-	if r.pins, err = openPins(o.Dir); err != nil {
-		return nil, err
-	}
-	defer func() {
-		if err != nil {
-			r.Close()
-		}
-	}()
-	spec, err := load()
-	if err != nil {
-		return nil, unavailable(Kernel, "%w", err)
-	}
-	if err := spec.Variables[redirectVarCapturePort].Set(o.Port); err != nil {
-		return nil, unavailable(Kernel, "%w", err)
-	}
-	pinned, compatible, err := r.pins.maps(spec)
-	if err != nil {
-		return nil, err
-	}
-	defer closeAll(pinned) // the collection has its own descriptors
-	coll, err := ebpf.NewCollectionWithOptions(spec, ebpf.CollectionOptions{MapReplacements: compatible})
-	if err != nil {
-		var refused *ebpf.VerifierError
-		if errors.As(err, &refused) {
-			o.Log.Warn("the kernel's verifier refuses the programs for redirection", "log", fmt.Sprintf("%+v", refused))
-		}
-		return nil, unavailable(Kernel, "%w", cgroup.NotLoaded(err, "Linux 5.8"))
-	}
-	defer closeAll(coll.Programs)
-	r.maps = coll.Maps
-	created := map[string]*ebpf.Map{}
-	for _, name := range pinnedMaps {
-		if compatible[name] == nil {
-			created[name] = coll.Maps[name]
-		}
-	}
-	if err := copyMaps(pinned, created); err != nil {
-		return nil, unavailable(Kernel, "copy the old maps: %w", err)
-	}
-	if r.numbers, err = readNumbers(coll.Maps); err != nil {
-		return nil, unavailable(Kernel, "numbers of destinations: %w", err)
-	}
-	if err := r.pruneConnections(); err != nil {
-		return nil, unavailable(Kernel, "%w", err)
-	}
-	// The programs redirect as soon as they are attached.
-	if err := r.Renew(); err != nil {
-		return nil, unavailable(Kernel, "%w", err)
-	}
-	if err := r.attach(coll.Programs); err != nil {
-		return nil, err
-	}
-	for name, m := range created {
-		if pinned[name] != nil {
-			r.replaced = true
-			o.Log.Warn("a pinned map has another layout, and was replaced by a copy", "map", name)
-		}
-		if err := r.pins.replace(name, m.Pin); err != nil {
-			return nil, err
-		}
-	}
-	return r, nil
 }
 
 // Check returns an [Unavailable] if the cgroup was removed and created again, so that the programs
@@ -274,6 +191,9 @@ func (r *Redirector) Renew() error { return r.renewAt(0) }
 
 // renewAt is Renew at a time from now.
 func (r *Redirector) renewAt(fromNow time.Duration) error {
+	if r.maps[redirectMapHeartbeat] == nil {
+		return nil // adopted: the map is not pinned
+	}
 	var now unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &now); err != nil {
 		return fmt.Errorf("clock: %w", err)
@@ -360,6 +280,10 @@ func (r *Redirector) Recreated() int { return r.recreated }
 
 // Replaced reports whether Open replaced maps of another layout.
 func (r *Redirector) Replaced() bool { return r.replaced }
+
+// Renumbered reports whether Open replaced maps that it was not allowed to read. Open connections then have numbers
+// of an earlier [Redirector.Series], and no pod is redirected until it is allowed again.
+func (r *Redirector) Renumbered() bool { return r.renumbered }
 
 func checkCgroup2(dir string) error {
 	var fs unix.Statfs_t

@@ -36,7 +36,12 @@ func (p *Pod) entry() programPod {
 func (f *Filter) Add(pods []Pod) error { return f.write(pods, false) }
 
 // Set is [Filter.Add], and removes all other pods, addresses and ports.
-func (f *Filter) Set(pods []Pod) error { return f.write(pods, true) }
+func (f *Filter) Set(pods []Pod) error {
+	if err := f.write(pods, true); err != nil || !f.unpinned {
+		return err
+	}
+	return f.replacePinned()
+}
 
 func (f *Filter) write(pods []Pod, prune bool) error {
 	networks, addresses, ports := map[uint64]programPod{}, map[programAddress]programPod{}, map[programPort]uint8{}

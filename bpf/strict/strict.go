@@ -8,6 +8,7 @@
 package strict
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/link"
+	"golang.org/x/sys/unix"
 
 	"github.com/fingerpost/fingerpost/bpf/cgroup"
 )
@@ -46,6 +48,8 @@ var hooks = []struct {
 type Filter struct {
 	cgroup, dir string
 	objects     *ebpf.Collection
+	// unpinned is set while objects has new maps in place of pinned maps that this process may not open.
+	unpinned bool
 
 	networks  table[uint64, programPod]
 	addresses table[programAddress, programPod]
@@ -54,19 +58,17 @@ type Filter struct {
 
 // Open attaches the programs to a cgroup, or replaces those that run there and keeps their pods. The caller has
 // opened a redirector for redirectDir. Programs that ran before continue to run after an error.
+//
+// If access to the pinned maps is denied, as by SELinux, the old programs run until [Filter.Set] has filled new maps.
 func Open(cgroupDir, redirectDir string) (*Filter, error) {
 	f := &Filter{cgroup: cgroupDir, dir: filepath.Join(redirectDir, pinsName)}
 	if err := f.load(redirectDir); err != nil {
-		var refused *ebpf.VerifierError
-		if errors.As(err, &refused) && len(refused.Log) > 0 {
-			return nil, fmt.Errorf("the kernel, %s, refuses the programs, which need %s: %w", cgroup.Kernel(), minKernel, err)
-		}
-		return nil, cgroup.NotLoaded(err, minKernel)
+		return nil, notLoaded(err)
 	}
 	maps := f.objects.Maps
 	err := errors.Join(f.networks.read(maps[programMapNetworks]), f.addresses.read(maps[programMapAddresses]), f.openPorts.read(maps[programMapOpenPorts]))
-	for i := 0; i < len(hooks) && err == nil; i++ {
-		err = f.attach(hooks[i].name, hooks[i].attach)
+	if err == nil && !f.unpinned {
+		err = f.attachAll()
 	}
 	if err != nil {
 		f.Close()
@@ -75,6 +77,25 @@ func Open(cgroupDir, redirectDir string) (*Filter, error) {
 	return f, nil
 }
 
+// Verify returns an error if the kernel does not load the programs. It attaches and pins nothing.
+func Verify() error {
+	var objects programObjects
+	if err := loadProgramObjects(&objects, nil); err != nil {
+		return notLoaded(err)
+	}
+	return objects.Close()
+}
+
+func notLoaded(err error) error {
+	if cgroup.VerifierLog(err) != "" {
+		return fmt.Errorf("%w; strict mode requires %s or later", cgroup.NotLoaded(err, minKernel), minKernel)
+	}
+	return cgroup.NotLoaded(err, minKernel)
+}
+
+// isShared reports whether a map belongs to package redirect.
+func isShared(name string) bool { return name == programMapPods || name == programMapDestinations }
+
 // load loads the programs with the pinned maps, and pins the maps that are missing.
 func (f *Filter) load(redirectDir string) error {
 	spec, err := loadProgram()
@@ -82,9 +103,9 @@ func (f *Filter) load(redirectDir string) error {
 		return err
 	}
 	shared := map[string]*ebpf.Map{}
-	for name, m := range spec.Maps {
-		if name != programMapPods && name != programMapDestinations {
-			m.Pinning = ebpf.PinByName
+	for name := range spec.Maps {
+		if !isShared(name) {
+			f.unpinned = f.unpinned || isDenied(filepath.Join(f.dir, name))
 			continue
 		}
 		if shared[name], err = ebpf.LoadPinnedMap(filepath.Join(redirectDir, name), nil); err != nil {
@@ -92,11 +113,52 @@ func (f *Filter) load(redirectDir string) error {
 		}
 		defer shared[name].Close()
 	}
+	for name, m := range spec.Maps {
+		if !isShared(name) && !f.unpinned {
+			m.Pinning = ebpf.PinByName
+		}
+	}
 	if err := os.Mkdir(f.dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
 	f.objects, err = ebpf.NewCollectionWithOptions(spec, ebpf.CollectionOptions{Maps: ebpf.MapOptions{PinPath: f.dir}, MapReplacements: shared})
 	return err
+}
+
+// isDenied reports whether this process is denied access to a pinned map.
+func isDenied(path string) bool {
+	m, err := ebpf.LoadPinnedMap(path, nil)
+	if err == nil {
+		m.Close()
+	}
+	return errors.Is(err, unix.EACCES)
+}
+
+// replacePinned replaces the programs, and the pinned maps that this process may not open.
+func (f *Filter) replacePinned() error {
+	if err := f.attachAll(); err != nil {
+		return err
+	}
+	for name, m := range f.objects.Maps {
+		if isShared(name) || m.IsPinned() {
+			continue
+		}
+		path := filepath.Join(f.dir, name)
+		if err := cmp.Or(os.RemoveAll(path), m.Pin(path)); err != nil {
+			return fmt.Errorf("replace the pinned map %s: %w", path, err)
+		}
+	}
+	f.unpinned = false
+	return nil
+}
+
+func (f *Filter) attachAll() error {
+	for _, h := range hooks {
+		if err := f.attach(h.name, h.attach); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // attach replaces the program of a pinned link in one step. Without such a link to the cgroup it pins a new one.
@@ -121,6 +183,9 @@ func (f *Filter) attach(name string, at ebpf.AttachType) error {
 
 // Check returns an error if a program is no longer attached.
 func (f *Filter) Check() error {
+	if f.unpinned {
+		return errors.New("the programs of the previous agent are not replaced yet")
+	}
 	for _, h := range hooks {
 		l, err := link.LoadPinnedLink(filepath.Join(f.dir, h.name), nil)
 		if err == nil {
