@@ -115,13 +115,14 @@ func (a *Agent) refreshSource(ctx context.Context) {
 func (a *Agent) Status() Status {
 	src, counts, clients := a.source.Status(), a.directory.Counts(), a.explainer.Proxies()
 	s := Status{
-		Node:    a.config.nodeName(),
-		Version: a.config.Version,
-		Source:  Source{Kind: src.Kind, Synced: src.Synced, StaleSeconds: int64(src.StaleSeconds), Error: src.Error, Warning: src.Warning},
-		Owners:  map[string]int{},
-		Pods:    counts.Pods[nodecache.Serving] + counts.Pods[nodecache.Draining],
-		Proxies: len(clients),
-		Parts:   a.parts.All(),
+		Node:     a.config.nodeName(),
+		Version:  a.config.Version,
+		Source:   Source{Kind: src.Kind, Synced: src.Synced, StaleSeconds: int64(src.StaleSeconds), Error: src.Error, Warning: src.Warning},
+		Owners:   map[string]int{},
+		Pods:     counts.Pods[nodecache.Serving] + counts.Pods[nodecache.Draining],
+		Proxies:  len(clients),
+		Parts:    a.parts.All(),
+		Failures: a.failures(),
 	}
 	s.Gate, s.Reason = a.readinessState()
 	s.Parts[parts.Sockets], s.Parts["routes"], s.Parts[parts.Calls] = a.handover.State(), src.Routes, a.calls.State()

@@ -118,6 +118,7 @@ type Agent struct {
 	redirection   *kernel.Redirection // nil: not asked for
 	resetter      *kernel.Resetter
 	strict        *kernel.Strict
+	features      *kernel.Features
 
 	handover       *handover.Handover
 	ownAdminSocket *socket.Socket      // of this process alone
@@ -183,8 +184,8 @@ func newAgent(c Config) (_ *Agent, err error) {
 	a.logStart(warnings)
 	a.setConfiguredParts()
 
-	a.authenticator = kernel.NewAuthenticator(a.store, c.NoIdentity, c.RequireIdentity, a.parts, a.log)
 	onNode := kernel.Options{Node: c.nodeName(), Directory: a.directory, Store: a.store, Cgroup: c.RedirectCgroup, Parts: a.parts, Logger: a.log}
+	a.authenticator = kernel.NewAuthenticator(onNode, c.NoIdentity, c.RequireIdentity)
 	a.paths = kernel.NewPaths(onNode)
 	a.resetter = kernel.NewResetter(onNode, a.paths, c.NoReset)
 	compilerOptions := resources.Options{
@@ -210,6 +211,10 @@ func newAgent(c Config) (_ *Agent, err error) {
 		}
 	}
 	a.strict = kernel.NewStrict(onNode, a.source, a.redirection)
+	a.features = &kernel.Features{
+		Node: c.nodeName(), Store: a.store, Authenticator: a.authenticator, Redirection: a.redirection, Strict: a.strict,
+		IdentityEnabled: !c.NoIdentity && (c.ExpectIdentity || c.RequireIdentity || c.Redirect), RedirectEnabled: c.Redirect,
+	}
 
 	var restored checkpoint.Restored
 	a.checkpoint, restored = checkpoint.Restore(c.StateDir, a.directory, a.source, a.parts, a.log, a.registry)
@@ -261,7 +266,7 @@ func newAgent(c Config) (_ *Agent, err error) {
 	compilerOptions.Node = a.peering.OnlyNode()
 	a.publisher, err = publish.New(publish.Options{
 		Directory: a.directory, Store: a.store, Server: a.server, Scheduler: a.scheduler, Dependencies: a.dependencies, IsCurrent: a.isSourceCurrent,
-		IsSynced: a.knowsTLSModes, Certificates: a.certificates,
+		IsSynced: a.knowsTLSModes, Certificates: a.certificates, Protects: a.strict.Protects,
 		UnknownSocket: UnknownSocket(c.ADSSocket), Logger: a.log, Metrics: a.registry,
 	}, compilerOptions)
 	if err != nil {
@@ -400,6 +405,7 @@ func (a *Agent) run(ctx context.Context) error {
 			a.runWhenReady(ctx, func(ctx context.Context) { a.nodes.Report(ctx, a.writer.Say) })
 		})
 		start(func(ctx context.Context) { a.runWhenReady(ctx, a.routeStatuses.Run) })
+		start(func(ctx context.Context) { a.runWhenReady(ctx, a.reportFailures) })
 	}
 	if c.LiftTaint {
 		start(a.removeStartupTaint)

@@ -51,6 +51,8 @@ type Config struct {
 	// NoIdentity, NoObserve and NoReset switch parts off that are on if the node's kernel has
 	// what they need.
 	NoIdentity, NoObserve, NoReset bool
+	// ExpectIdentity makes it a [Failure] if callers cannot be identified. Redirect and RequireIdentity imply it.
+	ExpectIdentity bool
 
 	// Redirect sends connections of pods to their sidecar, if the sidecar listens for them.
 	Redirect       bool

@@ -5,6 +5,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -21,6 +22,7 @@ var (
 	descWaiting   = prometheus.NewDesc("fingerpost_waiting_calls", "Calls that wait for the first ready pod of a workload.", nil, nil)
 	descFiles     = prometheus.NewDesc("fingerpost_descriptors_bytes", "Bytes of descriptor files that are kept, equal ones once.", nil, nil)
 	descOmitted   = prometheus.NewDesc("fingerpost_descriptors_omitted_ports", "Ports whose descriptor files are not kept, by the budget that they pass; peer: the agent that asked did not send them.", []string{"budget"}, nil)
+	descFailed    = prometheus.NewDesc("fingerpost_feature_failed", "1 if a feature (identity, redirect, strict) is enabled on this node but does not work, else 0.", []string{"feature"}, nil)
 	descBuild     = prometheus.NewDesc("fingerpost_build_info", "1, with the version of the agent.", []string{"version"}, nil)
 )
 
@@ -28,7 +30,7 @@ var (
 type gauges struct{ a *Agent }
 
 func (*gauges) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descOwners, descPods, descStale, descSynced, descPodWatch, descGateway, descUnread, descRequested, descLearned, descWaiting, descFiles, descOmitted, descBuild} {
+	for _, d := range []*prometheus.Desc{descOwners, descPods, descStale, descSynced, descPodWatch, descGateway, descUnread, descRequested, descLearned, descWaiting, descFiles, descOmitted, descFailed, descBuild} {
 		ch <- d
 	}
 }
@@ -66,6 +68,13 @@ func (g *gauges) Collect(ch chan<- prometheus.Metric) {
 	gauge(descFiles, float64(files.Bytes))
 	for _, budget := range omissions {
 		gauge(descOmitted, float64(files.Omitted[budget]), string(budget))
+	}
+	failed := map[health.Feature]float64{}
+	for _, f := range g.a.failures() {
+		failed[f.Feature] = 1
+	}
+	for _, feature := range health.Features {
+		gauge(descFailed, failed[feature], string(feature))
 	}
 	gauge(descBuild, 1, g.a.config.Version)
 }

@@ -109,6 +109,7 @@ func (a *Agent) newTLSClients(controller *client.Client) *tlsclients.Clients {
 	if a.redirection != nil {
 		var err error
 		if a.origins, err = origin.Open(c.RedirectCgroup, protocol.AgentPort); err != nil {
+			a.features.OriginErr = err
 			a.log.Warn("connections of pods without the agent's socket are not redirected", "part", parts.TLSClients, "error", err)
 		}
 	}

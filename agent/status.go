@@ -9,6 +9,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/parts"
 	"github.com/fingerpost/fingerpost/agent/internal/podrelay"
 	"github.com/fingerpost/fingerpost/agent/schedule"
+	"github.com/fingerpost/fingerpost/internal/health"
 )
 
 // Status is the answer to /status.
@@ -40,6 +41,8 @@ type Status struct {
 	NodesNotReadyAnswering []string `json:"nodes_not_ready_answering,omitempty"`
 	// Parts has the state of each part: "on", "on: detail" or "off: reason".
 	Parts map[string]string `json:"parts"`
+	// Failures are the features that are enabled but do not work. Agents of v0.2.0 and earlier leave it nil.
+	Failures []Failure `json:"failures"`
 	// Limits bound the agent's own work. The keys are names of flags.
 	Limits map[string]schedule.Setting `json:"limits,omitempty"`
 }
@@ -59,6 +62,7 @@ type Source struct {
 
 // Trouble returns the most important problem in one line; empty if there is none.
 func (s *Status) Trouble() string {
+	failures := health.Reported(s.Failures, s.Parts)
 	switch {
 	case !s.Source.Synced:
 		return "the source is not synced: " + s.Source.Error
@@ -66,6 +70,8 @@ func (s *Status) Trouble() string {
 		return "the agent is not ready: " + s.Reason
 	case strings.HasPrefix(s.Parts[parts.Sockets], "off: "):
 		return "sockets are " + s.Parts[parts.Sockets]
+	case len(failures) > 0:
+		return failures[0].String()
 	case s.Source.Error != "":
 		return fmt.Sprintf("the source is stale for %s: %s", time.Duration(s.Source.StaleSeconds)*time.Second, s.Source.Error)
 	case s.Nacks > 0:

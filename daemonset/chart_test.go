@@ -23,6 +23,20 @@ import (
 // platforms are the values of platform, besides the empty one.
 var platforms = []string{"kind", "gke", "eks", "aks", "openshift", "k3s"}
 
+// Bottlerocket's SELinux policy denies an ordinary container the eBPF maps of its predecessor.
+func TestAgentsOnEKSHaveTheSELinuxTypeOfSuperPrivilegedContainers(t *testing.T) {
+	out, err := helm(t, "template", "fingerpost", "chart", "--show-only", "templates/daemonset.yaml",
+		"--kube-version", "1.37.0", "--set", "platform=eks,image.repository=fingerpost,image.tag=test")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []string{"seLinuxOptions: type: spc_t", "drop: [ALL] add: [BPF, NET_ADMIN] "} {
+		if !strings.Contains(strings.Join(strings.Fields(out), " "), want) {
+			t.Errorf("the DaemonSet lacks %q:\n%s", want, out)
+		}
+	}
+}
+
 // helm runs helm with files of its own, and returns its output.
 func helm(t *testing.T, args ...string) (string, error) {
 	t.Helper()

@@ -39,11 +39,20 @@ const (
 	// ReasonEndpointsKept: Kubernetes calls a node NotReady, and it answers the agents of other
 	// nodes.
 	ReasonEndpointsKept = "EndpointsKept"
+	// ReasonNotRedirected: redirection is enabled, but does not work for the pod.
+	ReasonNotRedirected = "NotRedirected"
+	// ReasonStrictNotEnforced: the pod is strict, but its node cannot block plaintext.
+	ReasonStrictNotEnforced = "StrictModeNotEnforced"
+	// ReasonStrictPodHeld: a new strict pod is kept from starting, because its node cannot enforce strict mode.
+	ReasonStrictPodHeld = "StrictPodHeld"
 )
 
 // maxEventText bounds the variable part of a message, in bytes. The API server bounds the
 // message of an events.k8s.io/v1 Event to 1024.
 const maxEventText = 700
+
+// maxEventMessage bounds a whole message, and leaves room for the mark of a truncation.
+const maxEventMessage = 1000
 
 // Event is a Kubernetes Event about an object.
 type Event struct {
@@ -77,10 +86,15 @@ func objectOf(o *nodecache.Owner) corev1.ObjectReference {
 
 // Rejected returns the Event of a pod whose client rejected resources of a type.
 func Rejected(pod *nodecache.Pod, kind, text string) Event {
+	return PodWarning(pod, ReasonRejected,
+		fmt.Sprintf("the pod's client rejected a response of type %s and keeps what it accepted before: %s", kind, truncate(text, maxEventText)))
+}
+
+// PodWarning returns a warning about a pod that only the agent of the pod's node knows of.
+func PodWarning(pod *nodecache.Pod, reason, message string) Event {
 	return Event{
 		Object:  corev1.ObjectReference{APIVersion: "v1", Kind: "Pod", Namespace: pod.Namespace, Name: pod.Name, UID: types.UID(pod.UID)},
-		Warning: true, Own: true, Reason: ReasonRejected,
-		Message: fmt.Sprintf("the pod's client rejected a response of type %s and keeps what it accepted before: %s", kind, truncate(text, maxEventText)),
+		Warning: true, Own: true, Reason: reason, Message: truncate(message, maxEventMessage),
 	}
 }
 

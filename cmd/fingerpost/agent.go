@@ -63,6 +63,7 @@ What calls the agent's clients make to pods is plaintext HTTP/2.`,
 			c.LeaseNamespace = cmp.Or(os.Getenv("POD_NAMESPACE"), c.LeaseNamespace)
 			c.Version = buildVersion()
 			c.NoIdentity, c.NoObserve, c.NoReset = !identity, !observe, !reset
+			c.ExpectIdentity = identity && cmd.Flags().Changed("identity")
 			if strings.HasPrefix(c.Source, "file:") && !cmd.Flags().Changed("state-dir") {
 				// Several files may have the same UIDs, with other services behind them.
 				c.StateDir = ""

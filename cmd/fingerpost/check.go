@@ -13,6 +13,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent"
 	"github.com/fingerpost/fingerpost/agent/kube"
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
 	"github.com/fingerpost/fingerpost/internal/agents/podexec"
@@ -21,7 +22,7 @@ import (
 
 func newCheck() *cobra.Command {
 	var output cli.Output
-	var kubeconfig, namespace, adsSocket string
+	var kubeconfig, namespace, adsSocket, adminSocket string
 	var nodeOnly bool
 	cmd := &cobra.Command{
 		Use:   "check",
@@ -30,16 +31,17 @@ func newCheck() *cobra.Command {
 important rows come first.
 
 Before the installation it says what will work, and prints the command that
-installs. Afterwards it says whether all nodes have a ready agent, and what keeps
-pods from being injected.
+installs. Afterwards it says whether all nodes have a ready agent, which eBPF
+features each agent has loaded, and what keeps pods from being injected.
 
 It has your rights, and changes nothing: to learn what the API server does with a
 pod, it creates one with dryRun. For a node run it in the agent's pod:
 
   kubectl -n fingerpost exec POD -- /fingerpost check --node
 
-The exit code is 1 if something that is needed is missing. Without a cluster
-only the machine is looked at.`,
+The exit code is 1 if something that is needed is missing, or if caller identity,
+redirection or strict mode is enabled but does not work. Without a cluster only
+this machine and its agent are checked.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := output.Check(); err != nil {
@@ -51,6 +53,12 @@ only the machine is looked at.`,
 			if !nodeOnly {
 				if err := checkCluster(cmd, report, kubeconfig, namespace); err != nil {
 					return err
+				}
+			}
+			// If this machine has no agent, the row "node: agent" says so.
+			if status, err := adminapi.NodeStatus(cmd.Context(), adminSocket); err == nil {
+				if err := preflight.LocalAgent(report, status); err != nil {
+					return fmt.Errorf("invalid status from the agent at %s: %w", adminSocket, err)
 				}
 			}
 			body, err := json.Marshal(report)
@@ -72,6 +80,7 @@ only the machine is looked at.`,
 	f.StringVar(&kubeconfig, "kubeconfig", "", "`FILE` that says how to reach the API server (default: as kubectl does, or as a pod of the cluster)")
 	f.StringVarP(&namespace, "namespace", "n", "", "namespace of the agents (default: where they are found, else fingerpost)")
 	f.StringVar(&adsSocket, "ads-socket", agent.Defaults().ADSSocket, "`path` of the agent's socket on this node")
+	f.StringVar(&adminSocket, "admin-socket", agent.Defaults().AdminSocket, "`path` of the agent's admin socket on this node")
 	f.BoolVar(&nodeOnly, "node", false, "look at this machine alone")
 	return cmd
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/agents"
 	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/health"
 )
 
 // askedAtOnce is the number of agents that are asked at a time.
@@ -20,13 +21,15 @@ const askedAtOnce = 8
 
 // agentStatus has what is checked of an agent's answer to /status.
 type agentStatus struct {
+	Node    string
 	Version string
 	Source  struct {
 		Error    string
 		PodWatch string `json:"pod_watch"`
 	}
-	Nacks int
-	Parts map[string]string
+	Nacks    int
+	Parts    map[string]string
+	Failures []health.Failure
 
 	NodesLost              []string `json:"nodes_lost"`
 	NodesNotReadyAnswering []string `json:"nodes_not_ready_answering"`
@@ -57,7 +60,7 @@ func Agents(ctx context.Context, r *Report, client agents.Client) {
 	_ = group.Wait() // no function returns an error
 
 	// The nodes by what their agents say: the same in many places is one row.
-	said := map[string]map[string][]string{}
+	said, features := map[string]map[string][]string{}, newFeatureStates()
 	for i, a := range list {
 		note := func(about, what string) {
 			if said[about] == nil {
@@ -71,7 +74,7 @@ func Agents(ctx context.Context, r *Report, client agents.Client) {
 			continue
 		}
 		note("version", s.Version)
-		note("redirection", s.Parts["redirect"])
+		features.add(a.Node, s)
 		note("TLS for clients", s.Parts["tls-clients"])
 		switch {
 		case s.Source.Error != "" && s.Source.PodWatch != "": // the cause can be the relays
@@ -92,6 +95,7 @@ func Agents(ctx context.Context, r *Report, client agents.Client) {
 		}
 	}
 	r.addSaid(about, said)
+	r.addFeatures(features)
 }
 
 func (r *Report) addSaid(about string, said map[string]map[string][]string) {
@@ -113,19 +117,19 @@ func (r *Report) addSaid(about string, said map[string]map[string][]string) {
 	if versions := slices.Sorted(maps.Keys(said["version"])); len(versions) > 1 {
 		r.add("versions of the agents", Note, strings.Join(versions, ", "), "agents of neighbouring minor versions work together; complete the upgrade")
 	}
-	r.addPart("redirection", said["redirection"], "sidecars there get only calls to 127.0.0.1:15001; other calls go directly to the Service")
 	r.addPart("TLS for clients", said["TLS for clients"], "pods of namespaces with Pod Security cannot reach their agent there")
 }
 
 // switchedOff begins the states of parts that are off by their flags.
-var switchedOff = []string{"off: not asked for", "off: no address"}
+var switchedOff = []string{"off: not asked for", "off: no address", "off: switched off"}
+
+func isSwitchedOff(state string) bool {
+	return state == "" || slices.ContainsFunc(switchedOff, func(prefix string) bool { return strings.HasPrefix(state, prefix) })
+}
 
 // addPart adds where a part of the agents is on and where it is off, with what follows without it. An agent
 // whose flags switch the part off matters only where other agents have the part.
 func (r *Report) addPart(about string, states map[string][]string, without string) {
-	isSwitchedOff := func(state string) bool {
-		return state == "" || slices.ContainsFunc(switchedOff, func(prefix string) bool { return strings.HasPrefix(state, prefix) })
-	}
 	unwanted := true
 	for state := range states {
 		unwanted = unwanted && isSwitchedOff(state)
@@ -136,7 +140,7 @@ func (r *Report) addPart(about string, states map[string][]string, without strin
 		}
 		return
 	}
-	for state, on := range sortedNodes(states) {
+	for state, on := range sortedNodes(mergeWorking(states)) {
 		if why, off := strings.CutPrefix(state, "off: "); off || state == "" {
 			r.add(about, Note, "off on "+on+": "+why, without)
 		} else {
@@ -149,10 +153,26 @@ func (r *Report) addPart(about string, states map[string][]string, without strin
 func sortedNodes(said map[string][]string) iter.Seq2[string, string] {
 	return func(yield func(what, on string) bool) {
 		for _, what := range slices.Sorted(maps.Keys(said)) {
-			slices.Sort(said[what])
-			if !yield(what, fmt.Sprintf("%s (%s)", format.Plural(len(said[what]), "node"), some(said[what]))) {
+			if !yield(what, describeNodes(said[what])) {
 				return
 			}
 		}
 	}
+}
+
+// describeNodes returns the number of nodes, and the first names.
+func describeNodes(nodes []string) string {
+	return fmt.Sprintf("%s (%s)", format.Plural(len(nodes), "node"), some(slices.Sorted(slices.Values(nodes))))
+}
+
+// mergeWorking joins the nodes on which a part is on, whatever details their states have.
+func mergeWorking(states map[string][]string) map[string][]string {
+	merged := map[string][]string{}
+	for state, nodes := range states {
+		if strings.HasPrefix(state, "on") {
+			state = "on"
+		}
+		merged[state] = append(merged[state], nodes...)
+	}
+	return merged
 }

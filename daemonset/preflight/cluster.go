@@ -90,7 +90,7 @@ func (c *cluster) predict() {
 			by = "fingerpost inject; by a label with " + valueController
 		}
 		works = append(works, "sidecars, added by "+by,
-			fmt.Sprintf("redirection to the sidecar on %d of %d nodes", c.nodes.withKernel(redirectKernel.major, redirectKernel.minor), total))
+			fmt.Sprintf("redirection to the sidecar on %d of %d nodes (a guess from kernel versions)", c.nodes.withKernel(redirectKernel.major, redirectKernel.minor), total))
 	}
 	image, controller := "image.repository=REGISTRY/fingerpost", ""
 	if c.platform == "platform=kind" {

@@ -179,13 +179,21 @@ func TestAgentsSayWhatIsOff(t *testing.T) {
 	checkFinding(t, r, "versions of the agents", preflight.Note, "v0.1.0, v0.2.0")
 	checkFinding(t, r, "state of the agents", preflight.Note, "1 node (n2)", "no route to host")
 	if !slices.ContainsFunc(r.Findings, func(f preflight.Finding) bool {
-		return f.About == "redirection" && f.State == preflight.Note && f.Found == "off on 1 node (n2): no-bpffs: not mounted"
+		return f.About == "redirection" && f.State == preflight.Missing && f.Found == "failed on 1 node (n2): no-bpffs: not mounted"
 	}) {
 		t.Errorf("%+v", r.Findings)
 	}
-	if first := r.Sorted()[0]; first.State != preflight.Note {
+	if first := r.Sorted()[0]; first.State != preflight.Missing {
 		t.Errorf("the first finding is %+v", first)
 	}
+
+	// A node that cannot enforce strict mode is a failure only once it has a strict pod.
+	r = &preflight.Report{}
+	preflight.Agents(t.Context(), r, statuses{"n1": {"failures": []any{}, "parts": map[string]string{"redirect": "on", "strict": "off: too old"}}})
+	checkFinding(t, r, "strict mode", preflight.Note, "off on 1 node (n1): too old", "will not become ready")
+	r = &preflight.Report{}
+	preflight.Agents(t.Context(), r, statuses{"n1": {"failures": []any{}, "parts": map[string]string{"redirect": "off: not asked for", "strict": "off: it needs"}}})
+	checkFinding(t, r, "strict mode", preflight.Good, "switched off")
 
 	r = &preflight.Report{}
 	preflight.Agents(t.Context(), r, statuses{"n1": on, "n2": {"source": map[string]any{"pod_watch": "fallback"}}})

@@ -84,8 +84,10 @@ func (c *cluster) checkCilium(ctx context.Context, namespace, tag string) (State
 		means = append(means, "this version does not start again on a node where a link holds a program at the root cgroup (fixed in 1.18.14 and 1.19.8): agents of the first release attach there, later ones do not and remove what those left")
 	}
 	var config corev1.ConfigMap
-	if err := c.Get(ctx, "/api/v1/namespaces/"+url.PathEscape(namespace)+"/configmaps/cilium-config", &config); err == nil && config.Data["enable-endpoint-routes"] != "true" {
-		means = append(means, "pods are not authenticated without endpoint routes, so their connections are not redirected: set endpointRoutes.enabled=true in the values of Cilium's Helm chart")
+	if c.nodes.withKernel(cgroupKernel.major, cgroupKernel.minor) < len(c.nodes.linux) &&
+		c.Get(ctx, "/api/v1/namespaces/"+url.PathEscape(namespace)+"/configmaps/cilium-config", &config) == nil &&
+		config.Data["enable-endpoint-routes"] != "true" {
+		means = append(means, "on kernels older than 5.15, pods are not identified without endpoint routes, so their connections are not redirected: set endpointRoutes.enabled=true in the values of Cilium's Helm chart")
 	}
 	if len(means) == 0 {
 		return Good, ""
@@ -115,7 +117,7 @@ func (r *Report) checkPlugin(root string) {
 	case "":
 		r.add(about, Good, "none that is known by name is seen from here", "")
 	case cilium:
-		r.add(about, Note, name+" ("+by+")", "fingerpost check says more where kubectl works: Cilium's version and its endpoint routes matter")
+		r.add(about, Note, name+" ("+by+")", "fingerpost check says more where kubectl works: Cilium's version matters, and before Linux 5.15 its endpoint routes")
 	default:
 		r.add(about, Good, name+" ("+by+")", "")
 	}

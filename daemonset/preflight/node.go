@@ -29,7 +29,7 @@ func Machine(ctx context.Context, r *Report, root, adsSocket string) {
 		r.add("node: SELinux", Good, "not there, or not to be seen from here", "")
 	case strings.TrimSpace(string(text)) == "1":
 		r.add("node: SELinux", Note, "enforcing",
-			"containers may be kept from the sockets below /run/fingerpost: calls fail with permission denied until the policy lets container_t connect there; agents may be kept from BPF, which switches redirect and observe off")
+			"containers may be kept from the sockets below /run/fingerpost: calls fail with permission denied until the policy lets container_t connect there; set agent.seLinuxType=spc_t, or agents may be denied BPF or the maps of their predecessors")
 	default:
 		r.add("node: SELinux", Good, "permissive", "")
 	}
@@ -66,7 +66,8 @@ var (
 	resetKernel    = kernelPart{5, 8, "reset"}
 	observeKernel  = kernelPart{5, 9, "observe"}
 	redirectKernel = kernelPart{5, 14, "redirect"}
-	kernelParts    = []kernelPart{resetKernel, observeKernel, redirectKernel, {6, 5, "the second way to authenticate clients (SO_PEERPIDFD)"}}
+	cgroupKernel   = kernelPart{5, 15, "caller identity without a host route per pod"}
+	kernelParts    = []kernelPart{resetKernel, observeKernel, redirectKernel, cgroupKernel, {5, 15, "strict mode"}}
 )
 
 // isAtLeast compares a release of Linux with a version. known is false if the release cannot be read.
@@ -90,9 +91,10 @@ func (r *Report) checkKernel(about, release string) {
 			off = append(off, fmt.Sprintf("%s, from %d.%d", p.part, p.major, p.minor))
 		}
 	}
+	const guess = " (a guess from the version; the rows of running agents show what they loaded)"
 	if len(off) == 0 {
-		r.add(about, Good, release, "")
+		r.add(about, Good, release+": new enough"+guess, "")
 		return
 	}
-	r.add(about, Note, release, "too old for "+strings.Join(off, "; ")+"; nothing else depends on it")
+	r.add(about, Note, release, "too old for "+strings.Join(off, "; ")+guess)
 }

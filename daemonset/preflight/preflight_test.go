@@ -187,8 +187,8 @@ func TestReportFollowsTheCluster(t *testing.T) {
 	r = check(t, s.Config, ns)
 	checkFinding(t, r, "agents", preflight.Missing, "2 of 3 nodes", "n2, n3", "do not start")
 	checkFinding(t, r, "Windows nodes", preflight.Note, "w1")
-	checkFinding(t, r, "kernel of 1 nodes", preflight.Note, "5.4.0-150", "observe, from 5.9", "redirect, from 5.14", "from 6.5")
-	checkFinding(t, r, "kernel of 2 nodes", preflight.Good, "6.12.1")
+	checkFinding(t, r, "kernel of 1 nodes", preflight.Note, "5.4.0-150", "observe, from 5.9", "redirect, from 5.14", "strict mode, from 5.15", "a guess")
+	checkFinding(t, r, "kernel of 2 nodes", preflight.Good, "6.12.1", "a guess")
 	checkFinding(t, r, "rights of the agents", preflight.Missing, "system:serviceaccount:"+ns+":fingerpost may not list pods", "watch endpointslices.discovery.k8s.io", "create events")
 	rules := []rbacv1.PolicyRule{
 		{APIGroups: []string{""}, Resources: []string{"pods", "services", "namespaces"}, Verbs: []string{"list", "watch"}},

@@ -168,7 +168,7 @@ plugins:
 	r := check(t, s.Config, "fingerpost")
 	checkFinding(t, r, "priority class", preflight.Good, "needs a ResourceQuota", "the chart's preset")
 	checkFinding(t, r, "MutatingAdmissionPolicies", preflight.Note, "from 1.36", "controller.enabled=true")
-	checkFinding(t, r, "what will work", preflight.Good, "agents on 1 node", "redirection to the sidecar on 1 of 1 nodes",
+	checkFinding(t, r, "what will work", preflight.Good, "agents on 1 node", "redirection to the sidecar on 1 of 1 nodes (a guess from kernel versions)",
 		"helm install fingerpost daemonset/chart --namespace fingerpost --create-namespace --set platform=gke --set image.repository=REGISTRY/fingerpost --set controller.enabled=true")
 
 	ns := s.Namespace(t)

@@ -47,6 +47,9 @@ type State struct {
 	Issued, Expires time.Time
 	// Missing is set if the sidecar is known to have no valid certificate, and gets none now.
 	Missing bool
+	// Running is set if the sidecar has a certificate or the placeholder from an earlier stream, so that its
+	// application makes calls.
+	Running bool
 	// NeedsToken is set if the sidecar has to connect again: Envoy sends the token when a stream begins.
 	NeedsToken bool
 	Err        error // of the last request
@@ -65,7 +68,6 @@ type Lease struct {
 	// Issuer.mu guards the fields below.
 	state      State
 	subscribed bool // the sidecar has said which certificate it has
-	isRunning  bool // it has one, or the placeholder, so its application makes calls
 }
 
 // NewLease returns the lease of a sidecar that claims to be of the pod with the UID. network is the cookie of its
@@ -80,7 +82,7 @@ func (l *Lease) SetHeld(version string) {
 	_, err := fmt.Sscanf(version, "%d-%d", &issued, &expires)
 	l.issuer.mu.Lock()
 	defer l.issuer.mu.Unlock()
-	l.subscribed, l.isRunning = true, l.isRunning || version != ""
+	l.subscribed, l.state.Running = true, l.state.Running || version != ""
 	if err == nil && issued < expires && l.state.Certificate == nil {
 		l.state.Issued, l.state.Expires = time.UnixMilli(issued), time.UnixMilli(expires)
 	}
@@ -93,7 +95,7 @@ func (l *Lease) State() State {
 	s := l.state
 	s.Bundle = l.issuer.trust.Bundle
 	isValid := time.Until(s.Expires) > margin(s.Expires.Sub(s.Issued))
-	s.Missing = l.subscribed && !isValid && (l.isRunning || s.Err != nil || time.Since(l.opened) > startWait)
+	s.Missing = l.subscribed && !isValid && (s.Running || s.Err != nil || time.Since(l.opened) > startWait)
 	return s
 }
 

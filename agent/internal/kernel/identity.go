@@ -2,7 +2,6 @@ package kernel
 
 import (
 	"cmp"
-	"log/slog"
 	"net"
 	"net/netip"
 	"slices"
@@ -11,7 +10,6 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/parts"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/bpf/identity"
-	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/ads"
 )
 
@@ -24,17 +22,18 @@ type Authenticator struct {
 
 // NewAuthenticator returns an authenticator, which is off if the caller disables it or
 // the kernel lacks what it needs. With required all clients are refused then.
-func NewAuthenticator(s *kube.Store, disabled, required bool, states *parts.States, log *slog.Logger) *Authenticator {
+func NewAuthenticator(o Options, disabled, required bool) *Authenticator {
 	a := &Authenticator{offReason: "switched off (--identity=false)"}
 	if !disabled {
 		var err error
 		a.offReason = ""
-		if a.authenticator, err = identity.Open(identity.Options{Pods: localPods{s}}); err != nil {
+		options := identity.Options{Pods: localPods{o.Store}, UseCgroups: true, PodsCgroup: o.Cgroup}
+		if a.authenticator, err = identity.Open(options); err != nil {
 			a.offReason = err.Error()
 		}
 	}
 	state := "off: " + a.offReason
-	log = log.With("part", parts.Identity)
+	log := o.Logger.With("part", parts.Identity)
 	switch {
 	case a.offReason == "":
 		if state = "on"; !a.authenticator.Complete() {
@@ -47,7 +46,7 @@ func NewAuthenticator(s *kube.Store, disabled, required bool, states *parts.Stat
 	default:
 		log.Info("callers are not identified", "state", state)
 	}
-	states.Set(parts.Identity, state)
+	o.Parts.Set(parts.Identity, state)
 	return a
 }
 
@@ -94,12 +93,8 @@ type localPods struct{ store *kube.Store }
 // other pod claims the address.
 func (l localPods) At(addr netip.Addr) []identity.Pod {
 	rs := l.store.LocalPods(func(r *kube.Record) bool {
-		return !r.HostNetwork && r.Reason != kube.ReasonSucceeded && r.Reason != kube.ReasonFailed &&
-			(r.Addr == addr || slices.Contains(r.More, addr))
+		return !r.HostNetwork && !hasExited(r) && (r.Addr == addr || slices.Contains(r.More, addr))
 	})
-	isTerminating := func(r *kube.Record) bool {
-		return r.State == nodecache.Draining || r.Reason == kube.ReasonTerminating
-	}
 	if slices.ContainsFunc(rs, func(r *kube.Record) bool { return !isTerminating(r) }) {
 		rs = slices.DeleteFunc(rs, isTerminating)
 	}

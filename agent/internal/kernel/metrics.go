@@ -9,7 +9,6 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/parts"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/bpf/observe"
-	"github.com/fingerpost/fingerpost/nodecache"
 )
 
 var (
@@ -134,7 +133,7 @@ func (r *Redirection) collect(ch chan<- prometheus.Metric) {
 func (s *Strict) collect(ch chan<- prometheus.Metric) {
 	pods := map[bool]int{}
 	for _, r := range s.o.Store.LocalPods(func(r *kube.Record) bool {
-		return r.TLS == nodecache.TLSStrict && r.Addr.IsValid() && (r.HostNetwork || hasTLS(r))
+		return isStrict(r) && r.Addr.IsValid()
 	}) {
 		pods[s.Enforces(&r.Pod) == nil]++
 	}

@@ -16,7 +16,9 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/internal/parts"
 	"github.com/fingerpost/fingerpost/agent/internal/publish"
+	"github.com/fingerpost/fingerpost/bpf/cgroup"
 	"github.com/fingerpost/fingerpost/bpf/redirect"
+	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/ads"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
@@ -32,6 +34,8 @@ const (
 	// reconnectPeriod is the time after the start of an agent in which the sidecars of
 	// its predecessor connect. Until it is over the agent keeps their pods redirected.
 	reconnectPeriod = 2 * time.Minute
+	// drainPeriod is how long Envoy keeps the connections of a listener that was replaced (--drain-time-s).
+	drainPeriod = 10 * time.Minute
 
 	// reasonStarting is why an agent does not redirect before its first attempt has ended.
 	reasonStarting = "starting"
@@ -57,16 +61,21 @@ type Redirection struct {
 	stopped atomic.Bool // Run has ended
 
 	// mu guards what follows. The compiler takes it to ask for a destination. Run alone
-	// writes redirector and offReason, and so reads them without mu.
+	// writes redirector, offReason and err, and so reads them without mu.
 	mu           sync.RWMutex
 	redirector   *redirect.Redirector     // nil: this process redirects nothing
 	offReason    string                   // for the metric; empty while another agent redirects
+	err          error                    // behind offReason; with a redirector, it controls the predecessor's programs
+	setErr       error                    // of the last attempt to set the destinations
 	pods         map[string]redirectedPod // by "namespace/name"; their sidecars listen
 	destinations redirect.Destinations
 
 	// Run owns what follows.
 	listed   []netip.AddrPort      // destinations whose pods lastPods does not have yet
 	lastPods map[netip.Addr]string // the UID of the last pod behind each destination
+	// After the numbers were replaced: the sidecars still need listeners for the new ones, or drain the old ones.
+	needsListeners bool
+	drainingSince  time.Time
 }
 
 type redirectedPod struct {
@@ -176,11 +185,10 @@ func (r *Redirection) Run(ctx context.Context, p *publish.Publisher, holdsSocket
 			holdsSince = time.Now()
 		}
 		if r.redirector == nil && time.Since(failedAt) > checkInterval {
-			var unavailable *redirect.Unavailable
 			switch err := r.attach(p); {
 			case err == nil:
 				changed, checkedAt = true, time.Now()
-			case errors.As(err, &unavailable) && unavailable.Reason == redirect.Busy && time.Since(holdsSince) < handoverTimeout:
+			case redirect.ReasonOf(err) == redirect.Busy && time.Since(holdsSince) < handoverTimeout:
 				// The predecessor is about to close its programs.
 			default:
 				failedAt = time.Now()
@@ -197,6 +205,9 @@ func (r *Redirection) Run(ctx context.Context, p *publish.Publisher, holdsSocket
 		if changed {
 			changed = !r.setDestinations(known.List(), p)
 		}
+		if !changed {
+			r.drainOldNumbers(p)
+		}
 		if time.Since(sweptAt) > sweepInterval {
 			sweptAt = time.Now()
 			r.sweep()
@@ -204,15 +215,23 @@ func (r *Redirection) Run(ctx context.Context, p *publish.Publisher, holdsSocket
 	}
 }
 
-// attach attaches the programs, and lets sidecars listen for redirected connections.
+// attach attaches the programs, and lets sidecars listen for redirected connections. If the verifier rejects them and
+// the predecessor's programs are pinned, it controls those instead, so that running pods keep their connections.
 func (r *Redirection) attach(p *publish.Publisher) error {
-	redirector, err := redirect.Open(redirect.Options{Cgroup: r.o.Cgroup, Dir: r.dir, Log: r.log})
-	if err != nil {
-		return err
+	options := redirect.Options{Cgroup: r.o.Cgroup, Dir: r.dir, Log: r.log}
+	redirector, rejected := redirect.Open(options)
+	if rejected != nil {
+		if cgroup.VerifierLog(rejected) == "" {
+			return rejected
+		}
+		var err error
+		if redirector, err = redirect.Adopt(options); err != nil {
+			return rejected
+		}
 	}
 	failed := map[string]error{}
 	r.mu.Lock()
-	r.redirector, r.offReason = redirector, ""
+	r.redirector, r.offReason, r.err = redirector, string(redirect.ReasonOf(rejected)), rejected
 	for name, pod := range r.pods {
 		if err := r.allowLocked(name, pod); err != nil {
 			failed[name] = err
@@ -222,19 +241,39 @@ func (r *Redirection) attach(p *publish.Publisher) error {
 	for name, err := range failed {
 		r.logNotAllowed(name, err)
 	}
-	r.o.Parts.Set(parts.Redirect, "on")
-	r.log.Info("connections of pods with a sidecar are redirected", "cgroup", redirector.Cgroup(), "pins", r.dir, "made_anew", redirector.Recreated(), "maps_replaced", redirector.Replaced())
-	p.SetRedirectListeners(redirector.Series())
+	if rejected != nil {
+		r.o.Parts.Set(parts.Redirect, "off: "+rejected.Error())
+		r.log.Error("cannot load the redirection programs; using those of the previous agent, which redirect only "+
+			"open connections and mTLS pods", "error", rejected)
+	} else {
+		r.o.Parts.Set(parts.Redirect, "on")
+		r.log.Info("connections of pods with a sidecar are redirected", "cgroup", redirector.Cgroup(), "pins", r.dir, "made_anew", redirector.Recreated(), "maps_replaced", redirector.Replaced())
+	}
+	if r.needsListeners = redirector.Renumbered(); !r.needsListeners {
+		p.SetRedirectListeners(redirector.Series())
+	}
 	return nil
+}
+
+// drainOldNumbers moves the connections whose numbers were lost with the predecessor's maps. A new listener makes
+// applications reconnect, so the kernel must have the destinations first.
+func (r *Redirection) drainOldNumbers(p *publish.Publisher) {
+	switch {
+	case r.needsListeners:
+		r.needsListeners, r.drainingSince = false, time.Now()
+		p.DrainRedirectListeners(r.redirector.Series())
+	case !r.drainingSince.IsZero() && time.Since(r.drainingSince) > drainPeriod:
+		r.drainingSince = time.Time{}
+		p.SetRedirectListeners(r.redirector.Series())
+	}
 }
 
 // check closes programs that no longer run as they should. Run attaches them again, unless
 // they are in the way of other programs.
 func (r *Redirection) check(p *publish.Publisher) {
-	var unavailable *redirect.Unavailable
 	switch err := r.redirector.Check(); {
 	case err == nil:
-	case errors.As(err, &unavailable) && unavailable.Reason == redirect.AttachPoint:
+	case redirect.ReasonOf(err) == redirect.AttachPoint:
 		r.log.Warn("programs for redirection are attached anew", "error", err)
 		r.close()
 	default:
@@ -242,17 +281,14 @@ func (r *Redirection) check(p *publish.Publisher) {
 	}
 }
 
-// disable ends the redirection by this agent. Sidecars stop listening for redirected
-// connections, so that connections go where they were dialled, even if programs of an
-// earlier agent still redirect. Programs that are in the way of others are detached: beside
+// disable ends the redirection by this agent. Programs that are in the way of others are detached: beside
 // one that must be alone, or, from an older agent, at the root of all cgroups.
+//
+// While the predecessor's programs are pinned, sidecars keep their listeners and clusters, as they do without an agent.
+// Withdrawing them would end open connections, and a strict pod could open no new one.
 func (r *Redirection) disable(err error, p *publish.Publisher) {
-	reason := "error"
-	var unavailable *redirect.Unavailable
-	if errors.As(err, &unavailable) {
-		reason = string(unavailable.Reason)
-	}
-	r.closeRedirector(reason)
+	reason := cmp.Or(string(redirect.ReasonOf(err)), "error")
+	r.closeRedirector(reason, err)
 	if reason == string(redirect.Exclusive) || reason == string(redirect.AttachPoint) {
 		_ = uninstall(r.dir, r.log)
 	}
@@ -261,16 +297,17 @@ func (r *Redirection) disable(err error, p *publish.Publisher) {
 		r.log.Warn("connections are not redirected", "reason", reason, "error", err)
 	}
 	r.o.Parts.Set(parts.Redirect, state)
-	p.SetRedirectListeners(0)
+	if !redirect.Pinned(r.dir) {
+		p.SetRedirectListeners(0)
+	}
 }
 
 // uninstall detaches and removes the programs that are pinned in dir, unless an agent has
 // them.
 func uninstall(dir string, log *slog.Logger) error {
 	removed, err := redirect.Uninstall(dir, false)
-	var unavailable *redirect.Unavailable
 	switch {
-	case errors.As(err, &unavailable) && unavailable.Reason == redirect.Busy:
+	case redirect.ReasonOf(err) == redirect.Busy:
 	case err != nil:
 		log.Warn("programs for redirection stay attached; remove them with fingerpost uninstall", "pins", dir, "error", err)
 	case len(removed) > 0:
@@ -281,16 +318,16 @@ func uninstall(dir string, log *slog.Logger) error {
 
 // close releases the programs, which go on to redirect. Another agent takes them over.
 func (r *Redirection) close() {
-	if r.closeRedirector(r.offReason) {
+	if r.closeRedirector(r.offReason, r.err) && r.err == nil {
 		r.o.Parts.Set(parts.Redirect, "on: by another agent")
 	}
 }
 
 // closeRedirector sets why this agent does not redirect, and reports whether it did.
-func (r *Redirection) closeRedirector(offReason string) (redirected bool) {
+func (r *Redirection) closeRedirector(offReason string, err error) (redirected bool) {
 	r.mu.Lock()
 	redirector := r.redirector
-	r.redirector, r.offReason = nil, offReason
+	r.redirector, r.offReason, r.err, r.setErr = nil, offReason, err, nil
 	r.mu.Unlock()
 	if redirector != nil {
 		redirector.Close()
@@ -303,14 +340,16 @@ func (r *Redirection) closeRedirector(offReason string) (redirected bool) {
 func (r *Redirection) setDestinations(list []netip.AddrPort, p *publish.Publisher) bool {
 	r.listed = list
 	set, err := r.redirector.SetDestinations(list)
+	r.mu.Lock()
+	before := r.destinations
+	if r.setErr = err; err == nil {
+		r.destinations = set
+	}
+	r.mu.Unlock()
 	if err != nil {
 		r.log.Error("the kernel does not take the destinations of redirection", "error", err)
 		return false
 	}
-	r.mu.Lock()
-	before := r.destinations
-	r.destinations = set
-	r.mu.Unlock()
 	state := "on"
 	if set.Left > 0 {
 		state = fmt.Sprintf("on: %d destinations, and %d more that are called directly", set.Redirected, set.Left)
@@ -318,7 +357,9 @@ func (r *Redirection) setDestinations(list []netip.AddrPort, p *publish.Publishe
 			r.log.Warn("there are more destinations than numbers for them; the rest is called directly", "redirected", set.Redirected, "left", set.Left)
 		}
 	}
-	r.o.Parts.Set(parts.Redirect, state)
+	if r.err == nil {
+		r.o.Parts.Set(parts.Redirect, state)
+	}
 	p.PublishDestinations()
 	return true
 }
@@ -426,8 +467,7 @@ func RemoveRedirection(ctx context.Context, dir string, holdsSockets func() bool
 		if !holdsSockets() {
 			continue
 		}
-		var unavailable *redirect.Unavailable
-		if err := uninstall(dir, log.With("part", parts.Redirect)); errors.As(err, &unavailable) && unavailable.Reason == redirect.Busy {
+		if err := uninstall(dir, log.With("part", parts.Redirect)); redirect.ReasonOf(err) == redirect.Busy {
 			continue // the predecessor is about to close its programs
 		}
 		return
@@ -463,6 +503,20 @@ func (r *Redirection) RedirectsPod(pod string) bool {
 	return r.redirector != nil && ok
 }
 
+// redirects is RedirectsPod, but does not mistake a pod for an earlier one with its name.
+func (r *Redirection) redirects(pod *nodecache.Pod) bool {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return r.redirector != nil && r.pods[pod.String()].uid == pod.UID
+}
+
+// failure returns why redirection does not work. It is nil while the agent starts, and while another agent redirects.
+func (r *Redirection) failure() error {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return cmp.Or(r.err, r.setErr)
+}
+
 // Connections returns how many connections of a pod ("namespace/name") were redirected to
 // its sidecar since the pod started. ok is false if this agent does not redirect the pod,
 // or if an agent of the first release, which did not count, redirected it first.
@@ -489,5 +543,5 @@ func (r *Redirection) DisabledReason() string {
 	if r.redirector == nil {
 		return cmp.Or(r.offReason, "another agent")
 	}
-	return ""
+	return r.offReason
 }

@@ -35,6 +35,8 @@ var (
 	errAnotherAgent = errors.New("another agent has taken over this node")
 )
 
+var errNeedsRedirect = errors.New("it needs the part redirect")
+
 // Strict has the kernel refuse plaintext to and from the strict pods of this node, and keeps all pods with TLS
 // redirected while no agent runs. It works while [Redirection] does, whose pins and lock it shares.
 //
@@ -60,6 +62,7 @@ type Strict struct {
 	removed    bool                       // no programs are pinned
 	checkedAt  time.Time                  // when the filter was last opened or checked
 	openErr    error                      // why the filter could not be opened then
+	verifyErr  error                      // why the kernel does not load the programs
 	err        error                      // of the last Sync
 }
 
@@ -79,7 +82,7 @@ func podID(uid string) uint64 {
 
 // hasTLS reports whether a pod has TLS, and may have a network namespace of its own now.
 func hasTLS(r *kube.Record) bool {
-	return r.TLS != nodecache.TLSDisabled && !r.HostNetwork && r.Reason != kube.ReasonSucceeded && r.Reason != kube.ReasonFailed
+	return r.TLS != nodecache.TLSDisabled && !r.HostNetwork && !hasExited(r)
 }
 
 func isClosed(c <-chan struct{}) bool {
@@ -116,6 +119,11 @@ func (s *Strict) Run(ctx context.Context) {
 	if s.redirection == nil {
 		return
 	}
+	// The programs are attached only with the first TLS pod. Whether they will load must be known before that.
+	err := strict.Verify()
+	s.mu.Lock()
+	s.verifyErr = err
+	s.mu.Unlock()
 	resetter := blockedResetter{log: s.log}
 	defer resetter.close()
 	tick := time.NewTicker(gatherInterval)
@@ -171,7 +179,7 @@ func (s *Strict) Sync() {
 func (s *Strict) syncLocked() error {
 	r := s.redirection
 	if r == nil {
-		return errors.New("it needs the parts redirect and identity (--redirect, --identity)")
+		return fmt.Errorf("%w, which is disabled (--redirect, --identity)", errNeedsRedirect)
 	}
 	// The pods are read afterwards, so they are at least as new.
 	synced, current := isClosed(s.source.Synced()), isClosed(s.source.Current())
@@ -189,7 +197,7 @@ func (s *Strict) syncLocked() error {
 	case r.offReason == reasonStarting, !synced:
 		return errStarting
 	case r.offReason != "":
-		return fmt.Errorf("it needs the part redirect, which is off (%s)", r.offReason)
+		return fmt.Errorf("%w, which is off (%w)", errNeedsRedirect, r.err)
 	case r.redirector == nil:
 		return errAnotherAgent
 	}
@@ -280,7 +288,7 @@ func (s *Strict) updateFilterLocked(current bool) (err error) {
 			err = strict.Remove(s.redirection.dir)
 			s.removed = err == nil
 		}
-		return err
+		return cmp.Or(err, s.verifyErr)
 	}
 	if time.Since(s.checkedAt) > checkInterval {
 		if s.filter == nil || s.filter.Check() != nil {
@@ -322,6 +330,18 @@ func (s *Strict) Enforces(pod *nodecache.Pod) error {
 		return errors.New("the pod has no address of its own yet")
 	}
 	return errors.New("the pod has ended, or its mode is not applied yet")
+}
+
+// Protects returns nil if strict mode holds for the pod in both directions, else the cause. Only redirection keeps the
+// pod's own connections from bypassing a sidecar that expects them to be redirected.
+func (s *Strict) Protects(pod *nodecache.Pod, redirected bool) error {
+	if err := s.Enforces(pod); err != nil {
+		return err
+	}
+	if redirected && !s.redirection.redirects(pod) {
+		return errors.New("the pod's connections are not redirected")
+	}
+	return nil
 }
 
 // PlaintextCaller is an address that has connected or sent data without TLS to a port of a pod with TLS. Strict mode

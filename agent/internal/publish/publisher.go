@@ -47,8 +47,11 @@ type Options struct {
 	// IsSynced reports whether the store has all pods and namespaces. It and Certificates are needed for sidecars with TLS alone.
 	IsSynced     func() bool
 	Certificates *certificates.Issuer
-	Logger       *slog.Logger
-	Metrics      prometheus.Registerer
+	// Protects returns nil if the node enforces strict mode for a pod, whose sidecar may expect redirected
+	// connections. It is needed only for sidecars with TLS.
+	Protects func(pod *nodecache.Pod, redirected bool) error
+	Logger   *slog.Logger
+	Metrics  prometheus.Registerer
 }
 
 // Publisher publishes what the directory holds. All methods are safe for concurrent use.
@@ -73,6 +76,7 @@ type Publisher struct {
 	sidecars       map[string]int                // open streams of clients that ask for runtime values, by pod
 	taps           map[string]bool               // pods whose sidecar sends all of its calls
 	tlsStreams     map[xds.Scope]*tlsStream
+	admitted       map[string]struct{} // UIDs of pods; see admitLocked
 }
 
 // New returns a publisher with a compiler of its own, and publishes what every client has.
@@ -82,7 +86,11 @@ func New(o Options, c resources.Options) (*Publisher, error) {
 		o.Metrics.MustRegister(c)
 		return c
 	}
-	p := &Publisher{o: o, node: c.Here, unknownSockets: map[string]struct{}{}, requests: map[*clusterRequests]struct{}{}, sidecars: map[string]int{}, taps: map[string]bool{}, tlsStreams: map[xds.Scope]*tlsStream{}}
+	p := &Publisher{
+		o: o, node: c.Here, unknownSockets: map[string]struct{}{}, requests: map[*clusterRequests]struct{}{},
+		sidecars: map[string]int{}, taps: map[string]bool{}, tlsStreams: map[xds.Scope]*tlsStream{},
+		admitted: map[string]struct{}{},
+	}
 	if o.IsCurrent == nil {
 		p.o.IsCurrent = func() bool { return true }
 	}
@@ -214,7 +222,13 @@ func (p *Publisher) PublishDestinations() {
 
 // SetRedirectListeners lets sidecars listen for connections that are redirected to
 // addresses of the series, or, with 0, no longer.
-func (p *Publisher) SetRedirectListeners(series uint32) {
+func (p *Publisher) SetRedirectListeners(series uint32) { p.setRedirectListeners(series, xds.Complete) }
+
+// DrainRedirectListeners is SetRedirectListeners for a series that replaces one whose numbers this agent cannot read.
+// Until SetRedirectListeners is called, sidecars keep the clusters and routes that their old connections use.
+func (p *Publisher) DrainRedirectListeners(series uint32) { p.setRedirectListeners(series, xds.Failed) }
+
+func (p *Publisher) setRedirectListeners(series uint32, completeness xds.Completeness) {
 	p.update(func() xds.Update {
 		var listeners []*xds.Resource
 		var err error
@@ -224,7 +238,7 @@ func (p *Publisher) SetRedirectListeners(series uint32) {
 			}
 		}
 		u := p.compiler.RefreshRedirectedClusters(p.o.Directory)
-		u.Evidence = redirectCompleteness(xds.Complete)
+		u.Evidence = redirectCompleteness(completeness)
 		u.Set = append(u.Set, listeners...)
 		if series == 0 {
 			u.Remove = append(u.Remove, resources.RedirectListenerIDs()...)

@@ -38,6 +38,7 @@ type tlsStream struct {
 	own       resources.SidecarTLS
 	published map[xds.ID]struct{}
 	caller    resources.TLSCaller
+	held      bool // see mayStart
 }
 
 // findTLSPod returns the pod of a sidecar with TLS, and its rules. The sidecar gets nothing until both are known:
@@ -115,7 +116,13 @@ func (s *tlsStream) follow(ctx context.Context, own resources.SidecarTLS) {
 			own = now
 		}
 		state := s.lease.State()
+		held := !s.mayStart(own.Pod, state)
 		p.mu.Lock()
+		if s.held = held; held {
+			state.Certificate = nil
+		} else if state.Certificate != nil {
+			p.admitLocked(own.Pod.UID)
+		}
 		s.publishLocked(own, state)
 		p.unlock()
 	}

@@ -168,6 +168,13 @@ groups:
         annotations:
           summary: 'The agent at {{ $labels.instance }} is not ready, so new pods of its node cannot call.'
           runbook: 'Run "kubectl fingerpost status", which says what the agent waits for.'
+      - alert: FingerpostFeatureFailed
+        labels: {severity: critical}
+        expr: fingerpost_feature_failed == 1
+        for: 5m
+        annotations:
+          summary: 'The feature {{ $labels.feature }} is enabled but does not work on the node of the agent at {{ $labels.instance }}. Calls there may not be load-balanced, and new strict pods may not start.'
+          runbook: 'Run "kubectl fingerpost check", which shows the cause and the fix.'
       - alert: FingerpostAgentBehind
         labels: {severity: warning}
         expr: fingerpost_source_stale_seconds > 60

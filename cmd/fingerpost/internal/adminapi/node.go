@@ -37,6 +37,11 @@ func (n node) get(ctx context.Context, path string, query url.Values) ([]byte, e
 	return n.request(ctx, http.MethodGet, path, query, requestTimeout)
 }
 
+// NodeStatus returns the response to /status of the agent at an admin socket.
+func NodeStatus(ctx context.Context, socket string) ([]byte, error) {
+	return node{socket}.get(ctx, "/status", nil)
+}
+
 // request sends a request without a body, and returns the answer.
 func (n node) request(ctx context.Context, method, path string, query url.Values, timeout time.Duration) ([]byte, error) {
 	code, body, err := n.send(ctx, method, &url.URL{Path: path, RawQuery: query.Encode()}, timeout)

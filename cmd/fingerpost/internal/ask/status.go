@@ -15,6 +15,7 @@ import (
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/internal/agents"
 	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/health"
 )
 
 type statusRow = row[agent.Status]
@@ -81,7 +82,8 @@ knows, and which parts are on. For a cluster there is one row for each agent, an
 NODE all about its agent.
 
 With --check the exit code is 1 if the agent does not answer clients yet, if the source is
-stale or not synced, if a client has rejected a resource, or if a lean watch has no relays.
+stale or not synced, if a client has rejected a resource, if a lean watch has no relays, or
+if caller identity, redirection or strict mode is enabled but does not work.
 With --ready, which is for readiness probes, the exit code is 1 if the agent does not answer
 clients yet, or if another agent has the ADS socket.`,
 		RunE:              s.run,
@@ -217,6 +219,10 @@ func statusTable(w *cli.Table, s agent.Status) {
 		ready += ": " + s.Reason
 	}
 	w.Row("ready", ready)
+	for _, f := range health.Reported(s.Failures, s.Parts) {
+		w.Row("FAILED", f.Feature.Title()+": "+f.Message)
+		w.Row("", "fix: "+f.Fix)
+	}
 	var owners []string
 	for _, k := range []string{"known", "none", "collecting", "unknown", "failed"} {
 		if n := s.Owners[k]; n > 0 {

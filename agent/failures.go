@@ -1,0 +1,67 @@
+package agent
+
+import (
+	"context"
+	"time"
+
+	"github.com/fingerpost/fingerpost/agent/internal/kernel"
+	"github.com/fingerpost/fingerpost/agent/report"
+	"github.com/fingerpost/fingerpost/internal/health"
+)
+
+// Failure is a feature that is enabled on the node but does not work: caller identity, redirection or strict mode.
+type Failure = health.Failure
+
+// failureInterval is how often the agent looks for pods that a failure affects.
+const failureInterval = 5 * time.Second
+
+// failures returns the current failures. The result is never nil, which would stand for an older agent in [Status].
+func (a *Agent) failures() []Failure {
+	failures := []Failure{}
+	for _, f := range a.features.Failures(a.server.Clients()) {
+		failures = append(failures, f.Failure)
+	}
+	return failures
+}
+
+// reportFailures writes an Event for each pod that a failure affects, until ctx ends. A pod must be affected twice in
+// a row, so that a sidecar that is just connecting gets no Event.
+func (a *Agent) reportFailures(ctx context.Context) {
+	type key struct {
+		feature health.Feature
+		uid     string
+	}
+	var before map[key]bool
+	for tick := time.Tick(failureInterval); ; {
+		now, held := map[key]bool{}, a.publisher.HeldPods()
+		for _, f := range a.features.Failures(a.server.Clients()) {
+			for _, pod := range f.Pods {
+				k := key{f.Feature, pod.UID}
+				if now[k] = true; before[k] {
+					a.writer.Say(failureEvent(f.Failure, pod, held[pod.UID]))
+				}
+			}
+		}
+		before = now
+		select {
+		case <-tick:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// failureEvent returns the Event of an affected pod. held is set if the pod's sidecar is kept from becoming ready.
+func failureEvent(f Failure, pod kernel.AffectedPod, held bool) report.Event {
+	reason, effect := report.ReasonNotRedirected, "calls of this pod may bypass its sidecar"
+	switch {
+	case held:
+		reason, effect = report.ReasonStrictPodHeld, "this pod stays unready until its node enforces strict mode"
+	case f.Feature == health.Strict:
+		reason, effect = report.ReasonStrictNotEnforced, "this strict pod may accept plaintext"
+	}
+	if pod.Detail != "" {
+		f.Message = pod.Detail
+	}
+	return report.PodWarning(pod.Pod, reason, effect+"; "+f.String())
+}

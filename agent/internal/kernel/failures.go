@@ -1,0 +1,189 @@
+package kernel
+
+import (
+	"cmp"
+	"errors"
+
+	"github.com/fingerpost/fingerpost/agent/kube"
+	"github.com/fingerpost/fingerpost/bpf/redirect"
+	"github.com/fingerpost/fingerpost/internal/health"
+	"github.com/fingerpost/fingerpost/nodecache"
+	"github.com/fingerpost/fingerpost/xds/ads"
+	"github.com/fingerpost/fingerpost/xds/resources"
+)
+
+// Failure is a feature that does not work, with the pods of this node that it affects.
+type Failure struct {
+	health.Failure
+	Pods []AffectedPod
+}
+
+// AffectedPod is a pod for which a feature does not work.
+type AffectedPod struct {
+	*nodecache.Pod
+	Detail string // what is known about this pod only; may be empty
+}
+
+// Features finds the features that are enabled on this node but do not work. It is safe for concurrent use.
+type Features struct {
+	Node          string
+	Store         *kube.Store
+	Authenticator *Authenticator
+	Redirection   *Redirection // nil: disabled
+	Strict        *Strict
+	// IdentityEnabled and RedirectEnabled are what the configuration asks for.
+	IdentityEnabled, RedirectEnabled bool
+	// OriginErr is why the network namespaces of sidecars that connect over TLS cannot be found; nil if they can.
+	OriginErr error
+}
+
+const (
+	fixKernel = "run the node on a kernel that docs/compatibility.md lists, or report the message if it already does; " +
+		"if a seccomp profile blocks the bpf system call, set agent.seccompProfile=Unconfined in the Helm values"
+	fixCapabilities = "grant the agent the capabilities BPF and NET_ADMIN, as the Helm chart does"
+	fixCgroup       = "run the node with cgroup v2, and mount the host's /sys/fs/cgroup into the agent's container"
+	fixBPFFS        = "check the log of the agent's init container mount-bpffs; --redirect-dir must be on a writable " +
+		"bpf file system"
+)
+
+// redirectFixes has the fix for each reason why redirection is off.
+var redirectFixes = map[redirect.Reason]string{
+	redirect.NoCgroup2:     fixCgroup,
+	redirect.AttachPoint:   fixCgroup,
+	redirect.NoBPFFS:       fixBPFFS,
+	redirect.ReadOnlyBPFFS: fixBPFFS,
+	redirect.Capability:    fixCapabilities,
+	redirect.Kernel:        fixKernel,
+	redirect.Exclusive:     "upgrade the network plugin to a version that attaches its programs with BPF_F_ALLOW_MULTI",
+	redirect.Garbage:       "remove the directory of the pins from the node's bpf file system, and restart the agent",
+	redirect.Denied:        "with SELinux, set agent.seLinuxType=spc_t in the Helm values; otherwise check the file modes",
+	redirect.Busy:          "stop the other agent on the node, or give each agent its own --redirect-dir",
+}
+
+// Failures returns the current failures, causes first. clients are the connected xDS clients.
+func (f *Features) Failures(clients []ads.Client) []Failure {
+	sidecars := f.sidecars(clients)
+	var failures []Failure
+	if reason := f.Authenticator.offReason; reason != "" && f.IdentityEnabled {
+		failures = append(failures, newFailure(health.Identity, "unavailable", reason,
+			"grant the agent the capability NET_ADMIN and the host's network, as the Helm chart does", sidecars))
+	}
+	switch {
+	case f.Redirection != nil:
+		failures = append(failures, f.redirectFailures(sidecars)...)
+	case f.RedirectEnabled:
+		failures = append(failures, newFailure(health.Redirect, "identity-disabled", "it requires caller identity",
+			"remove --identity=false, or set identity.enabled=true in the Helm values", sidecars))
+	}
+	return append(failures, f.Strict.failures()...)
+}
+
+func newFailure(feature health.Feature, reason, message, fix string, pods []AffectedPod) Failure {
+	return Failure{health.Failure{Feature: feature, Reason: reason, Message: message, Fix: fix}, pods}
+}
+
+// sidecars returns the pods of this node whose sidecars expect redirected connections. The detail is why the sidecar
+// is not identified, and is empty if it is.
+func (f *Features) sidecars(clients []ads.Client) []AffectedPod {
+	var pods []AffectedPod
+	for _, c := range clients {
+		client, err := resources.ParseClient(c.Node)
+		if err != nil || !client.Redirect {
+			continue
+		}
+		pod := f.Store.Pod(client.Namespace, client.Pod)
+		if pod == nil || pod.Node != f.Node || pod.HostNetwork || isTerminating(pod) {
+			continue
+		}
+		affected := AffectedPod{Pod: &pod.Pod}
+		if c.Identity.Pod == "" {
+			affected.Detail = c.Identity.Reason
+		}
+		pods = append(pods, affected)
+	}
+	return pods
+}
+
+// redirectFailures returns why the node redirects nothing, or else why it does not redirect some of the sidecars' pods.
+func (f *Features) redirectFailures(sidecars []AffectedPod) (failures []Failure) {
+	r := f.Redirection
+	if err := r.failure(); err != nil {
+		reason := cmp.Or(redirect.ReasonOf(err), redirect.Kernel)
+		return []Failure{newFailure(health.Redirect, string(reason), err.Error(), redirectFixes[reason], sidecars)}
+	}
+	if r.DisabledReason() != "" {
+		return nil // this agent is starting, or another agent redirects
+	}
+	var unidentified, others []AffectedPod
+	for _, pod := range sidecars {
+		switch {
+		case r.redirects(pod.Pod):
+		case pod.Detail != "":
+			unidentified = append(unidentified, pod)
+		default:
+			others = append(others, pod)
+		}
+	}
+	if len(unidentified) > 0 && f.Authenticator.offReason == "" {
+		failures = append(failures, newFailure(health.Identity, "sidecar-not-identified",
+			"sidecars are not identified, so their pods' calls are not load-balanced (methods: "+
+				f.Authenticator.authenticator.Methods()+")",
+			"fingerpost proxies -A shows each sidecar's reason; without a host route per pod, the method cgroup must "+
+				"work, or the pods need the annotation fingerpost.dev/agent-connection: tls", unidentified))
+	}
+	switch {
+	case f.OriginErr != nil:
+		failures = append(failures, newFailure(health.Redirect, "tls-clients",
+			"pods that connect to the agent over TLS are not redirected: "+f.OriginErr.Error(), fixKernel, others))
+	case len(others) > 0:
+		failures = append(failures, newFailure(health.Redirect, "sidecar-not-redirected",
+			"the kernel does not redirect the connections of some identified sidecars",
+			"check the agent's log; pods with a kernel of their own (gVisor, Kata) cannot be redirected", others))
+	}
+	return failures
+}
+
+// failures returns why strict pods of this node are not protected. Without strict pods there is no failure.
+func (s *Strict) failures() (failures []Failure) {
+	var pods, onHost []AffectedPod
+	for _, r := range s.o.Store.LocalPods(isStrict) {
+		if r.HostNetwork {
+			onHost = append(onHost, AffectedPod{Pod: &r.Pod})
+		} else {
+			pods = append(pods, AffectedPod{Pod: &r.Pod})
+		}
+	}
+	if len(onHost) > 0 {
+		failures = append(failures, newFailure(health.Strict, "host-network",
+			"strict pods use the host's network, where plaintext cannot be blocked", "remove hostNetwork from them", onHost))
+	}
+	if len(pods) == 0 {
+		return failures
+	}
+	s.mu.Lock()
+	err := s.err
+	if err == nil && s.filter != nil {
+		err = s.filter.Check()
+	}
+	s.mu.Unlock()
+	switch {
+	case err == nil, errors.Is(err, errStarting), errors.Is(err, errAnotherAgent):
+	case errors.Is(err, errNeedsRedirect):
+		failures = append(failures, newFailure(health.Strict, "needs-redirect", err.Error(),
+			"enable or repair redirection (redirect.enabled=true in the Helm values), or make the pods permissive", pods))
+	default:
+		failures = append(failures, newFailure(health.Strict, string(redirect.Kernel), err.Error(), fixKernel, pods))
+	}
+	return failures
+}
+
+// isStrict reports whether a pod is in strict mode, and has not exited.
+func isStrict(r *kube.Record) bool { return r.TLS == nodecache.TLSStrict && !hasExited(r) }
+
+func hasExited(r *kube.Record) bool {
+	return r.Reason == kube.ReasonSucceeded || r.Reason == kube.ReasonFailed
+}
+
+func isTerminating(r *kube.Record) bool {
+	return r.State == nodecache.Draining || r.Reason == kube.ReasonTerminating
+}

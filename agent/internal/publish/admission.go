@@ -1,0 +1,48 @@
+package publish
+
+import (
+	"maps"
+
+	"github.com/fingerpost/fingerpost/agent/internal/certificates"
+	"github.com/fingerpost/fingerpost/nodecache"
+)
+
+// A strict pod must not start on a node that cannot enforce strict mode. Its sidecar gets no certificate there, so it
+// does not pass its startup probe, and the kubelet does not start the application. A pod whose application may already
+// run is admitted: withholding its certificate would stop it.
+
+// mayStart reports whether the sidecar of the stream may get a certificate. Publisher.mu must not be held.
+func (s *tlsStream) mayStart(pod *nodecache.Pod, state certificates.State) bool {
+	p := s.requests.publisher
+	if pod.TLS != nodecache.TLSStrict || state.Running {
+		return true
+	}
+	p.mu.Lock()
+	_, admitted := p.admitted[pod.UID]
+	admitted = admitted || s.own.Version != "" // it got the placeholder while it was permissive
+	p.unlock()
+	return admitted || p.o.Protects(pod, s.requests.client.Redirect) == nil
+}
+
+// admitLocked remembers that a pod's sidecar has had a certificate, so that it gets one again after a restart of its
+// container. The controller has checked the pod's token by then, so no other client can have a pod admitted.
+func (p *Publisher) admitLocked(uid string) {
+	if _, ok := p.admitted[uid]; ok {
+		return
+	}
+	maps.DeleteFunc(p.admitted, func(uid string, _ struct{}) bool { return p.o.Store.WithUID(uid) == nil })
+	p.admitted[uid] = struct{}{}
+}
+
+// HeldPods returns the UIDs of the strict pods that are kept from starting.
+func (p *Publisher) HeldPods() map[string]bool {
+	p.mu.Lock()
+	defer p.unlock()
+	held := map[string]bool{}
+	for _, s := range p.tlsStreams {
+		if _, admitted := p.admitted[s.own.Pod.UID]; s.held && !admitted {
+			held[s.own.Pod.UID] = true
+		}
+	}
+	return held
+}
