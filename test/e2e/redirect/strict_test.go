@@ -1,14 +1,12 @@
 package redirect_test
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
 
-	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -19,39 +17,6 @@ import (
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
-
-// checkDropped checks that the kernel drops a connection from a pod. It needs no agent.
-func checkDropped(c *testbed.Caller, addr string) {
-	c.T.Helper()
-	counters, err := ebpf.LoadPinnedMap(filepath.Join(c.PinDir, "strict/dropped"), nil)
-	if err != nil {
-		c.T.Fatal(err)
-	}
-	defer counters.Close()
-	dropped := func() (n uint64) {
-		if err := counters.Lookup(uint32(0), &n); err != nil {
-			c.T.Fatal(err)
-		}
-		return n
-	}
-	before, done := dropped(), make(chan error, 1)
-	ctx, cancel := context.WithCancel(c.T.Context())
-	defer cancel()
-	go func() {
-		_, err := c.Network.Dial(ctx, "tcp", addr)
-		done <- err
-	}()
-	harness.Eventually(c.T, testbed.Timeout, func() error {
-		if len(done) == 0 && dropped() == before {
-			return errors.New("no packet was dropped")
-		}
-		return nil
-	})
-	cancel()
-	if err := <-done; !errors.Is(err, context.Canceled) {
-		c.T.Fatalf("the connection to %s is not dropped: %v", addr, err)
-	}
-}
 
 // The kernel goes by the pod's record, so the sidecar of this test needs no certificate.
 func TestStrictModeHoldsWithAndWithoutAnAgent(t *testing.T) {
@@ -108,7 +73,7 @@ func TestStrictModeHoldsWithAndWithoutAnAgent(t *testing.T) {
 	strict.Envoy.Stop()
 	check := func() {
 		t.Helper()
-		checkDropped(stranger, server)
+		stranger.CheckDropped(server)
 		WaitAnsweredBy(stranger, metrics, "shop.Caller", "strict")
 		probe, err := n.Network.Dial(testbed.WithTimeout(t), "tcp", server)
 		must(err)

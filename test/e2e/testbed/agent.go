@@ -87,7 +87,7 @@ func (o *Output) String() string {
 	return o.b.String()
 }
 
-// StartAgent starts an agent on the node. It is stopped at the end of the test.
+// StartAgent starts an agent on the node, with at most the capabilities that the chart grants. It is stopped at the end of the test.
 func (s *Node) StartAgent(t *testing.T, args ...string) *Agent {
 	t.Helper()
 	return s.StartAgentCommand(t, exec.Command(Program, s.AgentArgs(args...)...))
@@ -112,14 +112,11 @@ func (s *Node) StartAgentCommand(t *testing.T, cmd *exec.Cmd) *Agent {
 		a.Process.SysProcAttr = &syscall.SysProcAttr{}
 	}
 	a.Process.SysProcAttr.Pdeathsig = syscall.SIGKILL
-	start := a.Process.Start
-	if s.Network != nil {
-		start = func() error { return s.Network.Start(a.Process) }
-	}
-	if err := start(); err != nil {
+	exited, err := harness.StartAsAgent(a.Process, s.Network)
+	if err != nil {
 		t.Fatal(err)
 	}
-	go func() { a.Err = a.Process.Wait(); close(a.Done) }()
+	go func() { a.Err = <-exited; close(a.Done) }()
 	t.Cleanup(func() {
 		a.Stop()
 		if t.Failed() {
@@ -277,6 +274,21 @@ func (a *Agent) WaitPart(part, want string) {
 		}
 		return nil
 	})
+}
+
+// WaitChecksFail waits until "status --check" and "check --node" exit with 1, and their output has all the texts.
+func (a *Agent) WaitChecksFail(texts ...string) {
+	a.T.Helper()
+	for _, command := range [][]string{{"status", "--check"}, {"check", "--node", "--ads-socket", a.ADSSocket}} {
+		harness.Eventually(a.T, Timeout, func() error {
+			out, errs, code := RunCommand(a.T, append(command, "--admin-socket", a.AdminSocket)...)
+			unwrapped := strings.Join(strings.Fields(out+errs), " ")
+			if code != 1 || slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(unwrapped, text) }) {
+				return fmt.Errorf("fingerpost %s exited with %d, want 1 and %q:\n%s%s", command[0], code, texts, out, errs)
+			}
+			return nil
+		})
+	}
 }
 
 // Provider returns which pods of the namespace prod provide a gRPC service, and how many

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
@@ -186,6 +187,18 @@ func (n *RedirectNode) NewCallerIn(namespace, id, addr string) *Caller {
 // connections.
 func (c *Caller) StartSidecar() {
 	c.T.Helper()
+	c.StartSidecarEarly()
+	c.Envoy.WaitFor(c.T, Timeout, func() error {
+		if body, err := c.Envoy.Get("/listeners"); err != nil || !strings.Contains(body, "capture::0.0.0.0:15002") {
+			return fmt.Errorf("listeners: %v, %s", err, body)
+		}
+		return nil
+	})
+}
+
+// StartSidecarEarly starts the caller's Envoy.
+func (c *Caller) StartSidecarEarly() {
+	c.T.Helper()
 	dir, err := os.MkdirTemp("", "fp-")
 	if err == nil {
 		err = os.Chown(dir, sidecarUser, sidecarUser)
@@ -210,12 +223,39 @@ func (c *Caller) StartSidecar() {
 	c.Envoy = harness.StartEnvoy(c.T, c.editBootstrap(c.T, conf), harness.EnvoyOptions{
 		Network: c.Network, Cgroup: c.Cgroup, User: sidecarUser, Concurrency: 2, Args: []string{"--drain-strategy", "immediate"}, // as injected
 	})
-	c.Envoy.WaitFor(c.T, Timeout, func() error {
-		if body, err := c.Envoy.Get("/listeners"); err != nil || !strings.Contains(body, "capture::0.0.0.0:15002") {
-			return fmt.Errorf("listeners: %v, %s", err, body)
+}
+
+// CheckDropped checks that the kernel drops a connection from a pod. It needs no agent.
+func (c *Caller) CheckDropped(addr string) {
+	c.T.Helper()
+	counters, err := ebpf.LoadPinnedMap(filepath.Join(c.PinDir, "strict/dropped"), nil)
+	if err != nil {
+		c.T.Fatal(err)
+	}
+	defer counters.Close()
+	dropped := func() (n uint64) {
+		if err := counters.Lookup(uint32(0), &n); err != nil {
+			c.T.Fatal(err)
+		}
+		return n
+	}
+	before, done := dropped(), make(chan error, 1)
+	ctx, cancel := context.WithCancel(c.T.Context())
+	defer cancel()
+	go func() {
+		_, err := c.Network.Dial(ctx, "tcp", addr)
+		done <- err
+	}()
+	harness.Eventually(c.T, Timeout, func() error {
+		if len(done) == 0 && dropped() == before {
+			return errors.New("no packet was dropped")
 		}
 		return nil
 	})
+	cancel()
+	if err := <-done; !errors.Is(err, context.Canceled) {
+		c.T.Fatalf("the connection to %s is not dropped: %v", addr, err)
+	}
 }
 
 // Dial connects from the pod to an address, as an application does that knows no proxy.

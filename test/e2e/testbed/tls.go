@@ -33,6 +33,7 @@ type TLSNode struct {
 	API            *Cluster
 	Control        *controllertest.Cluster
 	Agent          *Agent
+	AgentProgram   string // that RestartAgent starts
 	Address        string
 	StopController func()
 
@@ -54,7 +55,7 @@ func NewTLSNode(t *testing.T, options func(*controller.Options)) *TLSNode {
 	tlsNodes++
 	n := &TLSNode{
 		Node: kernel.Node, T: t, API: NewClusterIn(t, api), Control: controllertest.NewCluster(t, api), Address: fmt.Sprintf("10.97.%d.1", tlsNodes),
-		kernel: kernel, options: options, controllerAddress: fmt.Sprint("127.0.0.1:", harness.FreePort(t)), stateDir: t.TempDir(),
+		AgentProgram: Program, kernel: kernel, options: options, controllerAddress: fmt.Sprint("127.0.0.1:", harness.FreePort(t)), stateDir: t.TempDir(),
 	}
 	n.Network = harness.ThisNetwork(t)
 	n.Network.Claim(t, podGateway)
@@ -85,7 +86,7 @@ func (n *TLSNode) RestartAgent(args ...string) {
 		n.Agent.Stop()
 	}
 	n.Control.WriteCA(n.agentDir)
-	cmd := exec.Command(Program, n.AgentArgs(append(append(n.API.SourceArgs(),
+	cmd := exec.Command(n.AgentProgram, n.AgentArgs(append(append(n.API.SourceArgs(),
 		"--state-dir", n.stateDir, "--client-address", net.JoinHostPort(n.Address, fmt.Sprint(protocol.AgentPort)),
 		"--controller-address", n.controllerAddress, "--controller-dir", n.agentDir,
 		"--redirect", "--redirect-cgroup", n.kernel.PodsCgroup, "--redirect-dir", n.kernel.PinDir,

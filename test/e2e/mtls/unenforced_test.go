@@ -1,0 +1,150 @@
+package mtls_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/fingerpost/fingerpost/agent/report"
+	"github.com/fingerpost/fingerpost/daemonset/preflight"
+	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/test/e2e/testbed"
+	"github.com/fingerpost/fingerpost/test/harness"
+)
+
+func TestNewStrictPodStaysUnreadyWhereStrictModeIsNotEnforced(t *testing.T) {
+	for name, c := range map[string]struct {
+		invalid []string // packages of bpf/ whose programs the kernel rejects
+		flags   []string
+		row     string // of fingerpost check
+		cause   string
+	}{
+		"strict programs rejected":   {invalid: []string{"strict"}, row: "strict mode", cause: testbed.Rejection},
+		"redirect programs rejected": {invalid: []string{"redirect"}, row: "redirection", cause: testbed.Rejection},
+		"redirection disabled":       {flags: []string{"--redirect=false"}, row: "strict mode", cause: "--redirect"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := testbed.NewTLSNode(t, nil)
+			running := startServer(n, "cart-1-a", mtls.Strict, cartService)
+			web := n.NewPod("web-1-a", mtls.Strict).StartSidecar()
+			waitSeenAs(t, web.Sidecar.Conn, cartService, map[string]string{"cart-1-a": "web"})
+			answered, stop := callEncrypted(t, web.Sidecar.Conn, cartService)
+			defer stop()
+
+			n.AgentProgram = testbed.ProgramWithInvalidBPF(t, c.invalid...)
+			n.RestartAgent(c.flags...)
+			held := n.NewPod("stock-1-a", mtls.Strict).StartSidecarEarly()
+			n.Agent.WaitChecksFail(c.row, c.cause)
+			checkClusterChecksFail(n, c.row, c.cause)
+			waitEvent(n, held, report.ReasonStrictPodHeld, "stays unready", c.cause, "Fix: ")
+			waitEvent(n, running, report.ReasonStrictNotEnforced, c.cause)
+			// The Event is written seconds after the controller has signed the sidecar's certificate.
+			if _, err := held.Sidecar.Get("/ready"); err == nil {
+				t.Error("the sidecar of the new strict pod is ready")
+			}
+
+			// The agent serves everyone else: new permissive pods, and running strict pods, also after a restart of
+			// their sidecar.
+			n.Agent.Run("status", "--ready")
+			n.NewPod("other-1-a", mtls.Permissive).StartSidecar()
+			testbed.WaitMoreCalls(t, answered)
+			stop()
+			web.Sidecar.Stop()
+			waitSeenAs(t, web.StartSidecar().Sidecar.Conn, cartService, map[string]string{"cart-1-a": "web"})
+
+			n.AgentProgram = testbed.Program
+			n.RestartAgent()
+			held.Sidecar.WaitReady(t, testbed.Timeout)
+			harness.Eventually(t, testbed.Timeout, func() error {
+				if failures := n.Agent.Status().Failures; len(failures) > 0 {
+					return fmt.Errorf("%v", failures)
+				}
+				return nil
+			})
+		})
+	}
+}
+
+// Without its own connections redirected, a strict pod would send plaintext.
+func TestNewStrictPodStaysUnreadyUntilItsSidecarIsIdentified(t *testing.T) {
+	n := testbed.NewTLSNode(t, nil)
+	pod := n.NewPod("cart-1-a", mtls.Strict)
+	link, err := n.Network.LinkByName(pod.Link)
+	must(t, err)
+	routes, err := n.Network.RouteList(link, unix.AF_INET)
+	must(t, err)
+	must(t, n.Network.RouteDel(&routes[0]))
+	pod.StartSidecarEarly()
+	waitEvent(n, pod, report.ReasonStrictPodHeld, "caller identity", "no route to "+pod.IP)
+	if _, err := pod.Sidecar.Get("/ready"); err == nil {
+		t.Error("the sidecar is ready")
+	}
+	must(t, n.Network.RouteAdd(&routes[0]))
+	n.RestartAgent()
+	pod.Sidecar.WaitReady(t, testbed.Timeout)
+}
+
+func TestPodsOfANodeWithoutRedirectionGetAnEvent(t *testing.T) {
+	n := testbed.NewTLSNode(t, nil)
+	n.RestartAgent("--redirect-dir", t.TempDir())
+	pod := n.NewPod("web-1-a", mtls.Disabled).StartSidecar()
+	waitEvent(n, pod, report.ReasonNotRedirected, "not on a bpf file system", "mount-bpffs")
+}
+
+// waitEvent waits until the pod has a warning with the reason, whose message contains the texts.
+func waitEvent(n *testbed.TLSNode, pod *testbed.TLSPod, reason string, texts ...string) {
+	n.T.Helper()
+	harness.Eventually(n.T, testbed.Timeout, func() error {
+		selector := "type=Warning,reason=" + reason + ",involvedObject.uid=" + string(pod.Pod.UID)
+		events, err := n.API.Client.CoreV1().Events(n.API.NS).List(n.T.Context(), metav1.ListOptions{FieldSelector: selector})
+		if err != nil {
+			return err
+		}
+		for _, e := range events.Items {
+			if !slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(e.Message, text) }) {
+				n.T.Logf("Event %s of %s: %s", reason, pod.Pod.Name, e.Message)
+				return nil
+			}
+		}
+		return fmt.Errorf("%s has no Event %s with %q: %v", pod.ID, reason, texts, events.Items)
+	})
+}
+
+// checkClusterChecksFail runs check and status --check for the cluster, which reach the agent by kubectl exec.
+func checkClusterChecksFail(n *testbed.TLSNode, row, cause string) {
+	t, api := n.T, n.API
+	t.Helper()
+	namespace := api.Namespace(t)
+	pod := api.CreatePod(t, &corev1.Pod{
+		ObjectMeta: metav1.ObjectMeta{Name: "agent", Namespace: namespace, Labels: map[string]string{"app.kubernetes.io/name": "fingerpost"}},
+		Spec:       corev1.PodSpec{NodeName: "n1", Containers: []corev1.Container{{Name: "agent"}}},
+	})
+	t.Cleanup(func() { api.Remove(t, pod) })
+	api.SetReady(t, pod, true, "127.0.0.1")
+	api.ServeExec(t, "n1", func(_ string, args []string) *exec.Cmd {
+		cmd := exec.Command(testbed.Program, args[1:]...)
+		cmd.Env = append(os.Environ(), "FINGERPOST_ADMIN_SOCKET="+n.AdminSocket)
+		return cmd
+	})
+
+	out, errs, code := testbed.RunCommand(t, "check", "--kubeconfig", api.Kubeconfig, "--namespace", namespace, "-o", "json")
+	var r preflight.Report
+	must(t, json.Unmarshal([]byte(out), &r))
+	if code != 1 || !slices.ContainsFunc(r.Findings, func(f preflight.Finding) bool {
+		return f.About == row && f.State == preflight.Missing && strings.Contains(f.Found, cause) && f.Means != ""
+	}) {
+		t.Errorf("check exited with %d, want 1 and the row %q with %q and a fix:\n%s%s", code, row, cause, out, errs)
+	}
+	_, errs, code = testbed.RunCommand(t, "status", "--check", "--kubeconfig", api.Kubeconfig, "--agents-namespace", namespace)
+	if code != 1 || !strings.Contains(errs, cause) {
+		t.Errorf("status --check exited with %d, want 1 and %q: %s", code, cause, errs)
+	}
+}
