@@ -1,4 +1,6 @@
 version: "2"
+run:
+  build-tags: [kernels, guest]
 linters:
   default: none
   enable:

@@ -15,6 +15,7 @@ PKG     ?= ./...
 ONLY    ?=
 KEEP    ?=
 NODES   ?=
+KERNEL  ?=
 
 # How often a test that failed is run again by itself. CI does so once, and names the test.
 RERUNS ?= 0
@@ -23,7 +24,7 @@ RERUNS ?= 0
 TEST_JSON ?= bin/test.json
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo test test-short test-kind conformance sim sim-nodes bench bench-short profile-sidecar lint vulncheck bom generate-check chart image release image-envoy image-docker clean
+.PHONY: help build demo test test-short verify-bpf test-kernels test-kind conformance sim sim-nodes bench bench-short profile-sidecar lint vulncheck bom generate-check chart image release image-envoy image-docker clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -43,6 +44,14 @@ test: ## every test, on real parts; PKG=./xds/... for some (first run: builds ku
 
 test-short: ## the tests that start no program, a minute or so
 	$(GO) test -short $(PKG)
+
+verify-bpf: ## load every eBPF program on Linux 5.10, 6.1 and 6.12 in QEMU, with the agent's capabilities
+	@$(BRING) qemu
+	$(GO) test -tags kernels -count 1 -timeout 30m -v -run '^TestProgramsLoad$$' ./test/kernels
+
+test-kernels: ## the eBPF and platform tests on Linux 6.1 and 6.12 in QEMU; KERNEL=6.1, PKG=./bpf/strict or ONLY=TestName for some
+	@$(BRING) qemu guest envoy
+	PKG="$(filter-out ./...,$(PKG))" ONLY="$(ONLY)" $(GO) test -tags kernels -count 1 -timeout 90m -v -run '^TestSuites$$/^$(KERNEL)' ./test/kernels
 
 test-kind: ## rollouts, drains and lost nodes on a kind cluster, an hour or more; ONLY=TestOrdinary for an ordinary application with and without sidecars, MODE=on-demand or redirect for what asks the kernel, KEEP=1 keeps the cluster
 	@KEEP="$(KEEP)" ONLY="$(ONLY)" MODE="$(MODE)" daemonset/e2e/run.sh

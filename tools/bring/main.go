@@ -1,10 +1,10 @@
 // Bring installs pinned tools in the cache of package tools.
 //
-//	go run ./tools/bring [-path|-packages] [NAME|GROUP|kernel|generate ...]
+//	go run ./tools/bring [-path|-packages] [NAME|GROUP|kernel|qemu|guest ...]
 //
 // Without names it installs the group "test". It skips tools that are installed. Two runs at the same time are safe.
-// First it checks the programs that only the system can provide, and lists all that are missing. The name "kernel"
-// only checks the needs of tests that need root.
+// First it checks the programs that only the system can provide, and lists all that are missing. The names "kernel",
+// "qemu" and "guest" only check the needs of tests that need root, of make verify-bpf and of make test-kernels.
 //
 // With -path it prints the path of each named tool, and with -packages the missing packages of Debian. Both install
 // nothing. Run it from the root of the repository.
@@ -117,7 +117,7 @@ func install(ctx context.Context, t tools.Tool, label string) error {
 func findTools(args []string) ([]tools.Tool, error) {
 	var list []tools.Tool
 	for _, arg := range args {
-		found := arg == kernel
+		found := arg == kernel || arg == qemu || arg == guest
 		for _, t := range tools.All() {
 			if t.Name == "shellcheck" && arg != t.Name && runtime.GOARCH != "amd64" {
 				continue // there is no wheel for other architectures

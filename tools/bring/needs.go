@@ -28,12 +28,14 @@ type need struct {
 	check func(context.Context) error
 }
 
-// The purposes: three groups of tools, and one purpose without tools.
+// The purposes: three groups of tools, and the purposes without tools.
 const (
 	test     = string(tools.Test)
 	lint     = string(tools.Lint)
 	kernel   = "kernel"               // tests that change network namespaces or load BPF programs
 	generate = string(tools.Generate) // make generate-check
+	qemu     = "qemu"                 // booting Debian's kernels
+	guest    = "guest"                // the tests of make test-kernels
 )
 
 var needs = []need{
@@ -83,11 +85,11 @@ print(sys.version)`),
 	},
 	{
 		name: "iproute2", debian: "iproute2",
-		always: []string{kernel}, check: programs("ip", "ss"),
+		always: []string{kernel, guest}, check: programs("ip", "ss"),
 	},
 	{
 		name: "iptables", debian: "iptables",
-		always: []string{kernel}, check: programs("iptables", "ip6tables"),
+		always: []string{kernel, guest}, check: programs("iptables", "ip6tables"),
 	},
 	{
 		name: "buildah (for the Dockerfile)", debian: "buildah",
@@ -99,6 +101,22 @@ print(sys.version)`),
 		always: []string{kernel}, check: privileged,
 	},
 	{
+		name: "QEMU for x86-64", debian: "qemu-system-x86",
+		always: []string{qemu}, check: programs("qemu-system-x86_64"),
+	},
+	{
+		name: "APT, cpio and kmod (to unpack Debian's kernels)", debian: "apt cpio kmod",
+		always: []string{qemu}, check: programs("apt-get", "dpkg-deb", "cpio", "depmod"),
+	},
+	{
+		name: "Debian's archive keys", debian: "debian-archive-keyring",
+		always: []string{qemu}, check: exists("/usr/share/keyrings/debian-archive-keyring.gpg"),
+	},
+	{
+		name: "secilc (the SELinux policy compiler)", debian: "secilc",
+		always: []string{guest}, check: programs("secilc"),
+	},
+	{
 		name: "clang 14", debian: "clang-14",
 		always: []string{generate}, check: version("14", "14", "sh", "-c", "clang-14 --version || clang --version"),
 	},
@@ -108,10 +126,7 @@ print(sys.version)`),
 	},
 	{
 		name: "headers of libbpf", debian: "libbpf-dev",
-		always: []string{generate}, check: func(context.Context) error {
-			_, err := os.Stat("/usr/include/bpf/bpf_helpers.h")
-			return err
-		},
+		always: []string{generate}, check: exists("/usr/include/bpf/bpf_helpers.h"),
 	},
 	{
 		name: "libseccomp, with its headers and pkg-config", debian: "gcc libc6-dev libseccomp-dev pkg-config",
@@ -187,6 +202,14 @@ func programs(names ...string) func(context.Context) error {
 			}
 		}
 		return nil
+	}
+}
+
+// exists checks that a file exists.
+func exists(path string) func(context.Context) error {
+	return func(context.Context) error {
+		_, err := os.Stat(path)
+		return err
 	}
 }
 
