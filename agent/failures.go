@@ -60,7 +60,7 @@ func failureEvent(f Failure, pod kernel.AffectedPod, held bool) report.Event {
 	case f.Feature == health.Strict:
 		reason, effect = report.ReasonStrictNotEnforced, "this strict pod may accept plaintext"
 	}
-	if pod.Detail != "" {
+	if pod.Detail != "" && f.Feature == health.Identity {
 		f.Message = pod.Detail
 	}
 	return report.PodWarning(pod.Pod, reason, effect+"; "+f.String())

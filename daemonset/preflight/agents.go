@@ -140,11 +140,11 @@ func (r *Report) addPart(about string, states map[string][]string, without strin
 		}
 		return
 	}
-	for state, on := range sortedNodes(mergeWorking(states)) {
+	for state, on := range sortedNodes(states) {
 		if why, off := strings.CutPrefix(state, "off: "); off || state == "" {
 			r.add(about, Note, "off on "+on+": "+why, without)
 		} else {
-			r.add(about, Good, "on: "+on, "")
+			r.add(about, Good, "on: "+on+strings.TrimPrefix(state, "on"), "")
 		}
 	}
 }
@@ -163,16 +163,4 @@ func sortedNodes(said map[string][]string) iter.Seq2[string, string] {
 // describeNodes returns the number of nodes, and the first names.
 func describeNodes(nodes []string) string {
 	return fmt.Sprintf("%s (%s)", format.Plural(len(nodes), "node"), some(slices.Sorted(slices.Values(nodes))))
-}
-
-// mergeWorking joins the nodes on which a part is on, whatever details their states have.
-func mergeWorking(states map[string][]string) map[string][]string {
-	merged := map[string][]string{}
-	for state, nodes := range states {
-		if strings.HasPrefix(state, "on") {
-			state = "on"
-		}
-		merged[state] = append(merged[state], nodes...)
-	}
-	return merged
 }

@@ -29,7 +29,7 @@ var (
 )
 
 // neededModules matches the modules that a guest keeps.
-var neededModules = regexp.MustCompile(`/kernel/(net|lib|crypto|drivers/net/(veth|dummy|ipvlan))`)
+var neededModules = regexp.MustCompile(`/kernel/(net|lib|crypto|drivers/net/(veth|dummy|ipvlan|macvlan|vxlan|geneve|tun))`)
 
 // unpack returns a directory with the release's current cloud kernel in boot/, and with its modules and BusyBox in
 // root/. Debian removes superseded packages from its mirrors, so the version cannot be pinned. APT verifies the

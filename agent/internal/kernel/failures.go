@@ -3,6 +3,8 @@ package kernel
 import (
 	"cmp"
 	"errors"
+	"maps"
+	"slices"
 
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/bpf/redirect"
@@ -63,14 +65,11 @@ var redirectFixes = map[redirect.Reason]string{
 // Failures returns the current failures, causes first. clients are the connected xDS clients.
 func (f *Features) Failures(clients []ads.Client) []Failure {
 	sidecars := f.sidecars(clients)
-	var failures []Failure
-	if reason := f.Authenticator.offReason; reason != "" && f.IdentityEnabled {
-		failures = append(failures, newFailure(health.Identity, "unavailable", reason,
-			"grant the agent the capability NET_ADMIN and the host's network, as the Helm chart does", sidecars))
-	}
+	failures := f.identityFailures(sidecars)
 	switch {
 	case f.Redirection != nil:
-		failures = append(failures, f.redirectFailures(sidecars)...)
+		// The cause on the node comes first: without its capabilities, for example, no sidecar is identified either.
+		failures = append(f.redirectFailures(sidecars), failures...)
 	case f.RedirectEnabled:
 		failures = append(failures, newFailure(health.Redirect, "identity-disabled", "it requires caller identity",
 			"remove --identity=false, or set identity.enabled=true in the Helm values", sidecars))
@@ -85,7 +84,7 @@ func newFailure(feature health.Feature, reason, message, fix string, pods []Affe
 // sidecars returns the pods of this node whose sidecars expect redirected connections. The detail is why the sidecar
 // is not identified, and is empty if it is.
 func (f *Features) sidecars(clients []ads.Client) []AffectedPod {
-	var pods []AffectedPod
+	byUID := map[string]AffectedPod{}
 	for _, c := range clients {
 		client, err := resources.ParseClient(c.Node)
 		if err != nil || !client.Redirect {
@@ -95,52 +94,59 @@ func (f *Features) sidecars(clients []ads.Client) []AffectedPod {
 		if pod == nil || pod.Node != f.Node || pod.HostNetwork || isTerminating(pod) {
 			continue
 		}
-		affected := AffectedPod{Pod: &pod.Pod}
-		if c.Identity.Pod == "" {
-			affected.Detail = c.Identity.Reason
+		// A client that merely claims to be the pod does not count against its identified sidecar.
+		if c.Identity.Pod != "" {
+			byUID[pod.UID] = AffectedPod{Pod: &pod.Pod}
+		} else if _, ok := byUID[pod.UID]; !ok {
+			byUID[pod.UID] = AffectedPod{Pod: &pod.Pod, Detail: c.Identity.Reason}
 		}
-		pods = append(pods, affected)
 	}
-	return pods
+	return slices.Collect(maps.Values(byUID))
 }
 
-// redirectFailures returns why the node redirects nothing, or else why it does not redirect some of the sidecars' pods.
-func (f *Features) redirectFailures(sidecars []AffectedPod) (failures []Failure) {
-	r := f.Redirection
-	if err := r.failure(); err != nil {
-		reason := cmp.Or(redirect.ReasonOf(err), redirect.Kernel)
-		return []Failure{newFailure(health.Redirect, string(reason), err.Error(), redirectFixes[reason], sidecars)}
+// identityFailures returns why the node identifies no caller, or else that it does not identify some sidecars.
+func (f *Features) identityFailures(sidecars []AffectedPod) []Failure {
+	if !f.IdentityEnabled {
+		return nil
 	}
-	if r.DisabledReason() != "" {
-		return nil // this agent is starting, or another agent redirects
+	if reason := f.Authenticator.offReason; reason != "" {
+		return []Failure{newFailure(health.Identity, "unavailable", reason,
+			"grant the agent the capability NET_ADMIN and the host's network, as the Helm chart does", sidecars)}
 	}
-	var unidentified, others []AffectedPod
+	unidentified := slices.DeleteFunc(slices.Clone(sidecars), func(pod AffectedPod) bool { return pod.Detail == "" })
+	if len(unidentified) == 0 {
+		return nil
+	}
+	return []Failure{newFailure(health.Identity, "sidecar-not-identified",
+		"sidecars are not identified, so their pods' connections cannot be redirected (methods: "+
+			f.Authenticator.authenticator.Methods()+")",
+		"fingerpost proxies -A -o json shows each sidecar's reason; without a host route per pod, the method cgroup "+
+			"must work, or the pods need the annotation fingerpost.dev/agent-connection: tls", unidentified)}
+}
+
+// redirectFailures returns why the node redirects nothing, or else that it does not redirect some identified sidecars.
+func (f *Features) redirectFailures(sidecars []AffectedPod) []Failure {
+	r, err := f.Redirection, f.Redirection.failure()
+	var missed []AffectedPod
 	for _, pod := range sidecars {
-		switch {
-		case r.redirects(pod.Pod):
-		case pod.Detail != "":
-			unidentified = append(unidentified, pod)
-		default:
-			others = append(others, pod)
+		if pod.Detail == "" && (err != nil || !r.redirects(pod.Pod)) {
+			missed = append(missed, pod)
 		}
 	}
-	if len(unidentified) > 0 && f.Authenticator.offReason == "" {
-		failures = append(failures, newFailure(health.Identity, "sidecar-not-identified",
-			"sidecars are not identified, so their pods' calls are not load-balanced (methods: "+
-				f.Authenticator.authenticator.Methods()+")",
-			"fingerpost proxies -A shows each sidecar's reason; without a host route per pod, the method cgroup must "+
-				"work, or the pods need the annotation fingerpost.dev/agent-connection: tls", unidentified))
-	}
 	switch {
+	case err != nil:
+		reason := cmp.Or(redirect.ReasonOf(err), redirect.Kernel)
+		return []Failure{newFailure(health.Redirect, string(reason), err.Error(), redirectFixes[reason], missed)}
+	case r.DisabledReason() != "": // this agent is starting, or another agent redirects
 	case f.OriginErr != nil:
-		failures = append(failures, newFailure(health.Redirect, "tls-clients",
-			"pods that connect to the agent over TLS are not redirected: "+f.OriginErr.Error(), fixKernel, others))
-	case len(others) > 0:
-		failures = append(failures, newFailure(health.Redirect, "sidecar-not-redirected",
+		return []Failure{newFailure(health.Redirect, "tls-clients",
+			"pods that connect to the agent over TLS are not redirected: "+f.OriginErr.Error(), fixKernel, missed)}
+	case len(missed) > 0:
+		return []Failure{newFailure(health.Redirect, "sidecar-not-redirected",
 			"the kernel does not redirect the connections of some identified sidecars",
-			"check the agent's log; pods with a kernel of their own (gVisor, Kata) cannot be redirected", others))
+			"check the agent's log; pods with a kernel of their own (gVisor, Kata) cannot be redirected", missed)}
 	}
-	return failures
+	return nil
 }
 
 // failures returns why strict pods of this node are not protected. Without strict pods there is no failure.
