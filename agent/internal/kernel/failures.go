@@ -43,9 +43,10 @@ const (
 	fixKernel = "run the node on a kernel that docs/compatibility.md lists, or report the message if it already does; " +
 		"if a seccomp profile blocks the bpf system call, set agent.seccompProfile=Unconfined in the Helm values"
 	fixCapabilities = "grant the agent the capabilities BPF and NET_ADMIN, as the Helm chart does"
-	fixCgroup       = "run the node with cgroup v2, and mount the host's /sys/fs/cgroup into the agent's container"
-	fixBPFFS        = "check the log of the agent's init container mount-bpffs; --redirect-dir must be on a writable " +
-		"bpf file system"
+	fixCgroup       = "correct or remove --redirect-cgroup if it is set; otherwise run the node with cgroup v2, and " +
+		"mount the host's /sys/fs/cgroup into the agent's container"
+	fixBPFFS = "put --redirect-dir on a writable bpf file system; the chart's init container mount-bpffs mounts one, " +
+		"so check its log"
 )
 
 // redirectFixes has the fix for each reason why redirection is off.
