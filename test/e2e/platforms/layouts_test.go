@@ -97,7 +97,7 @@ func TestLoadBalancingAndStrictMode(t *testing.T) {
 // After a reboot, the kubelet starts sidecars and the agent at the same time.
 func TestSidecarThatStartedBeforeTheAgentIsRedirected(t *testing.T) {
 	n := newNode(t, noRoutePerPod)
-	n.client.StartSidecarEarly()
+	n.client.LaunchSidecar()
 	a := n.startAgent(testbed.Program)
 	n.client.Envoy.WaitReady(t, testbed.Timeout)
 	n.waitHealthy(a)

@@ -108,7 +108,7 @@ func TestUpgradeFromV020AndRollbackLoseNoCall(t *testing.T) {
 	a := n.startAgent(previous)
 	if strings.HasPrefix(a.Part("redirect"), "off: kernel: ") {
 		// Linux 6.1 rejects the programs of v0.2.0. The upgrade must repair the pods that already run.
-		n.client.StartSidecarEarly()
+		n.client.LaunchSidecar()
 		n.client.Envoy.WaitReady(t, testbed.Timeout)
 		a.WaitChecksFail("redirection", "upgrade the agent")
 		n.waitHealthy(n.startAgent(testbed.Program))

@@ -187,7 +187,7 @@ func (n *RedirectNode) NewCallerIn(namespace, id, addr string) *Caller {
 // connections.
 func (c *Caller) StartSidecar() {
 	c.T.Helper()
-	c.StartSidecarEarly()
+	c.LaunchSidecar()
 	c.Envoy.WaitFor(c.T, Timeout, func() error {
 		if body, err := c.Envoy.Get("/listeners"); err != nil || !strings.Contains(body, "capture::0.0.0.0:15002") {
 			return fmt.Errorf("listeners: %v, %s", err, body)
@@ -196,8 +196,8 @@ func (c *Caller) StartSidecar() {
 	})
 }
 
-// StartSidecarEarly starts the caller's Envoy.
-func (c *Caller) StartSidecarEarly() {
+// LaunchSidecar starts the caller's Envoy, and does not wait for its configuration.
+func (c *Caller) LaunchSidecar() {
 	c.T.Helper()
 	dir, err := os.MkdirTemp("", "fp-")
 	if err == nil {
