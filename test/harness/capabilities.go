@@ -42,8 +42,9 @@ func AsAgent[T any](f func() (T, error)) (result T, err error) {
 }
 
 // StartAsAgent starts a command that can gain no capabilities other than the agent's, in a network namespace or, if
-// network is nil, in the namespace of this process. The channel receives the result of cmd.Wait. The command unshare
-// is not restricted: it needs CAP_SYS_ADMIN to create the container in which it starts an agent.
+// network is nil, in the namespace of this process. The channel receives the result of cmd.Wait.
+//
+// A wrapper that sets up the mounts of a container for the agent is not restricted, because it needs CAP_SYS_ADMIN.
 func StartAsAgent(cmd *exec.Cmd, network *Network) (<-chan error, error) {
 	started, exited := make(chan error), make(chan error, 1)
 	go func() {
@@ -51,7 +52,7 @@ func StartAsAgent(cmd *exec.Cmd, network *Network) (<-chan error, error) {
 		// process, because its exit sends Pdeathsig.
 		runtime.LockOSThread()
 		start := func() error {
-			if filepath.Base(cmd.Path) != "unshare" {
+			if !createsMountNamespace(cmd) {
 				if err := restrictBoundingSet(); err != nil {
 					return err
 				}
@@ -67,6 +68,10 @@ func StartAsAgent(cmd *exec.Cmd, network *Network) (<-chan error, error) {
 		}
 	}()
 	return exited, <-started
+}
+
+func createsMountNamespace(cmd *exec.Cmd) bool {
+	return filepath.Base(cmd.Path) == "unshare" || cmd.SysProcAttr != nil && cmd.SysProcAttr.Unshareflags&unix.CLONE_NEWNS != 0
 }
 
 // restrictBoundingSet removes all but the agent's capabilities from the bounding set of this thread.
