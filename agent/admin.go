@@ -23,6 +23,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/csds"
 )
@@ -123,6 +124,10 @@ func (a *Agent) Status() Status {
 		Proxies:  len(clients),
 		Parts:    a.parts.All(),
 		Failures: a.failures(),
+	}
+	if s.Failures == nil && health.Reported(nil, s.Parts) != nil {
+		// A part is off, but nothing needs it. Without a list, readers would derive a failure as for an older agent.
+		s.Failures = []Failure{}
 	}
 	s.Gate, s.Reason = a.readinessState()
 	s.Parts[parts.Sockets], s.Parts["routes"], s.Parts[parts.Calls] = a.handover.State(), src.Routes, a.calls.State()

@@ -15,9 +15,8 @@ type Failure = health.Failure
 // failureInterval is how often the agent looks for pods that a failure affects.
 const failureInterval = 5 * time.Second
 
-// failures returns the current failures. The result is never nil, which would stand for an older agent in [Status].
-func (a *Agent) failures() []Failure {
-	failures := []Failure{}
+// failures returns the current failures.
+func (a *Agent) failures() (failures []Failure) {
 	for _, f := range a.features.Failures(a.server.Clients()) {
 		failures = append(failures, f.Failure)
 	}

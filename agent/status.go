@@ -41,8 +41,9 @@ type Status struct {
 	NodesNotReadyAnswering []string `json:"nodes_not_ready_answering,omitempty"`
 	// Parts has the state of each part: "on", "on: detail" or "off: reason".
 	Parts map[string]string `json:"parts"`
-	// Failures are the features that are enabled but do not work. Agents of v0.2.0 and earlier leave it nil.
-	Failures []Failure `json:"failures"`
+	// Failures are the features that are enabled but do not work. It is nil if there are none, and for agents of
+	// v0.2.0 and earlier.
+	Failures []Failure `json:"failures,omitzero"`
 	// Limits bound the agent's own work. The keys are names of flags.
 	Limits map[string]schedule.Setting `json:"limits,omitempty"`
 }

@@ -46,8 +46,8 @@ func (f Failure) String() string {
 	return f.Feature.Title() + " does not work: " + f.Message + ". Fix: " + f.Fix
 }
 
-// Reported returns the failures in an agent's status. Agents of v0.2.0 and earlier report no list, which leaves
-// failures nil; theirs are derived from the states of their parts.
+// Reported returns the failures in an agent's status. Without a list, as from agents of v0.2.0 and earlier, they
+// are derived from the states of the parts.
 func Reported(failures []Failure, parts map[string]string) []Failure {
 	if failures != nil {
 		return failures

@@ -1,13 +1,11 @@
 package harness
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"runtime"
-	"slices"
+	"testing"
 
 	"golang.org/x/sys/unix"
 )
@@ -41,53 +39,13 @@ func AsAgent[T any](f func() (T, error)) (result T, err error) {
 	return f()
 }
 
-// StartAsAgent starts a command that can gain no capabilities other than the agent's, in a network namespace or, if
-// network is nil, in the namespace of this process. The channel receives the result of cmd.Wait.
-//
-// A wrapper that sets up the mounts of a container for the agent is not restricted, because it needs CAP_SYS_ADMIN.
-func StartAsAgent(cmd *exec.Cmd, network *Network) (<-chan error, error) {
-	started, exited := make(chan error), make(chan error, 1)
-	go func() {
-		// The bounding set cannot be restored, so the thread exits with this goroutine. It must outlive the
-		// process, because its exit sends Pdeathsig.
-		runtime.LockOSThread()
-		start := func() error {
-			if !createsMountNamespace(cmd) {
-				if err := restrictBoundingSet(); err != nil {
-					return err
-				}
-			}
-			return cmd.Start()
-		}
-		if network != nil {
-			start = network.in(start)
-		}
-		_, err := restoring(start)
-		if started <- err; err == nil {
-			exited <- cmd.Wait()
-		}
-	}()
-	return exited, <-started
-}
-
-func createsMountNamespace(cmd *exec.Cmd) bool {
-	return filepath.Base(cmd.Path) == "unshare" || cmd.SysProcAttr != nil && cmd.SysProcAttr.Unshareflags&unix.CLONE_NEWNS != 0
-}
-
-// restrictBoundingSet removes all but the agent's capabilities from the bounding set of this thread.
-func restrictBoundingSet() error {
-	if os.Geteuid() != 0 {
-		return nil // the children of other users have no capabilities
+// RestrictToAgent changes a command that root starts, so that it runs with only the agent's capabilities. The process
+// keeps its PID, because setpriv replaces itself with the command.
+func RestrictToAgent(t testing.TB, cmd *exec.Cmd) {
+	t.Helper()
+	if os.Geteuid() != 0 || cmd.SysProcAttr != nil && cmd.SysProcAttr.Credential != nil {
+		return // the commands of other users have no capabilities
 	}
-	for c := uintptr(0); ; c++ {
-		if slices.Contains(agentCapabilities, c) {
-			continue
-		}
-		switch err := unix.Prctl(unix.PR_CAPBSET_DROP, c, 0, 0, 0); {
-		case errors.Is(err, unix.EINVAL): // past the kernel's last capability
-			return nil
-		case err != nil:
-			return fmt.Errorf("drop capability %d: %w", c, err)
-		}
-	}
+	cmd.Args = append([]string{"setpriv", "--bounding-set=-all,+bpf,+net_admin", cmd.Path}, cmd.Args[1:]...)
+	cmd.Path = Program(t, "setpriv")
 }

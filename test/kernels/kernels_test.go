@@ -35,7 +35,7 @@ func TestSuites(t *testing.T) {
 	f := newFiles(t)
 	f.addTests(packages...)
 	f.build("build", "-o", filepath.Join(f.dir, "usr/bin/fingerpost"), "./cmd/fingerpost")
-	for _, name := range []string{"ip", "ss", "tc", "iptables", "ip6tables", "modprobe", "mount", "findmnt", "nsenter", "unshare", "secilc"} {
+	for _, name := range []string{"ip", "ss", "tc", "iptables", "ip6tables", "modprobe", "mount", "findmnt", "nsenter", "unshare", "setpriv", "secilc"} {
 		f.addProgram(name, "usr/bin/"+name)
 	}
 	f.addDirectory("/usr/lib/x86_64-linux-gnu/xtables", "usr/lib/x86_64-linux-gnu/xtables")

@@ -64,26 +64,28 @@ func enforceSELinux(t *testing.T) {
 }
 
 // labeled returns the command that runs the agent with an SELinux type and categories, as a container runtime does.
-func labeled(kind, categories string) []string {
+func labeled(t *testing.T, kind, categories string) []string {
 	context := "system_u:system_r:" + kind + ":s0:" + categories
-	return []string{"sh", "-c", `printf %s "$0" >/proc/self/attr/exec && exec "$@"`, context, testbed.Program}
+	agent := exec.Command(testbed.Program)
+	harness.RestrictToAgent(t, agent)
+	return append([]string{"sh", "-c", `printf %s "$0" >/proc/self/attr/exec && exec "$@"`, context}, agent.Args...)
 }
 
 func TestUpgradesUnderSELinuxKeepRedirection(t *testing.T) {
 	enforceSELinux(t)
 	n := newNode(t, routePerPod)
-	a := n.startHealthy(labeled("container_t", "c0,c1")...)
+	a := n.startHealthy(labeled(t, "container_t", "c0,c1")...)
 	calls := n.callOnOpenConnection()
 	defer calls.stop()
 
 	// With the chart's default, each agent is an ordinary container with categories of its own.
-	a = n.checkReplacesPins(calls, a, labeled("container_t", "c2,c3")...)
+	a = n.checkReplacesPins(calls, a, labeled(t, "container_t", "c2,c3")...)
 
 	// With platform=eks it has the type spc_t, and continues with the pinned maps.
 	checkListeners := n.watchListeners()
 	calls.andOnNewConnections()
 	for _, categories := range []string{"c0,c2", "c1,c3"} {
-		a = calls.replace(a, labeled("spc_t", categories)...)
+		a = calls.replace(a, labeled(t, "spc_t", categories)...)
 		n.waitHealthy(a)
 		if strings.Contains(a.Log.String(), "cannot open the eBPF maps") {
 			t.Error("an agent of the type spc_t replaced the maps")

@@ -125,3 +125,16 @@ func TestUnidentifiedSidecarFailsTheChecks(t *testing.T) {
 		t.Errorf("status does not show the failure:\n%s", out)
 	}
 }
+
+func TestRejectedStrictProgramsFailTheChecksOnceThereIsAStrictPod(t *testing.T) {
+	n := newNode(t, routePerPod)
+	vault := n.Pods[len(n.Pods)-1]
+	n.Remove(vault)
+	n.Write()
+	a := n.startAgent(testbed.ProgramWithInvalidBPF(t, "strict"))
+	a.WaitPart("strict", "off: the eBPF verifier")
+	a.Run("status", "--check")
+	n.Add(vault)
+	n.Write()
+	a.WaitChecksFail("strict mode", testbed.Rejection)
+}

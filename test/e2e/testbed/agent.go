@@ -112,11 +112,18 @@ func (s *Node) StartAgentCommand(t *testing.T, cmd *exec.Cmd) *Agent {
 		a.Process.SysProcAttr = &syscall.SysProcAttr{}
 	}
 	a.Process.SysProcAttr.Pdeathsig = syscall.SIGKILL
-	exited, err := harness.StartAsAgent(a.Process, s.Network)
-	if err != nil {
+	// A wrapper may need more, for example to set up the mounts of a container.
+	if filepath.Base(cmd.Path) == "fingerpost" {
+		harness.RestrictToAgent(t, cmd)
+	}
+	start := a.Process.Start
+	if s.Network != nil {
+		start = func() error { return s.Network.Start(a.Process) }
+	}
+	if err := start(); err != nil {
 		t.Fatal(err)
 	}
-	go func() { a.Err = <-exited; close(a.Done) }()
+	go func() { a.Err = a.Process.Wait(); close(a.Done) }()
 	t.Cleanup(func() {
 		a.Stop()
 		if t.Failed() {
