@@ -46,6 +46,6 @@ func RestrictToAgent(t testing.TB, cmd *exec.Cmd) {
 	if os.Geteuid() != 0 || cmd.SysProcAttr != nil && cmd.SysProcAttr.Credential != nil {
 		return // the commands of other users have no capabilities
 	}
-	cmd.Args = append([]string{"setpriv", "--bounding-set=-all,+bpf,+net_admin", cmd.Path}, cmd.Args[1:]...)
-	cmd.Path = Program(t, "setpriv")
+	setpriv := Program(t, "setpriv")
+	cmd.Path, cmd.Args = setpriv, append([]string{setpriv, "--bounding-set=-all,+bpf,+net_admin", cmd.Path}, cmd.Args[1:]...)
 }

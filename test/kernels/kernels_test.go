@@ -34,6 +34,9 @@ func TestSuites(t *testing.T) {
 	}
 	f := newFiles(t)
 	f.addTests(packages...)
+	for _, object := range glob(t, repository, "bpf", "*", "*.o") { // some platform tests read them
+		copyFile(t, object, filepath.Join(f.dir, "src", strings.TrimPrefix(object, repository)))
+	}
 	f.build("build", "-o", filepath.Join(f.dir, "usr/bin/fingerpost"), "./cmd/fingerpost")
 	for _, name := range []string{"ip", "ss", "tc", "iptables", "ip6tables", "modprobe", "mount", "findmnt", "nsenter", "unshare", "setpriv", "secilc"} {
 		f.addProgram(name, "usr/bin/"+name)
