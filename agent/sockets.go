@@ -19,9 +19,9 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/publish"
 	"github.com/fingerpost/fingerpost/agent/internal/tlsclients"
 	"github.com/fingerpost/fingerpost/bpf/origin"
-	"github.com/fingerpost/fingerpost/internal/apiclient"
 	"github.com/fingerpost/fingerpost/internal/controller/client"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
+	"github.com/fingerpost/fingerpost/internal/kubeclient"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/ads"
 	"github.com/fingerpost/fingerpost/xds/bootstrap"
@@ -81,7 +81,7 @@ func (a *Agent) newController(config *rest.Config) (*client.Client, error) {
 	o := client.Options{Namespace: c.LeaseNamespace, Address: c.ControllerAddress, Dir: c.ControllerDir}
 	if config != nil {
 		var err error
-		if o.API, err = apiclient.New(config); err != nil {
+		if o.API, err = kubeclient.New(config); err != nil {
 			return nil, err
 		}
 	}

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
 	"github.com/fingerpost/fingerpost/internal/annotations"
-	"github.com/fingerpost/fingerpost/internal/record"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -86,7 +86,7 @@ func (a *Agents) Nodes() []string {
 
 // check returns an error if the pod has the annotation of an agent, and the annotation
 // cannot be read.
-func (a *Agents) check(r *record.Pod) error {
+func (a *Agents) check(r *podrecord.Pod) error {
 	if !a.isAgent(r) {
 		return nil
 	}
@@ -96,12 +96,12 @@ func (a *Agents) check(r *record.Pod) error {
 
 // isAgent reports whether the pod, which can be nil, has the annotation of an agent of the
 // namespace.
-func (a *Agents) isAgent(r *record.Pod) bool {
+func (a *Agents) isAgent(r *podrecord.Pod) bool {
 	return a != nil && r != nil && r.Peer() != "" && r.Namespace == a.namespace
 }
 
 // agentPod returns false if the pod is no agent, or has ended.
-func (a *Agents) agentPod(r *record.Pod) (AgentPod, bool) {
+func (a *Agents) agentPod(r *podrecord.Pod) (AgentPod, bool) {
 	if !a.isAgent(r) {
 		return AgentPod{}, false
 	}
@@ -124,7 +124,7 @@ func (a *Agents) agentPod(r *record.Pod) (AgentPod, bool) {
 
 // update replaces the record of a pod. Either record can be nil. On a nil Agents, and for
 // pods that are no agents, it does nothing. With a lean watch each change comes twice.
-func (a *Agents) update(before, now *record.Pod) {
+func (a *Agents) update(before, now *podrecord.Pod) {
 	old, was := a.agentPod(before)
 	p, is := a.agentPod(now)
 	if old == p {

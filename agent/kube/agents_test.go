@@ -11,10 +11,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/fingerpost/fingerpost/internal/record"
-	"github.com/fingerpost/fingerpost/internal/record/recordtest"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
+	"github.com/fingerpost/fingerpost/internal/podtest"
 )
 
 const agentsNamespace = "fingerpost"
@@ -24,7 +25,7 @@ func peerKey(i int) string { return fmt.Sprintf("%s%064x", "sha256:", i) }
 
 // agentPodOf returns the pod of agent i, on the node.
 func agentPodOf(i int, node string) *corev1.Pod {
-	pod := recordtest.ServingPod(fmt.Sprintf("fingerpost-%d", i), fmt.Sprintf("uid-%d", i), "192.0.2.1")
+	pod := podtest.ServingPod(fmt.Sprintf("fingerpost-%d", i), fmt.Sprintf("uid-%d", i), "192.0.2.1")
 	pod.Namespace, pod.Spec.NodeName, pod.Spec.HostNetwork = agentsNamespace, node, true
 	pod.CreationTimestamp = metav1.NewTime(time.Unix(int64(1e9+i), 0))
 	pod.Annotations = map[string]string{PeerAnnotation: FormatPeer(9642, peerKey(i))}
@@ -48,16 +49,16 @@ func terminating(pod *corev1.Pod) *corev1.Pod {
 // agentStore updates the agents as Store does.
 type agentStore struct {
 	agents *Agents
-	pods   map[string]*record.Pod
+	pods   map[string]*podrecord.Pod
 }
 
 func newAgentStore() (*agentStore, *Agents) {
 	agents := newAgents(agentsNamespace)
-	return &agentStore{agents, map[string]*record.Pod{}}, agents
+	return &agentStore{agents, map[string]*podrecord.Pod{}}, agents
 }
 
 func (s *agentStore) upsert(pod *corev1.Pod) {
-	r := record.Convert(pod)
+	r := podrecord.Convert(pod)
 	s.agents.update(s.pods[r.String()], r)
 	s.pods[r.String()] = r
 }
@@ -156,7 +157,7 @@ func TestHeartbeatOfAnAgentsPodIsNoChange(t *testing.T) {
 		pod.Status.Conditions[0].LastProbeTime = metav1.NewTime(time.Unix(int64(i), 0))
 		pod.Status.ContainerStatuses = []corev1.ContainerStatus{{ImageID: fmt.Sprint("@sha256:", i)}}
 		s.upsert(pod)
-		s.upsert(recordtest.ServingPod("a", "ua", fmt.Sprint("192.0.2.", i)))
+		s.upsert(podtest.ServingPod("a", "ua", fmt.Sprint("192.0.2.", i)))
 	}
 	select {
 	case <-agents.Changed():

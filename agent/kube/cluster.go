@@ -28,11 +28,11 @@ import (
 	"k8s.io/klog/v2"
 
 	"github.com/fingerpost/fingerpost/agent/gateway"
+	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
 	"github.com/fingerpost/fingerpost/agent/internal/podrelay"
 	"github.com/fingerpost/fingerpost/agent/kube/internal/outage"
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/manifest"
-	"github.com/fingerpost/fingerpost/internal/record"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -97,7 +97,7 @@ func NewCluster(config *rest.Config, version string, store *Store, log *slog.Log
 		}
 	}
 	config = rest.CopyConfig(config)
-	config.NegotiatedSerializer = record.Codecs{NegotiatedSerializer: serializer.NewCodecFactory(scheme).WithoutConversion()}
+	config.NegotiatedSerializer = podrecord.Codecs{NegotiatedSerializer: serializer.NewCodecFactory(scheme).WithoutConversion()}
 	config.ContentType = runtime.ContentTypeProtobuf
 	config.AcceptContentTypes = runtime.ContentTypeProtobuf + "," + runtime.ContentTypeJSON
 	config.UserAgent = "fingerpost/" + version
@@ -332,7 +332,7 @@ func (c *Cluster) watchAllPods(ctx context.Context, resume *resumption) {
 
 // newPodStore returns the store of the reflector of all pods, which ends with ctx.
 func (c *Cluster) newPodStore(ctx context.Context, resume *resumption) *reflectorStore {
-	return &reflectorStore{resourceWatch: c.pods, resume: resume, onVersion: c.setPodsVersion, onReplace: func(objects []record.Object, version string) error {
+	return &reflectorStore{resourceWatch: c.pods, resume: resume, onVersion: c.setPodsVersion, onReplace: func(objects []podrecord.Object, version string) error {
 		if c.lean.hasStarted() && !c.lean.watch.Detach(ctx) {
 			return ctx.Err()
 		}
@@ -345,21 +345,21 @@ func (c *Cluster) newPodStore(ctx context.Context, resume *resumption) *reflecto
 
 // replacePods applies a complete list of pods. The first list does not pass through the queue:
 // there is nothing that it could delete or overtake, and the queue would double the cost.
-func (c *Cluster) replacePods(objects []record.Object) {
+func (c *Cluster) replacePods(objects []podrecord.Object) {
 	if c.store.Len() > 0 || !c.pods.queue.isIdle() {
 		c.pods.queue.replace(objects, c.store.names)
 		return
 	}
-	records := make([]*record.Pod, len(objects))
+	records := make([]*podrecord.Pod, len(objects))
 	for i, o := range objects {
-		records[i] = o.(*record.Pod)
+		records[i] = o.(*podrecord.Pod)
 	}
 	c.store.reserve(len(records))
-	c.store.upsertAll(record.GroupByOwner(records))
+	c.store.upsertAll(podrecord.GroupByOwner(records))
 }
 
-func asObjects(pods []*record.Pod) []record.Object {
-	objects := make([]record.Object, len(pods))
+func asObjects(pods []*podrecord.Pod) []podrecord.Object {
+	objects := make([]podrecord.Object, len(pods))
 	for i, p := range pods {
 		objects[i] = p
 	}
@@ -371,25 +371,25 @@ func (c *Cluster) applyPod(name nodecache.Name, ch change) {
 	if ch.object == nil {
 		c.store.Remove(name.Namespace, name.Name, ch.deletedUIDs...)
 	} else {
-		c.store.Upsert((*Record)(ch.object.(*record.Pod)))
+		c.store.Upsert((*Record)(ch.object.(*podrecord.Pod)))
 	}
 	if now := c.store.Pod(name.Namespace, name.Name); c.lean != nil && now != before {
-		c.lean.server.Publish(name, (*record.Pod)(now))
+		c.lean.server.Publish(name, (*podrecord.Pod)(now))
 	}
 }
 
 func (c *Cluster) applyNamespace(name nodecache.Name, ch change) {
 	if ch.object == nil {
-		c.store.setNamespace(name.Name, record.Namespace{})
+		c.store.setNamespace(name.Name, podrecord.Namespace{})
 		return
 	}
-	kept := ch.object.(*record.Kept)
+	kept := ch.object.(*podrecord.Kept)
 	if name.Name == metav1.NamespaceSystem {
 		c.mu.Lock()
 		c.clusterID = kept.UID
 		c.mu.Unlock()
 	}
-	c.store.setNamespace(name.Name, kept.Value.(record.Namespace))
+	c.store.setNamespace(name.Name, kept.Value.(podrecord.Namespace))
 }
 
 // Pod implements [ObjectReader].

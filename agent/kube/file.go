@@ -17,7 +17,7 @@ import (
 	kjson "k8s.io/apimachinery/pkg/util/json"
 
 	"github.com/fingerpost/fingerpost/agent/gateway"
-	"github.com/fingerpost/fingerpost/internal/filewatch"
+	"github.com/fingerpost/fingerpost/agent/kube/internal/filewatch"
 	"github.com/fingerpost/fingerpost/internal/manifest"
 	"github.com/fingerpost/fingerpost/nodecache"
 )

@@ -10,21 +10,21 @@ import (
 	kjson "k8s.io/apimachinery/pkg/util/json"
 
 	"github.com/fingerpost/fingerpost/agent/gateway"
+	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/manifest"
-	"github.com/fingerpost/fingerpost/internal/record"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
 // fileState is the state of a cluster that files describe.
 type fileState struct {
-	pods       map[nodecache.Name]*record.Pod
+	pods       map[nodecache.Name]*podrecord.Pod
 	services   map[nodecache.Name]*nodecache.KubeService
 	slices     map[nodecache.Name]*nodecache.EndpointSlice
 	gateway    map[gatewayKey]*gateway.Object
 	policies   []*authz.Policy
-	namespaces map[string]record.Namespace
-	nodes      map[string]record.Topology
+	namespaces map[string]podrecord.Namespace
+	nodes      map[string]podrecord.Topology
 	ignored    map[string]int // objects of other kinds, by kind
 	isDump     bool           // an ignored object has a UID, so it is from a cluster
 
@@ -41,12 +41,12 @@ type gatewayKey struct {
 
 func newFileState() *fileState {
 	return &fileState{
-		pods:       map[nodecache.Name]*record.Pod{},
+		pods:       map[nodecache.Name]*podrecord.Pod{},
 		services:   map[nodecache.Name]*nodecache.KubeService{},
 		slices:     map[nodecache.Name]*nodecache.EndpointSlice{},
 		gateway:    map[gatewayKey]*gateway.Object{},
-		namespaces: map[string]record.Namespace{},
-		nodes:      map[string]record.Topology{},
+		namespaces: map[string]podrecord.Namespace{},
+		nodes:      map[string]podrecord.Topology{},
 		ignored:    map[string]int{},
 		positions:  map[nodecache.Name]string{},
 		podUIDs:    map[string]nodecache.Name{},
@@ -76,8 +76,8 @@ func (s *fileState) add(o *manifest.Object) error {
 	case "Namespace.":
 		ns := &corev1.Namespace{}
 		err := decodeObject(o, ns)
-		before, now := s.namespaces[ns.Name], record.ConvertNamespace(ns)
-		s.namespaces[ns.Name] = record.Namespace{CollectOff: before.CollectOff || now.CollectOff, Strict: before.Strict || now.Strict}
+		before, now := s.namespaces[ns.Name], podrecord.ConvertNamespace(ns)
+		s.namespaces[ns.Name] = podrecord.Namespace{CollectOff: before.CollectOff || now.CollectOff, Strict: before.Strict || now.Strict}
 		return err
 	case authz.Kind + "." + authz.Group:
 		p, err := authz.Decode(o.JSON)
@@ -89,17 +89,17 @@ func (s *fileState) add(o *manifest.Object) error {
 	case "Node.":
 		node := &metav1.PartialObjectMetadata{}
 		err := decodeObject(o, node)
-		s.nodes[node.Name] = record.TopologyOf(node.Labels)
+		s.nodes[node.Name] = podrecord.TopologyOf(node.Labels)
 		return err
 	case "Service.":
 		svc := &corev1.Service{}
 		err := decodeObject(o, svc)
-		s.services[nodecache.Name{Namespace: svc.Namespace, Name: svc.Name}] = record.ConvertService(svc)
+		s.services[nodecache.Name{Namespace: svc.Namespace, Name: svc.Name}] = podrecord.ConvertService(svc)
 		return err
 	case "EndpointSlice.discovery.k8s.io":
 		slice := &discoveryv1.EndpointSlice{}
 		err := decodeObject(o, slice)
-		s.slices[nodecache.Name{Namespace: slice.Namespace, Name: slice.Name}] = record.ConvertEndpointSlice(slice)
+		s.slices[nodecache.Name{Namespace: slice.Namespace, Name: slice.Name}] = podrecord.ConvertEndpointSlice(slice)
 		return err
 	}
 	for _, known := range knownKinds[o.Group()] {
@@ -135,7 +135,7 @@ func (s *fileState) addPod(o *manifest.Object) error {
 	if err := decodeObject(o, pod); err != nil {
 		return err
 	}
-	r := record.Convert(pod)
+	r := podrecord.Convert(pod)
 	name := r.Key()
 	if r.UID == "" {
 		return fmt.Errorf("%s %s has no metadata.uid", o.Kind, name)

@@ -13,9 +13,9 @@ import (
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/utils/ptr"
 
+	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
 	"github.com/fingerpost/fingerpost/agent/internal/podrelay"
 	"github.com/fingerpost/fingerpost/agent/kube/internal/outage"
-	"github.com/fingerpost/fingerpost/internal/record"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -71,7 +71,7 @@ func (c *Cluster) EnableLeanWatch(pod nodecache.Name, minAgents int, dial podrel
 
 // newDirectWatch returns a watch of pods on which relays have no vote.
 func (l *leanWatch) newDirectWatch(description string) *resourceWatch {
-	var held sync.Map // *record.Pod by name
+	var held sync.Map // *podrecord.Pod by name
 	names := func() (names []nodecache.Name) {
 		for name := range held.Range {
 			names = append(names, name.(nodecache.Name))
@@ -80,8 +80,8 @@ func (l *leanWatch) newDirectWatch(description string) *resourceWatch {
 	}
 	w := l.cluster.newResourceWatch("pods", l.cluster.pods.client, names, func(name nodecache.Name, ch change) {
 		value, _ := held.Load(name)
-		old, _ := value.(*record.Pod)
-		pod, _ := ch.object.(*record.Pod)
+		old, _ := value.(*podrecord.Pod)
+		pod, _ := ch.object.(*podrecord.Pod)
 		switch {
 		case pod != nil:
 			held.Store(name, pod)
@@ -205,7 +205,7 @@ func (l *leanWatch) StopWatchOfAll() {
 }
 
 // Replace implements [podrelay.Source].
-func (l *leanWatch) Replace(pods []*record.Pod) {
+func (l *leanWatch) Replace(pods []*podrecord.Pod) {
 	l.resume = nil
 	l.cluster.setPodsVersion("0") // relayed pods have none
 	l.cluster.pods.health.reset()
@@ -228,7 +228,7 @@ func (l *leanWatch) canRelay() bool {
 	return l.watchesAll.Load() && l.cluster.pods.health.isCurrent() && isClosed(l.cluster.podsCurrent)
 }
 
-func (l *leanWatch) list(ctx context.Context) ([]*record.Pod, error) {
+func (l *leanWatch) list(ctx context.Context) ([]*podrecord.Pod, error) {
 	if err := l.cluster.pods.queue.waitApplied(ctx); err != nil {
 		return nil, err
 	}

@@ -4,15 +4,15 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/fingerpost/fingerpost/internal/record"
+	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
 // regionCounts counts the pods with the labels of a zone and its region. Anyone who can
 // create pods can create one with wrong labels, so the region of most pods counts.
-type regionCounts map[record.Topology]int
+type regionCounts map[podrecord.Topology]int
 
-func (c regionCounts) add(r *record.Pod, n int) {
+func (c regionCounts) add(r *podrecord.Pod, n int) {
 	t := r.Topology()
 	if t.Zone == "" || t.Region == "" {
 		return
@@ -28,7 +28,7 @@ func (c regionCounts) regions() map[string]string {
 	regions := map[string]string{}
 	for t := range c {
 		old, known := regions[t.Zone]
-		if !known || cmp.Or(cmp.Compare(c[t], c[record.Topology{Zone: t.Zone, Region: old}]), cmp.Compare(old, t.Region)) > 0 {
+		if !known || cmp.Or(cmp.Compare(c[t], c[podrecord.Topology{Zone: t.Zone, Region: old}]), cmp.Compare(old, t.Region)) > 0 {
 			regions[t.Zone] = t.Region
 		}
 	}
@@ -81,7 +81,7 @@ func (s *Store) Place() nodecache.NodeLocation {
 	return place
 }
 
-func (s *Store) setLocalTopology(t record.Topology) {
+func (s *Store) setLocalTopology(t podrecord.Topology) {
 	s.updateMu.Lock()
 	defer s.updateMu.Unlock()
 	s.mu.Lock()

@@ -11,7 +11,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/fingerpost/fingerpost/agent/kube"
-	"github.com/fingerpost/fingerpost/internal/record/recordtest"
+	"github.com/fingerpost/fingerpost/internal/podtest"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -109,9 +109,9 @@ func TestPodsOfNotReadyNodesOnTheAPIServer(t *testing.T) {
 	markReady := func(pod *corev1.Pod) { pod.Status.Conditions[0].Status = corev1.ConditionTrue }
 
 	wait("all nodes are Ready", nodecache.Serving, nodecache.Serving)
-	mark(0, recordtest.MarkNodeNotReady)
+	mark(0, podtest.MarkNodeNotReady)
 	wait("one node is NotReady", nodecache.OnNotReadyNode, nodecache.Serving)
-	mark(1, recordtest.MarkNodeNotReady)
+	mark(1, podtest.MarkNodeNotReady)
 	wait("all are", nodecache.OnNotReadyNode, nodecache.OnNotReadyNode)
 	writeSlice()
 	wait("the EndpointSlice says so", nodecache.OnNotReadyNode, nodecache.OnNotReadyNode)

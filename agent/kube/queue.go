@@ -5,13 +5,13 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/fingerpost/fingerpost/internal/record"
+	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
 // change is the new state of one object.
 type change struct {
-	object record.Object // nil if the object is deleted
+	object podrecord.Object // nil if the object is deleted
 	// deletedUIDs are the UIDs that are known to be deleted. None means any UID.
 	deletedUIDs []string
 }
@@ -43,7 +43,7 @@ func newQueue() *queue {
 	return &queue{wake: make(chan struct{}, 1), pending: map[nodecache.Name]change{}}
 }
 
-func (q *queue) upsert(o record.Object) {
+func (q *queue) upsert(o podrecord.Object) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.setLocked(o.Key(), change{object: o})
@@ -77,7 +77,7 @@ func (q *queue) removeAny(name nodecache.Name) {
 
 // replace enqueues the objects of a complete list, and deletes all other names: those that
 // the store holds, and those in the queue.
-func (q *queue) replace(objects []record.Object, heldNames func() []nodecache.Name) {
+func (q *queue) replace(objects []podrecord.Object, heldNames func() []nodecache.Name) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	listed := make(map[nodecache.Name]struct{}, len(objects))

@@ -13,7 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/fingerpost/fingerpost/internal/record"
+	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -54,7 +54,7 @@ func (b *queueFixture) uids() []string {
 	return uids
 }
 
-func readyPod(pod, uid, ip string) *record.Decoded {
+func readyPod(pod, uid, ip string) *podrecord.Decoded {
 	return decoded(&corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "prod", Name: pod, UID: types.UID(uid)},
 		Status: corev1.PodStatus{
@@ -65,8 +65,8 @@ func readyPod(pod, uid, ip string) *record.Decoded {
 }
 
 // decoded returns the pod as the client decodes it.
-func decoded(pod *corev1.Pod) *record.Decoded {
-	return &record.Decoded{ObjectMeta: metav1.ObjectMeta{Namespace: pod.Namespace, Name: pod.Name, UID: pod.UID}, Object: record.Convert(pod)}
+func decoded(pod *corev1.Pod) *podrecord.Decoded {
+	return &podrecord.Decoded{ObjectMeta: metav1.ObjectMeta{Namespace: pod.Namespace, Name: pod.Name, UID: pod.UID}, Object: podrecord.Convert(pod)}
 }
 
 // The events of two pods have the same result in every order, whenever the worker runs.
@@ -156,7 +156,7 @@ func TestStoreMatchesTheServerAfterRandomHistories(t *testing.T) {
 	for seed := range uint64(5000) {
 		r := rand.New(rand.NewPCG(seed, 1))
 		x := newQueueFixture()
-		server := map[string]*record.Decoded{}
+		server := map[string]*podrecord.Decoded{}
 		lost := false // the watch is cut until the next relist
 		for step := range 40 {
 			pod := fmt.Sprintf("p%d", r.IntN(4))

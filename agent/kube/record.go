@@ -5,8 +5,8 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
 	"github.com/fingerpost/fingerpost/internal/annotations"
-	"github.com/fingerpost/fingerpost/internal/record"
 	"github.com/fingerpost/fingerpost/internal/startuptaint"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
@@ -31,35 +31,35 @@ const (
 
 // Why a port of a pod is marked as gRPC, and why a pod is absent.
 const (
-	WhyAnnotation = record.WhyAnnotation
-	WhyPortName   = record.WhyPortName
-	WhyProbe      = record.WhyProbe
+	WhyAnnotation = podrecord.WhyAnnotation
+	WhyPortName   = podrecord.WhyPortName
+	WhyProbe      = podrecord.WhyProbe
 
-	ReasonSucceeded   = record.ReasonSucceeded
-	ReasonFailed      = record.ReasonFailed
-	ReasonNoAddress   = record.ReasonNoAddress
-	ReasonNotReady    = record.ReasonNotReady
-	ReasonTerminating = record.ReasonTerminating
+	ReasonSucceeded   = podrecord.ReasonSucceeded
+	ReasonFailed      = podrecord.ReasonFailed
+	ReasonNoAddress   = podrecord.ReasonNoAddress
+	ReasonNotReady    = podrecord.ReasonNotReady
+	ReasonTerminating = podrecord.ReasonTerminating
 )
 
 // Record is what is kept of one pod. It is immutable.
-type Record record.Pod
+type Record podrecord.Pod
 
 // Notes says, a line each, which annotations of the pod are ignored and why.
 func (r *Record) Notes() []string { return r.Ignored }
 
 // GetObjectMeta returns the namespace and the name of the pod.
-func (r *Record) GetObjectMeta() metav1.Object { return (*record.Pod)(r).GetObjectMeta() }
+func (r *Record) GetObjectMeta() metav1.Object { return (*podrecord.Pod)(r).GetObjectMeta() }
 
 // Convert makes the record of a pod. The record does not refer to the pod.
-func Convert(pod *corev1.Pod) *Record { return (*Record)(record.Convert(pod)) }
+func Convert(pod *corev1.Pod) *Record { return (*Record)(podrecord.Convert(pod)) }
 
 // ConvertService makes the record of a Service, which does not refer to the Service.
-func ConvertService(s *corev1.Service) *nodecache.KubeService { return record.ConvertService(s) }
+func ConvertService(s *corev1.Service) *nodecache.KubeService { return podrecord.ConvertService(s) }
 
 // ConvertSlice makes the record of an EndpointSlice, which does not refer to the slice.
 func ConvertSlice(s *discoveryv1.EndpointSlice) *nodecache.EndpointSlice {
-	return record.ConvertEndpointSlice(s)
+	return podrecord.ConvertEndpointSlice(s)
 }
 
 // ParsePeer reads a [PeerAnnotation]: a port, and the fingerprint of the server's key if it has

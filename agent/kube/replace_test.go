@@ -14,17 +14,17 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/tools/cache"
 
-	"github.com/fingerpost/fingerpost/internal/record"
-	"github.com/fingerpost/fingerpost/internal/record/recordtest"
+	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
+	"github.com/fingerpost/fingerpost/internal/podtest"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
 // manyRecords returns the records of typical pods.
-func manyRecords(tb testing.TB, n int) []record.Object {
+func manyRecords(tb testing.TB, n int) []podrecord.Object {
 	tb.Helper()
-	objects := make([]record.Object, n)
+	objects := make([]podrecord.Object, n)
 	for i := range objects {
-		objects[i] = record.Convert(recordtest.TypicalPod(i))
+		objects[i] = podrecord.Convert(podtest.TypicalPod(i))
 	}
 	return objects
 }
@@ -34,14 +34,14 @@ func TestUpdateWithoutChangesAllocatesNothing(t *testing.T) {
 	store := NewStore(dir, nil)
 	objects := manyRecords(t, 100)
 	for _, o := range objects {
-		store.Upsert((*Record)(o.(*record.Pod)))
+		store.Upsert((*Record)(o.(*podrecord.Pod)))
 	}
 	sub := dir.Subscribe()
 	defer sub.Close()
 	sub.Poll() // everything, at first
 	again := manyRecords(t, 100)
 	i := 0
-	if n := testing.AllocsPerRun(100, func() { store.Upsert((*Record)(again[i%100].(*record.Pod))); i++ }); n != 0 {
+	if n := testing.AllocsPerRun(100, func() { store.Upsert((*Record)(again[i%100].(*podrecord.Pod))); i++ }); n != 0 {
 		t.Errorf("%v allocations", n)
 	}
 	if keys := sub.Poll(); len(keys) != 0 {
@@ -53,7 +53,7 @@ func TestQueueIsEmptyAfterAList(t *testing.T) {
 	x := newQueueFixture()
 	var list []any
 	for i := range 100 {
-		list = append(list, decoded(recordtest.TypicalPod(i)))
+		list = append(list, decoded(podtest.TypicalPod(i)))
 	}
 	if err := x.Replace(list, ""); err != nil {
 		t.Fatal(err)
@@ -91,12 +91,12 @@ func BenchmarkReplace50k(b *testing.B) {
 			}
 		}
 		relist()
-		owner, addr := objects[n/2].(*record.Pod).Owner, objects[n/2].(*record.Pod).Addr
+		owner, addr := objects[n/2].(*podrecord.Pod).Owner, objects[n/2].(*podrecord.Pod).Addr
 		state := nodecache.Draining
 		prepare := func() {
 			objects = manyRecords(b, n)
 			for i := 0; i < n; i += 2 {
-				objects[i].(*record.Pod).State = state
+				objects[i].(*podrecord.Pod).State = state
 			}
 			state ^= nodecache.Draining ^ nodecache.Serving
 		}
@@ -115,9 +115,9 @@ func BenchmarkReplace50k(b *testing.B) {
 	b.Run("first-hold", func(b *testing.B) {
 		var holds []time.Duration
 		for b.Loop() {
-			records := make([]*record.Pod, n)
+			records := make([]*podrecord.Pod, n)
 			for i, o := range manyRecords(b, n) {
-				records[i] = o.(*record.Pod)
+				records[i] = o.(*podrecord.Pod)
 			}
 			store := newQueueFixture().c.store
 			store.reserve(n)
@@ -145,7 +145,7 @@ func BenchmarkReplace50k(b *testing.B) {
 		longestRead(b, func() {
 			pods = pods[:0]
 			for i := range n {
-				pods = append(pods, recordtest.ServingPod(fmt.Sprintf("a-%d", i), "u", "192.0.2.1"))
+				pods = append(pods, podtest.ServingPod(fmt.Sprintf("a-%d", i), "u", "192.0.2.1"))
 			}
 		}, func() {
 			runtime.LockOSThread()
@@ -213,7 +213,7 @@ func fill(tb testing.TB, n int) *Store {
 	tb.Helper()
 	store := NewStore(nodecache.New(nodecache.Options{}), nil)
 	for i := range n {
-		store.Upsert(Convert(recordtest.TypicalPod(i)))
+		store.Upsert(Convert(podtest.TypicalPod(i)))
 	}
 	return store
 }
@@ -248,7 +248,7 @@ func BenchmarkMemory50k(b *testing.B) {
 		before = heapInUse()
 		full := map[string]*corev1.Pod{}
 		for i := range n / 10 {
-			raw, err := recordtest.TypicalPod(i).Marshal()
+			raw, err := podtest.TypicalPod(i).Marshal()
 			if err != nil {
 				b.Fatal(err)
 			}
@@ -284,7 +284,7 @@ func TestFirstListIsAddedInChunks(t *testing.T) {
 	c.store = NewStore(nodecache.New(nodecache.Options{}), slog.New(c))
 	records := make([]*Record, n)
 	for i := range records {
-		p := recordtest.ServingPod(fmt.Sprintf("a-%d", i), fmt.Sprintf("u-%d", i), fmt.Sprintf("10.0.%d.%d", i>>8, i&255))
+		p := podtest.ServingPod(fmt.Sprintf("a-%d", i), fmt.Sprintf("u-%d", i), fmt.Sprintf("10.0.%d.%d", i>>8, i&255))
 		p.Annotations = map[string]string{"fingerpost.dev/grpc-port": fmt.Sprintf("no-%d", i)}
 		records[i] = Convert(p)
 	}

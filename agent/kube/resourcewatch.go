@@ -12,8 +12,8 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/cache"
 
+	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
 	"github.com/fingerpost/fingerpost/internal/manifest"
-	"github.com/fingerpost/fingerpost/internal/record"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -62,13 +62,13 @@ func applyKept[T any](upsert func(T), remove func(namespace, name string, uids .
 		if c.object == nil {
 			remove(name.Namespace, name.Name, c.deletedUIDs...)
 		} else {
-			upsert(c.object.(*record.Kept).Value.(T))
+			upsert(c.object.(*podrecord.Kept).Value.(T))
 		}
 	}
 }
 
 // replaceList enqueues a complete list. The watch is synced when the first one is applied.
-func (w *resourceWatch) replaceList(objects []record.Object) {
+func (w *resourceWatch) replaceList(objects []podrecord.Object) {
 	w.queue.replace(objects, w.heldNames)
 	w.queue.whenApplied(func() {
 		w.listed.Store(true)
@@ -89,7 +89,7 @@ func (w *resourceWatch) handleListError(err error) {
 type reflectorStore struct {
 	*resourceWatch
 	resume    *resumption
-	onReplace func(objects []record.Object, version string) error
+	onReplace func(objects []podrecord.Object, version string) error
 	onVersion func(version string) // called after each event; can be nil
 }
 
@@ -101,7 +101,7 @@ var (
 
 // newReflectorStore returns the store of any watch but that of all pods.
 func (w *resourceWatch) newReflectorStore() *reflectorStore {
-	return &reflectorStore{resourceWatch: w, onReplace: func(objects []record.Object, _ string) error {
+	return &reflectorStore{resourceWatch: w, onReplace: func(objects []podrecord.Object, _ string) error {
 		w.replaceList(objects)
 		return nil
 	}}
@@ -112,8 +112,8 @@ func (s *reflectorStore) Transformer() cache.TransformFunc {
 	return func(o any) (any, error) { return reduce(o) }
 }
 
-func reduce(o any) (record.Object, error) {
-	if kept := record.Reduce(o); kept != nil {
+func reduce(o any) (podrecord.Object, error) {
+	if kept := podrecord.Reduce(o); kept != nil {
 		return kept, nil
 	}
 	return nil, fmt.Errorf("unexpected %T", o)
@@ -145,7 +145,7 @@ func (s *reflectorStore) Replace(list []any, version string) error {
 	if s.resume.transition(resumeListed, resumeWatching) {
 		return nil // the next watch decides whether the pods of the checkpoint are used
 	}
-	objects := make([]record.Object, len(list))
+	objects := make([]podrecord.Object, len(list))
 	for i, o := range list {
 		var err error
 		if objects[i], err = reduce(o); err != nil {

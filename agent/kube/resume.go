@@ -12,7 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/watch"
 
-	"github.com/fingerpost/fingerpost/internal/record"
+	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -41,7 +41,7 @@ func (c *Cluster) Checkpoint(ctx context.Context) (nodecache.SavedPods, error) {
 		return nodecache.SavedPods{}, errNotSaved
 	}
 	// After a restore of etcd the versions start at an earlier one.
-	return nodecache.SavedPods{Line: c.checkpointLine(id), Version: version, Data: record.Encode(records), Force: version < saved}, nil
+	return nodecache.SavedPods{Line: c.checkpointLine(id), Version: version, Data: podrecord.Encode(records), Force: version < saved}, nil
 }
 
 // checkpointLine names what the versions of a checkpoint belong to: the cluster, and the
@@ -116,7 +116,7 @@ func (c *Cluster) readCheckpoint() *resumption {
 	if !c.isReadable(saved) {
 		return nil
 	}
-	records, err := record.Decode(saved.Data)
+	records, err := podrecord.Decode(saved.Data)
 	if err != nil {
 		c.log.Warn("the pods of the checkpoint cannot be read and are listed", "error", err)
 		return nil
@@ -158,7 +158,7 @@ type resumption struct {
 	cluster  *Cluster
 	line     string
 	version  string
-	records  []*record.Pod
+	records  []*podrecord.Pod
 	accepted chan struct{}  // closed when the pods are in the store
 	running  sync.WaitGroup // the goroutines of the resumption
 
@@ -222,7 +222,7 @@ func (r *resumption) answerFirstList() runtime.Object {
 	if !r.transition(resumeOffered, resumeListed) {
 		return nil
 	}
-	return &record.DecodedList{ListMeta: metav1.ListMeta{ResourceVersion: r.version}}
+	return &podrecord.DecodedList{ListMeta: metav1.ListMeta{ResourceVersion: r.version}}
 }
 
 // shortenTimeout makes the API server send a bookmark soon, until the pods are current.

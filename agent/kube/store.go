@@ -9,8 +9,8 @@ import (
 	"sync"
 
 	"github.com/fingerpost/fingerpost/agent/gateway"
+	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
 	"github.com/fingerpost/fingerpost/internal/authz"
-	"github.com/fingerpost/fingerpost/internal/record"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -34,11 +34,11 @@ type Store struct {
 
 	// mu protects the fields below.
 	mu            sync.RWMutex
-	pods          *record.Table
+	pods          *podrecord.Table
 	regions       regionCounts
-	localTopology record.Topology             // by the Node object; only files have it
-	placeRevision uint64                      // number of changes of the fields above
-	namespaces    map[string]record.Namespace // those with a setting
+	localTopology podrecord.Topology             // by the Node object; only files have it
+	placeRevision uint64                         // number of changes of the fields above
+	namespaces    map[string]podrecord.Namespace // those with a setting
 }
 
 // NewStore returns an empty store that writes into the directory. A nil log discards.
@@ -51,9 +51,9 @@ func NewStore(dir *nodecache.Directory, log *slog.Logger) *Store {
 		log:            log,
 		routes:         gateway.NewTable(dir, log),
 		loggedWarnings: map[string]struct{}{},
-		pods:           record.NewTable(0),
+		pods:           podrecord.NewTable(0),
 		regions:        regionCounts{},
-		namespaces:     map[string]record.Namespace{},
+		namespaces:     map[string]podrecord.Namespace{},
 	}
 }
 
@@ -78,7 +78,7 @@ func (s *Store) reserve(pods int) {
 	defer s.updateMu.Unlock()
 	s.mu.Lock()
 	if s.pods.Len() == 0 {
-		s.pods = record.NewTable(pods)
+		s.pods = podrecord.NewTable(pods)
 	}
 	s.mu.Unlock()
 	s.dir.Expect(pods)
@@ -90,8 +90,8 @@ func (s *Store) reserve(pods int) {
 func (s *Store) Upsert(r *Record) {
 	s.updateMu.Lock()
 	defer s.unlockAndLog()
-	s.warnOfPod((*record.Pod)(r))
-	s.upsertLocked((*record.Pod)(r))
+	s.warnOfPod((*podrecord.Pod)(r))
+	s.upsertLocked((*podrecord.Pod)(r))
 }
 
 // writeChunk is how many pods are put in while readers wait.
@@ -99,27 +99,27 @@ const writeChunk = 128
 
 // UpsertAll is [Store.Upsert] for each record. It costs less if most pods are new.
 func (s *Store) UpsertAll(records []*Record) {
-	pods := make([]*record.Pod, len(records))
+	pods := make([]*podrecord.Pod, len(records))
 	for i, r := range records {
-		pods[i] = (*record.Pod)(r)
+		pods[i] = (*podrecord.Pod)(r)
 	}
 	s.upsertAll(pods)
 }
 
-func (s *Store) upsertAll(pods []*record.Pod) {
+func (s *Store) upsertAll(pods []*podrecord.Pod) {
 	for chunk := range slices.Chunk(pods, writeChunk) {
 		s.upsertChunk(chunk)
 	}
 }
 
-func (s *Store) upsertChunk(records []*record.Pod) {
+func (s *Store) upsertChunk(records []*podrecord.Pod) {
 	s.updateMu.Lock()
 	defer s.unlockAndLog()
 	for _, r := range records {
 		s.warnOfPod(r)
 	}
-	added := make([]*record.Pod, 0, len(records))
-	var known []*record.Pod
+	added := make([]*podrecord.Pod, 0, len(records))
+	var known []*podrecord.Pod
 	s.mu.Lock()
 	for _, r := range records {
 		if s.pods.Get(r.Key()) != nil {
@@ -141,7 +141,7 @@ func (s *Store) upsertChunk(records []*record.Pod) {
 }
 
 // putLocked puts the record into the table, as it is in its namespace. mu must be held.
-func (s *Store) putLocked(r *record.Pod) *record.Pod {
+func (s *Store) putLocked(r *podrecord.Pod) *podrecord.Pod {
 	r = r.InNamespace(s.namespaces[r.Namespace])
 	old := s.pods.Get(r.Key())
 	if old != nil {
@@ -157,7 +157,7 @@ func (s *Store) putLocked(r *record.Pod) *record.Pod {
 }
 
 // upsertLocked is Upsert. updateMu must be held.
-func (s *Store) upsertLocked(r *record.Pod) {
+func (s *Store) upsertLocked(r *podrecord.Pod) {
 	s.mu.Lock()
 	old := s.pods.Get(r.Key())
 	r = s.putLocked(r)
@@ -196,7 +196,7 @@ func (s *Store) Remove(namespace, pod string, uids ...string) {
 
 // ownsUIDLocked reports whether the UID of a removed record was that of its name alone. In a
 // file a pod can get another name and keep its UID. updateMu must be held.
-func (s *Store) ownsUIDLocked(old *record.Pod) bool {
+func (s *Store) ownsUIDLocked(old *podrecord.Pod) bool {
 	p := s.dir.Pod(old.UID)
 	return p == nil || p.Namespace == old.Namespace && p.Name == old.Name
 }
@@ -204,7 +204,7 @@ func (s *Store) ownsUIDLocked(old *record.Pod) bool {
 // SetNamespace sets whether the namespace disables reflection for its pods. A namespace
 // does not before that.
 func (s *Store) SetNamespace(namespace string, collectOff bool) {
-	s.setNamespace(namespace, record.Namespace{CollectOff: collectOff})
+	s.setNamespace(namespace, podrecord.Namespace{CollectOff: collectOff})
 }
 
 // IsStrict reports whether the label of a namespace asks for strict mode.
@@ -215,7 +215,7 @@ func (s *Store) IsStrict(namespace string) bool {
 }
 
 // setNamespace applies the settings of a namespace to its pods.
-func (s *Store) setNamespace(namespace string, settings record.Namespace) {
+func (s *Store) setNamespace(namespace string, settings podrecord.Namespace) {
 	s.updateMu.Lock()
 	defer s.updateMu.Unlock()
 	s.mu.Lock()
@@ -223,14 +223,14 @@ func (s *Store) setNamespace(namespace string, settings record.Namespace) {
 		s.mu.Unlock()
 		return
 	}
-	if settings != (record.Namespace{}) {
+	if settings != (podrecord.Namespace{}) {
 		s.namespaces[namespace] = settings
 	} else {
 		delete(s.namespaces, namespace)
 	}
 	s.mu.Unlock()
 	for _, r := range s.InNamespace(namespace) {
-		s.upsertLocked((*record.Pod)(r))
+		s.upsertLocked((*podrecord.Pod)(r))
 	}
 }
 
@@ -271,7 +271,7 @@ func (s *Store) RemoveSlice(namespace, slice string, uids ...string) {
 type warning struct{ text, kind, object string }
 
 // warnOfPod notes which annotations of the pod are ignored. updateMu must be held.
-func (s *Store) warnOfPod(r *record.Pod) {
+func (s *Store) warnOfPod(r *podrecord.Pod) {
 	for _, text := range r.Ignored {
 		s.warnOnce(text, "pod", r.String())
 	}
@@ -326,25 +326,25 @@ func (s *Store) LocalPods(f func(*Record) bool) []*Record {
 
 // InNamespace returns the records of the pods of a namespace, sorted by name.
 func (s *Store) InNamespace(namespace string) []*Record {
-	return find(s, (*record.Table).ByNamespace, namespace)
+	return find(s, (*podrecord.Table).ByNamespace, namespace)
 }
 
 // OfOwner returns the records of an owner's pods, sorted by name.
 func (s *Store) OfOwner(key nodecache.OwnerKey) []*Record {
-	return find(s, (*record.Table).ByOwner, key)
+	return find(s, (*podrecord.Table).ByOwner, key)
 }
 
 // OfWorkload returns the records of the pods of all revisions of a workload, sorted by name.
 func (s *Store) OfWorkload(w nodecache.Workload) []*Record {
-	return find(s, (*record.Table).ByWorkload, w)
+	return find(s, (*podrecord.Table).ByWorkload, w)
 }
 
 // OnNode returns the records of the pods of a node, sorted by namespace and name.
-func (s *Store) OnNode(node string) []*Record { return find(s, (*record.Table).ByNode, node) }
+func (s *Store) OnNode(node string) []*Record { return find(s, (*podrecord.Table).ByNode, node) }
 
 // WithUID returns the record of the pod with the UID, or nil if there is none.
 func (s *Store) WithUID(uid string) *Record {
-	for _, r := range find(s, (*record.Table).ByUID, uid) {
+	for _, r := range find(s, (*podrecord.Table).ByUID, uid) {
 		return r
 	}
 	return nil
@@ -355,8 +355,8 @@ func (s *Store) WithUID(uid string) *Record {
 // address, a Ready pod is returned, and of several the one created last.
 func (s *Store) At(addr netip.Addr) *Record {
 	var best *Record
-	for _, r := range find(s, (*record.Table).ByAddr, addr.Unmap()) {
-		if (*record.Pod)(r).OwnsAddress() && (best == nil || cmp.Or(
+	for _, r := range find(s, (*podrecord.Table).ByAddr, addr.Unmap()) {
+		if (*podrecord.Pod)(r).OwnsAddress() && (best == nil || cmp.Or(
 			cmp.Compare(r.State, best.State), // Absent is the lowest
 			r.Created.Compare(best.Created),
 			cmp.Compare(r.UID, best.UID),
@@ -368,7 +368,7 @@ func (s *Store) At(addr netip.Addr) *Record {
 }
 
 // find returns the records of the pods with the key, sorted by namespace and name.
-func find[K any](s *Store, by func(*record.Table, K) iter.Seq[*record.Pod], key K) []*Record {
+func find[K any](s *Store, by func(*podrecord.Table, K) iter.Seq[*podrecord.Pod], key K) []*Record {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	var records []*Record
@@ -403,10 +403,10 @@ func (s *Store) names() []nodecache.Name {
 const readChunk = 1024
 
 // records returns the records of the pods that exist throughout the call.
-func (s *Store) records() []*record.Pod {
+func (s *Store) records() []*podrecord.Pod {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	records := make([]*record.Pod, 0, s.pods.Len())
+	records := make([]*podrecord.Pod, 0, s.pods.Len())
 	for slot := 0; slot < len(s.pods.Slots); slot++ {
 		if r := s.pods.Slots[slot]; r != nil {
 			records = append(records, r)

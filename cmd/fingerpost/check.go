@@ -13,11 +13,11 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent"
 	"github.com/fingerpost/fingerpost/agent/kube"
-	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/adminapi"
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/podexec"
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
-	"github.com/fingerpost/fingerpost/internal/agents/podexec"
-	"github.com/fingerpost/fingerpost/internal/apiclient"
+	"github.com/fingerpost/fingerpost/internal/kubeclient"
 )
 
 func newCheck() *cobra.Command {
@@ -56,7 +56,7 @@ this machine and its agent are checked.`,
 				}
 			}
 			// If this machine has no agent, the row "node: agent" says so.
-			if status, err := adminapi.NodeStatus(cmd.Context(), adminSocket); err == nil {
+			if status, err := agentclient.NodeStatus(cmd.Context(), adminSocket); err == nil {
 				if err := preflight.LocalAgent(report, status); err != nil {
 					return fmt.Errorf("invalid status from the agent at %s: %w", adminSocket, err)
 				}
@@ -88,7 +88,7 @@ this machine and its agent are checked.`,
 // reachAgents returns a client for the agents of a namespace; empty: where they are found.
 func reachAgents(ctx context.Context, config *rest.Config, namespace string) (*podexec.Client, error) {
 	if namespace == "" {
-		api, err := apiclient.New(config)
+		api, err := kubeclient.New(config)
 		if err != nil {
 			return nil, err
 		}

@@ -13,9 +13,9 @@ import (
 	"github.com/fingerpost/fingerpost/agent"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/controller"
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/controller/ca"
 	"github.com/fingerpost/fingerpost/daemonset/injection"
-	"github.com/fingerpost/fingerpost/internal/controller"
-	"github.com/fingerpost/fingerpost/internal/controller/ca"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 )
 
@@ -62,7 +62,7 @@ but new certificates and new clients by TLS.`,
 			case o.RotationTimeout <= 0:
 				return cli.UsageError("--rotation-timeout %s: say more than 0s", o.RotationTimeout)
 			}
-			if err := o.Injection.Validate(); err != nil {
+			if err := (injection.Options{Image: o.SidecarImage, EgressPort: o.EgressPort}).Validate(); err != nil {
 				return cli.UsageError("%w", err)
 			}
 			o.Logger, o.Version = log.Logger(), buildVersion()
@@ -84,8 +84,8 @@ but new certificates and new clients by TLS.`,
 	f.DurationVar(&o.CertificateLifetime, "certificate-lifetime", ca.DefaultPodLifetime, "how long the certificate of a pod is valid; it is renewed after half of that")
 	f.DurationVar(&o.RotationDelay, "rotation-delay", ca.DefaultDelay, "how long a new CA waits before it signs, so that kubelets update the ConfigMaps in pods")
 	f.DurationVar(&o.RotationTimeout, "rotation-timeout", ca.DefaultAgentTimeout, "how much longer a new CA waits for agents that do not confirm it")
-	f.StringVar(&o.Injection.Image, "sidecar-image", injection.DefaultImage, "`image` of injected sidecars")
-	f.Uint16Var(&o.Injection.EgressPort, "egress-port", injection.DefaultEgressPort, "the agents' --egress-port, which no other container of an injected pod may have")
+	f.StringVar(&o.SidecarImage, "sidecar-image", injection.DefaultImage, "`image` of injected sidecars")
+	f.Uint16Var(&o.EgressPort, "egress-port", injection.DefaultEgressPort, "the agents' --egress-port, which no other container of an injected pod may have")
 	f.StringVar(&log.LogFormat, "log-format", log.LogFormat, "text or json")
 	f.StringVar(&log.LogLevel, "log-level", log.LogLevel, "debug, info, warn or error")
 	cli.Complete(cmd, "log-format", "text", "json")

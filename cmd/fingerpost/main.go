@@ -18,10 +18,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/fingerpost/fingerpost/agent"
-	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/ask"
-	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/calls"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/inspect"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/policy"
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/traffic"
 )
 
 // Exit codes, as docs/reference.md promises.
@@ -100,8 +100,8 @@ Exit codes: 0 good, 1 failed, 2 wrong usage.`,
 	root.Flags().BoolVarP(&showVersion, "version", "v", false, "version for "+root.DisplayName())
 	_ = root.Flags().SetAnnotation("version", cli.OwnEnvironment, []string{""})
 	root.SetFlagErrorFunc(cli.FlagError)
-	root.AddCommand(ask.Commands(isPlugin)...)
-	root.AddCommand(calls.Commands(isPlugin)...)
+	root.AddCommand(inspect.Commands(isPlugin)...)
+	root.AddCommand(traffic.Commands(isPlugin)...)
 	root.AddCommand(policy.Command(isPlugin))
 	root.AddCommand(
 		newAgent(),

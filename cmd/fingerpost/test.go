@@ -13,9 +13,9 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
-	"github.com/fingerpost/fingerpost/internal/agents/podexec"
-	"github.com/fingerpost/fingerpost/internal/apiclient"
-	"github.com/fingerpost/fingerpost/internal/connectivity"
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/connectivity"
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/podexec"
+	"github.com/fingerpost/fingerpost/internal/kubeclient"
 )
 
 func newTest() *cobra.Command {
@@ -51,7 +51,7 @@ not tried, and says why.`,
 			if err != nil {
 				return err
 			}
-			if o.API, err = apiclient.New(config); err != nil {
+			if o.API, err = kubeclient.New(config); err != nil {
 				return err
 			}
 			defer o.API.Close()

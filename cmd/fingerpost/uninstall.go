@@ -16,7 +16,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/bpf/redirect"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
-	"github.com/fingerpost/fingerpost/internal/uninstall"
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/uninstall"
 	"github.com/fingerpost/fingerpost/xds/ads/socket"
 )
 

@@ -11,7 +11,6 @@ import (
 	"testing"
 
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
-	"github.com/fingerpost/fingerpost/internal/connectivity"
 )
 
 // hostProgram runs fingerpost on this machine, with the kubeconfig of the cluster.
@@ -31,12 +30,12 @@ func TestEveryPathOfTheClusterWorks(t *testing.T) {
 	controller := hasController(t)
 	out, err := hostProgram(t, "test", "-o", "json")
 	t.Logf("%v\n%s", err, out)
-	var rows []connectivity.Row
+	var rows []pathRow
 	if jsonErr := json.Unmarshal([]byte(out), &rows); err != nil || jsonErr != nil {
 		t.Fatal(err, jsonErr)
 	}
 	// Two of the paths need the controller.
-	tried := slices.DeleteFunc(slices.Clone(rows), func(r connectivity.Row) bool { return r.State != connectivity.OK })
+	tried := slices.DeleteFunc(slices.Clone(rows), func(r pathRow) bool { return r.State != "ok" })
 	if want := map[bool]int{true: 8, false: 6}[controller]; len(tried) < want {
 		t.Errorf("%d paths work, want %d", len(tried), want)
 	}
@@ -86,3 +85,6 @@ func TestSupportBundleHasAllAgents(t *testing.T) {
 		}
 	}
 }
+
+// pathRow is a row of "fingerpost test -o json".
+type pathRow struct{ Path, State, Detail, Next string }

@@ -13,9 +13,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/daemonset/injection"
 	"github.com/fingerpost/fingerpost/internal/mtls"
-	"github.com/fingerpost/fingerpost/internal/record"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds/bootstrap"
@@ -126,7 +126,7 @@ func checkTLS(t *testing.T, s *harness.APIServer, ns string) {
 // checkSidecarTLS checks that agents see the TLS of a pod, and that its sidecar alone has a token, in the directory.
 func checkSidecarTLS(t *testing.T, p *corev1.Pod, tokenDir string) {
 	t.Helper()
-	if mode := record.Convert(p).TLS; (mode == nodecache.TLSDisabled) != (tokenDir == "") {
+	if mode := kube.Convert(p).TLS; (mode == nodecache.TLSDisabled) != (tokenDir == "") {
 		t.Fatalf("agents see the mode %v", mode)
 	}
 	if tokenDir == "" {
@@ -185,7 +185,7 @@ func TestInjectCopiesTheLabelForTLSAndUninjectRemovesIt(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if mode := record.Convert(podOf(t, objects(t, injected)[0])).TLS; mode != nodecache.TLSStrict {
+	if mode := kube.Convert(podOf(t, objects(t, injected)[0])).TLS; mode != nodecache.TLSStrict {
 		t.Errorf("agents see the mode %v", mode)
 	}
 	if again, _, err := injection.Manifests(injected, injection.Options{}); err != nil || !slices.Equal(again, injected) {

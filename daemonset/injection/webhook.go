@@ -14,7 +14,7 @@ import (
 )
 
 // WebhookName is the name of the MutatingWebhookConfiguration.
-const WebhookName = "fingerpost-inject"
+const WebhookName = protocol.WebhookName
 
 // webhookSeconds is how long the API server waits for the controller.
 const webhookSeconds = 5

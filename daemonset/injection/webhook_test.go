@@ -16,9 +16,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
-	"github.com/fingerpost/fingerpost/internal/apiclient"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 	"github.com/fingerpost/fingerpost/internal/controller/webhook"
+	"github.com/fingerpost/fingerpost/internal/kubeclient"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -27,14 +27,14 @@ const agentsNamespace = "fingerpost"
 // serveWebhook starts the webhook, and tells the API server about it. It returns the number of requests.
 func serveWebhook(t *testing.T, s *harness.APIServer, failure admissionv1.FailurePolicyType) (*httptest.Server, *atomic.Int32) {
 	t.Helper()
-	api, err := apiclient.New(s.Config)
+	api, err := kubeclient.New(s.Config)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(api.Close)
 	requests := &atomic.Int32{}
 	mux := http.NewServeMux()
-	handler := webhook.Handler(webhook.Options{API: api})
+	handler := webhook.Handler(webhook.Options{API: api, Review: injection.Options{}.Review})
 	mux.HandleFunc(protocol.InjectPath, func(w http.ResponseWriter, r *http.Request) {
 		requests.Add(1)
 		handler.ServeHTTP(w, r)
@@ -176,12 +176,12 @@ func TestPodsAreInjectedOnceByPolicyAndWebhook(t *testing.T) {
 
 func TestWebhookSaysWhatItCannotRead(t *testing.T) {
 	s := harness.SharedAPIServer(t)
-	api, err := apiclient.New(s.Config)
+	api, err := kubeclient.New(s.Config)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer api.Close()
-	handler := webhook.Handler(webhook.Options{API: api})
+	handler := webhook.Handler(webhook.Options{API: api, Review: injection.Options{}.Review})
 	review := func(namespace, object string) string {
 		return fmt.Sprintf(`{"apiVersion":"admission.k8s.io/v1","kind":"AdmissionReview","request":{"uid":"1","resource":{"version":"v1","resource":"pods"},"namespace":%q,"object":%s}}`, namespace, object)
 	}

@@ -14,14 +14,14 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
-	"github.com/fingerpost/fingerpost/internal/apiclient"
 	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/kubeclient"
 )
 
 // cluster checks a cluster through its API server.
 type cluster struct {
 	*Report
-	*apiclient.Client
+	*kubeclient.Client
 	agents string // the namespace of the agents
 
 	// What was read before the checks.
@@ -44,7 +44,7 @@ type cluster struct {
 // Cluster checks a cluster, whose agents belong to the DaemonSet fingerpost in the namespace. It
 // returns an error only if the API server cannot be reached.
 func Cluster(ctx context.Context, r *Report, config *rest.Config, namespace string) error {
-	client, err := apiclient.New(config)
+	client, err := kubeclient.New(config)
 	if err != nil {
 		return err
 	}
@@ -131,7 +131,7 @@ func (c *cluster) checkVersion(ctx context.Context) error {
 func (c *cluster) serves(ctx context.Context, groupVersion, resource string) (bool, error) {
 	var list metav1.APIResourceList
 	switch err := c.Get(ctx, "/apis/"+groupVersion, &list); {
-	case apiclient.Code(err) == http.StatusNotFound:
+	case kubeclient.Code(err) == http.StatusNotFound:
 		return false, nil
 	case err != nil:
 		return false, err
@@ -182,7 +182,7 @@ func (c *cluster) checkIPFamilies(ctx context.Context) {
 // checkMeshes looks for webhooks that inject the sidecars of service meshes.
 func (c *cluster) checkMeshes(ctx context.Context) {
 	var found []string
-	err := apiclient.Each(ctx, c.Client, "/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations", "", func(w *struct {
+	err := kubeclient.Each(ctx, c.Client, "/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations", "", func(w *struct {
 		Metadata metav1.ObjectMeta
 		Webhooks []struct{ Name string }
 	}) {

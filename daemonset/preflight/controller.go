@@ -13,8 +13,8 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/fingerpost/fingerpost/internal/apiclient"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
+	"github.com/fingerpost/fingerpost/internal/kubeclient"
 )
 
 // expiresSoon is how long before its end a CA is reported.
@@ -27,7 +27,7 @@ func (c *cluster) readController(ctx context.Context) {
 	switch err := c.Get(ctx, c.inAgentsNamespace("apps/v1", "deployments", protocol.ControllerName), &d); {
 	case err == nil:
 		c.controller = &d
-	case apiclient.Code(err) != http.StatusNotFound:
+	case kubeclient.Code(err) != http.StatusNotFound:
 		c.add("controller", Unknown, reason(err), "")
 	}
 }
@@ -73,7 +73,7 @@ func (c *cluster) checkCA(ctx context.Context) {
 	const about = "certificates"
 	var m corev1.ConfigMap
 	if err := c.Get(ctx, c.inAgentsNamespace("v1", "configmaps", protocol.CAName), &m); err != nil {
-		if apiclient.Code(err) == http.StatusNotFound {
+		if kubeclient.Code(err) == http.StatusNotFound {
 			c.add(about, Missing, "there is no ConfigMap "+c.agents+"/"+protocol.CAName, "pods in namespaces with Pod Security do not start: the controller creates it, and its log says why it does not")
 			return
 		}

@@ -9,17 +9,17 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/rest"
 
-	"github.com/fingerpost/fingerpost/internal/agents"
-	"github.com/fingerpost/fingerpost/internal/apiclient"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
+	"github.com/fingerpost/fingerpost/internal/fleet"
 	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/kubeclient"
 )
 
 // checkFailing names the pods of agents and controllers that do not start. During an upgrade all nodes may have a ready
 // agent all the same.
 func (c *cluster) checkFailing(ctx context.Context) {
 	const about, shown = "pods that do not start", 3
-	failing, err := agents.FindFailing(ctx, c.Client, c.agents)
+	failing, err := fleet.FindFailing(ctx, c.Client, c.agents)
 	if err != nil {
 		return // the row agents says why
 	}
@@ -36,7 +36,7 @@ func (c *cluster) checkFailing(ctx context.Context) {
 // Variables checks the environment variables of the installed agents and controller. withoutEffect says which of the
 // names set nothing, for the command that the container runs.
 func Variables(ctx context.Context, r *Report, config *rest.Config, namespace string, withoutEffect func(command string, names []string) []string) error {
-	client, err := apiclient.New(config)
+	client, err := kubeclient.New(config)
 	if err != nil {
 		return err
 	}

@@ -11,9 +11,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
-	"github.com/fingerpost/fingerpost/internal/apiclient"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/kubeclient"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 )
 
@@ -21,7 +21,7 @@ import (
 // forbid the volume of the agent's socket.
 func (c *cluster) checkNamespaces(ctx context.Context) {
 	namespaces := map[string]*corev1.Namespace{}
-	err := apiclient.Each(ctx, c.Client, "/api/v1/namespaces", "", func(n *corev1.Namespace) {
+	err := kubeclient.Each(ctx, c.Client, "/api/v1/namespaces", "", func(n *corev1.Namespace) {
 		namespaces[n.Name] = &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: n.Name, Labels: n.Labels, Annotations: n.Annotations}}
 	})
 	if err != nil {
@@ -37,14 +37,14 @@ func (c *cluster) checkNamespaces(ctx context.Context) {
 		}
 	}
 	selector := injection.Label + " in (envoy,grpc)"
-	err = apiclient.Each(ctx, c.Client, "/api/v1/pods", selector, func(p *struct{ Metadata metav1.ObjectMeta }) { asks[p.Metadata.Namespace]++ })
+	err = kubeclient.Each(ctx, c.Client, "/api/v1/pods", selector, func(p *struct{ Metadata metav1.ObjectMeta }) { asks[p.Metadata.Namespace]++ })
 	if err != nil {
 		c.add("namespaces", Unknown, reason(err), "")
 		return
 	}
 	// Where the pods are refused there are none.
 	for _, kind := range []string{"deployments", "statefulsets", "daemonsets"} {
-		err := apiclient.Each(ctx, c.Client, "/apis/apps/v1/"+kind, "", func(w *struct {
+		err := kubeclient.Each(ctx, c.Client, "/apis/apps/v1/"+kind, "", func(w *struct {
 			Metadata metav1.ObjectMeta
 			Spec     struct {
 				Template struct{ Metadata metav1.ObjectMeta }
@@ -124,7 +124,7 @@ func (c *cluster) checkTLS(ctx context.Context, namespaces map[string]*corev1.Na
 		}
 	}
 	selector := mtls.Label + " in (" + mtls.Permissive + "," + mtls.Strict + ")"
-	err := apiclient.Each(ctx, c.Client, "/api/v1/pods", selector, func(p *struct{ Metadata metav1.ObjectMeta }) { asks[p.Metadata.Namespace] = true })
+	err := kubeclient.Each(ctx, c.Client, "/api/v1/pods", selector, func(p *struct{ Metadata metav1.ObjectMeta }) { asks[p.Metadata.Namespace] = true })
 	c.asksForTLS = len(asks) > 0
 	found := fmt.Sprintf("labels ask for it in %s: %s", format.Plural(len(asks), "namespace"), some(slices.Sorted(maps.Keys(asks))))
 	const means = "pods get no certificates, so permissive ones call in plaintext, and calls of strict ones fail: "
@@ -144,7 +144,7 @@ func (c *cluster) checkTLS(ctx context.Context, namespaces map[string]*corev1.Na
 // checkStrictPods reports the pods of a strict namespace that have no TLS, and no label that says so.
 func (c *cluster) checkStrictPods(ctx context.Context, namespace string) {
 	var open []string
-	err := apiclient.Each(ctx, c.Client, "/api/v1/namespaces/"+namespace+"/pods", "!"+mtls.Label, func(p *corev1.Pod) {
+	err := kubeclient.Each(ctx, c.Client, "/api/v1/namespaces/"+namespace+"/pods", "!"+mtls.Label, func(p *corev1.Pod) {
 		hasEnded := p.DeletionTimestamp != nil || p.Status.Phase == corev1.PodSucceeded || p.Status.Phase == corev1.PodFailed
 		if !hasEnded && !injection.HasTLS(&p.Spec) {
 			open = append(open, p.Name)

@@ -15,7 +15,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/version"
 
-	"github.com/fingerpost/fingerpost/internal/apiclient"
+	"github.com/fingerpost/fingerpost/internal/kubeclient"
 )
 
 const (
@@ -43,7 +43,7 @@ var plugins = []struct{ name, daemonSet, config, link string }{
 func (c *cluster) checkPlugins(ctx context.Context) {
 	const about = "network plugin"
 	found := false
-	err := apiclient.Each(ctx, c.Client, "/apis/apps/v1/daemonsets", "", func(d *appsv1.DaemonSet) {
+	err := kubeclient.Each(ctx, c.Client, "/apis/apps/v1/daemonsets", "", func(d *appsv1.DaemonSet) {
 		for _, p := range plugins {
 			if d.Name != p.daemonSet {
 				continue

@@ -12,7 +12,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/fingerpost/fingerpost/internal/apiclient"
+	"github.com/fingerpost/fingerpost/internal/kubeclient"
 )
 
 // nodes is what the checks need of the cluster's nodes.
@@ -41,7 +41,7 @@ func (n *nodes) withKernel(major, minor int) int {
 // readNodes reads nodes, and whether Fingerpost is installed.
 func (c *cluster) readNodes(ctx context.Context) {
 	c.nodes = nodes{kernels: map[string]int{}, platforms: map[int]int{}}
-	c.nodesErr = apiclient.Each(ctx, c.Client, "/api/v1/nodes", "", func(n *corev1.Node) {
+	c.nodesErr = kubeclient.Each(ctx, c.Client, "/api/v1/nodes", "", func(n *corev1.Node) {
 		if p := platformOf(n); p >= 0 {
 			c.nodes.platforms[p]++
 		}
@@ -60,7 +60,7 @@ func (c *cluster) readNodes(ctx context.Context) {
 	switch err := c.Get(ctx, "/apis/apps/v1/namespaces/"+url.PathEscape(c.agents)+"/daemonsets/fingerpost", &set); {
 	case err == nil:
 		c.installed, c.daemonSet = true, &set
-	case apiclient.Code(err) != http.StatusNotFound:
+	case kubeclient.Code(err) != http.StatusNotFound:
 		c.installed, c.daemonSetErr = true, err // without the right to see it, it may be there
 	}
 }
@@ -72,7 +72,7 @@ func (c *cluster) checkNodes(ctx context.Context) {
 		return
 	}
 	ready, images := map[string]bool{}, map[string][]string{}
-	err := apiclient.Each(ctx, c.Client, "/api/v1/namespaces/"+url.PathEscape(c.agents)+"/pods", "app.kubernetes.io/name=fingerpost", func(p *corev1.Pod) {
+	err := kubeclient.Each(ctx, c.Client, "/api/v1/namespaces/"+url.PathEscape(c.agents)+"/pods", "app.kubernetes.io/name=fingerpost", func(p *corev1.Pod) {
 		if slices.ContainsFunc(p.Status.Conditions, func(k corev1.PodCondition) bool { return k.Type == corev1.PodReady && k.Status == corev1.ConditionTrue }) {
 			ready[p.Spec.NodeName] = true
 		}
@@ -165,7 +165,7 @@ func (c *cluster) checkAutoscaler(ctx context.Context) {
 	switch {
 	case found != "":
 		c.add(about, Good, found, "pods that start on a new node before its agent wait for it. To keep them off until then, set "+valueStartupTaint)
-	case apiclient.Code(err) != http.StatusNotFound:
+	case kubeclient.Code(err) != http.StatusNotFound:
 		c.add(about, Unknown, reason(err), "")
 	default:
 		c.add(about, Good, "none that is known", "")

@@ -12,7 +12,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
-	"github.com/fingerpost/fingerpost/internal/apiclient"
+	"github.com/fingerpost/fingerpost/internal/kubeclient"
 )
 
 // budget has the objects of a namespace that limit the resources of its containers.
@@ -32,9 +32,9 @@ func (c *cluster) checkQuotas(ctx context.Context, asks map[string]int) {
 		}
 		return budgets[namespace]
 	}
-	err := apiclient.Each(ctx, c.Client, "/api/v1/limitranges", "", func(r *corev1.LimitRange) { of(r.Namespace).ranges = append(of(r.Namespace).ranges, *r) })
+	err := kubeclient.Each(ctx, c.Client, "/api/v1/limitranges", "", func(r *corev1.LimitRange) { of(r.Namespace).ranges = append(of(r.Namespace).ranges, *r) })
 	if err == nil {
-		err = apiclient.Each(ctx, c.Client, "/api/v1/resourcequotas", "", func(q *corev1.ResourceQuota) { of(q.Namespace).quotas = append(of(q.Namespace).quotas, *q) })
+		err = kubeclient.Each(ctx, c.Client, "/api/v1/resourcequotas", "", func(q *corev1.ResourceQuota) { of(q.Namespace).quotas = append(of(q.Namespace).quotas, *q) })
 	}
 	var sidecar corev1.ResourceRequirements
 	if err == nil {

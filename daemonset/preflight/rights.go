@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/fingerpost/fingerpost/internal/apiclient"
+	"github.com/fingerpost/fingerpost/internal/kubeclient"
 )
 
 // neededRights are the rights of an agent. Without one that is Missing the agent cannot work; without
@@ -75,7 +75,7 @@ func (c *cluster) checkRights(ctx context.Context) {
 				r.Spec.User, r.Spec.Groups = who, []string{"system:serviceaccounts", "system:serviceaccounts:" + c.agents, "system:authenticated"}
 			}
 			err := c.Send(ctx, http.MethodPost, "/apis/authorization.k8s.io/v1/"+strings.ToLower(kind)+"s", nil, r, &r)
-			if apiclient.Code(err) == http.StatusForbidden && kind == "SubjectAccessReview" {
+			if kubeclient.Code(err) == http.StatusForbidden && kind == "SubjectAccessReview" {
 				if name, e := c.ownName(ctx); e == nil && name == who {
 					kind = "SelfSubjectAccessReview"
 					continue
@@ -107,7 +107,7 @@ func (c *cluster) checkRights(ctx context.Context) {
 
 // reason returns the text of an error for a finding.
 func reason(err error) string {
-	if apiclient.Code(err) == http.StatusForbidden {
+	if kubeclient.Code(err) == http.StatusForbidden {
 		return "no right: " + err.Error()
 	}
 	return err.Error()

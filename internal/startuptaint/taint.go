@@ -12,7 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/rest"
 
-	"github.com/fingerpost/fingerpost/internal/manifest"
+	"github.com/fingerpost/fingerpost/internal/format"
 )
 
 // Key is the key of a taint with which a node can be registered, so that no pod
@@ -65,7 +65,7 @@ func Remove(ctx context.Context, client rest.Interface, node string) (removed bo
 
 func taintError(node string, err error) error {
 	if apierrors.IsForbidden(err) {
-		return fmt.Errorf("no right to take the taint %s off node %s: apply the component startup-taint of the manifests: %s", Key, node, manifest.OneLine(err))
+		return fmt.Errorf("no right to take the taint %s off node %s: apply the component startup-taint of the manifests: %s", Key, node, format.OneLine(err))
 	}
-	return fmt.Errorf("taint %s of node %s: %s", Key, node, manifest.OneLine(err))
+	return fmt.Errorf("taint %s of node %s: %s", Key, node, format.OneLine(err))
 }

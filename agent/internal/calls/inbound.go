@@ -10,9 +10,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"github.com/fingerpost/fingerpost/agent/internal/inbound"
+	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/callstats"
-	"github.com/fingerpost/fingerpost/internal/record"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/ads"
 )
@@ -142,7 +142,7 @@ func (r *Receiver) addReceived(report *authz.Report, days int) (reporting map[st
 func (r *Receiver) describeWorkloads(namespace string, reporting map[string]bool) (all []authz.Workload) {
 	index := map[string]int{}
 	for _, pod := range r.o.Store.InNamespace(namespace) {
-		if !pod.Addr.IsValid() || pod.Reason == record.ReasonSucceeded || pod.Reason == record.ReasonFailed {
+		if !pod.Addr.IsValid() || pod.Reason == podrecord.ReasonSucceeded || pod.Reason == podrecord.ReasonFailed {
 			continue
 		}
 		name := authz.WorkloadOf(&pod.Pod)

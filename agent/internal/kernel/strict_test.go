@@ -12,10 +12,10 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/internal/kernel"
 	"github.com/fingerpost/fingerpost/agent/internal/parts"
+	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/bpf/redirect"
 	"github.com/fingerpost/fingerpost/internal/mtls"
-	"github.com/fingerpost/fingerpost/internal/record"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/xds/ads"
@@ -47,7 +47,7 @@ func TestStrictBeginsAtOnceAndEndsOnlyWithACurrentSource(t *testing.T) {
 	setMode := func(mode string) *nodecache.Pod {
 		p := n.Pods[0]
 		p.Labels[mtls.Label], p.Spec.Containers[0].Ports = mode, []corev1.ContainerPort{{Name: mtls.PortName, ContainerPort: mtls.Port}}
-		o.Store.Upsert((*kube.Record)(record.Convert(p)))
+		o.Store.Upsert((*kube.Record)(podrecord.Convert(p)))
 		return &o.Store.Pod(p.Namespace, p.Name).Pod
 	}
 	redirector, err := redirect.Open(redirect.Options{Cgroup: n.PodsCgroup, Dir: n.PinDir})

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/fingerpost/fingerpost/internal/record"
+	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
 )
 
 // bucketCount is the number of parts of a list. A relay sends only the buckets that differ from
@@ -16,8 +16,8 @@ const bucketCount = 1024
 
 // splitIntoBuckets puts all pods of a workload into one bucket, since they share most of their
 // bytes and change together. Each bucket is sorted.
-func splitIntoBuckets(pods []*record.Pod) [][]*record.Pod {
-	buckets := make([][]*record.Pod, bucketCount)
+func splitIntoBuckets(pods []*podrecord.Pod) [][]*podrecord.Pod {
+	buckets := make([][]*podrecord.Pod, bucketCount)
 	var name []byte
 	for _, p := range pods {
 		name = append(append(name[:0], p.Namespace...), p.Workload.Name...)
@@ -25,7 +25,7 @@ func splitIntoBuckets(pods []*record.Pod) [][]*record.Pod {
 		buckets[i] = append(buckets[i], p)
 	}
 	for _, b := range buckets {
-		slices.SortFunc(b, func(p, q *record.Pod) int {
+		slices.SortFunc(b, func(p, q *podrecord.Pod) int {
 			return cmp.Or(strings.Compare(p.Name, q.Name), strings.Compare(p.Namespace, q.Namespace))
 		})
 	}
@@ -34,10 +34,10 @@ func splitIntoBuckets(pods []*record.Pod) [][]*record.Pod {
 
 // digestOf returns the digest of a bucket, nil for an empty one. The hash is cryptographic: with a
 // collision, a relay would get the vote of another relay for its own pods.
-func digestOf(bucket []*record.Pod) []byte {
+func digestOf(bucket []*podrecord.Pod) []byte {
 	if len(bucket) == 0 {
 		return nil
 	}
-	sum := sha256.Sum256(record.Encode(bucket))
+	sum := sha256.Sum256(podrecord.Encode(bucket))
 	return sum[:]
 }

@@ -15,33 +15,33 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
 	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
-	"github.com/fingerpost/fingerpost/internal/record"
-	"github.com/fingerpost/fingerpost/internal/record/recordtest"
+	"github.com/fingerpost/fingerpost/internal/podtest"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
 const agentsNamespace = "fingerpost"
 
-type podMap = map[nodecache.Name]*record.Pod
+type podMap = map[nodecache.Name]*podrecord.Pod
 
-func newPod(namespace, name, owner, revision, node, ip string) *record.Pod {
-	p := recordtest.ServingPod(name, name+"@"+node, ip)
+func newPod(namespace, name, owner, revision, node, ip string) *podrecord.Pod {
+	p := podtest.ServingPod(name, name+"@"+node, ip)
 	p.Namespace, p.Spec.NodeName, p.Labels = namespace, node, map[string]string{"controller-revision-hash": revision}
 	p.OwnerReferences = []metav1.OwnerReference{{Kind: "DaemonSet", Name: owner, UID: "uid", Controller: new(true)}}
 	if ip == "" {
 		p.Status = corev1.PodStatus{Phase: corev1.PodPending}
 	}
-	return record.Convert(p)
+	return podrecord.Convert(p)
 }
 
 func nodeName(i int) string { return fmt.Sprint("node-", i) }
 
-func agentPod(i int, revision string) *record.Pod {
+func agentPod(i int, revision string) *podrecord.Pod {
 	return newPod(agentsNamespace, fmt.Sprintf("agent-%d-%s", i, revision), "agent", revision, nodeName(i), "")
 }
 
-func appPod(i int, node, ip string) *record.Pod {
+func appPod(i int, node, ip string) *podrecord.Pod {
 	return newPod("prod", fmt.Sprint("app-", i), fmt.Sprint("app-", i/5), "1", node, ip)
 }
 
@@ -65,7 +65,7 @@ type cluster struct {
 // agent is the Source of its Watch.
 type agent struct {
 	c       *cluster
-	pod     *record.Pod
+	pod     *podrecord.Pod
 	ctx     context.Context
 	stop    context.CancelFunc
 	watch   *Watch
@@ -102,7 +102,7 @@ func (c *cluster) do(f func()) {
 	f()
 }
 
-func (c *cluster) start(pod *record.Pod) *agent {
+func (c *cluster) start(pod *podrecord.Pod) *agent {
 	a := &agent{c: c, pod: pod, store: podMap{}}
 	a.ctx, a.stop = context.WithCancel(c.t.Context())
 	a.watch = NewWatch(Options{
@@ -112,7 +112,7 @@ func (c *cluster) start(pod *record.Pod) *agent {
 		Release:    pod.Owner.Revision,
 		WatchesAll: func() (is bool) { c.do(func() { is = a.hasListed }); return is },
 		IsCurrent:  func() (is bool) { c.do(func() { is = a.hasListed && !c.isDown && !a.isStale }); return is },
-		List: func(context.Context) (pods []*record.Pod, _ error) {
+		List: func(context.Context) (pods []*podrecord.Pod, _ error) {
 			c.do(func() { pods, c.relayed = slices.Collect(maps.Values(a.store)), c.relayed+1 })
 			return pods, nil
 		},
@@ -135,10 +135,10 @@ func (c *cluster) kill(a *agent) {
 	c.do(func() { delete(c.agents, a.pod.Node) })
 }
 
-func (c *cluster) put(pod *record.Pod) { c.set(pod.Key(), pod) }
+func (c *cluster) put(pod *podrecord.Pod) { c.set(pod.Key(), pod) }
 
 // set changes a pod at the API server. A nil pod is deleted.
-func (c *cluster) set(name nodecache.Name, pod *record.Pod) {
+func (c *cluster) set(name nodecache.Name, pod *podrecord.Pod) {
 	old := c.pods[name]
 	c.do(func() {
 		if c.pods[name] = pod; pod == nil {
@@ -176,7 +176,7 @@ func (c *cluster) checkAfter(d time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for node, a := range c.agents {
-		if !a.isFrozen && !maps.EqualFunc(a.store, c.pods, (*record.Pod).IsEqual) {
+		if !a.isFrozen && !maps.EqualFunc(a.store, c.pods, (*podrecord.Pod).IsEqual) {
 			c.t.Fatalf("the %d pods of %s are not the %d of the cluster: %+v", len(a.store), node, len(c.pods), a.watch.State())
 		}
 	}
@@ -187,12 +187,12 @@ func (c *cluster) count(n *int) (value int) {
 	return value
 }
 
-func (a *agent) isDirect(p *record.Pod) bool {
+func (a *agent) isDirect(p *podrecord.Pod) bool {
 	return p != nil && (p.Node == a.pod.Node || p.Namespace == agentsNamespace)
 }
 
 // write needs cluster.mu.
-func (a *agent) write(name nodecache.Name, pod *record.Pod) {
+func (a *agent) write(name nodecache.Name, pod *podrecord.Pod) {
 	if old, now := a.store[name], a.c.pods[name]; pod == nil && old != nil && now != nil && old.UID == now.UID {
 		a.wrong++
 	}
@@ -233,7 +233,7 @@ func (a *agent) StopWatchOfAll() {
 	}
 }
 
-func (a *agent) Replace(pods []*record.Pod) {
+func (a *agent) Replace(pods []*podrecord.Pod) {
 	var others podMap
 	a.c.do(func() { others = maps.Clone(a.store) })
 	for _, p := range pods {

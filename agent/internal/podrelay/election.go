@@ -8,7 +8,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/fingerpost/fingerpost/internal/record"
+	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -31,7 +31,7 @@ type election struct {
 // elect elects relays among the pods of the agent's own revision. Pods count before they run:
 // otherwise each agent of a cluster that starts would elect itself. An agent without a pod, where
 // self is nil, watches all pods.
-func elect(self *record.Pod, pods iter.Seq[*record.Pod]) election {
+func elect(self *podrecord.Pod, pods iter.Seq[*podrecord.Pod]) election {
 	if self == nil {
 		return election{isRelay: true}
 	}
@@ -75,8 +75,8 @@ func electRelays(eligible []string) (relays []string) {
 
 // isEligible reports whether the pod runs or is going to. That Kubernetes calls a node NotReady says
 // little: it can call all nodes so.
-func isEligible(p *record.Pod) bool {
-	return p.State == nodecache.Serving || p.Reason == record.ReasonNoAddress || p.Reason == record.ReasonNotReady
+func isEligible(p *podrecord.Pod) bool {
+	return p.State == nodecache.Serving || p.Reason == podrecord.ReasonNoAddress || p.Reason == podrecord.ReasonNotReady
 }
 
 type hashedNode struct {

@@ -3,7 +3,7 @@ package podrelay
 import (
 	"cmp"
 
-	"github.com/fingerpost/fingerpost/internal/record"
+	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -12,12 +12,12 @@ const voterCount = 3
 
 // Changes are pods that are new or changed, and the names of deleted pods.
 type Changes struct {
-	Pods    []*record.Pod
+	Pods    []*podrecord.Pod
 	Deleted []nodecache.Name
 }
 
 // add adds the state of a name. A nil pod is deleted.
-func (c *Changes) add(name nodecache.Name, pod *record.Pod) {
+func (c *Changes) add(name nodecache.Name, pod *podrecord.Pod) {
 	if pod == nil {
 		c.Deleted = append(c.Deleted, name)
 	} else {
@@ -28,8 +28,8 @@ func (c *Changes) add(name nodecache.Name, pod *record.Pod) {
 // ballot is what the voters say of one name; nil: there is no such pod. Equal records are the
 // same pointer.
 type ballot struct {
-	votes   [voterCount]*record.Pod
-	decided *record.Pod // the last record that two voters had at the same time
+	votes   [voterCount]*podrecord.Pod
+	decided *podrecord.Pod // the last record that two voters had at the same time
 }
 
 // majority decides about each pod by the votes of relays. Its zero value has no voters.
@@ -40,7 +40,7 @@ type majority struct {
 }
 
 // winner returns the record that two voters have, and false if there is none.
-func (m *majority) winner(b *ballot) (*record.Pod, bool) {
+func (m *majority) winner(b *ballot) (*podrecord.Pod, bool) {
 	for i := range voterCount {
 		if j := (i + 1) % voterCount; m.isVoting[i] && m.isVoting[j] && b.votes[i] == b.votes[j] {
 			return b.votes[i], true
@@ -49,8 +49,8 @@ func (m *majority) winner(b *ballot) (*record.Pod, bool) {
 	return nil, false
 }
 
-func (b *ballot) setVote(voter int, pod *record.Pod) {
-	for _, known := range [...]*record.Pod{b.decided, b.votes[0], b.votes[1], b.votes[2]} {
+func (b *ballot) setVote(voter int, pod *podrecord.Pod) {
+	for _, known := range [...]*podrecord.Pod{b.decided, b.votes[0], b.votes[1], b.votes[2]} {
 		if pod != nil && known != nil && known.IsEqual(pod) {
 			pod = known
 			break
@@ -78,7 +78,7 @@ func (m *majority) decide(name nodecache.Name, b ballot) (changed bool) {
 
 // update applies the changes of a voter, and returns the names whose decision has changed.
 func (m *majority) update(voter int, c Changes) (changed []nodecache.Name) {
-	vote := func(name nodecache.Name, pod *record.Pod) {
+	vote := func(name nodecache.Name, pod *podrecord.Pod) {
 		b, exists := m.ballots[name]
 		if _, ok := m.winner(&b); exists && !ok {
 			m.undecided--
@@ -98,7 +98,7 @@ func (m *majority) update(voter int, c Changes) (changed []nodecache.Name) {
 }
 
 // addVoter adds a voter with all its pods, and returns the names whose decision has changed.
-func (m *majority) addVoter(voter int, pods []*record.Pod) []nodecache.Name {
+func (m *majority) addVoter(voter int, pods []*podrecord.Pod) []nodecache.Name {
 	if m.ballots == nil {
 		m.ballots = make(map[nodecache.Name]ballot, len(pods))
 	}
@@ -137,7 +137,7 @@ func (m *majority) isCurrent() bool {
 type lostVote struct {
 	voter int
 	name  nodecache.Name
-	pod   *record.Pod
+	pod   *podrecord.Pod
 }
 
 // lostVotes returns the votes that differ from two others.
@@ -155,8 +155,8 @@ func (m *majority) lostVotes() map[lostVote]bool {
 }
 
 // likelyPods returns the pods that a further relay is likely to have.
-func (m *majority) likelyPods() []*record.Pod {
-	pods := make([]*record.Pod, 0, len(m.ballots))
+func (m *majority) likelyPods() []*podrecord.Pod {
+	pods := make([]*podrecord.Pod, 0, len(m.ballots))
 	for _, b := range m.ballots {
 		pod, ok := m.winner(&b)
 		if !ok {

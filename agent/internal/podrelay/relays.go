@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/grpc/status"
 
-	"github.com/fingerpost/fingerpost/internal/record"
+	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
 )
 
 const (
@@ -110,7 +110,7 @@ func (w *Watch) openNextStream(ctx context.Context, now time.Time) {
 }
 
 // addVoter makes a relay that has listed its pods a voter, unless all voters are preferred.
-func (w *Watch) addVoter(r *relay, pods []*record.Pod) {
+func (w *Watch) addVoter(r *relay, pods []*podrecord.Pod) {
 	r.heard, w.needsReview = time.Now(), true
 	i := w.worstVoter()
 	if w.relays[r.node] != r || w.preference(w.voters[i]) <= w.preference(r) {

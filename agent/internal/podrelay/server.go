@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
 	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
-	"github.com/fingerpost/fingerpost/internal/record"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -49,7 +49,7 @@ type ServerOptions struct {
 	// to date by that watch.
 	WatchesAll, IsCurrent func() bool
 	// List returns all pods. The pods are at least as new as the last change.
-	List func(context.Context) ([]*record.Pod, error)
+	List func(context.Context) ([]*podrecord.Pod, error)
 }
 
 // Server sends the pods of a relay to other agents. It is safe for concurrent use.
@@ -69,8 +69,8 @@ type callerSet struct {
 
 type caller struct {
 	node    string
-	wake    chan struct{}                  // capacity 1
-	pending map[nodecache.Name]*record.Pod // changes that are not sent yet; nil before the list
+	wake    chan struct{}                     // capacity 1
+	pending map[nodecache.Name]*podrecord.Pod // changes that are not sent yet; nil before the list
 }
 
 // NewServer returns a server without streams.
@@ -80,7 +80,7 @@ func NewServer(o ServerOptions) *Server {
 
 // Publish sends the new state of a pod to all callers. A nil pod is deleted. Publish does not
 // block, and its calls must not overlap.
-func (s *Server) Publish(name nodecache.Name, pod *record.Pod) {
+func (s *Server) Publish(name nodecache.Name, pod *podrecord.Pod) {
 	s.callers.mu.Lock()
 	defer s.callers.mu.Unlock()
 	for _, c := range s.callers.all {
@@ -211,7 +211,7 @@ func (s *callerSet) remove(c *caller) {
 func (s *callerSet) takeChanges(c *caller) (changes Changes) {
 	s.mu.Lock()
 	pending := c.pending
-	c.pending = map[nodecache.Name]*record.Pod{}
+	c.pending = map[nodecache.Name]*podrecord.Pod{}
 	s.mu.Unlock()
 	for name, pod := range pending {
 		changes.add(name, pod)
@@ -219,11 +219,11 @@ func (s *callerSet) takeChanges(c *caller) (changes Changes) {
 	return changes
 }
 
-func sendRecords(stream ServerStream, pods []*record.Pod) error {
+func sendRecords(stream ServerStream, pods []*podrecord.Pod) error {
 	if len(pods) == 0 {
 		return nil
 	}
-	if data := record.Encode(pods); len(data) <= maxMessageBytes || len(pods) == 1 {
+	if data := podrecord.Encode(pods); len(data) <= maxMessageBytes || len(pods) == 1 {
 		return stream.Send(&peerv1.WatchPodsResponse{Pods: data})
 	}
 	if err := sendRecords(stream, pods[:len(pods)/2]); err != nil {

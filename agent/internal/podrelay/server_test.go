@@ -8,9 +8,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
 	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
-	"github.com/fingerpost/fingerpost/internal/record"
-	"github.com/fingerpost/fingerpost/internal/record/recordtest"
+	"github.com/fingerpost/fingerpost/internal/podtest"
 )
 
 // sentMessages is a stream that keeps its messages.
@@ -24,8 +24,8 @@ func (s *sentMessages) Send(m *peerv1.WatchPodsResponse) error {
 	return nil
 }
 
-func sendList(t testing.TB, pods []*record.Pod, digests [][]byte) []*peerv1.WatchPodsResponse {
-	s, stream := NewServer(ServerOptions{List: func(context.Context) ([]*record.Pod, error) { return pods, nil }}), &sentMessages{}
+func sendList(t testing.TB, pods []*podrecord.Pod, digests [][]byte) []*peerv1.WatchPodsResponse {
+	s, stream := NewServer(ServerOptions{List: func(context.Context) ([]*podrecord.Pod, error) { return pods, nil }}), &sentMessages{}
 	if err := s.sendList(t.Context(), digests, stream); err != nil {
 		t.Fatal(err)
 	}
@@ -33,7 +33,7 @@ func sendList(t testing.TB, pods []*record.Pod, digests [][]byte) []*peerv1.Watc
 }
 
 func TestLargeWorkloadIsSentInSeveralMessages(t *testing.T) {
-	var pods []*record.Pod
+	var pods []*podrecord.Pod
 	for i := range 5000 {
 		pods = append(pods, newPod("prod", fmt.Sprint(strings.Repeat("a", 240), i), "job", "1", "far", "192.0.2.1"))
 	}
@@ -42,7 +42,7 @@ func TestLargeWorkloadIsSentInSeveralMessages(t *testing.T) {
 		if len(m.GetPods()) > maxMessageBytes {
 			t.Errorf("a message of %d bytes", len(m.GetPods()))
 		}
-		decoded, _ := record.Decode(m.GetPods())
+		decoded, _ := podrecord.Decode(m.GetPods())
 		received += len(decoded)
 	}
 	if received != len(pods) {
@@ -52,11 +52,11 @@ func TestLargeWorkloadIsSentInSeveralMessages(t *testing.T) {
 
 // BenchmarkList150k measures what the begin of a stream costs a relay, without gRPC and TLS.
 func BenchmarkList150k(b *testing.B) {
-	var pods []*record.Pod
+	var pods []*podrecord.Pod
 	for i := range 150_000 {
-		p := recordtest.TypicalPod(i)
+		p := podtest.TypicalPod(i)
 		p.Spec.NodeName = nodeName(i % 5000)
-		pods = append(pods, record.Convert(p))
+		pods = append(pods, podrecord.Convert(p))
 	}
 	var equal [][]byte
 	for _, bucket := range splitIntoBuckets(pods) {
@@ -71,7 +71,7 @@ func BenchmarkList150k(b *testing.B) {
 				}
 			}
 			b.ReportMetric(float64(bytes)/float64(b.N), "sent-B/op")
-			b.ReportMetric(float64(len(record.Encode(pods[:1]))), "B/change")
+			b.ReportMetric(float64(len(podrecord.Encode(pods[:1]))), "B/change")
 		})
 	}
 }

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
 	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
-	"github.com/fingerpost/fingerpost/internal/record"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -65,7 +65,7 @@ func (w *Watch) receivePods(ctx context.Context, r *relay) (err error) {
 	if first.GetRelease() != w.o.Release {
 		return fmt.Errorf("it runs %.100q, and this agent %q", first.GetRelease(), w.o.Release)
 	}
-	var pods []*record.Pod
+	var pods []*podrecord.Pod
 	w.call(ctx, func() { pods = w.majority.likelyPods() })
 	if pods, err = in.receiveList(pods); err != nil {
 		return err
@@ -84,7 +84,7 @@ func (w *Watch) receivePods(ctx context.Context, r *relay) (err error) {
 }
 
 // receiveList returns all pods of the relay. The relay does not send the likely pods again.
-func (r *receiver) receiveList(likely []*record.Pod) (pods []*record.Pod, err error) {
+func (r *receiver) receiveList(likely []*podrecord.Pod) (pods []*podrecord.Pod, err error) {
 	buckets, request := splitIntoBuckets(likely), &peerv1.WatchPodsRequest{}
 	for _, b := range buckets {
 		request.Digests = append(request.Digests, digestOf(b))
@@ -114,7 +114,7 @@ func (r *receiver) receive() (m *peerv1.WatchPodsResponse, c Changes, err error)
 	m, err = r.stream.Recv()
 	r.silent.Stop()
 	if len(m.GetPods()) > 0 {
-		c.Pods, err = record.Decode(m.GetPods())
+		c.Pods, err = podrecord.Decode(m.GetPods())
 	}
 	for _, text := range m.GetDeleted() {
 		namespace, name, _ := strings.Cut(text, "/")

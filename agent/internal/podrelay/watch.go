@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/fingerpost/fingerpost/internal/record"
+	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -52,7 +52,7 @@ type Source interface {
 	// StopWatchOfAll returns when that watch writes no more.
 	StopWatchOfAll()
 	// Replace replaces all pods of the store, and Apply changes some.
-	Replace([]*record.Pod)
+	Replace([]*podrecord.Pod)
 	Apply(Changes)
 }
 
@@ -91,7 +91,7 @@ type Watch struct {
 	jitter  float64 // from 1 to 3
 
 	// Run owns the fields below.
-	direct        map[nodecache.Name]*record.Pod // the pods that come from the API server
+	direct        map[nodecache.Name]*podrecord.Pod // the pods that come from the API server
 	election      election
 	needsElection bool
 	needsReview   bool
@@ -113,7 +113,7 @@ type relayFailure struct{ node, reason string }
 func NewWatch(o Options) *Watch {
 	w := &Watch{
 		o: o, calls: make(chan func()), jitter: 1 + 2*rand.Float64(), needsElection: true,
-		direct: map[nodecache.Name]*record.Pod{}, relays: map[string]*relay{},
+		direct: map[nodecache.Name]*podrecord.Pod{}, relays: map[string]*relay{},
 	}
 	w.state.Store(&State{Role: RoleLean})
 	return w
@@ -162,7 +162,7 @@ func (w *Watch) call(ctx context.Context, f func()) bool {
 
 // SetDirect sets a pod of this node or of the agents' namespace, as the API server has it. A nil
 // pod is deleted. Relays have no vote on these pods. SetDirect waits for Run until ctx ends.
-func (w *Watch) SetDirect(ctx context.Context, name nodecache.Name, pod *record.Pod) {
+func (w *Watch) SetDirect(ctx context.Context, name nodecache.Name, pod *podrecord.Pod) {
 	w.call(ctx, func() {
 		if w.direct[name] = pod; pod == nil {
 			delete(w.direct, name)
@@ -178,7 +178,7 @@ func (w *Watch) Detach(ctx context.Context) bool {
 }
 
 // pod returns the pod of the name, or nil.
-func (w *Watch) pod(name nodecache.Name) *record.Pod {
+func (w *Watch) pod(name nodecache.Name) *podrecord.Pod {
 	if p := w.direct[name]; p != nil {
 		return p
 	}

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/fingerpost/fingerpost/internal/record"
+	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
 )
 
 func TestOnlyRelaysListAllPodsWhenAClusterStarts(t *testing.T) {
@@ -39,7 +39,7 @@ func TestOneFaultyRelayChangesNoPodAndIsReplaced(t *testing.T) {
 		"lies": func(c *cluster, a *agent) {
 			c.do(func() {
 				a.isFrozen = true
-				for _, p := range []*record.Pod{appPod(1, a.pod.Node, "203.0.113.1"), appPod(500, a.pod.Node, "203.0.113.1")} {
+				for _, p := range []*podrecord.Pod{appPod(1, a.pod.Node, "203.0.113.1"), appPod(500, a.pod.Node, "203.0.113.1")} {
 					a.write(p.Key(), p)
 				}
 				a.write(appPod(2, "", "").Key(), nil)
@@ -82,7 +82,7 @@ func TestRelaysHaveNoVoteOnAgentsAndOnPodsOfTheNode(t *testing.T) {
 		for _, a := range c.inRole(RoleRelay) {
 			c.do(func() {
 				a.isFrozen = true
-				for _, p := range []*record.Pod{appPod(500, "far", "203.0.113.1"), appPod(501, own.Node, "203.0.113.1"), agentPod(99, "1")} {
+				for _, p := range []*podrecord.Pod{appPod(500, "far", "203.0.113.1"), appPod(501, own.Node, "203.0.113.1"), agentPod(99, "1")} {
 					a.write(p.Key(), p)
 				}
 			})
@@ -164,7 +164,7 @@ func TestThreeRelaysSendThePodsOnce(t *testing.T) {
 		c.do(func() { c.bytes = 0 })
 		c.start(lean.pod)
 		c.checkAfter(time.Second)
-		if sent, all := c.count(&c.bytes), len(record.Encode(slices.Collect(maps.Values(c.pods)))); sent > all*3/2 {
+		if sent, all := c.count(&c.bytes), len(podrecord.Encode(slices.Collect(maps.Values(c.pods)))); sent > all*3/2 {
 			t.Errorf("%d bytes, where all pods have %d", sent, all)
 		}
 	})
@@ -188,14 +188,14 @@ func TestRelayThatFailsAgainAndAgainCausesFewLists(t *testing.T) {
 }
 
 func TestRelaysOnNotReadyNodesAreTriedLast(t *testing.T) {
-	var pods []*record.Pod
+	var pods []*podrecord.Pod
 	for i := range 1000 {
 		p := agentPod(i, "1")
 		p.NodeNotReady = i%2 == 1
 		pods = append(pods, p)
 	}
 	tried := elect(pods[0], slices.Values(pods)).relays
-	if len(tried) != maxTried || slices.ContainsFunc(pods, func(p *record.Pod) bool { return p.NodeNotReady && slices.Contains(tried, p.Node) }) {
+	if len(tried) != maxTried || slices.ContainsFunc(pods, func(p *podrecord.Pod) bool { return p.NodeNotReady && slices.Contains(tried, p.Node) }) {
 		t.Errorf("tried: %v", tried)
 	}
 }
@@ -306,8 +306,8 @@ func TestRandomHistoriesEndWithThePodsOfTheCluster(t *testing.T) {
 }
 
 func TestFiveThousandAgentsShareTheirRelaysEvenly(t *testing.T) {
-	var pods, relays []*record.Pod
-	byNode := map[string]*record.Pod{}
+	var pods, relays []*podrecord.Pod
+	byNode := map[string]*podrecord.Pod{}
 	for i := range 5000 {
 		pods = append(pods, agentPod(i, "1"))
 		byNode[nodeName(i)] = pods[i]

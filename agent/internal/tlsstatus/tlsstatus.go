@@ -12,11 +12,11 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/inbound"
 	"github.com/fingerpost/fingerpost/agent/internal/kernel"
 	"github.com/fingerpost/fingerpost/agent/internal/parts"
+	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/internal/mtls"
-	"github.com/fingerpost/fingerpost/internal/record"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -70,7 +70,7 @@ func (s Sources) Pods() []mtls.PodStatus {
 }
 
 func isRunning(r *kube.Record) bool {
-	return r.Reason != record.ReasonSucceeded && r.Reason != record.ReasonFailed && r.Reason != record.ReasonTerminating
+	return r.Reason != podrecord.ReasonSucceeded && r.Reason != podrecord.ReasonFailed && r.Reason != podrecord.ReasonTerminating
 }
 
 // addCertificate adds what the streams know that claim to be of the pod.

@@ -22,8 +22,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/fingerpost/fingerpost/internal/apiclient"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
+	"github.com/fingerpost/fingerpost/internal/kubeclient"
 )
 
 const (
@@ -42,7 +42,7 @@ type Options struct {
 	Namespace string // of the controller and the agents
 	// API finds the controller's Service, since an agent on the host's network cannot resolve its DNS name, and the
 	// CA before the kubelet has written it.
-	API     *apiclient.Client
+	API     *kubeclient.Client
 	Address string // HOST:PORT of a controller instead
 	Dir     string // has the files of [protocol.AgentDir]; empty: that directory
 }
@@ -148,7 +148,7 @@ func (c *Client) fetchCAs(ctx context.Context) (*x509.CertPool, error) {
 	err := c.options.API.Get(ctx, "/api/v1/namespaces/"+c.options.Namespace+"/configmaps/"+protocol.CAName, &configMap)
 	name := c.options.Namespace + "/" + protocol.CAName
 	switch {
-	case apiclient.Code(err) == http.StatusNotFound:
+	case kubeclient.Code(err) == http.StatusNotFound:
 		return nil, fmt.Errorf("the controller's CA: there is no ConfigMap %s, which a controller makes when it starts (controller.enabled of the chart)", name)
 	case err != nil:
 		return nil, fmt.Errorf("the controller's CA: ConfigMap %s: %w", name, err)
@@ -227,7 +227,7 @@ func (c *Client) address(ctx context.Context) (string, error) {
 	name := c.options.Namespace + "/" + protocol.ControllerName
 	err := c.options.API.Get(ctx, "/api/v1/namespaces/"+c.options.Namespace+"/services/"+protocol.ControllerName, &service)
 	switch {
-	case apiclient.Code(err) == http.StatusNotFound:
+	case kubeclient.Code(err) == http.StatusNotFound:
 		return "", fmt.Errorf("there is no Service %s: the controller is not installed (controller.enabled of the chart)", name)
 	case err != nil:
 		return "", fmt.Errorf("the Service %s: %w", name, err)

@@ -14,10 +14,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/fingerpost/fingerpost/internal/apiclient"
 	"github.com/fingerpost/fingerpost/internal/controller/client"
 	"github.com/fingerpost/fingerpost/internal/controller/controllertest"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
+	"github.com/fingerpost/fingerpost/internal/kubeclient"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -31,7 +31,7 @@ func isTemporary(err error) bool {
 
 func TestControllerIsFoundByItsServiceAndItsCAWithoutAFile(t *testing.T) {
 	c := controllertest.NewCluster(t, harness.SharedAPIServer(t))
-	api, err := apiclient.New(c.Config)
+	api, err := kubeclient.New(c.Config)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -2,8 +2,6 @@
 package controllertest
 
 import (
-	"context"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"testing"
@@ -43,7 +41,7 @@ func NewCluster(t *testing.T, s *harness.APIServer) *Cluster {
 }
 
 // StartController starts a controller that ends with the test, and returns when it is ready.
-func (c *Cluster) StartController() *controller.Controller {
+func (c *Cluster) StartController() *Controller {
 	c.t.Helper()
 	running, _ := c.StartControllerAs(c.Config)
 	c.WaitReady(running)
@@ -51,14 +49,14 @@ func (c *Cluster) StartController() *controller.Controller {
 }
 
 // StartControllerAs starts a controller with other rights, and returns it with a function that stops it.
-func (c *Cluster) StartControllerAs(config *rest.Config) (_ *controller.Controller, stop func()) {
+func (c *Cluster) StartControllerAs(config *rest.Config) (_ *Controller, stop func()) {
 	c.t.Helper()
 	return c.start(func(o *controller.Options) { o.API = config })
 }
 
 // StartControllerWith starts a controller with changed options, and returns it when it is ready, with a function that
 // stops it. For a restart, set the address of the stopped controller.
-func (c *Cluster) StartControllerWith(change func(*controller.Options)) (_ *controller.Controller, stop func()) {
+func (c *Cluster) StartControllerWith(change func(*controller.Options)) (_ *Controller, stop func()) {
 	c.t.Helper()
 	running, stop := c.start(change)
 	c.WaitReady(running)
@@ -71,42 +69,6 @@ func (c *Cluster) ReplaceCA() {
 	if err := c.Client.CoreV1().Secrets(c.Namespace).Delete(c.t.Context(), protocol.CAName, metav1.DeleteOptions{}); err != nil {
 		c.t.Fatal(err)
 	}
-}
-
-func (c *Cluster) start(change func(*controller.Options)) (_ *controller.Controller, stop func()) {
-	c.t.Helper()
-	ctx, cancel := context.WithCancel(context.WithoutCancel(c.t.Context()))
-	o := controller.Options{
-		API: c.Config, Namespace: c.Namespace, HTTPAddress: "127.0.0.1:0", Version: "test",
-		Logger: slog.New(slog.NewTextHandler(c.t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug})),
-	}
-	change(&o)
-	running, err := controller.New(ctx, o)
-	if err != nil {
-		cancel()
-		c.t.Fatal(err)
-	}
-	done := make(chan error, 1)
-	go func() { done <- running.Run(ctx) }()
-	stopped := false
-	stop = func() {
-		if stopped {
-			return
-		}
-		stopped = true
-		cancel()
-		if err := <-done; err != nil {
-			c.t.Errorf("the controller ended with %v", err)
-		}
-	}
-	c.t.Cleanup(stop)
-	return running, stop
-}
-
-// WaitReady returns when a controller is ready.
-func (c *Cluster) WaitReady(running *controller.Controller) {
-	c.t.Helper()
-	harness.Eventually(c.t, Timeout, running.Ready)
 }
 
 // Pod creates a pod with its service account, on a node with these addresses.
@@ -180,14 +142,14 @@ func (c *Cluster) WriteCA(dir string) {
 }
 
 // Agent returns the client of an agent on a node with these addresses.
-func (c *Cluster) Agent(to *controller.Controller, node string, addresses ...string) *client.Client {
+func (c *Cluster) Agent(to *Controller, node string, addresses ...string) *client.Client {
 	c.t.Helper()
 	pod := c.Pod(c.Namespace, "agent-"+node, AgentAccount, node, addresses...)
 	return c.ClientWith(to, c.Token(pod))
 }
 
 // ClientWith returns a client of a controller with any token.
-func (c *Cluster) ClientWith(to *controller.Controller, token string) *client.Client {
+func (c *Cluster) ClientWith(to *Controller, token string) *client.Client {
 	c.t.Helper()
 	made := client.New(client.Options{Namespace: c.Namespace, Address: to.Address(), Dir: c.AgentDir(token)})
 	c.t.Cleanup(made.Close)

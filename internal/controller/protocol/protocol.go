@@ -23,6 +23,8 @@ const (
 	// ControllerName is the name of the controller's Deployment, Service and service account. The DNS name
 	// of its certificate is ControllerName.NAMESPACE.svc.
 	ControllerName = "fingerpost-controller"
+	// WebhookName is the name of the MutatingWebhookConfiguration.
+	WebhookName = "fingerpost-inject"
 	// ControllerPort is the port of the controller's pods; its Service has port 443.
 	ControllerPort = 9644
 

@@ -19,9 +19,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/fingerpost/fingerpost/daemonset/injection"
-	"github.com/fingerpost/fingerpost/internal/apiclient"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
+	"github.com/fingerpost/fingerpost/internal/kubeclient"
 )
 
 // maxReview is the largest review that is read, in bytes. The API server takes objects of 3 MB.
@@ -30,9 +29,9 @@ const maxReview = 16 << 20
 // Options configure the webhook.
 type Options struct {
 	// API reads the namespaces of new pods. It must be given.
-	API *apiclient.Client
-	// Injection has the image and the port of the sidecar.
-	Injection injection.Options
+	API *kubeclient.Client
+	// Review decides a request. The namespace is empty unless the request is for a pod. It must be given.
+	Review func(*admissionv1.AdmissionRequest, *corev1.Namespace) (*admissionv1.AdmissionResponse, error)
 	// Log may be nil.
 	Log *slog.Logger
 }
@@ -90,26 +89,14 @@ func (o *Options) respond(ctx context.Context, request *admissionv1.AdmissionReq
 			return nil, fmt.Errorf("read namespace %s: %w", request.Namespace, err)
 		}
 	}
-	patch, err := injection.Patch(request.Resource.Resource, request.Object.Raw, ns, o.Injection)
-	response := &admissionv1.AdmissionResponse{UID: request.UID, Allowed: true}
-	var refusal *injection.Refusal
-	switch {
-	case errors.As(err, &refusal):
-		response.Allowed = false
-		response.Result = &metav1.Status{Message: refusal.Error(), Code: http.StatusUnprocessableEntity, Reason: metav1.StatusReasonInvalid}
-	case err != nil:
-		return nil, err
-	case patch != nil:
-		response.Patch, response.PatchType = patch, new(admissionv1.PatchTypeJSONPatch)
-	}
-	return response, nil
+	return o.Review(request, ns)
 }
 
-const configurationPath = "/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations/" + injection.WebhookName
+const configurationPath = "/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations/" + protocol.WebhookName
 
 // PublishBundle tells the API server which CAs sign the certificate of the controller, as PEM. Without the
 // configuration of the webhook it does nothing.
-func PublishBundle(ctx context.Context, api *apiclient.Client, bundle []byte) error {
+func PublishBundle(ctx context.Context, api *kubeclient.Client, bundle []byte) error {
 	type clientConfig struct {
 		CABundle []byte `json:"caBundle"`
 	}
@@ -119,7 +106,7 @@ func PublishBundle(ctx context.Context, api *apiclient.Client, bundle []byte) er
 	}
 	var configuration struct{ Webhooks []webhook }
 	err := api.Get(ctx, configurationPath, &configuration)
-	switch apiclient.Code(err) {
+	switch kubeclient.Code(err) {
 	case http.StatusNotFound, http.StatusForbidden: // the chart installs the configuration with the right to read it
 		return nil
 	}
@@ -137,7 +124,7 @@ func PublishBundle(ctx context.Context, api *apiclient.Client, bundle []byte) er
 	}
 	err = api.Apply(ctx, configurationPath, protocol.ControllerName, map[string]any{
 		"apiVersion": "admissionregistration.k8s.io/v1", "kind": "MutatingWebhookConfiguration",
-		"metadata": map[string]string{"name": injection.WebhookName}, "webhooks": configuration.Webhooks,
+		"metadata": map[string]string{"name": protocol.WebhookName}, "webhooks": configuration.Webhooks,
 	})
 	if err != nil {
 		return fmt.Errorf("publish the CA to the configuration of the webhook: %w", err)

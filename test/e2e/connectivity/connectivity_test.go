@@ -24,7 +24,6 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
-	"github.com/fingerpost/fingerpost/internal/connectivity"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -112,7 +111,7 @@ func (c *cluster) startTest(args ...string) *command {
 }
 
 // rows plays the cluster until the command has ended, and returns its rows by path.
-func (c *cluster) rows(r *command, code int) map[string]connectivity.Row {
+func (c *cluster) rows(r *command, code int) map[string]pathRow {
 	c.t.Helper()
 	harness.Eventually(c.t, runTimeout, func() error {
 		c.step()
@@ -124,11 +123,11 @@ func (c *cluster) rows(r *command, code int) map[string]connectivity.Row {
 		}
 	})
 	c.t.Logf("exit %d\n%s%s", r.cmd.ProcessState.ExitCode(), r.out.String(), r.errs.String())
-	var list []connectivity.Row
+	var list []pathRow
 	if err := json.Unmarshal(r.out.Bytes(), &list); err != nil && r.out.Len() > 0 {
 		c.t.Fatal(err)
 	}
-	rows := map[string]connectivity.Row{}
+	rows := map[string]pathRow{}
 	for _, row := range list {
 		rows[row.Path] = row
 	}
@@ -151,7 +150,7 @@ func TestEveryPathIsCalled(t *testing.T) {
 	harness.Eventually(t, testbed.Timeout, func() error {
 		s, err := c.Client.CoreV1().Services("fingerpost-test").Get(t.Context(), "server", metav1.GetOptions{})
 		if err == nil {
-			c.StartHostServer("by-kube-proxy", s.Spec.ClusterIP+":50051", connectivity.Service)
+			c.StartHostServer("by-kube-proxy", s.Spec.ClusterIP+":50051", echoService)
 		}
 		return err
 	})
@@ -160,12 +159,12 @@ func TestEveryPathIsCalled(t *testing.T) {
 		"direct, without Fingerpost": "by-kube-proxy", "redirected to the sidecar": "server-", "the sidecar's port 15001": "server-",
 		"to a pod of the same node": "server-1", "to a pod of another node": "server-2", "gRPC's xDS client, no sidecar": "server-",
 	} {
-		if row := rows[path]; row.State != connectivity.OK || !strings.HasPrefix(row.Detail, by) {
+		if row := rows[path]; row.State != "ok" || !strings.HasPrefix(row.Detail, by) {
 			t.Errorf("%s: %+v, want an answer of %s", path, row, by)
 		}
 	}
 	for _, path := range []string{"gRPC's xDS client, agent by TLS", "sidecar, Pod Security restricted"} {
-		if row := rows[path]; row.State != connectivity.NotTried || !strings.Contains(row.Detail, "controller") {
+		if row := rows[path]; row.State != "not tried" || !strings.Contains(row.Detail, "controller") {
 			t.Errorf("%s: %+v", path, row)
 		}
 	}
@@ -175,10 +174,10 @@ func TestCauseOfAFailure(t *testing.T) {
 	c := newCluster(t)
 	c.pull = false
 	rows := c.rows(c.startTest("--timeout", "10s"), 1)
-	if row := rows["start of the servers"]; row.State != connectivity.Failed || !strings.Contains(row.Detail, "ImagePullBackOff") || !strings.Contains(row.Next, "kubectl") {
+	if row := rows["start of the servers"]; row.State != "failed" || !strings.Contains(row.Detail, "ImagePullBackOff") || !strings.Contains(row.Next, "kubectl") {
 		t.Errorf("%+v", rows)
 	}
-	if row := rows["redirected to the sidecar"]; row.State != connectivity.NotTried {
+	if row := rows["redirected to the sidecar"]; row.State != "not tried" {
 		t.Errorf("%+v", row)
 	}
 }
@@ -199,7 +198,7 @@ func TestCauseOfClientsThatDoNotStart(t *testing.T) {
 	}
 	rows := c.rows(c.startTest("--timeout", "10s"), 1)
 	for _, path := range []string{"direct, without Fingerpost", "redirected to the sidecar", "gRPC's xDS client, agent by TLS", "sidecar, Pod Security restricted"} {
-		if row := rows[path]; row.State != connectivity.Failed || !strings.Contains(row.Detail, `FailedMount: configmap "fingerpost-ca" not found`) {
+		if row := rows[path]; row.State != "failed" || !strings.Contains(row.Detail, `FailedMount: configmap "fingerpost-ca" not found`) {
 			t.Errorf("%s: %+v", path, row)
 		}
 	}

@@ -22,7 +22,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/fingerpost/fingerpost/internal/connectivity"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -156,7 +155,7 @@ func (c *cluster) run(p *corev1.Pod) {
 				ExitCode: int32(main.cmd.ProcessState.ExitCode()), Message: string(text),
 			}}}}
 		})
-	case p.Spec.Containers[0].ReadinessProbe != nil && !isReady(p) && c.answers(r, connectivity.Port, ""):
+	case p.Spec.Containers[0].ReadinessProbe != nil && !isReady(p) && c.answers(r, echoPort, ""):
 		c.SetReady(c.t, p, true)
 	}
 }
@@ -341,7 +340,7 @@ func (c *cluster) writeServices(namespace string) {
 			TypeMeta:    metav1.TypeMeta{APIVersion: "discovery.k8s.io/v1", Kind: "EndpointSlice"},
 			ObjectMeta:  metav1.ObjectMeta{Name: s.Name, Namespace: namespace, Labels: map[string]string{discoveryv1.LabelServiceName: s.Name}},
 			AddressType: discoveryv1.AddressTypeIPv4,
-			Ports:       []discoveryv1.EndpointPort{{Name: new("grpc"), Port: new(int32(connectivity.Port)), Protocol: new(corev1.ProtocolTCP)}},
+			Ports:       []discoveryv1.EndpointPort{{Name: new("grpc"), Port: new(int32(echoPort)), Protocol: new(corev1.ProtocolTCP)}},
 		}
 		for _, p := range c.Pods {
 			if p.Namespace == namespace && p.Labels["app.kubernetes.io/name"] == s.Spec.Selector["app.kubernetes.io/name"] {

@@ -7,7 +7,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/fingerpost/fingerpost/internal/record/recordtest"
+	"github.com/fingerpost/fingerpost/internal/podtest"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -39,7 +39,7 @@ func TestEndpointsOfNotReadyNodesStayWhileTheNodesAnswer(t *testing.T) {
 	served("cart-1-1 cart-1-2 cart-1-3, 0 conflicting")
 
 	for _, p := range c.pods.Pods {
-		recordtest.MarkNodeNotReady(p)
+		podtest.MarkNodeNotReady(p)
 	}
 	c.pods.Write()
 	c.eachAgent(func(a *testbed.Agent) error {

@@ -68,7 +68,7 @@ func runInNetwork() int {
 	}
 	tests := exec.Command(os.Args[0], os.Args[1:]...)
 	tests.Stdin, tests.Stdout, tests.Stderr = os.Stdin, os.Stdout, os.Stderr
-	tests.Env = append(os.Environ(), networkEnv+"="+path)
+	tests.Env = append(os.Environ(), networkEnv+"="+path, harness.FingerpostEnv+"="+path)
 	tests.SysProcAttr = harness.OwnNetwork()
 	tests.SysProcAttr.Pdeathsig = unix.SIGKILL
 	if err := tests.Run(); err != nil {

@@ -18,7 +18,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/fingerpost/fingerpost/demo"
-	"github.com/fingerpost/fingerpost/internal/controller"
 	"github.com/fingerpost/fingerpost/internal/controller/controllertest"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
@@ -34,7 +33,7 @@ type node struct {
 	t              *testing.T
 	api            *testbed.Cluster
 	control        *controllertest.Cluster
-	controller     *controller.Controller
+	controller     *controllertest.Controller
 	stopController func()
 	host           *harness.Network
 	address        string // of the node

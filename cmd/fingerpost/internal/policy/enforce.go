@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
-	"github.com/fingerpost/fingerpost/internal/apiclient"
 	"github.com/fingerpost/fingerpost/internal/authz"
+	"github.com/fingerpost/fingerpost/internal/kubeclient"
 )
 
 // transitionName names the policy that exists while several policies of one workload are turned on.
@@ -120,7 +120,7 @@ func (r *run) setEnforced(ctx context.Context) error {
 }
 
 // prepare returns the policies that have to change, with their new mode. The API server has accepted each in a dry run.
-func (r *run) prepare(ctx context.Context, api *apiclient.Client, path string) (changed []unstructured.Unstructured, err error) {
+func (r *run) prepare(ctx context.Context, api *kubeclient.Client, path string) (changed []unstructured.Unstructured, err error) {
 	var list unstructured.UnstructuredList
 	if err := api.Get(ctx, path, &list); err != nil {
 		return nil, fmt.Errorf("list the policies: %w", err)
@@ -143,7 +143,7 @@ func (r *run) prepare(ctx context.Context, api *apiclient.Client, path string) (
 	return changed, update(ctx, api, path, url.Values{"dryRun": {"All"}}, changed)
 }
 
-func update(ctx context.Context, api *apiclient.Client, path string, query url.Values, policies []unstructured.Unstructured) error {
+func update(ctx context.Context, api *kubeclient.Client, path string, query url.Values, policies []unstructured.Unstructured) error {
 	for _, o := range policies {
 		if err := api.Send(ctx, http.MethodPut, path+"/"+o.GetName(), query, o.Object, nil); err != nil {
 			return fmt.Errorf("update policy %s: %w", o.GetName(), err)

@@ -11,7 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/fingerpost/fingerpost/agent"
-	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/adminapi"
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/internal/authz"
 )
@@ -37,17 +37,17 @@ what the policies would refuse, and turn them on. See docs/authorize.md.`,
 // run is one run of a command about a namespace.
 type run struct {
 	cmd    *cobra.Command
-	flags  adminapi.Flags
+	flags  agentclient.Flags
 	output cli.Output
 	days   int
 
-	source *adminapi.Source
+	source *agentclient.Source
 	report authz.Report
 }
 
 // newCommand completes a command, which calls do with the report about its namespace.
 func newCommand(cmd *cobra.Command, plugin bool, do func(*run) error, formats ...string) *cobra.Command {
-	r := &run{cmd: cmd, flags: adminapi.Flags{Plugin: plugin}}
+	r := &run{cmd: cmd, flags: agentclient.Flags{Plugin: plugin}}
 	r.flags.Add(cmd)
 	r.output.AddFormats(cmd, formats...)
 	cmd.Flags().IntVar(&r.days, "days", 7, "use the calls of today (UTC) and of so many `days` before")
@@ -101,10 +101,10 @@ func (r *run) print(v any) error {
 func (r *run) completeNamespace(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
 	var names []string
 	if len(args) == 0 {
-		owners, _ := adminapi.RowsForCompletion[agent.OwnerView](cmd, &r.flags, "/owners")
+		owners, _ := agentclient.RowsForCompletion[agent.OwnerView](cmd, &r.flags, "/owners")
 		for _, o := range owners {
 			names = append(names, o.Namespace)
 		}
 	}
-	return adminapi.Choose(names, nil, prefix), cobra.ShellCompDirectiveNoFileComp
+	return agentclient.Choose(names, nil, prefix), cobra.ShellCompDirectiveNoFileComp
 }

@@ -1,0 +1,90 @@
+package podrecord_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
+	"github.com/fingerpost/fingerpost/internal/annotations"
+	"github.com/fingerpost/fingerpost/internal/podtest"
+	"github.com/fingerpost/fingerpost/nodecache"
+)
+
+func TestPolicyAnnotations(t *testing.T) {
+	for _, c := range []struct {
+		annotation, value string
+		want              nodecache.Policy
+		ignored           string
+	}{
+		{annotations.RetryOn, "unavailable, connect-failure,unavailable", nodecache.Policy{RetryOn: "connect-failure,unavailable"}, ""},
+		{annotations.RetryOn, "connect-failure,5xx", nodecache.Policy{}, `"5xx" is none of connect-failure`},
+		{annotations.RetryOn, "", nodecache.Policy{}, `"" is none of`},
+		{annotations.NumRetries, "3", nodecache.Policy{Retries: 3}, ""},
+		{annotations.NumRetries, "0", nodecache.Policy{NoRetries: true}, ""},
+		{annotations.NumRetries, "11", nodecache.Policy{}, "from 0 to 10"},
+		{annotations.NumRetries, "-1", nodecache.Policy{}, "from 0 to 10"},
+		{annotations.RetryBudget, "50%", nodecache.Policy{RetryBudget: 50}, ""},
+		{annotations.RetryBudget, "100", nodecache.Policy{RetryBudget: 100}, ""},
+		{annotations.RetryBudget, "0", nodecache.Policy{}, "from 1 to 100"},
+		{annotations.MaxRequests, " 100 ", nodecache.Policy{MaxRequests: 100}, ""},
+		{annotations.MaxRequests, "4294967296", nodecache.Policy{}, "from 1 to 4294967295"},
+		{annotations.MaxRequests, "0", nodecache.Policy{}, "from 1 to"},
+		{annotations.ConnectTimeout, "2s", nodecache.Policy{ConnectTimeout: 2 * time.Second}, ""},
+		{annotations.ConnectTimeout, "2", nodecache.Policy{}, "as 1.5s"},
+		{annotations.ConnectTimeout, "2m", nodecache.Policy{}, "from 1ms to 1m0s"},
+		{annotations.Keepalive, "1s", nodecache.Policy{Keepalive: time.Second}, ""},
+		{annotations.Keepalive, "100ms", nodecache.Policy{}, "from 1s to 1h0m0s"},
+		{annotations.OutlierDetection, "off", nodecache.Policy{NoOutliers: true}, ""},
+		{annotations.OutlierDetection, "2", nodecache.Policy{OutlierFailures: 2}, ""},
+		{annotations.OutlierDetection, "on", nodecache.Policy{}, `neither "off" nor`},
+	} {
+		pod := podtest.ServingPod("a", "u-a", "192.0.2.1")
+		pod.Annotations = map[string]string{c.annotation: c.value, annotations.GRPCPort: "9090"}
+		r := podrecord.Convert(pod)
+		var got nodecache.Policy
+		if r.Policy != nil {
+			got = *r.Policy
+		}
+		if notes := strings.Join(r.Notes(), "\n"); got != c.want || !strings.Contains(notes, c.ignored) || (c.ignored == "") != (notes == "") || len(r.Hints) == 0 {
+			t.Errorf("%s: %q: %+v, notes %q; want %+v, %q", c.annotation, c.value, got, notes, c.want, c.ignored)
+		}
+	}
+}
+
+// An invalid annotation does not affect the others.
+func TestPolicyAnnotationsCountEachAlone(t *testing.T) {
+	annotations := map[string]string{annotations.NumRetries: "x", annotations.Keepalive: "y", annotations.MaxRequests: "7", annotations.Services: "1=pkg.A", annotations.Export: "B"}
+	pod := podtest.ServingPod("a", "u-a", "192.0.2.1")
+	pod.Annotations = annotations
+	r := podrecord.Convert(pod)
+	if r.Policy.String() != "max-requests=7" || len(r.Notes()) != 3 {
+		t.Errorf("policy %s, notes %q", r.Policy, r.Notes())
+	}
+	f := podrecord.ConvertService(&corev1.Service{ObjectMeta: metav1.ObjectMeta{Annotations: annotations}})
+	if f.Policy.String() != "max-requests=7" || strings.Count(f.Ignored, "is ignored") != 3 {
+		t.Errorf("Service: policy %s, ignored %q", f.Policy, f.Ignored)
+	}
+}
+
+// There are many pods: a policy is stored once for each owner.
+func TestPodsOfAnOwnerShareTheirPolicy(t *testing.T) {
+	var rs []*podrecord.Pod
+	for i := range 2 {
+		pod := podtest.ServingPod(fmt.Sprint("a-", i), fmt.Sprint("u-", i), "192.0.2.1")
+		yes := true
+		pod.OwnerReferences = []metav1.OwnerReference{{Kind: "ReplicaSet", Name: "a", UID: "rs", Controller: &yes}}
+		pod.Annotations = map[string]string{annotations.MaxRequests: "7"}
+		rs = append(rs, podrecord.Convert(pod))
+	}
+	if rs[0].Policy != rs[1].Policy {
+		t.Error("two pods of an owner have a policy each")
+	}
+	if r := podrecord.Convert(podtest.ServingPod("b", "u-b", "192.0.2.2")); r.Policy != nil || r.Ignored != nil {
+		t.Errorf("a pod that says nothing has %+v, %q", r.Policy, r.Ignored)
+	}
+}

@@ -1,0 +1,165 @@
+package podrecord
+
+import (
+	"net/netip"
+	"strings"
+	"time"
+	"unique"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/fingerpost/fingerpost/internal/annotations"
+	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/nodecache"
+)
+
+const (
+	// The labels that name the revision of a pod's program, see nodecache.OwnerKey.
+	// Argo Rollouts name their ReplicaSets by a label of their own.
+	templateHashLabel = "pod-template-hash"
+	revisionHashLabel = "controller-revision-hash"
+	rolloutsHashLabel = "rollouts-pod-template-hash"
+
+	// The API server copies these labels from the node to the pod (PodTopologyLabels,
+	// on by default from Kubernetes 1.35).
+	zoneLabel   = "topology.kubernetes.io/zone"
+	regionLabel = "topology.kubernetes.io/region"
+)
+
+// podFields are the fields of a pod that are read. The strings lie in the buffer of the
+// message, which is used again: what is kept must be copied.
+type podFields struct {
+	namespace, name, uid, version            string
+	created                                  time.Time
+	deleted                                  bool
+	templateHash, revisionHash, rolloutsHash string
+	Topology
+	annotations annotations.Values
+	peer        string
+	// initialEventsEnd is the annotation of the bookmark that ends a streamed list.
+	initialEventsEnd string
+	hasController    bool
+	controller       struct{ kind, name, uid string }
+
+	node              string
+	hostNetwork       bool
+	phase, ip         string
+	ips               []string
+	hasReadyCondition bool
+	ready             bool
+	readyReason       string
+	containersReady   bool
+	readinessGates    []string // the types of those whose condition is not True
+	images            []string // the image ID of each container's status; empty before it has started
+
+	// The ports that are named as gRPC, and those of gRPC probes.
+	namedPorts, probedPorts []int32
+
+	tlsLabel       string
+	hasTLSPort     bool
+	serviceAccount string
+}
+
+func (f *podFields) setLabel(key, value string) {
+	switch key {
+	case templateHashLabel:
+		f.templateHash = value
+	case revisionHashLabel:
+		f.revisionHash = value
+	case rolloutsHashLabel:
+		f.rolloutsHash = value
+	case zoneLabel:
+		f.Zone = value
+	case regionLabel:
+		f.Region = value
+	case mtls.Label:
+		f.tlsLabel = value
+	}
+}
+
+func (f *podFields) setAnnotation(key, value string) {
+	switch key {
+	case annotations.Peer:
+		f.peer = value[:min(len(value), annotations.MaxPeer)]
+	case metav1.InitialEventsAnnotationKey:
+		f.initialEventsEnd = value
+	default:
+		f.annotations.Set(key, value)
+	}
+}
+
+func (f *podFields) addPort(name, protocol string, port int32) {
+	f.hasTLSPort = f.hasTLSPort || port == mtls.Port && name == mtls.PortName
+	if nodecache.IsGRPCPortName(name) && (protocol == "" || protocol == string(corev1.ProtocolTCP)) {
+		f.namedPorts = append(f.namedPorts, port)
+	}
+}
+
+// record copies what it keeps.
+func (f *podFields) record() *Pod {
+	var buffer [1024]byte
+	r := newPod(templates.get(f.templateKey(buffer[:0])), unique.Make(location{f.node, f.Topology, f.peer}), f.uid, f.name)
+	r.Created = f.created
+	r.HostNetwork = f.hostNetwork
+	r.Addr, r.More = f.addresses()
+	r.State, r.Reason = f.state(r.Addr.IsValid())
+	r.NodeNotReady = r.Reason == ReasonNotReady && f.isNodeNotReady()
+	return r
+}
+
+// addresses returns the primary address, which can be the zero Addr, and the others.
+func (f *podFields) addresses() (netip.Addr, []netip.Addr) {
+	if len(f.ips) == 0 {
+		first, _ := parseAddr(f.ip)
+		return first, nil
+	}
+	first, _ := parseAddr(f.ips[0])
+	var more []netip.Addr
+	for _, ip := range f.ips[1:] {
+		if a, ok := parseAddr(ip); ok && a != first {
+			more = append(more, a)
+		}
+	}
+	return first, more
+}
+
+// state does not depend on the time. A terminal phase ends a pod at once, and a
+// deletionTimestamp counts more than Ready. A phase that the node could not report
+// changes nothing.
+func (f *podFields) state(hasAddress bool) (nodecache.PodState, string) {
+	switch {
+	case f.phase == string(corev1.PodSucceeded):
+		return nodecache.Absent, ReasonSucceeded
+	case f.phase == string(corev1.PodFailed):
+		return nodecache.Absent, ReasonFailed
+	case f.deleted && !f.ready:
+		return nodecache.Absent, ReasonTerminating
+	case !hasAddress:
+		return nodecache.Absent, ReasonNoAddress
+	case !f.ready:
+		return nodecache.Absent, ReasonNotReady
+	case f.deleted:
+		return nodecache.Draining, ""
+	}
+	return nodecache.Serving, ""
+}
+
+// isNodeNotReady reports whether a pod that is not Ready would be Ready if its node were. The node
+// controller then sets the condition Ready to False and leaves everything else (MarkPodsNotReady in
+// pkg/controller/util/node of Kubernetes). The kubelet never does so without a reason.
+func (f *podFields) isNodeNotReady() bool {
+	return f.hasReadyCondition && f.readyReason == "" && f.containersReady && len(f.readinessGates) == 0
+}
+
+// decodePod reads a Pod message. The result does not refer to b.
+func decodePod(b []byte) (*Decoded, error) {
+	var f podFields
+	var err error
+	f.readPod(message{rest: b, err: &err})
+	if err != nil {
+		return nil, err
+	}
+	r := f.record()
+	return newDecoded(r, strings.Clone(f.version), strings.Clone(f.initialEventsEnd)), nil
+}

@@ -1,0 +1,132 @@
+package agentclient
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net"
+	"net/http"
+	"net/url"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/fingerpost/fingerpost/agent"
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/podexec"
+	"github.com/fingerpost/fingerpost/internal/fleet"
+	"github.com/fingerpost/fingerpost/xds/ads/socket"
+)
+
+const (
+	// requestTimeout bounds a request to the agent on this node.
+	requestTimeout = 10 * time.Second
+	// recollectTimeout is longer than the agent waits for the pods.
+	recollectTimeout = 40 * time.Second
+)
+
+// node is the agent of this node, by its admin socket.
+type node struct{ socket string }
+
+func (n node) get(ctx context.Context, path string, query url.Values) ([]byte, error) {
+	return n.request(ctx, http.MethodGet, path, query, requestTimeout)
+}
+
+// NodeStatus returns the response to /status of the agent at an admin socket.
+func NodeStatus(ctx context.Context, socket string) ([]byte, error) {
+	return node{socket}.get(ctx, "/status", nil)
+}
+
+// request sends a request without a body, and returns the answer.
+func (n node) request(ctx context.Context, method, path string, query url.Values, timeout time.Duration) ([]byte, error) {
+	code, body, err := n.send(ctx, method, &url.URL{Path: path, RawQuery: query.Encode()}, timeout)
+	if err == nil && code != http.StatusOK {
+		var r agent.Readiness
+		if json.Unmarshal(body, &r) == nil {
+			return nil, errors.New("not ready: " + r.Reason)
+		}
+		text := strings.TrimSpace(string(body))
+		if text == fleet.UnknownPath {
+			text = fmt.Sprintf("the agent is of an earlier release, which has no %s: upgrade it", path)
+		}
+		return nil, errors.New(text)
+	}
+	return body, err
+}
+
+// send returns the HTTP status and the body of the answer.
+func (n node) send(ctx context.Context, method string, u *url.URL, timeout time.Duration) (int, []byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	if n.socket == "" {
+		return 0, nil, cli.UsageError("--admin-socket is empty: it needs a path")
+	}
+	path := agent.OwnAdminSocket(n.socket)
+	client := http.Client{Transport: &http.Transport{
+		DisableKeepAlives: true,
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return socket.Dial(ctx, path)
+		},
+	}}
+	u.Scheme, u.Host = "http", "agent"
+	req, err := http.NewRequestWithContext(ctx, method, u.String(), nil)
+	if err != nil {
+		return 0, nil, err
+	}
+	resp, err := client.Do(req)
+	if err != nil {
+		return 0, nil, unreachable(path, err)
+	}
+	defer resp.Body.Close()
+	body, err := io.ReadAll(resp.Body)
+	if err != nil {
+		return 0, nil, fmt.Errorf("read the agent's answer: %w", err)
+	}
+	return resp.StatusCode, body, nil
+}
+
+func unreachable(socket string, err error) error {
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return fmt.Errorf("no agent at %s: there is no such socket; is the agent running, and is --admin-socket right? --kubeconfig or --context asks a whole cluster", socket)
+	case errors.Is(err, syscall.ECONNREFUSED):
+		return fmt.Errorf("no agent at %s: no process listens there; the agent may have died", socket)
+	case errors.Is(err, fs.ErrPermission):
+		return fmt.Errorf("no right to open %s: run as the user of the agent", socket)
+	}
+	var u *url.Error
+	if errors.As(err, &u) {
+		err = u.Err
+	}
+	return fmt.Errorf("ask the agent at %s: %w; is --admin-socket right?", socket, err)
+}
+
+// NewRequest returns the hidden command that [podexec.Client] runs in an agent's container.
+func NewRequest() *cobra.Command {
+	var n node
+	cmd := &cobra.Command{
+		Use:    podexec.RequestCommand + " METHOD PATH",
+		Short:  "Send a request to the agent of this node, and print the HTTP status and the answer",
+		Hidden: true,
+		Args:   cobra.ExactArgs(2),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			u, err := url.Parse(args[1])
+			if err != nil {
+				return cli.UsageError("%w", err)
+			}
+			code, body, err := n.send(cmd.Context(), args[0], u, recollectTimeout)
+			if err != nil {
+				return err
+			}
+			_, err = fmt.Fprintf(cmd.OutOrStdout(), "%d\n%s", code, body)
+			return err
+		},
+	}
+	cmd.Flags().StringVar(&n.socket, "admin-socket", agent.Defaults().AdminSocket, "`path` of the agent's admin socket")
+	return cmd
+}

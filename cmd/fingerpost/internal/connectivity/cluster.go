@@ -1,0 +1,212 @@
+package connectivity
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/fingerpost/fingerpost/daemonset/injection"
+	"github.com/fingerpost/fingerpost/internal/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/podstatus"
+)
+
+const (
+	// pollInterval is the time between two looks at the cluster.
+	pollInterval = 500 * time.Millisecond
+	// removeTimeout bounds the removal of the namespaces.
+	removeTimeout = 2 * time.Minute
+)
+
+// namespaces returns the namespaces of the test.
+func (t *test) namespaces() []string {
+	if t.controller {
+		return []string{t.Namespace, restricted(t.Namespace)}
+	}
+	return []string{t.Namespace}
+}
+
+// poll calls f until it returns true or an error, or until ctx ends.
+func poll(ctx context.Context, f func() (done bool, err error)) error {
+	tick := time.NewTicker(pollInterval)
+	defer tick.Stop()
+	for {
+		if done, err := f(); done || err != nil {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-tick.C:
+		}
+	}
+}
+
+// removeLeftovers removes the namespaces of a run that was killed. It refuses namespaces of others.
+func (t *test) removeLeftovers(ctx context.Context) error {
+	var left []string
+	for _, name := range []string{t.Namespace, restricted(t.Namespace)} {
+		var n corev1.Namespace
+		switch err := t.API.Get(ctx, "/api/v1/namespaces/"+name, &n); {
+		case kubeclient.Code(err) == http.StatusNotFound:
+		case err != nil:
+			return fmt.Errorf("namespace %s: %w", name, err)
+		case n.Labels[managedByLabel] != managedBy:
+			return fmt.Errorf("namespace %s exists and is not of this test, which needs one of its own: name another with --namespace", name)
+		default:
+			left = append(left, name)
+		}
+	}
+	if len(left) == 0 {
+		return nil
+	}
+	t.Progress("removing what an earlier run has left")
+	return t.removeNamespaces(ctx, left)
+}
+
+func (t *test) createNamespaces(ctx context.Context) error {
+	t.Progress("creating " + strings.Join(t.namespaces(), " and "))
+	for _, name := range t.namespaces() {
+		level := "privileged"
+		if name != t.Namespace {
+			level = "restricted"
+		}
+		if err := t.API.Send(ctx, http.MethodPost, "/api/v1/namespaces", nil, newNamespace(name, level), nil); err != nil {
+			return fmt.Errorf("create namespace %s: %w", name, err)
+		}
+		t.created = append(t.created, name)
+	}
+	return nil
+}
+
+func (t *test) removeNamespaces(ctx context.Context, names []string) error {
+	ctx, cancel := context.WithTimeout(ctx, removeTimeout)
+	defer cancel()
+	for _, name := range names {
+		if err := t.API.Delete(ctx, "/api/v1/namespaces/"+name); err != nil && kubeclient.Code(err) != http.StatusConflict { // it is being deleted
+			return fmt.Errorf("delete namespace %s: %w; kubectl delete namespace %s", name, err, name)
+		}
+	}
+	var held string
+	err := poll(ctx, func() (bool, error) {
+		for _, name := range names {
+			var n corev1.Namespace
+			err := t.API.Get(ctx, "/api/v1/namespaces/"+name, &n)
+			if kubeclient.Code(err) == http.StatusNotFound {
+				continue
+			}
+			held = name + terminationReason(&n)
+			return false, nil // other errors pass
+		}
+		return true, nil
+	})
+	if err != nil {
+		return fmt.Errorf("namespace %s was deleted, and is not gone after %s: kubectl get namespaces", held, removeTimeout)
+	}
+	return nil
+}
+
+// terminationReason returns what keeps a namespace that is being deleted, in parentheses; empty if nothing does.
+func terminationReason(n *corev1.Namespace) string {
+	for _, c := range n.Status.Conditions {
+		if c.Status == corev1.ConditionTrue && c.Message != "" {
+			return " (" + c.Message + ")"
+		}
+	}
+	return ""
+}
+
+func podPath(p *corev1.Pod) string { return "/api/v1/namespaces/" + p.Namespace + "/pods/" + p.Name }
+
+// createPod creates a pod. In a new namespace it waits for the service account default, which a controller
+// creates.
+func (t *test) createPod(ctx context.Context, p *corev1.Pod) (made *corev1.Pod, err error) {
+	waitErr := poll(ctx, func() (bool, error) {
+		made = &corev1.Pod{}
+		err = t.API.Send(ctx, http.MethodPost, "/api/v1/namespaces/"+p.Namespace+"/pods", nil, p, made)
+		return err == nil || !strings.Contains(err.Error(), "serviceaccount"), nil
+	})
+	return made, cmp.Or(err, waitErr)
+}
+
+// waitFor waits until done holds for all pods with a role, and returns the pods, sorted by name. After the end of
+// ctx's time it returns them as they are.
+func (t *test) waitFor(ctx context.Context, role, what string, done func(*corev1.Pod) bool) ([]*corev1.Pod, error) {
+	var list []*corev1.Pod
+	said := ""
+	err := poll(ctx, func() (bool, error) {
+		var now []*corev1.Pod
+		for _, namespace := range t.namespaces() {
+			if err := kubeclient.Each(ctx, t.API, "/api/v1/namespaces/"+namespace+"/pods", roleLabel+"="+role, func(p *corev1.Pod) { now = append(now, p) }); err != nil {
+				return false, nil // the API server may be away for a moment
+			}
+		}
+		list = now
+		n, waiting := 0, ""
+		for _, p := range list {
+			if done(p) {
+				n++
+			} else if waiting == "" {
+				waiting = "; " + p.Name + ": " + cmp.Or(podstatus.ExplainUnready(p).Reason, "it is starting")
+			}
+		}
+		if text := fmt.Sprintf("%d of %d %s%s", n, len(list), what, waiting); text != said {
+			t.Progress(text)
+			said = text
+		}
+		return n == len(list), nil
+	})
+	if errors.Is(err, context.DeadlineExceeded) {
+		err = nil
+	}
+	slices.SortFunc(list, func(a, b *corev1.Pod) int { return strings.Compare(a.Name, b.Name) })
+	return list, err
+}
+
+func isReady(p *corev1.Pod) bool {
+	return slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool { return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue })
+}
+
+// hasEnded reports whether the client of a pod has ended. The pod may live on with its sidecar for a moment.
+func hasEnded(p *corev1.Pod) bool {
+	return p.Status.Phase == corev1.PodFailed || p.Status.Phase == corev1.PodSucceeded ||
+		slices.ContainsFunc(p.Status.ContainerStatuses, func(s corev1.ContainerStatus) bool { return s.Name == "test" && s.State.Terminated != nil })
+}
+
+func isInjected(p *corev1.Pod) bool { return injection.Injected(p) }
+
+// explainPod says why a pod is not ready, and which command tells more. The status of a pod says little while the
+// kubelet prepares its volumes and its network; the Events do.
+func (t *test) explainPod(ctx context.Context, p *corev1.Pod) (cause, next string) {
+	u := podstatus.ExplainUnready(p)
+	cause = cmp.Or(u.Reason, "it is starting")
+	var events struct{ Items []corev1.Event }
+	err := t.API.Send(context.WithoutCancel(ctx), http.MethodGet, "/api/v1/namespaces/"+p.Namespace+"/events", // ctx's time may be over
+		url.Values{"fieldSelector": {"type=Warning,involvedObject.uid=" + string(p.UID)}}, nil, &events)
+	if err == nil && len(events.Items) > 0 {
+		last := slices.MaxFunc(events.Items, func(a, b corev1.Event) int { return lastSeen(a).Compare(lastSeen(b)) })
+		if !strings.Contains(cause, last.Message) {
+			cause += "; " + last.Reason + ": " + strings.Join(strings.Fields(last.Message), " ")
+		}
+	}
+	return cause, keep(cmp.Or(u.Advice, "kubectl -n "+p.Namespace+" describe pod "+p.Name))
+}
+
+// lastSeen returns when an Event happened last. Which field has that depends on who wrote the Event.
+func lastSeen(e corev1.Event) time.Time {
+	at := e.LastTimestamp.Time
+	if e.EventTime.After(at) {
+		at = e.EventTime.Time
+	}
+	if e.Series != nil && e.Series.LastObservedTime.After(at) {
+		at = e.Series.LastObservedTime.Time
+	}
+	return at
+}

@@ -1,0 +1,46 @@
+package ca
+
+import (
+	"context"
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/fingerpost/fingerpost/internal/controller/protocol"
+	"github.com/fingerpost/fingerpost/internal/kubeclient"
+)
+
+// syncSigningCopy keeps the CA that signs in a second Secret, and returns the CA that was there, or nil. Whoever replaces
+// the CA overwrites its key, and a controller that starts before the new CA signs needs that key.
+func (s *Authorities) syncSigningCopy(ctx context.Context, b bundle, current *Authority, now time.Time) (*Authority, error) {
+	secrets := "/api/v1/namespaces/" + s.namespace + "/secrets"
+	method, path, found := http.MethodPut, secrets+"/"+protocol.SigningCAName, &secret{}
+	switch err := s.api.Get(ctx, path, found); {
+	case kubeclient.Code(err) == http.StatusNotFound:
+		method, path, found = http.MethodPost, secrets, newSecret(s.namespace, protocol.SigningCAName)
+	case err != nil:
+		return nil, fmt.Errorf("the Secret %s/%s: %w", s.namespace, protocol.SigningCAName, err)
+	}
+	stored, err := parse(found.Data["tls.crt"], found.Data["tls.key"], now)
+	if err != nil {
+		stored = nil // missing or expired
+	}
+	if !b.firstSigns(now, s.options.Delay) || stored != nil && stored.certificate.Equal(current.certificate) {
+		return stored, nil
+	}
+	key, err := x509.MarshalPKCS8PrivateKey(current.key)
+	if err != nil {
+		return stored, err
+	}
+	found.Data = map[string][]byte{
+		"tls.crt": encodePEM(current.certificate.Raw),
+		"tls.key": pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}),
+	}
+	// A conflict means that another controller was faster.
+	if err := s.api.Send(ctx, method, path, nil, found, nil); err != nil && kubeclient.Code(err) != http.StatusConflict {
+		return stored, fmt.Errorf("the Secret %s/%s cannot be written: %w", s.namespace, protocol.SigningCAName, err)
+	}
+	return stored, nil
+}

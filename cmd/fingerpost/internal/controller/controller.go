@@ -1,0 +1,225 @@
+// Package controller runs the controller of a cluster: its CA, and one HTTPS server for agents, the API server and
+// users. Several controllers run at the same time. Each answers everything; what they write is the same.
+//
+//	agents ──────────▶ /agents/…   tokens.Reviewer, ca.Authorities
+//	API server ──────▶ /inject     the admission webhook
+//	kubectl, users ──▶ /apis/…     the read-only API, behind the API server
+//
+// Without a controller everything goes on but new certificates, and clients that connect by TLS for the first time.
+package controller
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/net/netutil"
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/time/rate"
+	"k8s.io/client-go/rest"
+
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/controller/bundle"
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/controller/ca"
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/controller/tokens"
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/controller/view"
+	shared "github.com/fingerpost/fingerpost/internal/controller"
+	"github.com/fingerpost/fingerpost/internal/controller/protocol"
+	"github.com/fingerpost/fingerpost/internal/controller/webhook"
+	"github.com/fingerpost/fingerpost/internal/kubeclient"
+)
+
+// Options configure a controller.
+type Options = shared.Options
+
+// Controller is a running controller. All fields are set by [New] and read-only.
+type Controller struct {
+	options  Options
+	log      *slog.Logger
+	api      *kubeclient.Client
+	registry *prometheus.Registry
+	metrics  *metrics
+
+	authorities *ca.Authorities
+	tokens      *tokens.Reviewer
+	pollTokens  *tokens.Reviewer // of agents that ask for the CAs
+	refusalLog  *rate.Limiter    // any pod can cause refusals
+	publisher   *bundle.Publisher
+	agents      *view.Agents
+	caChanged   chan struct{} // has a value after a change of the Secret or the ConfigMap with the CA, or a confirmation
+
+	https, http net.Listener // http is nil if there is no address
+}
+
+// Run runs a controller until ctx ends, and returns nil then.
+func Run(ctx context.Context, o Options) error {
+	c, err := New(ctx, o)
+	if err != nil {
+		return err
+	}
+	return c.Run(ctx)
+}
+
+// New returns a controller that listens at its addresses. It answers once [Controller.Run] runs.
+func New(ctx context.Context, o Options) (_ *Controller, err error) {
+	o.AgentAccount = cmp.Or(o.AgentAccount, "fingerpost")
+	o.Address = cmp.Or(o.Address, "127.0.0.1:0")
+	if o.Logger == nil {
+		o.Logger = slog.New(slog.DiscardHandler)
+	}
+	config := rest.CopyConfig(o.API)
+	config.UserAgent = "fingerpost-controller/" + o.Version
+	c := &Controller{options: o, log: o.Logger, registry: prometheus.NewRegistry(), caChanged: make(chan struct{}, 1)}
+	if c.api, err = kubeclient.New(config); err != nil {
+		return nil, err
+	}
+	c.authorities = ca.New(c.api, o.Namespace, c.log, ca.Options{
+		AgentAccount: o.AgentAccount, PodLifetime: o.CertificateLifetime, Delay: o.RotationDelay, AgentTimeout: o.RotationTimeout,
+	})
+	c.tokens, c.pollTokens = tokens.New(c.api, tokenCacheTime), tokens.New(c.api, pollTokenCacheTime)
+	c.refusalLog = rate.NewLimiter(1, 100)
+	c.agents = view.NewAgents(c.api, o.Namespace, c.authorities.Own)
+	c.publisher = bundle.NewPublisher(bundle.Options{
+		API: c.api, Namespace: o.Namespace, Log: c.log,
+		// Each returns nil if the object that it writes to is not installed.
+		Publish: []func(context.Context, *kubeclient.Client, []byte) error{view.PublishBundle, webhook.PublishBundle},
+	})
+	c.metrics = newMetrics(c)
+	if c.https, err = listen(ctx, o.Address); err != nil {
+		return nil, err
+	}
+	if o.HTTPAddress != "" {
+		if c.http, err = listen(ctx, o.HTTPAddress); err != nil {
+			_ = c.https.Close()
+			return nil, err
+		}
+	}
+	return c, nil
+}
+
+func listen(ctx context.Context, address string) (net.Listener, error) {
+	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", address)
+	if err != nil {
+		return nil, fmt.Errorf("the controller cannot listen at %s: %w", address, err)
+	}
+	return netutil.LimitListener(l, maxConnections), nil
+}
+
+// Address returns the address of the HTTPS server.
+func (c *Controller) Address() string { return c.https.Addr().String() }
+
+// HTTPAddress returns the address of /live, /ready and /metrics, or an empty one.
+func (c *Controller) HTTPAddress() string {
+	if c.http == nil {
+		return ""
+	}
+	return c.http.Addr().String()
+}
+
+// Run answers requests and keeps the CA until ctx ends, and returns nil then. It may be called once.
+func (c *Controller) Run(ctx context.Context) error {
+	defer c.api.Close()
+	defer c.agents.Close()
+	c.log.Info("controller starts", "version", c.options.Version, "namespace", c.options.Namespace, "address", c.Address())
+	g, ctx := errgroup.WithContext(ctx)
+	run := func(f func(context.Context)) { g.Go(func() error { f(ctx); return nil }) }
+	for _, resource := range []string{"secrets", "configmaps"} {
+		run(kubeclient.NewObjects[struct{}](c.api, "/api/v1/namespaces/"+c.options.Namespace+"/"+resource, "metadata.name="+protocol.CAName, c.notifyCAChanged).Run)
+	}
+	run(c.keepAuthorities)
+	run(c.publisher.Run)
+	g.Go(func() error { return serve(ctx, c.https, c.newServer()) })
+	if c.http != nil {
+		g.Go(func() error {
+			return serve(ctx, c.http, &http.Server{Handler: c.healthHandler(), ReadHeaderTimeout: headerTimeout})
+		})
+	}
+	return g.Wait()
+}
+
+// maxConnections bounds the connections to each server, which any pod may open. Further ones wait.
+const maxConnections = 4096
+
+const (
+	// syncInterval is how often the controller looks at the CA without an event: certificates and CAs end by time.
+	syncInterval = time.Minute
+	// retryInterval is how long the controller waits after an error.
+	retryInterval = 2 * time.Second
+	// tokenCacheTime is how long the token of a deleted pod may still be accepted.
+	tokenCacheTime = 10 * time.Second
+	// pollTokenCacheTime is the same for agents that ask for the CAs, which all do every few seconds. The CAs are
+	// public, and an agent confirms them for its own pod alone.
+	pollTokenCacheTime = 10 * time.Minute
+)
+
+func (c *Controller) notifyCAChanged() {
+	select {
+	case c.caChanged <- struct{}{}:
+	default:
+	}
+}
+
+// keepAuthorities takes changes of the CA up.
+func (c *Controller) keepAuthorities(ctx context.Context) {
+	var reported string
+	for {
+		err := c.authorities.Sync(ctx)
+		wait := c.authorities.NextSync(syncInterval)
+		switch {
+		case ctx.Err() != nil:
+			return
+		case err != nil:
+			wait = retryInterval
+			if err.Error() != reported {
+				c.log.Error("CA", "error", err)
+			}
+			reported = err.Error()
+		default:
+			reported = ""
+		}
+		c.metrics.setError(err)
+		select {
+		case <-ctx.Done():
+			return
+		case <-c.caChanged:
+		case <-time.After(wait):
+		}
+	}
+}
+
+// Ready returns why the controller cannot answer agents, or nil.
+func (c *Controller) Ready() error {
+	_, _, err := c.authorities.Own()
+	return err
+}
+
+// serve serves until ctx ends, and then lets requests end for a few seconds.
+func serve(ctx context.Context, l net.Listener, s *http.Server) error {
+	stopped := make(chan struct{})
+	stop := context.AfterFunc(ctx, func() {
+		defer close(stopped)
+		last, cancel := context.WithTimeout(context.WithoutCancel(ctx), shutdownTimeout)
+		defer cancel()
+		if s.Shutdown(last) != nil {
+			_ = s.Close()
+		}
+	})
+	var err error
+	if s.TLSConfig != nil {
+		err = s.ServeTLS(l, "", "")
+	} else {
+		err = s.Serve(l)
+	}
+	if !stop() {
+		<-stopped
+	}
+	if errors.Is(err, http.ErrServerClosed) {
+		return nil
+	}
+	return err
+}

@@ -1,0 +1,101 @@
+package controller
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/fingerpost/fingerpost/agent/kube"
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/controller/ca"
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/controller/tokens"
+	"github.com/fingerpost/fingerpost/internal/controller/protocol"
+	"github.com/fingerpost/fingerpost/internal/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/mtls"
+)
+
+// Why a pod gets no certificate: the values of the metric's label "reason".
+const (
+	reasonToken     = "token"
+	reasonOtherPod  = "other_pod"
+	reasonOtherNode = "other_node"
+	reasonPodGone   = "pod_gone"
+	reasonCSR       = "csr"
+)
+
+// signPodCertificate signs the certificate of a pod of the agent's node.
+func (c *Controller) signPodCertificate(ctx context.Context, agent protocol.PodIdentity, request *protocol.PodCertificateRequest) (*protocol.Certificate, error) {
+	pod, err := c.authenticatePod(ctx, agent, request)
+	if err != nil {
+		return nil, err
+	}
+	identity := identityOf(pod)
+	certificate, err := c.authorities.SignPod(request.CSR, identity)
+	var bad *ca.RequestError
+	if errors.As(err, &bad) {
+		return nil, c.refusePod(agent, reasonCSR, err)
+	}
+	if err == nil {
+		c.log.Debug("certificate of a pod signed", "node", agent.Node, "pod", pod.Namespace+"/"+pod.Name, "workload", identity.Workload)
+	}
+	return certificate, err
+}
+
+// authenticatePod returns the pod of a request. It reads the pod from the API server, since a token is still accepted
+// for some seconds after its pod was deleted.
+func (c *Controller) authenticatePod(ctx context.Context, agent protocol.PodIdentity, request *protocol.PodCertificateRequest) (*corev1.Pod, error) {
+	bound, err := c.tokens.Identify(ctx, request.Token)
+	name := bound.Namespace + "/" + bound.Pod
+	switch {
+	case tokens.IsRefused(err):
+		return nil, c.refusePod(agent, reasonToken, err)
+	case err != nil:
+		return nil, err
+	case bound.UID != request.UID:
+		return nil, c.refusePod(agent, reasonOtherPod, fmt.Errorf("pod %s with UID %s asks for the certificate of another pod, with UID %.64q", name, bound.UID, request.UID))
+	}
+	pod := &corev1.Pod{}
+	err = c.api.Get(ctx, "/api/v1/namespaces/"+bound.Namespace+"/pods/"+url.PathEscape(bound.Pod), pod)
+	switch {
+	case kubeclient.Code(err) == http.StatusNotFound, err == nil && string(pod.UID) != bound.UID:
+		return nil, c.refusePod(agent, reasonPodGone, fmt.Errorf("pod %s with UID %s does not exist any more", name, bound.UID))
+	case err != nil:
+		return nil, fmt.Errorf("pod %s: %w", name, err)
+	case pod.Status.Phase == corev1.PodSucceeded, pod.Status.Phase == corev1.PodFailed:
+		return nil, c.refusePod(agent, reasonPodGone, fmt.Errorf("pod %s has ended", name))
+	case agent.Node == "" || pod.Spec.NodeName != agent.Node:
+		return nil, c.refusePod(agent, reasonOtherNode, fmt.Errorf("pod %s runs on node %q, and the agent that asks runs on node %q", name, pod.Spec.NodeName, agent.Node))
+	}
+	return pod, nil
+}
+
+// refusePod counts and logs a refusal, and returns the answer to the agent.
+func (c *Controller) refusePod(agent protocol.PodIdentity, reason string, cause error) error {
+	c.metrics.refusals.WithLabelValues(reason).Inc()
+	if c.refusalLog.Allow() {
+		c.log.Warn("certificate of a pod refused", "node", agent.Node, "reason", reason, "error", cause)
+	}
+	return &statusError{http.StatusUnprocessableEntity, cause}
+}
+
+func identityOf(pod *corev1.Pod) mtls.Identity {
+	workload := kube.Convert(pod).Workload
+	name := mtls.WorkloadOf(workload.Kind, workload.Name)
+	// The API server accepts any text as the name of an owner, such as a wildcard.
+	if len(validation.IsDNS1123Subdomain(name)) > 0 {
+		name = pod.Name
+	}
+	return mtls.Identity{Namespace: pod.Namespace, ServiceAccount: pod.Spec.ServiceAccountName, Workload: name, UID: string(pod.UID)}
+}
+
+// exchangeTrust notes which CAs the sidecars of an agent trust, and answers which they must trust.
+func (c *Controller) exchangeTrust(_ context.Context, agent protocol.PodIdentity, request *protocol.TrustRequest) (protocol.Trust, error) {
+	if c.authorities.Confirm(agent.UID, request.Bundle) {
+		c.notifyCAChanged()
+	}
+	return c.authorities.Trust(), nil
+}

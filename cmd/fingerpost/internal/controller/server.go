@@ -1,0 +1,205 @@
+package controller
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/controller/ca"
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/controller/tokens"
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/controller/view"
+	"github.com/fingerpost/fingerpost/daemonset/injection"
+	"github.com/fingerpost/fingerpost/internal/controller/protocol"
+	"github.com/fingerpost/fingerpost/internal/controller/webhook"
+	"github.com/fingerpost/fingerpost/internal/kubeclient"
+)
+
+const (
+	headerTimeout   = 10 * time.Second
+	requestTimeout  = 30 * time.Second // until the whole request was read
+	answerTimeout   = 10 * time.Second // of an agent's request
+	idleTimeout     = 2 * time.Minute
+	shutdownTimeout = 5 * time.Second
+	// maxAgentRequest bounds the body of an agent's request, in bytes.
+	maxAgentRequest = 64 << 10
+)
+
+// handler has every path of the HTTPS server. Handlers of other packages get c.api, and as clients of agents the
+// certificate and the CAs that c.authorities.Own returns.
+func (c *Controller) handler() http.Handler {
+	mux := http.NewServeMux()
+	mux.Handle("POST "+protocol.IdentifyPath, answerAgent(c, c.tokens, c.identify))
+	mux.Handle("POST "+protocol.CertificatePath, answerAgent(c, c.tokens, c.signCertificate))
+	mux.Handle("POST "+protocol.PodCertificatePath, answerAgent(c, c.tokens, c.signPodCertificate))
+	mux.Handle("POST "+protocol.TrustPath, answerAgent(c, c.pollTokens, c.exchangeTrust))
+	api := view.Handler(view.Options{API: c.api, Agents: c.agents, Log: c.log})
+	for _, path := range []string{"/apis", "/apis/", "/openapi/"} {
+		mux.Handle(path, api)
+	}
+	injector := injection.Options{Image: c.options.SidecarImage, EgressPort: c.options.EgressPort}
+	mux.Handle(protocol.InjectPath, webhook.Handler(webhook.Options{API: c.api, Review: injector.Review, Log: c.log}))
+	return c.metrics.count(mux)
+}
+
+func (c *Controller) newServer() *http.Server {
+	return &http.Server{
+		Handler: c.handler(), ReadHeaderTimeout: headerTimeout, ReadTimeout: requestTimeout, IdleTimeout: idleTimeout,
+		ErrorLog: newServerLog(c.log),
+		TLSConfig: &tls.Config{
+			MinVersion: tls.VersionTLS13,
+			NextProtos: []string{"h2", "http/1.1"},
+			// The API server shows a certificate of another CA, which the handler of /apis/ verifies.
+			ClientAuth: tls.RequestClientCert,
+			GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+				own, _, err := c.authorities.Own()
+				return &own, err
+			},
+		},
+	}
+}
+
+// healthHandler answers probes and Prometheus.
+func (c *Controller) healthHandler() http.Handler {
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET /live", func(w http.ResponseWriter, _ *http.Request) {
+		writeJSON(w, http.StatusOK, map[string]bool{"live": true})
+	})
+	mux.HandleFunc("GET /ready", func(w http.ResponseWriter, _ *http.Request) {
+		if err := c.Ready(); err != nil {
+			writeJSON(w, http.StatusServiceUnavailable, map[string]any{"ready": false, "reason": err.Error()})
+			return
+		}
+		writeJSON(w, http.StatusOK, map[string]bool{"ready": true})
+	})
+	mux.Handle("GET /metrics", promhttp.HandlerFor(c.registry, promhttp.HandlerOpts{}))
+	return mux
+}
+
+func writeJSON(w http.ResponseWriter, code int, v any) {
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(code)
+	_ = json.NewEncoder(w).Encode(v) // the client is gone
+}
+
+// statusError is an error with the HTTP status that tells agents what it means.
+type statusError struct {
+	code int
+	err  error
+}
+
+func (e *statusError) Error() string { return e.err.Error() }
+
+// answerAgent returns a handler for a request that only agents may send. The handler authenticates the agent, and
+// decodes its request.
+func answerAgent[Q, A any](c *Controller, reviewer *tokens.Reviewer, answer func(ctx context.Context, agent protocol.PodIdentity, request *Q) (A, error)) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		ctx, cancel := context.WithTimeout(r.Context(), answerTimeout)
+		defer cancel()
+		agent, err := c.authenticateAgent(ctx, reviewer, r.Header)
+		if err != nil {
+			writeError(w, err)
+			return
+		}
+		var request Q
+		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxAgentRequest)).Decode(&request); err != nil {
+			writeError(w, &statusError{http.StatusBadRequest, fmt.Errorf("the request cannot be read: %w", err)})
+			return
+		}
+		a, err := answer(ctx, agent, &request)
+		if err != nil {
+			writeError(w, err)
+			return
+		}
+		writeJSON(w, http.StatusOK, a)
+	})
+}
+
+// writeError answers with a text. An error without a status is one of the API server, or of the controller.
+func writeError(w http.ResponseWriter, err error) {
+	code := http.StatusServiceUnavailable
+	var s *statusError
+	if errors.As(err, &s) {
+		code = s.code
+	}
+	http.Error(w, err.Error(), code)
+}
+
+func (c *Controller) authenticateAgent(ctx context.Context, reviewer *tokens.Reviewer, header http.Header) (protocol.PodIdentity, error) {
+	token, ok := strings.CutPrefix(header.Get("Authorization"), "Bearer ")
+	if !ok {
+		return protocol.PodIdentity{}, &statusError{http.StatusUnauthorized, errors.New("the request has no header \"Authorization: Bearer TOKEN\"")}
+	}
+	agent, err := reviewer.Identify(ctx, token)
+	switch {
+	case tokens.IsRefused(err):
+		return agent, &statusError{http.StatusUnauthorized, fmt.Errorf("the agent's own token: %w", err)}
+	case err != nil:
+		return agent, err
+	case agent.Namespace != c.options.Namespace || agent.ServiceAccount != c.options.AgentAccount:
+		return agent, &statusError{http.StatusForbidden, fmt.Errorf("service account %s/%s may not ask: only agents may, with service account %s/%s",
+			agent.Namespace, agent.ServiceAccount, c.options.Namespace, c.options.AgentAccount)}
+	}
+	return agent, nil
+}
+
+// identify answers an agent that was sent a pod's token.
+func (c *Controller) identify(ctx context.Context, _ protocol.PodIdentity, request *protocol.Token) (protocol.PodIdentity, error) {
+	identity, err := c.tokens.Identify(ctx, request.Token)
+	if tokens.IsRefused(err) {
+		err = &statusError{http.StatusUnprocessableEntity, err}
+	}
+	return identity, err
+}
+
+// signCertificate signs the certificate of an agent for the addresses of its own node.
+func (c *Controller) signCertificate(ctx context.Context, agent protocol.PodIdentity, request *protocol.CertificateRequest) (*protocol.Certificate, error) {
+	addresses, err := c.nodeAddresses(ctx, agent)
+	if err != nil {
+		return nil, err
+	}
+	certificate, err := c.authorities.Sign(request.CSR, ca.Names{Addresses: addresses})
+	var bad *ca.RequestError
+	if errors.As(err, &bad) {
+		return nil, &statusError{http.StatusBadRequest, err}
+	}
+	if err == nil {
+		c.log.Info("certificate signed", "node", agent.Node, "pod", agent.Pod, "addresses", addresses)
+	}
+	return certificate, err
+}
+
+// nodeAddresses returns the addresses of the node on which an agent runs, as the node's kubelet reports them.
+func (c *Controller) nodeAddresses(ctx context.Context, agent protocol.PodIdentity) (addresses []netip.Addr, err error) {
+	var pod struct {
+		Metadata metav1.ObjectMeta
+		Status   struct{ HostIPs []struct{ IP string } }
+	}
+	err = c.api.Get(ctx, "/api/v1/namespaces/"+agent.Namespace+"/pods/"+url.PathEscape(agent.Pod), &pod)
+	if kubeclient.Code(err) == http.StatusNotFound || err == nil && string(pod.Metadata.UID) != agent.UID {
+		return nil, &statusError{http.StatusUnauthorized, fmt.Errorf("pod %s/%s with UID %s does not exist any more", agent.Namespace, agent.Pod, agent.UID)}
+	}
+	if err != nil {
+		return nil, fmt.Errorf("pod %s/%s: %w", agent.Namespace, agent.Pod, err)
+	}
+	for _, host := range pod.Status.HostIPs {
+		addr, err := netip.ParseAddr(host.IP)
+		if err != nil {
+			return nil, fmt.Errorf("status.hostIPs of pod %s/%s: %w", agent.Namespace, agent.Pod, err)
+		}
+		addresses = append(addresses, addr)
+	}
+	if len(addresses) == 0 {
+		return nil, fmt.Errorf("pod %s/%s has no status.hostIPs yet: its kubelet has not reported it", agent.Namespace, agent.Pod)
+	}
+	return addresses, nil
+}

@@ -1,0 +1,218 @@
+// Package tokens finds out which pod has sent a projected service account token. The API server decides, by
+// TokenReview.
+package tokens
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	authenticationv1 "k8s.io/api/authentication/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/fingerpost/fingerpost/internal/controller/protocol"
+	"github.com/fingerpost/fingerpost/internal/kubeclient"
+)
+
+const (
+	// MaxLength is that of the longest token that is looked at, in bytes.
+	MaxLength = 16 << 10
+	// maxReviews bounds the TokenReviews at a time. Further ones wait.
+	maxReviews = 32
+	maxCached  = 4096
+)
+
+// Keys of the API server's answer about a token that is bound to a pod.
+const (
+	extraPod  = "authentication.kubernetes.io/pod-name"
+	extraUID  = "authentication.kubernetes.io/pod-uid"
+	extraNode = "authentication.kubernetes.io/node-name"
+)
+
+// RefusedError says why a token does not authenticate a pod.
+type RefusedError struct{ Reason string }
+
+func (e *RefusedError) Error() string { return e.Reason }
+
+func refused(format string, args ...any) error { return &RefusedError{fmt.Sprintf(format, args...)} }
+
+// Reviewer checks tokens. It is safe for concurrent use.
+type Reviewer struct {
+	api       *kubeclient.Client
+	reviews   chan struct{} // has a value for each TokenReview that runs
+	cacheTime time.Duration
+
+	// mu protects accepted.
+	mu       sync.Mutex
+	accepted map[[sha256.Size]byte]accepted
+}
+
+type accepted struct {
+	identity protocol.PodIdentity
+	until    time.Time
+}
+
+// New returns a reviewer that may create TokenReviews with the client. An accepted token is accepted again for
+// cacheTime without a TokenReview, though its pod may be deleted then.
+func New(api *kubeclient.Client, cacheTime time.Duration) *Reviewer {
+	return &Reviewer{api: api, cacheTime: cacheTime, reviews: make(chan struct{}, maxReviews), accepted: map[[sha256.Size]byte]accepted{}}
+}
+
+// Identify returns the pod to which a token of the audience [protocol.Audience] is bound. The error is a
+// [*RefusedError] if there is none, and another one if the API server did not answer.
+func (r *Reviewer) Identify(ctx context.Context, token string) (protocol.PodIdentity, error) {
+	now := time.Now()
+	expires, err := checkClaims(token, now)
+	if err != nil {
+		return protocol.PodIdentity{}, err
+	}
+	key := sha256.Sum256([]byte(token))
+	if identity, ok := r.lookUp(key, now); ok {
+		return identity, nil
+	}
+	select {
+	case r.reviews <- struct{}{}:
+		defer func() { <-r.reviews }()
+	case <-ctx.Done():
+		return protocol.PodIdentity{}, fmt.Errorf("too many tokens are being checked: %w", ctx.Err())
+	}
+	review := &authenticationv1.TokenReview{
+		TypeMeta: metav1.TypeMeta{APIVersion: "authentication.k8s.io/v1", Kind: "TokenReview"},
+		Spec:     authenticationv1.TokenReviewSpec{Token: token, Audiences: []string{protocol.Audience}},
+	}
+	answer := &authenticationv1.TokenReview{}
+	if err := r.api.Send(ctx, http.MethodPost, "/apis/authentication.k8s.io/v1/tokenreviews", nil, review, answer); err != nil {
+		return protocol.PodIdentity{}, fmt.Errorf("TokenReview: %w", err)
+	}
+	identity, err := readReview(&answer.Status)
+	if err != nil {
+		return protocol.PodIdentity{}, err
+	}
+	identity.Expires = expires
+	r.keep(key, accepted{identity, minTime(now.Add(r.cacheTime), expires)}, now)
+	return identity, nil
+}
+
+func readReview(s *authenticationv1.TokenReviewStatus) (protocol.PodIdentity, error) {
+	if !s.Authenticated {
+		if s.Error != "" {
+			return protocol.PodIdentity{}, refused("the API server refuses the token: %s", s.Error)
+		}
+		return protocol.PodIdentity{}, refused("the API server refuses the token: it is forged, of another cluster, or its pod was deleted")
+	}
+	// An API server that does not know audiences answers without them.
+	if !slices.Contains(s.Audiences, protocol.Audience) {
+		return protocol.PodIdentity{}, refused("the token is not for the audience %q", protocol.Audience)
+	}
+	account, ok := strings.CutPrefix(s.User.Username, "system:serviceaccount:")
+	namespace, name, both := strings.Cut(account, ":")
+	if !ok || !both {
+		return protocol.PodIdentity{}, refused("the token is that of %q, which is no service account", s.User.Username)
+	}
+	identity := protocol.PodIdentity{
+		Namespace: namespace, ServiceAccount: name,
+		Pod: only(s.User.Extra[extraPod]), UID: only(s.User.Extra[extraUID]), Node: only(s.User.Extra[extraNode]),
+	}
+	if identity.Pod == "" || identity.UID == "" {
+		return protocol.PodIdentity{}, refused("the token of service account %s/%s is not bound to a pod: use a projected volume of the pod, not a token of kubectl create token or of a Secret", namespace, name)
+	}
+	return identity, nil
+}
+
+func only(values authenticationv1.ExtraValue) string {
+	if len(values) != 1 {
+		return ""
+	}
+	return values[0]
+}
+
+// checkClaims refuses without a request what the API server would refuse anyway, and returns when the token expires.
+// It does not verify the signature.
+func checkClaims(token string, now time.Time) (expires time.Time, err error) {
+	var claims struct {
+		Expires float64  `json:"exp"`
+		Aud     audience `json:"aud"`
+	}
+	parts := strings.Split(token, ".")
+	if token == "" {
+		return time.Time{}, refused("there is no token")
+	}
+	if len(token) > MaxLength || len(parts) != 3 {
+		return time.Time{}, refused("this is no service account token")
+	}
+	text, err := base64.RawURLEncoding.DecodeString(parts[1])
+	if err != nil || json.Unmarshal(text, &claims) != nil {
+		return time.Time{}, refused("this is no service account token")
+	}
+	expires = time.Unix(int64(claims.Expires), 0)
+	switch {
+	case claims.Expires == 0:
+		return time.Time{}, refused("the token never expires, so it is not bound to a pod: use a projected volume")
+	case now.After(expires):
+		return time.Time{}, refused("the token expired at %s: read it from its file each time, since the kubelet renews it", expires.UTC().Format(time.RFC3339))
+	case !slices.Contains(claims.Aud, protocol.Audience):
+		return time.Time{}, refused("the token is for the audience %q: the projected volume must ask for %q", strings.Join(claims.Aud, ", "), protocol.Audience)
+	}
+	return expires, nil
+}
+
+// audience is a text or a list of them (RFC 7519, section 4.1.3).
+type audience []string
+
+// UnmarshalJSON implements [json.Unmarshaler].
+func (a *audience) UnmarshalJSON(text []byte) error {
+	var one string
+	if json.Unmarshal(text, &one) == nil {
+		*a = audience{one}
+		return nil
+	}
+	return json.Unmarshal(text, (*[]string)(a))
+}
+
+func (r *Reviewer) lookUp(key [sha256.Size]byte, now time.Time) (protocol.PodIdentity, bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	a, ok := r.accepted[key]
+	return a.identity, ok && now.Before(a.until)
+}
+
+// keep stores an accepted token. If there are too many, it removes those that are too old, else any.
+func (r *Reviewer) keep(key [sha256.Size]byte, a accepted, now time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(r.accepted) >= maxCached {
+		for k, old := range r.accepted {
+			if !now.Before(old.until) {
+				delete(r.accepted, k)
+			}
+		}
+		for k := range r.accepted {
+			if len(r.accepted) < maxCached {
+				break
+			}
+			delete(r.accepted, k)
+		}
+	}
+	r.accepted[key] = a
+}
+
+func minTime(a, b time.Time) time.Time {
+	if a.Before(b) {
+		return a
+	}
+	return b
+}
+
+// IsRefused reports whether the token itself is the reason of the error.
+func IsRefused(err error) bool {
+	var r *RefusedError
+	return errors.As(err, &r)
+}

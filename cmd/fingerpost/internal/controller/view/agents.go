@@ -1,0 +1,115 @@
+package view
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/fingerpost/fingerpost/internal/controller/protocol"
+	"github.com/fingerpost/fingerpost/internal/fleet"
+	"github.com/fingerpost/fingerpost/internal/kubeclient"
+)
+
+// maxAnswer is the largest answer of an agent that is read, in bytes.
+const maxAnswer = 64 << 20
+
+// Credentials returns the controller's certificate, and the CAs of the agents' certificates. It is called for
+// each new connection.
+type Credentials func() (tls.Certificate, *x509.CertPool, error)
+
+// Agents reaches the agents by TLS, at [protocol.AgentPort] of their nodes' addresses. It implements
+// [fleet.Client].
+type Agents struct {
+	api       *kubeclient.Client
+	namespace string
+	http      http.Client
+}
+
+var _ fleet.Client = (*Agents)(nil)
+
+// NewAgents returns a client for the agents whose pods are in the namespace.
+func NewAgents(api *kubeclient.Client, namespace string, credentials Credentials) *Agents {
+	return &Agents{api: api, namespace: namespace, http: http.Client{Transport: &http.Transport{
+		DialTLSContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+			cert, roots, err := credentials()
+			if err != nil {
+				return nil, fmt.Errorf("certificate of the controller: %w", err)
+			}
+			// The dialer verifies the certificate for the address that it dials.
+			d := tls.Dialer{Config: &tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{cert}, RootCAs: roots}}
+			return d.DialContext(ctx, network, address)
+		},
+		MaxIdleConnsPerHost: 1, IdleConnTimeout: time.Minute,
+	}}}
+}
+
+// Close closes idle connections.
+func (c *Agents) Close() { c.http.CloseIdleConnections() }
+
+// Agents implements [fleet.Client]. During an upgrade a node has two agents, of which one answers: the ready
+// one comes first.
+func (c *Agents) Agents(ctx context.Context) ([]fleet.Agent, error) {
+	var all []fleet.Agent
+	err := kubeclient.Each(ctx, c.api, "/api/v1/namespaces/"+c.namespace+"/pods", "app.kubernetes.io/name=fingerpost", func(pod *corev1.Pod) {
+		address, err := netip.ParseAddr(pod.Status.HostIP)
+		if owner := metav1.GetControllerOf(pod); err != nil || owner == nil || owner.Kind != "DaemonSet" || pod.DeletionTimestamp != nil {
+			return
+		}
+		all = append(all, fleet.Agent{Node: pod.Spec.NodeName, Pod: pod.Name, Address: address, Ready: slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
+			return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
+		})})
+	})
+	if err != nil {
+		return nil, fmt.Errorf("list the agents: %w", err)
+	}
+	slices.SortFunc(all, func(a, b fleet.Agent) int {
+		if a.Node == b.Node && a.Ready != b.Ready {
+			return map[bool]int{true: -1, false: 1}[a.Ready]
+		}
+		return cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(a.Pod, b.Pod))
+	})
+	return slices.CompactFunc(all, func(a, b fleet.Agent) bool { return a.Node == b.Node }), nil
+}
+
+// Get implements [fleet.Client].
+func (c *Agents) Get(ctx context.Context, a fleet.Agent, path string, query url.Values) ([]byte, error) {
+	u := url.URL{Scheme: "https", Host: net.JoinHostPort(a.Address.String(), strconv.Itoa(protocol.AgentPort)), Path: path, RawQuery: query.Encode()}
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
+	if err != nil {
+		return nil, err
+	}
+	resp, err := c.http.Do(req)
+	if err != nil {
+		var u *url.Error
+		if errors.As(err, &u) {
+			err = u.Err
+		}
+		return nil, err
+	}
+	defer resp.Body.Close()
+	body, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer+1))
+	switch {
+	case err != nil:
+		return nil, err
+	case len(body) > maxAnswer:
+		return nil, fmt.Errorf("its answer to %s has more than %d MiB", path, maxAnswer>>20)
+	case resp.StatusCode != http.StatusOK:
+		return nil, &fleet.RefusedError{Text: strings.TrimSpace(string(body))}
+	}
+	return body, nil
+}

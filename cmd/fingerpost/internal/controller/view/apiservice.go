@@ -1,0 +1,36 @@
+package view
+
+import (
+	"context"
+	"net/http"
+
+	"github.com/fingerpost/fingerpost/internal/kubeclient"
+)
+
+const (
+	apiServiceName = Version + "." + Group
+	apiServicePath = "/apis/apiregistration.k8s.io/v1/apiservices/" + apiServiceName
+)
+
+// PublishBundle writes the CAs of the controller's certificate, in PEM, into the chart's APIService, by which
+// the API server verifies the controller. If there is no APIService, or no right to read it, it was not installed,
+// and nothing is written.
+func PublishBundle(ctx context.Context, api *kubeclient.Client, bundle []byte) error {
+	type spec struct {
+		CABundle []byte `json:"caBundle"`
+	}
+	var service struct{ Spec spec }
+	if err := api.Get(ctx, apiServicePath, &service); err != nil {
+		if code := kubeclient.Code(err); code == http.StatusNotFound || code == http.StatusForbidden {
+			return nil
+		}
+		return err
+	}
+	if string(service.Spec.CABundle) == string(bundle) {
+		return nil
+	}
+	return api.Apply(ctx, apiServicePath, "fingerpost-controller", map[string]any{
+		"apiVersion": "apiregistration.k8s.io/v1", "kind": "APIService",
+		"metadata": map[string]string{"name": apiServiceName}, "spec": spec{bundle},
+	})
+}

@@ -1,0 +1,83 @@
+package view
+
+import (
+	"context"
+	"encoding/json"
+	"maps"
+	"net/http"
+	"sync"
+	"time"
+
+	authorizationv1 "k8s.io/api/authorization/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/fingerpost/fingerpost/internal/kubeclient"
+)
+
+const (
+	// accessAge is how long a decision about a user's rights counts.
+	accessAge = 10 * time.Second
+	// maxDecisions is the largest number of decisions that are kept.
+	maxDecisions = 4096
+)
+
+// accessCache decides what users may see, by SubjectAccessReview. It is safe for concurrent use.
+type accessCache struct {
+	api *kubeclient.Client
+
+	// mu protects decisions.
+	mu        sync.Mutex
+	decisions map[string]accessDecision
+}
+
+type accessDecision struct {
+	allowed bool
+	expires time.Time
+}
+
+func newAccessCache(api *kubeclient.Client) *accessCache {
+	return &accessCache{api: api, decisions: map[string]accessDecision{}}
+}
+
+// mayListPods reports whether a user may list the pods of a namespace; an empty one stands for all.
+func (c *accessCache) mayListPods(ctx context.Context, u *user, namespace string) (bool, error) {
+	review := authorizationv1.SubjectAccessReview{
+		TypeMeta: metav1.TypeMeta{APIVersion: "authorization.k8s.io/v1", Kind: "SubjectAccessReview"},
+		Spec: authorizationv1.SubjectAccessReviewSpec{
+			User: u.name, UID: u.uid, Groups: u.groups, Extra: map[string]authorizationv1.ExtraValue{},
+			ResourceAttributes: &authorizationv1.ResourceAttributes{Namespace: namespace, Verb: "list", Version: "v1", Resource: "pods"},
+		},
+	}
+	for key, values := range u.extra {
+		review.Spec.Extra[key] = values
+	}
+	text, err := json.Marshal(review.Spec)
+	if err != nil {
+		return false, err
+	}
+	key := string(text)
+	c.mu.Lock()
+	d, known := c.decisions[key]
+	c.mu.Unlock()
+	if known && time.Now().Before(d.expires) {
+		return d.allowed, nil
+	}
+	if err := c.api.Send(ctx, http.MethodPost, "/apis/authorization.k8s.io/v1/subjectaccessreviews", nil, &review, &review); err != nil {
+		return false, err
+	}
+	c.add(key, accessDecision{review.Status.Allowed && !review.Status.Denied, time.Now().Add(accessAge)})
+	return review.Status.Allowed && !review.Status.Denied, nil
+}
+
+func (c *accessCache) add(key string, d accessDecision) {
+	now := time.Now()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.decisions) >= maxDecisions {
+		maps.DeleteFunc(c.decisions, func(_ string, d accessDecision) bool { return now.After(d.expires) })
+	}
+	if len(c.decisions) >= maxDecisions {
+		clear(c.decisions)
+	}
+	c.decisions[key] = d
+}

@@ -1,0 +1,232 @@
+package inspect
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/fingerpost/fingerpost/agent"
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient"
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
+	"github.com/fingerpost/fingerpost/internal/suggest"
+)
+
+// watchInterval is the time between two requests of --watch.
+const watchInterval = 2 * time.Second
+
+// listRun is one run of a list command.
+type listRun[T any] struct {
+	*list[T]
+	flags  agentclient.Flags
+	output cli.Output
+	watch  bool
+}
+
+func (r *listRun[T]) addFlags(cmd *cobra.Command) {
+	if r.ofNodes {
+		r.flags.Add(cmd)
+	} else {
+		r.flags.AddNamespace(cmd)
+	}
+	r.output.AddForList(cmd)
+	cmd.Flags().BoolVarP(&r.watch, "watch", "w", false, "go on and print each row that changes, until Ctrl-C")
+}
+
+func (r *listRun[T]) run(cmd *cobra.Command, args []string) error {
+	if err := r.output.Check(); err != nil {
+		return err
+	}
+	src, err := r.flags.Open(cmd)
+	if err != nil {
+		return err
+	}
+	defer src.Close()
+	if r.ofNodes {
+		src.Namespace = ""
+	}
+	return r.printFrom(cmd, src, args)
+}
+
+// printFrom prints the rows that the arguments select.
+func (r *listRun[T]) printFrom(cmd *cobra.Command, src *agentclient.Source, args []string) error {
+	ctx, namespace := cmd.Context(), src.Namespace
+	if slices.ContainsFunc(args, func(arg string) bool { return strings.Contains(arg, "/") }) {
+		namespace = "" // it may name another one
+	}
+	all, body, err := r.fetch(ctx, src, namespace, args)
+	if err != nil {
+		return err
+	}
+	if rows, missing := r.selectRows(all, src.Namespace, args); namespace != "" && (len(rows) == 0 || missing != nil) {
+		if all, body, err = r.fetch(ctx, src, "", args); err != nil { // to suggest names of other namespaces
+			return err
+		}
+	}
+	return r.print(cmd, src, args, all, body)
+}
+
+// print prints those of all rows that the arguments select. body is the answer that has all rows.
+func (r *listRun[T]) print(cmd *cobra.Command, src *agentclient.Source, args []string, all []row[T], body []byte) error {
+	rows, missing := r.selectRows(all, src.Namespace, args)
+	if len(rows) == 0 && len(args) > 0 && !r.watch {
+		return missing
+	}
+	var columns cli.Columns[row[T]]
+	var err error
+	switch {
+	case r.output.IsTable():
+		err = r.printTable(cmd, src, &columns, rows)
+		if len(rows) == 0 && !r.ofNodes {
+			if why := r.explainEmpty(cmd.Context(), src, all); why != "" {
+				fmt.Fprintln(cmd.ErrOrStderr(), why)
+			}
+		}
+	case r.watch:
+		for i := range rows {
+			err = errors.Join(err, r.output.PrintBody(cmd.OutOrStdout(), rows[i].raw))
+		}
+	default:
+		err = r.printRaw(cmd.OutOrStdout(), rows, all, body)
+	}
+	if err != nil {
+		return err
+	}
+	if !r.watch {
+		return missing
+	}
+	return r.printChanges(cmd, src, args, &columns, rows)
+}
+
+// fetch returns what GetRows does, with rows that the arguments can select.
+func (r *listRun[T]) fetch(ctx context.Context, src *agentclient.Source, namespace string, args []string) ([]row[T], []byte, error) {
+	rows, body, err := r.getRows(ctx, src, namespace)
+	if err == nil && len(args) > 0 && r.podOf != nil {
+		r.addWorkloads(ctx, src, rows)
+	}
+	return rows, body, err
+}
+
+// explainEmpty says in one line why no row is shown; empty if that needs no word. all are the rows of all namespaces.
+func (r *listRun[T]) explainEmpty(ctx context.Context, src *agentclient.Source, all []row[T]) string {
+	owners, _, err := ownersList.getRows(ctx, src, "")
+	if err != nil {
+		owners = nil
+	}
+	hasPods := slices.ContainsFunc(owners, func(o row[agent.OwnerView]) bool {
+		return (src.Namespace == "" || o.namespace == src.Namespace) && len(o.Value.Pods) > 0
+	})
+	where := ""
+	if src.Namespace != "" {
+		where = " in namespace " + src.Namespace
+	}
+	switch {
+	case hasPods && r.explainNone != "":
+		return fmt.Sprintf("no %s is known%s: %s", r.noun, where, r.explainNone)
+	case src.Namespace == "" && !r.flags.AllNamespaces: // an agent without pods
+		return ""
+	case src.Namespace == "":
+		return fmt.Sprintf("there is no %s", r.noun)
+	case hasPods:
+		where = fmt.Sprintf("there is no %s%s", r.noun, where)
+	default:
+		where = "there is nothing" + where + suggest.DidYouMean(src.Namespace, append(namespacesOf(all), namespacesOf(owners)...))
+	}
+	if len(all) > 0 {
+		where += "; -A shows all namespaces"
+	}
+	return where
+}
+
+func (r *listRun[T]) printTable(cmd *cobra.Command, src *agentclient.Source, columns *cli.Columns[row[T]], rows []row[T]) error {
+	out := cmd.OutOrStdout()
+	if err := columns.Print(out, r.visibleColumns(src, rows), rows, r.output.Format == "wide"); err != nil || r.notes == nil {
+		return err
+	}
+	for i, note := range r.notes(rows) {
+		if i == 0 {
+			fmt.Fprintln(out)
+		}
+		if _, err := fmt.Fprintln(out, cli.EscapeControls(note)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// printRaw prints rows as the agent sent them.
+func (r *listRun[T]) printRaw(out io.Writer, rows, all []row[T], body []byte) error {
+	if len(rows) < len(all) {
+		raw := make([]json.RawMessage, len(rows))
+		for i := range rows {
+			raw[i] = rows[i].raw
+		}
+		var err error
+		if body, err = json.Marshal(raw); err != nil {
+			return err
+		}
+	}
+	return r.output.PrintBody(out, body)
+}
+
+// printChanges prints each row that is new or has changed, until the command is interrupted.
+func (r *listRun[T]) printChanges(cmd *cobra.Command, src *agentclient.Source, args []string, columns *cli.Columns[row[T]], rows []row[T]) error {
+	ctx, out := cmd.Context(), cmd.OutOrStdout()
+	fingerprint := func(row *row[T]) string {
+		if r.output.IsTable() {
+			return columns.Fingerprint(row)
+		}
+		return string(row.raw)
+	}
+	last := map[string]string{}
+	for i, id := range idsOf(rows) {
+		last[id] = fingerprint(&rows[i])
+	}
+	tick := time.NewTicker(watchInterval)
+	defer tick.Stop()
+	failed := false
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-tick.C:
+		}
+		all, _, err := r.fetch(ctx, src, "", args)
+		if err != nil {
+			if !failed && ctx.Err() == nil {
+				fmt.Fprintf(cmd.ErrOrStderr(), "fingerpost: %s; it is tried again\n", cli.OneLine(err))
+			}
+			failed = true
+			continue
+		}
+		failed = false
+		rows, _ := r.selectRows(all, src.Namespace, args)
+		now := map[string]string{}
+		for i, id := range idsOf(rows) {
+			now[id] = fingerprint(&rows[i])
+			if last[id] == now[id] {
+				continue
+			}
+			if r.output.IsTable() {
+				err = columns.PrintRow(out, &rows[i])
+			} else {
+				err = r.output.PrintBody(out, rows[i].raw)
+			}
+			if err != nil {
+				return err
+			}
+		}
+		for id := range last {
+			if _, ok := now[id]; !ok && r.output.IsTable() {
+				fmt.Fprintln(out, cli.EscapeControls(id)+" is gone")
+			}
+		}
+		last = now
+	}
+}

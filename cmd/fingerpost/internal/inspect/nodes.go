@@ -1,0 +1,129 @@
+package inspect
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"k8s.io/apimachinery/pkg/util/duration"
+
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
+	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/nodestatus"
+)
+
+type nodeRow = row[nodestatus.Node]
+
+var nodesList = &list[nodestatus.Node]{
+	name: "nodes", noun: "node", ofNodes: true,
+	key: func(n *nodestatus.Node) (string, []string) { return "", []string{n.Name} },
+	columns: []cli.Column[nodeRow]{
+		{Head: "NODE", Kind: cli.Name, Text: func(r *nodeRow) string { return r.Value.Name }},
+		{Head: "ZONE", Kind: cli.WideIfAny, Text: func(r *nodeRow) string { return r.Value.Zone }},
+		{Head: "KUBERNETES", Text: func(r *nodeRow) string { return r.Value.Kubernetes }},
+		{Head: "SINCE", Kind: cli.Age, Text: func(r *nodeRow) string { return age(r.Value.KubernetesSince) }},
+		{Head: "AGENTS", Text: func(r *nodeRow) string { return r.Value.Agents }},
+		{Head: "SINCE", Kind: cli.Age, Text: func(r *nodeRow) string { return age(r.Value.AgentsSince) }},
+		{Head: "ENDPOINTS", Text: func(r *nodeRow) string { return fmt.Sprint(r.Value.Endpoints) }},
+		{Head: "CALLS", Text: func(r *nodeRow) string { return r.Value.Calls }},
+		{Head: "REASON", Kind: cli.IfAny, Text: func(r *nodeRow) string { return r.Value.Reason }, Whole: func(r *nodeRow) int { return len(r.Value.Reason) }},
+		{Head: "SILENT TO", Kind: cli.WideIfAny, Text: func(r *nodeRow) string { return strings.Join(r.Value.SilentTo, ", ") }},
+	},
+	notes: func(rows []nodeRow) []string {
+		var notes []string
+		for _, r := range rows {
+			if views := r.Value.DescribeViews(); views != "" {
+				notes = append(notes, fmt.Sprintf("agents differ about %s: %s", r.Value.Name, views))
+			}
+		}
+		return notes
+	},
+}
+
+// nodesRun is the command nodes: a list, and for one node all that is known of it.
+type nodesRun struct{ listRun[nodestatus.Node] }
+
+func newNodes(plugin bool) *cobra.Command {
+	n := &nodesRun{}
+	n.flags.Plugin, n.list = plugin, nodesList
+	cmd := &cobra.Command{
+		Use:   "nodes [NODE...]",
+		Short: "List the nodes as Kubernetes and as the agents see them, and what follows for calls",
+		Long: `List the nodes as Kubernetes and as the agents see them, and what follows for calls. With the
+name of one node all that is known of it.
+
+KUBERNETES is Ready or NotReady. AGENTS is what the agents of other nodes say: the node answers,
+is silent (some of its observers hear nothing from it), lost (they agree), or unknown (it has no
+agent). ENDPOINTS counts those of Services on the node. CALLS says what follows for calls to them.
+
+For a cluster all agents are asked. Where they differ, as when the network is cut in two, a line
+below the table says who sees what.`,
+		RunE:              n.run,
+		ValidArgsFunction: completeRows(&n.flags, n.list),
+	}
+	n.addFlags(cmd)
+	return cmd
+}
+
+func (n *nodesRun) run(cmd *cobra.Command, args []string) error {
+	if len(args) != 1 || n.watch || n.output.Format != "table" {
+		return n.listRun.run(cmd, args)
+	}
+	src, err := n.flags.Open(cmd)
+	if err != nil {
+		return err
+	}
+	defer src.Close()
+	all, _, err := n.getRows(cmd.Context(), src, "")
+	if err != nil {
+		return err
+	}
+	rows, err := n.selectRows(all, "", args)
+	if err != nil {
+		return err
+	}
+	w := cli.NewTable(cmd.OutOrStdout())
+	nodeTable(w, &rows[0].Value)
+	return w.Flush()
+}
+
+func nodeTable(w *cli.Table, n *nodestatus.Node) {
+	since := func(state string, at *time.Time) string {
+		if at == nil {
+			return state
+		}
+		return fmt.Sprintf("%s since %s", state, format.Age(*at))
+	}
+	w.Row("node", n.Name)
+	if n.Zone != "" {
+		w.Row("zone", n.Zone)
+	}
+	w.Row("kubernetes", since(n.Kubernetes, n.KubernetesSince))
+	w.Row("agents", since(n.Agents, n.AgentsSince))
+	w.Row("endpoints", n.Endpoints)
+	calls := n.Calls
+	if n.Reason != "" {
+		calls += ": " + n.Reason
+	}
+	w.Row("calls", calls)
+	for _, observer := range n.Observers {
+		hears := "hears it"
+		if slices.Contains(n.SilentTo, observer) {
+			hears = "hears nothing from it"
+		}
+		w.Row("observer", observer+" "+hears)
+	}
+	for _, v := range n.Views {
+		w.Row(v.State, "for "+strings.Join(v.Agents, ", "))
+	}
+}
+
+// age returns for how long something has been so; empty if that is not known.
+func age(since *time.Time) string {
+	if since == nil {
+		return ""
+	}
+	return duration.HumanDuration(time.Since(*since))
+}

@@ -1,0 +1,258 @@
+package inspect
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/fingerpost/fingerpost/agent"
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient"
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
+	"github.com/fingerpost/fingerpost/internal/fleet"
+	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/health"
+)
+
+type statusRow = row[agent.Status]
+
+// statusRun is the command status: a list of all agents for a cluster, else all about the agent of this node.
+type statusRun struct {
+	listRun[agent.Status]
+	check, ready bool
+}
+
+var statusList = &list[agent.Status]{
+	name: "status", noun: "agent of node", ofNodes: true,
+	key: func(s *agent.Status) (string, []string) { return "", []string{s.Node} },
+	columns: []cli.Column[statusRow]{
+		{Head: "NODE", Text: func(r *statusRow) string { return r.Value.Node }},
+		{Head: "VERSION", Kind: cli.Cut, Text: func(r *statusRow) string { return r.Value.Version }},
+		{Head: "READY", Text: func(r *statusRow) string { return isOpen(&r.Value) }},
+		{Head: "PODS", Text: func(r *statusRow) string { return fmt.Sprint(r.Value.Pods) }},
+		{Head: "PROXIES", Text: func(r *statusRow) string { return fmt.Sprint(r.Value.Proxies) }},
+		{Head: "WITHOUT CALLS", Text: func(r *statusRow) string { return fmt.Sprint(r.Value.Idle) }},
+		{Head: "NACKS", Text: func(r *statusRow) string { return fmt.Sprint(r.Value.Nacks) }},
+		{Head: "POD WATCH", Kind: cli.IfAny, Text: func(r *statusRow) string { return r.Value.Source.PodWatch }},
+		{Head: "SOURCE", Kind: cli.Wide, Text: func(r *statusRow) string { return describeSource(&r.Value.Source) }},
+		{Head: "OFF", Kind: cli.WideIfAny, Text: func(r *statusRow) string { return partsOff(&r.Value) }},
+		{Head: "TROUBLE", Kind: cli.IfAny, Text: func(r *statusRow) string { return r.Value.Trouble() }},
+	},
+	notes: func(rows []statusRow) []string {
+		var lost, answering, lines []string
+		for _, r := range rows {
+			lost, answering = append(lost, r.Value.NodesLost...), append(answering, r.Value.NodesNotReadyAnswering...)
+		}
+		for _, note := range nodeNotes(lost, answering) {
+			lines = append(lines, note[0]+": "+note[1])
+		}
+		return lines
+	},
+}
+
+// nodeNotes returns a name and a line for the nodes that are lost, and for those that answer though they are NotReady.
+func nodeNotes(lost, answering []string) (notes [][2]string) {
+	for _, n := range []struct {
+		name, follows string
+		nodes         []string
+	}{
+		{"lost nodes", "calls go elsewhere", lost},
+		{"NotReady nodes", "they answer, and calls go on", answering},
+	} {
+		if nodes := slices.Compact(slices.Sorted(slices.Values(n.nodes))); len(nodes) > 0 {
+			notes = append(notes, [2]string{n.name, fmt.Sprintf("%s; %s: see fingerpost nodes", cli.Abbreviate(nodes), n.follows)})
+		}
+	}
+	return notes
+}
+
+func newStatus(plugin bool) *cobra.Command {
+	s := &statusRun{}
+	s.flags.Plugin = plugin
+	s.list = statusList
+	cmd := &cobra.Command{
+		Use:   "status [NODE...]",
+		Short: "Say how the agents are",
+		Long: `Say how the agent of this node is: its source, whether it answers clients (gate), what it
+knows, and which parts are on. For a cluster there is one row for each agent, and for one
+NODE all about its agent.
+
+With --check the exit code is 1 if the agent does not answer clients yet, if the source is
+stale or not synced, if a client has rejected a resource, if a lean watch has no relays, or
+if caller identity, redirection or strict mode is enabled but does not work.
+With --ready, which is for readiness probes, the exit code is 1 if the agent does not answer
+clients yet, or if another agent has the ADS socket.`,
+		RunE:              s.run,
+		ValidArgsFunction: completeRows(&s.flags, s.list),
+	}
+	s.flags.Add(cmd)
+	s.output.AddForList(cmd)
+	cmd.Flags().BoolVarP(&s.watch, "watch", "w", false, "of a cluster, go on and print each row that changes, until Ctrl-C")
+	cmd.Flags().BoolVar(&s.check, "check", false, "exit 1 unless all is well")
+	cmd.Flags().BoolVar(&s.ready, "ready", false, "exit 1 unless the agent is ready")
+	return cmd
+}
+
+func (s *statusRun) run(cmd *cobra.Command, args []string) error {
+	if err := s.output.Check(); err != nil {
+		return err
+	}
+	src, err := s.flags.Open(cmd)
+	if err != nil {
+		return err
+	}
+	defer src.Close()
+	src.Namespace = ""
+	if src.IsCluster() {
+		return s.runForCluster(cmd, src, args)
+	}
+	if len(args) > 0 {
+		return cli.UsageError("%q: the agent of this node answers for itself alone; --kubeconfig or --context asks a cluster", args[0])
+	}
+	body, err := src.Get(cmd.Context(), "/status", nil)
+	if err != nil {
+		return err
+	}
+	status, err := cli.Present(cmd.OutOrStdout(), &s.output, body, statusTable)
+	if err != nil {
+		return err
+	}
+	if why := status.Trouble(); s.check && why != "" {
+		return fmt.Errorf("status --check: %s", why)
+	}
+	if s.ready {
+		_, err = src.Get(cmd.Context(), "/ready", nil)
+	}
+	return err
+}
+
+func (s *statusRun) runForCluster(cmd *cobra.Command, src *agentclient.Source, args []string) error {
+	failing := src.WarnOfFailing(cmd.Context(), args)
+	if s.watch {
+		return s.printFrom(cmd, src, args)
+	}
+	all, body, err := s.getRows(cmd.Context(), src, "")
+	if err != nil {
+		return err
+	}
+	if s.output.IsTable() {
+		all = s.addFailing(all, failing)
+	}
+	rows, missing := s.selectRows(all, "", args)
+	if len(args) == 1 && missing == nil && s.output.IsTable() {
+		w := cli.NewTable(cmd.OutOrStdout())
+		statusTable(w, rows[0].Value)
+		err = w.Flush()
+	} else {
+		err = s.print(cmd, src, args, all, body)
+	}
+	for i := range rows {
+		status := &rows[i].Value
+		if why := status.Trouble(); err == nil && (s.check && why != "" || s.ready && isOpen(status) != "yes") {
+			err = fmt.Errorf("the agent of node %s: %s", status.Node, cmp.Or(why, "not ready"))
+		}
+	}
+	if n := len(failing); err == nil && n > 0 && s.check {
+		err = fmt.Errorf("%s not start", map[bool]string{true: "1 pod does", false: fmt.Sprintf("%d pods do", n)}[n == 1])
+	}
+	if n := src.SilentAgents(); err == nil && n > 0 && (s.check || s.ready) {
+		err = fmt.Errorf("%s not answer", map[bool]string{true: "1 agent does", false: fmt.Sprintf("%d agents do", n)}[n == 1])
+	}
+	return err
+}
+
+// addFailing adds a row for each node that has no other agent than a failing one.
+func (s *statusRun) addFailing(all []statusRow, failing []fleet.Failing) []statusRow {
+	for _, f := range failing {
+		if f.Node == "" || f.IsController() || slices.ContainsFunc(all, func(r statusRow) bool { return r.Value.Node == f.Node }) {
+			continue
+		}
+		r := statusRow{Agent: f.Node, Value: agent.Status{Node: f.Node, Source: agent.Source{Synced: true}, Reason: f.Reason}}
+		r.namespace, r.names = s.key(&r.Value)
+		all = append(all, r)
+	}
+	slices.SortStableFunc(all, func(a, b statusRow) int { return cmp.Compare(a.Value.Node, b.Value.Node) })
+	return all
+}
+
+func isOpen(s *agent.Status) string {
+	return map[bool]string{true: "yes", false: "no"}[s.Gate == "open"]
+}
+
+func describeSource(s *agent.Source) string {
+	switch {
+	case !s.Synced:
+		return s.Kind + ", not synced"
+	case s.StaleSeconds > 0:
+		return fmt.Sprintf("%s, stale for %s", s.Kind, time.Duration(s.StaleSeconds)*time.Second)
+	}
+	return s.Kind + ", synced"
+}
+
+// partsOff returns the names of the parts that are off.
+func partsOff(s *agent.Status) string {
+	var off []string
+	for _, name := range slices.Sorted(maps.Keys(s.Parts)) {
+		if strings.HasPrefix(s.Parts[name], "off") {
+			off = append(off, name)
+		}
+	}
+	return strings.Join(off, ", ")
+}
+
+func statusTable(w *cli.Table, s agent.Status) {
+	w.Row("node", s.Node)
+	w.Row("version", s.Version)
+	w.Row("source", describeSource(&s.Source))
+	if s.Source.Error != "" {
+		w.Row("", s.Source.Error)
+	}
+	if s.Source.Warning != "" {
+		w.Row("", s.Source.Warning)
+	}
+	ready := isOpen(&s)
+	if s.Reason != "" {
+		ready += ": " + s.Reason
+	}
+	w.Row("ready", ready)
+	for _, f := range health.Reported(s.Failures, s.Parts) {
+		w.Row("FAILED", f.Feature.Title()+": "+f.Message)
+		w.Row("", "fix: "+f.Fix)
+	}
+	var owners []string
+	for _, k := range []string{"known", "none", "collecting", "unknown", "failed"} {
+		if n := s.Owners[k]; n > 0 {
+			owners = append(owners, fmt.Sprintf("%d %s", n, k))
+		}
+	}
+	w.Row("owners", cmp.Or(strings.Join(owners, ", "), "0"))
+	w.Row("pods", s.Pods)
+	w.Row("proxies", s.Proxies)
+	w.Row("nacks", s.Nacks)
+	w.Row("withheld", s.Withheld)
+	if s.Limited > 0 {
+		w.Row("limited", fmt.Sprintf("%d; see fingerpost proxies", s.Limited))
+	}
+	if s.Idle > 0 {
+		w.Row("idle", fmt.Sprintf("%s without calls: %s; see fingerpost proxies", format.Plural(s.Idle, "sidecar"), s.IdleReason))
+	}
+	for _, note := range nodeNotes(s.NodesLost, s.NodesNotReadyAnswering) {
+		w.Row(note[0], note[1])
+	}
+	for _, name := range slices.Sorted(maps.Keys(s.Parts)) {
+		w.Row(name, s.Parts[name])
+	}
+	for _, name := range slices.Sorted(maps.Keys(s.Limits)) {
+		l := s.Limits[name]
+		switch {
+		case l.Warning != "":
+			w.Row(name, "off: "+l.Warning)
+		default:
+			w.Row(name, fmt.Sprintf("%d (%s)", l.Limit, l.From))
+		}
+	}
+}

@@ -1,0 +1,97 @@
+package traffic
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/fingerpost/fingerpost/agent"
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient"
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
+	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/format"
+)
+
+// client is a connected client.
+type client struct {
+	ID    string // NAMESPACE/POD
+	Agent string // its node; empty if the agent of this node answers
+}
+
+// withoutSidecar returns the workloads of which pods run and none is a client, sorted by namespace and name. Their own calls
+// are not reported.
+func withoutSidecar(owners []agent.OwnerView, clients []client) []callstats.Party {
+	isClient := map[string]bool{}
+	for _, c := range clients {
+		isClient[c.ID] = true
+	}
+	hasClient := map[callstats.Party]bool{}
+	for i := range owners {
+		o := &owners[i]
+		w := callstats.Party{Namespace: o.Namespace, Workload: format.Workload(o.Workload, o.Name)}
+		for _, pod := range o.Pods {
+			hasClient[w] = hasClient[w] || isClient[pod]
+		}
+	}
+	var found []callstats.Party
+	for w, has := range hasClient {
+		if !has {
+			found = append(found, w)
+		}
+	}
+	slices.SortFunc(found, func(a, b callstats.Party) int { return strings.Compare(a.String(), b.String()) })
+	return found
+}
+
+// findWithoutSidecar asks for the workloads without a sidecar. It returns none if not all agents tell of their clients: the
+// agent of one node does not know those of the others.
+func findWithoutSidecar(ctx context.Context, src *agentclient.Source) []callstats.Party {
+	if !src.IsCluster() {
+		return nil
+	}
+	body, warnings, err := src.GetWithWarnings(ctx, "/proxies", nil)
+	var clients []client
+	if err != nil || len(warnings) > 0 || cli.Decode(body, &clients) != nil {
+		return nil
+	}
+	owners, err := agentclient.GetRows[agent.OwnerView](ctx, src, "/owners")
+	if err != nil {
+		return nil
+	}
+	return withoutSidecar(owners, clients)
+}
+
+// describeWithoutSidecar says in a line whose calls are missing, since they have no sidecar, and how to add one. These are
+// the workloads that the arguments name, and the others of the namespace that is shown. It returns no line if there are none.
+func describeWithoutSidecar(workloads []callstats.Party, namespace string, args []string) []string {
+	var named, others []callstats.Party
+	for _, w := range workloads {
+		s := side{w.Namespace, workloadNames(w)}
+		switch {
+		case slices.ContainsFunc(args, func(arg string) bool { return s.isNamed(arg, namespace) }):
+			named = append(named, w)
+		case w.Namespace == namespace:
+			others = append(others, w)
+		}
+	}
+	all := append(named, others...)
+	if len(all) == 0 {
+		return nil
+	}
+	who, have := shortParty(all[0], namespace), "has"
+	if n := len(all) - 1; n > 0 {
+		who, have = who+" and "+format.Plural(n, "other"), "have"
+	}
+	return []string{fmt.Sprintf("%s %s no connected sidecar, so their own calls are not reported; %s", who, have, adviseSidecar(all[0]))}
+}
+
+// adviseSidecar says how to give a workload a sidecar.
+func adviseSidecar(w callstats.Party) string {
+	kind, name, _ := strings.Cut(w.Workload, "/")
+	switch kind {
+	case "Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "CronJob":
+		return fmt.Sprintf("to add one: kubectl -n %s label %s %s fingerpost.dev/inject=envoy", w.Namespace, strings.ToLower(kind), name)
+	}
+	return "to add one, create its pod anew with the label fingerpost.dev/inject=envoy"
+}

@@ -1,0 +1,217 @@
+package traffic
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/fingerpost/fingerpost/agent"
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient"
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
+	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/suggest"
+)
+
+// maxTaps bounds the sidecars that one command makes report every call.
+const maxTaps = 50
+
+// tapTarget is what tap was asked for: a pod with its workload, a workload, or a service. The names are those of
+// [callstats.RecentQuery].
+type tapTarget struct{ Pod, Workload, Service string }
+
+// namespace is empty for a gRPC service.
+func (t *tapTarget) namespace() string {
+	for _, name := range []string{t.Pod, t.Workload, t.Service} {
+		if namespace, _, ok := strings.Cut(name, "/"); ok {
+			return namespace
+		}
+	}
+	return ""
+}
+
+// tapSearch looks for what an argument names.
+type tapSearch struct {
+	src   *agentclient.Source
+	arg   string
+	found []tapTarget
+	known []string // names that are there
+	other string   // NAMESPACE/ARGUMENT, if another namespace has the name
+}
+
+// add adds a target if the argument is one of its names.
+func (s *tapSearch) add(namespace string, names []string, target tapTarget) {
+	s.known = append(s.known, names...)
+	switch named := (side{namespace, names}); {
+	case named.isNamed(s.arg, s.src.Namespace):
+		if !slices.Contains(s.found, target) {
+			s.found = append(s.found, target)
+		}
+	case named.isNamed(s.arg, ""):
+		s.other = namespace + "/" + s.arg
+	}
+}
+
+// findTapTarget returns what an argument names: a pod, else a workload, else a Kubernetes Service, else a gRPC service.
+func findTapTarget(ctx context.Context, src *agentclient.Source, arg string) (tapTarget, error) {
+	s := tapSearch{src: src, arg: arg}
+	owners, err := agentclient.GetRows[agent.OwnerView](ctx, src, "/owners")
+	if err != nil {
+		return tapTarget{}, err
+	}
+	kind, name := agentclient.CutKind(arg)
+	if kind == "" || kind == "Pod" {
+		for _, o := range owners {
+			for _, pod := range o.Pods {
+				s.add(o.Namespace, []string{agentclient.WithoutKind(pod)}, tapTarget{Pod: pod, Workload: workloadOf(&o)})
+			}
+		}
+	}
+	if len(s.found) == 0 && kind != "Pod" && kind != "Service" {
+		for _, o := range owners {
+			s.add(o.Namespace, agentclient.OwnerNames(&o), tapTarget{Workload: workloadOf(&o)})
+		}
+	}
+	if len(s.found) == 0 && (kind == "" || kind == "Service") {
+		if err := s.findServices(ctx, kind, name); err != nil {
+			return tapTarget{}, err
+		}
+	}
+	switch len(s.found) {
+	case 0:
+		return tapTarget{}, fmt.Errorf("there is no pod, workload or service %s%s%s", arg, inNamespace(src.Namespace), didYouMean(arg, s.other, s.known))
+	case 1:
+		return s.found[0], nil
+	}
+	return tapTarget{}, fmt.Errorf("there is more than one %s: say NAMESPACE/%s, such as %s/%[2]s", arg, name, s.found[0].namespace())
+}
+
+// didYouMean suggests a name for an argument: the same name in another namespace, or else a similar one.
+func didYouMean(arg, other string, known []string) string {
+	if other != "" {
+		return "; did you mean " + other + "?"
+	}
+	return suggest.DidYouMean(agentclient.NormalizeKind(arg), known)
+}
+
+// findServices looks among the reported calls and what pods serve. A service that is clearly named is taken as it is,
+// since its first call may come later.
+func (s *tapSearch) findServices(ctx context.Context, kind, name string) error {
+	reports, err := getReports(ctx, s.src)
+	if err != nil {
+		return err
+	}
+	for _, r := range reports {
+		for _, row := range r.Rows {
+			if namespace, service, ok := strings.Cut(row.Service, "/"); ok {
+				s.add(namespace, []string{service}, tapTarget{Service: row.Service})
+			}
+		}
+	}
+	qualified := s.src.Qualify(name)
+	switch {
+	case len(s.found) > 0:
+		return nil
+	case kind == "Service" && !strings.Contains(qualified, "/"):
+		return cli.UsageError("%s: say -n NAMESPACE as well", s.arg)
+	case kind == "Service":
+		s.found = []tapTarget{{Service: qualified}}
+		return nil
+	}
+	if services, err := agentclient.GetRows[agent.ServiceRow](ctx, s.src, "/services"); err == nil {
+		for _, row := range services {
+			s.add(row.Namespace, []string{row.Name, row.Name[strings.LastIndexByte(row.Name, '.')+1:]}, tapTarget{Service: row.Name})
+		}
+	}
+	if len(s.found) == 0 && strings.Contains(name, ".") && !strings.Contains(name, "/") {
+		s.found = []tapTarget{{Service: name}}
+	}
+	return nil
+}
+
+// workloadOf returns the workload of an owner as calls have it: NAMESPACE/KIND/NAME.
+func workloadOf(o *agent.OwnerView) string {
+	return o.Namespace + "/" + format.Workload(o.Workload, o.Name)
+}
+
+// chooseTaps finds out whose sidecars must report every call, and on which nodes they run: those of the target and of
+// its callers. As long as no caller is known, these are all sidecars of the namespace.
+func (f *follower) chooseTaps(ctx context.Context) error {
+	if f.target == (tapTarget{}) {
+		return nil // failed calls of all
+	}
+	reports, err := getReports(ctx, f.src)
+	if err != nil {
+		return err
+	}
+	calling := map[string]bool{f.target.Workload: true}
+	hasCallers := false
+	query := callstats.RecentQuery{Workload: f.target.Workload, Service: f.target.Service}
+	for _, r := range reports {
+		for _, row := range r.Rows {
+			if query.Matches(&callstats.Call{Caller: row.Caller, Callee: row.Callee, Service: row.Service, Method: row.Method}) {
+				calling[row.Caller.String()], hasCallers = true, true
+			}
+		}
+	}
+	owners, err := agentclient.GetRows[agent.OwnerView](ctx, f.src, "/owners")
+	if err != nil {
+		return err
+	}
+	isCalling := map[string]bool{}
+	for i := range owners {
+		o := &owners[i]
+		for _, pod := range o.Pods {
+			isCalling[pod] = calling[workloadOf(o)]
+		}
+	}
+	clients, err := agentclient.GetRows[client](ctx, f.src, "/proxies")
+	if err != nil {
+		return err
+	}
+	if !hasCallers {
+		f.sayWithoutSidecar(owners, clients)
+	}
+	var pods, nodes []string
+	for i := range clients {
+		c := &clients[i]
+		if isCalling[c.ID] || !hasCallers && (f.src.Namespace == "" || strings.HasPrefix(c.ID, f.src.Namespace+"/")) {
+			pods, nodes = append(pods, c.ID), append(nodes, c.Agent)
+		}
+	}
+	slices.Sort(pods)
+	pods = slices.Compact(pods)
+	slices.Sort(nodes)
+	f.nodes = slices.DeleteFunc(slices.Compact(nodes), func(node string) bool { return node == "" }) // of the agent here
+	for _, line := range describeSilent(reports, func(client string) bool { return isCalling[client] }) {
+		f.say(line)
+	}
+	if f.query.Failed {
+		return nil
+	}
+	if len(pods) == 0 {
+		f.say("no sidecar that could report these calls is connected; only calls through a sidecar are shown")
+	}
+	if len(pods) > maxTaps {
+		f.say(fmt.Sprintf("%d sidecars call it: %d of them report all calls, the others those that fail; name one pod to see all of its calls", len(pods), maxTaps))
+		pods = pods[:maxTaps]
+	}
+	f.query.Tap = pods
+	return nil
+}
+
+// sayWithoutSidecar says that calls of the target itself will not come, if it has no sidecar. The agent of one node knows only
+// the clients there.
+func (f *follower) sayWithoutSidecar(owners []agent.OwnerView, clients []client) {
+	for _, w := range withoutSidecar(owners, clients) {
+		if w.String() != f.target.Workload {
+			continue
+		}
+		name, where := shortParty(w, f.src.Namespace), ""
+		if !f.src.IsCluster() {
+			where = " on this node"
+		}
+		f.say(fmt.Sprintf("%s has no connected sidecar%s, so only calls to it are shown; %s", name, where, adviseSidecar(w)))
+	}
+}

@@ -1,0 +1,170 @@
+package traffic
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient"
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
+	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/suggest"
+)
+
+// unusedFlags are the flags with which the command calls lists methods without callers.
+type unusedFlags struct {
+	isSet bool
+	days  int
+}
+
+func (u *unusedFlags) add(cmd *cobra.Command) {
+	cmd.Flags().BoolVar(&u.isSet, "unused", false, "list methods that workloads serve and nobody has called for --days")
+	cmd.Flags().IntVar(&u.days, "days", 30, "with --unused, for how many `days`")
+}
+
+// check returns a usage error if the flags make no sense.
+func (u *unusedFlags) check(cmd *cobra.Command, output *cli.Output) error {
+	switch {
+	case !u.isSet && cmd.Flags().Changed("days"):
+		return cli.UsageError("--days is for --unused")
+	case u.isSet && u.days < 1:
+		return cli.UsageError("--days %d: say 1 or more", u.days)
+	case u.isSet && output.Format == "dot":
+		return cli.UsageError("--unused has no graph: leave out -o dot")
+	}
+	return nil
+}
+
+type unusedMethod = callstats.UnusedMethod
+
+// print prints the methods without callers, of the workloads, services and methods that the arguments name.
+func (u *unusedFlags) print(cmd *cobra.Command, src *agentclient.Source, output *cli.Output, args []string) error {
+	query := url.Values{"days": {strconv.Itoa(u.days)}}
+	if src.Namespace != "" {
+		query.Set("only", src.Namespace)
+	}
+	body, err := src.Get(cmd.Context(), "/calls/unused", query)
+	if err != nil {
+		return err
+	}
+	var answer callstats.Unused
+	if err := cli.Decode(body, &answer); err != nil {
+		return err
+	}
+	answer.Unlisted = selectUnlisted(answer.Unlisted, src.Namespace, args)
+	var missing error
+	if answer.Methods, missing = selectUnused(answer.Methods, src.Namespace, args); len(answer.Methods) == 0 && missing != nil {
+		if len(answer.Unlisted) > 0 {
+			return errors.New(describeUnlisted(answer.Unlisted, src.Namespace))
+		}
+		return missing
+	}
+	out := cmd.OutOrStdout()
+	if !output.IsTable() {
+		if body, err = json.Marshal(answer); err != nil {
+			return err
+		}
+		return errors.Join(output.PrintBody(out, body), missing)
+	}
+	var columns cli.Columns[unusedMethod]
+	if err := columns.Print(out, unusedColumns(src.Namespace), answer.Methods, output.Format == "wide"); err != nil {
+		return err
+	}
+	lines := describeUnused(&answer, time.Now())
+	if len(answer.Unlisted) > 0 {
+		lines = slices.Insert(lines, 0, describeUnlisted(answer.Unlisted, src.Namespace))
+	}
+	switch {
+	case len(answer.Methods) > 0:
+	case answer.Listed > 0:
+		fmt.Fprintf(cmd.ErrOrStderr(), "each method that reflection lists%s was called in the last %s\n", inNamespace(src.Namespace), format.Plural(u.days, "day"))
+	default:
+		fmt.Fprintf(cmd.ErrOrStderr(), "no method is known%s: reflection lists none, so it is not known which are unused\n", inNamespace(src.Namespace))
+	}
+	return errors.Join(printLines(out, lines), missing)
+}
+
+// selectUnlisted returns the workloads of a namespace, or of all if it is empty, that the arguments name.
+func selectUnlisted(workloads []callstats.Party, namespace string, args []string) []callstats.Party {
+	return slices.DeleteFunc(workloads, func(p callstats.Party) bool {
+		s := side{p.Namespace, workloadNames(p)}
+		isSelected := len(args) == 0 && (namespace == "" || p.Namespace == namespace)
+		return !isSelected && !slices.ContainsFunc(args, func(arg string) bool { return s.isNamed(arg, namespace) })
+	})
+}
+
+// describeUnlisted names workloads whose methods are not known.
+func describeUnlisted(workloads []callstats.Party, namespace string) string {
+	names := make([]string, len(workloads))
+	for i, p := range workloads {
+		names[i] = shortParty(p, namespace)
+	}
+	return "methods are not known of servers without reflection: " + cli.Abbreviate(names)
+}
+
+// selectUnused returns the methods of a namespace, or of all if it is empty, that the arguments name. The error says which
+// arguments name none.
+func selectUnused(methods []unusedMethod, namespace string, args []string) ([]unusedMethod, error) {
+	selected := []unusedMethod{}
+	var names, missing []string
+	found := make([]bool, len(args))
+	for _, m := range methods {
+		service := serviceOf(m.Method)
+		s := side{m.Callee.Namespace, append(workloadNames(m.Callee), m.Method, service, service[strings.LastIndexByte(service, '.')+1:], strings.TrimPrefix(m.Method, service+"/"))}
+		isSelected := len(args) == 0 && (namespace == "" || s.namespace == namespace)
+		for i, arg := range args {
+			if s.isNamed(arg, namespace) {
+				isSelected, found[i] = true, true
+			}
+		}
+		if names = append(names, s.names...); isSelected {
+			selected = append(selected, m)
+		}
+	}
+	for i, arg := range args {
+		if !found[i] {
+			missing = append(missing, fmt.Sprintf("%s has no unused method%s%s", arg, inNamespace(namespace), suggest.DidYouMean(agentclient.NormalizeKind(arg), names)))
+		}
+	}
+	if len(missing) > 0 {
+		return selected, errors.New(strings.Join(missing, "; "))
+	}
+	return selected, nil
+}
+
+func unusedColumns(namespace string) []cli.Column[unusedMethod] {
+	columns := []cli.Column[unusedMethod]{
+		{Head: "WORKLOAD", Kind: cli.Name, Text: func(m *unusedMethod) string { return m.Callee.Workload }},
+		{Head: "METHOD", Kind: cli.Name, Text: func(m *unusedMethod) string { return m.Method }},
+		{Head: "LAST CALL", Text: func(m *unusedMethod) string {
+			if m.Last == "" {
+				return "none known"
+			}
+			return m.Last
+		}},
+	}
+	if namespace == "" {
+		columns = slices.Insert(columns, 0, cli.Column[unusedMethod]{Head: "NAMESPACE", Text: func(m *unusedMethod) string { return m.Callee.Namespace }})
+	}
+	return columns
+}
+
+// describeUnused says what calls the list may lack.
+func describeUnused(u *callstats.Unused, now time.Time) []string {
+	line := "calls are known since " + u.Since
+	if since, err := time.Parse(time.DateOnly, u.Since); err != nil {
+		line = "no day of calls is known yet"
+	} else if days := int(now.Sub(since).Hours() / 24); days < u.Days {
+		line += fmt.Sprintf(", which is %s and not %d", format.Plural(days, "day"), u.Days)
+	}
+	lines := []string{line + ". Callers without a sidecar are not known"}
+	return append(lines, describeSilent([]callstats.Report{{Silent: u.Silent}}, func(string) bool { return true })...)
+}

@@ -1,0 +1,121 @@
+package traffic
+
+import (
+	"encoding/json"
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/fingerpost/fingerpost/agent"
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient"
+	"github.com/fingerpost/fingerpost/internal/callstats"
+)
+
+func TestUnusedMethodsAreListedWithWhatIsNotKnown(t *testing.T) {
+	since := time.Now().AddDate(0, 0, -10).UTC().Format(time.DateOnly)
+	unused := callstats.Unused{
+		Since: since, Days: 30,
+		Methods: []callstats.UnusedMethod{
+			{Callee: callstats.Party{Namespace: "bank", Workload: "StatefulSet/pay"}, Method: "bank.v1.Pay/Refund"},
+			{Callee: callstats.Party{Namespace: "shop", Workload: "Deployment/cart"}, Method: "shop.v1.Cart/Drop", Last: "2026-03-01"},
+		},
+		Silent: []callstats.Silent{{Client: "shop/old-1", Reason: "its bootstrap is of an earlier release; restart the pod"}},
+	}
+	a := startFakeAgent(t, map[string]any{"/calls/unused": unused})
+	out, _, err := a.run(t, "calls", "--unused")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []string{
+		"NAMESPACE  WORKLOAD         METHOD              LAST CALL",
+		"bank       StatefulSet/pay  bank.v1.Pay/Refund  none known",
+		"shop       Deployment/cart  shop.v1.Cart/Drop   2026-03-01",
+		"calls are known since " + since + ", which is 10 days and not 30. Callers without a sidecar are not known",
+		"shop/old-1 does not report calls: its bootstrap is of an earlier release; restart the pod",
+	} {
+		if !strings.Contains(out, want+"\n") {
+			t.Errorf("%q is not in\n%s", want, out)
+		}
+	}
+	out, _, err = a.run(t, "calls", "--unused", "-o", "json", "Cart")
+	var got callstats.Unused
+	if err != nil || json.Unmarshal([]byte(out), &got) != nil || len(got.Methods) != 1 || got.Methods[0].Method != "shop.v1.Cart/Drop" || got.Since != since {
+		t.Errorf("%v\n%s", err, out)
+	}
+	if out, _, err = a.run(t, "calls", "--unused", "-n", "shop"); err != nil || strings.Contains(out, "bank.v1") {
+		t.Errorf("%v\n%s", err, out)
+	}
+	for _, args := range [][]string{{"--days", "3"}, {"--unused", "--days", "0"}, {"--unused", "-o", "dot"}, {"--unused", "card"}} {
+		if out, _, err := a.run(t, append([]string{"calls"}, args...)...); err == nil || out != "" {
+			t.Errorf("%v: %v, %q", args, err, out)
+		}
+	}
+}
+
+func TestRevisionThatFailsMoreIsNamed(t *testing.T) {
+	a := startFakeAgent(t, map[string]any{"/calls": sampleReports()})
+	const says = "shop/Deployment/cart: revision cart-2 failed 100% of its calls in the last minute; its other revisions fail 0% of such calls"
+	if out, _, err := a.run(t, "top", "--once"); err != nil || !strings.Contains(out, says) {
+		t.Errorf("top: %v\n%s", err, out)
+	}
+	explanation, err := json.Marshal(agent.Explanation{Verdict: "serves shop.v1.Cart", Facts: []agent.Fact{{What: "pod", Says: "runs"}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for workload, want := range map[string]bool{"shop/cart": true, "shop/Deployment/cart": true, "shop/web": false} {
+		var got agent.Explanation
+		text := WithReports(t.Context(), agentclient.OfNode(a.socket), "workload", url.Values{"name": {workload}}, explanation)
+		if err := json.Unmarshal(text, &got); err != nil {
+			t.Fatal(err)
+		}
+		if last := got.Facts[len(got.Facts)-1]; got.Facts[0].Says != "runs" || (last.Says == says) != want {
+			t.Errorf("%s: %s", workload, text)
+		}
+	}
+}
+
+func TestUnknownMethodsAreNotTakenForUsed(t *testing.T) {
+	shop := callstats.Unused{Since: "2026-01-10", Days: 1, Unlisted: []callstats.Party{{Namespace: "bank", Workload: "Deployment/pay"}, {Namespace: "shop", Workload: "Deployment/cart"}}}
+	a := startFakeAgent(t, map[string]any{"/calls/unused": shop})
+	const unknown = "methods are not known of servers without reflection: Deployment/cart"
+	out, errs, err := a.run(t, "calls", "--unused", "-n", "shop", "--days", "1")
+	if err != nil || errs != "no method is known in namespace shop: reflection lists none, so it is not known which are unused\n" || !strings.Contains(out, "\n"+unknown+"\n") {
+		t.Errorf("%v %s\n%s", err, errs, out)
+	}
+	if _, _, err := a.run(t, "calls", "--unused", "-n", "shop", "cart"); err == nil || err.Error() != unknown {
+		t.Errorf("of a workload: %v", err)
+	}
+	shop.Unlisted, shop.Listed = nil, 5
+	a.set("/calls/unused", shop)
+	if _, errs, err := a.run(t, "calls", "--unused", "-n", "shop"); err != nil || errs != "each method that reflection lists in namespace shop was called in the last 30 days\n" {
+		t.Errorf("%v %s", err, errs)
+	}
+}
+
+func TestExplanationHasTheReportsOfAllNodes(t *testing.T) {
+	explanation := []byte(`{"verdict":"runs","facts":[{"what":"pod","says":"x"},{"what":"reported","says":"no call"},{"what":"port","says":"y"}]}`)
+	failed := []callstats.Call{{Status: "UNAVAILABLE", Reason: "connection failed: connection refused", Attempts: 8}}
+	for _, test := range []struct {
+		s      subject
+		failed []callstats.Call
+		want   string
+	}{
+		{subject{kind: "workload", name: "shop/cart"}, nil, "660 calls to it in the last minute, 98.18% successful; not OK: 12 UNAVAILABLE (connection refused)"},
+		{subject{kind: "workload", name: "shop/web"}, nil, "no call to it in the last minute"},
+		{subject{kind: "service", name: "bank/pay"}, nil, "12 calls to it in the last minute, 100% successful; not OK: 6 CANCELLED"},
+		{subject{kind: "service", name: "bank.v1.Pay", only: "cellar"}, nil, "no call to it in the last minute"},
+		{subject{kind: "service", name: "shop.v1.Cart", only: "shop"}, nil, "660 calls to it in the last minute, 98.18% successful; not OK: 12 UNAVAILABLE (connection refused)"},
+		{subject{kind: "pod", name: "shop/cart-1-a", revision: "cart-1"}, failed, "648 calls to pods of cart-1 in the last minute, 100% successful; 1 call to this pod failed, the last with UNAVAILABLE connection failed: connection refused (8 attempts)"},
+	} {
+		var got agent.Explanation
+		text := addFacts(explanation, test.s.describe(sampleReports(), test.failed), nil)
+		if err := json.Unmarshal(text, &got); err != nil {
+			t.Fatal(err)
+		}
+		test.want += "; reported by the sidecars of all nodes, without those of 3 clients: see fingerpost calls"
+		if len(got.Facts) != 3 || got.Facts[1].Says != test.want || got.Facts[2].Says != "y" || got.Verdict != "runs" {
+			t.Errorf("%+v: %s\nwant %s", test.s, text, test.want)
+		}
+	}
+}

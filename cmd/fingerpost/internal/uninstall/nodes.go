@@ -1,0 +1,237 @@
+package uninstall
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/fingerpost/fingerpost/internal/controller/protocol"
+	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/startuptaint"
+)
+
+var nodeKind = kind{Kind: "Node", version: "v1", resource: "nodes", clusterWide: true}
+
+// NodeReport is what `fingerpost uninstall --report` writes.
+type NodeReport struct {
+	Removed int `json:"removed"` // paths
+	// Mounted counts the containers that have the directory of the ADS socket mounted, which then stays.
+	Mounted int `json:"mounted"`
+}
+
+// component marks the pods that clean nodes.
+const (
+	componentLabel = "app.kubernetes.io/component"
+	component      = "uninstall"
+)
+
+// account is the service account of the agents. On OpenShift it has the right to run privileged pods.
+const account = "fingerpost"
+
+// cleaningPod returns a pod that runs `fingerpost uninstall` on its node, made from the pod of the agents. Its
+// options are environment variables, since the first release does not know them and would refuse flags. That
+// release sees the node by the mounts of its agents.
+func cleaningPod(agent *corev1.PodSpec, image string) *corev1.PodSpec {
+	const hostProc = "/host/proc"
+	var from corev1.Container
+	if len(agent.Containers) > 0 {
+		from = agent.Containers[max(0, slices.IndexFunc(agent.Containers, func(c corev1.Container) bool { return c.Name == "agent" }))]
+	}
+	isHostPath := func(name string) bool {
+		return slices.ContainsFunc(agent.Volumes, func(v corev1.Volume) bool { return v.Name == name && v.HostPath != nil })
+	}
+	const processes = "host-processes"
+	c := corev1.Container{
+		Name:            component,
+		Image:           cmp.Or(image, from.Image),
+		ImagePullPolicy: from.ImagePullPolicy,
+		Args:            []string{"uninstall"},
+		Env: []corev1.EnvVar{
+			{Name: "FINGERPOST_HOST_PROC", Value: hostProc},
+			{Name: "FINGERPOST_REPORT", Value: corev1.TerminationMessagePathDefault},
+		},
+		Resources: corev1.ResourceRequirements{Requests: corev1.ResourceList{
+			corev1.ResourceCPU: resource.MustParse("10m"), corev1.ResourceMemory: resource.MustParse("32Mi"),
+		}},
+		SecurityContext:          &corev1.SecurityContext{Privileged: new(true), ReadOnlyRootFilesystem: new(true)},
+		TerminationMessagePolicy: corev1.TerminationMessageFallbackToLogsOnError,
+		VolumeMounts:             []corev1.VolumeMount{{Name: processes, MountPath: hostProc, ReadOnly: true}},
+	}
+	for _, m := range from.VolumeMounts {
+		if isHostPath(m.Name) {
+			c.VolumeMounts = append(c.VolumeMounts, m)
+		}
+	}
+	spec := &corev1.PodSpec{
+		ServiceAccountName:            account,
+		AutomountServiceAccountToken:  new(false),
+		EnableServiceLinks:            new(false),
+		HostNetwork:                   true, // works without a network plugin
+		PriorityClassName:             agent.PriorityClassName,
+		ImagePullSecrets:              agent.ImagePullSecrets,
+		Tolerations:                   []corev1.Toleration{{Operator: corev1.TolerationOpExists}},
+		RestartPolicy:                 corev1.RestartPolicyOnFailure,
+		TerminationGracePeriodSeconds: new(int64(5)),
+		Containers:                    []corev1.Container{c},
+		Volumes: []corev1.Volume{{Name: processes, VolumeSource: corev1.VolumeSource{
+			HostPath: &corev1.HostPathVolumeSource{Path: "/proc", Type: new(corev1.HostPathDirectory)},
+		}}},
+	}
+	for _, v := range agent.Volumes {
+		if slices.ContainsFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool { return m.Name == v.Name }) {
+			spec.Volumes = append(spec.Volumes, v)
+		}
+	}
+	return spec
+}
+
+// hasAgents reports whether agents can run on a node.
+func hasAgents(n *corev1.Node) bool {
+	return n.Labels[corev1.LabelOSStable] != "windows" && n.Labels["type"] != "virtual-kubelet" && n.Labels["eks.amazonaws.com/compute-type"] != "fargate"
+}
+
+// cleanNodes runs a pod on each node that removes what agents left there. A node that does not answer in time is a
+// problem, and does not stop the others.
+func (u *uninstaller) cleanNodes(ctx context.Context) error {
+	if u.pod == nil {
+		u.print("  not cleaned. To do so: %s uninstall --cluster --image IMAGE, with the image that was installed", u.Program)
+		return nil
+	}
+	image := u.pod.Containers[0].Image
+	nodes := map[string]*corev1.Node{}
+	var tainted []string
+	err := kubeclient.Each(ctx, u.api, nodeKind.path("v1", ""), "", func(n *corev1.Node) {
+		if hasAgents(n) {
+			nodes[n.Name] = n
+		}
+		if slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool { return t.Key == startuptaint.Key }) {
+			tainted = append(tainted, n.Name)
+		}
+	})
+	if err != nil {
+		return fmt.Errorf("list nodes: %w", err)
+	}
+	if u.taints || len(tainted) > 0 {
+		u.print("  No agent takes the taint %s off new nodes any more: take it out of your kubelets' --register-with-taints", startuptaint.Key)
+	}
+	if len(tainted) > 0 {
+		u.print("    kubectl taint nodes %s %s-", strings.Join(tainted, " "), startuptaint.Key)
+	}
+	if u.DryRun {
+		u.print("  would clean %s with the image %s", format.Plural(len(nodes), "node"), image)
+		return nil
+	}
+	if err := u.prepareNamespace(ctx); err != nil {
+		return err
+	}
+	if err := u.removeCleaningPods(ctx); err != nil { // of an interrupted run
+		return err
+	}
+	for name := range nodes {
+		pod := &corev1.Pod{
+			TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "Pod"},
+			ObjectMeta: metav1.ObjectMeta{GenerateName: "fingerpost-uninstall-", Labels: map[string]string{protocol.PartOfLabel: protocol.PartOf, componentLabel: component}},
+			Spec:       *u.pod,
+		}
+		pod.Spec.NodeName = name // without the scheduler, which would leave out nodes that are not ready
+		err := u.api.Send(ctx, http.MethodPost, podKind.path("v1", u.Namespace), nil, pod, nil)
+		if kubeclient.Code(err) == http.StatusForbidden && pod.Spec.PriorityClassName != "" {
+			// A quota for the class may be needed, and be gone.
+			pod.Spec.PriorityClassName = ""
+			err = u.api.Send(ctx, http.MethodPost, podKind.path("v1", u.Namespace), nil, pod, nil)
+		}
+		if err != nil {
+			return fmt.Errorf("create a pod to clean node %s: %w", name, err)
+		}
+	}
+	u.print("  %s to clean, with the image %s", format.Plural(len(nodes), "node"), image)
+	waiting, mounted := map[string]string{}, 0
+	_, err = u.wait(ctx, func() (bool, error) {
+		clear(waiting)
+		err := kubeclient.Each(ctx, u.api, podKind.path("v1", u.Namespace), componentLabel+"="+component, func(p *corev1.Pod) {
+			n := nodes[p.Spec.NodeName]
+			if n == nil {
+				return
+			}
+			if p.Status.Phase != corev1.PodSucceeded {
+				waiting[n.Name] = whyNotCleaned(n, p)
+				return
+			}
+			delete(nodes, n.Name)
+			report, text := describeReport(p)
+			u.print("  %s: %s", n.Name, text)
+			mounted += report.Mounted
+		})
+		return len(nodes) == 0, err
+	})
+	if err != nil {
+		return err
+	}
+	for name := range nodes {
+		u.problem("node %s was not cleaned within %v: %s", name, u.Timeout, cmp.Or(waiting[name], "its pod was deleted"))
+	}
+	if mounted > 0 || len(nodes) > 0 {
+		what := "When the pods above have been restarted"
+		if len(nodes) > 0 {
+			what = "When these nodes work again"
+		}
+		u.print("  %s, clean the nodes again: %s uninstall --cluster --image %s", what, u.Program, image)
+	}
+	return u.removeCleaningPods(ctx)
+}
+
+func (u *uninstaller) removeCleaningPods(ctx context.Context) error {
+	var pods []corev1.Pod
+	err := kubeclient.Each(ctx, u.api, podKind.path("v1", u.Namespace), componentLabel+"="+component, func(p *corev1.Pod) { pods = append(pods, *p) })
+	for _, p := range pods {
+		if err == nil {
+			err = u.deletePod(ctx, &p)
+		}
+	}
+	return err
+}
+
+// describeReport returns what the pod has reported.
+func describeReport(p *corev1.Pod) (r NodeReport, text string) {
+	message := ""
+	for _, c := range p.Status.ContainerStatuses {
+		if c.State.Terminated != nil {
+			message = c.State.Terminated.Message
+		}
+	}
+	if err := json.Unmarshal([]byte(message), &r); err != nil {
+		return r, "clean, except for empty directories, which the image of an earlier release leaves"
+	}
+	text = "clean, " + format.Plural(r.Removed, "path") + " removed"
+	if r.Mounted > 0 {
+		text += fmt.Sprintf("; %s stays, empty: it is mounted by %s", socketDirectory, format.Plural(r.Mounted, "container"))
+	}
+	return r, text
+}
+
+// whyNotCleaned says why the pod has not succeeded.
+func whyNotCleaned(n *corev1.Node, p *corev1.Pod) string {
+	for _, c := range n.Status.Conditions {
+		if c.Type == corev1.NodeReady && c.Status != corev1.ConditionTrue {
+			return "the node is not ready: " + cmp.Or(c.Message, c.Reason, "no reason given")
+		}
+	}
+	for _, c := range p.Status.ContainerStatuses {
+		if t := cmp.Or(c.State.Terminated, c.LastTerminationState.Terminated); t != nil {
+			return fmt.Sprintf("exit code %d: %s", t.ExitCode, strings.Join(strings.Fields(t.Message), " "))
+		}
+		if w := c.State.Waiting; w != nil && w.Reason != "" {
+			return strings.TrimSuffix(w.Reason+": "+w.Message, ": ")
+		}
+	}
+	return strings.TrimSuffix(cmp.Or(p.Status.Reason, "its pod is "+strings.ToLower(string(p.Status.Phase)))+": "+p.Status.Message, ": ")
+}

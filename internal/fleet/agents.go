@@ -1,0 +1,26 @@
+// Package fleet asks the agents of a whole cluster, and makes one answer of theirs.
+package fleet
+
+import (
+	"context"
+	"net/netip"
+	"net/url"
+)
+
+// Agent is an agent of the cluster.
+type Agent struct {
+	Node    string
+	Pod     string // its name, in the namespace of the agents
+	Address netip.Addr
+	Ready   bool
+	Ending  bool // the pod is being deleted, as during an upgrade
+}
+
+// Client reaches the agents of a cluster. The command line does so by kubectl exec, the controller by TLS.
+// It is safe for concurrent use.
+type Client interface {
+	// Agents returns the agents, sorted by node.
+	Agents(context.Context) ([]Agent, error)
+	// Get returns the answer of an agent's admin API, such as that to /services.
+	Get(ctx context.Context, a Agent, path string, query url.Values) ([]byte, error)
+}

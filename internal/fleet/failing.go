@@ -1,0 +1,103 @@
+package fleet
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/fingerpost/fingerpost/internal/controller/protocol"
+	"github.com/fingerpost/fingerpost/internal/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/podstatus"
+)
+
+// maxLogs is the number of failing pods whose logs are read. Most often all fail for the same reason.
+const maxLogs = 5
+
+// Failing is a pod of an agent or controller that does not keep running, as with a wrong value of a flag.
+type Failing struct {
+	Node, Pod string
+	Reason    string // as "container agent is in CrashLoopBackOff, it ended with exit code 2"
+	LastLine  string // of its log; empty if it cannot be had
+}
+
+// IsController reports whether the pod is one of the controller.
+func (f Failing) IsController() bool { return strings.HasPrefix(f.Pod, protocol.ControllerName) }
+
+func (f Failing) String() string {
+	text := fmt.Sprintf("pod %s on node %s does not start: %s", f.Pod, cmp.Or(f.Node, "(none)"), f.Reason)
+	if f.LastLine != "" {
+		text += ". Its log ends: " + f.LastLine
+	}
+	return text
+}
+
+// FindFailing returns the failing pods of the agents and of the controller in a namespace, sorted by node. During an
+// upgrade a node may have a failing agent beside the one before it, which serves.
+func FindFailing(ctx context.Context, api *kubeclient.Client, namespace string) ([]Failing, error) {
+	path := "/api/v1/namespaces/" + url.PathEscape(namespace) + "/pods"
+	type container struct {
+		Failing
+		status *corev1.ContainerStatus
+	}
+	var found []container
+	selector := "app.kubernetes.io/name in (fingerpost," + protocol.ControllerName + ")"
+	err := kubeclient.Each(ctx, api, path, selector, func(p *corev1.Pod) {
+		if s := failedContainer(p); s != nil && p.DeletionTimestamp == nil {
+			f := Failing{Node: p.Spec.NodeName, Pod: p.Name, Reason: podstatus.ExplainUnready(p).Reason}
+			if s.State.Running != nil {
+				f.Reason = fmt.Sprintf("container %s ended with exit code %d, and was started again", s.Name, s.LastTerminationState.Terminated.ExitCode)
+			}
+			found = append(found, container{f, s})
+		}
+	})
+	if err != nil {
+		return nil, err
+	}
+	slices.SortFunc(found, func(a, b container) int { return cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(a.Pod, b.Pod)) })
+	all := make([]Failing, len(found))
+	for i, c := range found {
+		if i < maxLogs {
+			c.LastLine = lastLine(ctx, api, path+"/"+c.Pod+"/log", c.status)
+		}
+		all[i] = c.Failing
+	}
+	return all, nil
+}
+
+// failedContainer returns the container that keeps a pod from being ready, because it ended or cannot start. It returns
+// nil if there is none, as in a pod that is still starting.
+func failedContainer(p *corev1.Pod) *corev1.ContainerStatus {
+	for _, list := range [][]corev1.ContainerStatus{p.Status.InitContainerStatuses, p.Status.ContainerStatuses} {
+		for i := range list {
+			s := &list[i]
+			ended, waiting := cmp.Or(s.State.Terminated, s.LastTerminationState.Terminated), s.State.Waiting
+			cannotStart := waiting != nil && !slices.Contains([]string{"", "ContainerCreating", "PodInitializing"}, waiting.Reason)
+			if !s.Ready && (cannotStart || ended != nil && ended.ExitCode != 0) {
+				return s
+			}
+		}
+	}
+	return nil
+}
+
+// lastLine returns the last line that a container wrote before it ended. It is empty if the log cannot be had.
+func lastLine(ctx context.Context, api *kubeclient.Client, path string, s *corev1.ContainerStatus) string {
+	previous := s.State.Terminated == nil && s.LastTerminationState.Terminated != nil
+	var text []byte
+	err := api.Send(ctx, http.MethodGet, path, url.Values{
+		"container": {s.Name}, "previous": {strconv.FormatBool(previous)}, "tailLines": {"1"},
+	}, nil, &text)
+	if ended := cmp.Or(s.State.Terminated, s.LastTerminationState.Terminated); err != nil && ended != nil {
+		text = []byte(ended.Message)
+	}
+	text = bytes.TrimSpace(text)
+	return string(text[bytes.LastIndexByte(text, '\n')+1:])
+}

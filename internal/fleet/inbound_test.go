@@ -1,0 +1,36 @@
+package fleet_test
+
+import (
+	"encoding/json"
+	"errors"
+	"net/url"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/fingerpost/fingerpost/internal/authz"
+	"github.com/fingerpost/fingerpost/internal/fleet"
+	"github.com/fingerpost/fingerpost/internal/mtls"
+)
+
+func TestReceivedCallsAreSummedOverNodes(t *testing.T) {
+	answer := map[string]any{authz.ReportPath: authz.Report{
+		Workloads: []authz.Workload{{Name: cart.Workload, Pods: 3, Reporting: 1}},
+		Rows:      []authz.Row{{Workload: cart.Workload, Caller: mtls.Identity{Namespace: "billing", Workload: "pay"}, Counts: authz.Counts{Refused: 2}}},
+	}}
+	v := fleet.View{Client: &nodes{answers: map[string]map[string]any{"n1": answer, "n2": answer}}}
+	for _, v.Namespace = range []string{"", "shop"} {
+		body, err := v.Get(t.Context(), authz.ReportPath, url.Values{"namespace": {"shop"}})
+		var r authz.Report
+		if err := errors.Join(err, json.Unmarshal(body, &r)); err != nil {
+			t.Fatal(err)
+		}
+		if r.Rows[0].Refused != 4 || r.Workloads[0].Pods != 3 || r.Workloads[0].Reporting != 2 || !slices.Equal(r.Unanswered, []string{"old"}) ||
+			strings.Contains(string(body), "billing") != (v.Namespace == "") {
+			t.Errorf("the view of namespace %q has %s", v.Namespace, body)
+		}
+	}
+	if _, err := v.Get(t.Context(), authz.ReportPath, url.Values{"namespace": {"billing"}}); !errors.Is(err, fleet.ErrForbidden) {
+		t.Errorf("of another namespace: %v", err)
+	}
+}
