@@ -6,51 +6,49 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
-	"math/rand/v2"
+	"math"
 	"net/http"
-	"net/url"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
+	"github.com/go-logr/logr"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/util/wait"
+	"k8s.io/apimachinery/pkg/watch"
+	"k8s.io/client-go/tools/cache"
+	"k8s.io/klog/v2"
 )
 
-const (
-	// minWatch is the shortest time after which a watch ends and the objects are listed again, so that no
-	// missed event counts for long.
-	minWatch = 5 * time.Minute
-	// The pause after a failed list or watch doubles from minPause to maxPause.
-	minPause, maxPause = 500 * time.Millisecond, 15 * time.Second
-)
-
-// ErrNotListed is returned by [Objects.All] before the answer to the first list.
+// ErrNotListed is returned by [Objects.All] before the response to the first list.
 var ErrNotListed = errors.New("the first list is not there yet")
 
-// Objects has the objects of one path, and follows their changes. It is for small sets: T has the fields that are
-// needed, and the agents' own watches are in agent/kube. All methods are safe for concurrent use.
+// Objects caches the objects of one path, for small sets. T has only the JSON fields that the caller needs. All
+// methods are safe for concurrent use.
 type Objects[T any] struct {
-	client   *Client
-	path     string
-	selector string // of fields; empty: all objects
-	changed  func()
+	client        *Client
+	path          string
+	fieldSelector string
+	changed       func()
 
 	// mu protects the fields below.
 	mu      sync.Mutex
 	objects map[string]*T // by NAMESPACE/NAME; nil before the first list
-	err     error
+	err     error         // of the last failed list
 }
 
-// NewObjects returns the objects of a path such as /api/v1/namespaces. A field selector such as metadata.name=shop
-// limits them. Run calls changed after each change, and must not be kept waiting.
+// NewObjects returns a cache for a path such as /api/v1/namespaces. An empty field selector selects all objects. Run
+// calls changed after each change; it must not block.
 func NewObjects[T any](c *Client, path, fieldSelector string, changed func()) *Objects[T] {
-	return &Objects[T]{client: c, path: path, selector: fieldSelector, changed: changed}
+	return &Objects[T]{client: c, path: path, fieldSelector: fieldSelector, changed: changed}
 }
 
-// All returns the objects by NAMESPACE/NAME, or by NAME for those without a namespace. They must not be changed.
-// Before the first list it returns why there is none.
+// All returns the objects by NAMESPACE/NAME, or by NAME if they are cluster-scoped. They must not be modified. Until
+// a list has succeeded, it returns the last error or [ErrNotListed].
 func (o *Objects[T]) All() (map[string]*T, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -60,141 +58,118 @@ func (o *Objects[T]) All() (map[string]*T, error) {
 	return maps.Clone(o.objects), nil
 }
 
-// Run follows the objects until ctx ends. It tries again after each error.
+// Run keeps the cache current until ctx ends. It retries after errors, and logs nothing.
 func (o *Objects[T]) Run(ctx context.Context) {
-	pause := minPause
-	for ctx.Err() == nil {
-		listed, err := o.follow(ctx)
-		if listed {
-			pause = minPause
-		}
-		if err == nil {
-			continue
-		}
-		o.mu.Lock()
-		o.err = fmt.Errorf("%s: %w", o.path, err)
-		o.mu.Unlock()
-		select {
-		case <-ctx.Done():
-		case <-time.After(pause/2 + rand.N(pause)/2):
-		}
-		pause = min(2*pause, maxPause)
+	source := &reflected[T]{Objects: o}
+	backoff := wait.Backoff{
+		Duration: 250 * time.Millisecond,
+		Factor:   2,
+		Jitter:   1,
+		Steps:    math.MaxInt,
+		Cap:      7500 * time.Millisecond,
 	}
+	lw := cache.ToListWatcherWithWatchListSemantics(
+		&cache.ListWatch{ListWithContextFunc: source.list, WatchFuncWithContext: source.watch}, source)
+	cache.NewReflectorWithOptions(lw, nil, source, cache.ReflectorOptions{Name: o.path, Backoff: &backoff}).
+		RunWithContext(klog.NewContext(ctx, logr.Discard()))
 }
 
-// follow lists the objects, and watches them until the watch ends. It returns nil if it ended in time, and whether
-// the list succeeded.
-func (o *Objects[T]) follow(ctx context.Context) (listed bool, err error) {
-	objects := map[string]*T{}
-	version, err := o.list(ctx, objects)
+// reflected adapts [Objects] to a Reflector, as both its source and its store.
+type reflected[T any] struct {
+	*Objects[T]
+	watched bool // since the last list
+}
+
+// IsWatchListSemanticsUnSupported turns streaming lists off. Their backoff ignores the context.
+func (*reflected[T]) IsWatchListSemanticsUnSupported() bool { return true }
+
+// list ignores the Reflector's options, which would permit a stale response.
+func (r *reflected[T]) list(ctx context.Context, _ metav1.ListOptions) (_ runtime.Object, err error) {
+	var all metav1.List
+	all.ResourceVersion, err = list(ctx, r.client, r.path, selectorQuery("fieldSelector", r.fieldSelector),
+		func(i *item[T]) { all.Items = append(all.Items, runtime.RawExtension{Object: i}) })
 	if err != nil {
-		return false, err
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.err = fmt.Errorf("%s: %w", r.path, err)
 	}
-	o.update(func() { o.objects, o.err = objects, nil })
-	query := url.Values{
-		"watch": {"true"}, "resourceVersion": {version}, "allowWatchBookmarks": {"true"},
-		"timeoutSeconds": {strconv.Itoa(int((minWatch + rand.N(minWatch)).Seconds()))},
-	}
-	if o.selector != "" {
-		query.Set("fieldSelector", o.selector)
-	}
-	return true, o.watch(ctx, query)
+	return &all, err
 }
 
-func (o *Objects[T]) update(change func()) {
-	o.mu.Lock()
+// watch forces a new list after each watch, so at least every 10 minutes. A resumed watch would miss changes after
+// a restore of etcd.
+func (r *reflected[T]) watch(ctx context.Context, options metav1.ListOptions) (watch.Interface, error) {
+	if r.watched {
+		return nil, apierrors.NewResourceExpired("the watch has ended")
+	}
+	r.watched = true
+	body, err := r.client.request(http.MethodGet, r.path, selectorQuery("fieldSelector", r.fieldSelector)).
+		Param("watch", "true").
+		Param("resourceVersion", options.ResourceVersion).
+		Param("timeoutSeconds", strconv.FormatInt(*options.TimeoutSeconds, 10)).
+		Stream(ctx)
+	if err != nil {
+		return nil, err
+	}
+	reporter := apierrors.NewClientErrorReporter(http.StatusInternalServerError, http.MethodGet, "ClientWatchDecoding")
+	return watch.NewStreamWatcherWithLogger(logr.Discard(), eventDecoder[T]{body, json.NewDecoder(body)}, reporter), nil
+}
+
+func (r *reflected[T]) Replace(items []any, _ string) error {
+	r.watched = false
+	objects := make(map[string]*T, len(items))
+	for _, i := range items {
+		objects[i.(*item[T]).key()] = i.(*item[T]).value
+	}
+	return r.update(func() { r.objects = objects })
+}
+
+func (r *reflected[T]) Add(i any) error { return r.Update(i) }
+
+func (r *reflected[T]) Update(i any) error {
+	return r.update(func() { r.objects[i.(*item[T]).key()] = i.(*item[T]).value })
+}
+
+func (r *reflected[T]) Delete(i any) error {
+	return r.update(func() { delete(r.objects, i.(*item[T]).key()) })
+}
+
+func (*reflected[T]) Resync() error { return nil }
+
+func (r *reflected[T]) update(change func()) error {
+	r.mu.Lock()
 	change()
-	o.mu.Unlock()
-	o.changed()
+	r.mu.Unlock()
+	r.changed()
+	return nil
 }
 
-// list reads all pages, and returns the version from which a watch goes on.
-func (o *Objects[T]) list(ctx context.Context, into map[string]*T) (version string, err error) {
-	query := url.Values{"limit": {"500"}}
-	if o.selector != "" {
-		query.Set("fieldSelector", o.selector)
-	}
-	for {
-		var page struct {
-			Metadata metav1.ListMeta
-			Items    []json.RawMessage
-		}
-		if err := o.client.Send(ctx, http.MethodGet, o.path, query, nil, &page); err != nil {
-			return "", err
-		}
-		for _, raw := range page.Items {
-			key, object, err := decodeObject[T](raw)
-			if err != nil {
-				return "", err
-			}
-			into[key] = object
-		}
-		if page.Metadata.Continue == "" {
-			return page.Metadata.ResourceVersion, nil
-		}
-		query.Set("continue", page.Metadata.Continue)
-	}
+// item is a T with the metadata that a Reflector needs.
+type item[T any] struct {
+	metav1.PartialObjectMetadata
+	value *T
 }
 
-func (o *Objects[T]) watch(ctx context.Context, query url.Values) error {
-	u := o.client.base.JoinPath(o.path)
-	u.RawQuery = query.Encode()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
-	if err != nil {
-		return err
-	}
-	req.Header.Set("Accept", "application/json")
-	resp, err := o.client.http.Do(req)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return &responseError{resp.StatusCode, "watch: " + resp.Status}
-	}
-	events := json.NewDecoder(resp.Body)
-	for {
-		var event struct {
-			Type   string
-			Object json.RawMessage
-		}
-		if err := events.Decode(&event); err != nil {
-			return nil //nolint:nilerr // a watch ends after its time, or with its connection: the next list tells
-		}
-		switch event.Type {
-		case "BOOKMARK":
-			continue
-		case "ERROR":
-			var s metav1.Status
-			if err := json.Unmarshal(event.Object, &s); err != nil {
-				return err
-			}
-			if s.Code == http.StatusGone { // the version is too old
-				return nil
-			}
-			return errors.New(s.Message)
-		}
-		key, object, err := decodeObject[T](event.Object)
-		if err != nil {
-			return err
-		}
-		o.update(func() {
-			if event.Type == "DELETED" {
-				delete(o.objects, key)
-			} else {
-				o.objects[key] = object
-			}
-		})
-	}
+func (i *item[T]) key() string { return cache.MetaObjectToName(i).String() }
+
+func (i *item[T]) UnmarshalJSON(data []byte) error {
+	i.value = new(T)
+	return cmp.Or(json.Unmarshal(data, &i.PartialObjectMetadata), json.Unmarshal(data, i.value))
 }
 
-func decodeObject[T any](raw json.RawMessage) (key string, object *T, err error) {
-	var named struct {
-		Metadata struct{ Namespace, Name string }
-	}
-	if err := json.Unmarshal(raw, &named); err != nil {
-		return "", nil, err
-	}
-	object = new(T)
-	return strings.TrimPrefix(named.Metadata.Namespace+"/"+named.Metadata.Name, "/"), object, json.Unmarshal(raw, object)
+// eventDecoder implements [watch.Decoder] for items. The Reflector lists again after any error event.
+type eventDecoder[T any] struct {
+	body   io.Closer
+	events *json.Decoder
 }
+
+func (d eventDecoder[T]) Decode() (watch.EventType, runtime.Object, error) {
+	var event struct {
+		Type   watch.EventType
+		Object item[T]
+	}
+	err := d.events.Decode(&event)
+	return event.Type, &event.Object, err
+}
+
+func (d eventDecoder[T]) Close() { _ = d.body.Close() }

@@ -11,6 +11,12 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
+// IsReady reports whether the pod's Ready condition is true.
+func IsReady(pod *corev1.Pod) bool {
+	c := condition(pod, corev1.PodReady)
+	return c != nil && c.Status == corev1.ConditionTrue
+}
+
 // UnreadyReason is why a pod is not ready. It is empty if the status gives no reason.
 type UnreadyReason struct {
 	Reason string // as "container server is in CrashLoopBackOff"

@@ -20,6 +20,15 @@ func UsageError(format string, args ...any) error {
 // OwnEnvironment marks a flag whose environment variable the command reads itself.
 const OwnEnvironment = "fingerpost/own-environment"
 
+// fromEnvironment marks a flag that [SetFromEnvironment] has set.
+const fromEnvironment = "fingerpost/from-environment"
+
+// OnCommandLine reports whether a flag was specified on the command line, rather than by its environment variable.
+func OnCommandLine(cmd *cobra.Command, flag string) bool {
+	f := cmd.Flags().Lookup(flag)
+	return f != nil && f.Changed && f.Annotations[fromEnvironment] == nil
+}
+
 // SetFromEnvironment sets each flag that is not on the command line from its environment variable.
 func SetFromEnvironment(flags *pflag.FlagSet) error {
 	var first error
@@ -32,6 +41,7 @@ func SetFromEnvironment(flags *pflag.FlagSet) error {
 		if !ok {
 			return
 		}
+		_ = flags.SetAnnotation(f.Name, fromEnvironment, []string{name})
 		if err := flags.Set(f.Name, value); err != nil {
 			first = UsageError("%s=%q: %s", name, value, allowedValues(f, err))
 		}
