@@ -68,10 +68,7 @@ type Saved struct {
 }
 
 // SavedPods are the pods of the API server, as their source encodes them.
-type SavedPods = Unit
-
-// Unit is the first release's name of [SavedPods].
-type Unit struct {
+type SavedPods struct {
 	// Line names the cluster whose versions Version is one of. Of pods of the same line the
 	// higher version is kept. Pods of another line are always replaced.
 	Line    string
@@ -84,10 +81,7 @@ type Unit struct {
 
 // SavedCollects are the recent reflection queries to the pods of an owner. Their limits
 // hold for the next agent as well.
-type SavedCollects = SavedPast
-
-// SavedPast is the first release's name of [SavedCollects].
-type SavedPast struct {
+type SavedCollects struct {
 	Key OwnerKey `json:"-"`
 	// Calls are the times of the connections to each port, oldest first.
 	Calls map[uint16][]time.Time `json:",omitempty"`
@@ -109,10 +103,7 @@ type SavedFailure struct {
 }
 
 // SavedDependencies are the names that the pods of a workload have called.
-type SavedDependencies = SavedLearned
-
-// SavedLearned is the first release's name of [SavedDependencies].
-type SavedLearned struct {
+type SavedDependencies struct {
 	Workload Workload
 	// Names has the time of the last use for each name of a cluster. The file has it in
 	// full seconds.

@@ -324,12 +324,12 @@ func TestFilesThatWereSetAsideAreRemovedAfterAWeek(t *testing.T) {
 	must(t, os.WriteFile(later, nil, 0o600))
 	week := time.Now().Add(-7*24*time.Hour - time.Minute)
 	must(t, os.Chtimes(later, week, week))
-	s.save(nodecache.Unit{}, savedInfo("a", 1))
+	s.save(nodecache.SavedPods{}, savedInfo("a", 1))
 	if got, want := s.files(), []string{"checkpoint", "checkpoint.corrupt", "checkpoint.lock"}; !slices.Equal(got, want) {
 		t.Errorf("the directory has %v, want %v", got, want)
 	}
 	must(t, os.Chtimes(s.path()+".corrupt", week, week))
-	s.save(nodecache.Unit{}, savedInfo("a", 1))
+	s.save(nodecache.SavedPods{}, savedInfo("a", 1))
 	if got, want := s.files(), []string{"checkpoint", "checkpoint.lock"}; !slices.Equal(got, want) {
 		t.Errorf("after a week the directory has %v, want %v", got, want)
 	}

@@ -178,3 +178,39 @@ type SlicePort = EndpointPort
 
 // Deprecated: use [ServicePorts.HasPort].
 func (p *ServicePorts) Leads(port uint16) bool { return p.HasPort(port) }
+
+// Deprecated: use [SavedPods].
+type Unit = SavedPods
+
+// Deprecated: use [SavedCollects].
+type SavedPast = SavedCollects
+
+// Deprecated: use [SavedDependencies].
+type SavedLearned = SavedDependencies
+
+// Deprecated: use [PodView].
+type Member = PodView
+
+// Deprecated: use [NodeLocation].
+type Place = NodeLocation
+
+// Deprecated: use [GRPCPort].
+type Hint = GRPCPort
+
+// Deprecated: use [Dependency].
+type Upstream = Dependency
+
+// Deprecated: use [KubeService].
+type Front = KubeService
+
+// Deprecated: use [ServicePort].
+type FrontPort = ServicePort
+
+// Deprecated: use [EndpointSlice].
+type Slice = EndpointSlice
+
+// Deprecated: use [ServiceView].
+type FrontView = ServiceView
+
+// Deprecated: use [CollectResult].
+type Learned = CollectResult

@@ -12,32 +12,6 @@ import (
 	"github.com/fingerpost/fingerpost/nodecache/internal/filebudget"
 )
 
-// Knowledge is the state of what is known about the services of an owner.
-type Knowledge uint8
-
-const (
-	// Unknown owners were not collected yet. It is the zero value, and never removes
-	// anything.
-	Unknown Knowledge = iota
-	// Collecting owners are being collected.
-	Collecting
-	// Known owners have services.
-	Known
-	// None owners have no service that can be called, or no pod that may be queried.
-	None
-	// Failed owners will be collected again after a failure.
-	Failed
-)
-
-// String is unknown, collecting, known, none or failed.
-func (k Knowledge) String() string {
-	return [...]string{"unknown", "collecting", "known", "none", "failed"}[k]
-}
-
-// IsFinal reports whether collecting has ended, so that a service that is absent is known not
-// to be served.
-func (k Knowledge) IsFinal() bool { return k == Known || k == None }
-
 // Origin says where an [Info] comes from.
 type Origin string
 
@@ -257,19 +231,6 @@ func (p *PortInfo) serves(service string) bool {
 	return ok
 }
 
-// knowledgeOf returns Known or None. A nil info is Unknown.
-func knowledgeOf(info *Info) Knowledge {
-	if info == nil {
-		return Unknown
-	}
-	for p := range info.All() {
-		if len(p.Services) > 0 {
-			return Known
-		}
-	}
-	return None
-}
-
 // withDeclared returns the info with the services that pods declare, for an owner without
 // pods. The info can be nil.
 func withDeclared(info *Info, declared []Declared) *Info {
@@ -317,29 +278,6 @@ func IsInfrastructure(service string) bool {
 	return false
 }
 
-// DescriptorBudget limits the bytes of descriptor files that a [Directory] keeps. A zero
-// field is its default. If the files of a port exceed a limit, its [PortInfo] is kept without
-// them and says so.
-type DescriptorBudget struct {
-	Port      int // of one port; 4 MiB
-	Namespace int // of all owners of a namespace, equal files counted once; 8 MiB
-	// Total is of all owners, equal files counted once; 32 MiB. Its last quarter is only for
-	// namespaces that need at most a 32nd of Total, so that a few large namespaces leave room
-	// for the others.
-	Total int
-}
-
-func (b DescriptorBudget) orDefault() DescriptorBudget {
-	return DescriptorBudget{
-		Port:      cmp.Or(b.Port, 4<<20),
-		Namespace: cmp.Or(b.Namespace, 8<<20),
-		Total:     cmp.Or(b.Total, 32<<20),
-	}
-}
-
-// Omission is why the descriptors of a port are not kept.
-type Omission string
-
 // The omissions. The empty Omission stands for descriptors that are kept.
 const (
 	OmittedByPort      = Omission(filebudget.Port)      // [DescriptorBudget.Port]
@@ -348,97 +286,5 @@ const (
 	OmittedByPeer      = Omission("peer")               // the agent that queried the pod did not send them
 )
 
-// String is a reason that follows "its descriptors are not kept: ".
-func (o Omission) String() string {
-	switch o {
-	case OmittedByPort:
-		return "they pass the budget of one port"
-	case OmittedByNamespace:
-		return "those of the namespace pass its budget"
-	case OmittedByTotal:
-		return "those of the cluster pass the budget of the agent"
-	case OmittedByPeer:
-		return "the agent that asked the pod did not send them"
-	}
-	return fmt.Sprintf("they pass the budget %q", string(o))
-}
-
-// setInfo replaces the info of an owner. It leaves out the descriptor files that exceed the
-// budget. d.mu must be held.
-func (d *Directory) setInfo(rec *ownerRecord, info *Info) {
-	d.removeDescriptors(rec)
-	rec.infoNamespace = rec.workload.Namespace
-	var exceeded []Omission // by port, in the order of Info.All
-	omits := false
-	for p := range info.All() {
-		limit := Omission(d.descriptors.Add(rec.infoNamespace, p.Files))
-		exceeded, omits = append(exceeded, limit), omits || limit != ""
-	}
-	rec.info = info
-	if !omits {
-		return
-	}
-	out := info.clonePorts()
-	n := 0
-	for p := range out.All() {
-		if exceeded[n] != "" {
-			p.omitFiles(exceeded[n])
-		}
-		n++
-	}
-	rec.info = &out
-}
-
-// removeDescriptors removes the files of the owner's info from the budget. d.mu must be held.
-func (d *Directory) removeDescriptors(rec *ownerRecord) {
-	if rec.info != nil {
-		for p := range rec.info.All() {
-			d.descriptors.Remove(rec.infoNamespace, p.Files)
-		}
-	}
-}
-
 // omitFiles removes the descriptor files of the port.
 func (p *PortInfo) omitFiles(why Omission) { p.Files, p.Linkable, p.Omitted = nil, false, why }
-
-// DescriptorUsage is how much of its [DescriptorBudget] a directory uses.
-type DescriptorUsage struct {
-	Budget DescriptorBudget
-	Bytes  int // of all files, equal ones counted once
-	// Namespace is the one with the most bytes, empty if there is none.
-	Namespace      string
-	NamespaceBytes int
-	// Omitted counts the ports without files by the reason.
-	Omitted map[Omission]int
-}
-
-// DescriptorUsage returns how much of the budget is used.
-func (d *Directory) DescriptorUsage() DescriptorUsage {
-	d.mu.RLock()
-	defer d.mu.RUnlock()
-	u := DescriptorUsage{Budget: DescriptorBudget(d.descriptors.Limits), Bytes: d.descriptors.Bytes(), Omitted: map[Omission]int{}}
-	u.Namespace, u.NamespaceBytes = d.descriptors.Largest()
-	for _, rec := range d.owners {
-		if rec.info == nil {
-			continue
-		}
-		for p := range rec.info.All() {
-			if p.Omitted != "" {
-				u.Omitted[p.Omitted]++
-			}
-		}
-	}
-	return u
-}
-
-// FreeDescriptorBytes returns how many more bytes of descriptors the budget allows for an
-// owner with pods; 0 for another owner.
-func (d *Directory) FreeDescriptorBytes(key OwnerKey) int {
-	d.mu.RLock()
-	defer d.mu.RUnlock()
-	rec := d.ownerWithPods(key)
-	if rec == nil {
-		return 0
-	}
-	return d.descriptors.Free(rec.workload.Namespace)
-}

@@ -30,10 +30,7 @@ func (s NodeState) String() string {
 }
 
 // NodeLocation is where the node of an agent is. Its fields are empty if unknown.
-type NodeLocation = Place
-
-// Place is the first release's name of [NodeLocation].
-type Place struct {
+type NodeLocation struct {
 	Zone, Region string
 	// Near are the known zones of the region, sorted. No zone is in two regions (Kubernetes,
 	// "Well-Known Labels", topology.kubernetes.io/zone).

@@ -2,37 +2,11 @@ package nodecache
 
 import (
 	"cmp"
-	"fmt"
 	"iter"
 	"net/netip"
 	"slices"
-	"strings"
 	"time"
 )
-
-// OwnerKey identifies an owner: the UID of the pods' controller, and the revision of their
-// template. A StatefulSet or DaemonSet keeps its UID over a rollout, so the UID alone would
-// mix two revisions. Revision can be empty.
-type OwnerKey struct {
-	UID      string
-	Revision string
-}
-
-// String is uid/revision.
-func (k OwnerKey) String() string { return k.UID + "/" + k.Revision }
-
-func (k OwnerKey) compare(o OwnerKey) int {
-	return cmp.Or(cmp.Compare(k.UID, o.UID), cmp.Compare(k.Revision, o.Revision))
-}
-
-// ParseOwnerKey parses the result of String. The revision can be left out.
-func ParseOwnerKey(s string) (OwnerKey, error) {
-	uid, rev, _ := strings.Cut(s, "/")
-	if uid == "" || strings.Contains(rev, "/") {
-		return OwnerKey{}, fmt.Errorf("owner key %q is not uid/revision", s)
-	}
-	return OwnerKey{UID: uid, Revision: rev}, nil
-}
 
 // PodState says whether a pod or an endpoint gets calls.
 type PodState uint8
@@ -71,24 +45,6 @@ const (
 	ReasonDeleted   = "has been deleted"
 )
 
-// GRPCPort is a port that is marked as gRPC. The agent queries no other port by reflection.
-type GRPCPort = Hint
-
-// Hint is the first release's name of [GRPCPort].
-type Hint struct {
-	Port uint16
-	// Why is the mark, for explanations: [WhyAnnotation], "port name", "grpc probe",
-	// "appProtocol of Service web".
-	Why string
-	// Plaintext is set if the mark rules out TLS: the annotation, a grpc probe (the kubelet
-	// speaks no TLS) and the appProtocol kubernetes.io/h2c.
-	Plaintext bool
-}
-
-// WhyAnnotation is the [GRPCPort.Why] of a port that the pod's annotation names. If several
-// ports serve the same service, calls go to such a port.
-const WhyAnnotation = "annotation"
-
 // Declared are the services that a pod declares for a port. The agent does not query the port.
 type Declared struct {
 	Port     uint16
@@ -102,26 +58,6 @@ func (d Declared) equal(e Declared) bool {
 func (d Declared) has(service string) bool {
 	_, ok := slices.BinarySearch(d.Services, service)
 	return ok
-}
-
-// Dependency is something that a pod declares to call.
-type Dependency = Upstream
-
-// Upstream is the first release's name of [Dependency].
-type Upstream struct {
-	// Authority is that of the calls, in lower case and without a dot at the end of the host,
-	// with or without a port. It is empty if calls name only the gRPC service.
-	Authority string
-	// Service is the gRPC service; empty for all that are known to be served there.
-	Service string
-}
-
-// String is the dependency as the pod's annotation has it.
-func (d Dependency) String() string {
-	if d.Service == "" {
-		return d.Authority
-	}
-	return d.Authority + "/" + d.Service
 }
 
 // Values of [Common.Export] that are no list of namespaces.
@@ -292,105 +228,4 @@ func (p *Pod) ownAddresses() iter.Seq[netip.Addr] {
 			}
 		}
 	}
-}
-
-// Policy is what a workload asks of calls to it. A zero field asks for nothing. A Policy is
-// immutable; the pods of an owner share one.
-type Policy struct {
-	// RetryOn has the conditions on which a call is retried, by Envoy's names, sorted, with
-	// commas.
-	RetryOn string
-	// Retries is the most retries of a call; NoRetries means none.
-	Retries   uint32
-	NoRetries bool
-	// RetryBudget is the share of retries in all calls in progress, in percent.
-	RetryBudget uint32
-	// MaxRequests is the most calls in progress from each client.
-	MaxRequests    uint32
-	ConnectTimeout time.Duration
-	// Keepalive is the time between HTTP/2 pings on a connection.
-	Keepalive time.Duration
-	// OutlierFailures is the number of consecutive connection failures after which an endpoint
-	// is ejected for a while; NoOutliers turns that off.
-	OutlierFailures uint32
-	NoOutliers      bool
-	// WaitForReady is how long a call waits for the first ready pod; 0: it does not wait.
-	WaitForReady time.Duration
-}
-
-// WithWaitForReady returns the policy with another WaitForReady, nil if it then asks for
-// nothing. The policy can be nil.
-func (p *Policy) WithWaitForReady(wait time.Duration) *Policy {
-	if p == nil {
-		p = &Policy{}
-	}
-	if p.WaitForReady == wait && wait > 0 {
-		return p
-	}
-	q := *p
-	if q.WaitForReady = wait; q == (Policy{}) {
-		return nil
-	}
-	return &q
-}
-
-// SetsRetries reports whether the policy says when or how often a call is retried.
-func (p *Policy) SetsRetries() bool {
-	return p != nil && (p.RetryOn != "" || p.Retries > 0 || p.NoRetries)
-}
-
-// Equal reports whether two policies are the same. Both can be nil.
-func (p *Policy) Equal(q *Policy) bool { return p == q || p != nil && q != nil && *p == *q }
-
-// String has the words of the annotations.
-func (p *Policy) String() string {
-	if p == nil {
-		return ""
-	}
-	var settings []string
-	add := func(isSet bool, name string, value any) {
-		if isSet {
-			settings = append(settings, fmt.Sprintf("%s=%v", name, value))
-		}
-	}
-	add(p.RetryOn != "", "retry-on", p.RetryOn)
-	add(p.Retries > 0 || p.NoRetries, "num-retries", p.Retries)
-	add(p.RetryBudget > 0, "retry-budget", fmt.Sprintf("%d%%", p.RetryBudget))
-	add(p.MaxRequests > 0, "max-requests", p.MaxRequests)
-	add(p.ConnectTimeout > 0, "connect-timeout", p.ConnectTimeout)
-	add(p.Keepalive > 0, "keepalive-interval", p.Keepalive)
-	add(p.OutlierFailures > 0, "outlier-detection", p.OutlierFailures)
-	add(p.NoOutliers, "outlier-detection", "off")
-	add(p.WaitForReady > 0, "wait-for-ready", p.WaitForReady)
-	return strings.Join(settings, ", ")
-}
-
-// Locality is a preference for endpoints by where they run. The lowest value prefers least.
-type Locality uint8
-
-const (
-	// LocalityDefault is that of the agent's flag. It is the zero value.
-	LocalityDefault Locality = iota
-	// LocalityEven prefers no endpoint.
-	LocalityEven
-	// LocalityZone prefers endpoints in the caller's zone, then in its region.
-	LocalityZone
-	// LocalityNode prefers endpoints on the caller's node, then in its zone, then in its region.
-	LocalityNode
-)
-
-var localities = [...]string{LocalityDefault: "", LocalityEven: "even", LocalityZone: "zone", LocalityNode: "node"}
-
-// String is even, zone or node, and empty for LocalityDefault.
-func (l Locality) String() string {
-	if int(l) >= len(localities) {
-		return ""
-	}
-	return localities[l]
-}
-
-// ParseLocality parses even, zone or node.
-func ParseLocality(text string) (Locality, bool) {
-	i := max(0, slices.Index(localities[:], text))
-	return Locality(i), i > 0
 }

@@ -2,20 +2,9 @@ package peer
 
 import (
 	"context"
-	"crypto/ed25519"
-	"crypto/x509"
-	"errors"
-	"fmt"
-	"net"
 	"net/netip"
-	"sync/atomic"
-
-	"github.com/prometheus/client_golang/prometheus"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
-	"github.com/fingerpost/fingerpost/agent/peer/internal/transport"
 )
 
 // Member is the agent of one node that can be reached.
@@ -60,115 +49,3 @@ type ServerStream interface {
 	Send(*peerv1.SyncResponse) error
 	Recv() (*peerv1.SyncRequest, error)
 }
-
-// Transport is the real [Network]: gRPC over mutual TLS 1.3. After [Transport.Serve] has
-// ended with its context, it connects to no agent. It is safe for concurrent use.
-type Transport struct {
-	trust   Trust                                                   // read-only; nil: the keys of the members count
-	observe func(from string, stream transport.ObserveStream) error // read-only; nil: Observe is not served
-	members atomic.Pointer[memberSet]
-	pool    transport.Pool
-
-	watchPods  func(from string, stream peerv1.PodService_WatchPodsServer) error // read-only; nil: it is not served
-	isStarting atomic.Bool                                                       // between Introduce and Retain
-}
-
-// NewTransport returns a transport with the identity. Without trust, the keys of the members
-// that were last given to Retain count.
-func NewTransport(id *Identity, trust Trust) *Transport {
-	t := &Transport{trust: trust}
-	t.members.Store(newMemberSet(nil))
-	t.pool.Certificate, t.pool.NodeOf = id.Certificate, t.nodeOf
-	return t
-}
-
-// nodeOf returns the node to which the key of a certificate belongs.
-func (t *Transport) nodeOf(c *x509.Certificate) (string, error) {
-	key, ok := c.PublicKey.(ed25519.PublicKey)
-	if !ok {
-		return "", fmt.Errorf("its key is a %T, not an Ed25519 key", c.PublicKey)
-	}
-	fingerprint := FingerprintOf(key)
-	node, ok := t.NodeOf(fingerprint, c.Raw)
-	if !ok {
-		return "", fmt.Errorf("key %s is not that of any agent", fingerprint)
-	}
-	return node, nil
-}
-
-// Retain implements [Network].
-func (t *Transport) Retain(members []Member) {
-	t.members.Store(newMemberSet(members))
-	addresses := make(map[string]netip.AddrPort, len(members))
-	for _, m := range members {
-		addresses[m.Node] = m.Address
-	}
-	t.pool.Retain(addresses)
-	t.isStarting.Store(false)
-}
-
-// Introduce sets the members of an agent that does not have its pods yet. The exchange knows no
-// owner then, so its requests are refused until Retain is called.
-func (t *Transport) Introduce(members []Member) {
-	t.isStarting.Store(true)
-	t.members.Store(newMemberSet(members))
-}
-
-var errStarting = status.Error(codes.Unavailable, "this agent is starting")
-
-// HandleWatchPods sets the function that serves WatchPods to other agents, before Serve is called.
-// from is the node of the caller, and the error a gRPC status.
-func (t *Transport) HandleWatchPods(serve func(from string, stream peerv1.PodService_WatchPodsServer) error) {
-	t.watchPods = serve
-}
-
-// WatchPods opens a stream of pods from the agent of a node, which ends with ctx.
-func (t *Transport) WatchPods(ctx context.Context, node string) (peerv1.PodService_WatchPodsClient, error) {
-	m := t.members.Load().byNode[node]
-	if m == nil {
-		return nil, errors.New("the agent has not written its port on its pod yet")
-	}
-	return t.pool.WatchPods(ctx, node, m.Address)
-}
-
-// Fetch implements [Network].
-func (t *Transport) Fetch(ctx context.Context, to Member, req *peerv1.FetchRequest) (*peerv1.FetchResponse, error) {
-	return t.pool.Fetch(ctx, to.Node, to.Address, req)
-}
-
-// Sync implements [Network].
-func (t *Transport) Sync(ctx context.Context, to Member) (ClientStream, error) {
-	return t.pool.Sync(ctx, to.Node, to.Address)
-}
-
-// Serve serves the exchange to other agents until ctx ends, and then closes the listener and
-// every connection in both directions. The error is that of the listener.
-func (t *Transport) Serve(ctx context.Context, l net.Listener, x *Exchange) error {
-	server := transport.Server{
-		Fetch: func(ctx context.Context, from string, req *peerv1.FetchRequest) (*peerv1.FetchResponse, error) {
-			if t.isStarting.Load() {
-				return nil, errStarting
-			}
-			return x.ServeFetch(ctx, from, req)
-		},
-		Sync: func(from string, stream transport.Stream) error {
-			if t.isStarting.Load() {
-				return errStarting
-			}
-			return x.ServeSync(from, stream)
-		},
-		WatchPods: t.watchPods,
-		Rejected:  x.Reject,
-	}
-	if t.observe != nil {
-		server.Observe = func(from string, stream transport.ObserveStream) error {
-			err := t.observe(from, stream)
-			x.metrics.countServed("observe", err)
-			return err
-		}
-	}
-	return t.pool.Serve(ctx, l, server)
-}
-
-// Register registers the metrics of the transport.
-func (t *Transport) Register(reg prometheus.Registerer) { t.pool.Register(reg) }

@@ -177,115 +177,6 @@ func rules(port uint16) []rule {
 // imageForm accepts any name without spaces. The kubelet reports other errors.
 var imageForm = regexp.MustCompile(`^[^\s]+$`)
 
-// mesh is a service mesh that injects sidecars. A pod or namespace meets a list of marks if it has one of them.
-type mesh struct {
-	name      string
-	otherwise string // how to switch off its injection of a pod
-	container string // the name of its sidecar
-	has       []mark // of a pod that it has injected, or will inject
-	off       []mark // of a pod that it does not inject, even if it injects the namespace
-	namespace []mark // of a namespace whose pods it injects
-}
-
-// mark is a label or annotation with one of the values, or with any value if there are none.
-type mark struct {
-	annotation bool
-	key        string
-	values     []string
-}
-
-func label(key string, values ...string) mark      { return mark{key: key, values: values} }
-func annotation(key string, values ...string) mark { return mark{true, key, values} }
-
-// meshes are the known service meshes. Some can be configured in other ways to inject a pod, which shows only
-// in the injected pod.
-var meshes = []mesh{
-	{
-		name: "Istio", container: "istio-proxy",
-		otherwise: "label the pod sidecar.istio.io/inject: \"false\"",
-		has: []mark{
-			annotation("sidecar.istio.io/status"),
-			label("sidecar.istio.io/inject", "true"), annotation("sidecar.istio.io/inject", "true"),
-		},
-		off:       []mark{label("sidecar.istio.io/inject", "false"), annotation("sidecar.istio.io/inject", "false")},
-		namespace: []mark{label("istio-injection", "enabled"), label("istio.io/rev")},
-	},
-	{
-		name: "Linkerd", container: "linkerd-proxy",
-		otherwise: "annotate the pod linkerd.io/inject: disabled",
-		has:       []mark{annotation("linkerd.io/proxy-version"), annotation("linkerd.io/inject", "enabled", "ingress")},
-		off:       []mark{annotation("linkerd.io/inject", "disabled")},
-		namespace: []mark{annotation("linkerd.io/inject", "enabled", "ingress")},
-	},
-	{
-		name: "Kuma", container: "kuma-sidecar",
-		otherwise: "label the pod kuma.io/sidecar-injection: disabled",
-		has: []mark{
-			annotation("kuma.io/sidecar-injected", "true"),
-			label("kuma.io/sidecar-injection", "enabled", "true"), annotation("kuma.io/sidecar-injection", "enabled", "true"),
-		},
-		off:       []mark{label("kuma.io/sidecar-injection", "disabled", "false"), annotation("kuma.io/sidecar-injection", "disabled", "false")},
-		namespace: []mark{label("kuma.io/sidecar-injection", "enabled", "true"), annotation("kuma.io/sidecar-injection", "enabled", "true")},
-	},
-	{
-		name: "Consul", container: "consul-dataplane",
-		otherwise: "annotate the pod consul.hashicorp.com/connect-inject: \"false\"",
-		has:       []mark{annotation("consul.hashicorp.com/connect-inject-status", "injected"), annotation("consul.hashicorp.com/connect-inject", "true")},
-	},
-}
-
-func (m mark) of(labels, annotations map[string]string) bool {
-	from := labels
-	if m.annotation {
-		from = annotations
-	}
-	value, ok := from[m.key]
-	return ok && (len(m.values) == 0 || slices.Contains(m.values, value))
-}
-
-// cel returns a CEL expression for [mark.of].
-func (m mark) cel(object string) string {
-	from := "labels"
-	if m.annotation {
-		from = "annotations"
-	}
-	value := object + ".metadata.?" + from + "[?" + quote(m.key) + "]"
-	if len(m.values) == 0 {
-		return value + ".hasValue()"
-	}
-	return value + ".orValue('') in [" + strings.Join(mapped(m.values, quote), ", ") + "]"
-}
-
-func (m mesh) refuses(p *pod) bool {
-	return p.hasContainer(m.container) || marked(m.has, p.Labels, p.Annotations)
-}
-
-func (m mesh) cel() string {
-	return celEvery + `.exists(c, c.name == ` + quote(m.container) + `) || ` + anyOf(m.has, "object")
-}
-
-// byNamespace reports whether the mesh injects the pod because of its namespace.
-func (m mesh) byNamespace(p *pod, labels, annotations map[string]string) bool {
-	return marked(m.namespace, labels, annotations) && !marked(m.off, p.Labels, p.Annotations)
-}
-
-// celByNamespace returns a CEL expression for [mesh.byNamespace]. It is empty for a mesh that does not look at
-// namespaces.
-func (m mesh) celByNamespace() string {
-	if len(m.namespace) == 0 {
-		return ""
-	}
-	return `(` + anyOf(m.namespace, "namespaceObject") + `) && !(` + anyOf(m.off, "object") + `)`
-}
-
-func (m mesh) namespaceMessage() string {
-	return fmt.Sprintf("%s injects the pods of this namespace, and a pod takes one sidecar: %s, or take the label %s away", m.name, m.otherwise, Label)
-}
-
-func marked(marks []mark, labels, annotations map[string]string) bool {
-	return slices.ContainsFunc(marks, func(m mark) bool { return m.of(labels, annotations) })
-}
-
 func anyOf(marks []mark, object string) string {
 	return strings.Join(mapped(marks, func(m mark) string { return m.cel(object) }), " || ")
 }
@@ -317,19 +208,6 @@ func (p *pod) firstRefusal(list []rule) string {
 func quote(s string) string {
 	q := strconv.Quote(s)
 	return "'" + strings.ReplaceAll(strings.ReplaceAll(q[1:len(q)-1], `\"`, `"`), "'", `\'`) + "'"
-}
-
-// Meshes returns the names of the known service meshes.
-func Meshes() []string { return mapped(meshes, func(m mesh) string { return m.name }) }
-
-// MeshOf returns the name of the service mesh that injects the pods of the namespace, or an empty string.
-func MeshOf(ns *corev1.Namespace) string {
-	for _, m := range meshes {
-		if marked(m.namespace, ns.Labels, ns.Annotations) {
-			return m.name
-		}
-	}
-	return ""
 }
 
 // Injected reports whether the pod was injected, in any mode.

@@ -2,18 +2,13 @@ package ads
 
 import (
 	"context"
-	"fmt"
 	"net"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
@@ -71,67 +66,6 @@ type callerKey struct{}
 // client must name the pod of such a caller.
 func WithCaller(ctx context.Context, c Caller) context.Context {
 	return context.WithValue(ctx, callerKey{}, c)
-}
-
-// Credentials make the server of [NewGRPCServer] authenticate its callers. They change
-// nothing on the wire. A caller that is not authenticated at first is tried again for each
-// stream. Servers with the same Credentials share the bounds on connections.
-func Credentials(a Authenticator) credentials.TransportCredentials {
-	return callerCredentials{insecure.NewCredentials(), a, &limit.Connections{}}
-}
-
-type callerCredentials struct {
-	credentials.TransportCredentials
-	authenticator Authenticator
-	connections   *limit.Connections
-}
-
-// connection is the [credentials.AuthInfo] of a connection.
-type connection struct {
-	credentials.CommonAuthInfo
-	authenticator Authenticator
-	conn          net.Conn
-	caller        atomic.Pointer[Caller] // the latest answer of the authenticator
-}
-
-func (*connection) AuthType() string { return "kernel" }
-
-// authenticate returns the caller. An authenticated caller stays the same: the socket
-// belongs to its network namespace as long as it is open.
-func (c *connection) authenticate() Caller {
-	if known := c.caller.Load(); known != nil && known.Pod != "" {
-		return *known
-	}
-	caller := c.authenticator.Prove(c.conn)
-	c.caller.Store(&caller)
-	return caller
-}
-
-func (c callerCredentials) ServerHandshake(conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	info := &connection{CommonAuthInfo: credentials.CommonAuthInfo{SecurityLevel: credentials.NoSecurity}, authenticator: c.authenticator, conn: conn}
-	// The caller is authenticated here, since its process may have ended when the first
-	// request is read.
-	caller := info.authenticate()
-	owner := caller.Pod
-	if owner == "" && caller.Network != 0 {
-		owner = fmt.Sprint(caller.Network)
-	} else if remote, ok := conn.RemoteAddr().(*net.TCPAddr); owner == "" && ok {
-		owner = remote.IP.String()
-	}
-	conn, err := c.connections.Add(conn, owner)
-	return conn, info, err
-}
-
-func (c callerCredentials) Clone() credentials.TransportCredentials { return c }
-
-// connectionOf returns the connection of a call; nil without [Credentials].
-func connectionOf(ctx context.Context) *connection {
-	if p, ok := peer.FromContext(ctx); ok {
-		if c, ok := p.AuthInfo.(*connection); ok {
-			return c
-		}
-	}
-	return nil
 }
 
 // CallerOf returns the caller at the other end of the connection of a gRPC call. It does
@@ -197,19 +131,6 @@ func (st *stream) isPodPending() bool {
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	return st.caller.Pending
-}
-
-// ClientInfo is what the server knows of a client when its stream begins.
-type ClientInfo struct {
-	// Node is never nil. Its id is the pod of an authenticated client, else what the
-	// client sent.
-	Node   *corev3.Node
-	Delta  bool
-	Proved bool // the client is authenticated
-	// Token is the bearer token of the stream, which the server has not checked; empty: none.
-	Token string
-	// Network is as in [Caller].
-	Network uint64
 }
 
 // identifyClient handles the node of the first request: it authenticates the client, and

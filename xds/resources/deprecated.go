@@ -2,6 +2,7 @@ package resources
 
 import (
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/resources/transcode"
@@ -174,3 +175,9 @@ func Unservable(r *nodecache.Route) map[int]error { return UnsupportedRules(r) }
 
 // Deprecated: use [DecisionLog].
 type Witness = DecisionLog
+
+// Deprecated: use [ClusterMode].
+type Form = ClusterMode
+
+// Deprecated: use [Resolution].
+type Named = Resolution

@@ -8,7 +8,6 @@ package explain
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/fingerpost/fingerpost/agent/collect"
@@ -65,41 +64,10 @@ type Explainer struct {
 	IsExportIgnored func(o *nodecache.Owner, to string) bool
 }
 
-// Explanation is the answer to /explain.
-type Explanation struct {
-	// Verdict is one line.
-	Verdict string `json:"verdict"`
-	Facts   []Fact `json:"facts"`
-	// OtherNode is the node of the pod in question, whose agent knows more. It is empty if that is this agent.
-	OtherNode string `json:"other_node,omitempty"`
-	// Namespace is set if the answer has nothing of other namespaces.
-	Namespace string `json:"namespace,omitempty"`
-}
-
 // setNode says on which node the pod in question runs.
 func (e *Explainer) setNode(out *Explanation, node string) {
 	if node != e.Node {
 		out.OtherNode = node
-	}
-}
-
-// Fact is one line of an explanation.
-type Fact struct {
-	What string `json:"what"`
-	Says string `json:"says"`
-}
-
-// add adds a fact, unless it says nothing.
-func (e *Explanation) add(what, format string, args ...any) {
-	if says := fmt.Sprintf(format, args...); says != "" {
-		e.Facts = append(e.Facts, Fact{what, says})
-	}
-}
-
-// addOnce adds a fact unless the explanation has it.
-func (e *Explanation) addOnce(what, says string) {
-	if f := (Fact{what, says}); !slices.Contains(e.Facts, f) {
-		e.Facts = append(e.Facts, f)
 	}
 }
 
@@ -111,11 +79,6 @@ func (e *Explainer) addDecisions(to *Explanation, keep func(*journal.Entry) bool
 		to.addDecision(&d)
 	}
 	return last
-}
-
-// addDecision adds a decision, after the time at which it was made.
-func (e *Explanation) addDecision(d *journal.Decision) {
-	e.add(d.At.Format("2006-01-02T15:04:05.000Z"), "%s", d.Says)
 }
 
 func isDecision(f Fact) bool { return f.What != "" && f.What[0] >= '0' && f.What[0] <= '9' }

@@ -344,45 +344,6 @@ func (s *Strict) Protects(pod *nodecache.Pod, redirected bool) error {
 	return nil
 }
 
-// PlaintextCaller is an address that has connected or sent data without TLS to a port of a pod with TLS. Strict mode
-// refuses it, or would.
-type PlaintextCaller struct {
-	Pod     *nodecache.Pod
-	Port    uint16
-	From    netip.Addr // as the pod sees it: an address of a node if the connection was masqueraded
-	Last    time.Time
-	Refused bool // at that time
-}
-
-// PlaintextCallers returns the most recent callers of this node's pods, 8,192 at most, sorted by pod, port and
-// address. It returns none while the part is off.
-func (s *Strict) PlaintextCallers() []PlaintextCaller {
-	var recorded []strict.Caller
-	var err error
-	s.mu.Lock()
-	if s.filter != nil {
-		recorded, err = s.filter.Callers()
-	}
-	s.mu.Unlock()
-	if err != nil {
-		s.log.Warn("plaintext callers are not known", "error", err)
-	}
-	pods := map[uint64]*nodecache.Pod{}
-	for _, r := range s.o.Store.LocalPods(hasTLS) {
-		pods[podID(r.UID)] = &r.Pod
-	}
-	var callers []PlaintextCaller
-	for _, c := range recorded {
-		if pod := pods[c.Pod]; pod != nil && !slices.Contains(pod.PlaintextPorts, c.Port) {
-			callers = append(callers, PlaintextCaller{Pod: pod, Port: c.Port, From: c.From, Last: c.Last, Refused: c.Refused})
-		}
-	}
-	slices.SortFunc(callers, func(a, b PlaintextCaller) int {
-		return cmp.Or(cmp.Compare(a.Pod.Namespace, b.Pod.Namespace), cmp.Compare(a.Pod.Name, b.Pod.Name), cmp.Compare(a.Port, b.Port), a.From.Compare(b.From))
-	})
-	return callers
-}
-
 func (s *Strict) takeBlocked() []reset.Connection {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -391,41 +352,4 @@ func (s *Strict) takeBlocked() []reset.Connection {
 	}
 	blocked, _ := s.filter.TakeBlocked() // the next retransmission reports a missing connection again
 	return blocked
-}
-
-// blockedResetter resets connections whose packets strict mode drops, so that applications connect again at once.
-type blockedResetter struct {
-	log      *slog.Logger
-	sockets  *reset.Resetter // nil until the first connection
-	loggedAt time.Time
-}
-
-func (b *blockedResetter) reset(connections []reset.Connection) {
-	if len(connections) == 0 {
-		return
-	}
-	if err := b.resetSockets(connections); err != nil && time.Since(b.loggedAt) > checkInterval {
-		b.loggedAt = time.Now()
-		b.log.Warn("plaintext connections of strict pods carry no data, but stay open until they time out", "error", err)
-	}
-}
-
-func (b *blockedResetter) resetSockets(connections []reset.Connection) (err error) {
-	if b.sockets == nil {
-		if b.sockets, err = reset.Open(b.log); err != nil {
-			return err
-		}
-	}
-	sockets, err := b.sockets.Sockets(connections)
-	for _, socket := range sockets {
-		_, failed := b.sockets.Reset(socket)
-		err = cmp.Or(err, failed)
-	}
-	return err
-}
-
-func (b *blockedResetter) close() {
-	if b.sockets != nil {
-		b.sockets.Close()
-	}
 }

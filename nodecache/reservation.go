@@ -20,10 +20,7 @@ type Failure struct {
 }
 
 // CollectResult is the last collect of an owner.
-type CollectResult = Learned
-
-// Learned is the first release's name of [CollectResult].
-type Learned struct {
+type CollectResult struct {
 	// Generation is 0 for an owner without pods.
 	Generation uint64
 	Namespace  string // empty for an owner without pods

@@ -8,10 +8,7 @@ import (
 )
 
 // PodView is a pod with what the directory knows about it.
-type PodView = Member
-
-// Member is the first release's name of [PodView].
-type Member struct {
+type PodView struct {
 	*Pod
 	// Shadowed is set if the pod's address belongs to another pod by now. A shadowed pod gets
 	// no calls.

@@ -1,0 +1,169 @@
+package nodecache
+
+import (
+	"cmp"
+	"slices"
+)
+
+// routes are the routes of a directory. Directory.mu protects them. The lists are sorted by UID.
+type routes struct {
+	byUID     map[string]*Route
+	byParent  map[Name][]*Route // by Service
+	byBackend map[Name][]*Route // by Service
+}
+
+func newRoutes() routes {
+	return routes{byUID: map[string]*Route{}, byParent: map[Name][]*Route{}, byBackend: map[Name][]*Route{}}
+}
+
+// UpsertRoute adds the route, or replaces the one with the same UID. The directory need not have
+// the Services that the route names. UpsertRoute returns [ErrOldRoute] if the directory has a newer
+// generation. A route that the directory already has as given notifies no subscriber.
+func (d *Directory) UpsertRoute(r *Route) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	old := d.routes.byUID[r.UID]
+	switch {
+	case old == nil:
+	case old.Generation > r.Generation:
+		return ErrOldRoute
+	case old.Equal(r):
+		return nil
+	}
+	d.replaceRoute(old, r)
+	return nil
+}
+
+// RemoveRoute removes the route with the UID, if the directory has it.
+func (d *Directory) RemoveRoute(uid string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if old := d.routes.byUID[uid]; old != nil {
+		d.replaceRoute(old, nil)
+	}
+}
+
+// replaceRoute replaces a route; both can be nil. It notifies subscribers of the Services that
+// either route names, and of the owners behind its backends. d.mu must be held.
+func (d *Directory) replaceRoute(old, r *Route) {
+	var parents, backends []Name
+	if old != nil {
+		parents, backends = old.parents(), old.backends()
+		delete(d.routes.byUID, old.UID)
+		for _, name := range parents {
+			removeFromList(d.routes.byParent, name, old)
+		}
+		for _, name := range backends {
+			removeFromList(d.routes.byBackend, name, old)
+		}
+	}
+	if r != nil {
+		d.routes.byUID[r.UID] = r
+		for _, name := range r.parents() {
+			insertRoute(d.routes.byParent, name, r)
+			parents = append(parents, name)
+		}
+		for _, name := range r.backends() {
+			insertRoute(d.routes.byBackend, name, r)
+			backends = append(backends, name)
+		}
+	}
+	changes := newEndpointChanges()
+	for _, name := range backends {
+		for key := range d.services.ownersOf[name] {
+			changes.owners[key] = struct{}{}
+		}
+		rec := d.services.byName[name]
+		if rec == nil || rec.service == nil {
+			continue
+		}
+		for _, s := range rec.slices {
+			d.setSlice(s, s.slice, rec.service, changes) // a GRPCRoute marks ports as gRPC
+			for uid := range s.endpoints() {
+				if p := d.pods[uid]; p != nil {
+					changes.owners[p.Owner] = struct{}{}
+				}
+			}
+		}
+	}
+	d.applyEndpointChanges(changes)
+	for _, name := range slices.Concat(parents, backends) {
+		d.serviceChanged(name)
+	}
+}
+
+func insertRoute(lists map[Name][]*Route, name Name, r *Route) {
+	i, _ := slices.BinarySearchFunc(lists[name], r, compareUID)
+	lists[name] = slices.Insert(lists[name], i, r)
+}
+
+// grpcPorts returns the ports of the Service that GRPCRoutes mark as gRPC. Only routes of the
+// Service's namespace count, and those to which the namespace has granted the reference. Other
+// namespaces must not cause that pods are queried.
+func (t *routes) grpcPorts(service Name) []uint16 {
+	var ports []uint16
+	for _, r := range t.byBackend[service] {
+		if r.Kind != GRPCRoute {
+			continue
+		}
+		for _, rule := range r.Rules {
+			for _, b := range slices.Concat(rule.Backends, rule.Mirrors) {
+				if b.Service == service && b.Granted && b.Refused == "" {
+					ports = append(ports, b.Port)
+				}
+			}
+		}
+	}
+	return ports
+}
+
+// entries returns the matches that lead to the Services.
+func (t *routes) entries(to []*ServicePorts) []RouteEntry {
+	var routes []*Route
+	for _, p := range to {
+		routes = append(routes, t.byBackend[p.Key()]...)
+	}
+	slices.SortFunc(routes, compareUID)
+	var entries []RouteEntry
+	for _, r := range slices.Compact(routes) {
+		entries = append(entries, r.entries(to)...)
+	}
+	return entries
+}
+
+// Route returns the route with the UID, nil if there is none.
+func (d *Directory) Route(uid string) *Route {
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	return d.routes.byUID[uid]
+}
+
+// Routes returns all routes, sorted by kind, namespace and name.
+func (d *Directory) Routes() []*Route {
+	d.mu.RLock()
+	routes := make([]*Route, 0, len(d.routes.byUID))
+	for _, r := range d.routes.byUID {
+		routes = append(routes, r)
+	}
+	d.mu.RUnlock()
+	slices.SortFunc(routes, func(a, b *Route) int {
+		return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name), compareUID(a, b))
+	})
+	return routes
+}
+
+// RoutesOf returns the routes that have the Service as a parent, sorted by UID. The directory
+// need not have the Service.
+func (d *Directory) RoutesOf(parent Name) []*Route {
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	return slices.Clone(d.routes.byParent[parent])
+}
+
+// RoutesTo returns the routes that have the Service as a backend, sorted by UID. The directory
+// need not have the Service, and the reference can be refused.
+func (d *Directory) RoutesTo(backend Name) []*Route {
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	return slices.Clone(d.routes.byBackend[backend])
+}
