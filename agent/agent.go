@@ -227,10 +227,8 @@ func newAgent(c Config) (_ *Agent, err error) {
 		a.stateLog = slog.New(slog.DiscardHandler)
 	}
 	a.history = callhistory.New()
-	if c.StateDir != "" {
-		if err := a.history.Load(c.StateDir); err != nil {
-			a.stateLog.Warn("it is not known from the file which methods were called; agents of other nodes may know", "error", err)
-		}
+	if err := a.history.Load(c.StateDir); err != nil {
+		a.stateLog.Warn("it is not known from the file which methods were called; agents of other nodes may know", "error", err)
 	}
 
 	a.scheduler = schedule.New(schedule.Options{Limits: limits, Metrics: a.registry})

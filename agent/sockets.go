@@ -94,9 +94,7 @@ func (a *Agent) newIssuer(controller *client.Client) *certificates.Issuer {
 		return certificates.NewIssuer(nil, a.log, a.registry)
 	}
 	issuer := certificates.NewIssuer(controller, a.log, a.registry)
-	if a.config.StateDir != "" {
-		issuer.KeepOutageIn(a.config.StateDir)
-	}
+	issuer.KeepOutageIn(a.config.StateDir)
 	return issuer
 }
 

@@ -9,12 +9,8 @@ import (
 	"strings"
 
 	"github.com/fingerpost/fingerpost/agent/internal/admin"
-	"github.com/fingerpost/fingerpost/agent/internal/callhistory"
-	"github.com/fingerpost/fingerpost/agent/internal/calls"
-	"github.com/fingerpost/fingerpost/agent/internal/certificates"
-	"github.com/fingerpost/fingerpost/agent/internal/tlsclients"
 	"github.com/fingerpost/fingerpost/bpf/redirect"
-	"github.com/fingerpost/fingerpost/nodecache"
+	"github.com/fingerpost/fingerpost/internal/statedir"
 	"github.com/fingerpost/fingerpost/xds/ads/socket"
 )
 
@@ -24,7 +20,7 @@ const pinsName = "bpf"
 
 // Uninstall removes from the node what agents with the configuration leave there: the
 // programs and maps of redirection and strict mode that are pinned in pins, sockets, locks and the
-// checkpoint. It returns what it removed, in order. The directory of the ADS socket stays:
+// state files. It returns what it removed, in order. The directory of the ADS socket stays:
 // pods have it mounted, and find there the socket of a later agent.
 //
 // Unless force is set, a running agent is a [*socket.InUseError], and nothing is removed. A
@@ -63,11 +59,7 @@ func Uninstall(c Config, pins string, force bool) (removed []string, err error) 
 		add(socket.Remove(path, force))
 	}
 	if c.StateDir != "" {
-		add((&nodecache.Checkpoint{Dir: c.StateDir}).Remove())
-		add(callhistory.RemoveFiles(c.StateDir))
-		add(tlsclients.RemoveFiles(c.StateDir))
-		add(certificates.RemoveFiles(c.StateDir))
-		add(calls.RemoveFiles(c.StateDir))
+		add(statedir.RemoveAll(c.StateDir))
 		add(removeEmptyDir(c.StateDir))
 	}
 	// Last, since the lock guards all of the above.

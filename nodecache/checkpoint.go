@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"errors"
+	"io"
 	"log/slog"
 	"maps"
 	"path/filepath"
@@ -12,6 +13,7 @@ import (
 	"time"
 	"unique"
 
+	"github.com/fingerpost/fingerpost/internal/statedir"
 	"github.com/fingerpost/fingerpost/nodecache/internal/checkpointfile"
 )
 
@@ -117,29 +119,37 @@ func LatestFirst(names map[string]time.Time) []string {
 	})
 }
 
-func (c *Checkpoint) file() *checkpointfile.File {
-	return &checkpointfile.File{Path: filepath.Join(c.Dir, "checkpoint"), Log: cmp.Or(c.Log, slog.New(slog.DiscardHandler))}
+// dir is never empty, which would turn storage off.
+func (c *Checkpoint) dir() string { return filepath.Clean(c.Dir) }
+
+func (c *Checkpoint) log() *slog.Logger { return cmp.Or(c.Log, slog.New(slog.DiscardHandler)) }
+
+// checkpointFile returns the file of c. An error from decode means that the file is damaged.
+func checkpointFile[T any](c *Checkpoint, decode func([]checkpointfile.Section) (*T, error)) *statedir.File[*T] {
+	return statedir.New(c.dir(), statedir.Checkpoint, func(data []byte) (*T, error) {
+		sections, err := checkpointfile.Parse(data)
+		if err != nil {
+			return nil, err
+		}
+		return decode(sections)
+	}, c.log())
 }
 
 // Prepare creates the directory. It returns an error if no file can be written there.
-func (c *Checkpoint) Prepare() error { return c.file().Prepare() }
+func (c *Checkpoint) Prepare() error { return statedir.Prepare(c.dir()) }
 
 // Remove removes the file and the files beside it that belong to it: its lock, and those
 // that were set aside or not finished. It returns their paths. A later Save starts anew.
-func (c *Checkpoint) Remove() (removed []string, err error) { return c.file().Remove() }
+func (c *Checkpoint) Remove() (removed []string, err error) {
+	return statedir.Remove(c.dir(), statedir.Checkpoint)
+}
 
 // Load reads the checkpoint, an empty one if there is no usable file. An error is one of
 // the disk.
 func (c *Checkpoint) Load() (*Saved, error) {
-	saved := &Saved{}
-	err := c.file().Load(func(sections []checkpointfile.Section) error {
-		decoded, err := decodeSaved(sections)
-		if err == nil {
-			saved = decoded
-		}
-		return err
-	})
-	return saved, err
+	file := checkpointFile(c, decodeSaved)
+	saved, err := file.Load()
+	return cmp.Or(saved, &Saved{}), file.LogIfSetAside(err)
 }
 
 // Save merges s into the file. Of two infos of an owner the one that was collected later is
@@ -149,16 +159,21 @@ func (c *Checkpoint) Load() (*Saved, error) {
 // the file is as it was.
 func (c *Checkpoint) Save(s Saved) error {
 	dropped := 0
-	err := c.file().Update(func(old []checkpointfile.Section) ([]checkpointfile.Section, error) {
-		m, err := mergeSaved(old, s)
+	merge := func(old []checkpointfile.Section) (*merger, error) { return mergeSaved(old, s) }
+	err := checkpointFile(c, merge).Update(func(w io.Writer, m *merger) (err error) {
+		if m == nil {
+			if m, err = merge(nil); err != nil {
+				return err
+			}
+		}
 		dropped = m.dropped
-		return m.merged, err
+		return checkpointfile.Write(w, m.merged)
 	})
 	if err != nil {
 		return err
 	}
 	if dropped > 0 && !c.full {
-		c.file().Log.Warn("the checkpoint is full; some owners will be collected again after a restart", "owners", dropped)
+		c.log().Warn("the checkpoint is full; some owners will be collected again after a restart", "owners", dropped)
 	}
 	c.full = dropped > 0
 	return nil

@@ -17,6 +17,7 @@ import (
 
 	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/statedir"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -199,7 +200,7 @@ func TestSavedFileHasWhatAllAgentsOfTheNodeKnew(t *testing.T) {
 	if got := next.All(""); len(got.Uses) != 2 || got.Since != ago(9) || !reflect.DeepEqual(got, second.All("")) {
 		t.Errorf("%+v", got)
 	}
-	removed, err := RemoveFiles(dir)
+	removed, err := statedir.RemoveAll(dir)
 	if left, _ := os.ReadDir(dir); err != nil || len(removed) != 1 || len(left) != 0 {
 		t.Errorf("removed %v, %v; left %v", removed, err, left)
 	}
@@ -214,7 +215,7 @@ func TestFileOfAnotherVersionIsSetAside(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
-			if err := os.WriteFile(filepath.Join(dir, fileName), []byte(test.text), 0o600); err != nil {
+			if err := os.WriteFile(filepath.Join(dir, "call-history"), []byte(test.text), 0o600); err != nil {
 				t.Fatal(err)
 			}
 			h := New()

@@ -114,7 +114,7 @@ func New(o Options) *Receiver {
 		o: o, log: o.Logger.With("part", parts.Calls), owners: ownerIndex{store: o.Store, directory: o.Directory},
 		tapped: make(chan struct{}, 1), file: make(chan *stateFile, 1), streams: newStreams(), taps: map[string]time.Time{},
 	}
-	r.file <- &stateFile{dir: o.StateDir}
+	r.file <- newStateFile(o.StateDir, r.log)
 	r.metrics = newMetrics(o.Metrics, r)
 	o.Parts.Set(parts.Calls, "off: starting")
 	return r

@@ -3,24 +3,16 @@ package calls
 import (
 	"encoding/json"
 	"errors"
-	"fmt"
-	"io/fs"
-	"os"
-	"path/filepath"
+	"log/slog"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/fingerpost/fingerpost/agent/internal/inbound"
-	"github.com/fingerpost/fingerpost/internal/atomicfile"
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/statedir"
 )
 
-// The files in the state directory. The agent that counts has the lock.
 const (
-	stateName = "calls.json"
-	lockName  = "calls.lock"
-	// stateVersion is the version of the state file. An agent that does not know a version begins anew.
+	// stateVersion is the format version of [statedir.Calls].
 	stateVersion = 1
 	// minGap is the shortest time without an agent that is reported. A sidecar sends what it has at its next flush.
 	minGap = 2 * pollInterval
@@ -157,66 +149,42 @@ func (saved *savedState) restore(limit int, now time.Time) *state {
 
 // stateFile is the state file. It is not safe for concurrent use: see Receiver.file.
 type stateFile struct {
-	dir    string // empty: nothing is kept
-	lock   *os.File
-	failed bool // the last write
+	*statedir.File[*savedState]
+	unlock func() // set while this agent counts
+	failed bool   // the last write
+}
+
+func newStateFile(dir string, log *slog.Logger) *stateFile {
+	decode := func(data []byte) (*savedState, error) {
+		saved, err := statedir.DecodeJSON[savedState](data, stateVersion)
+		return &saved, err
+	}
+	return &stateFile{File: statedir.New(dir, statedir.Calls, decode, log)}
 }
 
 // open takes the lock, and returns the state that the last agent saved. The state is nil while another agent has the lock,
-// unless force is set. An error says why the state of this agent is not kept.
+// unless force is set. An error says why the saved state is lost.
 func (f *stateFile) open(limit int, now time.Time, force bool) (*state, error) {
-	if f.dir == "" {
-		return newState(limit, now), nil
+	// Any other error is a fault of the directory, which Load and Write report.
+	unlock, err := f.TryOwn()
+	if errors.Is(err, statedir.ErrLocked) && !force {
+		return nil, nil
 	}
-	lock, err := os.OpenFile(filepath.Join(f.dir, lockName), os.O_CREATE|os.O_RDWR, 0o600)
-	if err != nil {
+	f.unlock = unlock
+	saved, err := f.Load()
+	if saved == nil {
 		return newState(limit, now), err
-	}
-	if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
-		_ = lock.Close()
-		if !force {
-			return nil, nil
-		}
-		lock = nil
-	}
-	f.lock = lock
-	text, err := os.ReadFile(filepath.Join(f.dir, stateName))
-	if errors.Is(err, fs.ErrNotExist) {
-		return newState(limit, now), nil
-	}
-	var saved savedState
-	if err == nil {
-		err = json.Unmarshal(text, &saved)
-	}
-	if err == nil && saved.Version != stateVersion {
-		err = fmt.Errorf("its version is %d, and this agent knows %d", saved.Version, stateVersion)
-	}
-	if err != nil {
-		return newState(limit, now), fmt.Errorf("%s cannot be read, and totals begin anew: %w", filepath.Join(f.dir, stateName), err)
 	}
 	return saved.restore(limit, now), nil
 }
 
 func (f *stateFile) write(s *savedState) error {
-	if f.dir == "" {
+	if f.File == nil {
 		return nil
 	}
-	text, err := json.Marshal(s)
+	data, err := json.Marshal(s)
 	if err != nil {
 		return err
 	}
-	return atomicfile.Write(filepath.Join(f.dir, stateName), text)
-}
-
-// close releases the lock.
-func (f *stateFile) close() {
-	if f.lock != nil {
-		_ = f.lock.Close()
-		f.lock = nil
-	}
-}
-
-// RemoveFiles removes what an agent keeps of calls in its state directory. It returns the paths that it removed.
-func RemoveFiles(stateDir string) (removed []string, err error) {
-	return atomicfile.Remove(stateDir, stateName, lockName)
+	return f.Write(data)
 }

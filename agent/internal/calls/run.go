@@ -120,7 +120,7 @@ func (r *Receiver) release() {
 		}
 	}
 	r.write(file, s.saved(now))
-	file.close()
+	file.unlock()
 }
 
 // save saves the totals if they have changed.

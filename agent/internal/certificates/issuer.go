@@ -20,6 +20,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
+	"github.com/fingerpost/fingerpost/internal/statedir"
 )
 
 const (
@@ -47,7 +48,7 @@ type Controller interface {
 type Issuer struct {
 	controller Controller // nil: there is none
 	log        *slog.Logger
-	file       string // see [outageFile]; empty: none
+	file       *statedir.File[savedOutage]
 	requests   *prometheus.CounterVec
 
 	// mu guards the fields below, and those of all leases.

@@ -2,26 +2,25 @@ package certificates
 
 import (
 	"encoding/json"
-	"os"
-	"path/filepath"
 	"time"
 
-	"github.com/fingerpost/fingerpost/internal/atomicfile"
+	"github.com/fingerpost/fingerpost/internal/statedir"
 )
 
-// outageFile is in the state directory while the controller is away. The next agent must know since when.
-const outageFile = "controller-outage.json"
-
+// savedOutage is the content of [statedir.ControllerOutage], which exists only while the controller is down.
 type savedOutage struct {
 	Begin    time.Time     `json:"begin"`
 	Lifetime time.Duration `json:"lifetime"`
 }
 
+func decodeOutage(data []byte) (savedOutage, error) { return statedir.DecodeJSON[savedOutage](data, 0) }
+
 // KeepOutageIn continues an outage that an earlier agent has saved in a directory. Call it before [Issuer.Run].
 func (i *Issuer) KeepOutageIn(dir string) {
-	i.file = filepath.Join(dir, outageFile)
-	var saved savedOutage
-	if text, err := os.ReadFile(i.file); err == nil && json.Unmarshal(text, &saved) == nil {
+	i.file = statedir.New(dir, statedir.ControllerOutage, decodeOutage, i.log)
+	saved, err := i.file.Load()
+	_ = i.file.LogIfSetAside(err) // the checkpoint component reports an unusable directory
+	if !saved.Begin.IsZero() {
 		i.outageBegin, i.trust.Lifetime, i.failures = saved.Begin, saved.Lifetime, outageFailures
 	}
 }
@@ -31,16 +30,12 @@ func (i *Issuer) saveOutage() {
 	i.mu.Lock()
 	saved, isAway := savedOutage{i.outageBegin, i.trust.Lifetime}, i.failures >= outageFailures
 	i.mu.Unlock()
-	if _, err := os.Stat(i.file); i.file == "" || isAway == (err == nil) {
-		return
-	}
-	// The part checkpoint reports a directory that cannot be written.
+	// After an error, the next poll tries again. The checkpoint component reports an unusable directory.
 	if !isAway {
-		_ = os.Remove(i.file)
-	} else if text, err := json.Marshal(saved); err == nil {
-		_ = atomicfile.Write(i.file, text)
+		_ = i.file.Delete()
+	} else if stored, err := i.file.Load(); i.file.LogIfSetAside(err) == nil && stored.Begin.IsZero() {
+		if data, err := json.Marshal(saved); err == nil {
+			_ = i.file.Write(data)
+		}
 	}
 }
-
-// RemoveFiles removes the file of this package from a state directory, and returns its path if it was there.
-func RemoveFiles(dir string) ([]string, error) { return atomicfile.Remove(dir, outageFile) }

@@ -5,16 +5,10 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
-	"errors"
-	"io/fs"
-	"os"
 	"time"
 
-	"github.com/fingerpost/fingerpost/internal/atomicfile"
+	"github.com/fingerpost/fingerpost/internal/statedir"
 )
-
-// tokensFile is the name of the file with the accepted tokens, in the state directory.
-const tokensFile = "client-tokens.json"
 
 // saveInterval is how often the file is written if there are new ones.
 const saveInterval = 5 * time.Second
@@ -26,19 +20,17 @@ type remembered struct {
 	Expires time.Time `json:"expires"`
 }
 
+func decodeTokens(data []byte) ([]remembered, error) {
+	return statedir.DecodeJSON[[]remembered](data, 0)
+}
+
 // restore reads the tokens that the last agent of the node had accepted, so that clients reconnect although the
 // controller is away.
-func (t *tokens) restore(path string) {
-	text, err := os.ReadFile(path)
-	var list []remembered
-	if err == nil {
-		err = json.Unmarshal(text, &list)
-	}
+func (t *tokens) restore(dir string) {
+	t.file = statedir.New(dir, statedir.ClientTokens, decodeTokens, t.log)
+	list, err := t.file.Load()
 	if err != nil {
-		if !errors.Is(err, fs.ErrNotExist) {
-			t.log.Warn("accepted tokens cannot be read; the controller checks them again", "file", path, "error", err)
-		}
-		return
+		t.log.Warn("accepted tokens cannot be read; the controller checks them again", "error", err)
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -49,45 +41,29 @@ func (t *tokens) restore(path string) {
 	}
 }
 
-// save writes new tokens to the file until ctx ends.
-func (t *tokens) save(ctx context.Context, path string) {
-	tick := time.NewTicker(saveInterval)
-	defer tick.Stop()
-	failed := false
-	for running := true; running; {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			running = false
-		}
-		list := t.takeAccepted(time.Now())
-		if list == nil {
-			continue
-		}
-		text, err := json.Marshal(list)
-		if err == nil {
-			err = atomicfile.Write(path, text)
-		}
-		if err != nil && !failed {
-			failed = true
-			t.log.Warn("accepted tokens are not stored; after a restart the controller checks them again", "file", path, "error", err)
-		}
+// keep saves new tokens until ctx ends.
+func (t *tokens) keep(ctx context.Context) {
+	if t.file == nil {
+		return
 	}
+	statedir.SavePeriodically(ctx, saveInterval, t.accepted.Load, t.save, func(err error) {
+		t.log.Warn("accepted tokens are not stored; after a restart the controller checks them again", "error", err)
+	})
 }
 
-// takeAccepted returns all accepted tokens if there are new ones since the last call, else nil.
-func (t *tokens) takeAccepted(now time.Time) []remembered {
+// save writes the accepted tokens that have not expired.
+func (t *tokens) save() error {
+	list, now := []remembered{}, time.Now()
 	t.mu.Lock()
-	defer t.mu.Unlock()
-	if !t.unsaved {
-		return nil
-	}
-	t.unsaved = false
-	list := []remembered{}
 	for hash, c := range t.checked {
 		if c.uid != "" && now.Before(c.expires) {
 			list = append(list, remembered{hex.EncodeToString(hash[:]), c.uid, c.expires})
 		}
 	}
-	return list
+	t.mu.Unlock()
+	data, err := json.Marshal(list)
+	if err != nil {
+		return err
+	}
+	return t.file.Write(data)
 }

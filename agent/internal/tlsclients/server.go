@@ -18,7 +18,6 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
-	"path/filepath"
 	"strings"
 	"sync"
 	"time"
@@ -50,8 +49,6 @@ const (
 	drainTimeout = 2 * time.Second
 	// maxStreams bounds the ADS streams of a connection. A client has one.
 	maxStreams = 32
-	// certificateFile is the name of the file with the certificate and its key.
-	certificateFile = "client-tls.pem"
 )
 
 // Options configures [Clients].
@@ -87,9 +84,7 @@ type Clients struct {
 func New(o Options) *Clients {
 	log := o.Logger.With("part", parts.TLSClients)
 	c := &Clients{o: o, log: log, certificate: client.NewCertificate(o.Controller, log)}
-	if o.StateDir != "" {
-		c.certificate.KeepIn(filepath.Join(o.StateDir, certificateFile))
-	}
+	c.certificate.KeepIn(o.StateDir)
 	factory := promauto.With(o.Metrics)
 	checks := factory.NewCounterVec(prometheus.CounterOpts{
 		Name: "fingerpost_client_tokens_total", Help: "Tokens that clients by TLS sent, by what the controller said (accepted, refused or unavailable) or had said before (remembered).",
@@ -107,9 +102,7 @@ func New(o Options) *Clients {
 		return time.Until(certificate.Leaf.NotAfter).Seconds()
 	})
 	c.tokens = newTokens(o.Controller, o.Node, o.Store, log, checks)
-	if o.StateDir != "" {
-		c.tokens.restore(filepath.Join(o.StateDir, tokensFile))
-	}
+	c.tokens.restore(o.StateDir)
 	return c
 }
 
@@ -118,9 +111,7 @@ func (c *Clients) Run(ctx context.Context, holdsSockets func() bool, s Servers) 
 	var running sync.WaitGroup
 	defer running.Wait()
 	running.Go(func() { c.certificate.Run(ctx, func() {}) })
-	if c.o.StateDir != "" {
-		running.Go(func() { c.tokens.save(ctx, filepath.Join(c.o.StateDir, tokensFile)) })
-	}
+	running.Go(func() { c.tokens.keep(ctx) })
 	defer c.o.Controller.Close()
 	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()

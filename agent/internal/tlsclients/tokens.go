@@ -11,6 +11,7 @@ import (
 	"net/netip"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -21,6 +22,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/controller/client"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
+	"github.com/fingerpost/fingerpost/internal/statedir"
 	"github.com/fingerpost/fingerpost/xds/ads"
 )
 
@@ -59,13 +61,14 @@ type tokens struct {
 	log        *slog.Logger
 	checks     *prometheus.CounterVec // by result
 	waiting    chan struct{}          // has a value for each call that waits for its pod
+	file       *statedir.File[[]remembered]
+	accepted   atomic.Uint64 // counts accepted tokens, to trigger a save
 
 	// mu guards what follows.
 	mu       sync.Mutex
 	checked  map[[sha256.Size]byte]checked
 	checking map[string]chan struct{} // by address and pod; closed when the next token may be checked
 	logged   map[string]struct{}
-	unsaved  bool // a token was accepted since the file was written
 }
 
 // checked is what the controller said about a token.
@@ -244,7 +247,9 @@ func (t *tokens) remember(key [sha256.Size]byte, result checked) {
 		}
 	}
 	t.checked[key] = result
-	t.unsaved = t.unsaved || result.uid != ""
+	if result.uid != "" {
+		t.accepted.Add(1)
+	}
 }
 
 // refuse returns the answer to a call of a client that is not authenticated, and logs the first of its kind.

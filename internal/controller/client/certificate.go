@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
+	"github.com/fingerpost/fingerpost/internal/statedir"
 )
 
 // The pause after a certificate was not signed doubles from minPause to maxPause.
@@ -26,7 +27,7 @@ const minPause, maxPause = time.Second, time.Minute
 type Certificate struct {
 	client  *Client
 	log     *slog.Logger
-	path    string                          // where it is kept; empty: in memory alone
+	file    *statedir.File[*tls.Certificate]
 	current atomic.Pointer[tls.Certificate] // nil until the controller has signed one
 	err     atomic.Pointer[error]           // why the last request failed
 }

@@ -1,4 +1,4 @@
-// Package checkpointfile reads and writes the file in which the agents of a node keep
+// Package checkpointfile encodes and decodes the file in which the agents of a node keep
 // what they learned. The package knows how the file is built, not what its sections say.
 //
 // # Format
@@ -31,6 +31,8 @@ import (
 	"io"
 	"math/bits"
 	"slices"
+
+	"github.com/fingerpost/fingerpost/internal/statedir"
 )
 
 const (
@@ -39,7 +41,7 @@ const (
 
 	// MaxSize is the largest file that is read, in bytes. A larger file is none that an
 	// agent wrote.
-	MaxSize = 256 << 20
+	MaxSize = statedir.MaxSize
 	// MaxName is the largest length of a name, line or key, in bytes.
 	MaxName = 4 << 10
 )
@@ -74,13 +76,6 @@ type Entry struct {
 	Value []byte
 }
 
-// VersionError says that a later version of the format wrote a file.
-type VersionError struct{ Version uint32 }
-
-func (e *VersionError) Error() string {
-	return fmt.Sprintf("is of version %d, and this program knows version %d", e.Version, version)
-}
-
 // Find returns the section of the name, the zero Section if there is none.
 func Find(sections []Section, name string) Section {
 	for _, s := range sections {
@@ -98,7 +93,7 @@ func Parse(data []byte) ([]Section, error) {
 		return nil, errors.New("is not a checkpoint")
 	}
 	if v := binary.LittleEndian.Uint32(rest); v != version {
-		return nil, &VersionError{v}
+		return nil, &statedir.VersionError{Found: int(v), Supported: version}
 	}
 	var sections []Section
 	for r := (reader{rest[4:]}); ; {
