@@ -367,7 +367,7 @@ func (a *Agent) run(ctx context.Context) error {
 	g.Go(func() error { return a.peering.Run(ctx) })
 	start(func(ctx context.Context) { a.nodes.Follow(ctx, a.log, a.resetter.SetNodeStates) })
 	start(func(ctx context.Context) { a.publisher.Run(ctx, a.source.Synced()) })
-	start(func(ctx context.Context) { a.checkpoint.Run(ctx, a.collector, a.publisher) })
+	start(func(ctx context.Context) { a.checkpoint.Run(ctx, a.collector, a.publisher.LearnDependencies) })
 	if c.StateDir != "" {
 		start(func(ctx context.Context) { a.history.Keep(ctx, c.StateDir, a.stateLog) })
 	}

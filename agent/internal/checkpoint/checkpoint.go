@@ -12,7 +12,6 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/collect"
 	"github.com/fingerpost/fingerpost/agent/internal/parts"
-	"github.com/fingerpost/fingerpost/agent/internal/publish"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/agent/learn"
 	"github.com/fingerpost/fingerpost/nodecache"
@@ -124,8 +123,9 @@ func (c *Checkpoint) setState(err error) {
 	c.failing = err != nil
 }
 
-// Run saves what changes until ctx ends, and then once more.
-func (c *Checkpoint) Run(ctx context.Context, collector *collect.Collector, publisher *publish.Publisher) {
+// Run saves what changes until ctx ends, and then once more. Before the last save it calls
+// learnDependencies, which records what the connected clients use.
+func (c *Checkpoint) Run(ctx context.Context, collector *collect.Collector, learnDependencies func(time.Time)) {
 	if c.file == nil {
 		return
 	}
@@ -159,7 +159,7 @@ func (c *Checkpoint) Run(ctx context.Context, collector *collect.Collector, publ
 			next = time.Now().Add(wait)
 			timer.Reset(wait)
 		case <-ctx.Done():
-			publisher.LearnDependencies(time.Now())
+			learnDependencies(time.Now())
 			c.save(context.WithoutCancel(ctx), stopTimeout, time.Now(), collector)
 			return
 		}
