@@ -11,72 +11,78 @@ import (
 	"google.golang.org/grpc/reflection"
 
 	"github.com/fingerpost/fingerpost/agent/internal/admin"
-	"github.com/fingerpost/fingerpost/internal/authz"
-	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/xds/csds"
 )
 
 // refreshTimeout bounds how long an answer waits for the source.
 const refreshTimeout = 2 * time.Second
 
-// healthHandler answers probes and Prometheus.
-func (a *Agent) healthHandler() *http.ServeMux {
-	mux := http.NewServeMux()
-	mux.HandleFunc("GET /live", func(w http.ResponseWriter, _ *http.Request) {
-		admin.WriteJSON(w, http.StatusOK, map[string]bool{"live": true})
-	})
-	mux.HandleFunc("GET /ready", func(w http.ResponseWriter, r *http.Request) {
-		if err := a.Ready(r.Context()); err != nil {
-			admin.WriteJSON(w, http.StatusServiceUnavailable, Readiness{Reason: err.Error()})
+// handlers has the handler of each endpoint of the admin API. The file that defines a response registers its handler.
+var handlers = map[*adminapi.Endpoint]func(*Agent, http.ResponseWriter, *http.Request){}
+
+// handle registers the handler of an endpoint that responds in JSON. All errors get status 404, which released clients
+// expect.
+func handle[T any](e *adminapi.Endpoint, respond func(*Agent, *http.Request) (T, error)) {
+	handlers[e] = func(a *Agent, w http.ResponseWriter, r *http.Request) {
+		response, err := respond(a, r)
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusNotFound)
 			return
 		}
-		admin.WriteJSON(w, http.StatusOK, Readiness{Ready: true, Reason: a.missingOwners()})
-	})
-	mux.Handle("GET /metrics", promhttp.HandlerFor(a.registry, promhttp.HandlerOpts{}))
-	return mux
+		admin.WriteJSON(w, http.StatusOK, response)
+	}
 }
 
-// adminHandler answers the command line and tools for xDS, and what healthHandler answers.
-func (a *Agent) adminHandler() http.Handler {
-	mux := a.healthHandler()
-	get := func(path string, answer func(*http.Request) (any, error)) {
-		mux.HandleFunc("GET "+path, func(w http.ResponseWriter, r *http.Request) {
-			if path != "/status" { // probes ask for that as well
-				a.refreshSource(r.Context())
-			}
-			v, err := answer(r)
-			if err != nil {
-				http.Error(w, err.Error(), http.StatusNotFound)
-				return
-			}
-			admin.WriteJSON(w, http.StatusOK, v)
-		})
-	}
-	get("/status", func(*http.Request) (any, error) { return a.Status(), nil })
-	// The value only of a query is the one namespace whose rows are wanted.
-	get("/owners", func(r *http.Request) (any, error) { return a.viewOwners(r.FormValue("only")), nil })
-	get("/services", func(r *http.Request) (any, error) { return a.viewServices(r.FormValue("only")), nil })
-	get("/peers", func(*http.Request) (any, error) { return a.viewPeers(), nil })
-	get("/nodes", func(r *http.Request) (any, error) {
+func init() {
+	handle(adminapi.Status, func(a *Agent, _ *http.Request) (Status, error) { return a.Status(), nil })
+	handle(adminapi.Proxies, func(a *Agent, _ *http.Request) (any, error) { return a.explainer.Proxies(), nil })
+	handle(adminapi.TLS, func(a *Agent, _ *http.Request) (any, error) { return a.tlsStatus().Pods(), nil })
+	handle(adminapi.Decisions, func(a *Agent, r *http.Request) (any, error) { return a.decisionLog.Query(r.URL.Query()) })
+	handle(adminapi.Nodes, func(a *Agent, r *http.Request) (any, error) {
 		if r.FormValue("answering") == "false" {
 			return a.nodes.Remarkable(), nil
 		}
 		return a.nodes.All(), nil
 	})
-	get("/paths", func(*http.Request) (any, error) { return a.viewPaths(), nil })
-	get("/tls", func(*http.Request) (any, error) { return a.tlsStatus().Pods(), nil })
-	get("/proxies", func(*http.Request) (any, error) { return a.explainer.Proxies(), nil })
-	for _, kind := range []string{"pod", "service", "workload", "call"} {
-		get("/explain/"+kind, func(r *http.Request) (any, error) { return a.explainer.Answer(r.Context(), kind, r.URL.Query()) })
+	handle(adminapi.Live, func(*Agent, *http.Request) (any, error) { return map[string]bool{"live": true}, nil })
+	handlers[adminapi.Ready] = func(a *Agent, w http.ResponseWriter, r *http.Request) {
+		if err := a.Ready(r.Context()); err != nil {
+			admin.WriteJSON(w, http.StatusServiceUnavailable, Readiness{Reason: err.Error()})
+			return
+		}
+		admin.WriteJSON(w, http.StatusOK, Readiness{Ready: true, Reason: a.missingOwners()})
 	}
-	get("/calls/history", func(r *http.Request) (any, error) { return a.history.All(r.FormValue("only")), nil })
-	get("/calls/unused", func(r *http.Request) (any, error) { return a.viewUnused(r) })
-	get("/wait", func(r *http.Request) (any, error) { return a.wait(r.FormValue("service")), nil })
-	get("/decisions", func(r *http.Request) (any, error) { return a.decisionLog.Query(r.URL.Query()) })
-	get("/calls", func(*http.Request) (any, error) { return []callstats.Report{a.calls.Report()}, nil })
-	get("/calls/recent", a.recentCalls)
-	get(authz.ReportPath, a.inboundCalls)
-	mux.HandleFunc("POST /recollect", a.serveRecollect)
+	handlers[adminapi.Metrics] = func(a *Agent, w http.ResponseWriter, r *http.Request) {
+		promhttp.HandlerFor(a.registry, promhttp.HandlerOpts{}).ServeHTTP(w, r)
+	}
+}
+
+// newMux serves the endpoints that include selects.
+func (a *Agent) newMux(include func(*adminapi.Endpoint) bool) *http.ServeMux {
+	mux := http.NewServeMux()
+	for _, e := range adminapi.All() {
+		if !include(e) {
+			continue
+		}
+		mux.HandleFunc(e.Method+" "+e.Path, func(w http.ResponseWriter, r *http.Request) {
+			if !e.SkipRefresh {
+				a.refreshSource(r.Context())
+			}
+			handlers[e](a, w, r)
+		})
+	}
+	return mux
+}
+
+// healthHandler serves probes and Prometheus.
+func (a *Agent) healthHandler() http.Handler {
+	return a.newMux(func(e *adminapi.Endpoint) bool { return e.Public })
+}
+
+// adminHandler serves the whole admin API, profiles, and the client status discovery service.
+func (a *Agent) adminHandler() http.Handler {
+	mux := a.newMux(func(*adminapi.Endpoint) bool { return true })
 	mux.HandleFunc("GET /debug/pprof/", pprof.Index)
 	mux.HandleFunc("GET /debug/pprof/profile", pprof.Profile)
 	mux.HandleFunc("GET /debug/pprof/symbol", pprof.Symbol)

@@ -9,11 +9,20 @@ import (
 	"strings"
 
 	"github.com/fingerpost/fingerpost/agent/internal/calls"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
+
+func init() {
+	handle(adminapi.Calls, func(a *Agent, _ *http.Request) (any, error) { return []callstats.Report{a.calls.Report()}, nil })
+	handle(adminapi.CallHistory, func(a *Agent, r *http.Request) (any, error) { return a.history.All(r.FormValue("only")), nil })
+	handle(adminapi.RecentCalls, (*Agent).recentCalls)
+	handle(adminapi.UnusedMethods, (*Agent).viewUnused)
+	handle(adminapi.InboundCalls, (*Agent).inboundCalls)
+}
 
 // newCalls makes what receives reports of sidecars. All that it asks exists.
 func (a *Agent) newCalls() *calls.Receiver {
@@ -103,7 +112,7 @@ func (a *Agent) viewUnused(r *http.Request) (callstats.Unused, error) {
 	return unused, nil
 }
 
-// inboundCalls answers [authz.ReportPath].
+// inboundCalls answers [adminapi.InboundCalls].
 func (a *Agent) inboundCalls(r *http.Request) (any, error) {
 	days, err := strconv.Atoi(r.FormValue("days"))
 	if err != nil || days < 0 || days > authz.MaxDays || r.FormValue("namespace") == "" {

@@ -1,12 +1,21 @@
 package agent
 
 import (
-	"slices"
+	"net/http"
 
 	"github.com/fingerpost/fingerpost/agent/internal/explain"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/nodecache"
-	"github.com/fingerpost/fingerpost/xds/resources"
 )
+
+func init() {
+	for _, e := range adminapi.ExplainResource.Endpoints() {
+		handle(e, func(a *Agent, r *http.Request) (any, error) {
+			return a.explainer.Answer(r.Context(), e.Object, r.URL.Query())
+		})
+	}
+	handle(adminapi.Wait, func(a *Agent, r *http.Request) (Waited, error) { return a.wait(r.FormValue("service")), nil })
+}
 
 // newExplainer gives the explainer what it reads. All other parts of the agent exist.
 func (a *Agent) newExplainer() *explain.Explainer {
@@ -36,37 +45,4 @@ func (a *Agent) wait(service string) Waited {
 		return Waited{Reason: s.Trouble(), Failed: s.Source.Synced && s.Gate == gateOpen}
 	}
 	return Waited(a.explainer.Wait(service))
-}
-
-// viewOwners returns the owners of a namespace; an empty one stands for all.
-func (a *Agent) viewOwners(namespace string) []OwnerView {
-	rows := []OwnerView{}
-	for _, o := range a.directory.Owners() {
-		if namespace != "" && o.Workload.Namespace != namespace {
-			continue
-		}
-		row := newOwnerView(o, a.peering.OnlyNode())
-		if x := a.peering.Exchange(); x != nil {
-			row.setPeer(o, x.Author(o.Key))
-		}
-		row.setChange(a.watcher.Change(o.Key))
-		rows = append(rows, row)
-	}
-	return rows
-}
-
-// viewServices returns the gRPC services of a namespace; an empty one stands for all.
-func (a *Agent) viewServices(namespace string) []ServiceRow {
-	services := a.explainer.Services()
-	if namespace != "" {
-		services = slices.DeleteFunc(services, func(s resources.ServiceView) bool { return s.Namespace != namespace })
-	}
-	return newServiceRows(services, a.directory)
-}
-
-func (a *Agent) viewPeers() []PeerView {
-	if x := a.peering.Exchange(); x != nil {
-		return newPeerViews(x.Status())
-	}
-	return []PeerView{}
 }

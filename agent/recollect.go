@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/agent/collect"
-	"github.com/fingerpost/fingerpost/agent/internal/admin"
 	"github.com/fingerpost/fingerpost/agent/internal/calls"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
@@ -27,14 +27,15 @@ type Recollected struct {
 	Report collect.Report `json:"report"`
 }
 
+func init() { handle(adminapi.Recollect, (*Agent).serveRecollect) }
+
 // serveRecollect asks the owners that the form value owner names at once.
-func (a *Agent) serveRecollect(w http.ResponseWriter, r *http.Request) {
+func (a *Agent) serveRecollect(r *http.Request) ([]Recollected, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), recollectTimeout)
 	defer cancel()
 	owners, err := a.explainer.FindOwners(r.FormValue("owner"))
 	if err != nil {
-		http.Error(w, err.Error(), http.StatusNotFound)
-		return
+		return nil, err
 	}
 	rows := make([]Recollected, len(owners))
 	var asking sync.WaitGroup
@@ -42,7 +43,7 @@ func (a *Agent) serveRecollect(w http.ResponseWriter, r *http.Request) {
 		asking.Go(func() { rows[i] = a.recollect(ctx, o) })
 	}
 	asking.Wait()
-	admin.WriteJSON(w, http.StatusOK, rows)
+	return rows, nil
 }
 
 func (a *Agent) recollect(ctx context.Context, o *nodecache.Owner) Recollected {

@@ -3,9 +3,6 @@ package journal
 import (
 	"cmp"
 	"fmt"
-	"net/url"
-	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -43,6 +40,8 @@ type Entry struct {
 	// Joined and Left count pods; Pod is the last of them.
 	Joined, Left int
 	Pod          string
+	// CrossNamespace is set if Text names a workload of another namespace than Namespace.
+	CrossNamespace bool
 }
 
 // String returns the entry in one line, without its time.
@@ -67,17 +66,20 @@ func (e *Entry) String() string {
 
 // ServiceAdded implements [resources.DecisionLog].
 func (j *Journal) ServiceAdded(namespace, service string, by nodecache.Workload) {
-	j.Add(Entry{Kind: ServiceAdded, Namespace: namespace, Service: service, Workload: by, Text: "provided by " + WorkloadName(by, namespace)})
+	j.Add(newServiceEntry(ServiceAdded, namespace, service, by, "provided by "+WorkloadName(by, namespace)))
 }
 
 // ServiceRemoved implements [resources.DecisionLog].
 func (j *Journal) ServiceRemoved(namespace, service string, by nodecache.Workload) {
-	j.Add(Entry{Kind: ServiceRemoved, Namespace: namespace, Service: service, Workload: by, Text: WorkloadName(by, namespace) + " was the last to have it"})
+	j.Add(newServiceEntry(ServiceRemoved, namespace, service, by, WorkloadName(by, namespace)+" was the last to have it"))
 }
 
 // ProviderChanged implements [resources.DecisionLog].
 func (j *Journal) ProviderChanged(namespace, service string, from, to nodecache.Workload) {
-	j.Add(Entry{Kind: Provider, Namespace: namespace, Service: service, Workload: to, Text: fmt.Sprintf("from %s to %s", WorkloadName(from, namespace), WorkloadName(to, namespace))})
+	text := fmt.Sprintf("from %s to %s", WorkloadName(from, namespace), WorkloadName(to, namespace))
+	e := newServiceEntry(Provider, namespace, service, to, text)
+	e.CrossNamespace = e.CrossNamespace || from.Namespace != namespace
+	j.Add(e)
 }
 
 // PodsMoved implements [resources.DecisionLog].
@@ -107,6 +109,17 @@ func (j *Journal) Rejected(r ads.Refusal) {
 	}
 }
 
+func newServiceEntry(k Kind, namespace, service string, by nodecache.Workload, text string) Entry {
+	return Entry{
+		Kind:           k,
+		Namespace:      namespace,
+		Service:        service,
+		Workload:       by,
+		Text:           text,
+		CrossNamespace: by.Namespace != namespace,
+	}
+}
+
 func newOwnerEntry(k Kind, o *nodecache.Owner, text string) Entry {
 	return Entry{Kind: k, Namespace: o.Workload.Namespace, Owner: o.Key, OwnerName: o.Name, Workload: o.Workload, Text: text}
 }
@@ -117,50 +130,4 @@ func WorkloadName(w nodecache.Workload, namespace string) string {
 		return w.String()
 	}
 	return w.String() + " of namespace " + w.Namespace
-}
-
-// Decision is one row of the answer to /decisions.
-type Decision struct {
-	At   time.Time `json:"at"`
-	Kind string    `json:"kind"`
-	Says string    `json:"says"`
-	// The decision is about these; what does not apply is left out.
-	Namespace string `json:"namespace,omitempty"`
-	Service   string `json:"service,omitempty"`
-	Owner     string `json:"owner,omitempty"`    // uid/revision
-	Workload  string `json:"workload,omitempty"` // Kind/name
-	Client    string `json:"client,omitempty"`
-}
-
-// Decisions is [Journal.Last] in the form of the admin API.
-func (j *Journal) Decisions(most int, keep func(*Entry) bool) []Decision {
-	out := []Decision{}
-	for _, e := range j.Last(most, keep) {
-		d := Decision{At: e.At.UTC(), Kind: string(e.Kind), Says: e.String(), Namespace: e.Namespace, Service: e.Service, Client: e.Client}
-		if e.Owner != (nodecache.OwnerKey{}) {
-			d.Owner = e.Owner.String()
-		}
-		if e.Workload != (nodecache.Workload{}) {
-			d.Workload = e.Workload.String()
-		}
-		out = append(out, d)
-	}
-	return out
-}
-
-// Query answers /decisions: the last ones, at most the value last (0 or none: all), with the
-// namespace, service, client and owner (key or name of the owner or its workload) of the query.
-func (j *Journal) Query(query url.Values) ([]Decision, error) {
-	last, err := strconv.Atoi(cmp.Or(query.Get("last"), "0"))
-	if err != nil || last < 0 {
-		return nil, fmt.Errorf("last=%q is not a number", query.Get("last"))
-	}
-	is := func(key string, values ...string) bool {
-		want := query.Get(key)
-		return want == "" || slices.Contains(values, want)
-	}
-	return j.Decisions(cmp.Or(last, j.size), func(e *Entry) bool {
-		return is("owner", e.Owner.String(), e.OwnerName, e.Workload.String(), e.Workload.Name) &&
-			is("namespace", e.Namespace) && is("service", e.Service) && is("client", e.Client)
-	}), nil
 }

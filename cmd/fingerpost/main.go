@@ -20,6 +20,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/inspect"
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/podexec"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/policy"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/traffic"
 )
@@ -44,6 +45,10 @@ func main() {
 	}
 	if errors.As(err, &u) {
 		os.Exit(exitUsage)
+	}
+	var noAgent *podexec.NoAgentError
+	if errors.As(err, &noAgent) {
+		os.Exit(podexec.ExitNoAgent)
 	}
 	os.Exit(exitFailed)
 }

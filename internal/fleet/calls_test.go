@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/fleet"
 )
@@ -35,7 +36,7 @@ func (n *nodes) Get(_ context.Context, a fleet.Agent, path string, query url.Val
 	n.mu.Unlock()
 	answer, ok := n.answers[a.Node][path]
 	if !ok {
-		return nil, &fleet.RefusedError{Text: fleet.UnknownPath}
+		return nil, &fleet.RefusedError{Text: adminapi.UnknownPath}
 	}
 	return json.Marshal(answer)
 }
@@ -91,7 +92,7 @@ func get[T any](t *testing.T, v *fleet.View, path string) (answer T, text string
 	if err != nil {
 		t.Fatal(err)
 	}
-	body, err := v.Get(t.Context(), u.Path, u.Query())
+	body, err := v.Do(t.Context(), endpointAt(u.Path), u.Query())
 	if err != nil {
 		t.Fatalf("%s: %v", path, err)
 	}
@@ -153,7 +154,7 @@ func TestNamespaceShowsNothingOfOtherNamespaces(t *testing.T) {
 	if calls, text := get[[]callstats.Call](t, v, "/calls/recent?workload=billing/pay"); len(calls) != 0 {
 		t.Errorf("a filter tells the hidden workload: %s", text)
 	}
-	if _, err := v.Get(t.Context(), "/calls/recent", url.Values{"tap": {"billing/pay-1-a"}}); !errors.Is(err, fleet.ErrForbidden) {
+	if _, err := v.Do(t.Context(), adminapi.RecentCalls, url.Values{"tap": {"billing/pay-1-a"}}); !errors.Is(err, fleet.ErrForbidden) {
 		t.Errorf("a pod of another namespace is tapped: %v", err)
 	}
 }
@@ -164,7 +165,12 @@ func TestTapAsksOnlyTheNodesThatItNames(t *testing.T) {
 	if want := []string{"n1 /calls/recent?since=10s&tap=shop%2Fweb-1-a"}; !slices.Equal(n.asked, want) {
 		t.Errorf("asked %q, want %q", n.asked, want)
 	}
-	if _, err := (&fleet.View{Client: n}).Get(t.Context(), "/calls/recent", url.Values{"node": {"n9"}}); err == nil || err.Error() != "no agent runs on node n9" {
+	if _, err := (&fleet.View{Client: n}).Do(t.Context(), adminapi.RecentCalls, url.Values{"node": {"n9"}}); err == nil || err.Error() != "no agent runs on node n9" {
 		t.Errorf("%v", err)
 	}
+}
+
+// endpointAt returns the endpoint with a path.
+func endpointAt(path string) *adminapi.Endpoint {
+	return adminapi.All()[slices.IndexFunc(adminapi.All(), func(e *adminapi.Endpoint) bool { return e.Path == path })]
 }

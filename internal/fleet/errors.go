@@ -10,6 +10,3 @@ var ErrForbidden = errors.New("only objects of one namespace are shown")
 type RefusedError struct{ Text string }
 
 func (e *RefusedError) Error() string { return e.Text }
-
-// UnknownPath is the text with which an agent refuses a path that it does not have, since it is of an earlier release.
-const UnknownPath = "404 page not found"

@@ -8,19 +8,20 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/fleet"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 )
 
 func TestReceivedCallsAreSummedOverNodes(t *testing.T) {
-	answer := map[string]any{authz.ReportPath: authz.Report{
+	answer := map[string]any{adminapi.InboundCalls.Path: authz.Report{
 		Workloads: []authz.Workload{{Name: cart.Workload, Pods: 3, Reporting: 1}},
 		Rows:      []authz.Row{{Workload: cart.Workload, Caller: mtls.Identity{Namespace: "billing", Workload: "pay"}, Counts: authz.Counts{Refused: 2}}},
 	}}
 	v := fleet.View{Client: &nodes{answers: map[string]map[string]any{"n1": answer, "n2": answer}}}
 	for _, v.Namespace = range []string{"", "shop"} {
-		body, err := v.Get(t.Context(), authz.ReportPath, url.Values{"namespace": {"shop"}})
+		body, err := v.Do(t.Context(), adminapi.InboundCalls, url.Values{"namespace": {"shop"}})
 		var r authz.Report
 		if err := errors.Join(err, json.Unmarshal(body, &r)); err != nil {
 			t.Fatal(err)
@@ -30,7 +31,7 @@ func TestReceivedCallsAreSummedOverNodes(t *testing.T) {
 			t.Errorf("the view of namespace %q has %s", v.Namespace, body)
 		}
 	}
-	if _, err := v.Get(t.Context(), authz.ReportPath, url.Values{"namespace": {"billing"}}); !errors.Is(err, fleet.ErrForbidden) {
+	if _, err := v.Do(t.Context(), adminapi.InboundCalls, url.Values{"namespace": {"billing"}}); !errors.Is(err, fleet.ErrForbidden) {
 		t.Errorf("of another namespace: %v", err)
 	}
 }

@@ -2,12 +2,11 @@ package fleet
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
-	"net/url"
 	"sync"
 	"time"
 
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/nodestatus"
 )
 
@@ -19,7 +18,7 @@ var errLostNode = errors.New("its node is lost, as other agents say; see fingerp
 
 // lostNodes ends requests to agents on lost nodes. The first agent that answers tells which these are.
 type lostNodes struct {
-	view   *View
+	client Client
 	ctx    context.Context // ends with stop
 	cancel context.CancelFunc
 	once   sync.Once
@@ -31,8 +30,8 @@ type lostNodes struct {
 	waits map[string]context.CancelCauseFunc // by the node of an agent that has not answered
 }
 
-func newLostNodes(ctx context.Context, v *View) *lostNodes {
-	l := &lostNodes{view: v, lost: map[string]bool{}, waits: map[string]context.CancelCauseFunc{}}
+func newLostNodes(ctx context.Context, client Client) *lostNodes {
+	l := &lostNodes{client: client, lost: map[string]bool{}, waits: map[string]context.CancelCauseFunc{}}
 	l.ctx, l.cancel = context.WithCancel(ctx)
 	return l
 }
@@ -68,14 +67,14 @@ func (l *lostNodes) learnFrom(a Agent) {
 			case <-l.ctx.Done():
 				return
 			}
-			var silent []nodestatus.Node
-			body, err := l.view.ask(l.ctx, a, "/nodes", url.Values{"answering": {"false"}})
-			if err != nil || json.Unmarshal(body, &silent) != nil {
+			r := request{View: &View{Client: l.client}, endpoint: adminapi.Nodes}
+			silent, err := askOne[[]nodestatus.Node](l.ctx, r.with("answering", "false"), a)
+			if err != nil {
 				return // an earlier release does not know it
 			}
 			l.mu.Lock()
 			defer l.mu.Unlock()
-			for _, n := range silent {
+			for _, n := range silent.value {
 				if n.Agents != nodestatus.Lost {
 					continue
 				}

@@ -4,79 +4,77 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"fmt"
-	"net/url"
 	"slices"
 	"time"
 
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/nodestatus"
 )
 
 const (
-	// askedFirst is how many agents are asked at the same time what one of them knows of all nodes. The pod of an agent
-	// whose node has just died is Ready for 40 s more.
-	askedFirst = 3
-	// otherTimeout bounds the answers of the other agents.
+	// racingAgents is the number of agents that are queried concurrently for the full list of nodes. The agent pod on
+	// a node that has just failed remains Ready for 40 s.
+	racingAgents = 3
+	// otherTimeout bounds the requests to the other agents.
 	otherTimeout = 3 * time.Second
 )
 
-// nodes answers /nodes with all that one agent knows, and what other agents say differently. Of these only the nodes that
-// do not answer are asked for, so that the answer does not grow with the square of the number of nodes. Agents on lost nodes
-// are not waited for.
-func (v *View) nodes(ctx context.Context, all []Agent, path string, query url.Values) ([]byte, error) {
-	nodes, from, others, err := v.askFirst(ctx, all, path, query)
+// mergeNodes gets the full list from one agent. It queries the other agents only for unreachable nodes, so that the
+// traffic does not grow quadratically, and it skips agents on such nodes.
+func mergeNodes(ctx context.Context, r request, all []Agent) (any, error) {
+	first, others, err := askFastest[[]adminapi.Raw[nodestatus.Node]](ctx, r, all)
 	if err != nil {
 		return nil, err
 	}
-	others = slices.DeleteFunc(others, func(a Agent) bool {
-		return slices.ContainsFunc(nodes, func(n nodestatus.Node) bool { return n.Name == a.Node && n.Agents == nodestatus.Lost })
-	})
-	said := map[string][]nodestatus.Node{}
-	if len(others) > 0 {
-		ctx, cancel := context.WithTimeout(ctx, otherTimeout)
-		defer cancel()
-		// An agent that does not answer was named by a warning. The others tell.
-		_ = askEach(ctx, v, others, path, with(query, "answering", "false"), func(a Agent, silent []nodestatus.Node) { said[a.Node] = silent })
+	nodes := make([]nodestatus.Node, len(first.value))
+	for i, row := range first.value {
+		if nodes[i] = row.Value; row.Value.Agents == nodestatus.Lost {
+			others = except(others, row.Value.Name)
+		}
 	}
-	return json.Marshal(nodestatus.Merge(from.Node, nodes, said))
+	ctx, cancel := context.WithTimeout(ctx, otherTimeout)
+	defer cancel()
+	// One response is enough, and askAll warns of the agents that fail.
+	replies, _ := askAll[[]nodestatus.Node](ctx, r.with("answering", "false"), others)
+	unreachable := map[string][]nodestatus.Node{}
+	for _, reply := range replies {
+		unreachable[reply.from.Node] = reply.value
+	}
+	rows := make([]json.RawMessage, len(nodes))
+	for i, node := range nodestatus.Merge(first.from.Node, nodes, unreachable) {
+		if rows[i], err = adminapi.Override(first.value[i].JSON, node); err != nil {
+			return nil, err
+		}
+	}
+	return rows, nil
 }
 
-// askFirst returns the rows of the agent that answers first, and the other agents, without those that failed. It asks a few
-// at the same time, and goes on if none of these answers.
-func (v *View) askFirst(ctx context.Context, all []Agent, path string, query url.Values) (nodes []nodestatus.Node, from Agent, others []Agent, failed error) {
-	type answer struct {
-		from  Agent
-		nodes []nodestatus.Node
-		err   error
+// askFastest queries a few agents at a time until one responds. It also returns the other agents that have not failed.
+func askFastest[T any](ctx context.Context, r request, all []Agent) (_ reply[T], others []Agent, failed error) {
+	type outcome struct {
+		reply[T]
+		err error
 	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	all = readyFirst(all)
-	others = slices.Clone(all)
-	for some := range slices.Chunk(all[:min(len(all), maxAttempts)], askedFirst) {
-		answers := make(chan answer, len(some))
-		asking, cancel := context.WithCancel(ctx)
-		for _, a := range some {
+	others = all
+	for racing := range slices.Chunk(all[:min(len(all), maxAttempts)], racingAgents) {
+		outcomes := make(chan outcome, len(racing))
+		for _, a := range racing {
 			go func() {
-				body, err := v.ask(asking, a, path, query)
-				r := answer{from: a, err: err}
-				if err == nil {
-					if err := json.Unmarshal(body, &r.nodes); err != nil {
-						r.err = errAnswer(err)
-					}
-				}
-				answers <- r
+				result, err := askOne[T](ctx, r, a)
+				outcomes <- outcome{result, err}
 			}()
 		}
-		for range some {
-			r := <-answers
-			others = slices.DeleteFunc(others, func(a Agent) bool { return a.Node == r.from.Node })
-			if r.err == nil {
-				cancel()
-				return r.nodes, r.from, others, nil
+		for range racing {
+			o := <-outcomes
+			others = except(others, o.from.Node)
+			if o.err == nil {
+				return o.reply, others, nil
 			}
-			v.warn(r.from, r.err)
-			failed = cmp.Or(failed, fmt.Errorf("no agent answers; that of node %s: %w", r.from.Node, r.err))
+			failed = cmp.Or(failed, r.warn(o.from, o.err))
 		}
-		cancel()
 	}
-	return nil, Agent{}, nil, failed
+	return reply[T]{}, nil, failed
 }

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/fleet"
 	"github.com/fingerpost/fingerpost/internal/nodestatus"
 )
@@ -59,7 +60,7 @@ func TestNodesAreKnownThoughAgentsAreDead(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				begun, warnings := time.Now(), 0
 				v := &fleet.View{Client: test.cluster, Warn: func(string) { warnings++ }}
-				body, err := v.Get(t.Context(), "/nodes", nil)
+				body, err := v.Do(t.Context(), adminapi.Nodes, nil)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -94,7 +95,7 @@ func TestAgentsOnLostNodesAreGivenUp(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				begun, warnings := time.Now(), []string(nil)
 				v := &fleet.View{Client: test.cluster, Warn: func(text string) { warnings = append(warnings, text) }}
-				if _, err := v.Get(t.Context(), "/paths", nil); err != nil {
+				if _, err := v.Do(t.Context(), adminapi.Paths, nil); err != nil {
 					t.Fatal(err)
 				}
 				if took := time.Since(begun); took != test.took {

@@ -17,7 +17,8 @@ spec:
     namespace: {{ .Release.Namespace }}
     port: 443
 ---
-# Every user may ask. The controller answers about the namespaces whose pods the user may list.
+# Every user may send requests. The controller serves the whole API group, and authorizes each request itself: a user sees
+# only the namespaces whose pods the user may list.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -26,7 +27,7 @@ metadata:
     {{- include "fingerpost.labels" . | nindent 4 }}
 rules:
   - apiGroups: [view.fingerpost.dev]
-    resources: [calls, explain, owners, proxies, services]
+    resources: ["*"]
     verbs: [get, list]
 ---
 apiVersion: rbac.authorization.k8s.io/v1

@@ -1,5 +1,6 @@
 # Generated from daemonset/chart by go generate.
-# Every user may ask. The controller answers about the namespaces whose pods the user may list.
+# Every user may send requests. The controller serves the whole API group, and authorizes each request itself: a user sees
+# only the namespaces whose pods the user may list.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -8,7 +9,7 @@ metadata:
     app.kubernetes.io/part-of: fingerpost
 rules:
   - apiGroups: [view.fingerpost.dev]
-    resources: [calls, explain, owners, proxies, services]
+    resources: ["*"]
     verbs: [get, list]
 ---
 # What the controller needs to answer: the rights of users, and its own APIService.

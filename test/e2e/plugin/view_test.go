@@ -15,6 +15,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/fleet"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
@@ -87,7 +88,7 @@ func startNodes(t *testing.T) nodes {
 
 func getRows(t *testing.T, v *fleet.View, path string, query url.Values) []map[string]any {
 	t.Helper()
-	body, err := v.Get(t.Context(), path, query)
+	body, err := v.Do(t.Context(), endpointAt(path), query)
 	if err != nil {
 		t.Fatalf("%s: %v", path, err)
 	}
@@ -131,15 +132,15 @@ func TestViewAnswersForAllNodesAndNamesAgentsThatDoNotAnswer(t *testing.T) {
 	}
 
 	for _, id := range []string{"prod/web-1-a", "prod/cart-1-a"} {
-		body, err := v.Get(t.Context(), "/explain/call", url.Values{"from": {id}, "path": {"/shop.Cart/Say"}})
+		body, err := v.Do(t.Context(), adminapi.ExplainCall, url.Values{"from": {id}, "path": {"/shop.Cart/Say"}})
 		if err != nil || !strings.Contains(string(body), "connected since") {
 			t.Errorf("a call of %s is not explained by the agent of its node: %v, %s", id, err, body)
 		}
 	}
-	if _, err := v.Get(t.Context(), "/explain/pod", url.Values{"name": {"prod/none"}}); err == nil || err.Error() != "there is no pod prod/none" {
+	if _, err := v.Do(t.Context(), adminapi.ExplainPod, url.Values{"name": {"prod/none"}}); err == nil || err.Error() != "there is no pod prod/none" {
 		t.Errorf("the error for a missing pod is %v", err)
 	}
-	if body, err := v.Get(t.Context(), "/wait", url.Values{"service": {"shop.Cart"}}); err != nil || !strings.Contains(string(body), "node n3: the agent does not answer") {
+	if body, err := v.Do(t.Context(), adminapi.Wait, url.Values{"service": {"shop.Cart"}}); err != nil || !strings.Contains(string(body), "node n3: the agent does not answer") {
 		t.Errorf("wait says %s, %v", body, err)
 	}
 }
@@ -185,7 +186,7 @@ func TestViewOfANamespaceHasNothingOfOthers(t *testing.T) {
 	} {
 		answers := map[*fleet.View]string{}
 		for _, v := range []*fleet.View{cluster, prod} {
-			body, err := v.Get(t.Context(), q.path, q.query)
+			body, err := v.Do(t.Context(), endpointAt(q.path), q.query)
 			if err != nil {
 				t.Errorf("%s %v: %v", q.path, q.query, err)
 			}
@@ -213,7 +214,7 @@ func TestViewOfANamespaceHasNothingOfOthers(t *testing.T) {
 		"/explain/workload": {"name": {"vault/keeper"}},
 		"/explain/call":     {"from": {"vault/keeper-1-a"}, "path": {"/shop.Cart/Say"}},
 	} {
-		if body, err := prod.Get(t.Context(), path, query); !errors.Is(err, fleet.ErrForbidden) {
+		if body, err := prod.Do(t.Context(), endpointAt(path), query); !errors.Is(err, fleet.ErrForbidden) {
 			t.Errorf("%s %v is answered: %s, %v", path, query, body, err)
 		}
 	}
@@ -237,4 +238,9 @@ func TestViewFallsBackToTheNextAgent(t *testing.T) {
 	if len(warnings) == 0 || !strings.HasPrefix(warnings[0], "the agent of node n0 does not answer: ") {
 		t.Errorf("warnings are %q", warnings)
 	}
+}
+
+// endpointAt returns the endpoint with a path.
+func endpointAt(path string) *adminapi.Endpoint {
+	return adminapi.All()[slices.IndexFunc(adminapi.All(), func(e *adminapi.Endpoint) bool { return e.Path == path })]
 }

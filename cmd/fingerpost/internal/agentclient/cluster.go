@@ -21,6 +21,7 @@ import (
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/controller/view"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/podexec"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/fleet"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
 	"github.com/fingerpost/fingerpost/internal/suggest"
@@ -145,11 +146,15 @@ func (s *Source) WarnOfFailing(ctx context.Context, nodes []string) []fleet.Fail
 	return failing
 }
 
-func (c *cluster) get(ctx context.Context, path string, query url.Values) ([]byte, error) {
+// Do implements [adminapi.Client].
+func (c *cluster) Do(ctx context.Context, e *adminapi.Endpoint, query url.Values) ([]byte, error) {
+	if e == adminapi.Recollect {
+		return c.recollect(ctx, query)
+	}
 	if c.mayExec {
 		view := &fleet.View{Client: c.agents, Warn: c.warn}
-		body, err := view.Get(ctx, path, query)
-		if err == nil && path == "/nodes" {
+		body, err := view.Do(ctx, e, query)
+		if err == nil && e == adminapi.Nodes {
 			return c.addKubernetesNodes(ctx, body)
 		}
 		if !errors.Is(err, podexec.ErrForbidden) {
@@ -162,14 +167,8 @@ func (c *cluster) get(ctx context.Context, path string, query url.Values) ([]byt
 	if namespace, _, ok := strings.Cut(cmp.Or(query.Get("name"), query.Get("from")), "/"); ok && c.shown != "" {
 		c.shown = namespace
 	}
-	return c.getFromController(ctx, path, query)
-}
-
-// getFromController asks the read-only API that the controller serves. The user's rights in a namespace decide
-// what it answers.
-func (c *cluster) getFromController(ctx context.Context, path string, query url.Values) ([]byte, error) {
-	api := view.Client{API: c.api, Namespace: c.shown}
-	return api.Get(ctx, path, query)
+	controller := view.Client{API: c.api, Namespace: c.shown}
+	return controller.Do(ctx, e, query)
 }
 
 func (c *cluster) close() {

@@ -8,13 +8,14 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 )
 
-// CompleteObjects lets the shell complete an argument with objects of the rows at a path, which have the form
+// CompleteObjects lets the shell complete an argument with objects of the rows of an endpoint, which have the form
 // NAMESPACE/NAME. Where one namespace is shown they are its names alone, until the argument has a namespace.
-func CompleteObjects[T any](f *Flags, path string, objects func(T) []string) cobra.CompletionFunc {
+func CompleteObjects[T any](f *Flags, e *adminapi.Endpoint, objects func(T) []string) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
-		rows, namespace := RowsForCompletion[T](cmd, f, path)
+		rows, namespace := RowsForCompletion[T](cmd, f, e)
 		var found []string
 		for _, r := range rows {
 			for _, object := range objects(r) {
@@ -31,8 +32,8 @@ func CompleteObjects[T any](f *Flags, path string, objects func(T) []string) cob
 	}
 }
 
-// RowsForCompletion returns the rows at a path, and the namespace that the flags show; empty: all.
-func RowsForCompletion[T any](cmd *cobra.Command, f *Flags, path string) (rows []T, namespace string) {
+// RowsForCompletion returns the rows of an endpoint, and the namespace that the flags show; empty: all.
+func RowsForCompletion[T any](cmd *cobra.Command, f *Flags, e *adminapi.Endpoint) (rows []T, namespace string) {
 	if cli.SetFromEnvironment(cmd.Flags()) != nil {
 		return nil, ""
 	}
@@ -41,8 +42,7 @@ func RowsForCompletion[T any](cmd *cobra.Command, f *Flags, path string) (rows [
 		return nil, ""
 	}
 	defer src.Close()
-	body, err := src.Get(cmd.Context(), path, nil)
-	if err != nil || cli.Decode(body, &rows) != nil {
+	if rows, err = adminapi.Get[[]T](cmd.Context(), src, e, nil); err != nil {
 		return nil, ""
 	}
 	return rows, src.Namespace
@@ -62,7 +62,7 @@ func Choose(names, args []string, prefix string) []string {
 
 func (f *Flags) completeNamespaces(cmd *cobra.Command, _ []string, prefix string) ([]string, cobra.ShellCompDirective) {
 	var names []string
-	rows, _ := RowsForCompletion[agent.OwnerView](cmd, f, "/owners")
+	rows, _ := RowsForCompletion[agent.OwnerView](cmd, f, adminapi.Owners)
 	for _, o := range rows {
 		names = append(names, o.Namespace)
 	}

@@ -19,7 +19,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/podexec"
-	"github.com/fingerpost/fingerpost/internal/fleet"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/xds/ads/socket"
 )
 
@@ -33,26 +33,26 @@ const (
 // node is the agent of this node, by its admin socket.
 type node struct{ socket string }
 
-func (n node) get(ctx context.Context, path string, query url.Values) ([]byte, error) {
-	return n.request(ctx, http.MethodGet, path, query, requestTimeout)
-}
-
 // NodeStatus returns the response to /status of the agent at an admin socket.
 func NodeStatus(ctx context.Context, socket string) ([]byte, error) {
-	return node{socket}.get(ctx, "/status", nil)
+	return node{socket}.Do(ctx, adminapi.Status, nil)
 }
 
-// request sends a request without a body, and returns the answer.
-func (n node) request(ctx context.Context, method, path string, query url.Values, timeout time.Duration) ([]byte, error) {
-	code, body, err := n.send(ctx, method, &url.URL{Path: path, RawQuery: query.Encode()}, timeout)
+// Do implements [adminapi.Client].
+func (n node) Do(ctx context.Context, e *adminapi.Endpoint, query url.Values) ([]byte, error) {
+	timeout := requestTimeout
+	if e == adminapi.Recollect {
+		timeout = recollectTimeout
+	}
+	code, body, err := n.send(ctx, e.Method, &url.URL{Path: e.Path, RawQuery: query.Encode()}, timeout)
 	if err == nil && code != http.StatusOK {
 		var r agent.Readiness
 		if json.Unmarshal(body, &r) == nil {
 			return nil, errors.New("not ready: " + r.Reason)
 		}
 		text := strings.TrimSpace(string(body))
-		if text == fleet.UnknownPath {
-			text = fmt.Sprintf("the agent is of an earlier release, which has no %s: upgrade it", path)
+		if text == adminapi.UnknownPath {
+			text = fmt.Sprintf("the agent is of an earlier release, which has no %s: upgrade it", e.Path)
 		}
 		return nil, errors.New(text)
 	}
@@ -90,12 +90,16 @@ func (n node) send(ctx context.Context, method string, u *url.URL, timeout time.
 	return resp.StatusCode, body, nil
 }
 
+// errNoAgent means that no agent listens at the socket. Plugins of v0.2.0 look for the text "no agent at ".
+var errNoAgent = errors.New("no agent")
+
 func unreachable(socket string, err error) error {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return fmt.Errorf("no agent at %s: there is no such socket; is the agent running, and is --admin-socket right? --kubeconfig or --context asks a whole cluster", socket)
+		return fmt.Errorf("%w at %s: there is no such socket; is the agent running, and is --admin-socket right? "+
+			"--kubeconfig or --context asks a whole cluster", errNoAgent, socket)
 	case errors.Is(err, syscall.ECONNREFUSED):
-		return fmt.Errorf("no agent at %s: no process listens there; the agent may have died", socket)
+		return fmt.Errorf("%w at %s: no process listens there; the agent may have died", errNoAgent, socket)
 	case errors.Is(err, fs.ErrPermission):
 		return fmt.Errorf("no right to open %s: run as the user of the agent", socket)
 	}
@@ -120,6 +124,9 @@ func NewRequest() *cobra.Command {
 				return cli.UsageError("%w", err)
 			}
 			code, body, err := n.send(cmd.Context(), args[0], u, recollectTimeout)
+			if errors.Is(err, errNoAgent) {
+				return &podexec.NoAgentError{Err: err}
+			}
 			if err != nil {
 				return err
 			}

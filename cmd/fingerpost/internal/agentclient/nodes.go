@@ -12,7 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
 	"github.com/fingerpost/fingerpost/internal/nodestatus"
 )
@@ -26,17 +26,18 @@ type kubernetesNode struct {
 // addKubernetesNodes puts what the API server says of nodes into the agents' rows, and adds the nodes that no agent knows.
 // Agents know it from pods alone, and that is what a user sees who may not list nodes.
 func (c *cluster) addKubernetesNodes(ctx context.Context, body []byte) ([]byte, error) {
-	var rows []nodestatus.Node
-	if err := cli.Decode(body, &rows); err != nil {
+	type nodeRow = adminapi.Raw[nodestatus.Node]
+	rows, err := adminapi.Decode[[]nodeRow](body)
+	if err != nil {
 		return nil, err
 	}
-	err := kubeclient.Each(ctx, c.api, "/api/v1/nodes", "", func(n *kubernetesNode) {
-		i := slices.IndexFunc(rows, func(r nodestatus.Node) bool { return r.Name == n.Metadata.Name })
+	err = kubeclient.Each(ctx, c.api, "/api/v1/nodes", "", func(n *kubernetesNode) {
+		i := slices.IndexFunc(rows, func(r nodeRow) bool { return r.Value.Name == n.Metadata.Name })
 		if i < 0 {
 			i = len(rows)
-			rows = append(rows, nodestatus.New(n.Metadata.Name))
+			rows = append(rows, nodeRow{Value: nodestatus.New(n.Metadata.Name)})
 		}
-		row := &rows[i]
+		row := &rows[i].Value
 		row.Zone = cmp.Or(row.Zone, n.Metadata.Labels[corev1.LabelTopologyZone])
 		if state, since := readiness(n.Status.Conditions); state != "" {
 			row.Kubernetes, row.KubernetesSince = state, since
@@ -48,7 +49,12 @@ func (c *cluster) addKubernetesNodes(ctx context.Context, body []byte) ([]byte, 
 	case err != nil:
 		c.say(fmt.Sprintf("what Kubernetes says of the nodes is taken from pods: list nodes: %v", err))
 	}
-	slices.SortFunc(rows, func(a, b nodestatus.Node) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortFunc(rows, func(a, b nodeRow) int { return cmp.Compare(a.Value.Name, b.Value.Name) })
+	for i, row := range rows {
+		if rows[i].JSON, err = adminapi.Override(row.JSON, row.Value); err != nil {
+			return nil, err
+		}
+	}
 	return json.Marshal(rows)
 }
 

@@ -3,7 +3,6 @@ package agentclient
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"net/url"
 	"slices"
 	"strings"
@@ -11,31 +10,18 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/fingerpost/fingerpost/agent"
-	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/podexec"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/fleet"
 )
 
-// Recollect lets an agent ask an owner at once what it serves. The owner is NAMESPACE/NAME of it or of its workload, or
-// its key.
-func (s *Source) Recollect(ctx context.Context, owner string) ([]byte, error) {
-	query := url.Values{"owner": {owner}}
-	if s.cluster == nil {
-		return s.node.request(ctx, http.MethodPost, "/recollect", query, recollectTimeout)
-	}
-	return s.cluster.recollect(ctx, owner, query)
-}
-
 // recollect asks the agent of a node that runs a pod of the owner: an agent asks pods of its own node.
-func (c *cluster) recollect(ctx context.Context, owner string, query url.Values) ([]byte, error) {
-	body, err := c.get(ctx, "/owners", nil)
+func (c *cluster) recollect(ctx context.Context, query url.Values) ([]byte, error) {
+	owners, err := adminapi.Get[[]agent.OwnerView](ctx, c, adminapi.Owners, nil)
 	if err != nil {
 		return nil, err
 	}
-	var owners []agent.OwnerView
-	if err := cli.Decode(body, &owners); err != nil {
-		return nil, err
-	}
+	owner := query.Get("owner")
 	namespace, name, _ := strings.Cut(owner, "/")
 	all, err := c.agents.Agents(ctx)
 	if err != nil {
@@ -53,7 +39,7 @@ func (c *cluster) recollect(ctx context.Context, owner string, query url.Values)
 				return nil, err
 			}
 			if i := slices.IndexFunc(all, func(a fleet.Agent) bool { return a.Node == pod.Spec.NodeName }); i >= 0 {
-				return c.agents.Send(ctx, all[i], http.MethodPost, "/recollect", query)
+				return c.agents.Send(ctx, all[i], adminapi.Recollect.Method, adminapi.Recollect.Path, query)
 			}
 		}
 	}

@@ -14,12 +14,12 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 )
 
-// Source answers the GET paths of the admin API.
+// Source is the client of the admin API that a command uses.
 type Source struct {
-	Get func(ctx context.Context, path string, query url.Values) ([]byte, error)
-	// namespace is the one whose objects are shown; empty: all.
+	// Namespace is the one whose objects are shown; empty: all.
 	Namespace string
 	node      node // answers if cluster is nil
 	cluster   *cluster
@@ -27,8 +27,15 @@ type Source struct {
 
 // OfNode returns the source that asks the agent with this admin socket about all namespaces.
 func OfNode(socket string) *Source {
-	n := node{socket}
-	return &Source{Get: n.get, node: n}
+	return &Source{node: node{socket}}
+}
+
+// Do implements [adminapi.Client].
+func (s *Source) Do(ctx context.Context, e *adminapi.Endpoint, query url.Values) ([]byte, error) {
+	if s.cluster == nil {
+		return s.node.Do(ctx, e, query)
+	}
+	return s.cluster.Do(ctx, e, query)
 }
 
 func (s *Source) Close() {
@@ -61,29 +68,23 @@ func (s *Source) AskAbout(namespace string) {
 	}
 }
 
-// GetWithWarnings is get, but returns what is said of agents that do not answer, in place of printing it. It may be called
-// by several goroutines at the same time.
-func (s *Source) GetWithWarnings(ctx context.Context, path string, query url.Values) (body []byte, warnings []string, err error) {
+// WithWarnings returns a client that passes warnings about agents that do not respond to warn, instead of printing them.
+// Separate clients may be used concurrently.
+func (s *Source) WithWarnings(warn func(string)) adminapi.Client {
 	if s.cluster == nil {
-		body, err = s.Get(ctx, path, query)
-		return body, nil, err
+		return s.node
 	}
 	c := *s.cluster
-	c.warn = func(text string) { warnings = append(warnings, text) }
-	body, err = c.get(ctx, path, query)
-	return body, warnings, err
+	c.warn = warn
+	return &c
 }
 
-// KeepWarnings makes get keep what is said of agents that do not answer, in place of printing it. The function returns what
-// came since its last call.
+// KeepWarnings makes the source collect warnings about agents that do not respond, instead of printing them. The
+// function returns the warnings since its last call.
 func (s *Source) KeepWarnings() func() []string {
 	var kept []string
 	if s.cluster != nil {
-		s.Get = func(ctx context.Context, path string, query url.Values) ([]byte, error) {
-			body, warnings, err := s.GetWithWarnings(ctx, path, query)
-			kept = append(kept, warnings...)
-			return body, err
-		}
+		s.cluster.warn = func(text string) { kept = append(kept, text) }
 	}
 	return func() []string {
 		last := kept
@@ -143,7 +144,7 @@ func (f *Flags) Open(cmd *cobra.Command) (*Source, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Source{Get: c.get, cluster: c}
+	s := &Source{cluster: c}
 	if !f.AllNamespaces {
 		s.Namespace = cmp.Or(f.Namespace, c.namespace)
 	}
@@ -178,13 +179,4 @@ func hasKubeconfig() bool {
 		}
 	}
 	return false
-}
-
-// GetRows returns the list that answers to a path.
-func GetRows[T any](ctx context.Context, src *Source, path string) (rows []T, err error) {
-	body, err := src.Get(ctx, path, nil)
-	if err != nil {
-		return nil, err
-	}
-	return rows, cli.Decode(body, &rows)
 }

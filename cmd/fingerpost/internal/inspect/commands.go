@@ -7,21 +7,19 @@ import (
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient"
 )
 
+var constructors []func(plugin bool) *cobra.Command
+
+// register adds a command. Each file registers the command that it defines.
+func register(newCommand func(plugin bool) *cobra.Command) {
+	constructors = append(constructors, newCommand)
+}
+
 // Commands returns the commands. plugin is set if the program runs as a plugin of kubectl: then the cluster
 // is asked also where an agent runs.
 func Commands(plugin bool) []*cobra.Command {
-	return []*cobra.Command{
-		newExplain(plugin),
-		newOwners(plugin),
-		newNodes(plugin),
-		newPaths(plugin),
-		newPeers(plugin),
-		newProxies(plugin),
-		newRecollect(plugin),
-		agentclient.NewRequest(),
-		newServices(plugin),
-		newStatus(plugin),
-		newTLS(plugin),
-		newWait(plugin),
+	commands := []*cobra.Command{agentclient.NewRequest()}
+	for _, newCommand := range constructors {
+		commands = append(commands, newCommand(plugin))
 	}
+	return commands
 }

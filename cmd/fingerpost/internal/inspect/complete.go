@@ -7,6 +7,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
@@ -14,7 +15,7 @@ import (
 // they are those of that namespace. Without an answer there are none.
 func completeServices(f *agentclient.Flags, before, after string) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
-		rows, _ := agentclient.RowsForCompletion[resources.ServiceView](cmd, f, "/services")
+		rows, _ := agentclient.RowsForCompletion[resources.ServiceView](cmd, f, adminapi.Services)
 		var found []string
 		for _, s := range rows {
 			if f.Namespace == "" || f.Namespace == s.Namespace {
@@ -37,7 +38,7 @@ func completeRows[T any](f *agentclient.Flags, l *list[T]) cobra.CompletionFunc 
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
 		defer src.Close()
-		rows, _, err := l.getRows(cmd.Context(), src, "")
+		rows, err := l.getRows(cmd.Context(), src, "")
 		if err != nil {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}

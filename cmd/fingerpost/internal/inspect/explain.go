@@ -13,9 +13,12 @@ import (
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/traffic"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/xds/ads"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
+
+func init() { register(newExplain) }
 
 func newExplain(plugin bool) *cobra.Command {
 	cmd := &cobra.Command{
@@ -26,18 +29,18 @@ func newExplain(plugin bool) *cobra.Command {
 	}
 	cmd.AddCommand(
 		newExplainCall(plugin),
-		newExplainObject(plugin, "pod NAMESPACE/NAME", "Say why a pod is, or is not, served", "", isPod,
+		newExplainObject(plugin, adminapi.ExplainPod, "NAMESPACE/NAME", "Say why a pod is, or is not, served", "", isPod,
 			func(f *agentclient.Flags) cobra.CompletionFunc {
-				return agentclient.CompleteObjects(f, "/owners", func(o agent.OwnerView) []string { return o.Pods })
+				return agentclient.CompleteObjects(f, adminapi.Owners, func(o agent.OwnerView) []string { return o.Pods })
 			}),
-		newExplainObject(plugin, "service NAME", "Say why a gRPC service is, or is not, served, in every namespace", `
+		newExplainObject(plugin, adminapi.ExplainService, "NAME", "Say why a gRPC service is, or is not, served, in every namespace", `
 NAME is pkg.Service. NAMESPACE/NAME of a Service of Kubernetes shows the gRPC services behind it.`, isService,
 			func(f *agentclient.Flags) cobra.CompletionFunc { return completeServices(f, "", "") }),
-		newExplainObject(plugin, "workload NAMESPACE/NAME", "Say what the revisions of a workload serve, and why its pods are, or are not, served", `
+		newExplainObject(plugin, adminapi.ExplainWorkload, "NAMESPACE/NAME", "Say what the revisions of a workload serve, and why its pods are, or are not, served", `
 NAME is that of the Deployment, StatefulSet, DaemonSet, Job or other object that controls
 the pods, or KIND/NAME if several kinds have it. A Deployment is known by its ReplicaSets.`, isWorkload,
 			func(f *agentclient.Flags) cobra.CompletionFunc {
-				return agentclient.CompleteObjects(f, "/owners", func(o agent.OwnerView) []string {
+				return agentclient.CompleteObjects(f, adminapi.Owners, func(o agent.OwnerView) []string {
 					return []string{o.Namespace + "/" + agentclient.WithoutKind(o.Workload)}
 				})
 			}),
@@ -106,7 +109,7 @@ asks that one; the agent of another node says how to ask it.`,
 	cmd.Flags().StringVar(&c.authority, "authority", "", "what the application dials or sets as the authority; 127.0.0.1, localhost and [::1] name nothing but the gRPC service")
 	cmd.Flags().StringVar(&c.method, "method", "", "HTTP `METHOD` of a call that is not gRPC, as GET")
 	cmd.Flags().StringArrayVar(&c.headers, "header", nil, "`NAME=VALUE` of a header of the call, for routes that match it; may be repeated")
-	_ = cmd.RegisterFlagCompletionFunc("from", agentclient.CompleteObjects(&c.flags, "/proxies", func(p ads.Client) []string { return []string{p.ID} }))
+	_ = cmd.RegisterFlagCompletionFunc("from", agentclient.CompleteObjects(&c.flags, adminapi.Proxies, func(p ads.Client) []string { return []string{p.ID} }))
 	return cmd
 }
 
@@ -135,7 +138,7 @@ func (c *explainCall) run(cmd *cobra.Command, args []string) error {
 	if from == "" && src.Namespace != "" {
 		query.Set("namespace", src.Namespace)
 	}
-	return printExplanation(cmd, src, &c.output, "/explain/call", query)
+	return printExplanation(cmd, src, &c.output, adminapi.ExplainCall, query)
 }
 
 // authorityOf returns the authority of a call to a gRPC target, such as dns:///cart:7070, or to a URL. The warning
@@ -163,7 +166,7 @@ func podOf(ctx context.Context, src *agentclient.Source, name string) (string, e
 	if kind == "" || kind == "Pod" || src.Namespace == "" {
 		return src.Qualify(name), nil
 	}
-	all, _, err := ownersList.getRows(ctx, src, "")
+	all, err := ownersList.getRows(ctx, src, "")
 	if err != nil {
 		return "", err
 	}
@@ -194,13 +197,15 @@ func (c *explainCall) check(cmd *cobra.Command) error {
 	return c.output.Check()
 }
 
-// newExplainObject returns the command that explains one object, such as "pod NAMESPACE/NAME".
-func newExplainObject(plugin bool, use, short, long string, isValid func(string) bool, complete func(*agentclient.Flags) cobra.CompletionFunc) *cobra.Command {
+// newExplainObject returns the command that explains one object.
+func newExplainObject(
+	plugin bool, e *adminapi.Endpoint, argument, short, long string,
+	isValid func(string) bool, complete func(*agentclient.Flags) cobra.CompletionFunc,
+) *cobra.Command {
 	f := agentclient.Flags{Plugin: plugin}
 	var output cli.Output
-	kind, argument, _ := strings.Cut(use, " ")
 	cmd := &cobra.Command{
-		Use:   use,
+		Use:   e.Object + " " + argument,
 		Short: short,
 		Long:  strings.TrimSuffix(short+".\n"+long, "\n"),
 		Args:  cobra.ExactArgs(1),
@@ -214,7 +219,7 @@ func newExplainObject(plugin bool, use, short, long string, isValid func(string)
 			}
 			defer src.Close()
 			query := url.Values{"name": args}
-			if kind != "service" {
+			if e != adminapi.ExplainService {
 				query.Set("name", src.Qualify(args[0]))
 			} else if kind, name := agentclient.CutKind(args[0]); kind == "Service" && src.Namespace != "" {
 				query.Set("name", src.Namespace+"/"+name)
@@ -222,9 +227,9 @@ func newExplainObject(plugin bool, use, short, long string, isValid func(string)
 				query.Set("only", f.Namespace)
 			}
 			if name := query.Get("name"); !isValid(name) {
-				return cli.UsageError("%q is not %s of a %s", name, argument, kind)
+				return cli.UsageError("%q is not %s of a %s", name, argument, e.Object)
 			}
-			return printExplanation(cmd, src, &output, "/explain/"+kind, query)
+			return printExplanation(cmd, src, &output, e, query)
 		},
 		ValidArgsFunction: complete(&f),
 	}
@@ -233,19 +238,23 @@ func newExplainObject(plugin bool, use, short, long string, isValid func(string)
 	return cmd
 }
 
-func printExplanation(cmd *cobra.Command, src *agentclient.Source, output *cli.Output, path string, query url.Values) error {
-	body, err := src.Get(cmd.Context(), path, query)
+func printExplanation(
+	cmd *cobra.Command, src *agentclient.Source, output *cli.Output, e *adminapi.Endpoint, query url.Values,
+) error {
+	response, err := adminapi.Get[adminapi.Raw[agent.Explanation]](cmd.Context(), src, e, query)
 	if err != nil {
 		return err
 	}
-	if kind := strings.TrimPrefix(path, "/explain/"); kind != "call" {
-		body = traffic.WithReports(cmd.Context(), src, kind, query, body)
+	if e != adminapi.ExplainCall {
+		traffic.AddReports(cmd.Context(), src, e.Object, query, &response.Value)
+		if response.JSON, err = adminapi.Override(response.JSON, response.Value); err != nil {
+			return err
+		}
 	}
-	_, err = cli.Present(cmd.OutOrStdout(), output, body, func(w *cli.Table, e agent.Explanation) {
+	return present(cmd, output, response, func(w *cli.Table, e agent.Explanation) {
 		w.Row(e.Verdict)
 		for _, f := range e.Facts {
 			w.Row("  "+f.What, f.Says)
 		}
 	})
-	return err
 }

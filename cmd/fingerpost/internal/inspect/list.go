@@ -13,13 +13,15 @@ import (
 
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/suggest"
 )
 
-// list is a command that prints the rows of one path of the admin API.
+// list is a command that prints the rows of one endpoint of the admin API.
 type list[T any] struct {
-	name string // of the command and the path
-	noun string // of a row
+	endpoint    *adminapi.Endpoint // also names the command
+	short, long string             // of the help
+	noun        string             // of a row
 	// key returns the namespace of a row, empty if it has none, and the names that select it as an argument.
 	// The first one is the most precise.
 	key     func(*T) (namespace string, names []string)
@@ -46,13 +48,13 @@ type row[T any] struct {
 	names     []string
 }
 
-func (l *list[T]) command(plugin bool, short, long string) *cobra.Command {
+func (l *list[T]) command(plugin bool) *cobra.Command {
 	var r listRun[T]
 	r.list, r.flags.Plugin = l, plugin
 	cmd := &cobra.Command{
-		Use:               l.name + " [NAME...]",
-		Short:             short,
-		Long:              strings.TrimSpace(short + ".\n\n" + long),
+		Use:               l.endpoint.Name() + " [NAME...]",
+		Short:             l.short,
+		Long:              strings.TrimSpace(l.short + ".\n\n" + l.long),
 		RunE:              r.run,
 		ValidArgsFunction: completeRows(&r.flags, l),
 	}
@@ -60,33 +62,26 @@ func (l *list[T]) command(plugin bool, short, long string) *cobra.Command {
 	return cmd
 }
 
-// GetRows returns the rows, and the answer that has them. If a namespace is given, rows of others may be missing.
-func (l *list[T]) getRows(ctx context.Context, src *agentclient.Source, namespace string) ([]row[T], []byte, error) {
+// getRows returns the rows. If a namespace is given, rows of other namespaces may be missing.
+func (l *list[T]) getRows(ctx context.Context, src *agentclient.Source, namespace string) ([]row[T], error) {
 	var query url.Values
-	if namespace != "" {
-		query = url.Values{"only": {namespace}}
+	if namespace != "" && l.endpoint.NamespaceParam != "" {
+		query = url.Values{l.endpoint.NamespaceParam: {namespace}}
 	}
-	body, err := src.Get(ctx, "/"+l.name, query)
+	response, err := adminapi.Get[[]adminapi.Raw[struct{ Agent string }]](ctx, src, l.endpoint, query)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	var raw []json.RawMessage
-	if err := cli.Decode(body, &raw); err != nil {
-		return nil, nil, err
-	}
-	rows := make([]row[T], len(raw))
-	for i := range raw {
+	rows := make([]row[T], len(response))
+	for i, raw := range response {
 		r := &rows[i]
-		if err := cli.Decode(raw[i], r); err != nil {
-			return nil, nil, err
+		r.Agent, r.raw = raw.Value.Agent, raw.JSON
+		if r.Value, err = adminapi.Decode[T](raw.JSON); err != nil {
+			return nil, err
 		}
-		if err := cli.Decode(raw[i], &r.Value); err != nil {
-			return nil, nil, err
-		}
-		r.raw = raw[i]
 		r.namespace, r.names = l.key(&r.Value)
 	}
-	return rows, body, nil
+	return rows, nil
 }
 
 // selectRows returns the rows of the namespace, or of all if it is empty, and of these the ones that the
@@ -127,7 +122,7 @@ func (r *row[T]) isNamed(arg string) bool { return agentclient.IsNamed(r.names, 
 // addWorkloads lets the owners and workloads of pods select rows about these pods. If they are not known, the
 // names of the pods still do.
 func (l *list[T]) addWorkloads(ctx context.Context, src *agentclient.Source, rows []row[T]) {
-	owners, _, err := ownersList.getRows(ctx, src, "")
+	owners, err := ownersList.getRows(ctx, src, "")
 	if err != nil {
 		return
 	}

@@ -60,20 +60,20 @@ func (r *listRun[T]) printFrom(cmd *cobra.Command, src *agentclient.Source, args
 	if slices.ContainsFunc(args, func(arg string) bool { return strings.Contains(arg, "/") }) {
 		namespace = "" // it may name another one
 	}
-	all, body, err := r.fetch(ctx, src, namespace, args)
+	all, err := r.fetch(ctx, src, namespace, args)
 	if err != nil {
 		return err
 	}
 	if rows, missing := r.selectRows(all, src.Namespace, args); namespace != "" && (len(rows) == 0 || missing != nil) {
-		if all, body, err = r.fetch(ctx, src, "", args); err != nil { // to suggest names of other namespaces
+		if all, err = r.fetch(ctx, src, "", args); err != nil { // to suggest names of other namespaces
 			return err
 		}
 	}
-	return r.print(cmd, src, args, all, body)
+	return r.print(cmd, src, args, all)
 }
 
-// print prints those of all rows that the arguments select. body is the answer that has all rows.
-func (r *listRun[T]) print(cmd *cobra.Command, src *agentclient.Source, args []string, all []row[T], body []byte) error {
+// print prints those of all rows that the arguments select.
+func (r *listRun[T]) print(cmd *cobra.Command, src *agentclient.Source, args []string, all []row[T]) error {
 	rows, missing := r.selectRows(all, src.Namespace, args)
 	if len(rows) == 0 && len(args) > 0 && !r.watch {
 		return missing
@@ -93,7 +93,7 @@ func (r *listRun[T]) print(cmd *cobra.Command, src *agentclient.Source, args []s
 			err = errors.Join(err, r.output.PrintBody(cmd.OutOrStdout(), rows[i].raw))
 		}
 	default:
-		err = r.printRaw(cmd.OutOrStdout(), rows, all, body)
+		err = r.printRaw(cmd.OutOrStdout(), rows)
 	}
 	if err != nil {
 		return err
@@ -104,18 +104,18 @@ func (r *listRun[T]) print(cmd *cobra.Command, src *agentclient.Source, args []s
 	return r.printChanges(cmd, src, args, &columns, rows)
 }
 
-// fetch returns what GetRows does, with rows that the arguments can select.
-func (r *listRun[T]) fetch(ctx context.Context, src *agentclient.Source, namespace string, args []string) ([]row[T], []byte, error) {
-	rows, body, err := r.getRows(ctx, src, namespace)
+// fetch returns what getRows does, with rows that the arguments can select.
+func (r *listRun[T]) fetch(ctx context.Context, src *agentclient.Source, namespace string, args []string) ([]row[T], error) {
+	rows, err := r.getRows(ctx, src, namespace)
 	if err == nil && len(args) > 0 && r.podOf != nil {
 		r.addWorkloads(ctx, src, rows)
 	}
-	return rows, body, err
+	return rows, err
 }
 
 // explainEmpty says in one line why no row is shown; empty if that needs no word. all are the rows of all namespaces.
 func (r *listRun[T]) explainEmpty(ctx context.Context, src *agentclient.Source, all []row[T]) string {
-	owners, _, err := ownersList.getRows(ctx, src, "")
+	owners, err := ownersList.getRows(ctx, src, "")
 	if err != nil {
 		owners = nil
 	}
@@ -161,16 +161,14 @@ func (r *listRun[T]) printTable(cmd *cobra.Command, src *agentclient.Source, col
 }
 
 // printRaw prints rows as the agent sent them.
-func (r *listRun[T]) printRaw(out io.Writer, rows, all []row[T], body []byte) error {
-	if len(rows) < len(all) {
-		raw := make([]json.RawMessage, len(rows))
-		for i := range rows {
-			raw[i] = rows[i].raw
-		}
-		var err error
-		if body, err = json.Marshal(raw); err != nil {
-			return err
-		}
+func (r *listRun[T]) printRaw(out io.Writer, rows []row[T]) error {
+	raw := make([]json.RawMessage, len(rows))
+	for i := range rows {
+		raw[i] = rows[i].raw
+	}
+	body, err := json.Marshal(raw)
+	if err != nil {
+		return err
 	}
 	return r.output.PrintBody(out, body)
 }
@@ -197,7 +195,7 @@ func (r *listRun[T]) printChanges(cmd *cobra.Command, src *agentclient.Source, a
 			return nil
 		case <-tick.C:
 		}
-		all, _, err := r.fetch(ctx, src, "", args)
+		all, err := r.fetch(ctx, src, "", args)
 		if err != nil {
 			if !failed && ctx.Err() == nil {
 				fmt.Fprintf(cmd.ErrOrStderr(), "fingerpost: %s; it is tried again\n", cli.OneLine(err))

@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/duration"
 
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/internal/nodestatus"
 )
@@ -17,7 +18,7 @@ import (
 type nodeRow = row[nodestatus.Node]
 
 var nodesList = &list[nodestatus.Node]{
-	name: "nodes", noun: "node", ofNodes: true,
+	endpoint: adminapi.Nodes, noun: "node", ofNodes: true,
 	key: func(n *nodestatus.Node) (string, []string) { return "", []string{n.Name} },
 	columns: []cli.Column[nodeRow]{
 		{Head: "NODE", Kind: cli.Name, Text: func(r *nodeRow) string { return r.Value.Name }},
@@ -44,6 +45,8 @@ var nodesList = &list[nodestatus.Node]{
 
 // nodesRun is the command nodes: a list, and for one node all that is known of it.
 type nodesRun struct{ listRun[nodestatus.Node] }
+
+func init() { register(newNodes) }
 
 func newNodes(plugin bool) *cobra.Command {
 	n := &nodesRun{}
@@ -76,7 +79,7 @@ func (n *nodesRun) run(cmd *cobra.Command, args []string) error {
 		return err
 	}
 	defer src.Close()
-	all, _, err := n.getRows(cmd.Context(), src, "")
+	all, err := n.getRows(cmd.Context(), src, "")
 	if err != nil {
 		return err
 	}

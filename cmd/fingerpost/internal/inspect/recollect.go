@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"net/url"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -11,11 +12,37 @@ import (
 	"github.com/fingerpost/fingerpost/agent"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 )
 
 type recollect struct {
 	flags  agentclient.Flags
 	output cli.Output
+}
+
+func init() { register(newRecollect) }
+
+func newRecollect(plugin bool) *cobra.Command {
+	r := recollect{}
+	r.flags.Plugin = plugin
+	cmd := &cobra.Command{
+		Use:   "recollect OWNER",
+		Short: "Ask an owner at once what it serves",
+		Long: `Ask an owner at once what it serves, even if that is known, or if its last failure imposes
+a wait. OWNER is NAMESPACE/NAME of the owner or of its workload, which stands for all
+revisions with pods, or the key UID/REVISION from fingerpost owners -o json. The agent
+makes at most five connections to a port within an hour, with these.
+
+The exit code is 1 if an owner did not answer. What was known about it stays.`,
+		Args: cobra.ExactArgs(1),
+		RunE: r.run,
+		ValidArgsFunction: agentclient.CompleteObjects(&r.flags, adminapi.Owners, func(o agent.OwnerView) []string {
+			return []string{o.Namespace + "/" + cmp.Or(agentclient.WithoutKind(o.Workload), agentclient.WithoutKind(o.Name))}
+		}),
+	}
+	r.flags.AddNamespace(cmd)
+	r.output.Add(cmd)
+	return cmd
 }
 
 func (r *recollect) run(cmd *cobra.Command, args []string) error {
@@ -31,11 +58,7 @@ func (r *recollect) run(cmd *cobra.Command, args []string) error {
 	if first, rest, ok := strings.Cut(owner, "/"); !ok || first == "" || strings.Count(rest, "/") > 1 {
 		return cli.UsageError("%q is neither UID/REVISION nor NAMESPACE/NAME of an owner", owner)
 	}
-	body, err := src.Recollect(cmd.Context(), owner)
-	if err != nil {
-		return err
-	}
-	rows, err := cli.Present(cmd.OutOrStdout(), &r.output, body, recollectTable)
+	rows, err := show(cmd, src, &r.output, adminapi.Recollect, url.Values{"owner": {owner}}, recollectTable)
 	if err != nil {
 		return err
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/fleet"
 	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/internal/health"
@@ -27,7 +28,7 @@ type statusRun struct {
 }
 
 var statusList = &list[agent.Status]{
-	name: "status", noun: "agent of node", ofNodes: true,
+	endpoint: adminapi.Status, noun: "agent of node", ofNodes: true,
 	key: func(s *agent.Status) (string, []string) { return "", []string{s.Node} },
 	columns: []cli.Column[statusRow]{
 		{Head: "NODE", Text: func(r *statusRow) string { return r.Value.Node }},
@@ -69,6 +70,8 @@ func nodeNotes(lost, answering []string) (notes [][2]string) {
 	}
 	return notes
 }
+
+func init() { register(newStatus) }
 
 func newStatus(plugin bool) *cobra.Command {
 	s := &statusRun{}
@@ -113,11 +116,7 @@ func (s *statusRun) run(cmd *cobra.Command, args []string) error {
 	if len(args) > 0 {
 		return cli.UsageError("%q: the agent of this node answers for itself alone; --kubeconfig or --context asks a cluster", args[0])
 	}
-	body, err := src.Get(cmd.Context(), "/status", nil)
-	if err != nil {
-		return err
-	}
-	status, err := cli.Present(cmd.OutOrStdout(), &s.output, body, statusTable)
+	status, err := show(cmd, src, &s.output, adminapi.Status, nil, statusTable)
 	if err != nil {
 		return err
 	}
@@ -125,7 +124,7 @@ func (s *statusRun) run(cmd *cobra.Command, args []string) error {
 		return fmt.Errorf("status --check: %s", why)
 	}
 	if s.ready {
-		_, err = src.Get(cmd.Context(), "/ready", nil)
+		_, err = src.Do(cmd.Context(), adminapi.Ready, nil)
 	}
 	return err
 }
@@ -135,7 +134,7 @@ func (s *statusRun) runForCluster(cmd *cobra.Command, src *agentclient.Source, a
 	if s.watch {
 		return s.printFrom(cmd, src, args)
 	}
-	all, body, err := s.getRows(cmd.Context(), src, "")
+	all, err := s.getRows(cmd.Context(), src, "")
 	if err != nil {
 		return err
 	}
@@ -148,7 +147,7 @@ func (s *statusRun) runForCluster(cmd *cobra.Command, src *agentclient.Source, a
 		statusTable(w, rows[0].Value)
 		err = w.Flush()
 	} else {
-		err = s.print(cmd, src, args, all, body)
+		err = s.print(cmd, src, args, all)
 	}
 	for i := range rows {
 		status := &rows[i].Value

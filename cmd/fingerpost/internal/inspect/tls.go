@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 )
@@ -17,7 +18,13 @@ import (
 type tlsRow = row[mtls.PodStatus]
 
 var tlsList = &list[mtls.PodStatus]{
-	name: "tls", noun: "pod with TLS",
+	endpoint: adminapi.TLS, noun: "pod with TLS",
+	short: "List the pods with TLS, their certificates, and what strict mode would refuse",
+	long: `NAME is that of a pod or of its workload. CERTIFICATE is how long the certificate is still valid.
+
+PLAINTEXT IN counts the callers and ports that have reached the pod without TLS, PLAINTEXT OUT the
+workloads without TLS that it has called. Strict mode refuses both. They are named below the table,
+with everything that is wrong. OPEN PORTS are those of the annotation fingerpost.dev/plaintext-ports.`,
 	key: func(s *mtls.PodStatus) (string, []string) {
 		namespace, name, _ := strings.Cut(s.Pod, "/")
 		return namespace, []string{name}
@@ -38,12 +45,10 @@ var tlsList = &list[mtls.PodStatus]{
 	notes: describeTLS,
 }
 
-func newTLS(plugin bool) *cobra.Command {
-	status := tlsList.command(plugin, "List the pods with TLS, their certificates, and what strict mode would refuse", `NAME is that of a pod or of its workload. CERTIFICATE is how long the certificate is still valid.
+func init() { register(newTLS) }
 
-PLAINTEXT IN counts the callers and ports that have reached the pod without TLS, PLAINTEXT OUT the
-workloads without TLS that it has called. Strict mode refuses both. They are named below the table,
-with everything that is wrong. OPEN PORTS are those of the annotation fingerpost.dev/plaintext-ports.`)
+func newTLS(plugin bool) *cobra.Command {
+	status := tlsList.command(plugin)
 	status.Use = "status [NAME...]"
 	cmd := &cobra.Command{
 		Use: "tls", Short: "Show mutual TLS between pods", Args: cobra.NoArgs,

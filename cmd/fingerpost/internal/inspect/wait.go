@@ -13,6 +13,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 )
 
 const (
@@ -21,6 +22,8 @@ const (
 	// clusterWaitInterval is the same for all agents of a cluster.
 	clusterWaitInterval = time.Second
 )
+
+func init() { register(newWait) }
 
 func newWait(plugin bool) *cobra.Command {
 	f := agentclient.Flags{Plugin: plugin}
@@ -75,12 +78,8 @@ func waitFor(ctx context.Context, src *agentclient.Source, service string, timeo
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	for {
-		body, err := src.Get(ctx, "/wait", url.Values{"service": {service}})
+		w, err := adminapi.Get[agent.Waited](ctx, src, adminapi.Wait, url.Values{"service": {service}})
 		if err != nil {
-			return err
-		}
-		var w agent.Waited
-		if err := cli.Decode(body, &w); err != nil {
 			return err
 		}
 		switch {

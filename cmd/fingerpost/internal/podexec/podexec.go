@@ -154,29 +154,39 @@ func (c *Client) Run(ctx context.Context, a fleet.Agent, args ...string) ([]byte
 	var out, errs limitedBuffer
 	err = executor.StreamWithContext(ctx, remotecommand.StreamOptions{Stdout: &out, Stderr: &errs})
 	if err != nil {
-		return nil, c.explain(err, a, strings.TrimSpace(errs.String()))
+		return nil, c.explain(ctx, err, a, strings.TrimSpace(errs.String()))
 	}
 	return out.Bytes(), nil
 }
 
 // explain returns an error that says what to do. said is what the program wrote to standard error.
-func (c *Client) explain(err error, a fleet.Agent, said string) error {
-	var code exec.CodeExitError
+func (c *Client) explain(ctx context.Context, err error, a fleet.Agent, said string) error {
+	var exit exec.CodeExitError
+	hasExited := errors.As(err, &exit)
 	switch {
 	case apierrors.IsForbidden(errors.Unwrap(err)):
 		return fmt.Errorf("%w: %w", ErrForbidden, errors.Unwrap(err))
 	case a.Ending:
 		return fmt.Errorf("its pod %s is being replaced", a.Pod)
-	case strings.Contains(said, "no agent at "): // it speaks of the flags of the program there
+	case exit.Code == ExitNoAgent, exit.Code == 1 && strings.Contains(said, "no agent at "): // v0.2.0 exits with 1
 		return fmt.Errorf("its pod %s is starting, or is being replaced; kubectl -n %s get pod %[1]s tells", a.Pod, c.namespace)
-	case errors.As(err, &code) && strings.Contains(said, "unknown command"):
+	case hasExited && strings.Contains(said, "unknown command"): // older releases lack RequestCommand
 		return fmt.Errorf("it is of an earlier release, which cannot be asked this way: upgrade it, or use kubectl -n %s exec %s -- %s", c.namespace, a.Pod, program)
-	case strings.Contains(err.Error(), "container not found"):
+	case !hasExited && c.isStopped(ctx, a):
 		return fmt.Errorf("its container does not run; kubectl -n %s logs %s --previous says why", c.namespace, a.Pod)
 	case said != "":
 		return errors.New(strings.TrimPrefix(said, "fingerpost: "))
 	}
 	return fmt.Errorf("run %s in pod %s/%s: %w", program, c.namespace, a.Pod, err)
+}
+
+// isStopped reports whether the pod's status shows that the agent's container is not running.
+func (c *Client) isStopped(ctx context.Context, a fleet.Agent) bool {
+	var pod corev1.Pod
+	err := c.api.Get(ctx, "/api/v1/namespaces/"+c.namespace+"/pods/"+a.Pod, &pod)
+	return err == nil && slices.ContainsFunc(pod.Status.ContainerStatuses, func(s corev1.ContainerStatus) bool {
+		return s.Name == container && s.State.Running == nil
+	})
 }
 
 // limitedBuffer refuses more than maxAnswer bytes.

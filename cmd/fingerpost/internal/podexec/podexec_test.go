@@ -4,21 +4,33 @@ import (
 	"errors"
 	"testing"
 
+	"k8s.io/client-go/util/exec"
+
 	"github.com/fingerpost/fingerpost/internal/fleet"
 )
 
 func TestAgentWhosePodIsReplacedIsNamedAsSuch(t *testing.T) {
-	const said = "fingerpost: no agent at /run/fingerpost-admin/admin.sock: there is no such socket; is the agent running, and is --admin-socket right?"
+	const (
+		legacy   = "fingerpost: no agent at /run/fingerpost-admin/admin.sock: there is no such socket"
+		starting = "its pod fingerpost-a is starting, or is being replaced; kubectl -n fingerpost get pod fingerpost-a tells"
+	)
 	c := &Client{namespace: "fingerpost"}
 	for _, test := range []struct {
-		agent fleet.Agent
-		want  string
+		name   string
+		ending bool
+		code   int
+		stderr string
+		want   string
 	}{
-		{fleet.Agent{Pod: "fingerpost-a", Ending: true}, "its pod fingerpost-a is being replaced"},
-		{fleet.Agent{Pod: "fingerpost-a"}, "its pod fingerpost-a is starting, or is being replaced; kubectl -n fingerpost get pod fingerpost-a tells"},
+		{"pod is terminating", true, 1, legacy, "its pod fingerpost-a is being replaced"},
+		{"exit code with any text", false, ExitNoAgent, "fingerpost: reworded", starting},
+		{"text of an older agent", false, 1, legacy, starting},
+		{"other failure", false, 1, "fingerpost: permission denied", "permission denied"},
 	} {
-		if got := c.explain(errors.New("command terminated with exit code 1"), test.agent, said).Error(); got != test.want {
-			t.Errorf("%+v: %s, want %s", test.agent, got, test.want)
+		err := exec.CodeExitError{Err: errors.New("command terminated"), Code: test.code}
+		got := c.explain(t.Context(), err, fleet.Agent{Pod: "fingerpost-a", Ending: test.ending}, test.stderr)
+		if got.Error() != test.want {
+			t.Errorf("%s: got %q, want %q", test.name, got, test.want)
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/authz"
 )
 
@@ -70,7 +71,8 @@ func newCommand(cmd *cobra.Command, plugin bool, do func(*run) error, formats ..
 			return err
 		}
 		defer r.source.Close()
-		if err := r.get(authz.ReportPath, url.Values{"namespace": args, "days": {strconv.Itoa(r.days)}}, &r.report); err != nil {
+		query := url.Values{"namespace": args, "days": {strconv.Itoa(r.days)}}
+		if r.report, err = adminapi.Get[authz.Report](cmd.Context(), r.source, adminapi.InboundCalls, query); err != nil {
 			return err
 		}
 		if len(r.report.Workloads)+len(r.report.Policies) == 0 {
@@ -79,14 +81,6 @@ func newCommand(cmd *cobra.Command, plugin bool, do func(*run) error, formats ..
 		return do(r)
 	}
 	return cmd
-}
-
-func (r *run) get(path string, query url.Values, into any) error {
-	body, err := r.source.Get(r.cmd.Context(), path, query)
-	if err != nil {
-		return err
-	}
-	return cli.Decode(body, into)
 }
 
 // print prints a value as JSON or YAML.
@@ -101,7 +95,7 @@ func (r *run) print(v any) error {
 func (r *run) completeNamespace(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
 	var names []string
 	if len(args) == 0 {
-		owners, _ := agentclient.RowsForCompletion[agent.OwnerView](cmd, &r.flags, "/owners")
+		owners, _ := agentclient.RowsForCompletion[agent.OwnerView](cmd, &r.flags, adminapi.Owners)
 		for _, o := range owners {
 			names = append(names, o.Namespace)
 		}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/format"
@@ -81,8 +82,9 @@ func (r *run) warnOfUnseen(workloads []authz.Workload) {
 
 // warnOfUnconfirmed names calls that only their callers have reported. All agents know these, also of nodes that are gone.
 func (r *run) warnOfUnconfirmed(workloads []authz.Workload) {
-	var history callstats.History
-	if err := r.get("/calls/history", url.Values{"only": {r.report.Namespace}}, &history); err != nil {
+	query := url.Values{"only": {r.report.Namespace}}
+	history, err := adminapi.Get[callstats.History](r.cmd.Context(), r.source, adminapi.CallHistory, query)
+	if err != nil {
 		r.warn("it is not known which calls their callers have reported", err.Error())
 		return
 	}

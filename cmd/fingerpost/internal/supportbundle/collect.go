@@ -10,13 +10,13 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
-	"strings"
 	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
 	"k8s.io/client-go/rest"
 
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 	"github.com/fingerpost/fingerpost/internal/fleet"
 	"github.com/fingerpost/fingerpost/internal/format"
@@ -36,9 +36,6 @@ const (
 	// logLines is the number of the last lines of each log.
 	logLines = 20000
 )
-
-// agentPaths are the answers of the agents' admin API that get into the bundle. None has payloads of calls.
-var agentPaths = []string{"status", "owners", "services", "proxies", "peers", "nodes", "paths", "calls", "tls", "decisions", "metrics"}
 
 // Options are the options of [Write].
 type Options struct {
@@ -195,12 +192,12 @@ func (b *bundle) reachable(ctx context.Context) map[string]fleet.Agent {
 
 // addState adds the answers of an agent's admin API.
 func (b *bundle) addState(ctx context.Context, dir string, a fleet.Agent) {
-	for _, path := range agentPaths {
-		name := dir + a.Pod + "/" + path + ".json"
-		if path == "metrics" {
-			name = dir + a.Pod + "/" + path + ".txt"
+	for _, e := range adminapi.All() {
+		if e.BundleFile == "" {
+			continue
 		}
-		text, err := b.Agents.Get(ctx, a, "/"+path, nil)
+		name := dir + a.Pod + "/" + e.BundleFile
+		text, err := b.Agents.Get(ctx, a, e.Path, nil)
 		if err != nil {
 			b.lacks(name, err.Error())
 			continue
@@ -239,8 +236,8 @@ func (b *bundle) addLogs(ctx context.Context, dir string, p pod) {
 			switch {
 			case err == nil:
 				b.add(name+".log", text)
-			case previous && strings.Contains(err.Error(), "previous terminated container"):
-				// The container has not started anew.
+			case previous && kubeclient.Code(err) == http.StatusBadRequest:
+				// The container has not restarted, so it has no previous log.
 			default:
 				b.lacks(name+".log", err.Error())
 			}

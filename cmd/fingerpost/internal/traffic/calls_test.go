@@ -5,10 +5,8 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"net"
 	"net/http"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -18,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient/agenttest"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 )
 
@@ -33,14 +32,8 @@ type fakeAgent struct {
 
 func startFakeAgent(t *testing.T, answers map[string]any) *fakeAgent {
 	t.Helper()
-	a := &fakeAgent{socket: filepath.Join(t.TempDir(), "s"), answers: answers}
-	l, err := net.Listen("unix", a.socket)
-	if err != nil {
-		t.Fatal(err)
-	}
-	s := &http.Server{Handler: a}
-	go func() { _ = s.Serve(l) }()
-	t.Cleanup(func() { _ = s.Close() })
+	a := &fakeAgent{answers: answers}
+	a.socket = agenttest.Serve(t, a)
 	return a
 }
 

@@ -3,7 +3,6 @@ package traffic
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/url"
 	"slices"
@@ -12,56 +11,39 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient"
-	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/format"
 )
 
-// WithReports adds to the explanation of a pod, workload or service what the sidecars of all nodes report of calls to it:
-// the agent that explained it knows those of its own node. To a workload it adds which revision fails clearly more calls than
-// the others. query is the one that was answered. Without reports the explanation is as it was.
-func WithReports(ctx context.Context, src *agentclient.Source, kind string, query url.Values, explanation []byte) []byte {
+// AddReports updates the facts in the explanation of a pod, workload or service.
+// The agent that gave the explanation knows only its own sidecars, so the fact "reported" is replaced with the calls
+// from all nodes. A workload also gets the revisions that fail clearly more calls than the others.
+func AddReports(ctx context.Context, src *agentclient.Source, kind string, query url.Values, e *agent.Explanation) {
 	reports, err := getReports(ctx, src)
 	if err != nil {
-		return explanation
+		return
 	}
 	s := subject{kind: kind, name: query.Get("name"), only: query.Get("only")}
-	var reported string
 	if src.IsCluster() {
 		if kind == "pod" {
 			s.findRevision(ctx, src)
 		}
-		reported = s.describe(reports, findFailed(ctx, src, &s))
+		setReported(e, s.describe(reports, findFailed(ctx, src, &s)))
 	}
-	return addFacts(explanation, reported, s.describeRevisions(reports))
+	for _, text := range s.describeRevisions(reports) {
+		e.Facts = append(e.Facts, agent.Fact{What: "failures", Says: text})
+	}
 }
 
-// addFacts replaces the fact "reported" of an explanation, unless the text is empty, and adds the failures.
-func addFacts(explanation []byte, reported string, failures []string) []byte {
-	var answer map[string]json.RawMessage
-	var facts []agent.Fact
-	if json.Unmarshal(explanation, &answer) != nil || json.Unmarshal(answer["facts"], &facts) != nil {
-		return explanation
+// setReported replaces the facts "reported" with one, at the position of the first.
+func setReported(e *agent.Explanation, text string) {
+	isReported := func(f agent.Fact) bool { return f.What == "reported" }
+	i := slices.IndexFunc(e.Facts, isReported)
+	if i < 0 {
+		i = len(e.Facts)
 	}
-	if reported != "" {
-		i := slices.IndexFunc(facts, func(f agent.Fact) bool { return f.What == "reported" })
-		facts = slices.DeleteFunc(facts, func(f agent.Fact) bool { return f.What == "reported" })
-		if i < 0 {
-			i = len(facts)
-		}
-		facts = slices.Insert(facts, i, agent.Fact{What: "reported", Says: reported})
-	}
-	for _, text := range failures {
-		facts = append(facts, agent.Fact{What: "failures", Says: text})
-	}
-	var err error
-	if answer["facts"], err = json.Marshal(facts); err != nil {
-		return explanation
-	}
-	if changed, err := json.Marshal(answer); err == nil {
-		return changed
-	}
-	return explanation
+	e.Facts = slices.Insert(slices.DeleteFunc(e.Facts, isReported), i, agent.Fact{What: "reported", Says: text})
 }
 
 // subject is what was explained.
@@ -75,7 +57,7 @@ type subject struct {
 
 // findRevision finds the owner of a pod: reports have calls by revision.
 func (s *subject) findRevision(ctx context.Context, src *agentclient.Source) {
-	owners, err := agentclient.GetRows[agent.OwnerView](ctx, src, "/owners")
+	owners, err := adminapi.Get[[]agent.OwnerView](ctx, src, adminapi.Owners, nil)
 	if err != nil {
 		return
 	}
@@ -92,9 +74,8 @@ func findFailed(ctx context.Context, src *agentclient.Source, s *subject) []call
 		return nil
 	}
 	query := callstats.RecentQuery{Since: time.Minute, Failed: true, Pod: s.name}
-	body, err := src.Get(ctx, "/calls/recent", query.Values())
-	var recent []callstats.Call
-	if err != nil || cli.Decode(body, &recent) != nil {
+	recent, err := adminapi.Get[[]callstats.Call](ctx, src, adminapi.RecentCalls, query.Values())
+	if err != nil {
 		return nil
 	}
 	return slices.DeleteFunc(recent, func(c callstats.Call) bool {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/format"
 )
@@ -27,7 +28,7 @@ func Commands(plugin bool) []*cobra.Command {
 
 // getReports returns what the sidecars report: those of this node, or of the cluster.
 func getReports(ctx context.Context, src *agentclient.Source) ([]callstats.Report, error) {
-	return agentclient.GetRows[callstats.Report](ctx, src, "/calls")
+	return adminapi.Get[[]callstats.Report](ctx, src, adminapi.Calls, nil)
 }
 
 // figures are the numbers of some calls of the last minute, as -o json has them.
@@ -356,7 +357,7 @@ func explainIdle(namespace string) string {
 func explainNoCalls(ctx context.Context, src *agentclient.Source, all []callstats.Report) string {
 	where := inNamespace(src.Namespace)
 	hasRows := slices.ContainsFunc(all, func(r callstats.Report) bool { return len(r.Rows) > 0 })
-	clients, err := agentclient.GetRows[client](ctx, src, "/proxies")
+	clients, err := adminapi.Get[[]client](ctx, src, adminapi.Proxies, nil)
 	if err != nil {
 		return "no calls are reported" + where
 	}
@@ -377,7 +378,7 @@ func explainNoCalls(ctx context.Context, src *agentclient.Source, all []callstat
 // completeCallNames lets the shell complete arguments with the workloads, services and methods of reported calls.
 func completeCallNames(f *agentclient.Flags, sides func(*callstats.Row) []side) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
-		reports, shown := agentclient.RowsForCompletion[callstats.Report](cmd, f, "/calls")
+		reports, shown := agentclient.RowsForCompletion[callstats.Report](cmd, f, adminapi.Calls)
 		var found []string
 		for i := range reports {
 			for j := range reports[i].Rows {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient"
-	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/format"
 )
@@ -50,12 +50,12 @@ func findWithoutSidecar(ctx context.Context, src *agentclient.Source) []callstat
 	if !src.IsCluster() {
 		return nil
 	}
-	body, warnings, err := src.GetWithWarnings(ctx, "/proxies", nil)
-	var clients []client
-	if err != nil || len(warnings) > 0 || cli.Decode(body, &clients) != nil {
+	isPartial := false
+	clients, err := adminapi.Get[[]client](ctx, src.WithWarnings(func(string) { isPartial = true }), adminapi.Proxies, nil)
+	if err != nil || isPartial {
 		return nil
 	}
-	owners, err := agentclient.GetRows[agent.OwnerView](ctx, src, "/owners")
+	owners, err := adminapi.Get[[]agent.OwnerView](ctx, src, adminapi.Owners, nil)
 	if err != nil {
 		return nil
 	}

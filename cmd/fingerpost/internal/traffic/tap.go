@@ -17,6 +17,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/format"
 )
@@ -57,7 +58,7 @@ reason. With -o json it is an object.`,
   fingerpost tap --failed --since 5m`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: t.run,
-		ValidArgsFunction: agentclient.CompleteObjects(&t.flags, "/owners", func(o agent.OwnerView) []string {
+		ValidArgsFunction: agentclient.CompleteObjects(&t.flags, adminapi.Owners, func(o agent.OwnerView) []string {
 			return append(o.Pods, o.Namespace+"/"+agentclient.WithoutKind(o.Workload))
 		}),
 	}
@@ -213,17 +214,13 @@ func (f *follower) sayMissing(ctx context.Context, since time.Duration, calls []
 }
 
 // load returns the calls that ended within the duration.
-func (f *follower) load(ctx context.Context, since time.Duration) (calls []callstats.Call, err error) {
+func (f *follower) load(ctx context.Context, since time.Duration) ([]callstats.Call, error) {
 	f.query.Since = since
 	values := f.query.Values()
 	if len(f.nodes) > 0 {
 		values["node"] = f.nodes
 	}
-	body, err := f.src.Get(ctx, "/calls/recent", values)
-	if err != nil {
-		return nil, err
-	}
-	return calls, cli.Decode(body, &calls)
+	return adminapi.Get[[]callstats.Call](ctx, f.src, adminapi.RecentCalls, values)
 }
 
 // say prints a text to standard error, once.

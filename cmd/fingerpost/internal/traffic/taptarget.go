@@ -9,6 +9,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/internal/suggest"
@@ -56,7 +57,7 @@ func (s *tapSearch) add(namespace string, names []string, target tapTarget) {
 // findTapTarget returns what an argument names: a pod, else a workload, else a Kubernetes Service, else a gRPC service.
 func findTapTarget(ctx context.Context, src *agentclient.Source, arg string) (tapTarget, error) {
 	s := tapSearch{src: src, arg: arg}
-	owners, err := agentclient.GetRows[agent.OwnerView](ctx, src, "/owners")
+	owners, err := adminapi.Get[[]agent.OwnerView](ctx, src, adminapi.Owners, nil)
 	if err != nil {
 		return tapTarget{}, err
 	}
@@ -119,7 +120,7 @@ func (s *tapSearch) findServices(ctx context.Context, kind, name string) error {
 		s.found = []tapTarget{{Service: qualified}}
 		return nil
 	}
-	if services, err := agentclient.GetRows[agent.ServiceRow](ctx, s.src, "/services"); err == nil {
+	if services, err := adminapi.Get[[]agent.ServiceRow](ctx, s.src, adminapi.Services, nil); err == nil {
 		for _, row := range services {
 			s.add(row.Namespace, []string{row.Name, row.Name[strings.LastIndexByte(row.Name, '.')+1:]}, tapTarget{Service: row.Name})
 		}
@@ -155,7 +156,7 @@ func (f *follower) chooseTaps(ctx context.Context) error {
 			}
 		}
 	}
-	owners, err := agentclient.GetRows[agent.OwnerView](ctx, f.src, "/owners")
+	owners, err := adminapi.Get[[]agent.OwnerView](ctx, f.src, adminapi.Owners, nil)
 	if err != nil {
 		return err
 	}
@@ -166,7 +167,7 @@ func (f *follower) chooseTaps(ctx context.Context) error {
 			isCalling[pod] = calling[workloadOf(o)]
 		}
 	}
-	clients, err := agentclient.GetRows[client](ctx, f.src, "/proxies")
+	clients, err := adminapi.Get[[]client](ctx, f.src, adminapi.Proxies, nil)
 	if err != nil {
 		return err
 	}

@@ -56,7 +56,7 @@ that it prints has a token: whoever knows it sees what you may see.`,
 func serveUI(cmd *cobra.Command, src *agentclient.Source, namespace string, port int, open bool) error {
 	ctx := cmd.Context()
 	missing := func(reports []callstats.Report) []string { return DescribeMissing(reports, "", time.Now()) }
-	server := ui.New(ui.Options{Ask: src.GetWithWarnings, Asked: src.Asked(), Namespace: namespace, Missing: missing})
+	server := ui.New(ui.Options{Agents: src.WithWarnings, Asked: src.Asked(), Namespace: namespace, Missing: missing})
 	if err := server.Refresh(ctx); err != nil { // otherwise the page would say it
 		return err
 	}

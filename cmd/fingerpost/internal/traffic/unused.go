@@ -1,7 +1,6 @@
 package traffic
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/url"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/internal/suggest"
@@ -51,14 +51,11 @@ func (u *unusedFlags) print(cmd *cobra.Command, src *agentclient.Source, output 
 	if src.Namespace != "" {
 		query.Set("only", src.Namespace)
 	}
-	body, err := src.Get(cmd.Context(), "/calls/unused", query)
+	response, err := adminapi.Get[adminapi.Raw[callstats.Unused]](cmd.Context(), src, adminapi.UnusedMethods, query)
 	if err != nil {
 		return err
 	}
-	var answer callstats.Unused
-	if err := cli.Decode(body, &answer); err != nil {
-		return err
-	}
+	answer := response.Value
 	answer.Unlisted = selectUnlisted(answer.Unlisted, src.Namespace, args)
 	var missing error
 	if answer.Methods, missing = selectUnused(answer.Methods, src.Namespace, args); len(answer.Methods) == 0 && missing != nil {
@@ -69,7 +66,8 @@ func (u *unusedFlags) print(cmd *cobra.Command, src *agentclient.Source, output 
 	}
 	out := cmd.OutOrStdout()
 	if !output.IsTable() {
-		if body, err = json.Marshal(answer); err != nil {
+		body, err := adminapi.Override(response.JSON, answer)
+		if err != nil {
 			return err
 		}
 		return errors.Join(output.PrintBody(out, body), missing)

@@ -59,18 +59,11 @@ func TestRevisionThatFailsMoreIsNamed(t *testing.T) {
 	if out, _, err := a.run(t, "top", "--once"); err != nil || !strings.Contains(out, says) {
 		t.Errorf("top: %v\n%s", err, out)
 	}
-	explanation, err := json.Marshal(agent.Explanation{Verdict: "serves shop.v1.Cart", Facts: []agent.Fact{{What: "pod", Says: "runs"}}})
-	if err != nil {
-		t.Fatal(err)
-	}
 	for workload, want := range map[string]bool{"shop/cart": true, "shop/Deployment/cart": true, "shop/web": false} {
-		var got agent.Explanation
-		text := WithReports(t.Context(), agentclient.OfNode(a.socket), "workload", url.Values{"name": {workload}}, explanation)
-		if err := json.Unmarshal(text, &got); err != nil {
-			t.Fatal(err)
-		}
+		got := agent.Explanation{Verdict: "serves shop.v1.Cart", Facts: []agent.Fact{{What: "pod", Says: "runs"}}}
+		AddReports(t.Context(), agentclient.OfNode(a.socket), "workload", url.Values{"name": {workload}}, &got)
 		if last := got.Facts[len(got.Facts)-1]; got.Facts[0].Says != "runs" || (last.Says == says) != want {
-			t.Errorf("%s: %s", workload, text)
+			t.Errorf("%s: %+v", workload, got)
 		}
 	}
 }
@@ -109,13 +102,13 @@ func TestExplanationHasTheReportsOfAllNodes(t *testing.T) {
 		{subject{kind: "pod", name: "shop/cart-1-a", revision: "cart-1"}, failed, "648 calls to pods of cart-1 in the last minute, 100% successful; 1 call to this pod failed, the last with UNAVAILABLE connection failed: connection refused (8 attempts)"},
 	} {
 		var got agent.Explanation
-		text := addFacts(explanation, test.s.describe(sampleReports(), test.failed), nil)
-		if err := json.Unmarshal(text, &got); err != nil {
+		if err := json.Unmarshal(explanation, &got); err != nil {
 			t.Fatal(err)
 		}
+		setReported(&got, test.s.describe(sampleReports(), test.failed))
 		test.want += "; reported by the sidecars of all nodes, without those of 3 clients: see fingerpost calls"
 		if len(got.Facts) != 3 || got.Facts[1].Says != test.want || got.Facts[2].Says != "y" || got.Verdict != "runs" {
-			t.Errorf("%+v: %s\nwant %s", test.s, text, test.want)
+			t.Errorf("%+v: %+v\nwant %s", test.s, got, test.want)
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/agent"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 )
 
@@ -24,24 +25,34 @@ type agents struct {
 	asked    []string // paths with their queries
 }
 
-func (a *agents) ask(_ context.Context, path string, query url.Values) ([]byte, []string, error) {
+func (a *agents) client(warn func(string)) adminapi.Client { return client{a, warn} }
+
+type client struct {
+	*agents
+	warn func(string)
+}
+
+func (a client) Do(_ context.Context, e *adminapi.Endpoint, query url.Values) ([]byte, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.asked = append(a.asked, path+"?"+query.Encode())
+	a.asked = append(a.asked, e.Path+"?"+query.Encode())
+	for _, text := range a.warnings {
+		a.warn(text)
+	}
 	if a.err != nil {
-		return nil, a.warnings, a.err
+		return nil, a.err
 	}
 	var v any
-	switch path {
-	case "/calls":
+	switch e {
+	case adminapi.Calls:
 		v = a.reports
-	case "/calls/recent":
+	case adminapi.RecentCalls:
 		q, err := callstats.ParseRecentQuery(query)
 		if err != nil {
-			return nil, nil, err
+			return nil, err
 		}
 		v = slices.DeleteFunc(slices.Clone(a.calls), func(c callstats.Call) bool { return !q.Matches(&c) })
-	case "/explain/call":
+	case adminapi.ExplainCall:
 		v = agent.Explanation{
 			Verdict: query.Get("from") + " calling " + query.Get("path") + ": OK: it goes to 1 endpoint of ReplicaSet/payment-58d9c7",
 			Facts: []agent.Fact{
@@ -51,10 +62,9 @@ func (a *agents) ask(_ context.Context, path string, query url.Values) ([]byte, 
 			},
 		}
 	default:
-		return nil, nil, errors.New("no agent answers " + path)
+		return nil, errors.New("no agent answers " + e.Path)
 	}
-	body, err := json.Marshal(v)
-	return body, a.warnings, err
+	return json.Marshal(v)
 }
 
 // set changes the answers.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/agent"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 )
 
@@ -182,13 +183,11 @@ func (s *Server) recentFailures(ctx context.Context, q callstats.RecentQuery, no
 	if len(nodes) > 0 {
 		query["node"] = nodes
 	}
-	body, _, err := s.Ask(ctx, "/calls/recent", query)
-	if err != nil {
-		return nil, err
-	}
-	var calls []callstats.Call
-	return calls, decode(body, &calls)
+	return adminapi.Get[[]callstats.Call](ctx, s.Agents(ignoreWarning), adminapi.RecentCalls, query)
 }
+
+// ignoreWarning is for follow-up requests: the overview already names the agents that do not respond.
+func ignoreWarning(string) {}
 
 // details is what the page shows of one edge.
 type details struct {
@@ -265,10 +264,5 @@ func (s *Server) serveExplanation(r *http.Request) (any, error) {
 	} else {
 		query.Set("path", "/"+method)
 	}
-	body, _, err := s.Ask(r.Context(), "/explain/call", query)
-	if err != nil {
-		return nil, err
-	}
-	var e agent.Explanation
-	return &e, decode(body, &e)
+	return adminapi.Get[agent.Explanation](r.Context(), s.Agents(ignoreWarning), adminapi.ExplainCall, query)
 }

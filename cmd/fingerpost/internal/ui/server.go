@@ -17,11 +17,11 @@ import (
 	"io/fs"
 	"net"
 	"net/http"
-	"net/url"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 )
 
@@ -34,12 +34,10 @@ var assets embed.FS
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
 
-// Ask sends a GET request to the admin API of the agents. The warnings name agents that did not answer.
-type Ask func(ctx context.Context, path string, query url.Values) (body []byte, warnings []string, err error)
-
 // Options are what a [Server] needs.
 type Options struct {
-	Ask Ask
+	// Agents returns a client that calls warn for each agent that does not respond.
+	Agents func(warn func(string)) adminapi.Client
 	// Asked says who answers, as "the agent of this node".
 	Asked string
 	// Namespace is shown at first; empty: all.
@@ -167,11 +165,9 @@ func (s *Server) refresh(ctx context.Context) (answer, time.Duration, error) {
 	if start.Before(s.next) {
 		return s.last, time.Until(s.next), s.last.err
 	}
-	body, warnings, err := s.Ask(ctx, "/calls", url.Values{})
-	var reports []callstats.Report
-	if err == nil {
-		err = decode(body, &reports)
-	}
+	var warnings []string
+	agents := s.Agents(func(text string) { warnings = append(warnings, text) })
+	reports, err := adminapi.Get[[]callstats.Report](ctx, agents, adminapi.Calls, nil)
 	var failed []callstats.Call
 	if nodes, isFailing := failingNodes(reports); isFailing {
 		var missing error
@@ -207,11 +203,4 @@ func failingNodes(reports []callstats.Report) (nodes []string, isFailing bool) {
 		}
 	}
 	return nodes, isFailing
-}
-
-func decode(body []byte, into any) error {
-	if err := json.Unmarshal(body, into); err != nil {
-		return fmt.Errorf("the agent's answer is not understood (another version?): %w", err)
-	}
-	return nil
 }

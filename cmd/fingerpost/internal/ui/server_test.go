@@ -14,7 +14,7 @@ import (
 
 // serve returns the address of a page, and its token.
 func serve(t *testing.T, a *agents, opts ui.Options) (address, token string) {
-	opts.Ask = a.ask
+	opts.Agents = a.client
 	server := ui.New(opts)
 	s := httptest.NewServer(server)
 	t.Cleanup(s.Close)

@@ -7,9 +7,10 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"path"
 	"strings"
 
-	"github.com/fingerpost/fingerpost/internal/fleet"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
 )
 
@@ -21,61 +22,39 @@ type Client struct {
 	Namespace string
 }
 
-// Get returns the answer to a path and query of the agents' admin API, with the same keys: /services, /owners,
-// /proxies, /explain/…, or /calls and what is below it.
-func (c *Client) Get(ctx context.Context, path string, query url.Values) ([]byte, error) {
-	namespace := c.Namespace
-	if subject := subjectOf(path, query); subject != "" {
-		namespace, _, _ = strings.Cut(subject, "/")
+// Do implements [adminapi.Client] for the endpoints that the APIService exposes.
+func (c *Client) Do(ctx context.Context, e *adminapi.Endpoint, query url.Values) ([]byte, error) {
+	if e.Resource == nil {
+		return nil, fmt.Errorf("no right to run commands in the agents' pods, which %s needs", e.Name())
 	}
-	at := groupPath
+	prefix, namespace := groupPath, c.Namespace
+	if e.Subject != nil && e.Subject(query) != "" {
+		namespace, _, _ = strings.Cut(e.Subject(query), "/")
+	}
 	if namespace != "" {
-		at += "/namespaces/" + url.PathEscape(namespace)
-	}
-	calls := callsName(path)
-	isServed := calls != "" || strings.HasPrefix(path, "/explain/")
-	for i := range kinds {
-		isServed = isServed || path == "/"+kinds[i].resource
-	}
-	if !isServed {
-		return nil, fmt.Errorf("no right to run commands in the agents' pods, which %s needs", strings.TrimPrefix(path, "/"))
-	}
-	if calls != "" {
-		var o callsObject
-		if err := c.API.Send(ctx, http.MethodGet, at+"/calls/"+calls, query, nil, &o); err != nil {
-			return nil, c.explainError(ctx, err)
-		}
-		return o.Answer, nil
+		prefix += "/namespaces/" + url.PathEscape(namespace)
 	}
 	var object json.RawMessage
-	if err := c.API.Send(ctx, http.MethodGet, at+path, query, nil, &object); err != nil {
+	if err := c.API.Send(ctx, http.MethodGet, prefix+path.Join("/", e.Resource.Name, e.Object), query, nil, &object); err != nil {
 		return nil, c.explainError(ctx, err)
 	}
-	if strings.HasPrefix(path, "/explain/") {
-		return withoutType(object)
+	if e.Resource == adminapi.CallsResource {
+		calls, err := adminapi.Decode[callsObject](object)
+		return calls.Answer, err
 	}
-	var l list
-	if err := json.Unmarshal(object, &l); err != nil {
+	if !e.Resource.IsList() {
+		return withoutHeader(object)
+	}
+	l, err := adminapi.Decode[list](object)
+	if err != nil {
 		return nil, err
 	}
 	for i, item := range l.Items {
-		var err error
-		if l.Items[i], err = withoutType(item); err != nil {
+		if l.Items[i], err = withoutHeader(item); err != nil {
 			return nil, err
 		}
 	}
 	return json.Marshal(l.Items)
-}
-
-// subjectOf returns the pod or workload, as NAMESPACE/NAME, that a question is about; empty if there is none.
-func subjectOf(path string, query url.Values) string {
-	switch path {
-	case "/explain/call":
-		return fleet.CallerOf(query)
-	case "/explain/pod", "/explain/workload":
-		return query.Get("name")
-	}
-	return ""
 }
 
 // explainError says what to ask an administrator for if the API is not there.

@@ -2,8 +2,11 @@ package view
 
 import (
 	"net/http"
+	"strings"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 )
 
 // Group and Version are those of the API, and of its APIService.
@@ -30,15 +33,13 @@ func addDiscovery(mux *http.ServeMux) {
 	resources := metav1.APIResourceList{
 		TypeMeta:     metav1.TypeMeta{APIVersion: "v1", Kind: "APIResourceList"},
 		GroupVersion: groupVersion,
-		APIResources: []metav1.APIResource{
-			{Name: "calls", SingularName: "calls", Namespaced: true, Kind: "Calls", Verbs: metav1.Verbs{"get"}},
-			{Name: "explain", SingularName: "explain", Namespaced: true, Kind: "Explanation", Verbs: metav1.Verbs{"get"}},
-		},
 	}
-	for _, k := range kinds {
-		resources.APIResources = append(resources.APIResources, metav1.APIResource{
-			Name: k.resource, SingularName: k.singular, Namespaced: true, Kind: k.name, Verbs: metav1.Verbs{"get", "list"},
-		})
+	for _, r := range adminapi.Resources() {
+		resource := metav1.APIResource{Name: r.Name, SingularName: r.Name, Namespaced: true, Kind: r.Kind, Verbs: []string{"get"}}
+		if r.IsList() {
+			resource.SingularName, resource.Verbs = strings.ToLower(r.Kind), []string{"get", "list"}
+		}
+		resources.APIResources = append(resources.APIResources, resource)
 	}
 	info := map[string]string{"title": "Fingerpost's read-only API", "version": Version}
 	const openAPIPath = "/openapi/v3" + groupPath

@@ -9,7 +9,6 @@
 package view
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -17,10 +16,10 @@ import (
 	"log/slog"
 	"net/http"
 	"net/url"
-	"strings"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/fleet"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
 )
@@ -51,15 +50,14 @@ func Handler(o Options) http.Handler {
 	mux := http.NewServeMux()
 	addDiscovery(mux)
 	for _, prefix := range []string{groupPath, groupPath + "/namespaces/{namespace}"} {
-		for i := range kinds {
-			k := &kinds[i]
-			mux.HandleFunc("GET "+prefix+"/"+k.resource, s.authenticated(func(r *http.Request) (any, error) { return s.list(r, k) }))
-			mux.HandleFunc("GET "+prefix+"/"+k.resource+"/{name}", s.authenticated(func(r *http.Request) (any, error) { return s.get(r, k) }))
+		for _, resource := range adminapi.Resources() {
+			list, get := s.list, s.getRow
+			if !resource.IsList() {
+				list, get = refuseList, s.getResponse
+			}
+			mux.HandleFunc("GET "+prefix+"/"+resource.Name, s.authenticated(resource, list))
+			mux.HandleFunc("GET "+prefix+"/"+resource.Name+"/{name}", s.authenticated(resource, get))
 		}
-		mux.HandleFunc("GET "+prefix+"/calls", s.authenticated(refuseCallsList))
-		mux.HandleFunc("GET "+prefix+"/calls/{name}", s.authenticated(s.calls))
-		mux.HandleFunc("GET "+prefix+"/explain", s.authenticated(refuseExplainList))
-		mux.HandleFunc("GET "+prefix+"/explain/{subject}", s.authenticated(s.explain))
 	}
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		writeError(w, &statusError{http.StatusNotFound, metav1.StatusReasonNotFound, fmt.Sprintf("%s %s is not served: see kubectl api-resources --api-group %s", r.Method, r.URL.Path, Group)})
@@ -106,12 +104,14 @@ func writeJSON(w http.ResponseWriter, code int, v any) {
 type userKey struct{}
 
 // authenticated lets answer answer if the API server asks on behalf of a user.
-func (s *server) authenticated(answer func(*http.Request) (any, error)) http.HandlerFunc {
+func (s *server) authenticated(
+	resource *adminapi.Resource, answer func(*http.Request, *adminapi.Resource) (any, error),
+) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		u, err := s.proxy.authenticate(r)
 		if err == nil {
 			var v any
-			if v, err = answer(r.WithContext(context.WithValue(r.Context(), userKey{}, u))); err == nil {
+			if v, err = answer(r.WithContext(context.WithValue(r.Context(), userKey{}, u)), resource); err == nil {
 				writeJSON(w, http.StatusOK, v)
 				return
 			}
@@ -141,92 +141,8 @@ func (s *server) authorize(r *http.Request, namespace string) error {
 	return &statusError{http.StatusForbidden, metav1.StatusReasonForbidden, text}
 }
 
-// rows returns the rows of a kind that the user of the request may see.
-func (s *server) rows(r *http.Request, k *kind) ([]row, error) {
-	namespace := r.PathValue("namespace")
-	if err := s.authorize(r, namespace); err != nil {
-		return nil, err
-	}
-	body, err := s.ask(r.Context(), namespace, "/"+k.resource, nil)
-	if err != nil {
-		return nil, err
-	}
-	return k.parse(body, namespace)
-}
-
-func (s *server) list(r *http.Request, k *kind) (any, error) {
-	query := r.URL.Query()
-	if query.Get("watch") != "" && query.Get("watch") != "false" {
-		return nil, &statusError{http.StatusMethodNotAllowed, metav1.StatusReasonMethodNotAllowed, fmt.Sprintf("%s cannot be watched; fingerpost %[1]s --watch asks again and again", k.resource)}
-	}
-	if query.Get("labelSelector") != "" || query.Get("fieldSelector") != "" {
-		return nil, badRequest("%s have no labels and no fields to select them by", k.resource)
-	}
-	rows, err := s.rows(r, k)
-	if err != nil {
-		return nil, err
-	}
-	if wantsTable(r) {
-		return newTable(k, rows), nil
-	}
-	return newList(k, rows)
-}
-
-func (s *server) get(r *http.Request, k *kind) (any, error) {
-	rows, err := s.rows(r, k)
-	if err != nil {
-		return nil, err
-	}
-	name := r.PathValue("name")
-	for i := range rows {
-		if rows[i].name == name {
-			if wantsTable(r) {
-				return newTable(k, rows[i:i+1]), nil
-			}
-			return rows[i].object(k)
-		}
-	}
-	return nil, notFound("%s %q not found", k.resource, name)
-}
-
-// refuseExplainList answers kubectl get explain.
-func refuseExplainList(r *http.Request) (any, error) {
-	namespace := cmp.Or(r.PathValue("namespace"), metav1.NamespaceDefault)
-	return nil, badRequest("say what to explain: fingerpost explain --help, or kubectl get --raw '%s/namespaces/%s/explain/call?from=%[2]s/POD&path=/PACKAGE.SERVICE/METHOD'", groupPath, namespace)
-}
-
-// explain answers as /explain/SUBJECT of the agents' admin API. Who may list the pods of all namespaces gets
-// the whole answer, others nothing of other namespaces.
-func (s *server) explain(r *http.Request) (any, error) {
-	namespace, subject := r.PathValue("namespace"), r.PathValue("subject")
-	switch subject {
-	case "call", "pod", "service", "workload":
-	default:
-		return nil, notFound("explain %q is not known: say call, pod, service or workload", subject)
-	}
-	if err := s.authorize(r, namespace); err != nil {
-		return nil, err
-	}
-	query := r.URL.Query()
-	query.Del("only")
-	if namespace != "" {
-		object := subjectOf("/explain/"+subject, query)
-		if of, _, _ := strings.Cut(object, "/"); subject != "service" && of != namespace {
-			return nil, badRequest("%q is not NAMESPACE/NAME of an object in namespace %s", object, namespace)
-		}
-		if s.authorize(r, "") == nil {
-			namespace = ""
-		}
-	}
-	body, err := s.ask(r.Context(), namespace, "/explain/"+subject, query)
-	if err != nil {
-		return nil, err
-	}
-	return withType(body, "Explanation", nil)
-}
-
 // ask returns the answer of the agents for a namespace; an empty one stands for all.
-func (s *server) ask(ctx context.Context, namespace, path string, query url.Values) ([]byte, error) {
+func (s *server) ask(ctx context.Context, namespace string, e *adminapi.Endpoint, query url.Values) ([]byte, error) {
 	select {
 	case s.questions <- struct{}{}:
 		defer func() { <-s.questions }()
@@ -234,7 +150,7 @@ func (s *server) ask(ctx context.Context, namespace, path string, query url.Valu
 		return nil, ctx.Err()
 	}
 	v := fleet.View{Client: s.Agents, Namespace: namespace, Warn: func(text string) { s.Log.Warn(text) }}
-	body, err := v.Get(ctx, path, query)
+	body, err := v.Do(ctx, e, query)
 	var refused *fleet.RefusedError
 	switch {
 	case err == nil:

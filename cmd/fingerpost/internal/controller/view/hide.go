@@ -1,16 +1,32 @@
 package view
 
 import (
+	"encoding/json"
 	"net/netip"
 	"slices"
 	"strings"
 
 	"github.com/fingerpost/fingerpost/agent"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/xds/ads"
 )
 
 // hidden replaces a text that names something of another namespace.
 const hidden = "(this text names another namespace)"
+
+// redactProxy removes other namespaces from a row of [adminapi.Proxies]. It drops unknown fields on purpose, because a
+// field of a newer agent could reveal another namespace.
+func redactProxy(row json.RawMessage, namespace string) (json.RawMessage, error) {
+	p, err := adminapi.Decode[struct {
+		Agent string `json:"agent,omitempty"`
+		agent.ProxyView
+	}](row)
+	if err != nil {
+		return nil, err
+	}
+	hideOtherNamespaces(&p.ProxyView, namespace)
+	return json.Marshal(p)
+}
 
 // hideOtherNamespaces removes from a client's row which resources of other namespaces the client was sent.
 func hideOtherNamespaces(p *agent.ProxyView, namespace string) {

@@ -8,6 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/agent"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/xds/ads"
 )
 
@@ -44,9 +45,16 @@ func TestClientRowNamesNoResourceOfAnotherNamespace(t *testing.T) {
 	}
 }
 
+func TestNamespaceUsersGetNoUnknownFieldsOfAClient(t *testing.T) {
+	got, err := redactProxy([]byte(`{"agent":"n1","id":"shop/web-1-a","future":"billing/pay"}`), "shop")
+	if err != nil || strings.Contains(string(got), "billing") || !strings.HasPrefix(string(got), `{"agent":"n1","id":"shop/web-1-a"`) {
+		t.Errorf("got %s, %v", got, err)
+	}
+}
+
 func TestObjectWithoutItsTypeIsTheRowOfTheAgent(t *testing.T) {
 	const row = `{"namespace":"shop","name":"ReplicaSet/web-1","pods":["shop/a"],"empty":{},"n":1e3}`
-	object, err := withType([]byte(row), "Owner", &metav1.ObjectMeta{Namespace: "shop", Name: "web-1"})
+	object, err := adminapi.Override([]byte(row), newHeader("Owner", &metav1.ObjectMeta{Namespace: "shop", Name: "web-1"}))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -57,7 +65,7 @@ func TestObjectWithoutItsTypeIsTheRowOfTheAgent(t *testing.T) {
 	if err := json.Unmarshal(object, &typed); err != nil || typed.Kind != "Owner" || typed.Metadata.Name != "web-1" {
 		t.Errorf("%v: %s", err, object)
 	}
-	if got, err := withoutType(object); err != nil || string(got) != row {
+	if got, err := withoutHeader(object); err != nil || string(got) != row {
 		t.Errorf("%s, %v; want %s", got, err, row)
 	}
 }

@@ -8,12 +8,14 @@ import (
 	"net/http"
 	"net/url"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/agent"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
@@ -27,6 +29,7 @@ func TestReadOnlyAPI(t *testing.T) {
 	w := newWorld(t)
 	for name, test := range map[string]func(*testing.T, *world){
 		"rows are those of the agent, without other namespaces":     testRows,
+		"endpoints that the table does not expose are not served":   testUnexposed,
 		"other namespaces are refused":                              testRefusal,
 		"explain hides the target in another namespace":             testExplain,
 		"commands ask the API if the user may not ask agents":       testCommands,
@@ -40,7 +43,7 @@ func TestReadOnlyAPI(t *testing.T) {
 func testRows(t *testing.T, w *world) {
 	c := w.client("dev", "shop")
 	for path, want := range map[string]int{"/services": 2, "/owners": 2, "/proxies": 1} {
-		body, err := c.Get(t.Context(), path, nil)
+		body, err := c.Do(t.Context(), endpointAt(path), nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -83,12 +86,12 @@ func testRefusal(t *testing.T, w *world) {
 	} {
 		u, err := url.Parse(row.path)
 		must(t, err)
-		body, err := w.client("dev", row.namespace).Get(t.Context(), u.Path, u.Query())
+		body, err := w.client("dev", row.namespace).Do(t.Context(), endpointAt(u.Path), u.Query())
 		if err == nil || err.Error() != row.want || kubeclient.Code(err) != http.StatusForbidden {
 			t.Errorf("%s in %q: %s, %v, want %s", row.path, row.namespace, body, err, row.want)
 		}
 	}
-	if body, err := w.client("dev", "shop").Get(t.Context(), "/calls/recent", url.Values{"tap": {"billing/pay-1-a"}}); kubeclient.Code(err) != http.StatusBadRequest {
+	if body, err := w.client("dev", "shop").Do(t.Context(), adminapi.RecentCalls, url.Values{"tap": {"billing/pay-1-a"}}); kubeclient.Code(err) != http.StatusBadRequest {
 		t.Errorf("a pod of another namespace is tapped: %s, %v", body, err)
 	}
 	// The path has a namespace that the user may see, and the query another one.
@@ -98,11 +101,27 @@ func testRefusal(t *testing.T, w *world) {
 	}
 }
 
+// The ClusterRole permits every resource of the group, so the controller must serve only what the table exposes.
+func testUnexposed(t *testing.T, w *world) {
+	const group = "/apis/view.fingerpost.dev/v1alpha1"
+	for _, e := range adminapi.All() {
+		if e.Resource != nil {
+			continue
+		}
+		for user, prefix := range map[string]string{"dev": group + "/namespaces/shop", "ops": group} {
+			err := w.client(user, "").API.Send(t.Context(), http.MethodGet, prefix+e.Path, nil, nil, nil)
+			if kubeclient.Code(err) != http.StatusNotFound {
+				t.Errorf("%s gets %v for %s, want status 404", user, err, prefix+e.Path)
+			}
+		}
+	}
+}
+
 func testExplain(t *testing.T, w *world) {
 	explain := func(user, path string) agent.CallExplanation {
 		t.Helper()
 		var e agent.CallExplanation
-		body, err := w.client(user, "shop").Get(t.Context(), "/explain/call", url.Values{"from": {"shop/web-1-a"}, "path": {path}})
+		body, err := w.client(user, "shop").Do(t.Context(), adminapi.ExplainCall, url.Values{"from": {"shop/web-1-a"}, "path": {path}})
 		if err != nil || json.Unmarshal(body, &e) != nil {
 			t.Fatalf("%v, %s", err, body)
 		}
@@ -234,4 +253,9 @@ func checkHidden(t *testing.T, text string) {
 			t.Errorf("%q of another namespace is shown: %s", f, text)
 		}
 	}
+}
+
+// endpointAt returns the endpoint with a path.
+func endpointAt(path string) *adminapi.Endpoint {
+	return adminapi.All()[slices.IndexFunc(adminapi.All(), func(e *adminapi.Endpoint) bool { return e.Path == path })]
 }

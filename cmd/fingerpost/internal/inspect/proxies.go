@@ -8,17 +8,29 @@ import (
 	"strings"
 	"time"
 
-	"github.com/spf13/cobra"
-
 	"github.com/fingerpost/fingerpost/agent"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/format"
 )
 
 type proxyRow = row[agent.ProxyView]
 
 var proxiesList = &list[agent.ProxyView]{
-	name: "proxies", noun: "client",
+	endpoint: adminapi.Proxies, noun: "client",
+	short: "List the connected Envoys and gRPC clients, and what they accepted",
+	long: `NAME is that of a pod or of its workload. CONFIGURATION is synced if the client has accepted all that it was sent. Below the table is what is wrong, or
+keeps a client without calls.
+
+CALLS is
+  redirected  connections of the pod's applications are redirected to the sidecar
+  dialled     an application calls the sidecar's own address
+  none        there was no call; the reason is below the table
+  unknown     calls would leave no trace; -o json says why
+  direct      the client is a proxyless gRPC client, which calls pods itself
+
+TLS is permissive, strict, or uncertified for a permissive sidecar without a valid certificate,
+which calls in plaintext. See fingerpost tls status.`,
 	key: func(p *agent.ProxyView) (string, []string) {
 		namespace, name, ok := strings.Cut(p.ID, "/")
 		if !ok {
@@ -48,20 +60,7 @@ var proxiesList = &list[agent.ProxyView]{
 	notes: func(rows []proxyRow) []string { return append(describeProblems(rows), adviseRestarts(rows)...) },
 }
 
-func newProxies(plugin bool) *cobra.Command {
-	return proxiesList.command(plugin, "List the connected Envoys and gRPC clients, and what they accepted", `NAME is that of a pod or of its workload. CONFIGURATION is synced if the client has accepted all that it was sent. Below the table is what is wrong, or
-keeps a client without calls.
-
-CALLS is
-  redirected  connections of the pod's applications are redirected to the sidecar
-  dialled     an application calls the sidecar's own address
-  none        there was no call; the reason is below the table
-  unknown     calls would leave no trace; -o json says why
-  direct      the client is a proxyless gRPC client, which calls pods itself
-
-TLS is permissive, strict, or uncertified for a permissive sidecar without a valid certificate,
-which calls in plaintext. See fingerpost tls status.`)
-}
+func init() { register(proxiesList.command) }
 
 // discoveryTypes are the resource types of a client in the order in which they are shown.
 var discoveryTypes = []string{"cds", "eds", "lds", "rds", "sds"}
@@ -91,11 +90,12 @@ func describeType(p *agent.ProxyView, name string) string {
 func describeConfiguration(p *agent.ProxyView) string {
 	worst := ""
 	for _, name := range discoveryTypes {
-		if _, asked := p.Types[name]; !asked {
+		t, asked := p.Types[name]
+		if !asked {
 			continue
 		}
 		switch state := describeType(p, name); {
-		case strings.HasPrefix(state, "rejected"):
+		case t.Sent != "" && t.Nack != nil:
 			return state
 		case worst == "" || state != "synced":
 			worst = state

@@ -1,10 +1,12 @@
 package agent
 
 import (
+	"net/http"
 	"slices"
 	"time"
 
 	"github.com/fingerpost/fingerpost/agent/report"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
@@ -47,6 +49,26 @@ type VariantView struct {
 	Images   string   `json:"images"`
 	Pods     []string `json:"pods"`
 	Services []string `json:"services"`
+}
+
+func init() { handle(adminapi.Owners, (*Agent).viewOwners) }
+
+// viewOwners returns the owners of the namespace in the parameter "only", or of all namespaces.
+func (a *Agent) viewOwners(r *http.Request) ([]OwnerView, error) {
+	namespace := r.FormValue("only")
+	rows := []OwnerView{}
+	for _, o := range a.directory.Owners() {
+		if namespace != "" && o.Workload.Namespace != namespace {
+			continue
+		}
+		row := newOwnerView(o, a.peering.OnlyNode())
+		if x := a.peering.Exchange(); x != nil {
+			row.setPeer(o, x.Author(o.Key))
+		}
+		row.setChange(a.watcher.Change(o.Key))
+		rows = append(rows, row)
+	}
+	return rows, nil
 }
 
 // newOwnerView returns the row of an owner. An agent that collects from pods of one node alone gives

@@ -2,6 +2,7 @@ package agent
 
 import (
 	"cmp"
+	"net/http"
 	"net/netip"
 	"slices"
 	"strings"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/bpf/observe"
 	"github.com/fingerpost/fingerpost/bpf/path"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -51,9 +53,11 @@ type ObservedView struct {
 	Last         time.Time `json:"last"`
 }
 
+func init() { handle(adminapi.Paths, (*Agent).viewPaths) }
+
 // viewPaths lists the paths to the endpoints of all gRPC services, and to every other
 // destination of connections. Those of pods are first.
-func (a *Agent) viewPaths() []PathView {
+func (a *Agent) viewPaths(*http.Request) ([]PathView, error) {
 	observer := a.paths.Observer()
 	_ = observer.Read() // after an error the last state counts
 	observed := map[netip.AddrPort]observe.Stat{}
@@ -94,7 +98,7 @@ func (a *Agent) viewPaths() []PathView {
 		}
 		return cmp.Or(cmp.Compare(x.Pod, y.Pod), netip.MustParseAddrPort(x.Address).Compare(netip.MustParseAddrPort(y.Address)))
 	})
-	return views
+	return views, nil
 }
 
 func (a *Agent) viewPath(to netip.AddrPort, pod, node string, observed map[netip.AddrPort]observe.Stat) PathView {

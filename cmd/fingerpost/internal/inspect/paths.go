@@ -7,17 +7,25 @@ import (
 	"strings"
 	"time"
 
-	"github.com/spf13/cobra"
-
 	"github.com/fingerpost/fingerpost/agent"
-	"github.com/fingerpost/fingerpost/agent/peer"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 )
 
 type pathRow = row[agent.PathView]
 
 var pathsList = &list[agent.PathView]{
-	name: "paths", noun: "pod or address",
+	endpoint: adminapi.Paths, noun: "pod or address",
+	short: "List the network paths to endpoints, and what was observed of connections",
+	long: `The paths lead from this node, or FROM each node, to the endpoints of services, and to all other
+destinations of connections.
+
+CLASS is host (the node's own address), local (a pod of this node), not wired (the same, and no route
+leads to it), same-l2 (no router between), gateway, tunnel, unknown or unreachable. COST is
+the latest round trip, or what is usual for the class. OK and FAILED count connections since
+the agent began to observe them. RTT is the last round trip of a SYN. RETRANSMITS counts
+segments that were sent again. Parts path and observe of fingerpost status say whether the
+kernel provides all this.`,
 	key: func(p *agent.PathView) (string, []string) {
 		host, _, _ := net.SplitHostPort(p.Address)
 		if namespace, pod, ok := strings.Cut(p.Pod, "/"); ok {
@@ -63,17 +71,7 @@ var pathsList = &list[agent.PathView]{
 	},
 }
 
-func newPaths(plugin bool) *cobra.Command {
-	return pathsList.command(plugin, "List the network paths to endpoints, and what was observed of connections", `The paths lead from this node, or FROM each node, to the endpoints of services, and to all other
-destinations of connections.
-
-CLASS is host (the node's own address), local (a pod of this node), not wired (the same, and no route
-leads to it), same-l2 (no router between), gateway, tunnel, unknown or unreachable. COST is
-the latest round trip, or what is usual for the class. OK and FAILED count connections since
-the agent began to observe them. RTT is the last round trip of a SYN. RETRANSMITS counts
-segments that were sent again. Parts path and observe of fingerpost status say whether the
-kernel provides all this.`)
-}
+func init() { register(pathsList.command) }
 
 func observedColumn(head string, kind cli.ColumnKind, text func(*agent.ObservedView) string) cli.Column[pathRow] {
 	return cli.Column[pathRow]{Head: head, Kind: kind, Text: func(r *pathRow) string {
@@ -98,38 +96,3 @@ func describeFailed(o *agent.ObservedView) string {
 }
 
 func microseconds(n int64) string { return (time.Duration(n) * time.Microsecond).String() }
-
-type peerRow = row[agent.PeerView]
-
-var peersList = &list[agent.PeerView]{
-	name: "peers", noun: "agent of node", ofNodes: true,
-	key: func(p *agent.PeerView) (string, []string) { return "", []string{p.Node, p.Address} },
-	columns: []cli.Column[peerRow]{
-		{Head: "AGENT", Kind: cli.IfAny, Text: func(r *peerRow) string { return r.Agent }},
-		{Head: "NODE", Kind: cli.Name, Text: func(r *peerRow) string { return r.Value.Node }},
-		{Head: "ZONE", Kind: cli.WideIfAny, Text: func(r *peerRow) string { return r.Value.Zone }},
-		{Head: "ADDRESS", Kind: cli.Wide, Text: func(r *peerRow) string { return r.Value.Address }},
-		{Head: "STATE", Text: func(r *peerRow) string { return r.Value.State }},
-		{Head: "RECORDS", Kind: cli.Wide, Text: func(r *peerRow) string { return fmt.Sprint(r.Value.Records) }},
-		{Head: "LAST CONTACT", Kind: cli.Age, Text: func(r *peerRow) string {
-			switch {
-			case r.Value.State == string(peer.StateSelf):
-				return ""
-			case r.Value.LastContact == nil:
-				return "never"
-			}
-			return time.Since(*r.Value.LastContact).Round(time.Second).String() + " ago"
-		}},
-		{Head: "LAST ERROR", Kind: cli.IfAny, Text: func(r *peerRow) string { return r.Value.LastError }},
-	},
-}
-
-func newPeers(plugin bool) *cobra.Command {
-	return peersList.command(plugin, "List the agents of the cluster, and the state of their connections", `The agent of this node lists the agents that it knows; of a cluster, each AGENT lists itself and those with
-which it exchanges what workloads serve. The relays of a large cluster are in status NODE.
-
-An agent is connected to few others. STATE idle means that there is no reason for a
-connection. RECORDS counts the owners whose services that agent collected, even if another
-agent sent the record. Part peers of fingerpost status says whether this agent exchanges
-records.`)
-}

@@ -1,0 +1,31 @@
+package agent
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"testing"
+
+	"github.com/fingerpost/fingerpost/internal/adminapi"
+)
+
+func TestEveryEndpointOfTheTableIsServed(t *testing.T) {
+	mux := new(Agent).adminHandler().(*http.ServeMux)
+	for _, e := range adminapi.All() {
+		if handlers[e] == nil {
+			t.Errorf("%s has no handler: register one with handle", e.Path)
+		}
+		if _, pattern := mux.Handler(httptest.NewRequest(e.Method, e.Path, nil)); pattern != e.Method+" "+e.Path {
+			t.Errorf("%s %s is routed to %q", e.Method, e.Path, pattern)
+		}
+	}
+}
+
+func TestHTTPAddressServesOnlyProbesAndMetrics(t *testing.T) {
+	mux := new(Agent).healthHandler().(*http.ServeMux)
+	for _, e := range adminapi.All() {
+		_, pattern := mux.Handler(httptest.NewRequest(e.Method, e.Path, nil))
+		if want := e.Path == "/live" || e.Path == "/ready" || e.Path == "/metrics"; (pattern != "") != want {
+			t.Errorf("%s is routed to %q", e.Path, pattern)
+		}
+	}
+}

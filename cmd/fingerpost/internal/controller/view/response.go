@@ -1,0 +1,76 @@
+package view
+
+import (
+	"cmp"
+	"encoding/json"
+	"net/http"
+	"slices"
+	"strings"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/fingerpost/fingerpost/internal/adminapi"
+)
+
+// callsObject wraps a response of [adminapi.CallsResource], which may be a list, in a Kubernetes object.
+type callsObject struct {
+	objectHeader
+	Answer json.RawMessage `json:"answer"`
+}
+
+// objectNames returns the names of a resource's objects, as "a, b or c".
+func objectNames(resource *adminapi.Resource) string {
+	var names []string
+	for _, e := range resource.Endpoints() {
+		names = append(names, e.Object)
+	}
+	last := len(names) - 1
+	return strings.Join(names[:last], ", ") + " or " + names[last]
+}
+
+// refuseList responds to kubectl get for a resource that is not a list.
+func refuseList(r *http.Request, resource *adminapi.Resource) (any, error) {
+	if resource == adminapi.CallsResource {
+		return nil, badRequest("say fingerpost calls, top or tap, or kubectl get calls NAME -o yaml with the name %s",
+			objectNames(resource))
+	}
+	namespace := cmp.Or(r.PathValue("namespace"), metav1.NamespaceDefault)
+	return nil, badRequest("say what to explain: fingerpost explain --help, or kubectl get --raw "+
+		"'%s/namespaces/%s%s?from=%[2]s/POD&path=/PACKAGE.SERVICE/METHOD'", groupPath, namespace, adminapi.ExplainCall.Path)
+}
+
+// getResponse serves an endpoint's whole response as one object. The response is restricted to the namespace of the
+// request, unless the user may list the pods of all namespaces.
+func (s *server) getResponse(r *http.Request, resource *adminapi.Resource) (any, error) {
+	namespace, name, query := r.PathValue("namespace"), r.PathValue("name"), r.URL.Query()
+	isCalls, endpoints := resource == adminapi.CallsResource, resource.Endpoints()
+	i := slices.IndexFunc(endpoints, func(e *adminapi.Endpoint) bool { return e.Object == name })
+	switch {
+	case i < 0 && isCalls:
+		return nil, notFound("calls %q not found: say %s", name, objectNames(resource))
+	case i < 0:
+		return nil, notFound("%s %q is not known: say %s", resource.Name, name, objectNames(resource))
+	}
+	e := endpoints[i]
+	if err := s.authorize(r, namespace); err != nil {
+		return nil, err
+	}
+	if namespace != "" && e.Subject != nil && !adminapi.InNamespace(e.Subject(query), namespace) {
+		return nil, badRequest("%q is not NAMESPACE/NAME of an object in namespace %s", e.Subject(query), namespace)
+	}
+	visible := namespace
+	if namespace != "" && s.authorize(r, "") == nil {
+		visible = ""
+	}
+	if !isCalls {
+		query.Del(e.NamespaceParam)
+	}
+	body, err := s.ask(r.Context(), visible, e, query)
+	if err != nil {
+		return nil, err
+	}
+	if isCalls {
+		return callsObject{newHeader(resource.Kind, &metav1.ObjectMeta{Namespace: namespace, Name: name}), body}, nil
+	}
+	return adminapi.Override(body, newHeader(resource.Kind, nil))
+}

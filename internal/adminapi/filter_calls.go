@@ -1,0 +1,90 @@
+package adminapi
+
+import (
+	"slices"
+
+	"github.com/fingerpost/fingerpost/internal/authz"
+	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/mtls"
+)
+
+// A call between two namespaces is visible in both, with the other side hidden.
+
+// hideParties hides each side of a call that is in another namespace. It reports whether either side is in the
+// namespace.
+func hideParties(caller, callee *callstats.Party, namespace string) bool {
+	isVisible := caller.Namespace == namespace || callee.Namespace == namespace
+	for _, p := range []*callstats.Party{caller, callee} {
+		if p.Namespace != "" && p.Namespace != namespace {
+			*p = callstats.Party{Hidden: true}
+		}
+	}
+	return isVisible
+}
+
+func restrictReports(reports []callstats.Report, namespace string) []callstats.Report {
+	for i, report := range reports {
+		rows := []callstats.Row{}
+		for _, r := range report.Rows {
+			isDialed := InNamespace(r.Service, namespace) // such calls may have reached no endpoint
+			if !isDialed && r.Caller.Namespace != namespace {
+				r.Service = ""
+			}
+			if hideParties(&r.Caller, &r.Callee, namespace) || isDialed {
+				rows = append(rows, r)
+			}
+		}
+		reports[i].Rows, reports[i].Silent = rows, restrictSilent(report.Silent, namespace)
+	}
+	return reports
+}
+
+func restrictSilent(clients []callstats.Silent, namespace string) []callstats.Silent {
+	isForeign := func(c callstats.Silent) bool { return !InNamespace(c.Client, namespace) }
+	return slices.DeleteFunc(append([]callstats.Silent{}, clients...), isForeign)
+}
+
+func restrictCalls(calls []callstats.Call, namespace string) []callstats.Call {
+	kept := []callstats.Call{}
+	for _, c := range calls {
+		if !hideParties(&c.Caller, &c.Callee, namespace) {
+			continue
+		}
+		if c.Callee.Hidden {
+			c.Address, c.Cluster = "", ""
+		}
+		if c.Caller.Hidden {
+			c.Authority, c.Service, c.Cluster = "", "", ""
+		}
+		kept = append(kept, c)
+	}
+	return kept
+}
+
+func restrictHistory(h callstats.History, namespace string) callstats.History {
+	uses := []callstats.Use{}
+	for _, u := range h.Uses {
+		if hideParties(&u.Caller, &u.Callee, namespace) && !slices.Contains(uses, u) {
+			uses = append(uses, u)
+		}
+	}
+	h.Uses = uses
+	return h
+}
+
+func restrictUnused(u callstats.Unused, namespace string) callstats.Unused {
+	u.Methods = slices.DeleteFunc(u.Methods, func(m callstats.UnusedMethod) bool { return m.Callee.Namespace != namespace })
+	u.Unlisted = slices.DeleteFunc(u.Unlisted, func(p callstats.Party) bool { return p.Namespace != namespace })
+	u.Silent = restrictSilent(u.Silent, namespace)
+	return u
+}
+
+// restrictInbound hides the callers from other namespaces. [MergeInboundCalls] verifies the report's own namespace.
+func restrictInbound(r authz.Report, namespace string) authz.Report {
+	for i := range r.Rows {
+		if r.Rows[i].Caller.Namespace != namespace {
+			r.Rows[i].Caller = mtls.Identity{}
+		}
+	}
+	return r
+}
