@@ -52,7 +52,6 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/handover"
 	"github.com/fingerpost/fingerpost/agent/internal/kernel"
 	"github.com/fingerpost/fingerpost/agent/internal/nodes"
-	"github.com/fingerpost/fingerpost/agent/internal/parts"
 	"github.com/fingerpost/fingerpost/agent/internal/peering"
 	"github.com/fingerpost/fingerpost/agent/internal/process"
 	"github.com/fingerpost/fingerpost/agent/internal/publish"
@@ -64,6 +63,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/report"
 	"github.com/fingerpost/fingerpost/agent/schedule"
 	"github.com/fingerpost/fingerpost/bpf/origin"
+	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/ads"
 	"github.com/fingerpost/fingerpost/xds/ads/socket"
@@ -88,7 +88,7 @@ type Agent struct {
 	domain   string // the cluster's DNS domain
 	log      *slog.Logger
 	registry *prometheus.Registry
-	parts    *parts.States
+	health   *health.Registry
 	ready    chan struct{} // closed once clients are answered; see readiness.go
 
 	source     kube.Source
@@ -158,7 +158,7 @@ func newAgent(c Config) (_ *Agent, err error) {
 		return nil, &UsageError{Err: err}
 	}
 	a := &Agent{
-		config: c, domain: c.clusterDomain(), log: c.Logger(), registry: prometheus.NewRegistry(), parts: &parts.States{}, ready: make(chan struct{}),
+		config: c, domain: c.clusterDomain(), log: c.Logger(), registry: prometheus.NewRegistry(), health: &health.Registry{}, ready: make(chan struct{}),
 		directory: nodecache.New(nodecache.Options{}), decisionLog: journal.New(0), waits: unknown.NewWaits(unknown.WaitLimits{}), descriptorQueries: semaphore.NewWeighted(maxDescriptorQueries),
 	}
 	defer func() {
@@ -174,7 +174,7 @@ func newAgent(c Config) (_ *Agent, err error) {
 	if err != nil {
 		return nil, err
 	}
-	a.handover, err = handover.Open(handover.Options{Paths: c.sockets(), Takeover: c.Takeover, Ready: a.ready, Parts: a.parts, Logger: a.log})
+	a.handover, err = handover.Open(handover.Options{Paths: c.sockets(), Takeover: c.Takeover, Ready: a.ready, Health: a.health, Logger: a.log})
 	if err != nil {
 		return nil, err
 	}
@@ -184,7 +184,7 @@ func newAgent(c Config) (_ *Agent, err error) {
 	a.logStart(warnings)
 	a.setConfiguredParts()
 
-	onNode := kernel.Options{Node: c.nodeName(), Directory: a.directory, Store: a.store, Cgroup: c.RedirectCgroup, Parts: a.parts, Logger: a.log}
+	onNode := kernel.Options{Node: c.nodeName(), Directory: a.directory, Store: a.store, Cgroup: c.RedirectCgroup, Health: a.health, Logger: a.log}
 	a.authenticator = kernel.NewAuthenticator(onNode, c.NoIdentity, c.RequireIdentity)
 	a.paths = kernel.NewPaths(onNode)
 	a.resetter = kernel.NewResetter(onNode, a.paths, c.NoReset)
@@ -199,9 +199,9 @@ func newAgent(c Config) (_ *Agent, err error) {
 	}
 	switch {
 	case !c.Redirect:
-		a.parts.Set(parts.Redirect, "off: not asked for (--redirect)")
+		a.health.Set(health.Redirect, health.Off(health.Disabled, "not asked for (--redirect)"))
 	case c.NoIdentity:
-		a.parts.Set(parts.Redirect, "off: it needs the part identity, which is switched off (--identity=false)")
+		a.health.Set(health.Redirect, health.Off(health.Dependency, "it needs the part identity, which is switched off (--identity=false)"))
 	default:
 		a.redirection = kernel.NewRedirection(onNode, c.RedirectDir)
 		compilerOptions.Destination, compilerOptions.Number = a.redirection.Destination, a.redirection.Number
@@ -217,13 +217,13 @@ func newAgent(c Config) (_ *Agent, err error) {
 	}
 
 	var restored checkpoint.Restored
-	a.checkpoint, restored = checkpoint.Restore(c.StateDir, a.directory, a.source, a.parts, a.log, a.registry)
+	a.checkpoint, restored = checkpoint.Restore(c.StateDir, a.directory, a.source, a.health, a.log, a.registry)
 	a.dependencies, a.restoreGC = restored.Dependencies, func() {}
 	if restored.Pods {
 		a.restoreGC = process.RaiseGCPercent()
 	}
 
-	if a.stateLog = a.log; a.parts.OffReason(parts.Checkpoint) != "" {
+	if a.stateLog = a.log; a.health.Get(health.Checkpoint).IsOff() {
 		a.stateLog = slog.New(slog.DiscardHandler)
 	}
 	a.history = callhistory.New()
@@ -292,7 +292,7 @@ func (a *Agent) openSource() (*rest.Config, error) {
 	if path, ok := a.config.filePath(); ok {
 		f := kube.NewFile(path, a.store, a.log)
 		a.source = f
-		a.parts.Set("reports", "off: a file source has no API server")
+		a.health.Set("reports", health.Off(health.Disabled, "a file source has no API server"))
 		return nil, f.Load()
 	}
 	kube.BridgeKlog(a.log)
@@ -340,18 +340,18 @@ func (a *Agent) logStart(warnings []string) {
 
 // setConfiguredParts sets the states of parts that depend on the configuration alone.
 func (a *Agent) setConfiguredParts() {
-	a.parts.Set("on-demand", "on")
-	a.parts.Set("http", "off: no address")
-	a.parts.Set(parts.TLSClients, "off: no address (--client-address)")
-	a.parts.Set("tracing", "on")
+	a.health.Set("on-demand", health.OK)
+	a.health.Set("http", health.Off(health.Disabled, "no address"))
+	a.health.Set(health.TLSClients, health.Off(health.Disabled, "no address (--client-address)"))
+	a.health.Set("tracing", health.OK)
 	if a.config.Tracing == "" {
-		a.parts.Set("tracing", "off: no address")
+		a.health.Set("tracing", health.Off(health.Disabled, "no address"))
 	}
 	export := a.config.ExportDefault
 	if namespaces, all, _ := a.config.exportingNamespaces(); !all {
 		export += "; from namespaces: " + cmp.Or(strings.Join(namespaces, ", "), "none")
 	}
-	a.parts.Set("export", export)
+	a.health.Set("export", health.On(health.Setting, export))
 }
 
 // run starts all goroutines of the agent, and returns when they have ended: after ctx, or
@@ -393,7 +393,7 @@ func (a *Agent) run(ctx context.Context) error {
 		start(a.serveTLSClients)
 	}
 	if c.HTTPAddress != "" {
-		g.Go(func() error { return admin.ListenAndServe(ctx, c.HTTPAddress, a.healthHandler(), a.parts, a.log) })
+		g.Go(func() error { return admin.ListenAndServe(ctx, c.HTTPAddress, a.healthHandler(), a.health, a.log) })
 	}
 
 	start(func(ctx context.Context) { a.runWhenReady(ctx, a.watcher.Run) })

@@ -36,7 +36,7 @@ func (a *Agent) newCalls() *calls.Receiver {
 		SetTap:    a.publisher.SetTap,
 		Used:      a.history.Use,
 		Series:    a.config.CallSeries, StateDir: a.config.StateDir,
-		Parts: a.parts, Logger: a.stateLog, Metrics: a.registry,
+		Health: a.health, Logger: a.stateLog, Metrics: a.registry,
 	}
 	if a.redirection != nil {
 		o.Destination = a.redirection.Destination

@@ -12,6 +12,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/collect"
 	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -28,10 +29,10 @@ var omissions = [...]nodecache.Omission{nodecache.OmittedByPort, nodecache.Omitt
 var errNoPodToQuery = errors.New("none of its pods can be asked")
 
 // descriptorsState returns the state of the part.
-func (a *Agent) descriptorsState() string {
+func (a *Agent) descriptorsState() health.State {
 	u := a.directory.DescriptorUsage()
 	mebibytes := func(n int) string { return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20)) }
-	s := fmt.Sprintf("on: %s kept of at most %s; at most %s for a namespace", mebibytes(u.Bytes), mebibytes(u.Budget.Total), mebibytes(u.Budget.Namespace))
+	s := fmt.Sprintf("%s kept of at most %s; at most %s for a namespace", mebibytes(u.Bytes), mebibytes(u.Budget.Total), mebibytes(u.Budget.Namespace))
 	if u.Namespace != "" {
 		s += fmt.Sprintf(" (%s has %s)", u.Namespace, mebibytes(u.NamespaceBytes))
 	}
@@ -41,7 +42,7 @@ func (a *Agent) descriptorsState() string {
 			s += fmt.Sprintf("; those of %s are not kept: %s", format.Plural(n, "port"), why)
 		}
 	}
-	return s
+	return health.On("", s)
 }
 
 // queryDescriptors queries a pod of the owner for descriptors that the agent does not keep. It is

@@ -23,7 +23,7 @@ func (a *Agent) newExplainer() *explain.Explainer {
 		Source: a.source, Store: a.store, Directory: a.directory, Collector: a.collector,
 		Compiler: a.compiler, Publisher: a.publisher, Server: a.server,
 		Watcher: a.watcher, Dependencies: a.dependencies, History: a.history, DecisionLog: a.decisionLog,
-		Paths: a.paths, Redirection: a.redirection, Peering: a.peering, Parts: a.parts, Nodes: a.nodes,
+		Paths: a.paths, Redirection: a.redirection, Peering: a.peering, Health: a.health, Nodes: a.nodes,
 		Reports: a.calls,
 
 		Node: a.config.nodeName(), AgentPod: nodecache.Name{Namespace: a.config.LeaseNamespace, Name: a.config.PodName},

@@ -2,7 +2,6 @@ package agent
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"k8s.io/apimachinery/pkg/runtime"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/agent/report"
+	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/internal/startuptaint"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/ads"
@@ -28,10 +28,10 @@ const (
 // newWriter makes what writes Events, and statuses of routes, to the API server.
 func (a *Agent) newWriter(config *rest.Config) (err error) {
 	const part = "reports"
-	a.parts.Set(part, "off: not elected yet")
+	a.health.Set(part, health.Off(health.Starting, "not elected yet"))
 	a.writer, err = report.NewWriter(config, report.WriterOptions{
 		Namespace: a.config.LeaseNamespace, Name: a.config.LeaseName, Node: a.config.nodeName(),
-		State: func(state string) { a.parts.Set(part, state) }, Logger: a.log, Metrics: a.registry,
+		Health: func(state health.State) { a.health.Set(part, state) }, Logger: a.log, Metrics: a.registry,
 	})
 	if err != nil {
 		return err
@@ -87,10 +87,10 @@ const (
 // the agent fails later, the taint does not come back, so no pod moves.
 func (a *Agent) removeStartupTaint(ctx context.Context) {
 	const part = "startup-taint"
-	a.parts.Set(part, "off: waits until this agent is ready")
+	a.health.Set(part, health.Off(health.Starting, "waits until this agent is ready"))
 	client, err := a.newNodeClient()
 	if err != nil {
-		a.parts.Set(part, fmt.Sprintf("off: %v", err))
+		a.health.Set(part, health.Failed(err))
 		return
 	}
 	select {
@@ -106,13 +106,13 @@ func (a *Agent) removeStartupTaint(ctx context.Context) {
 				if removed {
 					a.log.Info("startup taint lifted", "node", a.config.nodeName())
 				}
-				a.parts.Set(part, "on")
+				a.health.Set(part, health.OK)
 				return
 			}
 			if wait == taintPollInterval && ctx.Err() == nil {
 				a.log.Warn("startup taint stays; it is tried again", "error", err)
 			}
-			a.parts.Set(part, fmt.Sprintf("off: %v", err))
+			a.health.Set(part, health.Failed(err))
 			wait = min(2*wait, maxTaintRetry)
 		}
 		select {

@@ -15,12 +15,12 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/admin"
 	"github.com/fingerpost/fingerpost/agent/internal/certificates"
 	"github.com/fingerpost/fingerpost/agent/internal/handover"
-	"github.com/fingerpost/fingerpost/agent/internal/parts"
 	"github.com/fingerpost/fingerpost/agent/internal/publish"
 	"github.com/fingerpost/fingerpost/agent/internal/tlsclients"
 	"github.com/fingerpost/fingerpost/bpf/origin"
 	"github.com/fingerpost/fingerpost/internal/controller/client"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
+	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/ads"
@@ -108,12 +108,12 @@ func (a *Agent) newTLSClients(controller *client.Client) *tlsclients.Clients {
 		var err error
 		if a.origins, err = origin.Open(c.RedirectCgroup, protocol.AgentPort); err != nil {
 			a.features.OriginErr = err
-			a.log.Warn("connections of pods without the agent's socket are not redirected", "part", parts.TLSClients, "error", err)
+			a.log.Warn("connections of pods without the agent's socket are not redirected", "part", health.TLSClients, "error", err)
 		}
 	}
 	return tlsclients.New(tlsclients.Options{
 		Address: c.ClientAddress, Controller: controller, StateDir: c.StateDir, Node: c.nodeName(), Origins: a.origins,
-		Store: a.store, Parts: a.parts, Logger: a.log, Metrics: a.registry,
+		Store: a.store, Health: a.health, Logger: a.log, Metrics: a.registry,
 	})
 }
 

@@ -3,12 +3,12 @@ package agent
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"os"
 	"strings"
 	"time"
 
 	"github.com/fingerpost/fingerpost/agent/internal/explain"
-	"github.com/fingerpost/fingerpost/agent/internal/parts"
 	"github.com/fingerpost/fingerpost/agent/internal/podrelay"
 	"github.com/fingerpost/fingerpost/agent/internal/tlsstatus"
 	"github.com/fingerpost/fingerpost/agent/kube"
@@ -45,13 +45,23 @@ type Status struct {
 	// Kubernetes calls them NotReady. See fingerpost nodes.
 	NodesLost              []string `json:"nodes_lost,omitempty"`
 	NodesNotReadyAnswering []string `json:"nodes_not_ready_answering,omitempty"`
-	// Parts has the state of each part: "on", "on: detail" or "off: reason".
+	// Components has the state of each component. It is nil for agents of v0.2.0 and earlier; see [Status.Health].
+	Components map[string]ComponentState `json:"components,omitempty"`
+	// Parts has the same states as text for people: "on", "on: detail" or "off: reason".
 	Parts map[string]string `json:"parts"`
 	// Failures are the features that are enabled but do not work. It is nil if there are none, and for agents of
 	// v0.2.0 and earlier.
 	Failures []Failure `json:"failures,omitzero"`
 	// Limits bound the agent's own work. The keys are names of flags.
 	Limits map[string]schedule.Setting `json:"limits,omitempty"`
+}
+
+// ComponentState is the health of a component: on or off, a stable reason code, and a message for people.
+type ComponentState = health.State
+
+// Health returns the states and failures in a form that also covers agents of v0.2.0 and earlier.
+func (s *Status) Health() health.Report {
+	return health.Report{Components: s.Components, Failures: s.Failures, Parts: s.Parts}
 }
 
 // Source is the state of the source of pods.
@@ -69,14 +79,15 @@ type Source struct {
 
 // Trouble returns the most important problem in one line; empty if there is none.
 func (s *Status) Trouble() string {
-	failures := health.Reported(s.Failures, s.Parts)
+	report := s.Health()
+	failures := report.Failed()
 	switch {
 	case !s.Source.Synced:
 		return "the source is not synced: " + s.Source.Error
 	case s.Gate != gateOpen:
 		return "the agent is not ready: " + s.Reason
-	case strings.HasPrefix(s.Parts[parts.Sockets], "off: "):
-		return "sockets are " + s.Parts[parts.Sockets]
+	case report.State(health.Sockets).IsOff():
+		return "sockets are " + s.Parts[health.Sockets]
 	case len(failures) > 0:
 		return failures[0].String()
 	case s.Source.Error != "":
@@ -116,29 +127,22 @@ type Readiness struct {
 func (a *Agent) Status() Status {
 	src, counts, clients := a.source.Status(), a.directory.Counts(), a.explainer.Proxies()
 	s := Status{
-		Node:     a.config.nodeName(),
-		Version:  a.config.Version,
-		Source:   Source{Kind: src.Kind, Synced: src.Synced, StaleSeconds: int64(src.StaleSeconds), Error: src.Error, Warning: src.Warning},
-		Owners:   map[string]int{},
-		Pods:     counts.Pods[nodecache.Serving] + counts.Pods[nodecache.Draining],
-		Proxies:  len(clients),
-		Parts:    a.parts.All(),
-		Failures: a.failures(),
-	}
-	if s.Failures == nil && health.Reported(nil, s.Parts) != nil {
-		// A part is off, but nothing needs it. Without a list, readers would derive a failure as for an older agent.
-		s.Failures = []Failure{}
+		Node:       a.config.nodeName(),
+		Version:    a.config.Version,
+		Source:     Source{Kind: src.Kind, Synced: src.Synced, StaleSeconds: int64(src.StaleSeconds), Error: src.Error, Warning: src.Warning},
+		Owners:     map[string]int{},
+		Pods:       counts.Pods[nodecache.Serving] + counts.Pods[nodecache.Draining],
+		Proxies:    len(clients),
+		Components: a.componentStates(src),
+		Parts:      map[string]string{},
+		Failures:   a.failures(),
 	}
 	s.Gate, s.Reason = a.readinessState()
-	s.Parts[parts.Sockets], s.Parts["routes"], s.Parts[parts.Calls] = a.handover.State(), src.Routes, a.calls.State()
-	s.Parts["peers"], s.Parts["descriptors"], s.Parts["locality"] = a.peering.State(), a.descriptorsState(), a.localityState()
-	s.Parts["nodes"], s.Parts["tls"] = a.peering.NodesState(), a.tlsStatus().State()
-	s.Parts["authorization"] = src.Policies
-	if src.Kind == "kube" {
-		s.Parts["scale"] = a.scaleState(src)
-		if role := src.PodWatch.Role; role != string(podrelay.RoleAll) {
-			s.Source.PodWatch = role
-		}
+	for name, state := range s.Components {
+		s.Parts[name] = state.String()
+	}
+	if role := src.PodWatch.Role; role != string(podrelay.RoleAll) {
+		s.Source.PodWatch = role
 	}
 	for k, n := range counts.Owners {
 		s.Owners[k.String()] = n
@@ -164,19 +168,39 @@ func (a *Agent) Status() Status {
 	return s
 }
 
+// componentStates returns the states that components have set, and those that are computed on demand.
+func (a *Agent) componentStates(src kube.Status) map[string]health.State {
+	states := a.health.All()
+	maps.Copy(states, map[string]health.State{
+		health.Calls:    a.calls.State(),
+		health.Sockets:  a.handover.State(),
+		"authorization": src.PoliciesState,
+		"descriptors":   a.descriptorsState(),
+		"locality":      a.localityState(),
+		"nodes":         a.peering.NodesState(),
+		"peers":         a.peering.State(),
+		"routes":        src.RoutesState,
+		"tls":           a.tlsStatus().State(),
+	})
+	if src.Kind == "kube" {
+		states["scale"] = a.scaleState(src)
+	}
+	return states
+}
+
 func (a *Agent) tlsStatus() tlsstatus.Sources {
-	return tlsstatus.Sources{Store: a.store, Issuer: a.certificates, Strict: a.strict, Redirection: a.redirection, Calls: a.calls, Parts: a.parts}
+	return tlsstatus.Sources{Store: a.store, Issuer: a.certificates, Strict: a.strict, Redirection: a.redirection, Calls: a.calls, Health: a.health}
 }
 
 // localityState returns the state of part locality.
-func (a *Agent) localityState() string {
+func (a *Agent) localityState() health.State {
 	switch requested, placed := a.compiler.Locality(); {
 	case !requested:
-		return "off: --locality even, and no pod asks for another"
+		return health.Off(health.Disabled, "--locality even, and no pod asks for another")
 	case !placed:
-		return fmt.Sprintf("on: the zone of node %q is not known, so zone means even, and node prefers only pods of the same node", a.config.nodeName())
+		return health.On(health.Degraded, fmt.Sprintf("the zone of node %q is not known, so zone means even, and node prefers only pods of the same node", a.config.nodeName()))
 	}
-	return "on"
+	return health.OK
 }
 
 // Up to these numbers each agent can watch the whole cluster; see docs/internals/scale.md.
@@ -186,24 +210,24 @@ const (
 )
 
 // scaleState returns the state of part scale: how the agent gets the pods of other nodes.
-func (a *Agent) scaleState(src kube.Status) string {
+func (a *Agent) scaleState(src kube.Status) health.State {
 	agents, watch := a.peering.Agents(), src.PodWatch
 	size := fmt.Sprintf("%s and %s", format.Plural(agents, "agent"), format.Plural(src.Pods, "pod"))
 	switch role := podrelay.Role(watch.Role); {
 	case role == podrelay.RoleFallback:
-		return fmt.Sprintf("off: fallback: this agent watches all pods itself; %s: %s", podrelay.Advice, cmp.Or(watch.Error, "its relays have just returned"))
+		return health.Off(health.Fallback, fmt.Sprintf("fallback: this agent watches all pods itself; %s: %s", podrelay.Advice, cmp.Or(watch.Error, "its relays have just returned")))
 	case role != podrelay.RoleAll && watch.Error != "":
-		return "on: lean watch, not up to date: " + watch.Error
+		return health.On(health.Degraded, "lean watch, not up to date: "+watch.Error)
 	case role == podrelay.RoleRelay:
-		return fmt.Sprintf("on: %s; relay: this agent watches all pods and relays them to %s", size, format.Plural(watch.Streams, "agent"))
+		return health.On("", fmt.Sprintf("%s; relay: this agent watches all pods and relays them to %s", size, format.Plural(watch.Streams, "agent")))
 	case role == podrelay.RoleLean && len(watch.Relays) < 2:
-		return "on: lean watch: this agent waits for relays"
+		return health.On(health.Starting, "lean watch: this agent waits for relays")
 	case role == podrelay.RoleLean:
-		return fmt.Sprintf("on: %s; lean watch: pods of other nodes come from the agents of %s", size, strings.Join(watch.Relays, ", "))
+		return health.On("", fmt.Sprintf("%s; lean watch: pods of other nodes come from the agents of %s", size, strings.Join(watch.Relays, ", ")))
 	case a.whyNotLean != nil && (agents > maxAgents || src.Pods > maxPods || a.config.PodWatch == "lean"):
-		return fmt.Sprintf("on: %s; each agent watches all pods, which loads the API server; there is no lean watch since %v", size, a.whyNotLean)
+		return health.On(health.Degraded, fmt.Sprintf("%s; each agent watches all pods, which loads the API server; there is no lean watch since %v", size, a.whyNotLean))
 	case src.Pods > maxPods:
-		return fmt.Sprintf("on: %s; each agent watches all pods, which loads the API server; see --pod-watch lean", size)
+		return health.On(health.Degraded, fmt.Sprintf("%s; each agent watches all pods, which loads the API server; see --pod-watch lean", size))
 	}
-	return fmt.Sprintf("on: %s; each agent watches all pods", size)
+	return health.On("", fmt.Sprintf("%s; each agent watches all pods", size))
 }

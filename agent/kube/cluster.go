@@ -224,7 +224,8 @@ func (c *Cluster) KnowsNamespaces() bool { return c.namespaces.listed.Load() }
 
 // Status implements [Source]. An error of the watch of pods comes before all others.
 func (c *Cluster) Status() Status {
-	st := Status{Kind: "kube", Pods: c.store.Len(), Routes: c.gateway.state(), Policies: c.policies.state()}
+	st := Status{Kind: "kube", Pods: c.store.Len()}
+	st.setStates(c.gateway.state(), c.policies.state())
 	for _, w := range c.allWatches() {
 		st.Pending += w.queue.len()
 	}

@@ -18,6 +18,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/gateway"
 	"github.com/fingerpost/fingerpost/agent/kube/internal/filewatch"
+	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/internal/manifest"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
@@ -51,7 +52,7 @@ func NewFile(path string, store *Store, log *slog.Logger) *File {
 	path = filepath.Clean(path)
 	return &File{
 		path: path, store: store, log: log, watcher: filewatch.New(path, log), synced: make(chan struct{}), seed: maphash.MakeSeed(),
-		status: Status{Kind: "file", Routes: "on"},
+		status: Status{Kind: "file"},
 	}
 }
 
@@ -66,7 +67,8 @@ func (f *File) Status() Status {
 	f.mu.Lock()
 	st := f.status
 	f.mu.Unlock()
-	st.Pods, st.Policies = f.store.Len(), describePolicies(f.store.Policies())
+	st.Pods = f.store.Len()
+	st.setStates(health.OK, describePolicies(f.store.Policies()))
 	if st.Error != "" {
 		st.setStale(st.Since, st.Error)
 	}

@@ -16,6 +16,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/fingerpost/fingerpost/agent/gateway"
+	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/internal/manifest"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
@@ -104,9 +105,9 @@ func (w *gatewayWatches) run(ctx context.Context) {
 			w.found = found
 		}
 		w.mu.Unlock()
-		if on, notes := w.describe(); err == nil && logged != strings.Join(notes, "; ") {
+		if _, notes := w.describe(); err == nil && logged != strings.Join(notes, "; ") {
 			logged = strings.Join(notes, "; ")
-			w.cluster.log.Info("routes of the Gateway API", "state", formatState(on, notes))
+			w.cluster.log.Info("routes of the Gateway API", "state", w.state().String())
 		}
 		select {
 		case <-time.After(pause/2 + rand.N(pause)):
@@ -239,14 +240,28 @@ func (w *gatewayWatches) isCurrent() bool {
 }
 
 // state returns [Status.Routes].
-func (w *gatewayWatches) state() string {
+func (w *gatewayWatches) state() health.State {
 	on, notes := w.describe()
+	w.mu.Lock()
+	var reason health.Reason
+	switch {
+	case w.err != "":
+		reason = health.Error
+	case w.found == nil:
+		reason = health.Starting
+	case !on:
+		reason = health.NotInstalled
+	}
+	w.mu.Unlock()
 	for _, k := range w.kinds {
 		if since, err := k.health.staleSince(); !since.IsZero() {
-			notes = append(notes, err)
+			notes, reason = append(notes, err), health.Error
 		}
 	}
-	return formatState(on, notes)
+	if on {
+		return health.On(reason, strings.Join(notes, "; "))
+	}
+	return health.Off(reason, strings.Join(notes, "; "))
 }
 
 // describe reports whether routes are read, and what is unusual about the cluster.
@@ -279,15 +294,4 @@ func (w *gatewayWatches) describe() (on bool, notes []string) {
 		notes = append(notes, "the cluster has no "+strings.Join(missing, ", no "))
 	}
 	return on, notes
-}
-
-func formatState(on bool, notes []string) string {
-	state := "off"
-	if on {
-		state = "on"
-	}
-	if len(notes) > 0 {
-		state += ": " + strings.Join(notes, "; ")
-	}
-	return state
 }

@@ -40,7 +40,7 @@ func TestListsOfManySourcesAreSpread(t *testing.T) {
 			t.Fatal(err)
 		}
 		yes := true
-		var healths []*health
+		var healths []*watchHealth
 		var lists []func()
 		for range agents {
 			w := c.newResourceWatch("pods", c.pods.client, nil, nil)

@@ -12,6 +12,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/fingerpost/fingerpost/internal/authz"
+	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -85,31 +86,33 @@ func (w *policyWatch) pause(ctx context.Context) {
 }
 
 // state returns [Status.Policies].
-func (w *policyWatch) state() string {
+func (w *policyWatch) state() health.State {
 	set := w.cluster.store.Policies()
 	since, err := w.health.staleSince()
 	switch {
 	case !set.IsKnown() && since.IsZero():
-		return "off: not known yet, so sidecars keep the rules that they have"
+		return health.Off(health.Starting, "not known yet, so sidecars keep the rules that they have")
 	case !set.IsKnown():
-		return "off: not known yet, so sidecars keep the rules that they have: " + err
+		return health.Off(health.Error, "not known yet, so sidecars keep the rules that they have: "+err)
 	case !since.IsZero():
-		return describePolicies(set) + "; " + err
+		return health.On(health.Degraded, describePolicies(set).Message).With(err)
 	case w.health.listCount() == 0:
-		return "off: the cluster has no " + authz.Kind
+		return health.Off(health.NotInstalled, "the cluster has no "+authz.Kind)
 	}
 	return describePolicies(set)
 }
 
 // describePolicies counts the policies, and names the first one that cannot be read.
-func describePolicies(set *authz.Set) string {
-	modes, unreadable := map[string]int{}, ""
+func describePolicies(set *authz.Set) health.State {
+	modes, unreadable, reason := map[string]int{}, "", health.Reason("")
 	for _, p := range set.All() {
 		if modes[p.Spec.Mode]++; p.Err != nil && unreadable == "" {
+			reason = health.Degraded
 			unreadable = fmt.Sprintf("; %s cannot be read and permits nothing: %v", p.Key(), p.Err)
 		}
 	}
-	return fmt.Sprintf("on: %d enforced, %d in shadow mode%s", modes[authz.ModeEnforce], modes[authz.ModeShadow], unreadable)
+	return health.On(reason,
+		fmt.Sprintf("%d enforced, %d in shadow mode%s", modes[authz.ModeEnforce], modes[authz.ModeShadow], unreadable))
 }
 
 // Policies returns the AuthorizationPolicies.

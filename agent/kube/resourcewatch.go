@@ -26,7 +26,7 @@ type resourceWatch struct {
 	selector  string // of fields; empty: all objects
 	client    rest.Interface
 	queue     *queue
-	health    *health
+	health    *watchHealth
 	heldNames func() []nodecache.Name // the names in the store
 	apply     func(nodecache.Name, change)
 
@@ -38,7 +38,7 @@ type resourceWatch struct {
 func (c *Cluster) newResourceWatch(resource string, client rest.Interface, heldNames func() []nodecache.Name, apply func(nodecache.Name, change)) *resourceWatch {
 	synced := make(chan struct{})
 	return &resourceWatch{
-		resource: resource, client: client, queue: newQueue(), health: &health{resource: resource, log: c.log},
+		resource: resource, client: client, queue: newQueue(), health: &watchHealth{resource: resource, log: c.log},
 		heldNames: heldNames, apply: apply,
 		synced: synced, closeSynced: sync.OnceFunc(func() { close(synced) }),
 	}
@@ -174,8 +174,8 @@ func (s *reflectorStore) Bookmark(string) error {
 	return nil
 }
 
-// health is whether the watch of a resource is up to date. It logs when that changes.
-type health struct {
+// watchHealth is whether the watch of a resource is up to date. It logs when that changes.
+type watchHealth struct {
 	resource string // "pods"
 	log      *slog.Logger
 
@@ -189,27 +189,27 @@ type health struct {
 
 // startList is called when a list starts. The watch is not up to date until the list is
 // complete.
-func (h *health) startList() {
+func (h *watchHealth) startList() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.startLocked()
 }
 
 // startLocked sets since, if it is not set. mu must be held.
-func (h *health) startLocked() {
+func (h *watchHealth) startLocked() {
 	if h.since.IsZero() {
 		h.since = time.Now()
 	}
 }
 
 // clearError is called when the API server has answered a list that is not complete.
-func (h *health) clearError() {
+func (h *watchHealth) clearError() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.err = ""
 }
 
-func (h *health) setError(err error) {
+func (h *watchHealth) setError(err error) {
 	text := manifest.OneLine(err)
 	h.mu.Lock()
 	h.startLocked()
@@ -222,7 +222,7 @@ func (h *health) setError(err error) {
 }
 
 // hasError reports whether the last request failed.
-func (h *health) hasError() bool {
+func (h *watchHealth) hasError() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.err != ""
@@ -230,7 +230,7 @@ func (h *health) hasError() bool {
 
 // setCurrent is called after a complete list, and after everything that only a watch which is
 // up to date receives.
-func (h *health) setCurrent(list bool) {
+func (h *watchHealth) setCurrent(list bool) {
 	h.mu.Lock()
 	if list {
 		h.completeLists++
@@ -244,28 +244,28 @@ func (h *health) setCurrent(list bool) {
 }
 
 // listCount returns the number of complete lists.
-func (h *health) listCount() int {
+func (h *watchHealth) listCount() int {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.completeLists
 }
 
 // reset is called when the resource is not watched any more.
-func (h *health) reset() {
+func (h *watchHealth) reset() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.completeLists, h.since, h.err, h.loggedError = 0, time.Time{}, "", ""
 }
 
 // isCurrent reports whether the watch is up to date.
-func (h *health) isCurrent() bool {
+func (h *watchHealth) isCurrent() bool {
 	since, _ := h.staleSince()
 	return since.IsZero()
 }
 
 // staleSince returns since when the watch is not up to date, and why. The time is zero if the
 // watch is up to date.
-func (h *health) staleSince() (time.Time, string) {
+func (h *watchHealth) staleSince() (time.Time, string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.since.IsZero() {

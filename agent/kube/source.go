@@ -17,6 +17,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/fingerpost/fingerpost/internal/health"
 )
 
 // Source writes into a [Store]: a [File] or a [Cluster].
@@ -65,6 +67,8 @@ type Status struct {
 	// Routes says in one line whether routes of the Gateway API are read, and in which
 	// versions: "on", "on: ..." or "off: ...".
 	Routes string
+	// RoutesState and PoliciesState are Routes and Policies with a reason code.
+	RoutesState, PoliciesState health.State
 	// RoutesCurrent is set if Services, HTTPRoutes and GRPCRoutes are all up to date, as far
 	// as the cluster has these kinds.
 	RoutesCurrent bool
@@ -84,6 +88,11 @@ type PodWatch struct {
 	Streams int
 	// Error says in one line what the role lacks; empty if nothing.
 	Error string
+}
+
+func (s *Status) setStates(routes, policies health.State) {
+	s.RoutesState, s.Routes = routes, routes.String()
+	s.PoliciesState, s.Policies = policies, policies.String()
 }
 
 // setStale fills Since, StaleSeconds and Error.

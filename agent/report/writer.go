@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -22,6 +21,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/health"
 )
 
 const (
@@ -44,9 +44,10 @@ const (
 type WriterOptions struct {
 	// Namespace and Name are those of the Lease.
 	Namespace, Name string
-	Node            string        // of this agent; part of its identity in the Lease
-	Lease           time.Duration // in whole seconds; 0 is DefaultLease
-	State           func(string)  // gets "on: DETAIL" or "off: REASON" in order; it must not block; nil: none
+	Node            string             // of this agent; part of its identity in the Lease
+	Lease           time.Duration      // in whole seconds; 0 is DefaultLease
+	State           func(string)       // gets "on: DETAIL" or "off: REASON" in order; it must not block; nil: none
+	Health          func(health.State) // like State, with a reason code
 	Logger          *slog.Logger
 	Metrics         prometheus.Registerer // nil: none
 }
@@ -68,8 +69,8 @@ type Writer struct {
 	recent      []queuedEvent // oldest first
 	eventError  string        // why Events cannot be written; empty while they can
 	statusError string        // why statuses of routes cannot be written; empty while they can
-	state       string
-	loggedState string // at the last unlockAndLog
+	state       health.State
+	loggedState health.State // at the last unlockAndLog
 }
 
 // queuedEvent is an Event of the last replayPeriod.
@@ -213,7 +214,7 @@ func (w *Writer) attempt(ctx context.Context) time.Duration {
 		return w.o.Lease / 6
 	case err != nil:
 		w.holder = ""
-		w.setStateLocked("off: " + format.OneLine(err))
+		w.setStateLocked(health.Off(health.Error, format.OneLine(err)))
 		return jittered(w.o.Lease)
 	}
 	next := jittered(w.o.Lease)
@@ -345,23 +346,26 @@ func (w *Writer) recordResult(s *queuedEvent, err error) {
 func (w *Writer) updateStateLocked() {
 	switch {
 	case w.eventError != "":
-		w.setStateLocked("off: Events cannot be written: " + w.eventError)
+		w.setStateLocked(health.Off(health.Error, "Events cannot be written: "+w.eventError))
 	case w.statusError != "":
-		w.setStateLocked("off: statuses of routes cannot be written: " + w.statusError)
+		w.setStateLocked(health.Off(health.Error, "statuses of routes cannot be written: "+w.statusError))
 	case w.electedLocked():
-		w.setStateLocked("on: writer")
+		w.setStateLocked(health.On(health.Leader, "writer"))
 	case w.holder != "" && w.holder != w.election.identity:
-		w.setStateLocked("on: follower of " + w.holder)
+		w.setStateLocked(health.On(health.Follower, "follower of "+w.holder))
 	}
 }
 
-func (w *Writer) setStateLocked(state string) {
+func (w *Writer) setStateLocked(state health.State) {
 	if state == w.state {
 		return
 	}
 	w.state = state
 	if w.o.State != nil {
-		w.o.State(state)
+		w.o.State(state.String())
+	}
+	if w.o.Health != nil {
+		w.o.Health(state)
 	}
 }
 
@@ -371,13 +375,12 @@ func (w *Writer) unlockAndLog() {
 	before, state := w.loggedState, w.state
 	w.loggedState = state
 	w.mu.Unlock()
-	isOn := strings.HasPrefix(state, "on: ")
-	wasOn := before == "" || strings.HasPrefix(before, "on: ")
+	isOn, wasOn := !state.IsOff(), !before.IsOff()
 	switch {
 	case state == before:
 	case !isOn && wasOn:
-		w.o.Logger.Warn("reports are not written", "part", "reports", "state", state)
-	case isOn && (!wasOn || state == "on: writer"):
-		w.o.Logger.Info("reports are written", "part", "reports", "state", state)
+		w.o.Logger.Warn("reports are not written", "part", "reports", "state", state.String())
+	case isOn && (!wasOn || state.Reason == health.Leader):
+		w.o.Logger.Info("reports are written", "part", "reports", "state", state.String())
 	}
 }

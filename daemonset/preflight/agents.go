@@ -27,9 +27,8 @@ type agentStatus struct {
 		Error    string
 		PodWatch string `json:"pod_watch"`
 	}
-	Nacks    int
-	Parts    map[string]string
-	Failures []health.Failure
+	Nacks int
+	health.Report
 
 	NodesLost              []string `json:"nodes_lost"`
 	NodesNotReadyAnswering []string `json:"nodes_not_ready_answering"`
@@ -75,7 +74,7 @@ func Agents(ctx context.Context, r *Report, client fleet.Client) {
 		}
 		note("version", s.Version)
 		features.add(a.Node, s)
-		note("TLS for clients", s.Parts["tls-clients"])
+		features.tlsClients.add(a.Node, s.State(health.TLSClients))
 		switch {
 		case s.Source.Error != "" && s.Source.PodWatch != "": // the cause can be the relays
 			note("trouble", "the agent is not up to date: "+s.Source.Error)
@@ -95,6 +94,7 @@ func Agents(ctx context.Context, r *Report, client fleet.Client) {
 		}
 	}
 	r.addSaid(about, said)
+	r.addComponent("TLS for clients", features.tlsClients, "pods of namespaces with Pod Security cannot reach their agent there")
 	r.addFeatures(features)
 }
 
@@ -116,36 +116,6 @@ func (r *Report) addSaid(about string, said map[string]map[string][]string) {
 	}
 	if versions := slices.Sorted(maps.Keys(said["version"])); len(versions) > 1 {
 		r.add("versions of the agents", Note, strings.Join(versions, ", "), "agents of neighbouring minor versions work together; complete the upgrade")
-	}
-	r.addPart("TLS for clients", said["TLS for clients"], "pods of namespaces with Pod Security cannot reach their agent there")
-}
-
-// switchedOff begins the states of parts that are off by their flags.
-var switchedOff = []string{"off: not asked for", "off: no address", "off: switched off"}
-
-func isSwitchedOff(state string) bool {
-	return state == "" || slices.ContainsFunc(switchedOff, func(prefix string) bool { return strings.HasPrefix(state, prefix) })
-}
-
-// addPart adds where a part of the agents is on and where it is off, with what follows without it. An agent
-// whose flags switch the part off matters only where other agents have the part.
-func (r *Report) addPart(about string, states map[string][]string, without string) {
-	unwanted := true
-	for state := range states {
-		unwanted = unwanted && isSwitchedOff(state)
-	}
-	if unwanted {
-		if len(states) > 0 {
-			r.add(about, Good, "switched off", "")
-		}
-		return
-	}
-	for state, on := range sortedNodes(states) {
-		if why, off := strings.CutPrefix(state, "off: "); off || state == "" {
-			r.add(about, Note, "off on "+on+": "+why, without)
-		} else {
-			r.add(about, Good, "on: "+on+strings.TrimPrefix(state, "on"), "")
-		}
 	}
 }
 

@@ -11,16 +11,21 @@ import (
 
 // featureStates has the nodes on which each kernel feature has each state, as their agents report it.
 type featureStates struct {
-	failed map[health.Failure][]string
-	others map[health.Feature]map[string][]string // by the state of the feature's part
+	failed     map[health.Failure][]string
+	others     map[health.Feature]componentStates
+	tlsClients componentStates
 }
 
 func newFeatureStates() featureStates {
-	return featureStates{failed: map[health.Failure][]string{}, others: map[health.Feature]map[string][]string{}}
+	f := featureStates{failed: map[health.Failure][]string{}, others: map[health.Feature]componentStates{}, tlsClients: componentStates{}}
+	for _, feature := range health.Features {
+		f.others[feature] = componentStates{}
+	}
+	return f
 }
 
 func (f featureStates) add(node string, s *agentStatus) {
-	failures := health.Reported(s.Failures, s.Parts)
+	failures := s.Failed()
 	for _, failure := range failures {
 		f.failed[failure] = append(f.failed[failure], node)
 	}
@@ -28,14 +33,39 @@ func (f featureStates) add(node string, s *agentStatus) {
 		if slices.ContainsFunc(failures, func(failure health.Failure) bool { return failure.Feature == feature }) {
 			continue
 		}
-		state := s.Parts[string(feature)]
-		if feature == health.Strict && isSwitchedOff(s.Parts[string(health.Redirect)]) {
-			state = switchedOff[0]
+		state := s.State(string(feature))
+		if feature == health.Strict && isDisabled(s.State(health.Redirect)) {
+			state = health.Off(health.Disabled, "not asked for")
 		}
-		if f.others[feature] == nil {
-			f.others[feature] = map[string][]string{}
+		f.others[feature].add(node, state)
+	}
+}
+
+// componentStates has the nodes on which a component has each state.
+type componentStates map[health.State][]string
+
+func (c componentStates) add(node string, state health.State) { c[state] = append(c[state], node) }
+
+// isDisabled reports whether an agent's flags turn a component off, or the agent is too old to have it.
+func isDisabled(s health.State) bool { return s.Reason == health.Disabled || s == health.State{} }
+
+// addComponent adds where a component is on and where it is off, with what follows without it. An agent whose flags
+// disable the component matters only if other agents have it enabled.
+func (r *Report) addComponent(about string, nodes componentStates, without string) {
+	states := slices.SortedFunc(maps.Keys(nodes), func(a, b health.State) int { return cmp.Compare(a.String(), b.String()) })
+	if len(states) > 0 && !slices.ContainsFunc(states, func(s health.State) bool { return !isDisabled(s) }) {
+		r.add(about, Good, "switched off", "")
+		return
+	}
+	for _, s := range states {
+		switch on := describeNodes(nodes[s]); {
+		case s.State != health.StateOn:
+			r.add(about, Note, "off on "+on+": "+s.Message, without)
+		case s.Message == "":
+			r.add(about, Good, "on: "+on, "")
+		default:
+			r.add(about, Good, "on: "+on+": "+s.Message, "")
 		}
-		f.others[feature][state] = append(f.others[feature][state], node)
 	}
 }
 
@@ -53,14 +83,14 @@ func (r *Report) addFeatures(f featureStates) {
 		r.add(failure.Feature.Title(), Missing, "failed on "+describeNodes(f.failed[failure])+": "+failure.Message, failure.Fix)
 	}
 	for _, feature := range health.Features {
-		r.addPart(feature.Title(), f.others[feature], withoutFeature[feature])
+		r.addComponent(feature.Title(), f.others[feature], withoutFeature[feature])
 	}
 }
 
 // LocalAgent adds what the agent of this machine has loaded into the kernel. status is its response to /status. It
 // adds nothing if [Agents] has reached the agents of the cluster.
 func LocalAgent(r *Report, status []byte) error {
-	if r.has(health.Redirect.Title()) {
+	if r.has(health.Feature(health.Redirect).Title()) {
 		return nil
 	}
 	var s agentStatus

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/net/netutil"
 
-	"github.com/fingerpost/fingerpost/agent/internal/parts"
+	"github.com/fingerpost/fingerpost/internal/health"
 )
 
 // listenInterval is how long the agent waits until it listens again at an address that
@@ -51,12 +51,12 @@ func Serve(ctx context.Context, l net.Listener, s *http.Server) error {
 
 // ListenAndServe listens at a TCP address as soon as the address is free, and serves HTTP/1
 // until ctx ends. It keeps the state of part http.
-func ListenAndServe(ctx context.Context, address string, h http.Handler, states *parts.States, log *slog.Logger) error {
+func ListenAndServe(ctx context.Context, address string, h http.Handler, states *health.Registry, log *slog.Logger) error {
 	const part = "http"
 	for waited := false; ; waited = true {
 		l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", address)
 		if err == nil {
-			states.Set(part, "on")
+			states.Set(part, health.OK)
 			if waited {
 				log.Info("http address is free now", "address", address)
 			}
@@ -64,7 +64,7 @@ func ListenAndServe(ctx context.Context, address string, h http.Handler, states 
 				Handler: h, ReadTimeout: 10 * time.Second, WriteTimeout: time.Minute, IdleTimeout: 2 * time.Minute,
 			})
 		}
-		states.Set(part, "off: "+err.Error())
+		states.Set(part, health.Failed(err))
 		if !waited {
 			log.Warn("http address is not free; trying on", "address", address, "error", err)
 		}

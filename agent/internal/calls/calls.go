@@ -30,9 +30,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 
-	"github.com/fingerpost/fingerpost/agent/internal/parts"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -74,7 +74,7 @@ type Options struct {
 	// each report. The caller's pod is authenticated. It must return at once.
 	Used func(caller, callee callstats.Party, method string, at time.Time)
 
-	Parts   *parts.States
+	Health  *health.Registry
 	Logger  *slog.Logger
 	Metrics prometheus.Registerer
 }
@@ -111,12 +111,12 @@ type Receiver struct {
 // New returns a receiver that counts once [Receiver.Run] has read the state.
 func New(o Options) *Receiver {
 	r := &Receiver{
-		o: o, log: o.Logger.With("part", parts.Calls), owners: ownerIndex{store: o.Store, directory: o.Directory},
+		o: o, log: o.Logger.With("part", health.Calls), owners: ownerIndex{store: o.Store, directory: o.Directory},
 		tapped: make(chan struct{}, 1), file: make(chan *stateFile, 1), streams: newStreams(), taps: map[string]time.Time{},
 	}
 	r.file <- newStateFile(o.StateDir, r.log)
 	r.metrics = newMetrics(o.Metrics, r)
-	o.Parts.Set(parts.Calls, "off: starting")
+	o.Health.Set(health.Calls, health.Off(health.Starting, "starting"))
 	return r
 }
 

@@ -27,9 +27,9 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/fingerpost/fingerpost/agent/internal/calls"
-	"github.com/fingerpost/fingerpost/agent/internal/parts"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds/ads"
@@ -89,7 +89,7 @@ func (n *node) options() calls.Options {
 	o := calls.Options{
 		Node: "n1", ClusterDomain: "cluster.local", Directory: n.directory, Store: n.store,
 		Authorize: func(context.Context) error { return nil }, Series: calls.DefaultSeries, StateDir: n.stateDir,
-		Parts: &parts.States{}, Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry(),
+		Health: &health.Registry{}, Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry(),
 	}
 	n.tune(&o)
 	return o

@@ -7,9 +7,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/fingerpost/fingerpost/agent/internal/parts"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/health"
 )
 
 // Report returns the answer to /calls.
@@ -52,9 +52,9 @@ func (r *Receiver) Report() callstats.Report {
 }
 
 // State returns the state of part calls.
-func (r *Receiver) State() string {
-	state := r.o.Parts.Get(parts.Calls)
-	if state != "on" {
+func (r *Receiver) State() health.State {
+	state := r.o.Health.Get(health.Calls)
+	if state != health.OK {
 		return state
 	}
 	reporting, silent := 0, len(r.Silent())
@@ -72,7 +72,7 @@ func (r *Receiver) State() string {
 	if reporting+silent == 0 {
 		return state
 	}
-	return fmt.Sprintf("on: from %s, not from %s", format.Plural(reporting, "sidecar"), format.Plural(silent, "client"))
+	return health.On("", fmt.Sprintf("from %s, not from %s", format.Plural(reporting, "sidecar"), format.Plural(silent, "client")))
 }
 
 // Silent returns the connected clients whose calls are not reported.

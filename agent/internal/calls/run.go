@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/fingerpost/fingerpost/agent/internal/parts"
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/health"
 )
 
 const (
@@ -41,7 +41,7 @@ func (r *Receiver) Run(ctx context.Context, holdsSockets func() bool) {
 		if !r.isCounting() {
 			if !holdsSockets() {
 				waitsSince = time.Time{}
-				r.o.Parts.Set(parts.Calls, "on: by another agent")
+				r.o.Health.Set(health.Calls, health.ByOtherAgent)
 				continue
 			}
 			if waitsSince.IsZero() {
@@ -91,12 +91,12 @@ func (r *Receiver) acquire(force bool) {
 	if s == nil {
 		return // another agent has not saved yet
 	}
-	state := "on"
+	state := health.OK
 	if err != nil {
-		state = "on: totals begin anew: " + err.Error()
+		state = health.On(health.Degraded, "totals begin anew: "+err.Error())
 		r.log.Warn("totals of calls begin anew", "error", err)
 	}
-	r.o.Parts.Set(parts.Calls, state)
+	r.o.Health.Set(health.Calls, state)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.state, r.streams.refuse = s, false

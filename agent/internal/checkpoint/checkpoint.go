@@ -11,9 +11,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/fingerpost/fingerpost/agent/collect"
-	"github.com/fingerpost/fingerpost/agent/internal/parts"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/agent/learn"
+	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -50,7 +50,7 @@ type Checkpoint struct {
 	directory    *nodecache.Directory
 	source       resumableSource // nil: its pods cannot be saved
 	dependencies *learn.Dependencies
-	parts        *parts.States
+	health       *health.Registry
 	log          *slog.Logger
 	saves        *prometheus.CounterVec
 	lastSave     prometheus.Gauge
@@ -74,10 +74,10 @@ type Restored struct {
 
 // Restore gives the directory and the source what an earlier agent saved in dir. With an
 // empty dir nothing is restored or saved.
-func Restore(dir string, d *nodecache.Directory, source kube.Source, states *parts.States, log *slog.Logger, metrics prometheus.Registerer) (*Checkpoint, Restored) {
-	c := &Checkpoint{directory: d, parts: states, log: log}
+func Restore(dir string, d *nodecache.Directory, source kube.Source, states *health.Registry, log *slog.Logger, metrics prometheus.Registerer) (*Checkpoint, Restored) {
+	c := &Checkpoint{directory: d, health: states, log: log}
 	if dir == "" {
-		states.Set(parts.Checkpoint, "off: no --state-dir")
+		states.Set(health.Checkpoint, health.Off(health.Disabled, "no --state-dir"))
 		return c, Restored{Dependencies: learn.New(nil, time.Now())}
 	}
 	c.saves = prometheus.NewCounterVec(prometheus.CounterOpts{
@@ -110,12 +110,12 @@ func Restore(dir string, d *nodecache.Directory, source kube.Source, states *par
 // setState sets the state of the part, and logs when saving begins to fail or to work again.
 func (c *Checkpoint) setState(err error) {
 	if err != nil {
-		c.parts.Set(parts.Checkpoint, "off: "+err.Error())
+		c.health.Set(health.Checkpoint, health.Failed(err))
 		if !c.failing {
 			c.log.Warn("the checkpoint cannot be kept; the next agent begins anew", "directory", c.file.Dir, "error", err)
 		}
 	} else {
-		c.parts.Set(parts.Checkpoint, "on")
+		c.health.Set(health.Checkpoint, health.OK)
 		if c.failing {
 			c.log.Info("the checkpoint is kept again", "directory", c.file.Dir)
 		}

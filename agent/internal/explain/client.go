@@ -8,9 +8,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/fingerpost/fingerpost/agent/internal/parts"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads"
@@ -323,7 +323,7 @@ func (e *Explainer) explainNotRedirected(c *ads.Client, node *resources.Client) 
 	case r != nil && r.HostNetwork:
 		return problem{"the pod runs with the host's network", "call 127.0.0.1:15001 with this authority, or give the pod a network of its own"}
 	case e.Redirection.DisabledReason() != "":
-		return problem{"redirection is " + cmp.Or(e.Parts.Get(parts.Redirect), "off"), "see part redirect of fingerpost status: agents need --redirect, and what the component redirect gives them"}
+		return problem{"redirection is " + cmp.Or(e.Health.Get(health.Redirect).String(), "off"), "see part redirect of fingerpost status: agents need --redirect, and what the component redirect gives them"}
 	case c.Identity.Pod == "":
 		return problem{"the pod is not authenticated: " + c.Identity.Reason, "see part identity of fingerpost status"}
 	case !node.Redirect:

@@ -14,7 +14,6 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/callhistory"
 	"github.com/fingerpost/fingerpost/agent/internal/kernel"
 	"github.com/fingerpost/fingerpost/agent/internal/nodes"
-	"github.com/fingerpost/fingerpost/agent/internal/parts"
 	"github.com/fingerpost/fingerpost/agent/internal/peering"
 	"github.com/fingerpost/fingerpost/agent/internal/publish"
 	"github.com/fingerpost/fingerpost/agent/journal"
@@ -22,6 +21,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/learn"
 	"github.com/fingerpost/fingerpost/agent/report"
 	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/internal/suggest"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/ads"
@@ -45,7 +45,7 @@ type Explainer struct {
 	Paths        *kernel.Paths
 	Redirection  *kernel.Redirection // nil: --redirect is not set
 	Peering      *peering.Peering
-	Parts        *parts.States
+	Health       *health.Registry
 	Nodes        *nodes.Nodes
 	Reports      CallReports // nil: no sidecar can report calls
 

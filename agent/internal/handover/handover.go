@@ -29,7 +29,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/fingerpost/fingerpost/agent/internal/calls"
-	"github.com/fingerpost/fingerpost/agent/internal/parts"
+	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/xds/ads"
 	"github.com/fingerpost/fingerpost/xds/ads/socket"
 	"github.com/fingerpost/fingerpost/xds/unknown"
@@ -59,7 +59,7 @@ type Options struct {
 	Paths
 	Takeover bool            // wait for the sockets while another agent holds them
 	Ready    <-chan struct{} // closed once this agent can answer clients
-	Parts    *parts.States
+	Health   *health.Registry
 	Logger   *slog.Logger
 }
 
@@ -96,9 +96,9 @@ func Open(o Options) (*Handover, error) {
 	}
 	h.current.Store(s)
 	if o.Takeover {
-		o.Parts.Set(parts.Takeover, "on")
+		o.Health.Set(health.Takeover, health.OK)
 	} else {
-		o.Parts.Set(parts.Takeover, "off: no --takeover; a successor can have the sockets all the same")
+		o.Health.Set(health.Takeover, health.Off(health.Disabled, "no --takeover; a successor can have the sockets all the same"))
 	}
 	return h, nil
 }
@@ -189,7 +189,7 @@ func (h *Handover) waitForSockets(ctx context.Context) (*sockets, error) {
 		s, err := open(h.o.Paths, false, nil)
 		if err == nil {
 			h.o.Logger.Info("no other agent holds the ADS socket any more; this agent does now", "socket", h.o.ADS)
-			h.o.Parts.Set(parts.Takeover, "on")
+			h.o.Health.Set(health.Takeover, health.OK)
 			return s, nil
 		}
 		var inUse *socket.InUseError
@@ -199,7 +199,7 @@ func (h *Handover) waitForSockets(ctx context.Context) (*sockets, error) {
 		reason := "is not ready yet; " + inUse.Holder()
 		if isReady {
 			if s, err = h.requestSockets(ctx); err == nil {
-				h.o.Parts.Set(parts.Takeover, "on")
+				h.o.Health.Set(health.Takeover, health.OK)
 				return s, nil
 			}
 			if ctx.Err() != nil {
@@ -207,7 +207,7 @@ func (h *Handover) waitForSockets(ctx context.Context) (*sockets, error) {
 			}
 			reason = inUse.Holder() + ", which does not release it: " + err.Error()
 		}
-		h.o.Parts.Set(parts.Takeover, "off: "+reason)
+		h.o.Health.Set(health.Takeover, health.Off(health.OtherAgent, reason))
 		if reason != logged {
 			logged = reason
 			h.o.Logger.Info("takeover", "state", reason)
@@ -312,7 +312,7 @@ func (h *Handover) waitForReturn(ctx context.Context, s *sockets, successor *soc
 		name = fmt.Sprintf("pid %d", successor.PID)
 	}
 	h.o.Logger.Info("released the ADS socket to a successor", "pid", successor.PID)
-	h.o.Parts.Set(parts.Takeover, "off: released to "+name)
+	h.o.Health.Set(health.Takeover, health.Off(health.OtherAgent, "released to "+name))
 	timeout := time.NewTimer(takeTimeout)
 	defer timeout.Stop()
 	select {
@@ -378,7 +378,7 @@ func (h *Handover) reclaim(s *sockets, draining bool) (returned *sockets, err er
 	case err != nil:
 		return nil, err
 	}
-	h.o.Parts.Set(parts.Takeover, "on")
+	h.o.Health.Set(health.Takeover, health.OK)
 	return returned, nil
 }
 
@@ -421,17 +421,17 @@ func (h *Handover) HoldsSockets() bool {
 
 // State returns the state of part sockets: whether clients find the sockets that this
 // agent holds.
-func (h *Handover) State() string {
+func (h *Handover) State() health.State {
 	if !h.HoldsSockets() {
-		return "on: another agent holds them" // part takeover says which
+		return health.On(health.OtherAgent, "another agent holds them") // part takeover says which
 	}
 	s := h.current.Load()
 	for _, l := range []*socket.Socket{s.ads, s.unknown} {
 		if !l.IsAtPath() {
-			return fmt.Sprintf("off: %s was removed or replaced; restart the agent", l.Path())
+			return health.Off(health.Error, l.Path()+" was removed or replaced; restart the agent")
 		}
 	}
-	return "on"
+	return health.OK
 }
 
 // CheckReachable returns nil if a client that dials the ADS socket reaches this process.
@@ -459,7 +459,7 @@ func (h *Handover) CheckReachable(ctx context.Context) error {
 	}
 	s := h.current.Load()
 	if int(cred.Pid) != unix.Getpid() || s == nil || !s.ads.IsAtPath() {
-		return fmt.Errorf("the ADS socket leads to another agent (pid %d); takeover: %s", cred.Pid, h.o.Parts.Get(parts.Takeover))
+		return fmt.Errorf("the ADS socket leads to another agent (pid %d); takeover: %s", cred.Pid, h.o.Health.Get(health.Takeover))
 	}
 	if !s.unknown.IsAtPath() {
 		return fmt.Errorf("%s was removed or replaced", s.unknown.Path())

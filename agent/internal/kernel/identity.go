@@ -7,9 +7,9 @@ import (
 	"slices"
 	"syscall"
 
-	"github.com/fingerpost/fingerpost/agent/internal/parts"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/bpf/identity"
+	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/xds/ads"
 )
 
@@ -32,21 +32,24 @@ func NewAuthenticator(o Options, disabled, required bool) *Authenticator {
 			a.offReason = err.Error()
 		}
 	}
-	state := "off: " + a.offReason
-	log := o.Logger.With("part", parts.Identity)
+	state := health.Off(health.Error, a.offReason)
+	if disabled {
+		state.Reason = health.Disabled
+	}
+	log := o.Logger.With("part", health.Identity)
 	switch {
 	case a.offReason == "":
-		if state = "on"; !a.authenticator.Complete() {
-			state += ": " + a.authenticator.Methods()
+		if state = health.OK; !a.authenticator.Complete() {
+			state = health.On(health.Degraded, a.authenticator.Methods())
 		}
 		log.Info("callers are identified", "methods", a.authenticator.Methods())
 	case required:
-		state += "; --require-identity refuses everybody"
-		log.Error("callers cannot be identified, and all are refused", "state", state)
+		state.Message += "; --require-identity refuses everybody"
+		log.Error("callers cannot be identified, and all are refused", "state", state.String())
 	default:
-		log.Info("callers are not identified", "state", state)
+		log.Info("callers are not identified", "state", state.String())
 	}
-	o.Parts.Set(parts.Identity, state)
+	o.Health.Set(health.Identity, state)
 	return a
 }
 

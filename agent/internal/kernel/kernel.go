@@ -10,8 +10,8 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/fingerpost/fingerpost/agent/internal/parts"
 	"github.com/fingerpost/fingerpost/agent/kube"
+	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -25,6 +25,6 @@ type Options struct {
 	Directory *nodecache.Directory
 	Store     *kube.Store
 	Cgroup    string // to which programs are attached; empty: that of the node's pods
-	Parts     *parts.States
+	Health    *health.Registry
 	Logger    *slog.Logger
 }

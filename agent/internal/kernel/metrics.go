@@ -6,9 +6,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/fingerpost/fingerpost/agent/internal/parts"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/bpf/observe"
+	"github.com/fingerpost/fingerpost/internal/health"
 )
 
 var (
@@ -46,14 +46,14 @@ func (Metrics) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements [prometheus.Collector].
 func (m Metrics) Collect(ch chan<- prometheus.Metric) {
-	states := m.Paths.o.Parts
+	states := m.Paths.o.Health
 	for part, offReason := range map[string]string{
-		parts.Identity: m.Authenticator.offReason,
-		parts.Path:     states.OffReason(parts.Path),
-		parts.Observe:  states.OffReason(parts.Observe),
-		parts.Redirect: m.Redirection.DisabledReason(),
-		parts.Reset:    states.OffReason(parts.Reset),
-		parts.Strict:   states.OffReason(parts.Strict),
+		health.Identity: m.Authenticator.offReason,
+		health.Path:     states.Get(health.Path).OffMessage(),
+		health.Observe:  states.Get(health.Observe).OffMessage(),
+		health.Redirect: m.Redirection.DisabledReason(),
+		health.Reset:    states.Get(health.Reset).OffMessage(),
+		health.Strict:   states.Get(health.Strict).OffMessage(),
 	} {
 		available := 0.0
 		if offReason == "" {
@@ -66,7 +66,7 @@ func (m Metrics) Collect(ch chan<- prometheus.Metric) {
 	if m.Redirection != nil {
 		m.Redirection.collect(ch)
 	}
-	if states.OffReason(parts.Reset) == "" {
+	if !states.Get(health.Reset).IsOff() {
 		counter(ch, descReset, m.Resetter.Connections())
 	}
 }
@@ -80,7 +80,7 @@ func counter(ch chan<- prometheus.Metric, d *prometheus.Desc, n uint64, labels .
 }
 
 func (p *Paths) collect(ch chan<- prometheus.Metric) {
-	if p.o.Parts.OffReason(parts.Path) == "" {
+	if !p.o.Health.Get(health.Path).IsOff() {
 		wired := map[bool]int{}
 		for _, r := range p.o.Store.OnNode(p.o.Node) {
 			if r.Addr.IsValid() && !r.HostNetwork {

@@ -3,14 +3,13 @@ package kernel
 import (
 	"cmp"
 	"context"
-	"errors"
 	"net/netip"
 	"sync/atomic"
 	"time"
 
-	"github.com/fingerpost/fingerpost/agent/internal/parts"
 	"github.com/fingerpost/fingerpost/bpf/observe"
 	"github.com/fingerpost/fingerpost/bpf/path"
+	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -29,13 +28,13 @@ type Paths struct {
 // NewPaths returns paths that know routes. Run adds connections.
 func NewPaths(o Options) *Paths {
 	p := &Paths{o: o}
-	o.Parts.Set(parts.Observe, "off: it has just started")
+	o.Health.Set(health.Observe, health.Off(health.Starting, "it has just started"))
 	routes, err := path.Open(path.Options{})
 	if err != nil {
-		o.Parts.Set(parts.Path, "off: "+err.Error())
+		o.Health.Set(health.Path, health.Failed(err))
 		return p
 	}
-	o.Parts.Set(parts.Path, "on")
+	o.Health.Set(health.Path, health.OK)
 	p.routes = routes
 	return p
 }
@@ -57,12 +56,12 @@ func (p *Paths) Run(ctx context.Context, observe bool, synced <-chan struct{}, o
 		if observe {
 			p.runObserver(ctx)
 		} else {
-			p.disable(parts.Observe, errors.New("switched off (--observe=false)"))
+			p.disable(health.Observe, health.Off(health.Disabled, "switched off (--observe=false)"))
 		}
 	}()
 	defer func() { <-observed }()
 	if p.routes == nil {
-		p.disable(parts.Path, errors.New(p.o.Parts.OffReason(parts.Path)))
+		p.disable(health.Path, p.o.Health.Get(health.Path))
 		return
 	}
 	followed := make(chan error, 1)
@@ -70,20 +69,20 @@ func (p *Paths) Run(ctx context.Context, observe bool, synced <-chan struct{}, o
 	select {
 	case <-synced:
 		if own := ownPod(); own != nil && !own.HostNetwork {
-			p.disable(parts.Path, errors.New("the agent's pod has a network of its own, whose routes are not the node's; set hostNetwork: true"))
+			p.disable(health.Path, health.Off(health.Error, "the agent's pod has a network of its own, whose routes are not the node's; set hostNetwork: true"))
 		} else {
-			p.o.Logger.Info("paths to pods are known", "part", parts.Path)
+			p.o.Logger.Info("paths to pods are known", "part", health.Path)
 		}
 	case <-ctx.Done():
 	}
 	if err := <-followed; err != nil {
-		p.disable(parts.Path, errors.New("the kernel does not say any more what changes: "+err.Error()))
+		p.disable(health.Path, health.Off(health.Error, "the kernel does not say any more what changes: "+err.Error()))
 	}
 }
 
-func (p *Paths) disable(part string, reason error) {
-	p.o.Parts.Set(part, "off: "+reason.Error())
-	p.o.Logger.Info("a part that depends on the node's kernel is off", "part", part, "state", "off: "+reason.Error())
+func (p *Paths) disable(component string, state health.State) {
+	p.o.Health.Set(component, state)
+	p.o.Logger.Info("a part that depends on the node's kernel is off", "part", component, "state", state.String())
 }
 
 // runObserver observes connections until ctx ends, whenever the node allows it.
@@ -93,8 +92,8 @@ func (p *Paths) runObserver(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		if err.Error() != p.o.Parts.OffReason(parts.Observe) {
-			p.disable(parts.Observe, err)
+		if state := health.Failed(err); state != p.o.Health.Get(health.Observe) {
+			p.disable(health.Observe, state)
 		}
 		select {
 		case <-time.After(checkInterval):
@@ -113,8 +112,8 @@ func (p *Paths) observe(ctx context.Context) error {
 	defer o.Close()
 	p.observer.Store(o)
 	defer p.observer.Store(nil)
-	p.o.Parts.Set(parts.Observe, "on")
-	p.o.Logger.Info("connections are observed", "part", parts.Observe, "cgroup", o.Cgroup())
+	p.o.Health.Set(health.Observe, health.OK)
+	p.o.Logger.Info("connections are observed", "part", health.Observe, "cgroup", o.Cgroup())
 	ctx, stop := context.WithCancel(ctx)
 	ran := make(chan struct{})
 	go func() {
@@ -140,7 +139,7 @@ func (p *Paths) observe(ctx context.Context) error {
 // PathTo returns the path to an address of a pod of a node.
 func (p *Paths) PathTo(addr netip.Addr, node string) path.Path {
 	routes := p.routes
-	if p.o.Parts.OffReason(parts.Path) != "" {
+	if p.o.Health.Get(health.Path).IsOff() {
 		routes = nil // knows no path
 	}
 	return routes.Of(addr, node != "" && node == p.o.Node)
@@ -174,7 +173,7 @@ func connectionCost(to path.Path, seen []observe.Stat, now time.Time) (cost time
 
 // Describe says in one line what is known of the path to a pod of a node.
 func (p *Paths) Describe(addr netip.Addr, node string) string {
-	if reason := p.o.Parts.OffReason(parts.Path); reason != "" {
+	if reason := p.o.Health.Get(health.Path).OffMessage(); reason != "" {
 		return "not known: part path is off: " + reason
 	}
 	text := p.PathTo(addr, node).String()

@@ -14,9 +14,9 @@ import (
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 
-	"github.com/fingerpost/fingerpost/agent/internal/parts"
 	"github.com/fingerpost/fingerpost/agent/internal/publish"
 	"github.com/fingerpost/fingerpost/bpf/redirect"
+	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/ads"
 	"github.com/fingerpost/fingerpost/xds/resources"
@@ -86,9 +86,9 @@ type redirectedPod struct {
 // NewRedirection returns a redirection that does nothing before [Redirection.Run]. The
 // programs and maps are pinned in dir; empty: [redirect.DefaultDir].
 func NewRedirection(o Options, dir string) *Redirection {
-	o.Parts.Set(parts.Redirect, "off: starting")
+	o.Health.Set(health.Redirect, health.Off(health.Starting, "starting"))
 	return &Redirection{
-		o: o, log: o.Logger.With("part", parts.Redirect), dir: cmp.Or(dir, redirect.DefaultDir), startedAt: time.Now(),
+		o: o, log: o.Logger.With("part", health.Redirect), dir: cmp.Or(dir, redirect.DefaultDir), startedAt: time.Now(),
 		offReason: reasonStarting, pods: map[string]redirectedPod{}, lastPods: map[netip.Addr]string{}, started: make(chan struct{}),
 	}
 }
@@ -229,15 +229,16 @@ func (r *Redirection) setDestinations(list []netip.AddrPort, p *publish.Publishe
 		r.log.Error("the kernel does not take the destinations of redirection", "error", err)
 		return false
 	}
-	state := "on"
+	state := health.OK
 	if set.Left > 0 {
-		state = fmt.Sprintf("on: %d destinations, and %d more that are called directly", set.Redirected, set.Left)
+		state = health.On(health.Degraded,
+			fmt.Sprintf("%d destinations, and %d more that are called directly", set.Redirected, set.Left))
 		if before.Left == 0 {
 			r.log.Warn("there are more destinations than numbers for them; the rest is called directly", "redirected", set.Redirected, "left", set.Left)
 		}
 	}
 	if r.err == nil {
-		r.o.Parts.Set(parts.Redirect, state)
+		r.o.Health.Set(health.Redirect, state)
 	}
 	p.PublishDestinations()
 	return true

@@ -6,10 +6,10 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/fingerpost/fingerpost/agent/internal/parts"
 	"github.com/fingerpost/fingerpost/agent/internal/publish"
 	"github.com/fingerpost/fingerpost/bpf/cgroup"
 	"github.com/fingerpost/fingerpost/bpf/redirect"
+	"github.com/fingerpost/fingerpost/internal/health"
 )
 
 // This file has the life cycle of the redirection programs: attaching, adopting, checking and removing them.
@@ -41,11 +41,11 @@ func (r *Redirection) attach(p *publish.Publisher) error {
 		r.logNotAllowed(name, err)
 	}
 	if rejected != nil {
-		r.o.Parts.Set(parts.Redirect, "off: "+rejected.Error())
+		r.o.Health.Set(health.Redirect, health.Off(health.Reason(redirect.ReasonOf(rejected)), rejected.Error()))
 		r.log.Error("cannot load the redirection programs; using those of the previous agent, which redirect only "+
 			"open connections and mTLS pods", "error", rejected)
 	} else {
-		r.o.Parts.Set(parts.Redirect, "on")
+		r.o.Health.Set(health.Redirect, health.OK)
 		r.log.Info("connections of pods with a sidecar are redirected", "cgroup", redirector.Cgroup(), "pins", r.dir, "made_anew", redirector.Recreated(), "maps_replaced", redirector.Replaced())
 	}
 	if r.needsListeners = redirector.Renumbered(); !r.needsListeners {
@@ -91,11 +91,9 @@ func (r *Redirection) disable(err error, p *publish.Publisher) {
 	if reason == string(redirect.Exclusive) || reason == string(redirect.AttachPoint) {
 		_ = uninstall(r.dir, r.log)
 	}
-	state := "off: " + err.Error()
-	if state != r.o.Parts.Get(parts.Redirect) {
+	if r.o.Health.Set(health.Redirect, health.Off(health.Reason(reason), err.Error())) {
 		r.log.Warn("connections are not redirected", "reason", reason, "error", err)
 	}
-	r.o.Parts.Set(parts.Redirect, state)
 	if !redirect.Pinned(r.dir) {
 		p.SetRedirectListeners(0)
 	}
@@ -118,7 +116,7 @@ func uninstall(dir string, log *slog.Logger) error {
 // close releases the programs, which go on to redirect. Another agent takes them over.
 func (r *Redirection) close() {
 	if r.closeRedirector(r.offReason, r.err) && r.err == nil {
-		r.o.Parts.Set(parts.Redirect, "on: by another agent")
+		r.o.Health.Set(health.Redirect, health.ByOtherAgent)
 	}
 }
 
@@ -148,7 +146,7 @@ func RemoveRedirection(ctx context.Context, dir string, holdsSockets func() bool
 		if !holdsSockets() {
 			continue
 		}
-		if err := uninstall(dir, log.With("part", parts.Redirect)); redirect.ReasonOf(err) == redirect.Busy {
+		if err := uninstall(dir, log.With("part", health.Redirect)); redirect.ReasonOf(err) == redirect.Busy {
 			continue // the predecessor is about to close its programs
 		}
 		return

@@ -11,9 +11,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/fingerpost/fingerpost/agent/internal/parts"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/bpf/reset"
+	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -86,24 +86,20 @@ type silence struct {
 // NewResetter returns a resetter, which is off if the caller disables it, or if the kernel or the rights of the agent
 // do not suffice.
 func NewResetter(o Options, paths *Paths, disabled bool) *Resetter {
-	o.Logger = o.Logger.With("part", parts.Reset)
+	o.Logger = o.Logger.With("part", health.Reset)
 	if disabled {
-		return newResetter(o, paths, nil, "switched off (--reset=false)")
+		return newResetter(o, paths, nil, health.Off(health.Disabled, "switched off (--reset=false)"))
 	}
 	sockets, err := reset.Open(o.Logger)
 	if err != nil {
 		o.Logger.Info("connections to lost nodes are left open", "reason", err)
-		return newResetter(o, paths, nil, err.Error())
+		return newResetter(o, paths, nil, health.Failed(err))
 	}
-	return newResetter(o, paths, sockets, "")
+	return newResetter(o, paths, sockets, health.OK)
 }
 
-func newResetter(o Options, paths *Paths, sockets podSockets, offReason string) *Resetter {
-	state := "on"
-	if offReason != "" {
-		state = "off: " + offReason
-	}
-	o.Parts.Set(parts.Reset, state)
+func newResetter(o Options, paths *Paths, sockets podSockets, state health.State) *Resetter {
+	o.Health.Set(health.Reset, state)
 	return &Resetter{
 		o: o, log: o.Logger, sockets: sockets, paths: paths, changed: make(chan struct{}, 1),
 		outages: map[string]*outage{}, slow: map[string]time.Time{}, silent: map[reset.Connection]silence{},
@@ -198,12 +194,13 @@ func (r *Resetter) setState() {
 			open = append(open, node)
 		}
 	}
-	state := "on"
+	state := health.OK
 	if len(open) > 0 {
 		slices.Sort(open)
-		state += fmt.Sprintf(": connections to %s stay open for %v, since it was lost before and came back", strings.Join(open, ", "), slowLimit)
+		state = health.On(health.Degraded, fmt.Sprintf(
+			"connections to %s stay open for %v, since it was lost before and came back", strings.Join(open, ", "), slowLimit))
 	}
-	r.o.Parts.Set(parts.Reset, state)
+	r.o.Health.Set(health.Reset, state)
 }
 
 // lostAddresses returns the addresses of the pods of lost nodes with the name of their node, and when to look for

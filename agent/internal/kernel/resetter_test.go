@@ -17,9 +17,9 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/fingerpost/fingerpost/agent/internal/kernel"
-	"github.com/fingerpost/fingerpost/agent/internal/parts"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/bpf/reset"
+	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -72,8 +72,8 @@ func (s *sockets) String() string {
 type node struct {
 	*sockets
 	*kernel.Resetter
-	parts *parts.States
-	t     *testing.T
+	health *health.Registry
+	t      *testing.T
 }
 
 // onNode calls f with a node whose time is that of the test.
@@ -90,8 +90,8 @@ func onNode(t *testing.T, f func(n *node)) {
 				Status:     corev1.PodStatus{Phase: corev1.PodRunning, PodIP: pod[1], PodIPs: []corev1.PodIP{{IP: pod[1]}}},
 			}))
 		}
-		n := &node{sockets: &sockets{segments: map[string]uint32{}}, parts: &parts.States{}, t: t}
-		n.Resetter = kernel.NewResetterOf(kernel.Options{Node: "n1", Directory: directory, Store: store, Parts: n.parts, Logger: log}, n.sockets)
+		n := &node{sockets: &sockets{segments: map[string]uint32{}}, health: &health.Registry{}, t: t}
+		n.Resetter = kernel.NewResetterOf(kernel.Options{Node: "n1", Directory: directory, Store: store, Health: n.parts, Logger: log}, n.sockets)
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan struct{})
 		go func() {
@@ -185,11 +185,11 @@ func TestConnectionsToSlowNodeStayOpenForLongerTheNextTime(t *testing.T) {
 					open, state = "10.0.2.1:80", "on: connections to n2 stay open for 15s, since it was lost before and came back"
 				}
 				n.after(10*time.Second, open)
-				if got := n.parts.Get(parts.Reset); got != state {
+				if got := n.parts.Get(health.Reset); got != state {
 					t.Errorf("the part's state is %q, want %q", got, state)
 				}
 				n.after(10*time.Second, "") // no slow node is silent for that long
-				if got := n.parts.Get(parts.Reset); got != "on" {
+				if got := n.parts.Get(health.Reset); got != "on" {
 					t.Errorf("after 20 s the part's state is %q, want on", got)
 				}
 			})

@@ -16,11 +16,11 @@ import (
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 
-	"github.com/fingerpost/fingerpost/agent/internal/parts"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/bpf/redirect"
 	"github.com/fingerpost/fingerpost/bpf/reset"
 	"github.com/fingerpost/fingerpost/bpf/strict"
+	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/ads"
@@ -68,7 +68,7 @@ type Strict struct {
 
 // NewStrict returns a Strict that does nothing before the source has synced. With a nil redirection it is off.
 func NewStrict(o Options, source kube.Source, redirection *Redirection) *Strict {
-	s := &Strict{o: o, log: o.Logger.With("part", parts.Strict), source: source, redirection: redirection, networks: map[uint64]uint64{}}
+	s := &Strict{o: o, log: o.Logger.With("part", health.Strict), source: source, redirection: redirection, networks: map[uint64]uint64{}}
 	s.Sync()
 	return s
 }
@@ -159,19 +159,22 @@ func (s *Strict) Sync() {
 	s.mu.Lock()
 	err := s.syncLocked()
 	s.err = err
-	state := "on"
+	state := health.OK
 	switch {
 	case errors.Is(err, errAnotherAgent):
-		state = "on: by another agent"
+		state = health.ByOtherAgent
+	case errors.Is(err, errStarting):
+		state = health.Off(health.Starting, err.Error())
+	case errors.Is(err, errNeedsRedirect):
+		state = health.Off(health.Dependency, err.Error())
 	case err != nil:
-		state = "off: " + err.Error()
+		state = health.Failed(err)
 	case len(s.pods) == 0:
-		state = "on: no pod has TLS"
+		state = health.On("", "no pod has TLS")
 	}
-	warn := len(s.pods) > 0 && state != s.o.Parts.Get(parts.Strict)
-	s.o.Parts.Set(parts.Strict, state)
+	warn := s.o.Health.Set(health.Strict, state) && len(s.pods) > 0
 	s.mu.Unlock()
-	if warn && err != nil && !errors.Is(err, errStarting) && !errors.Is(err, errAnotherAgent) {
+	if warn && state.IsOff() && state.Reason != health.Starting {
 		s.log.Warn("strict mode is not enforced", "error", err)
 	}
 }

@@ -11,10 +11,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/fingerpost/fingerpost/agent/internal/kernel"
-	"github.com/fingerpost/fingerpost/agent/internal/parts"
 	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/bpf/redirect"
+	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
@@ -42,7 +42,7 @@ func TestStrictBeginsAtOnceAndEndsOnlyWithACurrentSource(t *testing.T) {
 	n := testbed.NewRedirectNode(t)
 	server, client := n.NewCaller("server-1-a", "10.77.6.1"), n.NewCaller("client-1-a", "10.77.6.2")
 	must(n.Network.Do(func() error { return os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0) }))
-	o := kernel.Options{Node: "n1", Store: kube.NewStore(nodecache.New(nodecache.Options{}), nil), Parts: &parts.States{}, Logger: slog.New(slog.DiscardHandler)}
+	o := kernel.Options{Node: "n1", Store: kube.NewStore(nodecache.New(nodecache.Options{}), nil), Health: &health.Registry{}, Logger: slog.New(slog.DiscardHandler)}
 	o.Store.SetLocalNode(o.Node)
 	setMode := func(mode string) *nodecache.Pod {
 		p := n.Pods[0]

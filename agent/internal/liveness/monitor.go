@@ -11,6 +11,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/peer"
 	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/health"
 )
 
 // MinNodes is how many nodes must have an agent so that one of them can be lost: two observers
@@ -102,7 +103,7 @@ func (m *Monitor) Status() Status {
 }
 
 // State returns the state of part nodes, as fingerpost status shows it.
-func (m *Monitor) State() string {
+func (m *Monitor) State() health.State {
 	s := m.Status()
 	var lost []string
 	for _, n := range s.Nodes {
@@ -110,15 +111,16 @@ func (m *Monitor) State() string {
 			lost = append(lost, n.Node)
 		}
 	}
-	state := "on"
+	state := health.OK
 	if len(lost) > 0 {
-		state += ": lost: " + strings.Join(lost[:min(len(lost), maxNamed)], ", ")
+		state = health.On(health.NodesLost, "lost: "+strings.Join(lost[:min(len(lost), maxNamed)], ", "))
 	}
 	if more := len(lost) - maxNamed; more > 0 {
-		state += " and " + format.Plural(more, "other node")
+		state.Message += " and " + format.Plural(more, "other node")
 	}
 	if s.Distrusts {
-		state += "; this agent misses so many nodes that it is more likely cut off itself, and holds no further node for lost"
+		state = state.With("this agent misses so many nodes that it is more likely cut off itself, and holds no further node for lost")
+		state.Reason = health.Degraded
 	}
 	return state
 }

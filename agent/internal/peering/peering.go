@@ -28,6 +28,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/agent/peer"
 	"github.com/fingerpost/fingerpost/agent/schedule"
+	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -116,7 +117,7 @@ func New(config *rest.Config, o Options) (*Peering, error) {
 	p := &Peering{o: o, listenErr: errStarting}
 	switch {
 	case o.Address == "":
-		p.offReason = errors.New("--peer-address is empty")
+		p.offReason = errNoAddress
 	case config == nil && o.CertDir == "":
 		p.offReason = errors.New("a file does not say which key this agent has; give --peer-cert-dir")
 	case o.Pod == "" && o.CertDir == "":
@@ -208,17 +209,18 @@ func (p *Peering) Exchange() *peer.Exchange { return p.exchange }
 func (p *Peering) Monitor() *liveness.Monitor { return p.monitor }
 
 // NodesState returns the state of part nodes: whether the agents find out which nodes are lost.
-func (p *Peering) NodesState() string {
+func (p *Peering) NodesState() health.State {
 	p.mu.Lock()
 	agents, announceErr := 1+p.others, p.announceErr
 	p.mu.Unlock()
 	switch {
 	case p.offReason != nil:
-		return "off: " + p.offReason.Error()
+		return p.offState()
 	case announceErr != nil:
-		return "off: " + announceErr.Error()
+		return health.Failed(announceErr)
 	case agents < liveness.MinNodes:
-		return fmt.Sprintf("off: it takes agents on %d nodes, and this one knows of %d", liveness.MinNodes, agents)
+		return health.Off(health.TooFewAgents,
+			fmt.Sprintf("it takes agents on %d nodes, and this one knows of %d", liveness.MinNodes, agents))
 	}
 	return p.monitor.State()
 }
@@ -232,35 +234,45 @@ func (p *Peering) Agents() int {
 
 // State returns the state of part peers: whether the agent shares, and whose pods it
 // collects from where that is not the rule.
-func (p *Peering) State() string {
+func (p *Peering) State() health.State {
 	state := p.exchangeState()
 	switch {
 	case p.OnlyNode() != "":
-		return state + "; nothing is learned of pods of other nodes"
+		return state.With("nothing is learned of pods of other nodes")
 	case p.o.Scope == string(collect.ScopeCluster):
-		return state + "; this agent asks pods of all nodes, as it was told"
+		return state.With("this agent asks pods of all nodes, as it was told")
 	case p.offReason != nil || p.alone.Load():
-		return state + "; this agent asks pods of all nodes"
+		return state.With("this agent asks pods of all nodes")
 	}
 	return state
 }
 
-func (p *Peering) exchangeState() string {
+func (p *Peering) exchangeState() health.State {
 	p.mu.Lock()
 	listenErr, announceErr := p.listenErr, p.announceErr
 	p.mu.Unlock()
 	switch {
 	case p.offReason != nil:
-		return "off: " + p.offReason.Error()
+		return p.offState()
 	case announceErr != nil:
-		return "off: " + announceErr.Error()
+		return health.Failed(announceErr)
 	case p.certificates != nil && p.certificates.Err() != nil:
-		return "on: with the certificates of before: " + p.certificates.Err().Error()
+		return health.On(health.Degraded, "with the certificates of before: "+p.certificates.Err().Error())
 	case listenErr != nil:
-		return fmt.Sprintf("on: others cannot reach this agent yet: %s", listenErr)
+		return health.On(health.Degraded, "others cannot reach this agent yet: "+listenErr.Error())
 	}
-	return "on"
+	return health.OK
 }
+
+// offState returns the state of an agent that does not share.
+func (p *Peering) offState() health.State {
+	if errors.Is(p.offReason, errNoAddress) {
+		return health.Off(health.Disabled, p.offReason.Error())
+	}
+	return health.Failed(p.offReason)
+}
+
+var errNoAddress = errors.New("--peer-address is empty")
 
 // Run shares until ctx ends.
 func (p *Peering) Run(ctx context.Context) error {

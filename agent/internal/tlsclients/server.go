@@ -30,10 +30,10 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/fingerpost/fingerpost/agent/internal/calls"
-	"github.com/fingerpost/fingerpost/agent/internal/parts"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/bpf/origin"
 	"github.com/fingerpost/fingerpost/internal/controller/client"
+	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/xds/ads"
 	"github.com/fingerpost/fingerpost/xds/unknown"
 )
@@ -59,7 +59,7 @@ type Options struct {
 	Node       string           // the name of this node
 	Origins    *origin.Recorder // of connections to the port, for the redirection of their pods; nil: not known
 	Store      *kube.Store
-	Parts      *parts.States
+	Health     *health.Registry
 	Logger     *slog.Logger
 	Metrics    prometheus.Registerer
 }
@@ -82,7 +82,7 @@ type Clients struct {
 
 // New returns clients that are not served before [Clients.Run].
 func New(o Options) *Clients {
-	log := o.Logger.With("part", parts.TLSClients)
+	log := o.Logger.With("part", health.TLSClients)
 	c := &Clients{o: o, log: log, certificate: client.NewCertificate(o.Controller, log)}
 	c.certificate.KeepIn(o.StateDir)
 	factory := promauto.With(o.Metrics)
@@ -123,9 +123,9 @@ func (c *Clients) Run(ctx context.Context, holdsSockets func() bool, s Servers) 
 		case current != nil && holdsSockets():
 			releasedAt = time.Time{}
 			if missing != nil { // it has expired, so every handshake fails
-				c.setState("off: " + missing.Error())
+				c.setState(health.Failed(missing))
 			} else {
-				c.setState("on")
+				c.setState(health.OK)
 			}
 		case current != nil && releasedAt.IsZero():
 			releasedAt = time.Now()
@@ -133,12 +133,12 @@ func (c *Clients) Run(ctx context.Context, holdsSockets func() bool, s Servers) 
 			stopped := current
 			current = nil
 			running.Go(stopped.stop)
-			c.setState("on: by another agent")
+			c.setState(health.ByOtherAgent)
 		case current != nil:
 		case !holdsSockets():
-			c.setState("on: by another agent")
+			c.setState(health.ByOtherAgent)
 		case missing != nil:
-			c.setState("off: " + missing.Error())
+			c.setState(health.Failed(missing))
 		case time.Since(failedAt) > listenInterval:
 			var err error
 			if current, err = c.open(ctx, holdsSockets, s); err != nil {
@@ -146,7 +146,7 @@ func (c *Clients) Run(ctx context.Context, holdsSockets func() bool, s Servers) 
 					c.log.Warn("the port for clients by TLS is not free; trying on", "address", c.o.Address, "error", err)
 				}
 				failedAt = time.Now()
-				c.setState("off: " + err.Error())
+				c.setState(health.Failed(err))
 			}
 		}
 		select {
@@ -161,12 +161,10 @@ func (c *Clients) Run(ctx context.Context, holdsSockets func() bool, s Servers) 
 }
 
 // setState sets the state of the part, and logs it if it has changed.
-func (c *Clients) setState(state string) {
-	if state == c.o.Parts.Get(parts.TLSClients) {
-		return
+func (c *Clients) setState(state health.State) {
+	if c.o.Health.Set(health.TLSClients, state) {
+		c.log.Info("clients by TLS", "address", c.o.Address, "state", state.String())
 	}
-	c.o.Parts.Set(parts.TLSClients, state)
-	c.log.Info("clients by TLS", "address", c.o.Address, "state", state)
 }
 
 // port is the open port with its servers.

@@ -11,11 +11,11 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/certificates"
 	"github.com/fingerpost/fingerpost/agent/internal/inbound"
 	"github.com/fingerpost/fingerpost/agent/internal/kernel"
-	"github.com/fingerpost/fingerpost/agent/internal/parts"
 	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
@@ -27,15 +27,15 @@ type Sources struct {
 	Strict      *kernel.Strict
 	Redirection *kernel.Redirection
 	Calls       *calls.Receiver
-	Parts       *parts.States
+	Health      *health.Registry
 }
 
 // State returns the state of the part tls.
-func (s Sources) State() string {
+func (s Sources) State() health.State {
 	if err := s.Issuer.Err(); err != nil {
-		return "off: " + err.Error()
+		return health.Failed(err)
 	}
-	return "on: " + format.Plural(len(s.Issuer.States()), "sidecar")
+	return health.On("", format.Plural(len(s.Issuer.States()), "sidecar"))
 }
 
 // Pods returns a row for each pod of the node that has TLS or is in a strict namespace, sorted by namespace and name.
@@ -105,7 +105,7 @@ func (s Sources) addEnforcement(row *mtls.PodStatus, pod *nodecache.Pod, isConne
 		if err := s.Strict.Enforces(pod); err != nil {
 			row.Problems = append(row.Problems, "plaintext is NOT refused: "+err.Error())
 		}
-	} else if reason := s.Parts.OffReason(parts.Strict); reason != "" {
+	} else if reason := s.Health.Get(health.Strict).OffMessage(); reason != "" {
 		row.Problems = append(row.Problems, "plaintext callers are not known, and strict mode would refuse none: "+reason)
 	}
 	if isConnected && (s.Redirection == nil || !s.Redirection.RedirectsPod(row.Pod)) {

@@ -16,7 +16,6 @@ import (
 	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/fleet"
 	"github.com/fingerpost/fingerpost/internal/format"
-	"github.com/fingerpost/fingerpost/internal/health"
 )
 
 type statusRow = row[agent.Status]
@@ -196,7 +195,7 @@ func describeSource(s *agent.Source) string {
 func partsOff(s *agent.Status) string {
 	var off []string
 	for _, name := range slices.Sorted(maps.Keys(s.Parts)) {
-		if strings.HasPrefix(s.Parts[name], "off") {
+		if s.Health().State(name).IsOff() {
 			off = append(off, name)
 		}
 	}
@@ -218,7 +217,7 @@ func statusTable(w *cli.Table, s agent.Status) {
 		ready += ": " + s.Reason
 	}
 	w.Row("ready", ready)
-	for _, f := range health.Reported(s.Failures, s.Parts) {
+	for _, f := range s.Health().Failed() {
 		w.Row("FAILED", f.Feature.Title()+": "+f.Message)
 		w.Row("", "fix: "+f.Fix)
 	}
