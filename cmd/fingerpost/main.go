@@ -105,9 +105,10 @@ Exit codes: 0 good, 1 failed, 2 wrong usage.`,
 	root.Flags().BoolVarP(&showVersion, "version", "v", false, "version for "+root.DisplayName())
 	_ = root.Flags().SetAnnotation("version", cli.OwnEnvironment, []string{""})
 	root.SetFlagErrorFunc(cli.FlagError)
-	root.AddCommand(inspect.Commands(isPlugin)...)
-	root.AddCommand(traffic.Commands(isPlugin)...)
-	root.AddCommand(policy.Command(isPlugin))
+	env := &cli.Env{Plugin: isPlugin}
+	root.AddCommand(inspect.Commands(env)...)
+	root.AddCommand(traffic.Commands(env)...)
+	root.AddCommand(policy.Command(env))
 	root.AddCommand(
 		newAgent(),
 		newBootstrap(),

@@ -5,26 +5,20 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"maps"
-	"net/http"
 	"net/url"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
-	"k8s.io/client-go/rest"
-	"k8s.io/client-go/tools/clientcmd"
-	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
+	authorizationv1 "k8s.io/api/authorization/v1"
 
-	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/controller/view"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/podexec"
 	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/fleet"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
-	"github.com/fingerpost/fingerpost/internal/suggest"
 )
 
 // cluster answers for all agents of a cluster. It runs commands in their pods if the user may do that, and
@@ -40,19 +34,12 @@ type cluster struct {
 	silent    int // agents that did not answer
 }
 
-func (f *Flags) clientConfig() clientcmd.ClientConfig {
-	rules := clientcmd.NewDefaultClientConfigLoadingRules()
-	rules.ExplicitPath = f.kubeconfig
-	return clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, &clientcmd.ConfigOverrides{
-		CurrentContext: f.context,
-		AuthInfo:       clientcmdapi.AuthInfo{Impersonate: f.as, ImpersonateGroups: f.asGroups},
-	})
-}
-
 // connect returns the cluster of the flags.
 func (f *Flags) connect(cmd *cobra.Command) (*cluster, error) {
-	kube.BridgeKlog(slog.New(slog.DiscardHandler)) // client-go would write lines of its own
-	config, namespace, err := f.load()
+	config, namespace, err := f.Env.QueryConfig()
+	if errors.Is(err, kubeclient.ErrNoCluster) {
+		return nil, fmt.Errorf("%w: give --kubeconfig or KUBECONFIG; --admin-socket asks the agent of this node", err)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -69,65 +56,13 @@ func (f *Flags) connect(cmd *cobra.Command) (*cluster, error) {
 	if c.agents, err = podexec.New(config, cmp.Or(f.agentsNamespace, podexec.FindNamespace(ctx, c.api))); err != nil {
 		return nil, err
 	}
-	c.mayExec, err = mayExec(ctx, c.api, c.agents.Namespace())
+	c.mayExec, err = c.api.CanI(ctx, authorizationv1.ResourceAttributes{
+		Namespace: c.agents.Namespace(), Verb: "create", Resource: "pods", Subresource: "exec",
+	})
 	if err != nil {
 		return nil, fmt.Errorf("ask the API server at %s: %w", c.api.Host(), err)
 	}
 	return c, nil
-}
-
-// load returns how to reach the cluster, and the namespace of the context.
-func (f *Flags) load() (*rest.Config, string, error) {
-	loader := f.clientConfig()
-	raw, err := loader.RawConfig()
-	if err != nil {
-		return nil, "", fmt.Errorf("kubeconfig: %w", err)
-	}
-	if f.context != "" && raw.Contexts[f.context] == nil {
-		return nil, "", cli.UsageError("--context: the kubeconfig has no context %q%s", f.context, suggest.DidYouMean(f.context, contexts(&raw)))
-	}
-	config, err := loader.ClientConfig()
-	if clientcmd.IsEmptyConfig(err) {
-		return nil, "", errors.New("no cluster is configured: give --kubeconfig or KUBECONFIG; --admin-socket asks the agent of this node")
-	}
-	if err != nil {
-		return nil, "", fmt.Errorf("kubeconfig: %w", err)
-	}
-	namespace, _, err := loader.Namespace()
-	return config, namespace, err
-}
-
-func contexts(config *clientcmdapi.Config) []string {
-	var names []string
-	for name := range config.Contexts {
-		names = append(names, name)
-	}
-	slices.Sort(names)
-	return names
-}
-
-// mayExec reports whether the user may run commands in the pods of a namespace.
-func mayExec(ctx context.Context, api *kubeclient.Client, namespace string) (bool, error) {
-	type attributes struct {
-		Namespace   string `json:"namespace"`
-		Verb        string `json:"verb"`
-		Resource    string `json:"resource"`
-		Subresource string `json:"subresource"`
-	}
-	var review struct {
-		APIVersion string `json:"apiVersion"`
-		Kind       string `json:"kind"`
-		Spec       struct {
-			ResourceAttributes attributes `json:"resourceAttributes"`
-		} `json:"spec"`
-		Status struct {
-			Allowed bool `json:"allowed"`
-		} `json:"status"`
-	}
-	review.APIVersion, review.Kind = "authorization.k8s.io/v1", "SelfSubjectAccessReview"
-	review.Spec.ResourceAttributes = attributes{namespace, "create", "pods", "exec"}
-	err := api.Send(ctx, http.MethodPost, "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", nil, review, &review)
-	return review.Status.Allowed, err
 }
 
 // WarnOfFailing names the pods of agents and controllers that do not start, on some nodes or on all, and returns them.
@@ -174,12 +109,4 @@ func (c *cluster) Do(ctx context.Context, e *adminapi.Endpoint, query url.Values
 func (c *cluster) close() {
 	c.api.Close()
 	c.agents.Close()
-}
-
-func (f *Flags) completeContexts(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
-	config, err := f.clientConfig().RawConfig()
-	if err != nil {
-		return nil, cobra.ShellCompDirectiveNoFileComp
-	}
-	return contexts(&config), cobra.ShellCompDirectiveNoFileComp
 }

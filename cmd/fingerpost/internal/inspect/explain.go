@@ -20,7 +20,7 @@ import (
 
 func init() { register(newExplain) }
 
-func newExplain(plugin bool) *cobra.Command {
+func newExplain(env *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "explain",
 		Short: "Say where a call goes, and why a pod, a service or a workload is, or is not, served",
@@ -28,15 +28,15 @@ func newExplain(plugin bool) *cobra.Command {
 		RunE:  func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(
-		newExplainCall(plugin),
-		newExplainObject(plugin, adminapi.ExplainPod, "NAMESPACE/NAME", "Say why a pod is, or is not, served", "", isPod,
+		newExplainCall(env),
+		newExplainObject(env, adminapi.ExplainPod, "NAMESPACE/NAME", "Say why a pod is, or is not, served", "", isPod,
 			func(f *agentclient.Flags) cobra.CompletionFunc {
 				return agentclient.CompleteObjects(f, adminapi.Owners, func(o agent.OwnerView) []string { return o.Pods })
 			}),
-		newExplainObject(plugin, adminapi.ExplainService, "NAME", "Say why a gRPC service is, or is not, served, in every namespace", `
+		newExplainObject(env, adminapi.ExplainService, "NAME", "Say why a gRPC service is, or is not, served, in every namespace", `
 NAME is pkg.Service. NAMESPACE/NAME of a Service of Kubernetes shows the gRPC services behind it.`, isService,
 			func(f *agentclient.Flags) cobra.CompletionFunc { return completeServices(f, "", "") }),
-		newExplainObject(plugin, adminapi.ExplainWorkload, "NAMESPACE/NAME", "Say what the revisions of a workload serve, and why its pods are, or are not, served", `
+		newExplainObject(env, adminapi.ExplainWorkload, "NAMESPACE/NAME", "Say what the revisions of a workload serve, and why its pods are, or are not, served", `
 NAME is that of the Deployment, StatefulSet, DaemonSet, Job or other object that controls
 the pods, or KIND/NAME if several kinds have it. A Deployment is known by its ReplicaSets.`, isWorkload,
 			func(f *agentclient.Flags) cobra.CompletionFunc {
@@ -70,8 +70,8 @@ type explainCall struct {
 	headers                 []string
 }
 
-func newExplainCall(plugin bool) *cobra.Command {
-	c := explainCall{flags: agentclient.Flags{Plugin: plugin}}
+func newExplainCall(env *cli.Env) *cobra.Command {
+	c := explainCall{flags: agentclient.Flags{Env: env}}
 	cmd := &cobra.Command{
 		Use:   "call --from NAMESPACE/POD /PACKAGE.SERVICE/METHOD",
 		Short: "Say where a call goes, what it gets and why, to the last step",
@@ -199,10 +199,10 @@ func (c *explainCall) check(cmd *cobra.Command) error {
 
 // newExplainObject returns the command that explains one object.
 func newExplainObject(
-	plugin bool, e *adminapi.Endpoint, argument, short, long string,
+	env *cli.Env, e *adminapi.Endpoint, argument, short, long string,
 	isValid func(string) bool, complete func(*agentclient.Flags) cobra.CompletionFunc,
 ) *cobra.Command {
-	f := agentclient.Flags{Plugin: plugin}
+	f := agentclient.Flags{Env: env}
 	var output cli.Output
 	cmd := &cobra.Command{
 		Use:   e.Object + " " + argument,
@@ -251,10 +251,11 @@ func printExplanation(
 			return err
 		}
 	}
-	return present(cmd, output, response, func(w *cli.Table, e agent.Explanation) {
+	_, err = cli.Present(cmd.OutOrStdout(), output, response.JSON, func(w *cli.Table, e agent.Explanation) {
 		w.Row(e.Verdict)
 		for _, f := range e.Facts {
 			w.Row("  "+f.What, f.Says)
 		}
 	})
+	return err
 }

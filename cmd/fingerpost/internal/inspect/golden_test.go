@@ -6,11 +6,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient/agenttest"
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 )
 
 // The responses in testdata/agent have a field "future", as if from a newer agent. JSON and YAML output must keep it.
 func TestOutput(t *testing.T) {
-	agenttest.CheckGolden(t, func() []*cobra.Command { return Commands(false) },
+	agenttest.CheckGolden(t, func() []*cobra.Command { return Commands(&cli.Env{}) },
 		"owners", "owners -o wide", "owners -n shop", "owners -n shop cart -o json", "owners -n bank -o yaml",
 		"owners -n shop crat", "owners -n shpo",
 		"services", "services -n shop -o wide", "services -o json",

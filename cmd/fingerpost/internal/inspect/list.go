@@ -48,9 +48,9 @@ type row[T any] struct {
 	names     []string
 }
 
-func (l *list[T]) command(plugin bool) *cobra.Command {
+func (l *list[T]) command(env *cli.Env) *cobra.Command {
 	var r listRun[T]
-	r.list, r.flags.Plugin = l, plugin
+	r.list, r.flags.Env = l, env
 	cmd := &cobra.Command{
 		Use:               l.endpoint.Name() + " [NAME...]",
 		Short:             l.short,

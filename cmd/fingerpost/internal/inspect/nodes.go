@@ -48,9 +48,9 @@ type nodesRun struct{ listRun[nodestatus.Node] }
 
 func init() { register(newNodes) }
 
-func newNodes(plugin bool) *cobra.Command {
+func newNodes(env *cli.Env) *cobra.Command {
 	n := &nodesRun{}
-	n.flags.Plugin, n.list = plugin, nodesList
+	n.flags.Env, n.list = env, nodesList
 	cmd := &cobra.Command{
 		Use:   "nodes [NODE...]",
 		Short: "List the nodes as Kubernetes and as the agents see them, and what follows for calls",

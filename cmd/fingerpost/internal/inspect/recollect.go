@@ -22,9 +22,9 @@ type recollect struct {
 
 func init() { register(newRecollect) }
 
-func newRecollect(plugin bool) *cobra.Command {
+func newRecollect(env *cli.Env) *cobra.Command {
 	r := recollect{}
-	r.flags.Plugin = plugin
+	r.flags.Env = env
 	cmd := &cobra.Command{
 		Use:   "recollect OWNER",
 		Short: "Ask an owner at once what it serves",

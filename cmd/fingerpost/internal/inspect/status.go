@@ -72,9 +72,9 @@ func nodeNotes(lost, answering []string) (notes [][2]string) {
 
 func init() { register(newStatus) }
 
-func newStatus(plugin bool) *cobra.Command {
+func newStatus(env *cli.Env) *cobra.Command {
 	s := &statusRun{}
-	s.flags.Plugin = plugin
+	s.flags.Env = env
 	s.list = statusList
 	cmd := &cobra.Command{
 		Use:   "status [NODE...]",

@@ -47,8 +47,8 @@ with everything that is wrong. OPEN PORTS are those of the annotation fingerpost
 
 func init() { register(newTLS) }
 
-func newTLS(plugin bool) *cobra.Command {
-	status := tlsList.command(plugin)
+func newTLS(env *cli.Env) *cobra.Command {
+	status := tlsList.command(env)
 	status.Use = "status [NAME...]"
 	cmd := &cobra.Command{
 		Use: "tls", Short: "Show mutual TLS between pods", Args: cobra.NoArgs,

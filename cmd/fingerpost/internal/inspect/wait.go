@@ -25,8 +25,8 @@ const (
 
 func init() { register(newWait) }
 
-func newWait(plugin bool) *cobra.Command {
-	f := agentclient.Flags{Plugin: plugin}
+func newWait(env *cli.Env) *cobra.Command {
+	f := agentclient.Flags{Env: env}
 	var service string
 	var timeout time.Duration
 	cmd := &cobra.Command{

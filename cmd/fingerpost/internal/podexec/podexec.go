@@ -8,8 +8,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
-	"net/netip"
 	"net/url"
 	"slices"
 	"strconv"
@@ -32,7 +32,6 @@ const (
 	// method and path. It prints the HTTP status on a line of its own, then the answer.
 	RequestCommand = "admin-request"
 
-	selector  = "app.kubernetes.io/name=fingerpost"
 	container = "agent"
 	program   = "/fingerpost"
 	// maxAnswer bounds the answer of an agent, in bytes.
@@ -72,8 +71,8 @@ func FindNamespace(ctx context.Context, api *kubeclient.Client) string {
 			found = cmp.Or(found, pod.Namespace)
 		}
 	}
-	for _, path := range []string{"/api/v1/namespaces/" + DefaultNamespace + "/pods", "/api/v1/pods"} {
-		if err := kubeclient.Each(ctx, api, path, selector, note); found != "" || err != nil && kubeclient.Code(err) != http.StatusForbidden {
+	for _, namespace := range []string{DefaultNamespace, corev1.NamespaceAll} {
+		if err := api.EachAgentPod(ctx, namespace, note); found != "" || err != nil && kubeclient.Code(err) != http.StatusForbidden {
 			break
 		}
 	}
@@ -88,15 +87,11 @@ func isAgent(pod *corev1.Pod) bool {
 // ready ones the new one.
 func (c *Client) Agents(ctx context.Context) ([]fleet.Agent, error) {
 	byNode := map[string]fleet.Agent{}
-	err := kubeclient.Each(ctx, c.api, "/api/v1/namespaces/"+c.namespace+"/pods", selector, func(pod *corev1.Pod) {
+	err := c.api.EachAgentPod(ctx, c.namespace, func(pod *corev1.Pod) {
 		if !isAgent(pod) || pod.Spec.NodeName == "" || pod.Status.Phase != corev1.PodRunning {
 			return
 		}
-		a := fleet.Agent{Node: pod.Spec.NodeName, Pod: pod.Name, Ending: pod.DeletionTimestamp != nil}
-		a.Address, _ = netip.ParseAddr(pod.Status.HostIP)
-		for _, condition := range pod.Status.Conditions {
-			a.Ready = a.Ready || condition.Type == corev1.PodReady && condition.Status == corev1.ConditionTrue
-		}
+		a := fleet.NewAgent(pod)
 		if old, ok := byNode[a.Node]; !ok || a.Ready && !old.Ready || a.Ready == old.Ready && old.Ending {
 			byNode[a.Node] = a
 		}
@@ -107,12 +102,7 @@ func (c *Client) Agents(ctx context.Context) ([]fleet.Agent, error) {
 	if err != nil {
 		return nil, fmt.Errorf("find the agents in namespace %s: %w", c.namespace, err)
 	}
-	all := make([]fleet.Agent, 0, len(byNode))
-	for _, a := range byNode {
-		all = append(all, a)
-	}
-	slices.SortFunc(all, func(a, b fleet.Agent) int { return cmp.Compare(a.Node, b.Node) })
-	return all, nil
+	return slices.SortedFunc(maps.Values(byNode), func(a, b fleet.Agent) int { return cmp.Compare(a.Node, b.Node) }), nil
 }
 
 // Get implements [fleet.Client].

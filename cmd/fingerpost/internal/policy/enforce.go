@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
 )
@@ -18,7 +19,7 @@ import (
 // transitionName names the policy that exists while several policies of one workload are turned on.
 const transitionName = "fingerpost-transition"
 
-func newEnforce(plugin bool) *cobra.Command {
+func newEnforce(env *cli.Env) *cobra.Command {
 	var dryRun, force bool
 	cmd := newCommand(&cobra.Command{
 		Use:   "enforce NAMESPACE",
@@ -29,7 +30,7 @@ that name no workload, and pods that plaintext callers reach past the rules. If
 observed calls would be refused, the command changes nothing without --force.`,
 		Example: `  fingerpost policy enforce shop --dry-run
   fingerpost policy enforce shop`,
-	}, plugin, func(r *run) error { return r.enforce(dryRun, force) }, "table", "json", "yaml")
+	}, env, func(r *run) error { return r.enforce(dryRun, force) }, "table", "json", "yaml")
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "print the warnings, and change nothing")
 	cmd.Flags().BoolVar(&force, "force", false, "turn the policies on though they refuse calls that were observed")
 	return cmd

@@ -17,8 +17,8 @@ import (
 	"github.com/fingerpost/fingerpost/internal/authz"
 )
 
-// Command returns the command policy. plugin is set if the program runs as a plugin of kubectl.
-func Command(plugin bool) *cobra.Command {
+// Command returns the command policy.
+func Command(env *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "policy",
 		Short: "Propose, try and enforce rules about who may call which method",
@@ -31,7 +31,7 @@ what the policies would refuse, and turn them on. See docs/authorize.md.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	cmd.AddCommand(newPropose(plugin), newShadow(plugin), newEnforce(plugin))
+	cmd.AddCommand(newPropose(env), newShadow(env), newEnforce(env))
 	return cmd
 }
 
@@ -47,8 +47,8 @@ type run struct {
 }
 
 // newCommand completes a command, which calls do with the report about its namespace.
-func newCommand(cmd *cobra.Command, plugin bool, do func(*run) error, formats ...string) *cobra.Command {
-	r := &run{cmd: cmd, flags: agentclient.Flags{Plugin: plugin}}
+func newCommand(cmd *cobra.Command, env *cli.Env, do func(*run) error, formats ...string) *cobra.Command {
+	r := &run{cmd: cmd, flags: agentclient.Flags{Env: env}}
 	r.flags.Add(cmd)
 	r.output.AddFormats(cmd, formats...)
 	cmd.Flags().IntVar(&r.days, "days", 7, "use the calls of today (UTC) and of so many `days` before")

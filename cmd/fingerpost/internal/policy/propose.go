@@ -5,11 +5,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 )
 
-func newPropose(plugin bool) *cobra.Command {
+func newPropose(env *cli.Env) *cobra.Command {
 	return newCommand(&cobra.Command{
 		Use:   "propose NAMESPACE",
 		Short: "Print policies that permit what was called",
@@ -17,7 +18,7 @@ func newPropose(plugin bool) *cobra.Command {
 the calls that the workload's sidecars have received with a verified certificate.
 Standard error says which calls may be missing. Nothing is changed in the cluster.`,
 		Example: "  fingerpost policy propose shop --days 14 > policies.yaml",
-	}, plugin, (*run).propose, "yaml", "json")
+	}, env, (*run).propose, "yaml", "json")
 }
 
 func (r *run) propose() error {

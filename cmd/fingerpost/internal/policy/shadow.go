@@ -11,7 +11,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/format"
 )
 
-func newShadow(plugin bool) *cobra.Command {
+func newShadow(env *cli.Env) *cobra.Command {
 	return newCommand(&cobra.Command{
 		Use:   "shadow NAMESPACE",
 		Short: "Count the calls that policies would refuse, or have refused",
@@ -23,7 +23,7 @@ or did not permit when the calls were made.
   REFUSED        those that got PERMISSION_DENIED
   ONCE ENFORCED  what the policies of today say of such a call`,
 		Example: "  fingerpost policy shadow shop --days 1",
-	}, plugin, (*run).shadow, "table", "json", "yaml")
+	}, env, (*run).shadow, "table", "json", "yaml")
 }
 
 func (r *run) errNoPolicy() error {

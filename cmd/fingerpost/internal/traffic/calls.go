@@ -35,8 +35,8 @@ type calls struct {
 	unused unusedFlags
 }
 
-func newCalls(plugin bool) *cobra.Command {
-	c := &calls{flags: agentclient.Flags{Plugin: plugin}}
+func newCalls(env *cli.Env) *cobra.Command {
+	c := &calls{flags: agentclient.Flags{Env: env}}
 	cmd := &cobra.Command{
 		Use:   "calls [NAME...]",
 		Short: "Say who calls which method of whom",

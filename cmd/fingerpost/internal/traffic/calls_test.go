@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient/agenttest"
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 )
 
@@ -67,7 +68,7 @@ func (a *fakeAgent) run(t *testing.T, args ...string) (stdout, stderr string, er
 
 func (a *fakeAgent) command(ctx context.Context, args []string, with func(*cobra.Command)) *cobra.Command {
 	root := &cobra.Command{Use: "fingerpost", SilenceErrors: true, SilenceUsage: true}
-	root.AddCommand(Commands(false)...)
+	root.AddCommand(Commands(&cli.Env{})...)
 	i := slices.IndexFunc(args, func(arg string) bool { return !strings.HasPrefix(arg, "__") }) + 1 // behind the command
 	root.SetArgs(slices.Insert(slices.Clone(args), i, "--admin-socket", a.socket))
 	root.SetContext(ctx)

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient/agenttest"
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 )
 
 func TestMain(m *testing.M) {
@@ -16,7 +17,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestOutput(t *testing.T) {
-	agenttest.CheckGolden(t, func() []*cobra.Command { return Commands(false) },
+	agenttest.CheckGolden(t, func() []*cobra.Command { return Commands(&cli.Env{}) },
 		"calls", "calls -n shop -o wide", "calls -n bank -o json", "calls -o dot", "calls crat", "calls -n empty",
 		"calls --unused", "calls --unused -n shop -o json",
 		"top", "top --by method --sort calls", "top --by revision -n shop -o wide", "top cart -o yaml",

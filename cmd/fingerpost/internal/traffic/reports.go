@@ -21,9 +21,9 @@ import (
 	"github.com/fingerpost/fingerpost/internal/format"
 )
 
-// Commands returns the commands. plugin is set if the program runs as a plugin of kubectl.
-func Commands(plugin bool) []*cobra.Command {
-	return []*cobra.Command{newCalls(plugin), newTap(plugin), newTop(plugin), newUI(plugin)}
+// Commands returns the commands.
+func Commands(env *cli.Env) []*cobra.Command {
+	return []*cobra.Command{newCalls(env), newTap(env), newTop(env), newUI(env)}
 }
 
 // getReports returns what the sidecars report: those of this node, or of the cluster.

@@ -40,8 +40,8 @@ type tap struct {
 	since  time.Duration
 }
 
-func newTap(plugin bool) *cobra.Command {
-	t := &tap{flags: agentclient.Flags{Plugin: plugin}}
+func newTap(env *cli.Env) *cobra.Command {
+	t := &tap{flags: agentclient.Flags{Env: env}}
 	cmd := &cobra.Command{
 		Use:   "tap [POD | WORKLOAD | SERVICE]",
 		Short: "Print single calls as they happen",

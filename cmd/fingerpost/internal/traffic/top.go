@@ -64,8 +64,8 @@ var topOrders = map[string]func(a, b *topRow) int{
 	"name":    func(*topRow, *topRow) int { return 0 },
 }
 
-func newTop(plugin bool) *cobra.Command {
-	t := &top{flags: agentclient.Flags{Plugin: plugin}}
+func newTop(env *cli.Env) *cobra.Command {
+	t := &top{flags: agentclient.Flags{Env: env}}
 	groups, orders := []string{"workload", "service", "method", "revision"}, []string{"success", "calls", "p50", "p95", "p99", "name"}
 	cmd := &cobra.Command{
 		Use:   "top [NAME...]",

@@ -19,8 +19,8 @@ import (
 	"github.com/fingerpost/fingerpost/internal/callstats"
 )
 
-func newUI(plugin bool) *cobra.Command {
-	f := agentclient.Flags{Plugin: plugin}
+func newUI(env *cli.Env) *cobra.Command {
+	f := agentclient.Flags{Env: env}
 	port, noOpen := 0, false
 	cmd := &cobra.Command{
 		Use:   "ui",

@@ -10,7 +10,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"net/netip"
 	"net/url"
 	"slices"
 	"strconv"
@@ -65,14 +64,11 @@ func (c *Agents) Close() { c.http.CloseIdleConnections() }
 // one comes first.
 func (c *Agents) Agents(ctx context.Context) ([]fleet.Agent, error) {
 	var all []fleet.Agent
-	err := kubeclient.Each(ctx, c.api, "/api/v1/namespaces/"+c.namespace+"/pods", "app.kubernetes.io/name=fingerpost", func(pod *corev1.Pod) {
-		address, err := netip.ParseAddr(pod.Status.HostIP)
-		if owner := metav1.GetControllerOf(pod); err != nil || owner == nil || owner.Kind != "DaemonSet" || pod.DeletionTimestamp != nil {
-			return
+	err := c.api.EachAgentPod(ctx, c.namespace, func(pod *corev1.Pod) {
+		a, owner := fleet.NewAgent(pod), metav1.GetControllerOf(pod)
+		if a.Address.IsValid() && !a.Ending && owner != nil && owner.Kind == "DaemonSet" {
+			all = append(all, a)
 		}
-		all = append(all, fleet.Agent{Node: pod.Spec.NodeName, Pod: pod.Name, Address: address, Ready: slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
-			return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
-		})})
 	})
 	if err != nil {
 		return nil, fmt.Errorf("list the agents: %w", err)

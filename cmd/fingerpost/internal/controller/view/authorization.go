@@ -4,12 +4,10 @@ import (
 	"context"
 	"encoding/json"
 	"maps"
-	"net/http"
 	"sync"
 	"time"
 
 	authorizationv1 "k8s.io/api/authorization/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
 )
@@ -41,17 +39,14 @@ func newAccessCache(api *kubeclient.Client) *accessCache {
 
 // mayListPods reports whether a user may list the pods of a namespace; an empty one stands for all.
 func (c *accessCache) mayListPods(ctx context.Context, u *user, namespace string) (bool, error) {
-	review := authorizationv1.SubjectAccessReview{
-		TypeMeta: metav1.TypeMeta{APIVersion: "authorization.k8s.io/v1", Kind: "SubjectAccessReview"},
-		Spec: authorizationv1.SubjectAccessReviewSpec{
-			User: u.name, UID: u.uid, Groups: u.groups, Extra: map[string]authorizationv1.ExtraValue{},
-			ResourceAttributes: &authorizationv1.ResourceAttributes{Namespace: namespace, Verb: "list", Version: "v1", Resource: "pods"},
-		},
+	spec := authorizationv1.SubjectAccessReviewSpec{
+		User: u.name, UID: u.uid, Groups: u.groups, Extra: map[string]authorizationv1.ExtraValue{},
+		ResourceAttributes: &authorizationv1.ResourceAttributes{Namespace: namespace, Verb: "list", Version: "v1", Resource: "pods"},
 	}
 	for key, values := range u.extra {
-		review.Spec.Extra[key] = values
+		spec.Extra[key] = values
 	}
-	text, err := json.Marshal(review.Spec)
+	text, err := json.Marshal(spec)
 	if err != nil {
 		return false, err
 	}
@@ -62,11 +57,12 @@ func (c *accessCache) mayListPods(ctx context.Context, u *user, namespace string
 	if known && time.Now().Before(d.expires) {
 		return d.allowed, nil
 	}
-	if err := c.api.Send(ctx, http.MethodPost, "/apis/authorization.k8s.io/v1/subjectaccessreviews", nil, &review, &review); err != nil {
+	allowed, err := c.api.CanUser(ctx, spec)
+	if err != nil {
 		return false, err
 	}
-	c.add(key, accessDecision{review.Status.Allowed && !review.Status.Denied, time.Now().Add(accessAge)})
-	return review.Status.Allowed && !review.Status.Denied, nil
+	c.add(key, accessDecision{allowed, time.Now().Add(accessAge)})
+	return allowed, nil
 }
 
 func (c *accessCache) add(key string, d accessDecision) {

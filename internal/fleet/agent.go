@@ -5,6 +5,9 @@ import (
 	"context"
 	"net/netip"
 	"net/url"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
 )
 
 // Agent is an agent of the cluster.
@@ -14,6 +17,16 @@ type Agent struct {
 	Address netip.Addr
 	Ready   bool
 	Ending  bool // the pod is being deleted, as during an upgrade
+}
+
+// NewAgent returns the agent that runs in a pod. Its address is the zero value until the pod has a host IP.
+func NewAgent(pod *corev1.Pod) Agent {
+	a := Agent{Node: pod.Spec.NodeName, Pod: pod.Name, Ending: pod.DeletionTimestamp != nil}
+	a.Address, _ = netip.ParseAddr(pod.Status.HostIP)
+	a.Ready = slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
+		return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
+	})
+	return a
 }
 
 // Client reaches the agents of a cluster. The command line does so by kubectl exec, the controller by TLS.
