@@ -264,7 +264,7 @@ func newAgent(c Config) (_ *Agent, err error) {
 	compilerOptions.Node = a.peering.OnlyNode()
 	a.publisher, err = publish.New(publish.Options{
 		Directory: a.directory, Store: a.store, Server: a.server, Scheduler: a.scheduler, Dependencies: a.dependencies, IsCurrent: a.isSourceCurrent,
-		IsSynced: a.knowsTLSModes, Certificates: a.certificates, Protects: a.strict.Protects,
+		IsSynced: a.knowsTLSModes, Certificates: a.certificates, Strict: a.strict,
 		UnknownSocket: UnknownSocket(c.ADSSocket), Logger: a.log, Metrics: a.registry,
 	}, compilerOptions)
 	if err != nil {
@@ -371,7 +371,7 @@ func (a *Agent) run(ctx context.Context) error {
 	if c.StateDir != "" {
 		start(func(ctx context.Context) { a.history.Keep(ctx, c.StateDir, a.stateLog) })
 	}
-	start(func(ctx context.Context) { a.calls.Run(ctx, a.handover.HoldsSockets) })
+	start(func(ctx context.Context) { a.calls.Run(ctx, a.handover.Holding().IsSet) })
 	start(a.certificates.Run)
 	start(a.becomeReady)
 	start(a.expire)
@@ -380,10 +380,10 @@ func (a *Agent) run(ctx context.Context) error {
 	start(a.resetter.Run)
 	start(a.strict.Run)
 	if a.redirection != nil {
-		start(func(ctx context.Context) { a.redirection.Run(ctx, a.publisher, a.handover.HoldsSockets, a.ready) })
+		start(func(ctx context.Context) { a.redirection.Run(ctx, a.publisher, a.handover.Holding(), a.ready) })
 	} else if c.Source == "kube" && c.ADSSocket == Defaults().ADSSocket { // else it is not the node's agent
 		start(func(ctx context.Context) {
-			kernel.RemoveRedirection(ctx, c.RedirectDir, a.handover.HoldsSockets, a.log)
+			kernel.RemoveRedirection(ctx, c.RedirectDir, a.handover.Holding(), a.log)
 		})
 	}
 

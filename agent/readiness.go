@@ -9,6 +9,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/internal/process"
 	"github.com/fingerpost/fingerpost/agent/kube"
+	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
 )
@@ -94,15 +95,6 @@ func (a *Agent) runWhenReady(ctx context.Context, run func(context.Context)) {
 	}
 }
 
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
-}
-
 // Ready returns nil if the agent answers clients and a client that dials the ADS socket
 // reaches this process, else what is missing.
 func (a *Agent) Ready(ctx context.Context) error {
@@ -113,16 +105,16 @@ func (a *Agent) Ready(ctx context.Context) error {
 }
 
 // isCurrent reports whether the agent has heard of everything that happened before it started.
-func (a *Agent) isCurrent() bool { return isClosed(a.source.Current()) }
+func (a *Agent) isCurrent() bool { return notify.IsClosed(a.source.Current()) }
 
 // knowsAllNames reports whether an authority that names nothing here names nothing in the
 // cluster. What owners serve may still be unknown.
-func (a *Agent) knowsAllNames() bool { return isClosed(a.ready) && a.isCurrent() }
+func (a *Agent) knowsAllNames() bool { return notify.IsClosed(a.ready) && a.isCurrent() }
 
 // readinessState returns the state of the gate, with what is missing.
 func (a *Agent) readinessState() (state, reason string) {
 	missing := a.missingOwners()
-	if isClosed(a.ready) {
+	if notify.IsClosed(a.ready) {
 		return gateOpen, missing
 	}
 	switch s := a.source.Status(); {

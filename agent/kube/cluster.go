@@ -33,6 +33,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/kube/internal/outage"
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/manifest"
+	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -141,6 +142,7 @@ func NewCluster(config *rest.Config, version string, store *Store, log *slog.Log
 	})
 	c.pods = c.newResourceWatch("pods", core, store.names, c.applyPod)
 	c.namespaces = c.newResourceWatch("namespaces", core, store.namespacesWithSettings, c.applyNamespace)
+	c.namespaces.onListed = store.localChanged.Notify
 	c.services = c.newResourceWatch("services", core, store.dir.ServiceNames, applyKept(c.upsertService, store.RemoveService))
 	c.slices = c.newResourceWatch("endpointslices", discovery, store.dir.SliceNames, applyKept(c.upsertSlice, store.RemoveSlice))
 	if c.policies, err = c.newPolicyWatch(config); err != nil {
@@ -229,7 +231,7 @@ func (c *Cluster) Status() Status {
 	for _, w := range c.allWatches() {
 		st.Pending += w.queue.len()
 	}
-	st.Synced, st.PodWatch.Role = isClosed(c.synced), string(podrelay.RoleAll)
+	st.Synced, st.PodWatch.Role = notify.IsClosed(c.synced), string(podrelay.RoleAll)
 	pods := []*resourceWatch{c.pods}
 	if c.lean.hasStarted() {
 		pods = c.lean.describe(&st)
@@ -249,7 +251,7 @@ func (c *Cluster) Status() Status {
 // Refresh returns when everything that was received before the call is applied, or when ctx
 // ends. Before the source is synced it returns at once.
 func (c *Cluster) Refresh(ctx context.Context) {
-	if !isClosed(c.synced) {
+	if !notify.IsClosed(c.synced) {
 		return
 	}
 	for _, w := range c.allWatches() {

@@ -16,6 +16,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
 	"github.com/fingerpost/fingerpost/agent/internal/podrelay"
 	"github.com/fingerpost/fingerpost/agent/kube/internal/outage"
+	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -144,7 +145,7 @@ func (l *leanWatch) run(ctx context.Context, isLarge bool, resume *resumption) {
 	defer l.StopWatchOfAll()
 	if !isLarge {
 		l.StartWatchOfAll()
-		for !isClosed(c.podsCurrent) || len(c.store.InNamespace(l.namespace)) < l.minAgents {
+		for !notify.IsClosed(c.podsCurrent) || len(c.store.InNamespace(l.namespace)) < l.minAgents {
 			if outage.Sleep(ctx, growthInterval) != nil {
 				return
 			}
@@ -164,15 +165,6 @@ func (l *leanWatch) run(ctx context.Context, isLarge bool, resume *resumption) {
 	})
 	l.isStarted.Store(true)
 	l.watch.Run(ctx, listed)
-}
-
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
 }
 
 // IsConnected implements [podrelay.Source].
@@ -225,7 +217,7 @@ func (l *leanWatch) Apply(c podrelay.Changes) {
 
 // canRelay reports whether the store has all pods from the API server, and is up to date.
 func (l *leanWatch) canRelay() bool {
-	return l.watchesAll.Load() && l.cluster.pods.health.isCurrent() && isClosed(l.cluster.podsCurrent)
+	return l.watchesAll.Load() && l.cluster.pods.health.isCurrent() && notify.IsClosed(l.cluster.podsCurrent)
 }
 
 func (l *leanWatch) list(ctx context.Context) ([]*podrecord.Pod, error) {

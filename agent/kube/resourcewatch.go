@@ -33,6 +33,7 @@ type resourceWatch struct {
 	synced      <-chan struct{} // closed by closeSynced
 	closeSynced func()
 	listed      atomic.Bool // a list was applied; an error can close synced too
+	onListed    func()      // called after listed was set; may be nil
 }
 
 func (c *Cluster) newResourceWatch(resource string, client rest.Interface, heldNames func() []nodecache.Name, apply func(nodecache.Name, change)) *resourceWatch {
@@ -71,7 +72,9 @@ func applyKept[T any](upsert func(T), remove func(namespace, name string, uids .
 func (w *resourceWatch) replaceList(objects []podrecord.Object) {
 	w.queue.replace(objects, w.heldNames)
 	w.queue.whenApplied(func() {
-		w.listed.Store(true)
+		if !w.listed.Swap(true) && w.onListed != nil {
+			w.onListed()
+		}
 		w.closeSynced()
 	})
 }

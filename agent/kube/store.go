@@ -11,6 +11,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/gateway"
 	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
 	"github.com/fingerpost/fingerpost/internal/authz"
+	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -23,7 +24,8 @@ type Store struct {
 	routes *gateway.Table
 	node   string // the local node; set before the first write
 
-	policies authz.Set // written by the source
+	policies     authz.Set     // written by the source
+	localChanged notify.Signal // see LocalChanged
 
 	// updateMu is held for a whole change: decide, store, directory. mu and the lock of the
 	// directory are taken under it, never both. It protects the fields below.
@@ -149,12 +151,32 @@ func (s *Store) putLocked(r *podrecord.Pod) *podrecord.Pod {
 			return old
 		}
 		s.regions.add(old, -1)
+		s.notifyIfLocalLocked(old)
 	}
 	s.regions.add(r, 1)
 	s.placeRevision++
 	s.pods.Put(r)
+	s.notifyIfLocalLocked(r)
 	return r
 }
+
+// notifyIfLocalLocked closes the channel of LocalChanged if the pod is on this node, or has the address of a pod that
+// is. mu must be held for writing, so a woken reader sees the whole change.
+func (s *Store) notifyIfLocalLocked(r *podrecord.Pod) {
+	isLocal := r.Node == s.node
+	if !isLocal && r.Addr.IsValid() && !r.HostNetwork {
+		for other := range s.pods.ByAddr(r.Addr) {
+			isLocal = isLocal || other.Node == s.node
+		}
+	}
+	if isLocal {
+		s.localChanged.Notify()
+	}
+}
+
+// LocalChanged returns a channel that is closed at the next change of [Store.LocalPods], of a pod that shares an
+// address with one of them, or of [Cluster.KnowsNamespaces]. Call it before reading them.
+func (s *Store) LocalChanged() <-chan struct{} { return s.localChanged.Changed() }
 
 // upsertLocked is Upsert. updateMu must be held.
 func (s *Store) upsertLocked(r *podrecord.Pod) {
@@ -187,6 +209,7 @@ func (s *Store) Remove(namespace, pod string, uids ...string) {
 	s.pods.Remove(name)
 	s.placeRevision++
 	s.regions.add(old, -1)
+	s.notifyIfLocalLocked(old)
 	s.mu.Unlock()
 	s.agents.update(old, nil)
 	if s.ownsUIDLocked(old) {

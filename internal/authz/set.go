@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -13,13 +14,21 @@ import (
 type Set struct {
 	namespaces atomic.Pointer[map[string]Rules] // replaced, never changed
 	known      atomic.Bool
+	changed    notify.Signal
 }
 
 // IsKnown reports whether the policies were listed, or the cluster is known not to have their CRD.
 func (s *Set) IsKnown() bool { return s.known.Load() }
 
 // SetKnown says that the set has all policies. It is safe for concurrent use.
-func (s *Set) SetKnown() { s.known.Store(true) }
+func (s *Set) SetKnown() {
+	if !s.known.Swap(true) {
+		s.changed.Notify()
+	}
+}
+
+// Changed returns a channel that is closed at the next change of the set. Call it before reading the set.
+func (s *Set) Changed() <-chan struct{} { return s.changed.Changed() }
 
 // For returns the policies that target a pod. As long as they are not known, its sidecar must keep the rules that it
 // has. Two results have the same pointers unless a policy was replaced.
@@ -74,4 +83,5 @@ func (s *Set) Update(removed []nodecache.Name, added ...*Policy) {
 		namespaces[p.Namespace] = rules
 	}
 	s.namespaces.Store(&namespaces)
+	s.changed.Notify()
 }

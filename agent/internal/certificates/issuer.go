@@ -7,6 +7,7 @@
 package certificates
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"log/slog"
@@ -20,6 +21,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
+	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/internal/statedir"
 )
 
@@ -46,10 +48,11 @@ type Controller interface {
 
 // Issuer has the leases of all sidecars, and the CAs that they trust. It is safe for concurrent use.
 type Issuer struct {
-	controller Controller // nil: there is none
-	log        *slog.Logger
-	file       *statedir.File[savedOutage]
-	requests   *prometheus.CounterVec
+	controller    Controller // nil: there is none
+	log           *slog.Logger
+	file          *statedir.File[savedOutage]
+	requests      *prometheus.CounterVec
+	bundleChanged notify.Signal
 
 	// mu guards the fields below, and those of all leases.
 	mu       sync.Mutex
@@ -118,6 +121,7 @@ func (i *Issuer) poll(ctx context.Context) time.Duration {
 		if i.failures >= outageFailures {
 			i.outageEnd = time.Now()
 		}
+		i.setBundleLocked(trust.Bundle)
 		i.trust, i.answered, i.failures = trust, time.Now(), 0
 	}
 	if i.trust.Lifetime > 0 {
@@ -125,6 +129,16 @@ func (i *Issuer) poll(ctx context.Context) time.Duration {
 	}
 	return protocol.TrustInterval
 }
+
+func (i *Issuer) setBundleLocked(bundle []byte) {
+	if !bytes.Equal(bundle, i.trust.Bundle) {
+		i.trust.Bundle = bundle
+		i.bundleChanged.Notify()
+	}
+}
+
+// BundleChanged returns a channel that is closed at the next change of [State.Bundle]. Call it before reading a state.
+func (i *Issuer) BundleChanged() <-chan struct{} { return i.bundleChanged.Changed() }
 
 // Err returns why no certificate can be had now; nil if the controller answers.
 func (i *Issuer) Err() error {

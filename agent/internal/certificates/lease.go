@@ -47,6 +47,8 @@ type State struct {
 	Issued, Expires time.Time
 	// Missing is set if the sidecar is known to have no valid certificate, and gets none now.
 	Missing bool
+	// Recheck is when Missing may change merely because time has passed; zero for never.
+	Recheck time.Time
 	// Running is set if the sidecar has a certificate or the placeholder from an earlier stream, so that its
 	// application makes calls.
 	Running bool
@@ -94,8 +96,14 @@ func (l *Lease) State() State {
 	defer l.issuer.mu.Unlock()
 	s := l.state
 	s.Bundle = l.issuer.trust.Bundle
-	isValid := time.Until(s.Expires) > margin(s.Expires.Sub(s.Issued))
-	s.Missing = l.subscribed && !isValid && (s.Running || s.Err != nil || time.Since(l.opened) > startWait)
+	now, validUntil, waitUntil := time.Now(), s.Expires.Add(-margin(s.Expires.Sub(s.Issued))), l.opened.Add(startWait)
+	isValid, isWaiting := now.Before(validUntil), now.Before(waitUntil)
+	s.Missing = l.subscribed && !isValid && (s.Running || s.Err != nil || !isWaiting)
+	if isValid {
+		s.Recheck = validUntil
+	} else if isWaiting {
+		s.Recheck = waitUntil
+	}
 	return s
 }
 
@@ -183,7 +191,7 @@ func (l *Lease) request(ctx context.Context) (time.Duration, error) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if i.trust.Bundle == nil {
-		i.trust.Bundle = signed.Bundle
+		i.setBundleLocked(signed.Bundle)
 	}
 	l.state.Issued, l.state.Expires = issued, expires
 	l.state.Certificate = &Certificate{Chain: signed.Chain, Key: keyPEM, Version: fmt.Sprintf("%d-%d", issued.UnixMilli(), expires.UnixMilli())}

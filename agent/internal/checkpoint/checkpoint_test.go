@@ -17,9 +17,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/fingerpost/fingerpost/agent/collect"
-	"github.com/fingerpost/fingerpost/agent/internal/parts"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/agent/schedule"
+	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -60,7 +60,7 @@ type agent struct {
 func start(t *testing.T, dir string) *agent {
 	a := &agent{t: t, source: &fakeSource{}, registry: prometheus.NewRegistry()}
 	directory := nodecache.New(nodecache.Options{})
-	a.Checkpoint, a.restored = Restore(dir, directory, a.source, &parts.States{}, slog.New(slog.DiscardHandler), a.registry)
+	a.Checkpoint, a.restored = Restore(dir, directory, a.source, &health.Registry{}, slog.New(slog.DiscardHandler), a.registry)
 	collector := collect.New(collect.Options{Directory: directory, Scheduler: schedule.New(schedule.Options{})})
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
@@ -159,7 +159,7 @@ func TestFailedSaveIsRetried(t *testing.T) {
 		a := start(t, filepath.Join(obstacle, "state"))
 		a.addOwner()
 		a.expectAfter(t, podInterval, 0, 1)
-		if a.parts.OffReason(parts.Checkpoint) == "" {
+		if a.health.Get(health.Checkpoint).OffMessage() == "" {
 			t.Error("the failure is not reported")
 		}
 		if err := os.Remove(obstacle); err != nil {
@@ -167,7 +167,7 @@ func TestFailedSaveIsRetried(t *testing.T) {
 		}
 		a.expectAfter(t, retryInterval-time.Millisecond, 0, 1)
 		a.expectAfter(t, time.Millisecond, 1, 1)
-		if reason := a.parts.OffReason(parts.Checkpoint); reason != "" {
+		if reason := a.health.Get(health.Checkpoint).OffMessage(); reason != "" {
 			t.Errorf("the checkpoint is still off: %s", reason)
 		}
 	})

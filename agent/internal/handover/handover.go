@@ -30,6 +30,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/internal/calls"
 	"github.com/fingerpost/fingerpost/internal/health"
+	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/xds/ads"
 	"github.com/fingerpost/fingerpost/xds/ads/socket"
 	"github.com/fingerpost/fingerpost/xds/unknown"
@@ -81,6 +82,7 @@ type Handover struct {
 	// current are the sockets that this agent holds, or held last; nil while another
 	// agent has held them since the start. Set by Open, then by Run alone.
 	current atomic.Pointer[sockets]
+	holding notify.Flag // see Holding
 	// predecessor is the agent that released the sockets. Run owns it until it returns.
 	predecessor *socket.Predecessor
 }
@@ -95,6 +97,7 @@ func Open(o Options) (*Handover, error) {
 		return nil, err
 	}
 	h.current.Store(s)
+	h.holding.Set(s != nil)
 	if o.Takeover {
 		o.Health.Set(health.Takeover, health.OK)
 	} else {
@@ -169,6 +172,7 @@ func (h *Handover) serve(s *sockets) {
 		h.group.Go(func() error { return ignoreStopped(server.Serve(listener)) })
 	}
 	h.current.Store(s)
+	h.holding.Set(true)
 }
 
 // ignoreStopped returns nil for the errors of a server that was stopped on purpose.
@@ -292,6 +296,7 @@ func (h *Handover) waitForSuccessor(ctx context.Context, s *sockets) *socket.Suc
 				successor.Refuse(fmt.Sprintf("it serves %s, not %s", h.o.ADS, successor.Release))
 				continue
 			}
+			h.holding.Set(false)
 			if err := s.unlock(successor.Admin == h.o.Admin); err != nil {
 				h.o.Logger.Warn("lock", "error", err)
 			}
@@ -338,6 +343,7 @@ func (h *Handover) waitForReturn(ctx context.Context, s *sockets, successor *soc
 		switch returned, err := h.reclaim(s, draining); {
 		case returned == s:
 			h.o.Logger.Info("the successor ended before it took the ADS socket", "pid", successor.PID)
+			h.holding.Set(true)
 			return s
 		case returned != nil:
 			h.o.Logger.Warn("the successor has ended; this agent serves the ADS socket again", "pid", successor.PID)
@@ -412,17 +418,13 @@ func (h *Handover) drain(ctx context.Context, s *sockets, admin *http.Server) {
 	stop()
 }
 
-// HoldsSockets reports whether this agent holds the sockets, and has not released them
-// to a successor.
-func (h *Handover) HoldsSockets() bool {
-	s := h.current.Load()
-	return s != nil && !s.ads.IsUnlocked()
-}
+// Holding is set while this agent holds the sockets, and has not released them to a successor. Callers must not set it.
+func (h *Handover) Holding() *notify.Flag { return &h.holding }
 
 // State returns the state of part sockets: whether clients find the sockets that this
 // agent holds.
 func (h *Handover) State() health.State {
-	if !h.HoldsSockets() {
+	if !h.holding.IsSet() {
 		return health.On(health.OtherAgent, "another agent holds them") // part takeover says which
 	}
 	s := h.current.Load()

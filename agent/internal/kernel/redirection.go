@@ -17,14 +17,17 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/publish"
 	"github.com/fingerpost/fingerpost/bpf/redirect"
 	"github.com/fingerpost/fingerpost/internal/health"
+	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/ads"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
 const (
-	// gatherInterval is how long changes of destinations gather before the kernel gets them.
+	// gatherInterval is the minimum time between two updates of the kernel's destinations.
 	gatherInterval = 100 * time.Millisecond
+	// clockInterval is the precision of the longer intervals here.
+	clockInterval = time.Second
 	// sweepInterval is how often deleted pods are looked for.
 	sweepInterval = 10 * time.Second
 	// handoverTimeout is how long the agent that has handed over its sockets may still
@@ -57,7 +60,8 @@ type Redirection struct {
 	startedAt time.Time
 	started   chan struct{} // see Started
 
-	stopped atomic.Bool // Run has ended
+	stopped atomic.Bool   // Run has ended
+	changed notify.Signal // of stopped, redirector, offReason, and additions to pods
 
 	// mu guards what follows. The compiler takes it to ask for a destination. Run alone
 	// writes redirector, offReason and err, and so reads them without mu.
@@ -113,6 +117,7 @@ func (r *Redirection) AllowClient(node *corev3.Node, caller ads.Caller) {
 	if r.pods[caller.Pod] != pod {
 		r.pods[caller.Pod] = pod
 		err = r.allowLocked(caller.Pod, pod)
+		r.changed.Notify()
 	}
 	r.mu.Unlock()
 	r.logNotAllowed(caller.Pod, err)
@@ -121,11 +126,17 @@ func (r *Redirection) AllowClient(node *corev3.Node, caller ads.Caller) {
 // waitForHandover returns once this agent redirects or knows why it cannot, after
 // handoverTimeout at the latest. An agent has the sockets a moment before it has the programs.
 func (r *Redirection) waitForHandover() {
-	for begun := time.Now(); time.Since(begun) < handoverTimeout; time.Sleep(gatherInterval / 4) {
+	for timeout := time.After(handoverTimeout); ; {
+		changed := r.changed.Changed()
 		r.mu.RLock()
 		pending := r.redirector == nil && (r.offReason == "" || r.offReason == reasonStarting)
 		r.mu.RUnlock()
 		if !pending || r.stopped.Load() {
+			return
+		}
+		select {
+		case <-changed:
+		case <-timeout:
 			return
 		}
 	}
@@ -151,31 +162,42 @@ func (r *Redirection) logNotAllowed(pod string, err error) {
 // Run redirects whenever this agent holds the sockets, until ctx ends. The channel is
 // closed once the agent is ready: before that it knows less than its predecessor did, and
 // leaves destinations and pods as they are.
-func (r *Redirection) Run(ctx context.Context, p *publish.Publisher, holdsSockets func() bool, ready <-chan struct{}) {
+func (r *Redirection) Run(ctx context.Context, p *publish.Publisher, holding *notify.Flag, ready <-chan struct{}) {
 	sub := r.o.Directory.SubscribeServices()
 	defer sub.Close()
+	defer r.changed.Notify()
 	defer r.close()
 	defer r.stopped.Store(true)
 	known := resources.NewDestinations(r.o.Directory)
 	changed, isReady := true, false
 	var holdsSince, failedAt, checkedAt, sweptAt time.Time
-	tick := time.NewTicker(gatherInterval)
-	defer tick.Stop()
+	var holdingChanged <-chan struct{}
 	setStarted := sync.OnceFunc(func() { close(r.started) })
+	clock := time.Tick(clockInterval)
 	wait := func() {
 		setStarted()
+		gathered := time.After(gatherInterval)
+		var retry <-chan time.Time
+		if r.redirector != nil && isReady && changed || r.redirector == nil && holding.IsSet() && time.Since(failedAt) > checkInterval {
+			retry = gathered
+		}
 		select {
-		case <-tick.C:
+		case <-sub.Changed():
+			<-gathered
+		case <-holdingChanged:
 		case <-ready:
 			ready, isReady = nil, true
+		case <-retry:
+		case <-clock:
 		case <-ctx.Done():
 		}
 	}
 	for ; ctx.Err() == nil; wait() {
+		holdingChanged = holding.Changed()
 		if known.Apply(sub.Poll(), sub.PollServices()) {
 			changed = true
 		}
-		if !holdsSockets() {
+		if !holding.IsSet() {
 			r.close() // the agent that holds the sockets redirects
 			holdsSince, failedAt = time.Time{}, time.Time{}
 			continue

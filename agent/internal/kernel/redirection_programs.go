@@ -10,6 +10,7 @@ import (
 	"github.com/fingerpost/fingerpost/bpf/cgroup"
 	"github.com/fingerpost/fingerpost/bpf/redirect"
 	"github.com/fingerpost/fingerpost/internal/health"
+	"github.com/fingerpost/fingerpost/internal/notify"
 )
 
 // This file has the life cycle of the redirection programs: attaching, adopting, checking and removing them.
@@ -37,6 +38,7 @@ func (r *Redirection) attach(p *publish.Publisher) error {
 		}
 	}
 	r.mu.Unlock()
+	r.changed.Notify()
 	for name, err := range failed {
 		r.logNotAllowed(name, err)
 	}
@@ -124,6 +126,9 @@ func (r *Redirection) close() {
 func (r *Redirection) closeRedirector(offReason string, err error) (redirected bool) {
 	r.mu.Lock()
 	redirector := r.redirector
+	if redirector != nil || offReason != r.offReason {
+		r.changed.Notify()
+	}
 	r.redirector, r.offReason, r.err, r.setErr = nil, offReason, err, nil
 	r.mu.Unlock()
 	if redirector != nil {
@@ -134,21 +139,12 @@ func (r *Redirection) closeRedirector(offReason string, err error) (redirected b
 
 // RemoveRedirection detaches the programs that an agent with --redirect left on this node,
 // once this agent, which runs without, holds the sockets.
-func RemoveRedirection(ctx context.Context, dir string, holdsSockets func() bool, log *slog.Logger) {
-	tick := time.NewTicker(gatherInterval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
+func RemoveRedirection(ctx context.Context, dir string, holding *notify.Flag, log *slog.Logger) {
+	log = log.With("part", health.Redirect)
+	// The pins are busy while the predecessor is about to close its programs.
+	for holding.Wait(ctx) && redirect.ReasonOf(uninstall(dir, log)) == redirect.Busy {
+		if !notify.Sleep(ctx, gatherInterval) {
 			return
 		}
-		if !holdsSockets() {
-			continue
-		}
-		if err := uninstall(dir, log.With("part", health.Redirect)); redirect.ReasonOf(err) == redirect.Busy {
-			continue // the predecessor is about to close its programs
-		}
-		return
 	}
 }

@@ -91,7 +91,7 @@ func onNode(t *testing.T, f func(n *node)) {
 			}))
 		}
 		n := &node{sockets: &sockets{segments: map[string]uint32{}}, health: &health.Registry{}, t: t}
-		n.Resetter = kernel.NewResetterOf(kernel.Options{Node: "n1", Directory: directory, Store: store, Health: n.parts, Logger: log}, n.sockets)
+		n.Resetter = kernel.NewResetterOf(kernel.Options{Node: "n1", Directory: directory, Store: store, Health: n.health, Logger: log}, n.sockets)
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan struct{})
 		go func() {
@@ -185,11 +185,11 @@ func TestConnectionsToSlowNodeStayOpenForLongerTheNextTime(t *testing.T) {
 					open, state = "10.0.2.1:80", "on: connections to n2 stay open for 15s, since it was lost before and came back"
 				}
 				n.after(10*time.Second, open)
-				if got := n.parts.Get(health.Reset); got != state {
+				if got := n.health.Get(health.Reset).String(); got != state {
 					t.Errorf("the part's state is %q, want %q", got, state)
 				}
 				n.after(10*time.Second, "") // no slow node is silent for that long
-				if got := n.parts.Get(health.Reset); got != "on" {
+				if got := n.health.Get(health.Reset).String(); got != "on" {
 					t.Errorf("after 20 s the part's state is %q, want on", got)
 				}
 			})

@@ -22,12 +22,19 @@ import (
 	"github.com/fingerpost/fingerpost/bpf/strict"
 	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/ads"
 )
 
-// maxPlaintextPorts is how many plaintext ports of a pod are open, so that one pod cannot fill the kernel's map.
-const maxPlaintextPorts = 100
+const (
+	// maxPlaintextPorts is how many plaintext ports of a pod are open, so that one pod cannot fill the kernel's map.
+	maxPlaintextPorts = 100
+	// resyncInterval is how soon a failed write to the kernel is retried, and how late a check of the programs may be.
+	resyncInterval = 5 * time.Second
+	// blockedInterval is how often the kernel's map of blocked connections is read.
+	blockedInterval = 100 * time.Millisecond
+)
 
 // Why this agent does not control the programs. Those of its predecessor may run meanwhile.
 var (
@@ -51,6 +58,9 @@ type Strict struct {
 	log         *slog.Logger
 	source      kube.Source
 	redirection *Redirection // nil: not asked for
+
+	changed   notify.Signal // see Changed
+	filtering notify.Flag   // the filter was open after the last Sync
 
 	// mu guards what follows.
 	mu         sync.Mutex
@@ -85,15 +95,6 @@ func hasTLS(r *kube.Record) bool {
 	return r.TLS != nodecache.TLSDisabled && !r.HostNetwork && !hasExited(r)
 }
 
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
-}
-
 // AddClient applies the mode of a client's pod. It is called for each new stream, before the first answer. During a
 // handover it waits until this agent has the programs, for handoverTimeout at most.
 func (s *Strict) AddClient(node *corev3.Node, caller ads.Caller) {
@@ -124,20 +125,37 @@ func (s *Strict) Run(ctx context.Context) {
 	s.mu.Lock()
 	s.verifyErr = err
 	s.mu.Unlock()
-	resetter := blockedResetter{log: s.log}
-	defer resetter.close()
-	tick := time.NewTicker(gatherInterval)
-	defer tick.Stop()
-	for {
+	var resetting sync.WaitGroup
+	defer resetting.Wait()
+	resetting.Go(func() { s.resetBlocked(ctx) })
+	synced, current, resync := s.source.Synced(), s.source.Current(), time.Tick(resyncInterval)
+	for ctx.Err() == nil {
+		podsChanged, redirectionChanged := s.o.Store.LocalChanged(), s.redirection.changed.Changed()
+		s.Sync()
 		select {
-		case <-tick.C:
-			s.Sync()
-			resetter.reset(s.takeBlocked())
+		case <-podsChanged:
+		case <-redirectionChanged:
+		case <-synced:
+			synced = nil
+		case <-current:
+			current = nil
+		case <-resync:
 		case <-ctx.Done():
-			return
 		}
 	}
 }
+
+// resetBlocked resets the connections whose packets the filter drops, until ctx ends.
+func (s *Strict) resetBlocked(ctx context.Context) {
+	resetter := blockedResetter{log: s.log}
+	defer resetter.close()
+	for s.filtering.Wait(ctx) && notify.Sleep(ctx, blockedInterval) {
+		resetter.reset(s.takeBlocked())
+	}
+}
+
+// Changed returns a channel that is closed after the next [Strict.Sync].
+func (s *Strict) Changed() <-chan struct{} { return s.changed.Changed() }
 
 // Close closes the descriptors of this process, after Run has ended.
 func (s *Strict) Close() {
@@ -173,7 +191,9 @@ func (s *Strict) Sync() {
 		state = health.On("", "no pod has TLS")
 	}
 	warn := s.o.Health.Set(health.Strict, state) && len(s.pods) > 0
+	s.filtering.Set(s.filter != nil)
 	s.mu.Unlock()
+	s.changed.Notify()
 	if warn && state.IsOff() && state.Reason != health.Starting {
 		s.log.Warn("strict mode is not enforced", "error", err)
 	}
@@ -185,7 +205,7 @@ func (s *Strict) syncLocked() error {
 		return fmt.Errorf("%w, which is disabled (--redirect, --identity)", errNeedsRedirect)
 	}
 	// The pods are read afterwards, so they are at least as new.
-	synced, current := isClosed(s.source.Synced()), isClosed(s.source.Current())
+	synced, current := notify.IsClosed(s.source.Synced()), notify.IsClosed(s.source.Current())
 	if cluster, ok := s.source.(interface{ KnowsNamespaces() bool }); ok && !cluster.KnowsNamespaces() {
 		current = false
 	}

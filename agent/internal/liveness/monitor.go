@@ -12,6 +12,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/peer"
 	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/internal/health"
+	"github.com/fingerpost/fingerpost/internal/notify"
 )
 
 // MinNodes is how many nodes must have an agent so that one of them can be lost: two observers
@@ -151,7 +152,7 @@ func (m *Monitor) SetMembers(members []peer.Member) {
 		}
 		m.mu.Unlock()
 	}
-	notify(m.wake)
+	notify.Wake(m.wake)
 }
 
 // StartReporting lets this agent report which nodes are silent. It is called once other agents can
@@ -267,15 +268,7 @@ func (m *Monitor) tick(result checkResult) (members map[string]peer.Member, chec
 	}
 	if changes := m.view.Changes(); changes != m.changes {
 		m.changes = changes
-		notify(m.changed)
+		notify.Wake(m.changed)
 	}
 	return members, checks, isQuiet, isStuck
-}
-
-// notify sends to a channel of capacity 1, unless the last one was not received yet.
-func notify(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }

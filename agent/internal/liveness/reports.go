@@ -9,6 +9,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/peer"
 	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
+	"github.com/fingerpost/fingerpost/internal/notify"
 )
 
 // heldReport is the latest report of an observer, as other agents get it. It is immutable.
@@ -54,7 +55,7 @@ func (m *Monitor) holdLocked(r Report, held *heldReport, from string) {
 			continue
 		}
 		s.pending[r.Observer] = struct{}{}
-		notify(s.wake)
+		notify.Wake(s.wake)
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/peer"
 	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
+	"github.com/fingerpost/fingerpost/internal/notify"
 )
 
 const (
@@ -262,7 +263,7 @@ func (m *Monitor) passAnnouncementLocked(ms int64, from string) {
 	for s := range m.streams {
 		if s.node != from {
 			s.announced = ms
-			notify(s.wake)
+			notify.Wake(s.wake)
 		}
 	}
 }

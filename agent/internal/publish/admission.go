@@ -11,6 +11,14 @@ import (
 // does not pass its startup probe, and the kubelet does not start the application. A pod whose application may already
 // run is admitted: withholding its certificate would stop it.
 
+// StrictMode tells for which pods the node enforces strict mode.
+type StrictMode interface {
+	// Protects returns nil if strict mode holds for a pod, whose sidecar may expect redirected connections.
+	Protects(pod *nodecache.Pod, redirected bool) error
+	// Changed returns a channel that is closed when the result of Protects may have changed.
+	Changed() <-chan struct{}
+}
+
 // mayStart reports whether the sidecar of the stream may get a certificate. Publisher.mu must not be held.
 func (s *tlsStream) mayStart(pod *nodecache.Pod, state certificates.State) bool {
 	p := s.requests.publisher
@@ -21,7 +29,7 @@ func (s *tlsStream) mayStart(pod *nodecache.Pod, state certificates.State) bool 
 	_, admitted := p.admitted[pod.UID]
 	admitted = admitted || s.own.Version != "" // it got the placeholder while it was permissive
 	p.unlock()
-	return admitted || p.o.Protects(pod, s.requests.client.Redirect) == nil
+	return admitted || p.o.Strict.Protects(pod, s.requests.client.Redirect) == nil
 }
 
 // admitLocked remembers that a pod's sidecar has had a certificate, so that it gets one again after a restart of its

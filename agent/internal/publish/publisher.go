@@ -24,6 +24,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/agent/learn"
 	"github.com/fingerpost/fingerpost/agent/schedule"
+	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads"
@@ -47,11 +48,9 @@ type Options struct {
 	// IsSynced reports whether the store has all pods and namespaces. It and Certificates are needed for sidecars with TLS alone.
 	IsSynced     func() bool
 	Certificates *certificates.Issuer
-	// Protects returns nil if the node enforces strict mode for a pod, whose sidecar may expect redirected
-	// connections. It is needed only for sidecars with TLS.
-	Protects func(pod *nodecache.Pod, redirected bool) error
-	Logger   *slog.Logger
-	Metrics  prometheus.Registerer
+	Strict       StrictMode // needed only for sidecars with TLS
+	Logger       *slog.Logger
+	Metrics      prometheus.Registerer
 }
 
 // Publisher publishes what the directory holds. All methods are safe for concurrent use.
@@ -153,14 +152,7 @@ func (p *Publisher) PublishChanges() {
 	}
 	// Also without a changed Service: a client may have asked for a pod's address.
 	p.publishLocked(p.compiler.ApplyServices(dir, services))
-	p.linkJobs = slices.DeleteFunc(p.linkJobs, func(j *schedule.Job) bool {
-		select {
-		case <-j.Done():
-			return true
-		default:
-			return false
-		}
-	})
+	p.linkJobs = slices.DeleteFunc(p.linkJobs, func(j *schedule.Job) bool { return notify.IsClosed(j.Done()) })
 	for _, port := range p.compiler.UnlinkedDescriptors() {
 		p.linkJobs = append(p.linkJobs, p.o.Scheduler.Submit(schedule.Transcode, schedule.Normal, "", func(context.Context) { p.linkDescriptors(port) }))
 	}

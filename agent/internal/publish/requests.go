@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/resources"
@@ -107,7 +108,7 @@ func (r *clusterRequests) addLocked(names []string) []xds.Scope {
 	p.routeExchanges.Inc()
 	p.publishLocked(table)
 	if r.tls != nil {
-		signal(r.tls.changed)
+		notify.Wake(r.tls.changed)
 		return nil
 	}
 	return r.plainScopesLocked()

@@ -13,14 +13,15 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/fingerpost/fingerpost/agent/internal/certificates"
+	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
-// tlsInterval is how often a stream looks for changes of its pod's mode, rules and certificate.
-const tlsInterval = 250 * time.Millisecond
+// maxRecheck bounds how late a stream notices that its certificate expired while the machine was suspended.
+const maxRecheck = 10 * time.Second
 
 var errNeedsToken = status.Error(codes.Unavailable, "the certificate of this sidecar is due; connect again with the present token")
 
@@ -82,12 +83,12 @@ func (p *Publisher) addTLS(v *ads.View, r *clusterRequests, own resources.Sideca
 
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
-	running.Go(func() { s.lease.Run(ctx, func() { signal(s.wake) }) })
+	running.Go(func() { s.lease.Run(ctx, func() { notify.Wake(s.wake) }) })
 	running.Go(func() { s.follow(ctx, own) })
 	v.Changed, v.Current = s.changed, s.scopes
 	v.HeldSecrets = func(versions map[string]string) {
 		s.lease.SetHeld(versions[resources.CertificateSecret])
-		signal(s.wake)
+		notify.Wake(s.wake)
 	}
 	v.Closed = func() {
 		cancel()
@@ -103,29 +104,47 @@ func (p *Publisher) addTLS(v *ads.View, r *clusterRequests, own resources.Sideca
 // follow publishes what changes for the sidecar, until ctx ends. The sidecar of a deleted pod keeps its mode and rules.
 func (s *tlsStream) follow(ctx context.Context, own resources.SidecarTLS) {
 	p := s.requests.publisher
-	tick := time.NewTicker(tlsInterval)
-	defer tick.Stop()
 	for {
-		select {
-		case <-tick.C:
-		case <-s.wake:
-		case <-ctx.Done():
-			return
-		}
+		podChanged, rulesChanged := p.o.Store.LocalChanged(), p.o.Store.Policies().Changed()
+		bundleChanged, protectionChanged := p.o.Certificates.BundleChanged(), p.o.Strict.Changed()
 		if now, err := p.findTLSPod(&s.requests.client); err == nil {
 			own = now
 		}
 		state := s.lease.State()
-		held := !s.mayStart(own.Pod, state)
-		p.mu.Lock()
-		if s.held = held; held {
-			state.Certificate = nil
-		} else if state.Certificate != nil {
-			p.admitLocked(own.Pod.UID)
+		if held := s.update(own, state); !held {
+			protectionChanged = nil
 		}
-		s.publishLocked(own, state)
-		p.unlock()
+		var recheck <-chan time.Time
+		if !state.Recheck.IsZero() {
+			// Timers stand still while the machine is suspended, but certificates expire.
+			recheck = time.After(min(time.Until(state.Recheck), maxRecheck))
+		}
+		select {
+		case <-podChanged:
+		case <-rulesChanged:
+		case <-bundleChanged:
+		case <-protectionChanged:
+		case <-recheck:
+		case <-s.wake:
+		case <-ctx.Done():
+			return
+		}
 	}
+}
+
+// update publishes the sidecar's present resources, and reports whether its certificate is withheld.
+func (s *tlsStream) update(own resources.SidecarTLS, state certificates.State) (held bool) {
+	p := s.requests.publisher
+	held = !s.mayStart(own.Pod, state)
+	p.mu.Lock()
+	defer p.unlock()
+	if s.held = held; held {
+		state.Certificate = nil
+	} else if state.Certificate != nil {
+		p.admitLocked(own.Pod.UID)
+	}
+	s.publishLocked(own, state)
+	return held
 }
 
 // publishLocked publishes the sidecar's own resources, and decides which endpoints it gets.
@@ -158,7 +177,7 @@ func (s *tlsStream) publishLocked(own resources.SidecarTLS, state certificates.S
 	}
 	if caller != s.caller || state.NeedsToken {
 		s.caller = caller
-		signal(s.changed)
+		notify.Wake(s.changed)
 	}
 }
 
@@ -189,12 +208,4 @@ func (p *Publisher) TLSCallers() map[string]resources.TLSCaller {
 		callers[s.own.Pod.String()] = s.caller
 	}
 	return callers
-}
-
-// signal wakes the reader of a channel with capacity 1.
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }

@@ -1,0 +1,37 @@
+package notify
+
+import (
+	"context"
+	"sync/atomic"
+)
+
+// Flag is a boolean whose changes can be awaited. The zero value is unset, and it is safe for concurrent use.
+type Flag struct {
+	value   atomic.Bool
+	changed Signal
+}
+
+// Set sets the value, and wakes all waiters if it has changed.
+func (f *Flag) Set(value bool) {
+	if f.value.Swap(value) != value {
+		f.changed.Notify()
+	}
+}
+
+// IsSet returns the value.
+func (f *Flag) IsSet() bool { return f.value.Load() }
+
+// Changed returns a channel that the next change closes. Call it before [Flag.IsSet].
+func (f *Flag) Changed() <-chan struct{} { return f.changed.Changed() }
+
+// Wait returns true once the flag is set, and false if ctx ends first.
+func (f *Flag) Wait(ctx context.Context) bool {
+	for changed := f.Changed(); !f.IsSet(); changed = f.Changed() {
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return false
+		}
+	}
+	return true
+}
