@@ -1,6 +1,6 @@
 version: "2"
 run:
-  build-tags: [kernels, guest]
+  build-tags: [kernels, guest, grpcnotrace]
 linters:
   default: none
   enable:

@@ -9,22 +9,21 @@ IMAGE   ?= fingerpost:$(VERSION)
 PROGRAM ?= bin/fingerpost
 CHART   ?= daemonset/chart
 ENVOY_IMAGE ?= envoy:local
-BRING    = $(GO) run ./tools/bring
+BRING    = CGO_ENABLED=0 $(GO) run -trimpath ./tools/bring
+RUNTESTS = $(GOENV) $(GO) run ./test/runtests
 RELEASE  = $(GO) tool -modfile=tools/release/go.mod
 PKG     ?= ./...
 ONLY    ?=
 KEEP    ?=
 NODES   ?=
 KERNEL  ?=
+RACE    ?=
 
-# How often a test that failed is run again by itself. CI does so once, and names the test.
-RERUNS ?= 0
-
-# Where test results go as `go test -json` writes them; for machines.
-TEST_JSON ?= bin/test.json
+# Tests, linters and tools compile with the settings of `make build`, so that they all share one build cache.
+GOENV    = CGO_ENABLED=0 GOFLAGS="$$($(GO) env GOFLAGS) -trimpath -tags=$(TAGS)"
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo test test-short verify-bpf test-kernels test-kind conformance sim sim-nodes bench bench-short profile-sidecar lint vulncheck bom generate-check chart image release image-envoy image-docker clean
+.PHONY: help build demo test test-all test-short verify-bpf test-kernels test-kind conformance sim sim-nodes bench bench-short profile-sidecar lint vulncheck bom generate-check chart image release image-envoy image-docker clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -36,18 +35,23 @@ demo: build ## the whole on loopback, no cluster needed; ends by itself
 	@$(BRING) envoy || echo "going on without Envoy" >&2
 	@envoy=$$($(BRING) -path envoy); if [ -x "$$envoy" ]; then export ENVOY="$$envoy"; fi; exec bin/fingerpost demo
 
-test: ## every test, on real parts; PKG=./xds/... for some (first run: builds kube-apiserver, minutes)
-	@mkdir -p bin
-	@$(BRING) test $(if $(filter ./...,$(PKG)),kernel)
-	FINGERPOST_REQUIRE_TOOLS=1 "$$($(BRING) -path gotestsum)" --format pkgname --jsonfile $(TEST_JSON) \
-		--rerun-fails=$(RERUNS) --rerun-fails-max-failures 5 --packages "$(PKG)" -- -race -count 1 -timeout 30m
+test: ## the first tier of tests, with a real API server and Envoy; needs no root; PKG=./xds/... for some, RACE=1 for the race detector
+	@$(BRING) test
+	@$(RUNTESTS) $(if $(RACE),-race) $(PKG)
+
+test-all: ## both tiers with the race detector, and verify-bpf; needs root, and installs missing Debian packages; PKG=./bpf/... for some
+	@$(BRING) -apt test test-all $(if $(filter ./...,$(PKG)),kernel qemu)
+	@rm -f bin/test-tier1.json; status=0; \
+	$(if $(filter ./...,$(PKG)),$(MAKE) --no-print-directory verify-bpf || status=1;) \
+	$(MAKE) --no-print-directory test RACE=1 || status=1; \
+	$(RUNTESTS) -race -second && exit $$status
 
 test-short: ## the tests that start no program, a minute or so
-	$(GO) test -short $(PKG)
+	@$(GOENV) $(GO) test -short $(PKG)
 
 verify-bpf: ## load every eBPF program on Linux 5.10, 6.1 and 6.12 in QEMU, with the agent's capabilities
 	@$(BRING) qemu
-	$(GO) test -tags kernels -count 1 -timeout 30m -v -run '^TestProgramsLoad$$' ./test/kernels
+	$(GOENV) $(GO) test -tags kernels -count 1 -timeout 30m -v -run '^TestProgramsLoad$$' ./test/kernels
 
 test-kernels: ## the eBPF and platform tests on Linux 6.1 and 6.12 in QEMU; KERNEL=6.1, PKG=./bpf/strict or ONLY=TestName for some
 	@$(BRING) qemu guest envoy
@@ -84,7 +88,7 @@ profile-sidecar: ## instructions that each part of a sidecar costs a call, three
 
 lint: ## the usual linters on all Go, Python, JavaScript and shell code
 	@$(BRING) lint
-	@tools/lint.sh
+	@$(GOENV) tools/lint.sh
 
 vulncheck: ## known vulnerabilities that the code calls; needs https://vuln.go.dev
 	$(RELEASE) govulncheck -tags $(TAGS) ./...

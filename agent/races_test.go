@@ -9,6 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -96,6 +97,7 @@ func firstError(steps ...func() error) error {
 
 // All pods of an owner are created at once. The agent queries one of them.
 func TestPodsCreatedAtOnceCauseOneCollect(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	runRaces(t, func(w *wiredAgent, n int) error {
 		pods, addrs := w.racePods(n, 10)
 		w.createAtOnce(pods...)
@@ -109,6 +111,7 @@ func TestPodsCreatedAtOnceCauseOneCollect(t *testing.T) {
 // The first pods that the agent queries refuse connections, while all others are created.
 // The agent queries one more pod, not all.
 func TestPodsCreatedDuringAFailedCollectCauseOneMore(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	runRaces(t, func(w *wiredAgent, n int) error {
 		pods, addrs := w.racePods(n, 10)
 		release := w.pods.holdAnswers(n)

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/fingerpost/fingerpost/agent"
+	"github.com/fingerpost/fingerpost/internal/tier"
 )
 
 const (
@@ -125,6 +126,7 @@ func TestReadinessWaitsForAllRoundsOfCollects(t *testing.T) {
 // While the API server sends 20,000 pods slowly, the agent is live and not ready, and gives the
 // reason. A kubelet must not take a slow start for a dead process (istio#50057).
 func TestAgentWithASlowPodListIsLiveAndNotReady(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	pods := 20_000
 	if testing.Short() {
 		pods = 2_000

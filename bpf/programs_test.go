@@ -14,7 +14,7 @@ import (
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
-// make test runs this test on the host's kernel, and make verify-bpf on Debian's kernels.
+// make test-all runs this test on the host's kernel, and make verify-bpf on Debian's kernels.
 func TestEveryProgramLoadsWithTheAgentsCapabilities(t *testing.T) {
 	if testing.Short() {
 		t.Skip("-short: loading eBPF programs requires root")

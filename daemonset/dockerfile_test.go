@@ -9,11 +9,14 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+
+	"github.com/fingerpost/fingerpost/internal/tier"
 )
 
 // The Dockerfile is built with buildah in an image that has a shell, make and this machine's Go toolchain, so that no
 // registry is asked.
 func TestDockerfileMakesTheImageOfMakeImage(t *testing.T) {
+	tier.Second(t, tier.Root)
 	if os.Geteuid() != 0 {
 		t.Skip("needs root, for the mounts of buildah")
 	}
@@ -46,8 +49,9 @@ func TestDockerfileMakesTheImageOfMakeImage(t *testing.T) {
 	}
 	run("make", "bin/image")
 	run("bin/image", image...)
+	run("go", "mod", "download") // the build uses this machine's module cache, and no proxy
 	container := buildah("from", "docker-archive:"+archive)
-	buildah("config", "--env", "PATH=/usr/local/go/bin:/usr/bin:/bin", "--env", "HOME=/home", container)
+	buildah("config", "--env", "PATH=/usr/local/go/bin:/usr/bin:/bin", "--env", "HOME=/home", "--env", "GOPROXY=off", container)
 	buildah("commit", "--rm", container, "builder:go")
 	buildah("build", "--isolation", "chroot", "--timestamp", "0", "--build-arg", "BUILDER=localhost/builder:go", "--build-arg", "VERSION=v0.0.0-test",
 		"--volume", run("go", "env", "GOROOT")+":/usr/local/go:ro", "--volume", run("go", "env", "GOMODCACHE")+":/home/go/pkg/mod",
@@ -101,6 +105,7 @@ func TestDockerfileMakesTheImageOfMakeImage(t *testing.T) {
 }
 
 func TestImageOfSeveralArchitectures(t *testing.T) {
+	tier.Second(t, "container images")
 	dir := t.TempDir()
 	run := func(name string, args ...string) {
 		t.Helper()

@@ -14,6 +14,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"slices"
 	"strings"
@@ -23,6 +24,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -60,11 +62,12 @@ func builtImage(t *testing.T, umask, target, archive string, vars ...string) (fi
 	if testing.Short() {
 		t.Skip("-short: no image is built")
 	}
+	tier.Second(t, "container images")
 	dir := sources(t)
 	cmd := exec.Command("sh", append([]string{"-c", "umask " + umask + `; exec make -s "$@"`, "sh", target}, vars...)...)
 	cmd.Dir = dir
-	// The make that runs these tests must not pass its flags to this one.
-	cmd.Env = slices.DeleteFunc(os.Environ(), func(e string) bool { return strings.HasPrefix(e, "MAKE") || strings.HasPrefix(e, "MFLAGS") })
+	// The make that runs these tests must not pass its flags, or those of go, to this one.
+	cmd.Env = slices.DeleteFunc(os.Environ(), regexp.MustCompile(`^(MAKE|MFLAGS|GOFLAGS=|CGO_ENABLED=)`).MatchString)
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		t.Fatalf("make %s: %v\n%s", target, err, out)
@@ -204,6 +207,7 @@ func extract(t *testing.T, layer []byte, dir string) []tar.Header {
 const imageLimit = 40e6 // bytes of the compressed layer
 
 func TestImageIsSmallAndTheSameWhoeverBuildsItAndRunsWithAReadOnlyRoot(t *testing.T) {
+	tier.Second(t, tier.Root)
 	vars := []string{"IMAGE=fingerpost:test", "VERSION=v0.0.0-test"}
 	files, first, said := builtImage(t, "022", "image", "bin/fingerpost-image.tar", vars...)
 	digest, config, layer := parts(t, files, "fingerpost:test")
@@ -342,6 +346,7 @@ func tree(t *testing.T, dir string) []string {
 }
 
 func TestEnvoyImageHasWhatEnvoyNeeds(t *testing.T) {
+	tier.Second(t, tier.Root)
 	harness.Tool(t, "envoy")
 	files, _, _ := builtImage(t, "022", "image-envoy", "bin/envoy-image.tar", "ENVOY_IMAGE=envoy:test")
 	_, config, layer := parts(t, files, "envoy:test")

@@ -4,6 +4,9 @@
 // The version of a Go program is pinned by the go.mod and go.sum of its own module below tools/, so that
 // Fingerpost's module does not depend on it. Programs of other languages are pinned by the lock files of
 // those languages, and Python's wheels by a requirements.txt with checksums.
+//
+// Keep client-go and its dependencies at the same versions in tools/kube/go.mod as in the main go.mod: kube-apiserver
+// and the tests then share their compiled packages.
 package tools
 
 import (
@@ -21,6 +24,13 @@ const DirEnv = "FINGERPOST_TOOLS"
 // checksum is not checked.
 const EnvoyEnv = "ENVOY"
 
+// FingerpostEnv is the environment variable with the path of a fingerpost binary for tests, which otherwise build one.
+const FingerpostEnv = "TEST_FINGERPOST"
+
+// CompilerEnv returns environment variables that make large Go builds faster by collecting garbage less often. They do
+// not change the result or its key in the build cache.
+func CompilerEnv() []string { return []string{"GOGC=400", "GOMEMLIMIT=2GiB"} }
+
 // ErrUnknown indicates that there is no pinned tool with a name.
 var ErrUnknown = errors.New("unknown tool")
 
@@ -29,10 +39,11 @@ type Group string
 
 // The groups of tools.
 const (
-	Test    Group = "test"    // run by tests
-	Lint    Group = "lint"    // read the source
-	Cluster Group = "cluster" // run by cluster tests only
-	Node    Group = "node"    // in the node image of cluster tests, besides etcd and kube-apiserver
+	Test    Group = "test"     // run by make test
+	TestAll Group = "test-all" // run only by make test-all
+	Lint    Group = "lint"     // read the source
+	Cluster Group = "cluster"  // run by cluster tests only
+	Node    Group = "node"     // in the node image of cluster tests, besides etcd and kube-apiserver
 	// Generate is what go generate copies into the repository.
 	Generate Group = "generate"
 )
@@ -74,7 +85,6 @@ const (
 	etcdVersion   = "v3.7.3"
 	envoyVersion  = "1.40.0"
 	lintVersion   = "v2.15.0"
-	sumVersion    = "v1.13.0"
 	echoVersion   = "v1.6.3"
 	istioVersion  = "v0.0.0-20260827124520-eed52ebb66ad" // of the module; it has no releases
 	curlVersion   = "v1.9.4"
@@ -112,31 +122,30 @@ var EnvoySHA256 = map[string]string{
 var all = []Tool{
 	{"etcd", etcdVersion, Test, "etcd", "go.etcd.io/etcd/server/v3"},
 	{"kube-apiserver", kubeVersion, Test, "kube", "k8s.io/kubernetes/cmd/kube-apiserver"},
-	{KubeProxyEndpoints, kubeVersion, Test, "kube", "github.com/fingerpost/fingerpost/tools/kube/endpoints"},
+	{KubeProxyEndpoints, kubeVersion, TestAll, "kube", "github.com/fingerpost/fingerpost/tools/kube/endpoints"},
 	{"envoy", envoyVersion, Test, "envoy", ""},
-	{"kustomize", kustomizeVersion, Test, "kustomize", "sigs.k8s.io/kustomize/kustomize/v5"},
-	{"helm", helmVersion, Test, "helm", "helm.sh/helm/v4/cmd/helm"},
-	{"gotestsum", sumVersion, Test, "gotestsum", "gotest.tools/gotestsum"},
-	{"echo-basic", echoVersion, Test, "echo", "sigs.k8s.io/gateway-api/conformance/echo-basic"},
-	{EchoClient, istioVersion, Test, "echo-advanced", "istio.io/istio/pkg/test/echo/cmd/client"},
-	{EchoServer, istioVersion, Test, "echo-advanced", "istio.io/istio/pkg/test/echo/cmd/server"},
-	{"grpcurl", curlVersion, Test, "grpcurl", "github.com/fullstorydev/grpcurl/cmd/grpcurl"},
-	{"prometheus", promVersion, Test, "prometheus", "github.com/prometheus/prometheus/cmd/prometheus"},
-	{"promtool", promVersion, Test, "prometheus", "github.com/prometheus/prometheus/cmd/promtool"},
-	{"grpc-otel", otelVersion, Test, "grpc-otel", "."},
-	{OpenAPI, kubeVersion, Test, "openapi", ""},
-	{Grpcio, grpcioVersion, Test, "grpcio", ""},
-	{GrpcJS, jsVersion, Test, "grpc-js", ""},
-	{GrpcJSXDS, jsXDSVersion, Test, "grpc-js-xds", ""},
-	{GrpcJava, javaVersion, Test, "grpc-java", ""},
-	{Tonic, tonicVersion, Test, "tonic", ""},
+	{"kustomize", kustomizeVersion, TestAll, "kustomize", "sigs.k8s.io/kustomize/kustomize/v5"},
+	{"helm", helmVersion, TestAll, "helm", "helm.sh/helm/v4/cmd/helm"},
+	{"echo-basic", echoVersion, TestAll, "echo", "sigs.k8s.io/gateway-api/conformance/echo-basic"},
+	{EchoClient, istioVersion, TestAll, "echo-advanced", "istio.io/istio/pkg/test/echo/cmd/client"},
+	{EchoServer, istioVersion, TestAll, "echo-advanced", "istio.io/istio/pkg/test/echo/cmd/server"},
+	{"grpcurl", curlVersion, TestAll, "grpcurl", "github.com/fullstorydev/grpcurl/cmd/grpcurl"},
+	{"prometheus", promVersion, TestAll, "prometheus", "github.com/prometheus/prometheus/cmd/prometheus"},
+	{"promtool", promVersion, TestAll, "prometheus", "github.com/prometheus/prometheus/cmd/promtool"},
+	{"grpc-otel", otelVersion, TestAll, "grpc-otel", "."},
+	{OpenAPI, kubeVersion, TestAll, "openapi", ""},
+	{Grpcio, grpcioVersion, TestAll, "grpcio", ""},
+	{GrpcJS, jsVersion, TestAll, "grpc-js", ""},
+	{GrpcJSXDS, jsXDSVersion, TestAll, "grpc-js-xds", ""},
+	{GrpcJava, javaVersion, TestAll, "grpc-java", ""},
+	{Tonic, tonicVersion, TestAll, "tonic", ""},
 	{"golangci-lint", lintVersion, Lint, "lint", "github.com/golangci/golangci-lint/v2/cmd/golangci-lint"},
 	{"ruff", ruffVersion, Lint, "ruff", ""},
 	{"shellcheck", shellCheckVersion, Lint, "shellcheck", ""},
 	{"eslint", eslintVersion, Lint, "eslint", ""},             // a directory with node_modules
 	{"typescript", typescriptVersion, Lint, "typescript", ""}, // the same
 	{Dagre, dagreVersion, Generate, "dagre", ""},
-	{"kubectl", kubeVersion, Cluster, "kube", "k8s.io/kubernetes/cmd/kubectl"},
+	{"kubectl", kubeVersion, TestAll, "kube", "k8s.io/kubernetes/cmd/kubectl"},
 	{"kind", kindVersion, Cluster, "kind", "sigs.k8s.io/kind"},
 	{"kube-controller-manager", kubeVersion, Node, "kube", "k8s.io/kubernetes/cmd/kube-controller-manager"},
 	{"kube-scheduler", kubeVersion, Node, "kube", "k8s.io/kubernetes/cmd/kube-scheduler"},

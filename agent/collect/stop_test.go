@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/fingerpost/fingerpost/agent/collect"
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -143,6 +144,7 @@ func reflectBehindProxy() error {
 }
 
 func TestProxyOfTheEnvironmentIsNotUsed(t *testing.T) {
+	tier.Second(t, tier.Root)
 	cmd := exec.Command(os.Args[0])
 	cmd.Env = append(os.Environ(), behindProxy+"=1")
 	cmd.SysProcAttr = harness.OwnNetwork()

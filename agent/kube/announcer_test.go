@@ -18,6 +18,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/fingerpost/fingerpost/agent/kube"
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -98,6 +99,7 @@ func (x *announcerFixture) run() {
 }
 
 func TestAnnouncerWritesTheAnnotationAgainWhenItIsLost(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	x := newAnnouncerFixture(t, nil)
 	x.pod("n1")
 	store := kube.NewStore(nodecache.New(nodecache.Options{}), nil)

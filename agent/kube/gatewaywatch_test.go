@@ -19,6 +19,7 @@ import (
 	"k8s.io/client-go/dynamic"
 
 	"github.com/fingerpost/fingerpost/agent/kube"
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -110,6 +111,7 @@ func servedIn(crd *unstructured.Unstructured, names ...string) *unstructured.Uns
 
 // The CRDs are missing at first, are created, deleted, and created again with older versions.
 func TestRoutesFollowTheirCRDs(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	api := harness.StartAPIServer(t)
 	crds := harness.GatewayCRDs(t)
 	x := newClusterAt(t, api)
@@ -368,6 +370,7 @@ func TestFileSourceReadsRoutesOfEveryVersion(t *testing.T) {
 
 // An API server that starts never looks as if it had no routes.
 func TestRestartOfTheAPIServerKeepsRoutes(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	api := harness.StartAPIServer(t)
 	api.InstallCRDs(t, harness.GatewayCRDs(t)...)
 	w := &gatewayFixture{t: t, client: api.Dynamic(t), ns: api.Namespace(t)}

@@ -12,6 +12,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/cache"
+
+	"github.com/fingerpost/fingerpost/internal/tier"
 )
 
 // deadServer fails every request, and records the time.
@@ -31,6 +33,7 @@ func (s *deadServer) RoundTrip(*http.Request) (*http.Response, error) {
 // 200 agents with 50,000 pods lose their version at once. On average two of their lists start in
 // 100 ms. An agent without pods lists at once, and one whose last list failed does so soon.
 func TestListsOfManySourcesAreSpread(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	const agents, window, most = 200, 100 * time.Millisecond, 16
 	store := fill(t, 50_000)
 	synctest.Test(t, func(t *testing.T) {

@@ -22,6 +22,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/fingerpost/fingerpost/agent/kube"
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -148,6 +149,7 @@ func (u *unzipped) Read(p []byte) (int, error) {
 // The requests of one agent: a list of each resource, streamed or not, and then a watch. The
 // figures are in docs/internals/scale.md.
 func TestAgentListsEachResourceOnceAndThenWatches(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	pods, services := 10000, 1000
 	if testing.Short() {
 		pods, services = 500, 50

@@ -13,6 +13,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/fingerpost/fingerpost/agent/kube"
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -21,6 +22,7 @@ import (
 var emulated = []string{"1.34", "1.35", "1.36", ""}
 
 func TestAgentFollowsEveryKubernetesVersion(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	for _, version := range emulated {
 		name, args := "newest", []string(nil)
 		if version != "" {

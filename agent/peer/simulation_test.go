@@ -10,6 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 	"unique"
+
+	"github.com/fingerpost/fingerpost/internal/tier"
 )
 
 // simRow is the cost of one phase of the simulation.
@@ -353,6 +355,7 @@ func TestClusterOf100NodesCollectsEachOwnerOnce(t *testing.T) {
 }
 
 func TestClusterOf300NodesCollectsEachOwnerOnce(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	simulate(t, simSize{nodes: 300, owners: 300, replicas: 4}, func(r simRow) { t.Log(r) })
 }
 

@@ -21,6 +21,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/agent/report"
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -236,6 +237,7 @@ func (w *routeTest) routeEvents() []string {
 }
 
 func TestRouteStatusFollowsServicesAndRoutes(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	w := newRouteTest(t)
 	w.startAgent("n1").waitState("on: writer")
 	spec := func(backend string) string {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -146,6 +147,7 @@ func createQuota(t *testing.T, s *harness.APIServer, namespace string, q *corev1
 
 // The API server is set up as GKE does it, and emulates a version without MutatingAdmissionPolicies.
 func TestClusterThatAdmitsThePriorityClassOnlyWithAQuota(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	file := filepath.Join(t.TempDir(), "admission.yaml")
 	if err := os.WriteFile(file, []byte(`
 apiVersion: apiserver.config.k8s.io/v1

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/fingerpost/fingerpost/internal/tier"
 )
 
 // agentCapabilities are the capabilities that the Helm chart grants the agent. The eBPF verifier is much stricter
@@ -46,6 +48,12 @@ func RestrictToAgent(t testing.TB, cmd *exec.Cmd) {
 	if os.Geteuid() != 0 || cmd.SysProcAttr != nil && cmd.SysProcAttr.Credential != nil {
 		return // the commands of other users have no capabilities
 	}
-	setpriv := Program(t, "setpriv")
+	setpriv, err := exec.LookPath("setpriv")
+	if err != nil {
+		if !tier.IsFirst() { // the first tier does not require util-linux
+			missing(t, "setpriv is missing", err)
+		}
+		return
+	}
 	cmd.Path, cmd.Args = setpriv, append([]string{setpriv, "--bounding-set=-all,+bpf,+net_admin", cmd.Path}, cmd.Args[1:]...)
 }

@@ -6,11 +6,14 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/fingerpost/fingerpost/internal/tier"
 )
 
 // Cgroup is a cgroup (version 2) of a test.
@@ -19,12 +22,13 @@ type Cgroup struct {
 	fd  *os.File
 }
 
-var cgroups int
+var cgroups atomic.Int64
 
 // NewCgroup creates a cgroup that is removed after the test. It mounts cgroup2 if the machine has no mount. If
 // that fails the test is skipped, or fails if [RequireEnv] is 1.
 func NewCgroup(t testing.TB) *Cgroup {
 	t.Helper()
+	tier.Second(t, tier.Root)
 	c, err := newCgroup(t)
 	if err != nil {
 		missing(t, "no cgroup can be made here", err)
@@ -46,8 +50,7 @@ func newCgroup(t testing.TB) (*Cgroup, error) {
 	if err != nil {
 		return nil, err
 	}
-	cgroups++
-	return makeCgroup(t, filepath.Join(root, fmt.Sprintf("fingerpost-test-%d-%d", os.Getpid(), cgroups)))
+	return makeCgroup(t, filepath.Join(root, fmt.Sprintf("fingerpost-test-%d-%d", os.Getpid(), cgroups.Add(1))))
 }
 
 // Below creates a child cgroup.

@@ -3,7 +3,8 @@
 // with the test that started it. If the test process dies, the kernel kills them.
 //
 // Package tools has the paths of the programs. If a program is missing, the test is skipped, or fails if
-// FINGERPOST_REQUIRE_TOOLS is 1, which make test sets. go test -short skips all these tests.
+// FINGERPOST_REQUIRE_TOOLS is 1, which make test sets. go test -short skips all these tests. Whatever needs root, or
+// a program that make test does not install, defers the test to make test-all.
 //
 // A package that uses [SharedAPIServer] calls [Main] from its TestMain.
 package harness

@@ -15,6 +15,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
+
+	"github.com/fingerpost/fingerpost/internal/tier"
 )
 
 // OwnNetwork makes a command run in a new, empty network namespace. A user other than root becomes root in a
@@ -38,6 +40,7 @@ type Network struct {
 // NewNetwork creates a namespace, which ends with the test. It skips the test if the system does not allow that.
 func NewNetwork(t testing.TB) *Network {
 	t.Helper()
+	tier.Second(t, tier.Root)
 	n := &Network{}
 	err := onThread(func() (err error) {
 		if err = unix.Unshare(unix.CLONE_NEWNET); err != nil {
@@ -56,13 +59,26 @@ func NewNetwork(t testing.TB) *Network {
 	if err := n.up("lo"); err != nil {
 		t.Fatal(err)
 	}
+	// A new namespace inherits the host's IPv4 settings. These are the kernel's defaults.
+	for _, name := range []string{"ipv4/ip_forward", "ipv4/conf/all/rp_filter", "ipv4/conf/default/rp_filter"} {
+		n.Sysctl(t, name, "0")
+	}
 	return n
+}
+
+// Sysctl sets a kernel parameter of the namespace. The name is a path below /proc/sys/net.
+func (n *Network) Sysctl(t testing.TB, name, value string) {
+	t.Helper()
+	if err := n.Do(func() error { return os.WriteFile("/proc/sys/net/"+name, []byte(value), 0) }); err != nil {
+		t.Fatal(err)
+	}
 }
 
 // ThisNetwork returns the network namespace of this process. The test may change it only if the process runs
 // in a namespace of its own.
 func ThisNetwork(t testing.TB) *Network {
 	t.Helper()
+	tier.Second(t, tier.Root)
 	ns, err := netns.Get()
 	if err != nil {
 		t.Fatal(err)
@@ -78,6 +94,7 @@ func ThisNetwork(t testing.TB) *Network {
 // NetworkOf returns the network namespace of a process that the test has started.
 func NetworkOf(t testing.TB, pid int) *Network {
 	t.Helper()
+	tier.Second(t, tier.Root)
 	ns, err := netns.GetFromPid(pid)
 	if err != nil {
 		t.Fatal(err)

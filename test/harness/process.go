@@ -3,7 +3,6 @@ package harness
 import (
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/tools"
 )
 
@@ -20,11 +20,14 @@ import (
 const RequireEnv = "FINGERPOST_REQUIRE_TOOLS"
 
 // Tool returns the path of a tool. It skips the test under -short. If the tool is missing it skips the test, or
-// fails it if [RequireEnv] is 1.
+// fails it if [RequireEnv] is 1. A tool that make test does not install defers the test to make test-all.
 func Tool(t testing.TB, name string) string {
 	t.Helper()
 	if testing.Short() {
 		t.Skipf("-short: %s is not started", name)
+	}
+	if tool, err := tools.Find(name); err == nil && tool.Group != tools.Test {
+		tier.Second(t, name) // even if the tool is in the cache
 	}
 	path, err := tools.Path(name)
 	if err == nil {
@@ -33,16 +36,17 @@ func Tool(t testing.TB, name string) string {
 	if err == nil {
 		return path
 	}
-	missing(t, name+" is missing (make test brings it)", err)
+	missing(t, name+" is missing (go run ./tools/bring "+name+" installs it)", err)
 	return ""
 }
 
-// Program returns the path of a program that the system provides. It skips or fails the test as [Tool] does.
+// Program returns the path of a program that the system provides. It skips, fails or defers the test as [Tool] does.
 func Program(t testing.TB, name string) string {
 	t.Helper()
 	if testing.Short() {
 		t.Skipf("-short: %s is not started", name)
 	}
+	tier.Second(t, name)
 	path, err := exec.LookPath(name)
 	if err != nil {
 		missing(t, name+" is missing", err)
@@ -98,11 +102,13 @@ func startAt(at location, dir, name, path string, args ...string) (*process, err
 		// The kernel sends Pdeathsig when the thread that started the process ends. So this goroutine keeps
 		// its thread until the process has ended.
 		runtime.LockOSThread()
-		run := p.cmd.Start
-		if at.network != nil {
-			run = at.network.in(run)
+		var err error
+		restored := true
+		if at.network == nil {
+			err = p.cmd.Start() // restoring a namespace requires root
+		} else {
+			restored, err = restoring(at.network.in(p.cmd.Start))
 		}
-		restored, err := restoring(run)
 		if restored {
 			defer runtime.UnlockOSThread()
 		}
@@ -155,25 +161,6 @@ func (p *process) tail() string {
 	}
 	lines := strings.Split(strings.TrimSpace(string(text)), "\n")
 	return strings.Join(lines[max(0, len(lines)-40):], "\n")
-}
-
-// FreePort returns a free TCP port of 127.0.0.1. Another program may take the port before the test uses it, so
-// prefer to listen on port 0.
-func FreePort(t testing.TB) int {
-	t.Helper()
-	port, err := freePort()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return port
-}
-
-func freePort() (int, error) {
-	l, err := net.Listen("tcp4", "127.0.0.1:0")
-	if err != nil {
-		return 0, err
-	}
-	return l.Addr().(*net.TCPAddr).Port, l.Close()
 }
 
 // Eventually calls f until it returns nil, and fails the test with f's last

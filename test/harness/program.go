@@ -5,15 +5,14 @@ import (
 	"os/exec"
 	"path/filepath"
 	"testing"
+
+	"github.com/fingerpost/fingerpost/tools"
 )
 
-// FingerpostEnv is the environment variable with the path of an already built fingerpost binary.
-const FingerpostEnv = "FINGERPOST_TEST_BINARY"
-
-// Fingerpost returns the path of the fingerpost binary, which it builds unless [FingerpostEnv] is set.
+// Fingerpost returns the path of the fingerpost binary, which it builds unless [tools.FingerpostEnv] is set.
 func Fingerpost(t testing.TB) string {
 	t.Helper()
-	if path := os.Getenv(FingerpostEnv); path != "" {
+	if path := os.Getenv(tools.FingerpostEnv); path != "" {
 		return path
 	}
 	path := filepath.Join(t.TempDir(), "fingerpost")

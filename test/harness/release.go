@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/tools"
 )
 
@@ -24,6 +25,7 @@ func Release(t testing.TB, commit string) string {
 	if testing.Short() {
 		t.Skip("-short: no release is built")
 	}
+	tier.Second(t, "earlier releases")
 	cache, err := tools.Dir()
 	if err != nil {
 		t.Fatal(err)
@@ -39,7 +41,7 @@ func Release(t testing.TB, commit string) string {
 	run := func(dir string, command string, args ...string) string {
 		t.Helper()
 		cmd := exec.Command(command, args...)
-		cmd.Dir = dir
+		cmd.Dir, cmd.Env = dir, append(os.Environ(), "CGO_ENABLED=0")
 		out, err := cmd.CombinedOutput()
 		if err != nil {
 			t.Fatalf("build of the release %.7s: %s: %v\n%s", commit, cmd, err, out)

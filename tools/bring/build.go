@@ -25,6 +25,7 @@ func build(ctx context.Context, t tools.Tool, dst string) error {
 		cgo = "1" // for libseccomp, and to enter namespaces before Go's threads start
 	}
 	cmd.Env = append(os.Environ(), "CGO_ENABLED="+cgo, "GOWORK=off")
+	cmd.Env = append(cmd.Env, tools.CompilerEnv()...)
 	var log strings.Builder
 	cmd.Stdout, cmd.Stderr = &log, &log
 	if err := cmd.Run(); err != nil {

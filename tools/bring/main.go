@@ -1,13 +1,13 @@
 // Bring installs pinned tools in the cache of package tools.
 //
-//	go run ./tools/bring [-path|-packages] [NAME|GROUP|kernel|qemu|guest ...]
+//	go run ./tools/bring [-path|-apt] [NAME|GROUP|kernel|qemu|guest ...]
 //
 // Without names it installs the group "test". It skips tools that are installed. Two runs at the same time are safe.
 // First it checks the programs that only the system can provide, and lists all that are missing. The names "kernel",
 // "qemu" and "guest" only check the needs of tests that need root, of make verify-bpf and of make test-kernels.
 //
-// With -path it prints the path of each named tool, and with -packages the missing packages of Debian. Both install
-// nothing. Run it from the root of the repository.
+// With -apt it first installs the missing Debian packages, if it runs as root on a system with APT. With -path it prints
+// the path of each named tool, and installs nothing. Run it from the root of the repository.
 package main
 
 import (
@@ -40,7 +40,7 @@ func main() {
 
 func run(ctx context.Context) error {
 	onlyPath := flag.Bool("path", false, "print the paths of the tools, and install nothing")
-	onlyPackages := flag.Bool("packages", false, "print the missing packages of Debian, and install nothing")
+	apt := flag.Bool("apt", false, "as root, install missing Debian packages")
 	flag.Parse()
 	args := flag.Args()
 	if len(args) == 0 {
@@ -65,9 +65,11 @@ func run(ctx context.Context) error {
 		return err
 	}
 	lacks := missing(ctx, args, absent)
-	if *onlyPackages {
-		fmt.Println(strings.Join(packages(lacks), " "))
-		return nil
+	if names := packages(lacks); *apt && len(names) > 0 && os.Geteuid() == 0 && programs("apt-get")(ctx) == nil {
+		if err := installPackages(ctx, names); err != nil {
+			return err
+		}
+		lacks = missing(ctx, args, absent)
 	}
 	if err := explain(lacks); err != nil || len(absent) == 0 {
 		return err
@@ -83,6 +85,16 @@ func run(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// installPackages installs Debian packages.
+func installPackages(ctx context.Context, names []string) error {
+	fmt.Fprintln(os.Stderr, "installing Debian packages:", strings.Join(names, " "))
+	if err := command(ctx, ".", nil, "apt-get", "update", "-q"); err != nil {
+		return err
+	}
+	args := append([]string{"install", "-y", "-q", "--no-install-recommends"}, names...)
+	return command(ctx, ".", []string{"DEBIAN_FRONTEND=noninteractive"}, "apt-get", args...)
 }
 
 // install installs a tool. Its messages begin with the label.

@@ -28,9 +28,10 @@ type need struct {
 	check func(context.Context) error
 }
 
-// The purposes: three groups of tools, and the purposes without tools.
+// The purposes: four groups of tools, and the purposes without tools.
 const (
 	test     = string(tools.Test)
+	testAll  = string(tools.TestAll)
 	lint     = string(tools.Lint)
 	kernel   = "kernel"               // tests that change network namespaces or load BPF programs
 	generate = string(tools.Generate) // make generate-check
@@ -45,11 +46,11 @@ var needs = []need{
 	},
 	{
 		name: "git", debian: "git",
-		always: []string{test, lint, generate}, check: programs("git"),
+		always: []string{testAll, lint, generate}, check: programs("git"),
 	},
 	{
 		name: "C compiler with the headers of libc (for the race detector)", debian: "gcc libc6-dev",
-		always: []string{test}, check: runs("sh", "-c", "${CC:-gcc} -E -include stdlib.h -x c /dev/null"),
+		always: []string{testAll}, check: runs("sh", "-c", "${CC:-gcc} -E -include stdlib.h -x c /dev/null"),
 	},
 	{
 		name: "Python 3.10 to 3.14 with pip", debian: "python3 python3-pip",
@@ -61,7 +62,7 @@ print(sys.version)`),
 	},
 	{
 		name: "Node.js 18 or newer", debian: "nodejs",
-		always: []string{test, lint}, check: version("18", "", "node", "--version"),
+		always: []string{testAll, lint}, check: version("18", "", "node", "--version"),
 	},
 	{
 		name: "npm", debian: "npm",
@@ -69,11 +70,11 @@ print(sys.version)`),
 	},
 	{
 		name: "Chromium, and a font", debian: "chromium fonts-liberation",
-		always: []string{test}, check: programs("chromium"),
+		always: []string{testAll}, check: programs("chromium"),
 	},
 	{
 		name: "JDK 17 or newer", debian: "default-jdk-headless",
-		always: []string{test}, check: version("17", "", "java", "--describe-module", "jdk.compiler"),
+		always: []string{testAll}, check: version("17", "", "java", "--describe-module", "jdk.compiler"),
 	},
 	{
 		name: "Maven", debian: "maven",
@@ -92,12 +93,20 @@ print(sys.version)`),
 		always: []string{kernel, guest}, check: programs("iptables", "ip6tables"),
 	},
 	{
+		name: "util-linux", debian: "util-linux mount",
+		always: []string{kernel}, check: programs("setpriv", "unshare", "nsenter", "mount"),
+	},
+	{
+		name: "hostname", debian: "hostname",
+		always: []string{kernel}, check: programs("hostname"),
+	},
+	{
 		name: "buildah (for the Dockerfile)", debian: "buildah",
 		always: []string{kernel}, check: programs("buildah"),
 	},
 	{
 		name:   "root, with the capabilities SYS_ADMIN, NET_ADMIN and BPF",
-		remedy: "run make as root, in a container with --privileged; make test PKG=./xds/... needs no root",
+		remedy: "run make as root, in a container with --privileged; make test needs no root",
 		always: []string{kernel}, check: privileged,
 	},
 	{

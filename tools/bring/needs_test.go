@@ -31,7 +31,7 @@ func names(missing []unmetNeed) (names []string) {
 
 func TestOneMessageNamesAllThatIsMissing(t *testing.T) {
 	stubs(t, nil)
-	lacks := missing(t.Context(), []string{test, lint}, tools.All())
+	lacks := missing(t.Context(), []string{test, testAll, lint}, tools.All())
 	text := explain(lacks).Error()
 	for _, want := range []string{"make", "git", "libc", "Python 3", "Node.js", "npm", "JDK", "Maven", "Chromium", "cargo", "rustup", "libseccomp"} {
 		if !strings.Contains(text, want) {
@@ -77,20 +77,31 @@ func TestVersionsOutsideTheRangeAreMissing(t *testing.T) {
 		stubs(t, outputs)
 		var absent []tools.Tool
 		for _, tool := range tools.All() {
-			if tool.Group == tools.Test {
+			if tool.Group == tools.Test || tool.Group == tools.TestAll {
 				absent = append(absent, tool)
 			}
 		}
-		if got := strings.Join(names(missing(t.Context(), []string{test}, absent)), ", "); got != row.lacks {
+		if got := strings.Join(names(missing(t.Context(), []string{test, testAll}, absent)), ", "); got != row.lacks {
 			t.Errorf("%s says %q: missing is %q, want %q", row.program, row.output, got, row.lacks)
 		}
+	}
+}
+
+func TestFirstTierNeedsOnlyMakeAndPython(t *testing.T) {
+	stubs(t, map[string]string{"make": "", "python3": "3.11.2"})
+	absent, err := findTools([]string{test})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := missing(t.Context(), []string{test}, absent); len(got) > 0 {
+		t.Errorf("make test also needs %q", names(got))
 	}
 }
 
 // What only fetches or compiles a tool is not needed once the tool is there.
 func TestToolsThatAreThereNeedNoCompiler(t *testing.T) {
 	stubs(t, nil)
-	got := names(missing(t.Context(), []string{test}, nil))
+	got := names(missing(t.Context(), []string{test, testAll}, nil))
 	for _, name := range []string{"npm", "Maven", "cargo 1.88 or newer"} {
 		if slices.Contains(got, name) {
 			t.Errorf("%s is said to be missing", name)

@@ -161,7 +161,7 @@ func runHistory(t *testing.T, rnd *rand.Rand) {
 				}
 				return maps.Equal(got, want)
 			}
-			deadline := time.After(5 * time.Second)
+			deadline := time.After(30 * time.Second)
 			for !equal() {
 				select {
 				case <-deadline:

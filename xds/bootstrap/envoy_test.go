@@ -22,6 +22,7 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds/bootstrap"
@@ -187,6 +188,7 @@ func TestEnvoyRetriesIfNoProcessListens(t *testing.T) {
 
 // The last host is not ejected. UNAVAILABLE neither ejects a host nor is retried.
 func TestEnvoyEjectsNeitherLastHostNorForStatus(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	w := newSidecar(t, resources.Options{})
 	var calls sync.Map
 	at := w.backend("127.0.0.2", func(_ any, s grpc.ServerStream) error {

@@ -80,11 +80,11 @@ image() {
 
 prepare() {
 	if [ -n "${KIND_NODE_IMAGE:-}" ]; then
-		bring cluster
+		bring cluster kubectl
 		return
 	fi
 	packages
-	bring cluster etcd kube-apiserver node envoy
+	bring cluster kubectl etcd kube-apiserver node envoy
 	start_dockerd
 	docker image inspect "$(image)" >/dev/null 2>&1 || "$here/node-image.sh" "$(image)"
 }

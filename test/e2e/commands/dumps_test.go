@@ -12,6 +12,7 @@ import (
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
@@ -79,6 +80,7 @@ func (f *dumpCounts) check(a *testbed.Agent) error {
 }
 
 func TestDumpsOfARealClusterAreServedWhileNoPodIsReachable(t *testing.T) {
+	tier.Second(t, tier.Root)
 	text, err := os.ReadFile(filepath.Join(dumpDir, "facts.json"))
 	if err != nil {
 		t.Fatal(err)

@@ -22,6 +22,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -113,6 +114,7 @@ exec "$@"`
 // reason, and succeeds once the agent runs, without a restart of the sidecar. See cilium#38997
 // and istio#38034.
 func TestInjectedSidecarWaitsForTheAgentAndSaysSo(t *testing.T) {
+	tier.Second(t, tier.Root)
 	w, s := testbed.NewShop(t), testbed.NewNode(t)
 	pod := injectPod(t, "web")
 	c := &pod.Spec.InitContainers[0]
@@ -225,6 +227,7 @@ func TestInjectedSidecarWaitsForTheAgentAndSaysSo(t *testing.T) {
 }
 
 func TestInjectedGRPCProgramCallsServicesWithoutASidecar(t *testing.T) {
+	tier.Second(t, tier.Root)
 	w, s := testbed.NewShop(t), testbed.NewNode(t)
 	a := s.StartAgent(t, "--source", w.Source()).WaitReady()
 	pod := injectPod(t, "program", "--mode", "grpc")

@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -132,6 +133,7 @@ func TestUninstallRemovesWhatAgentsLeave(t *testing.T) {
 
 // A container has the directory of the ADS socket mounted as long as its pod runs.
 func TestUninstallOfAHostRemovesTheSocketDirectoryOnceNoContainerMountsIt(t *testing.T) {
+	tier.Second(t, tier.Root)
 	t.Parallel()
 	s, mounted, report := testbed.NewNode(t), t.TempDir(), filepath.Join(t.TempDir(), "report")
 	dir := filepath.Dir(s.ADSSocket)

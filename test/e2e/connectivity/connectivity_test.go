@@ -35,6 +35,7 @@ const runTimeout = 3 * time.Minute
 func newCluster(t *testing.T) *cluster {
 	t.Helper()
 	c := &cluster{APIServer: harness.SharedAPIServer(t), RedirectNode: testbed.NewRedirectNode(t), t: t, pods: map[types.UID]*runningPod{}, pull: true, mount: true}
+	c.Network.Sysctl(t, "ipv4/ip_forward", "1") // the node routes between its pods
 	c.EgressPort = injection.DefaultEgressPort
 	labels := map[string]string{"app.kubernetes.io/name": "fingerpost"}
 	agents := c.Namespace(t)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -77,6 +78,7 @@ func (l layout) service() string { return fmt.Sprintf("shop.v1.Of%d%d%d%d", l[0]
 // The shares of calls are those in docs/locality.md. Envoy uses round robin, so the shares are
 // exact.
 func TestSharesOfCallsByLocality(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	doc, err := os.ReadFile("../../../docs/locality.md")
 	if err != nil {
 		t.Fatal(err)
@@ -209,6 +211,7 @@ func TestCallsGoToTheNearestPods(t *testing.T) {
 // A server ends while its pod stays Ready. Its pod gets no calls after refused connections, and
 // gets all calls again once the server is back.
 func TestDeadPodNearbyGetsNoCalls(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	t.Parallel()
 	s, w := testbed.NewNode(t), testbed.NewManifest(t)
 	w.Objects = zonedNodes()

@@ -5,12 +5,14 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 )
 
 // Pods are replaced one after another. As with a kubelet, the server begins to stop at the
 // moment its pod begins to terminate, before any client knows.
 func TestRollingUpdateUnderLoadLosesNoCall(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	const rounds = 200
 	testbed.ForEachClientKind(t, "shop.v1.Cart", func(t *testing.T, s *testbed.Node, start func() testbed.ClientKind) {
 		w := testbed.NewManifest(t)

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/fingerpost/fingerpost/agent/collect"
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
@@ -60,6 +61,7 @@ func serveGoldenGo(t *testing.T, ip string) netip.AddrPort {
 
 // A collect of the same proto set returns the same result from each implementation of gRPC.
 func TestServersOfEveryLanguageAreCollectedAlike(t *testing.T) {
+	tier.Second(t, "other languages")
 	t.Parallel()
 	type server struct {
 		name string
@@ -126,6 +128,7 @@ func TestServersOfEveryLanguageAreCollectedAlike(t *testing.T) {
 
 // A server without reflection gets calls of the services that its pod declares by annotation.
 func TestServersWithoutReflectionAreServedByDeclaration(t *testing.T) {
+	tier.Second(t, "other languages")
 	t.Parallel()
 	for _, kind := range []harness.Server{harness.Grpcio, harness.GrpcJS, harness.GrpcJava} {
 		t.Run(string(kind), func(t *testing.T) {

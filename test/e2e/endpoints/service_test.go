@@ -10,6 +10,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
@@ -159,6 +160,7 @@ func TestServicePortMarksPodPortsAsGRPC(t *testing.T) {
 // A real API server accepts no loopback addresses in EndpointSlices. The pods have other
 // addresses and declare what they serve.
 func TestServicesOfTheAPIServerDecideTheProvider(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	c := testbed.NewCluster(t)
 	declare := func(id, addr string) *corev1.Pod {
 		p := testbed.NewPod(id, "", 50051)

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -104,6 +105,7 @@ func SetCartPods(w *testbed.Manifest, pods ...*corev1.Pod) {
 // Each client makes unary and streaming calls to every target, while pods and the agent are
 // replaced. No call fails and no resource is rejected.
 func TestProxylessClientsFollowPodsByEveryTarget(t *testing.T) {
+	tier.Second(t, "other languages")
 	forEachProgram(t, func(t *testing.T, s *testbed.Node, start func() *grpcProgram) {
 		w := testbed.NewManifest(t)
 		both := []string{"shop.v1.Cart", "shop.v1.Extra"}
@@ -164,6 +166,7 @@ func TestProxylessClientsFollowPodsByEveryTarget(t *testing.T) {
 
 // The clients call servers of another gRPC implementation, also in another namespace.
 func TestProxylessClientsCallTonic(t *testing.T) {
+	tier.Second(t, "other languages")
 	at, other := harness.StartServer(t, harness.Tonic, testbed.NextAddr(), true), harness.StartServer(t, harness.Tonic, testbed.NextAddr(), true)
 	forEachProgram(t, func(t *testing.T, s *testbed.Node, start func() *grpcProgram) {
 		w := testbed.NewManifest(t)
@@ -199,6 +202,7 @@ func TestProxylessClientsCallTonic(t *testing.T) {
 // A call to a target that nothing serves fails at once, and succeeds as soon as a pod serves
 // the target. The same holds for a Service that is deleted and created again.
 func TestProxylessClientsFailAtOnceForTargetsThatNothingServes(t *testing.T) {
+	tier.Second(t, "other languages")
 	forEachProgram(t, func(t *testing.T, s *testbed.Node, start func() *grpcProgram) {
 		w := testbed.NewManifest(t)
 		a, _ := w.Serve("cart-1-a", []string{"shop.v1.Cart"})

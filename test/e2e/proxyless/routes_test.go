@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -31,6 +32,7 @@ func (p *grpcProgram) waitRouted(t *testing.T, want map[string]string) {
 // Routes come, change and go while each client calls constantly. No call fails, and no client rejects
 // what it gets.
 func TestProxylessClientsFollowRoutes(t *testing.T) {
+	tier.Second(t, "other languages")
 	forEachProgram(t, func(t *testing.T, s *testbed.Node, start func() *grpcProgram) {
 		m := &testbed.RouteNode{Manifest: testbed.NewManifest(t), Node: s, ServiceObjects: map[string][]any{}, RouteObjects: map[string]any{}}
 		both := []string{"shop.v1.Cart", "shop.v1.Extra"}

@@ -17,6 +17,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
@@ -223,6 +224,7 @@ func FirstClusters(c *testbed.ADSClient) []string {
 // Later pods of the workload get these clusters in the first response. Clients that only claim to
 // be such a pod teach the agent nothing about the workload.
 func TestDependenciesAreLearnedFromAuthenticatedPodsOnly(t *testing.T) {
+	tier.Second(t, tier.Root)
 	s, w := testbed.NewNode(t), testbed.NewManifest(t)
 	s.Network = harness.NewNetwork(t)
 	s.AddWiredPod(w, "prod", "web-1-a", "10.79.0.2", "shop.Web,shop.Secret,shop.Late2")
@@ -343,6 +345,7 @@ func ServeIn(w *testbed.Manifest, in *harness.Network, id string, services ...st
 // response. These include the learned dependencies of the workload, so calls to them work even if
 // the agent stops again.
 func TestLearnedDependenciesWorkAfterAHotRestartWithoutAnAgent(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	harness.Tool(t, "envoy")
 	s, w := testbed.NewNode(t), testbed.NewManifest(t)
 	s.Network = harness.NewNetwork(t)

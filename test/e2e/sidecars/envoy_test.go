@@ -20,6 +20,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds/resources"
@@ -298,6 +299,7 @@ func TestAgentRestartRemovesNothingFromEnvoy(t *testing.T) {
 }
 
 func TestHangingReflectionAfterRestartRemovesNothingFromEnvoy(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	testbed.ForEachProtocol(t, func(t *testing.T, api string) {
 		w := testbed.NewManifest(t)
 		h := testbed.NewReflection()

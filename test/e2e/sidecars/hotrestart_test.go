@@ -19,6 +19,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -148,6 +149,7 @@ func (e *HotRestarting) CallOnNewConnections(service string) (answered func() in
 // parent drains. No call to a known service fails, even if the agent is restarted or replaced at
 // the same time.
 func TestHotRestartOfEnvoyLosesNoCall(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	harness.Tool(t, "envoy")
 	testbed.ForEachProtocol(t, func(t *testing.T, api string) {
 		t.Parallel()

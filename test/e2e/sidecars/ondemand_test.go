@@ -20,6 +20,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -241,6 +242,7 @@ func TestFirstCallWithoutAnAgentIsUnavailable(t *testing.T) {
 }
 
 func TestKnownServicesNeverFailDuringAgentRestarts(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	t.Parallel()
 	m := testbed.NewRouteNode(t)
 	p, _ := m.Serve("web-1-a", []string{"shop.Web"})
@@ -284,6 +286,7 @@ func podIDs(prefix string, n int) (ids []string) {
 // An application calls thousands of services that do not exist. Its own sidecar must not grow,
 // and calls and updates of another sidecar must go on as before.
 func TestCallsToInventedServicesAffectNoOtherSidecar(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	t.Parallel()
 	w, s := testbed.NewManifest(t), testbed.NewNode(t)
 	w.Serve("web-1-a", []string{"shop.Web", "shop.Other"})

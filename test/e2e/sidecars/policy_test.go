@@ -21,6 +21,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/fingerpost/fingerpost/agent/kube"
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 )
 
@@ -145,6 +146,7 @@ func TestBreakerByAnnotation(t *testing.T) {
 }
 
 func TestServerThatStopsAnsweringIsFoundByPings(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	w := testbed.NewManifest(t)
 	live := testbed.StartServer(t, "live", 0, []string{cart})
 	stops := testbed.StartServer(t, "stops", 0, []string{cart})
@@ -179,6 +181,7 @@ func TestServerThatStopsAnsweringIsFoundByPings(t *testing.T) {
 // A gRPC server answers pings that come too often with GOAWAY, unless it is told
 // to permit them.
 func TestPingsByAnnotationNeedServersThatPermitThem(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	w := testbed.NewManifest(t)
 	permits := keepalive.EnforcementPolicy{MinTime: 500 * time.Millisecond, PermitWithoutStream: true}
 	p, _ := w.Serve("cart-1-a", []string{cart}, grpc.KeepaliveEnforcementPolicy(permits))

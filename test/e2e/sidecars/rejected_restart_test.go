@@ -12,6 +12,7 @@ import (
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
@@ -23,7 +24,7 @@ import (
 // publish clusters that Envoy rejects; see agent/internal/publish/fault_inject.go.
 var buildWithFaults = sync.OnceValues(func() (string, error) {
 	path := filepath.Join(filepath.Dir(testbed.Program), "fingerpost-faults")
-	out, err := exec.Command("go", "build", "-tags", "faults", "-o", path, "../../../cmd/fingerpost").CombinedOutput()
+	out, err := exec.Command("go", "build", "-tags", "faults,grpcnotrace", "-o", path, "../../../cmd/fingerpost").CombinedOutput()
 	if err != nil {
 		return "", fmt.Errorf("%w: %s", err, out)
 	}
@@ -33,6 +34,7 @@ var buildWithFaults = sync.OnceValues(func() (string, error) {
 // The agent publishes a cluster that Envoy rejects. "fingerpost proxies" shows Envoy's error,
 // also after the agent was restarted or replaced. No call fails, and other updates reach Envoy.
 func TestRejectedClusterIsShownAfterAgentRestarts(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	harness.Tool(t, "envoy")
 	bin, err := buildWithFaults()
 	if err != nil {

@@ -25,6 +25,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -350,6 +351,7 @@ func TestSidecarChangesNothingAboutACall(t *testing.T) {
 
 // The same holds with a second sidecar at the server, which tells the server who calls.
 func TestTLSChangesNothingAboutACall(t *testing.T) {
+	tier.Second(t, tier.Root)
 	n := testbed.NewTLSNode(t, nil)
 	server, caller := n.NewPod("test-1-a", mtls.Strict).StartSidecar(), n.NewPod("web-1-a", mtls.Strict).StartSidecar()
 	addr := server.IP + ":50051"

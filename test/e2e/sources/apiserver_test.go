@@ -17,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/fingerpost/fingerpost/agent"
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
@@ -231,6 +232,7 @@ func TestAnnotationsDecideWhichPodsAreCollected(t *testing.T) {
 }
 
 func TestAgentServesWithoutTheAPIServer(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	c := testbed.NewClusterIn(t, harness.StartAPIServer(t))
 	gone, _ := c.Serve("cart-1-a", []string{"shop.v1.Cart"})
 	c.Serve("cart-1-b", []string{"shop.v1.Cart"})
@@ -334,6 +336,7 @@ func openDeltaStream(t *testing.T, s *testbed.Node, id string) *client.Stream {
 // replacement becomes Ready. In either order the replacement becomes an endpoint, and it is not
 // queried by reflection.
 func TestReplacementOfTheLastPodIsServed(t *testing.T) {
+	testbed.RequireOwnNetwork(t)
 	c := testbed.NewCluster(t)
 	s := testbed.NewNode(t)
 	last, server := c.Serve("cart-1-a", []string{"shop.v1.Cart"})

@@ -11,6 +11,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -18,6 +19,7 @@ import (
 // While a node is cut off, nothing that the API server sends arrives, and no connection ends. The
 // agent has to notice that, and to have all changes soon after the network works again.
 func TestAgentIsCurrentSoonAfterItsNodeWasCutOff(t *testing.T) {
+	tier.Second(t, tier.Root)
 	const hostIP, nodeIP = "10.77.9.1", "10.77.9.2"
 	c, s, host := testbed.NewCluster(t), testbed.NewNode(t), harness.ThisNetwork(t)
 	s.Network = harness.NewNetwork(t)

@@ -42,6 +42,7 @@ func WaitRoutes(a *testbed.Agent, want, objects string) {
 // Neither the name nor the appProtocol of the port says that it serves gRPC. The agent queries it
 // because it is a backend of a GRPCRoute.
 func TestBackendOfAGRPCRouteIsCollected(t *testing.T) {
+	testbed.RequireOwnNetwork(t)
 	t.Parallel()
 	w, s := testbed.NewManifest(t), testbed.NewNode(t)
 	p, _ := w.Serve("web-1-a", []string{"shop.v1.Web"})
@@ -59,6 +60,7 @@ func TestBackendOfAGRPCRouteIsCollected(t *testing.T) {
 
 // The agent reads GRPCRoutes from the API server with the rights of the DaemonSet.
 func TestRoutesOfTheAPIServerAreRead(t *testing.T) {
+	testbed.RequireOwnNetwork(t)
 	c := testbed.NewCluster(t)
 	crds := harness.GatewayCRDs(t)
 	c.InstallCRDs(t, crds...)

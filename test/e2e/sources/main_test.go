@@ -6,4 +6,4 @@ import (
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 )
 
-func TestMain(m *testing.M) { testbed.Main(m) }
+func TestMain(m *testing.M) { testbed.MainOnLoopback(m) }

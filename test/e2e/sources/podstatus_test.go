@@ -12,6 +12,7 @@ import (
 // Each row changes the second of two pods, and names the endpoints after that: "first" and
 // "second" are the addresses of the pods, and "third" is a new address of the second pod.
 func TestEndpointsFollowPodStatus(t *testing.T) {
+	testbed.RequireOwnNetwork(t)
 	for _, row := range []struct {
 		name   string
 		change func(c *testbed.Cluster, p *corev1.Pod)

@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/dynamic"
 
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -48,6 +49,8 @@ func WaitConditions(c *testbed.Cluster, routes dynamic.ResourceInterface, name s
 // One of two agents writes the statuses of routes, with the rights of the DaemonSet. An agent
 // that loses the right reports that in its own status, and still serves clients.
 func TestOneAgentWritesRouteStatuses(t *testing.T) {
+	tier.Second(t, tier.Slow)
+	testbed.RequireOwnNetwork(t)
 	c := testbed.NewCluster(t)
 	crds := harness.GatewayCRDs(t)
 	c.InstallCRDs(t, crds...)

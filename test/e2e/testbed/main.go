@@ -12,7 +12,9 @@ import (
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
 
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/harness"
+	"github.com/fingerpost/fingerpost/tools"
 )
 
 // Program is the path of the built fingerpost.
@@ -31,51 +33,105 @@ type Role struct {
 	Run func(value string)
 }
 
-// Main is TestMain of the packages under test/e2e. It builds fingerpost, runs the
-// tests in a network namespace and checks that no goroutine is left.
-func Main(m *testing.M, roles ...Role) {
-	for _, r := range append(roles, Role{blackHoleEnv, becomeIsolated}) {
+// Main is TestMain of the packages under test/e2e. It builds fingerpost, runs the tests in a network namespace and
+// checks that no goroutine is left. Where the user may not create a namespace, make test defers the package to
+// make test-all.
+func Main(m *testing.M, roles ...Role) { runMain(m, false, roles) }
+
+// MainOnLoopback is [Main] for a package whose agents, sidecars and clients only connect to loopback addresses, except
+// in tests that call [RequireOwnNetwork]. Where the user may not create a namespace, the tests use the host's.
+func MainOnLoopback(m *testing.M, roles ...Role) { runMain(m, true, roles) }
+
+// RequireOwnNetwork defers or skips a test if this process is in the host's network namespace.
+func RequireOwnNetwork(t *testing.T) {
+	t.Helper()
+	if os.Getenv(networkEnv) == "" {
+		tier.Second(t, tier.Root)
+		t.Skip("this user cannot create a network namespace")
+	}
+}
+
+func runMain(m *testing.M, onLoopback bool, roles []Role) {
+	for _, r := range append(roles, Role{blackHoleEnv, becomeIsolated}, Role{probeEnv, probeNetwork}) {
 		if value := os.Getenv(r.Env); value != "" {
 			r.Run(value)
 			return
 		}
 	}
 	if Program = os.Getenv(networkEnv); Program == "" {
-		os.Exit(runInNetwork())
+		if err := buildAndRun(m, onLoopback); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+		os.Exit(0)
 	}
 	if _, err := loopbackUp(); err != nil {
 		fmt.Fprintln(os.Stderr, "loopback interface:", err)
 		os.Exit(1)
 	}
-	goleak.VerifyTestMain(harness.Main{M: m},
-		// A connection to the kubelet of the tests that its client has closed ends after a second.
-		goleak.IgnoreTopFunction("github.com/moby/spdystream.(*Connection).shutdown"))
+	goleak.VerifyTestMain(harness.Main{M: m}, knownLeak)
 }
 
-// runInNetwork builds the program, runs the tests in a process of their own and
-// returns its exit code.
-func runInNetwork() int {
-	dir, err := os.MkdirTemp("", "fingerpost-e2e-")
-	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		return 1
+// A connection to the kubelet of the tests that its client has closed ends after a second.
+var knownLeak = goleak.IgnoreTopFunction("github.com/moby/spdystream.(*Connection).shutdown")
+
+// buildAndRun builds the program unless make test has, and runs the tests in a network namespace if it can.
+func buildAndRun(m *testing.M, onLoopback bool) error {
+	var denied error
+	if out, err := selfInNetwork(probeEnv + "=1").CombinedOutput(); err != nil {
+		denied = fmt.Errorf("cannot create a network namespace: %w %s", err, out)
 	}
-	defer os.RemoveAll(dir)
-	path := filepath.Join(dir, "fingerpost")
-	if out, err := exec.Command("go", "build", "-o", path, "github.com/fingerpost/fingerpost/cmd/fingerpost").CombinedOutput(); err != nil {
-		fmt.Fprintf(os.Stderr, "build of cmd/fingerpost: %v\n%s", err, out)
-		return 1
+	if denied != nil && !onLoopback {
+		if tier.IsFirst() {
+			fmt.Println(tier.Marker + "network namespaces, which this user cannot create")
+			return nil
+		}
+		return denied
 	}
-	tests := exec.Command(os.Args[0], os.Args[1:]...)
+	if Program = os.Getenv(tools.FingerpostEnv); Program == "" {
+		dir, err := os.MkdirTemp("", "fingerpost-e2e-")
+		if err != nil {
+			return err
+		}
+		defer os.RemoveAll(dir)
+		Program = filepath.Join(dir, "fingerpost")
+		build := exec.Command("go", "build", "-o", Program, "github.com/fingerpost/fingerpost/cmd/fingerpost")
+		if out, err := build.CombinedOutput(); err != nil {
+			return fmt.Errorf("build cmd/fingerpost: %w\n%s", err, out)
+		}
+	}
+	if err := os.Setenv(tools.FingerpostEnv, Program); err != nil {
+		return err
+	}
+	if denied != nil {
+		if code := (harness.Main{M: m}).Run(); code != 0 {
+			return fmt.Errorf("exit status %d", code)
+		}
+		return goleak.Find(knownLeak)
+	}
+	tests := selfInNetwork(networkEnv + "=" + Program)
 	tests.Stdin, tests.Stdout, tests.Stderr = os.Stdin, os.Stdout, os.Stderr
-	tests.Env = append(os.Environ(), networkEnv+"="+path, harness.FingerpostEnv+"="+path)
-	tests.SysProcAttr = harness.OwnNetwork()
-	tests.SysProcAttr.Pdeathsig = unix.SIGKILL
-	if err := tests.Run(); err != nil {
+	return tests.Run()
+}
+
+// selfInNetwork returns a command that runs the test binary in a new network namespace, with one more variable.
+func selfInNetwork(variable string) *exec.Cmd {
+	cmd := exec.Command(os.Args[0], os.Args[1:]...)
+	cmd.Env = append(os.Environ(), variable)
+	cmd.SysProcAttr = harness.OwnNetwork()
+	cmd.SysProcAttr.Pdeathsig = unix.SIGKILL
+	return cmd
+}
+
+// probeEnv makes the test binary only check that it can configure its network namespace. AppArmor on Ubuntu 24.04 lets
+// users create a namespace, but denies them the capabilities in it.
+const probeEnv = "E2E_PROBE_NETWORK"
+
+func probeNetwork(string) {
+	if _, err := loopbackUp(); err != nil {
 		fmt.Fprintln(os.Stderr, err)
-		return 1
+		os.Exit(1)
 	}
-	return 0
 }
 
 func loopbackUp() (netlink.Link, error) {

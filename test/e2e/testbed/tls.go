@@ -60,9 +60,7 @@ func NewTLSNode(t *testing.T, options func(*controller.Options)) *TLSNode {
 	n.Network = harness.ThisNetwork(t)
 	n.Network.Claim(t, podGateway)
 	n.Network.Claim(t, n.Address)
-	if err := n.Network.Do(func() error { return os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0) }); err != nil {
-		t.Fatal(err)
-	}
+	n.Network.Sysctl(t, "ipv4/ip_forward", "1")
 	n.StartController()
 	n.agentDir = n.Control.AgentDir(n.Control.Token(n.Control.Pod(n.Control.Namespace, "agent", controllertest.AgentAccount, "n1", n.Address)))
 	n.RestartAgent()

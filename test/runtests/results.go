@@ -1,0 +1,198 @@
+package main
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/fingerpost/fingerpost/internal/tier"
+)
+
+// event is a line of go test -json.
+type event struct {
+	Action  string
+	Package string  `json:",omitempty"`
+	Test    string  `json:",omitempty"`
+	Output  string  `json:",omitempty"`
+	Elapsed float64 `json:",omitempty"`
+}
+
+// testID names a test, or a whole package if test is empty.
+type testID struct{ pkg, test string }
+
+func (id testID) String() string {
+	return strings.TrimSpace(strings.TrimPrefix(id.pkg, module) + " " + id.test)
+}
+
+// totals counts tests and subtests. A package that fails without a failed test counts as one failure.
+type totals struct{ passed, failed, skipped int }
+
+func (t totals) plus(u totals) totals {
+	return totals{t.passed + u.passed, t.failed + u.failed, t.skipped + u.skipped}
+}
+
+func (t totals) String() string {
+	return fmt.Sprintf("%d passed, %d failed, %d skipped", t.passed, t.failed, t.skipped)
+}
+
+// results collects the events of go test. read and add are safe for concurrent use.
+type results struct {
+	mu       sync.Mutex
+	progress io.Writer
+	log      *json.Encoder
+	totals   totals
+	output   map[testID][]string // of the tests that have not ended
+	ended    map[testID]bool
+	deferred map[testID]string // the reasons
+	failed   []testID
+	skipped  []testID
+	elapsed  map[string]float64 // seconds by package
+}
+
+// newResults prints each package and each failure to progress, and writes all events to log. Both may be nil.
+func newResults(progress, log io.Writer) *results {
+	return &results{
+		progress: cmp.Or(progress, io.Discard),
+		log:      json.NewEncoder(cmp.Or(log, io.Discard)),
+		output:   map[testID][]string{},
+		ended:    map[testID]bool{},
+		deferred: map[testID]string{},
+		elapsed:  map[string]float64{},
+	}
+}
+
+// read adds the events of a stream until it ends.
+func (r *results) read(stream io.Reader) error {
+	for events := json.NewDecoder(stream); ; {
+		var e event
+		if err := events.Decode(&e); errors.Is(err, io.EOF) {
+			return nil
+		} else if err != nil {
+			_, _ = io.Copy(io.Discard, stream) // the writer must not block
+			return fmt.Errorf("invalid output of go test: %w", err)
+		}
+		r.add(e)
+	}
+}
+
+func (r *results) add(e event) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	_ = r.log.Encode(e) // the second tier fails on a truncated log
+	id := testID{e.Package, e.Test}
+	switch e.Action {
+	case "build-output":
+		fmt.Fprint(r.progress, e.Output)
+	case "output":
+		r.output[id] = append(r.output[id], e.Output)
+	case "pass", "fail", "skip":
+		output := strings.Join(r.output[id], "")
+		delete(r.output, id)
+		r.ended[id] = true
+		_, reason, deferred := strings.Cut(output, tier.Marker)
+		switch {
+		case deferred && (e.Action == "skip" || e.Action == "pass" && e.Test == ""):
+			r.deferred[id], _, _ = strings.Cut(reason, "\n")
+		case e.Test == "":
+			r.endPackage(e, output)
+		default:
+			r.endTest(e, output)
+		}
+	}
+}
+
+func (r *results) endTest(e event, output string) {
+	id := testID{e.Package, e.Test}
+	switch e.Action {
+	case "pass":
+		r.totals.passed++
+	case "fail":
+		r.fail(id, output)
+	case "skip":
+		r.totals.skipped++
+		r.skipped = append(r.skipped, id)
+		fmt.Fprintf(r.progress, "SKIP  %v\n%s", id, output)
+	}
+}
+
+func (r *results) endPackage(e event, output string) {
+	id := testID{pkg: e.Package}
+	r.elapsed[e.Package] = e.Elapsed
+	if e.Action != "fail" {
+		fmt.Fprintf(r.progress, "ok    %v (%.1fs)\n", id, e.Elapsed)
+		return
+	}
+	// A panic or a timeout leaves tests without a result.
+	for unfinished, lines := range r.output {
+		if unfinished.pkg == e.Package && !r.ended[unfinished] {
+			r.fail(unfinished, strings.Join(lines, ""))
+		}
+	}
+	if slices.ContainsFunc(r.failed, func(f testID) bool { return f.pkg == e.Package }) {
+		fmt.Fprintf(r.progress, "FAIL  %v (%.1fs)\n%s", id, e.Elapsed, output)
+	} else {
+		r.fail(id, output)
+	}
+}
+
+func (r *results) fail(id testID, output string) {
+	r.totals.failed++
+	r.failed = append(r.failed, id)
+	fmt.Fprintf(r.progress, "FAIL  %v\n%s", id, output)
+}
+
+// deferredTests returns the names of the deferred tests by package. An empty name stands for the whole package.
+func (r *results) deferredTests() map[string][]string {
+	tests := map[string][]string{}
+	for id := range r.deferred {
+		tests[id.pkg] = append(tests[id.pkg], id.test)
+	}
+	return tests
+}
+
+// requireAll counts a failure for each of the tests that did not run.
+func (r *results) requireAll(tests map[testID]string) {
+	for id := range tests {
+		if _, again := r.deferred[id]; again || !r.ended[id] {
+			r.fail(id, "the first tier deferred this test, and the second tier did not run it\n")
+		}
+	}
+}
+
+// printSummary prints the ten slowest packages, and the tests that were skipped or failed.
+func (r *results) printSummary(w io.Writer) {
+	fmt.Fprintln(w, "\nSlowest packages:")
+	slowest := slices.SortedFunc(maps.Keys(r.elapsed), func(a, b string) int { return cmp.Compare(r.elapsed[b], r.elapsed[a]) })
+	for _, pkg := range slowest[:min(10, len(slowest))] {
+		fmt.Fprintf(w, "  %4.0fs  %v\n", r.elapsed[pkg], testID{pkg: pkg})
+	}
+	for _, id := range r.skipped {
+		fmt.Fprintln(w, "SKIPPED:", id)
+	}
+	for _, id := range r.failed {
+		fmt.Fprintln(w, "FAILED:", id)
+	}
+}
+
+// printDeferred prints what make test-all adds.
+func (r *results) printDeferred(w io.Writer) {
+	packages, reasons := 0, map[string]bool{}
+	for id, reason := range r.deferred {
+		reasons[reason] = true
+		if id.test == "" {
+			packages++
+		}
+	}
+	fmt.Fprint(w, "\nmake test-all adds the race detector and the eBPF verifiers of three kernels")
+	if len(reasons) > 0 {
+		fmt.Fprintf(w, ", and %d packages and %d tests for:\n  %s",
+			packages, len(r.deferred)-packages, strings.Join(slices.Sorted(maps.Keys(reasons)), ", "))
+	}
+	fmt.Fprintln(w)
+}

@@ -1,0 +1,82 @@
+package main
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"reflect"
+	"testing"
+
+	"github.com/fingerpost/fingerpost/internal/tier"
+)
+
+func ended(test, action, output string) []event {
+	return []event{{Action: "output", Package: "p", Test: test, Output: output}, {Action: action, Package: "p", Test: test}}
+}
+
+func collect(events ...[]event) (*results, *bytes.Buffer) {
+	var log bytes.Buffer
+	r := newResults(nil, &log)
+	for _, list := range events {
+		for _, e := range list {
+			r.add(e)
+		}
+	}
+	return r, &log
+}
+
+func TestEachOutcomeIsCountedOnce(t *testing.T) {
+	const deferral = "    a_test.go:1: " + tier.Marker + "helm\n"
+	for name, c := range map[string]struct {
+		events   [][]event
+		want     totals
+		deferred map[testID]string
+	}{
+		"passed":             {events: [][]event{ended("TestA", "pass", ""), ended("", "pass", "")}, want: totals{passed: 1}},
+		"failed":             {events: [][]event{ended("TestA", "fail", ""), ended("", "fail", "")}, want: totals{failed: 1}},
+		"skipped":            {events: [][]event{ended("TestA", "skip", "no reason")}, want: totals{skipped: 1}},
+		"leaked a goroutine": {events: [][]event{ended("TestA", "pass", ""), ended("", "fail", "")}, want: totals{1, 1, 0}},
+		"timed out":          {events: [][]event{ended("TestA", "run", ""), ended("", "fail", "")}, want: totals{failed: 1}},
+		"failed, then deferred": {
+			events: [][]event{ended("TestA", "fail", deferral)},
+			want:   totals{failed: 1},
+		},
+		"deferred test": {
+			events:   [][]event{ended("TestA", "skip", deferral), ended("", "pass", "")},
+			deferred: map[testID]string{{"p", "TestA"}: "helm"},
+		},
+		"deferred package": {
+			events:   [][]event{ended("", "pass", deferral)},
+			deferred: map[testID]string{{"p", ""}: "helm"},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			direct, log := collect(c.events...)
+			replayed := newResults(nil, nil)
+			if err := replayed.read(log); err != nil {
+				t.Fatal(err)
+			}
+			for _, r := range []*results{direct, replayed} {
+				if r.totals != c.want || len(r.deferred)+len(c.deferred) > 0 && !reflect.DeepEqual(r.deferred, c.deferred) {
+					t.Errorf("got %v and deferred %v, want %v and %v", r.totals, r.deferred, c.want, c.deferred)
+				}
+			}
+		})
+	}
+}
+
+func TestDeferredTestFailsUnlessTheSecondTierRunsIt(t *testing.T) {
+	r, _ := collect(ended("TestRan", "pass", ""), ended("TestDeferredAgain", "skip", tier.Marker+"root"), ended("", "pass", ""))
+	r.requireAll(map[testID]string{{"p", "TestRan"}: "", {"p", "TestDeferredAgain"}: "", {"p", "TestMissing"}: ""})
+	if want := (totals{passed: 1, failed: 2}); r.totals != want {
+		t.Errorf("got %v, want %v", r.totals, want)
+	}
+}
+
+func TestSecondTierPackagesExist(t *testing.T) {
+	for dir := range secondTierPackages {
+		if _, err := os.Stat(filepath.Join("..", "..", dir)); err != nil {
+			t.Error(err)
+		}
+	}
+}
