@@ -296,11 +296,10 @@ func (a *Agent) openSource() (*rest.Config, error) {
 		return nil, f.Load()
 	}
 	kube.BridgeKlog(a.log)
-	config, err := kube.Config(a.config.Kubeconfig)
+	config, err := a.config.restConfig()
 	if err != nil {
 		return nil, err
 	}
-	config.UserAgent = "fingerpost/" + a.config.Version
 	if a.source, err = kube.NewCluster(config, a.config.Version, a.store, a.log); err != nil {
 		return nil, err
 	}

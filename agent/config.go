@@ -2,6 +2,7 @@ package agent
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -13,11 +14,13 @@ import (
 	"strings"
 
 	"k8s.io/apimachinery/pkg/util/validation"
+	"k8s.io/client-go/rest"
 
 	"github.com/fingerpost/fingerpost/agent/collect"
 	"github.com/fingerpost/fingerpost/agent/internal/calls"
 	"github.com/fingerpost/fingerpost/agent/schedule"
 	"github.com/fingerpost/fingerpost/daemonset/injection"
+	"github.com/fingerpost/fingerpost/internal/kubeclient"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/ads/socket"
 	"github.com/fingerpost/fingerpost/xds/bootstrap"
@@ -30,6 +33,7 @@ type Config struct {
 	NodeName    string // empty: the host's name, for a file source only
 	Source      string // kube or file:PATH
 	Kubeconfig  string // empty: in-cluster, then the usual places
+	KubeContext string // of the kubeconfig; empty: the current one. If set, the in-cluster configuration is not used
 	ADSSocket   string
 	AdminSocket string
 	Takeover    bool
@@ -313,4 +317,17 @@ func (a *Agent) exportIsIgnored(o *nodecache.Owner, to string) bool {
 	return slices.ContainsFunc(o.Export, func(ns string) bool {
 		return ns == nodecache.ExportAll || ns == to || to == "" && ns != nodecache.ExportNone
 	})
+}
+
+// restConfig loads the configuration of the API server.
+func (c *Config) restConfig() (*rest.Config, error) {
+	config, err := (&kubeclient.Kubeconfig{Path: c.Kubeconfig, Context: c.KubeContext}).LoadInClusterFirst()
+	if errors.Is(err, kubeclient.ErrUnknownContext) {
+		return nil, &UsageError{Err: err}
+	}
+	if err != nil {
+		return nil, err
+	}
+	config.UserAgent = "fingerpost/" + c.Version
+	return config, nil
 }

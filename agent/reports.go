@@ -4,14 +4,13 @@ import (
 	"context"
 	"time"
 
-	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/apimachinery/pkg/runtime/serializer"
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/util/flowcontrol"
 
-	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/agent/report"
 	"github.com/fingerpost/fingerpost/internal/health"
+	"github.com/fingerpost/fingerpost/internal/kubeclient"
 	"github.com/fingerpost/fingerpost/internal/startuptaint"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/ads"
@@ -123,12 +122,9 @@ func (a *Agent) removeStartupTaint(ctx context.Context) {
 }
 
 func (a *Agent) newNodeClient() (rest.Interface, error) {
-	config, err := kube.Config(a.config.Kubeconfig)
+	config, err := a.config.restConfig()
 	if err != nil {
 		return nil, err
 	}
-	config.UserAgent = "fingerpost/" + a.config.Version
-	config.NegotiatedSerializer = serializer.NewCodecFactory(runtime.NewScheme()).WithoutConversion()
-	config.WarningHandler = rest.NoWarnings{}
-	return rest.UnversionedRESTClientFor(config)
+	return kubeclient.NewREST(config, nil, corev1.SchemeGroupVersion, kubeclient.Codecs())
 }

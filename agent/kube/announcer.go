@@ -12,11 +12,10 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/apimachinery/pkg/runtime/serializer"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/rest"
 
+	"github.com/fingerpost/fingerpost/internal/kubeclient"
 	"github.com/fingerpost/fingerpost/internal/manifest"
 )
 
@@ -59,17 +58,9 @@ type Announcer struct {
 
 // NewAnnouncer makes no connection before Run.
 func NewAnnouncer(config *rest.Config, o AnnouncerOptions) (*Announcer, error) {
-	scheme := runtime.NewScheme()
-	if err := corev1.AddToScheme(scheme); err != nil {
-		return nil, err
-	}
-	config = rest.CopyConfig(config)
-	config.APIPath, config.GroupVersion = "/api", &corev1.SchemeGroupVersion
-	config.NegotiatedSerializer = serializer.NewCodecFactory(scheme).WithoutConversion()
-	config.WarningHandler = rest.NoWarnings{}
-	client, err := rest.RESTClientFor(config)
+	client, err := kubeclient.NewREST(config, nil, corev1.SchemeGroupVersion, kubeclient.Codecs(corev1.AddToScheme))
 	if err != nil {
-		return nil, fmt.Errorf("API server: %w", err)
+		return nil, err
 	}
 	if o.State == nil {
 		o.State = func(error) {}

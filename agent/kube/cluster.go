@@ -3,12 +3,10 @@ package kube
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
 	"net/netip"
-	"os"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -20,10 +18,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
-	"k8s.io/apimachinery/pkg/runtime/serializer"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/cache"
-	"k8s.io/client-go/tools/clientcmd"
 	"k8s.io/client-go/util/connrotation"
 	"k8s.io/klog/v2"
 
@@ -32,7 +28,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/podrelay"
 	"github.com/fingerpost/fingerpost/agent/kube/internal/outage"
 	"github.com/fingerpost/fingerpost/internal/authz"
-	"github.com/fingerpost/fingerpost/internal/manifest"
+	"github.com/fingerpost/fingerpost/internal/kubeclient"
 	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
@@ -91,19 +87,12 @@ func NewCluster(config *rest.Config, version string, store *Store, log *slog.Log
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
 	}
-	scheme := runtime.NewScheme()
-	for _, add := range []func(*runtime.Scheme) error{corev1.AddToScheme, discoveryv1.AddToScheme} {
-		if err := add(scheme); err != nil {
-			return nil, err
-		}
-	}
 	config = rest.CopyConfig(config)
-	config.NegotiatedSerializer = podrecord.Codecs{NegotiatedSerializer: serializer.NewCodecFactory(scheme).WithoutConversion()}
+	config.NegotiatedSerializer = podrecord.Codecs{NegotiatedSerializer: kubeclient.Codecs(corev1.AddToScheme, discoveryv1.AddToScheme)}
 	config.ContentType = runtime.ContentTypeProtobuf
 	config.AcceptContentTypes = runtime.ContentTypeProtobuf + "," + runtime.ContentTypeJSON
 	config.UserAgent = "fingerpost/" + version
 	config.QPS = -1 // no limit for a few watches
-	config.WarningHandler = rest.NoWarnings{}
 	apiServer := new(outage.Dialer)
 	dial := apiServer.Dial
 	if config.Dial != nil {
@@ -115,11 +104,11 @@ func NewCluster(config *rest.Config, version string, store *Store, log *slog.Log
 	if err != nil {
 		return nil, fmt.Errorf("API server: %w", err)
 	}
-	core, err := newClient(config, httpClient, "/api", corev1.SchemeGroupVersion)
+	core, err := newClient(config, httpClient, corev1.SchemeGroupVersion)
 	if err != nil {
 		return nil, err
 	}
-	discovery, err := newClient(config, httpClient, "/apis", discoveryv1.SchemeGroupVersion)
+	discovery, err := newClient(config, httpClient, discoveryv1.SchemeGroupVersion)
 	if err != nil {
 		return nil, err
 	}
@@ -189,17 +178,12 @@ func (c *Cluster) Hint() {
 	}
 }
 
-func newClient(config *rest.Config, httpClient *http.Client, path string, gv schema.GroupVersion) (*rest.RESTClient, error) {
+func newClient(config *rest.Config, httpClient *http.Client, gv schema.GroupVersion) (*rest.RESTClient, error) {
 	config = rest.CopyConfig(config)
-	config.APIPath, config.GroupVersion = path, &gv
 	if gv.Group == gateway.Group || gv.Group == authz.Group { // custom resources are not served in protobuf
 		config.ContentType, config.AcceptContentTypes = runtime.ContentTypeJSON, runtime.ContentTypeJSON
 	}
-	client, err := rest.RESTClientForConfigAndClient(config, httpClient)
-	if err != nil {
-		return nil, fmt.Errorf("API server: %w", err)
-	}
-	return client, nil
+	return kubeclient.NewREST(config, httpClient, gv, config.NegotiatedSerializer)
 }
 
 // allWatches returns each watch before those into whose queue it writes.
@@ -431,32 +415,7 @@ func readJSON(ctx context.Context, r *rest.Request, accept string, into any) err
 // as a pod of the cluster, else as kubectl does (KUBECONFIG, then ~/.kube/config). The error
 // has one line and says what to do.
 func Config(kubeconfig string) (*rest.Config, error) {
-	if kubeconfig != "" {
-		config, err := load(&clientcmd.ClientConfigLoadingRules{ExplicitPath: kubeconfig})
-		if err != nil {
-			return nil, fmt.Errorf("kubeconfig %q: %s", kubeconfig, manifest.OneLine(err))
-		}
-		return config, nil
-	}
-	config, err := rest.InClusterConfig()
-	if err == nil {
-		return config, nil
-	}
-	if !errors.Is(err, rest.ErrNotInCluster) {
-		return nil, fmt.Errorf("API server of this pod: %s", manifest.OneLine(err))
-	}
-	config, err = load(clientcmd.NewDefaultClientConfigLoadingRules())
-	if err != nil {
-		if path := os.Getenv(clientcmd.RecommendedConfigPathEnvVar); path != "" {
-			return nil, fmt.Errorf("no API server: KUBECONFIG %q does not exist or names no cluster; correct it, or give --kubeconfig: %s", path, manifest.OneLine(err))
-		}
-		return nil, fmt.Errorf("no API server: run in a pod, or give --kubeconfig or KUBECONFIG: %s", manifest.OneLine(err))
-	}
-	return config, nil
-}
-
-func load(rules clientcmd.ClientConfigLoader) (*rest.Config, error) {
-	return clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, nil).ClientConfig()
+	return (&kubeclient.Kubeconfig{Path: kubeconfig}).LoadInClusterFirst()
 }
 
 // BridgeKlog sends the log of client-go to log, errors as warnings and all else for

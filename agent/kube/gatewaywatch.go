@@ -58,7 +58,7 @@ type gatewayWatch struct {
 func (c *Cluster) newGatewayWatches(config *rest.Config) (*gatewayWatches, error) {
 	w := &gatewayWatches{cluster: c, clients: map[string]rest.Interface{}, interval: discoverEvery, discoverNow: make(chan struct{}, 1)}
 	for _, version := range gateway.Versions {
-		client, err := newClient(config, c.httpClient, "/apis", schema.GroupVersion{Group: gateway.Group, Version: version})
+		client, err := newClient(config, c.httpClient, schema.GroupVersion{Group: gateway.Group, Version: version})
 		if err != nil {
 			return nil, err
 		}

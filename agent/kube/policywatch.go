@@ -27,7 +27,7 @@ type policyWatch struct {
 }
 
 func (c *Cluster) newPolicyWatch(config *rest.Config) (*policyWatch, error) {
-	client, err := newClient(config, c.httpClient, "/apis", schema.GroupVersion{Group: authz.Group, Version: authz.Version})
+	client, err := newClient(config, c.httpClient, schema.GroupVersion{Group: authz.Group, Version: authz.Version})
 	if err != nil {
 		return nil, err
 	}

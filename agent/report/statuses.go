@@ -19,6 +19,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/gateway"
 	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/kubeclient"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -66,10 +67,8 @@ func NewStatuses(config *rest.Config, o StatusOptions) (*Statuses, error) {
 	config = rest.CopyConfig(config)
 	config.QPS, config.Burst = statusRate, statusBurst
 	config.ContentType, config.AcceptContentTypes = runtime.ContentTypeJSON, runtime.ContentTypeJSON
-	api, err := client(config, "/apis", schema.GroupVersion{Group: gateway.Group, Version: gateway.Versions[0]}, func(s *runtime.Scheme) error {
-		metav1.AddToGroupVersion(s, schema.GroupVersion{Version: "v1"}) // that of errors
-		return nil
-	})
+	version := schema.GroupVersion{Group: gateway.Group, Version: gateway.Versions[0]}
+	api, err := kubeclient.NewREST(config, nil, version, kubeclient.Codecs())
 	if err != nil {
 		return nil, err
 	}

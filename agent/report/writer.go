@@ -15,13 +15,11 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/apimachinery/pkg/runtime/schema"
-	"k8s.io/apimachinery/pkg/runtime/serializer"
 	"k8s.io/client-go/rest"
 
 	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/internal/health"
+	"github.com/fingerpost/fingerpost/internal/kubeclient"
 )
 
 const (
@@ -88,13 +86,14 @@ func NewWriter(config *rest.Config, o WriterOptions) (*Writer, error) {
 	if o.Lease == 0 {
 		o.Lease = DefaultLease
 	}
-	leases, err := client(config, "/apis", coordinationv1.SchemeGroupVersion, coordinationv1.AddToScheme)
+	leases, err := kubeclient.NewREST(config, nil, coordinationv1.SchemeGroupVersion,
+		kubeclient.Codecs(coordinationv1.AddToScheme))
 	if err != nil {
 		return nil, err
 	}
 	limited := rest.CopyConfig(config)
 	limited.QPS, limited.Burst = eventRate, eventBurst
-	events, err := client(limited, "/api", corev1.SchemeGroupVersion, corev1.AddToScheme)
+	events, err := kubeclient.NewREST(limited, nil, corev1.SchemeGroupVersion, kubeclient.Codecs(corev1.AddToScheme))
 	if err != nil {
 		return nil, err
 	}
@@ -116,22 +115,6 @@ func NewWriter(config *rest.Config, o WriterOptions) (*Writer, error) {
 		o.Metrics.MustRegister(w.writes)
 	}
 	return w, nil
-}
-
-func client(config *rest.Config, path string, version schema.GroupVersion, add func(*runtime.Scheme) error) (rest.Interface, error) {
-	scheme := runtime.NewScheme()
-	if err := add(scheme); err != nil {
-		return nil, err
-	}
-	config = rest.CopyConfig(config)
-	config.APIPath, config.GroupVersion = path, &version
-	config.NegotiatedSerializer = serializer.NewCodecFactory(scheme).WithoutConversion()
-	config.WarningHandler = rest.NoWarnings{}
-	c, err := rest.RESTClientFor(config)
-	if err != nil {
-		return nil, fmt.Errorf("API server: %w", err)
-	}
-	return c, nil
 }
 
 // Say queues an Event. It is written if it is this agent's own, or if this agent is elected

@@ -22,6 +22,7 @@ const gcPercent = 40
 var limitFlags = []string{"collect-limit", "peer-fetch-limit", "transcode-limit", "work-limit"}
 
 func newAgent() *cobra.Command {
+	var env cli.Env
 	c := agent.Defaults()
 	identity, observe, reset := true, true, true
 	cmd := &cobra.Command{
@@ -62,6 +63,7 @@ What calls the agent's clients make to pods is plaintext HTTP/2.`,
 			c.PodName = os.Getenv("POD_NAME")
 			c.LeaseNamespace = cmp.Or(os.Getenv("POD_NAMESPACE"), c.LeaseNamespace)
 			c.Version = buildVersion()
+			c.Kubeconfig, c.KubeContext = env.Kubeconfig.Path, env.Kubeconfig.Context
 			c.NoIdentity, c.NoObserve, c.NoReset = !identity, !observe, !reset
 			c.ExpectIdentity = identity && cmd.Flags().Changed("identity")
 			if strings.HasPrefix(c.Source, "file:") && !cmd.Flags().Changed("state-dir") {
@@ -75,7 +77,7 @@ What calls the agent's clients make to pods is plaintext HTTP/2.`,
 	f := cmd.Flags()
 	f.StringVar(&c.NodeName, "node-name", c.NodeName, "name of this node, also from NODE_NAME (default: the host's name with a file source)")
 	f.StringVar(&c.Source, "source", c.Source, "where pods come from: kube, or file:PATH of Kubernetes objects as YAML or JSON (a file, or a directory with those within it)")
-	f.StringVar(&c.Kubeconfig, "kubeconfig", c.Kubeconfig, "kubeconfig `file` (default: in-cluster, then KUBECONFIG and ~/.kube/config)")
+	env.AddFlags(cmd)
 	f.StringVar(&c.ADSSocket, "ads-socket", c.ADSSocket, "`path` of the ADS socket; mount its directory, read-only, into pods")
 	f.StringVar(&c.AdminSocket, "admin-socket", c.AdminSocket, "`path` of the admin socket; in a directory that no pod mounts")
 	f.BoolVar(&c.Takeover, "takeover", c.Takeover, "take the sockets over from a running agent, once this one knows as much")

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"log/slog"
 	"slices"
 	"strings"
 
@@ -12,7 +11,6 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/fingerpost/fingerpost/agent"
-	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/podexec"
@@ -21,8 +19,9 @@ import (
 )
 
 func newCheck() *cobra.Command {
+	var env cli.Env
 	var output cli.Output
-	var kubeconfig, namespace, adsSocket, adminSocket string
+	var namespace, adsSocket, adminSocket string
 	var nodeOnly bool
 	cmd := &cobra.Command{
 		Use:   "check",
@@ -47,11 +46,10 @@ this machine and its agent are checked.`,
 			if err := output.Check(); err != nil {
 				return err
 			}
-			kube.BridgeKlog(slog.New(slog.DiscardHandler)) // client-go would write lines of its own
 			report := &preflight.Report{}
 			preflight.Machine(cmd.Context(), report, "/", adsSocket)
 			if !nodeOnly {
-				if err := checkCluster(cmd, report, kubeconfig, namespace); err != nil {
+				if err := checkCluster(cmd, &env, report, namespace); err != nil {
 					return err
 				}
 			}
@@ -77,7 +75,7 @@ this machine and its agent are checked.`,
 	}
 	f := cmd.Flags()
 	output.Add(cmd)
-	f.StringVar(&kubeconfig, "kubeconfig", "", "`FILE` that says how to reach the API server (default: as kubectl does, or as a pod of the cluster)")
+	env.AddFlags(cmd)
 	f.StringVarP(&namespace, "namespace", "n", "", "namespace of the agents (default: where they are found, else fingerpost)")
 	f.StringVar(&adsSocket, "ads-socket", agent.Defaults().ADSSocket, "`path` of the agent's socket on this node")
 	f.StringVar(&adminSocket, "admin-socket", agent.Defaults().AdminSocket, "`path` of the agent's admin socket on this node")
@@ -100,8 +98,8 @@ func reachAgents(ctx context.Context, config *rest.Config, namespace string) (*p
 
 // checkCluster adds the findings of the cluster. Without a configured cluster it adds one that
 // says so; a configured cluster that does not answer is an error.
-func checkCluster(cmd *cobra.Command, r *preflight.Report, kubeconfig, namespace string) error {
-	config, err := kube.Config(kubeconfig)
+func checkCluster(cmd *cobra.Command, env *cli.Env, r *preflight.Report, namespace string) error {
+	config, err := env.RESTConfig()
 	switch {
 	case err == nil:
 		reach, err := reachAgents(cmd.Context(), config, namespace)
@@ -116,7 +114,7 @@ func checkCluster(cmd *cobra.Command, r *preflight.Report, kubeconfig, namespace
 			return err
 		}
 		preflight.Agents(cmd.Context(), r, reach)
-	case kubeconfig != "":
+	case env.Kubeconfig.IsExplicit():
 		return err
 	default:
 		r.Findings = append(r.Findings, preflight.Finding{

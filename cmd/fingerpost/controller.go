@@ -11,7 +11,6 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/fingerpost/fingerpost/agent"
-	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/controller"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/controller/ca"
@@ -23,9 +22,9 @@ import (
 const minCertificateLifetime = 4 * time.Second
 
 func newController() *cobra.Command {
+	var env cli.Env
 	log := agent.Defaults() // checks the flags that the agent has as well
 	o := controller.Options{}
-	var kubeconfig string
 	cmd := &cobra.Command{
 		Use:   "controller",
 		Short: "Run the controller of this cluster",
@@ -67,16 +66,16 @@ but new certificates and new clients by TLS.`,
 			}
 			o.Logger, o.Version = log.Logger(), buildVersion()
 			warnOfVariables(cmd, o.Logger)
-			kube.BridgeKlog(o.Logger)
+			env.Log = o.Logger
 			var err error
-			if o.API, err = kube.Config(kubeconfig); err != nil {
+			if o.API, err = env.RESTConfig(); err != nil {
 				return err
 			}
 			return controller.Run(cmd.Context(), o)
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&kubeconfig, "kubeconfig", "", "kubeconfig `file` (default: in-cluster, then KUBECONFIG and ~/.kube/config)")
+	env.AddFlags(cmd)
 	f.StringVarP(&o.Namespace, "namespace", "n", "", "`namespace` of the controller and the agents (default: POD_NAMESPACE)")
 	f.StringVar(&o.AgentAccount, "agent-account", "fingerpost", "service `account` of the agents, which alone may ask for certificates")
 	f.StringVar(&o.Address, "address", ":"+strconv.Itoa(protocol.ControllerPort), "`address` of the HTTPS server")

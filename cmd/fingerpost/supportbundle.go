@@ -3,22 +3,21 @@ package main
 import (
 	"cmp"
 	"fmt"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/supportbundle"
 	"github.com/fingerpost/fingerpost/internal/format"
 )
 
 func newSupportBundle() *cobra.Command {
+	var env cli.Env
 	o := supportbundle.Options{Version: buildVersion()}
-	var kubeconfig, file string
+	var file string
 	var megabytes int64
 	cmd := &cobra.Command{
 		Use:   "support-bundle",
@@ -39,8 +38,7 @@ Its index.txt lists the files, and what could not be had, with the reason.`,
 			if megabytes <= 0 {
 				return cli.UsageError("--max-size %d: it must be larger than 0", megabytes)
 			}
-			kube.BridgeKlog(slog.New(slog.DiscardHandler)) // client-go would write lines of its own
-			config, err := kube.Config(kubeconfig)
+			config, err := env.RESTConfig()
 			if err != nil {
 				return err
 			}
@@ -62,7 +60,7 @@ Its index.txt lists the files, and what could not be had, with the reason.`,
 	}
 	f := cmd.Flags()
 	f.StringVarP(&file, "file", "f", "", "`FILE` to write (default: fingerpost-support-TIME.tar.gz in this directory)")
-	f.StringVar(&kubeconfig, "kubeconfig", "", "`FILE` that says how to reach the API server (default: as kubectl does)")
+	env.AddFlags(cmd)
 	f.StringVarP(&o.Namespace, "namespace", "n", "", "namespace of the agents (default: where they are found)")
 	f.StringArrayVar(&o.Nodes, "node", nil, "only the agent of this `node`; may be repeated (default: all)")
 	f.Int64Var(&megabytes, "max-size", 200, "most that all files have together before compression, in `MB`")

@@ -5,13 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"os"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/connectivity"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/podexec"
@@ -19,9 +17,9 @@ import (
 )
 
 func newTest() *cobra.Command {
+	var env cli.Env
 	var output cli.Output
 	o := connectivity.Options{}
-	var kubeconfig string
 	cmd := &cobra.Command{
 		Use:   "test",
 		Short: "Call through every path of the cluster, and say which work",
@@ -46,8 +44,7 @@ not tried, and says why.`,
 			if o.Timeout <= 0 {
 				return cli.UsageError("--timeout %s: it must be longer than 0", o.Timeout)
 			}
-			kube.BridgeKlog(slog.New(slog.DiscardHandler)) // client-go would write lines of its own
-			config, err := kube.Config(kubeconfig)
+			config, err := env.RESTConfig()
 			if err != nil {
 				return err
 			}
@@ -80,7 +77,7 @@ not tried, and says why.`,
 	}
 	f := cmd.Flags()
 	output.Add(cmd)
-	f.StringVar(&kubeconfig, "kubeconfig", "", "`FILE` that says how to reach the API server (default: as kubectl does)")
+	env.AddFlags(cmd)
 	f.StringVarP(&o.Namespace, "namespace", "n", "fingerpost-test", "namespace that is created for the test, and removed")
 	f.StringVar(&o.Agents, "agents-namespace", "", "namespace of the agents (default: where they are found)")
 	f.StringVar(&o.Image, "image", "", "image with this program (default: that of the agents)")

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"os"
 	"strings"
 	"time"
@@ -13,7 +12,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/fingerpost/fingerpost/agent"
-	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/bpf/redirect"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/uninstall"
@@ -28,9 +26,9 @@ type uninstallNode struct {
 }
 
 func newUninstall() *cobra.Command {
+	var env cli.Env
 	node := uninstallNode{Config: agent.Defaults(), pins: redirect.DefaultDir}
 	var o uninstall.Options
-	var kubeconfig string
 	var cluster, yes bool
 	cmd := &cobra.Command{
 		Use:   "uninstall",
@@ -67,10 +65,12 @@ with --force: delete its DaemonSet first. It is good to be run again.`,
 						return cli.UsageError("--%s is for --cluster; without --cluster this node is cleaned", name)
 					}
 				}
+				if cli.OnCommandLine(cmd, "context") {
+					return cli.UsageError("--context is for --cluster; without --cluster this node is cleaned")
+				}
 				return node.run(cmd)
 			}
-			kube.BridgeKlog(slog.New(slog.DiscardHandler)) // client-go would write lines of its own
-			config, err := kube.Config(kubeconfig)
+			config, err := env.RESTConfig()
 			if err != nil {
 				return err
 			}
@@ -86,7 +86,7 @@ with --force: delete its DaemonSet first. It is good to be run again.`,
 	}
 	f := cmd.Flags()
 	f.BoolVar(&cluster, "cluster", false, "remove all from the cluster")
-	f.StringVar(&kubeconfig, "kubeconfig", "", "`FILE` that says how to reach the API server (default: as kubectl does)")
+	env.AddFlags(cmd)
 	f.StringVarP(&o.Namespace, "namespace", "n", uninstall.DefaultNamespace, "namespace of the agents")
 	f.BoolVar(&o.DryRun, "dry-run", false, "with --cluster: change nothing, and say what would be removed")
 	f.BoolVarP(&yes, "yes", "y", false, "with --cluster: do not ask")

@@ -13,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/podstatus"
 )
 
 // nodes is what the checks need of the cluster's nodes.
@@ -72,8 +73,8 @@ func (c *cluster) checkNodes(ctx context.Context) {
 		return
 	}
 	ready, images := map[string]bool{}, map[string][]string{}
-	err := kubeclient.Each(ctx, c.Client, "/api/v1/namespaces/"+url.PathEscape(c.agents)+"/pods", "app.kubernetes.io/name=fingerpost", func(p *corev1.Pod) {
-		if slices.ContainsFunc(p.Status.Conditions, func(k corev1.PodCondition) bool { return k.Type == corev1.PodReady && k.Status == corev1.ConditionTrue }) {
+	err := c.EachAgentPod(ctx, c.agents, func(p *corev1.Pod) {
+		if podstatus.IsReady(p) {
 			ready[p.Spec.NodeName] = true
 		}
 		if image := agentImage(p.Spec.Containers); image != "" && p.DeletionTimestamp == nil {

@@ -5,6 +5,9 @@ import (
 	"net/http"
 	"strings"
 
+	authenticationv1 "k8s.io/api/authentication/v1"
+	authorizationv1 "k8s.io/api/authorization/v1"
+
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
 )
 
@@ -24,39 +27,11 @@ var neededRights = []struct {
 	{"", "events", "create", Note},
 }
 
-type attributes struct {
-	Group    string `json:"group,omitempty"`
-	Resource string `json:"resource"`
-	Verb     string `json:"verb"`
-}
-
-type review struct {
-	APIVersion string `json:"apiVersion"`
-	Kind       string `json:"kind"`
-	Spec       struct {
-		ResourceAttributes attributes `json:"resourceAttributes"`
-		User               string     `json:"user,omitempty"`
-		Groups             []string   `json:"groups,omitempty"`
-	} `json:"spec"`
-	Status struct {
-		Allowed bool   `json:"allowed"`
-		Reason  string `json:"reason,omitempty"`
-	} `json:"status"`
-}
-
 // ownName returns the name of the account that asks.
 func (c *cluster) ownName(ctx context.Context) (string, error) {
-	var r struct {
-		APIVersion string `json:"apiVersion"`
-		Kind       string `json:"kind"`
-		Status     struct {
-			UserInfo struct {
-				Username string `json:"username"`
-			} `json:"userInfo"`
-		} `json:"status"`
-	}
+	var r authenticationv1.SelfSubjectReview
 	r.APIVersion, r.Kind = "authentication.k8s.io/v1", "SelfSubjectReview"
-	err := c.Send(ctx, http.MethodPost, "/apis/authentication.k8s.io/v1/selfsubjectreviews", nil, r, &r)
+	err := c.Send(ctx, http.MethodPost, "/apis/authentication.k8s.io/v1/selfsubjectreviews", nil, &r, &r)
 	return r.Status.UserInfo.Username, err
 }
 
@@ -64,30 +39,23 @@ func (c *cluster) ownName(ctx context.Context) (string, error) {
 // for its own rights. Other accounts that may not look get no result.
 func (c *cluster) checkRights(ctx context.Context) {
 	who := "system:serviceaccount:" + c.agents + ":fingerpost"
-	kind := "SubjectAccessReview"
+	groups := []string{"system:serviceaccounts", "system:serviceaccounts:" + c.agents, "system:authenticated"}
 	lacks := map[State][]string{}
 	for _, n := range neededRights {
-		var r review
-		for {
-			r = review{APIVersion: "authorization.k8s.io/v1", Kind: kind}
-			r.Spec.ResourceAttributes = attributes{n.group, n.resource, n.verb}
-			if kind == "SubjectAccessReview" {
-				r.Spec.User, r.Spec.Groups = who, []string{"system:serviceaccounts", "system:serviceaccounts:" + c.agents, "system:authenticated"}
+		action := authorizationv1.ResourceAttributes{Group: n.group, Resource: n.resource, Verb: n.verb}
+		allowed, err := c.CanUser(ctx, authorizationv1.SubjectAccessReviewSpec{
+			User: who, Groups: groups, ResourceAttributes: &action,
+		})
+		if kubeclient.Code(err) == http.StatusForbidden {
+			if name, e := c.ownName(ctx); e == nil && name == who {
+				allowed, err = c.CanI(ctx, action)
 			}
-			err := c.Send(ctx, http.MethodPost, "/apis/authorization.k8s.io/v1/"+strings.ToLower(kind)+"s", nil, r, &r)
-			if kubeclient.Code(err) == http.StatusForbidden && kind == "SubjectAccessReview" {
-				if name, e := c.ownName(ctx); e == nil && name == who {
-					kind = "SelfSubjectAccessReview"
-					continue
-				}
-			}
-			if err != nil {
-				c.add("rights of the agents", Unknown, reason(err), "")
-				return
-			}
-			break
 		}
-		if !r.Status.Allowed {
+		if err != nil {
+			c.add("rights of the agents", Unknown, reason(err), "")
+			return
+		}
+		if !allowed {
 			what := n.resource
 			if n.group != "" {
 				what += "." + n.group

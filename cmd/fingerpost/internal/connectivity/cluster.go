@@ -12,6 +12,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/wait"
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
@@ -35,18 +36,7 @@ func (t *test) namespaces() []string {
 
 // poll calls f until it returns true or an error, or until ctx ends.
 func poll(ctx context.Context, f func() (done bool, err error)) error {
-	tick := time.NewTicker(pollInterval)
-	defer tick.Stop()
-	for {
-		if done, err := f(); done || err != nil {
-			return err
-		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-tick.C:
-		}
-	}
+	return wait.PollUntilContextCancel(ctx, pollInterval, true, func(context.Context) (bool, error) { return f() })
 }
 
 // removeLeftovers removes the namespaces of a run that was killed. It refuses namespaces of others.
@@ -168,10 +158,6 @@ func (t *test) waitFor(ctx context.Context, role, what string, done func(*corev1
 	}
 	slices.SortFunc(list, func(a, b *corev1.Pod) int { return strings.Compare(a.Name, b.Name) })
 	return list, err
-}
-
-func isReady(p *corev1.Pod) bool {
-	return slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool { return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue })
 }
 
 // hasEnded reports whether the client of a pod has ended. The pod may live on with its sidecar for a moment.

@@ -17,6 +17,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/podstatus"
 )
 
 // Options are the options of [Run].
@@ -124,7 +125,7 @@ func (t *test) readInstallation(ctx context.Context) error {
 	if err != nil && kubeclient.Code(err) != http.StatusNotFound {
 		return fmt.Errorf("read Deployment %s/%s: %w", t.Agents, protocol.ControllerName, err)
 	}
-	return kubeclient.Each(ctx, t.API, "/api/v1"+inAgents+"pods", "app.kubernetes.io/name=fingerpost", func(p *corev1.Pod) {
+	return t.API.EachAgentPod(ctx, t.Agents, func(p *corev1.Pod) {
 		t.agentPods[p.Spec.NodeName] = p.Name
 	})
 }
@@ -182,12 +183,12 @@ func (t *test) startServers(ctx context.Context) (ready []*corev1.Pod, failed *R
 			return nil, nil, fmt.Errorf("create pod %s/server-%d: %w", t.Namespace, i+1, err)
 		}
 	}
-	list, err := t.waitFor(ctx, serverRole, "servers are ready", isReady)
+	list, err := t.waitFor(ctx, serverRole, "servers are ready", podstatus.IsReady)
 	if err != nil {
 		return nil, nil, err
 	}
 	for _, p := range list {
-		if isReady(p) {
+		if podstatus.IsReady(p) {
 			ready = append(ready, p)
 		} else if failed == nil {
 			cause, next := t.explainPod(ctx, p)

@@ -143,7 +143,7 @@ func (u *uninstaller) removeAgents(ctx context.Context) error {
 
 // findAgentPods returns the pods of the agents' DaemonSet, also after that is gone.
 func (u *uninstaller) findAgentPods(ctx context.Context) (pods []corev1.Pod, err error) {
-	err = kubeclient.Each(ctx, u.api, podKind.path("v1", u.Namespace), "app.kubernetes.io/name=fingerpost", func(p *corev1.Pod) {
+	err = u.api.EachAgentPod(ctx, u.Namespace, func(p *corev1.Pod) {
 		if owner := metav1.GetControllerOf(p); owner != nil && owner.Kind == daemonSetKind.Kind {
 			pods = append(pods, *p)
 		}

@@ -2,16 +2,15 @@ package uninstall
 
 import (
 	"context"
-	"net/http"
 	"slices"
+
+	authorizationv1 "k8s.io/api/authorization/v1"
 )
 
-// right is what a SelfSubjectAccessReview asks for.
+// right is an RBAC permission.
 type right struct {
-	Verb      string `json:"verb"`
-	Group     string `json:"group"`
-	Resource  string `json:"resource"`
-	Namespace string `json:"namespace,omitempty"` // empty: all
+	Verb, Group, Resource string
+	Namespace             string // empty: all
 }
 
 func (r right) String() string {
@@ -59,11 +58,7 @@ func (u *uninstaller) findMissingRights(ctx context.Context, installed []object,
 }
 
 func (u *uninstaller) isAllowed(ctx context.Context, r right) (bool, error) {
-	review := map[string]any{
-		"apiVersion": "authorization.k8s.io/v1", "kind": "SelfSubjectAccessReview",
-		"spec": map[string]any{"resourceAttributes": r},
-	}
-	var answer struct{ Status struct{ Allowed bool } }
-	err := u.api.Send(ctx, http.MethodPost, "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", nil, review, &answer)
-	return answer.Status.Allowed, err
+	return u.api.CanI(ctx, authorizationv1.ResourceAttributes{
+		Verb: r.Verb, Group: r.Group, Resource: r.Resource, Namespace: r.Namespace,
+	})
 }

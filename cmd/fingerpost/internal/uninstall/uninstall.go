@@ -16,6 +16,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/rest"
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
@@ -200,21 +201,14 @@ func (u *uninstaller) problem(format string, args ...any) {
 }
 
 // wait calls done until it returns true, and reports whether it did within the timeout.
-func (u *uninstaller) wait(ctx context.Context, done func() (bool, error)) (bool, error) {
-	deadline := time.NewTimer(u.Timeout)
-	defer deadline.Stop()
-	tick := time.NewTicker(u.Poll)
-	defer tick.Stop()
-	for {
-		if ok, err := done(); ok || err != nil {
-			return ok, err
-		}
-		select {
-		case <-ctx.Done():
-			return false, ctx.Err()
-		case <-deadline.C:
-			return false, nil
-		case <-tick.C:
-		}
+func (u *uninstaller) wait(ctx context.Context, done func() (bool, error)) (ok bool, err error) {
+	// The result is not used: it does not distinguish the timeout from that of a request.
+	_ = wait.PollUntilContextTimeout(ctx, u.Poll, u.Timeout, true, func(context.Context) (bool, error) {
+		ok, err = done()
+		return ok, err
+	})
+	if !ok && err == nil {
+		err = ctx.Err()
 	}
+	return ok, err
 }
