@@ -104,16 +104,24 @@ func (c *testCluster) startControlPlanes() [2]func(context.Context) (*controlPla
 }
 
 func (c *testCluster) startAgent(ctx context.Context) (*controlPlane, error) {
+	return c.startAgentOf(ctx, c.r, "fingerpost")
+}
+
+// startAgentOf starts the agent that a runner measures.
+func (c *testCluster) startAgentOf(ctx context.Context, r *runner, name string) (*controlPlane, error) {
 	dir, err := os.MkdirTemp(c.dir, "agent")
 	if err != nil {
 		return nil, err
 	}
-	p, err := c.r.startAgent(ctx, dir, "--node-name", "node-1", "--kubeconfig", c.api.Kubeconfig,
+	p, err := r.startAgent(ctx, dir, "--node-name", "node-1", "--kubeconfig", c.api.Kubeconfig,
 		"--state-dir", filepath.Join(dir, "state"), "--http-address", "", "--peer-address", "")
-	return &controlPlane{process: p, name: "fingerpost", path: adsSocket(dir)}, err
+	return &controlPlane{process: p, name: name, path: adsSocket(dir)}, err
 }
 
 func (c *testCluster) startLinearServer(ctx context.Context) (*controlPlane, error) {
+	if c.r.against != "" {
+		return c.startAgentOf(ctx, &runner{bin: c.r.against}, "other agent")
+	}
 	dir, err := os.MkdirTemp(c.dir, "linear")
 	if err != nil {
 		return nil, err

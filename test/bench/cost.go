@@ -34,13 +34,23 @@ func costNames() (names []string) {
 }
 
 func runCost(ctx context.Context, r *runner) ([]result, error) {
-	blocks, file := "6", filepath.Join(r.dir, "cost.json")
+	blocks := "6"
 	if r.short {
 		blocks = "1"
 	}
 	r.progress("cost: %s blocks of some 25 s", blocks)
-	out, err := exec.CommandContext(ctx, "go", "test", "-count", "1", "-run", "^TestCost$", "github.com/fingerpost/fingerpost/test/e2e/mtls",
-		"-cost-blocks", blocks, "-cost-rounds", "40", "-cost-file", file).CombinedOutput()
+	figures, err := r.measureInTest(ctx, "TestCost", "-cost-blocks", blocks, "-cost-rounds", "40")
+	if err != nil {
+		return nil, err
+	}
+	return compareCosts(figures), nil
+}
+
+// measureInTest runs a test of test/e2e/mtls with flags, and returns the figures that it writes.
+func (r *runner) measureInTest(ctx context.Context, test string, flags ...string) (map[string]float64, error) {
+	file := filepath.Join(r.dir, test+".json")
+	args := []string{"test", "-count", "1", "-run", "^" + test + "$", "github.com/fingerpost/fingerpost/test/e2e/mtls", "-cost-file", file}
+	out, err := exec.CommandContext(ctx, "go", append(args, flags...)...).CombinedOutput()
 	if err != nil {
 		return nil, fmt.Errorf("%w: %s", err, out)
 	}
@@ -53,7 +63,7 @@ func runCost(ctx context.Context, r *runner) ([]result, error) {
 		return nil, err
 	}
 	if len(figures) == 0 {
-		return nil, fmt.Errorf("TestCost has measured nothing: %s", out)
+		return nil, fmt.Errorf("%s has measured nothing: %s", test, out)
 	}
-	return compareCosts(figures), nil
+	return figures, nil
 }

@@ -61,7 +61,7 @@ type benchmark struct {
 }
 
 // benchmarks are in the order in which they run.
-var benchmarks = []benchmark{oneChange, propagation, flatness, start, watches, relist, sidecars, cost, redirected, greedy}
+var benchmarks = []benchmark{oneChange, propagation, flatness, start, watches, relist, sidecars, cost, idle, redirected, greedy}
 
 // runner runs the benchmarks that the command line asks for.
 type runner struct {
@@ -70,6 +70,8 @@ type runner struct {
 	began time.Time
 	dir   string
 	bin   string // the agent's program; empty until it was built
+	// against is another agent's program, which replaces the LinearCache server; usually empty.
+	against string
 }
 
 // wants reports whether one of the results was asked for.
@@ -86,6 +88,7 @@ func main() {
 	flag.StringVar(&r.only, "only", "", "run only the benchmarks whose results have this `prefix`")
 	flag.BoolVar(&r.short, "short", false, "use smaller sizes, for a rough picture")
 	flag.StringVar(&r.bin, "agent", "", "measure this `program` in place of the agent of this source, such as that of another release")
+	flag.StringVar(&r.against, "against", "", "use this agent `program` as the baseline in place of the LinearCache server")
 	out := flag.String("o", "bench.json", "write the results to this `file`")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)

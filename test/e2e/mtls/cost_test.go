@@ -27,7 +27,7 @@ import (
 var (
 	costBlocks = flag.Int("cost-blocks", 1, "how often TestCost starts new Envoys")
 	costRounds = flag.Int("cost-rounds", 1, "rounds of calls in each block")
-	costFile   = flag.String("cost-file", "", "where TestCost writes its figures, for make bench")
+	costFile   = flag.String("cost-file", "", "where TestCost and TestIdleCost write their figures, for make bench")
 )
 
 // way is a way from a caller to a server.
@@ -66,6 +66,11 @@ func TestCost(t *testing.T) {
 			}
 		})
 	}
+	writeFigures(t, samples)
+}
+
+// writeFigures logs the median of each figure, and writes the medians to the file of -cost-file.
+func writeFigures(t *testing.T, samples map[string][]float64) {
 	figures := map[string]float64{}
 	for name, values := range samples {
 		slices.Sort(values)
@@ -118,16 +123,22 @@ func (w *way) measure(t *testing.T, samples map[string][]float64) {
 
 func (w *way) cpu(t *testing.T) (sum time.Duration) {
 	for _, e := range w.envoys {
-		threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", e.Pid()))
+		sum += cpuTime(t, e.Pid())
+	}
+	return sum
+}
+
+// cpuTime returns the CPU time that the threads of a process have used.
+func cpuTime(t *testing.T, pid int) (sum time.Duration) {
+	threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", pid))
+	must(t, err)
+	for _, file := range threads {
+		text, err := os.ReadFile(file)
 		must(t, err)
-		for _, file := range threads {
-			text, err := os.ReadFile(file)
-			must(t, err)
-			var used time.Duration
-			_, err = fmt.Sscan(string(text), &used)
-			must(t, err)
-			sum += used
-		}
+		var used time.Duration
+		_, err = fmt.Sscan(string(text), &used)
+		must(t, err)
+		sum += used
 	}
 	return sum
 }
