@@ -19,8 +19,8 @@ import (
 	"github.com/fingerpost/fingerpost/agent/collect"
 	"github.com/fingerpost/fingerpost/agent/internal/calls"
 	"github.com/fingerpost/fingerpost/agent/schedule"
-	"github.com/fingerpost/fingerpost/daemonset/injection"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/wellknown"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/ads/socket"
 	"github.com/fingerpost/fingerpost/xds/bootstrap"
@@ -103,7 +103,7 @@ func Defaults() Config {
 		EgressPort:  resources.DefaultEgressPort,
 
 		CallSeries:   calls.DefaultSeries,
-		SidecarImage: injection.DefaultImage,
+		SidecarImage: wellknown.SidecarImage,
 
 		LeaseNamespace: "fingerpost-system",
 		LeaseName:      "fingerpost-reports",

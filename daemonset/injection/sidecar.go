@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"github.com/fingerpost/fingerpost/internal/wellknown"
 	"github.com/fingerpost/fingerpost/xds/bootstrap"
 )
 
@@ -59,7 +60,7 @@ const (
 	AdminSocket = "@fingerpost-envoy"
 
 	// DefaultImage is Envoy's own image without a shell.
-	DefaultImage = "docker.io/envoyproxy/envoy:distroless-v1.40.0"
+	DefaultImage = wellknown.SidecarImage
 	// DefaultEgressPort is the agent's --egress-port.
 	DefaultEgressPort = 15001
 
