@@ -370,7 +370,7 @@ func (a *Agent) run(ctx context.Context) error {
 	if c.StateDir != "" {
 		start(func(ctx context.Context) { a.history.Keep(ctx, c.StateDir, a.stateLog) })
 	}
-	start(func(ctx context.Context) { a.calls.Run(ctx, a.handover.Holding().IsSet) })
+	start(func(ctx context.Context) { a.calls.Run(ctx, a.handover.Holding()) })
 	start(a.certificates.Run)
 	start(a.becomeReady)
 	start(a.expire)

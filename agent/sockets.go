@@ -118,7 +118,7 @@ func (a *Agent) newTLSClients(controller *client.Client) *tlsclients.Clients {
 }
 
 func (a *Agent) serveTLSClients(ctx context.Context) {
-	a.tlsClients.Run(ctx, a.handover.Holding().IsSet, tlsclients.Servers{ADS: a.server, Calls: a.calls, Unknown: a.newUnknownServer, Admin: a.adminHandler()})
+	a.tlsClients.Run(ctx, a.handover.Holding(), tlsclients.Servers{ADS: a.server, Calls: a.calls, Unknown: a.newUnknownServer, Admin: a.adminHandler()})
 }
 
 func (a *Agent) resolver() publish.Resolver {

@@ -97,7 +97,7 @@ type Receiver struct {
 	log     *slog.Logger
 	metrics *metrics
 	owners  ownerIndex      // has its own lock
-	tapped  chan struct{}   // wakes Run
+	wake    chan struct{}   // wakes Run
 	file    chan *stateFile // has the file while it is not in use
 
 	// mu guards what follows. Reports are decoded and joined without it.
@@ -112,7 +112,7 @@ type Receiver struct {
 func New(o Options) *Receiver {
 	r := &Receiver{
 		o: o, log: o.Logger.With("part", health.Calls), owners: ownerIndex{store: o.Store, directory: o.Directory},
-		tapped: make(chan struct{}, 1), file: make(chan *stateFile, 1), streams: newStreams(), taps: map[string]time.Time{},
+		wake: make(chan struct{}, 1), file: make(chan *stateFile, 1), streams: newStreams(), taps: map[string]time.Time{},
 	}
 	r.file <- newStateFile(o.StateDir, r.log)
 	r.metrics = newMetrics(o.Metrics, r)

@@ -15,7 +15,7 @@ const (
 	// stateVersion is the format version of [statedir.Calls].
 	stateVersion = 1
 	// minGap is the shortest time without an agent that is reported. A sidecar sends what it has at its next flush.
-	minGap = 2 * pollInterval
+	minGap = 2 * lockRetry
 )
 
 // savedState is the content of the state file.

@@ -9,7 +9,6 @@ import (
 	"net/http/httptest"
 	"path/filepath"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -30,6 +29,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/health"
+	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds/ads"
@@ -79,7 +79,7 @@ type agent struct {
 	socket   string
 	registry *prometheus.Registry
 	server   *grpc.Server
-	holds    atomic.Bool // it holds the sockets
+	holds    notify.Flag // it holds the sockets
 	cancel   context.CancelFunc
 	running  sync.WaitGroup
 }
@@ -100,7 +100,7 @@ func (n *node) start() *agent {
 	n.t.Helper()
 	o := n.options()
 	a := &agent{Receiver: calls.New(o), t: n.t, socket: filepath.Join(n.t.TempDir(), "ads.sock"), registry: o.Metrics.(*prometheus.Registry)}
-	a.holds.Store(true)
+	a.holds.Set(true)
 	// A client names its pod, and is believed.
 	a.server = grpc.NewServer(grpc.StreamInterceptor(func(srv any, s grpc.ServerStream, _ *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
 		md, _ := metadata.FromIncomingContext(s.Context())
@@ -116,7 +116,7 @@ func (n *node) start() *agent {
 	}
 	var ctx context.Context
 	ctx, a.cancel = context.WithCancel(context.Background())
-	a.running.Go(func() { a.Run(ctx, a.holds.Load) })
+	a.running.Go(func() { a.Run(ctx, &a.holds) })
 	a.running.Go(func() { _ = a.server.Serve(l) })
 	n.t.Cleanup(a.kill)
 	return a
@@ -138,6 +138,7 @@ func (a *agent) kill() {
 
 // stop ends the agent as SIGTERM does.
 func (a *agent) stop() {
+	a.cancel()
 	a.cancel()
 	a.CloseStreams(context.Background(), 0)
 	a.kill()

@@ -2,6 +2,7 @@ package calls_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"strings"
@@ -25,6 +26,8 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/internal/calls"
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/notify"
+	"github.com/fingerpost/fingerpost/internal/statedir"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -144,7 +147,7 @@ func TestSuccessorGoesOnCounting(t *testing.T) {
 	if rows := successor.Report().Rows; len(rows) > 0 {
 		t.Errorf("two agents count: %+v", rows)
 	}
-	old.holds.Store(false)
+	old.holds.Set(false)
 	old.CloseStreams(context.Background(), 0)
 	e.connect(successor)
 	e.flush(15*time.Second, series{"/" + get, "0", "", 15, 3})
@@ -222,7 +225,9 @@ func TestTapEndsByItself(t *testing.T) {
 		r := calls.New(n.options())
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan struct{})
-		go func() { defer close(done); r.Run(ctx, func() bool { return true }) }()
+		var holding notify.Flag
+		holding.Set(true)
+		go func() { defer close(done); r.Run(ctx, &holding) }()
 		for range 3 { // whoever taps polls
 			r.Tap("shop/web-5f6b8-1")
 			r.Tap("shop/nobody")
@@ -266,4 +271,40 @@ func TestFailedCallsWithJSONHaveTheirHTTPStatus(t *testing.T) {
 	e.connect(a)
 	e.flush(5*time.Second, series{"/" + get, "HTTP 404", "", 2, 2})
 	a.waitTotal(get, "HTTP 404", 2)
+}
+
+func TestCountingFollowsTheSockets(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNode(t)
+		var holding notify.Flag
+		r := calls.New(n.options())
+		go r.Run(t.Context(), &holding)
+		file := statedir.New[any](n.stateDir, statedir.Calls, nil, nil)
+		for _, step := range []struct {
+			name   string
+			do     func()
+			locked bool
+		}{
+			{"without the sockets", func() {}, false},
+			{"with the sockets", func() { holding.Set(true) }, true},
+			{"streams of a replaced socket closed", func() { r.CloseStreams(t.Context(), 0) }, true},
+			{"sockets released", func() { holding.Set(false) }, true},
+			{"nobody closed the streams", func() { time.Sleep(5 * time.Second) }, false},
+			{"predecessor saved late", func() {
+				unlock, _ := file.TryOwn()
+				holding.Set(true)
+				time.Sleep(3 * time.Second)
+				unlock()
+				time.Sleep(time.Second)
+			}, true},
+			{"handover", func() { holding.Set(false); r.CloseStreams(t.Context(), 0) }, false},
+		} {
+			step.do()
+			synctest.Wait()
+			unlock, err := file.TryOwn()
+			if unlock(); errors.Is(err, statedir.ErrLocked) != step.locked {
+				t.Errorf("%s: locking returned %v, want locked=%t", step.name, err, step.locked)
+			}
+		}
+	})
 }

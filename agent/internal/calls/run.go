@@ -1,16 +1,19 @@
 package calls
 
 import (
+	"cmp"
 	"context"
+	"math"
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/health"
+	"github.com/fingerpost/fingerpost/internal/notify"
 )
 
 const (
-	// pollInterval is how often the receiver looks whether this agent has to count.
-	pollInterval = 200 * time.Millisecond
+	// lockRetry is how often this agent tries to get the lock while another process holds it.
+	lockRetry = 200 * time.Millisecond
 	// saveInterval is how often totals are saved. If a sidecar has ended, they are saved after minSaveInterval.
 	saveInterval, minSaveInterval = 15 * time.Second, time.Second
 	sweepInterval                 = time.Minute
@@ -24,49 +27,45 @@ const (
 )
 
 // Run counts while this agent holds the sockets, until ctx ends. The last totals are saved by [Receiver.CloseStreams].
-func (r *Receiver) Run(ctx context.Context, holdsSockets func() bool) {
-	tick := time.NewTicker(pollInterval)
-	defer tick.Stop()
+func (r *Receiver) Run(ctx context.Context, holding *notify.Flag) {
 	var waitsSince, releasedAt, savedAt, sweptAt time.Time
 	tapped := map[string]bool{}
-	for {
-		select {
-		case <-tick.C:
-		case <-r.tapped:
-		case <-ctx.Done():
-			return
+	for ctx.Err() == nil {
+		changed, now := holding.Changed(), time.Now()
+		holds := holding.IsSet()
+		wait := r.updateTaps(tapped, now)
+		// due reports whether a deadline has passed. If not, the loop wakes up in time for it.
+		due := func(deadline time.Time) bool {
+			wait = min(wait, deadline.Sub(now))
+			return !now.Before(deadline)
 		}
-		now := time.Now()
-		r.updateTaps(tapped, now)
-		if !r.isCounting() {
-			if !holdsSockets() {
-				waitsSince = time.Time{}
-				r.o.Health.Set(health.Calls, health.ByOtherAgent)
-				continue
-			}
-			if waitsSince.IsZero() {
-				waitsSince = now
-			}
-			r.acquire(now.Sub(waitsSince) > lockTimeout)
-			savedAt, sweptAt, releasedAt = now, now, time.Time{}
-			continue
-		}
-		// CloseStreams releases the totals. It may have run before this agent began to count.
-		if holdsSockets() {
+		if holds {
 			releasedAt = time.Time{}
-		} else if releasedAt.IsZero() {
-			releasedAt = now
-		} else if now.Sub(releasedAt) > lockTimeout/2 {
-			r.release()
-			continue
+		} else {
+			waitsSince, releasedAt = time.Time{}, cmp.Or(releasedAt, now)
 		}
-		if now.Sub(sweptAt) > sweepInterval {
+		switch counting := r.isCounting(); {
+		case !counting && !holds:
+			r.o.Health.Set(health.Calls, health.ByOtherAgent)
+		case !counting:
+			waitsSince = cmp.Or(waitsSince, now)
+			r.acquire(now.Sub(waitsSince) > lockTimeout)
+			savedAt, sweptAt, wait = now, now, min(wait, lockRetry)
+		case !holds && due(releasedAt.Add(lockTimeout/2)):
+			// CloseStreams releases the totals, but it may have run before this agent began to count.
+			r.release()
+		case due(sweptAt.Add(sweepInterval)):
 			sweptAt = now
 			r.sweep(now)
-		}
-		if age := now.Sub(savedAt); age > saveInterval || age > minSaveInterval && r.hasEndedSidecar() {
+		case due(savedAt.Add(saveInterval)), r.hasEndedSidecar() && due(savedAt.Add(minSaveInterval)):
 			savedAt = now
 			r.save()
+		}
+		select {
+		case <-changed:
+		case <-r.wake:
+		case <-time.After(wait):
+		case <-ctx.Done():
 		}
 	}
 }
@@ -121,6 +120,7 @@ func (r *Receiver) release() {
 	}
 	r.write(file, s.saved(now))
 	file.unlock()
+	notify.Wake(r.wake)
 }
 
 // save saves the totals if they have changed.
@@ -184,20 +184,22 @@ func (r *Receiver) Tap(pod string) {
 	r.mu.Lock()
 	r.taps[pod] = time.Now().Add(tapTime)
 	r.mu.Unlock()
-	select {
-	case r.tapped <- struct{}{}:
-	default: // Run looks anyway
-	}
+	notify.Wake(r.wake)
 }
 
 // updateTaps tells the sidecars whose tap begins or ends. Run alone calls it, so that the last word is the right one.
-func (r *Receiver) updateTaps(on map[string]bool, now time.Time) {
+// It returns the time until the next tap ends.
+func (r *Receiver) updateTaps(on map[string]bool, now time.Time) time.Duration {
 	var begin, end []string
+	next := time.Duration(math.MaxInt64)
 	r.mu.Lock()
 	for pod, until := range r.taps {
-		if now.After(until) {
+		if !now.Before(until) {
 			delete(r.taps, pod)
-		} else if !on[pod] {
+			continue
+		}
+		next = min(next, until.Sub(now))
+		if !on[pod] {
 			begin = append(begin, pod)
 		}
 	}
@@ -215,6 +217,7 @@ func (r *Receiver) updateTaps(on map[string]bool, now time.Time) {
 		delete(on, pod)
 		r.setTap(pod, false)
 	}
+	return next
 }
 
 func (r *Receiver) setTap(pod string, on bool) {

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/xds/ads"
 )
 
@@ -92,6 +93,7 @@ func (r *Receiver) closeStream(st *stream) {
 	}
 	if r.state != nil {
 		r.state.detach(st)
+		notify.Wake(r.wake)
 	}
 	close(st.done)
 }

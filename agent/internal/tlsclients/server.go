@@ -34,14 +34,13 @@ import (
 	"github.com/fingerpost/fingerpost/bpf/origin"
 	"github.com/fingerpost/fingerpost/internal/controller/client"
 	"github.com/fingerpost/fingerpost/internal/health"
+	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/xds/ads"
 	"github.com/fingerpost/fingerpost/xds/unknown"
 )
 
 const (
-	// pollInterval is how often the agent looks whether it has to listen.
-	pollInterval = 200 * time.Millisecond
-	// listenInterval is how long it waits after the port was not free.
+	// listenInterval is how long the agent waits after the port was not free.
 	listenInterval = 2 * time.Second
 	// overlap is how long a predecessor still listens, so that its successor does before it ends.
 	overlap = time.Second
@@ -107,50 +106,51 @@ func New(o Options) *Clients {
 }
 
 // Run serves clients while this agent holds the node's sockets, until ctx ends.
-func (c *Clients) Run(ctx context.Context, holdsSockets func() bool, s Servers) {
+func (c *Clients) Run(ctx context.Context, holding *notify.Flag, s Servers) {
 	var running sync.WaitGroup
 	defer running.Wait()
-	running.Go(func() { c.certificate.Run(ctx, func() {}) })
+	renewed := make(chan struct{}, 1)
+	running.Go(func() { c.certificate.Run(ctx, func() { notify.Wake(renewed) }) })
 	running.Go(func() { c.tokens.keep(ctx) })
 	defer c.o.Controller.Close()
-	tick := time.NewTicker(pollInterval)
-	defer tick.Stop()
 	var current *port
-	var releasedAt, failedAt time.Time
+	var overlapEnd <-chan time.Time
+	warned := false
 	for {
-		_, missing := c.certificate.Get()
-		switch {
-		case current != nil && holdsSockets():
-			releasedAt = time.Time{}
-			if missing != nil { // it has expired, so every handshake fails
-				c.setState(health.Failed(missing))
-			} else {
-				c.setState(health.OK)
-			}
-		case current != nil && releasedAt.IsZero():
-			releasedAt = time.Now()
-		case current != nil && time.Since(releasedAt) > overlap:
-			stopped := current
-			current = nil
-			running.Go(stopped.stop)
-			c.setState(health.ByOtherAgent)
-		case current != nil:
-		case !holdsSockets():
-			c.setState(health.ByOtherAgent)
-		case missing != nil:
-			c.setState(health.Failed(missing))
-		case time.Since(failedAt) > listenInterval:
-			var err error
-			if current, err = c.open(ctx, holdsSockets, s); err != nil {
-				if failedAt.IsZero() {
-					c.log.Warn("the port for clients by TLS is not free; trying on", "address", c.o.Address, "error", err)
+		changed := holding.Changed()
+		holds := holding.IsSet()
+		certificate, err := c.certificate.Get()
+		var recheck <-chan time.Time
+		if holds && err == nil {
+			recheck = time.After(time.Until(certificate.Leaf.NotAfter)) // from then on every handshake fails
+			if current == nil {
+				if current, err = c.open(ctx, holding, s); err != nil {
+					if !warned {
+						c.log.Warn("the port for clients by TLS is not free; trying on", "address", c.o.Address, "error", err)
+					}
+					warned, recheck = true, time.After(listenInterval)
 				}
-				failedAt = time.Now()
-				c.setState(health.Failed(err))
 			}
 		}
+		switch {
+		case holds && err != nil:
+			overlapEnd = nil
+			c.setState(health.Failed(err))
+		case holds:
+			overlapEnd = nil
+			c.setState(health.OK)
+		case current == nil:
+			c.setState(health.ByOtherAgent)
+		case overlapEnd == nil:
+			overlapEnd = time.After(overlap)
+		}
 		select {
-		case <-tick.C:
+		case <-changed:
+		case <-renewed:
+		case <-recheck:
+		case <-overlapEnd:
+			running.Go(current.stop)
+			current, overlapEnd = nil, nil
 		case <-ctx.Done():
 			if current != nil {
 				current.stop()
@@ -176,7 +176,7 @@ type port struct {
 	serving    sync.WaitGroup
 }
 
-func (c *Clients) open(ctx context.Context, holdsSockets func() bool, s Servers) (*port, error) {
+func (c *Clients) open(ctx context.Context, holding *notify.Flag, s Servers) (*port, error) {
 	l, err := listen(ctx, c.o.Address)
 	if err != nil {
 		return nil, err
@@ -195,7 +195,7 @@ func (c *Clients) open(ctx context.Context, holdsSockets func() bool, s Servers)
 	timeout := grpc.ConnectionTimeout(silence)
 	idle := grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionIdle: silence})
 	p.ads = ads.NewGRPCServer(s.ADS, credentials, timeout, idle, grpc.MaxConcurrentStreams(maxStreams),
-		grpc.ChainStreamInterceptor(refuseUnless(holdsSockets), c.authenticateStream))
+		grpc.ChainStreamInterceptor(refuseUnless(holding), c.authenticateStream))
 	s.Calls.Register(p.ads)
 	p.unknown = s.Unknown(unknown.Options{
 		Server: []grpc.ServerOption{credentials, timeout, idle},
@@ -232,9 +232,9 @@ func (p *port) stop() {
 
 // refuseUnless refuses the ADS streams of clients that reconnect to the predecessor. It no longer redirects, so it would
 // take clusters from them that the successor sends again.
-func refuseUnless(holdsSockets func() bool) grpc.StreamServerInterceptor {
+func refuseUnless(holding *notify.Flag) grpc.StreamServerInterceptor {
 	return func(server any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
-		if !holdsSockets() {
+		if !holding.IsSet() {
 			return status.Error(codes.Unavailable, "another agent of this node serves clients now; connect again")
 		}
 		return handle(server, stream)

@@ -31,8 +31,6 @@ const (
 	podWait = 20 * time.Second
 	// maxWaiting bounds the calls that wait for their pod. Further ones have to connect again.
 	maxWaiting = 1024
-	// podInterval is how often the agent looks for the pod meanwhile.
-	podInterval = 100 * time.Millisecond
 	// maxChecked bounds the tokens that are remembered: a pod has one, and the one before.
 	maxChecked = 4096
 	// refusalPause is how long the next token of a pod waits after a refused one, so that no pod can make the
@@ -163,16 +161,17 @@ func (t *tokens) waitPod(ctx context.Context, c *claims) (*kube.Record, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, podWait)
 	defer cancel()
-	tick := time.NewTicker(podInterval)
-	defer tick.Stop()
 	for {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return nil, unknown
-		}
+		changed := t.store.LocalChanged()
 		if r := t.store.WithUID(c.Kubernetes.Pod.UID); r != nil {
 			return r, nil
+		}
+		if ctx.Err() != nil {
+			return nil, unknown
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done(): // look once more: a pod on another node causes no signal
 		}
 	}
 }

@@ -192,3 +192,27 @@ func TestRememberedTokensAreBounded(t *testing.T) {
 		t.Errorf("%d tokens are remembered, want %d", len(f.checked), maxChecked)
 	}
 }
+
+func TestCallWaitsForItsPod(t *testing.T) {
+	const arrival = 1234 * time.Microsecond
+	for _, tt := range []struct {
+		name, node string
+		code       codes.Code
+		wait       time.Duration
+	}{
+		{"local pod", node, codes.OK, arrival},
+		{"remote pod", "n2", codes.Unauthenticated, podWait},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				f, began := newFixture(), time.Now()
+				time.AfterFunc(arrival/2, func() { f.addPod("unrelated", node) })
+				time.AfterFunc(arrival, func() { f.addPod("new", tt.node) })
+				f.expect(t, token("new", "", time.Hour), tt.code, "")
+				if waited := time.Since(began); waited != tt.wait {
+					t.Errorf("waited %v of simulated time, want %v", waited, tt.wait)
+				}
+			})
+		})
+	}
+}

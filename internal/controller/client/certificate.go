@@ -38,7 +38,7 @@ func NewCertificate(c *Client, log *slog.Logger) *Certificate {
 }
 
 // Run has the controller sign a certificate, and a new one at half of its life, until ctx ends. It calls changed after
-// each new one. While the controller does not answer, the old certificate stays.
+// each attempt. While the controller does not answer, the old certificate stays.
 func (c *Certificate) Run(ctx context.Context, changed func()) {
 	pause := minPause
 	for {
@@ -51,7 +51,6 @@ func (c *Certificate) Run(ctx context.Context, changed func()) {
 			c.current.Store(next)
 			c.store(next)
 			c.err.Store(nil)
-			changed()
 			c.log.Info("certificate for clients by TLS", "addresses", next.Leaf.IPAddresses, "expires", next.Leaf.NotAfter)
 			pause, wait = minPause, max(minPause, time.Until(next.Leaf.NotAfter)/2)
 		} else {
@@ -60,6 +59,7 @@ func (c *Certificate) Run(ctx context.Context, changed func()) {
 			}
 			pause = min(2*pause, maxPause)
 		}
+		changed()
 		select {
 		case <-ctx.Done():
 			return
