@@ -11,6 +11,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/report"
 	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/internal/startuptaint"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/ads"
@@ -114,10 +115,7 @@ func (a *Agent) removeStartupTaint(ctx context.Context) {
 			a.health.Set(part, health.Failed(err))
 			wait = min(2*wait, maxTaintRetry)
 		}
-		select {
-		case <-time.After(wait):
-		case <-ctx.Done():
-		}
+		notify.Sleep(ctx, wait)
 	}
 }
 

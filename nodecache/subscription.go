@@ -5,6 +5,8 @@ import (
 	"maps"
 	"slices"
 	"sync"
+
+	"github.com/fingerpost/fingerpost/internal/notify"
 )
 
 // Subscription returns the changes of a directory. Several changes of one owner or Service count
@@ -166,12 +168,7 @@ func (s *Subscription) addService(name Name) {
 	s.notifyReader()
 }
 
-func (s *Subscription) notifyReader() {
-	select {
-	case s.notify <- struct{}{}:
-	default:
-	}
-}
+func (s *Subscription) notifyReader() { notify.Wake(s.notify) }
 
 // The methods below notify subscribers. d.mu must be held.
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
 	"github.com/fingerpost/fingerpost/internal/annotations"
+	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -139,10 +140,7 @@ func (a *Agents) update(before, now *podrecord.Pod) {
 		others := slices.DeleteFunc(a.nodes[p.Node], func(o AgentPod) bool { return o.Name == p.Name && o.UID == p.UID })
 		a.setNode(p.Node, append(others, p))
 	}
-	select {
-	case a.wake <- struct{}{}:
-	default:
-	}
+	notify.Wake(a.wake)
 }
 
 // setNode sets the agents of a node. a.mu must be held.

@@ -17,6 +17,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
 	"github.com/fingerpost/fingerpost/internal/manifest"
+	"github.com/fingerpost/fingerpost/internal/notify"
 )
 
 // The pauses of an [Announcer]. The first one is for all agents, since many start
@@ -133,10 +134,7 @@ func (a *Announcer) SyncPods(pods []AgentPod) {
 	// The watch can show the pod as it was before the annotation was written. The next
 	// attempt then finds nothing to write.
 	if !right && (a.seen || i >= 0) {
-		select {
-		case a.lost <- struct{}{}:
-		default:
-		}
+		notify.Wake(a.lost)
 	}
 	a.seen = right
 }

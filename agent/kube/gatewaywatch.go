@@ -18,6 +18,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/gateway"
 	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/internal/manifest"
+	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -192,10 +193,7 @@ func (w *gatewayWatches) startWatch(ctx context.Context, k *gatewayWatch) {
 	onListError := func(err error) {
 		k.handleListError(err)
 		if apierrors.IsNotFound(err) {
-			select {
-			case w.discoverNow <- struct{}{}:
-			default:
-			}
+			notify.Wake(w.discoverNow)
 		}
 	}
 	go func() {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/health"
+	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -74,9 +75,7 @@ func (w *policyWatch) pause(ctx context.Context) {
 	interval := w.cluster.gateway.interval
 	step := min(interval, policyDiscoverEvery)
 	for range interval / step {
-		select {
-		case <-time.After(step/2 + rand.N(step)):
-		case <-ctx.Done():
+		if !notify.Sleep(ctx, step/2+rand.N(step)) {
 			return
 		}
 		if slices.ContainsFunc(store.OnNode(store.node), hasTLS) {

@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
+	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -105,10 +106,7 @@ func (q *queue) setLocked(name nodecache.Name, c change) {
 		q.enqueued++
 	}
 	q.pending[name] = c
-	select {
-	case q.wake <- struct{}{}:
-	default:
-	}
+	notify.Wake(q.wake)
 }
 
 // work applies one change after another until ctx ends. So readers of the store and of the

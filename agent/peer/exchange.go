@@ -15,6 +15,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/callhistory"
 	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
 	"github.com/fingerpost/fingerpost/agent/schedule"
+	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -207,12 +208,7 @@ func (x *Exchange) Run(ctx context.Context) {
 }
 
 // wakeUp lets Run do now what it does at each tick.
-func (x *Exchange) wakeUp() {
-	select {
-	case x.wake <- struct{}{}:
-	default:
-	}
-}
+func (x *Exchange) wakeUp() { notify.Wake(x.wake) }
 
 // notifyLocked wakes the goroutines that wait for a change.
 func (x *Exchange) notifyLocked() {

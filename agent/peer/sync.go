@@ -17,6 +17,7 @@ import (
 
 	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
 	"github.com/fingerpost/fingerpost/agent/peer/internal/transport"
+	"github.com/fingerpost/fingerpost/internal/notify"
 )
 
 var (
@@ -48,10 +49,7 @@ func (s *syncClient) requestFilesLocked(files []fileHash) {
 		}
 	}
 	if len(s.wantedFiles) > 0 {
-		select {
-		case s.wake <- struct{}{}:
-		default:
-		}
+		notify.Wake(s.wake)
 	}
 }
 

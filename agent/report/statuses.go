@@ -20,6 +20,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/gateway"
 	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -96,10 +97,7 @@ func (s *Statuses) routeChanged(uid string) {
 		return
 	}
 	s.changedRoutes[uid] = struct{}{}
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
+	notify.Wake(s.wake)
 }
 
 // Run writes until ctx ends. It is called once, when the directory is complete.

@@ -20,6 +20,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/notify"
 )
 
 const (
@@ -142,12 +143,7 @@ func (w *Writer) Say(e Event) {
 	w.wakeUp()
 }
 
-func (w *Writer) wakeUp() {
-	select {
-	case w.wake <- struct{}{}:
-	default:
-	}
-}
+func (w *Writer) wakeUp() { notify.Wake(w.wake) }
 
 func (w *Writer) electedLocked() bool { return time.Now().Before(w.until) }
 
@@ -203,10 +199,7 @@ func (w *Writer) attempt(ctx context.Context) time.Duration {
 	next := jittered(w.o.Lease)
 	if w.holder = holder; holder == w.election.identity {
 		if !w.electedLocked() {
-			select {
-			case w.wonElection <- struct{}{}:
-			default:
-			}
+			notify.Wake(w.wonElection)
 		}
 		w.until, next = begun.Add(w.o.Lease*2/3), w.o.Lease/3
 	} else {

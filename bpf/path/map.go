@@ -11,6 +11,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
+
+	"github.com/fingerpost/fingerpost/internal/notify"
 )
 
 const (
@@ -207,9 +209,6 @@ func (m *Map) receive(changed chan<- struct{}) error {
 		if err != nil && !errors.Is(err, unix.ENOBUFS) && !errors.Is(err, unix.EINTR) && !errors.Is(err, unix.EAGAIN) {
 			return err
 		}
-		select {
-		case changed <- struct{}{}:
-		default:
-		}
+		notify.Wake(changed)
 	}
 }

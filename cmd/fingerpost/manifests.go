@@ -19,6 +19,7 @@ import (
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/daemonset/injection"
 	"github.com/fingerpost/fingerpost/internal/manifest"
+	"github.com/fingerpost/fingerpost/internal/notify"
 )
 
 // addFileFlags adds the flags that say which manifests are read, as in kubectl.
@@ -208,9 +209,7 @@ func get(ctx context.Context, url string) (io.ReadCloser, error) {
 		if !again || try == urlTries {
 			return nil, err
 		}
-		select {
-		case <-time.After(urlPause):
-		case <-ctx.Done():
+		if !notify.Sleep(ctx, urlPause) {
 			return nil, ctx.Err()
 		}
 	}

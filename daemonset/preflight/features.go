@@ -41,34 +41,6 @@ func (f featureStates) add(node string, s *agentStatus) {
 	}
 }
 
-// componentStates has the nodes on which a component has each state.
-type componentStates map[health.State][]string
-
-func (c componentStates) add(node string, state health.State) { c[state] = append(c[state], node) }
-
-// isDisabled reports whether an agent's flags turn a component off, or the agent is too old to have it.
-func isDisabled(s health.State) bool { return s.Reason == health.Disabled || s == health.State{} }
-
-// addComponent adds where a component is on and where it is off, with what follows without it. An agent whose flags
-// disable the component matters only if other agents have it enabled.
-func (r *Report) addComponent(about string, nodes componentStates, without string) {
-	states := slices.SortedFunc(maps.Keys(nodes), func(a, b health.State) int { return cmp.Compare(a.String(), b.String()) })
-	if len(states) > 0 && !slices.ContainsFunc(states, func(s health.State) bool { return !isDisabled(s) }) {
-		r.add(about, Good, "switched off", "")
-		return
-	}
-	for _, s := range states {
-		switch on := describeNodes(nodes[s]); {
-		case s.State != health.StateOn:
-			r.add(about, Note, "off on "+on+": "+s.Message, without)
-		case s.Message == "":
-			r.add(about, Good, "on: "+on, "")
-		default:
-			r.add(about, Good, "on: "+on+": "+s.Message, "")
-		}
-	}
-}
-
 // withoutFeature says what follows on a node where a feature is off, though nothing there has asked for it yet.
 var withoutFeature = map[health.Feature]string{
 	health.Identity: "the agents there trust the pod name that a client sends",

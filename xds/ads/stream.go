@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads/internal/limit"
 	"github.com/fingerpost/fingerpost/xds/ads/internal/table"
@@ -145,12 +146,7 @@ func (st *stream) closeConnection() bool {
 }
 
 // wake makes the sending goroutine look for responses. It never blocks.
-func (st *stream) wake() {
-	select {
-	case st.notify <- struct{}{}:
-	default:
-	}
-}
+func (st *stream) wake() { notify.Wake(st.notify) }
 
 // run serves the stream until it ends.
 func (st *stream) run(g grpc.ServerStream) error {

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/net/netutil"
 
 	"github.com/fingerpost/fingerpost/internal/health"
+	"github.com/fingerpost/fingerpost/internal/notify"
 )
 
 // listenInterval is how long the agent waits until it listens again at an address that
@@ -68,9 +69,7 @@ func ListenAndServe(ctx context.Context, address string, h http.Handler, states 
 		if !waited {
 			log.Warn("http address is not free; trying on", "address", address, "error", err)
 		}
-		select {
-		case <-time.After(listenInterval):
-		case <-ctx.Done():
+		if !notify.Sleep(ctx, listenInterval) {
 			return nil
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/fingerpost/fingerpost/bpf/observe"
 	"github.com/fingerpost/fingerpost/bpf/path"
 	"github.com/fingerpost/fingerpost/internal/health"
+	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -95,10 +96,7 @@ func (p *Paths) runObserver(ctx context.Context) {
 		if state := health.Failed(err); state != p.o.Health.Get(health.Observe) {
 			p.disable(health.Observe, state)
 		}
-		select {
-		case <-time.After(checkInterval):
-		case <-ctx.Done():
-		}
+		notify.Sleep(ctx, checkInterval)
 	}
 }
 

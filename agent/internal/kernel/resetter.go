@@ -14,6 +14,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/bpf/reset"
 	"github.com/fingerpost/fingerpost/internal/health"
+	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -126,10 +127,7 @@ func (r *Resetter) SetNodeStates(states map[string]nodecache.NodeState) {
 	}
 	slices.Sort(lost)
 	r.lost.Store(&lost)
-	select {
-	case r.changed <- struct{}{}:
-	default:
-	}
+	notify.Wake(r.changed)
 }
 
 // Run resets connections until ctx ends.

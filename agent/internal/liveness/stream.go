@@ -130,9 +130,7 @@ func (m *Monitor) observe(ctx context.Context, of peer.Member) {
 			logged = err.Error()
 			m.log.Debug("no signs of life come from an agent; new connections say whether its node answers", "node", of.Node, "error", err)
 		}
-		select {
-		case <-time.After(delay):
-		case <-ctx.Done():
+		if !notify.Sleep(ctx, delay) {
 			return
 		}
 	}
@@ -165,9 +163,7 @@ func (m *Monitor) receiveBeats(ctx context.Context, of peer.Member) error {
 			case <-ctx.Done():
 				return
 			}
-			select {
-			case <-time.After(clientDelay):
-			case <-ctx.Done():
+			if !notify.Sleep(ctx, clientDelay) {
 				return
 			}
 		}

@@ -29,6 +29,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/peer"
 	"github.com/fingerpost/fingerpost/agent/schedule"
 	"github.com/fingerpost/fingerpost/internal/health"
+	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -321,9 +322,7 @@ func (p *Peering) serve(ctx context.Context, setReachable func()) {
 			p.o.Logger.Warn("agents of other nodes cannot reach this one; trying on", "address", p.o.Address, "error", err)
 		}
 		p.setListenError(err) // ADS does not depend on it
-		select {
-		case <-time.After(listenInterval):
-		case <-ctx.Done():
+		if !notify.Sleep(ctx, listenInterval) {
 			return
 		}
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
 	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
+	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -88,10 +89,7 @@ func (s *Server) Publish(name nodecache.Name, pod *podrecord.Pod) {
 			continue
 		}
 		c.pending[name] = pod
-		select {
-		case c.wake <- struct{}{}:
-		default:
-		}
+		notify.Wake(c.wake)
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
+	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/internal/statedir"
 )
 
@@ -60,10 +61,8 @@ func (c *Certificate) Run(ctx context.Context, changed func()) {
 			pause = min(2*pause, maxPause)
 		}
 		changed()
-		select {
-		case <-ctx.Done():
+		if !notify.Sleep(ctx, wait) {
 			return
-		case <-time.After(wait):
 		}
 	}
 }

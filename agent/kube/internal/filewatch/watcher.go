@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/fsnotify/fsnotify"
+
+	"github.com/fingerpost/fingerpost/internal/notify"
 )
 
 const (
@@ -212,9 +214,6 @@ func forwardEvents(events *fsnotify.Watcher, changed chan<- struct{}) {
 		case _, open = <-events.Events:
 		case _, open = <-events.Errors: // events were lost
 		}
-		select {
-		case changed <- struct{}{}:
-		default:
-		}
+		notify.Wake(changed)
 	}
 }

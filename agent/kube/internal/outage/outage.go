@@ -21,6 +21,8 @@ import (
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"github.com/fingerpost/fingerpost/internal/notify"
 )
 
 const (
@@ -185,10 +187,7 @@ func (o *Outage) tryNow(over chan struct{}) {
 		}
 		o.cancel()
 	}
-	select {
-	case o.hints <- struct{}{}:
-	default:
-	}
+	notify.Wake(o.hints)
 }
 
 // HasJustEnded reports whether the API server may still be starting after an outage. The

@@ -32,6 +32,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 	"github.com/fingerpost/fingerpost/internal/controller/webhook"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/notify"
 )
 
 // Options configure a controller.
@@ -157,12 +158,7 @@ const (
 	pollTokenCacheTime = 10 * time.Minute
 )
 
-func (c *Controller) notifyCAChanged() {
-	select {
-	case c.caChanged <- struct{}{}:
-	default:
-	}
-}
+func (c *Controller) notifyCAChanged() { notify.Wake(c.caChanged) }
 
 // keepAuthorities takes changes of the CA up.
 func (c *Controller) keepAuthorities(ctx context.Context) {

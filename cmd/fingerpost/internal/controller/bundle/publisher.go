@@ -24,6 +24,7 @@ import (
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/controller/ca"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/notify"
 )
 
 const (
@@ -73,10 +74,7 @@ type configMap struct {
 func NewPublisher(o Options) *Publisher {
 	p := &Publisher{Options: o, changed: make(chan struct{}, 1)}
 	notify := func() {
-		select {
-		case p.changed <- struct{}{}:
-		default:
-		}
+		notify.Wake(p.changed)
 	}
 	p.namespaces = kubeclient.NewObjects[namespace](o.API, "/api/v1/namespaces", "", notify)
 	// One watch for all: the original of a copy that is seen has been seen before, so no old one replaces a copy.
@@ -112,10 +110,8 @@ func (p *Publisher) Run(ctx context.Context) {
 			return
 		case <-time.After(wait):
 		case <-p.changed:
-			select {
-			case <-ctx.Done():
+			if !notify.Sleep(ctx, settleTime) {
 				return
-			case <-time.After(settleTime):
 			}
 		}
 	}
