@@ -11,7 +11,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/fingerpost/fingerpost/internal/fleet"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
+	"github.com/fingerpost/fingerpost/internal/agents"
 	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/internal/health"
 )
@@ -35,20 +36,20 @@ type agentStatus struct {
 }
 
 // Agents asks the agents of the cluster for their state, and adds what they say.
-func Agents(ctx context.Context, r *Report, client fleet.Client) {
+func Agents(ctx context.Context, r *Report, client agents.Client) {
 	const about = "state of the agents"
 	list, err := client.Agents(ctx)
 	if err != nil {
 		r.add(about, Unknown, format.OneLine(err), "")
 		return
 	}
-	list = slices.DeleteFunc(list, func(a fleet.Agent) bool { return !a.Ready }) // the row agents names them
+	list = slices.DeleteFunc(list, func(a agents.Agent) bool { return !a.Ready }) // the row agents names them
 	statuses, failures := make([]agentStatus, len(list)), make([]error, len(list))
 	var group errgroup.Group
 	group.SetLimit(askedAtOnce)
 	for i, a := range list {
 		group.Go(func() error {
-			body, err := client.Get(ctx, a, "/status", nil)
+			body, err := client.Get(ctx, a, adminapi.Status.Path, nil)
 			if err == nil {
 				err = json.Unmarshal(body, &statuses[i])
 			}

@@ -9,8 +9,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/rest"
 
+	"github.com/fingerpost/fingerpost/internal/agents"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
-	"github.com/fingerpost/fingerpost/internal/fleet"
 	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
 )
@@ -19,7 +19,7 @@ import (
 // agent all the same.
 func (c *cluster) checkFailing(ctx context.Context) {
 	const about, shown = "pods that do not start", 3
-	failing, err := fleet.FindFailing(ctx, c.Client, c.agents)
+	failing, err := agents.FindFailing(ctx, c.Client, c.agents)
 	if err != nil {
 		return // the row agents says why
 	}

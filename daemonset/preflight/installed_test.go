@@ -20,7 +20,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
-	"github.com/fingerpost/fingerpost/internal/fleet"
+	"github.com/fingerpost/fingerpost/internal/agents"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -149,14 +149,14 @@ func TestReportFollowsTheController(t *testing.T) {
 // statuses are agents, by node, with their answers to /status.
 type statuses map[string]map[string]any
 
-func (s statuses) Agents(context.Context) (all []fleet.Agent, err error) {
+func (s statuses) Agents(context.Context) (all []agents.Agent, err error) {
 	for node := range s {
-		all = append(all, fleet.Agent{Node: node, Pod: "fingerpost-" + node, Ready: true})
+		all = append(all, agents.Agent{Node: node, Pod: "fingerpost-" + node, Ready: true})
 	}
 	return all, nil
 }
 
-func (s statuses) Get(_ context.Context, a fleet.Agent, path string, _ url.Values) ([]byte, error) {
+func (s statuses) Get(_ context.Context, a agents.Agent, path string, _ url.Values) ([]byte, error) {
 	if s[a.Node] == nil {
 		return nil, errors.New("exec is forbidden")
 	}

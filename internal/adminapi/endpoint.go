@@ -1,5 +1,5 @@
 // Package adminapi defines the agent's admin API. table.go lists every endpoint. The agent's HTTP server, the
-// cluster-wide fan-out (package fleet), the controller's APIService and the support bundle all range over that table.
+// cluster-wide fan-out (package agents), the controller's APIService and the support bundle all range over that table.
 //
 // A new cluster-wide list needs an entry in the table, a handler in package agent, and a command.
 //

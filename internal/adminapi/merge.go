@@ -1,6 +1,6 @@
 package adminapi
 
-// Merge is a strategy for a cluster-wide response. Package fleet implements the strategies.
+// Merge is a strategy for a cluster-wide response. Package agents implements the strategies.
 type Merge int
 
 // The general strategies.

@@ -9,8 +9,6 @@ import (
 )
 
 const (
-	// ReportPath is the path of the admin API that answers with a [Report]. Its query has namespace and days.
-	ReportPath = "/calls/inbound"
 	// MaxDays is for how many days before today agents keep calls.
 	MaxDays = 35
 )

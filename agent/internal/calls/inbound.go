@@ -91,7 +91,7 @@ func (r *Receiver) HandshakeFailures() map[string]map[inbound.Handshake]uint64 {
 	return failures
 }
 
-// Inbound returns the answer to [authz.ReportPath], with the calls of today and of so many days before.
+// Inbound returns the response of the endpoint InboundCalls, with the calls of today and of so many days before.
 func (r *Receiver) Inbound(namespace string, days int) (*authz.Report, error) {
 	set := r.o.Store.Policies()
 	if !set.IsKnown() {

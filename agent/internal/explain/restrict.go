@@ -11,7 +11,7 @@ import (
 	"unicode"
 
 	"github.com/fingerpost/fingerpost/agent/journal"
-	"github.com/fingerpost/fingerpost/internal/fleet"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
@@ -22,7 +22,7 @@ func (e *Explainer) Answer(ctx context.Context, kind string, query url.Values) (
 	name, only := query.Get("name"), query.Get("only")
 	subject := name
 	if kind == "call" {
-		subject = fleet.CallerOf(query)
+		subject = adminapi.CallerOf(query)
 	}
 	if namespace, _, _ := strings.Cut(subject, "/"); only != "" && kind != "service" && namespace != only {
 		return nil, fmt.Errorf("%q is not in namespace %s", subject, only)

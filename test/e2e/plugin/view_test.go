@@ -16,7 +16,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"github.com/fingerpost/fingerpost/internal/adminapi"
-	"github.com/fingerpost/fingerpost/internal/fleet"
+	"github.com/fingerpost/fingerpost/internal/agents"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
@@ -26,21 +26,21 @@ import (
 // nodes reaches agents by their admin sockets. A nil agent does not answer.
 type nodes map[string]*testbed.Agent
 
-func (ns nodes) Agents(context.Context) (all []fleet.Agent, _ error) {
+func (ns nodes) Agents(context.Context) (all []agents.Agent, _ error) {
 	for node, a := range ns {
-		all = append(all, fleet.Agent{Node: node, Pod: "agent-" + node, Ready: a != nil})
+		all = append(all, agents.Agent{Node: node, Pod: "agent-" + node, Ready: a != nil})
 	}
-	slices.SortFunc(all, func(a, b fleet.Agent) int { return strings.Compare(a.Node, b.Node) })
+	slices.SortFunc(all, func(a, b agents.Agent) int { return strings.Compare(a.Node, b.Node) })
 	return all, nil
 }
 
-func (ns nodes) Get(_ context.Context, a fleet.Agent, path string, query url.Values) ([]byte, error) {
+func (ns nodes) Get(_ context.Context, a agents.Agent, path string, query url.Values) ([]byte, error) {
 	if ns[a.Node] == nil {
 		return nil, errors.New("connection refused")
 	}
 	code, body, err := ns[a.Node].Get(path + "?" + query.Encode())
 	if err == nil && code != http.StatusOK {
-		err = &fleet.RefusedError{Text: strings.TrimSpace(body)}
+		err = &agents.RefusedError{Text: strings.TrimSpace(body)}
 	}
 	return []byte(body), err
 }
@@ -86,7 +86,7 @@ func startNodes(t *testing.T) nodes {
 	return all
 }
 
-func getRows(t *testing.T, v *fleet.View, path string, query url.Values) []map[string]any {
+func getRows(t *testing.T, v *agents.View, path string, query url.Values) []map[string]any {
 	t.Helper()
 	body, err := v.Do(t.Context(), endpointAt(path), query)
 	if err != nil {
@@ -102,7 +102,7 @@ func getRows(t *testing.T, v *fleet.View, path string, query url.Values) []map[s
 func TestViewAnswersForAllNodesAndNamesAgentsThatDoNotAnswer(t *testing.T) {
 	t.Parallel()
 	var warnings []string
-	v := &fleet.View{Client: startNodes(t), Warn: func(text string) { warnings = append(warnings, text) }}
+	v := &agents.View{Client: startNodes(t), Warn: func(text string) { warnings = append(warnings, text) }}
 
 	clients := map[any]any{}
 	for _, p := range getRows(t, v, "/proxies", nil) {
@@ -150,7 +150,7 @@ func TestViewAnswersForAllNodesAndNamesAgentsThatDoNotAnswer(t *testing.T) {
 func TestViewOfANamespaceHasNothingOfOthers(t *testing.T) {
 	t.Parallel()
 	all := startNodes(t)
-	cluster, prod := &fleet.View{Client: all}, &fleet.View{Client: all, Namespace: "prod"}
+	cluster, prod := &agents.View{Client: all}, &agents.View{Client: all, Namespace: "prod"}
 	secrets := []string{"vault", "keeper", "hoard", "10.96.0.77"}
 	for _, s := range getRows(t, cluster, "/services", nil) {
 		if s["namespace"] == "vault" {
@@ -184,8 +184,8 @@ func TestViewOfANamespaceHasNothingOfOthers(t *testing.T) {
 		{"/explain/call", from("10.96.0.77:80", "/money.Transfer/Say"), `"message":""`},
 		{"/explain/call", from("keeper:80", "/money.Transfer/Say"), "no Service and no pod of a headless Service has the name"}, // did you mean keeper.vault?
 	} {
-		answers := map[*fleet.View]string{}
-		for _, v := range []*fleet.View{cluster, prod} {
+		answers := map[*agents.View]string{}
+		for _, v := range []*agents.View{cluster, prod} {
 			body, err := v.Do(t.Context(), endpointAt(q.path), q.query)
 			if err != nil {
 				t.Errorf("%s %v: %v", q.path, q.query, err)
@@ -214,7 +214,7 @@ func TestViewOfANamespaceHasNothingOfOthers(t *testing.T) {
 		"/explain/workload": {"name": {"vault/keeper"}},
 		"/explain/call":     {"from": {"vault/keeper-1-a"}, "path": {"/shop.Cart/Say"}},
 	} {
-		if body, err := prod.Do(t.Context(), endpointAt(path), query); !errors.Is(err, fleet.ErrForbidden) {
+		if body, err := prod.Do(t.Context(), endpointAt(path), query); !errors.Is(err, agents.ErrForbidden) {
 			t.Errorf("%s %v is answered: %s, %v", path, query, body, err)
 		}
 	}
@@ -228,7 +228,7 @@ func TestViewFallsBackToTheNextAgent(t *testing.T) {
 	stopped := testbed.NewNode(t).StartAgent(t, "--source", w.Source(), "--node-name", "n0").WaitReady()
 	stopped.Kill()
 	var warnings []string
-	v := &fleet.View{Client: nodes{"n0": stopped, "n1": a}, Warn: func(text string) { warnings = append(warnings, text) }}
+	v := &agents.View{Client: nodes{"n0": stopped, "n1": a}, Warn: func(text string) { warnings = append(warnings, text) }}
 	harness.Eventually(t, testbed.Timeout, func() error {
 		if rows := getRows(t, v, "/services", nil); len(rows) != 1 {
 			return fmt.Errorf("services are %v", rows)

@@ -17,7 +17,7 @@ import (
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/controller/view"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/podexec"
 	"github.com/fingerpost/fingerpost/internal/adminapi"
-	"github.com/fingerpost/fingerpost/internal/fleet"
+	"github.com/fingerpost/fingerpost/internal/agents"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
 )
 
@@ -68,13 +68,13 @@ func (f *Flags) connect(cmd *cobra.Command) (*cluster, error) {
 // WarnOfFailing names the pods of agents and controllers that do not start, on some nodes or on all, and returns them.
 // During an upgrade an older agent may answer for the same node. Users without the right to see these pods are told
 // nothing.
-func (s *Source) WarnOfFailing(ctx context.Context, nodes []string) []fleet.Failing {
+func (s *Source) WarnOfFailing(ctx context.Context, nodes []string) []agents.Failing {
 	c := s.cluster
-	failing, err := fleet.FindFailing(ctx, c.api, c.agents.Namespace())
+	failing, err := agents.FindFailing(ctx, c.api, c.agents.Namespace())
 	if err != nil {
 		return nil
 	}
-	failing = slices.DeleteFunc(failing, func(f fleet.Failing) bool { return len(nodes) > 0 && !slices.Contains(nodes, f.Node) })
+	failing = slices.DeleteFunc(failing, func(f agents.Failing) bool { return len(nodes) > 0 && !slices.Contains(nodes, f.Node) })
 	for _, f := range failing {
 		c.say(f.String())
 	}
@@ -87,7 +87,7 @@ func (c *cluster) Do(ctx context.Context, e *adminapi.Endpoint, query url.Values
 		return c.recollect(ctx, query)
 	}
 	if c.mayExec {
-		view := &fleet.View{Client: c.agents, Warn: c.warn}
+		view := &agents.View{Client: c.agents, Warn: c.warn}
 		body, err := view.Do(ctx, e, query)
 		if err == nil && e == adminapi.Nodes {
 			return c.addKubernetesNodes(ctx, body)

@@ -12,7 +12,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/podexec"
 	"github.com/fingerpost/fingerpost/internal/adminapi"
-	"github.com/fingerpost/fingerpost/internal/fleet"
+	"github.com/fingerpost/fingerpost/internal/agents"
 )
 
 // recollect asks the agent of a node that runs a pod of the owner: an agent asks pods of its own node.
@@ -38,7 +38,7 @@ func (c *cluster) recollect(ctx context.Context, query url.Values) ([]byte, erro
 			if err := c.api.Get(ctx, "/api/v1/namespaces/"+namespace+"/pods/"+name, &pod); err != nil {
 				return nil, err
 			}
-			if i := slices.IndexFunc(all, func(a fleet.Agent) bool { return a.Node == pod.Spec.NodeName }); i >= 0 {
+			if i := slices.IndexFunc(all, func(a agents.Agent) bool { return a.Node == pod.Spec.NodeName }); i >= 0 {
 				return c.agents.Send(ctx, all[i], adminapi.Recollect.Method, adminapi.Recollect.Path, query)
 			}
 		}

@@ -10,6 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"sigs.k8s.io/yaml"
+
+	"github.com/fingerpost/fingerpost/internal/adminapi"
 )
 
 // Output is the flag --output: table, json or yaml, and wide for lists.
@@ -67,7 +69,7 @@ func (o *Output) PrintBody(out io.Writer, body []byte) error {
 
 // Present prints an answer in JSON: as JSON, as YAML, or as the table that the function writes.
 func Present[T any](out io.Writer, o *Output, body []byte, rows func(*Table, T)) (v T, err error) {
-	if err := Decode(body, &v); err != nil {
+	if v, err = adminapi.Decode[T](body); err != nil {
 		return v, err
 	}
 	if !o.IsTable() {
@@ -76,12 +78,4 @@ func Present[T any](out io.Writer, o *Output, body []byte, rows func(*Table, T))
 	w := NewTable(out)
 	rows(w, v)
 	return v, w.Flush()
-}
-
-// Decode decodes an answer of an agent.
-func Decode(body []byte, into any) error {
-	if err := json.Unmarshal(body, into); err != nil {
-		return fmt.Errorf("the agent's answer is not understood (another version?): %w", err)
-	}
-	return nil
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/internal/adminapi"
-	"github.com/fingerpost/fingerpost/internal/fleet"
+	"github.com/fingerpost/fingerpost/internal/agents"
 	"github.com/fingerpost/fingerpost/internal/format"
 )
 
@@ -164,7 +164,7 @@ func (s *statusRun) runForCluster(cmd *cobra.Command, src *agentclient.Source, a
 }
 
 // addFailing adds a row for each node that has no other agent than a failing one.
-func (s *statusRun) addFailing(all []statusRow, failing []fleet.Failing) []statusRow {
+func (s *statusRun) addFailing(all []statusRow, failing []agents.Failing) []statusRow {
 	for _, f := range failing {
 		if f.Node == "" || f.IsController() || slices.ContainsFunc(all, func(r statusRow) bool { return r.Value.Node == f.Node }) {
 			continue

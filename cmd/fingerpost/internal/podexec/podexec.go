@@ -21,7 +21,7 @@ import (
 	"k8s.io/client-go/tools/remotecommand"
 	"k8s.io/client-go/util/exec"
 
-	"github.com/fingerpost/fingerpost/internal/fleet"
+	"github.com/fingerpost/fingerpost/internal/agents"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
 )
 
@@ -83,15 +83,15 @@ func isAgent(pod *corev1.Pod) bool {
 	return slices.ContainsFunc(pod.Spec.Containers, func(c corev1.Container) bool { return c.Name == container })
 }
 
-// Agents implements [fleet.Client]. Of two agents of one node, as during an upgrade, it returns the ready one, and of two
+// Agents implements [agents.Client]. Of two agents of one node, as during an upgrade, it returns the ready one, and of two
 // ready ones the new one.
-func (c *Client) Agents(ctx context.Context) ([]fleet.Agent, error) {
-	byNode := map[string]fleet.Agent{}
+func (c *Client) Agents(ctx context.Context) ([]agents.Agent, error) {
+	byNode := map[string]agents.Agent{}
 	err := c.api.EachAgentPod(ctx, c.namespace, func(pod *corev1.Pod) {
 		if !isAgent(pod) || pod.Spec.NodeName == "" || pod.Status.Phase != corev1.PodRunning {
 			return
 		}
-		a := fleet.NewAgent(pod)
+		a := agents.NewAgent(pod)
 		if old, ok := byNode[a.Node]; !ok || a.Ready && !old.Ready || a.Ready == old.Ready && old.Ending {
 			byNode[a.Node] = a
 		}
@@ -102,16 +102,16 @@ func (c *Client) Agents(ctx context.Context) ([]fleet.Agent, error) {
 	if err != nil {
 		return nil, fmt.Errorf("find the agents in namespace %s: %w", c.namespace, err)
 	}
-	return slices.SortedFunc(maps.Values(byNode), func(a, b fleet.Agent) int { return cmp.Compare(a.Node, b.Node) }), nil
+	return slices.SortedFunc(maps.Values(byNode), func(a, b agents.Agent) int { return cmp.Compare(a.Node, b.Node) }), nil
 }
 
-// Get implements [fleet.Client].
-func (c *Client) Get(ctx context.Context, a fleet.Agent, path string, query url.Values) ([]byte, error) {
+// Get implements [agents.Client].
+func (c *Client) Get(ctx context.Context, a agents.Agent, path string, query url.Values) ([]byte, error) {
 	return c.Send(ctx, a, http.MethodGet, path, query)
 }
 
 // Send sends a request to the admin API of an agent.
-func (c *Client) Send(ctx context.Context, a fleet.Agent, method, path string, query url.Values) ([]byte, error) {
+func (c *Client) Send(ctx context.Context, a agents.Agent, method, path string, query url.Values) ([]byte, error) {
 	u := url.URL{Path: path, RawQuery: query.Encode()}
 	out, err := c.Run(ctx, a, RequestCommand, method, u.String())
 	if err != nil {
@@ -123,13 +123,13 @@ func (c *Client) Send(ctx context.Context, a fleet.Agent, method, path string, q
 	case err != nil:
 		return nil, fmt.Errorf("the answer of pod %s is not understood: it begins with %.40q", a.Pod, line)
 	case code != http.StatusOK:
-		return nil, &fleet.RefusedError{Text: strings.TrimSpace(string(body))}
+		return nil, &agents.RefusedError{Text: strings.TrimSpace(string(body))}
 	}
 	return body, nil
 }
 
 // Run runs fingerpost in the container of an agent, and returns what it prints.
-func (c *Client) Run(ctx context.Context, a fleet.Agent, args ...string) ([]byte, error) {
+func (c *Client) Run(ctx context.Context, a agents.Agent, args ...string) ([]byte, error) {
 	base, _, err := rest.DefaultServerUrlFor(c.config)
 	if err != nil {
 		return nil, err
@@ -150,7 +150,7 @@ func (c *Client) Run(ctx context.Context, a fleet.Agent, args ...string) ([]byte
 }
 
 // explain returns an error that says what to do. said is what the program wrote to standard error.
-func (c *Client) explain(ctx context.Context, err error, a fleet.Agent, said string) error {
+func (c *Client) explain(ctx context.Context, err error, a agents.Agent, said string) error {
 	var exit exec.CodeExitError
 	hasExited := errors.As(err, &exit)
 	switch {
@@ -171,7 +171,7 @@ func (c *Client) explain(ctx context.Context, err error, a fleet.Agent, said str
 }
 
 // isStopped reports whether the pod's status shows that the agent's container is not running.
-func (c *Client) isStopped(ctx context.Context, a fleet.Agent) bool {
+func (c *Client) isStopped(ctx context.Context, a agents.Agent) bool {
 	var pod corev1.Pod
 	err := c.api.Get(ctx, "/api/v1/namespaces/"+c.namespace+"/pods/"+a.Pod, &pod)
 	return err == nil && slices.ContainsFunc(pod.Status.ContainerStatuses, func(s corev1.ContainerStatus) bool {

@@ -6,7 +6,7 @@ import (
 
 	"k8s.io/client-go/util/exec"
 
-	"github.com/fingerpost/fingerpost/internal/fleet"
+	"github.com/fingerpost/fingerpost/internal/agents"
 )
 
 func TestAgentWhosePodIsReplacedIsNamedAsSuch(t *testing.T) {
@@ -28,7 +28,7 @@ func TestAgentWhosePodIsReplacedIsNamedAsSuch(t *testing.T) {
 		{"other failure", false, 1, "fingerpost: permission denied", "permission denied"},
 	} {
 		err := exec.CodeExitError{Err: errors.New("command terminated"), Code: test.code}
-		got := c.explain(t.Context(), err, fleet.Agent{Pod: "fingerpost-a", Ending: test.ending}, test.stderr)
+		got := c.explain(t.Context(), err, agents.Agent{Pod: "fingerpost-a", Ending: test.ending}, test.stderr)
 		if got.Error() != test.want {
 			t.Errorf("%s: got %q, want %q", test.name, got, test.want)
 		}

@@ -21,7 +21,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/supportbundle"
-	"github.com/fingerpost/fingerpost/internal/fleet"
+	"github.com/fingerpost/fingerpost/internal/agents"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -33,14 +33,14 @@ const planted = "Planted"
 // fakeAgents answers for the agents of two nodes. That of n2 cannot be reached.
 type fakeAgents struct{ pods map[string]string }
 
-func (f fakeAgents) Agents(context.Context) (all []fleet.Agent, err error) {
+func (f fakeAgents) Agents(context.Context) (all []agents.Agent, err error) {
 	for node, pod := range f.pods {
-		all = append(all, fleet.Agent{Node: node, Pod: pod})
+		all = append(all, agents.Agent{Node: node, Pod: pod})
 	}
 	return all, nil
 }
 
-func (f fakeAgents) Get(_ context.Context, a fleet.Agent, path string, _ url.Values) ([]byte, error) {
+func (f fakeAgents) Get(_ context.Context, a agents.Agent, path string, _ url.Values) ([]byte, error) {
 	if a.Node == "n2" {
 		return nil, errors.New("exec into pod " + a.Pod + " is forbidden")
 	}

@@ -17,8 +17,8 @@ import (
 
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
 	"github.com/fingerpost/fingerpost/internal/adminapi"
+	"github.com/fingerpost/fingerpost/internal/agents"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
-	"github.com/fingerpost/fingerpost/internal/fleet"
 	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
 )
@@ -39,8 +39,8 @@ const (
 
 // Options are the options of [Write].
 type Options struct {
-	Config *rest.Config // of the API server
-	Agents fleet.Client // reaches the agents
+	Config *rest.Config  // of the API server
+	Agents agents.Client // reaches the agents
 	// Namespace is that of the agents.
 	Namespace string
 	// Nodes are the nodes whose agents are asked; empty: all.
@@ -178,8 +178,8 @@ func (b *bundle) addPods(ctx context.Context) {
 }
 
 // reachable returns the agents by the names of their pods.
-func (b *bundle) reachable(ctx context.Context) map[string]fleet.Agent {
-	all := map[string]fleet.Agent{}
+func (b *bundle) reachable(ctx context.Context) map[string]agents.Agent {
+	all := map[string]agents.Agent{}
 	found, err := b.Agents.Agents(ctx)
 	if err != nil {
 		b.lacks("agents/*/*.json", err.Error())
@@ -191,7 +191,7 @@ func (b *bundle) reachable(ctx context.Context) map[string]fleet.Agent {
 }
 
 // addState adds the answers of an agent's admin API.
-func (b *bundle) addState(ctx context.Context, dir string, a fleet.Agent) {
+func (b *bundle) addState(ctx context.Context, dir string, a agents.Agent) {
 	for _, e := range adminapi.All() {
 		if e.BundleFile == "" {
 			continue

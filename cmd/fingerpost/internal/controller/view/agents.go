@@ -19,8 +19,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/fingerpost/fingerpost/internal/agents"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
-	"github.com/fingerpost/fingerpost/internal/fleet"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
 )
 
@@ -32,14 +32,14 @@ const maxAnswer = 64 << 20
 type Credentials func() (tls.Certificate, *x509.CertPool, error)
 
 // Agents reaches the agents by TLS, at [protocol.AgentPort] of their nodes' addresses. It implements
-// [fleet.Client].
+// [agents.Client].
 type Agents struct {
 	api       *kubeclient.Client
 	namespace string
 	http      http.Client
 }
 
-var _ fleet.Client = (*Agents)(nil)
+var _ agents.Client = (*Agents)(nil)
 
 // NewAgents returns a client for the agents whose pods are in the namespace.
 func NewAgents(api *kubeclient.Client, namespace string, credentials Credentials) *Agents {
@@ -60,12 +60,12 @@ func NewAgents(api *kubeclient.Client, namespace string, credentials Credentials
 // Close closes idle connections.
 func (c *Agents) Close() { c.http.CloseIdleConnections() }
 
-// Agents implements [fleet.Client]. During an upgrade a node has two agents, of which one answers: the ready
+// Agents implements [agents.Client]. During an upgrade a node has two agents, of which one answers: the ready
 // one comes first.
-func (c *Agents) Agents(ctx context.Context) ([]fleet.Agent, error) {
-	var all []fleet.Agent
+func (c *Agents) Agents(ctx context.Context) ([]agents.Agent, error) {
+	var all []agents.Agent
 	err := c.api.EachAgentPod(ctx, c.namespace, func(pod *corev1.Pod) {
-		a, owner := fleet.NewAgent(pod), metav1.GetControllerOf(pod)
+		a, owner := agents.NewAgent(pod), metav1.GetControllerOf(pod)
 		if a.Address.IsValid() && !a.Ending && owner != nil && owner.Kind == "DaemonSet" {
 			all = append(all, a)
 		}
@@ -73,17 +73,17 @@ func (c *Agents) Agents(ctx context.Context) ([]fleet.Agent, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list the agents: %w", err)
 	}
-	slices.SortFunc(all, func(a, b fleet.Agent) int {
+	slices.SortFunc(all, func(a, b agents.Agent) int {
 		if a.Node == b.Node && a.Ready != b.Ready {
 			return map[bool]int{true: -1, false: 1}[a.Ready]
 		}
 		return cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(a.Pod, b.Pod))
 	})
-	return slices.CompactFunc(all, func(a, b fleet.Agent) bool { return a.Node == b.Node }), nil
+	return slices.CompactFunc(all, func(a, b agents.Agent) bool { return a.Node == b.Node }), nil
 }
 
-// Get implements [fleet.Client].
-func (c *Agents) Get(ctx context.Context, a fleet.Agent, path string, query url.Values) ([]byte, error) {
+// Get implements [agents.Client].
+func (c *Agents) Get(ctx context.Context, a agents.Agent, path string, query url.Values) ([]byte, error) {
 	u := url.URL{Scheme: "https", Host: net.JoinHostPort(a.Address.String(), strconv.Itoa(protocol.AgentPort)), Path: path, RawQuery: query.Encode()}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
 	if err != nil {
@@ -105,7 +105,7 @@ func (c *Agents) Get(ctx context.Context, a fleet.Agent, path string, query url.
 	case len(body) > maxAnswer:
 		return nil, fmt.Errorf("its answer to %s has more than %d MiB", path, maxAnswer>>20)
 	case resp.StatusCode != http.StatusOK:
-		return nil, &fleet.RefusedError{Text: strings.TrimSpace(string(body))}
+		return nil, &agents.RefusedError{Text: strings.TrimSpace(string(body))}
 	}
 	return body, nil
 }

@@ -20,14 +20,14 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/internal/adminapi"
-	"github.com/fingerpost/fingerpost/internal/fleet"
+	"github.com/fingerpost/fingerpost/internal/agents"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
 )
 
 // Options are those of [Handler]. All fields are needed.
 type Options struct {
 	API    *kubeclient.Client
-	Agents fleet.Client
+	Agents agents.Client
 	Log    *slog.Logger
 }
 
@@ -149,15 +149,15 @@ func (s *server) ask(ctx context.Context, namespace string, e *adminapi.Endpoint
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	v := fleet.View{Client: s.Agents, Namespace: namespace, Warn: func(text string) { s.Log.Warn(text) }}
+	v := agents.View{Client: s.Agents, Namespace: namespace, Warn: func(text string) { s.Log.Warn(text) }}
 	body, err := v.Do(ctx, e, query)
-	var refused *fleet.RefusedError
+	var refused *agents.RefusedError
 	switch {
 	case err == nil:
 		return body, nil
 	case errors.As(err, &refused):
 		return nil, notFound("%s", refused.Text)
-	case errors.Is(err, fleet.ErrForbidden):
+	case errors.Is(err, agents.ErrForbidden):
 		return nil, badRequest("%v", err)
 	}
 	return nil, &statusError{http.StatusServiceUnavailable, metav1.StatusReasonServiceUnavailable, err.Error()}

@@ -1,4 +1,4 @@
-package fleet_test
+package agents_test
 
 import (
 	"encoding/json"
@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/fingerpost/fingerpost/internal/adminapi"
-	"github.com/fingerpost/fingerpost/internal/fleet"
+	"github.com/fingerpost/fingerpost/internal/agents"
 )
 
 // respondWith returns a cluster in which nodes n1 and n2 have these responses to an endpoint.
@@ -36,7 +36,7 @@ func TestMergingKeepsUnknownFields(t *testing.T) {
 		{adminapi.ExplainPod, `{"other_node":"n2"}`, `{"future":1}`, `{"future":1}`},
 		{adminapi.UnusedMethods, `{"future":1}`, `{}`, `{"silent":[],"future":1}`},
 	} {
-		v := fleet.View{Client: respondWith(test.endpoint, test.n1, test.n2)}
+		v := agents.View{Client: respondWith(test.endpoint, test.n1, test.n2)}
 		got, err := v.Do(t.Context(), test.endpoint, url.Values{"last": {"1"}})
 		if err != nil || !strings.HasSuffix(string(got), test.want) {
 			t.Errorf("%s: got %s, %v\nwant %s", test.endpoint.Path, got, err, test.want)
@@ -49,10 +49,10 @@ func TestEveryEndpointIsMergedAndRestrictedAsTheTableSpecifies(t *testing.T) {
 	for _, e := range adminapi.All() {
 		for _, namespace := range []string{"", "shop"} {
 			cluster := &nodes{}
-			_, err := (&fleet.View{Client: cluster, Namespace: namespace}).Do(t.Context(), e, query)
+			_, err := (&agents.View{Client: cluster, Namespace: namespace}).Do(t.Context(), e, query)
 			isDenied := e.Merge != adminapi.NodeOnly && namespace != "" && e.Restrict == nil
 			isSent := e.Merge != adminapi.NodeOnly && !isDenied
-			if errors.Is(err, fleet.ErrForbidden) != isDenied || (len(cluster.asked) > 0) != isSent {
+			if errors.Is(err, agents.ErrForbidden) != isDenied || (len(cluster.asked) > 0) != isSent {
 				t.Errorf("%s in namespace %q: sent %q, and got %v", e.Path, namespace, cluster.asked, err)
 			}
 		}
@@ -62,7 +62,7 @@ func TestEveryEndpointIsMergedAndRestrictedAsTheTableSpecifies(t *testing.T) {
 // If the user could choose the namespace that the agent filters by, the result would reveal hidden parties.
 func TestNamespaceOverridesTheUsersParameter(t *testing.T) {
 	cluster := respondWith(adminapi.CallHistory, `{}`, `{}`)
-	v := fleet.View{Client: cluster, Namespace: "shop"}
+	v := agents.View{Client: cluster, Namespace: "shop"}
 	_, err := v.Do(t.Context(), adminapi.CallHistory, url.Values{"only": {"billing"}})
 	if err != nil || len(cluster.asked) != 1 || cluster.asked[0] != "n1 /calls/history?only=shop" {
 		t.Errorf("sent %q, and got %v", cluster.asked, err)
@@ -70,7 +70,7 @@ func TestNamespaceOverridesTheUsersParameter(t *testing.T) {
 }
 
 func TestExplanationThatTheAgentDidNotRestrictIsWithheld(t *testing.T) {
-	v := fleet.View{Client: respondWith(adminapi.ExplainService, `{"verdict":"billing"}`, `{}`), Namespace: "shop"}
+	v := agents.View{Client: respondWith(adminapi.ExplainService, `{"verdict":"billing"}`, `{}`), Namespace: "shop"}
 	if got, err := v.Do(t.Context(), adminapi.ExplainService, nil); err == nil {
 		t.Errorf("got %s, want an error", got)
 	}

@@ -1,4 +1,4 @@
-package fleet
+package agents
 
 import (
 	"context"
@@ -76,6 +76,3 @@ func (v *View) checkNamespace(object string) error {
 	}
 	return nil
 }
-
-// CallerOf forwards to [adminapi.CallerOf].
-func CallerOf(query url.Values) string { return adminapi.CallerOf(query) }

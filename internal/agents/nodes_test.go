@@ -1,4 +1,4 @@
-package fleet_test
+package agents_test
 
 import (
 	"context"
@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/adminapi"
-	"github.com/fingerpost/fingerpost/internal/fleet"
+	"github.com/fingerpost/fingerpost/internal/agents"
 	"github.com/fingerpost/fingerpost/internal/nodestatus"
 )
 
@@ -19,14 +19,14 @@ import (
 // its pod is still Ready.
 type cutOff map[string][]nodestatus.Node
 
-func (c cutOff) Agents(context.Context) (all []fleet.Agent, _ error) {
+func (c cutOff) Agents(context.Context) (all []agents.Agent, _ error) {
 	for _, node := range []string{"n1", "n2", "n3", "n4", "n5"} {
-		all = append(all, fleet.Agent{Node: node, Ready: true})
+		all = append(all, agents.Agent{Node: node, Ready: true})
 	}
 	return all, nil
 }
 
-func (c cutOff) Get(ctx context.Context, a fleet.Agent, _ string, query url.Values) ([]byte, error) {
+func (c cutOff) Get(ctx context.Context, a agents.Agent, _ string, query url.Values) ([]byte, error) {
 	rows, ok := c[a.Node]
 	if !ok {
 		<-ctx.Done()
@@ -59,7 +59,7 @@ func TestNodesAreKnownThoughAgentsAreDead(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				begun, warnings := time.Now(), 0
-				v := &fleet.View{Client: test.cluster, Warn: func(string) { warnings++ }}
+				v := &agents.View{Client: test.cluster, Warn: func(string) { warnings++ }}
 				body, err := v.Do(t.Context(), adminapi.Nodes, nil)
 				if err != nil {
 					t.Fatal(err)
@@ -94,7 +94,7 @@ func TestAgentsOnLostNodesAreGivenUp(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				begun, warnings := time.Now(), []string(nil)
-				v := &fleet.View{Client: test.cluster, Warn: func(text string) { warnings = append(warnings, text) }}
+				v := &agents.View{Client: test.cluster, Warn: func(text string) { warnings = append(warnings, text) }}
 				if _, err := v.Do(t.Context(), adminapi.Paths, nil); err != nil {
 					t.Fatal(err)
 				}

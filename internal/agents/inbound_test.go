@@ -1,4 +1,4 @@
-package fleet_test
+package agents_test
 
 import (
 	"encoding/json"
@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/fingerpost/fingerpost/internal/adminapi"
+	"github.com/fingerpost/fingerpost/internal/agents"
 	"github.com/fingerpost/fingerpost/internal/authz"
-	"github.com/fingerpost/fingerpost/internal/fleet"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 )
 
@@ -19,7 +19,7 @@ func TestReceivedCallsAreSummedOverNodes(t *testing.T) {
 		Workloads: []authz.Workload{{Name: cart.Workload, Pods: 3, Reporting: 1}},
 		Rows:      []authz.Row{{Workload: cart.Workload, Caller: mtls.Identity{Namespace: "billing", Workload: "pay"}, Counts: authz.Counts{Refused: 2}}},
 	}}
-	v := fleet.View{Client: &nodes{answers: map[string]map[string]any{"n1": answer, "n2": answer}}}
+	v := agents.View{Client: &nodes{answers: map[string]map[string]any{"n1": answer, "n2": answer}}}
 	for _, v.Namespace = range []string{"", "shop"} {
 		body, err := v.Do(t.Context(), adminapi.InboundCalls, url.Values{"namespace": {"shop"}})
 		var r authz.Report
@@ -31,7 +31,7 @@ func TestReceivedCallsAreSummedOverNodes(t *testing.T) {
 			t.Errorf("the view of namespace %q has %s", v.Namespace, body)
 		}
 	}
-	if _, err := v.Do(t.Context(), adminapi.InboundCalls, url.Values{"namespace": {"billing"}}); !errors.Is(err, fleet.ErrForbidden) {
+	if _, err := v.Do(t.Context(), adminapi.InboundCalls, url.Values{"namespace": {"billing"}}); !errors.Is(err, agents.ErrForbidden) {
 		t.Errorf("of another namespace: %v", err)
 	}
 }

@@ -1,4 +1,4 @@
-package fleet_test
+package agents_test
 
 import (
 	"context"
@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/adminapi"
+	"github.com/fingerpost/fingerpost/internal/agents"
 	"github.com/fingerpost/fingerpost/internal/callstats"
-	"github.com/fingerpost/fingerpost/internal/fleet"
 )
 
 // nodes answers for the agents of a cluster, by node and path. A node that is missing has an agent of an earlier
@@ -26,17 +26,17 @@ type nodes struct {
 	asked []string // NODE PATH?QUERY
 }
 
-func (n *nodes) Agents(context.Context) ([]fleet.Agent, error) {
-	return []fleet.Agent{{Node: "n1", Ready: true}, {Node: "n2", Ready: true}, {Node: "old"}}, nil
+func (n *nodes) Agents(context.Context) ([]agents.Agent, error) {
+	return []agents.Agent{{Node: "n1", Ready: true}, {Node: "n2", Ready: true}, {Node: "old"}}, nil
 }
 
-func (n *nodes) Get(_ context.Context, a fleet.Agent, path string, query url.Values) ([]byte, error) {
+func (n *nodes) Get(_ context.Context, a agents.Agent, path string, query url.Values) ([]byte, error) {
 	n.mu.Lock()
 	n.asked = append(n.asked, a.Node+" "+path+"?"+query.Encode())
 	n.mu.Unlock()
 	answer, ok := n.answers[a.Node][path]
 	if !ok {
-		return nil, &fleet.RefusedError{Text: adminapi.UnknownPath}
+		return nil, &agents.RefusedError{Text: adminapi.UnknownPath}
 	}
 	return json.Marshal(answer)
 }
@@ -86,7 +86,7 @@ func newNodes() *nodes {
 	}}
 }
 
-func get[T any](t *testing.T, v *fleet.View, path string) (answer T, text string) {
+func get[T any](t *testing.T, v *agents.View, path string) (answer T, text string) {
 	t.Helper()
 	u, err := url.Parse(path)
 	if err != nil {
@@ -104,7 +104,7 @@ func get[T any](t *testing.T, v *fleet.View, path string) (answer T, text string
 
 func TestReportsOfAllNodesAreMerged(t *testing.T) {
 	var warnings []string
-	v := &fleet.View{Client: newNodes(), Warn: func(text string) { warnings = append(warnings, text) }}
+	v := &agents.View{Client: newNodes(), Warn: func(text string) { warnings = append(warnings, text) }}
 	reports, _ := get[[]callstats.Report](t, v, "/calls")
 	if len(reports) != 2 || reports[0].Agent != "n1" || reports[1].Agent != "n2" || len(reports[1].Rows) != 3 {
 		t.Errorf("%+v", reports)
@@ -129,7 +129,7 @@ func TestReportsOfAllNodesAreMerged(t *testing.T) {
 }
 
 func TestNamespaceShowsNothingOfOtherNamespaces(t *testing.T) {
-	v := &fleet.View{Client: newNodes(), Namespace: "shop"}
+	v := &agents.View{Client: newNodes(), Namespace: "shop"}
 	reports, reportText := get[[]callstats.Report](t, v, "/calls")
 	if len(reports[0].Rows) != 3 || len(reports[0].Silent) != 1 || len(reports[1].Rows) != 2 || len(reports[1].Silent) != 0 {
 		t.Errorf("%s", reportText)
@@ -154,18 +154,18 @@ func TestNamespaceShowsNothingOfOtherNamespaces(t *testing.T) {
 	if calls, text := get[[]callstats.Call](t, v, "/calls/recent?workload=billing/pay"); len(calls) != 0 {
 		t.Errorf("a filter tells the hidden workload: %s", text)
 	}
-	if _, err := v.Do(t.Context(), adminapi.RecentCalls, url.Values{"tap": {"billing/pay-1-a"}}); !errors.Is(err, fleet.ErrForbidden) {
+	if _, err := v.Do(t.Context(), adminapi.RecentCalls, url.Values{"tap": {"billing/pay-1-a"}}); !errors.Is(err, agents.ErrForbidden) {
 		t.Errorf("a pod of another namespace is tapped: %v", err)
 	}
 }
 
 func TestTapAsksOnlyTheNodesThatItNames(t *testing.T) {
 	n := newNodes()
-	get[[]callstats.Call](t, &fleet.View{Client: n}, "/calls/recent?tap=shop/web-1-a&node=n1&since=10s")
+	get[[]callstats.Call](t, &agents.View{Client: n}, "/calls/recent?tap=shop/web-1-a&node=n1&since=10s")
 	if want := []string{"n1 /calls/recent?since=10s&tap=shop%2Fweb-1-a"}; !slices.Equal(n.asked, want) {
 		t.Errorf("asked %q, want %q", n.asked, want)
 	}
-	if _, err := (&fleet.View{Client: n}).Do(t.Context(), adminapi.RecentCalls, url.Values{"node": {"n9"}}); err == nil || err.Error() != "no agent runs on node n9" {
+	if _, err := (&agents.View{Client: n}).Do(t.Context(), adminapi.RecentCalls, url.Values{"node": {"n9"}}); err == nil || err.Error() != "no agent runs on node n9" {
 		t.Errorf("%v", err)
 	}
 }

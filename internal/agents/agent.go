@@ -1,13 +1,14 @@
-// Package fleet asks the agents of a whole cluster, and makes one answer of theirs.
-package fleet
+// Package agents asks the agents of a whole cluster, and makes one answer of theirs.
+package agents
 
 import (
 	"context"
 	"net/netip"
 	"net/url"
-	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/fingerpost/fingerpost/internal/podstatus"
 )
 
 // Agent is an agent of the cluster.
@@ -23,9 +24,7 @@ type Agent struct {
 func NewAgent(pod *corev1.Pod) Agent {
 	a := Agent{Node: pod.Spec.NodeName, Pod: pod.Name, Ending: pod.DeletionTimestamp != nil}
 	a.Address, _ = netip.ParseAddr(pod.Status.HostIP)
-	a.Ready = slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
-		return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
-	})
+	a.Ready = podstatus.IsReady(pod)
 	return a
 }
 
