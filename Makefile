@@ -20,7 +20,7 @@ KERNEL  ?=
 RACE    ?=
 
 # Tests, linters and tools compile with the settings of `make build`, so that they all share one build cache.
-GOENV    = CGO_ENABLED=0 GOFLAGS="$$($(GO) env GOFLAGS) -trimpath -tags=$(TAGS)"
+GOENV    = CGO_ENABLED=0 GOFLAGS="$$($(GO) env GOFLAGS) -trimpath -buildvcs=false -tags=$(TAGS)"
 
 .DEFAULT_GOAL := help
 .PHONY: help build demo test test-all test-short verify-bpf test-kernels test-kind conformance sim sim-nodes bench bench-short profile-sidecar lint vulncheck bom generate-check chart image release image-envoy image-docker clean
@@ -51,11 +51,11 @@ test-short: ## the tests that start no program, a minute or so
 
 verify-bpf: ## load every eBPF program on Linux 5.10, 6.1 and 6.12 in QEMU, with the agent's capabilities
 	@$(BRING) qemu
-	$(GOENV) $(GO) test -tags kernels -count 1 -timeout 30m -v -run '^TestProgramsLoad$$' ./test/kernels
+	$(GOENV) $(GO) test -tags kernels,$(TAGS) -count 1 -timeout 30m -v -run '^TestProgramsLoad$$' ./test/kernels
 
 test-kernels: ## the eBPF and platform tests on Linux 6.1 and 6.12 in QEMU; KERNEL=6.1, PKG=./bpf/strict or ONLY=TestName for some
 	@$(BRING) qemu guest envoy
-	PKG="$(filter-out ./...,$(PKG))" ONLY="$(ONLY)" $(GO) test -tags kernels -count 1 -timeout 90m -v -run '^TestSuites$$/^$(KERNEL)' ./test/kernels
+	PKG="$(filter-out ./...,$(PKG))" ONLY="$(ONLY)" $(GO) test -tags kernels,$(TAGS) -count 1 -timeout 90m -v -run '^TestSuites$$/^$(KERNEL)' ./test/kernels
 
 test-kind: ## rollouts, drains and lost nodes on a kind cluster, an hour or more; ONLY=TestOrdinary for an ordinary application with and without sidecars, MODE=on-demand or redirect for what asks the kernel, KEEP=1 keeps the cluster
 	@KEEP="$(KEEP)" ONLY="$(ONLY)" MODE="$(MODE)" daemonset/e2e/run.sh
@@ -101,7 +101,7 @@ release: ## bin/release: programs, image for amd64 and arm64, chart, bill of mat
 
 generate-check: ## fails if generated code, formatting or go.mod would change
 	@$(BRING) generate helm
-	@tools/generate-check.sh
+	@$(GOENV) tools/generate-check.sh
 
 # Helm wants a semantic version, and git describe gives a bare commit where there is no tag.
 CHART_VERSION = $(shell echo '$(VERSION)' | sed -E 's/^v//; /^[0-9]+\.[0-9]+\.[0-9]+(-|$$)/!s/^/0.0.0-g/')

@@ -35,6 +35,7 @@ var applied sync.Once // the base is applied once to the shared server
 // withBase returns the shared API server with the objects of the base, and waits until the policies are active.
 func withBase(t *testing.T) *harness.APIServer {
 	t.Helper()
+	harness.Tool(t, "kustomize") // a skip within Do would leave later tests without the base
 	s := harness.SharedAPIServer(t)
 	applied.Do(func() { apply(t, s, rendered(t, base)) })
 	return s

@@ -14,11 +14,13 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // During an upgrade a node has the ready agent of before, and the new one that ends at its start.
 func TestAgentThatEndsAtItsStartIsNamed(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	s := harness.SharedAPIServer(t)
 	ns := s.Namespace(t)
 	kubelet := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -18,6 +18,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/tools"
 )
@@ -97,6 +98,7 @@ func TestAPIServerIsOfThePinnedVersion(t *testing.T) {
 }
 
 func TestRestartedAPIServerKeepsAddressAndContents(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	s := harness.StartAPIServer(t)
 	ns := s.Namespace(t)
 	s.CreatePod(t, examplePod(ns, "a-1"))

@@ -13,9 +13,9 @@ import (
 
 const module = "github.com/fingerpost/fingerpost/"
 
-// secondTierPackages are deferred as a whole, with their subdirectories, so that the first tier does not link them.
+// secondTierPackages are deferred as a whole, so that the first tier does not link them.
 var secondTierPackages = map[string]string{
-	"bpf":                                     tier.Root,
+	"bpf/...":                                 tier.Root,
 	"test/e2e/callers":                        tier.Root,
 	"test/e2e/conformance":                    tier.Root,
 	"test/e2e/connectivity":                   tier.Root,
@@ -31,13 +31,15 @@ var secondTierPackages = map[string]string{
 	"cmd/fingerpost/internal/uninstall":       "kustomize",
 	"cmd/fingerpost/internal/controller/view": "helm",
 	"test/e2e/plugin":                         "kubectl",
+	"daemonset":                               "helm",
 	"test/kubeproxy":                          "kube-proxy-endpoints",
 }
 
 // deferralOf returns why a whole package belongs to the second tier, or "".
 func deferralOf(pkg string) string {
-	for dir, reason := range secondTierPackages {
-		if strings.HasPrefix(pkg+"/", module+dir+"/") {
+	for pattern, reason := range secondTierPackages {
+		dir, recursive := strings.CutSuffix(pattern, "/...")
+		if pkg == module+dir || recursive && strings.HasPrefix(pkg, module+dir+"/") {
 			return reason
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"strings"
 	"testing"
 
 	"github.com/fingerpost/fingerpost/internal/tier"
@@ -75,7 +76,7 @@ func TestDeferredTestFailsUnlessTheSecondTierRunsIt(t *testing.T) {
 
 func TestSecondTierPackagesExist(t *testing.T) {
 	for dir := range secondTierPackages {
-		if _, err := os.Stat(filepath.Join("..", "..", dir)); err != nil {
+		if _, err := os.Stat(filepath.Join("..", "..", strings.TrimSuffix(dir, "/..."))); err != nil {
 			t.Error(err)
 		}
 	}

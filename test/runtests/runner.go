@@ -38,6 +38,10 @@ func newRunner(ctx context.Context, log string, race bool) (*runner, error) {
 	}
 	r := &runner{race: race, log: f, results: newResults(os.Stdout, f), first: newResults(nil, nil)}
 	if r.dir, err = os.MkdirTemp("", "fingerpost-test-"); err == nil {
+		// Some tests read files of modules, in a network namespace without access to the module proxy.
+		err = compile(ctx, false, "mod", "download")
+	}
+	if err == nil {
 		fmt.Println("Building fingerpost.")
 		err = compile(ctx, false, "build", "-o", r.binary(), module+"cmd/fingerpost")
 	}
@@ -93,6 +97,14 @@ func (r *runner) runSecond(ctx context.Context) error {
 	defer log.Close()
 	if err := r.first.read(log); err != nil {
 		return err
+	}
+	// The tests cannot build the earlier releases, since their network namespace has no access to the module proxy.
+	for _, commit := range []string{tools.FirstRelease, tools.SecondRelease} {
+		if _, err := tools.Release(ctx, commit); errors.Is(err, tools.ErrNotInHistory) {
+			fmt.Println("Not tested:", err)
+		} else if err != nil {
+			return err
+		}
 	}
 	tests := r.first.deferredTests()
 	endToEnd, others := splitEndToEnd(slices.Sorted(maps.Keys(tests)))

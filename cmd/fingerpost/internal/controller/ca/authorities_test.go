@@ -23,6 +23,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -144,6 +145,7 @@ func newRequest(t *testing.T, key crypto.Signer) []byte {
 // Kubelets update the files of their pods up to two minutes late. Whatever clients know then, each certificate that has
 // not expired is valid for them, also while controllers start again.
 func TestReplacedCAIsRolledOverWithoutAMomentInWhichAValidCertificateIsNotTrusted(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	w := newWorld(t)
 	const lag = 2 * time.Minute
 	type bundleAt struct {

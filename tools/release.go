@@ -1,0 +1,67 @@
+package tools
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+)
+
+// The commits of the releases v0.1.0 and v0.2.0.
+const (
+	FirstRelease  = "cb03df21836f41b5f8e042e185e3ae211e0b11f9"
+	SecondRelease = "94d13260b4a5eb752d7c7dca1a6de9c3084e7852"
+)
+
+// ErrNotInHistory indicates that the clone lacks a commit.
+var ErrNotInHistory = errors.New("not in the history of this clone (git fetch --unshallow fetches it)")
+
+// Release returns the path of a fingerpost binary built from a commit of the repository that contains the working
+// directory. The first call builds the binary, and may download modules. Concurrent calls are safe.
+func Release(ctx context.Context, commit string) (string, error) {
+	cache, err := Dir()
+	if err != nil {
+		return "", err
+	}
+	path := filepath.Join(cache, "release-"+commit, "fingerpost")
+	if _, err := os.Stat(path); err == nil {
+		return path, nil
+	}
+	if exec.CommandContext(ctx, "git", "cat-file", "-e", commit+"^{commit}").Run() != nil {
+		return "", fmt.Errorf("release %.7s is %w", commit, ErrNotInHistory)
+	}
+	if err := buildRelease(ctx, commit, path); err != nil {
+		return "", fmt.Errorf("build release %.7s: %w", commit, err)
+	}
+	return path, nil
+}
+
+func buildRelease(ctx context.Context, commit, path string) error {
+	root, err := exec.CommandContext(ctx, "git", "rev-parse", "--show-toplevel").Output()
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return err
+	}
+	source, err := os.MkdirTemp(filepath.Dir(path), "new-")
+	if err != nil {
+		return err
+	}
+	defer func() { _ = os.RemoveAll(source) }()
+	for _, args := range [][]string{
+		{"git", "-C", strings.TrimSpace(string(root)), "archive", "--output", filepath.Join(source, "source.tar"), commit},
+		{"tar", "-xf", "source.tar"},
+		{"go", "build", "-trimpath", "-buildvcs=false", "-tags=grpcnotrace", "-o", "fingerpost", "./cmd/fingerpost"},
+	} {
+		cmd := exec.CommandContext(ctx, args[0], args[1:]...)
+		cmd.Dir, cmd.Env = source, append(os.Environ(), "CGO_ENABLED=0")
+		if out, err := cmd.CombinedOutput(); err != nil {
+			return fmt.Errorf("%s: %w\n%s", cmd, err, out)
+		}
+	}
+	return os.Rename(filepath.Join(source, "fingerpost"), path)
+}
