@@ -157,6 +157,7 @@ func TestPodsCreatedDuringACollectAreServed(t *testing.T) {
 // Views that the directory returned do not change later. The race detector must find
 // nothing.
 func TestViewsOfTheDirectoryDoNotChange(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	runRaces(t, func(w *wiredAgent, n int) error {
 		pods, addrs := w.racePods(n, 3)
 		svc, slice := w.service(n, pods...)
@@ -176,6 +177,7 @@ func TestViewsOfTheDirectoryDoNotChange(t *testing.T) {
 
 // Two routes to one owner are created while its last pod is deleted and another is created.
 func TestRoutesCreatedWhileTheLastPodIsReplacedAreKept(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	runRaces(t, func(w *wiredAgent, n int) error {
 		pods, addrs := w.racePods(n, 2)
 		svc, slice := w.service(n, pods[0])

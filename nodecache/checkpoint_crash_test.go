@@ -11,6 +11,7 @@ import (
 	"time"
 	"unique"
 
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -43,6 +44,7 @@ func crashWriter(dir string) {
 }
 
 func TestKilledWriterLeavesAWholeFile(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	kills := 200
 	if testing.Short() {
 		kills = 20

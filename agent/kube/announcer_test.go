@@ -236,6 +236,7 @@ func TestAnnouncerNeverChangesALaterPodOfTheName(t *testing.T) {
 }
 
 func TestAnnouncerReportsAMissingRightAndTriesAgain(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	const user = "system:serviceaccount:fingerpost:fingerpost"
 	grant := func(api *harness.APIServer, ns string, verbs ...string) {
 		role := &rbacv1.Role{ObjectMeta: metav1.ObjectMeta{Name: strings.Join(verbs, "-")}, Rules: []rbacv1.PolicyRule{{APIGroups: []string{""}, Resources: []string{"pods"}, Verbs: verbs}}}

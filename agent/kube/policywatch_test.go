@@ -15,6 +15,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/authz"
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -39,6 +40,7 @@ func waitPolicies(t *testing.T, src kube.Source, want string) {
 }
 
 func TestPoliciesFollowTheirCRD(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	parse := func(text string) *unstructured.Unstructured {
 		o := &unstructured.Unstructured{}
 		if err := yaml.Unmarshal([]byte(text), o); err != nil {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
 	"github.com/fingerpost/fingerpost/internal/podtest"
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -220,6 +221,7 @@ func fill(tb testing.TB, n int) *Store {
 
 // 50,000 pods of 5,000 owners with all indexes took 24 MiB when this was written.
 func TestHeapOfManyPods(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	const n, most = 50_000, 36 << 20 // bytes
 	before := heapInUse()
 	store := fill(t, n)

@@ -351,6 +351,7 @@ func checkSimulation(t *testing.T, rows []simRow) {
 }
 
 func TestClusterOf100NodesCollectsEachOwnerOnce(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	simulate(t, simSize{nodes: 100, owners: 1000, replicas: 4}, func(r simRow) { t.Log(r) })
 }
 

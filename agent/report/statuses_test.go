@@ -331,6 +331,7 @@ func transitions(o *unstructured.Unstructured) []string {
 // The agent keeps the statuses of other controllers, also those that are written at the same
 // time. If another client changes the agent's own status, the agent corrects it.
 func TestStatusesOfOtherControllersStay(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	w := newRouteTest(t)
 	w.startAgent("n1").waitState("on: writer")
 	w.create(w.service("web", 80))

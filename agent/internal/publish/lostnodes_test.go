@@ -20,6 +20,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/learn"
 	"github.com/fingerpost/fingerpost/agent/schedule"
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
@@ -100,6 +101,7 @@ func (s *served) clients(t *testing.T) []dialer {
 // Ten servers run on ten nodes, three of them behind Service three, and all behind Service ten. The
 // servers on lost nodes go on to listen, so that each call that they get is counted.
 func TestServersOnLostNodesGetNoCalls(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	s := serve(t)
 	services := map[string][]nodecache.Endpoint{}
 	var servers []*demo.Sample
