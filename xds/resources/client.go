@@ -104,6 +104,7 @@ type Client struct {
 	Warnings []string
 
 	isEnvoy bool
+	noCEL   bool   // its Envoy would reject route tables that use the CEL formatter
 	silent  string // why it does not report its calls; empty: it does
 }
 
@@ -214,7 +215,10 @@ func (c Client) scopes(mode ClusterMode) []xds.Scope {
 		listeners, listenersIPv6 = scopeOnDemand, scopeOnDemandIPv6
 	}
 	if c.Shape >= 3 {
-		scopes = append(scopes, set.scope(listeners), mode.scopes(c.Namespace)[1])
+		scopes = append(scopes, set.scope(listeners))
+		if !c.noCEL { // otherwise the route table of version 2 applies
+			scopes = append(scopes, mode.scopes(c.Namespace)[1])
+		}
 	}
 	// The route table of the mode stands before that of version 1, which the namespace's own scope
 	// has.
@@ -230,7 +234,9 @@ func (c Client) scopes(mode ClusterMode) []xds.Scope {
 	}
 	if c.Redirect && mode.OnDemand() {
 		scopes = append(scopes, set.scope(ScopeRedirect))
-		if c.Shape >= 3 {
+		if c.noCEL {
+			scopes = append(scopes, noCELRedirectTableScope(c.Namespace))
+		} else if c.Shape >= 3 {
 			scopes = append(scopes, redirectTableScope(c.Namespace))
 		}
 	}
@@ -315,6 +321,10 @@ func (c *Client) checkEnvoy(node *corev3.Node) {
 	}
 	if len(missing) > 0 {
 		c.warn("its Envoy was built without %s: it rejects these, and its calls fail; take an Envoy that has them", strings.Join(missing, ", "))
+	}
+	if c.Shape >= 3 && !hasExtension(node, extension{"envoy.formatter", envoy.CELFormatter}) {
+		c.noCEL = true
+		c.warn("its Envoy was built without %s: calls past their deadline may end UNAVAILABLE", envoy.CELFormatter)
 	}
 	if c.OnDemand && !hasExtension(node, extension{"envoy.filters.http", envoy.OnDemandFilter}) {
 		c.OnDemand = false

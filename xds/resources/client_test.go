@@ -33,6 +33,7 @@ func envoyNode(minor uint32, without ...string) *corev3.Node {
 		"envoy.access_loggers/envoy.access_loggers.stats",
 		"envoy.upstream_options/envoy.extensions.upstreams.http.v3.HttpProtocolOptions",
 		"envoy.filters.http/envoy.filters.http.lua",
+		"envoy.formatter/envoy.formatter.cel",
 	} {
 		category, name, _ := strings.Cut(name, "/")
 		e := &corev3.Extension{Category: category, Name: name}

@@ -54,6 +54,7 @@ func (c *Compiler) RedirectListeners(series uint32) ([]*xds.Resource, error) {
 	if c.redirectSeries != series {
 		for namespace := range c.modes {
 			c.remove(xds.Route, envoy.RedirectTableName(c.redirectSeries), redirectTableScope(namespace))
+			c.remove(xds.Route, envoy.RedirectTableName(c.redirectSeries), noCELRedirectTableScope(namespace))
 		}
 		c.redirectSeries = series
 	}
@@ -81,6 +82,11 @@ func (c *Compiler) RedirectTable() string {
 // redirectTableScope is the scope of the routes for the redirected calls of a namespace.
 func redirectTableScope(namespace string) xds.Scope { return xds.TableScope(namespace, "redirected") }
 
+// noCELRedirectTableScope replaces redirectTableScope for an Envoy that was built without the CEL formatter.
+func noCELRedirectTableScope(namespace string) xds.Scope {
+	return xds.TableScope(namespace, "redirected/no-cel")
+}
+
 // compileRedirectTable publishes the routes for the redirected calls of a namespace. The address
 // that was dialled decides which routes apply, whatever the authority says. c.mu must be held.
 func (c *Compiler) compileRedirectTable(namespace string, routed []routedHost) {
@@ -101,5 +107,7 @@ func (c *Compiler) compileRedirectTable(namespace string, routed []routedHost) {
 			hosts = append(hosts, envoy.VirtualHost(h.GetName(), numbers, h.GetRoutes()))
 		}
 	}
-	c.publish(xds.Route, envoy.RedirectTableName(c.redirectSeries), redirectTableScope(namespace), envoy.RedirectTable(c.redirectSeries, envoy.WithoutOnDemand(hosts)))
+	table := envoy.RedirectTable(c.redirectSeries, envoy.WithoutOnDemand(hosts))
+	c.publish(xds.Route, table.GetName(), noCELRedirectTableScope(namespace), table)
+	c.publish(xds.Route, table.GetName(), redirectTableScope(namespace), envoy.WithDeadlineStatus(table))
 }

@@ -266,7 +266,8 @@ func (c *Compiler) compileRouteTable(namespace string, mode ClusterMode, routed 
 	table := envoy.RouteTable(hosts, defaultRoute)
 	for i, scope := range mode.scopes(namespace) {
 		if i == 1 {
-			table = envoy.WithDeadlineOffset(envoy.RouteTable(hosts, envoy.DefaultRouteV3(c.options.ClusterDomain, namespace, mode.String())))
+			table = envoy.RouteTable(hosts, envoy.DefaultRouteV3(c.options.ClusterDomain, namespace, mode.String()))
+			table = envoy.WithDeadlineStatus(envoy.WithDeadlineOffset(table))
 		}
 		c.publish(xds.Route, RouteName, scope, table)
 	}

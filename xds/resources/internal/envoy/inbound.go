@@ -129,5 +129,6 @@ func InboundTable(rules authz.Rules) *routev3.RouteConfiguration {
 		}},
 	}
 	setRules(route, rules)
-	return &routev3.RouteConfiguration{Name: Inbound, VirtualHosts: []*routev3.VirtualHost{VirtualHost(Inbound, []string{"*"}, []*routev3.Route{route})}}
+	host := VirtualHost(Inbound, []string{"*"}, []*routev3.Route{route})
+	return WithDeadlineStatus(&routev3.RouteConfiguration{Name: Inbound, VirtualHosts: []*routev3.VirtualHost{host}})
 }

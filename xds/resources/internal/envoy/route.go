@@ -12,7 +12,6 @@ import (
 	previousv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/retry/host/previous_hosts/v3"
 	prioritiesv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/retry/priority/previous_priorities/v3"
 	luav3 "github.com/envoyproxy/go-control-plane/envoy/extensions/router/cluster_specifiers/lua/v3"
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
@@ -136,32 +135,6 @@ func defaultAction() *routev3.RouteAction {
 		MaxStreamDuration:           callersDeadline(),
 		RetryPolicy:                 defaultRetryPolicy(),
 	}
-}
-
-// callersDeadline ends a call at the deadline in its grpc-timeout header, and at no other time.
-func callersDeadline() *routev3.RouteAction_MaxStreamDuration {
-	return &routev3.RouteAction_MaxStreamDuration{
-		MaxStreamDuration:    duration(0),
-		GrpcTimeoutHeaderMax: duration(0),
-	}
-}
-
-// deadlineOffset is how long before the caller's deadline a sidecar ends the call. Both begin to count at almost the same
-// moment. If the caller were first, its call would look as if it had been cancelled.
-const deadlineOffset = 2 * time.Millisecond
-
-// WithDeadlineOffset returns the route table for sidecars that end calls before the caller does. Envoy ignores the offset
-// for a deadline that is shorter.
-func WithDeadlineOffset(table *routev3.RouteConfiguration) *routev3.RouteConfiguration {
-	table = proto.CloneOf(table)
-	for _, host := range table.GetVirtualHosts() {
-		for _, r := range host.GetRoutes() {
-			if d := r.GetRoute().GetMaxStreamDuration(); d.GetGrpcTimeoutHeaderMax() != nil {
-				d.GrpcTimeoutHeaderOffset = duration(deadlineOffset)
-			}
-		}
-	}
-	return table
 }
 
 // defaultRetryPolicy repeats only calls that no server can have begun. It never repeats a call for

@@ -1,0 +1,75 @@
+package envoy
+
+import (
+	"time"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+	"google.golang.org/protobuf/proto"
+)
+
+// CELFormatter is the name of the Envoy extension that [WithDeadlineStatus] requires.
+const CELFormatter = "envoy.formatter.cel"
+
+// callersDeadline ends a call at the deadline in its grpc-timeout header, and at no other time.
+func callersDeadline() *routev3.RouteAction_MaxStreamDuration {
+	return &routev3.RouteAction_MaxStreamDuration{
+		MaxStreamDuration:    duration(0),
+		GrpcTimeoutHeaderMax: duration(0),
+	}
+}
+
+// deadlineOffset is how long before the caller's deadline a sidecar ends the call. Both begin to count at almost the same
+// moment. If the caller were first, its call would look as if it had been cancelled.
+const deadlineOffset = 2 * time.Millisecond
+
+// WithDeadlineOffset returns the route table for sidecars that end calls before the caller does. Envoy ignores the offset
+// for a deadline that is shorter.
+func WithDeadlineOffset(table *routev3.RouteConfiguration) *routev3.RouteConfiguration {
+	table = proto.CloneOf(table)
+	for _, host := range table.GetVirtualHosts() {
+		for _, r := range host.GetRoutes() {
+			if d := r.GetRoute().GetMaxStreamDuration(); d.GetGrpcTimeoutHeaderMax() != nil {
+				d.GrpcTimeoutHeaderOffset = duration(deadlineOffset)
+			}
+		}
+	}
+	return table
+}
+
+// elapsedHeader passes the age of a call, in whole milliseconds, to [deadlineStatus]: CEL has no clock. It is a
+// hop-by-hop header because Envoy removes those from every response after the route table has been applied.
+const elapsedHeader = "keep-alive"
+
+// deadlineStatus formats as the code of DEADLINE_EXCEEDED if the upstream failed after the call's grpc-timeout expired.
+// Otherwise it is empty, also if grpc-timeout is missing or invalid, and Envoy adds no header. The age is rounded up.
+const deadlineStatus = `%CEL(response.code_details.startsWith('upstream_reset_before_response_started')` +
+	` && double(response.headers['` + elapsedHeader + `']) + 1.0` +
+	` >= double(re.extract(request.headers['grpc-timeout'], '^[0-9]+', r'\0'))` +
+	` * {'H': 3.6e6, 'M': 6e4, 'S': 1e3, 'm': 1.0, 'u': 1e-3, 'n': 1e-6}` +
+	`[re.extract(request.headers['grpc-timeout'], '.$', r'\0')]` +
+	` ? '4' : '')%`
+
+// WithDeadlineStatus returns a copy of the route table that reports an upstream reset after the call's deadline as
+// DEADLINE_EXCEEDED, as a gRPC client does on a direct connection.
+//
+// A gRPC server resets a stream when its deadline expires, and Envoy reports every reset as UNAVAILABLE, which clients
+// retry. Envoy's own timer cannot prevent that. Inbound routes and routes with a timeout have none, and a worker that
+// was descheduled handles the reset before its overdue timer, whatever the offset.
+//
+// Envoy applies the headers of a virtual host before those of the table, also to its own replies, and keeps a
+// grpc-status that is already set.
+func WithDeadlineStatus(table *routev3.RouteConfiguration) *routev3.RouteConfiguration {
+	table = proto.CloneOf(table)
+	for _, host := range table.GetVirtualHosts() {
+		host.ResponseHeadersToAdd = append(host.ResponseHeadersToAdd, &corev3.HeaderValueOption{
+			Header:       &corev3.HeaderValue{Key: elapsedHeader, Value: "%DURATION%"},
+			AppendAction: corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD,
+		})
+	}
+	table.ResponseHeadersToAdd = append(table.ResponseHeadersToAdd, &corev3.HeaderValueOption{
+		Header:       &corev3.HeaderValue{Key: "grpc-status", Value: deadlineStatus},
+		AppendAction: corev3.HeaderValueOption_ADD_IF_ABSENT,
+	})
+	return table
+}
