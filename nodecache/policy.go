@@ -2,32 +2,35 @@ package nodecache
 
 import (
 	"fmt"
+	"reflect"
 	"strings"
 	"time"
 )
 
 // Policy is what a workload asks of calls to it. A zero field asks for nothing. A Policy is
 // immutable; the pods of an owner share one.
+//
+// The format tag of a field is how [Policy.String] prints it. The field names are stored in checkpoints.
 type Policy struct {
 	// RetryOn has the conditions on which a call is retried, by Envoy's names, sorted, with
 	// commas.
-	RetryOn string
+	RetryOn string `format:"retry-on=%v"`
 	// Retries is the most retries of a call; NoRetries means none.
-	Retries   uint32
-	NoRetries bool
+	Retries   uint32 `format:"num-retries=%v"`
+	NoRetries bool   `format:"num-retries=0"`
 	// RetryBudget is the share of retries in all calls in progress, in percent.
-	RetryBudget uint32
+	RetryBudget uint32 `format:"retry-budget=%v%%"`
 	// MaxRequests is the most calls in progress from each client.
-	MaxRequests    uint32
-	ConnectTimeout time.Duration
+	MaxRequests    uint32        `format:"max-requests=%v"`
+	ConnectTimeout time.Duration `format:"connect-timeout=%v"`
 	// Keepalive is the time between HTTP/2 pings on a connection.
-	Keepalive time.Duration
+	Keepalive time.Duration `format:"keepalive-interval=%v"`
 	// OutlierFailures is the number of consecutive connection failures after which an endpoint
 	// is ejected for a while; NoOutliers turns that off.
-	OutlierFailures uint32
-	NoOutliers      bool
+	OutlierFailures uint32 `format:"outlier-detection=%v"`
+	NoOutliers      bool   `format:"outlier-detection=off"`
 	// WaitForReady is how long a call waits for the first ready pod; 0: it does not wait.
-	WaitForReady time.Duration
+	WaitForReady time.Duration `format:"wait-for-ready=%v"`
 }
 
 // WithWaitForReady returns the policy with another WaitForReady, nil if it then asks for
@@ -54,25 +57,21 @@ func (p *Policy) SetsRetries() bool {
 // Equal reports whether two policies are the same. Both can be nil.
 func (p *Policy) Equal(q *Policy) bool { return p == q || p != nil && q != nil && *p == *q }
 
-// String has the words of the annotations.
+// String lists the settings as annotations without their prefix, such as "num-retries=3, retry-budget=50%".
 func (p *Policy) String() string {
 	if p == nil {
 		return ""
 	}
 	var settings []string
-	add := func(isSet bool, name string, value any) {
-		if isSet {
-			settings = append(settings, fmt.Sprintf("%s=%v", name, value))
+	fields := reflect.ValueOf(*p)
+	for i := range fields.NumField() {
+		switch value, format := fields.Field(i), fields.Type().Field(i).Tag.Get("format"); {
+		case value.IsZero():
+		case value.Kind() == reflect.Bool:
+			settings = append(settings, format)
+		default:
+			settings = append(settings, fmt.Sprintf(format, value.Interface()))
 		}
 	}
-	add(p.RetryOn != "", "retry-on", p.RetryOn)
-	add(p.Retries > 0 || p.NoRetries, "num-retries", p.Retries)
-	add(p.RetryBudget > 0, "retry-budget", fmt.Sprintf("%d%%", p.RetryBudget))
-	add(p.MaxRequests > 0, "max-requests", p.MaxRequests)
-	add(p.ConnectTimeout > 0, "connect-timeout", p.ConnectTimeout)
-	add(p.Keepalive > 0, "keepalive-interval", p.Keepalive)
-	add(p.OutlierFailures > 0, "outlier-detection", p.OutlierFailures)
-	add(p.NoOutliers, "outlier-detection", "off")
-	add(p.WaitForReady > 0, "wait-for-ready", p.WaitForReady)
 	return strings.Join(settings, ", ")
 }

@@ -6,9 +6,10 @@
 package annotations
 
 import (
-	"fmt"
+	"math"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/fingerpost/fingerpost/nodecache"
 )
@@ -48,155 +49,69 @@ const (
 	PlaintextPorts = prefix + "plaintext-ports"
 )
 
-// names are the annotations in [Values]. Checkpoints contain the indexes.
-var names = [...]string{
-	GRPCPort, Services, Collect, Export, Locality, Upstreams,
-	RetryOn, NumRetries, RetryBudget, MaxRequests, ConnectTimeout, Keepalive, OutlierDetection, WaitForReady,
-	PlaintextPorts,
+// annotation is a row of the table.
+type annotation struct {
+	name string
+	// setPolicy parses the trimmed value into its field of the policy. It is nil for an annotation that is not part of
+	// the traffic policy: [Values.ReadPod] reads those.
+	setPolicy func(p *nodecache.Policy, text string) error
 }
 
-// Names returns the annotations that are read on pods.
-func Names() []string { return slices.Clone(names[:]) }
-
-// FirstPolicy is the index in [Values] of the first annotation of a [nodecache.Policy].
-const FirstPolicy = 6
-
-// Value is the value of an annotation.
-type Value struct {
-	Text string
-	Set  bool // the object has the annotation
+// table has the annotations that are read on pods. The indexes are a stored format: never change or reuse one.
+//
+// To add a setting to the traffic policy, append a row here and add its field to [nodecache.Policy].
+var table = [...]annotation{
+	0: {name: GRPCPort},
+	1: {name: Services},
+	2: {name: Collect},
+	3: {name: Export},
+	4: {name: Locality},
+	5: {name: Upstreams},
+	6: {RetryOn, func(p *nodecache.Policy, text string) (err error) {
+		p.RetryOn, err = parseRetryOn(text)
+		return err
+	}},
+	7: {NumRetries, func(p *nodecache.Policy, text string) (err error) {
+		p.Retries, err = parseCount(text, 0, 10)
+		p.NoRetries = err == nil && p.Retries == 0
+		return err
+	}},
+	8: {RetryBudget, func(p *nodecache.Policy, text string) (err error) {
+		p.RetryBudget, err = parseCount(strings.TrimSuffix(text, "%"), 1, 100)
+		return err
+	}},
+	9: {MaxRequests, func(p *nodecache.Policy, text string) (err error) {
+		p.MaxRequests, err = parseCount(text, 1, math.MaxUint32)
+		return err
+	}},
+	10: {ConnectTimeout, func(p *nodecache.Policy, text string) (err error) {
+		p.ConnectTimeout, err = parseDuration(text, time.Millisecond, time.Minute)
+		return err
+	}},
+	11: {Keepalive, func(p *nodecache.Policy, text string) (err error) {
+		p.Keepalive, err = parseDuration(text, time.Second, time.Hour)
+		return err
+	}},
+	12: {OutlierDetection, func(p *nodecache.Policy, text string) (err error) {
+		p.OutlierFailures, p.NoOutliers, err = parseOutlierDetection(text)
+		return err
+	}},
+	13: {WaitForReady, func(p *nodecache.Policy, text string) (err error) {
+		p.WaitForReady, err = parseWait(text)
+		return err
+	}},
+	14: {name: PlaintextPorts},
 }
 
-// Values are the annotations of one object. The zero value has none.
-type Values [len(names)]Value
-
-// Set adds an annotation. Annotations that this package does not read are left out.
-func (v *Values) Set(name, text string) {
-	if !strings.HasPrefix(name, prefix) {
-		return
-	}
-	if i := slices.Index(names[:], name); i >= 0 {
-		v[i] = Value{text, true}
-	}
+func indexOf(name string) int {
+	return slices.IndexFunc(table[:], func(a annotation) bool { return a.name == name })
 }
 
-func (v *Values) get(name string) (string, bool) {
-	a := v[slices.Index(names[:], name)]
-	return a.Text, a.Set
-}
-
-// ReadPod sets the fields of c that the annotations of a pod decide. The detected
-// ports are those that the rest of the pod marks as gRPC. Of several entries for
-// one port the first counts, and the annotation comes before all others.
-func (v *Values) ReadPod(c *nodecache.Common, detected []nodecache.GRPCPort) (collectOff, collectOn bool) {
-	var bad ignored
-	if text, ok := v.get(GRPCPort); ok {
-		c.Hints = parseGRPCPorts(text, &bad)
+// Names returns the annotations that are read on pods, in the order of [Values].
+func Names() []string {
+	names := make([]string, len(table))
+	for i, a := range table {
+		names[i] = a.name
 	}
-	c.Hints = append(c.Hints, detected...)
-	slices.SortStableFunc(c.Hints, func(a, b nodecache.GRPCPort) int { return int(a.Port) - int(b.Port) })
-	c.Hints = slices.Clip(slices.CompactFunc(c.Hints, func(a, b nodecache.GRPCPort) bool { return a.Port == b.Port }))
-	if text, ok := v.get(Services); ok {
-		var err error
-		c.Declared, err = parseServices(text, c.Hints)
-		bad.add(Services, text, err)
-	}
-	if text, ok := v.get(Export); ok {
-		var errs []error
-		c.Export, errs = parseExport(text)
-		bad.add(Export, text, errs...)
-	}
-	if text, ok := v.get(Locality); ok {
-		c.Locality = parseLocality(text, &bad)
-	}
-	if text, ok := v.get(Upstreams); ok {
-		c.Upstreams = parseDependencies(text, &bad)
-	}
-	if text, ok := v.get(PlaintextPorts); ok {
-		c.PlaintextPorts = slices.Compact(slices.Sorted(slices.Values(parsePorts(PlaintextPorts, text, &bad))))
-	}
-	switch text, ok := v.get(Collect); {
-	case text == "false":
-		collectOff = true
-	case text == "true":
-		collectOn = true
-	case ok:
-		bad.add(Collect, text, errNotBool)
-	}
-	c.Policy = v.policy(&bad)
-	c.Ignored = bad
-	return collectOff, collectOn
-}
-
-// ReadService sets the fields of a Service that its annotations decide. All but
-// WaitForReady are read only where the endpoints of the Service are no pods.
-func (v *Values) ReadService(s *nodecache.KubeService) {
-	var bad ignored
-	defer func() { s.Ignored = strings.Join(bad, "; ") }()
-	if text, ok := v.get(WaitForReady); ok {
-		var err error
-		s.WaitForReady, err = parseWait(text)
-		bad.add(WaitForReady, text, err)
-	}
-	services, declares := v.get(Services)
-	locality, hasLocality := v.get(Locality)
-	if !declares {
-		if hasLocality {
-			bad.add(Locality, locality, errLocalityOfPods)
-		}
-		return
-	}
-	var err error
-	if s.Declared, err = servicesOf(s, services); err != nil {
-		bad.add(Services, services, err)
-		return
-	}
-	if hasLocality {
-		s.Locality = parseLocality(locality, &bad)
-	}
-	if text, ok := v.get(Export); ok {
-		var errs []error
-		s.Export, errs = parseExport(text)
-		bad.add(Export, text, errs...)
-	}
-	rest := *v
-	rest[slices.Index(names[:], WaitForReady)] = Value{} // it was read above
-	s.Policy = rest.policy(&bad)
-}
-
-// maxIgnored limits the lines about one annotation. Anyone who can create a pod
-// decides how much of an annotation makes no sense, and the lines are kept in
-// memory, logged and written into Events.
-const maxIgnored = 16
-
-// ignored says, a line each, which annotations are ignored and why.
-type ignored []string
-
-// add adds a line for each error that is not nil.
-func (l *ignored) add(name, text string, errs ...error) {
-	start := "annotation " + name + ": "
-	for _, err := range errs {
-		if err == nil {
-			continue
-		}
-		lines := 0
-		for _, line := range *l {
-			if strings.HasPrefix(line, start) {
-				lines++
-			}
-		}
-		switch {
-		case lines < maxIgnored:
-			*l = append(*l, fmt.Sprintf("%s%q is ignored: %s", start, truncate(text, 200), truncate(err.Error(), 1000)))
-		case lines == maxIgnored:
-			*l = append(*l, start+"more of it is ignored")
-		}
-	}
-}
-
-func truncate(text string, size int) string {
-	if len(text) > size {
-		return strings.ToValidUTF8(text[:size], "") + "..."
-	}
-	return text
+	return names
 }

@@ -3,55 +3,20 @@ package annotations
 import (
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
-
-	"github.com/fingerpost/fingerpost/nodecache"
 )
 
-// policy returns nil if no annotation sets anything.
-func (v *Values) policy(bad *ignored) *nodecache.Policy {
-	var p nodecache.Policy
-	for i := FirstPolicy; i < len(names); i++ {
-		if v[i].Set {
-			bad.add(names[i], v[i].Text, setPolicy(&p, names[i], strings.TrimSpace(v[i].Text)))
-		}
+func parseOutlierDetection(text string) (failures uint32, off bool, err error) {
+	if text == "off" {
+		return 0, true, nil
 	}
-	if p == (nodecache.Policy{}) {
-		return nil
+	if failures, err = parseCount(text, 1, 1000); err != nil {
+		return 0, false, errors.New(`it is neither "off" nor a number of failures from 1 to 1000`)
 	}
-	return &p
-}
-
-func setPolicy(p *nodecache.Policy, name, text string) (err error) {
-	switch name {
-	case RetryOn:
-		p.RetryOn, err = parseRetryOn(text)
-	case NumRetries:
-		p.Retries, err = parseCount(text, 0, 10)
-		p.NoRetries = err == nil && p.Retries == 0
-	case RetryBudget:
-		p.RetryBudget, err = parseCount(strings.TrimSuffix(text, "%"), 1, 100)
-	case MaxRequests:
-		p.MaxRequests, err = parseCount(text, 1, math.MaxUint32)
-	case ConnectTimeout:
-		p.ConnectTimeout, err = parseDuration(text, time.Millisecond, time.Minute)
-	case Keepalive:
-		p.Keepalive, err = parseDuration(text, time.Second, time.Hour)
-	case WaitForReady:
-		p.WaitForReady, err = parseWait(text)
-	case OutlierDetection:
-		if p.NoOutliers = text == "off"; p.NoOutliers {
-			return nil
-		}
-		if p.OutlierFailures, err = parseCount(text, 1, 1000); err != nil {
-			return errors.New(`it is neither "off" nor a number of failures from 1 to 1000`)
-		}
-	}
-	return err
+	return failures, false, nil
 }
 
 // retryConditions are the conditions of Envoy that apply to gRPC calls.

@@ -60,6 +60,10 @@ func (c *templateCache) remove(key string) {
 	}
 }
 
+// denseAnnotations is the number of annotations that have a fixed position in a template key. Later ones are rare, and
+// are stored with their index only if they are set. The number is part of the stored format.
+const denseAnnotations = 6
+
 // templateKey appends to b what the pod shares with the other pods of its owner, in
 // the encoding that newTemplate reads. It sorts the images.
 func (f *podFields) templateKey(b []byte) []byte {
@@ -79,21 +83,20 @@ func (f *podFields) templateKey(b []byte) []byte {
 		text(f.name)
 		text(f.uid)
 	}
-	for _, a := range f.annotations[:annotations.FirstPolicy] {
+	for _, a := range f.annotations[:denseAnnotations] {
 		if b = appendBool(b, a.Set); a.Set {
 			text(a.Text)
 		}
 	}
-	// Few pods have annotations of a policy: those without have one byte.
-	policy := f.annotations[annotations.FirstPolicy:]
+	sparse := f.annotations[denseAnnotations:]
 	n := 0
-	for _, a := range policy {
+	for _, a := range sparse {
 		if a.Set {
 			n++
 		}
 	}
 	b = binary.AppendUvarint(b, uint64(n))
-	for i, a := range policy {
+	for i, a := range sparse {
 		if a.Set {
 			b = binary.AppendUvarint(b, uint64(i))
 			text(a.Text)
@@ -129,17 +132,17 @@ func newTemplate(key string) *template {
 	templateHash, revisionHash, rolloutsHash := r.text(), r.text(), r.text()
 	kind, name, uid := r.text(), r.text(), r.text()
 	var values annotations.Values
-	for i := range annotations.FirstPolicy {
+	for i := range denseAnnotations {
 		if r.bool() {
 			values[i] = annotations.Value{Text: r.text(), Set: true}
 		}
 	}
 	for range r.count() {
 		i, value := r.uvarint(), r.text()
-		if i >= uint64(len(values)-annotations.FirstPolicy) {
+		if i >= uint64(len(values)-denseAnnotations) {
 			return nil
 		}
-		values[annotations.FirstPolicy+int(i)] = annotations.Value{Text: value, Set: true}
+		values[denseAnnotations+int(i)] = annotations.Value{Text: value, Set: true}
 	}
 	named, probed := r.ports(), r.ports()
 	if t.hasTLS = r.bool(); t.hasTLS {

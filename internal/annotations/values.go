@@ -1,0 +1,125 @@
+package annotations
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/fingerpost/fingerpost/nodecache"
+)
+
+// Value is the value of an annotation.
+type Value struct {
+	Text string
+	Set  bool // the object has the annotation
+}
+
+// Values are the annotations of one object, by their index in the table. The zero value has none.
+type Values [len(table)]Value
+
+// Set adds an annotation. Annotations that this package does not read are left out.
+func (v *Values) Set(name, text string) {
+	if !strings.HasPrefix(name, prefix) {
+		return
+	}
+	if i := indexOf(name); i >= 0 {
+		v[i] = Value{text, true}
+	}
+}
+
+func (v *Values) get(name string) (string, bool) {
+	a := v[indexOf(name)]
+	return a.Text, a.Set
+}
+
+// ReadPod sets the fields of c that the annotations of a pod decide. The detected
+// ports are those that the rest of the pod marks as gRPC. Of several entries for
+// one port the first counts, and the annotation comes before all others.
+func (v *Values) ReadPod(c *nodecache.Common, detected []nodecache.GRPCPort) (collectOff, collectOn bool) {
+	var bad ignored
+	if text, ok := v.get(GRPCPort); ok {
+		c.Hints = parseGRPCPorts(text, &bad)
+	}
+	c.Hints = append(c.Hints, detected...)
+	slices.SortStableFunc(c.Hints, func(a, b nodecache.GRPCPort) int { return int(a.Port) - int(b.Port) })
+	c.Hints = slices.Clip(slices.CompactFunc(c.Hints, func(a, b nodecache.GRPCPort) bool { return a.Port == b.Port }))
+	if text, ok := v.get(Services); ok {
+		var err error
+		c.Declared, err = parseServices(text, c.Hints)
+		bad.add(Services, text, err)
+	}
+	if text, ok := v.get(Export); ok {
+		var errs []error
+		c.Export, errs = parseExport(text)
+		bad.add(Export, text, errs...)
+	}
+	if text, ok := v.get(Locality); ok {
+		c.Locality = parseLocality(text, &bad)
+	}
+	if text, ok := v.get(Upstreams); ok {
+		c.Upstreams = parseDependencies(text, &bad)
+	}
+	if text, ok := v.get(PlaintextPorts); ok {
+		c.PlaintextPorts = slices.Compact(slices.Sorted(slices.Values(parsePorts(PlaintextPorts, text, &bad))))
+	}
+	switch text, ok := v.get(Collect); {
+	case text == "false":
+		collectOff = true
+	case text == "true":
+		collectOn = true
+	case ok:
+		bad.add(Collect, text, errNotBool)
+	}
+	c.Policy = v.policy(&bad)
+	c.Ignored = bad
+	return collectOff, collectOn
+}
+
+// ReadService sets the fields of a Service that its annotations decide. All but
+// WaitForReady are read only where the endpoints of the Service are no pods.
+func (v *Values) ReadService(s *nodecache.KubeService) {
+	var bad ignored
+	defer func() { s.Ignored = strings.Join(bad, "; ") }()
+	if text, ok := v.get(WaitForReady); ok {
+		var err error
+		s.WaitForReady, err = parseWait(text)
+		bad.add(WaitForReady, text, err)
+	}
+	services, declares := v.get(Services)
+	locality, hasLocality := v.get(Locality)
+	if !declares {
+		if hasLocality {
+			bad.add(Locality, locality, errLocalityOfPods)
+		}
+		return
+	}
+	var err error
+	if s.Declared, err = servicesOf(s, services); err != nil {
+		bad.add(Services, services, err)
+		return
+	}
+	if hasLocality {
+		s.Locality = parseLocality(locality, &bad)
+	}
+	if text, ok := v.get(Export); ok {
+		var errs []error
+		s.Export, errs = parseExport(text)
+		bad.add(Export, text, errs...)
+	}
+	rest := *v
+	rest[indexOf(WaitForReady)] = Value{} // it was read above
+	s.Policy = rest.policy(&bad)
+}
+
+// policy returns nil if no annotation sets anything.
+func (v *Values) policy(bad *ignored) *nodecache.Policy {
+	var p nodecache.Policy
+	for i, a := range table {
+		if a.setPolicy != nil && v[i].Set {
+			bad.add(a.name, v[i].Text, a.setPolicy(&p, strings.TrimSpace(v[i].Text)))
+		}
+	}
+	if p == (nodecache.Policy{}) {
+		return nil
+	}
+	return &p
+}
