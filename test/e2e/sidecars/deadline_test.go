@@ -3,6 +3,7 @@ package sidecars_test
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -15,7 +16,9 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/tap"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/annotations"
@@ -39,6 +42,9 @@ type hangingServer struct {
 func (s *hangingServer) option() grpc.ServerOption {
 	return grpc.UnaryInterceptor(func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 		if len(metadata.ValueFromIncomingContext(ctx, hangHeader)) == 0 {
+			if deadline, _ := ctx.Deadline(); time.Until(deadline) > time.Hour || time.Until(deadline) < 59*time.Minute {
+				return nil, status.Errorf(codes.OutOfRange, "the deadline is %s, want one in an hour", deadline)
+			}
 			return next(ctx, req)
 		}
 		<-s.t.Context().Done()
@@ -89,14 +95,14 @@ func (p *deadlinePath) call(t *testing.T, client *http.Client, name, timeout str
 	return cmp.Or(resp.Header.Get("Grpc-Status"), resp.Trailer.Get("Grpc-Status")), resp.Header.Get("Grpc-Message")
 }
 
-// connect returns a client whose calls reach the server.
+// connect returns a client whose calls reach the server with their deadline.
 func (p *deadlinePath) connect(t *testing.T) *http.Client {
 	transport := &http.Transport{Protocols: &http.Protocols{}, DialContext: p.network.Dial}
 	transport.Protocols.SetUnencryptedHTTP2(true)
 	t.Cleanup(transport.CloseIdleConnections)
 	client := &http.Client{Transport: transport}
 	harness.Eventually(t, testbed.Timeout, func() error {
-		if code, message := p.call(t, client, "", "1M"); code != "0" {
+		if code, message := p.call(t, client, "", "1H"); code != "0" {
 			return fmt.Errorf("status %s: %s", code, message)
 		}
 		return nil
@@ -124,8 +130,8 @@ func (p *deadlinePath) check(t *testing.T) {
 			})
 		}
 		calls.Wait()
-		for status, n := range wrong {
-			t.Errorf("%d calls ended with status %s", n, status)
+		for result, n := range wrong {
+			t.Errorf("%d calls ended with status %s", n, result)
 		}
 	})
 
@@ -139,9 +145,6 @@ func (p *deadlinePath) check(t *testing.T) {
 		resumed := make(chan struct{})
 		p.server.watched.Store(t.Name(), func(ctx context.Context) {
 			deadline, _ := ctx.Deadline()
-			if left := time.Until(deadline); left > time.Second || left < 0 {
-				t.Errorf("the server has %s left of a deadline of 1s", left)
-			}
 			signal(syscall.SIGSTOP)
 			// The margin is for the reset to reach the sidecar's socket. The status must not depend on it.
 			time.AfterFunc(time.Until(deadline)+50*time.Millisecond, func() {
@@ -149,12 +152,15 @@ func (p *deadlinePath) check(t *testing.T) {
 				close(resumed)
 			})
 		})
-		if code, message := p.call(t, client, t.Name(), "1S"); code != deadlineExceeded {
-			t.Errorf("status %s: %s", code, message)
-		}
-		if _, missed := p.server.watched.LoadAndDelete(t.Name()); missed {
-			t.Fatal("the call did not reach the server")
-		}
+		harness.Eventually(t, testbed.Timeout, func() error {
+			if code, message := p.call(t, client, t.Name(), "1S"); code != deadlineExceeded {
+				t.Errorf("status %s: %s", code, message)
+			}
+			if _, waits := p.server.watched.Load(t.Name()); waits {
+				return errors.New("the call did not reach the server before its deadline")
+			}
+			return nil
+		})
 		<-resumed
 	})
 }
@@ -167,6 +173,15 @@ var deadlineServices = []struct{ name, rule, retryOn string }{
 	{name: "timed", rule: "    timeouts: {request: 1m}\n"},
 }
 
+// annotateHangingPod turns outlier detection off. Envoy counts a burst of resets as connection failures, and would send
+// later calls to the ClusterIP, which has no kube-proxy here.
+func annotateHangingPod(pod *corev1.Pod, retryOn string) {
+	pod.Annotations = map[string]string{annotations.OutlierDetection: "off"}
+	if retryOn != "" {
+		pod.Annotations[annotations.RetryOn] = retryOn
+	}
+}
+
 func deadlineRoute(t *testing.T, service, rule string) any {
 	return testbed.NewRoute(t, "HTTPRoute", "prod", service, service, "  - backendRefs: [{name: "+service+", port: 80}]\n"+rule)
 }
@@ -176,9 +191,7 @@ func TestCallsPastTheirDeadlineEndDeadlineExceeded(t *testing.T) {
 	n := testbed.NewRouteNode(t)
 	for _, s := range deadlineServices {
 		pod, _ := n.Serve(s.name+"-1-a", []string{slowService}, server.option(), server.tapOption())
-		if s.retryOn != "" {
-			pod.Annotations = map[string]string{annotations.RetryOn: s.retryOn}
-		}
+		annotateHangingPod(pod, s.retryOn)
 		n.AddService(s.name, pod)
 		if s.rule != "" {
 			n.RouteObjects[s.name] = deadlineRoute(t, s.name, s.rule)
@@ -210,9 +223,7 @@ func TestRedirectedCallsPastTheirDeadlineEndDeadlineExceeded(t *testing.T) {
 			t.Fatal(err)
 		}
 		pod := n.Add(testbed.NewPod(s.name+"-1-a", ip, 50051))
-		if s.retryOn != "" {
-			pod.Annotations = map[string]string{annotations.RetryOn: s.retryOn}
-		}
+		annotateHangingPod(pod, s.retryOn)
 		n.AddService(s.name, []string{fmt.Sprint("10.96.0.", i+10)}, pod)
 		if s.rule != "" {
 			n.Objects = append(n.Objects, deadlineRoute(t, s.name, s.rule))
@@ -231,7 +242,8 @@ func TestRedirectedCallsPastTheirDeadlineEndDeadlineExceeded(t *testing.T) {
 func TestTLSCallsPastTheirDeadlineEndDeadlineExceeded(t *testing.T) {
 	server := &hangingServer{t: t}
 	n := testbed.NewTLSNode(t, nil)
-	callee := n.NewPod("slow-1-a", mtls.Strict).StartSidecar().Serve(slowService, server.option(), server.tapOption())
+	callee := n.NewPod("slow-1-a", mtls.Strict, func(p *corev1.Pod) { annotateHangingPod(p, "") })
+	callee.StartSidecar().Serve(slowService, server.option(), server.tapOption())
 	caller := n.NewPod("web-1-a", mtls.Strict).StartSidecar()
 	p := &deadlinePath{server: server, network: caller.Network, address: n.AddService("slow", callee), sidecar: caller.Sidecar.Envoy}
 	p.check(t)
