@@ -37,9 +37,9 @@ func WithDeadlineOffset(table *routev3.RouteConfiguration) *routev3.RouteConfigu
 	return table
 }
 
-// elapsedHeader passes the age of a call, in whole milliseconds, to [deadlineStatus]: CEL has no clock. It is a
-// hop-by-hop header because Envoy removes those from every response after the route table has been applied.
-const elapsedHeader = "keep-alive"
+// elapsedHeader passes the age of a call, in whole milliseconds, to [deadlineStatus]: CEL has no clock. Envoy
+// removes this hop-by-hop header from every response after it has applied the route table. It keeps keep-alive.
+const elapsedHeader = "proxy-connection"
 
 // deadlineStatus formats as the code of DEADLINE_EXCEEDED if the upstream failed after the call's grpc-timeout expired.
 // Otherwise it is empty, also if grpc-timeout is missing or invalid, and Envoy adds no header. The age is rounded up.
