@@ -25,8 +25,14 @@ func TestCertificateProblemsOfAPod(t *testing.T) {
 		{name: "valid", states: states{{Expires: soon}}, expires: soon},
 		{name: "two streams", states: states{{Expires: later}, {Expires: soon}}, expires: later},
 		{name: "no stream", problem: "not connected"},
-		{name: "renewal fails", states: states{{Expires: soon, Err: down}}, expires: soon, problem: "not renewed: controller is down"},
-		{name: "expired", states: states{{Expires: past, Err: down}}, expires: past, problem: "no certificate: controller is down"},
+		{
+			name:   "renewal fails",
+			states: states{{Expires: soon, Err: down}}, expires: soon, problem: "not renewed: controller is down",
+		},
+		{
+			name:   "expired",
+			states: states{{Expires: past, Err: down}}, expires: past, problem: "no certificate: controller is down",
+		},
 		{name: "never issued", states: states{{Err: down}}, problem: "no certificate: controller is down"},
 	} {
 		var row mtls.PodStatus

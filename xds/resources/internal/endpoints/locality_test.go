@@ -61,7 +61,10 @@ func TestPrioritiesFollowPolicyHintsAndNodeState(t *testing.T) {
 		{name: "zone", flag: nodecache.LocalityZone, want: byZone},
 		{name: "node", flag: nodecache.LocalityNode, want: byNode},
 		{name: "zone, with the caller's zone unknown", flag: nodecache.LocalityZone, noZone: true, want: even},
-		{name: "node, with the caller's zone unknown", flag: nodecache.LocalityNode, noZone: true, want: "node > zone region far"},
+		{
+			name: "node, with the caller's zone unknown",
+			flag: nodecache.LocalityNode, noZone: true, want: "node > zone region far",
+		},
 		{
 			name: "annotation overrides the flag", flag: nodecache.LocalityEven,
 			change: func(es list) { annotate(es, nodecache.LocalityNode) },
@@ -77,14 +80,23 @@ func TestPrioritiesFollowPolicyHintsAndNodeState(t *testing.T) {
 			change: func(es list) { es[0].State, es[0].Pod.Locality = nodecache.Draining, nodecache.LocalityEven },
 			want:   byNode,
 		},
-		{name: "zone hints", flag: nodecache.LocalityEven, change: func(es list) { hint(es, false) }, want: "node zone > region far"},
-		{name: "node hints", flag: nodecache.LocalityEven, change: func(es list) { hint(es, true) }, want: "node > zone > region far"},
+		{
+			name: "zone hints",
+			flag: nodecache.LocalityEven, change: func(es list) { hint(es, false) }, want: "node zone > region far",
+		},
+		{
+			name: "node hints",
+			flag: nodecache.LocalityEven, change: func(es list) { hint(es, true) }, want: "node > zone > region far",
+		},
 		{
 			name: "hints override the endpoint's own zone", flag: nodecache.LocalityZone,
 			change: func(es list) { hint(es, false); es[3].Hints.Zones = []string{"z1"} },
 			want:   "node zone far > region",
 		},
-		{name: "an endpoint lacks hints", flag: nodecache.LocalityEven, change: func(es list) { hint(es[:3], false) }, want: even},
+		{
+			name: "an endpoint lacks hints",
+			flag: nodecache.LocalityEven, change: func(es list) { hint(es[:3], false) }, want: even,
+		},
 		{
 			name: "no hint names the caller's zone", flag: nodecache.LocalityEven,
 			change: func(es list) { hint(es, false); es[0].Hints, es[1].Hints = es[2].Hints, es[2].Hints },

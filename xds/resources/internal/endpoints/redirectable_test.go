@@ -30,11 +30,17 @@ func TestOnlyPlaintextGRPCPortsOfPodsAreRedirected(t *testing.T) {
 		{name: "terminating", edit: draining, want: redirected},
 		{name: "host network", edit: func(p *nodecache.Pod) { p.HostNetwork, p.CollectOn = true, true }, want: direct},
 		{name: "opted out, may speak TLS", edit: func(p *nodecache.Pod) { p.CollectOff = true }, want: direct},
-		{name: "opted out, marked as plaintext", edit: func(p *nodecache.Pod) { p.CollectOff, p.Hints[0].Plaintext = true, true }, want: redirected},
+		{
+			name: "opted out, marked as plaintext",
+			edit: func(p *nodecache.Pod) { p.CollectOff, p.Hints[0].Plaintext = true, true }, want: redirected,
+		},
 		{name: "declared", edit: func(p *nodecache.Pod) {
 			p.Hints, p.Declared = nil, []nodecache.Declared{{Port: 9000, Services: []string{cartService}}}
 		}, want: "[10.0.0.1:9000]"},
-		{name: "dual stack", edit: func(p *nodecache.Pod) { p.More = []netip.Addr{ip("fd00::1")} }, want: "[10.0.0.1:50051 [fd00::1]:50051]"},
+		{
+			name: "dual stack",
+			edit: func(p *nodecache.Pod) { p.More = []netip.Addr{ip("fd00::1")} }, want: "[10.0.0.1:50051 [fd00::1]:50051]",
+		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			c := newCluster(t)
@@ -71,13 +77,19 @@ func TestServicePortsAreRedirectedOnlyIfNoEndpointWouldBreak(t *testing.T) {
 		{name: "headless", pods: answers{grpc}, edit: func(s *nodecache.KubeService) { s.Headless = true }},
 		{name: "no endpoints", portName: "grpc"},
 		{name: "no endpoints any more", before: true, want: true},
-		{name: "calls wait for a gRPC port", portName: "grpc", edit: func(s *nodecache.KubeService) { s.WaitForReady = time.Second }, want: true},
+		{
+			name:     "calls wait for a gRPC port",
+			portName: "grpc", edit: func(s *nodecache.KubeService) { s.WaitForReady = time.Second }, want: true,
+		},
 		{name: "calls wait for another port", edit: func(s *nodecache.KubeService) { s.WaitForReady = time.Second }},
 		{name: "route for the port number", pods: answers{other}, route: &nodecache.RouteParent{Port: 80}, want: true},
 		{name: "route for the port name", pods: answers{other}, route: &nodecache.RouteParent{Section: "api"}, want: true},
 		{name: "route for another port", pods: answers{other}, route: &nodecache.RouteParent{Port: 81}},
 		{name: "route for all ports, unmarked port", pods: answers{other}, route: &nodecache.RouteParent{}},
-		{name: "route for all ports, HTTP port", pods: answers{other}, portName: "http-web", route: &nodecache.RouteParent{}, want: true},
+		{
+			name: "route for all ports, HTTP port",
+			pods: answers{other}, portName: "http-web", route: &nodecache.RouteParent{}, want: true,
+		},
 		{
 			name: "appProtocol overrides the port name", pods: answers{other}, portName: "http", route: &nodecache.RouteParent{},
 			edit: func(s *nodecache.KubeService) { s.Ports[0].AppProtocol = "https" },

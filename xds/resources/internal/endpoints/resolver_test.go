@@ -263,11 +263,20 @@ func TestOnlyKnowledgeOfAMissingServiceRemovesEndpoints(t *testing.T) {
 			},
 			want: onlyA, services: []string{cartService, otherService},
 		},
-		{name: "health checks", b: func(c *cluster) { c.serves("b", cartService) }, service: "grpc.health.v1.Health", want: all},
+		{
+			name: "health checks",
+			b:    func(c *cluster) { c.serves("b", cartService) }, service: "grpc.health.v1.Health", want: all,
+		},
 		{name: "nobody serves it", b: func(c *cluster) { c.serves("b", cartService) }, service: otherService, noneServes: true},
 		{name: "only b may serve it", b: func(*cluster) {}, service: otherService, want: "10.0.0.2:50051", uncollected: true},
-		{name: "no reflection", b: func(c *cluster) { c.answers("b", nodecache.PortNoReflection) }, want: all, mayServeOthers: true},
-		{name: "denies reflection", b: func(c *cluster) { c.answers("b", nodecache.PortDenied) }, want: all, mayServeOthers: true},
+		{
+			name: "no reflection",
+			b:    func(c *cluster) { c.answers("b", nodecache.PortNoReflection) }, want: all, mayServeOthers: true,
+		},
+		{
+			name: "denies reflection",
+			b:    func(c *cluster) { c.answers("b", nodecache.PortDenied) }, want: all, mayServeOthers: true,
+		},
 		{name: "lists nothing", b: func(c *cluster) { c.answers("b", nodecache.PortEmpty) }, want: all, mayServeOthers: true},
 		{
 			name: "opted out of reflection",
@@ -338,7 +347,10 @@ func TestEndpointsHaveOneIPFamily(t *testing.T) {
 		{name: "name of an IPv6-first Service", authority: "cart", ipv6First: true, want: v6 + fallback6},
 		{name: "secondary ClusterIP", authority: "[fd96::1]", want: v6 + fallback6},
 		{name: "ClusterIP of a family without endpoints", authority: "[fd96::1]", noIPv6Slice: true, want: v4 + fallback4},
-		{name: "headless Service without its first family", authority: "cart", ipv6First: true, headless: true, noIPv6Slice: true, want: v4},
+		{
+			name:      "headless Service without its first family",
+			authority: "cart", ipv6First: true, headless: true, noIPv6Slice: true, want: v4,
+		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			c := newCluster(t)
