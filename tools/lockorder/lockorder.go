@@ -45,6 +45,7 @@ var (
 func ParseOrder(doc string) Order {
 	o := Order{Locks: map[string]bool{}, Pairs: map[string]map[string]bool{}}
 	for line := range strings.Lines(doc) {
+		line = strings.TrimPrefix(line, "- ")
 		if !strings.HasPrefix(line, "`") || !strings.Contains(line, "→") {
 			continue
 		}
