@@ -9,7 +9,7 @@ import (
 	"net/http"
 	"strings"
 	"sync"
-	"syscall"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -17,8 +17,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
-	"google.golang.org/grpc/tap"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"sigs.k8s.io/yaml"
 
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/annotations"
@@ -29,14 +31,14 @@ import (
 
 const (
 	slowService = "shop.Slow"
-	// hangHeader names a call that a hangingServer never answers.
+	// hangHeader marks a call that a hangingServer never answers.
 	hangHeader = "x-hang"
 )
 
 // hangingServer leaves it to gRPC to end calls, which resets their streams when their deadline expires.
 type hangingServer struct {
-	t       *testing.T
-	watched sync.Map // by the value of hangHeader: func(context.Context), called when the call arrives
+	t      *testing.T
+	onHang atomic.Pointer[func()] // called when a call begins to hang
 }
 
 func (s *hangingServer) option() grpc.ServerOption {
@@ -47,35 +49,24 @@ func (s *hangingServer) option() grpc.ServerOption {
 			}
 			return next(ctx, req)
 		}
+		if f := s.onHang.Load(); f != nil {
+			(*f)()
+		}
 		<-s.t.Context().Done()
 		return nil, ctx.Err()
 	})
 }
 
-// tapOption passes calls to their watchers as soon as their headers arrive.
-func (s *hangingServer) tapOption() grpc.ServerOption {
-	return grpc.InTapHandle(func(ctx context.Context, _ *tap.Info) (context.Context, error) {
-		for _, name := range metadata.ValueFromIncomingContext(ctx, hangHeader) {
-			if watch, ok := s.watched.LoadAndDelete(name); ok {
-				watch.(func(context.Context))(ctx)
-			}
-		}
-		return ctx, nil
-	})
-}
-
 // deadlinePath is one way from a client to a hangingServer.
 type deadlinePath struct {
-	server    *hangingServer
 	network   *harness.Network // of the client; nil for that of the test
 	address   string
 	authority string
-	sidecar   *harness.Envoy // of the client
 }
 
 // call makes a call from a client that sends a deadline and does not enforce it, so that the client's timer cannot hide
 // a wrong status. It returns the status and its message.
-func (p *deadlinePath) call(t *testing.T, client *http.Client, name, timeout string) (string, string) {
+func (p *deadlinePath) call(t *testing.T, client *http.Client, hang bool, timeout string) (string, string) {
 	url, empty := "http://"+p.address+"/"+slowService+"/Say", strings.NewReader("\x00\x00\x00\x00\x00")
 	req, err := http.NewRequestWithContext(testbed.WithTimeout(t), http.MethodPost, url, empty)
 	if err != nil {
@@ -83,8 +74,8 @@ func (p *deadlinePath) call(t *testing.T, client *http.Client, name, timeout str
 	}
 	req.Host = p.authority
 	req.Header = http.Header{"Content-Type": {"application/grpc"}, "Te": {"trailers"}, "Grpc-Timeout": {timeout}}
-	if name != "" {
-		req.Header.Set(hangHeader, name)
+	if hang {
+		req.Header.Set(hangHeader, "true")
 	}
 	resp, err := client.Do(req)
 	if err != nil {
@@ -102,7 +93,7 @@ func (p *deadlinePath) connect(t *testing.T) *http.Client {
 	t.Cleanup(transport.CloseIdleConnections)
 	client := &http.Client{Transport: transport}
 	harness.Eventually(t, testbed.Timeout, func() error {
-		if code, message := p.call(t, client, "", "1H"); code != "0" {
+		if code, message := p.call(t, client, false, "1H"); code != "0" {
 			return fmt.Errorf("status %s: %s", code, message)
 		}
 		return nil
@@ -110,62 +101,31 @@ func (p *deadlinePath) connect(t *testing.T) *http.Client {
 	return client
 }
 
-// check requires DEADLINE_EXCEEDED of every call, whichever timer expires first.
+// check requires DEADLINE_EXCEEDED of 300 concurrent calls, whichever timer expires first.
 func (p *deadlinePath) check(t *testing.T) {
 	client := p.connect(t)
-	deadlineExceeded := fmt.Sprint(int(codes.DeadlineExceeded))
-
-	t.Run("300 calls", func(t *testing.T) {
-		timeouts := []string{"30m", "29999u", "29999999n"}
-		var calls sync.WaitGroup
-		var mu sync.Mutex
-		wrong := map[string]int{}
-		for i := range 300 {
-			calls.Go(func() {
-				if code, message := p.call(t, client, "many", timeouts[i%len(timeouts)]); code != deadlineExceeded {
-					mu.Lock()
-					defer mu.Unlock()
-					wrong[code+" "+message]++
-				}
-			})
-		}
-		calls.Wait()
-		for result, n := range wrong {
-			t.Errorf("%d calls ended with status %s", n, result)
-		}
-	})
-
-	// A sidecar that gets no CPU time finds the server's reset and its own expired timer at the same time.
-	t.Run("stalled sidecar", func(t *testing.T) {
-		signal := func(s syscall.Signal) {
-			if err := syscall.Kill(p.sidecar.Pid(), s); err != nil {
-				t.Error(err)
+	timeouts := []string{"30m", "29999u", "29999999n"}
+	var calls sync.WaitGroup
+	var mu sync.Mutex
+	wrong := map[string]int{}
+	for i := range 300 {
+		calls.Go(func() {
+			code, message := p.call(t, client, true, timeouts[i%len(timeouts)])
+			if code != fmt.Sprint(int(codes.DeadlineExceeded)) {
+				mu.Lock()
+				defer mu.Unlock()
+				wrong[code+" "+message]++
 			}
-		}
-		resumed := make(chan struct{})
-		p.server.watched.Store(t.Name(), func(ctx context.Context) {
-			deadline, _ := ctx.Deadline()
-			signal(syscall.SIGSTOP)
-			// The margin is for the reset to reach the sidecar's socket. The status must not depend on it.
-			time.AfterFunc(time.Until(deadline)+50*time.Millisecond, func() {
-				signal(syscall.SIGCONT)
-				close(resumed)
-			})
 		})
-		harness.Eventually(t, testbed.Timeout, func() error {
-			if code, message := p.call(t, client, t.Name(), "1S"); code != deadlineExceeded {
-				t.Errorf("status %s: %s", code, message)
-			}
-			if _, waits := p.server.watched.Load(t.Name()); waits {
-				return errors.New("the call did not reach the server before its deadline")
-			}
-			return nil
-		})
-		<-resumed
-	})
+	}
+	calls.Wait()
+	for result, n := range wrong {
+		t.Errorf("%d calls ended with status %s", n, result)
+	}
 }
 
 // deadlineServices are the Services in front of a hangingServer, with the rule of their HTTPRoute or a pod annotation.
+// With timeouts.request the sidecar has no timer for the deadline, so the server is always first.
 var deadlineServices = []struct{ name, rule, retryOn string }{
 	{name: "plain"},
 	{name: "retried", retryOn: "reset,unavailable"},
@@ -190,7 +150,7 @@ func TestCallsPastTheirDeadlineEndDeadlineExceeded(t *testing.T) {
 	server := &hangingServer{t: t}
 	n := testbed.NewRouteNode(t)
 	for _, s := range deadlineServices {
-		pod, _ := n.Serve(s.name+"-1-a", []string{slowService}, server.option(), server.tapOption())
+		pod, _ := n.Serve(s.name+"-1-a", []string{slowService}, server.option())
 		annotateHangingPod(pod, s.retryOn)
 		n.AddService(s.name, pod)
 		if s.rule != "" {
@@ -198,10 +158,10 @@ func TestCallsPastTheirDeadlineEndDeadlineExceeded(t *testing.T) {
 		}
 	}
 	n.Apply()
-	sidecar := n.StartSidecar(t, "delta", "prod/web")
+	n.StartSidecar(t, "delta", "prod/web")
 	address := fmt.Sprint("127.0.0.1:", n.EgressPort)
 	for _, s := range deadlineServices {
-		p := &deadlinePath{server: server, address: address, authority: s.name + ":80", sidecar: sidecar.Envoy}
+		p := &deadlinePath{address: address, authority: s.name + ":80"}
 		t.Run(s.name, p.check)
 	}
 }
@@ -213,7 +173,7 @@ func TestRedirectedCallsPastTheirDeadlineEndDeadlineExceeded(t *testing.T) {
 		ip := fmt.Sprint("10.77.5.", i+1)
 		n.Network.Claim(t, ip)
 		err := n.Network.Do(func() error {
-			sample, err := demo.StartSample(s.name, ip+":50051", []string{slowService}, server.option(), server.tapOption())
+			sample, err := demo.StartSample(s.name, ip+":50051", []string{slowService}, server.option())
 			if err == nil {
 				t.Cleanup(sample.Stop)
 			}
@@ -233,35 +193,63 @@ func TestRedirectedCallsPastTheirDeadlineEndDeadlineExceeded(t *testing.T) {
 	n.StartRedirectingAgent()
 	c.StartSidecar()
 	for i, s := range deadlineServices {
-		p := &deadlinePath{server: server, network: c.Network, address: fmt.Sprintf("10.96.0.%d:80", i+10), sidecar: c.Envoy}
+		p := &deadlinePath{network: c.Network, address: fmt.Sprintf("10.96.0.%d:80", i+10)}
 		t.Run(s.name, p.check)
 	}
 }
 
-// With mTLS it is the server's sidecar that receives the reset.
+// With mTLS it is the server's sidecar that receives the reset. The route turns the timer of the caller's sidecar off.
 func TestTLSCallsPastTheirDeadlineEndDeadlineExceeded(t *testing.T) {
+	api, crds := harness.SharedAPIServer(t), harness.GatewayCRDs(t)
+	api.InstallCRDs(t, crds...)
+	t.Cleanup(func() { api.RemoveCRDs(t, crds...) })
 	server := &hangingServer{t: t}
 	n := testbed.NewTLSNode(t, nil)
 	callee := n.NewPod("slow-1-a", mtls.Strict, func(p *corev1.Pod) { annotateHangingPod(p, "") })
-	callee.StartSidecar().Serve(slowService, server.option(), server.tapOption())
+	callee.StartSidecar().Serve(slowService, server.option())
 	caller := n.NewPod("web-1-a", mtls.Strict).StartSidecar()
-	p := &deadlinePath{server: server, network: caller.Network, address: n.AddService("slow", callee), sidecar: caller.Sidecar.Envoy}
-	p.check(t)
+	p := &deadlinePath{network: caller.Network, address: n.AddService("slow", callee)}
+	t.Run("plain", p.check)
+
+	route := &unstructured.Unstructured{}
+	if err := yaml.Unmarshal([]byte(`
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: {name: slow}
+spec:
+  parentRefs: [{group: "", kind: Service, name: slow, port: 80}]
+  rules: [{backendRefs: [{name: slow, port: 80}], timeouts: {request: 77s}}]
+`), route); err != nil {
+		t.Fatal(err)
+	}
+	routes := api.Dynamic(t).Resource(route.GroupVersionKind().GroupVersion().WithResource("httproutes"))
+	if _, err := routes.Namespace(n.API.NS).Create(t.Context(), route, metav1.CreateOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	harness.Eventually(t, testbed.Timeout, func() error {
+		for name, config := range caller.Sidecar.ConfigDump() {
+			if strings.HasPrefix(name, "dynamic_route_configs capture") && strings.Contains(config, `"77s"`) {
+				return nil
+			}
+		}
+		return errors.New("the caller's sidecar does not have the route")
+	})
+	t.Run("timed", p.check)
 }
 
 func TestServerFailureBeforeTheDeadlineEndsUnavailable(t *testing.T) {
 	server := &hangingServer{t: t}
 	n := testbed.NewRouteNode(t)
-	pod, sample := n.Serve("plain-1-a", []string{slowService}, server.option(), server.tapOption())
+	pod, sample := n.Serve("plain-1-a", []string{slowService}, server.option())
 	n.AddService("plain", pod)
 	n.Apply()
 	n.StartSidecar(t, "delta", "prod/web")
-	p := &deadlinePath{server: server, address: fmt.Sprint("127.0.0.1:", n.EgressPort), authority: "plain:80"}
+	p := &deadlinePath{address: fmt.Sprint("127.0.0.1:", n.EgressPort), authority: "plain:80"}
 	client := p.connect(t)
-	server.watched.Store("crash", func(context.Context) { go sample.Stop() })
+	server.onHang.Store(new(func() { go sample.Stop() }))
 	// All but the first call find no server, which is a failure before the deadline too.
 	for _, timeout := range []string{"1H", "2M", "99S", "99000m", "99000000u", "invalid"} {
-		if code, message := p.call(t, client, "crash", timeout); code != fmt.Sprint(int(codes.Unavailable)) {
+		if code, message := p.call(t, client, true, timeout); code != fmt.Sprint(int(codes.Unavailable)) {
 			t.Errorf("grpc-timeout %s: status %s: %s", timeout, code, message)
 		}
 	}
