@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"encoding/gob"
 	"errors"
@@ -167,7 +166,10 @@ func runClients(ctx context.Context, in io.Reader, out io.Writer) error {
 type clientSet struct {
 	all    []*adsClient
 	cancel []context.CancelFunc
-	last   atomic.Pointer[assignment]
+
+	// mu protects the assignments.
+	mu          sync.RWMutex
+	assignments map[string]*assignment // by body
 }
 
 // adsClient is a delta client that subscribes to CDS by wildcard and to EDS by name. It acknowledges
@@ -187,7 +189,6 @@ type adsClient struct {
 
 // assignment is a decoded CLA. Most clients receive the same one.
 type assignment struct {
-	body      []byte
 	service   int32
 	endpoints uint64
 }
@@ -252,7 +253,7 @@ func (s *clientSet) disconnect() {
 		_ = c.conn.Close()
 		<-c.ended
 	}
-	s.all, s.cancel = nil, nil
+	s.all, s.cancel, s.assignments = nil, nil, nil
 }
 
 // dial connects with flow control windows as large as Envoy's. Static windows also switch off the
@@ -322,13 +323,9 @@ func (c *adsClient) run(ctx context.Context, names []string, synced chan<- error
 
 func (c *adsClient) recordEvents(at int64, size int, bodies [][]byte) error {
 	for _, body := range bodies {
-		a := c.set.last.Load()
-		if a == nil || !bytes.Equal(a.body, body) {
-			var err error
-			if a, err = decodeAssignment(body, c.each); err != nil {
-				return err
-			}
-			c.set.last.Store(a)
+		a, err := c.set.decode(body, c.each)
+		if err != nil {
+			return err
 		}
 		c.mu.Lock()
 		c.events = append(c.events, event{Client: c.id, Service: a.service, At: at, Endpoints: a.endpoints, Message: int32(size), CLA: int32(len(body)), Of: int32(len(bodies))})
@@ -337,12 +334,33 @@ func (c *adsClient) recordEvents(at int64, size int, bodies [][]byte) error {
 	return nil
 }
 
+// decode decodes each distinct CLA once. The clients share two cores with the server, so their work would otherwise
+// count as its latency, and more so the further they fall behind.
+func (s *clientSet) decode(body []byte, each int) (_ *assignment, err error) {
+	s.mu.RLock()
+	a := s.assignments[string(body)]
+	s.mu.RUnlock()
+	if a != nil {
+		return a, nil
+	}
+	if a, err = decodeAssignment(body, each); err != nil {
+		return nil, err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.assignments == nil {
+		s.assignments = map[string]*assignment{}
+	}
+	s.assignments[string(body)] = a
+	return a, nil
+}
+
 func decodeAssignment(body []byte, each int) (*assignment, error) {
 	var cla endpointv3.ClusterLoadAssignment
 	if err := proto.Unmarshal(body, &cla); err != nil {
 		return nil, err
 	}
-	a := &assignment{body: body}
+	a := &assignment{}
 	if _, err := fmt.Sscanf(cla.GetClusterName(), clusterNameFormat, &a.service); err != nil {
 		return nil, err
 	}
