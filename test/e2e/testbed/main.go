@@ -83,7 +83,7 @@ func buildAndRun(m *testing.M, onLoopback bool) error {
 	}
 	if denied != nil && !onLoopback {
 		if tier.IsFirst() {
-			fmt.Println(tier.Marker + "network namespaces, which this user cannot create")
+			fmt.Println(tier.Marker + "user namespaces (restricted on this machine)")
 			return nil
 		}
 		return denied
