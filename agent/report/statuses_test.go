@@ -395,6 +395,7 @@ func reference(name string) map[string]any {
 // One of two agents writes the statuses. The agent that is elected after it finds them correct,
 // and writes none again.
 func TestElectionRewritesNoStatus(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	w := newRouteTest(t)
 	a := w.startAgent("n1").waitState("on: writer")
 	b := w.startAgent("n2").waitState("on: follower of n1-")
@@ -451,6 +452,7 @@ func TestMissingRightToWriteStatusesIsReported(t *testing.T) {
 
 // The agent reads a route and writes its status in the same API version.
 func TestStatusIsWrittenInAnOlderAPIVersion(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	crds := harness.GatewayCRDs(t)
 	for _, crd := range crds {
 		versions, _, _ := unstructured.NestedSlice(crd.Object, "spec", "versions")

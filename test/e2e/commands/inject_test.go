@@ -321,6 +321,7 @@ func TestCheckWithoutAClusterChecksTheNode(t *testing.T) {
 }
 
 func TestCheckExits1WhenTheClusterForbidsInjectedPods(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	s := harness.SharedAPIServer(t)
 	ns := s.Namespace(t)
 	_, err := s.Client.CoreV1().Pods(ns).Create(t.Context(), &corev1.Pod{

@@ -21,6 +21,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds/resources"
@@ -148,6 +149,7 @@ const replicas = 10
 // as they are Ready, so no old pod ever gets more than its own share. The service stays when no
 // old pod is left, also with a new agent that never saw an old pod.
 func TestRolloutWithBrokenReflectionKeepsServiceAndShares(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	for _, c := range []struct {
 		name, api string
 		option    func(*testing.T) grpc.ServerOption

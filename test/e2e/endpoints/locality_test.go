@@ -153,6 +153,7 @@ func waitOnlyAnsweredBy(t *testing.T, conn *grpc.ClientConn, service, pod string
 // Pods nearby are removed, drain and come back. The calls go to the nearest pods that serve,
 // and none fails.
 func TestCallsGoToTheNearestPods(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	testbed.ForEachClientKind(t, "shop.v1.Cart", func(t *testing.T, s *testbed.Node, start func() testbed.ClientKind) {
 		w := testbed.NewManifest(t)
 		w.Objects = zonedNodes()

@@ -19,6 +19,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -304,6 +305,7 @@ func TestServiceWithoutPodsIsReachedByClusterIPWithoutAnAgent(t *testing.T) {
 // The only pod comes and goes. Each round has calls by the name of the Service and by that of the
 // gRPC service alone.
 func TestScaledToZeroAndBackUnderConstantCalls(t *testing.T) {
+	tier.Second(t, tier.Slow)
 	t.Parallel()
 	const rounds = 10
 	for _, wait := range []string{"", "30s"} {
