@@ -30,10 +30,11 @@ import (
 const (
 	// maxPlaintextPorts is how many plaintext ports of a pod are open, so that one pod cannot fill the kernel's map.
 	maxPlaintextPorts = 100
-	// resyncInterval is how soon a failed write to the kernel is retried, and how late a check of the programs may be.
-	resyncInterval = 5 * time.Second
-	// blockedInterval is how often the kernel's map of blocked connections is read.
-	blockedInterval = 100 * time.Millisecond
+	// retryInterval is how soon a failed Sync is repeated.
+	retryInterval = time.Second
+	// The kernel's map of blocked connections is read less and less often while it stays empty. Most connections are
+	// blocked right after their pod has become strict; an idle one is blocked when it next sends data.
+	minBlockedInterval, maxBlockedInterval = 100 * time.Millisecond, 2 * time.Second
 )
 
 // Why this agent does not control the programs. Those of its predecessor may run meanwhile.
@@ -128,7 +129,7 @@ func (s *Strict) Run(ctx context.Context) {
 	var resetting sync.WaitGroup
 	defer resetting.Wait()
 	resetting.Go(func() { s.resetBlocked(ctx) })
-	synced, current, resync := s.source.Synced(), s.source.Current(), time.Tick(resyncInterval)
+	synced, current := s.source.Synced(), s.source.Current()
 	for ctx.Err() == nil {
 		podsChanged, redirectionChanged := s.o.Store.LocalChanged(), s.redirection.changed.Changed()
 		s.Sync()
@@ -139,7 +140,7 @@ func (s *Strict) Run(ctx context.Context) {
 			synced = nil
 		case <-current:
 			current = nil
-		case <-resync:
+		case <-time.After(s.untilResync()):
 		case <-ctx.Done():
 		}
 	}
@@ -149,9 +150,34 @@ func (s *Strict) Run(ctx context.Context) {
 func (s *Strict) resetBlocked(ctx context.Context) {
 	resetter := blockedResetter{log: s.log}
 	defer resetter.close()
-	for s.filtering.Wait(ctx) && notify.Sleep(ctx, blockedInterval) {
-		resetter.reset(s.takeBlocked())
+	for interval := minBlockedInterval; s.filtering.Wait(ctx); {
+		podsChanged := s.o.Store.LocalChanged()
+		if blocked := s.takeBlocked(); len(blocked) > 0 {
+			resetter.reset(blocked)
+			interval = minBlockedInterval
+		}
+		select {
+		case <-time.After(interval):
+			interval = min(interval*3/2, maxBlockedInterval)
+		case <-podsChanged:
+			interval = minBlockedInterval
+		case <-ctx.Done():
+			return
+		}
 	}
+}
+
+// untilResync returns when Sync is due without a change: to retry, or to check that the programs are still attached.
+func (s *Strict) untilResync() time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch {
+	case s.err != nil:
+		return retryInterval
+	case s.filter == nil:
+		return checkInterval
+	}
+	return max(time.Until(s.checkedAt.Add(checkInterval)), retryInterval)
 }
 
 // Changed returns a channel that is closed after the next [Strict.Sync].
