@@ -154,21 +154,23 @@ func (a *agent) metrics() string {
 // waitTotal waits until the calls of a method with a status have a total.
 func (a *agent) waitTotal(method, status string, want uint64) {
 	a.t.Helper()
-	harness.Eventually(a.t, soon, func() error {
-		got := uint64(0)
-		report := a.Report()
-		for _, r := range report.Rows {
-			for _, o := range r.Outcomes {
-				if r.Method == method && o.Status == status {
-					got += o.Total
-				}
+	harness.Eventually(a.t, soon, func() error { return a.checkTotal(method, status, want) })
+}
+
+func (a *agent) checkTotal(method, status string, want uint64) error {
+	got := uint64(0)
+	report := a.Report()
+	for _, r := range report.Rows {
+		for _, o := range r.Outcomes {
+			if r.Method == method && o.Status == status {
+				got += o.Total
 			}
 		}
-		if got != want {
-			return fmt.Errorf("%d calls of %s are %s, want %d; %+v", got, method, status, want, report.Rows)
-		}
-		return nil
-	})
+	}
+	if got != want {
+		return fmt.Errorf("%d calls of %s are %s, want %d; %+v", got, method, status, want, report.Rows)
+	}
+	return nil
 }
 
 // envoy is a sidecar that reports.

@@ -29,6 +29,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/internal/statedir"
 	"github.com/fingerpost/fingerpost/nodecache"
+	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // log sends single calls of a pod.
@@ -203,7 +204,14 @@ func TestTwoEnvoysOfAPodAreCountedApart(t *testing.T) {
 		first.flush(time.Duration(i+1)*5*time.Second, series{"/" + get, "0", "", uint64(100 * (i + 1)), 100})
 		second.flush(time.Duration(i+1)*5*time.Second, series{"/" + get, "0", "", uint64(10 * (i + 1)), 10})
 	}
-	a.waitTotal(get, "OK", 440)
+	// A second stream could be a reconnect until the first one reports after it. So both keep reporting, as Envoys do.
+	uptime := 20 * time.Second
+	harness.Eventually(t, soon, func() error {
+		uptime += 5 * time.Second
+		first.flush(uptime, series{"/" + get, "0", "", 400, 0})
+		second.flush(uptime, series{"/" + get, "0", "", 40, 0})
+		return a.checkTotal(get, "OK", 440)
+	})
 }
 
 func TestTapEndsByItself(t *testing.T) {
