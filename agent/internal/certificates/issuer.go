@@ -38,7 +38,8 @@ const (
 	requestBurst = 5
 )
 
-var errNoController = errors.New("the agent has no controller: set controller.enabled=true in the chart")
+// ErrNoController is returned by [Issuer.Err] if the configuration has no controller.
+var ErrNoController = errors.New("the agent has no controller: set controller.enabled=true in the chart")
 
 // Controller is what an [Issuer] asks; the client of the controller is one.
 type Controller interface {
@@ -70,7 +71,7 @@ type Issuer struct {
 func NewIssuer(controller Controller, log *slog.Logger, metrics prometheus.Registerer) *Issuer {
 	i := &Issuer{controller: controller, log: log, leases: map[*Lease]struct{}{}, limiters: map[string]*rate.Limiter{}, answered: time.Now()}
 	if controller == nil {
-		i.err = errNoController
+		i.err = ErrNoController
 	}
 	factory := promauto.With(metrics)
 	i.requests = factory.NewCounterVec(prometheus.CounterOpts{

@@ -120,7 +120,7 @@ func New(config *rest.Config, o Options) (*Peering, error) {
 	case o.Address == "":
 		p.offReason = errNoAddress
 	case config == nil && o.CertDir == "":
-		p.offReason = errors.New("a file does not say which key this agent has; give --peer-cert-dir")
+		p.offReason = errFileSource
 	case o.Pod == "" && o.CertDir == "":
 		p.offReason = errors.New("POD_NAME is not set, so that this agent cannot write on its pod which key it has; set it from metadata.name, or give --peer-cert-dir")
 	default:
@@ -267,13 +267,17 @@ func (p *Peering) exchangeState() health.State {
 
 // offState returns the state of an agent that does not share.
 func (p *Peering) offState() health.State {
-	if errors.Is(p.offReason, errNoAddress) {
+	if errors.Is(p.offReason, errNoAddress) || errors.Is(p.offReason, errFileSource) {
 		return health.Off(health.Disabled, p.offReason.Error())
 	}
 	return health.Failed(p.offReason)
 }
 
-var errNoAddress = errors.New("--peer-address is empty")
+// Configurations in which an agent does not share.
+var (
+	errNoAddress  = errors.New("--peer-address is empty")
+	errFileSource = errors.New("a file does not say which key this agent has; give --peer-cert-dir")
+)
 
 // Run shares until ctx ends.
 func (p *Peering) Run(ctx context.Context) error {

@@ -2,6 +2,7 @@
 package tlsstatus
 
 import (
+	"errors"
 	"net/netip"
 	"slices"
 	"strings"
@@ -32,7 +33,9 @@ type Sources struct {
 
 // State returns the state of the part tls.
 func (s Sources) State() health.State {
-	if err := s.Issuer.Err(); err != nil {
+	if err := s.Issuer.Err(); errors.Is(err, certificates.ErrNoController) {
+		return health.Off(health.Disabled, err.Error())
+	} else if err != nil {
 		return health.Failed(err)
 	}
 	return health.On("", format.Plural(len(s.Issuer.States()), "sidecar"))

@@ -45,6 +45,13 @@ func TestCommandsOfAnAgentWithoutPods(t *testing.T) {
 	if st["node"] != "n1" || st["gate"] != "open" || st["reason"] != "" || st["pods"] != 0. || st["proxies"] != 0. || st["nacks"] != 0. {
 		t.Errorf("status: %v", st)
 	}
+	// What is not configured is no error.
+	status := a.Status()
+	for _, name := range []string{"tls", "tls-clients", "peers", "nodes", "redirect", "reports", "tracing"} {
+		if c := status.Components[name]; c.State != "off" || c.Reason != "disabled" || status.Parts[name] != "off: "+c.Message {
+			t.Errorf("component %s is %#v, and its text is %q", name, c, status.Parts[name])
+		}
+	}
 	a.Run("status", "--check")
 	for _, typ := range []string{"clusters", "endpoints"} {
 		for _, delta := range []string{"--delta", "--delta=false"} {

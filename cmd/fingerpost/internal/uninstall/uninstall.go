@@ -83,6 +83,8 @@ func Cluster(ctx context.Context, config *rest.Config, o Options) error {
 	switch err = u.run(ctx); {
 	case err != nil && ctx.Err() != nil:
 		return errors.New("interrupted; run the same command again to go on")
+	case kubeclient.Code(err) != 0:
+		return fmt.Errorf("API server %s: %w", api.Host(), err)
 	case err != nil:
 		return err
 	case len(u.problems) > 0:
