@@ -19,8 +19,9 @@ func ExampleNewResource() {
 		}
 		return r.Version
 	}
-	fmt.Println(version(clusterv3.Cluster_ROUND_ROBIN) == version(clusterv3.Cluster_ROUND_ROBIN))
-	fmt.Println(version(clusterv3.Cluster_ROUND_ROBIN) == version(clusterv3.Cluster_RANDOM))
+	first := version(clusterv3.Cluster_ROUND_ROBIN)
+	fmt.Println(first == version(clusterv3.Cluster_ROUND_ROBIN))
+	fmt.Println(first == version(clusterv3.Cluster_RANDOM))
 	// Output:
 	// true
 	// false
