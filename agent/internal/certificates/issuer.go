@@ -91,7 +91,7 @@ func (i *Issuer) Run(ctx context.Context) {
 	if i.controller == nil {
 		return
 	}
-	for wait := time.Duration(0); sleep(ctx, wait); i.saveOutage() {
+	for wait := time.Duration(0); notify.Sleep(ctx, wait); i.saveOutage() {
 		wait = i.poll(ctx)
 	}
 }
@@ -200,13 +200,3 @@ func (i *Issuer) leastRemaining() float64 {
 
 // margin is how long before its end a certificate is no longer relied on: the clocks of nodes differ.
 func margin(life time.Duration) time.Duration { return min(life/10, time.Minute) }
-
-// sleep returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}

@@ -18,6 +18,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/controller/client"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
+	"github.com/fingerpost/fingerpost/internal/notify"
 )
 
 const (
@@ -113,7 +114,7 @@ func (l *Lease) Run(ctx context.Context, changed func()) {
 	i.mu.Lock()
 	i.leases[l] = struct{}{}
 	i.mu.Unlock()
-	for wait := time.Duration(0); sleep(ctx, wait); changed() {
+	for wait := time.Duration(0); notify.Sleep(ctx, wait); changed() {
 		wait = l.renew(ctx)
 	}
 	i.mu.Lock()
