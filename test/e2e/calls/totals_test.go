@@ -75,7 +75,10 @@ func TestEachCallCountsOnceOverRestarts(t *testing.T) {
 		s.callDuring(callers, 2000, func() {
 			away.From = time.Now()
 			end.stop(a)
-			last()
+			// An agent reports no gap of less than 0.4 s, and can restart faster than that.
+			for stopped := time.Now(); time.Since(stopped) < 500*time.Millisecond; {
+				last()
+			}
 			a = s.startAgent()
 			away.To = time.Now()
 		})
