@@ -136,6 +136,10 @@ func (r *runner) precompile(ctx context.Context, endToEnd, others []string) {
 
 // test runs go test. The linters run go vet.
 func (r *runner) test(ctx context.Context, level string, race bool, args []string) error {
+	if race {
+		// Some tests run the go command. With cgo it would compile every dependency once more.
+		args = append([]string{"-exec", "env CGO_ENABLED=0"}, args...)
+	}
 	cmd := goCommand(ctx, race, "test", append([]string{"-json", "-count=1", "-vet=off", "-timeout=30m"}, args...)...)
 	cmd.Env = append(cmd.Env, tier.Env+"="+level, tools.FingerpostEnv+"="+r.binary(), "FINGERPOST_REQUIRE_TOOLS=1",
 		"KUBECONFIG="+filepath.Join(r.dir, "no-kubeconfig")) // no test may reach the user's cluster
