@@ -1,7 +1,6 @@
 package restarts_test
 
 import (
-	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -17,6 +16,7 @@ import (
 	"time"
 	"unique"
 
+	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
@@ -185,25 +185,19 @@ func TestCheckpointSurvivesAKillDuringAWrite(t *testing.T) {
 	cut := 0 // kills that interrupted a write
 	for n := range kills {
 		_ = os.Remove(tmp)
-		a := s.StartAgent(t, args...)
-		a.WaitLogged("restored from the checkpoint")
-		// The agent writes the checkpoint when it stops.
+		// An agent writes the checkpoint when it stops, but only after a change such as the arrival of its pods.
+		a := s.StartAgent(t, args...).WaitReady()
 		_ = a.Process.Process.Signal(syscall.SIGTERM)
-		harness.Eventually(t, testbed.Timeout, func() error {
-			select {
-			case <-a.Done:
-				return nil
-			default:
+		// The write is short, so look without pauses.
+		for deadline := time.Now().Add(testbed.Timeout); !exists() && !notify.IsClosed(a.Done); {
+			if time.Now().After(deadline) {
+				t.Fatal("the agent has not begun to write")
 			}
-			for range 1000 { // the write is short
-				if exists() {
-					return nil
-				}
-				time.Sleep(20 * time.Microsecond)
-			}
-			return errors.New("the agent has not begun to write")
-		})
-		time.Sleep(time.Duration(rand.IntN(10)) * time.Millisecond)
+			time.Sleep(20 * time.Microsecond)
+		}
+		if n%2 == 1 { // also hit the end of the write, and the rename
+			time.Sleep(time.Duration(rand.IntN(10)) * time.Millisecond)
+		}
 		a.Kill()
 		if exists() {
 			cut++
