@@ -5,15 +5,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
-	previousv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/retry/host/previous_hosts/v3"
-	prioritiesv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/retry/priority/previous_priorities/v3"
 	luav3 "github.com/envoyproxy/go-control-plane/envoy/extensions/router/cluster_specifiers/lua/v3"
 	"google.golang.org/protobuf/types/known/anypb"
-	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
 // The names of Envoy's extensions for routes.
@@ -96,10 +92,6 @@ func WithoutOnDemand(hosts []*routev3.VirtualHost) []*routev3.VirtualHost {
 	return out
 }
 
-// bodyLimit is how many request bytes are buffered for retries. Envoy's default is 16 MiB per call, held until the
-// response starts.
-func bodyLimit() *wrapperspb.UInt64Value { return wrapperspb.UInt64(64 << 10) }
-
 // luaRoute returns a catch-all route whose cluster is computed by the Lua code.
 func luaRoute(name, code string) *routev3.Route {
 	action := defaultAction()
@@ -131,35 +123,6 @@ func defaultAction() *routev3.RouteAction {
 		IdleTimeout:                 duration(0),
 		MaxStreamDuration:           callersDeadline(),
 		RetryPolicy:                 defaultRetryPolicy(),
-	}
-}
-
-// defaultRetryPolicy retries only calls that no server can have processed. It never retries on a status code, because
-// UNAVAILABLE may be returned after the work was done.
-func defaultRetryPolicy() *routev3.RetryPolicy {
-	return &routev3.RetryPolicy{
-		RetryOn: "connect-failure,refused-stream,reset-before-request",
-		// Attempts alternate in pairs: two endpoints, the ClusterIP fallback twice, then the same again. kube-proxy
-		// keeps connecting to a terminated pod for up to a second.
-		NumRetries: number(7),
-		RetryHostPredicate: []*routev3.RetryPolicy_RetryHostPredicate{{
-			Name: PreviousHosts,
-			ConfigType: &routev3.RetryPolicy_RetryHostPredicate_TypedConfig{
-				TypedConfig: pack(&previousv3.PreviousHostsPredicate{}),
-			},
-		}},
-		HostSelectionRetryMaxAttempts: 3,
-		// Try the ClusterIP fallback after two endpoints.
-		RetryPriority: &routev3.RetryPolicy_RetryPriority{
-			Name: PreviousPriorities,
-			ConfigType: &routev3.RetryPolicy_RetryPriority_TypedConfig{
-				TypedConfig: pack(&prioritiesv3.PreviousPrioritiesConfig{UpdateFrequency: 2}),
-			},
-		},
-		RetryBackOff: &routev3.RetryPolicy_RetryBackOff{
-			BaseInterval: duration(25 * time.Millisecond),
-			MaxInterval:  duration(250 * time.Millisecond),
-		},
 	}
 }
 

@@ -1,0 +1,105 @@
+package envoy
+
+import (
+	"slices"
+	"strings"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/nodecache"
+	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
+)
+
+// Assignment returns a cluster's ClusterLoadAssignment. If no endpoint is serving, the draining endpoints are marked
+// healthy.
+//
+// Each priority has one locality, so that its endpoints share calls evenly. gRPC requires contiguous priorities and
+// localities with weights (gRFC A27). An endpoint's locality does not depend on other endpoints, so Envoy keeps its
+// connections when it moves to another priority.
+func Assignment(name string, priorities []endpoints.Priority) *endpointv3.ClusterLoadAssignment {
+	cla := &endpointv3.ClusterLoadAssignment{ClusterName: name}
+	isLast := func(p endpoints.Priority) bool { return p.Lost || p.Endpoints[0].LastResort }
+	if len(priorities) > 1 && isLast(priorities[1]) {
+		// By default, calls start to fail over once about a third of a priority is ejected. That is only desirable
+		// between priorities of pods on reachable nodes.
+		cla.Policy = &endpointv3.ClusterLoadAssignment_Policy{OverprovisioningFactor: number(10_000)}
+	}
+	serving := slices.ContainsFunc(priorities, func(p endpoints.Priority) bool { return !isLast(p) && endpoints.AnyServing(p.Endpoints) })
+	encoded := map[*nodecache.Common]*corev3.Metadata{}
+	for i, p := range priorities {
+		lbs := make([]*endpointv3.LbEndpoint, len(p.Endpoints))
+		for j, e := range p.Endpoints {
+			lbs[j] = &endpointv3.LbEndpoint{
+				HealthStatus:   corev3.HealthStatus_HEALTHY,
+				HostIdentifier: &endpointv3.LbEndpoint_Endpoint{Endpoint: &endpointv3.Endpoint{Address: endpointAddress(e)}},
+			}
+			switch owner := e.Pod.Common; {
+			case e.Pod.Name == "" || e.Host != "":
+			case e.TLS: // not shared, because callByTLS modifies it
+				lbs[j].Metadata = ownerMetadata(owner)
+			default:
+				if encoded[owner] == nil {
+					encoded[owner] = encodeMetadata(ownerMetadata(owner))
+				}
+				lbs[j].Metadata = encoded[owner]
+			}
+			if e.TLS {
+				callByTLS(lbs[j], e)
+			}
+			if (serving || p.Lost) && !e.IsServing() {
+				lbs[j].HealthStatus = corev3.HealthStatus_DRAINING
+			}
+		}
+		cla.Endpoints = append(cla.Endpoints, &endpointv3.LocalityLbEndpoints{
+			Locality:            &corev3.Locality{Region: p.Region, Zone: p.Zone, SubZone: p.Node},
+			LbEndpoints:         lbs,
+			LoadBalancingWeight: number(uint32(len(lbs))),
+			Priority:            uint32(i),
+		})
+	}
+	return cla
+}
+
+// staticAssignment returns an assignment with a single fixed address.
+func staticAssignment(name string, address *corev3.Address) *endpointv3.ClusterLoadAssignment {
+	return &endpointv3.ClusterLoadAssignment{ClusterName: name, Endpoints: []*endpointv3.LocalityLbEndpoints{{
+		LbEndpoints: []*endpointv3.LbEndpoint{{HostIdentifier: &endpointv3.LbEndpoint_Endpoint{Endpoint: &endpointv3.Endpoint{Address: address}}}},
+	}}}
+}
+
+// ownerMetadata returns endpoint metadata that names the pod's owner. Envoy reports it with each call, so the agent can
+// attribute calls even after the pod is deleted.
+func ownerMetadata(c *nodecache.Common) *corev3.Metadata {
+	_, name, _ := strings.Cut(c.OwnerName, "/")
+	return &corev3.Metadata{FilterMetadata: map[string]*structpb.Struct{callstats.EndpointMetadata: {
+		Fields: map[string]*structpb.Value{callstats.EndpointOwner: structpb.NewStringValue(c.Namespace + "/" + name)},
+	}}}
+}
+
+// encodeMetadata returns pre-encoded metadata, which marshals identically but whose fields cannot be read. Encoding the
+// metadata maps takes longer than the rest of an endpoint, so an owner's endpoints share the result.
+func encodeMetadata(m *corev3.Metadata) *corev3.Metadata {
+	raw, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
+	if err != nil {
+		return m // the error resurfaces when the assignment is encoded
+	}
+	encoded := &corev3.Metadata{}
+	encoded.ProtoReflect().SetUnknown(raw)
+	return encoded
+}
+
+// endpointAddress returns an endpoint's address. DNS names get a trailing dot to bypass the caller's search domains,
+// except for single labels such as localhost, which must match /etc/hosts exactly.
+func endpointAddress(e endpoints.Endpoint) *corev3.Address {
+	switch {
+	case e.Host == "":
+		return tcpAddress(e.Addr.Addr().String(), e.Addr.Port())
+	case strings.Contains(e.Host, "."):
+		return tcpAddress(e.Host+".", e.Addr.Port())
+	}
+	return tcpAddress(e.Host, e.Addr.Port())
+}

@@ -1,0 +1,81 @@
+package envoy
+
+import (
+	"net/netip"
+	"strings"
+	"time"
+
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	upstreamv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/upstreams/http/v3"
+
+	"github.com/fingerpost/fingerpost/internal/controller/protocol"
+	"github.com/fingerpost/fingerpost/nodecache"
+	"github.com/fingerpost/fingerpost/xds/internal/agenttls"
+)
+
+// NodeHeader is the request header in which a sidecar sends its node id to unknown.sock.
+const NodeHeader = "fingerpost-node"
+
+// PlaceholderCluster returns a cluster that points to unknown.sock, whose server explains why the service is missing.
+// Envoy requests a missing cluster only once, so without a placeholder every later call would wait until it times out
+// (verified with Envoy 1.40). socket is a path or the string form of an [agenttls.Agent].
+func PlaceholderCluster(name, node, socket string) *clusterv3.Cluster {
+	options := &upstreamv3.HttpProtocolOptions{
+		// An idle connection would use more memory than the rest of the cluster.
+		CommonHttpProtocolOptions: &corev3.HttpProtocolOptions{MaxRequestsPerConnection: number(1)},
+		UpstreamProtocolOptions:   explicitHTTP2(&corev3.Http2ProtocolOptions{}),
+		HttpFilters:               NodeHeaderFilters(node),
+		RetryPolicy:               retryPlaceholder(),
+	}
+	address := &corev3.Address{Address: &corev3.Address_Pipe{Pipe: &corev3.Pipe{Path: socket}}}
+	agent, byTLS := agenttls.Parse(socket)
+	if byTLS {
+		options.HttpFilters, address = agent.Filters(&corev3.HeaderValue{Key: NodeHeader, Value: node}), agent.SocketAddress()
+		// Disable retries. A retry keeps the headers set by the filters and may go to another cluster, which would leak
+		// the caller's token to a server.
+		options.RetryPolicy = &routev3.RetryPolicy{NumRetries: number(0)}
+	}
+	c := newCluster(name, time.Second, options)
+	c.AltStatName = statName(name)
+	c.ClusterDiscoveryType = &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC}
+	c.CircuitBreakers = circuitBreakers(&nodecache.Policy{})
+	c.CircuitBreakers.Thresholds[0].RetryBudget = nil // these retries only load the agent
+	c.LoadAssignment = staticAssignment(name, address)
+	if byTLS {
+		c.ConnectTimeout = duration(agenttls.ConnectTimeout)
+		c.TransportSocket = agent.TransportSocket(protocol.UnknownServerName)
+	}
+	return c
+}
+
+// UnreadyCluster returns the placeholder for a cluster without endpoints. It points to unknown.sock, whose server
+// explains why there are none or holds the call. If the agent is unreachable, calls fail over to clusterIP, unless it
+// is zero, because kube-proxy knows the live pods. socket must be a path.
+func UnreadyCluster(name, node, socket string, clusterIP netip.AddrPort) *clusterv3.Cluster {
+	// Pass the cluster name to the server, because the authority of a redirected call does not identify the target.
+	c := PlaceholderCluster(name, node+" "+name, socket)
+	if !clusterIP.IsValid() {
+		return c
+	}
+	c.LoadAssignment.Endpoints = append(c.LoadAssignment.Endpoints, &endpointv3.LocalityLbEndpoints{
+		LbEndpoints: []*endpointv3.LbEndpoint{{HostIdentifier: &endpointv3.LbEndpoint_Endpoint{
+			Endpoint: &endpointv3.Endpoint{Address: tcpAddress(clusterIP.Addr().String(), clusterIP.Port())},
+		}}},
+		Priority: 1,
+	})
+	c.OutlierDetection = outlierDetection(&nodecache.Policy{OutlierFailures: 1})
+	c.OutlierDetection.MaxEjectionPercent = number(100)
+	c.OutlierDetection.Interval, c.OutlierDetection.BaseEjectionTime = duration(time.Second), duration(time.Second)
+	c.OutlierDetection.MaxEjectionTime = duration(5 * time.Second)
+	return c
+}
+
+// NodeHeaderFilters returns the upstream filters for a cluster that points to unknown.sock. They set [NodeHeader] to
+// the node id, overwriting any value from the application.
+func NodeHeaderFilters(node string) []*hcmv3.HttpFilter {
+	return upstreamFilters(overwriteHeader(NodeHeader, strings.ReplaceAll(node, "%", "%%"))) // escape Envoy's command operators
+}
