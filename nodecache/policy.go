@@ -30,6 +30,23 @@ type Policy struct {
 	NoOutliers      bool   `format:"outlier-detection=off"`
 	// WaitForReady is how long a call waits for the first ready pod. Zero means that it does not wait.
 	WaitForReady time.Duration `format:"wait-for-ready=%v"`
+
+	// RoundRobin selects round robin, and HashKey selects consistent hashing by that metadata key. The default is
+	// adaptive load balancing.
+	RoundRobin bool   `format:"load-balancer=round-robin"`
+	HashKey    string `format:"load-balancer=hash:%v"`
+	// Affinity is set if calls go through a Service with sessionAffinity: ClientIP. It overrides the load balancer.
+	Affinity bool `format:"sessionAffinity=ClientIP"`
+	// SlowStart is the period over which a new pod's share of calls grows to its full size.
+	SlowStart time.Duration `format:"slow-start=%v"`
+
+	// HedgeDelay is how long a call to an idempotent method waits before a second attempt starts. Zero disables hedging.
+	HedgeDelay time.Duration `format:"hedge-delay=%v"`
+}
+
+// IsAdaptive reports whether the agent may demote slow and failing pods. p may be nil.
+func (p *Policy) IsAdaptive() bool {
+	return p == nil || !p.RoundRobin && p.HashKey == "" && !p.Affinity && !p.NoOutliers
 }
 
 // WithWaitForReady returns the policy with WaitForReady set to wait, or nil if the result is empty. It does not modify

@@ -8,7 +8,7 @@ import (
 )
 
 // setBalancer configures a cluster's load balancing algorithm.
-func setBalancer(c *clusterv3.Cluster, _ *nodecache.Policy) {
+func setBalancer(c *clusterv3.Cluster, _ *nodecache.Policy, _ bool) {
 	c.LbPolicy = clusterv3.Cluster_ROUND_ROBIN
 	c.CommonLbConfig = &clusterv3.Cluster_CommonLbConfig{
 		HealthyPanicThreshold: &typev3.Percent{Value: 50},

@@ -44,6 +44,8 @@ type ClusterOptions struct {
 	// Mirror is set if the cluster receives mirrored requests. No client waits for their responses, so without limits
 	// they would pile up at an unresponsive server.
 	Mirror bool
+	// ManyStreams is set if long-lived streams distort the number of active requests per endpoint.
+	ManyStreams bool
 }
 
 // Limits for mirrored requests.
@@ -77,7 +79,7 @@ func Cluster(name string, o ClusterOptions) *clusterv3.Cluster {
 	c.AltStatName = statName(name)
 	c.ClusterDiscoveryType = &clusterv3.Cluster_Type{Type: clusterv3.Cluster_EDS}
 	c.EdsClusterConfig = &clusterv3.Cluster_EdsClusterConfig{EdsConfig: overADS(15 * time.Second)}
-	setBalancer(c, p)
+	setBalancer(c, p, o.ManyStreams)
 	c.CircuitBreakers = circuitBreakers(p)
 	c.OutlierDetection = outlierDetection(p)
 	if o.Mirror {

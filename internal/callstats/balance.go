@@ -1,0 +1,61 @@
+package callstats
+
+import "time"
+
+// Pool is a set of pods across which the sidecars of one namespace on one node balance their calls. Its figures are
+// estimates from sampled calls.
+type Pool struct {
+	Node      string `json:"node"`      // the callers' node
+	Namespace string `json:"namespace"` // the callers' namespace
+	// Service is the called Kubernetes Service (NAMESPACE/NAME), and Port is its port. For calls that name only a gRPC
+	// service, GRPCService is set instead.
+	Service     string `json:"service,omitempty"`
+	Port        uint16 `json:"port,omitempty"`
+	GRPCService string `json:"grpcService,omitempty"`
+	// Seconds is the period that the figures cover, at most a minute.
+	Seconds float64 `json:"seconds"`
+	// Pods lists all pods that can receive calls, including those that received none.
+	Pods []PoolPod `json:"pods"`
+}
+
+// PoolPod is one pod of a [Pool].
+type PoolPod struct {
+	// Callee has the pod's name and workload. It is zero for an endpoint without a pod.
+	Callee  Party  `json:"callee"`
+	Address string `json:"address"` // IP address
+	// Calls is the estimated number of calls. Failures is the number of calls that failed through the server's fault.
+	Calls    float64 `json:"calls"`
+	Failures float64 `json:"failures"`
+	// Latency has the durations of the sampled calls, without streams.
+	Latency  Latency   `json:"latency"`
+	Demotion *Demotion `json:"demotion,omitempty"`
+}
+
+// Reasons for a [Demotion].
+const (
+	DemotedSlow    = "slow"
+	DemotedFailing = "failing"
+)
+
+// Demotion describes why a pod receives less than its share of calls.
+type Demotion struct {
+	Since  time.Time `json:"since"`
+	Reason string    `json:"reason"` // DemotedSlow or DemotedFailing
+	// Weight is the pod's share of calls relative to a healthy pod's, between 0 and 1.
+	Weight float64 `json:"weight"`
+	// Recovering is set once the pod has responded well again and its weight is growing.
+	Recovering bool `json:"recovering,omitempty"`
+	// Pod and Peers are the evidence: the calls to this pod that led to the demotion, and the calls to the other pods
+	// on the same methods in the same period.
+	Pod   Evidence `json:"pod"`
+	Peers Evidence `json:"peers"`
+}
+
+// Evidence summarizes sampled calls.
+type Evidence struct {
+	Calls  int `json:"calls"`
+	Failed int `json:"failed"`
+	Slow   int `json:"slow"`
+	// MedianSeconds is the median duration, or 0 if unknown.
+	MedianSeconds float64 `json:"medianSeconds"`
+}
