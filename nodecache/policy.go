@@ -42,6 +42,9 @@ type Policy struct {
 
 	// HedgeDelay is how long a call to an idempotent method waits before a second attempt starts. Zero disables hedging.
 	HedgeDelay time.Duration `format:"hedge-delay=%v"`
+	// IdempotentMethods is a sorted, comma-separated list of methods that are safe to call twice. An entry is
+	// "pkg.Service/Method" or "pkg.Service/*".
+	IdempotentMethods string `format:"idempotent-methods=%v"`
 }
 
 // IsAdaptive reports whether the agent may demote slow and failing pods. p may be nil.

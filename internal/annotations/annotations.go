@@ -44,6 +44,16 @@ const (
 	// workload that is scaled to zero has no pod to annotate.
 	WaitForReady = prefix + "wait-for-ready"
 
+	// LoadBalancer selects the load balancing algorithm: "adaptive", "round-robin" or "hash:METADATA-KEY".
+	LoadBalancer = prefix + "load-balancer"
+	// SlowStart is the period over which a new pod's share of calls grows to its full size.
+	SlowStart = prefix + "slow-start"
+	// HedgeDelay is how long a call to an idempotent method waits before a second attempt starts.
+	HedgeDelay = prefix + "hedge-delay"
+	// IdempotentMethods is a comma-separated list of methods that are safe to call twice, for example
+	// "pkg.A/Get,pkg.B/*".
+	IdempotentMethods = prefix + "idempotent-methods"
+
 	// PlaintextPorts is a comma-separated list of pod ports that accept plaintext in strict mode.
 	PlaintextPorts = prefix + "plaintext-ports"
 )
@@ -102,6 +112,22 @@ var table = [...]annotation{
 		return err
 	}},
 	14: {name: PlaintextPorts},
+	15: {LoadBalancer, func(p *nodecache.Policy, text string) (err error) {
+		p.RoundRobin, p.HashKey, err = parseLoadBalancer(text)
+		return err
+	}},
+	16: {SlowStart, func(p *nodecache.Policy, text string) (err error) {
+		p.SlowStart, err = parseDuration(text, time.Second, time.Hour)
+		return err
+	}},
+	17: {HedgeDelay, func(p *nodecache.Policy, text string) (err error) {
+		p.HedgeDelay, err = parseDuration(text, time.Millisecond, time.Minute)
+		return err
+	}},
+	18: {IdempotentMethods, func(p *nodecache.Policy, text string) (err error) {
+		p.IdempotentMethods, err = parseMethods(text)
+		return err
+	}},
 }
 
 func indexOf(name string) int {

@@ -35,6 +35,9 @@ func TestTableHasNoGapsOrDuplicates(t *testing.T) {
 func TestEveryPolicyFieldPrintsAsTheAnnotationThatSetsIt(t *testing.T) {
 	var printed []string
 	for _, field := range reflect.VisibleFields(reflect.TypeFor[nodecache.Policy]()) {
+		if field.Name == "Affinity" { // set by a field of the Service
+			continue
+		}
 		name, _, _ := strings.Cut(field.Tag.Get("format"), "=")
 		if i := indexOf(prefix + name); i < 0 || table[i].setPolicy == nil {
 			t.Errorf("field %s prints as %q, which is not a policy annotation", field.Name, name)
@@ -54,6 +57,8 @@ func TestPolicyPrintsAsItsAnnotations(t *testing.T) {
 		"num-retries=0, outlier-detection=off",
 		"retry-on=reset,unavailable, num-retries=3, retry-budget=50%, max-requests=7, connect-timeout=2s, " +
 			"keepalive-interval=1m0s, outlier-detection=4, wait-for-ready=1.5s",
+		"load-balancer=round-robin, slow-start=30s",
+		"load-balancer=hash:x-user, hedge-delay=20ms, idempotent-methods=a.A/Get,b.B/*",
 	} {
 		var values Values
 		for setting := range strings.SplitSeq(settings, ", ") {

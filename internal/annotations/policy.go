@@ -3,6 +3,7 @@ package annotations
 import (
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -37,6 +38,55 @@ func parseRetryOn(text string) (string, error) {
 	slices.Sort(conditions)
 	return strings.Join(slices.Compact(conditions), ","), nil
 }
+
+func parseLoadBalancer(text string) (roundRobin bool, hashKey string, err error) {
+	key, isHash := strings.CutPrefix(text, "hash:")
+	key = strings.ToLower(strings.TrimSpace(key))
+	switch {
+	case text == "adaptive":
+		return false, "", nil
+	case text == "round-robin":
+		return true, "", nil
+	case !isHash:
+		return false, "", errors.New(`must be "adaptive", "round-robin" or "hash:METADATA-KEY"`)
+	case !isMetadataKey(key):
+		return false, "", errors.New(`the metadata key must be 1 to 128 letters, digits, "-", "_" or "."`)
+	case strings.HasSuffix(key, "-bin"): // a value has several encodings, and gRPC clients do not hash it (gRFC A42)
+		return false, "", errors.New(`binary metadata cannot be hashed: use a key that does not end in "-bin"`)
+	}
+	return false, key, nil
+}
+
+var isMetadataKey = regexp.MustCompile(`^[a-z0-9_.-]{1,128}$`).MatchString
+
+// Limits for a list of methods. Each entry uses memory in every sidecar that calls the workload.
+const (
+	maxMethods      = 64
+	maxMethodLength = 255
+)
+
+// parseMethods returns a list of methods in the format of [nodecache.Policy.IdempotentMethods].
+func parseMethods(text string) (string, error) {
+	var methods []string
+	for entry := range strings.SplitSeq(text, ",") {
+		entry = strings.TrimPrefix(strings.TrimSpace(entry), "/")
+		service, method, _ := strings.Cut(entry, "/")
+		switch {
+		case len(entry) > maxMethodLength:
+			return "", fmt.Errorf("method %.70q is longer than %d characters", entry, maxMethodLength)
+		case !isServiceName(service) || method != "*" && !isMethodName(method):
+			return "", fmt.Errorf("invalid method %q: must be pkg.Service/Method or pkg.Service/*", entry)
+		}
+		methods = append(methods, entry)
+	}
+	slices.Sort(methods)
+	if methods = slices.Compact(methods); len(methods) > maxMethods {
+		return "", fmt.Errorf("more than %d methods: use pkg.Service/* for all methods of a service", maxMethods)
+	}
+	return strings.Join(methods, ","), nil
+}
+
+var isMethodName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`).MatchString
 
 func parseCount(text string, minimum, maximum uint32) (uint32, error) {
 	n, err := strconv.ParseUint(text, 10, 32)

@@ -17,6 +17,7 @@ const (
 
 	injectionGuide = "guides/sidecar-injection.md"
 	discoveryGuide = "concepts/service-discovery.md"
+	balancingGuide = "guides/load-balancing.md"
 	retriesGuide   = "guides/retries-and-timeouts.md"
 	mtlsGuide      = "guides/mtls.md"
 )
@@ -62,6 +63,15 @@ var keys = map[string][]key{
 	}},
 
 	"Traffic": {{
+		Name: "load-balancer", On: onPodOrService, Guide: balancingGuide,
+		Values: "`adaptive`, `round-robin`, `hash:METADATA-KEY`", Default: "`adaptive`",
+		Description: "Load balancing algorithm. `adaptive` is least request with demotion of slow and failing pods. " +
+			"`hash` sends calls with the same value of the metadata key to the same pod.",
+	}, {
+		Name: "slow-start", On: onPodOrService, Guide: balancingGuide,
+		Values: "`1s` to `1h`", Default: "no slow start",
+		Description: "Period over which a new pod's share of calls grows to its full size. Has no effect with hashing.",
+	}, {
 		Name: "locality", On: onPodOrService, Guide: "guides/topology-aware-routing.md",
 		Values: "`even`, `zone`, `node`", Default: "the agent's `--locality`, which defaults to `even`",
 		Description: "Enables topology-aware routing: clients prefer endpoints in their own zone or on their own node.",
@@ -80,6 +90,15 @@ var keys = map[string][]key{
 		Name: "retry-budget", On: onPodOrService, Guide: retriesGuide,
 		Values: "`1%` to `100%`", Default: "`20%`",
 		Description: "Maximum share of in-flight calls that can be retries.",
+	}, {
+		Name: "hedge-delay", On: onPodOrService, Guide: retriesGuide,
+		Values: "`1ms` to `1m`", Default: "no hedging",
+		Description: "How long a call to an idempotent method waits for a response before a second attempt starts.",
+	}, {
+		Name: "idempotent-methods", On: onPodOrService, Guide: retriesGuide,
+		Values: "Up to 64 comma-separated methods, such as `\"pkg.A/Get, pkg.B/*\"`", Default: "none",
+		Description: "Methods that are safe to call twice, in addition to methods that declare an `idempotency_level`. " +
+			"Any error invalidates the whole value.",
 	}, {
 		Name: "max-requests", On: onPodOrService, Guide: retriesGuide,
 		Values: "1 or more", Default: "no limit",

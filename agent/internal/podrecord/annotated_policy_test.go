@@ -16,6 +16,10 @@ import (
 )
 
 func TestPolicyAnnotations(t *testing.T) {
+	var manyMethods []string
+	for i := range 65 {
+		manyMethods = append(manyMethods, fmt.Sprint("a.A/M", i))
+	}
 	for _, c := range []struct {
 		annotation, value string
 		want              nodecache.Policy
@@ -42,6 +46,24 @@ func TestPolicyAnnotations(t *testing.T) {
 		{annotations.OutlierDetection, "off", nodecache.Policy{NoOutliers: true}, ""},
 		{annotations.OutlierDetection, "2", nodecache.Policy{OutlierFailures: 2}, ""},
 		{annotations.OutlierDetection, "on", nodecache.Policy{}, `must be "off" or`},
+		{annotations.LoadBalancer, "adaptive", nodecache.Policy{}, ""},
+		{annotations.LoadBalancer, "round-robin", nodecache.Policy{RoundRobin: true}, ""},
+		{annotations.LoadBalancer, "hash: X-User_1.id", nodecache.Policy{HashKey: "x-user_1.id"}, ""},
+		{annotations.LoadBalancer, "hash", nodecache.Policy{}, `must be "adaptive", "round-robin" or "hash:`},
+		{annotations.LoadBalancer, "hash:", nodecache.Policy{}, "1 to 128 letters"},
+		{annotations.LoadBalancer, "hash::path", nodecache.Policy{}, "1 to 128 letters"},
+		{annotations.LoadBalancer, "hash:" + strings.Repeat("k", 129), nodecache.Policy{}, "1 to 128 letters"},
+		{annotations.LoadBalancer, "hash:user-bin", nodecache.Policy{}, "binary metadata cannot be hashed"},
+		{annotations.SlowStart, "30s", nodecache.Policy{SlowStart: 30 * time.Second}, ""},
+		{annotations.SlowStart, "500ms", nodecache.Policy{}, "between 1s and 1h0m0s"},
+		{annotations.HedgeDelay, "20ms", nodecache.Policy{HedgeDelay: 20 * time.Millisecond}, ""},
+		{annotations.HedgeDelay, "0s", nodecache.Policy{}, "between 1ms and 1m0s"},
+		{annotations.IdempotentMethods, "b.B/*, /a.A/Get,a.A/Get", nodecache.Policy{IdempotentMethods: "a.A/Get,b.B/*"}, ""},
+		{annotations.IdempotentMethods, "a.A/Get,a.A", nodecache.Policy{}, `invalid method "a.A"`},
+		{annotations.IdempotentMethods, "a.A/Get*", nodecache.Policy{}, `invalid method "a.A/Get*"`},
+		{annotations.IdempotentMethods, "", nodecache.Policy{}, `invalid method ""`},
+		{annotations.IdempotentMethods, "a.A/" + strings.Repeat("m", 252), nodecache.Policy{}, "longer than 255"},
+		{annotations.IdempotentMethods, strings.Join(manyMethods, ","), nodecache.Policy{}, "more than 64 methods"},
 	} {
 		pod := podtest.ServingPod("a", "u-a", "192.0.2.1")
 		pod.Annotations = map[string]string{c.annotation: c.value, annotations.GRPCPort: "9090"}
