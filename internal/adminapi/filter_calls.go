@@ -61,6 +61,41 @@ func restrictCalls(calls []callstats.Call, namespace string) []callstats.Call {
 	return kept
 }
 
+// restrictPools keeps the pools that the namespace calls or serves. The pods of other namespaces become one hidden pod,
+// which keeps the shares correct and does not reveal their number.
+func restrictPools(pools []callstats.Pool, namespace string) []callstats.Pool {
+	kept := []callstats.Pool{}
+	for _, pool := range pools {
+		isCaller, isDialed := pool.Namespace == namespace, InNamespace(pool.Service, namespace)
+		var own []callstats.PoolPod
+		hidden := callstats.PoolPod{Callee: callstats.Party{Hidden: true}}
+		for _, p := range pool.Pods {
+			// An endpoint without a pod belongs to the namespace of its Service.
+			if p.Callee.Namespace == namespace || p.Callee.Namespace == "" && isDialed {
+				own = append(own, p)
+				continue
+			}
+			hidden.Calls += p.Calls
+			hidden.Failures += p.Failures
+			hidden.Latency.Add(p.Latency)
+		}
+		if !isCaller && !isDialed && len(own) == 0 {
+			continue
+		}
+		if len(own) < len(pool.Pods) {
+			pool.Pods = append(own, hidden)
+		}
+		if !isCaller {
+			pool.Namespace = ""
+		}
+		if !isCaller && !isDialed {
+			pool.Service, pool.Port = "", 0
+		}
+		kept = append(kept, pool)
+	}
+	return kept
+}
+
 func restrictHistory(h callstats.History, namespace string) callstats.History {
 	uses := []callstats.Use{}
 	for _, u := range h.Uses {

@@ -63,6 +63,7 @@ func TestRestrictDropsUnknownFieldsOfCalls(t *testing.T) {
 		adminapi.RecentCalls:   `[` + call + `]`,
 		adminapi.InboundCalls:  `{"future":"bank","rows":[` + call + `]}`,
 		adminapi.CallHistory:   `{"future":"bank","uses":[` + call + `]}`,
+		adminapi.Pools:         `[{"future":"bank","pods":[` + call + `]}]`,
 		adminapi.UnusedMethods: `{"future":"bank","methods":[` + call + `]}`,
 	} {
 		got, err := e.Restrict([]byte(response), "shop")

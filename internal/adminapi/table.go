@@ -167,6 +167,16 @@ var (
 		Object:         "unused",
 	})
 
+	// Pools responds with []callstats.Pool. With demoted=true it omits the pools without a demoted pod.
+	Pools = add(Endpoint{
+		Path:       "/calls/pools",
+		Merge:      AllRows,
+		Restrict:   rewrite(restrictPools),
+		Resource:   CallsResource,
+		Object:     "pools",
+		BundleFile: "pools.json",
+	})
+
 	// TLS responds with []mtls.PodStatus.
 	TLS = add(Endpoint{
 		Path:       "/tls",

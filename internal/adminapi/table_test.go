@@ -13,7 +13,7 @@ import (
 func TestAPIServiceExposesOnlyReviewedEndpoints(t *testing.T) {
 	want := []string{
 		"calls/now /calls", "calls/recent /calls/recent", "calls/inbound /calls/inbound",
-		"calls/history /calls/history", "calls/unused /calls/unused",
+		"calls/history /calls/history", "calls/unused /calls/unused", "calls/pools /calls/pools",
 		"explain/call /explain/call", "explain/pod /explain/pod", "explain/service /explain/service",
 		"explain/workload /explain/workload",
 		"owners/ /owners", "proxies/ /proxies", "services/ /services",

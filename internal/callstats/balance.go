@@ -6,7 +6,7 @@ import "time"
 // estimates from sampled calls.
 type Pool struct {
 	Node      string `json:"node"`      // the callers' node
-	Namespace string `json:"namespace"` // the callers' namespace
+	Namespace string `json:"namespace"` // the callers' namespace; empty if the user may not see it
 	// Service is the called Kubernetes Service (NAMESPACE/NAME), and Port is its port. For calls that name only a gRPC
 	// service, GRPCService is set instead.
 	Service     string `json:"service,omitempty"`

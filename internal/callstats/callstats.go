@@ -4,8 +4,10 @@
 //	/calls/recent   []Call     individual calls: failed calls, and all calls of tapped sidecars
 //	/calls/history  History    which workload called which method, by day
 //	/calls/unused   Unused     methods that no workload has called recently
+//	/calls/pools    []Pool     each pod's calls and demotion, per destination, caller namespace and node
 //
-// Call metrics come from clients, which are not trusted. They never affect routing.
+// Call metrics come from clients, which are not trusted. A sidecar's reports affect only the load balancing of clients
+// in its own namespace on its own node.
 package callstats
 
 import (
