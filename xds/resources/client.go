@@ -98,6 +98,8 @@ type Client struct {
 	PodUID string
 	// FewStats is set if the client's bootstrap discards most of Envoy's own statistics.
 	FewStats bool
+	// Proxyless is set if the client is a gRPC library, which it declares in its user agent name (gRFC A27).
+	Proxyless bool
 	// Warnings describe features that the client requested but does not get, one line each.
 	Warnings []string
 
@@ -154,6 +156,7 @@ func ParseClient(node *corev3.Node) (Client, error) {
 		c.warn("bootstrap version %.20q is not supported by this agent; serving version %d instead", text, BootstrapVersion)
 	}
 	c.checkEnvoy(node)
+	c.Proxyless = strings.HasPrefix(node.GetUserAgentName(), "gRPC")
 	c.isEnvoy, c.noMetrics = node.GetUserAgentName() == "envoy", whyNoMetrics(node, c.Shape)
 	return c, nil
 }
@@ -205,6 +208,13 @@ func (c Client) Scopes() []xds.Scope { return c.scopes(c.ClusterMode()) }
 func (c Client) LimitedScopes() []xds.Scope { return c.scopes(OnDemandLimited) }
 
 func (c Client) scopes(mode ClusterMode) []xds.Scope {
+	if c.Proxyless {
+		services, listeners := xds.NamespaceScope(c.Namespace), xds.APIScope(c.Namespace)
+		return []xds.Scope{
+			variantScope(services, proxylessVariant), services, xds.ProxylessScope(c.Namespace),
+			variantScope(listeners, proxylessVariant), listeners, xds.Shared,
+		}
+	}
 	var scopes []xds.Scope
 	set := listenerSet{version: c.Shape, callStats: c.noMetrics == "", fewStats: c.noMetrics == "" && c.FewStats}
 	listeners, listenersIPv6 := xds.Shared, scopeIPv6
@@ -224,7 +234,11 @@ func (c Client) scopes(mode ClusterMode) []xds.Scope {
 	case mode == AllClusters:
 		scopes = append(scopes, mode.scope(c.Namespace), xds.AuthorityScope(c.Namespace))
 	}
-	scopes = append(scopes, xds.NamespaceScope(c.Namespace), xds.BackendScope(c.Namespace), xds.ProxylessScope(c.Namespace), xds.APIScope(c.Namespace), xds.Shared)
+	scopes = append(scopes, xds.NamespaceScope(c.Namespace), xds.BackendScope(c.Namespace))
+	if !c.isEnvoy { // a tool, which may inspect the resources of either kind of client
+		scopes = append(scopes, xds.ProxylessScope(c.Namespace), xds.APIScope(c.Namespace))
+	}
+	scopes = append(scopes, xds.Shared)
 	if c.IPv6 {
 		scopes = append(scopes, set.scope(listenersIPv6))
 	}

@@ -71,6 +71,7 @@ func IsProxylessName(t xds.Type, name string) bool {
 func (c *Compiler) AddProxylessNames(dir Services, namespace string, t xds.Type, names []string) xds.Update {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.addProxylessVariants(namespace)
 	r := c.resolver(dir)
 	for _, name := range names {
 		id := proxylessID{namespace, t, name}
@@ -161,7 +162,22 @@ func (c *Compiler) compileProxylessListener(r *endpoints.Resolver, p *proxylessN
 	for _, service := range services {
 		routes = append(routes, envoy.APIRoute("/"+service+"/", backend.For(service).String()))
 	}
-	c.publishListener(p, append(routes, envoy.APIRoute("/", backend.String()))...)
+	routes = append(routes, envoy.APIRoute("/", backend.String()))
+	for _, route := range routes {
+		envoy.SetAPIPolicies(route, func(cluster string) *nodecache.Policy { return c.proxylessPolicy(r, p.namespace, cluster) })
+	}
+	c.publishListener(p, routes...)
+}
+
+// proxylessPolicy returns the traffic policy of a cluster that a namespace's proxyless clients request, or nil. c.mu
+// must be held.
+func (c *Compiler) proxylessPolicy(r *endpoints.Resolver, namespace, cluster string) *nodecache.Policy {
+	backend, ok := envoy.ParseBackend(cluster)
+	if !ok {
+		return nil
+	}
+	current := c.policies[xds.ID{Type: xds.Cluster, Name: cluster, Scope: xds.ProxylessScope(namespace)}]
+	return r.ServicePolicy(backend.Service, current).WithWaitForReady(0)
 }
 
 // attachedRoutes translates the Gateway API routes attached to the target's port, or returns nil if there are none. It
@@ -189,15 +205,19 @@ func (c *Compiler) attachedRoutes(r *endpoints.Resolver, namespace string, t *en
 		v := r.Service(name)
 		return endpoints.IsDNSLabel(name.Namespace) && endpoints.IsDNSLabel(name.Name) && port > 0 && (v == nil || Callable(v.Front, port))
 	}
+	policyOf := func(cluster string) *nodecache.Policy { return c.proxylessPolicy(r, namespace, cluster) }
+	var standby []*routev3.Route
 	for _, e := range table.Entries {
-		for _, route := range envoy.APIRoutes(e, envoy.Shares(e, mayBeCalled)) {
+		for _, route := range envoy.APIRoutes(e, envoy.Shares(e, mayBeCalled), policyOf) {
+			standby = append(standby, envoy.StandbyRoutes(envoy.UnweightedClusters(e, mayBeCalled))...)
 			if routes = append(routes, route); envoy.TakesAllCalls(route) {
-				return routes
+				return append(routes, standby...)
 			}
 		}
 	}
 	// The text is part of a listener and a cluster name, so it must not change.
-	return append(routes, envoy.UnservedRoute(fmt.Sprintf("no %s of %s/%d takes the call", table.Kind, t.Service, t.Port)))
+	routes = append(routes, envoy.UnservedRoute(fmt.Sprintf("no %s of %s/%d takes the call", table.Kind, t.Service, t.Port)))
+	return append(routes, standby...)
 }
 
 // UnsupportedByGRPC lists the features of a route rule that proxyless gRPC clients do not support. fails is set if the
@@ -207,23 +227,24 @@ func UnsupportedByGRPC(rule *nodecache.RouteRule) (gaps []string, fails bool) {
 }
 
 // compileProxylessCluster publishes a backend's cluster. A cluster without a gRPC service contains all ready endpoints
-// of the port. c.mu must be held.
+// of the port. There is no ClusterIP fallback. c.mu must be held.
 func (c *Compiler) compileProxylessCluster(r *endpoints.Resolver, p *proxylessName) {
 	var t endpoints.Target
-	o := envoy.ClusterOptions{}
 	backend, ok := envoy.ParseBackend(p.name) // false for a cluster that never has endpoints
 	if ok {
 		t = r.ResolvePort(backend.Service, backend.Port)
-		if v := r.Service(backend.Service); v != nil {
-			if port, ok := endpoints.PortOf(v.Front, backend.Port); ok {
-				o.AnyProtocol = envoy.AnyProtocol(backend, port)
-			}
-		}
 	}
 	c.dependents.set(&p.dependent, t.Subjects)
-	scope := xds.ProxylessScope(p.namespace)
-	o.Policy = r.ServicePolicy(backend.Service, c.policies[xds.ID{Type: xds.Cluster, Name: p.name, Scope: scope}]).WithWaitForReady(0)
-	c.publishCluster(p.name, scope, o, t.Candidates.Endpoints(backend.GRPC))
+	c.publishProxylessCluster(p.namespace, p.name, c.proxylessPolicy(r, p.namespace, p.name), t.Candidates.Endpoints(backend.GRPC))
+}
+
+// publishProxylessCluster publishes a cluster with its endpoints, for a namespace's proxyless clients. c.mu must be
+// held.
+func (c *Compiler) publishProxylessCluster(namespace, name string, policy *nodecache.Policy, es []endpoints.Endpoint) {
+	scope := xds.ProxylessScope(namespace)
+	c.policies[xds.ID{Type: xds.Cluster, Name: name, Scope: scope}] = policy
+	c.publish(xds.Cluster, name, scope, envoy.APICluster(name, nil, policy))
+	c.publishEndpoints(name, scope, es)
 }
 
 // publishPlaceholder publishes the placeholder for a listener name that resolves to no Service, unless a gRPC service
@@ -254,7 +275,7 @@ func (c *Compiler) publishPlaceholder(p *proxylessName) {
 	}
 	name := envoy.ServiceCluster(p.namespace, p.name)
 	c.publishListener(p, envoy.APIRoute("/"+p.name+"/", name))
-	c.publishCluster(name, xds.ProxylessScope(p.namespace), envoy.ClusterOptions{}, nil)
+	c.publishProxylessCluster(p.namespace, name, nil, nil)
 }
 
 // refreshProxylessName updates the placeholder after a gRPC service is added or removed. c.mu must be held.

@@ -90,7 +90,10 @@ func TestGRPCRouteIsTranslatedForProxylessClients(t *testing.T) {
 /pkg.A/ -> 3*backend/prod/web/50051/pkg.A 1*backend/prod/canary/80/pkg.A
 ~(?:/(?:pkg.B|pkg.C)/[^/]+) -> backend/prod/web/50051
 ~(?:/[^/]+/Get) -> backend/prod/web/50051
-/ -> nobody:no GRPCRoute of prod/web/50051 takes the call`
+/ -> nobody:no GRPCRoute of prod/web/50051 takes the call
+=/ -> backend/prod/canary/80/pkg.D
+=/ -> backend/prod/canary/80
+=/ -> backend/prod/canary/80`
 	m.expect("web", sortedLines(m.apiRoutes("web")), sortedLines(want))
 	m.expect("web:50051", m.apiRoutes("web:50051"), m.apiRoutes("web"))
 	m.dir.RemoveRoute("prod/r")

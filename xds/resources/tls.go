@@ -6,18 +6,13 @@ import (
 	"slices"
 	"time"
 
-	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
-	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
-
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
 	"github.com/fingerpost/fingerpost/xds/resources/internal/envoy"
 )
 
-// mTLS sidecars receive variants of clusters, endpoints and route tables. A variant has the same name as the plaintext
-// resource, lives in a scope with higher precedence, and is published and removed in the same update. Other clients are
-// unaffected, and a node without mTLS sidecars compiles no variants.
+// mTLS sidecars receive variants of clusters, endpoints and route tables; see variant.go.
 
 // TLSCaller is the mode of a calling mTLS sidecar.
 type TLSCaller = endpoints.TLSCaller
@@ -34,12 +29,8 @@ const CertificateSecret = envoy.CertificateSecret
 
 // tlsVariants tracks which variants are compiled. It is guarded by Compiler.mu.
 type tlsVariants struct {
-	callers          map[xds.Scope][]TLSCaller // by plaintext scope
+	callers          map[xds.Scope][]variant // by the scope of the originals
 	uncertifiedSince time.Time
-}
-
-func variantScope(scope xds.Scope, caller TLSCaller) xds.Scope {
-	return scope + "|" + xds.Scope(caller)
 }
 
 // AddTLS returns an mTLS sidecar's scopes and any variants that are not published yet. plain lists its scopes without
@@ -51,25 +42,17 @@ func (c *Compiler) AddTLS(dir Services, namespace, socket string, plain []xds.Sc
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	var scopes, added []xds.Scope
+	var scopes, originals []xds.Scope
 	for _, scope := range plain {
 		if slices.Contains(varied, scope) {
 			scopes = append(scopes, variantScope(scope, caller))
-			if !slices.Contains(c.tls.callers[scope], caller) {
-				c.tls.callers[scope] = append(c.tls.callers[scope], caller)
-				added = append(added, scope)
-			}
+			originals = append(originals, scope)
 		}
 		if scope != xds.ProxylessScope(namespace) { // that scope has plaintext endpoints under the same backend names
 			scopes = append(scopes, scope)
 		}
 	}
-	if len(added) > 0 {
-		for id, r := range c.published {
-			if slices.Contains(added, id.Scope) {
-				c.publishVariants(r)
-			}
-		}
+	if c.addVariant(caller, originals...) {
 		c.compileEndpointsOf(dir, namespace)
 	}
 	return scopes, c.takeUpdate()
@@ -85,7 +68,7 @@ func (c *Compiler) SetUncertifiedSince(dir Services, since time.Time) xds.Update
 	}
 	c.tls.uncertifiedSince = since
 	for _, namespace := range slices.Sorted(maps.Keys(c.modes)) {
-		if c.tls.callers[xds.NamespaceScope(namespace)] != nil {
+		if slices.ContainsFunc(c.tls.callers[xds.NamespaceScope(namespace)], func(v variant) bool { return v != proxylessVariant }) {
 			c.compileEndpointsOf(dir, namespace)
 		}
 	}
@@ -110,29 +93,12 @@ func (c *Compiler) compileEndpointsOf(dir Services, namespace string) {
 	c.dependents.compileStale(c.resolver(dir))
 }
 
-// publishVariants publishes the variants of a cluster or route table. c.mu must be held.
-func (c *Compiler) publishVariants(r *xds.Resource) {
-	if r.Type != xds.Cluster && r.Type != xds.Route {
-		return
-	}
-	for _, caller := range c.tls.callers[r.Scope] {
-		m, err := r.Body.UnmarshalNew()
-		switch m := m.(type) {
-		case *clusterv3.Cluster:
-			err = envoy.AddTLS(m, caller == StrictCaller)
-		case *routev3.RouteConfiguration:
-			envoy.AddTLSRetries(m)
-		}
-		if err != nil {
-			panic(err) // this process encoded the resource, and the sidecar must not get the plaintext version
-		}
-		c.publish(r.Type, r.Name, variantScope(r.Scope, caller), m)
-	}
-}
-
 // publishEndpointVariants publishes the variants of a cluster's endpoints. c.mu must be held.
 func (c *Compiler) publishEndpointVariants(name string, scope xds.Scope, es []endpoints.Endpoint) {
 	for _, caller := range c.tls.callers[scope] {
+		if caller == proxylessVariant {
+			continue
+		}
 		called := caller.Endpoints(es, c.tls.uncertifiedSince)
 		assignment := c.assignment(name, called)
 		if len(called) == 0 && len(es) > 0 && !es[0].LastResort {

@@ -1,6 +1,7 @@
 package envoy
 
 import (
+	"slices"
 	"strings"
 	"time"
 
@@ -13,16 +14,54 @@ import (
 
 // APIRoutes returns an entry's routes for proxyless gRPC clients, or none if the entry cannot match a gRPC call. A
 // client rejects the whole listener over one unsupported field, so the routes use only what all gRPC clients support:
-// matches and weighted clusters (gRFC A28) and timeouts (gRFC A31). [APIGaps] lists what is omitted.
-func APIRoutes(e routetable.Entry, shares []Share) []*routev3.Route {
+// matches and weighted clusters (gRFC A28), timeouts (gRFC A31) and what [SetAPIPolicies] adds from policyOf. [APIGaps]
+// lists what is omitted.
+func APIRoutes(e routetable.Entry, shares []Share, policyOf func(cluster string) *nodecache.Policy) []*routev3.Route {
 	// CORS is omitted, because browsers do not call gRPC servers directly. Errors are reported when the sidecar route
 	// table is compiled.
 	envoyRoutes, _ := entryRoutes(e, Targets{Shares: shares}, nil)
 	var routes []*routev3.Route
 	for _, r := range envoyRoutes {
 		if match := apiMatch(r.GetMatch()); match != nil {
-			routes = append(routes, &routev3.Route{Name: r.GetName(), Match: match, Action: apiAction(r)})
+			route := &routev3.Route{Name: r.GetName(), Match: match, Action: apiAction(r)}
+			SetAPIPolicies(route, policyOf)
+			routes = append(routes, route)
 		}
+	}
+	return routes
+}
+
+// APIClusters returns the clusters that the routes name, except for those that never have endpoints.
+func APIClusters(routes ...*routev3.Route) []string {
+	var names []string
+	for _, r := range routes {
+		names = append(names, r.GetRoute().GetCluster())
+		for _, c := range r.GetRoute().GetWeightedClusters().GetClusters() {
+			names = append(names, c.GetName())
+		}
+	}
+	return slices.DeleteFunc(names, func(name string) bool { return name == "" || strings.HasPrefix(name, NoEndpointsPrefix) })
+}
+
+// UnweightedClusters returns the clusters of an entry's backends with weight 0. hasPort reports whether a Service has a
+// port.
+func UnweightedClusters(e routetable.Entry, hasPort func(nodecache.Name, uint16) bool) []string {
+	var names []string
+	for _, b := range e.RouteRule().Backends {
+		if b.Weight == 0 && b.Refused == "" && hasPort(b.Service, b.Port) {
+			names = append(names, BackendOf(e.Route.Kind, e.RouteMatch(), b).String())
+		}
+	}
+	return names
+}
+
+// StandbyRoutes returns routes that match no call, but make a client load the clusters. grpc-go applies new routes just
+// before their clusters, and in between fails the calls to a cluster that the previous routes did not name.
+func StandbyRoutes(clusters []string) []*routev3.Route {
+	routes := make([]*routev3.Route, len(clusters))
+	for i, cluster := range clusters {
+		routes[i] = APIRoute("/", cluster)
+		routes[i].Match.PathSpecifier = &routev3.RouteMatch_Path{Path: "/"} // a call's path is /service/method
 	}
 	return routes
 }
@@ -102,7 +141,9 @@ func apiAction(r *routev3.Route) *routev3.Route_Route {
 	}
 	// Merge duplicate clusters, because some clients keep only one weight per name.
 	weighted, byName := &routev3.WeightedCluster{}, map[string]*routev3.WeightedCluster_ClusterWeight{}
+	var total uint32
 	for _, c := range a.GetWeightedClusters().GetClusters() {
+		total += c.GetWeight().GetValue()
 		name := c.GetName()
 		if name == unresolvedCluster {
 			name = unserved
@@ -114,6 +155,7 @@ func apiAction(r *routev3.Route) *routev3.Route_Route {
 		byName[name] = &routev3.WeightedCluster_ClusterWeight{Name: name, Weight: number(c.GetWeight().GetValue())}
 		weighted.Clusters = append(weighted.Clusters, byName[name])
 	}
+	weighted.TotalWeight = number(total) //nolint:staticcheck // grpc-js-xds 1.14.0 and older libraries assume 100
 	out.ClusterSpecifier = &routev3.RouteAction_WeightedClusters{WeightedClusters: weighted}
 	return &routev3.Route_Route{Route: out}
 }

@@ -1,0 +1,81 @@
+package envoy
+
+import (
+	"cmp"
+	"math"
+	"time"
+
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
+	leastrequestv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/load_balancing_policies/least_request/v3"
+	roundrobinv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/load_balancing_policies/round_robin/v3"
+	wrrlocalityv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/load_balancing_policies/wrr_locality/v3"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/fingerpost/fingerpost/nodecache"
+)
+
+// APICluster returns a cluster for proxyless gRPC clients. It shares no code with a sidecar's [Cluster], because a
+// client rejects a cluster over one value that it does not support. host is the assignment of a DNS name (gRFC A37), or
+// nil for an EDS cluster. p may be nil.
+func APICluster(name string, host *endpointv3.ClusterLoadAssignment, p *nodecache.Policy) *clusterv3.Cluster {
+	p = cmp.Or(p, &nodecache.Policy{})
+	c := &clusterv3.Cluster{
+		Name:     name,
+		LbPolicy: clusterv3.Cluster_ROUND_ROBIN, // for libraries that predate load_balancing_policy (gRFC A52)
+		// The default of 1,024 calls includes long-lived streams (gRFC A32).
+		CircuitBreakers: &clusterv3.CircuitBreakers{Thresholds: []*clusterv3.CircuitBreakers_Thresholds{{
+			MaxRequests: number(cmp.Or(p.MaxRequests, math.MaxUint32)),
+		}}},
+	}
+	if host != nil {
+		c.ClusterDiscoveryType = &clusterv3.Cluster_Type{Type: clusterv3.Cluster_LOGICAL_DNS}
+		c.LoadAssignment = host
+		return c
+	}
+	c.ClusterDiscoveryType = &clusterv3.Cluster_Type{Type: clusterv3.Cluster_EDS}
+	c.EdsClusterConfig = &clusterv3.Cluster_EdsClusterConfig{EdsConfig: overADS(15 * time.Second)}
+	switch {
+	case p.Affinity || p.HashKey != "":
+		c.LbPolicy = clusterv3.Cluster_RING_HASH // the route supplies the hash (gRFC A42)
+	case !p.RoundRobin:
+		// Each library uses the first policy that it implements. wrr_locality applies the weights of demoted pods.
+		c.LoadBalancingPolicy = firstSupported(&wrrlocalityv3.WrrLocality{EndpointPickingPolicy: firstSupported(
+			&leastrequestv3.LeastRequest{ChoiceCount: number(2)},
+			&roundrobinv3.RoundRobin{},
+		)})
+	}
+	if p.OutlierFailures > 0 {
+		c.OutlierDetection = apiOutlierDetection(p.OutlierFailures)
+	}
+	return c
+}
+
+// firstSupported returns a list of load balancing policies in order of preference.
+func firstSupported(configs ...proto.Message) *clusterv3.LoadBalancingPolicy {
+	list := &clusterv3.LoadBalancingPolicy{}
+	for _, config := range configs {
+		list.Policies = append(list.Policies, &clusterv3.LoadBalancingPolicy_Policy{
+			TypedExtensionConfig: &corev3.TypedExtensionConfig{Name: string(proto.MessageName(config)), TypedConfig: pack(config)},
+		})
+	}
+	return list
+}
+
+// apiOutlierDetection ejects a pod that received at least the given number of calls in an interval, and failed nearly
+// all of them (gRFC A50). gRPC cannot count consecutive failures, and counts every status other than OK as a failure.
+func apiOutlierDetection(calls uint32) *clusterv3.OutlierDetection {
+	return &clusterv3.OutlierDetection{
+		EnforcingSuccessRate:           number(0),
+		EnforcingFailurePercentage:     number(100),
+		FailurePercentageThreshold:     number(90),
+		FailurePercentageRequestVolume: number(calls),
+		FailurePercentageMinimumHosts:  number(2), // gRPC would eject an only pod
+		Interval:                       duration(5 * time.Second),
+		BaseEjectionTime:               duration(10 * time.Second),
+		MaxEjectionTime:                duration(time.Minute),
+		// gRPC checks the limit before each ejection, so this ejects at most half of the pods.
+		MaxEjectionPercent: number(33),
+	}
+}

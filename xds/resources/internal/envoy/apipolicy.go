@@ -1,0 +1,67 @@
+package envoy
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"strings"
+
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+
+	"github.com/fingerpost/fingerpost/nodecache"
+)
+
+// apiRetryConditions lists the retry conditions that gRPC supports (gRFC A44). It needs none for calls that no server
+// has processed, which it retries transparently (gRFC A6).
+var apiRetryConditions = []string{"cancelled", "deadline-exceeded", "internal", "resource-exhausted", "unavailable"}
+
+// channelID is the filter state key of a random number that is constant for a gRPC channel (gRFC A42).
+const channelID = "io.grpc.channel_id"
+
+// SetAPIPolicies adds the settings that gRPC reads from a route rather than from a cluster: retries and the hash key.
+// policyOf returns a cluster's traffic policy, which may be nil.
+func SetAPIPolicies(r *routev3.Route, policyOf func(cluster string) *nodecache.Policy) {
+	var policies []*nodecache.Policy
+	for _, cluster := range APIClusters(r) {
+		policies = append(policies, cmp.Or(policyOf(cluster), &nodecache.Policy{}))
+	}
+	if len(policies) > 0 {
+		r.GetRoute().RetryPolicy, r.GetRoute().HashPolicy = apiRetryPolicy(policies), apiHashPolicy(policies)
+	}
+}
+
+// apiRetryPolicy returns the retries that all backends of a route allow, or nil if there are none.
+func apiRetryPolicy(policies []*nodecache.Policy) *routev3.RetryPolicy {
+	conditions, retries := slices.Clone(apiRetryConditions), uint32(math.MaxUint32)
+	for _, p := range policies {
+		allowed := strings.Split(p.RetryOn, ",")
+		conditions = slices.DeleteFunc(conditions, func(c string) bool { return p.NoRetries || !slices.Contains(allowed, c) })
+		retries = min(retries, cmp.Or(p.Retries, 2))
+	}
+	if len(conditions) == 0 {
+		return nil
+	}
+	return &routev3.RetryPolicy{
+		RetryOn:      strings.Join(conditions, ","),
+		NumRetries:   number(retries),
+		RetryBackOff: defaultRetryPolicy().GetRetryBackOff(),
+	}
+}
+
+// apiHashPolicy returns the hash key of the first backend that uses consistent hashing. A route has only one hash, and
+// a combination of keys would be right for no backend.
+func apiHashPolicy(policies []*nodecache.Policy) []*routev3.RouteAction_HashPolicy {
+	for _, p := range policies {
+		switch {
+		case p.Affinity:
+			return []*routev3.RouteAction_HashPolicy{{PolicySpecifier: &routev3.RouteAction_HashPolicy_FilterState_{
+				FilterState: &routev3.RouteAction_HashPolicy_FilterState{Key: channelID},
+			}}}
+		case p.HashKey != "":
+			return []*routev3.RouteAction_HashPolicy{{PolicySpecifier: &routev3.RouteAction_HashPolicy_Header_{
+				Header: &routev3.RouteAction_HashPolicy_Header{HeaderName: p.HashKey},
+			}}}
+		}
+	}
+	return nil
+}
