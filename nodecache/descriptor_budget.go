@@ -51,7 +51,7 @@ func (d *Directory) setInfo(rec *ownerRecord, info *Info) {
 		limit := Omission(d.descriptors.Add(rec.infoNamespace, p.Files))
 		exceeded, omits = append(exceeded, limit), omits || limit != ""
 	}
-	rec.info = info
+	rec.info, rec.traits = info, traitsOf(info)
 	if !omits {
 		return
 	}

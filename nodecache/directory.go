@@ -96,6 +96,7 @@ type ownerRecord struct {
 	info     *Info           // discovery result; nil if there is none
 	// infoNamespace is the namespace whose descriptor budget is charged for info.
 	infoNamespace string
+	traits        methodTraits // from the descriptors of info, including those that exceeded the budget
 
 	// The following fields are set while the owner has pods.
 
@@ -254,6 +255,7 @@ func (d *Directory) ensureOwner(p *Pod) *ownerRecord {
 	if old != nil {
 		d.removeRevision(old)
 		rec.services, rec.oldest, rec.info, rec.infoNamespace = old.services, old.oldest, old.info, old.infoNamespace
+		rec.traits = old.traits
 	}
 	if rec.info != nil {
 		d.infoChanges++

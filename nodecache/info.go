@@ -222,8 +222,12 @@ func portsOf(infos []PortInfo, service string) []uint16 {
 }
 
 func (p *PortInfo) serves(service string) bool {
-	_, ok := slices.BinarySearchFunc(p.Services, service, func(s Service, name string) int { return strings.Compare(s.Name, name) })
+	_, ok := p.serviceIndex(service)
 	return ok
+}
+
+func (p *PortInfo) serviceIndex(service string) (int, bool) {
+	return slices.BinarySearchFunc(p.Services, service, func(s Service, name string) int { return strings.Compare(s.Name, name) })
 }
 
 // withDeclared returns info merged with the declared services, for an owner without pods. info may be nil.

@@ -42,10 +42,12 @@ type Owner struct {
 	Export []string
 	// Policy is the workload's traffic policy, or nil.
 	Policy *Policy
-	// Ignored is the sorted union of the pods' [Common.Ignored] lines.
+	// Ignored is the sorted union of the pods' [Common.Ignored] lines, and the reason why hedging has no effect.
 	Ignored []string
 	// Routes lists the route matches that target the Services in Behind, sorted by route UID, rule and match.
 	Routes []RouteEntry
+
+	traits methodTraits
 }
 
 // Target is a pod and port that can receive calls to a gRPC service.
@@ -111,7 +113,7 @@ func (d *Directory) ownerView(key OwnerKey) *Owner {
 	}
 	o := &Owner{Key: key}
 	if rec != nil {
-		o.Name, o.Workload = rec.common().OwnerName, rec.workload
+		o.Name, o.Workload, o.traits = rec.common().OwnerName, rec.workload, rec.traits
 		stored := rec.knowledge
 		if rec.isRetained() {
 			o.Info, o.Export = rec.lastInfo, exportsOf(rec.last)
@@ -156,6 +158,9 @@ func (d *Directory) setPods(o *Owner, rec *ownerRecord) {
 	o.Export = exportsOf(commons...)
 	for _, c := range commons {
 		o.Ignored = append(o.Ignored, c.Ignored...)
+	}
+	if why := rec.whyNotHedged(); why != "" {
+		o.Ignored = append(o.Ignored, why)
 	}
 	slices.Sort(o.Ignored)
 	o.Ignored = slices.Compact(o.Ignored)
