@@ -48,17 +48,22 @@ var Flags = []Flag{
 }
 
 // ReasonOf returns the reason for a comma-separated list of response flags, as in %RESPONSE_FLAGS%.
+//
+// Envoy adds UO to a failed call if the retry budget denied its retry. The reason is then the failure itself.
 func ReasonOf(flags string) string {
 	if flags == "" || flags == "-" {
 		return ""
 	}
 	names := strings.Split(flags, ",")
+	reason := ""
 	for _, f := range Flags {
 		if f.Reason != "" && slices.Contains(names, f.Name) {
-			return f.Reason
+			if reason = f.Reason; f.Name != "UO" {
+				break
+			}
 		}
 	}
-	return ""
+	return reason
 }
 
 // KnownFlags filters a comma-separated list of response flags to those in [Flags], and sorts it in that order.

@@ -102,7 +102,7 @@ func TestPolicyIsInEveryClusterOfItsWorkload(t *testing.T) {
 			c.GetConnectTimeout().AsDuration(), alive.GetInterval().AsDuration(), alive.GetTimeout().AsDuration(),
 			o.GetConsecutiveLocalOriginFailure().GetValue(), o.GetEnforcingConsecutiveLocalOriginFailure().GetValue(),
 			" ", retry.GetRetryOn(), retry.GetNumRetries().GetValue(), len(retry.GetRetryHostPredicate()))
-		if want := "100 100 40 3s 2s 2s 3 100 connect-failure,unavailable5 1"; got != want {
+		if want := "100 100 40 3s 2s 2s 3 100 connect-failure,refused-stream,reset-before-request,unavailable5 1"; got != want {
 			t.Errorf("%s has %s\nwant %s", name, got, want)
 		}
 	}

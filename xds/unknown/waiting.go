@@ -146,7 +146,7 @@ func (s *Server) handleUnready(stream grpc.ServerStream, node, pod, cluster stri
 			return status.FromContextError(ctx.Err()).Err()
 		}
 	}
-	return s.requestRetry(stream, applyTime, "a pod is now ready, but the sidecar cannot retry calls with more than 64 KiB of messages; retry the call")
+	return s.requestRetry(stream, applyTime, "a pod is now ready, but the sidecar cannot retry calls with more than 1 MiB of messages; retry the call")
 }
 
 // requestRetry tells the sidecar to retry the call after a delay. The caller sees text only if the sidecar does not

@@ -58,7 +58,7 @@ func TestCallsThatReachNoPodAreThoseOfTheWorkloadBehindTheService(t *testing.T) 
 			}
 			reason := want.reason
 			if reason == "connection failed" {
-				reason = callstats.ReasonOf("UO")
+				reason = callstats.ReasonOf("UF")
 			}
 			if r.Callee != want.callee || len(r.Outcomes) != 1 || r.Outcomes[0] != (callstats.Outcome{Status: "UNAVAILABLE", Reason: reason, Total: 3, Minute: 3}) || r.LastFailure.IsZero() {
 				t.Errorf("%s: %+v", service, r)

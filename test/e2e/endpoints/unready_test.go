@@ -244,17 +244,17 @@ func (n *unreadyNode) waitRefusedAfterWait(t *testing.T) {
 	}
 }
 
-// A sidecar buffers only 64 KiB of a call for retries.
+// A sidecar buffers only 1 MiB of a call for retries.
 func TestLargeCallIsToldToCallAgain(t *testing.T) {
 	t.Parallel()
 	n := newUnreadyNode(t, "30s")
 	result := make(chan error, 1)
 	go func() {
-		result <- n.byName.Invoke(testbed.WithTimeout(t), "/shop.Cart/Say", wrapperspb.Bytes(make([]byte, 100<<10)), &emptypb.Empty{})
+		result <- n.byName.Invoke(testbed.WithTimeout(t), "/shop.Cart/Say", wrapperspb.Bytes(make([]byte, 2<<20)), &emptypb.Empty{})
 	}()
 	n.waitCallsWaiting(t, 1, 0)
 	_, server := n.addPod("cart-1-a")
-	if err := <-result; status.Code(err) != codes.Unavailable || !strings.Contains(err.Error(), "more than 64 KiB of messages; retry the call") {
+	if err := <-result; status.Code(err) != codes.Unavailable || !strings.Contains(err.Error(), "more than 1 MiB of messages; retry the call") {
 		t.Errorf("%v, want UNAVAILABLE: call again", err)
 	}
 	if got := server.Calls("shop.Cart"); got != 0 {

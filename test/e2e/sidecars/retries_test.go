@@ -236,7 +236,7 @@ func TestRulesWithRetriesKeepThemBesideAnnotations(t *testing.T) {
 		t.Errorf("%d tries, want the 4 of the rule", n)
 	}
 	m.WaitResponse(testbed.HTTPRequest{Host: "slow.prod", Path: "/"}, "504 upstream request timeout")
-	if text := e.ConfigDump()["dynamic_active_clusters backend/prod/slow/80"]; !strings.Contains(text, `"retry_on": "reset"`) {
+	if text := e.ConfigDump()["dynamic_active_clusters backend/prod/slow/80"]; !strings.Contains(text, `"retry_on": "connect-failure,refused-stream,reset,reset-before-request"`) {
 		t.Errorf("the cluster does not have the annotation's retries beside the rule's timeout:\n%s", text)
 	}
 	e.CheckInSync()

@@ -28,29 +28,47 @@ func http2Options(p *nodecache.Policy) *upstreamv3.HttpProtocolOptions {
 			MaxResponseHeadersKb: number(maxHeadersKb),
 		},
 		UpstreamProtocolOptions: explicitHTTP2(separateStreams(&corev3.Http2ProtocolOptions{ConnectionKeepalive: keepalive})),
-	}
-	if p.SetsRetries() {
-		o.RetryPolicy = defaultRetryPolicy()
-		if p.RetryOn != "" {
-			// A server may already have processed these calls. Another endpoint may succeed, but the failure does not
-			// indicate that the priority is unreachable.
-			o.RetryPolicy.RetryOn, o.RetryPolicy.NumRetries, o.RetryPolicy.RetryPriority = p.RetryOn, number(2), nil
-		}
-		if p.Retries > 0 || p.NoRetries {
-			o.RetryPolicy.NumRetries = number(p.Retries)
-		}
+		RetryPolicy:             clusterRetryPolicy(p),
 	}
 	if p.WaitForReady > 0 {
-		// A retry can hit the placeholder if the last endpoint was just removed. Calls that waited at the placeholder
-		// still carry its node header, which must be stripped.
-		if o.RetryPolicy == nil {
-			o.RetryPolicy = defaultRetryPolicy()
-			o.RetryPolicy.NumRetries = number(placeholderRetries + uint32(min(p.WaitForReady, maxStoppedTime)/meanBackOff))
-		}
-		honorRetryHeader(o.RetryPolicy)
+		// Calls that waited at the placeholder still carry its node header, which must be stripped.
 		o.HttpFilters = upstreamFilters(&mutationv3.HeaderMutation{Action: &mutationv3.HeaderMutation_Remove{Remove: NodeHeader}})
 	}
 	return o
+}
+
+// An upstream connection is closed once its peer has acknowledged nothing for stallTimeout. Otherwise it would take
+// calls after a network outage, but stay silent until the next retransmission, for up to two minutes.
+//
+// gRPC uses the same value for TCP_USER_TIMEOUT. Linux retransmits 12.6 seconds after a loss, so streams survive
+// outages of that length. Keepalive probes cover connections on which only the server has data to retransmit. They are
+// frequent enough for an idle connection to survive the same outages.
+const (
+	stallTimeout  = 20 * time.Second
+	probeAfter    = 5 * time.Second
+	probeInterval = 2 * time.Second
+)
+
+// Linux's socket option numbers. Sidecars run on Linux, whichever system compiles this package.
+const (
+	ipprotoTCP     = 6
+	tcpUserTimeout = 18
+)
+
+// closeStalledConnections applies [stallTimeout] to an HTTP/2 cluster. It does not suit HTTP/1.1, where a slow reader
+// closes the TCP window, which also triggers the timeout. Without a source address, Envoy does not bind the socket. It
+// skips the options for Unix sockets.
+func closeStalledConnections(c *clusterv3.Cluster) {
+	timeout := max(stallTimeout, c.GetConnectTimeout().AsDuration()) // the option also limits the handshake
+	c.UpstreamBindConfig = &corev3.BindConfig{SocketOptions: []*corev3.SocketOption{{
+		Level: ipprotoTCP,
+		Name:  tcpUserTimeout,
+		Value: &corev3.SocketOption_IntValue{IntValue: timeout.Milliseconds()},
+	}}}
+	c.UpstreamConnectionOptions = &clusterv3.UpstreamConnectionOptions{TcpKeepalive: &corev3.TcpKeepalive{
+		KeepaliveTime:     number(uint32(probeAfter.Seconds())),
+		KeepaliveInterval: number(uint32(probeInterval.Seconds())),
+	}}
 }
 
 // withCallersProtocol modifies HTTP/2 options to preserve the caller's HTTP version.
@@ -72,14 +90,18 @@ func explicitHTTP2(o *corev3.Http2ProtocolOptions) *upstreamv3.HttpProtocolOptio
 	}
 }
 
-// outlierDetection ejects an endpoint after consecutive connection failures. It never ejects an endpoint that responds,
-// or more than half of the endpoints. gRPC clients support only two enforcement percentages, both zero here, so they
-// eject nothing.
+// outlierDetection ejects an endpoint after consecutive connection failures. Envoy also counts stream resets, unless
+// another call starts in between. Any number of endpoints can be ejected, so that the last working pod gets all calls
+// even if it is demoted. If all are ejected, Envoy's panic mode uses all of them. gRPC clients support only two
+// enforcement percentages, both zero here, so they eject nothing.
 func outlierDetection(p *nodecache.Policy) *clusterv3.OutlierDetection {
 	failures, enforced := cmp.Or(p.OutlierFailures, 5), uint32(100)
 	switch {
 	case p.NoOutliers:
 		failures, enforced = 5, 0
+	case p.OutlierFailures == 0 && p.HedgeDelay > 0:
+		// Envoy counts each hedged attempt as a failure, and a short pause must not eject a pod.
+		failures = 100
 	case p.OutlierFailures == 0 && p.Keepalive > 0:
 		// The kernel still accepts connections for a stopped process, and each one would reset the failure count.
 		failures = 1
@@ -97,7 +119,7 @@ func outlierDetection(p *nodecache.Policy) *clusterv3.OutlierDetection {
 		Interval:                               duration(5 * time.Second),
 		BaseEjectionTime:                       duration(10 * time.Second),
 		MaxEjectionTime:                        duration(time.Minute),
-		MaxEjectionPercent:                     number(50),
+		MaxEjectionPercent:                     number(100),
 		AlwaysEjectOneHost:                     no(),
 	}
 }

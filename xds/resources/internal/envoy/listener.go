@@ -276,8 +276,7 @@ func RedirectListener(port uint16, series uint32, o ListenerOptions) *listenerv3
 		m.GetRds().RouteConfigName = RedirectTableName(series)
 	} else {
 		routes := redirectRoutes(Redirect, redirectV2, nil)
-		retries := routes.GetVirtualHosts()[0].GetRoutes()[0].GetRoute().GetRetryPolicy()
-		retries.NumRetries, retries.RetryPriority = number(2), nil
+		routes.GetVirtualHosts()[0].GetRoutes()[0].GetRoute().RetryPolicy = redirectV2RetryPolicy()
 		m.RouteSpecifier = &hcmv3.HttpConnectionManager_RouteConfig{RouteConfig: routes}
 	}
 	l := listener(Redirect, "0.0.0.0", port, m)

@@ -43,7 +43,6 @@ func PlaceholderCluster(name, node, socket string) *clusterv3.Cluster {
 	c.AltStatName = statName(name)
 	c.ClusterDiscoveryType = &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC}
 	c.CircuitBreakers = circuitBreakers(&nodecache.Policy{})
-	c.CircuitBreakers.Thresholds[0].RetryBudget = nil // these retries only load the agent
 	c.LoadAssignment = staticAssignment(name, address)
 	if byTLS {
 		c.ConnectTimeout = duration(agenttls.ConnectTimeout)
@@ -68,7 +67,6 @@ func UnreadyCluster(name, node, socket string, clusterIP netip.AddrPort) *cluste
 		Priority: 1,
 	})
 	c.OutlierDetection = outlierDetection(&nodecache.Policy{OutlierFailures: 1})
-	c.OutlierDetection.MaxEjectionPercent = number(100)
 	c.OutlierDetection.Interval, c.OutlierDetection.BaseEjectionTime = duration(time.Second), duration(time.Second)
 	c.OutlierDetection.MaxEjectionTime = duration(5 * time.Second)
 	return c

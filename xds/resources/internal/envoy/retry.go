@@ -3,6 +3,8 @@ package envoy
 import (
 	"cmp"
 	"math"
+	"slices"
+	"strings"
 	"time"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
@@ -16,14 +18,35 @@ import (
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
+// unstartedConditions are the retry conditions for calls that no server has started.
+const unstartedConditions = "connect-failure,refused-stream,reset-before-request"
+
+// maxPicks is how often a retry picks an endpoint until it finds one that the call has not tried. A pod that refuses
+// calls has no active requests, so it wins all but 1 of 32 picks against one busy pod, and two such pods win all but 1
+// of 243. A demoted pod gets 1 of 500 picks.
+const maxPicks = 1000
+
 // defaultRetryPolicy retries only calls that no server can have processed. It never retries on a status code, because
 // UNAVAILABLE may be returned after the work was done.
 func defaultRetryPolicy() *routev3.RetryPolicy {
+	// Attempts alternate in pairs: two endpoints, the ClusterIP fallback twice, then the same again. kube-proxy keeps
+	// connecting to a terminated pod for up to a second.
+	r := redirectV2RetryPolicy()
+	r.NumRetries, r.HostSelectionRetryMaxAttempts = number(7), maxPicks
+	r.RetryPriority = &routev3.RetryPolicy_RetryPriority{
+		Name: PreviousPriorities,
+		ConfigType: &routev3.RetryPolicy_RetryPriority_TypedConfig{
+			TypedConfig: pack(&prioritiesv3.PreviousPrioritiesConfig{UpdateFrequency: 2}),
+		},
+	}
+	return r
+}
+
+// redirectV2RetryPolicy is part of the redirect listener of bootstrap version 2, so it must never change.
+func redirectV2RetryPolicy() *routev3.RetryPolicy {
 	return &routev3.RetryPolicy{
-		RetryOn: "connect-failure,refused-stream,reset-before-request",
-		// Attempts alternate in pairs: two endpoints, the ClusterIP fallback twice, then the same again. kube-proxy
-		// keeps connecting to a terminated pod for up to a second.
-		NumRetries: number(7),
+		RetryOn:    unstartedConditions,
+		NumRetries: number(2),
 		RetryHostPredicate: []*routev3.RetryPolicy_RetryHostPredicate{{
 			Name: PreviousHosts,
 			ConfigType: &routev3.RetryPolicy_RetryHostPredicate_TypedConfig{
@@ -31,13 +54,6 @@ func defaultRetryPolicy() *routev3.RetryPolicy {
 			},
 		}},
 		HostSelectionRetryMaxAttempts: 3,
-		// Try the ClusterIP fallback after two endpoints.
-		RetryPriority: &routev3.RetryPolicy_RetryPriority{
-			Name: PreviousPriorities,
-			ConfigType: &routev3.RetryPolicy_RetryPriority_TypedConfig{
-				TypedConfig: pack(&prioritiesv3.PreviousPrioritiesConfig{UpdateFrequency: 2}),
-			},
-		},
 		RetryBackOff: &routev3.RetryPolicy_RetryBackOff{
 			BaseInterval: duration(25 * time.Millisecond),
 			MaxInterval:  duration(250 * time.Millisecond),
@@ -45,9 +61,42 @@ func defaultRetryPolicy() *routev3.RetryPolicy {
 	}
 }
 
+// clusterRetryPolicy returns the retry policy of a cluster, or nil if the route's policy applies.
+func clusterRetryPolicy(p *nodecache.Policy) *routev3.RetryPolicy {
+	if !p.SetsRetries() && p.WaitForReady == 0 {
+		return nil
+	}
+	r := defaultRetryPolicy()
+	if p.RetryOn != "" {
+		// A server may already have processed these calls. Another endpoint may succeed, but the failure does not
+		// indicate that the priority is unreachable.
+		r.RetryOn, r.NumRetries, r.RetryPriority = withUnstarted(p.RetryOn), number(2), nil
+	}
+	if p.Retries > 0 || p.NoRetries {
+		r.NumRetries = number(p.Retries)
+	}
+	switch {
+	case p.WaitForReady > 0:
+		if !p.SetsRetries() {
+			r.NumRetries = number(placeholderRetries + uint32(min(p.WaitForReady, maxStoppedTime)/meanBackOff))
+		}
+		honorRetryHeader(r) // a retry can hit the placeholder if the last endpoint was just removed
+	case p.HedgeDelay > 0:
+		r.RetryBackOff.BaseInterval = duration(time.Millisecond) // a hedged attempt also waits for the backoff
+	}
+	return r
+}
+
+// withUnstarted adds [unstartedConditions] to a comma-separated list of retry conditions.
+func withUnstarted(conditions string) string {
+	all := strings.Split(unstartedConditions+","+conditions, ",")
+	slices.Sort(all)
+	return strings.Join(slices.Compact(all), ",")
+}
+
 // bodyLimit is how many request bytes are buffered for retries. Envoy's default is 16 MiB per call, held until the
 // response starts.
-func bodyLimit() *wrapperspb.UInt64Value { return wrapperspb.UInt64(64 << 10) }
+func bodyLimit() *wrapperspb.UInt64Value { return wrapperspb.UInt64(1 << 20) }
 
 // RetryHeader is the response header with which the unknown.sock server tells a sidecar to retry a call. It means that
 // the call was not processed and that the cluster now has endpoints. Only the retry policies of placeholders and of
@@ -83,20 +132,36 @@ func honorRetryHeader(r *routev3.RetryPolicy) {
 	r.RetriableHeaders = []*routev3.HeaderMatcher{{Name: RetryHeader, HeaderMatchSpecifier: &routev3.HeaderMatcher_PresentMatch{PresentMatch: true}}}
 }
 
-// WithoutRetries returns p without its retry settings, for clusters whose route configures retries. In Envoy, a
-// cluster's retry policy overrides the route's, except for the per-try timeout (verified with 1.40).
+// WithoutRetries returns the policy for a cluster whose route configures retries: p, which may be nil, without its
+// retry settings, and with a retry budget. In Envoy, a cluster's retry policy overrides the route's, except for the
+// per-try timeout (verified with 1.40).
 func WithoutRetries(p *nodecache.Policy) *nodecache.Policy {
-	if !p.SetsRetries() {
-		return p
-	}
-	rest := *p
+	rest := *cmp.Or(p, &nodecache.Policy{})
 	rest.RetryOn, rest.Retries, rest.NoRetries = "", 0, false
+	rest.RetryBudget = cmp.Or(rest.RetryBudget, defaultBudgetPercent)
 	return &rest
 }
 
+// The retry budget is a percentage of the active calls, with a minimum number of concurrent retries.
+const (
+	defaultBudgetPercent = 20
+	minBudget            = 10
+)
+
+// retryBudget returns nil unless the policy sets a budget or retries calls that a server has started. Envoy has one
+// budget for all retry conditions, so it also fails calls that no server has started.
+func retryBudget(p *nodecache.Policy) *clusterv3.CircuitBreakers_Thresholds_RetryBudget {
+	if p.RetryBudget == 0 && p.RetryOn == "" && p.HedgeDelay == 0 {
+		return nil
+	}
+	return &clusterv3.CircuitBreakers_Thresholds_RetryBudget{
+		BudgetPercent:       &typev3.Percent{Value: float64(cmp.Or(p.RetryBudget, defaultBudgetPercent))},
+		MinRetryConcurrency: number(minBudget),
+	}
+}
+
 // circuitBreakers returns thresholds that are unlimited by default. Envoy's default of 1,024 requests includes
-// long-lived streams and also applies to gRPC clients (gRFC A32). Retries are limited to a fraction of the active
-// calls.
+// long-lived streams and also applies to gRPC clients (gRFC A32).
 func circuitBreakers(p *nodecache.Policy) *clusterv3.CircuitBreakers {
 	maxRequests := cmp.Or(p.MaxRequests, math.MaxUint32)
 	return &clusterv3.CircuitBreakers{Thresholds: []*clusterv3.CircuitBreakers_Thresholds{{
@@ -105,9 +170,6 @@ func circuitBreakers(p *nodecache.Policy) *clusterv3.CircuitBreakers {
 		MaxPendingRequests: number(maxRequests), // calls waiting for a connection are counted separately
 		MaxRequests:        number(maxRequests),
 		MaxRetries:         number(math.MaxUint32),
-		RetryBudget: &clusterv3.CircuitBreakers_Thresholds_RetryBudget{
-			BudgetPercent:       &typev3.Percent{Value: float64(cmp.Or(p.RetryBudget, 20))},
-			MinRetryConcurrency: number(10),
-		},
+		RetryBudget:        retryBudget(p),
 	}}}
 }

@@ -134,6 +134,10 @@ func AddTLSRetries(table *routev3.RouteConfiguration) {
 	for _, host := range table.GetVirtualHosts() {
 		for _, r := range host.GetRoutes() {
 			retryRefused(r.GetRoute().GetRetryPolicy())
+			if r.GetRoute().GetHedgePolicy() != nil {
+				// A slow pod must not push a hedged attempt to the plaintext ClusterIP fallback.
+				r.GetRoute().GetRetryPolicy().RetryPriority = nil
+			}
 		}
 	}
 }
@@ -171,11 +175,13 @@ func NoTLSListener() *listenerv3.Listener {
 			"fingerpost: the caller is in strict mode, and no ready endpoint has TLS; the called pods need a sidecar, and the label " + mtls.Label + " on their namespace or workload",
 		)}},
 	}
+	host := VirtualHost(NoTLS, []string{"*"}, []*routev3.Route{refuse})
+	host.RequestBodyBufferLimit = wrapperspb.UInt64(64 << 10) // part of a listener, so it must never change
 	l := listener(NoTLS, "", 0, &hcmv3.HttpConnectionManager{
 		StatPrefix:  NoTLS,
 		HttpFilters: []*hcmv3.HttpFilter{router(true)},
 		RouteSpecifier: &hcmv3.HttpConnectionManager_RouteConfig{RouteConfig: &routev3.RouteConfiguration{
-			VirtualHosts: []*routev3.VirtualHost{VirtualHost(NoTLS, []string{"*"}, []*routev3.Route{refuse})},
+			VirtualHosts: []*routev3.VirtualHost{host},
 		}},
 	})
 	l.Address = noTLSAddress()
