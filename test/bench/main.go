@@ -12,6 +12,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"maps"
 	"os"
 	"os/signal"
 	"slices"
@@ -28,12 +29,31 @@ type result struct {
 	Baseline float64 `json:"baseline"`
 	Ratio    float64 `json:"ratio"`
 	Short    bool    `json:"short,omitempty"`
+	// Others has the values of all alternatives that were measured, by name.
+	Others map[string]float64 `json:"others,omitempty"`
+	// Target describes the value that is required, if there is one. Met reports whether it was reached.
+	Target string `json:"target,omitempty"`
+	Met    *bool  `json:"met,omitempty"`
 }
 
-// newResult returns a result for which lower is better. All values below 0.01 units are treated as equal.
-func newResult(name, unit string, value, baseline float64) result {
-	return result{Name: name, Unit: unit, Value: value, Baseline: baseline, Ratio: max(baseline, 0.01) / max(value, 0.01)}
+func (r result) String() string {
+	text := fmt.Sprintf("%-46s %10.3f %-9s  baseline %10.3f  ratio %8.2f", r.Name, r.Value, r.Unit, r.Baseline, r.Ratio)
+	if r.Met != nil {
+		text += fmt.Sprintf("  %s: %s", map[bool]string{true: "met", false: "MISSED"}[*r.Met], r.Target)
+	}
+	for _, name := range slices.Sorted(maps.Keys(r.Others)) {
+		text += fmt.Sprintf("  [%s %.1f]", name, r.Others[name])
+	}
+	return text
 }
+
+// newResult returns a result for which lower is better.
+func newResult(name, unit string, value, baseline float64) result {
+	return result{Name: name, Unit: unit, Value: value, Baseline: baseline, Ratio: ratio(value, baseline)}
+}
+
+// ratio is above 1 if value is lower than baseline. All values below 0.01 units are treated as equal.
+func ratio(value, baseline float64) float64 { return max(baseline, 0.01) / max(value, 0.01) }
 
 // compareMedians returns a result in milliseconds.
 func compareMedians(name string, values, baselines []time.Duration) result {
@@ -59,12 +79,16 @@ type benchmark struct {
 }
 
 // benchmarks lists the benchmarks in execution order.
-var benchmarks = []benchmark{oneChange, propagation, flatness, start, watches, relist, sidecars, cost, idle, redirected, greedy}
+var benchmarks = []benchmark{
+	oneChange, propagation, flatness, start, watches, relist, sidecars, cost, idle, redirected, greedy,
+	balance,
+}
 
 // runner runs the benchmarks selected on the command line.
 type runner struct {
 	only  string
 	short bool // smaller sizes and counts
+	runs  int  // of each load balancing scenario
 	began time.Time
 	dir   string
 	bin   string // path of the agent binary; empty until it is built
@@ -85,6 +109,7 @@ func main() {
 	r := &runner{began: time.Now()}
 	flag.StringVar(&r.only, "only", "", "run only the benchmarks whose results have this `prefix`")
 	flag.BoolVar(&r.short, "short", false, "use smaller sizes, for a quick estimate")
+	flag.IntVar(&r.runs, "runs", 3, "run each load balancing scenario this `number` of times, or once with -short")
 	flag.StringVar(&r.bin, "agent", "", "measure this agent `binary`, such as another release, instead of building the current source")
 	flag.StringVar(&r.against, "against", "", "use this agent `binary` as the baseline instead of the LinearCache server")
 	out := flag.String("o", "bench.json", "write the results to this `file`")
@@ -152,7 +177,7 @@ func (r *runner) runAll(ctx context.Context, out string) error {
 			res := got[i]
 			res.Short = r.short
 			results = append(results, res)
-			fmt.Printf("%-46s %10.3f %-9s  baseline %10.3f  ratio %8.1f\n", res.Name, res.Value, res.Unit, res.Baseline, res.Ratio)
+			fmt.Println(res)
 		}
 		raw, err := json.MarshalIndent(results, "", "  ")
 		if err != nil {

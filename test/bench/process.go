@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/fingerpost/fingerpost/tools"
 )
 
 // process is a subprocess under measurement.
@@ -59,6 +61,9 @@ func (r *runner) buildAgent(ctx context.Context) error {
 // adsSocket returns the path of the ADS socket of an agent that [runner.startAgent] starts.
 func adsSocket(dir string) string { return filepath.Join(dir, "run", "ads.sock") }
 
+// adminSocket returns the path of the admin socket of an agent that [runner.startAgent] starts.
+func adminSocket(dir string) string { return filepath.Join(dir, "admin", "admin.sock") }
+
 // agentReady matches the log line that an agent writes when it starts serving clients, including in earlier releases.
 var agentReady = regexp.MustCompile(`"?msg"?[=:]"?(ready|gate open)`)
 
@@ -71,7 +76,7 @@ func (r *runner) startAgent(ctx context.Context, dir string, args ...string) (*p
 	if err := r.buildAgent(ctx); err != nil {
 		return nil, err
 	}
-	args = append([]string{"agent", "--ads-socket", adsSocket(dir), "--admin-socket", filepath.Join(dir, "admin", "admin.sock")}, args...)
+	args = append([]string{"agent", "--ads-socket", adsSocket(dir), "--admin-socket", adminSocket(dir)}, args...)
 	return startUntil(ctx, agentReady, dir, r.bin, args...)
 }
 
@@ -112,6 +117,19 @@ func startProcess(ctx context.Context, dir, bin string, args ...string) (*proces
 	}
 	go func() { _ = p.cmd.Wait(); close(p.done) }()
 	return p, nil
+}
+
+// startEnvoy starts an Envoy with one worker. It writes the configuration to a file in dir that is named after name.
+func startEnvoy(ctx context.Context, dir, name string, conf []byte) (*process, error) {
+	bin, err := tools.Path("envoy")
+	if err != nil {
+		return nil, err
+	}
+	path := filepath.Join(dir, "envoy-"+name+".yaml")
+	if err := os.WriteFile(path, conf, 0o644); err != nil {
+		return nil, err
+	}
+	return startProcess(ctx, dir, bin, "-c", path, "--disable-hot-restart", "--concurrency", "1", "--log-level", "error")
 }
 
 func (p *process) stop() {

@@ -17,7 +17,6 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/fingerpost/fingerpost/demo"
-	"github.com/fingerpost/fingerpost/tools"
 	"github.com/fingerpost/fingerpost/xds/bootstrap"
 )
 
@@ -47,10 +46,6 @@ func runSidecars(ctx context.Context, r *runner) ([]result, error) {
 	if r.short {
 		small, large, rounds = 100, 2_000, 300
 	}
-	envoy, err := tools.Path("envoy")
-	if err != nil {
-		return nil, err
-	}
 	server, err := demo.StartSample("bench", "127.0.0.1:0", serviceNames(calledServices))
 	if err != nil {
 		return nil, err
@@ -59,7 +54,7 @@ func runSidecars(ctx context.Context, r *runner) ([]result, error) {
 	var memory, baselineMemory [2]float64 // by number of services
 	var onDemand, baseline callTimes
 	for size, services := range []int{small, large} {
-		n := &sidecarNode{r: r, envoy: envoy, dir: filepath.Join(r.dir, fmt.Sprintf("sidecar-%d", services)), server: server}
+		n := &sidecarNode{r: r, dir: filepath.Join(r.dir, fmt.Sprintf("sidecar-%d", services)), server: server}
 		if err := n.start(ctx, services); err != nil {
 			return nil, err
 		}
@@ -99,7 +94,6 @@ func serviceNames(n int) []string {
 // sidecarNode is a node with an agent that has many services, and with Envoys.
 type sidecarNode struct {
 	r      *runner
-	envoy  string // path of the binary
 	dir    string
 	server *demo.Sample // serves all services that are called
 	port   int          // the egress port
@@ -233,11 +227,7 @@ type sidecar struct {
 
 // startEnvoy starts an Envoy and returns when it is serving calls.
 func (s *sidecarNode) startEnvoy(ctx context.Context, name string, conf []byte, port int) (*sidecar, error) {
-	path := filepath.Join(s.dir, "envoy-"+name+".yaml")
-	if err := os.WriteFile(path, conf, 0o644); err != nil {
-		return nil, err
-	}
-	p, err := startProcess(ctx, s.dir, s.envoy, "-c", path, "--disable-hot-restart", "--concurrency", "1", "--log-level", "error")
+	p, err := startEnvoy(ctx, s.dir, name, conf)
 	if err != nil {
 		return nil, err
 	}

@@ -42,6 +42,20 @@ type Network struct {
 func NewNetwork(t testing.TB) *Network {
 	t.Helper()
 	tier.Second(t, tier.Root)
+	n, err := CreateNetwork()
+	if err != nil {
+		t.Skip(err)
+	}
+	t.Cleanup(n.Remove)
+	// A new namespace inherits the host's IPv4 settings. These are the kernel's defaults.
+	for _, name := range []string{"ipv4/ip_forward", "ipv4/conf/all/rp_filter", "ipv4/conf/default/rp_filter"} {
+		n.Sysctl(t, name, "0")
+	}
+	return n
+}
+
+// CreateNetwork creates a network namespace outside a test. It requires root. The caller must call [Network.Remove].
+func CreateNetwork() (*Network, error) {
 	n := &Network{}
 	err := onThread(func() (err error) {
 		if err = unix.Unshare(unix.CLONE_NEWNET); err != nil {
@@ -50,21 +64,21 @@ func NewNetwork(t testing.TB) *Network {
 		if n.ns, err = netns.Get(); err != nil {
 			return err
 		}
-		n.Handle, err = netlink.NewHandle(unix.NETLINK_ROUTE)
-		return err
+		if n.Handle, err = netlink.NewHandle(unix.NETLINK_ROUTE); err != nil {
+			return err
+		}
+		return n.up("lo")
 	})
 	if err != nil {
-		t.Skipf("failed to create a network namespace: %v", err)
+		return nil, fmt.Errorf("failed to create a network namespace: %w", err)
 	}
-	t.Cleanup(func() { n.Close(); _ = n.ns.Close() })
-	if err := n.up("lo"); err != nil {
-		t.Fatal(err)
-	}
-	// A new namespace inherits the host's IPv4 settings. These are the kernel's defaults.
-	for _, name := range []string{"ipv4/ip_forward", "ipv4/conf/all/rp_filter", "ipv4/conf/default/rp_filter"} {
-		n.Sysctl(t, name, "0")
-	}
-	return n
+	return n, nil
+}
+
+// Remove releases the namespace. The kernel deletes it once it has no processes and no sockets.
+func (n *Network) Remove() {
+	n.Close()
+	_ = n.ns.Close()
 }
 
 // Sysctl sets a kernel parameter of the namespace. The name is a path below /proc/sys/net.

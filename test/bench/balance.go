@@ -1,0 +1,95 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"runtime/debug"
+	"slices"
+	"sync"
+
+	"golang.org/x/sync/semaphore"
+)
+
+// balance compares Fingerpost's load balancing with other algorithms while pods are slow or failing. It requires root,
+// because every algorithm runs in its own network namespaces.
+var balance = benchmark{names: balanceNames(), run: runBalance}
+
+// totalRate limits the calls per second of all scenarios that run at the same time. It keeps two cores about half idle,
+// so that the scenarios do not affect each other's latency.
+const totalRate = 1700
+
+func balanceNames() (names []string) {
+	for _, s := range scenarios() {
+		names = append(names, s.resultNames()...)
+	}
+	return names
+}
+
+func runBalance(ctx context.Context, r *runner) ([]result, error) {
+	if r.runs < 1 {
+		return nil, fmt.Errorf("invalid -runs %d: must be at least 1", r.runs)
+	}
+	if err := r.buildAgent(ctx); err != nil {
+		return nil, err
+	}
+	// The callers and the pods share this process, so its garbage collections add to the latency.
+	defer debug.SetGCPercent(debug.SetGCPercent(800))
+
+	selected := slices.DeleteFunc(scenarios(), func(s *scenario) bool { return !r.wants(s.resultNames()...) })
+	trials := planTrials(r, selected)
+	var running sync.WaitGroup
+	capacity := semaphore.NewWeighted(totalRate)
+	for _, t := range trials {
+		if err := capacity.Acquire(ctx, t.weight()); err != nil {
+			break
+		}
+		running.Go(func() {
+			defer capacity.Release(t.weight())
+			t.figures, t.err = t.run(ctx, r)
+		})
+	}
+	running.Wait()
+
+	var results []result
+	var failed []error
+	for _, s := range selected {
+		if runs, err := runsOf(s, trials); err != nil {
+			failed = append(failed, fmt.Errorf("%s: %w", s.name, err))
+		} else {
+			results = append(results, s.results(runs)...)
+		}
+	}
+	return results, errors.Join(failed...)
+}
+
+// planTrials returns the trials in the order in which they start. Long trials start first, so that the others run
+// beside them, and trials that need the whole machine start last.
+func planTrials(r *runner, selected []*scenario) (trials []*trial) {
+	for number := range r.runs {
+		for _, s := range selected {
+			if number == 0 || !r.short && !s.once {
+				trials = append(trials, newTrial(s, number, r.short))
+			}
+		}
+	}
+	slices.SortStableFunc(trials, func(a, b *trial) int {
+		return cmp.Or(cmp.Compare(a.weight()/totalRate, b.weight()/totalRate), cmp.Compare(b.end, a.end))
+	})
+	return trials
+}
+
+// runsOf returns the figures of each trial of a scenario.
+func runsOf(s *scenario, trials []*trial) (runs []figuresByWay, err error) {
+	for _, t := range trials {
+		if t.scenario != s {
+			continue
+		}
+		if t.err != nil {
+			return nil, t.err
+		}
+		runs = append(runs, t.figures)
+	}
+	return runs, nil
+}

@@ -1,0 +1,131 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+)
+
+// figure is a quantity that a trial measures.
+type figure struct{ name, unit string }
+
+var (
+	p99      = figure{"p99", "ms"} // of all calls, including failed calls
+	failed   = figure{"failed", "%"}
+	attempts = figure{"attempts", "per call"} // counted at the pods
+	// faultyShare and largestShare are the calls that the first pod and the busiest pod received, relative to the mean.
+	faultyShare  = figure{"faulty-share", "x"}
+	largestShare = figure{"largest-share", "x"}
+	// recovery is the time from the end of the fault until the first pod has its full share.
+	recovery  = figure{"recovery", "s"}
+	demotions = figure{"demotions", "demotions"}
+	// detection is the time from the start of the fault until all agents have demoted the first pod.
+	detection     = figure{"detection", "s"}
+	othersDemoted = figure{"others-demoted", "pods"}
+)
+
+// figuresByWay holds the measurements of one trial, by the name of the way.
+type figuresByWay map[string]map[figure]float64
+
+// check is one result of a scenario: Fingerpost's value of a figure, and its target.
+type check struct {
+	figure   figure
+	baseline string // the name of a way; empty means least request
+	target   string // empty if there is none
+	// excess returns by how much a value misses the target, given the baseline's value in the same trial.
+	excess func(value, baseline float64) float64
+}
+
+func atMost(f figure, limit float64) check {
+	return check{
+		figure: f,
+		target: fmt.Sprintf("at most %g", limit),
+		excess: func(value, _ float64) float64 { return value - limit },
+	}
+}
+
+func atLeast(f figure, limit float64) check {
+	return check{
+		figure: f,
+		target: fmt.Sprintf("at least %g", limit),
+		excess: func(value, _ float64) float64 { return limit - value },
+	}
+}
+
+// relative requires at most factor times the value of another way, plus an allowance in the figure's unit.
+func relative(f figure, factor float64, to way, allowance float64) check {
+	c := check{
+		figure:   f,
+		baseline: to.name,
+		target:   fmt.Sprintf("at most %.3g x %s", factor, to.name),
+		excess:   func(value, baseline float64) float64 { return value - factor*baseline - allowance },
+	}
+	if allowance > 0 {
+		c.target += fmt.Sprintf(" + %g %s", allowance, f.unit)
+	}
+	return c
+}
+
+// result summarizes trials by their medians. The ratio and the target compare only figures of the same trial.
+func (c check) result(name string, runs []figuresByWay) result {
+	baseline := c.baseline
+	if baseline == "" {
+		baseline = leastRequest.name
+	}
+	medianOf := func(f func(figuresByWay) float64) float64 {
+		values := make([]float64, len(runs))
+		for i, run := range runs {
+			values[i] = f(run)
+		}
+		return quantile(values, 0.5)
+	}
+	valueOf := func(way string) float64 {
+		return medianOf(func(run figuresByWay) float64 { return run[way][c.figure] })
+	}
+	compare := func(f func(value, baseline float64) float64) float64 {
+		return medianOf(func(run figuresByWay) float64 { return f(run[fingerpost.name][c.figure], run[baseline][c.figure]) })
+	}
+
+	res := result{Name: name, Unit: c.figure.unit, Value: valueOf(fingerpost.name), Others: map[string]float64{}}
+	for way, figures := range runs[0] {
+		if _, measured := figures[c.figure]; measured && way != fingerpost.name {
+			res.Others[way] = valueOf(way)
+		}
+	}
+	if value, measured := res.Others[baseline]; measured {
+		res.Baseline, res.Ratio = value, compare(ratio)
+	}
+	if c.excess != nil {
+		met := compare(c.excess) <= 0
+		res.Target, res.Met = c.target, &met
+	}
+	return res
+}
+
+// allChecks returns the scenario's checks, and checks without a target for the figures that every scenario reports.
+func (s *scenario) allChecks() []check {
+	checks := []check{{figure: p99}, {figure: failed}, {figure: demotions}}
+	for _, c := range s.checks {
+		if i := slices.IndexFunc(checks, func(other check) bool { return other.figure == c.figure }); i >= 0 {
+			checks[i] = c
+		} else {
+			checks = append(checks, c)
+		}
+	}
+	return checks
+}
+
+func balanceResultName(scenario string, f figure) string { return "balance/" + scenario + "/" + f.name }
+
+func (s *scenario) resultNames() (names []string) {
+	for _, c := range s.allChecks() {
+		names = append(names, balanceResultName(s.name, c.figure))
+	}
+	return names
+}
+
+func (s *scenario) results(runs []figuresByWay) (results []result) {
+	for _, c := range s.allChecks() {
+		results = append(results, c.result(balanceResultName(s.name, c.figure), runs))
+	}
+	return results
+}

@@ -1,0 +1,72 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+	"strings"
+
+	"github.com/fingerpost/fingerpost/xds/resources"
+)
+
+// These ways are a plain Envoy. Least request compares two random pods, which is the default in Envoy and Istio.
+var (
+	roundRobin   = way{"round-robin", plainEnvoy("ROUND_ROBIN")}
+	leastRequest = way{"least-request", plainEnvoy("LEAST_REQUEST")}
+)
+
+// plainEnvoyConfig is a format for the listener's port, the load balancing policy and the path of the endpoints.
+const plainEnvoyConfig = `
+node: {id: plain, cluster: plain}
+static_resources:
+  listeners:
+  - address: {socket_address: {address: 127.0.0.1, port_value: %d}}
+    filter_chains:
+    - filters:
+      - name: envoy.filters.network.http_connection_manager
+        typed_config:
+          "@type": type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
+          stat_prefix: egress
+          route_config:
+            virtual_hosts:
+            - {name: all, domains: ["*"], routes: [{match: {prefix: /}, route: {cluster: cart, timeout: 0s}}]}
+          http_filters:
+          - name: envoy.filters.http.router
+            typed_config: {"@type": type.googleapis.com/envoy.extensions.filters.http.router.v3.Router}
+  clusters:
+  - name: cart
+    type: EDS
+    lb_policy: %s
+    eds_cluster_config: {eds_config: {path_config_source: {path: %q}}}
+    typed_extension_protocol_options:
+      envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
+        "@type": type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
+        explicit_http_config: {http2_protocol_options: {}}
+`
+
+func plainEnvoy(policy string) func(context.Context, *setup) error {
+	const file = "endpoints.yaml"
+	return func(ctx context.Context, u *setup) error {
+		u.publish = func() error { return u.replaceFile(file, plainEndpoints(u.pods)) }
+		if err := u.publish(); err != nil {
+			return err
+		}
+		conf := fmt.Appendf(nil, plainEnvoyConfig, resources.DefaultEgressPort, policy, filepath.Join(u.dir, file))
+		return u.addProxy(ctx, conf)
+	}
+}
+
+func plainEndpoints(pods []*cartPod) string {
+	var text strings.Builder
+	text.WriteString(`
+resources:
+- "@type": type.googleapis.com/envoy.config.endpoint.v3.ClusterLoadAssignment
+  cluster_name: cart
+  endpoints:
+  - lb_endpoints:
+`)
+	for _, p := range pods {
+		fmt.Fprintf(&text, "    - endpoint: {address: {socket_address: {address: %s, port_value: %d}}}\n", p.ip, cartPort)
+	}
+	return text.String()
+}

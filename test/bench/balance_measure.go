@@ -1,0 +1,53 @@
+package main
+
+import (
+	"slices"
+	"time"
+)
+
+// never is the number of seconds that is reported for an event that did not happen during a trial.
+const never = 999
+
+// measure returns the figures of the calls that count, which start at since.
+func measure(calls outcomes, pods []*cartPod, since time.Time) map[figure]float64 {
+	var all []time.Duration
+	var received []int
+	for _, p := range pods {
+		arrivals := p.arrivalsSince(since)
+		all, received = append(all, arrivals...), append(received, len(arrivals))
+	}
+	slices.Sort(all)
+	made, mean := float64(len(calls.latencies)), max(float64(len(all))/float64(len(pods)), 1)
+	return map[figure]float64{
+		p99:          milliseconds(quantile(calls.latencies, 0.99)),
+		failed:       100 * float64(calls.failed) / made,
+		attempts:     float64(len(all)) / made,
+		faultyShare:  float64(received[0]) / mean,
+		largestShare: float64(slices.Max(received)) / mean,
+		recovery:     recoveryTime(pods[0].arrivalsSince(since), all, len(pods)),
+	}
+}
+
+// recoveryTime returns the seconds after which a pod received its full share of calls. own has the sorted arrival times
+// at that pod, and all at all pods.
+//
+// A share in a sliding window would be either noisy or late. Instead, this finds the time at which the pod's cumulative
+// shortfall against most of its share peaks. The shortfall grows while the pod is demoted, and shrinks afterward.
+func recoveryTime(own, all []time.Duration, pods int) float64 {
+	const (
+		mostOfShare = 0.8
+		// confirmed is the latest point, as a fraction of all calls, at which enough calls remain to confirm a recovery.
+		confirmed = 0.85
+	)
+	peak, peakAt := 0.0, 0
+	for i, at := range all {
+		received, _ := slices.BinarySearch(own, at)
+		if shortfall := mostOfShare*float64(i)/float64(pods) - float64(received); shortfall > peak {
+			peak, peakAt = shortfall, i
+		}
+	}
+	if float64(peakAt) >= confirmed*float64(len(all)) {
+		return never
+	}
+	return all[peakAt].Seconds()
+}

@@ -1,0 +1,184 @@
+package main
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/fingerpost/fingerpost/internal/annotations"
+)
+
+// scenario is a load and a fault, with the results that Fingerpost must reach.
+type scenario struct {
+	name string
+	ways []way // Fingerpost first
+
+	pods        int
+	work        time.Duration     // mean time that a healthy pod needs for a call
+	reflection  bool              // whether the pods serve gRPC reflection
+	annotations map[string]string // of the pods
+
+	rate     float64 // calls per second, from all callers together
+	agents   int
+	sidecars int // per agent
+
+	// fault changes the behavior of pod i. It may be nil.
+	fault func(i int, b *behavior)
+	// healsAfter is the duration of the fault. If it is set, calls count from the end of the fault.
+	healsAfter time.Duration
+	// streams is the number of idle streams. If it is set, a new pod joins instead of a fault.
+	streams int
+
+	length time.Duration // for which calls count; 0 means long enough for a stable p99
+	once   bool          // run only once
+	checks []check
+}
+
+const (
+	usualPods = 10
+	usualWork = 10 * time.Millisecond
+	usualRate = 200
+	lowRate   = 25
+	// slowdown is the factor by which a slow pod or method is slower.
+	slowdown = 10
+	// proxyHop is the latency in milliseconds that the model saves, because it runs in the caller.
+	proxyHop = 2
+	// noise is the factor by which a figure may exceed least request's and still count as no worse.
+	noise = 1.05
+)
+
+var (
+	allWays          = []way{fingerpost, roundRobin, leastRequest, peakEWMAModel}
+	withLeastRequest = []way{fingerpost, leastRequest}
+	onlyFingerpost   = []way{fingerpost}
+)
+
+// An option changes a scenario. Options apply in order.
+type option func(*scenario)
+
+func newScenario(name string, ways []way, checks []check, options ...option) *scenario {
+	s := &scenario{
+		name: name, ways: ways, checks: checks,
+		pods: usualPods, work: usualWork, rate: usualRate, agents: 1, sidecars: 1,
+	}
+	for _, o := range options {
+		o(s)
+	}
+	return s
+}
+
+func scenarios() []*scenario {
+	var (
+		p99NoWorse    = relative(p99, noise, leastRequest, 0)
+		failedNoWorse = relative(failed, noise, leastRequest, 0)
+		noDemotion    = atMost(demotions, 0)
+		nearModel     = []check{relative(p99, 1.2, peakEWMAModel, proxyHop), {figure: faultyShare}}
+		fewFail       = []check{atMost(failed, 0.3), {figure: faultyShare}}
+		noWorse       = []check{p99NoWorse, failedNoWorse}
+		stable        = []check{p99NoWorse, failedNoWorse, noDemotion}
+		// Two random choices give a pod without streams 1.9 times its share.
+		aboutTwice = []check{atMost(largestShare, 2.2)}
+	)
+	all := []*scenario{
+		newScenario("healthy", allWays, []check{p99NoWorse, noDemotion}),
+		newScenario("ten-minutes", onlyFingerpost, []check{noDemotion}, tenMinutes),
+		newScenario("one-slow", allWays, nearModel, oneSlow),
+		newScenario("few-calls", allWays, nearModel, oneSlow, fewCalls),
+		newScenario("one-fails", allWays, fewFail, oneFails),
+		newScenario("one-hangs", allWays, fewFail, oneHangs),
+		newScenario("unequal", allWays, []check{relative(p99, 1, peakEWMAModel, proxyHop), atMost(failed, 0)}, unequal),
+		newScenario("pauses", allWays,
+			[]check{relative(p99, 1.0/3, peakEWMAModel, proxyHop), atMost(attempts, 1.1)}, pauses, hedging),
+		newScenario("recovery/usual-rate", onlyFingerpost,
+			[]check{atMost(recovery, 30), atLeast(demotions, 1)}, oneSlow, heals(20*time.Second, 45*time.Second)),
+		newScenario("recovery/few-calls", onlyFingerpost,
+			[]check{atMost(recovery, 120), atLeast(demotions, 1)}, oneSlow, fewCalls, heals(40*time.Second, 3*time.Minute)),
+		newScenario("30-sidecars", onlyFingerpost,
+			[]check{atMost(detection, 30), atMost(othersDemoted, 0), {figure: faultyShare}}, oneSlow, thirtySidecars),
+		newScenario("all-overloaded", withLeastRequest, stable, allOverloaded),
+		newScenario("all-fail", withLeastRequest,
+			[]check{failedNoWorse, relative(attempts, noise, leastRequest, 0), noDemotion}, allFail),
+		newScenario("slow-method/all-pods", withLeastRequest, stable, slowMethod(usualPods)),
+		newScenario("slow-method/one-pod", withLeastRequest,
+			[]check{p99NoWorse, failedNoWorse, atMost(demotions, 1)}, slowMethod(1)),
+		newScenario("streams/no-reflection", withLeastRequest, aboutTwice, idleStreams),
+		newScenario("streams/reflection", withLeastRequest, aboutTwice, idleStreams, withReflection),
+	}
+	type named struct {
+		name string
+		option
+	}
+	for _, size := range []named{
+		{"3-pods", func(s *scenario) { s.pods = 3 }},
+		{"30-pods", func(s *scenario) { s.pods = 30 }},
+		{"50-ms", func(s *scenario) { s.work = 50 * time.Millisecond }},
+	} {
+		for _, fault := range []named{
+			{"one-slow", oneSlow}, {"one-fails", oneFails}, {"one-hangs", oneHangs}, {"unequal", unequal},
+		} {
+			name := fmt.Sprintf("%s/%s", size.name, fault.name)
+			all = append(all, newScenario(name, withLeastRequest, noWorse, size.option, fault.option))
+		}
+	}
+	return all
+}
+
+// inFirstPods returns a fault that affects only the first n pods.
+func inFirstPods(n int, fault func(*behavior)) func(int, *behavior) {
+	return func(i int, b *behavior) {
+		if i < n {
+			fault(b)
+		}
+	}
+}
+
+func oneSlow(s *scenario)  { s.fault = inFirstPods(1, func(b *behavior) { b.work *= slowdown }) }
+func oneFails(s *scenario) { s.fault = inFirstPods(1, func(b *behavior) { b.fails = true }) }
+func oneHangs(s *scenario) { s.fault = inFirstPods(1, func(b *behavior) { b.work = time.Hour }) }
+func allFail(s *scenario)  { s.fault = func(_ int, b *behavior) { b.fails = true } }
+
+func slowMethod(pods int) option {
+	return func(s *scenario) { s.fault = inFirstPods(pods, func(b *behavior) { b.slowList = true }) }
+}
+
+// unequal makes the pods serve one call at a time, alternately in 2 and 5 units of work, at 70% of their capacity.
+func unequal(s *scenario) {
+	work := func(i int) time.Duration { return s.work * time.Duration(2+i%2*3) }
+	s.fault = func(i int, b *behavior) { b.work, b.serial = work(i), true }
+	s.rate = 0
+	for i := range s.pods {
+		s.rate += 0.7 / work(i).Seconds()
+	}
+}
+
+// allOverloaded makes the pods serve one call at a time, at 120% of their capacity.
+func allOverloaded(s *scenario) {
+	s.fault = func(_ int, b *behavior) { b.work, b.serial = seconds(1.2*float64(s.pods)/s.rate), true }
+}
+
+// pauses stops the pods in turn, as garbage collections would.
+func pauses(s *scenario) {
+	s.fault = func(i int, b *behavior) {
+		b.pause, b.phase = 200*time.Millisecond, pausePeriod*time.Duration(i)/time.Duration(s.pods)
+	}
+}
+
+func hedging(s *scenario) {
+	s.annotations = map[string]string{
+		annotations.HedgeDelay:        (2 * s.work).String(),
+		annotations.IdempotentMethods: getMethod[1:] + "," + listMethod[1:],
+	}
+}
+
+func heals(after, length time.Duration) option {
+	return func(s *scenario) { s.healsAfter, s.length = after, length }
+}
+
+func fewCalls(s *scenario)       { s.rate = lowRate }
+func tenMinutes(s *scenario)     { s.length, s.once = 10*time.Minute, true }
+func idleStreams(s *scenario)    { s.streams = 20 * s.pods }
+func withReflection(s *scenario) { s.reflection = true }
+func thirtySidecars(s *scenario) {
+	s.agents, s.sidecars, s.rate, s.length = 3, 10, 30*7, 35*time.Second
+}
+
+func seconds(s float64) time.Duration { return time.Duration(s * float64(time.Second)) }

@@ -1,0 +1,203 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/protobuf/types/known/emptypb"
+
+	"github.com/fingerpost/fingerpost/test/harness"
+	"github.com/fingerpost/fingerpost/xds/resources"
+)
+
+// way is a load balancer under test.
+type way struct {
+	name string
+	// start adds the load balancer and its callers to a setup that has only pods.
+	start func(context.Context, *setup) error
+}
+
+// setup is one way with its own pods. Every proxy has its own network namespace, as in a cluster. The pods listen in
+// all of these namespaces, so no routes are needed.
+type setup struct {
+	way      way
+	scenario *scenario
+	r        *runner
+	dir      string
+
+	pods     []*cartPod
+	networks []*harness.Network
+	agents   []*nodeAgent
+	proxies  []*process
+	callers  []grpc.ClientConnInterface
+	// publish tells the load balancer about the current pods. It is nil if the way supports no changes.
+	publish func() error
+
+	cleanups []func()
+}
+
+// starting serializes the start of setups, so that it takes only one core from the trials that are running.
+var starting sync.Mutex
+
+// startSetup returns when calls succeed. The caller must call stop.
+func startSetup(ctx context.Context, r *runner, w way, s *scenario) (_ *setup, err error) {
+	starting.Lock()
+	defer starting.Unlock()
+	u := &setup{way: w, scenario: s, r: r}
+	defer func() {
+		if err != nil {
+			u.stop()
+		}
+	}()
+	if u.dir, err = os.MkdirTemp(r.dir, "balance"); err != nil {
+		return nil, err
+	}
+	for range s.pods {
+		if err := u.addPod(); err != nil {
+			return nil, err
+		}
+	}
+	if err := w.start(ctx, u); err != nil {
+		return nil, fmt.Errorf("%s: %w", w.name, err)
+	}
+	return u, nil
+}
+
+func (u *setup) onStop(f func()) { u.cleanups = append(u.cleanups, f) }
+
+func (u *setup) stop() {
+	for _, f := range slices.Backward(u.cleanups) {
+		f()
+	}
+}
+
+func (u *setup) addPod() error {
+	p, err := newCartPod(len(u.pods), u.scenario.work, u.scenario.reflection)
+	if err != nil {
+		return err
+	}
+	u.onStop(p.server.Stop)
+	u.pods = append(u.pods, p)
+	return listen(u.networks, []*cartPod{p})
+}
+
+func (u *setup) addNetwork() (*harness.Network, error) {
+	network, err := harness.CreateNetwork()
+	if err != nil {
+		return nil, err
+	}
+	u.onStop(network.Remove)
+	u.networks = append(u.networks, network)
+	return network, listen([]*harness.Network{network}, u.pods)
+}
+
+// listen makes each pod listen in each network.
+func listen(networks []*harness.Network, pods []*cartPod) error {
+	for _, network := range networks {
+		for _, p := range pods {
+			var listener net.Listener
+			if err := network.Do(func() (err error) {
+				listener, err = net.Listen("tcp", p.address())
+				return err
+			}); err != nil {
+				return err
+			}
+			go func() { _ = p.server.Serve(listener) }() // returns on Stop
+		}
+	}
+	return nil
+}
+
+// addProxy starts an Envoy that listens on the sidecar's port, and adds a caller for it.
+func (u *setup) addProxy(ctx context.Context, conf []byte) error {
+	network, err := u.addNetwork()
+	if err != nil {
+		return err
+	}
+	var proxy *process
+	if err := network.Do(func() (err error) {
+		proxy, err = startEnvoy(ctx, u.dir, fmt.Sprint(len(u.proxies)), conf)
+		return err
+	}); err != nil {
+		return err
+	}
+	u.onStop(proxy.stop)
+	conn, err := u.dial(network, fmt.Sprintf("127.0.0.1:%d", resources.DefaultEgressPort))
+	if err != nil {
+		return err
+	}
+	u.proxies, u.callers = append(u.proxies, proxy), append(u.callers, conn)
+	return proxy.waitFor(ctx, func() bool { return invoke(ctx, conn, pingMethod, grpc.WaitForReady(true)) == nil })
+}
+
+func (u *setup) dial(network *harness.Network, address string) (*grpc.ClientConn, error) {
+	conn, err := grpc.NewClient("passthrough:"+address,
+		grpc.WithAuthority(fmt.Sprintf("cart:%d", cartPort)),
+		grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
+			return network.Dial(ctx, "tcp", address)
+		}),
+		grpc.WithConnectParams(grpc.ConnectParams{
+			Backoff:           backoff.Config{BaseDelay: 20 * time.Millisecond, Multiplier: 1, MaxDelay: time.Second},
+			MinConnectTimeout: time.Minute,
+		}))
+	if err != nil {
+		return nil, err
+	}
+	u.onStop(func() { _ = conn.Close() })
+	return conn, nil
+}
+
+// setFault changes the behavior of all pods. A nil fault makes them healthy.
+func (u *setup) setFault(fault func(int, *behavior)) {
+	for i, p := range u.pods {
+		b := &behavior{work: u.scenario.work}
+		if fault != nil {
+			fault(i, b)
+		}
+		p.behavior.Store(b)
+	}
+}
+
+// openStreams opens the scenario's idle streams, which end with the setup.
+func (u *setup) openStreams(ctx context.Context) error {
+	for range u.scenario.streams {
+		stream, err := u.callers[0].NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, watchMethod)
+		if err != nil {
+			return err
+		}
+		if err := stream.SendMsg(&emptypb.Empty{}); err != nil {
+			return err
+		}
+		if err := stream.RecvMsg(&emptypb.Empty{}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// replaceFile atomically replaces a file in the setup's directory.
+func (u *setup) replaceFile(name, text string) error {
+	temporary := filepath.Join(u.dir, "."+name)
+	if err := os.WriteFile(temporary, []byte(text), 0o644); err != nil {
+		return err
+	}
+	return os.Rename(temporary, filepath.Join(u.dir, name))
+}
+
+const callDeadline = time.Second
+
+func invoke(ctx context.Context, conn grpc.ClientConnInterface, method string, options ...grpc.CallOption) error {
+	ctx, cancel := context.WithTimeout(ctx, callDeadline)
+	defer cancel()
+	return conn.Invoke(ctx, method, &emptypb.Empty{}, &emptypb.Empty{}, options...)
+}

@@ -1,0 +1,223 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+)
+
+const (
+	// faultStart is the time for which the pods are healthy at first.
+	faultStart = 4 * time.Second
+	// settleTime is the time from the start of the fault until calls count.
+	settleTime = 5 * time.Second
+	// A stable p99 needs this many calls. The time covers several pauses of each pod.
+	stableCalls, stableTime = 4000, 20 * time.Second
+	// shortLength is the time for which calls count with -short.
+	shortLength = 8 * time.Second
+	// listShare is the share of calls to List. The others call Get.
+	listShare = 0.2
+)
+
+// trial is one run of a scenario, for all its ways at the same time.
+type trial struct {
+	scenario *scenario
+	number   int // the seed of the arrival times
+	// Calls count between these times since the first call.
+	counted, end time.Duration
+
+	figures figuresByWay
+	err     error
+}
+
+func newTrial(s *scenario, number int, short bool) *trial {
+	length := cmp.Or(s.length, max(stableTime, seconds(stableCalls/s.rate)))
+	if short {
+		length = shortLength
+	}
+	counted := faultStart + cmp.Or(s.healsAfter, settleTime)
+	return &trial{scenario: s, number: number, counted: counted, end: counted + length}
+}
+
+// weight returns the trial's part of totalRate. Starting many sidecars takes the whole machine.
+func (t *trial) weight() int64 {
+	if t.scenario.sidecars > 1 {
+		return totalRate
+	}
+	return min(int64(t.scenario.rate)*int64(len(t.scenario.ways)), totalRate)
+}
+
+func (t *trial) run(ctx context.Context, r *runner) (figuresByWay, error) {
+	s := t.scenario
+	var setups []*setup
+	for _, w := range s.ways {
+		u, err := startSetup(ctx, r, w, s)
+		if err != nil {
+			return nil, err
+		}
+		defer u.stop()
+		if err := u.openStreams(ctx); err != nil {
+			return nil, err
+		}
+		setups = append(setups, u)
+	}
+
+	began := time.Now()
+	all := figuresByWay{}
+	var calls []outcomes
+	own := map[figure]float64{} // the figures that only Fingerpost has
+	tasks, taskCtx := errgroup.WithContext(ctx)
+	tasks.Go(func() error { return t.injectFault(taskCtx, began, setups) })
+	tasks.Go(func() (err error) {
+		calls, err = t.generateLoad(taskCtx, began, setups)
+		return err
+	})
+	if slices.ContainsFunc(s.checks, func(c check) bool { return c.figure == detection }) {
+		u, faulty := setups[0], setups[0].pods[0]
+		tasks.Go(func() (err error) {
+			own[detection], own[othersDemoted], err = watchDemotions(taskCtx, u.agents, faulty, began, t.end)
+			return err
+		})
+	}
+	if err := tasks.Wait(); err != nil {
+		return nil, err
+	}
+	for i, u := range setups {
+		figures := measure(calls[i], u.pods, began.Add(t.counted))
+		for _, agent := range u.agents {
+			n, err := agent.demotions(ctx)
+			if err != nil {
+				return nil, err
+			}
+			figures[demotions] += n
+			maps.Copy(figures, own)
+		}
+		all[u.way.name] = figures
+		r.progress("balance/%s, run %d, %s: %s", s.name, t.number+1, u.way.name, s.describe(figures))
+	}
+	return all, nil
+}
+
+func (s *scenario) describe(figures map[figure]float64) string {
+	var parts []string
+	for _, c := range s.allChecks() {
+		if value, measured := figures[c.figure]; measured {
+			parts = append(parts, fmt.Sprintf("%s %.2f", c.figure.name, value))
+		}
+	}
+	return strings.Join(parts, ", ")
+}
+
+// injectFault starts the fault in all setups, and ends it if the scenario specifies that.
+func (t *trial) injectFault(ctx context.Context, began time.Time, setups []*setup) error {
+	s := t.scenario
+	if err := sleep(ctx, time.Until(began.Add(faultStart))); err != nil {
+		return err
+	}
+	for _, u := range setups {
+		u.setFault(s.fault)
+		if s.streams == 0 {
+			continue
+		}
+		if err := u.addPod(); err != nil {
+			return err
+		}
+		if err := u.publish(); err != nil {
+			return err
+		}
+	}
+	if s.healsAfter == 0 {
+		return nil
+	}
+	err := sleep(ctx, s.healsAfter)
+	for _, u := range setups {
+		u.setFault(nil)
+	}
+	return err
+}
+
+// outcomes holds the calls of a setup that count.
+type outcomes struct {
+	latencies []time.Duration
+	failed    int
+}
+
+// generateLoad makes the same calls in each setup. Arrivals are a Poisson process and do not wait for responses.
+// Latency counts from the time at which a call was due.
+func (t *trial) generateLoad(ctx context.Context, began time.Time, setups []*setup) ([]outcomes, error) {
+	var (
+		calls sync.WaitGroup
+		mu    sync.Mutex // protects all
+		all   = make([]outcomes, len(setups))
+	)
+	defer calls.Wait()
+	random := rand.New(rand.NewPCG(uint64(t.number), 0))
+	for next := time.Duration(0); next < t.end; next += seconds(random.ExpFloat64() / t.scenario.rate) {
+		due, counts, method, caller := began.Add(next), next >= t.counted, getMethod, random.Int()
+		if random.Float64() < listShare {
+			method = listMethod
+		}
+		if err := sleep(ctx, time.Until(due)); err != nil {
+			return nil, err
+		}
+		for _, i := range random.Perm(len(setups)) { // so that no way is always first
+			callers := setups[i].callers
+			calls.Go(func() {
+				err := invoke(ctx, callers[caller%len(callers)], method)
+				latency := time.Since(due)
+				if !counts {
+					return
+				}
+				mu.Lock()
+				defer mu.Unlock()
+				all[i].latencies = append(all[i].latencies, latency)
+				if err != nil {
+					all[i].failed++
+				}
+			})
+		}
+	}
+	return all, nil
+}
+
+// watchDemotions polls the agents until the end of a trial. It returns the seconds from the start of the fault until
+// each agent had demoted the faulty pod, and the number of other pods that were demoted.
+func watchDemotions(
+	ctx context.Context, agents []*nodeAgent, faulty *cartPod, began time.Time, end time.Duration,
+) (detectedAfter, others float64, err error) {
+	const interval = 500 * time.Millisecond
+	detected, otherPods := map[*nodeAgent]bool{}, map[string]bool{}
+	for time.Since(began) < end {
+		if len(detected) < len(agents) {
+			detectedAfter = (time.Since(began) - faultStart).Seconds()
+		}
+		for _, agent := range agents {
+			ips, err := agent.demoted(ctx)
+			if err != nil {
+				return 0, 0, err
+			}
+			for _, ip := range ips {
+				if ip == faulty.ip {
+					detected[agent] = true
+				} else {
+					otherPods[ip] = true
+				}
+			}
+		}
+		if err := sleep(ctx, interval); err != nil {
+			return 0, 0, err
+		}
+	}
+	if len(detected) < len(agents) {
+		detectedAfter = never
+	}
+	return detectedAfter, float64(len(otherPods)), nil
+}
