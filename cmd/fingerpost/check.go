@@ -134,22 +134,6 @@ func checkCluster(cmd *cobra.Command, env *cli.Env, r *preflight.Report, namespa
 // checkWidth is the width of the table's text column, which makes the table 120 columns wide.
 const checkWidth = 80
 
-// checkTitles translates the names of checks for the table. The names themselves are released JSON values.
-var checkTitles = strings.NewReplacer(
-	"TLS between pods", "mTLS",
-	"TLS for clients", "xDS over TLS",
-	"TLS in namespace", "mTLS in namespace",
-	"lean watch", "relayed pod watch",
-	"nodes as agents see them", "node reachability",
-	"pods that do not start", "failing pods",
-	"refusals", "validation",
-	"rights of the agents", "agent RBAC",
-	"state of the agents", "agent status",
-	"variables of the", "environment of the",
-	"versions of the agents", "agent versions",
-	"what will work", "summary",
-)
-
 func checkTable(w *cli.Table, r preflight.Report) {
 	rows := r.Sorted()
 	if r.Cluster != "" {
@@ -162,7 +146,7 @@ func checkTable(w *cli.Table, r preflight.Report) {
 		rows = slices.DeleteFunc(rows, func(f preflight.Finding) bool { return strings.HasPrefix(f.About, "node: ") })
 	}
 	for _, f := range rows {
-		about, state := checkTitles.Replace(f.About), string(f.State)
+		about, state := f.Title(), string(f.State)
 		lines := cli.Wrap(f.Found, checkWidth)
 		if f.Means != "" {
 			for i, line := range cli.Wrap(f.Means, checkWidth-2) {

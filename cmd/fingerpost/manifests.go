@@ -43,8 +43,7 @@ func changeManifests(cmd *cobra.Command, names []string, recursive bool,
 	change func([]injection.File) ([]byte, []injection.Outcome, error), describe func(injection.Outcome) string,
 ) error {
 	if len(names) == 0 {
-		return cli.UsageError("--filename is required: use -f FILE, or -f - for standard input; see %s --help",
-			cmd.CommandPath())
+		return cli.WithHelp(cmd, errors.New("--filename is required: use -f FILE, or -f - for standard input"))
 	}
 	files, err := readManifests(cmd.Context(), names, recursive, cmd.InOrStdin())
 	if err != nil {

@@ -5,6 +5,7 @@ package preflight
 import (
 	"cmp"
 	"slices"
+	"strings"
 )
 
 // State is the result of a check.
@@ -28,6 +29,25 @@ type Finding struct {
 	// Command applies the fix, if a single command can.
 	Command string `json:"command,omitempty"`
 }
+
+// Title returns the name of the finding's check as tables show it.
+func (f Finding) Title() string { return titles.Replace(f.About) }
+
+// titles translates the names of checks for people. The names themselves are released JSON values.
+var titles = strings.NewReplacer(
+	"TLS between pods", "mTLS",
+	"TLS for clients", "xDS over TLS",
+	"TLS in namespace", "mTLS in namespace",
+	"lean watch", "relayed pod watch",
+	"nodes as agents see them", "node reachability",
+	"pods that do not start", "failing pods",
+	"refusals", "validation",
+	"rights of the agents", "agent RBAC",
+	"state of the agents", "agent status",
+	"variables of the", "environment of the",
+	"versions of the agents", "agent versions",
+	whatWillWork, "summary",
+)
 
 // Report collects findings. The zero value is ready to use. A Report is not safe for concurrent use.
 type Report struct {

@@ -46,10 +46,12 @@ func (s *Sum) EncryptedShare() float64 {
 	return float64(s.Encrypted) / float64(max(s.Minute-s.unsent, 1))
 }
 
+// noEndpointReasons are the reasons for calls without a cluster, a route or a healthy endpoint.
+var noEndpointReasons = []string{ReasonOf("NC"), ReasonOf("NR"), ReasonOf("UH")}
+
 // hasNoEndpoint reports whether an [Outcome.Reason] means that the sidecar had nowhere to send the call.
 func hasNoEndpoint(reason string) bool {
-	return strings.HasSuffix(reason, noEndpoint) ||
-		reason == ReasonOf("NC") || reason == ReasonOf("NR") || reason == ReasonOf("UH")
+	return strings.HasSuffix(reason, noEndpoint) || slices.Contains(noEndpointReasons, reason)
 }
 
 // Add adds a row from a report that covers the whole last minute.

@@ -25,6 +25,13 @@ const (
 // Unknown is the state of a node for which Kubernetes or the agents have no information.
 const Unknown = "unknown"
 
+// Effects of a node's state on calls to its endpoints.
+const (
+	Routed    = "go there"
+	Held      = "go on" // routed, although the node is NotReady
+	NotRouted = "go elsewhere"
+)
+
 // Title returns a value of [Node.Agents] or [Node.Calls] as tables and messages show it. The values themselves are
 // released JSON values.
 func Title(value string) string {
@@ -33,9 +40,9 @@ func Title(value string) string {
 		return "reachable"
 	case Lost:
 		return "unreachable"
-	case "go there", "go on":
+	case Routed, Held:
 		return "routed"
-	case "go elsewhere":
+	case NotRouted:
 		return "not routed"
 	}
 	return value
@@ -54,8 +61,7 @@ type Node struct {
 	AgentsSince *time.Time `json:"agents_since"` // nil if the state predates the reporting agent
 	// Endpoints counts the endpoints of Services on the node, ready or not.
 	Endpoints int `json:"endpoints"`
-	// Calls is the effect on calls to these endpoints: "go there", "go on" (although the node is NotReady) or "go
-	// elsewhere". Reason explains it.
+	// Calls is the effect on calls to these endpoints: [Routed], [Held] or [NotRouted]. Reason explains it.
 	Calls  string `json:"calls"`
 	Reason string `json:"reason"`
 	// Observers lists the nodes whose agents monitor this node. SilentTo lists the observers that receive no
@@ -92,18 +98,18 @@ func (n *Node) Conclude() {
 	missed := fmt.Sprintf("%d of %s receive no heartbeats", len(n.SilentTo), format.Plural(len(n.Observers), "observer"))
 	switch {
 	case n.Agents == Lost:
-		n.Calls, n.Reason = "go elsewhere", missed
+		n.Calls, n.Reason = NotRouted, missed
 	case n.IsHeld():
-		n.Calls, n.Reason = "go on", "the node is reachable, although Kubernetes marks it NotReady"
+		n.Calls, n.Reason = Held, "the node is reachable, although Kubernetes marks it NotReady"
 	case n.Kubernetes == NotReady:
-		n.Calls, n.Reason = "go elsewhere", "the node is NotReady, and no agent receives its heartbeats"
+		n.Calls, n.Reason = NotRouted, "the node is NotReady, and no agent receives its heartbeats"
 	case n.Agents == Silent && n.Distrusts:
-		n.Calls, n.Reason = "go there", "ignored, because this agent is partitioned from the cluster"
+		n.Calls, n.Reason = Routed, "ignored, because this agent is partitioned from the cluster"
 	case n.Agents == Silent:
-		n.Calls, n.Reason = "go there", "only "+missed
+		n.Calls, n.Reason = Routed, "only "+missed
 	case n.Agents == Unknown:
-		n.Calls, n.Reason = "go there", "the node has no agent, so only its Kubernetes status applies"
+		n.Calls, n.Reason = Routed, "the node has no agent, so only its Kubernetes status applies"
 	default:
-		n.Calls, n.Reason = "go there", ""
+		n.Calls, n.Reason = Routed, ""
 	}
 }
