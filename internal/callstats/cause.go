@@ -14,7 +14,7 @@ var causes = []struct{ reason, text string }{
 	{"deadline passed", "the service: %s did not respond within the call's deadline; run fingerpost top"},
 	{"no data for too long", "the service: %s sent no data within the idle timeout; check the server's logs"},
 	{"timeout of the route", "the configuration: %s did not respond within the route's timeout"},
-	{"too many calls or connections at a time", "the configuration: the workload's limit of concurrent calls was reached; see fingerpost.dev/max-requests"},
+	{"too many calls or connections at a time", "the configuration: the workload's limit of concurrent calls or retries was reached; see fingerpost.dev/max-requests and fingerpost.dev/retry-budget"},
 	{"the sidecar", "the proxy: check the logs of the caller's sidecar"},
 	{"a filter of the sidecar", "the proxy: check the logs of the caller's sidecar"},
 }

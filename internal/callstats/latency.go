@@ -1,6 +1,10 @@
 package callstats
 
-import "slices"
+import (
+	"fmt"
+	"slices"
+	"time"
+)
 
 // Bounds are the upper bucket bounds of [Latency], in seconds. Each is also a default bound of gRPC's OpenTelemetry
 // metrics (gRFC A66), so that histograms from both sources can be summed.
@@ -58,4 +62,21 @@ func (l *Latency) Quantile(q float64) float64 {
 		return 0
 	}
 	return Bounds[len(Bounds)-1]
+}
+
+// FormatSeconds formats a duration with about three significant digits, or "-" for zero.
+func FormatSeconds(s float64) string {
+	if s == 0 {
+		return "-"
+	}
+	if s >= Bounds[len(Bounds)-1] {
+		return fmt.Sprintf(">%gs", Bounds[len(Bounds)-1])
+	}
+	d := time.Duration(s * float64(time.Second))
+	for unit := time.Second; unit >= time.Microsecond; unit /= 10 {
+		if d >= unit {
+			return d.Round(unit / 100).String()
+		}
+	}
+	return d.String()
 }

@@ -19,6 +19,7 @@ import (
 // AddReports adds call metrics to the explanation of a pod, workload or service. An agent knows only its own sidecars,
 // so for a cluster the "reported" fact is replaced with the calls from all nodes, and the verdict leads with their
 // failures. For a workload, it also adds the revisions whose failure rate is significantly higher than the rest.
+// Demoted pods are added for every subject.
 func AddReports(ctx context.Context, src *agentclient.Source, kind string, query url.Values, e *agent.Explanation) {
 	reports, err := getReports(ctx, src)
 	if err != nil {
@@ -38,6 +39,11 @@ func AddReports(ctx context.Context, src *agentclient.Source, kind string, query
 	}
 	for _, text := range s.describeRevisions(reports) {
 		e.Facts = append(e.Facts, agent.Fact{What: "failures", Says: text})
+	}
+	for _, p := range getDemoted(ctx, src) {
+		if s.hasPod(&p) {
+			e.Facts = append(e.Facts, agent.Fact{What: "demoted", Says: p.DescribeDemotion()})
+		}
 	}
 }
 
@@ -99,6 +105,17 @@ func (s *subject) isCalled(r *callstats.Row) bool {
 	}
 	isShown := s.only == "" || slices.Contains([]string{r.Caller.Namespace, r.Callee.Namespace}, s.only) || strings.HasPrefix(r.Service, s.only+"/")
 	return isShown && (r.Service == s.name || strings.HasPrefix(r.Method, s.name+"/"))
+}
+
+// hasPod reports whether the subject is the pod, its workload or its destination.
+func (s *subject) hasPod(p *callstats.PodSum) bool {
+	switch s.kind {
+	case "pod":
+		return p.Name() == s.name
+	case "workload":
+		return isWorkload(p.Callee, s.name)
+	}
+	return p.Service == s.name || p.GRPCService == s.name && (s.only == "" || p.Callee.Namespace == s.only)
 }
 
 func isWorkload(p callstats.Party, name string) bool {

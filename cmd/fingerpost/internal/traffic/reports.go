@@ -51,11 +51,16 @@ func newFigures(s *callstats.Sum, reports []callstats.Report) figures {
 	for _, r := range reports {
 		answered = slices.MaxFunc([]time.Time{answered, r.At}, time.Time.Compare)
 	}
-	return figures{
+	f := figures{
 		LastFailure: s.LastFailure, sinceFailure: answered.Sub(s.LastFailure),
-		CallsPerSecond: s.PerSecond, SuccessRate: s.SuccessRate(), Encrypted: s.EncryptedShare(),
-		P50: s.Latency.Quantile(0.5), P95: s.Latency.Quantile(0.95), P99: s.Latency.Quantile(0.99), Outcomes: s.Outcomes,
+		CallsPerSecond: s.PerSecond, SuccessRate: s.SuccessRate(), Encrypted: s.EncryptedShare(), Outcomes: s.Outcomes,
 	}
+	f.setLatency(&s.Latency)
+	return f
+}
+
+func (f *figures) setLatency(l *callstats.Latency) {
+	f.P50, f.P95, f.P99 = l.Quantile(0.5), l.Quantile(0.95), l.Quantile(0.99)
 }
 
 // figureColumns returns the columns for figures. latencies is the kind of the latency columns: Plain or Wide.
@@ -81,9 +86,9 @@ func figureColumns[T any](of func(*T) *figures, latencies cli.ColumnKind) []cli.
 			}
 			return formatShare(f.Encrypted)
 		}),
-		column("P50", latencies, func(f *figures) string { return formatSeconds(f.P50) }),
-		column("P95", latencies, func(f *figures) string { return formatSeconds(f.P95) }),
-		column("P99", latencies, func(f *figures) string { return formatSeconds(f.P99) }),
+		column("P50", latencies, func(f *figures) string { return callstats.FormatSeconds(f.P50) }),
+		column("P95", latencies, func(f *figures) string { return callstats.FormatSeconds(f.P95) }),
+		column("P99", latencies, func(f *figures) string { return callstats.FormatSeconds(f.P99) }),
 		{
 			Head: "LAST FAILURE", Kind: lastFailure,
 			Text:  func(v *T) string { return of(v).describeLastFailure() },
@@ -177,23 +182,6 @@ func formatShare(share float64) string {
 	return fmt.Sprintf("%g%%", percent)
 }
 
-// formatSeconds formats a duration with about three significant digits, or "-" for zero.
-func formatSeconds(s float64) string {
-	if s == 0 {
-		return "-"
-	}
-	if s >= callstats.Bounds[len(callstats.Bounds)-1] {
-		return fmt.Sprintf(">%gs", callstats.Bounds[len(callstats.Bounds)-1])
-	}
-	d := time.Duration(s * float64(time.Second))
-	for unit := time.Second; unit >= time.Microsecond; unit /= 10 {
-		if d >= unit {
-			return d.Round(unit / 100).String()
-		}
-	}
-	return d.String()
-}
-
 // side is the caller or callee of a row, with all the names that select it.
 type side struct {
 	namespace string
@@ -208,10 +196,8 @@ func callerOf(r *callstats.Row) side {
 // reached no endpoint, the namespace is the Service's, or else the caller's.
 func calleeOf(r *callstats.Row) side {
 	namespace, service, _ := strings.Cut(r.Service, "/")
-	names := append(workloadNames(r.Callee), r.Callee.Revision, service, r.Method)
-	if grpcService := serviceOf(r.Method); grpcService != "" {
-		names = append(names, grpcService, grpcService[strings.LastIndexByte(grpcService, '.')+1:], r.Method[len(grpcService)+1:])
-	}
+	names := append(workloadNames(r.Callee), r.Callee.Revision, service)
+	names = append(names, methodNames(r.Method)...)
 	names = slices.DeleteFunc(names, func(name string) bool { return name == "" })
 	if r.Callee.Hidden {
 		return side{r.Callee.String(), names}
@@ -224,6 +210,20 @@ func workloadNames(p callstats.Party) []string {
 		return nil
 	}
 	return []string{p.Workload, agentclient.WithoutKind(p.Workload)}
+}
+
+// methodNames returns the names that select a method and its gRPC service.
+func methodNames(method string) []string {
+	service := serviceOf(method)
+	if service == "" {
+		return []string{method}
+	}
+	return append([]string{method, method[len(service)+1:]}, serviceNames(service)...)
+}
+
+// serviceNames returns the name of a gRPC service with and without its package.
+func serviceNames(service string) []string {
+	return []string{service, service[strings.LastIndexByte(service, '.')+1:]}
 }
 
 // serviceOf returns the pkg.Service part of pkg.Service/Method, or "" for non-gRPC requests.
@@ -250,42 +250,64 @@ type callSelection struct {
 
 // apply returns copies of the reports with only the selected rows. The error lists the arguments that match no row.
 func (c *callSelection) apply(reports []callstats.Report) ([]callstats.Report, error) {
-	selected, known := slices.Clone(reports), []string{}
-	found, others := make([]bool, len(c.args)), make([]string, len(c.args))
+	selected, m := slices.Clone(reports), newMatcher(c.namespace, c.args)
 	for i := range selected {
 		selected[i].Rows = slices.DeleteFunc(slices.Clone(reports[i].Rows), func(r callstats.Row) bool {
-			isSelected := false
-			for _, s := range c.sides(&r) {
-				isShown := c.namespace == "" || s.namespace == c.namespace
-				isSelected = isSelected || isShown && len(c.args) == 0
-				for i, arg := range c.args {
-					if s.isNamed(arg, c.namespace) {
-						isSelected, found[i] = true, true
-					} else if s.isNamed(arg, "") {
-						others[i] = s.namespace + "/" + arg
-					}
-				}
-				for _, name := range s.names {
-					if isShown {
-						known = append(known, name)
-					}
-					known = append(known, s.namespace+"/"+name)
-				}
-			}
-			return !isSelected
+			return !m.matches(c.sides(&r)...)
 		})
 	}
-	var missing []string
-	for i, arg := range c.args {
-		if !found[i] {
-			missing = append(missing, fmt.Sprintf("no calls reported for %s%s%s",
-				arg, inNamespace(c.namespace), didYouMean(arg, others[i], known)))
+	return selected, m.missing("no calls reported")
+}
+
+// matcher selects sides by namespace and by command-line arguments, and remembers which arguments matched.
+type matcher struct {
+	namespace string // empty: all
+	args      []string
+	found     []bool   // by argument
+	others    []string // by argument: a match in another namespace
+	known     []string // candidates for spelling suggestions
+}
+
+func newMatcher(namespace string, args []string) *matcher {
+	return &matcher{namespace: namespace, args: args, found: make([]bool, len(args)), others: make([]string, len(args))}
+}
+
+// matches reports whether any of the sides is selected.
+func (m *matcher) matches(sides ...side) bool {
+	isSelected := false
+	for _, s := range sides {
+		isShown := m.namespace == "" || s.namespace == m.namespace
+		isSelected = isSelected || isShown && len(m.args) == 0
+		for i, arg := range m.args {
+			if s.isNamed(arg, m.namespace) {
+				isSelected, m.found[i] = true, true
+			} else if s.isNamed(arg, "") {
+				m.others[i] = s.namespace + "/" + arg
+			}
+		}
+		for _, name := range s.names {
+			if isShown {
+				m.known = append(m.known, name)
+			}
+			m.known = append(m.known, s.namespace+"/"+name)
 		}
 	}
-	if len(missing) > 0 {
-		return selected, errors.New(strings.Join(missing, "; "))
+	return isSelected
+}
+
+// missing returns an error that lists the arguments that matched nothing, or nil. Each entry starts with problem.
+func (m *matcher) missing(problem string) error {
+	var missing []string
+	for i, arg := range m.args {
+		if !m.found[i] {
+			missing = append(missing, fmt.Sprintf("%s for %s%s%s",
+				problem, arg, inNamespace(m.namespace), didYouMean(arg, m.others[i], m.known)))
+		}
 	}
-	return selected, nil
+	if len(missing) == 0 {
+		return nil
+	}
+	return errors.New(strings.Join(missing, "; "))
 }
 
 func inNamespace(namespace string) string {

@@ -270,7 +270,7 @@ func (f *follower) printCall(c *callstats.Call) error {
 	}
 	texts := []string{
 		c.Time.Local().Format("15:04:05.000"), f.describeParty(c.Caller, "") + " → " + f.describeParty(c.Callee, c.Authority),
-		c.Method, c.Status, formatSeconds(c.Seconds), describeReason(c),
+		c.Method, c.Status, callstats.FormatSeconds(c.Seconds), describeReason(c),
 	}
 	if f.widths == nil {
 		f.widths = make([]int, len(texts))
@@ -306,7 +306,7 @@ func describeReason(c *callstats.Call) string {
 	case !c.Failed() && c.Reason == "":
 		return ""
 	case c.Status == callstats.StatusDeadlineExceeded && c.Deadline > 0 && c.Seconds > 0.9*c.Deadline: // the caller's deadline, not a server's status
-		text = fmt.Sprintf("deadline of %s exceeded", formatSeconds(c.Deadline))
+		text = fmt.Sprintf("deadline of %s exceeded", callstats.FormatSeconds(c.Deadline))
 	}
 	if c.Attempts > 1 {
 		text += fmt.Sprintf(" (%d attempts)", c.Attempts)

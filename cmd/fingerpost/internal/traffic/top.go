@@ -37,11 +37,12 @@ type top struct {
 // topRow holds the metrics of one callee.
 type topRow struct {
 	Namespace string `json:"namespace"`
-	Name      string `json:"name"` // workload, service, method or revision
+	Name      string `json:"name"` // workload, service, method, revision or pod
 	figures
+	*podFigures // nil unless the row is a pod
 }
 
-// topNames maps each value of --by to a function that returns a row's group.
+// topNames maps each value of --by, except [byPod], to a function that returns a row's group.
 var topNames = map[string]func(*callstats.Row) string{
 	"workload": func(r *callstats.Row) string {
 		service := ""
@@ -67,7 +68,8 @@ var topOrders = map[string]func(a, b *topRow) int{
 
 func newTop(env *cli.Env) *cobra.Command {
 	t := &top{flags: agentclient.Flags{Env: env}}
-	groups, orders := []string{"workload", "service", "method", "revision"}, []string{"success", "calls", "p50", "p95", "p99", "name"}
+	groups := []string{"workload", "service", "method", "revision", byPod}
+	orders := []string{"success", "calls", "p50", "p95", "p99", "name"}
 	cmd := &cobra.Command{
 		Use:   "top [NAME...]",
 		Short: "Show request rate, success rate and latency",
@@ -80,13 +82,20 @@ as NOT_FOUND, and canceled calls do not lower the success rate, but appear in th
 NOT OK column; -o wide shows that column in full. LAST FAILURE is the time since
 the latest failed call.
 
+With --by pod, show each pod's share of its destination's calls, and on how many
+nodes adaptive load balancing has demoted it. NAME can then also be a pod. These
+figures are estimates from sampled calls.
+
 On a terminal, the table refreshes every 5 seconds until interrupted. Other
 output is printed once, unless you pass --watch.`,
 		Example: `  # Watch all workloads in a namespace
   fingerpost top -n shop
 
   # Print one table with the methods of a workload, slowest first
-  fingerpost top -n shop cart --by method --sort p99 --watch=false`,
+  fingerpost top -n shop cart --by method --sort p99 --watch=false
+
+  # Show how calls are balanced across the pods of a workload
+  fingerpost top -n shop cart --by pod`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := t.output.Check(); err != nil {
 				return err
@@ -132,11 +141,13 @@ type topResult struct {
 	rows          []topRow
 	all, selected []callstats.Report // unfiltered, and filtered by the arguments
 	missing       error              // lists the arguments that match no row
+	podNotes      []string
 }
 
 // notes returns the lines to print below the table.
 func (a *topResult) notes(namespace string) []string {
-	lines := append(describeRevisions(a.selected, namespace), DescribeMissing(a.all, namespace, time.Now())...)
+	lines := slices.Concat(a.podNotes, describeRevisions(a.selected, namespace),
+		DescribeMissing(a.all, namespace, time.Now()))
 	if len(a.rows) > 0 {
 		lines = append(lines, describeWindow(a.all)...)
 	}
@@ -150,19 +161,34 @@ func (t *top) load(ctx context.Context, src *agentclient.Source, args []string) 
 		return nil, err
 	}
 	selection := callSelection{calleeSide, src.Namespace, args}
-	selected, missing := selection.apply(all)
-	type key struct{ namespace, name string }
-	name, rows := topNames[t.by], []topRow{}
-	for k, sum := range callstats.Group(selected, func(r *callstats.Row) key { return key{calleeOf(r).namespace, name(r)} }) {
-		if sum.Minute > 0 {
-			rows = append(rows, topRow{k.namespace, k.name, newFigures(sum, all)})
-		}
+	a := &topResult{all: all}
+	a.selected, a.missing = selection.apply(all)
+	if t.by != byPod {
+		a.group(topNames[t.by])
+	} else if err := a.loadPods(ctx, src, args); err != nil {
+		return nil, err
+	}
+	if t.by != byPod && t.output.IsTable() {
+		demoted, _ := selectPods(getDemoted(ctx, src), all, src.Namespace, args)
+		a.podNotes = pointAtDemoted(demoted)
 	}
 	order := topOrders[t.sort]
-	slices.SortFunc(rows, func(a, b topRow) int {
+	slices.SortStableFunc(a.rows, func(a, b topRow) int {
 		return cmp.Or(order(&a, &b), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 	})
-	return &topResult{rows, all, selected, missing}, nil
+	return a, nil
+}
+
+// group sets the rows to the sums of the selected reports, by name.
+func (a *topResult) group(name func(*callstats.Row) string) {
+	type key struct{ namespace, name string }
+	keyOf := func(r *callstats.Row) key { return key{calleeOf(r).namespace, name(r)} }
+	a.rows = []topRow{}
+	for k, sum := range callstats.Group(a.selected, keyOf) {
+		if sum.Minute > 0 {
+			a.rows = append(a.rows, topRow{Namespace: k.namespace, Name: k.name, figures: newFigures(sum, a.all)})
+		}
+	}
 }
 
 // print prints the rows once.
@@ -214,18 +240,24 @@ func (t *top) printTable(out io.Writer, src *agentclient.Source, rows []topRow) 
 	if src.Namespace == "" {
 		list = slices.Insert(list, 0, cli.Column[topRow]{Head: "NAMESPACE", Text: func(r *topRow) string { return r.Namespace }})
 	}
-	list = append(list, figureColumns(func(r *topRow) *figures { return &r.figures }, cli.Plain)...)
-	return columns.Print(out, list, rows, t.output.Format == "wide")
+	rest := figureColumns(func(r *topRow) *figures { return &r.figures }, cli.Plain)
+	if t.by == byPod {
+		rest = podColumns(rest)
+	}
+	return columns.Print(out, append(list, rest...), rows, t.output.Format == "wide")
 }
 
 // explainEmpty returns a one-line explanation of an empty table.
 func (t *top) explainEmpty(ctx context.Context, src *agentclient.Source, all []callstats.Report) string {
 	selection := callSelection{calleeSide, src.Namespace, nil}
 	selected, _ := selection.apply(all)
-	if slices.ContainsFunc(selected, func(r callstats.Report) bool { return len(r.Rows) > 0 }) {
-		return explainIdle(src.Namespace)
+	switch sum := callstats.Group(selected, func(*callstats.Row) bool { return true })[true]; {
+	case sum == nil:
+		return explainNoCalls(ctx, src, all)
+	case t.by == byPod && sum.Minute > 0:
+		return "no per-pod metrics" + inNamespace(src.Namespace) + ": " + poolConditions
 	}
-	return explainNoCalls(ctx, src, all)
+	return explainIdle(src.Namespace)
 }
 
 // refresh redraws the table in place until the command is interrupted.

@@ -20,6 +20,7 @@ type agents struct {
 	mu       sync.Mutex
 	reports  []callstats.Report
 	calls    []callstats.Call
+	pools    []callstats.Pool // nil: the agents are too old to serve pools
 	warnings []string
 	err      error
 	asked    []string // paths with their queries
@@ -52,6 +53,11 @@ func (a client) Do(_ context.Context, e *adminapi.Endpoint, query url.Values) ([
 			return nil, err
 		}
 		v = slices.DeleteFunc(slices.Clone(a.calls), func(c callstats.Call) bool { return !q.Matches(&c) })
+	case adminapi.Pools:
+		if a.pools == nil {
+			return nil, errors.New("the agent is too old")
+		}
+		v = a.pools
 	case adminapi.ExplainCall:
 		v = agent.Explanation{
 			Verdict: "FAILING: 46 of 121 calls in the last minute failed with UNAVAILABLE. Configuration: " + query.Get("from") + " calling " + query.Get("path") + ": OK: routed to 1 endpoint of ReplicaSet/payment-58d9c7",

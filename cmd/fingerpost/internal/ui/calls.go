@@ -24,8 +24,9 @@ type overview struct {
 	Pause     float64 `json:"pause"`     // seconds until the next query to the agents
 	Error     string  `json:"error"`     // error of the latest query
 	// Notes explain gaps in the data.
-	Notes []string `json:"notes"`
-	Edges []edge   `json:"edges"`
+	Notes   []string   `json:"notes"`
+	Edges   []edge     `json:"edges"`
+	Demoted []demotion `json:"demoted"`
 }
 
 // edge holds the calls from one workload to another.
@@ -117,6 +118,7 @@ func target(caller, callee callstats.Party, service, method string) node {
 func (s *Server) serveCalls(r *http.Request) (any, error) {
 	last, pause, err := s.refresh(r.Context())
 	o := overview{Asked: s.Asked, Namespace: s.Namespace, Pause: pause.Seconds(), Notes: append([]string{}, last.warnings...), Edges: edges(&last)}
+	o.Demoted = demotions(last.demoted)
 	if s.Missing != nil {
 		o.Notes = append(o.Notes, s.Missing(last.reports)...)
 	}

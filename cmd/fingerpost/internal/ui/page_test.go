@@ -104,6 +104,39 @@ func TestWhatFailsNoMoreIsNoPresentFault(t *testing.T) {
 	}
 }
 
+func TestPageNamesADemotedPodWithItsEvidence(t *testing.T) {
+	web, cart := workload("shop", "web"), workload("shop", "cart")
+	slow := callstats.PoolPod{Callee: cart, Demotion: &callstats.Demotion{
+		Since: time.Now(), Reason: callstats.DemotedSlow, Weight: 0.02,
+		Pod: callstats.Evidence{Calls: 5, Slow: 5, MedianSeconds: 0.104}, Peers: callstats.Evidence{MedianSeconds: 0.011},
+	}}
+	slow.Callee.Pod = "cart-7d9-b"
+	a := &agents{
+		reports: []callstats.Report{{Rows: []callstats.Row{
+			row(web, cart, "shop.v1.Cart/Get", 600, 0), row(web, workload("shop", "stock"), "shop.v1.Stock/Get", 600, 0),
+		}}},
+		pools: []callstats.Pool{{Node: "n1", Service: "shop/cart", Port: 80, Pods: []callstats.PoolPod{slow, {Callee: cart}}}},
+	}
+	p := openTab(t, a, ui.Options{Pause: 1})
+	p.wait(loaded)
+	want := `shop/cart-7d9-b is demoted for calls to shop/cart:80 from node "n1": 5 of 5 sampled calls were slow, ` +
+		`median 104ms against 11ms on the other pods; weight 2% of a healthy pod's; demoted at `
+	if got := p.text("#problems"); !strings.HasPrefix(got, want) || strings.Contains(got, "No problems") {
+		t.Errorf("the page says\n%s, want\n%s", got, want)
+	}
+	const noProblems = `document.querySelector('#problems').textContent.includes('No problems')`
+	search := func(text string) {
+		p.do(chromedp.Evaluate[chromedp.Void](fmt.Sprintf(
+			`document.querySelector('#text').value = '%s'; document.querySelector('#text').dispatchEvent(new Event('input'))`, text)))
+	}
+	search("stock")
+	p.wait(noProblems)
+	search("cart")
+	p.wait(`document.querySelectorAll('#problems .demoted').length === 1`)
+	a.set(func(a *agents) { a.pools = []callstats.Pool{} })
+	p.wait(noProblems)
+}
+
 func TestOnlyTheListScrolls(t *testing.T) {
 	p := openTab(t, large(), ui.Options{})
 	p.do(chromedp.EmulateViewport(1400, 757))

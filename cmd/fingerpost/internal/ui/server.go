@@ -63,6 +63,7 @@ type Server struct {
 type snapshot struct {
 	reports  []callstats.Report
 	failed   []callstats.Call // in the last minute, oldest first
+	demoted  []callstats.PodSum
 	warnings []string
 	at       time.Time
 	err      error // error of the latest query; if set, reports are from an earlier one
@@ -175,12 +176,16 @@ func (s *Server) refresh(ctx context.Context) (snapshot, time.Duration, error) {
 			warnings = append(warnings, "failed to fetch the messages of failed calls: "+missing.Error())
 		}
 	}
+	var demoted []callstats.PodSum
+	if err == nil {
+		demoted = adminapi.GetDemoted(ctx, s.Agents(ignoreWarning))
+	}
 	if ctx.Err() != nil { // the page was closed
 		return s.last, 0, ctx.Err()
 	}
 	s.last.err, s.last.warnings = err, warnings
 	if err == nil {
-		s.last.reports, s.last.failed, s.last.at = reports, failed, time.Now()
+		s.last.reports, s.last.failed, s.last.demoted, s.last.at = reports, failed, demoted, time.Now()
 	}
 	// Back off if responses are slow, so that the page takes only a small share of the agents' time.
 	pause := max(s.Pause, 5*time.Since(start))

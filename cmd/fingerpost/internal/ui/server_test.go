@@ -81,7 +81,7 @@ func TestAgentsAreAskedOnceForAllPages(t *testing.T) {
 	for range 10 {
 		request(t, http.MethodGet, base+"/data/calls", "", token)
 	}
-	if len(a.asked) != 2 { // one for call metrics, one for failed calls
+	if len(a.asked) != 3 { // call metrics, failed calls and demoted pods
 		t.Errorf("asked %q", a.asked)
 	}
 }

@@ -1,4 +1,5 @@
-// The list of current problems: root causes first, then their effects, then edges that appear to have recovered.
+// The list of current problems: root causes first, then their effects, then edges that appear to have recovered, then
+// demoted pods.
 
 import { byID, html, setChildren, setText } from './dom.mjs';
 import { failures, health, outcome, recently } from './format.mjs';
@@ -67,6 +68,11 @@ export class Problems {
     const shown = wrong.slice(0, maxProblems);
     const items = shown.map((e) => this.problem(e, causes.get(keyOf(e))?.cause));
     if (wrong.length > maxProblems) items.push(this.item('more', 'failing', `${wrong.length - maxProblems} more at the top of the table`));
+    const demoted = overview.demoted.filter((d) => edges.some((e) => e.to.id === d.to));
+    for (const d of demoted.slice(0, maxProblems)) items.push(this.item(`demoted ${d.id}`, 'demoted', d.text));
+    if (demoted.length > maxProblems) {
+      items.push(this.item('more demoted', 'demoted', `${demoted.length - maxProblems} more demoted; see fingerpost top --by pod`));
+    }
     for (const note of overview.notes) items.push(this.item(`note ${note}`, 'note', note));
     if (items.length === 0) {
       items.push(this.item('good', 'good', edges.some((e) => e.calls > 0) ? '✓ No problems in the last minute.' : 'No calls in the last minute.'));

@@ -1,4 +1,4 @@
-// Types of the server's responses (keep in sync with calls.go) and of the map.
+// Types of the server's responses (keep in sync with calls.go and demotions.go) and of the map.
 
 export interface Outcome {
   status: string;
@@ -45,6 +45,15 @@ export interface Overview {
   error: string;
   notes: string[];
   edges: Edge[];
+  demoted: Demotion[];
+}
+
+/** A pod that is demoted for one destination. */
+export interface Demotion {
+  id: string;
+  /** The ID of the pod's workload. */
+  to: string;
+  text: string;
 }
 
 export interface Party {

@@ -1,0 +1,143 @@
+package traffic
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient"
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
+	"github.com/fingerpost/fingerpost/internal/callstats"
+)
+
+// byPod is the value of --by whose rows come from pools rather than from reports.
+const byPod = "pod"
+
+// podFigures holds the fields of a [topRow] that only pods have.
+type podFigures struct {
+	Destination string                   `json:"destination"` // see [callstats.Pool.Destination]
+	Share       float64                  `json:"share"`       // from 0 to 1
+	Nodes       int                      `json:"nodes"`       // number of nodes whose sidecars can call the pod
+	Demotions   []callstats.PoolDemotion `json:"demotions,omitempty"`
+
+	demoted string // the cell of the column DEMOTED
+}
+
+// poolConditions explains why a destination with calls has no pool.
+const poolConditions = "agents measure pods only for destinations with adaptive load balancing and at least two pods, " +
+	"and only from authenticated sidecars with a current bootstrap; see fingerpost explain call"
+
+// loadPods fetches the pools, and sets the rows to one row per pod and destination.
+func (a *topResult) loadPods(ctx context.Context, src *agentclient.Source, args []string) error {
+	pools, err := adminapi.Get[[]callstats.Pool](ctx, src, adminapi.Pools, nil)
+	if err != nil {
+		return err
+	}
+	pods, missing := selectPods(callstats.SumPods(pools), a.all, src.Namespace, args)
+	if a.missing == nil && missing != nil { // the arguments name destinations that have calls
+		missing = fmt.Errorf("%w: %s", missing, poolConditions)
+	}
+	a.rows, a.missing = []topRow{}, missing
+	for i := range pods {
+		a.rows = append(a.rows, newPodRow(&pods[i]))
+		if text := pods[i].DescribeDemotion(); text != "" {
+			a.podNotes = append(a.podNotes, text)
+		}
+	}
+	if len(pods) > 0 {
+		a.podNotes = append(a.podNotes, "per-pod figures are estimates from sampled calls")
+	}
+	return nil
+}
+
+// getDemoted returns the demoted pods, without warnings about agents that are too old.
+func getDemoted(ctx context.Context, src *agentclient.Source) []callstats.PodSum {
+	return adminapi.GetDemoted(ctx, src.WithWarnings(func(string) {}))
+}
+
+// pointAtDemoted returns a note that names the demoted pods, if there are any.
+func pointAtDemoted(pods []callstats.PodSum) []string {
+	if len(pods) == 0 {
+		return nil
+	}
+	var names []string
+	for i := range pods {
+		names = append(names, pods[i].Name())
+	}
+	names = slices.Compact(names)
+	const shown = 3
+	text := strings.Join(names[:min(len(names), shown)], ", ")
+	if len(names) > shown {
+		text += fmt.Sprintf(" and %d more", len(names)-shown)
+	}
+	return []string{"demoted as slow or failing: " + text + "; use --by pod for details"}
+}
+
+// selectPods filters pods by namespace and by command-line arguments. Pools have no methods, so the reports determine
+// which methods select a pod. The error lists the arguments that match no pod.
+func selectPods(
+	pods []callstats.PodSum, reports []callstats.Report, namespace string, args []string,
+) ([]callstats.PodSum, error) {
+	type callee struct{ namespace, revision, service string }
+	methods := map[callee][]string{}
+	for i := range reports {
+		for _, r := range reports[i].Rows {
+			k := callee{r.Callee.Namespace, r.Callee.Revision, r.Service}
+			if !slices.Contains(methods[k], r.Method) {
+				methods[k] = append(methods[k], r.Method)
+			}
+		}
+	}
+	m := newMatcher(namespace, args)
+	pods = slices.DeleteFunc(pods, func(p callstats.PodSum) bool {
+		s := podSide(&p)
+		for _, method := range methods[callee{p.Callee.Namespace, p.Callee.Revision, p.Service}] {
+			s.names = append(s.names, methodNames(method)...)
+		}
+		return !m.matches(s)
+	})
+	return pods, m.missing("no per-pod metrics")
+}
+
+// podSide returns a pod as the callee of its destination.
+func podSide(p *callstats.PodSum) side {
+	s := calleeOf(&callstats.Row{Callee: p.Callee, Service: p.Service})
+	s.names = append(s.names, podName(p))
+	if p.GRPCService != "" {
+		s.names = append(s.names, serviceNames(p.GRPCService)...)
+	}
+	return s
+}
+
+func podName(p *callstats.PodSum) string { return cmp.Or(p.Callee.Pod, p.Address, "unknown") }
+
+func newPodRow(p *callstats.PodSum) topRow {
+	row := topRow{
+		Namespace:  podSide(p).namespace,
+		Name:       podName(p),
+		figures:    figures{CallsPerSecond: p.PerSecond, SuccessRate: p.SuccessRate(), Outcomes: []callstats.Outcome{}},
+		podFigures: &podFigures{Destination: p.Destination, Share: p.Share, Nodes: len(p.Nodes), Demotions: p.Demotions},
+	}
+	row.setLatency(&p.Latency)
+	if len(p.Demotions) > 0 {
+		state := p.Demotions[0].Reason
+		if !slices.ContainsFunc(p.Demotions, func(d callstats.PoolDemotion) bool { return !d.Recovering }) {
+			state = "recovering"
+		}
+		row.demoted = fmt.Sprintf("%s (%d/%d nodes)", state, p.DemotingNodes(), len(p.Nodes))
+	}
+	return row
+}
+
+// podColumns surrounds the columns of the figures with the columns that only pods have.
+func podColumns(figures []cli.Column[topRow]) []cli.Column[topRow] {
+	before := []cli.Column[topRow]{
+		{Head: "DESTINATION", Kind: cli.Name, Text: func(r *topRow) string { return cmp.Or(r.Destination, "-") }},
+		{Head: "SHARE", Text: func(r *topRow) string { return fmt.Sprintf("%.1f%%", 100*r.Share) }},
+	}
+	demoted := cli.Column[topRow]{Head: "DEMOTED", Text: func(r *topRow) string { return cmp.Or(r.demoted, "no") }}
+	return append(append(before, figures...), demoted)
+}

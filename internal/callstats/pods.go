@@ -1,0 +1,161 @@
+package callstats
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/fingerpost/fingerpost/internal/format"
+)
+
+// Destination returns what the callers dial: a Service port such as shop/cart:80, or a gRPC service. It is empty if the
+// user may not see the Service.
+func (p *Pool) Destination() string {
+	if p.Service == "" {
+		return p.GRPCService
+	}
+	return fmt.Sprintf("%s:%d", p.Service, p.Port)
+}
+
+// PodSum is the aggregate of the calls to one pod in all pools of one destination.
+type PodSum struct {
+	Callee  Party
+	Address string
+	// Destination is [Pool.Destination]. Service and GRPCService are as in [Pool].
+	Destination, Service, GRPCService string
+	// PerSecond and FailedPerSecond are the rates of all calls and of failed calls. Share is the pod's fraction of the
+	// destination's calls.
+	PerSecond, FailedPerSecond, Share float64
+	Latency                           Latency
+	// Nodes lists the nodes whose sidecars can call the pod, sorted.
+	Nodes []string
+	// Demotions is sorted by ascending weight.
+	Demotions []PoolDemotion
+}
+
+// PoolDemotion is a demotion, with the callers to which it applies.
+type PoolDemotion struct {
+	Node      string `json:"node"`
+	Namespace string `json:"namespace"` // as in [Pool]
+	Demotion
+}
+
+// SumPods sums pools by destination and pod. The result is sorted by pod, and then by destination.
+func SumPods(pools []Pool) []PodSum {
+	type key struct{ destination, namespace, pod, address string }
+	byKey := map[key]*PodSum{}
+	for _, pool := range pools {
+		for _, p := range pool.Pods {
+			k := key{pool.Destination(), p.Callee.Namespace, p.Callee.Pod, p.Address}
+			if byKey[k] == nil {
+				byKey[k] = &PodSum{
+					Callee: p.Callee, Address: p.Address,
+					Destination: k.destination, Service: pool.Service, GRPCService: pool.GRPCService,
+				}
+			}
+			byKey[k].add(&pool, &p)
+		}
+	}
+	totals := map[string]float64{}
+	for _, s := range byKey {
+		totals[s.group()] += s.PerSecond
+	}
+	var sums []PodSum
+	for _, s := range byKey {
+		if s.PerSecond > 0 {
+			s.Share = s.PerSecond / totals[s.group()]
+		}
+		slices.Sort(s.Nodes)
+		s.Nodes = slices.Compact(s.Nodes)
+		slices.SortStableFunc(s.Demotions, func(a, b PoolDemotion) int { return cmp.Compare(a.Weight, b.Weight) })
+		sums = append(sums, *s)
+	}
+	slices.SortFunc(sums, func(a, b PodSum) int {
+		return cmp.Or(cmp.Compare(a.Name(), b.Name()), cmp.Compare(a.Destination, b.Destination),
+			cmp.Compare(a.Address, b.Address))
+	})
+	return sums
+}
+
+func (s *PodSum) add(pool *Pool, p *PoolPod) {
+	if pool.Seconds > 0 {
+		s.PerSecond += max(p.Calls, p.Failures) / pool.Seconds // an estimate can be below the exact number of failures
+		s.FailedPerSecond += p.Failures / pool.Seconds
+	}
+	s.Latency.Add(p.Latency)
+	s.Nodes = append(s.Nodes, pool.Node)
+	if p.Demotion != nil {
+		s.Demotions = append(s.Demotions, PoolDemotion{pool.Node, pool.Namespace, *p.Demotion})
+	}
+}
+
+// group identifies the pods that share calls. A gRPC service can have a provider in each namespace.
+func (s *PodSum) group() string {
+	if s.Service == "" {
+		return s.Callee.Namespace + " " + s.Destination
+	}
+	return s.Destination
+}
+
+// Name returns the pod's NAMESPACE/NAME, or the address of an endpoint without a pod.
+func (s *PodSum) Name() string {
+	if s.Callee.Pod == "" {
+		return cmp.Or(s.Address, s.Callee.String())
+	}
+	return s.Callee.Namespace + "/" + s.Callee.Pod
+}
+
+// SuccessRate returns the fraction of calls that succeeded, or 1 if there were no calls.
+func (s *PodSum) SuccessRate() float64 {
+	if s.PerSecond == 0 {
+		return 1
+	}
+	return 1 - s.FailedPerSecond/s.PerSecond
+}
+
+// DemotingNodes returns the number of nodes on which the pod is demoted.
+func (s *PodSum) DemotingNodes() int {
+	nodes := map[string]bool{}
+	for _, d := range s.Demotions {
+		nodes[d.Node] = true
+	}
+	return len(nodes)
+}
+
+// DescribeDemotion returns one line with the evidence of the pod's most severe demotion, or "" if it is not demoted.
+func (s *PodSum) DescribeDemotion() string {
+	if len(s.Demotions) == 0 {
+		return ""
+	}
+	worst := &s.Demotions[0]
+	calls, where := strings.TrimSuffix("calls to "+s.Destination, " to "), fmt.Sprintf("node %q", worst.Node)
+	if others := s.DemotingNodes() - 1; others > 0 {
+		where += " and " + format.Plural(others, "other node")
+	}
+	return fmt.Sprintf("%s is demoted for %s from %s: %s", s.Name(), calls, where, worst.Describe())
+}
+
+// Describe returns the evidence and the effect of the demotion in one line.
+func (d *Demotion) Describe() string {
+	sampled := format.Plural(d.Pod.Calls, "sampled call")
+	var text string
+	switch d.Reason {
+	case DemotedFailing:
+		text = fmt.Sprintf("%d of %s failed, against %d of %d on the other pods",
+			d.Pod.Failed, sampled, d.Peers.Failed, d.Peers.Calls)
+	case DemotedSlow:
+		text = fmt.Sprintf("%d of %s were slow", d.Pod.Slow, sampled)
+		if d.Pod.MedianSeconds > 0 && d.Peers.MedianSeconds > 0 {
+			text += fmt.Sprintf(", median %s against %s on the other pods",
+				FormatSeconds(d.Pod.MedianSeconds), FormatSeconds(d.Peers.MedianSeconds))
+		}
+	default: // a reason of a newer agent
+		text = d.Reason
+	}
+	text += fmt.Sprintf("; weight %.3g%% of a healthy pod's", 100*d.Weight)
+	if d.Recovering {
+		text += " and recovering"
+	}
+	return text + "; demoted at " + format.Age(d.Since)
+}
