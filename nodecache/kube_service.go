@@ -24,7 +24,7 @@ type KubeService struct {
 	NotReady bool
 	// Local is set if spec.internalTrafficPolicy is Local, which restricts calls to endpoints on the caller's node.
 	Local bool
-	// ClientIP is set if spec.sessionAffinity is ClientIP. The affinity is not applied to xDS clients.
+	// ClientIP is set if spec.sessionAffinity is ClientIP. See [KubeService.HasAffinity].
 	ClientIP bool
 	// IPv6 is set if the first IP family of the Service is IPv6.
 	IPv6 bool
@@ -67,6 +67,9 @@ func IsGRPCPortName(name string) bool { return name == "grpc" || strings.HasPref
 const plaintextProtocol = "kubernetes.io/h2c"
 
 func isGRPCProtocol(name string) bool { return name == "grpc" || name == plaintextProtocol }
+
+// HasAffinity reports whether the Service has session affinity. As in Kubernetes, that requires a ClusterIP.
+func (s *KubeService) HasAffinity() bool { return s.ClientIP && !s.Headless && s.External == "" }
 
 // Key returns the Service's namespace and name.
 func (s *KubeService) Key() Name { return Name{s.Namespace, s.Name} }

@@ -49,21 +49,35 @@ type Policy struct {
 
 // IsAdaptive reports whether the agent may demote slow and failing pods. p may be nil.
 func (p *Policy) IsAdaptive() bool {
-	return p == nil || !p.RoundRobin && p.HashKey == "" && !p.Affinity && !p.NoOutliers
+	return p == nil || !p.RoundRobin && !p.IsHashed() && !p.NoOutliers
+}
+
+// IsHashed reports whether consistent hashing selects the pod for a call. p may be nil.
+func (p *Policy) IsHashed() bool { return p != nil && (p.HashKey != "" || p.Affinity) }
+
+// WithAffinity returns the policy with Affinity set as given, or nil if the result is empty. It does not modify the
+// receiver, which may be nil.
+func (p *Policy) WithAffinity(affinity bool) *Policy {
+	return p.with(func(q *Policy) { q.Affinity = affinity })
 }
 
 // WithWaitForReady returns the policy with WaitForReady set to wait, or nil if the result is empty. It does not modify
 // the receiver, which may be nil.
 func (p *Policy) WithWaitForReady(wait time.Duration) *Policy {
-	if p == nil {
-		p = &Policy{}
+	return p.with(func(q *Policy) { q.WaitForReady = wait })
+}
+
+// with returns the edited policy: nil if it is empty, and p itself if nothing changed.
+func (p *Policy) with(edit func(*Policy)) *Policy {
+	var q Policy
+	if p != nil {
+		q = *p
 	}
-	if p.WaitForReady == wait && wait > 0 {
-		return p
-	}
-	q := *p
-	if q.WaitForReady = wait; q == (Policy{}) {
+	switch edit(&q); {
+	case q == Policy{}:
 		return nil
+	case p.Equal(&q):
+		return p
 	}
 	return &q
 }

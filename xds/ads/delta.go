@@ -337,7 +337,7 @@ func (st *stream) buildDelta(t xds.Type, sel selection) (table.Response, bool) {
 	}
 	return table.Response{
 		Type: t, Version: version, Nonce: st.startResponse(ts, version), Removed: removed,
-		Resources: st.server.bodies.Buffers(entries, entriesSize, true), Count: len(entries),
+		Resources: st.server.bodies.BuffersFor(st.node.GetId(), entries, entriesSize, true), Count: len(entries),
 	}, true
 }
 

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/fingerpost/fingerpost/xds"
+	"github.com/fingerpost/fingerpost/xds/internal/clientkey"
 )
 
 // Response is a delta or SotW response. Its encoded resources are shared by all clients and are not copied until they
@@ -133,6 +134,16 @@ func (c *BodyCache) Buffers(entries []*Entry, size int, delta bool) mem.BufferSl
 	c.recent[c.next] = weak.Make(b)
 	c.next = (c.next + 1) % len(c.recent)
 	return b.buffers()
+}
+
+// BuffersFor is like [BodyCache.Buffers] for the client with the given node id. If a resource depends on the client,
+// the result is a copy that is not shared.
+func (c *BodyCache) BuffersFor(node string, entries []*Entry, size int, delta bool) mem.BufferSlice {
+	buffers := c.Buffers(entries, size, delta)
+	if !slices.ContainsFunc(entries, func(e *Entry) bool { return e.perClient }) {
+		return buffers
+	}
+	return append(buffers[:0], mem.SliceBuffer(clientkey.Replace(buffers.Materialize(), node)))
 }
 
 // buffers returns a single buffer. Its pointer to b.bytes keeps b alive.

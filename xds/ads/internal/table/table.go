@@ -7,6 +7,7 @@
 package table
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/binary"
@@ -17,6 +18,7 @@ import (
 	"google.golang.org/grpc/mem"
 
 	"github.com/fingerpost/fingerpost/xds"
+	"github.com/fingerpost/fingerpost/xds/internal/clientkey"
 )
 
 // Hash is an order-independent hash of a set of (name, version) pairs. Equal sets have equal hashes in every process.
@@ -62,6 +64,7 @@ type Entry struct {
 	Hash     Hash          // hash of name and version
 	// The resource as encoded in delta and SotW responses. All responses share these bytes.
 	delta, sotw mem.Buffer
+	perClient   bool // the resource contains [clientkey.Marker]
 }
 
 func (e *Entry) body(delta bool) mem.Buffer {
@@ -149,6 +152,7 @@ func (tb *Table) Put(r *xds.Resource) (Change, bool) {
 		c.Old = old
 	}
 	e := &Entry{Scope: scope, Resource: r, Hash: hashOf(r.Name, r.Version), delta: mem.SliceBuffer(r.Delta), sotw: mem.SliceBuffer(r.SotW)}
+	e.perClient = r.Type == xds.Cluster && bytes.Contains(r.SotW, []byte(clientkey.Marker))
 	*hash = hash.Plus(e.Hash)
 	(*entries)[i] = e
 	return c, true

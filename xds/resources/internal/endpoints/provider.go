@@ -166,7 +166,8 @@ func PreferWithPods(owners []*nodecache.Owner) []*nodecache.Owner {
 }
 
 // ProviderPolicy returns the traffic policy of the provider's first owner that has one, or nil. A wait-for-ready
-// annotation on one of the provider's Services overrides the policy's value.
+// annotation on one of the provider's Services overrides the policy's value. Session affinity applies if any of those
+// Services has it.
 func ProviderPolicy(provider []*nodecache.Owner) *nodecache.Policy {
 	var p *nodecache.Policy
 	for _, o := range provider {
@@ -175,12 +176,17 @@ func ProviderPolicy(provider []*nodecache.Owner) *nodecache.Policy {
 			break
 		}
 	}
+	var wait time.Duration
 	for _, o := range provider {
 		for _, s := range o.Behind {
-			if s.WaitForReady > 0 {
-				return p.WithWaitForReady(s.WaitForReady)
+			wait = cmp.Or(wait, s.WaitForReady)
+			if s.HasAffinity() {
+				p = p.WithAffinity(true)
 			}
 		}
+	}
+	if wait > 0 {
+		return p.WithWaitForReady(wait)
 	}
 	return p
 }

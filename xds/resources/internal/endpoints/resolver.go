@@ -246,11 +246,13 @@ func (r *Resolver) Policy(t *Target, current *nodecache.Policy) *nodecache.Polic
 	return p
 }
 
-// ServicePolicy returns the traffic policy of the workloads behind a Service, which may be nil. While the Service has
-// no workloads, it returns current.
+// ServicePolicy returns the traffic policy of the workloads behind a Service, with the Service's session affinity. It
+// may be nil. While the Service has no workloads, the settings of current apply.
 func (r *Resolver) ServicePolicy(service nodecache.Name, current *nodecache.Policy) *nodecache.Policy {
-	if p, known := r.dir.PolicyBehind(service); known {
-		return p
+	p, known := r.dir.PolicyBehind(service)
+	if !known {
+		p = current
 	}
-	return current
+	v := r.Service(service)
+	return p.WithAffinity(v != nil && v.HasAffinity())
 }

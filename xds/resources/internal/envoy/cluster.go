@@ -58,8 +58,6 @@ const (
 )
 
 // Cluster returns an EDS cluster. It does not depend on any pod, because Envoy rebuilds a cluster whenever it changes.
-// It uses only fields that grpc-go, C-core and grpc-js also accept (gRFC A27 and later), which excludes
-// load_balancing_policy and transport sockets.
 func Cluster(name string, o ClusterOptions) *clusterv3.Cluster {
 	p := cmp.Or(o.Policy, &nodecache.Policy{})
 	if o.Mirror {
@@ -68,6 +66,7 @@ func Cluster(name string, o ClusterOptions) *clusterv3.Cluster {
 		p = &limited
 	}
 	options := http2Options(p)
+	options.HashPolicy = hashPolicy(p)
 	if o.Mirror {
 		options.CommonHttpProtocolOptions.MaxStreamDuration = duration(maxMirrorDuration)
 		options.GetExplicitHttpConfig().GetHttp2ProtocolOptions().InitialStreamWindowSize = number(maxMirrorBuffer)
@@ -94,7 +93,9 @@ func Cluster(name string, o ClusterOptions) *clusterv3.Cluster {
 // HostCluster returns a LOGICAL_DNS cluster for an endpoint's DNS name, which each client resolves itself. It connects
 // to one address at a time, in either IP family. gRPC supports no other kind of DNS cluster (gRFC A37).
 func HostCluster(name string, e endpoints.Endpoint, p *nodecache.Policy) *clusterv3.Cluster {
-	c := Cluster(name, ClusterOptions{Policy: p})
+	single := *cmp.Or(p, &nodecache.Policy{})
+	single.RoundRobin, single.HashKey, single.SlowStart = true, "", 0 // there is nothing to balance
+	c := Cluster(name, ClusterOptions{Policy: &single})
 	c.ClusterDiscoveryType = &clusterv3.Cluster_Type{Type: clusterv3.Cluster_LOGICAL_DNS}
 	c.EdsClusterConfig = nil
 	c.DnsLookupFamily = clusterv3.Cluster_ALL
