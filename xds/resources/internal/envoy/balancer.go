@@ -29,7 +29,8 @@ const maglevTableSize = 16381
 // Hashing uses Maglev. With ring hash, the number of points per endpoint depends on the number of endpoints, so adding
 // a pod would also move many keys between the other pods.
 func setBalancer(c *clusterv3.Cluster, p *nodecache.Policy, manyStreams bool) {
-	c.CommonLbConfig = &clusterv3.Cluster_CommonLbConfig{HealthyPanicThreshold: &typev3.Percent{Value: 50}}
+	// Panic mode uses ejected endpoints and ignores weights, so enter it only if practically all are ejected.
+	c.CommonLbConfig = &clusterv3.Cluster_CommonLbConfig{HealthyPanicThreshold: &typev3.Percent{Value: 1}}
 	if p.IsHashed() {
 		c.LbPolicy = clusterv3.Cluster_MAGLEV
 		c.LbConfig = &clusterv3.Cluster_MaglevLbConfig_{

@@ -84,8 +84,8 @@ func Cluster(name string, o ClusterOptions) *clusterv3.Cluster {
 	if o.Mirror {
 		c.PerConnectionBufferLimitBytes = number(maxMirrorBuffer)
 	}
-	if o.LastResort {
-		c.OutlierDetection.MaxEjectionPercent = number(100)
+	if !o.AnyProtocol {
+		closeStalledConnections(c)
 	}
 	return c
 }
