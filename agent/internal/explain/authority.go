@@ -45,7 +45,6 @@ func (c *call) explainAuthority(d *unknown.Decision) {
 		return
 	}
 	c.setService(&to)
-	c.addSessionAffinity(to.Service)
 	if c.proxyless && to.Pod != "" {
 		c.fail(problem{"proxyless gRPC clients cannot call individual pods", "dial the Service"})
 		return
@@ -96,13 +95,6 @@ func (c *call) setService(to *resources.Resolution) {
 	c.add("names", "%s, resolved from namespace %s", to, c.namespace)
 	if to.Service != (nodecache.Name{}) {
 		c.service = "Service " + to.Service.String()
-	}
-}
-
-// addSessionAffinity warns that a Service's session affinity is ignored.
-func (c *call) addSessionAffinity(name nodecache.Name) {
-	if s := c.Directory.Service(name); s != nil && s.ClientIP {
-		c.add("affinity", "sessionAffinity ClientIP of Service %s is ignored: each client's calls are load-balanced across all endpoints", name)
 	}
 }
 
@@ -342,6 +334,7 @@ func (c *call) describeProtocol(to *resources.Resolution) string {
 
 // explainDirect predicts the result of a call that bypasses the sidecar, so that Kubernetes picks the endpoint.
 func (c *call) explainDirect(conn *connection) {
+	c.isDirect = true
 	to := &conn.to
 	bypass := "the call bypasses the sidecar: " + conn.cause
 	if len(c.clients) == 0 {

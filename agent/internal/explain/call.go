@@ -80,6 +80,7 @@ type call struct {
 	caller    *kube.Record // nil if there is no such pod
 	clients   []ads.Client // the pod's xDS clients
 	proxyless bool         // the client is a proxyless gRPC client
+	isDirect  bool         // the call goes through no xDS client
 	mode      resources.ClusterMode
 	tls       resources.TLSCaller // empty unless the call goes through a sidecar with mTLS
 
@@ -96,8 +97,9 @@ type call struct {
 	condition problem
 	// previousVersion names a resource of which the client still uses a previous version.
 	previousVersion string
-	failures        *recentFailures   // loaded lazily
-	report          *callstats.Report // loaded lazily
+	failures        *recentFailures                // loaded lazily
+	report          *callstats.Report              // loaded lazily
+	demotions       map[string]*callstats.Demotion // by IP address; loaded lazily
 	// podAdvice is the suggested fix for the first excluded pod.
 	podAdvice string
 	// partialFailure is set if the call fails at some, but not all, of its endpoints or backends.

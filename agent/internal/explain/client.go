@@ -64,7 +64,7 @@ func (c *call) addCaller() {
 		if client.Delta {
 			protocol = "delta"
 		}
-		if c.isProxyless(&client) {
+		if isProxyless(&client) {
 			c.proxyless = true
 			protocol += ", proxyless gRPC"
 		}
@@ -263,7 +263,7 @@ func (e *Explainer) sidecarCalls(c *ads.Client, requested []string, connections 
 	switch {
 	case connections > 0:
 		return SidecarCalls{State: CallsRedirected, Reason: format.Plural(int(connections), "connection") + " redirected from its pod"}
-	case e.isProxyless(c):
+	case isProxyless(c):
 		return SidecarCalls{State: CallsDirect, Reason: "proxyless gRPC clients call pods directly"}
 	}
 	client, err := resources.ParseClient(c.Node)
@@ -298,14 +298,10 @@ func countDialed(clusters []string) (n int) {
 // podOf returns a client's authenticated pod, or else the pod that it claims to be.
 func podOf(c *ads.Client) string { return cmp.Or(c.Identity.Pod, c.ID) }
 
-// isProxyless reports whether a client is a proxyless gRPC client. These subscribe to listeners by name, whereas
-// sidecars use a wildcard subscription.
-func (e *Explainer) isProxyless(c *ads.Client) bool {
-	if c.Node.GetUserAgentName() == "envoy" {
-		return false
-	}
-	hs := e.Server.Holdings(c.ID, xds.Listener, "")
-	return len(hs) > 0 && hs[len(hs)-1].State == ads.Unasked
+// isProxyless reports whether a client is a proxyless gRPC client.
+func isProxyless(c *ads.Client) bool {
+	client, err := resources.ParseClient(c.Node)
+	return err == nil && client.Proxyless
 }
 
 // latestHolding returns the state of a resource on a client's newest stream.

@@ -6,6 +6,7 @@
 package explain
 
 import (
+	"context"
 	"fmt"
 	"strings"
 
@@ -19,6 +20,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/agent/learn"
 	"github.com/fingerpost/fingerpost/agent/report"
+	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/internal/suggest"
@@ -54,6 +56,8 @@ type Explainer struct {
 	EgressPort    int    // the sidecars' egress port
 	SidecarImage  string // the image that injection adds to new pods
 
+	// Pools returns the pools that this node's sidecars call. It may be nil.
+	Pools func(context.Context) []callstats.Pool
 	// NotReady returns why the agent is not serving clients yet, or "" once it is.
 	NotReady func() string
 	// KnowsAllNames reports whether the agent has synced, so that an unknown name does not exist in the cluster.

@@ -142,7 +142,6 @@ func (c *call) explainShare(choice *resources.Choice, s *resources.Share) (r res
 		return result{c.codeOf(cmp.Or(choice.Status, choice.Missing)), choice.Text, p}
 	}
 	c.add("backend", "weight %d, %s: cluster %s", s.Weight, backend, s.Cluster)
-	c.addSessionAffinity(b.Service)
 	c.service = "Service " + share.Service
 	to := c.addTarget(backend, b.Service, s.Called(), s.Endpoints(c.Directory))
 	if missing := c.findMissing(xds.ID{Type: xds.Cluster, Name: s.Cluster}, xds.ID{Type: xds.Endpoint, Name: s.Cluster}); missing.cause != "" {

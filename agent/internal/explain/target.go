@@ -20,6 +20,7 @@ type target struct {
 	name      string
 	endpoints []resources.EndpointView // the endpoints that receive the call
 	absent    []string                 // excluded pods, with reasons
+	demoted   []string                 // demoted endpoints, with reasons
 	noPod     problem                  // why there are no endpoints
 	message   string                   // the status message if there are no endpoints
 	// implements is set if an endpoint is known to implement the called gRPC service.
@@ -34,7 +35,7 @@ func (c *call) addProvider(d *resources.ServiceDetails) *target {
 	for _, ep := range d.Endpoints {
 		c.addEndpoint(&ep)
 	}
-	c.add("locality", "%s", c.Compiler.DescribeSpread(d.Endpoints))
+	c.addBalancing(to, d.ProviderPolicy())
 	var names []string
 	for _, o := range d.Provider {
 		if slices.Contains(c.workloads, o.Workload) {
@@ -84,7 +85,7 @@ func (c *call) addTarget(what string, name nodecache.Name, grpcService string, a
 			to.answers = to.answers || !to.implements && c.hasHandledCalls(o)
 		}
 	}
-	c.add("locality", "%s", c.Compiler.DescribeSpread(to.endpoints))
+	c.addBalancing(to, c.Compiler.ServicePolicy(c.Directory, name))
 	switch {
 	case len(to.endpoints) > 0:
 	case len(all) == 0 && name != (nodecache.Name{}):
@@ -206,6 +207,7 @@ func (c *call) reach(to *target) result {
 	if len(lost) > 0 {
 		p.cause += "; excluded: " + describeLost(lost)
 	}
+	p = withDemoted(p, to)
 	switch len(faults) {
 	case 0:
 		for i := range called {

@@ -1,0 +1,109 @@
+package explain
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"strings"
+
+	"github.com/fingerpost/fingerpost/internal/annotations"
+	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/nodecache"
+	"github.com/fingerpost/fingerpost/xds/resources"
+)
+
+// addBalancing adds how the client chooses among a target's endpoints, and which of them are demoted. p may be nil.
+func (c *call) addBalancing(to *target, p *nodecache.Policy) {
+	if c.isDirect {
+		if len(to.endpoints) > 1 {
+			c.add("balancer", "none: all calls on a connection go to the same endpoint")
+		}
+		return
+	}
+	c.add("locality", "%s", c.Compiler.DescribeSpread(to.endpoints))
+	if len(to.endpoints) < 2 {
+		return
+	}
+	c.add("balancer", "%s", describeBalancer(p, c.proxyless))
+	if p.IsAdaptive() {
+		c.addDemoted(to)
+	}
+}
+
+// describeBalancer names the load balancing algorithm that a policy selects. p may be nil.
+func describeBalancer(policy *nodecache.Policy, proxyless bool) string {
+	p := cmp.Or(policy, &nodecache.Policy{})
+	leastRequest := "least request"
+	if proxyless {
+		leastRequest += " (round robin if the gRPC library lacks it)"
+	}
+	var text string
+	switch {
+	case p.Affinity:
+		return "session affinity (sessionAffinity: ClientIP): all calls from one client go to the same endpoint"
+	case p.HashKey != "":
+		return fmt.Sprintf("consistent hashing (%s): calls with the same value of the metadata key %s go to the same "+
+			"endpoint", annotations.LoadBalancer, p.HashKey)
+	case p.RoundRobin:
+		text = fmt.Sprintf("round robin (%s)", annotations.LoadBalancer)
+	case p.NoOutliers:
+		text = leastRequest + "; no pod is demoted, because outlier detection is off"
+	default:
+		text = "adaptive: " + leastRequest + ", and slow or failing pods are demoted"
+	}
+	if p.SlowStart > 0 && !proxyless {
+		text += fmt.Sprintf("; a new pod reaches its full share after %s", p.SlowStart)
+	}
+	return text
+}
+
+// addDemoted adds the target's endpoints that are demoted for the caller's namespace. A demotion applies to all calls
+// to the pod, whichever destination provided the evidence.
+func (c *call) addDemoted(to *target) {
+	if c.Pools == nil {
+		return
+	}
+	if c.demotions == nil {
+		c.demotions = demotionsFor(c.Pools(c.ctx), c.namespace)
+	}
+	for _, ep := range to.endpoints {
+		addr, _ := netip.ParseAddrPort(ep.Address)
+		if d := c.demotions[addr.Addr().String()]; d != nil {
+			c.add("demoted", "%s: %s", endpointName(&ep), d.Describe())
+			to.demoted = append(to.demoted, fmt.Sprintf("%s (%s)", endpointName(&ep), d.Reason))
+		}
+	}
+}
+
+// demotionsFor returns the most severe demotion of each IP address for the callers in a namespace.
+func demotionsFor(pools []callstats.Pool, namespace string) map[string]*callstats.Demotion {
+	worst := map[string]*callstats.Demotion{}
+	for _, pool := range pools {
+		for _, p := range pool.Pods {
+			d, other := p.Demotion, worst[p.Address]
+			if pool.Namespace == namespace && d != nil && (other == nil || d.Weight < other.Weight) {
+				worst[p.Address] = d
+			}
+		}
+	}
+	return worst
+}
+
+func endpointName(ep *resources.EndpointView) string {
+	if ep.Pod == "" {
+		return ep.Address
+	}
+	return "pod " + ep.Pod
+}
+
+// withDemoted extends the result for a target by its demoted endpoints.
+func withDemoted(p problem, to *target) problem {
+	if len(to.demoted) == 0 {
+		return p
+	}
+	p.cause += "; demoted: " + abbreviate(to.demoted, 2)
+	if strings.HasPrefix(p.advice, "nothing") {
+		p.advice = "check the logs and resource usage of the demoted pod; it regains its share once it responds normally"
+	}
+	return p
+}

@@ -1,0 +1,59 @@
+package explain
+
+import (
+	"context"
+	"strings"
+	"testing"
+
+	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/nodecache"
+	"github.com/fingerpost/fingerpost/xds/resources"
+)
+
+func TestBalancerIsNamed(t *testing.T) {
+	for _, test := range []struct {
+		policy    *nodecache.Policy
+		proxyless bool
+		want      string
+	}{
+		{nil, false, "adaptive: least request, and slow or failing pods are demoted"},
+		{nil, true, "adaptive: least request (round robin if the gRPC library lacks it), and"},
+		{&nodecache.Policy{NoOutliers: true}, false, "least request; no pod is demoted"},
+		{&nodecache.Policy{RoundRobin: true, SlowStart: 30e9}, false,
+			"round robin (fingerpost.dev/load-balancer); a new pod reaches its full share after 30s"},
+		{&nodecache.Policy{HashKey: "x-user"}, false,
+			"consistent hashing (fingerpost.dev/load-balancer): calls with the same value of the metadata key x-user"},
+		{&nodecache.Policy{HashKey: "x-user", Affinity: true}, false, "session affinity"},
+	} {
+		if got := describeBalancer(test.policy, test.proxyless); !strings.HasPrefix(got, test.want) {
+			t.Errorf("%v: got %q, want %q", test.policy, got, test.want)
+		}
+	}
+}
+
+func TestOnlyDemotionsForTheCallersNamespaceAreShown(t *testing.T) {
+	pool := func(namespace, address, reason string, weight float64) callstats.Pool {
+		demotion := &callstats.Demotion{Reason: reason, Weight: weight, Pod: callstats.Evidence{Calls: 5, Slow: 5}}
+		return callstats.Pool{Namespace: namespace, Pods: []callstats.PoolPod{{Address: address, Demotion: demotion}}}
+	}
+	e := &Explainer{Pools: func(context.Context) []callstats.Pool {
+		return []callstats.Pool{
+			pool("bank", "192.0.2.1", callstats.DemotedSlow, 0.1),
+			pool("shop", "2001:db8::2", callstats.DemotedSlow, 0.1),
+			pool("shop", "2001:db8::2", callstats.DemotedFailing, 0.5),
+			pool("shop", "192.0.2.3", callstats.DemotedSlow, 0.1),
+		}
+	}}
+	c := &call{query: &query{Explainer: e}, Call: &Call{}, namespace: "shop"}
+	to := &target{endpoints: []resources.EndpointView{
+		{Address: "192.0.2.1:80", Pod: "shop/a"}, {Address: "[2001:db8::2]:80", Pod: "shop/b"}, {Address: "example.com:80"},
+	}}
+	c.addDemoted(to)
+	want := "demoted: pod shop/b: 5 of 5 sampled calls were slow; weight 10% of a healthy pod's"
+	if got := says(&c.Explanation); len(c.Facts) != 1 || !strings.HasPrefix(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+	if got := withDemoted(problem{"routed", "nothing"}, to); got.cause != "routed; demoted: pod shop/b (slow)" {
+		t.Errorf("got %+v", got)
+	}
+}
