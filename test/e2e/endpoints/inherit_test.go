@@ -123,7 +123,7 @@ func (y *callCounter) countNext(t *testing.T, calls int) map[string]int {
 }
 
 // checkShares checks that no pod received more than its share of the calls, and returns the largest share. It allows
-// six standard deviations of a random choice, although Envoy uses round robin.
+// six standard deviations of a random choice.
 func checkShares(t *testing.T, by map[string]int, serving int, pods []replica) (most float64) {
 	t.Helper()
 	calls := 0

@@ -13,6 +13,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
@@ -74,8 +75,8 @@ var layouts = []layout{{1, 2, 3, 0}, {1, 0, 0, 5}, {0, 2, 3, 1}, {0, 0, 3, 3}, {
 
 func (l layout) service() string { return fmt.Sprintf("shop.v1.Of%d%d%d%d", l[0], l[1], l[2], l[3]) }
 
-// The share of calls per locality matches the table in docs/guides/topology-aware-routing.md. Envoy uses round robin,
-// so the shares are exact.
+// The share of calls per locality matches the table in docs/guides/topology-aware-routing.md. The pods select round
+// robin, so the shares are exact.
 func TestSharesOfCallsByLocality(t *testing.T) {
 	tier.Second(t, tier.Slow)
 	doc, err := os.ReadFile("../../../docs/guides/topology-aware-routing.md")
@@ -92,8 +93,9 @@ func TestSharesOfCallsByLocality(t *testing.T) {
 					for where, n := range l {
 						for j := range n {
 							p, _ := ServeOnNode(w, fmt.Sprint("n", where+1), fmt.Sprintf("of%d-1-%d%d", i, where, j), l.service())
+							p.Annotations = map[string]string{annotations.LoadBalancer: "round-robin"}
 							if by == "annotation" {
-								p.Annotations = map[string]string{kube.LocalityAnnotation: policy}
+								p.Annotations[kube.LocalityAnnotation] = policy
 							}
 						}
 					}
@@ -137,7 +139,7 @@ func TestSharesOfCallsByLocality(t *testing.T) {
 	}
 }
 
-// waitOnlyAnsweredBy waits until the pod serves 40 consecutive calls, enough to rule out round robin over several pods.
+// waitOnlyAnsweredBy waits until the pod serves 40 consecutive calls, enough to rule out other idle pods.
 func waitOnlyAnsweredBy(t *testing.T, conn *grpc.ClientConn, service, pod string) {
 	t.Helper()
 	harness.Eventually(t, testbed.Timeout, func() error {
@@ -231,8 +233,9 @@ func TestDeadPodNearbyGetsNoCalls(t *testing.T) {
 			t.Fatal("more than 5 calls failed")
 		}
 	}
-	if by := countAnswers(t, e.Conn, "shop.v1.Cart", 30); by["cart-1-b"] != 10 || by["cart-1-c"] != 10 || by["cart-1-d"] != 10 {
-		t.Errorf("the others answer %v, want 10 calls each", by)
+	// The tolerance is six standard deviations.
+	if by := countAnswers(t, e.Conn, "shop.v1.Cart", 300); min(by["cart-1-b"], by["cart-1-c"], by["cart-1-d"]) < 50 {
+		t.Errorf("the others answer %v, want about 100 calls each", by)
 	}
 	again, err := demo.StartSample("cart-1-here", dead.Addr(), []string{"shop.v1.Cart"})
 	if err != nil {

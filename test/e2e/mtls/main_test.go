@@ -58,7 +58,7 @@ func waitSeenAs(t *testing.T, conn *grpc.ClientConn, service string, want map[st
 	t.Helper()
 	harness.Eventually(t, testbed.Timeout, func() error {
 		got := map[string]string{}
-		for range 10 * len(want) {
+		for range 20 * len(want) {
 			pod, account, err := callAs(t, conn, service)
 			if err != nil {
 				return err

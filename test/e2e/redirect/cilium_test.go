@@ -26,7 +26,7 @@ func TestRedirectionWorksWithASocketLoadBalancer(t *testing.T) {
 	answers := func() map[string]int {
 		t.Helper()
 		by := map[string]int{}
-		for range 20 {
+		for range 200 {
 			who, err := testbed.Call(t, conn, "shop.Users")
 			if err != nil {
 				t.Fatal(err)
@@ -35,13 +35,13 @@ func TestRedirectionWorksWithASocketLoadBalancer(t *testing.T) {
 		}
 		return by
 	}
-	if by := answers(); by["users-1-a"] < 8 || by["users-1-b"] < 8 {
+	if by := answers(); by["users-1-a"] < 60 || by["users-1-b"] < 60 { // more than five standard deviations
 		t.Errorf("calls on one connection are answered by %v", by)
 	}
 	n.Remove(n.Pods[0]) // users-1-a
 	n.Write()
 	harness.Eventually(t, testbed.Timeout, func() error {
-		if by := answers(); by["users-1-b"] < 20 {
+		if by := answers(); by["users-1-b"] < 200 {
 			return fmt.Errorf("after a pod was deleted calls are answered by %v", by)
 		}
 		return nil

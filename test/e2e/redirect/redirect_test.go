@@ -22,10 +22,10 @@ import (
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
-// CallOnNewConnections makes 12 calls, each on a new connection, and returns the names of the responding pods.
+// CallOnNewConnections makes 24 calls, each on a new connection, and returns the names of the responding pods.
 func CallOnNewConnections(c *testbed.Caller, addr, service string) (string, error) {
 	by := map[string]bool{}
-	for range 12 {
+	for range 24 {
 		conn := c.Dial(addr, "users.prod.svc:80")
 		who, err := testbed.Call(c.T, conn, service)
 		conn.Close()

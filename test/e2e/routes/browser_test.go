@@ -156,7 +156,7 @@ func TestCallsOfASessionGoToOneEndpoint(t *testing.T) {
 		return who, nil
 	}
 	seen := map[string]bool{}
-	for range 30 {
+	for range 45 {
 		who, session := call("/", nil)
 		seen[who] = true
 		if session != nil {

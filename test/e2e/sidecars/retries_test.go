@@ -18,6 +18,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/fingerpost/fingerpost/agent/kube"
+	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -192,8 +193,9 @@ func TestRetriesByAnnotation(t *testing.T) {
 func TestNoRetriesByAnnotation(t *testing.T) {
 	w := testbed.NewManifest(t)
 	good := testbed.StartServer(t, "good", 0, []string{cart})
-	AddDeclared(w, "cart-1-dead", deadAddr(t), kube.NumRetriesAnnotation, "0", kube.OutlierAnnotation, "off")
-	AddDeclared(w, "cart-1-good", good.Addr(), kube.NumRetriesAnnotation, "0", kube.OutlierAnnotation, "off")
+	policy := []string{kube.NumRetriesAnnotation, "0", kube.OutlierAnnotation, "off", annotations.LoadBalancer, "round-robin"}
+	AddDeclared(w, "cart-1-dead", deadAddr(t), policy...)
+	AddDeclared(w, "cart-1-good", good.Addr(), policy...)
 	w.Write()
 	s := testbed.NewNode(t)
 	s.StartAgent(t, "--source", w.Source()).WaitReady()

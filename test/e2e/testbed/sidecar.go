@@ -137,13 +137,15 @@ func Call(t testing.TB, conn *grpc.ClientConn, service string, opts ...grpc.Call
 	return demo.Say(ctx, conn, service, opts...)
 }
 
-// WaitAnsweredBy waits until calls to the service are served by exactly the given pods.
+// WaitAnsweredBy waits until calls to the service are served by exactly the given pods. Least request picks among
+// idle pods at random, so a further idle pod goes unnoticed less than once in a million times. A pod with an open
+// stream gets far fewer calls: use [WaitNoCallsTo] for it.
 func WaitAnsweredBy(t testing.TB, conn *grpc.ClientConn, service string, pods ...string) {
 	t.Helper()
 	slices.Sort(pods)
 	harness.Eventually(t, Timeout, func() error {
 		by := map[string]bool{}
-		for range 10 * len(pods) {
+		for range 20 * len(pods) {
 			who, err := Call(t, conn, service)
 			if err != nil {
 				return err
