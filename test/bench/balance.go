@@ -67,15 +67,21 @@ func runBalance(ctx context.Context, r *runner) ([]result, error) {
 // planTrials returns the trials in the order in which they start. Long trials start first, so that the others run
 // beside them, and trials that need the whole machine start last.
 func planTrials(r *runner, selected []*scenario) (trials []*trial) {
-	for number := range r.runs {
-		for _, s := range selected {
-			if number == 0 || !r.short && !s.once {
-				trials = append(trials, newTrial(s, number, r.short))
-			}
+	for _, s := range selected {
+		runs := cmp.Or(s.runs, r.runs)
+		if r.short {
+			runs = 1
+		}
+		for number := range runs {
+			trials = append(trials, newTrial(s, number, r.short))
 		}
 	}
 	slices.SortStableFunc(trials, func(a, b *trial) int {
-		return cmp.Or(cmp.Compare(a.weight()/totalRate, b.weight()/totalRate), cmp.Compare(b.end, a.end))
+		return cmp.Or(
+			cmp.Compare(a.weight()/totalRate, b.weight()/totalRate),
+			cmp.Compare(b.end, a.end),
+			cmp.Compare(a.number, b.number), // a disturbance then affects only one run of a scenario
+		)
 	})
 	return trials
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 )
@@ -21,6 +22,10 @@ var (
 	// detection is the time from the start of the fault until all agents have demoted the first pod.
 	detection     = figure{"detection", "s"}
 	othersDemoted = figure{"others-demoted", "pods"}
+	sidecarCPU    = figure{"sidecar-cpu", "us/call"}
+	agentCPU      = figure{"agent-cpu", "% of core"}
+	// samples is the rate of the calls that the simulated sidecars reported individually.
+	samples = figure{"samples", "per s"}
 )
 
 // figuresByWay holds the measurements of one trial, by the name of the way.
@@ -67,10 +72,7 @@ func relative(f figure, factor float64, to way, allowance float64) check {
 
 // result summarizes trials by their medians. The ratio and the target compare only figures of the same trial.
 func (c check) result(name string, runs []figuresByWay) result {
-	baseline := c.baseline
-	if baseline == "" {
-		baseline = leastRequest.name
-	}
+	baseline := cmp.Or(c.baseline, leastRequest.name)
 	medianOf := func(f func(figuresByWay) float64) float64 {
 		values := make([]float64, len(runs))
 		for i, run := range runs {

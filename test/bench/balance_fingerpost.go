@@ -25,18 +25,25 @@ func startFingerpost(ctx context.Context, u *setup) error {
 	if err := u.startAgents(ctx); err != nil {
 		return err
 	}
+	if u.scenario.simulated > 0 {
+		return u.simulateSidecars(ctx)
+	}
 	for node, agent := range u.agents {
 		for i := range u.scenario.sidecars {
-			conf, err := bootstrap.Envoy(bootstrap.Options{ADSSocket: adsSocket(agent.dir), NodeID: "shop/" + callerName(node, i)})
-			if err != nil {
-				return err
-			}
-			if err := u.addProxy(ctx, conf); err != nil {
+			if err := u.addSidecar(ctx, adsSocket(agent.dir), callerName(node, i)); err != nil {
 				return err
 			}
 		}
 	}
 	return nil
+}
+
+func (u *setup) addSidecar(ctx context.Context, socket, pod string) error {
+	conf, err := bootstrap.Envoy(bootstrap.Options{ADSSocket: socket, NodeID: "shop/" + pod})
+	if err != nil {
+		return err
+	}
+	return u.addProxy(ctx, conf)
 }
 
 func (u *setup) startAgents(ctx context.Context) error {
@@ -116,13 +123,13 @@ const endpointFormat = `- addresses: [%[3]s]
 
 // objects returns the Kubernetes objects of the callers, the pods and their Service.
 func (u *setup) objects() (string, error) {
-	annotations, err := json.Marshal(u.scenario.annotations)
+	annotations, err := json.Marshal(u.annotations)
 	if err != nil {
 		return "", err
 	}
 	var pods, endpoints strings.Builder
 	for node := range u.scenario.agents {
-		for i := range u.scenario.sidecars {
+		for i := range u.scenario.sidecars + u.scenario.simulated {
 			ip := fmt.Sprintf("127.1.%d.%d", node, i+1)
 			fmt.Fprintf(&pods, podFormat, "web", callerName(node, i), nodeName(node), ip, "{}", "")
 		}
@@ -184,7 +191,7 @@ func (a *nodeAgent) demotions(ctx context.Context) (total float64, err error) {
 
 // demoted returns the IP addresses of the pods that are currently demoted.
 func (a *nodeAgent) demoted(ctx context.Context) (ips []string, err error) {
-	body, err := a.get(ctx, "/calls/pools")
+	body, err := a.get(ctx, adminapi.Pools.Path)
 	if err != nil {
 		return nil, err
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"slices"
 	"time"
 )
@@ -8,8 +9,8 @@ import (
 // never is the number of seconds that is reported for an event that did not happen during a trial.
 const never = 999
 
-// measure returns the figures of the calls that count, which start at since.
-func measure(calls outcomes, pods []*cartPod, since time.Time) map[figure]float64 {
+// callFigures returns the figures of the calls that count, which start at since.
+func callFigures(calls outcomes, pods []*cartPod, since time.Time) map[figure]float64 {
 	var all []time.Duration
 	var received []int
 	for _, p := range pods {
@@ -50,4 +51,34 @@ func recoveryTime(own, all []time.Duration, pods int) float64 {
 		return never
 	}
 	return all[peakAt].Seconds()
+}
+
+// watchDemotions polls the agents until end, and returns the figures detection and othersDemoted.
+func (u *setup) watchDemotions(ctx context.Context, faultAt, end time.Time) (map[figure]float64, error) {
+	const interval = 500 * time.Millisecond
+	figures := map[figure]float64{detection: never}
+	detected, others := map[*nodeAgent]bool{}, map[string]bool{}
+	for time.Now().Before(end) {
+		for _, agent := range u.agents {
+			ips, err := agent.demoted(ctx)
+			if err != nil {
+				return nil, err
+			}
+			for _, ip := range ips {
+				if ip == u.pods[0].ip {
+					detected[agent] = true
+				} else {
+					others[ip] = true
+				}
+			}
+		}
+		if len(detected) == len(u.agents) {
+			figures[detection] = min(figures[detection], time.Since(faultAt).Seconds())
+		}
+		if err := sleep(ctx, interval); err != nil {
+			return nil, err
+		}
+	}
+	figures[othersDemoted] = float64(len(others))
+	return figures, nil
 }

@@ -20,6 +20,8 @@ type scenario struct {
 	rate     float64 // calls per second, from all callers together
 	agents   int
 	sidecars int // per agent
+	// simulated is the number of simulated sidecars on the first agent. They make no calls and only report them.
+	simulated int
 
 	// fault changes the behavior of pod i. It may be nil.
 	fault func(i int, b *behavior)
@@ -29,7 +31,7 @@ type scenario struct {
 	streams int
 
 	length time.Duration // for which calls count; 0 means long enough for a stable p99
-	once   bool          // run only once
+	runs   int           // 0 means the value of -runs
 	checks []check
 }
 
@@ -119,7 +121,7 @@ func scenarios() []*scenario {
 			all = append(all, newScenario(name, withLeastRequest, noWorse, size.option, fault.option))
 		}
 	}
-	return all
+	return append(all, cpuScenarios()...)
 }
 
 // inFirstPods returns a fault that affects only the first n pods.
@@ -174,7 +176,7 @@ func heals(after, length time.Duration) option {
 }
 
 func fewCalls(s *scenario)       { s.rate = lowRate }
-func tenMinutes(s *scenario)     { s.length, s.once = 10*time.Minute, true }
+func tenMinutes(s *scenario)     { s.length, s.runs = 10*time.Minute, 1 }
 func idleStreams(s *scenario)    { s.streams = 20 * s.pods }
 func withReflection(s *scenario) { s.reflection = true }
 func thirtySidecars(s *scenario) {

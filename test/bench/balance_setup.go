@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -29,19 +30,23 @@ type way struct {
 // setup is one way with its own pods. Every proxy has its own network namespace, as in a cluster. The pods listen in
 // all of these namespaces, so no routes are needed.
 type setup struct {
-	way      way
-	scenario *scenario
-	r        *runner
-	dir      string
+	way         way
+	scenario    *scenario
+	r           *runner
+	annotations map[string]string // of the pods
+	dir         string
 
 	pods     []*cartPod
 	networks []*harness.Network
 	agents   []*nodeAgent
 	proxies  []*process
+	samples  atomic.Int64 // the calls that simulated sidecars have reported
 	callers  []grpc.ClientConnInterface
 	// publish tells the load balancer about the current pods. It is nil if the way supports no changes.
 	publish func() error
 
+	// fail ends the trial with an error from a background task.
+	fail     context.CancelCauseFunc
 	cleanups []func()
 }
 
@@ -49,10 +54,10 @@ type setup struct {
 var starting sync.Mutex
 
 // startSetup returns when calls succeed. The caller must call stop.
-func startSetup(ctx context.Context, r *runner, w way, s *scenario) (_ *setup, err error) {
+func startSetup(ctx context.Context, fail context.CancelCauseFunc, r *runner, w way, s *scenario) (_ *setup, err error) {
 	starting.Lock()
 	defer starting.Unlock()
-	u := &setup{way: w, scenario: s, r: r}
+	u := &setup{way: w, scenario: s, r: r, annotations: s.annotations, fail: fail}
 	defer func() {
 		if err != nil {
 			u.stop()

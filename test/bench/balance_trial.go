@@ -47,9 +47,9 @@ func newTrial(s *scenario, number int, short bool) *trial {
 	return &trial{scenario: s, number: number, counted: counted, end: counted + length}
 }
 
-// weight returns the trial's part of totalRate. Starting many sidecars takes the whole machine.
+// weight returns the trial's part of totalRate. Many sidecars take the whole machine.
 func (t *trial) weight() int64 {
-	if t.scenario.sidecars > 1 {
+	if t.scenario.sidecars+t.scenario.simulated > 1 {
 		return totalRate
 	}
 	return min(int64(t.scenario.rate)*int64(len(t.scenario.ways)), totalRate)
@@ -57,9 +57,11 @@ func (t *trial) weight() int64 {
 
 func (t *trial) run(ctx context.Context, r *runner) (figuresByWay, error) {
 	s := t.scenario
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
 	var setups []*setup
 	for _, w := range s.ways {
-		u, err := startSetup(ctx, r, w, s)
+		u, err := startSetup(ctx, fail, r, w, s)
 		if err != nil {
 			return nil, err
 		}
@@ -70,35 +72,51 @@ func (t *trial) run(ctx context.Context, r *runner) (figuresByWay, error) {
 		setups = append(setups, u)
 	}
 
-	began := time.Now()
-	all := figuresByWay{}
-	var calls []outcomes
-	own := map[figure]float64{} // the figures that only Fingerpost has
+	return t.measure(ctx, r, setups)
+}
+
+// measure runs the load and the fault, and returns the figures of each setup.
+func (t *trial) measure(ctx context.Context, r *runner, setups []*setup) (figuresByWay, error) {
+	var (
+		s       = t.scenario
+		began   = time.Now()
+		calls   []outcomes
+		used    []usage
+		demoted map[figure]float64
+	)
 	tasks, taskCtx := errgroup.WithContext(ctx)
 	tasks.Go(func() error { return t.injectFault(taskCtx, began, setups) })
 	tasks.Go(func() (err error) {
 		calls, err = t.generateLoad(taskCtx, began, setups)
 		return err
 	})
+	tasks.Go(func() (err error) {
+		used, err = usageBetween(taskCtx, setups, began.Add(t.counted), began.Add(t.end))
+		return err
+	})
 	if slices.ContainsFunc(s.checks, func(c check) bool { return c.figure == detection }) {
-		u, faulty := setups[0], setups[0].pods[0]
 		tasks.Go(func() (err error) {
-			own[detection], own[othersDemoted], err = watchDemotions(taskCtx, u.agents, faulty, began, t.end)
+			demoted, err = setups[0].watchDemotions(taskCtx, began.Add(faultStart), began.Add(t.end))
 			return err
 		})
 	}
 	if err := tasks.Wait(); err != nil {
 		return nil, err
 	}
+
+	all := figuresByWay{}
 	for i, u := range setups {
-		figures := measure(calls[i], u.pods, began.Add(t.counted))
+		figures := callFigures(calls[i], u.pods, began.Add(t.counted))
+		maps.Copy(figures, used[i].figures(t.end-t.counted, len(calls[i].latencies)))
+		if i == 0 {
+			maps.Copy(figures, demoted)
+		}
 		for _, agent := range u.agents {
 			n, err := agent.demotions(ctx)
 			if err != nil {
 				return nil, err
 			}
 			figures[demotions] += n
-			maps.Copy(figures, own)
 		}
 		all[u.way.name] = figures
 		r.progress("balance/%s, run %d, %s: %s", s.name, t.number+1, u.way.name, s.describe(figures))
@@ -186,38 +204,4 @@ func (t *trial) generateLoad(ctx context.Context, began time.Time, setups []*set
 		}
 	}
 	return all, nil
-}
-
-// watchDemotions polls the agents until the end of a trial. It returns the seconds from the start of the fault until
-// each agent had demoted the faulty pod, and the number of other pods that were demoted.
-func watchDemotions(
-	ctx context.Context, agents []*nodeAgent, faulty *cartPod, began time.Time, end time.Duration,
-) (detectedAfter, others float64, err error) {
-	const interval = 500 * time.Millisecond
-	detected, otherPods := map[*nodeAgent]bool{}, map[string]bool{}
-	for time.Since(began) < end {
-		if len(detected) < len(agents) {
-			detectedAfter = (time.Since(began) - faultStart).Seconds()
-		}
-		for _, agent := range agents {
-			ips, err := agent.demoted(ctx)
-			if err != nil {
-				return 0, 0, err
-			}
-			for _, ip := range ips {
-				if ip == faulty.ip {
-					detected[agent] = true
-				} else {
-					otherPods[ip] = true
-				}
-			}
-		}
-		if err := sleep(ctx, interval); err != nil {
-			return 0, 0, err
-		}
-	}
-	if len(detected) < len(agents) {
-		detectedAfter = never
-	}
-	return detectedAfter, float64(len(otherPods)), nil
 }

@@ -2,7 +2,7 @@
 // baseline is measured in the same run, and a ratio above 1 is better than the baseline. -short reduces sizes and
 // counts, and marks each result accordingly. If a benchmark fails, the others still run and the exit status is 1.
 //
-//	go run ./test/bench [-only PREFIX] [-short] [-agent BINARY] [-o bench.json]
+//	go run ./test/bench [-only PREFIX] [-short] [-runs N] [-agent BINARY] [-o bench.json]
 package main
 
 import (
@@ -27,7 +27,7 @@ type result struct {
 	Value    float64 `json:"value"`
 	Unit     string  `json:"unit"`
 	Baseline float64 `json:"baseline"`
-	Ratio    float64 `json:"ratio"`
+	Ratio    float64 `json:"ratio"` // 0 if there is no baseline
 	Short    bool    `json:"short,omitempty"`
 	// Others has the values of all alternatives that were measured, by name.
 	Others map[string]float64 `json:"others,omitempty"`
@@ -37,7 +37,10 @@ type result struct {
 }
 
 func (r result) String() string {
-	text := fmt.Sprintf("%-46s %10.3f %-9s  baseline %10.3f  ratio %8.2f", r.Name, r.Value, r.Unit, r.Baseline, r.Ratio)
+	text := fmt.Sprintf("%-46s %10.3f %-9s", r.Name, r.Value, r.Unit)
+	if r.Ratio != 0 {
+		text += fmt.Sprintf("  baseline %10.3f  ratio %8.2f", r.Baseline, r.Ratio)
+	}
 	if r.Met != nil {
 		text += fmt.Sprintf("  %s: %s", map[bool]string{true: "met", false: "MISSED"}[*r.Met], r.Target)
 	}
@@ -92,7 +95,8 @@ type runner struct {
 	began time.Time
 	dir   string
 	bin   string // path of the agent binary; empty until it is built
-	// against is an optional agent binary that replaces the LinearCache server as the baseline.
+	// against is an optional agent binary that replaces the LinearCache server, or the agent with round robin, as the
+	// baseline.
 	against string
 }
 
@@ -111,7 +115,7 @@ func main() {
 	flag.BoolVar(&r.short, "short", false, "use smaller sizes, for a quick estimate")
 	flag.IntVar(&r.runs, "runs", 3, "run each load balancing scenario this `number` of times, or once with -short")
 	flag.StringVar(&r.bin, "agent", "", "measure this agent `binary`, such as another release, instead of building the current source")
-	flag.StringVar(&r.against, "against", "", "use this agent `binary` as the baseline instead of the LinearCache server")
+	flag.StringVar(&r.against, "against", "", "use this agent `binary` as the baseline of propagation/, connect/ and balance/cpu/")
 	out := flag.String("o", "bench.json", "write the results to this `file`")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)

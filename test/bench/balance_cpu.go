@@ -1,0 +1,107 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/fingerpost/fingerpost/internal/annotations"
+)
+
+// notAdaptive is the baseline for CPU time: Fingerpost with pods that select round robin, or the agent of -against.
+// notAdaptiveAgain is the same, and shows the noise of the measurement.
+var (
+	notAdaptive      = way{"not-adaptive", startNotAdaptive}
+	notAdaptiveAgain = way{"not-adaptive-again", startNotAdaptive}
+)
+
+func startNotAdaptive(ctx context.Context, u *setup) error {
+	baseline := *u.r
+	baseline.bin = cmp.Or(u.r.against, u.r.bin)
+	u.r, u.annotations = &baseline, map[string]string{annotations.LoadBalancer: "round-robin"}
+	return startFingerpost(ctx, u)
+}
+
+// cpuScenarios measure the cost of adaptive load balancing. Both sides run at the same time, so that changes in the
+// machine's speed affect them equally.
+func cpuScenarios() []*scenario {
+	const (
+		highRate = 1000
+		// fullNode is the default maximum number of pods on a node.
+		fullNode = 110
+	)
+	var (
+		sidecarWays = []way{fingerpost, notAdaptive, notAdaptiveAgain}
+		agentWays   = []way{fingerpost, notAdaptive}
+		// Failed calls mean that the machine was overloaded, which invalidates the measurement.
+		noneFail        = atMost(failed, 0)
+		sidecarChecks   = []check{relative(sidecarCPU, 1.03, notAdaptive, 0), noneFail}
+		agentChecks     = []check{relative(agentCPU, 1, notAdaptive, 3), noneFail}
+		simulatedChecks = append([]check{atLeast(samples, 1)}, agentChecks...)
+	)
+	return []*scenario{
+		// Identical Envoy processes differ by about 1%, so the sidecar needs more runs.
+		newScenario("cpu/sidecar/usual-rate", sidecarWays, sidecarChecks, func(s *scenario) { s.runs = 7 }),
+		newScenario("cpu/sidecar/high-rate", sidecarWays, sidecarChecks, func(s *scenario) {
+			s.rate, s.length, s.runs = highRate, 10*time.Second, 5
+		}),
+		newScenario("cpu/agent/low-rate", agentWays, agentChecks, func(s *scenario) {
+			s.sidecars, s.rate, s.length, s.runs = fullNode, 5*fullNode, 30*time.Second, 1
+		}),
+		newScenario("cpu/agent/high-rate-simulated", agentWays, simulatedChecks, func(s *scenario) {
+			s.simulated, s.rate, s.length, s.runs = fullNode-1, lowRate, time.Minute, 1
+		}),
+	}
+}
+
+// usage is what a setup has consumed.
+type usage struct {
+	agents, proxies time.Duration // CPU time
+	samples         int64
+}
+
+// usageBetween waits until end, and returns the usage of each setup since start.
+func usageBetween(ctx context.Context, setups []*setup, start, end time.Time) ([]usage, error) {
+	before, err := usageAt(ctx, setups, start)
+	if err != nil {
+		return nil, err
+	}
+	used, err := usageAt(ctx, setups, end)
+	for i, after := range used {
+		used[i] = usage{after.agents - before[i].agents, after.proxies - before[i].proxies, after.samples - before[i].samples}
+	}
+	return used, err
+}
+
+func usageAt(ctx context.Context, setups []*setup, at time.Time) ([]usage, error) {
+	if err := sleep(ctx, time.Until(at)); err != nil {
+		return nil, err
+	}
+	used := make([]usage, len(setups))
+	for i, u := range setups {
+		used[i].samples = u.samples.Load()
+		for _, agent := range u.agents {
+			cpu, err := agent.cpu()
+			if err != nil {
+				return nil, err
+			}
+			used[i].agents += cpu
+		}
+		for _, proxy := range u.proxies {
+			cpu, err := proxy.cpu()
+			if err != nil {
+				return nil, err
+			}
+			used[i].proxies += cpu
+		}
+	}
+	return used, nil
+}
+
+func (u usage) figures(period time.Duration, calls int) map[figure]float64 {
+	return map[figure]float64{
+		sidecarCPU: float64(u.proxies.Microseconds()) / float64(calls),
+		agentCPU:   100 * u.agents.Seconds() / period.Seconds(),
+		samples:    float64(u.samples) / period.Seconds(),
+	}
+}
