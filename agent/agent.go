@@ -44,6 +44,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/collect"
 	"github.com/fingerpost/fingerpost/agent/internal/admin"
+	"github.com/fingerpost/fingerpost/agent/internal/balance"
 	"github.com/fingerpost/fingerpost/agent/internal/callhistory"
 	"github.com/fingerpost/fingerpost/agent/internal/calls"
 	"github.com/fingerpost/fingerpost/agent/internal/certificates"
@@ -109,6 +110,7 @@ type Agent struct {
 	compiler     *resources.Compiler // owned by the publisher
 	dependencies *learn.Dependencies
 	calls        *calls.Receiver
+	balancer     *balance.Balancer
 	certificates *certificates.Issuer
 	waits        *unknown.Waits
 
@@ -195,6 +197,7 @@ func newAgent(c Config) (_ *Agent, err error) {
 		View:            func(client ads.ClientInfo) (ads.View, error) { return a.publisher.View(client) },
 		RequireIdentity: c.RequireIdentity, IdentityWait: identityTimeout, Pod: a.claimedPod, Refused: a.newRejectionReporter(),
 		Identifier: "fingerpost/" + c.Version + " " + c.nodeName(), Logger: a.log, Registerer: a.registry,
+		Joined: a.startSampling,
 	}
 	switch {
 	case !c.Redirect:
@@ -207,6 +210,7 @@ func newAgent(c Config) (_ *Agent, err error) {
 		serverOptions.Joined = func(node *corev3.Node, caller ads.Caller) {
 			a.redirection.AllowClient(node, caller)
 			a.strict.AddClient(node, caller)
+			a.startSampling(node, caller)
 		}
 	}
 	a.strict = kernel.NewStrict(onNode, a.source, a.redirection)
@@ -276,6 +280,7 @@ func newAgent(c Config) (_ *Agent, err error) {
 	if a.redirection != nil {
 		a.publisher.KeepRedirectListeners()
 	}
+	a.balancer = a.newBalancer()
 	a.calls = a.newCalls()
 	a.tlsClients = a.newTLSClients(controller)
 	a.nodes = &nodes.Nodes{Directory: a.directory, Monitor: a.peering.Monitor()}
@@ -368,6 +373,7 @@ func (a *Agent) run(ctx context.Context) error {
 		start(func(ctx context.Context) { a.history.Keep(ctx, c.StateDir, a.stateLog) })
 	}
 	start(func(ctx context.Context) { a.calls.Run(ctx, a.handover.Holding()) })
+	start(a.balancer.Run)
 	start(a.certificates.Run)
 	start(a.becomeReady)
 	start(a.expire)

@@ -1,6 +1,36 @@
 package agent
 
-import "github.com/fingerpost/fingerpost/internal/callstats"
+import (
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 
-// pools returns the pools that this node's sidecars have called recently.
-func (a *Agent) pools() []callstats.Pool { return nil }
+	"github.com/fingerpost/fingerpost/agent/internal/balance"
+	"github.com/fingerpost/fingerpost/xds/ads"
+	"github.com/fingerpost/fingerpost/xds/resources"
+)
+
+// newBalancer creates the component that demotes slow and failing pods. The publisher must already exist.
+func (a *Agent) newBalancer() *balance.Balancer {
+	return balance.New(balance.Options{
+		Node: a.config.nodeName(),
+		PoolOf: func(namespace, cluster string) (resources.PoolID, bool) {
+			return a.compiler.PoolOf(a.directory, namespace, cluster)
+		},
+		Members:     func(id resources.PoolID) [][]resources.PoolMember { return a.compiler.PoolMembers(a.directory, id) },
+		IsStreaming: a.directory.IsStreaming,
+		Steer:       a.publisher.Steer,
+		SetSampling: a.publisher.SetSampling,
+		Logger:      a.log, Metrics: a.registry,
+	})
+}
+
+// startSampling makes a sidecar that has just connected report samples of its calls. Otherwise that would start only
+// with its first call metrics.
+func (a *Agent) startSampling(node *corev3.Node, caller ads.Caller) {
+	client, err := resources.ParseClient(node)
+	if err != nil || !client.HasRuntime() || caller.Pod == "" && a.features.IdentityEnabled {
+		return
+	}
+	if pod := a.store.Pod(client.Namespace, client.Pod); pod != nil && pod.Node == a.config.nodeName() {
+		a.balancer.Observe(client.Namespace + "/" + client.Pod)
+	}
+}

@@ -35,7 +35,8 @@ func (a *Agent) newCalls() *calls.Receiver {
 		Failed:    a.verifyUnimplemented,
 		SetTap:    a.publisher.SetTap,
 		Used:      a.history.Use,
-		Series:    a.config.CallSeries, StateDir: a.config.StateDir,
+		Observe:   a.balancer.Observe, RequireAuthentication: a.features.IdentityEnabled,
+		Series: a.config.CallSeries, StateDir: a.config.StateDir,
 		Health: a.health, Logger: a.stateLog, Metrics: a.registry,
 	}
 	if a.redirection != nil {

@@ -1,12 +1,10 @@
 package agent
 
 import (
-	"context"
 	"net/http"
 
 	"github.com/fingerpost/fingerpost/agent/internal/explain"
 	"github.com/fingerpost/fingerpost/internal/adminapi"
-	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -27,7 +25,7 @@ func (a *Agent) newExplainer() *explain.Explainer {
 		Watcher: a.watcher, Dependencies: a.dependencies, History: a.history, DecisionLog: a.decisionLog,
 		Paths: a.paths, Redirection: a.redirection, Peering: a.peering, Health: a.health, Nodes: a.nodes,
 		Reports: a.calls,
-		Pools:   func(context.Context) []callstats.Pool { return a.pools() },
+		Pools:   a.balancer.Pools,
 
 		Node: a.config.nodeName(), AgentPod: nodecache.Name{Namespace: a.config.LeaseNamespace, Name: a.config.PodName},
 		ClusterDomain: a.domain, EgressPort: a.config.EgressPort, SidecarImage: a.config.SidecarImage,

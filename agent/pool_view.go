@@ -15,7 +15,7 @@ func (a *Agent) viewPools(r *http.Request) ([]callstats.Pool, error) {
 	onlyDemoted := r.FormValue("demoted") == "true"
 	isDemoted := func(p callstats.PoolPod) bool { return p.Demotion != nil }
 	pools := []callstats.Pool{}
-	for _, pool := range a.pools() {
+	for _, pool := range a.balancer.Pools(r.Context()) {
 		if !onlyDemoted || slices.ContainsFunc(pool.Pods, isDemoted) {
 			pools = append(pools, pool)
 		}

@@ -13,7 +13,7 @@ import (
 //	                    histogram  calls.duration_ms{call}    all other gRPC calls, in milliseconds
 //	                    counter    calls.http{call}           non-gRPC requests
 //	                    gauge      server.uptime              detects Envoy restarts
-//	access log service  log "calls": every failed call, and all calls while RuntimeTap is set
+//	access log service  log "calls": every failed call, and the percentage RuntimeTap of the others
 //	RTDS                RuntimeTap, in the resource that RuntimeResource names
 //
 // Counters are cumulative since the sidecar started. A counter that was idle for [EvictionInterval] may reset to 0.

@@ -134,9 +134,9 @@ func (a *callAgent) waitLogged(t *testing.T, path string) (paths []string, entry
 	return paths, entry
 }
 
-func (a *callAgent) tap(t *testing.T, on bool) {
+func (a *callAgent) sample(t *testing.T, percent int) {
 	t.Helper()
-	r, err := resources.Runtime("prod", "caller", on)
+	r, err := resources.SamplingRuntime("prod", "caller", percent)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -172,7 +172,7 @@ func startReporting(t *testing.T, w *sidecar, byTLS bool, stats string) (*callAg
 	}
 	agent := newCallAgent(t, l, opts...)
 	agent.ads.Publish(xds.Update{Set: w.updates()})
-	agent.tap(t, false)
+	agent.sample(t, 0)
 	agent.ads.SetReady()
 
 	config, err := bootstrap.Envoy(o)
@@ -277,8 +277,8 @@ func testReportedCalls(t *testing.T, byTLS bool) {
 		t.Errorf("Envoy logs an error for some calls:\n%s", text)
 	}
 	// The log contains failed calls, and all calls while the tap is enabled.
-	tap := func(on bool, percent string) {
-		agent.tap(t, on)
+	tap := func(percent int) {
+		agent.sample(t, percent)
 		e.WaitFor(t, 20*time.Second, func() error {
 			var page struct {
 				Entries map[string]struct {
@@ -288,8 +288,8 @@ func testReportedCalls(t *testing.T, byTLS bool) {
 			if err := json.Unmarshal([]byte(e.Admin(t, "/runtime")), &page); err != nil {
 				return err
 			}
-			if got := page.Entries[callstats.RuntimeTap].Value; got != percent {
-				return fmt.Errorf("%s is %s, want %s", callstats.RuntimeTap, got, percent)
+			if got := page.Entries[callstats.RuntimeTap].Value; got != fmt.Sprint(percent) {
+				return fmt.Errorf("%s is %s, want %d", callstats.RuntimeTap, got, percent)
 			}
 			return nil
 		})
@@ -298,10 +298,10 @@ func testReportedCalls(t *testing.T, byTLS bool) {
 	if c := denied.GetCommonProperties(); c.GetUpstreamRemoteAddress().GetSocketAddress().GetAddress() != "127.0.0.2" || denied.GetResponse().GetResponseHeaders()["grpc-message"] != "no such cart" {
 		t.Errorf("logged %v", denied)
 	}
-	tap(true, "100")
+	tap(100)
 	call(t, conn, "/pkg.Cart/Tapped")
 	agent.waitLogged(t, "/pkg.Cart/Tapped")
-	tap(false, "0")
+	tap(0)
 	call(t, conn, "/pkg.Cart/Untapped")
 	call(t, conn, "/pkg.Gone/Last")
 	if paths, _ := agent.waitLogged(t, "/pkg.Gone/Last"); slices.Contains(paths, "/pkg.Cart/Untapped") || slices.Contains(paths, "/pkg.Cart/Get") {

@@ -183,7 +183,7 @@ func whyNoMetrics(node *corev3.Node, bootstrapVersion int) string {
 // one-line reason and fix.
 func (c Client) ReportsCalls() (bool, string) { return c.noMetrics == "", c.noMetrics }
 
-// HasRuntime reports whether the client subscribes to runtime values (RTDS); see [Runtime].
+// HasRuntime reports whether the client subscribes to runtime values (RTDS); see [SamplingRuntime].
 func (c *Client) HasRuntime() bool { return c.Shape >= 3 && c.isEnvoy }
 
 func (c *Client) warn(format string, args ...any) {

@@ -158,7 +158,8 @@ type Compiler struct {
 	proxyless    map[proxylessID]*proxylessName
 	dependents   dependents
 	tls          tlsVariants
-	synced       bool // see MarkSynced
+	steering     map[string]*steering // by the clients' namespace
+	synced       bool                 // see MarkSynced
 }
 
 // New returns an empty compiler. It returns an error if an option is invalid.
@@ -203,6 +204,7 @@ func New(o Options) (*Compiler, error) {
 		unready:           unreadyClusters{byID: map[requestID]*unreadyCluster{}, waitFor: map[requestID]struct{}{}, isCurrent: true},
 		tls:               tlsVariants{callers: map[xds.Scope][]TLSCaller{}},
 		proxyless:         map[proxylessID]*proxylessName{},
+		steering:          map[string]*steering{},
 		dependents:        dependents{bySubject: map[endpoints.Subject]map[*dependent]struct{}{}, stale: map[*dependent]struct{}{}},
 	}
 	if err := c.compileInitial(); err != nil {
@@ -315,12 +317,17 @@ func (c *Compiler) ApplyServices(dir Services, names []nodecache.Name) xds.Updat
 		routes.reload(name)
 	}
 	routes.finish()
+	c.compileDependentsOf(r, names)
+	return c.takeUpdate()
+}
+
+// compileDependentsOf recompiles the resources for calls that name one of the Services. c.mu must be held.
+func (c *Compiler) compileDependentsOf(r *endpoints.Resolver, names []nodecache.Name) {
 	for _, name := range names {
 		c.compileAuthorityClusters(r, name)
 	}
 	c.dependents.markServices(r, names)
 	c.dependents.compileStale(r)
-	return c.takeUpdate()
 }
 
 // Relocate sets the topology of the clients' node and returns the resulting update. The location rarely changes.
@@ -369,6 +376,7 @@ func (c *Compiler) resolver(dir Services) *endpoints.Resolver {
 
 // publishCluster publishes a cluster with its endpoints. c.mu must be held.
 func (c *Compiler) publishCluster(name string, scope xds.Scope, o envoy.ClusterOptions, es []endpoints.Endpoint) {
+	o, es = c.steered(scope, o, es)
 	c.publish(xds.Cluster, name, scope, envoy.Cluster(name, o))
 	c.publishEndpoints(name, scope, es)
 	if id := (xds.ID{Type: xds.Cluster, Name: name, Scope: scope}); o.Policy != nil {
@@ -409,7 +417,7 @@ func (c *Compiler) hasCluster(name string, scope xds.Scope) bool {
 // assignment builds a ClusterLoadAssignment, prioritized for clients on this node. c.mu must be held.
 func (c *Compiler) assignment(name string, es []endpoints.Endpoint) *endpointv3.ClusterLoadAssignment {
 	c.usesLocality = c.usesLocality || endpoints.DependsOnLocation(es)
-	return envoy.Assignment(name, c.locality.Priorities(es))
+	return envoy.Assignment(name, endpoints.LimitDemotions(c.locality.Priorities(es)))
 }
 
 // newResource encodes a resource. If the resource is invalid, it reports the error and returns nil. c.mu must be held.

@@ -181,3 +181,13 @@ type Form = ClusterMode
 
 // Deprecated: use [Resolution].
 type Named = Resolution
+
+// Runtime returns the RTDS resource for a pod's sidecar, which logs all calls to the agent if tap is set.
+//
+// Deprecated: use [SamplingRuntime].
+func Runtime(namespace, pod string, tap bool) (*xds.Resource, error) {
+	if tap {
+		return SamplingRuntime(namespace, pod, 100)
+	}
+	return SamplingRuntime(namespace, pod, 0)
+}

@@ -82,33 +82,33 @@ func TestPodsNearbyAreCalledFirst(t *testing.T) {
 		place        nodecache.NodeLocation
 		want, says   string
 	}{
-		{"even", "n1 n2 n3 n4", here, "0 //: n1 n2 n3 n4", "even, the agent's default: calls are balanced evenly across 4 endpoints"},
-		{"", "n1 n2-draining", here, "0 //: n1 (n2)", "even, the agent's default: calls are balanced evenly across 1 endpoint"},
+		{"even", "n1 n2 n3 n4", here, "0 //: n1 n2 n3 n4", "even, the agent's default: calls are balanced across 4 endpoints"},
+		{"", "n1 n2-draining", here, "0 //: n1 (n2)", "even, the agent's default: calls are balanced across 1 endpoint"},
 		{"zone", "n1 n2 n3 n4", here, "0 r1/z1/: n1 n2, 1 r1//: n3, 2 //: n4",
 			"zone, the agent's default: 2 of 4 endpoints, in zone z1, receive all calls; failover to 1 in region r1, then 1 elsewhere"},
 		{"node", "n1 n2 n3 n4", here, "0 r1/z1/n1: n1, 1 r1/z1/: n2, 2 r1//: n3, 3 //: n4",
 			"node, the agent's default: 1 of 4 endpoints, on node n1, receive all calls; failover to 1 in zone z1, then 1 in region r1, then 1 elsewhere"},
 		{"node", "n4 n2 n4", here, "0 r1/z1/: n2, 1 //: n4 n4", "node, the agent's default: 1 of 3 endpoints, in zone z1, receive all calls; failover to 2 elsewhere"},
-		{"zone", "n3 n3", here, "0 r1//: n3 n3", "zone, the agent's default: all 2 endpoints are in region r1 and share calls evenly"},
+		{"zone", "n3 n3", here, "0 r1//: n3 n3", "zone, the agent's default: all 2 endpoints are in region r1 and share the calls"},
 		{"zone", "n2? n1? n3", here, "0 r1/z1/: n1, 1 r1//: n3, 2 //: n2", ""},
-		{"zone", "n4 n5", here, "0 //: n4 n5", "zone, the agent's default: all 2 endpoints are elsewhere and share calls evenly"},
+		{"zone", "n4 n5", here, "0 //: n4 n5", "zone, the agent's default: all 2 endpoints are elsewhere and share the calls"},
 		// A draining endpoint stays in its priority, and does not count.
 		{"node", "n1-draining n2 n3-draining n3", here, "0 r1/z1/n1: (n1), 1 r1/z1/: n2, 2 r1//: (n3) n3",
 			"node, the agent's default: 1 of 2 endpoints, in zone z1, receive all calls; failover to 1 in region r1"},
 		{"zone", "n1-draining n4-draining", here, "0 r1/z1/: n1, 1 //: n4", "zone, the agent's default: 1 of 2 endpoints, in zone z1, receive all calls; failover to 1 elsewhere"},
 		// The zone or region of the node is unknown.
-		{"zone", "n1 n2", nodecache.NodeLocation{}, "0 //: n1 n2", `zone, the agent's default, falling back to even because the zone of node "n1" is unknown: calls are balanced evenly across 2 endpoints`},
+		{"zone", "n1 n2", nodecache.NodeLocation{}, "0 //: n1 n2", `zone, the agent's default, falling back to even because the zone of node "n1" is unknown: calls are balanced across 2 endpoints`},
 		{"node", "n1 n2", nodecache.NodeLocation{}, "0 //n1: n1, 1 //: n2", `node, the agent's default, ignoring zones because the zone of node "n1" is unknown: 1 of 2 endpoints, on node n1, receive all calls; failover to 1 elsewhere`},
 		{"node", "n2 n3 n4", nodecache.NodeLocation{Zone: "z1"}, "0 /z1/: n2, 1 //: n3 n4", ""},
 		// Pod policies override the flag. If they differ, the least restrictive one wins.
 		{"even", "n1=node n2=node", here, "0 r1/z1/n1: n1, 1 r1/z1/: n2", "node, set by annotation: 1 of 2 endpoints, on node n1, receive all calls; failover to 1 in zone z1"},
-		{"node", "n1=even n2=even", here, "0 //: n1 n2", "even, set by annotation: calls are balanced evenly across 2 endpoints"},
+		{"node", "n1=even n2=even", here, "0 //: n1 n2", "even, set by annotation: calls are balanced across 2 endpoints"},
 		{"even", "n1=node n2=zone n3=zone", here, "0 r1/z1/: n1 n2, 1 r1//: n3",
 			"zone, the least restrictive of the pods' policies (node and zone): 2 of 3 endpoints, in zone z1, receive all calls; failover to 1 in region r1"},
-		{"even", "n1=node n2", here, "0 //: n1 n2", "even, the least restrictive of the pods' policies (even and node): calls are balanced evenly across 2 endpoints"},
+		{"even", "n1=node n2", here, "0 //: n1 n2", "even, the least restrictive of the pods' policies (even and node): calls are balanced across 2 endpoints"},
 		{"node", "n1 n2=zone", here, "0 r1/z1/: n1 n2", ""},
 		// During a rollout, the old pods' policy applies for as long as they receive calls.
-		{"even", "n1=node n2-draining", here, "0 r1/z1/n1: n1, 1 r1/z1/: (n2)", "node, set by annotation: all 1 endpoints are on node n1 and share calls evenly"},
+		{"even", "n1=node n2-draining", here, "0 r1/z1/n1: n1, 1 r1/z1/: (n2)", "node, set by annotation: all 1 endpoints are on node n1 and share the calls"},
 	} {
 		t.Run(cmp.Or(c.policy, "none")+" "+c.pods, func(t *testing.T) {
 			m := newLocalityMesh(t, c.policy)

@@ -28,10 +28,10 @@ func (m *mesh) lose(nodes string) {
 
 func TestEndpointsOnLostNodesComeLast(t *testing.T) {
 	for _, c := range []struct{ policy, pods, lost, want, says string }{
-		{"even", "n1 n2 n3", "n4", "0 //: n1 n2 n3", "even, the agent's default: calls are balanced evenly across 3 endpoints"},
-		{"even", "n1 n2 n3", "n2", "0 //: n1 n3, 1 //: n2", "even, the agent's default: calls are balanced evenly across 2 endpoints; 1 on unreachable nodes are used only if all others fail"},
+		{"even", "n1 n2 n3", "n4", "0 //: n1 n2 n3", "even, the agent's default: calls are balanced across 3 endpoints"},
+		{"even", "n1 n2 n3", "n2", "0 //: n1 n3, 1 //: n2", "even, the agent's default: calls are balanced across 2 endpoints; 1 on unreachable nodes are used only if all others fail"},
 		{"even", "n1 n2 n3", "n1 n3", "0 //: n2, 1 //: n1 n3", ""},
-		{"even", "n1 n2 n3", "n1 n2 n3", "0 //: n1 n2 n3", "even, the agent's default: calls are balanced evenly across 3 endpoints"},
+		{"even", "n1 n2 n3", "n1 n2 n3", "0 //: n1 n2 n3", "even, the agent's default: calls are balanced across 3 endpoints"},
 		{"zone", "n1 n2 n3 n4", "n1", "0 r1/z1/: n2, 1 r1//: n3, 2 //: n4, 3 r1/z1/: n1", ""},
 		{"zone", "n1 n2 n3 n4", "n1 n2", "0 r1//: n3, 1 //: n4, 2 r1/z1/: n1 n2", ""},
 		{"zone", "n1 n2 n4", "n1 n2 n4", "0 r1/z1/: n1 n2, 1 //: n4", ""},

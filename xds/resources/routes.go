@@ -31,8 +31,10 @@ type routedService struct {
 // backend is the compiled cluster of an [envoy.Backend], shared by all namespaces.
 type backend struct {
 	cluster, assignment *xds.Resource
-	policy              *nodecache.Policy    // traffic policy of the workloads behind the Service
-	endpoints           []endpoints.Endpoint // for the mTLS variants
+	policy              *nodecache.Policy // traffic policy of the workloads behind the Service
+	// The inputs of cluster and assignment, for mTLS variants and steering.
+	options   envoy.ClusterOptions
+	endpoints []endpoints.Endpoint
 }
 
 // routeUpdate accumulates the routes and backends that a change affects. c.mu must be held while it is in use.
@@ -195,7 +197,7 @@ func (r *routeUpdate) compileBackends(name nodecache.Name, changed map[envoy.Bac
 		es := t.Endpoints(b.GRPC)
 		assignment := r.c.newResource(xds.ID{Type: xds.Endpoint, Name: b.String()}, r.c.assignment(b.String(), es))
 		if cluster != nil && assignment != nil {
-			s.backends[b] = &backend{cluster, assignment, policy, es}
+			s.backends[b] = &backend{cluster, assignment, policy, o, es}
 			changed[b] = struct{}{}
 		}
 	}
@@ -272,6 +274,10 @@ func (c *Compiler) publishBackend(namespace string, b envoy.Backend) {
 	scope, s := xds.BackendScope(namespace), c.routed[b.Service]
 	if s == nil || s.backends[b] == nil {
 		c.removeCluster(b.String(), scope)
+		return
+	}
+	if compiled := s.backends[b]; c.isSteered(scope, compiled.endpoints) {
+		c.publishCluster(b.String(), scope, compiled.options, compiled.endpoints)
 		return
 	}
 	for _, r := range []*xds.Resource{s.backends[b].cluster, s.backends[b].assignment} {

@@ -13,14 +13,11 @@ func RuntimeID(namespace, pod string) xds.ID {
 	return xds.ID{Type: xds.Runtime, Name: callstats.RuntimeResource(pod), Scope: xds.NamespaceScope(namespace)}
 }
 
-// Runtime returns the RTDS resource for a pod's sidecar. If tap is set, the sidecar logs all calls to the agent instead
-// of only failed ones.
-func Runtime(namespace, pod string, tap bool) (*xds.Resource, error) {
-	id, percent := RuntimeID(namespace, pod), 0.0
-	if tap {
-		percent = 100
-	}
+// SamplingRuntime returns the RTDS resource for a pod's sidecar. Besides all failed calls, the sidecar logs that percentage of
+// the other calls to the agent.
+func SamplingRuntime(namespace, pod string, percent int) (*xds.Resource, error) {
+	id := RuntimeID(namespace, pod)
 	return xds.NewResource(id, &runtimev3.Runtime{Name: id.Name, Layer: &structpb.Struct{Fields: map[string]*structpb.Value{
-		callstats.RuntimeTap: structpb.NewNumberValue(percent),
+		callstats.RuntimeTap: structpb.NewNumberValue(float64(percent)),
 	}}})
 }

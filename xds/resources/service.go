@@ -22,10 +22,11 @@ func (a serviceID) compare(b serviceID) int {
 
 // service is a gRPC service that an owner serves, or served while it had pods.
 type service struct {
-	owners   map[nodecache.OwnerKey]*nodecache.Owner // owners in the service's own namespace
-	provider nodecache.Workload
-	host     string            // host:port if the cluster resolves a DNS name
-	policy   *nodecache.Policy // the cluster's traffic policy
+	owners      map[nodecache.OwnerKey]*nodecache.Owner // owners in the service's own namespace
+	provider    nodecache.Workload
+	host        string            // host:port if the cluster resolves a DNS name
+	policy      *nodecache.Policy // the cluster's traffic policy
+	manyStreams bool              // see [envoy.ClusterOptions]
 }
 
 // affectedNames holds the services and namespaces affected by an owner change.
@@ -114,9 +115,10 @@ func (c *Compiler) compileService(id serviceID) {
 	if len(es) > 0 && es[0].Host != "" {
 		host = es[0].String()
 	}
-	if p := endpoints.ProviderPolicy(provider); isNew || s.host != host || !p.Equal(s.policy) {
-		s.host, s.policy = host, p
-		cluster := envoy.Cluster(name, envoy.ClusterOptions{Policy: p})
+	o, es := c.steered(scope, envoy.ClusterOptions{Policy: endpoints.ProviderPolicy(provider)}, es)
+	if p := o.Policy; isNew || s.host != host || !p.Equal(s.policy) || s.manyStreams != o.ManyStreams {
+		s.host, s.policy, s.manyStreams = host, p, o.ManyStreams
+		cluster := envoy.Cluster(name, o)
 		if host != "" {
 			cluster = envoy.HostCluster(name, es[0], p)
 		}

@@ -2,8 +2,9 @@
 //
 //	sidecar ──metrics, every 5 s──▶ stream ──▶ flush ──deltas──▶ totals ──▶ /calls, /metrics
 //	        ──access log entries──▶ stream ──▶ callstats.Call ─▶ recent ──▶ /calls/recent
+//	                                       ──▶ balance.Call ───▶ Options.Observe
 //
-// Reports come from untrusted clients, and never affect routing.
+// Reports come from untrusted clients.
 //
 // # Totals
 //
@@ -15,7 +16,7 @@
 // # Limits
 //
 // A caller can make up methods and report arbitrary data, so memory use is limited per caller and in total; see
-// mayGrow. Calls beyond the limits are counted under [callstats.MethodOther].
+// [quota.MayGrow]. Calls beyond the limits are counted under [callstats.MethodOther].
 package calls
 
 import (
@@ -30,6 +31,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 
+	"github.com/fingerpost/fingerpost/agent/internal/balance"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/health"
@@ -68,6 +70,10 @@ type Options struct {
 	// StateDir is where totals are saved. If it is empty, they are kept only in memory.
 	StateDir string
 
+	// Observe passes a pod's failed and sampled calls to the load balancer; see [balance.Balancer.Observe]. If
+	// RequireAuthentication is set, it is called only for authenticated pods.
+	Observe               func(pod string, calls ...balance.Call)
+	RequireAuthentication bool
 	// Failed is called for each failed call. It must not block.
 	Failed func(*Failure)
 	// Used is called when an authenticated pod calls a known method (pkg.Service/Method) of a workload: at least once
@@ -124,11 +130,4 @@ func New(o Options) *Receiver {
 func (r *Receiver) Register(s grpc.ServiceRegistrar) {
 	metricsservice.RegisterMetricsServiceServer(s, r)
 	accesslogservice.RegisterAccessLogServiceServer(s, r)
-}
-
-// mayGrow reports whether a tenant of a shared, bounded table may add an entry. Each tenant may use at most a quarter
-// of the limit. The last quarter is reserved for tenants below 1/32 of the limit, so that a few large tenants cannot
-// lock out the others.
-func mayGrow(own, all, limit int) bool {
-	return all < limit && own < max(limit/4, 1) && (all < limit/4*3 || own < max(limit/32, 1))
 }

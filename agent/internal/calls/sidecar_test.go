@@ -58,24 +58,6 @@ func TestCallsBetweenTwoFlushes(t *testing.T) {
 	}
 }
 
-func TestOneUserOfATableLeavesRoom(t *testing.T) {
-	const limit = 1000
-	all := 0
-	fill := func() (own int) {
-		for mayGrow(own, all, limit) {
-			own, all = own+1, all+1
-		}
-		return own
-	}
-	large := []int{fill(), fill(), fill(), fill()}
-	if !slices.Equal(large, []int{250, 250, 250, 31}) {
-		t.Errorf("%v", large)
-	}
-	if small := fill(); small != 31 {
-		t.Errorf("the next user has room for %d", small)
-	}
-}
-
 func TestTimeoutOfACall(t *testing.T) {
 	for header, want := range map[string]time.Duration{
 		"200m": 200 * time.Millisecond, "5S": 5 * time.Second, "99999999H": 0, "1H": time.Hour, "7u": 7 * time.Microsecond,

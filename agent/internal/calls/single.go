@@ -1,6 +1,7 @@
 package calls
 
 import (
+	"cmp"
 	"net"
 	"net/netip"
 	"net/url"
@@ -12,6 +13,7 @@ import (
 	accesslog "github.com/envoyproxy/go-control-plane/envoy/data/accesslog/v3"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/fingerpost/fingerpost/agent/internal/balance"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
@@ -19,29 +21,43 @@ import (
 // maxText is the maximum length in bytes of each string in a recorded call.
 const maxText = 512
 
-// addSingleCalls records access log entries, and passes failed calls to Options.Failed.
+// addSingleCalls passes access log entries to the load balancer. It records the failed calls, and the other calls only
+// during a tap, so that samples do not evict failures.
 func (r *Receiver) addSingleCalls(st *stream, entries []*accesslog.HTTPAccessLogEntry) {
 	if len(entries) == 0 {
 		return
 	}
-	if st.caller == nil {
-		st.caller = r.identifyCaller(st, false)
-	}
-	c := st.caller
-	if c == nil {
-		c = &caller{} // its pod is not known yet
-	}
+	r.updateCaller(st, false)
+	c := cmp.Or(st.caller, &caller{}) // nil if its pod is not known yet
+	r.mu.Lock()
+	_, tapped := r.taps[c.pod]
+	r.mu.Unlock()
+	balanced := make([]balance.Call, 0, len(entries))
 	for _, e := range entries {
-		f, late := r.newCall(c, e)
-		r.mu.Lock()
-		f.ID = r.recent.add(f.Call)
-		if r.state != nil && late {
-			r.state.noteDeadline(c.pod, e.GetRequest().GetPath(), time.Now())
+		if call, ok := balancerCall(e); ok {
+			call.Tapped = tapped
+			balanced = append(balanced, call)
 		}
-		r.mu.Unlock()
-		if r.o.Failed != nil && f.Failed() {
-			r.o.Failed(f)
+		if tapped || !isSample(e) {
+			r.record(c, e)
 		}
+	}
+	if r.mayBalance(c) {
+		r.o.Observe(c.pod, balanced...)
+	}
+}
+
+// record adds a call to the recent calls, and passes it to Options.Failed if it failed.
+func (r *Receiver) record(c *caller, e *accesslog.HTTPAccessLogEntry) {
+	f, late := r.newCall(c, e)
+	r.mu.Lock()
+	f.ID = r.recent.add(f.Call)
+	if r.state != nil && late {
+		r.state.noteDeadline(c.pod, e.GetRequest().GetPath(), time.Now())
+	}
+	r.mu.Unlock()
+	if r.o.Failed != nil && f.Failed() {
+		r.o.Failed(f)
 	}
 }
 
@@ -70,17 +86,10 @@ func (r *Receiver) newCall(c *caller, e *accesslog.HTTPAccessLogEntry) (f *Failu
 	if why := common.GetUpstreamTransportFailureReason(); why != "" && f.Reason != "" {
 		f.Reason += ": " + sanitize(strings.ToLower(strings.TrimSpace(why[strings.LastIndexByte(why, ':')+1:])))
 	}
-	status := e.GetResponse().GetResponseTrailers()["grpc-status"] + e.GetResponse().GetResponseHeaders()["grpc-status"]
-	switch {
-	case isGRPC(request, path) && request.GetOriginalPath() != "" && status == "":
-		f.Status = httpStatus(e.GetResponse()) // the caller sent JSON, and got no gRPC status
-	case isGRPC(request, path):
-		f.Status, f.Message = grpcStatus(e.GetResponse(), flags)
-	default:
+	if f.Status, f.Message = statusOf(e, path, flags); !isGRPC(request, path) {
 		f.Method = sanitize(request.GetRequestMethod().String() + " " + path)
-		f.Status = httpStatus(e.GetResponse())
 	}
-	if late = hasPassedDeadline(f, flags); late {
+	if late = hasPassedDeadline(&f.Call, flags); late {
 		f.Status = callstats.StatusDeadlineExceeded
 	}
 	if f.Status == callstats.StatusDeadlineExceeded {
@@ -94,6 +103,20 @@ func (r *Receiver) newCall(c *caller, e *accesslog.HTTPAccessLogEntry) (f *Failu
 		}
 	}
 	return f, late
+}
+
+// statusOf returns a call's gRPC status and message, or its HTTP status.
+func statusOf(e *accesslog.HTTPAccessLogEntry, path, flags string) (status, message string) {
+	// A caller that sent JSON may get no gRPC status.
+	if isGRPC(e.GetRequest(), path) && (e.GetRequest().GetOriginalPath() == "" || grpcCode(e.GetResponse()) != "") {
+		return grpcStatus(e.GetResponse(), flags)
+	}
+	return httpStatus(e.GetResponse()), ""
+}
+
+// grpcCode returns the value of a response's grpc-status, or "".
+func grpcCode(response *accesslog.HTTPResponseProperties) string {
+	return cmp.Or(response.GetResponseTrailers()["grpc-status"], response.GetResponseHeaders()["grpc-status"])
 }
 
 func isGRPC(request *accesslog.HTTPRequestProperties, path string) bool {
@@ -148,7 +171,7 @@ func (r *Receiver) setCallee(f *Failure, common *accesslog.AccessLogCommon) {
 
 // hasPassedDeadline reports whether a call ended because its deadline passed. Whichever notices first ends the call:
 // the caller, the sidecar or the server.
-func hasPassedDeadline(f *Failure, flags string) bool {
+func hasPassedDeadline(f *callstats.Call, flags string) bool {
 	// The caller's clock starts before the sidecar's: by a few milliseconds, or much more on a busy node.
 	tolerance := max(0.005, min(f.Deadline/4, 0.5))
 	k := outcomeKey{f.Status, flags}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/agent/internal/inbound"
+	"github.com/fingerpost/fingerpost/agent/internal/quota"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
@@ -193,7 +194,7 @@ func (s *state) add(sc *sidecar, f *flush, found map[uint64]*joined, unready map
 		r, n := &f.counters[i], added[i]
 		c := sc.counters[r.id]
 		if c == nil {
-			if !mayGrow(len(sc.counters), s.counters, allCounters) {
+			if !quota.MayGrow(len(sc.counters), s.counters, allCounters) {
 				s.dropped++ // its total is counted once there is room
 				continue
 			}

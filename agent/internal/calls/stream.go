@@ -133,6 +133,9 @@ func (r *Receiver) StreamMetrics(g metricsservice.MetricsService_StreamMetricsSe
 			st.waiting = append(st.waiting, parseFlush(m, time.Now()))
 		}
 		r.countWaiting(st, false)
+		if r.mayBalance(st.caller) {
+			r.o.Observe(st.caller.pod)
+		}
 	})
 }
 
@@ -221,20 +224,25 @@ func (r *Receiver) countLast(st *stream) {
 	}
 }
 
-// countWaiting counts a stream's queued reports if the caller is known and this agent is counting. If the stream is
-// ending, it accepts the identity that the sidecar claims.
-func (r *Receiver) countWaiting(st *stream, ends bool) {
-	if len(st.waiting) == 0 {
-		return
-	}
+// updateCaller identifies a stream's caller, unless it is already authenticated. See identifyCaller for now.
+func (r *Receiver) updateCaller(st *stream, now bool) {
 	if st.caller == nil {
-		st.caller = r.identifyCaller(st, ends || time.Since(st.began) > identityTimeout)
+		st.caller = r.identifyCaller(st, now)
 	} else if !st.caller.authenticated {
 		// The caller may have been authenticated since, as the pod that it claimed to be.
 		if c := r.identifyCaller(st, false); c != nil && c.authenticated && c.pod == st.caller.pod {
 			st.caller = c
 		}
 	}
+}
+
+// countWaiting counts a stream's queued reports if the caller is known and this agent is counting. If the stream is
+// ending, it accepts the identity that the sidecar claims.
+func (r *Receiver) countWaiting(st *stream, ends bool) {
+	if len(st.waiting) == 0 {
+		return
+	}
+	r.updateCaller(st, ends || time.Since(st.began) > identityTimeout)
 	for st.caller != nil && len(st.waiting) > 0 && r.count(st, st.waiting[0], ends) {
 		st.waiting = st.waiting[1:]
 	}

@@ -3,6 +3,7 @@ package calls
 import (
 	"time"
 
+	"github.com/fingerpost/fingerpost/agent/internal/quota"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 )
 
@@ -90,7 +91,7 @@ func (t *totals) outcomeOf(j *joined) (o *outcome, beyond bool) {
 		}
 	}
 	beyond = !j.row.isBeyond()
-	if beyond && mayGrow(t.byCaller[j.row.caller], t.series, t.limit) {
+	if beyond && quota.MayGrow(t.byCaller[j.row.caller], t.series, t.limit) {
 		return t.add(j.row, j.outcome), false
 	}
 	key, how := rowKey{caller: j.row.caller, method: callstats.MethodOther}, outcomeKey{status: j.outcome.status}

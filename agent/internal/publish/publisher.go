@@ -73,6 +73,7 @@ type Publisher struct {
 	requests       map[*clusterRequests]struct{} // one per open stream with on-demand clusters
 	sidecars       map[string]int                // number of open streams that use runtime values, by pod
 	taps           map[string]bool               // pods whose sidecars report every call
+	sampling       map[string]int                // percentage of successful calls that sidecars report, by pod
 	tlsStreams     map[xds.Scope]*tlsStream
 	admitted       map[string]struct{} // UIDs of pods; see admitLocked
 }
@@ -87,7 +88,7 @@ func New(o Options, c resources.Options) (*Publisher, error) {
 	p := &Publisher{
 		o: o, node: c.Here, unknownSockets: map[string]struct{}{}, requests: map[*clusterRequests]struct{}{},
 		sidecars: map[string]int{}, taps: map[string]bool{}, tlsStreams: map[xds.Scope]*tlsStream{},
-		admitted: map[string]struct{}{},
+		admitted: map[string]struct{}{}, sampling: map[string]int{},
 	}
 	if o.IsCurrent == nil {
 		p.o.IsCurrent = func() bool { return true }
@@ -200,6 +201,11 @@ func (p *Publisher) LearnDependencies(now time.Time) {
 		r.learnLocked(slices.Collect(maps.Keys(r.names)), now)
 	}
 	p.o.Dependencies.Expire(now)
+}
+
+// Steer publishes the adjustments of a pool.
+func (p *Publisher) Steer(id resources.PoolID, adjustments []resources.Adjustment) {
+	p.update(func() xds.Update { return p.compiler.Steer(p.o.Directory, id, adjustments) })
 }
 
 // PublishDestinations republishes the clusters for redirected calls after their destination addresses have changed.

@@ -319,7 +319,7 @@ func TestLocalityIsExplained(t *testing.T) {
 			})
 		}
 	}
-	waitExplained("even, the agent's default: calls are balanced evenly across 3 endpoints")
+	waitExplained("even, the agent's default: calls are balanced across 3 endpoints")
 	if part := a.Part("locality"); !strings.HasPrefix(part, "off: --locality is even") {
 		t.Errorf("part locality is %q", part)
 	}

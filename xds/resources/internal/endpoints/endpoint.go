@@ -37,6 +37,12 @@ type Endpoint struct {
 	LastResort bool
 	// TLS is set if calls go to the pod's sidecar over mTLS; see [TLSCaller.Endpoints].
 	TLS bool
+	// Demoted is the endpoint's weight, less than [FullWeight], or 0 if it is not demoted.
+	Demoted uint16
+	// HashKey identifies the endpoint in consistent hashing, whatever its address and port. It is empty without hashing.
+	HashKey string
+	// Anywhere disables topology-aware routing, so that clients on all nodes hash over the same endpoints.
+	Anywhere bool
 }
 
 // String returns ip:port or host:port.

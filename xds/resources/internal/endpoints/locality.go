@@ -17,7 +17,7 @@ type Locality struct {
 	Location nodecache.NodeLocation
 }
 
-// Priority is a set of endpoints that share calls evenly while any of them is reachable.
+// Priority is a set of endpoints that share the calls while any of them is reachable.
 type Priority struct {
 	// The topology that the endpoints share with the clients, if any.
 	Region, Zone, Node string
@@ -69,6 +69,9 @@ func callable(es []Endpoint) []Endpoint {
 // example during a rollout that changes the annotation, the least restrictive policy wins, because it spreads load most
 // evenly.
 func (l *Locality) order(es []Endpoint) (o order) {
+	if len(es) > 0 && es[0].Anywhere {
+		return order{policy: nodecache.LocalityEven}
+	}
 	es, annotated := callable(es), false
 	for _, e := range es {
 		p := l.policyOf(e)
@@ -207,9 +210,9 @@ func (l *Locality) Describe(es []Endpoint) string {
 	ps := l.Priorities(es)
 	switch first := ps[0]; {
 	case o.isEven() || l.lacksZone(o):
-		text += ": calls are balanced evenly across " + format.Plural(len(es), "endpoint")
+		text += ": calls are balanced across " + format.Plural(len(es), "endpoint")
 	case len(ps) == 1:
-		text += fmt.Sprintf(": all %d endpoints are %s and share calls evenly", len(es), l.describeTier(first.tier))
+		text += fmt.Sprintf(": all %d endpoints are %s and share the calls", len(es), l.describeTier(first.tier))
 	default:
 		text += fmt.Sprintf(": %d of %d endpoints, %s, receive all calls", len(first.Endpoints), len(es), l.describeTier(first.tier))
 		var then []string

@@ -17,51 +17,84 @@ import (
 // Assignment returns a cluster's ClusterLoadAssignment. If no endpoint is serving, the draining endpoints are marked
 // healthy.
 //
-// Each priority has one locality, so that its endpoints share calls evenly. gRPC requires contiguous priorities and
-// localities with weights (gRFC A27). An endpoint's locality does not depend on other endpoints, so Envoy keeps its
-// connections when it moves to another priority.
+// The endpoints of a priority share one locality, except that each demoted endpoint has its own, with a low weight.
+// Unequal endpoint weights would stop least request from comparing endpoints. gRPC requires contiguous priorities and
+// localities with weights (gRFC A27).
 func Assignment(name string, priorities []endpoints.Priority) *endpointv3.ClusterLoadAssignment {
 	cla := &endpointv3.ClusterLoadAssignment{ClusterName: name}
-	isLast := func(p endpoints.Priority) bool { return p.Lost || p.Endpoints[0].LastResort }
-	if len(priorities) > 1 && isLast(priorities[1]) {
+	if len(priorities) > 1 && priorities[1].IsLast() {
 		// By default, calls start to fail over once about a third of a priority is ejected. That is only desirable
 		// between priorities of pods on reachable nodes.
 		cla.Policy = &endpointv3.ClusterLoadAssignment_Policy{OverprovisioningFactor: number(10_000)}
 	}
-	serving := slices.ContainsFunc(priorities, func(p endpoints.Priority) bool { return !isLast(p) && endpoints.AnyServing(p.Endpoints) })
+	serving := slices.ContainsFunc(priorities, func(p endpoints.Priority) bool { return !p.IsLast() && endpoints.AnyServing(p.Endpoints) })
 	encoded := map[*nodecache.Common]*corev3.Metadata{}
 	for i, p := range priorities {
-		lbs := make([]*endpointv3.LbEndpoint, len(p.Endpoints))
-		for j, e := range p.Endpoints {
-			lbs[j] = &endpointv3.LbEndpoint{
-				HealthStatus:   corev3.HealthStatus_HEALTHY,
-				HostIdentifier: &endpointv3.LbEndpoint_Endpoint{Endpoint: &endpointv3.Endpoint{Address: endpointAddress(e)}},
-			}
-			switch owner := e.Pod.Common; {
-			case e.Pod.Name == "" || e.Host != "":
-			case e.TLS: // not shared, because callByTLS modifies it
-				lbs[j].Metadata = ownerMetadata(owner)
-			default:
-				if encoded[owner] == nil {
-					encoded[owner] = encodeMetadata(ownerMetadata(owner))
-				}
-				lbs[j].Metadata = encoded[owner]
-			}
-			if e.TLS {
-				callByTLS(lbs[j], e)
-			}
+		shared := &endpointv3.LocalityLbEndpoints{
+			Locality: locality(p), Priority: uint32(i), LbEndpoints: make([]*endpointv3.LbEndpoint, 0, len(p.Endpoints)),
+		}
+		cla.Endpoints = append(cla.Endpoints, shared)
+		var healthy uint32
+		for _, e := range p.Endpoints {
+			lb := lbEndpoint(e, encoded)
 			if (serving || p.Lost) && !e.IsServing() {
-				lbs[j].HealthStatus = corev3.HealthStatus_DRAINING
+				lb.HealthStatus = corev3.HealthStatus_DRAINING
+			}
+			if e.Demoted > 0 {
+				cla.Endpoints = append(cla.Endpoints, &endpointv3.LocalityLbEndpoints{
+					Locality: &corev3.Locality{SubZone: "demoted/" + e.String()}, Priority: uint32(i),
+					LbEndpoints: []*endpointv3.LbEndpoint{lb}, LoadBalancingWeight: number(uint32(e.Demoted)),
+				})
+				continue
+			}
+			if shared.LbEndpoints = append(shared.LbEndpoints, lb); e.IsServing() {
+				healthy++
 			}
 		}
-		cla.Endpoints = append(cla.Endpoints, &endpointv3.LocalityLbEndpoints{
-			Locality:            &corev3.Locality{Region: p.Region, Zone: p.Zone, SubZone: p.Node},
-			LbEndpoints:         lbs,
-			LoadBalancingWeight: number(uint32(len(lbs))),
-			Priority:            uint32(i),
-		})
+		shared.LoadBalancingWeight = number(uint32(len(p.Endpoints)))
+		if len(shared.LbEndpoints) < len(p.Endpoints) {
+			shared.LoadBalancingWeight = number(healthy * endpoints.FullWeight)
+		}
 	}
 	return cla
+}
+
+// locality returns the locality of a priority. No two priorities have the same, because grpc-java would keep only the
+// last. It does not depend on other priorities, because Envoy reconnects to an endpoint whose locality changes.
+func locality(p endpoints.Priority) *corev3.Locality {
+	l := &corev3.Locality{Region: p.Region, Zone: p.Zone, SubZone: p.Node}
+	switch { // a node name cannot contain a slash
+	case p.Lost:
+		l.SubZone = "unreachable/" + p.Node
+	case p.IsLast():
+		l.SubZone = "fallback/cluster-ip"
+	}
+	return l
+}
+
+// lbEndpoint returns a healthy endpoint. encoded caches the metadata of owners.
+func lbEndpoint(e endpoints.Endpoint, encoded map[*nodecache.Common]*corev3.Metadata) *endpointv3.LbEndpoint {
+	lb := &endpointv3.LbEndpoint{
+		HealthStatus:   corev3.HealthStatus_HEALTHY,
+		HostIdentifier: &endpointv3.LbEndpoint_Endpoint{Endpoint: &endpointv3.Endpoint{Address: endpointAddress(e)}},
+	}
+	switch owner := e.Pod.Common; {
+	case e.Pod.Name == "" || e.Host != "":
+	case e.TLS, e.HashKey != "": // not shared, because it is modified below
+		lb.Metadata = ownerMetadata(owner)
+	default:
+		if encoded[owner] == nil {
+			encoded[owner] = encodeMetadata(ownerMetadata(owner))
+		}
+		lb.Metadata = encoded[owner]
+	}
+	if e.HashKey != "" {
+		setHashKey(lb, e.HashKey)
+	}
+	if e.TLS {
+		callByTLS(lb, e)
+	}
+	return lb
 }
 
 // staticAssignment returns an assignment with a single fixed address.

@@ -76,8 +76,8 @@ func statistic(name string, tag fmt.Stringer) *statsv3.Config_Stat {
 	}
 }
 
-// callLog returns the access log that sends failed calls to the agent, or all calls while [callstats.RuntimeTap] is
-// enabled.
+// callLog returns the access log that sends failed calls to the agent, and the percentage [callstats.RuntimeTap] of the
+// other calls.
 func callLog() *accesslogv3.AccessLog {
 	tapped := &accesslogv3.AccessLogFilter{FilterSpecifier: &accesslogv3.AccessLogFilter_RuntimeFilter{RuntimeFilter: &accesslogv3.RuntimeFilter{
 		RuntimeKey: callstats.RuntimeTap, PercentSampled: &typev3.FractionalPercent{},

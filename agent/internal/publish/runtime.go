@@ -25,6 +25,19 @@ func (p *Publisher) SetTap(pod string, on bool) {
 	}
 }
 
+// SetSampling sets the percentage of successful calls that the sidecar of a pod (NAMESPACE/NAME) reports while it is not
+// tapped. The default is 0.
+func (p *Publisher) SetSampling(pod string, percent int) {
+	p.mu.Lock()
+	defer p.unlock()
+	if p.sampling[pod] = percent; percent == 0 {
+		delete(p.sampling, pod)
+	}
+	if p.sidecars[pod] > 0 && !p.taps[pod] {
+		p.publishRuntimeLocked(pod)
+	}
+}
+
 // addRuntime publishes a client's runtime values, so that a starting Envoy does not wait for them. The returned
 // function removes them once the client's last stream has ended.
 func (p *Publisher) addRuntime(client *resources.Client) (remove func()) {
@@ -46,7 +59,11 @@ func (p *Publisher) addRuntime(client *resources.Client) (remove func()) {
 
 func (p *Publisher) publishRuntimeLocked(pod string) {
 	namespace, name, _ := strings.Cut(pod, "/")
-	r, err := resources.Runtime(namespace, name, p.taps[pod])
+	percent := p.sampling[pod]
+	if p.taps[pod] {
+		percent = 100
+	}
+	r, err := resources.SamplingRuntime(namespace, name, percent)
 	if err != nil {
 		p.reportInvalid(resources.RuntimeID(namespace, name), err)
 		return

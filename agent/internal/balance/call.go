@@ -1,0 +1,94 @@
+package balance
+
+import (
+	"hash/maphash"
+	"net/netip"
+	"time"
+)
+
+// Outcome is how a call ended.
+type Outcome uint8
+
+// The outcomes of a call.
+const (
+	Succeeded Outcome = iota
+	Failed            // through the server's fault
+	TimedOut
+	Canceled // by the caller; the call would have taken at least its duration
+	Neutral  // through the caller's fault, such as NOT_FOUND; it says nothing about the pod
+)
+
+// Call is a call that a sidecar has reported.
+type Call struct {
+	Cluster string
+	Addr    netip.Addr // of the pod that got the last attempt
+	// Method is the gRPC path. For other requests, whose paths are unbounded, it is the HTTP method.
+	Method   string
+	End      time.Time
+	Duration time.Duration // of the last attempt
+	Outcome  Outcome
+	// Sampled is set if the sidecar reports only its sampling percentage of such calls. Tapped is set if it currently
+	// reports all calls regardless.
+	Sampled, Tapped bool
+	// LooksLikeStream is set if the request or the response stayed open for most of the call.
+	LooksLikeStream bool
+}
+
+// maxQueued limits the calls per sidecar that wait for evaluation. Failed calls are not sampled, so they can exceed it.
+const maxQueued = 256
+
+// queue holds the calls of a sidecar that wait for evaluation.
+type queue struct {
+	calls   []Call
+	dropped int
+}
+
+func (q *queue) add(calls []Call) {
+	n := min(len(calls), maxQueued-len(q.calls))
+	q.calls = append(q.calls, calls[:n]...)
+	q.dropped += len(calls) - n
+}
+
+// scale returns how many reported calls each queued call stands for.
+func (q *queue) scale() float64 { return float64(len(q.calls)+q.dropped) / float64(len(q.calls)) }
+
+// maxReportDelay is how long ago a reported call can have ended. Older times are forged, or follow a step of the clock.
+const maxReportDelay = 2 * time.Second
+
+// sample is the compact form of a call to a member.
+type sample struct {
+	end      moment
+	duration time.Duration
+	method   uint32  // hash
+	weight   float32 // the number of calls that it stands for
+	outcome  Outcome
+	// suspicious is set if the call failed or was unusually slow. Only such calls lead to a comparison with other pods.
+	suspicious bool
+}
+
+// moment is a point in time, in a third of the space of a time.Time.
+type moment time.Duration
+
+var (
+	epoch      = time.Now()
+	methodSeed = maphash.MakeSeed()
+)
+
+func momentOf(t time.Time) moment { return moment(t.Sub(epoch)) }
+
+// untimed is the outcome of a stream that ended without a failure. Its duration says nothing about the pod.
+const untimed = Neutral + 1
+
+func newSample(c *Call, weight float64, isStream bool, now time.Time) sample {
+	s := sample{
+		end:      momentOf(now) - moment(min(max(now.Sub(c.End), 0), maxReportDelay)),
+		duration: max(c.Duration, 0),
+		method:   uint32(maphash.String(methodSeed, c.Method)),
+		weight:   float32(weight),
+		outcome:  c.Outcome,
+	}
+	if isStream && c.Outcome != Failed && c.Outcome != Neutral {
+		s.outcome = untimed
+	}
+	return s
+}

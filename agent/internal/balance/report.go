@@ -1,0 +1,127 @@
+package balance
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/nodecache"
+)
+
+// halfMinute is the length of each of the two periods that a report covers.
+const halfMinute = 30 * time.Second
+
+// totals are a member's calls in one period.
+type totals struct {
+	calls, failures float64
+	latency         callstats.Latency
+}
+
+func (t *totals) add(s sample) {
+	t.calls += float64(s.weight)
+	switch s.outcome {
+	case Failed, TimedOut:
+		t.failures += float64(s.weight)
+	case Succeeded:
+		if t.latency.Buckets == nil {
+			t.latency.Buckets = make([]uint64, len(callstats.Bounds)+1)
+		}
+		bucket, _ := slices.BinarySearch(callstats.Bounds, s.duration.Seconds())
+		t.latency.Buckets[bucket]++
+		t.latency.Seconds += s.duration.Seconds()
+	}
+}
+
+// rotate starts a new period of totals if the current one is over.
+func (p *pool) rotate(now time.Time) {
+	age := now.Sub(p.periods[1])
+	if age < halfMinute {
+		return
+	}
+	idle := age >= 2*halfMinute
+	for _, m := range p.byAddr {
+		if m.totals = [2]totals{m.totals[1]}; idle {
+			m.totals[0] = totals{}
+		}
+	}
+	if p.periods = [2]time.Time{p.periods[1], p.periods[1].Add(halfMinute)}; idle {
+		p.periods = [2]time.Time{now, now}
+	}
+}
+
+// seconds returns the time that the members' totals cover.
+func (p *pool) seconds(now time.Time) float64 { return max(now.Sub(p.periods[0]).Seconds(), 1) }
+
+// calls returns the number of calls in the members' totals.
+func (p *pool) calls() (n float64) {
+	for _, m := range p.byAddr {
+		n += m.totals[0].calls + m.totals[1].calls
+	}
+	return n
+}
+
+// report implements [Balancer.Pools].
+func (b *Balancer) report(now time.Time) []callstats.Pool {
+	var reports []callstats.Pool
+	for _, p := range b.pools {
+		if p.rotate(now); p.calls() == 0 && p.demotedCount() == 0 {
+			continue
+		}
+		r := callstats.Pool{
+			Node: b.o.Node, Namespace: p.id.Namespace, Port: p.id.Port, GRPCService: p.id.GRPCService, Seconds: p.seconds(now),
+		}
+		if p.id.Service != (nodecache.Name{}) {
+			r.Service = p.name()
+		}
+		for _, m := range slices.Concat(p.priorities...) {
+			r.Pods = append(r.Pods, m.report())
+		}
+		reports = append(reports, r)
+	}
+	slices.SortFunc(reports, func(a, b callstats.Pool) int {
+		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Service, b.Service),
+			cmp.Compare(a.Port, b.Port), cmp.Compare(a.GRPCService, b.GRPCService))
+	})
+	return reports
+}
+
+func (m *member) report() callstats.PoolPod {
+	r := callstats.PoolPod{Address: m.Addr.String()}
+	if pod := m.Pod; pod.Name != "" {
+		r.Callee = callstats.Party{
+			Namespace: pod.Namespace, Workload: format.Workload(pod.Workload.String(), pod.OwnerName), Pod: pod.Name,
+		}
+		_, r.Callee.Revision, _ = strings.Cut(pod.OwnerName, "/")
+	}
+	for _, t := range m.totals {
+		r.Calls += t.calls
+		r.Failures += t.failures
+		r.Latency.Add(t.latency)
+	}
+	if m.demotion != nil {
+		r.Demotion = new(m.demotion.Demotion)
+	}
+	return r
+}
+
+// updateGauge recounts the demoted pods. A pod that is demoted on several ports of a Service counts once.
+func (b *Balancer) updateGauge() {
+	type labels struct{ namespace, service, reason string }
+	pods := map[labels]map[string]bool{}
+	for _, p := range b.pools {
+		for _, m := range p.demoted {
+			l := labels{p.id.Namespace, p.name(), m.demotion.Reason}
+			if pods[l] == nil {
+				pods[l] = map[string]bool{}
+			}
+			pods[l][m.ID] = true
+		}
+	}
+	b.demoted.Reset()
+	for l, ids := range pods {
+		b.demoted.WithLabelValues(l.namespace, l.service, l.reason).Set(float64(len(ids)))
+	}
+}

@@ -1,0 +1,161 @@
+package balance
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"time"
+)
+
+// Sampling rates, in successful calls per second. Reporting a call costs the sidecar about a fifth of the CPU time of
+// the call itself.
+const (
+	// nodeBudget is shared by all sidecars, and bounds the agent's CPU time.
+	nodeBudget = 400
+	// A sidecar wants baseRate samples, but at least minShare of its calls, so that a busy destination does not hide a
+	// quiet one.
+	baseRate, minShare = 40, 0.08
+	// probeRate applies while the sidecar calls a pool with a demoted pod, whose few calls should all be seen.
+	probeRate = 250
+	// watchRate applies while the sidecar calls no pool. It only has to notice when that changes.
+	watchRate = 1
+)
+
+const (
+	// rateWindow is the time constant of the estimated call rate.
+	rateWindow = 2 * time.Second
+	// useAge is how long a call to a pool determines the sampling rate.
+	useAge = 30 * time.Second
+	// applyDelay is about how long a sidecar takes to apply a new percentage.
+	applyDelay = 5 * time.Millisecond
+	// maxDebt is how many seconds of its allowance a sidecar may use in advance before its sampling is paused.
+	maxDebt = 5
+)
+
+// sampling controls the percentage of a sidecar's successful calls that it reports. Envoy supports only whole
+// percentages, so sampling is paused part of the time if 1% is too much.
+type sampling struct {
+	percent, previous int
+	changedAt         time.Time
+	// duty is the fraction of the time in which sampling is not paused.
+	duty     float64
+	debt     float64 // samples beyond the allowance at 1%
+	resumeAt time.Time
+
+	rate      float64 // estimated successful calls per second
+	updatedAt time.Time
+	// The samples since updatedAt, and the calls that they stand for.
+	samples, calls float64
+	// The last calls to any pool, and to a pool with a demoted pod.
+	usedAt, probedAt time.Time
+}
+
+// count records a reported call, which stands for scale reported calls. It returns the number of actual calls that it
+// stands for, or 0 if it must be ignored.
+func (s *sampling) count(c *Call, scale float64) float64 {
+	percent := s.percent
+	switch {
+	case c.Tapped:
+		percent = 100
+	case c.End.Before(s.changedAt.Add(applyDelay)):
+		percent = s.previous
+	}
+	switch {
+	case percent == 0: // failures without successes would distort the picture
+		return 0
+	case c.Sampled:
+		s.samples += scale
+		scale *= 100 / float64(percent)
+		s.calls += scale
+	}
+	if c.Tapped {
+		return scale
+	}
+	return scale / s.duty
+}
+
+// noteUse records a call to a pool.
+func (s *sampling) noteUse(hasDemotion bool, now time.Time) {
+	if s.usedAt = now; hasDemotion {
+		s.probedAt = now
+	}
+}
+
+// measure updates the call rate.
+func (s *sampling) measure(now time.Time) {
+	if s.percent > 0 {
+		decay := math.Exp(-now.Sub(s.updatedAt).Seconds() / rateWindow.Seconds())
+		s.rate = s.rate*decay + s.calls/rateWindow.Seconds()
+	}
+}
+
+// wanted returns the samples per second that the sidecar should send if the node had no budget. It may exceed the call
+// rate.
+func (s *sampling) wanted(now time.Time) float64 {
+	switch {
+	case now.Sub(s.usedAt) > useAge:
+		return watchRate
+	case now.Sub(s.probedAt) < rateWindow:
+		return max(probeRate, minShare*s.rate)
+	}
+	return max(baseRate, minShare*s.rate)
+}
+
+// adjust sets the percentage for an allowance of samples per second, and reports whether it has changed.
+func (s *sampling) adjust(allowance float64, now time.Time) bool {
+	exact := 100.0
+	if s.rate > allowance {
+		exact = 100 * allowance / s.rate
+	}
+	s.debt = max(s.debt+s.samples-allowance*now.Sub(s.updatedAt).Seconds(), 0)
+	s.samples, s.calls, s.updatedAt = 0, 0, now
+	percent := max(int(math.Round(exact)), 1)
+	if s.duty = min(exact, 1); s.duty == 1 || s.percent > 1 {
+		s.debt = 0
+	}
+	switch ratio := float64(percent) / float64(s.percent); {
+	case now.Before(s.resumeAt):
+		return false
+	case s.debt > maxDebt*allowance:
+		s.resumeAt, percent = now.Add(time.Duration(min(s.debt/allowance, forgetSidecarAfter.Seconds())*float64(time.Second))), 0
+	case percent == s.percent, ratio > 0.8 && ratio < 1.6: // each change is an xDS update
+		return false
+	}
+	s.previous, s.percent, s.changedAt = s.percent, percent, now
+	return true
+}
+
+// updateSampling divides the node's budget between the sidecars, and publishes changed percentages. Sidecars that need
+// less than an equal share leave the rest to the others. It returns the time until a paused sidecar resumes, at most
+// idleInterval.
+func (b *Balancer) updateSampling(now time.Time) time.Duration {
+	type demand struct {
+		pod            string
+		wanted, needed float64
+	}
+	demands := make([]demand, 0, len(b.sidecars))
+	for pod, s := range b.sidecars {
+		if now.Sub(s.seenAt) > forgetSidecarAfter {
+			delete(b.sidecars, pod)
+			b.o.SetSampling(pod, 0)
+			continue
+		}
+		s.sampling.measure(now)
+		wanted := s.sampling.wanted(now)
+		demands = append(demands, demand{pod, wanted, min(wanted, s.sampling.rate)})
+	}
+	slices.SortFunc(demands, func(a, b demand) int { return cmp.Compare(a.needed, b.needed) })
+	left, next := float64(nodeBudget), idleInterval
+	for i, d := range demands {
+		share := left / float64(len(demands)-i)
+		left -= min(d.needed, share)
+		s := &b.sidecars[d.pod].sampling
+		if s.adjust(min(d.wanted, share), now) {
+			b.o.SetSampling(d.pod, s.percent)
+		}
+		if s.resumeAt.After(now) {
+			next = min(next, max(s.resumeAt.Sub(now), batchTime))
+		}
+	}
+	return next
+}

@@ -1,0 +1,51 @@
+package balance
+
+import (
+	"strings"
+	"time"
+
+	"github.com/fingerpost/fingerpost/xds/resources"
+)
+
+const (
+	// forgetSidecarAfter is how long a silent sidecar is kept.
+	forgetSidecarAfter = time.Minute
+	// A sidecar caches the pools of at most maxClusters clusters, for clusterAge. Each evaluation resolves at most
+	// maxLookups of them.
+	maxClusters, maxLookups = 512, 32
+	clusterAge              = 30 * time.Second
+)
+
+// sidecar is the state of a calling pod.
+type sidecar struct {
+	namespace string
+	seenAt    time.Time
+	sampling  sampling
+	// clusters caches the pool of each cluster. The zero PoolID means that a cluster has none.
+	clusters  map[string]resources.PoolID
+	clearedAt time.Time
+}
+
+func newSidecar(pod string, now time.Time) *sidecar {
+	namespace, _, _ := strings.Cut(pod, "/")
+	return &sidecar{namespace: namespace, sampling: sampling{updatedAt: now, duty: 1}, clusters: map[string]resources.PoolID{}}
+}
+
+// poolOf returns the pool of a cluster. It calls resolve at most lookups times, and decrements that number.
+func (s *sidecar) poolOf(cluster string, now time.Time, lookups *int,
+	resolve func(namespace, cluster string) (resources.PoolID, bool),
+) (resources.PoolID, bool) {
+	if now.Sub(s.clearedAt) > clusterAge || len(s.clusters) >= maxClusters {
+		clear(s.clusters)
+		s.clearedAt = now
+	}
+	id, cached := s.clusters[cluster]
+	if !cached && *lookups > 0 {
+		*lookups--
+		if resolved, ok := resolve(s.namespace, cluster); ok {
+			id = resolved
+		}
+		s.clusters[cluster] = id
+	}
+	return id, id != resources.PoolID{}
+}

@@ -1,0 +1,90 @@
+package calls
+
+import (
+	"net/netip"
+	"strings"
+	"time"
+
+	accesslog "github.com/envoyproxy/go-control-plane/envoy/data/accesslog/v3"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/fingerpost/fingerpost/agent/internal/balance"
+	"github.com/fingerpost/fingerpost/internal/callstats"
+)
+
+// minStreamTime is how long a request or response must stay open for its call to look like a stream.
+const minStreamTime = 100 * time.Millisecond
+
+// isSample reports whether an access log entry was sent only because of sampling or a tap. It mirrors the filter of the
+// sidecar's access log.
+func isSample(e *accesslog.HTTPAccessLogEntry) bool {
+	response := e.GetResponse()
+	if code := grpcCode(response); code != "" || strings.HasPrefix(e.GetRequest().GetRequestHeaders()["content-type"], "application/grpc") {
+		return code == "0"
+	}
+	status := response.GetResponseCode().GetValue()
+	return status > 0 && status < 500 && e.GetCommonProperties().GetResponseFlags() == nil
+}
+
+// balancerCall converts an access log entry for the load balancer. It returns false if no pod got the call.
+func balancerCall(e *accesslog.HTTPAccessLogEntry) (balance.Call, bool) {
+	common, request := e.GetCommonProperties(), e.GetRequest()
+	addr, err := netip.ParseAddr(common.GetUpstreamRemoteAddress().GetSocketAddress().GetAddress())
+	path, _, _ := strings.Cut(request.GetPath(), "?")
+	if err != nil || len(common.GetUpstreamCluster()) > 2*maxText {
+		return balance.Call{}, false
+	}
+	total := common.GetDuration().AsDuration()
+	c := balance.Call{
+		Cluster: common.GetUpstreamCluster(), Addr: addr.Unmap(), Method: path,
+		End: common.GetStartTime().AsTime().Add(total),
+		// Earlier attempts, and the wait for an on-demand cluster, are not this pod's fault.
+		Duration: total - common.GetTimeToFirstUpstreamTxByte().AsDuration(),
+		Sampled:  isSample(e),
+	}
+	if !isGRPC(request, path) || len(request.GetPath()) > maxText {
+		c.Method = request.GetRequestMethod().String()
+	}
+	isLong := func(d time.Duration) bool { return d > max(minStreamTime, total/2) }
+	since := func(t *durationpb.Duration) time.Duration {
+		if t == nil {
+			return 0
+		}
+		return total - t.AsDuration()
+	}
+	requestEnd := common.GetTimeToLastRxByte()
+	c.LooksLikeStream = isLong(since(common.GetTimeToFirstUpstreamRxByte())) ||
+		isLong(requestEnd.AsDuration()) || requestEnd == nil && isLong(total)
+	if !c.Sampled {
+		c.Outcome = failedOutcome(e, path)
+	} else if e.GetResponse().GetResponseCode().GetValue() >= 400 {
+		c.Outcome = balance.Neutral
+	}
+	return c, true
+}
+
+// failedOutcome classifies a call that the sidecar reported as failed.
+func failedOutcome(e *accesslog.HTTPAccessLogEntry, path string) balance.Outcome {
+	flags := flagsOf(e.GetCommonProperties().GetResponseFlags())
+	call := callstats.Call{
+		Seconds:  e.GetCommonProperties().GetDuration().AsDuration().Seconds(),
+		Deadline: parseTimeout(e.GetRequest().GetRequestHeaders()["grpc-timeout"]).Seconds(),
+	}
+	call.Status, _ = statusOf(e, path, flags)
+	switch {
+	case call.Status == callstats.StatusDeadlineExceeded, hasPassedDeadline(&call, flags), strings.Contains(flags, "UT"):
+		return balance.TimedOut
+	case call.Status == callstats.StatusCancelled:
+		return balance.Canceled
+	case strings.Contains(flags, "UO"): // the sidecar's own limit
+		return balance.Neutral
+	case callstats.IsFailure(call.Status), call.Status == "RESOURCE_EXHAUSTED": // least request prefers a pod that sheds load
+		return balance.Failed
+	}
+	return balance.Neutral
+}
+
+// mayBalance reports whether a caller's reports may affect load balancing.
+func (r *Receiver) mayBalance(c *caller) bool {
+	return r.o.Observe != nil && c != nil && c.pod != "" && (c.authenticated || !r.o.RequireAuthentication)
+}
