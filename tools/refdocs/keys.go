@@ -19,6 +19,7 @@ const (
 	discoveryGuide = "concepts/service-discovery.md"
 	balancingGuide = "guides/load-balancing.md"
 	retriesGuide   = "guides/retries-and-timeouts.md"
+	hedgingGuide   = "guides/hedging.md"
 	mtlsGuide      = "guides/mtls.md"
 )
 
@@ -91,11 +92,11 @@ var keys = map[string][]key{
 		Values: "`1%` to `100%`", Default: "`20%`",
 		Description: "Maximum share of in-flight calls that can be retries.",
 	}, {
-		Name: "hedge-delay", On: onPodOrService, Guide: retriesGuide,
+		Name: "hedge-delay", On: onPodOrService, Guide: hedgingGuide,
 		Values: "`1ms` to `1m`", Default: "no hedging",
 		Description: "How long a call to an idempotent method waits for a response before a second attempt starts.",
 	}, {
-		Name: "idempotent-methods", On: onPodOrService, Guide: retriesGuide,
+		Name: "idempotent-methods", On: onPodOrService, Guide: hedgingGuide,
 		Values: "Up to 64 comma-separated methods, such as `\"pkg.A/Get, pkg.B/*\"`", Default: "none",
 		Description: "Methods that are safe to call twice, in addition to methods that declare an `idempotency_level`. " +
 			"Any error invalidates the whole value.",

@@ -13,6 +13,7 @@ import (
 type namespace struct {
 	owners   int // number of owners with a view
 	services map[string]*service
+	hedging  map[string]endpoints.Hedging // by gRPC service, if any of its methods is hedged
 	// mayServeMore holds the owners that may serve undiscovered gRPC services.
 	mayServeMore map[nodecache.OwnerKey]*nodecache.Owner
 	completeness [3]int           // number of owners by completeness
@@ -67,13 +68,14 @@ func (ns *namespace) removeOwner(o *nodecache.Owner, node string) {
 	ns.completeness[completenessOf(o, node)]--
 }
 
-// updateCompleteness publishes a changed namespace's completeness, wakes the calls that are waiting on it, and deletes
-// the namespace if it is empty. c.mu must be held.
+// updateCompleteness publishes a changed namespace's completeness and hedging, wakes the calls that are waiting on it,
+// and deletes the namespace if it is empty. c.mu must be held.
 func (c *Compiler) updateCompleteness(name string) {
 	ns := c.namespaces[name]
 	if ns == nil {
 		return
 	}
+	c.updateHedging(name, ns)
 	counts := ns.completeness
 	for _, o := range c.exportersThatMayServeMore(name) {
 		counts[completenessOf(o, c.options.Node)]++

@@ -4,8 +4,6 @@ import (
 	"net/netip"
 	"strings"
 
-	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
-
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/resources/internal/envoy"
 )
@@ -93,7 +91,7 @@ func (c *Compiler) compileRedirectTable(namespace string, routed []routedHost) {
 	if c.redirectSeries == 0 {
 		return
 	}
-	var hosts []*routev3.VirtualHost
+	var numbered []routedHost
 	taken := map[netip.Addr]bool{} // two Services can share an address while one is being deleted
 	for _, h := range routed {
 		var numbers []string
@@ -104,10 +102,13 @@ func (c *Compiler) compileRedirectTable(namespace string, routed []routedHost) {
 			}
 		}
 		if len(numbers) > 0 {
-			hosts = append(hosts, envoy.VirtualHost(h.GetName(), numbers, h.GetRoutes()))
+			h.VirtualHost = envoy.VirtualHost(h.GetName(), numbers, h.GetRoutes())
+			numbered = append(numbered, h)
 		}
 	}
+	hosts, hedged := splitHosts(numbered)
 	table := envoy.RedirectTable(c.redirectSeries, envoy.WithoutOnDemand(hosts))
+	table = envoy.WithDeadlineOffset(envoy.AddHedgedHosts(table, hedged))
 	c.publish(xds.Route, table.GetName(), noCELRedirectTableScope(namespace), table)
 	c.publish(xds.Route, table.GetName(), redirectTableScope(namespace), envoy.WithDeadlineStatus(table))
 }

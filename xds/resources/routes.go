@@ -18,14 +18,15 @@ import (
 	"github.com/fingerpost/fingerpost/xds/resources/routetable"
 )
 
-// routedService is a Service that is a route's parent or backend. Its backends are compiled once, then copied into the
-// scope of each namespace whose route tables reference them.
+// routedService is a Service that affects route tables, as a route's parent or backend or by hedging. Its backends are
+// compiled once, then copied into the scope of each namespace whose route tables reference them.
 type routedService struct {
 	service  *nodecache.KubeService // nil if the Service does not exist
 	routes   []*nodecache.Route     // routes with this Service as a parent, sorted by UID
 	backends map[envoy.Backend]*backend
 	// descriptors holds the descriptor hash for each HTTPRoute backend, or "" if there is nothing to transcode.
 	descriptors map[envoy.Backend]string
+	hedging     endpoints.Hedging
 }
 
 // backend is the compiled cluster of an [envoy.Backend], shared by all namespaces.
@@ -51,8 +52,9 @@ func (c *Compiler) routeUpdate(r *endpoints.Resolver, dir Services) *routeUpdate
 	return &routeUpdate{Resolver: r, c: c, dir: dir, touched: map[nodecache.Name]struct{}{}}
 }
 
-// reload reloads a Service's routes and descriptors. Adding or removing a pod does not change the route tables.
+// reload reloads a Service's routes, descriptors and hedging. Adding or removing a pod does not change the route tables.
 func (r *routeUpdate) reload(name nodecache.Name) {
+	r.reloadHedging(name)
 	routes := r.dir.RoutesOf(name)
 	if r.c.routed[name] == nil && len(routes) == 0 {
 		return
@@ -203,15 +205,21 @@ func (r *routeUpdate) compileBackends(name nodecache.Name, changed map[envoy.Bac
 	}
 }
 
-// removeUnrouted drops Services that are no longer route parents or backends, and descriptors that no backend needs.
-// c.mu must be held.
+// removeUnrouted drops Services that no longer affect route tables, and descriptors that no backend needs. c.mu
+// must be held.
 func (c *Compiler) removeUnrouted() {
 	services, hashes := map[nodecache.Name]bool{}, map[string]bool{}
 	for b := range c.named {
 		services[b.Service] = true
 	}
+	hedged := map[string]bool{} // by namespace
 	for name, s := range c.routed {
-		if len(s.routes) == 0 && !services[name] {
+		if !s.hedging.IsZero() {
+			services[name], hedged[name.Namespace] = true, true
+		}
+	}
+	for name, s := range c.routed {
+		if len(s.routes) == 0 && !services[name] && (s.service == nil || !hedged[name.Name]) {
 			delete(c.routed, name)
 			continue
 		}
@@ -248,10 +256,7 @@ func (c *Compiler) compileRouteTables(namespace string) {
 // compileRouteTable publishes the route tables of a namespace for one cluster mode. c.mu must be
 // held.
 func (c *Compiler) compileRouteTable(namespace string, mode ClusterMode, routed []routedHost) {
-	hosts := make([]*routev3.VirtualHost, len(routed))
-	for i, h := range routed {
-		hosts[i] = h.VirtualHost
-	}
+	hosts, hedged := splitHosts(routed)
 	if mode.OnDemand() {
 		hosts = envoy.WithoutOnDemand(hosts)
 	}
@@ -259,11 +264,11 @@ func (c *Compiler) compileRouteTable(namespace string, mode ClusterMode, routed 
 	if mode != AllClustersV1 {
 		defaultRoute = envoy.DefaultRouteV2(c.options.ClusterDomain, namespace, mode.String())
 	}
-	table := envoy.RouteTable(hosts, defaultRoute)
+	table := envoy.AddHedgedHosts(envoy.RouteTable(hosts, defaultRoute), hedged)
 	for i, scope := range mode.scopes(namespace) {
 		if i == 1 {
 			table = envoy.RouteTable(hosts, envoy.DefaultRouteV3(c.options.ClusterDomain, namespace, mode.String()))
-			table = envoy.WithDeadlineStatus(envoy.WithDeadlineOffset(table))
+			table = envoy.WithDeadlineStatus(envoy.WithDeadlineOffset(envoy.AddHedgedHosts(table, hedged)))
 		}
 		c.publish(xds.Route, RouteName, scope, table)
 	}
@@ -299,20 +304,35 @@ type routedPort struct {
 // virtualHost returns the name of the port's virtual host.
 func (p *routedPort) virtualHost() string { return fmt.Sprintf("%s/%d", p.service.Key(), p.port.Port) }
 
+// addrs returns the port's ClusterIP addresses.
+func (p *routedPort) addrs() []netip.AddrPort {
+	var addrs []netip.AddrPort
+	for _, ip := range p.service.ClusterIPs {
+		addrs = append(addrs, netip.AddrPortFrom(ip, p.port.Port))
+	}
+	return addrs
+}
+
+// oldestServices returns the matching Services that callers can name, oldest first. c.mu must be held for reading or
+// writing.
+func (c *Compiler) oldestServices(matches func(*routedService) bool) []*routedService {
+	var all []*routedService
+	for _, s := range c.routed {
+		if s.service != nil && matches(s) && endpoints.IsDNSLabel(s.service.Name) && endpoints.IsDNSLabel(s.service.Namespace) {
+			all = append(all, s)
+		}
+	}
+	slices.SortFunc(all, func(a, b *routedService) int { return a.service.Compare(b.service) })
+	return all
+}
+
 // routedPorts yields the ports that have routes for callers in the namespace, oldest Service first. Two Services can
 // share an address while one is being deleted, in which case the older one wins. c.mu must be held for reading or
 // writing.
 func (c *Compiler) routedPorts(namespace string) iter.Seq[routedPort] {
 	return func(yield func(routedPort) bool) {
-		var all []*routedService
-		for _, s := range c.routed {
-			if s.service != nil && len(s.routes) > 0 && endpoints.IsDNSLabel(s.service.Name) && endpoints.IsDNSLabel(s.service.Namespace) {
-				all = append(all, s)
-			}
-		}
-		slices.SortFunc(all, func(a, b *routedService) int { return a.service.Compare(b.service) })
 		taken := map[string]bool{}
-		for _, s := range all {
+		for _, s := range c.oldestServices(func(s *routedService) bool { return len(s.routes) > 0 }) {
 			for _, port := range s.service.Ports {
 				p := routedPort{service: s.service, port: port, table: routetable.New(namespace, s.service.Key(), port, s.routes)}
 				if len(p.table.Entries) == 0 {
@@ -344,21 +364,43 @@ func Callable(s *nodecache.KubeService, port uint16) bool {
 	return ok
 }
 
-// routedHost is the virtual host of a port that has routes.
+// routedHost is the virtual host of a port that has routes, or of a destination with hedged methods.
 type routedHost struct {
 	*routev3.VirtualHost
-	addrs []netip.AddrPort // the port's ClusterIP addresses
+	addrs []netip.AddrPort // the ClusterIP addresses of its ports
+	// isDefault is set if the host has only hedged routes, and its calls go where the default route sends them.
+	isDefault bool
+	// hedging is keyed by entry name for a port with routes, by gRPC service for [loopbackHost], and otherwise by "".
+	hedging map[string]endpoints.Hedging
+}
+
+// splitHosts separates the hosts of ports with routes from the hosts that only hedge.
+func splitHosts(all []routedHost) (routed, hedged []*routev3.VirtualHost) {
+	for _, h := range all {
+		if h.isDefault {
+			hedged = append(hedged, h.VirtualHost)
+		} else {
+			routed = append(routed, h.VirtualHost)
+		}
+	}
+	return routed, hedged
 }
 
 // virtualHosts returns the virtual hosts for a namespace's callers and the backends that their routes reference. c.mu
 // must be held.
 func (c *Compiler) virtualHosts(namespace string) ([]routedHost, map[envoy.Backend]struct{}) {
-	var hosts []routedHost
-	named := map[envoy.Backend]struct{}{}
-	report := func(name string, err error) {
+	return c.buildVirtualHosts(namespace, func(name string, err error) {
 		c.options.Report(xds.ID{Type: xds.Route, Name: name, Scope: xds.NamespaceScope(namespace)}, err)
-	}
+	})
+}
+
+// buildVirtualHosts is like virtualHosts, but passes errors to report. c.mu must be held for reading or writing.
+func (c *Compiler) buildVirtualHosts(namespace string, report func(name string, err error)) ([]routedHost, map[envoy.Backend]struct{}) {
+	named := map[envoy.Backend]struct{}{}
+	quota := &hedgingQuota{namespace: namespace, used: map[string]int{}, report: report}
+	hosts := c.loopbackHosts(quota)
 	for p := range c.routedPorts(namespace) {
+		host := routedHost{addrs: p.addrs(), hedging: map[string]endpoints.Hedging{}}
 		var transcoded, routes []*routev3.Route
 		for _, e := range p.table.Entries {
 			targets, services := envoy.TargetsOf(e, c.hasPort), []string{""}
@@ -366,7 +408,7 @@ func (c *Compiler) virtualHosts(namespace string) ([]routedHost, map[envoy.Backe
 			if d := c.descriptorsFor(e.Route.Kind, e.RouteRule()); d != nil && err == nil {
 				var extra []*routev3.Route
 				if extra, err = envoy.TranscodedRoutes(e, targets, d.set.Services); err == nil {
-					transcoded = append(transcoded, extra...)
+					transcoded = append(transcoded, c.hedgeEntry(quota, &host, e, targets.Shares, extra)...)
 					services = append(services, d.set.Services...)
 					for _, r := range rs {
 						if r.GetRoute() == nil {
@@ -382,7 +424,7 @@ func (c *Compiler) virtualHosts(namespace string) ([]routedHost, map[envoy.Backe
 			if err != nil {
 				report(envoy.EntryName(e), err)
 			}
-			routes = append(routes, rs...)
+			routes = append(routes, c.hedgeEntry(quota, &host, e, targets.Shares, rs)...)
 			for _, s := range targets.All() {
 				for _, service := range services {
 					if s.HasBackend() {
@@ -391,18 +433,14 @@ func (c *Compiler) virtualHosts(namespace string) ([]routedHost, map[envoy.Backe
 				}
 			}
 		}
-		host := envoy.VirtualHost(p.virtualHost(), p.authorities, append(transcoded, routes...))
+		host.VirtualHost = envoy.VirtualHost(p.virtualHost(), p.authorities, append(transcoded, routes...))
 		if err := host.ValidateAll(); err != nil {
 			report(host.Name, err)
 			continue
 		}
-		var addrs []netip.AddrPort
-		for _, ip := range p.service.ClusterIPs {
-			addrs = append(addrs, netip.AddrPortFrom(ip, p.port.Port))
-		}
-		hosts = append(hosts, routedHost{host, addrs})
+		hosts = append(hosts, host)
 	}
-	return hosts, named
+	return append(hosts, c.hedgedHosts(quota, hosts)...), named
 }
 
 // UnsupportedRules returns the errors of the rules that Envoy would reject, by rule index. Calls either skip such a
