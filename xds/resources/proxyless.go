@@ -50,6 +50,7 @@ type proxylessName struct {
 	backend    envoy.Backend // the Service that the name resolves to, or zero
 	routed     []string      // gRPC services that have their own routes
 	wasService bool          // the name resolved to a Service before
+	routes     stagedRoutes
 }
 
 // IsProxylessName reports whether a proxyless client may request the name.
@@ -141,6 +142,7 @@ func (c *Compiler) compileProxylessListener(r *endpoints.Resolver, p *proxylessN
 	c.dependents.set(&p.dependent, t.Subjects)
 	if attached == nil && (t.Reason != "" || t.OnePod) {
 		p.backend, p.routed = envoy.Backend{}, nil
+		p.routes.current, p.routes.next = nil, nil
 		c.publishPlaceholder(p)
 		return
 	}
@@ -152,10 +154,12 @@ func (c *Compiler) compileProxylessListener(r *endpoints.Resolver, p *proxylessN
 			}
 		}
 		slices.Sort(services)
+	} else {
+		p.routes.current = nil // the previous Service is gone, so calls gain nothing from keeping its routes
 	}
 	p.wasService, p.backend, p.routed = true, backend, services
 	if attached != nil {
-		c.publishListener(p, attached...)
+		c.publishRoutes(p, attached)
 		return
 	}
 	routes := make([]*routev3.Route, 0, len(services)+1)
@@ -166,7 +170,7 @@ func (c *Compiler) compileProxylessListener(r *endpoints.Resolver, p *proxylessN
 	for _, route := range routes {
 		envoy.SetAPIPolicies(route, func(cluster string) *nodecache.Policy { return c.proxylessPolicy(r, p.namespace, cluster) })
 	}
-	c.publishListener(p, routes...)
+	c.publishRoutes(p, routes)
 }
 
 // proxylessPolicy returns the traffic policy of a cluster that a namespace's proxyless clients request, or nil. c.mu
@@ -244,6 +248,7 @@ func (c *Compiler) publishProxylessCluster(namespace, name string, policy *nodec
 	scope := xds.ProxylessScope(namespace)
 	c.policies[xds.ID{Type: xds.Cluster, Name: name, Scope: scope}] = policy
 	c.publish(xds.Cluster, name, scope, envoy.APICluster(name, nil, policy))
+	_, es = c.steered(scope, envoy.ClusterOptions{Policy: policy}, es)
 	c.publishEndpoints(name, scope, es)
 }
 

@@ -41,7 +41,7 @@ func (p *Publisher) View(in ads.ClientInfo) (ads.View, error) {
 	}
 	v := ads.View{
 		Scopes: client.Scopes(), Warnings: client.Warnings,
-		Dialer: &proxylessRequests{publisher: p, namespace: client.Namespace, names: map[xds.ID]struct{}{}},
+		Dialer: p.newDialer(client),
 	}
 	pod := p.o.Store.Pod(client.Namespace, client.Pod)
 	switch client.ClusterMode() {

@@ -37,7 +37,7 @@ func APICluster(name string, host *endpointv3.ClusterLoadAssignment, p *nodecach
 	c.ClusterDiscoveryType = &clusterv3.Cluster_Type{Type: clusterv3.Cluster_EDS}
 	c.EdsClusterConfig = &clusterv3.Cluster_EdsClusterConfig{EdsConfig: overADS(15 * time.Second)}
 	switch {
-	case p.Affinity || p.HashKey != "":
+	case p.IsHashed():
 		c.LbPolicy = clusterv3.Cluster_RING_HASH // the route supplies the hash (gRFC A42)
 	case !p.RoundRobin:
 		// Each library uses the first policy that it implements. wrr_locality applies the weights of demoted pods.
