@@ -71,13 +71,14 @@ const (
 
 // Tools without a Package; the comment says what their [Path] is.
 const (
-	GrpcJS    = "grpc-js"     // a directory with node_modules
-	GrpcJSXDS = "grpc-js-xds" // the same
-	GrpcJava  = "grpc-java"   // a directory of jars
-	Tonic     = "tonic"       // a program
-	Grpcio    = "grpcio"      // a Python interpreter that has grpcio
-	OpenAPI   = "openapi"     // a directory with the schemas of Kubernetes, such as 1.37.json
-	Dagre     = "dagre"       // a directory with node_modules
+	GrpcJS      = "grpc-js"       // a directory with node_modules
+	GrpcJSXDS   = "grpc-js-xds"   // the same
+	GrpcJava    = "grpc-java"     // a directory of jars
+	GrpcJavaXDS = "grpc-java-xds" // the same
+	Tonic       = "tonic"         // a program
+	Grpcio      = "grpcio"        // a Python interpreter that has grpcio
+	OpenAPI     = "openapi"       // a directory with the schemas of Kubernetes, such as 1.37.json
+	Dagre       = "dagre"         // a directory with node_modules
 )
 
 const (
@@ -138,6 +139,7 @@ var all = []Tool{
 	{GrpcJS, jsVersion, TestAll, "grpc-js", ""},
 	{GrpcJSXDS, jsXDSVersion, TestAll, "grpc-js-xds", ""},
 	{GrpcJava, javaVersion, TestAll, "grpc-java", ""},
+	{GrpcJavaXDS, javaVersion, TestAll, "grpc-java-xds", ""},
 	{Tonic, tonicVersion, TestAll, "tonic", ""},
 	{"golangci-lint", lintVersion, Lint, "lint", "github.com/golangci/golangci-lint/v2/cmd/golangci-lint"},
 	{"ruff", ruffVersion, Lint, "ruff", ""},

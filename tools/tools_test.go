@@ -20,7 +20,7 @@ func TestVersionsAreThoseOfTheModuleFiles(t *testing.T) {
 			file, want = filepath.Join(tool.Module, "package.json"), `"@grpc/grpc-js": "`+tool.Version+`"`
 		case tools.GrpcJSXDS:
 			file, want = filepath.Join(tool.Module, "package.json"), `"@grpc/grpc-js-xds": "`+tool.Version+`"`
-		case tools.GrpcJava:
+		case tools.GrpcJava, tools.GrpcJavaXDS:
 			file, want = filepath.Join(tool.Module, "pom.xml"), "<version>"+tool.Version+"</version>"
 		case tools.Tonic:
 			library, _, _ := strings.Cut(tool.Version, "+")

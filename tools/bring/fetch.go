@@ -16,18 +16,19 @@ import (
 
 // fetchers install the tools that are not written in Go. Each creates dst only if the tool is complete.
 var fetchers = map[string]func(context.Context, tools.Tool, string) error{
-	"envoy":         fetchEnvoy,
-	tools.Grpcio:    fetchPython,
-	"ruff":          fetchScript,
-	"shellcheck":    fetchScript,
-	tools.GrpcJS:    fetchNode,
-	tools.GrpcJSXDS: fetchNode,
-	"eslint":        fetchNode,
-	"typescript":    fetchNode,
-	tools.Dagre:     fetchNode,
-	tools.GrpcJava:  fetchGrpcJava,
-	tools.OpenAPI:   fetchOpenAPI,
-	tools.Tonic:     buildTonic,
+	"envoy":           fetchEnvoy,
+	tools.Grpcio:      fetchPython,
+	"ruff":            fetchScript,
+	"shellcheck":      fetchScript,
+	tools.GrpcJS:      fetchNode,
+	tools.GrpcJSXDS:   fetchNode,
+	"eslint":          fetchNode,
+	"typescript":      fetchNode,
+	tools.Dagre:       fetchNode,
+	tools.GrpcJava:    fetchGrpcJava,
+	tools.GrpcJavaXDS: fetchGrpcJava,
+	tools.OpenAPI:     fetchOpenAPI,
+	tools.Tonic:       buildTonic,
 }
 
 // fetchNode installs what package-lock.json pins, with its checksums.

@@ -78,7 +78,7 @@ print(sys.version)`),
 	},
 	{
 		name: "Maven", debian: "maven",
-		toInstall: []string{tools.GrpcJava}, check: programs("mvn"),
+		toInstall: []string{tools.GrpcJava, tools.GrpcJavaXDS}, check: programs("mvn"),
 	},
 	{
 		name: "cargo 1.88 or newer", remedy: "install Rust with rustup: https://rustup.rs",

@@ -25,6 +25,7 @@ const unary = (target, path, waits, headers) =>
   });
 
 const verbs = {
+  ready: () => '',
   unary: (target, path, ...headers) => unary(target, path, false, headers),
   probe: (target, path) => unary(target, path, true, []),
   watch: async (target, path) => {

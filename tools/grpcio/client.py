@@ -5,6 +5,7 @@
     open TARGET PATH                    a stream both ways that stays; nothing
     ask TEXT                            on that stream; the answer
     probe TARGET PATH                   as unary, and waits for a server
+    ready                               nothing, once the client has started
 
 Messages are google.protobuf.StringValue. It answers with "ok" and the value,
 or with the code and the message, on one line. Channels stay open.
@@ -39,6 +40,8 @@ class Chat:
 
 def do(verb, *args):
     global stream
+    if verb == "ready":
+        return ""
     if verb in ("unary", "probe"):
         headers = [tuple(arg.split("=", 1)) for arg in args[2:]]
         return method("unary_unary", *args[:2])(StringValue(), timeout=SECONDS, wait_for_ready=verb == "probe", metadata=headers).value

@@ -40,6 +40,10 @@ var programs = []struct {
 	{"grpc-js", func(t *testing.T) []string {
 		return []string{"NODE_PATH=" + filepath.Join(harness.Tool(t, "grpc-js-xds"), "node_modules"), "node", "../../../tools/grpc-js-xds/client.js"}
 	}},
+	{"grpc-java", func(t *testing.T) []string {
+		jars := filepath.Join(harness.Tool(t, "grpc-java-xds"), "*")
+		return []string{"java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", jars, "../../../tools/grpc-java-xds/Client.java"}
+	}},
 }
 
 // goProgramEnv makes the test binary run as the grpc-go client. It needs a separate process, because grpc-go reads its
@@ -66,14 +70,18 @@ type goClient struct {
 }
 
 func (p *goClient) do(args []string) (string, error) {
-	if args[0] == "ask" {
+	switch args[0] {
+	case "ready":
+		return "", nil
+	case "ask":
 		return p.stream.Ask(args[1])
 	}
 	target, path := args[1], args[2]
 	conn := p.conns[target]
 	if conn == nil {
 		var err error
-		if conn, err = grpc.NewClient(target, grpc.WithTransportCredentials(insecure.NewCredentials())); err != nil {
+		conn, err = grpc.NewClient(target, grpc.WithTransportCredentials(insecure.NewCredentials()), testbed.RestartStuckCalls())
+		if err != nil {
 			return "", err
 		}
 		p.conns[target] = conn
@@ -153,6 +161,9 @@ func StartProgram(s *testbed.Node, t *testing.T, name string, command []string, 
 			t.Logf("log of %s:\n%s", name, bytes.TrimSpace([]byte(p.log.String())))
 		}
 	})
+	if _, err := p.do("ready"); err != nil { // the JVM is slow to start
+		t.Fatal(err)
+	}
 	return p
 }
 

@@ -46,9 +46,9 @@ func (p *grpcProgram) unary(target, service string) (string, error) {
 func (p *grpcProgram) waitAnsweredBy(t *testing.T, targets []string, service string, pods ...string) {
 	t.Helper()
 	for _, target := range targets {
-		harness.Eventually(t, testbed.Timeout, func() error {
+		harness.Eventually(t, 4*testbed.Timeout, func() error { // on a busy machine, Java is slow to load its xDS classes
 			by := map[string]bool{}
-			for range 5 * len(pods) {
+			for range 10 * len(pods) {
 				who, err := p.unary(target, service)
 				if err != nil {
 					return err
@@ -64,7 +64,8 @@ func (p *grpcProgram) waitAnsweredBy(t *testing.T, targets []string, service str
 }
 
 // errNewCluster is the error with which grpc-go fails a call that matches a new route just before its cluster is
-// applied (ClientConn.updateResolverStateAndUnlock). The agent cannot prevent that.
+// applied (ClientConn.updateResolverStateAndUnlock). The agent announces a cluster ahead of its route, but a client on a
+// busy machine can be too slow to load it.
 const errNewCluster = "unknown cluster selected for RPC"
 
 // callConstantly calls the targets in turn until stop is called. Any error other than errNewCluster fails the test.
@@ -141,6 +142,13 @@ func TestProxylessClientsFollowPodsByEveryTarget(t *testing.T) {
 		testbed.Terminate(leaves)
 		SetCartPods(w, a, b, c)
 		testbed.WaitNoCallsTo(t, server, "shop.v1.Cart", answered)
+		// Least request sends the pod with the stream only one in nine calls to that target.
+		harness.Eventually(t, testbed.Timeout, func() error {
+			if counts := p.count(150, "cart.prod:80", ""); counts[stays.Name]+counts[c.Name] < 150 {
+				return fmt.Errorf("calls while %s drains: %v", leaves.Name, counts)
+			}
+			return nil
+		})
 		if again, err := p.do("ask hello"); err != nil || again != said {
 			t.Errorf("the stream to a draining pod: %q, %v", again, err)
 		}

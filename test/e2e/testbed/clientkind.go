@@ -43,7 +43,9 @@ func WaitNoCallsTo(t *testing.T, s *demo.Sample, service string, answered func()
 	t.Helper()
 	harness.Eventually(t, Timeout, func() error {
 		calls := s.Calls(service)
-		WaitMoreCalls(t, answered)
+		for range 25 { // least request sends one of two pods only 1 call in 32 while it has an open stream
+			WaitMoreCalls(t, answered)
+		}
 		if n := s.Calls(service); n != calls {
 			return fmt.Errorf("%s is still receiving calls: %d since the last check", s.Name, n-calls)
 		}
@@ -64,5 +66,5 @@ func (s *Node) DialProxyless(t *testing.T, id, service string) *grpc.ClientConn 
 	if err != nil {
 		t.Fatal(err)
 	}
-	return Dial(t, "xds:///"+service, grpc.WithResolvers(resolver))
+	return Dial(t, "xds:///"+service, grpc.WithResolvers(resolver), RestartStuckCalls())
 }
