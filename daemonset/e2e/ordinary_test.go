@@ -243,8 +243,9 @@ func TestOrdinaryCallsPassSidecarsAndReachEveryPod(t *testing.T) {
 		if service == "cart" {
 			want = 4
 		}
-		if n := len(s.meshed); n != want || s.meshed[n-1]*10 > s.meshed[0]*12 {
-			t.Errorf("the pods of %s answered %v times, want %d pods within 20 %% of one another", service, s.meshed, want)
+		// Least request picks among idle pods at random. Half of an even share is over 5 standard deviations away.
+		if len(s.meshed) != want || s.meshed[0] < orders/int64(want)/2 {
+			t.Errorf("the pods of %s answered %v times, want %d pods with at least half of an even share", service, s.meshed, want)
 		}
 	}
 }

@@ -67,12 +67,7 @@ func split(t *testing.T, node string, notReady []string) (alone, others *report,
 	agentsReady(t)
 	waitPods(t, "app=cart", 3)
 	waitCalling(t, callers)
-	alone, others = w.end(t), o.end(t)
-	// Connections of the separated node wait for their next retransmission, about as long as the separation has lasted.
-	// Their calls must not fail in the next scenario.
-	kubectl(t, "-n", shop, "delete", "pod", "-l", callers, "--field-selector", "spec.nodeName="+node)
-	waitPods(t, callers, len(nodes(t)))
-	return alone, others, begin, lasted
+	return w.end(t), o.end(t), begin, lasted
 }
 
 // A worker is partitioned from the other two nodes. Its agent sees two of three nodes go silent, distrusts its own view

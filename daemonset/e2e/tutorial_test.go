@@ -48,9 +48,10 @@ func TestGettingStarted(t *testing.T) {
 	if len(logs) != 2 || len(tops) != 2 {
 		t.Fatalf("the page has %d log commands and %d top commands, want 2 of each", len(logs), len(tops))
 	}
-	// The masked comparison has checked the number of pods in each log line.
+	// The masked comparison has checked the number of pods in each log line. Each pod gets 30 of 90 calls on average,
+	// with a standard deviation of 4.5.
 	for _, count := range regexp.MustCompile(`=(\d+)`).FindAllStringSubmatch(logs[1], -1) {
-		if n, _ := strconv.Atoi(count[1]); n < 15 {
+		if n, _ := strconv.Atoi(count[1]); n < 10 {
 			t.Errorf("calls are not balanced with a sidecar:\n%s", logs[1])
 		}
 	}

@@ -317,8 +317,6 @@ func redirectRoutes(name, code string, hosts []*routev3.VirtualHost) *routev3.Ro
 }
 
 // APIListener returns the listener for a name that a gRPC client dials. The routes are inline to save a round trip.
-// They have no retry policy: gRPC transparently retries calls that no server has processed (gRFC A6), and its retry
-// policies only support status codes.
 func APIListener(name string, routes []*routev3.Route) *listenerv3.Listener {
 	return &listenerv3.Listener{
 		Name: name,

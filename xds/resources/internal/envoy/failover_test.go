@@ -1,0 +1,166 @@
+package envoy
+
+import (
+	"fmt"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	bootstrapv3 "github.com/envoyproxy/go-control-plane/envoy/config/bootstrap/v3"
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	"google.golang.org/protobuf/encoding/protojson"
+
+	"github.com/fingerpost/fingerpost/test/harness"
+)
+
+// servingPod starts an HTTP/2 server and returns its port.
+func servingPod(t *testing.T, handle http.HandlerFunc) int {
+	s := httptest.NewUnstartedServer(handle)
+	s.Config.Protocols = &http.Protocols{}
+	s.Config.Protocols.SetUnencryptedHTTP2(true)
+	s.Start()
+	t.Cleanup(s.Close)
+	return s.Listener.Addr().(*net.TCPAddr).Port
+}
+
+// refusingPod is the mTLS sidecar of a stopped application. It is never ejected.
+func refusingPod(t *testing.T, refused *atomic.Int64) int {
+	return servingPod(t, func(w http.ResponseWriter, _ *http.Request) {
+		refused.Add(1)
+		w.Header().Set(RetryHeader, "1")
+		w.WriteHeader(http.StatusServiceUnavailable)
+	})
+}
+
+func podsAt(zone string, weight uint32, ports ...int) *endpointv3.LocalityLbEndpoints {
+	l := &endpointv3.LocalityLbEndpoints{Locality: &corev3.Locality{Zone: zone}, LoadBalancingWeight: number(weight)}
+	for _, port := range ports {
+		pod := staticAssignment("", tcpAddress("127.0.0.1", uint16(port)))
+		l.LbEndpoints = append(l.LbEndpoints, pod.GetEndpoints()[0].GetLbEndpoints()...)
+	}
+	return l
+}
+
+// startFrozenSidecar starts an Envoy with the default cluster and retry policy, no ClusterIP fallback and no agent. It
+// returns a function that makes a call.
+func startFrozenSidecar(t *testing.T, localities ...*endpointv3.LocalityLbEndpoints) (call func(path string) error) {
+	c := Cluster("cart", ClusterOptions{})
+	c.ClusterDiscoveryType, c.EdsClusterConfig = &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC}, nil
+	c.LoadAssignment = &endpointv3.ClusterLoadAssignment{ClusterName: "cart", Endpoints: localities}
+	route := luaRoute("cart", "")
+	route.GetRoute().ClusterSpecifier = &routev3.RouteAction_Cluster{Cluster: "cart"}
+	table := RouteTable(nil, route)
+	AddTLSRetries(table)
+	port := harness.FreePort(t)
+	l := listener(Egress, "127.0.0.1", uint16(port), &hcmv3.HttpConnectionManager{
+		StatPrefix:     Egress,
+		HttpFilters:    []*hcmv3.HttpFilter{router(true)},
+		RouteSpecifier: &hcmv3.HttpConnectionManager_RouteConfig{RouteConfig: table},
+	})
+	text, err := protojson.Marshal(&bootstrapv3.Bootstrap{StaticResources: &bootstrapv3.Bootstrap_StaticResources{
+		Listeners: []*listenerv3.Listener{l}, Clusters: []*clusterv3.Cluster{c},
+	}})
+	check(t, err)
+	harness.StartEnvoy(t, string(text), harness.EnvoyOptions{}).WaitReady(t, time.Minute)
+	transport := &http.Transport{}
+	t.Cleanup(transport.CloseIdleConnections)
+	return func(path string) error {
+		r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, fmt.Sprint("http://127.0.0.1:", port, path), nil)
+		if err != nil {
+			return err
+		}
+		response, err := transport.RoundTrip(r)
+		if err != nil {
+			return err
+		}
+		defer response.Body.Close()
+		if response.StatusCode != http.StatusOK {
+			return fmt.Errorf("status %s", response.Status)
+		}
+		return nil
+	}
+}
+
+// failuresOfBurst makes n concurrent calls and returns the errors.
+func failuresOfBurst(n int, call func(string) error) (errs []error) {
+	var mu sync.Mutex
+	var calls sync.WaitGroup
+	for range n {
+		calls.Go(func() {
+			if err := call("/"); err != nil {
+				mu.Lock()
+				defer mu.Unlock()
+				errs = append(errs, err)
+			}
+		})
+	}
+	calls.Wait()
+	return errs
+}
+
+func TestRetryDoesNotReturnToAnIdlePodThatRefusesCalls(t *testing.T) {
+	var refused atomic.Int64
+	held := make(chan struct{})
+	busy := servingPod(t, func(_ http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/hold" {
+			close(held)
+			<-r.Context().Done()
+		}
+	})
+	call := startFrozenSidecar(t, podsAt("", 2, busy, refusingPod(t, &refused)))
+	ended := make(chan error, 1)
+	go func() { ended <- call("/hold") }()
+	select {
+	case <-held:
+	case err := <-ended:
+		t.Fatalf("the held call ended: %v", err)
+	}
+	for i := range 100 {
+		refused.Store(0)
+		if err := call("/"); err != nil || refused.Load() > 1 {
+			t.Fatalf("call %d was refused %d times, want at most once: %v", i, refused.Load(), err)
+		}
+	}
+}
+
+func TestDemotedPodTakesOverWithoutAnAgent(t *testing.T) {
+	stoppedPod := func(t *testing.T) int { return harness.FreePort(t) }
+	behindSidecar := func(t *testing.T) int { return refusingPod(t, &atomic.Int64{}) }
+	for _, c := range []struct {
+		name   string
+		others int
+		other  func(*testing.T) int
+		// needsEjection is set if a call has too few retries to try all pods.
+		needsEjection bool
+	}{
+		{"one stopped pod", 1, stoppedPod, false},
+		{"two stopped pods", 2, stoppedPod, false},
+		{"two stopped applications with mTLS", 2, behindSidecar, false},
+		{"29 stopped pods", 29, stoppedPod, true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			demoted := servingPod(t, func(http.ResponseWriter, *http.Request) {})
+			var others []int
+			for range c.others {
+				others = append(others, c.other(t))
+			}
+			call := startFrozenSidecar(t, podsAt("", 998, others...), podsAt("demoted", 2, demoted))
+			errs := failuresOfBurst(100, call)
+			for i := 0; c.needsEjection && len(errs) > 0 && i < 5; i++ {
+				errs = failuresOfBurst(100, call)
+			}
+			if len(errs) > 0 {
+				t.Errorf("%d of 100 calls failed: %v", len(errs), errs[0])
+			}
+		})
+	}
+}
