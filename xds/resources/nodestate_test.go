@@ -29,19 +29,19 @@ func (m *mesh) lose(nodes string) {
 func TestEndpointsOnLostNodesComeLast(t *testing.T) {
 	for _, c := range []struct{ policy, pods, lost, want, says string }{
 		{"even", "n1 n2 n3", "n4", "0 //: n1 n2 n3", "even, the agent's default: calls are balanced across 3 endpoints"},
-		{"even", "n1 n2 n3", "n2", "0 //: n1 n3, 1 //: n2", "even, the agent's default: calls are balanced across 2 endpoints; 1 on unreachable nodes are used only if all others fail"},
-		{"even", "n1 n2 n3", "n1 n3", "0 //: n2, 1 //: n1 n3", ""},
+		{"even", "n1 n2 n3", "n2", "0 //: n1 n3, 1 //unreachable/: n2", "even, the agent's default: calls are balanced across 2 endpoints; 1 on unreachable nodes are used only if all others fail"},
+		{"even", "n1 n2 n3", "n1 n3", "0 //: n2, 1 //unreachable/: n1 n3", ""},
 		{"even", "n1 n2 n3", "n1 n2 n3", "0 //: n1 n2 n3", "even, the agent's default: calls are balanced across 3 endpoints"},
-		{"zone", "n1 n2 n3 n4", "n1", "0 r1/z1/: n2, 1 r1//: n3, 2 //: n4, 3 r1/z1/: n1", ""},
-		{"zone", "n1 n2 n3 n4", "n1 n2", "0 r1//: n3, 1 //: n4, 2 r1/z1/: n1 n2", ""},
+		{"zone", "n1 n2 n3 n4", "n1", "0 r1/z1/: n2, 1 r1//: n3, 2 //: n4, 3 r1/z1/unreachable/: n1", ""},
+		{"zone", "n1 n2 n3 n4", "n1 n2", "0 r1//: n3, 1 //: n4, 2 r1/z1/unreachable/: n1 n2", ""},
 		{"zone", "n1 n2 n4", "n1 n2 n4", "0 r1/z1/: n1 n2, 1 //: n4", ""},
-		{"node", "n1 n2 n3", "n1 n3", "0 r1/z1/: n2, 1 r1/z1/n1: n1, 2 r1//: n3", ""},
+		{"node", "n1 n2 n3", "n1 n3", "0 r1/z1/: n2, 1 r1/z1/unreachable/n1: n1, 2 r1//unreachable/: n3", ""},
 		// The policies of pods on unreachable nodes are ignored.
-		{"even", "n1=node n2=node n3=even", "n3", "0 r1/z1/n1: n1, 1 r1/z1/: n2, 2 r1//: n3", ""},
+		{"even", "n1=node n2=node n3=even", "n3", "0 r1/z1/n1: n1, 1 r1/z1/: n2, 2 r1//unreachable/: n3", ""},
 		// A draining pod receives new calls only if no other pod is reachable, and never on an unreachable node.
-		{"even", "n1 n2-draining", "n1", "0 //: n2, 1 //: n1", ""},
-		{"even", "n1 n2-draining", "n2", "0 //: n1, 1 //: (n2)", ""},
-		{"even", "n1-draining n2-draining", "n2", "0 //: n1, 1 //: (n2)", ""},
+		{"even", "n1 n2-draining", "n1", "0 //: n2, 1 //unreachable/: n1", ""},
+		{"even", "n1 n2-draining", "n2", "0 //: n1, 1 //unreachable/: (n2)", ""},
+		{"even", "n1-draining n2-draining", "n2", "0 //: n1, 1 //unreachable/: (n2)", ""},
 		{"even", "n1-draining n2-draining", "n1 n2", "0 //: n1 n2", ""},
 	} {
 		t.Run(fmt.Sprintf("%s %s without %s", c.policy, c.pods, c.lost), func(t *testing.T) {
@@ -85,7 +85,7 @@ func TestLastResortComesAfterLostNodes(t *testing.T) {
 	m.lose("n2")
 	m.compile()
 	cla := decode(t, m.published[xds.ID{Type: xds.Endpoint, Name: "at/web/pkg.A", Scope: xds.DemandScope("prod")}], &endpointv3.ClusterLoadAssignment{})
-	if got, want := m.order(cla), "0 //: n1 n3, 1 //: n2, 2 //: -"; got != want {
+	if got, want := m.order(cla), "0 //: n1 n3, 1 //unreachable/: n2, 2 //fallback/cluster-ip: -"; got != want {
 		t.Errorf("%s, want %s", got, want)
 	}
 	// Otherwise some calls would fail over as soon as one other endpoint is ejected.
@@ -124,7 +124,7 @@ func TestLostNodesComeLastInEveryCluster(t *testing.T) {
 			got[string(id.Scope)+" "+id.Name] = m.order(decode(t, r, &endpointv3.ClusterLoadAssignment{}))
 		}
 	}
-	const pods, podsAndClusterIP = "0 //: n1, 1 //: n2", "0 //: n1, 1 //: n2, 2 //: -"
+	const pods, podsAndClusterIP = "0 //: n1, 1 //unreachable/: n2", "0 //: n1, 1 //unreachable/: n2, 2 //fallback/cluster-ip: -"
 	want := map[string]string{
 		"ns/prod prod/pkg.S":                      pods,
 		"demand/prod at/web/pkg.S":                podsAndClusterIP,
@@ -207,7 +207,7 @@ func TestEndpointsStayWhereKubernetesCallsAllNodesNotReady(t *testing.T) {
 				if a != b {
 					t.Errorf("by the Service %s, by the gRPC service %s", a, b)
 				}
-				return strings.NewReplacer("0 //: ", "", ", 1 //: ", ", then ").Replace(a)
+				return strings.NewReplacer("0 //: ", "", ", 1 //unreachable/: ", ", then ").Replace(a)
 			}
 			c.do(m)
 			if got := got(); got != c.want {

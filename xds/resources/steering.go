@@ -67,7 +67,7 @@ func (c *Compiler) PoolOf(dir Services, namespace, cluster string) (PoolID, bool
 	}
 	if authority == "" {
 		id.GRPCService = service
-		return id, cluster == envoy.ServiceCluster(namespace, service)
+		return id, service != "" && cluster == envoy.ServiceCluster(namespace, service)
 	}
 	t := c.resolver(dir).Resolve(namespace, authority, service)
 	id.Service, id.Port = t.Service, t.Port

@@ -81,6 +81,7 @@ func TestSingleCallsAreJoined(t *testing.T) {
 	failures := make(chan *calls.Failure, 10)
 	n.tune = func(o *calls.Options) { o.Failed = func(f *calls.Failure) { failures <- f } }
 	a := n.start()
+	a.Tap("shop/web-5f6b8-1")
 	n.log(a, "shop/web-5f6b8-1",
 		entry(time.Millisecond, "", "0", nil),
 		entry(time.Millisecond, "1S", "12", nil),

@@ -1,0 +1,95 @@
+package calls_test
+
+import (
+	"net/netip"
+	"testing"
+	"time"
+
+	accesslog "github.com/envoyproxy/go-control-plane/envoy/data/accesslog/v3"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/fingerpost/fingerpost/agent/internal/balance"
+	"github.com/fingerpost/fingerpost/agent/internal/calls"
+)
+
+// observing starts a receiver, and returns a function that logs an entry and returns what the load balancer got.
+func observing(t *testing.T) func(*accesslog.HTTPAccessLogEntry) []balance.Call {
+	n, observed := newNode(t), make(chan []balance.Call, 1)
+	n.tune = func(o *calls.Options) { o.Observe = func(_ string, calls ...balance.Call) { observed <- calls } }
+	a := n.start()
+	return func(e *accesslog.HTTPAccessLogEntry) []balance.Call {
+		n.log(a, "shop/web-5f6b8-1", e)
+		return <-observed
+	}
+}
+
+func TestCallsAreClassifiedForTheLoadBalancer(t *testing.T) {
+	const took = time.Second
+	edited := func(edit func(*accesslog.HTTPAccessLogEntry)) *accesslog.HTTPAccessLogEntry {
+		e := entry(took, "", "0", nil)
+		edit(e)
+		return e
+	}
+	http := func(code uint32) *accesslog.HTTPAccessLogEntry {
+		return edited(func(e *accesslog.HTTPAccessLogEntry) {
+			e.Request.Path, e.Response = "/users/17", &accesslog.HTTPResponseProperties{ResponseCode: wrapperspb.UInt32(code)}
+		})
+	}
+	reset := &accesslog.ResponseFlags{DownstreamRemoteReset: true}
+	observe := observing(t)
+	for name, c := range map[string]struct {
+		entry *accesslog.HTTPAccessLogEntry
+		want  balance.Call
+	}{
+		"OK":                  {entry(took, "", "0", nil), balance.Call{Sampled: true}},
+		"UNAVAILABLE":         {entry(took, "", "14", nil), balance.Call{Outcome: balance.Failed}},
+		"RESOURCE_EXHAUSTED":  {entry(took, "", "8", nil), balance.Call{Outcome: balance.Failed}},
+		"NOT_FOUND":           {entry(took, "", "5", nil), balance.Call{Outcome: balance.Neutral}},
+		"DEADLINE_EXCEEDED":   {entry(took, "1S", "4", nil), balance.Call{Outcome: balance.TimedOut}},
+		"reset at deadline":   {entry(took, "1S", "", reset), balance.Call{Outcome: balance.TimedOut}},
+		"canceled":            {entry(took, "9S", "", reset), balance.Call{Outcome: balance.Canceled}},
+		"the sidecar's limit": {entry(took, "", "14", &accesslog.ResponseFlags{UpstreamOverflow: true}), balance.Call{Outcome: balance.Neutral}},
+		"HTTP 200":            {http(200), balance.Call{Method: "POST", Sampled: true}},
+		"HTTP 404":            {http(404), balance.Call{Method: "POST", Sampled: true, Outcome: balance.Neutral}},
+		"HTTP 503":            {http(503), balance.Call{Method: "POST", Outcome: balance.Failed}},
+		"retried": {edited(func(e *accesslog.HTTPAccessLogEntry) {
+			e.CommonProperties.TimeToFirstUpstreamTxByte = durationpb.New(took - time.Millisecond)
+		}), balance.Call{Sampled: true, Duration: time.Millisecond}},
+		"server stream": {edited(func(e *accesslog.HTTPAccessLogEntry) {
+			e.CommonProperties.TimeToFirstUpstreamRxByte = durationpb.New(time.Millisecond)
+		}), balance.Call{Sampled: true, LooksLikeStream: true}},
+		"client stream": {edited(func(e *accesslog.HTTPAccessLogEntry) {
+			e.CommonProperties.TimeToLastRxByte = durationpb.New(took)
+		}), balance.Call{Sampled: true, LooksLikeStream: true}},
+	} {
+		if common := c.entry.CommonProperties; common.TimeToLastRxByte == nil {
+			common.TimeToLastRxByte = durationpb.New(0)
+		}
+		want := c.want
+		want.Cluster, want.Addr = "shop/shop.v1.Cart", netip.MustParseAddr("10.0.0.3")
+		want.End = c.entry.CommonProperties.StartTime.AsTime().Add(took)
+		if want.Method == "" {
+			want.Method = "/" + get
+		}
+		if want.Duration == 0 {
+			want.Duration = took
+		}
+		if got := observe(c.entry); len(got) != 1 || got[0] != want {
+			t.Errorf("%s: %+v, want %+v", name, got, want)
+		}
+	}
+}
+
+func TestSamplesDoNotEvictFailures(t *testing.T) {
+	n := newNode(t)
+	a := n.start()
+	entries := []*accesslog.HTTPAccessLogEntry{entry(time.Millisecond, "", "14", nil)}
+	for range 1000 {
+		entries = append(entries, entry(time.Millisecond, "", "0", nil))
+	}
+	n.log(a, "shop/web-5f6b8-1", entries...)
+	if recent, complete := a.Recent(time.Minute); len(recent) != 1 || !recent[0].Failed() || !complete {
+		t.Errorf("%d recent calls, complete: %v; want only the failure", len(recent), complete)
+	}
+}

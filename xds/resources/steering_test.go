@@ -1,0 +1,160 @@
+package resources_test
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
+
+	"github.com/fingerpost/fingerpost/nodecache"
+	"github.com/fingerpost/fingerpost/xds"
+	"github.com/fingerpost/fingerpost/xds/resources"
+)
+
+// weights lists an assignment's localities as PRIORITY:LAST OCTETS=WEIGHT, without the ClusterIP fallback.
+func weights(cla *endpointv3.ClusterLoadAssignment) string {
+	var all []string
+	for _, l := range cla.GetEndpoints() {
+		var pods []string
+		for _, e := range l.GetLbEndpoints() {
+			if pod, ok := strings.CutPrefix(e.GetEndpoint().GetAddress().GetSocketAddress().GetAddress(), "10.0.0."); ok {
+				pods = append(pods, pod)
+			}
+		}
+		if len(pods) > 0 {
+			all = append(all, fmt.Sprintf("%d:%s=%d", l.GetPriority(), strings.Join(pods, ","), l.GetLoadBalancingWeight().GetValue()))
+		}
+	}
+	return strings.Join(all, " ")
+}
+
+// newSteeredMesh returns a mesh with every kind of cluster for the three pods of prod/web, and clients in two
+// namespaces.
+func newSteeredMesh(t *testing.T, policy *nodecache.Policy) *mesh {
+	m := newMesh(t)
+	c, err := resources.New(resources.Options{Destination: numbers{"127.1.0.0": "10.96.0.10:80"}.destination})
+	if err != nil {
+		t.Fatal(err)
+	}
+	m.c = c
+	m.client("prod")
+	m.client("other")
+	m.serviceWithIP("prod/web", "10.96.0.10", api)
+	var es []nodecache.Endpoint
+	for i, uid := range []string{"a", "b", "c"} {
+		m.declared(uid, fmt.Sprint("10.0.0.", i+1), func(p *nodecache.Pod) { p.Policy = policy })
+		es = append(es, endpoint(uid, fmt.Sprint("10.0.0.", i+1)))
+	}
+	m.endpoints(es...)
+	m.route(httpRoute("prod", "r", web, to(web, 80)))
+	m.compile()
+	m.requestClusters(10, "at/web/pkg.S", "to/127.1.0.0/pkg.S")
+	m.addProxylessNames("web:80", "backend/prod/web/80/pkg.S")
+	m.publish(m.c.AuthorityClusters(m.dir, "prod"))
+	m.tlsSidecar(resources.PermissiveCaller)
+	u, _ := m.c.RequestClusters(m.dir, "other", unknownSocket, []string{"at/web.prod/pkg.S"}, 1)
+	m.publish(u)
+	_, u = m.c.AddDependencies(m.dir, "other", dependencies("web.prod:80"))
+	m.publish(u)
+	return m
+}
+
+func TestAdjustmentsApplyToEveryClusterOfOneNamespace(t *testing.T) {
+	for _, namespace := range []string{"prod", "other"} {
+		m := newSteeredMesh(t, nil)
+		before := maps.Clone(m.published)
+		id := resources.PoolID{Namespace: namespace, Service: web, Port: 80}
+		members := m.c.PoolMembers(m.dir, id)[0]
+		m.publish(m.c.Steer(m.dir, id, []resources.Adjustment{{Member: members[1], Weight: 0.02}, {Member: members[0], ManyStreams: true}}))
+		steered := 0
+		for id, r := range m.published {
+			switch {
+			case !strings.Contains(string(id.Scope), "/"+namespace):
+				if r.Version != before[id].Version {
+					t.Errorf("a demotion in %s changed %v", namespace, id)
+				}
+			case id.Type == xds.Endpoint:
+				steered++
+				if got := weights(decode(t, r, &endpointv3.ClusterLoadAssignment{})); got != "0:1,3=2000 0:2=20" {
+					t.Errorf("%v: %s", id, got)
+				}
+			case id.Type == xds.Cluster:
+				if n := decode(t, r, &clusterv3.Cluster{}).GetLeastRequestLbConfig().GetChoiceCount().GetValue(); n > 2 {
+					t.Errorf("%v compares %d endpoints", id, n)
+				}
+			}
+		}
+		if steered < 3 {
+			t.Errorf("%s has only %d assignments", namespace, steered)
+		}
+		m.publish(m.c.Steer(m.dir, id, nil))
+		if !maps.EqualFunc(m.published, before, func(a, b *xds.Resource) bool { return a.Version == b.Version }) {
+			t.Errorf("the resources of %s differ after the adjustments were withdrawn", namespace)
+		}
+	}
+}
+
+func TestEveryNameOfAServiceLeadsToOnePool(t *testing.T) {
+	m := newSteeredMesh(t, nil)
+	service := resources.PoolID{Namespace: "prod", Service: web, Port: 80}
+	for cluster, want := range map[string]resources.PoolID{
+		"at/web/pkg.S": service, "at/web.prod.svc:80/pkg.T": service, "at/web.prod:80": service, "at/10.96.0.10:80/pkg.S": service,
+		"to/127.1.0.0/pkg.S": service, "to/127.1.0.0": service, "backend/prod/web/80": service, "backend/prod/web/80/pkg.S": service,
+		"prod/pkg.S":  {Namespace: "prod", GRPCService: "pkg.S"},
+		"other/pkg.S": {}, "at/10.0.0.1:1000/pkg.S": {}, "at/missing/pkg.S": {}, "to/127.1.0.9/pkg.S": {}, "unknown": {}, "prod/": {}, "": {},
+	} {
+		got, ok := m.c.PoolOf(m.dir, "prod", cluster)
+		if ok != (want != resources.PoolID{}) || ok && (got != want || len(slices.Concat(m.c.PoolMembers(m.dir, got)...)) != 3) {
+			t.Errorf("%q: %+v, %v; want %+v", cluster, got, ok, want)
+		}
+	}
+}
+
+func TestOnlyAdaptiveLoadBalancingDemotes(t *testing.T) {
+	for _, policy := range []*nodecache.Policy{{RoundRobin: true}, {HashKey: "x-user"}, {NoOutliers: true}} {
+		m, id := newSteeredMesh(t, policy), resources.PoolID{Namespace: "prod", Service: web, Port: 80}
+		if members := m.c.PoolMembers(m.dir, id); members != nil {
+			t.Errorf("%s: the pool has members", policy)
+		}
+		member := resources.PoolMember{ID: "a", Pod: m.dir.Pod("a")}
+		if u := m.c.Steer(m.dir, id, []resources.Adjustment{{Member: member, Weight: 0.02}}); len(u.Set) > 0 {
+			t.Errorf("%s: a demotion changed %v", policy, u.Set[0].ID)
+		}
+	}
+}
+
+func TestDemotionsAreLimitedPerPriority(t *testing.T) {
+	for _, c := range []struct {
+		policy, pods string
+		weights      []float64 // of the first pods
+		want         string
+	}{
+		{"even", "n1", []float64{0.1}, "0:1=1"},
+		{"even", "n1 n1", []float64{0.1, 0.2}, "0:2=1000 0:1=100"},
+		{"even", "n1 n1 n1 n1 n1 n1", []float64{0.5, 0.1, 0.0001}, "0:1,4,5,6=4000 0:2=100 0:3=1"},
+		{"even", "n1 n1-draining", []float64{0.1}, "0:1,2=2"},
+		{"even", "n1 n1 n1-draining", []float64{0.1}, "0:2,3=1000 0:1=100"},
+		{"zone", "n1 n2 n4", []float64{0.1}, "0:2=1000 0:1=100 1:3=1"},
+		{"zone", "n1 n4 n4", []float64{0.1}, "0:2,3=2000 0:1=100"},
+		{"zone", "n1 n4", []float64{0.1, 0.1}, "0:1=1 1:2=1"},
+	} {
+		m := newLocalityMesh(t, c.policy)
+		m.publish(m.c.Relocate(m.dir, here))
+		var adjustments []resources.Adjustment
+		for i, spec := range strings.Fields(c.pods) {
+			pod := podOn(i, spec)
+			if m.dir.UpsertPod(pod); i < len(c.weights) {
+				adjustments = append(adjustments, resources.Adjustment{Member: resources.PoolMember{ID: pod.UID, Pod: pod}, Weight: c.weights[i]})
+			}
+		}
+		m.compile()
+		m.publish(m.c.Steer(m.dir, resources.PoolID{Namespace: "prod", GRPCService: "pkg.A"}, adjustments))
+		if got := weights(m.cla("prod", "pkg.A")); got != c.want {
+			t.Errorf("%s %s with %v: %s, want %s", c.policy, c.pods, c.weights, got, c.want)
+		}
+	}
+}
