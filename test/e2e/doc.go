@@ -3,6 +3,7 @@
 //
 //	sources    pods, Services and routes from files and from the API server
 //	endpoints  endpoint selection for a service
+//	algorithms load balancing algorithms, slow start and session affinity
 //	routes     HTTPRoutes, GRPCRoutes and JSON transcoding
 //	sidecars   Envoy sidecars: clusters, policies, limits and restarts
 //	proxyless  proxyless gRPC clients

@@ -129,6 +129,7 @@ func OfProvider(service string, provider []*nodecache.Owner, node string) []Endp
 			inSlices[o.Workload] = true
 		}
 	}
+	policy := ProviderPolicy(provider)
 	var es []Endpoint
 	for _, o := range provider {
 		for _, t := range o.Targets(service) {
@@ -146,6 +147,7 @@ func OfProvider(service string, provider []*nodecache.Owner, node string) []Endp
 			case t.Endpoint != nil:
 				e.Hints = t.Endpoint.Hints
 			}
+			e.applyHashing(policy)
 			es = append(es, e)
 		}
 	}

@@ -1,0 +1,79 @@
+package algorithms_test
+
+import (
+	"fmt"
+	"maps"
+	"testing"
+	"time"
+
+	"github.com/fingerpost/fingerpost/internal/annotations"
+	"github.com/fingerpost/fingerpost/test/e2e/testbed"
+	"github.com/fingerpost/fingerpost/test/harness"
+)
+
+// One of three pods has a call in flight. It gets another only if all choices fall on it, which is at most 1 in 9.
+func TestLeastRequestIsTheDefaultAndRoundRobinIsOptional(t *testing.T) {
+	s := newShop(t, nil, "cart-1-a", "cart-1-b", "cart-1-c")
+	s.apply()
+	e := s.StartSidecar(t, "delta", "prod/web")
+	conn := s.dial(t, "cart")
+	testbed.WaitAnsweredBy(t, conn, cart, "cart-1-a", "cart-1-b", "cart-1-c")
+	testbed.OpenStreamTo(t, conn, cart, "cart-1-a")
+	if got := shares(t, conn, cart, 450); got["cart-1-a"] > 90 {
+		t.Errorf("the busy pod got more than a fifth of the calls: %v", got)
+	}
+
+	for _, pod := range s.Pods {
+		pod.Annotations = map[string]string{annotations.LoadBalancer: "round-robin"}
+	}
+	s.apply()
+	harness.Eventually(t, testbed.Timeout, func() error {
+		var last [3]string
+		for i := range 60 {
+			pod, err := testbed.Call(t, conn, cart)
+			if err != nil || i >= len(last) && pod != last[i%len(last)] {
+				return fmt.Errorf("call %d went to %q after %q: %v", i, pod, last, err)
+			}
+			last[i%len(last)] = pod
+		}
+		return nil
+	})
+	want := map[string]int{"cart-1-a": 10, "cart-1-b": 10, "cart-1-c": 10}
+	if got := shares(t, conn, cart, 30); !maps.Equal(got, want) {
+		t.Errorf("round robin gave the shares %v", got)
+	}
+	e.CheckInSync()
+}
+
+// The test waits for the old pod's slow start to end, because a sidecar counts from when it first sees a pod.
+func TestSlowStartRampsUpANewPod(t *testing.T) {
+	for _, algorithm := range []string{"adaptive", "round-robin"} {
+		t.Run(algorithm, func(t *testing.T) {
+			t.Parallel()
+			s := newShop(t, map[string]string{annotations.LoadBalancer: algorithm, annotations.SlowStart: "6s"}, "cart-1-old")
+			s.apply()
+			e := s.StartSidecar(t, "delta", "prod/web")
+			testbed.WaitAnsweredBy(t, e.Conn, cart, "cart-1-old")
+			time.Sleep(6 * time.Second)
+
+			s.serve("cart-1-new")
+			s.apply()
+			harness.Eventually(t, testbed.Timeout, func() error {
+				if got := shares(t, e.Conn, cart, 1); got["cart-1-new"] == 0 {
+					return fmt.Errorf("the new pod got no call: %v", got)
+				}
+				return nil
+			})
+			if got := shares(t, e.Conn, cart, 100); got["cart-1-new"] > 35 {
+				t.Errorf("shares at the start: %v", got)
+			}
+			harness.Eventually(t, testbed.Timeout, func() error {
+				if got := shares(t, e.Conn, cart, 100); got["cart-1-new"] < 48 {
+					return fmt.Errorf("shares at the end: %v", got)
+				}
+				return nil
+			})
+			e.CheckInSync()
+		})
+	}
+}
