@@ -81,15 +81,15 @@ var keys = map[string][]key{
 		Values: "Comma-separated list of `connect-failure`, `refused-stream`, `reset-before-request`, `reset`, " +
 			"`cancelled`, `deadline-exceeded`, `internal`, `resource-exhausted`, `unavailable`",
 		Default: "the first three",
-		Description: "Conditions that trigger a retry. The last six retry calls that a server may have processed, " +
-			"so use them only for idempotent methods.",
+		Description: "Conditions that trigger a retry, in addition to the first three. " +
+			"The last six retry calls that a server may have processed, so use them only for idempotent methods.",
 	}, {
 		Name: "num-retries", On: onPodOrService, Guide: retriesGuide,
 		Values: "0 to 10", Default: "7, or 2 if `retry-on` is set",
 		Description: "Maximum number of retries per call. 0 disables retries.",
 	}, {
 		Name: "retry-budget", On: onPodOrService, Guide: retriesGuide,
-		Values: "`1%` to `100%`", Default: "`20%`",
+		Values: "`1%` to `100%`", Default: "none; `20%` with `retry-on`, hedging or route retries",
 		Description: "Maximum share of in-flight calls that can be retries.",
 	}, {
 		Name: "hedge-delay", On: onPodOrService, Guide: hedgingGuide,
