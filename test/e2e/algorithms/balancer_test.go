@@ -47,15 +47,18 @@ func TestLeastRequestIsTheDefaultAndRoundRobinIsOptional(t *testing.T) {
 
 // The test waits for the old pod's slow start to end, because a sidecar counts from when it first sees a pod.
 func TestSlowStartRampsUpANewPod(t *testing.T) {
+	const window = 6 * time.Second
 	for _, algorithm := range []string{"adaptive", "round-robin"} {
 		t.Run(algorithm, func(t *testing.T) {
 			t.Parallel()
-			s := newShop(t, map[string]string{annotations.LoadBalancer: algorithm, annotations.SlowStart: "6s"}, "cart-1-old")
+			policy := map[string]string{annotations.LoadBalancer: algorithm, annotations.SlowStart: window.String()}
+			s := newShop(t, policy, "cart-1-old")
 			s.apply()
 			e := s.StartSidecar(t, "delta", "prod/web")
 			testbed.WaitAnsweredBy(t, e.Conn, cart, "cart-1-old")
-			time.Sleep(6 * time.Second)
+			time.Sleep(window)
 
+			added := time.Now()
 			s.serve("cart-1-new")
 			s.apply()
 			harness.Eventually(t, testbed.Timeout, func() error {
@@ -64,8 +67,10 @@ func TestSlowStartRampsUpANewPod(t *testing.T) {
 				}
 				return nil
 			})
-			if got := shares(t, e.Conn, cart, 100); got["cart-1-new"] > 35 {
-				t.Errorf("shares at the start: %v", got)
+			got := shares(t, e.Conn, cart, 100)
+			weight := max(0.1, float64(time.Since(added))/float64(window)) // an upper bound, also on a busy machine
+			if most := 100*weight/(1+weight) + 5; float64(got["cart-1-new"]) > most {
+				t.Errorf("shares at the start: %v, want at most %.0f for the new pod", got, most)
 			}
 			harness.Eventually(t, testbed.Timeout, func() error {
 				if got := shares(t, e.Conn, cart, 100); got["cart-1-new"] < 48 {
