@@ -25,6 +25,7 @@ var secondTierPackages = map[string]string{
 	"test/e2e/redirect":                       tier.Root,
 	"test/e2e/tlsclients":                     tier.Root,
 	"test/e2e/calls":                          tier.Slow,
+	"test/e2e/demotion":                       tier.Slow,
 	"test/e2e/peers":                          tier.Slow,
 	"test/e2e/restarts":                       tier.Slow,
 	"test/e2e/monitor":                        "prometheus",

@@ -178,7 +178,10 @@ func outcomeOf(t *tags) outcomeKey {
 
 // reason returns why the sidecar responded instead of the server, or "" if the server responded.
 func (k *outcomeKey) reason() string {
-	if k.status == callstats.StatusDeadlineExceeded {
+	switch k.status {
+	case callstats.StatusOK: // a flag can only say that a hedged attempt was not started
+		return ""
+	case callstats.StatusDeadlineExceeded:
 		return callstats.ReasonOf("UMSDR") // regardless of who ended the call
 	}
 	return callstats.ReasonOf(k.flags)

@@ -76,8 +76,8 @@ func failedOutcome(e *accesslog.HTTPAccessLogEntry, path string) balance.Outcome
 		return balance.TimedOut
 	case call.Status == callstats.StatusCancelled:
 		return balance.Canceled
-	case strings.Contains(flags, "UO"): // the sidecar's own limit
-		return balance.Neutral
+	case strings.Contains(flags, "UO") && e.GetCommonProperties().GetTimeToFirstUpstreamRxByte() == nil:
+		return balance.Neutral // the sidecar's own limit
 	case callstats.IsFailure(call.Status), call.Status == "RESOURCE_EXHAUSTED": // least request prefers a pod that sheds load
 		return balance.Failed
 	}

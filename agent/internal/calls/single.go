@@ -82,18 +82,15 @@ func (r *Receiver) newCall(c *caller, e *accesslog.HTTPAccessLogEntry) (f *Failu
 	path, _, _ := strings.Cut(request.GetPath(), "?") // the query string may contain secrets
 	f.Method = sanitize(strings.TrimPrefix(path, "/"))
 	flags := flagsOf(common.GetResponseFlags())
-	f.Reason = callstats.ReasonOf(flags)
-	if why := common.GetUpstreamTransportFailureReason(); why != "" && f.Reason != "" {
-		f.Reason += ": " + sanitize(strings.ToLower(strings.TrimSpace(why[strings.LastIndexByte(why, ':')+1:])))
-	}
 	if f.Status, f.Message = statusOf(e, path, flags); !isGRPC(request, path) {
 		f.Method = sanitize(request.GetRequestMethod().String() + " " + path)
 	}
 	if late = hasPassedDeadline(&f.Call, flags); late {
 		f.Status = callstats.StatusDeadlineExceeded
 	}
-	if f.Status == callstats.StatusDeadlineExceeded {
-		f.Reason = callstats.ReasonOf("UMSDR")
+	f.Reason = (&outcomeKey{f.Status, flags}).reason()
+	if why := common.GetUpstreamTransportFailureReason(); why != "" && f.Reason != "" && f.Status != callstats.StatusDeadlineExceeded {
+		f.Reason += ": " + sanitize(strings.ToLower(strings.TrimSpace(why[strings.LastIndexByte(why, ':')+1:])))
 	}
 	if f.Callee.Pod == "" && f.Service != "" {
 		behind := r.owners.behind(f.Service)

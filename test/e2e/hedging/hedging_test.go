@@ -156,7 +156,7 @@ func TestCallsBeyondTheBudgetContinueAndCountOnce(t *testing.T) {
 		}
 		for _, row := range reports[0].Rows {
 			for _, o := range row.Outcomes {
-				totals[o.Status] += o.Total
+				totals[o.Status+o.Reason] += o.Total
 			}
 		}
 		if len(totals) != 1 || totals["OK"] != calls {
