@@ -209,7 +209,9 @@ func TestProxylessClientsFollowTheDemotionsOfTheirNamespace(t *testing.T) {
 		}
 		return nil
 	})
-	s.StartSidecar(t, "delta", "prod/caller")
+	m.Serve("caller-1-a", []string{"shop.v1.Caller"}) // the agent uses only the reports of its node's pods
+	m.Apply()
+	s.StartSidecar(t, "delta", "prod/caller-1-a")
 	conn := m.DialAuthority("cart.prod:80")
 	testbed.RepeatCall(t, func(int64) error {
 		_, _ = testbed.Call(t, conn, "shop.v1.Cart") // the failures are the evidence

@@ -216,6 +216,7 @@ func TestProxylessClientsFailAtOnceForTargetsThatNothingServes(t *testing.T) {
 		SetCartPods(w, a)
 		agent := s.StartAgent(t, "--source", w.Source()).WaitReady()
 		p := start()
+		p.waitAnsweredBy(t, cartTargets[:1], "shop.v1.Cart", "cart-1-a") // a first call can be slow
 		// Without a resource, gRPC would wait 15s, which exceeds the client's deadline.
 		waitUnavailable := func(target, service string) {
 			t.Helper()
