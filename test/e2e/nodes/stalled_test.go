@@ -19,7 +19,7 @@ import (
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
-// outage drops the packets that arrive at a port. Each service has one pod. During the outage, the sidecar sends data
+// outage drops all packets to and from a port. Each service has one pod. During the outage, the sidecar sends data
 // only to the busy services.
 type outage struct {
 	sidecar *testbed.Sidecar
@@ -32,8 +32,10 @@ type outage struct {
 // begin starts to drop packets, and returns a function that ends the outage.
 func (o *outage) begin(t *testing.T) (end func()) {
 	change := func(action string) {
-		rule := fmt.Sprintf(" %s INPUT -p tcp --dport %d -j DROP", action, o.port)
-		run(t, o.servers, "iptables"+rule, "ip6tables"+rule)
+		for _, match := range []string{"INPUT -p tcp --dport", "OUTPUT -p tcp --sport"} {
+			rule := fmt.Sprintf(" %s %s %d -j DROP", action, match, o.port)
+			run(t, o.servers, "iptables"+rule, "ip6tables"+rule)
+		}
 	}
 	change("-A")
 	for _, service := range o.busy {
