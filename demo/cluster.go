@@ -7,6 +7,9 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync/atomic"
+
+	"google.golang.org/grpc"
 )
 
 // Namespace is the Kubernetes namespace of the demo's pods.
@@ -17,6 +20,7 @@ type pod struct {
 	*Sample
 	Workload string
 	services []string
+	isSlow   atomic.Bool
 }
 
 // cluster stands in for a Kubernetes cluster. The agent reads its pods from a file.
@@ -37,11 +41,12 @@ func (c *cluster) start(workload string, services ...string) (*pod, error) {
 		}
 	}
 	name := fmt.Sprintf("%s-7d9c5-%c", workload, 'a'+n)
+	m := &pod{Workload: workload, services: services}
 	var errs []error
 	for c.ip = max(c.ip, 1) + 1; c.ip < 255; c.ip++ {
-		s, err := StartSample(name, fmt.Sprintf("127.0.0.%d:%d", c.ip, port), services)
+		s, err := StartSample(name, fmt.Sprintf("127.0.0.%d:%d", c.ip, port), services, grpc.UnaryInterceptor(m.delay))
 		if err == nil {
-			m := &pod{Sample: s, Workload: workload, services: services}
+			m.Sample = s
 			c.pods = append(c.pods, m)
 			return m, nil
 		}

@@ -32,7 +32,7 @@ func (d *demo) compare(ctx context.Context, balanced *grpc.ClientConn, how strin
 	d.printStep("Without Fingerpost, one pod gets every call.")
 	d.printDetail("A Kubernetes Service balances connections, and a gRPC client opens only one.")
 	d.printDetail("%d calls through a stand-in for kube-proxy, which picks a random pod for each connection:", comparedCalls)
-	if err := d.printCallsPerPod(ctx, direct, pods); err != nil {
+	if err := d.printCallsPerPod(ctx, direct); err != nil {
 		return err
 	}
 	// The client may still be connecting to some of the pods.
@@ -41,21 +41,26 @@ func (d *demo) compare(ctx context.Context, balanced *grpc.ClientConn, how strin
 	}
 	d.printStep("With Fingerpost, the calls are load-balanced.")
 	d.printDetail("The same %d calls %s:", comparedCalls, how)
-	return d.printCallsPerPod(ctx, balanced, pods)
+	return d.printCallsPerPod(ctx, balanced)
 }
 
 // printCallsPerPod makes comparedCalls calls, and prints a bar for each pod.
-func (d *demo) printCallsPerPod(ctx context.Context, conn *grpc.ClientConn, pods []*pod) error {
+func (d *demo) printCallsPerPod(ctx context.Context, conn *grpc.ClientConn) error {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	counts, err := countCalls(ctx, conn, cartService, comparedCalls)
 	if err != nil {
 		return err
 	}
-	for _, p := range pods {
+	d.printBars(counts)
+	return nil
+}
+
+// printBars prints the number of calls to each pod of the cart workload.
+func (d *demo) printBars(counts map[string]int) {
+	for _, p := range d.cluster.podsOf("cart") {
 		d.printDetail("  %s %3d %s", p.Name, counts[p.Name], strings.Repeat("█", counts[p.Name]/2))
 	}
-	return nil
 }
 
 // listenAsService imitates a ClusterIP Service: it forwards each TCP connection to a random pod.

@@ -1,6 +1,7 @@
 package demo
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -79,6 +80,7 @@ func Run(ctx context.Context, o Options) (err error) {
 	d.config.AdminSocket = filepath.Join(dir, "admin", "admin.sock")
 	d.config.HTTPAddress, d.config.PeerAddress, d.config.StateDir = "", "", ""
 	d.config.EgressPort = port
+	d.config.NoIdentity = true // the clients share the agent's network namespace, so they cannot be authenticated
 	defer d.cluster.stop()
 
 	log, err := os.Create(filepath.Join(dir, "agent.log"))
@@ -153,8 +155,11 @@ func (d *demo) runSteps(ctx context.Context) error {
 	}
 	defer stop()
 
+	third := d.cluster.podsOf("cart")[2]
 	if sidecar != nil {
-		err = d.compare(ctx, sidecar, "from the same kind of client, through an Envoy sidecar")
+		if err = d.compare(ctx, sidecar, "from the same kind of client, through an Envoy sidecar"); err == nil {
+			err = d.showSlowPod(ctx, sidecar, third)
+		}
 	} else {
 		fmt.Fprintln(d.Out, "Envoy was not found, so the steps that need a sidecar are skipped. Use --envoy PATH to include them.")
 		err = d.compare(ctx, proxyless, "from a proxyless gRPC client")
@@ -162,14 +167,14 @@ func (d *demo) runSteps(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := d.showDeletion(ctx, third, cmp.Or(sidecar, proxyless)); err != nil {
+		return err
+	}
 	if err := d.showDiscovery(ctx, sidecar); err != nil {
 		return err
 	}
 	d.printStep("A proxyless gRPC client needs no sidecar: it gets the endpoints from the agent over xDS.")
 	if err := d.showCalls(ctx, proxyless, cartService, "cart"); err != nil {
-		return err
-	}
-	if err := d.showDeletion(ctx, proxyless, sidecar); err != nil {
 		return err
 	}
 	pay, err := d.showNewService(ctx, sidecar)
@@ -219,21 +224,15 @@ func (d *demo) showDiscovery(ctx context.Context, sidecar *grpc.ClientConn) erro
 	return nil
 }
 
-// showDeletion deletes a pod, and shows that the clients stop calling it.
-func (d *demo) showDeletion(ctx context.Context, clients ...*grpc.ClientConn) error {
-	deleted := d.cluster.podsOf("cart")[2]
+// showDeletion deletes a pod, and shows that the client stops calling it.
+func (d *demo) showDeletion(ctx context.Context, deleted *pod, conn *grpc.ClientConn) error {
 	d.printStep("When pod %s is deleted, its calls move to the other pods.", deleted.Name)
 	d.cluster.remove(deleted)
 	defer deleted.GracefulStop()
 	if err := d.cluster.write(); err != nil {
 		return err
 	}
-	for _, conn := range clients {
-		if err := d.showCalls(ctx, conn, cartService, "cart"); err != nil {
-			return err
-		}
-	}
-	return nil
+	return d.showCalls(ctx, conn, cartService, "cart")
 }
 
 // showNewService starts a workload with a new service, calls it, and returns its pod.

@@ -3,6 +3,7 @@ package commands_test
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -23,14 +24,25 @@ func TestTwoDemosRunAtTheSameTime(t *testing.T) {
 				t.Errorf("exit %d: %s\n%s", code, errs, out)
 			}
 			for _, want := range []string{
-				"through the sidecar: cart-7d9c5-a (6), cart-7d9c5-b (6)", "shop.v1.Payments, proxyless: pay-7d9c5-a (12)",
-				"cart-7d9c5-c  20 ", "shop.v1.Stock, through the sidecar: stock-7d9c5-a (12)",
+				"shop.v1.Payments, proxyless: pay-7d9c5-a (12)",
+				"shop.v1.Stock, through the sidecar: stock-7d9c5-a (12)",
 				"Unimplemented: unknown service shop.v1.Nobody",
 				"shop/web-7d9c5-a → shop/pay-7d9c5-a  shop.v1.Payments/Say  UNAVAILABLE", "the service: nothing is listening on 127.0.0.",
 				"shop/Deployment/web  shop/Deployment/pay ",
 			} {
 				if !strings.Contains(out, want) {
 					t.Errorf("the demo does not print %q:\n%s", want, out)
+				}
+			}
+			// Least request picks at random between idle pods, so the shares vary.
+			for _, want := range []string{
+				`through an Envoy sidecar:\n( +cart-7d9c5-[abc] +[1-9]\d* █*\n){3}`,
+				`becomes slow.*\n.*\n.*later:\n( +cart-7d9c5-[ab] +\d\d █+\n){2} +cart-7d9c5-c +[0-3]\b`,
+				`is deleted.*\n.*through the sidecar: cart-7d9c5-a \(\d+\), cart-7d9c5-b \(\d+\)\n`,
+				`proxyless: cart-7d9c5-a \(\d+\), cart-7d9c5-b \(\d+\)\n`,
+			} {
+				if !regexp.MustCompile(want).MatchString(out) {
+					t.Errorf("the demo's output does not match %s:\n%s", want, out)
 				}
 			}
 		})

@@ -1,0 +1,46 @@
+package demo
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"google.golang.org/grpc"
+)
+
+const (
+	// slowDelay is the time that a slow pod adds to each call.
+	slowDelay = 50 * time.Millisecond
+	// demotionTimeout is how long the agent may take to demote the slow pod.
+	demotionTimeout = 30 * time.Second
+)
+
+// showSlowPod makes a pod slow, and shows that it loses its traffic. Only sidecars report calls to the agent.
+func (d *demo) showSlowPod(ctx context.Context, sidecar *grpc.ClientConn, slow *pod) error {
+	d.printStep("When pod %s becomes slow, it loses its traffic.", slow.Name)
+	d.printDetail("The pod stays ready, but now takes %d ms per call. The agent demotes it.", slowDelay.Milliseconds())
+	slow.isSlow.Store(true)
+	began := time.Now()
+	var counts map[string]int
+	err := d.retryFor(ctx, demotionTimeout, "the agent to demote "+slow.Name, func(ctx context.Context) (err error) {
+		counts, err = countCalls(ctx, sidecar, cartService, comparedCalls)
+		if err == nil && counts[slow.Name] > comparedCalls/20 {
+			err = fmt.Errorf("calls reached %s", formatCounts(counts))
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	d.printDetail("The same %d calls, %.0f s later:", comparedCalls, time.Since(began).Seconds())
+	d.printBars(counts)
+	return nil
+}
+
+// delay is a server interceptor that delays unary calls while the pod is slow.
+func (p *pod) delay(ctx context.Context, request any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+	if p.isSlow.Load() {
+		time.Sleep(slowDelay)
+	}
+	return next(ctx, request)
+}
