@@ -3,12 +3,16 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"time"
 
+	"sigs.k8s.io/yaml"
+
 	"github.com/fingerpost/fingerpost/internal/annotations"
+	"github.com/fingerpost/fingerpost/internal/callstats"
 )
 
-// notAdaptive is the baseline for CPU time: Fingerpost with pods that select round robin, or the agent of -against.
+// notAdaptive is the baseline for CPU time: Fingerpost with round robin and without sampling, or the agent of -against.
 // notAdaptiveAgain is the same, and shows the noise of the measurement.
 var (
 	notAdaptive      = way{"not-adaptive", startNotAdaptive}
@@ -19,7 +23,25 @@ func startNotAdaptive(ctx context.Context, u *setup) error {
 	baseline := *u.r
 	baseline.bin = cmp.Or(u.r.against, u.r.bin)
 	u.r, u.annotations = &baseline, map[string]string{annotations.LoadBalancer: "round-robin"}
+	u.noSampling = true
 	return startFingerpost(ctx, u)
+}
+
+// withoutSampling adds a runtime layer to a bootstrap that overrides the agent's sampling percentage. The agent samples
+// a few calls under round robin too, and their cost must not count toward the baseline.
+func withoutSampling(conf []byte) ([]byte, error) {
+	var b map[string]any
+	if err := yaml.Unmarshal(conf, &b); err != nil {
+		return nil, err
+	}
+	runtime, _ := b["layered_runtime"].(map[string]any)
+	layers, ok := runtime["layers"].([]any)
+	if !ok {
+		return nil, errors.New("the bootstrap has no runtime layers")
+	}
+	off := map[string]any{"name": "no-sampling", "static_layer": map[string]any{callstats.RuntimeTap: 0}}
+	runtime["layers"] = append(layers, off)
+	return yaml.Marshal(b)
 }
 
 // cpuScenarios measure the cost of adaptive load balancing. Both sides run at the same time, so that changes in the

@@ -40,6 +40,9 @@ func startFingerpost(ctx context.Context, u *setup) error {
 
 func (u *setup) addSidecar(ctx context.Context, socket, pod string) error {
 	conf, err := bootstrap.Envoy(bootstrap.Options{ADSSocket: socket, NodeID: "shop/" + pod})
+	if err == nil && u.noSampling {
+		conf, err = withoutSampling(conf)
+	}
 	if err != nil {
 		return err
 	}

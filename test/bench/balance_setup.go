@@ -34,6 +34,7 @@ type setup struct {
 	scenario    *scenario
 	r           *runner
 	annotations map[string]string // of the pods
+	noSampling  bool              // the sidecars report no successful calls
 	dir         string
 
 	pods     []*cartPod

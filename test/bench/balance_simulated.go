@@ -25,7 +25,9 @@ import (
 
 const (
 	// simulatedRate is the calls per second of each simulated sidecar. Real Envoys would need over 20 cores for a node.
-	simulatedRate  = 2000
+	simulatedRate = 2000
+	// startInterval is the time between the starts of two sidecars. A new sidecar reports all its calls at first.
+	startInterval  = 200 * time.Millisecond
 	simulationStep = 50 * time.Millisecond
 	// Envoy sends its access log entries at this interval, or as soon as they reach this size in bytes.
 	logInterval, logSize = 500 * time.Millisecond, 16 << 10
@@ -62,7 +64,7 @@ func (u *setup) simulateSidecars(ctx context.Context) error {
 				u.fail(fmt.Errorf("simulated sidecar %s: %w", s.pod, err))
 			}
 		}()
-		if err := sleep(ctx, callstats.FlushInterval/time.Duration(u.scenario.simulated)); err != nil {
+		if err := sleep(ctx, startInterval); err != nil {
 			return err
 		}
 	}
@@ -194,8 +196,8 @@ func (s *simulatedSidecar) sendCalls(ctx context.Context, conn *grpc.ClientConn)
 	return err
 }
 
-// sampleStep returns the entries for the sampled calls of one step. It returns none if the agent has never sampled the
-// recorded sidecar.
+// sampleStep returns the entries for the sampled calls of one step. It returns none if the recorded sidecar sampled
+// nothing.
 func (s *simulatedSidecar) sampleStep() (entries []*accesslog.HTTPAccessLogEntry) {
 	percent := *s.percent.Load()
 	for range int(simulatedRate * simulationStep / time.Second) {
