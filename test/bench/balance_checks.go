@@ -84,7 +84,9 @@ func (c check) result(name string, runs []figuresByWay) result {
 		return medianOf(func(run figuresByWay) float64 { return run[way][c.figure] })
 	}
 	compare := func(f func(value, baseline float64) float64) float64 {
-		return medianOf(func(run figuresByWay) float64 { return f(run[fingerpost.name][c.figure], run[baseline][c.figure]) })
+		return medianOf(func(run figuresByWay) float64 {
+			return f(run[fingerpost.name][c.figure], run[baseline][c.figure])
+		})
 	}
 
 	res := result{Name: name, Unit: c.figure.unit, Value: valueOf(fingerpost.name), Others: map[string]float64{}}

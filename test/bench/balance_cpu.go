@@ -90,7 +90,11 @@ func usageBetween(ctx context.Context, setups []*setup, start, end time.Time) ([
 	}
 	used, err := usageAt(ctx, setups, end)
 	for i, after := range used {
-		used[i] = usage{after.agents - before[i].agents, after.proxies - before[i].proxies, after.samples - before[i].samples}
+		used[i] = usage{
+			agents:  after.agents - before[i].agents,
+			proxies: after.proxies - before[i].proxies,
+			samples: after.samples - before[i].samples,
+		}
 	}
 	return used, err
 }

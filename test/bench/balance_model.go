@@ -49,7 +49,8 @@ func startModel(ctx context.Context, u *setup) error {
 		if err := invoke(ctx, conn, pingMethod); err != nil {
 			return err
 		}
-		m.endpoints = append(m.endpoints, &modelEndpoint{conn: conn, latency: initialLatency.Seconds(), updated: time.Now()})
+		e := &modelEndpoint{conn: conn, latency: initialLatency.Seconds(), updated: time.Now()}
+		m.endpoints = append(m.endpoints, e)
 	}
 	u.callers = append(u.callers, m)
 	return nil

@@ -106,7 +106,8 @@ func (r *recorder) record(method string, raw []byte) (err error) {
 		var logs accesslogservice.StreamAccessLogsMessage
 		err = proto.Unmarshal(raw, &logs)
 		for _, entry := range logs.GetHttpLogs().GetLogEntry() {
-			if entry.GetRequest().GetPath() == getMethod && entry.GetResponse().GetResponseTrailers()["grpc-status"] == "0" {
+			succeeded := entry.GetResponse().GetResponseTrailers()["grpc-status"] == "0"
+			if succeeded && entry.GetRequest().GetPath() == getMethod {
 				r.recorded.entries = append(r.recorded.entries, entry)
 			}
 		}
