@@ -57,6 +57,7 @@ func TestShapeTwoKeepsItsBytes(t *testing.T) {
 		t.Fatal(err)
 	}
 	ofVersionThree := func(r *xds.Resource) bool { return strings.Contains(string(r.Scope), "/3") }
+	u.Set = slices.DeleteFunc(u.Set, func(r *xds.Resource) bool { return isForProxyless(r.Scope) })
 	golden(t, "shape-2", append(slices.DeleteFunc(u.Set, ofVersionThree), m.c.AuthorityClusters(m.dir, "prod").Set...)...)
 	if u, err = m.c.AddNamespace("prod", resources.OnDemandLimited); err != nil {
 		t.Fatal(err)

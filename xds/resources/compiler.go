@@ -281,6 +281,9 @@ func (c *Compiler) AddNamespace(name string, mode ClusterMode) (xds.Update, erro
 		c.compileRouteTables(name)
 		c.compileImports(name)
 	}
+	if !mode.OnDemand() { // proxyless clients have such a mode
+		c.addProxylessVariants(name)
+	}
 	return c.takeUpdate(), nil
 }
 

@@ -58,11 +58,14 @@ func everyCluster(t *testing.T, policy *nodecache.Policy) *mesh {
 	return m
 }
 
-// clusters returns the clusters that have endpoints.
+// isForProxyless reports whether a scope holds variants for proxyless clients.
+func isForProxyless(scope xds.Scope) bool { return strings.HasSuffix(string(scope), "|grpc") }
+
+// clusters returns the sidecar clusters that have endpoints.
 func (m *mesh) clusters() map[string]*xds.Resource {
 	out := map[string]*xds.Resource{}
 	for id, r := range m.published {
-		if id.Type == xds.Cluster && !strings.HasPrefix(string(id.Scope), "fallback") {
+		if id.Type == xds.Cluster && !strings.HasPrefix(string(id.Scope), "fallback") && !isForProxyless(id.Scope) {
 			out[fmt.Sprint(id.Scope, " ", id.Name)] = r
 		}
 	}

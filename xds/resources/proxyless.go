@@ -72,7 +72,6 @@ func IsProxylessName(t xds.Type, name string) bool {
 func (c *Compiler) AddProxylessNames(dir Services, namespace string, t xds.Type, names []string) xds.Update {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.addProxylessVariants(namespace)
 	r := c.resolver(dir)
 	for _, name := range names {
 		id := proxylessID{namespace, t, name}

@@ -72,7 +72,7 @@ func TestTrafficPolicyAppliesToEveryKindOfProxylessTarget(t *testing.T) {
 		"RING_HASH; x-user":              {{HashKey: "x-user"}},
 		byDefault + "; 2 on unavailable": {{RetryOn: "reset,unavailable"}},
 		byDefault + "; 4 on internal":    {{RetryOn: "internal", Retries: 4}},
-		byDefault + "; eject at 3":       {{OutlierFailures: 3}},
+		byDefault + "; eject at 5":       {{OutlierFailures: 5}},
 	} {
 		for _, policy := range policies {
 			t.Run(policy.String(), func(t *testing.T) {
@@ -94,6 +94,7 @@ func TestTrafficPolicyAppliesToEveryKindOfProxylessTarget(t *testing.T) {
 
 func TestDemotionsApplyToEveryKindOfProxylessTarget(t *testing.T) {
 	m := newProxylessMesh(t)
+	m.client("prod")
 	clusters := []string{"backend/prod/web/50051", "backend/prod/web/50051/pkg.A"}
 	m.addProxylessNames(clusters...)
 	pool := resources.PoolID{Namespace: "prod", Service: web, Port: 50051}

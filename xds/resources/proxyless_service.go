@@ -1,6 +1,7 @@
 package resources
 
 import (
+	"slices"
 	"strings"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
@@ -23,6 +24,9 @@ func (c *Compiler) addProxylessVariants(namespace string) {
 func (c *Compiler) publishProxylessService(sidecar *clusterv3.Cluster) {
 	cluster := sidecar.GetName()
 	namespace, name, _ := strings.Cut(cluster, "/")
+	if !slices.Contains(c.tls.callers[xds.NamespaceScope(namespace)], proxylessVariant) {
+		return
+	}
 	policy := c.service(serviceID{namespace, name}).policy
 	c.publish(xds.Cluster, cluster, variantScope(xds.NamespaceScope(namespace), proxylessVariant),
 		envoy.APICluster(cluster, sidecar.GetLoadAssignment(), policy))

@@ -123,7 +123,6 @@ func TestProxylessListenerHasARouteForEachGRPCServiceAndADefault(t *testing.T) {
 
 func TestReleasedProxylessNamesAreRemoved(t *testing.T) {
 	m := newProxylessMesh(t)
-	m.addProxylessNames("pkg.B") // the variants of gRPC services stay
 	before := len(m.published)
 	names := []string{"web.prod:50051", "nosuch:1", "pkg.A", "Pkg.Nosuch", "backend/prod/web/50051", "backend/prod/web/50051/pkg.A", "nobody:nosuch:1"}
 	m.addProxylessNames(names...)

@@ -123,6 +123,7 @@ func (c *Compiler) compileService(id serviceID) {
 			cluster = envoy.HostCluster(name, es[0], p)
 		}
 		c.publish(xds.Cluster, name, scope, cluster)
+		c.publishProxylessService(cluster) // the policy can change for proxyless clients but not for sidecars
 	}
 	if len(es) > 0 {
 		c.setReady(requestID{id.namespace, name})
