@@ -142,16 +142,25 @@ groups:
           summary: 'The p95 latency of {{ $labels.grpc_method }} on {{ $labels.destination }} is {{ $value | humanizeDuration }}, more than three times its average over the last day.'
           runbook: 'Run "kubectl fingerpost top --by revision --sort p95 -A" to see whether one revision is slow, then "kubectl fingerpost diagnostics paths" to check the network.'
 
+      # Demotion hides a bad pod from the alerts above. The window bridges the attempts to restore the pod.
+      - alert: FingerpostPodDemoted
+        labels: {severity: warning}
+        expr: max by (destination_service) (max_over_time(fingerpost_demoted_pods[5m])) > 0
+        for: 30m
+        annotations:
+          summary: 'A pod of {{ $labels.destination_service }} has been demoted as slow or failing for about 30 minutes, and receives few calls.'
+          runbook: 'Run "kubectl fingerpost top --by pod -A" to find the pod and the evidence. Check its logs, its resource usage and its node, or replace it.'
+
       - alert: FingerpostRequestLimit
         labels: {severity: warning}
         expr: |
           sum by (destination_workload_namespace, destination_workload, destination_service) (
-            rate(grpc_client_calls_total{response_flags=~"(.+,)?UO(,.+)?"}[5m])
+            rate(grpc_client_calls_total{response_flags=~"(.+,)?UO(,.+)?",grpc_status!="OK"}[5m])
           ) > 0
         for: 5m
         annotations:
-          summary: 'Sidecars are rejecting calls to {{ $labels.destination_workload_namespace }}/{{ $labels.destination_workload }} (Service "{{ $labels.destination_service }}") because its limit on concurrent requests is reached.'
-          runbook: 'Run "kubectl fingerpost top --by workload --sort p95 -A". If the workload is slow, add replicas. Otherwise, raise its fingerpost.dev/max-requests annotation.'
+          summary: 'Sidecars are rejecting calls to {{ $labels.destination_workload_namespace }}/{{ $labels.destination_workload }} (Service "{{ $labels.destination_service }}") because its limit on concurrent requests or retries is reached.'
+          runbook: 'Run "kubectl fingerpost top --by workload --sort p95 -A". If the workload is slow, add replicas. Otherwise, raise its fingerpost.dev/max-requests or fingerpost.dev/retry-budget annotation.'
 
   - name: fingerpost-agent-alerts
     rules:

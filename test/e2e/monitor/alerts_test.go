@@ -18,6 +18,8 @@ const (
 	callsWith   = `grpc_client_calls_total{` + called + `grpc_status=`
 	callsWithin = `grpc_client_call_duration_seconds_bucket{` + called + `grpc_status="OK",le=`
 
+	demotedPods = `fingerpost_demoted_pods{source_workload_namespace="shop",destination_service="shop/cart",reason="slow"}`
+
 	ofAgent = `{job="fingerpost/fingerpost",instance="10.0.0.7:9641"}`
 )
 
@@ -50,6 +52,9 @@ func TestEachAlertIsRaisedAndCleared(t *testing.T) {
 		{"FingerpostRequestLimit", "warning", []series{
 			{`grpc_client_calls_total{` + called + `grpc_status="UNAVAILABLE",response_flags="UO"}`, "0x10 0+6x20 120x20"},
 		}, "10m", "30m", "40m"},
+		{"FingerpostPodDemoted", "warning", []series{ // restored once, briefly
+			{demotedPods, "_x10 1x15 stale _ 1x20 stale"},
+		}, "35m", "45m", "60m"},
 		{"FingerpostAgentDown", "critical", gauge("up", "1x10 0x10 1x10"), "10m", "20m", "25m"},
 		{"FingerpostAgentNotReady", "critical", gauge("fingerpost_ads_gate_open", "1x10 0x15 1x10"), "10m", "25m", "30m"},
 		{"FingerpostAgentNotReady", "critical", gauge("fingerpost_source_synced", "1x10 0x15 1x10"), "10m", "25m", "30m"},
@@ -114,6 +119,8 @@ func TestNoAlertWithoutCause(t *testing.T) {
 		{"a short burst of failures", []series{{callsWith + `"OK"}`, "0+600x120"}, {callsWith + `"UNAVAILABLE"}`, "0x60 100x60"}}},
 		{"a stream that always lasts minutes", []series{{callsWithin + `"50"}`, "0x120"}, {callsWithin + `"+Inf"}`, "0+60x120"}}},
 		{"a new method that is slow", []series{{callsWithin + `"1"}`, "0x120"}, {callsWithin + `"2"}`, "0+60x120"}, {callsWithin + `"+Inf"}`, "0+60x120"}}},
+		{"calls that succeed although the budget prevents a hedge", []series{{callsWith + `"OK",response_flags="UO"}`, "0+60x120"}}},
+		{"a pod that is slow for ten minutes", []series{{demotedPods, "_x30 1x10 stale"}}},
 		{"one agent that is cut off from the others", ofThreeAgents(`fingerpost_nodes{state="lost",instance="%d"}`, "0x120", "2x120", "0x120")},
 		{"a pod that takes the address of a deleted one", []series{
 			{"fingerpost_tls_handshake_failures_total" + ofAgent, "0x30 3x90"}, {"fingerpost_pod_certificate_remaining_ratio" + ofAgent, "0.6x30 0 0.6x90"},
