@@ -57,6 +57,18 @@ func describeBalancer(policy *nodecache.Policy, proxyless bool) string {
 	return text
 }
 
+// addHedging adds the delay after which a sidecar hedges the call. choice is nil if no Gateway API route applies.
+func (c *call) addHedging(authority string, choice *resources.Choice) {
+	if c.proxyless || c.Code != codeOK {
+		return
+	}
+	call := resources.Call{Namespace: c.namespace, Authority: authority, Path: c.Path}
+	if delay := c.Compiler.HedgeDelay(call, choice); delay > 0 {
+		c.add("hedging", "a second attempt starts after %s (%s); UNAVAILABLE and resets are retried",
+			delay, annotations.HedgeDelay)
+	}
+}
+
 // addDemoted adds the target's endpoints that are demoted for the caller's namespace. A demotion applies to all calls
 // to the pod, whichever destination provided the evidence.
 func (c *call) addDemoted(to *target) {

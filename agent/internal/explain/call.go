@@ -172,6 +172,7 @@ func (c *call) explain(form url.Values) {
 	choice, routed := c.Compiler.Choose(c.namespace, authority, newRouteCall(form, isGRPC), isGRPC)
 	if routed && c.hasRoutes() {
 		c.explainRoutes(&choice, table)
+		c.addHedging(authority, &choice)
 	} else {
 		c.Cluster = c.name.Cluster
 		c.add("rule", "route %q of virtual host %q: %s", c.name.Route, c.name.VirtualHost, c.name.Why)
@@ -182,6 +183,7 @@ func (c *call) explain(form url.Values) {
 		if c.isHTTP {
 			c.correctForHTTP()
 		}
+		c.addHedging(authority, nil)
 	}
 	c.Cause += c.previousVersion
 	if len(c.clients) == 0 {

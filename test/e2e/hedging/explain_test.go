@@ -1,0 +1,30 @@
+package hedging_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/fingerpost/fingerpost/test/e2e/testbed"
+	"github.com/fingerpost/fingerpost/test/harness"
+)
+
+func TestExplainCallShowsTheHedgeDelay(t *testing.T) {
+	m, s := testbed.NewRouteNode(t), newServers()
+	s.addWorkload(m, "cart", hedged("10ms", cart+"/Say"))
+	s.addWorkload(m, "plain", nil)
+	m.Apply()
+	m.StartSidecar(t, "delta", "prod/web")
+	s.waitHedged(t, "cart", m.DialAuthority("cart"))
+	s.checkSentOnce(t, "plain", m.DialAuthority("plain"), say)
+	for authority, want := range map[string]bool{"cart:80": true, "localhost": true, "plain:80": false} {
+		harness.Eventually(t, testbed.Timeout, func() error {
+			text, errs, _ := testbed.RunCommand(t,
+				"explain", "call", "--from", "prod/web", "--authority", authority, say, "--admin-socket", m.AdminSocket)
+			if !strings.Contains(text, ": OK: ") || strings.Contains(text, "a second attempt starts after 10ms") != want {
+				return fmt.Errorf("%s: want hedging %t:\n%s%s", authority, want, text, errs)
+			}
+			return nil
+		})
+	}
+}
