@@ -16,8 +16,8 @@ import (
 	"github.com/fingerpost/fingerpost/xds/resources/internal/envoy"
 )
 
-// BootstrapVersion versions the bootstrap and the listeners, routes and clusters that go with it. Any change to their
-// bytes requires a new version. A running client keeps the version named in its bootstrap, and all versions are served
+// BootstrapVersion versions the bootstrap and the listeners, routes and clusters that go with it. Any change to the
+// bytes of a listener requires a new version. A running client keeps the version named in its bootstrap, and all versions are served
 // side by side from separate scopes.
 //
 //   - 1: the route table uses authorities verbatim and has no clusters for them.

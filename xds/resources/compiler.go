@@ -18,7 +18,7 @@
 // changes and drains connections when a Listener changes. The default route computes the cluster name from the call, so
 // a new service does not change the routes either.
 //
-// The encoded listeners, routes and clusters are tied to a [BootstrapVersion].
+// The encoded listeners are tied to a [BootstrapVersion].
 package resources
 
 import (
@@ -399,7 +399,7 @@ func (c *Compiler) publishEndpoints(name string, scope xds.Scope, es []endpoints
 // including the ClusterIP fallback, and the traffic policy. c.mu must be held.
 func (c *Compiler) publishTarget(r *endpoints.Resolver, t *endpoints.Target, service, name string, scope xds.Scope, anyProtocol bool) ([]endpoints.Endpoint, *nodecache.Policy) {
 	policy := r.Policy(t, c.policies[xds.ID{Type: xds.Cluster, Name: name, Scope: scope}])
-	o := envoy.ClusterOptions{Policy: policy, AnyProtocol: anyProtocol, LastResort: t.ClusterIP.IsValid()}
+	o := envoy.ClusterOptions{Policy: policy, AnyProtocol: anyProtocol}
 	es := t.Endpoints(service)
 	c.publishCluster(name, scope, o, es)
 	return es, policy

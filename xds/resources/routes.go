@@ -191,7 +191,7 @@ func (r *routeUpdate) compileBackends(name nodecache.Name, changed map[envoy.Bac
 		}
 		old := cmp.Or(s.backends[b], &backend{})
 		policy, t := r.ServicePolicy(name, old.policy).WithWaitForReady(0), r.ResolveBackend(r.Service(name), b.Port)
-		o := envoy.ClusterOptions{Policy: policy, AnyProtocol: envoy.AnyProtocol(b, port), LastResort: t.ClusterIP.IsValid(), Mirror: b.Mirror != ""}
+		o := envoy.ClusterOptions{Policy: policy, AnyProtocol: envoy.AnyProtocol(b, port), Mirror: b.Mirror != ""}
 		if ownRetries {
 			o.Policy = envoy.WithoutRetries(policy)
 		}

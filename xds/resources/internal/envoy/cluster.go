@@ -39,8 +39,6 @@ type ClusterOptions struct {
 	// AnyProtocol preserves the caller's HTTP version, so that HTTP/1.1 requests reach a REST server as HTTP/1.1.
 	// Otherwise the cluster uses HTTP/2.
 	AnyProtocol bool
-	// LastResort is set if the cluster has a ClusterIP fallback, which allows ejecting all other endpoints.
-	LastResort bool
 	// Mirror is set if the cluster receives mirrored requests. No client waits for their responses, so without limits
 	// they would pile up at an unresponsive server.
 	Mirror bool
