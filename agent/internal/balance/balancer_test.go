@@ -216,13 +216,14 @@ func TestSamplesAreBoundedWhateverTheCallRate(t *testing.T) {
 	for _, c := range []struct {
 		callers int
 		rate    float64
-	}{{1, 6000}, {110, 1000}, {110, 55_000}} {
+		want    int // samples a second
+	}{{1, 6000, 400}, {110, 1000, 100}, {110, 55_000, 100}} {
 		s := newSimulation(1, 3, 0, c.callers, c.rate)
 		s.choices = 1
-		s.run(10 * time.Second)
+		s.run(40 * time.Second) // a new sidecar reports all its calls at first, and pauses to make up for that
 		before := s.reported
 		calls := len(s.run(20 * time.Second))
-		if rate := (s.reported - before) / 20; rate > 1.5*nodeBudget || rate < nodeBudget/2 {
+		if rate := (s.reported - before) / 20; rate > c.want*3/2 || rate < c.want/2 {
 			t.Errorf("%d callers with %.0f calls a second sent %d samples a second", c.callers, c.rate, rate)
 		}
 		p := s.pools[poolID("shop")]

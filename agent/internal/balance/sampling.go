@@ -12,6 +12,8 @@ import (
 const (
 	// nodeBudget is shared by all sidecars, and bounds the agent's CPU time.
 	nodeBudget = 400
+	// A sidecar sends at most messageRate messages, each of which costs the agent as much as messageCost samples.
+	messageRate, messageCost = 2, 3
 	// A sidecar wants baseRate samples, but at least minShare of its calls, so that a busy destination does not hide a
 	// quiet one.
 	baseRate, minShare = 40, 0.08
@@ -29,7 +31,8 @@ const (
 	// applyDelay is about how long a sidecar takes to apply a new percentage.
 	applyDelay = 5 * time.Millisecond
 	// maxDebt is how many seconds of its allowance a sidecar may use in advance before its sampling is paused.
-	maxDebt = 5
+	maxDebt  = 5
+	maxPause = time.Minute
 )
 
 // sampling controls the percentage of a sidecar's successful calls that it reports. Envoy supports only whole
@@ -37,9 +40,10 @@ const (
 type sampling struct {
 	percent, previous int
 	changedAt         time.Time
-	// duty is the fraction of the time in which sampling is not paused.
+	// duty is the fraction of the last cycle in which sampling was not paused.
 	duty     float64
-	debt     float64 // samples beyond the allowance at 1%
+	ranFor   time.Duration // before the last pause
+	debt     float64       // samples beyond the allowance at 1%
 	resumeAt time.Time
 
 	rate      float64 // estimated successful calls per second
@@ -81,12 +85,12 @@ func (s *sampling) noteUse(hasDemotion bool, now time.Time) {
 	}
 }
 
-// measure updates the call rate.
+// measure updates the call rate. A pause does not lower it, but calls from before the pause still arrive.
 func (s *sampling) measure(now time.Time) {
 	if s.percent > 0 {
-		decay := math.Exp(-now.Sub(s.updatedAt).Seconds() / rateWindow.Seconds())
-		s.rate = s.rate*decay + s.calls/rateWindow.Seconds()
+		s.rate *= math.Exp(-now.Sub(s.updatedAt).Seconds() / rateWindow.Seconds())
 	}
+	s.rate += s.calls / rateWindow.Seconds()
 }
 
 // wanted returns the samples per second that the sidecar should send if the node had no budget. It may exceed the call
@@ -110,20 +114,31 @@ func (s *sampling) adjust(allowance float64, now time.Time) bool {
 	s.debt = max(s.debt+s.samples-allowance*now.Sub(s.updatedAt).Seconds(), 0)
 	s.samples, s.calls, s.updatedAt = 0, 0, now
 	percent := max(int(math.Round(exact)), 1)
-	if s.duty = min(exact, 1); s.duty == 1 || s.percent > 1 {
-		s.debt = 0
+	if exact >= 1 || s.percent > 1 {
+		s.debt, s.duty = 0, 1
 	}
+	age := now.Sub(s.changedAt)
 	switch ratio := float64(percent) / float64(s.percent); {
 	case now.Before(s.resumeAt):
 		return false
+	case s.percent == 0:
+		if exact < 1 && s.ranFor > 0 {
+			s.duty = s.ranFor.Seconds() / (s.ranFor + age).Seconds()
+		}
 	case s.debt > maxDebt*allowance:
-		s.resumeAt, percent = now.Add(time.Duration(min(s.debt/allowance, forgetSidecarAfter.Seconds())*float64(time.Second))), 0
+		pause := min(time.Duration(s.debt/allowance*float64(time.Second)), maxPause)
+		s.ranFor, s.resumeAt, percent = max(age, batchTime), now.Add(pause), 0
 	case percent == s.percent, ratio > 0.8 && ratio < 1.6: // each change is an xDS update
 		return false
 	}
 	s.previous, s.percent, s.changedAt = s.percent, percent, now
 	return true
 }
+
+// costOf returns the part of the node's budget that a sidecar's samples take. affordable is its inverse.
+func costOf(samples float64) float64 { return samples + messageCost*min(samples, messageRate) }
+
+func affordable(cost float64) float64 { return max(cost/(1+messageCost), cost-messageCost*messageRate) }
 
 // updateSampling divides the node's budget between the sidecars, and publishes changed percentages. Sidecars that need
 // less than an equal share leave the rest to the others. It returns the time until a paused sidecar resumes, at most
@@ -147,8 +162,8 @@ func (b *Balancer) updateSampling(now time.Time) time.Duration {
 	slices.SortFunc(demands, func(a, b demand) int { return cmp.Compare(a.needed, b.needed) })
 	left, next := float64(nodeBudget), idleInterval
 	for i, d := range demands {
-		share := left / float64(len(demands)-i)
-		left -= min(d.needed, share)
+		share := affordable(left / float64(len(demands)-i))
+		left -= costOf(min(d.needed, share))
 		s := &b.sidecars[d.pod].sampling
 		if s.adjust(min(d.wanted, share), now) {
 			b.o.SetSampling(d.pod, s.percent)
