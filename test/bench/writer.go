@@ -76,7 +76,7 @@ func (c *testCluster) newWriter(ctx context.Context, place int) (*writer, error)
 
 func (w *writer) stop() {
 	w.cancel()
-	for range w.ended { // the error is that of the cancelled context
+	for range w.ended { // the error is the context's cancellation
 	}
 }
 

@@ -4,6 +4,8 @@
 //	sources    pods, Services and routes from files and from the API server
 //	endpoints  endpoint selection for a service
 //	algorithms load balancing algorithms, slow start and session affinity
+//	demotion   demotion and recovery of slow and failing pods
+//	hedging    hedged calls and their retries
 //	routes     HTTPRoutes, GRPCRoutes and JSON transcoding
 //	sidecars   Envoy sidecars: clusters, policies, limits and restarts
 //	proxyless  proxyless gRPC clients

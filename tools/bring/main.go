@@ -125,7 +125,7 @@ func install(ctx context.Context, t tools.Tool, label string) error {
 	return nil
 }
 
-// findTools returns the tools with the names, and those of the groups.
+// findTools returns the named tools, and the tools of the named groups.
 func findTools(args []string) ([]tools.Tool, error) {
 	var list []tools.Tool
 	for _, arg := range args {

@@ -17,8 +17,8 @@ import (
 )
 
 // BootstrapVersion versions the bootstrap and the listeners, routes and clusters that go with it. Any change to the
-// bytes of a listener requires a new version. A running client keeps the version named in its bootstrap, and all versions are served
-// side by side from separate scopes.
+// bytes of a listener requires a new version. A running client keeps the version named in its bootstrap, and all
+// versions are served side by side from separate scopes.
 //
 //   - 1: the route table uses authorities verbatim and has no clusters for them.
 //   - 2: the route table resolves authorities like cluster DNS.

@@ -92,8 +92,7 @@ func explicitHTTP2(o *corev3.Http2ProtocolOptions) *upstreamv3.HttpProtocolOptio
 
 // outlierDetection ejects an endpoint after consecutive connection failures. Envoy also counts stream resets, unless
 // another call starts in between. Any number of endpoints can be ejected, so that the last working pod gets all calls
-// even if it is demoted. If all are ejected, Envoy's panic mode uses all of them. gRPC clients support only two
-// enforcement percentages, both zero here, so they eject nothing.
+// even if it is demoted. If all are ejected, Envoy's panic mode uses all of them.
 func outlierDetection(p *nodecache.Policy) *clusterv3.OutlierDetection {
 	failures, enforced := cmp.Or(p.OutlierFailures, 5), uint32(100)
 	switch {
