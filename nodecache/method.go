@@ -1,7 +1,6 @@
 package nodecache
 
 import (
-	"iter"
 	"slices"
 	"strings"
 
@@ -69,26 +68,24 @@ func (d *Directory) IsStreaming(key OwnerKey, path string) bool {
 	return rec != nil && rec.traits[method{service, name}].Streaming
 }
 
-// StreamingMethods yields the methods that are known to stream requests or responses, as pkg.Service/Method, in no
-// particular order.
-func (o *Owner) StreamingMethods() iter.Seq[string] {
+// StreamingMethods returns the methods that are known to stream requests or responses, as pkg.Service/Method, sorted.
+func (o *Owner) StreamingMethods() []string {
 	return o.traits.matching(func(t methodoptions.Traits) bool { return t.Streaming })
 }
 
-// IdempotentMethods yields the methods whose descriptors declare an idempotency_level, as pkg.Service/Method, in no
-// particular order.
-func (o *Owner) IdempotentMethods() iter.Seq[string] {
+// IdempotentMethods returns the methods whose descriptors declare an idempotency_level, as pkg.Service/Method, sorted.
+func (o *Owner) IdempotentMethods() []string {
 	return o.traits.matching(func(t methodoptions.Traits) bool { return t.Idempotent })
 }
 
-func (all methodTraits) matching(matches func(methodoptions.Traits) bool) iter.Seq[string] {
-	return func(yield func(string) bool) {
-		for m, traits := range all {
-			if matches(traits) && !yield(m.service+"/"+m.name) {
-				return
-			}
+func (all methodTraits) matching(matches func(methodoptions.Traits) bool) (methods []string) {
+	for m, traits := range all {
+		if matches(traits) {
+			methods = append(methods, m.service+"/"+m.name)
 		}
 	}
+	slices.Sort(methods)
+	return methods
 }
 
 // whyNotHedged returns why the hedge-delay of a discovered owner has no effect, or "".
@@ -105,8 +102,10 @@ func (r *ownerRecord) whyNotHedged() string {
 	case p.IdempotentMethods != "" || r.info == nil:
 		return ""
 	}
-	for range r.traits.matching(func(t methodoptions.Traits) bool { return t.Idempotent && !t.Streaming }) {
-		return ""
+	for _, t := range r.traits {
+		if t.Idempotent && !t.Streaming {
+			return ""
+		}
 	}
 	return ignored + "no unary method is known to declare an idempotency_level; list methods in fingerpost.dev/idempotent-methods"
 }

@@ -49,10 +49,10 @@ func TestMethodTraitsComeFromDescriptors(t *testing.T) {
 
 	for name, d := range map[string]*nodecache.Directory{"discovered": discovered, "over budget": overBudget, "restored": restored} {
 		o := d.Owner(ownerKey("a-one"))
-		if got := slices.Sorted(o.IdempotentMethods()); !slices.Equal(got, []string{"pkg.S/Get", "pkg.S/Put"}) {
+		if got := o.IdempotentMethods(); !slices.Equal(got, []string{"pkg.S/Get", "pkg.S/Put"}) {
 			t.Errorf("%s: idempotent methods are %v", name, got)
 		}
-		if got := slices.Sorted(o.StreamingMethods()); !slices.Equal(got, []string{"pkg.S/Upload", "pkg.S/Watch"}) {
+		if got := o.StreamingMethods(); !slices.Equal(got, []string{"pkg.S/Upload", "pkg.S/Watch"}) {
 			t.Errorf("%s: streaming methods are %v", name, got)
 		}
 		for path, want := range map[string]bool{"/pkg.S/Watch": true, "pkg.S/Upload": true, "/pkg.S/Get": false, "": false} {

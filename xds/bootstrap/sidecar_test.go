@@ -191,6 +191,7 @@ func (w *sidecar) render() []byte {
 	listener, routes := &listenerv3.Listener{}, &routev3.RouteConfiguration{}
 	for _, r := range w.updates() {
 		switch {
+		case strings.HasSuffix(string(r.Scope), "|grpc"): // for proxyless clients
 		case r.Type == xds.Cluster:
 			clusters[r.Name] = decode(t, r.Body, &clusterv3.Cluster{})
 		case r.Type == xds.Endpoint:

@@ -90,8 +90,8 @@ func (g podGroup) hedging() Hedging {
 	}
 	listed := strings.FieldsFunc(g.policy.IdempotentMethods, func(r rune) bool { return r == ',' })
 	return Hedging{
-		Methods: slices.AppendSeq(listed, g.owner.IdempotentMethods()),
-		Streams: slices.Collect(g.owner.StreamingMethods()),
+		Methods: append(listed, g.owner.IdempotentMethods()...),
+		Streams: g.owner.StreamingMethods(),
 	}.normalize()
 }
 
