@@ -47,6 +47,7 @@ type demotion struct {
 	probeWeight float64
 	notBefore   time.Time // the earliest time of the next step
 	heardAt     time.Time // the last reported call, or the start of the step
+	peersBefore []sample  // the peers' calls at the start of the first step
 }
 
 // demote demotes a member for the evidence in the comparison.
@@ -74,8 +75,11 @@ func (p *pool) setStep(m *member, i int, now time.Time) {
 		return
 	}
 	wait := steps[i].time
-	if i == 0 && m.relapses > 0 {
-		wait = min(minBackoff<<min(m.relapses-1, 10), maxBackoff)
+	if i == 0 {
+		d.peersBefore = p.peersCalls(m, now)
+		if m.relapses > 0 {
+			wait = min(minBackoff<<min(m.relapses-1, 10), maxBackoff)
+		}
 	}
 	d.step, d.Weight, d.Recovering = i, max(steps[i].weight, d.probeWeight), i > 0
 	d.notBefore, d.heardAt, m.samples = now.Add(wait), now, nil
@@ -86,7 +90,7 @@ func (p *pool) setStep(m *member, i int, now time.Time) {
 func (p *pool) recover(m *member, now time.Time) {
 	d := m.demotion
 	if !m.hasNewCalls {
-		if now.Sub(d.heardAt) > silenceTime {
+		if now.Sub(d.heardAt) > silenceTime || d.step == 0 && p.hasNewCalls && p.peersHaveDegraded(m, now) {
 			p.setStep(m, d.step+1, now)
 		}
 		return
@@ -106,4 +110,21 @@ func (p *pool) recover(m *member, now time.Time) {
 	case c.pod.calls >= current.calls && excess <= current.tolerance && !now.Before(d.notBefore):
 		p.setStep(m, d.step+1, now)
 	}
+}
+
+// peersCalls returns the latest calls of a member's peers.
+func (p *pool) peersCalls(m *member, now time.Time) []sample {
+	calls := slices.Concat(samplesSince(p.healthyPeers(m), momentOf(now)-moment(minOutlierTime))...)
+	return slices.Clone(calls[:min(len(calls), 2*maxSamples)])
+}
+
+// peersHaveDegraded reports whether most calls of a demoted member's peers have become bad. They may lack the member's
+// capacity, so it must not wait for its backoff or for its rare calls.
+func (p *pool) peersHaveDegraded(m *member, now time.Time) bool {
+	calls := p.peersCalls(m, now)
+	if len(calls) < steps[len(steps)-1].calls {
+		return false
+	}
+	c := compare(calls, [][]sample{m.demotion.peersBefore}, true)
+	return c.pod.badShare() >= minBadShare && c.chance() < maxChance
 }
