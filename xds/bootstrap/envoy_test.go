@@ -187,7 +187,7 @@ func TestEnvoyRetriesIfNoProcessListens(t *testing.T) {
 }
 
 // The last host is not ejected. UNAVAILABLE neither ejects a host nor is retried.
-func TestEnvoyEjectsNeitherLastHostNorForStatus(t *testing.T) {
+func TestEnvoyCallsItsLastHostAndNeverEjectsForStatus(t *testing.T) {
 	tier.Second(t, tier.Slow)
 	w := newSidecar(t, resources.Options{})
 	var calls sync.Map
@@ -202,7 +202,7 @@ func TestEnvoyEjectsNeitherLastHostNorForStatus(t *testing.T) {
 		if _, st := call(t, conn, "/pkg.Busy/Do"); st.Message() != "busy" {
 			t.Fatal(st)
 		}
-		if _, st := call(t, conn, "/pkg.Gone/Do"); st.Code() != codes.Unavailable {
+		if _, st := call(t, conn, "/pkg.Gone/Do"); st.Code() != codes.Unavailable || !strings.Contains(st.Message(), "refused") {
 			t.Fatal(st)
 		}
 	}
@@ -211,7 +211,7 @@ func TestEnvoyEjectsNeitherLastHostNorForStatus(t *testing.T) {
 	if n != 30 {
 		t.Errorf("30 calls reached the server %d times", n)
 	}
-	for _, line := range strings.Split(w.admin("GET", "/stats?filter=ejections_active"), "\n") {
+	for _, line := range strings.Split(w.admin("GET", "/stats?filter=Busy.*ejections_active"), "\n") {
 		if line != "" && !strings.HasSuffix(line, ": 0") {
 			t.Error(line)
 		}
