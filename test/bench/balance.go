@@ -18,7 +18,7 @@ var balance = benchmark{names: balanceNames(), run: runBalance}
 
 // totalRate limits the calls per second of all scenarios that run at the same time. It keeps two cores about half idle,
 // so that the scenarios do not affect each other's latency.
-const totalRate = 1700
+const totalRate = 1000
 
 func balanceNames() (names []string) {
 	for _, s := range scenarios() {

@@ -68,7 +68,7 @@ func cpuScenarios() []*scenario {
 			s.rate, s.length, s.runs = highRate, 10*time.Second, 5
 		}),
 		newScenario("cpu/agent/low-rate", agentWays, agentChecks, func(s *scenario) {
-			s.sidecars, s.rate, s.length, s.runs = fullNode, 5*fullNode, 30*time.Second, 1
+			s.sidecars, s.rate, s.length, s.runs = fullNode, 5*fullNode, time.Minute, 1
 		}),
 		newScenario("cpu/agent/high-rate-simulated", agentWays, simulatedChecks, func(s *scenario) {
 			s.simulated, s.rate, s.length, s.runs = fullNode-1, lowRate, time.Minute, 1

@@ -199,6 +199,19 @@ func TestPodThatIsSlowUnderLoadBacksOff(t *testing.T) {
 	}
 }
 
+func TestDemotionEndsIfThePeersNeedThePod(t *testing.T) {
+	s := newSimulation(1, 3, 10*ms, 1, 100)
+	s.pods[0].serve = s.works(100 * ms)
+	s.run(10 * time.Second)
+	s.pools[poolID("shop")].demoted[0].demotion.notBefore = s.start.Add(maxBackoff)
+	for _, p := range s.pods[1:] {
+		p.serve = s.works(100 * ms)
+	}
+	if took := s.until(time.Minute, func() bool { return len(s.demotedPods()) == 0 }); took > 15*time.Second {
+		t.Errorf("the pod was restored after %v", took)
+	}
+}
+
 func TestPodWithoutStreamsGetsAtMostTwiceItsShare(t *testing.T) {
 	for _, pods := range []int{3, 10, 30} {
 		s := newSimulation(1, pods, 10*ms, 1, 200)
@@ -216,15 +229,19 @@ func TestSamplesAreBoundedWhateverTheCallRate(t *testing.T) {
 	for _, c := range []struct {
 		callers int
 		rate    float64
-		want    int // samples a second
-	}{{1, 6000, 400}, {110, 1000, 100}, {110, 55_000, 100}} {
+		// Per second: the samples, and the most changes of a percentage.
+		want, updates int
+	}{{1, 6000, 400, 0}, {110, 550, 66, 3}, {110, 55_000, 66, 35}} {
 		s := newSimulation(1, 3, 0, c.callers, c.rate)
 		s.choices = 1
 		s.run(40 * time.Second) // a new sidecar reports all its calls at first, and pauses to make up for that
-		before := s.reported
+		before, updates := s.reported, s.samplingUpdates
 		calls := len(s.run(20 * time.Second))
 		if rate := (s.reported - before) / 20; rate > c.want*3/2 || rate < c.want/2 {
 			t.Errorf("%d callers with %.0f calls a second sent %d samples a second", c.callers, c.rate, rate)
+		}
+		if rate := (s.samplingUpdates - updates) / 20; rate > c.updates {
+			t.Errorf("%d callers with %.0f calls a second got %d updates a second", c.callers, c.rate, rate)
 		}
 		p := s.pools[poolID("shop")]
 		if estimate := p.calls() / p.seconds(s.start.Add(s.now)) * 20; math.Abs(estimate/float64(calls)-1) > 0.3 {

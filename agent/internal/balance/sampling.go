@@ -13,7 +13,7 @@ const (
 	// nodeBudget is shared by all sidecars, and bounds the agent's CPU time.
 	nodeBudget = 400
 	// A sidecar sends at most messageRate messages, each of which costs the agent as much as messageCost samples.
-	messageRate, messageCost = 2, 3
+	messageRate, messageCost = 2, 5
 	// A sidecar wants baseRate samples, but at least minShare of its calls, so that a busy destination does not hide a
 	// quiet one.
 	baseRate, minShare = 40, 0.08
@@ -24,10 +24,8 @@ const (
 )
 
 const (
-	// rateWindow is the time constant of the estimated call rate.
-	rateWindow = 2 * time.Second
-	// useAge is how long a call to a pool determines the sampling rate.
-	useAge = 30 * time.Second
+	// useAge is how long a call to a pool determines the sampling rate, and probeAge is that time for probeRate.
+	useAge, probeAge = time.Minute, 5 * time.Second
 	// applyDelay is about how long a sidecar takes to apply a new percentage.
 	applyDelay = 5 * time.Millisecond
 	// maxDebt is how many seconds of its allowance a sidecar may use in advance before its sampling is paused.
@@ -46,10 +44,9 @@ type sampling struct {
 	debt     float64       // samples beyond the allowance at 1%
 	resumeAt time.Time
 
-	rate      float64 // estimated successful calls per second
+	rate      callRate
+	allowance float64 // samples per second
 	updatedAt time.Time
-	// The samples since updatedAt, and the calls that they stand for.
-	samples, calls float64
 	// The last calls to any pool, and to a pool with a demoted pod.
 	usedAt, probedAt time.Time
 }
@@ -68,9 +65,12 @@ func (s *sampling) count(c *Call, scale float64) float64 {
 	case percent == 0: // failures without successes would distort the picture
 		return 0
 	case c.Sampled:
-		s.samples += scale
+		if percent == 1 {
+			s.debt += scale
+		}
+		s.rate.samples += scale
 		scale *= 100 / float64(percent)
-		s.calls += scale
+		s.rate.calls += scale
 	}
 	if c.Tapped {
 		return scale
@@ -85,12 +85,13 @@ func (s *sampling) noteUse(hasDemotion bool, now time.Time) {
 	}
 }
 
-// measure updates the call rate. A pause does not lower it, but calls from before the pause still arrive.
+// measure accounts for the time since the last call.
 func (s *sampling) measure(now time.Time) {
+	elapsed := now.Sub(s.updatedAt)
+	s.debt, s.updatedAt = max(s.debt-s.allowance*elapsed.Seconds(), 0), now
 	if s.percent > 0 {
-		s.rate *= math.Exp(-now.Sub(s.updatedAt).Seconds() / rateWindow.Seconds())
+		s.rate.advance(elapsed, s.allowance)
 	}
-	s.rate += s.calls / rateWindow.Seconds()
 }
 
 // wanted returns the samples per second that the sidecar should send if the node had no budget. It may exceed the call
@@ -99,20 +100,19 @@ func (s *sampling) wanted(now time.Time) float64 {
 	switch {
 	case now.Sub(s.usedAt) > useAge:
 		return watchRate
-	case now.Sub(s.probedAt) < rateWindow:
-		return max(probeRate, minShare*s.rate)
+	case now.Sub(s.probedAt) < probeAge:
+		return max(probeRate, minShare*s.rate.perSecond)
 	}
-	return max(baseRate, minShare*s.rate)
+	return max(baseRate, minShare*s.rate.perSecond)
 }
 
 // adjust sets the percentage for an allowance of samples per second, and reports whether it has changed.
 func (s *sampling) adjust(allowance float64, now time.Time) bool {
+	s.allowance = allowance
 	exact := 100.0
-	if s.rate > allowance {
-		exact = 100 * allowance / s.rate
+	if s.rate.perSecond > allowance {
+		exact = 100 * allowance / s.rate.perSecond
 	}
-	s.debt = max(s.debt+s.samples-allowance*now.Sub(s.updatedAt).Seconds(), 0)
-	s.samples, s.calls, s.updatedAt = 0, 0, now
 	percent := max(int(math.Round(exact)), 1)
 	if exact >= 1 || s.percent > 1 {
 		s.debt, s.duty = 0, 1
@@ -122,13 +122,13 @@ func (s *sampling) adjust(allowance float64, now time.Time) bool {
 	case now.Before(s.resumeAt):
 		return false
 	case s.percent == 0:
-		if exact < 1 && s.ranFor > 0 {
+		if s.debt = 0; exact < 1 && s.ranFor > 0 {
 			s.duty = s.ranFor.Seconds() / (s.ranFor + age).Seconds()
 		}
 	case s.debt > maxDebt*allowance:
 		pause := min(time.Duration(s.debt/allowance*float64(time.Second)), maxPause)
 		s.ranFor, s.resumeAt, percent = max(age, batchTime), now.Add(pause), 0
-	case percent == s.percent, ratio > 0.8 && ratio < 1.6: // each change is an xDS update
+	case ratio > 0.65 && ratio < 1.6: // each change is an xDS update
 		return false
 	}
 	s.previous, s.percent, s.changedAt = s.percent, percent, now
@@ -157,7 +157,7 @@ func (b *Balancer) updateSampling(now time.Time) time.Duration {
 		}
 		s.sampling.measure(now)
 		wanted := s.sampling.wanted(now)
-		demands = append(demands, demand{pod, wanted, min(wanted, s.sampling.rate)})
+		demands = append(demands, demand{pod, wanted, min(wanted, s.sampling.rate.perSecond)})
 	}
 	slices.SortFunc(demands, func(a, b demand) int { return cmp.Compare(a.needed, b.needed) })
 	left, next := float64(nodeBudget), idleInterval

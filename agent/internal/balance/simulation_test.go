@@ -33,6 +33,7 @@ type simulation struct {
 	calls            []simCall // all calls so far
 	demotions, steps int
 	reported         int // sampled calls
+	samplingUpdates  int
 }
 
 type simPod struct {
@@ -82,7 +83,7 @@ func newSimulation(seed uint64, pods int, work time.Duration, callers int, rate 
 		Members:     s.priorities,
 		IsStreaming: func(_ nodecache.OwnerKey, path string) bool { return path == "/shop.Cart/Watch" },
 		Steer:       s.steer,
-		SetSampling: func(pod string, percent int) { s.percents[pod] = percent },
+		SetSampling: func(pod string, percent int) { s.percents[pod], s.samplingUpdates = percent, s.samplingUpdates+1 },
 		Logger:      slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry(),
 	})
 	for i := range callers {

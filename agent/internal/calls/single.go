@@ -27,7 +27,9 @@ func (r *Receiver) addSingleCalls(st *stream, entries []*accesslog.HTTPAccessLog
 	if len(entries) == 0 {
 		return
 	}
-	r.updateCaller(st, false)
+	if !r.mayBalance(st.caller) {
+		r.updateCaller(st, false)
+	}
 	c := cmp.Or(st.caller, &caller{}) // nil if its pod is not known yet
 	r.mu.Lock()
 	_, tapped := r.taps[c.pod]

@@ -1,0 +1,31 @@
+package balance
+
+import "time"
+
+// A measurement ends after rateSamples samples, but takes at least minRateTime and at most maxRateTime. With fewer
+// samples, noise would change the sampling percentage all the time. A burst ends it after flushInterval. A sidecar
+// that was idle reports all calls, so its first measurement needs only firstSamples.
+const (
+	rateSamples, firstSamples = 30, 5
+	minRateTime, maxRateTime  = 2 * time.Second, 30 * time.Second
+	// flushInterval is how often a sidecar sends its calls.
+	flushInterval = 500 * time.Millisecond
+)
+
+// callRate estimates a sidecar's successful calls per second from its samples.
+type callRate struct {
+	perSecond float64
+	// The current measurement: its samples, the calls that they stand for, and the time during which sampling was on.
+	samples, calls float64
+	elapsed        time.Duration
+}
+
+// advance adds time to the measurement, and ends it if it is complete. expected is the intended samples per second.
+func (r *callRate) advance(d time.Duration, expected float64) {
+	r.elapsed += d
+	isBurst := r.elapsed >= flushInterval && r.samples > 2*expected*minRateTime.Seconds()
+	isEnough := r.samples >= rateSamples || r.perSecond == 0 && r.samples >= firstSamples
+	if r.elapsed >= maxRateTime || isEnough && (r.elapsed >= minRateTime || isBurst) {
+		*r = callRate{perSecond: r.calls / r.elapsed.Seconds()}
+	}
+}
