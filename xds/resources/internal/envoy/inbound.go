@@ -114,6 +114,7 @@ func InboundCluster(policy *nodecache.Policy) *clusterv3.Cluster {
 	c.LbPolicy = clusterv3.Cluster_CLUSTER_PROVIDED
 	c.CleanupInterval = duration(5 * time.Minute)
 	c.CircuitBreakers = circuitBreakers(p)
+	c.CircuitBreakers.Thresholds[0].RetryBudget = nil // callers enforce their own budget
 	return c
 }
 

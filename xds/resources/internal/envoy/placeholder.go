@@ -43,6 +43,7 @@ func PlaceholderCluster(name, node, socket string) *clusterv3.Cluster {
 	c.AltStatName = statName(name)
 	c.ClusterDiscoveryType = &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC}
 	c.CircuitBreakers = circuitBreakers(&nodecache.Policy{})
+	c.CircuitBreakers.Thresholds[0].RetryBudget = nil // these retries only load the agent
 	c.LoadAssignment = staticAssignment(name, address)
 	if byTLS {
 		c.ConnectTimeout = duration(agenttls.ConnectTimeout)

@@ -148,15 +148,16 @@ const (
 	minBudget            = 10
 )
 
-// retryBudget returns nil unless the policy sets a budget or retries calls that a server has started. Envoy has one
-// budget for all retry conditions, so it also fails calls that no server has started.
+// retryBudget returns a budget that never runs out, unless the policy sets one or retries calls that a server has
+// started. Envoy has one budget for all retry conditions, so it also fails calls that no server has started.
 func retryBudget(p *nodecache.Policy) *clusterv3.CircuitBreakers_Thresholds_RetryBudget {
+	minimum := uint32(minBudget)
 	if p.RetryBudget == 0 && p.RetryOn == "" && p.HedgeDelay == 0 {
-		return nil
+		minimum = math.MaxUint32 // the budget's fields are in the released output of xds get
 	}
 	return &clusterv3.CircuitBreakers_Thresholds_RetryBudget{
 		BudgetPercent:       &typev3.Percent{Value: float64(cmp.Or(p.RetryBudget, defaultBudgetPercent))},
-		MinRetryConcurrency: number(minBudget),
+		MinRetryConcurrency: number(minimum),
 	}
 }
 
