@@ -159,6 +159,20 @@ func TestAtMostAThirdIsDemoted(t *testing.T) {
 	}
 }
 
+func TestOnlyPodIsRestoredIfTheNextPriorityDisappears(t *testing.T) {
+	s := newSimulation(1, 3, 10*ms, 1, 200)
+	s.local = 1
+	s.run(5 * time.Second)
+	s.pods[0].serve = fails
+	if s.run(5 * time.Second); len(s.demotedPods()) != 1 {
+		t.Fatalf("demoted %v, want the first pod", s.demotedPods())
+	}
+	s.pods, s.local, s.callers[0].inFlight = s.pods[:1], 0, nil
+	if s.run(2 * membersAge); len(s.demotedPods()) > 0 {
+		t.Error("the only pod is still demoted")
+	}
+}
+
 func TestReplacedPodIsNotDemoted(t *testing.T) {
 	s := newSimulation(1, 10, 10*ms, 1, 200)
 	s.pods[0].serve = fails

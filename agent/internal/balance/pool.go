@@ -111,7 +111,7 @@ func (p *pool) setMembers(priorities [][]resources.PoolMember, now time.Time) {
 		if p.byAddr[m.Addr] == m && p.mayDemote(m) {
 			p.demoted = append(p.demoted, m)
 		} else {
-			m.demotion, m.samples, p.changed = nil, nil, true
+			m.demotion, p.changed = nil, true
 		}
 	}
 	if !isSame || len(old) != len(p.byAddr) {
