@@ -202,7 +202,7 @@ func TestEnvoyCallsItsLastHostAndNeverEjectsForStatus(t *testing.T) {
 		if _, st := call(t, conn, "/pkg.Busy/Do"); st.Message() != "busy" {
 			t.Fatal(st)
 		}
-		if _, st := call(t, conn, "/pkg.Gone/Do"); st.Code() != codes.Unavailable || !strings.Contains(st.Message(), "refused") {
+		if _, st := call(t, conn, "/pkg.Gone/Do"); st.Code() != codes.Unavailable || !strings.Contains(st.Message(), "connection failure") {
 			t.Fatal(st)
 		}
 	}
