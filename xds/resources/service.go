@@ -22,11 +22,11 @@ func (a serviceID) compare(b serviceID) int {
 
 // service is a gRPC service that an owner serves, or served while it had pods.
 type service struct {
-	owners      map[nodecache.OwnerKey]*nodecache.Owner // owners in the service's own namespace
-	provider    nodecache.Workload
-	host        string            // host:port if the cluster resolves a DNS name
-	policy      *nodecache.Policy // the cluster's traffic policy
-	manyStreams bool              // see [envoy.ClusterOptions]
+	owners     map[nodecache.OwnerKey]*nodecache.Owner // owners in the service's own namespace
+	provider   nodecache.Workload
+	host       string            // host:port if the cluster resolves a DNS name
+	policy     *nodecache.Policy // the cluster's traffic policy
+	twoChoices bool              // see [envoy.ClusterOptions]
 }
 
 // affectedNames holds the services and namespaces affected by an owner change.
@@ -116,8 +116,8 @@ func (c *Compiler) compileService(id serviceID) {
 		host = es[0].String()
 	}
 	o, es := c.steered(scope, envoy.ClusterOptions{Policy: endpoints.ProviderPolicy(provider)}, es)
-	if p := o.Policy; isNew || s.host != host || !p.Equal(s.policy) || s.manyStreams != o.ManyStreams {
-		s.host, s.policy, s.manyStreams = host, p, o.ManyStreams
+	if p := o.Policy; isNew || s.host != host || !p.Equal(s.policy) || s.twoChoices != o.TwoChoices {
+		s.host, s.policy, s.twoChoices = host, p, o.TwoChoices
 		cluster := envoy.Cluster(name, o)
 		if host != "" {
 			cluster = envoy.HostCluster(name, es[0], p)

@@ -37,8 +37,8 @@ type Adjustment struct {
 	Member PoolMember
 	// Weight, if not 0, demotes the member. It is its share of calls relative to a healthy member's, less than 1.
 	Weight float64
-	// ManyStreams makes least request compare only two endpoints, in all clusters of the member's workload.
-	ManyStreams bool
+	// TwoChoices makes least request compare only two endpoints, in all clusters of the member's workload.
+	TwoChoices bool
 }
 
 // MaxDemoted returns how many of a priority's n members can be demoted: a third, or one of two.
@@ -49,8 +49,8 @@ func MaxDemoted(n int) int { return endpoints.MaxDemoted(n) }
 type steering struct {
 	byPool map[PoolID][]Adjustment
 	// The union of byPool.
-	weights     map[string]uint16 // by member ID
-	manyStreams map[nodecache.Workload]bool
+	weights    map[string]uint16 // by member ID
+	twoChoices map[nodecache.Workload]bool
 }
 
 // PoolOf returns the pool of a cluster that clients in the namespace use. It returns false if the cluster does not
@@ -153,11 +153,11 @@ func (s *steering) set(id PoolID, adjustments []Adjustment) {
 	if s.byPool[id] = adjustments; len(adjustments) == 0 {
 		delete(s.byPool, id)
 	}
-	s.weights, s.manyStreams = map[string]uint16{}, map[nodecache.Workload]bool{}
+	s.weights, s.twoChoices = map[string]uint16{}, map[nodecache.Workload]bool{}
 	for _, adjustments := range s.byPool {
 		for _, a := range adjustments {
-			if a.ManyStreams {
-				s.manyStreams[a.Member.Pod.Workload] = true
+			if a.TwoChoices {
+				s.twoChoices[a.Member.Pod.Workload] = true
 			}
 			if a.Weight > 0 {
 				weight := uint16(min(max(math.Round(a.Weight*endpoints.FullWeight), 1), endpoints.FullWeight-1))
@@ -171,7 +171,7 @@ func (s *steering) set(id PoolID, adjustments []Adjustment) {
 func (c *Compiler) isSteered(scope xds.Scope, es []endpoints.Endpoint) bool {
 	s := c.steering[namespaceOf(scope)]
 	return s != nil && slices.ContainsFunc(es, func(e endpoints.Endpoint) bool {
-		return s.weights[e.ID()] > 0 || s.manyStreams[e.Pod.Workload]
+		return s.weights[e.ID()] > 0 || s.twoChoices[e.Pod.Workload]
 	})
 }
 
@@ -184,7 +184,7 @@ func (c *Compiler) steered(scope xds.Scope, o envoy.ClusterOptions, es []endpoin
 	for i := range es {
 		if e := &es[i]; !e.LastResort {
 			e.Demoted = s.weights[e.ID()]
-			o.ManyStreams = o.ManyStreams || s.manyStreams[e.Pod.Workload]
+			o.TwoChoices = o.TwoChoices || s.twoChoices[e.Pod.Workload]
 		}
 	}
 	return o, es

@@ -69,7 +69,7 @@ func TestAdjustmentsApplyToEveryClusterOfOneNamespace(t *testing.T) {
 		before := maps.Clone(m.published)
 		id := resources.PoolID{Namespace: namespace, Service: web, Port: 80}
 		members := m.c.PoolMembers(m.dir, id)[0]
-		m.publish(m.c.Steer(m.dir, id, []resources.Adjustment{{Member: members[1], Weight: 0.02}, {Member: members[0], ManyStreams: true}}))
+		m.publish(m.c.Steer(m.dir, id, []resources.Adjustment{{Member: members[1], Weight: 0.02}, {Member: members[0], TwoChoices: true}}))
 		steered := 0
 		for id, r := range m.published {
 			switch {

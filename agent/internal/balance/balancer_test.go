@@ -137,7 +137,11 @@ func TestNoPodIsDemotedUnlessItStandsOut(t *testing.T) {
 				s := newSimulation(seed, 10, 10*ms, 1, c.rate)
 				s.run(5 * time.Second)
 				c.change(s)
-				if s.run(time.Minute); s.steps > 0 {
+				updates := 0
+				if name == "all overloaded" || name == "all hang" {
+					updates = 1 // the change to two choices
+				}
+				if s.run(time.Minute); s.demotions > 0 || s.steps != updates {
 					t.Errorf("seed %d: %d demotions and %d updates, %d choices", seed, s.demotions, s.steps, s.choices)
 				}
 			}
@@ -235,6 +239,37 @@ func TestPodWithoutStreamsGetsAtMostTwiceItsShare(t *testing.T) {
 		s.run(5 * time.Second)
 		if share := shareOf(s.run(time.Minute), 0) * float64(pods); share > 2.2 || s.demotions > 0 {
 			t.Errorf("one of %d pods got %.1f times its share; %d demotions", pods, share, s.demotions)
+		}
+	}
+}
+
+func TestOverloadedPodsFailNoMoreCallsThanWithTwoChoices(t *testing.T) {
+	s := newSimulation(1, 10, 60*time.Millisecond, 1, 200)
+	for _, p := range s.pods {
+		p.serial = true
+	}
+	s.run(10 * time.Second)
+	calls := s.run(3 * time.Minute)
+	expired := slices.DeleteFunc(slices.Clone(calls), func(c simCall) bool { return c.outcome != TimedOut })
+	if share := float64(len(expired)) / float64(len(calls)); share > 0.345 {
+		t.Errorf("%.1f%% of the calls expired, want about 33%% as with two choices", 100*share)
+	}
+	if s.steps != 1 || s.demotions != 0 {
+		t.Errorf("%d updates and %d demotions, want 1 and 0", s.steps, s.demotions)
+	}
+
+	s.callers[0].rate = 20
+	if s.run(overloadTime + time.Minute); s.choices != 5 {
+		t.Errorf("%d choices after the overload, want 5", s.choices)
+	}
+}
+
+func TestOneHangingPodIsNoOverload(t *testing.T) {
+	for _, pods := range []int{2, 3, 10} {
+		s := newSimulation(1, pods, 10*time.Millisecond, 1, 200)
+		s.pods[0].serve = s.works(time.Hour)
+		if s.run(time.Minute); s.choices != 5 {
+			t.Errorf("%d pods: %d choices, want 5", pods, s.choices)
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package balance
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 	"time"
@@ -27,13 +28,17 @@ type pool struct {
 	loadedAt   time.Time
 
 	// usual estimates a low quantile of each method's duration.
-	usual       map[uint32]time.Duration
-	periods     [2]time.Time // the starts of member.totals
-	calledAt    time.Time
-	hasNewCalls bool // since the last review
+	usual    map[uint32]time.Duration
+	periods  [2]time.Time // the starts of member.totals
+	calledAt time.Time
+	// hasNewCalls and hasNewTimeout describe the calls since the last review.
+	hasNewCalls, hasNewTimeout bool
 	// crowded is a member that attracted calls because the others hold long-lived streams, or nil.
 	crowded *member
-	changed bool // the adjustments must be published
+	// overloaded is one of the members that missed deadlines at overloadedAt, or nil.
+	overloaded   *member
+	overloadedAt time.Time
+	changed      bool // the adjustments must be published
 }
 
 // member is a pod in a pool.
@@ -85,7 +90,10 @@ func (p *pool) size() int { return len(p.byAddr) + 2 }
 func (p *pool) demotedCount() int { return len(p.demoted) }
 
 // isSteered reports whether adjustments are published for the pool, or about to be withdrawn.
-func (p *pool) isSteered() bool { return len(p.demoted) > 0 || p.crowded != nil || p.changed }
+func (p *pool) isSteered() bool { return len(p.demoted) > 0 || p.twoChoices() != nil || p.changed }
+
+// twoChoices returns a member because of which sidecars compare only two pods, or nil.
+func (p *pool) twoChoices() *member { return cmp.Or(p.crowded, p.overloaded) }
 
 // needsMembers reports whether the members must be reloaded before a call to the address is added.
 func (p *pool) needsMembers(addr netip.Addr, now time.Time) bool {
@@ -136,6 +144,7 @@ func (p *pool) add(m *member, s sample, now time.Time) {
 		m.load.add(s)
 	}
 	m.samples = append(m.samples[max(len(m.samples)+1-maxSamples, 0):], s)
+	p.hasNewTimeout = p.hasNewTimeout || s.outcome == TimedOut
 	m.hasNewCalls, m.hasNewSuspicion = true, m.hasNewSuspicion || s.suspicious
 }
 
@@ -167,6 +176,7 @@ func (p *pool) review(now time.Time) (changed []*member) {
 			changed = append(changed, m)
 		}
 	}
+	p.checkOverload(now)
 	if !p.hasNewCalls {
 		return changed
 	}
@@ -229,8 +239,8 @@ func (p *pool) adjustments() []resources.Adjustment {
 	for _, m := range p.demoted {
 		all = append(all, resources.Adjustment{Member: m.PoolMember, Weight: m.demotion.Weight})
 	}
-	if p.crowded != nil {
-		all = append(all, resources.Adjustment{Member: p.crowded.PoolMember, ManyStreams: true})
+	if m := p.twoChoices(); m != nil {
+		all = append(all, resources.Adjustment{Member: m.PoolMember, TwoChoices: true})
 	}
 	return all
 }

@@ -115,8 +115,9 @@ func (s *simulation) priorities(resources.PoolID) [][]resources.PoolMember {
 
 func (s *simulation) steer(id resources.PoolID, adjustments []resources.Adjustment) {
 	weights := map[string]float64{}
+	s.choices = 5
 	for _, a := range adjustments {
-		if a.ManyStreams {
+		if a.TwoChoices {
 			s.choices = 2
 			continue
 		}

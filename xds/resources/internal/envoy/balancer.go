@@ -13,12 +13,9 @@ import (
 	"github.com/fingerpost/fingerpost/xds/internal/clientkey"
 )
 
-// The number of random endpoints that least request compares. More choices avoid busy pods better. But streams count as
-// active requests, and a new pod without streams attracts up to that many times its share of calls.
-const (
-	choices            = 5
-	choicesWithStreams = 2
-)
+// The number of random endpoints that least request compares. More choices avoid busy pods better. See
+// [ClusterOptions.TwoChoices] for the exceptions.
+const choices = 5
 
 // maglevTableSize is a prime. Envoy stores log2(endpoints) bits per entry, so a table for 16 pods takes 8 kB, and the
 // shares of 160 pods differ by 1%. Changing the size moves all keys.
@@ -28,7 +25,7 @@ const maglevTableSize = 16381
 //
 // Hashing uses Maglev. With ring hash, the number of points per endpoint depends on the number of endpoints, so adding
 // a pod would also move many keys between the other pods.
-func setBalancer(c *clusterv3.Cluster, p *nodecache.Policy, manyStreams bool) {
+func setBalancer(c *clusterv3.Cluster, p *nodecache.Policy, twoChoices bool) {
 	// Panic mode uses ejected endpoints and ignores weights, so enter it only if practically all are ejected.
 	c.CommonLbConfig = &clusterv3.Cluster_CommonLbConfig{HealthyPanicThreshold: &typev3.Percent{Value: 1}}
 	if p.IsHashed() {
@@ -55,8 +52,8 @@ func setBalancer(c *clusterv3.Cluster, p *nodecache.Policy, manyStreams bool) {
 		return
 	}
 	config := &clusterv3.Cluster_LeastRequestLbConfig{ChoiceCount: number(choices), SlowStartConfig: slowStart}
-	if manyStreams {
-		config.ChoiceCount = number(choicesWithStreams)
+	if twoChoices {
+		config.ChoiceCount = number(2)
 	}
 	c.LbPolicy = clusterv3.Cluster_LEAST_REQUEST
 	c.LbConfig = &clusterv3.Cluster_LeastRequestLbConfig_{LeastRequestLbConfig: config}

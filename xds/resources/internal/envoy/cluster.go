@@ -42,8 +42,9 @@ type ClusterOptions struct {
 	// Mirror is set if the cluster receives mirrored requests. No client waits for their responses, so without limits
 	// they would pile up at an unresponsive server.
 	Mirror bool
-	// ManyStreams is set if long-lived streams distort the number of active requests per endpoint.
-	ManyStreams bool
+	// TwoChoices makes least request compare only two endpoints. That is better if long-lived streams distort the number
+	// of active requests, or if all endpoints are overloaded.
+	TwoChoices bool
 }
 
 // Limits for mirrored requests.
@@ -76,7 +77,7 @@ func Cluster(name string, o ClusterOptions) *clusterv3.Cluster {
 	c.AltStatName = statName(name)
 	c.ClusterDiscoveryType = &clusterv3.Cluster_Type{Type: clusterv3.Cluster_EDS}
 	c.EdsClusterConfig = &clusterv3.Cluster_EdsClusterConfig{EdsConfig: overADS(15 * time.Second)}
-	setBalancer(c, p, o.ManyStreams)
+	setBalancer(c, p, o.TwoChoices)
 	c.CircuitBreakers = circuitBreakers(p)
 	c.OutlierDetection = outlierDetection(p)
 	if o.Mirror {
