@@ -26,8 +26,9 @@ func isSample(e *accesslog.HTTPAccessLogEntry) bool {
 	return status > 0 && status < 500 && e.GetCommonProperties().GetResponseFlags() == nil
 }
 
-// balancerCall converts an access log entry for the load balancer. It returns false if no pod got the call.
-func balancerCall(e *accesslog.HTTPAccessLogEntry) (balance.Call, bool) {
+// balancerCall converts an access log entry for the load balancer. sampled is the result of [isSample]. It returns
+// false if no pod got the call.
+func balancerCall(e *accesslog.HTTPAccessLogEntry, sampled bool) (balance.Call, bool) {
 	common, request := e.GetCommonProperties(), e.GetRequest()
 	addr, err := netip.ParseAddr(common.GetUpstreamRemoteAddress().GetSocketAddress().GetAddress())
 	path, _, _ := strings.Cut(request.GetPath(), "?")
@@ -40,7 +41,7 @@ func balancerCall(e *accesslog.HTTPAccessLogEntry) (balance.Call, bool) {
 		End: common.GetStartTime().AsTime().Add(total),
 		// Earlier attempts, and the wait for an on-demand cluster, are not this pod's fault.
 		Duration: total - common.GetTimeToFirstUpstreamTxByte().AsDuration(),
-		Sampled:  isSample(e),
+		Sampled:  sampled,
 	}
 	if !isGRPC(request, path) || len(request.GetPath()) > maxText {
 		c.Method = request.GetRequestMethod().String()

@@ -35,16 +35,21 @@ func (r *Receiver) addSingleCalls(st *stream, entries []*accesslog.HTTPAccessLog
 	_, tapped := r.taps[c.pod]
 	r.mu.Unlock()
 	balanced := make([]balance.Call, 0, len(entries))
+	mayBalance := r.mayBalance(c)
 	for _, e := range entries {
-		if call, ok := balancerCall(e); ok {
+		sampled := isSample(e)
+		if tapped || !sampled {
+			r.record(c, e)
+		}
+		if !mayBalance {
+			continue
+		}
+		if call, ok := balancerCall(e, sampled); ok {
 			call.Tapped = tapped
 			balanced = append(balanced, call)
 		}
-		if tapped || !isSample(e) {
-			r.record(c, e)
-		}
 	}
-	if r.mayBalance(c) {
+	if mayBalance {
 		r.o.Observe(c.pod, balanced...)
 	}
 }
