@@ -28,7 +28,8 @@ type podFigures struct {
 
 // poolConditions explains why a destination with calls has no pool.
 const poolConditions = "agents measure pods only for destinations with adaptive load balancing and at least two pods, " +
-	"and only from authenticated sidecars with a current bootstrap; see fingerpost explain call"
+	"and only from sidecars with a current bootstrap, which must be authenticated if --identity is set; " +
+	"see fingerpost explain call"
 
 // loadPods fetches the pools, and sets the rows to one row per pod and destination.
 func (a *topResult) loadPods(ctx context.Context, src *agentclient.Source, args []string) error {
