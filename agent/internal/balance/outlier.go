@@ -12,7 +12,7 @@ const (
 	minBad, maxChance = 3, 1e-5
 	// An outlier also fails minFailedShare of its calls, or minBadShare of its calls are bad in any way.
 	minFailedShare, minBadShare = 0.1, 0.5
-	// minOutlierTime is how long an outlier's bad calls must go on, so that a garbage collection does not demote it.
+	// minOutlierTime is how long an outlier's bad calls must continue, so that a garbage collection does not demote it.
 	minOutlierTime = time.Second
 	// earlierAge is the minimum time between updates of member.earlier.
 	earlierAge = 10 * time.Second

@@ -20,6 +20,7 @@ func (c *call) addBalancing(to *target, p *nodecache.Policy) {
 		}
 		return
 	}
+	c.addIgnoredAnnotations(to)
 	c.add("locality", "%s", c.Compiler.DescribeSpread(to.endpoints))
 	if len(to.endpoints) < 2 {
 		return
@@ -27,6 +28,17 @@ func (c *call) addBalancing(to *target, p *nodecache.Policy) {
 	c.add("balancer", "%s", describeBalancer(p, c.proxyless))
 	if p.IsAdaptive() {
 		c.addDemoted(to)
+	}
+}
+
+// addIgnoredAnnotations adds the annotations of a target's pods that have no effect, with the reasons.
+func (c *call) addIgnoredAnnotations(to *target) {
+	for _, ep := range to.endpoints {
+		if o := c.Directory.Owner(ep.Owner); o != nil {
+			for _, note := range o.Ignored {
+				c.addOnce("note", o.Name+": "+note)
+			}
+		}
 	}
 }
 

@@ -28,3 +28,20 @@ func TestExplainCallShowsTheHedgeDelay(t *testing.T) {
 		})
 	}
 }
+
+func TestExplainCallShowsAnIgnoredAnnotationOnce(t *testing.T) {
+	m, s := testbed.NewRouteNode(t), newServers()
+	s.addWorkload(m, "cart", hedged("soon", cart+"/Say"))
+	m.Apply()
+	m.StartSidecar(t, "delta", "prod/web")
+	for _, authority := range []string{"cart:80", "localhost"} {
+		harness.Eventually(t, testbed.Timeout, func() error {
+			text, errs, _ := testbed.RunCommand(t,
+				"explain", "call", "--from", "prod/web", "--authority", authority, say, "--admin-socket", m.AdminSocket)
+			if strings.Count(text, `"soon"`) != 1 {
+				return fmt.Errorf("%s: want one note about the invalid delay:\n%s%s", authority, text, errs)
+			}
+			return nil
+		})
+	}
+}
