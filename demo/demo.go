@@ -80,7 +80,8 @@ func Run(ctx context.Context, o Options) (err error) {
 	d.config.AdminSocket = filepath.Join(dir, "admin", "admin.sock")
 	d.config.HTTPAddress, d.config.PeerAddress, d.config.StateDir = "", "", ""
 	d.config.EgressPort = port
-	d.config.NoIdentity = true // the clients share the agent's network namespace, so they cannot be authenticated
+	d.config.NoIdentity = true                        // the clients share the agent's network namespace, so they cannot be authenticated
+	d.config.NoObserve, d.config.NoReset = true, true // as root, they would attach to the host's real pods
 	defer d.cluster.stop()
 
 	log, err := os.Create(filepath.Join(dir, "agent.log"))
@@ -360,12 +361,12 @@ func (d *demo) keep(ctx context.Context, sidecar *grpc.ClientConn) {
 	d.printStep("The demo keeps running until you press Ctrl-C. Try these commands in another terminal:")
 	d.printDetail("bin/fingerpost status --admin-socket %s", d.config.AdminSocket)
 	d.printDetail("bin/fingerpost diagnostics xds get --type clusters --node-id %s/me --ads-socket %s", Namespace, d.config.ADSSocket)
-	d.printDetail("$EDITOR %s", d.cluster.file)
+	d.printDetail("$EDITOR %s  # for example, set a pod's Ready condition to False", d.cluster.file)
 	if sidecar == nil {
 		<-ctx.Done()
 		return
 	}
-	for _, command := range []string{"ui", "top", "tap --failed"} {
+	for _, command := range []string{"ui", "top", "top --by pod", "tap --failed"} {
 		d.printDetail("bin/fingerpost %s --admin-socket %s", command, d.config.AdminSocket)
 	}
 	d.printDetail("grpcurl -plaintext 127.0.0.1:%d list", d.config.EgressPort)
