@@ -37,9 +37,13 @@ func (a *topResult) loadPods(ctx context.Context, src *agentclient.Source, args 
 	if err != nil {
 		return err
 	}
-	pods, missing := selectPods(callstats.SumPods(pools), a.all, src.Namespace, args)
-	if a.missing == nil && missing != nil { // the arguments name destinations that have calls
-		missing = fmt.Errorf("%w: %s", missing, poolConditions)
+	m := newMatcher(src.Namespace, args)
+	pods := selectPods(callstats.SumPods(pools), a.all, m)
+	const problem = "no per-pod metrics"
+	missing := m.missing(problem)
+	if a.missing == nil && missing != nil { // the arguments name destinations that have calls, so they are no typos
+		m.known = nil
+		missing = fmt.Errorf("%w: %s", m.missing(problem), poolConditions)
 	}
 	a.rows, a.missing = []topRow{}, missing
 	for i := range pods {
@@ -49,7 +53,7 @@ func (a *topResult) loadPods(ctx context.Context, src *agentclient.Source, args 
 		}
 	}
 	if len(pods) > 0 {
-		a.podNotes = append(a.podNotes, "per-pod figures are estimates from sampled calls")
+		a.podNotes = append(a.podNotes, "per-pod figures are estimates from sampled calls; destinations with one pod are not listed")
 	}
 	return nil
 }
@@ -77,11 +81,8 @@ func pointAtDemoted(pods []callstats.PodSum) []string {
 	return []string{"demoted as slow or failing: " + text + "; use --by pod for details"}
 }
 
-// selectPods filters pods by namespace and by command-line arguments. Pools have no methods, so the reports determine
-// which methods select a pod. The error lists the arguments that match no pod.
-func selectPods(
-	pods []callstats.PodSum, reports []callstats.Report, namespace string, args []string,
-) ([]callstats.PodSum, error) {
+// selectPods returns the pods that match. Pools have no methods, so the reports determine which methods select a pod.
+func selectPods(pods []callstats.PodSum, reports []callstats.Report, m *matcher) []callstats.PodSum {
 	type callee struct{ namespace, revision, service string }
 	methods := map[callee][]string{}
 	for i := range reports {
@@ -92,15 +93,13 @@ func selectPods(
 			}
 		}
 	}
-	m := newMatcher(namespace, args)
-	pods = slices.DeleteFunc(pods, func(p callstats.PodSum) bool {
+	return slices.DeleteFunc(pods, func(p callstats.PodSum) bool {
 		s := podSide(&p)
 		for _, method := range methods[callee{p.Callee.Namespace, p.Callee.Revision, p.Service}] {
 			s.names = append(s.names, methodNames(method)...)
 		}
 		return !m.matches(s)
 	})
-	return pods, m.missing("no per-pod metrics")
 }
 
 // podSide returns a pod as the callee of its destination.

@@ -169,7 +169,7 @@ func (t *top) load(ctx context.Context, src *agentclient.Source, args []string) 
 		return nil, err
 	}
 	if t.by != byPod && t.output.IsTable() {
-		demoted, _ := selectPods(getDemoted(ctx, src), all, src.Namespace, args)
+		demoted := selectPods(getDemoted(ctx, src), all, newMatcher(src.Namespace, args))
 		a.podNotes = pointAtDemoted(demoted)
 	}
 	order := topOrders[t.sort]
