@@ -280,7 +280,7 @@ func TestSamplesAreBoundedWhateverTheCallRate(t *testing.T) {
 		rate    float64
 		// Per second: the samples, and the most changes of a percentage.
 		want, updates int
-	}{{1, 6000, 400, 0}, {110, 550, 66, 3}, {110, 55_000, 66, 35}} {
+	}{{1, 6000, 400, 0}, {110, 550, 44, 3}, {110, 55_000, 44, 35}} {
 		s := newSimulation(1, 3, 0, c.callers, c.rate)
 		s.choices = 1
 		s.run(40 * time.Second) // a new sidecar reports all its calls at first, and pauses to make up for that

@@ -13,7 +13,7 @@ const (
 	// nodeBudget is shared by all sidecars, and bounds the agent's CPU time.
 	nodeBudget = 400
 	// A sidecar sends at most messageRate messages, each of which costs the agent as much as messageCost samples.
-	messageRate, messageCost = 2, 5
+	messageRate, messageCost = 2, 8
 	// A sidecar wants baseRate samples, but at least minShare of its calls, so that a busy destination does not hide a
 	// quiet one.
 	baseRate, minShare = 40, 0.08
