@@ -68,7 +68,8 @@ func cpuScenarios() []*scenario {
 			s.rate, s.length, s.runs = highRate, 10*time.Second, 5
 		}),
 		newScenario("cpu/agent/low-rate", agentWays, agentChecks, func(s *scenario) {
-			s.sidecars, s.rate, s.length, s.runs = fullNode, 5*fullNode, time.Minute, 1
+			// This rate exceeds the sampling budget, but does not saturate two cores.
+			s.sidecars, s.rate, s.length, s.runs = fullNode, 2*fullNode, time.Minute, 1
 		}),
 		newScenario("cpu/agent/high-rate-simulated", agentWays, simulatedChecks, func(s *scenario) {
 			s.simulated, s.rate, s.length, s.runs = fullNode-1, lowRate, time.Minute, 1

@@ -105,20 +105,27 @@ func scenarios() []*scenario {
 		newScenario("streams/no-reflection", withLeastRequest, aboutTwice, idleStreams),
 		newScenario("streams/reflection", withLeastRequest, aboutTwice, idleStreams, withReflection),
 	}
-	type named struct {
+	for _, size := range []struct {
 		name string
 		option
-	}
-	for _, size := range []named{
+	}{
 		{"3-pods", func(s *scenario) { s.pods = 3 }},
 		{"30-pods", func(s *scenario) { s.pods = 30 }},
 		{"50-ms", func(s *scenario) { s.work = 50 * time.Millisecond }},
 	} {
-		for _, fault := range []named{
-			{"one-slow", oneSlow}, {"one-fails", oneFails}, {"one-hangs", oneHangs}, {"unequal", unequal},
+		for _, fault := range []struct {
+			name string
+			option
+			checks []check
+		}{
+			{"one-slow", oneSlow, noWorse},
+			// The p99 is not comparable: up to 44% of least request's calls fail immediately.
+			{"one-fails", oneFails, []check{failedNoWorse}},
+			{"one-hangs", oneHangs, noWorse},
+			{"unequal", unequal, noWorse},
 		} {
 			name := fmt.Sprintf("%s/%s", size.name, fault.name)
-			all = append(all, newScenario(name, withLeastRequest, noWorse, size.option, fault.option))
+			all = append(all, newScenario(name, withLeastRequest, fault.checks, size.option, fault.option))
 		}
 	}
 	return append(all, cpuScenarios()...)
