@@ -344,3 +344,26 @@ func TestReportNamesTheEvidence(t *testing.T) {
 		t.Errorf("after two idle minutes: %+v", pools)
 	}
 }
+
+func TestPodThatWasBrieflyNotReadyKeepsItsCalls(t *testing.T) {
+	s := newSimulation(1, 2, 10*ms, 1, 20)
+	s.run(25 * time.Second)
+	both := s.pods
+	s.pods = s.pods[:1]
+	s.callers[0].rate, s.callers[0].inFlight = 1, nil
+	s.run(membersAge + 5*time.Second)
+	s.pods = both
+	s.run(membersAge + 5*time.Second)
+	pods := s.report(s.start.Add(s.now))[0].Pods
+	if want := shareOf(s.calls, 1) * float64(len(s.calls)); len(pods) != 2 || math.Abs(pods[1].Calls/want-1) > 0.1 {
+		t.Errorf("got %+v, want about %.0f calls to the second pod", pods, want)
+	}
+
+	s.pods = s.pods[:1]
+	s.callers[0].inFlight = nil
+	s.run(membersAge + 5*time.Second)
+	s.run(2 * halfMinute)
+	if s.report(s.start.Add(s.now)); len(s.pools[poolID("shop")].departed) > 0 {
+		t.Error("the totals of a removed pod were kept for more than a minute")
+	}
+}

@@ -15,6 +15,8 @@ const (
 	membersAge, minMembersAge = 5 * time.Second, time.Second
 	// maxPeers limits the pods that a pod is compared with.
 	maxPeers = 32
+	// maxDeparted limits pool.departed.
+	maxDeparted = 32
 	// maxMethods limits the methods per pool whose usual duration is tracked.
 	maxMethods = 128
 )
@@ -26,6 +28,8 @@ type pool struct {
 	byAddr     map[netip.Addr]*member
 	demoted    []*member
 	loadedAt   time.Time
+	// departed has the totals of members that left, by ID. A pod that was briefly not ready gets them back.
+	departed map[string][2]totals
 
 	// usual estimates a low quantile of each method's duration.
 	usual    map[uint32]time.Duration
@@ -73,7 +77,10 @@ func (m *member) name() string {
 }
 
 func newPool(id resources.PoolID, now time.Time) *pool {
-	return &pool{id: id, usual: map[uint32]time.Duration{}, periods: [2]time.Time{now, now}, calledAt: now}
+	return &pool{
+		id: id, departed: map[string][2]totals{}, usual: map[uint32]time.Duration{},
+		periods: [2]time.Time{now, now}, calledAt: now,
+	}
 }
 
 // name returns the name of the Service or gRPC service.
@@ -109,10 +116,16 @@ func (p *pool) setMembers(priorities [][]resources.PoolMember, now time.Time) {
 		for _, pm := range members {
 			m := old[pm.Addr]
 			if m == nil || m.ID != pm.ID {
-				m, isSame = &member{}, false
+				m, isSame = &member{totals: p.departed[pm.ID]}, false
+				delete(p.departed, pm.ID)
 			}
 			m.PoolMember, m.priority = pm, i
 			p.priorities[i], p.byAddr[pm.Addr] = append(p.priorities[i], m), m
+		}
+	}
+	for addr, m := range old {
+		if p.byAddr[addr] != m && len(p.departed) < maxDeparted {
+			p.departed[m.ID] = m.totals
 		}
 	}
 	for _, m := range demoted {

@@ -47,6 +47,11 @@ func (p *pool) rotate(now time.Time) {
 			m.totals[0] = totals{}
 		}
 	}
+	for id, t := range p.departed {
+		if p.departed[id] = [2]totals{t[1]}; idle || t[1].calls == 0 {
+			delete(p.departed, id)
+		}
+	}
 	if p.periods = [2]time.Time{p.periods[1], p.periods[1].Add(halfMinute)}; idle {
 		p.periods = [2]time.Time{now, now}
 	}
