@@ -26,8 +26,12 @@ const maglevTableSize = 16381
 // Hashing uses Maglev. With ring hash, the number of points per endpoint depends on the number of endpoints, so adding
 // a pod would also move many keys between the other pods.
 func setBalancer(c *clusterv3.Cluster, p *nodecache.Policy, twoChoices bool) {
-	// Panic mode uses ejected endpoints and ignores weights, so enter it only if practically all are ejected.
-	c.CommonLbConfig = &clusterv3.Cluster_CommonLbConfig{HealthyPanicThreshold: &typev3.Percent{Value: 1}}
+	c.CommonLbConfig = &clusterv3.Cluster_CommonLbConfig{
+		// Panic mode uses ejected endpoints and ignores weights, so enter it only if practically all are ejected.
+		HealthyPanicThreshold: &typev3.Percent{Value: 1},
+		// By default, Envoy delays an ejection, a drain or a new weight by up to a second after the previous change.
+		UpdateMergeWindow: duration(0),
+	}
 	if p.IsHashed() {
 		c.LbPolicy = clusterv3.Cluster_MAGLEV
 		c.LbConfig = &clusterv3.Cluster_MaglevLbConfig_{
