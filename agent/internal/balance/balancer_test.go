@@ -99,36 +99,37 @@ func TestNoPodIsDemotedUnlessItStandsOut(t *testing.T) {
 		}
 	}
 	for name, c := range map[string]struct {
-		rate   float64
-		change func(*simulation)
+		rate    float64
+		updates int // 1 for the change to two choices
+		change  func(*simulation)
 	}{
-		"healthy":             {200, func(*simulation) {}},
-		"all slow":            {200, sometimes(100, 100*ms, Succeeded)},
-		"all slow, few calls": {10, sometimes(100, 100*ms, Succeeded)},
-		"all fail":            {200, sometimes(100, 0, Failed)},
-		"all fail, few calls": {10, sometimes(100, 0, Failed)},
-		"all hang":            {200, sometimes(100, time.Hour, Succeeded)},
-		"some cache misses":   {200, sometimes(20, 200*ms, Succeeded)},
-		"some failures":       {500, sometimes(2, 0, Failed)},
-		"all overloaded":      {600, serial(20*ms, 20*ms)},
-		"unequal, 70% load":   {245, serial(20*ms, 50*ms)},
-		"unequal, 95% load":   {333, serial(20*ms, 50*ms)},
-		"one slow method": {200, all(func(s *simulation, _ int, method string) (time.Duration, Outcome) {
+		"healthy":             {200, 0, func(*simulation) {}},
+		"all slow":            {200, 0, sometimes(100, 100*ms, Succeeded)},
+		"all slow, few calls": {10, 0, sometimes(100, 100*ms, Succeeded)},
+		"all fail":            {200, 0, sometimes(100, 0, Failed)},
+		"all fail, few calls": {10, 0, sometimes(100, 0, Failed)},
+		"all hang":            {200, 1, sometimes(100, time.Hour, Succeeded)},
+		"some cache misses":   {200, 0, sometimes(20, 200*ms, Succeeded)},
+		"some failures":       {500, 0, sometimes(2, 0, Failed)},
+		"all overloaded":      {600, 1, serial(20*ms, 20*ms)},
+		"unequal, 70% load":   {245, 0, serial(20*ms, 50*ms)},
+		"unequal, 95% load":   {333, 0, serial(20*ms, 50*ms)},
+		"one slow method": {200, 0, all(func(s *simulation, _ int, method string) (time.Duration, Outcome) {
 			s.methods = []string{"/shop.Cart/Get", "/shop.Cart/List"}
 			if method == "/shop.Cart/List" {
 				return s.works(200 * ms)(method)
 			}
 			return s.works(10 * ms)(method)
 		})},
-		"pauses": {200, all(func(s *simulation, pod int, method string) (time.Duration, Outcome) {
+		"pauses": {200, 0, all(func(s *simulation, pod int, method string) (time.Duration, Outcome) {
 			work, _ := s.works(10 * ms)(method)
 			return work + max(0, 200*ms-(s.now+time.Duration(pod)*400*ms)%(4*time.Second)), Succeeded
 		})},
-		"long streams on one pod": {50, all(func(s *simulation, pod int, _ string) (time.Duration, Outcome) {
+		"long streams on one pod": {50, 0, all(func(s *simulation, pod int, _ string) (time.Duration, Outcome) {
 			s.methods = []string{"/shop.Cart/Watch"}
 			return []time.Duration{900 * ms, 10 * ms}[min(pod, 1)], Succeeded
 		})},
-		"the caller's fault on one pod": {200, all(func(_ *simulation, pod int, _ string) (time.Duration, Outcome) {
+		"the caller's fault on one pod": {200, 0, all(func(_ *simulation, pod int, _ string) (time.Duration, Outcome) {
 			return 10 * ms, []Outcome{Neutral, Succeeded}[min(pod, 1)]
 		})},
 	} {
@@ -137,11 +138,7 @@ func TestNoPodIsDemotedUnlessItStandsOut(t *testing.T) {
 				s := newSimulation(seed, 10, 10*ms, 1, c.rate)
 				s.run(5 * time.Second)
 				c.change(s)
-				updates := 0
-				if name == "all overloaded" || name == "all hang" {
-					updates = 1 // the change to two choices
-				}
-				if s.run(time.Minute); s.demotions > 0 || s.steps != updates {
+				if s.run(time.Minute); s.demotions > 0 || s.steps != c.updates {
 					t.Errorf("seed %d: %d demotions and %d updates, %d choices", seed, s.demotions, s.steps, s.choices)
 				}
 			}
