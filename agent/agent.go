@@ -171,6 +171,7 @@ func newAgent(c Config) (_ *Agent, err error) {
 
 	a.store = kube.NewStore(a.directory, a.log)
 	a.store.SetLocalNode(c.nodeName())
+	a.store.SetAgentNamespace(c.LeaseNamespace)
 	apiServer, err := a.openSource()
 	if err != nil {
 		return nil, err

@@ -68,10 +68,11 @@ type Directory struct {
 	podByAddr       map[netip.Addr]*Pod   // the pod that owns each address
 	otherPodsByAddr map[netip.Addr][]*Pod // other pods with the same address; usually empty
 	podsByNode      map[string][]*Pod     // unordered
-	// notServing holds, by UID, the pods that receive no calls but may do so later or are still listed in an
-	// EndpointSlice. starting is the subset that may receive calls later.
+	// notServing holds, by UID, the pods that receive no calls but may do so later, are terminating, or are still
+	// listed in an EndpointSlice. starting is the subset that may receive calls later.
 	notServing map[string]*Pod
 	starting   map[OwnerKey][]*Pod
+	unready    unreadyPods
 	// nodeNotReady indexes the pods with NodeNotReady set, by UID. Each is also in pods or notServing.
 	nodeNotReady map[string]*Pod
 
@@ -144,6 +145,7 @@ func New(o Options) *Directory {
 		podsByNode:       map[string][]*Pod{},
 		notServing:       map[string]*Pod{},
 		starting:         map[OwnerKey][]*Pod{},
+		unready:          unreadyPods{byOwner: map[OwnerKey][]*Pod{}, byAddr: map[netip.Addr][]*Pod{}},
 		nodeNotReady:     map[string]*Pod{},
 		services:         newServices(),
 		routes:           newRoutes(),
@@ -387,18 +389,19 @@ func (d *Directory) Expire(now time.Time) int {
 	return n
 }
 
-// setNotServing tracks a pod that receives no calls, as long as it may do so later or an EndpointSlice lists it. d.mu
-// must be held.
+// setNotServing tracks a pod that receives no calls, as long as it may do so later, is terminating, or is listed in an
+// EndpointSlice. d.mu must be held.
 func (d *Directory) setNotServing(p *Pod) {
 	old := d.notServing[p.UID]
 	starting := p.State == Absent && (p.Reason == ReasonNotReady || p.Reason == ReasonNoAddress)
-	kept := starting || len(d.services.ofPod[p.UID]) > 0
+	kept := starting || isUnready(p) || len(d.services.ofPod[p.UID]) > 0
 	if old == nil && !kept || old != nil && kept && old.Equal(p) {
 		return
 	}
 	d.removeNotServing(p.UID)
 	if kept {
 		d.notServing[p.UID] = p
+		d.addUnready(p)
 	}
 	if starting {
 		d.starting[p.Owner] = append(slices.Clip(d.starting[p.Owner]), p)
@@ -411,6 +414,7 @@ func (d *Directory) removeNotServing(uid string) {
 	if p := d.notServing[uid]; p != nil {
 		delete(d.notServing, uid)
 		removeFromList(d.starting, p.Owner, p)
+		d.removeUnready(p)
 	}
 }
 

@@ -36,11 +36,12 @@ func (s PodState) String() string {
 	return "absent"
 }
 
-// Values of [Pod.Reason] for pods that may receive calls later, and for deleted pods.
+// Values of [Pod.Reason] for pods that may receive calls later, and for terminating and deleted pods.
 const (
-	ReasonNotReady  = "is not ready"
-	ReasonNoAddress = "has no address"
-	ReasonDeleted   = "has been deleted"
+	ReasonNotReady    = "is not ready"
+	ReasonNoAddress   = "has no address"
+	ReasonTerminating = "is terminating and not ready"
+	ReasonDeleted     = "has been deleted"
 )
 
 // Declared lists the gRPC services that a pod declares for a port. The agent does not query a declared port.
@@ -94,6 +95,10 @@ type Common struct {
 	Upstreams []Dependency
 	// PlaintextPorts are the ports that accept plaintext in strict mode, sorted.
 	PlaintextPorts []uint16
+	// ExcludedPorts are the ports to which connections are never redirected, sorted.
+	ExcludedPorts []uint16
+	// Ports are the containers' TCP ports, sorted. They are set only for pods whose sidecar supports tunnels.
+	Ports []uint16
 	// ServiceAccount is set only for mTLS pods.
 	ServiceAccount string
 }
@@ -130,6 +135,8 @@ type Pod struct {
 	NodeNotReady bool
 	// TLS is the mTLS mode, derived from the pod's sidecar and the labels of the pod and its namespace.
 	TLS TLSMode
+	// AcceptsTunnels is set if the pod's sidecar and its node's agent both support tunnels; see [PodView.TunnelPorts].
+	AcceptsTunnels bool
 }
 
 // String returns "namespace/name".
@@ -151,6 +158,7 @@ func (p *Pod) Equal(q *Pod) bool {
 			p.Unready == q.Unready &&
 			p.NodeNotReady == q.NodeNotReady &&
 			p.TLS == q.TLS &&
+			p.AcceptsTunnels == q.AcceptsTunnels &&
 			p.Created.Equal(q.Created) &&
 			slices.Equal(p.More, q.More) &&
 			p.equalCommon(q.Common)
@@ -171,6 +179,8 @@ func (c *Common) equalCommon(d *Common) bool {
 			slices.EqualFunc(c.Declared, d.Declared, Declared.equal) &&
 			c.Policy.Equal(d.Policy) &&
 			slices.Equal(c.PlaintextPorts, d.PlaintextPorts) &&
+			slices.Equal(c.ExcludedPorts, d.ExcludedPorts) &&
+			slices.Equal(c.Ports, d.Ports) &&
 			slices.Equal(c.Ignored, d.Ignored) &&
 			slices.Equal(c.Upstreams, d.Upstreams)
 }

@@ -44,12 +44,15 @@ func (d *Directory) PodView(uid string) (PodView, bool) {
 func (d *Directory) PodViewAt(addr netip.Addr) (PodView, bool) {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
-	return d.podViewOrNone(d.podByAddr[addr.Unmap()])
+	return d.podViewOrNone(d.podAt(addr.Unmap()))
 }
 
 func (d *Directory) podViewOrNone(p *Pod) (PodView, bool) {
 	if p == nil {
 		return PodView{}, false
+	}
+	if d.pods[p.UID] != p {
+		return d.notServingView(p), true
 	}
 	return d.podView(p), true
 }

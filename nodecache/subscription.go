@@ -78,6 +78,9 @@ func (d *Directory) subscribe(services bool) *Subscription {
 	for key := range d.starting {
 		s.addOwner(key)
 	}
+	for key := range d.unready.byOwner {
+		s.addOwner(key)
+	}
 	if services {
 		d.serviceSubs[s] = struct{}{}
 		names := slices.Collect(maps.Keys(d.services.byName))

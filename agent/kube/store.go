@@ -22,6 +22,8 @@ type Store struct {
 	log    *slog.Logger
 	routes *gateway.Table
 	node   string // the local node; set before the first write
+	// agentNamespace is also set before the first write.
+	agentNamespace string
 
 	policies     authz.Set     // written by the source
 	localChanged notify.Signal // see LocalChanged
@@ -30,8 +32,9 @@ type Store struct {
 	// the directory's lock may be acquired under it, but never both.
 	updateMu        sync.Mutex
 	loggedWarnings  map[string]struct{}
-	pendingWarnings []warning // to be logged when updateMu is released
-	agents          *Agents   // nil if the agents are not tracked
+	pendingWarnings []warning       // to be logged when updateMu is released
+	agents          *Agents         // nil if the agents are not tracked
+	hasOldAgent     map[string]bool // by node; see old_agents.go
 
 	// mu protects the fields below.
 	mu            sync.RWMutex
@@ -52,6 +55,7 @@ func NewStore(dir *nodecache.Directory, log *slog.Logger) *Store {
 		log:            log,
 		routes:         gateway.NewTable(dir, log),
 		loggedWarnings: map[string]struct{}{},
+		hasOldAgent:    map[string]bool{},
 		pods:           podrecord.NewTable(0),
 		regions:        regionCounts{},
 		namespaces:     map[string]podrecord.Namespace{},
@@ -135,14 +139,18 @@ func (s *Store) upsertChunk(records []*podrecord.Pod) {
 		s.agents.update(nil, r)
 	}
 	s.dir.UpsertPods(pods)
+	for _, r := range added {
+		s.updateOldAgentsLocked(nil, r)
+	}
 	for _, r := range known {
 		s.upsertLocked(r)
 	}
 }
 
-// putLocked applies the namespace's settings to the record and adds it to the table. mu must be held.
+// putLocked applies the settings of the record's namespace and node, and adds it to the table. updateMu and mu must be
+// held.
 func (s *Store) putLocked(r *podrecord.Pod) *podrecord.Pod {
-	r = r.InNamespace(s.namespaces[r.Namespace])
+	r = r.InNamespace(s.namespaces[r.Namespace]).WithOldAgent(s.hasOldAgent[r.Node])
 	old := s.pods.Get(r.Key())
 	if old != nil {
 		if old.IsEqual(r) {
@@ -191,6 +199,7 @@ func (s *Store) upsertLocked(r *podrecord.Pod) {
 	} else {
 		s.dir.UpsertPod(&r.Pod)
 	}
+	s.updateOldAgentsLocked(old, r)
 }
 
 // Remove removes the named pod if its UID is one of uids, or if uids is empty.
@@ -213,6 +222,7 @@ func (s *Store) Remove(namespace, pod string, uids ...string) {
 	if s.ownsUIDLocked(old) {
 		s.dir.RemovePod(old.UID)
 	}
+	s.updateOldAgentsLocked(old, nil)
 }
 
 // ownsUIDLocked reports whether a removed record's UID is unused by any pod with a different name. In a file source, a

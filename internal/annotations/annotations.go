@@ -16,8 +16,8 @@ import (
 
 const prefix = "fingerpost.dev/"
 
-// Pod annotations. Collect also applies to namespaces. All except GRPCPort, Collect, Upstreams and PlaintextPorts also
-// apply to Services whose endpoints are not pods.
+// Pod annotations. Collect also applies to namespaces. All except GRPCPort, Collect, Upstreams, PlaintextPorts and
+// ExcludePorts also apply to Services whose endpoints are not pods.
 const (
 	// GRPCPort is a comma-separated list of ports that serve gRPC.
 	GRPCPort = prefix + "grpc-port"
@@ -56,6 +56,8 @@ const (
 
 	// PlaintextPorts is a comma-separated list of pod ports that accept plaintext in strict mode.
 	PlaintextPorts = prefix + "plaintext-ports"
+	// ExcludePorts is a comma-separated list of pod ports to which connections are never redirected.
+	ExcludePorts = prefix + "exclude-ports"
 )
 
 // annotation is an entry in table.
@@ -128,6 +130,7 @@ var table = [...]annotation{
 		p.IdempotentMethods, err = parseMethods(text)
 		return err
 	}},
+	19: {name: ExcludePorts},
 }
 
 func indexOf(name string) int {

@@ -42,3 +42,7 @@ func ParsePeer(text string) (port uint16, key string, err error) {
 func FormatPeer(port uint16, key string) string {
 	return strings.TrimSuffix(fmt.Sprintf("%d %s", port, key), " ")
 }
+
+// BootstrapVersion is the annotation in the agents' pod template that has the latest bootstrap version they serve.
+// Agents of v0.2.0 and earlier lack it, and do not let their sidecars accept tunnels.
+const BootstrapVersion = prefix + "bootstrap-version"

@@ -57,9 +57,7 @@ func (v *Values) ReadPod(c *nodecache.Common, detected []nodecache.GRPCPort) (co
 	if text, ok := v.get(Upstreams); ok {
 		c.Upstreams = parseDependencies(text, &bad)
 	}
-	if text, ok := v.get(PlaintextPorts); ok {
-		c.PlaintextPorts = slices.Compact(slices.Sorted(slices.Values(parsePorts(PlaintextPorts, text, &bad))))
-	}
+	c.PlaintextPorts, c.ExcludedPorts = v.ports(PlaintextPorts, &bad), v.ports(ExcludePorts, &bad)
 	switch text, ok := v.get(Collect); {
 	case text == "false":
 		collectOff = true
@@ -71,6 +69,15 @@ func (v *Values) ReadPod(c *nodecache.Common, detected []nodecache.GRPCPort) (co
 	c.Policy = v.policy(&bad)
 	c.Ignored = bad
 	return collectOff, collectOn
+}
+
+// ports returns the sorted ports that an annotation lists.
+func (v *Values) ports(name string, bad *ignored) []uint16 {
+	text, ok := v.get(name)
+	if !ok {
+		return nil
+	}
+	return slices.Compact(slices.Sorted(slices.Values(parsePorts(name, text, bad))))
 }
 
 // ReadService sets the fields of s that depend on Service annotations. Except for [WaitForReady], they apply only if

@@ -39,6 +39,11 @@ var keys = map[string][]key{
 	}},
 
 	"Discovery": {{
+		Name: "exclude-ports", On: onPod, Guide: discoveryGuide,
+		Values: "Comma-separated ports, such as `\"26257\"`", Default: "none",
+		Description: "Ports of the pod to which connections are never redirected, also through a Service. " +
+			"They get no load balancing and no mTLS, so a strict pod must also list them in `plaintext-ports`.",
+	}, {
 		Name: "grpc-port", On: onPod, Guide: discoveryGuide,
 		Values: "Comma-separated ports, such as `\"9090\"`", Default: "[detected](#port-detection)",
 		Description: "Marks ports as gRPC. If several ports serve the same gRPC service, calls go to this port.",
@@ -123,7 +128,7 @@ var keys = map[string][]key{
 	}, {
 		Name: "plaintext-ports", On: onPod, Guide: mtlsGuide,
 		Values: "Comma-separated ports, such as `\"9090,8081\"`", Default: "none",
-		Description: "Ports that accept plaintext in strict mode. Only the lowest 100 ports are used.",
+		Description: "Ports that accept plaintext in strict mode, and are never tunneled. Only the lowest 100 ports are used.",
 	}},
 
 	"Sidecar": {{

@@ -24,7 +24,7 @@ const (
 	ReasonFailed      = "has failed"
 	ReasonNoAddress   = nodecache.ReasonNoAddress
 	ReasonNotReady    = nodecache.ReasonNotReady
-	ReasonTerminating = "is terminating and not ready"
+	ReasonTerminating = nodecache.ReasonTerminating
 )
 
 // Pod is the cached form of a pod. It is immutable.
@@ -75,6 +75,7 @@ func newPod(t *template, at unique.Handle[location], uid, name string) *Pod {
 	r.Common = &t.Common
 	r.Node, r.Zone = at.Value().node, at.Value().Zone
 	r.CollectOff, r.CollectOn, r.TLS = t.collectOff, t.collectOn, t.tlsMode(Namespace{})
+	r.AcceptsTunnels = t.hasTunnelPort
 	return r
 }
 
@@ -108,6 +109,20 @@ func (r *Pod) InNamespace(ns Namespace) *Pod {
 	}
 	out := *r
 	out.CollectOff, out.TLS = collectOff, tls
+	return &out
+}
+
+// IsOldAgent reports whether the pod is labeled as an agent, and its release predates tunnels.
+func (r *Pod) IsOldAgent() bool { return r.template.isOldAgent }
+
+// WithOldAgent returns the record for a node that has, or does not have, an agent that predates tunnels.
+func (r *Pod) WithOldAgent(hasOldAgent bool) *Pod {
+	accepts := r.template.hasTunnelPort && !hasOldAgent
+	if accepts == r.AcceptsTunnels {
+		return r
+	}
+	out := *r
+	out.AcceptsTunnels = accepts
 	return &out
 }
 

@@ -1,6 +1,7 @@
 package podrecord
 
 import (
+	"math"
 	"net/netip"
 	"strings"
 	"time"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -25,6 +27,12 @@ const (
 	// 1.35 or later).
 	zoneLabel   = "topology.kubernetes.io/zone"
 	regionLabel = "topology.kubernetes.io/region"
+
+	// The agents of all releases have this label.
+	nameLabel, agentName = "app.kubernetes.io/name", "fingerpost"
+
+	// maxPorts is how many container ports are read per pod.
+	maxPorts = 128
 )
 
 // podFields holds the pod fields that the agent uses. Its strings alias the message buffer, which is reused, so they
@@ -55,9 +63,15 @@ type podFields struct {
 
 	// Ports with a gRPC name, and ports of gRPC probes.
 	namedPorts, probedPorts []int32
+	// tcpPorts[:tcpPortCount] are the TCP ports. An array saves an allocation per pod.
+	tcpPorts     [maxPorts]uint16
+	tcpPortCount int
+
+	hasAgentLabel, hasBootstrapVersion bool
 
 	tlsLabel       string
 	hasTLSPort     bool
+	hasTunnelPort  bool
 	serviceAccount string
 }
 
@@ -75,6 +89,8 @@ func (f *podFields) setLabel(key, value string) {
 		f.Region = value
 	case mtls.Label:
 		f.tlsLabel = value
+	case nameLabel:
+		f.hasAgentLabel = value == agentName
 	}
 }
 
@@ -82,6 +98,8 @@ func (f *podFields) setAnnotation(key, value string) {
 	switch key {
 	case annotations.Peer:
 		f.peer = value[:min(len(value), annotations.MaxPeer)]
+	case annotations.BootstrapVersion:
+		f.hasBootstrapVersion = true
 	case metav1.InitialEventsAnnotationKey:
 		f.initialEventsEnd = value
 	default:
@@ -91,8 +109,16 @@ func (f *podFields) setAnnotation(key, value string) {
 
 func (f *podFields) addPort(name, protocol string, port int32) {
 	f.hasTLSPort = f.hasTLSPort || port == mtls.Port && name == mtls.PortName
-	if nodecache.IsGRPCPortName(name) && (protocol == "" || protocol == string(corev1.ProtocolTCP)) {
+	f.hasTunnelPort = f.hasTunnelPort || port == redirection.TunnelPort && name == redirection.TunnelPortName
+	if protocol != "" && protocol != string(corev1.ProtocolTCP) {
+		return
+	}
+	if nodecache.IsGRPCPortName(name) {
 		f.namedPorts = append(f.namedPorts, port)
+	}
+	if port >= 1 && port <= math.MaxUint16 && f.tcpPortCount < maxPorts {
+		f.tcpPorts[f.tcpPortCount] = uint16(port)
+		f.tcpPortCount++
 	}
 }
 

@@ -21,6 +21,8 @@ type template struct {
 	collectOff, collectOn bool
 	hasTLS                bool   // the sidecar accepts mTLS
 	tlsLabel              string // empty without hasTLS
+	hasTunnelPort         bool   // the sidecar accepts tunnels
+	isOldAgent            bool   // see Pod.IsOldAgent
 	// key encodes all inputs of the template; see podFields.templateKey.
 	key string
 }
@@ -111,7 +113,14 @@ func (f *podFields) templateKey(b []byte) []byte {
 	if b = appendBool(b, f.hasTLSPort); f.hasTLSPort {
 		text(f.tlsLabel)
 		text(f.serviceAccount)
+		if b = appendBool(b, f.hasTunnelPort); f.hasTunnelPort {
+			b = binary.AppendUvarint(b, uint64(f.tcpPortCount))
+			for _, port := range f.tcpPorts[:f.tcpPortCount] {
+				b = binary.AppendVarint(b, int64(port))
+			}
+		}
 	}
+	b = appendBool(b, f.hasAgentLabel && !f.hasBootstrapVersion)
 	for i, id := range f.images {
 		// Runtimes put a scheme and the repository before the digest.
 		f.images[i] = id[strings.LastIndexByte(id, '@')+1:]
@@ -148,7 +157,15 @@ func newTemplate(key string) *template {
 	if t.hasTLS = r.bool(); t.hasTLS {
 		t.tlsLabel = r.text()
 		t.ServiceAccount = cmp.Or(r.text(), "default")
+		if t.hasTunnelPort = r.bool(); t.hasTunnelPort {
+			for _, port := range r.ports() {
+				t.Ports = append(t.Ports, uint16(port))
+			}
+			slices.Sort(t.Ports)
+			t.Ports = slices.Compact(t.Ports)
+		}
 	}
+	t.isOldAgent = r.bool()
 	var images []string
 	for len(r.rest) > 0 {
 		images = append(images, r.text())

@@ -21,6 +21,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/controller/controllertest"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds/bootstrap"
 )
@@ -162,7 +163,10 @@ func (n *TLSNode) NewPodAt(id, mode, ip string, edits ...func(*corev1.Pod)) *TLS
 		pod.Labels[mtls.Label] = mode
 	}
 	if mode != mtls.Disabled {
-		pod.Spec.Containers = append(pod.Spec.Containers, corev1.Container{Name: "sidecar", Ports: []corev1.ContainerPort{{Name: mtls.PortName, ContainerPort: mtls.Port}}})
+		pod.Spec.Containers = append(pod.Spec.Containers, corev1.Container{Name: "sidecar", Ports: []corev1.ContainerPort{
+			{Name: mtls.PortName, ContainerPort: mtls.Port},
+			{Name: redirection.TunnelPortName, ContainerPort: redirection.TunnelPort},
+		}})
 	}
 	for _, edit := range edits {
 		edit(pod)

@@ -1,0 +1,66 @@
+// Package redirection describes which connections the kernel redirects to a pod's sidecar. xds/resources decides, and
+// bpf/redirect applies the result.
+//
+//	                 ┌─▶ 15002  detects the protocol: HTTP is load-balanced, anything else passes through
+//	application ─────┼─▶ 15004  the same, for destinations with a route
+//	                 └─▶ 15003  tunnels the connection over mTLS, without detection
+package redirection
+
+import "net/netip"
+
+// The ports of a sidecar's listeners for redirected connections. Sidecars before bootstrap version 4 have only Port,
+// and treat every connection as HTTP.
+const (
+	Port = 15002
+	// TunnelOffset and RoutedOffset are added to the first port, which programs can configure.
+	TunnelOffset, RoutedOffset = 1, 2
+	// TunnelPort exists only in sidecars with mTLS.
+	TunnelPort = Port + TunnelOffset
+	// RoutedPort waits for a client's first bytes indefinitely, so that an idle connection cannot bypass a route.
+	RoutedPort = Port + RoutedOffset
+
+	// TunnelPortName is the name of the sidecar's container port for TunnelPort. It shows that a pod accepts tunnels.
+	TunnelPortName = "fingerpost-tcp"
+)
+
+// Callers is a set of calling pods. Each set contains the previous one. bpf/redirect/redirect.c has the same values.
+type Callers uint8
+
+// The values of [Callers].
+const (
+	NoCallers     Callers = iota
+	StrictCallers         // pods in strict mode
+	// CapableCallers adds the permissive pods that have a certificate and a running agent. The others may be unable to
+	// connect over mTLS.
+	CapableCallers
+	TLSCallers // all pods with mTLS
+	AllCallers
+)
+
+// Rule specifies whose connections to a destination are redirected. The zero value redirects nothing.
+type Rule struct {
+	// Tunnel selects the callers whose connections are tunneled, if their sidecars support it.
+	Tunnel Callers
+	// Proxy selects which other callers are redirected to the listener that handles HTTP.
+	Proxy Callers
+	// NeedsDetection restricts Proxy to sidecars that detect protocols, because the destination may not speak HTTP.
+	NeedsDetection bool
+	// Routed selects [RoutedPort] instead of [Port].
+	Routed bool
+	// Refused makes the connections that Proxy selects fail with ECONNREFUSED.
+	Refused bool
+}
+
+// Destination is an address with its rule.
+type Destination struct {
+	Addr netip.AddrPort
+	Rule
+}
+
+// Sidecar describes what a pod's sidecar supports. The zero value is a sidecar before bootstrap version 4.
+type Sidecar struct {
+	Detects bool // it detects protocols, and listens on [RoutedPort]
+	Tunnels bool // it listens on [TunnelPort]
+	// Uncertified is set while the sidecar has no valid certificate.
+	Uncertified bool
+}
