@@ -10,6 +10,7 @@ import (
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 
+	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/internal/agenttls"
 	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
@@ -25,7 +26,8 @@ import (
 //   - 3: listeners have no limits that an application could reach, and report call metrics. Routes end a call just
 //     before its deadline, so that it is counted as DEADLINE_EXCEEDED. Gateway API routes also apply to redirected
 //     calls.
-const BootstrapVersion = 3
+//   - 4: redirected connections that are not HTTP pass through, and mTLS sidecars tunnel any TCP.
+const BootstrapVersion = 4
 
 // unsetVersion is the version assumed if a bootstrap does not specify one.
 const unsetVersion = 2
@@ -38,7 +40,11 @@ type listenerSet struct {
 }
 
 // listenerSets lists all variants. Version 1 clients use the version 2 listeners.
-var listenerSets = []listenerSet{{version: 2}, {version: 3}, {version: 3, callStats: true}, {version: 3, callStats: true, fewStats: true}}
+var listenerSets = []listenerSet{
+	{version: 2},
+	{version: 3}, {version: 3, callStats: true}, {version: 3, callStats: true, fewStats: true},
+	{version: 4}, {version: 4, callStats: true}, {version: 4, callStats: true, fewStats: true},
+}
 
 // scope returns this variant's version of a listener scope.
 func (l listenerSet) scope(scope xds.Scope) xds.Scope {
@@ -78,6 +84,7 @@ const (
 	scopeOnDemandIPv6 xds.Scope = "on-demand/ipv6"
 	// ScopeRedirect contains the redirect listener for version 2 clients.
 	ScopeRedirect xds.Scope = "capture"
+	scopeTunnel   xds.Scope = "capture/tunnel"
 )
 
 // Client is the configuration parsed from a client's xDS node.
@@ -186,6 +193,12 @@ func (c Client) ReportsCalls() (bool, string) { return c.noMetrics == "", c.noMe
 // HasRuntime reports whether the client subscribes to runtime values (RTDS); see [SamplingRuntime].
 func (c *Client) HasRuntime() bool { return c.Shape >= 3 && c.isEnvoy }
 
+// Redirection returns which listeners for redirected connections the client has.
+func (c *Client) Redirection() redirection.Sidecar {
+	detects := c.Redirect && c.Shape >= 4
+	return redirection.Sidecar{Detects: detects, Tunnels: detects && c.PodUID != ""}
+}
+
 func (c *Client) warn(format string, args ...any) {
 	c.Warnings = append(c.Warnings, fmt.Sprintf(format, args...))
 }
@@ -244,6 +257,9 @@ func (c Client) scopes(mode ClusterMode) []xds.Scope {
 	}
 	if c.Redirect && mode.OnDemand() {
 		scopes = append(scopes, set.scope(ScopeRedirect))
+		if c.Redirection().Tunnels {
+			scopes = append(scopes, set.scope(scopeTunnel))
+		}
 		if c.noCEL {
 			scopes = append(scopes, noCELRedirectTableScope(c.Namespace))
 		} else if c.Shape >= 3 {
@@ -321,6 +337,11 @@ func (c *Client) checkEnvoy(node *corev3.Node) {
 	if c.Shape >= 3 {
 		needed = append(slices.Clip(needed), neededExtension{extension{"envoy.access_loggers", envoy.GRPCAccessLog}, "listeners"},
 			neededExtension{extension{"envoy.http.stateful_header_formatters", envoy.CaseFormatter}, "listeners"})
+	}
+	if c.Redirection().Detects {
+		needed = append(needed, neededExtension{extension{"envoy.filters.listener", envoy.HTTPInspector}, "listeners"},
+			neededExtension{extension{"envoy.filters.network", envoy.SetFilterState}, "listeners"},
+			neededExtension{extension{"envoy.filters.network", envoy.TCPProxy}, "listeners"})
 	}
 	var missing []string
 	for _, e := range needed {

@@ -21,53 +21,18 @@ const RedirectHeader = envoy.RedirectHeader
 // IsRedirected reports whether a cluster is for redirected calls.
 func IsRedirected(cluster string) bool { return strings.HasPrefix(cluster, envoy.RedirectedPrefix) }
 
-// RedirectScopes returns the scopes that contain a redirect listener, one per listener variant. The completeness of the
-// redirect address mapping is published only for these scopes.
-func RedirectScopes() []xds.Scope {
-	var scopes []xds.Scope
-	for _, set := range listenerSets {
-		scopes = append(scopes, set.scope(ScopeRedirect))
-	}
-	return scopes
-}
-
-// RedirectListenerIDs returns the IDs of the resources returned by [Compiler.RedirectListeners].
-func RedirectListenerIDs() []xds.ID {
-	var ids []xds.ID
-	for _, scope := range RedirectScopes() {
-		ids = append(ids, xds.ID{Type: xds.Listener, Name: envoy.Redirect, Scope: scope})
-	}
-	return ids
-}
-
-// RedirectListeners returns the redirect listener for each of [RedirectScopes]. Publish them once redirection is active
-// and the redirect addresses are known; without a listener, connections go to their original destination. A new series
-// yields a different listener, so Envoy sends GOAWAY on the old connections, whose redirect addresses are no longer
-// valid.
-//
-// Version 3 listeners fetch their routes over RDS. Call [Compiler.RefreshRedirectedClusters] afterwards to obtain those
-// routes.
-func (c *Compiler) RedirectListeners(series uint32) ([]*xds.Resource, error) {
+// setRedirectSeries removes the route tables of the previous series of redirect addresses, if the series has changed.
+func (c *Compiler) setRedirectSeries(series uint32) {
 	c.mu.Lock()
-	if c.redirectSeries != series {
-		for namespace := range c.modes {
-			c.remove(xds.Route, envoy.RedirectTableName(c.redirectSeries), redirectTableScope(namespace))
-			c.remove(xds.Route, envoy.RedirectTableName(c.redirectSeries), noCELRedirectTableScope(namespace))
-		}
-		c.redirectSeries = series
+	defer c.mu.Unlock()
+	if c.redirectSeries == series {
+		return
 	}
-	c.mu.Unlock()
-	var listeners []*xds.Resource
-	for i, id := range RedirectListenerIDs() {
-		set := listenerSets[i]
-		o := envoy.ListenerOptions{Version: set.version, CallStats: set.callStats, FewStats: set.fewStats, OnDemand: true, Tracing: c.tracing}
-		r, err := xds.NewResource(id, envoy.RedirectListener(c.options.CapturePort, series, o))
-		if err != nil {
-			return nil, err
-		}
-		listeners = append(listeners, r)
+	for namespace := range c.modes {
+		c.remove(xds.Route, envoy.RedirectTableName(c.redirectSeries), redirectTableScope(namespace))
+		c.remove(xds.Route, envoy.RedirectTableName(c.redirectSeries), noCELRedirectTableScope(namespace))
 	}
-	return listeners, nil
+	c.redirectSeries = series
 }
 
 // RedirectTable returns the name of the route table for redirected calls.

@@ -8,6 +8,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
+	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
 	"github.com/fingerpost/fingerpost/xds/resources/internal/envoy"
 )
 
@@ -15,6 +16,8 @@ import (
 type SidecarTLS struct {
 	Pod   *nodecache.Pod
 	Rules authz.Rules // the authorization policies that target the pod
+	// BootstrapVersion is the sidecar's [Client.Shape]. Zero means 3.
+	BootstrapVersion int
 	// FewStats is the sidecar's [Client.FewStats].
 	FewStats bool
 	// Chain, Key and Bundle are the PEM-encoded certificate chain, private key and trust bundle. If they are nil, the
@@ -51,4 +54,16 @@ func (s *SidecarTLS) Resources(scope xds.Scope) (all []*xds.Resource, err error)
 		add(xds.Secret, envoy.TrustSecret, envoy.Trust(s.Bundle))
 	}
 	return all, err
+}
+
+// TunnelPort is a port to which a pod's sidecar accepts tunnels.
+type TunnelPort = endpoints.TunnelPort
+
+// TunnelPorts returns the ports to which the pod with the UID accepts tunnels, sorted. They change with the pod's owner.
+func TunnelPorts(dir *nodecache.Directory, uid string) []TunnelPort {
+	pod, ok := dir.AnyPodView(uid)
+	if !ok {
+		return nil
+	}
+	return endpoints.TunnelPorts(dir.Owner(pod.Owner), pod)
 }

@@ -62,7 +62,7 @@ func (p *Publisher) findTLSPod(c *resources.Client) (own resources.SidecarTLS, e
 	if !ok {
 		return own, unavailable("AuthorizationPolicies are not synced yet")
 	}
-	return resources.SidecarTLS{Pod: &pod.Pod, Rules: rules, FewStats: c.FewStats}, nil
+	return resources.SidecarTLS{Pod: &pod.Pod, Rules: rules, BootstrapVersion: c.Shape, FewStats: c.FewStats}, nil
 }
 
 // addTLS adds mTLS to a sidecar's view.

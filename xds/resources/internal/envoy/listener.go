@@ -1,7 +1,6 @@
 package envoy
 
 import (
-	_ "embed"
 	"fmt"
 	"math"
 	"net"
@@ -13,7 +12,6 @@ import (
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
-	mutationv3 "github.com/envoyproxy/go-control-plane/envoy/config/common/mutation_rules/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
@@ -24,7 +22,6 @@ import (
 	ondemandv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/on_demand/v3"
 	routerv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/router/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
-	earlyv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/http/early_header_mutation/header_mutation/v3"
 	casev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/http/header_formatters/preserve_case/v3"
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 	"google.golang.org/protobuf/proto"
@@ -243,76 +240,6 @@ func accessLog() *accesslogv3.AccessLog {
 				Format: &corev3.SubstitutionFormatString_JsonFormat{JsonFormat: &structpb.Struct{Fields: line}},
 			}},
 		})},
-	}
-}
-
-// RedirectHeader is the request header in which the redirect listener records the connection's redirect address. It
-// never leaves the sidecar.
-const RedirectHeader = "fingerpost-to"
-
-// Lua code that computes the cluster of a redirected call, for bootstrap versions 2 and 3. Both give the same results.
-var (
-	//go:embed redirect-v2.lua
-	redirectV2 string
-	//go:embed redirect-v3.lua
-	redirectV3 string
-)
-
-// RedirectListener returns the listener for an application's redirected connections. Each connection arrives on a
-// loopback address that identifies its original destination; any other connection matches no filter chain and is
-// closed. A new series of redirect addresses yields a different listener. The listener has its own route table, because
-// it ignores authorities; see [RedirectTable].
-func RedirectListener(port uint16, series uint32, o ListenerOptions) *listenerv3.Listener {
-	m := egressManager(o)
-	m.StatPrefix = Redirect
-	// Always set the header from the socket address, overwriting any value from the application.
-	m.EarlyHeaderMutationExtensions = []*corev3.TypedExtensionConfig{{
-		Name: "envoy.http.early_header_mutation.header_mutation",
-		TypedConfig: pack(&earlyv3.HeaderMutation{
-			Mutations: []*mutationv3.HeaderMutation{overwriteHeader(RedirectHeader, "%DOWNSTREAM_LOCAL_ADDRESS_WITHOUT_PORT%")},
-		}),
-	}}
-	if o.Version >= 3 {
-		m.GetRds().RouteConfigName = RedirectTableName(series)
-	} else {
-		routes := redirectRoutes(Redirect, redirectV2, nil)
-		routes.GetVirtualHosts()[0].GetRoutes()[0].GetRoute().RetryPolicy = redirectV2RetryPolicy()
-		m.RouteSpecifier = &hcmv3.HttpConnectionManager_RouteConfig{RouteConfig: routes}
-	}
-	l := listener(Redirect, "0.0.0.0", port, m)
-	// An injected sidecar's bootstrap has a second listener on this port, on the pod IP, for kubelet probes. Both need
-	// SO_REUSEPORT.
-	l.EnableReusePort = nil
-	l.FilterChains[0].FilterChainMatch = &listenerv3.FilterChainMatch{
-		PrefixRanges: []*corev3.CidrRange{{AddressPrefix: "127.0.0.0", PrefixLen: number(8)}},
-	}
-	l.Metadata = &corev3.Metadata{FilterMetadata: map[string]*structpb.Struct{
-		"fingerpost.dev/redirect": {Fields: map[string]*structpb.Value{"series": structpb.NewStringValue(fmt.Sprintf("%08x", series))}},
-	}}
-	return l
-}
-
-// RedirectTableName returns the name of the route table for a series of redirect addresses.
-func RedirectTableName(series uint32) string { return fmt.Sprintf("%s/%08x", Redirect, series) }
-
-// RedirectTable returns the route table for redirected calls. Virtual host domains are redirect addresses, which Envoy
-// matches against [RedirectHeader].
-func RedirectTable(series uint32, hosts []*routev3.VirtualHost) *routev3.RouteConfiguration {
-	table := redirectRoutes(RedirectTableName(series), redirectV3, hosts)
-	table.VhostHeader = RedirectHeader
-	rest := table.GetVirtualHosts()[len(hosts)]
-	rest.RequestBodyBufferLimit = bodyLimit()
-	return WithDeadlineOffset(table)
-}
-
-// redirectRoutes returns a route table with the given hosts, followed by a catch-all host that sends each call to its
-// destination's cluster.
-func redirectRoutes(name, code string, hosts []*routev3.VirtualHost) *routev3.RouteConfiguration {
-	rest := &routev3.VirtualHost{Name: Redirect, Domains: []string{"*"}, Routes: []*routev3.Route{luaRoute("by-address", code)}}
-	return &routev3.RouteConfiguration{
-		Name:                   name,
-		RequestHeadersToRemove: []string{RedirectHeader},
-		VirtualHosts:           append(slices.Clip(hosts), rest),
 	}
 }
 

@@ -14,7 +14,9 @@ import (
 const (
 	Egress   = "egress"
 	Egress6  = "egress6"
-	Redirect = "capture" // for redirected connections
+	Redirect = "capture"        // for redirected connections
+	Routed   = "capture-routed" // for redirected connections to destinations with a route; shares Redirect's table
+	Tunnel   = "capture-tunnel" // for redirected connections that are tunneled
 )
 
 // Cluster names, in addition to these patterns:
@@ -24,6 +26,8 @@ const (
 //	backend/NAMESPACE/SERVICE/PORT[...]  calls that a route sends to a Service
 //	mirror/PROTOCOL/NAMESPACE/...        calls that a route mirrors to a Service
 //	to/127.x.y.z/pkg.Service             redirected calls, by redirect address
+//	tunnel/127.x.y.z                     redirected connections that are tunneled over mTLS
+//	tcp/127.x.y.z                        redirected connections that turn out not to be HTTP
 const (
 	// UnknownCluster is a static bootstrap cluster that points to unknown.sock.
 	UnknownCluster = "unknown"
@@ -32,8 +36,10 @@ const (
 	// TracingCluster points to the trace collector.
 	TracingCluster = "fingerpost-tracing"
 
-	AuthorityPrefix  = "at/"
-	RedirectedPrefix = "to/"
+	AuthorityPrefix   = "at/"
+	RedirectedPrefix  = "to/"
+	TunnelPrefix      = "tunnel/"
+	PassthroughPrefix = "tcp/"
 	// NoEndpointsPrefix marks clusters that never have endpoints, whose names clients show in errors. Namespaces cannot
 	// contain a colon, so the names are unambiguous.
 	NoEndpointsPrefix = "nobody:"
@@ -88,11 +94,31 @@ func ParseRedirectedCluster(name string) (number netip.Addr, service string, ok 
 		return netip.Addr{}, "", false
 	}
 	text, service, hasService := strings.Cut(rest, "/")
-	number, err := netip.ParseAddr(text)
-	if err != nil || !number.Is4() || !number.IsLoopback() || number.String() != text {
+	if number, ok = parseRedirectAddress(text); !ok {
 		return netip.Addr{}, "", false
 	}
 	return number, service, !hasService || isRequestable(service)
+}
+
+// ParseTCPCluster parses the name of a [TunnelCluster] or a [PassthroughCluster]. A namespace can have the name of
+// either prefix, but no gRPC service is named like an address.
+func ParseTCPCluster(name string) (number netip.Addr, isTunnel, ok bool) {
+	text, isTunnel := strings.CutPrefix(name, TunnelPrefix)
+	if !isTunnel {
+		if text, ok = strings.CutPrefix(name, PassthroughPrefix); !ok {
+			return netip.Addr{}, false, false
+		}
+	}
+	number, ok = parseRedirectAddress(text)
+	return number, isTunnel && ok, ok
+}
+
+func parseRedirectAddress(text string) (netip.Addr, bool) {
+	number, err := netip.ParseAddr(text)
+	if err != nil || !number.Is4() || !number.IsLoopback() || number.String() != text {
+		return netip.Addr{}, false
+	}
+	return number, true
 }
 
 // ParseRequestedCluster parses the name of a cluster that a client in the namespace may request. authority is empty for

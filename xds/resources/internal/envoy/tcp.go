@@ -1,0 +1,102 @@
+package envoy
+
+import (
+	"time"
+
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	statev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/common/set_filter_state/v3"
+	setstatev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/set_filter_state/v3"
+	tcpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
+	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
+
+	"github.com/fingerpost/fingerpost/nodecache"
+)
+
+// Names of the Envoy extensions for connections that a sidecar does not parse.
+const (
+	TCPProxy       = "envoy.filters.network.tcp_proxy"
+	SetFilterState = "envoy.filters.network.set_filter_state"
+)
+
+// TunnelAuthority is the authority of a tunnel's CONNECT request. The TLS server name selects the port instead.
+const TunnelAuthority = "tunnel.fingerpost:1"
+
+const (
+	// tcpConnectTimeout is longer than for calls, because a connection gets only one attempt, as without a sidecar.
+	tcpConnectTimeout = 10 * time.Second
+	// tcpClusterTimeout is how long a connection waits for its cluster. It covers the restart of an agent.
+	tcpClusterTimeout = 30 * time.Second
+	// callerKey is the filter state that session affinity hashes.
+	callerKey = "fingerpost.node"
+)
+
+// tunnelFilters returns the filters that send a connection through an HTTP/2 CONNECT stream; see [TunnelCluster].
+func tunnelFilters(o ListenerOptions) []*listenerv3.Filter {
+	proxy := tcpProxy(Tunnel, o)
+	proxy.TunnelingConfig = &tcpv3.TcpProxy_TunnelingConfig{Hostname: TunnelAuthority}
+	proxy.HashPolicy = []*typev3.HashPolicy{{PolicySpecifier: &typev3.HashPolicy_FilterState_{
+		FilterState: &typev3.HashPolicy_FilterState{Key: callerKey},
+	}}}
+	caller := filterState(callerKey, "%CEL(xds.node.id)%")
+	caller.FactoryKey = "envoy.hashable_string"
+	return tcpFilters(proxy, TunnelPrefix, caller)
+}
+
+// passthroughFilters returns the filters that forward a connection unchanged; see [PassthroughCluster].
+func passthroughFilters(o ListenerOptions) []*listenerv3.Filter {
+	return tcpFilters(tcpProxy("passthrough", o), PassthroughPrefix)
+}
+
+func tcpProxy(name string, _ ListenerOptions) *tcpv3.TcpProxy {
+	return &tcpv3.TcpProxy{
+		StatPrefix:       name,
+		ClusterSpecifier: &tcpv3.TcpProxy_Cluster{Cluster: unresolvedCluster},
+		IdleTimeout:      duration(0),
+		OnDemand:         &tcpv3.TcpProxy_OnDemand{OdcdsConfig: overADS(15 * time.Second), Timeout: duration(tcpClusterTimeout)},
+	}
+}
+
+// tcpFilters returns a TCP proxy to the cluster whose name is the prefix and the redirect address.
+func tcpFilters(proxy *tcpv3.TcpProxy, prefix string, more ...*statev3.FilterStateValue) []*listenerv3.Filter {
+	state := &setstatev3.Config{OnNewConnection: append(more, filterState("envoy.tcp_proxy.cluster", prefix+redirectAddress))}
+	return []*listenerv3.Filter{
+		{Name: SetFilterState, ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: pack(state)}},
+		{Name: TCPProxy, ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: pack(proxy)}},
+	}
+}
+
+func filterState(key, format string) *statev3.FilterStateValue {
+	return &statev3.FilterStateValue{
+		Key:   &statev3.FilterStateValue_ObjectKey{ObjectKey: key},
+		Value: &statev3.FilterStateValue_FormatString{FormatString: textFormat(format)},
+	}
+}
+
+// TunnelCluster returns the EDS cluster for tunnels to a destination. Like kube-proxy, it ignores load and traffic
+// policies, but honors session affinity.
+func TunnelCluster(name string, affinity bool) *clusterv3.Cluster {
+	return Cluster(name, ClusterOptions{
+		Policy: &nodecache.Policy{RoundRobin: true, Affinity: affinity, ConnectTimeout: tcpConnectTimeout},
+	})
+}
+
+// PassthroughCluster returns the EDS cluster for connections that turn out not to be HTTP. Its only endpoint is the
+// original destination, or the sidecar's own [TunnelListener].
+func PassthroughCluster(name string) *clusterv3.Cluster {
+	c := Cluster(name, ClusterOptions{
+		Policy:      &nodecache.Policy{RoundRobin: true, ConnectTimeout: tcpConnectTimeout},
+		AnyProtocol: true,
+	})
+	c.OutlierDetection = nil
+	return c
+}
+
+// EmptyCluster returns a cluster without endpoints, which closes every connection.
+func EmptyCluster(name string) *clusterv3.Cluster {
+	return &clusterv3.Cluster{
+		Name:                 name,
+		AltStatName:          statName(name),
+		ClusterDiscoveryType: &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC},
+	}
+}

@@ -1,0 +1,87 @@
+package resources
+
+import (
+	"iter"
+	"slices"
+
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+
+	"github.com/fingerpost/fingerpost/internal/redirection"
+	"github.com/fingerpost/fingerpost/xds"
+	"github.com/fingerpost/fingerpost/xds/resources/internal/envoy"
+)
+
+// redirectListener is a listener for redirected connections.
+type redirectListener struct {
+	name       string
+	scope      xds.Scope
+	minVersion int
+	portOffset uint16
+	build      func(port uint16, series uint32, o envoy.ListenerOptions) *listenerv3.Listener
+}
+
+var redirectListeners = []redirectListener{
+	{envoy.Redirect, ScopeRedirect, 2, 0, envoy.RedirectListener},
+	{envoy.Routed, ScopeRedirect, 4, redirection.RoutedOffset, envoy.RoutedListener},
+	{envoy.Tunnel, scopeTunnel, 4, redirection.TunnelOffset, envoy.TunnelListener},
+}
+
+// redirectListenerVariants yields each variant of each listener for redirected connections.
+func redirectListenerVariants() iter.Seq2[redirectListener, listenerSet] {
+	return func(yield func(redirectListener, listenerSet) bool) {
+		for _, l := range redirectListeners {
+			for _, set := range listenerSets {
+				if set.version >= l.minVersion && !yield(l, set) {
+					return
+				}
+			}
+		}
+	}
+}
+
+func (l redirectListener) id(set listenerSet) xds.ID {
+	return xds.ID{Type: xds.Listener, Name: l.name, Scope: set.scope(l.scope)}
+}
+
+// RedirectScopes returns the scopes that contain listeners for redirected connections. The completeness of the redirect
+// address mapping is published only for these scopes.
+func RedirectScopes() []xds.Scope {
+	var scopes []xds.Scope
+	for _, id := range RedirectListenerIDs() {
+		if !slices.Contains(scopes, id.Scope) {
+			scopes = append(scopes, id.Scope)
+		}
+	}
+	return scopes
+}
+
+// RedirectListenerIDs returns the IDs of the resources returned by [Compiler.RedirectListeners].
+func RedirectListenerIDs() []xds.ID {
+	var ids []xds.ID
+	for l, set := range redirectListenerVariants() {
+		ids = append(ids, l.id(set))
+	}
+	return ids
+}
+
+// RedirectListeners returns the listeners for redirected connections. Publish them once redirection is active and the
+// redirect addresses are known; without a listener, connections go to their original destination. A new series yields
+// different listeners, so Envoy sends GOAWAY on the old connections, whose redirect addresses are no longer valid.
+//
+// Listeners of version 3 or later fetch their routes over RDS. Call [Compiler.RefreshRedirectedClusters] afterwards to
+// obtain those routes.
+func (c *Compiler) RedirectListeners(series uint32) ([]*xds.Resource, error) {
+	c.setRedirectSeries(series)
+	var listeners []*xds.Resource
+	for l, set := range redirectListenerVariants() {
+		o := envoy.ListenerOptions{
+			Version: set.version, CallStats: set.callStats, FewStats: set.fewStats, OnDemand: true, Tracing: c.tracing,
+		}
+		r, err := xds.NewResource(l.id(set), l.build(c.options.CapturePort+l.portOffset, series, o))
+		if err != nil {
+			return nil, err
+		}
+		listeners = append(listeners, r)
+	}
+	return listeners, nil
+}
