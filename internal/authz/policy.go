@@ -1,4 +1,4 @@
-// Package authz implements AuthorizationPolicy, which controls the callers that may call each method of a workload.
+// Package authz implements AuthorizationPolicy, which controls the callers that may use a workload's methods and ports.
 //
 //	AuthorizationPolicy ─Decode─▶ Policy ─▶ Set ─For─▶ Rules ─▶ sidecar RBAC filter; Decide, for explanations
 //	        ▲
@@ -13,6 +13,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"regexp"
 	"slices"
 
@@ -65,11 +66,14 @@ type Target struct {
 	Name  string `json:"name,omitempty"`
 }
 
-// Rule allows calls from any of its sources to any of its gRPC services.
+// Rule allows calls from any of its sources to any of its gRPC services, on any of its ports.
 type Rule struct {
-	Name    string        `json:"name"`
-	Sources []Source      `json:"sources"`
-	GRPC    []GRPCService `json:"grpc,omitempty"` // nil allows all calls, including non-gRPC requests
+	Name    string   `json:"name"`
+	Sources []Source `json:"sources"`
+	// Ports are ports of the pod. nil selects all ports for requests, but only gRPC ports for tunnels.
+	Ports []int32 `json:"ports,omitempty"`
+	// GRPC is nil to allow all calls, including non-gRPC requests and tunnels.
+	GRPC []GRPCService `json:"grpc,omitempty"`
 }
 
 // Source selects callers. Only the field that Type names is set.
@@ -163,7 +167,7 @@ func (p *Policy) readSpec(data []byte) error {
 		if !nameSyntax.MatchString(r.Name) || slices.ContainsFunc(s.Rules[:i], func(other Rule) bool { return other.Name == r.Name }) {
 			return fmt.Errorf("rule %d must have a unique name that consists of lowercase letters, digits, dots and dashes", i+1)
 		}
-		if err := cmp.Or(completeSources(r.Sources, p.Namespace), checkServices(r.GRPC)); err != nil {
+		if err := cmp.Or(completeSources(r.Sources, p.Namespace), checkPorts(r.Ports), checkServices(r.GRPC)); err != nil {
 			return fmt.Errorf("rule %s: %w", r.Name, err)
 		}
 	}
@@ -203,6 +207,18 @@ func completeSources(sources []Source, namespace string) error {
 		hasNamespace := isAny && ref.Namespace == Any || namespaceSyntax.MatchString(ref.Namespace)
 		if !hasName || !hasNamespace {
 			return fmt.Errorf("%q in namespace %q is not a valid %s name", ref.Name, ref.Namespace, s.Type)
+		}
+	}
+	return nil
+}
+
+func checkPorts(ports []int32) error {
+	if ports != nil && len(ports) == 0 {
+		return errors.New("ports is empty: list a port, or omit the field")
+	}
+	for _, port := range ports {
+		if port < 1 || port > math.MaxUint16 {
+			return fmt.Errorf("invalid port %d: must be between 1 and %d", port, math.MaxUint16)
 		}
 	}
 	return nil

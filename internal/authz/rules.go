@@ -13,11 +13,19 @@ import (
 // Rules is a list of policies of one namespace, sorted by name.
 type Rules []*Policy
 
-// Call has the attributes of a call that rules can match.
+// Call has the attributes of a request or a tunnel that decide whether it is allowed.
 type Call struct {
 	Caller mtls.Identity
+	Port   uint16 // of the called pod
+
+	// Only for requests.
 	Path   string // as sent by the caller, including the query
 	IsGRPC bool   // the content type begins with application/grpc
+
+	// Tunnel is set for a TCP connection whose content the sidecars do not parse. The fields below apply only to tunnels.
+	Tunnel     bool
+	GRPCPort   bool // the port speaks plaintext gRPC
+	Permissive bool // the called pod also accepts plaintext
 }
 
 // Result is the authorization decision for a call.
@@ -78,10 +86,27 @@ func (r Rules) Active() (active Rules, otherwise Result) {
 	return r, ShadowRefused
 }
 
+// ActiveFor is like Active, for calls like c from any caller. Tunnels to a permissive pod's non-gRPC ports are never
+// denied: these connections bypassed the sidecar before it had tunnels, and an upgrade must not close a port.
+func (r Rules) ActiveFor(c Call) (active Rules, otherwise Result) {
+	active, otherwise = r.Active()
+	if otherwise == Refused && c.Tunnel && !c.GRPCPort && c.Permissive {
+		otherwise = ShadowRefused
+	}
+	return active, otherwise
+}
+
+// HasMethodRules reports whether any policy, in any mode, has a rule that lists gRPC services.
+func (r Rules) HasMethodRules() bool {
+	return slices.ContainsFunc(r, func(p *Policy) bool {
+		return slices.ContainsFunc(p.Spec.Rules, func(rule Rule) bool { return rule.GRPC != nil })
+	})
+}
+
 // Decide returns the decision that a sidecar makes for a call. If a rule allows the call, it is returned as
-// POLICY/RULE.
+// POLICY/RULE. A tunnel must be to a port that accepts tunnels.
 func (r Rules) Decide(c Call) (result Result, rule string) {
-	active, otherwise := r.Active()
+	active, otherwise := r.ActiveFor(c)
 	if rule = active.Match(c); rule != "" {
 		return Allowed, rule
 	}
@@ -90,19 +115,31 @@ func (r Rules) Decide(c Call) (result Result, rule string) {
 
 // Match returns the first rule that allows the call, in any mode, as POLICY/RULE. It returns "" if no rule matches.
 func (r Rules) Match(c Call) string {
-	service, method, isMethod := ParsePath(c.Path)
-	isCalled := func(s GRPCService) bool {
-		return c.IsGRPC && isMethod && s.Service == service && (s.Methods == nil || slices.Contains(s.Methods, method))
-	}
 	isCaller := func(s Source) bool { return s.matches(c.Caller) }
 	for _, p := range r {
 		for _, rule := range p.Spec.Rules {
-			if slices.ContainsFunc(rule.Sources, isCaller) && (rule.GRPC == nil || slices.ContainsFunc(rule.GRPC, isCalled)) {
+			if slices.ContainsFunc(rule.Sources, isCaller) && rule.Covers(c) {
 				return p.Name + "/" + rule.Name
 			}
 		}
 	}
 	return ""
+}
+
+// Covers reports whether the rule allows its sources to make a call. It ignores c.Caller.
+func (r Rule) Covers(c Call) bool {
+	switch {
+	case r.Ports != nil && !slices.Contains(r.Ports, int32(c.Port)):
+		return false
+	case c.Tunnel:
+		return r.GRPC == nil && (r.Ports != nil || c.GRPCPort)
+	case r.GRPC == nil:
+		return true
+	}
+	service, method, isMethod := ParsePath(c.Path)
+	return c.IsGRPC && isMethod && slices.ContainsFunc(r.GRPC, func(s GRPCService) bool {
+		return s.Service == service && (s.Methods == nil || slices.Contains(s.Methods, method))
+	})
 }
 
 func (s Source) matches(caller mtls.Identity) bool {

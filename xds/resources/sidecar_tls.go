@@ -18,6 +18,8 @@ type SidecarTLS struct {
 	Rules authz.Rules // the authorization policies that target the pod
 	// BootstrapVersion is the sidecar's [Client.Shape]. Zero means 3.
 	BootstrapVersion int
+	// TunnelPorts is the result of [TunnelPorts]. It is ignored before bootstrap version 4.
+	TunnelPorts []TunnelPort
 	// FewStats is the sidecar's [Client.FewStats].
 	FewStats bool
 	// Chain, Key and Bundle are the PEM-encoded certificate chain, private key and trust bundle. If they are nil, the
@@ -43,10 +45,17 @@ func (s *SidecarTLS) Resources(scope xds.Scope) (all []*xds.Resource, err error)
 	add(xds.Cluster, envoy.Inbound, envoy.InboundCluster(s.Pod.Policy))
 	add(xds.Listener, envoy.NoTLS, envoy.NoTLSListener())
 	for _, addr := range append([]netip.Addr{s.Pod.Addr}, s.Pod.More...) {
-		l := envoy.InboundListener(addr.Is6(), s.FewStats)
+		l := envoy.InboundListener(addr.Is6(), envoy.ListenerOptions{Version: s.BootstrapVersion, FewStats: s.FewStats})
 		add(xds.Listener, l.GetName(), l)
 	}
-	add(xds.Route, envoy.Inbound, envoy.InboundTable(s.Rules))
+	var tunnels []authz.Call
+	if s.BootstrapVersion >= 4 {
+		add(xds.Cluster, envoy.InboundTunnels, envoy.InboundTunnelCluster())
+		for _, port := range s.TunnelPorts {
+			tunnels = append(tunnels, TunnelTo(s.Pod, port))
+		}
+	}
+	add(xds.Route, envoy.Inbound, envoy.InboundTable(s.Rules, tunnels))
 	if s.Chain != nil {
 		add(xds.Secret, envoy.CertificateSecret, envoy.Certificate(s.Chain, s.Key))
 	}
@@ -66,4 +75,9 @@ func TunnelPorts(dir *nodecache.Directory, uid string) []TunnelPort {
 		return nil
 	}
 	return endpoints.TunnelPorts(dir.Owner(pod.Owner), pod)
+}
+
+// TunnelTo describes a tunnel to a pod's port for [authz.Rules.Decide], except for its caller.
+func TunnelTo(pod *nodecache.Pod, port TunnelPort) authz.Call {
+	return authz.Call{Port: port.Port, Tunnel: true, GRPCPort: port.GRPC, Permissive: pod.TLS != nodecache.TLSStrict}
 }

@@ -149,6 +149,7 @@ func (p *Publisher) PublishChanges() {
 	}
 	if len(owners) > 0 {
 		p.publishLocked(p.compiler.Apply(dir, owners))
+		p.wakeTLSLocked(owners)
 	}
 	// Run even if no Service changed, because a client may have requested a pod's address.
 	p.publishLocked(p.compiler.ApplyServices(dir, services))

@@ -32,7 +32,7 @@ type tlsStream struct {
 	requests *clusterRequests
 	lease    *certificates.Lease
 	scope    xds.Scope
-	wake     chan struct{} // capacity 1: the lease has changed
+	wake     chan struct{} // capacity 1: the lease or the pod's owner has changed
 	changed  chan struct{} // capacity 1: the ADS server must call scopes
 
 	// Publisher.mu guards the fields below.
@@ -62,7 +62,18 @@ func (p *Publisher) findTLSPod(c *resources.Client) (own resources.SidecarTLS, e
 	if !ok {
 		return own, unavailable("AuthorizationPolicies are not synced yet")
 	}
-	return resources.SidecarTLS{Pod: &pod.Pod, Rules: rules, BootstrapVersion: c.Shape, FewStats: c.FewStats}, nil
+	own = resources.SidecarTLS{Pod: &pod.Pod, Rules: rules, BootstrapVersion: c.Shape, FewStats: c.FewStats}
+	own.TunnelPorts = resources.TunnelPorts(p.o.Directory, pod.UID)
+	return own, nil
+}
+
+// wakeTLSLocked makes the sidecars of the owners' pods check their tunnel ports.
+func (p *Publisher) wakeTLSLocked(owners []nodecache.OwnerKey) {
+	for _, s := range p.tlsStreams {
+		if slices.Contains(owners, s.own.Pod.Owner) {
+			notify.Wake(s.wake)
+		}
+	}
 }
 
 // addTLS adds mTLS to a sidecar's view.
@@ -164,7 +175,8 @@ func (s *tlsStream) publishLocked(own resources.SidecarTLS, state certificates.S
 	if own.Bundle = bundle; certificate != nil {
 		own.Chain, own.Key, own.Version = certificate.Chain, certificate.Key, certificate.Version
 	}
-	if old := s.own; own.Pod != old.Pod || own.Version != old.Version || !bytes.Equal(own.Bundle, old.Bundle) || !slices.Equal(own.Rules, old.Rules) {
+	if old := s.own; own.Pod != old.Pod || own.Version != old.Version || !bytes.Equal(own.Bundle, old.Bundle) ||
+		!slices.Equal(own.Rules, old.Rules) || !slices.Equal(own.TunnelPorts, old.TunnelPorts) {
 		p := s.requests.publisher
 		all, err := own.Resources(s.scope)
 		if err != nil {

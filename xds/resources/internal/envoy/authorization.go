@@ -99,16 +99,24 @@ func inboundStats() []*accesslogv3.AccessLog {
 	}
 }
 
-// setRules configures a route to make the same decisions as [authz.Rules.Decide].
-func setRules(route *routev3.Route, rules authz.Rules) {
-	active, otherwise := rules.Active()
+// setRules configures a route to make the same decisions as [authz.Rules.Decide]. kind describes the route's calls:
+// requests, or the tunnels to one port.
+func setRules(route *routev3.Route, rules authz.Rules, kind authz.Call) {
+	active, otherwise := rules.ActiveFor(kind)
 	if otherwise == authz.Allowed {
 		return
 	}
 	engine := &rbacv3.RBAC{Action: rbacv3.RBAC_ALLOW, Policies: map[string]*rbacv3.Policy{}}
 	for _, p := range active {
 		for _, rule := range p.Spec.Rules {
-			policy := &rbacv3.Policy{Permissions: []*rbacv3.Permission{permission(rule.GRPC)}}
+			// No header of a tunnel affects the decision, so a tunnel cannot pose as a call to a method.
+			permission := anyCall()
+			if !kind.Tunnel {
+				permission = requestPermission(rule)
+			} else if !rule.Covers(kind) {
+				continue
+			}
+			policy := &rbacv3.Policy{Permissions: []*rbacv3.Permission{permission}}
 			for _, source := range rule.Sources {
 				policy.Principals = append(policy.Principals, principal(source))
 			}
@@ -142,18 +150,31 @@ func principal(s authz.Source) *rbacv3.Principal {
 	return &rbacv3.Principal{Identifier: &rbacv3.Principal_Authenticated_{Authenticated: &rbacv3.Principal_Authenticated{PrincipalName: name}}}
 }
 
-// permission matches a rule's calls on the exact path that the server receives.
-func permission(services []authz.GRPCService) *rbacv3.Permission {
+// requestPermission matches a rule's requests. The port comes from the server name, because all connections arrive on
+// the sidecar's port.
+func requestPermission(rule authz.Rule) *rbacv3.Permission {
+	methods := methodPermission(rule.GRPC)
+	if rule.Ports == nil {
+		return methods
+	}
+	ports := &rbacv3.Permission_Set{}
+	for _, port := range rule.Ports {
+		ports.Rules = append(ports.Rules, &rbacv3.Permission{
+			Rule: &rbacv3.Permission_RequestedServerName{RequestedServerName: namesPort(uint16(port))},
+		})
+	}
+	return both(&rbacv3.Permission{Rule: &rbacv3.Permission_OrRules{OrRules: ports}}, methods)
+}
+
+// methodPermission matches calls to the services on the exact path that the server receives.
+func methodPermission(services []authz.GRPCService) *rbacv3.Permission {
 	if services == nil {
-		return &rbacv3.Permission{Rule: &rbacv3.Permission_Any{Any: true}}
+		return anyCall()
 	}
 	header := func(name string, m *matcherv3.StringMatcher) *rbacv3.Permission {
 		return &rbacv3.Permission{Rule: &rbacv3.Permission_Header{Header: &routev3.HeaderMatcher{
 			Name: name, HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: m},
 		}}}
-	}
-	both := func(a, b *rbacv3.Permission) *rbacv3.Permission {
-		return &rbacv3.Permission{Rule: &rbacv3.Permission_AndRules{AndRules: &rbacv3.Permission_Set{Rules: []*rbacv3.Permission{a, b}}}}
 	}
 	// A prefix match by itself would allow /a.A/../b.B/M. The service name is kept out of the regular expression,
 	// because Envoy limits its size.
@@ -169,6 +190,18 @@ func permission(services []authz.GRPCService) *rbacv3.Permission {
 		}
 	}
 	return both(&rbacv3.Permission{Rule: &rbacv3.Permission_OrRules{OrRules: paths}}, header("content-type", textBegins("application/grpc")))
+}
+
+func anyCall() *rbacv3.Permission { return &rbacv3.Permission{Rule: &rbacv3.Permission_Any{Any: true}} }
+
+func both(a, b *rbacv3.Permission) *rbacv3.Permission {
+	set := &rbacv3.Permission_Set{Rules: []*rbacv3.Permission{a, b}}
+	return &rbacv3.Permission{Rule: &rbacv3.Permission_AndRules{AndRules: set}}
+}
+
+// namesPort matches the server names that select a port. It compares exactly the digits that [setDestination] uses.
+func namesPort(port uint16) *matcherv3.StringMatcher {
+	return textBegins(mtls.ServerName("", port)[:mtls.PortDigits])
 }
 
 func textIs(text string) *matcherv3.StringMatcher {

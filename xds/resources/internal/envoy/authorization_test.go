@@ -106,12 +106,12 @@ func startGuardedServer(t *testing.T, all ...authz.Rules) *guardedServer {
 
 	table := &routev3.RouteConfiguration{}
 	for i, rules := range all {
-		host := InboundTable(rules).VirtualHosts[0]
+		host := InboundTable(rules, nil).VirtualHosts[0]
 		host.Name, host.Domains = fmt.Sprint(i), []string{fmt.Sprint(i)}
 		host.ResponseHeadersToAdd = []*corev3.HeaderValueOption{{Header: &corev3.HeaderValue{Key: "shadow", Value: "%DYNAMIC_METADATA(" + rbacFilter + ":shadow_engine_result)%"}}}
 		table.VirtualHosts = append(table.VirtualHosts, host)
 	}
-	l, m := InboundListener(false, false), inboundManager()
+	l, m := InboundListener(false, ListenerOptions{Version: 4}), inboundManager()
 	m.RouteSpecifier = &hcmv3.HttpConnectionManager_RouteConfig{RouteConfig: table}
 	m.AccessLogOptions.AccessLogFlushInterval = duration(time.Second)
 	l.Address = tcpAddress("127.0.0.1", uint16(port))

@@ -24,19 +24,22 @@ const (
 	Inbound6 = "inbound6"
 )
 
+// serverNameState is the per-connection filter state that holds the SNI.
+const serverNameState = "fingerpost.server_name"
+
 // handshakeTimeout limits how long an unauthenticated peer can hold a connection.
 const handshakeTimeout = 10 * time.Second
 
 // InboundListener returns the listener on which a sidecar accepts mTLS connections from other sidecars. It is identical
 // for all pods and never changes, because the SNI selects the destination port. Calls are forwarded to the pod's own IP
-// address, so ports bound only to loopback stay unreachable. For fewStats, see [ListenerOptions].
-func InboundListener(ipv6, fewStats bool) *listenerv3.Listener {
+// address, so ports bound only to loopback stay unreachable. Of o, only Version and FewStats apply.
+func InboundListener(ipv6 bool, o ListenerOptions) *listenerv3.Listener {
 	name, host, local := Inbound, "0.0.0.0", "%DOWNSTREAM_LOCAL_ADDRESS_WITHOUT_PORT%"
 	if ipv6 {
 		name, host, local = Inbound6, "::", "["+local+"]"
 	}
 	m := inboundManager()
-	if fewStats {
+	if o.FewStats {
 		dropRouterStats(m)
 	}
 	l := listener(name, host, mtls.Port, m)
@@ -82,12 +85,11 @@ func signalRetry() *hcmv3.ResponseMapper {
 // string, and the port from the SNI. The SNI is first copied to filter state, because Envoy can truncate filter state
 // but not the SNI itself.
 func setDestination(host string) *listenerv3.Filter {
-	const serverName = "fingerpost.server_name"
-	format := fmt.Sprintf("%s:%%FILTER_STATE(%s:PLAIN):%d%%", host, serverName, mtls.PortDigits)
+	format := fmt.Sprintf("%s:%%FILTER_STATE(%s:PLAIN):%d%%", host, serverNameState, mtls.PortDigits)
 	return &listenerv3.Filter{
 		Name: "envoy.filters.network.set_filter_state",
 		ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: pack(&setstatev3.Config{OnNewConnection: []*statev3.FilterStateValue{{
-			Key: &statev3.FilterStateValue_ObjectKey{ObjectKey: serverName}, FactoryKey: "envoy.string",
+			Key: &statev3.FilterStateValue_ObjectKey{ObjectKey: serverNameState}, FactoryKey: "envoy.string",
 			Value: &statev3.FilterStateValue_FormatString{FormatString: textFormat("%REQUESTED_SERVER_NAME%")},
 		}, {
 			Key:   &statev3.FilterStateValue_ObjectKey{ObjectKey: "envoy.network.transport_socket.original_dst_address"},
@@ -118,8 +120,9 @@ func InboundCluster(policy *nodecache.Policy) *clusterv3.Cluster {
 	return c
 }
 
-// InboundTable returns the routes for [InboundListener]. Deadlines are enforced by the caller's sidecar.
-func InboundTable(rules authz.Rules) *routev3.RouteConfiguration {
+// InboundTable returns the routes for [InboundListener]. Deadlines are enforced by the caller's sidecar. tunnels
+// has an entry, without a caller, for each port that accepts tunnels.
+func InboundTable(rules authz.Rules, tunnels []authz.Call) *routev3.RouteConfiguration {
 	route := &routev3.Route{
 		Match: &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: "/"}},
 		Action: &routev3.Route_Route{Route: &routev3.RouteAction{
@@ -130,7 +133,11 @@ func InboundTable(rules authz.Rules) *routev3.RouteConfiguration {
 			RetryPolicy: &routev3.RetryPolicy{RetryOn: "refused-stream,reset-before-request", NumRetries: number(2)},
 		}},
 	}
-	setRules(route, rules)
-	host := VirtualHost(Inbound, []string{"*"}, []*routev3.Route{route})
+	setRules(route, rules, authz.Call{})
+	routes := []*routev3.Route{route}
+	for _, tunnel := range tunnels {
+		routes = append(routes, tunnelRoute(rules, tunnel))
+	}
+	host := VirtualHost(Inbound, []string{"*"}, routes)
 	return WithDeadlineStatus(&routev3.RouteConfiguration{Name: Inbound, VirtualHosts: []*routev3.VirtualHost{host}})
 }

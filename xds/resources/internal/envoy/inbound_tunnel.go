@@ -1,0 +1,56 @@
+package envoy
+
+import (
+	"net/http"
+	"strconv"
+
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
+
+	"github.com/fingerpost/fingerpost/internal/authz"
+)
+
+// InboundTunnels is the name of the [InboundTunnelCluster].
+const InboundTunnels = "inbound-tcp"
+
+// InboundTunnelCluster returns the cluster that connects tunnels to the application.
+func InboundTunnelCluster() *clusterv3.Cluster {
+	c := InboundCluster(nil)
+	c.Name, c.ConnectTimeout, c.TypedExtensionProtocolOptions = InboundTunnels, duration(tcpConnectTimeout), nil
+	return c
+}
+
+// tunnelRoute returns the route that terminates the tunnels to a port, and is named after the port. The route for
+// requests never matches a tunnel, which has no path, and does not allow CONNECT.
+func tunnelRoute(rules authz.Rules, tunnel authz.Call) *routev3.Route {
+	route := &routev3.Route{
+		Name: strconv.Itoa(int(tunnel.Port)),
+		Match: &routev3.RouteMatch{
+			PathSpecifier: &routev3.RouteMatch_ConnectMatcher_{ConnectMatcher: &routev3.RouteMatch_ConnectMatcher{}},
+			Headers:       []*routev3.HeaderMatcher{isConnect()}, // the matcher also accepts CONNECT-UDP
+			FilterState: []*matcherv3.FilterStateMatcher{{
+				Key:     serverNameState,
+				Matcher: &matcherv3.FilterStateMatcher_StringMatch{StringMatch: namesPort(tunnel.Port)},
+			}},
+		},
+		Action: &routev3.Route_Route{Route: &routev3.RouteAction{
+			ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: InboundTunnels},
+			Timeout:          duration(0),
+			IdleTimeout:      duration(0),
+			UpgradeConfigs: []*routev3.RouteAction_UpgradeConfig{{
+				UpgradeType:   http.MethodConnect,
+				ConnectConfig: &routev3.RouteAction_UpgradeConfig_ConnectConfig{},
+			}},
+		}},
+	}
+	setRules(route, rules, tunnel)
+	return route
+}
+
+func isConnect() *routev3.HeaderMatcher {
+	return &routev3.HeaderMatcher{
+		Name:                 ":method",
+		HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: textIs(http.MethodConnect)},
+	}
+}
