@@ -79,6 +79,7 @@ const (
 	Grpcio      = "grpcio"        // a Python interpreter that has grpcio
 	OpenAPI     = "openapi"       // a directory with the schemas of Kubernetes, such as 1.37.json
 	Dagre       = "dagre"         // a directory with node_modules
+	Servers     = "servers"       // a root directory with Debian's PostgreSQL, Redis and nginx, and their clients
 )
 
 const (
@@ -141,6 +142,7 @@ var all = []Tool{
 	{GrpcJava, javaVersion, TestAll, "grpc-java", ""},
 	{GrpcJavaXDS, javaVersion, TestAll, "grpc-java-xds", ""},
 	{Tonic, tonicVersion, TestAll, "tonic", ""},
+	{Servers, "1", TestAll, "", ""}, // not pinned: Debian's current packages
 	{"golangci-lint", lintVersion, Lint, "lint", "github.com/golangci/golangci-lint/v2/cmd/golangci-lint"},
 	{"ruff", ruffVersion, Lint, "ruff", ""},
 	{"shellcheck", shellCheckVersion, Lint, "shellcheck", ""},

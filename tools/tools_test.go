@@ -14,6 +14,8 @@ func TestVersionsAreThoseOfTheModuleFiles(t *testing.T) {
 	for _, tool := range tools.All() {
 		file, want := filepath.Join(tool.Module, "go.mod"), tool.Version
 		switch tool.Name {
+		case tools.Servers:
+			continue
 		case "envoy", tools.Grpcio, "ruff", "shellcheck":
 			file, want = filepath.Join(tool.Module, "requirements.txt"), "=="+tool.Version
 		case tools.GrpcJS:

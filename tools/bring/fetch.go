@@ -28,6 +28,7 @@ var fetchers = map[string]func(context.Context, tools.Tool, string) error{
 	tools.GrpcJava:    fetchGrpcJava,
 	tools.GrpcJavaXDS: fetchGrpcJava,
 	tools.OpenAPI:     fetchOpenAPI,
+	tools.Servers:     fetchServers,
 	tools.Tonic:       buildTonic,
 }
 

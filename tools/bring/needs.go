@@ -85,6 +85,10 @@ print(sys.version)`),
 		toInstall: []string{tools.Tonic}, check: version("1.88", "", "cargo", "--version"),
 	},
 	{
+		name: "APT (to unpack Debian's PostgreSQL, Redis and nginx)", debian: "apt",
+		toInstall: []string{tools.Servers}, check: programs("apt-get", "apt-cache", "dpkg-deb"),
+	},
+	{
 		name: "iproute2", debian: "iproute2",
 		always: []string{kernel, guest}, check: programs("ip", "ss"),
 	},

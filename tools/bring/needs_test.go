@@ -53,7 +53,8 @@ func TestOneMessageNamesAllThatIsMissing(t *testing.T) {
 }
 
 func TestVersionsOutsideTheRangeAreMissing(t *testing.T) {
-	all := map[string]string{"make": "", "git": "", "ip": "", "ss": "", "npm": "", "mvn": "", "sh": "", "chromium": ""}
+	all := map[string]string{"make": "", "git": "", "ip": "", "ss": "", "npm": "", "mvn": "", "sh": "", "chromium": "",
+		"apt-get": "", "apt-cache": "", "dpkg-deb": ""}
 	for _, row := range []struct {
 		program, output string
 		lacks           string // empty: nothing
