@@ -9,13 +9,14 @@ const (
 	StatusUnknown          = "UNKNOWN"
 	StatusDeadlineExceeded = "DEADLINE_EXCEEDED"
 	StatusUnimplemented    = "UNIMPLEMENTED"
+	StatusInternal         = "INTERNAL"
 	StatusUnavailable      = "UNAVAILABLE"
 )
 
 // statusNames maps gRPC status codes to names.
 var statusNames = [...]string{
 	StatusOK, StatusCancelled, StatusUnknown, "INVALID_ARGUMENT", StatusDeadlineExceeded, "NOT_FOUND", "ALREADY_EXISTS", "PERMISSION_DENIED",
-	"RESOURCE_EXHAUSTED", "FAILED_PRECONDITION", "ABORTED", "OUT_OF_RANGE", StatusUnimplemented, "INTERNAL", StatusUnavailable, "DATA_LOSS", "UNAUTHENTICATED",
+	"RESOURCE_EXHAUSTED", "FAILED_PRECONDITION", "ABORTED", "OUT_OF_RANGE", StatusUnimplemented, StatusInternal, StatusUnavailable, "DATA_LOSS", "UNAUTHENTICATED",
 }
 
 // StatusOf returns the name of a decimal gRPC status code. Like gRPC clients, it maps invalid codes to UNKNOWN.
@@ -32,7 +33,7 @@ func StatusOf(number string) string {
 func StatusOfHTTP(code uint32) string {
 	switch code {
 	case 400:
-		return "INTERNAL"
+		return StatusInternal
 	case 401:
 		return "UNAUTHENTICATED"
 	case 403:

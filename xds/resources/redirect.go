@@ -73,7 +73,7 @@ func (c *Compiler) compileRedirectTable(namespace string, routed []routedHost) {
 	}
 	hosts, hedged := splitHosts(numbered)
 	table := envoy.RedirectTable(c.redirectSeries, envoy.WithoutOnDemand(hosts))
-	table = envoy.WithDeadlineOffset(envoy.AddHedgedHosts(table, hedged))
+	table = envoy.AddHedgedHosts(table, hedged)
 	c.publish(xds.Route, table.GetName(), noCELRedirectTableScope(namespace), table)
 	c.publish(xds.Route, table.GetName(), redirectTableScope(namespace), envoy.WithDeadlineStatus(table))
 }

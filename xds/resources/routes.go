@@ -268,7 +268,7 @@ func (c *Compiler) compileRouteTable(namespace string, mode ClusterMode, routed 
 	for i, scope := range mode.scopes(namespace) {
 		if i == 1 {
 			table = envoy.RouteTable(hosts, envoy.DefaultRouteV3(c.options.ClusterDomain, namespace, mode.String()))
-			table = envoy.WithDeadlineStatus(envoy.WithDeadlineOffset(envoy.AddHedgedHosts(table, hedged)))
+			table = envoy.WithDeadlineStatus(envoy.AddHedgedHosts(table, hedged))
 		}
 		c.publish(xds.Route, RouteName, scope, table)
 	}

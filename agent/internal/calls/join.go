@@ -97,7 +97,7 @@ func (r *Receiver) join(c *caller, t *tags, answered map[string]bool) joined {
 }
 
 // isAnswered reports whether a server handled the counter's calls, which proves that the method exists.
-// DEADLINE_EXCEEDED proves nothing, because the sidecar sets no flag when it ends a call at its deadline.
+// DEADLINE_EXCEEDED proves nothing, because with mTLS it may come from the server's sidecar, which leaves no flag.
 func (t *tags) isAnswered() bool {
 	status := callstats.StatusOf(t.code)
 	return !t.isHTTP && t.owner != "" && t.flags == "" && t.code != "" && status != callstats.StatusUnimplemented && status != callstats.StatusDeadlineExceeded
@@ -170,6 +170,8 @@ func outcomeOf(t *tags) outcomeKey {
 		o.status = "HTTP " + t.code
 	case strings.HasPrefix(t.code, "HTTP "): // the caller sent JSON
 		o.status = t.code
+	case t.code == "2" && responseWasCut(t.flags): // Envoy derives UNKNOWN from the HTTP status 200
+		o.status = callstats.StatusInternal
 	default:
 		o.status = callstats.StatusOf(t.code)
 	}
@@ -188,8 +190,14 @@ func (k *outcomeKey) reason() string {
 }
 
 // callerCanceled reports whether the response flags show that the caller ended the call.
-func callerCanceled(flags string) bool {
-	return slices.ContainsFunc(strings.Split(flags, ","), func(f string) bool { return f == "DR" || f == "DC" })
+func callerCanceled(flags string) bool { return hasAnyFlag(flags, "DR", "DC") }
+
+// responseWasCut reports whether the response flags show that the server or a timeout interrupted a call. If the response
+// has started, the sidecar then resets the stream, which the caller reports as INTERNAL.
+func responseWasCut(flags string) bool { return hasAnyFlag(flags, "UR", "UC", "UPE", "UT") }
+
+func hasAnyFlag(flags string, names ...string) bool {
+	return slices.ContainsFunc(strings.Split(flags, ","), func(f string) bool { return slices.Contains(names, f) })
 }
 
 // ownerRef is an entry of an ownerIndex.

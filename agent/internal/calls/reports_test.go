@@ -129,6 +129,25 @@ func TestDeadlinesAreNotCancelledCalls(t *testing.T) {
 	a.waitTotal(get, "CANCELLED", 1)
 }
 
+// Envoy counts a stream that the server resets after the response headers as UNKNOWN.
+func TestResetStreamsAreDeadlineExceededOrInternal(t *testing.T) {
+	n := newNode(t)
+	a, e := n.start(), n.envoy("web")
+	e.connect(a)
+	e.flush(5*time.Second, series{"/" + get, "0", "", 1, 1})
+	a.waitTotal(get, "OK", 1)
+	reset := func(took time.Duration) *accesslog.HTTPAccessLogEntry {
+		e := entry(took, "50m", "", &accesslog.ResponseFlags{UpstreamRemoteReset: true})
+		e.Response = &accesslog.HTTPResponseProperties{ResponseCode: wrapperspb.UInt32(200)}
+		return e
+	}
+	n.log(a, e.pod, reset(50*time.Millisecond), reset(51*time.Millisecond), reset(time.Millisecond))
+	e.flush(10*time.Second, series{"/" + get, "0", "", 1, 0}, series{"/" + get, "2", "UR", 3, 3})
+	e.flush(15*time.Second, series{"/" + get, "0", "", 1, 0}, series{"/" + get, "2", "UR", 3, 0})
+	a.waitTotal(get, "DEADLINE_EXCEEDED", 2)
+	a.waitTotal(get, "INTERNAL", 1)
+}
+
 func TestSuccessorGoesOnCounting(t *testing.T) {
 	n := newNode(t)
 	old, e := n.start(), n.envoy("web")

@@ -51,8 +51,9 @@ type counter struct {
 	joinedAt time.Time // zero unless the join was provisional
 	// held are calls that may have exceeded their deadline. They are counted with the next flush, because the access
 	// log entries that decide this can arrive after the counter.
-	held batch
-	path uint64 // hash of the path, for sidecar.late
+	held        batch
+	heldLatency callstats.Latency
+	path        uint64 // hash of the path, for sidecar.late
 	// unreadyAt is the last time that the Service had no ready endpoint. It is only set for calls that were not sent to
 	// a pod's address.
 	unreadyAt time.Time

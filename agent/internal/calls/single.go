@@ -3,6 +3,7 @@ package calls
 import (
 	"cmp"
 	"net"
+	"net/http"
 	"net/netip"
 	"net/url"
 	"strconv"
@@ -147,6 +148,8 @@ func grpcStatus(response *accesslog.HTTPResponseProperties, flags string) (statu
 		return callstats.StatusCancelled, ""
 	case number != "":
 		return callstats.StatusOf(number), sanitize(message)
+	case code == http.StatusOK && responseWasCut(flags):
+		return callstats.StatusInternal, ""
 	}
 	return callstats.StatusOfHTTP(code), ""
 }
@@ -174,7 +177,7 @@ func (r *Receiver) setCallee(f *Failure, common *accesslog.AccessLogCommon) {
 }
 
 // hasPassedDeadline reports whether a call ended because its deadline passed. Whichever notices first ends the call:
-// the caller, the sidecar or the server.
+// the caller or the server.
 func hasPassedDeadline(f *callstats.Call, flags string) bool {
 	// The caller's clock starts before the sidecar's: by a few milliseconds, or much more on a busy node.
 	tolerance := max(0.005, min(f.Deadline/4, 0.5))

@@ -243,7 +243,11 @@ func (s *state) add(sc *sidecar, f *flush, found map[uint64]*joined, unready map
 	for i := range f.latencies {
 		if c := sc.counters[f.latencies[i].id]; c != nil && c.outcome != nil {
 			c.outcome = s.current(c.outcome)
-			c.outcome.row.countLatency(c.outcome.status, f.latencies[i].Latency, now)
+			if c.outcome.mayBeDeadline() {
+				c.heldLatency.Add(f.latencies[i].Latency)
+			} else {
+				c.outcome.countLatency(f.latencies[i].Latency, now)
+			}
 		}
 	}
 	return used, beyond
@@ -251,74 +255,6 @@ func (s *state) add(sc *sidecar, f *flush, found map[uint64]*joined, unready map
 
 func isKnownMethod(method string) bool {
 	return method != callstats.MethodHTTP && method != callstats.MethodOther && !strings.HasSuffix(method, "/"+callstats.MethodOther)
-}
-
-// mayBeDeadline reports whether calls with this outcome may have exceeded their deadline, with the caller or the server
-// ending them before the sidecar did.
-func (k *outcomeKey) mayBeDeadline() bool {
-	return k.status == callstats.StatusCancelled && k.flags != "" || k.status == callstats.StatusUnavailable && k.flags == "UR"
-}
-
-// countHeld counts a sidecar's held calls, reclassifying those that exceeded their deadline according to the access
-// log.
-func (s *state) countHeld(sc *sidecar, now time.Time) {
-	for _, c := range sc.counters {
-		if c.held.n == 0 {
-			continue
-		}
-		late := min(c.held.n, sc.lateBefore[c.path]+sc.late[c.path])
-		if late > 0 {
-			to, _ := s.outcomeOf(&joined{row: c.outcome.row.rowKey, outcome: outcomeKey{callstats.StatusDeadlineExceeded, c.outcome.flags}})
-			to.count(c.held.take(late), now)
-			before := min(late, sc.lateBefore[c.path])
-			if before > 0 {
-				sc.lateBefore[c.path] -= before
-			}
-			if late > before {
-				sc.late[c.path] -= late - before
-			}
-		}
-		if c.held.n > 0 {
-			c.outcome = s.current(c.outcome)
-			c.outcome.count(c.held, now)
-		}
-		c.held = batch{}
-		s.changes++
-	}
-}
-
-// lastCallsTime is how long after a sidecar's last flush its remaining access log entries may arrive.
-const lastCallsTime = 2 * time.Second
-
-// countHeldOfEnded calls countHeld for disconnected sidecars, which will send no further flush. It reports whether some
-// disconnected too recently to be counted.
-func (s *state) countHeldOfEnded(now time.Time) (tooEarly bool) {
-	for _, list := range s.sidecars {
-		for _, sc := range list {
-			switch {
-			case sc.stream != nil:
-			case now.Sub(sc.seen) > lastCallsTime:
-				s.countHeld(sc, now)
-			default:
-				tooEarly = true
-			}
-		}
-	}
-	return tooEarly
-}
-
-// noteDeadline records that a pod's call exceeded its deadline although the pod's counters show another status.
-func (s *state) noteDeadline(pod, path string, now time.Time) {
-	const maxLate = 1 << 10
-	for _, sc := range s.sidecars[pod] {
-		if sc.stream == nil && now.Sub(sc.seen) > lastCallsTime || len(sc.late) >= maxLate {
-			continue
-		}
-		if sc.late == nil {
-			sc.late = map[uint64]uint64{}
-		}
-		sc.late[hash(path)]++
-	}
 }
 
 // goneAfter is how long a sidecar is tracked after its pod is deleted.

@@ -279,18 +279,17 @@ func (c *caller) request(client *http.Client, addr, host string, code int) {
 	c.shop.expected.add(kind{c.workload, "page-1", "HTTP", fmt.Sprintf("HTTP %d", resp.StatusCode)})
 }
 
-// httpClient returns a client in the network of the pod, for HTTP/1.1 or for HTTP/2 without TLS.
-func (c *caller) httpClient(http2 bool) *http.Client {
+// httpClient returns an HTTP/1.1 client in the network of the pod.
+func (c *caller) httpClient() *http.Client {
 	transport := &http.Transport{Protocols: &http.Protocols{}, DialContext: func(ctx context.Context, network, addr string) (net.Conn, error) {
 		return c.Network.Dial(ctx, network, addr)
 	}}
-	transport.Protocols.SetHTTP1(!http2)
-	transport.Protocols.SetUnencryptedHTTP2(http2)
+	transport.Protocols.SetHTTP1(true)
 	c.T.Cleanup(transport.CloseIdleConnections)
 	return &http.Client{Transport: transport}
 }
 
-// timeOut makes a call whose deadline passes. Client, server and sidecar end the call at about the same time.
+// timeOut makes a call whose deadline passes. Client and server end the call at about the same time.
 func (c *caller) timeOut() {
 	ctx, cancel := context.WithTimeout(metadata.AppendToOutgoingContext(c.T.Context(), wantStatus, never), time.Second)
 	defer cancel()
@@ -301,25 +300,14 @@ func (c *caller) timeOut() {
 	c.shop.expected.add(kind{c.workload, "stock-1", "shop.v1.Stock/Say", "DEADLINE_EXCEEDED"})
 }
 
-// passDeadline calls an unresponsive server with a deadline that only the sidecar enforces, because neither the client
-// nor the server implements gRPC.
-func (c *caller) passDeadline(client *http.Client) {
-	req, err := http.NewRequestWithContext(testbed.WithTimeout(c.T), http.MethodPost, fmt.Sprintf("http://127.0.0.1:%d/shop.v1.Page/Get", c.EgressPort), strings.NewReader("\x00\x00\x00\x00\x00"))
-	if err != nil {
-		c.T.Error(err)
-		return
-	}
-	req.Host = "page:80"
-	req.Header = http.Header{"Content-Type": {"application/grpc"}, "Te": {"trailers"}, "Grpc-Timeout": {"1S"}}
-	resp, err := client.Do(req)
-	if err != nil {
+// passDeadline calls an unresponsive server with a deadline that only the client enforces, because the server does not
+// implement gRPC.
+func (c *caller) passDeadline() {
+	ctx, cancel := context.WithTimeout(c.T.Context(), time.Second)
+	defer cancel()
+	conn := c.Dial(fmt.Sprintf("127.0.0.1:%d", c.EgressPort), "page:80")
+	if _, err := demo.Say(ctx, conn, "shop.v1.Page"); status.Code(err) != codes.DeadlineExceeded {
 		c.T.Errorf("%s makes a call with a deadline: %v", c.ID, err)
-		return
-	}
-	defer resp.Body.Close()
-	_, _ = io.Copy(io.Discard, resp.Body)
-	if got := resp.Header.Get("Grpc-Status") + resp.Trailer.Get("Grpc-Status"); got != "4" {
-		c.T.Errorf("%s makes a call with a deadline, which ends with status %q", c.ID, got)
 	}
 	c.shop.expected.add(kind{c.workload, "page-1", "shop.v1.Page/other", "DEADLINE_EXCEEDED"})
 }

@@ -119,7 +119,7 @@ func hasGap(r callstats.Report, away callstats.Gap) bool {
 
 // failWithoutServer makes calls that no server ends, and calls that are not gRPC.
 func (c *caller) failWithoutServer() {
-	http1, http2 := c.httpClient(false), c.httpClient(true)
+	http1 := c.httpClient()
 	gone := c.Dial("10.96.0.12:80", "gone.prod.svc:80")
 	dialled := fmt.Sprintf("127.0.0.1:%d", c.EgressPort)
 	// Deadlines must not pass while the sidecar fetches a cluster and connects: no pod is chosen then.
@@ -129,7 +129,7 @@ func (c *caller) failWithoutServer() {
 	defer callers.Wait()
 	for range 10 {
 		callers.Go(func() {
-			c.passDeadline(http2)
+			c.passDeadline()
 			c.timeOut()
 			c.expect("", "shop.v1.Gone/Say", gone, codes.Unavailable)                   // refused
 			c.expect("stock-1", "shop.v1.Stock/Invented", c.stock, codes.Unimplemented) // by the server

@@ -3,6 +3,7 @@ package sidecars_test
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -17,6 +18,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/emptypb"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
@@ -24,6 +26,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/annotations"
+	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
@@ -54,6 +57,17 @@ func (s *hangingServer) option() grpc.ServerOption {
 		}
 		<-s.t.Context().Done()
 		return nil, ctx.Err()
+	})
+}
+
+// streamOption makes streams hang after their first message.
+func (s *hangingServer) streamOption() grpc.ServerOption {
+	return grpc.StreamInterceptor(func(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
+		err := next(srv, stream)
+		if strings.HasPrefix(info.FullMethod, "/"+slowService+"/") {
+			<-s.t.Context().Done()
+		}
+		return err
 	})
 }
 
@@ -101,7 +115,7 @@ func (p *deadlinePath) connect(t *testing.T) *http.Client {
 	return client
 }
 
-// check verifies that 300 concurrent calls fail with DEADLINE_EXCEEDED, whichever timer expires first.
+// check verifies that 300 concurrent calls fail with DEADLINE_EXCEEDED if the server's timer expires first.
 func (p *deadlinePath) check(t *testing.T) {
 	client := p.connect(t)
 	timeouts := []string{"30m", "29999u", "29999999n"}
@@ -122,10 +136,43 @@ func (p *deadlinePath) check(t *testing.T) {
 	for result, n := range wrong {
 		t.Errorf("%d calls ended with status %s", n, result)
 	}
+	p.checkStreams(t)
+}
+
+// checkStreams verifies that streams which reach their deadline after a message end with DEADLINE_EXCEEDED. A busy client
+// can see the server's reset before its own timer, which is rare. A timer in the sidecar would reset every second stream.
+func (p *deadlinePath) checkStreams(t *testing.T) {
+	const clients, streams, maxReset = 5, 20, 10
+	conn := testbed.DialFrom(t, p.network, p.address, grpc.WithAuthority(p.authority))
+	var calls sync.WaitGroup
+	var reset atomic.Int64
+	for range clients {
+		calls.Go(func() {
+			for range streams {
+				ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+				stream, err := demo.Chat(ctx, conn, slowService)
+				if err == nil {
+					_, err = stream.Ask("first")
+				}
+				if err == nil || errors.Is(err, io.EOF) { // a send on a stream that has ended returns io.EOF
+					err = stream.RecvMsg(&emptypb.Empty{})
+				}
+				cancel()
+				if code := status.Code(err); code == codes.Internal {
+					reset.Add(1)
+				} else if code != codes.DeadlineExceeded {
+					t.Errorf("a stream ended with %v", err)
+				}
+			}
+		})
+	}
+	calls.Wait()
+	if t.Logf("%d of %d streams were reset", reset.Load(), clients*streams); reset.Load() > maxReset {
+		t.Errorf("want at most %d", maxReset)
+	}
 }
 
 // deadlineServices are the Services in front of a hangingServer, with the rule of their HTTPRoute or a pod annotation.
-// With timeouts.request the sidecar has no timer for the deadline, so the server is always first.
 var deadlineServices = []struct{ name, rule, retryOn string }{
 	{name: "plain"},
 	{name: "retried", retryOn: "reset,unavailable"},
@@ -150,7 +197,7 @@ func TestCallsPastTheirDeadlineEndDeadlineExceeded(t *testing.T) {
 	server := &hangingServer{t: t}
 	n := testbed.NewRouteNode(t)
 	for _, s := range deadlineServices {
-		pod, _ := n.Serve(s.name+"-1-a", []string{slowService}, server.option())
+		pod, _ := n.Serve(s.name+"-1-a", []string{slowService}, server.option(), server.streamOption())
 		annotateHangingPod(pod, s.retryOn)
 		n.AddService(s.name, pod)
 		if s.rule != "" {
@@ -164,6 +211,29 @@ func TestCallsPastTheirDeadlineEndDeadlineExceeded(t *testing.T) {
 		p := &deadlinePath{address: address, authority: s.name + ":80"}
 		t.Run(s.name, p.check)
 	}
+	waitCountedAsDeadlines(t, n.Agent, len(deadlineServices)*380)
+}
+
+// waitCountedAsDeadlines waits until the call metrics have at least that many calls that exceeded their deadline. It does
+// not require all of them, because a call that a busy client sent late looks canceled.
+func waitCountedAsDeadlines(t *testing.T, a *testbed.Agent, atLeast int) {
+	harness.Eventually(t, testbed.Timeout, func() error {
+		var reports []callstats.Report
+		if _, text, err := a.Get("/calls"); err != nil || json.Unmarshal([]byte(text), &reports) != nil || len(reports) != 1 {
+			return fmt.Errorf("/calls: %q, %v", text, err)
+		}
+		totals := map[string]int{}
+		for _, row := range reports[0].Rows {
+			for _, o := range row.Outcomes {
+				totals[o.Status] += int(o.Total)
+			}
+		}
+		if totals[callstats.StatusDeadlineExceeded] < atLeast || totals[callstats.StatusUnknown] > 0 {
+			return fmt.Errorf("the calls are counted as %v", totals)
+		}
+		t.Log(totals)
+		return nil
+	})
 }
 
 func TestRedirectedCallsPastTheirDeadlineEndDeadlineExceeded(t *testing.T) {
@@ -173,7 +243,7 @@ func TestRedirectedCallsPastTheirDeadlineEndDeadlineExceeded(t *testing.T) {
 		ip := fmt.Sprint("10.77.5.", i+1)
 		n.Network.Claim(t, ip)
 		err := n.Network.Do(func() error {
-			sample, err := demo.StartSample(s.name, ip+":50051", []string{slowService}, server.option())
+			sample, err := demo.StartSample(s.name, ip+":50051", []string{slowService}, server.option(), server.streamOption())
 			if err == nil {
 				t.Cleanup(sample.Stop)
 			}
@@ -198,7 +268,7 @@ func TestRedirectedCallsPastTheirDeadlineEndDeadlineExceeded(t *testing.T) {
 	}
 }
 
-// With mTLS it is the server's sidecar that receives the reset. The route turns the timer of the caller's sidecar off.
+// With mTLS it is the server's sidecar that receives the reset.
 func TestTLSCallsPastTheirDeadlineEndDeadlineExceeded(t *testing.T) {
 	api, crds := harness.SharedAPIServer(t), harness.GatewayCRDs(t)
 	api.InstallCRDs(t, crds...)
@@ -206,7 +276,7 @@ func TestTLSCallsPastTheirDeadlineEndDeadlineExceeded(t *testing.T) {
 	server := &hangingServer{t: t}
 	n := testbed.NewTLSNode(t, nil)
 	callee := n.NewPod("slow-1-a", mtls.Strict, func(p *corev1.Pod) { annotateHangingPod(p, "") })
-	callee.StartSidecar().Serve(slowService, server.option())
+	callee.StartSidecar().Serve(slowService, server.option(), server.streamOption())
 	caller := n.NewPod("web-1-a", mtls.Strict).StartSidecar()
 	p := &deadlinePath{network: caller.Network, address: n.AddService("slow", callee)}
 	t.Run("plain", p.check)

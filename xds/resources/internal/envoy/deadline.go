@@ -1,8 +1,6 @@
 package envoy
 
 import (
-	"time"
-
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	"google.golang.org/protobuf/proto"
@@ -11,30 +9,16 @@ import (
 // CELFormatter is the name of the Envoy extension that [WithDeadlineStatus] requires.
 const CELFormatter = "envoy.formatter.cel"
 
-// callersDeadline limits a call only by the deadline in its grpc-timeout header.
+// callersDeadline limits a call only by the deadline in its grpc-timeout header. It is for proxyless clients and for the
+// redirect listener of bootstrap version 2, which must not change.
+//
+// Other routes of sidecars have no timer, and leave it to the caller to end its call. Envoy's timer often fires before
+// the caller's, and after the response headers Envoy can only reset a stream, which the caller reports as INTERNAL.
 func callersDeadline() *routev3.RouteAction_MaxStreamDuration {
 	return &routev3.RouteAction_MaxStreamDuration{
 		MaxStreamDuration:    duration(0),
 		GrpcTimeoutHeaderMax: duration(0),
 	}
-}
-
-// deadlineOffset is how long before the caller's deadline the sidecar ends a call. Both timers start at almost the same
-// time, and if the caller's fired first, the call would be recorded as canceled.
-const deadlineOffset = 2 * time.Millisecond
-
-// WithDeadlineOffset returns a copy of the route table that ends calls just before the caller's deadline. Envoy ignores
-// the offset for deadlines shorter than it.
-func WithDeadlineOffset(table *routev3.RouteConfiguration) *routev3.RouteConfiguration {
-	table = proto.CloneOf(table)
-	for _, host := range table.GetVirtualHosts() {
-		for _, r := range host.GetRoutes() {
-			if d := r.GetRoute().GetMaxStreamDuration(); d.GetGrpcTimeoutHeaderMax() != nil {
-				d.GrpcTimeoutHeaderOffset = duration(deadlineOffset)
-			}
-		}
-	}
-	return table
 }
 
 // elapsedHeader passes the age of a call, in whole milliseconds, to [deadlineStatus]: CEL has no clock. Envoy
@@ -54,8 +38,7 @@ const deadlineStatus = `%CEL(response.code_details.startsWith('upstream_reset_be
 // DEADLINE_EXCEEDED, as a gRPC client does on a direct connection.
 //
 // A gRPC server resets a stream when its deadline expires, and Envoy reports every reset as UNAVAILABLE, which clients
-// retry. Envoy's own timer cannot prevent that. Inbound routes and routes with a timeout have none, and a worker that
-// was descheduled handles the reset before its overdue timer, whatever the offset.
+// retry. That reply can reach the caller before the caller's own timer fires.
 //
 // Envoy applies the headers of a virtual host before those of the table, also to its own replies, and keeps a
 // grpc-status that is already set.

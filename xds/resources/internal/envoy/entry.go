@@ -262,8 +262,7 @@ func mirrorPolicies(mirrors []Share) []*routev3.RouteAction_RequestMirrorPolicy 
 // applyTimeoutsAndRetries overrides the defaults with a rule's timeouts and retries.
 func applyTimeoutsAndRetries(a *routev3.RouteAction, rule *nodecache.RouteRule) {
 	if rule.Timeout > 0 {
-		// Envoy ignores the timeout if a maximum duration is set.
-		a.Timeout, a.MaxStreamDuration = duration(rule.Timeout), nil
+		a.Timeout = duration(rule.Timeout)
 	}
 	if rule.BackendTimeout > 0 {
 		a.RetryPolicy.PerTryTimeout = duration(rule.BackendTimeout)

@@ -38,7 +38,8 @@ func setRedirectRoutes(m *hcmv3.HttpConnectionManager, series uint32, version in
 		return
 	}
 	routes := redirectRoutes(Redirect, redirectV2, nil)
-	routes.GetVirtualHosts()[0].GetRoutes()[0].GetRoute().RetryPolicy = redirectV2RetryPolicy()
+	action := routes.GetVirtualHosts()[0].GetRoutes()[0].GetRoute()
+	action.RetryPolicy, action.MaxStreamDuration = redirectV2RetryPolicy(), callersDeadline()
 	m.RouteSpecifier = &hcmv3.HttpConnectionManager_RouteConfig{RouteConfig: routes}
 }
 
@@ -52,7 +53,7 @@ func RedirectTable(series uint32, hosts []*routev3.VirtualHost) *routev3.RouteCo
 	table.VhostHeader = RedirectHeader
 	rest := table.GetVirtualHosts()[len(hosts)]
 	rest.RequestBodyBufferLimit = bodyLimit()
-	return WithDeadlineOffset(table)
+	return table
 }
 
 // redirectRoutes returns a route table with the given hosts, followed by a catch-all host that sends each call to its

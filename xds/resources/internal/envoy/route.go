@@ -121,7 +121,6 @@ func defaultAction() *routev3.RouteAction {
 		ClusterNotFoundResponseCode: routev3.RouteAction_SERVICE_UNAVAILABLE,
 		Timeout:                     duration(0), // Envoy's default of 15s would cut off streams
 		IdleTimeout:                 duration(0),
-		MaxStreamDuration:           callersDeadline(),
 		RetryPolicy:                 defaultRetryPolicy(),
 	}
 }

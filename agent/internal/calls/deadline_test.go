@@ -1,0 +1,33 @@
+package calls
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/fingerpost/fingerpost/internal/callstats"
+)
+
+func TestLatencyOfLateCallsIsReclassifiedWithThem(t *testing.T) {
+	now := time.Unix(1e9, 0)
+	s := newState(DefaultSeries, now)
+	sc := s.addSidecar("shop/a", now.Unix())
+	r := reported{tags: tags{path: "/a.B/C", flags: "DR", owner: "shop/b"}, total: 3}
+	r.id = r.tags.id()
+	fast, slow := slices.Index(callstats.Bounds, 0.01), slices.Index(callstats.Bounds, 1)
+	l := callstats.Latency{Buckets: make([]uint64, len(callstats.Bounds)+1), Seconds: 2.01}
+	l.Buckets[fast], l.Buckets[slow] = 1, 2
+	key := rowKey{method: "a.B/C"}
+	f := &flush{started: now.Unix(), uptime: 3, counters: []reported{r}, latencies: []latency{{r.id, l}}}
+	s.add(sc, f, map[uint64]*joined{r.id: {row: key, outcome: outcomeOf(&r.tags)}}, nil, now)
+	s.noteDeadline("shop/a", "/a.B/C", now)
+	s.noteDeadline("shop/a", "/a.B/C", now)
+	s.countHeld(sc, now)
+	durations := s.rows[key].durations
+	if got := durations[callstats.StatusDeadlineExceeded]; got.Count() != 2 || got.Buckets[slow] != 2 || got.Seconds < 1.99 {
+		t.Errorf("DEADLINE_EXCEEDED has the latency %v, want two calls of 1s", got)
+	}
+	if got := durations[callstats.StatusCancelled]; got.Count() != 1 || got.Buckets[fast] != 1 || got.Seconds > 0.02 {
+		t.Errorf("CANCELLED has the latency %v, want one call of 10ms", got)
+	}
+}
