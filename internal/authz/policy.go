@@ -42,6 +42,9 @@ const (
 	Any                = "*"         // wildcard for a service account name; the namespace may then be a wildcard too
 )
 
+// MaxPorts is the maximum number of ports of a rule in the CRD schema.
+const MaxPorts = 128
+
 // Policy is an AuthorizationPolicy. It must not be modified after it is added to a [Set].
 type Policy struct {
 	metav1.TypeMeta

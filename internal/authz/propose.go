@@ -13,8 +13,8 @@ import (
 const maxName = 240
 
 // Propose returns a shadow-mode policy for each workload whose sidecars have reported calls. The policy allows the
-// observed calls to methods that exist. A proposal never reuses the name of an enforced policy or of a policy with
-// other targets, because applying the proposal would disable that policy.
+// observed tunnels, and calls to methods that exist. A proposal never reuses the name of an enforced policy or of a
+// policy with other targets, because applying the proposal would disable that policy.
 func (r *Report) Propose() []*Policy {
 	policies := []*Policy{}
 	for _, w := range r.Workloads {
@@ -36,29 +36,42 @@ func (r *Report) Propose() []*Policy {
 	return policies
 }
 
-// proposeRules returns a rule for each caller of a workload.
+// proposeRules returns up to two rules for each caller of a workload: one for its calls and one for its tunnels.
 func (r *Report) proposeRules(workload string) (rules []Rule) {
 	var callers []Reference
-	methods := map[Reference][]string{}
+	methods, ports := map[Reference][]string{}, map[Reference][]int32{}
 	for _, row := range r.Rows {
-		if row.Workload != workload || !row.Passed() || !row.Exists || row.IsHidden() {
+		if row.Workload != workload || !row.Passed() || !row.IsProposable() || row.IsHidden() {
 			continue
 		}
 		c := Reference{row.Caller.Namespace, row.Caller.Workload}
-		if methods[c] == nil {
+		if methods[c] == nil && ports[c] == nil {
 			callers = append(callers, c)
 		}
-		methods[c] = append(methods[c], row.Method)
+		if row.Port != 0 {
+			ports[c] = append(ports[c], int32(row.Port))
+		} else {
+			methods[c] = append(methods[c], row.Method)
+		}
 	}
-	for _, c := range callers {
-		name, source := c.Name, Source{Type: TypeWorkload, Workload: &c}
+	add := func(c Reference, prefix string, rule Rule) {
+		name := prefix + c.Name
 		if c.Namespace != r.Namespace {
 			name += "." + c.Namespace
 		}
-		name = freeName("from-"+name, func(name string) bool {
+		rule.Name = freeName(name, func(name string) bool {
 			return slices.ContainsFunc(rules, func(r Rule) bool { return r.Name == name })
 		})
-		rules = append(rules, Rule{Name: name, Sources: []Source{source}, GRPC: groupByService(methods[c])})
+		rule.Sources = []Source{{Type: TypeWorkload, Workload: &c}}
+		rules = append(rules, rule)
+	}
+	for _, c := range callers {
+		if methods[c] != nil {
+			add(c, "from-", Rule{GRPC: groupByService(methods[c])})
+		}
+		if ports[c] != nil {
+			add(c, "tcp-from-", Rule{Ports: slices.Compact(slices.Sorted(slices.Values(ports[c])))})
+		}
 	}
 	return rules
 }

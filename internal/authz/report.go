@@ -2,6 +2,7 @@ package authz
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"time"
 
@@ -12,6 +13,10 @@ const (
 	// MaxDays is the number of days before today for which agents retain inbound calls.
 	MaxDays = 35
 )
+
+// RevealMethods tells users how to make sidecars parse gRPC connections to a workload's pod IPs instead of tunneling them.
+const RevealMethods = "to record the methods, give the server a policy in shadow mode that has a rule with grpc, " +
+	"and restart its callers"
 
 // Report lists the mTLS calls that the sidecars of a namespace received, and how the policies evaluate them.
 type Report struct {
@@ -29,7 +34,21 @@ type PolicyView struct {
 	Version string   `json:"version"` // metadata.resourceVersion
 	Mode    string   `json:"mode"`
 	Targets []Target `json:"targets"`
+	Ports   []int32  `json:"ports,omitempty"` // of all rules
 	Error   string   `json:"error,omitempty"` // set if the policy is invalid
+}
+
+// View returns the policy without its rules.
+func (p *Policy) View() PolicyView {
+	view := PolicyView{Name: p.Name, Version: p.ResourceVersion, Mode: p.Spec.Mode, Targets: p.Spec.TargetRefs}
+	for _, rule := range p.Spec.Rules {
+		view.Ports = append(view.Ports, rule.Ports...)
+	}
+	view.Ports = slices.Compact(slices.Sorted(slices.Values(view.Ports)))
+	if p.Err != nil {
+		view.Error = p.Err.Error()
+	}
+	return view
 }
 
 // Workload is a workload that has pods, or that had pods with mTLS.
@@ -47,11 +66,15 @@ type Workload struct {
 	Incomplete bool `json:"incomplete,omitempty"`
 }
 
-// Row counts the calls of one caller to one method.
+// Row counts the calls of one caller to one method, or its tunnels to one port.
 type Row struct {
 	Workload string        `json:"workload"` // the callee, as KIND/NAME
 	Caller   mtls.Identity `json:"caller"`   // zero if the user may not see the caller's namespace
 	Method   string        `json:"method"`   // package.Service/Method, callstats.MethodHTTP or callstats.MethodOther
+	// Port is set only for tunnels; see [Row.SetTunnel].
+	Port uint16 `json:"port,omitempty"`
+	// GRPCPort is set if Port speaks gRPC, so the tunnels may have carried calls to any method.
+	GRPCPort bool `json:"grpc_port,omitempty"`
 	Counts
 	// Exists is set if a server has responded to the method, or reflection lists it.
 	Exists bool `json:"exists"`
@@ -77,6 +100,15 @@ func (c *Counts) Add(o Counts) {
 // Passed reports whether any call reached the server.
 func (c *Counts) Passed() bool { return c.Allowed+c.ShadowRefused > 0 || c.Open }
 
+// SetTunnel makes the row count the tunnels to a port. Clients that predate tunnels show the row as a method that is not
+// known to exist, and so propose no rule for it.
+func (r *Row) SetTunnel(port uint16) {
+	r.Port, r.Method, r.Exists = port, fmt.Sprint("TCP:", port), false
+}
+
+// IsProposable reports whether a rule can name the row's method or port.
+func (r *Row) IsProposable() bool { return r.Exists || r.Port != 0 }
+
 // IsHidden reports whether the user may not see the caller.
 func (r *Row) IsHidden() bool { return r.Caller == mtls.Identity{} }
 
@@ -101,6 +133,7 @@ func (r *Report) Compact() {
 	})
 	r.Rows = merge(r.Rows, compareRows, func(row *Row, o Row) {
 		row.Add(o.Counts)
+		row.GRPCPort = row.GRPCPort || o.GRPCPort
 		row.Exists, row.Permitted, row.Last = row.Exists || o.Exists, row.Permitted && o.Permitted, max(row.Last, o.Last)
 	})
 }

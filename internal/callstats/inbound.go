@@ -14,6 +14,9 @@ const (
 	StatFailed   = StatInbound + "failed"   // other gRPC calls, and streams that are still open
 	// StatRefused additionally counts the calls that a policy denied. Its tag is constant, so no limit applies.
 	StatRefused = StatInbound + "refused"
+	// StatInboundTunnels counts each tunnel when it is accepted or rejected, and then while it is open. Its name does not
+	// begin with StatInbound, because agents that predate tunnels would take those counters for HTTP requests.
+	StatInboundTunnels = StatScope + ".inbound_tunnels"
 
 	MaxInboundSeries = 2000
 	// OpenStreamInterval is the interval at which a sidecar counts streams that are still open, which may last for
@@ -29,7 +32,7 @@ type InboundTag struct {
 	Enforced string // decision of the enforced policies: allowed or denied
 	Shadow   string // decision of the shadow-mode policies
 	Caller   string // from the verified client certificate; see authz.FormatCaller
-	Path     string // truncated to 320 bytes; empty for non-gRPC requests
+	Path     string // truncated to 320 bytes; empty for non-gRPC requests; for a tunnel, the port if it is declared
 }
 
 // String joins the fields with "|". The path is last, because callers control its content.

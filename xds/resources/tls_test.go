@@ -131,8 +131,13 @@ func TestStrictSidecarCallsNoExternalName(t *testing.T) {
 func TestListenersOfSidecarsWithTLSKeepTheirBytes(t *testing.T) {
 	p := pod("10.0.0.1", nodecache.Serving)
 	p.More = []netip.Addr{netip.MustParseAddr("fd00::1")}
-	for dir, fewStats := range map[string]bool{"shape-3-tls": false, "shape-3-tls/few-stats": true} {
-		all, err := (&resources.SidecarTLS{Pod: p, FewStats: fewStats}).Resources("sidecar")
+	for dir, sidecar := range map[string]resources.SidecarTLS{
+		"shape-3-tls":           {Pod: p},
+		"shape-3-tls/few-stats": {Pod: p, FewStats: true},
+		"shape-4-tls":           {Pod: p, BootstrapVersion: 4},
+		"shape-4-tls/few-stats": {Pod: p, BootstrapVersion: 4, FewStats: true},
+	} {
+		all, err := sidecar.Resources("sidecar")
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -12,7 +12,6 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/inbound"
 	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
 	"github.com/fingerpost/fingerpost/internal/authz"
-	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/ads"
 )
@@ -105,17 +104,13 @@ func (r *Receiver) Inbound(namespace string, days int) (*authz.Report, error) {
 	report.Workloads = append(r.describeWorkloads(namespace, reporting), report.Workloads...)
 	policies := set.InNamespace(namespace)
 	for _, p := range policies {
-		view := authz.PolicyView{Name: p.Name, Version: p.ResourceVersion, Mode: p.Spec.Mode, Targets: p.Spec.TargetRefs}
-		if p.Err != nil {
-			view.Error = p.Err.Error()
-		}
-		report.Policies = append(report.Policies, view)
+		report.Policies = append(report.Policies, p.View())
 	}
 	report.Compact()
+	ports := r.workloadPorts(namespace)
 	for i := range report.Rows {
 		row := &report.Rows[i]
-		rules := policies.Of(row.Workload)
-		row.Permitted = len(rules) == 0 || rules.Match(authz.Call{Caller: row.Caller, Path: "/" + row.Method, IsGRPC: row.Method != callstats.MethodHTTP}) != ""
+		ports[row.Workload].evaluate(row, policies.Of(row.Workload))
 	}
 	return report, nil
 }

@@ -1,4 +1,4 @@
-// Package inbound aggregates the reports of sidecars with mTLS: received calls per day, and failed handshakes.
+// Package inbound aggregates the reports of sidecars with mTLS: received calls and tunnels per day, and failed handshakes.
 //
 //	metric ─ParseCounter─▶ Counter ─Totals.Update─▶ delta ─▶ Log ─▶ authz.Report
 //
@@ -20,7 +20,7 @@ import (
 
 const (
 	// MaxCounters is the maximum number of counters per report.
-	MaxCounters = 4 * callstats.MaxInboundSeries
+	MaxCounters = 5 * callstats.MaxInboundSeries
 	maxTag      = 1 << 10 // bytes
 	maxTotal    = 1 << 53 // the largest exact integer in a float64
 
@@ -50,7 +50,7 @@ func Handshakes() (all []Handshake) {
 	return all
 }
 
-// Counter is a reported counter of calls or of failed handshakes.
+// Counter is a reported counter of calls, tunnels or failed handshakes.
 type Counter struct {
 	Handshake Handshake // zero for calls
 	Total     uint64
@@ -64,7 +64,7 @@ type Counter struct {
 // ParseCounter parses a metric. It returns false if the metric is invalid or not handled by this package.
 func ParseCounter(name string, m *dto.Metric) (c Counter, ok bool) {
 	var tag string
-	if strings.HasPrefix(name, callstats.StatInbound) {
+	if strings.HasPrefix(name, callstats.StatInbound) || name == callstats.StatInboundTunnels {
 		tag = label(m, callstats.TagCall)
 		c.tag = callstats.ParseInboundTag(tag)
 	} else if c.Handshake, tag = parseHandshake(name, m); tag == "" {

@@ -3,6 +3,7 @@ package inbound
 import (
 	"maps"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/authz"
@@ -44,11 +45,16 @@ type rowKey struct {
 	Caller mtls.Identity `json:"caller"`
 	Method string        `json:"method"`
 	Exists bool          `json:"exists"`
+	Port   uint16        `json:"port,omitempty"` // only for tunnels, which have no method
 }
 
 // quotas returns the groups of rows that maxRows applies to.
 func (k rowKey) quotas() [len(maxRows)]rowKey {
-	return [...]rowKey{{k.Server, k.Caller, "", k.Exists}, {Server: k.Server, Exists: k.Exists}, {Exists: k.Exists}}
+	return [...]rowKey{
+		{Server: k.Server, Caller: k.Caller, Exists: k.Exists},
+		{Server: k.Server, Exists: k.Exists},
+		{Exists: k.Exists},
+	}
 }
 
 type dayCounts struct {
@@ -67,6 +73,8 @@ type Log struct {
 type Saved struct {
 	Servers []observation `json:"servers"`
 	Rows    []savedRow    `json:"rows"`
+	// Tunnels are apart from Rows, because agents that predate tunnels would take them for calls.
+	Tunnels []savedRow `json:"tunnels,omitempty"`
 }
 
 type savedRow struct {
@@ -80,7 +88,7 @@ func NewLog(saved Saved) *Log {
 	for _, o := range saved.Servers {
 		l.servers[o.Server] = o
 	}
-	for _, r := range saved.Rows {
+	for _, r := range slices.Concat(saved.Rows, saved.Tunnels) {
 		if len(r.Days) > 0 && l.reserve(r.rowKey) {
 			l.rows[r.rowKey] = r.Days
 		}
@@ -92,7 +100,11 @@ func NewLog(saved Saved) *Log {
 func (l *Log) Save() Saved {
 	saved := Saved{Servers: slices.Collect(maps.Values(l.servers))}
 	for key, days := range l.rows {
-		saved.Rows = append(saved.Rows, savedRow{key, slices.Clone(days)})
+		list := &saved.Rows
+		if key.Port != 0 {
+			list = &saved.Tunnels
+		}
+		*list = append(*list, savedRow{key, slices.Clone(days)})
 	}
 	return saved
 }
@@ -150,12 +162,11 @@ func (l *Log) Add(server Server, counters []Counter, isListed func(service, meth
 			continue
 		}
 		changed = true
-		caller, ok := authz.ParseCaller(c.tag.Caller)
+		key, ok := c.row(server, isListed)
 		if !ok {
 			continue
 		}
-		key := rowKey{Server: server, Caller: caller}
-		if key.Method, key.Exists = c.method(isListed); !l.reserve(key) {
+		if !l.reserve(key) {
 			o.Full = today
 			continue
 		}
@@ -181,6 +192,20 @@ func (l *Log) makeRoomForServer() {
 		}
 	}
 	delete(l.servers, oldest.Server)
+}
+
+// row returns the row for the counter's calls or tunnels. It returns false if the caller is unknown, or if the tunnels
+// were to a port that accepts none.
+func (c *Counter) row(server Server, isListed func(service, method string) bool) (rowKey, bool) {
+	caller, ok := authz.ParseCaller(c.tag.Caller)
+	key := rowKey{Server: server, Caller: caller}
+	if c.name != callstats.StatInboundTunnels {
+		key.Method, key.Exists = c.method(isListed)
+		return key, ok
+	}
+	port, err := strconv.ParseUint(c.tag.Path, 10, 16)
+	key.Port, key.Exists = uint16(port), true
+	return key, ok && err == nil && port != 0
 }
 
 // method returns the method of the counter's calls, and whether it is known to exist.
@@ -223,6 +248,9 @@ func (l *Log) AddTo(r *authz.Report, days int, now time.Time) {
 		if key.Namespace != r.Namespace || row.Last < first {
 			continue
 		}
+		if key.Port != 0 {
+			row.SetTunnel(key.Port)
+		}
 		for _, d := range all {
 			if d.Day >= first {
 				row.Add(d.Counts)
@@ -230,4 +258,16 @@ func (l *Log) AddTo(r *authz.Report, days int, now time.Time) {
 		}
 		r.Rows = append(r.Rows, row)
 	}
+}
+
+// TunneledPorts returns the ports to which each workload accepted tunnels today or in the given number of previous days.
+func (l *Log) TunneledPorts(days int, now time.Time) map[Server][]uint16 {
+	first, ports := daysBefore(now, days), map[Server][]uint16{}
+	passed := func(d dayCounts) bool { return d.Day >= first && d.Passed() }
+	for key, all := range l.rows {
+		if key.Port != 0 && slices.ContainsFunc(all, passed) {
+			ports[key.Server] = append(ports[key.Server], key.Port)
+		}
+	}
+	return ports
 }

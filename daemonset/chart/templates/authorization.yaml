@@ -26,8 +26,9 @@ spec:
       schema:
         openAPIV3Schema:
           description: >-
-            AuthorizationPolicy controls which callers can call which gRPC methods of workloads that use mTLS. A workload
-            with enforced policies accepts only calls that a rule allows. Plaintext calls bypass all rules unless the workload is strict.
+            AuthorizationPolicy controls which callers can use which gRPC methods and ports of workloads that use mTLS.
+            A workload with enforced policies accepts only calls that a rule allows. Plaintext calls bypass all rules
+            unless the workload is strict.
           type: object
           required: [spec]
           properties:
@@ -133,8 +134,22 @@ spec:
                                   type: string
                                   maxLength: 253
                                   pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                      ports:
+                        description: >-
+                          Pod ports, not Service ports, that the sources can use. If omitted, the rule applies to requests on all
+                          ports, but to tunneled TCP connections only on gRPC ports.
+                        type: array
+                        minItems: 1
+                        maxItems: 128
+                        items:
+                          type: integer
+                          format: int32
+                          minimum: 1
+                          maximum: 65535
                       grpc:
-                        description: gRPC services and methods that the sources can call. If omitted, all calls are allowed, including non-gRPC requests.
+                        description: >-
+                          gRPC services and methods that the sources can call. If omitted, all calls are allowed, including non-gRPC
+                          requests. A rule with grpc allows no tunneled TCP connections.
                         type: array
                         minItems: 1
                         maxItems: 512

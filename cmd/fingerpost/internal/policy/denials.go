@@ -16,11 +16,12 @@ func newDenials(env *cli.Env) *cobra.Command {
 		Use:   "denials [NAMESPACE]",
 		Short: "List calls that authorization policies denied or would deny",
 		Long: `List, by caller and method, the calls that a namespace's policies deny now or
-denied when the calls were made.
+denied when the calls were made. The method TCP:PORT stands for the tunneled
+connections to a port.
 
-  CALLS        completed calls; + means that an open stream was also seen
+  CALLS        completed calls, or connections; + means that some were still open
   SHADOW       calls that were allowed only because of shadow mode
-  DENIED       calls that failed with PERMISSION_DENIED
+  DENIED       calls that failed with PERMISSION_DENIED, or closed connections
   IF ENFORCED  the decision of the current policies for such a call
 
 The exit code is 1 if the namespace has no policies. Denied calls do not affect

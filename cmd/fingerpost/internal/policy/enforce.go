@@ -55,6 +55,8 @@ func (r *run) enforce(dryRun, force bool) error {
 			deniesObserved = deniesObserved || denied
 			return denied
 		})
+	r.warnRows("rules with grpc do not allow tunneled gRPC connections, whose methods are unknown; "+authz.RevealMethods,
+		func(row *authz.Row) bool { return row.Passed() && !row.Permitted && row.GRPCPort })
 	if !dryRun {
 		if deniesObserved && !force {
 			return errors.New("nothing was changed: add rules for the calls above, or use --force to deny them")
@@ -178,5 +180,15 @@ func newTransition(r *authz.Report) *authz.Policy {
 	p := authz.New(r.Namespace, transitionName, authz.ModeEnforce, targets...)
 	all := authz.Source{Type: authz.TypeServiceAccount, ServiceAccount: &authz.Reference{Namespace: authz.Any, Name: authz.Any}}
 	p.Spec.Rules = []authz.Rule{{Name: "all", Sources: []authz.Source{all}}}
+	// A rule without ports does not allow tunnels to ports that are not gRPC.
+	var ports []int32
+	for _, other := range r.Policies {
+		ports = append(ports, other.Ports...)
+	}
+	slices.Sort(ports)
+	for some := range slices.Chunk(slices.Compact(ports), authz.MaxPorts) {
+		name := fmt.Sprint("tcp-", some[0])
+		p.Spec.Rules = append(p.Spec.Rules, authz.Rule{Name: name, Sources: []authz.Source{all}, Ports: some})
+	}
 	return p
 }

@@ -15,9 +15,9 @@ func newPropose(env *cli.Env) *cobra.Command {
 		Use:   "propose [NAMESPACE]",
 		Short: "Generate authorization policies that allow the observed calls",
 		Long: `Print an AuthorizationPolicy in shadow mode for each workload that uses mTLS. Each
-policy allows the calls that the workload's sidecars received from callers with a
-verified certificate. Warnings on standard error describe calls that may be
-missing. Nothing is changed in the cluster.
+policy allows the calls and TCP connections that the workload's sidecars received
+from callers with a verified certificate. Warnings on standard error describe calls
+that may be missing. Nothing is changed in the cluster.
 
 The exit code is 1 if there is nothing to propose.`,
 		Example: `  # Generate policies from the last two weeks of calls
@@ -35,10 +35,12 @@ func (r *run) propose() error {
 	r.warnRows("omitted because you cannot list pods in all namespaces", (*authz.Row).IsHidden)
 	r.warnRows("omitted because a policy denied all such calls", func(row *authz.Row) bool { return !row.Passed() })
 	r.warnRows("omitted because the method is not known to exist",
-		func(row *authz.Row) bool { return row.Passed() && !row.Exists })
+		func(row *authz.Row) bool { return row.Passed() && !row.IsProposable() })
 	r.warnRows("callers that made non-gRPC requests are allowed to make any call", func(row *authz.Row) bool {
 		return row.Passed() && !row.IsHidden() && row.Method == callstats.MethodHTTP
 	})
+	r.warnRows("tunneled gRPC connections hide their methods, so these callers are allowed to call any method on the "+
+		"port; "+authz.RevealMethods, func(row *authz.Row) bool { return row.Passed() && !row.IsHidden() && row.GRPCPort })
 	var empty, enforced []string
 	for _, p := range policies {
 		if len(p.Spec.Rules) == 0 {

@@ -133,6 +133,11 @@ func (r *run) warnPlaintext(workloads []authz.Workload) {
 	r.warn("plaintext callers bypass the policies of pods that are not in strict mode; "+
 		"check fingerpost tls status, then label them fingerpost.dev/tls=strict",
 		countPods(workloads, func(w *authz.Workload) int { return w.Pods - w.Strict })...)
+	r.warnRows("these connections are only counted, not denied, until the server is in strict mode",
+		func(row *authz.Row) bool {
+			isPermissive := func(w authz.Workload) bool { return w.Name == row.Workload && w.Strict < w.TLS }
+			return row.Port != 0 && !row.GRPCPort && !row.Permitted && slices.ContainsFunc(workloads, isPermissive)
+		})
 	var ports []string
 	for _, w := range workloads {
 		for _, port := range w.PlaintextPorts {

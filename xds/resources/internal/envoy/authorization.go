@@ -18,7 +18,6 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/fingerpost/fingerpost/internal/authz"
-	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 )
 
@@ -56,7 +55,7 @@ func nameCaller() *listenerv3.Filter {
 	}
 }
 
-// addAuthorization makes the connection manager enforce its routes' authorization rules and count calls by result.
+// addAuthorization makes the connection manager enforce its routes' authorization rules.
 func addAuthorization(m *hcmv3.HttpConnectionManager) {
 	filter := httpFilter(rbacFilter, &httprbacv3.RBAC{})
 	filter.Disabled = true // enabled per route
@@ -68,35 +67,6 @@ func addAuthorization(m *hcmv3.HttpConnectionManager) {
 		Filter:             forbidden,
 		BodyFormatOverride: textFormat(authz.Refusal(callerFormat, callTag.Path, "%METADATA(ROUTE:"+policiesMetadata+":"+policiesKey+")%")),
 	})}
-
-	m.AccessLog = append(m.AccessLog, inboundStats()...)
-	m.AccessLogOptions = &hcmv3.HttpConnectionManager_HcmAccessLogOptions{AccessLogFlushInterval: duration(callstats.OpenStreamInterval)}
-}
-
-// inboundStats returns the access loggers that count inbound calls; see [callstats.StatInbound]. For a successful call,
-// each filter evaluates only its first condition.
-func inboundStats() []*accesslogv3.AccessLog {
-	logger := func(name string, tag callstats.InboundTag, filter *accesslogv3.AccessLogFilter) *accesslogv3.AccessLog {
-		config := statsConfig(statistic(name, tag))
-		config.StatsScope.SharingName, config.StatsScope.MaxCounters = name, number(callstats.MaxInboundSeries)
-		return &accesslogv3.AccessLog{Name: StatsAccessLog, Filter: filter, ConfigType: &accesslogv3.AccessLog_TypedConfig{TypedConfig: pack(config)}}
-	}
-	result := func(engine string) string {
-		return "%DYNAMIC_METADATA(" + rbacFilter + ":" + engine + "_engine_result)%"
-	}
-	// Strip the query string, because some servers ignore it.
-	served := callstats.InboundTag{Shadow: result("shadow"), Caller: callerFormat, Path: "%PATH(NQ:PATH):320%"}
-	other := callstats.InboundTag{LogType: "%ACCESS_LOG_TYPE%", Enforced: result("enforced"), Shadow: served.Shadow, Caller: callerFormat}
-	failed := other
-	failed.Code, failed.Flags, failed.Path = callTag.Code, callTag.Flags, callTag.Path
-	const ok, denied, unimplemented = accesslogv3.GrpcStatusFilter_OK, accesslogv3.GrpcStatusFilter_PERMISSION_DENIED, accesslogv3.GrpcStatusFilter_UNIMPLEMENTED
-	return []*accesslogv3.AccessLog{
-		logger(callstats.StatServed, served, statusIs(ok)),
-		logger(callstats.StatServed, other, allOf(statusIsNot(ok), contentIsGRPC(false))),
-		logger(callstats.StatRejected, failed, allOf(statusIs(denied, unimplemented), contentIsGRPC(true))),
-		logger(callstats.StatFailed, failed, allOf(statusIsNot(ok, denied, unimplemented), contentIsGRPC(true))),
-		logger(callstats.StatRefused, callstats.InboundTag{Enforced: other.Enforced}, statusIs(denied)),
-	}
 }
 
 // setRules configures a route to make the same decisions as [authz.Rules.Decide]. kind describes the route's calls:

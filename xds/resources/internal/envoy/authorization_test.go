@@ -16,6 +16,7 @@ import (
 	"net/http/httptest"
 	"net/url"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -47,7 +48,22 @@ var callers = []mtls.Identity{
 type guardedServer struct {
 	*harness.Envoy
 	address string
-	clients map[mtls.Identity]*http.Transport
+	// ports has the application's gRPC port, its other port that accepts tunnels, and a port that it does not declare.
+	ports    []uint16
+	accepted atomic.Int64 // connections to the application
+	configs  map[mtls.Identity]*tls.Config
+	clients  map[authz.Call]*http.Transport // by caller and port
+}
+
+// guard is the authorization setup of a pod.
+type guard struct {
+	rules      authz.Rules
+	permissive bool
+}
+
+// tunnel returns a tunnel to one of s.ports.
+func (s *guardedServer) tunnel(g guard, caller mtls.Identity, port uint16) authz.Call {
+	return authz.Call{Caller: caller, Port: port, Tunnel: true, GRPCPort: port == s.ports[0], Permissive: g.permissive}
 }
 
 func check(t *testing.T, err error) {
@@ -73,6 +89,10 @@ func answer(w http.ResponseWriter, r *http.Request) {
 	case strings.HasSuffix(r.URL.Path, "/Watch"):
 		w.(http.Flusher).Flush()
 		<-r.Context().Done()
+	case r.URL.Path == "/chat":
+		w.Header().Set("Connection", "upgrade")
+		w.Header().Set("Upgrade", "websocket")
+		w.WriteHeader(http.StatusSwitchingProtocols)
 	case strings.Contains(r.URL.Path, "/Invented"):
 		w.Header().Set("grpc-status", "12")
 	case r.Header.Get("content-type") != "":
@@ -80,16 +100,30 @@ func answer(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func startGuardedServer(t *testing.T, all ...authz.Rules) *guardedServer {
-	app := httptest.NewUnstartedServer(http.HandlerFunc(answer))
-	app.Config.Protocols = &http.Protocols{}
-	app.Config.Protocols.SetHTTP1(true)
-	app.Config.Protocols.SetUnencryptedHTTP2(true)
-	app.Start()
-	t.Cleanup(app.Close)
+// newGuardedServer starts the application.
+func newGuardedServer(t *testing.T) *guardedServer {
+	s := &guardedServer{configs: map[mtls.Identity]*tls.Config{}, clients: map[authz.Call]*http.Transport{}}
+	for range 3 {
+		app := httptest.NewUnstartedServer(http.HandlerFunc(answer))
+		app.Config.Protocols = &http.Protocols{}
+		app.Config.Protocols.SetHTTP1(true)
+		app.Config.Protocols.SetUnencryptedHTTP2(true)
+		app.Config.ConnState = func(_ net.Conn, state http.ConnState) {
+			if state == http.StateNew {
+				s.accepted.Add(1)
+			}
+		}
+		app.Start()
+		t.Cleanup(app.Close)
+		s.ports = append(s.ports, uint16(app.Listener.Addr().(*net.TCPAddr).Port))
+	}
+	return s
+}
 
+// start starts the sidecar.
+func (s *guardedServer) start(t *testing.T, all ...guard) {
 	port := harness.FreePort(t)
-	s := &guardedServer{address: fmt.Sprint("127.0.0.1:", port), clients: map[mtls.Identity]*http.Transport{}}
+	s.address = fmt.Sprint("127.0.0.1:", port)
 	own, roots := selfSigned(t, mtls.Identity{Namespace: "shop", ServiceAccount: "cart", Workload: "cart", UID: "0"}), x509.NewCertPool()
 	encode := func(c *tls.Certificate) []byte {
 		return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Certificate[0]})
@@ -99,19 +133,18 @@ func startGuardedServer(t *testing.T, all ...authz.Rules) *guardedServer {
 	for _, id := range callers {
 		c := selfSigned(t, id)
 		trusted = append(trusted, encode(c)...)
-		s.clients[id] = &http.Transport{ForceAttemptHTTP2: true, TLSClientConfig: &tls.Config{
-			Certificates: []tls.Certificate{*c}, RootCAs: roots, ServerName: mtls.ServerName("0", uint16(app.Listener.Addr().(*net.TCPAddr).Port)),
-		}}
+		s.configs[id] = &tls.Config{Certificates: []tls.Certificate{*c}, RootCAs: roots}
 	}
 
 	table := &routev3.RouteConfiguration{}
-	for i, rules := range all {
-		host := InboundTable(rules, nil).VirtualHosts[0]
-		host.Name, host.Domains = fmt.Sprint(i), []string{fmt.Sprint(i)}
+	for i, g := range all {
+		tunnels := []authz.Call{s.tunnel(g, mtls.Identity{}, s.ports[0]), s.tunnel(g, mtls.Identity{}, s.ports[1])}
+		host := InboundTable(g.rules, tunnels).VirtualHosts[0]
+		host.Name, host.Domains = fmt.Sprint(i), []string{fmt.Sprint(i, ":1")}
 		host.ResponseHeadersToAdd = []*corev3.HeaderValueOption{{Header: &corev3.HeaderValue{Key: "shadow", Value: "%DYNAMIC_METADATA(" + rbacFilter + ":shadow_engine_result)%"}}}
 		table.VirtualHosts = append(table.VirtualHosts, host)
 	}
-	l, m := InboundListener(false, ListenerOptions{Version: 4}), inboundManager()
+	l, m := InboundListener(false, ListenerOptions{Version: 4}), inboundManager(4)
 	m.RouteSpecifier = &hcmv3.HttpConnectionManager_RouteConfig{RouteConfig: table}
 	m.AccessLogOptions.AccessLogFlushInterval = duration(time.Second)
 	l.Address = tcpAddress("127.0.0.1", uint16(port))
@@ -129,22 +162,37 @@ func startGuardedServer(t *testing.T, all ...authz.Rules) *guardedServer {
 		}},
 	}})
 	text, err := protojson.Marshal(&bootstrapv3.Bootstrap{StaticResources: &bootstrapv3.Bootstrap_StaticResources{
-		Listeners: []*listenerv3.Listener{l}, Clusters: []*clusterv3.Cluster{InboundCluster(nil)},
+		Listeners: []*listenerv3.Listener{l}, Clusters: []*clusterv3.Cluster{InboundCluster(nil), InboundTunnelCluster()},
 	}})
 	check(t, err)
 	s.Envoy = harness.StartEnvoy(t, string(text), harness.EnvoyOptions{})
 	s.WaitReady(t, time.Minute)
-	return s
+}
+
+// tlsConfig returns the configuration for connections from the call's caller to its port.
+func (s *guardedServer) tlsConfig(c authz.Call) *tls.Config {
+	config := s.configs[c.Caller].Clone()
+	config.ServerName = mtls.ServerName("0", c.Port)
+	return config
 }
 
 // send returns once the response headers arrive.
 func (s *guardedServer) send(t *testing.T, rules int, c authz.Call, header http.Header) *http.Response {
 	t.Helper()
-	r := &http.Request{Method: http.MethodGet, Host: fmt.Sprint(rules), URL: &url.URL{Scheme: "https", Host: s.address, Opaque: c.Path}, Header: header}
+	r := &http.Request{Method: http.MethodGet, Host: fmt.Sprint(rules, ":1"), URL: &url.URL{Scheme: "https", Host: s.address, Opaque: c.Path}, Header: header}
 	if c.IsGRPC {
 		r.Method, r.Header = http.MethodPost, http.Header{"Content-Type": {"application/grpc+proto"}}
 	}
-	response, err := s.clients[c.Caller].RoundTrip(r.WithContext(t.Context()))
+	if c.Tunnel {
+		body, w := io.Pipe()
+		t.Cleanup(func() { w.Close() })
+		r.Method, r.URL.Opaque, r.Body = http.MethodConnect, "", body
+	}
+	key := authz.Call{Caller: c.Caller, Port: c.Port}
+	if s.clients[key] == nil {
+		s.clients[key] = &http.Transport{ForceAttemptHTTP2: true, TLSClientConfig: s.tlsConfig(c)}
+	}
+	response, err := s.clients[key].RoundTrip(r.WithContext(t.Context()))
 	check(t, err)
 	return response
 }
@@ -174,7 +222,7 @@ func pick[T any](r *rand.Rand, from ...T) T { return from[r.IntN(len(from))] }
 
 var longService = strings.Repeat("long.", 40) + "A"
 
-func randomRules(r *rand.Rand) (rules authz.Rules) {
+func randomRules(r *rand.Rand, ports []uint16) (rules authz.Rules) {
 	for i := range r.IntN(4) {
 		p := authz.New("shop", fmt.Sprint("p", i), pick(r, authz.ModeEnforce, authz.ModeShadow))
 		for j := range r.IntN(4) {
@@ -187,7 +235,11 @@ func randomRules(r *rand.Rand) (rules authz.Rules) {
 					authz.Source{ServiceAccount: &authz.Reference{Namespace: pick(r, namespace, authz.Any), Name: authz.Any}},
 				))
 			}
-			for range r.IntN(4) {
+			for range r.IntN(3) {
+				port := int32(pick(r, ports...))
+				rule.Ports = append(rule.Ports, pick(r, port, port, port/10))
+			}
+			for range r.IntN(3) {
 				rule.GRPC = append(rule.GRPC, authz.GRPCService{Service: pick(r, "a.A", "a.A", "b.B", longService), Methods: pick(r, nil, []string{"M"}, []string{"MM", "N"})})
 			}
 			p.Spec.Rules = append(p.Spec.Rules, rule)
@@ -197,13 +249,18 @@ func randomRules(r *rand.Rand) (rules authz.Rules) {
 	return rules
 }
 
+func startRandomGuards(t *testing.T, r *rand.Rand) (*guardedServer, []guard) {
+	s, all := newGuardedServer(t), make([]guard, 80)
+	for i := range all {
+		all[i] = guard{randomRules(r, s.ports), r.IntN(2) == 0}
+	}
+	s.start(t, all...)
+	return s, all
+}
+
 func TestEnvoyDecidesAsTheAgentPredicts(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
-	all := make([]authz.Rules, 80)
-	for i := range all {
-		all[i] = randomRules(r)
-	}
-	s := startGuardedServer(t, all...)
+	s, all := startRandomGuards(t, r)
 	seen := map[authz.Result]int{}
 	for range 3000 {
 		path := pick(r,
@@ -212,16 +269,16 @@ func TestEnvoyDecidesAsTheAgentPredicts(t *testing.T) {
 				"/a.A/M/", "/a.A//M", "/a.A/", "/a.A", "/a.AA/M", "/aXA/M", "/a.a/m", "/a.A/%4D", "/"),
 		)
 		i, c, header := r.IntN(len(all)), authz.Call{Caller: pick(r, callers...), Path: path, IsGRPC: r.IntN(5) > 0}, http.Header{}
-		if r.IntN(10) == 0 {
+		if c.Port = pick(r, s.ports...); r.IntN(10) == 0 {
 			header = http.Header{"Connection": {"upgrade"}, "Upgrade": {"websocket"}}
 		}
-		want, _ := all[i].Decide(c)
+		want, _ := all[i].rules.Decide(c)
 		wantMessage := ""
-		if active, _ := all[i].Active(); want == authz.Refused {
+		if active, _ := all[i].rules.Active(); want == authz.Refused {
 			wantMessage = authz.Refusal(authz.FormatCaller(c.Caller.Workload, c.Caller.URI().String()), path, active.String())
 		}
 		if got, message := s.call(t, i, c, header); got != want || message != wantMessage {
-			text, _ := json.Marshal(all[i])
+			text, _ := json.Marshal(all[i].rules)
 			t.Fatalf("%+v %v is %s %q, want %s %q, by %s", c, header, got, message, want, wantMessage, text)
 		}
 		seen[want]++
@@ -231,10 +288,22 @@ func TestEnvoyDecidesAsTheAgentPredicts(t *testing.T) {
 	}
 }
 
+// The guards of startWithoutRules.
+const open, shadow, closed = 0, 1, 2
+
+func startWithoutRules(t *testing.T) *guardedServer {
+	s := newGuardedServer(t)
+	s.start(t, guard{},
+		guard{rules: authz.Rules{authz.New("shop", "p", authz.ModeShadow)}},
+		guard{rules: authz.Rules{authz.New("shop", "p", authz.ModeEnforce)}})
+	return s
+}
+
 func TestInventedMethodsLeaveRoomForOtherCounters(t *testing.T) {
-	const open, shadow, closed = 0, 1, 2
-	s := startGuardedServer(t, nil, authz.Rules{authz.New("shop", "p", authz.ModeShadow)}, authz.Rules{authz.New("shop", "p", authz.ModeEnforce)})
-	grpc := func(path string) authz.Call { return authz.Call{Caller: callers[0], Path: path, IsGRPC: true} }
+	s := startWithoutRules(t)
+	grpc := func(path string) authz.Call {
+		return authz.Call{Caller: callers[0], Port: s.ports[0], Path: path, IsGRPC: true}
+	}
 	s.call(t, closed, grpc("/a.A/M"), nil)
 	for i := range callstats.MaxInboundSeries + 10 {
 		s.call(t, open, grpc(fmt.Sprint("/a.A/Invented", i)), nil)
@@ -243,7 +312,7 @@ func TestInventedMethodsLeaveRoomForOtherCounters(t *testing.T) {
 	s.call(t, open, grpc("/a.A/M?x"), nil)
 	s.call(t, shadow, grpc("/a.A/M"), nil)
 	s.call(t, closed, grpc("/a.A/N"), nil)
-	s.call(t, closed, authz.Call{Caller: callers[0], Path: "/metrics"}, http.Header{})
+	s.call(t, closed, authz.Call{Caller: callers[0], Port: s.ports[0], Path: "/metrics"}, http.Header{})
 	defer s.send(t, open, grpc("/a.A/Watch"), nil).Body.Close()
 
 	caller := authz.FormatCaller("web", callers[0].URI().String())

@@ -38,7 +38,7 @@ func InboundListener(ipv6 bool, o ListenerOptions) *listenerv3.Listener {
 	if ipv6 {
 		name, host, local = Inbound6, "::", "["+local+"]"
 	}
-	m := inboundManager()
+	m := inboundManager(o.Version)
 	if o.FewStats {
 		dropRouterStats(m)
 	}
@@ -55,7 +55,7 @@ func InboundListener(ipv6 bool, o ListenerOptions) *listenerv3.Listener {
 	return l
 }
 
-func inboundManager() *hcmv3.HttpConnectionManager {
+func inboundManager(version int) *hcmv3.HttpConnectionManager {
 	m := &hcmv3.HttpConnectionManager{
 		CodecType:                   hcmv3.HttpConnectionManager_AUTO,
 		StatPrefix:                  Inbound,
@@ -70,6 +70,7 @@ func inboundManager() *hcmv3.HttpConnectionManager {
 	}
 	pinLimits(m)
 	addAuthorization(m)
+	countInbound(m, version)
 	return m
 }
 

@@ -1,0 +1,109 @@
+package calls
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/fingerpost/fingerpost/internal/authz"
+	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/xds/resources"
+)
+
+// serverPorts describes the ports of a workload's pods with mTLS. The zero value is a workload without such pods.
+type serverPorts struct {
+	grpc, other []uint16
+	ofService   map[string][]uint16 // by gRPC service
+}
+
+// workloadPorts returns the ports of a namespace's workloads, by KIND/NAME.
+func (r *Receiver) workloadPorts(namespace string) map[string]serverPorts {
+	all := map[string]serverPorts{}
+	add := func(ports []uint16, port uint16) []uint16 {
+		if slices.Contains(ports, port) {
+			return ports
+		}
+		return append(ports, port)
+	}
+	for _, pod := range r.o.Store.InNamespace(namespace) {
+		name := authz.WorkloadOf(&pod.Pod)
+		s, known := all[name]
+		if !known {
+			s.ofService = map[string][]uint16{}
+		}
+		for _, port := range resources.TunnelPorts(r.o.Directory, pod.UID) {
+			if port.GRPC {
+				s.grpc = add(s.grpc, port.Port)
+			} else {
+				s.other = add(s.other, port.Port)
+			}
+		}
+		if o := r.o.Directory.Owner(pod.Owner); o != nil && o.Info != nil {
+			for _, port := range o.Info.For(&pod.Pod) {
+				for _, service := range port.Services {
+					s.ofService[service.Name] = add(s.ofService[service.Name], port.Port)
+				}
+			}
+		}
+		all[name] = s
+	}
+	return all
+}
+
+// evaluate sets the fields of a row that depend on the workload's current ports and policies.
+func (s serverPorts) evaluate(row *authz.Row, rules authz.Rules) {
+	row.GRPCPort = slices.Contains(s.grpc, row.Port)
+	call := authz.Call{
+		Caller:   row.Caller,
+		Path:     "/" + row.Method,
+		IsGRPC:   row.Method != callstats.MethodHTTP,
+		Tunnel:   row.Port != 0,
+		GRPCPort: row.GRPCPort,
+	}
+	row.Permitted = len(rules) == 0 || !slices.ContainsFunc(s.candidates(row), func(port uint16) bool {
+		call.Port = port
+		return rules.Match(call) == ""
+	})
+}
+
+// candidates returns the ports that a row's traffic may have used: sidecars do not record the port of a request. Port 0
+// stands for an unknown port, which only rules without ports match.
+func (s serverPorts) candidates(row *authz.Row) []uint16 {
+	service, _, _ := strings.Cut(row.Method, "/")
+	ports := s.grpc
+	switch {
+	case row.Port != 0:
+		return []uint16{row.Port}
+	case row.Method == callstats.MethodHTTP:
+		ports = slices.Concat(s.grpc, s.other)
+	case s.ofService[service] != nil:
+		ports = s.ofService[service]
+	}
+	if len(ports) == 0 {
+		return []uint16{0}
+	}
+	return ports
+}
+
+// TunneledGRPC returns the workloads whose pods on this node accepted tunnels to a gRPC port, today or in the given
+// number of previous days. No sidecar saw the methods that were called.
+func (r *Receiver) TunneledGRPC(days int) (workloads []callstats.Party) {
+	r.mu.Lock()
+	if r.state == nil {
+		r.mu.Unlock()
+		return nil
+	}
+	tunneled := r.state.inbound.TunneledPorts(days, time.Now())
+	r.mu.Unlock()
+	namespaces := map[string]map[string]serverPorts{}
+	for server, ports := range tunneled {
+		if namespaces[server.Namespace] == nil {
+			namespaces[server.Namespace] = r.workloadPorts(server.Namespace)
+		}
+		grpc := namespaces[server.Namespace][server.Workload].grpc
+		if slices.ContainsFunc(ports, func(port uint16) bool { return slices.Contains(grpc, port) }) {
+			workloads = append(workloads, callstats.Party{Namespace: server.Namespace, Workload: server.Workload})
+		}
+	}
+	return workloads
+}
