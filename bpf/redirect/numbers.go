@@ -12,6 +12,8 @@ import (
 
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
+
+	"github.com/fingerpost/fingerpost/internal/redirection"
 )
 
 // Each destination is assigned a number: a loopback address between firstAddress and lastAddress. The range excludes
@@ -24,8 +26,7 @@ const (
 // number is the loopback address assigned to a destination, with its state.
 type number struct {
 	address uint32 // the loopback address, in host order
-	// written is set if the kernel redirects connections to the destination.
-	written bool
+	entries
 	// retired is when the destination was removed, in nanoseconds since boot, or 0 if it is in use.
 	retired uint64
 	// gone is set once the destination's address no longer exists. Connections to it are then reset.
@@ -55,26 +56,19 @@ func readNumbers(maps map[string]*ebpf.Map) (numbers, error) {
 	if err := it.Err(); err != nil {
 		return numbers{}, err
 	}
-	var key redirectDestination
-	var wrong []redirectDestination
-	it = maps[redirectMapDestinations].Iterate()
-	for it.Next(&key, &address) {
-		to := key.addrPort()
-		known, ok := n.byDestination[to]
-		if !ok || known.address != network32(address) || known.retired != 0 {
-			wrong = append(wrong, key)
-			continue
-		}
-		known.written = true
-		n.byDestination[to] = known
+	readListed := func(address uint32, e *entries) uint32 {
+		e.listed = true
+		return address
 	}
-	if err := it.Err(); err != nil {
+	readRule := func(rule redirectRule, e *entries) uint32 {
+		e.rule = rule.decode()
+		return rule.Address
+	}
+	if err := errors.Join(
+		readEntries(maps[redirectMapDestinations], &n, readListed),
+		readEntries(maps[redirectMapRules], &n, readRule),
+	); err != nil {
 		return numbers{}, err
-	}
-	for _, key := range wrong {
-		if err := deleteKey(maps[redirectMapDestinations], key); err != nil {
-			return numbers{}, err
-		}
 	}
 	var cursor uint32
 	if err := maps[redirectMapCursor].Lookup(uint32(0), &cursor); err != nil {
@@ -139,21 +133,30 @@ type Destinations struct {
 	Left int
 }
 
-// SetDestinations replaces the set of redirected destinations. IPv4 addresses may be plain or IPv4-mapped. New
-// destinations are assigned a number. Removed destinations are no longer redirected, but keep their number for
-// [Options.Grace]. After an error, the next call completes the update.
+// SetDestinations is [Redirector.SetRules] for destinations to which all connections are redirected.
 func (r *Redirector) SetDestinations(list []netip.AddrPort) (Destinations, error) {
+	all := make([]redirection.Destination, len(list))
+	for i, to := range list {
+		all[i] = redirection.Destination{Addr: to, Rule: proxyAll}
+	}
+	return r.SetRules(all)
+}
+
+// SetRules replaces the set of redirected destinations. Of several rules for one address, the first applies. IPv4
+// addresses may be plain or IPv4-mapped. New destinations are assigned a number. Removed destinations are no longer
+// redirected, but keep their number for [Options.Grace]. After an error, the next call completes the update.
+func (r *Redirector) SetRules(list []redirection.Destination) (Destinations, error) {
 	r.setting.Lock()
 	defer r.setting.Unlock()
 	now, err := sinceBoot()
 	if err != nil {
 		return Destinations{}, err
 	}
-	wanted := make(map[netip.AddrPort]bool, len(list))
+	wanted := make(map[netip.AddrPort]entries, len(list))
 	order := make([]netip.AddrPort, 0, len(list))
-	for _, to := range list {
-		if to = unmap(to); !wanted[to] {
-			wanted[to] = true
+	for _, d := range list {
+		if to := unmap(d.Addr); wanted[to] == (entries{}) && d.Rule != (redirection.Rule{}) {
+			wanted[to] = entriesOf(d.Rule)
 			order = append(order, to)
 		}
 	}
@@ -162,7 +165,7 @@ func (r *Redirector) SetDestinations(list []netip.AddrPort) (Destinations, error
 	var removed, expired []netip.AddrPort
 	for to, n := range r.numbers.byDestination { // only changed while setting is held
 		switch {
-		case wanted[to]:
+		case wanted[to] != entries{}:
 		case n.retired == 0:
 			removed = append(removed, to)
 		case now-n.retired > uint64(r.options.Grace):
@@ -172,10 +175,10 @@ func (r *Redirector) SetDestinations(list []netip.AddrPort) (Destinations, error
 	slices.SortFunc(removed, netip.AddrPort.Compare)
 	for _, to := range removed {
 		n := r.numbers.byDestination[to]
-		if err := deleteKey(table, destinationOf(to)); err != nil {
+		if err := r.storeEntries(to, &n, entries{}); err != nil {
 			return Destinations{}, fmt.Errorf("failed to remove destination %s: %w", to, err)
 		}
-		n.written, n.retired = false, now
+		n.retired = now
 		if err := reverse.Put(network32(n.address), redirectNumber{Destination: destinationOf(to), Retired: now}); err != nil {
 			return Destinations{}, fmt.Errorf("failed to retire the number of %s: %w", to, err)
 		}
@@ -210,7 +213,7 @@ func (r *Redirector) SetDestinations(list []netip.AddrPort) (Destinations, error
 			continue
 		}
 		done.Redirected++
-		if known && n.written {
+		if known && n.entries == wanted[to] {
 			continue
 		}
 		if !known {
@@ -225,11 +228,9 @@ func (r *Redirector) SetDestinations(list []netip.AddrPort) (Destinations, error
 		if err := reverse.Put(network32(n.address), redirectNumber{Destination: destinationOf(to)}); err != nil {
 			return Destinations{}, fmt.Errorf("failed to assign a number to %s: %w", to, err)
 		}
-		if err := table.Put(destinationOf(to), network32(n.address)); err != nil {
+		if err := r.storeEntries(to, &n, wanted[to]); err != nil {
 			return Destinations{}, fmt.Errorf("failed to add destination %s: %w", to, err)
 		}
-		n.written = true
-		r.storeNumber(to, n)
 	}
 	return done, nil
 }

@@ -61,11 +61,11 @@ func open(o Options, load func() (*ebpf.CollectionSpec, error)) (_ *Redirector, 
 	if r.numbers, err = readNumbers(coll.Maps); err != nil {
 		return nil, unavailable(Kernel, "failed to read destination numbers: %w", err)
 	}
-	if err := r.pruneConnections(); err != nil {
+	if err := errors.Join(r.prune(redirectMapConnections), r.prune(redirectMapSidecars)); err != nil {
 		return nil, unavailable(Kernel, "%w", err)
 	}
 	// The programs redirect as soon as they are attached.
-	if err := r.Renew(); err != nil {
+	if err := errors.Join(r.Renew(), r.announcePresence()); err != nil {
 		return nil, unavailable(Kernel, "%w", err)
 	}
 	if err := r.attach(coll.Programs); err != nil {
@@ -87,7 +87,8 @@ func open(o Options, load func() (*ebpf.CollectionSpec, error)) (_ *Redirector, 
 // process's own programs fail to load. Errors are of type [Unavailable].
 //
 // [Redirector.Renew] cannot reach the old programs. Three minutes after the earlier process has exited, they redirect
-// new connections only for a [TLSPod]. Open connections are unaffected.
+// new connections only for a [TLSPod]. Open connections are unaffected. The programs of v0.2.0 apply no rules, and
+// redirect all connections to the destinations that every sidecar can proxy.
 func Adopt(o Options) (_ *Redirector, err error) {
 	r, err := lock(o)
 	if err != nil {
@@ -106,8 +107,11 @@ func Adopt(o Options) (_ *Redirector, err error) {
 	if r.maps, compatible, err = r.pins.maps(spec); err != nil {
 		return nil, err
 	}
-	if len(compatible) < len(pinnedMaps) {
-		return nil, unavailable(Garbage, "maps in %s are missing or have an incompatible layout", r.options.Dir)
+	for _, name := range pinnedMaps {
+		isOptional := r.maps[name] == nil && (name == redirectMapRules || name == redirectMapSidecars)
+		if compatible[name] == nil && !isOptional {
+			return nil, unavailable(Garbage, "maps in %s are missing or have an incompatible layout", r.options.Dir)
+		}
 	}
 	r.links = map[string]link.Link{}
 	for _, h := range hooks {

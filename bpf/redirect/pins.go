@@ -16,9 +16,13 @@ import (
 	"github.com/fingerpost/fingerpost/bpf/cgroup"
 )
 
-// pinnedMaps are the maps that outlive the process. v0.1.0 has all except the last two, and ignores unknown pins. Map
-// layouts must not change, so that agents of different releases can replace each other.
-var pinnedMaps = []string{redirectMapPods, redirectMapDestinations, redirectMapNumbers, redirectMapCursor, redirectMapCounters, redirectMapConnections, redirectMapTlsPods}
+// pinnedMaps are the maps that outlive the process. Older agents ignore unknown pins. Map layouts must not change, so
+// that agents of different releases can replace each other.
+var pinnedMaps = []string{
+	redirectMapPods, redirectMapNumbers, redirectMapCursor, redirectMapDestinations, redirectMapCounters, // since v0.1.0
+	redirectMapConnections, redirectMapTlsPods, // since v0.2.0
+	redirectMapRules, redirectMapSidecars,
+}
 
 // hooks lists the programs in attach order. The getpeername and reset programs must be in place before any connection
 // is redirected. v0.1.0 has all except reset, and ignores that pin.
@@ -180,19 +184,19 @@ func (p *pins) garbageError(name string, err error) error {
 }
 
 // copyMaps copies the entries of pinned maps to the new maps with the same names. It skips maps whose key size, value
-// size or type differs, and skips the destinations if their numbers were not copied.
+// size or type differs, and skips the destinations and rules if their numbers were not copied.
 func copyMaps(pinned, created map[string]*ebpf.Map) error {
 	numbered := true
-	for _, name := range []string{redirectMapNumbers, redirectMapCursor, redirectMapDestinations, redirectMapPods, redirectMapConnections, redirectMapTlsPods} {
+	for _, name := range pinnedMaps {
 		old, m := pinned[name], created[name]
-		if m == nil {
+		if m == nil || name == redirectMapCounters {
 			continue
 		}
 		same := old != nil && old.KeySize() == m.KeySize() && old.ValueSize() == m.ValueSize() && old.Type() == m.Type()
 		if name == redirectMapNumbers {
 			numbered = same
 		}
-		if !same || name == redirectMapDestinations && !numbered {
+		if !same || (name == redirectMapDestinations || name == redirectMapRules) && !numbered {
 			continue
 		}
 		var key, value []byte

@@ -46,7 +46,38 @@ struct { // netns cookie -> UID that is exempt from redirection
 	__type(value, __u32);
 } pods SEC(".maps");
 
-struct { // destination -> loopback address
+// The values of redirection.Callers. Each set contains the previous one.
+enum callers { NO_CALLERS, STRICT_CALLERS, CAPABLE_CALLERS, TLS_CALLERS, ALL_CALLERS };
+
+// See redirection.Rule.
+struct rule {
+	__u32 address;
+	__u32 tunnel, proxy, refuse; // enum callers
+	__u32 needs_detection, routed;
+};
+
+// See redirection.Sidecar.
+struct sidecar {
+	__u32 detects, tunnels, uncertified;
+};
+
+struct { // destination -> rule; overrides destinations, which is all that the programs of v0.2.0 know
+	__uint(type, BPF_MAP_TYPE_HASH);
+	__uint(max_entries, 65536);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__type(key, struct destination);
+	__type(value, struct rule);
+} rules SEC(".maps");
+
+struct { // netns cookie -> sidecar with bootstrap version 4 or later
+	__uint(type, BPF_MAP_TYPE_HASH);
+	__uint(max_entries, 16384);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__type(key, __u64);
+	__type(value, struct sidecar);
+} sidecars SEC(".maps");
+
+struct { // destination that every sidecar can proxy -> loopback address
 	__uint(type, BPF_MAP_TYPE_HASH);
 	__uint(max_entries, 65536);
 	__uint(map_flags, BPF_F_NO_PREALLOC);
@@ -116,11 +147,21 @@ struct { // time of the agent's last heartbeat, in ns of the monotonic clock; no
 	__type(value, __u64);
 } heartbeat SEC(".maps");
 
+struct { // a socket of the agent, which the kernel removes when the agent exits; not pinned
+	__uint(type, BPF_MAP_TYPE_SOCKMAP);
+	__uint(max_entries, 1);
+	__type(key, __u32);
+	__type(value, __u64);
+} presence SEC(".maps");
+
 // Maximum age of the heartbeat.
 #define HEARTBEAT_TIMEOUT_NS (180 * 1000000000ULL)
 
-// The port of the sidecar's listener, in host order.
+// The ports of the sidecar's listeners, in host order; see package redirection.
 const volatile __u16 capture_port = 15002;
+#define TUNNEL_PORT (capture_port + 1)
+#define ROUTED_PORT (capture_port + 2)
+#define CLOSED_PORT 0
 
 static __always_inline void count(__u32 outcome)
 {
@@ -146,10 +187,10 @@ static __always_inline int is_tcp(struct bpf_sock_addr *ctx)
 	return ctx->type == SOCK_STREAM && (protocol == IPPROTO_TCP || protocol == IPPROTO_MPTCP);
 }
 
-// Reports whether a socket is listening on the sidecar's port.
-static __always_inline int sidecar_is_listening(struct bpf_sock_addr *ctx)
+// Reports whether a socket is listening on one of the sidecar's ports.
+static __always_inline int is_listening(struct bpf_sock_addr *ctx, __u16 port)
 {
-	__u64 tuple[] = {word(0, bpf_htonl(INADDR_LOOPBACK)), half_word(0, bpf_htons(capture_port))};
+	__u64 tuple[] = {word(0, bpf_htonl(INADDR_LOOPBACK)), half_word(0, bpf_htons(port))};
 	struct bpf_sock *sk;
 	int listening;
 
@@ -170,54 +211,117 @@ static __always_inline int agent_is_alive(void)
 	return last && *last + HEARTBEAT_TIMEOUT_NS >= bpf_ktime_get_ns();
 }
 
-// Returns the loopback address to redirect a connection to, or 0 to leave it unchanged. Sets strict if the connection
-// must not bypass the sidecar.
-static __always_inline __u32 redirect_address(struct bpf_sock_addr *ctx, struct ip to, int *strict)
+// Reports whether the agent is running at this moment. A sidecar needs it for the first connection to a destination.
+static __always_inline int agent_is_running(void)
 {
-	__u64 destination[] = {to.first, to.second, (__u16)ctx->user_port};
-	struct bpf_sock *sk = ctx->sk;
-	__u64 cookie = bpf_get_netns_cookie(ctx);
-	__u32 *exempt_uid, *address;
-	struct tls_pod *tls;
+	struct bpf_sock *sk = array_element(&presence, 0);
 
-	exempt_uid = bpf_map_lookup_elem(&pods, &cookie);
-	if (!exempt_uid)
+	if (!sk)
 		return 0;
+	bpf_sk_release(sk);
+	return agent_is_alive();
+}
+
+// Returns the rule for a destination. Its address is 0 if there is none.
+static __always_inline struct rule find_rule(struct ip to, __u16 port)
+{
+	__u64 destination[] = {to.first, to.second, port};
+	struct rule *rule = bpf_map_lookup_elem(&rules, destination);
+	__u32 *address;
+
+	if (rule)
+		return *rule;
 	address = bpf_map_lookup_elem(&destinations, destination);
-	if (!address)
-		return 0;
-	tls = bpf_map_lookup_elem(&tls_pods, &cookie);
-	if (!tls && !agent_is_alive())
-		return 0;
-	if ((__u32)bpf_get_current_uid_gid() == *exempt_uid) {
+	return (struct rule){.address = address ? *address : 0, .proxy = ALL_CALLERS};
+}
+
+static __always_inline struct sidecar find_sidecar(__u64 cookie)
+{
+	struct sidecar *sidecar = bpf_map_lookup_elem(&sidecars, &cookie);
+
+	return sidecar ? *sidecar : (struct sidecar){};
+}
+
+// Returns the smallest set of callers that contains a pod.
+static __always_inline __u32 classify_caller(__u64 cookie, struct sidecar sidecar)
+{
+	struct tls_pod *tls = bpf_map_lookup_elem(&tls_pods, &cookie);
+
+	if (!tls)
+		return ALL_CALLERS;
+	if (tls->strict)
+		return STRICT_CALLERS;
+	return !sidecar.uncertified && agent_is_running() ? CAPABLE_CALLERS : TLS_CALLERS;
+}
+
+// Where a connection goes.
+struct target {
+	__u32 address; // a loopback address, or 0 to leave the connection unchanged
+	__u32 port;    // in host order
+	__u32 strict;  // the connection must not bypass the sidecar
+};
+
+static __always_inline struct target find_target(struct bpf_sock_addr *ctx, struct ip to)
+{
+	__u64 cookie = bpf_get_netns_cookie(ctx);
+	__u32 *uid = bpf_map_lookup_elem(&pods, &cookie);
+	__u32 exempt_uid, caller, tunneled, proxied;
+	struct target t = {};
+	struct sidecar sidecar;
+	struct bpf_sock *sk;
+	struct rule rule;
+
+	if (!uid)
+		return t;
+	exempt_uid = *uid;
+	rule = find_rule(to, ctx->user_port);
+	if (!rule.address)
+		return t;
+	sidecar = find_sidecar(cookie);
+	caller = classify_caller(cookie, sidecar);
+	tunneled = caller <= rule.tunnel && sidecar.tunnels;
+	proxied = caller <= rule.proxy && (sidecar.detects || !rule.needs_detection);
+	if ((!tunneled && !proxied && caller > rule.refuse) || (caller == ALL_CALLERS && !agent_is_alive()))
+		return t;
+	if ((__u32)bpf_get_current_uid_gid() == exempt_uid) {
 		count(EXEMPT);
-		return 0;
+		return t;
 	}
-	*strict = tls && tls->strict;
+	t.strict = caller == STRICT_CALLERS;
+	sk = ctx->sk;
 	if (!sk || sk->bound_dev_if) { // a socket bound to another device cannot reach loopback
 		count(BOUND_DEVICE);
-		return 0;
+		return t;
 	}
-	if (!*strict && !sidecar_is_listening(ctx)) { // a strict pod is redirected anyway, and the closed port refuses it
+	// A sidecar briefly lacks its other listeners if it comes from an older agent.
+	if (tunneled && is_listening(ctx, TUNNEL_PORT)) {
+		t.port = TUNNEL_PORT;
+	} else if (proxied && rule.routed && sidecar.detects && is_listening(ctx, ROUTED_PORT)) {
+		t.port = ROUTED_PORT;
+	} else if (proxied && is_listening(ctx, capture_port)) {
+		t.port = capture_port;
+	} else if (t.strict || (!tunneled && !proxied)) {
+		t.port = CLOSED_PORT;
+	} else {
 		count(NO_LISTENER);
-		return 0;
+		return t;
 	}
-	return *address;
+	t.address = rule.address;
+	return t;
 }
 
 SEC("cgroup/connect4")
 int connect4(struct bpf_sock_addr *ctx)
 {
-	__u32 address;
-	int strict = 0;
+	struct target t;
 
 	if (!is_tcp(ctx))
 		return ALLOW;
-	address = redirect_address(ctx, ip_from4(ctx->user_ip4), &strict);
-	if (!address)
-		return strict ? DENY : ALLOW;
-	ctx->user_ip4 = address;
-	ctx->user_port = bpf_htons(capture_port);
+	t = find_target(ctx, ip_from4(ctx->user_ip4));
+	if (!t.address)
+		return t.strict ? DENY : ALLOW;
+	ctx->user_ip4 = t.address;
+	ctx->user_port = bpf_htons(t.port);
 	count_redirected(ctx, REDIRECTED4);
 	return ALLOW;
 }
@@ -256,26 +360,25 @@ SEC("cgroup/connect6")
 int connect6(struct bpf_sock_addr *ctx)
 {
 	struct ip to = ip_from6(ctx->user_ip6[0], ctx->user_ip6[1], ctx->user_ip6[2], ctx->user_ip6[3]);
-	__u32 address;
-	int strict = 0;
+	struct target t;
 
 	if (!is_tcp(ctx))
 		return ALLOW;
-	address = redirect_address(ctx, to, &strict);
-	if (address && !ip_is4(to) && !can_use_ipv4(ctx)) {
+	t = find_target(ctx, to);
+	if (t.address && !ip_is4(to) && !can_use_ipv4(ctx)) {
 		count(IPV6_ONLY);
-		address = 0;
+		t.address = 0;
 	}
-	if (!address) {
+	if (!t.address) {
 		if (!ip_is4(to) || !is_loopback4(ip_to4(to)))
 			unbind6(ctx);
-		return strict ? DENY : ALLOW;
+		return t.strict ? DENY : ALLOW;
 	}
 	ctx->user_ip6[0] = 0;
 	ctx->user_ip6[1] = 0;
 	ctx->user_ip6[2] = bpf_htonl(0xffff);
-	ctx->user_ip6[3] = address;
-	ctx->user_port = bpf_htons(capture_port);
+	ctx->user_ip6[3] = t.address;
+	ctx->user_port = bpf_htons(t.port);
 	count_redirected(ctx, REDIRECTED6);
 	return ALLOW;
 }
@@ -291,7 +394,7 @@ static __always_inline struct number *find_number(__u32 address)
 // elsewhere has a different peer.
 static __always_inline struct number *original_destination(struct bpf_sock_addr *ctx, __u32 address, __u16 port)
 {
-	if (port != bpf_htons(capture_port) || !is_loopback4(address) || !is_tcp(ctx))
+	if (bpf_ntohs(port) < capture_port || bpf_ntohs(port) > ROUTED_PORT || !is_loopback4(address) || !is_tcp(ctx))
 		return 0;
 	return find_number(address);
 }
@@ -332,19 +435,19 @@ static __always_inline long set_option(struct bpf_sock_ops *ctx, int level, int 
 	return bpf_setsockopt(ctx, level, option, &value, sizeof(int));
 }
 
-// Resets redirected connections whose destination was deleted. Otherwise the sidecar would keep them open and the
+// Resets proxied connections whose destination was deleted. Otherwise the sidecar would keep them open and the
 // application would keep calling a dead address. The sidecar's socket is made to stop receiving packets, so the kernel
 // responds to the application's next packet with an RST. The check runs on each RTT sample, that is, whenever the
 // application acknowledges data from the sidecar.
 SEC("sockops")
 int reset(struct bpf_sock_ops *ctx)
 {
-	__u32 op = ctx->op, address = ctx->local_ip4;
+	__u32 op = ctx->op, address = ctx->local_ip4, port = ctx->local_port;
 	__u64 ifname = half_word('e' | 't' << 8, 'h' | '0' << 8); // "eth0"
 	struct number *n;
 
 	if ((op != BPF_SOCK_OPS_PASSIVE_ESTABLISHED_CB && op != BPF_SOCK_OPS_RTT_CB) ||
-	    ctx->family != AF_INET || ctx->local_port != capture_port || !is_loopback4(address))
+	    ctx->family != AF_INET || (port != capture_port && port != ROUTED_PORT) || !is_loopback4(address))
 		return ALLOW;
 	if (op == BPF_SOCK_OPS_PASSIVE_ESTABLISHED_CB) {
 		bpf_sock_ops_cb_flags_set(ctx, ctx->bpf_sock_ops_cb_flags | BPF_SOCK_OPS_RTT_CB_FLAG);

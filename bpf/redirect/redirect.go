@@ -3,17 +3,18 @@
 // rules nor capabilities.
 //
 //	connect(10.96.0.10:50051) ─▶ connect4 ─▶ 127.b.c.d:15002 ─▶ the sidecar's listener
-//	                              │ maps: pods, destinations
+//	                              │ maps: pods, sidecars, destinations, rules
 //	getpeername() ◀─ 10.96.0.10:50051 ◀─ getpeername4 (map: numbers)
 //
 // All of 127.0.0.0/8 is local in every network namespace. Each destination is assigned a 24-bit number, b.c.d, and
 // connections to it are sent to the loopback address with that number. The sidecar's listener recovers the number from
-// the connection's local address, so no per-connection state is needed.
+// the connection's local address, so no per-connection state is needed. A destination's rule selects the callers that
+// are redirected, and the sidecar's port; see [Redirector.SetRules].
 //
 // A pod is selected by its network namespace cookie (SO_NETNS_COOKIE of a connection that it opened). The following are
 // not redirected: connections from the sidecar's UID, UDP, sockets bound to a device, connections to destinations
-// without a number, and any connection while nothing listens on the sidecar's port. Only connections from a strict
-// [TLSPod] are ever refused.
+// without a number, and any connection while nothing listens on the sidecar's port. Only connections from a [TLSPod] are
+// ever refused.
 //
 // IPv6 has only one loopback address, so IPv6 connections are sent to ::ffff:127.b.c.d. An IPv6-only or already bound
 // socket cannot reach that address and is not redirected. The kernel also restricts a socket to IPv4 once it has used
@@ -56,12 +57,13 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/fingerpost/fingerpost/bpf/cgroup"
+	"github.com/fingerpost/fingerpost/internal/redirection"
 )
 
-//go:generate go -C ../../tools/bpf run . ../../bpf/redirect redirect redirect.c -type destination -type number
+//go:generate go -C ../../tools/bpf run . ../../bpf/redirect redirect redirect.c -type destination -type number -type rule -type sidecar
 
 // Port is the default port of the sidecar's listener for redirected connections.
-const Port = 15002
+const Port = redirection.Port
 
 // DefaultDir is the default directory for pinned links and maps.
 const DefaultDir = "/sys/fs/bpf/fingerpost"
@@ -175,7 +177,7 @@ func (r *Redirector) Forget(cookie uint64) error {
 	if err := deleteKey(r.maps[redirectMapConnections], cookie); err != nil {
 		return fmt.Errorf("failed to delete the connection counter of a network namespace: %w", err)
 	}
-	return nil
+	return r.SetSidecar(cookie, redirection.Sidecar{})
 }
 
 // Renew updates the agent's heartbeat. The programs keep redirecting for three minutes after the last call.
@@ -203,27 +205,28 @@ func (r *Redirector) Connections(cookie uint64) (n uint64, ok bool) {
 	return n, err == nil
 }
 
-// pruneConnections deletes the counters of network namespaces that are no longer redirected. A v0.1.0 agent leaves them
-// behind.
-func (r *Redirector) pruneConnections() error {
+// prune deletes a map's entries for network namespaces that are no longer redirected. An older agent that does not know
+// the map leaves them behind.
+func (r *Redirector) prune(name string) error {
 	allowed, err := r.Allowed()
 	if err != nil {
 		return err
 	}
 	var unused []uint64
-	var cookie, n uint64
-	it := r.maps[redirectMapConnections].Iterate()
-	for it.Next(&cookie, &n) {
+	var cookie uint64
+	var value []byte
+	it := r.maps[name].Iterate()
+	for it.Next(&cookie, &value) {
 		if _, ok := allowed[cookie]; !ok {
 			unused = append(unused, cookie)
 		}
 	}
 	err = it.Err()
 	for _, cookie := range unused {
-		err = errors.Join(err, r.maps[redirectMapConnections].Delete(cookie))
+		err = errors.Join(err, r.maps[name].Delete(cookie))
 	}
 	if err != nil {
-		return fmt.Errorf("failed to prune connection counters: %w", err)
+		return fmt.Errorf("failed to prune map %s: %w", name, err)
 	}
 	return nil
 }

@@ -27,6 +27,23 @@ type redirectNumber struct {
 	Retired     uint64
 }
 
+type redirectRule struct {
+	_              structs.HostLayout
+	Address        uint32
+	Tunnel         uint32
+	Proxy          uint32
+	Refuse         uint32
+	NeedsDetection uint32
+	Routed         uint32
+}
+
+type redirectSidecar struct {
+	_           structs.HostLayout
+	Detects     uint32
+	Tunnels     uint32
+	Uncertified uint32
+}
+
 type redirectTlsPod struct {
 	_      structs.HostLayout
 	Id     uint64
@@ -45,6 +62,9 @@ const (
 	redirectMapHeartbeat     = "heartbeat"
 	redirectMapNumbers       = "numbers"
 	redirectMapPods          = "pods"
+	redirectMapPresence      = "presence"
+	redirectMapRules         = "rules"
+	redirectMapSidecars      = "sidecars"
 	redirectMapTlsPods       = "tls_pods"
 	redirectProgConnect4     = "connect4"
 	redirectProgConnect6     = "connect6"
@@ -114,6 +134,9 @@ type redirectMapSpecs struct {
 	Heartbeat    *ebpf.MapSpec `ebpf:"heartbeat"`
 	Numbers      *ebpf.MapSpec `ebpf:"numbers"`
 	Pods         *ebpf.MapSpec `ebpf:"pods"`
+	Presence     *ebpf.MapSpec `ebpf:"presence"`
+	Rules        *ebpf.MapSpec `ebpf:"rules"`
+	Sidecars     *ebpf.MapSpec `ebpf:"sidecars"`
 	TlsPods      *ebpf.MapSpec `ebpf:"tls_pods"`
 }
 
@@ -151,6 +174,9 @@ type redirectMaps struct {
 	Heartbeat    *ebpf.Map `ebpf:"heartbeat"`
 	Numbers      *ebpf.Map `ebpf:"numbers"`
 	Pods         *ebpf.Map `ebpf:"pods"`
+	Presence     *ebpf.Map `ebpf:"presence"`
+	Rules        *ebpf.Map `ebpf:"rules"`
+	Sidecars     *ebpf.Map `ebpf:"sidecars"`
 	TlsPods      *ebpf.Map `ebpf:"tls_pods"`
 }
 
@@ -163,6 +189,9 @@ func (m *redirectMaps) Close() error {
 		m.Heartbeat,
 		m.Numbers,
 		m.Pods,
+		m.Presence,
+		m.Rules,
+		m.Sidecars,
 		m.TlsPods,
 	)
 }

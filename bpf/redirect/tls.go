@@ -14,11 +14,7 @@ type TLSPod struct {
 // SetTLS marks the network namespace with the given cookie as an mTLS pod. The mark takes effect only while
 // [Redirector.Allow] has enabled the namespace.
 func (r *Redirector) SetTLS(cookie uint64, pod TLSPod) error {
-	value := redirectTlsPod{Id: pod.ID}
-	if pod.Strict {
-		value.Strict = 1
-	}
-	if err := r.maps[redirectMapTlsPods].Put(cookie, value); err != nil {
+	if err := r.maps[redirectMapTlsPods].Put(cookie, redirectTlsPod{Id: pod.ID, Strict: flag(pod.Strict)}); err != nil {
 		return fmt.Errorf("failed to mark an mTLS pod: %w", err)
 	}
 	return nil

@@ -37,18 +37,48 @@ const (
 	AllCallers
 )
 
-// Rule specifies whose connections to a destination are redirected. The zero value redirects nothing.
+// Rule specifies what happens to new connections to a destination. The first set that contains the caller applies, and
+// other callers connect directly. The zero value redirects nothing.
 type Rule struct {
-	// Tunnel selects the callers whose connections are tunneled, if their sidecars support it.
+	// Tunnel applies only to callers whose sidecars support tunnels.
 	Tunnel Callers
-	// Proxy selects which other callers are redirected to the listener that handles HTTP.
+	// Proxy selects the listener that handles HTTP.
 	Proxy Callers
+	// Refuse makes connections fail with ECONNREFUSED.
+	Refuse Callers
+
 	// NeedsDetection restricts Proxy to sidecars that detect protocols, because the destination may not speak HTTP.
 	NeedsDetection bool
 	// Routed selects [RoutedPort] instead of [Port].
 	Routed bool
-	// Refused makes the connections that Proxy selects fail with ECONNREFUSED.
-	Refused bool
+}
+
+// IsHTTP reports whether the rule proxies connections that any sidecar can handle.
+func (r Rule) IsHTTP() bool { return r.Proxy != NoCallers && !r.NeedsDetection }
+
+// Path is the way that a connection takes.
+type Path string
+
+// The values of [Path].
+const (
+	Direct   Path = "direct"
+	Proxied  Path = "proxied"
+	Tunneled Path = "tunneled"
+	Refused  Path = "refused"
+)
+
+// Path returns the kernel's decision for a pod whose sidecar is listening. caller is the smallest set that contains the
+// pod.
+func (r Rule) Path(caller Callers, s Sidecar) Path {
+	switch {
+	case caller <= r.Tunnel && s.Tunnels:
+		return Tunneled
+	case caller <= r.Proxy && (s.Detects || !r.NeedsDetection):
+		return Proxied
+	case caller <= r.Refuse:
+		return Refused
+	}
+	return Direct
 }
 
 // Destination is an address with its rule.

@@ -1,0 +1,159 @@
+package redirect
+
+import (
+	"fmt"
+	"net/netip"
+
+	"github.com/cilium/ebpf"
+
+	"github.com/fingerpost/fingerpost/internal/redirection"
+)
+
+// proxyAll is the rule of a destination that is only in the destinations map.
+var proxyAll = redirection.Rule{Proxy: redirection.AllCallers}
+
+// entries are a destination's entries in the eBPF maps. After a rollback, the programs of v0.2.0 redirect everything in
+// the destinations map to a listener that expects HTTP. All other destinations are therefore only in the rules map.
+type entries struct {
+	listed bool             // in the destinations map
+	rule   redirection.Rule // in the rules map, unless it is zero
+}
+
+func entriesOf(rule redirection.Rule) entries {
+	if rule == proxyAll {
+		return entries{listed: true}
+	}
+	return entries{listed: rule.IsHTTP(), rule: rule}
+}
+
+// storeEntries changes a destination's entries, and stores its number. The rule overrides the listing, so it is written
+// first and deleted last.
+func (r *Redirector) storeEntries(to netip.AddrPort, n *number, want entries) error {
+	defer func() { r.storeNumber(to, *n) }()
+	key, rules, destinations := destinationOf(to), r.maps[redirectMapRules], r.maps[redirectMapDestinations]
+	hasRule := want.rule != redirection.Rule{}
+	if rules != nil && hasRule && want.rule != n.rule {
+		if err := rules.Put(key, encodeRule(n.address, want.rule)); err != nil {
+			return err
+		}
+		n.rule = want.rule
+	}
+	if want.listed != n.listed {
+		var err error
+		if want.listed {
+			err = destinations.Put(key, network32(n.address))
+		} else {
+			err = deleteKey(destinations, key)
+		}
+		if err != nil {
+			return err
+		}
+		n.listed = want.listed
+	}
+	if !hasRule && n.rule != want.rule {
+		if err := deleteKey(rules, key); err != nil {
+			return err
+		}
+		n.rule = want.rule
+	}
+	return nil
+}
+
+func encodeRule(address uint32, rule redirection.Rule) redirectRule {
+	return redirectRule{
+		Address:        network32(address),
+		Tunnel:         uint32(rule.Tunnel),
+		Proxy:          uint32(rule.Proxy),
+		Refuse:         uint32(rule.Refuse),
+		NeedsDetection: flag(rule.NeedsDetection),
+		Routed:         flag(rule.Routed),
+	}
+}
+
+func (r redirectRule) decode() redirection.Rule {
+	return redirection.Rule{
+		Tunnel:         redirection.Callers(r.Tunnel),
+		Proxy:          redirection.Callers(r.Proxy),
+		Refuse:         redirection.Callers(r.Refuse),
+		NeedsDetection: r.NeedsDetection != 0,
+		Routed:         r.Routed != 0,
+	}
+}
+
+func flag(b bool) uint32 {
+	if b {
+		return 1
+	}
+	return 0
+}
+
+// readEntries loads a map of destinations, which may be nil, and deletes the entries whose number is not in use. read
+// returns a value's loopback address, and adds the value to the destination's entries.
+func readEntries[V any](m *ebpf.Map, n *numbers, read func(V, *entries) (address uint32)) error {
+	if m == nil {
+		return nil
+	}
+	var key redirectDestination
+	var value V
+	var wrong []redirectDestination
+	it := m.Iterate()
+	for it.Next(&key, &value) {
+		to := key.addrPort()
+		known, ok := n.byDestination[to]
+		if address := read(value, &known.entries); !ok || known.address != network32(address) || known.retired != 0 {
+			wrong = append(wrong, key)
+			continue
+		}
+		n.byDestination[to] = known
+	}
+	if err := it.Err(); err != nil {
+		return err
+	}
+	for _, key := range wrong {
+		if err := deleteKey(m, key); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// SetSidecar records what the sidecar in a network namespace supports.
+func (r *Redirector) SetSidecar(cookie uint64, s redirection.Sidecar) (err error) {
+	switch m := r.maps[redirectMapSidecars]; {
+	case m == nil: // adopted from v0.2.0
+	case s == redirection.Sidecar{}:
+		err = deleteKey(m, cookie)
+	default:
+		err = m.Put(cookie, redirectSidecar{Detects: flag(s.Detects), Tunnels: flag(s.Tunnels), Uncertified: flag(s.Uncertified)})
+	}
+	if err != nil {
+		return fmt.Errorf("failed to record the features of a sidecar: %w", err)
+	}
+	return nil
+}
+
+// Path returns the way that a new connection from a redirected network namespace takes, if its sidecar is listening.
+func (r *Redirector) Path(cookie uint64, to netip.AddrPort) redirection.Path {
+	r.mu.RLock()
+	n := r.numbers.byDestination[unmap(to)]
+	r.mu.RUnlock()
+	rule := n.rule
+	if n.listed && rule == (redirection.Rule{}) {
+		rule = proxyAll
+	}
+	var s redirectSidecar
+	if m := r.maps[redirectMapSidecars]; m != nil {
+		_ = m.Lookup(cookie, &s) // an older sidecar has no entry
+	}
+	caller := redirection.CapableCallers
+	var tls redirectTlsPod
+	switch err := r.maps[redirectMapTlsPods].Lookup(cookie, &tls); {
+	case err != nil:
+		caller = redirection.AllCallers
+	case tls.Strict != 0:
+		caller = redirection.StrictCallers
+	case s.Uncertified != 0:
+		caller = redirection.TLSCallers
+	}
+	return rule.Path(caller, redirection.Sidecar{Detects: s.Detects != 0, Tunnels: s.Tunnels != 0})
+}
