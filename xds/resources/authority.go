@@ -83,7 +83,7 @@ func (c *Compiler) compileAuthorityScope(r *endpoints.Resolver, scope xds.Scope,
 			}
 		}
 		for _, cluster := range slices.Sorted(maps.Keys(services)) {
-			c.publishTarget(r, &t, services[cluster], cluster, scope, false)
+			c.publishTarget(r, &t, services[cluster], cluster, scope, envoy.ClusterOptions{})
 			clusters[cluster] = struct{}{}
 		}
 	}

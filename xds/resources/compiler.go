@@ -12,6 +12,7 @@
 //	NAMESPACE/pkg.Service    calls addressed only by gRPC service name       service.go
 //	at/SERVICE.NS:PORT/...   calls to a Service, with preloaded clusters     authority.go
 //	at/AUTHORITY/...         calls to an authority, with on-demand clusters  requested.go
+//	tunnel/N, tcp/N          redirected connections that are not parsed      tcp.go
 //	backend/NS/SERVICE/PORT  route backends and proxyless gRPC clients       routes.go, proxyless.go
 //
 // Adding or removing a pod changes only ClusterLoadAssignments. This matters because Envoy reconnects when a Cluster
@@ -298,6 +299,7 @@ func (c *Compiler) Apply(dir Directory, keys []nodecache.OwnerKey) xds.Update {
 		if view != nil && view.Workload.Namespace == "" {
 			view = nil // only known because a route references it
 		}
+		c.dependents.markPods(dir, key, view)
 		c.replaceOwner(key, view, affected)
 	}
 	for _, id := range sortedKeys(affected.services, serviceID.compare) {
@@ -397,12 +399,11 @@ func (c *Compiler) publishEndpoints(name string, scope xds.Scope, es []endpoints
 
 // publishTarget publishes a sidecar's cluster for calls to a gRPC service at the target. It returns the endpoints,
 // including the ClusterIP fallback, and the traffic policy. c.mu must be held.
-func (c *Compiler) publishTarget(r *endpoints.Resolver, t *endpoints.Target, service, name string, scope xds.Scope, anyProtocol bool) ([]endpoints.Endpoint, *nodecache.Policy) {
-	policy := r.Policy(t, c.policies[xds.ID{Type: xds.Cluster, Name: name, Scope: scope}])
-	o := envoy.ClusterOptions{Policy: policy, AnyProtocol: anyProtocol}
+func (c *Compiler) publishTarget(r *endpoints.Resolver, t *endpoints.Target, service, name string, scope xds.Scope, o envoy.ClusterOptions) ([]endpoints.Endpoint, *nodecache.Policy) {
+	o.Policy = r.Policy(t, c.policies[xds.ID{Type: xds.Cluster, Name: name, Scope: scope}])
 	es := t.Endpoints(service)
 	c.publishCluster(name, scope, o, es)
-	return es, policy
+	return es, o.Policy
 }
 
 // removeCluster removes a cluster with its endpoints, if it is published. c.mu must be held.

@@ -54,12 +54,13 @@ func (ds *dependents) markServices(r *endpoints.Resolver, names []nodecache.Name
 	}
 }
 
-// markPods marks the dependents of an owner's pod addresses as stale. o may be nil.
-func (ds *dependents) markPods(o *nodecache.Owner) {
-	if o == nil || len(ds.bySubject) == 0 {
+// markPods marks the dependents of an owner and of its pods' addresses as stale. o may be nil.
+func (ds *dependents) markPods(dir Directory, key nodecache.OwnerKey, o *nodecache.Owner) {
+	if len(ds.bySubject) == 0 {
 		return
 	}
-	for _, pod := range o.Pods {
+	maps.Copy(ds.stale, ds.bySubject[endpoints.Subject{Owner: key}])
+	for _, pod := range podsOf(dir, key, o) {
 		maps.Copy(ds.stale, ds.bySubject[endpoints.Subject{Addr: pod.Addr.Unmap()}])
 		for _, addr := range pod.More {
 			maps.Copy(ds.stale, ds.bySubject[endpoints.Subject{Addr: addr.Unmap()}])

@@ -50,21 +50,14 @@ func (c *Compiler) RequestClusters(dir Services, namespace, socket string, names
 	defer c.mu.Unlock()
 	r := c.resolver(dir)
 	for _, name := range names {
-		authority, service, ok := envoy.ParseRequestedCluster(namespace, name)
-		if !ok {
+		_, _, ok := envoy.ParseRequestedCluster(namespace, name)
+		_, _, isTCP := envoy.ParseTCPCluster(name)
+		if !ok && !isTCP {
 			continue
 		}
 		id := requestID{namespace, name}
-		if strings.HasPrefix(name, envoy.AuthorityPrefix) || strings.HasPrefix(name, envoy.RedirectedPrefix) {
-			q := c.requested[id]
-			if q == nil {
-				q = &requestedCluster{requestID: id, authority: authority, service: service}
-				q.number, _, _ = envoy.ParseRedirectedCluster(name)
-				q.dependent = dependent{key: namespace + " " + name, compile: func(r *endpoints.Resolver) { c.compileRequested(r, q) }}
-				c.requested[id] = q
-				q.compile(r)
-			}
-			q.clients++
+		if isTCP || strings.HasPrefix(name, envoy.AuthorityPrefix) || strings.HasPrefix(name, envoy.RedirectedPrefix) {
+			c.ensureRequested(r, id).clients++
 		}
 		if !c.isServed(id) {
 			if room <= 0 {
@@ -78,11 +71,33 @@ func (c *Compiler) RequestClusters(dir Services, namespace, socket string, names
 			c.placeholders[id] = map[string]int{}
 		}
 		if c.placeholders[id][socket]++; c.placeholders[id][socket] == 1 {
-			c.publish(xds.Cluster, name, xds.FallbackScope(namespace, socket), envoy.PlaceholderCluster(name, namespace+"/"+AnyPod, socket))
+			placeholder := envoy.EmptyCluster(name)
+			if !isTCP {
+				placeholder = envoy.PlaceholderCluster(name, namespace+"/"+AnyPod, socket)
+			}
+			c.publish(xds.Cluster, name, xds.FallbackScope(namespace, socket), placeholder)
 			c.publishUnready(id, socket)
 		}
 	}
 	return c.takeUpdate(), accepted
+}
+
+// ensureRequested returns a requested cluster, and compiles it if it is new. c.mu must be held.
+func (c *Compiler) ensureRequested(r *endpoints.Resolver, id requestID) *requestedCluster {
+	if q := c.requested[id]; q != nil {
+		return q
+	}
+	q := &requestedCluster{requestID: id, dependent: dependent{key: id.namespace + " " + id.name}}
+	if number, isTunnel, ok := envoy.ParseTCPCluster(id.name); ok {
+		q.number, q.compile = number, func(r *endpoints.Resolver) { c.compileTCP(r, q, isTunnel) }
+	} else {
+		q.authority, q.service, _ = envoy.ParseRequestedCluster(id.namespace, id.name)
+		q.number, _, _ = envoy.ParseRedirectedCluster(id.name)
+		q.compile = func(r *endpoints.Resolver) { c.compileRequested(r, q) }
+	}
+	c.requested[id] = q
+	q.compile(r)
+	return q
 }
 
 // ReleaseClusters releases names accepted by [Compiler.RequestClusters].
@@ -195,7 +210,8 @@ func (c *Compiler) compileRequested(r *endpoints.Resolver, q *requestedCluster) 
 		return
 	}
 	isNew := !c.hasCluster(q.name, scope)
-	es, policy := c.publishTarget(r, &t, q.service, q.name, scope, q.service == "")
+	o := envoy.ClusterOptions{AnyProtocol: q.service == "", ClosesCallers: q.number.IsValid() && t.IsTerminatingPod()}
+	es, policy := c.publishTarget(r, &t, q.service, q.name, scope, o)
 	last := endpoints.Endpoint{}
 	if n := len(es) - 1; n >= 0 && es[n].LastResort {
 		last, es = es[n], es[:n]

@@ -46,8 +46,6 @@ func (a affectedNames) add(namespace string, services []string) {
 // be held.
 func (c *Compiler) replaceOwner(key nodecache.OwnerKey, view *nodecache.Owner, affected affectedNames) {
 	old := c.owners[key]
-	c.dependents.markPods(old)
-	c.dependents.markPods(view)
 	c.recordPods(old, view)
 	if old != nil {
 		services, namespace := servicesWithCluster(old), old.Workload.Namespace

@@ -75,6 +75,13 @@ func (c *Compiler) SetUncertifiedSince(dir Services, since time.Time) xds.Update
 	return c.takeUpdate()
 }
 
+// UncertifiedSince returns the time from the last call of [Compiler.SetUncertifiedSince].
+func (c *Compiler) UncertifiedSince() time.Time {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	return c.tls.uncertifiedSince
+}
+
 // compileEndpointsOf recompiles all endpoints used by a namespace's mTLS sidecars. c.mu must be held.
 func (c *Compiler) compileEndpointsOf(dir Services, namespace string) {
 	if ns := c.namespaces[namespace]; ns != nil {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"net/netip"
 	"sync"
 	"sync/atomic"
@@ -18,6 +17,7 @@ import (
 	"github.com/fingerpost/fingerpost/bpf/redirect"
 	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/internal/notify"
+	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/ads"
 	"github.com/fingerpost/fingerpost/xds/resources"
@@ -44,7 +44,7 @@ const (
 )
 
 // Redirection makes the kernel redirect pod connections to the pod's sidecar while this agent holds the sockets. It
-// applies to pods whose sidecar listens for redirected connections, and to destinations with known gRPC services.
+// applies to pods whose sidecar listens for redirected connections, and to the [resources.Destinations].
 //
 //	sidecar connects ──▶ AllowClient ──▶ the pod's connections are redirected
 //	directory changes ─▶ Run ──────────▶ the kernel's destinations are updated
@@ -73,8 +73,8 @@ type Redirection struct {
 	destinations redirect.Destinations
 
 	// The fields below are owned by Run.
-	listed   []netip.AddrPort      // destinations not yet recorded in lastPods
-	lastPods map[netip.Addr]string // the UID of the last pod behind each destination
+	listed   []redirection.Destination // destinations not yet recorded in lastPods
+	lastPods map[netip.Addr]string     // the UID of the last pod behind each destination
 	// State after a renumbering: sidecars need listeners for the new numbers, or are draining the old listeners.
 	needsListeners bool
 	drainingSince  time.Time
@@ -84,6 +84,7 @@ type redirectedPod struct {
 	uid     string
 	network uint64 // network namespace cookie
 	user    uint32 // the sidecar's UID, which is exempt from redirection
+	sidecar redirection.Sidecar
 }
 
 // NewRedirection returns a Redirection that is inactive until [Redirection.Run] is called. Programs and maps are pinned
@@ -111,8 +112,11 @@ func (r *Redirection) AllowClient(node *corev3.Node, caller ads.Caller) {
 	if record == nil || record.HostNetwork {
 		return
 	}
-	pod := redirectedPod{uid: record.UID, network: caller.Network, user: caller.User}
+	pod := redirectedPod{uid: record.UID, network: caller.Network, user: caller.User, sidecar: client.Redirection()}
 	r.mu.Lock()
+	if before := r.pods[caller.Pod]; before.uid == pod.uid {
+		pod.sidecar.Uncertified = before.sidecar.Uncertified
+	}
 	if r.pods[caller.Pod] != pod {
 		r.pods[caller.Pod] = pod
 		err = r.allowLocked(caller.Pod, pod)
@@ -145,7 +149,7 @@ func (r *Redirection) allowLocked(name string, pod redirectedPod) error {
 	if r.redirector == nil {
 		return nil
 	}
-	err := r.redirector.Allow(pod.network, pod.user)
+	err := errors.Join(r.redirector.SetSidecar(pod.network, pod.sidecar), r.redirector.Allow(pod.network, pod.user))
 	if err != nil {
 		delete(r.pods, name)
 	}
@@ -170,6 +174,7 @@ func (r *Redirection) Run(ctx context.Context, p *publish.Publisher, holding *no
 	changed, isReady := true, false
 	var holdsSince, failedAt, checkedAt, sweptAt time.Time
 	var holdingChanged <-chan struct{}
+	security, callersChanged := securityWatch{policies: r.o.Store.Policies()}, p.TLSCallersChanged()
 	setStarted := sync.OnceFunc(func() { close(r.started) })
 	clock := time.Tick(clockInterval)
 	wait := func() {
@@ -183,6 +188,8 @@ func (r *Redirection) Run(ctx context.Context, p *publish.Publisher, holding *no
 		case <-sub.Changed():
 			<-batched
 		case <-holdingChanged:
+		case <-security.policiesChanged:
+		case <-callersChanged:
 		case <-ready:
 			ready, isReady = nil, true
 		case <-retry:
@@ -192,8 +199,11 @@ func (r *Redirection) Run(ctx context.Context, p *publish.Publisher, holding *no
 	}
 	for ; ctx.Err() == nil; wait() {
 		holdingChanged = holding.Changed()
-		if known.Apply(sub.Poll(), sub.PollServices()) {
-			changed = true
+		changed = security.update(known, p.Compiler().UncertifiedSince()) || changed
+		changed = known.Apply(sub.Poll(), sub.PollServices()) || changed
+		if notify.IsClosed(callersChanged) {
+			callersChanged = p.TLSCallersChanged()
+			r.markUncertified(p)
 		}
 		if !holding.IsSet() {
 			r.close() // the agent that holds the sockets redirects
@@ -222,7 +232,7 @@ func (r *Redirection) Run(ctx context.Context, p *publish.Publisher, holding *no
 			continue
 		}
 		if changed {
-			changed = !r.setDestinations(known.List(), p)
+			changed = !r.setDestinations(known.Rules(), p)
 		}
 		if !changed {
 			r.drainOldNumbers(p)
@@ -236,9 +246,9 @@ func (r *Redirection) Run(ctx context.Context, p *publish.Publisher, holding *no
 
 // setDestinations writes the destinations to the kernel and publishes the clusters for redirected calls. It reports
 // whether the write succeeded.
-func (r *Redirection) setDestinations(list []netip.AddrPort, p *publish.Publisher) bool {
+func (r *Redirection) setDestinations(list []redirection.Destination, p *publish.Publisher) bool {
 	r.listed = list
-	set, err := r.redirector.SetDestinations(list)
+	set, err := r.redirector.SetRules(list)
 	r.mu.Lock()
 	before := r.destinations
 	if r.setErr = err; err == nil {
@@ -264,94 +274,6 @@ func (r *Redirection) setDestinations(list []netip.AddrPort, p *publish.Publishe
 	return true
 }
 
-// sweep renews the heartbeat and removes the state of deleted pods. Without a heartbeat, the kernel stops redirecting
-// pods without mTLS after three minutes.
-func (r *Redirection) sweep() {
-	if err := r.redirector.Renew(); err != nil {
-		r.log.Warn("failed to renew the heartbeat; redirection will stop soon", "error", err)
-	}
-	if err := r.forgetDeletedPods(); err != nil {
-		r.log.Warn("failed to remove deleted pods from redirection", "error", err)
-	}
-	if err := r.closeConnectionsToDeletedPods(); err != nil {
-		r.log.Warn("failed to close connections to deleted pods", "error", err)
-	}
-}
-
-// forgetDeletedPods disables redirection for deleted pods, and for the previous agent's pods whose sidecars have not
-// reconnected, unless they use mTLS.
-func (r *Redirection) forgetDeletedPods() error {
-	deleted := map[string]redirectedPod{}
-	r.mu.RLock()
-	pods := maps.Clone(r.pods)
-	r.mu.RUnlock()
-	for name, pod := range pods {
-		if record := r.o.Store.WithUID(pod.uid); record == nil || record.String() != name {
-			deleted[name] = pod
-		}
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	var errs []error
-	live := map[uint64]bool{}
-	for name, pod := range r.pods {
-		if deleted[name] == pod { // otherwise a new pod has reused the name
-			delete(r.pods, name)
-		} else {
-			live[pod.network] = true
-		}
-	}
-	for _, pod := range deleted {
-		if !live[pod.network] { // otherwise a new pod with the same address was initially mistaken for it
-			errs = append(errs, r.redirector.Forget(pod.network))
-		}
-	}
-	if time.Since(r.startedAt) < reconnectPeriod {
-		return errors.Join(errs...)
-	}
-	tlsPods, err := r.redirector.TLSPods()
-	if err != nil {
-		return errors.Join(append(errs, err)...)
-	}
-	allowed, err := r.redirector.Allowed()
-	errs = append(errs, err)
-	for network := range allowed {
-		if _, tls := tlsPods[network]; !live[network] && !tls {
-			errs = append(errs, r.redirector.Forget(network))
-		}
-	}
-	return errors.Join(errs...)
-}
-
-// closeConnectionsToDeletedPods closes connections to pods and Services that no longer exist. Otherwise the sidecar
-// would fail every call on them with UNAVAILABLE, and a client with an open connection does not re-resolve. Terminating
-// pods are skipped so that they can finish their in-flight calls.
-func (r *Redirection) closeConnectionsToDeletedPods() error {
-	dir, store := r.o.Directory, r.o.Store
-	for _, to := range r.listed {
-		if pod := dir.PodAt(to.Addr()); pod != nil {
-			r.lastPods[to.Addr()] = pod.UID
-		}
-	}
-	r.listed = nil
-	err := r.redirector.Reset(func(addr netip.Addr) (exists bool) {
-		if _, service := dir.ServiceAt(addr); service {
-			return true
-		}
-		if uid, ok := r.lastPods[addr]; ok { // the address may have been reused by another pod
-			return store.WithUID(uid) != nil
-		}
-		// A destination inherited from the previous agent may be a terminating pod.
-		return store.At(addr) != nil || time.Since(r.startedAt) < reconnectPeriod
-	})
-	for addr, uid := range r.lastPods {
-		if store.WithUID(uid) == nil {
-			delete(r.lastPods, addr)
-		}
-	}
-	return err
-}
-
 // Destination returns the original destination of a connection that was redirected to the given loopback address.
 func (r *Redirection) Destination(loopback netip.Addr) (netip.AddrPort, bool) {
 	r.mu.RLock()
@@ -362,7 +284,8 @@ func (r *Redirection) Destination(loopback netip.Addr) (netip.AddrPort, bool) {
 	return r.redirector.Destination(loopback)
 }
 
-// Number returns the loopback address to which connections to a destination are redirected.
+// Number returns the loopback address to which connections to a destination are redirected, for any caller; see
+// [Redirection.Path].
 func (r *Redirection) Number(to netip.AddrPort) (netip.Addr, bool) {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
@@ -370,6 +293,20 @@ func (r *Redirection) Number(to netip.AddrPort) (netip.Addr, bool) {
 		return netip.Addr{}, false
 	}
 	return r.redirector.Number(to)
+}
+
+// Path returns the way that a new connection from a pod ("namespace/name") to a destination takes.
+func (r *Redirection) Path(pod string, to netip.AddrPort) redirection.Path {
+	if r == nil {
+		return redirection.Direct
+	}
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	p, ok := r.pods[pod]
+	if r.redirector == nil || !ok {
+		return redirection.Direct
+	}
+	return r.redirector.Path(p.network, to)
 }
 
 // RedirectsPod reports whether this agent redirects connections of a pod ("namespace/name").

@@ -62,6 +62,8 @@ type Publisher struct {
 	refusedDescriptors prometheus.Counter
 	routeExchanges     prometheus.Counter
 
+	callersChanged notify.Signal // see TLSCallersChanged
+
 	// mu guards the fields below and the requests of all streams.
 	mu            sync.Mutex
 	subscription  *nodecache.Subscription

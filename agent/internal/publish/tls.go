@@ -191,6 +191,7 @@ func (s *tlsStream) publishLocked(own resources.SidecarTLS, state certificates.S
 	if caller != s.caller || state.NeedsToken {
 		s.caller = caller
 		notify.Wake(s.changed)
+		s.requests.publisher.callersChanged.Notify()
 	}
 }
 
@@ -211,6 +212,10 @@ func (s *tlsStream) scopesLocked() []xds.Scope {
 	p.publishLocked(u)
 	return slices.Insert(scopes, 0, s.scope)
 }
+
+// TLSCallersChanged returns a channel that is closed when a sidecar connects or changes its mode. Call it before
+// [Publisher.TLSCallers].
+func (p *Publisher) TLSCallersChanged() <-chan struct{} { return p.callersChanged.Changed() }
 
 // TLSCallers returns the mTLS mode of each connected sidecar with mTLS, by the pod's NAMESPACE/NAME.
 func (p *Publisher) TLSCallers() map[string]resources.TLSCaller {

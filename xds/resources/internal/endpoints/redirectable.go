@@ -4,83 +4,155 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
+	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
-// PodAddrs returns the plaintext gRPC addresses of an owner's pods. o may be nil. Host-network pods are skipped,
-// because other processes also listen on the node's address.
-func PodAddrs(o *nodecache.Owner) (addrs []netip.AddrPort) {
-	if o == nil {
-		return nil
-	}
-	for _, pod := range o.Pods {
-		if pod.Shadowed || pod.HostNetwork || pod.State == nodecache.Absent || !pod.Addr.IsValid() {
-			continue
-		}
-		ports := map[uint16]bool{}
-		for i := range pod.Declared {
-			ports[pod.Declared[i].Port] = true
-		}
-		for _, p := range pod.GRPCPorts() {
-			ports[p.Port] = true
-		}
-		if o.Info != nil {
-			for _, p := range o.Info.For(pod.Pod) {
-				ports[p.Port] = true
-			}
-		}
-		for port := range ports {
-			if protocolOf(o, pod, port) != plaintextGRPC {
-				continue
-			}
-			for _, addr := range append(slices.Clone(pod.More), pod.Addr) {
-				addrs = append(addrs, netip.AddrPortFrom(addr.Unmap(), port))
-			}
-		}
-	}
-	return addrs
+// Security is what redirection needs to know about certificates and authorization. The zero value means that all pods
+// have certificates, and that there are no policies.
+type Security struct {
+	// UncertifiedSince is the time since which new pods may lack a certificate.
+	UncertifiedSince time.Time
+	// HasMethodRules reports whether a policy that targets the pod has a rule for gRPC methods. It may be nil.
+	HasMethodRules func(*nodecache.Pod) bool
 }
 
-// ServiceAddrs returns the redirectable addresses of a Service. v may be nil. A port is included if:
-//
-//   - an endpoint speaks plaintext gRPC and none speaks another protocol;
-//   - it has no ready endpoint and is in previous. Otherwise a connection opened just before kube-proxy learns of new
-//     endpoints would bypass the sidecar for its lifetime;
-//   - it has no ready endpoint, is marked as gRPC, and the Service enables wait-for-ready; or
-//   - it has a route and no endpoint speaks TLS. A route without a port applies to the ports marked as HTTP or gRPC.
-func (r *Resolver) ServiceAddrs(v *nodecache.ServiceView, routes []*nodecache.Route, previous []netip.AddrPort) (addrs []netip.AddrPort) {
+// PodDestinations returns the rules for the addresses of a pod, ready or not. o may be nil. There is nothing to balance,
+// so only callers that use mTLS are redirected. Host-network pods are skipped, because other processes also listen on
+// the node's address.
+func (s Security) PodDestinations(o *nodecache.Owner, pod nodecache.PodView) (all []redirection.Destination) {
+	if pod.Shadowed || pod.HostNetwork || !pod.Addr.IsValid() {
+		return nil
+	}
+	tunnels := acceptedTunnelPorts(pod)
+	for _, port := range knownPorts(o, pod, tunnels) {
+		rule := s.podRule(pod.Pod, port, protocolOf(o, pod, port), slices.Contains(tunnels, port))
+		if rule == (redirection.Rule{}) || pod.Excludes(port) {
+			continue
+		}
+		for _, addr := range append(slices.Clone(pod.More), pod.Addr) {
+			all = append(all, redirection.Destination{Addr: netip.AddrPortFrom(addr.Unmap(), port), Rule: rule})
+		}
+	}
+	return all
+}
+
+// knownPorts returns the given ports and the ports of a pod that may speak gRPC, sorted.
+func knownPorts(o *nodecache.Owner, pod nodecache.PodView, ports []uint16) []uint16 {
+	ports = slices.Clone(ports)
+	for _, d := range pod.Declared {
+		ports = append(ports, d.Port)
+	}
+	for _, p := range pod.GRPCPorts() {
+		ports = append(ports, p.Port)
+	}
+	if o != nil && o.Info != nil {
+		for _, p := range o.Info.For(pod.Pod) {
+			ports = append(ports, p.Port)
+		}
+	}
+	slices.Sort(ports)
+	return slices.Compact(ports)
+}
+
+// podRule returns the rule for a pod's port. gRPC is proxied if a tunnel is impossible, or would hide the methods from
+// an authorization policy. The sidecar would keep a proxied connection usable after the server has stopped, so a
+// terminating pod gets no new ones.
+func (s Security) podRule(pod *nodecache.Pod, port uint16, p protocol, acceptsTunnel bool) (rule redirection.Rule) {
+	callers := s.tlsCallers(pod, port)
+	isGRPC := p == plaintextGRPC || p == likelyGRPC
+	if acceptsTunnel && (!isGRPC || s.HasMethodRules == nil || !s.HasMethodRules(pod)) {
+		rule.Tunnel = callers
+	}
+	switch {
+	case !isGRPC:
+	case pod.IsTerminating() && callers == redirection.CapableCallers:
+		rule.Refuse = redirection.StrictCallers // the others may use plaintext
+	case pod.IsTerminating():
+		rule.Refuse = callers
+	default:
+		rule.Proxy, rule.NeedsDetection = callers, p == likelyGRPC
+	}
+	return rule
+}
+
+// tlsCallers returns the callers that must not reach a pod's port in plaintext.
+func (s Security) tlsCallers(pod *nodecache.Pod, port uint16) redirection.Callers {
+	switch {
+	case pod.RefusesPlaintext(port):
+		return redirection.TLSCallers
+	case pod.TLS != nodecache.TLSDisabled && isCertified(pod, s.UncertifiedSince):
+		return redirection.CapableCallers
+	}
+	return redirection.StrictCallers
+}
+
+// ServiceDestinations returns the rules for the addresses of a Service. v may be nil. previous is the last result.
+func (r *Resolver) ServiceDestinations(s Security, v *nodecache.ServiceView, routes []*nodecache.Route, previous []redirection.Destination) (all []redirection.Destination) {
 	if v == nil || v.Headless || v.External != "" {
 		return nil
 	}
 	for _, port := range v.Ports {
-		grpc, other, ready, routed := false, false, false, hasRoute(v.Key(), port, routes)
-		for _, c := range r.candidates(v, port.Port, false, v.IPv6) {
-			if c.NotCalled != "" && c.NotCalled != OtherNode || c.podView.Pod == nil {
-				continue
-			}
-			ready = true
-			switch protocolOf(c.owner, c.podView, c.Addr.Port()) {
-			case plaintextGRPC:
-				grpc = true
-			case tlsProtocol:
-				other, routed = true, false
-			case otherProtocol:
-				other = true
-			}
-		}
-		waits := v.WaitForReady > 0 && port.IsGRPC()
+		cs, routed := r.candidates(v, port.Port, false, v.IPv6), hasRoute(v.Key(), port, routes)
 		for _, ip := range v.ClusterIPs {
-			addr := netip.AddrPortFrom(ip.Unmap(), port.Port)
-			if grpc && !other || routed || !ready && (waits || slices.Contains(previous, addr)) {
-				addrs = append(addrs, addr)
+			d := redirection.Destination{Addr: netip.AddrPortFrom(ip.Unmap(), port.Port)}
+			if i := slices.IndexFunc(previous, func(p redirection.Destination) bool { return p.Addr == d.Addr }); i >= 0 {
+				d.Rule = previous[i].Rule
+			}
+			if d.Rule = s.serviceRule(cs, routed, v.WaitForReady > 0 && port.IsGRPC(), d.Rule); d.Rule != (redirection.Rule{}) {
+				all = append(all, d)
 			}
 		}
 	}
-	return addrs
+	return all
 }
 
-// hasRoute reports whether a route applies to the port.
+// serviceRule returns the rule for a Service port that no endpoint excludes. All callers are proxied if:
+//
+//   - the port has a route, and no endpoint speaks TLS;
+//   - an endpoint speaks plaintext gRPC, and none speaks another protocol; or
+//   - it has no ready endpoint, and calls wait for one or were proxied before.
+//
+// Other ports are tunneled if possible. While they have no ready endpoint, connections are refused, as by kube-proxy.
+// In both cases, a connection that is opened just before the agent learns of a new endpoint would otherwise bypass the
+// sidecar for its lifetime.
+func (s Security) serviceRule(cs Candidates, routed, waits bool, previous redirection.Rule) redirection.Rule {
+	seen, isReady := map[protocol]bool{}, false
+	for i := range cs {
+		c := &cs[i]
+		if c.NotCalled != NoSuchPort && c.Pod.Excludes(c.Addr.Port()) {
+			return redirection.Rule{}
+		}
+		if isReady = isReady || c.isReady(); c.isReady() && c.podView.Pod != nil {
+			seen[protocolOf(c.owner, c.podView, c.Addr.Port())] = true
+		}
+	}
+	proxy, onlyGRPC := redirection.Rule{Proxy: redirection.AllCallers}, !seen[tlsProtocol] && !seen[otherProtocol]
+	switch {
+	case routed && !seen[tlsProtocol]:
+		proxy.Routed = true
+	case seen[plaintextGRPC] && onlyGRPC, len(seen) == 0 && waits:
+	case seen[likelyGRPC] && onlyGRPC:
+		proxy.NeedsDetection = true
+	case len(seen) == 0 && previous.Proxy != redirection.NoCallers:
+		proxy.NeedsDetection = previous.NeedsDetection
+	case isReady:
+		return redirection.Rule{Tunnel: s.TunnelCallers(cs)}
+	case previous != redirection.Rule{} || slices.ContainsFunc(cs, Candidate.acceptsTunnel):
+		return redirection.Rule{Refuse: redirection.CapableCallers}
+	default:
+		return redirection.Rule{}
+	}
+	return proxy
+}
+
+// isReady reports whether the candidate receives calls, on some node.
+func (c *Candidate) isReady() bool { return c.NotCalled == "" || c.NotCalled == OtherNode }
+
+// hasRoute reports whether a route applies to the port. A route without a port applies to the ports marked as HTTP or
+// gRPC.
 func hasRoute(service nodecache.Name, port nodecache.ServicePort, routes []*nodecache.Route) bool {
 	return slices.ContainsFunc(routes, func(r *nodecache.Route) bool {
 		return slices.ContainsFunc(r.Parents, func(p nodecache.RouteParent) bool {

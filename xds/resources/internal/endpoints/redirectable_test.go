@@ -8,52 +8,144 @@ import (
 	"testing"
 	"time"
 
+	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
 )
 
-func TestOnlyPlaintextGRPCPortsOfPodsAreRedirected(t *testing.T) {
-	const redirected, direct = "[10.0.0.1:50051]", "[]"
+const (
+	strictCallers, capableCallers = redirection.StrictCallers, redirection.CapableCallers
+	tlsCallers, allCallers        = redirection.TLSCallers, redirection.AllCallers
+)
+
+type (
+	rule  = redirection.Rule
+	edits = []func(*nodecache.Pod)
+)
+
+func permissive(p *nodecache.Pod) { p.TLS, p.AcceptsTunnels = nodecache.TLSPermissive, true }
+
+func strict(p *nodecache.Pod) { p.TLS, p.AcceptsTunnels = nodecache.TLSStrict, true }
+
+func oldSidecar(p *nodecache.Pod) { p.AcceptsTunnels = false }
+
+func unmarked(p *nodecache.Pod) { p.Hints, p.Ports = nil, []uint16{50051} }
+
+func excluded(p *nodecache.Pod) { p.ExcludedPorts = []uint16{50051} }
+
+func TestConnectionsToPodsAreRedirectedOnlyForMTLS(t *testing.T) {
+	forStrict := rule{Proxy: strictCallers} // which refuses to send plaintext
+	methodRules := endpoints.Security{HasMethodRules: func(*nodecache.Pod) bool { return true }}
 	for _, tc := range []struct {
-		name   string
-		edit   func(*nodecache.Pod)
-		answer nodecache.PortState
-		want   string
+		name     string
+		edits    edits
+		answer   nodecache.PortState
+		security endpoints.Security
+		want     rule
 	}{
-		{name: "marked and not collected yet", want: redirected},
-		{name: "without reflection", answer: nodecache.PortNoReflection, want: redirected},
-		{name: "denies reflection", answer: nodecache.PortDenied, want: redirected},
-		{name: "speaks TLS", answer: nodecache.PortTLS, want: direct},
-		{name: "speaks another protocol", answer: nodecache.PortNotGRPC, want: direct},
-		{name: "not marked", edit: func(p *nodecache.Pod) { p.Hints = nil }, want: direct},
-		{name: "not ready", edit: notReady, want: direct},
-		{name: "terminating", edit: draining, want: redirected},
-		{name: "host network", edit: func(p *nodecache.Pod) { p.HostNetwork, p.CollectOn = true, true }, want: direct},
-		{name: "opted out, may speak TLS", edit: func(p *nodecache.Pod) { p.CollectOff = true }, want: direct},
+		{name: "marked and not collected yet", want: forStrict},
+		{name: "without reflection", answer: nodecache.PortNoReflection, want: forStrict},
+		{name: "denies reflection", answer: nodecache.PortDenied, want: forStrict},
+		{name: "speaks TLS", answer: nodecache.PortTLS},
+		{name: "speaks another protocol", answer: nodecache.PortNotGRPC},
+		{name: "not marked", edits: edits{unmarked}},
+		{name: "not ready", edits: edits{notReady}, want: forStrict},
+		{name: "terminating", edits: edits{draining}, want: rule{Refuse: strictCallers}},
+		{name: "opted out, may speak TLS", edits: edits{func(p *nodecache.Pod) { p.CollectOff = true }}},
 		{
-			name: "opted out, marked as plaintext",
-			edit: func(p *nodecache.Pod) { p.CollectOff, p.Hints[0].Plaintext = true, true }, want: redirected,
+			name:  "opted out, marked as plaintext",
+			edits: edits{func(p *nodecache.Pod) { p.CollectOff, p.Hints[0].Plaintext = true, true }}, want: forStrict,
 		},
-		{name: "declared", edit: func(p *nodecache.Pod) {
-			p.Hints, p.Declared = nil, []nodecache.Declared{{Port: 9000, Services: []string{cartService}}}
-		}, want: "[10.0.0.1:9000]"},
+		{name: "declared services", want: forStrict, edits: edits{func(p *nodecache.Pod) {
+			p.Hints, p.Declared = nil, []nodecache.Declared{{Port: 50051, Services: []string{cartService}}}
+		}}},
+
+		{name: "permissive", edits: edits{permissive}, want: rule{Tunnel: capableCallers, Proxy: capableCallers}},
+		{name: "strict", edits: edits{strict}, want: rule{Tunnel: tlsCallers, Proxy: tlsCallers}},
+		{name: "strict and not ready", edits: edits{strict, notReady}, want: rule{Tunnel: tlsCallers, Proxy: tlsCallers}},
+		{name: "strict and terminating", edits: edits{strict, draining}, want: rule{Tunnel: tlsCallers, Refuse: tlsCallers}},
 		{
-			name: "dual stack",
-			edit: func(p *nodecache.Pod) { p.More = []netip.Addr{ip("fd00::1")} }, want: "[10.0.0.1:50051 [fd00::1]:50051]",
+			name:  "permissive and terminating",
+			edits: edits{permissive, draining}, want: rule{Tunnel: capableCallers, Refuse: strictCallers},
 		},
+		{name: "not gRPC", edits: edits{strict, unmarked}, want: rule{Tunnel: tlsCallers}},
+		{name: "own TLS", edits: edits{strict}, answer: nodecache.PortTLS, want: rule{Tunnel: tlsCallers}},
+		{name: "old sidecar", edits: edits{strict, oldSidecar}, want: rule{Proxy: tlsCallers}},
+		{name: "old sidecar, not gRPC", edits: edits{strict, oldSidecar, unmarked}},
+		{name: "method rules", edits: edits{strict}, security: methodRules, want: rule{Proxy: tlsCallers}},
+		{name: "method rules, not gRPC", edits: edits{strict, unmarked}, security: methodRules, want: rule{Tunnel: tlsCallers}},
+		{
+			name:     "may lack a certificate",
+			edits:    edits{permissive, unmarked, func(p *nodecache.Pod) { p.Created = time.Unix(2, 0) }},
+			security: endpoints.Security{UncertifiedSince: time.Unix(1, 0)}, want: rule{Tunnel: strictCallers},
+		},
+		{name: "plaintext port", edits: edits{strict, unmarked, func(p *nodecache.Pod) { p.PlaintextPorts = p.Ports }}},
+		{name: "excluded", edits: edits{strict, excluded}},
+		{name: "host network", edits: edits{strict, func(p *nodecache.Pod) { p.HostNetwork, p.CollectOn = true, true }}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			c := newCluster(t)
-			if c.pod("a-1", "10.0.0.1"); tc.edit != nil {
-				c.pod("a-1", "10.0.0.1", tc.edit)
-			}
+			c.pod("a-1", "10.0.0.1", append(tc.edits, func(p *nodecache.Pod) { p.More = []netip.Addr{ip("fd00::1")} })...)
 			if tc.answer != "" {
 				c.answers("a", tc.answer)
 			}
-			addrs := endpoints.PodAddrs(c.Owner(ownerKey("a")))
-			slices.SortFunc(addrs, netip.AddrPort.Compare)
-			if got := fmt.Sprint(addrs); got != tc.want {
-				t.Errorf("redirected %s, want %s", got, tc.want)
+			var want []redirection.Destination
+			if tc.want != (rule{}) {
+				for _, addr := range []string{"[fd00::1]:50051", "10.0.0.1:50051"} {
+					want = append(want, redirection.Destination{Addr: netip.MustParseAddrPort(addr), Rule: tc.want})
+				}
+			}
+			pod, _ := c.AnyPodView("a-1")
+			if got := tc.security.PodDestinations(c.Owner(ownerKey("a")), pod); !slices.Equal(got, want) {
+				t.Errorf("redirected %+v, want %+v", got, want)
+			}
+		})
+	}
+}
+
+// serviceRule returns the rule for the Service cart at 10.96.0.1:80.
+func (c *cluster) serviceRule(routes []*nodecache.Route, previous rule) rule {
+	before := []redirection.Destination{{Addr: netip.MustParseAddrPort("10.96.0.1:80"), Rule: previous}}
+	for _, d := range c.resolver().ServiceDestinations(endpoints.Security{}, c.Service(cart), routes, before) {
+		if d.Addr == before[0].Addr {
+			return d.Rule
+		}
+	}
+	return rule{}
+}
+
+func TestServicePortsAreTunneledUnlessAnEndpointWouldBeLost(t *testing.T) {
+	plain, old := edits{}, edits{permissive, oldSidecar}
+	for _, tc := range []struct {
+		name           string
+		pods           []edits
+		previous, want rule
+	}{
+		{name: "no mTLS", pods: []edits{plain}, previous: rule{Tunnel: tlsCallers}},
+		{name: "permissive", pods: []edits{{permissive}, {permissive}}, want: rule{Tunnel: capableCallers}},
+		{name: "strict", pods: []edits{{strict}}, want: rule{Tunnel: tlsCallers}},
+		{name: "a pod without a sidecar", pods: []edits{{permissive}, plain}, want: rule{Tunnel: strictCallers}},
+		{name: "a pod with an old sidecar", pods: []edits{{permissive}, old}, want: rule{Tunnel: strictCallers}},
+		{name: "only old sidecars", pods: []edits{old}},
+		{name: "strict next to no sidecar", pods: []edits{{strict}, plain}, want: rule{Tunnel: tlsCallers}},
+		{name: "unready pod without a sidecar", pods: []edits{{permissive}, {notReady}}, want: rule{Tunnel: capableCallers}},
+		{name: "not ready yet", pods: []edits{{permissive, notReady}}, want: rule{Refuse: capableCallers}},
+		{name: "not ready, no mTLS", pods: []edits{{notReady}}},
+		{name: "no pods any more", previous: rule{Tunnel: tlsCallers}, want: rule{Refuse: capableCallers}},
+		{name: "excluded", pods: []edits{{strict}, {strict, excluded}}},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			c := newCluster(t)
+			c.service("cart", "10.96.0.1")
+			var es []nodecache.Endpoint
+			for i, pod := range tc.pods {
+				name, addr := fmt.Sprint("w", i, "-1"), fmt.Sprint("10.0.0.", i+1)
+				c.pod(name, addr, append(edits{unmarked}, pod...)...)
+				es = append(es, ready(name, addr))
+			}
+			c.slice("cart", es...)
+			if got := c.serviceRule(nil, tc.previous); got != tc.want {
+				t.Errorf("got %+v, want %+v", got, tc.want)
 			}
 		})
 	}
@@ -116,14 +208,15 @@ func TestServicePortsAreRedirectedOnlyIfNoEndpointWouldBreak(t *testing.T) {
 				tc.route.Kind, tc.route.Name = "Service", cart
 				routes = []*nodecache.Route{{Parents: []nodecache.RouteParent{*tc.route}}}
 			}
-			addrIf := func(isSet bool) []netip.AddrPort {
-				if !isSet {
-					return nil
-				}
-				return []netip.AddrPort{netip.MustParseAddrPort("10.96.0.1:80")}
+			var before, want rule
+			if tc.before {
+				before.Proxy = allCallers
 			}
-			if got := c.resolver().ServiceAddrs(c.Service(cart), routes, addrIf(tc.before)); !slices.Equal(got, addrIf(tc.want)) {
-				t.Errorf("redirected %v, want %v", got, addrIf(tc.want))
+			if tc.want {
+				want = rule{Proxy: allCallers, Routed: tc.route != nil}
+			}
+			if got := c.serviceRule(routes, before); got != want {
+				t.Errorf("got %+v, want %+v", got, want)
 			}
 		})
 	}

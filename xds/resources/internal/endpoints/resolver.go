@@ -73,10 +73,16 @@ type Target struct {
 	Subjects []Subject
 }
 
-// Subject is a Service, which need not exist, or the IP address of a Service or pod.
+// IsTerminatingPod reports whether the target is a single pod that is being deleted.
+func (t *Target) IsTerminatingPod() bool {
+	return t.OnePod && len(t.Candidates) == 1 && t.Candidates[0].Pod.IsTerminating()
+}
+
+// Subject is a Service, which need not exist, the IP address of a Service or pod, or the owner of a pod.
 type Subject struct {
 	Service nodecache.Name
 	Addr    netip.Addr
+	Owner   nodecache.OwnerKey
 }
 
 // Resolve resolves the authority of a call to the gRPC service. It looks up the host as cluster DNS would for a pod in
@@ -143,6 +149,7 @@ func (r *Resolver) resolveAddr(t *Target, addr netip.Addr, service string) {
 		t.Reason = "no Service or pod has this IP address"
 		return
 	}
+	t.Subjects = append(t.Subjects, Subject{Owner: pod.Owner})
 	owner, port := r.Owner(pod.Owner), t.Port
 	if port == 0 {
 		port = servedPort(owner, pod, service)
@@ -151,8 +158,11 @@ func (r *Resolver) resolveAddr(t *Target, addr netip.Addr, service string) {
 		Addr: netip.AddrPortFrom(addr, port), Pod: pod.Pod, State: pod.State, Node: pod.Node, Zone: pod.Zone(),
 		NodeLost: pod.NodeState == nodecache.NodeLost,
 	}}
-	if pod.Shadowed || pod.State == nodecache.Absent {
+	if pod.Shadowed {
 		c.NotCalled = PodNotServing
+	}
+	if pod.State == nodecache.Absent { // readiness only governs Services
+		c.State = nodecache.Serving
 	}
 	t.OnePod, t.Candidates = true, Candidates{c}
 }

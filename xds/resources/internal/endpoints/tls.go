@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -27,7 +28,7 @@ func (c TLSCaller) Endpoints(es []Endpoint, uncertifiedSince time.Time) []Endpoi
 		if anyTLS && e.Pod.UID != "" && e.Pod.Name == "" {
 			continue // the EndpointSlice arrived before its pod, which most likely uses mTLS too
 		}
-		bothCertified := c == Permissive && (uncertifiedSince.IsZero() || e.Pod.Created.Before(uncertifiedSince))
+		bothCertified := c == Permissive && isCertified(e.Pod, uncertifiedSince)
 		e.TLS = e.Pod.TLS != nodecache.TLSDisabled && (bothCertified || c == Strict || refuses(e))
 		// kube-proxy sends ClusterIP fallback traffic to any pod, in plaintext.
 		mayBeRefused := e.LastResort && slices.ContainsFunc(es, refuses)
@@ -36,4 +37,19 @@ func (c TLSCaller) Endpoints(es []Endpoint, uncertifiedSince time.Time) []Endpoi
 		}
 	}
 	return called
+}
+
+func isCertified(pod *nodecache.Pod, uncertifiedSince time.Time) bool {
+	return uncertifiedSince.IsZero() || pod.Created.Before(uncertifiedSince)
+}
+
+// Callers returns the smallest set that contains the caller.
+func (c TLSCaller) Callers() redirection.Callers {
+	switch c {
+	case Strict:
+		return redirection.StrictCallers
+	case Permissive:
+		return redirection.CapableCallers
+	}
+	return redirection.TLSCallers
 }

@@ -1,6 +1,9 @@
 package endpoints
 
 import (
+	"slices"
+
+	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -17,4 +20,46 @@ func TunnelPorts(o *nodecache.Owner, pod nodecache.PodView) (ports []TunnelPort)
 		ports = append(ports, TunnelPort{Port: port, GRPC: protocolOf(o, pod, port) == plaintextGRPC})
 	}
 	return ports
+}
+
+// acceptedTunnelPorts returns the ports to which callers may open tunnels.
+func acceptedTunnelPorts(pod nodecache.PodView) []uint16 {
+	if pod.Pod == nil || !pod.AcceptsTunnels {
+		return nil
+	}
+	return pod.TunnelPorts()
+}
+
+func (c Candidate) acceptsTunnel() bool {
+	return c.NotCalled != NoSuchPort && slices.Contains(acceptedTunnelPorts(c.podView), c.Addr.Port())
+}
+
+// TunnelCallers returns the callers whose connections to a target are tunneled. A tunnel can reach only the endpoints
+// that accept it. While there are others, permissive callers therefore connect directly, unless that may be refused.
+func (s Security) TunnelCallers(cs Candidates) redirection.Callers {
+	most, least := redirection.NoCallers, redirection.TLSCallers
+	for i := range cs {
+		switch c := &cs[i]; {
+		case !c.isReady():
+		case c.acceptsTunnel():
+			callers := s.tlsCallers(c.Pod, c.Addr.Port())
+			most, least = max(most, callers), min(least, callers)
+		case c.podView.Pod != nil || c.Pod.UID == "": // otherwise the EndpointSlice arrived before its pod
+			least = redirection.StrictCallers
+		}
+	}
+	if most == redirection.TLSCallers {
+		return most
+	}
+	return min(most, least)
+}
+
+// TunnelEndpoints returns the endpoints that accept tunnels.
+func (cs Candidates) TunnelEndpoints() []Endpoint {
+	accepting := slices.DeleteFunc(slices.Clone(cs), func(c Candidate) bool { return !c.acceptsTunnel() })
+	es := accepting.Endpoints("")
+	for i := range es {
+		es[i].TLS = true
+	}
+	return es
 }

@@ -2,6 +2,7 @@ package envoy
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 	"time"
 
@@ -9,6 +10,7 @@ import (
 	mutationv3 "github.com/envoyproxy/go-control-plane/envoy/config/common/mutation_rules/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	headermutationv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/header_mutation/v3"
+	luav3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/lua/v3"
 	codecv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/upstream_codec/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	upstreamv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/upstreams/http/v3"
@@ -45,6 +47,9 @@ type ClusterOptions struct {
 	// TwoChoices makes least request compare only two endpoints. That is better if long-lived streams distort the number
 	// of active requests, or if all endpoints are overloaded.
 	TwoChoices bool
+	// ClosesCallers makes the sidecar send GOAWAY to an application that calls the cluster, as a server does when it
+	// shuts down.
+	ClosesCallers bool
 }
 
 // Limits for mirrored requests.
@@ -69,6 +74,9 @@ func Cluster(name string, o ClusterOptions) *clusterv3.Cluster {
 	if o.Mirror {
 		options.CommonHttpProtocolOptions.MaxStreamDuration = duration(maxMirrorDuration)
 		options.GetExplicitHttpConfig().GetHttp2ProtocolOptions().InitialStreamWindowSize = number(maxMirrorBuffer)
+	}
+	if o.ClosesCallers {
+		closeCallers(options)
 	}
 	if o.AnyProtocol {
 		options = withCallersProtocol(options)
@@ -102,13 +110,28 @@ func HostCluster(name string, e endpoints.Endpoint, p *nodecache.Policy) *cluste
 	return c
 }
 
+// closeCallers adds an upstream filter that drains the application's connection. Unlike a route, it can be specific to
+// one destination without changing a table that all sidecars share.
+func closeCallers(options *upstreamv3.HttpProtocolOptions) {
+	const code = "function envoy_on_request(call) call:streamInfo():drainConnectionUponCompletion() end"
+	if len(options.HttpFilters) == 0 {
+		options.HttpFilters = []*hcmv3.HttpFilter{upstreamCodec()}
+	}
+	drain := httpFilter("envoy.filters.http.lua", &luav3.Lua{DefaultSourceCode: inline(code)})
+	options.HttpFilters = slices.Insert(options.HttpFilters, 0, drain)
+}
+
+func upstreamCodec() *hcmv3.HttpFilter {
+	return httpFilter("envoy.filters.http.upstream_codec", &codecv3.UpstreamCodec{})
+}
+
 // upstreamFilters returns upstream filters that apply one request header mutation.
 func upstreamFilters(change *mutationv3.HeaderMutation) []*hcmv3.HttpFilter {
 	return []*hcmv3.HttpFilter{
 		httpFilter("envoy.filters.http.header_mutation", &headermutationv3.HeaderMutation{
 			Mutations: &headermutationv3.Mutations{RequestMutations: []*mutationv3.HeaderMutation{change}},
 		}),
-		httpFilter("envoy.filters.http.upstream_codec", &codecv3.UpstreamCodec{}),
+		upstreamCodec(),
 	}
 }
 
