@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -24,6 +25,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds/bootstrap"
+	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
 // TLSNode is node n1 of a cluster with an API server and a controller, for mTLS tests. This process's network namespace
@@ -85,6 +87,24 @@ func (n *TLSNode) RestartAgent(args ...string) {
 	if n.Agent != nil {
 		n.Agent.Stop()
 	}
+	n.Agent = n.startAgent(args...).WaitReady()
+}
+
+// TakeOver starts an agent from another binary next to the running one, as in a rolling update, and then stops the old
+// agent.
+func (n *TLSNode) TakeOver(program string) {
+	n.T.Helper()
+	old := n.Agent
+	n.AgentProgram = program
+	n.Agent = n.startAgent("--takeover")
+	n.UseOwnSocket(n.T, n.Agent)
+	n.Agent.WaitReady()
+	old.Stop()
+	n.kernel.WaitRedirecting(n.Agent)
+}
+
+func (n *TLSNode) startAgent(args ...string) *Agent {
+	n.T.Helper()
 	n.Control.WriteCA(n.agentDir)
 	cmd := exec.Command(n.AgentProgram, n.AgentArgs(append(append(n.API.SourceArgs(),
 		"--state-dir", n.stateDir, "--client-address", net.JoinHostPort(n.Address, fmt.Sprint(protocol.AgentPort)),
@@ -92,7 +112,7 @@ func (n *TLSNode) RestartAgent(args ...string) {
 		"--redirect", "--redirect-cgroup", n.kernel.PodsCgroup, "--redirect-dir", n.kernel.PinDir,
 	), args...)...)...)
 	cmd.Env = append(os.Environ(), "POD_NAMESPACE="+n.Control.Namespace)
-	n.Agent = n.StartAgentCommand(n.T, cmd).WaitReady()
+	return n.StartAgentCommand(n.T, cmd)
 }
 
 // LabelNamespace sets the TLS label of the pods' namespace.
@@ -215,9 +235,31 @@ func (p *TLSPod) StartSidecarEarly() *TLSPod {
 	if err != nil {
 		t.Fatal(err)
 	}
-	e := harness.StartEnvoy(t, string(conf), harness.EnvoyOptions{Network: p.Network, User: sidecarUser})
+	e := harness.StartEnvoy(t, p.versioned(string(conf)), harness.EnvoyOptions{
+		Network: p.Network, User: sidecarUser, Args: []string{"--drain-strategy", "immediate"}, // as injected
+	})
 	p.Sidecar = &Sidecar{Envoy: e, T: t, Conn: n.DialSidecar(t, p.Network, "")}
 	return p
+}
+
+// WithOldSidecar is an edit for [TLSNode.NewPod] that injects a pod as v0.2.0 did, with bootstrap version 3.
+func WithOldSidecar(p *corev1.Pod) {
+	metav1.SetMetaDataLabel(&p.ObjectMeta, oldSidecarLabel, "true")
+	for i := range p.Spec.Containers {
+		c := &p.Spec.Containers[i]
+		c.Ports = slices.DeleteFunc(c.Ports, func(p corev1.ContainerPort) bool { return p.Name == redirection.TunnelPortName })
+	}
+}
+
+const oldSidecarLabel = "old-sidecar"
+
+// versioned applies [WithOldSidecar] to a bootstrap.
+func (p *TLSPod) versioned(conf string) string {
+	if p.Pod.Labels[oldSidecarLabel] == "" {
+		return conf
+	}
+	version := func(v int) string { return fmt.Sprintf(`%s: "%d"`, resources.MetaBootstrapVersion, v) }
+	return strings.Replace(conf, version(resources.BootstrapVersion), version(3), 1)
 }
 
 // Serve starts a gRPC server at port 50051, and makes the pod ready.
