@@ -136,6 +136,9 @@ func (c *Compiler) IsClusterServed(dir Services, namespace, name string) bool {
 	if !ok {
 		return false
 	}
+	if service == envoy.SharedService {
+		authority, _ = c.destinationOf(requestID{namespace, name})
+	}
 	_, reason := c.DependencyClusters(dir, namespace, nodecache.Dependency{Authority: authority, Service: service})
 	return reason == ""
 }

@@ -141,6 +141,8 @@ type Compiler struct {
 	backends map[string]map[envoy.Backend]struct{}
 	// redirectSeries identifies the current series of redirect addresses, or is 0 without redirection.
 	redirectSeries uint32
+	// split holds the addresses of the Service ports whose pods serve different gRPC services; see shared.go.
+	split map[nodecache.Name][]netip.AddrPort
 	// routed holds the Services that are route parents or backends. named holds the backends of all routes; the value
 	// is true if a route configures its own retries.
 	routed map[nodecache.Name]*routedService
@@ -196,6 +198,7 @@ func New(o Options) (*Compiler, error) {
 		policies:          map[xds.ID]*nodecache.Policy{},
 		modes:             map[string]map[ClusterMode]struct{}{},
 		backends:          map[string]map[envoy.Backend]struct{}{},
+		split:             map[nodecache.Name][]netip.AddrPort{},
 		routed:            map[nodecache.Name]*routedService{},
 		descriptors:       map[string]*descriptorSet{},
 		authorityClusters: map[xds.Scope]map[nodecache.Name]map[string]struct{}{},

@@ -41,7 +41,7 @@ func TestOnlyEnvoysWithCELGetRouteTablesThatUseIt(t *testing.T) {
 				}
 			}
 		}
-		if want := []string{resources.RouteName, c.RedirectTable()}; !slices.Equal(served, want) {
+		if want := []string{resources.RouteName, c.RedirectTable(), c.RedirectTableOf(4)}; !slices.Equal(served, want) {
 			t.Errorf("without %q: route tables %q, want %q", without, served, want)
 		}
 	}

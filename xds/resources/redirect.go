@@ -21,6 +21,9 @@ const RedirectHeader = envoy.RedirectHeader
 // IsRedirected reports whether a cluster is for redirected calls.
 func IsRedirected(cluster string) bool { return strings.HasPrefix(cluster, envoy.RedirectedPrefix) }
 
+// redirectTableVersions lists the bootstrap versions that have their own route table for redirected calls.
+var redirectTableVersions = []int{3, 4}
+
 // setRedirectSeries removes the route tables of the previous series of redirect addresses, if the series has changed.
 func (c *Compiler) setRedirectSeries(series uint32) {
 	c.mu.Lock()
@@ -29,17 +32,23 @@ func (c *Compiler) setRedirectSeries(series uint32) {
 		return
 	}
 	for namespace := range c.modes {
-		c.remove(xds.Route, envoy.RedirectTableName(c.redirectSeries), redirectTableScope(namespace))
-		c.remove(xds.Route, envoy.RedirectTableName(c.redirectSeries), noCELRedirectTableScope(namespace))
+		for _, version := range redirectTableVersions {
+			name := envoy.RedirectTableName(c.redirectSeries, version)
+			c.remove(xds.Route, name, redirectTableScope(namespace))
+			c.remove(xds.Route, name, noCELRedirectTableScope(namespace))
+		}
 	}
 	c.redirectSeries = series
 }
 
-// RedirectTable returns the name of the route table for redirected calls.
-func (c *Compiler) RedirectTable() string {
+// RedirectTable returns the name of the route table for redirected calls in bootstrap version 3.
+func (c *Compiler) RedirectTable() string { return c.RedirectTableOf(3) }
+
+// RedirectTableOf returns the name of the route table for redirected calls in a bootstrap version.
+func (c *Compiler) RedirectTableOf(version int) string {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	return envoy.RedirectTableName(c.redirectSeries)
+	return envoy.RedirectTableName(c.redirectSeries, version)
 }
 
 // redirectTableScope returns the scope of a namespace's route table for redirected calls.
@@ -50,30 +59,39 @@ func noCELRedirectTableScope(namespace string) xds.Scope {
 	return xds.TableScope(namespace, "redirected/no-cel")
 }
 
-// compileRedirectTable publishes a namespace's route table for redirected calls. Routes are selected by the dialed
+// compileRedirectTable publishes a namespace's route tables for redirected calls. Routes are selected by the dialed
 // address, not by the authority. c.mu must be held.
 func (c *Compiler) compileRedirectTable(namespace string, routed []routedHost) {
 	if c.redirectSeries == 0 {
 		return
 	}
-	var numbered []routedHost
+	for _, version := range redirectTableVersions {
+		table := envoy.RedirectTable(c.redirectSeries, version, c.redirectHosts(routed, version))
+		c.publish(xds.Route, table.GetName(), noCELRedirectTableScope(namespace), table)
+		c.publish(xds.Route, table.GetName(), redirectTableScope(namespace), envoy.WithDeadlineStatus(table))
+	}
+}
+
+// redirectHosts addresses the routed hosts and the split destinations by their redirect addresses. c.mu must be held.
+func (c *Compiler) redirectHosts(routed []routedHost, version int) envoy.RedirectHosts {
 	taken := map[netip.Addr]bool{} // two Services can share an address while one is being deleted
-	for _, h := range routed {
-		var numbers []string
-		for _, addr := range h.addrs {
+	takeDomains := func(addrs []netip.AddrPort) (domains []string) {
+		for _, addr := range addrs {
 			if number, ok := c.options.Number(addr); ok && !taken[number] {
 				taken[number] = true
-				numbers = append(numbers, number.String())
+				domains = append(domains, envoy.RedirectDomain(number.String(), version))
 			}
 		}
-		if len(numbers) > 0 {
-			h.VirtualHost = envoy.VirtualHost(h.GetName(), numbers, h.GetRoutes())
+		return domains
+	}
+	var numbered []routedHost
+	for _, h := range routed {
+		if domains := takeDomains(h.addrs); len(domains) > 0 {
+			h.VirtualHost = envoy.VirtualHost(h.GetName(), domains, h.GetRoutes())
 			numbered = append(numbered, h)
 		}
 	}
-	hosts, hedged := splitHosts(numbered)
-	table := envoy.RedirectTable(c.redirectSeries, envoy.WithoutOnDemand(hosts))
-	table = envoy.AddHedgedHosts(table, hedged)
-	c.publish(xds.Route, table.GetName(), noCELRedirectTableScope(namespace), table)
-	c.publish(xds.Route, table.GetName(), redirectTableScope(namespace), envoy.WithDeadlineStatus(table))
+	hosts := envoy.RedirectHosts{Split: takeDomains(c.splitAddrs())}
+	hosts.Routed, hosts.Hedged = splitHosts(numbered)
+	return hosts
 }

@@ -38,6 +38,7 @@ type requestedCluster struct {
 	authority, service string
 	number             netip.Addr // redirect address; replaces authority for redirected calls
 	clients            int
+	profile            endpoints.Profile // of a shared cluster's pods; see [requestedCluster.keepProfile]
 }
 
 // RequestClusters compiles the named clusters for a client in the namespace whose unknown.sock is at socket. The
@@ -209,6 +210,7 @@ func (c *Compiler) compileRequested(r *endpoints.Resolver, q *requestedCluster) 
 		c.removeCluster(q.name, scope)
 		return
 	}
+	q.keepProfile(&t)
 	isNew := !c.hasCluster(q.name, scope)
 	o := envoy.ClusterOptions{AnyProtocol: q.service == "", ClosesCallers: q.number.IsValid() && t.IsTerminatingPod()}
 	es, policy := c.publishTarget(r, &t, q.service, q.name, scope, o)

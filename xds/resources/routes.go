@@ -52,9 +52,11 @@ func (c *Compiler) routeUpdate(r *endpoints.Resolver, dir Services) *routeUpdate
 	return &routeUpdate{Resolver: r, c: c, dir: dir, touched: map[nodecache.Name]struct{}{}}
 }
 
-// reload reloads a Service's routes, descriptors and hedging. Adding or removing a pod does not change the route tables.
+// reload reloads a Service's routes, descriptors, hedging and split ports. Adding or removing a pod like the others does
+// not change the route tables.
 func (r *routeUpdate) reload(name nodecache.Name) {
 	r.reloadHedging(name)
+	r.reloadSplit(name)
 	routes := r.dir.RoutesOf(name)
 	if r.c.routed[name] == nil && len(routes) == 0 {
 		return

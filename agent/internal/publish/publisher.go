@@ -13,6 +13,7 @@ import (
 	"context"
 	"log/slog"
 	"maps"
+	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -122,11 +123,13 @@ func (p *Publisher) Run(ctx context.Context, synced <-chan struct{}) {
 	}
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
+	var split []netip.AddrPort
 	for {
 		select {
 		case <-p.subscription.Changed():
 			p.PublishChanges()
 		case now := <-tick.C:
+			split = p.preloadSuccessors(split)
 			isCurrent := p.o.IsCurrent()
 			p.update(func() xds.Update { return p.compiler.PublishUnready(now, isCurrent) })
 			if p.o.Certificates != nil {

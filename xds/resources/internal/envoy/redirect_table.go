@@ -3,6 +3,7 @@ package envoy
 import (
 	_ "embed"
 	"fmt"
+	"net/netip"
 	"slices"
 
 	mutationv3 "github.com/envoyproxy/go-control-plane/envoy/config/common/mutation_rules/v3"
@@ -12,11 +13,21 @@ import (
 	earlyv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/http/early_header_mutation/header_mutation/v3"
 )
 
-// RedirectHeader is the request header in which the redirect listener records the connection's redirect address. It
-// never leaves the sidecar.
+// RedirectHeader is the request header in which the redirect listener records the connection's redirect address. From
+// bootstrap version 4, the value is the name of the destination's [SharedCluster]. It never leaves the sidecar.
 const RedirectHeader = "fingerpost-to"
 
-// Lua code that computes the cluster of a redirected call, for bootstrap versions 2 and 3. Both give the same results.
+// SharedService takes the place of the gRPC service in the name of a [SharedCluster]. It looks like a health service
+// because v0.2.0 serves such a name with all endpoints, so calls on draining connections survive a rollback.
+const SharedService = "grpc.health.any"
+
+const (
+	redirectRoute = "by-address"
+	// splitHost is the virtual host of the destinations whose pods serve different gRPC services.
+	splitHost = "by-service"
+)
+
+// Lua code that computes the cluster of a redirected call, for bootstrap version 2 and for later versions.
 var (
 	//go:embed redirect-v2.lua
 	redirectV2 string
@@ -24,17 +35,37 @@ var (
 	redirectV3 string
 )
 
+// SharedCluster returns the name of the cluster for all gRPC calls to a redirect address.
+func SharedCluster(number netip.Addr) string { return RedirectedCluster(number, SharedService) }
+
+// HasSharedClusters reports whether sidecars of a bootstrap version use a [SharedCluster].
+func HasSharedClusters(version int) bool { return version >= 4 }
+
+// redirectAffixes returns the text before and after the redirect address in [RedirectHeader].
+func redirectAffixes(version int) (prefix, suffix string) {
+	if HasSharedClusters(version) {
+		return RedirectedPrefix, "/" + SharedService
+	}
+	return "", ""
+}
+
+// RedirectDomain returns the value of [RedirectHeader] for a redirect address.
+func RedirectDomain(number string, version int) string {
+	prefix, suffix := redirectAffixes(version)
+	return prefix + number + suffix
+}
+
 // setRedirectRoutes makes a connection manager route calls by their redirect address.
 func setRedirectRoutes(m *hcmv3.HttpConnectionManager, series uint32, version int) {
 	// Always set the header from the socket address, overwriting any value from the application.
 	m.EarlyHeaderMutationExtensions = []*corev3.TypedExtensionConfig{{
 		Name: "envoy.http.early_header_mutation.header_mutation",
-		TypedConfig: pack(&earlyv3.HeaderMutation{
-			Mutations: []*mutationv3.HeaderMutation{overwriteHeader(RedirectHeader, redirectAddress)},
-		}),
+		TypedConfig: pack(&earlyv3.HeaderMutation{Mutations: []*mutationv3.HeaderMutation{
+			overwriteHeader(RedirectHeader, RedirectDomain(redirectAddress, version)),
+		}}),
 	}}
 	if version >= 3 {
-		m.GetRds().RouteConfigName = RedirectTableName(series)
+		m.GetRds().RouteConfigName = RedirectTableName(series, version)
 		return
 	}
 	routes := redirectRoutes(Redirect, redirectV2, nil)
@@ -43,23 +74,66 @@ func setRedirectRoutes(m *hcmv3.HttpConnectionManager, series uint32, version in
 	m.RouteSpecifier = &hcmv3.HttpConnectionManager_RouteConfig{RouteConfig: routes}
 }
 
-// RedirectTableName returns the name of the route table for a series of redirect addresses.
-func RedirectTableName(series uint32) string { return fmt.Sprintf("%s/%08x", Redirect, series) }
+// RedirectTableName returns the name of the route table for a series of redirect addresses. It differs between
+// bootstrap versions 3 and 4, because a sidecar has listeners of both while it drains after a rollback.
+func RedirectTableName(series uint32, version int) string {
+	name := fmt.Sprintf("%s/%08x", Redirect, series)
+	if HasSharedClusters(version) {
+		name += "/4"
+	}
+	return name
+}
 
-// RedirectTable returns the route table for redirected calls. Virtual host domains are redirect addresses, which Envoy
-// matches against [RedirectHeader].
-func RedirectTable(series uint32, hosts []*routev3.VirtualHost) *routev3.RouteConfiguration {
-	table := redirectRoutes(RedirectTableName(series), redirectV3, hosts)
+// RedirectHosts are the destinations that the catch-all host of a [RedirectTable] does not handle. Their domains come
+// from [RedirectDomain].
+type RedirectHosts struct {
+	Routed []*routev3.VirtualHost
+	Hedged []*routev3.VirtualHost // see [AddHedgedHosts]
+	// Split lists the domains that need a cluster per gRPC service, because their pods serve different services.
+	Split []string
+}
+
+// RedirectTable returns the route table for redirected calls, for bootstrap version 3 or later.
+func RedirectTable(series uint32, version int, hosts RedirectHosts) *routev3.RouteConfiguration {
+	prefix, suffix := redirectAffixes(version)
+	code := fmt.Sprintf("local FIRST, LAST = %d, %d\n%s", len(prefix)+1, -len(suffix)-1, redirectV3)
+	table := redirectRoutes(RedirectTableName(series, version), code, WithoutOnDemand(hosts.Routed))
 	table.VhostHeader = RedirectHeader
-	rest := table.GetVirtualHosts()[len(hosts)]
+	rest := table.GetVirtualHosts()[len(hosts.Routed)]
 	rest.RequestBodyBufferLimit = bodyLimit()
+	byService := hosts.Hedged
+	if HasSharedClusters(version) && len(hosts.Split) > 0 {
+		byService = append(slices.Clip(byService), VirtualHost(splitHost, hosts.Split, nil))
+	}
+	AddHedgedHosts(table, byService)
+	if HasSharedClusters(version) {
+		rest.Routes = slices.Concat([]*routev3.Route{sharedRoute()}, rest.GetRoutes())
+	}
 	return table
+}
+
+// sharedRoute returns the route that sends gRPC calls to their destination's [SharedCluster], without Lua.
+func sharedRoute() *routev3.Route {
+	action := defaultAction()
+	action.ClusterSpecifier = &routev3.RouteAction_ClusterHeader{ClusterHeader: RedirectHeader}
+	return &routev3.Route{
+		Name: redirectRoute,
+		Match: &routev3.RouteMatch{
+			PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: "/"},
+			Grpc:          &routev3.RouteMatch_GrpcRouteMatchOptions{},
+		},
+		Action: &routev3.Route_Route{Route: action},
+	}
 }
 
 // redirectRoutes returns a route table with the given hosts, followed by a catch-all host that sends each call to its
 // destination's cluster.
 func redirectRoutes(name, code string, hosts []*routev3.VirtualHost) *routev3.RouteConfiguration {
-	rest := &routev3.VirtualHost{Name: Redirect, Domains: []string{"*"}, Routes: []*routev3.Route{luaRoute("by-address", code)}}
+	rest := &routev3.VirtualHost{
+		Name:    Redirect,
+		Domains: []string{"*"},
+		Routes:  []*routev3.Route{luaRoute(redirectRoute, code)},
+	}
 	return &routev3.RouteConfiguration{
 		Name:                   name,
 		RequestHeadersToRemove: []string{RedirectHeader},

@@ -1,0 +1,29 @@
+package publish
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+)
+
+// preloadSuccessors returns the split destinations. If they differ from previous, it sends sidecars the clusters that
+// their next calls need, so that these calls also succeed if the agent is down by then.
+func (p *Publisher) preloadSuccessors(previous []netip.AddrPort) []netip.AddrPort {
+	split := p.compiler.SplitDestinations()
+	if slices.Equal(split, previous) {
+		return split
+	}
+	successors := map[string][]string{}
+	p.mu.Lock()
+	for r := range p.requests {
+		names := p.compiler.SuccessorClusters(p.o.Directory, r.client, slices.Collect(maps.Keys(r.names)))
+		if len(names) > 0 {
+			successors[r.client.Namespace+"/"+r.client.Pod] = names
+		}
+	}
+	p.unlock()
+	for client, names := range successors {
+		p.o.Server.SubscribeClusters(client, names...)
+	}
+	return split
+}

@@ -1,0 +1,109 @@
+package resources
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/fingerpost/fingerpost/nodecache"
+	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
+	"github.com/fingerpost/fingerpost/xds/resources/internal/envoy"
+)
+
+// From bootstrap version 4, all redirected gRPC calls to a destination use one shared cluster, which Envoy selects
+// without Lua. A destination is split while its pods serve different gRPC services. The route table then lists it, and
+// its calls use a cluster per service, as in earlier versions.
+
+// reloadSplit recomputes which ports of a Service are split. It runs for every Service, whether or not it has callers,
+// because the route table must be right before a sidecar's first call.
+func (r *routeUpdate) reloadSplit(name nodecache.Name) {
+	if setAddrs(r.c.split, name, r.SplitAddrs(r.Service(name), r.c.split[name])) {
+		r.tables = true
+	}
+}
+
+// splitAddrs returns the split destinations, sorted. c.mu must be held for reading or writing.
+func (c *Compiler) splitAddrs() []netip.AddrPort {
+	return sortedAddrs(slices.Concat(slices.Collect(maps.Values(c.split))...))
+}
+
+// SplitDestinations returns the destinations whose pods serve different gRPC services, sorted.
+func (c *Compiler) SplitDestinations() []netip.AddrPort {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	return c.splitAddrs()
+}
+
+// SuccessorClusters returns the clusters that a client needs in place of those that it has requested, because their
+// destination has become split or is no longer split.
+func (c *Compiler) SuccessorClusters(dir Services, client Client, requested []string) (successors []string) {
+	if !envoy.HasSharedClusters(client.Shape) {
+		return nil
+	}
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	for _, name := range requested {
+		number, service, ok := envoy.ParseRedirectedCluster(name)
+		if !ok || service == "" {
+			continue
+		}
+		switch to, known := c.options.Destination(number); {
+		case !known:
+		case c.isShared(to):
+			successors = append(successors, envoy.SharedCluster(number))
+		case service == envoy.SharedService:
+			for _, s := range c.resolver(dir).Resolve(client.Namespace, to.String(), "").Candidates.Services() {
+				successors = append(successors, envoy.RedirectedCluster(number, s))
+			}
+		}
+	}
+	slices.Sort(successors)
+	return slices.DeleteFunc(slices.Compact(successors), func(name string) bool { return slices.Contains(requested, name) })
+}
+
+// keepProfile restricts the target of a shared cluster to the pods that serve all that the destination served before
+// it was split. A sidecar receives endpoints before routes, so it briefly still uses the shared cluster. If the
+// destination was already split when the cluster was requested, its oldest pod stands for the time before.
+func (q *requestedCluster) keepProfile(t *endpoints.Target) {
+	if q.service != envoy.SharedService {
+		return
+	}
+	if profile, isSplit := t.Candidates.Profile(); !isSplit || q.profile == nil {
+		q.profile = profile
+	}
+	t.Narrow(q.profile)
+}
+
+// SharedCluster returns the cluster of all gRPC calls to a redirect address that no route matches. It returns false if
+// sidecars with the bootstrap version use a [RedirectedCluster] per service instead.
+func (c *Compiler) SharedCluster(version int, number netip.Addr) (string, bool) {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	to, _ := c.options.Destination(number)
+	return envoy.SharedCluster(number), envoy.HasSharedClusters(version) && c.isShared(to)
+}
+
+// isShared reports whether a destination is neither split nor hedged. c.mu must be held for reading or writing.
+func (c *Compiler) isShared(to netip.AddrPort) bool {
+	for _, s := range c.routed {
+		if s.service != nil && !s.hedging.IsZero() && slices.Contains(s.service.ClusterIPs, to.Addr()) {
+			return false
+		}
+	}
+	for _, addrs := range c.split {
+		if slices.Contains(addrs, to) {
+			return false
+		}
+	}
+	return true
+}
+
+// ClusterLabel returns a cluster's name for display. It omits the part of a shared cluster's name that only looks like
+// a gRPC service.
+func ClusterLabel(cluster string) string {
+	if !IsRedirected(cluster) {
+		return cluster
+	}
+	return strings.TrimSuffix(cluster, "/"+envoy.SharedService)
+}
