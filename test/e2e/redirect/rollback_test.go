@@ -1,27 +1,55 @@
 package redirect_test
 
 import (
+	"fmt"
 	"os/exec"
+	"strings"
 	"testing"
 
+	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
-// v0.1.0 treats a current sidecar as the latest version it knows, and keeps redirecting with the existing maps.
-func TestRedirectionGoesOnAfterARollbackToTheFirstRelease(t *testing.T) {
-	first := harness.Release(t, harness.FirstRelease)
-	if first == "" {
-		return
+// An earlier release treats a current sidecar as the latest version it knows, and keeps redirecting with the existing
+// maps. Connections that are draining keep their route table, so the release must serve the clusters that it names.
+func TestRedirectionGoesOnAfterARollback(t *testing.T) {
+	for name, commit := range map[string]string{"v0.1.0": harness.FirstRelease, "v0.2.0": harness.SecondRelease} {
+		t.Run(name, func(t *testing.T) {
+			if release := harness.Release(t, commit); release != "" {
+				rollBackAndForward(t, release)
+			}
+		})
 	}
+}
+
+func rollBackAndForward(t *testing.T, release string) {
 	n, one, _ := redirectedShop(t)
 	old := n.StartRedirectingAgent()
 	one.StartSidecar()
-	WaitAnsweredBy(one, "10.96.0.10:80", "shop.Users", "users-1-a users-1-b")
-	answered, stop := testbed.CallConstantly(t, one.Dial("10.96.0.10:80", "users.prod.svc:80"), "shop.Users")
-	defer stop()
-	for _, program := range []string{first, testbed.Program} {
-		testbed.WaitMoreCalls(t, answered)
+	var counts []func() int64
+	// The pods of the first destination serve different services. The second one has a shared cluster.
+	pods := map[string]string{"10.96.0.10:80": "users-1-a users-1-b", "10.96.0.11:80": "canary-1-a"}
+	for addr, want := range pods {
+		WaitAnsweredBy(one, addr, "shop.Users", want)
+		answered, stop := testbed.CallConstantly(t, one.Dial(addr, "users.prod.svc:80"), "shop.Users")
+		defer stop()
+		counts = append(counts, answered)
+	}
+	waitMoreCalls := func() {
+		for _, answered := range counts {
+			testbed.WaitMoreCalls(t, answered)
+		}
+	}
+	for _, program := range []string{release, testbed.Program} {
+		waitMoreCalls()
+		stream, err := demo.Chat(t.Context(), one.Dial("10.96.0.11:80", "users-canary.prod.svc:80"), "shop.Users")
+		if err == nil {
+			_, err = stream.Ask("before")
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
 		next := n.StartAgentCommand(t, exec.Command(program, n.AgentArgs("--takeover", "--source", n.Source(),
 			"--redirect", "--redirect-cgroup", n.PodsCgroup, "--redirect-dir", n.PinDir)...))
 		n.UseOwnSocket(t, next)
@@ -29,7 +57,20 @@ func TestRedirectionGoesOnAfterARollbackToTheFirstRelease(t *testing.T) {
 		old.Stop()
 		old = next
 		n.WaitRedirecting(old)
-		testbed.WaitMoreCalls(t, answered)
-		WaitAnsweredBy(one, "10.96.0.10:80", "shop.Users", "users-1-a users-1-b")
+		// Only the current agent serves the listener that detects protocols.
+		harness.Eventually(t, testbed.Timeout, func() error {
+			listeners := one.Envoy.Admin(t, "/listeners")
+			if strings.Contains(listeners, "capture-routed") != (program == testbed.Program) {
+				return fmt.Errorf("the sidecar has the previous agent's listeners: %s", listeners)
+			}
+			return nil
+		})
+		waitMoreCalls()
+		for addr, want := range pods {
+			WaitAnsweredBy(one, addr, "shop.Users", want)
+		}
+		if _, err := stream.Ask("after"); err != nil {
+			t.Errorf("the takeover cut a stream: %v", err)
+		}
 	}
 }
