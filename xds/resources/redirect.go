@@ -9,7 +9,7 @@ import (
 )
 
 // RedirectedCluster returns the cluster name for calls to the gRPC service on a connection with the given redirect
-// address.
+// address. service is empty for non-gRPC requests.
 func RedirectedCluster(number netip.Addr, service string) string {
 	return envoy.RedirectedCluster(number, service)
 }

@@ -81,7 +81,7 @@ func (r *Receiver) newCall(c *caller, e *accesslog.HTTPAccessLogEntry) (f *Failu
 	f.Seconds = max(f.Seconds, 0)
 	f.Caller = c.party
 	_, f.Caller.Pod, _ = strings.Cut(c.pod, "/")
-	f.Authority, f.Cluster = sanitize(request.GetAuthority()), sanitize(common.GetUpstreamCluster())
+	f.Authority, f.Cluster = sanitize(request.GetAuthority()), sanitize(resources.ClusterLabel(common.GetUpstreamCluster()))
 	f.Service = r.calledService(c.namespace, common.GetUpstreamCluster())
 	f.Attempts = int(common.GetUpstreamRequestAttemptCount())
 	f.Deadline = parseTimeout(request.GetRequestHeaders()["grpc-timeout"]).Seconds()

@@ -24,6 +24,8 @@ import (
 // noHealthyUpstream is Envoy's message for a cluster without endpoints.
 const noHealthyUpstream = "no healthy upstream"
 
+const callOtherService = "call a Service whose pods implement the gRPC service; none of these pods do"
+
 // explainAuthority predicts the result of a call whose authority is a Service or pod without routes. d is the response
 // that unknown.sock would give.
 func (c *call) explainAuthority(d *unknown.Decision) {
@@ -31,7 +33,12 @@ func (c *call) explainAuthority(d *unknown.Decision) {
 		c.explainNotReady(d.Status)
 		return
 	}
-	service := c.name.Service
+	service, isShared := c.name.Service, false
+	if c.redirectNumber.IsValid() {
+		if c.Cluster, isShared = c.redirectedCluster(c.redirectNumber); c.isHTTP {
+			service = ""
+		}
+	}
 	to := c.resolve(c.namespace, cmp.Or(c.dialed, c.Authority), service)
 	// setUnknown records that the call is routed to unknown.sock.
 	setUnknown := func(detail, advice string) {
@@ -55,17 +62,19 @@ func (c *call) explainAuthority(d *unknown.Decision) {
 	}
 	target := c.addTarget(to.String(), to.Service, service, to.Members)
 	switch {
+	case to.Refused && isShared:
+		c.add("cluster", "%s", resources.ClusterLabel(c.Cluster))
+		c.set(result{codeUnimplemented, "", problem{"unknown service " + service + ": " + abbreviate(target.absent, 2), callOtherService}})
+		return
 	case to.Refused:
-		setUnknown(": "+abbreviate(target.absent, 2), "call a Service whose pods implement the gRPC service; none of these pods do")
+		setUnknown(": "+abbreviate(target.absent, 2), callOtherService)
 		return
 	case c.proxyless:
 		c.Cluster = fmt.Sprintf("backend/%s/%d", to.Service, to.Port)
 		if target.implements {
 			c.Cluster += "/" + service
 		}
-	case c.redirectNumber.IsValid():
-		c.Cluster = resources.RedirectedCluster(c.redirectNumber, service)
-	case c.mode.OnDemand(), c.isDependency(c.name.Cluster):
+	case c.redirectNumber.IsValid(), c.mode.OnDemand(), c.isDependency(c.name.Cluster):
 	case c.isDependency(c.name.Rest):
 		c.Cluster = c.name.Rest
 	case len(target.endpoints) == 0 && !to.Known && !to.Rest:
@@ -78,7 +87,7 @@ func (c *call) explainAuthority(d *unknown.Decision) {
 	case to.Rest:
 		c.Cluster = c.name.Rest
 	}
-	c.add("cluster", "%s", c.Cluster)
+	c.add("cluster", "%s", resources.ClusterLabel(c.Cluster))
 	needs := []xds.ID{{Type: xds.Cluster, Name: c.Cluster}, {Type: xds.Endpoint, Name: c.Cluster}}
 	if c.proxyless {
 		needs = append([]xds.ID{{Type: xds.Listener, Name: c.Authority}}, needs...)
@@ -289,7 +298,8 @@ func (c *call) resolveConnection() connection {
 			conn.problem = problem{fmt.Sprintf("%s is not known to serve plaintext gRPC%s", addr, c.describeProtocol(&conn.to)), "if the port serves plaintext gRPC, name it grpc in the Service or set its appProtocol to kubernetes.io/h2c"}
 			return conn
 		}
-		c.add("redirect", "connections to %s are redirected to the sidecar via %s: cluster %s", addr, number, resources.RedirectedCluster(number, c.name.Service))
+		cluster, _ := c.redirectedCluster(number)
+		c.add("redirect", "connections to %s are redirected to the sidecar via %s: cluster %s", addr, number, resources.ClusterLabel(cluster))
 		if i == 0 {
 			conn.redirectNumber = number
 		}

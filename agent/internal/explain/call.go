@@ -167,7 +167,7 @@ func (c *call) explain(form url.Values) {
 		table = xds.ID{Type: xds.Listener, Name: c.Authority}
 	case c.redirectNumber.IsValid(): // the original destination address selects the route
 		to, _ := c.Redirection.Destination(c.redirectNumber)
-		authority, table.Name = to.String(), c.Compiler.RedirectTable()
+		authority, table.Name = to.String(), c.Compiler.RedirectTableOf(c.bootstrapVersion())
 	}
 	choice, routed := c.Compiler.Choose(c.namespace, authority, newRouteCall(form, isGRPC), isGRPC)
 	if routed && c.hasRoutes() {
@@ -197,11 +197,7 @@ func (c *call) explain(form url.Values) {
 // hasRoutes reports whether Gateway API routes apply to the call. They do, except to redirected calls of sidecars with
 // a bootstrap version below 3.
 func (c *call) hasRoutes() bool {
-	if c.proxyless || !c.redirectNumber.IsValid() || len(c.clients) == 0 {
-		return true
-	}
-	client, err := resources.ParseClient(c.clients[len(c.clients)-1].Node)
-	return err == nil && client.Shape >= 3
+	return c.proxyless || !c.redirectNumber.IsValid() || c.bootstrapVersion() >= 3
 }
 
 // newRouteCall returns the attributes of the call that routes match on.
@@ -245,6 +241,9 @@ func (c *call) explainByName() {
 	d := unknown.Decide(publish.Resolver{Compiler: c.Compiler, Directory: c.Directory}, c.KnowsAllNames(), unknown.Call{Node: c.From, Authority: c.Authority, Path: c.Path, Form: c.mode, Domain: c.ClusterDomain})
 	service := c.name.Service
 	switch {
+	case c.redirectNumber.IsValid(): // any path reaches the destination
+		c.explainAuthority(&d)
+		return
 	case service == "":
 		c.add("cluster", "none: the path is not /package.Service/Method")
 		c.set(newResult(d.Status, problem{d.Status.Message(), "use a path of the form /package.Service/Method"}))
@@ -277,7 +276,7 @@ func (c *call) explainByName() {
 
 // explainNotReady explains a call that the agent cannot route yet because it is still starting.
 func (c *call) explainNotReady(s *status.Status) {
-	c.add("cluster", "%s", c.Cluster)
+	c.add("cluster", "%s", resources.ClusterLabel(c.Cluster))
 	p := problem{"the agent is still syncing after startup", "retry in a few seconds"}
 	if reason := c.NotReady(); reason != "" {
 		p = problem{"the agent is not ready: " + reason, "wait: the agent becomes ready at most 10s after its cache has synced"}
@@ -317,7 +316,7 @@ func (c *call) explainNoProvider(d *unknown.Decision) {
 // removes a resource that a reconnecting client holds while that resource might still exist.
 func (c *call) correctForEarlierCluster() {
 	if h := c.holding(xds.ID{Type: xds.Cluster, Name: c.Cluster}); h.Earlier {
-		c.add(xds.Cluster.String(), "cluster of %s: %s", c.Cluster, describeHolding(&h))
+		c.add(xds.Cluster.String(), "cluster of %s: %s", resources.ClusterLabel(c.Cluster), describeHolding(&h))
 		c.set(result{codeOK, "", problem{"the client keeps using its last cluster and endpoints; " + c.Cause, c.Do}})
 	}
 }
@@ -354,6 +353,7 @@ func (c *call) finish() {
 		c.add("source", "stale since %s: %s", format.Age(src.Since), src.Error)
 	}
 	c.addTargetFailures()
+	c.Cluster = resources.ClusterLabel(c.Cluster)
 	code := cmp.Or(c.Code, "unknown to this agent")
 	c.Verdict = callVerdict(c.From, c.Path, code, c.Cause)
 	c.add("code", "%s", joinReason(code, c.Message))

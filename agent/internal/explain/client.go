@@ -160,7 +160,7 @@ func (c *call) findMissing(needs ...xds.ID) (missing problem) {
 	for _, id := range needs {
 		h := c.holding(id)
 		noun := map[xds.Type]string{xds.Listener: "listener", xds.Cluster: "cluster", xds.Endpoint: "endpoints", xds.Route: "routes"}[id.Type]
-		what := fmt.Sprintf("%s of %s", noun, id.Name)
+		what := fmt.Sprintf("%s of %s", noun, resources.ClusterLabel(id.Name))
 		c.add(id.Type.String(), "%s: %s", what, describeHolding(&h))
 		var p problem
 		switch {

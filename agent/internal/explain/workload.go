@@ -13,6 +13,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/report"
 	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/nodecache"
+	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
 // Workload explains which services a workload's revisions serve and which of its pods receive calls. id is
@@ -51,7 +52,7 @@ func (e *Explainer) Workload(ctx context.Context, id string) (*Explanation, erro
 	}
 	provided, others := e.addProvided(out, workload, owners[workload])
 	for _, d := range e.Dependencies.Of(workload, time.Now()) {
-		out.add("upstream", "calls %s, last used by a sidecar at %s (accurate to the hour); preloaded in the sidecars of new pods", d.Cluster, d.Used.UTC().Format(time.RFC3339))
+		out.add("upstream", "calls %s, last used by a sidecar at %s (accurate to the hour); preloaded in the sidecars of new pods", resources.ClusterLabel(d.Cluster), d.Used.UTC().Format(time.RFC3339))
 	}
 	pods := e.addPods(ctx, out, workload)
 	described := e.describeWorkload(workload, owners[workload])

@@ -154,7 +154,7 @@ func TestExplainCallNamesCommonMistakes(t *testing.T) {
 	}
 	t.Run("what the sidecar uses", func(t *testing.T) {
 		_, e, err := explainCall(a, explainedFault{from: "prod/with-1-a", authority: "fine:80", path: "/shop.Fine/Say"})
-		if err != nil || !strings.HasPrefix(e.Cluster, "to/127.") || !strings.HasSuffix(e.Cluster, "/shop.Fine") {
+		if err != nil || !strings.HasPrefix(e.Cluster, "to/127.") || strings.Count(e.Cluster, "/") != 1 {
 			t.Errorf("the cluster is %q, %v", e.Cluster, err)
 		}
 		if held := fmt.Sprintf("cluster of %s: acknowledged at ", e.Cluster); !strings.Contains(fmt.Sprint(e.Facts), held) {

@@ -142,8 +142,9 @@ func TestConnectionsDialledByDNSNameAreRedirected(t *testing.T) {
 		}
 		// The sidecar has a cluster of the same name.
 		if _, cluster, ok := strings.Cut(out, ": cluster to/"); ok {
-			cluster, _, _ = strings.Cut(cluster, "\n")
-			if clusters := one.Envoy.Admin(t, "/clusters"); !strings.Contains(clusters, "to/"+strings.TrimSpace(cluster)+"::") {
+			cluster = strings.Fields(cluster)[0]
+			if clusters := one.Envoy.Admin(t, "/clusters"); !strings.Contains(clusters, "to/"+cluster+"::") &&
+				!strings.Contains(clusters, "to/"+cluster+sharedSuffix+"::") {
 				t.Errorf("the sidecar has no cluster to/%s:\n%s", cluster, clusters)
 			}
 		}

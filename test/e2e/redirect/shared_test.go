@@ -21,6 +21,8 @@ import (
 const (
 	usersIP      = "10.96.0.10"
 	usersAddress = usersIP + ":80"
+	// sharedSuffix ends the name of the cluster for all gRPC calls to a destination.
+	sharedSuffix = "/grpc.health.any"
 )
 
 // startSidecarOfVersion starts a sidecar that reports the given bootstrap version.
@@ -87,7 +89,7 @@ func TestRolloutThatChangesServicesLosesNoCall(t *testing.T) {
 	for _, service := range []string{"shop.Kept", "shop.Moved", "shop.Removed"} {
 		call(service)
 	}
-	if got := redirectedClusters(busy); got != "/grpc.health.any" {
+	if got := redirectedClusters(busy); got != sharedSuffix {
 		t.Errorf("calls to three services use the clusters %q, want one", got)
 	}
 
@@ -178,7 +180,7 @@ func TestContentTypeDecidesWhatIsGRPC(t *testing.T) {
 	r.AddService("users", []string{usersIP}, a)
 	r.AddService("split", []string{"10.96.0.11"}, a, b)
 	callers := map[int]*testbed.Caller{3: r.NewCaller("three-1-a", "10.77.6.1"), 4: r.NewCaller("four-1-a", "10.77.6.2")}
-	r.StartRedirectingAgent()
+	agent := r.StartRedirectingAgent()
 	for version, c := range callers {
 		startSidecarOfVersion(c, version)
 		for _, addr := range []string{usersAddress, "10.96.0.11:80"} {
@@ -201,6 +203,12 @@ func TestContentTypeDecidesWhatIsGRPC(t *testing.T) {
 				got := post(c, row.http2, "http://"+addr+row.path, row.contentType)
 				if want := row.arrive + " " + row.path + "[]"; got != want {
 					t.Errorf("version %d, %s, %+v: %q, want %q", version, addr, row, got, want)
+				}
+			}
+			for _, request := range []string{"--method GET /debug/vars", "/un-usual/path/of/three", "/shop.Users/Say"} {
+				out := agent.Run(strings.Fields("explain call --from prod/" + c.ID + " --authority " + addr + " " + request)...)
+				if !strings.Contains(out, ": OK: routed to ") || strings.Contains(out, sharedSuffix) {
+					t.Errorf("version %d, %s: explain call %s prints\n%s", version, addr, request, out)
 				}
 			}
 		}

@@ -82,9 +82,9 @@ func AuthorityCluster(authority, service string) string {
 }
 
 // RedirectedCluster returns the cluster name for calls to the gRPC service on a connection with the given redirect
-// address.
+// address. service is empty for non-gRPC requests.
 func RedirectedCluster(number netip.Addr, service string) string {
-	return RedirectedPrefix + number.String() + "/" + service
+	return strings.TrimSuffix(RedirectedPrefix+number.String()+"/"+service, "/")
 }
 
 // ParseRedirectedCluster parses the name of a cluster for redirected calls. service is empty for non-gRPC requests.
