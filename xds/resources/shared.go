@@ -18,14 +18,20 @@ import (
 // reloadSplit recomputes which ports of a Service are split. It runs for every Service, whether or not it has callers,
 // because the route table must be right before a sidecar's first call.
 func (r *routeUpdate) reloadSplit(name nodecache.Name) {
-	if setAddrs(r.c.split, name, r.SplitAddrs(r.Service(name), r.c.split[name])) {
-		r.tables = true
+	addrs := r.SplitAddrs(r.Service(name), r.c.split[name])
+	if slices.Equal(addrs, r.c.split[name]) {
+		return
+	}
+	if r.c.split[name], r.tables = addrs, true; len(addrs) == 0 {
+		delete(r.c.split, name)
 	}
 }
 
 // splitAddrs returns the split destinations, sorted. c.mu must be held for reading or writing.
 func (c *Compiler) splitAddrs() []netip.AddrPort {
-	return sortedAddrs(slices.Concat(slices.Collect(maps.Values(c.split))...))
+	addrs := slices.Concat(slices.Collect(maps.Values(c.split))...)
+	slices.SortFunc(addrs, netip.AddrPort.Compare)
+	return addrs
 }
 
 // SplitDestinations returns the destinations whose pods serve different gRPC services, sorted.
