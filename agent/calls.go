@@ -83,8 +83,8 @@ func (a *Agent) recentCalls(r *http.Request) (any, error) {
 // defaultUnusedDays is the default number of days without calls after which a method counts as unused.
 const defaultUnusedDays = 30
 
-// viewUnused serves /calls/unused. With methods=false it returns only the clients whose calls are not counted: those
-// differ per node, whereas all agents return the same methods.
+// viewUnused serves /calls/unused. With methods=false it returns only what reveals uncounted calls: that
+// differs per node, whereas all agents return the same methods.
 func (a *Agent) viewUnused(r *http.Request) (callstats.Unused, error) {
 	days := defaultUnusedDays
 	if text := r.FormValue("days"); text != "" {
@@ -94,12 +94,13 @@ func (a *Agent) viewUnused(r *http.Request) (callstats.Unused, error) {
 		}
 	}
 	var owners []*nodecache.Owner
+	only := r.FormValue("only")
 	if r.FormValue("methods") != "false" {
-		only := r.FormValue("only")
 		owners = slices.DeleteFunc(a.directory.Owners(), func(o *nodecache.Owner) bool { return only != "" && o.Workload.Namespace != only })
 	}
 	unused := a.history.Unused(owners, days)
 	unused.Silent = append(unused.Silent, a.calls.Silent()...)
+	unused.Tunneled = a.calls.TunneledGRPC(only, days)
 	for _, c := range a.server.Clients() {
 		client, err := resources.ParseClient(c.Node)
 		if err != nil || c.Identity.Pod != "" {

@@ -61,8 +61,13 @@ func mergeUnusedMethods(ctx context.Context, r request, all []Agent) (any, error
 	silent := append([]callstats.Silent{}, unused.Silent...)
 	for _, other := range others {
 		silent = append(silent, other.value.Silent...)
+		unused.Tunneled = append(unused.Tunneled, other.value.Tunneled...)
 	}
-	return adminapi.Override(first.value.JSON, map[string]any{"silent": silent})
+	merged := map[string]any{"silent": silent}
+	if unused.Tunneled != nil {
+		merged["tunneled"] = callstats.SortParties(unused.Tunneled)
+	}
+	return adminapi.Override(first.value.JSON, merged)
 }
 
 func mergeInboundCalls(ctx context.Context, r request, all []Agent) (any, error) {

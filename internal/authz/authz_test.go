@@ -50,6 +50,10 @@ func TestUnreadablePolicyPermitsNothing(t *testing.T) {
 		{"[Get]", "[]", "is empty", authz.Allowed},
 		{"[Get]", `["*"]`, "invalid method name", authz.Allowed},
 		{"[Get]", "Get", "cannot unmarshal", authz.Allowed},
+		{"grpc:", "ports: [], grpc:", "ports is empty", authz.Allowed},
+		{"grpc:", "ports: [0], grpc:", "invalid port 0: must be between 1 and 65535", authz.Allowed},
+		{"grpc:", "ports: [80, 65536], grpc:", "invalid port 65536", authz.Allowed},
+		{"grpc:", "ports: [sql], grpc:", "rules.ports", authz.Allowed},
 		{"ALLOW", "DENY", "must be ALLOW", authz.Allowed},
 		{"Enforce", "shadow", "must be Enforce or Shadow", authz.Allowed},
 		{"type: Workload", "type: ServiceAccount", "a source must have either", authz.Allowed},
@@ -84,6 +88,37 @@ func TestPoliciesAddUpAndShadowGrantsNothing(t *testing.T) {
 	}
 }
 
+func TestRulesMatchPortsAndTunnels(t *testing.T) {
+	const methods = ", grpc: [{service: shop.Cart, methods: [Get]}]"
+	calls := []authz.Call{
+		{Port: 50051, Path: get.Path, IsGRPC: true},
+		{Port: 8080, Path: "/"},
+		{Port: 50051, Tunnel: true, GRPCPort: true, Path: get.Path, IsGRPC: true},
+		{Port: 50051, Tunnel: true, GRPCPort: true, Permissive: true},
+		{Port: 5432, Tunnel: true},
+		{Port: 5432, Tunnel: true, Permissive: true},
+	}
+	for rule, want := range map[string]string{
+		"":                           "allowed allowed allowed allowed refused shadow",
+		methods:                      "allowed refused refused refused refused shadow",
+		", ports: [50051]":           "allowed refused allowed allowed refused shadow",
+		", ports: [5432, 8080]":      "refused allowed refused refused allowed allowed",
+		", ports: [5432]" + methods:  "refused refused refused refused refused shadow",
+		", ports: [50051]" + methods: "allowed refused refused refused refused shadow",
+	} {
+		rules := authz.Rules{decode(t, methods, rule)}
+		var got []string
+		for _, c := range calls {
+			c.Caller = web
+			result, _ := rules.Decide(c)
+			got = append(got, string(result))
+		}
+		if strings.Join(got, " ") != want || rules.HasMethodRules() != strings.Contains(rule, methods) {
+			t.Errorf("%q: %s, want %s; has method rules: %t", rule, got, want, rules.HasMethodRules())
+		}
+	}
+}
+
 func TestProposalPermitsWhatPassedAndNoMore(t *testing.T) {
 	once := authz.Counts{Allowed: 1}
 	r := authz.Report{
@@ -97,6 +132,9 @@ func TestProposalPermitsWhatPassedAndNoMore(t *testing.T) {
 			{Workload: cart, Caller: web, Method: "shop.Cart/Put", Counts: authz.Counts{Refused: 1}, Exists: true},
 			{Workload: cart, Caller: web, Method: "shop.Cart/Invented", Counts: once},
 			{Workload: cart, Method: "shop.Cart/Get", Counts: once, Exists: true},
+			{Workload: cart, Caller: web, Port: 5432, Counts: authz.Counts{Open: true}, Permitted: true},
+			{Workload: cart, Caller: web, Port: 6379, Counts: authz.Counts{Refused: 1}},
+			{Workload: cart, Caller: pay, Port: 5432, Counts: authz.Counts{Refused: 1}},
 			{Workload: "StatefulSet/cart", Caller: web, Method: callstats.MethodHTTP, Counts: once, Exists: true, Permitted: true},
 		},
 	}
@@ -109,11 +147,15 @@ func TestProposalPermitsWhatPassedAndNoMore(t *testing.T) {
 		}
 		rules = append(rules, read)
 	}
-	if got := rules.String(); got != "AuthorizationPolicy shop/cart-2 (rules: from-web, from-web.billing), shop/cart-3 (rules: from-web)" {
+	const want = "shop/cart-2 (rules: from-web, tcp-from-web, from-web.billing), shop/cart-3 (rules: from-web)"
+	if got := rules.String(); got != "AuthorizationPolicy "+want {
 		t.Error(got)
 	}
 	for _, row := range r.Rows {
-		got, _ := rules.Of(row.Workload).Decide(authz.Call{Caller: row.Caller, Path: "/" + row.Method, IsGRPC: row.Method != callstats.MethodHTTP})
+		got, _ := rules.Of(row.Workload).Decide(authz.Call{
+			Caller: row.Caller, Path: "/" + row.Method, IsGRPC: row.Method != callstats.MethodHTTP,
+			Port: row.Port, Tunnel: row.Port != 0,
+		})
 		if got == authz.Refused || (got == authz.Allowed) != row.Permitted {
 			t.Errorf("%+v is %s", row, got)
 		}

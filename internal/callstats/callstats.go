@@ -12,6 +12,7 @@ package callstats
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 	"time"
 )
@@ -48,6 +49,12 @@ func (p Party) String() string {
 		return cmp.Or(p.Namespace, "unknown")
 	}
 	return p.Namespace + "/" + p.Workload
+}
+
+// SortParties sorts the parties by name, and removes duplicates.
+func SortParties(parties []Party) []Party {
+	slices.SortFunc(parties, func(a, b Party) int { return cmp.Compare(a.String(), b.String()) })
+	return slices.Compact(parties)
 }
 
 // Report has the call metrics of the sidecars on one node.
@@ -176,6 +183,8 @@ type Unused struct {
 	Listed int `json:"listed"`
 	// Unlisted lists the gRPC workloads without reflection, whose methods are unknown.
 	Unlisted []Party `json:"unlisted"`
+	// Tunneled lists the workloads that received gRPC connections through tunnels, in which no sidecar sees methods.
+	Tunneled []Party `json:"tunneled,omitempty"`
 	// Silent lists the clients that do not report call metrics. They might call the unused methods.
 	Silent []Silent `json:"silent"`
 }

@@ -86,8 +86,8 @@ func (s serverPorts) candidates(row *authz.Row) []uint16 {
 }
 
 // TunneledGRPC returns the workloads whose pods on this node accepted tunnels to a gRPC port, today or in the given
-// number of previous days. No sidecar saw the methods that were called.
-func (r *Receiver) TunneledGRPC(days int) (workloads []callstats.Party) {
+// number of previous days. No sidecar saw the methods that were called. An empty namespace selects all.
+func (r *Receiver) TunneledGRPC(namespace string, days int) (workloads []callstats.Party) {
 	r.mu.Lock()
 	if r.state == nil {
 		r.mu.Unlock()
@@ -97,6 +97,9 @@ func (r *Receiver) TunneledGRPC(days int) (workloads []callstats.Party) {
 	r.mu.Unlock()
 	namespaces := map[string]map[string]serverPorts{}
 	for server, ports := range tunneled {
+		if namespace != "" && server.Namespace != namespace {
+			continue
+		}
 		if namespaces[server.Namespace] == nil {
 			namespaces[server.Namespace] = r.workloadPorts(server.Namespace)
 		}
@@ -105,5 +108,5 @@ func (r *Receiver) TunneledGRPC(days int) (workloads []callstats.Party) {
 			workloads = append(workloads, callstats.Party{Namespace: server.Namespace, Workload: server.Workload})
 		}
 	}
-	return workloads
+	return callstats.SortParties(workloads)
 }

@@ -1,18 +1,20 @@
 package explain
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
 const codePermissionDenied, httpForbidden = "PERMISSION_DENIED", "403"
 
 // authorize evaluates the AuthorizationPolicies of the called pod, which may be nil, and adds the decision. It returns
 // the zero result unless the pod's sidecar denies the call.
-func (c *call) authorize(r *kube.Record, isEncrypted bool) result {
+func (c *call) authorize(r *kube.Record, port uint16, isEncrypted bool) result {
 	if r == nil {
 		return result{}
 	}
@@ -31,7 +33,7 @@ func (c *call) authorize(r *kube.Record, isEncrypted bool) result {
 	}
 	w := c.caller.Workload
 	caller := mtls.Identity{Namespace: c.namespace, ServiceAccount: c.caller.ServiceAccount, Workload: mtls.WorkloadOf(w.Kind, w.Name)}
-	sent := authz.Call{Caller: caller, Path: c.Path, IsGRPC: !c.isHTTP}
+	sent := authz.Call{Caller: caller, Port: port, Path: c.Path, IsGRPC: !c.isHTTP}
 	if c.transcoded != "" {
 		sent.Path, sent.IsGRPC = "/"+c.transcoded, true
 	}
@@ -46,8 +48,8 @@ func (c *call) authorize(r *kube.Record, isEncrypted bool) result {
 	}
 	refused := result{codePermissionDenied, authz.Refusal(authz.FormatCaller(caller.Workload, caller.URI().String()), sent.Path, active.String()), problem{
 		fmt.Sprintf("the call is denied by %s", active),
-		fmt.Sprintf("allow %s for workload %s or service account %s in namespace %s in a policy for %s (names must match exactly); see kubectl -n %s get fpauthz -o yaml",
-			sent.Path, caller.Workload, caller.ServiceAccount, caller.Namespace, authz.WorkloadOf(&r.Pod), r.Namespace),
+		fmt.Sprintf("allow %s on port %d for workload %s or service account %s in namespace %s in a policy for %s (names must match exactly); see kubectl -n %s get fpauthz -o yaml",
+			sent.Path, port, caller.Workload, caller.ServiceAccount, caller.Namespace, authz.WorkloadOf(&r.Pod), r.Namespace),
 	}}
 	for _, p := range active {
 		if p.Err != nil {
@@ -58,4 +60,30 @@ func (c *call) authorize(r *kube.Record, isEncrypted bool) result {
 		refused.code = httpForbidden
 	}
 	return refused
+}
+
+// addTunnelRules adds which rules allow tunnels to each of a pod's ports, if the pod has policies.
+func (e *Explainer) addTunnelRules(out *Explanation, r *kube.Record) {
+	rules, _ := e.Store.Policies().For(&r.Pod)
+	if len(rules) == 0 || !r.AcceptsTunnels {
+		return
+	}
+	for _, port := range resources.TunnelPorts(e.Directory, r.UID) {
+		tunnel := resources.TunnelTo(&r.Pod, port)
+		active, otherwise := rules.ActiveFor(tunnel)
+		var names []string
+		for _, p := range active {
+			for _, rule := range p.Spec.Rules {
+				if rule.Covers(tunnel) {
+					names = append(names, p.Name+"/"+rule.Name)
+				}
+			}
+		}
+		others := "denied"
+		if otherwise == authz.ShadowRefused {
+			others = "allowed in shadow mode only"
+		}
+		out.add("authorization", "tunnels to port %d: allowed by %s; others are %s",
+			port.Port, cmp.Or(abbreviate(names, 3), "no rule"), others)
+	}
 }

@@ -55,7 +55,7 @@ func (c *call) findFault(ep *resources.EndpointView) result {
 	if p := c.explainUnreachable(dialed, r, c.service); p.cause != "" {
 		return result{codeUnavailable, "", p}
 	}
-	if refused := c.authorize(r, c.isEncrypted(ep)); refused.cause != "" {
+	if refused := c.authorize(r, to.Port(), c.isEncrypted(ep)); refused.cause != "" {
 		return refused
 	}
 	if r == nil || c.isHTTP || c.name.Service == "" {

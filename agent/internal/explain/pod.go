@@ -58,6 +58,7 @@ func (e *Explainer) Pod(ctx context.Context, id string) (*Explanation, error) {
 	for _, d := range r.Declared {
 		out.add("declared", "port %d serves %s", d.Port, strings.Join(d.Services, ", "))
 	}
+	e.addTunnelRules(out, r)
 	for _, d := range r.Upstreams {
 		out.add("upstream", "%s", e.describeDependency(namespace, d))
 	}

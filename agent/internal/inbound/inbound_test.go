@@ -46,6 +46,39 @@ func TestCallsAreKeptByDay(t *testing.T) {
 	}
 }
 
+func TestTunnelsAreSavedWhereOlderAgentsDoNotSeeThem(t *testing.T) {
+	l, server := NewLog(Saved{}), Server{"shop", "Deployment/db"}
+	tunnel := func(port, logType, enforced string) Counter {
+		caller := authz.FormatCaller("web", mtls.URIPrefix+"shop/sa/default")
+		tag := callstats.InboundTag{Caller: caller, Path: port, LogType: logType, Enforced: enforced}
+		return Counter{Added: 2, name: callstats.StatInboundTunnels, tag: tag}
+	}
+	l.Add(server, []Counter{
+		tunnel("5432", "", ""), tunnel("5432", "DownstreamPeriodic", ""), tunnel("6379", "", denied), tunnel("", "", ""),
+	}, nil, start)
+	text, _ := json.Marshal(l.Save())
+	var saved Saved
+	if err := json.Unmarshal(text, &saved); err != nil || len(saved.Rows) > 0 {
+		t.Fatalf("saved %s: %v", text, err)
+	}
+	l = NewLog(saved)
+	r := report(l, 0, 0)
+	r.Compact()
+	var got []string
+	for _, row := range r.Rows {
+		got = append(got, fmt.Sprint(row.Method, " ", row.Port, row.Exists, row.Counts))
+	}
+	if want := []string{"TCP:5432 5432 false {2 0 0 true}", "TCP:6379 6379 false {0 2 0 false}"}; !slices.Equal(got, want) {
+		t.Errorf("rows: %q, want %q", got, want)
+	}
+	if ports := l.TunneledPorts(0, start)[server]; !slices.Equal(ports, []uint16{5432}) {
+		t.Errorf("tunneled ports: %v", ports)
+	}
+	if ports := l.TunneledPorts(0, start.AddDate(0, 0, 1)); len(ports) > 0 {
+		t.Errorf("tunneled ports on the next day: %v", ports)
+	}
+}
+
 func TestInventedMethodsLeaveRoomForRealOnes(t *testing.T) {
 	l := NewLog(Saved{})
 	for i := range 10000 {

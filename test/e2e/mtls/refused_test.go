@@ -35,22 +35,36 @@ func issuerOf(t *testing.T, p *testbed.TLSPod) (id string) {
 	return id
 }
 
+func clusterCA(n *testbed.TLSNode) tls.Certificate {
+	secret, err := n.API.Client.CoreV1().Secrets(n.Control.Namespace).Get(n.T.Context(), protocol.CAName, metav1.GetOptions{})
+	must(n.T, err)
+	ca, err := tls.X509KeyPair(secret.Data[corev1.TLSCertKey], secret.Data[corev1.TLSPrivateKeyKey])
+	must(n.T, err)
+	return ca
+}
+
+func newKey(t *testing.T) *ecdsa.PrivateKey {
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	must(t, err)
+	return key
+}
+
+func signCertificate(t *testing.T, by tls.Certificate, left time.Duration, name string, uris ...*url.URL) []tls.Certificate {
+	key, now := newKey(t), time.Now()
+	template := &x509.Certificate{NotBefore: now.Add(-time.Hour), NotAfter: now.Add(left), URIs: uris, DNSNames: []string{name}}
+	der, err := x509.CreateCertificate(rand.Reader, template, by.Leaf, key.Public(), by.PrivateKey)
+	must(t, err)
+	return []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}
+}
+
 func TestSidecarAcceptsOnlyValidCertificatesOfPods(t *testing.T) {
 	n := testbed.NewTLSNode(t, nil)
 	cart := startServer(n, "cart-1-a", mtls.Permissive, cartService)
 	testbed.ServeInNetwork(t, cart.Network, "private", "127.0.0.1:50052", cartService)
-	secret, err := n.API.Client.CoreV1().Secrets(n.Control.Namespace).Get(t.Context(), protocol.CAName, metav1.GetOptions{})
-	must(t, err)
-	ca, err := tls.X509KeyPair(secret.Data[corev1.TLSCertKey], secret.Data[corev1.TLSPrivateKeyKey])
-	must(t, err)
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	must(t, err)
-	foreign := tls.Certificate{Leaf: &x509.Certificate{RawSubject: ca.Leaf.RawSubject}, PrivateKey: key}
+	ca := clusterCA(n)
+	foreign := tls.Certificate{Leaf: &x509.Certificate{RawSubject: ca.Leaf.RawSubject}, PrivateKey: newKey(t)}
 	sign := func(by tls.Certificate, left time.Duration, uris ...*url.URL) []tls.Certificate {
-		template := &x509.Certificate{NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(left), URIs: uris, DNSNames: []string{"web"}}
-		der, err := x509.CreateCertificate(rand.Reader, template, by.Leaf, key.Public(), by.PrivateKey)
-		must(t, err)
-		return []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}
+		return signCertificate(t, by, left, "web", uris...)
 	}
 	web := mtls.Identity{Namespace: "shop", ServiceAccount: "web"}.URI()
 	for _, c := range []struct {

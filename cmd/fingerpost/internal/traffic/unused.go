@@ -14,6 +14,7 @@ import (
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/internal/adminapi"
+	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/internal/suggest"
@@ -66,6 +67,9 @@ func (u *unusedFlags) print(cmd *cobra.Command, src *agentclient.Source, output 
 		return missing
 	}
 	out := cmd.OutOrStdout()
+	unused.Tunneled = slices.DeleteFunc(unused.Tunneled, func(p callstats.Party) bool {
+		return !slices.ContainsFunc(unused.Methods, func(m unusedMethod) bool { return m.Callee == p })
+	})
 	if !output.IsTable() {
 		body, err := adminapi.Override(response.JSON, unused)
 		if err != nil {
@@ -80,6 +84,10 @@ func (u *unusedFlags) print(cmd *cobra.Command, src *agentclient.Source, output 
 	lines := describeUnused(&unused, time.Now())
 	if len(unused.Unlisted) > 0 {
 		lines = slices.Insert(lines, 0, describeUnlisted(unused.Unlisted, src.Namespace))
+	}
+	if len(unused.Tunneled) > 0 {
+		lines = append(lines, "methods of these servers may be in use, because tunneled gRPC connections hide them: "+
+			listParties(unused.Tunneled, src.Namespace)+"; "+authz.RevealMethods)
 	}
 	switch {
 	case len(unused.Methods) > 0:
@@ -104,11 +112,15 @@ func selectUnlisted(workloads []callstats.Party, namespace string, args []string
 
 // describeUnlisted returns a note about workloads whose methods are unknown.
 func describeUnlisted(workloads []callstats.Party, namespace string) string {
+	return "cannot list the methods of servers without reflection: " + listParties(workloads, namespace)
+}
+
+func listParties(workloads []callstats.Party, namespace string) string {
 	names := make([]string, len(workloads))
 	for i, p := range workloads {
 		names[i] = shortParty(p, namespace)
 	}
-	return "cannot list the methods of servers without reflection: " + cli.Abbreviate(names)
+	return cli.Abbreviate(names)
 }
 
 // selectUnused filters methods by namespace (empty for all) and by the arguments. The error lists the arguments that
