@@ -22,16 +22,27 @@ func hideParties(caller, callee *callstats.Party, namespace string) bool {
 	return isVisible
 }
 
+// restrictRow is like hideParties, but also considers the dialed Service.
+func restrictRow(caller, callee *callstats.Party, service *string, namespace string) bool {
+	isDialed := InNamespace(*service, namespace) // such calls may have reached no endpoint
+	if !isDialed && caller.Namespace != namespace {
+		*service = ""
+	}
+	return hideParties(caller, callee, namespace) || isDialed
+}
+
 func restrictReports(reports []callstats.Report, namespace string) []callstats.Report {
 	for i, report := range reports {
 		rows := []callstats.Row{}
 		for _, r := range report.Rows {
-			isDialed := InNamespace(r.Service, namespace) // such calls may have reached no endpoint
-			if !isDialed && r.Caller.Namespace != namespace {
-				r.Service = ""
-			}
-			if hideParties(&r.Caller, &r.Callee, namespace) || isDialed {
+			if restrictRow(&r.Caller, &r.Callee, &r.Service, namespace) {
 				rows = append(rows, r)
+			}
+		}
+		reports[i].Connections = nil
+		for _, r := range report.Connections {
+			if restrictRow(&r.Caller, &r.Callee, &r.Service, namespace) {
+				reports[i].Connections = append(reports[i].Connections, r)
 			}
 		}
 		reports[i].Rows, reports[i].Silent = rows, restrictSilent(report.Silent, namespace)

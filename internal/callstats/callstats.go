@@ -1,6 +1,6 @@
 // Package callstats defines the call metrics of the admin API, and aggregates them.
 //
-//	/calls          []Report   calls per method and outcome, one report per node
+//	/calls          []Report   calls per method and outcome, and connections; one report per node
 //	/calls/recent   []Call     individual calls: failed calls, and all calls of tapped sidecars
 //	/calls/history  History    which workload called which method, by day
 //	/calls/unused   Unused     methods that no workload has called recently
@@ -70,6 +70,8 @@ type Report struct {
 	// if the totals started within that minute, or if the agent has just returned from an outage of more than a minute.
 	MinuteSeconds int   `json:"minute_seconds,omitempty"`
 	Rows          []Row `json:"rows"`
+	// Connections counts what sidecars tunnel or pass through. Agents of v0.2.0 and earlier omit it.
+	Connections []ConnectionRow `json:"connections,omitempty"`
 	// Silent lists the connected clients that do not report call metrics.
 	Silent []Silent `json:"silent"`
 	// At is the time of the response, on the same clock as the other timestamps.

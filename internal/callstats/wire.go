@@ -12,6 +12,7 @@ import (
 //	                    histogram  calls.duration{call}       successful calls of one flush interval, in microseconds
 //	                    histogram  calls.duration_ms{call}    all other gRPC calls, in milliseconds
 //	                    counter    calls.http{call}           non-gRPC requests
+//	                    counter    calls.connections.total    see StatConnections, also for cluster statistics
 //	                    gauge      server.uptime              detects Envoy restarts
 //	access log service  log "calls": every failed call, and the percentage RuntimeTap of the others
 //	RTDS                RuntimeTap, in the resource that RuntimeResource names
@@ -85,11 +86,6 @@ func (t CallTag) String() string {
 
 // ParseCallTag is the inverse of [CallTag.String]. Envoy writes "-" for a call without flags.
 func ParseCallTag(text string) (t CallTag) {
-	values := strings.SplitN(text, "|", 5)
-	for i, field := range []*string{&t.Code, &t.Flags, &t.Owner, &t.Cluster, &t.Path} {
-		if i < len(values) && values[i] != "-" {
-			*field = values[i]
-		}
-	}
+	parseTag(text, &t.Code, &t.Flags, &t.Owner, &t.Cluster, &t.Path)
 	return t
 }

@@ -19,7 +19,7 @@ type metric struct {
 	Name, Type, Labels, Help string
 }
 
-var metricName = regexp.MustCompile(`^(fingerpost|grpc_client|http_client)_[a-z0-9_]+$`)
+var metricName = regexp.MustCompile(`^(fingerpost|grpc_client|http_client|tcp_client)_[a-z0-9_]+$`)
 
 // metricsPage reads the metrics from the source code, because a running agent exports only those that its kernel and
 // traffic produce. TestEveryMetricIsInTheDocs in test/e2e/commands compares the page with a real scrape.

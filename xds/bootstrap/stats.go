@@ -31,6 +31,10 @@ var clusterStats = []string{
 // managerStats matches the aggregate statistics of the cluster and listener managers.
 const managerStats = `(cluster|listener)_manager\.([a-z_]+|[cl]ds\.(update_(attempt|success|failure)|version_text))`
 
+// connectionStats matches the traffic of tunneled and passed-through connections; see [callstats.StatConnections].
+const connectionStats = `cluster\.` + resources.TCPClusterPattern +
+	`\.(` + callstats.StatOpen + `|` + callstats.StatSent + `|` + callstats.StatReceived + `)`
+
 // reportCalls configures Envoy to send its statistics to the agent. Unless allStats is set, Envoy keeps only call
 // metrics, control plane statistics and error counters. With 1,000 clusters, the full set would take 5 MB per message
 // and 120 MB in Envoy.
@@ -68,6 +72,7 @@ func reportCalls(b *bootstrapv3.Bootstrap, allStats bool) {
 		Patterns: []*matcherv3.StringMatcher{
 			prefix(callstats.StatScope + "."), prefix(callstats.StatUptime),
 			prefix("control_plane."), regex(managerStats), regex(`.*\.(` + strings.Join(clusterStats, "|") + `)`),
+			regex(connectionStats),
 		},
 	}}}
 }

@@ -13,6 +13,8 @@
 // even if the agent was down, crashed or was replaced. Only latencies and individual calls have a gap then. Only one
 // agent per node counts at a time: it holds the lock on the state file, and saves before releasing it.
 //
+// Tunneled and passed-through connections are counted in the same way, in rows of their own.
+//
 // # Limits
 //
 // A caller can make up methods and report arbitrary data, so memory use is limited per caller and in total; see

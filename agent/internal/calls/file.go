@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"log/slog"
+	"math"
 	"time"
 
 	"github.com/fingerpost/fingerpost/agent/internal/inbound"
@@ -27,6 +28,13 @@ type savedState struct {
 	Rows     []savedRow      `json:"rows"`
 	Sidecars []savedSidecar  `json:"sidecars"`
 	Inbound  inbound.Saved   `json:"inbound,omitzero"`
+
+	Connections []savedConnections `json:"connections,omitempty"`
+}
+
+type savedConnections struct {
+	callstats.ConnectionKey
+	Tallies map[string]savedTally `json:"tallies"` // by measure
 }
 
 type savedRow struct {
@@ -47,10 +55,19 @@ type savedOutcome struct {
 
 type savedTally struct {
 	Total  uint64   `json:"total"`
-	Recent []uint32 `json:"recent,omitempty"` // see recentCount.list
+	Recent []uint64 `json:"recent,omitempty"` // see recentCount.list
 }
 
 func (t *tally) saved(now time.Time) savedTally { return savedTally{t.total, t.recent.list(now)} }
+
+// savedCalls is like saved, for a tally of calls. Agents of v0.2.0 and earlier read its recent counts as 32 bits.
+func (t *tally) savedCalls(now time.Time) savedTally {
+	s := t.saved(now)
+	for i, n := range s.Recent {
+		s.Recent[i] = min(n, math.MaxUint32)
+	}
+	return s
+}
 
 // addSaved adds a tally that was saved at the given time.
 func (t *tally) addSaved(s *savedTally, at time.Time) {
@@ -81,14 +98,21 @@ func (s *state) saved(now time.Time) *savedState {
 	for _, r := range s.rows {
 		row := savedRow{Caller: r.caller, Callee: r.callee, Service: r.service, Method: r.method, Encrypted: r.encrypted}
 		for _, o := range r.outcomes {
-			one := savedOutcome{Status: o.status, Flags: o.flags, savedTally: o.saved(now)}
+			one := savedOutcome{Status: o.status, Flags: o.flags, savedTally: o.savedCalls(now)}
 			if o.noEndpoint != nil {
-				part := o.noEndpoint.saved(now)
+				part := o.noEndpoint.savedCalls(now)
 				one.NoEndpoint = &part
 			}
 			row.Outcomes = append(row.Outcomes, one)
 		}
 		out.Rows = append(out.Rows, row)
+	}
+	for key, r := range s.connections {
+		row := savedConnections{key, map[string]savedTally{}}
+		for measure, t := range r.tallies {
+			row.Tallies[measure] = t.saved(now)
+		}
+		out.Connections = append(out.Connections, row)
 	}
 	for _, list := range s.sidecars {
 		for _, sc := range list {
@@ -129,6 +153,13 @@ func (saved *savedState) restore(limit int, now time.Time) *state {
 				to.noEndpoint.addSaved(o.NoEndpoint, saved.Saved)
 			}
 			to.row.counted = now
+		}
+	}
+	for _, r := range saved.Connections {
+		row := s.connectionRowOf(r.ConnectionKey)
+		row.counted = now
+		for measure, t := range r.Tallies {
+			row.tally(measure).addSaved(&t, saved.Saved)
 		}
 	}
 	for _, one := range saved.Sidecars {

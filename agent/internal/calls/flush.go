@@ -29,6 +29,8 @@ type flush struct {
 	counters  []reported
 	latencies []latency
 	inbound   []inbound.Counter
+
+	connections []connectionStat
 }
 
 // reported is a counter as received from a sidecar.
@@ -83,6 +85,8 @@ func parseFlush(m *metricsservice.StreamMetricsMessage, now time.Time) *flush {
 			default:
 				if c, ok := inbound.ParseCounter(name, metric); ok && len(f.inbound) < inbound.MaxCounters {
 					f.inbound = append(f.inbound, c)
+				} else if s, ok := parseConnectionStat(name, metric); ok && len(f.connections) < maxCounters {
+					f.connections = append(f.connections, s)
 				}
 			}
 		}

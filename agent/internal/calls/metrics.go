@@ -21,7 +21,7 @@ var (
 		append([]string{"grpc_method", "grpc_status"}, partyLabels...), nil)
 	descRequests = prometheus.NewDesc("http_client_requests_total", "Number of outgoing non-gRPC requests through this node's sidecars.",
 		append([]string{"http_response_status_code", "response_flags"}, partyLabels...), nil)
-	descSeries  = prometheus.NewDesc("fingerpost_calls_series", "Number of per-method metric series on this node, limited by --call-series.", nil, nil)
+	descSeries  = prometheus.NewDesc("fingerpost_calls_series", "Number of per-method and connection metric series on this node, limited by --call-series.", nil, nil)
 	descSilent  = prometheus.NewDesc("fingerpost_calls_silent_clients", "Number of connected clients that do not report call metrics.", nil, nil)
 	descDropped = prometheus.NewDesc("fingerpost_calls_dropped_counters_total", "Number of counters in sidecar reports that were dropped because of a limit.", nil, nil)
 )
@@ -44,6 +44,9 @@ func newMetrics(registerer prometheus.Registerer, r *Receiver) *metrics {
 // Describe implements [prometheus.Collector].
 func (*metrics) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{descCalls, descDuration, descRequests, descSeries, descSilent, descDropped} {
+		ch <- d
+	}
+	for _, d := range connectionDescs {
 		ch <- d
 	}
 }
@@ -81,6 +84,10 @@ func (m *metrics) Collect(ch chan<- prometheus.Metric) {
 			continue
 		}
 		ch <- prometheus.MustNewConstMetric(descCalls, prometheus.CounterValue, float64(t.calls), t.labels(t.method, t.status, t.flags)...)
+	}
+	connections := withoutKinds(m.receiver.copyConnections(time.Now()))
+	for i := range connections {
+		collectConnections(ch, &connections[i].ConnectionRow)
 	}
 	for i := range histograms {
 		h := &histograms[i]

@@ -182,6 +182,7 @@ type envoy struct {
 	service string // if set, calls go to this Service's ClusterIP instead of the cart pod
 	stream  grpc.ClientStreamingClient[metricsservice.StreamMetricsMessage, metricsservice.StreamMetricsResponse]
 	sent    bool
+	more    []*dto.MetricFamily // sent with each flush
 }
 
 // connect opens a stream to an agent, like a reconnecting Envoy.
@@ -216,6 +217,7 @@ func (e *envoy) flush(uptime time.Duration, counters ...series) {
 	m := &metricsservice.StreamMetricsMessage{EnvoyMetrics: []*dto.MetricFamily{{
 		Name: proto.String(callstats.StatUptime), Metric: []*dto.Metric{{Gauge: &dto.Gauge{Value: proto.Float64(uptime.Seconds())}, TimestampMs: proto.Int64(now.UnixMilli())}},
 	}}}
+	m.EnvoyMetrics = append(m.EnvoyMetrics, e.more...)
 	if !e.sent {
 		m.Identifier = &metricsservice.StreamMetricsMessage_Identifier{Node: &corev3.Node{Id: e.id}}
 		e.sent = true

@@ -21,6 +21,7 @@ func (r *Receiver) Report() callstats.Report {
 		report.Since = s.since.UTC()
 		report.Gaps = append(report.Gaps, s.gaps...)
 		report.MinuteSeconds = s.minuteSeconds(now)
+		report.Connections = s.describeConnections(now)
 		for _, row := range s.rows {
 			if described := row.describe(now); len(described.Outcomes) > 0 {
 				report.Rows = append(report.Rows, described)

@@ -38,6 +38,8 @@ type sidecar struct {
 	// status.
 	late, lateBefore map[uint64]uint64
 
+	clusters map[tcpCluster]activeCluster
+
 	inbound    inbound.Totals
 	handshakes map[inbound.Handshake]uint64 // failed handshakes, as of the last flush
 }
@@ -116,34 +118,38 @@ func (sc *sidecar) needsJoin(r *reported, now time.Time) bool {
 }
 
 // added returns each counter's increase since the previous flush, in the order of f.counters.
-//
-// Envoy omits a counter from its flushes after one idle eviction interval, and evicts it after two. So a counter that
-// reappears either continues from its last total or restarted at 0. The flush's latency samples tell the two apart.
 func (sc *sidecar) added(f *flush, since time.Time) []uint64 {
 	timed := f.countTimed()
-	// If the sidecar predates the totals, its earlier calls were counted by an agent whose state is lost.
-	before := sc.flushes == 0 && sc.started != 0 && sc.started < since.Unix()
-	missed := f.uptime-sc.uptime > maxMissed*int64(callstats.FlushInterval/time.Second)
 	calls := make([]uint64, len(f.counters))
 	for i := range f.counters {
 		r := &f.counters[i]
-		c, n := sc.counters[r.id], timed[r.id]
-		switch {
-		case c == nil && before:
-			calls[i] = min(r.total, n)
-		case c == nil || r.total < c.total:
-			calls[i] = r.total
-		case c.flush != sc.flushes && (r.total == c.total || r.total-c.total < n || c.wasEvicted(f, missed)):
-			calls[i] = r.total
-		case c.flush == sc.flushes && missed && r.total-c.total+(c.total+1)/2 < n:
-			// The counter was evicted and restarted between two received flushes. The histogram can include a few more
-			// calls than the counter, because Envoy reads them at slightly different times.
-			calls[i] = r.total
-		default:
-			calls[i] = r.total - c.total
-		}
+		calls[i] = sc.increase(f, r.id, r.total, timed[r.id], since)
 	}
 	return calls
+}
+
+// increase returns a counter's increase since the previous flush. timed is its number of latency samples.
+//
+// Envoy omits a counter from its flushes after one idle eviction interval, and evicts it after two. So a counter that
+// reappears either continues from its last total or restarted at 0. The flush's latency samples tell the two apart.
+func (sc *sidecar) increase(f *flush, id, total, timed uint64, since time.Time) uint64 {
+	// If the sidecar predates the totals, its earlier calls were counted by an agent whose state is lost.
+	before := sc.flushes == 0 && sc.started != 0 && sc.started < since.Unix()
+	missed := f.uptime-sc.uptime > maxMissed*int64(callstats.FlushInterval/time.Second)
+	c := sc.counters[id]
+	switch {
+	case c == nil && before:
+		return min(total, timed)
+	case c == nil || total < c.total:
+		return total
+	case c.flush != sc.flushes && (total == c.total || total-c.total < timed || c.wasEvicted(f, missed)):
+		return total
+	case c.flush == sc.flushes && missed && total-c.total+(c.total+1)/2 < timed:
+		// The counter was evicted and restarted between two received flushes. The histogram can include a few more
+		// calls than the counter, because Envoy reads them at slightly different times.
+		return total
+	}
+	return total - c.total
 }
 
 // countTimed returns the number of latency samples per counter. They cover the last flush interval.
@@ -161,7 +167,7 @@ func (sc *sidecar) span(f *flush, since, now time.Time) time.Duration {
 	case sc.flushes > 0:
 		return now.Sub(sc.seen)
 	case sc.started != 0 && sc.started < since.Unix():
-		return callstats.FlushInterval // see added
+		return callstats.FlushInterval // see increase
 	}
 	return time.Duration(f.uptime) * time.Second
 }

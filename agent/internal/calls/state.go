@@ -103,7 +103,9 @@ func (r *Receiver) count(st *stream, f *flush, ends bool) bool {
 	}
 	sc := s.find(st, f, ends, now)
 	var missing []int
+	var clusters map[tcpCluster]callstats.ConnectionKey
 	if sc != nil {
+		clusters = sc.unjoinedClusters(f)
 		for i := range f.counters {
 			if sc.needsJoin(&f.counters[i], now) {
 				missing = append(missing, i)
@@ -132,6 +134,9 @@ func (r *Receiver) count(st *stream, f *flush, ends bool) bool {
 	for service := range services {
 		services[service] = r.owners.behind(service).unready
 	}
+	for cluster := range clusters {
+		clusters[cluster] = r.joinCluster(st.caller, cluster)
+	}
 	var owner *nodecache.Owner
 	if pod := st.caller.tlsPod; pod != nil && len(f.inbound) > 0 {
 		owner = r.o.Directory.Owner(pod.Owner)
@@ -142,6 +147,7 @@ func (r *Receiver) count(st *stream, f *flush, ends bool) bool {
 		return false
 	}
 	r.addInboundLocked(sc, st.caller, owner, f)
+	s.addConnections(sc, f, clusters, now)
 	used, beyond := s.add(sc, f, found, services, now)
 	if !st.caller.authenticated {
 		for _, u := range used {
@@ -192,17 +198,9 @@ func (s *state) add(sc *sidecar, f *flush, found map[uint64]*joined, unready map
 	day := now.Unix() / int64(24*time.Hour/time.Second)
 	for i := range f.counters {
 		r, n := &f.counters[i], added[i]
-		c := sc.counters[r.id]
-		if c == nil {
-			if !quota.MayGrow(len(sc.counters), s.counters, allCounters) {
-				s.dropped++ // its total is counted once there is room
-				continue
-			}
-			c = &counter{path: hash(r.path)}
-			sc.counters[r.id] = c
-			s.counters++
-		} else if c.flush == sc.flushes {
-			continue // duplicate in this flush
+		c := s.track(sc, r.id, r.path)
+		if c == nil || c.flush == sc.flushes {
+			continue // no room, or a duplicate in this flush
 		}
 		if j := found[r.id]; j != nil {
 			var isBeyond bool
@@ -251,6 +249,19 @@ func (s *state) add(sc *sidecar, f *flush, found map[uint64]*joined, unready map
 		}
 	}
 	return used, beyond
+}
+
+// track returns a sidecar's counter, which it adds if necessary. It returns nil if there is no room.
+func (s *state) track(sc *sidecar, id uint64, path string) *counter {
+	if sc.counters[id] == nil {
+		if !quota.MayGrow(len(sc.counters), s.counters, allCounters) {
+			s.dropped++ // its total is counted once there is room
+			return nil
+		}
+		sc.counters[id] = &counter{path: hash(path)}
+		s.counters++
+	}
+	return sc.counters[id]
 }
 
 func isKnownMethod(method string) bool {

@@ -22,11 +22,13 @@ type outcomeKey struct {
 
 // totals holds the node's call counts. Receiver.mu guards it.
 type totals struct {
-	limit    int // maximum number of series: the outcomes of all rows, except the catch-all callstats.MethodOther rows
+	limit    int // maximum number of series: the outcomes of rows, and the connection rows, except catch-all rows
 	rows     map[rowKey]*row
 	series   int
 	byCaller map[callstats.Party]int
 	methods  map[callerMethod]int // number of rows per caller and method
+
+	connections map[callstats.ConnectionKey]*connectionRow
 }
 
 // callerMethod is a method that a workload calls.
@@ -55,7 +57,7 @@ type outcome struct {
 	noEndpoint *tally
 }
 
-// tally counts calls.
+// tally counts calls, connections or bytes.
 type tally struct {
 	total  uint64
 	recent recentCount
@@ -77,7 +79,13 @@ func (b *batch) take(n uint64) batch {
 }
 
 func newTotals(limit int) totals {
-	return totals{limit: limit, rows: map[rowKey]*row{}, byCaller: map[callstats.Party]int{}, methods: map[callerMethod]int{}}
+	return totals{
+		limit:       limit,
+		rows:        map[rowKey]*row{},
+		byCaller:    map[callstats.Party]int{},
+		methods:     map[callerMethod]int{},
+		connections: map[callstats.ConnectionKey]*connectionRow{},
+	}
 }
 
 // isBeyond reports whether this is a catch-all row, for calls without a method or beyond the limit.
@@ -119,8 +127,7 @@ func (t *totals) add(key rowKey, how outcomeKey) *outcome {
 	o := &outcome{row: r, outcomeKey: how}
 	r.outcomes[how] = o
 	if !key.isBeyond() {
-		t.series++
-		t.byCaller[key.caller]++
+		t.addSeries(key.caller, 1)
 	}
 	return o
 }
@@ -133,12 +140,16 @@ func (t *totals) remove(r *row) {
 	if t.methods[method]--; t.methods[method] == 0 {
 		delete(t.methods, method)
 	}
-	if r.isBeyond() {
-		return
+	if !r.isBeyond() {
+		t.addSeries(r.caller, -len(r.outcomes))
 	}
-	t.series -= len(r.outcomes)
-	if t.byCaller[r.caller] -= len(r.outcomes); t.byCaller[r.caller] == 0 {
-		delete(t.byCaller, r.caller)
+}
+
+// addSeries changes the number of a caller's series by n, which may be negative.
+func (t *totals) addSeries(caller callstats.Party, n int) {
+	t.series += n
+	if t.byCaller[caller] += n; t.byCaller[caller] == 0 {
+		delete(t.byCaller, caller)
 	}
 }
 
@@ -153,6 +164,11 @@ func (t *totals) removeIdle(now time.Time) {
 	for _, r := range t.rows {
 		if now.Sub(r.counted) > keepIdle {
 			t.remove(r)
+		}
+	}
+	for _, r := range t.connections {
+		if now.Sub(r.counted) > keepIdle {
+			t.removeConnectionRow(r)
 		}
 	}
 }
@@ -195,7 +211,7 @@ func slotOf(now time.Time) int64 { return now.Unix() / int64(slotTime/time.Secon
 // recentCount counts the calls of the last minute.
 type recentCount struct {
 	last   int64 // the latest slot with calls
-	counts [slots]uint32
+	counts [slots]uint64
 }
 
 // add spreads n calls evenly over the span that ends now.
@@ -210,7 +226,7 @@ func (c *recentCount) add(n uint64, span time.Duration, now time.Time) {
 	c.last = max(c.last, slot)
 	for left := min(max(int64((span+slotTime/2)/slotTime), 1), slots); left > 0; left-- {
 		share := (n + uint64(left) - 1) / uint64(left)
-		c.counts[slot%slots] += uint32(min(share, 1<<31))
+		c.counts[slot%slots] += share
 		n -= share
 		slot--
 	}
@@ -222,12 +238,12 @@ func (c *recentCount) lastTime() time.Time {
 }
 
 // list returns the counts of the last minute's slots, oldest first, or nil if there were no calls.
-func (c *recentCount) list(now time.Time) (counts []uint32) {
+func (c *recentCount) list(now time.Time) (counts []uint64) {
 	if c.sum(now) == 0 {
 		return nil
 	}
 	for s := slotOf(now) - slots + 1; s <= slotOf(now); s++ {
-		n := uint32(0)
+		n := uint64(0)
 		if s > c.last-slots && s <= c.last {
 			n = c.counts[s%slots]
 		}
@@ -237,16 +253,16 @@ func (c *recentCount) list(now time.Time) (counts []uint32) {
 }
 
 // addListed adds counts that list returned at the given time.
-func (c *recentCount) addListed(counts []uint32, at time.Time) {
+func (c *recentCount) addListed(counts []uint64, at time.Time) {
 	for i, n := range counts[:min(len(counts), int(slots))] {
-		c.add(uint64(n), 0, at.Add(time.Duration(i+1-len(counts))*slotTime))
+		c.add(n, 0, at.Add(time.Duration(i+1-len(counts))*slotTime))
 	}
 }
 
 func (c *recentCount) sum(now time.Time) (n uint64) {
 	for s := slotOf(now) - slots + 1; s <= c.last; s++ {
 		if s > c.last-slots && s >= 0 {
-			n += uint64(c.counts[s%slots])
+			n += c.counts[s%slots]
 		}
 	}
 	return n

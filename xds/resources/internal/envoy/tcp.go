@@ -33,7 +33,7 @@ const (
 
 // tunnelFilters returns the filters that send a connection through an HTTP/2 CONNECT stream; see [TunnelCluster].
 func tunnelFilters(o ListenerOptions) []*listenerv3.Filter {
-	proxy := tcpProxy(Tunnel, o)
+	proxy := tcpProxy(Tunnel, TunnelPrefix, o)
 	proxy.TunnelingConfig = &tcpv3.TcpProxy_TunnelingConfig{Hostname: TunnelAuthority}
 	proxy.HashPolicy = []*typev3.HashPolicy{{PolicySpecifier: &typev3.HashPolicy_FilterState_{
 		FilterState: &typev3.HashPolicy_FilterState{Key: callerKey},
@@ -45,16 +45,18 @@ func tunnelFilters(o ListenerOptions) []*listenerv3.Filter {
 
 // passthroughFilters returns the filters that forward a connection unchanged; see [PassthroughCluster].
 func passthroughFilters(o ListenerOptions) []*listenerv3.Filter {
-	return tcpFilters(tcpProxy("passthrough", o), PassthroughPrefix)
+	return tcpFilters(tcpProxy("passthrough", PassthroughPrefix, o), PassthroughPrefix)
 }
 
-func tcpProxy(name string, _ ListenerOptions) *tcpv3.TcpProxy {
-	return &tcpv3.TcpProxy{
+func tcpProxy(name, prefix string, o ListenerOptions) *tcpv3.TcpProxy {
+	proxy := &tcpv3.TcpProxy{
 		StatPrefix:       name,
 		ClusterSpecifier: &tcpv3.TcpProxy_Cluster{Cluster: unresolvedCluster},
 		IdleTimeout:      duration(0),
 		OnDemand:         &tcpv3.TcpProxy_OnDemand{OdcdsConfig: overADS(15 * time.Second), Timeout: duration(tcpClusterTimeout)},
 	}
+	countConnections(proxy, prefix, o)
+	return proxy
 }
 
 // tcpFilters returns a TCP proxy to the cluster whose name is the prefix and the redirect address.
