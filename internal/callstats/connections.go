@@ -2,6 +2,9 @@ package callstats
 
 import (
 	"cmp"
+	"fmt"
+	"maps"
+	"math"
 	"slices"
 	"strings"
 )
@@ -155,4 +158,30 @@ func SumConnections(reports []Report) []ConnectionSum {
 	}
 	slices.SortFunc(sums, func(a, b ConnectionSum) int { return a.Compare(&b.ConnectionKey) })
 	return sums
+}
+
+// DescribeFailures summarizes the last minute's failed connections, most frequent first, as in "5 denied, 1 refused".
+// It returns "" if there were none.
+func (s *ConnectionSum) DescribeFailures() string {
+	reasons := slices.Sorted(maps.Keys(s.Failed))
+	slices.SortStableFunc(reasons, func(a, b string) int { return cmp.Compare(s.Failed[b].Minute, s.Failed[a].Minute) })
+	var parts []string
+	for _, reason := range reasons {
+		if n := s.Failed[reason].Minute; n > 0 {
+			parts = append(parts, fmt.Sprint(n, " ", strings.ReplaceAll(reason, "_", " ")))
+		}
+	}
+	return strings.Join(parts, ", ")
+}
+
+// FormatBytes formats a number of bytes with three significant digits, such as 12.5kB.
+func FormatBytes(n float64) string {
+	if n == 0 {
+		return "0"
+	}
+	units := []string{"B", "kB", "MB", "GB", "TB"}
+	for n = math.Ceil(n); n >= 999.5 && len(units) > 1; units = units[1:] {
+		n /= 1000
+	}
+	return fmt.Sprintf("%.3g%s", n, units[0])
 }

@@ -93,8 +93,9 @@ func (c *calls) print(cmd *cobra.Command, src *agentclient.Source, args []string
 	if err != nil {
 		return err
 	}
-	selection := callSelection{bothSides, src.Namespace, args}
-	selected, missing := selection.apply(all)
+	m := newMatcher(src.Namespace, args)
+	selected := selectRows(all, m, bothSides)
+	missing := m.missing("no calls reported")
 	rows, out := sumCalls(selected), cmd.OutOrStdout()
 	if len(rows) == 0 && missing != nil {
 		if lines := describeWithoutSidecar(findWithoutSidecar(cmd.Context(), src), src.Namespace, args); len(lines) > 0 {

@@ -27,6 +27,8 @@ func TestOutput(t *testing.T) {
 		"top", "top --by method --sort calls", "top --by revision -n shop -o wide", "top cart -o yaml",
 		"top --by pod", "top --by pod -n shop shop.v1.Cart --sort p99", "top --by pod pod/cart-7d9-b -o json",
 		"top --by pod Mail -o wide", "top --by pod -n bank", "top --by pod pay", "top --by pod crat", "top pay",
+		"top -n shop db", "top --by connection -n shop -o wide", "top --by connection 6379 -o json",
+		"top --by connection -n bank", "top --by connection dv",
 		"tap --failed --since 1m", "tap -n shop deploy/cart --since 1m -o json", "tap -n shop crat",
 	)
 }

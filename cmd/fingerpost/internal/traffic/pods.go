@@ -52,10 +52,29 @@ func (a *topResult) loadPods(ctx context.Context, src *agentclient.Source, args 
 			a.podNotes = append(a.podNotes, text)
 		}
 	}
+	a.podNotes = append(a.podNotes, describeFailingWithoutPods(a.selected, pods)...)
 	if len(pods) > 0 {
 		a.podNotes = append(a.podNotes, "per-pod figures are estimates from sampled calls; destinations with one pod are not listed")
 	}
 	return nil
+}
+
+// describeFailingWithoutPods returns a note for each destination that fails but has no row, for example because it has one pod.
+func describeFailingWithoutPods(reports []callstats.Report, pods []callstats.PodSum) (notes []string) {
+	nameOf := func(r *callstats.Row) string { return calleeOf(r).namespace + "/" + calleeName(r) }
+	sums := callstats.Group(reports, nameOf)
+	for i := range pods {
+		delete(sums, nameOf(&callstats.Row{Callee: pods[i].Callee, Service: pods[i].Service}))
+	}
+	for name, sum := range sums {
+		if sum.Failed > 0 {
+			failures, _ := describeOutcomes(sum.Outcomes)
+			notes = append(notes, fmt.Sprintf("%s is failing but has no per-pod metrics: %s success, %s",
+				name, formatShare(sum.SuccessRate()), failures))
+		}
+	}
+	slices.Sort(notes)
+	return notes
 }
 
 // getDemoted returns the demoted pods, without warnings about agents that are too old.

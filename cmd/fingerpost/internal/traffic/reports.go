@@ -241,22 +241,15 @@ func (s side) isNamed(arg, shown string) bool {
 	return (shown == "" || s.namespace == shown) && agentclient.IsNamed(s.names, arg) || ok && agentclient.IsNamed(s.names, rest)
 }
 
-// callSelection filters report rows by namespace and by command-line arguments.
-type callSelection struct {
-	sides     func(*callstats.Row) []side // the sides to match against
-	namespace string                      // empty: all
-	args      []string
-}
-
-// apply returns copies of the reports with only the selected rows. The error lists the arguments that match no row.
-func (c *callSelection) apply(reports []callstats.Report) ([]callstats.Report, error) {
-	selected, m := slices.Clone(reports), newMatcher(c.namespace, c.args)
+// selectRows returns copies of the reports with only the rows of which one of the sides matches.
+func selectRows(reports []callstats.Report, m *matcher, sides func(*callstats.Row) []side) []callstats.Report {
+	selected := slices.Clone(reports)
 	for i := range selected {
 		selected[i].Rows = slices.DeleteFunc(slices.Clone(reports[i].Rows), func(r callstats.Row) bool {
-			return !m.matches(c.sides(&r)...)
+			return !m.matches(sides(&r)...)
 		})
 	}
-	return selected, m.missing("no calls reported")
+	return selected
 }
 
 // matcher selects sides by namespace and by command-line arguments, and remembers which arguments matched.

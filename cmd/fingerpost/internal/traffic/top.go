@@ -42,18 +42,21 @@ type topRow struct {
 	*podFigures // nil unless the row is a pod
 }
 
-// topNames maps each value of --by, except [byPod], to a function that returns a row's group.
+// topNames maps each value of --by, except [byPod] and [byConnection], to a function that returns a row's group.
 var topNames = map[string]func(*callstats.Row) string{
-	"workload": func(r *callstats.Row) string {
-		service := ""
-		if r.Service != "" {
-			service = "Service" + r.Service[strings.IndexByte(r.Service, '/'):]
-		}
-		return cmp.Or(r.Callee.Workload, service, serviceOf(r.Method), "unknown")
-	},
+	"workload": calleeName,
 	"service":  func(r *callstats.Row) string { return cmp.Or(serviceOf(r.Method), r.Method) },
 	"method":   func(r *callstats.Row) string { return r.Method },
 	"revision": func(r *callstats.Row) string { return cmp.Or(r.Callee.Revision, "unknown") },
+}
+
+// calleeName returns the called workload, or else the best available name of the destination.
+func calleeName(r *callstats.Row) string {
+	service := ""
+	if r.Service != "" {
+		service = "Service" + r.Service[strings.IndexByte(r.Service, '/'):]
+	}
+	return cmp.Or(r.Callee.Workload, service, serviceOf(r.Method), "unknown")
 }
 
 // topOrders maps each value of --sort to a comparison. Ties are sorted by name.
@@ -68,7 +71,7 @@ var topOrders = map[string]func(a, b *topRow) int{
 
 func newTop(env *cli.Env) *cobra.Command {
 	t := &top{flags: agentclient.Flags{Env: env}}
-	groups := []string{"workload", "service", "method", "revision", byPod}
+	groups := []string{"workload", "service", "method", "revision", byPod, byConnection}
 	orders := []string{"success", "calls", "p50", "p95", "p99", "name"}
 	cmd := &cobra.Command{
 		Use:   "top [NAME...]",
@@ -85,6 +88,10 @@ the latest failed call.
 With --by pod, show each pod's share of its destination's calls, and on how many
 nodes adaptive load balancing has demoted it. NAME can then also be a pod. These
 figures are estimates from sampled calls.
+
+A second table shows the connections that sidecars tunnel over mTLS or pass
+through, such as those to a database. They do not count as calls. NAME can also be
+their port. --by connection shows only that table, and selects it for -o json.
 
 On a terminal, the table refreshes every 5 seconds until interrupted. Other
 output is printed once, unless you pass --watch.`,
@@ -139,10 +146,13 @@ func calleeSide(r *callstats.Row) []side { return []side{calleeOf(r)} }
 // topResult holds the data for one table.
 type topResult struct {
 	rows          []topRow
+	connections   []callstats.ConnectionSum
 	all, selected []callstats.Report // unfiltered, and filtered by the arguments
 	missing       error              // lists the arguments that match no row
 	podNotes      []string
 }
+
+func (a *topResult) isEmpty() bool { return len(a.rows)+len(a.connections) == 0 }
 
 // notes returns the lines to print below the table.
 func (a *topResult) notes(namespace string) []string {
@@ -160,9 +170,17 @@ func (t *top) load(ctx context.Context, src *agentclient.Source, args []string) 
 	if err != nil {
 		return nil, err
 	}
-	selection := callSelection{calleeSide, src.Namespace, args}
-	a := &topResult{all: all}
-	a.selected, a.missing = selection.apply(all)
+	a, m := &topResult{all: all}, newMatcher(src.Namespace, args)
+	if t.by == byConnection {
+		a.connections = selectConnections(all, m)
+		a.missing = m.missing("no connections reported")
+		return a, nil
+	}
+	if t.by == "workload" && t.output.IsTable() {
+		a.connections = selectConnections(all, m)
+	}
+	a.selected = selectRows(all, m, calleeSide)
+	a.missing = m.missing("no calls reported")
 	if t.by != byPod {
 		a.group(topNames[t.by])
 	} else if err := a.loadPods(ctx, src, args); err != nil {
@@ -197,20 +215,24 @@ func (t *top) print(cmd *cobra.Command, src *agentclient.Source, args []string) 
 	if err != nil {
 		return err
 	}
-	if len(a.rows) == 0 && a.missing != nil {
+	if a.isEmpty() && a.missing != nil {
 		return a.missing
 	}
 	if !t.output.IsTable() {
-		body, err := json.Marshal(a.rows)
+		var rows any = a.rows
+		if t.by == byConnection {
+			rows = a.connections
+		}
+		body, err := json.Marshal(rows)
 		if err != nil {
 			return err
 		}
 		return errors.Join(t.output.PrintBody(cmd.OutOrStdout(), body), a.missing)
 	}
-	if err := t.printTable(cmd.OutOrStdout(), src, a.rows); err != nil {
+	if err := t.printTables(cmd.OutOrStdout(), src, a); err != nil {
 		return err
 	}
-	if len(a.rows) == 0 {
+	if a.isEmpty() {
 		fmt.Fprintln(cmd.ErrOrStderr(), t.explainEmpty(cmd.Context(), src, a.all))
 	}
 	return errors.Join(printLines(cmd.OutOrStdout(), a.notes(src.Namespace)), a.missing)
@@ -234,6 +256,20 @@ func (t *top) repeat(cmd *cobra.Command, src *agentclient.Source, args []string)
 	return nil
 }
 
+// printTables prints the calls and then the connections, and omits a table that only the other one fills.
+func (t *top) printTables(out io.Writer, src *agentclient.Source, a *topResult) error {
+	if len(a.connections) == 0 && t.by != byConnection {
+		return t.printTable(out, src, a.rows)
+	}
+	if len(a.rows) > 0 {
+		if err := t.printTable(out, src, a.rows); err != nil {
+			return err
+		}
+		fmt.Fprintln(out)
+	}
+	return printConnections(out, src.Namespace, a.connections, t.output.Format == "wide")
+}
+
 func (t *top) printTable(out io.Writer, src *agentclient.Source, rows []topRow) error {
 	var columns cli.Columns[topRow]
 	list := []cli.Column[topRow]{{Head: strings.ToUpper(t.by), Kind: cli.Name, Text: func(r *topRow) string { return r.Name }}}
@@ -249,8 +285,10 @@ func (t *top) printTable(out io.Writer, src *agentclient.Source, rows []topRow) 
 
 // explainEmpty returns a one-line explanation of an empty table.
 func (t *top) explainEmpty(ctx context.Context, src *agentclient.Source, all []callstats.Report) string {
-	selection := callSelection{calleeSide, src.Namespace, nil}
-	selected, _ := selection.apply(all)
+	if t.by == byConnection {
+		return "no tunneled or passed-through connections" + inNamespace(src.Namespace) + " in the last minute"
+	}
+	selected := selectRows(all, newMatcher(src.Namespace, nil), calleeSide)
 	switch sum := callstats.Group(selected, func(*callstats.Row) bool { return true })[true]; {
 	case sum == nil:
 		return explainNoCalls(ctx, src, all)
@@ -285,10 +323,10 @@ func (t *top) refresh(cmd *cobra.Command, src *agentclient.Source, args []string
 			}
 			shown.Reset()
 			fmt.Fprintf(&shown, "calls in the last minute, as of %s\n\n", time.Now().Format(time.TimeOnly))
-			if err := t.printTable(&shown, src, a.rows); err != nil {
+			if err := t.printTables(&shown, src, a); err != nil {
 				return err
 			}
-			if len(a.rows) == 0 {
+			if a.isEmpty() {
 				notes = append(notes, t.explainEmpty(ctx, src, a.all))
 			}
 			if a.missing != nil {

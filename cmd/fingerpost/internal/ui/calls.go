@@ -29,13 +29,15 @@ type overview struct {
 	Demoted []demotion `json:"demoted"`
 }
 
-// edge holds the calls from one workload to another.
+// edge holds the calls and connections from one workload to another.
 type edge struct {
 	From    node     `json:"from"`
 	To      node     `json:"to"`
 	Methods []string `json:"methods"`
 	sum
 	Last *failure `json:"last,omitempty"` // nil if no call failed in the last minute
+
+	Connections []connections `json:"connections,omitempty"`
 }
 
 // failure describes an edge's latest failed call.
@@ -160,6 +162,7 @@ func edges(last *snapshot) []edge {
 			e.Last.add(&c, e.Failures[0].Status, now)
 		}
 	}
+	addConnections(byEnds, reports)
 	all := make([]edge, 0, len(byEnds))
 	for _, e := range byEnds {
 		slices.Sort(e.Methods)

@@ -1,7 +1,7 @@
-// The details panel for one edge: its methods, its recent failed calls and their explanations.
+// The details panel for one edge: its methods and connections, its recent failed calls and their explanations.
 
 import { byID, html, setText } from './dom.mjs';
-import { duration, failures, health, outcome, rate } from './format.mjs';
+import { connectionHealth, duration, failures, health, outcome, portOf, rate } from './format.mjs';
 
 /** @typedef {import('./types').Call} Call */
 /** @typedef {import('./types').Details} DetailsResponse */
@@ -41,6 +41,9 @@ export class Details {
     const key = this.key;
     setText(byID('edge-name'), `${edge.from.name} → ${edge.to.name}`);
     setText(byID('edge-ends'), `${edge.from.id} calls ${edge.to.id}${edge.to.unreached ? ' (no endpoint reached)' : ''}`);
+    byID('connection-table').hidden = !edge.connections;
+    byID('connections').replaceChildren(...(edge.connections ?? []).flatMap(connectionRows));
+    byID('call-details').hidden = edge.methods.length === 0;
     /** @type {DetailsResponse} */
     let response;
     try {
@@ -111,6 +114,19 @@ export class Details {
     this.root.hidden = true;
     this.key = '';
   }
+}
+
+/** @param {import('./types').Connections} c */
+function connectionRows(c) {
+  const how = `${c.service ? ` of ${c.service}` : ''}, ${c.encrypted ? 'tunneled over mTLS' : 'passed through'}`;
+  const rows = [html('tr', { class: connectionHealth(c) },
+    html('th', { scope: 'row' }, portOf(c), html('span', { class: 'quiet' }, how)),
+    html('td', {}, c.open.toLocaleString('en')),
+    html('td', {}, rate(c.opened)),
+    html('td', { class: 'fails' }, c.failed > 0 ? `✕ ${rate(c.failed)}` : '0'),
+    ...[c.sent, c.received].map((bytes) => html('td', {}, bytes === '0' ? bytes : `${bytes}/s`)))];
+  if (c.failures) rows.push(html('tr', { class: 'reason' }, html('td', { colspan: '6' }, c.failures)));
+  return rows;
 }
 
 /** @param {DetailsResponse['methods'][0]} m */

@@ -2,6 +2,8 @@
 
 /** @typedef {{calls: number, failed: number, last?: {ago: number}}} Counts  for the last minute; last is the latest failure */
 
+/** @typedef {import('./types').Connections} Connections */
+
 /** @param {number} calls  per minute */
 export function rate(calls) {
   if (calls === 0) return '0';
@@ -45,12 +47,38 @@ function isMended({ calls, failed, last }) {
  * @param {Counts} counts
  * @returns {Health}
  */
-export function health(counts) {
+export function callHealth(counts) {
   const { calls, failed } = counts;
   if (calls === 0) return 'idle';
   if (failed === 0) return 'good';
   if (100 * failed < calls) return 'some';
   return isMended(counts) ? 'mended' : 'failing';
+}
+
+/**
+ * Like callHealth, for connections. They are never idle, because the server sends only active ones.
+ * @param {Connections} c
+ */
+export const connectionHealth = (c) => callHealth({ calls: Math.max(c.opened + c.failed, 1), failed: c.failed });
+
+/**
+ * Returns the worst health of the calls and the connections.
+ * @param {Counts & {connections?: Connections[]}} counts
+ */
+export const health = (counts) => [callHealth(counts), ...(counts.connections ?? []).map(connectionHealth)].sort(compareHealth)[0];
+
+/** @param {Connections} c */
+export const portOf = (c) => String(c.port || 'other');
+
+/**
+ * Summarizes connections, such as "3 open ✕ 5 failed".
+ * @param {Connections[]} all
+ */
+export function describeConnections(all) {
+  const [open, opened, failed] = /** @type {const} */ (['open', 'opened', 'failed']).map((key) => all.reduce((n, c) => n + c[key], 0));
+  const count = (/** @type {number} */ n) => n.toLocaleString('en');
+  const state = open === 0 && opened > 0 ? `${rate(opened)} opened` : `${count(open)} open`;
+  return failed > 0 ? `${open + opened > 0 ? state : ''} ✕ ${count(failed)} failed`.trim() : state;
 }
 
 const order = ['failing', 'mended', 'some', 'good', 'idle'];

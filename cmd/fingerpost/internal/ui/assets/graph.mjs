@@ -1,6 +1,6 @@
 // Reduces the edges to a graph that is small enough to read.
 
-import { byHealth, compareHealth, health } from './format.mjs';
+import { byHealth, compareHealth, health, portOf } from './format.mjs';
 
 /** @typedef {import('./types').Edge} Edge */
 /** @typedef {import('./types').Graph} Graph */
@@ -24,10 +24,10 @@ export const sizes = [{ nodes: 40, edges: 70 }, { nodes: 26, edges: 40 }, { node
 export function select(edges, namespace, text) {
   const words = text.toLowerCase().split(/\s+/).filter(Boolean);
   return edges.filter((e) => {
-    if (e.to.unreached && e.calls === 0) return false;
+    if (e.to.unreached && health(e) === 'idle') return false;
     if (namespace && e.from.namespace !== namespace && e.to.namespace !== namespace) return false;
     if (words.length === 0) return true;
-    const all = [e.from.id, e.to.id, ...e.methods].join(' ').toLowerCase();
+    const all = [e.from.id, e.to.id, ...e.methods, ...(e.connections ?? []).map(portOf)].join(' ').toLowerCase();
     return words.every((w) => all.includes(w));
   });
 }
@@ -77,7 +77,8 @@ export function makeGraph(edges, namespace, previous, size) {
     return id;
   };
   for (const e of edges) {
-    const [from, to] = [add(e.from, e.calls > 0), add(e.to, e.calls > 0)];
+    const isActive = health(e) !== 'idle';
+    const [from, to] = [add(e.from, isActive), add(e.to, isActive)];
     const id = `${from}\n${to}`;
     const edge = all.get(id) ?? { id, from, to, calls: 0, per_minute: 0, failed: 0, health: 'idle', edges: [] };
     edge.calls += e.calls;

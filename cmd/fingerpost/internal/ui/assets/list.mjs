@@ -1,7 +1,7 @@
 // The table of all edges beside the map.
 
 import { byID, html, setChildren, setText } from './dom.mjs';
-import { byHealth, duration, failures, health, rate } from './format.mjs';
+import { byHealth, describeConnections, duration, failures, health, portOf, rate } from './format.mjs';
 import { keyOf } from './graph.mjs';
 
 /** @typedef {import('./types').Edge} Edge */
@@ -59,14 +59,18 @@ export class List {
         e.from.name, html('span', { 'aria-hidden': 'true' }, ' → '), html('span', { class: 'spoken' }, ' calls '), e.to.name);
       const where = e.from.namespace === e.to.namespace ? e.from.namespace : `${e.from.namespace} → ${e.to.namespace}`;
       row = html('tr', { click: () => this.on.open(key), pointerenter: () => this.on.point(key), pointerleave: () => this.on.point(''), focusin: () => this.on.point(key), focusout: () => this.on.point('') },
-        html('th', { scope: 'row', title: `${e.from.id} → ${e.to.id}` }, button, html('div', { class: 'quiet' }, e.to.unreached ? `${where} · no endpoint reached` : where)),
+        html('th', { scope: 'row', title: `${e.from.id} → ${e.to.id}` }, button, html('div', { class: 'quiet' }, e.to.unreached ? `${where} · no endpoint reached` : where),
+          html('div', { class: 'quiet tcp' })),
         html('td'), html('td', { class: 'fails' }), html('td'));
       this.rows.set(key, row);
     }
     row.className = health(e);
-    const [, calls, fails, p95] = row.children;
-    setText(calls, rate(e.per_minute));
-    setText(fails, e.failed > 0 ? `✕ ${failures(e)}` : '0');
+    const [name, calls, fails, p95] = row.children;
+    const ports = [...new Set(e.connections?.map(portOf))].join(', ');
+    setText(/** @type {Element} */ (name.lastElementChild), e.connections ? `TCP ${ports}: ${describeConnections(e.connections)}` : '');
+    const hasCalls = e.methods.length > 0;
+    setText(calls, hasCalls ? rate(e.per_minute) : '–');
+    setText(fails, e.failed > 0 ? `✕ ${failures(e)}` : hasCalls ? '0' : '–');
     setText(p95, duration(e.p95));
     return row;
   }

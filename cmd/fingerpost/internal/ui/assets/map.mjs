@@ -1,7 +1,7 @@
 // The call map: an SVG of nodes and edges that supports panning and zooming.
 
 import { setText, svg } from './dom.mjs';
-import { failures, health, plural, rate } from './format.mjs';
+import { callHealth, describeConnections, failures, plural, rate } from './format.mjs';
 import { arrange, boxOf, nodeHeight, nodeWidth } from './layout.mjs';
 
 /** @typedef {import('./types').Graph} Graph */
@@ -69,7 +69,7 @@ export class CallMap {
       element.remove();
       this.elements.delete(id);
     }
-    this.root.setAttribute('aria-label', `Map of ${plural(graph.nodes.size, 'node')} and ${plural(graph.edges.size, 'connection')}. The table contains the same data.`);
+    this.root.setAttribute('aria-label', `Map of ${plural(graph.nodes.size, 'node')} and ${plural(graph.edges.size, 'edge')}. The table contains the same data.`);
     return !isChanged || !this.isFitted || this.fit() <= smallest;
   }
 
@@ -110,7 +110,7 @@ export class CallMap {
     line.setAttribute('marker-end', `url(#arrow-${state})`);
     line.setAttribute('stroke-width', (1.25 + Math.min(Math.log10(1 + e.calls) / 2, 2.5)).toFixed(2));
     hit.setAttribute('d', path);
-    setText(text, state === 'idle' ? '' : `${rate(e.per_minute)} ${describeFailures(e)}`.trim());
+    setText(text, state === 'idle' ? '' : describeEdge(e));
     const length = text.textContent?.length ?? 0;
     const half = length && length * 3.1 + 6;
     rect.setAttribute('x', String(-half));
@@ -227,12 +227,22 @@ function routeOf(e, layout) {
 }
 
 /**
- * Formats an edge's failure rate, or the number of failing connections if it aggregates several.
+ * Returns an edge's label. It mentions tunneled connections only if they fail, or if there are no calls.
+ * @param {MapEdge} e
+ */
+function describeEdge(e) {
+  const connections = e.edges.flatMap((one) => one.connections ?? []);
+  if (e.calls === 0) return describeConnections(connections);
+  return `${rate(e.per_minute)} ${describeFailures(e) || (connections.some((c) => c.failed > 0) ? '✕ TCP' : '')}`.trim();
+}
+
+/**
+ * Formats an edge's failure rate, or the number of failing edges if it aggregates several.
  * @param {MapEdge} e
  */
 function describeFailures(e) {
   if (e.failed === 0) return '';
-  const failing = e.edges.filter((one) => health(one) === 'failing').length;
+  const failing = e.edges.filter((one) => callHealth(one) === 'failing').length;
   return failing > 0 && e.edges.length > 1 ? `✕ ${failing} of ${e.edges.length}` : `✕ ${failures(e)}`;
 }
 

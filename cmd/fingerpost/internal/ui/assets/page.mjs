@@ -140,7 +140,7 @@ function show() {
   const isEmpty = edges.length === 0;
   byID('empty').hidden = !isEmpty;
   setText(byID('empty'), overview.edges.length === 0 ? 'No calls reported yet.' : 'No calls match the filter.');
-  setText(byID('omitted'), graph.omitted > 0 ? `${plural(graph.omitted, 'more connection')} in the table` : '');
+  setText(byID('omitted'), graph.omitted > 0 ? `${plural(graph.omitted, 'more edge')} in the table` : '');
   const listed = chosen ? edges.filter(chosen.has) : edges;
   setText(byID('list-title'), chosen ? chosen.title : 'All calls');
   byID('show-all').hidden = !chosen;

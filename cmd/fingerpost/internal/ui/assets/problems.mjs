@@ -1,8 +1,8 @@
 // The list of current problems: root causes first, then their effects, then edges that appear to have recovered, then
-// demoted pods.
+// failing connections, then demoted pods.
 
 import { byID, html, setChildren, setText } from './dom.mjs';
-import { failures, health, outcome, recently } from './format.mjs';
+import { callHealth, connectionHealth, failures, health, outcome, portOf, recently } from './format.mjs';
 import { keyOf } from './graph.mjs';
 
 /** @typedef {import('./types').Edge} Edge */
@@ -54,10 +54,10 @@ export class Problems {
    * @param {Overview} overview
    */
   show(edges, overview) {
-    const failing = overview.edges.filter((e) => health(e) === 'failing');
+    const failing = overview.edges.filter((e) => callHealth(e) === 'failing');
     const causes = new Map(failing.map((e) => [keyOf(e), causeOf(e, failing)]));
     const rank = (/** @type {Edge} */ e) => causes.get(keyOf(e))?.steps ?? Infinity;
-    const wrong = edges.filter((e) => ['failing', 'mended'].includes(health(e)));
+    const wrong = edges.filter((e) => ['failing', 'mended'].includes(callHealth(e)));
     const place = (/** @type {Edge} */ e) => this.order.indexOf(keyOf(e)) + 1 || Infinity;
     const compare = (/** @type {number} */ a, /** @type {number} */ b) => (a === b ? 0 : a - b);
     // Keep the order stable: an item moves only if its rank changes, and never while the list is hovered or focused. If
@@ -68,6 +68,11 @@ export class Problems {
     const shown = wrong.slice(0, maxProblems);
     const items = shown.map((e) => this.problem(e, causes.get(keyOf(e))?.cause));
     if (wrong.length > maxProblems) items.push(this.item('more', 'failing', `${wrong.length - maxProblems} more at the top of the table`));
+    const cut = edges.filter((e) => e.connections?.some((c) => connectionHealth(c) === 'failing'));
+    items.push(...cut.slice(0, maxProblems).map((e) => this.connectionProblem(e)));
+    if (cut.length > maxProblems) {
+      items.push(this.item('more connections', 'failing', `${cut.length - maxProblems} more with failing connections in the table`));
+    }
     const demoted = overview.demoted.filter((d) => edges.some((e) => e.to.id === d.to));
     for (const d of demoted.slice(0, maxProblems)) items.push(this.item(`demoted ${d.id}`, 'demoted', d.text));
     if (demoted.length > maxProblems) {
@@ -75,7 +80,7 @@ export class Problems {
     }
     for (const note of overview.notes) items.push(this.item(`note ${note}`, 'note', note));
     if (items.length === 0) {
-      items.push(this.item('good', 'good', edges.some((e) => e.calls > 0) ? '✓ No problems in the last minute.' : 'No calls in the last minute.'));
+      items.push(this.item('good', 'good', edges.some((e) => health(e) !== 'idle') ? '✓ No problems in the last minute.' : 'No calls in the last minute.'));
     }
     this.order = shown.map(keyOf);
     setChildren(this.root, items);
@@ -97,18 +102,38 @@ export class Problems {
   }
 
   /**
-   * Returns the list item for an edge.
+   * Returns the list item with a link to an edge, creating it if needed.
+   * @param {string} key
+   * @param {Edge} e
+   */
+  linkItem(key, e) {
+    const item = this.items.get(key) ?? html('li', {},
+      html('button', { type: 'button', class: 'link', click: () => this.open(keyOf(e)) }, nameOf(e)), ' ', html('span'), html('div', { class: 'quiet why' }));
+    this.items.set(key, item);
+    return item;
+  }
+
+  /**
+   * Returns the list item for an edge whose connections fail.
+   * @param {Edge} e
+   */
+  connectionProblem(e) {
+    const item = this.linkItem(`connections ${keyOf(e)}`, e);
+    item.className = 'failing';
+    const [, state, why] = item.children;
+    setText(state, '✕ connections failing');
+    setText(why, (e.connections ?? []).filter((c) => c.failed > 0).map((c) => `port ${portOf(c)}: ${c.failures}`).join('; '));
+    return item;
+  }
+
+  /**
+   * Returns the list item for an edge whose calls fail.
    * @param {Edge} e
    * @param {Edge} [cause]
    */
   problem(e, cause) {
-    const key = keyOf(e);
-    let item = this.items.get(key);
-    if (!item) {
-      item = html('li', {}, html('button', { type: 'button', class: 'link', click: () => this.open(key) }, nameOf(e)), ' ', html('span'), html('div', { class: 'quiet why' }));
-      this.items.set(key, item);
-    }
-    item.className = health(e);
+    const item = this.linkItem(keyOf(e), e);
+    item.className = callHealth(e);
     const [, state, why] = item.children;
     let text = outcome(e.last ?? e.failures[0]);
     if (cause && cause !== e) text = `caused by ${nameOf(cause)}: ${text}`;

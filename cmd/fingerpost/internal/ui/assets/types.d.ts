@@ -1,4 +1,4 @@
-// Types of the server's responses (keep in sync with calls.go and demotions.go) and of the map.
+// Types of the server's responses (keep in sync with calls.go, connections.go and demotions.go) and of the map.
 
 export interface Outcome {
   status: string;
@@ -28,13 +28,29 @@ export interface Workload {
   unreached?: boolean;
 }
 
-/** The calls from one workload to another. */
+/** Tunneled or passed-through connections to one port. opened, failed and the rates cover the last minute. */
+export interface Connections {
+  service: string;
+  /** 0 for connections beyond the series limit. */
+  port: number;
+  encrypted: boolean;
+  open: number;
+  opened: number;
+  failed: number;
+  failures: string;
+  /** Bytes per second, formatted. */
+  sent: string;
+  received: string;
+}
+
+/** The calls and connections from one workload to another. */
 export interface Edge extends Sum {
   from: Workload;
   to: Workload;
   methods: string[];
   /** The latest failed call in the last minute. */
   last?: { ago: number; status: string; reason: string };
+  connections?: Connections[];
 }
 
 export interface Overview {
@@ -104,7 +120,7 @@ export interface MapNode {
   /** Calls from the node to itself. */
   inside: MapEdge | null;
   unreached: boolean;
-  /** Whether the node had no calls in the last minute. */
+  /** Whether the node had no calls or connections in the last minute. */
   idle: boolean;
 }
 
