@@ -53,7 +53,7 @@ node:
   metadata:
     fingerpost.dev/calls: "1.40"
     fingerpost.dev/clusters: on-demand
-    fingerpost.dev/shape: "3"
+    fingerpost.dev/shape: "4"
     fingerpost.dev/stats: calls
     fingerpost.dev/unknown: 10.0.0.1@/run/fingerpost
 static_resources:
@@ -233,6 +233,8 @@ stats_config:
           regex: (cluster|listener)_manager\.([a-z_]+|[cl]ds\.(update_(attempt|success|failure)|version_text))
       - safe_regex:
           regex: .*\.(upstream_rq_retry.*|upstream_rq_timeout|upstream_rq_pending_overflow|upstream_cx_connect_(fail|timeout)|upstream_cx_overflow|upstream_cx_close_notify|http2\.keepalive_timeout|outlier_detection\.ejections_.*|ssl\.(connection_error|fail_.*)|update_rejected|init_fetch_timeout|lua\.errors|logs_dropped|grpc\.(success|failure|total))
+      - safe_regex:
+          regex: cluster\.(tunnel/|tcp/)127_[0-9_]+\.(upstream_rq_active|upstream_cx_tx_bytes_total|upstream_cx_rx_bytes_total)
 stats_eviction_interval: 2820s
 stats_flush_interval: 5s
 stats_sinks:
