@@ -53,9 +53,10 @@ func (a *Agent) queryDescriptors(ctx context.Context, o *nodecache.Owner, port u
 		return nil, err
 	}
 	defer a.descriptorQueries.Release(1)
-	// DialPorts excludes pods that must not be queried. A strict pod accepts plaintext only from its own node.
+	// A strict pod accepts plaintext only from its own node.
 	i := slices.IndexFunc(o.Pods, func(p nodecache.PodView) bool {
-		return p.State == nodecache.Serving && !p.Shadowed && slices.Contains(p.DialPorts(), port) &&
+		mayQuery := slices.Contains(p.DialPorts(), port) || slices.Contains(p.TentativePorts(), port)
+		return p.State == nodecache.Serving && p.WhyNotCollectable("") == "" && mayQuery &&
 			(p.Node == a.config.nodeName() || !p.RefusesPlaintext(port))
 	})
 	if i < 0 {

@@ -85,6 +85,8 @@ type SavedCollects struct {
 	Key OwnerKey `json:"-"`
 	// Calls are the times of the connections to each port, oldest first.
 	Calls map[uint16][]time.Time `json:",omitempty"`
+	// Silences counts each port's consecutive connections without a response.
+	Silences map[uint16]int `json:",omitempty"`
 	// Failure is the failure that currently blocks queries to the owner, or nil.
 	Failure *SavedFailure `json:",omitempty"`
 	// Until is when the record expires. It is stored in whole seconds and capped at four hours in the future.

@@ -72,6 +72,7 @@ type Directory struct {
 	// listed in an EndpointSlice. starting is the subset that may receive calls later.
 	notServing map[string]*Pod
 	starting   map[OwnerKey][]*Pod
+	startingOf map[Workload][]OwnerKey // the keys of starting
 	unready    unreadyPods
 	// nodeNotReady indexes the pods with NodeNotReady set, by UID. Each is also in pods or notServing.
 	nodeNotReady map[string]*Pod
@@ -145,6 +146,7 @@ func New(o Options) *Directory {
 		podsByNode:       map[string][]*Pod{},
 		notServing:       map[string]*Pod{},
 		starting:         map[OwnerKey][]*Pod{},
+		startingOf:       map[Workload][]OwnerKey{},
 		unready:          unreadyPods{byOwner: map[OwnerKey][]*Pod{}, byAddr: map[netip.Addr][]*Pod{}},
 		nodeNotReady:     map[string]*Pod{},
 		services:         newServices(),
@@ -404,6 +406,9 @@ func (d *Directory) setNotServing(p *Pod) {
 		d.addUnready(p)
 	}
 	if starting {
+		if len(d.starting[p.Owner]) == 0 {
+			d.startingOf[p.Workload] = append(slices.Clip(d.startingOf[p.Workload]), p.Owner)
+		}
 		d.starting[p.Owner] = append(slices.Clip(d.starting[p.Owner]), p)
 	}
 	d.podChanged(p)
@@ -413,7 +418,9 @@ func (d *Directory) setNotServing(p *Pod) {
 func (d *Directory) removeNotServing(uid string) {
 	if p := d.notServing[uid]; p != nil {
 		delete(d.notServing, uid)
-		removeFromList(d.starting, p.Owner, p)
+		if removeFromList(d.starting, p.Owner, p); len(d.starting[p.Owner]) == 0 {
+			removeFromList(d.startingOf, p.Workload, p.Owner)
+		}
 		d.removeUnready(p)
 	}
 }

@@ -14,7 +14,7 @@ func (d *Directory) Sizes() map[string]int {
 		"owners": len(d.owners), "workloads": len(d.workloads), "workloadPolicies": len(d.workloadPolicies),
 		"descriptors": d.descriptors.Bytes(),
 		"pods":        len(d.pods), "podByAddr": len(d.podByAddr), "podsByNode": len(d.podsByNode), "otherPodsByAddr": len(d.otherPodsByAddr),
-		"notServing": len(d.notServing), "starting": len(d.starting), "nodeNotReady": len(d.nodeNotReady),
+		"notServing": len(d.notServing), "starting": len(d.starting) + len(d.startingOf), "nodeNotReady": len(d.nodeNotReady),
 		"services": len(d.services.byName), "slices": len(d.services.slices), "endpoints": len(d.services.ofPod),
 		"ownersOf": len(d.services.ownersOf), "byClusterIP": len(d.services.byClusterIP),
 		"routes": len(d.routes.byUID), "byParent": len(d.routes.byParent), "byBackend": len(d.routes.byBackend),

@@ -1,6 +1,7 @@
 package nodecache
 
-// GRPCPort is a port that is marked as gRPC. The agent sends reflection queries only to such ports.
+// GRPCPort is a port that is marked as gRPC. The agent sends reflection queries only to such ports, and to
+// [PodView.TentativePorts].
 type GRPCPort struct {
 	Port uint16
 	// Why describes how the port was marked, such as [WhyAnnotation], "port name", "grpc probe" or "appProtocol of
@@ -14,3 +15,7 @@ type GRPCPort struct {
 // WhyAnnotation is the [GRPCPort.Why] of a port listed in the pod's annotation. Such a port is preferred if several
 // serve the same service.
 const WhyAnnotation = "annotation"
+
+// WhyPortName starts the [GRPCPort.Why] of a port that is marked only by its name. An appProtocol overrides such a
+// marker.
+const WhyPortName = "port name"

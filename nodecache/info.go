@@ -34,6 +34,9 @@ const (
 	PortDenied       PortState = "denied"        // denies reflection to the agent
 	PortTLS          PortState = "tls"           // speaks TLS
 	PortNotGRPC      PortState = "not-grpc"      // speaks another protocol
+	// PortSilent accepts connections without responding, as do hung servers and some other protocols. It is not a
+	// result, so no [PortInfo] has it; see [Info.Silent].
+	PortSilent PortState = "silent"
 )
 
 // Info is the result of discovering an owner's gRPC services. It is immutable and shared.
@@ -49,6 +52,8 @@ type Info struct {
 	Images []string
 	// Variants describes pods whose services differ from Ports. There are at most [MaxVariants].
 	Variants []Variant
+	// Silent lists the ports in state [PortSilent], sorted. An entry in Ports overrides it.
+	Silent []uint16 `json:",omitempty"`
 }
 
 // MaxVariants is the maximum number of variants per owner.
@@ -205,6 +210,11 @@ func (i *Info) Reason() string {
 		}
 		if !slices.Contains(lines, line) {
 			lines = append(lines, line)
+		}
+	}
+	for _, port := range i.Silent {
+		if !slices.ContainsFunc(i.Ports, func(p PortInfo) bool { return p.Port == port }) {
+			lines = append(lines, fmt.Sprintf("port %d: %s", port, PortSilent))
 		}
 	}
 	return strings.Join(lines, "; ")

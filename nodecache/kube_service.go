@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"net/netip"
 	"reflect"
+	"slices"
 	"strings"
 	"time"
 )
@@ -57,8 +58,15 @@ type ServicePort struct {
 	Port        uint16
 }
 
-// IsGRPC reports whether the Service marks the port as gRPC.
+// IsGRPC reports whether the port's appProtocol or name marks it as gRPC. It does not check whether they agree; see
+// [ServicePort.DeclaresOtherProtocol].
 func (p ServicePort) IsGRPC() bool { return isGRPCProtocol(p.AppProtocol) || IsGRPCPortName(p.Name) }
+
+// DeclaresOtherProtocol reports whether the port's appProtocol names something other than plaintext gRPC or HTTP/2,
+// such as tcp or https. That overrides the port's name.
+func (p ServicePort) DeclaresOtherProtocol() bool {
+	return !slices.Contains([]string{"", "grpc", "http2", "h2c", plaintextProtocol}, strings.ToLower(p.AppProtocol))
+}
 
 // IsGRPCPortName reports whether the name of a port marks it as gRPC.
 func IsGRPCPortName(name string) bool { return name == "grpc" || strings.HasPrefix(name, "grpc-") }

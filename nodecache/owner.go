@@ -47,7 +47,9 @@ type Owner struct {
 	// Routes lists the route matches that target the Services in Behind, sorted by route UID, rule and match.
 	Routes []RouteEntry
 
-	traits methodTraits
+	traits        methodTraits
+	silent        []uint16             // see PortState
+	earlierStates map[uint16]PortState // see EarlierPortState
 }
 
 // Target is a pod and port that can receive calls to a gRPC service.
@@ -114,6 +116,7 @@ func (d *Directory) ownerView(key OwnerKey) *Owner {
 	o := &Owner{Key: key}
 	if rec != nil {
 		o.Name, o.Workload, o.traits = rec.common().OwnerName, rec.workload, rec.traits
+		o.silent = rec.silentPorts()
 		stored := rec.knowledge
 		if rec.isRetained() {
 			o.Info, o.Export = rec.lastInfo, exportsOf(rec.last)
@@ -143,6 +146,9 @@ func (d *Directory) ownerView(key OwnerKey) *Owner {
 			o.Name, o.Workload, o.Export = starting[0].OwnerName, starting[0].Workload, exportsOf(commonsOf(starting)...)
 			o.Knowledge, o.Reason = knowledgeAndReason(Unknown, nil, o.Starting)
 		}
+	}
+	if len(o.Pods)+len(o.Starting) > 0 {
+		o.earlierStates = d.earlierPortStates(o.Workload, rec)
 	}
 	o.Routes = d.routes.entries(o.Behind)
 	o.Policy = d.workloadPolicy(o.Workload, key)
@@ -220,6 +226,8 @@ func knowledgeAndReason(stored Knowledge, info *Info, pods []PodView) (Knowledge
 	switch {
 	case declares && (stored == None || !queryable):
 		return Known, ""
+	case stored == None && !queryable:
+		return None, cmp.Or(info.Reason(), why)
 	case stored == None:
 		return None, info.Reason()
 	case pending && !queryable && knowledgeOf(info) == Known:

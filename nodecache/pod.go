@@ -80,6 +80,8 @@ type Common struct {
 	Images string
 	// Hints are the ports that the pod marks as gRPC, sorted, one entry per port.
 	Hints []GRPCPort
+	// Suggested are the container ports whose names satisfy [SuggestsGRPC] but not [IsGRPCPortName].
+	Suggested []uint16
 	// Export lists the namespaces whose clients can call the pod's services by gRPC service name only. It is a sorted,
 	// comma-separated list, [ExportAll], [ExportNone], or empty if unspecified.
 	Export string
@@ -176,6 +178,7 @@ func (c *Common) equalCommon(d *Common) bool {
 			c.Export == d.Export &&
 			c.Locality == d.Locality &&
 			slices.Equal(c.Hints, d.Hints) &&
+			slices.Equal(c.Suggested, d.Suggested) &&
 			slices.EqualFunc(c.Declared, d.Declared, Declared.equal) &&
 			c.Policy.Equal(d.Policy) &&
 			slices.Equal(c.PlaintextPorts, d.PlaintextPorts) &&
@@ -211,9 +214,10 @@ func compareAge(p, q *Pod) int {
 func (p *Pod) isAbsent() bool { return p.State == Absent || !p.Addr.IsValid() && p.Host == "" }
 
 // isCollectDisabled reports whether no port of the pod may be queried.
-func (p *Pod) isCollectDisabled() bool {
-	return p.CollectOff || p.Unready || p.HostNetwork && !p.CollectOn
-}
+func (p *Pod) isCollectDisabled() bool { return p.Unready || !p.AllowsQueries() }
+
+// AllowsQueries reports whether the agent may query the pod once it is ready.
+func (p *Pod) AllowsQueries() bool { return !p.CollectOff && (!p.HostNetwork || p.CollectOn) }
 
 func (p *Pod) isDeclared(port uint16) bool {
 	return slices.ContainsFunc(p.Declared, func(d Declared) bool { return d.Port == port })

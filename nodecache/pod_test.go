@@ -20,6 +20,7 @@ func TestPodEqualSeesEveryField(t *testing.T) {
 		p := pod("a", "192.0.2.1", withCreated(1), withDeclared(1, "pkg.D"))
 		p.More = []netip.Addr{netip.MustParseAddr("2001:db8::1")}
 		p.Export, p.PlaintextPorts = "web", []uint16{9090}
+		p.Ports, p.ExcludedPorts, p.Suggested = []uint16{80}, []uint16{81}, []uint16{82}
 		p.Policy, p.Ignored = &nodecache.Policy{NoOutliers: true}, []string{"x"}
 		p.Upstreams = []nodecache.Dependency{{Authority: "users", Service: "pkg.D"}}
 		return p

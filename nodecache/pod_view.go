@@ -168,17 +168,21 @@ func lowerState(a, b PodState) PodState {
 }
 
 // GRPCPorts returns the sorted, distinct ports that the pod or its Services mark as gRPC. The pod's marker takes
-// precedence.
+// precedence. A port name does not count if an appProtocol contradicts it.
 func (m PodView) GRPCPorts() []GRPCPort {
 	ports := m.Hints
+	if slices.ContainsFunc(ports, m.isOverridden) {
+		ports = slices.DeleteFunc(slices.Clone(ports), m.isOverridden)
+	}
+	own := len(ports)
 	for _, e := range m.Endpoints {
 		for _, h := range e.Service.Hints {
-			if !slices.ContainsFunc(ports, func(p GRPCPort) bool { return p.Port == h.Port }) {
+			if !m.isOverridden(h) && !slices.ContainsFunc(ports, func(p GRPCPort) bool { return p.Port == h.Port }) {
 				ports = append(slices.Clip(ports), h)
 			}
 		}
 	}
-	if len(ports) > len(m.Hints) {
+	if len(ports) > own {
 		slices.SortFunc(ports, func(a, b GRPCPort) int { return cmp.Compare(a.Port, b.Port) })
 	}
 	return ports
@@ -192,11 +196,12 @@ func (m PodView) IsPlaintext(port uint16) bool {
 
 // hasMark reports whether any gRPC marker of the pod or its Services satisfies condition.
 func (m PodView) hasMark(condition func(GRPCPort) bool) bool {
-	return slices.ContainsFunc(m.Hints, condition) ||
-		slices.ContainsFunc(m.Endpoints, func(e PodEndpoint) bool { return slices.ContainsFunc(e.Service.Hints, condition) })
+	matches := func(h GRPCPort) bool { return condition(h) && !m.isOverridden(h) }
+	return slices.ContainsFunc(m.Hints, matches) ||
+		slices.ContainsFunc(m.Endpoints, func(e PodEndpoint) bool { return slices.ContainsFunc(e.Service.Hints, matches) })
 }
 
-// DialPorts returns the ports that may be queried by reflection: the undeclared ports that are marked as gRPC. It
+// DialPorts returns the ports that a collect queries by reflection: the undeclared ports that are marked as gRPC. It
 // returns none if the pod has opted out, or is a HostNetwork pod that has not opted in.
 func (m PodView) DialPorts() []uint16 {
 	if m.isCollectDisabled() {
@@ -226,7 +231,7 @@ func (m PodView) WhyNotCollectable(node string) string {
 		return "its pods are " + m.State.String()
 	case node != "" && m.Node != node:
 		return "its pods are on other nodes"
-	case !m.hasDialPorts():
+	case !m.hasDialPorts() && (m.isCollectDisabled() || len(m.TentativePorts()) == 0):
 		return m.whyNoDialPorts()
 	}
 	return ""
@@ -265,12 +270,16 @@ func (m PodView) portOf(service string, collected []uint16) (uint16, bool) {
 }
 
 // choosePort picks one of several ports that serve the same service. It prefers a port in the pod's annotation, then a
-// Service's target port, then the first. It returns false if ports is empty.
+// Service's target port, then the first. A marked port overrides a tentative port. It returns false if ports is empty.
 func (m PodView) choosePort(ports []uint16) (uint16, bool) {
 	if len(ports) == 0 {
 		return 0, false
 	}
 	if len(ports) > 1 {
+		if slices.ContainsFunc(ports, m.IsMarked) {
+			tentative := m.TentativePorts()
+			ports = slices.DeleteFunc(slices.Clone(ports), func(p uint16) bool { return slices.Contains(tentative, p) })
+		}
 		for _, h := range m.Hints {
 			if h.Why == WhyAnnotation && slices.Contains(ports, h.Port) {
 				return h.Port, true

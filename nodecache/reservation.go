@@ -17,6 +17,7 @@ type Failure struct {
 	Reason string
 	Next   time.Time // time of the next attempt
 	Hung   bool      // see [Directory.Hang]
+	Silent PortSet   // the ports in state [PortSilent]
 }
 
 // CollectResult is the outcome of an owner's last collect.
@@ -119,15 +120,16 @@ func (d *Directory) commit(rec *ownerRecord, info *Info) {
 // Fail ends a collect with a failure reason and the time of the next attempt. Any earlier info is kept. The failure is
 // ignored if a peer's result was committed after the collect began. Like Commit, it can return [ErrStale].
 func (d *Directory) Fail(r Reservation, reason string, next time.Time) error {
-	return d.fail(r, Failure{Reason: reason, Next: next})
+	return d.FailWith(r, Failure{Reason: reason, Next: next})
 }
 
 // Hang is like [Directory.Fail], for a server that accepted the query but did not respond in time.
 func (d *Directory) Hang(r Reservation, reason string, next time.Time) error {
-	return d.fail(r, Failure{Reason: reason, Next: next, Hung: true})
+	return d.FailWith(r, Failure{Reason: reason, Next: next, Hung: true})
 }
 
-func (d *Directory) fail(r Reservation, f Failure) error {
+// FailWith is like [Directory.Fail], with all details of the failure.
+func (d *Directory) FailWith(r Reservation, f Failure) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	rec, err := d.reservedOwner(r)
@@ -152,7 +154,8 @@ func (d *Directory) FailFromPeer(key OwnerKey, node string, f Failure) error {
 		return ErrOlder
 	case rec.knowledge == Collecting:
 		return ErrBusy
-	case rec.knowledge == Failed && rec.failure.Reason == f.Reason && rec.failure.Next.Equal(f.Next) && rec.failure.Hung == f.Hung:
+	case rec.knowledge == Failed && rec.failure.Reason == f.Reason && rec.failure.Next.Equal(f.Next) &&
+		rec.failure.Hung == f.Hung && rec.failure.Silent == f.Silent:
 		return nil
 	}
 	rec.knowledge, rec.failure = Failed, f

@@ -412,7 +412,10 @@ func (s *services) currentServices(all []*ServicePorts) []*ServicePorts {
 			continue
 		}
 		if rec.service != p.Front {
-			p = &ServicePorts{Front: rec.service, Ports: p.Ports, AnyPort: p.AnyPort, Hints: p.Hints}
+			p = &ServicePorts{
+				Front: rec.service, Ports: p.Ports, AnyPort: p.AnyPort,
+				Hints: p.Hints, Suggested: p.Suggested, Other: p.Other,
+			}
 		}
 		out = append(out, p)
 	}

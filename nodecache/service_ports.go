@@ -15,6 +15,9 @@ type ServicePorts struct {
 	AnyPort bool
 	// Hints are the ports that the Service marks as gRPC.
 	Hints []GRPCPort
+	// Suggested are the other ports whose names satisfy [SuggestsGRPC]. Other are the ports for which
+	// [ServicePort.DeclaresOtherProtocol] is true. Both are sorted.
+	Suggested, Other []uint16
 }
 
 // HasPort reports whether the Service targets the given endpoint port.
@@ -23,7 +26,8 @@ func (p *ServicePorts) HasPort(port uint16) bool { return p.AnyPort || slices.Co
 // equal ignores the zone.
 func (p *ServicePorts) equal(q *ServicePorts) bool {
 	return p == q || p != nil && q != nil && p.Front == q.Front && p.AnyPort == q.AnyPort &&
-		slices.Equal(p.Ports, q.Ports) && slices.Equal(p.Hints, q.Hints)
+		slices.Equal(p.Ports, q.Ports) && slices.Equal(p.Hints, q.Hints) &&
+		slices.Equal(p.Suggested, q.Suggested) && slices.Equal(p.Other, q.Other)
 }
 
 // newServicePorts resolves a Service's target ports from one of its slices. routed lists the Service ports that a
@@ -39,14 +43,21 @@ func newServicePorts(svc *KubeService, s *EndpointSlice, routed []uint16) *Servi
 				protocol = cmp.Or(protocol, sp.AppProtocol)
 			}
 		}
+		isOther := ServicePort{AppProtocol: protocol}.DeclaresOtherProtocol()
+		if isOther {
+			out.Other = append(out.Other, p.Port)
+		}
 		why := ""
 		switch {
 		case isGRPCProtocol(protocol):
 			why = "appProtocol of Service " + svc.Name
-		case IsGRPCPortName(p.Name):
-			why = "port name of Service " + svc.Name
+		case IsGRPCPortName(p.Name) && !isOther:
+			why = WhyPortName + " of Service " + svc.Name
 		case isRouted:
 			why = "GRPCRoute to Service " + svc.Name
+		case SuggestsGRPC(p.Name):
+			out.Suggested = append(out.Suggested, p.Port)
+			continue
 		default:
 			continue
 		}
@@ -54,9 +65,15 @@ func newServicePorts(svc *KubeService, s *EndpointSlice, routed []uint16) *Servi
 			out.Hints = append(out.Hints, GRPCPort{Port: p.Port, Why: why, Plaintext: protocol == plaintextProtocol})
 		}
 	}
-	slices.Sort(out.Ports)
-	out.Ports = slices.Compact(out.Ports)
+	out.Ports, out.Suggested, out.Other = unionOf(out.Ports), unionOf(out.Suggested), unionOf(out.Other)
 	return out
+}
+
+// unionOf returns the distinct ports of the lists, sorted.
+func unionOf(lists ...[]uint16) []uint16 {
+	ports := slices.Concat(lists...)
+	slices.Sort(ports)
+	return slices.Compact(ports)
 }
 
 // mergeServicePorts returns one ServicePorts for each Service, the oldest Service first.
@@ -69,9 +86,8 @@ func mergeServicePorts(all []*ServicePorts) []*ServicePorts {
 			out = append(out, p)
 		case !out[i].equal(p):
 			m := &ServicePorts{Front: p.Front, AnyPort: p.AnyPort || out[i].AnyPort}
-			m.Ports = slices.Concat(out[i].Ports, p.Ports)
-			slices.Sort(m.Ports)
-			m.Ports = slices.Compact(m.Ports)
+			m.Ports = unionOf(out[i].Ports, p.Ports)
+			m.Suggested, m.Other = unionOf(out[i].Suggested, p.Suggested), unionOf(out[i].Other, p.Other)
 			m.Hints = slices.Concat(out[i].Hints, p.Hints)
 			slices.SortStableFunc(m.Hints, func(a, b GRPCPort) int { return cmp.Compare(a.Port, b.Port) })
 			m.Hints = slices.CompactFunc(m.Hints, func(a, b GRPCPort) bool { return a.Port == b.Port })

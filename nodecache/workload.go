@@ -40,18 +40,24 @@ func (d *Directory) removeRevision(rec *ownerRecord) {
 	removeFromList(d.workloads, rec.workload, rec.key)
 }
 
-// notifyRevisions notifies subscribers of the workload's other revisions, whose inherited services may have changed.
-// There is nothing to inherit until some revision has an info. d.mu must be held.
+// notifyRevisions notifies subscribers of the workload's other revisions, whose inherited services and port states may
+// have changed. There is nothing to inherit until some revision has been queried. d.mu must be held.
 func (d *Directory) notifyRevisions(changed *ownerRecord) {
 	if d.hasPolicies {
 		d.notifyPolicy(changed)
 	}
 	keys := d.workloads[changed.workload]
-	if !slices.ContainsFunc(keys, func(key OwnerKey) bool { return d.owners[key].isSaved() }) {
+	hasResult := func(r *ownerRecord) bool { return r.isSaved() || r.failure.Silent != PortSet{} }
+	if !hasResult(changed) && !slices.ContainsFunc(keys, func(key OwnerKey) bool { return hasResult(d.owners[key]) }) {
 		return
 	}
 	for _, key := range keys {
 		if key != changed.key && !d.owners[key].isRetained() {
+			d.notifyOwner(key)
+		}
+	}
+	for _, key := range d.startingOf[changed.workload] {
+		if key != changed.key {
 			d.notifyOwner(key)
 		}
 	}
@@ -63,24 +69,29 @@ type revision struct {
 	variants []PodView // see distinctPods
 }
 
-// olderRevisions returns the revisions that rec may inherit from, except for excluded. Revisions of unknown age are
-// included. The most recently rolled out comes first, which after a rollback is an old revision. d.mu must be held, at
-// least for reading.
-func (d *Directory) olderRevisions(rec, excluded *ownerRecord) []revision {
-	keys := d.workloads[rec.workload]
-	if len(keys) < 2 {
-		return nil
-	}
-	var older []revision
-	for _, key := range keys {
+// olderRecords returns the workload's revisions that rec may inherit from, or all of them if rec is nil. Revisions of
+// unknown age are included. The most recently rolled out comes first, which after a rollback is an old revision. d.mu
+// must be held, at least for reading.
+func (d *Directory) olderRecords(w Workload, rec *ownerRecord) (older []*ownerRecord) {
+	for _, key := range d.workloads[w] {
 		o := d.owners[key]
-		if o != rec && o != excluded && (o.oldest.IsZero() || rec.oldest.IsZero() || !o.oldest.After(rec.oldest)) {
+		if o != rec && (rec == nil || o.oldest.IsZero() || rec.oldest.IsZero() || !o.oldest.After(rec.oldest)) {
+			older = append(older, o)
+		}
+	}
+	slices.SortFunc(older, func(a, b *ownerRecord) int {
+		return cmp.Or(b.created.Compare(a.created), a.key.compare(b.key))
+	})
+	return older
+}
+
+// olderRevisions is like olderRecords, but omits excluded. d.mu must be held, at least for reading.
+func (d *Directory) olderRevisions(rec, excluded *ownerRecord) (older []revision) {
+	for _, o := range d.olderRecords(rec.workload, rec) {
+		if o != excluded {
 			older = append(older, revision{o, distinctPods(d.podViews(o), o.info)})
 		}
 	}
-	slices.SortFunc(older, func(a, b revision) int {
-		return cmp.Or(b.created.Compare(a.created), a.key.compare(b.key))
-	})
 	return older
 }
 
@@ -169,9 +180,9 @@ func (d *Directory) extendInherited(rec *ownerRecord) {
 // inheritablePorts returns the ports on which the pod may serve a service that an earlier revision served on served.
 // info belongs to the pod's owner.
 //
-// The pod's own ports are those that are marked as gRPC, declared or discovered. The candidates are the own ports that
-// are in served or, if there are none, all own ports. For a pod without own ports, they are all of served. Declared
-// ports, and ports with a conclusive result, are then removed.
+// The pod's own ports are those that are marked as gRPC, declared or discovered, and its tentative ports in served. The
+// candidates are the own ports that are in served or, if there are none, all own ports. For a pod without own ports,
+// they are all of served. Declared ports, and ports with a conclusive result, are then removed.
 func (m PodView) inheritablePorts(served []uint16, info *Info) []uint16 {
 	var known []PortInfo
 	if info != nil {
@@ -186,6 +197,11 @@ func (m PodView) inheritablePorts(served []uint16, info *Info) []uint16 {
 	}
 	for _, p := range known {
 		own = append(own, p.Port)
+	}
+	for _, port := range m.TentativePorts() {
+		if slices.Contains(served, port) {
+			own = append(own, port)
+		}
 	}
 	ports := slices.Clone(served)
 	if len(own) > 0 {

@@ -105,6 +105,7 @@ type Collector struct {
 	owners      map[nodecache.OwnerKey]*ownerState
 	failed      map[nodecache.OwnerKey]*failures
 	connections connectionLog
+	silences    map[nodecache.OwnerKey]map[uint16]int // see recordSilence
 
 	unimplemented *rate.Limiter // safe for concurrent use; see ReportUnimplemented
 }
@@ -125,6 +126,7 @@ func New(o Options) *Collector {
 		owners:      map[nodecache.OwnerKey]*ownerState{},
 		failed:      map[nodecache.OwnerKey]*failures{},
 		connections: connectionLog{},
+		silences:    map[nodecache.OwnerKey]map[uint16]int{},
 
 		unimplemented: rate.NewLimiter(rate.Every(unimplementedInterval), maxUnimplemented),
 	}

@@ -42,3 +42,13 @@ func (l connectionLog) removeExpired(now time.Time) {
 		}
 	}
 }
+
+// hasAny reports whether the log has a connection to one of the owner's given ports.
+func (l connectionLog) hasAny(owner nodecache.OwnerKey, ports map[uint16]int) bool {
+	for port := range ports {
+		if len(l[ownerPort{owner, port}]) > 0 {
+			return true
+		}
+	}
+	return false
+}

@@ -20,6 +20,13 @@
 // connections per hour. These limits survive an agent restart through [Collector.Past], which is saved in the
 // checkpoint.
 //
+// # Follow-ups
+//
+// Tentative ports ([nodecache.PodView.TentativePorts]) may be anything, so they must not delay or fail a collection.
+// They are queried once the marked ports have a result, or if there are none. So are the ports that were silent in a
+// partial result. A port without a response is queried again after 10 s and 2 minutes, and then hourly. A tentative port
+// that responds as gRPC is verified like a marked port. One that responds otherwise is not queried again.
+//
 // # Verification
 //
 // About once an hour, another pod of the owner is queried. Pods that run images not seen before are queried

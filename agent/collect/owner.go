@@ -12,10 +12,11 @@ import (
 
 // ownerState is the collector's state for an owner that has pods. Collector.mu protects it.
 type ownerState struct {
-	timer            *time.Timer     // calls scheduleCollect when the owner is due; nil until needed
-	nextVerification time.Time       // zero until scheduled
-	queried          map[string]bool // UIDs of the pods queried in the current round
-	lastQueried      string          // the UID of the pod queried last
+	timer            *time.Timer         // calls scheduleCollect when the owner is due; nil until needed
+	nextVerification time.Time           // zero until scheduled
+	queried          map[string]bool     // UIDs of the pods queried in the current round
+	lastQueried      string              // the UID of the pod queried last
+	followUps        map[uint16]followUp // by port
 
 	forced     bool   // the next job must query pods regardless of cached results
 	forcedDone int    // number of forced jobs that have finished
@@ -36,7 +37,7 @@ func (o *ownerState) stopTimer() {
 func (c *Collector) ownerLocked(key nodecache.OwnerKey) *ownerState {
 	o := c.owners[key]
 	if o == nil {
-		o = &ownerState{queried: map[string]bool{}}
+		o = &ownerState{queried: map[string]bool{}, followUps: map[uint16]followUp{}}
 		c.owners[key] = o
 	}
 	return o
@@ -126,6 +127,14 @@ func (c *Collector) scheduleCollect(key nodecache.OwnerKey, p schedule.Priority)
 		}
 	case o.Knowledge.IsFinal() && o.Info != nil:
 		due = c.nextVerificationLocked(o, pods, now)
+		if next, ok := c.nextFollowUpLocked(o, pods); ok && next.Before(due) {
+			due = next
+		}
+	case o.Knowledge.IsFinal():
+		var ok bool
+		if due, ok = c.nextFollowUpLocked(o, pods); !ok {
+			return
+		}
 	default:
 		return
 	}
@@ -203,7 +212,11 @@ func (c *Collector) collectOwner(ctx context.Context, o *nodecache.Owner, forced
 	if len(pods) == 0 {
 		return Report{}
 	}
-	if o.Knowledge.IsFinal() && o.Info != nil {
+	if o.Knowledge.IsFinal() {
+		report := c.followUp(ctx, o, pods, forced)
+		if o.Info == nil || report.Result != "" && !forced {
+			return report
+		}
 		return c.verify(ctx, o, pods, forced)
 	}
 	if o.Knowledge != nodecache.Unknown && o.Knowledge != nodecache.Failed {
@@ -229,6 +242,7 @@ func (c *Collector) collectOwner(ctx context.Context, o *nodecache.Owner, forced
 	c.recordQueried(o.Key, a)
 	switch {
 	case a.info != nil:
+		a.info.Silent = c.silentPorts(o.Key, 1)
 		if c.dir.Commit(r, a.info) != nil {
 			return c.staleReport(o.Key)
 		}
@@ -258,25 +272,36 @@ func (c *Collector) staleReport(key nodecache.OwnerKey) Report {
 }
 
 func (c *Collector) commitFailure(r nodecache.Reservation, f *failures) Report {
-	commit := c.dir.Fail
-	if f.isHung(time.Now()) {
-		commit = c.dir.Hang
+	failure := nodecache.Failure{
+		Reason: f.reason,
+		Next:   f.next,
+		Hung:   f.isHung(time.Now()),
+		Silent: nodecache.NewPortSet(c.silentPorts(r.Key, minSilences)...),
 	}
-	if commit(r, f.reason, f.next) != nil {
+	if c.dir.FailWith(r, failure) != nil {
 		return c.staleReport(r.Key)
 	}
 	return Report{Result: resultFailed, Detail: f.reason}
 }
 
-// recordSuccess clears the owner's failures and schedules the next verification.
-func (c *Collector) recordSuccess(o *nodecache.Owner, info *nodecache.Info) Report {
-	report, services := Report{Result: resultNone, Pod: info.Pod, Detail: info.Reason()}, 0
+func countServices(info *nodecache.Info) (n int) {
 	for _, p := range info.Ports {
-		services += len(p.Services)
+		n += len(p.Services)
 	}
-	if services > 0 {
+	return n
+}
+
+func reportOf(info *nodecache.Info) Report {
+	report := Report{Result: resultNone, Pod: info.Pod, Detail: info.Reason()}
+	if countServices(info) > 0 {
 		report.Result = resultKnown
 	}
+	return report
+}
+
+// recordSuccess clears the owner's failures and schedules the next verification.
+func (c *Collector) recordSuccess(o *nodecache.Owner, info *nodecache.Info) Report {
+	report := reportOf(info)
 	c.mu.Lock()
 	failed := c.failed[o.Key] != nil
 	delete(c.failed, o.Key)
@@ -287,7 +312,7 @@ func (c *Collector) recordSuccess(o *nodecache.Owner, info *nodecache.Info) Repo
 		c.pastChanges.Add(1)
 		log, msg = c.log.Info, "discovered services after earlier failures"
 	}
-	log(msg, "owner", o.Key.String(), "name", o.Name, "pod", info.Pod, "services", services, "reason", report.Detail)
+	log(msg, "owner", o.Key.String(), "name", o.Name, "pod", info.Pod, "services", countServices(info), "reason", report.Detail)
 	return report
 }
 
@@ -307,6 +332,11 @@ func (c *Collector) removeExpired(now time.Time) {
 		}
 	}
 	c.connections.removeExpired(now)
+	for key, silences := range c.silences {
+		if len(silences) == 0 || c.owners[key] == nil && c.failed[key] == nil && !c.connections.hasAny(key, silences) {
+			delete(c.silences, key)
+		}
+	}
 	c.mu.Unlock()
 	c.Consider(dropped...)
 }

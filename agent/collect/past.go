@@ -1,6 +1,7 @@
 package collect
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -25,7 +26,8 @@ func (c *Collector) Past() []nodecache.SavedCollects {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for p, times := range c.connections {
-		add(p.owner, times[len(times)-1].Add(connectionWindow)).Calls[p.port] = slices.Clone(times)
+		s := add(p.owner, times[len(times)-1].Add(connectionWindow))
+		s.Calls[p.port], s.Silences = slices.Clone(times), maps.Clone(c.silences[p.owner])
 	}
 	for key, f := range c.failed {
 		if f.overloads > 0 && f.next.After(now) {
@@ -60,6 +62,9 @@ func (c *Collector) restorePast(past []nodecache.SavedCollects, now time.Time) {
 			for _, t := range times {
 				c.connections.add(ownerPort{s.Key, port}, earlier(t, now))
 			}
+		}
+		if len(s.Silences) > 0 {
+			c.silences[s.Key] = maps.Clone(s.Silences)
 		}
 		if f := s.Failure; f != nil && f.Count > 0 && f.Next.After(now) {
 			c.failed[s.Key] = &failures{

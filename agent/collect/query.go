@@ -81,9 +81,9 @@ func (c *Collector) queryPods(ctx context.Context, key nodecache.OwnerKey, pods 
 func (c *Collector) queryPod(ctx context.Context, key nodecache.OwnerKey, pod nodecache.PodView, previous *failures, a *attempt) (
 	ports []nodecache.PortInfo, failure *Failure, connected, ok bool,
 ) {
-	for i, port := range pod.DialPorts() {
+	for i, port := range c.grpcPorts(pod) {
 		now, ok := c.currentPod(key, pod.Pod)
-		if !ok || !slices.Contains(now.DialPorts(), port) {
+		if !ok || !slices.Contains(c.grpcPorts(now), port) {
 			c.metrics.staleTargets.Inc()
 			return nil, nil, false, false
 		}
@@ -114,6 +114,20 @@ func (c *Collector) queryPod(ctx context.Context, key nodecache.OwnerKey, pod no
 		}
 	}
 	return ports, failure, connected, true
+}
+
+// grpcPorts returns the pod's marked ports, and its tentative ports that have responded as gRPC, sorted.
+func (c *Collector) grpcPorts(pod nodecache.PodView) []uint16 {
+	ports, tentative := pod.DialPorts(), c.tentativePorts(pod)
+	if info := c.dir.CollectResult(pod.Owner).Info; info != nil {
+		for _, p := range info.For(pod.Pod) {
+			if p.State.IsGRPC() && slices.Contains(tentative, p.Port) {
+				ports = append(ports, p.Port)
+			}
+		}
+	}
+	slices.Sort(ports)
+	return ports
 }
 
 // currentPod returns the pod's current state in the directory, and whether it may still be dialed. Its address may have
@@ -148,7 +162,10 @@ func (c *Collector) queryPort(ctx context.Context, port ownerPort, addr netip.Ad
 		c.connections.add(port, time.Now())
 		c.pastChanges.Add(1)
 	})
-	return r, isOpen.Load(), err
+	if opened = isOpen.Load(); opened && ctx.Err() == nil {
+		c.recordSilence(port, err)
+	}
+	return r, opened, err
 }
 
 // sortForCollect sorts pods into query order: reachable pods first, then pods on this node, pods not queried since the

@@ -153,29 +153,46 @@ func (c *Collector) verify(ctx context.Context, o *nodecache.Owner, pods []nodec
 
 // commitRevision commits the verification results from one or two of an owner's pods.
 func (c *Collector) commitRevision(o *nodecache.Owner, first podPorts, second *podPorts, answer *nodecache.Info) Report {
+	key := o.Key
+	o, info := c.updateInfo(o, func(o *nodecache.Owner) *nodecache.Info {
+		if o.Info == nil {
+			return nil
+		}
+		return reviseInfo(o, first, second, answer.Collected)
+	})
+	if info == nil {
+		return c.staleReport(key)
+	}
+	if len(info.Variants) > 0 && len(o.Info.Variants) == 0 {
+		c.log.Warn("pods of one revision serve different gRPC services", "owner", o.Key.String(), "name", o.Name,
+			"pod", first.pod.String(), "images", first.pod.Images)
+	}
+	if now := c.dir.Owner(o.Key); now != nil && !slices.Equal(o.Services(), now.Services()) {
+		c.log.Info("services changed", "owner", o.Key.String(), "name", o.Name, "pod", first.pod.String(),
+			"before", o.Services(), "now", now.Services())
+		c.resetUnimplemented(o.Key)
+	}
+	return c.recordSuccess(o, answer)
+}
+
+// updateInfo commits the info that update derives from the owner's current view, and returns both. It returns nil if
+// update does, or if the owner's generation has ended.
+func (c *Collector) updateInfo(o *nodecache.Owner, update func(*nodecache.Owner) *nodecache.Info) (
+	before *nodecache.Owner, info *nodecache.Info,
+) {
 	r := nodecache.Reservation{Key: o.Key, Generation: o.Generation}
 	for range 3 { // another agent's result may change the info concurrently
-		o = c.dir.Owner(r.Key)
-		if o == nil || o.Generation != r.Generation || o.Info == nil {
+		if before = c.dir.Owner(r.Key); before == nil || before.Generation != r.Generation {
 			break
 		}
-		info := reviseInfo(o, first, second, answer.Collected)
-		err := c.dir.CommitIfUnchanged(r, o.Info, info)
-		if errors.Is(err, nodecache.ErrChanged) {
-			continue
-		} else if err != nil {
+		if info = update(before); info == nil {
 			break
 		}
-		if len(info.Variants) > 0 && len(o.Info.Variants) == 0 {
-			c.log.Warn("pods of one revision serve different gRPC services", "owner", o.Key.String(), "name", o.Name,
-				"pod", first.pod.String(), "images", first.pod.Images)
+		if err := c.dir.CommitIfUnchanged(r, before.Info, info); err == nil {
+			return before, info
+		} else if !errors.Is(err, nodecache.ErrChanged) {
+			break
 		}
-		if now := c.dir.Owner(o.Key); now != nil && !slices.Equal(o.Services(), now.Services()) {
-			c.log.Info("services changed", "owner", o.Key.String(), "name", o.Name, "pod", first.pod.String(),
-				"before", o.Services(), "now", now.Services())
-			c.resetUnimplemented(o.Key)
-		}
-		return c.recordSuccess(o, answer)
 	}
-	return c.staleReport(r.Key)
+	return nil, nil
 }

@@ -110,7 +110,7 @@ func sign(id *Identity, st *peerv1.Statement) (*Record, error) {
 func newStatement(key nodecache.OwnerKey, node string, info *nodecache.Info, files *fileStore) *peerv1.Statement {
 	st := &peerv1.Statement{
 		Owner: ownerKeyToProto(key), Node: node, CollectedMs: info.Latest().UnixMilli(), Pod: info.Pod,
-		Images: info.Images, Ports: portsToProto(info.Ports, files),
+		Images: info.Images, Ports: portsToProto(info.Ports, files), SilentPorts: numbersToProto(info.Silent),
 	}
 	for _, v := range info.Variants {
 		st.Variants = append(st.Variants, &peerv1.Variant{
@@ -142,6 +142,23 @@ func portsToProto(ports []nodecache.PortInfo, files *fileStore) []*peerv1.Port {
 		out = append(out, q)
 	}
 	return out
+}
+
+func numbersToProto(ports []uint16) (out []uint32) {
+	for _, port := range ports {
+		out = append(out, uint32(port))
+	}
+	return out
+}
+
+func silentPorts(st *peerv1.Statement) nodecache.PortSet {
+	var ports []uint16
+	for _, port := range st.GetSilentPorts() {
+		if port >= 1 && port <= 65535 && len(ports) < maxPorts {
+			ports = append(ports, uint16(port))
+		}
+	}
+	return nodecache.NewPortSet(ports...)
 }
 
 // removeMethods shrinks an oversized statement by removing methods and files, which routing does not need.
@@ -215,13 +232,17 @@ func decode(raw *peerv1.Record) (*Record, error) {
 	hash := sha256.Sum256(slices.Concat(raw.GetStatement(), raw.GetPublicKey()))
 	r.id = binary.BigEndian.Uint64(hash[:])
 	if f := st.GetFailure(); f != nil {
-		r.failure = &nodecache.Failure{Reason: singleLine(f.GetReason()), Next: time.UnixMilli(f.GetNextMs()), Hung: f.GetHung()}
+		r.failure = &nodecache.Failure{
+			Reason: singleLine(f.GetReason()), Next: time.UnixMilli(f.GetNextMs()), Hung: f.GetHung(),
+			Silent: silentPorts(&st),
+		}
 		return r, nil
 	}
 	images, variants := st.GetImages(), st.GetVariants()
 	r.info = &nodecache.Info{
 		Origin: nodecache.OriginPeer, Collected: time.UnixMilli(r.collected), Pod: st.GetPod(),
 		Images: images[:min(len(images), nodecache.MaxVariants)], Ports: r.portsFromProto(st.GetPorts()),
+		Silent: silentPorts(&st).List(),
 	}
 	slices.Sort(r.info.Images)
 	for _, v := range variants[:min(len(variants), nodecache.MaxVariants)] {

@@ -96,6 +96,18 @@ func TestInfoSurvivesEncoding(t *testing.T) {
 	}
 }
 
+func TestSilentPortsAreSharedOutsideOfPorts(t *testing.T) {
+	st := newStatement(owner(1), "n1", &nodecache.Info{Silent: []uint16{6934}}, newFileStore())
+	st.SilentPorts = append(st.SilentPorts, 0, 70000)
+	if r := signed(t, identity(t), st); len(st.GetPorts()) > 0 || !slices.Equal(r.info.Silent, []uint16{6934}) {
+		t.Errorf("ports %v, silent %v", st.GetPorts(), r.info.Silent)
+	}
+	st.Failure = &peerv1.Failure{Reason: "silent"}
+	if r := signed(t, identity(t), st); r.failure.Silent != nodecache.NewPortSet(6934) {
+		t.Errorf("the failure has the silent ports %v", r.failure.Silent.List())
+	}
+}
+
 // An owner with too many names is sent without its methods.
 func TestLargeOwnerIsSentWithoutMethods(t *testing.T) {
 	big := info()

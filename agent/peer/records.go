@@ -406,12 +406,13 @@ func (x *Exchange) signLocked(key ownerKey, result nodecache.CollectResult, host
 	case result.Knowledge == nodecache.Failed:
 		f := result.Failure
 		if !inCharge || isValid && (current.failure == nil || current.failure.Reason == singleLine(f.Reason) && current.failure.Hung == f.Hung &&
-			f.Next.Sub(current.failure.Next) < minFailureChange) {
+			current.failure.Silent == f.Silent && f.Next.Sub(current.failure.Next) < minFailureChange) {
 			return nil
 		}
 		st = &peerv1.Statement{
 			Owner: ownerKeyToProto(key.Value()), Node: x.node, CollectedMs: time.Now().UnixMilli(),
-			Failure: &peerv1.Failure{Reason: singleLine(f.Reason), NextMs: f.Next.UnixMilli(), Hung: f.Hung},
+			Failure:     &peerv1.Failure{Reason: singleLine(f.Reason), NextMs: f.Next.UnixMilli(), Hung: f.Hung},
+			SilentPorts: numbersToProto(f.Silent.List()),
 		}
 	default:
 		return nil

@@ -183,7 +183,8 @@ func servedServices(o *nodecache.Owner) (services []string, known, complete bool
 		return services, o.Knowledge == nodecache.Known, true
 	}
 	for p := range o.Info.All() {
-		if p.State != nodecache.PortServes && p.State != nodecache.PortEmpty && !declares(o, p.Port) {
+		if p.State != nodecache.PortServes && p.State != nodecache.PortEmpty && !declares(o, p.Port) &&
+			!o.IsTentative(p.Port) {
 			complete = false
 		}
 	}

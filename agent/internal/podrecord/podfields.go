@@ -61,8 +61,8 @@ type podFields struct {
 	readinessGates    []string // types of the gates whose condition is not True
 	images            []string // each container's image ID; empty until the container has started
 
-	// Ports with a gRPC name, and ports of gRPC probes.
-	namedPorts, probedPorts []int32
+	// Ports with a gRPC name, ports whose name only suggests gRPC, and ports of gRPC probes.
+	namedPorts, suggestedPorts, probedPorts []int32
 	// tcpPorts[:tcpPortCount] are the TCP ports. An array saves an allocation per pod.
 	tcpPorts     [maxPorts]uint16
 	tcpPortCount int
@@ -113,10 +113,13 @@ func (f *podFields) addPort(name, protocol string, port int32) {
 	if protocol != "" && protocol != string(corev1.ProtocolTCP) {
 		return
 	}
+	isValid := port >= 1 && port <= math.MaxUint16
 	if nodecache.IsGRPCPortName(name) {
 		f.namedPorts = append(f.namedPorts, port)
+	} else if isValid && nodecache.SuggestsGRPC(name) {
+		f.suggestedPorts = append(f.suggestedPorts, port)
 	}
-	if port >= 1 && port <= math.MaxUint16 && f.tcpPortCount < maxPorts {
+	if isValid && f.tcpPortCount < maxPorts {
 		f.tcpPorts[f.tcpPortCount] = uint16(port)
 		f.tcpPortCount++
 	}

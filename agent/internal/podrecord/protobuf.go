@@ -171,7 +171,7 @@ func (f *podFields) readSpec(m message) {
 // readContainer reads the ports of a container and its probes. An init container counts only if its restartPolicy is
 // Always, which makes it a sidecar. That field comes last, so the ports are discarded afterward if needed.
 func (f *podFields) readContainer(m message, init bool) {
-	named, tcp, alwaysRestarts := len(f.namedPorts), f.tcpPortCount, false
+	named, suggested, tcp, alwaysRestarts := len(f.namedPorts), len(f.suggestedPorts), f.tcpPortCount, false
 	var probes [3]int32
 	for m.next() {
 		switch m.field {
@@ -188,7 +188,7 @@ func (f *podFields) readContainer(m message, init bool) {
 		}
 	}
 	if init && !alwaysRestarts {
-		f.namedPorts, f.tcpPortCount = f.namedPorts[:named], tcp
+		f.namedPorts, f.suggestedPorts, f.tcpPortCount = f.namedPorts[:named], f.suggestedPorts[:suggested], tcp
 		return
 	}
 	for _, port := range probes {

@@ -104,7 +104,7 @@ func (f *podFields) templateKey(b []byte) []byte {
 			text(a.Text)
 		}
 	}
-	for _, ports := range [...][]int32{f.namedPorts, f.probedPorts} {
+	for _, ports := range [...][]int32{f.namedPorts, f.probedPorts, f.suggestedPorts} {
 		b = binary.AppendUvarint(b, uint64(len(ports)))
 		for _, port := range ports {
 			b = binary.AppendVarint(b, int64(port))
@@ -154,6 +154,9 @@ func newTemplate(key string) *template {
 		values[denseAnnotations+int(i)] = annotations.Value{Text: value, Set: true}
 	}
 	named, probed := r.ports(), r.ports()
+	for _, port := range r.ports() {
+		t.Suggested = append(t.Suggested, uint16(port))
+	}
 	if t.hasTLS = r.bool(); t.hasTLS {
 		t.tlsLabel = r.text()
 		t.ServiceAccount = cmp.Or(r.text(), "default")
@@ -201,7 +204,7 @@ func (t *template) tlsMode(ns Namespace) nodecache.TLSMode {
 // Values of nodecache.GRPCPort.Why, which explain why a port is marked as gRPC.
 const (
 	WhyAnnotation = nodecache.WhyAnnotation
-	WhyPortName   = "port name"
+	WhyPortName   = nodecache.WhyPortName
 	WhyProbe      = "grpc probe"
 )
 

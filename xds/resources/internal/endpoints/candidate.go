@@ -158,7 +158,8 @@ func (cs Candidates) Services() []string {
 }
 
 // MayServeOthers reports whether a candidate may serve undiscovered gRPC services: its port or the Service port is
-// marked as gRPC, but it has not listed its services. Candidates with pending discovery are ignored.
+// marked as gRPC or has responded as gRPC, but it has not listed its services. Candidates with pending discovery are
+// ignored.
 func (cs Candidates) MayServeOthers(port nodecache.ServicePort) bool {
 	return slices.ContainsFunc(cs, func(c Candidate) bool {
 		switch {
@@ -167,6 +168,6 @@ func (cs Candidates) MayServeOthers(port nodecache.ServicePort) bool {
 		case c.podView.Pod == nil:
 			return port.IsGRPC()
 		}
-		return slices.ContainsFunc(c.podView.GRPCPorts(), func(p nodecache.GRPCPort) bool { return p.Port == c.Addr.Port() })
+		return c.podView.IsMarked(c.Addr.Port()) || c.owner.PortState(c.Pod, c.Addr.Port()).IsGRPC()
 	})
 }

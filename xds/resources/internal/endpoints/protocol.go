@@ -18,29 +18,49 @@ const (
 	otherProtocol
 )
 
-// protocolOf returns the protocol of a pod's port. The discovery result takes precedence: a port counts as gRPC even if
-// reflection is missing, denied or empty. Before the first result, it is enough that the port is marked as gRPC. If the
-// pod cannot be queried, the marking must also rule out TLS, because a caller's TLS handshake would fail at the
-// sidecar.
+// protocolOf returns the protocol of a pod's port, whether or not the pod is ready. o may be nil. The first of these
+// decides: declared services, the response to a query, the response of the previous revision, and the port's markers.
+// Any gRPC response counts, even if reflection is missing, denied or empty.
 func protocolOf(o *nodecache.Owner, pod nodecache.PodView, port uint16) protocol {
 	if slices.ContainsFunc(pod.Declared, func(d nodecache.Declared) bool { return d.Port == port }) {
 		return plaintextGRPC
 	}
-	if o != nil && o.Info != nil {
-		for _, info := range o.Info.For(pod.Pod) {
-			switch {
-			case info.Port != port:
-			case info.State == nodecache.PortTLS:
-				return tlsProtocol
-			case info.State == nodecache.PortNotGRPC:
-				return otherProtocol
-			default:
-				return plaintextGRPC
-			}
-		}
+	state := o.PortState(pod.Pod, port)
+	if p := respondedProtocol(state); p != unknownProtocol {
+		return p
 	}
-	if pod.IsPlaintext(port) || slices.Contains(pod.DialPorts(), port) {
+	isMarked := pod.IsMarked(port)
+	if !pod.AllowsQueries() || !isMarked && !slices.Contains(pod.TentativePorts(), port) {
+		// No query will correct a wrong guess, so the marker must also rule out TLS.
+		if pod.IsPlaintext(port) {
+			return plaintextGRPC
+		}
+		return unknownProtocol
+	}
+	earlier := o.EarlierPortState(port)
+	// A silent successor of a gRPC server is probably slow or hung.
+	if p := respondedProtocol(earlier); p != unknownProtocol && (state == "" || p != plaintextGRPC || o.Hung) {
+		return p
+	}
+	isSilent := state == nodecache.PortSilent || earlier == nodecache.PortSilent
+	switch {
+	case pod.IsPlaintext(port), isMarked && !isSilent:
 		return plaintextGRPC
+	case !isMarked && pod.DeclaresOtherProtocol(port):
+		return unknownProtocol
+	}
+	return likelyGRPC
+}
+
+// respondedProtocol returns the protocol that a port in the given state has responded with.
+func respondedProtocol(state nodecache.PortState) protocol {
+	switch {
+	case state.IsGRPC():
+		return plaintextGRPC
+	case state == nodecache.PortTLS:
+		return tlsProtocol
+	case state == nodecache.PortNotGRPC:
+		return otherProtocol
 	}
 	return unknownProtocol
 }

@@ -1151,7 +1151,10 @@ type Statement struct {
 	Ports    []*Port    `protobuf:"bytes,7,rep,name=ports,proto3" json:"ports,omitempty"`
 	Variants []*Variant `protobuf:"bytes,8,rep,name=variants,proto3" json:"variants,omitempty"`
 	// Set if the collection failed, in which case there are no ports.
-	Failure       *Failure `protobuf:"bytes,9,opt,name=failure,proto3" json:"failure,omitempty"`
+	Failure *Failure `protobuf:"bytes,9,opt,name=failure,proto3" json:"failure,omitempty"`
+	// The ports that accepted connections without responding. They are not in ports, where v0.2.0 would treat an unknown
+	// state as gRPC.
+	SilentPorts   []uint32 `protobuf:"varint,10,rep,packed,name=silent_ports,json=silentPorts,proto3" json:"silent_ports,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1245,6 +1248,13 @@ func (x *Statement) GetVariants() []*Variant {
 func (x *Statement) GetFailure() *Failure {
 	if x != nil {
 		return x.Failure
+	}
+	return nil
+}
+
+func (x *Statement) GetSilentPorts() []uint32 {
+	if x != nil {
+		return x.SilentPorts
 	}
 	return nil
 }
@@ -1624,7 +1634,7 @@ const file_fingerpost_peer_v1_peer_proto_rawDesc = "" +
 	"\tsignature\x18\x02 \x01(\fR\tsignature\x12\x1d\n" +
 	"\n" +
 	"public_key\x18\x03 \x01(\fR\tpublicKey\x12 \n" +
-	"\vcertificate\x18\x04 \x01(\fR\vcertificate\"\xdd\x02\n" +
+	"\vcertificate\x18\x04 \x01(\fR\vcertificate\"\x80\x03\n" +
 	"\tStatement\x122\n" +
 	"\x05owner\x18\x01 \x01(\v2\x1c.fingerpost.peer.v1.OwnerKeyR\x05owner\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12!\n" +
@@ -1634,7 +1644,9 @@ const file_fingerpost_peer_v1_peer_proto_rawDesc = "" +
 	"\x06images\x18\x06 \x03(\tR\x06images\x12.\n" +
 	"\x05ports\x18\a \x03(\v2\x18.fingerpost.peer.v1.PortR\x05ports\x127\n" +
 	"\bvariants\x18\b \x03(\v2\x1b.fingerpost.peer.v1.VariantR\bvariants\x125\n" +
-	"\afailure\x18\t \x01(\v2\x1b.fingerpost.peer.v1.FailureR\afailure\"\xa1\x01\n" +
+	"\afailure\x18\t \x01(\v2\x1b.fingerpost.peer.v1.FailureR\afailure\x12!\n" +
+	"\fsilent_ports\x18\n" +
+	" \x03(\rR\vsilentPorts\"\xa1\x01\n" +
 	"\aVariant\x12\x16\n" +
 	"\x06images\x18\x01 \x01(\tR\x06images\x12\x17\n" +
 	"\apod_uid\x18\x02 \x01(\tR\x06podUid\x12\x12\n" +
