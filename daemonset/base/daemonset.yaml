@@ -25,6 +25,9 @@ spec:
     metadata:
       labels:
         app.kubernetes.io/name: fingerpost
+      annotations:
+        # Without it, other agents assume an older release, and open no tunnels to the pods on this node.
+        fingerpost.dev/bootstrap-version: "4"
     spec:
       serviceAccountName: fingerpost
       priorityClassName: system-node-critical

@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/xds/bootstrap"
 )
 
@@ -60,7 +61,10 @@ func (p *pod) getsTLS() bool { return p.mode == Envoy && !p.isInjected() && tlsL
 // addTLS configures a sidecar for mTLS. A sidecar that uses xDS over TLS already has a token.
 func addTLS(c *corev1.Container, connection string) {
 	c.Env = append(c.Env, corev1.EnvVar{Name: bootstrap.EnvPodUID, ValueFrom: fieldRef("metadata.uid")})
-	c.Ports = []corev1.ContainerPort{{Name: mtls.PortName, ContainerPort: mtls.Port, Protocol: corev1.ProtocolTCP}}
+	c.Ports = []corev1.ContainerPort{
+		{Name: mtls.PortName, ContainerPort: mtls.Port, Protocol: corev1.ProtocolTCP},
+		{Name: redirection.TunnelPortName, ContainerPort: redirection.TunnelPort, Protocol: corev1.ProtocolTCP},
+	}
 	if connection != TLS {
 		c.VolumeMounts = append(c.VolumeMounts, corev1.VolumeMount{Name: tokenVolumeName, MountPath: bootstrap.DefaultTokenDir, ReadOnly: true})
 	}
@@ -87,11 +91,12 @@ func sidecarTLSRules() []rule {
 			unknownTLS),
 		containerRule(
 			func(p *pod, c *corev1.Container) bool {
-				return p.mode == Envoy && (p.getsTLS() || HasTLS(&p.Spec)) && hasTCPPort(c, mtls.Port)
+				return p.mode == Envoy && (p.getsTLS() || HasTLS(&p.Spec)) && hasTCPPort(c, mtls.Port, redirection.TunnelPort)
 			},
 			celEnvoy+celHasTLS+` && `,
-			fmt.Sprintf(`has(c.ports) && c.ports.exists(p, p.containerPort == %d && (!has(p.protocol) || p.protocol == 'TCP'))`, mtls.Port),
-			fmt.Sprintf("container %%s uses port %d, which the sidecar reserves for mTLS: change the port, or set the %s label to %s", mtls.Port, mtls.Label, mtls.Disabled)),
+			celHasTCPPort(mtls.Port, redirection.TunnelPort),
+			fmt.Sprintf("container %%s uses port %d or %d, which the sidecar reserves for mTLS: change the port, "+
+				"or set the %s label to %s", mtls.Port, redirection.TunnelPort, mtls.Label, mtls.Disabled)),
 	}
 }
 

@@ -9,6 +9,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
+
+	"github.com/fingerpost/fingerpost/internal/redirection"
 )
 
 // rule is a condition under which a pod cannot be injected, expressed in both Go and CEL. In CEL, object is the pod and
@@ -49,6 +51,12 @@ func hasTCPPort(c *corev1.Container, numbers ...int32) bool {
 	return slices.ContainsFunc(c.Ports, func(port corev1.ContainerPort) bool {
 		return slices.Contains(numbers, port.ContainerPort) && (port.Protocol == "" || port.Protocol == corev1.ProtocolTCP)
 	})
+}
+
+// celHasTCPPort is [hasTCPPort] in CEL, for the container c.
+func celHasTCPPort(numbers ...int32) string {
+	list := strings.ReplaceAll(fmt.Sprint(numbers), " ", ", ")
+	return `has(c.ports) && c.ports.exists(p, p.containerPort in ` + list + ` && (!has(p.protocol) || p.protocol == 'TCP'))`
 }
 
 // containerRule denies pods in which any container meets the condition.
@@ -110,11 +118,11 @@ func rules(port uint16) []rule {
 			fmt.Sprintf("the pod is partially injected, or injected in a mode that does not match its label: remove container %s and volume %s", Container, Volume)),
 		containerRule(
 			func(p *pod, c *corev1.Container) bool {
-				return p.mode == Envoy && hasTCPPort(c, int32(port), ReadyPort)
+				return p.mode == Envoy && hasTCPPort(c, int32(port), ReadyPort, redirection.RoutedPort)
 			},
 			celEnvoy,
-			fmt.Sprintf(`has(c.ports) && c.ports.exists(p, p.containerPort in [%d, %d] && (!has(p.protocol) || p.protocol == 'TCP'))`, port, ReadyPort),
-			fmt.Sprintf("container %%s uses port %d or %d, which are reserved for the sidecar", port, ReadyPort)),
+			celHasTCPPort(int32(port), ReadyPort, redirection.RoutedPort),
+			fmt.Sprintf("container %%s uses port %d, %d or %d, which are reserved for the sidecar", port, ReadyPort, redirection.RoutedPort)),
 		podRule(
 			func(p *pod) bool {
 				return p.mode == Envoy && p.Spec.SecurityContext != nil && p.Spec.SecurityContext.RunAsUser != nil && *p.Spec.SecurityContext.RunAsUser == UID

@@ -201,6 +201,11 @@ spec:
                 'containerPort': dyn(15008),
                 'name': dyn('fingerpost-tls'),
                 'protocol': dyn('TCP')
+              }),
+              dyn({
+                'containerPort': dyn(15003),
+                'name': dyn('fingerpost-tcp'),
+                'protocol': dyn('TCP')
               })
             ]),
             'resources': dyn({
@@ -536,7 +541,7 @@ spec:
       (object.spec.?os.name.orValue('') == 'windows' || object.spec.?nodeSelector[?'kubernetes.io/os'].orValue('') == 'windows') ||
       (variables.mode == 'envoy' && has(object.spec.hostNetwork) && object.spec.hostNetwork) ||
       (variables.mode == 'envoy' && (has(object.spec.volumes) && object.spec.volumes.exists(v, v.name == 'fingerpost-sockets')) != ((has(object.spec.initContainers) ? object.spec.initContainers : []) + object.spec.containers).exists(c, c.name == 'fingerpost-envoy') || variables.mode == 'grpc' && ((has(object.spec.initContainers) ? object.spec.initContainers : []) + object.spec.containers).exists(c, c.name == 'fingerpost-envoy')) ||
-      (variables.mode == 'envoy' && ((has(object.spec.initContainers) ? object.spec.initContainers : []) + object.spec.containers).filter(c, c.name != 'fingerpost-envoy').exists(c, has(c.ports) && c.ports.exists(p, p.containerPort in [15001, 15002] && (!has(p.protocol) || p.protocol == 'TCP')))) ||
+      (variables.mode == 'envoy' && ((has(object.spec.initContainers) ? object.spec.initContainers : []) + object.spec.containers).filter(c, c.name != 'fingerpost-envoy').exists(c, has(c.ports) && c.ports.exists(p, p.containerPort in [15001, 15002, 15004] && (!has(p.protocol) || p.protocol == 'TCP')))) ||
       (variables.mode == 'envoy' && object.spec.?securityContext.runAsUser.orValue(-1) == 15001) ||
       (variables.mode == 'envoy' && ((has(object.spec.initContainers) ? object.spec.initContainers : []) + object.spec.containers).filter(c, c.name != 'fingerpost-envoy').exists(c, c.?securityContext.runAsUser.orValue(-1) == 15001)) ||
       (variables.mode == 'grpc' && !(has(object.spec.volumes) && object.spec.volumes.exists(v, v.name == 'fingerpost-sockets')) && ((has(object.spec.initContainers) ? object.spec.initContainers : []) + object.spec.containers).filter(c, c.name != 'fingerpost-envoy').exists(c, has(c.env) && c.env.exists(e, e.name in ['GRPC_XDS_BOOTSTRAP_CONFIG', 'GRPC_XDS_BOOTSTRAP']))) ||
@@ -671,13 +676,14 @@ spec:
   - expression: '!(variables.mode == ''envoy'' && ((has(object.spec.initContainers)
       ? object.spec.initContainers : []) + object.spec.containers).filter(c, c.name
       != ''fingerpost-envoy'').exists(c, has(c.ports) && c.ports.exists(p, p.containerPort
-      in [15001, 15002] && (!has(p.protocol) || p.protocol == ''TCP''))))'
-    message: container uses port 15001 or 15002, which are reserved for the sidecar
+      in [15001, 15002, 15004] && (!has(p.protocol) || p.protocol == ''TCP''))))'
+    message: container uses port 15001, 15002 or 15004, which are reserved for the
+      sidecar
     messageExpression: '''container '' + ((has(object.spec.initContainers) ? object.spec.initContainers
       : []) + object.spec.containers).filter(c, c.name != ''fingerpost-envoy'').filter(c,
-      has(c.ports) && c.ports.exists(p, p.containerPort in [15001, 15002] && (!has(p.protocol)
-      || p.protocol == ''TCP'')))[0].name + '' uses port 15001 or 15002, which are
-      reserved for the sidecar'''
+      has(c.ports) && c.ports.exists(p, p.containerPort in [15001, 15002, 15004] &&
+      (!has(p.protocol) || p.protocol == ''TCP'')))[0].name + '' uses port 15001,
+      15002 or 15004, which are reserved for the sidecar'''
   - expression: '!(variables.mode == ''envoy'' && object.spec.?securityContext.runAsUser.orValue(-1)
       == 15001)'
     message: the pod runs as user 15001, which is reserved for the sidecar
@@ -792,14 +798,15 @@ spec:
       && c.ports.exists(p, p.containerPort == 15008 && p.?name.orValue('''') == ''fingerpost-tls''))
       && ((has(object.spec.initContainers) ? object.spec.initContainers : []) + object.spec.containers).filter(c,
       c.name != ''fingerpost-envoy'').exists(c, has(c.ports) && c.ports.exists(p,
-      p.containerPort == 15008 && (!has(p.protocol) || p.protocol == ''TCP''))))'
-    message: 'container uses port 15008, which the sidecar reserves for mTLS: change
-      the port, or set the fingerpost.dev/tls label to disabled'
+      p.containerPort in [15008, 15003] && (!has(p.protocol) || p.protocol == ''TCP''))))'
+    message: 'container uses port 15008 or 15003, which the sidecar reserves for mTLS:
+      change the port, or set the fingerpost.dev/tls label to disabled'
     messageExpression: '''container '' + ((has(object.spec.initContainers) ? object.spec.initContainers
       : []) + object.spec.containers).filter(c, c.name != ''fingerpost-envoy'').filter(c,
-      has(c.ports) && c.ports.exists(p, p.containerPort == 15008 && (!has(p.protocol)
-      || p.protocol == ''TCP'')))[0].name + '' uses port 15008, which the sidecar
-      reserves for mTLS: change the port, or set the fingerpost.dev/tls label to disabled'''
+      has(c.ports) && c.ports.exists(p, p.containerPort in [15008, 15003] && (!has(p.protocol)
+      || p.protocol == ''TCP'')))[0].name + '' uses port 15008 or 15003, which the
+      sidecar reserves for mTLS: change the port, or set the fingerpost.dev/tls label
+      to disabled'''
   variables:
   - expression: object.metadata.?labels[?'fingerpost.dev/inject'].orValue(namespaceObject.metadata.?labels[?'fingerpost.dev/inject'].orValue(''))
     name: mode

@@ -71,8 +71,10 @@ spec:
     metadata:
       labels:
         app.kubernetes.io/name: fingerpost
-      {{- if .Values.redirect.enabled }}
       annotations:
+        # Without it, other agents assume an older release, and open no tunnels to the pods on this node.
+        fingerpost.dev/bootstrap-version: "4"
+      {{- if .Values.redirect.enabled }}
         # Avoids the "Defaulted container" message from kubectl exec and kubectl logs.
         kubectl.kubernetes.io/default-container: agent
       {{- end }}

@@ -1,4 +1,4 @@
-# want: container app uses port 15001 or 15002
+# want: container app uses port 15001, 15002 or 15004
 apiVersion: v1
 kind: Pod
 metadata: {name: p, namespace: shop, labels: {fingerpost.dev/inject: envoy}, annotations: {}}
