@@ -236,7 +236,8 @@ func (c *Compiler) compileInitial() error {
 			{scopeOnDemandIPv6, envoy.Egress6, "::1", true},
 		} {
 			o := envoy.ListenerOptions{Version: set.version, CallStats: set.callStats, FewStats: set.fewStats, OnDemand: l.onDemand, Tracing: c.tracing}
-			if err := add(xds.Listener, l.name, set.scope(l.scope), envoy.EgressListener(l.name, l.host, c.options.EgressPort, o)); err != nil {
+			listener := c.sharePort(envoy.EgressListener(l.name, l.host, c.options.EgressPort, o), set)
+			if err := add(xds.Listener, l.name, set.scope(l.scope), listener); err != nil {
 				return err
 			}
 		}

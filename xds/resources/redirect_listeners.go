@@ -77,11 +77,22 @@ func (c *Compiler) RedirectListeners(series uint32) ([]*xds.Resource, error) {
 		o := envoy.ListenerOptions{
 			Version: set.version, CallStats: set.callStats, FewStats: set.fewStats, OnDemand: true, Tracing: c.tracing,
 		}
-		r, err := xds.NewResource(l.id(set), l.build(c.options.CapturePort+l.portOffset, series, o))
+		r, err := xds.NewResource(l.id(set), c.sharePort(l.build(c.options.CapturePort+l.portOffset, series, o), set))
 		if err != nil {
 			return nil, err
 		}
 		listeners = append(listeners, r)
 	}
 	return listeners, nil
+}
+
+// sharePort lets the egress listener share its port with a listener that bootstrap version 4 added, if it was
+// configured to use that port. The egress listener's more specific address takes precedence.
+func (c *Compiler) sharePort(l *listenerv3.Listener, set listenerSet) *listenerv3.Listener {
+	port := c.options.EgressPort
+	isShared := port == c.options.CapturePort+redirection.TunnelOffset || port == c.options.CapturePort+redirection.RoutedOffset
+	if isShared && set.version >= 4 && l.GetAddress().GetSocketAddress().GetPortValue() == uint32(port) {
+		l.EnableReusePort = nil
+	}
+	return l
 }
