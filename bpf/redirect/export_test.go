@@ -44,3 +44,6 @@ const (
 
 // RenewedBefore is Renew as if it had been called some time ago.
 func (r *Redirector) RenewedBefore(ago time.Duration) error { return r.renewAt(-ago) }
+
+// Exit makes the programs behave as if this process had exited.
+func (r *Redirector) Exit() error { return r.maps[redirectMapPresence].Delete(uint32(0)) }

@@ -127,6 +127,33 @@ func TestShapeThreeKeepsItsBytes(t *testing.T) {
 	}
 }
 
+// Version 4 is not released, so its golden files may still change.
+func TestShapeFourListenersKeepTheirBytes(t *testing.T) {
+	c := newWorld(t).c
+	redirected, err := c.RedirectListeners(0x5d9)
+	if err != nil {
+		t.Fatal(err)
+	}
+	node := envoyNode(40)
+	for key, value := range map[string]string{
+		resources.MetaBootstrapVersion: "4", resources.MetaClusters: "on-demand", resources.MetaRedirect: "true",
+		resources.MetaCallStats: resources.CallStatsEnvoys, resources.MetaStats: "calls", resources.MetaTLS: "uid",
+	} {
+		node.Metadata.Fields[key] = structpb.NewStringValue(value)
+	}
+	scopes, err := resources.Scopes(node)
+	if err != nil {
+		t.Fatal(err)
+	}
+	own := slices.DeleteFunc(slices.Concat(c.Initial().Set, redirected), func(r *xds.Resource) bool {
+		return !strings.Contains(string(r.Scope), "/4") || !slices.Contains(scopes, r.Scope)
+	})
+	if len(own) != 4 {
+		t.Fatalf("%d listeners, want egress and three for redirected connections", len(own))
+	}
+	golden(t, "shape-4", own...)
+}
+
 func golden(t *testing.T, dir string, all ...*xds.Resource) {
 	t.Helper()
 	dir = filepath.Join("testdata", dir)
@@ -232,9 +259,10 @@ func TestClientOfVersionThreeHasListenersOfItsOwn(t *testing.T) {
 	}{
 		{"3", nil, []string{"listeners/3", "table/all/3/prod"}, 0},
 		{"3", []string{resources.MetaIPv6, resources.MetaRedirect}, []string{"listeners/3/on-demand", "table/on-demand/3/prod", "listeners/3/on-demand/ipv6", "listeners/3/capture", "table/redirected/prod"}, 0},
-		{"4", nil, []string{"listeners/3", "table/all/3/prod"}, 1},
-		{"0", nil, []string{"listeners/3", "table/all/3/prod"}, 1},
-		{"x", nil, []string{"listeners/3", "table/all/3/prod"}, 1},
+		{"4", nil, []string{"listeners/4", "table/all/3/prod"}, 0},
+		{"5", nil, []string{"listeners/4", "table/all/3/prod"}, 1},
+		{"0", nil, []string{"listeners/4", "table/all/3/prod"}, 1},
+		{"x", nil, []string{"listeners/4", "table/all/3/prod"}, 1},
 	} {
 		now, before := client(c.shape, c.on...), client("2", c.on...)
 		var own []string

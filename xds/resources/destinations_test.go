@@ -40,7 +40,7 @@ func TestPortsThatSpeakPlaintextGRPCAreRedirected(t *testing.T) {
 		{"it serves", func() { m.collect(nodecache.OwnerKey{UID: "rs-b"}, serves(1001, "pkg.B")) }, "[" + service + " " + a + " " + b + "]"},
 		{"on a port without a sign too", func() { m.collect(nodecache.OwnerKey{UID: "rs-b"}, serves(9, "pkg.C")) },
 			"[" + service + " " + a + " 10.0.0.2:9 " + b + "]"},
-		{"a pod drains", func() { m.pod("a", "10.0.0.1", nodecache.Draining) }, "[" + service + " " + a + " 10.0.0.2:9 " + b + "]"},
+		{"a pod drains", func() { m.pod("a", "10.0.0.1", nodecache.Draining) }, "[" + service + " 10.0.0.2:9 " + b + "]"},
 		{"all pods have gone", func() { m.dir.RemovePod("a"); m.dir.RemovePod("b") }, "[" + service + "]"},
 		{"the Service has", func() { m.dir.RemoveService(nodecache.Name{Namespace: "prod", Name: "users"}) }, "[]"},
 	} {

@@ -49,7 +49,8 @@ func TestAuthorityResolvesLikeClusterDNS(t *testing.T) {
 		{authority: "10.0.0.2:7000", want: "10.0.0.2:7000", onePod: true},
 		{authority: "10.0.0.1", want: "10.0.0.1:50051", onePod: true}, // the port that serves the gRPC service
 		{authority: "10.0.0.2", want: "10.0.0.2:80", onePod: true},
-		{authority: "10.0.0.3:50051", reason: "address"}, // a pod that is not ready
+		{authority: "10.0.0.3:50051", want: "10.0.0.3:50051", onePod: true}, // a pod that is not ready
+		{authority: "10.0.0.9:50051", reason: "address"},
 
 		{namespace: "test", authority: "cart", reason: "no Service"},
 		{authority: "cart.prod.svc.other.domain", reason: "no Service"},
