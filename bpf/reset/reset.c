@@ -21,6 +21,7 @@
 #define NETWORK 0 // ID of the pod's network namespace, as seen from the host
 #define LINK 1	  // index of the host's link to the pod; 0 sends nothing
 #define SEGMENTS 2 // in: segments received at the last check; out: the current count
+#define ABORT 3 // not 0: ignore SEGMENTS, and make the pod reset the peer too
 
 // Offsets in the packet. Its IP header has no options.
 #define SOURCE4 (ETH_HLEN + 12)
@@ -29,15 +30,19 @@
 #define TCP6 (ETH_HLEN + 40)
 
 #define SEQUENCE 4
+#define FLAGS 12 // with the header length
 #define CHECKSUM 16
+
+#define RST_ACK bpf_htons(0x5014)
+#define ONLY_ACK bpf_htons(0x5010)
 
 SEC("tc")
 int reset(struct __sk_buff *skb)
 {
-	__u32 network = skb->cb[NETWORK], link = skb->cb[LINK], last_segments = skb->cb[SEGMENTS];
+	__u32 network = skb->cb[NETWORK], link = skb->cb[LINK], last_segments = skb->cb[SEGMENTS], abort = skb->cb[ABORT];
 	__u32 ip4 = skb->protocol == bpf_htons(ETH_P_IP);
 	__u32 tcp = ip4 ? TCP4 : TCP6, state, segments;
-	__u64 seq_ack;
+	__u64 seq_ack, flags = ONLY_ACK;
 	STACK_BUFFER(struct bpf_sock_tuple, tuple);
 	struct bpf_tcp_sock *t;
 	struct bpf_sock *sk;
@@ -66,11 +71,15 @@ int reset(struct __sk_buff *skb)
 	bpf_sk_release(sk);
 
 	skb->cb[SEGMENTS] = segments;
-	if (!link || segments != last_segments)
+	if (!link || (!abort && segments != last_segments))
 		return OPEN;
 	if (bpf_skb_store_bytes(skb, tcp + SEQUENCE, &seq_ack, sizeof(seq_ack), 0) ||
 	    bpf_l4_csum_replace(skb, tcp + CHECKSUM, 0, (__u32)seq_ack, 4) ||
 	    bpf_l4_csum_replace(skb, tcp + CHECKSUM, 0, seq_ack >> 32, 4) || bpf_clone_redirect(skb, link, 0))
+		return NOT_SENT;
+	// The pod now has no socket, so its kernel responds to an ACK with an RST, which takes the usual path to the peer.
+	if (abort && (bpf_skb_store_bytes(skb, tcp + FLAGS, &flags, 2, 0) ||
+		      bpf_l4_csum_replace(skb, tcp + CHECKSUM, RST_ACK, ONLY_ACK, 2) || bpf_clone_redirect(skb, link, 0)))
 		return NOT_SENT;
 	return SENT;
 }

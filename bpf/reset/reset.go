@@ -1,5 +1,5 @@
-// Package reset terminates TCP connections opened by local pods, as if the peer had sent an RST. A process that is
-// waiting for a dead host then fails immediately with ECONNRESET.
+// Package reset terminates TCP connections of local pods, as if the peer had sent an RST. A process that is waiting for
+// a dead host then fails immediately with ECONNRESET.
 //
 //	host conntrack table ──▶ Find ──▶ pod sockets ──▶ Reset ──▶ RST over the host's link to the pod
 //
@@ -14,6 +14,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
+	"time"
 
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
@@ -31,6 +32,16 @@ const (
 	noSocket = iota
 	isOpen
 	isSent
+	notSent
+)
+
+// action is what the program does with a socket.
+type action int
+
+const (
+	onlyLookUp action = iota
+	resetIfSilent
+	resetBothEnds
 )
 
 // Resetter resets pod connections. It is not safe for concurrent use.
@@ -121,23 +132,15 @@ func (r *Resetter) Sockets(connections []Connection) ([]Socket, error) {
 
 // lookUp updates s.Segments and reports whether the socket still exists.
 func (r *Resetter) lookUp(s *Socket) (open bool, err error) {
-	result, err := r.run(s, 0)
+	result, err := r.run(s, onlyLookUp)
 	return result != noSocket, err
 }
 
 // Reset resets a socket's connection, unless the socket has received a segment since it was found, which proves that
 // the peer is alive. It returns false if the connection is still open.
 func (r *Resetter) Reset(s Socket) (bool, error) {
-	if s.link.hardwareAddr == nil {
-		var err error
-		if s.link.hardwareAddr, err = hardwareAddr(s.link); err != nil {
-			return false, fmt.Errorf("failed to get the hardware address of pod %s: %w", s.Pod.Addr(), err)
-		}
-	}
-	if result, err := r.run(&s, s.link.index); err != nil || result == isOpen {
+	if result, err := r.send(&s, resetIfSilent); err != nil || result == isOpen {
 		return false, err
-	} else if result != isSent && result != noSocket {
-		return false, fmt.Errorf("failed to send a reset on link %s to pod %s", s.link.name, s.Pod.Addr())
 	}
 	if open, err := r.lookUp(&s); err != nil || open {
 		return false, err
@@ -146,12 +149,47 @@ func (r *Resetter) Reset(s Socket) (bool, error) {
 	return true, deleteConntrackEntry(&s.Connection)
 }
 
-// run runs the program for a socket. If link is not 0, the program sends a reset on that link.
-func (r *Resetter) run(s *Socket, link int) (result uint32, err error) {
+// Abort resets both ends of a socket's connection, even if it is in use. It returns false if the socket is still open.
+func (r *Resetter) Abort(s Socket) (bool, error) {
+	// A reset is ignored if a segment from the peer overtakes it.
+	const attempts, pause = 20, time.Millisecond
+	for i := range attempts {
+		if result, err := r.send(&s, resetBothEnds); err != nil || result == noSocket {
+			return err == nil, err
+		}
+		if i > 0 {
+			time.Sleep(pause)
+		}
+	}
+	return false, nil
+}
+
+// send runs the program with an action that sends a reset.
+func (r *Resetter) send(s *Socket, a action) (result uint32, err error) {
+	if s.link.hardwareAddr == nil {
+		if s.link.hardwareAddr, err = hardwareAddr(s.link); err != nil {
+			return 0, fmt.Errorf("failed to get the hardware address of pod %s: %w", s.Pod.Addr(), err)
+		}
+	}
+	if result, err = r.run(s, a); result == notSent {
+		return 0, fmt.Errorf("failed to send a reset on link %s to pod %s", s.link.name, s.Pod.Addr())
+	}
+	return result, err
+}
+
+// run runs the program for a socket.
+func (r *Resetter) run(s *Socket, a action) (result uint32, err error) {
+	var link, abort uint32
+	if a != onlyLookUp {
+		link = uint32(s.link.index)
+	}
+	if a == resetBothEnds {
+		abort = 1
+	}
 	// The layout of struct __sk_buff (linux/bpf.h).
 	const size, cb = 192, 48
 	var in, out [size]byte
-	for i, argument := range []uint32{uint32(s.link.network), uint32(link), s.Segments} {
+	for i, argument := range []uint32{uint32(s.link.network), link, s.Segments, abort} {
 		binary.NativeEndian.PutUint32(in[cb+4*i:], argument)
 	}
 	packet := newReset(&s.Connection, s.link.hardwareAddr)
@@ -159,7 +197,7 @@ func (r *Resetter) run(s *Socket, link int) (result uint32, err error) {
 	if err != nil {
 		return 0, cgroup.NotLoaded(err, minKernel)
 	}
-	if link == 0 {
+	if a == onlyLookUp {
 		s.Segments = binary.NativeEndian.Uint32(out[cb+8:])
 	}
 	return result, nil

@@ -16,7 +16,7 @@ import (
 // netlinkTimeout is the timeout for one netlink response.
 const netlinkTimeout = time.Second
 
-// Connection is an outbound TCP connection of a pod.
+// Connection is a TCP connection of a pod.
 type Connection struct {
 	// Pod and Remote are the local and remote addresses of the pod's socket.
 	Pod, Remote netip.AddrPort
