@@ -67,6 +67,7 @@ func Cluster(ctx context.Context, r *Report, config *rest.Config, namespace stri
 	c.checkNodes(ctx)
 	c.checkFailing(ctx)
 	c.checkController(ctx)
+	c.checkTunnels(ctx)
 	c.checkNamespaces(ctx)
 	if c.installed {
 		c.checkRBAC(ctx)

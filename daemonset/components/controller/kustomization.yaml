@@ -10,6 +10,7 @@ kind: Component
 resources:
   - authorization.yaml
   - controller.yaml
+  - rollback-guard.yaml
   - view.yaml
 patches:
   - path: daemonset.yaml

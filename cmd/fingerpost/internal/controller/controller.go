@@ -135,6 +135,7 @@ func (c *Controller) Run(ctx context.Context) error {
 	}
 	run(c.syncAuthorities)
 	run(c.publisher.Run)
+	run(newRollbackGuard(c.api, c.log).run)
 	g.Go(func() error { return serve(ctx, c.https, c.newServer()) })
 	if c.http != nil {
 		g.Go(func() error {
