@@ -281,6 +281,7 @@ func newAgent(c Config) (_ *Agent, err error) {
 	if a.redirection != nil {
 		a.publisher.KeepRedirectListeners()
 	}
+	a.features.Tunnels = kernel.NewTunnelResetter(a.log, a.publisher)
 	a.balancer = a.newBalancer()
 	a.calls = a.newCalls()
 	a.tlsClients = a.newTLSClients(controller)
@@ -382,6 +383,7 @@ func (a *Agent) run(ctx context.Context) error {
 	start(func(ctx context.Context) { a.paths.Run(ctx, !c.NoObserve, a.source.Synced(), a.ownPod) })
 	start(a.resetter.Run)
 	start(a.strict.Run)
+	start(a.features.Tunnels.Run)
 	if a.redirection != nil {
 		start(func(ctx context.Context) { a.redirection.Run(ctx, a.publisher, a.handover.Holding(), a.ready) })
 	} else if c.Source == "kube" && c.ADSSocket == Defaults().ADSSocket { // otherwise this is not the node's agent

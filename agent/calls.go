@@ -39,6 +39,7 @@ func (a *Agent) newCalls() *calls.Receiver {
 		Series: a.config.CallSeries, StateDir: a.config.StateDir,
 		Health: a.health, Logger: a.stateLog, Metrics: a.registry,
 	}
+	o.OpenTunnels = a.features.Tunnels.Report
 	if a.redirection != nil {
 		o.Destination = a.redirection.Destination
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/health"
 )
 
-// Failure is a feature that is enabled on the node but does not work: caller identity, redirection or strict mode.
+// Failure is a feature that is enabled on the node but does not work, such as redirection or strict mode.
 type Failure = health.Failure
 
 // failureInterval is how often the agent checks which pods are affected by a failure.
@@ -56,6 +56,8 @@ func failureEvent(f Failure, pod kernel.AffectedPod, held bool) report.Event {
 	switch {
 	case held:
 		reason, effect = report.ReasonStrictPodHeld, "this pod stays unready until its node enforces strict mode"
+	case f.Feature == health.Authorization:
+		reason, effect = report.ReasonTunnelNotClosed, "a denied caller is still connected to this pod"
 	case f.Feature == health.Strict:
 		reason, effect = report.ReasonStrictNotEnforced, "this strict pod may accept plaintext"
 	}

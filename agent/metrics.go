@@ -2,6 +2,7 @@ package agent
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -22,7 +23,7 @@ var (
 	descWaiting   = prometheus.NewDesc("fingerpost_waiting_calls", "Number of calls waiting for a workload's first ready pod.", nil, nil)
 	descFiles     = prometheus.NewDesc("fingerpost_descriptors_bytes", "Size of cached protobuf descriptors, after deduplication.", nil, nil)
 	descOmitted   = prometheus.NewDesc("fingerpost_descriptors_omitted_ports", "Number of ports whose descriptors are not cached, by the budget that they exceed. The value peer means that the discovering agent did not send them.", []string{"budget"}, nil)
-	descFailed    = prometheus.NewDesc("fingerpost_feature_failed", "1 if a feature (identity, redirect, strict) is enabled on this node but does not work, else 0.", []string{"feature"}, nil)
+	descFailed    = prometheus.NewDesc("fingerpost_feature_failed", "1 if a feature (identity, redirect, strict, authorization) is enabled on this node but does not work, else 0.", []string{"feature"}, nil)
 	descBuild     = prometheus.NewDesc("fingerpost_build_info", "Always 1. The label shows the agent's version.", []string{"version"}, nil)
 )
 
@@ -73,7 +74,7 @@ func (g *gauges) Collect(ch chan<- prometheus.Metric) {
 	for _, f := range g.a.failures() {
 		failed[f.Feature] = 1
 	}
-	for _, feature := range health.Features {
+	for _, feature := range slices.Concat(health.Features, []health.Feature{health.Authorization}) {
 		gauge(descFailed, failed[feature], string(feature))
 	}
 	gauge(descBuild, 1, g.a.config.Version)

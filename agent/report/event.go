@@ -42,6 +42,8 @@ const (
 	// ReasonStrictPodHeld means that a new strict pod is blocked from starting because its node cannot enforce strict
 	// mode.
 	ReasonStrictPodHeld = "StrictPodHeld"
+	// ReasonTunnelNotClosed means that the agent failed to close a tunnel that the pod no longer allows.
+	ReasonTunnelNotClosed = "TunnelNotClosed"
 )
 
 // maxEventText limits the variable part of a message, in bytes. The API server limits the message of an

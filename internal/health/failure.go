@@ -10,7 +10,10 @@ const (
 	Strict   = "strict"
 )
 
-// Features lists all features.
+// Authorization depends on the kernel only to close tunnels. Its component describes the policies instead.
+const Authorization = "authorization"
+
+// Features lists the features whose component describes the kernel's support.
 var Features = []Feature{Identity, Redirect, Strict}
 
 // Title returns the name of the feature in messages.

@@ -16,8 +16,15 @@ func RuntimeID(namespace, pod string) xds.ID {
 // SamplingRuntime returns the RTDS resource for a pod's sidecar. Besides all failed calls, the sidecar logs that percentage of
 // the other calls to the agent.
 func SamplingRuntime(namespace, pod string, percent int) (*xds.Resource, error) {
+	return SidecarRuntime(namespace, pod, percent, false)
+}
+
+// SidecarRuntime is like [SamplingRuntime]. If logTunnels is set, the sidecar also lists its open inbound tunnels.
+func SidecarRuntime(namespace, pod string, percent int, logTunnels bool) (*xds.Resource, error) {
+	values := map[string]*structpb.Value{callstats.RuntimeTap: structpb.NewNumberValue(float64(percent))}
+	if logTunnels {
+		values[callstats.RuntimeTunnelLog] = structpb.NewNumberValue(100)
+	}
 	id := RuntimeID(namespace, pod)
-	return xds.NewResource(id, &runtimev3.Runtime{Name: id.Name, Layer: &structpb.Struct{Fields: map[string]*structpb.Value{
-		callstats.RuntimeTap: structpb.NewNumberValue(float64(percent)),
-	}}})
+	return xds.NewResource(id, &runtimev3.Runtime{Name: id.Name, Layer: &structpb.Struct{Fields: values}})
 }

@@ -28,6 +28,7 @@ import (
 	"sync"
 	"time"
 
+	accesslog "github.com/envoyproxy/go-control-plane/envoy/data/accesslog/v3"
 	accesslogservice "github.com/envoyproxy/go-control-plane/envoy/service/accesslog/v3"
 	metricsservice "github.com/envoyproxy/go-control-plane/envoy/service/metrics/v3"
 	"github.com/prometheus/client_golang/prometheus"
@@ -76,6 +77,8 @@ type Options struct {
 	// RequireAuthentication is set, it is called only for authenticated pods.
 	Observe               func(pod string, calls ...balance.Call)
 	RequireAuthentication bool
+	// OpenTunnels is called with the entries of [callstats.TunnelLogName] from the authenticated pod with the UID.
+	OpenTunnels func(uid string, entries []*accesslog.HTTPAccessLogEntry)
 	// Failed is called for each failed call. It must not block.
 	Failed func(*Failure)
 	// Used is called when an authenticated pod calls a known method (pkg.Service/Method) of a workload: at least once

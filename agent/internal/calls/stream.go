@@ -1,6 +1,7 @@
 package calls
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,13 +18,14 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/xds/ads"
 )
 
 const (
 	// maxStreams limits the streams in total, and maxCallerStreams per pod. An Envoy opens one for metrics and one per
-	// worker thread.
+	// access log and worker thread.
 	maxStreams, maxCallerStreams = 8 << 10, 512
 	// maxWaiting limits the queued reports per stream. Counters are cumulative, so dropping a report loses no calls.
 	maxWaiting = 4
@@ -139,10 +141,15 @@ func (r *Receiver) StreamMetrics(g metricsservice.MetricsService_StreamMetricsSe
 	})
 }
 
-// StreamAccessLogs receives a sidecar's individual calls.
+// StreamAccessLogs receives a sidecar's individual calls, or its open tunnels.
 func (r *Receiver) StreamAccessLogs(g accesslogservice.AccessLogService_StreamAccessLogsServer) error {
+	var logName string // only the first message has it
 	return serve(r, g, func(st *stream, m *accesslogservice.StreamAccessLogsMessage) {
 		st.identify(m.GetIdentifier().GetNode())
+		if logName = cmp.Or(logName, m.GetIdentifier().GetLogName()); logName == callstats.TunnelLogName {
+			r.addOpenTunnels(st, m.GetHttpLogs().GetLogEntry())
+			return
+		}
 		r.addSingleCalls(st, m.GetHttpLogs().GetLogEntry())
 	})
 }

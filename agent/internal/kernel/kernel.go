@@ -5,6 +5,7 @@
 //   - [Redirection] redirects pod connections to their sidecars.
 //   - [Strict] blocks plaintext traffic to and from strict pods.
 //   - [Resetter] resets connections to unreachable nodes.
+//   - [TunnelResetter] closes tunnels that are no longer allowed.
 //
 // A component turns itself off if the kernel or the agent's capabilities do not support it. The rest of the agent keeps
 // working.

@@ -63,7 +63,7 @@ func (p *Publisher) publishRuntimeLocked(pod string) {
 	if p.taps[pod] {
 		percent = 100
 	}
-	r, err := resources.SamplingRuntime(namespace, name, percent)
+	r, err := resources.SidecarRuntime(namespace, name, percent, p.logsTunnelsLocked(pod))
 	if err != nil {
 		p.reportInvalid(resources.RuntimeID(namespace, name), err)
 		return

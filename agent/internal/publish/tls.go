@@ -32,7 +32,7 @@ type tlsStream struct {
 	requests *clusterRequests
 	lease    *certificates.Lease
 	scope    xds.Scope
-	wake     chan struct{} // capacity 1: the lease or the pod's owner has changed
+	wake     chan struct{} // capacity 1: the lease, the pod's owner or the tunnel log has changed
 	changed  chan struct{} // capacity 1: the ADS server must call scopes
 
 	// Publisher.mu guards the fields below.
@@ -40,6 +40,7 @@ type tlsStream struct {
 	published map[xds.ID]struct{}
 	caller    resources.TLSCaller
 	held      bool // see mayStart
+	tunnelLog tunnelLog
 }
 
 // findTLSPod returns the pod and authorization rules of a sidecar with mTLS. The sidecar is not served until both are
@@ -107,6 +108,7 @@ func (p *Publisher) addTLS(v *ads.View, r *clusterRequests, own resources.Sideca
 		r.close()
 		p.update(func() xds.Update {
 			delete(p.tlsStreams, s.scope)
+			s.setTunnelLogLocked(time.Time{})
 			return xds.Update{Remove: slices.Collect(maps.Keys(s.published))}
 		})
 	}
@@ -137,6 +139,7 @@ func (s *tlsStream) follow(ctx context.Context, own resources.SidecarTLS) {
 		case <-bundleChanged:
 		case <-protectionChanged:
 		case <-recheck:
+		case <-s.expireTunnelLog():
 		case <-s.wake:
 		case <-ctx.Done():
 			return
@@ -187,6 +190,7 @@ func (s *tlsStream) publishLocked(own resources.SidecarTLS, state certificates.S
 		}
 		s.own = own
 		p.publishLocked(xds.Update{Set: all})
+		s.noteRoutesLocked(all)
 	}
 	if caller != s.caller || state.NeedsToken {
 		s.caller = caller

@@ -18,13 +18,14 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/fingerpost/fingerpost/internal/authz"
+	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 )
 
 const (
 	rbacFilter = "envoy.filters.http.rbac"
 	// Per-connection filter state: the DNS names in the caller's certificate, and the authz.FormatCaller value.
-	namesState, callerState = "fingerpost.names", "fingerpost.caller"
+	namesState, callerState = callstats.TunnelCallerNames, "fingerpost.caller"
 	callerFormat            = "%FILTER_STATE(" + callerState + ":PLAIN)%"
 	// Route metadata that lists the route's policies. The denial message refers to it, because the message is part of
 	// the listener, which must not change.

@@ -86,19 +86,24 @@ func callLog() *accesslogv3.AccessLog {
 		Name:   GRPCAccessLog,
 		Filter: anyOf(allOf(statusIsNot(accesslogv3.GrpcStatusFilter_OK), anyOf(contentIsGRPC(true), codeIsAtLeast(500), hasFlag())), tapped),
 		ConfigType: &accesslogv3.AccessLog_TypedConfig{TypedConfig: pack(&grpclogv3.HttpGrpcAccessLogConfig{
-			CommonConfig: &grpclogv3.CommonGrpcAccessLogConfig{
-				LogName:             callstats.AccessLogName,
-				TransportApiVersion: corev3.ApiVersion_V3,
-				BufferFlushInterval: duration(500 * time.Millisecond),
-				GrpcService: &corev3.GrpcService{TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{
-					EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{ClusterName: agentCluster},
-				}},
-			},
+			CommonConfig:                  agentLog(callstats.AccessLogName),
 			AdditionalRequestHeadersToLog: []string{"grpc-timeout", "content-type"},
 			// A trailers-only response carries its status in the headers.
 			AdditionalResponseHeadersToLog:  []string{"grpc-status", "grpc-message"},
 			AdditionalResponseTrailersToLog: []string{"grpc-status", "grpc-message"},
 		})},
+	}
+}
+
+// agentLog returns the configuration of an access log that is sent to the agent.
+func agentLog(name string) *grpclogv3.CommonGrpcAccessLogConfig {
+	return &grpclogv3.CommonGrpcAccessLogConfig{
+		LogName:             name,
+		TransportApiVersion: corev3.ApiVersion_V3,
+		BufferFlushInterval: duration(500 * time.Millisecond),
+		GrpcService: &corev3.GrpcService{TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{
+			EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{ClusterName: agentCluster},
+		}},
 	}
 }
 

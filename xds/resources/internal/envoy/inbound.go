@@ -39,6 +39,9 @@ func InboundListener(ipv6 bool, o ListenerOptions) *listenerv3.Listener {
 		name, host, local = Inbound6, "::", "["+local+"]"
 	}
 	m := inboundManager(o.Version)
+	if o.Version >= 4 {
+		addTunnelLog(m)
+	}
 	if o.FewStats {
 		dropRouterStats(m)
 	}
