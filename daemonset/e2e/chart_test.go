@@ -24,9 +24,15 @@ func helm(t testing.TB, args ...string) {
 // installChart installs or upgrades the agents by the chart, with further arguments.
 func installChart(t testing.TB, args ...string) {
 	t.Helper()
-	helm(t, append([]string{"upgrade", "--install", "fingerpost", "../chart", "--create-namespace", "--take-ownership", "--server-side=false",
-		"--set", "platform=kind", "--wait", "--timeout", waitTimeout.String()}, args...)...)
+	applyChart(t, "../chart", append([]string{"--wait"}, args...)...)
 	agentsReady(t)
+}
+
+// applyChart installs or upgrades a chart. Without --wait, it returns before the rollout is complete.
+func applyChart(t testing.TB, chart string, args ...string) {
+	t.Helper()
+	helm(t, append([]string{"upgrade", "--install", "fingerpost", chart, "--create-namespace", "--take-ownership",
+		"--server-side=false", "--set", "platform=kind", "--timeout", waitTimeout.String()}, args...)...)
 }
 
 // applyFirstRelease installs v0.1.0 agents from that release's manifests.
@@ -39,28 +45,50 @@ func applyFirstRelease(t testing.TB, manifests string) {
 // firstRelease loads the v0.1.0 image into the nodes and returns a kustomization that installs it.
 func firstRelease(t testing.TB) string {
 	t.Helper()
-	program := harness.Release(t, harness.FirstRelease)
-	if program == "" {
-		t.Fatal("v0.1.0 is not in this clone's history; run git fetch --unshallow")
-	}
-	dir := t.TempDir()
-	command := func(name string, args ...string) {
-		t.Helper()
-		if out, err := run(t.Context(), "", name, args...); err != nil {
-			t.Fatalf("%v\n%s", err, out)
-		}
-	}
-	archive := filepath.Join(dir, "image.tar")
-	command("../../bin/image", "-o", archive, "-name", "fingerpost:first", "-libs", "-entrypoint", "/fingerpost", "-arg", "agent", program+"=/fingerpost")
-	command("kind", "load", "image-archive", archive, "--name", os.Getenv("KIND_NAME"))
-	sources := filepath.Join(dir, "sources.tar")
-	command("git", "-C", "../..", "archive", "--output", sources, harness.FirstRelease, "daemonset")
-	command("tar", "-C", dir, "-xf", sources)
+	dir := loadRelease(t, harness.FirstRelease, "first")
 	overlay := "resources: [daemonset/overlays/kind]\nimages: [{name: fingerpost, newTag: first}]\n"
 	if err := os.WriteFile(filepath.Join(dir, "kustomization.yaml"), []byte(overlay), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	return dir
+}
+
+// loadRelease loads a release's image into the nodes as fingerpost:TAG, and returns a directory that contains the
+// release's daemonset directory.
+func loadRelease(t testing.TB, commit, tag string) string {
+	t.Helper()
+	program := harness.Release(t, commit)
+	if program == "" {
+		t.Fatalf("%.8s is not in this clone's history; run git fetch --unshallow", commit)
+	}
+	loadImage(t, agentImage(t, program, tag))
+	dir := t.TempDir()
+	sources := filepath.Join(dir, "sources.tar")
+	mustRun(t, "git", "-C", "../..", "archive", "--output", sources, commit, "daemonset")
+	mustRun(t, "tar", "-C", dir, "-xf", sources)
+	return dir
+}
+
+// agentImage builds the image fingerpost:TAG from a binary, and returns its archive.
+func agentImage(t testing.TB, program, tag string) string {
+	t.Helper()
+	archive := filepath.Join(t.TempDir(), "image.tar")
+	mustRun(t, "../../bin/image", "-o", archive, "-name", "fingerpost:"+tag, "-libs",
+		"-entrypoint", "/fingerpost", "-arg", "agent", program+"=/fingerpost")
+	return archive
+}
+
+// loadImage loads an image archive into the nodes, with further arguments for kind.
+func loadImage(t testing.TB, archive string, args ...string) {
+	t.Helper()
+	mustRun(t, "kind", append([]string{"load", "image-archive", archive, "--name", os.Getenv("KIND_NAME")}, args...)...)
+}
+
+func mustRun(t testing.TB, name string, args ...string) {
+	t.Helper()
+	if out, err := run(t.Context(), "", name, args...); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
 }
 
 // Workloads started under v0.1.0 keep serving calls while the agents are upgraded with the chart, rolled back to

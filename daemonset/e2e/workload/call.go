@@ -33,7 +33,7 @@ func newCaller(o *out, timeout, every time.Duration) *caller {
 }
 
 // run makes calls until ctx is canceled, then waits for in-flight calls.
-func (c *caller) run(ctx context.Context, target string, callers, streams int) error {
+func (c *caller) run(ctx context.Context, target string, callers, redialers, streams int) error {
 	conns := map[string]*grpc.ClientConn{}
 	defer func() {
 		for _, conn := range conns {
@@ -49,16 +49,16 @@ func (c *caller) run(ctx context.Context, target string, callers, streams int) e
 		conn := conns[at]
 		if conn == nil {
 			var err error
-			conn, err = grpc.NewClient("passthrough:"+at, grpc.WithTransportCredentials(insecure.NewCredentials()),
-				// Reconnect quickly to a sidecar that is still starting.
-				grpc.WithConnectParams(grpc.ConnectParams{MinConnectTimeout: time.Second}))
-			if err != nil {
+			if conn, err = dial(at); err != nil {
 				return err
 			}
 			conns[at] = conn
 		}
 		for range callers {
 			all.Go(func() { c.repeat(ctx, func() { c.say(conn, what, service) }) })
+		}
+		for range redialers {
+			all.Go(func() { c.repeat(ctx, func() { c.redial(at, what, service) }) })
 		}
 		for range streams {
 			all.Go(func() { c.repeat(ctx, func() { c.chat(ctx, conn, service) }) })
@@ -76,6 +76,28 @@ func (c *caller) run(ctx context.Context, target string, callers, streams int) e
 	all.Wait()
 	c.tally()
 	return nil
+}
+
+// dial returns a channel to HOST:PORT, or to all addresses of dns:///HOST:PORT.
+func dial(target string) (*grpc.ClientConn, error) {
+	plaintext := grpc.WithTransportCredentials(insecure.NewCredentials())
+	if strings.HasPrefix(target, "dns:///") {
+		return grpc.NewClient(target, plaintext, grpc.WithDisableServiceConfig(),
+			grpc.WithDefaultServiceConfig(`{"loadBalancingConfig": [{"round_robin": {}}]}`))
+	}
+	// Reconnect quickly to a sidecar that is still starting.
+	return grpc.NewClient("passthrough:"+target, plaintext,
+		grpc.WithConnectParams(grpc.ConnectParams{MinConnectTimeout: time.Second}))
+}
+
+// redial makes a unary call on a new connection.
+func (c *caller) redial(target, what, service string) {
+	conn, err := grpc.NewClient("passthrough:"+target, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		panic(err) // run has dialed the same target
+	}
+	defer conn.Close()
+	c.say(conn, what, service)
 }
 
 func (c *caller) repeat(ctx context.Context, f func()) {

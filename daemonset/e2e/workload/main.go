@@ -4,10 +4,13 @@
 //	workload serve -services shop.v1.Cart,shop.v1.Stock [-port 50051] [-name NAME] [-linger 10s]
 //	workload call  -services shop.v1.Cart,shop.v1.Stock [-target 127.0.0.1:15001]
 //	workload call  -services shop.v1.Cart@cart.shop.svc:50051,shop.v1.Solo@solo.shop.svc:50051
+//	workload call  -services shop.v1.Cart@dns:///cart-pods:50051 [-redialers 1]
+//	workload put   -target dns:///etcd:2379 [-every 100ms]
 //	workload once  -services shop.v1.Cart -target cart:50051 [-admin @fingerpost-envoy]
 //	workload order -target orders:7070 [-every 50ms] [-count 400]
 //	workload forge -target AGENT:9642
 //
+// A target that begins with dns:/// is load-balanced by the client, with round_robin. put writes to etcd.
 // order calls the store of daemonset/e2e/application by the name of a Service. forge connects to an agent with a key
 // of its own, as an attacker might, and fails if the agent accepts it. The other commands write a JSON object
 // for each [Line] to standard output, which tests read as the log of the container.
@@ -24,6 +27,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"google.golang.org/grpc/resolver/dns"
 
 	storev1 "github.com/fingerpost/fingerpost/daemonset/e2e/application/store/v1"
 )
@@ -85,6 +90,8 @@ func (o *out) write(l Line) {
 }
 
 func main() {
+	// Rollouts in tests replace all pods within gRPC's default of 30 s.
+	dns.SetMinResolutionInterval(time.Second)
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
 	defer stop()
 	if err := run(ctx, os.Args[1:]); err != nil {
@@ -95,7 +102,7 @@ func main() {
 
 func run(ctx context.Context, args []string) error {
 	if len(args) == 0 {
-		return fmt.Errorf("missing command: must be serve, call, once, order or forge")
+		return fmt.Errorf("missing command: must be serve, call, put, once, order or forge")
 	}
 	o := &out{lines: log.New(os.Stdout, "", 0)}
 	f := flag.NewFlagSet(args[0], flag.ExitOnError)
@@ -112,11 +119,18 @@ func run(ctx context.Context, args []string) error {
 		timeout := f.Duration("timeout", 10*time.Second, "timeout for a unary call or a response on a stream")
 		every := f.Duration("every", 50*time.Millisecond, "interval between each caller's calls")
 		callers := f.Int("callers", 2, "unary callers of each service")
+		redialers := f.Int("redialers", 0, "unary callers of each service that connect again for each call")
 		streams := f.Int("streams", 2, "streams of each service")
 		_ = f.Parse(args[1:]) // exits
 		c := newCaller(o, *timeout, *every)
 		c.services = strings.Split(*services, ",")
-		return c.run(ctx, *target, *callers, *streams)
+		return c.run(ctx, *target, *callers, *redialers, *streams)
+	case "put":
+		target := f.String("target", "", "etcd's client address")
+		timeout := f.Duration("timeout", 15*time.Second, "deadline of a write")
+		every := f.Duration("every", 100*time.Millisecond, "time between two writes")
+		_ = f.Parse(args[1:]) // exits
+		return newCaller(o, *timeout, *every).put(ctx, *target)
 	case "once":
 		target := f.String("target", "127.0.0.1:15001", "`HOST:PORT` to dial")
 		admin := f.String("admin", "", "admin socket of the pod's sidecar, if it has one")
@@ -137,5 +151,5 @@ func run(ctx context.Context, args []string) error {
 		_ = f.Parse(args[1:]) // exits
 		return forge(ctx, *target)
 	}
-	return fmt.Errorf("unknown command %q: must be serve, call, once, order or forge", args[0])
+	return fmt.Errorf("unknown command %q: must be serve, call, put, once, order or forge", args[0])
 }

@@ -24,18 +24,29 @@ func (c *caller) order(ctx context.Context, method string, count int) error {
 		defer conn.Close()
 		conns[at] = conn
 	}
+	var calls []func()
+	for at, conn := range conns {
+		calls = append(calls, func() { c.place(conn, at, method) })
+	}
+	c.atConstantRate(ctx, count, calls...)
+	return nil
+}
+
+// atConstantRate starts the calls at each interval until ctx is canceled, then waits for them. A nonzero count limits
+// the number of intervals.
+func (c *caller) atConstantRate(ctx context.Context, count int, calls ...func()) {
 	var running sync.WaitGroup
 	second, next := time.NewTicker(time.Second), time.NewTicker(c.every)
 	defer second.Stop()
 	defer next.Stop()
-	for placed := 0; ctx.Err() == nil; {
+	for started := 0; ctx.Err() == nil; {
 		select {
 		case <-next.C:
-			if placed++; placed == count {
+			if started++; started == count {
 				next.Stop()
 			}
-			for at, conn := range conns {
-				running.Go(func() { c.place(conn, at, method) })
+			for _, call := range calls {
+				running.Go(call)
 			}
 		case <-second.C:
 			c.tally()
@@ -44,7 +55,6 @@ func (c *caller) order(ctx context.Context, method string, count int) error {
 	}
 	running.Wait()
 	c.tally()
-	return nil
 }
 
 // place places an order, and counts each pod that took part. The call continues when the client stops, so that its

@@ -1,0 +1,117 @@
+//go:build kind
+
+package e2e_test
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/redirection"
+	"github.com/fingerpost/fingerpost/test/harness"
+)
+
+var tlsModes = []string{mtls.Disabled, mtls.Permissive, mtls.Strict}
+
+// Sidecars of bootstrap versions 3 and 4 call each other in every TLS mode while the agents are upgraded from v0.2.0.
+// The new image reaches the nodes one by one, so some version 4 pods start under an old agent.
+func TestSidecarsOfBothVersionsCallEachOtherDuringAnUpgrade(t *testing.T) {
+	startOver(t)
+	values := "controller.enabled=true,injection.method=policy,image.pullPolicy=Never,agent.maxSurge=100%,image.tag="
+	oldChart := filepath.Join(loadRelease(t, harness.SecondRelease, "second"), "daemonset/chart")
+	applyChart(t, oldChart, "--wait", "--set", values+"second")
+	agentsReady(t)
+	startGeneration(t, "old", false)
+	waitCalling(t, callers)
+
+	step := func(name string, do func()) {
+		w := watch(t, callers)
+		do()
+		waitAllCallEachOther(t)
+		r := w.end(t)
+		t.Logf("%s: %d calls, %d failed, %d streams cut, slowest %v", name, r.calls, len(r.failed), len(r.cut), r.slowest)
+		for _, l := range slices.Concat(r.failed, r.cut) {
+			t.Errorf("%s: %s after %v: %s %s: %s", name, l.Pod, l.Time.Sub(r.start), l.Kind, l.Code, l.Message)
+		}
+	}
+	tag := fmt.Sprint("next-", time.Now().Unix()) // not on any node
+	image := agentImage(t, "../../bin/fingerpost", tag)
+	step("new sidecars under old agents", func() {
+		applyChart(t, "../chart", "--set", values+tag)
+		startGeneration(t, "early", true)
+	})
+	step("new agents on all nodes but one", func() {
+		loadImage(t, image, "--nodes", controlPlane(t)+","+workers(t)[0])
+		eventually(t, waitTimeout, func() error {
+			// The last node has the old agent, and a new one that cannot start.
+			if list := pods(t, agents, "app.kubernetes.io/name=fingerpost"); len(list) != len(nodes(t))+1 {
+				return fmt.Errorf("%d agents", len(list))
+			}
+			return nil
+		})
+	})
+	step("new agents on all nodes", func() {
+		loadImage(t, image, "--nodes", workers(t)[1])
+		agentsReady(t)
+		rolledOut(t, agents, "deployment/fingerpost-controller")
+	})
+	step("new sidecars under new agents", func() { startGeneration(t, "late", true) })
+	removeAll(t)
+}
+
+// startGeneration starts a pod for each TLS mode on each worker, once injection adds sidecars of the expected version.
+func startGeneration(t *testing.T, generation string, isVersion4 bool) {
+	t.Helper()
+	eventually(t, waitTimeout, func() error {
+		out, err := tryKubectl(t, "-n", shop, "run", "dry", "--dry-run=server", "-o", "json", "--image", "workload:kind",
+			"--labels", "fingerpost.dev/inject=envoy,"+mtls.Label+"="+mtls.Strict)
+		if !strings.Contains(out, mtls.PortName) || strings.Contains(out, redirection.TunnelPortName) != isVersion4 {
+			return fmt.Errorf("unexpected injection: %v: %s", err, out)
+		}
+		return nil
+	})
+	for _, mode := range tlsModes {
+		if err := apply(t, edit(t, read(t, "generation.yaml"), "MODE", mode, "GENERATION", generation)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	waitPods(t, "generation="+generation, len(tlsModes)*len(workers(t)))
+}
+
+// waitAllCallEachOther waits until, from now on, each pod has called each pod of its TLS mode at each of its targets.
+func waitAllCallEachOther(t *testing.T) {
+	t.Helper()
+	since := time.Now()
+	for _, mode := range tlsModes {
+		list := pods(t, shop, mtls.Label+"="+mode)
+		for _, p := range list {
+			eventually(t, waitTimeout, func() error { return checkAnsweredByAll(t, p.Name, list, since) })
+		}
+	}
+}
+
+func checkAnsweredByAll(t *testing.T, client string, servers []corev1.Pod, since time.Time) error {
+	lines, err := logs(t, shop, client, "client", since)
+	lines = slices.DeleteFunc(lines, func(l line) bool { return l.Kind != "tally" })
+	if len(lines) == 0 {
+		return fmt.Errorf("%s has not reported: %v", client, err)
+	}
+	before, now := lines[0].Tally.Answers, lines[len(lines)-1].Tally.Answers
+	if len(now) != 2 {
+		return fmt.Errorf("%s has answers %v, want some by ClusterIP and by pod IP", client, now)
+	}
+	for target := range now {
+		for _, s := range servers {
+			if now[target][s.Name] == before[target][s.Name] {
+				return fmt.Errorf("%s has not answered %s at %s", s.Name, client, target)
+			}
+		}
+	}
+	return nil
+}
