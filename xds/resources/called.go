@@ -33,5 +33,10 @@ func CalledService(dir Services, clusterDomain, namespace, cluster string, desti
 	return nodecache.Name{}
 }
 
+// HasAddress reports whether a cluster is for the calls to an authority or a dialed address.
+func HasAddress(cluster string) bool {
+	return IsRedirected(cluster) || strings.HasPrefix(cluster, envoy.AuthorityPrefix)
+}
+
 // ParseCallPath returns the gRPC service and method in a request path, or empty strings if it is not a gRPC path.
 func ParseCallPath(path string) (service, method string) { return envoy.ParseCallPath(path) }

@@ -85,3 +85,18 @@ func TestCallsThatReachNoPodAreThoseOfTheWorkloadBehindTheService(t *testing.T) 
 		}
 	}
 }
+
+func TestCallsToAPodThatIsGoneKeepItsWorkload(t *testing.T) {
+	n := newNode(t)
+	a, e := n.start(), n.envoy("web")
+	e.connect(a)
+	e.address = "10.0.0.99:50051"
+	e.flush(5*time.Second, series{"/" + get, "0", "", 1, 1})
+	e.flush(10*time.Second, series{"/" + get, "0", "", 1, 0}, series{"/" + get, "14", "", 2, 2})
+	a.waitTotal(get, "UNAVAILABLE", 2)
+	for _, row := range a.Report().Rows {
+		if row.Callee.Workload != "Deployment/cart" {
+			t.Errorf("calls with the outcomes %v are attributed to %+v", row.Outcomes, row.Callee)
+		}
+	}
+}

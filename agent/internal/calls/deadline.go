@@ -53,7 +53,7 @@ func (o *outcome) countLatency(l callstats.Latency, now time.Time) {
 
 // takeLate removes up to limit of the noted calls to a path, oldest first, and returns their number.
 func (sc *sidecar) takeLate(path, limit uint64) (taken uint64) {
-	for _, late := range []map[uint64]uint64{sc.lateBefore, sc.late} {
+	for _, late := range []lateCalls{sc.lateBefore, sc.late} {
 		if n := min(late[path], limit-taken); n > 0 {
 			late[path] -= n
 			taken += n
@@ -100,16 +100,47 @@ func (s *state) countHeldOfEnded(now time.Time) (tooEarly bool) {
 	return tooEarly
 }
 
+// lateCalls counts the calls that exceeded their deadline, by path hash.
+type lateCalls map[uint64]uint64
+
+// with returns l, which may be nil, with n more calls to a path. Callers can invent paths, so their number is limited.
+func (l lateCalls) with(path, n uint64) lateCalls {
+	const maxPaths = 1 << 10
+	if l == nil {
+		l = lateCalls{}
+	}
+	if len(l) < maxPaths {
+		l[path] += n
+	}
+	return l
+}
+
+// earlyCalls are the late calls of a pod whose sidecar has not sent its first flush to this agent.
+type earlyCalls struct {
+	late lateCalls
+	last time.Time
+}
+
 // noteDeadline records that a pod's call exceeded its deadline although the pod's counters show another status.
 func (s *state) noteDeadline(pod, path string, now time.Time) {
-	const maxLate = 1 << 10
+	noted := false
 	for _, sc := range s.sidecars[pod] {
-		if sc.stream == nil && now.Sub(sc.seen) > lastCallsTime || len(sc.late) >= maxLate {
-			continue
+		if sc.stream != nil || now.Sub(sc.seen) <= lastCallsTime {
+			sc.late, noted = sc.late.with(hash(path), 1), true
 		}
-		if sc.late == nil {
-			sc.late = map[uint64]uint64{}
-		}
-		sc.late[hash(path)]++
 	}
+	if !noted {
+		s.early[pod] = earlyCalls{s.early[pod].late.with(hash(path), 1), now}
+	}
+}
+
+// startInterval counts a sidecar's held calls when its next flush arrives, and keeps the late calls that remain for that
+// flush.
+func (s *state) startInterval(sc *sidecar, now time.Time) {
+	for path, n := range s.early[sc.pod].late {
+		sc.late = sc.late.with(path, n)
+	}
+	delete(s.early, sc.pod)
+	s.countHeld(sc, now)
+	sc.late, sc.lateBefore = nil, sc.late
 }

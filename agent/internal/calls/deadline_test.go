@@ -11,7 +11,9 @@ import (
 func TestLatencyOfLateCallsIsReclassifiedWithThem(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	s := newState(DefaultSeries, now)
+	s.noteDeadline("shop/a", "/a.B/C", now) // before the first flush
 	sc := s.addSidecar("shop/a", now.Unix())
+	sc.stream = &stream{}
 	r := reported{tags: tags{path: "/a.B/C", flags: "DR", owner: "shop/b"}, total: 3}
 	r.id = r.tags.id()
 	fast, slow := slices.Index(callstats.Bounds, 0.01), slices.Index(callstats.Bounds, 1)
@@ -20,7 +22,6 @@ func TestLatencyOfLateCallsIsReclassifiedWithThem(t *testing.T) {
 	key := rowKey{method: "a.B/C"}
 	f := &flush{started: now.Unix(), uptime: 3, counters: []reported{r}, latencies: []latency{{r.id, l}}}
 	s.add(sc, f, map[uint64]*joined{r.id: {row: key, outcome: outcomeOf(&r.tags)}}, nil, now)
-	s.noteDeadline("shop/a", "/a.B/C", now)
 	s.noteDeadline("shop/a", "/a.B/C", now)
 	s.countHeld(sc, now)
 	durations := s.rows[key].durations

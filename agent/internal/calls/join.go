@@ -61,9 +61,33 @@ type joined struct {
 	provisional bool
 }
 
-// join attributes a counter to a workload and method. answered is the set of paths that a server has handled according
-// to the same report. r.mu must not be held.
-func (r *Receiver) join(c *caller, t *tags, answered map[string]bool) joined {
+// evidence is what the counters of a flush reveal about each other.
+type evidence struct {
+	answered map[string]bool   // the paths that a server has handled
+	owners   map[string]string // by cluster: an owner that it has sent calls to
+}
+
+// evidence returns the evidence for joining the counters with the given indexes.
+func (f *flush) evidence(missing []int) evidence {
+	if len(missing) == 0 {
+		return evidence{}
+	}
+	e := evidence{answered: map[string]bool{}, owners: map[string]string{}}
+	for _, i := range missing {
+		if t := &f.counters[i].tags; t.isAnswered() {
+			e.answered[t.path] = true
+		}
+	}
+	for i := range f.counters {
+		if t := &f.counters[i].tags; t.owner != "" {
+			e.owners[t.cluster] = strings.TrimSuffix(t.owner, callstats.EncryptedSuffix)
+		}
+	}
+	return e
+}
+
+// join attributes a counter to a workload and method. r.mu must not be held.
+func (r *Receiver) join(c *caller, t *tags, others evidence) joined {
 	j := joined{row: rowKey{caller: c.party}, outcome: outcomeOf(t)}
 	j.row.service = r.calledService(c.namespace, t.cluster)
 	ownerName, encrypted := strings.CutSuffix(t.owner, callstats.EncryptedSuffix)
@@ -77,6 +101,11 @@ func (r *Receiver) join(c *caller, t *tags, answered map[string]bool) joined {
 	j.provisional = t.owner != "" && owner == nil
 	if t.owner == "" && j.row.service != "" {
 		j.row.callee, j.provisional = r.owners.behind(j.row.service).workload, true
+	} else if t.owner == "" && resources.HasAddress(t.cluster) {
+		// The address may be that of a pod which is gone. Earlier calls show whose pod it was.
+		if earlier := r.owners.find(others.owners[t.cluster]); earlier != nil {
+			j.row.callee = partyOf(earlier.workload, earlier.name)
+		}
 	}
 	if t.isHTTP {
 		j.row.method = callstats.MethodHTTP
@@ -88,7 +117,7 @@ func (r *Receiver) join(c *caller, t *tags, answered map[string]bool) joined {
 		return j
 	}
 	name := service + "/" + method
-	if answered[t.path] || r.isKnownMethod(c, service, method, j.row.service, owner) {
+	if others.answered[t.path] || r.isKnownMethod(c, service, method, j.row.service, owner) {
 		j.row.method = name
 		return j
 	}

@@ -175,6 +175,7 @@ func (a *agent) checkTotal(method, status string, want uint64) error {
 
 // envoy is a fake reporting sidecar.
 type envoy struct {
+	address string // if set, calls dial this pod address, and reach the pod only if they succeed
 	t       *testing.T
 	pod     string // the authenticated pod
 	id      string // node.id
@@ -230,6 +231,11 @@ func (e *envoy) flush(uptime time.Duration, counters ...series) {
 		call := callstats.CallTag{Code: s.code, Flags: flags, Owner: "shop/cart-5f6b8", Cluster: "shop/shop.v1.Cart", Path: s.path}
 		if e.service != "" {
 			call.Owner, call.Cluster = "", "backend/shop/"+e.service+"/80"
+		}
+		if e.address != "" {
+			if call.Cluster = "at/" + e.address + "/shop.v1.Cart"; s.code != "0" {
+				call.Owner = ""
+			}
 		}
 		labels := []*dto.LabelPair{{Name: proto.String(callstats.TagCall), Value: proto.String(call.String())}}
 		m.EnvoyMetrics = append(m.EnvoyMetrics, &dto.MetricFamily{Name: proto.String(callstats.StatTotal), Metric: []*dto.Metric{{

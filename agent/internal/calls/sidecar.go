@@ -36,7 +36,7 @@ type sidecar struct {
 	// late counts the calls that exceeded their deadline according to the access log, by path hash, since the last
 	// flush. lateBefore covers the interval before that. These calls are reclassified out of counters that show another
 	// status.
-	late, lateBefore map[uint64]uint64
+	late, lateBefore lateCalls
 
 	clusters map[tcpCluster]activeCluster
 

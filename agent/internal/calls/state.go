@@ -1,6 +1,7 @@
 package calls
 
 import (
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -19,6 +20,7 @@ type state struct {
 	awaited      map[*sidecar]bool // sidecars known to the previous agent that have not reported to this one yet
 	gaps         []callstats.Gap
 	sidecars     map[string][]*sidecar // by pod ("namespace/name"); "" for sidecars that belong to no pod on this node
+	early        map[string]earlyCalls // by pod
 	counters     int                   // total over all sidecars
 	dropped      uint64                // counters dropped because of a limit, summed over flushes
 	changes      uint64                // incremented by each change that must be saved
@@ -28,7 +30,15 @@ type state struct {
 }
 
 func newState(limit int, now time.Time) *state {
-	return &state{totals: newTotals(limit), since: now, counts: now, awaited: map[*sidecar]bool{}, sidecars: map[string][]*sidecar{}, inbound: inbound.NewLog(inbound.Saved{})}
+	return &state{
+		totals:   newTotals(limit),
+		since:    now,
+		counts:   now,
+		awaited:  map[*sidecar]bool{},
+		sidecars: map[string][]*sidecar{},
+		inbound:  inbound.NewLog(inbound.Saved{}),
+		early:    map[string]earlyCalls{},
+	}
 }
 
 // minuteSeconds returns [callstats.Report.MinuteSeconds].
@@ -117,15 +127,10 @@ func (r *Receiver) count(st *stream, f *flush, ends bool) bool {
 	if sc == nil {
 		return false
 	}
-	answered := map[string]bool{}
-	for _, i := range missing {
-		if t := &f.counters[i].tags; t.isAnswered() {
-			answered[t.path] = true
-		}
-	}
+	others := f.evidence(missing)
 	found := make(map[uint64]*joined, len(missing))
 	for _, i := range missing {
-		j := r.join(st.caller, &f.counters[i].tags, answered)
+		j := r.join(st.caller, &f.counters[i].tags, others)
 		found[f.counters[i].id] = &j
 		if f.counters[i].owner == "" && j.row.service != "" {
 			services[j.row.service] = true
@@ -185,8 +190,7 @@ func (s *state) unreached(sc *sidecar, f *flush) map[string]bool {
 // their first calls of the day, and the number of calls counted under callstats.MethodOther because of a limit.
 func (s *state) add(sc *sidecar, f *flush, found map[uint64]*joined, unready map[string]bool, now time.Time) (used []*row, beyond uint64) {
 	delete(s.awaited, sc)
-	s.countHeld(sc, now)
-	sc.late, sc.lateBefore = nil, sc.late
+	s.startInterval(sc, now)
 	added := sc.added(f, s.since)
 	// If the calls span more than a minute, only those with a latency sample are known to be recent.
 	span, timed := sc.span(f, s.since, now), map[uint64]uint64(nil)
@@ -276,6 +280,7 @@ func (s *state) sweep(now time.Time, exists func(pod string) bool) {
 	s.removeIdle(now)
 	s.inbound.Expire(now)
 	s.gaps = slices.DeleteFunc(s.gaps, func(g callstats.Gap) bool { return now.Sub(g.To) > time.Hour })
+	maps.DeleteFunc(s.early, func(_ string, e earlyCalls) bool { return now.Sub(e.last) > goneAfter })
 	var gone []*sidecar
 	for pod, list := range s.sidecars {
 		for _, sc := range list {

@@ -13,6 +13,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/nodecache"
+	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
 // CallReports provides the call metrics of this node's sidecars. Clients are not trusted, so for a given authority
@@ -239,9 +240,20 @@ func (c *call) sumReported(report *callstats.Report) (method string, sum callsta
 // matchesCall reports whether a recorded call matches the call being explained.
 func (c *call) matchesCall(single *callstats.Call) bool {
 	if c.isHTTP || c.name.Service == "" {
-		return strings.Contains(single.Method, " ") && c.matchesService(single.Service)
+		return strings.Contains(single.Method, " ") && c.matchesDestination(single)
 	}
-	return single.Method == c.name.Service+"/"+c.name.Method && c.matchesService(single.Service)
+	return single.Method == c.name.Service+"/"+c.name.Method && c.matchesDestination(single)
+}
+
+// matchesDestination reports whether a recorded call may have had the destination of the call being explained. Unless
+// both name a Service, the recorded call must not have reached another pod.
+func (c *call) matchesDestination(single *callstats.Call) bool {
+	if c.name.ByPath || single.Callee.Pod == "" || c.service != "" && single.Service != "" {
+		return c.matchesService(single.Service)
+	}
+	return slices.ContainsFunc(c.Endpoints, func(ep resources.EndpointView) bool {
+		return ep.Pod == single.Callee.Namespace+"/"+single.Callee.Pod
+	})
 }
 
 // matchesService reports whether calls that dialed a Service (NAMESPACE/NAME, or empty) can match the call being explained.

@@ -204,8 +204,9 @@ func TestCallsPastTheirDeadlineEndDeadlineExceeded(t *testing.T) {
 			n.RouteObjects[s.name] = deadlineRoute(t, s.name, s.rule)
 		}
 	}
+	AddCaller(n.Manifest, "web-1-a", "10.9.9.9", "")
 	n.Apply()
-	n.StartSidecar(t, "delta", "prod/web")
+	n.StartSidecar(t, "delta", "prod/web-1-a")
 	address := fmt.Sprint("127.0.0.1:", n.EgressPort)
 	for _, s := range deadlineServices {
 		p := &deadlinePath{address: address, authority: s.name + ":80"}
