@@ -162,6 +162,9 @@ func sidecar(image string, resources corev1.ResourceRequirements, connection str
 	}
 	if withTLS {
 		addTLS(&c, connection)
+		c.Lifecycle = &corev1.Lifecycle{PreStop: &corev1.LifecycleHandler{HTTPGet: &corev1.HTTPGetAction{
+			Path: bootstrap.DrainPath, Port: intstr.FromInt32(ReadyPort),
+		}}}
 	}
 	return c, nil
 }

@@ -100,6 +100,10 @@ func (o *Options) build() (*bootstrapv3.Bootstrap, error) {
 		b.Node.Metadata.Fields[resources.MetaTLS] = structpb.NewStringValue(o.PodUID)
 	}
 	reportCalls(b, o.Stats == "all")
+	if o.drains() {
+		b.StaticResources.Clusters = append(b.StaticResources.Clusters, o.drainCluster())
+		keepDrainStats(b)
+	}
 	if o.ReadyAddress != "" {
 		b.StaticResources.Listeners = []*listenerv3.Listener{o.readyListener()}
 	}
@@ -159,6 +163,9 @@ func (o *Options) readyListener() *listenerv3.Listener {
 				}},
 			}},
 		}},
+	}
+	if o.drains() {
+		hcm.HttpFilters = append([]*hcmv3.HttpFilter{drainFilter()}, hcm.HttpFilters...)
 	}
 	return &listenerv3.Listener{
 		Name: "ready",

@@ -1,0 +1,87 @@
+package bootstrap
+
+import (
+	_ "embed"
+	"fmt"
+	"net/url"
+	"regexp"
+	"time"
+
+	bootstrapv3 "github.com/envoyproxy/go-control-plane/envoy/config/bootstrap/v3"
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	luav3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/lua/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+)
+
+// DrainPath is the path for the preStop hook of an mTLS sidecar, on the readiness listener. It requires
+// [Options.AdminSocket].
+//
+// Envoy exits immediately on SIGTERM, which the kubelet sends when the application has exited. The application's last
+// responses may then still be in the sidecar's buffers. The hook starts when the pod begins to terminate, and a request
+// for this path returns once the sidecar has no connection to the application and nothing left to send.
+const DrainPath = "/drain"
+
+const (
+	// drainPause is the time before each check. It also lets the kernel deliver the last bytes.
+	drainPause = 250 * time.Millisecond
+	// drainIdle is how long idle connections delay the hook. A tunnel stays half open after the application has exited,
+	// until its client notices.
+	drainIdle = 3 * time.Second
+	// drainStalled is how long a peer that has stopped reading delays the hook.
+	drainStalled = 15 * time.Second
+	// maxDrains limits the concurrent checks, because any pod can reach the listener.
+	maxDrains = 4
+)
+
+// drainStats matches the statistics that drain.lua reads: the connections to the application and the bytes that it has
+// sent on them, and the bytes that callers and tunnels have yet to receive.
+const drainStats = `cluster\.inbound\.upstream_cx_(active|rx_bytes_total)|http\.inbound\.downstream_cx_tx_bytes_buffered|` +
+	`(cluster\.tunnel[^.]*\.)?http2\.pending_send_bytes`
+
+// adminCluster is the name of the cluster for Envoy's own admin interface.
+const adminCluster = "fingerpost-admin"
+
+//go:embed drain.lua
+var drainCode string
+
+// luaFiller matches the comments and indentation of drain.lua, which would be copied into every pod.
+var luaFiller = regexp.MustCompile(`\s+(--.*\s+)*`)
+
+// drains reports whether the sidecar serves [DrainPath].
+func (o *Options) drains() bool { return o.PodUID != "" && o.ReadyAddress != "" && o.AdminSocket != "" }
+
+// drainFilter returns the filter that holds requests for [DrainPath].
+func drainFilter() *hcmv3.HttpFilter {
+	code := fmt.Sprintf("local PATH, CLUSTER, STATS, PAUSE, IDLE, STALLED = %q, %q, %q, %d, %d, %d %s",
+		DrainPath, adminCluster, "/stats?filter="+url.QueryEscape("^("+drainStats+")$"),
+		drainPause.Milliseconds(), drainIdle.Milliseconds(), drainStalled.Milliseconds(),
+		luaFiller.ReplaceAllString(drainCode, " "))
+	return &hcmv3.HttpFilter{
+		Name: "envoy.filters.http.lua",
+		ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: pack(&luav3.Lua{
+			DefaultSourceCode: &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: code}},
+		})},
+	}
+}
+
+// drainCluster returns the cluster through which [drainFilter] reads statistics.
+func (o *Options) drainCluster() *clusterv3.Cluster {
+	c := staticCluster(adminCluster, pipe(o.AdminSocket), nil)
+	c.TypedExtensionProtocolOptions = nil // HTTP/1.1
+	c.CircuitBreakers = &clusterv3.CircuitBreakers{Thresholds: []*clusterv3.CircuitBreakers_Thresholds{{
+		MaxRequests: wrapperspb.UInt32(maxDrains),
+	}}}
+	return c
+}
+
+// keepDrainStats exempts [drainStats] from the bootstrap's statistics filter, if it has one.
+func keepDrainStats(b *bootstrapv3.Bootstrap) {
+	if kept := b.GetStatsConfig().GetStatsMatcher().GetInclusionList(); kept != nil {
+		kept.Patterns = append(kept.Patterns, &matcherv3.StringMatcher{
+			MatchPattern: &matcherv3.StringMatcher_SafeRegex{SafeRegex: &matcherv3.RegexMatcher{Regex: drainStats}},
+		})
+	}
+}
