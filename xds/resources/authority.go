@@ -19,7 +19,8 @@ import (
 // own namespace and in its pod's declared dependencies:
 //
 //	at/AUTHORITY/pkg.Service  for each gRPC service that an endpoint is known to serve
-//	at/AUTHORITY              for all other calls, if some endpoint's services are unknown
+//	at/AUTHORITY              for all other gRPC services, if some endpoint's services are unknown
+//	at/AUTHORITY/             for requests that are not gRPC, or name no gRPC service
 //
 // routes-v2.lua converts a call's authority to the canonical form.
 
@@ -66,7 +67,7 @@ func (c *Compiler) compileAuthorityScope(r *endpoints.Resolver, scope xds.Scope,
 		}
 		t := r.ResolvePort(name, port.Port)
 		others := envoy.AuthorityPrefix + endpoints.CanonicalAuthority(name, port.Port)
-		services := map[string]string{} // by cluster
+		services := map[string]string{others + "/": ""} // by cluster
 		for _, service := range t.Candidates.Services() {
 			services[others+"/"+service] = service
 		}
@@ -83,7 +84,7 @@ func (c *Compiler) compileAuthorityScope(r *endpoints.Resolver, scope xds.Scope,
 			}
 		}
 		for _, cluster := range slices.Sorted(maps.Keys(services)) {
-			c.publishTarget(r, &t, services[cluster], cluster, scope, envoy.ClusterOptions{})
+			c.publishTarget(r, &t, services[cluster], cluster, scope, envoy.ClusterOptions{AnyProtocol: services[cluster] == ""})
 			clusters[cluster] = struct{}{}
 		}
 	}
@@ -138,6 +139,9 @@ func (c *Compiler) IsClusterServed(dir Services, namespace, name string) bool {
 	}
 	if service == envoy.SharedService {
 		authority, _ = c.destinationOf(requestID{namespace, name})
+	}
+	if authority != "" && service == "" {
+		return c.resolver(dir).Resolve(namespace, authority, "").Reason == ""
 	}
 	_, reason := c.DependencyClusters(dir, namespace, nodecache.Dependency{Authority: authority, Service: service})
 	return reason == ""

@@ -23,6 +23,8 @@ type Call struct {
 	Namespace string // the caller's namespace
 	Authority string // with or without a port
 	Path      string // /pkg.Service/Method
+	// IsHTTP is set if the content type is not gRPC's. That includes gRPC-Web.
+	IsHTTP bool
 	// Form is the sidecar's cluster mode.
 	Form ClusterMode
 	// Domain is the cluster's DNS domain. Empty means [DefaultClusterDomain].
@@ -35,7 +37,7 @@ type NameRoute struct {
 	Route       string
 	// Why is a short explanation of why this route matches.
 	Why string
-	// Service and Method are parsed from the path. They are empty if it is not a gRPC path.
+	// Service and Method are parsed from the path. They are empty if the path does not select the cluster.
 	Service, Method string
 	// ByPath is set if the call is addressed only by its gRPC service name.
 	ByPath bool
@@ -59,12 +61,16 @@ func (r *NameRoute) Authority() string {
 func RouteByName(call Call) NameRoute {
 	r := NameRoute{VirtualHost: envoy.Egress, Route: envoy.DefaultRoute, Why: "no other route matches the call"}
 	r.Service, r.Method = envoy.ParseCallPath(call.Path)
-	if r.Service == "" {
+	host, port := endpoints.SplitAuthority(call.Authority)
+	isLoopback, isV1 := endpoints.IsLoopback(host), call.Form == AllClustersV1
+	if !isV1 && !isLoopback && (call.IsHTTP || len(r.Service) > envoy.MaxServiceName) {
+		r.Service, r.Method = "", ""
+	}
+	if r.Service == "" && (isV1 || isLoopback) {
 		return r
 	}
-	host, port := endpoints.SplitAuthority(call.Authority)
-	r.ByPath = endpoints.IsLoopback(host)
-	if call.Form != AllClustersV1 && (len(r.Service) > envoy.MaxServiceName || len(call.Authority) > envoy.MaxAuthority ||
+	r.ByPath = isLoopback
+	if !isV1 && (len(r.Service) > envoy.MaxServiceName || len(call.Authority) > envoy.MaxAuthority ||
 		r.ByPath && nodecache.IsInfrastructure(r.Service)) {
 		return r
 	}
@@ -73,7 +79,9 @@ func RouteByName(call Call) NameRoute {
 		r.Cluster = envoy.ServiceCluster(call.Namespace, r.Service)
 	case call.Form == AllClusters:
 		authority := endpoints.Canonicalize(cmp.Or(call.Domain, DefaultClusterDomain), call.Namespace, host, port)
-		r.Cluster, r.Rest = envoy.AuthorityCluster(authority, r.Service), envoy.AuthorityPrefix+authority
+		if r.Cluster = envoy.AuthorityCluster(authority, r.Service); r.Service != "" {
+			r.Rest = envoy.AuthorityPrefix + authority
+		}
 	default:
 		r.Cluster = envoy.AuthorityCluster(host+port, r.Service)
 	}
@@ -277,7 +285,7 @@ func (c *Compiler) Resolve(dir Services, namespace, authority, service string) R
 // resolveCanonical fills in how a sidecar that preloads all clusters reaches the Service port.
 func (c *Compiler) resolveCanonical(n *Resolution, t *endpoints.Target, port nodecache.ServicePort, service string) {
 	n.Alias = endpoints.CanonicalAuthority(n.Service, n.Port)
-	n.Known = slices.Contains(t.Candidates.Services(), service)
+	n.Known = service == "" || slices.Contains(t.Candidates.Services(), service)
 	n.Rest = !n.Known && t.Candidates.MayServeOthers(port)
 	isUnmarked := !n.Known && !n.Rest && !n.Refused && len(n.Pending) == 0 && n.Ready()
 	c.mu.RLock()

@@ -58,13 +58,32 @@ func TestRouteByNameWritesCanonicalAuthorities(t *testing.T) {
 		{"pod-0.users.prod.svc:1", "/pkg.S/M", "at/pod-0.users.prod.svc:1/pkg.S", "at/pod-0.users.prod.svc:1"},
 		{"10.96.0.10:50051", "/pkg.S/M", "at/10.96.0.10:50051/pkg.S", "at/10.96.0.10:50051"},
 		{"users:1", "/grpc.health.v1.Health/Check", "at/users.prod:1/grpc.health.v1.Health", "at/users.prod:1"},
-		{"users", "/pkg.S", "", ""},
+		{"users", "/pkg.S", "at/users.prod:80/", ""},
+		{"localhost", "/pkg.S", "", ""},
 		{"users." + strings.Repeat("x", 300), "/pkg.S/M", "", ""},
-		{"users", "/" + strings.Repeat("x", 256) + "/M", "", ""},
+		{"users", "/" + strings.Repeat("x", 256) + "/M", "at/users.prod:80/", ""},
 	} {
 		r := resources.RouteByName(resources.Call{Namespace: "prod", Authority: row.authority, Path: row.path})
 		if r.Cluster != row.cluster || r.Rest != row.rest {
 			t.Errorf("authority %.40q, path %.40q: %+v, want cluster %q, rest %q", row.authority, row.path, r, row.cluster, row.rest)
+		}
+	}
+}
+
+func TestRouteByNameIgnoresThePathOfOtherContentTypes(t *testing.T) {
+	for _, row := range []struct {
+		mode               resources.ClusterMode
+		authority, cluster string
+	}{
+		{resources.AllClusters, "users", "at/users.prod:80/"},
+		{resources.OnDemand, "users", "at/users/"},
+		{resources.OnDemand, "localhost", "prod/pkg.S"},
+	} {
+		r := resources.RouteByName(resources.Call{
+			Namespace: "prod", Authority: row.authority, Path: "/pkg.S/M", IsHTTP: true, Form: row.mode,
+		})
+		if r.Cluster != row.cluster || r.Rest != "" {
+			t.Errorf("%s, authority %s: %+v, want cluster %q", row.mode, row.authority, r, row.cluster)
 		}
 	}
 }

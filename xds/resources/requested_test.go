@@ -100,7 +100,7 @@ func TestRequestedClustersStayWhileAClientRequestsThem(t *testing.T) {
 		t.Errorf("what stands in is there for %v", got)
 	}
 	// Nonexistent clusters beyond the limit, and names that no sidecar can request.
-	if got := m.requestClusters(1, "prod/x.A", "prod/x.B", "at/none/x.C", "at/web/x.D", "other/x.E", "unresolved", "backend/prod/web/80", "prod/x/E", "at//", "at/web/", "at/web/1x"); !slices.Equal(got, []string{"prod/x.A", "at/web/x.D"}) {
+	if got := m.requestClusters(1, "prod/x.A", "prod/x.B", "at/none/x.C", "at/web/x.D", "other/x.E", "unresolved", "backend/prod/web/80", "prod/x/E", "at//", "at/web/1x"); !slices.Equal(got, []string{"prod/x.A", "at/web/x.D"}) {
 		t.Errorf("known are %v", got)
 	}
 	m.publish(m.c.ReleaseClusters("prod", unknownSocket, []string{"prod/x.A", "at/web/x.D"}))

@@ -163,12 +163,12 @@ func (m *mesh) authorityClusters() string {
 }
 
 // clustersIn returns the clusters of a scope with their addresses, without ClusterIPs
-// (TestServiceAddressIsTheLastResort). shown shortens the names.
+// (TestServiceAddressIsTheLastResort). shown shortens the names. It omits the clusters for requests that are not gRPC.
 func (m *mesh) clustersIn(scope xds.Scope, shown func(string) string) string {
 	m.t.Helper()
 	var out []string
 	for id, r := range m.published {
-		if id.Type != xds.Endpoint || id.Scope != scope {
+		if id.Type != xds.Endpoint || id.Scope != scope || strings.HasSuffix(id.Name, "/") {
 			continue
 		}
 		if m.published[xds.ID{Type: xds.Cluster, Name: id.Name, Scope: id.Scope}] == nil {

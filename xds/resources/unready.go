@@ -140,12 +140,16 @@ func (c *Compiler) PublishUnready(now time.Time, isCurrent bool) xds.Update {
 
 // Readiness describes whether a cluster has endpoints.
 type Readiness struct {
-	// Reason explains why the cluster has no endpoints. It is empty if the cluster has endpoints or does not exist.
+	// Reason explains why the cluster has no endpoints. It is empty if the cluster has endpoints or does not exist,
+	// except for a redirect address that has no destination.
 	Reason string
 	// Wait is how long a call waits for an endpoint. Zero disables waiting.
 	Wait time.Duration
-	// Ready is closed when the cluster gets an endpoint or is removed. It is nil if Reason is empty.
+	// Ready is closed when the cluster gets an endpoint or is removed. It is nil unless the cluster exists without
+	// endpoints.
 	Ready <-chan struct{}
+	// Dialed is the original destination of a cluster for redirected calls that does not exist, and empty otherwise.
+	Dialed string
 }
 
 // Readiness returns the readiness of a cluster that clients in the namespace have requested.
@@ -154,10 +158,16 @@ func (c *Compiler) Readiness(dir Services, namespace, cluster string) Readiness 
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	u := c.unready.byID[id]
-	if u == nil {
+	switch {
+	case u != nil:
+		return Readiness{Reason: c.whyUnready(dir, id), Wait: u.wait, Ready: u.ready}
+	case !IsRedirected(cluster) || c.isServed(id):
 		return Readiness{}
 	}
-	return Readiness{Reason: c.whyUnready(dir, id), Wait: u.wait, Ready: u.ready}
+	if dialed, _ := c.destinationOf(id); dialed != "" {
+		return Readiness{Dialed: dialed}
+	}
+	return Readiness{Reason: "the address that this connection dialed no longer belongs to a Service or pod; reconnect"}
 }
 
 // whyUnready explains why a cluster has no endpoints. c.mu must be held for reading or writing.

@@ -18,6 +18,7 @@ type Call struct {
 	Node      string // the sidecar's node id
 	Authority string
 	Path      string
+	IsHTTP    bool // see [resources.Call]
 	// Form is the sidecar's cluster mode.
 	Form resources.ClusterMode
 	// Domain is the cluster's DNS domain; see [resources.Call].
@@ -58,15 +59,17 @@ func decision(code codes.Code, format string, args ...any) Decision {
 // has completed its initial sync. Decide does not block.
 func Decide(k Knowledge, synced bool, c Call) Decision {
 	namespace, _, err := resources.ParseNodeID(c.Node)
-	route := resources.RouteByName(resources.Call{Namespace: namespace, Authority: c.Authority, Path: c.Path, Form: c.Form, Domain: c.Domain})
+	route := resources.RouteByName(resources.Call{
+		Namespace: namespace, Authority: c.Authority, Path: c.Path, IsHTTP: c.IsHTTP, Form: c.Form, Domain: c.Domain,
+	})
 	service := route.Service
 	switch {
-	case service == "":
+	case service == "" && route.Cluster == "":
 		return decision(codes.Unimplemented, "malformed path %q: must be /package.Service/Method", c.Path)
 	case err != nil:
 		return decision(codes.Unavailable, "the sidecar sent no valid node id in header %q (regenerate its bootstrap): %v", NodeHeader, err)
 	case !synced:
-		return decision(codes.Unavailable, "cannot resolve %s yet: the agent has not synced with the cluster", service)
+		return decision(codes.Unavailable, "cannot resolve %s yet: the agent has not synced with the cluster", cmp.Or(service, c.Authority))
 	case route.ByPath && isReflection(service, route.Method):
 		return Decision{Reflection: true, namespace: namespace}
 	case route.ByPath && nodecache.IsInfrastructure(service):

@@ -1,7 +1,7 @@
 // Package unknown implements the server behind unknown.sock, where a sidecar sends calls for which it has no cluster.
 // The server looks up the target and returns a status that explains the problem:
 //
-//	the path is not a gRPC method                     UNIMPLEMENTED
+//	neither path nor authority names a destination    UNIMPLEMENTED
 //	the authority does not resolve                    UNAVAILABLE, with the reason
 //	the target requires on-demand clusters            UNAVAILABLE
 //	the agent has not synced yet                      UNAVAILABLE
@@ -179,10 +179,14 @@ func (s *Server) handle(_ any, stream grpc.ServerStream) error {
 		return err
 	}
 	node, cluster, _ := strings.Cut(first(md, NodeHeader), " ")
-	if cluster != "" {
-		return s.handleUnready(stream, cmp.Or(pod, node), pod, cluster)
-	}
 	call := Call{Node: cmp.Or(pod, node), Authority: first(md, ":authority"), Path: path, Form: s.options.Form(node, pod), Domain: s.options.Domain}
+	if cluster != "" {
+		namespace, _, _ := strings.Cut(call.Node, "/")
+		// A redirected call is explained by the address that was dialed, whatever its authority.
+		if call.Authority = s.options.Readiness(namespace, cluster).Dialed; call.Authority == "" {
+			return s.handleUnready(stream, call.Node, pod, cluster)
+		}
+	}
 	d := s.decide(call)
 	if d.Reflection {
 		return s.reflect(d.namespace, stream)

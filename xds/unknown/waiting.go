@@ -98,8 +98,8 @@ func (w *Waits) change(namespace, pod string, by int) {
 	}
 }
 
-// deadlineMargin is how long before its deadline a waiting call fails. At the deadline gRPC resets the stream, and a
-// busy sidecar that sees the reset before its own timer fires would report UNAVAILABLE.
+// deadlineMargin is how long before its deadline a waiting call fails. At the deadline gRPC resets the stream, and
+// the caller would not learn the reason.
 const deadlineMargin = 20 * time.Millisecond
 
 // handleUnready serves a call that arrived through the placeholder of a cluster without endpoints. pod is the

@@ -35,9 +35,7 @@ func (c *call) explainAuthority(d *unknown.Decision) {
 	}
 	service, isShared := c.name.Service, false
 	if c.redirectNumber.IsValid() {
-		if c.Cluster, isShared = c.redirectedCluster(c.redirectNumber); c.isHTTP {
-			service = ""
-		}
+		c.Cluster, isShared = c.redirectedCluster(c.redirectNumber)
 	}
 	to := c.resolve(c.namespace, cmp.Or(c.dialed, c.Authority), service)
 	// setUnknown records that the call is routed to unknown.sock.

@@ -149,7 +149,9 @@ const ownAddress = "127.0.0.1"
 
 // routeByName returns the call's route for an authority, ignoring Gateway API routes.
 func (c *call) routeByName(authority string) resources.NameRoute {
-	return resources.RouteByName(resources.Call{Namespace: c.namespace, Authority: authority, Path: c.Path, Form: c.mode, Domain: c.ClusterDomain})
+	return resources.RouteByName(resources.Call{
+		Namespace: c.namespace, Authority: authority, Path: c.Path, IsHTTP: c.isHTTP, Form: c.mode, Domain: c.ClusterDomain,
+	})
 }
 
 // explain traces the call to its destination.
@@ -176,7 +178,7 @@ func (c *call) explain(form url.Values) {
 	} else {
 		c.Cluster = c.name.Cluster
 		c.add("rule", "route %q of virtual host %q: %s", c.name.Route, c.name.VirtualHost, c.name.Why)
-		c.explainByName()
+		c.explainByName(authority)
 		if c.proxyless {
 			c.correctForProxyless()
 		}
@@ -236,15 +238,15 @@ func newResult(s *status.Status, p problem) result {
 	return result{code.Code(s.Code()).String(), s.Message(), p}
 }
 
-// explainByName predicts the result of a call that no Gateway API route applies to.
-func (c *call) explainByName() {
-	d := unknown.Decide(publish.Resolver{Compiler: c.Compiler, Directory: c.Directory}, c.KnowsAllNames(), unknown.Call{Node: c.From, Authority: c.Authority, Path: c.Path, Form: c.mode, Domain: c.ClusterDomain})
+// explainByName predicts the result of a call that no Gateway API route applies to. For a redirected call, the
+// authority is the dialed address.
+func (c *call) explainByName(authority string) {
+	d := unknown.Decide(publish.Resolver{Compiler: c.Compiler, Directory: c.Directory}, c.KnowsAllNames(), unknown.Call{
+		Node: c.From, Authority: authority, Path: c.Path, IsHTTP: c.isHTTP, Form: c.mode, Domain: c.ClusterDomain,
+	})
 	service := c.name.Service
 	switch {
-	case c.redirectNumber.IsValid(): // any path reaches the destination
-		c.explainAuthority(&d)
-		return
-	case service == "":
+	case service == "" && (c.name.Cluster == "" || c.proxyless):
 		c.add("cluster", "none: the path is not /package.Service/Method")
 		c.set(newResult(d.Status, problem{d.Status.Message(), "use a path of the form /package.Service/Method"}))
 		return

@@ -225,12 +225,13 @@ func (c *call) correctForHTTP() {
 	case c.Code == codeOK, c.Code == httpForbidden:
 	case len(c.Endpoints) > 0 && c.Code == codeUnimplemented:
 		c.set(result{codeOK, "", problem{fmt.Sprintf("routed to %s, like a gRPC call", format.Plural(len(c.Endpoints), "endpoint")), "nothing"}})
-	case c.Message == noHealthyUpstream:
+	case c.Message == noHealthyUpstream, c.Message == "":
 		c.Code = "503"
-	default:
+	default: // the message is from unknown.sock, which serves only gRPC
 		c.Code, c.Message = "415", ""
-		c.Cause = "no route matches, and only gRPC calls are handled without a route; for a gRPC call: " + c.Cause
-		c.Do = "create an HTTPRoute for the Service, or use gRPC"
+		if c.name.Cluster == "" {
+			c.Do = "set the Host header to the name of a Service"
+		}
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -131,7 +132,14 @@ func TestDumpsOfARealClusterAreServedWhileNoPodIsReachable(t *testing.T) {
 					return err
 				})
 			}
-			c.WaitResources(xds.Cluster, "at/api.pay:8443/pay.v1.Payments", "at/api.pay:8443/pay.v1.Refunds", "at/mainframe.pay:7000", "pay/pay.v1.Payments", "pay/pay.v1.Refunds")
+			c.WaitUntil(func() error {
+				want := []string{"at/api.pay:8443/pay.v1.Payments", "at/api.pay:8443/pay.v1.Refunds", "at/mainframe.pay:7000", "pay/pay.v1.Payments", "pay/pay.v1.Refunds"}
+				isForHTTP := func(name string) bool { return strings.HasSuffix(name, "/") }
+				if got := slices.DeleteFunc(c.ResourceNames(xds.Cluster), isForHTTP); !slices.Equal(got, want) {
+					return fmt.Errorf("the client has the gRPC clusters %v, want %v", got, want)
+				}
+				return nil
+			})
 			if got := c.Removals(); len(got) != 0 {
 				t.Errorf("removed: %v", got)
 			}

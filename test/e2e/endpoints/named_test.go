@@ -100,7 +100,7 @@ func TestRawClientsGetClustersByServiceName(t *testing.T) {
 		c.WaitEndpoints("prod/shop.Users", testbed.AddressOf(users))
 		return c.ResourceNames(xds.Cluster)
 	}
-	if got, want := names(nil), []string{"at/users.prod:80/shop.Users", "prod/shop.Users"}; !slices.Equal(got, want) {
+	if got, want := names(nil), []string{"at/users.prod:80/", "at/users.prod:80/shop.Users", "prod/shop.Users"}; !slices.Equal(got, want) {
 		t.Errorf("clusters are %v, want %v", got, want)
 	}
 	if got, want := names(map[string]any{"fingerpost.dev/shape": "1"}), []string{"prod/shop.Users"}; !slices.Equal(got, want) {

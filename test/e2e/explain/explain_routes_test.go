@@ -229,7 +229,8 @@ func routedCalls() []routedCall {
 		{name: "transcoded", authority: "rest.prod", path: "/v1/Books/7", method: "GET", code: "OK", says: rest(0) + ": routed to 1 endpoint of port 80 of Service prod/books",
 			facts: []string{"transcoded", "to lib.v1.Books/Get, using the backend's descriptors", "cluster backend/prod/books/80/lib.v1.Books\n"}},
 		{name: "not transcoded", authority: "rest.prod", path: "/v1/Books", method: "DELETE", code: "OK", says: rest(0), facts: []string{"for lib.v1.Books, but this call matches none of their methods"}, notCompared: true},
-		{name: "HTTP without routes", authority: "plain.prod", path: "/a", method: "GET", code: "415", says: "only gRPC calls are handled without a route"},
+		{name: "HTTP without routes", authority: "plain.prod", path: "/a", method: "GET", code: "OK", says: "routed to 1 endpoint", notCompared: true},
+		{name: "HTTP to an unknown name", authority: "nothing.prod", path: "/a", method: "GET", code: "415", says: "no Service or headless Service pod has this name"},
 	}
 }
 

@@ -149,8 +149,8 @@ func TestDeclaredDependenciesInOtherNamespacesWithAllClusters(t *testing.T) {
 			AddCaller(m.Manifest, "me-1-a", "10.9.9.9", "web.far.svc/shop.Web,late.far,shop.X,web.prod")
 			m.Apply()
 			e := m.StartSidecar(t, api, "prod/me-1-a")
-			want := []string{"at/web.far:80/shop.Web"}
-			if got := e.ClusterNames(); !slices.Equal(got, want) {
+			want := []string{"at/web.far:80/", "at/web.far:80/shop.Web"}
+			if got := slices.Sorted(slices.Values(e.ClusterNames())); !slices.Equal(got, want) {
 				t.Errorf("the sidecar has %v, want %v", got, want)
 			}
 			for _, authority := range []string{"web.far", "web.far.svc.cluster.local:80", "Web.far."} {

@@ -1,9 +1,12 @@
 
--- The results of the function above, by authority and path. Callers can invent both, so the cache is bounded.
+-- The results of the function above for gRPC calls, by authority and path. Callers can invent both, so the cache is bounded.
 local compute, clusters, size = envoy_on_route, {}, 0
 
 function envoy_on_route(call)
   local headers = call:headers()
+  if not is_grpc(headers) then
+    return compute(call)
+  end
   local authority, path = headers:get(":authority") or "", headers:get(":path") or ""
   local name = clusters[authority] and clusters[authority][path]
   if name == nil then

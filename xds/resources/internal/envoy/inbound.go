@@ -72,6 +72,9 @@ func inboundManager(version int) *hcmv3.HttpConnectionManager {
 		LocalReplyConfig:            &hcmv3.LocalReplyConfig{Mappers: []*hcmv3.ResponseMapper{signalRetry()}},
 	}
 	pinLimits(m)
+	if version >= 4 {
+		allowUpgrades(m)
+	}
 	addAuthorization(m)
 	countInbound(m, version)
 	return m

@@ -23,6 +23,7 @@ import (
 	routerv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/router/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	casev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/http/header_formatters/preserve_case/v3"
+	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
@@ -140,10 +141,35 @@ func egressManager(o ListenerOptions) *hcmv3.HttpConnectionManager {
 			addFilter(clusterStats)
 		}
 	}
+	if o.Version >= 4 {
+		pingApplication(m)
+		allowUpgrades(m)
+		// A gateway passes its client's certificate in this header. A server's mTLS sidecar replaces it.
+		m.ForwardClientCertDetails = hcmv3.HttpConnectionManager_ALWAYS_FORWARD_ONLY
+	}
 	if o.FewStats {
 		dropRouterStats(m)
 	}
 	return m
+}
+
+// pingApplication closes the HTTP/2 connections of an application that has stopped responding, which cancels its calls.
+// A server's own keepalive cannot notice that, because the sidecar responds to its pings. The timeout is gRPC's default.
+func pingApplication(m *hcmv3.HttpConnectionManager) {
+	m.Http2ProtocolOptions.ConnectionKeepalive = &corev3.KeepaliveSettings{
+		Interval: duration(10 * time.Second),
+		Timeout:  duration(20 * time.Second),
+	}
+}
+
+// allowUpgrades passes on the HTTP/1.1 upgrades of Kubernetes and Docker streams, in addition to WebSocket. Envoy has no
+// wildcard, and responds with 403 to any other upgrade but h2c. The offer of TLS (RFC 2817), which Apache HttpClient adds
+// to ordinary requests, is dropped instead.
+func allowUpgrades(m *hcmv3.HttpConnectionManager) {
+	for _, protocol := range []string{"spdy/3.1", "tcp"} {
+		m.UpgradeConfigs = append(m.UpgradeConfigs, &hcmv3.HttpConnectionManager_UpgradeConfig{UpgradeType: protocol})
+	}
+	m.HttpProtocolOptions.IgnoreHttp_11Upgrade = []*matcherv3.StringMatcher{matchPrefix("TLS/")}
 }
 
 // dropRouterStats disables the per-cluster HTTP status and response time statistics. The router builds their names on

@@ -23,6 +23,7 @@ const (
 //
 //	NAMESPACE/pkg.Service                calls addressed only by gRPC service name
 //	at/AUTHORITY/pkg.Service             calls to an authority
+//	at/AUTHORITY/                        requests to an authority that are not gRPC, or name no gRPC service
 //	backend/NAMESPACE/SERVICE/PORT[...]  calls that a route sends to a Service
 //	mirror/PROTOCOL/NAMESPACE/...        calls that a route mirrors to a Service
 //	to/127.x.y.z/pkg.Service             redirected calls, by redirect address
@@ -76,7 +77,8 @@ func IsListenerName(name string) bool {
 // ServiceCluster returns the cluster name for calls addressed only by gRPC service name.
 func ServiceCluster(namespace, service string) string { return namespace + "/" + service }
 
-// AuthorityCluster returns the cluster name for calls to the gRPC service at the authority.
+// AuthorityCluster returns the cluster name for calls to the gRPC service at the authority. An empty service stands
+// for all other requests.
 func AuthorityCluster(authority, service string) string {
 	return AuthorityPrefix + authority + "/" + service
 }
@@ -133,7 +135,9 @@ func ParseRequestedCluster(namespace, name string) (authority, service string, o
 		if i < 0 || i > MaxAuthority {
 			return "", "", false
 		}
-		authority, service = rest[:i], rest[i+1:]
+		if authority, service = rest[:i], rest[i+1:]; service == "" {
+			return authority, "", authority != ""
+		}
 	} else if service, ok = strings.CutPrefix(name, namespace+"/"); !ok {
 		return "", "", false
 	}

@@ -24,6 +24,17 @@ const NodeHeader = "fingerpost-node"
 // Envoy requests a missing cluster only once, so without a placeholder every later call would wait until it times out
 // (verified with Envoy 1.40). socket is a path or the string form of an [agenttls.Agent].
 func PlaceholderCluster(name, node, socket string) *clusterv3.Cluster {
+	if strings.HasPrefix(name, RedirectedPrefix) {
+		node = withCluster(node, name)
+	}
+	return placeholder(name, node, socket)
+}
+
+// withCluster returns a value of [NodeHeader] that also passes the cluster name to the server, because the authority of
+// a redirected call does not identify the target.
+func withCluster(node, cluster string) string { return node + " " + cluster }
+
+func placeholder(name, node, socket string) *clusterv3.Cluster {
 	options := &upstreamv3.HttpProtocolOptions{
 		// An idle connection would use more memory than the rest of the cluster.
 		CommonHttpProtocolOptions: &corev3.HttpProtocolOptions{MaxRequestsPerConnection: number(1)},
@@ -56,8 +67,7 @@ func PlaceholderCluster(name, node, socket string) *clusterv3.Cluster {
 // explains why there are none or holds the call. If the agent is unreachable, calls fail over to clusterIP, unless it
 // is zero, because kube-proxy knows the live pods. socket must be a path.
 func UnreadyCluster(name, node, socket string, clusterIP netip.AddrPort) *clusterv3.Cluster {
-	// Pass the cluster name to the server, because the authority of a redirected call does not identify the target.
-	c := PlaceholderCluster(name, node+" "+name, socket)
+	c := placeholder(name, withCluster(node, name), socket)
 	if !clusterIP.IsValid() {
 		return c
 	}

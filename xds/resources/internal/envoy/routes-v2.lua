@@ -17,12 +17,20 @@ local function alias(host, port)
   return host .. port
 end
 
+local function is_grpc(headers)
+  local start = string.sub(headers:get("content-type") or "", 1, 17)
+  return start == "application/grpc" or start == "application/grpc+" or start == "application/grpc;"
+end
+
 function envoy_on_route(call)
   local headers = call:headers()
   local authority = string.lower(headers:get(":authority") or "")
-  local service = string.match(headers:get(":path") or "", "^/([%a_][%w_.]*)/[%a_][%w_]*$")
-  if service == nil or #service > 255 or #authority > 300 then
+  if #authority > 300 then
     return "unknown"
+  end
+  local service = string.match(headers:get(":path") or "", "^/([%a_][%w_.]*)/[%a_][%w_]*$")
+  if service == nil or #service > 255 then
+    service = ""
   end
   local host, port = string.match(authority, "^(.*)(:%d+)$")
   if host == nil then
@@ -31,15 +39,21 @@ function envoy_on_route(call)
   host = string.gsub(host, "%.$", "")
   local name, rest
   if loopback[host] then
-    if infrastructure(service) then
+    -- Only the path names the destination, whatever the content type.
+    if service == "" or infrastructure(service) then
       return "unknown"
     end
     name = NAMESPACE .. "/" .. service
-  elseif MODE == "all" then
-    rest = "at/" .. alias(host, port)
-    name = rest .. "/" .. service
   else
-    name = "at/" .. host .. port .. "/" .. service
+    -- The cluster without a service has all endpoints, and keeps the caller's HTTP version.
+    if not is_grpc(headers) then
+      service = ""
+    end
+    local target = "at/" .. (MODE == "all" and alias(host, port) or host .. port)
+    name = target .. "/" .. service
+    if MODE == "all" and service ~= "" then
+      rest = target
+    end
   end
   if MODE == "on-demand" or call:getCluster(name) ~= nil then
     return name
