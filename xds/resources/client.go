@@ -23,9 +23,8 @@ import (
 //
 //   - 1: the route table uses authorities verbatim and has no clusters for them.
 //   - 2: the route table resolves authorities like cluster DNS.
-//   - 3: listeners have no limits that an application could reach, and report call metrics. Routes end a call just
-//     before its deadline, so that it is counted as DEADLINE_EXCEEDED. Gateway API routes also apply to redirected
-//     calls.
+//   - 3: listeners have no limits that an application could reach, and report call metrics. Routes report a
+//     reset after the deadline as DEADLINE_EXCEEDED. Gateway API routes also apply to redirected calls.
 //   - 4: redirected connections that are not HTTP pass through, and mTLS sidecars tunnel any TCP.
 const BootstrapVersion = 4
 
