@@ -121,6 +121,7 @@ func restrictHistory(h callstats.History, namespace string) callstats.History {
 func restrictUnused(u callstats.Unused, namespace string) callstats.Unused {
 	u.Methods = slices.DeleteFunc(u.Methods, func(m callstats.UnusedMethod) bool { return m.Callee.Namespace != namespace })
 	u.Unlisted = slices.DeleteFunc(u.Unlisted, func(p callstats.Party) bool { return p.Namespace != namespace })
+	u.Tunneled = slices.DeleteFunc(u.Tunneled, func(p callstats.Party) bool { return p.Namespace != namespace })
 	u.Silent = restrictSilent(u.Silent, namespace)
 	return u
 }

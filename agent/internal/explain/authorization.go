@@ -3,10 +3,12 @@ package explain
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
@@ -37,6 +39,13 @@ func (c *call) authorize(r *kube.Record, port uint16, isEncrypted bool) result {
 	if c.transcoded != "" {
 		sent.Path, sent.IsGRPC = "/"+c.transcoded, true
 	}
+	if c.isTunneled() {
+		ports := resources.TunnelPorts(c.Directory, r.UID)
+		isGRPC := slices.Contains(ports, resources.TunnelPort{Port: port, GRPC: true})
+		sent = resources.TunnelTo(&r.Pod, resources.TunnelPort{Port: port, GRPC: isGRPC})
+		sent.Caller = caller
+		add("the connection is tunneled, so it is checked by port, not by method")
+	}
 	decision, rule := rules.Decide(sent)
 	switch decision {
 	case authz.Allowed:
@@ -51,15 +60,30 @@ func (c *call) authorize(r *kube.Record, port uint16, isEncrypted bool) result {
 		fmt.Sprintf("allow %s on port %d for workload %s or service account %s in namespace %s in a policy for %s (names must match exactly); see kubectl -n %s get fpauthz -o yaml",
 			sent.Path, port, caller.Workload, caller.ServiceAccount, caller.Namespace, authz.WorkloadOf(&r.Pod), r.Namespace),
 	}}
+	if sent.Tunnel {
+		refused = result{codeUnavailable, "", problem{
+			fmt.Sprintf("the connection is closed, because it is denied by %s", active),
+			fmt.Sprintf("add a rule with ports: [%d] and without grpc for workload %s in namespace %s to a policy for %s",
+				port, caller.Workload, caller.Namespace, authz.WorkloadOf(&r.Pod)),
+		}}
+	} else if c.isHTTP {
+		refused.code = httpForbidden
+	}
 	for _, p := range active {
 		if p.Err != nil {
 			refused.advice = fmt.Sprintf("correct policy %s: %v", p.Key(), p.Err)
 		}
 	}
-	if c.isHTTP {
-		refused.code = httpForbidden
-	}
 	return refused
+}
+
+// isTunneled reports whether the caller's sidecar tunnels the call's connection instead of parsing it.
+func (c *call) isTunneled() bool {
+	if !c.redirectNumber.IsValid() {
+		return false
+	}
+	to, _ := c.Redirection.Destination(c.redirectNumber)
+	return c.Redirection.Path(c.From, to) == redirection.Tunneled
 }
 
 // addTunnelRules adds which rules allow tunnels to each of a pod's ports, if the pod has policies.

@@ -21,11 +21,15 @@ import (
 
 const authorizationManifest = "../../../daemonset/components/controller/authorization.yaml"
 
-func kubectl(n *testbed.TLSNode, stdin string, args ...string) string {
-	n.T.Helper()
+func kubectlCommand(n *testbed.TLSNode, stdin string, args ...string) *exec.Cmd {
 	cmd := exec.Command(harness.Tool(n.T, "kubectl"), append(args, "--kubeconfig", n.API.Kubeconfig, "-n", n.API.NS, "--cache-dir", "")...)
 	cmd.Stdin = strings.NewReader(stdin)
-	out, err := cmd.CombinedOutput()
+	return cmd
+}
+
+func kubectl(n *testbed.TLSNode, stdin string, args ...string) string {
+	n.T.Helper()
+	out, err := kubectlCommand(n, stdin, args...).CombinedOutput()
 	if err != nil {
 		n.T.Fatalf("kubectl %s: %v\n%s", args, err, out)
 	}
@@ -90,8 +94,7 @@ func TestObservedCallsBecomeEnforcedRules(t *testing.T) {
 	}
 
 	t.Log("propose; the CRD comes while the agent runs")
-	kubectl(n, "", "apply", "-f", authorizationManifest)
-	kubectl(n, "", "wait", "--for=condition=Established", "crd/"+authz.Resource+"."+authz.Group)
+	installPolicies(n)
 	waitOutput(n, "policy propose "+ns, `from-web`, `- Say`, `observed for less than 7 days`)
 	proposed, _ := fingerpost("policy", "propose", ns)
 	// This policy is enforced first, and by itself would deny all calls.

@@ -1,0 +1,282 @@
+package mtls_test
+
+import (
+	"bufio"
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/fingerpost/fingerpost/internal/authz"
+	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/test/e2e/testbed"
+	"github.com/fingerpost/fingerpost/test/harness"
+)
+
+const sqlPort, cachePort, grpcPort, greeting = 5432, 6379, 50051, "hello\n"
+
+func withSQLPort(p *corev1.Pod) {
+	p.Spec.Containers[0].Ports = append(p.Spec.Containers[0].Ports, corev1.ContainerPort{ContainerPort: sqlPort})
+}
+
+// serveGreeting starts a server that speaks first, and returns its number of accepted connections.
+func serveGreeting(t *testing.T, p *testbed.TLSPod, port int) *atomic.Int64 {
+	var l net.Listener
+	must(t, p.Network.Do(func() (err error) {
+		l, err = net.Listen("tcp", fmt.Sprint(p.IP, ":", port))
+		return err
+	}))
+	t.Cleanup(func() { l.Close() })
+	accepted := &atomic.Int64{}
+	go func() {
+		for c, err := l.Accept(); err == nil; c, err = l.Accept() {
+			accepted.Add(1)
+			context.AfterFunc(t.Context(), func() { c.Close() })
+			fmt.Fprint(c, greeting)
+		}
+	}()
+	return accepted
+}
+
+// greet connects like an application, and returns nil if the server greets it. The connection stays open.
+func greet(t *testing.T, from, to *testbed.TLSPod) error {
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second) // a strict pod drops plaintext
+	defer cancel()
+	c, err := from.Network.Dial(ctx, "tcp", fmt.Sprint(to.IP, ":", sqlPort))
+	if err != nil {
+		return err
+	}
+	t.Cleanup(func() { c.Close() })
+	must(t, c.SetDeadline(time.Now().Add(testbed.Timeout)))
+	_, err = bufio.NewReader(c).ReadString('\n')
+	return err
+}
+
+// tunneler returns a function that asks a pod's sidecar for a tunnel as the workload, and returns the HTTP status.
+// Unlike a sidecar, it also asks for tunnels that the pod does not offer.
+func tunneler(n *testbed.TLSNode, workload string) func(to *testbed.TLSPod, port uint16) (int, error) {
+	id := mtls.Identity{Namespace: n.API.NS, ServiceAccount: workload, Workload: workload}
+	certificates := signCertificate(n.T, clusterCA(n), time.Hour, id.WorkloadName(), id.URI())
+	return func(to *testbed.TLSPod, port uint16) (int, error) {
+		transport := &http.Transport{ForceAttemptHTTP2: true, TLSClientConfig: &tls.Config{
+			InsecureSkipVerify: true, Certificates: certificates, ServerName: mtls.ServerName(string(to.Pod.UID), port),
+		}}
+		defer transport.CloseIdleConnections()
+		body, w := io.Pipe()
+		defer w.Close()
+		request := &http.Request{
+			Method: http.MethodConnect,
+			URL:    &url.URL{Scheme: "https", Host: fmt.Sprint(to.IP, ":", mtls.Port)},
+			Header: http.Header{"Content-Type": {"application/grpc"}},
+			Body:   body,
+		}
+		response, err := transport.RoundTrip(request.WithContext(n.T.Context()))
+		if err != nil {
+			return 0, err
+		}
+		return response.StatusCode, response.Body.Close()
+	}
+}
+
+// waitTunnel waits until a workload's request for a tunnel gets the HTTP status.
+func waitTunnel(n *testbed.TLSNode, workload string, to *testbed.TLSPod, port uint16, want int) {
+	n.T.Helper()
+	open := tunneler(n, workload)
+	harness.Eventually(n.T, testbed.Timeout, func() error {
+		if got, err := open(to, port); got != want {
+			return fmt.Errorf("a tunnel from %s to port %d of %s gets %d, want %d: %v", workload, port, to.ID, got, want, err)
+		}
+		return nil
+	})
+}
+
+func installPolicies(n *testbed.TLSNode) {
+	kubectl(n, "", "apply", "-f", authorizationManifest)
+	kubectl(n, "", "wait", "--for=condition=Established", "crd/"+authz.Resource+"."+authz.Group)
+}
+
+// policyFor returns a manifest whose rules have the workload web as their source.
+func policyFor(n *testbed.TLSNode, mode string, rules ...authz.Rule) string {
+	p := authz.New(n.API.NS, "all", mode, authz.Target{Kind: authz.KindNamespace})
+	for i, rule := range rules {
+		rule.Name = fmt.Sprint("rule-", i)
+		rule.Sources = []authz.Source{{Type: authz.TypeWorkload, Workload: &authz.Reference{Name: "web"}}}
+		p.Spec.Rules = append(p.Spec.Rules, rule)
+	}
+	text, err := json.Marshal(p)
+	must(n.T, err)
+	return string(text)
+}
+
+func TestOnlyNewSidecarsAcceptTunnelsAndOnlyToDeclaredPorts(t *testing.T) {
+	n := testbed.NewTLSNode(t, nil)
+	db := n.NewPod("db-1-a", mtls.Permissive, withSQLPort).StartSidecar()
+	old := n.NewPod("old-1-a", mtls.Permissive, withSQLPort, testbed.WithOldSidecar).StartSidecar()
+	serveGreeting(t, db, sqlPort)
+	toCache, toOld := serveGreeting(t, db, cachePort), serveGreeting(t, old, sqlPort)
+	waitTunnel(n, "web", db, sqlPort, http.StatusOK)
+	waitTunnel(n, "web", old, sqlPort, http.StatusNotFound)
+	for _, port := range []uint16{cachePort, mtls.Port, 15001, 15003} {
+		waitTunnel(n, "web", db, port, http.StatusNotFound)
+	}
+	if reached := toCache.Load() + toOld.Load(); reached > 0 {
+		t.Errorf("%d refused tunnels reached a server", reached)
+	}
+
+	t.Log("a Service declares the port")
+	n.Expose("cache", corev1.ServiceSpec{Ports: []corev1.ServicePort{{Name: "redis", Port: cachePort}}}, db.SetReady())
+	waitTunnel(n, "web", db, cachePort, http.StatusOK)
+
+	t.Log("a new agent sends the same routes")
+	routes := func() string {
+		return db.Sidecar.Admin(t, "/config_dump?resource=dynamic_route_configs&name_regex=inbound")
+	}
+	before := routes()
+	n.RestartAgent()
+	n.Agent.WaitAccepted(db.ID, "rds")
+	if after := routes(); after != before { // includes the time of the last change
+		t.Errorf("the routes changed from %s to %s", before, after)
+	}
+
+	t.Log("the Service is deleted")
+	kubectl(n, "", "delete", "service,endpointslice", "--all")
+	waitTunnel(n, "web", db, cachePort, http.StatusNotFound)
+}
+
+func TestObservedTunnelsBecomeEnforcedRules(t *testing.T) {
+	n := testbed.NewTLSNode(t, nil)
+	installPolicies(n)
+	ns, fingerpost := n.API.NS, askCluster(n)
+	db := n.NewPod("db-1-a", mtls.Strict, withSQLPort).StartSidecar()
+	accepted := serveGreeting(t, db, sqlPort)
+	web, ads := n.NewPod("web-1-a", mtls.Strict).StartSidecar(), n.NewPod("ads-1-a", mtls.Strict).StartSidecar()
+	harness.Eventually(t, testbed.Timeout, func() error { return greet(t, web, db) })
+
+	t.Log("propose, while the connection is open")
+	waitOutput(n, "authz propose "+ns, `name: tcp-from-web\s+ports:\s+- 5432\s`)
+	proposed, _ := fingerpost("authz", "propose", ns)
+	kubectl(n, proposed, "apply", "-f", "-")
+
+	t.Log("shadow")
+	waitOutput(n, "explain pod "+db.ID, `port 5432: allowed by db/tcp-from-web; others are allowed in shadow mode only`)
+	db.Sidecar.WaitFor(t, testbed.Timeout, func() error {
+		if !strings.Contains(db.Sidecar.Admin(t, "/config_dump?resource=dynamic_route_configs"), "tcp-from-web") {
+			return fmt.Errorf("the sidecar lacks the policy; %s", n.Agent.Part("authorization"))
+		}
+		return nil
+	})
+	must(t, greet(t, ads, db))
+	waitOutput(n, "authz denials "+ns, `Deployment/db +\S+/ads +TCP:5432 +1\+? +1 +0 +\S+ +denied`)
+	waitOutput(n, "authz enforce "+ns, `previously allowed calls.*/ads to TCP:5432`, `nothing was changed`)
+
+	t.Log("enforce")
+	fingerpost("authz", "enforce", ns, "--force")
+	waitTunnel(n, "probe", db, sqlPort, http.StatusForbidden)
+	must(t, greet(t, web, db)) // the server has now accepted all earlier connections
+	before := accepted.Load()
+	for range 5 {
+		if greet(t, ads, db) == nil {
+			t.Error("the server greets a denied caller")
+		}
+	}
+	must(t, greet(t, web, db))
+	if got := accepted.Load() - before; got != 1 {
+		t.Errorf("the server accepted %d connections, want only the allowed one", got)
+	}
+	waitOutput(n, "authz denials "+ns, `/ads +TCP:5432 +\S+ +1 +[1-5] +\S+ +denied`)
+}
+
+func TestPermissivePodOnlyCountsTunnelsThatNoRuleAllows(t *testing.T) {
+	n := testbed.NewTLSNode(t, nil)
+	installPolicies(n)
+	n.LabelNamespace(mtls.Permissive)
+	kubectl(n, policyFor(n, authz.ModeEnforce, authz.Rule{}), "apply", "-f", "-")
+	db := n.NewPod("db-1-a", "", withSQLPort).StartSidecar().Serve(cartService)
+	serveGreeting(t, db, sqlPort)
+	waitTunnel(n, "ads", db, grpcPort, http.StatusForbidden)
+	waitTunnel(n, "web", db, grpcPort, http.StatusOK)
+	waitTunnel(n, "web", db, sqlPort, http.StatusOK)
+	waitOutput(n, "authz denials "+n.API.NS, `/web +TCP:5432 +1\+? +1 +0 +\S+ +denied`)
+	waitOutput(n, "authz enforce --dry-run "+n.API.NS, `only counted.*/web to TCP:5432`)
+
+	n.LabelNamespace(mtls.Strict)
+	waitTunnel(n, "web", db, sqlPort, http.StatusForbidden)
+	kubectl(n, policyFor(n, authz.ModeEnforce, authz.Rule{Ports: []int32{sqlPort}}), "apply", "-f", "-")
+	waitTunnel(n, "web", db, sqlPort, http.StatusOK)
+	waitTunnel(n, "web", db, grpcPort, http.StatusForbidden)
+}
+
+func TestMethodRulesRevealTunneledGRPCAndCannotBeBypassed(t *testing.T) {
+	n := testbed.NewTLSNode(t, nil)
+	installPolicies(n)
+	ns := n.API.NS
+	cart, web := startServer(n, "cart-1-a", mtls.Strict, cartService), n.NewPod("web-1-a", mtls.Strict).StartSidecar()
+	address := fmt.Sprint(cart.IP, ":", grpcPort)
+	// waitCall waits until a call on a new connection ends with the code, and the server sees the account.
+	waitCall := func(code codes.Code, account string) {
+		t.Helper()
+		harness.Eventually(t, testbed.Timeout, func() error {
+			conn := web.Dial(address)
+			defer conn.Close()
+			if _, got, err := callAs(t, conn, cartService); status.Code(err) != code || got != account {
+				return fmt.Errorf("the server sees %q, want %q: %v", got, account, err)
+			}
+			return nil
+		})
+	}
+	methods := func(name string) authz.Rule {
+		return authz.Rule{GRPC: []authz.GRPCService{{Service: cartService, Methods: []string{name}}}}
+	}
+	explain := "explain call /shop.v1.Cart/Say --from " + web.ID + " --authority " + address
+	waitCall(codes.OK, "") // no sidecar adds a header in a tunnel
+	waitOutput(n, "authz propose "+ns, `- 50051`, `hide their methods.*rule with grpc.*/web to TCP:50051`)
+	waitOutput(n, "calls --unused", `Cart/Say`, `may be in use.*Deployment/cart.*rule with grpc`)
+
+	kubectl(n, policyFor(n, authz.ModeEnforce, authz.Rule{Ports: []int32{sqlPort}}), "apply", "-f", "-")
+	waitCall(codes.Unavailable, "")
+	waitOutput(n, explain, `UNAVAILABLE`, `checked by port`, `rule with ports: \[50051\]`)
+
+	kubectl(n, policyFor(n, authz.ModeShadow, methods("Other")), "apply", "-f", "-")
+	waitCall(codes.OK, "web")
+	waitOutput(n, "authz propose "+ns, `- Say`)
+
+	kubectl(n, policyFor(n, authz.ModeEnforce, methods("Other")), "apply", "-f", "-")
+	waitCall(codes.PermissionDenied, "")
+	waitOutput(n, explain, `PERMISSION_DENIED`)
+
+	say := methods("Say")
+	say.Ports = []int32{grpcPort}
+	kubectl(n, policyFor(n, authz.ModeEnforce, say), "apply", "-f", "-")
+	waitCall(codes.OK, "web")
+	waitOutput(n, explain, `allowed by rule all/rule-0`)
+	waitTunnel(n, "web", cart, grpcPort, http.StatusForbidden)
+}
+
+func TestAPIServerRejectsInvalidPorts(t *testing.T) {
+	n := testbed.NewTLSNode(t, nil)
+	installPolicies(n)
+	for ports, want := range map[string]string{
+		"[]":      "at least 1 items",
+		"[0]":     "greater than or equal to 1",
+		"[65536]": "less than or equal to 65535",
+		`["sql"]`: "must be of type integer",
+	} {
+		cmd := kubectlCommand(n, strings.Replace(policyFor(n, authz.ModeEnforce, authz.Rule{Ports: []int32{1}}), "[1]", ports, 1),
+			"apply", "-f", "-")
+		if out, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(out), want) {
+			t.Errorf("ports %s: %v: %s", ports, err, out)
+		}
+	}
+}
