@@ -27,8 +27,9 @@ type (
 	Waited        explain.Waited   // the response of /wait
 	Decision      journal.Decision // a row of /decisions
 
-	ProxyView = explain.Proxy // a row of /proxies
-	CallsView = explain.SidecarCalls
+	ProxyView        = explain.Proxy // a row of /proxies
+	CallsView        = explain.SidecarCalls
+	UnmarkedPortView = explain.UnmarkedPort
 )
 
 // SetFailing replaces Failing, and the summary at the start of Verdict, with summary. Use it when call metrics from

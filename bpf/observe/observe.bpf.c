@@ -91,6 +91,14 @@ struct {
 	__type(value, __u32); // always 0
 } fp_open SEC(".maps");
 
+// The destinations that each local address has connected to. The key's local_port is 0.
+struct {
+	__uint(type, BPF_MAP_TYPE_LRU_HASH);
+	__uint(max_entries, 16384);
+	__type(key, struct connection);
+	__type(value, __u64); // start of the latest established connection; CLOCK_MONOTONIC, nanoseconds
+} fp_dialed SEC(".maps");
+
 struct {
 	__uint(type, BPF_MAP_TYPE_PERCPU_ARRAY);
 	__uint(max_entries, 1);
@@ -115,6 +123,13 @@ static __always_inline void track_connection(struct ip from, __u16 from_port, st
 		bpf_map_delete_elem(&fp_open, connection);
 	else
 		bpf_map_update_elem(&fp_open, connection, &zero, BPF_ANY);
+}
+
+static __always_inline void record_dialed(struct ip from, struct ip to, __u16 to_port, __u64 opened)
+{
+	__u64 connection[] = {from.first, from.second, to.first, to.second, half_word(0, to_port)};
+
+	bpf_map_update_elem(&fp_dialed, connection, &opened, BPF_ANY);
 }
 
 static __always_inline struct observed *get_or_create_stats(struct ip to, __u16 port)
@@ -246,6 +261,7 @@ int fp_sockops(struct bpf_sock_ops *ctx)
 	case BPF_SOCK_OPS_ACTIVE_ESTABLISHED_CB:
 		m->open = 0;
 		RECORD_OUTCOME(ok, END_OK);
+		record_dialed(from, to, port, m->opened);
 		// There is no sample if the SYN was retransmitted without TCP timestamps.
 		if (srtt >> 3)
 			record_rtt(o, t, srtt >> 3);

@@ -247,22 +247,20 @@ func (o *Observer) Read() error {
 	if o.closed {
 		return os.ErrClosed
 	}
-	// Kernel timestamps use the monotonic clock.
-	var mono unix.Timespec
-	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &mono); err != nil {
+	boot, err := bootTime()
+	if err != nil {
 		return err
 	}
-	now := time.Now()
 	stats := map[netip.Addr][]Stat{}
 	add := func(d *programDestination, v *programObserved) {
 		s := newStat(d, v)
-		s.Last = now.Add(time.Duration(int64(v.Last) - mono.Nano()))
+		s.Last = boot.Add(time.Duration(v.Last))
 		if int(v.End) < len(ends) && v.End > 0 {
-			s.End, s.Opened = ends[v.End], now.Add(time.Duration(int64(v.Opened)-mono.Nano()))
+			s.End, s.Opened = ends[v.End], boot.Add(time.Duration(v.Opened))
 		}
 		stats[s.Destination.Addr()] = append(stats[s.Destination.Addr()], s)
 	}
-	err := errors.ErrUnsupported
+	err = errors.ErrUnsupported
 	if !o.oneByOne {
 		if err = readBatches(o.objects.FpObserved, add); err != nil {
 			o.oneByOne, refused = true, err
@@ -288,19 +286,57 @@ func (o *Observer) Open() ([]Connection, error) {
 	if o == nil {
 		return nil, nil
 	}
+	var open []Connection
+	err := readMap(o, o.objects.FpOpen, func(c *programConnection, _ *uint32) {
+		open = append(open, Connection{netip.AddrPortFrom(newAddr(c.Local), c.LocalPort), netip.AddrPortFrom(newAddr(c.Remote), c.RemotePort)})
+	})
+	return open, err
+}
+
+// Dialed is a destination that a local pod has connected to.
+type Dialed struct {
+	From netip.Addr
+	To   netip.AddrPort
+	// Last is when the latest established connection was started.
+	Last time.Time
+}
+
+// Dialed returns the destinations of the connections that were established after the observer started, whether or not
+// they are still open. At most the 16,384 most recent pairs of source address and destination are kept.
+func (o *Observer) Dialed() ([]Dialed, error) {
+	if o == nil {
+		return nil, nil
+	}
+	boot, err := bootTime()
+	if err != nil {
+		return nil, err
+	}
+	var all []Dialed
+	err = readMap(o, o.objects.FpDialed, func(c *programConnection, last *uint64) {
+		to := netip.AddrPortFrom(newAddr(c.Remote), c.RemotePort)
+		all = append(all, Dialed{From: newAddr(c.Local), To: to, Last: boot.Add(time.Duration(*last))})
+	})
+	return all, err
+}
+
+// bootTime returns the time at which the monotonic clock, which kernel timestamps use, was 0.
+func bootTime() (time.Time, error) {
+	var mono unix.Timespec
+	err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &mono)
+	return time.Now().Add(-time.Duration(mono.Nano())), err
+}
+
+// readMap calls add for each entry of one of the observer's maps.
+func readMap[K, V any](o *Observer, m *ebpf.Map, add func(*K, *V)) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.closed {
-		return nil, os.ErrClosed
+	switch {
+	case o.closed:
+		return os.ErrClosed
+	case o.oneByOne:
+		return readOneByOne(m, add)
 	}
-	var open []Connection
-	add := func(c *programConnection, _ *uint32) {
-		open = append(open, Connection{netip.AddrPortFrom(newAddr(c.Local), c.LocalPort), netip.AddrPortFrom(newAddr(c.Remote), c.RemotePort)})
-	}
-	if o.oneByOne {
-		return open, readOneByOne(o.objects.FpOpen, add)
-	}
-	return open, readBatches(o.objects.FpOpen, add)
+	return readBatches(m, add)
 }
 
 func readBatches[K, V any](m *ebpf.Map, add func(*K, *V)) error {

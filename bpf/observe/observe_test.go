@@ -356,3 +356,29 @@ func TestOpenConnections(t *testing.T) {
 	p.End()
 	want()
 }
+
+func TestDialedDestinationsOutliveTheirConnections(t *testing.T) {
+	w := newNetwork(t).observe()
+	to, to6 := otherIP+":50051", "["+otherIP6+"]:50051"
+	w.listen(to)
+	w.listen(to6)
+	p, started := w.start(w.pod, w.cgroup), time.Now()
+	p.do("ok", "many 10 1 %s", to)
+	p.do("ok", "dial a %s", to6)
+	p.do("refused", "dial b %s", otherIP+":50052")
+	p.End()
+	dialed, err := w.Dialed()
+	if err != nil {
+		t.Fatal(err)
+	}
+	var got []string
+	for _, d := range dialed {
+		if got = append(got, fmt.Sprint(d.From, " ", d.To)); d.Last.Before(started) {
+			t.Errorf("%+v is older than the pod", d)
+		}
+	}
+	slices.Sort(got)
+	if want := []string{podIP + " " + to, podIP6 + " " + to6}; !slices.Equal(got, want) {
+		t.Errorf("dialed %v, want %v", got, want)
+	}
+}

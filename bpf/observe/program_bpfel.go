@@ -68,6 +68,7 @@ type programTotals struct {
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
+	programMapFpDialed   = "fp_dialed"
 	programMapFpObserved = "fp_observed"
 	programMapFpOpen     = "fp_open"
 	programMapFpSockets  = "fp_sockets"
@@ -126,6 +127,7 @@ type programProgramSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type programMapSpecs struct {
+	FpDialed   *ebpf.MapSpec `ebpf:"fp_dialed"`
 	FpObserved *ebpf.MapSpec `ebpf:"fp_observed"`
 	FpOpen     *ebpf.MapSpec `ebpf:"fp_open"`
 	FpSockets  *ebpf.MapSpec `ebpf:"fp_sockets"`
@@ -158,6 +160,7 @@ func (o *programObjects) Close() error {
 //
 // It can be passed to loadProgramObjects or ebpf.CollectionSpec.LoadAndAssign.
 type programMaps struct {
+	FpDialed   *ebpf.Map `ebpf:"fp_dialed"`
 	FpObserved *ebpf.Map `ebpf:"fp_observed"`
 	FpOpen     *ebpf.Map `ebpf:"fp_open"`
 	FpSockets  *ebpf.Map `ebpf:"fp_sockets"`
@@ -166,6 +169,7 @@ type programMaps struct {
 
 func (m *programMaps) Close() error {
 	return _ProgramClose(
+		m.FpDialed,
 		m.FpObserved,
 		m.FpOpen,
 		m.FpSockets,

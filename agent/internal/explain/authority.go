@@ -390,6 +390,7 @@ func (c *call) explainDirect(conn *connection) {
 		} else if c.From != "" && len(c.clients) == 0 && strings.HasPrefix(r.advice, "nothing") {
 			r.advice += "; " + c.offerSidecar()
 		}
+		c.adviseMarking(conn, &r)
 		c.set(r)
 	}
 }

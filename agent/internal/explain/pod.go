@@ -51,6 +51,10 @@ func (e *Explainer) Pod(ctx context.Context, id string) (*Explanation, error) {
 	for _, p := range pod.GRPCPorts() {
 		out.add("marked", "port %d by %s", p.Port, p.Why)
 	}
+	for _, port := range pod.TentativePorts() {
+		out.add("tentative", "port %d has grpc in its name, and counts as gRPC once it responds to a query", port)
+	}
+	e.addUnmarked(out, id)
 	for _, ep := range pod.Endpoints {
 		ready := map[nodecache.PodState]string{nodecache.Serving: "ready", nodecache.Draining: "terminating", nodecache.Absent: "not ready"}[ep.State()]
 		out.add("service", "endpoint of %s, %s; %s according to its EndpointSlice", ep.Service.Front, describeTargetPorts(ep.Service), ready)

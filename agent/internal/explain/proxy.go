@@ -14,6 +14,10 @@ type Proxy struct {
 	// its pod, if there is one.
 	Outdated []string `json:"outdated,omitempty"`
 	Restart  string   `json:"restart,omitempty"`
+	// Unmarked lists up to 32 ports that the pod has connected to, and that may serve gRPC without being marked.
+	// UnmarkedUnknown is the reason if connections that bypass the sidecar cannot be listed.
+	Unmarked        []UnmarkedPort `json:"unmarked_ports,omitempty"`
+	UnmarkedUnknown string         `json:"unmarked_ports_unknown,omitempty"`
 }
 
 // SidecarCalls reports whether a sidecar handles its pod's calls.

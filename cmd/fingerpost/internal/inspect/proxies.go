@@ -31,7 +31,10 @@ CALLS shows how the application's calls reach the client:
   direct      the client is a proxyless gRPC client
 
 TLS is the mTLS mode: permissive, strict, or uncertified (a permissive sidecar
-that has no valid certificate and uses plaintext). See "fingerpost tls status".`,
+that has no valid certificate and uses plaintext). See "fingerpost tls status".
+
+The notes also list the ports that pods connect to and that are not marked as
+gRPC, each with the command that marks it.`,
 	example: `  # List the clients in all namespaces
   fingerpost proxies -A
 
@@ -64,7 +67,9 @@ that has no valid certificate and uses plaintext). See "fingerpost tls status".`
 		"NAMESPACE": {}, // omitted
 		"CLIENT":    {Head: "ID", Kind: cli.Name, Text: func(r *proxyRow) string { return r.Value.ID }},
 	},
-	notes: func(rows []proxyRow) []string { return append(describeProblems(rows), adviseRestarts(rows)...) },
+	notes: func(rows []proxyRow) []string {
+		return slices.Concat(describeProblems(rows), adviseRestarts(rows), adviseMarking(rows))
+	},
 }
 
 // discoveryTypes lists the xDS resource types in display order.
@@ -163,6 +168,12 @@ func describeProblems(rows []proxyRow) []string {
 		if r.Value.Calls.State == agent.CallsNone {
 			add(r, "no calls: "+r.Value.Calls.Reason)
 		}
+		for _, p := range r.Value.Unmarked {
+			add(r, "connects to the unmarked "+p.String())
+		}
+		if why := r.Value.UnmarkedUnknown; why != "" {
+			add(r, "cannot list all unmarked ports: "+why)
+		}
 		if len(r.Value.Outdated) > 0 {
 			add(r, "outdated: "+strings.Join(r.Value.Outdated, "; "))
 		}
@@ -181,12 +192,32 @@ func describeProblems(rows []proxyRow) []string {
 func adviseRestarts(rows []proxyRow) []string {
 	var commands []string
 	for i := range rows {
-		if command := rows[i].Value.Restart; command != "" && !slices.Contains(commands, "  "+command) {
-			commands = append(commands, "  "+command)
+		commands = append(commands, rows[i].Value.Restart)
+	}
+	return listCommands("to replace outdated sidecars:", commands)
+}
+
+// adviseMarking returns the commands that mark the unmarked ports.
+func adviseMarking(rows []proxyRow) []string {
+	var commands []string
+	for i := range rows {
+		for _, p := range rows[i].Value.Unmarked {
+			commands = append(commands, p.Command)
 		}
 	}
-	if len(commands) == 0 {
+	return listCommands("if an unmarked port serves gRPC, mark it:", commands)
+}
+
+// listCommands returns the heading and the distinct, non-empty commands, or nothing if there are none.
+func listCommands(heading string, commands []string) []string {
+	var lines []string
+	for _, command := range commands {
+		if command != "" && !slices.Contains(lines, "  "+command) {
+			lines = append(lines, "  "+command)
+		}
+	}
+	if len(lines) == 0 {
 		return nil
 	}
-	return append([]string{"to replace outdated sidecars:"}, commands...)
+	return append([]string{heading}, lines...)
 }

@@ -26,8 +26,12 @@ func TestClientRowNamesNoResourceOfAnotherNamespace(t *testing.T) {
 	}
 	p.Warnings = []string{"pods of billing/pay are not ready", "10.0.0.9 does not answer", "it asked for too much"}
 	p.Types = map[string]ads.TypeStatus{"cds": {Withheld: withheld, Nack: &ads.Nack{Error: "Error adding cluster(s) shop/a.B, billing/bank.v1.Pay: no"}}}
+	p.Unmarked = []agent.UnmarkedPortView{{Namespace: "billing"}, {Namespace: "shop"}}
 
 	hideOtherNamespaces(&p, "shop")
+	if len(p.Unmarked) != 1 || p.Unmarked[0].Namespace != "shop" {
+		t.Errorf("the unmarked ports %v are left", p.Unmarked)
+	}
 	if len(p.Upstreams) != len(own) || len(p.Types["cds"].Withheld) != len(own) {
 		t.Errorf("%v and %v are left, want %v", p.Upstreams, p.Types["cds"].Withheld, own)
 	}

@@ -1,0 +1,129 @@
+package explain
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/fingerpost/fingerpost/bpf/observe"
+	"github.com/fingerpost/fingerpost/internal/health"
+	"github.com/fingerpost/fingerpost/xds/resources"
+)
+
+// maxUnmarkedPorts is the maximum number of unmarked ports that are listed for one pod.
+const maxUnmarkedPorts = 32
+
+// dialedPorts finds the unmarked ports that this node's pods have connected to. It serves one request.
+type dialedPorts struct {
+	*Explainer
+	// direct holds the connections that bypass the sidecar, by source address. whyUnknown explains why there are none.
+	direct     map[netip.Addr][]observe.Dialed
+	whyUnknown string
+	// requested holds the on-demand clusters by pod. Each tunnel destination has one.
+	requested map[string][]string
+	// at caches unmarkedPortAt. The zero value stands for a port that is not listed.
+	at map[netip.AddrPort]UnmarkedPort
+}
+
+func (e *Explainer) newDialedPorts() *dialedPorts {
+	d := &dialedPorts{
+		Explainer: e,
+		direct:    map[netip.Addr][]observe.Dialed{},
+		requested: e.Publisher.RequestedClusters(),
+		at:        map[netip.AddrPort]UnmarkedPort{},
+	}
+	if e.Redirection == nil {
+		return d
+	}
+	observer := e.Paths.Observer()
+	dialed, err := observer.Dialed()
+	if observer == nil {
+		d.whyUnknown = "connection observation is off: " + cmp.Or(e.Health.Get(health.Observe).OffMessage(), "restarting")
+	} else if err != nil {
+		d.whyUnknown = "failed to read the observed connections: " + err.Error()
+	}
+	for _, c := range dialed {
+		d.direct[c.From] = append(d.direct[c.From], c)
+	}
+	return d
+}
+
+// unmarked returns the sorted unmarked ports that a pod ("namespace/name") has connected to, and the reason if the list
+// lacks direct connections. It returns nothing for a pod whose connections are not redirected.
+func (d *dialedPorts) unmarked(id string) (ports []UnmarkedPort, whyUnknown string) {
+	namespace, name, _ := strings.Cut(id, "/")
+	pod := d.Store.Pod(namespace, name)
+	if pod == nil || d.Redirection == nil || !d.Redirection.RedirectsPod(id) {
+		return nil, ""
+	}
+	add := func(to netip.AddrPort) {
+		p, ok := d.at[to]
+		if !ok {
+			if p, ok = unmarkedPortAt(d.Directory, to); !ok || p.isLikelyOther {
+				p = UnmarkedPort{}
+			}
+			d.at[to] = p
+		}
+		if p.Port != 0 {
+			ports = append(ports, p)
+		}
+	}
+	for _, from := range append([]netip.Addr{pod.Addr}, pod.More...) {
+		for _, c := range d.direct[from] {
+			if c.Last.After(pod.Created) { // otherwise an earlier pod had the address
+				add(c.To)
+			}
+		}
+	}
+	for _, cluster := range d.requested[id] {
+		if number, isTunnel, _ := resources.ParseTCPCluster(cluster); isTunnel {
+			if to, ok := d.Redirection.Destination(number); ok {
+				add(to)
+			}
+		}
+	}
+	slices.SortFunc(ports, UnmarkedPort.compare)
+	ports = slices.CompactFunc(ports, func(p, q UnmarkedPort) bool { return p.compare(q) == 0 })
+	return ports[:min(len(ports), maxUnmarkedPorts)], d.whyUnknown
+}
+
+// addUnmarked adds the unmarked ports that a pod has connected to.
+func (e *Explainer) addUnmarked(out *Explanation, id string) {
+	ports, whyUnknown := e.newDialedPorts().unmarked(id)
+	for _, p := range ports {
+		out.add("unmarked", "the pod connects to %s; if that serves gRPC, mark it: %s", p, p.Command)
+	}
+	if whyUnknown != "" {
+		out.add("unmarked", "cannot list all unmarked ports that the pod connects to: %s", whyUnknown)
+	}
+}
+
+// ProxiesWithPorts is like [Explainer.Proxies], and adds the unmarked ports.
+func (e *Explainer) ProxiesWithPorts() []Proxy {
+	rows, dialed := e.Proxies(), e.newDialedPorts()
+	for i := range rows {
+		rows[i].Unmarked, rows[i].UnmarkedUnknown = dialed.unmarked(rows[i].Identity.Pod)
+	}
+	return rows
+}
+
+// adviseMarking adds the command that marks the port of a gRPC call, if the port is unmarked. It replaces the result's
+// advice only if the call succeeds.
+func (c *call) adviseMarking(conn *connection, r *result) {
+	if c.isHTTP || !conn.canRedirect {
+		return
+	}
+	for _, to := range c.dialedAddresses(&conn.to) {
+		p, ok := unmarkedPortAt(c.Directory, to)
+		switch {
+		case !ok:
+			continue
+		case r.code == codeOK:
+			r.advice = p.advice()
+		default:
+			c.add("unmarked", "%s", p.advice())
+		}
+		return
+	}
+}

@@ -1,0 +1,132 @@
+package explain
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/fingerpost/fingerpost/internal/annotations"
+	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/nodecache"
+)
+
+// UnmarkedPort is a port that is not marked as gRPC, but may serve it.
+type UnmarkedPort struct {
+	Namespace string `json:"namespace"`
+	// Object is the Service, or the workload or pod if no Service has the port, such as service/cart.
+	Object string `json:"object"`
+	Port   uint16 `json:"port"`
+	// Command marks the port as gRPC.
+	Command string `json:"command"`
+
+	isLikelyOther bool // its name or appProtocol suggests another protocol
+}
+
+// String returns a phrase such as "port 80 of service/cart in namespace shop".
+func (p UnmarkedPort) String() string {
+	return fmt.Sprintf("port %d of %s in namespace %s", p.Port, p.Object, p.Namespace)
+}
+
+func (p UnmarkedPort) compare(q UnmarkedPort) int {
+	return cmp.Or(cmp.Compare(p.Namespace, q.Namespace), cmp.Compare(p.Object, q.Object), cmp.Compare(p.Port, q.Port))
+}
+
+func (p UnmarkedPort) advice() string {
+	return fmt.Sprintf("if %s serves gRPC, mark it: %s", p, p.Command)
+}
+
+// otherProtocols are words in port names that indicate a protocol other than plaintext gRPC.
+var otherProtocols = []string{
+	"amqp", "dns", "http", "https", "kafka", "memcached", "metrics", "mongo", "mongodb", "mysql", "postgres",
+	"postgresql", "redis", "tls",
+}
+
+// unmarkedPortAt returns the port of a Service or pod at an address, and whether it is unmarked. It prefers to mark the
+// Service, which restarts no pod.
+func unmarkedPortAt(dir *nodecache.Directory, to netip.AddrPort) (UnmarkedPort, bool) {
+	if name, ok := dir.ServiceAt(to.Addr()); ok {
+		return unmarkedServicePort(dir, name, func(_ *nodecache.ServiceEndpoint, port, _ uint16) bool {
+			return port == to.Port()
+		})
+	}
+	pod, ok := dir.PodViewAt(to.Addr())
+	if !ok || !isUnmarked(dir, pod, to.Port()) {
+		return UnmarkedPort{}, false
+	}
+	for _, e := range pod.Endpoints {
+		isPort := func(e *nodecache.ServiceEndpoint, _, target uint16) bool {
+			return e.Endpoint.Pod == pod.UID && target == to.Port()
+		}
+		if p, ok := unmarkedServicePort(dir, e.Service.Key(), isPort); ok {
+			return p, true
+		}
+	}
+	return unmarkedPodPort(pod, to.Port()), true
+}
+
+// isUnmarked reports whether the agent knows nothing about the protocol of a pod's port, and will not query it.
+func isUnmarked(dir *nodecache.Directory, pod nodecache.PodView, port uint16) bool {
+	isDeclared := slices.ContainsFunc(pod.Declared, func(d nodecache.Declared) bool { return d.Port == port })
+	if port == mtls.Port || isDeclared || pod.IsMarked(port) || pod.Excludes(port) ||
+		pod.AllowsQueries() && slices.Contains(pod.TentativePorts(), port) {
+		return false
+	}
+	info := dir.CollectResult(pod.Owner).Info
+	return info == nil || !slices.ContainsFunc(info.For(pod.Pod), func(p nodecache.PortInfo) bool { return p.Port == port })
+}
+
+// unmarkedServicePort returns the first port of a Service that matches for an endpoint with a pod, and whether that
+// pod's target port is unmarked.
+func unmarkedServicePort(
+	dir *nodecache.Directory, name nodecache.Name, matches func(e *nodecache.ServiceEndpoint, port, target uint16) bool,
+) (UnmarkedPort, bool) {
+	s := dir.Service(name)
+	if s == nil {
+		return UnmarkedPort{}, false
+	}
+	for _, port := range s.Ports {
+		for i := range s.Endpoints {
+			e := &s.Endpoints[i]
+			target, ok := e.Slice.Target(s.Front, port)
+			if !ok || e.Pod.Pod == nil || !matches(e, port.Port, target) {
+				continue
+			}
+			protocol := "grpc"
+			if !e.Pod.AllowsQueries() {
+				protocol = "kubernetes.io/h2c" // the marker must also rule out TLS
+			}
+			p := UnmarkedPort{Namespace: name.Namespace, Object: "service/" + name.Name, Port: port.Port}
+			p.Command = patchCommand(p, fmt.Sprintf(`{"spec":{"ports":[{"port":%d,"appProtocol":%q}]}}`, p.Port, protocol))
+			p.isLikelyOther = e.Pod.DeclaresOtherProtocol(target) ||
+				slices.ContainsFunc(strings.Split(port.Name, "-"), func(w string) bool { return slices.Contains(otherProtocols, w) })
+			return p, isUnmarked(dir, e.Pod, target)
+		}
+	}
+	return UnmarkedPort{}, false
+}
+
+// unmarkedPodPort describes a port that no Service targets. Its command keeps the ports that are already annotated.
+func unmarkedPodPort(pod nodecache.PodView, port uint16) UnmarkedPort {
+	var ports []string
+	for _, h := range pod.Hints {
+		if h.Why == nodecache.WhyAnnotation {
+			ports = append(ports, strconv.Itoa(int(h.Port)))
+		}
+	}
+	value := strings.Join(append(ports, strconv.Itoa(int(port))), ",")
+	patch := fmt.Sprintf(`{"metadata":{"annotations":{%q:%q}}}`, annotations.GRPCPort, value)
+	p := UnmarkedPort{Namespace: pod.Namespace, Object: "pod/" + pod.Name, Port: port}
+	if target := format.RolloutTarget(pod.Workload); target != "" {
+		p.Object, patch = target, `{"spec":{"template":`+patch+`}}`
+	}
+	p.Command = patchCommand(p, patch)
+	return p
+}
+
+func patchCommand(p UnmarkedPort, patch string) string {
+	return fmt.Sprintf("kubectl -n %s patch %s -p %s", p.Namespace, p.Object, shellQuote(patch))
+}
