@@ -50,6 +50,8 @@ type ClusterOptions struct {
 	// ClosesCallers makes the sidecar send GOAWAY to an application that calls the cluster, as a server does when it
 	// shuts down.
 	ClosesCallers bool
+	// Tunnel is set if the cluster's streams are tunnels.
+	Tunnel bool
 }
 
 // Limits for mirrored requests.
@@ -74,6 +76,9 @@ func Cluster(name string, o ClusterOptions) *clusterv3.Cluster {
 	if o.Mirror {
 		options.CommonHttpProtocolOptions.MaxStreamDuration = duration(maxMirrorDuration)
 		options.GetExplicitHttpConfig().GetHttp2ProtocolOptions().InitialStreamWindowSize = number(maxMirrorBuffer)
+	}
+	if o.Tunnel {
+		options.GetExplicitHttpConfig().GetHttp2ProtocolOptions().InitialStreamWindowSize = number(tunnelWindow)
 	}
 	if o.ClosesCallers {
 		closeCallers(options)

@@ -52,6 +52,10 @@ func TunnelListener(port uint16, series uint32, o ListenerOptions) *listenerv3.L
 func httpRedirectListener(name string, port uint16, series uint32, o ListenerOptions) *listenerv3.Listener {
 	m := egressManager(o)
 	m.StatPrefix = Redirect
+	if o.Version >= 4 {
+		// Otherwise Envoy rejects HTTP/1.0 requests without a Host header, which health checkers send.
+		m.HttpProtocolOptions.DefaultHostForHttp_10 = "unknown.invalid"
+	}
 	setRedirectRoutes(m, series, o.Version)
 	return forRedirection(listener(name, "0.0.0.0", port, m), series)
 }

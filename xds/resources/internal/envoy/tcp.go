@@ -27,6 +27,10 @@ const (
 	tcpConnectTimeout = 10 * time.Second
 	// tcpClusterTimeout is how long a connection waits for its cluster. It covers the restart of an agent.
 	tcpClusterTimeout = 30 * time.Second
+	// tunnelWindow is how many bytes the caller's sidecar accepts ahead of its application. When a server closes the
+	// connection first, its sidecar resets the stream, and drops the data that does not fit in the window. See
+	// https://github.com/envoyproxy/envoy/issues/28329.
+	tunnelWindow = 16 << 20
 	// callerKey is the filter state that session affinity hashes.
 	callerKey = "fingerpost.node"
 )
@@ -80,6 +84,7 @@ func filterState(key, format string) *statev3.FilterStateValue {
 func TunnelCluster(name string, affinity bool) *clusterv3.Cluster {
 	return Cluster(name, ClusterOptions{
 		Policy: &nodecache.Policy{RoundRobin: true, Affinity: affinity, ConnectTimeout: tcpConnectTimeout},
+		Tunnel: true,
 	})
 }
 
