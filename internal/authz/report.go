@@ -14,7 +14,7 @@ const (
 	MaxDays = 35
 )
 
-// RevealMethods tells users how to make sidecars parse gRPC connections to a workload's pod IPs instead of tunneling them.
+// RevealMethods tells users how to make sidecars parse gRPC connections to pod IPs instead of tunneling them.
 const RevealMethods = "to record the methods, give the server a policy in shadow mode that has a rule with grpc, " +
 	"and restart its callers"
 

@@ -57,7 +57,8 @@ func (c *call) authorize(r *kube.Record, port uint16, isEncrypted bool) result {
 	}
 	refused := result{codePermissionDenied, authz.Refusal(authz.FormatCaller(caller.Workload, caller.URI().String()), sent.Path, active.String()), problem{
 		fmt.Sprintf("the call is denied by %s", active),
-		fmt.Sprintf("allow %s on port %d for workload %s or service account %s in namespace %s in a policy for %s (names must match exactly); see kubectl -n %s get fpauthz -o yaml",
+		fmt.Sprintf("allow %s on port %d for workload %s or service account %s in namespace %s in a policy for %s "+
+			"(names must match exactly); see kubectl -n %s get fpauthz -o yaml",
 			sent.Path, port, caller.Workload, caller.ServiceAccount, caller.Namespace, authz.WorkloadOf(&r.Pod), r.Namespace),
 	}}
 	if sent.Tunnel {

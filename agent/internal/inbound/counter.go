@@ -1,4 +1,5 @@
-// Package inbound aggregates the reports of sidecars with mTLS: received calls and tunnels per day, and failed handshakes.
+// Package inbound aggregates the reports of sidecars with mTLS: received calls and tunnels per day, and failed
+// handshakes.
 //
 //	metric ─ParseCounter─▶ Counter ─Totals.Update─▶ delta ─▶ Log ─▶ authz.Report
 //

@@ -68,7 +68,8 @@ func TestTunnelsAreSavedWhereOlderAgentsDoNotSeeThem(t *testing.T) {
 	for _, row := range r.Rows {
 		got = append(got, fmt.Sprint(row.Method, " ", row.Port, row.Exists, row.Counts))
 	}
-	if want := []string{"TCP:5432 5432 false {2 0 0 true}", "TCP:6379 6379 false {0 2 0 false}"}; !slices.Equal(got, want) {
+	want := []string{"TCP:5432 5432 false {2 0 0 true}", "TCP:6379 6379 false {0 2 0 false}"}
+	if !slices.Equal(got, want) {
 		t.Errorf("rows: %q, want %q", got, want)
 	}
 	if ports := l.TunneledPorts(0, start)[server]; !slices.Equal(ports, []uint16{5432}) {

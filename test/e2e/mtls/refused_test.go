@@ -36,7 +36,8 @@ func issuerOf(t *testing.T, p *testbed.TLSPod) (id string) {
 }
 
 func clusterCA(n *testbed.TLSNode) tls.Certificate {
-	secret, err := n.API.Client.CoreV1().Secrets(n.Control.Namespace).Get(n.T.Context(), protocol.CAName, metav1.GetOptions{})
+	secrets := n.API.Client.CoreV1().Secrets(n.Control.Namespace)
+	secret, err := secrets.Get(n.T.Context(), protocol.CAName, metav1.GetOptions{})
 	must(n.T, err)
 	ca, err := tls.X509KeyPair(secret.Data[corev1.TLSCertKey], secret.Data[corev1.TLSPrivateKeyKey])
 	must(n.T, err)
@@ -51,7 +52,9 @@ func newKey(t *testing.T) *ecdsa.PrivateKey {
 
 func signCertificate(t *testing.T, by tls.Certificate, left time.Duration, name string, uris ...*url.URL) []tls.Certificate {
 	key, now := newKey(t), time.Now()
-	template := &x509.Certificate{NotBefore: now.Add(-time.Hour), NotAfter: now.Add(left), URIs: uris, DNSNames: []string{name}}
+	template := &x509.Certificate{
+		NotBefore: now.Add(-time.Hour), NotAfter: now.Add(left), URIs: uris, DNSNames: []string{name},
+	}
 	der, err := x509.CreateCertificate(rand.Reader, template, by.Leaf, key.Public(), by.PrivateKey)
 	must(t, err)
 	return []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}

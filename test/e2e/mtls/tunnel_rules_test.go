@@ -96,7 +96,7 @@ func waitTunnel(n *testbed.TLSNode, workload string, to *testbed.TLSPod, port ui
 	open := tunneler(n, workload)
 	harness.Eventually(n.T, testbed.Timeout, func() error {
 		if got, err := open(to, port); got != want {
-			return fmt.Errorf("a tunnel from %s to port %d of %s gets %d, want %d: %v", workload, port, to.ID, got, want, err)
+			return fmt.Errorf("%s to port %d of %s gets %d, want %d: %v", workload, port, to.ID, got, want, err)
 		}
 		return nil
 	})
@@ -267,14 +267,14 @@ func TestMethodRulesRevealTunneledGRPCAndCannotBeBypassed(t *testing.T) {
 func TestAPIServerRejectsInvalidPorts(t *testing.T) {
 	n := testbed.NewTLSNode(t, nil)
 	installPolicies(n)
+	valid := policyFor(n, authz.ModeEnforce, authz.Rule{Ports: []int32{1}})
 	for ports, want := range map[string]string{
 		"[]":      "at least 1 items",
 		"[0]":     "greater than or equal to 1",
 		"[65536]": "less than or equal to 65535",
 		`["sql"]`: "must be of type integer",
 	} {
-		cmd := kubectlCommand(n, strings.Replace(policyFor(n, authz.ModeEnforce, authz.Rule{Ports: []int32{1}}), "[1]", ports, 1),
-			"apply", "-f", "-")
+		cmd := kubectlCommand(n, strings.Replace(valid, "[1]", ports, 1), "apply", "-f", "-")
 		if out, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(out), want) {
 			t.Errorf("ports %s: %v: %s", ports, err, out)
 		}

@@ -19,7 +19,8 @@ func TestTransitionAllowsTheTunnelsThatAnyPolicyAllows(t *testing.T) {
 	}
 	r.Policies = append(r.Policies, shadow(5432), shadow(6379))
 	for _, port := range []uint16{5432, 6379} {
-		if result, _ := (authz.Rules{newTransition(r)}).Decide(authz.Call{Tunnel: true, Port: port}); result != authz.Allowed {
+		result, _ := authz.Rules{newTransition(r)}.Decide(authz.Call{Tunnel: true, Port: port})
+		if result != authz.Allowed {
 			t.Errorf("a tunnel to port %d is %s", port, result)
 		}
 	}

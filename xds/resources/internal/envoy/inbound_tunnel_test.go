@@ -156,7 +156,8 @@ func TestTunnelsMatchNoMethodRuleAndReachNoUndeclaredPort(t *testing.T) {
 	if stats := s.Admin(t, "/stats?filter=upstream_cx_total"); strings.Count(stats, ": 0\n") != 2 {
 		t.Errorf("the sidecar connected to the application:\n%s", stats)
 	}
-	if status := s.sendRaw(t, authz.Call{Caller: callers[0], Port: s.ports[1]}, ":authority=1:1", connect); status != "200" {
+	status := s.sendRaw(t, authz.Call{Caller: callers[0], Port: s.ports[1]}, ":authority=1:1", connect)
+	if status != "200" {
 		t.Errorf("an allowed tunnel has the status %q", status)
 	}
 }
