@@ -16,7 +16,10 @@ import (
 // abortAtServer aborts a client's connection at the server's socket.
 func (h *host) abortAtServer(c net.Conn) {
 	h.t.Helper()
-	inbound := reset.Connection{Pod: c.RemoteAddr().(*net.TCPAddr).AddrPort(), Remote: c.LocalAddr().(*net.TCPAddr).AddrPort()}
+	inbound := reset.Connection{
+		Pod:    c.RemoteAddr().(*net.TCPAddr).AddrPort(),
+		Remote: c.LocalAddr().(*net.TCPAddr).AddrPort(),
+	}
 	err := withCapabilities([]int{unix.CAP_BPF, unix.CAP_NET_ADMIN}, func() error {
 		sockets, err := h.resetter.Sockets([]reset.Connection{inbound})
 		if err != nil || len(sockets) != 1 {

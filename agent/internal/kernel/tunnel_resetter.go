@@ -38,7 +38,7 @@ type TunnelSidecars interface {
 
 // TunnelResetter closes the open inbound tunnels that a pod's sidecar would no longer accept. Envoy cannot do that.
 //
-//	inbound routes change ──RTDS──▶ sidecar lists its tunnels ──▶ Report ──denied──▶ Run resets the mTLS connection
+//	inbound routes change ──RTDS──▶ sidecar lists its tunnels ──▶ Report ──denied──▶ Run resets
 //
 // It keeps nothing about allowed tunnels, so an agent restart loses nothing. It is safe for concurrent use.
 type TunnelResetter struct {

@@ -58,7 +58,8 @@ func tunnelEntry(local, remote string, port uint16) *accesslog.HTTPAccessLogEntr
 }
 
 func TestOnlyDeniedTunnelsOfTheReportingPodAreReset(t *testing.T) {
-	strict, permissive := newSidecar(nodecache.TLSStrict, authz.ModeEnforce), newSidecar(nodecache.TLSPermissive, authz.ModeEnforce)
+	strict := newSidecar(nodecache.TLSStrict, authz.ModeEnforce)
+	permissive := newSidecar(nodecache.TLSPermissive, authz.ModeEnforce)
 	shadow := newSidecar(nodecache.TLSStrict, authz.ModeShadow)
 	for name, c := range map[string]struct {
 		sidecar *oneSidecar

@@ -14,7 +14,8 @@ func TestTunnelLogIsOnOnlyAfterAChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		pod := &nodecache.Pod{UID: "uid", Name: "cart", Common: &nodecache.Common{}}
 		p := &Publisher{}
-		s := &tlsStream{requests: &clusterRequests{publisher: p}, own: resources.SidecarTLS{Pod: pod, BootstrapVersion: 4}}
+		s := &tlsStream{requests: &clusterRequests{publisher: p}}
+		s.own = resources.SidecarTLS{Pod: pod, BootstrapVersion: 4}
 		p.tlsStreams = map[xds.Scope]*tlsStream{"sidecar": s}
 		routes := func(version string) func() {
 			return func() { s.noteRoutesLocked([]*xds.Resource{{ID: xds.ID{Type: xds.Route}, Version: version}}) }

@@ -63,7 +63,8 @@ func (c *guardedCluster) apply(manifest string) error {
 func (c *guardedCluster) waitDenied(text string) {
 	c.t.Helper()
 	harness.Eventually(c.t, testbed.Timeout, func() error {
-		err := c.run("", "kubectl", "apply", "--dry-run=server", "-f", c.previous+"/components/controller/authorization.yaml")
+		manifest := c.previous + "/components/controller/authorization.yaml"
+		err := c.run("", "kubectl", "apply", "--dry-run=server", "-f", manifest)
 		switch {
 		case text == "":
 			return err

@@ -31,7 +31,8 @@ type rollbackGuard struct {
 func newRollbackGuard(api *kubeclient.Client, log *slog.Logger) *rollbackGuard {
 	g := &rollbackGuard{api: api, log: log, changed: make(chan struct{}, 1)}
 	wake := func() { notify.Wake(g.changed) }
-	g.crds = kubeclient.NewObjects[metav1.PartialObjectMetadata](api, authz.CRDsPath, "metadata.name="+authz.CRDName, wake)
+	const onlyOurs = "metadata.name=" + authz.CRDName
+	g.crds = kubeclient.NewObjects[metav1.PartialObjectMetadata](api, authz.CRDsPath, onlyOurs, wake)
 	g.policies = kubeclient.NewObjects[authz.PortsUsage](api, authz.PoliciesPath, "", wake)
 	return g
 }
