@@ -11,7 +11,10 @@ import (
 
 // cost compares sidecars, with and without mTLS, to minimal Envoys. It requires root, a controller and a network
 // namespace per pod, which TestCost in test/e2e/mtls sets up.
-var cost = benchmark{names: costNames(), run: runCost}
+var cost = benchmark{names: namesOf(compareCosts(nil)), run: runCost}
+
+// maxOverhead is the target for a sidecar's cost, relative to a minimal Envoy's.
+const maxOverhead = 0.10
 
 // compareCosts converts TestCost's measurements to results.
 func compareCosts(figures map[string]float64) (results []result) {
@@ -20,17 +23,14 @@ func compareCosts(figures map[string]float64) (results []result) {
 		{"tls-noise", "pair-again", "pair"}, {"plaintext-noise", "minimal-again", "minimal"},
 	} {
 		for _, f := range []struct{ name, unit string }{{"/p50", "us"}, {"/p99", "us"}, {"/cpu", "us"}, {"/memory", "MB"}} {
-			results = append(results, newResult("cost/"+c.name+f.name, f.unit, figures[c.way+f.name], figures[c.baseline+f.name]))
+			r := newResult("cost/"+c.name+f.name, f.unit, figures[c.way+f.name], figures[c.baseline+f.name])
+			if r.Name == "cost/plaintext/cpu" {
+				r.requireAtMost(1 + maxOverhead)
+			}
+			results = append(results, r)
 		}
 	}
 	return results
-}
-
-func costNames() (names []string) {
-	for _, r := range compareCosts(nil) {
-		names = append(names, r.Name)
-	}
-	return names
 }
 
 func runCost(ctx context.Context, r *runner) ([]result, error) {

@@ -55,6 +55,25 @@ func newResult(name, unit string, value, baseline float64) result {
 	return result{Name: name, Unit: unit, Value: value, Baseline: baseline, Ratio: ratio(value, baseline)}
 }
 
+// requireAtMost sets the target to a maximum factor of the baseline.
+func (r *result) requireAtMost(factor float64) {
+	met := r.Value <= factor*r.Baseline
+	r.Target, r.Met = fmt.Sprintf("at most %.2f x baseline", factor), &met
+}
+
+// requireAtLeast sets the target to a minimum factor of the baseline.
+func (r *result) requireAtLeast(factor float64) {
+	met := r.Value >= factor*r.Baseline
+	r.Target, r.Met = fmt.Sprintf("at least %.2f x baseline", factor), &met
+}
+
+func namesOf(results []result) (names []string) {
+	for _, r := range results {
+		names = append(names, r.Name)
+	}
+	return names
+}
+
 // ratio is above 1 if value is lower than baseline. All values below 0.01 units are treated as equal.
 func ratio(value, baseline float64) float64 { return max(baseline, 0.01) / max(value, 0.01) }
 
@@ -83,7 +102,7 @@ type benchmark struct {
 
 // benchmarks lists the benchmarks in execution order.
 var benchmarks = []benchmark{
-	oneChange, propagation, flatness, start, watches, relist, sidecars, cost, idle, redirected, greedy,
+	oneChange, propagation, flatness, start, watches, relist, sidecars, cost, tunnel, idle, redirected, greedy,
 	balance,
 }
 

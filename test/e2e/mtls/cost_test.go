@@ -13,6 +13,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -25,9 +26,9 @@ import (
 )
 
 var (
-	costBlocks = flag.Int("cost-blocks", 1, "how often TestCost starts new Envoys")
+	costBlocks = flag.Int("cost-blocks", 1, "how often TestCost and TestTunnelCost start new Envoys")
 	costRounds = flag.Int("cost-rounds", 1, "rounds of calls in each block")
-	costFile   = flag.String("cost-file", "", "where TestCost and TestIdleCost write their figures, for make bench")
+	costFile   = flag.String("cost-file", "", "where the cost tests write their figures, for make bench")
 )
 
 // way is one proxy setup between a caller and a server.
@@ -46,18 +47,47 @@ type way struct {
 //	pair, pair-again         two minimal Envoys with mTLS: a listener, a route and a static cluster each
 //	minimal, minimal-again   one such Envoy, in plaintext
 func TestCost(t *testing.T) {
-	samples := map[string][]float64{}
+	compareWays(t, func(n *testbed.TLSNode) []measurer {
+		ways := []*way{
+			sidecarWay(n, "tls", mtls.Strict), sidecarWay(n, "plaintext", mtls.Disabled),
+			staticWay(n, "pair", true), staticWay(n, "pair-again", true),
+			staticWay(n, "minimal", false), staticWay(n, "minimal-again", false),
+		}
+		var all []measurer
+		for _, w := range ways {
+			testbed.WaitAnsweredBy(n.T, w.conn, w.service, w.name+"-1-server")
+			all = append(all, w)
+		}
+		for _, w := range ways[:2] {
+			if clusters := w.envoys[len(w.envoys)-1].Admin(n.T, "/clusters"); !strings.Contains(clusters, sharedSuffix+"::") {
+				n.T.Fatalf("%s: the calls do not use a shared cluster:\n%s", w.name, clusters)
+			}
+		}
+		return all
+	})
+}
+
+// sharedSuffix ends the name of the cluster for all gRPC calls to a redirected destination.
+const sharedSuffix = "/grpc.health.any"
+
+// figures holds samples by the name WAY/FIGURE.
+type figures map[string][]float64
+
+func (f figures) add(way, figure string, value float64) {
+	f[way+"/"+figure] = append(f[way+"/"+figure], value)
+}
+
+// measurer is a setup that adds one round of samples.
+type measurer interface{ measure(*testing.T, figures) }
+
+// compareWays measures the setups that start returns, in alternation, and writes the figures.
+func compareWays(t *testing.T, start func(*testbed.TLSNode) []measurer) {
+	samples := figures{}
 	for block := range *costBlocks {
 		t.Run(fmt.Sprint(block), func(t *testing.T) {
-			n := testbed.NewTLSNode(t, nil)
-			ways := []way{
-				sidecarWay(n, "tls", mtls.Strict), sidecarWay(n, "plaintext", mtls.Disabled),
-				staticWay(n, "pair", true), staticWay(n, "pair-again", true),
-				staticWay(n, "minimal", false), staticWay(n, "minimal-again", false),
-			}
+			ways := start(testbed.NewTLSNode(t, nil))
 			for _, w := range ways {
-				testbed.WaitAnsweredBy(t, w.conn, w.service, w.name+"-1-server")
-				w.measure(t, map[string][]float64{})
+				w.measure(t, figures{})
 			}
 			for round := range *costRounds {
 				for i := range ways {
@@ -70,59 +100,66 @@ func TestCost(t *testing.T) {
 }
 
 // writeFigures logs the median of each figure, and writes the medians to the file of -cost-file.
-func writeFigures(t *testing.T, samples map[string][]float64) {
-	figures := map[string]float64{}
+func writeFigures(t *testing.T, samples figures) {
+	medians := map[string]float64{}
 	for name, values := range samples {
-		slices.Sort(values)
-		figures[name] = values[len(values)/2]
+		medians[name] = quantile(values, 0.5)
 		if way, figure := filepath.Split(name); figure == "p50" {
-			figures[way+"p99"] = values[len(values)*99/100]
+			medians[way+"p99"] = quantile(values, 0.99)
 		}
 	}
-	text, err := json.Marshal(figures)
+	text, err := json.Marshal(medians)
 	must(t, err)
 	if t.Log(string(text)); *costFile != "" {
 		must(t, os.WriteFile(*costFile, text, 0o644))
 	}
 }
 
+func quantile(values []float64, q float64) float64 {
+	return slices.Sorted(slices.Values(values))[int(q*float64(len(values)))]
+}
+
 // measure samples the latency of sequential calls and the CPU time of concurrent calls, in microseconds, and memory use
 // in MB.
-func (w *way) measure(t *testing.T, samples map[string][]float64) {
-	const single, callers, each = 50, 16, 20
-	add := func(figure string, value float64) {
-		samples[w.name+"/"+figure] = append(samples[w.name+"/"+figure], value)
-	}
-	call := func() {
-		if _, err := testbed.Call(t, w.conn, w.service); err != nil {
-			t.Errorf("%s: %v", w.name, err)
-		}
-	}
+func (w *way) measure(t *testing.T, samples figures) {
+	const single = 50
 	for range single {
 		began := time.Now()
-		call()
-		add("p50", float64(time.Since(began).Microseconds()))
+		w.call(t)
+		samples.add(w.name, "p50", float64(time.Since(began).Microseconds()))
 	}
-	before := w.cpu(t)
-	var all sync.WaitGroup
-	for range callers {
-		all.Go(func() {
-			for range each {
-				call()
-			}
-		})
-	}
-	all.Wait()
-	add("cpu", float64((w.cpu(t)-before).Microseconds())/(callers*each))
+	samples.add(w.name, "cpu", w.cpuPerCall(t))
 	kB := 0
 	for _, e := range w.envoys {
 		kB += testbed.ProcStatus(t, e.Pid(), "RssAnon")
 	}
-	add("memory", float64(kB)*1024/1e6)
+	samples.add(w.name, "memory", float64(kB)*1024/1e6)
 }
 
-func (w *way) cpu(t *testing.T) (sum time.Duration) {
-	for _, e := range w.envoys {
+func (w *way) call(t *testing.T) {
+	if _, err := testbed.Call(t, w.conn, w.service); err != nil {
+		t.Errorf("%s: %v", w.name, err)
+	}
+}
+
+// cpuPerCall makes concurrent calls, and returns the CPU time of the Envoys in microseconds per call.
+func (w *way) cpuPerCall(t *testing.T) float64 {
+	const callers, each = 16, 20
+	before := envoyCPU(t, w.envoys...)
+	var all sync.WaitGroup
+	for range callers {
+		all.Go(func() {
+			for range each {
+				w.call(t)
+			}
+		})
+	}
+	all.Wait()
+	return float64((envoyCPU(t, w.envoys...) - before).Microseconds()) / (callers * each)
+}
+
+func envoyCPU(t *testing.T, envoys ...*harness.Envoy) (sum time.Duration) {
+	for _, e := range envoys {
 		sum += cpuTime(t, e.Pid())
 	}
 	return sum
@@ -143,9 +180,9 @@ func cpuTime(t *testing.T, pid int) (sum time.Duration) {
 	return sum
 }
 
-func sidecarWay(n *testbed.TLSNode, name, mode string) way {
+func sidecarWay(n *testbed.TLSNode, name, mode string) *way {
 	server := n.NewPod(name+"-1-server", mode)
-	w := way{name: name, service: "shop.v1." + name, server: server}
+	w := &way{name: name, service: "shop.v1." + name, server: server}
 	if mode != mtls.Disabled {
 		w.envoys = append(w.envoys, server.StartSidecar().Sidecar.Envoy)
 	}
@@ -155,9 +192,9 @@ func sidecarWay(n *testbed.TLSNode, name, mode string) way {
 	return w
 }
 
-func staticWay(n *testbed.TLSNode, name string, withTLS bool) way {
+func staticWay(n *testbed.TLSNode, name string, withTLS bool) *way {
 	server, caller := n.NewPod(name+"-1-server", mtls.Disabled).Serve(cartService), n.NewPod("web"+name+"-1-a", mtls.Disabled)
-	w := way{name: name, service: cartService, server: server, conn: caller.Dial("127.0.0.1:15008")}
+	w := &way{name: name, service: cartService, server: server, conn: caller.Dial("127.0.0.1:15008")}
 	start := func(p *testbed.TLSPod, toPort int, downstream, upstream string) {
 		admin := filepath.Join(filepath.Dir(n.AdminSocket), p.Pod.Name)
 		config := fmt.Sprintf(minimalEnvoy, admin, downstream, server.IP, toPort, upstream)

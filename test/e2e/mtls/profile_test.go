@@ -7,6 +7,7 @@ import (
 	"flag"
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"net"
 	"os/exec"
 	"path/filepath"
@@ -26,7 +27,10 @@ import (
 	"github.com/fingerpost/fingerpost/xds/bootstrap"
 )
 
-var callgrind = flag.Bool("callgrind", false, "TestProfile counts instructions, for make profile-sidecar")
+var (
+	callgrind = flag.Bool("callgrind", false, "TestProfile counts instructions, for make profile-sidecar")
+	cpuRounds = flag.Int("cpu-rounds", 0, "TestProfile measures the CPU time of redirected calls in this many rounds")
+)
 
 const luaField = "inline_cluster_specifier_plugin"
 
@@ -38,13 +42,13 @@ var parts = []struct {
 	{"reports: latencies", []string{"histograms"}},
 	{"reports: counters", []string{"envoy.access_loggers.stats", "access_log_options"}},
 	{"filters of the log of failed calls and of the access log", []string{"envoy.access_loggers.http_grpc", "envoy.access_loggers.stdout"}},
-	{"Lua that computes the cluster", []string{luaField}},
+	{"selection of the cluster", []string{luaField, "cluster_header"}},
 	{"header with the redirected address", []string{"early_header_mutation_extensions", "vhost_header", "request_headers_to_remove"}},
 	{"clusters on demand", []string{"envoy.filters.http.on_demand"}},
 	{"retries", []string{"retry_policy"}},
 	{"status of calls past their deadline", []string{"response_headers_to_add"}},
-	{"deadline, outlier detection, localities, disabled filters", []string{
-		"max_stream_duration", "outlier_detection", "common_lb_config",
+	{"outlier detection, localities, disabled filters", []string{
+		"outlier_detection", "common_lb_config",
 		"envoy.filters.http.grpc_json_transcoder", "envoy.filters.http.stateful_session", "envoy.filters.http.rbac",
 	}},
 	{"`x-forwarded-client-cert`", []string{"forward_client_cert_details"}},
@@ -53,8 +57,8 @@ var parts = []struct {
 }
 
 // TestProfile counts the instructions per call that each part of a sidecar's configuration costs. Envoy has no symbols,
-// so the test copies real sidecar listeners into one Envoy, removing one more part from each copy. Without -callgrind,
-// it only checks that each part exists and each copy works.
+// so the test copies real sidecar listeners into one Envoy, removing one more part from each copy. With -cpu-rounds,
+// it measures CPU time under load instead. Without flags, it only checks that each part exists and each copy works.
 func TestProfile(t *testing.T) {
 	n := testbed.NewTLSNode(t, nil)
 	p := &profile{t: t, node: n, way: sidecarWay(n, "cart", mtls.Disabled), removed: map[string]bool{}}
@@ -69,6 +73,11 @@ func TestProfile(t *testing.T) {
 				t.Errorf("no sidecar has %s", key)
 			}
 		}
+	}
+
+	if *cpuRounds > 0 {
+		p.printCPU(columns[0])
+		return
 	}
 
 	// With one thread, the caller and the server batch their frames deterministically.
@@ -108,7 +117,7 @@ type object = map[string]any
 
 // profile holds the listener copies for [TestProfile]. They listen in the server's network namespace.
 type profile struct {
-	way
+	*way
 	t                   *testing.T
 	node                *testbed.TLSNode
 	certificate, key    []byte
@@ -120,6 +129,7 @@ type profile struct {
 // which is nil if the listener lacks the part.
 func (p *profile) addCopies(dump map[string]string, name string) []*grpc.ClientConn {
 	listener := field(p.findResource(dump, "dynamic_listeners "+name), "active_state", "listener")
+	listener["filter_chains"] = listener["filter_chains"].([]any)[:1] // the chain for HTTP
 	chain := field(listener, "filter_chains")
 	manager := field(chain, "filters", "typed_config")
 	delete(manager, "rds")
@@ -142,20 +152,23 @@ func (p *profile) addCopies(dump map[string]string, name string) []*grpc.ClientC
 	return conns
 }
 
-// addCopy gives a copy its own address, and gives its cluster the name that Lua computes for that address.
+// addCopy gives a copy its own address, and gives its cluster the name that the route computes for that address.
 func (p *profile) addCopy(listener, cluster object) *grpc.ClientConn {
 	listener, cluster = p.parse(p.encode(listener)), p.parse(p.encode(cluster))
 	name, host, port := listener["name"], fmt.Sprint("127.100.100.", 100+len(p.listeners)), 20000+len(p.listeners)
 	switch name {
 	case "capture":
-		cluster["name"] = "to/" + host + "/" + p.service
+		cluster["name"] = "to/" + host + sharedSuffix
 	case "egress":
 		cluster["name"] = fmt.Sprintf("at/%s:%d/%s", host, port, p.service)
 	default:
 		host, cluster["name"] = p.server.IP, fmt.Sprint(name, port)
 	}
-	if route := field(listener, "filter_chains", "filters", "typed_config", "route_config", "virtual_hosts", "routes", "route"); route[luaField] == nil {
-		route["cluster"] = cluster["name"]
+	virtualHost := field(listener, "filter_chains", "filters", "typed_config", "route_config", "virtual_hosts")
+	for _, r := range virtualHost["routes"].([]any) {
+		if route, ok := r.(object)["route"].(object); ok && route[luaField] == nil && route["cluster_header"] == nil {
+			route["cluster"] = cluster["name"]
+		}
 	}
 	listener["name"], listener["address"] = fmt.Sprint(name, port), object{"socket_address": object{"address": host, "port_value": port}}
 	p.listeners, p.clusters = append(p.listeners, listener), append(p.clusters, cluster)
@@ -226,6 +239,39 @@ func (p *profile) countMinimal(withTLS bool) int {
 	e := p.startEnvoy(p.parse(fmt.Sprintf(minimalEnvoy, "", socket, p.server.IP, 50051, "")))
 	defer e.Stop()
 	return p.countInstructions(e, p.dial(p.server.IP, mtls.Port, withTLS))
+}
+
+// printCPU prints the CPU time of each part, as a percentage of a minimal Envoy's. All copies run in one process, and
+// each figure is the median of the differences within a round, so that drift does not affect it.
+func (p *profile) printCPU(conns []*grpc.ClientConn) {
+	minimal, envoys := staticWay(p.node, "minimal", false), []*harness.Envoy{p.startEnvoy(p.bootstrap())}
+	testbed.WaitAnsweredBy(p.t, minimal.conn, minimal.service, minimal.server.Pod.Name)
+	ways := []*way{minimal, {service: p.service, conn: conns[0], envoys: envoys}}
+	for i, part := range parts {
+		if conn := conns[i+1]; conn != nil {
+			ways = append(ways, &way{name: part.name, service: p.service, conn: conn, envoys: envoys})
+		}
+	}
+	rounds := make([][]float64, *cpuRounds) // CPU time by way
+	for r := range rounds {
+		rounds[r] = make([]float64, len(ways))
+		for _, i := range rand.Perm(len(ways)) {
+			rounds[r][i] = ways[i].cpuPerCall(p.t)
+		}
+	}
+	printRow := func(name string, cost func(cpu []float64) float64) {
+		var percent []float64
+		for _, cpu := range rounds {
+			percent = append(percent, 100*cost(cpu)/cpu[0])
+		}
+		fmt.Printf("| %s | %.1f |\n", name, quantile(percent, 0.5))
+	}
+	fmt.Println("| CPU time of a redirected call | % of a minimal Envoy |\n|---|---|")
+	for i := 2; i < len(ways); i++ {
+		printRow(ways[i].name, func(cpu []float64) float64 { return cpu[i-1] - cpu[i] })
+	}
+	printRow("the rest", func(cpu []float64) float64 { return cpu[len(cpu)-1] })
+	printRow("**sidecar**", func(cpu []float64) float64 { return cpu[1] })
 }
 
 // threadEvents matches the number of a thread and its instructions, in callgrind's status.
