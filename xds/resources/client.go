@@ -354,6 +354,10 @@ func (c *Client) checkEnvoy(node *corev3.Node) {
 	if c.Shape >= 3 && !hasExtension(node, extension{"envoy.formatter", envoy.CELFormatter}) {
 		c.noCEL = true
 		c.warn("Envoy was built without %s: calls that exceed their deadline may fail with UNAVAILABLE", envoy.CELFormatter)
+		if c.Redirection().Detects {
+			c.Shape = 3 // later listeners for redirected connections use the formatter
+			c.warn("protocol detection requires %s; serving bootstrap version 3 instead", envoy.CELFormatter)
+		}
 	}
 	if c.OnDemand && !hasExtension(node, extension{"envoy.filters.http", envoy.OnDemandFilter}) {
 		c.OnDemand = false

@@ -32,7 +32,7 @@ func TestOnlyEnvoysWithCELGetRouteTablesThatUseIt(t *testing.T) {
 		var served []string
 		for _, scope := range client.Scopes() {
 			for _, r := range update.Set {
-				if r.Type != xds.Route || r.Scope != scope || slices.Contains(served, r.Name) {
+				if r.Type != xds.Route || r.Scope != scope || r.Name == c.RedirectTableOf(4) || slices.Contains(served, r.Name) {
 					continue
 				}
 				served = append(served, r.Name)
@@ -41,8 +41,27 @@ func TestOnlyEnvoysWithCELGetRouteTablesThatUseIt(t *testing.T) {
 				}
 			}
 		}
-		if want := []string{resources.RouteName, c.RedirectTable(), c.RedirectTableOf(4)}; !slices.Equal(served, want) {
+		if want := []string{resources.RouteName, c.RedirectTable()}; !slices.Equal(served, want) {
 			t.Errorf("without %q: route tables %q, want %q", without, served, want)
 		}
+	}
+}
+
+// The listeners of version 4 use the formatter themselves.
+func TestEnvoyWithoutCELGetsRedirectListenersOfVersionThree(t *testing.T) {
+	node := envoyNode(40, "envoy.formatter.cel")
+	node.Metadata.Fields[resources.MetaBootstrapVersion] = structpb.NewStringValue("4")
+	node.Metadata.Fields[resources.MetaRedirect] = structpb.NewStringValue("true")
+	client, err := resources.ParseClient(node)
+	if err != nil {
+		t.Fatal(err)
+	}
+	listeners, err := newWorld(t).c.RedirectListeners(0x5d9)
+	if err != nil {
+		t.Fatal(err)
+	}
+	listeners = slices.DeleteFunc(listeners, func(r *xds.Resource) bool { return !slices.Contains(client.Scopes(), r.Scope) })
+	if len(listeners) != 1 || bytes.Contains(listeners[0].Body.GetValue(), []byte("%CEL(")) {
+		t.Errorf("got %d listeners, want one without CEL", len(listeners))
 	}
 }

@@ -21,9 +21,6 @@ const RedirectHeader = envoy.RedirectHeader
 // IsRedirected reports whether a cluster is for redirected calls.
 func IsRedirected(cluster string) bool { return strings.HasPrefix(cluster, envoy.RedirectedPrefix) }
 
-// redirectTableVersions lists the bootstrap versions that have their own route table for redirected calls.
-var redirectTableVersions = []int{3, 4}
-
 // setRedirectSeries removes the route tables of the previous series of redirect addresses, if the series has changed.
 func (c *Compiler) setRedirectSeries(series uint32) {
 	c.mu.Lock()
@@ -32,11 +29,9 @@ func (c *Compiler) setRedirectSeries(series uint32) {
 		return
 	}
 	for namespace := range c.modes {
-		for _, version := range redirectTableVersions {
-			name := envoy.RedirectTableName(c.redirectSeries, version)
-			c.remove(xds.Route, name, redirectTableScope(namespace))
-			c.remove(xds.Route, name, noCELRedirectTableScope(namespace))
-		}
+		c.remove(xds.Route, envoy.RedirectTableName(c.redirectSeries, 3), noCELRedirectTableScope(namespace))
+		c.remove(xds.Route, envoy.RedirectTableName(c.redirectSeries, 3), redirectTableScope(namespace))
+		c.remove(xds.Route, envoy.RedirectTableName(c.redirectSeries, 4), redirectTableScope(namespace))
 	}
 	c.redirectSeries = series
 }
@@ -65,11 +60,11 @@ func (c *Compiler) compileRedirectTable(namespace string, routed []routedHost) {
 	if c.redirectSeries == 0 {
 		return
 	}
-	for _, version := range redirectTableVersions {
-		table := envoy.RedirectTable(c.redirectSeries, version, c.redirectHosts(routed, version))
-		c.publish(xds.Route, table.GetName(), noCELRedirectTableScope(namespace), table)
-		c.publish(xds.Route, table.GetName(), redirectTableScope(namespace), envoy.WithDeadlineStatus(table))
-	}
+	v3 := envoy.RedirectTable(c.redirectSeries, 3, c.redirectHosts(routed, 3))
+	v4 := envoy.RedirectTable(c.redirectSeries, 4, c.redirectHosts(routed, 4))
+	c.publish(xds.Route, v3.GetName(), noCELRedirectTableScope(namespace), v3)
+	c.publish(xds.Route, v3.GetName(), redirectTableScope(namespace), envoy.WithDeadlineStatus(v3))
+	c.publish(xds.Route, v4.GetName(), redirectTableScope(namespace), v4)
 }
 
 // redirectHosts addresses the routed hosts and the split destinations by their redirect addresses. c.mu must be held.

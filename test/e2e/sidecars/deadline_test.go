@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"strings"
 	"sync"
@@ -102,7 +103,13 @@ func (p *deadlinePath) call(t *testing.T, client *http.Client, hang bool, timeou
 
 // connect returns a client whose calls reach the server with their deadline.
 func (p *deadlinePath) connect(t *testing.T) *http.Client {
-	transport := &http.Transport{Protocols: &http.Protocols{}, DialContext: p.network.Dial}
+	transport := &http.Transport{Protocols: &http.Protocols{}}
+	transport.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		// Until the ClusterIP is redirected, a dial hangs. Leave time to retry.
+		ctx, cancel := context.WithTimeout(ctx, testbed.Timeout/6)
+		defer cancel()
+		return p.network.Dial(ctx, network, addr)
+	}
 	transport.Protocols.SetUnencryptedHTTP2(true)
 	t.Cleanup(transport.CloseIdleConnections)
 	client := &http.Client{Transport: transport}

@@ -3,6 +3,7 @@ package envoy
 import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	"google.golang.org/protobuf/proto"
 )
 
@@ -43,6 +44,22 @@ const deadlineStatus = `%CEL(response.code_details.startsWith('upstream_reset_be
 // Envoy applies the headers of a virtual host before those of the table, also to its own replies, and keeps a
 // grpc-status that is already set.
 func WithDeadlineStatus(table *routev3.RouteConfiguration) *routev3.RouteConfiguration {
+	table = withElapsedHeader(table)
+	table.ResponseHeadersToAdd = append(table.ResponseHeadersToAdd, deadlineStatusHeader())
+	return table
+}
+
+// addDeadlineStatus is [WithDeadlineStatus] for a listener whose route table is [withElapsedHeader]. It is cheaper,
+// because Envoy evaluates the expression only for its own replies.
+func addDeadlineStatus(m *hcmv3.HttpConnectionManager) {
+	m.LocalReplyConfig = &hcmv3.LocalReplyConfig{Mappers: append(m.GetLocalReplyConfig().GetMappers(), &hcmv3.ResponseMapper{
+		Filter:       hasFlag(),
+		HeadersToAdd: []*corev3.HeaderValueOption{deadlineStatusHeader()},
+	})}
+}
+
+// withElapsedHeader returns a copy of the route table that sets [elapsedHeader].
+func withElapsedHeader(table *routev3.RouteConfiguration) *routev3.RouteConfiguration {
 	table = proto.CloneOf(table)
 	for _, host := range table.GetVirtualHosts() {
 		host.ResponseHeadersToAdd = append(host.ResponseHeadersToAdd, &corev3.HeaderValueOption{
@@ -50,9 +67,12 @@ func WithDeadlineStatus(table *routev3.RouteConfiguration) *routev3.RouteConfigu
 			AppendAction: corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD,
 		})
 	}
-	table.ResponseHeadersToAdd = append(table.ResponseHeadersToAdd, &corev3.HeaderValueOption{
+	return table
+}
+
+func deadlineStatusHeader() *corev3.HeaderValueOption {
+	return &corev3.HeaderValueOption{
 		Header:       &corev3.HeaderValue{Key: "grpc-status", Value: deadlineStatus},
 		AppendAction: corev3.HeaderValueOption_ADD_IF_ABSENT,
-	})
-	return table
+	}
 }

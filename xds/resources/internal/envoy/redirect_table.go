@@ -64,6 +64,9 @@ func setRedirectRoutes(m *hcmv3.HttpConnectionManager, series uint32, version in
 			overwriteHeader(RedirectHeader, RedirectDomain(redirectAddress, version)),
 		}}),
 	}}
+	if version >= 4 {
+		addDeadlineStatus(m)
+	}
 	if version >= 3 {
 		m.GetRds().RouteConfigName = RedirectTableName(series, version)
 		return
@@ -93,7 +96,8 @@ type RedirectHosts struct {
 	Split []string
 }
 
-// RedirectTable returns the route table for redirected calls, for bootstrap version 3 or later.
+// RedirectTable returns the route table for redirected calls, for bootstrap version 3 or later. The table of version 3
+// lacks [WithDeadlineStatus].
 func RedirectTable(series uint32, version int, hosts RedirectHosts) *routev3.RouteConfiguration {
 	prefix, suffix := redirectAffixes(version)
 	code := fmt.Sprintf("local FIRST, LAST = %d, %d\n%s", len(prefix)+1, -len(suffix)-1, redirectV3)
@@ -106,10 +110,11 @@ func RedirectTable(series uint32, version int, hosts RedirectHosts) *routev3.Rou
 		byService = append(slices.Clip(byService), VirtualHost(splitHost, hosts.Split, nil))
 	}
 	AddHedgedHosts(table, byService)
-	if HasSharedClusters(version) {
-		rest.Routes = slices.Concat([]*routev3.Route{sharedRoute()}, rest.GetRoutes())
+	if !HasSharedClusters(version) {
+		return table
 	}
-	return table
+	rest.Routes = slices.Concat([]*routev3.Route{sharedRoute()}, rest.GetRoutes())
+	return withElapsedHeader(table)
 }
 
 // sharedRoute returns the route that sends gRPC calls to their destination's [SharedCluster], without Lua.
