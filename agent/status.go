@@ -191,7 +191,10 @@ func (a *Agent) componentStates(src kube.Status) map[string]health.State {
 }
 
 func (a *Agent) tlsStatus() tlsstatus.Sources {
-	return tlsstatus.Sources{Store: a.store, Issuer: a.certificates, Strict: a.strict, Redirection: a.redirection, Calls: a.calls, Health: a.health}
+	return tlsstatus.Sources{
+		Store: a.store, Directory: a.directory, Issuer: a.certificates, Strict: a.strict, Redirection: a.redirection,
+		Calls: a.calls, Health: a.health,
+	}
 }
 
 // localityState returns the state of topology-aware routing.

@@ -129,19 +129,21 @@ func acceptedCondition(r *nodecache.Route, p nodecache.RouteParent, services Ser
 		}
 		return no(faults[0].reason, "All rules are invalid: %s", strings.Join(texts, "; "))
 	}
-	lost, to := lostPorts(r, p.Name, ports, services)
-	switch {
+	message := "Route is accepted"
+	switch lost, to := lostPorts(r, p.Name, ports, services); {
 	case len(lost) == len(ports):
 		return no(reasonConflicted,
 			"GRPCRoute %s is attached to port %s of Service %s and takes precedence over HTTPRoutes; "+
 				"attach the routes to different ports, or use only GRPCRoutes",
 			to.Key(), strings.Join(lost, ", "), p.Name)
 	case len(lost) > 0:
-		return condition(gatewayv1.RouteConditionAccepted, true, gatewayv1.RouteReasonAccepted,
-			fmt.Sprintf("Route is accepted, except on port %s, where GRPCRoute %s takes precedence",
-				strings.Join(lost, ", "), to.Key()))
+		message += fmt.Sprintf(", except on port %s, where GRPCRoute %s takes precedence", strings.Join(lost, ", "), to.Key())
 	}
-	return condition(gatewayv1.RouteConditionAccepted, true, gatewayv1.RouteReasonAccepted, "Route is accepted")
+	if v.Headless {
+		message += fmt.Sprintf("; Service %s is headless, so the route does not apply to connections to its pods' "+
+			"IP addresses, only to proxyless clients and calls to the sidecar's own address", p.Name)
+	}
+	return condition(gatewayv1.RouteConditionAccepted, true, gatewayv1.RouteReasonAccepted, message)
 }
 
 // lostPorts returns the ports that the route lost to routes of another kind, and the first of those routes by name.

@@ -59,6 +59,7 @@ func addServices(d *nodecache.Directory) {
 		{Name: "api", Ports: []nodecache.ServicePort{{Port: 80}, {Name: "tls", Port: 443, AppProtocol: "https"}}},
 		{Name: "ext", External: "example.org", Ports: []nodecache.ServicePort{{Port: 80}}},
 		{Name: "portless"},
+		{Name: "peers", Headless: true, Ports: []nodecache.ServicePort{{Port: 80}}},
 	} {
 		f.Namespace, f.UID, f.Type = "prod", f.Name, "ClusterIP"
 		d.UpsertService(f)
@@ -133,6 +134,9 @@ func TestParentStatuses(t *testing.T) {
 		{name: "a mirror of a redirect", spec: parentRefs("web") + "\nrules: [{filters: [{type: RequestRedirect, requestRedirect: {port: 81}}, " + mirror("api, port: 80") + "]}]", want: lines(
 			"web", no("IncompatibleFilters", "All rules are invalid: rule 0: RequestRedirect cannot be combined with RequestMirror"), resolved)},
 
+		{name: "a headless Service", spec: parentRefs("peers") + "\n" + toAPI, want: lines(
+			"peers", good+"; Service prod/peers is headless, so the route does not apply to connections to its pods' IP addresses, "+
+				"only to proxyless clients and calls to the sidecar's own address", resolved)},
 		{name: "an HTTPRoute conflicts with GRPCRoutes", spec: parentRefs("web", "web:80") + "\n" + toAPI, others: map[string]string{"prod/g": grpc, "prod/h": grpc}, want: lines(
 			"web", no("Conflicted", "GRPCRoute prod/g is attached to port 80, 81 of Service prod/web"+conflict), resolved,
 			"web:80", no("Conflicted", "GRPCRoute prod/g is attached to port 80 of Service prod/web"+conflict), resolved)},

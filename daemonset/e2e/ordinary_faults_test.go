@@ -58,7 +58,7 @@ var ordinaryFaults = []struct {
 	},
 	{
 		name: "tls", edit: []string{"env: []", "env: [{name: TLS_CERT, value: /tls/tls.crt}, {name: TLS_KEY, value: /tls/tls.key}]", "grpc: {port: 8080}", "tcpSocket: {port: 8080}"},
-		code: "UNAVAILABLE", cause: []string{"8080", "expects TLS"}, do: []string{"TLS"},
+		code: "OK", cause: []string{"8080", "expects TLS"}, do: []string{"TLS"},
 	},
 	{
 		name: "service", edit: []string{

@@ -14,6 +14,9 @@ type PodStatus struct {
 	PlaintextTo []string `json:"plaintext_to"`
 	// PlaintextPorts lists the ports that accept plaintext in strict mode.
 	PlaintextPorts []uint16 `json:"plaintext_ports,omitempty"`
+	// AcceptsTunnels is set if the pod's sidecar and agent support tunnels. TunnelPorts lists the ports that accept them.
+	AcceptsTunnels bool     `json:"accepts_tunnels,omitempty"`
+	TunnelPorts    []uint16 `json:"tunnel_ports,omitempty"`
 	// FailedHandshakes counts failed handshakes since the sidecar started.
 	FailedHandshakes []Handshakes `json:"failed_handshakes,omitempty"`
 	// Problems has one message for each problem.
@@ -26,6 +29,9 @@ type Plaintext struct {
 	Port    uint16    `json:"port"`
 	Last    time.Time `json:"last"`
 	Refused bool      `json:"refused"`
+	// Cause is why the caller did not use mTLS, and Fix is the remedy. Agents of v0.2.0 and earlier omit both.
+	Cause string `json:"cause,omitempty"`
+	Fix   string `json:"fix,omitempty"`
 }
 
 // Handshakes counts the TLS handshakes that failed for the same reason.

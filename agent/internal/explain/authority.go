@@ -229,20 +229,24 @@ func (c *call) explainNoEndpoint(name nodecache.Name) problem {
 // connection describes where an application's connection to the authority goes.
 type connection struct {
 	to resources.Resolution // for any gRPC service
-	// problem is why the connection is not redirected to the sidecar.
+	// problem is why the sidecar does not parse the connection.
 	problem
-	// redirectNumber is invalid if the connection is not redirected.
+	isTunneled bool
+	// redirectNumber is invalid if the sidecar does not parse the connection.
 	redirectNumber netip.Addr
 	// canRedirect is set if the sidecar's bootstrap listens for redirected connections.
 	canRedirect bool
 }
 
+// isOwnAddress reports whether an authority is the sidecar's own address, whose calls are routed by path only.
+func (c *call) isOwnAddress(authority string) bool {
+	return resources.RouteByName(resources.Call{Namespace: c.namespace, Authority: authority, Path: "/a.B/C", Form: c.mode}).ByPath
+}
+
 // passesSidecar reports whether the call goes through the caller's sidecar. If it does not, the connection describes
 // where it goes instead.
 func (c *call) passesSidecar() (connection, bool) {
-	// Calls to the sidecar's own address are routed by path only.
-	toSidecar := resources.RouteByName(resources.Call{Namespace: c.namespace, Authority: c.Authority, Path: "/a.B/C", Form: c.mode}).ByPath
-	if c.proxyless || toSidecar || !c.KnowsAllNames() || len(c.clients) == 0 && c.caller == nil && c.From != "" {
+	if c.proxyless || c.isOwnAddress(c.Authority) || !c.KnowsAllNames() || len(c.clients) == 0 && c.caller == nil && c.From != "" {
 		return connection{}, true
 	}
 	conn := c.resolveConnection()
@@ -256,7 +260,11 @@ func (c *call) passesSidecar() (connection, bool) {
 	}
 	c.dialed = ""
 	// Such a sidecar serves applications that call its address explicitly.
-	c.add("redirect", "calls that dial %s bypass the sidecar: %s", c.Authority, conn.cause)
+	how := "bypass the sidecar"
+	if conn.isTunneled {
+		how = "are tunneled over mTLS"
+	}
+	c.add("redirect", "calls that dial %s %s: %s", c.Authority, how, conn.cause)
 	if !callsSidecar {
 		c.condition = problem{fmt.Sprintf("only if the application calls 127.0.0.1:%d explicitly, because %s; ", c.EgressPort, conn.cause), conn.advice}
 	}
@@ -289,19 +297,7 @@ func (c *call) resolveConnection() connection {
 	if len(addresses) == 0 {
 		conn.problem = problem{cmp.Or(c.addDefaultPort(conn.to.Reason), "the authority does not resolve to a known address"), "nothing"}
 	}
-	for i, addr := range addresses {
-		number, ok := c.Redirection.Number(addr)
-		if !ok {
-			conn.redirectNumber = netip.Addr{}
-			conn.problem = problem{fmt.Sprintf("%s is not known to serve plaintext gRPC%s", addr, c.describeProtocol(&conn.to)), "if the port serves plaintext gRPC, name it grpc in the Service or set its appProtocol to kubernetes.io/h2c"}
-			return conn
-		}
-		cluster, _ := c.redirectedCluster(number)
-		c.add("redirect", "connections to %s are redirected to the sidecar via %s: cluster %s", addr, number, resources.ClusterLabel(cluster))
-		if i == 0 {
-			conn.redirectNumber = number
-		}
-	}
+	c.tracePaths(&conn, addresses)
 	return conn
 }
 
@@ -340,13 +336,16 @@ func (c *call) describeProtocol(to *resources.Resolution) string {
 	return ""
 }
 
-// explainDirect predicts the result of a call that bypasses the sidecar, so that Kubernetes picks the endpoint.
+// explainDirect predicts the result of a call that the sidecar does not parse, because it is sent directly or tunneled.
 func (c *call) explainDirect(conn *connection) {
 	c.isDirect = true
 	to := &conn.to
-	bypass := "the call bypasses the sidecar: " + conn.cause
+	bypass := conn.describeBypass()
 	if len(c.clients) == 0 {
 		bypass = "the call is sent directly: " + conn.cause
+	}
+	if conn.isTunneled {
+		c.tls = c.Publisher.TLSCallers()[c.From]
 	}
 	c.add("redirect", "%s", bypass)
 	if to.Reason != "" { // the result already includes the reason

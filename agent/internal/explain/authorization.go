@@ -3,12 +3,12 @@ package explain
 import (
 	"cmp"
 	"fmt"
+	"net/netip"
 	"slices"
 
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/mtls"
-	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
@@ -39,7 +39,7 @@ func (c *call) authorize(r *kube.Record, port uint16, isEncrypted bool) result {
 	if c.transcoded != "" {
 		sent.Path, sent.IsGRPC = "/"+c.transcoded, true
 	}
-	if c.isTunneled() {
+	if c.tunnelsTo(netip.AddrPortFrom(r.Addr, port)) {
 		ports := resources.TunnelPorts(c.Directory, r.UID)
 		isGRPC := slices.Contains(ports, resources.TunnelPort{Port: port, GRPC: true})
 		sent = resources.TunnelTo(&r.Pod, resources.TunnelPort{Port: port, GRPC: isGRPC})
@@ -76,15 +76,6 @@ func (c *call) authorize(r *kube.Record, port uint16, isEncrypted bool) result {
 		}
 	}
 	return refused
-}
-
-// isTunneled reports whether the caller's sidecar tunnels the call's connection instead of parsing it.
-func (c *call) isTunneled() bool {
-	if !c.redirectNumber.IsValid() {
-		return false
-	}
-	to, _ := c.Redirection.Destination(c.redirectNumber)
-	return c.Redirection.Path(c.From, to) == redirection.Tunneled
 }
 
 // addTunnelRules adds which rules allow tunnels to each of a pod's ports, if the pod has policies.

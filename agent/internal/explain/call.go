@@ -19,6 +19,8 @@ import (
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/redirection"
+	"github.com/fingerpost/fingerpost/internal/suggest"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads"
@@ -80,7 +82,7 @@ type call struct {
 	caller    *kube.Record // nil if there is no such pod
 	clients   []ads.Client // the pod's xDS clients
 	proxyless bool         // the client is a proxyless gRPC client
-	isDirect  bool         // the call goes through no xDS client
+	isDirect  bool         // no xDS client parses the call; it may be tunneled
 	mode      resources.ClusterMode
 	tls       resources.TLSCaller // empty unless the call goes through a sidecar with mTLS
 
@@ -91,6 +93,7 @@ type call struct {
 	// dialed is the authority that the application connects to, including the port. It is empty if the application
 	// calls the sidecar's own address.
 	dialed    string
+	paths     map[netip.AddrPort]redirection.Path // of connections to the addresses of dialed
 	workloads []nodecache.Workload
 
 	// condition is set if only some of the pod's calls go through the sidecar, and describes which.
@@ -130,6 +133,12 @@ func (e *Explainer) Call(ctx context.Context, form url.Values) (*Call, error) {
 		e.setNode(&c.Explanation, c.caller.Node)
 	}
 	c.findClients()
+	if from != "" && c.caller == nil && len(c.clients) == 0 {
+		// Any other unknown pod is explained as a hypothetical caller.
+		if similar := e.similarTo(from, func(r *kube.Record) string { return r.Name }); suggest.Closest(from, similar) != "" {
+			return nil, e.errNotFound("pod", from, "", similar)
+		}
+	}
 	c.name = c.routeByName(c.Authority)
 	c.addCaller()
 	afterCaller := len(c.Facts)
@@ -358,11 +367,19 @@ func (c *call) finish() {
 	c.Cluster = resources.ClusterLabel(c.Cluster)
 	code := cmp.Or(c.Code, "unknown to this agent")
 	c.Verdict = callVerdict(c.From, c.Path, code, c.Cause)
-	c.add("code", "%s", joinReason(code, c.Message))
-	c.add("do", "%s", c.Do)
+	c.addOutcome(code)
 	c.Decisions = c.addDecisions(&c.Explanation, func(d *journal.Entry) bool {
 		return c.From != "" && d.Client == c.From || c.name.Service != "" && d.Service == c.name.Service || slices.Contains(c.workloads, d.Workload) && d.Owner != (nodecache.OwnerKey{})
 	})
+}
+
+// addOutcome adds the predicted code and the advice.
+func (c *Call) addOutcome(code string) {
+	if code == codeOK && c.Failing != "" {
+		code += " according to the configuration, but failures were found"
+	}
+	c.add("code", "%s", joinReason(code, c.Message))
+	c.add("do", "%s", c.Do)
 }
 
 func callVerdict(from, path, code, cause string) string {

@@ -234,7 +234,7 @@ func (c *call) offerSidecar() string {
 func (c *call) explainUnconnected() {
 	then := fmt.Sprintf("with a sidecar the result would be %s: %s", c.Code, c.Cause)
 	if c.caller == nil {
-		c.fail(problem{fmt.Sprintf("pod %s not found, and no client with this ID is connected; %s", c.From, then), "specify the caller as NAMESPACE/NAME"})
+		c.fail(problem{fmt.Sprintf("pod %s not found, and no client with this ID is connected; %s", c.From, then), "specify an existing pod with --from; list them with kubectl -n " + c.namespace + " get pods"})
 	} else {
 		c.fail(problem{"the pod has no sidecar connected to this agent; " + then, c.offerSidecar()})
 	}
@@ -288,7 +288,7 @@ func (e *Explainer) sidecarCalls(c *ads.Client, requested []string, connections 
 // countDialed counts the clusters that were requested for calls to the sidecar's own address.
 func countDialed(clusters []string) (n int) {
 	for _, name := range clusters {
-		if !resources.IsRedirected(name) {
+		if _, _, isTCP := resources.ParseTCPCluster(name); !isTCP && !resources.IsRedirected(name) {
 			n++
 		}
 	}

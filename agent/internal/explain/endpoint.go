@@ -14,6 +14,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/internal/suggest"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/resources"
@@ -40,6 +41,11 @@ func (c *call) findFault(ep *resources.EndpointView) result {
 		return result{} // a host name, which the client resolves
 	}
 	r := c.podOfEndpoint(ep)
+	if c.isDirect && c.pathTo(to) == redirection.Refused {
+		return result{codeUnavailable, "", problem{
+			fmt.Sprintf("pod %s is terminating, so new connections are refused", r), "connect to another pod",
+		}}
+	}
 	dialed := to
 	if c.isEncrypted(ep) {
 		dialed = netip.AddrPortFrom(to.Addr(), mtls.Port)
@@ -49,7 +55,7 @@ func (c *call) findFault(ep *resources.EndpointView) result {
 	} else if r != nil && r.RefusesPlaintext(to.Port()) {
 		return result{codeUnavailable, "", problem{
 			fmt.Sprintf("pod %s is in strict mode and rejects plaintext on port %d", r, to.Port()),
-			"give the caller " + sidecarWithTLS + ", or add the port to the called pod's annotation " + annotations.PlaintextPorts,
+			c.adviseOnPlaintext(r, to.Port()) + ", or add the port to the called pod's annotation " + annotations.PlaintextPorts,
 		}}
 	}
 	if p := c.explainUnreachable(dialed, r, c.service); p.cause != "" {
@@ -70,12 +76,17 @@ const sidecarWithTLS = "a sidecar and the label " + mtls.Label + " (unless its n
 func (c *call) isEncrypted(ep *resources.EndpointView) bool {
 	to, err := netip.ParseAddrPort(ep.Address)
 	r := c.podOfEndpoint(ep)
+	if c.isDirect && err == nil && r != nil {
+		path := c.pathTo(to)
+		return r.TLS != nodecache.TLSDisabled && (path == redirection.Tunneled || path == redirection.Proxied)
+	}
 	return c.tls != "" && err == nil && r != nil && c.Compiler.UsesTLS(c.tls, &r.Pod, to.Port())
 }
 
 // addEncryption adds which endpoints are called over mTLS, if either side has it enabled. It returns the usable
 // endpoints: a strict caller skips those without mTLS.
 func (c *call) addEncryption(all []resources.EndpointView) []resources.EndpointView {
+	all = c.skipUntunneled(all)
 	var encrypted []resources.EndpointView
 	var without, unused []string // endpoints without mTLS, and endpoints with mTLS that this call does not use
 	for i := range all {
@@ -98,7 +109,7 @@ func (c *call) addEncryption(all []resources.EndpointView) []resources.EndpointV
 		c.add("tls", "plaintext to %s: a certificate may be missing; see fingerpost tls status", abbreviate(unused, 3))
 	}
 	switch {
-	case len(without) > 0 && c.tls == resources.StrictCaller:
+	case len(without) > 0 && c.tls == resources.StrictCaller && !c.isDirect:
 		c.add("tls", "skipping %s: mTLS is not enabled there, and the caller is in strict mode", abbreviate(without, 3))
 		return encrypted
 	case len(without) > 0 && c.tls != "":
@@ -135,18 +146,12 @@ func (c *call) checkDeclaredPort(ep *resources.EndpointView) problem {
 func (c *call) explainRefusal(r *kube.Record, port uint16) result {
 	o := c.Directory.Owner(r.Owner)
 	service, method := c.name.Service, c.name.Method
-	info, known := c.portInfo(r, port)
-	switch {
-	case known && info.State == nodecache.PortTLS:
-		return result{codeUnavailable, "", problem{
-			fmt.Sprintf("port %d of pod %s expects TLS, so plaintext calls fail", port, r),
-			"use TLS credentials in the client, or make the server listen in plaintext",
-		}}
-	case known && info.State == nodecache.PortNotGRPC:
-		return result{codeUnavailable, "", problem{
-			fmt.Sprintf("port %d of pod %s does not serve gRPC: %s", port, r, info.Detail),
-			"call the pod's gRPC port",
-		}}
+	info, _ := c.portInfo(r, port)
+	switch p := c.explainOtherProtocol(r, port); {
+	case p.cause != "" && c.isDirect:
+		return result{} // see describeOtherProtocol
+	case p.cause != "":
+		return result{codeUnavailable, "", p}
 	case o.Lacks(&r.Pod, port, service):
 		has := o.ServicesOn(&r.Pod, port)
 		p := problem{fmt.Sprintf("pod %s does not implement %s on port %d (available: %s)", r, service, port, cmp.Or(abbreviate(has, 3), "none")), "call one of the available gRPC services"}
@@ -163,6 +168,21 @@ func (c *call) explainRefusal(r *kube.Record, port uint16) result {
 		fmt.Sprintf("the pods of %s do not implement method %s of %s (available: %s)", o.Name, method, service, abbreviate(info.Services[i].Methods, 5)),
 		"call one of the available methods",
 	}}
+}
+
+// explainOtherProtocol returns a problem if a pod's port is known not to speak plaintext gRPC.
+func (e *Explainer) explainOtherProtocol(r *kube.Record, port uint16) problem {
+	switch info, _ := e.portInfo(r, port); info.State {
+	case nodecache.PortTLS:
+		return problem{
+			fmt.Sprintf("port %d of pod %s expects TLS, so plaintext calls fail", port, r),
+			"use TLS credentials in the client, or make the server listen in plaintext",
+		}
+	case nodecache.PortNotGRPC:
+		return problem{fmt.Sprintf("port %d of pod %s does not serve gRPC: %s", port, r, info.Detail), "call the pod's gRPC port"}
+	default:
+		return problem{}
+	}
 }
 
 // portInfo returns the discovery result for a pod's port, or false if there is none.

@@ -199,7 +199,7 @@ func describeTargetPorts(s *nodecache.ServicePorts) string {
 	case len(s.Ports) == 0:
 		return "which targets no TCP port"
 	}
-	return "which targets port " + strings.Trim(strings.ReplaceAll(fmt.Sprint(s.Ports), " ", ", "), "[]")
+	return "which targets port " + joinPorts(s.Ports)
 }
 
 // joinReason returns "text: reason", or text if there is no reason.

@@ -40,6 +40,7 @@ func (e *Explainer) Pod(ctx context.Context, id string) (*Explanation, error) {
 		address = r.Addr.String()
 	}
 	out.add("address", "%s on node %q", address, r.Node)
+	e.addConnectionPaths(out, r)
 	out.add("node", "%s", q.nodes.describe(r.Node))
 	e.addPath(out, "", netip.AddrPortFrom(r.Addr, 0), r.Node)
 	e.addReportedPod(out, r)

@@ -12,6 +12,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
@@ -55,6 +56,10 @@ func (c *call) addReported(at int) {
 
 	report := c.reportedRows()
 	workload := format.Workload(c.caller.Workload.String(), c.caller.OwnerName)
+	if c.isDirect && len(c.clients) > 0 {
+		c.addReportedTunnels(report, workload)
+		return
+	}
 	method, sum := c.sumReported(report)
 	c.Reported = &ReportedCalls{Calls: sum.Minute, Failed: sum.Failed, Outcomes: []callstats.Outcome{}}
 	for _, o := range sum.Outcomes {
@@ -70,7 +75,9 @@ func (c *call) addReported(at int) {
 	}
 	c.Failing = summarizeFailedSum(&sum, "")
 	recent, _ := c.Reports.Recent(maxLastFailedAge)
-	recent = slices.DeleteFunc(recent, func(r callstats.Call) bool { return !r.Failed() || !isPod(&r.Caller, c.caller) || !c.matchesCall(&r) })
+	recent = slices.DeleteFunc(recent, func(r callstats.Call) bool {
+		return !r.Failed() || !isPod(&r.Caller, c.caller) || !c.matchesCall(&r) || !c.hasDestinationOf(&r)
+	})
 	if len(recent) == 0 {
 		return
 	}
@@ -86,6 +93,20 @@ func (c *call) addReported(at int) {
 	c.add("last failed", "%s; reported by the sidecar of %s", describeCall(last), c.From)
 	if c.Code == codeOK && strings.HasPrefix(c.Do, "nothing") && callstats.IsFailure(last.Status) && time.Since(last.End()) < reportWindow {
 		c.Do = cmp.Or(last.Cause(), c.Do)
+	}
+}
+
+// addReportedTunnels adds what is reported instead of metrics for a call that the sidecar does not parse.
+func (c *call) addReportedTunnels(report *callstats.Report, workload string) {
+	c.Reported = &ReportedCalls{Missing: "the sidecar does not parse these calls", Outcomes: []callstats.Outcome{}}
+	text, sum := c.describeTunnels(report)
+	if text == "" {
+		c.add("reported", "no metrics: %s", c.Reported.Missing)
+		return
+	}
+	c.add("reported", "%s; reported by the sidecars of %s on node %q", text, workload, c.Node)
+	if failures := sum.DescribeFailures(); failures != "" {
+		c.Failing = "connections in the last minute: " + failures
 	}
 }
 
@@ -220,7 +241,8 @@ func (c *call) hasHandledCalls(o *nodecache.Owner) bool {
 func (c *call) sumReported(report *callstats.Report) (method string, sum callstats.Sum) {
 	ofMethod := func(method string) callstats.Sum {
 		return sumRows(report, func(r *callstats.Row) bool {
-			return c.isFromCaller(r) && r.Method == method && c.matchesService(r.Service)
+			return c.isFromCaller(r) && r.Method == method && c.matchesService(r.Service) &&
+				(method != callstats.MethodHTTP || c.isOwnAddress(c.Authority) || c.isToDestination(r))
 		})
 	}
 	if c.isHTTP || c.name.Service == "" {
@@ -259,6 +281,49 @@ func (c *call) matchesDestination(single *callstats.Call) bool {
 // matchesService reports whether calls that dialed a Service (NAMESPACE/NAME, or empty) can match the call being explained.
 func (c *call) matchesService(service string) bool {
 	return c.service == "" || service == "" || c.service == "Service "+service
+}
+
+// isToDestination reports whether a row belongs to the Service or, for a pod's address, the workload being called.
+func (c *call) isToDestination(r *callstats.Row) bool {
+	if r.Service != "" {
+		return c.service == "Service "+r.Service
+	}
+	return slices.ContainsFunc(c.Endpoints, func(ep resources.EndpointView) bool {
+		pod := c.podOfEndpoint(&ep)
+		return pod != nil && r.Callee.Namespace == pod.Namespace &&
+			r.Callee.Workload == format.Workload(pod.Workload.String(), pod.OwnerName)
+	})
+}
+
+// hasDestinationOf reports whether a recorded call went to the Service port or pod that is being called. A gRPC method
+// identifies the destination of calls that name none.
+func (c *call) hasDestinationOf(single *callstats.Call) bool {
+	byName := single.Authority == "" || c.isOwnAddress(single.Authority)
+	if c.isOwnAddress(c.Authority) {
+		return !c.isHTTP && c.name.Service != "" || byName && single.Service == ""
+	}
+	if single.Authority == c.Authority {
+		return true
+	}
+	if to, err := netip.ParseAddrPort(single.Address); err == nil && to.Port() != mtls.Port && len(c.Endpoints) > 0 {
+		// A Service's failed pod may be gone by now, so any pod with the same port counts.
+		isService := single.Service != "" && c.service == "Service "+single.Service
+		return slices.ContainsFunc(c.Endpoints, func(ep resources.EndpointView) bool {
+			own, _ := netip.ParseAddrPort(ep.Address)
+			return own == to || isService && own.Port() == to.Port()
+		})
+	}
+	// The sidecar's port, or the lack of an endpoint, leaves only the authority to tell the port.
+	own := c.resolve(c.namespace, cmp.Or(c.dialed, c.Authority), "")
+	other := c.resolve(c.namespace, single.Authority, "")
+	if !byName && other.Reason == "" && own.Port != 0 && other.Port != 0 && own.Port != other.Port {
+		return false
+	}
+	if single.Service != "" {
+		return single.Service == own.Service.String()
+	}
+	pod := single.Callee.Namespace + "/" + single.Callee.Pod
+	return slices.ContainsFunc(c.Endpoints, func(ep resources.EndpointView) bool { return ep.Pod == pod })
 }
 
 // explainNoReport returns why there are no metrics for matching calls.

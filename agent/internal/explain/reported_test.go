@@ -72,7 +72,7 @@ func TestExplainSaysHowCallsOfTheMethodEnded(t *testing.T) {
 	reports := newReports()
 	explain := func(pod *kube.Record, service, method string) *Call {
 		c := &call{
-			query: &query{Explainer: &Explainer{Reports: reports, Node: "n1"}}, Call: &Call{From: pod.String()},
+			query: &query{Explainer: &Explainer{Reports: reports, Node: "n1"}}, Call: &Call{From: pod.String(), Authority: ownAddress},
 			namespace: "shop", caller: pod, clients: []ads.Client{{}}, name: resources.NameRoute{Service: service, Method: method},
 		}
 		c.add("caller", "x")

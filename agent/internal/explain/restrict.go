@@ -143,8 +143,7 @@ func (r *restriction) applyToCall(c *Call) {
 	}
 	c.Cause = cmp.Or(c.Cause, hidden)
 	c.Verdict = callVerdict(c.From, c.Path, c.Code, c.Cause)
-	c.add("code", "%s", joinReason(c.Code, c.Message))
-	c.add("do", "%s", c.Do)
+	c.addOutcome(c.Code)
 	for _, d := range c.Decisions {
 		c.addDecision(&d)
 	}

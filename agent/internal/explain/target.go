@@ -194,7 +194,9 @@ func (c *call) reach(to *target) result {
 	if notReady > 0 {
 		p = problem{p.cause + fmt.Sprintf("; %d on nodes that are NotReady but reachable", notReady), "run fingerpost nodes, and check that the kubelets on those nodes can reach the API server"}
 	}
-	if !to.implements && !to.answers && len(faults) == 0 && !c.isHTTP && !nodecache.IsInfrastructure(c.name.Service) {
+	if other := c.describeOtherProtocol(called); other.cause != "" {
+		p = problem{p.cause + "; " + other.cause, other.advice}
+	} else if !to.implements && !to.answers && len(faults) == 0 && !c.isHTTP && !nodecache.IsInfrastructure(c.name.Service) {
 		p.cause += ", whose gRPC services are unknown"
 		p.advice = "nothing, unless the call fails with UNIMPLEMENTED; in that case, check the service and method names, which the agent can only verify by reflection"
 	}

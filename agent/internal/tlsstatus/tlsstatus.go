@@ -2,6 +2,7 @@
 package tlsstatus
 
 import (
+	"cmp"
 	"errors"
 	"net/netip"
 	"slices"
@@ -14,16 +15,19 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/kernel"
 	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
 	"github.com/fingerpost/fingerpost/agent/kube"
+	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/nodecache"
+	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
 // Sources are the components that the status is read from. Redirection is nil if redirection is disabled.
 type Sources struct {
 	Store       *kube.Store
+	Directory   *nodecache.Directory
 	Issuer      *certificates.Issuer
 	Strict      *kernel.Strict
 	Redirection *kernel.Redirection
@@ -48,6 +52,11 @@ func (s Sources) Pods() []mtls.PodStatus {
 		leases[l.Pod] = append(leases[l.Pod], l)
 	}
 	callers, report, handshakes := s.Strict.PlaintextCallers(), s.Calls.Report(), s.Calls.HandshakeFailures()
+	for _, c := range report.Connections { // strict mode also rejects what sidecars pass through in plaintext
+		if c.Opened.Total > 0 {
+			report.Rows = append(report.Rows, callstats.Row{Caller: c.Caller, Callee: c.Callee, Service: c.Service, Encrypted: c.Encrypted})
+		}
+	}
 	rows := []mtls.PodStatus{}
 	for _, r := range s.Store.LocalPods(isRunning) {
 		row := mtls.PodStatus{
@@ -59,7 +68,14 @@ func (s Sources) Pods() []mtls.PodStatus {
 			addCertificate(&row, leases[row.Pod])
 			s.addEnforcement(&row, &r.Pod, len(leases[row.Pod]) > 0)
 			addHandshakes(&row, handshakes[row.Pod])
-			s.addCallers(&row, &r.Pod, callers)
+			pod, ok := s.Directory.AnyPodView(r.UID)
+			if !ok {
+				pod = nodecache.PodView{Pod: &r.Pod}
+			}
+			if row.AcceptsTunnels = pod.AcceptsTunnels; pod.AcceptsTunnels {
+				row.TunnelPorts = pod.TunnelPorts()
+			}
+			s.addCallers(&row, pod, callers)
 			s.addCallees(&row, &r.Pod, report.Rows)
 		case s.Store.IsStrict(r.Namespace):
 			row.Problems = append(row.Problems, "the namespace is strict, but the pod has no sidecar with mTLS, so it accepts and sends plaintext; enable injection and restart it")
@@ -116,29 +132,47 @@ func (s Sources) addEnforcement(row *mtls.PodStatus, pod *nodecache.Pod, isConne
 	}
 }
 
-func (s Sources) addCallers(row *mtls.PodStatus, pod *nodecache.Pod, callers []kernel.PlaintextCaller) {
+func (s Sources) addCallers(row *mtls.PodStatus, pod nodecache.PodView, callers []kernel.PlaintextCaller) {
 	for _, c := range callers {
 		if c.Pod.UID != pod.UID {
 			continue
 		}
-		name := c.From.String()
+		p := mtls.Plaintext{Caller: c.From.String(), Port: c.Port, Last: c.Last, Refused: c.Refused}
+		o := Obstacle{"the caller is not a known pod", "add the port to the annotation " + annotations.PlaintextPorts}
 		if from := s.Store.At(c.From); from != nil && from.Created.Before(c.Last) {
-			// The caller's sidecar had no certificate at the time, and now uses mTLS for these calls.
-			if from.TLS != nodecache.TLSDisabled && time.Since(c.Last) > time.Minute && s.isRedirected(pod, c.Port) {
-				continue
-			}
-			name = from.String()
+			p.Caller, o = from.String(), findObstacle(&from.Pod, pod, c.Port, s.isProxied(pod, c.Port))
 		}
-		row.PlaintextFrom = append(row.PlaintextFrom, mtls.Plaintext{Caller: name, Port: c.Port, Last: c.Last, Refused: c.Refused})
+		if o.Cause == "" && time.Since(c.Last) > time.Minute {
+			continue // the caller now uses mTLS for these connections
+		}
+		o = cmp.Or(o, Obstacle{
+			"the caller's sidecar had no certificate or no agent, or dialed a Service with pods that accept no tunnels",
+			"check the caller with fingerpost explain call",
+		})
+		p.Cause, p.Fix = o.Cause, o.Fix
+		row.PlaintextFrom = append(row.PlaintextFrom, p)
 	}
 }
 
-func (s Sources) isRedirected(pod *nodecache.Pod, port uint16) bool {
+// findObstacle returns what keeps a caller from using mTLS to a pod's port. A proxied port needs no tunnel.
+func findObstacle(caller *nodecache.Pod, pod nodecache.PodView, port uint16, isProxied bool) Obstacle {
+	switch {
+	case caller.TLS == nodecache.TLSDisabled || caller.HostNetwork:
+		return CallerObstacle(caller)
+	case isProxied:
+		return Obstacle{}
+	}
+	return cmp.Or(PortObstacle(pod, port), CallerObstacle(caller))
+}
+
+// isProxied reports whether sidecars of any version encrypt connections to a pod's port, because it serves gRPC. The
+// kernel redirects no other ports that do not accept tunnels.
+func (s Sources) isProxied(pod nodecache.PodView, port uint16) bool {
 	if s.Redirection == nil {
 		return false
 	}
-	_, ok := s.Redirection.Number(netip.AddrPortFrom(pod.Addr, port))
-	return ok
+	_, isRedirected := s.Redirection.Number(netip.AddrPortFrom(pod.Addr, port))
+	return isRedirected && !slices.Contains(resources.TunnelPorts(s.Directory, pod.UID), resources.TunnelPort{Port: port})
 }
 
 // addCallees adds the destinations that the pod's workload has called in plaintext and that still have a pod without

@@ -133,7 +133,8 @@ func TestExplainCallNamesCommonMistakes(t *testing.T) {
 		{"selector", "chart:80", "/shop.Cart/Say", "", codes.Unavailable, "no pod matches the selector app=chart; pod cart-1-a has app=cart", "kubectl -n prod edit service chart"},
 		{"no EndpointSlice", "dump:80", "/shop.Dump/Say", "", codes.Unavailable, "its EndpointSlices are empty, although pod dump-1-a matches its selector", "get endpointslices"},
 		{"server on loopback", "loop:80", "/shop.Loop/Say", "10.77.5.7:50051", codes.Unavailable, "connections to port 50051 of pod prod/loop-1-a (10.77.5.7) are refused", "listen on 0.0.0.0:50051"},
-		{"TLS", "tls:80", "/shop.Secret/Say", "10.77.5.8:50051", codes.Unavailable, "port 50051 of pod prod/tls-1-a expects TLS", "use TLS credentials"},
+		// The call is not redirected, so it works if the application uses TLS.
+		{"TLS", "tls:80", "/shop.Secret/Say", "", codes.OK, "port 50051 of pod prod/tls-1-a expects TLS", "use TLS credentials"},
 		{"gRPC service", "fine:80", "/shop.Fin/Say", "", codes.Unimplemented, "shop.Fin", "call"},
 		{"method", "fine:80", "/shop.Fine/Nothing", "", codes.Unimplemented, "do not implement method Nothing of shop.Fine (available: Chat; Say; Watch)", "call one of the available methods"},
 		{"none", "fine:80", "/shop.Fine/Say", "", codes.OK, "routed to 1 endpoint of port 80 of Service prod/fine", ""},

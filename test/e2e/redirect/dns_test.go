@@ -130,8 +130,8 @@ func TestConnectionsDialledByDNSNameAreRedirected(t *testing.T) {
 		says            []string
 	}{
 		{"prod/one-1-a", "users.prod.svc:50051", []string{"connections to 10.96.0.10:50051 are redirected to the sidecar via 127.", "connections to [fd00:96::10]:50051 are redirected to the sidecar via 127."}},
-		{"prod/one-1-a", "10.77.5.2:50051", []string{"connections to 10.77.5.2:50051 are redirected to the sidecar via 127."}},
-		{"prod/one-1-a", "10.77.5.2:9", []string{"the call bypasses the sidecar: 10.77.5.2:9 is not known to serve plaintext gRPC"}},
+		{"prod/one-1-a", "10.77.5.2:50051", []string{"the call bypasses the sidecar: 10.77.5.2:50051 is a pod's address, which is redirected only for mTLS"}},
+		{"prod/one-1-a", "10.77.5.2:9", []string{"the call bypasses the sidecar: 10.77.5.2:9 is a pod's address"}},
 		{"prod/users-1-a", "10.96.0.10:50051", []string{"the call is sent directly: the pod has no sidecar connected to this agent"}},
 	} {
 		out := a.Run("explain", "call", "--from", row.from, "--authority", row.authority, "/shop.Users/Say")

@@ -137,7 +137,10 @@ func (r *listRun[T]) explainEmpty(ctx context.Context, src *agentclient.Source, 
 	case hasPods:
 		where = fmt.Sprintf("no %s found%s", r.noun, where)
 	default:
-		where = "no resources found" + where + suggest.DidYouMean(src.Namespace, append(namespacesOf(all), namespacesOf(owners)...))
+		where = "no resources found" + where
+		if meant := suggest.DidYouMean(src.Namespace, append(namespacesOf(all), namespacesOf(owners)...)); meant != "" {
+			return where + meant
+		}
 	}
 	if len(all) > 0 {
 		where += "; use -A to show all namespaces"

@@ -25,6 +25,7 @@ var tlsList = &list[mtls.PodStatus]{
   CERTIFICATE    time until the certificate expires
   PLAINTEXT IN   callers and ports that reached the pod without mTLS
   PLAINTEXT OUT  workloads without mTLS that the pod called
+  TUNNEL PORTS   ports on which any TCP protocol is tunneled over mTLS
   OPEN PORTS     ports in the fingerpost.dev/plaintext-ports annotation
 
 Strict mode rejects both kinds of plaintext traffic. Notes below the table list
@@ -45,9 +46,8 @@ that traffic and any problems.`,
 		{Head: "CERTIFICATE", Kind: cli.Age, Text: func(r *tlsRow) string { return describeExpiry(r.Value.Expires) }},
 		{Head: "PLAINTEXT IN", Text: func(r *tlsRow) string { return fmt.Sprint(len(r.Value.PlaintextFrom)) }},
 		{Head: "PLAINTEXT OUT", Text: func(r *tlsRow) string { return fmt.Sprint(len(r.Value.PlaintextTo)) }},
-		{Head: "OPEN PORTS", Kind: cli.IfAny, Text: func(r *tlsRow) string {
-			return strings.ReplaceAll(strings.Trim(fmt.Sprint(r.Value.PlaintextPorts), "[]"), " ", ",")
-		}},
+		{Head: "TUNNEL PORTS", Kind: cli.IfAny, Text: func(r *tlsRow) string { return joinPorts(r.Value.TunnelPorts) }},
+		{Head: "OPEN PORTS", Kind: cli.IfAny, Text: func(r *tlsRow) string { return joinPorts(r.Value.PlaintextPorts) }},
 	},
 	notes: describeTLS,
 }
@@ -64,6 +64,10 @@ func newTLS(env *cli.Env) *cobra.Command {
 	}
 	cmd.AddCommand(status)
 	return cmd
+}
+
+func joinPorts(ports []uint16) string {
+	return strings.ReplaceAll(strings.Trim(fmt.Sprint(ports), "[]"), " ", ",")
 }
 
 func describeExpiry(expires time.Time) string {
@@ -101,8 +105,11 @@ func describeTLS(rows []tlsRow) (lines []string) {
 			rejects = "strict mode rejects"
 		}
 		for _, p := range s.PlaintextFrom {
-			lines = append(lines, fmt.Sprintf("%s: %s %s on port %d, last seen %s",
-				s.Pod, rejects, p.Caller, p.Port, format.Age(p.Last)))
+			line := fmt.Sprintf("%s: %s %s on port %d, last seen %s", s.Pod, rejects, p.Caller, p.Port, format.Age(p.Last))
+			if p.Cause != "" {
+				line += ": " + p.Cause + "; " + p.Fix
+			}
+			lines = append(lines, line)
 		}
 		for _, callee := range s.PlaintextTo {
 			lines = append(lines, fmt.Sprintf("%s: %s its calls to %s, which does not use mTLS",
@@ -110,7 +117,11 @@ func describeTLS(rows []tlsRow) (lines []string) {
 		}
 	}
 	if len(lines) == 0 && slices.ContainsFunc(rows, func(r tlsRow) bool { return r.Value.Mode == mtls.Permissive }) {
-		return []string{"strict mode would not reject any observed traffic"}
+		lines = append(lines, "strict mode would not reject any observed traffic")
+	}
+	if slices.ContainsFunc(rows, func(r tlsRow) bool { return r.Value.AcceptsTunnels && len(r.Value.PlaintextPorts) > 0 }) {
+		lines = append(lines, "OPEN PORTS are never tunneled; a declared port needs to be open only for callers "+
+			"without mTLS, or with a sidecar older than bootstrap version 4")
 	}
 	return lines
 }

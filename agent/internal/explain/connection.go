@@ -1,0 +1,246 @@
+package explain
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/fingerpost/fingerpost/agent/internal/tlsstatus"
+	"github.com/fingerpost/fingerpost/agent/kube"
+	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/redirection"
+	"github.com/fingerpost/fingerpost/nodecache"
+	"github.com/fingerpost/fingerpost/xds/resources"
+)
+
+// tracePaths asks the kernel which way connections to each address take. The sidecar handles the call only if all of
+// them are proxied. The pods of a headless Service can differ, and a tunnel then takes precedence in the summary.
+func (c *call) tracePaths(conn *connection, addresses []netip.AddrPort) {
+	c.paths = map[netip.AddrPort]redirection.Path{}
+	var first netip.Addr
+	for _, addr := range addresses {
+		path := c.Redirection.Path(c.From, addr)
+		number, _ := c.Redirection.Number(addr)
+		c.paths[addr] = path
+		switch path {
+		case redirection.Proxied:
+			first = cmp.Or(first, number)
+			cluster, _ := c.redirectedCluster(number)
+			c.add("redirect", "connections to %s are redirected to the sidecar via %s: cluster %s",
+				addr, number, resources.ClusterLabel(cluster))
+			if why := c.explainProxiedPod(addr); why != "" {
+				c.add("redirect", "the sidecar parses connections to %s as HTTP instead of tunneling them: %s", addr, why)
+			}
+		case redirection.Tunneled:
+			c.add("redirect", "connections to %s are tunneled via %s", addr, number)
+			conn.isTunneled = true
+			conn.problem = problem{
+				"the sidecars do not parse it, so it has no per-method metrics, retries or per-call load balancing",
+				"nothing",
+			}
+		case redirection.Refused:
+			if conn.cause == "" {
+				conn.problem = problem{"the kernel refuses new connections to " + addr.String(), "nothing"}
+			}
+		case redirection.Direct:
+			if conn.cause == "" {
+				conn.problem = c.explainDirectPath(addr, &conn.to)
+			}
+		}
+	}
+	if conn.cause == "" {
+		conn.redirectNumber = first
+	}
+}
+
+// describeBypass summarizes a connection that the sidecar does not parse.
+func (conn *connection) describeBypass() string {
+	if conn.isTunneled {
+		return "the connection is tunneled over mTLS: " + conn.cause
+	}
+	return "the call bypasses the sidecar: " + conn.cause
+}
+
+// explainProxiedPod returns why connections to a pod's address are not tunneled, or "" if the address is no pod's.
+func (c *call) explainProxiedPod(addr netip.AddrPort) string {
+	pod, ok := c.Directory.PodViewAt(addr.Addr())
+	if !ok {
+		return ""
+	}
+	if o := c.findObstacle(pod, addr.Port()); o.Cause != "" {
+		return o.Cause
+	}
+	if rules, _ := c.Store.Policies().For(pod.Pod); rules.HasMethodRules() {
+		return "a tunnel would hide the methods from the AuthorizationPolicies of pod " + pod.String()
+	}
+	return ""
+}
+
+// findObstacle returns what keeps the caller from tunneling to a pod's port.
+func (c *call) findObstacle(pod nodecache.PodView, port uint16) tlsstatus.Obstacle {
+	o := tlsstatus.PortObstacle(pod, port)
+	if c.caller != nil {
+		o = cmp.Or(o, tlsstatus.CallerObstacle(&c.caller.Pod))
+	}
+	return o
+}
+
+// callerHasTLS reports whether the calling pod has a sidecar with mTLS, whether or not the call uses it.
+func (c *call) callerHasTLS() bool { return c.caller != nil && c.caller.TLS != nodecache.TLSDisabled }
+
+// explainDirectPath returns why the kernel does not redirect connections to an address.
+func (c *call) explainDirectPath(addr netip.AddrPort, to *resources.Resolution) problem {
+	var obstacle tlsstatus.Obstacle
+	for _, ep := range to.Members {
+		pod, ok := c.Directory.AnyPodView(ep.UID)
+		if !ok || ep.Absent == resources.NoSuchPort {
+			continue
+		}
+		if pod.Excludes(ep.Port) {
+			return problem{tlsstatus.PortObstacle(pod, ep.Port).Cause, "nothing"}
+		}
+		obstacle = cmp.Or(obstacle, c.findObstacle(pod, ep.Port))
+	}
+	const uncertified = "a certificate may be missing; see fingerpost tls status"
+	pod, isPod := c.Directory.PodViewAt(addr.Addr())
+	switch {
+	case isPod && c.callerHasTLS():
+		why := cmp.Or(c.findObstacle(pod, addr.Port()).Cause, uncertified)
+		return problem{fmt.Sprintf("%s is a pod's address, and cannot be tunneled: %s", addr, why), "nothing"}
+	case isPod:
+		return problem{
+			fmt.Sprintf("%s is a pod's address, which is redirected only for mTLS", addr),
+			"nothing; for per-call load balancing and metrics, dial a Service with a ClusterIP",
+		}
+	}
+	protocol := c.describeProtocol(to)
+	p := problem{
+		fmt.Sprintf("%s is not known to serve plaintext gRPC%s", addr, protocol),
+		"if the port serves plaintext gRPC, name it grpc in the Service or set its appProtocol to kubernetes.io/h2c",
+	}
+	if c.callerHasTLS() && len(to.Members) > 0 {
+		p.cause += ", and cannot be tunneled: " + cmp.Or(obstacle.Cause, uncertified)
+	}
+	return p
+}
+
+// pathTo returns the way that the application's connection to an endpoint takes.
+func (c *call) pathTo(endpoint netip.AddrPort) redirection.Path {
+	if path, ok := c.paths[endpoint]; ok {
+		return path
+	}
+	for addr, path := range c.paths {
+		if _, isClusterIP := c.Directory.ServiceAt(addr.Addr()); isClusterIP && addr.Addr().Is4() == endpoint.Addr().Is4() {
+			return path
+		}
+	}
+	return redirection.Direct
+}
+
+// tunnelsTo reports whether the call reaches an endpoint through a tunnel.
+func (c *call) tunnelsTo(endpoint netip.AddrPort) bool {
+	return c.isDirect && c.pathTo(endpoint) == redirection.Tunneled
+}
+
+// skipUntunneled returns the endpoints without those that a tunnel to a ClusterIP cannot reach, and adds why.
+func (c *call) skipUntunneled(all []resources.EndpointView) []resources.EndpointView {
+	return slices.DeleteFunc(slices.Clone(all), func(ep resources.EndpointView) bool {
+		to, err := netip.ParseAddrPort(ep.Address)
+		if err != nil || !c.tunnelsTo(to) {
+			return false
+		}
+		why := "it is not a pod"
+		if pod, ok := c.Directory.PodViewAt(to.Addr()); ok {
+			why = tlsstatus.PortObstacle(pod, to.Port()).Cause
+		}
+		if why != "" {
+			c.add("tls", "skipping %s: %s", ep.Address, why)
+		}
+		return why != ""
+	})
+}
+
+// adviseOnPlaintext returns the fix for a call in plaintext to a port of a strict pod.
+func (c *call) adviseOnPlaintext(r *kube.Record, port uint16) string {
+	pod, ok := c.Directory.AnyPodView(r.UID)
+	if !ok || !c.callerHasTLS() {
+		return "give the caller " + sidecarWithTLS
+	}
+	if o := c.findObstacle(pod, port); o.Cause != "" {
+		return o.Cause + ": " + o.Fix
+	}
+	return "find out with fingerpost tls status why the caller does not use mTLS"
+}
+
+// describeOtherProtocol returns a note if the sidecars leave a gRPC call's bytes unchanged, and an endpoint's port does
+// not speak plaintext gRPC. The result then depends on the client, which the agent cannot see.
+func (c *call) describeOtherProtocol(endpoints []resources.EndpointView) problem {
+	for i := range endpoints {
+		to, err := netip.ParseAddrPort(endpoints[i].Address)
+		r := c.podOfEndpoint(&endpoints[i])
+		if !c.isDirect || c.isHTTP || err != nil || r == nil {
+			continue
+		}
+		if p := c.explainOtherProtocol(r, to.Port()); p.cause != "" {
+			return problem{p.cause, "nothing if the client speaks that protocol; otherwise " + p.advice}
+		}
+	}
+	return problem{}
+}
+
+// describeTunnels summarizes the reported tunnels from the caller's workload to the destination. It returns "" if the
+// call is not tunneled or there are none.
+func (c *call) describeTunnels(report *callstats.Report) (text string, sum callstats.ConnectionSum) {
+	ports := map[uint16]bool{}
+	for addr, path := range c.paths {
+		ports[addr.Port()] = ports[addr.Port()] || path == redirection.Tunneled
+	}
+	var rows []callstats.ConnectionRow
+	for _, r := range report.Connections {
+		call := &callstats.Row{Caller: r.Caller, Callee: r.Callee, Service: r.Service}
+		if r.Encrypted && ports[r.Port] && c.isFromCaller(call) && c.isToDestination(call) {
+			rows = append(rows, callstats.ConnectionRow{ConnectionCounts: r.ConnectionCounts})
+		}
+	}
+	if len(rows) == 0 {
+		return "", sum
+	}
+	sum = callstats.SumConnections([]callstats.Report{{Connections: rows}})[0]
+	return fmt.Sprintf("%s open; in the last minute, %d opened and %s",
+		format.Plural(int(sum.Open), "tunneled connection"), sum.Opened.Minute,
+		cmp.Or(sum.DescribeFailures(), "none failed")), sum
+}
+
+// addConnectionPaths adds how connections to a pod's own address reach it.
+func (e *Explainer) addConnectionPaths(out *Explanation, r *kube.Record) {
+	pod, ok := e.Directory.PodViewAt(r.Addr)
+	if !ok || pod.UID != r.UID {
+		return
+	}
+	if r.State == nodecache.Absent {
+		out.add("by address", "connections to %s go to this pod, ready or not", r.Addr)
+	}
+	if len(r.ExcludedPorts) > 0 {
+		out.add("excluded", "connections to port %s are never redirected", joinPorts(r.ExcludedPorts))
+	}
+	ports := pod.TunnelPorts()
+	if len(ports) == 0 {
+		return
+	}
+	if o := tlsstatus.PortObstacle(pod, ports[0]); o.Cause != "" {
+		out.add("tunnels", "none: %s; %s", o.Cause, o.Fix)
+		return
+	}
+	text := "accepted on port " + joinPorts(ports)
+	if rules, _ := e.Store.Policies().For(pod.Pod); rules.HasMethodRules() {
+		text += "; gRPC is not tunneled, because a policy has rules for methods"
+	}
+	out.add("tunnels", "%s", text)
+}
+
+func joinPorts(ports []uint16) string {
+	return strings.Trim(strings.ReplaceAll(fmt.Sprint(ports), " ", ", "), "[]")
+}
