@@ -1,0 +1,141 @@
+package tunnels_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/test/e2e/testbed"
+	"github.com/fingerpost/fingerpost/test/harness"
+)
+
+// addOldAgentPod adds the pod that represents a v0.2.0 agent on the node.
+func addOldAgentPod(n *testbed.TLSNode) *corev1.Pod {
+	return n.API.SetReady(n.T, n.API.CreatePod(n.T, &corev1.Pod{
+		ObjectMeta: metav1.ObjectMeta{
+			GenerateName: "fingerpost-", Namespace: n.Control.Namespace,
+			Labels: map[string]string{"app.kubernetes.io/name": "fingerpost"},
+		},
+		Spec: corev1.PodSpec{NodeName: "n1"},
+	}), true, "192.0.2.1")
+}
+
+// callEachOther makes constant calls from each pod to each other pod: by ClusterIP, by pod IP and through port 15001.
+// check waits for more calls on those connections, and makes one on a new connection.
+func callEachOther(t *testing.T, n *testbed.TLSNode, pods ...*testbed.TLSPod) (check, stop func()) {
+	var checks, stops []func()
+	for _, to := range pods {
+		service := n.Expose(to.Pod.Name, servicePort("grpc", 50051), to) + ":50051"
+		for _, from := range pods {
+			if from == to {
+				continue
+			}
+			for _, dial := range []func() *grpc.ClientConn{
+				func() *grpc.ClientConn { return from.Dial(service) },
+				func() *grpc.ClientConn { return from.Dial(to.IP + ":50051") },
+				func() *grpc.ClientConn { return n.DialSidecar(t, from.Network, service) },
+			} {
+				var conn *grpc.ClientConn
+				harness.Eventually(t, testbed.Timeout, func() (err error) {
+					conn = dial()
+					_, err = testbed.Call(t, conn, cartService)
+					return err
+				})
+				answered, stop := testbed.RepeatCall(t, func(int64) error {
+					time.Sleep(20 * time.Millisecond) // leaves CPU time for the agents
+					if _, err := testbed.Call(t, conn, cartService); err != nil {
+						return fmt.Errorf("from %s to %s: %w", from.ID, conn.Target(), err)
+					}
+					return nil
+				})
+				stops = append(stops, stop)
+				checks = append(checks, func() {
+					before, fresh := answered(), dial()
+					defer fresh.Close()
+					if _, err := testbed.Call(t, fresh, cartService); err != nil {
+						t.Errorf("a new connection from %s to %s: %v", from.ID, conn.Target(), err)
+					}
+					harness.Eventually(t, testbed.Timeout, func() error {
+						if answered() < before+2 {
+							return fmt.Errorf("calls from %s to %s have stopped", from.ID, conn.Target())
+						}
+						return nil
+					})
+				})
+			}
+		}
+	}
+	all := func(fs []func()) func() {
+		return func() {
+			for _, f := range fs {
+				f()
+			}
+		}
+	}
+	return all(checks), all(stops)
+}
+
+func TestSidecarsOfBothVersionsCallEachOtherDuringAnUpgradeAndRollback(t *testing.T) {
+	release := harness.Release(t, harness.SecondRelease)
+	if release == "" {
+		return
+	}
+	for _, mode := range []string{mtls.Disabled, mtls.Permissive, mtls.Strict} {
+		t.Run(mode, func(t *testing.T) {
+			n := testbed.NewTLSNode(t, nil)
+			var pods []*testbed.TLSPod
+			start := func(program string) {
+				n.TakeOver(program)
+				for _, p := range pods {
+					n.Agent.WaitAccepted(p.ID, "lds", "cds", "rds")
+				}
+			}
+			oldAgent := addOldAgentPod(n)
+			start(release)
+			// The injection policy is upgraded first, so new pods can start under the old agent.
+			old := n.NewPod("old-1-a", mode, testbed.WithOldSidecar, declare(5432))
+			a, b := n.NewPod("new-1-a", mode, declare(5432)), n.NewPod("new-1-b", mode)
+			for _, p := range []*testbed.TLSPod{old, a, b} {
+				pods = append(pods, serveEcho(t, p.StartSidecar().Serve(cartService), 5432))
+			}
+			check, stop := callEachOther(t, n, pods...)
+			defer stop()
+			listeners := old.Sidecar.Stats("listener_manager.listener_(added|modified)")
+			checkTCP := func(way string) {
+				t.Helper()
+				switch {
+				case mode == mtls.Disabled:
+					checkConnected(t, b, a.IP+":5432", plaintext)
+				case way == tunneled || mode == mtls.Permissive:
+					waitConnected(t, b, a.IP+":5432", way)
+				}
+				if mode != mtls.Strict {
+					checkConnected(t, b, old.IP+":5432", plaintext)
+					checkConnected(t, old, a.IP+":5432", plaintext)
+				}
+			}
+
+			for _, step := range []string{"upgrade", "upgrade after a rollback"} {
+				t.Log(step)
+				start(testbed.Program)
+				check()
+				checkTCP(plaintext) // the old agent may take the node back
+				n.API.Remove(t, oldAgent)
+				checkTCP(tunneled)
+				check()
+
+				t.Log("rollback")
+				oldAgent = addOldAgentPod(n)
+				start(release)
+				check()
+				checkTCP(plaintext)
+			}
+			testbed.CheckSame(t, fmt.Sprint("listeners of ", old.ID), listeners, old.Sidecar.Stats("listener_manager.listener_(added|modified)"))
+		})
+	}
+}
