@@ -22,13 +22,15 @@ func (n *TLSNode) Expose(name string, spec corev1.ServiceSpec, pods ...*TLSPod) 
 		AddressType: discoveryv1.AddressTypeIPv4,
 	}
 	for _, p := range spec.Ports {
-		slice.Ports = append(slice.Ports, discoveryv1.EndpointPort{Name: &p.Name, Port: &p.Port, AppProtocol: p.AppProtocol})
+		port := discoveryv1.EndpointPort{Name: &p.Name, Port: &p.Port, AppProtocol: p.AppProtocol}
+		slice.Ports = append(slice.Ports, port)
 	}
 	for _, p := range pods {
 		serving := p.Pod.Status.Conditions[0].Status == corev1.ConditionTrue
+		ready := serving || spec.PublishNotReadyAddresses
 		slice.Endpoints = append(slice.Endpoints, discoveryv1.Endpoint{
 			Addresses:  []string{p.IP},
-			Conditions: discoveryv1.EndpointConditions{Ready: Ptr(serving || spec.PublishNotReadyAddresses), Serving: &serving},
+			Conditions: discoveryv1.EndpointConditions{Ready: &ready, Serving: &serving},
 			TargetRef:  &corev1.ObjectReference{Kind: "Pod", Namespace: n.API.NS, Name: p.Pod.Name, UID: p.Pod.UID},
 		})
 	}
