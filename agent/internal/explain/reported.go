@@ -259,23 +259,12 @@ func (c *call) sumReported(report *callstats.Report) (method string, sum callsta
 	return method, sum
 }
 
-// matchesCall reports whether a recorded call matches the call being explained.
+// matchesCall reports whether a recorded call matches the call being explained; see also hasDestinationOf.
 func (c *call) matchesCall(single *callstats.Call) bool {
 	if c.isHTTP || c.name.Service == "" {
-		return strings.Contains(single.Method, " ") && c.matchesDestination(single)
+		return strings.Contains(single.Method, " ") && c.matchesService(single.Service)
 	}
-	return single.Method == c.name.Service+"/"+c.name.Method && c.matchesDestination(single)
-}
-
-// matchesDestination reports whether a recorded call may have had the destination of the call being explained. Unless
-// both name a Service, the recorded call must not have reached another pod.
-func (c *call) matchesDestination(single *callstats.Call) bool {
-	if c.name.ByPath || single.Callee.Pod == "" || c.service != "" && single.Service != "" {
-		return c.matchesService(single.Service)
-	}
-	return slices.ContainsFunc(c.Endpoints, func(ep resources.EndpointView) bool {
-		return ep.Pod == single.Callee.Namespace+"/"+single.Callee.Pod
-	})
+	return single.Method == c.name.Service+"/"+c.name.Method && c.matchesService(single.Service)
 }
 
 // matchesService reports whether calls that dialed a Service (NAMESPACE/NAME, or empty) can match the call being explained.

@@ -181,7 +181,7 @@ func TestRestrictedAnswerHasNoReportOfAnotherNamespace(t *testing.T) {
 		e.Reports = reports
 		pod := newReportedPod("web", "web-a")
 		c := &call{
-			query: &query{Explainer: e}, Call: &Call{From: pod.String(), Code: codeOK, Do: "nothing"},
+			query: &query{Explainer: e}, Call: &Call{From: pod.String(), Authority: ownAddress, Code: codeOK, Do: "nothing"},
 			namespace: "shop", caller: pod, clients: []ads.Client{{}}, name: resources.NameRoute{Service: "shop.v1.Cart", Method: "Get"},
 		}
 		c.addReported(0)

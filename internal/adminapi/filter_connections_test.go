@@ -1,0 +1,32 @@
+package adminapi
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/fingerpost/fingerpost/internal/callstats"
+)
+
+func TestConnectionsOfOtherNamespacesAreHidden(t *testing.T) {
+	var report callstats.Report
+	for _, ends := range [][2]string{{"shop", "shop"}, {"bank", "shop"}, {"shop", "bank"}, {"bank", "bank"}} {
+		report.Connections = append(report.Connections, callstats.ConnectionRow{ConnectionKey: callstats.ConnectionKey{
+			Caller:  callstats.Party{Namespace: ends[0], Workload: "Deployment/web"},
+			Callee:  callstats.Party{Namespace: ends[1], Workload: "StatefulSet/db"},
+			Service: ends[1] + "/db",
+		}})
+	}
+	var got []string
+	for _, c := range restrictReports([]callstats.Report{report}, "shop")[0].Connections {
+		got = append(got, fmt.Sprintf("%s, %s, %s", c.Caller, c.Callee, c.Service))
+	}
+	want := []string{
+		"shop/Deployment/web, shop/StatefulSet/db, shop/db",
+		"another namespace, shop/StatefulSet/db, shop/db",
+		"shop/Deployment/web, another namespace, bank/db",
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
