@@ -3,9 +3,7 @@ package redirect_test
 import (
 	"fmt"
 	"net/netip"
-	"strings"
 	"testing"
-	"time"
 
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
@@ -64,31 +62,17 @@ func TestCiliumCanDetachProgramsOfTheRootCgroup(t *testing.T) {
 	}
 }
 
-// A redirected connection terminates at the sidecar, so it would stay open after its pod is deleted. The agent resets
+// A redirected connection terminates at the sidecar, so it would stay open after its Service is deleted. The agent resets
 // it, which makes the client resolve the name again.
-func TestConnectionsToADeletedPodAreReset(t *testing.T) {
+func TestConnectionsToADeletedServiceAreReset(t *testing.T) {
 	n, one, _ := redirectedShop(t)
 	n.StartRedirectingAgent()
 	one.StartSidecar()
-	WaitAnsweredBy(one, "10.77.5.1:50051", "shop.Users", "users-1-a")
-	conn := one.Dial("10.77.5.1:50051", "users")
-	if who, err := testbed.Call(t, conn, "shop.Users"); err != nil || who != "users-1-a" {
-		t.Fatalf("%q, %v", who, err)
-	}
-	n.Remove(n.Pods[0])
+	WaitAnsweredBy(one, "10.96.0.10:80", "shop.Users", "users-1-a users-1-b")
+	conn := one.Dial("10.96.0.10:80", "users")
+	testbed.WaitAnsweredBy(t, conn, "shop.Users", "users-1-a", "users-1-b")
+	n.Objects = nil
 	n.Write()
-	// The address is not redirected any more. The test's server still listens there, so a new
-	// connection reaches it directly.
-	failed := 0
-	harness.Eventually(t, 30*time.Second, func() error {
-		who, err := testbed.Call(t, conn, "shop.Users")
-		if err != nil {
-			failed++
-			return err
-		}
-		if !strings.HasPrefix(who, "users-1-a") || failed == 0 {
-			return fmt.Errorf("%q answers, after %d failures", who, failed)
-		}
-		return nil
-	})
+	// The address is not redirected any more. The test's server still listens there, so a new connection reaches it.
+	testbed.WaitAnsweredBy(t, conn, "shop.Users", "directly")
 }

@@ -101,15 +101,22 @@ func TestManyConcurrentConnectionsReachTheirDestinations(t *testing.T) {
 		})
 	}
 	done.Wait()
-	// All connections were redirected to a sidecar.
-	sum := 0
+	// All connections to Services were redirected to a sidecar, and none to a pod.
+	sum, toServices := 0, 0
+	for i := range callers {
+		for k := range calls {
+			if to := targets[(i*len(targets)/len(callers)+k)%len(targets)]; to != want[to] {
+				toServices++
+			}
+		}
+	}
 	for outcome, n := range map[string]int{"redirected4": 0, "redirected6": 0, "no_listener": 0} {
 		if _, err := fmt.Sscan(a.Metric(fmt.Sprintf("fingerpost_redirect_connections_total{outcome=%q}", outcome)), &n); err != nil || outcome == "no_listener" && n > 0 {
 			t.Errorf("%s: %d, %v", outcome, n, err)
 		}
 		sum += n
 	}
-	if sum != calls*len(callers) {
-		t.Errorf("%d connections were redirected, want %d", sum, calls*len(callers))
+	if sum != toServices {
+		t.Errorf("%d connections were redirected, want %d", sum, toServices)
 	}
 }

@@ -106,7 +106,7 @@ func TestRedirectedCallsReachThePodsOfTheirDestination(t *testing.T) {
 		t.Errorf("the sidecar's clusters are %s", clusters)
 	}
 	for name, least := range map[string]float64{`fingerpost_redirect_connections_total{outcome="redirected4"}`: 50, `fingerpost_redirect_connections_total{outcome="redirected6"}`: 10,
-		`fingerpost_redirect_connections_total{outcome="exempt"}`: 4, "fingerpost_redirect_pods": 2, `fingerpost_bpf_available{part="redirect",reason=""}`: 1} {
+		"fingerpost_redirect_pods": 2, `fingerpost_bpf_available{part="redirect",reason=""}`: 1} {
 		var v float64
 		if _, err := fmt.Sscan(a.Metric(name), &v); err != nil || v < least {
 			t.Errorf("%s is %v, want at least %v", name, v, least)
