@@ -21,14 +21,14 @@ import (
 //
 // Envoy exits immediately on SIGTERM, which the kubelet sends when the application has exited. The application's last
 // responses may then still be in the sidecar's buffers. The hook starts when the pod begins to terminate, and a request
-// for this path returns once the sidecar has no connection to the application and nothing left to send.
+// for this path returns once the sidecar has nothing left to send, and its inbound connections are closed or idle.
 const DrainPath = "/drain"
 
 const (
 	// drainPause is the time before each check. It also lets the kernel deliver the last bytes.
 	drainPause = 250 * time.Millisecond
-	// drainIdle is how long idle connections delay the hook. A tunnel stays half open after the application has exited,
-	// until its client notices.
+	// drainIdle is how long idle connections delay the hook. The application may not have finished yet, and a
+	// caller's sidecar discards the responses that its client has not read when their connection closes.
 	drainIdle = 3 * time.Second
 	// drainStalled is how long a peer that has stopped reading delays the hook.
 	drainStalled = 15 * time.Second
@@ -36,9 +36,9 @@ const (
 	maxDrains = 4
 )
 
-// drainStats matches the statistics that drain.lua reads: the connections to the application and the bytes that it has
-// sent on them, and the bytes that callers and tunnels have yet to receive.
-const drainStats = `cluster\.inbound\.upstream_cx_(active|rx_bytes_total)|http\.inbound\.downstream_cx_tx_bytes_buffered|` +
+// drainStats matches the statistics that drain.lua reads: the inbound connections, the bytes sent on them, and the bytes
+// that callers and tunnels have yet to receive.
+const drainStats = `http\.inbound\.downstream_cx_(active|tx_bytes_total|tx_bytes_buffered)|` +
 	`(cluster\.tunnel[^.]*\.)?http2\.pending_send_bytes`
 
 // adminCluster is the name of the cluster for Envoy's own admin interface.

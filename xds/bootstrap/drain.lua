@@ -1,6 +1,6 @@
 local function get(request, path, length, ms)
   local headers = { [":method"] = "GET", [":path"] = path, [":authority"] = "admin", ["content-length"] = length }
-  local _, body = request:httpCall(CLUSTER, headers, "", ms)
+  local _, body = request:httpCall(CLUSTER, headers, nil, ms)
   return body or ""
 end
 

@@ -221,8 +221,8 @@ func (k *outcomeKey) reason() string {
 // callerCanceled reports whether the response flags show that the caller ended the call.
 func callerCanceled(flags string) bool { return hasAnyFlag(flags, "DR", "DC") }
 
-// responseWasCut reports whether the response flags show that the server or a timeout interrupted a call. If the response
-// has started, the sidecar then resets the stream, which the caller reports as INTERNAL.
+// responseWasCut reports whether the response flags show that the server or a timeout interrupted a call. If the
+// response has started, the sidecar then resets the stream, which the caller reports as INTERNAL.
 func responseWasCut(flags string) bool { return hasAnyFlag(flags, "UR", "UC", "UPE", "UT") }
 
 func hasAnyFlag(flags string, names ...string) bool {

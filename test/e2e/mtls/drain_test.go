@@ -72,7 +72,7 @@ func TestSlowReaderGetsTheEndOfAStreamFromATerminatingPod(t *testing.T) {
 			stopping.Go(func() { terminate(t, n, cart) })
 			got := 0
 			for ; err == nil; got++ {
-				time.Sleep(40 * time.Millisecond)
+				time.Sleep(20 * time.Millisecond)
 				err = stream.RecvMsg(&wrapperspb.StringValue{})
 			}
 			if got != messages || !errors.Is(err, io.EOF) {

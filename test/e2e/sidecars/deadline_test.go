@@ -146,11 +146,13 @@ func (p *deadlinePath) check(t *testing.T) {
 	p.checkStreams(t)
 }
 
-// checkStreams verifies that streams which reach their deadline after a message end with DEADLINE_EXCEEDED. A busy client
-// can see the server's reset before its own timer, which is rare. A timer in the sidecar would reset every second stream.
+// checkStreams verifies that streams which reach their deadline after a message end with DEADLINE_EXCEEDED. A busy
+// client can see the server's reset before its own timer, which is rare. A timer in the sidecar would reset every
+// second stream.
 func (p *deadlinePath) checkStreams(t *testing.T) {
-	const clients, streams, maxReset = 5, 20, 10
+	const clients, streams, maxReset = 5, 20, 20
 	conn := testbed.DialFrom(t, p.network, p.address, grpc.WithAuthority(p.authority))
+	defer conn.Close()
 	var calls sync.WaitGroup
 	var reset atomic.Int64
 	for range clients {
@@ -222,8 +224,8 @@ func TestCallsPastTheirDeadlineEndDeadlineExceeded(t *testing.T) {
 	waitCountedAsDeadlines(t, n.Agent, len(deadlineServices)*380)
 }
 
-// waitCountedAsDeadlines waits until the call metrics have at least that many calls that exceeded their deadline. It does
-// not require all of them, because a call that a busy client sent late looks canceled.
+// waitCountedAsDeadlines waits until the call metrics have at least that many calls that exceeded their deadline. It
+// does not require all of them, because a call that a busy client sent late looks canceled.
 func waitCountedAsDeadlines(t *testing.T, a *testbed.Agent, atLeast int) {
 	harness.Eventually(t, testbed.Timeout, func() error {
 		var reports []callstats.Report

@@ -162,9 +162,9 @@ func pingApplication(m *hcmv3.HttpConnectionManager) {
 	}
 }
 
-// allowUpgrades passes on the HTTP/1.1 upgrades of Kubernetes and Docker streams, in addition to WebSocket. Envoy has no
-// wildcard, and responds with 403 to any other upgrade but h2c. The offer of TLS (RFC 2817), which Apache HttpClient adds
-// to ordinary requests, is dropped instead.
+// allowUpgrades passes on the HTTP/1.1 upgrades of Kubernetes and Docker streams, in addition to WebSocket. Envoy has
+// no wildcard, and responds with 403 to any other upgrade but h2c. The offer of TLS (RFC 2817), which Apache HttpClient
+// adds to ordinary requests, is dropped instead.
 func allowUpgrades(m *hcmv3.HttpConnectionManager) {
 	for _, protocol := range []string{"spdy/3.1", "tcp"} {
 		m.UpgradeConfigs = append(m.UpgradeConfigs, &hcmv3.HttpConnectionManager_UpgradeConfig{UpgradeType: protocol})
