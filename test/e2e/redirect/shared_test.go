@@ -72,7 +72,8 @@ func TestRolloutThatChangesServicesLosesNoCall(t *testing.T) {
 	r := &rollout{RedirectNode: testbed.NewRedirectNode(t)}
 	first := r.start("users-1-a", "shop.Kept", "shop.Moved", "shop.Removed")
 	r.setEndpoints(first)
-	busy, idle, late := r.NewCaller("busy-1-a", "10.77.6.1"), r.NewCaller("idle-1-a", "10.77.6.2"), r.NewCaller("late-1-a", "10.77.6.3")
+	busy, idle := r.NewCaller("busy-1-a", "10.77.6.1"), r.NewCaller("idle-1-a", "10.77.6.2")
+	late := r.NewCaller("late-1-a", "10.77.6.3")
 	r.StartHostServer("directly", usersAddress, "shop.Kept")
 	agent := r.StartRedirectingAgent()
 	for _, c := range []*testbed.Caller{busy, idle} {
