@@ -71,7 +71,8 @@ func (d *dialedPorts) unmarked(id string) (ports []UnmarkedPort, whyUnknown stri
 	}
 	for _, from := range append([]netip.Addr{pod.Addr}, pod.More...) {
 		for _, c := range d.direct[from] {
-			if c.Last.After(pod.Created) { // otherwise an earlier pod had the address
+			// An earlier pod may have had the address, and the sidecar forwards inbound connections to it.
+			if c.Last.After(pod.Created) && c.To.Addr() != from {
 				add(c.To)
 			}
 		}
