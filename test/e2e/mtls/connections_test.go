@@ -64,6 +64,7 @@ func TestTunnelsAreShownAndExplained(t *testing.T) {
 		metav1.SetMetaDataAnnotation(&p.ObjectMeta, annotations.ExcludePorts, "9091")
 	}).StartSidecar()
 	serveEcho(t, db, 5432)
+	serveEcho(t, db, 7000) // not declared
 	cart := startServer(n, "cart-1-a", mtls.Permissive, cartService)
 	stock := startServer(n, "stock-1-a", mtls.Disabled, stockService)
 	grpcPort := corev1.ServiceSpec{Ports: []corev1.ServicePort{{Name: "grpc", Port: 50051}}}
@@ -95,7 +96,11 @@ func TestTunnelsAreShownAndExplained(t *testing.T) {
 		t.Helper()
 		harness.Eventually(t, testbed.Timeout, func() error {
 			var got []string
-			report := testbed.Query[[]callstats.Report](t, n.Agent, "calls")[0]
+			var reports []callstats.Report
+			_, body, err := n.Agent.Get("/calls")
+			must(t, err)
+			must(t, json.Unmarshal([]byte(body), &reports))
+			report := reports[0]
 			for _, c := range report.Connections {
 				got = append(got, fmt.Sprintf("%s:%d tls=%t open=%d opened=%d failed=%d kB=%d/%d", c.Callee.Workload, c.Port,
 					c.Encrypted, c.Open, c.Opened.Total, c.AllFailed().Total, c.Sent.Total/1000, c.Received.Total/1000))
