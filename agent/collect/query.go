@@ -113,10 +113,11 @@ func (c *Collector) queryPod(ctx context.Context, key nodecache.OwnerKey, pod no
 			break
 		}
 	}
+	sortPorts(ports)
 	return ports, failure, connected, true
 }
 
-// grpcPorts returns the pod's marked ports, and its tentative ports that have responded as gRPC, sorted.
+// grpcPorts returns the pod's marked ports, followed by its tentative ports that have responded as gRPC.
 func (c *Collector) grpcPorts(pod nodecache.PodView) []uint16 {
 	ports, tentative := pod.DialPorts(), c.tentativePorts(pod)
 	if info := c.dir.CollectResult(pod.Owner).Info; info != nil {
@@ -126,7 +127,6 @@ func (c *Collector) grpcPorts(pod nodecache.PodView) []uint16 {
 			}
 		}
 	}
-	slices.Sort(ports)
 	return ports
 }
 
