@@ -121,18 +121,35 @@ func (s *state) measureClusters(sc *sidecar, f *flush) map[tcpCluster]measures {
 	return clusters
 }
 
+// findHops returns the pass-through clusters whose traffic must not be counted, because their connections enter a
+// tunnel. Such a connection can stay half-closed after its tunnel has ended, so an idle tunnel cluster counts too,
+// unless the sidecar has lately passed connections to that destination through directly.
+func findHops(f *flush, clusters map[tcpCluster]measures) map[tcpCluster]bool {
+	hops, direct := map[tcpCluster]bool{}, map[tcpCluster]bool{}
+	for _, s := range f.connections {
+		if s.measure == measureOpened && !s.cluster.isTunnel {
+			direct[s.cluster] = true
+		}
+	}
+	for _, s := range f.connections {
+		passthrough, m := tcpCluster{number: s.cluster.number}, clusters[s.cluster]
+		if (s.cluster.isTunnel || s.measure == measureHops) && (!direct[passthrough] || m[s.measure] > 0) {
+			hops[passthrough] = true
+		}
+	}
+	return hops
+}
+
 // addConnections counts the connections in a flush that add has not applied yet. found holds the keys of the
 // unjoinedClusters.
 func (s *state) addConnections(sc *sidecar, f *flush, found map[tcpCluster]callstats.ConnectionKey, now time.Time) {
 	clusters, span := s.measureClusters(sc, f), sc.span(f, s.since, now)
-	active := map[tcpCluster]activeCluster{}
+	active, hops := map[tcpCluster]activeCluster{}, findHops(f, clusters)
 	for cluster, m := range clusters {
 		before := sc.clusters[cluster]
-		// A connection that hops into a tunnel is traffic of both clusters.
-		hops := !cluster.isTunnel && (m[measureHops] > 0 || len(clusters[tcpCluster{cluster.number, true}]) > 0)
 		// Without connections, bytes are the pings of an idle tunnel, or the headers of a failed one. A new agent does
 		// not know whether connections were open.
-		hasTraffic := !hops && (m.hasConnections() || before.open > 0 || s.awaited[sc])
+		hasTraffic := !hops[cluster] && (m.hasConnections() || before.open > 0 || s.awaited[sc])
 		key, isJoined := found[cluster]
 		if !isJoined || key.Callee.Workload == "" && key.Service == "" && before.key.Port != 0 {
 			key = before.key

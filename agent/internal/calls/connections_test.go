@@ -101,8 +101,14 @@ func TestConnectionsAreCounted(t *testing.T) {
 			{tcpHopped: 1, tcpOpen: 1, tcpSent: 5},
 			{tcpHopped: 1, tcpOpen: 1, tcpSent: 5, tunnelOpened: 1, tunnelOpen: 1, tunnelSent: 14},
 			{tcpOpen: 1, tcpSent: 10, tunnelOpen: 1, tunnelSent: 28},
-			{tcpSent: 15, tunnelSent: 42},
+			{tcpOpen: 1, tcpSent: 15, tunnelSent: 42},
+			{tcpOpen: 1, tcpSent: 15, tunnelSent: 42}, // the client has not closed its side
 		}, "Deployment/cart:5 tls=true open=0 opened=1 sent=42 received=0"},
+		"passed through after an earlier tunnel": {[]stats{
+			{tcpHopped: 1, tcpSent: 5, tunnelOpened: 1, tunnelSent: 14},
+			{tcpHopped: 1, tcpOpened: 1, tcpOpen: 1, tcpSent: 8, tunnelOpened: 1, tunnelSent: 14},
+		}, "Deployment/cart:5 tls=false open=1 opened=1 sent=3 received=0\n" +
+			"Deployment/cart:5 tls=true open=0 opened=1 sent=14 received=0"},
 		"failures": {[]stats{{
 			tunnelFailed + "tunnel_response:403": 1, tunnelFailed + "tunnel_response:503": 2, tunnelSent: 99,
 			"UH|tunnel/127.0.0.5||": 3, tunnelFailed + "delayed_connect_error:_Connection_refused": 4,
