@@ -62,12 +62,12 @@ func knownPorts(o *nodecache.Owner, pod nodecache.PodView, ports []uint16) []uin
 // terminating pod gets no new ones.
 func (s Security) podRule(pod *nodecache.Pod, port uint16, p protocol, acceptsTunnel bool) (rule redirection.Rule) {
 	callers := s.tlsCallers(pod, port)
-	isGRPC := p == plaintextGRPC || p == likelyGRPC
-	if acceptsTunnel && (!isGRPC || s.HasMethodRules == nil || !s.HasMethodRules(pod)) {
+	speaksGRPC := p == plaintextGRPC || p == likelyGRPC
+	if acceptsTunnel && (!speaksGRPC || s.HasMethodRules == nil || !s.HasMethodRules(pod)) {
 		rule.Tunnel = callers
 	}
 	switch {
-	case !isGRPC:
+	case !speaksGRPC:
 	case pod.IsTerminating() && callers == redirection.CapableCallers:
 		rule.Refuse = redirection.StrictCallers // the others may use plaintext
 	case pod.IsTerminating():
@@ -101,7 +101,7 @@ func (r *Resolver) ServiceDestinations(s Security, v *nodecache.ServiceView, rou
 			if i := slices.IndexFunc(previous, func(p redirection.Destination) bool { return p.Addr == d.Addr }); i >= 0 {
 				d.Rule = previous[i].Rule
 			}
-			if d.Rule = s.serviceRule(cs, routed, v.WaitForReady > 0 && port.IsGRPC(), d.Rule); d.Rule != (redirection.Rule{}) {
+			if d.Rule = s.serviceRule(cs, routed, v.WaitForReady > 0 && isGRPC(port), d.Rule); d.Rule != (redirection.Rule{}) {
 				all = append(all, d)
 			}
 		}
@@ -162,10 +162,13 @@ func hasRoute(service nodecache.Name, port nodecache.ServicePort, routes []*node
 			if p.Port != 0 || p.Section != "" {
 				return (p.Port == 0 || p.Port == port.Port) && (p.Section == "" || p.Section == port.Name)
 			}
-			return port.IsGRPC() || isHTTP(port)
+			return isGRPC(port) || isHTTP(port)
 		})
 	})
 }
+
+// isGRPC reports whether a port is marked as gRPC, and its appProtocol does not contradict its name.
+func isGRPC(p nodecache.ServicePort) bool { return p.IsGRPC() && !p.DeclaresOtherProtocol() }
 
 // isHTTP reports whether a port is marked as plaintext HTTP, using the Kubernetes (KEP-3726) and Istio conventions.
 func isHTTP(p nodecache.ServicePort) bool {

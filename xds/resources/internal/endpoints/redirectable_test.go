@@ -186,6 +186,10 @@ func TestServicePortsAreRedirectedOnlyIfNoEndpointWouldBreak(t *testing.T) {
 			name: "appProtocol overrides the port name", pods: answers{other}, portName: "http", route: &nodecache.RouteParent{},
 			edit: func(s *nodecache.KubeService) { s.Ports[0].AppProtocol = "https" },
 		},
+		{
+			name: "appProtocol overrides the name grpc", pods: answers{other}, portName: "grpc", route: &nodecache.RouteParent{},
+			edit: func(s *nodecache.KubeService) { s.Ports[0].AppProtocol = "tcp" },
+		},
 		{name: "route to TLS", pods: answers{tls}, route: &nodecache.RouteParent{Port: 80}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
