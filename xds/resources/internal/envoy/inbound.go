@@ -27,6 +27,11 @@ const (
 // serverNameState is the per-connection filter state that holds the SNI.
 const serverNameState = "fingerpost.server_name"
 
+// inboundWindow is the stream window from bootstrap version 4. With 1 MiB, uploads through a tunnel are an eighth slower
+// than with Envoy's default. It is no larger, because it is also how much the sidecar buffers for a slow caller, and
+// loses if the server then closes the connection; see [tunnelWindow].
+const inboundWindow = 2 << 20
+
 // handshakeTimeout limits how long an unauthenticated peer can hold a connection.
 const handshakeTimeout = 10 * time.Second
 
@@ -74,6 +79,7 @@ func inboundManager(version int) *hcmv3.HttpConnectionManager {
 	pinLimits(m)
 	if version >= 4 {
 		allowUpgrades(m)
+		m.Http2ProtocolOptions.InitialStreamWindowSize = number(inboundWindow)
 	}
 	addAuthorization(m)
 	countInbound(m, version)
