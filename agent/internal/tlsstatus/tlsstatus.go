@@ -15,6 +15,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/kernel"
 	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
 	"github.com/fingerpost/fingerpost/agent/kube"
+	"github.com/fingerpost/fingerpost/bpf/observe"
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/format"
@@ -31,6 +32,7 @@ type Sources struct {
 	Issuer      *certificates.Issuer
 	Strict      *kernel.Strict
 	Redirection *kernel.Redirection
+	Paths       *kernel.Paths
 	Calls       *calls.Receiver
 	Health      *health.Registry
 }
@@ -57,6 +59,7 @@ func (s Sources) Pods() []mtls.PodStatus {
 			report.Rows = append(report.Rows, callstats.Row{Caller: c.Caller, Callee: c.Callee, Service: c.Service, Encrypted: c.Encrypted})
 		}
 	}
+	dialed, _ := s.Paths.Observer().Dialed() // the observe component reports why there are none
 	rows := []mtls.PodStatus{}
 	for _, r := range s.Store.LocalPods(isRunning) {
 		row := mtls.PodStatus{
@@ -76,6 +79,7 @@ func (s Sources) Pods() []mtls.PodStatus {
 				row.TunnelPorts = pod.TunnelPorts()
 			}
 			s.addCallers(&row, pod, callers)
+			s.addDirectCallees(&row, &r.Pod, dialed)
 			s.addCallees(&row, &r.Pod, report.Rows)
 		case s.Store.IsStrict(r.Namespace):
 			row.Problems = append(row.Problems, "the namespace is strict, but the pod has no sidecar with mTLS, so it accepts and sends plaintext; enable injection and restart it")
@@ -173,6 +177,24 @@ func (s Sources) isProxied(pod nodecache.PodView, port uint16) bool {
 	}
 	_, isRedirected := s.Redirection.Number(netip.AddrPortFrom(pod.Addr, port))
 	return isRedirected && !slices.Contains(resources.TunnelPorts(s.Directory, pod.UID), resources.TunnelPort{Port: port})
+}
+
+// addDirectCallees adds the workloads without mTLS to whose gRPC ports the pod has connected by pod IP. Such connections
+// bypass a permissive sidecar, so they have no call metrics.
+func (s Sources) addDirectCallees(row *mtls.PodStatus, pod *nodecache.Pod, dialed []observe.Dialed) {
+	if s.Redirection == nil {
+		return
+	}
+	for _, c := range dialed {
+		if c.From != pod.Addr && !slices.Contains(pod.More, c.From) || c.Last.Before(pod.Created) {
+			continue
+		}
+		to := s.Store.At(c.To.Addr())
+		if _, isGRPC := s.Redirection.Number(c.To); isGRPC && to != nil && to.TLS == nodecache.TLSDisabled {
+			callee := callstats.Party{Namespace: to.Namespace, Workload: format.Workload(to.Workload.String(), to.OwnerName)}
+			row.PlaintextTo = append(row.PlaintextTo, callee.String())
+		}
+	}
 }
 
 // addCallees adds the destinations that the pod's workload has called in plaintext and that still have a pod without

@@ -136,3 +136,27 @@ func TestProxiedConnectionEndsWhenItsPodTerminates(t *testing.T) {
 		testbed.WaitAnsweredBy(t, conn, cartService, "cart-1-b")
 	}
 }
+
+// The connection bypasses the permissive sidecar, so it is in no call metrics.
+func TestStatusWarnsOfCallsToPodIPsThatStrictModeWouldReject(t *testing.T) {
+	n := testbed.NewTLSNode(t, nil)
+	n.RestartAgent("--observe")
+	n.Agent.WaitPart("observe", "on")
+	cart := n.NewPod("cart-1-a", mtls.Disabled).Serve(cartService)
+	web := n.NewPod("web-1-a", "").StartSidecar()
+	testbed.WaitAnsweredBy(t, web.Dial(cart.IP+":50051"), cartService, "cart-1-a")
+	harness.Eventually(t, testbed.Timeout, func() error {
+		out, _, _ := testbed.RunCommand(t, "tls", "status", "--admin-socket", n.AdminSocket)
+		if !strings.Contains(out, "would reject its calls to "+n.API.NS+"/Deployment/cart") {
+			return fmt.Errorf("no warning in:\n%s", out)
+		}
+		return nil
+	})
+	n.LabelNamespace(mtls.Strict)
+	harness.Eventually(t, testbed.Timeout, func() error {
+		if _, err := testbed.Call(t, web.Dial(cart.IP+":50051"), cartService); !strings.Contains(fmt.Sprint(err), "strict mode") {
+			return fmt.Errorf("the call of a strict pod ends with %w", err)
+		}
+		return nil
+	})
+}
