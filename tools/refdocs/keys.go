@@ -175,6 +175,12 @@ var keys = map[string][]key{
 		Name: "peer", On: "Agent pod",
 		Description: "The agent's peer port and the SHA-256 fingerprint of its key.",
 	}, {
+		Name: "bootstrap-version", On: "Agent pod",
+		Description: "The latest bootstrap version that the agent serves. The pods on a node accept no tunnels while an agent without it runs there.",
+	}, {
+		Name: "ports-used-by", On: "AuthorizationPolicy CRD",
+		Description: "The policies that use `ports`, for the [rollback guard](../operations/controller.md#rollback-guard).",
+	}, {
 		Name: "bpf", On: "Agent DaemonSet",
 		Description: "`observe` or `redirect`. Keeps kustomize components from patching the DaemonSet twice.",
 	}, {

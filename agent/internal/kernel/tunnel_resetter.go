@@ -49,7 +49,8 @@ type TunnelResetter struct {
 
 	sockets *reset.Resetter // owned by Run; nil until the first connection
 
-	mu   sync.Mutex            // guards pods and their contents
+	// mu guards pods and their contents.
+	mu   sync.Mutex
 	pods map[string]*deniedPod // by UID
 }
 

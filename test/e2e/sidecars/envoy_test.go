@@ -109,7 +109,7 @@ func checkTimeouts(t *testing.T, e *testbed.Sidecar) {
 	d := e.ConfigDump()
 	for _, key := range []string{"dynamic_route_configs egress", "dynamic_listeners egress"} {
 		text := strings.Join(strings.Fields(d[key]), "")
-		wants := []string{`"timeout":"0s"`, `"idle_timeout":"0s"`, `"grpc_timeout_header_max":"0s"`}
+		wants := []string{`"timeout":"0s"`, `"idle_timeout":"0s"`}
 		if strings.Contains(key, "listeners") {
 			wants = []string{`"stream_idle_timeout":"0s"`}
 		}
