@@ -29,11 +29,12 @@ func deniedConnection(sidecar *resources.SidecarTLS, entry *accesslog.AccessLogC
 	}
 	serverName := entry.GetTlsProperties().GetTlsSniHostname()
 	port, _ := strconv.ParseUint(serverName[:min(len(serverName), mtls.PortDigits)], 10, 16)
-	i := slices.IndexFunc(sidecar.TunnelPorts, func(p resources.TunnelPort) bool { return p.Port == uint16(port) })
-	if i < 0 {
-		return c, true
+	// Like a direct connection, a tunnel outlives the Service that declared its port. Only the rules can end it.
+	target := resources.TunnelPort{Port: uint16(port)}
+	if i := slices.IndexFunc(sidecar.TunnelPorts, func(p resources.TunnelPort) bool { return p.Port == target.Port }); i >= 0 {
+		target = sidecar.TunnelPorts[i]
 	}
-	tunnel := resources.TunnelTo(sidecar.Pod, sidecar.TunnelPorts[i])
+	tunnel := resources.TunnelTo(sidecar.Pod, target)
 	tunnel.Caller = tunnelCaller(entry)
 	result, _ := sidecar.Rules.Decide(tunnel)
 	return c, result == authz.Refused
