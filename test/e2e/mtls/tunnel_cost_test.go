@@ -27,7 +27,7 @@ const transferPort = 7000
 //
 //	tunnel             two sidecars in strict mode; the caller dials the server's pod IP
 //	pair, pair-again   two minimal Envoys with the same tunnel: HTTP/2 CONNECT over mTLS, with Envoy's defaults
-//	pair-window        the same with the sidecars' flow control window
+//	pair-window        the same with a stream window of 1 MiB
 func TestTunnelCost(t *testing.T) {
 	compareWays(t, func(n *testbed.TLSNode) []measurer {
 		return []measurer{
