@@ -49,7 +49,7 @@ func forgedMetrics() []*metricsv3.StreamMetricsMessage {
 			counter(callstats.StatTotal, 1e6, about("/shop.v1.Cart/Say", "14", "prod/cart-1")...),
 			counter(callstats.StatTotal, 1e6, about("/shop.v1.Cart/Say", "0", "prod/web-1")...),
 			counter(callstats.StatTotal, 1e6, about("/shop.v1.Cart/Say", "0", "kube-system/dns-1")...),
-			counter(callstats.StatTotal, 1e6, about("/shop.v1.Cart/Forged", "0", "prod/cart-1")...),
+			counter(callstats.StatTotal, 1e6, about("/shop.v1.Stock/Forged", "0", "prod/stock-1")...),
 			counter(callstats.StatTotal, 5, about("/shop.v1.Cart/"+strings.Repeat("Long", 1<<18), "0", "prod/cart-1")...),
 			counter(callstats.StatTotal, 5, about("/shop.v1.Cart/Say", "\xff\n\"", "/")...),
 		},
@@ -139,8 +139,8 @@ func TestForgedReportsChangeNothingOfOthers(t *testing.T) {
 	}
 
 	// The forged calls are attributed to the forger, and nothing else has changed.
-	web.expect("cart-1", "shop.v1.Cart/Forged", web.Dial("10.77.5.1:50051", "cart"), codes.Unimplemented)
 	web.call(web.stock, "/shop.v1.Stock/Say", codes.OK) // its first call
+	web.expect("stock-1", "shop.v1.Stock/Forged", web.stock, codes.Unimplemented)
 	s.expected.ignore = "prod/Deployment/liar"
 	r := s.expected.waitReported(t, a, last)
 	forged := 0
