@@ -39,9 +39,12 @@ func TestOneClusterHasEndpointsWithTLSAndWithout(t *testing.T) {
 	waitOutput(n, "explain call /shop.v1.Cart/Say --from "+web.ID, `mTLS to 1 of 2`, `plaintext to \S+/cart-1-a`)
 	waitOutput(n, "explain call /shop.v1.Cart/Say --from "+legacy.ID, `plaintext: the call does not go through a sidecar with mTLS`)
 
+	// A connection to the pod IP would be a tunnel, in which no sidecar sees the header.
+	toMoved := n.DialSidecar(t, web.Network, n.AddService("moved", moved))
+	waitSeenAs(t, toMoved, cartService, map[string]string{"cart-2-a": "web"})
 	var header metadata.MD
 	forged := metadata.AppendToOutgoingContext(testbed.WithTimeout(t), clientCert, "URI="+mtls.URIPrefix+"kube-system/sa/admin")
-	_, err := demo.Say(forged, web.Dial(moved.IP+":50051"), cartService, grpc.Header(&header))
+	_, err := demo.Say(forged, toMoved, cartService, grpc.Header(&header))
 	if seen := strings.Join(header["caller"], ","); err != nil || strings.Contains(seen, "admin") || !strings.HasSuffix(seen, "/sa/web") {
 		t.Errorf("with a forged header the server sees %q: %v", seen, err)
 	}

@@ -104,7 +104,7 @@ func TestGatewayAndPrometheusReachAStrictWorkload(t *testing.T) {
 	serveHTTP(t, cart, "8080")
 	gateway, prometheus := n.NewPod("gateway-1-a", mtls.Permissive).StartSidecar(), n.NewPod("prometheus-1-a", mtls.Disabled)
 	waitSeenAs(t, gateway.Sidecar.Conn, cartService, map[string]string{"cart-1-a": "gateway"})
-	waitSeenAs(t, gateway.Dial(cart.IP+":50051"), cartService, map[string]string{"cart-1-a": "gateway"})
+	testbed.WaitAnsweredBy(t, gateway.Dial(cart.IP+":50051"), cartService, "cart-1-a") // through a tunnel
 	if _, err := get(t, prometheus, cart.IP+":9090"); err != nil {
 		t.Errorf("the port for metrics: %v", err)
 	}

@@ -105,6 +105,7 @@ func TestUpgradeFromV020AndRollbackLoseNoCall(t *testing.T) {
 		return
 	}
 	n := newNode(t, routePerPod)
+	n.EditBootstrap = testbed.OldBootstrap
 	a := n.startAgent(previous)
 	if strings.HasPrefix(a.Part("redirect"), "off: kernel: ") {
 		// Linux 6.1 rejects the programs of v0.2.0. The upgrade must repair the pods that already run.

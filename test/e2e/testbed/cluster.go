@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc"
 	authenticationv1 "k8s.io/api/authentication/v1"
 	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -50,6 +51,22 @@ func (c *Cluster) Create(p *corev1.Pod, addr string) *corev1.Pod {
 	}
 	c.Pods = append(c.Pods, p)
 	return p
+}
+
+// CreateService creates a Service that selects the pods on port 80, and returns its ClusterIP and port.
+func (c *Cluster) CreateService(name string, pods ...*corev1.Pod) string {
+	c.T.Helper()
+	objects := NewService(name, 0, "grpc", pods...)
+	service, slice := objects[0].(*corev1.Service), objects[1].(*discoveryv1.EndpointSlice)
+	service.Namespace, service.UID, service.Spec.ClusterIP, slice.Namespace = c.NS, "", "", c.NS
+	service, err := c.Client.CoreV1().Services(c.NS).Create(c.T.Context(), service, metav1.CreateOptions{})
+	if err == nil {
+		_, err = c.Client.DiscoveryV1().EndpointSlices(c.NS).Create(c.T.Context(), slice, metav1.CreateOptions{})
+	}
+	if err != nil {
+		c.T.Fatal(err)
+	}
+	return service.Spec.ClusterIP + ":80"
 }
 
 // Serve starts a gRPC server and creates a Ready pod for it, owned by a ReplicaSet.

@@ -12,7 +12,6 @@ import (
 
 	"google.golang.org/grpc"
 	corev1 "k8s.io/api/core/v1"
-	discoveryv1 "k8s.io/api/discovery/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -131,17 +130,7 @@ func (n *TLSNode) AddService(name string, pods ...*TLSPod) string {
 	for _, p := range pods {
 		endpoints = append(endpoints, p.Pod)
 	}
-	objects := NewService(name, 0, "grpc", endpoints...)
-	service, slice := objects[0].(*corev1.Service), objects[1].(*discoveryv1.EndpointSlice)
-	service.Namespace, service.UID, service.Spec.ClusterIP, slice.Namespace = n.API.NS, "", "", n.API.NS
-	service, err := n.API.Client.CoreV1().Services(n.API.NS).Create(n.T.Context(), service, metav1.CreateOptions{})
-	if err == nil {
-		_, err = n.API.Client.DiscoveryV1().EndpointSlices(n.API.NS).Create(n.T.Context(), slice, metav1.CreateOptions{})
-	}
-	if err != nil {
-		n.T.Fatal(err)
-	}
-	return service.Spec.ClusterIP + ":80"
+	return n.API.CreateService(name, endpoints...)
 }
 
 // TLSPod is a pod on a [TLSNode]. Its service account is named after its workload.
@@ -252,6 +241,11 @@ func WithOldSidecar(p *corev1.Pod) {
 }
 
 const oldSidecarLabel = "old-sidecar"
+
+// OldBootstrap is a [Node.EditBootstrap] that selects bootstrap version 3, as in pods that v0.2.0 injected.
+func OldBootstrap(b map[string]any) {
+	b["node"].(map[string]any)["metadata"].(map[string]any)[resources.MetaBootstrapVersion] = "3"
+}
 
 // versioned applies [WithOldSidecar] to a bootstrap.
 func (p *TLSPod) versioned(conf string) string {

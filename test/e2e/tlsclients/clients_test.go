@@ -340,14 +340,14 @@ func TestControllerReadsTheAdminAPI(t *testing.T) {
 // when the connection is opened instead.
 func TestConnectionsOfPodsWithoutSocketAreRedirected(t *testing.T) {
 	n := newNode(t)
-	port := n.serve("users-1-a", "shop.Users")
+	clusterIP := n.api.CreateService("users", n.serve("users-1-a", "shop.Users"))
 	redirecting := testbed.NewRedirectNode(t)
 	a := n.start("--redirect", "--redirect-cgroup", redirecting.PodsCgroup, "--redirect-dir", redirecting.PinDir).WaitReady()
 	redirecting.WaitRedirecting(a)
 	web := n.newCaller("web")
 	web.startRedirectedSidecar(redirecting.PodsCgroup)
 	harness.Eventually(t, testbed.Timeout, func() error {
-		conn := testbed.DialFrom(t, web.network, port, grpc.WithAuthority("users"))
+		conn := testbed.DialFrom(t, web.network, clusterIP, grpc.WithAuthority("users"))
 		defer conn.Close()
 		who, err := testbed.Call(t, conn, "shop.Users")
 		if err != nil {
@@ -365,7 +365,7 @@ func TestConnectionsOfPodsWithoutSocketAreRedirected(t *testing.T) {
 // The application's connection is redirected, so its calls need the clusters of redirected connections throughout.
 func TestUpdateOfTheAgentFailsNoRedirectedCall(t *testing.T) {
 	n := newNode(t)
-	port := n.serve("users-1-a", "shop.Users")
+	clusterIP := n.api.CreateService("users", n.serve("users-1-a", "shop.Users"))
 	redirecting := testbed.NewRedirectNode(t)
 	redirect := []string{"--takeover", "--redirect", "--redirect-cgroup", redirecting.PodsCgroup, "--redirect-dir", redirecting.PinDir}
 	first := n.start(redirect...).WaitReady()
@@ -378,7 +378,7 @@ func TestUpdateOfTheAgentFailsNoRedirectedCall(t *testing.T) {
 		if conn != nil {
 			_ = conn.Close()
 		}
-		conn = testbed.DialFrom(t, web.network, port, grpc.WithAuthority("users"))
+		conn = testbed.DialFrom(t, web.network, clusterIP, grpc.WithAuthority("users"))
 		if _, err := testbed.Call(t, conn, "shop.Users"); err != nil {
 			return err
 		}

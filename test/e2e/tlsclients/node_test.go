@@ -81,8 +81,8 @@ func (n *node) start(args ...string) *testbed.Agent {
 	return n.StartAgentCommand(n.t, cmd)
 }
 
-// serve starts a pod that serves a gRPC service, and returns its address and port.
-func (n *node) serve(id, service string) string {
+// serve starts a pod that serves a gRPC service.
+func (n *node) serve(id, service string) *corev1.Pod {
 	n.t.Helper()
 	n.pods++
 	address := fmt.Sprintf("%s%d", strings.TrimSuffix(n.address, "1"), 100+n.pods)
@@ -92,8 +92,7 @@ func (n *node) serve(id, service string) string {
 		n.t.Fatal(err)
 	}
 	n.t.Cleanup(s.Stop)
-	n.api.Create(testbed.NewPod(id, "", s.Port()), address)
-	return s.Addr()
+	return n.api.Create(testbed.NewPod(id, "", s.Port()), address)
 }
 
 // caller is a pod that cannot mount the agent's sockets.
