@@ -74,7 +74,7 @@ type Redirection struct {
 
 	// The fields below are owned by Run.
 	listed   []redirection.Destination // destinations not yet recorded in lastPods
-	lastPods map[netip.Addr]string     // the UID of the last pod behind each destination
+	lastPods map[netip.Addr]string     // the UID of the last pod behind each destination; "" for a Service
 	// State after a renumbering: sidecars need listeners for the new numbers, or are draining the old listeners.
 	needsListeners bool
 	drainingSince  time.Time

@@ -74,6 +74,8 @@ func (r *Redirection) closeConnectionsToDeletedPods() error {
 	for _, to := range r.listed {
 		if pod, ok := dir.PodViewAt(to.Addr.Addr()); ok {
 			r.lastPods[to.Addr.Addr()] = pod.UID
+		} else if _, service := dir.ServiceAt(to.Addr.Addr()); service {
+			r.lastPods[to.Addr.Addr()] = ""
 		}
 	}
 	r.listed = nil
@@ -88,7 +90,7 @@ func (r *Redirection) closeConnectionsToDeletedPods() error {
 		return store.At(addr) != nil || time.Since(r.startedAt) < reconnectPeriod
 	})
 	for addr, uid := range r.lastPods {
-		if store.WithUID(uid) == nil {
+		if _, service := dir.ServiceAt(addr); !service && store.WithUID(uid) == nil {
 			delete(r.lastPods, addr)
 		}
 	}
