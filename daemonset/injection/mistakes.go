@@ -89,6 +89,9 @@ func (w *workload) warnings() (lines []string) {
 			warn("unknown annotation %s has no effect", key)
 		}
 	}
+	for _, problem := range annotations.CheckPod(w.template.Annotations) {
+		warn("%s", problem)
+	}
 	if w.object == w.node {
 		return lines
 	}

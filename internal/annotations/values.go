@@ -71,6 +71,20 @@ func (v *Values) ReadPod(c *nodecache.Common, detected []nodecache.GRPCPort) (co
 	return collectOff, collectOn
 }
 
+// CheckPod returns a message for each value of a pod's annotations that an agent would ignore. It skips [Services],
+// whose validity depends on the pod's ports.
+func CheckPod(all map[string]string) []string {
+	var v Values
+	for name, text := range all {
+		if name != Services {
+			v.Set(name, text)
+		}
+	}
+	var c nodecache.Common
+	v.ReadPod(&c, nil)
+	return c.Ignored
+}
+
 // ports returns the sorted ports that an annotation lists.
 func (v *Values) ports(name string, bad *ignored) []uint16 {
 	text, ok := v.get(name)
