@@ -177,7 +177,7 @@ func (o *Options) agent() *agenttls.Agent {
 func (o *Options) node(namespace string) *corev3.Node {
 	meta := map[string]*structpb.Value{
 		resources.MetaClusters:         structpb.NewStringValue(o.Clusters),
-		resources.MetaBootstrapVersion: structpb.NewStringValue(strconv.Itoa(resources.BootstrapVersion)),
+		resources.MetaBootstrapVersion: structpb.NewStringValue(strconv.Itoa(resources.LatestBootstrapVersion)),
 	}
 	if o.Clusters == "on-demand" {
 		unknown := o.unknownSocket()

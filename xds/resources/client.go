@@ -17,16 +17,16 @@ import (
 	"github.com/fingerpost/fingerpost/xds/resources/internal/envoy"
 )
 
-// BootstrapVersion versions the bootstrap and the listeners, routes and clusters that go with it. Any change to the
-// bytes of a listener requires a new version. A running client keeps the version named in its bootstrap, and all
-// versions are served side by side from separate scopes.
+// LatestBootstrapVersion is the newest version of the bootstrap and the listeners, routes and clusters that go with it.
+// Any change to the bytes of a listener requires a new version. A running client keeps the version named in its
+// bootstrap, and all versions are served side by side from separate scopes.
 //
 //   - 1: the route table uses authorities verbatim and has no clusters for them.
 //   - 2: the route table resolves authorities like cluster DNS.
 //   - 3: listeners have no limits that an application could reach, and report call metrics. Routes report a
 //     reset after the deadline as DEADLINE_EXCEEDED. Gateway API routes also apply to redirected calls.
 //   - 4: redirected connections that are not HTTP pass through, and mTLS sidecars tunnel any TCP.
-const BootstrapVersion = 4
+const LatestBootstrapVersion = 4
 
 // unsetVersion is the version assumed if a bootstrap does not specify one.
 const unsetVersion = 2
@@ -139,7 +139,7 @@ func ParseClient(node *corev3.Node) (Client, error) {
 	}
 	meta := func(key string) string { return node.GetMetadata().GetFields()[key].GetStringValue() }
 	c := Client{
-		Namespace: namespace, Pod: pod, Shape: BootstrapVersion, PodUID: meta(MetaTLS), FewStats: meta(MetaStats) == "calls",
+		Namespace: namespace, Pod: pod, Shape: LatestBootstrapVersion, PodUID: meta(MetaTLS), FewStats: meta(MetaStats) == "calls",
 		IPv6: meta(MetaIPv6) == "true", OnDemand: meta(MetaClusters) == "on-demand", Redirect: meta(MetaRedirect) == "true",
 	}
 	if path := meta(MetaUnknown); path != "" && c.OnDemand {
@@ -156,10 +156,10 @@ func ParseClient(node *corev3.Node) (Client, error) {
 	}
 	if text := meta(MetaBootstrapVersion); text == "" {
 		c.Shape = unsetVersion
-	} else if n, err := strconv.Atoi(text); err == nil && n >= 1 && n <= BootstrapVersion {
+	} else if n, err := strconv.Atoi(text); err == nil && n >= 1 && n <= LatestBootstrapVersion {
 		c.Shape = n
 	} else {
-		c.warn("bootstrap version %.20q is not supported by this agent; serving version %d instead", text, BootstrapVersion)
+		c.warn("bootstrap version %.20q is not supported by this agent; serving version %d instead", text, LatestBootstrapVersion)
 	}
 	c.checkEnvoy(node)
 	c.Proxyless = strings.HasPrefix(node.GetUserAgentName(), "gRPC")

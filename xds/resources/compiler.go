@@ -19,7 +19,7 @@
 // changes and drains connections when a Listener changes. The default route computes the cluster name from the call, so
 // a new service does not change the routes either.
 //
-// The encoded listeners are tied to a [BootstrapVersion].
+// The encoded listeners are tied to a bootstrap version.
 package resources
 
 import (

@@ -13,7 +13,7 @@ func (c *Compiler) Fronts(dir Services, names []nodecache.Name) xds.Update {
 	return c.ApplyServices(dir, names)
 }
 
-// Deprecated: use [BootstrapVersion].
+// Deprecated: use [LatestBootstrapVersion].
 const Shape = 2
 
 // Deprecated: use [RedirectListenerIDs].
@@ -191,3 +191,8 @@ func Runtime(namespace, pod string, tap bool) (*xds.Resource, error) {
 	}
 	return SamplingRuntime(namespace, pod, 0)
 }
+
+// BootstrapVersion is the bootstrap version of v0.2.0.
+//
+// Deprecated: use [LatestBootstrapVersion].
+const BootstrapVersion = 3

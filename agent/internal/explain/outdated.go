@@ -33,8 +33,8 @@ func (e *Explainer) describeOutdated(c *ads.Client) (outdated []string, restart 
 			}
 		}
 	}
-	if client, err := resources.ParseClient(c.Node); err == nil && client.Shape < resources.BootstrapVersion {
-		outdated = append(outdated, fmt.Sprintf("bootstrap version %d, new pods get %d", client.Shape, resources.BootstrapVersion))
+	if client, err := resources.ParseClient(c.Node); err == nil && client.Shape < resources.LatestBootstrapVersion {
+		outdated = append(outdated, fmt.Sprintf("bootstrap version %d, new pods get %d", client.Shape, resources.LatestBootstrapVersion))
 	}
 	if len(outdated) == 0 {
 		return nil, ""

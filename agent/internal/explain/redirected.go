@@ -9,7 +9,7 @@ import (
 // bootstrapVersion returns the version of the calling pod's newest client, or the current version if it has none.
 func (c *call) bootstrapVersion() int {
 	if len(c.clients) == 0 {
-		return resources.BootstrapVersion
+		return resources.LatestBootstrapVersion
 	}
 	client, _ := resources.ParseClient(c.clients[len(c.clients)-1].Node)
 	return client.Shape

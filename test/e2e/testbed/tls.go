@@ -253,7 +253,7 @@ func (p *TLSPod) versioned(conf string) string {
 		return conf
 	}
 	version := func(v int) string { return fmt.Sprintf(`%s: "%d"`, resources.MetaBootstrapVersion, v) }
-	return strings.Replace(conf, version(resources.BootstrapVersion), version(3), 1)
+	return strings.Replace(conf, version(resources.LatestBootstrapVersion), version(3), 1)
 }
 
 // Serve starts a gRPC server at port 50051, and makes the pod ready.
