@@ -14,7 +14,6 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
@@ -326,22 +325,7 @@ func TestLabelOfAnArgoRolloutIsCopiedToItsPods(t *testing.T) {
 func checkArgoRollouts(t *testing.T, s *harness.APIServer, ns string) {
 	t.Helper()
 	w := workloadsOf(t, s, ns, "Deployment")
-	crd := &unstructured.Unstructured{Object: fromYAML[map[string]any](t, `
-apiVersion: apiextensions.k8s.io/v1
-kind: CustomResourceDefinition
-metadata: {name: rollouts.argoproj.io}
-spec:
-  group: argoproj.io
-  scope: Namespaced
-  names: {kind: Rollout, plural: rollouts}
-  versions:
-  - name: v1alpha1
-    served: true
-    storage: true
-    schema: {openAPIV3Schema: {type: object, properties: {spec: {type: object, x-kubernetes-preserve-unknown-fields: true}}}}`)}
-	if _, err := resourceOf(w.all, "", crd).Create(t.Context(), crd, metav1.CreateOptions{}); err != nil && !apierrors.IsAlreadyExists(err) {
-		t.Fatal(err)
-	}
+	s.InstallCRDs(t, harness.RolloutCRD(t))
 	rollout := w.manifest("canary", injection.Envoy, "")
 	rollout.SetGroupVersionKind(schema.GroupVersionKind{Group: "argoproj.io", Version: "v1alpha1", Kind: "Rollout"})
 	w.client = resourceOf(w.all, ns, rollout)

@@ -12,8 +12,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-	"sigs.k8s.io/yaml"
 
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/uninstall"
 	"github.com/fingerpost/fingerpost/daemonset/injection"
@@ -35,36 +33,9 @@ func (c *cluster) shell(command string) string {
 	return string(text)
 }
 
-// rolloutsCRD stands in for the CRD of Argo Rollouts.
-const rolloutsCRD = `
-apiVersion: apiextensions.k8s.io/v1
-kind: CustomResourceDefinition
-metadata: {name: rollouts.argoproj.io}
-spec:
-  group: argoproj.io
-  scope: Namespaced
-  names: {kind: Rollout, plural: rollouts, singular: rollout}
-  versions:
-    - name: v1alpha1
-      served: true
-      storage: true
-      schema:
-        openAPIV3Schema:
-          type: object
-          properties:
-            spec:
-              type: object
-              x-kubernetes-preserve-unknown-fields: true
-              properties: {restartAt: {type: string, format: date-time}}
-`
-
 func TestPrintedCommandsRestartEveryKindOfOwner(t *testing.T) {
 	c := newCluster(t, "one")
-	crd := &unstructured.Unstructured{}
-	if err := yaml.Unmarshal([]byte(rolloutsCRD), &crd.Object); err != nil {
-		t.Fatal(err)
-	}
-	c.InstallCRDs(t, crd)
+	c.InstallCRDs(t, harness.RolloutCRD(t))
 	ns := c.Namespace(t)
 	t.Cleanup(func() {
 		_ = c.Client.CoreV1().Pods(ns).DeleteCollection(context.Background(), *metav1.NewDeleteOptions(0), metav1.ListOptions{})
