@@ -41,7 +41,14 @@ func (u *uninstaller) findPod(ctx context.Context, installed []object) error {
 		if err := u.api.Get(ctx, installed[i].path(), &set); err != nil {
 			return err
 		}
-		u.pod = cleanupPod(&set.Spec.Template.Spec, u.Image)
+		agent := &set.Spec.Template.Spec
+		u.pod = cleanupPod(agent, u.Image)
+		// Excluded nodes may be unable to run the image, or must not run privileged pods. Tolerations are not copied,
+		// because a node can get a taint after its agent has started.
+		u.pod.NodeSelector = agent.NodeSelector
+		if agent.Affinity != nil {
+			u.pod.Affinity = &corev1.Affinity{NodeAffinity: agent.Affinity.NodeAffinity}
+		}
 		return nil
 	}
 	var state corev1.ConfigMap

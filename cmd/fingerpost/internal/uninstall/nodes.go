@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 	"github.com/fingerpost/fingerpost/internal/format"
@@ -99,8 +100,8 @@ func hasAgents(n *corev1.Node) bool {
 	return n.Labels[corev1.LabelOSStable] != "windows" && n.Labels["type"] != "virtual-kubelet" && n.Labels["eks.amazonaws.com/compute-type"] != "fargate"
 }
 
-// cleanNodes runs a cleanup pod on each node. A node that does not finish in time is recorded as a problem and does not
-// block the others.
+// cleanNodes runs a cleanup pod on each node that the pod selects. A node that does not finish in time is recorded as a
+// problem and does not block the others.
 func (u *uninstaller) cleanNodes(ctx context.Context) error {
 	if u.pod == nil {
 		u.print("  skipped; to clean the nodes, run: "+
@@ -110,9 +111,14 @@ func (u *uninstaller) cleanNodes(ctx context.Context) error {
 	image := u.pod.Containers[0].Image
 	nodes := map[string]*corev1.Node{}
 	tainted := map[string][]string{} // node names by taint key
+	affinity, excluded := nodeaffinity.GetRequiredNodeAffinity(&corev1.Pod{Spec: *u.pod}), 0
 	err := kubeclient.Each(ctx, u.api, nodeKind.path("v1", ""), "", func(n *corev1.Node) {
-		if hasAgents(n) {
+		switch matches, _ := affinity.Match(n); { // as in the scheduler, an invalid term matches no node
+		case !hasAgents(n):
+		case matches:
 			nodes[n.Name] = n
+		default:
+			excluded++
 		}
 		for _, key := range startuptaint.Keys {
 			if slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool { return t.Key == key }) {
@@ -131,6 +137,10 @@ func (u *uninstaller) cleanNodes(ctx context.Context) error {
 		if len(tainted[key]) > 0 {
 			u.print("    kubectl taint nodes %s %s-", strings.Join(tainted[key], " "), key)
 		}
+	}
+	if excluded > 0 {
+		u.print("  The agents' node selector or affinity excludes %s. If agents once ran there, clean all nodes afterwards: "+
+			"%s uninstall cluster --cleanup-image %s", format.Plural(excluded, "node"), u.Program, image)
 	}
 	if u.DryRun {
 		u.print("  would clean %s with image %s", format.Plural(len(nodes), "node"), image)

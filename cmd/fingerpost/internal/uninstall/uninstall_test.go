@@ -291,6 +291,36 @@ func TestNodeWithoutAnAnswerIsNamed(t *testing.T) {
 	}
 }
 
+func TestNodesThatTheAgentsAvoidGetNoCleanupPod(t *testing.T) {
+	c := newCluster(t, "one", "other-pool", "s390x", "windows")
+	c.apply(kustomize(t, "../../../../daemonset/overlays/kind"))
+	c.shell(`kubectl label node one s390x pool=a && kubectl label node s390x kubernetes.io/arch=s390x &&
+		kubectl label node windows --overwrite kubernetes.io/os=windows &&
+		kubectl -n fingerpost patch daemonset fingerpost -p '{"spec": {"template": {"spec": {"nodeSelector": {"pool": "a"},
+		"affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [
+		{"matchExpressions": [{"key": "kubernetes.io/arch", "operator": "NotIn", "values": ["s390x"]}]}]}}}}}}}'`)
+	// The selection must outlive the DaemonSet.
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	w := writes{after: func(write string) {
+		if strings.HasSuffix(write, "/daemonsets/fingerpost") {
+			interrupt()
+		}
+	}}
+	if out, err := c.run(ctx, w.record(c.Config), nil); err == nil {
+		t.Fatalf("the command was not interrupted:\n%s", out)
+	}
+	out, err := c.run(t.Context(), c.Config, nil)
+	if err != nil || !strings.Contains(out, "cleaning 1 node ") || !strings.Contains(out, "one: clean") ||
+		!strings.Contains(out, "excludes 2 nodes") {
+		t.Errorf("%v\n%s", err, out)
+	}
+	out, err = c.run(t.Context(), c.Config, func(o *uninstall.Options) { o.Image = "fingerpost:kind" })
+	if err != nil || !strings.Contains(out, "cleaning 3 nodes") {
+		t.Errorf("the printed command does not clean all Linux nodes: %v\n%s", err, out)
+	}
+}
+
 func TestNothingIsChangedWithoutAllRights(t *testing.T) {
 	c := newCluster(t, "one")
 	c.apply(kustomize(t, "../../../../daemonset/overlays/kind"))
