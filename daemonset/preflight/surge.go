@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	schedulingv1 "k8s.io/api/scheduling/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
+	resourcehelper "k8s.io/component-helpers/resource"
 
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
 )
@@ -30,20 +31,8 @@ func (r room) atLeast(o room) room {
 
 // requests returns what the scheduler reserves for a pod.
 func requests(spec *corev1.PodSpec) room {
-	var running, peak room
-	for _, c := range spec.InitContainers {
-		with := running.plus(roomOf(c.Resources.Requests))
-		if peak = peak.atLeast(with); c.RestartPolicy != nil && *c.RestartPolicy == corev1.ContainerRestartPolicyAlways {
-			running = with
-		}
-	}
-	for _, c := range spec.Containers {
-		running = running.plus(roomOf(c.Resources.Requests))
-	}
-	if spec.Resources != nil { // validation keeps pod-level requests above the containers' sum
-		peak = peak.atLeast(roomOf(spec.Resources.Requests))
-	}
-	return running.atLeast(peak).plus(roomOf(spec.Overhead)).plus(room{pods: 1})
+	all := resourcehelper.PodRequests(&corev1.Pod{Spec: *spec}, resourcehelper.PodResourcesOptions{})
+	return roomOf(all).plus(room{pods: 1})
 }
 
 // checkSurge counts the nodes that have no room for the second agent that the update strategy starts.
