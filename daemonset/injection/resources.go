@@ -82,6 +82,11 @@ func (p *pod) resources(ns *corev1.Namespace, defaults Resources) corev1.Resourc
 	return resolveResources(p.Annotations, ns.Annotations, defaults.annotations())
 }
 
+// For returns the requests and limits that injection gives the sidecar of a pod. ns is nil if unknown.
+func (r Resources) For(template *corev1.PodTemplateSpec, ns *corev1.Namespace) corev1.ResourceRequirements {
+	return (&pod{PodTemplateSpec: *template}).resources(ns, r)
+}
+
 // resolveResources takes each amount from the first set of annotations that has a valid value. If a request then
 // exceeds its limit, the earlier of the two replaces the other.
 func resolveResources(levels ...map[string]string) corev1.ResourceRequirements {

@@ -115,10 +115,11 @@ func (c *cluster) checkPriority(ctx context.Context) {
 	const about = "priority class"
 	namespace, class := metav1.NamespaceDefault, "system-node-critical"
 	if c.daemonSet != nil {
-		namespace = c.agents
-		if own := c.daemonSet.Spec.Template.Spec.PriorityClassName; own != "" {
-			class = own
-		}
+		namespace, class = c.agents, c.daemonSet.Spec.Template.Spec.PriorityClassName
+	}
+	if class == "" {
+		c.add(about, Good, "agents have no priority class", "")
+		return
 	}
 	p := newPod(namespace)
 	p.Spec.PriorityClassName = class

@@ -2,8 +2,8 @@ package preflight
 
 import (
 	"context"
-	"maps"
 	"net/http"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -20,15 +20,40 @@ type injectionUse struct {
 	labeled []string
 	// missed has those that admission has not seen, because they were labeled while nothing injected.
 	missed []string
-	// sidecars has the distinct sets of sidecar annotations of the pods that get a sidecar.
-	sidecars []map[string]string
+	// sidecars has the distinct sidecars of the pods and workloads.
+	sidecars []sidecar
+	// usesSocket is set if any of them, or any proxyless client, connects to the agent socket.
+	usesSocket bool
 }
 
-func (u *injectionUse) addSidecar(mode string, annotations map[string]string) {
-	own := maps.Clone(annotations)
-	maps.DeleteFunc(own, func(key, _ string) bool { return !strings.HasPrefix(key, sidecarPrefix) })
-	if mode == injection.Envoy && !slices.ContainsFunc(u.sidecars, func(m map[string]string) bool { return maps.Equal(m, own) }) {
-		u.sidecars = append(u.sidecars, own)
+// sidecar has what determines the resources of a sidecar.
+type sidecar struct {
+	annotations map[string]string            // only those for the sidecar
+	existing    *corev1.ResourceRequirements // nil unless the pod or template is already injected
+	inManifest  bool                         // the template is injected, so annotations no longer apply
+	podLevel    bool                         // the pod has pod-level resources
+}
+
+// add records a pod or pod template that enables injection. ns may be nil.
+func (u *injectionUse) add(mode string, t *corev1.PodTemplateSpec, ns *corev1.Namespace, isPod bool) {
+	if i := slices.IndexFunc(t.Spec.Volumes, func(v corev1.Volume) bool { return v.Name == injection.Volume }); i >= 0 {
+		u.usesSocket = u.usesSocket || t.Spec.Volumes[i].HostPath != nil
+	} else {
+		u.usesSocket = u.usesSocket || injection.AgentConnection(t.Annotations, ns) != injection.TLS
+	}
+	if mode != injection.Envoy {
+		return
+	}
+	s := sidecar{annotations: map[string]string{}, existing: sidecarResources(&t.Spec)}
+	s.inManifest = s.existing != nil && !isPod
+	s.podLevel = t.Spec.Resources != nil && len(t.Spec.Resources.Requests)+len(t.Spec.Resources.Limits) > 0
+	for key, value := range t.Annotations {
+		if strings.HasPrefix(key, sidecarPrefix) {
+			s.annotations[key] = value
+		}
+	}
+	if !slices.ContainsFunc(u.sidecars, func(other sidecar) bool { return reflect.DeepEqual(other, s) }) {
+		u.sidecars = append(u.sidecars, s)
 	}
 }
 
@@ -57,7 +82,7 @@ func (c *cluster) findInjection(ctx context.Context) (map[string]*injectionUse, 
 	for name, n := range c.namespaces {
 		if enablesInjection(n.Labels) {
 			of(name).labeled = []string{"namespace/" + name}
-			of(name).addSidecar(n.Labels[injection.Label], nil)
+			of(name).add(n.Labels[injection.Label], &corev1.PodTemplateSpec{}, n, false)
 		}
 	}
 	err := kubeclient.Each(ctx, c.Client, "/api/v1/pods", injection.Label+" in (envoy,grpc)", func(p *corev1.Pod) {
@@ -65,7 +90,7 @@ func (c *cluster) findInjection(ctx context.Context) (map[string]*injectionUse, 
 			return
 		}
 		u := of(p.Namespace)
-		u.addSidecar(p.Labels[injection.Label], p.Annotations)
+		u.add(p.Labels[injection.Label], &corev1.PodTemplateSpec{ObjectMeta: p.ObjectMeta, Spec: p.Spec}, c.namespaces[p.Namespace], true)
 		if !injection.Injected(p) {
 			u.labeled, u.missed = append(u.labeled, "pod/"+p.Name), append(u.missed, "pod/"+p.Name)
 		}
@@ -97,7 +122,7 @@ func (c *cluster) findInjection(ctx context.Context) (map[string]*injectionUse, 
 				return
 			}
 			u, name := of(w.Metadata.Namespace), k.kind+"/"+w.Metadata.Name
-			u.addSidecar(labels[injection.Label], t.Annotations)
+			u.add(labels[injection.Label], t, c.namespaces[w.Metadata.Namespace], false)
 			if injection.Injected(&corev1.Pod{Spec: t.Spec}) { // by the inject command
 				return
 			}

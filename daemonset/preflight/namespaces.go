@@ -51,7 +51,7 @@ func (c *cluster) checkNamespaces(ctx context.Context) {
 // nil if its quotas admit sidecars.
 func (c *cluster) checkNamespace(ns *corev1.Namespace, use *injectionUse, rejected *Finding) {
 	about, level, mesh := "namespace "+ns.Name, strictLevel(ns, "enforce"), injection.MeshOf(ns)
-	overTLS := injection.AgentConnection(nil, ns) == injection.TLS
+	overTLS := injection.AgentConnection(nil, ns) == injection.TLS || !use.usesSocket
 	found := "injection is enabled, with annotation " + injection.ConnectionAnnotation
 	if level != "" {
 		found = "injection is enabled, and the namespace enforces Pod Security " + level

@@ -225,6 +225,20 @@ func TestAmbientNamespacesConflictOnlyWithSidecars(t *testing.T) {
 	}
 }
 
+func TestWorkloadsThatSelectXDSOverTLSNeedNoSocket(t *testing.T) {
+	s := harness.SharedAPIServer(t)
+	ns := s.Namespace(t) + "-baseline"
+	create(t, s, `{apiVersion: v1, kind: Namespace, metadata: {name: %s,
+  labels: {pod-security.kubernetes.io/enforce: baseline}, annotations: {fingerpost.dev/agent-connection: socket}}}`, ns)
+	const deployment = `{apiVersion: apps/v1, kind: Deployment, metadata: {name: %s, namespace: %s}, spec: {
+  selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b, fingerpost.dev/inject: envoy}, annotations: {%s}},
+  spec: {containers: [{name: web, image: web}]}}}}`
+	create(t, s, deployment, "tls", ns, "fingerpost.dev/agent-connection: tls")
+	checkFinding(t, check(t, s.Config, "fingerpost"), "namespace "+ns, preflight.Missing, "its pods use xDS over TLS", "controller.enabled=true")
+	create(t, s, deployment, "socket", ns, "")
+	checkFinding(t, check(t, s.Config, "fingerpost"), "namespace "+ns, preflight.Missing, "its pods use the agent socket")
+}
+
 func TestSandboxedRuntimesAreFoundByNameAndHandler(t *testing.T) {
 	s := harness.SharedAPIServer(t)
 	const class = `{apiVersion: node.k8s.io/v1, kind: RuntimeClass, metadata: {name: %s}, handler: %s}`

@@ -9,8 +9,7 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/resource"
-	"sigs.k8s.io/yaml"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
@@ -39,15 +38,11 @@ func (c *cluster) checkQuotas(ctx context.Context, enabled map[string]*injection
 	if err == nil {
 		err = kubeclient.Each(ctx, c.Client, "/api/v1/resourcequotas", "", func(q *corev1.ResourceQuota) { of(q.Namespace).quotas = append(of(q.Namespace).quotas, *q) })
 	}
-	var sidecar corev1.ResourceRequirements
-	if err == nil {
-		sidecar, err = c.sidecarResources(budgets)
-	}
 	if err != nil {
 		c.add(about, Unknown, reason(err), "")
 		return nil
 	}
-	rejections := map[string]*Finding{}
+	defaults, rejections := c.defaultResources(budgets), map[string]*Finding{}
 	var others []string
 	var first *Finding
 	for _, name := range slices.Sorted(maps.Keys(budgets)) {
@@ -55,11 +50,11 @@ func (c *cluster) checkQuotas(ctx context.Context, enabled map[string]*injection
 		switch {
 		case ns == nil: // created since the list
 		case use != nil:
-			for _, annotations := range use.sidecars {
-				rejections[name] = cmp.Or(rejections[name], c.findRejection(ns, budgets[name], sidecar, annotations))
+			for _, s := range use.sidecars {
+				rejections[name] = cmp.Or(rejections[name], c.findRejection(ns, budgets[name], defaults, s))
 			}
 		case name != c.agents:
-			if f := c.findRejection(ns, budgets[name], sidecar, nil); f != nil {
+			if f := c.findRejection(ns, budgets[name], defaults, sidecar{}); f != nil {
 				others, first = append(others, name), cmp.Or(first, f)
 			}
 		}
@@ -73,64 +68,73 @@ func (c *cluster) checkQuotas(ctx context.Context, enabled map[string]*injection
 	return rejections
 }
 
-// findRejection returns a finding if a namespace rejects the sidecar of a pod with the annotations own, and otherwise
-// nil.
-func (c *cluster) findRejection(ns *corev1.Namespace, b *budget, sidecar corev1.ResourceRequirements, own map[string]string) *Finding {
-	r := corev1.ResourceRequirements{Requests: corev1.ResourceList{}, Limits: corev1.ResourceList{}}
-	maps.Copy(r.Requests, sidecar.Requests)
-	maps.Copy(r.Limits, sidecar.Limits)
-	for kind, list := range map[string]corev1.ResourceList{"request": r.Requests, "limit": r.Limits} {
-		for name := range suggestedLimits {
-			key := sidecarAnnotation(name, kind)
-			if amount, err := resource.ParseQuantity(cmp.Or(own[key], ns.Annotations[key])); err == nil {
-				list[name] = amount
-			}
-		}
+// findRejection returns a finding if a namespace rejects a sidecar, and otherwise nil.
+func (c *cluster) findRejection(ns *corev1.Namespace, b *budget, defaults injection.Resources, s sidecar) *Finding {
+	if s.podLevel { // quotas then require no container limits, and the sidecar inherits no requests
+		return nil
 	}
-	reasons, fix := b.fit(r)
+	var reasons []string
+	var fix map[string]string
+	if s.existing != nil {
+		reasons, fix = b.fit(*s.existing)
+	}
+	if s.existing == nil || len(reasons) > 0 && !s.inManifest { // admission injects the next pod
+		reasons, fix = b.fit(defaults.For(&corev1.PodTemplateSpec{ObjectMeta: metav1.ObjectMeta{Annotations: s.annotations}}, ns))
+	}
 	if len(reasons) == 0 {
 		return nil
 	}
 	var pairs []string
 	isOverridden := false
 	for _, key := range slices.Sorted(maps.Keys(fix)) {
-		pairs, isOverridden = append(pairs, key+"="+fix[key]), isOverridden || own[key] != ""
+		pairs, isOverridden = append(pairs, key+"="+fix[key]), isOverridden || s.annotations[key] != ""
 	}
 	f := &Finding{About: "quotas of " + ns.Name, State: Missing, Found: strings.Join(reasons, "; ")}
-	if isOverridden {
-		f.Means = "pods with a sidecar are denied: change their annotations to " + strings.Join(pairs, " and ")
-		return f
+	switch all := strings.Join(pairs, " and "); {
+	case s.inManifest:
+		f.Means = "pods with a sidecar in their manifest are denied: annotate the original pod template with " + all + ", and inject it again"
+	case isOverridden:
+		f.Means = "pods with a sidecar are denied: change their annotations to " + all
+	default:
+		f.Means = "pods with a sidecar are denied: annotate the namespace with " + all
+		f.Command = c.Shell.command(sizeSidecars.with(ns.Name) + template(strings.TrimPrefix(strings.Join(pairs, " "), sidecarPrefix)))
 	}
-	f.Means = "pods with a sidecar are denied: annotate the namespace with " + strings.Join(pairs, " and ")
-	f.Command = c.Shell.command(sizeSidecars.with(ns.Name) + template(strings.TrimPrefix(strings.Join(pairs, " "), sidecarPrefix)))
 	return f
 }
 
-// sidecarResources returns the resources of a sidecar without annotations. The dry-run pod shows the installed values,
+// defaultResources returns the resources of a sidecar without annotations. The dry-run pod shows the installed values,
 // unless its namespace has changed them.
-func (c *cluster) sidecarResources(budgets map[string]*budget) (corev1.ResourceRequirements, error) {
-	if p := c.injected; p != nil && (budgets[p.Namespace] == nil || len(budgets[p.Namespace].ranges) == 0) {
-		ns := cmp.Or(c.namespaces[p.Namespace], &corev1.Namespace{})
-		if !slices.ContainsFunc(slices.Collect(maps.Keys(ns.Annotations)), func(key string) bool { return strings.HasPrefix(key, sidecarPrefix) }) {
-			return resourcesOfSidecar(p)
+func (c *cluster) defaultResources(budgets map[string]*budget) injection.Resources {
+	p := c.injected
+	if p == nil || budgets[p.Namespace] != nil && len(budgets[p.Namespace].ranges) > 0 {
+		return injection.Resources{}
+	}
+	for key := range cmp.Or(c.namespaces[p.Namespace], &corev1.Namespace{}).Annotations {
+		if strings.HasPrefix(key, sidecarPrefix) {
+			return injection.Resources{}
 		}
 	}
-	text, _, err := injection.Manifests([]byte("{apiVersion: v1, kind: Pod, metadata: {name: check}, spec: {containers: [{name: check, image: check}]}}"), injection.Options{})
-	if err != nil {
-		return corev1.ResourceRequirements{}, err
+	text := func(list corev1.ResourceList, name corev1.ResourceName) string {
+		if q, ok := list[name]; ok {
+			return q.String()
+		}
+		return ""
 	}
-	var p corev1.Pod
-	if err := yaml.Unmarshal(text, &p); err != nil {
-		return corev1.ResourceRequirements{}, err
+	r := cmp.Or(sidecarResources(&p.Spec), &corev1.ResourceRequirements{})
+	return injection.Resources{
+		CPURequest:    text(r.Requests, corev1.ResourceCPU),
+		CPULimit:      text(r.Limits, corev1.ResourceCPU),
+		MemoryRequest: text(r.Requests, corev1.ResourceMemory),
+		MemoryLimit:   text(r.Limits, corev1.ResourceMemory),
 	}
-	return resourcesOfSidecar(&p)
 }
 
-func resourcesOfSidecar(p *corev1.Pod) (corev1.ResourceRequirements, error) {
-	for _, c := range p.Spec.InitContainers {
+// sidecarResources returns the resources of a pod's sidecar, or nil if it has none.
+func sidecarResources(spec *corev1.PodSpec) *corev1.ResourceRequirements {
+	for _, c := range spec.InitContainers {
 		if c.Name == injection.Container {
-			return c.Resources, nil
+			return c.Resources.DeepCopy()
 		}
 	}
-	return corev1.ResourceRequirements{}, fmt.Errorf("container %s not found in the injected pod", injection.Container)
+	return nil
 }

@@ -1,6 +1,8 @@
 package preflight_test
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -11,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/yaml"
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
@@ -138,6 +141,62 @@ func TestQuotasThatRefuseSidecarsAreFoundAndTheAdviceHelps(t *testing.T) {
 	}
 }
 
+// The verdict on a Deployment must match the API server's response to its pod.
+func TestQuotaVerdictUsesTheResourcesThatTheSidecarGets(t *testing.T) {
+	s := harness.SharedAPIServer(t)
+	for name, c := range map[string]struct {
+		annotations, podLevel string
+		inManifest            *injection.Resources // the flags of fingerpost inject; nil for injection by label
+		want                  string               // empty: the pod is admitted
+	}{
+		"no limit":                        {want: "annotate the namespace"},
+		"limit below the default request": {annotations: "fingerpost.dev/sidecar-memory-limit: 50Mi"},
+		"pod-level resources":             {podLevel: "resources: {limits: {memory: 1Gi}},"},
+		"manifest with a limit":           {inManifest: &injection.Resources{MemoryLimit: "256Mi"}},
+		"manifest without a limit":        {inManifest: &injection.Resources{}, want: "inject it again"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			ns := s.Namespace(t)
+			createQuota(t, s, ns, &corev1.ResourceQuota{
+				ObjectMeta: metav1.ObjectMeta{Name: "quota"},
+				Spec:       corev1.ResourceQuotaSpec{Hard: corev1.ResourceList{corev1.ResourceLimitsMemory: resource.MustParse("100Gi")}},
+			})
+			manifest := fmt.Appendf(nil, `{apiVersion: apps/v1, kind: Deployment, metadata: {name: web, namespace: %s}, spec: {
+  selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b, fingerpost.dev/inject: envoy}, annotations: {%s}},
+  spec: {%s containers: [{name: web, image: web, resources: {limits: {memory: 128Mi}}}]}}}}`, ns, c.annotations, c.podLevel)
+			injected, _, err := injection.Manifests(manifest, injection.Options{Resources: *cmp.Or(c.inManifest, &injection.Resources{})})
+			var d appsv1.Deployment
+			if err := errors.Join(err, yaml.Unmarshal(injected, &d)); err != nil {
+				t.Fatal(err)
+			}
+			p := &corev1.Pod{ObjectMeta: d.Spec.Template.ObjectMeta, Spec: d.Spec.Template.Spec}
+			p.APIVersion, p.Kind, p.Namespace, p.Name = "v1", "Pod", ns, "web"
+			// The API server learns about the quota asynchronously.
+			harness.Eventually(t, soon, func() error {
+				_, err := s.Client.CoreV1().Pods(ns).Create(t.Context(), p, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
+				if (err != nil) != (c.want != "") {
+					return fmt.Errorf("the API server returned %v", err)
+				}
+				return nil
+			})
+			if c.inManifest != nil {
+				manifest = injected
+			}
+			create(t, s, "%s", manifest)
+			if c.want != "" {
+				checkFinding(t, check(t, s.Config, "fingerpost"), "quotas of "+ns, preflight.Missing, c.want)
+				return
+			}
+			pod, err := yaml.Marshal(p)
+			if err != nil {
+				t.Fatal(err)
+			}
+			create(t, s, "%s", pod)
+			checkFinding(t, check(t, s.Config, "fingerpost"), "namespace "+ns, preflight.Good)
+		})
+	}
+}
+
 // createQuota creates a quota with the status that the quota controller would set.
 func createQuota(t *testing.T, s *harness.APIServer, namespace string, q *corev1.ResourceQuota) {
 	t.Helper()
@@ -190,6 +249,11 @@ plugins:
 			ObjectMeta: metav1.ObjectMeta{Labels: labels}, Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "agent", Image: "fingerpost"}}},
 		}},
 	}, metav1.CreateOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	checkFinding(t, check(t, s.Config, ns), "priority class", preflight.Good, "no priority class")
+	patch := []byte(`{"spec": {"template": {"spec": {"priorityClassName": "system-node-critical"}}}}`)
+	if _, err := s.Client.AppsV1().DaemonSets(ns).Patch(t.Context(), "fingerpost", types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	checkFinding(t, check(t, s.Config, ns), "priority class", preflight.Missing, "has no ResourceQuota", "adds the quota")
