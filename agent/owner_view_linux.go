@@ -13,7 +13,8 @@ import (
 
 func init() { handle(adminapi.Owners, (*Agent).viewOwners) }
 
-// viewOwners returns the owners of the namespace in the parameter "only", or of all namespaces.
+// viewOwners returns the owners of the namespace in the parameter "only", or of all namespaces. With
+// "unready=true", it includes the pods that receive no calls.
 func (a *Agent) viewOwners(r *http.Request) ([]OwnerView, error) {
 	namespace := r.FormValue("only")
 	rows := []OwnerView{}
@@ -28,7 +29,31 @@ func (a *Agent) viewOwners(r *http.Request) ([]OwnerView, error) {
 		row.setChange(a.watcher.Change(o.Key))
 		rows = append(rows, row)
 	}
+	if r.FormValue(adminapi.UnreadyParam) == "true" {
+		rows = a.addAbsentPods(rows, namespace)
+	}
 	return rows, nil
+}
+
+// addAbsentPods appends the pods that are absent from the directory to their owners' rows, and appends a row for each
+// owner that has only such pods.
+func (a *Agent) addAbsentPods(rows []OwnerView, namespace string) []OwnerView {
+	index := map[string]int{}
+	for i := range rows {
+		index[rows[i].Key] = i
+	}
+	for _, p := range a.store.AbsentPods() {
+		if namespace != "" && p.Namespace != namespace {
+			continue
+		}
+		i, ok := index[p.Owner.String()]
+		if !ok {
+			i, index[p.Owner.String()] = len(rows), len(rows)
+			rows = append(rows, newOwnerView(&nodecache.Owner{Key: p.Owner, Name: p.OwnerName, Workload: p.Workload}, ""))
+		}
+		rows[i].Pods = append(rows[i].Pods, p.String())
+	}
+	return rows
 }
 
 // newOwnerView returns an owner's row. node is this agent's node if discovery is limited to it, and empty otherwise.

@@ -135,6 +135,7 @@ func TestPlugin(t *testing.T) {
 	t.Run("shows the Kubernetes status of nodes", p.testNodes)
 	t.Run("explains", p.testExplains)
 	t.Run("shows calls", p.testCalls)
+	t.Run("finds workloads without a Ready pod", p.testUnready)
 	t.Run("is found by kubectl", p.testKubectl)
 	t.Run("explains missing RBAC permissions", p.testPermissions)
 	t.Run("queries the cluster without the plugin name", p.testWithoutAgent)
@@ -194,6 +195,22 @@ func (p *plugin) testLists(t *testing.T) {
 	p.check(t, 0, []string{p.nodes[0], p.nodes[1], "READY"}, "status")
 	p.check(t, 0, []string{"node ", "ready "}, "status", p.nodes[1])
 	p.check(t, 0, nil, "wait", "shop.v1.Cart", "--timeout", "10s")
+}
+
+func (p *plugin) testUnready(t *testing.T) {
+	p.SetReady(t, p.Create(testbed.NewPod("slow-1-a", "", 1), ""), false, testbed.NextAddr())
+	conn := testbed.ConnectADS(t, p.agents[p.nodes[1]].ADSSocket, client.Options{Delta: true, Node: &corev3.Node{Id: p.NS + "/slow-1-a"}})
+	conn.MustSubscribe(xds.Cluster)
+	conn.WaitCluster(p.NS + "/shop.v1.Web")
+	for _, args := range []string{"proxies deploy/slow", "explain call --from deploy/slow shop.v1.Cart/Get"} {
+		harness.Eventually(t, testbed.Timeout, func() error {
+			if out, errs, _ := p.run(strings.Fields(args)...); !strings.Contains(out, "slow-1-a") {
+				return fmt.Errorf("%s: %s%s", args, out, errs)
+			}
+			return nil
+		})
+	}
+	p.check(t, 1, []string{"revision deploy/slow not found"}, "diagnostics", "owners", "deploy/slow")
 }
 
 // testNodes runs without agents that observe others.

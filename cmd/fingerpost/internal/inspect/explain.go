@@ -204,13 +204,14 @@ func authorityOf(target string, isHTTP bool) (authority, warning string) {
 	return authority, ""
 }
 
-// podOf returns the NAMESPACE/NAME of a pod. For a workload such as deploy/web, it returns the first pod.
+// podOf returns the NAMESPACE/NAME of a pod. For a workload such as deploy/web, it returns the first pod, preferring
+// revisions and pods that are Ready.
 func podOf(ctx context.Context, src *agentclient.Source, name string) (string, error) {
 	kind, _ := agentclient.CutKind(name)
 	if kind == "" || kind == "Pod" || src.Namespace == "" {
 		return src.Qualify(name), nil
 	}
-	all, err := ownersList.getRows(ctx, src, "")
+	all, err := ownersList.queryRows(ctx, src, adminapi.WithUnready())
 	if err != nil {
 		return "", err
 	}

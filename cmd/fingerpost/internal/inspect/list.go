@@ -68,6 +68,10 @@ func (l *list[T]) getRows(ctx context.Context, src *agentclient.Source, namespac
 	if namespace != "" && l.endpoint.NamespaceParam != "" {
 		query = url.Values{l.endpoint.NamespaceParam: {namespace}}
 	}
+	return l.queryRows(ctx, src, query)
+}
+
+func (l *list[T]) queryRows(ctx context.Context, src *agentclient.Source, query url.Values) ([]row[T], error) {
 	response, err := adminapi.Get[[]adminapi.Raw[struct{ Agent string }]](ctx, src, l.endpoint, query)
 	if err != nil {
 		return nil, err
@@ -121,7 +125,7 @@ func (r *row[T]) isNamed(arg string) bool { return agentclient.IsNamed(r.names, 
 // addWorkloads adds the names of each pod's owner and workload to the pod's rows. If the owners cannot be fetched, rows
 // can still be selected by pod name.
 func (l *list[T]) addWorkloads(ctx context.Context, src *agentclient.Source, rows []row[T]) {
-	owners, err := ownersList.getRows(ctx, src, "")
+	owners, err := ownersList.queryRows(ctx, src, adminapi.WithUnready())
 	if err != nil {
 		return
 	}

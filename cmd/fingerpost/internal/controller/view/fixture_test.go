@@ -85,6 +85,11 @@ func (w *world) startAgent() {
 		pod.Annotations = map[string]string{"fingerpost.dev/services": "50051=" + p.service, "fingerpost.dev/export-to": "shop"}
 		m.Add(pod)
 	}
+	for _, namespace := range []string{"shop", "billing"} {
+		pod := testbed.NewPod("slow-1-a", testbed.NextAddr(), 50051)
+		pod.Namespace, pod.UID, pod.OwnerReferences[0].UID = namespace, types.UID(namespace+"-pod"), types.UID(namespace+"-owner")
+		testbed.SetNotReady(m.Add(pod))
+	}
 	m.Write()
 	address, node := testbed.NextAddr(), testbed.NewNode(t)
 	cmd := exec.CommandContext(context.WithoutCancel(t.Context()), testbed.Program, node.AgentArgs("--source", m.Source(),

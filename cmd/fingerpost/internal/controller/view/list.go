@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 
@@ -41,7 +42,11 @@ func (s *server) rows(r *http.Request, resource *adminapi.Resource) ([]row, erro
 	if err := s.authorize(r, namespace); err != nil {
 		return nil, err
 	}
-	body, err := s.queryAgents(r.Context(), namespace, e, nil)
+	var query url.Values
+	if e == adminapi.Owners && r.URL.Query().Get(adminapi.UnreadyParam) == "true" {
+		query = adminapi.WithUnready()
+	}
+	body, err := s.queryAgents(r.Context(), namespace, e, query)
 	if err != nil {
 		return nil, err
 	}

@@ -65,6 +65,11 @@ func testRows(t *testing.T, w *world) {
 		}
 		checkHidden(t, string(body))
 	}
+	body, err := c.Do(t.Context(), adminapi.Owners, adminapi.WithUnready())
+	if err != nil || !strings.Contains(string(body), "shop/slow-1-a") {
+		t.Errorf("the unready pod is not listed: %s, %v", body, err)
+	}
+	checkHidden(t, string(body))
 }
 
 func testRefusal(t *testing.T, w *world) {
