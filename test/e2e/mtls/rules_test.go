@@ -68,14 +68,16 @@ func waitCode(t *testing.T, from *testbed.TLSPod, want codes.Code) (message stri
 	return message
 }
 
-// waitCounted waits until one of the agent's counters is positive.
+// waitCounted waits until one of the agent's counters is positive. A restarted agent omits them until all sidecars have
+// reported.
 func waitCounted(n *testbed.TLSNode, series string) {
 	n.T.Helper()
 	harness.Eventually(n.T, testbed.Timeout, func() error {
-		if n.Agent.Metric(series) == "0" {
-			return fmt.Errorf("%s is 0", series)
+		_, text, err := n.Agent.Get("/metrics")
+		if err == nil && (!strings.Contains(text, "\n"+series+" ") || strings.Contains(text, "\n"+series+" 0\n")) {
+			return fmt.Errorf("%s is missing or 0:\n%s", series, text)
 		}
-		return nil
+		return err
 	})
 }
 
