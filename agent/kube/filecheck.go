@@ -11,6 +11,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	kjson "k8s.io/apimachinery/pkg/util/json"
+	"k8s.io/apimachinery/pkg/util/validation"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"github.com/fingerpost/fingerpost/agent/gateway"
@@ -85,7 +86,12 @@ func (s *fileState) check(o *manifest.Object) error {
 		s.addProblem(o, "the object is ignored because version v1alpha1 is not supported: convert it to "+k.apiVersion())
 	case k.group == gateway.Group && !gateway.Reads(o.Kind, version):
 		return fmt.Errorf("%s: unknown apiVersion %q; did you mean %s?", nameOf(o), o.APIVersion, k.apiVersion())
+	case k.isRule && o.Namespace != "" && len(validation.IsDNS1123Label(o.Namespace)) > 0:
+		return fmt.Errorf("%s %s: invalid metadata.namespace %.70q: must be a lowercase DNS label", o.Kind, o.Name, o.Namespace)
 	default:
+		if k.group == gateway.Group {
+			s.checkReferences(o)
+		}
 		return s.checkFields(o, k)
 	}
 	return nil
