@@ -145,8 +145,10 @@ func TestParentStatuses(t *testing.T) {
 		{name: "an HTTPRoute conflicts with a GRPCRoute on one port", spec: parentRefs("web", "web:81") + "\n" + toAPI, others: map[string]string{"prod/g": "{" + parentRefs("web:80") + ", rules: [{}]}"}, want: lines(
 			"web", "Accepted=True/Accepted: Route is accepted, except on port 80, where GRPCRoute prod/g takes precedence", resolved,
 			"web:81", good, resolved)},
-		{name: "a GRPCRoute that is not accepted causes no conflict", spec: parentRefs("web") + "\n" + toAPI, others: map[string]string{"prod/g": "{" + parentRefs("web") + ", rules: [" + odd + "]}"},
+		{name: "a GRPCRoute that no call can match causes no conflict", spec: parentRefs("web") + "\n" + toAPI, others: map[string]string{"prod/g": "{" + parentRefs("web") + ", rules: [{matches: [{method: {service: a/b}}]}]}"},
 			want: lines("web", good, resolved)},
+		{name: "a GRPCRoute that fails its calls still conflicts", spec: parentRefs("web") + "\n" + toAPI, others: map[string]string{"prod/g": "{" + parentRefs("web") + ", rules: [" + odd + "]}"},
+			want: lines("web", no("Conflicted", "GRPCRoute prod/g is attached to port 80, 81 of Service prod/web"+conflict), resolved)},
 		{name: "a producer GRPCRoute does not conflict with a consumer HTTPRoute", route: "dev/r", spec: parentRefs("web") + "\n" + toAPI, others: map[string]string{"prod/g": grpc}, want: lines(
 			"web", good, un("BackendNotFound", "rule 0, backend 0: Service dev/api not found; create it or fix backendRefs"))},
 		{name: "two consumer routes of one namespace conflict", route: "dev/r", spec: parentRefs("web") + "\nrules: [{}]", others: map[string]string{"dev/g": "{" + parentRefs("web") + ", rules: [{}]}"}, want: lines(
