@@ -134,11 +134,8 @@ func egressManager(o ListenerOptions) *hcmv3.HttpConnectionManager {
 	if o.Version >= 3 {
 		addFilter(sessionFilter())
 		pinLimits(m)
-		m.AccessLog = append(m.AccessLog, callLog())
-		if o.CallStats {
-			m.AccessLog = append(m.AccessLog, callStats()...)
-			replaceStatsLoggers(m.AccessLog, o)
-		} else {
+		reportCalls(m, o)
+		if !o.CallStats {
 			// This must follow the on-demand filter, or the first call to each cluster would not be counted.
 			addFilter(clusterStats)
 		}
