@@ -36,7 +36,7 @@ func newGrant(namespace string, spec *gatewayv1.ReferenceGrantSpec) *Grant {
 		}
 	}
 	for _, to := range spec.To {
-		if nodecache.IsServiceKind(string(to.Group), string(to.Kind)) {
+		if to.Group == "" && to.Kind == "Service" {
 			g.services = append(g.services, string(ptr.Deref(to.Name, "")))
 		}
 	}

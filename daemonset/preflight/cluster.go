@@ -83,7 +83,6 @@ func Cluster(ctx context.Context, r *Report, config *rest.Config, namespace stri
 	c.checkAPIService(ctx)
 	c.checkTunnels(ctx)
 	c.checkNamespaces(ctx)
-	c.checkSettings(ctx)
 	if c.installed {
 		c.checkRBAC(ctx)
 		return nil

@@ -2,8 +2,7 @@
 // on its own pod.
 //
 // Annotations are parsed independently. An invalid annotation is ignored with a message that gives the reason, and does
-// not affect the others. [Keys] lists all labels and annotations with the objects on which they are valid; the agent,
-// the admission policies, and the check and inject commands report anything else.
+// not affect the others.
 package annotations
 
 import (
@@ -15,7 +14,7 @@ import (
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
-const prefix = domain + "/"
+const prefix = "fingerpost.dev/"
 
 // Pod annotations. Collect also applies to namespaces. All except GRPCPort, Collect, Upstreams, PlaintextPorts and
 // ExcludePorts also apply to Services whose endpoints are not pods.
@@ -72,8 +71,8 @@ type annotation struct {
 // table lists the annotations that agents read from pods. The indexes are stored in checkpoints: never change or reuse
 // one.
 //
-// To add a setting to the traffic policy, append an entry here and to [Keys], add its field to [nodecache.Policy],
-// and document it in tools/refdocs.
+// To add a setting to the traffic policy, append an entry here, add its field to [nodecache.Policy], and document it in
+// tools/refdocs.
 var table = [...]annotation{
 	0: {name: GRPCPort},
 	1: {name: Services},

@@ -30,8 +30,6 @@ type flush struct {
 	latencies []latency
 	inbound   []inbound.Counter
 
-	described map[uint64]bool // see describedStreams
-
 	connections []connectionStat
 	droppedLogs uint64 // see [callstats.StatLogsDropped]
 
@@ -56,7 +54,7 @@ type latency struct {
 
 // tags are the tags of a counter or histogram.
 type tags struct {
-	isHTTP, isOpen                    bool // of [callstats.StatHTTP] and [callstats.StatOpenCalls]
+	isHTTP                            bool
 	cluster, path, code, flags, owner string
 }
 
@@ -76,12 +74,12 @@ func parseFlush(m *metricsservice.StreamMetricsMessage, now time.Time) *flush {
 				}
 			case callstats.StatLogsDropped:
 				f.droppedLogs = uint64(metric.GetCounter().GetValue())
-			case callstats.StatTotal, callstats.StatHTTP, callstats.StatOpenCalls:
+			case callstats.StatTotal, callstats.StatHTTP:
 				total := metric.GetCounter().GetValue()
 				if !(total >= 1 && total < maxCount) || len(f.counters) >= maxCounters { // also rejects NaN
 					continue
 				}
-				t := parseTags(metric.GetLabel(), name)
+				t := parseTags(metric.GetLabel(), name == callstats.StatHTTP)
 				f.counters = append(f.counters, reported{t, t.id(), uint64(total)})
 			case callstats.StatDuration, callstats.StatDurationCut:
 				if h := metric.GetHistogram(); h.GetSampleCount() > 0 && h.GetSampleCount() < maxCount && len(f.latencies) < maxCounters {
@@ -89,7 +87,7 @@ func parseFlush(m *metricsservice.StreamMetricsMessage, now time.Time) *flush {
 					if name == callstats.StatDurationCut {
 						unit = callstats.DurationCutUnit
 					}
-					t := parseTags(metric.GetLabel(), name)
+					t := parseTags(metric.GetLabel(), false)
 					f.latencies = append(f.latencies, latency{t.id(), parseLatency(h, unit)})
 				}
 			default:
@@ -104,9 +102,8 @@ func parseFlush(m *metricsservice.StreamMetricsMessage, now time.Time) *flush {
 	return f
 }
 
-// parseTags parses the labels of the statistic with the name.
-func parseTags(labels []*dto.LabelPair, name string) tags {
-	t := tags{isHTTP: name == callstats.StatHTTP, isOpen: name == callstats.StatOpenCalls}
+func parseTags(labels []*dto.LabelPair, isHTTP bool) tags {
+	t := tags{isHTTP: isHTTP}
 	for _, l := range labels {
 		if l.GetName() == callstats.TagCall && len(l.GetValue()) <= maxTag {
 			c := callstats.ParseCallTag(l.GetValue())
@@ -114,8 +111,7 @@ func parseTags(labels []*dto.LabelPair, name string) tags {
 		}
 	}
 	code, json := strings.CutPrefix(t.code, "HTTP ")
-	// With a response tag, "HTTP 0" must stay: without it, the counter would have the same id as one of gRPC-Web.
-	if _, hasResponse := callstats.ParseResponseTag(t.path); (t.isHTTP || json) && !hasResponse && (len(code) != 3 || strings.Trim(code, "0123456789") != "") {
+	if (isHTTP || json) && (len(code) != 3 || strings.Trim(code, "0123456789") != "") {
 		t.code = ""
 	}
 	return t
@@ -149,8 +145,6 @@ func (t *tags) id() uint64 {
 	kind := "grpc"
 	if t.isHTTP {
 		kind = "http"
-	} else if t.isOpen {
-		kind = "open"
 	}
 	return hash(kind, t.cluster, t.path, t.code, t.owner, t.flags)
 }

@@ -49,7 +49,6 @@ type podFields struct {
 	templateHash, revisionHash, rolloutsHash string
 	Topology
 	annotations annotations.Values
-	keyErrors   annotations.KeyErrors
 	peer        string
 	// initialEventsEnd is the annotation of the bookmark that ends a streamed list.
 	initialEventsEnd string
@@ -82,7 +81,6 @@ type podFields struct {
 }
 
 func (f *podFields) setLabel(key, value string) {
-	f.keyErrors.Add(annotations.OnPod, annotations.Label, key, value)
 	switch key {
 	case templateHashLabel:
 		f.templateHash = value
@@ -104,7 +102,6 @@ func (f *podFields) setLabel(key, value string) {
 }
 
 func (f *podFields) setAnnotation(key, value string) {
-	f.keyErrors.Add(annotations.OnPod, annotations.Annotation, key, value)
 	switch key {
 	case annotations.Peer:
 		f.peer = value[:min(len(value), annotations.MaxPeer)]

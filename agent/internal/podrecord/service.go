@@ -56,7 +56,11 @@ func ConvertService(s *corev1.Service) *nodecache.KubeService {
 		}
 		out.Ports = append(out.Ports, nodecache.ServicePort{Name: intern(p.Name), AppProtocol: intern(ptr.Deref(p.AppProtocol, "")), Port: uint16(p.Port)})
 	}
-	out.Ignored = annotations.Join(annotations.ReadService(out, &s.ObjectMeta))
+	var values annotations.Values
+	for name, text := range s.Annotations {
+		values.Set(name, text)
+	}
+	values.ReadService(out)
 	return out
 }
 

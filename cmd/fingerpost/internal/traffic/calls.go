@@ -50,8 +50,7 @@ calls: TOTAL and FAILED count all calls known to the agents.
 
 With --unused, list the methods that were discovered by reflection but not called
 in the last --days days. Agents remember the date of each method's last call,
-even after the calling workload is deleted. Open streams count as calls. Notes
-below the table, and "caveats" in -o json, show why a listed method may be in use.`,
+even after the calling workload is deleted.`,
 		Example: `  # List calls from and to one workload
   fingerpost calls -n shop cart
 
@@ -99,7 +98,7 @@ func (c *calls) print(cmd *cobra.Command, src *agentclient.Source, args []string
 	missing := m.missing("no calls reported")
 	rows, out := sumCalls(selected), cmd.OutOrStdout()
 	if len(rows) == 0 && missing != nil {
-		if lines := describeWithoutSidecar(exceptCallers(findWithoutSidecar(cmd.Context(), src), all), src.Namespace, args); len(lines) > 0 {
+		if lines := describeWithoutSidecar(findWithoutSidecar(cmd.Context(), src), src.Namespace, args); len(lines) > 0 {
 			return fmt.Errorf("%w; %s", missing, lines[0])
 		}
 		return missing
@@ -131,9 +130,7 @@ func (c *calls) print(cmd *cobra.Command, src *agentclient.Source, args []string
 		if len(rows) > 0 {
 			lines = append(lines, describeWindow(all)...)
 		}
-		lines = append(lines, describeStatusInBody(selected, src.Namespace)...)
-		silent := exceptCallers(findWithoutSidecar(cmd.Context(), src), all)
-		err = printLines(out, append(lines, describeWithoutSidecar(silent, src.Namespace, args)...))
+		err = printLines(out, append(lines, describeWithoutSidecar(findWithoutSidecar(cmd.Context(), src), src.Namespace, args)...))
 	}
 	return errors.Join(err, missing)
 }
