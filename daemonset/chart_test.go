@@ -160,6 +160,8 @@ func TestWrongValuesAreRefusedWithTheirName(t *testing.T) {
 		{"platform=kind,controller.port=443", "port"},
 		{"platform=kind,clusterDomain=Example.org.", "clusterDomain"},
 		{"platform=kind,injection.resources.limits.gpu=1", "gpu"},
+		{"platform=kind,injection.resources.limits.memory=128m", "128m"},
+		{"platform=kind,injection.resources.requests.cpu=100Mi", "100Mi"},
 		{`platform=kind,agent.podLabels.app\.kubernetes\.io/name=x`, "agent.podLabels sets app.kubernetes.io/name"},
 		{`platform=kind,commonLabels.app\.kubernetes\.io/part-of=x`, "commonLabels sets app.kubernetes.io/part-of"},
 		{"platform=kind,injection.method=webhook,controller.enabled=false", "injection.method=webhook requires controller.enabled=true"},

@@ -255,6 +255,8 @@ func TestInvalidOptionsAreRejected(t *testing.T) {
 		`image "a b"`:                   {Image: "a b"},
 		`cpu request "much"`:            {Resources: injection.Resources{CPURequest: "much"}},
 		`memory limit "-1Mi"`:           {Resources: injection.Resources{MemoryLimit: "-1Mi"}},
+		`unit in sidecar memory "128m"`: {Resources: injection.Resources{MemoryLimit: "128m"}},
+		`unit in sidecar cpu "100Mi"`:   {Resources: injection.Resources{CPURequest: "100Mi"}},
 		"must not exceed the limit 1Gi": {Resources: injection.Resources{MemoryRequest: "2Gi", MemoryLimit: "1Gi"}},
 		"port 15002 is reserved":        {EgressPort: injection.ReadyPort},
 	} {

@@ -29,11 +29,12 @@ type sidecarResource struct {
 	name           corev1.ResourceName
 	request, limit string
 	defaultRequest string
+	wrongUnits     string // suffixes that Kubernetes accepts, but that belong to the other resource
 }
 
 var sidecarResources = []sidecarResource{
-	{corev1.ResourceCPU, cpuRequestAnnotation, cpuLimitAnnotation, DefaultCPURequest},
-	{corev1.ResourceMemory, memoryRequestAnnotation, memoryLimitAnnotation, DefaultMemoryRequest},
+	{corev1.ResourceCPU, cpuRequestAnnotation, cpuLimitAnnotation, DefaultCPURequest, "ikMGTP"},
+	{corev1.ResourceMemory, memoryRequestAnnotation, memoryLimitAnnotation, DefaultMemoryRequest, "mun"},
 }
 
 var resourceAnnotations = []string{cpuRequestAnnotation, memoryRequestAnnotation, cpuLimitAnnotation, memoryLimitAnnotation}
@@ -63,6 +64,11 @@ func (r Resources) check() error {
 			return fmt.Errorf("invalid sidecar %s limit %q: %s", s.name, limit, mustBeQuantity)
 		case request != s.defaultRequest && textExceeds(request, limit):
 			return fmt.Errorf("invalid sidecar %s request %s: must not exceed the limit %s", s.name, request, limit)
+		}
+		for _, text := range []string{request, limit} {
+			if strings.ContainsAny(text, s.wrongUnits) {
+				return fmt.Errorf("invalid unit in sidecar %s %q: use a value such as %s", s.name, text, s.defaultRequest)
+			}
 		}
 	}
 	return nil
