@@ -194,7 +194,7 @@ func newAgent(c Config) (_ *Agent, err error) {
 	a.resetter = kernel.NewResetter(onNode, a.paths, c.NoReset)
 	compilerOptions := resources.Options{
 		EgressPort: uint16(c.EgressPort), Tracing: c.Tracing, Locality: c.Locality, Here: c.nodeName(), ClusterDomain: a.domain,
-		ExportAll: c.ExportDefault == "all", Witness: a.decisionLog,
+		ExportAll: c.ExportDefault == "all", Witness: a.decisionLog, TracingSampleRate: c.TracingSampleRate,
 	}
 	serverOptions := ads.Options{
 		View:            a.view,

@@ -9,13 +9,15 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 
 	"github.com/fingerpost/fingerpost/agent/internal/calls"
 	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/nodecache"
+	"github.com/fingerpost/fingerpost/xds/ads"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
@@ -43,7 +45,7 @@ func (a *Agent) newCalls() *calls.Receiver {
 		Series: a.config.CallSeries, StateDir: a.config.StateDir,
 		Health: a.health, Logger: a.stateLog, Metrics: a.registry,
 	}
-	o.OpenTunnels = a.features.Tunnels.Report
+	o.OpenTunnels, o.Unrecorded = a.features.Tunnels.Report, a.unrecordedClients
 	if a.redirection != nil {
 		o.Destination = a.redirection.Destination
 	}
@@ -62,8 +64,7 @@ func (a *Agent) silentClients() []callstats.Silent {
 			silent = append(silent, callstats.Silent{Client: client.Namespace + "/" + client.Pod, Reason: why})
 		}
 	}
-	slices.SortFunc(silent, func(a, b callstats.Silent) int { return strings.Compare(a.Client, b.Client) })
-	return slices.Compact(silent)
+	return sortClients(silent)
 }
 
 // recentCalls serves /calls/recent.
@@ -104,20 +105,52 @@ func (a *Agent) viewUnused(r *http.Request) (callstats.Unused, error) {
 		owners = slices.DeleteFunc(a.directory.Owners(), func(o *nodecache.Owner) bool { return only != "" && o.Workload.Namespace != only })
 	}
 	unused := a.history.Unused(owners, days)
-	unused.Silent = append(unused.Silent, a.calls.Silent()...)
-	unused.Silent = append(unused.Silent, a.calls.Undercounted(time.Now().AddDate(0, 0, -days))...)
-	unused.Tunneled = a.calls.TunneledGRPC(only, days)
+	unused.Silent = append(unused.Silent, a.calls.Unrecorded(days)...)
+	unused.Silent = append(unused.Silent, a.withoutOpenCalls()...)
+	unused.Tunneled, unused.ServingHTTP = a.calls.TunneledGRPC(only, days), a.calls.ServingHTTP(only, days)
+	return unused, nil
+}
+
+// unrecordedClients returns the connected clients whose calls are missing from the call history.
+func (a *Agent) unrecordedClients() (clients []callstats.Silent) {
 	for _, c := range a.server.Clients() {
-		client, err := resources.ParseClient(c.Node)
-		if err != nil || c.Identity.Pod != "" {
-			continue
-		}
-		pod := client.Namespace + "/" + client.Pod
-		if !slices.ContainsFunc(unused.Silent, func(s callstats.Silent) bool { return s.Client == pod }) {
-			unused.Silent = append(unused.Silent, callstats.Silent{Client: pod, Reason: "calls are not counted because the pod is not authenticated: " + c.Identity.Reason})
+		if silent, ok := whyUnrecorded(c.Node, &c.Identity); ok {
+			clients = append(clients, silent)
 		}
 	}
-	return unused, nil
+	return sortClients(clients)
+}
+
+// whyUnrecorded returns why a client's calls are missing from the call history, or false if they are not. A nil
+// identity is not checked.
+func whyUnrecorded(node *corev3.Node, identity *ads.Identity) (callstats.Silent, bool) {
+	client, err := resources.ParseClient(node)
+	if err != nil || !client.Proxyless && node.GetUserAgentName() != "envoy" {
+		return callstats.Silent{}, false // a diagnostic tool makes no calls
+	}
+	reports, why := client.ReportsCalls()
+	if reports && identity != nil && identity.Pod == "" {
+		reports, why = false, calls.Unauthenticated+": "+identity.Reason
+	}
+	return callstats.Silent{Client: client.Namespace + "/" + client.Pod, Reason: why}, !reports
+}
+
+// withoutOpenCalls returns the connected sidecars that report a call only when it ends.
+func (a *Agent) withoutOpenCalls() (clients []callstats.Silent) {
+	const reason = "open streams are missing because the sidecar's bootstrap is from an older release; restart the pod"
+	for _, c := range a.server.Clients() {
+		client, err := resources.ParseClient(c.Node)
+		if reports, _ := client.ReportsCalls(); err == nil && reports && client.Shape < 4 {
+			clients = append(clients, callstats.Silent{Client: client.Namespace + "/" + client.Pod, Reason: reason})
+		}
+	}
+	return sortClients(clients)
+}
+
+// sortClients sorts clients by name, and removes duplicates.
+func sortClients(clients []callstats.Silent) []callstats.Silent {
+	slices.SortFunc(clients, func(a, b callstats.Silent) int { return strings.Compare(a.Client, b.Client) })
+	return slices.Compact(clients)
 }
 
 // inboundCalls serves [adminapi.InboundCalls].

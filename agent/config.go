@@ -84,6 +84,9 @@ type Config struct {
 	LogFormat       string // text or json
 	LogLevel        string // debug, info, warn or error
 
+	// TracingSampleRate is a fraction or percentage of the calls without a trace; empty: all.
+	TracingSampleRate string
+
 	LogTo   io.Writer // nil: standard error
 	Version string    // the build version
 
@@ -210,6 +213,11 @@ func (c *Config) Check() error {
 		if port, perr := strconv.ParseUint(text, 10, 16); !ok || err != nil || host == "" || perr != nil || port == 0 {
 			return usageError("invalid --tracing %q: must be otlp:HOST:PORT", c.Tracing)
 		}
+	} else if c.TracingSampleRate != "" {
+		return usageError("--tracing-sample-rate requires --tracing")
+	}
+	if err := resources.CheckSampleRate(c.TracingSampleRate); err != nil {
+		return usageError("invalid --tracing-sample-rate %q: %w", c.TracingSampleRate, err)
 	}
 	return nil
 }

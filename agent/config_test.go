@@ -44,6 +44,12 @@ func TestInvalidConfigIsReportedInOneLine(t *testing.T) {
 		"tracing, large port":     {func(c *agent.Config) { c.Tracing = "otlp:collector:99999" }, "otlp:HOST:PORT"},
 		"tracing, port 0":         {func(c *agent.Config) { c.Tracing = "otlp:collector:0" }, "otlp:HOST:PORT"},
 		"tracing, no host":        {func(c *agent.Config) { c.Tracing = "otlp::4317" }, "otlp:HOST:PORT"},
+		"sample rate, no tracing": {func(c *agent.Config) { c.TracingSampleRate = "1%" }, "requires --tracing"},
+		"sample rate, percentage": {func(c *agent.Config) { c.Tracing, c.TracingSampleRate = "otlp:c:1", "0.5%" }, ""},
+		"sample rate, fraction":   {func(c *agent.Config) { c.Tracing, c.TracingSampleRate = "otlp:c:1", "0.01" }, ""},
+		"sample rate, no unit":    {func(c *agent.Config) { c.Tracing, c.TracingSampleRate = "otlp:c:1", "5" }, "such as 1%"},
+		"sample rate, NaN":        {func(c *agent.Config) { c.Tracing, c.TracingSampleRate = "otlp:c:1", "NaN" }, "such as 1%"},
+		"sample rate, too small":  {func(c *agent.Config) { c.Tracing, c.TracingSampleRate = "otlp:c:1", "1e-9" }, "at least"},
 		"tracing, good":           {func(c *agent.Config) { c.Tracing = "otlp:collector:4317" }, ""},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -38,6 +38,9 @@ func (a *Agent) newWriter(config *rest.Config) (err error) {
 	if err != nil {
 		return err
 	}
+	a.store.ReportIgnored(func(object corev1.ObjectReference, message string) {
+		a.writer.Say(report.Ignored(object, message))
+	})
 	a.routeStatuses, err = report.NewStatuses(config, report.StatusOptions{
 		Directory: a.directory, Routes: a.store.Routes(), Writer: a.writer, Metrics: a.registry,
 		Current: func() bool { return a.source.Status().RoutesCurrent },

@@ -14,6 +14,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/fingerpost/fingerpost/agent/internal/admin"
+	"github.com/fingerpost/fingerpost/agent/internal/calls"
 	"github.com/fingerpost/fingerpost/agent/internal/certificates"
 	"github.com/fingerpost/fingerpost/agent/internal/handover"
 	"github.com/fingerpost/fingerpost/agent/internal/publish"
@@ -39,6 +40,9 @@ func (a *Agent) view(client ads.ClientInfo) (ads.View, error) {
 	v, err := a.publisher.View(client)
 	if err == nil {
 		a.strict.TrackSidecar(client, &v)
+		if c, ok := whyUnrecorded(client.Node, nil); ok {
+			a.calls.NoteUnrecorded(c)
+		}
 	}
 	return v, err
 }
@@ -49,7 +53,7 @@ func (a *Agent) servers() handover.Servers {
 		Streams: a.server, Calls: a.calls,
 		GRPC: func() (*grpc.Server, *unknown.Server) {
 			credentials := ads.Credentials(a.authenticator)
-			server := ads.NewGRPCServer(a.server, grpc.Creds(credentials))
+			server := ads.NewGRPCServer(a.server, append(calls.ServerOptions(), grpc.Creds(credentials))...)
 			a.calls.Register(server)
 			return server, a.newUnknownServer(unknown.Options{Credentials: credentials, Caller: a.server.Caller})
 		},

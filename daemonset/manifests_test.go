@@ -141,7 +141,7 @@ func TestAgentHasNoPrivileges(t *testing.T) {
 }
 
 func TestAgentReadsNeitherSecretsNorNodes(t *testing.T) {
-	want := []string{"endpointslices", "grpcroutes", "httproutes", "namespaces", "pods", "referencegrants", "services"}
+	want := []string{"customresourcedefinitions", "endpointslices", "grpcroutes", "httproutes", "namespaces", "pods", "referencegrants", "services"}
 	var got []string
 	for _, role := range objects[rbacv1.ClusterRole](t, base, "ClusterRole") {
 		if role.Name == reports {

@@ -25,6 +25,7 @@ var injects = []string{
 	"MutatingAdmissionPolicy/fingerpost-inject-workloads", "MutatingAdmissionPolicyBinding/fingerpost-inject-workloads",
 	"ValidatingAdmissionPolicy/fingerpost-inject-quotas", "ValidatingAdmissionPolicyBinding/fingerpost-inject-quotas",
 	"ValidatingAdmissionPolicy/fingerpost-inject-limitranges", "ValidatingAdmissionPolicyBinding/fingerpost-inject-limitranges",
+	"ValidatingAdmissionPolicy/fingerpost-inject-settings", "ValidatingAdmissionPolicyBinding/fingerpost-inject-settings",
 	"ValidatingAdmissionPolicy/fingerpost-inject-workloads", "ValidatingAdmissionPolicyBinding/fingerpost-inject-workloads",
 }
 

@@ -48,7 +48,13 @@ type RouteParent struct {
 }
 
 // IsService reports whether the parent is a Service.
-func (p RouteParent) IsService() bool { return p.Group == "" && p.Kind == "Service" }
+func (p RouteParent) IsService() bool { return IsServiceKind(p.Group, p.Kind) }
+
+// IsServiceKind reports whether the group and kind of a reference name a Service. Routes written for Linkerd spell the
+// core API group as "core".
+func IsServiceKind(group, kind string) bool {
+	return (group == "" || group == "core") && kind == "Service"
+}
 
 // RouteEntry is a route match whose rule sends calls to one of the Services in [Owner.Behind].
 type RouteEntry struct {

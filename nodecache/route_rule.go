@@ -22,8 +22,11 @@ type RouteRule struct {
 	// Session is nil if the rule has no session persistence.
 	Session *RouteSession
 	// Refused is the reason for the Accepted condition, such as UnsupportedValue, if the rule cannot be served. It is
-	// empty otherwise. A refused rule matches nothing. Detail is a human-readable explanation.
+	// empty otherwise. A refused rule keeps its matches and fails their calls, so that they cannot bypass a filter.
+	// Detail is a human-readable explanation.
 	Refused, Detail string
+	// Ignored describes the invalid or unsupported parts that the rule is safely served without, one line each.
+	Ignored []string
 }
 
 // MatchType specifies how a value is compared.
@@ -47,6 +50,8 @@ type RouteMatch struct {
 	MethodType      MatchType
 	Headers         []ValueMatch
 	Query           []ValueMatch
+	// Impossible is set if no call can meet a condition, such as a header name with a space. The match is then omitted.
+	Impossible bool
 }
 
 // ValueMatch compares the value of a header or query parameter.
@@ -66,8 +71,9 @@ type RouteBackend struct {
 	// the reference. Mesh routes can refer to other namespaces without a grant (GEP-1294).
 	Granted bool
 	// Refused is the reason for the ResolvedRefs condition (InvalidKind, RefNotPermitted) if the reference cannot be
-	// resolved, and is empty otherwise. Calls assigned to a refused backend fail.
-	Refused string
+	// resolved, and is empty otherwise. Calls assigned to a refused backend fail. If the cause is one of the backend's
+	// filters, Detail describes it.
+	Refused, Detail string
 }
 
 // FilterType is the type of a [RouteFilter].

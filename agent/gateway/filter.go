@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"cmp"
+	"errors"
 	"regexp"
 	"slices"
 	"strings"
@@ -13,24 +14,59 @@ import (
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
-// readFilters converts the filters of a rule or backend. An unsupported filter is omitted and invalidates the rule.
-func readFilters[T any](rule *nodecache.RouteRule, in []T, read func(*T) (nodecache.RouteFilter, error)) []nodecache.RouteFilter {
+// filterReader converts a filter, or returns an error if its calls must fail. It records ignored parts in the rule.
+type filterReader[T any] func(*nodecache.RouteRule, *T) (nodecache.RouteFilter, error)
+
+// errBackendMirror is the error for a mirror among the filters of a backend. Envoy mirrors the calls of a route, not of
+// a single backend.
+var errBackendMirror = errors.New("it is not supported on a backend; move it to the rule's filters")
+
+// readFilters converts the filters of a rule or backend. Any filter may restrict access, so the calls must fail if
+// one is unsupported.
+func readFilters[T any](rule *nodecache.RouteRule, in []T, read filterReader[T]) ([]nodecache.RouteFilter, error) {
 	var out []nodecache.RouteFilter
-	for i := range in {
-		f, err := read(&in[i])
-		if err != nil {
-			refuse(rule, err)
-			continue
-		}
-		out = append(out, f)
-	}
 	has := func(t nodecache.FilterType) bool {
 		return slices.ContainsFunc(out, func(f nodecache.RouteFilter) bool { return f.Type == t })
 	}
-	if has(nodecache.FilterRedirect) && has(nodecache.FilterRewrite) {
-		refuse(rule, &refusal{gatewayv1.RouteReasonIncompatibleFilters, "RequestRedirect cannot be combined with URLRewrite"})
+	for i := range in {
+		switch f, err := read(rule, &in[i]); {
+		case errors.Is(err, errBackendMirror):
+			ignore(rule, "RequestMirror", "%v", err)
+		case err != nil:
+			return nil, err
+		case has(f.Type):
+			return nil, &refusal{gatewayv1.RouteReasonIncompatibleFilters, "only RequestMirror filters can be repeated"}
+		default:
+			out = append(out, f)
+		}
 	}
-	return out
+	if has(nodecache.FilterRedirect) && has(nodecache.FilterRewrite) {
+		return nil, &refusal{gatewayv1.RouteReasonIncompatibleFilters, "RequestRedirect cannot be combined with URLRewrite"}
+	}
+	return out, nil
+}
+
+// readRuleFilters sets the filters of a rule, or refuses the rule.
+func readRuleFilters[T any](rule *nodecache.RouteRule, in []T, read filterReader[T]) {
+	var err error
+	rule.Filters, err = readFilters(rule, in, read)
+	refuse(rule, err)
+}
+
+// readBackendFilters sets the filters of a backend, or refuses the backend. The rule's other backends are unaffected.
+func readBackendFilters[T any](rule *nodecache.RouteRule, b *nodecache.RouteBackend, in []T, read filterReader[T]) {
+	filters, err := readFilters(rule, in, read)
+	if slices.ContainsFunc(filters, func(f nodecache.RouteFilter) bool {
+		return f.Type != nodecache.FilterRequestHeaders && f.Type != nodecache.FilterResponseHeaders
+	}) {
+		err = unsupported("backend filters can only modify headers")
+	}
+	switch {
+	case err == nil:
+		b.Filters = filters
+	case b.Refused == "":
+		b.Refused, b.Detail = string(gatewayv1.RouteReasonUnsupportedValue), err.Error()
+	}
 }
 
 // readMirrors splits a rule's filters into mirrors and other filters. mirror reports whether a filter is a mirror.
@@ -42,11 +78,14 @@ func readMirrors[T any](rule *nodecache.RouteRule, namespace string, in []T, mir
 			continue
 		}
 		if m == nil {
-			refuse(rule, unsupported("filter %s is missing its configuration", gatewayv1.HTTPRouteFilterRequestMirror))
+			ignore(rule, "RequestMirror", "it is missing its configuration")
 			continue
 		}
 		copies, err := mirrorPerMillion(m)
-		refuse(rule, err)
+		if err != nil {
+			ignore(rule, "RequestMirror", "%v", err)
+			continue
+		}
 		b := backend(namespace, &gatewayv1.BackendRef{BackendObjectReference: m.BackendRef})
 		b.Weight = copies
 		mirrors = append(mirrors, b)
@@ -72,7 +111,7 @@ func mirrorPerMillion(m *gatewayv1.HTTPRequestMirrorFilter) (uint32, error) {
 	return uint32(n * million / of), nil
 }
 
-func httpFilter(in *gatewayv1.HTTPRouteFilter) (nodecache.RouteFilter, error) {
+func httpFilter(rule *nodecache.RouteRule, in *gatewayv1.HTTPRouteFilter) (nodecache.RouteFilter, error) {
 	switch in.Type {
 	case gatewayv1.HTTPRouteFilterRequestHeaderModifier:
 		return headerFilter(nodecache.FilterRequestHeaders, in.RequestHeaderModifier)
@@ -103,7 +142,7 @@ func httpFilter(in *gatewayv1.HTTPRouteFilter) (nodecache.RouteFilter, error) {
 		}
 		return pathFilter(nodecache.RouteFilter{Type: nodecache.FilterRewrite, Hostname: string(ptr.Deref(r.Hostname, ""))}, r.Path)
 	case gatewayv1.HTTPRouteFilterCORS:
-		return corsFilter(in.CORS)
+		return corsFilter(rule, in.CORS)
 	}
 	return nodecache.RouteFilter{}, unsupportedFilter(string(in.Type))
 }
@@ -111,7 +150,8 @@ func httpFilter(in *gatewayv1.HTTPRouteFilter) (nodecache.RouteFilter, error) {
 // corsOrigin is the origin pattern from the API schema.
 var corsOrigin = regexp.MustCompile(`^(\*|https?://((\*\.)?([a-zA-Z0-9-]+\.)*[a-zA-Z0-9-]+|\*)(:[0-9]{1,5})?)$`)
 
-func corsFilter(in *gatewayv1.HTTPCORSFilter) (nodecache.RouteFilter, error) {
+// corsFilter converts a CORS filter. It ignores invalid entries, which allows browsers less than they ask for.
+func corsFilter(rule *nodecache.RouteRule, in *gatewayv1.HTTPCORSFilter) (nodecache.RouteFilter, error) {
 	f := nodecache.RouteFilter{Type: nodecache.FilterCORS}
 	if in == nil {
 		return f, unsupported("filter %s is missing its configuration", gatewayv1.HTTPRouteFilterCORS)
@@ -121,7 +161,8 @@ func corsFilter(in *gatewayv1.HTTPCORSFilter) (nodecache.RouteFilter, error) {
 	for _, o := range in.AllowOrigins {
 		origin := strings.ToLower(string(o))
 		if !corsOrigin.MatchString(origin) {
-			return f, unsupported("invalid CORS origin %q", o)
+			ignore(rule, "a CORS entry", "invalid origin %q", o)
+			continue
 		}
 		// Browsers omit the default port.
 		if rest, ok := strings.CutSuffix(origin, ":80"); ok && strings.HasPrefix(origin, "http:") {
@@ -133,33 +174,29 @@ func corsFilter(in *gatewayv1.HTTPCORSFilter) (nodecache.RouteFilter, error) {
 	}
 	for _, m := range in.AllowMethods {
 		if m != "*" && !slices.Contains(httpMethods, gatewayv1.HTTPMethod(m)) {
-			return f, unsupported("unsupported method %q", m)
+			ignore(rule, "a CORS entry", "unsupported method %q", m)
+			continue
 		}
 		c.Methods = append(c.Methods, string(m))
 	}
-	var err error
-	if c.Headers, err = headerNames(in.AllowHeaders); err != nil {
-		return f, err
-	}
-	if c.ExposedHeaders, err = headerNames(in.ExposeHeaders); err != nil {
-		return f, err
-	}
+	c.Headers, c.ExposedHeaders = corsHeaders(rule, in.AllowHeaders), corsHeaders(rule, in.ExposeHeaders)
 	f.CORS = c
 	return f, nil
 }
 
-func headerNames(in []gatewayv1.HTTPHeaderName) ([]string, error) {
+func corsHeaders(rule *nodecache.RouteRule, in []gatewayv1.HTTPHeaderName) []string {
 	var out []string
 	for _, name := range in {
 		if !isToken(string(name)) {
-			return nil, unsupported("invalid header %q", name)
+			ignore(rule, "a CORS entry", "invalid header %q", name)
+			continue
 		}
 		out = append(out, string(name))
 	}
-	return out, nil
+	return out
 }
 
-func grpcFilter(in *gatewayv1.GRPCRouteFilter) (nodecache.RouteFilter, error) {
+func grpcFilter(_ *nodecache.RouteRule, in *gatewayv1.GRPCRouteFilter) (nodecache.RouteFilter, error) {
 	switch in.Type {
 	case gatewayv1.GRPCRouteFilterRequestHeaderModifier:
 		return headerFilter(nodecache.FilterRequestHeaders, in.RequestHeaderModifier)
@@ -169,11 +206,10 @@ func grpcFilter(in *gatewayv1.GRPCRouteFilter) (nodecache.RouteFilter, error) {
 	return nodecache.RouteFilter{}, unsupportedFilter(string(in.Type))
 }
 
-// unsupportedFilter returns the error for an unsupported filter. RequestMirror is supported only at rule level, because
-// Envoy mirrors the calls of a route, not of a single backend.
+// unsupportedFilter returns the error for an unsupported filter. The mirrors of a rule have already been removed.
 func unsupportedFilter(name string) error {
 	if name == string(gatewayv1.HTTPRouteFilterRequestMirror) {
-		return unsupported("filter %q is not supported on a backend; move it to the rule's filters", name)
+		return errBackendMirror
 	}
 	return unsupported("unsupported filter %q", name)
 }

@@ -36,7 +36,7 @@ func newGrant(namespace string, spec *gatewayv1.ReferenceGrantSpec) *Grant {
 		}
 	}
 	for _, to := range spec.To {
-		if to.Group == "" && to.Kind == "Service" {
+		if nodecache.IsServiceKind(string(to.Group), string(to.Kind)) {
 			g.services = append(g.services, string(ptr.Deref(to.Name, "")))
 		}
 	}

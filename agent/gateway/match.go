@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"cmp"
+	"fmt"
 	"regexp"
 	"slices"
 	"strings"
@@ -9,8 +10,8 @@ import (
 	"k8s.io/utils/ptr"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
-	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/nodecache"
+	"github.com/fingerpost/fingerpost/xds/resources/routetable"
 )
 
 // httpMethods lists the methods allowed in a match.
@@ -29,106 +30,122 @@ var (
 // section 5.6.2).
 var isToken = regexp.MustCompile("^[A-Za-z0-9!#$%&'*+\\-.^_`|~]+$").MatchString
 
-func httpMatch(in *gatewayv1.HTTPRouteMatch) (m nodecache.RouteMatch, err error) {
+// matchReader converts one match of a rule. A condition that cannot be evaluated is widened and refuses the rule, so
+// that the calls it was meant for fail. A condition that no call can meet only makes the match impossible.
+type matchReader struct {
+	nodecache.RouteMatch
+	rule  *nodecache.RouteRule
+	index int
+}
+
+// anything is the expression that replaces a condition of an unknown type.
+const anything = ".*"
+
+func (r *matchReader) readHTTP(in *gatewayv1.HTTPRouteMatch) {
 	path := ptr.Deref(in.Path, gatewayv1.HTTPPathMatch{})
-	if m.Path, m.PathType, err = pathMatch(ptr.Deref(path.Type, gatewayv1.PathMatchPathPrefix), ptr.Deref(path.Value, "/")); err != nil {
-		return m, err
-	}
-	if v := ptr.Deref(in.Method, ""); v != "" {
-		if !slices.Contains(httpMethods, v) {
-			return m, unsupported("unsupported method %q", v)
+	r.readPath(ptr.Deref(path.Type, gatewayv1.PathMatchPathPrefix), ptr.Deref(path.Value, "/"))
+	if v := ptr.Deref(in.Method, ""); slices.Contains(httpMethods, v) {
+		r.Verb = string(v)
+	} else if v != "" {
+		refuse(r.rule, unsupported("unsupported method %q", v))
+		if isToken(string(v)) {
+			r.Verb = strings.ToUpper(string(v))
 		}
-		m.Verb = string(v)
 	}
 	for _, h := range in.Headers {
-		m.Headers, err = header(m.Headers, string(ptr.Deref(h.Type, gatewayv1.HeaderMatchExact)), string(h.Name), h.Value)
-		if err != nil {
-			return m, err
-		}
+		r.readHeader(string(ptr.Deref(h.Type, gatewayv1.HeaderMatchExact)), string(h.Name), h.Value)
 	}
 	for _, q := range in.QueryParams {
-		m.Query, err = valueMatch(m.Query, "query parameter", string(ptr.Deref(q.Type, gatewayv1.QueryParamMatchExact)), string(q.Name), q.Value)
-		if err != nil {
-			return m, err
-		}
+		r.readValue(&r.Query, "query parameter", string(ptr.Deref(q.Type, gatewayv1.QueryParamMatchExact)), string(q.Name), q.Value)
 	}
-	return m, nil
 }
 
-func grpcMatch(in *gatewayv1.GRPCRouteMatch) (m nodecache.RouteMatch, err error) {
+func (r *matchReader) readGRPC(in *gatewayv1.GRPCRouteMatch) {
 	method := ptr.Deref(in.Method, gatewayv1.GRPCMethodMatch{})
-	m.Service, m.Method = ptr.Deref(method.Service, ""), ptr.Deref(method.Method, "")
-	if m.MethodType, err = matchType(string(ptr.Deref(method.Type, gatewayv1.GRPCMethodMatchExact)), m.Service, m.Method); err != nil {
-		return m, err
-	}
-	if m.MethodType == nodecache.MatchExact {
-		if m.Service != "" && !grpcService.MatchString(m.Service) || m.Method != "" && !grpcMethod.MatchString(m.Method) {
-			return m, unsupported("invalid gRPC method %q or service %q", m.Method, m.Service)
+	r.Service, r.Method = ptr.Deref(method.Service, ""), ptr.Deref(method.Method, "")
+	r.MethodType = r.readType(string(ptr.Deref(method.Type, gatewayv1.GRPCMethodMatchExact)), &r.Service, &r.Method)
+	if r.MethodType == nodecache.MatchExact {
+		if r.Service != "" && !grpcService.MatchString(r.Service) || r.Method != "" && !grpcMethod.MatchString(r.Method) {
+			r.setImpossible("invalid gRPC method %q or service %q", r.Method, r.Service)
 		}
+		r.Service = strings.TrimPrefix(r.Service, ".") // a fully qualified protobuf name has a dot, but a path does not
 	}
 	for _, h := range in.Headers {
-		m.Headers, err = header(m.Headers, string(ptr.Deref(h.Type, gatewayv1.GRPCHeaderMatchExact)), string(h.Name), h.Value)
-		if err != nil {
-			return m, err
-		}
+		r.readHeader(string(ptr.Deref(h.Type, gatewayv1.GRPCHeaderMatchExact)), string(h.Name), h.Value)
 	}
-	return m, nil
 }
 
-// pathMatch converts a path match. A prefix matches whole path segments, so a trailing slash is ignored.
-func pathMatch(kind gatewayv1.PathMatchType, value string) (string, nodecache.MatchType, error) {
-	if kind == gatewayv1.PathMatchPathPrefix {
-		value = cmp.Or(strings.TrimRight(value, "/"), "/")
+// finish checks the regular expressions, and adds the match to the rule.
+func (r *matchReader) finish() {
+	if _, err := routetable.Normalize(&r.RouteMatch); err != nil {
+		refuse(r.rule, fmt.Errorf("match %d: %w", r.index, err))
 	}
-	switch {
-	case kind == gatewayv1.PathMatchRegularExpression:
-		t, err := matchType(string(kind), value)
-		return value, t, err
-	case kind != gatewayv1.PathMatchExact && kind != gatewayv1.PathMatchPathPrefix:
-		return value, 0, unsupported("unsupported path type %q", kind)
-	case !strings.HasPrefix(value, "/") || !isPrintable(value) || strings.ContainsAny(value, "?#"):
-		return value, 0, unsupported("invalid path %q", value)
-	case kind == gatewayv1.PathMatchExact:
-		return value, nodecache.MatchExact, nil
-	}
-	return value, nodecache.MatchPrefix, nil
+	r.rule.Matches = append(r.rule.Matches, r.RouteMatch)
 }
 
-// matchType converts an Exact or RegularExpression match type. Go and Envoy both use RE2 syntax.
-func matchType(kind string, values ...string) (nodecache.MatchType, error) {
+func (r *matchReader) setImpossible(format string, args ...any) {
+	r.Impossible = true
+	ignore(r.rule, fmt.Sprintf("match %d", r.index), format, args...)
+}
+
+// readPath converts a path match. A prefix matches whole path segments, so a trailing slash is ignored.
+func (r *matchReader) readPath(kind gatewayv1.PathMatchType, value string) {
+	switch kind {
+	case gatewayv1.PathMatchExact:
+		r.Path, r.PathType = value, nodecache.MatchExact
+	case gatewayv1.PathMatchPathPrefix:
+		r.Path, r.PathType = cmp.Or(strings.TrimRight(value, "/"), "/"), nodecache.MatchPrefix
+	case gatewayv1.PathMatchRegularExpression:
+		r.Path, r.PathType = value, nodecache.MatchRegex
+		return
+	default:
+		r.Path, r.PathType = anything, nodecache.MatchRegex
+		refuse(r.rule, unsupported("unsupported path type %q", kind))
+		return
+	}
+	if !strings.HasPrefix(r.Path, "/") || !isPrintable(r.Path) || strings.ContainsAny(r.Path, "?#") {
+		r.setImpossible("invalid path %q", value)
+	}
+}
+
+// readType converts an Exact or RegularExpression match type. For any other type, it widens the values that are set.
+func (r *matchReader) readType(kind string, values ...*string) nodecache.MatchType {
 	switch kind {
 	case string(gatewayv1.HeaderMatchExact):
-		return nodecache.MatchExact, nil
+		return nodecache.MatchExact
 	case string(gatewayv1.HeaderMatchRegularExpression):
-		for _, v := range values {
-			if _, err := regexp.Compile(v); err != nil {
-				return nodecache.MatchRegex, unsupported("%s", format.OneLine(err))
-			}
+		return nodecache.MatchRegex
+	}
+	refuse(r.rule, unsupported("unsupported match type %q", kind))
+	for _, v := range values {
+		if *v != "" {
+			*v = anything
 		}
-		return nodecache.MatchRegex, nil
 	}
-	return 0, unsupported("unsupported match type %q", kind)
+	return nodecache.MatchRegex
 }
 
-// header appends a header match. Header names are case-insensitive.
-func header(to []nodecache.ValueMatch, kind, name, value string) ([]nodecache.ValueMatch, error) {
-	return valueMatch(to, "header", kind, strings.ToLower(name), value)
+// readHeader adds a header match. Header names are case-insensitive.
+func (r *matchReader) readHeader(kind, name, value string) {
+	r.readValue(&r.Headers, "header", kind, strings.ToLower(name), value)
 }
 
-// valueMatch appends a match. If a name is repeated, the first match wins.
-func valueMatch(to []nodecache.ValueMatch, what, kind, name, value string) ([]nodecache.ValueMatch, error) {
-	t, err := matchType(kind, value)
+// readValue adds a match to the list. If a name is repeated, the first match wins.
+func (r *matchReader) readValue(to *[]nodecache.ValueMatch, what, kind, name, value string) {
+	if slices.ContainsFunc(*to, func(m nodecache.ValueMatch) bool { return m.Name == name }) {
+		return
+	}
+	t := r.readType(kind, &value)
 	switch {
-	case err != nil:
-		return to, err
+	case strings.HasPrefix(name, ":"): // a pseudo-header, which calls do have
+		refuse(r.rule, unsupported("invalid %s %q", what, name))
 	case !isToken(name):
-		return to, unsupported("invalid %s %q", what, name)
-	case !isPrintable(value):
-		return to, unsupported("%s %s: invalid value %q", what, name, value)
-	case slices.ContainsFunc(to, func(m nodecache.ValueMatch) bool { return m.Name == name }):
-		return to, nil
+		r.setImpossible("invalid %s %q", what, name)
+	case t == nodecache.MatchExact && !isPrintable(value):
+		r.setImpossible("%s %s has the invalid value %q", what, name, value)
+	default:
+		*to = append(*to, nodecache.ValueMatch{Name: name, Value: value, Type: t})
 	}
-	return append(to, nodecache.ValueMatch{Name: name, Value: value, Type: t}), nil
 }
 
 // isPrintable reports whether s is free of CR, LF and NUL.

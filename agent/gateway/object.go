@@ -4,8 +4,9 @@
 //	JSON ─Decode─▶ Object ─▶ Table ─▶ nodecache.Directory
 //	                          (routes, resolved against the current grants)
 //
-// [Decode] applies the API defaults and records whether each rule is supported. Only the [Table] writes routes to the
-// directory.
+// [Decode] applies the API defaults and never drops a rule, whose calls would fall through to another. A rule with an
+// unsupported match or filter is refused, which fails its calls. An unsupported mirror, session, timeout or CORS entry
+// is ignored, because the rule is safe without it. Only the [Table] writes routes to the directory.
 package gateway
 
 import (
@@ -174,7 +175,7 @@ func port(p *gatewayv1.PortNumber) uint16 {
 // grants later.
 func backend(namespace string, ref *gatewayv1.BackendRef) nodecache.RouteBackend {
 	b := nodecache.RouteBackend{Port: port(ref.Port), Weight: uint32(max(0, ptr.Deref(ref.Weight, 1)))}
-	if ptr.Deref(ref.Group, "") != "" || cmp.Or(ptr.Deref(ref.Kind, ""), "Service") != "Service" {
+	if !nodecache.IsServiceKind(string(ptr.Deref(ref.Group, "")), string(cmp.Or(ptr.Deref(ref.Kind, ""), "Service"))) {
 		b.Refused = string(gatewayv1.RouteReasonInvalidKind)
 		return b
 	}

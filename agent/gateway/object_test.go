@@ -152,43 +152,43 @@ rules:
 	}
 }
 
-// An unknown value invalidates only the rule that uses it.
-func TestUnknownValuesRefuseTheirRule(t *testing.T) {
-	const unsupported = "UnsupportedValue"
+// An unsupported value refuses its rule or backend, unless the rule is safe without it. Other rules are unaffected.
+func TestUnsupportedValuesAreRefusedOrIgnored(t *testing.T) {
+	const unsupported, ignored, backend = "UnsupportedValue", "ignored", "refused backend"
 	for _, c := range []struct{ kind, rule, refused, detail string }{
 		{"HTTPRoute", `matches: [{path: {type: Glob, value: /a}}]`, unsupported, `path type "Glob"`},
 		{"HTTPRoute", `matches: [{path: {type: RegularExpression, value: "/("}}]`, unsupported, "missing closing )"},
 		{"HTTPRoute", `matches: [{path: {type: RegularExpression, value: "/a.*"}}]`, "", ""},
-		{"HTTPRoute", `matches: [{path: {type: Exact, value: a}}]`, unsupported, `path "a"`},
-		{"HTTPRoute", `matches: [{path: {value: "/a?b"}}]`, unsupported, `path "/a?b"`},
+		{"HTTPRoute", `matches: [{path: {type: Exact, value: a}}]`, ignored, `path "a"`},
+		{"HTTPRoute", `matches: [{path: {value: "/a?b"}}]`, ignored, `path "/a?b"`},
 		{"HTTPRoute", `matches: [{path: {value: "///"}}]`, "", ""},
 		{"HTTPRoute", `matches: [{method: BREW}]`, unsupported, `method "BREW"`},
 		{"HTTPRoute", `matches: [{headers: [{type: Prefix, name: a, value: b}]}]`, unsupported, `match type "Prefix"`},
-		{"HTTPRoute", `matches: [{headers: [{name: "a b", value: b}]}]`, unsupported, `header "a b"`},
-		{"HTTPRoute", `matches: [{headers: [{name: a, value: "b\n"}]}]`, unsupported, `header a`},
+		{"HTTPRoute", `matches: [{headers: [{name: "a b", value: b}]}]`, ignored, `header "a b"`},
+		{"HTTPRoute", `matches: [{headers: [{name: a, value: "b\n"}]}]`, ignored, `header a`},
 		{"HTTPRoute", `matches: [{queryParams: [{type: Prefix, name: a, value: b}]}]`, unsupported, `match type "Prefix"`},
 		{"HTTPRoute", `matches: [{queryParams: [{name: A, value: b}]}]`, "", ""},
 		{"HTTPRoute", `filters: [{type: Telepathy}]`, unsupported, `filter "Telepathy"`},
-		{"HTTPRoute", `filters: [{type: RequestMirror}]`, unsupported, `is missing its configuration`},
-		{"HTTPRoute", `filters: [{type: RequestMirror, requestMirror: {backendRef: {name: a, port: 1}, percent: 101}}]`, unsupported, `fraction 101/100`},
-		{"HTTPRoute", `filters: [{type: RequestMirror, requestMirror: {backendRef: {name: a, port: 1}, fraction: {numerator: 1, denominator: 0}}}]`, unsupported, `fraction 1/0`},
-		{"HTTPRoute", `filters: [{type: RequestMirror, requestMirror: {backendRef: {name: a, port: 1}, percent: 1, fraction: {numerator: 1}}}]`, unsupported, `both`},
-		{"HTTPRoute", `filters: [{type: RequestRedirect, requestRedirect: {}}, {type: RequestMirror, requestMirror: {backendRef: {name: a, port: 1}}}]`, "IncompatibleFilters", "RequestRedirect cannot be combined with RequestMirror"},
-		{"HTTPRoute", `backendRefs: [{name: a, port: 1, filters: [{type: RequestMirror, requestMirror: {backendRef: {name: a, port: 1}}}]}]`, unsupported, `"RequestMirror" is not supported on a backend`},
+		{"HTTPRoute", `filters: [{type: RequestMirror}]`, ignored, `is missing its configuration`},
+		{"HTTPRoute", `filters: [{type: RequestMirror, requestMirror: {backendRef: {name: a, port: 1}, percent: 101}}]`, ignored, `fraction 101/100`},
+		{"HTTPRoute", `filters: [{type: RequestMirror, requestMirror: {backendRef: {name: a, port: 1}, fraction: {numerator: 1, denominator: 0}}}]`, ignored, `fraction 1/0`},
+		{"HTTPRoute", `filters: [{type: RequestMirror, requestMirror: {backendRef: {name: a, port: 1}, percent: 1, fraction: {numerator: 1}}}]`, ignored, `both`},
+		{"HTTPRoute", `filters: [{type: RequestRedirect, requestRedirect: {}}, {type: RequestMirror, requestMirror: {backendRef: {name: a, port: 1}}}]`, ignored, "cannot be combined with RequestRedirect"},
+		{"HTTPRoute", `backendRefs: [{name: a, port: 1, filters: [{type: RequestMirror, requestMirror: {backendRef: {name: a, port: 1}}}]}]`, ignored, `not supported on a backend`},
 		{"HTTPRoute", `filters: [{type: ExtensionRef, extensionRef: {group: x, kind: Thing, name: z}}]`, unsupported, `filter "ExtensionRef"`},
 		{"HTTPRoute", `filters: [{type: CORS, cors: {}}]`, "", ""},
 		{"HTTPRoute", `filters: [{type: CORS}]`, unsupported, `is missing its configuration`},
-		{"HTTPRoute", `filters: [{type: CORS, cors: {allowOrigins: ["ftp://x"]}}]`, unsupported, `origin "ftp://x"`},
-		{"HTTPRoute", `filters: [{type: CORS, cors: {allowOrigins: ["https://a.*.b"]}}]`, unsupported, `origin "https://a.*.b"`},
-		{"HTTPRoute", `filters: [{type: CORS, cors: {allowMethods: [BREW]}}]`, unsupported, `method "BREW"`},
-		{"HTTPRoute", `filters: [{type: CORS, cors: {allowHeaders: ["a b"]}}]`, unsupported, `header "a b"`},
-		{"HTTPRoute", `filters: [{type: CORS, cors: {exposeHeaders: ["a b"]}}]`, unsupported, `header "a b"`},
+		{"HTTPRoute", `filters: [{type: CORS, cors: {allowOrigins: ["ftp://x"]}}]`, ignored, `origin "ftp://x"`},
+		{"HTTPRoute", `filters: [{type: CORS, cors: {allowOrigins: ["https://a.*.b"]}}]`, ignored, `origin "https://a.*.b"`},
+		{"HTTPRoute", `filters: [{type: CORS, cors: {allowMethods: [BREW]}}]`, ignored, `method "BREW"`},
+		{"HTTPRoute", `filters: [{type: CORS, cors: {allowHeaders: ["a b"]}}]`, ignored, `header "a b"`},
+		{"HTTPRoute", `filters: [{type: CORS, cors: {exposeHeaders: ["a b"]}}]`, ignored, `header "a b"`},
 		{"HTTPRoute", `filters: [{type: ExternalAuth}]`, unsupported, `filter "ExternalAuth"`},
-		{"HTTPRoute", `sessionPersistence: {type: Memory}`, unsupported, `persistence type "Memory"`},
-		{"HTTPRoute", `sessionPersistence: {sessionName: "a b"}`, unsupported, `sessionName "a b"`},
-		{"HTTPRoute", `sessionPersistence: {absoluteTimeout: 1h}`, unsupported, `requires a permanent cookie`},
-		{"HTTPRoute", `sessionPersistence: {cookieConfig: {lifetimeType: Permanent}}`, unsupported, `requires absoluteTimeout`},
-		{"HTTPRoute", `sessionPersistence: {}, backendRefs: [{name: a, port: 1}, {name: b, port: 1}]`, unsupported, `only one backend, found 2`},
+		{"HTTPRoute", `sessionPersistence: {type: Memory}`, ignored, `unsupported type "Memory"`},
+		{"HTTPRoute", `sessionPersistence: {sessionName: "a b"}`, ignored, `sessionName "a b"`},
+		{"HTTPRoute", `sessionPersistence: {absoluteTimeout: 1h}`, ignored, `requires a permanent cookie`},
+		{"HTTPRoute", `sessionPersistence: {cookieConfig: {lifetimeType: Permanent}}`, ignored, `requires absoluteTimeout`},
+		{"HTTPRoute", `sessionPersistence: {}, backendRefs: [{name: a, port: 1}, {name: b, port: 1}]`, ignored, `only one backend, found 2`},
 		{"HTTPRoute", `sessionPersistence: {}, backendRefs: [{name: a, port: 1}, {name: b, port: 1, weight: 0}]`, "", ""},
 		{"GRPCRoute", `sessionPersistence: {type: Header, sessionName: x}`, "", ""},
 		{"HTTPRoute", `filters: [{type: URLRewrite}]`, unsupported, `is missing its configuration`},
@@ -200,16 +200,20 @@ func TestUnknownValuesRefuseTheirRule(t *testing.T) {
 		{"HTTPRoute", `filters: [{type: RequestRedirect, requestRedirect: {statusCode: 299}}]`, unsupported, `status 299`},
 		{"HTTPRoute", `filters: [{type: URLRewrite, urlRewrite: {path: {type: Rotate}}}]`, unsupported, `path modifier "Rotate"`},
 		{"HTTPRoute", `filters: [{type: URLRewrite, urlRewrite: {}}, {type: RequestRedirect, requestRedirect: {}}]`, "IncompatibleFilters", "RequestRedirect cannot be combined with URLRewrite"},
-		{"HTTPRoute", `backendRefs: [{name: a, port: 1, filters: [{type: Telepathy}]}]`, unsupported, `filter "Telepathy"`},
-		{"HTTPRoute", `timeouts: {request: soon}`, unsupported, `duration "soon"`},
-		{"HTTPRoute", `timeouts: {request: -1s}`, unsupported, `duration "-1s"`},
-		{"HTTPRoute", `retry: {backoff: later}`, unsupported, `duration "later"`},
+		{"HTTPRoute", `backendRefs: [{name: a, port: 1, filters: [{type: Telepathy}]}]`, backend, `filter "Telepathy"`},
+		{"HTTPRoute", `backendRefs: [{name: a, port: 1, filters: [{type: URLRewrite, urlRewrite: {}}]}]`, backend, `only modify headers`},
+		{"HTTPRoute", `filters: [{type: CORS, cors: {}}, {type: CORS, cors: {}}]`, "IncompatibleFilters", `repeated`},
+		{"HTTPRoute", `matches: [{headers: [{name: ":authority", value: b}]}]`, unsupported, `header ":authority"`},
+		{"HTTPRoute", `matches: [{}, {headers: [{type: RegularExpression, name: a, value: ".{1000}"}]}]`, unsupported, `match 1: regular`},
+		{"HTTPRoute", `timeouts: {request: soon}`, ignored, `duration "soon"`},
+		{"HTTPRoute", `timeouts: {request: -1s}`, ignored, `duration "-1s"`},
+		{"HTTPRoute", `retry: {backoff: later}`, ignored, `duration "later"`},
 		{"GRPCRoute", `matches: [{method: {type: Glob, service: a}}]`, unsupported, `match type "Glob"`},
 		{"GRPCRoute", `matches: [{method: {type: RegularExpression, service: "("}}]`, unsupported, "missing closing )"},
-		{"GRPCRoute", `matches: [{method: {service: "a/b"}}]`, unsupported, `service "a/b"`},
-		{"GRPCRoute", `matches: [{method: {method: "a.b"}}]`, unsupported, `gRPC method "a.b"`},
+		{"GRPCRoute", `matches: [{method: {service: "a/b"}}]`, ignored, `service "a/b"`},
+		{"GRPCRoute", `matches: [{method: {method: "a.b"}}]`, ignored, `gRPC method "a.b"`},
 		{"GRPCRoute", `matches: [{headers: [{type: Prefix, name: a, value: b}]}]`, unsupported, `match type "Prefix"`},
-		{"GRPCRoute", `filters: [{type: RequestMirror}]`, unsupported, `is missing its configuration`},
+		{"GRPCRoute", `filters: [{type: RequestMirror}]`, ignored, `is missing its configuration`},
 		{"GRPCRoute", `filters: [{type: ExtensionRef}]`, unsupported, `filter "ExtensionRef"`},
 		{"GRPCRoute", `filters: [{type: URLRewrite}]`, unsupported, `filter "URLRewrite"`},
 	} {
@@ -219,8 +223,47 @@ func TestUnknownValuesRefuseTheirRule(t *testing.T) {
 			continue
 		}
 		good, bad := o.Route.Rules[0], o.Route.Rules[1]
+		if bad.Refused == "" && len(bad.Ignored) > 0 {
+			bad.Refused, bad.Detail = ignored, strings.Join(bad.Ignored, "; ")
+		} else if bad.Refused == "" && len(bad.Backends) > 0 && bad.Backends[0].Refused != "" {
+			bad.Refused, bad.Detail = backend, bad.Backends[0].Detail
+		}
 		if good.Refused != "" || bad.Refused != c.refused || !strings.Contains(bad.Detail, c.detail) || (bad.Detail == "") != (c.refused == "") {
 			t.Errorf("%s: refused %q for %q (and the good rule: %q), want %q for %q", c.rule, bad.Refused, bad.Detail, good.Refused, c.refused, c.detail)
+		}
+	}
+}
+
+func TestCoreGroupIsTheEmptyGroup(t *testing.T) {
+	dir := nodecache.New(nodecache.Options{})
+	table := gateway.NewTable(dir, slog.New(slog.DiscardHandler))
+	table.Upsert(decode(t, "ReferenceGrant",
+		`{from: [{group: gateway.networking.k8s.io, kind: HTTPRoute, namespace: prod}], to: [{group: core, kind: Service}]}`, "other"))
+	table.Upsert(decode(t, "HTTPRoute", `
+parentRefs: [{group: core, kind: Service, name: web}]
+rules: [{backendRefs: [{group: core, kind: Service, namespace: other, name: api, port: 80}]}]`))
+	routes := dir.RoutesOf(nodecache.Name{Namespace: "prod", Name: "web"})
+	if len(routes) != 1 || routes[0].Rules[0].Backends[0].Refused != "" || !routes[0].Rules[0].Backends[0].Granted {
+		t.Errorf("routes: %+v", routes)
+	}
+}
+
+func TestProblemsOfARouteAreLoggedOnce(t *testing.T) {
+	const parent = `parentRefs: [{group: "", kind: Service, name: web}], `
+	for spec, want := range map[string]string{
+		`parentRefs: [{kind: Service, name: web}]`:                             "not a Service",
+		`parentRefs: [{group: "", kind: service, name: web}]`:                  "not a Service",
+		parent + `rules: [{filters: [{type: ExternalAuth}]}]`:                  "its calls fail",
+		parent + `rules: [{timeouts: {request: soon}}]`:                        "timeouts.request is ignored",
+		parent + `rules: [{backendRefs: [{name: a, port: 1, filters: [{}]}]}]`: "backend cannot be used",
+		`parentRefs: [{name: gw}], rules: [{filters: [{type: ExternalAuth}]}]`: "",
+	} {
+		var log strings.Builder
+		table := gateway.NewTable(nodecache.New(nodecache.Options{}), slog.New(slog.NewTextHandler(&log, nil)))
+		table.Upsert(decode(t, "HTTPRoute", "{"+spec+"}"))
+		table.Upsert(decode(t, "HTTPRoute", "{"+spec+"}"))
+		if got := log.String(); strings.Count(got, "\n") != min(len(want), 1) || !strings.Contains(got, want) {
+			t.Errorf("%s: logged %q, want %q", spec, got, want)
 		}
 	}
 }

@@ -25,7 +25,12 @@ func unsupported(format string, args ...any) error {
 	return &refusal{gatewayv1.RouteReasonUnsupportedValue, fmt.Sprintf(format, args...)}
 }
 
-// refuse marks the rule as invalid if err is not nil. The first reason wins.
+// ignore records that the rule is served without one of its parts.
+func ignore(rule *nodecache.RouteRule, part, format string, args ...any) {
+	rule.Ignored = append(rule.Ignored, part+" is ignored: "+fmt.Sprintf(format, args...))
+}
+
+// refuse makes the rule fail its calls if err is not nil. The first reason wins.
 func refuse(rule *nodecache.RouteRule, err error) {
 	if err == nil || rule.Refused != "" {
 		return
@@ -37,12 +42,12 @@ func refuse(rule *nodecache.RouteRule, err error) {
 }
 
 // newRule returns a rule with the given matches, or with matchAll if there are none.
-func newRule[M any](name *gatewayv1.SectionName, matches []M, read func(*M) (nodecache.RouteMatch, error), matchAll nodecache.RouteMatch) nodecache.RouteRule {
+func newRule[M any](name *gatewayv1.SectionName, matches []M, read func(*matchReader, *M), matchAll nodecache.RouteMatch) nodecache.RouteRule {
 	rule := nodecache.RouteRule{Name: string(ptr.Deref(name, "")), Timeout: -1, BackendTimeout: -1}
 	for i := range matches {
-		m, err := read(&matches[i])
-		refuse(&rule, err)
-		rule.Matches = append(rule.Matches, m)
+		r := matchReader{rule: &rule, index: i}
+		read(&r, &matches[i])
+		r.finish()
 	}
 	if len(matches) == 0 {
 		rule.Matches = []nodecache.RouteMatch{matchAll}
@@ -51,26 +56,29 @@ func newRule[M any](name *gatewayv1.SectionName, matches []M, read func(*M) (nod
 }
 
 func httpRule(namespace string, in *gatewayv1.HTTPRouteRule) nodecache.RouteRule {
-	rule := newRule(in.Name, in.Matches, httpMatch, nodecache.RouteMatch{Path: "/", PathType: nodecache.MatchPrefix})
+	rule := newRule(in.Name, in.Matches, (*matchReader).readHTTP, nodecache.RouteMatch{Path: "/", PathType: nodecache.MatchPrefix})
 	mirrors, filters := readMirrors(&rule, namespace, in.Filters, func(f *gatewayv1.HTTPRouteFilter) (bool, *gatewayv1.HTTPRequestMirrorFilter) {
 		return f.Type == gatewayv1.HTTPRouteFilterRequestMirror, f.RequestMirror
 	})
-	rule.Mirrors, rule.Filters = mirrors, readFilters(&rule, filters, httpFilter)
+	rule.Mirrors = mirrors
+	readRuleFilters(&rule, filters, httpFilter)
 	if len(rule.Mirrors) > 0 && slices.ContainsFunc(rule.Filters, func(f nodecache.RouteFilter) bool { return f.Type == nodecache.FilterRedirect }) {
-		refuse(&rule, &refusal{gatewayv1.RouteReasonIncompatibleFilters, "RequestRedirect cannot be combined with RequestMirror"})
+		rule.Mirrors = nil
+		ignore(&rule, "RequestMirror", "it cannot be combined with RequestRedirect")
 	}
 	for i := range in.BackendRefs {
 		ref := &in.BackendRefs[i]
 		b := backend(namespace, &ref.BackendRef)
-		b.Filters = readFilters(&rule, ref.Filters, httpFilter)
+		readBackendFilters(&rule, &b, ref.Filters, httpFilter)
 		rule.Backends = append(rule.Backends, b)
 	}
 	readSession(&rule, in.SessionPersistence)
 	if t := in.Timeouts; t != nil {
-		rule.Timeout, rule.BackendTimeout = duration(&rule, t.Request, -1), duration(&rule, t.BackendRequest, -1)
+		rule.Timeout = duration(&rule, "timeouts.request", t.Request, -1)
+		rule.BackendTimeout = duration(&rule, "timeouts.backendRequest", t.BackendRequest, -1)
 	}
 	if r := in.Retry; r != nil {
-		rule.Retry = &nodecache.RouteRetry{Attempts: max(0, ptr.Deref(r.Attempts, 0)), Backoff: duration(&rule, r.Backoff, 0)}
+		rule.Retry = &nodecache.RouteRetry{Attempts: max(0, ptr.Deref(r.Attempts, 0)), Backoff: duration(&rule, "retry.backoff", r.Backoff, 0)}
 		for _, code := range r.Codes {
 			rule.Retry.Codes = append(rule.Retry.Codes, int(code))
 		}
@@ -79,15 +87,16 @@ func httpRule(namespace string, in *gatewayv1.HTTPRouteRule) nodecache.RouteRule
 }
 
 func grpcRule(namespace string, in *gatewayv1.GRPCRouteRule) nodecache.RouteRule {
-	rule := newRule(in.Name, in.Matches, grpcMatch, nodecache.RouteMatch{})
+	rule := newRule(in.Name, in.Matches, (*matchReader).readGRPC, nodecache.RouteMatch{})
 	mirrors, filters := readMirrors(&rule, namespace, in.Filters, func(f *gatewayv1.GRPCRouteFilter) (bool, *gatewayv1.HTTPRequestMirrorFilter) {
 		return f.Type == gatewayv1.GRPCRouteFilterRequestMirror, f.RequestMirror
 	})
-	rule.Mirrors, rule.Filters = mirrors, readFilters(&rule, filters, grpcFilter)
+	rule.Mirrors = mirrors
+	readRuleFilters(&rule, filters, grpcFilter)
 	for i := range in.BackendRefs {
 		ref := &in.BackendRefs[i]
 		b := backend(namespace, &ref.BackendRef)
-		b.Filters = readFilters(&rule, ref.Filters, grpcFilter)
+		readBackendFilters(&rule, &b, ref.Filters, grpcFilter)
 		rule.Backends = append(rule.Backends, b)
 	}
 	readSession(&rule, in.SessionPersistence)
@@ -99,7 +108,11 @@ func readSession(rule *nodecache.RouteRule, in *gatewayv1.SessionPersistence) {
 	if in == nil {
 		return
 	}
-	s := &nodecache.RouteSession{Name: ptr.Deref(in.SessionName, ""), TTL: duration(rule, in.AbsoluteTimeout, 0)}
+	const part = "sessionPersistence"
+	s := &nodecache.RouteSession{
+		Name: ptr.Deref(in.SessionName, ""),
+		TTL:  duration(rule, part+".absoluteTimeout", in.AbsoluteTimeout, 0),
+	}
 	lifetime := gatewayv1.SessionCookieLifetimeType
 	if in.CookieConfig != nil {
 		lifetime = ptr.Deref(in.CookieConfig.LifetimeType, lifetime)
@@ -110,7 +123,8 @@ func readSession(rule *nodecache.RouteRule, in *gatewayv1.SessionPersistence) {
 	case gatewayv1.HeaderBasedSessionPersistence:
 		s.Header, isPermanent = true, false
 	default:
-		refuse(rule, unsupported("unsupported session persistence type %q", t))
+		ignore(rule, part, "unsupported type %q", t)
+		return
 	}
 	var backends int
 	for _, b := range rule.Backends {
@@ -120,25 +134,28 @@ func readSession(rule *nodecache.RouteRule, in *gatewayv1.SessionPersistence) {
 	}
 	switch {
 	case s.Name != "" && !isToken(s.Name):
-		refuse(rule, unsupported("invalid sessionName %q", s.Name))
-	case isPermanent && s.TTL == 0:
-		refuse(rule, unsupported("a permanent cookie requires absoluteTimeout"))
-	case !isPermanent && s.TTL > 0:
-		refuse(rule, unsupported("absoluteTimeout requires a permanent cookie"))
+		ignore(rule, part, "invalid sessionName %q", s.Name)
+		return
 	case backends > 1:
-		refuse(rule, unsupported("session persistence supports only one backend, found %d", backends))
+		ignore(rule, part, "it supports only one backend, found %d", backends)
+		return
+	case isPermanent && s.TTL == 0:
+		ignore(rule, part+".cookieConfig", "a permanent cookie requires absoluteTimeout")
+	case !isPermanent && s.TTL > 0:
+		ignore(rule, part+".absoluteTimeout", "it requires a permanent cookie")
+		s.TTL = 0
 	}
 	rule.Session = s
 }
 
 // duration parses a GEP-2257 duration, which is a non-negative Go duration.
-func duration(rule *nodecache.RouteRule, d *gatewayv1.Duration, none time.Duration) time.Duration {
+func duration(rule *nodecache.RouteRule, field string, d *gatewayv1.Duration, none time.Duration) time.Duration {
 	if d == nil {
 		return none
 	}
 	v, err := time.ParseDuration(string(*d))
 	if err != nil || v < 0 {
-		refuse(rule, unsupported("invalid duration %q", *d))
+		ignore(rule, field, "invalid duration %q", *d)
 		return none
 	}
 	return v

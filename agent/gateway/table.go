@@ -4,6 +4,7 @@ import (
 	"errors"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
@@ -38,8 +39,11 @@ type key struct {
 	nodecache.Name
 }
 
-// NewTable returns an empty table that writes into the directory.
+// NewTable returns an empty table that writes into the directory. log may be nil.
 func NewTable(dir *nodecache.Directory, log *slog.Logger) *Table {
+	if log == nil {
+		log = slog.New(slog.DiscardHandler)
+	}
 	return &Table{
 		dir: dir, log: log, routes: map[key]*Object{}, grants: map[nodecache.Name]*Object{},
 		invalid: map[key]string{}, loggedUIDs: map[string]struct{}{},
@@ -49,12 +53,47 @@ func NewTable(dir *nodecache.Directory, log *slog.Logger) *Table {
 // Upsert adds an object, or replaces the one with the same kind and name. An invalid route keeps its last valid state.
 // An invalid grant permits nothing.
 func (t *Table) Upsert(o *Object) {
-	if t.upsert(o) {
+	switch mustLog := t.upsert(o); {
+	case !mustLog:
+	case o.Err != nil:
 		t.log.Warn("ignoring invalid Gateway API object", "kind", o.Kind, "name", o.String(), "error", o.Err)
+	default:
+		t.logProblems(o.Route)
 	}
 }
 
-// upsert reports whether the error of the object must be logged.
+// logProblems logs the parts of a mesh route that do not take effect. Routes from files have no status.
+func (t *Table) logProblems(r *nodecache.Route) {
+	log := t.log.With("kind", r.Kind.String(), "name", r.Key().String())
+	if slices.ContainsFunc(r.Parents, isMisspelledService) {
+		log.Warn(`ignoring a parentRef that is not a Service; specify group: "" and kind: Service`)
+	}
+	if !slices.ContainsFunc(r.Parents, nodecache.RouteParent.IsService) {
+		return
+	}
+	for i, rule := range r.Rules {
+		if rule.Refused != "" {
+			log.Warn("route rule cannot be applied; its calls fail", "rule", i, "error", rule.Detail)
+			continue
+		}
+		for _, part := range rule.Ignored {
+			log.Warn("route rule is served without an unsupported part", "rule", i, "error", part)
+		}
+		for _, b := range rule.Backends {
+			if b.Detail != "" {
+				log.Warn("route backend cannot be used; its calls fail", "rule", i, "backend", b.Service.String(), "error", b.Detail)
+			}
+		}
+	}
+}
+
+// isMisspelledService reports whether a parent was meant to be a Service. The default group of a parentRef is the
+// Gateway API's, so no controller would report such a route.
+func isMisspelledService(p nodecache.RouteParent) bool {
+	return !p.IsService() && strings.EqualFold(p.Kind, "Service") && (p.Group == Group || !strings.Contains(p.Group, "."))
+}
+
+// upsert reports whether the problems of the object, if any, have not been logged yet.
 func (t *Table) upsert(o *Object) (mustLog bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -79,7 +118,7 @@ func (t *Table) upsert(o *Object) (mustLog bool) {
 	if t.onStatus != nil && (old == nil || old.UID != o.UID || old.Route.Generation != o.Route.Generation || old.status() != o.status()) {
 		t.onStatus(o.UID)
 	}
-	return mustLog
+	return old == nil || !old.Route.Equal(o.Route)
 }
 
 func (o *Object) status() Status { return Status{o.APIVersion, o.Said} }

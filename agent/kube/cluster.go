@@ -364,7 +364,7 @@ func (c *Cluster) applyPod(name nodecache.Name, ch change) {
 
 func (c *Cluster) applyNamespace(name nodecache.Name, ch change) {
 	if ch.object == nil {
-		c.store.setNamespace(name.Name, podrecord.Namespace{})
+		c.store.setNamespace(name.Name, "", podrecord.Namespace{})
 		return
 	}
 	kept := ch.object.(*podrecord.Kept)
@@ -373,7 +373,7 @@ func (c *Cluster) applyNamespace(name nodecache.Name, ch change) {
 		c.clusterID = kept.UID
 		c.mu.Unlock()
 	}
-	c.store.setNamespace(name.Name, kept.Value.(podrecord.Namespace))
+	c.store.setNamespace(name.Name, kept.UID, kept.Value.(podrecord.Namespace))
 }
 
 // Pod implements [ObjectReader].

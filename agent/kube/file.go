@@ -33,10 +33,11 @@ type File struct {
 	synced  chan struct{}
 
 	// The goroutine that calls Load and Run owns these fields.
-	loaded      *fileState // set by Load, applied by Run
-	seed        maphash.Seed
-	hash        uint64 // hash of the files last read
-	loggedError string
+	loaded         *fileState // set by Load, applied by Run
+	seed           maphash.Seed
+	hash           uint64 // hash of the files last read
+	loggedError    string
+	loggedProblems []string
 
 	// mu protects status.
 	mu     sync.Mutex
@@ -181,10 +182,10 @@ func (f *File) apply(state *fileState) {
 	f.store.updatePolicies(f.store.Policies().Names(), state.policies...)
 	f.store.Policies().SetKnown()
 	for _, ns := range f.store.namespacesWithSettings() {
-		f.store.setNamespace(ns.Name, state.namespaces[ns.Name])
+		f.store.setNamespace(ns.Name, "", state.namespaces[ns.Name])
 	}
 	for ns, settings := range state.namespaces {
-		f.store.setNamespace(ns, settings)
+		f.store.setNamespace(ns, "", settings)
 	}
 	f.store.setLocalTopology(state.nodes[f.store.node])
 	held := f.store.names()
@@ -209,10 +210,16 @@ func (f *File) apply(state *fileState) {
 		}
 	}
 	f.removeServices(state)
+	for _, text := range state.problems {
+		if !slices.Contains(f.loggedProblems, text) {
+			f.log.Warn(text)
+		}
+	}
+	f.loggedProblems = state.problems
 	warning := state.warning()
 	f.mu.Lock()
 	before := f.status.Warning
-	f.status.Ignored, f.status.Warning = state.ignored, warning
+	f.status.Ignored, f.status.Warning = state.ignored, cmp.Or(warning, state.problemSummary())
 	f.status.Error, f.status.Since = "", time.Time{}
 	f.mu.Unlock()
 	if warning != "" && warning != before {

@@ -1,6 +1,7 @@
 package kube
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -27,6 +28,7 @@ type fileState struct {
 	nodes      map[string]podrecord.Topology
 	ignored    map[string]int // objects of other kinds, by kind
 	isDump     bool           // an ignored object has a UID, so the files came from a cluster
+	problems   []string       // settings that have no effect; see filecheck.go
 
 	positions map[nodecache.Name]string // where each pod is defined
 	podUIDs   map[string]nodecache.Name
@@ -54,17 +56,12 @@ func newFileState() *fileState {
 	}
 }
 
-// knownKinds lists the supported kinds by API group.
-var knownKinds = map[string][]string{
-	"":                 {"Pod", "Namespace", "Service", "Node"},
-	"discovery.k8s.io": {"EndpointSlice"},
-	gateway.Group:      gateway.Kinds,
-	authz.Group:        {authz.Kind},
-}
-
 // add adds an object. For duplicate Services or EndpointSlices, the last one wins. The state must not be used after an
 // error.
 func (s *fileState) add(o *manifest.Object) error {
+	if err := s.check(o); err != nil {
+		return err
+	}
 	if o.Group() == gateway.Group {
 		if _, version, _ := strings.Cut(o.APIVersion, "/"); gateway.Reads(o.Kind, version) {
 			return s.addGatewayObject(o)
@@ -77,7 +74,11 @@ func (s *fileState) add(o *manifest.Object) error {
 		ns := &corev1.Namespace{}
 		err := decodeObject(o, ns)
 		before, now := s.namespaces[ns.Name], podrecord.ConvertNamespace(ns)
-		s.namespaces[ns.Name] = podrecord.Namespace{CollectOff: before.CollectOff || now.CollectOff, Strict: before.Strict || now.Strict}
+		s.namespaces[ns.Name] = podrecord.Namespace{
+			CollectOff: before.CollectOff || now.CollectOff,
+			Strict:     before.Strict || now.Strict,
+			Ignored:    cmp.Or(now.Ignored, before.Ignored),
+		}
 		return err
 	case authz.Kind + "." + authz.Group:
 		p, err := authz.Decode(o.JSON)
@@ -101,11 +102,6 @@ func (s *fileState) add(o *manifest.Object) error {
 		err := decodeObject(o, slice)
 		s.slices[nodecache.Name{Namespace: slice.Namespace, Name: slice.Name}] = podrecord.ConvertEndpointSlice(slice)
 		return err
-	}
-	for _, known := range knownKinds[o.Group()] {
-		if o.Kind != known && manifest.IsMisspelt(o.Kind, known) {
-			return fmt.Errorf("unknown kind %q; did you mean %s?", o.Kind, known)
-		}
 	}
 	s.ignored[strings.TrimSuffix(o.Kind+"."+o.Group(), ".")]++
 	s.isDump = s.isDump || o.UID != ""

@@ -28,6 +28,9 @@ const (
 	discoverEvery = 30 * time.Second
 	// discoverRetry is the initial retry delay after a failure or after a kind disappears.
 	discoverRetry = time.Second
+	// discoverAfterCRD is the initial interval after a CRD has changed. It doubles with each discovery, because API
+	// servers list a new kind only some time later.
+	discoverAfterCRD = 250 * time.Millisecond
 	// gatewaySyncWait limits how long the source waits for routes once everything else has synced.
 	gatewaySyncWait = 3 * time.Second
 )
@@ -40,6 +43,7 @@ type gatewayWatches struct {
 	kinds       []*gatewayWatch
 	interval    time.Duration
 	discoverNow chan struct{} // capacity 1
+	crdChanged  chan struct{} // capacity 1
 
 	// mu protects the fields below.
 	mu    sync.Mutex
@@ -53,11 +57,17 @@ type gatewayWatch struct {
 	kind    string
 	version string // the version being watched, or empty
 	missed  bool   // the last discovery did not find the kind
-	stop    func() // stops the reflector and waits for it; nil if none is running
+	stop    func() // stops the reflector or the watch of the CRD, and waits for it; nil if none is running
 }
 
 func (c *Cluster) newGatewayWatches(config *rest.Config) (*gatewayWatches, error) {
-	w := &gatewayWatches{cluster: c, clients: map[string]rest.Interface{}, interval: discoverEvery, discoverNow: make(chan struct{}, 1)}
+	w := &gatewayWatches{
+		cluster:     c,
+		clients:     map[string]rest.Interface{},
+		interval:    discoverEvery,
+		discoverNow: make(chan struct{}, 1),
+		crdChanged:  make(chan struct{}, 1),
+	}
 	for _, version := range gateway.Versions {
 		client, err := newClient(config, c.httpClient, schema.GroupVersion{Group: gateway.Group, Version: version})
 		if err != nil {
@@ -84,9 +94,11 @@ func (w *gatewayWatches) run(ctx context.Context) {
 		}
 	}()
 	retry, logged := discoverRetry, ""
+	afterCRD := w.interval
 	for {
 		found, err := w.discover(ctx)
-		pause := w.interval
+		pause := min(afterCRD, w.interval)
+		afterCRD = 2 * pause
 		switch {
 		case ctx.Err() != nil:
 			return
@@ -95,7 +107,7 @@ func (w *gatewayWatches) run(ctx context.Context) {
 		default:
 			retry = discoverRetry
 			if w.updateWatches(ctx, found) {
-				pause = min(discoverRetry, w.interval)
+				pause = min(discoverRetry, pause)
 			}
 		}
 		w.mu.Lock()
@@ -113,6 +125,8 @@ func (w *gatewayWatches) run(ctx context.Context) {
 		select {
 		case <-time.After(pause/2 + rand.N(pause)):
 		case <-w.discoverNow:
+		case <-w.crdChanged:
+			afterCRD = discoverAfterCRD
 		case <-ctx.Done():
 		}
 	}
@@ -168,6 +182,9 @@ func (w *gatewayWatches) updateWatches(ctx context.Context, found map[string][]s
 		}
 		if version == "" {
 			k.closeSynced()
+			if k.stop == nil && k.kind != gateway.ReferenceGrant { // routes attached to Services need no grants
+				w.startCRDWatch(ctx, k)
+			}
 		}
 	}
 	return disappeared

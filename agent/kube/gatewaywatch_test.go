@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -17,6 +18,8 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/rest"
+	"sigs.k8s.io/yaml"
 
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/tier"
@@ -177,6 +180,56 @@ func TestRoutesFollowTheirCRDs(t *testing.T) {
 	if st := x.src.Status(); st.Error != "" || !st.Synced || st.StaleSeconds != 0 {
 		t.Errorf("status %+v", st)
 	}
+}
+
+// Users apply CRDs and routes together, so the source must not wait for periodic discovery.
+func TestNewCRDsAreNoticedWithoutPolling(t *testing.T) {
+	tier.Second(t, tier.Slow)
+	api := harness.StartAPIServer(t)
+	crds := harness.GatewayCRDs(t)
+	x := newClusterAt(t, withAgentRole(t, api))
+	x.src.SetDiscoverInterval(time.Hour)
+	run(t, x.src)
+	waitSynced(t, x.src)
+	x.waitRoutes(t, "off: CRDs not installed: HTTPRoute, GRPCRoute, ReferenceGrant")
+	w := &gatewayFixture{t: t, client: api.Dynamic(t), ns: api.Namespace(t)}
+	api.InstallCRDs(t, crds[1])
+	w.put("GRPCRoute", "v1", "a", toWeb)
+	route := fmt.Sprintf("GRPCRoute %s/a 1 to %[1]s/web true", w.ns)
+	x.waitRoutes(t, "on: CRDs not installed: HTTPRoute, ReferenceGrant", route)
+	api.InstallCRDs(t, crds[2], crds[0])
+	x.waitRoutes(t, "on", route)
+	api.RemoveCRDs(t, crds...)
+}
+
+// withAgentRole returns the API server as a user who has only the agent's ClusterRole sees it.
+func withAgentRole(t *testing.T, api *harness.APIServer) *harness.APIServer {
+	t.Helper()
+	text, err := os.ReadFile("../../daemonset/base/rbac.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for document := range strings.SplitSeq(string(text), "\n---\n") {
+		var o unstructured.Unstructured
+		if err := yaml.Unmarshal([]byte(document), &o.Object); err != nil {
+			t.Fatal(err)
+		}
+		if !strings.HasPrefix(o.GetKind(), "ClusterRole") || o.GetName() != "fingerpost" {
+			continue
+		}
+		resource := o.GroupVersionKind().GroupVersion().WithResource(strings.ToLower(o.GetKind()) + "s")
+		if _, err := api.Dynamic(t).Resource(resource).Create(t.Context(), &o, metav1.CreateOptions{}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	agent := &harness.APIServer{Config: rest.CopyConfig(api.Config)}
+	agent.Config.Impersonate.UserName = "system:serviceaccount:fingerpost:fingerpost"
+	pods := agent.Dynamic(t).Resource(schema.GroupVersionResource{Version: "v1", Resource: "pods"})
+	harness.Eventually(t, time.Minute, func() error {
+		_, err := pods.List(t.Context(), metav1.ListOptions{})
+		return err
+	})
+	return agent
 }
 
 // Synced includes the routes, although their list comes last.

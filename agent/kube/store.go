@@ -8,6 +8,8 @@ import (
 	"slices"
 	"sync"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/fingerpost/fingerpost/agent/gateway"
 	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
 	"github.com/fingerpost/fingerpost/internal/authz"
@@ -24,6 +26,7 @@ type Store struct {
 	node   string // the local node; set before the first write
 	// agentNamespace is also set before the first write.
 	agentNamespace string
+	reportIgnored  func(object corev1.ObjectReference, message string) // nil, or set before the first write
 
 	policies     authz.Set     // written by the source
 	localChanged notify.Signal // see LocalChanged
@@ -234,7 +237,7 @@ func (s *Store) ownsUIDLocked(old *podrecord.Pod) bool {
 
 // SetNamespace sets whether the namespace disables reflection for its pods. By default it does not.
 func (s *Store) SetNamespace(namespace string, collectOff bool) {
-	s.setNamespace(namespace, podrecord.Namespace{CollectOff: collectOff})
+	s.setNamespace(namespace, "", podrecord.Namespace{CollectOff: collectOff})
 }
 
 // IsStrict reports whether a namespace is labeled for strict mode.
@@ -244,10 +247,12 @@ func (s *Store) IsStrict(namespace string) bool {
 	return s.namespaces[namespace].Strict
 }
 
-// setNamespace applies the settings of a namespace to its pods.
-func (s *Store) setNamespace(namespace string, settings podrecord.Namespace) {
+// setNamespace applies the settings of a namespace to its pods. uid can be empty.
+func (s *Store) setNamespace(namespace, uid string, settings podrecord.Namespace) {
 	s.updateMu.Lock()
-	defer s.updateMu.Unlock()
+	defer s.unlockAndLog()
+	s.warnOfNamespace(namespace, uid, settings.Ignored)
+	settings.Ignored = ""
 	s.mu.Lock()
 	if s.namespaces[namespace] == settings {
 		s.mu.Unlock()
@@ -268,9 +273,7 @@ func (s *Store) setNamespace(namespace string, settings podrecord.Namespace) {
 func (s *Store) UpsertService(svc *nodecache.KubeService) {
 	s.updateMu.Lock()
 	defer s.unlockAndLog()
-	if svc.Ignored != "" {
-		s.warnOnce(svc.Ignored, "service", svc.String())
-	}
+	s.warnOfService(svc)
 	s.dir.UpsertService(svc)
 }
 
@@ -293,42 +296,6 @@ func (s *Store) RemoveSlice(namespace, slice string, uids ...string) {
 	s.updateMu.Lock()
 	defer s.updateMu.Unlock()
 	s.dir.RemoveSlice(nodecache.Name{Namespace: namespace, Name: slice}, uids...)
-}
-
-// warning is a log line about an object's ignored annotations.
-type warning struct{ text, kind, object string }
-
-// warnOfPod queues warnings for the pod's ignored annotations. updateMu must be held.
-func (s *Store) warnOfPod(r *podrecord.Pod) {
-	for _, text := range r.Ignored {
-		s.warnOnce(text, "pod", r.String())
-	}
-	if err := s.agents.check(r); err != nil {
-		s.warnOnce(err.Error(), "pod", r.String())
-	}
-}
-
-// warnOnce queues a warning, unless the same text was already logged for any object. updateMu must be held.
-func (s *Store) warnOnce(text, kind, object string) {
-	const maxRemembered = 1024
-	if _, known := s.loggedWarnings[text]; known {
-		return
-	}
-	if len(s.loggedWarnings) >= maxRemembered {
-		clear(s.loggedWarnings)
-	}
-	s.loggedWarnings[text] = struct{}{}
-	s.pendingWarnings = append(s.pendingWarnings, warning{text, kind, object})
-}
-
-// unlockAndLog releases updateMu, and then logs the warnings.
-func (s *Store) unlockAndLog() {
-	warnings := s.pendingWarnings
-	s.pendingWarnings = nil
-	s.updateMu.Unlock()
-	for _, w := range warnings {
-		s.log.Warn(w.text, w.kind, w.object)
-	}
 }
 
 // Pod returns the record of the pod, or nil if there is none.

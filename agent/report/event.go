@@ -21,7 +21,7 @@ const (
 	ReasonAdded   = "ServicesAdded"
 	// ReasonCalledMethodsDropped means that a revision removed methods that other workloads still call.
 	ReasonCalledMethodsDropped = "CalledMethodsDropped"
-	// ReasonIgnored means that an annotation on an owner's pods is invalid.
+	// ReasonIgnored means that a label or annotation of an owner's pods, a Service or a namespace has no effect.
 	ReasonIgnored = "AnnotationIgnored"
 	// ReasonRejected means that a pod's sidecar or proxyless gRPC client rejected an xDS response.
 	ReasonRejected = "ConfigurationRejected"
@@ -81,6 +81,11 @@ func objectOf(o *nodecache.Owner) corev1.ObjectReference {
 	return corev1.ObjectReference{
 		APIVersion: versions[kind], Kind: kind, Namespace: o.Workload.Namespace, Name: name, UID: types.UID(o.Key.UID),
 	}
+}
+
+// Ignored returns the Event for an object with labels or annotations that have no effect.
+func Ignored(object corev1.ObjectReference, message string) Event {
+	return Event{Object: object, Warning: true, Reason: ReasonIgnored, Message: truncate(message, maxEventMessage)}
 }
 
 // Rejected returns the Event for a pod whose xDS client rejected resources of the given kind.

@@ -63,22 +63,31 @@ func condition(t gatewayv1.RouteConditionType, holds bool, reason gatewayv1.Rout
 	return c
 }
 
-// ruleFault describes why a rule is invalid.
+// ruleFault describes an invalid rule, or an invalid part of one.
 type ruleFault struct {
 	rule, detail string
 	reason       gatewayv1.RouteConditionReason
+	isServed     bool // the rule is served without the part; otherwise its calls fail
 }
 
-// ruleFaults returns the first fault of each rule that has one.
+// ruleFaults returns at most one fault per rule.
 func ruleFaults(r *nodecache.Route) []ruleFault {
 	var out []ruleFault
 	envoy := resources.UnsupportedRules(r)
-	for i := range r.Rules {
-		if rule := &r.Rules[i]; rule.Refused != "" {
-			out = append(out, ruleFault{ruleName(r, i), rule.Detail, gatewayv1.RouteConditionReason(rule.Refused)})
-		} else if err := envoy[i]; err != nil {
-			out = append(out, ruleFault{ruleName(r, i), format.OneLine(err), gatewayv1.RouteReasonUnsupportedValue})
+	for i, rule := range r.Rules {
+		f := ruleFault{rule: ruleName(r, i), reason: gatewayv1.RouteReasonUnsupportedValue}
+		switch {
+		case rule.Refused != "":
+			f.detail, f.reason = rule.Detail, gatewayv1.RouteConditionReason(rule.Refused)
+		case envoy[i] != nil:
+			f.detail = format.OneLine(envoy[i])
+		case len(rule.Ignored) > 0:
+			f.detail = strings.Join(rule.Ignored, "; ")
+			f.isServed = slices.ContainsFunc(rule.Matches, func(m nodecache.RouteMatch) bool { return !m.Impossible })
+		default:
+			continue
 		}
+		out = append(out, f)
 	}
 	return out
 }
@@ -87,9 +96,13 @@ func ruleFaults(r *nodecache.Route) []ruleFault {
 func dropped(faults []ruleFault) string {
 	var texts []string
 	for _, f := range faults {
-		texts = append(texts, "Dropped Rule "+f.rule+": "+f.detail)
+		if f.isServed {
+			texts = append(texts, fmt.Sprintf("Dropped Rule %s in part: %s. The rest of the rule applies", f.rule, f.detail))
+		} else {
+			texts = append(texts, fmt.Sprintf("Dropped Rule %s: %s. Calls that match the rule fail", f.rule, f.detail))
+		}
 	}
-	return strings.Join(texts, "; ") + ". The other rules still apply; fix or remove the dropped rules"
+	return strings.Join(texts, ". ")
 }
 
 // ruleName returns the index of a rule, and its name if it has one.
@@ -122,12 +135,12 @@ func acceptedCondition(r *nodecache.Route, p nodecache.RouteParent, services Ser
 			p.Name, parentPort(p), portsOf(v.Front))
 	case len(r.Rules) == 0:
 		return no(gatewayv1.RouteReasonUnsupportedValue, "Route has no rules; add at least one")
-	case len(faults) == len(r.Rules):
+	case len(faults) == len(r.Rules) && !slices.ContainsFunc(faults, func(f ruleFault) bool { return f.isServed }):
 		var texts []string
 		for _, f := range faults {
 			texts = append(texts, "rule "+f.rule+": "+f.detail)
 		}
-		return no(faults[0].reason, "All rules are invalid: %s", strings.Join(texts, "; "))
+		return no(faults[0].reason, "All rules are invalid: %s. Calls that match them fail", strings.Join(texts, "; "))
 	}
 	message := "Route is accepted"
 	switch lost, to := lostPorts(r, p.Name, ports, services); {
@@ -208,6 +221,8 @@ func backendProblem(b *nodecache.RouteBackend, services ServiceLookup) (gatewayv
 	case reason == gatewayv1.RouteReasonRefNotPermitted:
 		return reason, fmt.Sprintf("no ReferenceGrant in namespace %s permits the reference to Service %s; create one",
 			b.Service.Namespace, b.Service.Name)
+	case b.Detail != "":
+		return reason, b.Detail
 	case b.Port == 0:
 		return gatewayv1.RouteReasonBackendNotFound, fmt.Sprintf("the reference to Service %s has no port; add one", b.Service)
 	case reason != "":

@@ -102,13 +102,13 @@ func TestParentStatuses(t *testing.T) {
 			"web:80", no("NoMatchingParent", "Service prod/web has no TCP port 80 named grpc (available: 80 http, 81 grpc); fix parentRefs or the Service"), resolved)},
 		{name: "no rule", kind: "GRPCRoute", spec: parentRefs("web"), want: lines("web", no("UnsupportedValue", "Route has no rules; add at least one"), resolved)},
 		{name: "no supported rule", spec: parentRefs("web") + "\nrules: [" + odd + "]", want: lines(
-			"web", no("UnsupportedValue", `All rules are invalid: rule 0: unsupported filter "ExtensionRef"`), resolved)},
+			"web", no("UnsupportedValue", `All rules are invalid: rule 0: unsupported filter "ExtensionRef". Calls that match them fail`), resolved)},
 		{name: "filters that exclude one another", spec: parentRefs("web") + "\nrules: [{filters: [{type: RequestRedirect, requestRedirect: {port: 81}}, {type: URLRewrite, urlRewrite: {hostname: x}}]}]", want: lines(
-			"web", no("IncompatibleFilters", "All rules are invalid: rule 0: RequestRedirect cannot be combined with URLRewrite"), resolved)},
+			"web", no("IncompatibleFilters", "All rules are invalid: rule 0: RequestRedirect cannot be combined with URLRewrite. Calls that match them fail"), resolved)},
 		{name: "one of two rules is not supported", spec: parentRefs("web") + "\nrules: [{backendRefs: [{name: api, port: 80}]}, {name: copy, " + odd[1:] + "]", want: lines(
-			"web", good, resolved, `PartiallyInvalid=True/UnsupportedValue: Dropped Rule 1 (copy): unsupported filter "ExtensionRef". The other rules still apply; fix or remove the dropped rules`)},
-		{name: "a regular expression that Envoy would reject", spec: parentRefs("web") + "\nrules: [{backendRefs: [{name: api, port: 80}]}, {matches: [{path: {type: RegularExpression, value: '/(a{1,100}){1,9}x{500}'}}]}]", want: lines(
-			"web", good, resolved, "PartiallyInvalid=True/UnsupportedValue: Dropped Rule 1: match 0: *. The other rules still apply; fix or remove the dropped rules")},
+			"web", good, resolved, `PartiallyInvalid=True/UnsupportedValue: Dropped Rule 1 (copy): unsupported filter "ExtensionRef". Calls that match the rule fail`)},
+		{name: "a regular expression that Envoy would reject", spec: parentRefs("web") + "\nrules: [{backendRefs: [{name: api, port: 80}]}, {matches: [{path: {type: RegularExpression, value: '/(a{1,100}){1,9}.{1000}'}}]}]", want: lines(
+			"web", good, resolved, "PartiallyInvalid=True/UnsupportedValue: Dropped Rule 1: match 0: *. Calls that match the rule fail")},
 		{name: "a route that is not accepted is not partially invalid", spec: parentRefs("gone") + "\nrules: [{}, " + odd + "]", want: lines(
 			"gone", no("NoMatchingParent", "Service prod/gone not found; create it or fix parentRefs"), resolved)},
 
@@ -130,9 +130,11 @@ func TestParentStatuses(t *testing.T) {
 		{name: "a mirror that is no Service", kind: "GRPCRoute", spec: parentRefs("web") + "\nrules: [{filters: [" + mirror("a, kind: Bucket, group: x.org") + "]}]", want: lines("web", good,
 			"ResolvedRefs=False/InvalidKind: rule 0, mirror 0: unsupported backend kind; reference a Service. Calls are not mirrored to these backends")},
 		{name: "a mirror of one backend", spec: parentRefs("web") + "\nrules: [{backendRefs: [{name: api, port: 80, filters: [" + mirror("api, port: 80") + "]}]}]", want: lines(
-			"web", no("UnsupportedValue", `All rules are invalid: rule 0: filter "RequestMirror" is not supported on a backend; move it to the rule's filters`), resolved)},
+			"web", good, resolved, "PartiallyInvalid=True/UnsupportedValue: Dropped Rule 0 in part: RequestMirror is ignored: it is not supported on a backend; move it to the rule's filters. The rest of the rule applies")},
+		{name: "an unsupported filter of a backend", spec: parentRefs("web") + "\nrules: [{backendRefs: [{name: api, port: 80, filters: [{type: ExternalAuth}]}]}]", want: lines(
+			"web", good, un("UnsupportedValue", `rule 0, backend 0: unsupported filter "ExternalAuth"`))},
 		{name: "a mirror of a redirect", spec: parentRefs("web") + "\nrules: [{filters: [{type: RequestRedirect, requestRedirect: {port: 81}}, " + mirror("api, port: 80") + "]}]", want: lines(
-			"web", no("IncompatibleFilters", "All rules are invalid: rule 0: RequestRedirect cannot be combined with RequestMirror"), resolved)},
+			"web", good, resolved, "PartiallyInvalid=True/UnsupportedValue: Dropped Rule 0 in part: RequestMirror is ignored: it cannot be combined with RequestRedirect. The rest of the rule applies")},
 
 		{name: "a headless Service", spec: parentRefs("peers") + "\n" + toAPI, want: lines(
 			"peers", good+"; Service prod/peers is headless, so the route does not apply to connections to its pods' IP addresses, "+
@@ -143,8 +145,10 @@ func TestParentStatuses(t *testing.T) {
 		{name: "an HTTPRoute conflicts with a GRPCRoute on one port", spec: parentRefs("web", "web:81") + "\n" + toAPI, others: map[string]string{"prod/g": "{" + parentRefs("web:80") + ", rules: [{}]}"}, want: lines(
 			"web", "Accepted=True/Accepted: Route is accepted, except on port 80, where GRPCRoute prod/g takes precedence", resolved,
 			"web:81", good, resolved)},
-		{name: "a GRPCRoute that is not accepted causes no conflict", spec: parentRefs("web") + "\n" + toAPI, others: map[string]string{"prod/g": "{" + parentRefs("web") + ", rules: [" + odd + "]}"},
+		{name: "a GRPCRoute that no call can match causes no conflict", spec: parentRefs("web") + "\n" + toAPI, others: map[string]string{"prod/g": "{" + parentRefs("web") + ", rules: [{matches: [{method: {service: a/b}}]}]}"},
 			want: lines("web", good, resolved)},
+		{name: "a GRPCRoute that fails its calls still conflicts", spec: parentRefs("web") + "\n" + toAPI, others: map[string]string{"prod/g": "{" + parentRefs("web") + ", rules: [" + odd + "]}"},
+			want: lines("web", no("Conflicted", "GRPCRoute prod/g is attached to port 80, 81 of Service prod/web"+conflict), resolved)},
 		{name: "a producer GRPCRoute does not conflict with a consumer HTTPRoute", route: "dev/r", spec: parentRefs("web") + "\n" + toAPI, others: map[string]string{"prod/g": grpc}, want: lines(
 			"web", good, un("BackendNotFound", "rule 0, backend 0: Service dev/api not found; create it or fix backendRefs"))},
 		{name: "two consumer routes of one namespace conflict", route: "dev/r", spec: parentRefs("web") + "\nrules: [{}]", others: map[string]string{"dev/g": "{" + parentRefs("web") + ", rules: [{}]}"}, want: lines(

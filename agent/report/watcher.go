@@ -199,7 +199,7 @@ func (w *Watcher) reportAnnotations(key nodecache.OwnerKey, o *nodecache.Owner) 
 	var events []Event
 	for _, text := range o.Ignored {
 		if !slices.Contains(reported, text) {
-			events = append(events, Event{Object: objectOf(o), Warning: true, Reason: ReasonIgnored, Message: truncate(text, maxEventText)})
+			events = append(events, Ignored(objectOf(o), truncate(text, maxEventText)))
 		}
 	}
 	return events

@@ -131,6 +131,8 @@ docs/guides/mtls.md.`,
 	f.StringVar(&c.ClusterDomain, "cluster-domain", c.ClusterDomain,
 		"cluster DNS `domain` (default: from the search list in "+agent.ResolvConf+", or cluster.local)")
 	f.StringVar(&c.Tracing, "tracing", c.Tracing, "export sidecar spans to otlp:`ADDR`; empty to disable")
+	f.StringVar(&c.TracingSampleRate, "tracing-sample-rate", c.TracingSampleRate,
+		"`share` of calls without a trace for which sidecars start one, such as 0.01 or 1% (default 100%)")
 	f.StringVar(&c.ExportDefault, "export-default", c.ExportDefault,
 		"namespaces to which a service without the export annotation is visible: none or all")
 	f.StringVar(&c.ExportFrom, "export-from", c.ExportFrom,

@@ -105,12 +105,12 @@ func WebhookTemplate() ([]byte, error) {
 	service := &admissionv1.ServiceReference{
 		Namespace: namespace, Name: protocol.ControllerName, Path: new(protocol.InjectPath), Port: new(int32(443)),
 	}
-	objects, err := marshal(append([]any{
+	objects, err := marshal(slices.Concat([]any{
 		Webhook(admissionv1.WebhookClientConfig{Service: service}, namespace, "{{ .Values.injection.failurePolicy }}"),
 		workloadWarnings(injectLabel), validatingBinding(WorkloadPolicyName, admissionv1.Warn),
 		tlsNamespacePolicy(), validatingBinding(TLSNamespacePolicyName, admissionv1.Deny),
 		workloadWarnings(tlsLabel), validatingBinding(TLSWorkloadPolicyName, admissionv1.Warn),
-	}, budgetWarnings(chartOptions.Resources)...)...)
+	}, budgetWarnings(chartOptions.Resources), settingsWarnings())...)
 	if err != nil {
 		return nil, err
 	}

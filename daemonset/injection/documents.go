@@ -240,7 +240,9 @@ func findWorkloads(v any, apiVersion, kind string, path []any, namespaces map[st
 			return nil, fmt.Errorf("invalid Namespace: %w", err)
 		}
 		namespaces[ns.Name] = &ns
-		return nil, nil
+	}
+	if apiVersion == "v1" && (kind == "Namespace" || kind == "Service") {
+		return onlyIfIgnored(kind, object), nil
 	}
 	group, _, ok := strings.Cut(apiVersion, "/")
 	if !ok {
@@ -255,13 +257,7 @@ func findWorkloads(v any, apiVersion, kind string, path []any, namespaces map[st
 			return nil, fmt.Errorf("unknown kind %q; did you mean %s?", kind, meant)
 		}
 	}
-	w := &workload{kind: cmp.Or(kind, "object")}
-	w.metadata, _ = object["metadata"].(map[string]any)
-	w.namespace, _ = w.metadata["namespace"].(string)
-	w.name, _ = w.metadata["name"].(string)
-	if w.name == "" {
-		w.name, _ = w.metadata["generateName"].(string)
-	}
+	w := newWorkload(kind, object)
 	switch {
 	case kind == "":
 		w.skipped = "no kind specified"
@@ -284,10 +280,24 @@ func findWorkloads(v any, apiVersion, kind string, path []any, namespaces map[st
 	if err == nil {
 		err = decode(template, &w.template)
 	}
+	if err == nil {
+		w.ignored, err = checkSettings(kind, object, &w.template)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", w, err)
 	}
 	return []located{{w, path, templatePath}}, nil
+}
+
+func newWorkload(kind string, object map[string]any) *workload {
+	w := &workload{kind: cmp.Or(kind, "object")}
+	w.metadata, _ = object["metadata"].(map[string]any)
+	w.namespace, _ = w.metadata["namespace"].(string)
+	w.name, _ = w.metadata["name"].(string)
+	if w.name == "" {
+		w.name, _ = w.metadata["generateName"].(string)
+	}
+	return w
 }
 
 // hasPods reports whether an object contains a pod or a pod template: a spec with containers.

@@ -12,7 +12,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/mtls"
 )
 
-// Outcome describes what happened to one workload.
+// Outcome describes what happened to one workload, or to a Service or Namespace with warnings.
 type Outcome struct {
 	File     string // name of the input file
 	Document int    // 1-based index within the file, as in errors
@@ -91,6 +91,7 @@ func transform(files []File, change func(*workload, *corev1.Namespace) (Outcome,
 type workload struct {
 	kind, namespace, name string
 	metadata              map[string]any // of the workload itself
+	ignored               []string       // why labels and annotations have no effect
 	skipped               string         // reason that the workload is skipped; if set, the fields below are empty
 	template              corev1.PodTemplateSpec
 	object, node          *goyaml.Node // the workload and its template in the document
@@ -111,10 +112,10 @@ func (w *workload) label(key string) string {
 
 // inject injects the pod template in place. If it leaves the template unchanged, the outcome gives the reason.
 func (w *workload) inject(o Options, ns *corev1.Namespace) (Outcome, error) {
-	if w.skipped != "" {
-		return Outcome{Reason: w.skipped}, nil
-	}
 	warnings := w.warnings()
+	if w.skipped != "" {
+		return Outcome{Reason: w.skipped, Warnings: strings.Join(warnings, "\n")}, nil
+	}
 	mode, fromNamespace := cmp.Or(w.template.Labels[Label], w.label(Label)), false
 	if mode == "" && ns != nil {
 		mode = ns.Labels[Label]
@@ -156,7 +157,6 @@ func (w *workload) inject(o Options, ns *corev1.Namespace) (Outcome, error) {
 			return Outcome{}, err
 		}
 	}
-	warnings = append(warnings, namespaceWarnings(ns)...)
 	if p.connection == TLS && ns != nil && forbidsHostPath(ns) {
 		warnings = append(warnings, fmt.Sprintf("Namespace %s enforces Pod Security %s: its pods use xDS over TLS, which requires the controller", ns.Name, ns.Labels[podSecurityLabel]))
 	}

@@ -12,13 +12,13 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/fingerpost/fingerpost/internal/annotations"
-	"github.com/fingerpost/fingerpost/internal/manifest"
+	"github.com/fingerpost/fingerpost/internal/suggest"
 )
 
 // suggestKind returns the known kind in the API group of which kind is a likely misspelling, or "".
 func suggestKind(group, kind string) string {
 	for _, name := range slices.Sorted(maps.Keys(templates)) {
-		if g, known, _ := strings.Cut(name, "/"); g == group && manifest.IsMisspelt(kind, known) {
+		if g, known, _ := strings.Cut(name, "/"); g == group && suggest.IsMisspelt(kind, known) {
 			return known
 		}
 	}
@@ -68,53 +68,39 @@ func explainType(err error) error {
 	return fmt.Errorf("%s must be %s, got %s%s", e.Field, want, e.Value, hint)
 }
 
-// podAnnotations are the annotations that have an effect on a pod.
-var podAnnotations = append(annotations.Names(), imageAnnotation, cpuRequestAnnotation, memoryRequestAnnotation,
-	cpuLimitAnnotation, memoryLimitAnnotation, ConnectionAnnotation)
-
-// namespaceWarnings returns a message for each resource annotation of the namespace that has no effect. ns can be nil.
-func namespaceWarnings(ns *corev1.Namespace) (lines []string) {
-	if ns == nil {
-		return nil
+// checkSettings returns a message for each Fingerpost label and annotation of an object that has no effect. template is
+// the object's pod template, or nil.
+func checkSettings(kind string, object map[string]any, template *corev1.PodTemplateSpec) ([]string, error) {
+	switch kind {
+	case "Pod", "PodTemplate":
+		return annotations.CheckPod(&template.ObjectMeta), nil
+	case "Namespace":
+		var ns corev1.Namespace
+		err := decode(object, &ns)
+		return annotations.CheckKeys(annotations.OnNamespace, &ns.ObjectMeta), err
+	case "Service":
+		var s corev1.Service
+		err := decode(object, &s)
+		return annotations.CheckService(&s), err
 	}
-	for _, key := range resourceAnnotations {
-		if text, ok := ns.Annotations[key]; ok && !isQuantity(text) {
-			lines = append(lines, "Namespace "+ns.Name+": "+ignoredQuantity(key))
-		}
-	}
-	return lines
+	var w annotations.Workload
+	err := decode(object, &w)
+	return w.Check(), err
 }
 
-// warnings returns a message for each Fingerpost annotation that has no effect.
-func (w *workload) warnings() (lines []string) {
-	warn := func(format string, args ...any) {
-		lines = append(lines, w.String()+": "+fmt.Sprintf(format, args...))
+// onlyIfIgnored returns a Service or Namespace as a skipped workload if it has settings without effect, so that its
+// outcome reports them.
+func onlyIfIgnored(kind string, object map[string]any) []located {
+	w := newWorkload(kind, object)
+	w.skipped = "not a workload"
+	var err error
+	if w.ignored, err = checkSettings(kind, object, nil); err != nil || len(w.ignored) == 0 { // kubectl reports the error
+		return nil
 	}
-	for _, key := range slices.Sorted(maps.Keys(w.template.Annotations)) {
-		if !strings.HasPrefix(key, "fingerpost.dev/") || slices.Contains(podAnnotations, key) || key == injectLabel.annotation || key == tlsLabel.annotation || key == annotations.Peer {
-			continue
-		}
-		meant := slices.IndexFunc(podAnnotations, func(known string) bool { return manifest.IsMisspelt(key, known) })
-		switch {
-		case meant >= 0:
-			warn("unknown annotation %s has no effect; did you mean %s?", key, podAnnotations[meant])
-		case key == Label, key == tlsLabel.key:
-			warn("%s has no effect as an annotation: set it as a label", key)
-		default:
-			warn("unknown annotation %s has no effect", key)
-		}
-	}
-	for _, problem := range annotations.CheckPod(w.template.Annotations) {
-		warn("%s", problem)
-	}
-	if w.object == w.node {
-		return lines
-	}
-	own, _ := valueAt(w.metadata, []any{"annotations"}).(map[string]any)
-	for _, key := range slices.Sorted(maps.Keys(own)) {
-		if _, ok := w.template.Annotations[key]; !ok && slices.Contains(podAnnotations, key) {
-			warn("annotation %s has no effect on the workload: move it to the pod template", key)
-		}
-	}
-	return lines
+	return []located{{workload: w}}
+}
+
+// warnings returns a message for each Fingerpost label and annotation that has no effect.
+func (w *workload) warnings() []string {
+	return mapped(w.ignored, func(text string) string { return w.String() + ": " + text })
 }

@@ -38,6 +38,20 @@ func TestTypingErrorsAreNamed(t *testing.T) {
 			in:      pod("Pod", "", "") + "---\napiVersion: v1\nkind: Namespace\nmetadata: {name: shop, labels: {pod-security.kubernetes.io/enforce: restricted}}\n",
 			warning: "Namespace shop enforces Pod Security restricted: its pods use xDS over TLS, which requires the controller",
 		},
+		{in: pod("Pod", "fingerpost.dev/injcet: grpc", ""), warning: "unknown label fingerpost.dev/injcet has no effect; did you mean fingerpost.dev/inject?"},
+		{
+			in: "apiVersion: apps/v1\nkind: Deployment\nmetadata: {name: d, annotations: {fingerpost.dev/tls: strict}}\n" +
+				"spec: {template: {spec: {containers: [{name: app, image: app}]}}}\n",
+			warning: "Deployment d: fingerpost.dev/tls has no effect as an annotation: set it as a label",
+		},
+		{
+			in:      "apiVersion: v1\nkind: Service\nmetadata: {name: s, annotations: {fingerpost.dev/retry-on: reset}}\nspec: {selector: {a: b}}\n",
+			warning: `Service s: annotation fingerpost.dev/retry-on: "reset" is ignored: the Service has a selector`,
+		},
+		{
+			in:      "apiVersion: v1\nkind: Namespace\nmetadata: {name: shop, labels: {fingerpost.io/inject: envoy}}\n",
+			warning: "Namespace shop: unknown label fingerpost.io/inject has no effect; did you mean fingerpost.dev/inject?",
+		},
 		{in: pod("Pod", "", "fingerpost.dev/locality: zone, other.example/localty: x")},
 	} {
 		_, outcomes, err := injection.Manifests([]byte(c.in), injection.Options{})

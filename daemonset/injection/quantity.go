@@ -2,18 +2,15 @@ package injection
 
 import (
 	"fmt"
-	"strings"
 
 	"k8s.io/apimachinery/pkg/api/resource"
+
+	"github.com/fingerpost/fingerpost/internal/annotations"
 )
 
 const mustBeQuantity = "must be a quantity, such as 100m or 64Mi"
 
-// isQuantity reports whether text is a valid amount of a resource.
-func isQuantity(text string) bool {
-	_, err := resource.ParseQuantity(text)
-	return err == nil && !strings.HasPrefix(text, "-")
-}
+var isQuantity = annotations.IsQuantity
 
 func celIsQuantity(text string) string {
 	return `(isQuantity(` + text + `) && !` + text + `.startsWith('-'))`

@@ -83,6 +83,7 @@ func Cluster(ctx context.Context, r *Report, config *rest.Config, namespace stri
 	c.checkAPIService(ctx)
 	c.checkTunnels(ctx)
 	c.checkNamespaces(ctx)
+	c.checkSettings(ctx)
 	if c.installed {
 		c.checkRBAC(ctx)
 		return nil

@@ -123,7 +123,9 @@ func restrictUnused(u callstats.Unused, namespace string) callstats.Unused {
 	u.Methods = slices.DeleteFunc(u.Methods, func(m callstats.UnusedMethod) bool { return m.Callee.Namespace != namespace })
 	u.Unlisted = slices.DeleteFunc(u.Unlisted, func(p callstats.Party) bool { return p.Namespace != namespace })
 	u.Tunneled = slices.DeleteFunc(u.Tunneled, func(p callstats.Party) bool { return p.Namespace != namespace })
-	u.Silent = restrictSilent(u.Silent, namespace)
+	u.ServingHTTP = slices.DeleteFunc(u.ServingHTTP, func(p callstats.Party) bool { return p.Namespace != namespace })
+	visible := restrictSilent(u.Silent, namespace)
+	u.Silent, u.SilentElsewhere = visible, u.SilentElsewhere || len(visible) < len(u.Silent)
 	return u
 }
 

@@ -59,13 +59,29 @@ func mergeUnusedMethods(ctx context.Context, r request, all []Agent) (any, error
 	// One response is enough, and askAll warns of the agents that fail.
 	others, _ := askAll[callstats.Unused](ctx, r.with("methods", "false"), except(all, first.from.Node))
 	silent := append([]callstats.Silent{}, unused.Silent...)
+	unanswered := except(all, first.from.Node)
 	for _, other := range others {
+		unanswered = except(unanswered, other.from.Node)
 		silent = append(silent, other.value.Silent...)
+		unused.SilentElsewhere = unused.SilentElsewhere || other.value.SilentElsewhere
+		unused.ServingHTTP = append(unused.ServingHTTP, other.value.ServingHTTP...)
 		unused.Tunneled = append(unused.Tunneled, other.value.Tunneled...)
 	}
 	merged := map[string]any{"silent": silent}
 	if unused.Tunneled != nil {
 		merged["tunneled"] = callstats.SortParties(unused.Tunneled)
+	}
+	if unused.ServingHTTP != nil {
+		merged["serving_http"] = callstats.SortParties(unused.ServingHTTP)
+	}
+	if unused.SilentElsewhere {
+		merged["silent_elsewhere"] = true
+	}
+	for _, a := range unanswered {
+		unused.Unanswered = append(unused.Unanswered, a.Node)
+	}
+	if unused.Unanswered != nil {
+		merged["unanswered"] = slices.Compact(slices.Sorted(slices.Values(unused.Unanswered)))
 	}
 	return adminapi.Override(first.value.JSON, merged)
 }

@@ -35,7 +35,7 @@ func TestMergingKeepsUnknownFields(t *testing.T) {
 		{adminapi.Decisions, `[{` + late + `,"future":1}]`, `[{` + early + `}]`, `[{"agent":"n1",` + late + `,"future":1}]`},
 		{adminapi.Nodes, `[{"node":"n1","future":1}]`, `[{"node":"n1","future":1}]`, `,"future":1}]`},
 		{adminapi.ExplainPod, `{"other_node":"n2"}`, `{"future":1}`, `{"future":1}`},
-		{adminapi.UnusedMethods, `{"future":1}`, `{}`, `{"silent":[],"future":1}`},
+		{adminapi.UnusedMethods, `{"future":1}`, `{}`, `{"silent":[],"unanswered":["old"],"future":1}`},
 	} {
 		v := agents.View{Client: respondWith(test.endpoint, test.n1, test.n2)}
 		got, err := v.Do(t.Context(), test.endpoint, url.Values{"last": {"1"}})

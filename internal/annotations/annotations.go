@@ -2,7 +2,8 @@
 // on its own pod.
 //
 // Annotations are parsed independently. An invalid annotation is ignored with a message that gives the reason, and does
-// not affect the others.
+// not affect the others. [Keys] lists all labels and annotations with the objects on which they are valid; the agent,
+// the admission policies, and the check and inject commands report anything else.
 package annotations
 
 import (
@@ -14,7 +15,7 @@ import (
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
-const prefix = "fingerpost.dev/"
+const prefix = domain + "/"
 
 // Pod annotations. Collect also applies to namespaces. All except GRPCPort, Collect, Upstreams, PlaintextPorts and
 // ExcludePorts also apply to Services whose endpoints are not pods.
@@ -71,8 +72,8 @@ type annotation struct {
 // table lists the annotations that agents read from pods. The indexes are stored in checkpoints: never change or reuse
 // one.
 //
-// To add a setting to the traffic policy, append an entry here, add its field to [nodecache.Policy], and document it in
-// tools/refdocs.
+// To add a setting to the traffic policy, append an entry here and to [Keys], add its field to [nodecache.Policy],
+// and document it in tools/refdocs.
 var table = [...]annotation{
 	0: {name: GRPCPort},
 	1: {name: Services},

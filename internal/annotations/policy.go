@@ -8,7 +8,11 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/fingerpost/fingerpost/internal/suggest"
 )
+
+var errSlowStartWithHash = errors.New("slow start does not apply to hashing: remove this annotation or " + LoadBalancer)
 
 func parseOutlierDetection(text string) (failures uint32, off bool, err error) {
 	if text == "off" {
@@ -31,7 +35,8 @@ func parseRetryOn(text string) (string, error) {
 	for word := range strings.SplitSeq(text, ",") {
 		word = strings.TrimSpace(word)
 		if !slices.Contains(retryConditions, word) {
-			return "", fmt.Errorf("unknown condition %q: must be one of %s", word, strings.Join(retryConditions, ", "))
+			return "", fmt.Errorf("unknown condition %q: must be one of %s%s",
+				word, strings.Join(retryConditions, ", "), suggest.DidYouMean(truncate(word, 70), retryConditions))
 		}
 		conditions = append(conditions, word)
 	}

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -24,6 +26,14 @@ func (v *Values) Set(name, text string) {
 	if i := indexOf(name); i >= 0 {
 		v[i] = Value{text, true}
 	}
+}
+
+func valuesOf(all map[string]string) *Values {
+	var v Values
+	for name, text := range all {
+		v.Set(name, text)
+	}
+	return &v
 }
 
 func (v *Values) get(name string) (string, bool) {
@@ -71,20 +81,6 @@ func (v *Values) ReadPod(c *nodecache.Common, detected []nodecache.GRPCPort) (co
 	return collectOff, collectOn
 }
 
-// CheckPod returns a message for each value of a pod's annotations that an agent would ignore. It skips [Services],
-// whose validity depends on the pod's ports.
-func CheckPod(all map[string]string) []string {
-	var v Values
-	for name, text := range all {
-		if name != Services {
-			v.Set(name, text)
-		}
-	}
-	var c nodecache.Common
-	v.ReadPod(&c, nil)
-	return c.Ignored
-}
-
 // ports returns the sorted ports that an annotation lists.
 func (v *Values) ports(name string, bad *ignored) []uint16 {
 	text, ok := v.get(name)
@@ -95,39 +91,43 @@ func (v *Values) ports(name string, bad *ignored) []uint16 {
 }
 
 // ReadService sets the fields of s that depend on Service annotations. Except for [WaitForReady], they apply only if
-// the Service's endpoints are not pods.
-func (v *Values) ReadService(s *nodecache.KubeService) {
-	var bad ignored
-	defer func() { s.Ignored = strings.Join(bad, "; ") }()
+// the Service's endpoints are not pods. It returns a message for each label and annotation that has no effect.
+func ReadService(s *nodecache.KubeService, m *metav1.ObjectMeta) []string {
+	bad, v := ignored(CheckKeys(OnService, m)), valuesOf(m.Annotations)
 	if text, ok := v.get(WaitForReady); ok {
 		var err error
 		s.WaitForReady, err = parseWait(text)
 		bad.add(WaitForReady, text, err)
+		v[indexOf(WaitForReady)] = Value{}
 	}
-	services, declares := v.get(Services)
-	locality, hasLocality := v.get(Locality)
-	if !declares {
-		if hasLocality {
-			bad.add(Locality, locality, errLocalityOfPods)
+	if text, ok := v.get(Services); ok {
+		var err error
+		s.Declared, err = servicesOf(s, text)
+		bad.add(Services, text, err)
+		v[indexOf(Services)] = Value{}
+	}
+	if s.Declared == nil {
+		why := errNoServices
+		if s.Selects && s.External == "" {
+			why = errServicesOfPods
 		}
-		return
+		for _, k := range Keys {
+			if i := indexOf(k.Name); k.On&OnService != 0 && v[i].Set {
+				bad.add(k.Name, v[i].Text, why)
+			}
+		}
+		return bad
 	}
-	var err error
-	if s.Declared, err = servicesOf(s, services); err != nil {
-		bad.add(Services, services, err)
-		return
-	}
-	if hasLocality {
-		s.Locality = parseLocality(locality, &bad)
+	if text, ok := v.get(Locality); ok {
+		s.Locality = parseLocality(text, &bad)
 	}
 	if text, ok := v.get(Export); ok {
 		var errs []error
 		s.Export, errs = parseExport(text)
 		bad.add(Export, text, errs...)
 	}
-	rest := *v
-	rest[indexOf(WaitForReady)] = Value{} // already parsed above
-	s.Policy = rest.policy(&bad)
+	s.Policy = v.policy(&bad)
+	return bad
 }
 
 // policy returns the traffic policy, or nil if no annotation sets any of its fields.
@@ -137,6 +137,9 @@ func (v *Values) policy(bad *ignored) *nodecache.Policy {
 		if a.setPolicy != nil && v[i].Set {
 			bad.add(a.name, v[i].Text, a.setPolicy(&p, strings.TrimSpace(v[i].Text)))
 		}
+	}
+	if text, _ := v.get(SlowStart); p.SlowStart != 0 && p.HashKey != "" {
+		bad.add(SlowStart, text, errSlowStartWithHash)
 	}
 	if p == (nodecache.Policy{}) {
 		return nil

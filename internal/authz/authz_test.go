@@ -46,7 +46,8 @@ func TestUnreadablePolicyPermitsNothing(t *testing.T) {
 		old, new, says string
 		others         authz.Result // for other workloads of the namespace
 	}{
-		{"methods", "method", `unknown field "method"`, authz.Allowed},
+		{"methods", "method", `unknown field "spec.rules[0].grpc[0].method"; did you mean methods?`, authz.Allowed},
+		{"[Get]", "null", "methods has no value", authz.Allowed},
 		{"[Get]", "[]", "is empty", authz.Allowed},
 		{"[Get]", `["*"]`, "invalid method name", authz.Allowed},
 		{"[Get]", "Get", "cannot unmarshal", authz.Allowed},

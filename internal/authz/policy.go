@@ -16,9 +16,11 @@ import (
 	"math"
 	"regexp"
 	"slices"
+	"strings"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/fingerpost/fingerpost/internal/manifest"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -160,11 +162,19 @@ func (p *Policy) readSpec(data []byte) error {
 	s := &p.Spec
 	switch err := decoder.Decode(s); {
 	case err != nil:
+		for _, field := range manifest.CheckFields(data, s, "spec") {
+			if field.Unknown {
+				return errors.New(field.String())
+			}
+		}
 		return err
 	case s.Action != ActionAllow:
 		return fmt.Errorf("invalid action %q: must be %s", s.Action, ActionAllow)
 	case s.Mode != ModeEnforce && s.Mode != ModeShadow:
 		return fmt.Errorf("invalid mode %q: must be %s or %s", s.Mode, ModeEnforce, ModeShadow)
+	}
+	if err := checkNulls(data); err != nil {
+		return err
 	}
 	for i, r := range s.Rules {
 		if !nameSyntax.MatchString(r.Name) || slices.ContainsFunc(s.Rules[:i], func(other Rule) bool { return other.Name == r.Name }) {
@@ -175,6 +185,17 @@ func (p *Policy) readSpec(data []byte) error {
 		}
 	}
 	return checkTargets(s.TargetRefs)
+}
+
+// checkNulls rejects a restriction without a value, such as "methods:" in YAML. It decodes like an omitted field, which
+// allows everything.
+func checkNulls(spec []byte) error {
+	for _, field := range manifest.CheckFields(spec, &Spec{}, "spec") {
+		if field.Null && slices.Contains([]string{"ports", "grpc", "methods"}, strings.ToLower(field.Name)) {
+			return fmt.Errorf("%s has no value: list an entry, or omit the field to allow all", field.Path)
+		}
+	}
+	return nil
 }
 
 func checkTargets(targets []Target) error {

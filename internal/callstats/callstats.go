@@ -22,7 +22,7 @@ const (
 	// MethodOther replaces gRPC methods that are not known to exist, as in "pkg.Service/other". It bounds cardinality,
 	// because callers can invent method names.
 	MethodOther = "other"
-	// MethodHTTP is the method of all non-gRPC requests.
+	// MethodHTTP is the method of all requests that name no gRPC method.
 	MethodHTTP = "HTTP"
 )
 
@@ -106,8 +106,11 @@ type Row struct {
 	// Encrypted is set if the calls used mTLS.
 	Encrypted bool      `json:"encrypted,omitempty"`
 	Outcomes  []Outcome `json:"outcomes"`
-	// Latency covers the calls of the last minute.
+	// Latency covers the calls of the last minute, except streams.
 	Latency Latency `json:"latency"`
+	// StatusInBody is set if some of the calls that count as "HTTP 200" are gRPC-Web calls or Connect streams, which
+	// can have failed with a status in the response body.
+	StatusInBody bool `json:"status_in_body,omitempty"`
 	// LastFailure is the approximate time of the last failure within the last minute, or zero if there was none.
 	LastFailure time.Time `json:"last_failure,omitzero"`
 }
@@ -189,10 +192,16 @@ type Unused struct {
 	Unlisted []Party `json:"unlisted"`
 	// Tunneled lists the workloads that received gRPC connections through tunnels, in which no sidecar sees methods.
 	Tunneled []Party `json:"tunneled,omitempty"`
+	// ServingHTTP lists the workloads that received requests without a gRPC method, such as those of a REST gateway.
+	ServingHTTP []Party `json:"serving_http,omitempty"`
+	// Unanswered lists the nodes whose agents did not respond. Their clients are missing from Silent.
+	Unanswered []string `json:"unanswered,omitempty"`
 	// Evicted is set if the history has reached a limit, and may have lost calls that were made within Days.
 	Evicted bool `json:"evicted,omitempty"`
-	// Silent lists the clients that do not report call metrics. They might call the unused methods.
+	// Silent lists the clients whose calls within Days may be missing. They might call the unused methods.
 	Silent []Silent `json:"silent"`
+	// SilentElsewhere is set if Silent omits clients, because the user may not see their namespaces.
+	SilentElsewhere bool `json:"silent_elsewhere,omitempty"`
 }
 
 // UnusedMethod is a method that a workload serves.

@@ -4,19 +4,20 @@ import "strconv"
 
 // Names of the gRPC statuses that code refers to.
 const (
-	StatusOK               = "OK"
-	StatusCancelled        = "CANCELLED"
-	StatusUnknown          = "UNKNOWN"
-	StatusDeadlineExceeded = "DEADLINE_EXCEEDED"
-	StatusUnimplemented    = "UNIMPLEMENTED"
-	StatusInternal         = "INTERNAL"
-	StatusUnavailable      = "UNAVAILABLE"
+	StatusOK                = "OK"
+	StatusCancelled         = "CANCELLED"
+	StatusUnknown           = "UNKNOWN"
+	StatusDeadlineExceeded  = "DEADLINE_EXCEEDED"
+	StatusResourceExhausted = "RESOURCE_EXHAUSTED"
+	StatusUnimplemented     = "UNIMPLEMENTED"
+	StatusInternal          = "INTERNAL"
+	StatusUnavailable       = "UNAVAILABLE"
 )
 
 // statusNames maps gRPC status codes to names.
 var statusNames = [...]string{
 	StatusOK, StatusCancelled, StatusUnknown, "INVALID_ARGUMENT", StatusDeadlineExceeded, "NOT_FOUND", "ALREADY_EXISTS", "PERMISSION_DENIED",
-	"RESOURCE_EXHAUSTED", "FAILED_PRECONDITION", "ABORTED", "OUT_OF_RANGE", StatusUnimplemented, StatusInternal, StatusUnavailable, "DATA_LOSS", "UNAUTHENTICATED",
+	StatusResourceExhausted, "FAILED_PRECONDITION", "ABORTED", "OUT_OF_RANGE", StatusUnimplemented, StatusInternal, StatusUnavailable, "DATA_LOSS", "UNAUTHENTICATED",
 }
 
 // StatusOf returns the name of a decimal gRPC status code. Like gRPC clients, it maps invalid codes to UNKNOWN.

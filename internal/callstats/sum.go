@@ -7,8 +7,12 @@ import (
 	"time"
 )
 
-// serverFailures lists the gRPC statuses that OpenTelemetry classifies as server errors.
-var serverFailures = []string{StatusUnknown, StatusDeadlineExceeded, StatusUnimplemented, "INTERNAL", StatusUnavailable, "DATA_LOSS"}
+// serverFailures lists the gRPC statuses that OpenTelemetry classifies as server errors, and the statuses with which a
+// server sheds load.
+var serverFailures = []string{
+	StatusUnknown, StatusDeadlineExceeded, StatusUnimplemented, StatusInternal, StatusUnavailable, "DATA_LOSS",
+	StatusResourceExhausted, "HTTP 429",
+}
 
 // IsFailure reports whether a status lowers the success rate. Cancellations and client errors such as NOT_FOUND do not.
 // The dashboard and the alerts use the same definition.

@@ -1,6 +1,7 @@
 package callstats
 
 import (
+	"regexp"
 	"strings"
 	"time"
 )
@@ -8,10 +9,11 @@ import (
 // Names in the telemetry that sidecars send to their agent over the ADS connection. The sidecar's bootstrap and
 // listeners configure the telemetry, and agent/internal/calls consumes it.
 //
-//	metrics service     counter    calls.total{call}          gRPC calls
+//	metrics service     counter    calls.total{call}          calls to a method: gRPC, gRPC-Web, Connect and transcoded JSON
 //	                    histogram  calls.duration{call}       successful calls of one flush interval, in microseconds
-//	                    histogram  calls.duration_ms{call}    all other gRPC calls, in milliseconds
-//	                    counter    calls.http{call}           non-gRPC requests
+//	                    histogram  calls.duration_ms{call}    all other calls, in milliseconds
+//	                    counter    calls.http{call}           other HTTP requests
+//	                    counter    calls.open{call}           calls in flight, once per OpenCallInterval
 //	                    counter    calls.connections.total    see StatConnections, also for cluster statistics
 //	                    gauge      server.uptime              detects Envoy restarts
 //	access log service  log "calls": every failed call, and the percentage RuntimeTap of the others
@@ -27,7 +29,10 @@ const (
 	// for example by their deadline.
 	StatDurationCut = "calls.duration_ms"
 	StatHTTP        = "calls.http"
-	StatUptime      = "server.uptime" // in seconds
+	// StatOpenCalls counts the calls that have not ended, from bootstrap version 4. The code in its tag is the HTTP
+	// status, or 0 before the response has begun.
+	StatOpenCalls = "calls.open"
+	StatUptime    = "server.uptime" // in seconds
 	// TagCall is the only tag of these counters and histograms. Its value is a [CallTag].
 	TagCall       = "call"
 	AccessLogName = "calls"
@@ -53,6 +58,8 @@ const (
 const (
 	// FlushInterval is the interval between messages to the metrics service.
 	FlushInterval = 5 * time.Second
+	// OpenCallInterval is the interval at which each call in flight adds to [StatOpenCalls].
+	OpenCallInterval = time.Second
 	// EvictionInterval limits how long a sidecar keeps unused counters, such as those of a deleted revision. Envoy
 	// stops reporting a counter after it has been idle for up to one interval, and deletes it after a further full
 	// interval; the counter then restarts at 0. The value is not a multiple of common job schedules, so that a periodic
@@ -65,19 +72,29 @@ const (
 	MaxHistograms = 1500
 )
 
+// ConnectPath is a regular expression for the paths of non-gRPC requests that count as calls to a method. It requires a
+// package and a capitalized service, so that the unbounded paths of a REST API do not match.
+const ConnectPath = `/([A-Za-z_]\w*\.)+[A-Z]\w*/[A-Za-z_]\w*`
+
+var connectPath = regexp.MustCompile("^" + ConnectPath + "$")
+
+// IsConnectPath reports whether a path without a query matches [ConnectPath].
+func IsConnectPath(path string) bool { return connectPath.MatchString(path) }
+
 // RuntimeResource returns the name of the runtime resource of a pod.
 func RuntimeResource(pod string) string { return RuntimeLayer + "/" + pod }
 
 // CallTag is the tag of the outbound call metrics. The fields share one tag, because each extra tag adds 1% to the
 // sidecar's CPU time per call.
 type CallTag struct {
-	// Code is the numeric gRPC or HTTP status. For a failed call that the sidecar transcoded from JSON, it has the form
-	// "HTTP 404". If the caller canceled the call (flag DR), it is empty or 2 (UNKNOWN).
+	// Code is the numeric gRPC or HTTP status. It has the form "HTTP 404" for a Connect call, and in bootstrap
+	// version 3 for a failed call that was transcoded from JSON. If the caller canceled a gRPC call (flag DR), it is
+	// empty or 2 (UNKNOWN).
 	Code    string
 	Flags   string // comma-separated Envoy response flags
 	Owner   string // NAMESPACE/NAME of the endpoint's owner, see [EndpointMetadata]
 	Cluster string // empty if the call has none
-	Path    string // as sent by the caller, truncated to 320 bytes; empty for non-gRPC requests
+	Path    string // as sent by the caller, truncated to 320 bytes; empty for plain HTTP; see also [ResponseTag]
 }
 
 // String returns CODE|FLAGS|OWNER|CLUSTER|PATH. The path is last, because callers control its content.
@@ -89,4 +106,31 @@ func (t CallTag) String() string {
 func ParseCallTag(text string) (t CallTag) {
 	parseTag(text, &t.Code, &t.Flags, &t.Owner, &t.Cluster, &t.Path)
 	return t
+}
+
+// ResponseTag describes a response. From bootstrap version 4, it replaces the query in the [CallTag.Path] of each call
+// that is not OK, because the status that Envoy infers is right only for native gRPC.
+type ResponseTag struct {
+	Code          string // HTTP status, or 0
+	TrailerStatus string // grpc-status in the trailers
+	HeaderStatus  string // grpc-status in the headers
+	OriginalPath  string // the first character of the request header that the transcoder sets
+	ContentType   string // truncated to 17 bytes
+}
+
+// AppendTo returns the path with the fields as its query. Being last, they cannot shift the fields of a [CallTag].
+func (t ResponseTag) AppendTo(path string) string {
+	return path + "?" + strings.Join([]string{t.Code, t.TrailerStatus, t.HeaderStatus, t.OriginalPath, t.ContentType}, ",")
+}
+
+var responseTagForm = regexp.MustCompile(`^(\d*),-?([^,]*),-?([^,]*),(.?),(.*)$`) // "-" is a missing value
+
+// ParseResponseTag returns the tag that [ResponseTag.AppendTo] added to a path, or false if there is none.
+func ParseResponseTag(path string) (ResponseTag, bool) {
+	_, query, _ := strings.Cut(path, "?")
+	m := responseTagForm.FindStringSubmatch(query)
+	if m == nil {
+		return ResponseTag{}, false
+	}
+	return ResponseTag{m[1], m[2], m[3], m[4], m[5]}, true
 }

@@ -149,15 +149,26 @@ func Each[T any](ctx context.Context, c *Client, path, labelSelector string, f f
 	return err
 }
 
+// EachMetadata is like [Each] for all objects of a list, but transfers only their metadata.
+func EachMetadata(ctx context.Context, c *Client, path string, f func(*metav1.PartialObjectMetadata)) error {
+	const accept = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json"
+	_, err := listAs(ctx, c, path, accept, url.Values{}, f)
+	return err
+}
+
 // list implements [Each], and returns the resourceVersion of the list.
 func list[T any](ctx context.Context, c *Client, path string, query url.Values, f func(*T)) (string, error) {
+	return listAs(ctx, c, path, "application/json", query, f)
+}
+
+func listAs[T any](ctx context.Context, c *Client, path, accept string, query url.Values, f func(*T)) (string, error) {
 	query.Set("limit", "500")
 	for {
 		var page struct {
 			Metadata metav1.ListMeta
 			Items    []T
 		}
-		if err := c.Send(ctx, http.MethodGet, path, query, nil, &page); err != nil {
+		if err := send(ctx, c.request(http.MethodGet, path, query).SetHeader("Accept", accept), nil, &page); err != nil {
 			return "", err
 		}
 		for i := range page.Items {

@@ -51,6 +51,9 @@ func (o *Object) Group() string {
 	return group
 }
 
+// WasStored reports whether the object was read from an API server, which has validated it.
+func (o *Object) WasStored() bool { return o.version > 0 }
+
 // Place returns the object's position in its file, such as "document 2, item 3".
 func (o *Object) Place() string {
 	switch {

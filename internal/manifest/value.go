@@ -82,6 +82,7 @@ var unlocatedErrors = []struct {
 }{
 	{regexp.MustCompile(`\x1b\[`), "found terminal color codes: save the output without colors"},
 	{regexp.MustCompile(`[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x{84}\x{86}-\x{9f}]`), "found a control character"},
+	{regexp.MustCompile(`(?m)^\t+[\w-]`), "found a tab in the indentation: YAML allows only spaces"},
 	{regexp.MustCompile("(?m)^```"), "found a Markdown code fence: remove the line"},
 	{regexp.MustCompile(`(?m)^[ -]*(["']?[\w./-]+["']?:)?[\x{a0}\x{2007}\x{202f}\x{3000}]`), "found a non-breaking space, as in text copied from a web page: replace it with a space"},
 }

@@ -2,8 +2,10 @@ package refdocs
 
 import (
 	"io/fs"
+	"maps"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -26,6 +28,33 @@ func TestPagesAreUpToDate(t *testing.T) {
 			}
 			golden.Check(t, root+"/docs/reference/"+page+".md", text)
 		})
+	}
+}
+
+// A key that is missing from the table would be reported as unknown.
+func TestDocumentedPlacesAreThoseOfTheTable(t *testing.T) {
+	documented := map[string]annotations.Place{}
+	for _, k := range slices.Concat(keys["Labels"], keys["Discovery"], keys["Traffic"], keys["Sidecar"]) {
+		for word, place := range map[string]annotations.Place{
+			"Pod": annotations.OnPod, "workload": annotations.OnWorkload, "Service": annotations.OnService, "Namespace": annotations.OnNamespace,
+		} {
+			if strings.Contains(k.On, word) {
+				documented["fingerpost.dev/"+k.Name] |= place
+			}
+		}
+	}
+	inTable := map[string]annotations.Place{}
+	for _, k := range annotations.Keys {
+		inTable[k.Name] = k.On
+	}
+	if !maps.Equal(documented, inTable) {
+		t.Errorf("keys.go has %v\nannotations.Keys has %v", documented, inTable)
+	}
+	for _, k := range keys["Managed"] {
+		isOnWorkload := k.On == "Workload" || strings.HasPrefix(k.On, "Agent")
+		if isOnWorkload && !slices.Contains(annotations.Managed, "fingerpost.dev/"+k.Name) {
+			t.Errorf("annotations.Managed lacks %s", k.Name)
+		}
 	}
 }
 

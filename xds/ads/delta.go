@@ -335,10 +335,9 @@ func (st *stream) buildDelta(t xds.Type, sel selection) (table.Response, bool) {
 		}
 		return table.Response{}, false
 	}
-	return table.Response{
-		Type: t, Version: version, Nonce: st.startResponse(ts, version), Removed: removed,
-		Resources: st.server.bodies.BuffersFor(st.node.GetId(), entries, entriesSize, true), Count: len(entries),
-	}, true
+	r := table.Response{Type: t, Version: version, Nonce: st.startResponse(ts, version), Removed: removed}
+	r.SetEntries(&st.server.bodies, st.node.GetId(), entries, entriesSize, true)
+	return r, true
 }
 
 // isUpToDate reports whether a reconnected client already holds every resource that it subscribes to, and so needs no

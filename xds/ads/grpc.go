@@ -97,6 +97,9 @@ func (s *Server) serve(g grpc.ServerStream, delta bool, only xds.Type) error {
 func (st *stream) send(g grpc.ServerStream, responses []table.Response) error {
 	for i := range responses {
 		r := &responses[i]
+		if err := st.rewriteListeners(r); err != nil {
+			return err
+		}
 		st.setSendSince(time.Now())
 		if err := g.SendMsg(r); err != nil {
 			return err

@@ -276,8 +276,9 @@ func (st *stream) buildFullSet(t xds.Type, sel selection) (table.Response, bool)
 }
 
 func (st *stream) newSotW(t xds.Type, version string, entries []*table.Entry, size int) table.Response {
-	return table.Response{
+	r := table.Response{
 		Type: t, Version: version, Nonce: st.startResponse(&st.types[t], version), Identifier: st.server.opts.Identifier,
-		Resources: st.server.bodies.BuffersFor(st.node.GetId(), entries, size, false), Count: len(entries),
 	}
+	r.SetEntries(&st.server.bodies, st.node.GetId(), entries, size, false)
+	return r
 }

@@ -35,6 +35,10 @@ type View struct {
 	// RequiredListeners names the listeners that a delta client must accept before it gets its first route table. Envoy
 	// finishes its initialization despite a rejected listener, but waits for routes. Nonexistent names are ignored.
 	RequiredListeners []string
+	// RewriteListener, if set, returns the client's own copy of a listener. It is called without locks held, whenever the
+	// listener is sent. The copy keeps the listener's version, so a reconnecting delta client keeps the copy that it has.
+	// An error ends the stream.
+	RewriteListener func(*xds.Resource) (*xds.Resource, error)
 	// Closed, if set, is called when the stream ends.
 	Closed func()
 }
@@ -219,6 +223,20 @@ func (st *stream) requestClusters(names []string, byClient bool) {
 	if scopes := st.view.Demand.Ask(names, byClient); scopes != nil {
 		st.setScopes(scopes)
 	}
+}
+
+// rewriteListeners applies [View.RewriteListener] to a response.
+func (st *stream) rewriteListeners(r *table.Response) error {
+	if len(r.Listeners) == 0 {
+		return nil
+	}
+	st.mu.Lock()
+	rewrite := st.view.RewriteListener
+	st.mu.Unlock()
+	if rewrite == nil {
+		return nil
+	}
+	return r.Rewrite(rewrite, st.delta)
 }
 
 // viewChanged returns [View.Changed], or nil before the first request.

@@ -25,6 +25,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/harness"
+	"github.com/fingerpost/fingerpost/tools"
 	"github.com/fingerpost/fingerpost/xds/bootstrap"
 	"github.com/fingerpost/fingerpost/xds/resources"
 	"github.com/fingerpost/fingerpost/xds/unknown"
@@ -54,6 +55,17 @@ func TestEnvoyAcceptsBootstrap(t *testing.T) {
 			t.Fatal(err)
 		}
 		validate(t, b)
+	}
+}
+
+// Envoy logs a stack trace for a feature flag that it does not have.
+func TestOldestEnvoyLoadsTheBootstrapWithoutErrors(t *testing.T) {
+	b, err := bootstrap.Envoy(bootstrap.Options{NodeID: "prod/a-1", ADSSocket: filepath.Join(t.TempDir(), "ads.sock")})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if log := harness.StartEnvoy(t, string(b), harness.EnvoyOptions{Tool: tools.Envoy137}).Log(); strings.Contains(log, "[error]") {
+		t.Errorf("Envoy logged errors:\n%s", log)
 	}
 }
 

@@ -111,8 +111,9 @@ func (o *Options) runtimeLayers() []*bootstrapv3.RuntimeLayer {
 				// fails the application's other calls.
 				"overload.premature_reset_total_stream_count": structpb.NewNumberValue(math.MaxUint32),
 				// Report a route timeout as DEADLINE_EXCEEDED. Clients retry on UNAVAILABLE and would repeat completed
-				// work. Requires Envoy 1.38 or later.
-				"envoy.reloadable_features.grpc_timeout_returns_deadline_exceeded": structpb.NewBoolValue(true),
+				// work. Requires Envoy 1.38 or later. An Envoy without the feature logs a stack trace for a boolean or a
+				// number, but ignores a string.
+				"envoy.reloadable_features.grpc_timeout_returns_deadline_exceeded": structpb.NewStringValue("1"),
 			}}},
 		},
 		{

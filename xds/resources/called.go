@@ -38,5 +38,11 @@ func HasAddress(cluster string) bool {
 	return IsRedirected(cluster) || strings.HasPrefix(cluster, envoy.AuthorityPrefix)
 }
 
+// IsRouteBackend reports whether a cluster is for the calls that a route sends to a Service.
+func IsRouteBackend(cluster string) bool {
+	_, ok := envoy.ParseBackend(cluster)
+	return ok
+}
+
 // ParseCallPath returns the gRPC service and method in a request path, or empty strings if it is not a gRPC path.
 func ParseCallPath(path string) (service, method string) { return envoy.ParseCallPath(path) }

@@ -73,6 +73,9 @@ type Options struct {
 	// Tracing is the OpenTelemetry collector that sidecars send spans to over gRPC, as otlp:HOST:PORT. Empty disables
 	// tracing.
 	Tracing string
+	// TracingSampleRate is the share of calls without a trace for which sidecars start one, as a fraction (0.01) or a
+	// percentage (1%). Empty means all. It applies from bootstrap version 4.
+	TracingSampleRate string
 	// Locality is the topology-aware routing policy for pods that do not set one: even (the default), zone or node.
 	Locality string
 	// ExportAll exports every service to all namespaces, unless its pods have the export annotation.
@@ -171,7 +174,7 @@ func New(o Options) (*Compiler, error) {
 	if !ok {
 		return nil, fmt.Errorf("invalid locality %q: must be even, zone or node", o.Locality)
 	}
-	tracing, err := envoy.ParseTracing(o.Tracing)
+	tracing, err := envoy.ParseTracing(o.Tracing, o.TracingSampleRate)
 	if err != nil {
 		return nil, err
 	}

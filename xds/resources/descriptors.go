@@ -121,7 +121,7 @@ func (c *Compiler) addDescriptors(p *nodecache.PortInfo) bool {
 // descriptorsFor returns the descriptors used to transcode a rule's calls, taken from the first backend that has any.
 // It returns nil if nothing is transcoded. c.mu must be held for reading or writing.
 func (c *Compiler) descriptorsFor(kind nodecache.RouteKind, rule *nodecache.RouteRule) *descriptorSet {
-	if kind != nodecache.HTTPRoute || slices.ContainsFunc(rule.Filters, func(f nodecache.RouteFilter) bool {
+	if kind != nodecache.HTTPRoute || rule.Refused != "" || slices.ContainsFunc(rule.Filters, func(f nodecache.RouteFilter) bool {
 		return f.Type == nodecache.FilterRedirect || f.PathOp != nodecache.PathKeep
 	}) {
 		return nil // the request path would not match the descriptors' HTTP rules

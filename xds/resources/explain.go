@@ -104,7 +104,7 @@ type Choice struct {
 	// redirects, or no backend is valid. Status is 0 if the call is forwarded to Shares.
 	Status int
 	Text   string
-	// Flaw is set if the rule cannot be translated for Envoy, which fails all of its calls.
+	// Flaw is set if the rule is refused or cannot be translated for Envoy, which fails all of its calls.
 	Flaw string
 	// Shares are the backends that may receive the call. It is empty if the rule has no backends.
 	Shares []Share
@@ -125,6 +125,8 @@ type Share struct {
 	Cluster string
 	Weight  uint32 // relative to the sum over all shares
 	Backend nodecache.RouteBackend
+	// Message is the gRPC status message of calls to a share without a cluster, if the rule has other shares.
+	Message string
 
 	target   envoy.Backend
 	compiler *Compiler
@@ -189,6 +191,8 @@ func (c *Compiler) choose(p routedPort, call routetable.Call, grpc bool) Choice 
 		if s.HasBackend() {
 			share.target = s.Backend.For(service)
 			share.Cluster = share.target.String()
+		} else if out.Status == 0 {
+			share.Message = envoy.ShareFailure(e, s.Ref)
 		}
 		out.Shares = append(out.Shares, share)
 	}

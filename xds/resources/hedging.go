@@ -197,6 +197,11 @@ func (c *Compiler) HedgeDelay(call Call, choice *Choice) time.Duration {
 	}
 	c.mu.RLock()
 	defer c.mu.RUnlock()
+	if choice != nil && slices.ContainsFunc(choice.Shares, func(s Share) bool {
+		return cmp.Or(c.routed[s.Backend.Service], &routedService{}).hedging.IsZero()
+	}) {
+		return 0 // every backend of a rule must hedge
+	}
 	hosts, _ := c.buildVirtualHosts(call.Namespace, func(string, error) {})
 	for _, host := range hosts {
 		if h := host.hedging[key]; slices.Contains(host.GetDomains(), authority) && h.Covers(service+"/"+method) {

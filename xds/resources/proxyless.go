@@ -229,6 +229,9 @@ func UnsupportedByGRPC(rule *nodecache.RouteRule) (gaps []string, fails bool) {
 	return envoy.APIGaps(rule)
 }
 
+// IsHiddenFromGRPC reports whether the routes of proxyless gRPC clients never match the named header.
+func IsHiddenFromGRPC(header string) bool { return envoy.IsHiddenFromAPIRoutes(header) }
+
 // compileProxylessCluster publishes a backend's cluster. A cluster without a gRPC service contains all ready endpoints
 // of the port. There is no ClusterIP fallback. c.mu must be held.
 func (c *Compiler) compileProxylessCluster(r *endpoints.Resolver, p *proxylessName) {

@@ -136,7 +136,6 @@ func TestHTTPRouteIsTranslatedForProxylessClients(t *testing.T) {
 	m.compile()
 	const want = `=/pkg.A/Get -> backend/prod/web/50051
 /rewritten/ -> nobody:HTTPRoute/prod/r/6/0
-=/rewritten -> nobody:HTTPRoute/prod/r/6/0
 /redirected/ -> nobody:HTTPRoute/prod/r/5/0
 /headers/ -> backend/prod/web/50051
 /left-out/ -> backend/prod/web/50051

@@ -193,7 +193,7 @@ func (r *routeUpdate) compileBackends(name nodecache.Name, changed map[envoy.Bac
 		}
 		old := cmp.Or(s.backends[b], &backend{})
 		policy, t := r.ServicePolicy(name, old.policy).WithWaitForReady(0), r.ResolveBackend(r.Service(name), b.Port)
-		o := envoy.ClusterOptions{Policy: policy, AnyProtocol: envoy.AnyProtocol(b, port), Mirror: b.Mirror != ""}
+		o := envoy.ClusterOptions{Policy: policy, AnyProtocol: envoy.AnyProtocol(b, t.Candidates.ExpectsHTTP2(port)), Mirror: b.Mirror != ""}
 		if ownRetries {
 			o.Policy = envoy.WithoutRetries(policy)
 		}
@@ -423,7 +423,7 @@ func (c *Compiler) buildVirtualHosts(namespace string, report func(name string, 
 					}
 				}
 			}
-			if err != nil {
+			if err != nil && e.RouteRule().Refused == "" { // a refused rule was reported when it was parsed
 				report(envoy.EntryName(e), err)
 			}
 			routes = append(routes, c.hedgeEntry(quota, &host, e, targets.Shares, rs)...)
@@ -445,8 +445,8 @@ func (c *Compiler) buildVirtualHosts(namespace string, report func(name string, 
 	return append(hosts, c.hedgedHosts(quota, hosts)...), named
 }
 
-// UnsupportedRules returns the errors of the rules that Envoy would reject, by rule index. Calls either skip such a
-// rule or fail. Rules that were already rejected when the route was parsed are not included.
+// UnsupportedRules returns the errors of the rules that Envoy would reject, by rule index. The calls of such a rule
+// fail. Rules that were already refused when the route was parsed are not included.
 func UnsupportedRules(r *nodecache.Route) map[int]error {
 	errs := map[int]error{}
 	for i := range r.Rules {
@@ -455,6 +455,9 @@ func UnsupportedRules(r *nodecache.Route) map[int]error {
 		}
 		for m := range r.Rules[i].Matches {
 			e := routetable.Entry{Route: r, Rule: i, Match: m}
+			if e.RouteMatch().Impossible {
+				continue
+			}
 			if _, err := envoy.EntryRoutes(e, envoy.TargetsOf(e, func(nodecache.Name, uint16) bool { return true })); err != nil {
 				errs[i] = fmt.Errorf("match %d: %w", m, err)
 				break

@@ -71,6 +71,8 @@ type Options struct {
 	SetTap func(pod string, on bool)
 	// Silent returns the connected clients that do not report call metrics.
 	Silent func() []callstats.Silent
+	// Unrecorded returns the connected clients whose calls are missing from the call history.
+	Unrecorded func() []callstats.Silent
 
 	// Series is the maximum number of per-method series. If it is 0, all of a workload's calls are counted under
 	// [callstats.MethodOther].
@@ -140,7 +142,7 @@ func New(o Options) *Receiver {
 	return r
 }
 
-// Register registers the services that sidecars report to.
+// Register registers the services that sidecars report to. The server needs [ServerOptions].
 func (r *Receiver) Register(s grpc.ServiceRegistrar) {
 	metricsservice.RegisterMetricsServiceServer(s, r)
 	accesslogservice.RegisterAccessLogServiceServer(s, r)

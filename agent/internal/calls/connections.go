@@ -103,7 +103,7 @@ func (s *state) measureClusters(sc *sidecar, f *flush) map[tcpCluster]measures {
 		if stat.measure != measureOpen {
 			n = sc.increase(f, stat.id, stat.total, 0, s.since)
 		}
-		c := s.track(sc, stat.id, "")
+		c := s.track(sc, stat.id)
 		if c == nil || c.flush == next {
 			continue // no room, or a duplicate
 		}

@@ -17,6 +17,7 @@ const allLoggedSeries = 32 << 10
 var maxLoggedSeries = map[string]int{
 	callstats.StatTotal:          callstats.MaxSeries,
 	callstats.StatHTTP:           callstats.MaxSeries,
+	callstats.StatOpenCalls:      callstats.MaxSeries,
 	callstats.StatConnections:    callstats.MaxConnectionSeries,
 	callstats.StatServed:         callstats.MaxInboundSeries,
 	callstats.StatRejected:       callstats.MaxInboundSeries,

@@ -25,7 +25,7 @@ func (r *Receiver) withLoggedLocked(sc *sidecar, st *stream, sources []logSource
 		}
 	}
 	if f.undercounts || len(f.loggedInbound) > 0 && !st.caller.authenticated {
-		sc.undercounted = f.at
+		sc.markUndercounted(logLossReason, f.at)
 		r.metrics.logLosses.Inc()
 	}
 	return &f
@@ -46,11 +46,11 @@ func (f *flush) addLogged(sc *sidecar, name, tag string, sum *callstats.Latency)
 		Label:   []*dto.LabelPair{{Name: new(callstats.TagCall), Value: &tag}},
 		Counter: &dto.Counter{Value: new(float64(n))},
 	}
-	if name == callstats.StatTotal || name == callstats.StatHTTP {
-		t := parseTags(metric.GetLabel(), name == callstats.StatHTTP)
+	if name == callstats.StatTotal || name == callstats.StatHTTP || name == callstats.StatOpenCalls {
+		t := parseTags(metric.GetLabel(), name)
 		id := t.id()
 		f.counters = append(f.counters, reported{t, id, increase(id)})
-		if !t.isHTTP {
+		if name == callstats.StatTotal {
 			f.latencies = append(f.latencies, latency{id, *sum})
 		}
 	} else if c, ok := inbound.ParseCounter(name, metric); ok {
@@ -69,7 +69,7 @@ func (s *state) forgetIdleCounters(sc *sidecar) {
 		return
 	}
 	for id, c := range sc.counters {
-		if c.outcome != nil && c.flush != sc.flushes {
+		if (c.outcome != nil || c.isOpen) && c.flush != sc.flushes {
 			delete(sc.counters, id)
 			s.counters--
 		}

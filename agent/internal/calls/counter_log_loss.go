@@ -12,7 +12,15 @@ import (
 // Unlike cumulative counters, log entries are sent only once. The agent cannot know how many it has missed, so it
 // records when it may have missed some.
 
-const undercountReason = "access log entries are lost while the agent is down or at a limit; see fingerpost proxies"
+// Reasons why a sidecar is undercounted.
+const (
+	logLossReason     = "access log entries are lost while the agent is down or at a limit; see fingerpost proxies"
+	seriesLimitReason = "the sidecar has reached its limit of metric series; check whether the application invents method names"
+)
+
+func (sc *sidecar) markUndercounted(reason string, now time.Time) {
+	sc.undercounted, sc.undercountReason = now, reason
+}
 
 // missedEntries reports whether a sidecar may have dropped log entries before a flush.
 func (s *state) missedEntries(sc *sidecar, st *stream, f *flush) bool {
@@ -36,7 +44,7 @@ func (r *Receiver) expireLoggedLocked(now time.Time) {
 		r.metrics.logLosses.Inc()
 		for _, sc := range r.state.sidecars[cmp.Or(source.pod, source.nodeID)] {
 			if sc.stream != nil && sc.stream.lastFlush != nil {
-				sc.undercounted = now
+				sc.markUndercounted(logLossReason, now)
 			}
 		}
 	}
@@ -51,8 +59,9 @@ func (r *Receiver) Undercounted(since time.Time) (pods []callstats.Silent) {
 	}
 	isUndercounted := func(sc *sidecar) bool { return sc.undercounted.After(since) }
 	for _, pod := range slices.Sorted(maps.Keys(r.state.sidecars)) {
-		if pod != "" && slices.ContainsFunc(r.state.sidecars[pod], isUndercounted) {
-			pods = append(pods, callstats.Silent{Client: pod, Reason: undercountReason})
+		list := r.state.sidecars[pod]
+		if i := slices.IndexFunc(list, isUndercounted); pod != "" && i >= 0 {
+			pods = append(pods, callstats.Silent{Client: pod, Reason: list[i].undercountReason})
 		}
 	}
 	return pods

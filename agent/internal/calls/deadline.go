@@ -24,39 +24,55 @@ func (k *outcomeKey) mayBeDeadline() bool {
 // countHeld counts a sidecar's held calls, reclassifying those that exceeded their deadline according to the access
 // log.
 func (s *state) countHeld(sc *sidecar, now time.Time) {
+	var withoutOwner []*counter // last, because they match the late calls of any owner
 	for _, c := range sc.counters {
-		if c.held.n == 0 && c.heldLatency.Buckets == nil {
+		switch {
+		case c.held.n == 0 && c.heldLatency.Buckets == nil:
+		case c.late.owner == 0:
+			withoutOwner = append(withoutOwner, c)
+		default:
+			s.countHeldOf(sc, c, now)
+		}
+	}
+	for _, c := range withoutOwner {
+		s.countHeldOf(sc, c, now)
+	}
+}
+
+func (s *state) countHeldOf(sc *sidecar, c *counter, now time.Time) {
+	if late := sc.takeLate(c.late, c.held.n); late > 0 {
+		how := outcomeKey{callstats.StatusDeadlineExceeded, c.outcome.flags}
+		to, _ := s.outcomeOf(&joined{row: c.outcome.row.rowKey, outcome: how})
+		to.count(c.held.take(late), now)
+		to.countLatency(takeSlowest(&c.heldLatency, late), c.isStream, now)
+	}
+	c.outcome = s.current(c.outcome)
+	if c.held.n > 0 {
+		c.outcome.count(c.held, now)
+	}
+	c.outcome.countLatency(c.heldLatency, c.isStream, now)
+	c.held, c.heldLatency = batch{}, callstats.Latency{}
+	s.changes++
+}
+
+// takeLate removes up to limit of the noted calls that match a counter's key, oldest first, and returns their number.
+func (sc *sidecar) takeLate(key lateKey, limit uint64) (taken uint64) {
+	for _, late := range []lateCalls{sc.lateBefore, sc.late} {
+		take := func(k lateKey) {
+			if n := min(late[k], limit-taken); n > 0 {
+				late[k] -= n
+				taken += n
+			}
+		}
+		take(key)
+		if key.owner != 0 {
+			take(lateKey{call: key.call})
 			continue
 		}
-		if late := sc.takeLate(c.path, c.held.n); late > 0 {
-			how := outcomeKey{callstats.StatusDeadlineExceeded, c.outcome.flags}
-			to, _ := s.outcomeOf(&joined{row: c.outcome.row.rowKey, outcome: how})
-			to.count(c.held.take(late), now)
-			to.countLatency(takeSlowest(&c.heldLatency, late), now)
-		}
-		c.outcome = s.current(c.outcome)
-		if c.held.n > 0 {
-			c.outcome.count(c.held, now)
-		}
-		c.outcome.countLatency(c.heldLatency, now)
-		c.held, c.heldLatency = batch{}, callstats.Latency{}
-		s.changes++
-	}
-}
-
-// countLatency adds the latencies of calls with this outcome, if there are any.
-func (o *outcome) countLatency(l callstats.Latency, now time.Time) {
-	if l.Count() > 0 {
-		o.row.countLatency(o.status, l, now)
-	}
-}
-
-// takeLate removes up to limit of the noted calls to a path, oldest first, and returns their number.
-func (sc *sidecar) takeLate(path, limit uint64) (taken uint64) {
-	for _, late := range []lateCalls{sc.lateBefore, sc.late} {
-		if n := min(late[path], limit-taken); n > 0 {
-			late[path] -= n
-			taken += n
+		for k := range late {
+			if k.call == key.call {
+				take(k)
+			}
 		}
 	}
 	return taken
@@ -100,17 +116,31 @@ func (s *state) countHeldOfEnded(now time.Time) (tooEarly bool) {
 	return tooEarly
 }
 
-// lateCalls counts the calls that exceeded their deadline, by path hash.
-type lateCalls map[uint64]uint64
+// lateKey matches the access log entry of a late call with its counter. Several workloads can serve the same path.
+type lateKey struct {
+	call  uint64 // hash of the path, the cluster, and the status that the counter shows
+	owner uint64 // hash of the owner's NAMESPACE/NAME; 0 if it is unknown, which matches any owner
+}
 
-// with returns l, which may be nil, with n more calls to a path. Callers can invent paths, so their number is limited.
-func (l lateCalls) with(path, n uint64) lateCalls {
-	const maxPaths = 1 << 10
+func lateKeyOf(path, cluster, status, owner string) lateKey {
+	key := lateKey{call: hash(withoutQuery(path), cluster, status)}
+	if owner != "" {
+		key.owner = hash(owner)
+	}
+	return key
+}
+
+// lateCalls counts the calls that exceeded their deadline.
+type lateCalls map[lateKey]uint64
+
+// with returns l, which may be nil, with n more calls. Callers can invent paths, so the number of keys is limited.
+func (l lateCalls) with(key lateKey, n uint64) lateCalls {
+	const maxKeys = 1 << 10
 	if l == nil {
 		l = lateCalls{}
 	}
-	if len(l) < maxPaths {
-		l[path] += n
+	if len(l) < maxKeys {
+		l[key] += n
 	}
 	return l
 }
@@ -122,23 +152,23 @@ type earlyCalls struct {
 }
 
 // noteDeadline records that a pod's call exceeded its deadline although the pod's counters show another status.
-func (s *state) noteDeadline(pod, path string, now time.Time) {
+func (s *state) noteDeadline(pod string, key lateKey, now time.Time) {
 	noted := false
 	for _, sc := range s.sidecars[pod] {
 		if sc.stream != nil || now.Sub(sc.seen) <= lastCallsTime {
-			sc.late, noted = sc.late.with(hash(path), 1), true
+			sc.late, noted = sc.late.with(key, 1), true
 		}
 	}
 	if !noted {
-		s.early[pod] = earlyCalls{s.early[pod].late.with(hash(path), 1), now}
+		s.early[pod] = earlyCalls{s.early[pod].late.with(key, 1), now}
 	}
 }
 
 // startInterval counts a sidecar's held calls when its next flush arrives, and keeps the late calls that remain for that
 // flush.
 func (s *state) startInterval(sc *sidecar, now time.Time) {
-	for path, n := range s.early[sc.pod].late {
-		sc.late = sc.late.with(path, n)
+	for key, n := range s.early[sc.pod].late {
+		sc.late = sc.late.with(key, n)
 	}
 	delete(s.early, sc.pod)
 	s.countHeld(sc, now)

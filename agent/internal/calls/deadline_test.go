@@ -11,7 +11,8 @@ import (
 func TestLatencyOfLateCallsIsReclassifiedWithThem(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	s := newState(DefaultSeries, now)
-	s.noteDeadline("shop/a", "/a.B/C", now) // before the first flush
+	late := lateKeyOf("/a.B/C", "", callstats.StatusCancelled, "shop/b")
+	s.noteDeadline("shop/a", late, now) // before the first flush
 	sc := s.addSidecar("shop/a", now.Unix())
 	sc.stream = &stream{}
 	r := reported{tags: tags{path: "/a.B/C", flags: "DR", owner: "shop/b"}, total: 3}
@@ -22,13 +23,13 @@ func TestLatencyOfLateCallsIsReclassifiedWithThem(t *testing.T) {
 	key := rowKey{method: "a.B/C"}
 	f := &flush{started: now.Unix(), uptime: 3, counters: []reported{r}, latencies: []latency{{r.id, l}}}
 	s.add(sc, f, map[uint64]*joined{r.id: {row: key, outcome: outcomeOf(&r.tags)}}, nil, now)
-	s.noteDeadline("shop/a", "/a.B/C", now)
+	s.noteDeadline("shop/a", late, now)
 	s.countHeld(sc, now)
 	durations := s.rows[key].durations
-	if got := durations[callstats.StatusDeadlineExceeded]; got.Count() != 2 || got.Buckets[slow] != 2 || got.Seconds < 1.99 {
+	if got := durations[durationKey{status: callstats.StatusDeadlineExceeded}]; got.Count() != 2 || got.Buckets[slow] != 2 || got.Seconds < 1.99 {
 		t.Errorf("DEADLINE_EXCEEDED has the latency %v, want two calls of 1s", got)
 	}
-	if got := durations[callstats.StatusCancelled]; got.Count() != 1 || got.Buckets[fast] != 1 || got.Seconds > 0.02 {
+	if got := durations[durationKey{status: callstats.StatusCancelled}]; got.Count() != 1 || got.Buckets[fast] != 1 || got.Seconds > 0.02 {
 		t.Errorf("CANCELLED has the latency %v, want one call of 10ms", got)
 	}
 }

@@ -4,7 +4,9 @@ import (
 	"encoding/json"
 	"errors"
 	"log/slog"
+	"maps"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/fingerpost/fingerpost/agent/internal/inbound"
@@ -30,6 +32,7 @@ type savedState struct {
 	Inbound  inbound.Saved   `json:"inbound,omitzero"`
 
 	Connections []savedConnections `json:"connections,omitempty"`
+	Unrecorded  []unrecordedClient `json:"unrecorded,omitempty"`
 }
 
 type savedConnections struct {
@@ -95,6 +98,7 @@ type savedCounter struct {
 // saved returns the state in its serializable form. Held calls are left for the next agent to count.
 func (s *state) saved(now time.Time) *savedState {
 	out := &savedState{Version: stateVersion, Since: s.since, Saved: now, Gaps: s.gaps, Inbound: s.inbound.Save()}
+	out.Unrecorded = slices.Collect(maps.Values(s.unrecorded))
 	for _, r := range s.rows {
 		row := savedRow{Caller: r.caller, Callee: r.callee, Service: r.service, Method: r.method, Encrypted: r.encrypted}
 		for _, o := range r.outcomes {
@@ -139,6 +143,9 @@ func (saved *savedState) restore(limit int, now time.Time) *state {
 	s.since, s.gaps, s.inbound = saved.Since, saved.Gaps, inbound.NewLog(saved.Inbound)
 	if now.Sub(saved.Saved) > minGap {
 		s.gaps = append(s.gaps, callstats.Gap{From: saved.Saved.UTC(), To: now.UTC()})
+	}
+	for _, c := range saved.Unrecorded {
+		s.unrecorded[c.Workload] = c
 	}
 	for _, r := range saved.Rows {
 		key := rowKey{caller: r.Caller, callee: r.Callee, service: r.Service, method: r.Method, encrypted: r.Encrypted}

@@ -30,6 +30,8 @@ type flush struct {
 	latencies []latency
 	inbound   []inbound.Counter
 
+	described map[uint64]bool // see describedStreams
+
 	connections []connectionStat
 	droppedLogs uint64 // see [callstats.StatLogsDropped]
 
@@ -54,7 +56,7 @@ type latency struct {
 
 // tags are the tags of a counter or histogram.
 type tags struct {
-	isHTTP                            bool
+	isHTTP, isOpen                    bool // of [callstats.StatHTTP] and [callstats.StatOpenCalls]
 	cluster, path, code, flags, owner string
 }
 
@@ -74,12 +76,12 @@ func parseFlush(m *metricsservice.StreamMetricsMessage, now time.Time) *flush {
 				}
 			case callstats.StatLogsDropped:
 				f.droppedLogs = uint64(metric.GetCounter().GetValue())
-			case callstats.StatTotal, callstats.StatHTTP:
+			case callstats.StatTotal, callstats.StatHTTP, callstats.StatOpenCalls:
 				total := metric.GetCounter().GetValue()
 				if !(total >= 1 && total < maxCount) || len(f.counters) >= maxCounters { // also rejects NaN
 					continue
 				}
-				t := parseTags(metric.GetLabel(), name == callstats.StatHTTP)
+				t := parseTags(metric.GetLabel(), name)
 				f.counters = append(f.counters, reported{t, t.id(), uint64(total)})
 			case callstats.StatDuration, callstats.StatDurationCut:
 				if h := metric.GetHistogram(); h.GetSampleCount() > 0 && h.GetSampleCount() < maxCount && len(f.latencies) < maxCounters {
@@ -87,7 +89,7 @@ func parseFlush(m *metricsservice.StreamMetricsMessage, now time.Time) *flush {
 					if name == callstats.StatDurationCut {
 						unit = callstats.DurationCutUnit
 					}
-					t := parseTags(metric.GetLabel(), false)
+					t := parseTags(metric.GetLabel(), name)
 					f.latencies = append(f.latencies, latency{t.id(), parseLatency(h, unit)})
 				}
 			default:
@@ -102,8 +104,9 @@ func parseFlush(m *metricsservice.StreamMetricsMessage, now time.Time) *flush {
 	return f
 }
 
-func parseTags(labels []*dto.LabelPair, isHTTP bool) tags {
-	t := tags{isHTTP: isHTTP}
+// parseTags parses the labels of the statistic with the name.
+func parseTags(labels []*dto.LabelPair, name string) tags {
+	t := tags{isHTTP: name == callstats.StatHTTP, isOpen: name == callstats.StatOpenCalls}
 	for _, l := range labels {
 		if l.GetName() == callstats.TagCall && len(l.GetValue()) <= maxTag {
 			c := callstats.ParseCallTag(l.GetValue())
@@ -111,7 +114,8 @@ func parseTags(labels []*dto.LabelPair, isHTTP bool) tags {
 		}
 	}
 	code, json := strings.CutPrefix(t.code, "HTTP ")
-	if (isHTTP || json) && (len(code) != 3 || strings.Trim(code, "0123456789") != "") {
+	// With a response tag, "HTTP 0" must stay: without it, the counter would have the same id as one of gRPC-Web.
+	if _, hasResponse := callstats.ParseResponseTag(t.path); (t.isHTTP || json) && !hasResponse && (len(code) != 3 || strings.Trim(code, "0123456789") != "") {
 		t.code = ""
 	}
 	return t
@@ -145,6 +149,8 @@ func (t *tags) id() uint64 {
 	kind := "grpc"
 	if t.isHTTP {
 		kind = "http"
+	} else if t.isOpen {
+		kind = "open"
 	}
 	return hash(kind, t.cluster, t.path, t.code, t.owner, t.flags)
 }

@@ -2,6 +2,7 @@ package calls
 
 import (
 	"cmp"
+	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -58,7 +59,8 @@ type joined struct {
 	row     rowKey
 	outcome outcomeKey
 	// provisional is set if later calls may be attributed differently once more is known.
-	provisional bool
+	provisional  bool
+	statusInBody bool // see [callstats.Row.StatusInBody]
 }
 
 // evidence is what the counters of a flush reveal about each other.
@@ -75,12 +77,12 @@ func (f *flush) evidence(missing []int) evidence {
 	e := evidence{answered: map[string]bool{}, owners: map[string]string{}}
 	for _, i := range missing {
 		if t := &f.counters[i].tags; t.isAnswered() {
-			e.answered[t.path] = true
+			e.answered[withoutQuery(t.path)] = true
 		}
 	}
 	for i := range f.counters {
 		if t := &f.counters[i].tags; t.owner != "" {
-			e.owners[t.cluster] = strings.TrimSuffix(t.owner, callstats.EncryptedSuffix)
+			e.owners[t.cluster] = t.ownerName()
 		}
 	}
 	return e
@@ -111,13 +113,15 @@ func (r *Receiver) join(c *caller, t *tags, others evidence) joined {
 		j.row.method = callstats.MethodHTTP
 		return j
 	}
-	service, method := resources.ParseCallPath(t.path)
+	path, end := withoutQuery(t.path), t.ending()
+	j.statusInBody = end.hasStatusInBody()
+	service, method := resources.ParseCallPath(path)
 	j.row.method = callstats.MethodOther
 	if service == "" {
 		return j
 	}
 	name := service + "/" + method
-	if others.answered[t.path] || r.isKnownMethod(c, service, method, j.row.service, owner) {
+	if others.answered[path] || r.isKnownMethod(c, service, method, j.row.service, owner) {
 		j.row.method = name
 		return j
 	}
@@ -128,8 +132,15 @@ func (r *Receiver) join(c *caller, t *tags, others evidence) joined {
 // isAnswered reports whether a server handled the counter's calls, which proves that the method exists.
 // DEADLINE_EXCEEDED proves nothing, because with mTLS it may come from the server's sidecar, which leaves no flag.
 func (t *tags) isAnswered() bool {
-	status := callstats.StatusOf(t.code)
-	return !t.isHTTP && t.owner != "" && t.flags == "" && t.code != "" && status != callstats.StatusUnimplemented && status != callstats.StatusDeadlineExceeded
+	if t.isHTTP || t.isOpen || t.owner == "" || t.flags != "" {
+		return false
+	}
+	e := t.ending()
+	if status := e.status(); e.grpcStatus != "" {
+		return status != callstats.StatusUnimplemented && status != callstats.StatusDeadlineExceeded
+	}
+	// In bootstrap version 3, only transcoded calls have an HTTP status and a path, which the transcoder has verified.
+	return e.httpStatus == http.StatusOK || !strings.Contains(t.path, "?")
 }
 
 // calledService returns the Kubernetes Service (namespace/name) that a cluster's calls dialed.
@@ -191,20 +202,8 @@ func hasMethod(o *nodecache.Owner, service, method string) bool {
 
 // outcomeOf returns the outcome of a counter's calls.
 func outcomeOf(t *tags) outcomeKey {
-	o := outcomeKey{flags: t.flags}
-	switch {
-	case callerCanceled(t.flags) && (t.code == "" || t.code == "2"):
-		o.status = callstats.StatusCancelled
-	case t.isHTTP && t.code != "":
-		o.status = "HTTP " + t.code
-	case strings.HasPrefix(t.code, "HTTP "): // the caller sent JSON
-		o.status = t.code
-	case t.code == "2" && responseWasCut(t.flags): // Envoy derives UNKNOWN from the HTTP status 200
-		o.status = callstats.StatusInternal
-	default:
-		o.status = callstats.StatusOf(t.code)
-	}
-	return o
+	e := t.ending()
+	return outcomeKey{e.status(), t.flags}
 }
 
 // reason returns why the sidecar responded instead of the server, or "" if the server responded.
@@ -216,17 +215,6 @@ func (k *outcomeKey) reason() string {
 		return callstats.ReasonOf("UMSDR") // regardless of who ended the call
 	}
 	return callstats.ReasonOf(k.flags)
-}
-
-// callerCanceled reports whether the response flags show that the caller ended the call.
-func callerCanceled(flags string) bool { return hasAnyFlag(flags, "DR", "DC") }
-
-// responseWasCut reports whether the response flags show that the server or a timeout interrupted a call. If the
-// response has started, the sidecar then resets the stream, which the caller reports as INTERNAL.
-func responseWasCut(flags string) bool { return hasAnyFlag(flags, "UR", "UC", "UPE", "UT") }
-
-func hasAnyFlag(flags string, names ...string) bool {
-	return slices.ContainsFunc(strings.Split(flags, ","), func(f string) bool { return slices.Contains(names, f) })
 }
 
 // ownerRef is an entry of an ownerIndex.

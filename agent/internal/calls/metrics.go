@@ -17,7 +17,9 @@ var (
 
 	descCalls = prometheus.NewDesc("grpc_client_calls_total", "Number of outgoing gRPC calls through this node's sidecars.",
 		append([]string{"grpc_method", "grpc_status", "response_flags"}, partyLabels...), nil)
-	descDuration = prometheus.NewDesc("grpc_client_call_duration_seconds", "Duration of outgoing gRPC calls through this node's sidecars.",
+	descDuration = prometheus.NewDesc("grpc_client_call_duration_seconds", "Duration of outgoing gRPC calls through this node's sidecars, except streams.",
+		append([]string{"grpc_method", "grpc_status"}, partyLabels...), nil)
+	descStreams = prometheus.NewDesc("grpc_client_stream_duration_seconds", "Lifetime of outgoing gRPC streams through this node's sidecars.",
 		append([]string{"grpc_method", "grpc_status"}, partyLabels...), nil)
 	descRequests = prometheus.NewDesc("http_client_requests_total", "Number of outgoing non-gRPC requests through this node's sidecars.",
 		append([]string{"http_response_status_code", "response_flags"}, partyLabels...), nil)
@@ -48,7 +50,7 @@ func newMetrics(registerer prometheus.Registerer, r *Receiver) *metrics {
 
 // Describe implements [prometheus.Collector].
 func (*metrics) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descCalls, descDuration, descRequests, descSeries, descSilent, descDropped} {
+	for _, d := range []*prometheus.Desc{descCalls, descDuration, descStreams, descRequests, descSeries, descSilent, descDropped} {
 		ch <- d
 	}
 	for _, d := range connectionDescs {
@@ -61,6 +63,12 @@ func (*metrics) Describe(ch chan<- *prometheus.Desc) {
 type seriesKey struct {
 	rowKey
 	outcomeKey
+}
+
+// histogramKey identifies a series of descDuration, or of descStreams if isStream is set.
+type histogramKey struct {
+	seriesKey
+	isStream bool
 }
 
 // seriesOf returns the series of a row's calls. Labels do not have the kind of a workload.
@@ -106,7 +114,11 @@ func (m *metrics) Collect(ch chan<- prometheus.Metric) {
 			n += h.Buckets[i]
 			buckets[bound] = n
 		}
-		ch <- prometheus.MustNewConstHistogram(descDuration, h.Count(), h.Seconds, buckets, k.labels(k.method, k.status)...)
+		desc := descDuration
+		if k.isStream {
+			desc = descStreams
+		}
+		ch <- prometheus.MustNewConstHistogram(desc, h.Count(), h.Seconds, buckets, k.labels(k.method, k.status)...)
 	}
 }
 
@@ -122,7 +134,7 @@ const flagNoEndpoint = "UH"
 // copyTotals returns a snapshot for Prometheus. ok is false if the values could be lower than those that the previous
 // agent exported.
 func (r *Receiver) copyTotals(now time.Time) (
-	totals map[seriesKey]uint64, histograms map[seriesKey]callstats.Latency, series int, dropped uint64, ok bool,
+	totals map[seriesKey]uint64, histograms map[histogramKey]callstats.Latency, series int, dropped uint64, ok bool,
 ) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -130,7 +142,7 @@ func (r *Receiver) copyTotals(now time.Time) (
 	if s == nil || len(s.awaited) > 0 && now.Sub(s.counts) < reportTime {
 		return nil, nil, 0, 0, false
 	}
-	totals, histograms = map[seriesKey]uint64{}, map[seriesKey]callstats.Latency{}
+	totals, histograms = map[seriesKey]uint64{}, map[histogramKey]callstats.Latency{}
 	for _, row := range s.rows {
 		for _, o := range row.outcomes {
 			n := o.total
@@ -142,8 +154,8 @@ func (r *Receiver) copyTotals(now time.Time) (
 				totals[counterOf(row.rowKey, o.outcomeKey)] += n
 			}
 		}
-		for status, l := range row.durations {
-			key := seriesOf(row.rowKey, outcomeKey{status: status})
+		for of, l := range row.durations {
+			key := histogramKey{seriesOf(row.rowKey, outcomeKey{status: of.status}), of.isStream}
 			sum := histograms[key]
 			sum.Add(*l)
 			histograms[key] = sum

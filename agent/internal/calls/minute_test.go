@@ -115,11 +115,12 @@ func TestDeadlinesOfTheLastCallsCount(t *testing.T) {
 	r.id = r.tags.id()
 	key := rowKey{method: "a.B/C"}
 	s.add(sc, &flush{started: now.Unix(), uptime: 3, counters: []reported{r}}, map[uint64]*joined{r.id: {row: key, outcome: outcomeOf(&r.tags)}}, nil, now)
-	s.noteDeadline("shop/a", "/a.B/C", now.Add(time.Second))
+	late := lateKeyOf("/a.B/C", "", callstats.StatusCancelled, "shop/b")
+	s.noteDeadline("shop/a", late, now.Add(time.Second))
 	if !s.countHeldOfEnded(now.Add(time.Second)) {
 		t.Error("no single call is waited for")
 	}
-	s.noteDeadline("shop/a", "/a.B/C", now.Add(time.Second))
+	s.noteDeadline("shop/a", late, now.Add(time.Second))
 	if s.countHeldOfEnded(now.Add(time.Minute)) {
 		t.Error("single calls are waited for too long")
 	}

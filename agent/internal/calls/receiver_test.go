@@ -102,13 +102,13 @@ func (n *node) start() *agent {
 	a := &agent{Receiver: calls.New(o), t: n.t, socket: filepath.Join(n.t.TempDir(), "ads.sock"), registry: o.Metrics.(*prometheus.Registry)}
 	a.holds.Set(true)
 	// Trust the pod name that the client sends.
-	a.server = grpc.NewServer(grpc.StreamInterceptor(func(srv any, s grpc.ServerStream, _ *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
+	a.server = grpc.NewServer(append(calls.ServerOptions(), grpc.StreamInterceptor(func(srv any, s grpc.ServerStream, _ *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
 		md, _ := metadata.FromIncomingContext(s.Context())
 		if pod := md.Get("pod"); len(pod) > 0 {
 			s = authenticated{s, ads.WithCaller(s.Context(), ads.Caller{Identity: ads.Identity{Pod: pod[0], Method: "netns"}})}
 		}
 		return handle(srv, s)
-	}))
+	}))...)
 	a.Register(a.server)
 	l, err := net.Listen("unix", a.socket)
 	if err != nil {

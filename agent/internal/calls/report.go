@@ -89,6 +89,7 @@ func (r *Receiver) Silent() []callstats.Silent {
 // must be held.
 func (r *row) describe(now time.Time) callstats.Row {
 	out := callstats.Row{Caller: r.caller, Callee: r.callee, Service: r.service, Method: r.method, Encrypted: r.encrypted, Latency: r.recent.sum(now)}
+	out.StatusInBody = r.statusInBody
 	add := func(one callstats.Outcome) {
 		i := slices.IndexFunc(out.Outcomes, func(p callstats.Outcome) bool { return p.Status == one.Status && p.Reason == one.Reason })
 		switch {

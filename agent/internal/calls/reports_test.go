@@ -63,7 +63,7 @@ func entry(took time.Duration, timeout, status string, flags *accesslog.Response
 			UpstreamRequestAttemptCount: 1,
 			UpstreamRemoteAddress:       &corev3.Address{Address: &corev3.Address_SocketAddress{SocketAddress: &corev3.SocketAddress{Address: "10.0.0.3", PortSpecifier: &corev3.SocketAddress_PortValue{PortValue: 50051}}}},
 		},
-		Request:  &accesslog.HTTPRequestProperties{Authority: "cart:50051", Path: "/" + get, RequestMethod: corev3.RequestMethod_POST, RequestHeaders: map[string]string{}},
+		Request:  &accesslog.HTTPRequestProperties{Authority: "cart:50051", Path: "/" + get, RequestMethod: corev3.RequestMethod_POST, RequestHeaders: map[string]string{"content-type": "application/grpc"}},
 		Response: &accesslog.HTTPResponseProperties{},
 	}
 	if timeout != "" {

@@ -15,15 +15,19 @@ import (
 // minStreamTime is how long a request or response must stay open for its call to look like a stream.
 const minStreamTime = 100 * time.Millisecond
 
-// isSample reports whether an access log entry was sent only because of sampling or a tap. It mirrors the filter of the
-// sidecar's access log.
+// isSample reports whether an access log entry is for a call that the sidecar sends only because of sampling or a tap. It
+// mirrors the filter of the sidecar's access log. Bootstrap version 3 sends all gRPC-Web calls, which count as samples too.
 func isSample(e *accesslog.HTTPAccessLogEntry) bool {
-	response := e.GetResponse()
-	if code := grpcCode(response); code != "" || strings.HasPrefix(e.GetRequest().GetRequestHeaders()["content-type"], "application/grpc") {
-		return code == "0"
+	end := endingOf(e)
+	switch {
+	case end.grpcStatus != "":
+		return end.grpcStatus == "0"
+	case end.flags != "" || end.httpStatus == 0:
+		return false
+	case end.protocol == grpcCall:
+		return end.hasStatusInBody()
 	}
-	status := response.GetResponseCode().GetValue()
-	return status > 0 && status < 500 && e.GetCommonProperties().GetResponseFlags() == nil
+	return !callstats.IsFailure(end.status())
 }
 
 // balancerCall converts an access log entry for the load balancer. sampled is the result of [isSample]. It returns
@@ -31,19 +35,18 @@ func isSample(e *accesslog.HTTPAccessLogEntry) bool {
 func balancerCall(e *accesslog.HTTPAccessLogEntry, sampled bool) (balance.Call, bool) {
 	common, request := e.GetCommonProperties(), e.GetRequest()
 	addr, err := netip.ParseAddr(common.GetUpstreamRemoteAddress().GetSocketAddress().GetAddress())
-	path, _, _ := strings.Cut(request.GetPath(), "?")
 	if err != nil || len(common.GetUpstreamCluster()) > 2*maxText {
 		return balance.Call{}, false
 	}
 	total := common.GetDuration().AsDuration()
 	c := balance.Call{
-		Cluster: common.GetUpstreamCluster(), Addr: addr.Unmap(), Method: path,
+		Cluster: common.GetUpstreamCluster(), Addr: addr.Unmap(), Method: withoutQuery(request.GetPath()),
 		End: common.GetStartTime().AsTime().Add(total),
 		// Earlier attempts, and the wait for an on-demand cluster, are not this pod's fault.
 		Duration: total - common.GetTimeToFirstUpstreamTxByte().AsDuration(),
 		Sampled:  sampled,
 	}
-	if !isGRPC(request, path) || len(request.GetPath()) > maxText {
+	if protocolOf(request) == plainHTTP || len(request.GetPath()) > maxText {
 		c.Method = request.GetRequestMethod().String()
 	}
 	isLong := func(d time.Duration) bool { return d > max(minStreamTime, total/2) }
@@ -57,7 +60,7 @@ func balancerCall(e *accesslog.HTTPAccessLogEntry, sampled bool) (balance.Call, 
 	c.LooksLikeStream = isLong(since(common.GetTimeToFirstUpstreamRxByte())) ||
 		isLong(requestEnd.AsDuration()) || requestEnd == nil && isLong(total)
 	if !c.Sampled {
-		c.Outcome = failedOutcome(e, path)
+		c.Outcome = failedOutcome(e)
 	} else if e.GetResponse().GetResponseCode().GetValue() >= 400 {
 		c.Outcome = balance.Neutral
 	}
@@ -65,13 +68,14 @@ func balancerCall(e *accesslog.HTTPAccessLogEntry, sampled bool) (balance.Call, 
 }
 
 // failedOutcome classifies a call that the sidecar reported as failed.
-func failedOutcome(e *accesslog.HTTPAccessLogEntry, path string) balance.Outcome {
-	flags := flagsOf(e.GetCommonProperties().GetResponseFlags())
+func failedOutcome(e *accesslog.HTTPAccessLogEntry) balance.Outcome {
+	end := endingOf(e)
+	flags := end.flags
 	call := callstats.Call{
 		Seconds:  e.GetCommonProperties().GetDuration().AsDuration().Seconds(),
-		Deadline: parseTimeout(e.GetRequest().GetRequestHeaders()["grpc-timeout"]).Seconds(),
+		Deadline: timeoutOf(e.GetRequest()).Seconds(),
+		Status:   end.status(),
 	}
-	call.Status, _ = statusOf(e, path, flags)
 	switch {
 	case call.Status == callstats.StatusDeadlineExceeded, hasPassedDeadline(&call, flags), strings.Contains(flags, "UT"):
 		return balance.TimedOut
@@ -79,7 +83,7 @@ func failedOutcome(e *accesslog.HTTPAccessLogEntry, path string) balance.Outcome
 		return balance.Canceled
 	case strings.Contains(flags, "UO") && e.GetCommonProperties().GetTimeToFirstUpstreamRxByte() == nil:
 		return balance.Neutral // the sidecar's own limit
-	case callstats.IsFailure(call.Status), call.Status == "RESOURCE_EXHAUSTED": // least request prefers a pod that sheds load
+	case callstats.IsFailure(call.Status):
 		return balance.Failed
 	}
 	return balance.Neutral

@@ -33,6 +33,7 @@ func TestCallsAreClassifiedForTheLoadBalancer(t *testing.T) {
 	}
 	http := func(code uint32) *accesslog.HTTPAccessLogEntry {
 		return edited(func(e *accesslog.HTTPAccessLogEntry) {
+			e.Request.RequestHeaders = nil
 			e.Request.Path, e.Response = "/users/17", &accesslog.HTTPResponseProperties{ResponseCode: wrapperspb.UInt32(code)}
 		})
 	}
@@ -53,6 +54,10 @@ func TestCallsAreClassifiedForTheLoadBalancer(t *testing.T) {
 		"HTTP 200":            {http(200), balance.Call{Method: "POST", Sampled: true}},
 		"HTTP 404":            {http(404), balance.Call{Method: "POST", Sampled: true, Outcome: balance.Neutral}},
 		"HTTP 503":            {http(503), balance.Call{Method: "POST", Outcome: balance.Failed}},
+		"HTTP 429":            {http(429), balance.Call{Method: "POST", Outcome: balance.Failed}},
+		"gRPC-Web": {edited(func(e *accesslog.HTTPAccessLogEntry) {
+			e.Request.RequestHeaders["content-type"], e.Response.ResponseTrailers = "application/grpc-web+proto", nil
+		}), balance.Call{Sampled: true}},
 		"retried": {edited(func(e *accesslog.HTTPAccessLogEntry) {
 			e.CommonProperties.TimeToFirstUpstreamTxByte = durationpb.New(took - time.Millisecond)
 		}), balance.Call{Sampled: true, Duration: time.Millisecond}},

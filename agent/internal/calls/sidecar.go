@@ -25,19 +25,21 @@ const (
 
 // sidecar is the state of one Envoy process. A restarted Envoy in the same pod is a different sidecar.
 type sidecar struct {
-	pod           string // as in caller
-	authenticated bool
-	started       int64   // in Unix seconds; 0 if unknown
-	uptime        int64   // as of the last flush
-	stream        *stream // its metrics stream; nil if disconnected
-	flushes       uint32  // number of flushes that were counted
-	counters      map[uint64]*counter
-	seen          time.Time // when it last sent a flush
-	undercounted  time.Time // when entries of its counter log may last have been lost
-	// late counts the calls that exceeded their deadline according to the access log, by path hash, since the last
-	// flush. lateBefore covers the interval before that. These calls are reclassified out of counters that show another
+	pod              string // as in caller
+	authenticated    bool
+	started          int64   // in Unix seconds; 0 if unknown
+	uptime           int64   // as of the last flush
+	stream           *stream // its metrics stream; nil if disconnected
+	flushes          uint32  // number of flushes that were counted
+	counters         map[uint64]*counter
+	seen             time.Time // when it last sent a flush
+	undercounted     time.Time // when calls may last have been lost
+	undercountReason string    // the cause of that loss
+	// late counts the calls that exceeded their deadline according to the access log, since the last flush.
+	// lateBefore covers the interval before that. These calls are reclassified out of counters that show another
 	// status.
 	late, lateBefore lateCalls
+	streams          map[uint64]bool // by [tags.methodID]; see learnStreams
 
 	clusters map[tcpCluster]activeCluster
 
@@ -56,7 +58,10 @@ type counter struct {
 	// log entries that decide this can arrive after the counter.
 	held        batch
 	heldLatency callstats.Latency
-	path        uint64 // hash of the path, for sidecar.late
+	late        lateKey // for sidecar.late
+	isStream    bool    // as of its last new calls
+	isOpen      bool    // counts open calls, and has no outcome
+	usedOn      int32   // the last day on which its calls were considered for Options.Used
 	// unreadyAt is the last time that the Service had no ready endpoint. It is only set for calls that were not sent to
 	// a pod's address.
 	unreadyAt time.Time
@@ -106,7 +111,7 @@ func (sc *sidecar) countFallen(f *flush) (n int) {
 	return n
 }
 
-// needsJoin reports whether a counter's new calls still need to be attributed to a series.
+// needsJoin reports whether a counter's new calls still need to be attributed to a series, or to the call history.
 func (sc *sidecar) needsJoin(r *reported, now time.Time) bool {
 	c := sc.counters[r.id]
 	switch {
@@ -115,8 +120,11 @@ func (sc *sidecar) needsJoin(r *reported, now time.Time) bool {
 	case c.total == r.total && c.flush == sc.flushes:
 		return false // no new calls
 	}
-	return c.outcome == nil || !c.joinedAt.IsZero() && now.Sub(c.joinedAt) > rejoinAfter
+	return c.outcome == nil && !r.isOpen || sc.authenticated && c.usedOn != dayOf(now) ||
+		!c.joinedAt.IsZero() && now.Sub(c.joinedAt) > rejoinAfter
 }
+
+func dayOf(t time.Time) int32 { return int32(t.Unix() / int64(24*time.Hour/time.Second)) }
 
 // added returns each counter's increase since the previous flush, in the order of f.counters.
 func (sc *sidecar) added(f *flush, since time.Time) []uint64 {

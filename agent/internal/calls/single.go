@@ -3,7 +3,6 @@ package calls
 import (
 	"cmp"
 	"net"
-	"net/http"
 	"net/netip"
 	"net/url"
 	"strconv"
@@ -66,8 +65,8 @@ func (r *Receiver) record(c *caller, e *accesslog.HTTPAccessLogEntry) {
 	f, late := r.newCall(c, e)
 	r.mu.Lock()
 	f.ID = r.recent.add(f.Call)
-	if r.state != nil && late {
-		r.state.noteDeadline(c.pod, e.GetRequest().GetPath(), time.Now())
+	if r.state != nil && late != (lateKey{}) {
+		r.state.noteDeadline(c.pod, late, time.Now())
 	}
 	r.mu.Unlock()
 	if r.o.Failed != nil && f.Failed() {
@@ -77,7 +76,7 @@ func (r *Receiver) record(c *caller, e *accesslog.HTTPAccessLogEntry) {
 
 // newCall converts an access log entry and resolves its caller and callee. late is set if the call exceeded its
 // deadline but the sidecar's counters show another status.
-func (r *Receiver) newCall(c *caller, e *accesslog.HTTPAccessLogEntry) (f *Failure, late bool) {
+func (r *Receiver) newCall(c *caller, e *accesslog.HTTPAccessLogEntry) (f *Failure, late lateKey) {
 	common, request := e.GetCommonProperties(), e.GetRequest()
 	f = &Failure{Authenticated: c.authenticated}
 	f.Time, f.Seconds = timesOf(common, time.Now())
@@ -86,19 +85,27 @@ func (r *Receiver) newCall(c *caller, e *accesslog.HTTPAccessLogEntry) (f *Failu
 	f.Authority, f.Cluster = sanitize(request.GetAuthority()), sanitize(resources.ClusterLabel(common.GetUpstreamCluster()))
 	f.Service = r.calledService(c.namespace, common.GetUpstreamCluster())
 	f.Attempts = int(common.GetUpstreamRequestAttemptCount())
-	f.Deadline = parseTimeout(request.GetRequestHeaders()["grpc-timeout"]).Seconds()
 	r.setCallee(f, common)
 
-	path, _, _ := strings.Cut(request.GetPath(), "?") // the query string may contain secrets
-	f.Method = sanitize(strings.TrimPrefix(path, "/"))
-	flags := flagsOf(common.GetResponseFlags())
-	if f.Status, f.Message = statusOf(e, path, flags); !isGRPC(request, path) {
+	path, end := withoutQuery(request.GetPath()), endingOf(e) // the query string may contain secrets
+	f.Method, f.Status = sanitize(strings.TrimPrefix(path, "/")), end.status()
+	if end.protocol == plainHTTP {
 		f.Method = sanitize(request.GetRequestMethod().String() + " " + path)
+	} else {
+		f.Deadline = timeoutOf(request).Seconds()
 	}
-	if late = hasPassedDeadline(&f.Call, flags); late {
+	if end.grpcStatus != "" {
+		f.Message = grpcMessage(e.GetResponse())
+	}
+	if hasPassedDeadline(&f.Call, end.flags) {
+		owner := ""
+		if f.Callee.Revision != "" {
+			owner = f.Callee.Namespace + "/" + f.Callee.Revision
+		}
+		late = lateKeyOf(path, common.GetUpstreamCluster(), f.Status, owner)
 		f.Status = callstats.StatusDeadlineExceeded
 	}
-	f.Reason = (&outcomeKey{f.Status, flags}).reason()
+	f.Reason = (&outcomeKey{f.Status, end.flags}).reason()
 	if why := common.GetUpstreamTransportFailureReason(); why != "" && f.Reason != "" && f.Status != callstats.StatusDeadlineExceeded {
 		f.Reason += ": " + sanitize(strings.ToLower(strings.TrimSpace(why[strings.LastIndexByte(why, ':')+1:])))
 	}
@@ -124,55 +131,17 @@ func timesOf(common *accesslog.AccessLogCommon, now time.Time) (start time.Time,
 	return start, duration.Seconds()
 }
 
-// statusOf returns a call's gRPC status and message, or its HTTP status.
-func statusOf(e *accesslog.HTTPAccessLogEntry, path, flags string) (status, message string) {
-	// A caller that sent JSON may get no gRPC status.
-	if isGRPC(e.GetRequest(), path) && (e.GetRequest().GetOriginalPath() == "" || grpcCode(e.GetResponse()) != "") {
-		return grpcStatus(e.GetResponse(), flags)
-	}
-	return httpStatus(e.GetResponse()), ""
-}
-
-// grpcCode returns the value of a response's grpc-status, or "".
-func grpcCode(response *accesslog.HTTPResponseProperties) string {
-	return cmp.Or(response.GetResponseTrailers()["grpc-status"], response.GetResponseHeaders()["grpc-status"])
-}
-
-func isGRPC(request *accesslog.HTTPRequestProperties, path string) bool {
-	if t := request.GetRequestHeaders()["content-type"]; t != "" {
-		return strings.HasPrefix(t, "application/grpc")
-	}
-	service, _ := resources.ParseCallPath(path)
-	return service != ""
-}
-
-// grpcStatus returns a call's status and message. In a trailers-only response, they are in the headers.
-func grpcStatus(response *accesslog.HTTPResponseProperties, flags string) (status, message string) {
+// grpcMessage returns a call's status message. In a trailers-only response, it is in the headers.
+func grpcMessage(response *accesslog.HTTPResponseProperties) string {
 	from := response.GetResponseTrailers()
 	if from["grpc-status"] == "" {
 		from = response.GetResponseHeaders()
 	}
-	message = from["grpc-message"]
+	message := from["grpc-message"]
 	if decoded, err := url.PathUnescape(message); err == nil { // it is percent-encoded (gRPC over HTTP/2, "Status-Message")
 		message = decoded
 	}
-	code := response.GetResponseCode().GetValue()
-	switch number := from["grpc-status"]; {
-	case callerCanceled(flags), number == "" && code == 0:
-		return callstats.StatusCancelled, ""
-	case number != "":
-		return callstats.StatusOf(number), sanitize(message)
-	case code == http.StatusOK && responseWasCut(flags):
-		return callstats.StatusInternal, ""
-	}
-	return callstats.StatusOfHTTP(code), ""
-}
-
-func httpStatus(response *accesslog.HTTPResponseProperties) string {
-	if code := response.GetResponseCode().GetValue(); code != 0 {
-		return "HTTP " + strconv.Itoa(int(code))
-	}
-	return callstats.StatusCancelled
+	return sanitize(message)
 }
 
 // setCallee finds the pod behind the endpoint of a call.
@@ -197,6 +166,14 @@ func hasPassedDeadline(f *callstats.Call, flags string) bool {
 	tolerance := max(0.005, min(f.Deadline/4, 0.5))
 	k := outcomeKey{f.Status, flags}
 	return f.Deadline > 0 && f.Seconds >= f.Deadline-tolerance && k.mayBeDeadline()
+}
+
+// timeoutOf returns the timeout of a gRPC or Connect call, or 0 if it has none.
+func timeoutOf(request *accesslog.HTTPRequestProperties) time.Duration {
+	if protocolOf(request) == connectCall {
+		return parseTimeout(request.GetRequestHeaders()["connect-timeout-ms"] + "m")
+	}
+	return parseTimeout(request.GetRequestHeaders()["grpc-timeout"])
 }
 
 // parseTimeout parses the grpc-timeout header (gRPC over HTTP/2, "Timeout"). It returns 0 if the header is missing or

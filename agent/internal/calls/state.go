@@ -27,17 +27,19 @@ type state struct {
 	savedChanges uint64                // value of changes at the last save
 	sidecarEnded bool                  // since the last save
 	inbound      *inbound.Log
+	unrecorded   map[callstats.Party]unrecordedClient // by workload
 }
 
 func newState(limit int, now time.Time) *state {
 	return &state{
-		totals:   newTotals(limit),
-		since:    now,
-		counts:   now,
-		awaited:  map[*sidecar]bool{},
-		sidecars: map[string][]*sidecar{},
-		inbound:  inbound.NewLog(inbound.Saved{}),
-		early:    map[string]earlyCalls{},
+		totals:     newTotals(limit),
+		since:      now,
+		counts:     now,
+		awaited:    map[*sidecar]bool{},
+		sidecars:   map[string][]*sidecar{},
+		inbound:    inbound.NewLog(inbound.Saved{}),
+		early:      map[string]earlyCalls{},
+		unrecorded: map[callstats.Party]unrecordedClient{},
 	}
 }
 
@@ -70,7 +72,7 @@ func (s *state) addSidecar(pod string, started int64) *sidecar {
 		})
 		s.removeSidecar(oldest)
 	}
-	sc := &sidecar{pod: pod, started: started, counters: map[uint64]*counter{}}
+	sc := &sidecar{pod: pod, started: started, counters: map[uint64]*counter{}, streams: map[uint64]bool{}}
 	s.sidecars[pod] = append(s.sidecars[pod], sc)
 	return sc
 }
@@ -143,6 +145,7 @@ func (r *Receiver) count(st *stream, f *flush, ends bool) bool {
 			services[j.row.service] = true
 		}
 	}
+	f.described = r.describedStreams(f)
 	for service := range services {
 		services[service] = r.owners.behind(service).unready
 	}
@@ -161,15 +164,9 @@ func (r *Receiver) count(st *stream, f *flush, ends bool) bool {
 	r.addInboundLocked(sc, st.caller, owner, f)
 	s.addConnections(sc, f, clusters, now)
 	used, beyond := s.add(sc, f, found, services, now)
-	if !st.caller.authenticated {
-		for _, u := range used {
-			u.usedOn = 0 // leave the use to be reported by an authenticated pod of the workload
-		}
-		used = nil
-	}
 	r.mu.Unlock()
 	r.metrics.beyondLimit.Add(float64(beyond))
-	for _, u := range used {
+	for u := range used {
 		if r.o.Used != nil {
 			r.o.Used(u.caller, u.callee, u.method, now)
 		}
@@ -193,9 +190,10 @@ func (s *state) unreached(sc *sidecar, f *flush) map[string]bool {
 	return services
 }
 
-// add applies a sidecar's flush. unready marks the Services without a ready endpoint. It returns the rows that got
-// their first calls of the day, and the number of calls counted under callstats.MethodOther because of a limit.
-func (s *state) add(sc *sidecar, f *flush, found map[uint64]*joined, unready map[string]bool, now time.Time) (used []*row, beyond uint64) {
+// add applies a sidecar's flush. unready marks the Services without a ready endpoint. It returns the methods that
+// an authenticated sidecar called for the first time today, and the number of calls counted under
+// callstats.MethodOther because of a limit.
+func (s *state) add(sc *sidecar, f *flush, found map[uint64]*joined, unready map[string]bool, now time.Time) (used map[rowKey]bool, beyond uint64) {
 	delete(s.awaited, sc)
 	s.startInterval(sc, now)
 	added := sc.added(f, s.since)
@@ -206,17 +204,32 @@ func (s *state) add(sc *sidecar, f *flush, found map[uint64]*joined, unready map
 	}
 	sc.flushes++
 	sc.uptime, sc.seen = f.uptime, now
-	day := now.Unix() / int64(24*time.Hour/time.Second)
+	sc.learnStreams(f)
+	used = map[rowKey]bool{}
+	if len(f.counters) >= callstats.MaxSeries && f.logged == nil {
+		sc.markUndercounted(seriesLimitReason, now)
+	}
 	for i := range f.counters {
 		r, n := &f.counters[i], added[i]
-		c := s.track(sc, r.id, r.path)
-		if c == nil || c.flush == sc.flushes {
-			continue // no room, or a duplicate in this flush
+		c := s.track(sc, r.id)
+		if c == nil {
+			sc.markUndercounted(seriesLimitReason, now)
+			continue
+		}
+		if c.flush == sc.flushes {
+			continue // a duplicate in this flush
 		}
 		if j := found[r.id]; j != nil {
-			var isBeyond bool
-			if c.outcome, isBeyond = s.outcomeOf(j); isBeyond {
-				beyond += n
+			if c.isOpen = r.isOpen; !c.isOpen {
+				var isBeyond bool
+				if c.outcome, isBeyond = s.outcomeOf(j); isBeyond {
+					beyond += n
+				}
+				c.outcome.row.statusInBody = c.outcome.row.statusInBody || j.statusInBody
+				c.late = lateKeyOf(r.path, r.cluster, j.outcome.status, r.ownerName())
+			}
+			if n > 0 && sc.authenticated && c.markUsed(j, now) {
+				used[j.row] = true
 			}
 			if c.joinedAt = (time.Time{}); j.provisional {
 				c.joinedAt = now
@@ -239,14 +252,10 @@ func (s *state) add(sc *sidecar, f *flush, found map[uint64]*joined, unready map
 		if timed != nil {
 			made.recent = min(n, timed[r.id])
 		}
-		if c.outcome.mayBeDeadline() {
+		if c.isStream = sc.isStream(f, r); c.outcome.mayBeDeadline() {
 			c.held = made
 		} else {
 			c.outcome.count(made, now)
-		}
-		if to := c.outcome.row; to.usedOn != day && isKnownMethod(to.method) && to.callee.Workload != "" {
-			to.usedOn = day
-			used = append(used, to)
 		}
 	}
 	for i := range f.latencies {
@@ -255,7 +264,7 @@ func (s *state) add(sc *sidecar, f *flush, found map[uint64]*joined, unready map
 			if c.outcome.mayBeDeadline() {
 				c.heldLatency.Add(f.latencies[i].Latency)
 			} else {
-				c.outcome.countLatency(f.latencies[i].Latency, now)
+				c.outcome.countLatency(f.latencies[i].Latency, c.isStream, now)
 			}
 		}
 	}
@@ -263,16 +272,27 @@ func (s *state) add(sc *sidecar, f *flush, found map[uint64]*joined, unready map
 }
 
 // track returns a sidecar's counter, which it adds if necessary. It returns nil if there is no room.
-func (s *state) track(sc *sidecar, id uint64, path string) *counter {
+func (s *state) track(sc *sidecar, id uint64) *counter {
 	if sc.counters[id] == nil {
 		if !quota.MayGrow(len(sc.counters), s.counters, allCounters) {
 			s.dropped++ // its total is counted once there is room
 			return nil
 		}
-		sc.counters[id] = &counter{path: hash(path)}
+		sc.counters[id] = &counter{}
 		s.counters++
 	}
 	return sc.counters[id]
+}
+
+// markUsed reports whether a counter's new calls are its first of the day to a known method of a workload. That does
+// not depend on the series limit, which would make methods look unused.
+func (c *counter) markUsed(j *joined, now time.Time) bool {
+	isKnown := isKnownMethod(j.row.method) && j.row.callee.Workload != ""
+	if c.usedOn == dayOf(now) || !isKnown && j.provisional {
+		return false
+	}
+	c.usedOn = dayOf(now)
+	return isKnown
 }
 
 func isKnownMethod(method string) bool {

@@ -133,7 +133,14 @@ func (r *Receiver) closeDelay() time.Duration {
 
 // StreamMetrics receives the counters and latencies of a sidecar.
 func (r *Receiver) StreamMetrics(g metricsservice.MetricsService_StreamMetricsServer) error {
+	sender := &stream{}
+	defer func() {
+		if c := sender.caller; c != nil && c.pod != "" && !c.authenticated {
+			r.NoteUnrecorded(callstats.Silent{Client: c.pod, Reason: Unauthenticated})
+		}
+	}()
 	return serve(r, g, func(st *stream, m *metricsservice.StreamMetricsMessage) {
+		sender = st
 		st.identify(m.GetIdentifier().GetNode())
 		if node := m.GetIdentifier().GetNode(); node != nil {
 			st.logsCounters = resources.UsesCounterLog(node)

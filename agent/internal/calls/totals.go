@@ -40,12 +40,18 @@ type callerMethod struct {
 // row counts the calls from one workload to one method of one revision.
 type row struct {
 	rowKey
-	outcomes  map[outcomeKey]*outcome
-	durations map[string]*callstats.Latency // by status, since this agent started counting
-	recent    recentLatency
-	counted   time.Time // when the last call was counted
-	usedOn    int64     // the last day on which Options.Used was called
-	removed   bool
+	outcomes     map[outcomeKey]*outcome
+	durations    map[durationKey]*callstats.Latency // since this agent started counting
+	recent       recentLatency
+	counted      time.Time // when the last call was counted
+	statusInBody bool      // see [callstats.Row.StatusInBody]
+	removed      bool
+}
+
+// durationKey identifies a histogram of a row.
+type durationKey struct {
+	status   string
+	isStream bool
 }
 
 // outcome counts the calls of a row that ended the same way.
@@ -120,7 +126,7 @@ func (t *totals) current(o *outcome) *outcome {
 func (t *totals) add(key rowKey, how outcomeKey) *outcome {
 	r := t.rows[key]
 	if r == nil {
-		r = &row{rowKey: key, outcomes: map[outcomeKey]*outcome{}, durations: map[string]*callstats.Latency{}}
+		r = &row{rowKey: key, outcomes: map[outcomeKey]*outcome{}, durations: map[durationKey]*callstats.Latency{}}
 		t.rows[key] = r
 		t.methods[callerMethod{key.caller, key.method}]++
 	}
@@ -191,13 +197,19 @@ func (t *tally) count(b batch, now time.Time) {
 	t.recent.add(b.recent, b.span, now)
 }
 
-// countLatency adds the latencies of calls that ended with the status.
-func (r *row) countLatency(status string, l callstats.Latency, now time.Time) {
-	if r.durations[status] == nil {
-		r.durations[status] = &callstats.Latency{}
+// countLatency adds the durations of calls with this outcome, if there are any.
+func (o *outcome) countLatency(l callstats.Latency, isStream bool, now time.Time) {
+	if l.Count() == 0 {
+		return
 	}
-	r.durations[status].Add(l)
-	r.recent.add(l, now)
+	r, key := o.row, durationKey{o.status, isStream}
+	if r.durations[key] == nil {
+		r.durations[key] = &callstats.Latency{}
+	}
+	r.durations[key].Add(l)
+	if !isStream {
+		r.recent.add(l, now)
+	}
 }
 
 // The last minute is counted in slots.

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"net/netip"
 	"net/url"
 	"slices"
@@ -175,7 +176,7 @@ func (c *call) explain(form url.Values) {
 		to, _ := c.Redirection.Destination(c.redirectNumber)
 		authority, table.Name = to.String(), c.Compiler.RedirectTableOf(c.bootstrapVersion())
 	}
-	choice, routed := c.Compiler.Choose(c.namespace, authority, newRouteCall(form, isGRPC), isGRPC)
+	choice, routed := c.Compiler.Choose(c.namespace, authority, c.newRouteCall(form, isGRPC), isGRPC)
 	if routed && c.hasRoutes() {
 		c.explainRoutes(&choice, table)
 		c.addHedging(authority, &choice)
@@ -207,16 +208,43 @@ func (c *call) hasRoutes() bool {
 }
 
 // newRouteCall returns the attributes of the call that routes match on.
-func newRouteCall(form url.Values, isGRPC bool) routetable.Call {
-	call := routetable.Call{Path: form.Get("path"), Verb: cmp.Or(form.Get("method"), "GET"), Headers: map[string]string{}}
-	if isGRPC {
-		call.Verb, call.Headers["content-type"] = "POST", "application/grpc"
+func (c *call) newRouteCall(form url.Values, isGRPC bool) routetable.Call {
+	call := routetable.Call{
+		Path:     form.Get("path"),
+		Verb:     cmp.Or(form.Get("method"), "GET"),
+		Headers:  map[string]string{},
+		Repeated: map[string][]string{},
 	}
 	for _, header := range form["header"] {
 		name, value, _ := strings.Cut(header, "=")
-		call.Headers[strings.ToLower(name)] = value
+		name = strings.ToLower(name)
+		switch earlier, ok := call.Headers[name]; {
+		case !ok:
+			call.Headers[name] = value
+		case c.joinsRepeatedHeaders():
+			call.Headers[name] = earlier + "," + value
+		default:
+			call.Repeated[name] = append(call.Repeated[name], value)
+		}
+	}
+	call.Headers["host"] = cmp.Or(call.Headers["host"], c.Authority)
+	if isGRPC {
+		call.Verb, call.Headers["content-type"] = "POST", cmp.Or(call.Headers["content-type"], "application/grpc")
+	}
+	if c.proxyless {
+		maps.DeleteFunc(call.Headers, func(name, _ string) bool { return resources.IsHiddenFromGRPC(name) })
 	}
 	return call
+}
+
+// joinsRepeatedHeaders reports whether the client's routes match the values of a repeated header joined by commas, as
+// gRPC libraries and Envoy before 1.39 do.
+func (c *call) joinsRepeatedHeaders() bool {
+	if c.proxyless || len(c.clients) == 0 {
+		return c.proxyless
+	}
+	v := c.clients[len(c.clients)-1].Node.GetUserAgentBuildVersion().GetVersion()
+	return v.GetMajorNumber() == 1 && v.GetMinorNumber() < 39
 }
 
 // result is the predicted outcome of a call.

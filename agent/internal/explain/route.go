@@ -53,14 +53,16 @@ func (c *call) explainRoutes(choice *resources.Choice, table xds.ID) {
 	} else {
 		c.add("precedence", "consumer route in the caller's namespace %s, which overrides all producer routes in %s", c.namespace, of)
 	}
-	if c.proxyless {
+	switch {
+	case choice.Flaw != "":
+	case c.proxyless:
 		if gaps, fails := resources.UnsupportedByGRPC(&choice.Route.Rules[choice.Rule]); fails {
 			c.fail(problem{fmt.Sprintf("%s requires %s, which proxyless gRPC does not support", rule, strings.Join(gaps, " and ")), "inject a sidecar, or route the client's calls with another rule"})
 			return
 		} else if len(gaps) > 0 {
 			c.add("left out", "%s: not supported by proxyless gRPC", strings.Join(gaps, ", "))
 		}
-	} else {
+	default:
 		c.addTranscoding(choice)
 	}
 	switch {
@@ -130,7 +132,11 @@ func (c *call) explainShare(choice *resources.Choice, s *resources.Share) (r res
 	if s.Cluster == "" {
 		p := c.explainBackend(b)
 		c.add("backend", "weight %d, %s: %s", s.Weight, backend, p.cause)
-		return result{c.codeOf(cmp.Or(choice.Status, choice.Missing)), choice.Text, p}
+		message := choice.Text
+		if !c.isHTTP && !c.proxyless {
+			message = cmp.Or(message, s.Message)
+		}
+		return result{c.codeOf(cmp.Or(choice.Status, choice.Missing)), message, p}
 	}
 	c.add("backend", "weight %d, %s: cluster %s", s.Weight, backend, s.Cluster)
 	c.service = "Service " + share.Service
@@ -148,6 +154,8 @@ func (c *call) explainShare(choice *resources.Choice, s *resources.Share) (r res
 func (c *call) explainBackend(b nodecache.RouteBackend) problem {
 	service := c.Directory.Service(b.Service)
 	switch {
+	case b.Detail != "":
+		return problem{fmt.Sprintf("the filters of %s cannot be applied: %s", describeBackend(b), b.Detail), "correct the backend's filters"}
 	case b.Refused != "":
 		return problem{fmt.Sprintf("%s is not allowed: %s", describeBackend(b), b.Refused), "correct the backend reference, or add a ReferenceGrant"}
 	case service == nil:
@@ -233,14 +241,19 @@ func describeRefusals(r *nodecache.Route) (lines []string) {
 		rule := &r.Rules[i]
 		name := fmt.Sprintf("rule %d of %s %s", i, r.Kind, r.Key())
 		if rule.Refused != "" {
-			lines = append(lines, fmt.Sprintf("%s is ignored: %s: %s", name, rule.Refused, rule.Detail))
+			lines = append(lines, fmt.Sprintf("%s fails its calls: %s: %s", name, rule.Refused, rule.Detail))
 			continue
 		}
 		if unsupported[i] != nil {
 			lines = append(lines, fmt.Sprintf("%s cannot be applied: %v", name, unsupported[i]))
 		}
+		for _, part := range rule.Ignored {
+			lines = append(lines, fmt.Sprintf("%s is served without an unsupported part: %s", name, part))
+		}
 		for _, b := range rule.Backends {
-			if b.Refused != "" {
+			if b.Detail != "" {
+				lines = append(lines, fmt.Sprintf("%s fails its calls to %s: %s", name, describeBackend(b), b.Detail))
+			} else if b.Refused != "" {
 				lines = append(lines, fmt.Sprintf("%s is not allowed to route to %s: %s", name, describeBackend(b), b.Refused))
 			}
 		}

@@ -14,7 +14,7 @@ import (
 // podsFormat is the header of a checkpoint's pods section. It is followed by the templates, the locations, and the
 // pods, which reference both by index. A section is read only by the release that wrote it, so the format may change in
 // any release.
-const podsFormat = "pods 7\n"
+const podsFormat = "pods 8\n"
 
 // Encode returns the pods section of a checkpoint. It holds only the pods' own fields, not settings from their
 // namespaces or Services.

@@ -30,6 +30,8 @@ type Kept struct {
 type Namespace struct {
 	CollectOff bool // pods in the namespace must not be queried by reflection
 	Strict     bool // mTLS pods without their own label are in strict mode
+	// Ignored explains which labels and annotations of the namespace have no effect, or is empty.
+	Ignored string
 }
 
 // Key implements [Object].
@@ -68,5 +70,9 @@ func Reduce(o any) Object {
 
 // ConvertNamespace returns the cached form of a namespace.
 func ConvertNamespace(ns *corev1.Namespace) Namespace {
-	return Namespace{CollectOff: ns.Annotations[annotations.Collect] == "false", Strict: ns.Labels[mtls.Label] == mtls.Strict}
+	return Namespace{
+		CollectOff: ns.Annotations[annotations.Collect] == "false",
+		Strict:     ns.Labels[mtls.Label] == mtls.Strict,
+		Ignored:    annotations.Join(annotations.CheckKeys(annotations.OnNamespace, &ns.ObjectMeta)),
+	}
 }

@@ -49,6 +49,7 @@ type podFields struct {
 	templateHash, revisionHash, rolloutsHash string
 	Topology
 	annotations annotations.Values
+	keyErrors   annotations.KeyErrors
 	peer        string
 	// initialEventsEnd is the annotation of the bookmark that ends a streamed list.
 	initialEventsEnd string
@@ -81,6 +82,7 @@ type podFields struct {
 }
 
 func (f *podFields) setLabel(key, value string) {
+	f.keyErrors.Add(annotations.OnPod, annotations.Label, key, value)
 	switch key {
 	case templateHashLabel:
 		f.templateHash = value
@@ -102,6 +104,7 @@ func (f *podFields) setLabel(key, value string) {
 }
 
 func (f *podFields) setAnnotation(key, value string) {
+	f.keyErrors.Add(annotations.OnPod, annotations.Annotation, key, value)
 	switch key {
 	case annotations.Peer:
 		f.peer = value[:min(len(value), annotations.MaxPeer)]

@@ -56,11 +56,7 @@ func ConvertService(s *corev1.Service) *nodecache.KubeService {
 		}
 		out.Ports = append(out.Ports, nodecache.ServicePort{Name: intern(p.Name), AppProtocol: intern(ptr.Deref(p.AppProtocol, "")), Port: uint16(p.Port)})
 	}
-	var values annotations.Values
-	for name, text := range s.Annotations {
-		values.Set(name, text)
-	}
-	values.ReadService(out)
+	out.Ignored = annotations.Join(annotations.ReadService(out, &s.ObjectMeta))
 	return out
 }
 

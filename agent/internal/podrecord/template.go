@@ -128,6 +128,10 @@ func (f *podFields) templateKey(b []byte) []byte {
 		}
 	}
 	b = appendBool(b, f.hasAgentLabel && !f.hasBootstrapVersion)
+	b = binary.AppendUvarint(b, uint64(len(f.keyErrors)))
+	for _, message := range f.keyErrors {
+		text(message)
+	}
 	for i, id := range f.images {
 		// Runtimes put a scheme and the repository before the digest.
 		f.images[i] = id[strings.LastIndexByte(id, '@')+1:]
@@ -180,7 +184,10 @@ func newTemplate(key string) *template {
 		}
 	}
 	t.isOldAgent = r.bool()
-	var images []string
+	var keyErrors, images []string
+	for range r.count() {
+		keyErrors = append(keyErrors, r.text())
+	}
 	for len(r.rest) > 0 {
 		images = append(images, r.text())
 	}
@@ -198,6 +205,7 @@ func newTemplate(key string) *template {
 	}
 	// A port that is merely named grpc may use TLS, but kubelet gRPC probes are always plaintext.
 	t.collectOff, t.collectOn = values.ReadPod(&t.Common, append(grpcPorts(probed, WhyProbe, true), grpcPorts(named, WhyPortName, false)...))
+	t.Ignored = append(keyErrors, t.Ignored...)
 	return t
 }
 

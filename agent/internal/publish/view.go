@@ -3,8 +3,10 @@ package publish
 import (
 	"errors"
 	"slices"
+	"sync"
 	"time"
 
+	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads"
@@ -42,6 +44,11 @@ func (p *Publisher) View(in ads.ClientInfo) (ads.View, error) {
 	v := ads.View{
 		Scopes: client.Scopes(), Warnings: client.Warnings,
 		Dialer: p.newDialer(client),
+	}
+	if p.compiler.NamesSpans(&client) {
+		// The pod is looked up when the first listener is sent, because the store may not have synced yet.
+		service := sync.OnceValue(func() string { return p.spanService(&client) })
+		v.RewriteListener = func(l *xds.Resource) (*xds.Resource, error) { return client.NameSpans(l, service()) }
 	}
 	pod := p.o.Store.Pod(client.Namespace, client.Pod)
 	switch client.ClusterMode() {
@@ -81,6 +88,14 @@ func (p *Publisher) View(in ads.ClientInfo) (ads.View, error) {
 		}
 	}
 	return v, nil
+}
+
+// spanService returns the service name of a sidecar's spans: the name of its workload, or of its pod if that is unknown.
+func (p *Publisher) spanService(client *resources.Client) string {
+	if pod := p.o.Store.Pod(client.Namespace, client.Pod); pod != nil {
+		return mtls.WorkloadOf(pod.Workload.Kind, pod.Workload.Name)
+	}
+	return client.Pod
 }
 
 // addNamespace publishes the resources shared by a namespace's clients in the given mode. It returns an error if the

@@ -194,8 +194,8 @@ func (c *Clients) open(ctx context.Context, holding *notify.Flag, s Servers) (*p
 	credentials := grpc.Creds(ads.Credentials(byToken{}))
 	timeout := grpc.ConnectionTimeout(connectTimeout)
 	idle := grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionIdle: connectTimeout})
-	p.ads = ads.NewGRPCServer(s.ADS, credentials, timeout, idle, grpc.MaxConcurrentStreams(maxStreams),
-		grpc.ChainStreamInterceptor(refuseUnless(holding), c.authenticateStream))
+	p.ads = ads.NewGRPCServer(s.ADS, append(calls.ServerOptions(), credentials, timeout, idle,
+		grpc.MaxConcurrentStreams(maxStreams), grpc.ChainStreamInterceptor(refuseUnless(holding), c.authenticateStream))...)
 	s.Calls.Register(p.ads)
 	p.unknown = s.Unknown(unknown.Options{
 		Server: []grpc.ServerOption{credentials, timeout, idle},

@@ -15,8 +15,8 @@ groups:
       #   destination_revision  revision of the server pod, such as cart-7d9c5f6b8
       #   grpc_method           pkg.Service/Method, or HTTP for non-gRPC requests
       #   grpc_status           for example UNAVAILABLE or "HTTP 503"
-      #   failed                "true" for the statuses that OpenTelemetry treats as server errors. NOT_FOUND, for
-      #                         example, is not a failure.
+      #   failed                "true" for the statuses that OpenTelemetry treats as server errors, and for load
+      #                         shedding. NOT_FOUND, for example, is not a failure.
       #   reporter              sidecar, or program for proxyless gRPC clients
       - record: fingerpost:calls:rate5m
         labels: {reporter: sidecar}
@@ -40,7 +40,7 @@ groups:
               "destination", "$1/$2", "destination", "([^;]*);([^;]+);.*"),
               "destination", "$1", "destination", "[^;]*;;([^;]+);.*"),
               "destination", "$1", "destination", "[^;]*;;;([^/]*).*"),
-              "failed", "true", "grpc_status", "UNKNOWN|DEADLINE_EXCEEDED|UNIMPLEMENTED|INTERNAL|UNAVAILABLE|DATA_LOSS|HTTP 5.*")
+              "failed", "true", "grpc_status", "UNKNOWN|DEADLINE_EXCEEDED|RESOURCE_EXHAUSTED|UNIMPLEMENTED|INTERNAL|UNAVAILABLE|DATA_LOSS|HTTP 429|HTTP 5.*")
           )
 
       # Call metrics of proxyless gRPC clients, from their own OpenTelemetry metrics. The source comes from the
@@ -63,7 +63,7 @@ groups:
               "destination", "$2/$1", "destination", "[^;]*;[a-z]+:///([a-z0-9-]+)[.]([a-z0-9-]+)(?:[.]svc[^:;]*)?(?::[0-9]+)?;.*"),
               "destination", "$1/$2", "destination", "([^;]*);[a-z]+:///([a-z0-9-]+)(?::[0-9]+)?;.*"),
               "destination", "$1", "destination", "[^;]*;[^;]*;([^/]*).*"),
-              "failed", "true", "grpc_status", "UNKNOWN|DEADLINE_EXCEEDED|UNIMPLEMENTED|INTERNAL|UNAVAILABLE|DATA_LOSS")
+              "failed", "true", "grpc_status", "UNKNOWN|DEADLINE_EXCEEDED|RESOURCE_EXHAUSTED|UNIMPLEMENTED|INTERNAL|UNAVAILABLE|DATA_LOSS")
           )
           unless on (source) fingerpost:calls:rate5m{reporter="sidecar"}
       - record: fingerpost:calls:rate5m

@@ -1062,6 +1062,165 @@ spec:
   validationActions:
   - Warn
 ---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  labels:
+    app.kubernetes.io/name: fingerpost
+    app.kubernetes.io/part-of: fingerpost
+  name: fingerpost-inject-settings
+spec:
+  failurePolicy: Ignore
+  matchConditions:
+  - expression: size(object.metadata.?ownerReferences.orValue([]).filter(o, o.?controller.orValue(false)))
+      == 0
+    name: not-owned
+  matchConstraints:
+    matchPolicy: Equivalent
+    namespaceSelector: {}
+    objectSelector: {}
+    resourceRules:
+    - apiGroups:
+      - apps
+      apiVersions:
+      - v1
+      operations:
+      - CREATE
+      - UPDATE
+      resources:
+      - deployments
+      - statefulsets
+      - daemonsets
+      - replicasets
+      scope: '*'
+    - apiGroups:
+      - batch
+      apiVersions:
+      - v1
+      operations:
+      - CREATE
+      - UPDATE
+      resources:
+      - cronjobs
+      scope: '*'
+    - apiGroups:
+      - batch
+      apiVersions:
+      - v1
+      operations:
+      - CREATE
+      - UPDATE
+      resources:
+      - jobs
+      scope: '*'
+    - apiGroups:
+      - argoproj.io
+      apiVersions:
+      - v1alpha1
+      operations:
+      - CREATE
+      - UPDATE
+      resources:
+      - rollouts
+      scope: '*'
+    - apiGroups:
+      - ""
+      apiVersions:
+      - v1
+      operations:
+      - CREATE
+      - UPDATE
+      resources:
+      - namespaces
+      scope: '*'
+    - apiGroups:
+      - ""
+      apiVersions:
+      - v1
+      operations:
+      - CREATE
+      - UPDATE
+      resources:
+      - services
+      scope: '*'
+  validations:
+  - expression: '!(size(variables.labels) > 0)'
+    message: 'unknown or misplaced label has no effect on this object: run fingerpost
+      check for the fix'
+    messageExpression: '''unknown or misplaced label '' + variables.labels.join('',
+      '') + '' has no effect on this object: run fingerpost check for the fix'''
+  - expression: '!(size(variables.labelsInTemplate) > 0)'
+    message: 'unknown or misplaced label has no effect on the pod template: run fingerpost
+      check for the fix'
+    messageExpression: '''unknown or misplaced label '' + variables.labelsInTemplate.join('',
+      '') + '' has no effect on the pod template: run fingerpost check for the fix'''
+  - expression: '!(size(variables.annotations) > 0)'
+    message: 'unknown or misplaced annotation has no effect on this object: run fingerpost
+      check for the fix'
+    messageExpression: '''unknown or misplaced annotation '' + variables.annotations.join('',
+      '') + '' has no effect on this object: run fingerpost check for the fix'''
+  - expression: '!(size(variables.annotationsInTemplate) > 0)'
+    message: 'unknown or misplaced annotation has no effect on the pod template: run
+      fingerpost check for the fix'
+    messageExpression: '''unknown or misplaced annotation '' + variables.annotationsInTemplate.join('',
+      '') + '' has no effect on the pod template: run fingerpost check for the fix'''
+  variables:
+  - expression: '[''fingerpost.dev/peer'', ''fingerpost.dev/bootstrap-version'', ''fingerpost.dev/bpf'',
+      ''fingerpost.dev/inject-template'', ''fingerpost.dev/inject-rollback'', ''fingerpost.dev/tls-template'',
+      ''fingerpost.dev/tls-rollback'']'
+    name: managed
+  - expression: 'object.?metadata.labels.orValue({}).filter(k, k.matches(''^fingerpost([.][a-z]+)?/'')
+      && !(k in variables.managed) && !(k in dyn(dyn(object).?spec.template.or(dyn(object).?spec.jobTemplate.spec.template).orValue({})).?metadata.labels.orValue({}))
+      && !(k in (request.resource.resource == ''namespaces'' ? [''fingerpost.dev/inject'',
+      ''fingerpost.dev/tls''] : request.resource.resource == ''services'' ? [] : [''fingerpost.dev/inject'',
+      ''fingerpost.dev/tls''])) && (request.operation == ''CREATE'' || !(k in oldObject.?metadata.labels.orValue({}))))'
+    name: labels
+  - expression: dyn(dyn(object).?spec.template.or(dyn(object).?spec.jobTemplate.spec.template).orValue({})).?metadata.labels.orValue({}).filter(k,
+      k.matches('^fingerpost([.][a-z]+)?/') && !(k in variables.managed) && !(k in
+      ['fingerpost.dev/inject', 'fingerpost.dev/tls']) && (request.operation == 'CREATE'
+      || !(k in dyn(dyn(oldObject).?spec.template.or(dyn(oldObject).?spec.jobTemplate.spec.template).orValue({})).?metadata.labels.orValue({}))))
+    name: labelsInTemplate
+  - expression: 'object.?metadata.annotations.orValue({}).filter(k, k.matches(''^fingerpost([.][a-z]+)?/'')
+      && !(k in variables.managed) && !(k in dyn(dyn(object).?spec.template.or(dyn(object).?spec.jobTemplate.spec.template).orValue({})).?metadata.annotations.orValue({}))
+      && !(k in (request.resource.resource == ''namespaces'' ? [''fingerpost.dev/collect'',
+      ''fingerpost.dev/agent-connection'', ''fingerpost.dev/sidecar-cpu-request'',
+      ''fingerpost.dev/sidecar-memory-request'', ''fingerpost.dev/sidecar-cpu-limit'',
+      ''fingerpost.dev/sidecar-memory-limit''] : request.resource.resource == ''services''
+      ? (dyn(object).spec.?selector.orValue({}).size() > 0 && !has(dyn(object).spec.externalName)
+      ? [''fingerpost.dev/wait-for-ready''] : [''fingerpost.dev/services'', ''fingerpost.dev/export-to'',
+      ''fingerpost.dev/locality'', ''fingerpost.dev/retry-on'', ''fingerpost.dev/num-retries'',
+      ''fingerpost.dev/retry-budget'', ''fingerpost.dev/max-requests'', ''fingerpost.dev/connect-timeout'',
+      ''fingerpost.dev/keepalive-interval'', ''fingerpost.dev/outlier-detection'',
+      ''fingerpost.dev/wait-for-ready'', ''fingerpost.dev/load-balancer'', ''fingerpost.dev/slow-start'',
+      ''fingerpost.dev/hedge-delay'', ''fingerpost.dev/idempotent-methods'']) : []))
+      && (request.operation == ''CREATE'' || !(k in oldObject.?metadata.annotations.orValue({}))))'
+    name: annotations
+  - expression: dyn(dyn(object).?spec.template.or(dyn(object).?spec.jobTemplate.spec.template).orValue({})).?metadata.annotations.orValue({}).filter(k,
+      k.matches('^fingerpost([.][a-z]+)?/') && !(k in variables.managed) && !(k in
+      ['fingerpost.dev/collect', 'fingerpost.dev/grpc-port', 'fingerpost.dev/upstreams',
+      'fingerpost.dev/plaintext-ports', 'fingerpost.dev/exclude-ports', 'fingerpost.dev/services',
+      'fingerpost.dev/export-to', 'fingerpost.dev/locality', 'fingerpost.dev/retry-on',
+      'fingerpost.dev/num-retries', 'fingerpost.dev/retry-budget', 'fingerpost.dev/max-requests',
+      'fingerpost.dev/connect-timeout', 'fingerpost.dev/keepalive-interval', 'fingerpost.dev/outlier-detection',
+      'fingerpost.dev/wait-for-ready', 'fingerpost.dev/load-balancer', 'fingerpost.dev/slow-start',
+      'fingerpost.dev/hedge-delay', 'fingerpost.dev/idempotent-methods', 'fingerpost.dev/agent-connection',
+      'fingerpost.dev/sidecar-image', 'fingerpost.dev/sidecar-cpu-request', 'fingerpost.dev/sidecar-memory-request',
+      'fingerpost.dev/sidecar-cpu-limit', 'fingerpost.dev/sidecar-memory-limit'])
+      && (request.operation == 'CREATE' || !(k in dyn(dyn(oldObject).?spec.template.or(dyn(oldObject).?spec.jobTemplate.spec.template).orValue({})).?metadata.annotations.orValue({}))))
+    name: annotationsInTemplate
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  labels:
+    app.kubernetes.io/name: fingerpost
+    app.kubernetes.io/part-of: fingerpost
+  name: fingerpost-inject-settings
+spec:
+  policyName: fingerpost-inject-settings
+  validationActions:
+  - Warn
+---
 # The controller writes its CA bundle into the webhook configuration.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole

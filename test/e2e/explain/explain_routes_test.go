@@ -134,7 +134,7 @@ func newExplainedRoutes(t *testing.T) (*testbed.RouteNode, *testbed.Sidecar) {
   - matches: [{method: {service: shop.None}}]
   - matches: [{method: {method: Watch}}]
     backendRefs: [{name: web, port: 80}]
-  - matches: [{method: {service: "shop.Fut.*", type: Glob}}]
+  - matches: [{method: {service: "shop.Fut(?=u).*", type: RegularExpression}}]
     backendRefs: [{name: web, port: 80}]
 `)
 	m.SetRoute("HTTPRoute", "prod", "loser", "web", "  - backendRefs: [{name: rest, port: 80}]\n")
@@ -167,6 +167,8 @@ func newExplainedRoutes(t *testing.T) (*testbed.RouteNode, *testbed.Sidecar) {
   - matches: [{path: {value: /both}}]
     backendRefs: [{name: rest, port: 80}]
     filters: [{type: RequestRedirect, requestRedirect: {hostname: example.org}}]
+  - matches: [{path: {value: /host}, headers: [{name: Host, value: rest.prod}]}]
+    backendRefs: [{name: rest, port: 80}]
 `)
 	m.Apply()
 	e := m.StartSidecar(t, "delta", "shop/me")
@@ -190,7 +192,7 @@ func routedCalls() []routedCall {
 				"pod prod/canary-1-a on node \"n1\", serving",
 				"routes of egress: acknowledged", "cluster of backend/prod/canary/80/shop.New: acknowledged", "endpoints of backend/prod/canary/80/shop.New: acknowledged",
 				"HTTPRoute prod/loser is ignored because a GRPCRoute is attached to the same port",
-				"rule 12 of GRPCRoute prod/split is ignored: UnsupportedValue: ",
+				"rule 12 of GRPCRoute prod/split fails its calls: UnsupportedValue: ",
 				"rule 5 of GRPCRoute prod/split is not allowed to route to a backend that is not a Service: InvalidKind",
 			}},
 		{name: "match by header", authority: "WEB.prod.svc:80", path: "/shop.Web/Say", headers: map[string]string{"X-Canary": "yes"}, code: "OK", says: by(1)},
@@ -207,7 +209,7 @@ func routedCalls() []routedCall {
 		{name: "weight 0", authority: "web.prod", path: "/shop.Zero/Say", code: "UNAVAILABLE", says: "rule 9 of GRPCRoute prod/split has no backend with a nonzero weight"},
 		{name: "no backend", authority: "web.prod", path: "/shop.None/Say", code: "UNAVAILABLE", says: "has no backend"},
 		{name: "no match", authority: "web.prod", path: "/shop.Nothing/Say", code: "UNIMPLEMENTED", says: "port 80 of Service prod/web has routes, but no rule matches the call"},
-		{name: "refused rule takes no call", authority: "web.prod", path: "/shop.Future/Say", code: "UNIMPLEMENTED", says: "no rule matches the call"},
+		{name: "refused rule", authority: "web.prod", path: "/shop.Future/Say", code: "UNAVAILABLE", says: "rule 12 of GRPCRoute prod/split cannot be applied"},
 		{name: "no routes for it", authority: "plain.prod", path: "/shop.Web/Say", code: "OK", says: "routed to 1 endpoint of port 80 of Service prod/plain"},
 		{name: "port without routes", authority: "web.prod:81", path: "/shop.Web/Say", code: "UNAVAILABLE", says: "Service prod/web has no TCP port 81 (available ports: 80)"},
 		{name: "consumer", authority: "mixed.prod", path: "/shop.New/Say", code: "OK", says: "matched rule 0 of GRPCRoute shop/mine", facts: []string{
@@ -224,7 +226,8 @@ func routedCalls() []routedCall {
 		{name: "a share fails", authority: "rest.prod", path: "/half", method: "GET", code: "OK", says: "0.0001% of calls get 503: Service prod/empty has no endpoints"},
 		{name: "redirect", authority: "rest.prod", path: "/moved", method: "GET", code: "301", says: "rule 6 of HTTPRoute prod/rest responds with a redirect"},
 		{name: "invalid filter", authority: "rest.prod", path: "/flaw", method: "GET", code: "500", says: "cannot be applied, so all matching calls fail: "},
-		{name: "match that Envoy cannot express", authority: "rest.prod", path: "/re" + strings.Repeat("a", 300), method: "GET", code: "404", says: "no rule matches", facts: []string{"rule 8 of HTTPRoute prod/rest cannot be applied: match 0: regular expression"}},
+		{name: "long expression", authority: "rest.prod", path: "/re" + strings.Repeat("a", 300), method: "GET", code: "OK", says: rest(8)},
+		{name: "host header", authority: "rest.prod", path: "/host", method: "GET", code: "OK", says: rest(12)},
 		{name: "redirect with a backend", authority: "rest.prod", path: "/both", method: "GET", code: "302", says: "responds with a redirect"},
 		{name: "transcoded", authority: "rest.prod", path: "/v1/Books/7", method: "GET", code: "OK", says: rest(0) + ": routed to 1 endpoint of port 80 of Service prod/books",
 			facts: []string{"transcoded", "to lib.v1.Books/Get, using the backend's descriptors", "cluster backend/prod/books/80/lib.v1.Books\n"}},
@@ -297,7 +300,7 @@ func TestExplainCallFollowsRoutes(t *testing.T) {
 			"rule 0 of GRPCRoute prod/split routes to ReplicaSet/canary-1: service is shop.New",
 			`rule 1 of GRPCRoute prod/split routes to ReplicaSet/canary-1: service is shop.Web, method is Say, header x-canary is "yes"`,
 			"rule 0 of GRPCRoute shop/mine routes to ReplicaSet/canary-1: all calls",
-			"rule 12 of GRPCRoute prod/split is ignored: UnsupportedValue: ",
+			"rule 12 of GRPCRoute prod/split fails its calls: UnsupportedValue: ",
 		} {
 			if strings.Count(out, want) != 1 {
 				t.Errorf("explain workload does not say %q once:\n%s", want, out)

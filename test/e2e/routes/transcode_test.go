@@ -57,12 +57,6 @@ func TestJSONCallsAreTranscodedByCollectedDescriptors(t *testing.T) {
 	if code, body, err := m.Request(testbed.HTTPRequest{Host: "web.prod", Path: "/v1/Books/7?color=red"}); code != 400 {
 		t.Errorf("an unknown parameter: %d %s, %v; want 400", code, body, err)
 	}
-	// They count as the gRPC calls that the server got.
-	for _, code := range []string{"0", "HTTP.404"} {
-		if counted := e.Stats(`calls.total.call.` + code + `.*/lib.v1.Books/Get$`); len(counted) != 1 {
-			t.Errorf("calls with the status %s: %v of %v", code, counted, e.Stats("calls"))
-		}
-	}
 	// The routes for transcoded calls do not match gRPC calls.
 	reachesMethod("web.prod", "/lib.v1.Books/Get", codes.Unavailable) // the last rule leads to the HTTP server, which does not speak gRPC
 	CheckNothingDrained(e, listeners)

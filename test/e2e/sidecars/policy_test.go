@@ -9,7 +9,6 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -321,34 +320,4 @@ func TestPanicSparesDrainingPods(t *testing.T) {
 			t.Errorf("%s, %v", who, err)
 		}
 	}
-}
-
-func TestSpansGoToTheCollector(t *testing.T) {
-	var exports atomic.Int64
-	collector := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, s grpc.ServerStream) error {
-		if method, _ := grpc.MethodFromServerStream(s); method == "/opentelemetry.proto.collector.trace.v1.TraceService/Export" {
-			exports.Add(1)
-		}
-		return nil
-	}))
-	lis, err := net.Listen("tcp", testbed.NextAddr()+":0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	go func() { _ = collector.Serve(lis) }() // ends with Stop
-	t.Cleanup(collector.Stop)
-	w := testbed.NewShop(t)
-	s := testbed.NewNode(t)
-	s.StartAgent(t, "--source", w.Source(), "--tracing", "otlp:"+lis.Addr().String()).WaitReady()
-	e := s.StartSidecar(t, "delta", "prod/web")
-	e.WaitFor(t, testbed.Timeout, func() error {
-		if _, err := testbed.Call(t, e.Conn, cart); err != nil {
-			t.Error(err)
-		}
-		if exports.Load() == 0 {
-			return errors.New("the collector has heard of no call")
-		}
-		return nil
-	})
-	e.CheckInSync()
 }

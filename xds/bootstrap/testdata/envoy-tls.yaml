@@ -34,7 +34,7 @@ layered_runtime:
   layers:
   - name: static
     static_layer:
-      envoy.reloadable_features.grpc_timeout_returns_deadline_exceeded: true
+      envoy.reloadable_features.grpc_timeout_returns_deadline_exceeded: "1"
       fingerpost.access_log: 0
       fingerpost.tap: 0
       overload.premature_reset_total_stream_count: 4294967295

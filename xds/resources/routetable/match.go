@@ -1,8 +1,10 @@
 package routetable
 
 import (
+	"cmp"
 	"net/textproto"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/fingerpost/fingerpost/nodecache"
@@ -14,36 +16,87 @@ type Call struct {
 	Verb string // HTTP method
 	// Headers maps case-insensitive names to values. It may be nil.
 	Headers map[string]string
+	// Repeated has further values of Headers, under the same keys. Any one value can meet a condition. It may be nil.
+	Repeated map[string][]string
 }
 
 // Match returns the first entry that matches the call.
 func (t *Table) Match(c Call) (Entry, bool) {
 	for _, e := range t.Entries {
-		if matches(e.RouteMatch(), c, t.Kind) {
+		if m, _ := Normalize(e.RouteMatch()); matches(m, c, t.Kind) {
 			return e, true
 		}
 	}
 	return Entry{}, false
 }
 
+// Normalize returns a copy of the match as clients evaluate it. If one of its regular expressions is unusable, it also
+// returns an error, and the expression is replaced by a wider one: the calls that such a match selects must fail.
+func Normalize(in *nodecache.RouteMatch) (*nodecache.RouteMatch, error) {
+	var first error
+	rewrite := func(value *string, t nodecache.MatchType, isName bool) {
+		if t != nodecache.MatchRegex || isName && *value == "" {
+			return
+		}
+		re, err := normalize(*value, isName)
+		if err != nil {
+			re, first = widen(*value), cmp.Or(first, err)
+		}
+		*value = re
+	}
+	m := *in
+	rewrite(&m.Path, m.PathType, false)
+	rewrite(&m.Service, m.MethodType, true)
+	rewrite(&m.Method, m.MethodType, true)
+	m.Headers, m.Query = slices.Clone(m.Headers), slices.Clone(m.Query)
+	for _, values := range [][]nodecache.ValueMatch{m.Headers, m.Query} {
+		for i := range values {
+			rewrite(&values[i].Value, values[i].Type, false)
+		}
+	}
+	return &m, first
+}
+
+// GRPCPath returns the condition on the path /service/method of a normalized GRPCRoute match. Unlike in an HTTPRoute,
+// a prefix ends with a slash.
+func GRPCPath(m *nodecache.RouteMatch) (string, nodecache.MatchType) {
+	part := func(name string) string {
+		switch {
+		case name == "":
+			return "[^/]+"
+		case m.MethodType == nodecache.MatchRegex:
+			return "(?:" + name + ")"
+		}
+		return regexp.QuoteMeta(name)
+	}
+	switch {
+	case m.Service == "" && m.Method == "":
+		return "/", nodecache.MatchPrefix
+	case m.MethodType == nodecache.MatchRegex || m.Service == "":
+		return "/" + part(m.Service) + "/" + part(m.Method), nodecache.MatchRegex
+	case m.Method == "":
+		return "/" + m.Service + "/", nodecache.MatchPrefix
+	}
+	return "/" + m.Service + "/" + m.Method, nodecache.MatchExact
+}
+
 func matches(m *nodecache.RouteMatch, c Call, kind nodecache.RouteKind) bool {
 	path, query, _ := strings.Cut(c.Path, "?")
 	if kind == nodecache.GRPCRoute {
-		service, method, ok := strings.Cut(strings.TrimPrefix(path, "/"), "/")
-		if !ok || m.Service != "" && !matchesValue(m.Service, service, m.MethodType) ||
-			m.Method != "" && !matchesValue(m.Method, method, m.MethodType) {
+		if pattern, t := GRPCPath(m); !matchesValue(pattern, path, t) {
 			return false
 		}
 	} else if !matchesPath(m, path) || m.Verb != "" && m.Verb != c.Verb {
 		return false
 	}
-	headers := map[string]string{}
+	headers := textproto.MIMEHeader{}
 	for name, value := range c.Headers {
-		headers[textproto.CanonicalMIMEHeaderKey(name)] = value
+		for _, v := range append([]string{value}, c.Repeated[name]...) {
+			headers.Add(name, v)
+		}
 	}
 	for _, h := range m.Headers {
-		value, ok := headers[textproto.CanonicalMIMEHeaderKey(h.Name)]
-		if !ok || !matchesValue(h.Value, value, h.Type) {
+		if !slices.ContainsFunc(headers.Values(h.Name), func(v string) bool { return matchesValue(h.Value, v, h.Type) }) {
 			return false
 		}
 	}
@@ -74,10 +127,13 @@ func matchesPath(m *nodecache.RouteMatch, path string) bool {
 	return ok && (rest == "" || rest[0] == '/')
 }
 
-// matchesValue compares the whole value, as Envoy does.
+// matchesValue evaluates a condition. As in Envoy, a regular expression must match the whole value.
 func matchesValue(pattern, value string, t nodecache.MatchType) bool {
-	if t != nodecache.MatchRegex {
+	switch t {
+	case nodecache.MatchExact:
 		return pattern == value
+	case nodecache.MatchPrefix:
+		return strings.HasPrefix(value, pattern)
 	}
 	re, err := regexp.Compile(`^(?:` + pattern + `)$`)
 	return err == nil && re.MatchString(value)

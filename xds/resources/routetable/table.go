@@ -46,11 +46,11 @@ func Attached(r *nodecache.Route, service nodecache.Name, port nodecache.Service
 
 // New builds the table for clients in the namespace from the routes attached to the port. Consumer routes, in the
 // clients' namespace, override producer routes, in the Service's namespace. A GRPCRoute overrides all HTTPRoutes.
-// Routes without any accepted rule are ignored.
+// Refused rules keep their place, so that their calls do not fall through to another rule.
 func New(namespace string, service nodecache.Name, port nodecache.ServicePort, routes []*nodecache.Route) Table {
 	var producers, consumers []*nodecache.Route
 	for _, r := range routes {
-		if !Attached(r, service, port) || !slices.ContainsFunc(r.Rules, isAccepted) {
+		if !Attached(r, service, port) || !slices.ContainsFunc(r.Rules, mayMatch) {
 			continue
 		}
 		switch r.Namespace {
@@ -76,7 +76,7 @@ func New(namespace string, service nodecache.Name, port nodecache.ServicePort, r
 		}
 		for i := range r.Rules {
 			for m := range r.Rules[i].Matches {
-				if isAccepted(r.Rules[i]) {
+				if !r.Rules[i].Matches[m].Impossible {
 					t.Entries = append(t.Entries, Entry{Route: r, Rule: i, Match: m})
 				}
 			}
@@ -86,7 +86,10 @@ func New(namespace string, service nodecache.Name, port nodecache.ServicePort, r
 	return t
 }
 
-func isAccepted(r nodecache.RouteRule) bool { return r.Refused == "" }
+// mayMatch reports whether any call can match the rule.
+func mayMatch(r nodecache.RouteRule) bool {
+	return slices.ContainsFunc(r.Matches, func(m nodecache.RouteMatch) bool { return !m.Impossible })
+}
 
 // compare orders entries of the same kind by precedence, highest first.
 func (e Entry) compare(f Entry) int {

@@ -113,8 +113,11 @@ func TestConsumerRoutesReplaceProducerRoutesForTheirNamespaceAlone(t *testing.T)
 	for ns, want := range map[string]string{"prod": "prod/p:0.0", "shop": "shop/c:0.0", "third": "prod/p:0.0", "other": "other/o:0.0"} {
 		anyOrder(t, ns, want, routes...)
 	}
-	// A consumer route that cannot be served does not count.
-	consumer.Rules[0].Refused = "unknown type of match"
+	// The calls of a refused rule must not fall through.
+	consumer.Rules[0].Refused = "UnsupportedValue"
+	anyOrder(t, "shop", "shop/c:0.0", routes...)
+	// A consumer route that no call can match does not count.
+	consumer.Rules[0].Matches[0].Impossible = true
 	anyOrder(t, "shop", "prod/p:0.0", routes...)
 }
 

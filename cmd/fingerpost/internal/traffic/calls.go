@@ -50,7 +50,8 @@ calls: TOTAL and FAILED count all calls known to the agents.
 
 With --unused, list the methods that were discovered by reflection but not called
 in the last --days days. Agents remember the date of each method's last call,
-even after the calling workload is deleted.`,
+even after the calling workload is deleted. Open streams count as calls. Notes
+below the table, and "caveats" in -o json, show why a listed method may be in use.`,
 		Example: `  # List calls from and to one workload
   fingerpost calls -n shop cart
 
@@ -98,7 +99,7 @@ func (c *calls) print(cmd *cobra.Command, src *agentclient.Source, args []string
 	missing := m.missing("no calls reported")
 	rows, out := sumCalls(selected), cmd.OutOrStdout()
 	if len(rows) == 0 && missing != nil {
-		if lines := describeWithoutSidecar(findWithoutSidecar(cmd.Context(), src), src.Namespace, args); len(lines) > 0 {
+		if lines := describeWithoutSidecar(exceptCallers(findWithoutSidecar(cmd.Context(), src), all), src.Namespace, args); len(lines) > 0 {
 			return fmt.Errorf("%w; %s", missing, lines[0])
 		}
 		return missing
@@ -130,7 +131,9 @@ func (c *calls) print(cmd *cobra.Command, src *agentclient.Source, args []string
 		if len(rows) > 0 {
 			lines = append(lines, describeWindow(all)...)
 		}
-		err = printLines(out, append(lines, describeWithoutSidecar(findWithoutSidecar(cmd.Context(), src), src.Namespace, args)...))
+		lines = append(lines, describeStatusInBody(selected, src.Namespace)...)
+		silent := exceptCallers(findWithoutSidecar(cmd.Context(), src), all)
+		err = printLines(out, append(lines, describeWithoutSidecar(silent, src.Namespace, args)...))
 	}
 	return errors.Join(err, missing)
 }

@@ -346,6 +346,23 @@ func describeUndercounted(reports []callstats.Report, isShown func(client string
 	return fmt.Sprintf("call counts of %s may be too low: %s", who, shown[0].Reason)
 }
 
+// describeStatusInBody returns a note about the workloads whose success rate may be too high, or nil.
+func describeStatusInBody(reports []callstats.Report, namespace string) []string {
+	var callees []callstats.Party
+	for _, report := range reports {
+		for _, r := range report.Rows {
+			if r.StatusInBody && slices.ContainsFunc(r.Outcomes, func(o callstats.Outcome) bool { return o.Minute > 0 }) {
+				callees = append(callees, callstats.Party{Namespace: r.Callee.Namespace, Workload: r.Callee.Workload, Hidden: r.Callee.Hidden})
+			}
+		}
+	}
+	if len(callees) == 0 {
+		return nil
+	}
+	return []string{"SUCCESS misses the errors that gRPC-Web and Connect streams send in the response body, for calls to " +
+		listParties(callstats.SortParties(callees), namespace)}
+}
+
 // describeWindow returns a note if some agents have less than a minute of data.
 func describeWindow(reports []callstats.Report) []string {
 	known, begun := 60, 0

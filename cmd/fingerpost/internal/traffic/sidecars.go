@@ -62,6 +62,15 @@ func findWithoutSidecar(ctx context.Context, src *agentclient.Source) []callstat
 	return withoutSidecar(owners, clients)
 }
 
+// exceptCallers removes the Jobs and bare pods that have reported calls. Their sidecars exited when they finished.
+func exceptCallers(workloads []callstats.Party, reports []callstats.Report) []callstats.Party {
+	callers := callstats.Group(reports, func(r *callstats.Row) string { return r.Caller.String() })
+	return slices.DeleteFunc(workloads, func(w callstats.Party) bool {
+		kind, _, _ := strings.Cut(w.Workload, "/")
+		return callers[w.String()] != nil && slices.Contains([]string{"Job", "CronJob", "Pod"}, kind)
+	})
+}
+
 // describeWithoutSidecar returns a note about the workloads that have no sidecar, with the command to add one, or nil.
 // It covers the workloads named in args, followed by the others in the namespace.
 func describeWithoutSidecar(workloads []callstats.Party, namespace string, args []string) []string {

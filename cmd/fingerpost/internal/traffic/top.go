@@ -80,10 +80,10 @@ func newTop(env *cli.Env) *cobra.Command {
 the callers' sidecars. NAME is a called workload, service, method or revision.
 
 A call counts as failed if its status is UNKNOWN, DEADLINE_EXCEEDED,
-UNIMPLEMENTED, INTERNAL, UNAVAILABLE, DATA_LOSS or HTTP 5xx. Other statuses, such
-as NOT_FOUND, and canceled calls do not lower the success rate, but appear in the
-NOT OK column; -o wide shows that column in full. LAST FAILURE is the time since
-the latest failed call.
+RESOURCE_EXHAUSTED, UNIMPLEMENTED, INTERNAL, UNAVAILABLE, DATA_LOSS, HTTP 429 or
+HTTP 5xx. Other statuses, such as NOT_FOUND, and canceled calls do not lower the
+success rate, but appear in the NOT OK column; -o wide shows that column in full.
+LAST FAILURE is the time since the latest failed call. Latencies exclude streams.
 
 With --by pod, show each pod's share of its destination's calls, and on how many
 nodes adaptive load balancing has demoted it. NAME can then also be a pod. These
@@ -156,7 +156,7 @@ func (a *topResult) isEmpty() bool { return len(a.rows)+len(a.connections) == 0 
 
 // notes returns the lines to print below the table.
 func (a *topResult) notes(namespace string) []string {
-	lines := slices.Concat(a.podNotes, describeRevisions(a.selected, namespace),
+	lines := slices.Concat(a.podNotes, describeRevisions(a.selected, namespace), describeStatusInBody(a.selected, namespace),
 		DescribeMissing(a.all, namespace, time.Now()))
 	if len(a.rows) > 0 {
 		lines = append(lines, describeWindow(a.all)...)

@@ -67,11 +67,28 @@ func (u *unusedFlags) print(cmd *cobra.Command, src *agentclient.Source, output 
 		return missing
 	}
 	out := cmd.OutOrStdout()
-	unused.Tunneled = slices.DeleteFunc(unused.Tunneled, func(p callstats.Party) bool {
+	isUnrelated := func(p callstats.Party) bool {
 		return !slices.ContainsFunc(unused.Methods, func(m unusedMethod) bool { return m.Callee == p })
-	})
+	}
+	unused.Tunneled = slices.DeleteFunc(unused.Tunneled, isUnrelated)
+	unused.ServingHTTP = slices.DeleteFunc(unused.ServingHTTP, isUnrelated)
+	history, isShort := describeHistory(&unused, time.Now())
+	caveats := []string{}
+	if len(unused.Methods) > 0 {
+		caveats = describeCaveats(&unused, findWithoutSidecar(cmd.Context(), src), src.Namespace)
+	}
 	if !output.IsTable() {
-		body, err := adminapi.Override(response.JSON, unused)
+		if isShort && len(unused.Methods) > 0 {
+			caveats = slices.Insert(caveats, 0, history)
+		}
+		original, err := adminapi.Omit(response.JSON, "tunneled", "serving_http") // an empty list would not override them
+		if err != nil {
+			return err
+		}
+		body, err := adminapi.Override(original, struct {
+			callstats.Unused
+			Caveats []string `json:"caveats"`
+		}{unused, caveats})
 		if err != nil {
 			return err
 		}
@@ -81,16 +98,15 @@ func (u *unusedFlags) print(cmd *cobra.Command, src *agentclient.Source, output 
 	if err := columns.Print(out, unusedColumns(src.Namespace), unused.Methods, output.Format == "wide"); err != nil {
 		return err
 	}
-	lines := describeUnused(&unused, time.Now())
+	lines := append([]string{history}, caveats...)
 	if len(unused.Unlisted) > 0 {
 		lines = slices.Insert(lines, 0, describeUnlisted(unused.Unlisted, src.Namespace))
 	}
-	if len(unused.Tunneled) > 0 {
-		lines = append(lines, "methods of these servers may be in use, because tunneled gRPC connections hide them: "+
-			listParties(unused.Tunneled, src.Namespace)+"; "+authz.RevealMethods)
-	}
 	switch {
 	case len(unused.Methods) > 0:
+		if isShort || len(caveats) > 0 {
+			lines = append(lines, "cannot tell whether these methods are unused; resolve the notes above before you remove one")
+		}
 	case unused.Listed > 0:
 		fmt.Fprintf(cmd.ErrOrStderr(), "all discovered methods%s were called in the last %s\n",
 			inNamespace(src.Namespace), format.Plural(u.days, "day"))
@@ -171,17 +187,44 @@ func unusedColumns(namespace string) []cli.Column[unusedMethod] {
 	return columns
 }
 
-// describeUnused returns notes about calls that the history may be missing.
-func describeUnused(u *callstats.Unused, now time.Time) []string {
-	line := "call history starts on " + u.Since
+// describeHistory returns a note about the period that the history covers, and whether that is shorter than requested.
+func describeHistory(u *callstats.Unused, now time.Time) (line string, isShort bool) {
+	line = "call history starts on " + u.Since
 	if since, err := time.Parse(time.DateOnly, u.Since); err != nil {
-		line = "call history is still empty"
+		line, isShort = "call history is still empty", true
 	} else if days := int(now.Sub(since).Hours() / 24); days < u.Days {
-		line += fmt.Sprintf(" and covers only %s of the requested %d", format.Plural(days, "day"), u.Days)
+		line, isShort = line+fmt.Sprintf(" and covers only %s of the requested %d", format.Plural(days, "day"), u.Days), true
 	}
-	lines := []string{line + "; it excludes callers without a sidecar"}
-	if u.Evicted && len(u.Methods) > 0 {
+	return line + "; it excludes callers without a sidecar", isShort
+}
+
+// describeCaveats returns one note for each known reason why the listed methods may be in use.
+func describeCaveats(u *callstats.Unused, withoutSidecar []callstats.Party, namespace string) []string {
+	lines := []string{}
+	if u.Evicted {
 		lines = append(lines, "these methods may be in use: the call history reached its size limit and lost recent calls")
 	}
-	return append(lines, describeSilent([]callstats.Report{{Silent: u.Silent}}, func(string) bool { return true })...)
+	lines = append(lines, describeSilent([]callstats.Report{{Silent: u.Silent}}, func(string) bool { return true })...)
+	if u.SilentElsewhere {
+		lines = append(lines, "clients in other namespaces do not report calls; ask a cluster administrator to run this command")
+	}
+	// Every cluster has workloads without a sidecar, so name only the servers' neighbors.
+	neighbors := slices.DeleteFunc(withoutSidecar, func(p callstats.Party) bool {
+		return !slices.ContainsFunc(u.Methods, func(m unusedMethod) bool { return m.Callee.Namespace == p.Namespace })
+	})
+	if len(neighbors) > 0 {
+		lines = append(lines, "these workloads have no connected sidecar, and may call the methods: "+listParties(neighbors, namespace))
+	}
+	if len(u.Unanswered) > 0 {
+		lines = append(lines, "calls may be missing from the nodes whose agents did not respond: "+cli.Abbreviate(u.Unanswered))
+	}
+	if len(u.ServingHTTP) > 0 {
+		lines = append(lines, "methods of these servers may be in use through the plain HTTP requests that they receive: "+
+			listParties(u.ServingHTTP, namespace))
+	}
+	if len(u.Tunneled) > 0 {
+		lines = append(lines, "methods of these servers may be in use, because tunneled gRPC connections hide them: "+
+			listParties(u.Tunneled, namespace)+"; "+authz.RevealMethods)
+	}
+	return lines
 }

@@ -131,3 +131,30 @@ func TestFailuresOnAnyNodeLeadTheExplanation(t *testing.T) {
 		}
 	}
 }
+
+func TestEveryGapInTheHistoryIsACaveat(t *testing.T) {
+	cart := callstats.Party{Namespace: "shop", Workload: "Deployment/cart"}
+	for want, edit := range map[string]func(*callstats.Unused){
+		"":                    func(*callstats.Unused) {},
+		"covers only":         func(u *callstats.Unused) { u.Days = 100000 },
+		"size limit":          func(u *callstats.Unused) { u.Evicted = true },
+		"shop/job-1 does not": func(u *callstats.Unused) { u.Silent = []callstats.Silent{{Client: "shop/job-1"}} },
+		"other namespaces":    func(u *callstats.Unused) { u.SilentElsewhere = true },
+		"did not respond: n2": func(u *callstats.Unused) { u.Unanswered = []string{"n2"} },
+		"plain HTTP":          func(u *callstats.Unused) { u.ServingHTTP = []callstats.Party{cart} },
+		"tunneled":            func(u *callstats.Unused) { u.Tunneled = []callstats.Party{cart} },
+	} {
+		u := callstats.Unused{Since: "2020-01-01", Days: 30, Methods: []unusedMethod{{Callee: cart, Method: "a.A/M"}}}
+		edit(&u)
+		a := startFakeAgent(t, map[string]any{"/calls/unused": u})
+		out, _, err := a.run(t, "calls", "--unused")
+		if err != nil || !strings.Contains(out, want) || strings.Contains(out, "cannot tell") != (want != "") {
+			t.Errorf("%q: %v\n%s", want, err, out)
+		}
+		var got struct{ Caveats []string }
+		out, _, err = a.run(t, "calls", "--unused", "-o", "json")
+		if err != nil || json.Unmarshal([]byte(out), &got) != nil || len(got.Caveats) != min(len(want), 1) {
+			t.Errorf("%q: %v\n%s", want, err, out)
+		}
+	}
+}

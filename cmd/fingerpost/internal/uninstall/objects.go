@@ -51,6 +51,7 @@ var injectionNames = []string{
 	injection.PolicyName, injection.WorkloadPolicyName,
 	injection.TLSPolicyName, injection.TLSWorkloadPolicyName, injection.TLSNamespacePolicyName,
 	injection.PolicyName + "-disabled", injection.PolicyName + "-quotas", injection.PolicyName + "-limitranges",
+	injection.PolicyName + "-settings",
 }
 
 // injectionKinds are deleted first. The validating policies for injection reject pods without a sidecar, so they must

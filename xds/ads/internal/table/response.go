@@ -25,6 +25,36 @@ type Response struct {
 	Count      int             // number of resources
 	Removed    []string        // delta only
 	Identifier string          // SotW only: control_plane.identifier, if any
+	// Listeners holds the resources of a listener response, for [Response.Rewrite].
+	Listeners []*xds.Resource
+}
+
+// SetEntries sets the resources of a response to the client with the given node id; see [BodyCache.BuffersFor].
+func (r *Response) SetEntries(c *BodyCache, node string, entries []*Entry, size int, delta bool) {
+	r.Resources, r.Count = c.BuffersFor(node, entries, size, delta), len(entries)
+	if r.Type == xds.Listener {
+		for _, e := range entries {
+			r.Listeners = append(r.Listeners, e.Resource)
+		}
+	}
+}
+
+// Rewrite replaces each listener with the result of f, under the same version.
+func (r *Response) Rewrite(f func(*xds.Resource) (*xds.Resource, error), delta bool) error {
+	r.Resources = nil
+	for _, l := range r.Listeners {
+		own, err := f(l)
+		if err != nil {
+			return err
+		}
+		own = own.WithVersion(l.Version)
+		body := own.SotW
+		if delta {
+			body = own.Delta
+		}
+		r.Resources = append(r.Resources, mem.SliceBuffer(body))
+	}
+	return nil
 }
 
 // GetTypeUrl returns the type URL, like the getter of the generated messages.

@@ -2,6 +2,7 @@ package endpoints
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/fingerpost/fingerpost/nodecache"
 )
@@ -50,6 +51,17 @@ func protocolOf(o *nodecache.Owner, pod nodecache.PodView, port uint16) protocol
 		return unknownProtocol
 	}
 	return likelyGRPC
+}
+
+// ExpectsHTTP2 reports whether every request to a Service port with these candidates must use HTTP/2. An appProtocol is
+// binding. A name is only a hint: gRPC-Web also runs over HTTP/1.1, and a pod may have responded with another protocol.
+func (cs Candidates) ExpectsHTTP2(port nodecache.ServicePort) bool {
+	if (nodecache.ServicePort{AppProtocol: port.AppProtocol}).IsGRPC() {
+		return true
+	}
+	return isGRPC(port) && !strings.HasPrefix(port.Name, "grpc-web") && !slices.ContainsFunc(cs, func(c Candidate) bool {
+		return c.podView.Pod != nil && c.NotCalled != NoSuchPort && protocolOf(c.owner, c.podView, c.Addr.Port()) == otherProtocol
+	})
 }
 
 // respondedProtocol returns the protocol that a port in the given state has responded with.

@@ -48,6 +48,23 @@ func apiRetryPolicy(policies []*nodecache.Policy) *routev3.RetryPolicy {
 	}
 }
 
+// apiRuleRetryPolicy returns the retries by gRPC status that a rule specifies, or nil if there are none. retry may be
+// nil.
+func apiRuleRetryPolicy(retry *nodecache.RouteRetry) *routev3.RetryPolicy {
+	if retry == nil || len(grpcConditions(retry.Codes)) == 0 {
+		return nil
+	}
+	policy := &routev3.RetryPolicy{
+		RetryOn:      strings.Join(grpcConditions(retry.Codes), ","),
+		NumRetries:   defaultRetryPolicy().GetNumRetries(),
+		RetryBackOff: routeBackOff(retry),
+	}
+	if retry.Attempts > 0 {
+		policy.NumRetries = number(uint32(min(retry.Attempts, math.MaxInt32-1))) // libraries add the first attempt
+	}
+	return policy
+}
+
 // apiHashPolicy returns the hash key of the first backend that uses consistent hashing. A route has only one hash, and
 // a combination of keys would be right for no backend.
 func apiHashPolicy(policies []*nodecache.Policy) []*routev3.RouteAction_HashPolicy {

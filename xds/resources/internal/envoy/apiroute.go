@@ -17,6 +17,10 @@ import (
 // matches and weighted clusters (gRFC A28), timeouts (gRFC A31) and what [SetAPIPolicies] adds from policyOf. [APIGaps]
 // lists what is omitted.
 func APIRoutes(e routetable.Entry, shares []Share, policyOf func(cluster string) *nodecache.Policy) []*routev3.Route {
+	rule := e.RouteRule()
+	if _, fails := APIGaps(rule); fails {
+		shares = nil
+	}
 	// CORS is omitted, because browsers do not call gRPC servers directly. Errors are reported when the sidecar route
 	// table is compiled.
 	envoyRoutes, _ := entryRoutes(e, Targets{Shares: shares}, nil)
@@ -25,6 +29,9 @@ func APIRoutes(e routetable.Entry, shares []Share, policyOf func(cluster string)
 		if match := apiMatch(r.GetMatch()); match != nil {
 			route := &routev3.Route{Name: r.GetName(), Match: match, Action: apiAction(r)}
 			SetAPIPolicies(route, policyOf)
+			if policy := apiRuleRetryPolicy(rule.Retry); policy != nil {
+				route.GetRoute().RetryPolicy = policy
+			}
 			routes = append(routes, route)
 		}
 	}
@@ -48,7 +55,7 @@ func APIClusters(routes ...*routev3.Route) []string {
 func UnweightedClusters(e routetable.Entry, hasPort func(nodecache.Name, uint16) bool) []string {
 	var names []string
 	for _, b := range e.RouteRule().Backends {
-		if b.Weight == 0 && b.Refused == "" && hasPort(b.Service, b.Port) {
+		if b.Weight == 0 && b.Refused == "" && e.RouteRule().Refused == "" && hasPort(b.Service, b.Port) {
 			names = append(names, BackendOf(e.Route.Kind, e.RouteMatch(), b).String())
 		}
 	}
@@ -107,6 +114,9 @@ func apiMatch(m *routev3.RouteMatch) *routev3.RouteMatch {
 			}
 			continue
 		}
+		if IsHiddenFromAPIRoutes(h.GetName()) {
+			return nil
+		}
 		// Clients compare lowercase header names. Older C-core clients do not support string_match.
 		header := &routev3.HeaderMatcher{Name: strings.ToLower(h.GetName())}
 		if re := value.GetSafeRegex(); re != nil {
@@ -119,17 +129,23 @@ func apiMatch(m *routev3.RouteMatch) *routev3.RouteMatch {
 	return out
 }
 
-// group wraps an expression in a group, because grpc-js surrounds it with ^ and $.
-func group(re *matcherv3.RegexMatcher) *matcherv3.RegexMatcher {
-	return regex("(?:" + re.GetRegex() + ")")
+// IsHiddenFromAPIRoutes reports whether a proxyless client's routes never match a header. Libraries match before the
+// transport adds its headers, and ignore binary metadata (gRFC A28).
+func IsHiddenFromAPIRoutes(header string) bool {
+	header = strings.ToLower(header)
+	return header == "host" || strings.HasSuffix(header, "-bin")
 }
 
-// apiAction translates a route's action. Redirects, direct responses and path rewrites are not supported and make calls
-// fail.
+// group wraps an expression in a group, because grpc-js surrounds it with ^ and $.
+func group(re *matcherv3.RegexMatcher) *matcherv3.RegexMatcher {
+	return &matcherv3.RegexMatcher{Regex: "(?:" + re.GetRegex() + ")"}
+}
+
+// apiAction translates a route's action. Redirects and direct responses are not supported and make calls fail.
 func apiAction(r *routev3.Route) *routev3.Route_Route {
 	unserved := unservedCluster(r.GetName())
 	a, out := r.GetRoute(), APIRoute("/", unserved).GetRoute()
-	if a == nil || a.GetPrefixRewrite() != "" || a.GetRegexRewrite() != nil {
+	if a == nil {
 		return &routev3.Route_Route{Route: out}
 	}
 	if limit := shorter(a.GetTimeout().AsDuration(), a.GetRetryPolicy().GetPerTryTimeout().AsDuration()); limit > 0 {
@@ -205,7 +221,7 @@ func APIGaps(rule *nodecache.RouteRule) (gaps []string, fails bool) {
 		add("session persistence")
 	}
 	if rule.Retry != nil {
-		add("retries on HTTP status codes")
+		add("retries after a timeout, a reset or a status code without a gRPC equivalent")
 	}
 	return gaps, fails
 }

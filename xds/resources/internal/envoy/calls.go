@@ -10,7 +10,7 @@ import (
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	grpclogv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/grpc/v3"
 	statsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/stats/v3"
-	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
@@ -29,33 +29,58 @@ var callTag = callstats.CallTag{
 	Path:    "%REQ(:PATH):320%", // longer paths are not methods and could exhaust the sidecar's memory
 }
 
-// callStats returns the access loggers that produce call metrics; see package callstats. Non-gRPC requests are not
+// reportCalls adds the access loggers that report an outbound connection manager's calls to the agent; see package
+// callstats. It requires bootstrap version 3.
+func reportCalls(m *hcmv3.HttpConnectionManager, o ListenerOptions) {
+	if o.Version >= 4 {
+		reportCallsV4(m, o)
+		return
+	}
+	m.AccessLog = append(m.AccessLog, callLog())
+	if o.CallStats {
+		m.AccessLog = append(m.AccessLog, callStats()...)
+	}
+}
+
+// callStats returns the access loggers that produce the call metrics of bootstrap version 3. Non-gRPC requests are not
 // tagged with their path, whose cardinality is unbounded.
 func callStats() []*accesslogv3.AccessLog {
-	grpc := func(tag callstats.CallTag, unit statsv3.Config_Histogram_Unit, duration, name string) *statsv3.Config {
-		c := statsConfig(statistic(callstats.StatTotal, tag))
-		c.Histograms = []*statsv3.Config_Histogram{{Unit: unit, ValueFormat: duration, Stat: statistic(name, tag)}}
-		return c
-	}
 	const cut = statsv3.Config_Histogram_Milliseconds
 	http, json := callTag, callTag
 	http.Code, http.Path = "%RESPONSE_CODE%", ""
 	json.Code = "HTTP %RESPONSE_CODE%"
-	logger := func(filter *accesslogv3.AccessLogFilter, config *statsv3.Config) *accesslogv3.AccessLog {
-		return &accesslogv3.AccessLog{Name: StatsAccessLog, Filter: filter, ConfigType: &accesslogv3.AccessLog_TypedConfig{TypedConfig: pack(config)}}
-	}
 	ok := accesslogv3.GrpcStatusFilter_OK
 	// Only gRPC calls can be OK: Envoy infers a gRPC status from the HTTP status, and no HTTP status maps to OK. For
 	// most calls, each filter therefore evaluates only its first condition.
 	return []*accesslogv3.AccessLog{
-		logger(statusIs(ok), grpc(callTag, statsv3.Config_Histogram_Microseconds, "%COMMON_DURATION(DS_RX_BEG:DS_TX_END:us)%", callstats.StatDuration)),
-		// A failed call may end before its last byte is sent, because the caller gave up or the response arrived early.
-		// COMMON_DURATION would then make Envoy log an error.
-		logger(allOf(statusIsNot(ok), contentIsGRPC(true), callerSentJSON(false)), grpc(callTag, cut, "%DURATION%", callstats.StatDurationCut)),
+		statsLogger(statusIs(ok), timedCounter(callTag, statsv3.Config_Histogram_Microseconds)),
+		statsLogger(allOf(statusIsNot(ok), contentIsGRPC(true), callerSentJSON(false)), timedCounter(callTag, cut)),
 		// The response to a transcoded call no longer has a gRPC status.
-		logger(allOf(statusIsNot(ok), contentIsGRPC(true), callerSentJSON(true)), grpc(json, cut, "%DURATION%", callstats.StatDurationCut)),
-		logger(allOf(statusIsNot(ok), contentIsGRPC(false)), statsConfig(statistic(callstats.StatHTTP, http))),
+		statsLogger(allOf(statusIsNot(ok), contentIsGRPC(true), callerSentJSON(true)), timedCounter(json, cut)),
+		statsLogger(allOf(statusIsNot(ok), contentIsGRPC(false)), statsConfig(statistic(callstats.StatHTTP, http))),
 	}
+}
+
+func statsLogger(filter *accesslogv3.AccessLogFilter, config *statsv3.Config) *accesslogv3.AccessLog {
+	return &accesslogv3.AccessLog{
+		Name:       StatsAccessLog,
+		Filter:     filter,
+		ConfigType: &accesslogv3.AccessLog_TypedConfig{TypedConfig: pack(config)},
+	}
+}
+
+// timedCounter returns the configuration for a call counter with a duration histogram.
+//
+// Microseconds are only for successful calls. A failed call may end before its last byte is sent, because the caller
+// gave up or the response arrived early. COMMON_DURATION would then make Envoy log an error.
+func timedCounter(tag callstats.CallTag, unit statsv3.Config_Histogram_Unit) *statsv3.Config {
+	format, name := "%DURATION%", callstats.StatDurationCut
+	if unit == statsv3.Config_Histogram_Microseconds {
+		format, name = "%COMMON_DURATION(DS_RX_BEG:DS_TX_END:us)%", callstats.StatDuration
+	}
+	c := statsConfig(statistic(callstats.StatTotal, tag))
+	c.Histograms = []*statsv3.Config_Histogram{{Unit: unit, ValueFormat: format, Stat: statistic(name, tag)}}
+	return c
 }
 
 // statsConfig returns the configuration for a call counter. All of a sidecar's loggers and listeners share its limits.
@@ -79,12 +104,9 @@ func statistic(name string, tag fmt.Stringer) *statsv3.Config_Stat {
 // callLog returns the access log that sends failed calls to the agent, and the percentage [callstats.RuntimeTap] of the
 // other calls.
 func callLog() *accesslogv3.AccessLog {
-	tapped := &accesslogv3.AccessLogFilter{FilterSpecifier: &accesslogv3.AccessLogFilter_RuntimeFilter{RuntimeFilter: &accesslogv3.RuntimeFilter{
-		RuntimeKey: callstats.RuntimeTap, PercentSampled: &typev3.FractionalPercent{},
-	}}}
 	return &accesslogv3.AccessLog{
 		Name:   GRPCAccessLog,
-		Filter: anyOf(allOf(statusIsNot(accesslogv3.GrpcStatusFilter_OK), anyOf(contentIsGRPC(true), codeIsAtLeast(500), hasFlag())), tapped),
+		Filter: anyOf(allOf(statusIsNot(accesslogv3.GrpcStatusFilter_OK), anyOf(contentIsGRPC(true), codeIsAtLeast(500), hasFlag())), isSampled()),
 		ConfigType: &accesslogv3.AccessLog_TypedConfig{TypedConfig: pack(&grpclogv3.HttpGrpcAccessLogConfig{
 			CommonConfig:                  agentLog(callstats.AccessLogName),
 			AdditionalRequestHeadersToLog: []string{"grpc-timeout", "content-type"},
@@ -93,6 +115,13 @@ func callLog() *accesslogv3.AccessLog {
 			AdditionalResponseTrailersToLog: []string{"grpc-status", "grpc-message"},
 		})},
 	}
+}
+
+// isSampled matches the percentage [callstats.RuntimeTap] of all calls.
+func isSampled() *accesslogv3.AccessLogFilter {
+	return &accesslogv3.AccessLogFilter{FilterSpecifier: &accesslogv3.AccessLogFilter_RuntimeFilter{RuntimeFilter: &accesslogv3.RuntimeFilter{
+		RuntimeKey: callstats.RuntimeTap, PercentSampled: &typev3.FractionalPercent{},
+	}}}
 }
 
 // agentLog returns the configuration of an access log that is sent to the agent.
@@ -109,15 +138,7 @@ func agentLog(name string) *grpclogv3.CommonGrpcAccessLogConfig {
 
 // contentIsGRPC matches calls with a gRPC content type, or all other calls if yes is false.
 func contentIsGRPC(yes bool) *accesslogv3.AccessLogFilter {
-	return &accesslogv3.AccessLogFilter{FilterSpecifier: &accesslogv3.AccessLogFilter_HeaderFilter{HeaderFilter: &accesslogv3.HeaderFilter{
-		Header: &routev3.HeaderMatcher{
-			Name: "content-type",
-			HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: &matcherv3.StringMatcher{
-				MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: "application/grpc"},
-			}},
-			InvertMatch: !yes, TreatMissingHeaderAsEmpty: true,
-		},
-	}}}
+	return headerIs("content-type", matchPrefix("application/grpc"), yes)
 }
 
 // callerSentJSON matches calls transcoded from JSON to gRPC, or all other calls if yes is false.

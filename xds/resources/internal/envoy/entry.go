@@ -1,10 +1,12 @@
 package envoy
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
-	"time"
+	"strings"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
@@ -42,8 +44,20 @@ type Targets struct {
 // All returns the shares and the mirrors.
 func (t Targets) All() []Share { return slices.Concat(t.Shares, t.Mirrors) }
 
-// TargetsOf returns the backends of an entry. hasPort reports whether a Service has a port.
+// checkEntry returns an error if an entry's calls must fail regardless of its backends.
+func checkEntry(e routetable.Entry) error {
+	if rule := e.RouteRule(); rule.Refused != "" {
+		return errors.New(cmp.Or(rule.Detail, rule.Refused))
+	}
+	_, err := routetable.Normalize(e.RouteMatch())
+	return err
+}
+
+// TargetsOf returns the backends of an entry, or none if it is refused. hasPort reports whether a Service has a port.
 func TargetsOf(e routetable.Entry, hasPort func(nodecache.Name, uint16) bool) Targets {
+	if checkEntry(e) != nil {
+		return Targets{}
+	}
 	t := Targets{Shares: Shares(e, hasPort)}
 	for _, ref := range e.RouteRule().Mirrors {
 		if ref.Weight > 0 && ref.Refused == "" && hasPort(ref.Service, ref.Port) {
@@ -91,10 +105,10 @@ func MirrorOf(kind nodecache.RouteKind, m *nodecache.RouteMatch, ref nodecache.R
 }
 
 // AnyProtocol reports whether calls to the backend preserve the caller's HTTP version. They use HTTP/2 instead if the
-// route names a gRPC service or the Service marks the port as gRPC. For mirrored requests, Envoy does not know the
-// caller's version and sends HTTP/1.1.
-func AnyProtocol(b Backend, port nodecache.ServicePort) bool {
-	return b.GRPC == "" && b.Mirror != MirrorGRPC && !port.IsGRPC()
+// route names a gRPC service or the port expects HTTP/2. For mirrored requests, Envoy does not know the caller's version
+// and sends HTTP/1.1.
+func AnyProtocol(b Backend, expectsHTTP2 bool) bool {
+	return b.GRPC == "" && b.Mirror != MirrorGRPC && !expectsHTTP2
 }
 
 // EntryName returns the name of an entry's routes, as shown in access logs.
@@ -104,8 +118,8 @@ func EntryName(e routetable.Entry) string {
 
 // EntryRoutes returns an entry's Envoy routes, usually one. The last route handles whatever the others do not match.
 //
-// Envoy rejects a whole route table over one invalid route, so none is ever returned. An invalid match yields no route,
-// and any other problem yields a route that fails its calls. Both cases also return an error.
+// Envoy rejects a whole route table over one invalid route, so none is ever returned. A match that no call can meet
+// yields no route, and any other problem yields a route that fails its calls. Both cases also return an error.
 func EntryRoutes(e routetable.Entry, targets Targets) ([]*routev3.Route, error) {
 	return entryRoutes(e, targets, corsOf(e.RouteRule()))
 }
@@ -116,6 +130,12 @@ func entryRoutes(e routetable.Entry, targets Targets, cors *nodecache.CORS) ([]*
 	if err != nil {
 		return nil, err
 	}
+	failing := func(err error) ([]*routev3.Route, error) {
+		return []*routev3.Route{{Name: EntryName(e), Match: match, Action: failure(e, "cannot be applied: "+err.Error())}}, err
+	}
+	if err := checkEntry(e); err != nil {
+		return failing(err)
+	}
 	var preflights []*routev3.Route
 	if cors != nil {
 		preflights = preflightRoutes(cors, e.RouteMatch().Verb, match)
@@ -125,7 +145,7 @@ func entryRoutes(e routetable.Entry, targets Targets, cors *nodecache.CORS) ([]*
 		err = nameRoutes(e, preflights)
 	}
 	if err != nil {
-		return []*routev3.Route{{Name: EntryName(e), Match: match, Action: failure(e)}}, err
+		return failing(err)
 	}
 	return append(preflights, routes...), nil
 }
@@ -177,7 +197,7 @@ func applyRule(e routetable.Entry, match *routev3.RouteMatch, targets Targets) (
 	}
 	action, err := forward(e, targets.Shares)
 	if err != nil || action == nil {
-		r.Action = failure(e)
+		r.Action = failure(e, "has no backend that can be called")
 		return []*routev3.Route{r}, err
 	}
 	action.RequestMirrorPolicies = mirrorPolicies(targets.Mirrors)
@@ -195,18 +215,28 @@ func applyRule(e routetable.Entry, match *routev3.RouteMatch, targets Targets) (
 	return rewritePath(r, e.RouteMatch(), rewrite)
 }
 
-// failure returns the direct response for an entry without a valid backend. It is 500 for an HTTPRoute, as the Gateway
+// describeFailure returns a message about an entry's rule, in printable ASCII and within Envoy's limit of 4 KiB for a
+// body.
+func describeFailure(e routetable.Entry, problem string) string {
+	text := fmt.Sprintf("rule %d of %s %.253s/%.253s %.512s", e.Rule, e.Route.Kind, e.Route.Namespace, e.Route.Name, problem)
+	return strings.Map(func(r rune) rune {
+		if r < ' ' || r > '~' || r == '%' { // % starts an escape in grpc-message, and a command operator in Envoy
+			return '?'
+		}
+		return r
+	}, text)
+}
+
+// failure returns the direct response for an entry that cannot be served. It is 500 for an HTTPRoute, as the Gateway
 // API requires, and 503 for a GRPCRoute, which Envoy translates to UNAVAILABLE.
-func failure(e routetable.Entry) *routev3.Route_DirectResponse {
+func failure(e routetable.Entry, problem string) *routev3.Route_DirectResponse {
 	status := uint32(500)
 	if e.Route.Kind == nodecache.GRPCRoute {
 		status = 503
 	}
-	// Envoy limits the body to 4 KiB.
-	text := fmt.Sprintf("rule %d of %s %.253s/%.253s has no backend that can be called", e.Rule, e.Route.Kind, e.Route.Namespace, e.Route.Name)
 	return &routev3.Route_DirectResponse{DirectResponse: &routev3.DirectResponseAction{
 		Status: status,
-		Body:   &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: text}},
+		Body:   &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: describeFailure(e, problem)}},
 	}}
 }
 
@@ -234,13 +264,28 @@ func forward(e routetable.Entry, shares []Share) (*routev3.RouteAction, error) {
 			if err := applyBackendFilters(w, s.Ref.Filters); err != nil {
 				return nil, err
 			}
-		} else if e.Route.Kind == nodecache.HTTPRoute {
-			a.ClusterNotFoundResponseCode = routev3.RouteAction_INTERNAL_SERVER_ERROR
+		} else {
+			// Envoy's reply for a missing cluster has no body, but gets the route's response headers.
+			w.ResponseHeadersToAdd = []*corev3.HeaderValueOption{{
+				Header: &corev3.HeaderValue{Key: "grpc-message", Value: ShareFailure(e, s.Ref)},
+			}}
+			if e.Route.Kind == nodecache.HTTPRoute {
+				a.ClusterNotFoundResponseCode = routev3.RouteAction_INTERNAL_SERVER_ERROR
+			}
 		}
 		weighted.Clusters = append(weighted.Clusters, w)
 	}
 	a.ClusterSpecifier = &routev3.RouteAction_WeightedClusters{WeightedClusters: weighted}
 	return a, nil
+}
+
+// ShareFailure returns the status message of the calls that a rule assigns to an invalid backend, if it has other
+// backends.
+func ShareFailure(e routetable.Entry, ref nodecache.RouteBackend) string {
+	if ref.Service == (nodecache.Name{}) {
+		return describeFailure(e, "selected a backend that is not a Service")
+	}
+	return describeFailure(e, fmt.Sprintf("selected port %d of Service %s, which cannot be called", ref.Port, ref.Service))
 }
 
 // mirrorPolicies returns the request mirror policies for the mirrors.
@@ -271,20 +316,19 @@ func applyTimeoutsAndRetries(a *routev3.RouteAction, rule *nodecache.RouteRule) 
 	if retry == nil {
 		return
 	}
+	a.RetryPolicy.RetryOn += ",reset" // includes an attempt that exceeds backendRequest
 	if retry.Attempts > 0 {
 		a.RetryPolicy.NumRetries = number(uint32(retry.Attempts))
 	}
 	if len(retry.Codes) > 0 {
 		a.RetryPolicy.RetryPriority = nil // an error response does not mean that the priority is unreachable
-		a.RetryPolicy.RetryOn += ",retriable-status-codes"
+		a.RetryPolicy.RetryOn = strings.Join(
+			append([]string{a.RetryPolicy.RetryOn, "retriable-status-codes"}, grpcConditions(retry.Codes)...), ",")
 		for _, code := range retry.Codes {
 			a.RetryPolicy.RetriableStatusCodes = append(a.RetryPolicy.RetriableStatusCodes, uint32(code))
 		}
 	}
-	if retry.Backoff > 0 {
-		interval := max(retry.Backoff, time.Millisecond)
-		a.RetryPolicy.RetryBackOff = &routev3.RetryPolicy_RetryBackOff{BaseInterval: duration(interval), MaxInterval: duration(interval * 10)}
-	}
+	a.RetryPolicy.RetryBackOff = routeBackOff(retry)
 }
 
 // TranscoderConfig returns the gRPC-JSON transcoder configuration for a descriptor set.

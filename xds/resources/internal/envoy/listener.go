@@ -1,21 +1,14 @@
 package envoy
 
 import (
-	"fmt"
 	"math"
-	"net"
-	"net/netip"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
-	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
-	tracev3 "github.com/envoyproxy/go-control-plane/envoy/config/trace/v3"
 	streamv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/stream/v3"
 	transcoderv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/grpc_json_transcoder/v3"
 	grpcstatsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/grpc_stats/v3"
@@ -28,8 +21,6 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
-
-	"github.com/fingerpost/fingerpost/nodecache"
 )
 
 // Names of Envoy filters and related extensions.
@@ -121,10 +112,10 @@ func egressManager(o ListenerOptions) *hcmv3.HttpConnectionManager {
 		HttpFilters:                []*hcmv3.HttpFilter{transcoder, router(o.Version >= 3)},
 		StreamIdleTimeout:          duration(0),
 		AccessLog:                  []*accesslogv3.AccessLog{accessLog()},
-		Tracing:                    o.Tracing.provider(),
 		ServerHeaderTransformation: hcmv3.HttpConnectionManager_PASS_THROUGH,
 		SkipXffAppend:              true,
 	}
+	o.Tracing.addTo(m, o.Version)
 	addFilter := func(f *hcmv3.HttpFilter) { m.HttpFilters = slices.Insert(m.HttpFilters, len(m.HttpFilters)-1, f) }
 	clusterStats := httpFilter(StatsFilter, &grpcstatsv3.FilterConfig{
 		// With per-method statistics, a caller could exhaust the sidecar's memory by inventing names.
@@ -143,11 +134,8 @@ func egressManager(o ListenerOptions) *hcmv3.HttpConnectionManager {
 	if o.Version >= 3 {
 		addFilter(sessionFilter())
 		pinLimits(m)
-		m.AccessLog = append(m.AccessLog, callLog())
-		if o.CallStats {
-			m.AccessLog = append(m.AccessLog, callStats()...)
-			replaceStatsLoggers(m.AccessLog, o)
-		} else {
+		reportCalls(m, o)
+		if !o.CallStats {
 			// This must follow the on-demand filter, or the first call to each cluster would not be counted.
 			addFilter(clusterStats)
 		}
@@ -306,56 +294,4 @@ func APIRoute(prefix, cluster string) *routev3.Route {
 			MaxStreamDuration: callersDeadline(),
 		}},
 	}
-}
-
-// Tracing is the trace collector that sidecars send spans to. A nil *Tracing disables tracing.
-type Tracing struct {
-	host string
-	port uint16
-}
-
-// ParseTracing parses otlp:HOST:PORT. It returns nil for an empty string.
-func ParseTracing(text string) (*Tracing, error) {
-	if text == "" {
-		return nil, nil
-	}
-	hostport, ok := strings.CutPrefix(text, "otlp:")
-	host, portText, err := net.SplitHostPort(hostport)
-	port, portErr := strconv.ParseUint(portText, 10, 16)
-	if !ok || err != nil || portErr != nil || host == "" || port == 0 {
-		return nil, fmt.Errorf("invalid tracing %q: must be otlp:HOST:PORT", text)
-	}
-	return &Tracing{host: host, port: uint16(port)}, nil
-}
-
-func (t *Tracing) provider() *hcmv3.HttpConnectionManager_Tracing {
-	if t == nil {
-		return nil
-	}
-	return &hcmv3.HttpConnectionManager_Tracing{Provider: &tracev3.Tracing_Http{
-		Name: "envoy.tracers.opentelemetry",
-		ConfigType: &tracev3.Tracing_Http_TypedConfig{TypedConfig: pack(&tracev3.OpenTelemetryConfig{
-			ServiceName: "fingerpost-egress",
-			GrpcService: &corev3.GrpcService{
-				Timeout: duration(time.Second),
-				TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{
-					ClusterName: TracingCluster,
-				}},
-			},
-		})},
-	}}
-}
-
-// Cluster returns the cluster of the trace collector.
-func (t *Tracing) Cluster() *clusterv3.Cluster {
-	discovery := clusterv3.Cluster_STRICT_DNS
-	if _, err := netip.ParseAddr(t.host); err == nil {
-		discovery = clusterv3.Cluster_STATIC
-	}
-	c := newCluster(TracingCluster, time.Second, http2Options(&nodecache.Policy{}))
-	c.ClusterDiscoveryType = &clusterv3.Cluster_Type{Type: discovery}
-	c.WaitForWarmOnInit = no() // an unresolvable collector name must not delay calls
-	c.DnsLookupFamily = clusterv3.Cluster_ALL
-	c.LoadAssignment = staticAssignment(TracingCluster, tcpAddress(t.host, t.port))
-	return c
 }

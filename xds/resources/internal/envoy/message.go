@@ -2,7 +2,7 @@
 // identical bytes in every process.
 //
 //	cluster.go   clusters and endpoints; newCluster sets the fields common to all clusters
-//	listener.go  sidecar listeners, API listeners and tracing
+//	listener.go  sidecar listeners and API listeners
 //	route.go     the sidecar route table and its default route
 //	entry.go     Gateway API routes, with match.go and filter.go
 //	tls.go       mTLS changes to clusters and routes; inbound.go has the server side

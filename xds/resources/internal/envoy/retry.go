@@ -94,6 +94,28 @@ func withUnstarted(conditions string) string {
 	return strings.Join(slices.Compact(all), ",")
 }
 
+// grpcConditions returns the retry conditions for the gRPC statuses that correspond to HTTP status codes
+// (google/rpc/code.proto). A gRPC server reports every status with HTTP status 200.
+func grpcConditions(codes []int) []string {
+	byCode := map[int]string{429: "resource-exhausted", 500: "internal", 503: "unavailable", 504: "deadline-exceeded"}
+	var conditions []string
+	for _, code := range codes {
+		if c, ok := byCode[code]; ok && !slices.Contains(conditions, c) {
+			conditions = append(conditions, c)
+		}
+	}
+	return conditions
+}
+
+// routeBackOff returns the backoff for the retries of a rule.
+func routeBackOff(retry *nodecache.RouteRetry) *routev3.RetryPolicy_RetryBackOff {
+	if retry.Backoff <= 0 {
+		return defaultRetryPolicy().GetRetryBackOff()
+	}
+	interval := min(max(retry.Backoff, time.Millisecond), time.Hour)
+	return &routev3.RetryPolicy_RetryBackOff{BaseInterval: duration(interval), MaxInterval: duration(interval * 10)}
+}
+
 // bodyLimit is how many request bytes are buffered for retries. Envoy's default is 16 MiB per call, held until the
 // response starts.
 func bodyLimit() *wrapperspb.UInt64Value { return wrapperspb.UInt64(1 << 20) }

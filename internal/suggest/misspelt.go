@@ -1,6 +1,12 @@
-package manifest
+package suggest
 
 import "strings"
+
+// IsNear reports whether two long names differ only by case and at most three typos.
+func IsNear(name, known string) bool {
+	const typos = 3
+	return len(name) <= len(known)+typos && distance(strings.ToLower(name), strings.ToLower(known)) <= typos
+}
 
 // IsMisspelt reports whether name differs from known only by case and at most one typo: an inserted, missing or wrong
 // letter, or two transposed letters. No two kinds in the API groups that Fingerpost reads are that similar.

@@ -1,0 +1,43 @@
+package calls
+
+import (
+	"testing"
+	"time"
+
+	"github.com/fingerpost/fingerpost/internal/callstats"
+)
+
+func TestStreamsWithoutDescriptorsAreRecognizedFromOpenCalls(t *testing.T) {
+	for name, c := range map[string]struct {
+		responding, waiting uint64
+		isDescribed, want   bool
+	}{
+		"never open":             {},
+		"stream":                 {responding: 3, want: true},
+		"slow unary call":        {responding: 1, waiting: 9},
+		"described unary method": {responding: 3, isDescribed: true},
+	} {
+		now := time.Unix(1e9, 0)
+		s, key := newState(DefaultSeries, now), rowKey{method: "a.B/C"}
+		f, found := &flush{started: now.Unix(), uptime: 5, described: map[uint64]bool{}}, map[uint64]*joined{}
+		for _, r := range []reported{
+			{tags: tags{code: "0"}, total: 1},
+			{tags: tags{code: "200", isOpen: true}, total: c.responding},
+			{tags: tags{code: "0", isOpen: true}, total: c.waiting},
+		} {
+			r.path, r.owner = "/a.B/C", "shop/b"
+			r.id = r.tags.id()
+			f.counters, found[r.id] = append(f.counters, r), &joined{row: key, outcome: outcomeOf(&r.tags)}
+		}
+		ended := f.counters[0].id
+		f.latencies = []latency{{ended, callstats.Latency{Buckets: []uint64{1}}}}
+		if c.isDescribed {
+			f.described[ended] = false
+		}
+		s.add(s.addSidecar("shop/a", f.started), f, found, nil, now)
+		row := s.rows[key].describe(now)
+		if isStream := row.Latency.Count() == 0; isStream != c.want || len(row.Outcomes) != 1 || row.Outcomes[0].Total != 1 {
+			t.Errorf("%s: %+v, want one call, with stream=%t", name, row, c.want)
+		}
+	}
+}

@@ -1,0 +1,49 @@
+package injection_test
+
+import (
+	"testing"
+
+	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/rest"
+
+	"github.com/fingerpost/fingerpost/daemonset/injection"
+	"github.com/fingerpost/fingerpost/test/harness"
+)
+
+func TestAdmissionWarnsAboutUnknownAndMisplacedKeys(t *testing.T) {
+	s := harness.SharedAPIServer(t)
+	text, err := injection.Policies(injection.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	ns := createFrom(t, s, text, func(string) bool { return true })
+	w := &workloads{t: t, warnings: &warnings{}}
+	config := rest.CopyConfig(s.Config)
+	config.WarningHandler = w.warnings
+	w.all = dynamic.NewForConfigOrDie(config)
+	deployment := func(own, template string) string {
+		return "{apiVersion: apps/v1, kind: Deployment, metadata: {name: d, " + own + "}, spec: {selector: {matchLabels: {a: b}}, " +
+			"template: {metadata: {labels: {a: b}, " + template + "}, spec: {containers: [{name: app, image: app}]}}}}"
+	}
+	service := func(annotation, selector string) string {
+		return "{apiVersion: v1, kind: Service, metadata: {name: s, annotations: {" + annotation + "}}, " +
+			"spec: {clusterIP: None, selector: {" + selector + "}}}"
+	}
+	const retry = "fingerpost.dev/retry-on: reset"
+	for _, c := range []struct{ object, want string }{
+		{deployment("", "annotations: {fingerpost.dev/max-request: '1'}"), "annotation fingerpost.dev/max-request has no effect on the pod template"},
+		{deployment("labels: {fingerpost.io/inject: envoy}", ""), "label fingerpost.io/inject has no effect on this object"},
+		{deployment("annotations: {fingerpost.dev/tls: strict}", ""), "annotation fingerpost.dev/tls has no effect on this object"},
+		{deployment("annotations: {"+retry+"}", "annotations: {"+retry+"}"), ""},
+		{deployment("labels: {fingerpost.dev/inject: grpc}", ""), ""},
+		{service(retry, "a: b"), "annotation fingerpost.dev/retry-on has no effect on this object"},
+		{service(retry+", fingerpost.dev/services: a.B", ""), ""},
+		{service("fingerpost.dev/wait-for-ready: 1s", "a: b"), ""},
+	} {
+		object := objects(t, []byte("---\n"+c.object))[0]
+		w.expectWarning(c.want, func() error { return dryRunObject(t, w.all, ns, object) })
+	}
+	w.expectWarning("label fingerpost.dev/injection has no effect", func() error {
+		return w.labelNamespace(ns, map[string]string{"fingerpost.dev/injection": "enabled"})
+	})
+}

@@ -1,0 +1,72 @@
+package preflight
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/fingerpost/fingerpost/internal/annotations"
+	"github.com/fingerpost/fingerpost/internal/kubeclient"
+)
+
+// settingKinds are the workloads whose labels and annotations are checked.
+var settingKinds = []struct{ apiVersion, kind string }{
+	{"apps/v1", "Deployment"},
+	{"apps/v1", "StatefulSet"},
+	{"apps/v1", "DaemonSet"},
+	{"batch/v1", "CronJob"},
+	{"batch/v1", "Job"},
+	{"argoproj.io/v1alpha1", "Rollout"},
+}
+
+// checkSettings lists the Fingerpost labels and annotations that have no effect. It adds no finding if there are none.
+func (c *cluster) checkSettings(ctx context.Context) {
+	const about, shown = "labels and annotations", 50
+	var lines []string
+	// Pods and Jobs repeat the mistakes of the workloads that create them.
+	type mistake struct{ namespace, text string }
+	seen := map[mistake]bool{}
+	add := func(kind string, m *metav1.ObjectMeta, messages []string) {
+		name, isOwned := strings.TrimPrefix(m.Namespace+"/"+m.Name, "/"), metav1.GetControllerOf(m) != nil
+		for _, text := range messages {
+			if key := (mistake{m.Namespace, text}); !isOwned || !seen[key] {
+				seen[key], lines = true, append(lines, kind+" "+name+": "+text)
+			}
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(c.namespaces)) {
+		m := &c.namespaces[name].ObjectMeta
+		add("Namespace", m, annotations.CheckKeys(annotations.OnNamespace, m))
+	}
+	var errs []error
+	for _, k := range settingKinds {
+		err := kubeclient.Each(ctx, c.Client, "/apis/"+k.apiVersion+"/"+strings.ToLower(k.kind)+"s", "", func(w *annotations.Workload) {
+			add(k.kind, &w.Metadata, w.Check())
+		})
+		if code := kubeclient.Code(err); k.kind != "Rollout" || code != http.StatusNotFound && code != http.StatusForbidden {
+			errs = append(errs, err) // Argo Rollouts is optional
+		}
+	}
+	errs = append(errs,
+		kubeclient.EachMetadata(ctx, c.Client, "/api/v1/pods", func(p *metav1.PartialObjectMetadata) {
+			add("Pod", &p.ObjectMeta, annotations.CheckPod(&p.ObjectMeta))
+		}),
+		kubeclient.Each(ctx, c.Client, "/api/v1/services", "", func(s *corev1.Service) {
+			add("Service", &s.ObjectMeta, annotations.CheckService(s))
+		}))
+	for _, line := range lines[:min(len(lines), shown)] {
+		c.add(about, Note, line, "")
+	}
+	if len(lines) > shown {
+		c.add(about, Note, fmt.Sprintf("%d more have no effect", len(lines)-shown), "fix those above, and repeat this check")
+	}
+	if i := slices.IndexFunc(errs, func(err error) bool { return err != nil }); i >= 0 {
+		c.add(about, Unknown, reason(errs[i]), "labels and annotations without effect may be missing from this report")
+	}
+}
