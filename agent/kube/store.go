@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -35,9 +36,10 @@ type Store struct {
 	// the directory's lock may be acquired under it, but never both.
 	updateMu        sync.Mutex
 	loggedWarnings  map[string]struct{}
-	pendingWarnings []warning       // to be logged when updateMu is released
-	agents          *Agents         // nil if the agents are not tracked
-	hasOldAgent     map[string]bool // by node; see old_agents.go
+	pendingWarnings []warning           // to be logged when updateMu is released
+	agents          *Agents             // nil if the agents are not tracked
+	oldNodes        map[string]*oldNode // see old_agents.go
+	upgradedAt      time.Time           // when this agent replaced one that predates tunnels, or zero
 
 	// mu protects the fields below.
 	mu            sync.RWMutex
@@ -58,7 +60,7 @@ func NewStore(dir *nodecache.Directory, log *slog.Logger) *Store {
 		log:            log,
 		routes:         gateway.NewTable(dir, log),
 		loggedWarnings: map[string]struct{}{},
-		hasOldAgent:    map[string]bool{},
+		oldNodes:       map[string]*oldNode{},
 		pods:           podrecord.NewTable(0),
 		regions:        regionCounts{},
 		namespaces:     map[string]podrecord.Namespace{},
@@ -153,7 +155,7 @@ func (s *Store) upsertChunk(records []*podrecord.Pod) {
 // putLocked applies the settings of the record's namespace and node, and adds it to the table. updateMu and mu must be
 // held.
 func (s *Store) putLocked(r *podrecord.Pod) *podrecord.Pod {
-	r = r.InNamespace(s.namespaces[r.Namespace]).WithOldAgent(s.hasOldAgent[r.Node])
+	r = r.InNamespace(s.namespaces[r.Namespace]).WithOldAgent(s.oldNodes[r.Node] != nil)
 	old := s.pods.Get(r.Key())
 	if old != nil {
 		if old.IsEqual(r) {

@@ -20,10 +20,16 @@ import (
 var tlsModes = []string{mtls.Disabled, mtls.Permissive, mtls.Strict}
 
 // Sidecars of bootstrap versions 3 and 4 call each other in every TLS mode while the agents are upgraded from v0.2.0.
-// The new image reaches the nodes one by one, so some version 4 pods start under an old agent.
+// The new image reaches the nodes late, so some version 4 pods start under an old agent.
 func TestSidecarsOfBothVersionsCallEachOtherDuringAnUpgrade(t *testing.T) {
+	t.Run("in place", func(t *testing.T) { upgradeUnderBothVersions(t, true) })
+	t.Run("surge", func(t *testing.T) { upgradeUnderBothVersions(t, false) })
+}
+
+func upgradeUnderBothVersions(t *testing.T, isInPlace bool) {
 	startOver(t)
-	values := "controller.enabled=true,injection.method=policy,image.pullPolicy=Never,agent.maxSurge=100%,image.tag="
+	const common = "controller.enabled=true,injection.method=policy,image.pullPolicy=Never,"
+	const values = common + "agent.maxSurge=100%,image.tag="
 	oldChart := filepath.Join(loadRelease(t, harness.SecondRelease, "second"), "daemonset/chart")
 	applyChart(t, oldChart, "--wait", "--set", values+"second")
 	agentsReady(t)
@@ -41,23 +47,29 @@ func TestSidecarsOfBothVersionsCallEachOtherDuringAnUpgrade(t *testing.T) {
 		}
 	}
 	tag := fmt.Sprint("next-", time.Now().Unix()) // not on any node
-	image := agentImage(t, "../../bin/fingerpost", tag)
 	step("new sidecars under old agents", func() {
 		applyChart(t, "../chart", "--set", values+tag)
 		startGeneration(t, "early", true)
 	})
-	step("new agents on all nodes but one", func() {
-		loadImage(t, image, "--nodes", controlPlane(t)+","+workers(t)[0])
-		eventually(t, waitTimeout, func() error {
-			// The last node has the old agent, and a new one that cannot start.
-			if list := pods(t, agents, "app.kubernetes.io/name=fingerpost"); len(list) != len(nodes(t))+1 {
-				return fmt.Errorf("%d agents", len(list))
-			}
-			return nil
+	if !isInPlace {
+		step("new agents on all nodes but one", func() {
+			loadImage(t, agentImage(t, "../../bin/fingerpost", tag), "--nodes", controlPlane(t)+","+workers(t)[0])
+			eventually(t, waitTimeout, func() error {
+				// The last node has the old agent, and a new one that cannot start.
+				if list := pods(t, agents, "app.kubernetes.io/name=fingerpost"); len(list) != len(nodes(t))+1 {
+					return fmt.Errorf("%d agents", len(list))
+				}
+				return nil
+			})
 		})
-	})
+	}
 	step("new agents on all nodes", func() {
-		loadImage(t, image, "--nodes", workers(t)[1])
+		if isInPlace {
+			loadImage(t, agentImage(t, "../../bin/fingerpost", tag+"-in-place"))
+			applyChart(t, "../chart", "--set", common+"image.tag="+tag+"-in-place")
+		} else {
+			loadImage(t, agentImage(t, "../../bin/fingerpost", tag), "--nodes", workers(t)[1])
+		}
 		agentsReady(t)
 		rolledOut(t, agents, "deployment/fingerpost-controller")
 	})

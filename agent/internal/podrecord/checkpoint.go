@@ -1,6 +1,7 @@
 package podrecord
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -15,6 +16,11 @@ import (
 // pods, which reference both by index. A section is read only by the release that wrote it, so the format may change in
 // any release.
 const podsFormat = "pods 8\n"
+
+// PredatesTunnels reports whether the pods section of a checkpoint was written by v0.1.0 or v0.2.0.
+func PredatesTunnels(data []byte) bool {
+	return bytes.HasPrefix(data, []byte("pods 2\n")) || bytes.HasPrefix(data, []byte("pods 4\n"))
+}
 
 // Encode returns the pods section of a checkpoint. It holds only the pods' own fields, not settings from their
 // namespaces or Services.

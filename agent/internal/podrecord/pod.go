@@ -112,10 +112,14 @@ func (r *Pod) InNamespace(ns Namespace) *Pod {
 	return &out
 }
 
+// IsAgent reports whether the pod is labeled as an agent.
+func (r *Pod) IsAgent() bool { return r.template.isAgent }
+
 // IsOldAgent reports whether the pod is labeled as an agent, and its release predates tunnels.
 func (r *Pod) IsOldAgent() bool { return r.template.isOldAgent }
 
-// WithOldAgent returns the record for a node that has, or does not have, an agent that predates tunnels.
+// WithOldAgent returns the record for a node whose sidecars may, or may not, be configured by an agent that predates
+// tunnels.
 func (r *Pod) WithOldAgent(hasOldAgent bool) *Pod {
 	accepts := r.template.hasTunnelPort && !hasOldAgent
 	if accepts == r.AcceptsTunnels {

@@ -22,7 +22,7 @@ type template struct {
 	hasTLS                bool   // the sidecar accepts mTLS
 	tlsLabel              string // empty without hasTLS
 	hasTunnelPort         bool   // the sidecar accepts tunnels
-	isOldAgent            bool   // see Pod.IsOldAgent
+	isAgent, isOldAgent   bool   // see Pod.IsAgent and Pod.IsOldAgent
 	// key encodes all inputs of the template; see podFields.templateKey.
 	key string
 }
@@ -127,7 +127,7 @@ func (f *podFields) templateKey(b []byte) []byte {
 			}
 		}
 	}
-	b = appendBool(b, f.hasAgentLabel && !f.hasBootstrapVersion)
+	b = appendBool(appendBool(b, f.hasAgentLabel), f.hasAgentLabel && !f.hasBootstrapVersion)
 	b = binary.AppendUvarint(b, uint64(len(f.keyErrors)))
 	for _, message := range f.keyErrors {
 		text(message)
@@ -183,7 +183,7 @@ func newTemplate(key string) *template {
 			t.Ports = slices.Compact(t.Ports)
 		}
 	}
-	t.isOldAgent = r.bool()
+	t.isAgent, t.isOldAgent = r.bool(), r.bool()
 	var keyErrors, images []string
 	for range r.count() {
 		keyErrors = append(keyErrors, r.text())

@@ -85,9 +85,9 @@ func dial(target string) (*grpc.ClientConn, error) {
 		return grpc.NewClient(target, plaintext, grpc.WithDisableServiceConfig(),
 			grpc.WithDefaultServiceConfig(`{"loadBalancingConfig": [{"round_robin": {}}]}`))
 	}
-	// Reconnect quickly to a sidecar that is still starting.
+	// Reconnect quickly to a sidecar that is still starting. The timeout is gRPC's default.
 	return grpc.NewClient("passthrough:"+target, plaintext,
-		grpc.WithConnectParams(grpc.ConnectParams{MinConnectTimeout: time.Second}))
+		grpc.WithConnectParams(grpc.ConnectParams{MinConnectTimeout: 20 * time.Second}))
 }
 
 // redial makes a unary call on a new connection.

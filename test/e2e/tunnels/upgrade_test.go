@@ -9,16 +9,23 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // addOldAgentPod adds the pod that represents a v0.2.0 agent on the node.
-func addOldAgentPod(n *testbed.TLSNode) *corev1.Pod {
+func addOldAgentPod(n *testbed.TLSNode) *corev1.Pod { return addAgentPod(n, nil) }
+
+func addNewAgentPod(n *testbed.TLSNode) *corev1.Pod {
+	return addAgentPod(n, map[string]string{annotations.BootstrapVersion: "4"})
+}
+
+func addAgentPod(n *testbed.TLSNode, annotated map[string]string) *corev1.Pod {
 	return n.API.SetReady(n.T, n.API.CreatePod(n.T, &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{
-			GenerateName: "fingerpost-", Namespace: n.Control.Namespace,
+			GenerateName: "fingerpost-", Namespace: n.Control.Namespace, Annotations: annotated,
 			Labels: map[string]string{"app.kubernetes.io/name": "fingerpost"},
 		},
 		Spec: corev1.PodSpec{NodeName: "n1"},
@@ -122,6 +129,7 @@ func TestSidecarsOfBothVersionsCallEachOtherDuringAnUpgradeAndRollback(t *testin
 
 			for _, step := range []string{"upgrade", "upgrade after a rollback"} {
 				t.Log(step)
+				newAgent := addNewAgentPod(n)
 				start(testbed.Program)
 				check()
 				checkTCP(plaintext) // the old agent may take the node back
@@ -132,6 +140,7 @@ func TestSidecarsOfBothVersionsCallEachOtherDuringAnUpgradeAndRollback(t *testin
 				t.Log("rollback")
 				oldAgent = addOldAgentPod(n)
 				start(release)
+				n.API.Remove(t, newAgent)
 				check()
 				checkTCP(plaintext)
 			}
