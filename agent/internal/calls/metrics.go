@@ -114,11 +114,12 @@ func (m *metrics) Collect(ch chan<- prometheus.Metric) {
 			n += h.Buckets[i]
 			buckets[bound] = n
 		}
-		desc := descDuration
+		labels := k.labels(k.method, k.status)
 		if k.isStream {
-			desc = descStreams
+			ch <- prometheus.MustNewConstHistogram(descStreams, h.Count(), h.Seconds, buckets, labels...)
+		} else {
+			ch <- prometheus.MustNewConstHistogram(descDuration, h.Count(), h.Seconds, buckets, labels...)
 		}
-		ch <- prometheus.MustNewConstHistogram(desc, h.Count(), h.Seconds, buckets, k.labels(k.method, k.status)...)
 	}
 }
 
