@@ -44,7 +44,10 @@ func (a *fakeAgent) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path == "/calls/recent" {
 		a.queries = append(a.queries, r.URL.RawQuery)
 	}
-	answer, ok := a.answers[r.URL.Path]
+	answer, ok := a.answers[r.URL.RequestURI()]
+	if !ok {
+		answer, ok = a.answers[r.URL.Path]
+	}
 	if !ok {
 		http.NotFound(w, r)
 		return

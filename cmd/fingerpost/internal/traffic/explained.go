@@ -68,7 +68,7 @@ type subject struct {
 
 // findRevision looks up a pod's owner, because call metrics are aggregated by revision.
 func (s *subject) findRevision(ctx context.Context, src *agentclient.Source) {
-	owners, err := adminapi.Get[[]agent.OwnerView](ctx, src, adminapi.Owners, nil)
+	owners, err := adminapi.Get[[]agent.OwnerView](ctx, src, adminapi.Owners, adminapi.WithUnready())
 	if err != nil {
 		return
 	}

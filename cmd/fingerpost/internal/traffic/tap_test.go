@@ -145,6 +145,19 @@ func TestTapFindsWhatIsMeant(t *testing.T) {
 	}
 }
 
+func TestUnreadyPodsAreFound(t *testing.T) {
+	answers := tapAnswers()
+	answers["/owners?unready=true"], answers["/owners"] = answers["/owners"], []any{}
+	src := agentclient.ForNode(startFakeAgent(t, answers).socket)
+	if got, err := findTapTarget(t.Context(), src, "shop/cart-1"); err != nil || got.Workload != "shop/Deployment/cart" {
+		t.Errorf("the tap target is %+v, %v", got, err)
+	}
+	s := subject{kind: "pod", name: "shop/cart-1"}
+	if s.findRevision(t.Context(), src); s.revision != "cart-5f" {
+		t.Errorf("the revision is %q", s.revision)
+	}
+}
+
 func TestTapSaysThatItsTargetHasNoSidecar(t *testing.T) {
 	answers := tapAnswers()
 	answers["/calls"] = []callstats.Report{}

@@ -57,7 +57,7 @@ func (s *tapSearch) add(namespace string, names []string, target tapTarget) {
 // findTapTarget resolves arg, trying in order pods, workloads, Kubernetes Services and gRPC services.
 func findTapTarget(ctx context.Context, src *agentclient.Source, arg string) (tapTarget, error) {
 	s := tapSearch{src: src, arg: arg}
-	owners, err := adminapi.Get[[]agent.OwnerView](ctx, src, adminapi.Owners, nil)
+	owners, err := adminapi.Get[[]agent.OwnerView](ctx, src, adminapi.Owners, adminapi.WithUnready())
 	if err != nil {
 		return tapTarget{}, err
 	}
@@ -158,7 +158,7 @@ func (f *follower) chooseTaps(ctx context.Context) error {
 			}
 		}
 	}
-	owners, err := adminapi.Get[[]agent.OwnerView](ctx, f.src, adminapi.Owners, nil)
+	owners, err := adminapi.Get[[]agent.OwnerView](ctx, f.src, adminapi.Owners, adminapi.WithUnready())
 	if err != nil {
 		return err
 	}
