@@ -53,6 +53,9 @@ var knownKinds = []knownKind{
 	{authz.Kind, authz.Group, authz.Version, policySchema{}, true},
 }
 
+// otherGatewayKinds are the kinds of the Gateway API that configure only gateways.
+var otherGatewayKinds = []string{"GatewayClass", "Gateway", "ListenerSet", "BackendTLSPolicy"}
+
 // check returns an error if an object has a misspelled kind or group, or is a route or policy with an unknown field. It
 // records other settings without effect as problems.
 func (s *fileState) check(o *manifest.Object) error {
@@ -69,6 +72,9 @@ func (s *fileState) check(o *manifest.Object) error {
 	if i < 0 {
 		if isOwnGroup(o.Group()) {
 			return fmt.Errorf("%s: unknown kind %q; did you mean %s?", nameOf(o), o.Kind, authz.Kind)
+		}
+		if o.Group() == gateway.Group && !slices.Contains(otherGatewayKinds, o.Kind) {
+			s.addProblem(o, "the object is ignored because its kind is not HTTPRoute, GRPCRoute or ReferenceGrant")
 		}
 		return nil
 	}

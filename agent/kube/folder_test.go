@@ -111,7 +111,7 @@ func TestFoldersWithinAFolderAreRead(t *testing.T) {
 		"prod/pods.yaml":          podList("a", "192.0.2.1"),
 		"prod/events.json":        `{"kind": "EventList", "apiVersion": "v1", "items": []}`,
 		"prod/a/logs.txt":         "kind: [",
-		"kube-system/pods.yml.gz": packed(t, podList("b", "192.0.2.2")),
+		"kube-system/PODS.YML.gz": packed(t, podList("b", "192.0.2.2")),
 		".git/pods.yaml":          "kind: [",
 		"prod/._pods.yaml":        "\x00\x05\x16\x07",
 		"lost+found/pods.yaml":    "kind: [",

@@ -16,7 +16,7 @@ const (
 	maxEntries = 200_000 // maximum entries across all directories
 )
 
-// extensions lists the file extensions that are read from a directory.
+// extensions lists the file extensions that are read from a directory, in any case.
 var extensions = []string{".yaml", ".yml", ".json", ".yaml.gz", ".yml.gz", ".json.gz"}
 
 // File is a file and its content.
@@ -117,7 +117,7 @@ func (t *tree) visit(dir string, info os.FileInfo, depth int) error {
 				continue
 			}
 		}
-		if slices.ContainsFunc(extensions, func(ext string) bool { return strings.HasSuffix(e.Name(), ext) }) {
+		if slices.ContainsFunc(extensions, func(ext string) bool { return strings.HasSuffix(strings.ToLower(e.Name()), ext) }) {
 			t.files = append(t.files, path)
 		}
 	}
