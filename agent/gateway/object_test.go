@@ -213,6 +213,7 @@ func TestUnsupportedValuesAreRefusedOrIgnored(t *testing.T) {
 		{"GRPCRoute", `matches: [{method: {service: "a/b"}}]`, ignored, `service "a/b"`},
 		{"GRPCRoute", `matches: [{method: {method: "a.b"}}]`, ignored, `gRPC method "a.b"`},
 		{"GRPCRoute", `matches: [{headers: [{type: Prefix, name: a, value: b}]}]`, unsupported, `match type "Prefix"`},
+		{"GRPCRoute", `sessionPersistence: {idleTimeout: 1m}`, ignored, `idleTimeout is ignored`},
 		{"GRPCRoute", `filters: [{type: RequestMirror}]`, ignored, `is missing its configuration`},
 		{"GRPCRoute", `filters: [{type: ExtensionRef}]`, unsupported, `filter "ExtensionRef"`},
 		{"GRPCRoute", `filters: [{type: URLRewrite}]`, unsupported, `filter "URLRewrite"`},

@@ -56,7 +56,7 @@ var knownKinds = []knownKind{
 // otherGatewayKinds are the kinds of the Gateway API that configure only gateways.
 var otherGatewayKinds = []string{"GatewayClass", "Gateway", "ListenerSet", "BackendTLSPolicy"}
 
-// check returns an error if an object has a misspelled kind or group, or is a route or policy with an unknown field. It
+// check returns an error if an object has a misspelled kind or group, or is a route or policy with a misspelled field. It
 // records other settings without effect as problems.
 func (s *fileState) check(o *manifest.Object) error {
 	if slices.Contains(workloadKinds, o.Kind+"."+o.Group()) {
@@ -70,7 +70,7 @@ func (s *fileState) check(o *manifest.Object) error {
 	}
 	i := slices.IndexFunc(knownKinds, func(k knownKind) bool { return isMisspeltKind(o.Kind, k.kind) })
 	if i < 0 {
-		if isOwnGroup(o.Group()) {
+		if isOwnGroup(o.Group()) && !o.WasStored() {
 			return fmt.Errorf("%s: unknown kind %q; did you mean %s?", nameOf(o), o.Kind, authz.Kind)
 		}
 		if o.Group() == gateway.Group && !slices.Contains(otherGatewayKinds, o.Kind) {
@@ -80,7 +80,7 @@ func (s *fileState) check(o *manifest.Object) error {
 	}
 	k := &knownKinds[i]
 	_, version, _ := strings.Cut(o.APIVersion, "/")
-	switch isMeant := o.Group() == k.group || k.isMisspeltGroup(o.Group()); {
+	switch isMeant := o.Group() == k.group || !o.WasStored() && k.isMisspeltGroup(o.Group()); {
 	case !isMeant && k.isRule: // such as the policies of other meshes
 		s.addProblem(o, fmt.Sprintf("the object is ignored because its apiVersion is %q instead of %s", o.APIVersion, k.apiVersion()))
 	case !isMeant:
@@ -112,7 +112,7 @@ func (s *fileState) checkFields(o *manifest.Object, k *knownKind) error {
 	for _, field := range manifest.CheckFields(o.JSON, k.schema, "") {
 		switch {
 		case !field.Unknown:
-		case k.isRule && !o.WasStored():
+		case k.isRule && field.IsTypo && !o.WasStored():
 			return fmt.Errorf("%s: %s", nameOf(o), field)
 		default:
 			s.addProblem(o, field.String())
@@ -134,7 +134,7 @@ func (k *knownKind) isMisspeltGroup(group string) bool {
 		return true
 	}
 	// Every group of the Kubernetes project is a candidate, and so is a prefix such as gateway.networking.
-	return k.group != "" && (strings.HasSuffix(group, "k8s.io") || strings.HasPrefix(k.group, group) || suggest.IsNear(group, k.group))
+	return k.group != "" && (strings.HasSuffix(group, ".k8s.io") || strings.HasPrefix(k.group, group) || suggest.IsNear(group, k.group))
 }
 
 func nameOf(o *manifest.Object) string {

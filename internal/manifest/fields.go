@@ -18,6 +18,8 @@ type Field struct {
 	Path string // including the name, such as spec.rules[0].matches
 	// Unknown is set if the type has no field with exactly this name, and Null if the field has no value.
 	Unknown, Null bool
+	// IsTypo is set if an unknown field is a known one with wrong spelling or indentation.
+	IsTypo bool
 
 	hint string
 }
@@ -54,7 +56,7 @@ func checkFields(value any, t reflect.Type, path string, outer []string) (found 
 	for _, name := range slices.Sorted(maps.Keys(object)) {
 		f := Field{Name: name, Path: strings.TrimPrefix(path+"."+name, "."), Unknown: known[name] == nil, Null: object[name] == nil}
 		if f.Unknown {
-			f.hint = hintFor(name, known, outer)
+			f.hint, f.IsTypo = hintFor(name, known, outer)
 		}
 		if f.Unknown || f.Null {
 			found = append(found, f)
@@ -68,12 +70,12 @@ func checkFields(value any, t reflect.Type, path string, outer []string) (found 
 }
 
 // hintFor suggests another spelling or indentation for an unknown field.
-func hintFor(name string, known map[string]reflect.Type, outer []string) string {
+func hintFor(name string, known map[string]reflect.Type, outer []string) (hint string, isTypo bool) {
 	const maxName = 100
 	names := slices.Sorted(maps.Keys(known))
 	spelling := suggest.DidYouMean(name[:min(len(name), maxName)], names)
 	if slices.ContainsFunc(names, func(n string) bool { return suggest.IsMisspelt(name, n) }) {
-		return spelling
+		return spelling, true
 	}
 	for _, n := range names {
 		t := known[n]
@@ -81,13 +83,13 @@ func hintFor(name string, known map[string]reflect.Type, outer []string) string 
 			t = t.Elem()
 		}
 		if fieldsOf(t)[name] != nil {
-			return "; it is a field of " + n + ": check the indentation"
+			return "; it is a field of " + n + ": check the indentation", true
 		}
 	}
 	if slices.Contains(outer, name) {
-		return "; it is a field of an enclosing object: check the indentation"
+		return "; it is a field of an enclosing object: check the indentation", true
 	}
-	return spelling
+	return spelling, false
 }
 
 // fieldsOf returns the types of a struct's JSON fields by name. It returns nil for other types, and for types that
