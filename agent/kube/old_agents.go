@@ -14,6 +14,9 @@ import (
 // sidecarUpdateTime is how long the sidecars of a node are given to reconnect to a Ready agent and load its listeners.
 const sidecarUpdateTime = 5 * time.Second
 
+// batchTime is how much later than this agent the others of its rollout batch may be created, including clock skew.
+const batchTime = time.Minute
+
 // oldNode is a node whose sidecars may have their configuration from an agent that predates tunnels.
 type oldNode struct {
 	release *time.Timer // nil until the node has a Ready agent and no old one
@@ -27,7 +30,7 @@ func (s *Store) SetAgentNamespace(namespace string) { s.agentNamespace = namespa
 func (s *Store) setReplacesOldAgent() {
 	s.updateMu.Lock()
 	defer s.updateMu.Unlock()
-	s.upgradedAt = time.Now()
+	s.batchEnd = time.Now().Add(batchTime)
 }
 
 // isAgent reports whether a pod, which may be nil, is an agent that has not finished.
@@ -45,7 +48,7 @@ func (s *Store) updateOldAgentsLocked(before, now *podrecord.Pod) {
 	if !s.isAgent(now) {
 		return
 	}
-	mayReplaceOldAgent := before == nil && now.Created.Before(s.upgradedAt)
+	mayReplaceOldAgent := before == nil && now.Created.Before(s.batchEnd)
 	if s.oldNodes[now.Node] == nil && (now.IsOldAgent() || mayReplaceOldAgent) {
 		s.oldNodes[now.Node] = &oldNode{}
 		s.refreshNodeLocked(now.Node)

@@ -28,7 +28,7 @@ func tunnelServer(node string) *Record {
 	return (*Record)(podrecord.Convert(pod))
 }
 
-// labeledAgent returns the Ready pod of a v0.2.0 agent that was created now, after the edits.
+// labeledAgent returns the Ready pod of a v0.2.0 agent that is created now, after the edits.
 func labeledAgent(i int, node string, edits ...func(*corev1.Pod)) *Record {
 	pod := agentPodOf(i, node)
 	pod.Labels, pod.CreationTimestamp = map[string]string{"app.kubernetes.io/name": "fingerpost"}, metav1.Now()
@@ -52,12 +52,8 @@ func TestPodsAcceptNoTunnelsUntilANewAgentHasConfiguredTheirSidecars(t *testing.
 	wait := func() { time.Sleep(sidecarUpdateTime) }
 	almostWait := func() { time.Sleep(sidecarUpdateTime - time.Second) }
 	restartWith := func(format string) func() {
-		return func() {
-			time.Sleep(time.Second)
-			(&Cluster{store: s}).Resume(nodecache.SavedPods{Data: []byte(format)})
-		}
+		return func() { (&Cluster{store: s}).Resume(nodecache.SavedPods{Data: []byte(format)}) }
 	}
-	created := func(p *corev1.Pod) { p.CreationTimestamp.Time = p.CreationTimestamp.Add(-time.Minute) }
 	type step struct {
 		do      []func()
 		accepts bool
@@ -85,14 +81,14 @@ func TestPodsAcceptNoTunnelsUntilANewAgentHasConfiguredTheirSidecars(t *testing.
 			after(false, put(2, pending), wait),
 		},
 		"a new agent is replaced": {
-			after(true, restartWith(string(podrecord.Encode(nil))), put(1, current, created, unready)),
+			after(true, restartWith(string(podrecord.Encode(nil))), put(1, current, unready)),
 			after(true, remove(1), put(2, current, unready)),
 		},
 		"the old agent is gone before the first list": {
-			after(false, restartWith("pods 4\n"), put(1, current, created, unready), wait),
-			after(true, put(1, current, created), wait),
-			after(true, put(1, current, created, unready)),
-			after(true, remove(1), put(2, current, unready)),
+			after(false, restartWith("pods 4\n"), wait, put(1, current, unready), wait),
+			after(true, put(1, current), wait),
+			after(true, put(1, current, unready)),
+			after(true, func() { time.Sleep(batchTime) }, remove(1), put(2, current, unready)),
 		},
 		"a tenant uses the label": {after(true, put(1, func(p *corev1.Pod) { p.Namespace = "shop" }))},
 	} {

@@ -39,7 +39,7 @@ type Store struct {
 	pendingWarnings []warning           // to be logged when updateMu is released
 	agents          *Agents             // nil if the agents are not tracked
 	oldNodes        map[string]*oldNode // see old_agents.go
-	upgradedAt      time.Time           // when this agent replaced one that predates tunnels, or zero
+	batchEnd        time.Time           // agents created earlier may replace an old one; zero unless this one does
 
 	// mu protects the fields below.
 	mu            sync.RWMutex
