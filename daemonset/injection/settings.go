@@ -32,6 +32,8 @@ func settingsWarnings() []any {
 		if form == annotations.Annotation {
 			onService = `(dyn(object).spec.?selector.orValue({}).size() > 0 && !has(dyn(object).spec.externalName) ? ` +
 				celList([]string{annotations.WaitForReady}) + ` : ` + onService + `)`
+		} else { // copies of the pods' labels
+			onService = `dyn(object).spec.?selector.orValue({}).map(name, name)`
 		}
 		entries := func(object string) string { return object + `.?metadata.` + string(form) + `s.orValue({})` }
 		// Only new keys cause warnings, because controllers update these objects all the time.

@@ -1,6 +1,7 @@
 package injection_test
 
 import (
+	"strings"
 	"testing"
 
 	"k8s.io/client-go/dynamic"
@@ -37,6 +38,8 @@ func TestAdmissionWarnsAboutUnknownAndMisplacedKeys(t *testing.T) {
 		{deployment("annotations: {"+retry+"}", "annotations: {"+retry+"}"), ""},
 		{deployment("labels: {fingerpost.dev/inject: grpc}", ""), ""},
 		{service(retry, "a: b"), "annotation fingerpost.dev/retry-on has no effect on this object"},
+		{strings.Replace(service("fingerpost.dev/tls: strict", "a: b"), "annotations", "labels", 1), "label fingerpost.dev/tls has no effect"},
+		{strings.Replace(service("fingerpost.dev/tls: strict", "fingerpost.dev/tls: strict"), "annotations", "labels", 1), ""},
 		{service(retry+", fingerpost.dev/services: a.B", ""), ""},
 		{service("fingerpost.dev/wait-for-ready: 1s", "a: b"), ""},
 	} {

@@ -69,7 +69,7 @@ func CheckService(s *corev1.Service) []string {
 			out.Ports = append(out.Ports, nodecache.ServicePort{Port: uint16(p.Port)})
 		}
 	}
-	return ReadService(out, &s.ObjectMeta)
+	return ReadService(out, s)
 }
 
 // Workload holds the metadata of any object with a pod template, and of its templates. Decode it from JSON.

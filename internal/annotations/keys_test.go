@@ -115,3 +115,11 @@ func TestMessagesAboutKeysAreLimited(t *testing.T) {
 		t.Errorf("got %d messages, the first of %d bytes", len(got), len(got[0]))
 	}
 }
+
+func TestServiceMayCopyTheLabelsThatItSelects(t *testing.T) {
+	s := &corev1.Service{Spec: corev1.ServiceSpec{Selector: map[string]string{prefix + "inject": "envoy"}}}
+	s.Labels = map[string]string{prefix + "inject": "envoy", prefix + "tls": "strict"}
+	if got := CheckService(s); len(got) != 1 || !strings.Contains(got[0], "fingerpost.dev/tls has no effect on the Service") {
+		t.Errorf("got %q, want only a message about the label that is not in the selector", got)
+	}
+}

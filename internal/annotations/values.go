@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/nodecache"
@@ -92,8 +93,10 @@ func (v *Values) ports(name string, bad *ignored) []uint16 {
 
 // ReadService sets the fields of s that depend on Service annotations. Except for [WaitForReady], they apply only if
 // the Service's endpoints are not pods. It returns a message for each label and annotation that has no effect.
-func ReadService(s *nodecache.KubeService, m *metav1.ObjectMeta) []string {
-	bad, v := ignored(CheckKeys(OnService, m)), valuesOf(m.Annotations)
+func ReadService(s *nodecache.KubeService, in *corev1.Service) []string {
+	// A label that is also in the selector is a copy of the pods' label, as kustomize and kubectl expose write it.
+	bad := ignored(checkKeys(OnService, &in.ObjectMeta, &metav1.ObjectMeta{Labels: in.Spec.Selector}))
+	v := valuesOf(in.Annotations)
 	if text, ok := v.get(WaitForReady); ok {
 		var err error
 		s.WaitForReady, err = parseWait(text)

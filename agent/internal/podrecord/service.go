@@ -56,7 +56,7 @@ func ConvertService(s *corev1.Service) *nodecache.KubeService {
 		}
 		out.Ports = append(out.Ports, nodecache.ServicePort{Name: intern(p.Name), AppProtocol: intern(ptr.Deref(p.AppProtocol, "")), Port: uint16(p.Port)})
 	}
-	out.Ignored = annotations.Join(annotations.ReadService(out, &s.ObjectMeta))
+	out.Ignored = annotations.Join(annotations.ReadService(out, s))
 	return out
 }
 

@@ -1133,8 +1133,9 @@ spec:
   - expression: 'object.?metadata.labels.orValue({}).filter(k, k.matches(''^fingerpost([.][a-z]+)?/'')
       && !(k in variables.managed) && !(k in dyn(dyn(object).?spec.template.or(dyn(object).?spec.jobTemplate.spec.template).orValue({})).?metadata.labels.orValue({}))
       && !(k in (request.resource.resource == ''namespaces'' ? [''fingerpost.dev/inject'',
-      ''fingerpost.dev/tls''] : request.resource.resource == ''services'' ? [] : [''fingerpost.dev/inject'',
-      ''fingerpost.dev/tls''])) && (request.operation == ''CREATE'' || !(k in oldObject.?metadata.labels.orValue({}))))'
+      ''fingerpost.dev/tls''] : request.resource.resource == ''services'' ? dyn(object).spec.?selector.orValue({}).map(name,
+      name) : [''fingerpost.dev/inject'', ''fingerpost.dev/tls''])) && (request.operation
+      == ''CREATE'' || !(k in oldObject.?metadata.labels.orValue({}))))'
     name: labels
   - expression: dyn(dyn(object).?spec.template.or(dyn(object).?spec.jobTemplate.spec.template).orValue({})).?metadata.labels.orValue({}).filter(k,
       k.matches('^fingerpost([.][a-z]+)?/') && !(k in variables.managed) && !(k in
