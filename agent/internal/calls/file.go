@@ -33,6 +33,12 @@ type savedState struct {
 
 	Connections []savedConnections `json:"connections,omitempty"`
 	Unrecorded  []unrecordedClient `json:"unrecorded,omitempty"`
+	ServedHTTP  []savedServer      `json:"served_http,omitempty"`
+}
+
+type savedServer struct {
+	Workload callstats.Party `json:"workload"`
+	Last     time.Time       `json:"last"`
 }
 
 type savedConnections struct {
@@ -99,6 +105,9 @@ type savedCounter struct {
 func (s *state) saved(now time.Time) *savedState {
 	out := &savedState{Version: stateVersion, Since: s.since, Saved: now, Gaps: s.gaps, Inbound: s.inbound.Save()}
 	out.Unrecorded = slices.Collect(maps.Values(s.unrecorded))
+	for to, last := range s.servedHTTP {
+		out.ServedHTTP = append(out.ServedHTTP, savedServer{to, last})
+	}
 	for _, r := range s.rows {
 		row := savedRow{Caller: r.caller, Callee: r.callee, Service: r.service, Method: r.method, Encrypted: r.encrypted}
 		for _, o := range r.outcomes {
@@ -143,6 +152,9 @@ func (saved *savedState) restore(limit int, now time.Time) *state {
 	s.since, s.gaps, s.inbound = saved.Since, saved.Gaps, inbound.NewLog(saved.Inbound)
 	if now.Sub(saved.Saved) > minGap {
 		s.gaps = append(s.gaps, callstats.Gap{From: saved.Saved.UTC(), To: now.UTC()})
+	}
+	for _, server := range saved.ServedHTTP {
+		s.servedHTTP[server.Workload] = server.Last
 	}
 	for _, c := range saved.Unrecorded {
 		s.unrecorded[c.Workload] = c

@@ -28,6 +28,7 @@ type state struct {
 	sidecarEnded bool                  // since the last save
 	inbound      *inbound.Log
 	unrecorded   map[callstats.Party]unrecordedClient // by workload
+	servedHTTP   map[callstats.Party]time.Time        // the last plain HTTP request to each workload, to the day
 }
 
 func newState(limit int, now time.Time) *state {
@@ -40,6 +41,7 @@ func newState(limit int, now time.Time) *state {
 		inbound:    inbound.NewLog(inbound.Saved{}),
 		early:      map[string]earlyCalls{},
 		unrecorded: map[callstats.Party]unrecordedClient{},
+		servedHTTP: map[callstats.Party]time.Time{},
 	}
 }
 
@@ -230,6 +232,9 @@ func (s *state) add(sc *sidecar, f *flush, found map[uint64]*joined, unready map
 			}
 			if n > 0 && sc.authenticated && c.markUsed(j, now) {
 				used[j.row] = true
+			}
+			if n > 0 && j.row.method == callstats.MethodHTTP {
+				s.addServedHTTP(j.row.callee, now)
 			}
 			if c.joinedAt = (time.Time{}); j.provisional {
 				c.joinedAt = now

@@ -13,6 +13,9 @@ import (
 // maxLearnedStreams limits the methods per sidecar that are known to stream from their open calls.
 const maxLearnedStreams = 1 << 10
 
+// callsPerSample is the number of finished calls that outweigh one sample of a call that is open and responding.
+const callsPerSample = 10
+
 // describedStreams returns whether each timed counter of a flush is for a streaming method, by id. It omits the methods
 // without a descriptor. r.mu must not be held.
 func (r *Receiver) describedStreams(f *flush) map[uint64]bool {
@@ -46,6 +49,14 @@ func (sc *sidecar) learnStreams(f *flush) {
 			balance[c.methodID()] += float64(c.total)
 		default:
 			balance[c.methodID()] -= float64(c.total)
+		}
+	}
+	// One slow reader does not make a unary method a stream. Logged counters omit the methods without new samples.
+	if f.logged == nil && len(balance)+len(sc.streams) > 0 {
+		for i := range f.counters {
+			if c := &f.counters[i]; !c.isOpen && c.total > 0 {
+				balance[c.methodID()] -= float64(c.total) / callsPerSample
+			}
 		}
 	}
 	for method, n := range balance {

@@ -84,6 +84,23 @@ func (r *Receiver) currentUnrecorded(since time.Time) (clients []callstats.Silen
 	return append(clients, r.Undercounted(since)...)
 }
 
+// maxServedHTTP limits the remembered servers of plain HTTP requests. The most recent ones are kept.
+const maxServedHTTP = 4096
+
+// addServedHTTP remembers that a workload received a request without a gRPC method. The metrics cannot tell, because
+// they drop idle series.
+func (s *state) addServedHTTP(callee callstats.Party, now time.Time) {
+	to := callstats.Party{Namespace: callee.Namespace, Workload: callee.Workload}
+	if to.Workload == "" {
+		return
+	}
+	s.servedHTTP[to] = now.UTC()
+	if len(s.servedHTTP) > maxServedHTTP {
+		byTime := func(a, b callstats.Party) int { return s.servedHTTP[a].Compare(s.servedHTTP[b]) }
+		delete(s.servedHTTP, slices.MinFunc(slices.Collect(maps.Keys(s.servedHTTP)), byTime))
+	}
+}
+
 // ServingHTTP returns the workloads that received requests without a gRPC method within the given number of days. An
 // empty namespace selects all.
 func (r *Receiver) ServingHTTP(namespace string, days int) (workloads []callstats.Party) {
@@ -93,10 +110,8 @@ func (r *Receiver) ServingHTTP(namespace string, days int) (workloads []callstat
 	if r.state == nil {
 		return nil
 	}
-	for _, row := range r.state.rows {
-		to := callstats.Party{Namespace: row.callee.Namespace, Workload: row.callee.Workload}
-		isSelected := to.Workload != "" && (namespace == "" || to.Namespace == namespace)
-		if isSelected && row.method == callstats.MethodHTTP && !row.counted.Before(since) {
+	for to, last := range r.state.servedHTTP {
+		if (namespace == "" || to.Namespace == namespace) && !last.Before(since) {
 			workloads = append(workloads, to)
 		}
 	}

@@ -99,7 +99,7 @@ func (c *calls) print(cmd *cobra.Command, src *agentclient.Source, args []string
 	missing := m.missing("no calls reported")
 	rows, out := sumCalls(selected), cmd.OutOrStdout()
 	if len(rows) == 0 && missing != nil {
-		if lines := describeWithoutSidecar(exceptCallers(findWithoutSidecar(cmd.Context(), src), all), src.Namespace, args); len(lines) > 0 {
+		if lines := describeWithoutSidecar(findSilent(cmd.Context(), src, all), src.Namespace, args); len(lines) > 0 {
 			return fmt.Errorf("%w; %s", missing, lines[0])
 		}
 		return missing
@@ -132,7 +132,7 @@ func (c *calls) print(cmd *cobra.Command, src *agentclient.Source, args []string
 			lines = append(lines, describeWindow(all)...)
 		}
 		lines = append(lines, describeStatusInBody(selected, src.Namespace)...)
-		silent := exceptCallers(findWithoutSidecar(cmd.Context(), src), all)
+		silent := findSilent(cmd.Context(), src, all)
 		err = printLines(out, append(lines, describeWithoutSidecar(silent, src.Namespace, args)...))
 	}
 	return errors.Join(err, missing)

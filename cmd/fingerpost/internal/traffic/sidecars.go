@@ -1,7 +1,9 @@
 package traffic
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -44,22 +46,29 @@ func withoutSidecar(owners []agent.OwnerView, clients []client) []callstats.Part
 	return found
 }
 
-// findWithoutSidecar fetches the workloads without a sidecar. It returns nil unless all agents of a cluster respond,
-// because each agent knows only its own clients.
-func findWithoutSidecar(ctx context.Context, src *agentclient.Source) []callstats.Party {
+// findWithoutSidecar fetches the workloads without a sidecar, or nil outside a cluster. It returns an error unless all
+// agents respond, because each agent knows only its own clients.
+func findWithoutSidecar(ctx context.Context, src *agentclient.Source) ([]callstats.Party, error) {
 	if !src.IsCluster() {
-		return nil
+		return nil, nil
 	}
-	isPartial := false
-	clients, err := adminapi.Get[[]client](ctx, src.WithWarnings(func(string) { isPartial = true }), adminapi.Proxies, nil)
-	if err != nil || isPartial {
-		return nil
+	var partial error
+	clients, err := adminapi.Get[[]client](ctx, src.WithWarnings(func(text string) { partial = errors.New(text) }), adminapi.Proxies, nil)
+	if err = cmp.Or(err, partial); err != nil {
+		return nil, err
 	}
 	owners, err := adminapi.Get[[]agent.OwnerView](ctx, src, adminapi.Owners, nil)
 	if err != nil {
-		return nil
+		return nil, err
 	}
-	return withoutSidecar(owners, clients)
+	return withoutSidecar(owners, clients), nil
+}
+
+// findSilent returns the workloads that have no sidecar and have reported no calls. It returns nil if that is unknown,
+// because the result is only a hint.
+func findSilent(ctx context.Context, src *agentclient.Source, reports []callstats.Report) []callstats.Party {
+	workloads, _ := findWithoutSidecar(ctx, src)
+	return exceptCallers(workloads, reports)
 }
 
 // exceptCallers removes the Jobs and bare pods that have reported calls. Their sidecars exited when they finished.

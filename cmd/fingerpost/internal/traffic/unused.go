@@ -75,7 +75,10 @@ func (u *unusedFlags) print(cmd *cobra.Command, src *agentclient.Source, output 
 	history, isShort := describeHistory(&unused, time.Now())
 	caveats := []string{}
 	if len(unused.Methods) > 0 {
-		caveats = describeCaveats(&unused, findWithoutSidecar(cmd.Context(), src), src.Namespace)
+		workloads, err := findWithoutSidecar(cmd.Context(), src)
+		if caveats = describeCaveats(&unused, workloads, src.Namespace); err != nil {
+			caveats = append(caveats, "cannot list the workloads without a sidecar, which may call the methods: "+format.OneLine(err))
+		}
 	}
 	if !output.IsTable() {
 		if isShort && len(unused.Methods) > 0 {
