@@ -162,3 +162,26 @@ func TestRouteKeepsHTTP1ForAPortWithAGRPCName(t *testing.T) {
 			Headers: map[string]string{"content-type": "application/grpc-web+proto"}}, "200 "+name+" POST /shop.Cart/Say")
 	}
 }
+
+func TestExactQueryMatchAcceptsEveryEncoding(t *testing.T) {
+	m := testbed.NewRouteNode(t)
+	for _, name := range []string{"web", "other"} {
+		m.AddService(name, m.StartHTTPServer(name+"-1-a", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, name) }))
+	}
+	m.SetRoute("HTTPRoute", "prod", "web", "web", `
+  - matches: [{queryParams: [{name: q, value: 'a@b.c'}]}, {queryParams: [{name: q, value: 'é 1+1'}]}]
+    backendRefs: [{name: other, port: 80}]
+  - backendRefs: [{name: web, port: 80}]`)
+	m.Apply()
+	sidecar := m.StartSidecar(t, "delta", "prod/me")
+	for value, want := range map[string]string{
+		"a@b.c": "other", "a%40b.c": "other", "%C3%A9+1%2B1": "other", "%c3%a9%201+1": "other", "a@bxc": "web", "A@b.c": "web",
+	} {
+		m.WaitResponse(testbed.HTTPRequest{Host: "web", Path: "/?q=" + value}, "200 "+want)
+		out := m.Agent.Run("explain", "call", "--from", "prod/me", "--authority", "web", "/?q="+value)
+		if !strings.Contains(out, "Service prod/"+want) || want == "web" && strings.Contains(out, "prod/other") {
+			t.Errorf("%s: explain call does not choose %s:\n%s", value, want, out)
+		}
+	}
+	sidecar.CheckInSync()
+}

@@ -3,6 +3,7 @@ package routetable
 import (
 	"cmp"
 	"net/textproto"
+	"net/url"
 	"regexp"
 	"slices"
 	"strings"
@@ -54,7 +55,30 @@ func Normalize(in *nodecache.RouteMatch) (*nodecache.RouteMatch, error) {
 			rewrite(&values[i].Value, values[i].Type, false)
 		}
 	}
+	for i, q := range m.Query {
+		if q.Type == nodecache.MatchExact && url.QueryEscape(q.Value) != q.Value {
+			m.Query[i].Value, m.Query[i].Type = anyEncoding(q.Value), nodecache.MatchRegex
+		}
+	}
 	return &m, first
+}
+
+// anyEncoding returns an expression for a query value, with or without percent-encoding. Envoy does not decode values,
+// and client libraries differ in which characters they encode.
+func anyEncoding(value string) string {
+	var re strings.Builder
+	for _, r := range value {
+		literal := string(r)
+		switch encoded := url.QueryEscape(literal); encoded {
+		case literal:
+			re.WriteString(regexp.QuoteMeta(literal))
+		case "+":
+			re.WriteString(`(?:\+|%20)`)
+		default:
+			re.WriteString("(?:" + regexp.QuoteMeta(literal) + "|(?i:" + encoded + "))")
+		}
+	}
+	return re.String()
 }
 
 // GRPCPath returns the condition on the path /service/method of a normalized GRPCRoute match. Unlike in an HTTPRoute,
