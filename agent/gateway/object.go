@@ -22,6 +22,7 @@ import (
 	"k8s.io/utils/ptr"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
+	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
@@ -67,6 +68,8 @@ type Object struct {
 	APIVersion string
 	// Said is the [StatusDigest] of the status entries that agents have written to the route.
 	Said string
+	// ignoredKeys describes the Fingerpost annotations of a route, which have no effect.
+	ignoredKeys string
 	// Grant is nil for a route.
 	Grant *Grant
 	// Err is the decoding error if both Route and Grant are nil.
@@ -140,6 +143,7 @@ func Decode(kind string, data []byte) (*Object, error) {
 		o.Err = fmt.Errorf("invalid spec: %s", format.OneLine(o.Err))
 	} else if o.Route != nil {
 		noteIdleTimeouts(data, o.Route)
+		o.ignoredKeys = annotations.Join(annotations.CheckKeys(annotations.OnRoute, &metav1.ObjectMeta{Annotations: m.Annotations}))
 		o.Said = agentStatusDigest(m.Namespace, head.Status)
 	}
 	return o, nil

@@ -359,3 +359,18 @@ func FuzzDecode(f *testing.F) {
 		}
 	})
 }
+
+func TestAnnotationsOfARouteAreLogged(t *testing.T) {
+	var log strings.Builder
+	table := gateway.NewTable(nodecache.New(nodecache.Options{}), slog.New(slog.NewTextHandler(&log, nil)))
+	for _, key := range []string{"example.com/other", "fingerpost.dev/retry-on", "fingerpost.dev/retry-on"} {
+		o, err := gateway.Decode(gateway.GRPCRoute, []byte(`{"metadata": {"name": "a", "annotations": {"`+key+`": "reset"}}, "spec": {}}`))
+		if err != nil {
+			t.Fatal(err)
+		}
+		table.Upsert(o)
+	}
+	if got := log.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "retry-on has no effect on the route: move it to the pod template") {
+		t.Errorf("logged %q", got)
+	}
+}

@@ -58,13 +58,17 @@ func (t *Table) Upsert(o *Object) {
 	case o.Err != nil:
 		t.log.Warn("ignoring invalid Gateway API object", "kind", o.Kind, "name", o.String(), "error", o.Err)
 	default:
-		t.logProblems(o.Route)
+		t.logProblems(o)
 	}
 }
 
 // logProblems logs the parts of a mesh route that do not take effect. Routes from files have no status.
-func (t *Table) logProblems(r *nodecache.Route) {
+func (t *Table) logProblems(o *Object) {
+	r := o.Route
 	log := t.log.With("kind", r.Kind.String(), "name", r.Key().String())
+	if o.ignoredKeys != "" {
+		log.Warn("ignoring annotations of a route", "error", o.ignoredKeys)
+	}
 	if slices.ContainsFunc(r.Parents, isMisspelledService) {
 		log.Warn(`ignoring a parentRef that is not a Service; specify group: "" and kind: Service`)
 	}
@@ -118,7 +122,7 @@ func (t *Table) upsert(o *Object) (mustLog bool) {
 	if t.onStatus != nil && (old == nil || old.UID != o.UID || old.Route.Generation != o.Route.Generation || old.status() != o.status()) {
 		t.onStatus(o.UID)
 	}
-	return old == nil || !old.Route.Equal(o.Route)
+	return old == nil || !old.Route.Equal(o.Route) || old.ignoredKeys != o.ignoredKeys
 }
 
 func (o *Object) status() Status { return Status{o.APIVersion, o.Said} }

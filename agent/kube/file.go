@@ -157,6 +157,7 @@ func (f *File) read() (*fileState, error) {
 		}
 	}
 	state.applyNodeLabels()
+	state.checkServices()
 	f.hash = sum
 	return state, nil
 }

@@ -144,12 +144,17 @@ func nameOf(o *manifest.Object) string {
 	return o.Kind + " " + cmp.Or(o.Namespace, metav1.NamespaceDefault) + "/" + o.Name
 }
 
-// addProblem records a setting that has no effect. A file may repeat a mistake in every object, so there is a limit.
+// addProblem records a setting that has no effect.
 func (s *fileState) addProblem(o *manifest.Object, text string) {
+	s.addProblemText(fmt.Sprintf("source file %q: %s: %s", o.File, nameOf(o), text))
+}
+
+// addProblemText records a problem. A file may repeat a mistake in every object, so there is a limit.
+func (s *fileState) addProblemText(text string) {
 	const maxProblems = 100
 	switch n := len(s.problems); {
 	case n < maxProblems:
-		s.problems = append(s.problems, fmt.Sprintf("source file %q: %s: %s", o.File, nameOf(o), text))
+		s.problems = append(s.problems, text)
 	case n == maxProblems:
 		s.problems = append(s.problems, "the source files have further settings without effect")
 	}

@@ -1,6 +1,7 @@
 package kube
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -222,6 +223,26 @@ func TestMistakesInRulesAreNamed(t *testing.T) {
 		got, messages := loadRules(t, strings.Replace(sampleRules, c.old, c.new, 1))
 		if !strings.Contains(messages, c.want) || (messages == "") != (c.want == "") || (got == nil) != c.isFatal {
 			t.Errorf("%q: got %q and fatal %v, want %q", c.new, messages, got == nil, c.want)
+		}
+	}
+}
+
+func TestRoutesThatNameNoServiceAreReported(t *testing.T) {
+	const service = "---\n{apiVersion: v1, kind: Service, metadata: {name: %s, namespace: shop}, spec: {ports: [{name: grpc, port: 50051}]}}\n"
+	world := sampleRules + fmt.Sprintf(service, "cart") + fmt.Sprintf(service, "canary")
+	for _, c := range []struct{ old, new, want string }{
+		{"", "", ""},
+		{"    name: cart", "    name: crat", "GRPCRoute shop/cart: spec.parentRefs[0] matches nothing: Service shop/crat not found; did you mean cart?"},
+		{"port: 50051", "port: 5005", "Service shop/cart has no port 5005"},
+		{"port: 50051", "sectionName: grcp", `has no such port named "grcp"`},
+		{"port: 50051", "sectionName: grpc", ""},
+		{"  namespace: shop\n", "", "Service default/cart not found"},
+		{"name: canary", "name: canry", "backendRefs[0] matches nothing: Service shop/canry not found; did you mean canary?"},
+		{"      port: 50051\n", "", "spec.rules[0].backendRefs[0] has no port"},
+	} {
+		_, messages := loadRules(t, strings.Replace(world, c.old, c.new, 1))
+		if !strings.Contains(messages, c.want) || (messages == "") != (c.want == "") {
+			t.Errorf("%q: got %q, want %q", c.new, messages, c.want)
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/gateway"
 	"github.com/fingerpost/fingerpost/internal/manifest"
 	"github.com/fingerpost/fingerpost/internal/suggest"
+	"github.com/fingerpost/fingerpost/nodecache"
 )
 
 // reference is a route's parent or backend, or an entry of a ReferenceGrant.
@@ -78,4 +79,67 @@ func (r *reference) mistake() string {
 		}
 	}
 	return ""
+}
+
+// checkServices records the parents and backends of routes that name no port of a Service in the files. On a cluster, the
+// route's status reports them.
+func (s *fileState) checkServices() {
+	if len(s.services) == 0 {
+		return
+	}
+	var found []string
+	for key, o := range s.gateway {
+		if o.Route == nil || !slices.ContainsFunc(o.Route.Parents, nodecache.RouteParent.IsService) {
+			continue
+		}
+		check := func(path string, service nodecache.Name, port uint16, section string) {
+			if text := s.whyMissing(service, port, section); text != "" {
+				found = append(found, fmt.Sprintf("%s %s: %s matches nothing: %s", key.kind, key.Name, path, text))
+			}
+		}
+		for i, p := range o.Route.Parents {
+			if p.IsService() {
+				check(fmt.Sprintf("spec.parentRefs[%d]", i), p.Name, p.Port, p.Section)
+			}
+		}
+		for i, rule := range o.Route.Rules {
+			for j, b := range rule.Backends {
+				switch path := fmt.Sprintf("spec.rules[%d].backendRefs[%d]", i, j); {
+				case b.Refused == "":
+					check(path, b.Service, b.Port, "")
+				case b.Port == 0:
+					found = append(found, fmt.Sprintf("%s %s: %s has no port", key.kind, key.Name, path))
+				}
+			}
+		}
+	}
+	slices.Sort(found)
+	for _, text := range found {
+		s.addProblemText(text)
+	}
+}
+
+// whyMissing returns why the files have no such port of a Service, or "". A zero port or empty section matches any.
+func (s *fileState) whyMissing(name nodecache.Name, port uint16, section string) string {
+	service := s.services[name]
+	if service == nil {
+		var known []string
+		for other := range s.services {
+			if other.Namespace == name.Namespace {
+				known = append(known, other.Name)
+			}
+		}
+		slices.Sort(known)
+		return fmt.Sprintf("Service %s not found%s", name, suggest.DidYouMean(name.Name, known))
+	}
+	matches := func(p nodecache.ServicePort) bool {
+		return (port == 0 || p.Port == port) && (section == "" || p.Name == section)
+	}
+	switch {
+	case service.External != "" || slices.ContainsFunc(service.Ports, matches):
+		return ""
+	case section != "":
+		return fmt.Sprintf("Service %s has no such port named %.70q", name, section)
+	}
+	return fmt.Sprintf("Service %s has no port %d", name, port)
 }

@@ -21,11 +21,13 @@ const (
 	OnWorkload
 	OnService
 	OnNamespace
+	OnRoute       // no key is valid there
 	onJobTemplate // of a CronJob; no key is valid there
 )
 
 var placeNames = map[Place]string{
-	OnPod: "pod", OnWorkload: "workload", OnService: "Service", OnNamespace: "Namespace", onJobTemplate: "Job template",
+	OnPod: "pod", OnWorkload: "workload", OnService: "Service", OnNamespace: "Namespace",
+	OnRoute: "route", onJobTemplate: "Job template",
 }
 
 // Form is "label" or "annotation".
