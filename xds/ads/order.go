@@ -70,7 +70,7 @@ func (st *stream) nextResponses() (responses []table.Response, deadline, recheck
 	add(xds.Secret, selection{additions: true})
 	overdue := st.isRemovalOverdue(removalDue, now)
 	add(xds.Cluster, selection{additions: true, removals: overdue || st.areReferencesRemoved()})
-	add(xds.Endpoint, selection{additions: true, removals: true, without: cds.toSend})
+	add(xds.Endpoint, selection{additions: true, removals: true, without: st.heldBackCLAs()})
 	for _, t := range []xds.Type{xds.Listener, xds.Route} {
 		if t == xds.Route && st.lacksRequiredListener() {
 			continue
@@ -89,6 +89,19 @@ func (st *stream) nextResponses() (responses []table.Response, deadline, recheck
 		recheck = earliest(recheck, st.awaitedCLAsUntil)
 	}
 	return responses, deadline, recheck
+}
+
+// heldBackCLAs returns the CLAs that wait for an update of their cluster. That excludes the clusters of an unacknowledged
+// response: Envoy delays the ACK until they have their CLAs, and the update cannot be sent before the ACK.
+func (st *stream) heldBackCLAs() table.IDSet {
+	cds := &st.types[xds.Cluster]
+	if !cds.inFlight || cds.toSend.IsEmpty() {
+		return cds.toSend
+	}
+	var held table.IDSet
+	held.Unite(cds.toSend)
+	held.Subtract(cds.carried)
+	return held
 }
 
 // lacksRequiredListener reports whether a client without routes has yet to accept one of [View.RequiredListeners].

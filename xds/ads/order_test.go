@@ -127,6 +127,25 @@ func TestCLAFollowsItsCluster(t *testing.T) {
 	}
 }
 
+// Envoy acknowledges a cluster only once it has the cluster's CLA.
+func TestCLAOfAWarmingClusterDoesNotWaitForTheClustersUpdate(t *testing.T) {
+	for _, delta := range []bool{true, false} {
+		w := newReadyServer(t, cluster("A", 1), cla("A", 1))
+		s := w.connect(client.Options{Delta: delta, Reply: ignoring(cds)})
+		s.subscribe(cds, "A")
+		s.expect(cds, "A")
+		w.set(cluster("A", 2))
+		s.subscribe(eds, "A")
+		s.expect(eds, "A")
+		if err := s.Ack(cds, ""); err != nil {
+			t.Fatal(err)
+		}
+		s.expect(cds, "A")
+		s.expect(eds, "A")
+		s.expectNothing()
+	}
+}
+
 func TestLargeAnswersComeInChunks(t *testing.T) {
 	filler, err := structpb.NewStruct(map[string]any{"filler": string(make([]byte, 300<<10))})
 	if err != nil {
