@@ -80,7 +80,9 @@ func forgedLog() *accesslogv3.StreamAccessLogsMessage {
 				}}},
 				CustomTags: map[string]string{callstats.EndpointOwner: "prod/cart-1"},
 			},
-			Request: &entryv3.HTTPRequestProperties{Path: "/shop.v1.Cart/Say", Authority: "cart"},
+			Request: &entryv3.HTTPRequestProperties{
+				Path: "/shop.v1.Cart/Say", Authority: "cart", RequestHeaders: map[string]string{"content-type": "application/grpc"},
+			},
 			Response: &entryv3.HTTPResponseProperties{
 				ResponseCode: wrapperspb.UInt32(200), ResponseTrailers: map[string]string{"grpc-status": "12", "grpc-message": strings.Repeat("x", 1000)},
 			},

@@ -36,7 +36,9 @@ func forge(t *testing.T, socket, id string, pods []*corev1.Pod, clusters ...stri
 						SocketAddress: &corev3.SocketAddress{Address: pods[i%len(pods)].Status.PodIP},
 					}},
 				},
-				Request: &entryv3.HTTPRequestProperties{Path: "/" + cart + "/Say"},
+				Request: &entryv3.HTTPRequestProperties{
+					Path: "/" + cart + "/Say", RequestHeaders: map[string]string{"content-type": "application/grpc"},
+				},
 				Response: &entryv3.HTTPResponseProperties{
 					ResponseCode: wrapperspb.UInt32(200), ResponseTrailers: map[string]string{"grpc-status": code},
 				},
