@@ -30,7 +30,7 @@ func (h *History) Callers(of callstats.Party, isMethod func(string) bool, days i
 
 // selectUses returns the uses that match keep, sorted by callee, method and caller.
 func (h *History) selectUses(keep func(use) bool) callstats.History {
-	h.mu.Lock()
+	h.lock()
 	defer h.mu.Unlock()
 	out := callstats.History{Since: h.since.String(), Uses: []callstats.Use{}}
 	for _, w := range h.uses.callers {
@@ -101,7 +101,7 @@ func (h *History) Unused(owners []*nodecache.Owner, days int) callstats.Unused {
 
 // mayHaveLost reports whether lastCalls may lack a call that was made on or after a day.
 func (h *History) mayHaveLost(since day) bool {
-	h.mu.Lock()
+	h.lock()
 	defer h.mu.Unlock()
 	// Agents of v0.2.0 keep nothing of what they evict, so the evicted calls must reach back to the start of the period.
 	isCovered := slices.ContainsFunc(h.evicted.list(), func(u use) bool { return u.first <= max(since, h.since) })
@@ -110,7 +110,7 @@ func (h *History) mayHaveLost(since day) bool {
 
 // lastCalls returns the day of each method's last call, and the first day that the history covers.
 func (h *History) lastCalls() (map[call]day, day) {
-	h.mu.Lock()
+	h.lock()
 	defer h.mu.Unlock()
 	last := map[call]day{}
 	for _, u := range slices.Concat(h.uses.list(), h.evicted.list()) {

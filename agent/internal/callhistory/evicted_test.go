@@ -2,6 +2,7 @@ package callhistory
 
 import (
 	"fmt"
+	"runtime"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -78,6 +79,34 @@ func TestEvictedCallsAreBoundedPerNamespaceAndInTotal(t *testing.T) {
 	fetch(t, peer, h)
 	if h.evicted.count != maxUses || peer.evictedSum() != h.evictedSum() {
 		t.Errorf("%d evicted calls, and %d at a peer; want %d", h.evicted.count, peer.evicted.count, maxUses)
+	}
+}
+
+// Each eviction allocates a list of a whole table and sorts it.
+func TestNewMethodsAtTheLimitShareEvictions(t *testing.T) {
+	h, ads, cart, n := New(), workload("ads"), workload("cart"), 0
+	use := func() {
+		n++
+		h.Use(ads, cart, fmt.Sprint("shop.v1.Cart/M", n), time.Now())
+	}
+	const runs, limit = 2 * maxUntrimmed, maxUsesOfCaller + maxEvictedOfNamespace
+	for range limit {
+		use()
+	}
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	for range runs + 1 {
+		use()
+	}
+	runtime.ReadMemStats(&after)
+	if perUse := (after.TotalAlloc - before.TotalAlloc) / runs; perUse > 32<<10 {
+		t.Errorf("a new method allocates %d bytes", perUse)
+	}
+	if held := h.uses.count + h.evicted.count; held > limit+maxUntrimmed {
+		t.Errorf("the history holds %d methods", held)
+	}
+	if last, _ := h.lastCalls(); len(last) != limit {
+		t.Errorf("a reader sees %d methods, want %d", len(last), limit)
 	}
 }
 

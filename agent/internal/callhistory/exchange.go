@@ -38,7 +38,7 @@ func (h *History) Fetch(send func(*peerv1.HistoryRequest) (*peerv1.HistoryRespon
 
 // fetchTable merges the buckets in which one of h's tables differs from the peer's.
 func (h *History) fetchTable(send func(*peerv1.HistoryRequest) (*peerv1.HistoryResponse, error), t *table) error {
-	h.mu.Lock()
+	h.lock()
 	sums := t.sums
 	h.mu.Unlock()
 	var after uint64
@@ -57,20 +57,20 @@ func (h *History) fetchTable(send func(*peerv1.HistoryRequest) (*peerv1.HistoryR
 }
 
 func (h *History) sum() uint64 {
-	h.mu.Lock()
+	h.lock()
 	defer h.mu.Unlock()
 	return h.uses.sum()
 }
 
 func (h *History) evictedSum() uint64 {
-	h.mu.Lock()
+	h.lock()
 	defer h.mu.Unlock()
 	return h.evicted.sum()
 }
 
 // merge adds a peer's entries to the history.
 func (h *History) merge(resp *peerv1.HistoryResponse) {
-	h.mu.Lock()
+	h.lock()
 	defer h.mu.Unlock()
 	h.addSinceLocked(day(resp.GetSince()))
 	for _, w := range resp.GetWorkloads() {
@@ -91,7 +91,7 @@ func (h *History) Answer(req *peerv1.HistoryRequest) *peerv1.HistoryResponse {
 	if h == nil || req == nil {
 		return nil
 	}
-	h.mu.Lock()
+	h.lock()
 	defer h.mu.Unlock()
 	resp := &peerv1.HistoryResponse{Since: int32(h.since)}
 	switch sums := req.GetSums(); {

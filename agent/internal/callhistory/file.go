@@ -59,7 +59,7 @@ func (h *History) Keep(ctx context.Context, dir string, log *slog.Logger) {
 func (h *History) encode(w io.Writer, saved *peerv1.HistoryResponse) error {
 	h.merge(saved)
 	all := &peerv1.HistoryResponse{}
-	h.mu.Lock()
+	h.lock()
 	all.Since = int32(h.since)
 	for _, c := range h.uses.callers {
 		all.Workloads = append(all.Workloads, c.message())
@@ -76,7 +76,7 @@ func (h *History) encode(w io.Writer, saved *peerv1.HistoryResponse) error {
 }
 
 func (h *History) countChanges() uint64 {
-	h.mu.Lock()
+	h.lock()
 	defer h.mu.Unlock()
 	return h.sinceChanges + h.uses.changes + h.evicted.changes
 }

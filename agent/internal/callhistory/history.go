@@ -31,6 +31,10 @@ const (
 	// maxEvictedOfNamespace is small enough for a namespace to fit in one message, even with the longest names.
 	maxEvictedOfNamespace = maxUses / 4
 
+	// maxUntrimmed is how many uses are added between evictions. An eviction sorts a table, so one for each use would
+	// let a pod that reports many new methods occupy the agent.
+	maxUntrimmed = 512
+
 	// bucketCount is the number of checksums that agents compare to find differences. A caller's bucket is the first
 	// byte of its hash.
 	bucketCount = 256
@@ -63,7 +67,8 @@ type History struct {
 	sinceChanges uint64
 	uses         table
 	// evicted has the last days of the uses that were evicted. The callee's namespace stands in for their callers.
-	evicted table
+	evicted   table
+	untrimmed int // calls of Use since the last eviction
 }
 
 // call is a method of a workload.
@@ -96,7 +101,17 @@ func (h *History) Use(from, to callstats.Party, method string, at time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.addLocked(stableName(from.String()), call{stableName(to.String()), method}, span{d, d})
-	h.trimLocked()
+	if h.untrimmed++; h.untrimmed >= maxUntrimmed {
+		h.trimLocked()
+	}
+}
+
+// lock locks h.mu and completes pending evictions, so that the caller sees tables within their limits.
+func (h *History) lock() {
+	h.mu.Lock()
+	if h.untrimmed > 0 {
+		h.trimLocked()
+	}
 }
 
 var cronJobRun = regexp.MustCompile(`^([^/]+)/Job/(.+)-\d{8}$`)
@@ -128,6 +143,7 @@ func (h *History) trimLocked() {
 		h.addEvictedLocked(u.call, span{u.last, u.last})
 	}
 	h.evicted.trim()
+	h.untrimmed = 0
 }
 
 func isValid(c call, s span) bool {
