@@ -151,9 +151,8 @@ func eventually(t testing.TB, within time.Duration, f func() error) time.Duratio
 	t.Helper()
 	start := time.Now()
 	deadline := time.After(within)
-	tick := time.NewTicker(250 * time.Millisecond)
-	defer tick.Stop()
 	for {
+		attempt := time.Now()
 		err := f()
 		if err == nil {
 			return time.Since(start)
@@ -163,7 +162,8 @@ func eventually(t testing.TB, within time.Duration, f func() error) time.Duratio
 			t.Fatalf("timed out after %v: %v", within, err)
 		case <-t.Context().Done():
 			t.Fatal(errors.Join(t.Context().Err(), err))
-		case <-tick.C:
+		// Polling with kubectl can use a whole core, which the cluster needs most when attempts are slow.
+		case <-time.After(min(max(3*time.Since(attempt), 250*time.Millisecond), 3*time.Second)):
 		}
 	}
 }

@@ -43,7 +43,7 @@ func upgradeUnderBothVersions(t *testing.T, isInPlace bool) {
 		r := w.end(t)
 		t.Logf("%s: %d calls, %d failed, %d streams cut, slowest %v", name, r.calls, len(r.failed), len(r.cut), r.slowest)
 		for _, l := range slices.Concat(r.failed, r.cut) {
-			t.Errorf("%s: %s after %v: %s %s: %s", name, l.Pod, l.Time.Sub(r.start), l.Kind, l.Code, l.Message)
+			t.Errorf("%s: %s at %s: %s failed after %d ms with %s: %s", name, l.Pod, l.Time.Format(time.StampMilli), l.Kind, l.Millis, l.Code, l.Message)
 		}
 	}
 	tag := fmt.Sprint("next-", time.Now().Unix()) // not on any node
@@ -88,12 +88,13 @@ func startGeneration(t *testing.T, generation string, isVersion4 bool) {
 		}
 		return nil
 	})
-	for _, mode := range tlsModes {
+	// Starting all pods at once can starve the agents of a two-core host for longer than a call waits for its cluster.
+	for i, mode := range tlsModes {
 		if err := apply(t, edit(t, read(t, "generation.yaml"), "MODE", mode, "GENERATION", generation)); err != nil {
 			t.Fatal(err)
 		}
+		waitPods(t, "generation="+generation, (i+1)*len(workers(t)))
 	}
-	waitPods(t, "generation="+generation, len(tlsModes)*len(workers(t)))
 }
 
 // waitAllCallEachOther waits until, from now on, each pod has called each pod of its TLS mode at each of its targets.
