@@ -28,7 +28,8 @@ func TestSidecarsOfBothVersionsCallEachOtherDuringAnUpgrade(t *testing.T) {
 
 func upgradeUnderBothVersions(t *testing.T, isInPlace bool) {
 	startOver(t)
-	const common = "controller.enabled=true,injection.method=policy,image.pullPolicy=Never,"
+	// The pods saturate a two-core host, where an agent gets CPU time in proportion to its request.
+	const common = "controller.enabled=true,injection.method=policy,image.pullPolicy=Never,agent.resources.requests.cpu=300m,"
 	const values = common + "agent.maxSurge=100%,image.tag="
 	oldChart := filepath.Join(loadRelease(t, harness.SecondRelease, "second"), "daemonset/chart")
 	applyChart(t, oldChart, "--wait", "--set", values+"second")
