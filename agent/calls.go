@@ -106,6 +106,12 @@ func (a *Agent) viewUnused(r *http.Request) (callstats.Unused, error) {
 	}
 	unused := a.history.Unused(owners, days)
 	unused.Silent = append(unused.Silent, a.calls.Unrecorded(days)...)
+	// Clients other than Envoy and gRPC are listed only while they are connected.
+	for _, c := range a.silentClients() {
+		if !slices.ContainsFunc(unused.Silent, func(s callstats.Silent) bool { return s.Client == c.Client }) {
+			unused.Silent = append(unused.Silent, c)
+		}
+	}
 	unused.Silent = append(unused.Silent, a.withoutOpenCalls()...)
 	unused.Tunneled, unused.ServingHTTP = a.calls.TunneledGRPC(only, days), a.calls.ServingHTTP(only, days)
 	return unused, nil
@@ -126,7 +132,7 @@ func (a *Agent) unrecordedClients() (clients []callstats.Silent) {
 func whyUnrecorded(node *corev3.Node, identity *ads.Identity) (callstats.Silent, bool) {
 	client, err := resources.ParseClient(node)
 	if err != nil || !client.Proxyless && node.GetUserAgentName() != "envoy" {
-		return callstats.Silent{}, false // a diagnostic tool makes no calls
+		return callstats.Silent{}, false // usually a diagnostic tool, which is not worth remembering
 	}
 	reports, why := client.ReportsCalls()
 	if reports && identity != nil && identity.Pod == "" {

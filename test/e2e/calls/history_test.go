@@ -7,11 +7,13 @@ import (
 	"strings"
 	"testing"
 
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	"google.golang.org/grpc/codes"
 
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
+	"github.com/fingerpost/fingerpost/xds/client"
 )
 
 // waitUnused waits until these methods of the workloads are listed as unused, and no others.
@@ -54,6 +56,25 @@ func TestMethodsThatSidecarsCallAreNotUnused(t *testing.T) {
 		const want = "prod/Deployment/web calls shop.v1.Stock/Say (last on "
 		if out := a.Run("explain", "workload", "prod/stock"); !strings.Contains(out, want) || !strings.Contains(out, "which ReplicaSet/stock-2 no longer serves") {
 			return fmt.Errorf("%q is not in\n%s", want, out)
+		}
+		return nil
+	})
+}
+
+// As in v0.2.0, an xDS client counts as a possible caller even if it is neither Envoy nor a gRPC library.
+func TestUnusedListsEveryConnectedClientWithoutReports(t *testing.T) {
+	s := newShop(t)
+	web := s.addCaller("web-1-a", "10.77.6.1")
+	a := s.startAgent()
+	node := &corev3.Node{Id: "prod/web-1-a", UserAgentName: "other"}
+	testbed.OpenADS(t, testbed.DialUnixFrom(t, web.Network, s.ADSSocket, "localhost"), client.Options{Node: node}).SubscribeAll("prod/shop.v1.Cart")
+	harness.Eventually(t, testbed.Timeout, func() error {
+		var unused callstats.Unused
+		if err := json.Unmarshal([]byte(a.Run("calls", "--unused", "-o", "json")), &unused); err != nil {
+			return err
+		}
+		if len(unused.Silent) != 1 || unused.Silent[0].Client != node.GetId() || unused.Silent[0].Reason == "" {
+			return fmt.Errorf("silent clients are %v, want %s", unused.Silent, node.GetId())
 		}
 		return nil
 	})
