@@ -1,6 +1,7 @@
 package kube
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -136,31 +137,48 @@ func (w *policyWatch) state() health.State {
 	return describePolicies(set)
 }
 
-// describePolicies counts the policies by mode, and names the first invalid one.
+// describePolicies counts the policies by mode, and names the first invalid one, or else the first with a misspelled target.
 func describePolicies(set *authz.Set) health.State {
-	modes, unreadable, reason := map[string]int{}, "", health.Reason("")
+	modes, unreadable, misspelt, reason := map[string]int{}, "", "", health.Reason("")
 	for _, p := range set.All() {
 		if modes[p.Spec.Mode]++; p.Err != nil && unreadable == "" {
 			reason = health.Degraded
 			unreadable = fmt.Sprintf("; %s is invalid and allows no calls: %v", p.Key(), p.Err)
 		}
+		if text := p.MisspeltTarget(); text != "" && misspelt == "" {
+			reason = health.Degraded
+			misspelt = fmt.Sprintf("; %s: %s", p.Key(), text)
+		}
 	}
 	return health.On(reason,
-		fmt.Sprintf("%d enforced, %d in shadow mode%s", modes[authz.ModeEnforce], modes[authz.ModeShadow], unreadable))
+		fmt.Sprintf("%d enforced, %d in shadow mode%s", modes[authz.ModeEnforce], modes[authz.ModeShadow], cmp.Or(unreadable, misspelt)))
 }
 
 // Policies returns the AuthorizationPolicies.
 func (s *Store) Policies() *authz.Set { return &s.policies }
 
-// updatePolicies calls [authz.Set.Update], and logs each new policy error.
+// updatePolicies calls [authz.Set.Update], and logs each new policy error and misspelled target.
 func (s *Store) updatePolicies(removed []nodecache.Name, added ...*authz.Policy) {
 	for _, p := range added {
+		message, cause := policyWarning(p)
 		isLogged := func(old *authz.Policy) bool {
-			return old.Name == p.Name && old.Err != nil && old.Err.Error() == p.Err.Error()
+			_, oldCause := policyWarning(old)
+			return old.Name == p.Name && oldCause == cause
 		}
-		if p.Err != nil && !slices.ContainsFunc(s.policies.InNamespace(p.Namespace), isLogged) {
-			s.log.Warn("AuthorizationPolicy is invalid and allows no calls", "policy", p.Key().String(), "error", p.Err)
+		if message != "" && !slices.ContainsFunc(s.policies.InNamespace(p.Namespace), isLogged) {
+			s.log.Warn(message, "policy", p.Key().String(), "error", cause)
 		}
 	}
 	s.policies.Update(removed, added...)
+}
+
+// policyWarning returns what is wrong with a policy, or empty strings.
+func policyWarning(p *authz.Policy) (message, cause string) {
+	if p.Err != nil {
+		return "AuthorizationPolicy is invalid and allows no calls", p.Err.Error()
+	}
+	if cause := p.MisspeltTarget(); cause != "" {
+		return "AuthorizationPolicy has a misspelled target", cause
+	}
+	return "", ""
 }

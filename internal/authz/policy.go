@@ -21,6 +21,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/internal/manifest"
+	"github.com/fingerpost/fingerpost/internal/suggest"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -213,6 +214,22 @@ func checkTargets(targets []Target) error {
 		}
 	}
 	return nil
+}
+
+// MisspeltTarget describes the first target whose kind is a misspelling of a built-in kind, or returns "". The policy
+// stays valid, because any custom resource can own pods.
+func (p *Policy) MisspeltTarget() string {
+	for i, t := range p.Spec.TargetRefs {
+		for _, kind := range []string{KindNamespace, "Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "CronJob", "Job", kindPod} {
+			// One letter is too small a difference for the short kinds: XJob may well exist.
+			isMeant := strings.EqualFold(t.Kind, kind) || strings.EqualFold(t.Kind, kind+"s") ||
+				len(kind) > len(kindPod) && suggest.IsMisspelt(t.Kind, kind)
+			if isMeant && t.Kind != kind {
+				return fmt.Sprintf("spec.targetRefs[%d] matches nothing: unknown kind %q; did you mean %s?", i, t.Kind, kind)
+			}
+		}
+	}
+	return ""
 }
 
 // completeSources validates the sources, and defaults their namespace to the policy's.
