@@ -56,12 +56,8 @@ func (a *Agent) newCalls() *calls.Receiver {
 func (a *Agent) silentClients() []callstats.Silent {
 	var silent []callstats.Silent
 	for _, c := range a.server.Clients() {
-		client, err := resources.ParseClient(c.Node)
-		if err != nil {
-			continue
-		}
-		if reports, why := client.ReportsCalls(); !reports {
-			silent = append(silent, callstats.Silent{Client: client.Namespace + "/" + client.Pod, Reason: why})
+		if client, ok := whyUnrecorded(c.Node, nil); ok {
+			silent = append(silent, client)
 		}
 	}
 	return sortClients(silent)
@@ -106,21 +102,15 @@ func (a *Agent) viewUnused(r *http.Request) (callstats.Unused, error) {
 	}
 	unused := a.history.Unused(owners, days)
 	unused.Silent = append(unused.Silent, a.calls.Unrecorded(days)...)
-	// Clients other than Envoy and gRPC are listed only while they are connected.
-	for _, c := range a.silentClients() {
-		if !slices.ContainsFunc(unused.Silent, func(s callstats.Silent) bool { return s.Client == c.Client }) {
-			unused.Silent = append(unused.Silent, c)
-		}
-	}
 	unused.Silent = append(unused.Silent, a.withoutOpenCalls()...)
 	unused.Tunneled, unused.ServingHTTP = a.calls.TunneledGRPC(only, days), a.calls.ServingHTTP(only, days)
 	return unused, nil
 }
 
 // unrecordedClients returns the connected clients whose calls are missing from the call history.
-func (a *Agent) unrecordedClients() (clients []callstats.Silent) {
+func (a *Agent) unrecordedClients(withTools bool) (clients []callstats.Silent) {
 	for _, c := range a.server.Clients() {
-		if silent, ok := whyUnrecorded(c.Node, &c.Identity); ok {
+		if silent, ok := whyUnrecorded(c.Node, &c.Identity); ok && (withTools || !isTool(c.Node)) {
 			clients = append(clients, silent)
 		}
 	}
@@ -131,14 +121,21 @@ func (a *Agent) unrecordedClients() (clients []callstats.Silent) {
 // identity is not checked.
 func whyUnrecorded(node *corev3.Node, identity *ads.Identity) (callstats.Silent, bool) {
 	client, err := resources.ParseClient(node)
-	if err != nil || !client.Proxyless && node.GetUserAgentName() != "envoy" {
-		return callstats.Silent{}, false // usually a diagnostic tool, which is not worth remembering
+	if err != nil {
+		return callstats.Silent{}, false
 	}
 	reports, why := client.ReportsCalls()
 	if reports && identity != nil && identity.Pod == "" {
 		reports, why = false, calls.Unauthenticated+": "+identity.Reason
 	}
 	return callstats.Silent{Client: client.Namespace + "/" + client.Pod, Reason: why}, !reports
+}
+
+// isTool reports whether an xDS client is neither Envoy nor a gRPC library. That is usually a diagnostic tool, which is
+// not worth remembering after it disconnects.
+func isTool(node *corev3.Node) bool {
+	client, _ := resources.ParseClient(node)
+	return !client.Proxyless && node.GetUserAgentName() != "envoy"
 }
 
 // withoutOpenCalls returns the connected sidecars that report a call only when it ends.

@@ -40,7 +40,7 @@ func (a *Agent) view(client ads.ClientInfo) (ads.View, error) {
 	v, err := a.publisher.View(client)
 	if err == nil {
 		a.strict.TrackSidecar(client, &v)
-		if c, ok := whyUnrecorded(client.Node, nil); ok {
+		if c, ok := whyUnrecorded(client.Node, nil); ok && !isTool(client.Node) {
 			a.calls.NoteUnrecorded(c)
 		}
 	}

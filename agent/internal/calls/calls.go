@@ -71,8 +71,9 @@ type Options struct {
 	SetTap func(pod string, on bool)
 	// Silent returns the connected clients that do not report call metrics.
 	Silent func() []callstats.Silent
-	// Unrecorded returns the connected clients whose calls are missing from the call history.
-	Unrecorded func() []callstats.Silent
+	// Unrecorded returns the connected clients whose calls are missing from the call history. Diagnostic tools are
+	// included only if withTools is set.
+	Unrecorded func(withTools bool) []callstats.Silent
 
 	// Series is the maximum number of per-method series. If it is 0, all of a workload's calls are counted under
 	// [callstats.MethodOther].

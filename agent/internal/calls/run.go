@@ -57,7 +57,7 @@ func (r *Receiver) Run(ctx context.Context, holding *notify.Flag) {
 			r.release()
 		case due(sweptAt.Add(sweepInterval)):
 			sweptAt = now
-			r.NoteUnrecorded(r.currentUnrecorded(now.Add(-2 * sweepInterval))...)
+			r.NoteUnrecorded(r.currentUnrecorded(now.Add(-2*sweepInterval), false)...)
 			r.sweep(now)
 			r.removeDenialSeries(now)
 		case due(savedAt.Add(saveInterval)), r.hasEndedSidecar() && due(savedAt.Add(minSaveInterval)):

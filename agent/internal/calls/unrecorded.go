@@ -58,7 +58,7 @@ func (s *state) addUnrecorded(c unrecordedClient) {
 // first those that are connected, and then one for each workload that was.
 func (r *Receiver) Unrecorded(days int) []callstats.Silent {
 	since := startOfPeriod(days)
-	clients := r.currentUnrecorded(since)
+	clients := r.currentUnrecorded(since, true)
 	var earlier []callstats.Silent
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -77,9 +77,9 @@ func (r *Receiver) Unrecorded(days int) []callstats.Silent {
 }
 
 // currentUnrecorded returns the connected clients without a call history, and those that lost calls after a time.
-func (r *Receiver) currentUnrecorded(since time.Time) (clients []callstats.Silent) {
+func (r *Receiver) currentUnrecorded(since time.Time, withTools bool) (clients []callstats.Silent) {
 	if r.o.Unrecorded != nil {
-		clients = r.o.Unrecorded()
+		clients = r.o.Unrecorded(withTools)
 	}
 	return append(clients, r.Undercounted(since)...)
 }
