@@ -47,7 +47,7 @@ fingerpost:
 		set, err := c.Client.AppsV1().DaemonSets("kube-system").Get(t.Context(), "fingerpost", metav1.GetOptions{})
 		must(t, err)
 		agent := set.Spec.Template.Spec.Containers[0]
-		if r := agent.Resources; agent.Image != "fingerpost:20260101" || r.Limits != nil || r.Requests.Cpu().String() != "10m" {
+		if r := agent.Resources; agent.Image != "fingerpost:20260101" || r.Limits != nil || r.Requests.Cpu().String() != "100m" {
 			t.Errorf("the agent has the image %s and the resources %v", agent.Image, r)
 		}
 		for _, request := range []string{"list pods", "get configmaps/extension-apiserver-authentication"} {

@@ -53,6 +53,16 @@ func TestProbesAreByExec(t *testing.T) {
 	}
 }
 
+// On a saturated node a container gets only its request, and the probe shares that with the agent's own work.
+func TestLivenessProbeHasEnoughCPUTimeOnASaturatedNode(t *testing.T) {
+	for _, dir := range []string{base, "overlays/kind"} {
+		_, agent := agentPodOf(t, dir)
+		if ms := int64(agent.LivenessProbe.TimeoutSeconds) * agent.Resources.Requests.Cpu().MilliValue(); ms < 1000 {
+			t.Errorf("%s: the probe times out after %d ms of guaranteed CPU time, want at least 1000", dir, ms)
+		}
+	}
+}
+
 func TestAgentKnowsItsNodeAndPodAndKeepsItsDirectoriesOnTheHost(t *testing.T) {
 	pod, agent := agentPod(t)
 	for name, field := range map[string]string{

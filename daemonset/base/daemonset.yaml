@@ -94,12 +94,12 @@ spec:
             failureThreshold: 30
             timeoutSeconds: 5
           # Liveness only requires a response. An agent that is not ready or has a stale source still serves its open
-          # streams.
+          # streams. On a saturated node, the command needs several seconds just to start.
           livenessProbe:
             exec:
               command: [/fingerpost, status]
             periodSeconds: 20
-            timeoutSeconds: 5
+            timeoutSeconds: 15
           readinessProbe:
             exec:
               command: [/fingerpost, status, --ready]

@@ -5,7 +5,7 @@ image:
 agent:
   resources:
     requests:
-      cpu: 10m
+      cpu: 100m
       memory: 32Mi
     limits:
       memory: 256Mi

@@ -13,5 +13,5 @@ spec:
           limits:
             memory: 256Mi
           requests:
-            cpu: 10m
+            cpu: 100m
             memory: 32Mi
