@@ -5,18 +5,14 @@ package e2e_test
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 )
 
 // After Fingerpost is removed, the services of the application are rolled out one by one, each before its callers. So
 // each rollout meets callers that still have their sidecars, and that nobody restarted.
-func TestOrdinaryAfterRemoval(t *testing.T) {
-	openStores(t)
-	t.Cleanup(func() {
-		if out, err := run(cleanup(t), "", "kubectl", "apply", "-k", "../overlays/kind"); err != nil {
-			t.Error(out, err)
-		}
-	})
+func storeAfterRemoval(t *testing.T) {
+	injectStore(t)
 	m := watchIn(meshed, "app=customer")
 	t.Log(uninstallCluster(t))
 	for _, service := range []string{"currency", "risk", "catalog", "shipping", "payment", "cart", "orders"} {
@@ -25,9 +21,12 @@ func TestOrdinaryAfterRemoval(t *testing.T) {
 	}
 	r := m.end(t)
 	t.Logf("%d of %d orders failed while Fingerpost was removed and then every service rolled out:\n%s", len(r.failed), r.orders(), summary(r.failed, r.start))
-	// No agent warns callers that a pod is terminating. A Node.js server resets its in-flight calls (INTERNAL), and a
-	// call that reached a server is never retried.
-	if broken := slices.DeleteFunc(r.failed, func(l line) bool { return l.Code == "Internal" }); len(broken) > 0 {
+	// No agent warns callers that a pod is terminating. A Node.js server resets its in-flight calls (INTERNAL), a Python
+	// server closes their connection, and a call that reached a server is never retried.
+	reachedServer := func(l line) bool {
+		return l.Code == "Internal" || strings.HasSuffix(l.Message, "connection termination")
+	}
+	if broken := slices.DeleteFunc(r.failed, reachedServer); len(broken) > 0 {
 		t.Errorf("%d orders found no server", len(broken))
 	}
 	eventually(t, waitTimeout, func() error {

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -39,46 +38,54 @@ var storeCalls = map[string][]string{
 // storeServices are the services of the application.
 var storeServices = slices.Sorted(slices.Values(slices.Concat(slices.Collect(maps.Values(storeCalls))...)))
 
-var stores struct {
-	once sync.Once
-	err  error
+// The scenarios share the stores. The last two remove sidecars, so the order matters.
+func TestOrdinaryApplication(t *testing.T) {
+	openStores(t)
+	t.Run("RollingUpdates", storeRollingUpdates)
+	t.Run("DeletedPods", storeDeletedPods)
+	t.Run("DrainedNode", storeDrainedNode)
+	t.Run("CallsReachEveryPod", storeCallsReachEveryPod)
+	t.Run("WithoutAgents", storeWithoutAgents)
+	t.Run("AfterRemoval", storeAfterRemoval)
 }
 
-// openStores deploys the application to both namespaces, installs the agents as the README describes, and labels the
-// Deployments in one namespace. It runs only once.
+// openStores deploys the application to both namespaces until the test ends, and injects one of them. It first removes
+// the shop, because a two-core host cannot run both.
 func openStores(t *testing.T) {
 	t.Helper()
-	stores.once.Do(func() {
-		stores.err = fmt.Errorf("the application did not come up")
-		application, err := os.ReadFile("application/application.yaml")
-		if err != nil {
+	removeAll(t)
+	forgetInstallation()
+	application, err := os.ReadFile("application/application.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _, _ = run(cleanup(t), "", "kubectl", "delete", "namespace", meshed, plain) })
+	for _, namespace := range bothStores {
+		newNamespace(t, namespace)
+		if err := apply(t, string(application)+"---\n"+read(t, "customer.yaml"), "-n", namespace); err != nil {
 			t.Fatal(err)
 		}
-		for _, namespace := range bothStores {
-			newNamespace(t, namespace)
-			if err := apply(t, string(application)+"---\n"+read(t, "customer.yaml"), "-n", namespace); err != nil {
-				t.Fatal(err)
-			}
-		}
-		for _, namespace := range bothStores {
-			ordering(t, namespace)
-		}
-		installAgents(t)
-		kubectl(t, "label", "deployment", "--all", "-n", meshed, "fingerpost.dev/inject=envoy")
-		eventually(t, waitTimeout, func() error {
-			for _, p := range pods(t, meshed, "app") {
-				if !injected(&p) {
-					return fmt.Errorf("%s has no sidecar", p.Name)
-				}
-			}
-			return nil
-		})
-		ordering(t, meshed)
-		stores.err = nil
-	})
-	if stores.err != nil {
-		t.Fatal(stores.err)
 	}
+	for _, namespace := range bothStores {
+		ordering(t, namespace)
+	}
+	injectStore(t)
+}
+
+// injectStore installs the agents as the README describes, and labels the Deployments in one namespace.
+func injectStore(t *testing.T) {
+	t.Helper()
+	installAgents(t)
+	kubectl(t, "label", "deployment", "--all", "--overwrite", "-n", meshed, "fingerpost.dev/inject=envoy")
+	eventually(t, waitTimeout, func() error {
+		for _, p := range pods(t, meshed, "app") {
+			if !injected(&p) {
+				return fmt.Errorf("%s has no sidecar", p.Name)
+			}
+		}
+		return nil
+	})
+	ordering(t, meshed)
 }
 
 // newNamespace creates a namespace if it does not exist.
@@ -160,8 +167,7 @@ func both(t *testing.T, scenario string, do func()) {
 // orders returns the total of successful and failed orders.
 func (r *report) orders() int64 { return r.calls + int64(len(r.failed)) }
 
-func TestOrdinaryRollingUpdates(t *testing.T) {
-	openStores(t)
+func storeRollingUpdates(t *testing.T) {
 	both(t, "rolling update of each service", func() {
 		for _, service := range storeServices {
 			for _, namespace := range bothStores {
@@ -172,8 +178,7 @@ func TestOrdinaryRollingUpdates(t *testing.T) {
 	})
 }
 
-func TestOrdinaryDeletedPods(t *testing.T) {
-	openStores(t)
+func storeDeletedPods(t *testing.T) {
 	both(t, "one pod of each service deleted", func() {
 		for _, service := range storeServices {
 			for _, namespace := range bothStores {
@@ -184,8 +189,7 @@ func TestOrdinaryDeletedPods(t *testing.T) {
 	})
 }
 
-func TestOrdinaryDrainedNode(t *testing.T) {
-	openStores(t)
+func storeDrainedNode(t *testing.T) {
 	node := workers(t)[0]
 	t.Cleanup(func() { _, _ = run(cleanup(t), "", "kubectl", "uncordon", node) })
 	both(t, "drain of a worker with half of the pods", func() {
@@ -207,8 +211,7 @@ type spread struct {
 // spreads are printed at the end.
 var spreads []spread
 
-func TestOrdinaryCallsPassSidecarsAndReachEveryPod(t *testing.T) {
-	openStores(t)
+func storeCallsReachEveryPod(t *testing.T) {
 	const orders = 400
 	answered := map[string]map[string]map[string]int64{}
 	for _, namespace := range bothStores {
@@ -325,8 +328,7 @@ done`)) {
 
 // The agents are removed, and every called service is restarted twice. Calling pods keep their sidecars and
 // connections. Called pods have no sidecar, because a new sidecar would wait for an agent.
-func TestOrdinaryWithoutAgents(t *testing.T) {
-	openStores(t)
+func storeWithoutAgents(t *testing.T) {
 	called := slices.DeleteFunc(slices.Clone(storeServices), func(s string) bool { return s == "orders" })
 	for _, service := range called {
 		kubectl(t, "-n", meshed, "label", "deployment/"+service, "fingerpost.dev/inject-")
@@ -342,11 +344,6 @@ func TestOrdinaryWithoutAgents(t *testing.T) {
 	ordering(t, meshed)
 	callers := pods(t, meshed, "app in (orders, customer)")
 	kubectl(t, "-n", "fingerpost", "delete", "daemonset", "--all", "--wait")
-	t.Cleanup(func() {
-		if out, err := run(cleanup(t), "", "kubectl", "apply", "-k", "../overlays/kind"); err != nil {
-			t.Error(out, err)
-		}
-	})
 	m := watchIn(meshed, "app=customer")
 	for range 2 {
 		for _, service := range called {
