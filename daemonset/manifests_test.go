@@ -53,12 +53,13 @@ func TestProbesAreByExec(t *testing.T) {
 	}
 }
 
-// On a saturated node a container gets only its request, and the probe shares that with the agent's own work.
+// On a saturated node a container gets only its request. The probe needs about 50 ms of CPU time, and shares the request
+// with the agent's own work, so it should be guaranteed ten times as much.
 func TestLivenessProbeHasEnoughCPUTimeOnASaturatedNode(t *testing.T) {
 	for _, dir := range []string{base, "overlays/kind"} {
 		_, agent := agentPodOf(t, dir)
-		if ms := int64(agent.LivenessProbe.TimeoutSeconds) * agent.Resources.Requests.Cpu().MilliValue(); ms < 1000 {
-			t.Errorf("%s: the probe times out after %d ms of guaranteed CPU time, want at least 1000", dir, ms)
+		if ms := int64(agent.LivenessProbe.TimeoutSeconds) * agent.Resources.Requests.Cpu().MilliValue(); ms < 500 {
+			t.Errorf("%s: the probe times out after %d ms of guaranteed CPU time, want at least 500", dir, ms)
 		}
 	}
 }
