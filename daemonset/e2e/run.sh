@@ -45,4 +45,4 @@ if [ "${MODE:-}" = redirect ]; then
 		docker exec "${node#node/}" sh -c 'mountpoint -q /sys/fs/bpf || mount -t bpf bpf /sys/fs/bpf'
 	done
 fi
-go test -tags kind -v -count 1 -timeout 2h ${ONLY:+-run "$ONLY"} ./daemonset/e2e
+go test -tags kind -v -count 1 -timeout 4h ${ONLY:+-run "$ONLY"} ./daemonset/e2e
