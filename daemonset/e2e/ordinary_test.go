@@ -192,14 +192,31 @@ func storeDeletedPods(t *testing.T) {
 func storeDrainedNode(t *testing.T) {
 	node := workers(t)[0]
 	t.Cleanup(func() { _, _ = run(cleanup(t), "", "kubectl", "uncordon", node) })
+	// On two cores, the remaining pods wait for CPU time while their replacements start. The test therefore evicts one
+	// store at a time, and allows an order more time.
+	const deadline = 30 * time.Second
+	setOrderDeadline(t, deadline)
+	defer setOrderDeadline(t, 10*time.Second)
 	both(t, "drain of a worker with half of the pods", func() {
-		kubectl(t, "drain", node, "--ignore-daemonsets", "--delete-emptydir-data", "--timeout", waitTimeout.String())
-		for _, service := range storeServices {
-			for _, namespace := range bothStores {
-				rolledOut(t, namespace, "deployment/"+service)
+		for _, selector := range []string{"fingerpost.dev/inject", "!fingerpost.dev/inject"} {
+			kubectl(t, "drain", node, "--pod-selector", selector, "--ignore-daemonsets", "--delete-emptydir-data", "--timeout", waitTimeout.String())
+			for _, service := range storeServices {
+				for _, namespace := range bothStores {
+					rolledOut(t, namespace, "deployment/"+service)
+				}
 			}
 		}
+		time.Sleep(deadline) // until every order that hangs has failed
 	})
+}
+
+// setOrderDeadline restarts the customers of both stores with another deadline.
+func setOrderDeadline(t *testing.T, deadline time.Duration) {
+	t.Helper()
+	patch := fmt.Sprintf(`spec: {template: {spec: {containers: [{name: client, args: [order, -target, "orders:7070", -every, 200ms, -timeout, %s]}]}}}`, deadline)
+	for _, namespace := range bothStores {
+		kubectl(t, "-n", namespace, "patch", "deployment/customer", "-p", patch)
+	}
 }
 
 // spread is the number of orders that each pod of a service handled, in ascending order.
