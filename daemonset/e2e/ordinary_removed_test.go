@@ -21,11 +21,9 @@ func storeAfterRemoval(t *testing.T) {
 	}
 	r := m.end(t)
 	t.Logf("%d of %d orders failed while Fingerpost was removed and then every service rolled out:\n%s", len(r.failed), r.orders(), summary(r.failed, r.start))
-	// No agent warns callers that a pod is terminating. A Node.js server resets its in-flight calls (INTERNAL), a Python
-	// server closes their connection, and a call that reached a server is never retried.
-	reachedServer := func(l line) bool {
-		return l.Code == "Internal" || strings.HasSuffix(l.Message, "connection termination")
-	}
+	// No agent warns callers that a pod is terminating. A Python server may close the connection during a call, and a
+	// call that reached a server is never retried.
+	reachedServer := func(l line) bool { return strings.HasSuffix(l.Message, "connection termination") }
 	if broken := slices.DeleteFunc(r.failed, reachedServer); len(broken) > 0 {
 		t.Errorf("%d orders found no server", len(broken))
 	}

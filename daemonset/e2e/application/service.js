@@ -32,13 +32,25 @@ async function take(call) {
   return { pods };
 }
 
+let inFlight = 0;
 const server = new grpc.Server();
 server.addService(store[name].service, {
-  Process: (call, done) => take(call).then((receipt) => done(null, receipt), done),
+  Process: (call, done) => {
+    inFlight++;
+    // This event also ends a successful call, shortly before its trailers are written.
+    call.once('cancelled', () => setTimeout(() => inFlight--, 10));
+    take(call).then((receipt) => done(null, receipt), done);
+  },
 });
 new HealthImplementation({ '': 'SERVING' }).addToServer(server);
 server.bindAsync(`0.0.0.0:${process.env.PORT || 8080}`, grpc.ServerCredentials.createInsecure(), (error) => {
   if (error) throw error;
 });
-// The process exits after the last response is written.
-process.on('SIGTERM', () => server.tryShutdown(() => dependencies.forEach(({ client }) => client.close())));
+
+// On Node.js 18, tryShutdown closes a busy connection before it sends the trailers of the last call, which then fails
+// with or without a proxy. The server therefore stops only while it is idle.
+function stop() {
+  if (inFlight > 0) setTimeout(stop, 10);
+  else server.tryShutdown(() => dependencies.forEach(({ client }) => client.close()));
+}
+process.on('SIGTERM', stop);
