@@ -141,14 +141,19 @@ type pair struct {
 // pairs are printed at the end.
 var pairs []pair
 
-// both runs a scenario in both namespaces while orders are placed. No order may fail with sidecars.
-func both(t *testing.T, scenario string, do func()) {
+// orderDeadline is the default deadline of the customer's orders.
+const orderDeadline = 10 * time.Second
+
+// both runs a scenario in both namespaces while orders are placed with the given deadline. No order may fail with
+// sidecars.
+func both(t *testing.T, scenario string, deadline time.Duration, do func()) {
 	t.Helper()
 	for _, namespace := range bothStores {
 		ordering(t, namespace)
 	}
 	m, p := watchIn(meshed, "app=customer"), watchIn(plain, "app=customer")
 	do()
+	time.Sleep(deadline) // until every order that hangs has failed
 	took := time.Since(m.start)
 	r := pair{scenario, m.end(t), p.end(t)}
 	pairs = append(pairs, r)
@@ -168,7 +173,7 @@ func both(t *testing.T, scenario string, do func()) {
 func (r *report) orders() int64 { return r.calls + int64(len(r.failed)) }
 
 func storeRollingUpdates(t *testing.T) {
-	both(t, "rolling update of each service", func() {
+	both(t, "rolling update of each service", orderDeadline, func() {
 		for _, service := range storeServices {
 			for _, namespace := range bothStores {
 				kubectl(t, "-n", namespace, "rollout", "restart", "deployment/"+service)
@@ -179,7 +184,7 @@ func storeRollingUpdates(t *testing.T) {
 }
 
 func storeDeletedPods(t *testing.T) {
-	both(t, "one pod of each service deleted", func() {
+	both(t, "one pod of each service deleted", orderDeadline, func() {
 		for _, service := range storeServices {
 			for _, namespace := range bothStores {
 				kubectl(t, "-n", namespace, "delete", "pod", "--wait=false", pods(t, namespace, "app="+service)[0].Name)
@@ -196,8 +201,8 @@ func storeDrainedNode(t *testing.T) {
 	// store at a time, and allows an order more time.
 	const deadline = 30 * time.Second
 	setOrderDeadline(t, deadline)
-	defer setOrderDeadline(t, 10*time.Second)
-	both(t, "drain of a worker with half of the pods", func() {
+	defer setOrderDeadline(t, orderDeadline)
+	both(t, "drain of a worker with half of the pods", deadline, func() {
 		for _, selector := range []string{"fingerpost.dev/inject", "!fingerpost.dev/inject"} {
 			kubectl(t, "drain", node, "--pod-selector", selector, "--ignore-daemonsets", "--delete-emptydir-data", "--timeout", waitTimeout.String())
 			for _, service := range storeServices {
@@ -206,16 +211,17 @@ func storeDrainedNode(t *testing.T) {
 				}
 			}
 		}
-		time.Sleep(deadline) // until every order that hangs has failed
 	})
 }
 
 // setOrderDeadline restarts the customers of both stores with another deadline.
 func setOrderDeadline(t *testing.T, deadline time.Duration) {
 	t.Helper()
-	patch := fmt.Sprintf(`spec: {template: {spec: {containers: [{name: client, args: [order, -target, "orders:7070", -every, 200ms, -timeout, %s]}]}}}`, deadline)
+	customer := edit(t, read(t, "customer.yaml"), "args: [order,", "args: [order, -timeout, "+deadline.String()+",")
 	for _, namespace := range bothStores {
-		kubectl(t, "-n", namespace, "patch", "deployment/customer", "-p", patch)
+		if err := apply(t, customer, "-n", namespace); err != nil {
+			t.Fatal(err)
+		}
 	}
 }
 

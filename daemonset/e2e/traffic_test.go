@@ -82,7 +82,7 @@ func watchIn(namespace, label string) *scenario {
 	return &scenario{namespace: namespace, label: label, start: time.Now(), exclude: map[string]bool{}}
 }
 
-// end ends the scenario and returns its report.
+// end ends the scenario and returns its report. It does not wait for calls in flight, and does not count them.
 func (w *scenario) end(t testing.TB) *report {
 	t.Helper()
 	end := time.Now()
@@ -97,7 +97,6 @@ func (w *scenario) end(t testing.TB) *report {
 			if lines, err = logs(t, w.namespace, p.Name, "client", w.start); err != nil {
 				return err
 			}
-			// Calls in flight at the end have finished once a tally is at least the longest deadline later.
 			if len(lines) == 0 || lines[len(lines)-1].Time.Before(end) {
 				return fmt.Errorf("%s has not written since", p.Name)
 			}
