@@ -15,6 +15,8 @@ const (
 	MaxRecent = 500
 	// DefaultSince is the default of [RecentQuery.Since].
 	DefaultSince = 5 * time.Minute
+	// MaxAge is how long agents keep individual calls.
+	MaxAge = 15 * time.Minute
 )
 
 // RecentQuery is the query of /calls/recent. An empty field matches all calls.

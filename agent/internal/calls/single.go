@@ -233,7 +233,7 @@ const (
 	// maxCalls limits the recorded calls in total, and maxPodCalls per pod.
 	maxCalls, maxPodCalls = 4 << 10, 512
 	// callAge is how long recorded calls are retained.
-	callAge = 15 * time.Minute
+	callAge = callstats.MaxAge
 )
 
 // recentCalls holds the most recent individual calls, by calling pod. Receiver.mu guards it.

@@ -109,6 +109,7 @@ func (t *tap) run(cmd *cobra.Command, args []string) error {
 		}
 		src.SetQueryNamespace(f.target.namespace())
 	}
+	f.warnUnknownMethod(cmd.Context())
 	if !t.watch {
 		return f.list(cmd.Context(), t.since)
 	}

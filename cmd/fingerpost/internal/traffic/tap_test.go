@@ -115,6 +115,9 @@ func (w lineWriter) Write(p []byte) (int, error) {
 
 func TestTapFindsWhatIsMeant(t *testing.T) {
 	a := startFakeAgent(t, tapAnswers())
+	deleted := cart
+	deleted.Pod = "cart-0"
+	a.set("/calls/recent", []callstats.Call{{Callee: deleted}, {Caller: deleted}})
 	for _, test := range []struct {
 		namespace, arg string
 		want           tapTarget
@@ -122,6 +125,8 @@ func TestTapFindsWhatIsMeant(t *testing.T) {
 	}{
 		{"", "cart-1", tapTarget{Pod: "shop/cart-1", Workload: "shop/Deployment/cart"}, ""},
 		{"bank", "shop/cart-1", tapTarget{Pod: "shop/cart-1", Workload: "shop/Deployment/cart"}, ""},
+		{"", "cart-0", tapTarget{Pod: "shop/cart-0", Workload: "shop/Deployment/cart"}, ""},
+		{"shop", "pod/cart-0", tapTarget{Pod: "shop/cart-0", Workload: "shop/Deployment/cart"}, ""},
 		{"shop", "deploy/cart", tapTarget{Workload: "shop/Deployment/cart"}, ""},
 		{"shop", "cart", tapTarget{Workload: "shop/Deployment/cart"}, ""},
 		{"shop", "svc/cart", tapTarget{Service: "shop/cart"}, ""},
@@ -142,6 +147,22 @@ func TestTapFindsWhatIsMeant(t *testing.T) {
 	}
 	if _, _, err := a.run(t, "tap"); err == nil || !strings.Contains(err.Error(), "specify a pod, workload or service") {
 		t.Errorf("tap without an argument: %v", err)
+	}
+}
+
+func TestTapWarnsAboutAnUnknownMethod(t *testing.T) {
+	a := startFakeAgent(t, tapAnswers())
+	for method, want := range map[string]string{
+		"Get":               "",
+		"/shop.v1.Cart/Get": "",
+		"get":               "did you mean Get?",
+		"Cart/Get":          "did you mean shop.v1.Cart/Get?",
+		"Unrelated":         "method Unrelated yet\n",
+	} {
+		_, errs, err := a.run(t, "tap", "--failed", "--watch=false", "--since=1m", "--method", method)
+		if err != nil || !strings.Contains(errs, want) || strings.Contains(errs, "no call metrics") != (want != "") {
+			t.Errorf("--method %s: %v, %q; want %q", method, err, errs, want)
+		}
 	}
 }
 

@@ -3,6 +3,7 @@ package traffic
 import (
 	"context"
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 
@@ -54,7 +55,7 @@ func (s *tapSearch) add(namespace string, names []string, target tapTarget) {
 	}
 }
 
-// findTapTarget resolves arg, trying in order pods, workloads, Kubernetes Services and gRPC services.
+// findTapTarget resolves arg, trying in order pods, workloads, Kubernetes Services, gRPC services and deleted pods.
 func findTapTarget(ctx context.Context, src *agentclient.Source, arg string) (tapTarget, error) {
 	s := tapSearch{src: src, arg: arg}
 	owners, err := adminapi.Get[[]agent.OwnerView](ctx, src, adminapi.Owners, adminapi.WithUnready())
@@ -78,6 +79,9 @@ func findTapTarget(ctx context.Context, src *agentclient.Source, arg string) (ta
 		if err := s.findServices(ctx, kind, name); err != nil {
 			return tapTarget{}, err
 		}
+	}
+	if len(s.found) == 0 && (kind == "" || kind == "Pod") {
+		s.findDeletedPod(ctx, name)
 	}
 	switch len(s.found) {
 	case 0:
@@ -131,6 +135,46 @@ func (s *tapSearch) findServices(ctx context.Context, kind, name string) error {
 		s.found = []tapTarget{{Service: name}}
 	}
 	return nil
+}
+
+// findDeletedPod searches the recorded calls, which outlive their pods.
+func (s *tapSearch) findDeletedPod(ctx context.Context, name string) {
+	query := callstats.RecentQuery{Since: callstats.MaxAge}
+	if qualified := s.src.Qualify(name); strings.Contains(qualified, "/") {
+		query.Pod = qualified
+	}
+	// After an error, the pod is reported as not found.
+	calls, _ := adminapi.Get[[]callstats.Call](ctx, s.src, adminapi.RecentCalls, query.Values())
+	for i := range calls {
+		for _, p := range []callstats.Party{calls[i].Caller, calls[i].Callee} {
+			if p.Pod != "" {
+				s.add(p.Namespace, []string{p.Pod}, tapTarget{Pod: p.Namespace + "/" + p.Pod, Workload: p.Stored().String()})
+			}
+		}
+	}
+}
+
+// warnUnknownMethod warns if no reported call matches --method. That is no error, because its first call may still be
+// to come.
+func (f *follower) warnUnknownMethod(ctx context.Context) {
+	query := callstats.RecentQuery{Method: f.query.Method}
+	if query.Method == "" {
+		return
+	}
+	reports, err := getReports(ctx, f.src)
+	if err != nil {
+		return
+	}
+	var known []string
+	for _, r := range reports {
+		for _, row := range r.Rows {
+			if query.Matches(&callstats.Call{Method: row.Method}) {
+				return
+			}
+			known = append(known, row.Method, path.Base(row.Method))
+		}
+	}
+	f.warn("no call metrics for method " + query.Method + " yet" + suggest.DidYouMean(query.Method, known))
 }
 
 // workloadOf returns an owner's workload in the form that agents of all releases match: NAMESPACE/KIND/NAME.
