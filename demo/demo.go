@@ -207,14 +207,14 @@ func (d *demo) showTour(ctx context.Context, sidecar, proxyless *grpc.ClientConn
 		return err
 	}
 	d.printStep("When pod %s is replaced, calls succeed again.", pay.Name)
-	if _, err := d.deployPayments(); err != nil {
+	if _, err := d.deployPayments(ctx); err != nil {
 		return err
 	}
 	return d.showCalls(ctx, sidecar, paymentsService, "pay")
 }
 
 // deployPayments starts a pod of the pay workload, which replaces any stopped one.
-func (d *demo) deployPayments() (*pod, error) {
+func (d *demo) deployPayments(ctx context.Context) (*pod, error) {
 	stopped := d.cluster.podsOf("pay")
 	pay, err := d.cluster.start("pay", paymentsService)
 	if err != nil {
@@ -223,7 +223,17 @@ func (d *demo) deployPayments() (*pod, error) {
 	for _, p := range stopped {
 		d.cluster.remove(p)
 	}
-	return pay, d.cluster.write()
+	if err := d.cluster.write(); err != nil {
+		return nil, err
+	}
+	// An earlier call would fail, and remain in top and tap.
+	return pay, d.retry(ctx, "the discovery of "+paymentsService, func(ctx context.Context) error {
+		services, err := d.run(ctx, "services -o json")
+		if err == nil && !strings.Contains(services, paymentsService) {
+			err = errors.New("the agent does not list it")
+		}
+		return err
+	})
 }
 
 // showDiscovery shows the services that the agent has discovered, and calls the second one through the sidecar.
@@ -266,7 +276,7 @@ func (d *demo) showDeletion(ctx context.Context, deleted *pod, conn *grpc.Client
 // showNewService starts a workload with a new service, calls it, and returns its pod.
 func (d *demo) showNewService(ctx context.Context, sidecar *grpc.ClientConn) (*pod, error) {
 	d.printStep("A new workload can be called as soon as its pod is ready.")
-	pay, err := d.deployPayments()
+	pay, err := d.deployPayments(ctx)
 	if err != nil {
 		return nil, err
 	}

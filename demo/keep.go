@@ -47,7 +47,7 @@ func (d *demo) keep(ctx context.Context, sidecar *grpc.ClientConn) error {
 // breakPayments leaves the pay workload with a ready pod whose server has stopped.
 func (d *demo) breakPayments(ctx context.Context, sidecar *grpc.ClientConn) error {
 	if len(d.cluster.podsOf("pay")) == 0 {
-		if _, err := d.deployPayments(); err != nil {
+		if _, err := d.deployPayments(ctx); err != nil {
 			return err
 		}
 	}
