@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -85,6 +86,9 @@ func join(documents []*document) []byte {
 	return out.Bytes()
 }
 
+// templateAction matches a Go template action in place of a YAML key or value.
+var templateAction = regexp.MustCompile(`(?m)(?:^ *|[:-] +)(\{\{.*?\}\})`)
+
 // read finds the document's workloads and adds any Namespace objects to namespaces.
 func (d *document) read(namespaces map[string]*corev1.Namespace) error {
 	if d.Empty() {
@@ -93,6 +97,10 @@ func (d *document) read(namespaces map[string]*corev1.Namespace) error {
 	text, err := d.Text, error(nil)
 	if !d.JSON {
 		if text, err = yaml.YAMLToJSON(d.Text); err != nil {
+			if action := templateAction.FindSubmatch(d.Text); action != nil {
+				return fmt.Errorf("failed to parse: %w; if %s is part of a template, render it first, as with helm template",
+					d.Locate(err), action[1])
+			}
 			return fmt.Errorf("failed to parse: %w", d.Locate(err))
 		}
 	}

@@ -23,6 +23,8 @@ func TestTypingErrorsAreNamed(t *testing.T) {
 		},
 		{in: strings.Replace(pod("Pod", "", ""), "image: app", "image: 1", 1), err: "spec.containers.image must be a string, got number: add quotes"},
 		{in: strings.Replace(pod("Pod", "", ""), "image: app", "image: app, env: {A: b}", 1), err: "spec.containers.env must be a list, got object"},
+		{in: "kind: Pod\nspec: {{ .Values.spec }}\n", err: "if {{ .Values.spec }} is part of a template, render it first"},
+		{in: "kind: Pod\n{{- if .Values.a }}\nspec: {}\n", err: "if {{- if .Values.a }} is part of a template"},
 		{in: pod("Pod", "", "fingerpost.dev/localty: zone"), warning: "Pod shop/p: unknown annotation fingerpost.dev/localty has no effect; did you mean fingerpost.dev/locality?"},
 		{in: pod("Pod", "", `fingerpost.dev/exclude-ports: "70000"`), warning: `annotation fingerpost.dev/exclude-ports: "70000" is ignored`},
 		{in: pod("Pod", "", "fingerpost.dev/locality: planet"), warning: `annotation fingerpost.dev/locality: "planet" is ignored`},
