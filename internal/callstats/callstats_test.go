@@ -63,10 +63,11 @@ func TestAnswersOfServersDoNotLowerTheSuccessRate(t *testing.T) {
 func TestCauseSaysWhoseMatterAFailedCallIs(t *testing.T) {
 	at := callstats.Call{Status: "UNAVAILABLE", Address: "10.0.0.7:50051", Callee: callstats.Party{Namespace: "shop", Pod: "cart-a"}}
 	for reason, want := range map[string]string{
-		"":                       "the service: 10.0.0.7:50051 (pod shop/cart-a) returned UNAVAILABLE; check the server's logs",
+		"":                       "the service: 10.0.0.7:50051 (pod shop/cart-a) returned UNAVAILABLE; see the server's logs",
 		callstats.ReasonOf("UF"): "the network: failed to connect to 10.0.0.7:50051 (pod shop/cart-a)",
 		callstats.ReasonOf("UF") + ": connection refused": "the service: nothing is listening on 10.0.0.7:50051 (pod shop/cart-a)",
 		callstats.ReasonOf("UC"):                          "the service: 10.0.0.7:50051 (pod shop/cart-a) ended the call without a response",
+		callstats.ReasonOf("UF") + ": no route to host":   "the network: ",
 		callstats.ReasonOf("UR"):                          "the service: ",
 		callstats.ReasonOf("UPE"):                         "the service: ",
 		callstats.ReasonOf("UMSDR"):                       "the service: ",

@@ -1,22 +1,35 @@
 package callstats
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 )
 
-// causes maps a prefix of a failed call's reason to the component at fault and a next step. The first match wins. %s is
-// the endpoint.
-var causes = []struct{ reason, text string }{
-	{"connection failed: connection refused", "the service: nothing is listening on %s; check that the server is running, and check its address and port"},
-	{"connection failed", "the network: failed to connect to %s; run fingerpost diagnostics paths -o wide, and check whether a NetworkPolicy blocks the connection"},
-	{"the server", "the service: %s ended the call without a response; check the server's logs and restart count"},
-	{"deadline passed", "the service: %s did not respond within the call's deadline; run fingerpost top"},
-	{"no data for too long", "the service: %s sent no data within the idle timeout; check the server's logs"},
-	{"timeout of the route", "the configuration: %s did not respond within the route's timeout"},
-	{"too many calls or connections at a time", "the configuration: the workload's limit of concurrent calls or retries was reached; see fingerpost.dev/max-requests and fingerpost.dev/retry-budget"},
-	{"the sidecar", "the proxy: check the logs of the caller's sidecar"},
-	{"a filter of the sidecar", "the proxy: check the logs of the caller's sidecar"},
+const (
+	endedByServer  = "the service: %s ended the call without a response; see the server's logs and restart count"
+	endedBySidecar = "the proxy: the caller's sidecar ended the call; see its logs"
+)
+
+// causes maps a failed call's reason to the component at fault and a next step. %s is the endpoint. An entry without a
+// detail applies to every other detail.
+var causes = map[string]string{
+	ReasonOf("UF") + ": connection refused": "the service: nothing is listening on %s; " +
+		"make sure that the server is running on that address and port",
+	ReasonOf("UF"): "the network: failed to connect to %s; " +
+		"run fingerpost diagnostics paths -o wide, and check whether a NetworkPolicy blocks the connection",
+	ReasonOf("UO"): "the configuration: the workload's limit of concurrent calls or retries was reached; " +
+		"see fingerpost.dev/max-requests and fingerpost.dev/retry-budget",
+	ReasonOf("UT"):    "the configuration: %s did not respond within the route's timeout",
+	ReasonOf("UMSDR"): "the service: %s did not respond within the call's deadline; run fingerpost top",
+	ReasonOf("SI"):    "the service: %s sent no data within the idle timeout; see the server's logs",
+	ReasonOf("UPE"):   endedByServer,
+	ReasonOf("UC"):    endedByServer,
+	ReasonOf("UR"):    endedByServer,
+	ReasonOf("LR"):    endedBySidecar,
+	ReasonOf("OM"):    endedBySidecar,
+	ReasonOf("LH"):    endedBySidecar,
+	ReasonOf("NFCF"):  endedBySidecar,
 }
 
 // NoEndpoint returns the [Outcome.Reason] for calls to a Kubernetes Service (NAMESPACE/NAME) without ready endpoints.
@@ -38,12 +51,12 @@ func (c *Call) Cause() string {
 		where += fmt.Sprintf(" (pod %s/%s)", c.Callee.Namespace, c.Callee.Pod)
 	}
 	if c.Reason == "" && where != "" {
-		return fmt.Sprintf("the service: %s returned %s; check the server's logs", where, strings.TrimSuffix(c.Status+": "+c.Message, ": "))
+		return fmt.Sprintf("the service: %s returned %s; see the server's logs", where, strings.TrimSuffix(c.Status+": "+c.Message, ": "))
 	}
-	for _, cause := range causes {
-		if c.Reason != "" && strings.HasPrefix(c.Reason, cause.reason) && (where != "" || !strings.Contains(cause.text, "%s")) {
-			return strings.ReplaceAll(cause.text, "%s", where)
-		}
+	reason, _, _ := strings.Cut(c.Reason, ": ")
+	text := cmp.Or(causes[c.Reason], causes[reason])
+	if where == "" && strings.Contains(text, "%s") {
+		return ""
 	}
-	return ""
+	return strings.ReplaceAll(text, "%s", where)
 }

@@ -86,7 +86,7 @@ func (c *call) addReported(at int) {
 		as(info).warnIf(last.IsFailure() && time.Since(last.End()) < reportWindow)
 	if c.Code == codeOK && c.Do.isOptional && last.IsFailure() && time.Since(last.End()) < reportWindow {
 		if cause := last.Cause(); cause != "" {
-			c.Do = do("%s", relayed(cause).quoting(serverMessage(last)))
+			c.Do = do("check %s", relayed(cause).quoting(serverMessage(last)))
 		}
 	}
 }

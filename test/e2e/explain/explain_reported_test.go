@@ -36,7 +36,7 @@ func TestExplainSaysHowCallsReallyEnded(t *testing.T) {
 			fmt.Sprintf(failed, "to shop.Cart/Say") + `of Deployment/web on node "n1"\n`,
 			`last failed .*UNAVAILABLE, connection failed: connection refused.*, at ` + server.Addr() + `, pod prod/cart-1-a; reported by the sidecar of prod/web-1-a\n`,
 			server.Addr() + ": " + toPod,
-			`do +the service: nothing is listening on ` + server.Addr(),
+			`do +check the service: nothing is listening on ` + server.Addr(),
 		}},
 		{"explain pod -o wide prod/" + cart.Name, []string{" " + toPod}},
 		{"explain workload -o wide prod/cart", []string{fmt.Sprintf(failed, "to this workload") + `on node "n1"\n`}},
