@@ -145,7 +145,11 @@ func (k *hookKubelet) runPod(t *testing.T, pod *corev1.Pod) {
 	phase := corev1.PodSucceeded
 	fields := map[string]string{"NODE_NAME": "node", "POD_NAMESPACE": agents, "POD_NAME": pod.Name}
 	for _, c := range runnable {
-		if c.Args[0] != "helm-hook" && c.Args[1] != "--dry-run" {
+		if c.Name == "report" {
+			if strings.Join(c.Args, " ") != "version" {
+				t.Fatalf("an earlier release's image would reject %v", c.Args)
+			}
+		} else if c.Args[0] != "helm-hook" && c.Args[1] != "--dry-run" {
 			t.Fatalf("container %s would start a component: %v", c.Name, c.Args)
 		}
 		cmd := exec.CommandContext(t.Context(), k.program, c.Args...)

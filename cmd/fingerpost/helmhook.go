@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"os"
 
 	"github.com/spf13/cobra"
 
@@ -19,8 +20,16 @@ const uninstallRefusal = "nothing was removed: pods of %s depend on the agents. 
 	"If a revision is still deployed, do not roll back: revision %[4]d was a failed upgrade. " +
 	"Only if none is deployed, run `helm rollback %[3]s %[4]d -n %[2]s`.\n"
 
-// newHelmHook returns the command that the chart's hooks run. The charts of later releases run pre-upgrade from this
-// release's image, so its arguments must not change.
+// selectUpgradeHook replaces the command line with the pre-upgrade hook if the environment requests it. Charts run that
+// hook from the image of the running agents, which can be of any release. An image without the hook ignores the variable,
+// whereas an unknown argument would fail the upgrade. Later charts depend on the variable's name.
+func selectUpgradeHook(root *cobra.Command) {
+	if namespace := os.Getenv("FINGERPOST_UPGRADE_CHECK_NAMESPACE"); namespace != "" {
+		root.SetArgs([]string{"helm-hook", "pre-upgrade", "--agents-namespace", namespace})
+	}
+}
+
+// newHelmHook returns the command that the chart's hooks run.
 func newHelmHook() *cobra.Command {
 	var env cli.Env
 	var namespace, release string

@@ -30,6 +30,7 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	root := newRoot(filepath.Base(os.Args[0]))
+	selectUpgradeHook(root)
 	err := root.ExecuteContext(ctx)
 	if err == nil {
 		return

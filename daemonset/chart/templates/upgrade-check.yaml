@@ -51,7 +51,10 @@ spec:
     - name: report
       image: {{ . }}
       imagePullPolicy: IfNotPresent
-      args: [helm-hook, pre-upgrade, --agents-namespace={{ $.Release.Namespace }}]
+      # The image can be older than its DaemonSet, as after kubectl set image. It then only prints its version.
+      args: [version]
+      env:
+        - {name: FINGERPOST_UPGRADE_CHECK_NAMESPACE, value: {{ quote $.Release.Namespace }}}
       {{- include "fingerpost.hookContainer" (first $containers).resources | nindent 6 }}
     {{- end }}
     {{- range $containers }}
