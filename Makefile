@@ -79,7 +79,7 @@ test-kernels: ## run the eBPF and platform tests on Linux 6.1 and 6.12 in QEMU; 
 	@$(BRING) qemu guest envoy
 	PKG="$(filter-out ./...,$(PKG))" ONLY="$(ONLY)" $(GO) test -tags kernels,$(TAGS) -count 1 -timeout 90m -v -run '^TestSuites$$/^$(KERNEL)' ./test/kernels
 
-test-kind: ## test rollouts, drains and node failures on kind (two hours); ONLY=TestName selects tests, MODE=on-demand or lean selects an agent configuration, KEEP=1 keeps the cluster
+test-kind: ## test rollouts, drains and node failures on kind (three hours); ONLY=TestName selects tests, MODE=on-demand or lean selects an agent configuration, KEEP=1 keeps the cluster
 	@KEEP="$(KEEP)" ONLY="$(ONLY)" MODE="$(MODE)" daemonset/e2e/run.sh
 
 test-kind-smoke: ## test the default chart on kind, from installation to removal; KEEP=1 keeps the cluster
