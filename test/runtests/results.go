@@ -144,15 +144,26 @@ func (r *results) endPackage(e event, output string) {
 	}
 }
 
-// testMessage matches the start of a message from a test's own files, or of a crash or race report, unlike the process
-// logs that helpers print.
-var testMessage = regexp.MustCompile(`(?m)^( +\w+_test\.go:\d+|panic|fatal error|SIGSEGV|ThreadSanitizer|WARNING): .{0,400}`)
+// testMessage matches a message from a test's own files with its further lines, or the start of a crash or race report,
+// unlike the process logs that helpers print.
+var testMessage = regexp.MustCompile(`(?m)^( +\w+_test\.go:\d+|panic|fatal error|SIGSEGV|ThreadSanitizer|WARNING): .*(\n {8}.*)*`)
+
+// causeOf returns the last messages of a failed test, each shortened to its first line and its last lines.
+func causeOf(output string) string {
+	const maxMessages, maxLastLines = 3, 8
+	var cause strings.Builder
+	messages := testMessage.FindAllString(output, -1)
+	for _, m := range messages[max(0, len(messages)-maxMessages):] {
+		lines := strings.Split(m, "\n")
+		for _, line := range slices.Delete(lines, 1, max(1, len(lines)-maxLastLines)) {
+			fmt.Fprintf(&cause, "%.400s\n", line)
+		}
+	}
+	return cause.String()
+}
 
 func (r *results) fail(id testID, output string) {
-	messages := testMessage.FindAllString(output, -1)
-	for _, m := range messages[max(0, len(messages)-3):] {
-		r.causes[id] += m + "\n"
-	}
+	r.causes[id] = causeOf(output)
 	r.totals.failed++
 	r.failed = append(r.failed, id)
 	fmt.Fprintf(r.progress, "FAIL  %v\n%s", id, output)

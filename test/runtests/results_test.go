@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"reflect"
+	"strings"
 	"testing"
 
 	"github.com/fingerpost/fingerpost/internal/tier"
@@ -68,5 +69,15 @@ func TestShardFailsUnlessAllItsTestsRan(t *testing.T) {
 	r.endShard(shard{name: "p", tests: []string{"TestRan", "TestMissing"}}, usage{}, nil)
 	if want := (totals{passed: 1, failed: 1}); r.totals != want {
 		t.Errorf("got %v, want %v", r.totals, want)
+	}
+}
+
+func TestSummaryShowsTheEndOfALongMessage(t *testing.T) {
+	const first, step, last = "    a_test.go:1: history:\n", "        a step\n", "            the statuses differ\n"
+	r, _ := collect(ended("TestA", "fail", first+strings.Repeat(step, 100)+last+"    agent.go:2: log:\n        ready\n"))
+	var summary strings.Builder
+	r.printSummary(&summary)
+	if want := "FAILED: p TestA\n" + first + strings.Repeat(step, 7) + last; !strings.HasSuffix(summary.String(), want) {
+		t.Errorf("got:\n%s\nwant the ending:\n%s", &summary, want)
 	}
 }
