@@ -227,13 +227,8 @@ func (d *demo) deployPayments(ctx context.Context) (*pod, error) {
 		return nil, err
 	}
 	// An earlier call would fail, and remain in top and tap.
-	return pay, d.retry(ctx, "the discovery of "+paymentsService, func(ctx context.Context) error {
-		services, err := d.run(ctx, "services -o json")
-		if err == nil && !strings.Contains(services, paymentsService) {
-			err = errors.New("the agent does not list it")
-		}
-		return err
-	})
+	_, err = d.run(ctx, "wait "+paymentsService)
+	return pay, err
 }
 
 // showDiscovery shows the services that the agent has discovered, and calls the second one through the sidecar.
