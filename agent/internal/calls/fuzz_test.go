@@ -254,7 +254,7 @@ func FuzzAccessLog(f *testing.F) {
 				t.Errorf("recorded the text %q", text)
 			}
 		}
-		if r.recent.removeOld(time.Now().Add(2 * callAge)); r.recent.number > 0 {
+		if r.recent.removeOld(time.Now().Add(2 * callstats.MaxAge)); r.recent.number > 0 {
 			t.Errorf("the call does not expire, because it ends at %v", call.End())
 		}
 	})

@@ -229,12 +229,8 @@ func sanitize(s string) string {
 	}, strings.ToValidUTF8(strings.Clone(s), "?"))
 }
 
-const (
-	// maxCalls limits the recorded calls in total, and maxPodCalls per pod.
-	maxCalls, maxPodCalls = 4 << 10, 512
-	// callAge is how long recorded calls are retained.
-	callAge = callstats.MaxAge
-)
+// maxCalls limits the recorded calls in total, and maxPodCalls per pod.
+const maxCalls, maxPodCalls = 4 << 10, 512
 
 // recentCalls holds the most recent individual calls, by calling pod. Receiver.mu guards it.
 type recentCalls struct {
@@ -289,7 +285,7 @@ func (c *recentCalls) remove(pod string, n int) {
 func (c *recentCalls) removeOld(now time.Time) {
 	for pod, calls := range c.byPod {
 		old := 0
-		for old < len(calls) && now.Sub(calls[old].End()) > callAge {
+		for old < len(calls) && now.Sub(calls[old].End()) > callstats.MaxAge {
 			old++
 		}
 		c.remove(pod, old)
