@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"sync"
 	"time"
 
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
@@ -52,10 +53,12 @@ func (p *podPair) converse(ctx context.Context, l lane, c conversation) (tr tran
 	}); tr.serverErr != nil {
 		return tr
 	}
-	defer listener.Close()
+	// A second Close would return before the first has freed the port for the next conversation.
+	closeListener := sync.OnceFunc(func() { listener.Close() })
+	defer closeListener()
 	ctx, cancel := context.WithTimeout(ctx, testbed.Timeout)
 	defer cancel()
-	context.AfterFunc(ctx, func() { listener.Close() })
+	context.AfterFunc(ctx, closeListener)
 
 	start, served := time.Now(), make(chan error)
 	go func() {
