@@ -1,6 +1,7 @@
 package differential_test
 
 import (
+	"errors"
 	"net/http"
 	"os"
 	"slices"
@@ -103,6 +104,17 @@ var silentTunnel = exception{name: "half-close closes both directions"}
 
 var undetectedClose = exception{name: "half-closes before its protocol is detected"}
 
+// lostClose is rare and random, so the conversation must succeed when it is repeated.
+var lostClose = exception{name: "Envoy does not retry its TLS close alert"}
+
+// mayHaveLostClose reports whether a party timed out at the end of enough bytes to fill a socket's send buffer.
+func mayHaveLostClose(c conversation, tr transcript) bool {
+	missesClose := func(err error, sender party) bool {
+		return errors.Is(err, errNoEOF) && errors.Is(err, os.ErrDeadlineExceeded) && sender.Size > 64<<10
+	}
+	return tr.isTunneled && (missesClose(tr.serverErr, c.Client) || missesClose(tr.clientErr, c.Server))
+}
+
 // excuseConversation returns the exception that covers a failed conversation, or nil.
 func excuseConversation(mode string, l lane, c conversation, tr transcript) *exception {
 	wasSilent := tr.acceptedAfter >= time.Second // or an overloaded machine delayed the client's first bytes
@@ -161,7 +173,7 @@ func TestExceptionsAreDocumented(t *testing.T) {
 		t.Fatal(err)
 	}
 	lines := strings.Split(string(page), "\n")
-	others := []exception{{name: addedHeadersRow}, {name: identityHeader}, {name: unloadedRow}, silentTunnel, undetectedClose}
+	others := []exception{{name: addedHeadersRow}, {name: identityHeader}, {name: unloadedRow}, silentTunnel, undetectedClose, lostClose}
 	for _, e := range append(others, exceptions...) {
 		isRow := func(line string) bool { return strings.HasPrefix(line, "|") && strings.Contains(line, e.name) }
 		if !e.isWindow && !slices.ContainsFunc(lines, isRow) {

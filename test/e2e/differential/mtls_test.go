@@ -132,6 +132,9 @@ func (w *mtlsWorld) compareConversation(l lane, c conversation) {
 	proxied := w.proxied.converse(w.t.Context(), l, c)
 	other.Wait()
 	var excuse *exception
+	if mayHaveLostClose(c, proxied) {
+		excuse, proxied = &lostClose, w.proxied.converse(w.t.Context(), l, c)
+	}
 	switch {
 	case direct.err() != nil:
 		w.journal.failf("%s: the test is wrong: %+v fails directly:\n%v", l.name, c, direct.err())
