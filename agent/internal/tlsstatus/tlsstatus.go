@@ -220,10 +220,21 @@ func (s Sources) addDirectCallees(row *mtls.PodStatus, pod *nodecache.Pod, diale
 		}
 		to := s.Store.At(c.To.Addr())
 		if _, isGRPC := s.Redirection.Number(c.To); isGRPC && to != nil && to.TLS == nodecache.TLSDisabled {
-			callee := callstats.Party{Namespace: to.Namespace, Workload: format.Manager(to.Common).String()}
-			row.PlaintextTo = append(row.PlaintextTo, callee.String())
+			s.addDirectCallee(row, to)
 		}
 	}
+}
+
+// addDirectCallee adds the workload of a pod without mTLS, unless a rollout has replaced all such pods.
+func (s Sources) addDirectCallee(row *mtls.PodStatus, to *kube.Record) {
+	if needsPlaintext(to) || slices.ContainsFunc(s.Store.OfWorkload(to.Workload), needsPlaintext) {
+		callee := callstats.Party{Namespace: to.Namespace, Workload: format.Manager(to.Common).String()}
+		row.PlaintextTo = append(row.PlaintextTo, callee.String())
+	}
+}
+
+func needsPlaintext(r *kube.Record) bool {
+	return r.TLS == nodecache.TLSDisabled && isRunning(r) && !r.IsTerminating()
 }
 
 // addCallees adds the destinations that the pod's workload has called in plaintext and that still have a pod without
@@ -236,7 +247,7 @@ func (s Sources) addCallees(row *mtls.PodStatus, pod *nodecache.Pod, rows []call
 		case r.Callee.Workload == "" && r.Service != "":
 			row.PlaintextTo = append(row.PlaintextTo, "Service "+r.Service)
 		case slices.ContainsFunc(s.Store.InNamespace(r.Callee.Namespace), func(p *kube.Record) bool {
-			return isWorkloadOf(r.Callee, &p.Pod) && p.TLS == nodecache.TLSDisabled && isRunning(p)
+			return isWorkloadOf(r.Callee, &p.Pod) && needsPlaintext(p)
 		}):
 			row.PlaintextTo = append(row.PlaintextTo, workloads.NewLookup(s.Store).Display(r.Callee).String())
 		}
