@@ -83,6 +83,10 @@ func TestCauseSaysWhoseMatterAFailedCallIs(t *testing.T) {
 			t.Errorf("%q: %q, want %q…", reason, call.Cause(), want)
 		}
 	}
+	toClusterIP := callstats.Call{Address: "10.96.0.7:80", Service: "shop/cart", Reason: callstats.ReasonOf("UF")}
+	if cause := toClusterIP.Cause(); !strings.Contains(cause, "10.96.0.7:80 (Service shop/cart)") {
+		t.Errorf("a call to a ClusterIP: %q", cause)
+	}
 	nowhere := callstats.Call{Status: "UNIMPLEMENTED", Reason: callstats.ReasonOf("NC")}
 	if cause := nowhere.Cause(); cause != "" {
 		t.Errorf("a call that reached no endpoint: %q", cause)

@@ -49,6 +49,8 @@ func (c *Call) Cause() string {
 	where := c.Address
 	if c.Callee.Pod != "" {
 		where += fmt.Sprintf(" (pod %s/%s)", c.Callee.Namespace, c.Callee.Pod)
+	} else if where != "" && c.Service != "" {
+		where += " (Service " + c.Service + ")"
 	}
 	if c.Reason == "" && where != "" {
 		return fmt.Sprintf("the service: %s returned %s; see the server's logs", where, strings.TrimSuffix(c.Status+": "+c.Message, ": "))

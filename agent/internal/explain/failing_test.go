@@ -2,9 +2,11 @@ package explain
 
 import (
 	"cmp"
+	"fmt"
 	"net/netip"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/fingerpost/fingerpost/agent/internal/peering"
@@ -139,6 +141,46 @@ func TestCallVerdictLeadsWithFailures(t *testing.T) {
 			}
 			c.conclude()
 			checkLead(t, &c.Explanation, test.want, "shop/web-a calling /shop.v1.Cart/Get: "+c.Code+": ")
+		})
+	}
+}
+
+func TestReportsThatContradictTheConfigurationAreQualified(t *testing.T) {
+	const isFixed, isMasked = "may already be fixed", "use an earlier connection"
+	for name, test := range map[string]struct {
+		code      string
+		failedAgo time.Duration // 0 if no call failed
+		want      string
+	}{
+		"healthy":          {codeOK, 0, ""},
+		"still failing":    {codeOK, time.Second, ""},
+		"repaired":         {codeOK, 14 * time.Second, isFixed},
+		"not failing yet":  {codeUnavailable, 0, isMasked},
+		"not repaired yet": {codeUnavailable, 14 * time.Second, ""},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			row := callstats.Row{Caller: reportedWeb, Method: "shop.v1.Cart/Get", Outcomes: []callstats.Outcome{{Status: "OK", Total: 9, Minute: 9}}}
+			reports := &fakeReports{report: callstats.Report{Rows: []callstats.Row{row}}}
+			if test.failedAgo > 0 {
+				row.Caller.Pod = "web-a"
+				reports.calls = []callstats.Call{{
+					Time: time.Now().Add(-test.failedAgo), Caller: row.Caller, Method: row.Method, Address: "192.0.2.7:80", Status: "UNAVAILABLE",
+				}}
+			}
+			c := &call{
+				query:     &query{Explainer: &Explainer{Reports: reports}},
+				Call:      &Call{From: "shop/web-a", Code: test.code, Do: doNothing},
+				namespace: "shop",
+				caller:    newReportedPod("web", "web-a"),
+				name:      resources.NameRoute{Service: "shop.v1.Cart", Method: "Get"},
+			}
+			c.addReported(0)
+			got := fmt.Sprint(c.Do, c.Facts)
+			for _, remark := range []string{isFixed, isMasked} {
+				if strings.Contains(got, remark) != (remark == test.want) || strings.Contains(got, "%!") {
+					t.Errorf("%s: got %s, want the remark %q", name, got, test.want)
+				}
+			}
 		})
 	}
 }

@@ -34,6 +34,9 @@ const reportWindow = time.Minute
 // maxLastFailedAge is the maximum age of the last failed call.
 const maxLastFailedAge = time.Hour
 
+// quietPeriod is the time without a failed call after which the cause may be gone.
+const quietPeriod = 5 * time.Second
+
 // addReported inserts the metrics of matching calls from the caller's workload at index at. They must precede the facts
 // about the destination, because a restricted explanation is cut off at the first fact about another namespace.
 func (c *call) addReported(at int) {
@@ -71,6 +74,9 @@ func (c *call) addReported(at int) {
 		return !r.Failed() || !isPod(&r.Caller, c.caller) || !c.matchesCall(&r) || !c.hasDestinationOf(&r)
 	})
 	if len(recent) == 0 {
+		if c.Code == codeUnavailable && sum.Minute > 0 && sum.Failed == 0 {
+			c.add("reported", "either the problem is new, or the calls use an earlier connection, which may reach only one pod")
+		}
 		return
 	}
 	if c.Failing == "" {
@@ -87,6 +93,9 @@ func (c *call) addReported(at int) {
 	if c.Code == codeOK && c.Do.isOptional && last.IsFailure() && time.Since(last.End()) < reportWindow {
 		if cause := last.Cause(); cause != "" {
 			c.Do = do("check %s", relayed(cause).quoting(serverMessage(last)))
+			if quiet := time.Since(last.End()); quiet >= quietPeriod {
+				c.Do = do("%s; no call has failed for %d seconds, so this may already be fixed", c.Do, int(quiet.Seconds()))
+			}
 		}
 	}
 }
