@@ -31,6 +31,7 @@ const (
 	callInterval = time.Second / 30
 	callTimeout  = 2 * time.Second
 	callsPerLine = 90
+	maxLineDelay = 5 * time.Second // for slow or failing calls
 )
 
 func main() {
@@ -76,8 +77,8 @@ func call(ctx context.Context, address string) error {
 	tick := time.NewTicker(callInterval)
 	defer tick.Stop()
 	for {
-		outcomes := map[string]int{}
-		for range callsPerLine {
+		outcomes, calls := map[string]int{}, 0
+		for start := time.Now(); calls < callsPerLine && time.Since(start) < maxLineDelay; calls++ {
 			select {
 			case <-ctx.Done():
 				return nil
@@ -89,7 +90,7 @@ func call(ctx context.Context, address string) error {
 		for _, outcome := range slices.Sorted(maps.Keys(outcomes)) {
 			parts = append(parts, fmt.Sprintf("%s=%d", outcome, outcomes[outcome]))
 		}
-		log.Printf("%d calls: %s", callsPerLine, strings.Join(parts, " "))
+		log.Printf("%d calls: %s", calls, strings.Join(parts, " "))
 	}
 }
 
