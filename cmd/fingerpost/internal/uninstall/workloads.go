@@ -218,7 +218,7 @@ func printLabels(out io.Writer, labelled []nodecache.Workload, label string, rem
 	if len(labelled) == 0 {
 		return
 	}
-	fmt.Fprintf(out, "  The %s label has no effect now, but would apply to a future installation. "+
+	fmt.Fprintf(out, "  The %s label has no effect without Fingerpost, but would apply to a future installation. "+
 		"To remove it, which restarts the workloads without a sidecar:\n", label)
 	byPatch := map[string][]nodecache.Workload{} // the patch depends on where the kind keeps its pod template
 	for _, id := range labelled {
