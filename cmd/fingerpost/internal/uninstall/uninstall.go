@@ -139,6 +139,10 @@ func (u *uninstaller) run(ctx context.Context) error {
 	if err := u.removeKinds(ctx, injectionKinds); err != nil {
 		return err
 	}
+	if len(workloads.injected) > 1 {
+		u.print("  Apply the commands below to servers first, and wait for their rollouts. " +
+			"A client without a sidecar can lose calls while its servers restart.")
+	}
 	printLabels(u.Out, workloads.labelled, injection.Label, injection.RemovalPatch)
 	printLabels(u.Out, workloads.tlsLabelled, mtls.Label, injection.TLSRemovalPatch)
 

@@ -120,7 +120,7 @@ func TestReportSaysWhatHappens(t *testing.T) {
 	}
 	for _, want := range []string{
 		"kubectl label namespace/shop fingerpost.dev/inject-\n", "kubectl -n shop patch deployment/cart --type=merge -p ",
-		"shop       deployment/cart  1     sidecar\n", "kubectl -n shop rollout restart deployment/cart\n",
+		"shop       deployment/cart  1     sidecar\n", "kubectl -n shop rollout restart deployment/cart\n", "servers first",
 	} {
 		if !strings.Contains(out, want) {
 			t.Errorf("the output has no %q:\n%s", want, out)

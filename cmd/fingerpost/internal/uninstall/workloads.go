@@ -219,7 +219,7 @@ func printLabels(out io.Writer, labelled []nodecache.Workload, label string, rem
 		return
 	}
 	fmt.Fprintf(out, "  The %s label has no effect without Fingerpost, but would apply to a future installation. "+
-		"To remove it, which restarts the workloads without a sidecar:\n", label)
+		"To remove it (a patch also restarts its workloads without a sidecar):\n", label)
 	byPatch := map[string][]nodecache.Workload{} // the patch depends on where the kind keeps its pod template
 	for _, id := range labelled {
 		patch := ""
@@ -298,7 +298,7 @@ func (w *workloads) printRestarts(out io.Writer, all []nodecache.Workload) {
 	}
 	if len(builtIn)+len(rollouts) > 0 {
 		fmt.Fprintln(out, "  New pods are no longer injected. "+
-			"Restart these workloads, preferably before you remove the agents:")
+			"Restart these workloads, servers first and preferably before you remove the agents:")
 	}
 	printCommands(out, builtIn, format.RolloutTarget, func(namespace, names string) string {
 		return "kubectl" + namespace + " rollout restart " + names
