@@ -75,7 +75,7 @@ func (c *call) addReported(at int) {
 	})
 	if len(recent) == 0 {
 		if c.Code == codeUnavailable && sum.Minute > 0 && sum.Failed == 0 {
-			c.add("reported", "either the problem is new, or the calls use an earlier connection, which may reach only one pod")
+			c.add("reported", "either the problem is new, or the calls use an earlier connection to one pod, such as the ClusterIP fallback")
 		}
 		return
 	}
@@ -94,7 +94,7 @@ func (c *call) addReported(at int) {
 		if cause := last.Cause(); cause != "" {
 			c.Do = do("check %s", relayed(cause).quoting(serverMessage(last)))
 			if quiet := time.Since(last.End()); quiet >= quietPeriod {
-				c.Do = do("%s; no call has failed for %d seconds, so this may already be fixed", c.Do, int(quiet.Seconds()))
+				c.Do = do("no call has failed for %d seconds, so this may already be fixed; if not, %s", int(quiet.Seconds()), c.Do)
 			}
 		}
 	}

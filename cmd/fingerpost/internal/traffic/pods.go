@@ -56,7 +56,7 @@ func (a *topResult) loadPods(ctx context.Context, src *agentclient.Source, args 
 	}
 	a.podNotes = append(a.podNotes, describeFailingWithoutPods(a.selected, pods)...)
 	if len(pods) > 0 {
-		a.podNotes = append(a.podNotes, "per-pod figures are estimates from sampled calls; destinations with one pod are not listed")
+		a.podNotes = append(a.podNotes, "per-pod figures are estimates from sampled calls, without the ClusterIP fallback and destinations with one pod")
 	}
 	return nil
 }
