@@ -233,6 +233,7 @@ func (n *node) accept() *net.UnixConn {
 	if err := n.lis.SetDeadline(time.Now().Add(soon)); err != nil {
 		n.t.Fatal(err)
 	}
+	defer func() { _ = n.lis.SetDeadline(time.Time{}) }() // some tests also accept directly
 	c, err := n.lis.AcceptUnix()
 	if err != nil {
 		n.t.Fatal(err)
