@@ -156,6 +156,7 @@ func TestReportsThatContradictTheConfigurationAreQualified(t *testing.T) {
 		"still failing":    {codeOK, time.Second, ""},
 		"repaired":         {codeOK, 14 * time.Second, isFixed},
 		"not failing yet":  {codeUnavailable, 0, isMasked},
+		"failed long ago":  {codeUnavailable, 10 * time.Minute, isMasked},
 		"not repaired yet": {codeUnavailable, 14 * time.Second, ""},
 	} {
 		synctest.Test(t, func(t *testing.T) {

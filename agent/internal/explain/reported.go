@@ -73,18 +73,18 @@ func (c *call) addReported(at int) {
 	recent = slices.DeleteFunc(recent, func(r callstats.Call) bool {
 		return !r.Failed() || !isPod(&r.Caller, c.caller) || !c.matchesCall(&r) || !c.hasDestinationOf(&r)
 	})
-	if len(recent) == 0 {
-		if c.Code == codeUnavailable && sum.Minute > 0 && sum.Failed == 0 {
-			c.add("reported", "either the problem is new, or the calls use an earlier connection to one pod, such as the ClusterIP fallback")
-		}
-		return
-	}
 	if c.Failing == "" {
 		// Failed calls are reported immediately, but counters lag by several seconds.
 		uncounted := slices.DeleteFunc(slices.Clone(recent), func(r callstats.Call) bool {
 			return !r.IsFailure() || time.Since(r.End()) >= reportWindow
 		})
 		c.Failing = summarizeFailedCalls(uncounted, false, "")
+	}
+	if c.Code == codeUnavailable && sum.Minute > 0 && c.Failing == "" {
+		c.add("reported", "either the problem is new, or the calls use an earlier connection to one pod, such as the ClusterIP fallback")
+	}
+	if len(recent) == 0 {
+		return
 	}
 	last := &recent[len(recent)-1]
 	c.Reported.LastFailed = last
