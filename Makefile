@@ -73,7 +73,7 @@ fuzz: ## run each fuzz target for FUZZTIME=1m; PKG=./agent/... selects packages
 
 verify-bpf: ## load every eBPF program on Linux 5.10, 6.1 and 6.12 in QEMU, with the agent's capabilities
 	@$(BRING) qemu
-	$(GOENV) $(GO) test -tags kernels,$(TAGS) -count 1 -timeout 70m -v -run '^TestProgramsLoad$$' ./test/kernels
+	$(GOENV) $(GO) test -tags kernels,$(TAGS) -count 1 -timeout 70m -run '^TestProgramsLoad$$' ./test/kernels
 
 test-kernels: ## run the eBPF and platform tests on Linux 6.1 and 6.12 in QEMU; select with KERNEL=6.1, PKG=./bpf/strict or ONLY=TestName
 	@$(BRING) qemu guest envoy

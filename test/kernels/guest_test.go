@@ -23,6 +23,15 @@ const repository = "../.."
 // guestTimeout bounds one boot of a guest, with all its tests.
 const guestTimeout = 30 * time.Minute
 
+// QEMU's options for the processors and clocks of a guest.
+var (
+	// realTime is for tests with concurrency and timeouts. It requires an idle host: a starved kernel miscalibrates its
+	// timers, and stalls.
+	realTime = []string{"-smp", "2"}
+	// virtualTime derives all clocks from the executed instructions, so the guest cannot notice the load on its host.
+	virtualTime = []string{"-smp", "1", "-icount", "shift=1,sleep=off", "-rtc", "clock=vm"}
+)
+
 //go:embed testdata/init.sh
 var initScript []byte
 
@@ -71,7 +80,7 @@ func (f files) addProgram(name, to string) {
 }
 
 // boot starts a guest with the kernel of a release, and runs the tests of each package with the flags.
-func (f files) boot(t *testing.T, r release, flags string, packages ...string) {
+func (f files) boot(t *testing.T, r release, clock []string, flags string, packages ...string) {
 	kernel, work := r.unpack(t), t.TempDir()
 	script := ""
 	for _, p := range packages {
@@ -91,10 +100,11 @@ func (f files) boot(t *testing.T, r release, flags string, packages ...string) {
 	defer cancel()
 	// Envoy requires SSE4.2, and later CPU models are slower to emulate. The kernel's check of its timer panics if
 	// a busy host delays the interrupts.
-	qemu := exec.CommandContext(ctx, "qemu-system-x86_64", "-accel", "tcg", "-cpu", "Westmere", "-smp", "2", "-m", "4096",
+	qemu := exec.CommandContext(ctx, "qemu-system-x86_64", "-accel", "tcg", "-cpu", "Westmere", "-m", "4096",
 		"-nodefaults", "-nic", "none", "-display", "none", "-serial", "file:"+path, "-no-reboot",
 		"-kernel", filepath.Join(kernel, "boot", "vmlinuz"), "-initrd", initrd,
 		"-append", "console=ttyS0 quiet panic=-1 cgroup_no_v1=all lsm=selinux no_timer_check")
+	qemu.Args = append(qemu.Args, clock...)
 	qemu.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if out, err := qemu.CombinedOutput(); err != nil {
 		t.Errorf("QEMU: %v\n%s", err, out)

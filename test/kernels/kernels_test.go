@@ -19,7 +19,7 @@ func TestProgramsLoad(t *testing.T) {
 	const bypass = "agent/internal/bypass/program_bpfel.o"
 	copyFile(t, filepath.Join(repository, bypass), filepath.Join(f.dir, "src", bypass))
 	for _, r := range []release{bullseye, bookworm, trixie} {
-		t.Run(r.linux, func(t *testing.T) { f.boot(t, r, "", "bpf") })
+		t.Run(r.linux, func(t *testing.T) { f.boot(t, r, virtualTime, "", "bpf") })
 	}
 }
 
@@ -56,6 +56,6 @@ func TestSuites(t *testing.T) {
 		f.addProgram(tool, "tools"+name)
 	}
 	for _, r := range []release{bookworm, trixie} {
-		t.Run(r.linux, func(t *testing.T) { f.boot(t, r, "-test.run '"+os.Getenv("ONLY")+"'", packages...) })
+		t.Run(r.linux, func(t *testing.T) { f.boot(t, r, realTime, "-test.run '"+os.Getenv("ONLY")+"'", packages...) })
 	}
 }
