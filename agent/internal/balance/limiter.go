@@ -17,12 +17,15 @@ const (
 	calmRounds, calmGrowth = 2.0, 0.05
 	// A latency that stays above the target for steadyRounds is accepted if fewer than fewExpired of the calls expire.
 	steadyRounds, fewExpired = 3.0, 0.03
+	// If it rose during the shedding, it must also outlast a cut of the limit by trialCut, a logarithm. Otherwise the
+	// limiter would accept its own queue, again and again.
+	trialCut = 0.35
 	// A limiter is removed after idleTime seconds without a shed call. Until then, it reacts before calls expire.
 	idleTime = 30.0
 	// Shedding has paused after pauseTime seconds without a shed call, and resumes after resumeRounds above the target.
 	pauseTime, resumeRounds = 6.0, 2.0
 	// Shedding is futile if calls still expire after patience seconds, or deadlines if those are longer. longPatience
-	// applies once it has helped, and while all calls expire: the servers may have a backlog, and nothing is lost.
+	// applies once it has helped, and while the servers may have a backlog: all calls expire, or the typical call is fast.
 	patience, longPatience = 4.0, 30.0
 )
 
@@ -34,6 +37,8 @@ type limiter struct {
 	lowest float64
 	// calm and strained are the rounds below and above the target.
 	calm, strained float64
+	// pendingCut is what remains of trialCut.
+	pendingCut float64
 	// idle is the seconds without a shed call, and waited the seconds without a sample.
 	idle, waited float64
 	futility     float64 // the used share of the patience
@@ -61,7 +66,7 @@ func (l *limiter) update(p *pressure, seconds, inFlight float64, hasShed bool) {
 
 	rounds := min(seconds/(1.5*flushInterval.Seconds()+p.typicalLatency()), 1)
 	if level < 1 {
-		l.calm, l.strained = l.calm+rounds, 0
+		l.calm, l.strained, l.pendingCut = l.calm+rounds, 0, trialCut*oneIf(l.isShedding())
 	} else {
 		l.calm, l.strained = 0, l.strained+rounds
 	}
@@ -70,13 +75,15 @@ func (l *limiter) update(p *pressure, seconds, inFlight float64, hasShed bool) {
 		l.limit = min(l.limit, 1.1*inFlight+2*burstRoom) // lowering a limit that is not reached has no effect
 	}
 	growth := -limitGain*math.Log(max(level, 0.1)) + calmGrowth*max(l.calm-calmRounds, 0)
+	l.pendingCut += min(growth*rounds, 0)
 	l.limit = clamp(l.limit*math.Exp(growth*rounds), minLimit, math.MaxUint32)
 }
 
 // level returns the latency as a multiple of the target.
 func (l *limiter) level(p *pressure) float64 {
 	base, isHarmless := p.usual, p.expired.or(0) < fewExpired
-	if latency := p.typicalLatency(); latency < l.lowest || isHarmless && l.strained > steadyRounds {
+	isSteady := l.strained > steadyRounds && l.pendingCut <= 0
+	if latency := p.typicalLatency(); latency < l.lowest || isHarmless && isSteady {
 		l.lowest = latency
 	}
 	if isHarmless {
@@ -91,7 +98,7 @@ func (l *limiter) judge(p *pressure, level, seconds float64) {
 	case level < 0.9 && expired < 3*fewExpired:
 		l.futility, l.hasHelped = 0, l.hasHelped || p.level(p.usual) < 1
 	case level > 1 && expired >= fewExpired:
-		certainty := min(2*p.newSamples/pressureSamples, 2*(1-expired), 1) * oneIf(!l.hasHelped)
+		certainty := min(2*p.newSamples/pressureSamples, 2*(1-expired), 1) * oneIf(!l.hasHelped && p.isSlow())
 		l.futility += seconds / max(p.criticalDeadline(), 1) * max(certainty/patience, 1/(longPatience+l.backlog))
 	}
 }

@@ -69,14 +69,16 @@ func (p *pressure) criticalDeadline() float64 { return math.Exp(p.deadline.or(0)
 
 func (p *pressure) hasRisen() bool { return p.usual > 0 && p.typicalLatency() >= minRise*p.usual }
 
+// isSlow reports whether the typical call needs over half of its deadline.
+func (p *pressure) isSlow() bool { return p.typicalLatency() > p.criticalDeadline()/2 }
+
 // doAllExpire reports whether shedding has nothing to lose.
 func (p *pressure) doAllExpire() bool { return p.expired.or(0) > 0.95 }
 
 // isCritical reports whether calls expire because of a delay that most calls have, unlike calls that hang.
 func (p *pressure) isCritical() bool {
 	expired := p.expired.or(0)
-	return p.samples >= pressureSamples && expired >= minExpired && p.typicalLatency() > p.criticalDeadline()/2 &&
-		(p.hasRisen() || expired >= collapseShare)
+	return p.samples >= pressureSamples && expired >= minExpired && p.isSlow() && (p.hasRisen() || expired >= collapseShare)
 }
 
 // arePodsSlow reports whether the delay affects so many pods that weights cannot avoid it.

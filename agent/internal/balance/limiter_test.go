@@ -1,0 +1,56 @@
+package balance
+
+import (
+	"testing"
+	"time"
+)
+
+// pressureOf returns the pressure of calls with these latencies and a deadline of one second.
+func pressureOf(latencies ...float64) *pressure {
+	p := &pressure{usual: 0.05}
+	for _, latency := range latencies {
+		c := Call{Total: time.Duration(latency * float64(time.Second)), Deadline: time.Second, Outcome: Succeeded}
+		if latency >= 1 {
+			c.Outcome = TimedOut
+		}
+		p.add(&c, &sample{calls: 1, stride: 1})
+	}
+	p.newSamples = 4 * pressureSamples
+	return p
+}
+
+func TestLimiterDoesNotAcceptItsOwnQueue(t *testing.T) {
+	l := limiter{limit: 20, lowest: 0.05}
+	l.update(pressureOf(0.45), 0.5, l.limit, true)
+	for range 60 {
+		l.update(pressureOf(l.limit/35), 0.5, l.limit, true) // the latency follows the limit
+	}
+	if latency := l.limit / 35; latency < 0.45 || latency > 0.55 {
+		t.Errorf("the latency settled at %.2f s, want half of the deadline", latency)
+	}
+}
+
+func TestLimiterAcceptsALatencyThatItCannotLower(t *testing.T) {
+	l := limiter{limit: 20, lowest: 0.05}
+	l.update(pressureOf(0.45), 0.5, l.limit, true)
+	lowest := l.limit
+	for range 30 {
+		l.update(pressureOf(0.6), 0.5, l.limit, true)
+		lowest = min(lowest, l.limit)
+	}
+	if lowest < 13 || l.limit < 20 {
+		t.Errorf("the limit went from 20 to %.1f and then to %.1f, want a cut by a third and a recovery", lowest, l.limit)
+	}
+}
+
+func TestSheddingIsNotFutileWhileOnePodHasABacklog(t *testing.T) {
+	for isFutile, p := range map[bool]*pressure{false: pressureOf(0.15, 0.15, 1), true: pressureOf(0.8, 0.8, 1)} {
+		l := limiter{limit: 20, lowest: 1}
+		for range 16 {
+			l.update(p, 0.5, l.limit, true)
+		}
+		if l.isFutile() != isFutile {
+			t.Errorf("with a typical latency of %.2f s, futile = %t", p.typicalLatency(), l.isFutile())
+		}
+	}
+}
