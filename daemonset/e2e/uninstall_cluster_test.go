@@ -80,12 +80,13 @@ func beginRemoval(t *testing.T) string {
 	return out
 }
 
-// finishRemoval runs the restart commands in the output of [beginRemoval], and cleans the nodes again.
+// finishRemoval restarts the workloads in the output of [beginRemoval], and cleans the nodes again.
 func finishRemoval(t *testing.T, out string) {
 	t.Helper()
 	for line := range strings.Lines(out) {
-		if command, ok := strings.CutPrefix(strings.TrimSpace(line), "kubectl "); ok && strings.Contains(command, " rollout restart ") {
-			kubectl(t, strings.Fields(command)...)
+		if command, ok := strings.CutPrefix(strings.TrimSpace(line), "kubectl "); ok && strings.Contains(command, " rollout status ") {
+			// The printed restart can remove the label, which later tests need.
+			kubectl(t, strings.Fields(strings.Replace(command, " status ", " restart ", 1))...)
 		}
 	}
 	eventually(t, waitTimeout, func() error {

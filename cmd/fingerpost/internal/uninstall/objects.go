@@ -11,7 +11,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
@@ -230,7 +229,6 @@ func (u *uninstaller) findInstalled(ctx context.Context) ([]object, []string, er
 
 // removeKinds deletes the installed objects in the order of kinds, and waits until they are gone.
 func (u *uninstaller) removeKinds(ctx context.Context, kinds []kind) error {
-	deleted := map[types.UID]bool{}
 	var left []object
 	gone, err := u.wait(ctx, func() (bool, error) {
 		found, lacking, err := u.findAll(ctx, kinds)
@@ -245,10 +243,9 @@ func (u *uninstaller) removeKinds(ctx context.Context, kinds []kind) error {
 			if i > 0 && found[i-1].kind.first && o.kind != found[i-1].kind && !u.DryRun {
 				break
 			}
-			if deleted[o.Metadata.UID] {
+			if slices.ContainsFunc(u.deleted, o.is) {
 				continue
 			}
-			deleted[o.Metadata.UID] = true
 			if err := u.delete(ctx, &o); err != nil {
 				return false, err
 			}
@@ -266,6 +263,7 @@ func (u *uninstaller) removeKinds(ctx context.Context, kinds []kind) error {
 
 // delete deletes an object and prints a progress line. Kinds with first set use foreground deletion.
 func (u *uninstaller) delete(ctx context.Context, o *object) error {
+	u.deleted = append(u.deleted, *o)
 	if u.DryRun {
 		u.print("  would delete %s", o)
 		return nil

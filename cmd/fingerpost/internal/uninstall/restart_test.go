@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -42,12 +43,13 @@ func TestPrintedCommandsRestartEveryKindOfOwner(t *testing.T) {
 	})
 	for _, w := range [][4]string{
 		{"apps/v1", "Deployment", "web", ""},
+		{"apps/v1", "Deployment", "worker", ""},
 		{"apps/v1", "Deployment", "paused", "paused: true,"},
 		{"apps/v1", "StatefulSet", "manual", "updateStrategy: {type: OnDelete},"},
 		{"argoproj.io/v1alpha1", "Rollout", "canary", ""},
 	} {
 		labels := "{a: b}"
-		if w[1] == "Rollout" {
+		if w[1] == "Rollout" || w[2] == "worker" {
 			labels = "{a: b, fingerpost.dev/inject: envoy}"
 		}
 		c.shell(fmt.Sprintf(`echo '---
@@ -56,6 +58,7 @@ func TestPrintedCommandsRestartEveryKindOfOwner(t *testing.T) {
 	}
 	for _, p := range []struct{ name, kind, owner, hashLabel string }{
 		{"web", "ReplicaSet", "web-7d4f", "pod-template-hash"},
+		{"worker", "ReplicaSet", "worker-7d4f", "pod-template-hash"},
 		{"canary", "ReplicaSet", "canary-7d4f", "rollouts-pod-template-hash"},
 		{"paused", "ReplicaSet", "paused-7d4f", "pod-template-hash"},
 		{"alone", "ReplicaSet", "alone", "other"},
@@ -63,12 +66,16 @@ func TestPrintedCommandsRestartEveryKindOfOwner(t *testing.T) {
 		{"clone", "CloneSet", "clone", "controller-revision-hash"},
 		{"job", "Job", "job", "other"},
 	} {
+		app := corev1.Container{Name: "app", Image: "app"}
+		if p.name == "worker" {
+			app.Ports = []corev1.ContainerPort{{ContainerPort: 50051}}
+		}
 		c.SetReady(t, c.CreatePod(t, &corev1.Pod{
 			ObjectMeta: metav1.ObjectMeta{
 				Namespace: ns, Name: p.name, Labels: map[string]string{p.hashLabel: "7d4f"},
 				OwnerReferences: []metav1.OwnerReference{harness.OwnedBy(p.kind, p.owner, "u")},
 			},
-			Spec: corev1.PodSpec{NodeName: "one", Volumes: []corev1.Volume{{Name: injection.Volume}}},
+			Spec: corev1.PodSpec{NodeName: "one", Containers: []corev1.Container{app}, Volumes: []corev1.Volume{{Name: injection.Volume}}},
 		}), true)
 	}
 	for _, key := range startuptaint.Keys {
@@ -79,15 +86,21 @@ func TestPrintedCommandsRestartEveryKindOfOwner(t *testing.T) {
 	if err != nil || !strings.Contains(out, "rollout/canary") {
 		t.Fatalf("%v\n%s", err, out)
 	}
+	// The server rolls once, and the client waits for it.
+	steps := regexp.MustCompile(`(patch|restart|status) deployment/\w+`).FindAllString(out, -1)
+	const want = "patch deployment/worker, status deployment/worker, restart deployment/web, status deployment/web"
+	if got := strings.Join(steps, ", "); got != want {
+		t.Errorf("got the steps %s, want %s", got, want)
+	}
 	for line := range strings.Lines(out) {
 		if command := strings.TrimSpace(line); strings.HasPrefix(command, "kubectl -n "+ns) || strings.HasPrefix(command, "kubectl taint") {
-			c.shell(command)
+			c.shell(strings.Replace(command, " status ", " status --watch=false ", 1)) // no controller runs
 		}
 	}
 	get := func(object, path string) string {
 		return c.shell("kubectl -n " + ns + " get " + object + " -o 'jsonpath={" + path + "}'")
 	}
-	if got := get("pods", ".items[*].metadata.name"); got != "canary job web" {
+	if got := get("pods", ".items[*].metadata.name"); got != "canary job web worker" {
 		t.Errorf("these pods were not deleted: %s\n%s", got, out)
 	}
 	if _, err := time.Parse(time.RFC3339, get("rollout/canary", ".spec.restartAt")); err != nil {

@@ -56,7 +56,7 @@ type uninstaller struct {
 	api      *kubeclient.Client
 	pod      *corev1.PodSpec // cleanup pod; nil to skip the nodes
 	problems []string        // non-fatal errors
-	releases []object        // Helm's release Secrets, which still exist in a dry run
+	deleted  []object        // they still exist in a dry run
 	// taints is true if the agents were configured to remove the startup taint.
 	taints bool
 }
@@ -139,12 +139,6 @@ func (u *uninstaller) run(ctx context.Context) error {
 	if err := u.removeKinds(ctx, injectionKinds); err != nil {
 		return err
 	}
-	if len(workloads.injected) > 1 {
-		u.print("  Apply the commands below to servers first, and wait for their rollouts. " +
-			"A client without a sidecar can lose calls while its servers restart.")
-	}
-	printLabels(u.Out, workloads.labelled, injection.Label, injection.RemovalPatch)
-	printLabels(u.Out, workloads.tlsLabelled, mtls.Label, injection.TLSRemovalPatch)
 
 	u.print("\nSidecars")
 	// List the pods again, since more may have been injected until now.
@@ -152,6 +146,8 @@ func (u *uninstaller) run(ctx context.Context) error {
 		return err
 	}
 	workloads.printSidecars(u.Out)
+	printLabels(u.Out, slices.DeleteFunc(workloads.labelled, workloads.restartsByPatch), injection.Label, injection.RemovalPatch)
+	printLabels(u.Out, workloads.tlsLabelled, mtls.Label, injection.TLSRemovalPatch)
 	if err := u.printPolicies(ctx); err != nil {
 		return err
 	}
@@ -187,7 +183,9 @@ func (u *uninstaller) run(ctx context.Context) error {
 		}
 		workloads.printPending(u.Out)
 	}
-	if !u.DryRun && len(u.problems) == 0 {
+	if u.DryRun {
+		u.print("\nThis was a dry run: nothing was changed.")
+	} else if len(u.problems) == 0 {
 		u.print("\nFingerpost has been removed.")
 	}
 	return nil

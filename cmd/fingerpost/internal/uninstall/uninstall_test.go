@@ -101,9 +101,10 @@ func TestReportSaysWhatHappens(t *testing.T) {
 	if err != nil || len(w.all) > 0 {
 		t.Errorf("--dry-run: %v, and wrote %q", err, w.all)
 	}
-	for _, want := range []string{"would delete MutatingAdmissionPolicy fingerpost-inject\n", "would delete DaemonSet fingerpost/fingerpost\n", "would clean 2 nodes", "would delete Namespace fingerpost\n"} {
-		if !strings.Contains(dry, want) {
-			t.Errorf("--dry-run does not say %q:\n%s", want, dry)
+	for _, want := range []string{"would delete MutatingAdmissionPolicy fingerpost-inject\n", "would delete DaemonSet fingerpost/fingerpost\n", "would clean 2 nodes",
+		"would delete ValidatingAdmissionPolicy fingerpost-inject\n", "nothing was changed", "would delete Namespace fingerpost\n"} {
+		if strings.Count(dry, want) != 1 {
+			t.Errorf("--dry-run does not say %q once:\n%s", want, dry)
 		}
 	}
 	// The user declines the second prompt, so only injection is disabled.
@@ -120,7 +121,7 @@ func TestReportSaysWhatHappens(t *testing.T) {
 	}
 	for _, want := range []string{
 		"kubectl label namespace/shop fingerpost.dev/inject-\n", "kubectl -n shop patch deployment/cart --type=merge -p ",
-		"shop       deployment/cart  1     sidecar\n", "kubectl -n shop rollout restart deployment/cart\n", "servers first",
+		"shop       deployment/cart  1     sidecar\n", "kubectl -n shop rollout status deployment/cart\n", "servers first",
 	} {
 		if !strings.Contains(out, want) {
 			t.Errorf("the output has no %q:\n%s", want, out)

@@ -32,6 +32,8 @@ type workloads struct {
 	pending     map[string][]string // pending injected pods, by namespace
 	// rolls holds the workloads that exist and replace their pods on a rolling restart.
 	rolls map[nodecache.Workload]bool
+	// inTemplate holds the workloads whose pod template has an injection label that can be removed.
+	inTemplate map[nodecache.Workload]bool
 }
 
 // injectedPods holds a workload's pods that mount the agent's sockets.
@@ -40,6 +42,7 @@ type injectedPods struct {
 	proxyless bool // without a sidecar
 	hasTLS    bool // at least one pod uses mTLS
 	finite    bool // the pods run to completion
+	isServer  bool // the application declares a port
 }
 
 // workload holds the fields that are decoded from a Deployment, CronJob or similar object.
@@ -47,6 +50,7 @@ type workload struct {
 	Metadata metav1.ObjectMeta
 	Spec     struct {
 		WorkloadRef    *struct{}
+		Selector       metav1.LabelSelector
 		Paused         bool
 		UpdateStrategy struct{ Type string }
 		Template       corev1.PodTemplateSpec
@@ -73,9 +77,10 @@ var (
 // do so.
 func (u *uninstaller) findWorkloads(ctx context.Context) (w *workloads, lacking []string, err error) {
 	w = &workloads{
-		injected: map[nodecache.Workload]*injectedPods{},
-		pending:  map[string][]string{},
-		rolls:    map[nodecache.Workload]bool{},
+		injected:   map[nodecache.Workload]*injectedPods{},
+		pending:    map[string][]string{},
+		inTemplate: map[nodecache.Workload]bool{},
+		rolls:      map[nodecache.Workload]bool{},
 	}
 	check := func(k *kind, err error) error {
 		// Argo Rollouts is optional. The API server checks permissions before it checks that a resource exists.
@@ -123,6 +128,7 @@ func (u *uninstaller) findWorkloads(ctx context.Context) (w *workloads, lacking 
 			_, own := o.Metadata.Labels[injection.Label]
 			_, ofPods := template.Labels[injection.Label]
 			inManifest := hasSocketVolume(&template.Spec)
+			w.inTemplate[id] = ofPods && !inManifest && o.Spec.Selector.MatchLabels[injection.Label] == ""
 			if own || ofPods && !inManifest {
 				w.labelled = append(w.labelled, id)
 			}
@@ -149,6 +155,7 @@ func (u *uninstaller) findWorkloads(ctx context.Context) (w *workloads, lacking 
 		}
 		of.names = append(of.names, p.Name)
 		of.finite = of.finite || p.Spec.RestartPolicy != corev1.RestartPolicyAlways
+		of.isServer = of.isServer || slices.ContainsFunc(p.Spec.Containers, func(c corev1.Container) bool { return len(c.Ports) > 0 })
 		of.hasTLS = of.hasTLS || injection.HasTLS(&p.Spec)
 		if p.Status.Phase == corev1.PodPending {
 			w.pending[p.Namespace] = append(w.pending[p.Namespace], p.Name)
@@ -274,45 +281,6 @@ func (w *workloads) printSidecars(out io.Writer) {
 			"dial xds:/// targets. Change these targets first.")
 	}
 	w.printRestarts(out, all)
-}
-
-// printRestarts prints the commands that replace the injected pods of the workloads.
-func (w *workloads) printRestarts(out io.Writer, all []nodecache.Workload) {
-	var builtIn []nodecache.Workload
-	var rollouts, deletions []string
-	hasOthers := false
-	for _, id := range all {
-		pods := w.injected[id]
-		switch command := format.RestartCommand(id, pods.names[0]); {
-		case command == "" || pods.finite:
-			hasOthers = true
-		case !w.rolls[id]:
-			for _, name := range pods.names {
-				deletions = append(deletions, format.DeletePodCommand(id.Namespace, name))
-			}
-		case id.Kind == rolloutKind.Kind:
-			rollouts = append(rollouts, command)
-		default:
-			builtIn = append(builtIn, id)
-		}
-	}
-	if len(builtIn)+len(rollouts) > 0 {
-		fmt.Fprintln(out, "  New pods are no longer injected. "+
-			"Restart these workloads, servers first and preferably before you remove the agents:")
-	}
-	printCommands(out, builtIn, format.RolloutTarget, func(namespace, names string) string {
-		return "kubectl" + namespace + " rollout restart " + names
-	})
-	for _, command := range rollouts {
-		fmt.Fprintln(out, "    "+command)
-	}
-	if len(deletions) > 0 {
-		fmt.Fprintln(out, "  These pods have no rolling restart. Delete them one at a time, and wait for each replacement:")
-		fmt.Fprintln(out, "    "+strings.Join(deletions, "\n    "))
-	}
-	if hasOthers {
-		fmt.Fprintln(out, "  The other pods stay injected until they exit or are recreated.")
-	}
 }
 
 // printPending prints the commands that delete pods that are stuck waiting for an agent.
