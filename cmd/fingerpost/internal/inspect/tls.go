@@ -39,8 +39,8 @@ that traffic and any problems.`,
 		return namespace, []string{name}
 	},
 	podOf: func(s *mtls.PodStatus) string { return s.Pod },
-	emptyHint: "mTLS requires a sidecar and the label " + mtls.Label + "=" + mtls.Permissive +
-		" on the namespace or workload; restart the pods after labeling",
+	emptyHint: "a pod has mTLS if it was created with a sidecar while its namespace or workload had the label " +
+		mtls.Label + "=" + mtls.Permissive + " or " + mtls.Strict,
 	columns: []cli.Column[tlsRow]{
 		{Head: "POD", Kind: cli.Name, Text: func(r *tlsRow) string { return r.names[0] }},
 		{Head: "NODE", Kind: cli.WideIfAny, Text: func(r *tlsRow) string { return r.Agent }},
