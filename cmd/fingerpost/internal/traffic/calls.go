@@ -127,7 +127,7 @@ func (c *calls) print(cmd *cobra.Command, src *agentclient.Source, args []string
 		case len(rows) == 0:
 			fmt.Fprintln(cmd.ErrOrStderr(), explainIdle(src.Namespace))
 		}
-		lines := DescribeMissing(all, src.Namespace, time.Now())
+		lines := append(describeFallbacks(selected), DescribeMissing(all, src.Namespace, time.Now())...)
 		if len(rows) > 0 {
 			lines = append(lines, describeWindow(all)...)
 		}

@@ -50,6 +50,9 @@ func AddReports(
 			Next:      "check the logs of the failing revision, or roll it back",
 		})
 	}
+	if h, found := s.warnOfFallbacks(reports); found {
+		e.Facts, highlights = append(e.Facts, agent.Fact{What: h.What, Says: h.Says}), append(highlights, h)
+	}
 	// Weights are a supplement, and older agents serve no pools.
 	pools, _ := adminapi.Get[[]callstats.Pool](ctx, src.WithWarnings(nil), adminapi.Pools, nil)
 	facts, warnings := s.describeWeights(callstats.SumPods(pools))

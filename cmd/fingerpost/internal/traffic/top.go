@@ -160,7 +160,7 @@ func (a *topResult) isEmpty() bool { return len(a.rows)+len(a.connections) == 0 
 
 // notes returns the lines to print below the table.
 func (a *topResult) notes(namespace string) []string {
-	lines := slices.Concat(describePlaintextFallbacks(a.selected), describeOverload(a.selected), a.podNotes,
+	lines := slices.Concat(describeFallbacks(a.selected), describeOverload(a.selected), a.podNotes,
 		describeRevisions(a.selected, namespace), describeStatusInBody(a.selected, namespace),
 		DescribeMissing(a.all, namespace, time.Now()))
 	if len(a.rows) > 0 {

@@ -1,0 +1,73 @@
+package traffic
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
+	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/mtls"
+)
+
+// describeFallbacks returns notes about the calls that the ClusterIP fallback served. They succeed, so no figure shows them.
+func describeFallbacks(reports []callstats.Report) (notes []string) {
+	if calls := summarizeCalls(reports, func(r *callstats.Row) uint64 { return r.PlaintextFallbacks }); calls != "" {
+		notes = append(notes, fmt.Sprintf("%s fell back from mTLS to plaintext in the last minute; "+
+			"if this continues, run fingerpost check to find NetworkPolicies that block port %d", calls, mtls.Port))
+	}
+	if calls := summarizeCalls(reports, countUnbalanced); calls != "" {
+		notes = append(notes, calls+unbalancedText+"; "+unbalancedAdvice)
+	}
+	return notes
+}
+
+const (
+	unbalancedText   = " fell back to the ClusterIP in the last minute, without load balancing"
+	unbalancedAdvice = "if this continues, run fingerpost explain call to see why no pod is reachable"
+)
+
+// countUnbalanced counts the calls that a Service's workload served although the sidecar chose none of its pods. It omits
+// those in [callstats.Row.PlaintextFallbacks].
+func countUnbalanced(r *callstats.Row) (n uint64) {
+	if r.Service == "" || r.Callee.Workload == "" || r.Callee.Revision != "" || r.Encrypted || r.PlaintextFallbacks > 0 {
+		return 0
+	}
+	for _, o := range r.Outcomes {
+		if o.Status == callstats.StatusOK {
+			n += o.Minute
+		}
+	}
+	return n
+}
+
+// summarizeCalls returns the total count with its destinations, as in "3 calls to shop/cart", or "" if it is zero.
+func summarizeCalls(reports []callstats.Report, count func(*callstats.Row) uint64) string {
+	calls, services := 0, map[string]bool{}
+	for _, report := range reports {
+		for _, r := range report.Rows {
+			if n := count(&r); n > 0 {
+				calls += int(n)
+				services[cmp.Or(r.Service, r.Callee.String())] = true
+			}
+		}
+	}
+	if calls == 0 {
+		return ""
+	}
+	return format.Plural(calls, "call") + " to " + cli.Abbreviate(slices.Sorted(maps.Keys(services)))
+}
+
+// warnOfFallbacks returns a warning if the ClusterIP fallback served calls to the subject.
+func (s *subject) warnOfFallbacks(reports []callstats.Report) (_ adminapi.Highlight, found bool) {
+	calls := summarizeCalls(reports, func(r *callstats.Row) uint64 {
+		if !s.isCalled(r) {
+			return 0
+		}
+		return countUnbalanced(r) + r.PlaintextFallbacks
+	})
+	return adminapi.Highlight{What: "unbalanced", Says: calls + unbalancedText, IsWarning: true, Next: unbalancedAdvice}, calls != ""
+}
