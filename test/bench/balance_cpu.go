@@ -72,10 +72,10 @@ func cpuScenarios() []*scenario {
 		}),
 		newScenario("cpu/agent/low-rate", agentWays, agentChecks, func(s *scenario) {
 			// This rate exceeds the sampling budget, but does not saturate two cores.
-			s.sidecars, s.rate, s.length, s.runs = fullNode, 2*fullNode, time.Minute, 1
+			s.sidecars, s.rate, s.length = fullNode, 2*fullNode, time.Minute
 		}),
 		newScenario("cpu/agent/high-rate-simulated", agentWays, simulatedChecks, func(s *scenario) {
-			s.simulated, s.rate, s.length, s.runs = fullNode-1, lowRate, time.Minute, 1
+			s.simulated, s.rate, s.length = fullNode-1, lowRate, time.Minute
 		}),
 	}
 }
