@@ -34,6 +34,8 @@ type list[T any] struct {
 	clusterScoped bool
 	// podOf, if set, returns the NAMESPACE/NAME of a row's pod. The pod's workload and owner then also select the row.
 	podOf func(*T) string
+	// compare, if set, sorts the table. Rows are otherwise ordered by agent.
+	compare func(a, b row[T]) int
 	// emptyHint, if set, explains why a namespace that has pods may have no rows.
 	emptyHint string
 }

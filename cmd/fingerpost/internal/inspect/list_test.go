@@ -8,9 +8,12 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/spf13/cobra"
+
 	"github.com/fingerpost/fingerpost/agent"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
+	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
@@ -38,6 +41,21 @@ func printRow[T any](t *testing.T, l *list[T], namespace, from string, value T) 
 		t.Fatal(err)
 	}
 	return out.String()
+}
+
+func TestTLSStatusIsSortedByPod(t *testing.T) {
+	rows := []tlsRow{
+		{Agent: "n1", names: []string{"web"}, Value: mtls.PodStatus{Pod: "shop/web"}},
+		{Agent: "n2", names: []string{"cart"}, Value: mtls.PodStatus{Pod: "shop/cart"}},
+	}
+	var out strings.Builder
+	var cmd cobra.Command
+	cmd.SetOut(&out)
+	r := listRun[mtls.PodStatus]{list: tlsList}
+	err := r.printTable(&cmd, &agentclient.Source{Namespace: "shop"}, &cli.Columns[tlsRow]{}, rows)
+	if _, rest, _ := strings.Cut(out.String(), "cart"); err != nil || !strings.Contains(rest, "web") {
+		t.Errorf("want cart before web: %v\n%s", err, &out)
+	}
 }
 
 func TestListsFit120Columns(t *testing.T) {

@@ -149,6 +149,9 @@ func (r *listRun[T]) explainEmpty(ctx context.Context, src *agentclient.Source, 
 }
 
 func (r *listRun[T]) printTable(cmd *cobra.Command, src *agentclient.Source, columns *cli.Columns[row[T]], rows []row[T]) error {
+	if r.compare != nil {
+		rows = slices.SortedStableFunc(slices.Values(rows), r.compare)
+	}
 	out := cmd.OutOrStdout()
 	if err := columns.Print(out, r.visibleColumns(src, rows), rows, r.output.Format == "wide"); err != nil || r.notes == nil {
 		return err

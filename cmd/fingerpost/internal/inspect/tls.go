@@ -38,7 +38,8 @@ that traffic and any problems.`,
 		namespace, name, _ := strings.Cut(s.Pod, "/")
 		return namespace, []string{name}
 	},
-	podOf: func(s *mtls.PodStatus) string { return s.Pod },
+	podOf:   func(s *mtls.PodStatus) string { return s.Pod },
+	compare: func(a, b tlsRow) int { return cmp.Compare(a.Value.Pod, b.Value.Pod) },
 	emptyHint: "a pod has mTLS if it was created with a sidecar while its namespace or workload had the label " +
 		mtls.Label + "=" + mtls.Permissive + " or " + mtls.Strict,
 	columns: []cli.Column[tlsRow]{
