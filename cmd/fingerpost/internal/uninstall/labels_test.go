@@ -137,7 +137,8 @@ func TestDryRunListsSidecarsInManifests(t *testing.T) {
 	c.apply(strings.ReplaceAll(sidecarInManifest, "namespace: default", "namespace: "+ns))
 	var w writes
 	out, err := c.run(t.Context(), w.record(c.Config), func(o *uninstall.Options) { o.DryRun = true })
-	if err != nil || len(w.all) > 0 || !strings.Contains(out, "The uninstall would stop here: new pods of "+ns+"/statefulset/db would wait") || !strings.Contains(out, "would delete DaemonSet fingerpost/fingerpost\n") {
+	if err != nil || len(w.all) > 0 || !strings.Contains(out, "The uninstall would stop here: new pods of "+ns+"/statefulset/db would wait") ||
+		!strings.Contains(out, "A real run would stop") || !strings.Contains(out, "would delete DaemonSet fingerpost/fingerpost\n") {
 		t.Errorf("%v, wrote %q\n%s", err, w.all, out)
 	}
 	if err := c.Client.AppsV1().StatefulSets(ns).Delete(t.Context(), "db", metav1.DeleteOptions{}); err != nil {

@@ -30,7 +30,7 @@ func (w *workloads) printRestarts(out io.Writer, all []nodecache.Workload) {
 	}
 	if commands := append(servers, clients...); len(commands) > 0 {
 		fmt.Fprintln(out, "  A client without a sidecar can lose calls while its servers restart, so restart servers first.")
-		fmt.Fprintln(out, "  Run these commands once injection is disabled, preferably before you remove the agents.")
+		fmt.Fprintln(out, "  With injection disabled, run these commands, preferably before you remove the agents.")
 		fmt.Fprintln(out, "  They begin with the workloads that declare ports:")
 		fmt.Fprintln(out, "    "+strings.Join(commands, "\n    "))
 	}

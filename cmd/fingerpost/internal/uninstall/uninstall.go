@@ -121,6 +121,7 @@ func (u *uninstaller) run(ctx context.Context) error {
 		return nil
 	}
 	u.taints = slices.ContainsFunc(installed, func(o object) bool { return o.Metadata.Name == "fingerpost-startup-taint" })
+	dryRunResult := "This was a dry run: nothing was changed."
 	for _, problem := range []string{workloads.checkTLS(u.Program), workloads.checkManifests(u.Program)} {
 		if problem == "" || u.Force {
 			continue
@@ -129,6 +130,7 @@ func (u *uninstaller) run(ctx context.Context) error {
 			return errors.New("nothing was changed: " + problem)
 		}
 		u.print("The uninstall would stop here: %s\n", problem)
+		dryRunResult = "This was a dry run: nothing was changed. A real run would stop, for the reason at the top."
 	}
 	u.print("Cluster %s, namespace %s: found %s", u.api.Host(), u.Namespace, format.Plural(len(installed), "object"))
 	if err := u.confirm("Disable injection and list the pods that have a sidecar?"); err != nil {
@@ -184,7 +186,7 @@ func (u *uninstaller) run(ctx context.Context) error {
 		workloads.printPending(u.Out)
 	}
 	if u.DryRun {
-		u.print("\nThis was a dry run: nothing was changed.")
+		u.print("\n%s", dryRunResult)
 	} else if len(u.problems) == 0 {
 		u.print("\nFingerpost has been removed.")
 	}

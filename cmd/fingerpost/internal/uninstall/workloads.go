@@ -226,7 +226,7 @@ func printLabels(out io.Writer, labelled []nodecache.Workload, label string, rem
 		return
 	}
 	fmt.Fprintf(out, "  The %s label has no effect without Fingerpost, but would apply to a future installation. "+
-		"To remove it (a patch also restarts its workloads without a sidecar):\n", label)
+		"To remove it (on a workload, this restarts its pods):\n", label)
 	byPatch := map[string][]nodecache.Workload{} // the patch depends on where the kind keeps its pod template
 	for _, id := range labelled {
 		patch := ""
