@@ -39,6 +39,7 @@ type limiter struct {
 	calm, strained float64
 	// pendingCut is what remains of trialCut.
 	pendingCut float64
+	lastLevel  float64 // at the previous update
 	// idle is the seconds without a shed call, and waited the seconds without a sample.
 	idle, waited float64
 	futility     float64 // the used share of the patience
@@ -75,6 +76,11 @@ func (l *limiter) update(p *pressure, seconds, inFlight float64, hasShed bool) {
 		l.limit = min(l.limit, 1.1*inFlight+2*burstRoom) // lowering a limit that is not reached has no effect
 	}
 	growth := -limitGain*math.Log(max(level, 0.1)) + calmGrowth*max(l.calm-calmRounds, 0)
+	// A queue that is already growing needs no higher limit to reach the target.
+	if growth > 0 && hasShed && l.lastLevel > 0 && level > l.lastLevel {
+		growth = max(growth-math.Log(level/l.lastLevel)/rounds, 0)
+	}
+	l.lastLevel = level
 	l.pendingCut += min(growth*rounds, 0)
 	l.limit = clamp(l.limit*math.Exp(growth*rounds), minLimit, math.MaxUint32)
 }

@@ -43,6 +43,17 @@ func TestLimiterAcceptsALatencyThatItCannotLower(t *testing.T) {
 	}
 }
 
+func TestLimitDoesNotGrowWithTheQueue(t *testing.T) {
+	for before, shouldGrow := range map[float64]bool{0.2: false, 0.3: true} {
+		l := limiter{limit: 3, lowest: 0.05}
+		l.update(pressureOf(before), 0.5, l.limit, true)
+		limit := l.limit
+		if l.update(pressureOf(0.3), 0.5, l.limit, true); l.limit > limit != shouldGrow {
+			t.Errorf("as the latency went from %v to 0.3 s, the limit went from %.2f to %.2f", before, limit, l.limit)
+		}
+	}
+}
+
 func TestSheddingIsNotFutileWhileOnePodHasABacklog(t *testing.T) {
 	for isFutile, p := range map[bool]*pressure{false: pressureOf(0.15, 0.15, 1), true: pressureOf(0.8, 0.8, 1)} {
 		l := limiter{limit: 20, lowest: 1}
