@@ -100,6 +100,19 @@ func TestSheddingKeepsGoodputAndEnds(t *testing.T) {
 	check("five minutes", 90, surgeTo(1.2, clients(8, 1), keepsExpired, counting(10, 300)))
 }
 
+// The pods' backlogs end at different times, so in some runs the last one looks like a fault.
+func TestPodGetsCallsAgainAfterItsBacklog(t *testing.T) {
+	s, misses := surgeTo(2, keepsExpired), 0
+	for s.seed = range uint64(100) {
+		if runAgents(s).sim.goodput() < 95 {
+			misses++
+		}
+	}
+	if misses > 2 {
+		t.Errorf("the goodput was below 95%% in %d of 100 runs", misses)
+	}
+}
+
 func TestNothingIsShedWithoutAnOverload(t *testing.T) {
 	for name, s := range map[string]scenario{
 		"ten minutes":           surgeTo(0.8, counting(0, 600)),

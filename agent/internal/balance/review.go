@@ -24,6 +24,9 @@ const (
 	expiryCalls = 800.0
 	minExpiry   = 0.06
 	maxExpiry   = 0.5
+	// sheddingExpiry applies while calls are shed. A suspect may only have had the longest backlog, and its capacity is
+	// worth more than the probes.
+	sheddingExpiry = 2.0
 )
 
 // A review takes time for each member. Without urgent calls, a pool is reviewed after reviewInterval if it has a new
@@ -88,6 +91,9 @@ func (p *pool) age(elapsed float64) {
 		speed   = fading(speedSeconds, speedSamples*float64(len(p.members)))
 		expired = elapsed * clamp(p.load.rate()/expiryCalls, minExpiry, maxExpiry)
 	)
+	if l := p.overload.limiter; l != nil && l.isShedding() {
+		expired = elapsed * sheddingExpiry
+	}
 	for _, m := range p.members {
 		m.recent.fade(recent)
 		m.speed.fade(speed)
