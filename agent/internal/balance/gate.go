@@ -91,7 +91,9 @@ func (g *gate) allowForUnreported(p *pressure, seconds float64) {
 		g.silence += seconds
 		g.overdue += seconds * g.slots / p.typicalLatency() * float64(g.sidecar.sampling.percent) / 100
 	}
-	switch isBlocked := g.overdue >= blockedSamples && g.silence > max(p.criticalDeadline(), 1); {
+	// The silence includes the update that had the last sample. The next call can take its deadline, and wait for a batch.
+	normalSilence := max(p.criticalDeadline(), 1) + (overloadInterval + flushInterval).Seconds()
+	switch isBlocked := g.overdue >= blockedSamples && g.silence > normalSilence; {
 	case isBlocked && g.hasShed:
 		g.unreported = min(2*g.unreported+g.slots, math.MaxUint32)
 	case p.level(p.usual) > 1:
