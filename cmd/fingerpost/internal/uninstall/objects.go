@@ -243,7 +243,7 @@ func (u *uninstaller) removeKinds(ctx context.Context, kinds []kind) error {
 			if i > 0 && found[i-1].kind.first && o.kind != found[i-1].kind && !u.DryRun {
 				break
 			}
-			if slices.ContainsFunc(u.deleted, o.is) {
+			if u.deleted[o.Metadata.UID] {
 				continue
 			}
 			if err := u.delete(ctx, &o); err != nil {
@@ -263,7 +263,7 @@ func (u *uninstaller) removeKinds(ctx context.Context, kinds []kind) error {
 
 // delete deletes an object and prints a progress line. Kinds with first set use foreground deletion.
 func (u *uninstaller) delete(ctx context.Context, o *object) error {
-	u.deleted = append(u.deleted, *o)
+	u.deleted[o.Metadata.UID] = true
 	if u.DryRun {
 		u.print("  would delete %s", o)
 		return nil

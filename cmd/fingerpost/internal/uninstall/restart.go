@@ -51,7 +51,7 @@ func (w *workloads) rolloutCommands(id nodecache.Workload) []string {
 	}
 	target := format.RolloutTarget(id)
 	if w.restartsByPatch(id) {
-		restart = fmt.Sprintf("kubectl -n %s patch %s --type=merge -p '%s'", id.Namespace, target, injection.RemovalPatch(id.Kind))
+		restart = patchCommand(id.Namespace, target, injection.RemovalPatch(id.Kind))
 	}
 	return []string{restart, fmt.Sprintf("kubectl -n %s rollout status %s", id.Namespace, target)}
 }

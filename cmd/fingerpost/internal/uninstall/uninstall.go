@@ -17,6 +17,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/rest"
 
@@ -56,7 +57,8 @@ type uninstaller struct {
 	api      *kubeclient.Client
 	pod      *corev1.PodSpec // cleanup pod; nil to skip the nodes
 	problems []string        // non-fatal errors
-	deleted  []object        // they still exist in a dry run
+	// deleted holds the objects that this run has deleted. They still exist in a dry run.
+	deleted map[types.UID]bool
 	// taints is true if the agents were configured to remove the startup taint.
 	taints bool
 }
@@ -81,7 +83,7 @@ func Cluster(ctx context.Context, config *rest.Config, o Options) error {
 		return err
 	}
 	defer api.Close()
-	u := &uninstaller{Options: o, api: api}
+	u := &uninstaller{Options: o, api: api, deleted: map[types.UID]bool{}}
 	switch err = u.run(ctx); {
 	case err != nil && ctx.Err() != nil:
 		return errors.New("interrupted; run the same command again to continue")

@@ -235,20 +235,27 @@ func printLabels(out io.Writer, labelled []nodecache.Workload, label string, rem
 		}
 		byPatch[patch] = append(byPatch[patch], id)
 	}
-	target := func(id nodecache.Workload) string {
-		if id.Kind == rolloutKind.Kind { // other projects have a kind of the same name
-			return "rollout." + rolloutKind.group + "/" + id.Name
-		}
-		return strings.ToLower(id.String())
-	}
 	for _, patch := range slices.Sorted(maps.Keys(byPatch)) {
-		printCommands(out, byPatch[patch], target, func(namespace, names string) string {
-			if patch == "" {
-				return fmt.Sprintf("kubectl label %s %s-", names, label)
+		targets := map[string][]string{} // by namespace
+		for _, id := range byPatch[patch] {
+			target := strings.ToLower(id.String())
+			if id.Kind == rolloutKind.Kind { // other projects have a kind of the same name
+				target = "rollout." + rolloutKind.group + "/" + id.Name
 			}
-			return fmt.Sprintf("kubectl%s patch %s --type=merge -p '%s'", namespace, names, patch)
-		})
+			targets[id.Namespace] = append(targets[id.Namespace], target)
+		}
+		for _, namespace := range slices.Sorted(maps.Keys(targets)) {
+			if names := strings.Join(targets[namespace], " "); patch == "" {
+				fmt.Fprintf(out, "    kubectl label %s %s-\n", names, label)
+			} else {
+				fmt.Fprintln(out, "    "+patchCommand(namespace, names, patch))
+			}
+		}
 	}
+}
+
+func patchCommand(namespace, targets, patch string) string {
+	return fmt.Sprintf("kubectl -n %s patch %s --type=merge -p '%s'", namespace, targets, patch)
 }
 
 // printSidecars lists the injected pods, explains what happens to them, and prints the commands to restart them.
@@ -292,21 +299,6 @@ func (w *workloads) printPending(out io.Writer) {
 		"Delete them so that they are recreated without a sidecar:")
 	for _, namespace := range slices.Sorted(maps.Keys(w.pending)) {
 		fmt.Fprintf(out, "    kubectl -n %s delete pod %s\n", namespace, strings.Join(w.pending[namespace], " "))
-	}
-}
-
-// printCommands prints one command per namespace for the workloads in list.
-func printCommands(out io.Writer, list []nodecache.Workload, target func(nodecache.Workload) string, command func(namespace, names string) string) {
-	names := map[string][]string{}
-	for _, id := range list {
-		names[id.Namespace] = append(names[id.Namespace], target(id))
-	}
-	for _, namespace := range slices.Sorted(maps.Keys(names)) {
-		flag := ""
-		if namespace != "" {
-			flag = " -n " + namespace
-		}
-		fmt.Fprintf(out, "    %s\n", command(flag, strings.Join(names[namespace], " ")))
 	}
 }
 
