@@ -150,6 +150,8 @@ func (o *overload) continueShedding(seconds, inFlight float64, hasShed bool, now
 	}
 }
 
+func (o *overload) hasShedRecently() bool { return o.limiter != nil && o.limiter.isShedding() }
+
 // isSuspended reports whether shedding must not start. A suspension was a mistake if it ended all successes.
 func (o *overload) isSuspended(now time.Time) bool {
 	return now.Before(o.resumeAt) && (!o.hadSuccesses || !o.pressure.doAllExpire())
@@ -163,7 +165,7 @@ func (o *overload) isLimitedWithStreams() bool {
 // reportOverload returns nil unless the pool is overloaded.
 func (p *pool) reportOverload(now time.Time) *callstats.Overload {
 	switch o := &p.overload; {
-	case o.limiter != nil && o.limiter.isShedding():
+	case o.hasShedRecently():
 		return &callstats.Overload{State: callstats.OverloadShedding, Limit: o.limiter.limit}
 	case !o.policy.Enabled && now.Sub(o.seenAt) < overloadAge:
 		return &callstats.Overload{State: callstats.OverloadUnprotected}

@@ -91,7 +91,7 @@ func (p *pool) age(elapsed float64) {
 		speed   = fading(speedSeconds, speedSamples*float64(len(p.members)))
 		expired = elapsed * clamp(p.load.rate()/expiryCalls, minExpiry, maxExpiry)
 	)
-	if l := p.overload.limiter; l != nil && l.isShedding() {
+	if p.overload.hasShedRecently() {
 		expired = elapsed * sheddingExpiry
 	}
 	for _, m := range p.members {
