@@ -151,6 +151,7 @@ func TestSimultaneousWantsShareOneFetch(t *testing.T) {
 		w.agents[1].takes, w.agents[2].takes = time.Hour, time.Hour // so that no record comes by itself
 		w.setMembers()
 		time.Sleep(5 * time.Second)
+		synctest.Wait() // the exchange's tick is due too, and would fetch the owners wanted so far
 		before := w.fetchesOf("n0")
 		for o := range 200 {
 			w.applyPods(memPod(fmt.Sprint("o", o), "n1"), memPod(fmt.Sprint("p", o), "n2"))
