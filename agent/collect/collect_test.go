@@ -293,8 +293,8 @@ func TestFailureOfOnePodGoesToTheNext(t *testing.T) {
 	a := start(t, collect.Options{})
 	l := serve(t, app(v1))
 	// No process listens on this port of the other pod's address.
-	a.dir.UpsertPod(pod("a-dead", "a", netip.MustParseAddr("127.0.0.9"), l.addr().Port()))
-	a.dir.UpsertPod(podAt("b-alive", "a", l))
+	dead := pod("a-dead", "a", netip.MustParseAddr("127.0.0.9"), l.addr().Port())
+	a.dir.UpsertPods([]*nodecache.Pod{dead, podAt("b-alive", "a", l)})
 	o := a.await(t, "a", func(o *nodecache.Owner) bool {
 		return o.Knowledge != nodecache.Unknown && o.Knowledge != nodecache.Collecting
 	})

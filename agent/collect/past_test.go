@@ -32,8 +32,7 @@ func connectionsOverRestarts(t *testing.T, n int, each time.Duration, class Clas
 			var running sync.WaitGroup
 			running.Go(func() { sched.Run(ctx) })
 			running.Go(func() { c.Run(ctx) })
-			dir.UpsertPod(testPod("p", "a", "192.0.2.1"))
-			dir.UpsertPod(testPod("q", "a", "192.0.2.2"))
+			dir.UpsertPods([]*nodecache.Pod{testPod("p", "a", "192.0.2.1"), testPod("q", "a", "192.0.2.2")})
 			time.Sleep(each) // fake time
 			synctest.Wait()
 			if o := dir.Owner(testKey("a")); o.Knowledge != nodecache.Failed || o.NextTry.Before(time.Now()) {
