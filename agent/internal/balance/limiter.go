@@ -44,6 +44,7 @@ type limiter struct {
 	idle, waited float64
 	futility     float64 // the used share of the patience
 	hasHelped    bool
+	sawCollapse  bool    // nearly all calls expired at some time
 	backlog      float64 // the seconds of work that may have piled up during a suspension
 }
 
@@ -100,11 +101,16 @@ func (l *limiter) level(p *pressure) float64 {
 
 // judge updates the evidence that shedding does not help.
 func (l *limiter) judge(p *pressure, level, seconds float64) {
+	l.sawCollapse = l.sawCollapse || p.doAllExpire()
 	switch expired := p.expired.or(0); {
 	case level < 0.9 && expired < 3*fewExpired:
-		l.futility, l.hasHelped = 0, l.hasHelped || p.level(p.usual) < 1
+		l.hasHelped = l.hasHelped || l.sawCollapse || p.level(p.usual) < 1
+		// Otherwise a few calls may have met their deadline by luck, so the evidence fades by the sample.
+		l.futility *= math.Pow(1-fewExpired, p.newSamples) * oneIf(!l.hasHelped)
 	case level > 1 && expired >= fewExpired:
-		certainty := min(2*p.newSamples/pressureSamples, 2*(1-expired), 1) * oneIf(!l.hasHelped && p.isSlow())
+		// A low limit yields few samples. Waiting for more costs calls, unless they would all have expired.
+		evidence := 2*p.newSamples/pressureSamples + 0.5*oneIf(!l.sawCollapse)
+		certainty := min(evidence, 2*(1-expired), 1) * oneIf(!l.hasHelped && p.isSlow())
 		l.futility += seconds / max(p.criticalDeadline(), 1) * max(certainty/patience, 1/(longPatience+l.backlog))
 	}
 }

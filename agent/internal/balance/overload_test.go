@@ -150,6 +150,29 @@ func TestFutileSheddingIsSuspended(t *testing.T) {
 	}
 }
 
+// Most admitted calls meet their deadline, so a node with few samples often sees several successes in a row.
+func TestLuckySamplesDoNotProlongFutileShedding(t *testing.T) {
+	for _, nodes := range []int{1, 4} {
+		s := surgeTo(0.5, dependency(0.4, 0.65), counting(0, 30), clients(nodes, 1))
+		for s.seed = range uint64(20) {
+			with, without := failedCalls(runAgents(s).sim), failedCalls(runAgents(s.with(withoutShedding)).sim)
+			if with > without+25 {
+				t.Errorf("%d nodes, seed %d: %.0f%% of the calls fail, and %.0f%% without shedding", nodes, s.seed, with, without)
+			}
+		}
+	}
+}
+
+// The dependency keeps the latency above the target, so only the end of the collapse shows that shedding helps.
+func TestSheddingThatEndsACollapseIsNotFutile(t *testing.T) {
+	s := surgeTo(2, dependency(0.5, 0.3), counting(10, 60), clients(30, 1))
+	for s.seed = range uint64(5) {
+		if got := runAgents(s).sim.goodput(); got < 65 {
+			t.Errorf("seed %d: the goodput is %.0f%%, want 65%%", s.seed, got)
+		}
+	}
+}
+
 func TestSheddingEndsIfOnlyCallsWithoutADeadlineRemain(t *testing.T) {
 	o := overload{limiter: &limiter{limit: 1}}
 	if o.continueShedding(idleTime/2, 1, true, time.Time{}); o.limiter == nil {
