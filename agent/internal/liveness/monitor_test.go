@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/netip"
 	"slices"
@@ -194,7 +195,7 @@ func (l *liar) send(t *testing.T, to *testAgent, reports ...*peerv1.SignedReport
 	if err == nil {
 		err = o.Send(&peerv1.ObserveMessage{Reports: reports})
 	}
-	if err != nil {
+	if err != nil && !errors.Is(err, io.EOF) { // after io.EOF, Recv returns the agent's status
 		t.Fatal(err)
 	}
 	return o
