@@ -89,6 +89,7 @@ type savedSidecar struct {
 	Authenticated bool           `json:"authenticated"`
 	Started       int64          `json:"started"`
 	Uptime        int64          `json:"uptime"`
+	Sent          int64          `json:"sent,omitempty"`
 	Counters      []savedCounter `json:"counters"`
 	Inbound       inbound.Totals `json:"inbound,omitzero"`
 }
@@ -132,7 +133,7 @@ func (s *state) saved(now time.Time) *savedState {
 			if sc.flushes == 0 {
 				continue
 			}
-			one := savedSidecar{Pod: sc.pod, Authenticated: sc.authenticated, Started: sc.started, Uptime: sc.uptime, Inbound: sc.inbound.Clone()}
+			one := savedSidecar{Pod: sc.pod, Authenticated: sc.authenticated, Started: sc.started, Uptime: sc.uptime, Sent: sc.sent, Inbound: sc.inbound.Clone()}
 			for id, c := range sc.counters {
 				counter := savedCounter{ID: id, Total: c.total - c.held.n}
 				if c.flush != sc.flushes {
@@ -184,7 +185,7 @@ func (saved *savedState) restore(limit int, now time.Time) *state {
 	for _, one := range saved.Sidecars {
 		sc := s.addSidecar(one.Pod, one.Started)
 		s.awaited[sc] = true
-		sc.inbound = one.Inbound
+		sc.inbound, sc.sent = one.Inbound, one.Sent
 		sc.authenticated, sc.uptime, sc.seen, sc.flushes = one.Authenticated, one.Uptime, saved.Saved, 1
 		for _, c := range one.Counters {
 			counter := &counter{total: c.Total, uptime: one.Uptime, flush: 1}

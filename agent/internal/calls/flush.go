@@ -24,9 +24,10 @@ const (
 
 // flush is one metrics message from a sidecar: its counters, and the latencies of calls since the previous flush.
 type flush struct {
-	started   int64 // start time of the Envoy process, in Unix seconds; 0 if not reported
-	uptime    int64 // in seconds
-	at        time.Time
+	started   int64     // start time of the Envoy process, in Unix seconds; 0 if not reported
+	uptime    int64     // in seconds
+	sent      int64     // in Unix milliseconds
+	at        time.Time // when it was received
 	counters  []reported
 	latencies []latency
 	inbound   []inbound.Counter
@@ -71,17 +72,16 @@ type tags struct {
 
 // parseFlush parses a message. It skips values that a real Envoy would not send.
 func parseFlush(m *metricsservice.StreamMetricsMessage, now time.Time) *flush {
-	f := &flush{at: now}
+	f := &flush{at: now, sent: now.UnixMilli()}
 	for _, family := range m.GetEnvoyMetrics() {
 		for _, metric := range family.GetMetric() {
 			switch name := family.GetName(); name {
 			case callstats.StatUptime:
 				if up := metric.GetGauge().GetValue(); up >= 0 && up < maxCount {
-					sent := now
 					if ms := metric.GetTimestampMs(); ms > 0 {
-						sent = time.UnixMilli(ms)
+						f.sent = ms
 					}
-					f.uptime, f.started = int64(up), sent.Unix()-int64(up)
+					f.uptime, f.started = int64(up), f.sent/1000-int64(up)
 				}
 			case callstats.StatListenerTimeout:
 				f.startedWithoutAgent = metric.GetCounter().GetValue() > 0

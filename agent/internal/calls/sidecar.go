@@ -12,8 +12,6 @@ const (
 	allCounters = 128 << 10
 	// forgetAfter is how long a counter is tracked after the sidecar stops reporting it. Envoy has evicted it by then.
 	forgetAfter = 4 * callstats.EvictionInterval
-	// streamSilence is the idle time after which a stream is considered closed.
-	streamSilence = 2*callstats.FlushInterval + time.Second
 	// maxSidecars limits the Envoy processes tracked per pod. maxUnknown limits those that belong to no pod on this
 	// node.
 	maxSidecars, maxUnknown = 8, 256
@@ -29,10 +27,12 @@ type sidecar struct {
 	authenticated    bool
 	started          int64   // in Unix seconds; 0 if unknown
 	uptime           int64   // as of the last flush
+	sent             int64   // flush.sent of the last flush; 0 if unknown
+	isJoining        bool    // a flush is being joined without the lock, so no other stream may take over
 	stream           *stream // its metrics stream; nil if disconnected
 	flushes          uint32  // number of flushes that were counted
 	counters         map[uint64]*counter
-	seen             time.Time // when it last sent a flush
+	seen             time.Time // when its last flush was counted
 	undercounted     time.Time // when calls may last have been lost
 	undercountReason string    // the cause of that loss
 	// late counts the calls that exceeded their deadline according to the access log, since the last flush.
@@ -71,50 +71,6 @@ type counter struct {
 
 // isHeld reports whether a joined counter's new calls wait for their access log entries.
 func (c *counter) isHeld() bool { return c.isUnrouted || c.outcome.mayBeDeadline() }
-
-// find returns the sidecar that sent a flush on the stream. A pod can briefly have two Envoys, possibly started in the
-// same second. Each has one stream, but may open a new one before the agent notices that the old one closed. So find
-// returns nil until it is clear whether the other stream is still in use.
-func (s *state) find(st *stream, f *flush, ends bool, now time.Time) *sidecar {
-	var free, taken *sidecar
-	for _, sc := range s.sidecars[st.caller.pod] {
-		switch {
-		case sc.stream == st:
-			sc.authenticated = st.caller.authenticated
-			return sc
-		case sc.authenticated && !st.caller.authenticated, sc.started-f.started > 1, f.started-sc.started > 1: // seconds are rounded
-		case sc.stream != nil && sc.authenticated != st.caller.authenticated:
-		case sc.stream != nil:
-			taken = sc
-		case free == nil || sc.countFallen(f) < free.countFallen(f):
-			free = sc
-		}
-	}
-	if free == nil && taken != nil {
-		switch {
-		case taken.seen.After(f.at): // both streams are in use
-		case ends || now.Sub(f.at) > streamSilence:
-			free = taken
-		default:
-			return nil
-		}
-	}
-	if free == nil {
-		free = s.addSidecar(st.caller.pod, f.started)
-	}
-	free.stream, free.authenticated = st, st.caller.authenticated
-	return free
-}
-
-// countFallen returns the number of counters whose total decreased in the flush.
-func (sc *sidecar) countFallen(f *flush) (n int) {
-	for i := range f.counters {
-		if c := sc.counters[f.counters[i].id]; c != nil && f.counters[i].total < c.total {
-			n++
-		}
-	}
-	return n
-}
 
 // needsJoin reports whether a counter's new calls still need to be attributed to a series, or to the call history.
 func (sc *sidecar) needsJoin(r *reported, now time.Time) bool {

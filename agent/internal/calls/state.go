@@ -107,38 +107,35 @@ func (s *state) detach(st *stream) {
 }
 
 // count adds a flush to the totals. It returns false if the flush must be retried, because this agent is not counting
-// or another stream of the same sidecar may be about to close.
+// or its sender is still unclear.
 func (r *Receiver) count(st *stream, f *flush, ends bool) bool {
-	now := time.Now()
 	var sources []logSource
 	if st.logsCounters {
 		sources = st.logSources()
 	}
 	r.mu.Lock()
-	s := r.state
+	s, now := r.state, time.Now()
 	if s == nil {
 		r.mu.Unlock()
 		return false
 	}
-	sc := s.find(st, f, ends, now)
-	var missing []int
-	var clusters map[tcpCluster]callstats.ConnectionKey
-	if sc != nil {
-		if st.logsCounters {
-			f = r.withLoggedLocked(sc, st, sources, f)
-		}
-		clusters = sc.unjoinedClusters(f)
-		for i := range f.counters {
-			if sc.needsJoin(&f.counters[i], now) {
-				missing = append(missing, i)
-			}
-		}
-	}
-	services := s.unreached(sc, f)
-	r.mu.Unlock()
+	sc, obsolete := s.find(st, f, ends, now)
 	if sc == nil {
-		return false
+		r.mu.Unlock()
+		return obsolete
 	}
+	if st.logsCounters {
+		f = r.withLoggedLocked(sc, st, sources, f)
+	}
+	var missing []int
+	for i := range f.counters {
+		if sc.needsJoin(&f.counters[i], now) {
+			missing = append(missing, i)
+		}
+	}
+	clusters, services := sc.unjoinedClusters(f), s.unreached(sc, f)
+	sc.isJoining = true
+	r.mu.Unlock()
 	others := f.evidence(missing)
 	found := make(map[uint64]*joined, len(missing))
 	for _, i := range missing {
@@ -165,6 +162,7 @@ func (r *Receiver) count(st *stream, f *flush, ends bool) bool {
 		r.mu.Unlock()
 		return false
 	}
+	sc.isJoining = false
 	r.addInboundLocked(sc, st.caller, owner, f)
 	s.addConnections(sc, f, clusters, now)
 	used, beyond := s.add(sc, f, found, services, now)
@@ -186,9 +184,6 @@ func (r *Receiver) count(st *stream, f *flush, ends bool) bool {
 // counters that are already joined.
 func (s *state) unreached(sc *sidecar, f *flush) map[string]bool {
 	services := map[string]bool{}
-	if sc == nil {
-		return services
-	}
 	for i := range f.counters {
 		r := &f.counters[i]
 		if c := sc.counters[r.id]; r.owner == "" && c != nil && c.total != r.total && c.outcome != nil && c.outcome.row.service != "" {
@@ -211,7 +206,7 @@ func (s *state) add(sc *sidecar, f *flush, found map[uint64]*joined, unready map
 		span, timed = callstats.FlushInterval, f.countTimed()
 	}
 	sc.flushes++
-	sc.uptime, sc.seen = f.uptime, now
+	sc.uptime, sc.sent, sc.seen = f.uptime, f.sent, now
 	sc.fallbacks.StartedWithoutAgent = f.startedWithoutAgent
 	sc.learnStreams(f)
 	if timed == nil {

@@ -52,6 +52,10 @@ type stream struct {
 	done    chan struct{}   // closed when the stream has ended
 	closing <-chan struct{} // closed to make the stream end
 
+	// firstSent and lastSent are flush.sent of the first and the latest report. Other goroutines may read firstSent
+	// through sidecar.stream.
+	firstSent, lastSent int64
+
 	failures connectionFailures
 
 	logsCounters bool   // the metrics stream of a sidecar with [resources.Client.CounterLog]
@@ -151,7 +155,7 @@ func (r *Receiver) StreamMetrics(g metricsservice.MetricsService_StreamMetricsSe
 			st.logsCounters = resources.UsesCounterLog(node)
 		}
 		if len(m.GetEnvoyMetrics()) > 0 {
-			st.waiting = append(st.waiting, parseFlush(m, time.Now()))
+			st.enqueue(parseFlush(m, time.Now()))
 			r.addCountedFailures(st, m.GetEnvoyMetrics())
 		}
 		r.countWaiting(st, false)
@@ -194,6 +198,13 @@ func (st *stream) identify(node *corev3.Node) {
 	if id := node.GetId(); st.nodeID == "" && len(id) <= maxNodeID {
 		st.nodeID = id
 	}
+}
+
+func (st *stream) enqueue(f *flush) {
+	if st.firstSent == 0 {
+		st.firstSent = f.sent
+	}
+	st.waiting, st.lastSent = append(st.waiting, f), f.sent
 }
 
 // serve reads a stream's messages until it ends. It keeps reading regardless of the agent's state, because Envoy
