@@ -63,13 +63,13 @@ func (f *flush) addLogged(sc *sidecar, name, tag string, sum *callstats.Latency)
 }
 
 // forgetIdleCounters replaces Envoy's series limit for a sidecar that logs its counters. A call counter that is not in
-// the last flush holds no calls, and only caches its series.
+// the last flush and holds no calls only caches its series.
 func (s *state) forgetIdleCounters(sc *sidecar) {
 	if len(sc.counters) < callstats.MaxSeries {
 		return
 	}
 	for id, c := range sc.counters {
-		if (c.outcome != nil || c.isOpen) && c.flush != sc.flushes {
+		if (c.outcome != nil || c.isOpen) && c.flush != sc.flushes && c.held.n == 0 {
 			delete(sc.counters, id)
 			s.counters--
 		}

@@ -168,6 +168,12 @@ func (s *state) noteLate(pod string, key lateKey, now time.Time) {
 	}
 }
 
+// isCatchingUp reports whether a flush follows a delayed one too closely for the access log to have been read in between.
+func (sc *sidecar) isCatchingUp(f *flush, now time.Time) bool {
+	half := min(f.sent-sc.sent, callstats.FlushInterval.Milliseconds()) / 2
+	return sc.seen.UnixMilli()-sc.sent > half && now.Sub(sc.seen).Milliseconds() < half
+}
+
 // startInterval counts a sidecar's held calls when its next flush arrives, and keeps the late calls that remain for that
 // flush.
 func (s *state) startInterval(sc *sidecar, now time.Time) {

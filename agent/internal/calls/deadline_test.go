@@ -33,3 +33,38 @@ func TestLatencyOfLateCallsIsReclassifiedWithThem(t *testing.T) {
 		t.Errorf("CANCELLED has the latency %v, want one call of 10ms", got)
 	}
 }
+
+// After a stall, the agent reads several flushes at once. Their access log entries arrive before, between or after them.
+func TestLateCallsInABacklogAreReclassified(t *testing.T) {
+	const backlog = 4
+	for logAfter := range backlog + 1 {
+		start := time.Unix(1e9, 0)
+		now := start.Add(backlog * callstats.FlushInterval)
+		s := newState(DefaultSeries, start)
+		sc := s.addSidecar("shop/a", start.Unix())
+		sc.stream = &stream{}
+		key := rowKey{method: "a.B/C"}
+		for i := range backlog + 1 {
+			if i == logAfter {
+				for range backlog {
+					s.noteLate("shop/a", lateKeyOf("/a.B/C", "", callstats.StatusCancelled, "shop/b"), now)
+				}
+			}
+			sent := start.Add(time.Duration(i+1) * callstats.FlushInterval)
+			if i == backlog {
+				now = sent
+			}
+			r := reported{tags: tags{path: "/a.B/C", flags: "DR", owner: "shop/b"}, total: uint64(3 * min(i+1, backlog))}
+			r.id = r.tags.id()
+			f := &flush{started: start.Unix(), sent: sent.UnixMilli(), counters: []reported{r}}
+			s.add(sc, f, map[uint64]*joined{r.id: {row: key, outcome: outcomeOf(&r.tags)}}, nil, now)
+		}
+		got := map[string]uint64{}
+		for _, o := range s.rows[key].outcomes {
+			got[o.status] += o.total
+		}
+		if got[callstats.StatusDeadlineExceeded] != backlog || got[callstats.StatusCancelled] != 2*backlog {
+			t.Errorf("log after %d flushes: got %v, want %d late and %d canceled calls", logAfter, got, backlog, 2*backlog)
+		}
+	}
+}

@@ -198,7 +198,9 @@ func (s *state) unreached(sc *sidecar, f *flush) map[string]bool {
 // callstats.MethodOther because of a limit.
 func (s *state) add(sc *sidecar, f *flush, found map[uint64]*joined, unready map[string]bool, now time.Time) (used map[rowKey]bool, beyond uint64) {
 	delete(s.awaited, sc)
-	s.startInterval(sc, now)
+	if !sc.isCatchingUp(f, now) {
+		s.startInterval(sc, now)
+	}
 	added := sc.added(f, s.since)
 	// If the calls span more than a minute, only those with a latency sample are known to be recent.
 	span, timed := sc.span(f, s.since, now), map[uint64]uint64(nil)
@@ -268,7 +270,7 @@ func (s *state) add(sc *sidecar, f *flush, found map[uint64]*joined, unready map
 			made.recent = min(n, timed[r.id])
 		}
 		if c.isStream = sc.isStream(f, r); c.isHeld() {
-			c.held = made
+			c.held.add(made)
 		} else {
 			c.outcome.count(made, now)
 		}
@@ -331,7 +333,7 @@ func (s *state) sweep(now time.Time, exists func(pod string) bool) {
 				continue
 			}
 			for id, c := range sc.counters {
-				if sc.uptime-c.uptime > int64(forgetAfter/time.Second) {
+				if sc.uptime-c.uptime > int64(forgetAfter/time.Second) && c.held.n == 0 {
 					delete(sc.counters, id)
 					s.counters--
 				}

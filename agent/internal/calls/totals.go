@@ -76,6 +76,11 @@ type batch struct {
 	noEndpoint bool          // as in outcome
 }
 
+// add appends the calls of the next flush.
+func (b *batch) add(next batch) {
+	*b = batch{n: b.n + next.n, recent: b.recent + next.recent, span: min(b.span+next.span, time.Minute), noEndpoint: next.noEndpoint}
+}
+
 // take removes n calls and returns them.
 func (b *batch) take(n uint64) batch {
 	taken := *b
