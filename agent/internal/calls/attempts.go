@@ -19,13 +19,14 @@ const maxHiddenAttempts = 8
 // which says nothing about its pod.
 func (r *Receiver) hiddenAttempts(common *accesslog.AccessLogCommon, call *balance.Call) (hidden []balance.Call) {
 	list := common.GetMetadata().GetFilterMetadata()[callstats.AttemptsMetadata].GetFields()[callstats.AttemptsKey]
-	addrs := earlierAddrs(list.GetStringValue(), call.Addr)
-	if len(addrs) == 0 {
-		return nil
-	}
 	lastStart := call.Total
 	if sent := common.GetTimeToFirstUpstreamTxByte(); sent != nil {
 		lastStart = sent.AsDuration()
+	}
+	addrs := parseAttempts(list.GetStringValue())
+	addrs = addrs[:min(r.finalAttempt(addrs, call, lastStart), maxHiddenAttempts)]
+	if len(addrs) == 0 {
+		return nil
 	}
 	interval := lastStart / time.Duration(len(addrs)) // Envoy has no times for the other attempts
 	for i, addr := range addrs {
@@ -40,14 +41,29 @@ func (r *Receiver) hiddenAttempts(common *accesslog.AccessLogCommon, call *balan
 	return hidden
 }
 
+// finalAttempt returns the index of the attempt that began at start and ended the call, or 0 if it is not listed.
+// That is the last attempt at the call's pod, unless it lasted long enough for hedges, which can go to the same pod.
+func (r *Receiver) finalAttempt(addrs []netip.Addr, call *balance.Call, start time.Duration) (final int) {
+	for i, addr := range slices.Backward(addrs) {
+		if addr != call.Addr {
+			continue
+		}
+		final = i
+		if i == 0 || !r.isHedgedAfter(addr, call.Duration) || r.isHedgedAfter(addr, start/time.Duration(i)) {
+			break
+		}
+	}
+	return final
+}
+
 // isHedgedAfter reports whether a call to a pod has been hedged after the duration.
 func (r *Receiver) isHedgedAfter(addr netip.Addr, d time.Duration) bool {
 	pod := r.o.Store.At(addr)
 	return pod != nil && pod.Policy != nil && pod.Policy.HedgeDelay > 0 && d >= pod.Policy.HedgeDelay*9/10 // timers can be early
 }
 
-// earlierAddrs returns the addresses in a [callstats.AttemptsKey] before the last attempt at final.
-func earlierAddrs(list string, final netip.Addr) []netip.Addr {
+// parseAttempts returns the addresses in a [callstats.AttemptsKey], if there are several.
+func parseAttempts(list string) []netip.Addr {
 	if !strings.Contains(list, ",") || len(list) > maxText {
 		return nil
 	}
@@ -57,10 +73,5 @@ func earlierAddrs(list string, final netip.Addr) []netip.Addr {
 			addrs = append(addrs, addr.Addr().Unmap())
 		}
 	}
-	for i, addr := range slices.Backward(addrs) {
-		if addr == final {
-			return addrs[:min(i, maxHiddenAttempts)]
-		}
-	}
-	return nil
+	return addrs
 }
