@@ -75,7 +75,7 @@ func (a *Agent) newUnknownServer(o unknown.Options) *unknown.Server {
 	o.Synced, o.Hurry, o.Form = a.knowsAllNames, a.prioritizeCollects, a.clusterModeOf
 	o.Deliver = func(node, cluster string) { a.server.SubscribeClusters(node, cluster) }
 	o.Domain, o.Describe = a.domain, a.queryDescriptors
-	o.Waits = a.waits
+	o.Waits, o.Refresh = a.waits, a.publisher.PublishChanges
 	o.Readiness = a.clusterReadiness
 	return unknown.New(a.resolver(), o)
 }

@@ -30,6 +30,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/metadata"
 	reflectionv1 "google.golang.org/grpc/reflection/grpc_reflection_v1"
@@ -63,6 +64,9 @@ type Knowledge interface {
 type Options struct {
 	// Synced reports whether the agent has completed its initial sync. If nil, it is assumed to have.
 	Synced func() bool
+	// Refresh, if set, applies the changes that the agent has received but [Knowledge] does not reflect yet. It is
+	// called before a synced agent returns UNIMPLEMENTED.
+	Refresh func()
 	// Form returns the cluster mode of the sidecar with the given node id. pod is the authenticated caller, if any. If
 	// Form is nil, all sidecars use [resources.AllClusters].
 	Form func(node, pod string) resources.ClusterMode
@@ -203,7 +207,16 @@ func (s *Server) handle(_ any, stream grpc.ServerStream) error {
 	return d.Status.Err()
 }
 
-func (s *Server) decide(call Call) Decision { return Decide(s.knowledge, s.options.Synced(), call) }
+// decide is like [Decide], but confirms UNIMPLEMENTED with current knowledge, because clients do not retry it.
+func (s *Server) decide(call Call) Decision {
+	synced := s.options.Synced()
+	d := Decide(s.knowledge, synced, call)
+	if d.Status.Code() != codes.Unimplemented || !synced || s.options.Refresh == nil {
+		return d
+	}
+	s.options.Refresh()
+	return Decide(s.knowledge, synced, call)
+}
 
 // awaitChange waits while the decision is likely to change: until discovery finishes and no awaited pod is starting.
 // pod is the authenticated caller, if any.

@@ -109,6 +109,25 @@ func suspect(k nodecache.Knowledge, name, reason string, next time.Time) *nodeca
 	return &nodecache.Owner{Key: nodecache.OwnerKey{UID: name}, Name: "ReplicaSet/" + name, Knowledge: k, Reason: reason, NextTry: next}
 }
 
+func TestUnpublishedWorkloadIsNotUnimplemented(t *testing.T) {
+	collecting := []*nodecache.Owner{suspect(nodecache.Collecting, "c", "", time.Time{})}
+	for text, c := range map[string]struct {
+		unpublished resources.Answer
+		want        codes.Code
+	}{
+		"ReplicaSet/c is in progress": {resources.Answer{Suspects: collecting}, codes.Unavailable},
+		"pkg.S was found":             {resources.Answer{Served: true}, codes.Unavailable},
+		"unknown service pkg.S":       {resources.Answer{}, codes.Unimplemented},
+	} {
+		f := newFake()
+		conn := serve(t, f, unknown.Options{Refresh: func() { f.change(c.unpublished) }, Patience: time.Millisecond}, "127.0.0.1:15001")
+		st := status.Convert(conn.Invoke(caller(t), "/pkg.S/Do", &emptypb.Empty{}, &emptypb.Empty{}))
+		if st.Code() != c.want || !strings.Contains(st.Message(), text) {
+			t.Errorf("%v, want %v %q", st, c.want, text)
+		}
+	}
+}
+
 func TestAnswerFollowsWhatIsKnown(t *testing.T) {
 	next := time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC)
 	failed := suspect(nodecache.Failed, "f", "connection refused", next)
