@@ -3,17 +3,22 @@ package sidecars_test
 import (
 	"errors"
 	"io"
+	"net"
 	"regexp"
 	"strings"
 	"testing"
 
+	"golang.org/x/net/http2"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/internal/annotations"
+	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
+	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // The tests in this file show rows of docs/reference/differences.md. If one fails, Envoy may have improved.
@@ -45,6 +50,61 @@ func TestWaitForReadyOfTheClientHasNoEffect(t *testing.T) {
 	if _, err := testbed.Call(t, conn, "shop.Cart", grpc.WaitForReady(true)); status.Code(err) != codes.Unavailable {
 		t.Errorf("the call ended with %v", err)
 	}
+}
+
+func TestCallIsLostIfTheServerStopsBeforeItsHandshake(t *testing.T) {
+	for want, settings := range map[codes.Code]map[string]string{
+		codes.Unavailable: nil,
+		codes.OK:          {annotations.RetryOn: "reset"},
+	} {
+		t.Run(want.String(), func(t *testing.T) {
+			w, n := testbed.NewManifest(t), testbed.NewNode(t)
+			stays, _ := w.Serve("cart-1-a", []string{"shop.Cart"})
+			stops, server := w.Serve("cart-1-b", []string{"shop.Cart"})
+			stays.Annotations, stops.Annotations = settings, settings
+			n.StartAgent(t, "--source", w.Write().Source()).WaitReady()
+			server.Stop()
+			dropped := dropFirstCall(t, server.Addr())
+			sidecar := n.StartSidecar(t, "delta", "prod/web")
+			var err error
+			harness.Eventually(t, testbed.Timeout, func() error {
+				if _, err = testbed.Call(t, sidecar.Conn, "shop.Cart"); !notify.IsClosed(dropped) {
+					return errors.New("no call has reached the stopping server")
+				}
+				return nil
+			})
+			if status.Code(err) != want {
+				t.Errorf("the call ended with %v", err)
+			}
+		})
+	}
+}
+
+// dropFirstCall accepts one connection and sends nothing. When a call arrives, it closes the channel, and then the connection.
+func dropFirstCall(t *testing.T, addr string) <-chan struct{} {
+	l, err := net.Listen("tcp", addr)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { l.Close() })
+	dropped := make(chan struct{})
+	go func() {
+		conn, err := l.Accept()
+		if err != nil {
+			return
+		}
+		defer conn.Close()
+		l.Close()
+		_, err = io.CopyN(io.Discard, conn, int64(len(http2.ClientPreface)))
+		for framer := http2.NewFramer(nil, conn); err == nil; {
+			var frame http2.Frame
+			if frame, err = framer.ReadFrame(); err == nil && frame.Header().Type == http2.FrameData {
+				close(dropped)
+				return
+			}
+		}
+	}()
+	return dropped
 }
 
 // startUnread opens a stream from a client with a fixed window, on which the server sends its responses and returns. It
