@@ -69,7 +69,7 @@ func (s *state) forgetIdleCounters(sc *sidecar) {
 		return
 	}
 	for id, c := range sc.counters {
-		if (c.outcome != nil || c.isOpen) && c.flush != sc.flushes && c.held.n == 0 {
+		if (c.outcome != nil || c.isOpen) && c.flush != sc.flushes && len(c.held) == 0 {
 			delete(sc.counters, id)
 			s.counters--
 		}

@@ -135,7 +135,7 @@ func (s *state) saved(now time.Time) *savedState {
 			}
 			one := savedSidecar{Pod: sc.pod, Authenticated: sc.authenticated, Started: sc.started, Uptime: sc.uptime, Sent: sc.sent, Inbound: sc.inbound.Clone()}
 			for id, c := range sc.counters {
-				counter := savedCounter{ID: id, Total: c.total - min(c.held.n, c.total)}
+				counter := savedCounter{ID: id, Total: c.total - min(c.heldCount(), c.total)}
 				if c.flush != sc.flushes {
 					counter.Uptime = c.uptime + 1
 				}

@@ -212,6 +212,15 @@ type series struct {
 	total, calls      uint64
 }
 
+// flushUntilTotal repeats the third flush until the agent has counted the calls of get that it holds.
+func (e *envoy) flushUntilTotal(a *agent, status string, want uint64, counters ...series) {
+	e.t.Helper()
+	harness.Eventually(e.t, soon, func() error {
+		e.flush(3*callstats.FlushInterval, counters...)
+		return a.checkTotal(get, status, want)
+	})
+}
+
 // flush sends counters at a time after the start.
 func (e *envoy) flush(uptime time.Duration, counters ...series) {
 	e.t.Helper()

@@ -124,8 +124,7 @@ func TestDeadlinesAreNotCancelledCalls(t *testing.T) {
 	reset := &accesslog.ResponseFlags{DownstreamRemoteReset: true}
 	n.log(a, e.pod, entry(50*time.Millisecond, "50m", "", reset), entry(40*time.Millisecond, "50m", "", reset), entry(time.Millisecond, "50m", "", reset))
 	e.flush(10*time.Second, series{"/" + get, "0", "", 1, 0}, series{"/" + get, "", "DR", 3, 3})
-	e.flush(15*time.Second, series{"/" + get, "0", "", 1, 0}, series{"/" + get, "", "DR", 3, 0})
-	a.waitTotal(get, "DEADLINE_EXCEEDED", 2)
+	e.flushUntilTotal(a, "DEADLINE_EXCEEDED", 2, series{"/" + get, "0", "", 1, 0}, series{"/" + get, "", "DR", 3, 0})
 	a.waitTotal(get, "CANCELLED", 1)
 }
 
@@ -143,8 +142,7 @@ func TestResetStreamsAreDeadlineExceededOrInternal(t *testing.T) {
 	}
 	n.log(a, e.pod, reset(50*time.Millisecond), reset(51*time.Millisecond), reset(time.Millisecond))
 	e.flush(10*time.Second, series{"/" + get, "0", "", 1, 0}, series{"/" + get, "2", "UR", 3, 3})
-	e.flush(15*time.Second, series{"/" + get, "0", "", 1, 0}, series{"/" + get, "2", "UR", 3, 0})
-	a.waitTotal(get, "DEADLINE_EXCEEDED", 2)
+	e.flushUntilTotal(a, "DEADLINE_EXCEEDED", 2, series{"/" + get, "0", "", 1, 0}, series{"/" + get, "2", "UR", 3, 0})
 	a.waitTotal(get, "INTERNAL", 1)
 }
 

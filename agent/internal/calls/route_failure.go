@@ -16,7 +16,7 @@ import (
 
 // A call fails without a cluster if no route rule matches it, or if its rule or backend is invalid. Its counter then
 // does not name the destination, but its access log entry does. Like calls that may have exceeded their deadline, such
-// calls are held for one flush, and then attributed.
+// calls are held, and then attributed.
 
 // routeTarget is the destination of a call that a route failed.
 type routeTarget struct {
@@ -66,16 +66,16 @@ func (r *Receiver) attributeRouteFailure(c *caller, e *accesslog.HTTPAccessLogEn
 }
 
 // countRouteFailures counts those of a counter's held calls whose destination is in the access log.
-func (s *state) countRouteFailures(sc *sidecar, c *counter, now time.Time) {
+func (s *state) countRouteFailures(sc *sidecar, c *counter, h *heldCalls, now time.Time) {
 	for _, noted := range []lateCalls{sc.lateBefore, sc.late} {
 		for key, n := range noted {
-			if n = min(n, c.held.n); n == 0 || key.call != c.late.call || key.target.service == "" {
+			if n = min(n, h.n); n == 0 || key.call != c.late.call || key.target.service == "" {
 				continue
 			}
 			noted[key] -= n
 			to, _ := s.outcomeOf(key.target.join(c.outcome))
-			to.count(c.held.take(n), now)
-			to.countLatency(takeSlowest(&c.heldLatency, n), c.isStream, now)
+			to.count(h.take(n), now)
+			to.countLatency(takeSlowest(&h.latency, n), c.isStream, now)
 		}
 	}
 }

@@ -63,8 +63,7 @@ func TestCallsThatARouteFailsKeepTheirWorkload(t *testing.T) {
 			e.unrouted = true
 			e.flush(10*time.Second, series{"/" + get, test.code, test.flag, 4, 4})
 			call("Cart.shop", "127.0.0.1") // an entry can arrive after its counter
-			e.flush(15*time.Second, series{"/" + get, test.code, test.flag, 4, 0})
-			a.waitTotal(get, test.status, 4)
+			e.flushUntilTotal(a, test.status, 4, series{"/" + get, test.code, test.flag, 4, 0})
 
 			counted, logged := map[string]uint64{}, map[string]uint64{}
 			for _, r := range a.Report().Rows {

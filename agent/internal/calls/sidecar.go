@@ -35,10 +35,12 @@ type sidecar struct {
 	seen             time.Time // when its last flush was counted
 	undercounted     time.Time // when calls may last have been lost
 	undercountReason string    // the cause of that loss
-	// late counts the calls that exceeded their deadline according to the access log, since the last flush.
-	// lateBefore covers the interval before that. These calls are reclassified out of counters that show another
-	// status.
+	// clock advances with each flush, by at most one flush interval, so that a stall does not expire what is in late.
+	clock time.Duration
+	// late counts the access log entries that wait for their held calls and arrived after lateSince. lateBefore covers
+	// the period before that.
 	late, lateBefore lateCalls
+	lateSince        time.Duration
 	streams          map[uint64]bool // by [tags.methodID]; see learnStreams
 
 	clusters  map[tcpCluster]activeCluster
@@ -50,20 +52,17 @@ type sidecar struct {
 
 // counter tracks one counter of a sidecar.
 type counter struct {
-	total    uint64    // as of the last flush that included the counter
-	uptime   int64     // as of that flush
-	flush    uint32    // that flush's number
-	outcome  *outcome  // the series that its calls are added to; nil if not joined since the agent started
-	joinedAt time.Time // zero unless the join was provisional
-	// held are calls that may have exceeded their deadline. They are counted with the next flush, because the access
-	// log entries that decide this can arrive after the counter.
-	held        batch
-	heldLatency callstats.Latency
-	late        lateKey // for sidecar.late
-	isStream    bool    // as of its last new calls
-	isUnrouted  bool    // a route may have failed its calls, which are then held too
-	isOpen      bool    // counts open calls, and has no outcome
-	usedOn      int32   // the last day on which its calls were considered for Options.Used
+	total      uint64      // as of the last flush that included the counter
+	uptime     int64       // as of that flush
+	flush      uint32      // that flush's number
+	outcome    *outcome    // the series that its calls are added to; nil if not joined since the agent started
+	joinedAt   time.Time   // zero unless the join was provisional
+	held       []heldCalls // oldest first
+	late       lateKey     // for sidecar.late
+	isStream   bool        // as of its last new calls
+	isUnrouted bool        // a route may have failed its calls, which are then held too
+	isOpen     bool        // counts open calls, and has no outcome
+	usedOn     int32       // the last day on which its calls were considered for Options.Used
 	// unreadyAt is the last time that the Service had no ready endpoint. It is only set for calls that were not sent to
 	// a pod's address.
 	unreadyAt time.Time

@@ -198,9 +198,7 @@ func (s *state) unreached(sc *sidecar, f *flush) map[string]bool {
 // callstats.MethodOther because of a limit.
 func (s *state) add(sc *sidecar, f *flush, found map[uint64]*joined, unready map[string]bool, now time.Time) (used map[rowKey]bool, beyond uint64) {
 	delete(s.awaited, sc)
-	if !sc.isCatchingUp(f, now) {
-		s.startInterval(sc, now)
-	}
+	s.advanceClock(sc, now)
 	added := sc.added(f, s.since)
 	// If the calls span more than a minute, only those with a latency sample are known to be recent.
 	span, timed := sc.span(f, s.since, now), map[uint64]uint64(nil)
@@ -270,7 +268,7 @@ func (s *state) add(sc *sidecar, f *flush, found map[uint64]*joined, unready map
 			made.recent = min(n, timed[r.id])
 		}
 		if c.isStream = sc.isStream(f, r); c.isHeld() {
-			c.held.add(made)
+			c.hold(sc.clock).add(made)
 		} else {
 			c.outcome.count(made, now)
 		}
@@ -279,7 +277,7 @@ func (s *state) add(sc *sidecar, f *flush, found map[uint64]*joined, unready map
 		if c := sc.counters[f.latencies[i].id]; c != nil && c.outcome != nil {
 			c.outcome = s.current(c.outcome)
 			if c.isHeld() {
-				c.heldLatency.Add(f.latencies[i].Latency)
+				c.hold(sc.clock).latency.Add(f.latencies[i].Latency)
 			} else {
 				c.outcome.countLatency(f.latencies[i].Latency, c.isStream, now)
 			}
@@ -333,7 +331,7 @@ func (s *state) sweep(now time.Time, exists func(pod string) bool) {
 				continue
 			}
 			for id, c := range sc.counters {
-				if sc.uptime-c.uptime > int64(forgetAfter/time.Second) && c.held.n == 0 {
+				if sc.uptime-c.uptime > int64(forgetAfter/time.Second) && len(c.held) == 0 {
 					delete(sc.counters, id)
 					s.counters--
 				}
