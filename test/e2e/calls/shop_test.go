@@ -289,9 +289,13 @@ func (c *caller) httpClient() *http.Client {
 	return &http.Client{Transport: transport}
 }
 
+// shortTimeout is for calls that must time out. On a busy machine a request arrives late, with or without a sidecar, and
+// its timeout then looks like an early cancellation. This value gets the agent's full tolerance for that.
+const shortTimeout = 3 * time.Second
+
 // timeOut makes a call whose deadline passes. Client and server end the call at about the same time.
 func (c *caller) timeOut() {
-	ctx, cancel := context.WithTimeout(metadata.AppendToOutgoingContext(c.T.Context(), wantStatus, never), time.Second)
+	ctx, cancel := context.WithTimeout(metadata.AppendToOutgoingContext(c.T.Context(), wantStatus, never), shortTimeout)
 	defer cancel()
 	err := c.stock.Invoke(ctx, "/shop.v1.Stock/Say", wrapperspb.String(""), &wrapperspb.StringValue{})
 	if status.Code(err) != codes.DeadlineExceeded {
@@ -303,7 +307,7 @@ func (c *caller) timeOut() {
 // passDeadline calls an unresponsive server with a deadline that only the client enforces, because the server does not
 // implement gRPC.
 func (c *caller) passDeadline() {
-	ctx, cancel := context.WithTimeout(c.T.Context(), time.Second)
+	ctx, cancel := context.WithTimeout(c.T.Context(), shortTimeout)
 	defer cancel()
 	conn := c.Dial(fmt.Sprintf("127.0.0.1:%d", c.EgressPort), "page:80")
 	if _, err := demo.Say(ctx, conn, "shop.v1.Page"); status.Code(err) != codes.DeadlineExceeded {
