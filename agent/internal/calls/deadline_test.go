@@ -38,29 +38,19 @@ func TestLatencyOfLateCallsIsReclassifiedWithThem(t *testing.T) {
 func TestLateCallsInABacklogAreReclassified(t *testing.T) {
 	const backlog = 4
 	for logAfter := range backlog + 1 {
-		start := time.Unix(1e9, 0)
-		now := start.Add(backlog * callstats.FlushInterval)
-		s := newState(DefaultSeries, start)
-		sc := s.addSidecar("shop/a", start.Unix())
-		sc.stream = &stream{}
-		key := rowKey{method: "a.B/C"}
+		const resumed = backlog * callstats.FlushInterval
+		h := newHeldCounter(false)
 		for i := range backlog + 1 {
 			if i == logAfter {
 				for range backlog {
-					s.noteLate("shop/a", lateKeyOf("/a.B/C", "", callstats.StatusCancelled, "shop/b"), now)
+					h.log(resumed)
 				}
 			}
-			sent := start.Add(time.Duration(i+1) * callstats.FlushInterval)
-			if i == backlog {
-				now = sent
-			}
-			r := reported{tags: tags{path: "/a.B/C", flags: "DR", owner: "shop/b"}, total: uint64(3 * min(i+1, backlog))}
-			r.id = r.tags.id()
-			f := &flush{started: start.Unix(), sent: sent.UnixMilli(), counters: []reported{r}}
-			s.add(sc, f, map[uint64]*joined{r.id: {row: key, outcome: outcomeOf(&r.tags)}}, nil, now)
+			sent := time.Duration(i+1) * callstats.FlushInterval
+			h.flush(uint64(3*min(i+1, backlog)), sent, max(sent, resumed))
 		}
 		got := map[string]uint64{}
-		for _, o := range s.rows[key].outcomes {
+		for _, o := range h.rows[rowKey{method: "a.B/C"}].outcomes {
 			got[o.status] += o.total
 		}
 		if got[callstats.StatusDeadlineExceeded] != backlog || got[callstats.StatusCancelled] != 2*backlog {
