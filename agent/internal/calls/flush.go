@@ -137,6 +137,10 @@ func parseTags(labels []*dto.LabelPair, name string) tags {
 	return t
 }
 
+// Envoy truncates a duration to whole units, and sums the midpoints of bins with two significant digits. Below
+// truncatedBelow units, those bins are narrower than a unit, so the sum lacks truncationLoss units per call on average.
+const truncatedBelow, truncationLoss = 10, 0.45
+
 // parseLatency converts a histogram with cumulative buckets.
 func parseLatency(h *dto.Histogram, unit time.Duration) callstats.Latency {
 	l := callstats.Latency{Buckets: make([]uint64, len(callstats.Bounds)+1)}
@@ -153,6 +157,9 @@ func parseLatency(h *dto.Histogram, unit time.Duration) callstats.Latency {
 		}
 		if n > below && !math.IsNaN(bound) {
 			l.Buckets[i] += n - below
+			if b.GetUpperBound() <= truncatedBelow {
+				l.Seconds += float64(n-below) * truncationLoss * scale
+			}
 			below = n
 		}
 	}
