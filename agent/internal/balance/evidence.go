@@ -32,6 +32,8 @@ const (
 	// That applies after settleTurns. Until then, the peers may include faulty pods that are not yet suspects.
 	unseenCalls = 2.0
 	settleTurns = 15.0
+	// schedulingDelay, in seconds, is a few time slices. On a saturated node, the calls to any pod can take this long.
+	schedulingDelay = 0.015
 )
 
 // evidence accumulates how much better a fault explains a pod's latest calls than chance does (a CUSUM test). Bad calls
@@ -42,6 +44,8 @@ type evidence struct {
 	// These describe the episode's calls: the share that the fault has affected, the share that was bad, and their
 	// relative duration.
 	affected, bad, relative average
+	// badSeconds is the duration of the calls that raised the score.
+	badSeconds average
 	// since is the start of the episode's first call, and lastBad is the end of the last call that raised the score.
 	since, lastBad time.Time
 	stride         float64 // [sample.stride] of the last call
@@ -66,6 +70,7 @@ func (e *evidence) add(s *sample, o observation, relative, calls float64) float6
 		if s.end.After(e.lastBad) {
 			e.lastBad = s.end
 		}
+		e.badSeconds.add(s.duration.Seconds(), calls)
 	}
 	e.affected.add(share*o.ratio/ratio, calls)
 	e.bad.add(oneIf(o.isBad), calls)
@@ -97,6 +102,12 @@ func (e *evidence) penalty() float64 { return steepness * max(e.score-threshold-
 
 // span returns for how long the fault has been observed.
 func (e *evidence) span() time.Duration { return e.lastBad.Sub(e.since) }
+
+// mayBeScheduling reports whether scheduling delays can explain an episode of slow calls. Such delays arrive in runs,
+// and are reported before the good calls between them, so they prove a fault only if they last.
+func (e *evidence) mayBeScheduling() bool {
+	return e.span() < confirmTime && e.badSeconds.or(0) < schedulingDelay
+}
 
 // retest limits the score to what the episode proves if the given share of bad calls is normal. When all pods
 // degrade together, the first to show it were compared with a past that no longer applies.

@@ -124,6 +124,9 @@ func (g *group) penaltyFor(harm float64) float64 {
 // harm returns the penalty that the cost of a suspect's calls justifies.
 func (g *group) harm(s symptom, e *evidence, peers *recent) float64 {
 	if s == slow {
+		if e.mayBeScheduling() {
+			return 0
+		}
 		return g.penaltyFor(e.relative.or(0) / max(peers.relative.or(1), 1e-6)) // peers is a difference, with rounding errors
 	}
 	own, usual := e.bad.or(0), peers.bad[s].or(0)
