@@ -130,7 +130,7 @@ func namedScenarios() (all []namedScenario) {
 	quick := []func(*scenario){pods(2), rate(500), work(0.0005)}
 	add("healthy-with-scheduling-delays", usual(lasting(slower(1, 0.1, 16), 0.4)).with(quick...).with(counting(0, 2)),
 		largestShare(1.1), noDemotion)
-	add("lasting-scheduling-delays", usual(slower(1, 0.3, 16)).with(quick...).with(counting(2, 10)), firstShareOf(0.3))
+	add("lasting-scheduling-delays", usual(slower(1, 0.3, 16)).with(quick...).with(counting(5, 10)), firstShareOf(0.3))
 	add("half-5x-with-stalls", usual(slower(5, 1, 5), stalls).with(counting(2, 30)), firstHalfPercent(1))
 	add("zone-with-stalls", usual(stalls).with(nodes(4), localPods(3)), remotePercent(5))
 	add("demoted/slow", usual(oneSlow).with(counting(0, 10)), undemoted(0))
