@@ -31,6 +31,7 @@ func TestReleasedCheckpointsLoadCompletely(t *testing.T) {
 		"cb03df2":  {"shop.v1.Cart", "shop.v1.Stock"},
 		"94d13260": {"shop.v1.Cart"},
 		"29518cdb": {"shop.v1.Cart"},
+		"f31da934": {"shop.v1.Cart"},
 	} {
 		t.Run(release, func(t *testing.T) {
 			data := statedirtest.Sample(t, release, statedir.Checkpoint)

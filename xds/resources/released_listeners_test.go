@@ -18,7 +18,7 @@ import (
 
 // lastReleasedVersion is the newest bootstrap version whose listeners are frozen. Raise it when a version is released,
 // and append the lines that the test then reports to releasedListeners.
-const lastReleasedVersion = 4
+const lastReleasedVersion = 5
 
 // releasedListeners is append-only. No test writes it.
 const releasedListeners = "testdata/released-listeners.txt"

@@ -121,7 +121,7 @@ func TestUpgradeFromTheLatestReleaseAndRollbackLoseNoCall(t *testing.T) {
 	latest := harness.Release(t, tools.LatestRelease)
 	n := newNode(t, routePerPod)
 	n.EditBootstrap = func(b map[string]any) { // as that release injects it
-		b["node"].(map[string]any)["metadata"].(map[string]any)[resources.MetaBootstrapVersion] = "4"
+		b["node"].(map[string]any)["metadata"].(map[string]any)[resources.MetaBootstrapVersion] = "5"
 	}
 	checkUpgradeAndRollback(t, n, n.startAgent(latest), latest)
 }
