@@ -1,6 +1,6 @@
 version: "2"
 run:
-  build-tags: [kernels, kind, guest, grpcnotrace]
+  build-tags: [integration, kernels, kind, guest, sim, faults, grpcnotrace]
 linters:
   default: none
   enable:

@@ -51,7 +51,7 @@ demo: build ## show load balancing on loopback, without a cluster; FULL=1 runs t
 	@$(BRING) envoy || echo "continuing without Envoy" >&2
 	@envoy=$$($(BRING) -path envoy); if [ -x "$$envoy" ]; then export ENVOY="$$envoy"; fi; exec bin/fingerpost demo $(if $(FULL),--full) $(if $(KEEP),--keep)
 
-test: ## run the first test tier (real API server and Envoy, no root); PKG=./xds/... selects packages, RACE=1 enables the race detector
+test: ## run the first test tier (unit tests, and smoke tests with the agent and Envoy; no root); PKG=./xds/... selects packages, RACE=1 enables the race detector
 	@$(BRING) test
 	@$(RUNTESTS) $(if $(RACE),-race) $(if $(BOTH_TIERS),-all) $(PKG)
 
@@ -68,6 +68,7 @@ ci-tools: ## install everything that .ci/run needs; needs root
 test-short: ## run only in-process tests (about a minute)
 	@$(GOENV) $(GO) test -short $(PKG)
 
+fuzz: TAGS := $(TAGS),integration
 fuzz: ## run each fuzz target for FUZZTIME=1m; PKG=./agent/... selects packages
 	@$(GOENV) tools/fuzz.sh $(FUZZTIME) $(PKG)
 
@@ -93,10 +94,10 @@ conformance: ## run the Gateway API mesh conformance suite on kind, and write th
 	@CONFORMANCE_REPORT="$(abspath $(REPORT))" VERSION="$(VERSION)" ONLY=TestGatewayAPIConformance daemonset/e2e/run.sh
 
 sim: ## simulate the peer protocol on 5,000 nodes (30 minutes, 11 GB) for docs/internals/scalability.md; NODES=1000 for a smaller run
-	NODES="$(NODES)" OWNERS="$(OWNERS)" GOMEMLIMIT=10GiB $(GO) test -tags sim -cpu 1 -count 1 -timeout 4h -run TestSimulation ./agent/peer -v
+	NODES="$(NODES)" OWNERS="$(OWNERS)" GOMEMLIMIT=10GiB $(GO) test -tags integration,sim -cpu 1 -count 1 -timeout 4h -run TestSimulation ./agent/peer -v
 
 sim-nodes: ## simulate node failure detection with 5,000 agents for docs/internals/scalability.md; NODES=1000 for a smaller run, ONLY=PREFIX selects scenarios
-	@NODES="$(NODES)" ONLY="$(ONLY)" GOGC=50 $(GO) test -tags sim -count 1 -timeout 4h -run TestSimulation ./agent/internal/liveness -v
+	@NODES="$(NODES)" ONLY="$(ONLY)" GOGC=50 $(GO) test -tags integration,sim -count 1 -timeout 4h -run TestSimulation ./agent/internal/liveness -v
 
 bench: ## run the benchmarks and write bench.json (two hours, needs root); ONLY=PREFIX,... selects benchmarks
 bench-short: ## run the benchmarks with small counts (a few minutes)
@@ -111,7 +112,7 @@ bench bench-short bench-smoke:
 
 profile-sidecar: ## count the instructions per call of each sidecar feature (3 minutes, needs root and valgrind)
 	@$(BRING) etcd kube-apiserver envoy
-	FINGERPOST_REQUIRE_TOOLS=1 $(GO) test -count 1 -v -run '^TestProfile$$' ./test/e2e/mtls -callgrind
+	FINGERPOST_REQUIRE_TOOLS=1 $(GO) test -tags integration -count 1 -v -run '^TestProfile$$' ./test/e2e/mtls -callgrind
 
 lint: ## lint all Go, Python, JavaScript and shell code, and the GitHub workflows
 	@$(BRING) lint

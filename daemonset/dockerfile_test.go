@@ -1,3 +1,5 @@
+//go:build integration
+
 package daemonset_test
 
 import (
@@ -14,14 +16,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
-
-	"github.com/fingerpost/fingerpost/internal/tier"
 )
 
 // To avoid using a registry, the test builds the Dockerfile with buildah, from a local builder image that contains a
 // shell, make and this machine's Go toolchain.
 func TestDockerfileMakesTheImageOfMakeImage(t *testing.T) {
-	tier.Second(t, tier.Root)
 	if os.Geteuid() != 0 {
 		t.Skip("needs root, for the mounts of buildah")
 	}
@@ -147,7 +146,6 @@ func unpackedFile(t *testing.T, path string) map[string][]byte {
 }
 
 func TestArchitecturesOfMakeImage(t *testing.T) {
-	tier.Second(t, "container images")
 	dir := sources(t)
 	build := func(variables string) map[string][]byte {
 		t.Helper()

@@ -1,3 +1,5 @@
+//go:build integration
+
 package daemonset_test
 
 import (
@@ -24,7 +26,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -62,7 +63,6 @@ func builtImage(t *testing.T, umask, target, archive string, vars ...string) (fi
 	if testing.Short() {
 		t.Skip("-short: no image is built")
 	}
-	tier.Second(t, "container images")
 	dir := sources(t)
 	cmd := exec.Command("sh", append([]string{"-c", "umask " + umask + `; exec make -s "$@"`, "sh", target}, vars...)...)
 	cmd.Dir = dir
@@ -207,7 +207,6 @@ func extract(t *testing.T, layer []byte, dir string) []tar.Header {
 const imageLimit = 40e6 // bytes of the compressed layer
 
 func TestImageIsSmallAndTheSameWhoeverBuildsItAndRunsWithAReadOnlyRoot(t *testing.T) {
-	tier.Second(t, tier.Root)
 	vars := []string{"IMAGE=fingerpost:test", "VERSION=v0.0.0-test", "ARCHS=host"}
 	files, first, said := builtImage(t, "022", "image", "bin/fingerpost-image.tar", vars...)
 	digest, config, layer := parts(t, files, "fingerpost:test")
@@ -346,7 +345,6 @@ func tree(t *testing.T, dir string) []string {
 }
 
 func TestEnvoyImageHasWhatEnvoyNeeds(t *testing.T) {
-	tier.Second(t, tier.Root)
 	harness.Tool(t, "envoy")
 	files, _, _ := builtImage(t, "022", "image-envoy", "bin/envoy-image.tar", "ENVOY_IMAGE=envoy:test")
 	_, config, layer := parts(t, files, "envoy:test")

@@ -1,3 +1,5 @@
+//go:build integration
+
 package daemonset_test
 
 import (
@@ -13,7 +15,6 @@ import (
 
 	"sigs.k8s.io/yaml"
 
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -26,7 +27,6 @@ const (
 var releasePlatforms = []string{"darwin/amd64", "darwin/arm64", "linux/amd64", "linux/arm64", "windows/amd64"}
 
 func TestReleaseFiles(t *testing.T) {
-	tier.Second(t, "container images")
 	harness.Tool(t, "helm")
 	checkout := sources(t)
 	mustRunScript(t, checkout, `printf '## v1.2.3\n\nA change.\n' >CHANGELOG.md; git init -q; git add .

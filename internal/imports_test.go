@@ -28,7 +28,9 @@ var mayImport = map[string][]string{
 }
 
 // notProduct are the packages in those directories that only tests and generators use.
-var notProduct = []string{"internal/controller/controllertest", "daemonset/e2e", "daemonset/injection/generate"}
+var notProduct = []string{
+	"internal/bubble", "internal/controller/controllertest", "internal/rig", "daemonset/e2e", "daemonset/injection/generate",
+}
 
 func TestImportsPointDownward(t *testing.T) {
 	root, checked := os.DirFS(".."), 0

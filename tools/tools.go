@@ -60,8 +60,9 @@ type Tool struct {
 	Package string
 }
 
-// FirstTierAPIServer is the API server of make test: conda-forge's build of an older Kubernetes version, which
-// saves minutes of compiling. Where that is unavailable, it is the same binary as the tool "kube-apiserver".
+// FirstTierAPIServer is another name for the tool "kube-apiserver".
+//
+// Deprecated: make test starts no API server. Use "kube-apiserver".
 const FirstTierAPIServer = "first-tier-apiserver"
 
 // KubeProxyEndpoints is the program of tools/kube/endpoints, which prints the endpoints that kube-proxy chooses.
@@ -134,11 +135,10 @@ var EnvoySHA256 = map[string]string{
 }
 
 var all = []Tool{
-	{"etcd", etcdVersion, Test, "etcd", "go.etcd.io/etcd/server/v3"},
+	{"etcd", etcdVersion, TestAll, "etcd", "go.etcd.io/etcd/server/v3"},
 	{"kube-apiserver", kubeVersion, TestAll, "kube", "k8s.io/kubernetes/cmd/kube-apiserver"},
 	{KubeProxyEndpoints, kubeVersion, TestAll, "kube", "github.com/fingerpost/fingerpost/tools/kube/endpoints"},
 	{"envoy", envoyVersion, Test, "envoy", ""},
-	{FirstTierAPIServer, "v1.34.3", Test, "", ""},
 	{Envoy137, "1.37.0", TestAll, "envoy/1.37", ""},
 	{Envoy138, "1.38.3", TestAll, "envoy/1.38", ""},
 	{Envoy139, "1.39.3", TestAll, "envoy/1.39", ""},
@@ -190,6 +190,9 @@ func All() []Tool { return slices.Clone(all) }
 
 // Find returns the tool with the given name, or ErrUnknown.
 func Find(name string) (Tool, error) {
+	if name == FirstTierAPIServer {
+		name = "kube-apiserver"
+	}
 	i := slices.IndexFunc(all, func(t Tool) bool { return t.Name == name })
 	if i < 0 {
 		return Tool{}, fmt.Errorf("%w: %q", ErrUnknown, name)

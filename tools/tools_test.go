@@ -14,7 +14,7 @@ func TestVersionsAreThoseOfTheModuleFiles(t *testing.T) {
 	for _, tool := range tools.All() {
 		file, want := filepath.Join(tool.Module, "go.mod"), tool.Version
 		switch tool.Name {
-		case tools.Servers, tools.FirstTierAPIServer:
+		case tools.Servers:
 			continue
 		case "envoy", tools.Envoy137, tools.Envoy138, tools.Envoy139, tools.Grpcio, "ruff", "shellcheck":
 			file, want = filepath.Join(tool.Module, "requirements.txt"), "=="+tool.Version

@@ -6,8 +6,6 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"os/exec"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -16,9 +14,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/fingerpost/fingerpost/agent/collect"
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/nodecache"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // trackedConn records whether the connection was closed.
@@ -140,18 +136,4 @@ func reflectBehindProxy() error {
 		return fmt.Errorf("%+v, %w, %d connections to the proxy", r, err, proxied.Load())
 	}
 	return nil
-}
-
-func TestProxyOfTheEnvironmentIsNotUsed(t *testing.T) {
-	tier.Second(t, tier.Root)
-	cmd := exec.Command(os.Args[0])
-	cmd.Env = append(os.Environ(), behindProxy+"=1")
-	cmd.SysProcAttr = harness.OwnNetwork()
-	out, err := cmd.CombinedOutput()
-	if err != nil && cmd.ProcessState == nil {
-		t.Skipf("no network namespace can be made here: %v", err)
-	}
-	if text := strings.TrimSpace(string(out)); err != nil || text != "" {
-		t.Errorf("%v: %s", err, text)
-	}
 }

@@ -1,3 +1,5 @@
+//go:build integration
+
 package kube_test
 
 import (
@@ -15,7 +17,6 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/internal/podrelay"
 	"github.com/fingerpost/fingerpost/agent/kube"
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -34,7 +35,6 @@ func (c *listCounter) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 func TestNumberOfAgentsChoosesTheWatch(t *testing.T) {
-	tier.Second(t, tier.Slow)
 	const minAgents = 6
 	api := harness.StartAPIServer(t)
 	ns := api.Namespace(t)

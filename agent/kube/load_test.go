@@ -1,3 +1,5 @@
+//go:build integration
+
 package kube_test
 
 import (
@@ -22,7 +24,6 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/fingerpost/fingerpost/agent/kube"
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -149,7 +150,6 @@ func (u *unzipped) Read(p []byte) (int, error) {
 // The requests of one agent: a list of each resource, streamed or not, and then a watch. The
 // figures are in docs/internals/scalability.md.
 func TestAgentListsEachResourceOnceAndThenWatches(t *testing.T) {
-	tier.Second(t, tier.Slow)
 	pods, services := 10000, 1000
 	if testing.Short() {
 		pods, services = 500, 50

@@ -16,7 +16,6 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
 	"github.com/fingerpost/fingerpost/internal/podtest"
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -216,22 +215,6 @@ func fill(tb testing.TB, n int) *Store {
 		store.Upsert(Convert(podtest.TypicalPod(i)))
 	}
 	return store
-}
-
-// 50,000 pods of 5,000 owners take about 24 MiB, including all indexes.
-func TestHeapOfManyPods(t *testing.T) {
-	tier.Second(t, tier.Slow)
-	const n, most = 50_000, 36 << 20 // bytes
-	before := heapInUse()
-	store := fill(t, n)
-	took := heapInUse() - before
-	if took > most {
-		t.Errorf("%d pods take %.1f MiB", n, float64(took)/(1<<20))
-	}
-	if got := store.Len(); got != n {
-		t.Errorf("%d pods", got)
-	}
-	t.Logf("%.1f MiB, %d bytes a pod", float64(took)/(1<<20), took/n)
 }
 
 // BenchmarkMemory50k measures the store, the directory and their indexes, and what an informer

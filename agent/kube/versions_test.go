@@ -1,3 +1,5 @@
+//go:build integration
+
 package kube_test
 
 import (
@@ -13,7 +15,6 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/fingerpost/fingerpost/agent/kube"
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -22,7 +23,6 @@ import (
 var emulated = []string{"1.34", "1.35", "1.36", ""}
 
 func TestAgentFollowsEveryKubernetesVersion(t *testing.T) {
-	tier.Second(t, tier.Slow)
 	for _, version := range emulated {
 		name, args := "newest", []string(nil)
 		if version != "" {

@@ -21,8 +21,8 @@ import (
 	"github.com/fingerpost/fingerpost/agent/peer"
 	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
 	"github.com/fingerpost/fingerpost/agent/schedule"
+	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // testTimeout limits every wait of a test.
@@ -232,7 +232,7 @@ func hasKnowledge(k nodecache.Knowledge) func(*nodecache.Owner) bool {
 // eventually polls a condition.
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	harness.Eventually(t, testTimeout, func() error {
+	rig.Eventually(t, testTimeout, func() error {
 		if !ok() {
 			return errors.New(what)
 		}

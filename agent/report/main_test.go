@@ -5,7 +5,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/fingerpost/fingerpost/test/harness"
+	"github.com/fingerpost/fingerpost/internal/rig"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(harness.Main{M: m}) }
+func TestMain(m *testing.M) { goleak.VerifyTestMain(rig.Main{M: m}) }

@@ -1,3 +1,5 @@
+//go:build integration
+
 package report_test
 
 import (
@@ -21,7 +23,6 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/agent/report"
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -237,7 +238,6 @@ func (w *routeTest) routeEvents() []string {
 }
 
 func TestRouteStatusFollowsServicesAndRoutes(t *testing.T) {
-	tier.Second(t, tier.Slow)
 	w := newRouteTest(t)
 	w.startAgent("n1").waitState("on: writer")
 	spec := func(backend string) string {
@@ -331,7 +331,6 @@ func transitions(o *unstructured.Unstructured) []string {
 // The agent keeps the statuses of other controllers, also those that are written at the same
 // time. If another client changes the agent's own status, the agent corrects it.
 func TestStatusesOfOtherControllersStay(t *testing.T) {
-	tier.Second(t, tier.Slow)
 	w := newRouteTest(t)
 	w.startAgent("n1").waitState("on: writer")
 	w.create(w.service("web", 80))
@@ -394,7 +393,6 @@ func reference(name string) map[string]any {
 
 // One of two agents writes the statuses. The next leader finds them correct and rewrites none.
 func TestElectionRewritesNoStatus(t *testing.T) {
-	tier.Second(t, tier.Slow)
 	w := newRouteTest(t)
 	a := w.startAgent("n1").waitState("on: writer")
 	b := w.startAgent("n2").waitState("on: follower of n1-")
@@ -451,7 +449,6 @@ func TestMissingRightToWriteStatusesIsReported(t *testing.T) {
 
 // The agent reads a route and writes its status in the same API version.
 func TestStatusIsWrittenInAnOlderAPIVersion(t *testing.T) {
-	tier.Second(t, tier.Slow)
 	crds := harness.GatewayCRDs(t)
 	for _, crd := range crds {
 		versions, _, _ := unstructured.NestedSlice(crd.Object, "spec", "versions")

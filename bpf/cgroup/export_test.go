@@ -1,3 +1,5 @@
+//go:build integration
+
 package cgroup
 
 // These are the two steps of Find.

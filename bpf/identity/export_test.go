@@ -1,3 +1,5 @@
+//go:build integration
+
 package identity
 
 // UIDsIn returns the UIDs of pods in the cgroup lines of a process.

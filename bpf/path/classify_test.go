@@ -1,3 +1,5 @@
+//go:build integration
+
 package path_test
 
 import (

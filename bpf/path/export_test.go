@@ -1,3 +1,5 @@
+//go:build integration
+
 package path
 
 // Events returns the file descriptor of the change notification socket.

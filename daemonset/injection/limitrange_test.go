@@ -1,3 +1,5 @@
+//go:build integration
+
 package injection_test
 
 import (

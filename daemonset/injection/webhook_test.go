@@ -1,3 +1,5 @@
+//go:build integration
+
 package injection_test
 
 import (
@@ -19,7 +21,6 @@ import (
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 	"github.com/fingerpost/fingerpost/internal/controller/webhook"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -78,7 +79,6 @@ func waitForWebhook(t *testing.T, s *harness.APIServer, ns string) {
 
 // Kubernetes before 1.36 has no MutatingAdmissionPolicies, so the webhook must provide the same behavior.
 func TestWebhookInjectsOnOlderClusters(t *testing.T) {
-	tier.Second(t, tier.Slow)
 	s := harness.StartAPIServerWith(t, "--emulated-version=1.34")
 	// kubectl apply installs the validating policies.
 	create(t, s, func(kind string) bool { return strings.HasPrefix(kind, "Validating") })

@@ -1,3 +1,5 @@
+//go:build integration
+
 package injection_test
 
 import (
@@ -23,7 +25,6 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -399,7 +400,6 @@ func checkAppliedAgain(t *testing.T, s *harness.APIServer, ns string) {
 // Before Kubernetes 1.36, kubectl apply installs only the validating policies. They must not deny pods, because no
 // policy injects them.
 func TestOlderClustersRefuseNoPod(t *testing.T) {
-	tier.Second(t, tier.Slow)
 	s := harness.StartAPIServerWith(t, "--emulated-version=1.35")
 	ns := create(t, s, func(kind string) bool { return !strings.HasPrefix(kind, "Mutating") })
 	config := rest.CopyConfig(s.Config)

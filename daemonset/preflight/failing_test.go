@@ -1,3 +1,5 @@
+//go:build integration
+
 package preflight_test
 
 import (
@@ -14,13 +16,11 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // During an upgrade, a node has both the old, ready agent and the new agent that crashes on startup.
 func TestCrashingAgentIsReported(t *testing.T) {
-	tier.Second(t, tier.Slow)
 	s := harness.SharedAPIServer(t)
 	ns := s.Namespace(t)
 	kubelet := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -1,3 +1,5 @@
+//go:build integration
+
 package preflight_test
 
 import (
@@ -18,7 +20,6 @@ import (
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -215,7 +216,6 @@ func createQuota(t *testing.T, s *harness.APIServer, namespace string, q *corev1
 
 // The API server is configured like GKE's, and emulates a version without MutatingAdmissionPolicies.
 func TestClusterThatAdmitsThePriorityClassOnlyWithAQuota(t *testing.T) {
-	tier.Second(t, tier.Slow)
 	file := filepath.Join(t.TempDir(), "admission.yaml")
 	if err := os.WriteFile(file, []byte(`
 apiVersion: apiserver.config.k8s.io/v1

@@ -6,18 +6,15 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-
-	"github.com/fingerpost/fingerpost/internal/tier"
 )
 
 // Source returns a temporary copy of a directory of this repository as of a commit. An empty dir selects the root.
-// The test is skipped under -short, belongs to the second tier, and fails if the clone lacks the commit.
+// The test is skipped under -short, and fails if the clone lacks the commit.
 func Source(t testing.TB, commit, dir string) string {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("-short: skipping a test that needs the git history")
 	}
-	tier.Second(t, "earlier releases")
 	if err := exec.Command("git", "cat-file", "-e", commit+"^{commit}").Run(); err != nil {
 		t.Fatalf("release %.7s is not in the history of this clone (git fetch --unshallow fetches it): %v", commit, err)
 	}

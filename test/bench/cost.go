@@ -52,7 +52,10 @@ func runCost(ctx context.Context, r *runner) ([]result, error) {
 // measureInTest runs a test of test/e2e/mtls with flags, and returns the figures that it writes.
 func (r *runner) measureInTest(ctx context.Context, test string, flags ...string) (map[string]float64, error) {
 	file := filepath.Join(r.dir, test+".json")
-	args := []string{"test", "-count", "1", "-run", "^" + test + "$", "github.com/fingerpost/fingerpost/test/e2e/mtls", "-cost-file", file}
+	args := []string{
+		"test", "-tags", "grpcnotrace,integration", "-count", "1", "-run", "^" + test + "$",
+		"github.com/fingerpost/fingerpost/test/e2e/mtls", "-cost-file", file,
+	}
 	out, err := exec.CommandContext(ctx, "go", append(args, flags...)...).CombinedOutput()
 	if err != nil {
 		return nil, fmt.Errorf("%w: %s", err, out)

@@ -1,3 +1,5 @@
+//go:build integration
+
 package compat_test
 
 import (
@@ -11,7 +13,6 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/statedir"
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -27,7 +28,6 @@ func needsAgent(t *testing.T) {
 	if testing.Short() {
 		t.Skip("-short: skipping a test that starts an agent")
 	}
-	tier.Second(t, tier.Root)
 }
 
 // startAgent starts an agent, and waits until it is ready.

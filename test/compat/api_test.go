@@ -1,3 +1,5 @@
+//go:build integration
+
 package compat_test
 
 import (
@@ -33,7 +35,7 @@ func TestGoAPIIsTheReleasedOnePlusListedAdditions(t *testing.T) {
 	if *update {
 		writeLines(t, nextAPI, added)
 	}
-	const fix = "run go test ./test/compat -run GoAPI -update"
+	const fix = "run go test -tags integration ./test/compat -run GoAPI -update"
 	listed := readLines(t, nextAPI)
 	checkNone(t, without(added, listed), "the public Go API has grown; use an internal package, or "+fix)
 	checkNone(t, without(listed, added), nextAPI+" is stale; "+fix)

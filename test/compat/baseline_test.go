@@ -1,3 +1,5 @@
+//go:build integration
+
 // Package compat_test checks that what earlier releases offered still works, and that the module can be installed.
 // README.md describes the baselines in testdata.
 package compat_test
@@ -27,7 +29,7 @@ func released(t *testing.T, name string, list func(commit string, earlier []stri
 		file := filepath.Join("testdata", commit[:8], name)
 		if _, err := os.Stat(file); errors.Is(err, fs.ErrNotExist) {
 			if !*record {
-				t.Fatalf("%s is missing; create it with go test ./test/compat -record", file)
+				t.Fatalf("%s is missing; create it with go test -tags integration ./test/compat -record", file)
 			}
 			writeLines(t, file, without(list(commit, all), all))
 		}

@@ -24,8 +24,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
-	"github.com/fingerpost/fingerpost/internal/tier"
-	"github.com/fingerpost/fingerpost/tools"
+	"github.com/fingerpost/fingerpost/internal/rig"
 )
 
 // APIServer is a kube-apiserver with its etcd. There is no controller, scheduler or kubelet, so objects stay
@@ -45,8 +44,8 @@ type APIServer struct {
 	etcdArgs []string
 	etcdURL  string
 	token    string
-	etcd     *process
-	api      *process
+	etcd     *rig.Process
+	api      *rig.Process
 }
 
 // StartAPIServer starts a dedicated server that is stopped when the test ends. Use it in tests that stop or restart the
@@ -59,27 +58,17 @@ func StartAPIServer(t testing.TB) *APIServer {
 // StartAPIServerWith is like [StartAPIServer], with additional kube-apiserver flags such as --emulated-version=1.35.
 func StartAPIServerWith(t testing.TB, args ...string) *APIServer {
 	t.Helper()
-	s, err := startAPIServer(Tool(t, "etcd"), apiServerTool(t), args...)
+	s, err := startAPIServer(Tool(t, "etcd"), Tool(t, "kube-apiserver"), args...)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Logf("tail of kube-apiserver's log:\n%s", s.api.tail())
+			t.Logf("tail of kube-apiserver's log:\n%s", s.api.Tail())
 		}
 		s.close()
 	})
 	return s
-}
-
-// apiServerTool returns the path of kube-apiserver. A test that needs a later version than the first tier's must call
-// tier.Second with [tier.LatestKubernetes].
-func apiServerTool(t testing.TB) string {
-	t.Helper()
-	if tier.IsFirst() {
-		return installedTool(t, tools.FirstTierAPIServer)
-	}
-	return installedTool(t, "kube-apiserver")
 }
 
 var shared struct {
@@ -92,8 +81,12 @@ var shared struct {
 // own [APIServer.Namespace]. The package's TestMain must call [Main].
 func SharedAPIServer(t testing.TB) *APIServer {
 	t.Helper()
-	etcd, api := Tool(t, "etcd"), apiServerTool(t)
-	shared.once.Do(func() { shared.s, shared.err = startAPIServer(etcd, api) })
+	etcd, api := Tool(t, "etcd"), Tool(t, "kube-apiserver")
+	shared.once.Do(func() {
+		if shared.s, shared.err = startAPIServer(etcd, api); shared.err == nil {
+			rig.AfterTests(shared.s.close)
+		}
+	})
 	if shared.err != nil {
 		t.Fatal(shared.err)
 	}
@@ -102,16 +95,7 @@ func SharedAPIServer(t testing.TB) *APIServer {
 
 // Main is a testing.M that stops the shared server after the tests. Use it with
 // goleak.VerifyTestMain(harness.Main{M: m}) and os.Exit(harness.Main{M: m}.Run()).
-type Main struct{ M *testing.M }
-
-// Run runs the tests and returns their exit code.
-func (m Main) Run() int {
-	code := m.M.Run()
-	if shared.s != nil {
-		shared.s.close()
-	}
-	return code
-}
+type Main = rig.Main
 
 // startAPIServer retries a few times, because another process may take a free port before the servers listen on it.
 func startAPIServer(etcd, api string, args ...string) (s *APIServer, err error) {
@@ -136,7 +120,7 @@ func tryAPIServer(etcdBin, apiBin string, args ...string) (_ *APIServer, err err
 	}()
 	var port [3]int
 	for i := range port {
-		if port[i], err = freePort(); err != nil {
+		if port[i], err = rig.ReservePort(); err != nil {
 			return nil, err
 		}
 	}
@@ -148,7 +132,7 @@ func tryAPIServer(etcdBin, apiBin string, args ...string) (_ *APIServer, err err
 		"--listen-client-urls", client, "--advertise-client-urls", client,
 		"--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", "default=" + peer,
 	}
-	if s.etcd, err = start(dir, "etcd", etcdBin, s.etcdArgs...); err != nil {
+	if s.etcd, err = rig.Start(dir, "etcd", etcdBin, s.etcdArgs...); err != nil {
 		return nil, err
 	}
 	if err := s.configure(client, port[2]); err != nil {
@@ -204,17 +188,17 @@ func (s *APIServer) configure(etcd string, port int) error {
 
 // startAPI starts kube-apiserver and returns when it is ready.
 func (s *APIServer) startAPI() (err error) {
-	var at location
+	var at rig.Location
 	if testing.Testing() { // the benchmarks measure the server with its defaults
-		at.env = []string{"GOGC=300"} // trades memory for CPU time
+		at.Env = []string{"GOGC=300"} // trades memory for CPU time
 	}
-	if s.api, err = startAt(at, s.dir, "kube-apiserver", s.bin, s.args...); err != nil {
+	if s.api, err = rig.StartAt(at, s.dir, "kube-apiserver", s.bin, s.args...); err != nil {
 		return err
 	}
-	return poll(60*time.Second, func() error {
-		for _, p := range []*process{s.etcd, s.api} {
-			if err := p.exited(); err != nil {
-				return errors.Join(errGiveUp, err)
+	return rig.Poll(60*time.Second, func() error {
+		for _, p := range []*rig.Process{s.etcd, s.api} {
+			if err := p.Exited(); err != nil {
+				return errors.Join(rig.ErrGiveUp, err)
 			}
 		}
 		if s.Client == nil {
@@ -226,7 +210,7 @@ func (s *APIServer) startAPI() (err error) {
 		defer cancel()
 		body, err := s.Client.Discovery().RESTClient().Get().AbsPath("/readyz").DoRaw(ctx)
 		if err != nil {
-			return fmt.Errorf("kube-apiserver is not ready: %w\n%s\n%s", err, body, s.api.tail())
+			return fmt.Errorf("kube-apiserver is not ready: %w\n%s\n%s", err, body, s.api.Tail())
 		}
 		return nil
 	})
@@ -260,7 +244,7 @@ func (s *APIServer) connect() error {
 
 // Stop kills kube-apiserver to simulate a machine failure. Existing connections break and new ones are refused. etcd
 // keeps its data.
-func (s *APIServer) Stop() { s.api.kill() }
+func (s *APIServer) Stop() { s.api.Kill() }
 
 // Restart starts kube-apiserver again with the same address and data, and returns when it is ready.
 func (s *APIServer) Restart(t testing.TB) {
@@ -273,10 +257,10 @@ func (s *APIServer) Restart(t testing.TB) {
 // close stops both processes and removes their files.
 func (s *APIServer) close() {
 	if s.api != nil {
-		s.api.kill()
+		s.api.Kill()
 	}
 	if s.etcd != nil {
-		s.etcd.kill()
+		s.etcd.Kill()
 	}
 	if s.Client != nil {
 		CloseIdleConnections(s.Config)

@@ -36,7 +36,7 @@ func NewAPIServerWith(args ...string) (*APIServer, error) {
 }
 
 // PID returns the process ID of kube-apiserver.
-func (s *APIServer) PID() int { return s.api.cmd.Process.Pid }
+func (s *APIServer) PID() int { return s.api.Pid() }
 
 // Close stops the server and removes its files.
 func (s *APIServer) Close() { s.close() }
@@ -44,7 +44,7 @@ func (s *APIServer) Close() { s.close() }
 // Again is like [APIServer.Restart], for use outside of tests. The restarted server's watch cache lacks earlier events,
 // so it rejects watches from older resource versions.
 func (s *APIServer) Again() error {
-	s.api.kill()
+	s.api.Kill()
 	return s.startAPI()
 }
 

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/fingerpost/fingerpost/internal/tier"
+	"github.com/fingerpost/fingerpost/internal/rig"
 )
 
 // Cgroup is a cgroup v2 owned by a test.
@@ -28,21 +28,11 @@ var cgroups atomic.Int64
 // that fails the test is skipped, or fails if [RequireEnv] is 1.
 func NewCgroup(t testing.TB) *Cgroup {
 	t.Helper()
-	tier.Second(t, tier.Root)
 	c, err := newCgroup(t)
 	if err != nil {
-		missing(t, "failed to create a cgroup", err)
+		rig.Missing(t, "failed to create a cgroup", err)
 	}
 	return c
-}
-
-// missing skips the test, or fails it if [RequireEnv] is 1.
-func missing(t testing.TB, what string, err error) {
-	t.Helper()
-	if os.Getenv(RequireEnv) == "1" {
-		t.Fatalf("%s: %v", what, err)
-	}
-	t.Skipf("%s: %v", what, err)
 }
 
 func newCgroup(t testing.TB) (*Cgroup, error) {

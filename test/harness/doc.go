@@ -3,8 +3,8 @@
 // its test ends. If the test process dies, the kernel kills them.
 //
 // Package tools locates the binaries. If a binary is missing, the test is skipped, or fails if FINGERPOST_REQUIRE_TOOLS
-// is 1, as it is under make test. go test -short skips all of these tests. Tests that need root, or a binary that make
-// test does not install, are deferred to make test-all.
+// is 1, as it is under make test. go test -short skips all of these tests. Test files that import this package need the
+// build tag integration.
 //
 // A package that uses [SharedAPIServer] must call [Main] from its TestMain.
 package harness

@@ -17,6 +17,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/dynamic"
 	"sigs.k8s.io/yaml"
+
+	"github.com/fingerpost/fingerpost/internal/rig"
 )
 
 var crds = schema.GroupVersionResource{Group: "apiextensions.k8s.io", Version: "v1", Resource: "customresourcedefinitions"}
@@ -104,7 +106,7 @@ func (s *APIServer) waitServed(t testing.TB, crd *unstructured.Unstructured, wan
 	for _, v := range versions {
 		version, _ := v.(map[string]any)["name"].(string)
 		gvr := schema.GroupVersionResource{Group: group, Version: version, Resource: resource}
-		err := poll(20*time.Second, func() error {
+		err := rig.Poll(20*time.Second, func() error {
 			ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 			defer cancel()
 			_, err := client.Resource(gvr).List(ctx, metav1.ListOptions{Limit: 1})

@@ -1,3 +1,5 @@
+//go:build integration
+
 package harness_test
 
 import (
@@ -18,7 +20,6 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/clientcmd"
 
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/tools"
 )
@@ -87,7 +88,6 @@ func TestPodLivesAsTheTestWritesIt(t *testing.T) {
 }
 
 func TestAPIServerIsOfThePinnedVersion(t *testing.T) {
-	tier.Second(t, tier.LatestKubernetes)
 	s := harness.SharedAPIServer(t)
 	v, err := s.Client.Discovery().ServerVersion()
 	if err != nil {
@@ -99,7 +99,6 @@ func TestAPIServerIsOfThePinnedVersion(t *testing.T) {
 }
 
 func TestRestartedAPIServerKeepsAddressAndContents(t *testing.T) {
-	tier.Second(t, tier.Slow)
 	s := harness.StartAPIServer(t)
 	ns := s.Namespace(t)
 	s.CreatePod(t, examplePod(ns, "a-1"))

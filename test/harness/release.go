@@ -3,7 +3,6 @@ package harness
 import (
 	"testing"
 
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/tools"
 )
 
@@ -20,7 +19,6 @@ func Release(t testing.TB, commit string) string {
 	if testing.Short() {
 		t.Skip("-short: skipping a test that builds a release")
 	}
-	tier.Second(t, "earlier releases")
 	path, err := tools.Release(t.Context(), commit)
 	if err != nil {
 		t.Fatal(err)

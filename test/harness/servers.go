@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/tools"
 )
 
@@ -88,17 +89,17 @@ func StartServer(t testing.TB, kind Server, ip string, reflection bool) netip.Ad
 	if !reflection {
 		command = append(command, "without")
 	}
-	p, err := start(dir, string(kind), "/usr/bin/env", command...)
+	p, err := rig.Start(dir, string(kind), "/usr/bin/env", command...)
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(p.kill)
+	t.Cleanup(p.Kill)
 	var at netip.AddrPort
 	Eventually(t, startTimeout, func() error {
-		if err := p.exited(); err != nil {
-			return fmt.Errorf("%w: %w", errGiveUp, err)
+		if err := p.Exited(); err != nil {
+			return fmt.Errorf("%w: %w", rig.ErrGiveUp, err)
 		}
-		at, err = listening(p.tail())
+		at, err = listening(p.Tail())
 		return err
 	})
 	if at.Addr().IsUnspecified() {

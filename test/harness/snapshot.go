@@ -4,6 +4,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/fingerpost/fingerpost/internal/rig"
 )
 
 func (s *APIServer) etcdData() string { return filepath.Join(s.dir, "etcd") }
@@ -14,7 +16,7 @@ func (s *APIServer) etcdSnapshot() string { return filepath.Join(s.dir, "etcd-sn
 func (s *APIServer) Snapshot(t testing.TB) {
 	t.Helper()
 	// The files are consistent while etcd is paused.
-	resume := Pause(t, s.etcd.cmd.Process.Pid)
+	resume := Pause(t, s.etcd.Pid())
 	defer resume()
 	if err := os.RemoveAll(s.etcdSnapshot()); err != nil {
 		t.Fatal(err)
@@ -28,8 +30,8 @@ func (s *APIServer) Snapshot(t testing.TB) {
 // they come from etcd's revision. This simulates an etcdutl restore without --bump-revision.
 func (s *APIServer) RestoreSnapshot(t testing.TB) {
 	t.Helper()
-	s.api.kill()
-	s.etcd.kill()
+	s.api.Kill()
+	s.etcd.Kill()
 	if err := os.RemoveAll(s.etcdData()); err != nil {
 		t.Fatal(err)
 	}
@@ -37,7 +39,7 @@ func (s *APIServer) RestoreSnapshot(t testing.TB) {
 		t.Fatal(err)
 	}
 	var err error
-	if s.etcd, err = start(s.dir, "etcd", s.etcdBin, s.etcdArgs...); err != nil {
+	if s.etcd, err = rig.Start(s.dir, "etcd", s.etcdBin, s.etcdArgs...); err != nil {
 		t.Fatal(err)
 	}
 	if err := s.startAPI(); err != nil {

@@ -5,6 +5,7 @@ package kernels
 import (
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -15,6 +16,9 @@ import (
 
 // mirrorEnv overrides the URL of the Debian mirror, which is otherwise taken from the machine's APT sources.
 const mirrorEnv = "DEBIAN_MIRROR"
+
+// archive has the releases that Debian has removed from its mirrors.
+const archive = "http://archive.debian.org/debian"
 
 // release is a Debian release.
 type release struct {
@@ -35,8 +39,12 @@ var neededModules = regexp.MustCompile(`/kernel/(net|lib|crypto|drivers/net/(vet
 // root/. Debian removes superseded packages from its mirrors, so the version cannot be pinned. APT verifies the
 // signatures. Each version is downloaded once, into the tool cache.
 func (r release) unpack(t *testing.T) string {
-	apt := r.newAPT(t)
-	apt("apt-get", "update", "--error-on=any")
+	apt, err := r.newAPT(t, mirror(t))
+	if err != nil {
+		t.Logf("trying Debian's archive: %v", err)
+		apt, err = r.newAPT(t, archive)
+	}
+	must(t, err)
 	image := regexp.MustCompile(`linux-image-` + regexp.QuoteMeta(r.linux) + `\.\S+`).
 		FindString(apt("apt-cache", "depends", "linux-image-cloud-amd64"))
 	if image == "" {
@@ -77,23 +85,28 @@ func (r release) unpack(t *testing.T) string {
 
 // newAPT returns a function that runs a command in a temporary directory, with an APT configuration that has only
 // the release as its source. The machine's package state is not touched.
-func (r release) newAPT(t *testing.T) func(name string, args ...string) string {
+func (r release) newAPT(t *testing.T, url string) (func(name string, args ...string) string, error) {
 	dir := t.TempDir()
 	must(t, os.MkdirAll(filepath.Join(dir, "lists", "partial"), 0o755))
 	for name, text := range map[string]string{
 		"status": "",
 		"sources.list": fmt.Sprintf("deb [arch=amd64 signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] %s %s main\n",
-			mirror(t), r.suite),
+			url, r.suite),
 		"apt.conf": strings.ReplaceAll(`Dir::State "DIR"; Dir::State::status "DIR/status"; Dir::Cache "DIR";
 			Dir::Etc::SourceList "DIR/sources.list"; Dir::Etc::SourceParts "-";
 			APT::Architecture "amd64"; Acquire::Languages "none"; Acquire::Retries "3";`+"\n", "DIR", dir),
 	} {
 		must(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644))
 	}
+	config := "APT_CONFIG=" + filepath.Join(dir, "apt.conf")
+	update := exec.CommandContext(t.Context(), "env", config, "apt-get", "update", "--error-on=any")
+	if out, err := update.CombinedOutput(); err != nil {
+		return nil, fmt.Errorf("list the packages of Debian %s: %w\n%s", r.suite, err, out)
+	}
 	return func(name string, args ...string) string {
 		t.Helper()
-		return run(t, dir, "env", append([]string{"APT_CONFIG=" + filepath.Join(dir, "apt.conf"), name}, args...)...)
-	}
+		return run(t, dir, "env", append([]string{config, name}, args...)...)
+	}, nil
 }
 
 // mirror returns the URL of a Debian mirror.

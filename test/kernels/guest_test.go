@@ -60,7 +60,7 @@ func (f files) addTests(packages ...string) {
 
 // build runs a go command that produces a static binary. Tests that require a guest have the build tag "guest".
 func (f files) build(command string, args ...string) {
-	common := []string{"CGO_ENABLED=0", "go", command, "-trimpath", "-tags", "grpcnotrace,guest", "-ldflags", "-s -w"}
+	common := []string{"CGO_ENABLED=0", "go", command, "-trimpath", "-tags", "grpcnotrace,integration,guest", "-ldflags", "-s -w"}
 	run(f.t, repository, "env", append(common, args...)...)
 }
 

@@ -1,3 +1,5 @@
+//go:build integration
+
 // Package kubeproxy compares the endpoints that Envoy calls with those to which kube-proxy sends connections.
 package kubeproxy_test
 

@@ -34,7 +34,7 @@ func (r *runner) build(ctx context.Context, packages []testPackage, built chan<-
 		batch, packages = r.nextBatch(packages)
 		dir := filepath.Join(r.dir, strconv.Itoa(len(packages)))
 		// The linters run go vet.
-		cmd := compiler(ctx, "nice", "-n", "19", "go", "test", "-c", "-vet=off", "-ldflags=-s -w", "-o", dir+"/")
+		cmd := compiler(ctx, "nice", "-n", "19", "go", "test", "-c", r.tags(), "-vet=off", "-ldflags=-s -w", "-o", dir+"/")
 		if r.usesRace(batch[0]) {
 			cmd.Args, cmd.Env = append(cmd.Args, "-race"), append(cmd.Env, "CGO_ENABLED=1")
 		}

@@ -1,7 +1,7 @@
 // Runtests builds each test binary once, runs each test once, and prints the time per package and a summary.
 //
-//	go run ./test/runtests [-race] PACKAGE...         the first tier, for make test (see package internal/tier)
-//	go run ./test/runtests [-race] -all PACKAGE...    both tiers, for make test-all
+//	go run ./test/runtests [-race] PACKAGE...         the first tier, for make test
+//	go run ./test/runtests [-race] -all PACKAGE...    also the build tag integration, for make test-all
 //
 // It writes the events to bin/test.json in the format of go test -json, and the line "N passed, N failed, N skipped" to
 // bin/test-summary.txt. Run it from the root of the repository.
@@ -40,8 +40,10 @@ func main() {
 
 func run(ctx context.Context, r *runner, patterns []string) error {
 	start := time.Now()
-	packages, err := listPackages(ctx, patterns)
-	if err != nil {
+	packages, err := r.listPackages(ctx, patterns)
+	if err != nil && !r.all {
+		return fmt.Errorf("%w; make test-all runs the tests with the build tag integration", err)
+	} else if err != nil {
 		return err
 	}
 	if err := os.MkdirAll(filepath.Dir(logFile), 0o755); err != nil {
@@ -70,13 +72,13 @@ func run(ctx context.Context, r *runner, patterns []string) error {
 	fmt.Printf("\nFinished in %v. Building the tests took %v of CPU time.\n%v\n",
 		time.Since(start).Round(time.Second), r.buildCPU.Round(time.Second), total)
 	if !r.all {
-		r.results.printDeferred(os.Stdout)
+		fmt.Println("\nmake test-all adds the tests that need an API server, root, other tools or more time.")
 	}
 	switch {
 	case total.failed > 0:
 		err = errors.New("tests failed")
 	case !r.all && total.skipped > 0:
-		err = errors.New("tests were skipped: use tier.Second for a test that the first tier cannot run")
+		err = errors.New("tests were skipped: a test that the first tier cannot run needs the build tag integration")
 	}
 	return errors.Join(err, os.WriteFile(summaryFile, fmt.Appendln(nil, total), 0o644))
 }

@@ -12,8 +12,6 @@ import (
 	"strings"
 	"sync"
 	"time"
-
-	"github.com/fingerpost/fingerpost/internal/tier"
 )
 
 // event is a line of go test -json.
@@ -54,7 +52,6 @@ type results struct {
 	totals   totals
 	output   map[testID][]string // output of tests that are still running
 	ended    map[testID]bool
-	deferred map[testID]string // the reasons
 	failed   []testID
 	causes   map[testID]string // the last messages of failed tests
 	skipped  []testID
@@ -68,7 +65,6 @@ func newResults(progress, log io.Writer) *results {
 		log:      json.NewEncoder(cmp.Or(log, io.Discard)),
 		output:   map[testID][]string{},
 		ended:    map[testID]bool{},
-		deferred: map[testID]string{},
 		causes:   map[testID]string{},
 		used:     map[string]usage{},
 	}
@@ -100,13 +96,9 @@ func (r *results) add(e event) {
 		output := strings.Join(r.output[id], "")
 		delete(r.output, id)
 		r.ended[id] = true
-		_, reason, deferred := strings.Cut(output, tier.Marker)
-		switch {
-		case deferred && (e.Action == "skip" || e.Action == "pass" && e.Test == ""):
-			r.deferred[id], _, _ = strings.Cut(reason, "\n")
-		case e.Test == "":
+		if e.Test == "" {
 			r.endPackage(e, output)
-		default:
+		} else {
 			r.endTest(e, output)
 		}
 	}
@@ -194,8 +186,6 @@ func (r *results) endShard(s shard, used usage, err error) {
 	id, verdict := testID{pkg: s.name}, "ok  "
 	if r.hasFailed(s.name) {
 		verdict = "FAIL"
-	} else if _, deferred := r.deferred[id]; deferred {
-		return
 	}
 	r.used[s.name] = used
 	fmt.Fprintf(r.progress, "%s  %v  %v\n", verdict, used, id)
@@ -216,21 +206,4 @@ func (r *results) printSummary(w io.Writer) {
 	for _, id := range r.failed {
 		fmt.Fprintf(w, "FAILED: %v\n%s", id, r.causes[id])
 	}
-}
-
-// printDeferred prints what make test-all adds.
-func (r *results) printDeferred(w io.Writer) {
-	packages, reasons := 0, map[string]bool{}
-	for id, reason := range r.deferred {
-		reasons[reason] = true
-		if id.test == "" {
-			packages++
-		}
-	}
-	fmt.Fprint(w, "\nmake test-all adds the race detector and the eBPF verifiers of three kernels")
-	if len(reasons) > 0 {
-		fmt.Fprintf(w, ", and %d packages and %d tests for:\n  %s",
-			packages, len(r.deferred)-packages, strings.Join(slices.Sorted(maps.Keys(reasons)), ", "))
-	}
-	fmt.Fprintln(w)
 }

@@ -2,11 +2,8 @@ package main
 
 import (
 	"bytes"
-	"reflect"
 	"strings"
 	"testing"
-
-	"github.com/fingerpost/fingerpost/internal/tier"
 )
 
 func ended(test, action, output string) []event {
@@ -25,29 +22,15 @@ func collect(events ...[]event) (*results, *bytes.Buffer) {
 }
 
 func TestEachOutcomeIsCountedOnce(t *testing.T) {
-	const deferral = "    a_test.go:1: " + tier.Marker + "helm\n"
 	for name, c := range map[string]struct {
-		events   [][]event
-		want     totals
-		deferred map[testID]string
+		events [][]event
+		want   totals
 	}{
 		"passed":             {events: [][]event{ended("TestA", "pass", ""), ended("", "pass", "")}, want: totals{passed: 1}},
 		"failed":             {events: [][]event{ended("TestA", "fail", ""), ended("", "fail", "")}, want: totals{failed: 1}},
 		"skipped":            {events: [][]event{ended("TestA", "skip", "no reason")}, want: totals{skipped: 1}},
 		"leaked a goroutine": {events: [][]event{ended("TestA", "pass", ""), ended("", "fail", "")}, want: totals{1, 1, 0}},
 		"timed out":          {events: [][]event{ended("TestA", "run", ""), ended("", "fail", "")}, want: totals{failed: 1}},
-		"failed, then deferred": {
-			events: [][]event{ended("TestA", "fail", deferral)},
-			want:   totals{failed: 1},
-		},
-		"deferred test": {
-			events:   [][]event{ended("TestA", "skip", deferral), ended("", "pass", "")},
-			deferred: map[testID]string{{"p", "TestA"}: "helm"},
-		},
-		"deferred package": {
-			events:   [][]event{ended("", "pass", deferral)},
-			deferred: map[testID]string{{"p", ""}: "helm"},
-		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			direct, log := collect(c.events...)
@@ -56,8 +39,8 @@ func TestEachOutcomeIsCountedOnce(t *testing.T) {
 				t.Fatal(err)
 			}
 			for _, r := range []*results{direct, replayed} {
-				if r.totals != c.want || len(r.deferred)+len(c.deferred) > 0 && !reflect.DeepEqual(r.deferred, c.deferred) {
-					t.Errorf("got %v and deferred %v, want %v and %v", r.totals, r.deferred, c.want, c.deferred)
+				if r.totals != c.want {
+					t.Errorf("got %v, want %v", r.totals, c.want)
 				}
 			}
 		})

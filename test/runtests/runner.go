@@ -7,13 +7,11 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
-	"slices"
 	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/tools"
 )
 
@@ -52,14 +50,6 @@ func (r *runner) run(ctx context.Context, packages []testPackage) error {
 	if err := compiler(ctx, "go", "build", "-o", r.test2json(), "cmd/test2json").Run(); err != nil {
 		return fmt.Errorf("build test2json: %w", err)
 	}
-	packages = slices.DeleteFunc(packages, func(p testPackage) bool {
-		reason := p.deferral()
-		if r.all || reason == "" {
-			return false
-		}
-		r.results.end(p.path, "skip", tier.Marker+reason)
-		return true
-	})
 	built := make(chan testBinary, maxWaitingBinaries)
 	go func() {
 		defer close(built)

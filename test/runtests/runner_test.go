@@ -1,31 +1,23 @@
+//go:build integration
+
 package main
 
 import (
-	"maps"
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
-
-	"github.com/fingerpost/fingerpost/internal/tier"
 )
 
 func TestRunnerRunsEachTestOnceAndReportsEveryFailure(t *testing.T) {
-	tier.Second(t, tier.Slow)
-	source, err := os.ReadFile("../../internal/tier/tier.go")
-	if err != nil {
-		t.Fatal(err)
-	}
-	const header = `package p; import ("os"; "testing"; "m/tier"); var _, _ = os.Exit, tier.Second;`
+	const header = `package p; import ("os"; "testing"); var _ = os.Exit;`
 	t.Chdir(t.TempDir())
 	for name, text := range map[string]string{
-		"go.mod":       "module m\ngo 1.26\n",
-		"tier/tier.go": string(source),
+		"go.mod": "module m\ngo 1.26\n",
 		"a/same/p_test.go": header + `func TestA(*testing.T) {}; func TestAB(*testing.T) {}
-			func FuzzC(f *testing.F) { f.Fuzz(func(*testing.T, int) {}) }
-			func TestD(t *testing.T) { tier.Second(t, "x"); t.Run("sub", func(t *testing.T) { tier.Second(t, "x") }) }`,
-		"b/same/p_test.go": header + `func TestA(t *testing.T) { t.Run("sub", func(t *testing.T) { tier.Second(t, "x") }) }`,
+			func FuzzC(f *testing.F) { f.Fuzz(func(*testing.T, int) {}) }`,
+		"a/same/q_test.go": "//go:build integration\n\n" + header + `func TestD(t *testing.T) { t.Run("sub", TestA) }`,
+		"b/same/p_test.go": header + `func TestA(t *testing.T) { t.Run("sub", func(t *testing.T) { t.Fail() }) }`,
 		"exits/p_test.go":  header + `func TestA(*testing.T) { os.Exit(0) }`,
 		"leaks/p_test.go":  header + `func TestA(*testing.T) {}; func TestMain(m *testing.M) { m.Run(); os.Exit(1) }`,
 		"broken/p_test.go": header + `func TestA(*testing.T) { intendedCompileError() }`,
@@ -38,12 +30,12 @@ func TestRunnerRunsEachTestOnceAndReportsEveryFailure(t *testing.T) {
 		}
 	}
 	for all, wantPassed := range map[bool]int{false: 4, true: 6} {
-		packages, err := listPackages(t.Context(), []string{"./..."})
+		r := &runner{all: all, dir: t.TempDir(), results: newResults(nil, nil)}
+		packages, err := r.listPackages(t.Context(), []string{"./..."})
 		if err != nil {
 			t.Fatal(err)
 		}
 		packages[0].shards = 3
-		r := &runner{all: all, dir: t.TempDir(), results: newResults(nil, nil)}
 		if err := r.run(t.Context(), packages); err != nil {
 			t.Fatal(err)
 		}
@@ -59,18 +51,6 @@ func TestRunnerRunsEachTestOnceAndReportsEveryFailure(t *testing.T) {
 		}
 		if _, ok := r.results.used["m/a/same [3/3]"]; !ok {
 			t.Errorf("all=%t: the third shard did not run: %v", all, r.results.used)
-		}
-	}
-}
-
-func TestListedPackagesExist(t *testing.T) {
-	patterns := slices.AppendSeq(slices.Clone(withoutRace), maps.Keys(secondTierPackages))
-	for _, p := range slowPackages {
-		patterns = append(patterns, p.pattern)
-	}
-	for _, pattern := range patterns {
-		if _, err := os.Stat(filepath.Join("..", "..", strings.TrimSuffix(pattern, "/..."))); err != nil {
-			t.Error(err)
 		}
 	}
 }

@@ -12,7 +12,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/tools"
 )
 
@@ -36,7 +35,7 @@ func (r *runner) shardsOf(ctx context.Context, b testBinary) []shard {
 	out, err := r.testCommand(ctx, b, b.file, "-test.list=.").Output()
 	tests := listedTest.FindAllString(string(out), -1)
 	if err != nil || len(tests) < b.shards {
-		return whole // the run reports why TestMain failed or deferred the package
+		return whole // the run reports why TestMain failed
 	}
 	shards := make([]shard, b.shards)
 	for i := range shards {
@@ -74,16 +73,9 @@ func (r *runner) runShard(ctx context.Context, s shard) {
 
 // testCommand returns a command with the directory and environment of a binary's tests.
 func (r *runner) testCommand(ctx context.Context, b testBinary, name string, args ...string) *exec.Cmd {
-	level := tier.First
-	if b.deferral() != "" {
-		level = ""
-	} else if r.all {
-		level = tier.Both
-	}
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Dir, cmd.Stderr = b.dir, os.Stderr
 	cmd.Env = append(cmd.Environ(),
-		tier.Env+"="+level,
 		tools.FingerpostEnv+"="+r.fingerpost(),
 		"FINGERPOST_REQUIRE_TOOLS=1",
 		"KUBECONFIG="+filepath.Join(r.dir, "no-kubeconfig"), // no test may reach the user's cluster

@@ -18,7 +18,7 @@ type condaPackage struct {
 	sha256 string // of the binary
 }
 
-// condaPackages are keyed by tool. conda-forge's etcd, kubectl, Helm and Prometheus are too old.
+// condaPackages are keyed by tool. conda-forge's etcd, Kubernetes, Helm and Prometheus are too old.
 var condaPackages = map[string]condaPackage{
 	"actionlint": {
 		spec:   "actionlint=1.7.12=h8bc977c_0",
@@ -39,11 +39,6 @@ var condaPackages = map[string]condaPackage{
 		spec:   "kustomize=5.8.1=ha8f183a_0",
 		binary: "kustomize",
 		sha256: "b594a1f1ea70447691e0d879a0e109efb79f1a1a088209cba31aed42db6ad7cf",
-	},
-	tools.FirstTierAPIServer: {
-		spec:   "kubernetes-server=1.34.3=h6950dcc_0",
-		binary: "kube-apiserver",
-		sha256: "05062aeefc3ba1cd7cf8cbd5c8a69f03655f3b034c35a61f3e2fddc20993e5bb",
 	},
 }
 

@@ -19,25 +19,25 @@ func TestCondaPackagesHaveThePinnedVersions(t *testing.T) {
 }
 
 func TestToolIsBuiltFromSourceIfTheDownloadIsUnusable(t *testing.T) {
-	tool, err := tools.Find(tools.FirstTierAPIServer)
+	tool, err := tools.Find("grpcurl")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for name, micromamba := range map[string]string{
 		"unreachable":    "exit 1",
-		"wrong checksum": `mkdir -p "$3/bin" && printf '#!/bin/sh\necho downloaded' >"$3/bin/kube-apiserver"`,
+		"wrong checksum": `mkdir -p "$3/bin" && printf '#!/bin/sh\necho downloaded' >"$3/bin/grpcurl"`,
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			t.Chdir(dir)
 			t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
-			if err := os.MkdirAll("tools/kube/cmd/kube-apiserver", 0o755); err != nil {
+			if err := os.MkdirAll("tools/grpcurl/cmd/grpcurl", 0o755); err != nil {
 				t.Fatal(err)
 			}
 			for file, text := range map[string]string{
-				"micromamba":                            "#!/bin/sh\n" + micromamba,
-				"tools/kube/go.mod":                     "module k8s.io/kubernetes\ngo 1.26\n",
-				"tools/kube/cmd/kube-apiserver/main.go": `package main; func main() { print("built") }`,
+				"micromamba":                        "#!/bin/sh\n" + micromamba,
+				"tools/grpcurl/go.mod":              "module github.com/fullstorydev/grpcurl\ngo 1.26\n",
+				"tools/grpcurl/cmd/grpcurl/main.go": `package main; func main() { print("built") }`,
 			} {
 				if err := os.WriteFile(file, []byte(text), 0o755); err != nil {
 					t.Fatal(err)

@@ -116,8 +116,6 @@ func install(ctx context.Context, t tools.Tool, label string) error {
 	start := time.Now()
 	switch {
 	case fetchPrebuilt(ctx, t, dst):
-	case t.Name == tools.FirstTierAPIServer:
-		err = linkTo(ctx, "kube-apiserver", dst, label)
 	case t.Package == "":
 		err = fetchers[t.Name](ctx, t, dst)
 	default:
@@ -130,29 +128,13 @@ func install(ctx context.Context, t tools.Tool, label string) error {
 	return nil
 }
 
-// linkTo installs the named tool, and makes dst a hard link to it.
-func linkTo(ctx context.Context, name, dst, label string) error {
-	t, err := tools.Find(name)
-	if err != nil {
-		return err
-	}
-	if err := install(ctx, t, label); err != nil {
-		return err
-	}
-	path, err := tools.Path(name)
-	if err != nil {
-		return err
-	}
-	if err := os.MkdirAll(filepath.Dir(dst), 0o755); err != nil {
-		return err
-	}
-	return os.Link(path, dst)
-}
-
 // findTools returns the named tools, and the tools of the named groups.
 func findTools(args []string) ([]tools.Tool, error) {
 	var list []tools.Tool
 	for _, arg := range args {
+		if t, err := tools.Find(arg); err == nil {
+			arg = t.Name // resolves a deprecated name
+		}
 		found := arg == kernel || arg == qemu || arg == guest
 		for _, t := range tools.All() {
 			if t.Name == "shellcheck" && arg != t.Name && runtime.GOARCH != "amd64" {

@@ -1,3 +1,5 @@
+//go:build integration
+
 package lockorder_test
 
 import (

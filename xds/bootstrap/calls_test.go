@@ -28,8 +28,8 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
+	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
-	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads"
 	"github.com/fingerpost/fingerpost/xds/bootstrap"
@@ -116,7 +116,7 @@ func (a *callAgent) StreamAccessLogs(s accesslogservice.AccessLogService_StreamA
 // waitLogged waits for a call with the path in the log, and returns the paths of all that were logged so far.
 func (a *callAgent) waitLogged(t *testing.T, path string) (paths []string, entry *accesslogv3.HTTPAccessLogEntry) {
 	t.Helper()
-	harness.Eventually(t, 20*time.Second, func() error {
+	rig.Eventually(t, 20*time.Second, func() error {
 		a.mu.Lock()
 		defer a.mu.Unlock()
 		paths, entry = nil, nil
@@ -150,13 +150,13 @@ func TestSidecarReportsItsCalls(t *testing.T) {
 }
 
 // startReporting publishes the resources of the directory and runs an Envoy, which reports its calls to the returned agent.
-func startReporting(t *testing.T, w *sidecar, byTLS bool, stats string) (*callAgent, *harness.Envoy) {
+func startReporting(t *testing.T, w *sidecar, byTLS bool, stats string) (*callAgent, *rig.Envoy) {
 	t.Helper()
 	o := bootstrap.Options{NodeID: "prod/caller", Clusters: "all", Stats: stats, ADSSocket: w.dir + "/ads.sock", AdminSocket: w.dir + "/admin.sock"}
 	network, address, opts := "unix", o.ADSSocket, []grpc.ServerOption(nil)
 	if byTLS {
 		o.AgentAddress = "127.0.0.10"
-		ca := harness.NewAuthority(t)
+		ca := rig.NewAuthority(t)
 		certificate := ca.Issue(t, []netip.Addr{netip.MustParseAddr(o.AgentAddress)})
 		network, address = "tcp", net.JoinHostPort(o.AgentAddress, fmt.Sprint(protocol.AgentPort))
 		opts = append(opts, grpc.Creds(credentials.NewServerTLSFromCert(certificate)))
@@ -164,7 +164,7 @@ func startReporting(t *testing.T, w *sidecar, byTLS bool, stats string) (*callAg
 		for name, text := range protocol.BundleData(ca.PEM) {
 			files[name] = []byte(text)
 		}
-		harness.ProjectVolume(t, w.dir, files)
+		rig.ProjectVolume(t, w.dir, files)
 	}
 	l, err := net.Listen(network, address)
 	if err != nil {
@@ -179,7 +179,7 @@ func startReporting(t *testing.T, w *sidecar, byTLS bool, stats string) (*callAg
 	if err != nil {
 		t.Fatal(err)
 	}
-	e := harness.StartEnvoy(t, string(config), harness.EnvoyOptions{})
+	e := rig.StartEnvoy(t, string(config), rig.EnvoyOptions{})
 	e.WaitReady(t, 20*time.Second)
 	return agent, e
 }
@@ -245,7 +245,7 @@ func testReportedCalls(t *testing.T, byTLS bool) {
 		"calls.total call=14|URX,UF|prod/gone|prod/pkg.Gone|/pkg.Gone/Get?200,,14,,application/grpc,!":                         1,
 		fmt.Sprintf("calls.http call=%d|%s||unknown|?,!", resp.StatusCode, map[bool]string{true: "-", false: "URX,UF"}[byTLS]): 1,
 	}
-	harness.Eventually(t, 16*time.Second, func() error {
+	rig.Eventually(t, 16*time.Second, func() error {
 		agent.mu.Lock()
 		defer agent.mu.Unlock()
 		got := maps.Clone(agent.counters)
@@ -326,7 +326,7 @@ func TestReportsStaySmallWithManyClusters(t *testing.T) {
 			t.Fatal(st)
 		}
 	}
-	harness.Eventually(t, 20*time.Second, func() error {
+	rig.Eventually(t, 20*time.Second, func() error {
 		agent.mu.Lock()
 		defer agent.mu.Unlock()
 		counted := 0

@@ -10,7 +10,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -22,9 +21,8 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"github.com/fingerpost/fingerpost/internal/tier"
+	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
-	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/tools"
 	"github.com/fingerpost/fingerpost/xds/bootstrap"
 	"github.com/fingerpost/fingerpost/xds/resources"
@@ -37,7 +35,7 @@ func validate(t *testing.T, config []byte) {
 	if err := os.WriteFile(path, config, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	out, err := exec.Command(harness.Tool(t, "envoy"), "-c", path, "--mode", "validate").CombinedOutput()
+	out, err := exec.Command(rig.Tool(t, "envoy"), "-c", path, "--mode", "validate").CombinedOutput()
 	if err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
@@ -64,7 +62,7 @@ func TestOldestEnvoyLoadsTheBootstrapWithoutErrors(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if log := harness.StartEnvoy(t, string(b), harness.EnvoyOptions{Tool: tools.Envoy137}).Log(); strings.Contains(log, "[error]") {
+	if log := rig.StartEnvoy(t, string(b), rig.EnvoyOptions{Tool: tools.Envoy137}).Log(); strings.Contains(log, "[error]") {
 		t.Errorf("Envoy logged errors:\n%s", log)
 	}
 }
@@ -195,38 +193,6 @@ func TestEnvoyRetriesIfNoProcessListens(t *testing.T) {
 	stats := w.admin("GET", "/stats?filter=prod/pkg_S")
 	if !strings.Contains(stats, "prod/pkg_S.upstream_rq_retry_success") {
 		t.Errorf("no retry:\n%s", stats)
-	}
-}
-
-// The last host is not ejected. UNAVAILABLE neither ejects a host nor is retried.
-func TestEnvoyCallsItsLastHostAndNeverEjectsForStatus(t *testing.T) {
-	tier.Second(t, tier.Slow)
-	w := newSidecar(t, resources.Options{})
-	var calls sync.Map
-	at := w.backend("127.0.0.2", func(_ any, s grpc.ServerStream) error {
-		calls.Store(s, true)
-		return status.Error(codes.Unavailable, "busy")
-	})
-	w.pod("a", at, nodecache.Serving, "pkg.Busy")
-	w.pod("b", netip.MustParseAddrPort("127.0.0.3:1"), nodecache.Serving, "pkg.Gone")
-	conn := w.start("127.0.0.1")
-	for range 30 {
-		if _, st := call(t, conn, "/pkg.Busy/Do"); st.Message() != "busy" {
-			t.Fatal(st)
-		}
-		if _, st := call(t, conn, "/pkg.Gone/Do"); st.Code() != codes.Unavailable || !strings.Contains(st.Message(), "connection failure") {
-			t.Fatal(st)
-		}
-	}
-	n := 0
-	calls.Range(func(_, _ any) bool { n++; return true })
-	if n != 30 {
-		t.Errorf("30 calls reached the server %d times", n)
-	}
-	for _, line := range strings.Split(w.admin("GET", "/stats?filter=Busy.*ejections_active"), "\n") {
-		if line != "" && !strings.HasSuffix(line, ": 0") {
-			t.Error(line)
-		}
 	}
 }
 

@@ -34,8 +34,8 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 	"sigs.k8s.io/yaml"
 
+	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
-	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/bootstrap"
 	"github.com/fingerpost/fingerpost/xds/resources"
@@ -232,7 +232,7 @@ func (w *sidecar) start(authority string) *grpc.ClientConn {
 	if err := os.WriteFile(path, w.render(), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.Command(harness.Tool(t, "envoy"), "-c", path, "--disable-hot-restart", "--concurrency", "1", "--log-level", "warning")
+	cmd := exec.Command(rig.Tool(t, "envoy"), "-c", path, "--disable-hot-restart", "--concurrency", "1", "--log-level", "warning")
 	cmd.Stdout, cmd.Stderr = &w.out, &w.out
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Start(); err != nil {
@@ -262,7 +262,7 @@ func (w *sidecar) dial(authority string) *grpc.ClientConn {
 
 func (w *sidecar) eventually(what string, ok func() bool) {
 	w.t.Helper()
-	harness.Eventually(w.t, 20*time.Second, func() error {
+	rig.Eventually(w.t, 20*time.Second, func() error {
 		if ok() {
 			return nil
 		}

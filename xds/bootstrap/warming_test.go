@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/fingerpost/fingerpost/test/harness"
+	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads"
 	"github.com/fingerpost/fingerpost/xds/bootstrap"
@@ -61,7 +61,7 @@ func TestWarmingEndsIfTheNextAgentLacksTheEndpoints(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	e := harness.StartEnvoy(t, string(conf), harness.EnvoyOptions{})
+	e := rig.StartEnvoy(t, string(conf), rig.EnvoyOptions{})
 	e.WaitReady(t, time.Minute)
 	waitCluster := func(state, name string) {
 		t.Helper()

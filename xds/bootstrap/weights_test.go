@@ -16,8 +16,8 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
-	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
@@ -26,7 +26,7 @@ import (
 type steeredSidecar struct {
 	*sidecar
 	agent       *callAgent
-	envoy       *harness.Envoy
+	envoy       *rig.Envoy
 	conn        *grpc.ClientConn
 	connections sync.Map // that have reached a pod
 	held        chan int // the pod of each call to Hold

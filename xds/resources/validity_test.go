@@ -22,8 +22,8 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
-	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
@@ -158,7 +158,7 @@ func TestEnvoyAcceptsTheRouteTables(t *testing.T) {
 	if err := os.WriteFile(file, text, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if out, err := exec.Command(harness.Tool(t, "envoy"), "--mode", "validate", "-l", "error", "-c", file).CombinedOutput(); err != nil {
+	if out, err := exec.Command(rig.Tool(t, "envoy"), "--mode", "validate", "-l", "error", "-c", file).CombinedOutput(); err != nil {
 		if len(out) > 2000 {
 			out = out[len(out)-2000:]
 		}

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/emptypb"
 
-	"github.com/fingerpost/fingerpost/test/harness"
+	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/xds/resources"
 	"github.com/fingerpost/fingerpost/xds/unknown"
 )
@@ -60,7 +60,7 @@ func TestOneMoreCallThanMayWaitIsAnsweredAtOnce(t *testing.T) {
 				repeat, err := callPlaceholder(t, conn)
 				first <- result{repeat, err}
 			}()
-			harness.Eventually(t, 30*time.Second, func() error {
+			rig.Eventually(t, 30*time.Second, func() error {
 				if waits.Len() == 0 {
 					return context.DeadlineExceeded
 				}

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/fingerpost/fingerpost/test/harness"
+	"github.com/fingerpost/fingerpost/internal/rig"
 )
 
 const modelBootstrap = `
@@ -105,8 +105,8 @@ func TestEnvoyModel(t *testing.T) {
 		}
 		fmt.Fprintf(&clusters, modelCluster, name, c.bias, strings.Join(endpoints, ", "))
 	}
-	port := harness.FreePort(t)
-	harness.StartEnvoy(t, fmt.Sprintf(modelBootstrap, port, &clusters), harness.EnvoyOptions{}).WaitReady(t, time.Minute)
+	port := rig.FreePort(t)
+	rig.StartEnvoy(t, fmt.Sprintf(modelBootstrap, port, &clusters), rig.EnvoyOptions{}).WaitReady(t, time.Minute)
 	transport := &http.Transport{MaxIdleConnsPerHost: 100}
 	defer transport.CloseIdleConnections()
 

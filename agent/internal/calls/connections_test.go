@@ -12,7 +12,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/internal/calls"
 	"github.com/fingerpost/fingerpost/internal/callstats"
-	"github.com/fingerpost/fingerpost/test/harness"
+	"github.com/fingerpost/fingerpost/internal/rig"
 )
 
 // newTunnelNode returns a node on which the number 127.0.0.N stands for port N of the cart pod.
@@ -175,7 +175,7 @@ func TestConnectionsAreCountedOnceAcrossRestarts(t *testing.T) {
 	if _, err := e.stream.CloseAndRecv(); err != nil {
 		t.Fatal(err)
 	}
-	harness.Eventually(t, soon, func() error {
+	rig.Eventually(t, soon, func() error {
 		if got := a.connections(); !strings.Contains(got, "open=0 opened=2") {
 			return fmt.Errorf("the sidecar has exited: %s", got)
 		}

@@ -18,7 +18,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/fingerpost/fingerpost/internal/callstats"
-	"github.com/fingerpost/fingerpost/test/harness"
+	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
@@ -85,7 +85,7 @@ func (e *envoy) logCalls(a *agent, methods ...string) {
 
 func (a *agent) waitUndercounted(pod string) {
 	a.t.Helper()
-	harness.Eventually(a.t, soon, func() error {
+	rig.Eventually(a.t, soon, func() error {
 		if got := a.Report().Undercounted; len(got) != 1 || got[0].Client != pod {
 			return fmt.Errorf("undercounted: %v, want %s", got, pod)
 		}

@@ -30,8 +30,8 @@ import (
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/internal/notify"
+	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
-	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds/ads"
 )
 
@@ -154,7 +154,7 @@ func (a *agent) metrics() string {
 // waitTotal waits until the calls with a method and status reach a total.
 func (a *agent) waitTotal(method, status string, want uint64) {
 	a.t.Helper()
-	harness.Eventually(a.t, soon, func() error { return a.checkTotal(method, status, want) })
+	rig.Eventually(a.t, soon, func() error { return a.checkTotal(method, status, want) })
 }
 
 func (a *agent) checkTotal(method, status string, want uint64) error {
@@ -215,7 +215,7 @@ type series struct {
 // flushUntilTotal repeats the third flush until the agent has counted the calls of get that it holds.
 func (e *envoy) flushUntilTotal(a *agent, status string, want uint64, counters ...series) {
 	e.t.Helper()
-	harness.Eventually(e.t, soon, func() error {
+	rig.Eventually(e.t, soon, func() error {
 		e.flush(3*callstats.FlushInterval, counters...)
 		return a.checkTotal(get, status, want)
 	})

@@ -27,9 +27,9 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/calls"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/notify"
+	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/internal/statedir"
 	"github.com/fingerpost/fingerpost/nodecache"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // log sends access log entries for a pod.
@@ -225,7 +225,7 @@ func TestTwoEnvoysOfAPodAreCountedApart(t *testing.T) {
 	// A second stream looks like a reconnect until the first one reports again, so both keep reporting, like real
 	// Envoys.
 	uptime := 20 * time.Second
-	harness.Eventually(t, soon, func() error {
+	rig.Eventually(t, soon, func() error {
 		uptime += 5 * time.Second
 		first.flush(uptime, series{"/" + get, "0", "", 400, 0})
 		second.flush(uptime, series{"/" + get, "0", "", 40, 0})

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/callstats"
-	"github.com/fingerpost/fingerpost/test/harness"
+	"github.com/fingerpost/fingerpost/internal/rig"
 )
 
 func TestClientsWithoutHistoryAreRememberedAfterTheyLeave(t *testing.T) {
@@ -23,7 +23,7 @@ func TestClientsWithoutHistoryAreRememberedAfterTheyLeave(t *testing.T) {
 	a.NoteUnrecorded(callstats.Silent{Client: "shop/app-5f6b8-1", Reason: "the client is not a sidecar"})
 	a.stop()
 	a = n.start()
-	harness.Eventually(t, soon, func() error {
+	rig.Eventually(t, soon, func() error {
 		got := a.Unrecorded(30)
 		if len(got) != 2 || !strings.Contains(got[0].Reason, "not a sidecar (last seen on") || !strings.Contains(got[1].Reason, "not authenticated") {
 			return fmt.Errorf("got %+v, want app and web", got)

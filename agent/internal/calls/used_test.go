@@ -8,7 +8,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/callhistory"
 	"github.com/fingerpost/fingerpost/agent/internal/calls"
 	"github.com/fingerpost/fingerpost/internal/callstats"
-	"github.com/fingerpost/fingerpost/test/harness"
+	"github.com/fingerpost/fingerpost/internal/rig"
 )
 
 // The history records only calls from authenticated pods. An impostor can neither add nor hide entries.
@@ -24,7 +24,7 @@ func TestHistoryHasTheCallsOfAuthenticatedPods(t *testing.T) {
 	e := n.envoy("web")
 	e.connect(a)
 	e.flush(5*time.Second, series{"/" + get, "0", "", 1, 1}, series{"/shop.v1.Cart/Invented", "12", "", 2, 2})
-	harness.Eventually(t, soon, func() error {
+	rig.Eventually(t, soon, func() error {
 		if uses := history.All("").Uses; len(uses) != 1 || uses[0].Method != get || uses[0].Caller.String() != "shop/Deployment/web" ||
 			uses[0].Callee != (callstats.Party{Namespace: "shop", Workload: "Deployment/cart"}) {
 			return fmt.Errorf("%+v", uses)

@@ -22,8 +22,8 @@ import (
 	"github.com/fingerpost/fingerpost/agent/peer"
 	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
 	"github.com/fingerpost/fingerpost/agent/schedule"
+	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // testTimeout bounds each wait. Only an overloaded machine needs that long.
@@ -114,7 +114,7 @@ func setMembersOf(some, all []*testAgent, others ...peer.Member) {
 // waitConnected waits until every agent receives heartbeats from its peers.
 func waitConnected(t *testing.T, agents []*testAgent) {
 	t.Helper()
-	harness.Eventually(t, testTimeout, func() error {
+	rig.Eventually(t, testTimeout, func() error {
 		for _, a := range agents {
 			a.mu.Lock()
 			missing := slices.DeleteFunc(a.view.Observed(), func(node string) bool { return node == "liar" })
@@ -159,7 +159,7 @@ func addLiar(t *testing.T, agents []*testAgent) *liar {
 		t.Fatal(err)
 	}
 	l := &liar{t: t, identity: id, transport: peer.NewTransport(id, nil)}
-	l.member = peer.Member{Node: "liar", Address: netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), uint16(harness.FreePort(t))), Keys: []peer.Fingerprint{id.Fingerprint()}}
+	l.member = peer.Member{Node: "liar", Address: netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), uint16(rig.FreePort(t))), Keys: []peer.Fingerprint{id.Fingerprint()}}
 	setMembers(agents, l.member)
 	var members []peer.Member
 	for _, a := range agents {
@@ -209,7 +209,7 @@ func TestReportReachesEveryAgent(t *testing.T) {
 	waitConnected(t, agents)
 	wait := func(want ...string) {
 		t.Helper()
-		harness.Eventually(t, testTimeout, func() error {
+		rig.Eventually(t, testTimeout, func() error {
 			for _, a := range agents {
 				if got := a.silentTo(l.observes); !slices.Equal(got, want) {
 					return fmt.Errorf("to the agent of %s, node %s is silent to %v, want %v", a.node, l.observes, got, want)
@@ -269,14 +269,14 @@ func TestForgedReportsChangeNothing(t *testing.T) {
 			a.mu.Unlock()
 			o := l.send(t, a, tc.report)
 			if tc.ended {
-				harness.Eventually(t, testTimeout, func() error {
+				rig.Eventually(t, testTimeout, func() error {
 					if _, err := o.Recv(); err == nil {
 						return errors.New("the stream is still open")
 					}
 					return nil
 				})
 			}
-			harness.Eventually(t, testTimeout, func() error {
+			rig.Eventually(t, testTimeout, func() error {
 				if tc.reason != "" && a.rejections(t, tc.reason) == before {
 					return fmt.Errorf("nothing was rejected as %s", tc.reason)
 				}
@@ -311,14 +311,14 @@ func TestReportCountsOnceItsKeyIsKnown(t *testing.T) {
 	setMembersOf(agents[1:], agents, old)
 
 	l.send(t, agents[0], l.report("liar", time.Now(), l.observes))
-	harness.Eventually(t, testTimeout, func() error {
+	rig.Eventually(t, testTimeout, func() error {
 		if agents[1].rejections(t, unknownKey) == 0 || len(agents[1].silentTo(l.observes)) > 0 {
 			return errors.New("the report has not come, or counts already")
 		}
 		return nil
 	})
 	setMembers(agents, l.member)
-	harness.Eventually(t, testTimeout, func() error {
+	rig.Eventually(t, testTimeout, func() error {
 		if got := agents[1].silentTo(l.observes); !slices.Equal(got, []string{"liar"}) {
 			return fmt.Errorf("node %s is silent to %v", l.observes, got)
 		}
@@ -331,7 +331,7 @@ func TestAgentThatSendsTooMuchIsAvoided(t *testing.T) {
 	agents := startAgents(t, 1)
 	l := addLiar(t, agents)
 	o := l.send(t, agents[0])
-	harness.Eventually(t, testTimeout, func() error {
+	rig.Eventually(t, testTimeout, func() error {
 		for range 1000 {
 			if o.Send(&peerv1.ObserveMessage{}) != nil {
 				return nil
@@ -358,7 +358,7 @@ func TestAnnouncementOfTheAPIServerReachesEveryAgent(t *testing.T) {
 	waitConnected(t, agents)
 	at := time.Now()
 	agents[3].AnnounceAPIServer(at)
-	harness.Eventually(t, testTimeout, func() error {
+	rig.Eventually(t, testTimeout, func() error {
 		for i, a := range agents {
 			if got := a.apiServer.Load(); i != 3 && got != at.UnixMilli() {
 				return fmt.Errorf("the agent of n%d has heard %d, want %d", i, got, at.UnixMilli())
@@ -395,7 +395,7 @@ func TestCheckOfANode(t *testing.T) {
 	hangs := listen(func(c net.Conn) { _, _ = c.Read(make([]byte, 1<<16)); _, _ = c.Read(make([]byte, 1)) })
 	says := listen(func(c net.Conn) { _, _ = c.Read(make([]byte, 1<<16)); _, _ = c.Write([]byte{21}) })
 	closes := listen(func(net.Conn) {})
-	refuses := netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), uint16(harness.FreePort(t)))
+	refuses := netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), uint16(rig.FreePort(t)))
 	drops := dropping(t)
 
 	for name, tc := range map[string]struct {
@@ -415,7 +415,7 @@ func TestCheckOfANode(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			// A busy machine may keep an answer for longer than a check waits.
-			harness.Eventually(t, testTimeout, func() error {
+			rig.Eventually(t, testTimeout, func() error {
 				r := checkNode(t.Context(), "n1", tc.agent, tc.kubelet)
 				if r.answers != tc.answers || r.uncertain != tc.uncertain || r.node != "n1" {
 					return fmt.Errorf("got %+v", r)

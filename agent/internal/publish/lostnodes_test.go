@@ -1,3 +1,5 @@
+//go:build integration
+
 package publish_test
 
 import (
@@ -20,10 +22,9 @@ import (
 	"github.com/fingerpost/fingerpost/agent/learn"
 	"github.com/fingerpost/fingerpost/agent/schedule"
 	"github.com/fingerpost/fingerpost/demo"
-	"github.com/fingerpost/fingerpost/internal/tier"
+	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds/ads"
 	"github.com/fingerpost/fingerpost/xds/bootstrap"
 	"github.com/fingerpost/fingerpost/xds/resources"
@@ -39,7 +40,7 @@ type served struct {
 // serve publishes a directory on a socket until the test ends.
 func serve(t *testing.T) *served {
 	t.Helper()
-	s := &served{directory: nodecache.New(nodecache.Options{}), socket: filepath.Join(t.TempDir(), "ads.sock"), egressPort: uint16(harness.FreePort(t))}
+	s := &served{directory: nodecache.New(nodecache.Options{}), socket: filepath.Join(t.TempDir(), "ads.sock"), egressPort: uint16(rig.FreePort(t))}
 	log := slog.New(slog.DiscardHandler)
 	var publisher *publish.Publisher
 	server := ads.New(ads.Options{View: func(c ads.ClientInfo) (ads.View, error) { return publisher.View(c) }})
@@ -79,7 +80,7 @@ func (s *served) clients(t *testing.T) []dialer {
 	if err != nil {
 		t.Fatal(err)
 	}
-	harness.StartEnvoy(t, string(text), harness.EnvoyOptions{}).WaitReady(t, testbed.Timeout)
+	rig.StartEnvoy(t, string(text), rig.EnvoyOptions{}).WaitReady(t, testbed.Timeout)
 	o.NodeID = "prod/cart-1"
 	if text, err = bootstrap.GRPC(o); err != nil {
 		t.Fatal(err)
@@ -101,7 +102,6 @@ func (s *served) clients(t *testing.T) []dialer {
 // Ten servers run on ten nodes. Three are behind Service three, and all are behind Service ten. Servers on unreachable
 // nodes keep listening, so that any call to them is counted.
 func TestServersOnLostNodesGetNoCalls(t *testing.T) {
-	tier.Second(t, tier.Slow)
 	s := serve(t)
 	services := map[string][]nodecache.Endpoint{}
 	var servers []*demo.Sample

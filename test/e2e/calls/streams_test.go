@@ -1,3 +1,5 @@
+//go:build integration
+
 package calls_test
 
 import (

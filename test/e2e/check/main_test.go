@@ -1,3 +1,5 @@
+//go:build integration
+
 // Package check_test follows the advice of fingerpost check with the real Helm and kubectl. The API servers have no
 // controllers or kubelets, so the tests write the status of nodes, pods and Deployments.
 package check_test

@@ -1,3 +1,5 @@
+//go:build integration
+
 package check_test
 
 // blockTLSPort checks that a policy is reported before any pod has mTLS.

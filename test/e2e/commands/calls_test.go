@@ -1,3 +1,5 @@
+//go:build integration
+
 package commands_test
 
 import (
@@ -11,7 +13,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -75,7 +76,6 @@ func TestCommandsShowTheCallsOfASidecar(t *testing.T) {
 }
 
 func TestTopShowsTheWorkloadOfCallsThatARouteFails(t *testing.T) {
-	tier.Second(t, tier.Slow)
 	t.Parallel()
 	m := testbed.NewRouteNode(t)
 	cart, _ := m.Serve("cart-1-a", []string{"shop.Cart"})

@@ -1,3 +1,5 @@
+//go:build integration
+
 package commands_test
 
 import (
@@ -15,7 +17,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"sigs.k8s.io/yaml"
 
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
@@ -303,7 +304,6 @@ func TestStatusCheckFailsForAnUnreadyAgentABrokenSourceAndARejection(t *testing.
 }
 
 func TestRejectionByXDSWatchIsShownByProxies(t *testing.T) {
-	tier.Second(t, tier.Slow)
 	t.Parallel()
 	w, s := testbed.NewManifest(t), testbed.NewNode(t)
 	w.Serve("web-1-a", []string{"shop.Web"})

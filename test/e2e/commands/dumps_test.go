@@ -1,3 +1,5 @@
+//go:build integration
+
 package commands_test
 
 import (
@@ -13,7 +15,6 @@ import (
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
@@ -81,7 +82,6 @@ func (f *dumpCounts) check(a *testbed.Agent) error {
 }
 
 func TestDumpsOfARealClusterAreServedWhileNoPodIsReachable(t *testing.T) {
-	tier.Second(t, tier.Root)
 	text, err := os.ReadFile(filepath.Join(dumpDir, "facts.json"))
 	if err != nil {
 		t.Fatal(err)

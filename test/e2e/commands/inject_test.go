@@ -1,3 +1,5 @@
+//go:build integration
+
 package commands_test
 
 import (
@@ -22,7 +24,6 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -114,7 +115,6 @@ exec "$@"`
 // reason, and succeeds once the agent runs, without a restart of the sidecar. See cilium#38997
 // and istio#38034.
 func TestInjectedSidecarWaitsForTheAgentAndSaysSo(t *testing.T) {
-	tier.Second(t, tier.Root)
 	w, s := testbed.NewShop(t), testbed.NewNode(t)
 	pod := injectPod(t, "web")
 	c := &pod.Spec.InitContainers[0]
@@ -227,7 +227,6 @@ func TestInjectedSidecarWaitsForTheAgentAndSaysSo(t *testing.T) {
 }
 
 func TestInjectedGRPCProgramCallsServicesWithoutASidecar(t *testing.T) {
-	tier.Second(t, tier.Root)
 	w, s := testbed.NewShop(t), testbed.NewNode(t)
 	a := s.StartAgent(t, "--source", w.Source()).WaitReady()
 	pod := injectPod(t, "program", "--mode", "grpc")
@@ -321,7 +320,6 @@ func TestCheckWithoutAClusterChecksTheNode(t *testing.T) {
 }
 
 func TestCheckExits1WhenTheClusterForbidsInjectedPods(t *testing.T) {
-	tier.Second(t, tier.Slow)
 	s := harness.SharedAPIServer(t)
 	ns := s.Namespace(t)
 	_, err := s.Client.CoreV1().Pods(ns).Create(t.Context(), &corev1.Pod{

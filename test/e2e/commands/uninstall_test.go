@@ -1,3 +1,5 @@
+//go:build integration
+
 package commands_test
 
 import (
@@ -12,7 +14,6 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -134,7 +135,6 @@ func TestUninstallRemovesWhatAgentsLeave(t *testing.T) {
 
 // A container mounts the ADS socket's directory for as long as its pod runs.
 func TestUninstallOfAHostRemovesTheSocketDirectoryOnceNoContainerMountsIt(t *testing.T) {
-	tier.Second(t, tier.Root)
 	t.Parallel()
 	s, mounted, report := testbed.NewNode(t), t.TempDir(), filepath.Join(t.TempDir(), "report")
 	dir := filepath.Dir(s.ADSSocket)

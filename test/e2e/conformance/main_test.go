@@ -1,3 +1,5 @@
+//go:build integration
+
 // Package conformance_test runs the Gateway API mesh conformance tests without a cluster.
 package conformance_test
 

@@ -1,3 +1,5 @@
+//go:build integration
+
 // Package connectivity_test runs fingerpost test against an API server, with the pods as processes.
 package connectivity_test
 

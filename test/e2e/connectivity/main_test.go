@@ -1,3 +1,5 @@
+//go:build integration
+
 package connectivity_test
 
 import (

@@ -1,3 +1,5 @@
+//go:build integration
+
 package connectivity_test
 
 // The gRPC service and port of the server that "fingerpost test" starts.

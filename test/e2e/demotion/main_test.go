@@ -1,3 +1,5 @@
+//go:build integration
+
 // Package demotion_test tests adaptive load balancing with real agents and sidecars. Statistics and
 // timing are tested in agent/internal/balance, and measured by make bench ONLY=balance/.
 package demotion_test

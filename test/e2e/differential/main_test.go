@@ -1,3 +1,5 @@
+//go:build integration
+
 // Package differential_test checks on generated histories that a sidecar is never worse than kube-proxy.
 //
 //	           ┌─▶ client ─▶ eBPF ─▶ sidecar ─┐
@@ -12,7 +14,6 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 )
 
@@ -24,7 +25,6 @@ var (
 func TestMain(m *testing.M) { testbed.Main(m) }
 
 func TestSidecarIsNeverWorseThanKubeProxy(t *testing.T) {
-	tier.Second(t, tier.Root)
 	for seed, end := *firstSeed, *firstSeed+*seeds; seed < end; {
 		node := nodeOf(seed)
 		var histories []history

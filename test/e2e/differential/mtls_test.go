@@ -1,3 +1,5 @@
+//go:build integration
+
 package differential_test
 
 import (
@@ -9,7 +11,6 @@ import (
 	"testing"
 
 	"github.com/fingerpost/fingerpost/internal/mtls"
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 )
 
@@ -24,7 +25,6 @@ const callsPerSeed = 3
 //	seed ───┤                                                 ├─▶ oracle
 //	        └─▶ client ─────────────────────────────▶ server ─┘
 func TestMTLSIsNeverWorseThanADirectConnection(t *testing.T) {
-	tier.Second(t, tier.Root)
 	for _, mode := range []string{mtls.Permissive, mtls.Strict} {
 		t.Run(mode, func(t *testing.T) {
 			n := testbed.NewTLSNode(t, nil)

@@ -1,3 +1,5 @@
+//go:build integration
+
 package endpoints_test
 
 import (
@@ -21,7 +23,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/demo"
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds/resources"
@@ -148,7 +149,6 @@ const replicas = 10
 // pods are never overloaded. The service remains after the last old pod is gone, even with a new agent that never saw
 // an old pod.
 func TestRolloutWithBrokenReflectionKeepsServiceAndShares(t *testing.T) {
-	tier.Second(t, tier.Slow)
 	for _, c := range []struct {
 		name, api string
 		option    func(*testing.T) grpc.ServerOption

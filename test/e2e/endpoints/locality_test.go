@@ -1,3 +1,5 @@
+//go:build integration
+
 package endpoints_test
 
 import (
@@ -13,7 +15,6 @@ import (
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/annotations"
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -76,7 +77,6 @@ func (l layout) service() string { return fmt.Sprintf("shop.v1.Of%d%d%d%d", l[0]
 
 // The closest pods share all calls. The pods select round robin, so the shares are exact.
 func TestSharesOfCallsByLocality(t *testing.T) {
-	tier.Second(t, tier.Slow)
 	for _, policy := range []string{"even", "zone", "node"} {
 		// The policy is set by the flag, or by the annotation of the pods.
 		for _, by := range []string{"flag", "annotation"} {
@@ -147,7 +147,6 @@ func waitOnlyAnsweredBy(t *testing.T, conn *grpc.ClientConn, service, pod string
 
 // As close pods drain, are removed and return, calls follow the closest serving pods and none fails.
 func TestCallsGoToTheNearestPods(t *testing.T) {
-	tier.Second(t, tier.Slow)
 	testbed.ForEachClientKind(t, "shop.v1.Cart", func(t *testing.T, s *testbed.Node, start func() testbed.ClientKind) {
 		w := testbed.NewManifest(t)
 		w.Objects = zonedNodes()
@@ -206,7 +205,6 @@ func TestCallsGoToTheNearestPods(t *testing.T) {
 // A server exits while its pod stays Ready. The pod is ejected after refused connections, and receives all calls again
 // once the server restarts.
 func TestDeadPodNearbyGetsNoCalls(t *testing.T) {
-	tier.Second(t, tier.Slow)
 	t.Parallel()
 	s, w := testbed.NewNode(t), testbed.NewManifest(t)
 	w.Objects = zonedNodes()

@@ -1,3 +1,5 @@
+//go:build integration
+
 package endpoints_test
 
 import (
@@ -5,14 +7,12 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 )
 
 // Pods are replaced one at a time. As with a kubelet, each server starts shutting down as soon as its pod is
 // terminating, before any client knows.
 func TestRollingUpdateUnderLoadLosesNoCall(t *testing.T) {
-	tier.Second(t, tier.Slow)
 	const rounds = 200
 	testbed.ForEachClientKind(t, "shop.v1.Cart", func(t *testing.T, s *testbed.Node, start func() testbed.ClientKind) {
 		w := testbed.NewManifest(t)

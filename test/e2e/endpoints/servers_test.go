@@ -1,3 +1,5 @@
+//go:build integration
+
 package endpoints_test
 
 import (
@@ -18,7 +20,6 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/fingerpost/fingerpost/agent/collect"
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
@@ -61,7 +62,6 @@ func serveGoldenGo(t *testing.T, ip string) netip.AddrPort {
 
 // Discovery returns the same result for the same proto set from every gRPC implementation.
 func TestServersOfEveryLanguageAreCollectedAlike(t *testing.T) {
-	tier.Second(t, "other languages")
 	t.Parallel()
 	type server struct {
 		name string
@@ -128,7 +128,6 @@ func TestServersOfEveryLanguageAreCollectedAlike(t *testing.T) {
 
 // A server without reflection receives calls for the services that its pod declares by annotation.
 func TestServersWithoutReflectionAreServedByDeclaration(t *testing.T) {
-	tier.Second(t, "other languages")
 	t.Parallel()
 	for _, kind := range []harness.Server{harness.Grpcio, harness.GrpcJS, harness.GrpcJava} {
 		t.Run(string(kind), func(t *testing.T) {

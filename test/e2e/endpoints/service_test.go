@@ -1,3 +1,5 @@
+//go:build integration
+
 package endpoints_test
 
 import (
@@ -10,7 +12,6 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
@@ -160,7 +161,6 @@ func TestServicePortMarksPodPortsAsGRPC(t *testing.T) {
 // A real API server rejects loopback addresses in EndpointSlices, so the pods use other addresses and declare their
 // services.
 func TestServicesOfTheAPIServerDecideTheProvider(t *testing.T) {
-	tier.Second(t, tier.Slow)
 	c := testbed.NewCluster(t)
 	declare := func(id, addr string) *corev1.Pod {
 		p := testbed.NewPod(id, "", 50051)

@@ -1,3 +1,5 @@
+//go:build integration
+
 package endpoints_test
 
 import (
@@ -19,7 +21,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/fingerpost/fingerpost/demo"
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -306,7 +307,6 @@ func TestServiceWithoutPodsIsReachedByClusterIPWithoutAnAgent(t *testing.T) {
 
 // The only pod is repeatedly added and removed. Each round makes calls both by Service name and by gRPC service name.
 func TestScaledToZeroAndBackUnderConstantCalls(t *testing.T) {
-	tier.Second(t, tier.Slow)
 	t.Parallel()
 	const rounds = 10
 	for _, wait := range []string{"", "30s"} {

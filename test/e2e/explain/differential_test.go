@@ -1,3 +1,5 @@
+//go:build integration
+
 package explain_test
 
 import (
@@ -22,7 +24,6 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/fingerpost/fingerpost/agent"
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 )
 
@@ -39,7 +40,6 @@ const (
 // If a rule has several backends, explain call must list exactly those, and a call must go to one of them.
 // Only a repeated header can make the two clients differ.
 func TestClientsAndExplainAgreeOnGeneratedRoutes(t *testing.T) {
-	tier.Second(t, tier.Slow)
 	g := generator{rand.New(rand.NewPCG(*routeSeed, 0))}
 	m := testbed.NewRouteNode(t)
 	for _, name := range backendNames {

@@ -1,3 +1,5 @@
+//go:build integration
+
 package explain_test
 
 import (
@@ -12,7 +14,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -105,7 +106,6 @@ func TestExplainCallDependsOnTheCaller(t *testing.T) {
 // Agents do not keep the reason why a pod is not ready. The explain command reads it from the
 // API server.
 func TestReasonOfAPodThatIsNotReadyComesFromTheAPIServer(t *testing.T) {
-	tier.Second(t, tier.Slow)
 	c := testbed.NewCluster(t)
 	p := c.Create(testbed.NewPod("cart-1-a", "", 50051), "192.0.2.1")
 	p = c.SetReady(t, p, false, "192.0.2.1")

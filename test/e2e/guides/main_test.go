@@ -1,3 +1,5 @@
+//go:build integration
+
 // Package guides_test runs the manifests and commands of the pages in docs/guides.
 package guides_test
 

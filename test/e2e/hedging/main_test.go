@@ -1,3 +1,5 @@
+//go:build integration
+
 // Package hedging_test tests hedging and status retries with real sidecars.
 package hedging_test
 

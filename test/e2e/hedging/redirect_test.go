@@ -1,3 +1,5 @@
+//go:build integration
+
 package hedging_test
 
 import (
@@ -7,12 +9,10 @@ import (
 
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/mtls"
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 )
 
 func TestRedirectedCallsAreHedgedByTheirAddress(t *testing.T) {
-	tier.Second(t, tier.Root)
 	n, s := testbed.NewRedirectNode(t), newServers()
 	serve := func(id, addr string, annotations map[string]string) *corev1.Pod {
 		n.Network.Claim(t, addr)
@@ -44,7 +44,6 @@ func TestRedirectedCallsAreHedgedByTheirAddress(t *testing.T) {
 }
 
 func TestCallsOverMTLSAreHedged(t *testing.T) {
-	tier.Second(t, tier.Root)
 	n, s := testbed.NewTLSNode(t, nil), newServers()
 	serve := func(id string) *testbed.TLSPod {
 		optIn := func(p *corev1.Pod) { p.Annotations = hedged("10ms", cart+"/Say") }

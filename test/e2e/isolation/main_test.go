@@ -1,3 +1,5 @@
+//go:build integration
+
 // Package isolation_test checks that the trouble of one call affects no other call.
 package isolation_test
 

@@ -1,3 +1,5 @@
+//go:build integration
+
 // Package monitor_test tests the chart's Prometheus rules and Grafana dashboard against a real Prometheus.
 package monitor_test
 

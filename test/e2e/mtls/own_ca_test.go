@@ -1,3 +1,5 @@
+//go:build integration
+
 package mtls_test
 
 import (
@@ -20,7 +22,6 @@ import (
 	"github.com/fingerpost/fingerpost/internal/controller"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 	"github.com/fingerpost/fingerpost/internal/mtls"
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -48,7 +49,6 @@ func createIntermediateCA(t *testing.T, namespace string, key crypto.Signer, tem
 }
 
 func TestOwnCAs(t *testing.T) {
-	tier.Second(t, tier.Root)
 	harness.SharedAPIServer(t) // outlives the subtests
 	p384, err := ecdsa.GenerateKey(elliptic.P384(), rand.Reader)
 	must(t, err)

@@ -1,3 +1,5 @@
+//go:build integration
+
 package mtls_test
 
 import (
@@ -7,7 +9,6 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/controller"
 	"github.com/fingerpost/fingerpost/internal/mtls"
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -15,7 +16,6 @@ import (
 // With the default lifetime, a stream's token is too old for a renewal, so the agent makes the sidecar reconnect. The
 // agent of this test is built with a shorter token age; see agent/internal/certificates/fault_inject.go.
 func TestRenewalByANewStream(t *testing.T) {
-	tier.Second(t, tier.Root)
 	program := testbed.BuildWithFaults(t)
 	t.Setenv("FINGERPOST_TEST_TOKEN_AGE", "5s")
 	n := testbed.NewTLSNode(t, func(o *controller.Options) { o.CertificateLifetime = 20 * time.Second })

@@ -1,3 +1,5 @@
+//go:build integration
+
 package nodes_test
 
 import (

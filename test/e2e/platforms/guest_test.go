@@ -1,4 +1,4 @@
-//go:build guest
+//go:build integration && guest
 
 package platforms_test
 

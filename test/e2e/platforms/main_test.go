@@ -1,3 +1,5 @@
+//go:build integration
+
 // Package platforms_test runs load balancing and strict mode in the network layouts of common CNI plugins, and across
 // agent upgrades. The tests need no API server, so that make test-kernels can also run them in each guest.
 package platforms_test

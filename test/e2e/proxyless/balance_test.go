@@ -1,3 +1,5 @@
+//go:build integration
+
 package proxyless_test
 
 import (
@@ -15,7 +17,6 @@ import (
 	"google.golang.org/grpc/status"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -81,7 +82,6 @@ func (p *grpcProgram) waitOnePod(t *testing.T, target, headers string) (pod stri
 // Least request avoids a pod with an open stream unless both of its choices are that pod, which is 1 call in 9. Round
 // robin sends the pod 1 call in 3.
 func TestProxylessClientsUseLeastRequestIfTheyHaveIt(t *testing.T) {
-	tier.Second(t, "other languages")
 	hasLeastRequest := map[string]bool{"grpc-go": true, "grpc-java": true}
 	for _, balancer := range []string{"adaptive", "round-robin"} {
 		t.Run(balancer, func(t *testing.T) {
@@ -109,7 +109,6 @@ func TestProxylessClientsUseLeastRequestIfTheyHaveIt(t *testing.T) {
 }
 
 func TestProxylessClientsHashByMetadata(t *testing.T) {
-	tier.Second(t, "other languages")
 	forEachProgram(t, func(t *testing.T, s *testbed.Node, start func() *grpcProgram) {
 		m := startCart(t, s, map[string]string{"fingerpost.dev/load-balancer": "hash:x-user"}, nil)
 		p := start()
@@ -129,7 +128,6 @@ func TestProxylessClientsHashByMetadata(t *testing.T) {
 }
 
 func TestProxylessClientsHonorSessionAffinity(t *testing.T) {
-	tier.Second(t, "other languages")
 	forEachProgram(t, func(t *testing.T, s *testbed.Node, start func() *grpcProgram) {
 		m := startCart(t, s, nil, nil)
 		p := start()
@@ -144,7 +142,6 @@ func TestProxylessClientsHonorSessionAffinity(t *testing.T) {
 }
 
 func TestProxylessClientsRetryByStatus(t *testing.T) {
-	tier.Second(t, "other languages")
 	forEachProgram(t, func(t *testing.T, s *testbed.Node, start func() *grpcProgram) {
 		var failures atomic.Int32 // the number of attempts that have yet to fail
 		var code atomic.Uint32
@@ -175,7 +172,6 @@ func TestProxylessClientsRetryByStatus(t *testing.T) {
 }
 
 func TestProxylessClientsEjectAFailingPodIfAskedTo(t *testing.T) {
-	tier.Second(t, "other languages")
 	forEachProgram(t, func(t *testing.T, s *testbed.Node, start func() *grpcProgram) {
 		var failing atomic.Bool
 		m := startCart(t, s, map[string]string{"fingerpost.dev/outlier-detection": "5"}, func(pod string) error {
@@ -201,7 +197,6 @@ func TestProxylessClientsEjectAFailingPodIfAskedTo(t *testing.T) {
 
 // A sidecar's calls get a failing pod demoted, and the namespace's proxyless clients avoid it too.
 func TestProxylessClientsFollowTheDemotionsOfTheirNamespace(t *testing.T) {
-	tier.Second(t, "other languages")
 	s := testbed.NewNode(t)
 	m := startCart(t, s, nil, func(pod string) error {
 		if pod == "cart-1-a" {
@@ -236,7 +231,6 @@ func TestProxylessClientsFollowTheDemotionsOfTheirNamespace(t *testing.T) {
 
 // A client has the cluster of a backend with weight 0, so no call fails when a canary starts.
 func TestProxylessClientsLoseNoCallWhenACanaryStarts(t *testing.T) {
-	tier.Second(t, "other languages")
 	forEachProgram(t, func(t *testing.T, s *testbed.Node, start func() *grpcProgram) {
 		m := startCart(t, s, nil, nil)
 		m.AddService("stable", m.Pods[0])

@@ -1,3 +1,5 @@
+//go:build integration
+
 package proxyless_test
 
 import (
@@ -7,7 +9,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -22,7 +23,6 @@ func runGrpcurl(s *testbed.Node, t *testing.T, flags []string, verb ...string) (
 
 // Reflection through a sidecar lists the services of the caller's namespace.
 func TestGrpcurlShowsTheCallersView(t *testing.T) {
-	tier.Second(t, "grpcurl")
 	w := testbed.NewManifest(t)
 	w.Serve("cart-1-a", []string{"shop.v1.Cart", "shop.v1.Stock"})
 	far, _ := w.Serve("bank-1-a", []string{"bank.v1.Ledger"})

@@ -1,3 +1,5 @@
+//go:build integration
+
 package proxyless_test
 
 import (
@@ -10,7 +12,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -105,7 +106,6 @@ func SetCartPods(w *testbed.Manifest, pods ...*corev1.Pod) {
 // Each client makes unary and streaming calls to every target, while pods and the agent are
 // replaced. No call fails and no resource is rejected.
 func TestProxylessClientsFollowPodsByEveryTarget(t *testing.T) {
-	tier.Second(t, "other languages")
 	forEachProgram(t, func(t *testing.T, s *testbed.Node, start func() *grpcProgram) {
 		w := testbed.NewManifest(t)
 		both := []string{"shop.v1.Cart", "shop.v1.Extra"}
@@ -173,7 +173,6 @@ func TestProxylessClientsFollowPodsByEveryTarget(t *testing.T) {
 
 // The clients call servers that use another gRPC implementation, including one in another namespace.
 func TestProxylessClientsCallTonic(t *testing.T) {
-	tier.Second(t, "other languages")
 	at, other := harness.StartServer(t, harness.Tonic, testbed.NextAddr(), true), harness.StartServer(t, harness.Tonic, testbed.NextAddr(), true)
 	forEachProgram(t, func(t *testing.T, s *testbed.Node, start func() *grpcProgram) {
 		w := testbed.NewManifest(t)
@@ -209,7 +208,6 @@ func TestProxylessClientsCallTonic(t *testing.T) {
 // A call to an unserved target fails immediately, and succeeds as soon as a pod serves the target. The same applies to
 // a Service that is deleted and recreated.
 func TestProxylessClientsFailAtOnceForTargetsThatNothingServes(t *testing.T) {
-	tier.Second(t, "other languages")
 	forEachProgram(t, func(t *testing.T, s *testbed.Node, start func() *grpcProgram) {
 		w := testbed.NewManifest(t)
 		a, _ := w.Serve("cart-1-a", []string{"shop.v1.Cart"})

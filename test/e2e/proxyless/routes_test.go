@@ -1,3 +1,5 @@
+//go:build integration
+
 package proxyless_test
 
 import (
@@ -5,7 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -32,7 +33,6 @@ func (p *grpcProgram) waitRouted(t *testing.T, want map[string]string) {
 // Routes are added, changed and removed while each client makes calls continuously. No call fails and no resource is
 // rejected.
 func TestProxylessClientsFollowRoutes(t *testing.T) {
-	tier.Second(t, "other languages")
 	forEachProgram(t, func(t *testing.T, s *testbed.Node, start func() *grpcProgram) {
 		m := &testbed.RouteNode{Manifest: testbed.NewManifest(t), Node: s, ServiceObjects: map[string][]any{}, RouteObjects: map[string]any{}}
 		both := []string{"shop.v1.Cart", "shop.v1.Extra"}

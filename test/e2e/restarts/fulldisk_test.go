@@ -1,3 +1,5 @@
+//go:build integration
+
 package restarts_test
 
 import (
@@ -7,14 +9,12 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 )
 
 // An agent starts although /run is full. The only data that it writes there is its process ID,
 // which only error messages need.
 func TestAgentStartsOnAFullFileSystem(t *testing.T) {
-	tier.Second(t, tier.Root)
 	run := t.TempDir()
 	if err := unix.Mount("tmpfs", run, "tmpfs", 0, "size=16k"); err != nil {
 		t.Skip("no file system can be mounted here:", err)

@@ -1,3 +1,5 @@
+//go:build integration
+
 package routes_test
 
 import (
@@ -10,7 +12,6 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -116,7 +117,6 @@ func TestConsumerRouteAppliesToItsNamespaceOnly(t *testing.T) {
 }
 
 func TestInvalidBackendFailsItsShareOfTheCalls(t *testing.T) {
-	tier.Second(t, tier.Slow)
 	m := testbed.NewRouteNode(t)
 	for _, name := range []string{"a", "b"} {
 		m.AddService(name, m.StartHTTPServer(name+"-1-a", testbed.EchoHandler(name)))

@@ -1,3 +1,5 @@
+//go:build integration
+
 package sidecars_test
 
 import (
@@ -17,7 +19,6 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"github.com/fingerpost/fingerpost/demo"
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
@@ -222,7 +223,6 @@ func FirstClusters(c *testbed.ADSClient) []string {
 // The agent learns a workload's dependencies from the requests of its authenticated pods, and preloads those clusters
 // for later pods. Requests from clients that only claim to be such a pod are ignored.
 func TestDependenciesAreLearnedFromAuthenticatedPodsOnly(t *testing.T) {
-	tier.Second(t, tier.Root)
 	s, w := testbed.NewNode(t), testbed.NewManifest(t)
 	s.Network = harness.NewNetwork(t)
 	s.AddWiredPod(w, "prod", "web-1-a", "10.79.0.2", "shop.Web,shop.Secret,shop.Late2")
@@ -343,7 +343,6 @@ func ServeIn(w *testbed.Manifest, in *harness.Network, id string, services ...st
 // response. These include the learned dependencies of the workload, so calls to them work even if
 // the agent stops again.
 func TestLearnedDependenciesWorkAfterAHotRestartWithoutAnAgent(t *testing.T) {
-	tier.Second(t, tier.Slow)
 	harness.Tool(t, "envoy")
 	s, w := testbed.NewNode(t), testbed.NewManifest(t)
 	s.Network = harness.NewNetwork(t)

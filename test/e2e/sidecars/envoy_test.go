@@ -1,3 +1,5 @@
+//go:build integration
+
 package sidecars_test
 
 import (
@@ -20,7 +22,6 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/fingerpost/fingerpost/demo"
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds/resources"
@@ -299,7 +300,6 @@ func TestAgentRestartRemovesNothingFromEnvoy(t *testing.T) {
 }
 
 func TestHangingReflectionAfterRestartRemovesNothingFromEnvoy(t *testing.T) {
-	tier.Second(t, tier.Slow)
 	testbed.ForEachProtocol(t, func(t *testing.T, api string) {
 		w := testbed.NewManifest(t)
 		h := testbed.NewReflection()

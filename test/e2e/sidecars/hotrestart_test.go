@@ -1,3 +1,5 @@
+//go:build integration
+
 package sidecars_test
 
 import (
@@ -19,7 +21,6 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/fingerpost/fingerpost/demo"
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -149,7 +150,6 @@ func (e *HotRestarting) CallOnNewConnections(service string) (answered func() in
 // parent drains. No call to a known service fails, even if the agent is restarted or replaced at
 // the same time.
 func TestHotRestartOfEnvoyLosesNoCall(t *testing.T) {
-	tier.Second(t, tier.Slow)
 	harness.Tool(t, "envoy")
 	testbed.ForEachProtocol(t, func(t *testing.T, api string) {
 		t.Parallel()

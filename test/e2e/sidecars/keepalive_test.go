@@ -1,3 +1,5 @@
+//go:build integration
+
 package sidecars_test
 
 import (
@@ -11,7 +13,6 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 )
 
@@ -29,7 +30,6 @@ func (c stoppableConn) Write(p []byte) (int, error) {
 }
 
 func TestServerNoticesAStoppedClient(t *testing.T) {
-	tier.Second(t, tier.Slow)
 	ended := make(chan struct{}, 2)
 	n := testbed.NewRouteNode(t)
 	pod, _ := n.Serve("cart-1-a", []string{"shop.Cart"}, grpc.StreamInterceptor(

@@ -1,3 +1,5 @@
+//go:build integration
+
 package sidecars_test
 
 import (
@@ -9,7 +11,6 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/fingerpost/fingerpost/demo"
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 )
 
@@ -17,7 +18,6 @@ import (
 // the concurrent streams, the resets and the metadata of a connection. The sidecar must allow
 // whatever the server allows.
 func TestSidecarSetsNoLimitsToCalls(t *testing.T) {
-	tier.Second(t, tier.Slow)
 	w := testbed.NewManifest(t)
 	w.Serve("users-1-a", []string{"shop.Users"})
 	w.Serve("slow-1-a", []string{"shop.Slow"})

@@ -1,3 +1,5 @@
+//go:build integration
+
 package sidecars_test
 
 import (
@@ -20,7 +22,6 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/fingerpost/fingerpost/demo"
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -246,7 +247,6 @@ func TestFirstCallWithoutAnAgentIsUnavailable(t *testing.T) {
 }
 
 func TestKnownServicesNeverFailDuringAgentRestarts(t *testing.T) {
-	tier.Second(t, tier.Slow)
 	t.Parallel()
 	m := testbed.NewRouteNode(t)
 	p, _ := m.Serve("web-1-a", []string{"shop.Web"})
@@ -290,7 +290,6 @@ func podIDs(prefix string, n int) (ids []string) {
 // An application calls thousands of nonexistent services. Its sidecar's memory must stay bounded, and another sidecar's
 // calls and updates must be unaffected.
 func TestCallsToInventedServicesAffectNoOtherSidecar(t *testing.T) {
-	tier.Second(t, tier.Slow)
 	t.Parallel()
 	w, s := testbed.NewManifest(t), testbed.NewNode(t)
 	w.Serve("web-1-a", []string{"shop.Web", "shop.Other"})

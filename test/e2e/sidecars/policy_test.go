@@ -1,3 +1,5 @@
+//go:build integration
+
 package sidecars_test
 
 import (
@@ -20,7 +22,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/fingerpost/fingerpost/agent/kube"
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 )
 
@@ -143,7 +144,6 @@ func TestBreakerByAnnotation(t *testing.T) {
 }
 
 func TestServerThatStopsAnsweringIsFoundByPings(t *testing.T) {
-	tier.Second(t, tier.Slow)
 	w := testbed.NewManifest(t)
 	live := testbed.StartServer(t, "live", 0, []string{cart})
 	stops := testbed.StartServer(t, "stops", 0, []string{cart})
@@ -177,7 +177,6 @@ func TestServerThatStopsAnsweringIsFoundByPings(t *testing.T) {
 
 // A gRPC server responds to frequent pings with GOAWAY unless it is configured to allow them.
 func TestPingsByAnnotationNeedServersThatPermitThem(t *testing.T) {
-	tier.Second(t, tier.Slow)
 	w := testbed.NewManifest(t)
 	permits := keepalive.EnforcementPolicy{MinTime: 500 * time.Millisecond, PermitWithoutStream: true}
 	p, _ := w.Serve("cart-1-a", []string{cart}, grpc.KeepaliveEnforcementPolicy(permits))

@@ -1,3 +1,5 @@
+//go:build integration
+
 package sidecars_test
 
 import (
@@ -11,7 +13,6 @@ import (
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
@@ -22,7 +23,6 @@ import (
 // The agent publishes a cluster that Envoy rejects. "fingerpost proxies" shows Envoy's error, even after the agent is
 // restarted or replaced. No call fails, and other updates reach Envoy.
 func TestRejectedClusterIsShownAfterAgentRestarts(t *testing.T) {
-	tier.Second(t, tier.Slow)
 	harness.Tool(t, "envoy")
 	bin := testbed.BuildWithFaults(t) // see agent/internal/publish/fault_inject.go
 	const rejectedCluster = "prod/shop.v1.Cart"

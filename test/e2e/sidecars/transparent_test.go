@@ -1,3 +1,5 @@
+//go:build integration
+
 package sidecars_test
 
 import (
@@ -25,7 +27,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/fingerpost/fingerpost/internal/mtls"
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -352,7 +353,6 @@ func TestSidecarChangesNothingAboutACall(t *testing.T) {
 
 // The same applies with mTLS, where the server's sidecar passes on the caller's identity.
 func TestTLSChangesNothingAboutACall(t *testing.T) {
-	tier.Second(t, tier.Root)
 	n := testbed.NewTLSNode(t, nil)
 	server, caller := n.NewPod("test-1-a", mtls.Strict).StartSidecar(), n.NewPod("web-1-a", mtls.Strict).StartSidecar()
 	addr := server.IP + ":50051"

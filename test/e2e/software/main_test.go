@@ -1,3 +1,5 @@
+//go:build integration
+
 // Package software_test runs third-party servers and clients directly, with sidecars, and in strict mode. The clients'
 // output must be the same in each mode, except for what docs/reference/differences.md lists.
 package software_test

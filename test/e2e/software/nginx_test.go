@@ -1,3 +1,5 @@
+//go:build integration
+
 package software_test
 
 import (

@@ -1,3 +1,5 @@
+//go:build integration
+
 package sources_test
 
 import (
@@ -17,7 +19,6 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/fingerpost/fingerpost/agent"
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
@@ -232,7 +233,6 @@ func TestAnnotationsDecideWhichPodsAreCollected(t *testing.T) {
 }
 
 func TestAgentServesWithoutTheAPIServer(t *testing.T) {
-	tier.Second(t, tier.Slow)
 	c := testbed.NewClusterIn(t, harness.StartAPIServer(t))
 	gone, _ := c.Serve("cart-1-a", []string{"shop.v1.Cart"})
 	c.Serve("cart-1-b", []string{"shop.v1.Cart"})

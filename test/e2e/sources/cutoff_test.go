@@ -1,3 +1,5 @@
+//go:build integration
+
 package sources_test
 
 import (
@@ -11,7 +13,6 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -19,7 +20,6 @@ import (
 // While a node is partitioned, nothing from the API server arrives and no connection closes. The agent must detect
 // that, and catch up soon after the network recovers.
 func TestAgentIsCurrentSoonAfterItsNodeWasCutOff(t *testing.T) {
-	tier.Second(t, tier.Root)
 	const hostIP, nodeIP = "10.77.9.1", "10.77.9.2"
 	c, s, host := testbed.NewCluster(t), testbed.NewNode(t), harness.ThisNetwork(t)
 	s.Network = harness.NewNetwork(t)

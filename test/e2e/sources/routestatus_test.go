@@ -1,3 +1,5 @@
+//go:build integration
+
 package sources_test
 
 import (
@@ -17,7 +19,6 @@ import (
 	"k8s.io/client-go/dynamic"
 
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -78,7 +79,6 @@ func checkAnnotationIsReported(c *testbed.Cluster, a *testbed.Agent, routes dyna
 // One of two agents writes route statuses, with the DaemonSet's RBAC permissions. An agent that loses permission
 // reports that in its own status, and still serves clients.
 func TestOneAgentWritesRouteStatuses(t *testing.T) {
-	tier.Second(t, tier.Slow)
 	testbed.RequireOwnNetwork(t)
 	c := testbed.NewCluster(t)
 	crds := harness.GatewayCRDs(t)

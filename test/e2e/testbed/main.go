@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"syscall"
 	"testing"
 
@@ -15,13 +14,16 @@ import (
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
 
-	"github.com/fingerpost/fingerpost/internal/tier"
+	"github.com/fingerpost/fingerpost/internal/rig"
+	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/tools"
 )
 
 // Program is the path of the fingerpost binary under test.
 var Program string
+
+func init() { fixture.Program = &Program }
 
 // networkEnv passes the path of the binary to the process that runs the tests. That process has its own network
 // namespace with only a loopback interface, so tests cannot reach the cluster addresses in their manifests and no
@@ -36,19 +38,17 @@ type Role struct {
 }
 
 // Main implements TestMain for the packages under test/e2e. It builds fingerpost, runs the tests in a network namespace
-// and checks for leaked goroutines. If the user cannot create a namespace, make test defers the package to make
-// test-all.
+// and checks for leaked goroutines. It fails if the user cannot create a namespace.
 func Main(m *testing.M, roles ...Role) { runMain(m, false, roles) }
 
 // MainOnLoopback is like [Main], for packages whose agents, sidecars and clients connect only to loopback addresses,
 // except in tests that call [RequireOwnNetwork]. If the user cannot create a namespace, the tests run in the host's.
 func MainOnLoopback(m *testing.M, roles ...Role) { runMain(m, true, roles) }
 
-// RequireOwnNetwork defers or skips a test if this process is in the host's network namespace.
+// RequireOwnNetwork skips a test if this process is in the host's network namespace.
 func RequireOwnNetwork(t *testing.T) {
 	t.Helper()
 	if os.Getenv(networkEnv) == "" {
-		tier.Second(t, tier.Root)
 		t.Skip("this user cannot create a network namespace")
 	}
 }
@@ -84,23 +84,15 @@ func buildAndRun(m *testing.M, onLoopback bool) error {
 		denied = fmt.Errorf("cannot create a network namespace: %w %s", err, out)
 	}
 	if denied != nil && !onLoopback {
-		if tier.IsFirst() {
-			fmt.Println(tier.Marker + "user namespaces (restricted on this machine)")
-			return nil
-		}
 		return denied
 	}
-	if Program = os.Getenv(tools.FingerpostEnv); Program == "" {
-		dir, err := os.MkdirTemp("", "fingerpost-e2e-")
-		if err != nil {
-			return err
-		}
-		defer os.RemoveAll(dir)
-		Program = filepath.Join(dir, "fingerpost")
-		build := exec.Command("go", "build", "-o", Program, "github.com/fingerpost/fingerpost/cmd/fingerpost")
-		if out, err := build.CombinedOutput(); err != nil {
-			return fmt.Errorf("build cmd/fingerpost: %w\n%s", err, out)
-		}
+	dir, err := os.MkdirTemp("", "fingerpost-e2e-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	if Program, err = rig.BuildFingerpost(dir); err != nil {
+		return err
 	}
 	if err := os.Setenv(tools.FingerpostEnv, Program); err != nil {
 		return err

@@ -9,7 +9,6 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/fingerpost/fingerpost/demo"
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -20,7 +19,6 @@ const blackHoleEnv = "E2E_BLACK_HOLE"
 // connects fail immediately, or hang if hang is set.
 func IsolatedCommand(t *testing.T, hang bool, name string, args ...string) *exec.Cmd {
 	t.Helper()
-	tier.Second(t, tier.Root)
 	cmd := exec.Command(name, args...)
 	if hang {
 		cmd = exec.Command(os.Args[0], append([]string{name}, args...)...)

@@ -18,6 +18,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds/bootstrap"
 )
@@ -222,7 +223,7 @@ func (c *Caller) LaunchSidecar() {
 		}
 		conf = string(text)
 	}
-	c.Envoy = harness.StartEnvoy(c.T, c.editBootstrap(c.T, conf), harness.EnvoyOptions{
+	c.Envoy = harness.StartEnvoy(c.T, fixture.EditBootstrap(c.T, c.Node, conf), harness.EnvoyOptions{
 		Network: c.Network, Cgroup: c.Cgroup, User: sidecarUser, Concurrency: 2, Args: []string{"--drain-strategy", "immediate"}, // as injected
 	})
 }

@@ -1,3 +1,5 @@
+//go:build integration
+
 package tlsclients_test
 
 import (

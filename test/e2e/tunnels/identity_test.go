@@ -1,3 +1,5 @@
+//go:build integration
+
 package tunnels_test
 
 import (

@@ -1,3 +1,5 @@
+//go:build integration
+
 // Package tunnels_test covers the connections that sidecars do not parse: tunnels, pass-through, and pod IPs.
 package tunnels_test
 

@@ -17,8 +17,8 @@ import (
 	"google.golang.org/protobuf/reflect/protodesc"
 	"google.golang.org/protobuf/types/descriptorpb"
 
+	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
-	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds/resources/transcode"
 )
 
@@ -237,7 +237,7 @@ func TestRulesThatCannotBeRegisteredDropTheirMethod(t *testing.T) {
 
 // Envoy accepts every rule that was kept, with the dropped rules removed.
 func TestEnvoyAcceptsLinkedDescriptors(t *testing.T) {
-	envoy := harness.Tool(t, "envoy")
+	envoy := rig.Tool(t, "envoy")
 	for _, c := range ruleTable {
 		s := link(t, c.rule, get("/always/{id}"), nil)
 		text := fmt.Sprintf(`{"static_resources": {"listeners": [{"name": "l", "address": {"socket_address": {"address": "127.0.0.1", "port_value": 0}},

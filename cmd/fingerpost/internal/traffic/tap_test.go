@@ -14,7 +14,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient"
 	"github.com/fingerpost/fingerpost/internal/callstats"
-	"github.com/fingerpost/fingerpost/test/harness"
+	"github.com/fingerpost/fingerpost/internal/rig"
 )
 
 // tapAnswers returns the responses of an agent with the pods web-1, cart-1 and old-1 in namespace shop. The first two
@@ -87,7 +87,7 @@ func TestTapBeginsWithTheNextCall(t *testing.T) {
 	go func() {
 		ended <- a.command(ctx, []string{"tap", "--failed"}, func(cmd *cobra.Command) { cmd.SetOut(lineWriter(lines)) }).Execute()
 	}()
-	harness.Eventually(t, 30*time.Second, func() error {
+	rig.Eventually(t, 30*time.Second, func() error {
 		a.mu.Lock()
 		defer a.mu.Unlock()
 		if len(a.queries) < 2 {

@@ -31,8 +31,8 @@ import (
 	"github.com/fingerpost/fingerpost/internal/bootstrapversion"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // callers have names with common prefixes and suffixes.
@@ -46,7 +46,7 @@ var callers = []mtls.Identity{
 // guardedServer is an application behind a real Envoy with the inbound listener. The authority of a call is the index
 // of its rules.
 type guardedServer struct {
-	*harness.Envoy
+	*rig.Envoy
 	address string
 	// ports has the application's gRPC port, its other port that accepts tunnels, and a port that it does not declare.
 	ports    []uint16
@@ -128,7 +128,7 @@ func newGuardedServer(t *testing.T) *guardedServer {
 
 // start starts the sidecar.
 func (s *guardedServer) start(t *testing.T, all ...guard) {
-	port := harness.FreePort(t)
+	port := rig.FreePort(t)
 	s.address = fmt.Sprint("127.0.0.1:", port)
 	own, roots := selfSigned(t, mtls.Identity{Namespace: "shop", ServiceAccount: "cart", Workload: "cart", UID: "0"}), x509.NewCertPool()
 	encode := func(c *tls.Certificate) []byte {
@@ -161,7 +161,7 @@ func (s *guardedServer) start(t *testing.T, all ...guard) {
 	file := func(path string) *corev3.DataSource {
 		return &corev3.DataSource{Specifier: &corev3.DataSource_Filename{Filename: path}}
 	}
-	certificate, key := harness.WriteKeyPair(t, own)
+	certificate, key := rig.WriteKeyPair(t, own)
 	chain.TransportSocket = tlsSocket(&tlsv3.DownstreamTlsContext{CommonTlsContext: &tlsv3.CommonTlsContext{
 		AlpnProtocols:   []string{"h2", "http/1.1"},
 		TlsCertificates: []*tlsv3.TlsCertificate{{CertificateChain: file(certificate), PrivateKey: file(key)}},
@@ -172,7 +172,7 @@ func (s *guardedServer) start(t *testing.T, all ...guard) {
 	s.inlineTunnelRules(l, all)
 	text, err := protojson.Marshal(inboundBootstrap(l))
 	check(t, err)
-	s.Envoy = harness.StartEnvoy(t, string(text), harness.EnvoyOptions{})
+	s.Envoy = rig.StartEnvoy(t, string(text), rig.EnvoyOptions{})
 	s.WaitReady(t, time.Minute)
 }
 

@@ -20,7 +20,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/fingerpost/fingerpost/internal/clustername"
-	"github.com/fingerpost/fingerpost/test/harness"
+	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
 )
 
@@ -67,7 +67,7 @@ func startFrozenSidecar(t *testing.T, pods *endpointv3.ClusterLoadAssignment) (c
 		Listeners: []*listenerv3.Listener{l}, Clusters: []*clusterv3.Cluster{c},
 	}})
 	check(t, err)
-	harness.StartEnvoy(t, string(text), harness.EnvoyOptions{}).WaitReady(t, time.Minute)
+	rig.StartEnvoy(t, string(text), rig.EnvoyOptions{}).WaitReady(t, time.Minute)
 	return call
 }
 
@@ -78,7 +78,7 @@ func cartListener(t *testing.T) (l *listenerv3.Listener, call func(path string) 
 	table := RouteTable(nil, route)
 	table.ValidateClusters = no()
 	AddTLSRetries(table)
-	port := harness.FreePort(t)
+	port := rig.FreePort(t)
 	l = listener(Egress, "127.0.0.1", uint16(port), &hcmv3.HttpConnectionManager{
 		StatPrefix:     Egress,
 		HttpFilters:    []*hcmv3.HttpFilter{router(true)},
@@ -165,7 +165,7 @@ func TestDemotedPodTakesOverWithoutAnAgent(t *testing.T) {
 				if c.mTLS {
 					others = append(others, refusingPod(t, &atomic.Int64{}))
 				} else {
-					others = append(others, harness.FreePort(t))
+					others = append(others, rig.FreePort(t))
 				}
 			}
 			call := startFrozenSidecar(t, weightedPods(1e-6, c.mTLS, append([]int{demoted}, others...)...))

@@ -22,8 +22,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/fingerpost/fingerpost/internal/clustername"
+	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
-	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads"
 	"github.com/fingerpost/fingerpost/xds/internal/priorities"
@@ -88,7 +88,7 @@ func (s withoutEndpoints) SendMsg(m any) error {
 }
 
 // interruptUpdate runs an agent that exits between a cluster and its endpoints.
-func interruptUpdate(t *testing.T, e *harness.Envoy, socket string, u xds.Update) {
+func interruptUpdate(t *testing.T, e *rig.Envoy, socket string, u xds.Update) {
 	_, stop := serveADS(t, socket, u, grpc.StreamInterceptor(
 		func(srv any, s grpc.ServerStream, _ *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
 			return handle(srv, withoutEndpoints{s})
@@ -165,7 +165,7 @@ func TestRetrySurvivesTheReplacementOfItsCluster(t *testing.T) {
 			near, socket := podsAt("", 1, refusingPod(t, &atomic.Int64{})), filepath.Join(dir, "ads")
 			agent, stop := serveADS(t, socket, cartUpdate(t, with(nodecache.Policy{ConnectTimeout: time.Minute}), near, far))
 			l, call := cartListener(t)
-			e := harness.StartEnvoy(t, fmt.Sprintf(dynamicBootstrap, c.api, protojson.Format(l), socket), harness.EnvoyOptions{})
+			e := rig.StartEnvoy(t, fmt.Sprintf(dynamicBootstrap, c.api, protojson.Format(l), socket), rig.EnvoyOptions{})
 			e.WaitReady(t, time.Minute)
 			ended := make(chan error, 1)
 			go func() { ended <- call("/") }()

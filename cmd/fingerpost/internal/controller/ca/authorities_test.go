@@ -1,3 +1,5 @@
+//go:build integration
+
 package ca
 
 import (
@@ -23,7 +25,6 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
-	"github.com/fingerpost/fingerpost/internal/tier"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -145,7 +146,6 @@ func newRequest(t *testing.T, key crypto.Signer) []byte {
 // Kubelets update mounted files up to two minutes late. Every unexpired certificate must be trusted by every client
 // throughout, even while controllers restart.
 func TestReplacedCAIsRolledOverWithoutAMomentInWhichAValidCertificateIsNotTrusted(t *testing.T) {
-	tier.Second(t, tier.Slow)
 	w := newWorld(t)
 	const lag = 2 * time.Minute
 	type bundleAt struct {

@@ -1,4 +1,4 @@
-package harness
+package rig
 
 import (
 	"errors"
@@ -16,14 +16,15 @@ const firstPort, portCount = 20000, 10000
 // process runs.
 func FreePort(t testing.TB) int {
 	t.Helper()
-	port, err := freePort()
+	port, err := ReservePort()
 	if err != nil {
 		t.Fatal(err)
 	}
 	return port
 }
 
-func freePort() (int, error) {
+// ReservePort is [FreePort] outside a test.
+func ReservePort() (int, error) {
 	// An abstract unix socket reserves the port. It is never closed.
 	reservation, err := unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {

@@ -1,4 +1,4 @@
-package harness
+package rig
 
 import (
 	"context"
@@ -15,8 +15,6 @@ import (
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
-
-	"github.com/fingerpost/fingerpost/internal/tier"
 )
 
 // OwnNetwork makes a command run in a new, empty network namespace. A user other than root becomes root in a
@@ -41,7 +39,6 @@ type Network struct {
 // permitted.
 func NewNetwork(t testing.TB) *Network {
 	t.Helper()
-	tier.Second(t, tier.Root)
 	n, err := CreateNetwork()
 	if err != nil {
 		t.Skip(err)
@@ -92,7 +89,6 @@ func (n *Network) Sysctl(t testing.TB, name, value string) {
 // ThisNetwork returns this process's network namespace. A test may modify it only if it is not the host's namespace.
 func ThisNetwork(t testing.TB) *Network {
 	t.Helper()
-	tier.Second(t, tier.Root)
 	ns, err := netns.Get()
 	if err != nil {
 		t.Fatal(err)
@@ -108,7 +104,6 @@ func ThisNetwork(t testing.TB) *Network {
 // NetworkOf returns the network namespace of a process that the test has started.
 func NetworkOf(t testing.TB, pid int) *Network {
 	t.Helper()
-	tier.Second(t, tier.Root)
 	ns, err := netns.GetFromPid(pid)
 	if err != nil {
 		t.Fatal(err)

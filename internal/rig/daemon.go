@@ -1,4 +1,4 @@
-package harness
+package rig
 
 import "testing"
 
@@ -6,14 +6,14 @@ import "testing"
 // server's output is logged under name.
 func (n *Network) StartDaemon(t testing.TB, name, dir string, command ...string) {
 	t.Helper()
-	p, err := startAt(location{network: n}, dir, name, command[0], command[1:]...)
+	p, err := StartAt(Location{network: n}, dir, name, command[0], command[1:]...)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Logf("tail of %s's log:\n%s", name, p.tail())
+			t.Logf("tail of %s's log:\n%s", name, p.Tail())
 		}
-		p.stop()
+		p.Stop()
 	})
 }

@@ -1,4 +1,4 @@
-package harness
+package rig
 
 import (
 	"cmp"
@@ -52,7 +52,7 @@ type EnvoyOptions struct {
 
 // Envoy is a running Envoy. Its methods are safe for concurrent use.
 type Envoy struct {
-	p      *process
+	p      *Process
 	client *http.Client
 	ending func() // called before the first stop
 }
@@ -102,8 +102,8 @@ func StartEnvoy(t testing.TB, bootstrap string, opts EnvoyOptions) *Envoy {
 	if len(opts.Wrapper) > 0 {
 		timeout *= 10
 	}
-	at := location{network: opts.Network, cgroup: opts.Cgroup, user: opts.User}
-	p, err := startAt(at, dir, "envoy", command[0], command[1:]...)
+	at := Location{network: opts.Network, cgroup: opts.Cgroup, user: opts.User}
+	p, err := StartAt(at, dir, "envoy", command[0], command[1:]...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -124,7 +124,7 @@ func StartEnvoy(t testing.TB, bootstrap string, opts EnvoyOptions) *Envoy {
 		},
 	}}
 	e.ending = sync.OnceFunc(func() {
-		if !opts.Refuses && p.exited() == nil {
+		if !opts.Refuses && p.Exited() == nil {
 			if err := e.checkRejected(); err != nil {
 				t.Errorf("final check of Envoy failed: %v", err)
 			}
@@ -133,12 +133,12 @@ func StartEnvoy(t testing.TB, bootstrap string, opts EnvoyOptions) *Envoy {
 	t.Cleanup(func() {
 		e.Stop()
 		if t.Failed() {
-			t.Logf("tail of Envoy's log:\n%s", p.tail())
+			t.Logf("tail of Envoy's log:\n%s", p.Tail())
 		}
 	})
 	Eventually(t, timeout, func() error {
-		if err := p.exited(); err != nil {
-			return errors.Join(errGiveUp, err)
+		if err := p.Exited(); err != nil {
+			return errors.Join(ErrGiveUp, err)
 		}
 		_, err := e.Get("/server_info")
 		return err
@@ -242,15 +242,15 @@ func (e *Envoy) WaitReady(t testing.TB, timeout time.Duration) {
 func (e *Envoy) WaitFor(t testing.TB, timeout time.Duration, cond func() error) {
 	t.Helper()
 	Eventually(t, timeout, func() error {
-		if err := e.p.exited(); err != nil {
-			return errors.Join(errGiveUp, err)
+		if err := e.p.Exited(); err != nil {
+			return errors.Join(ErrGiveUp, err)
 		}
 		return cond()
 	})
 }
 
 // Pid is Envoy's process id.
-func (e *Envoy) Pid() int { return e.p.cmd.Process.Pid }
+func (e *Envoy) Pid() int { return e.p.Pid() }
 
 // Ended waits for Envoy to exit on its own.
 func (e *Envoy) Ended(t testing.TB, timeout time.Duration) {
@@ -258,7 +258,7 @@ func (e *Envoy) Ended(t testing.TB, timeout time.Duration) {
 	select {
 	case <-e.p.done:
 		if e.p.err != nil {
-			t.Errorf("Envoy ended: %v\n%s", e.p.err, e.p.tail())
+			t.Errorf("Envoy ended: %v\n%s", e.p.err, e.p.Tail())
 		}
 	case <-time.After(timeout):
 		t.Fatalf("Envoy is still running after %v", timeout)
@@ -266,17 +266,21 @@ func (e *Envoy) Ended(t testing.TB, timeout time.Duration) {
 }
 
 // Log returns the tail of Envoy's log.
-func (e *Envoy) Log() string { return e.p.tail() }
+func (e *Envoy) Log() string { return e.p.Tail() }
 
 // Stop stops Envoy and waits for it to exit. It is idempotent.
 func (e *Envoy) Stop() {
 	e.ending()
-	e.p.stop()
+	e.p.Stop()
 }
 
 // linkOrCopy hard-links bin to path and returns path. It copies the file if the paths are on different file systems.
 func linkOrCopy(bin, path string) (string, error) {
-	err := os.Link(bin, path)
+	bin, err := filepath.EvalSymlinks(bin) // a link's target may be in a private directory
+	if err != nil {
+		return "", err
+	}
+	err = os.Link(bin, path)
 	if !errors.Is(err, syscall.EXDEV) {
 		return path, err
 	}

@@ -1,0 +1,20 @@
+//go:build integration
+
+package kube
+
+import "testing"
+
+// 50,000 pods of 5,000 owners take about 24 MiB, including all indexes.
+func TestHeapOfManyPods(t *testing.T) {
+	const n, most = 50_000, 36 << 20 // bytes
+	before := heapInUse()
+	store := fill(t, n)
+	took := heapInUse() - before
+	if took > most {
+		t.Errorf("%d pods take %.1f MiB", n, float64(took)/(1<<20))
+	}
+	if got := store.Len(); got != n {
+		t.Errorf("%d pods", got)
+	}
+	t.Logf("%.1f MiB, %d bytes a pod", float64(took)/(1<<20), took/n)
+}

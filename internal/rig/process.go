@@ -1,0 +1,127 @@
+package rig
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"syscall"
+	"time"
+)
+
+// Process is a running subprocess whose output is written to a file.
+type Process struct {
+	name string
+	log  string
+	cmd  *exec.Cmd
+	done chan struct{} // closed when the process exits
+	err  error         // exit error; read only after done is closed
+}
+
+// Start runs a program with its output in dir/<name>.log.
+func Start(dir, name, path string, args ...string) (*Process, error) {
+	return StartAt(Location{}, dir, name, path, args...)
+}
+
+// Location specifies where a process runs. Zero fields are inherited from the test.
+type Location struct {
+	network *Network
+	cgroup  string // its directory
+	user    uint32
+	Env     []string // additional variables
+}
+
+// StartAt is like [Start], at a location.
+func StartAt(at Location, dir, name, path string, args ...string) (*Process, error) {
+	p := &Process{name: name, log: filepath.Join(dir, name+".log"), done: make(chan struct{})}
+	log, err := os.OpenFile(p.log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
+	if err != nil {
+		return nil, err
+	}
+	defer log.Close()
+	p.cmd = exec.Command(path, args...)
+	p.cmd.Dir = dir
+	p.cmd.Env = append(p.cmd.Environ(), at.Env...)
+	p.cmd.Stdout, p.cmd.Stderr = log, log
+	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
+	if at.user != 0 {
+		p.cmd.SysProcAttr.Credential = &syscall.Credential{Uid: at.user, Gid: at.user}
+	}
+	if at.cgroup != "" {
+		cgroup, err := os.Open(at.cgroup)
+		if err != nil {
+			return nil, err
+		}
+		defer cgroup.Close()
+		p.cmd.SysProcAttr.UseCgroupFD, p.cmd.SysProcAttr.CgroupFD = true, int(cgroup.Fd())
+	}
+	started := make(chan error)
+	go func() {
+		// The kernel sends Pdeathsig when the parent thread exits, so this goroutine holds its thread until the process
+		// exits.
+		runtime.LockOSThread()
+		var err error
+		restored := true
+		if at.network == nil {
+			err = p.cmd.Start() // restoring a namespace requires root
+		} else {
+			restored, err = restoring(at.network.in(p.cmd.Start))
+		}
+		if restored {
+			defer runtime.UnlockOSThread()
+		}
+		started <- err
+		if err == nil {
+			p.err = p.cmd.Wait()
+			close(p.done)
+		}
+	}()
+	if err := <-started; err != nil {
+		return nil, err
+	}
+	return p, nil
+}
+
+// Pid returns the process ID.
+func (p *Process) Pid() int { return p.cmd.Process.Pid }
+
+// Exited returns an error with the tail of the log if the process has exited.
+func (p *Process) Exited() error {
+	select {
+	case <-p.done:
+		return fmt.Errorf("%s ended: %v\n%s", p.name, p.err, p.Tail())
+	default:
+		return nil
+	}
+}
+
+// Stop sends SIGTERM, then SIGKILL after 10 s, and waits for the process to exit. It is idempotent.
+func (p *Process) Stop() {
+	if p == nil {
+		return
+	}
+	_ = p.cmd.Process.Signal(syscall.SIGTERM)
+	select {
+	case <-p.done:
+	case <-time.After(10 * time.Second):
+		p.Kill()
+	}
+}
+
+// Kill sends SIGKILL and waits for the process to exit.
+func (p *Process) Kill() {
+	_ = p.cmd.Process.Kill()
+	<-p.done
+}
+
+// Tail returns the end of the log.
+func (p *Process) Tail() string {
+	text, err := os.ReadFile(p.log)
+	if err != nil {
+		return err.Error()
+	}
+	lines := strings.Split(strings.TrimSpace(string(text)), "\n")
+	return strings.Join(lines[max(0, len(lines)-40):], "\n")
+}
