@@ -18,6 +18,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/fingerpost/fingerpost/agent"
+	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads/socket"
 	"github.com/fingerpost/fingerpost/xds/client"
@@ -127,27 +128,10 @@ func getJSON(path, url string, v any) error {
 	return json.NewDecoder(resp.Body).Decode(v)
 }
 
-func eventually(t *testing.T, f func() error) {
-	t.Helper()
-	deadline := time.Now().Add(soon)
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		err := f()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatal(err)
-		}
-		<-tick.C
-	}
-}
-
 // waitTakeover waits until the state of the takeover component starts with want.
 func (s *testNode) waitTakeover(want string) {
 	s.t.Helper()
-	eventually(s.t, func() error {
+	rig.Eventually(s.t, soon, func() error {
 		st, err := s.status()
 		if err == nil && !strings.HasPrefix(st.Parts["takeover"], want) {
 			err = fmt.Errorf("takeover is %q, want %q", st.Parts["takeover"], want)
@@ -159,7 +143,7 @@ func (s *testNode) waitTakeover(want string) {
 // waitReady waits until /ready returns want.
 func (s *testNode) waitReady(want bool) {
 	s.t.Helper()
-	eventually(s.t, func() error {
+	rig.Eventually(s.t, soon, func() error {
 		var r agent.Readiness
 		if err := getJSON(s.ownAdminSocket(), "/ready", &r); err != nil {
 			return err
@@ -282,7 +266,7 @@ func TestPredecessorServesAgainAfterItsSuccessorDied(t *testing.T) {
 		s.waitReady(true)
 		waitForEnd(t, c)
 		again := s.connect(c.Memory())
-		eventually(t, func() error {
+		rig.Eventually(t, soon, func() error {
 			if st, err := s.status(); err != nil || st.Proxies != 1 {
 				return fmt.Errorf("%d clients, %v", st.Proxies, err)
 			}
@@ -292,7 +276,7 @@ func TestPredecessorServesAgainAfterItsSuccessorDied(t *testing.T) {
 			t.Errorf("the new stream ended: %v", err)
 		}
 		again.Close()
-		eventually(t, func() error {
+		rig.Eventually(t, soon, func() error {
 			if st, err := s.status(); err != nil || st.Proxies != 0 {
 				return fmt.Errorf("%d clients, %v", st.Proxies, err)
 			}
@@ -449,7 +433,7 @@ func TestOwnAdminSocketExistsWhileTheAgentRuns(t *testing.T) {
 	}
 	stop := s.start()
 	own := fmt.Sprintf("-%d", os.Getpid())
-	eventually(t, func() error {
+	rig.Eventually(t, soon, func() error {
 		found, _ := filepath.Glob(s.config.AdminSocket + ".*" + own)
 		if len(found) != 1 {
 			return fmt.Errorf("instance sockets: %v", found)

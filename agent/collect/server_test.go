@@ -16,6 +16,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/descriptorpb"
+
+	"github.com/fingerpost/fingerpost/internal/bubble"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -48,7 +50,7 @@ func (c *countingListener) addr() netip.AddrPort { return c.Addr().(*net.TCPAddr
 
 func listen(t testing.TB, addr string) *countingListener {
 	t.Helper()
-	l, err := net.Listen("tcp", addr)
+	l, err := bubble.Listen("tcp", addr)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -21,6 +21,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/fingerpost/fingerpost/agent/kube"
+	"github.com/fingerpost/fingerpost/internal/bubble"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -55,12 +56,20 @@ func newAPIServer(t *testing.T) *apiServer {
 		version: 1, objects: map[string]map[string]any{"pods": {}, "namespaces": {}, "services": {}, "endpointslices": {}},
 		watches: map[chan string]string{}, asked: map[string]int{}, agents: map[string]bool{},
 	}
-	s.Server = httptest.NewServer(s)
-	t.Cleanup(func() {
-		s.closeWatches()
-		s.Close()
-		http.DefaultTransport.(*http.Transport).CloseIdleConnections()
-	})
+	s.Server = serveHTTP(t, s)
+	t.Cleanup(s.closeWatches)
+	return s
+}
+
+// serveHTTP starts a server until the test ends.
+func serveHTTP(t *testing.T, handler http.Handler) *httptest.Server {
+	l, err := bubble.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := &httptest.Server{Listener: l, Config: &http.Server{Handler: handler}}
+	s.Start()
+	t.Cleanup(s.Close)
 	return s
 }
 
@@ -256,7 +265,7 @@ func newCluster(t *testing.T, url string) *clusterFixture {
 	x := &clusterFixture{dir: nodecache.New(nodecache.Options{}), log: &lines{}}
 	log := slog.New(x.log)
 	x.store = kube.NewStore(x.dir, log)
-	src, err := kube.NewCluster(&rest.Config{Host: url}, "v1", x.store, log)
+	src, err := kube.NewCluster(&rest.Config{Host: url, Dial: bubble.Dial}, "v1", x.store, log)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -287,150 +296,164 @@ func (x *clusterFixture) waitError(t *testing.T, want string) {
 func TestClusterFollowsPods(t *testing.T) {
 	for _, noStream := range []bool{false, true} {
 		t.Run(fmt.Sprintf("streamed list %t", !noStream), func(t *testing.T) {
-			s := newAPIServer(t)
-			s.noStream = noStream
-			s.set(true, "ADDED", readyPod("a", "ua", "192.0.2.1"))
-			s.set(true, "ADDED", readyPod("b", "ub", "192.0.2.2"))
-			x := newCluster(t, s.URL)
-			run(t, x.src)
-			waitSynced(t, x.src)
-			// Synced means applied.
-			if got := served(x.dir); len(got) != 2 {
-				t.Fatalf("synced with %q", got)
-			}
-			s.set(false, "ADDED", readyPod("c", "uc", "192.0.2.3"))
-			s.set(false, "DELETED", readyPod("a", "ua", "192.0.2.1"))
-			s.set(false, "MODIFIED", readyPod("b", "ub2", "192.0.2.4"))
-			x.wait(t, "prod/b=192.0.2.4 serving", "prod/c=192.0.2.3 serving")
-			x.waitError(t, "")
-			if x.dir.Pod("ub") != nil {
-				t.Error("the pod that was created again is there twice")
-			}
-			s.do(func() {
-				if got, want := s.asked["pods list"] > 0, noStream; got != want {
-					t.Errorf("plain list: %t, want %t", got, want)
+			bubble.Run(t, func(t *testing.T) {
+				s := newAPIServer(t)
+				s.noStream = noStream
+				s.set(true, "ADDED", readyPod("a", "ua", "192.0.2.1"))
+				s.set(true, "ADDED", readyPod("b", "ub", "192.0.2.2"))
+				x := newCluster(t, s.URL)
+				run(t, x.src)
+				waitSynced(t, x.src)
+				// Synced means applied.
+				if got := served(x.dir); len(got) != 2 {
+					t.Fatalf("synced with %q", got)
 				}
-				if len(s.agents) != 1 || !s.agents["fingerpost/v1"] {
-					t.Errorf("user agents %v", s.agents)
+				s.set(false, "ADDED", readyPod("c", "uc", "192.0.2.3"))
+				s.set(false, "DELETED", readyPod("a", "ua", "192.0.2.1"))
+				s.set(false, "MODIFIED", readyPod("b", "ub2", "192.0.2.4"))
+				x.wait(t, "prod/b=192.0.2.4 serving", "prod/c=192.0.2.3 serving")
+				x.waitError(t, "")
+				if x.dir.Pod("ub") != nil {
+					t.Error("the pod that was created again is there twice")
+				}
+				s.do(func() {
+					if got, want := s.asked["pods list"] > 0, noStream; got != want {
+						t.Errorf("plain list: %t, want %t", got, want)
+					}
+					if len(s.agents) != 1 || !s.agents["fingerpost/v1"] {
+						t.Errorf("user agents %v", s.agents)
+					}
+				})
+				if got := x.log.get(); slices.ContainsFunc(got, func(l string) bool { return strings.Contains(l, "watch failed") }) {
+					t.Errorf("logged %q", got)
 				}
 			})
-			if got := x.log.get(); slices.ContainsFunc(got, func(l string) bool { return strings.Contains(l, "watch failed") }) {
-				t.Errorf("logged %q", got)
-			}
 		})
 	}
 }
 
 func TestLostWatchKeepsTheLastState(t *testing.T) {
-	s := newAPIServer(t)
-	s.set(true, "ADDED", readyPod("a", "ua", "192.0.2.1"))
-	x := newCluster(t, s.URL)
-	run(t, x.src)
-	waitSynced(t, x.src)
-	s.do(func() { s.down = true })
-	s.closeWatches()
-	x.waitError(t, "the server is down")
-	if st := x.src.Status(); !st.Synced || st.Since.IsZero() || st.StaleSeconds < 0 {
-		t.Errorf("status %+v", st)
-	}
-	if got := served(x.dir); len(got) != 1 {
-		t.Errorf("while the server is down: %q", got)
-	}
-	s.do(func() { s.down = false })
-	x.waitError(t, "")
+	bubble.Run(t, func(t *testing.T) {
+		s := newAPIServer(t)
+		s.set(true, "ADDED", readyPod("a", "ua", "192.0.2.1"))
+		x := newCluster(t, s.URL)
+		run(t, x.src)
+		waitSynced(t, x.src)
+		s.do(func() { s.down = true })
+		s.closeWatches()
+		x.waitError(t, "the server is down")
+		if st := x.src.Status(); !st.Synced || st.Since.IsZero() || st.StaleSeconds < 0 {
+			t.Errorf("status %+v", st)
+		}
+		if got := served(x.dir); len(got) != 1 {
+			t.Errorf("while the server is down: %q", got)
+		}
+		s.do(func() { s.down = false })
+		x.waitError(t, "")
+	})
 }
 
 func TestRelistRemovesWhatIsAbsent(t *testing.T) {
-	s := newAPIServer(t)
-	s.set(true, "ADDED", readyPod("a", "ua", "192.0.2.1"))
-	s.set(true, "ADDED", readyPod("b", "ub", "192.0.2.2"))
-	x := newCluster(t, s.URL)
-	run(t, x.src)
-	waitSynced(t, x.src)
-	s.set(true, "DELETED", readyPod("a", "ua", "192.0.2.1"))
-	s.set(true, "ADDED", readyPod("c", "uc", "192.0.2.3"))
-	s.sendEvent("pods", tooOld)
-	x.wait(t, "prod/b=192.0.2.2 serving", "prod/c=192.0.2.3 serving")
-	x.waitError(t, "")
+	bubble.Run(t, func(t *testing.T) {
+		s := newAPIServer(t)
+		s.set(true, "ADDED", readyPod("a", "ua", "192.0.2.1"))
+		s.set(true, "ADDED", readyPod("b", "ub", "192.0.2.2"))
+		x := newCluster(t, s.URL)
+		run(t, x.src)
+		waitSynced(t, x.src)
+		s.set(true, "DELETED", readyPod("a", "ua", "192.0.2.1"))
+		s.set(true, "ADDED", readyPod("c", "uc", "192.0.2.3"))
+		s.sendEvent("pods", tooOld)
+		x.wait(t, "prod/b=192.0.2.2 serving", "prod/c=192.0.2.3 serving")
+		x.waitError(t, "")
+	})
 }
 
 func TestMissingBookmarkIsReported(t *testing.T) {
-	s := newAPIServer(t)
-	s.noBookmark = true
-	s.set(true, "ADDED", readyPod("a", "ua", "192.0.2.1"))
-	x := newCluster(t, s.URL)
-	run(t, x.src)
-	x.waitError(t, "pods: not synced for ")
-	eventually(t, func() string {
-		var n int
-		s.do(func() { n = s.asked["pods stream"] })
-		if n == 0 {
-			return "pods wait for the namespaces"
+	bubble.Run(t, func(t *testing.T) {
+		s := newAPIServer(t)
+		s.noBookmark = true
+		s.set(true, "ADDED", readyPod("a", "ua", "192.0.2.1"))
+		x := newCluster(t, s.URL)
+		run(t, x.src)
+		x.waitError(t, "pods: not synced for ")
+		eventually(t, func() string {
+			var n int
+			s.do(func() { n = s.asked["pods stream"] })
+			if n == 0 {
+				return "pods wait for the namespaces"
+			}
+			return ""
+		})
+		if st := x.src.Status(); st.Synced || !strings.Contains(st.Error, "pods: not synced for ") {
+			t.Errorf("status %+v", st)
 		}
-		return ""
 	})
-	if st := x.src.Status(); st.Synced || !strings.Contains(st.Error, "pods: not synced for ") {
-		t.Errorf("status %+v", st)
-	}
 }
 
 func TestUnreachableServerIsTriedAgain(t *testing.T) {
-	s := newAPIServer(t)
-	s.Close()
-	x := newCluster(t, s.URL)
-	run(t, x.src)
-	x.waitError(t, "refused")
-	if x.src.Status().Synced {
-		t.Error("synced without a server")
-	}
-	eventually(t, func() string {
-		if got := x.log.get(); len(got) == 0 {
-			return "nothing logged"
+	bubble.Run(t, func(t *testing.T) {
+		s := newAPIServer(t)
+		s.Close()
+		x := newCluster(t, s.URL)
+		run(t, x.src)
+		x.waitError(t, "refused")
+		if x.src.Status().Synced {
+			t.Error("synced without a server")
 		}
-		return ""
+		eventually(t, func() string {
+			if got := x.log.get(); len(got) == 0 {
+				return "nothing logged"
+			}
+			return ""
+		})
 	})
 }
 
 func TestServerWithoutPodsIsSynced(t *testing.T) {
-	x := newCluster(t, newAPIServer(t).URL)
-	run(t, x.src)
-	waitSynced(t, x.src)
-	if st := x.src.Status(); st.Pods != 0 || st.Kind != "kube" {
-		t.Errorf("status %+v", st)
-	}
+	bubble.Run(t, func(t *testing.T) {
+		x := newCluster(t, newAPIServer(t).URL)
+		run(t, x.src)
+		waitSynced(t, x.src)
+		if st := x.src.Status(); st.Pods != 0 || st.Kind != "kube" {
+			t.Errorf("status %+v", st)
+		}
+	})
 }
 
 func TestNamespaceDisablesReflectionForItsPods(t *testing.T) {
-	s := newAPIServer(t)
-	ns := func(off string) *corev1.Namespace {
-		return &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "prod", Annotations: map[string]string{kube.CollectAnnotation: off}}}
-	}
-	s.set(true, "ADDED", ns("false"))
-	s.set(true, "ADDED", readyPod("a", "ua", "192.0.2.1"))
-	x := newCluster(t, s.URL)
-	run(t, x.src)
-	waitSynced(t, x.src)
-	if p := x.dir.Pod("ua"); p == nil || !p.CollectOff {
-		t.Fatalf("pod %+v, want opted out", p)
-	}
-	if !x.src.KnowsNamespaces() {
-		t.Error("the namespaces are not known after their list")
-	}
-	waitOff := func(want bool) {
-		t.Helper()
-		eventually(t, func() string {
-			if p := x.dir.Pod("ua"); p == nil || p.CollectOff != want {
-				return fmt.Sprintf("pod %+v, want off %t", p, want)
-			}
-			return ""
-		})
-	}
-	s.set(false, "MODIFIED", ns("true"))
-	waitOff(false)
-	s.set(false, "MODIFIED", ns("false"))
-	waitOff(true)
-	s.set(false, "DELETED", ns("false"))
-	waitOff(false)
+	bubble.Run(t, func(t *testing.T) {
+		s := newAPIServer(t)
+		ns := func(off string) *corev1.Namespace {
+			return &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "prod", Annotations: map[string]string{kube.CollectAnnotation: off}}}
+		}
+		s.set(true, "ADDED", ns("false"))
+		s.set(true, "ADDED", readyPod("a", "ua", "192.0.2.1"))
+		x := newCluster(t, s.URL)
+		run(t, x.src)
+		waitSynced(t, x.src)
+		if p := x.dir.Pod("ua"); p == nil || !p.CollectOff {
+			t.Fatalf("pod %+v, want opted out", p)
+		}
+		if !x.src.KnowsNamespaces() {
+			t.Error("the namespaces are not known after their list")
+		}
+		waitOff := func(want bool) {
+			t.Helper()
+			eventually(t, func() string {
+				if p := x.dir.Pod("ua"); p == nil || p.CollectOff != want {
+					return fmt.Sprintf("pod %+v, want off %t", p, want)
+				}
+				return ""
+			})
+		}
+		s.set(false, "MODIFIED", ns("true"))
+		waitOff(false)
+		s.set(false, "MODIFIED", ns("false"))
+		waitOff(true)
+		s.set(false, "DELETED", ns("false"))
+		waitOff(false)
+	})
 }
 
 func TestConfigSaysWhatToDo(t *testing.T) {

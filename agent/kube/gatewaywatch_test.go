@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"net/http/httptest"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -15,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/agent/kube"
+	"github.com/fingerpost/fingerpost/internal/bubble"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -53,38 +53,39 @@ const (
 
 // Synced includes the routes, although their list comes last.
 func TestRoutesAreThereWhenTheSourceHasSynced(t *testing.T) {
-	s := newAPIServer(t)
-	s.set(true, "ADDED", readyPod("a", "ua", "192.0.2.1"))
-	applied := make(chan struct{})
-	mux := http.NewServeMux()
-	mux.Handle("/", s)
-	mux.HandleFunc("/apis/gateway.networking.k8s.io", stringOf(gatewayGroup))
-	mux.HandleFunc("/apis/gateway.networking.k8s.io/v1", stringOf(gatewayResources))
-	mux.HandleFunc("/apis/gateway.networking.k8s.io/v1/httproutes", func(w http.ResponseWriter, r *http.Request) {
-		switch q := r.URL.Query(); {
-		case q.Get("watch") == "":
-			select {
-			case <-applied:
-				stringOf(gatewayRoutes)(w, r)
-			case <-r.Context().Done():
+	bubble.Run(t, func(t *testing.T) {
+		s := newAPIServer(t)
+		s.set(true, "ADDED", readyPod("a", "ua", "192.0.2.1"))
+		applied := make(chan struct{})
+		mux := http.NewServeMux()
+		mux.Handle("/", s)
+		mux.HandleFunc("/apis/gateway.networking.k8s.io", stringOf(gatewayGroup))
+		mux.HandleFunc("/apis/gateway.networking.k8s.io/v1", stringOf(gatewayResources))
+		mux.HandleFunc("/apis/gateway.networking.k8s.io/v1/httproutes", func(w http.ResponseWriter, r *http.Request) {
+			switch q := r.URL.Query(); {
+			case q.Get("watch") == "":
+				select {
+				case <-applied:
+					stringOf(gatewayRoutes)(w, r)
+				case <-r.Context().Done():
+				}
+			case q.Get("sendInitialEvents") != "":
+				respondError(422, metav1.StatusReasonInvalid)(w, r)
+			default:
+				w.(http.Flusher).Flush()
+				<-r.Context().Done()
 			}
-		case q.Get("sendInitialEvents") != "":
-			respondError(422, metav1.StatusReasonInvalid)(w, r)
-		default:
-			w.(http.Flusher).Flush()
-			<-r.Context().Done()
+		})
+		front := serveHTTP(t, mux)
+		x := newCluster(t, front.URL)
+		run(t, x.src)
+		x.wait(t, "prod/a=192.0.2.1 serving")
+		close(applied)
+		waitSynced(t, x.src)
+		if got := routes(x.dir); !slices.Equal(got, []string{"HTTPRoute a/b 0"}) {
+			t.Errorf("synced with %q", got)
 		}
 	})
-	front := httptest.NewServer(mux)
-	t.Cleanup(front.Close)
-	x := newCluster(t, front.URL)
-	run(t, x.src)
-	x.wait(t, "prod/a=192.0.2.1 serving")
-	close(applied)
-	waitSynced(t, x.src)
-	if got := routes(x.dir); !slices.Equal(got, []string{"HTTPRoute a/b 0"}) {
-		t.Errorf("synced with %q", got)
-	}
 }
 
 const (
@@ -130,27 +131,27 @@ func TestFailingGatewayAPIDoesNotDelayPods(t *testing.T) {
 		{"lists are not there", stringOf(gatewayGroup), respondError(404, metav1.StatusReasonNotFound), "on: CRDs not installed: GRPCRoute, ReferenceGrant; httproutes: not synced"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			t.Parallel()
-			s := newAPIServer(t)
-			s.set(true, "ADDED", readyPod("a", "ua", "192.0.2.1"))
-			mux := http.NewServeMux()
-			mux.Handle("/", s)
-			mux.HandleFunc("/apis/gateway.networking.k8s.io", c.discovery)
-			mux.HandleFunc("/apis/gateway.networking.k8s.io/v1", stringOf(gatewayResources))
-			if c.routes != nil {
-				mux.HandleFunc("/apis/gateway.networking.k8s.io/v1/httproutes", c.routes)
-			}
-			front := httptest.NewServer(mux)
-			t.Cleanup(front.Close)
-			x := newCluster(t, front.URL)
-			run(t, x.src)
-			waitSynced(t, x.src)
-			x.wait(t, "prod/a=192.0.2.1 serving")
-			eventually(t, func() string {
-				if st := x.src.Status(); !strings.HasPrefix(st.Routes, c.state) || st.Error != "" {
-					return fmt.Sprintf("state %q, error %q", st.Routes, st.Error)
+			bubble.Run(t, func(t *testing.T) {
+				s := newAPIServer(t)
+				s.set(true, "ADDED", readyPod("a", "ua", "192.0.2.1"))
+				mux := http.NewServeMux()
+				mux.Handle("/", s)
+				mux.HandleFunc("/apis/gateway.networking.k8s.io", c.discovery)
+				mux.HandleFunc("/apis/gateway.networking.k8s.io/v1", stringOf(gatewayResources))
+				if c.routes != nil {
+					mux.HandleFunc("/apis/gateway.networking.k8s.io/v1/httproutes", c.routes)
 				}
-				return ""
+				front := serveHTTP(t, mux)
+				x := newCluster(t, front.URL)
+				run(t, x.src)
+				waitSynced(t, x.src)
+				x.wait(t, "prod/a=192.0.2.1 serving")
+				eventually(t, func() string {
+					if st := x.src.Status(); !strings.HasPrefix(st.Routes, c.state) || st.Error != "" {
+						return fmt.Sprintf("state %q, error %q", st.Routes, st.Error)
+					}
+					return ""
+				})
 			})
 		})
 	}
@@ -229,76 +230,77 @@ func TestFileSourceReadsRoutesOfEveryVersion(t *testing.T) {
 
 // Objects are deleted only if neither discovery nor a list finds their kind, twice in a row.
 func TestKindIsKeptUntilItsRemovalIsConfirmed(t *testing.T) {
-	s := newAPIServer(t)
-	var absent, lists atomic.Int32
-	var watching atomic.Bool
-	var listError atomic.Int32 // the HTTP status of the list that follows a 404 from discovery; 0 means success
-	mux := http.NewServeMux()
-	mux.Handle("/", s)
-	mux.HandleFunc("/apis/gateway.networking.k8s.io", func(w http.ResponseWriter, r *http.Request) {
-		if absent.Add(-1) >= 0 {
-			respondError(404, metav1.StatusReasonNotFound)(w, r)
-		} else {
-			stringOf(gatewayGroup)(w, r)
-		}
-	})
-	mux.HandleFunc("/apis/gateway.networking.k8s.io/v1", stringOf(gatewayResources))
-	mux.HandleFunc("/apis/gateway.networking.k8s.io/v1/httproutes", func(w http.ResponseWriter, r *http.Request) {
-		if code := listError.Load(); code != 0 && r.FormValue("limit") == "1" {
-			w.WriteHeader(int(code))
-		} else if r.URL.Query().Get("watch") == "" {
-			if r.URL.Query().Get("limit") != "1" {
-				lists.Add(1)
+	bubble.Run(t, func(t *testing.T) {
+		s := newAPIServer(t)
+		var absent, lists atomic.Int32
+		var watching atomic.Bool
+		var listError atomic.Int32 // the HTTP status of the list that follows a 404 from discovery; 0 means success
+		mux := http.NewServeMux()
+		mux.Handle("/", s)
+		mux.HandleFunc("/apis/gateway.networking.k8s.io", func(w http.ResponseWriter, r *http.Request) {
+			if absent.Add(-1) >= 0 {
+				respondError(404, metav1.StatusReasonNotFound)(w, r)
+			} else {
+				stringOf(gatewayGroup)(w, r)
 			}
-			stringOf(gatewayRoutes)(w, r)
-		} else if r.URL.Query().Get("sendInitialEvents") != "" {
-			respondError(422, metav1.StatusReasonInvalid)(w, r)
-		} else {
-			watching.Store(true)
-			w.(http.Flusher).Flush()
-			<-r.Context().Done()
-		}
-	})
-	front := httptest.NewServer(mux)
-	t.Cleanup(front.Close)
-	x := newCluster(t, front.URL)
-	x.src.SetDiscoverInterval(5 * time.Millisecond)
-	run(t, x.src)
-	waitSynced(t, x.src)
-	const on, route = "on: CRDs not installed: GRPCRoute, ReferenceGrant", "HTTPRoute a/b 0"
-	x.waitRoutes(t, on, route)
-	eventually(t, func() string {
-		if !watching.Load() {
-			return "not watching"
-		}
-		return ""
-	})
-	for _, c := range []struct{ discoveries, listError int32 }{
-		{1, http.StatusNotFound},
-		{1, http.StatusNotFound},
-		// The API server is starting.
-		{5, http.StatusServiceUnavailable},
-		{5, http.StatusForbidden},
-		{5, http.StatusTooManyRequests},
-		{5, 0},
-	} {
-		listError.Store(c.listError)
-		absent.Store(c.discoveries)
+		})
+		mux.HandleFunc("/apis/gateway.networking.k8s.io/v1", stringOf(gatewayResources))
+		mux.HandleFunc("/apis/gateway.networking.k8s.io/v1/httproutes", func(w http.ResponseWriter, r *http.Request) {
+			if code := listError.Load(); code != 0 && r.FormValue("limit") == "1" {
+				w.WriteHeader(int(code))
+			} else if r.URL.Query().Get("watch") == "" {
+				if r.URL.Query().Get("limit") != "1" {
+					lists.Add(1)
+				}
+				stringOf(gatewayRoutes)(w, r)
+			} else if r.URL.Query().Get("sendInitialEvents") != "" {
+				respondError(422, metav1.StatusReasonInvalid)(w, r)
+			} else {
+				watching.Store(true)
+				w.(http.Flusher).Flush()
+				<-r.Context().Done()
+			}
+		})
+		front := serveHTTP(t, mux)
+		x := newCluster(t, front.URL)
+		x.src.SetDiscoverInterval(5 * time.Millisecond)
+		run(t, x.src)
+		waitSynced(t, x.src)
+		const on, route = "on: CRDs not installed: GRPCRoute, ReferenceGrant", "HTTPRoute a/b 0"
+		x.waitRoutes(t, on, route)
 		eventually(t, func() string {
-			if absent.Load() > -2 { // until a complete discovery has found the kind again
-				return "not asked"
+			if !watching.Load() {
+				return "not watching"
 			}
 			return ""
 		})
+		for _, c := range []struct{ discoveries, listError int32 }{
+			{1, http.StatusNotFound},
+			{1, http.StatusNotFound},
+			// The API server is starting.
+			{5, http.StatusServiceUnavailable},
+			{5, http.StatusForbidden},
+			{5, http.StatusTooManyRequests},
+			{5, 0},
+		} {
+			listError.Store(c.listError)
+			absent.Store(c.discoveries)
+			eventually(t, func() string {
+				if absent.Load() > -2 { // until a complete discovery has found the kind again
+					return "not asked"
+				}
+				return ""
+			})
+			x.waitRoutes(t, on, route)
+		}
+		if n := lists.Load(); n != 1 {
+			t.Errorf("listed %d times", n)
+		}
+		listError.Store(http.StatusNotFound)
+		absent.Store(1 << 30)
+		x.waitRoutes(t, "off: CRDs not installed: HTTPRoute, GRPCRoute, ReferenceGrant")
+		listError.Store(0)
+		absent.Store(0)
 		x.waitRoutes(t, on, route)
-	}
-	if n := lists.Load(); n != 1 {
-		t.Errorf("listed %d times", n)
-	}
-	listError.Store(http.StatusNotFound)
-	absent.Store(1 << 30)
-	x.waitRoutes(t, "off: CRDs not installed: HTTPRoute, GRPCRoute, ReferenceGrant")
-	listError.Store(0)
-	absent.Store(0)
-	x.waitRoutes(t, on, route)
+	})
 }

@@ -2,6 +2,7 @@ package kube_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -14,30 +15,33 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
 
 	"github.com/fingerpost/fingerpost/agent/kube"
+	"github.com/fingerpost/fingerpost/internal/bubble"
+	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
 // waitTimeout allows for the backoff after an outage on an overloaded machine.
 const waitTimeout = time.Minute
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	// The default handlers compare the clock with the start of the process, and would sleep for years in virtual time.
+	utilruntime.ErrorHandlers = nil
+	goleak.VerifyTestMain(m)
+}
 
 // eventually waits until cond returns "", and fails with its last text.
 func eventually(t *testing.T, cond func() string) {
 	t.Helper()
-	deadline := time.Now().Add(waitTimeout)
-	for {
-		text := cond()
-		if text == "" {
-			return
+	bubble.Settle()
+	rig.Eventually(t, waitTimeout, func() error {
+		if text := cond(); text != "" {
+			return errors.New(text)
 		}
-		if time.Now().After(deadline) {
-			t.Fatalf("still: %s", text)
-		}
-		time.Sleep(2 * time.Millisecond)
-	}
+		return nil
+	})
 }
 
 // readyPod returns a Ready pod of ReplicaSet a-5d9.

@@ -3,7 +3,6 @@ package kube_test
 import (
 	"fmt"
 	"net/http"
-	"net/http/httptest"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -11,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/internal/authz"
+	"github.com/fingerpost/fingerpost/internal/bubble"
 )
 
 func TestMissingPolicyAPIDisablesNoRulesUnlessTheCRDIsDeleted(t *testing.T) {
@@ -40,53 +40,53 @@ func TestMissingPolicyAPIDisablesNoRulesUnlessTheCRDIsDeleted(t *testing.T) {
 		{"the CRD is deleted", http.NotFound, deleted, notInstalled, notInstalled},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			t.Parallel()
-			var isMissing atomic.Bool
-			mux := http.NewServeMux()
-			handle := func(path string, before, after http.HandlerFunc) {
-				mux.HandleFunc(path, func(w http.ResponseWriter, r *http.Request) {
-					if isMissing.Load() {
-						after(w, r)
-					} else {
-						before(w, r)
+			bubble.Run(t, func(t *testing.T) {
+				var isMissing atomic.Bool
+				mux := http.NewServeMux()
+				handle := func(path string, before, after http.HandlerFunc) {
+					mux.HandleFunc(path, func(w http.ResponseWriter, r *http.Request) {
+						if isMissing.Load() {
+							after(w, r)
+						} else {
+							before(w, r)
+						}
+					})
+				}
+				mux.Handle("/", newAPIServer(t))
+				handle("/apis/"+authz.Group, found, c.group)
+				handle(authz.CRDsPath+"/"+authz.CRDName, found, c.crd)
+				handle(authz.PoliciesPath, func(w http.ResponseWriter, r *http.Request) {
+					if r.FormValue("watch") == "" {
+						stringOf(list)(w, r)
+					} else { // makes the agent list again and again
+						respondError(http.StatusUnprocessableEntity, metav1.StatusReasonInvalid)(w, r)
 					}
+				}, http.NotFound)
+				front := serveHTTP(t, mux)
+				start := func() *clusterFixture {
+					x := newCluster(t, front.URL)
+					x.src.SetDiscoverInterval(50 * time.Millisecond)
+					run(t, x.src)
+					return x
+				}
+
+				running := start()
+				waitPolicies(t, running.src, "1 enforced")
+				isMissing.Store(true)
+				waitPolicies(t, running.src, c.running)
+				eventually(t, func() string {
+					if n := len(running.store.Policies().All()); (n == 0) != (c.running == notInstalled) {
+						return fmt.Sprintf("the running agent has %d policies", n)
+					}
+					return ""
 				})
-			}
-			mux.Handle("/", newAPIServer(t))
-			handle("/apis/"+authz.Group, found, c.group)
-			handle(authz.CRDsPath+"/"+authz.CRDName, found, c.crd)
-			handle(authz.PoliciesPath, func(w http.ResponseWriter, r *http.Request) {
-				if r.FormValue("watch") == "" {
-					stringOf(list)(w, r)
-				} else { // makes the agent list again and again
-					respondError(http.StatusUnprocessableEntity, metav1.StatusReasonInvalid)(w, r)
-				}
-			}, http.NotFound)
-			front := httptest.NewServer(mux)
-			t.Cleanup(front.Close)
-			start := func() *clusterFixture {
-				x := newCluster(t, front.URL)
-				x.src.SetDiscoverInterval(50 * time.Millisecond)
-				run(t, x.src)
-				return x
-			}
 
-			running := start()
-			waitPolicies(t, running.src, "1 enforced")
-			isMissing.Store(true)
-			waitPolicies(t, running.src, c.running)
-			eventually(t, func() string {
-				if n := len(running.store.Policies().All()); (n == 0) != (c.running == notInstalled) {
-					return fmt.Sprintf("the running agent has %d policies", n)
+				started := start()
+				waitPolicies(t, started.src, c.started)
+				if known := started.store.Policies().IsKnown(); known != (c.started == notInstalled) {
+					t.Errorf("the new agent's policies are known: %t", known)
 				}
-				return ""
 			})
-
-			started := start()
-			waitPolicies(t, started.src, c.started)
-			if known := started.store.Policies().IsKnown(); known != (c.started == notInstalled) {
-				t.Errorf("the new agent's policies are known: %t", known)
-			}
 		})
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/fingerpost/fingerpost/agent/kube"
+	"github.com/fingerpost/fingerpost/internal/bubble"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -90,89 +91,95 @@ func (s *apiServer) expectRequests(t *testing.T, lists bool) {
 }
 
 func TestRestartResumesFromTheStoredVersionWithoutAList(t *testing.T) {
-	s := newAPIServer(t)
-	s.system("1")
-	s.set(true, "ADDED", readyPod("a", "ua", "192.0.2.1"))
-	s.set(true, "ADDED", readyPod("b", "ub", "192.0.2.2"))
-	u := checkpointed(t, s)
-	s.set(false, "DELETED", readyPod("a", "ua", "192.0.2.1"))
-	s.set(false, "ADDED", readyPod("c", "uc", "192.0.2.3"))
+	bubble.Run(t, func(t *testing.T) {
+		s := newAPIServer(t)
+		s.system("1")
+		s.set(true, "ADDED", readyPod("a", "ua", "192.0.2.1"))
+		s.set(true, "ADDED", readyPod("b", "ub", "192.0.2.2"))
+		u := checkpointed(t, s)
+		s.set(false, "DELETED", readyPod("a", "ua", "192.0.2.1"))
+		s.set(false, "ADDED", readyPod("c", "uc", "192.0.2.3"))
 
-	x := newCluster(t, s.URL)
-	x.src.Resume(u)
-	run(t, x.src)
-	waitSynced(t, x.src)
-	x.waitCurrent(t)
-	x.wait(t, "prod/b=192.0.2.2 serving", "prod/c=192.0.2.3 serving")
-	x.waitError(t, "")
-	s.expectRequests(t, false)
-	s.do(func() {
-		if want := "pods " + strconv.FormatUint(u.Version, 10); !slices.Contains(s.from, want) {
-			t.Errorf("watches %q, want %q", s.from, want)
+		x := newCluster(t, s.URL)
+		x.src.Resume(u)
+		run(t, x.src)
+		waitSynced(t, x.src)
+		x.waitCurrent(t)
+		x.wait(t, "prod/b=192.0.2.2 serving", "prod/c=192.0.2.3 serving")
+		x.waitError(t, "")
+		s.expectRequests(t, false)
+		s.do(func() {
+			if want := "pods " + strconv.FormatUint(u.Version, 10); !slices.Contains(s.from, want) {
+				t.Errorf("watches %q, want %q", s.from, want)
+			}
+		})
+		s.set(false, "MODIFIED", readyPod("b", "ub", "192.0.2.4"))
+		x.wait(t, "prod/b=192.0.2.4 serving", "prod/c=192.0.2.3 serving")
+		if next := x.saved(t, s); next.Line != u.Line || next.Version <= u.Version || next.Force {
+			t.Errorf("saves %s %d force %t after %s %d", next.Line, next.Version, next.Force, u.Line, u.Version)
 		}
 	})
-	s.set(false, "MODIFIED", readyPod("b", "ub", "192.0.2.4"))
-	x.wait(t, "prod/b=192.0.2.4 serving", "prod/c=192.0.2.3 serving")
-	if next := x.saved(t, s); next.Line != u.Line || next.Version <= u.Version || next.Force {
-		t.Errorf("saves %s %d force %t after %s %d", next.Line, next.Version, next.Force, u.Line, u.Version)
-	}
 }
 
 // Without changes, the source is synced immediately, and current once the server has sent a bookmark.
 func TestResumedWatchIsCurrentAfterABookmark(t *testing.T) {
-	s := newAPIServer(t)
-	s.system("1")
-	s.set(true, "ADDED", readyPod("a", "ua", "192.0.2.1"))
-	u := checkpointed(t, s)
-	s.do(func() { s.version += 10 }) // by other resources
-	x := newCluster(t, s.URL)
-	x.src.Resume(u)
-	run(t, x.src)
-	waitSynced(t, x.src)
-	if got := served(x.dir); len(got) != 1 {
-		t.Errorf("synced with %q", got)
-	}
-	if x.current() {
-		t.Error("current without a word of the server")
-	}
-	s.do(func() {
-		if s.asked["pods watch"] == 0 {
-			t.Error("no watch")
+	bubble.Run(t, func(t *testing.T) {
+		s := newAPIServer(t)
+		s.system("1")
+		s.set(true, "ADDED", readyPod("a", "ua", "192.0.2.1"))
+		u := checkpointed(t, s)
+		s.do(func() { s.version += 10 }) // by other resources
+		x := newCluster(t, s.URL)
+		x.src.Resume(u)
+		run(t, x.src)
+		waitSynced(t, x.src)
+		if got := served(x.dir); len(got) != 1 {
+			t.Errorf("synced with %q", got)
 		}
+		if x.current() {
+			t.Error("current without a word of the server")
+		}
+		s.do(func() {
+			if s.asked["pods watch"] == 0 {
+				t.Error("no watch")
+			}
+		})
+		s.sendEvent("pods", bookmark(int(u.Version)+5))
+		x.waitError(t, "")
+		s.sendEvent("pods", bookmark(int(u.Version)+10))
+		x.waitCurrent(t)
+		s.expectRequests(t, false)
 	})
-	s.sendEvent("pods", bookmark(int(u.Version)+5))
-	x.waitError(t, "")
-	s.sendEvent("pods", bookmark(int(u.Version)+10))
-	x.waitCurrent(t)
-	s.expectRequests(t, false)
 }
 
 func TestStaleVersionListsAgain(t *testing.T) {
-	s := newAPIServer(t)
-	s.system("1")
-	s.set(true, "ADDED", readyPod("a", "ua", "192.0.2.1"))
-	u := checkpointed(t, s)
-	s.set(true, "DELETED", readyPod("a", "ua", "192.0.2.1"))
-	s.set(true, "ADDED", readyPod("c", "uc", "192.0.2.3"))
-	s.do(func() { s.compacted = s.version })
-	x := newCluster(t, s.URL)
-	x.src.Resume(u)
-	run(t, x.src)
-	waitSynced(t, x.src)
-	x.waitCurrent(t)
-	if got := served(x.dir); !slices.Equal(got, []string{"prod/c=192.0.2.3 serving"}) {
-		t.Errorf("synced with %q", got)
-	}
-	s.expectRequests(t, true)
-	n := 0
-	for _, l := range x.log.get() {
-		if strings.Contains(l, "cannot resume") {
-			n++
+	bubble.Run(t, func(t *testing.T) {
+		s := newAPIServer(t)
+		s.system("1")
+		s.set(true, "ADDED", readyPod("a", "ua", "192.0.2.1"))
+		u := checkpointed(t, s)
+		s.set(true, "DELETED", readyPod("a", "ua", "192.0.2.1"))
+		s.set(true, "ADDED", readyPod("c", "uc", "192.0.2.3"))
+		s.do(func() { s.compacted = s.version })
+		x := newCluster(t, s.URL)
+		x.src.Resume(u)
+		run(t, x.src)
+		waitSynced(t, x.src)
+		x.waitCurrent(t)
+		if got := served(x.dir); !slices.Equal(got, []string{"prod/c=192.0.2.3 serving"}) {
+			t.Errorf("synced with %q", got)
 		}
-	}
-	if n != 1 {
-		t.Errorf("logged %q", x.log.get())
-	}
+		s.expectRequests(t, true)
+		n := 0
+		for _, l := range x.log.get() {
+			if strings.Contains(l, "cannot resume") {
+				n++
+			}
+		}
+		if n != 1 {
+			t.Errorf("logged %q", x.log.get())
+		}
+	})
 }
 
 func TestCheckpointOfAnotherClusterOrProgramIsNotUsed(t *testing.T) {
@@ -183,7 +190,7 @@ func TestCheckpointOfAnotherClusterOrProgramIsNotUsed(t *testing.T) {
 		},
 		"program": func(t *testing.T, s *apiServer, u nodecache.SavedPods) *clusterFixture {
 			x := newCluster(t, s.URL)
-			src, err := kube.NewCluster(&rest.Config{Host: s.URL}, "v2", x.store, slog.New(x.log))
+			src, err := kube.NewCluster(&rest.Config{Host: s.URL, Dial: bubble.Dial}, "v2", x.store, slog.New(x.log))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -196,55 +203,61 @@ func TestCheckpointOfAnotherClusterOrProgramIsNotUsed(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newAPIServer(t)
-			s.system("1")
-			s.set(true, "ADDED", readyPod("a", "ua", "192.0.2.1"))
-			u := checkpointed(t, s)
-			x := resume(t, s, u)
-			if got := x.src.Resume(u); got != (name != "program") {
-				t.Errorf("read by this version: %t", got)
-			}
-			run(t, x.src)
-			waitSynced(t, x.src)
-			x.waitCurrent(t)
-			x.wait(t, "prod/a=192.0.2.1 serving")
-			s.expectRequests(t, true)
+			bubble.Run(t, func(t *testing.T) {
+				s := newAPIServer(t)
+				s.system("1")
+				s.set(true, "ADDED", readyPod("a", "ua", "192.0.2.1"))
+				u := checkpointed(t, s)
+				x := resume(t, s, u)
+				if got := x.src.Resume(u); got != (name != "program") {
+					t.Errorf("read by this version: %t", got)
+				}
+				run(t, x.src)
+				waitSynced(t, x.src)
+				x.waitCurrent(t)
+				x.wait(t, "prod/a=192.0.2.1 serving")
+				s.expectRequests(t, true)
+			})
 		})
 	}
 }
 
 // After an etcd restore, resource versions restart from a lower value.
 func TestCheckpointAfterARestoreOfEtcdReplacesTheEarlierOne(t *testing.T) {
-	s := newAPIServer(t)
-	s.system("1")
-	s.set(true, "ADDED", readyPod("a", "ua", "192.0.2.1"))
-	u := checkpointed(t, s)
-	u.Version += 1000
-	x := newCluster(t, s.URL)
-	x.src.Resume(u)
-	run(t, x.src)
-	waitSynced(t, x.src)
-	s.expectRequests(t, true)
-	if next := x.saved(t, s); !next.Force || next.Version >= u.Version {
-		t.Errorf("saves %d force %t after %d", next.Version, next.Force, u.Version)
-	}
+	bubble.Run(t, func(t *testing.T) {
+		s := newAPIServer(t)
+		s.system("1")
+		s.set(true, "ADDED", readyPod("a", "ua", "192.0.2.1"))
+		u := checkpointed(t, s)
+		u.Version += 1000
+		x := newCluster(t, s.URL)
+		x.src.Resume(u)
+		run(t, x.src)
+		waitSynced(t, x.src)
+		s.expectRequests(t, true)
+		if next := x.saved(t, s); !next.Force || next.Version >= u.Version {
+			t.Errorf("saves %d force %t after %d", next.Version, next.Force, u.Version)
+		}
+	})
 }
 
 func TestSourceResumesAfterAnOutage(t *testing.T) {
-	s := newAPIServer(t)
-	s.system("1")
-	s.set(true, "ADDED", readyPod("a", "ua", "192.0.2.1"))
-	u := checkpointed(t, s)
-	s.do(func() { s.down = true })
-	x := newCluster(t, s.URL)
-	x.src.Resume(u)
-	run(t, x.src)
-	x.waitError(t, "the server is down")
-	if x.src.Status().Synced || len(served(x.dir)) > 0 {
-		t.Errorf("with the server down: %+v %q", x.src.Status(), served(x.dir))
-	}
-	s.do(func() { s.down = false })
-	waitSynced(t, x.src)
-	x.wait(t, "prod/a=192.0.2.1 serving")
-	x.waitError(t, "")
+	bubble.Run(t, func(t *testing.T) {
+		s := newAPIServer(t)
+		s.system("1")
+		s.set(true, "ADDED", readyPod("a", "ua", "192.0.2.1"))
+		u := checkpointed(t, s)
+		s.do(func() { s.down = true })
+		x := newCluster(t, s.URL)
+		x.src.Resume(u)
+		run(t, x.src)
+		x.waitError(t, "the server is down")
+		if x.src.Status().Synced || len(served(x.dir)) > 0 {
+			t.Errorf("with the server down: %+v %q", x.src.Status(), served(x.dir))
+		}
+		s.do(func() { s.down = false })
+		waitSynced(t, x.src)
+		x.wait(t, "prod/a=192.0.2.1 serving")
+		x.waitError(t, "")
+	})
 }

@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/fingerpost/fingerpost/agent/kube"
+	"github.com/fingerpost/fingerpost/internal/bubble"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -253,56 +254,58 @@ func endpointSlice(name, service string, pods ...string) *discoveryv1.EndpointSl
 }
 
 func TestServicesAreWatched(t *testing.T) {
-	s := newAPIServer(t)
-	s.set(true, "ADDED", service("web", "u1"))
-	s.set(true, "ADDED", endpointSlice("web-1", "web", "a"))
-	x := newCluster(t, s.URL)
-	run(t, x.src)
-	waitSynced(t, x.src)
-	web := nodecache.Name{Namespace: "prod", Name: "web"}
-	members := func() string {
-		v := x.dir.Service(web)
-		if v == nil {
-			return "gone"
-		}
-		var pods []string
-		for _, e := range v.Endpoints {
-			pods = append(pods, e.Endpoint.Pod)
-		}
-		slices.Sort(pods)
-		return strings.Join(append([]string{v.UID}, slices.Compact(pods)...), " ")
-	}
-	is := func(want string) {
-		t.Helper()
-		eventually(t, func() string {
-			if got := members(); got != want {
-				return fmt.Sprintf("%q, want %q; %+v", got, want, x.src.Status())
+	bubble.Run(t, func(t *testing.T) {
+		s := newAPIServer(t)
+		s.set(true, "ADDED", service("web", "u1"))
+		s.set(true, "ADDED", endpointSlice("web-1", "web", "a"))
+		x := newCluster(t, s.URL)
+		run(t, x.src)
+		waitSynced(t, x.src)
+		web := nodecache.Name{Namespace: "prod", Name: "web"}
+		members := func() string {
+			v := x.dir.Service(web)
+			if v == nil {
+				return "gone"
 			}
-			return ""
-		})
-	}
-	// The listed objects are in the directory when the source is synced.
-	if got := members(); got != "u1 a" {
-		t.Errorf("after the sync: %q", got)
-	}
-	s.set(false, "MODIFIED", endpointSlice("web-1", "web", "a", "b"))
-	is("u1 a b")
-	s.set(false, "ADDED", endpointSlice("web-2", "web", "b", "c"))
-	is("u1 a b c")
-	// The late deletion of an earlier object does not delete the new one.
-	s.set(false, "MODIFIED", service("web", "u2"))
-	is("u2 a b c")
-	s.sendEvent("services", event("DELETED", typed(service("web", "u1"))))
-	s.set(false, "DELETED", endpointSlice("web-1", "web", "a", "b"))
-	is("u2 b c")
-	s.set(false, "DELETED", service("web", "u2"))
-	is("gone")
-	// A change without an event is found by the next list.
-	s.set(false, "ADDED", service("web", "u3"))
-	is("u3 b c")
-	s.set(true, "DELETED", endpointSlice("web-2", "web", "b", "c"))
-	s.sendEvent("endpointslices", `{"type":"ERROR","object":{"apiVersion":"v1","kind":"Status","status":"Failure","code":410,"reason":"Expired","message":"too old"}}`)
-	is("u3")
+			var pods []string
+			for _, e := range v.Endpoints {
+				pods = append(pods, e.Endpoint.Pod)
+			}
+			slices.Sort(pods)
+			return strings.Join(append([]string{v.UID}, slices.Compact(pods)...), " ")
+		}
+		is := func(want string) {
+			t.Helper()
+			eventually(t, func() string {
+				if got := members(); got != want {
+					return fmt.Sprintf("%q, want %q; %+v", got, want, x.src.Status())
+				}
+				return ""
+			})
+		}
+		// The listed objects are in the directory when the source is synced.
+		if got := members(); got != "u1 a" {
+			t.Errorf("after the sync: %q", got)
+		}
+		s.set(false, "MODIFIED", endpointSlice("web-1", "web", "a", "b"))
+		is("u1 a b")
+		s.set(false, "ADDED", endpointSlice("web-2", "web", "b", "c"))
+		is("u1 a b c")
+		// The late deletion of an earlier object does not delete the new one.
+		s.set(false, "MODIFIED", service("web", "u2"))
+		is("u2 a b c")
+		s.sendEvent("services", event("DELETED", typed(service("web", "u1"))))
+		s.set(false, "DELETED", endpointSlice("web-1", "web", "a", "b"))
+		is("u2 b c")
+		s.set(false, "DELETED", service("web", "u2"))
+		is("gone")
+		// A change without an event is found by the next list.
+		s.set(false, "ADDED", service("web", "u3"))
+		is("u3 b c")
+		s.set(true, "DELETED", endpointSlice("web-2", "web", "b", "c"))
+		s.sendEvent("endpointslices", `{"type":"ERROR","object":{"apiVersion":"v1","kind":"Status","status":"Failure","code":410,"reason":"Expired","message":"too old"}}`)
+		is("u3")
+	})
 }
 
 func typed(s *corev1.Service) *corev1.Service {
@@ -311,12 +314,14 @@ func typed(s *corev1.Service) *corev1.Service {
 }
 
 func TestPodsAreServedWithoutTheRightToReadServices(t *testing.T) {
-	s := newAPIServer(t)
-	s.do(func() { delete(s.objects, "services") })
-	x := newCluster(t, s.URL)
-	run(t, x.src)
-	waitSynced(t, x.src)
-	x.waitError(t, "services: ")
+	bubble.Run(t, func(t *testing.T) {
+		s := newAPIServer(t)
+		s.do(func() { delete(s.objects, "services") })
+		x := newCluster(t, s.URL)
+		run(t, x.src)
+		waitSynced(t, x.src)
+		x.waitError(t, "services: ")
+	})
 }
 
 // A pod that is not Ready serves if every Service of the pod publishes such addresses.

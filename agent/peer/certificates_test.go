@@ -15,8 +15,9 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/fingerpost/fingerpost/internal/bubble"
 )
 
 // authority signs certificates.
@@ -169,7 +170,7 @@ func TestCertificatesThatPeersWouldRejectAreNotUsed(t *testing.T) {
 }
 
 func TestCertificatesThatChangeAreUsedAndBrokenOnesAreNot(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
 		ca := newAuthority(t)
 		dir, first, second, peer := t.TempDir(), edKey(t), edKey(t), edKey(t)
 		of := func(key ed25519.PrivateKey) Fingerprint { return FingerprintOf(key.Public().(ed25519.PublicKey)) }

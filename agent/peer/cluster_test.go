@@ -3,7 +3,6 @@ package peer_test
 import (
 	"context"
 	"crypto/ed25519"
-	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -21,6 +20,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/peer"
 	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
 	"github.com/fingerpost/fingerpost/agent/schedule"
+	"github.com/fingerpost/fingerpost/internal/bubble"
 	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
@@ -28,7 +28,7 @@ import (
 // testTimeout limits every wait of a test.
 const testTimeout = 40 * time.Second
 
-// agent is an exchange and a collector with real sockets.
+// agent is an exchange and a collector with the real transport.
 type agent struct {
 	node      string
 	dir       *nodecache.Directory
@@ -48,13 +48,14 @@ func start(t *testing.T, node string, change ...func(*peer.Options)) *agent {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := bubble.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	a := &agent{node: node, dir: nodecache.New(nodecache.Options{}), identity: id, metrics: prometheus.NewRegistry()}
 	a.address = l.Addr().(*net.TCPAddr).AddrPort()
 	a.transport = peer.NewTransport(id, nil)
+	a.transport.DialBy(func(ctx context.Context, to string) (net.Conn, error) { return bubble.Dial(ctx, "tcp", to) })
 	sched := schedule.New(schedule.Options{})
 	o := peer.Options{
 		Node: node, Directory: peer.WrapDirectory(a.dir), Identity: id, Network: a.transport, Scheduler: sched, Metrics: a.metrics,
@@ -66,7 +67,7 @@ func start(t *testing.T, node string, change ...func(*peer.Options)) *agent {
 	a.exchange = peer.New(o)
 	a.collector = collect.New(collect.Options{
 		Directory: a.dir, Scheduler: sched, Node: node, Scope: collect.ScopeNode, Placement: a.exchange, Metrics: a.metrics,
-		Budget: collect.Budget{Wall: testTimeout},
+		Budget: collect.Budget{Wall: testTimeout}, Dial: bubble.DialTCP,
 	})
 	a.exchange.Attach(a.collector)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -173,7 +174,7 @@ func (w *workload) serve(t *testing.T, services ...string) *workload {
 	}
 	peerv1.RegisterPeerServiceServer(s, peerv1.UnimplementedPeerServiceServer{})
 	reflection.RegisterV1(s)
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := bubble.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -229,107 +230,100 @@ func hasKnowledge(k nodecache.Knowledge) func(*nodecache.Owner) bool {
 	return func(o *nodecache.Owner) bool { return o.Knowledge == k }
 }
 
-// eventually polls a condition.
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	rig.Eventually(t, testTimeout, func() error {
-		if !ok() {
-			return errors.New(what)
-		}
-		return nil
-	})
-}
-
 // An owner with pods on five nodes is collected once in the cluster, and every agent receives the result.
 func TestOwnerWithPodsOnFiveNodesIsCollectedOnce(t *testing.T) {
-	as := cluster(t, 5)
-	const owners = 40
-	var all [owners][5]*workload
-	for o := range owners {
-		name := fmt.Sprint("o", o)
-		var pods []*nodecache.Pod
-		for n := range all[o] {
-			all[o][n] = serve(t, "pkg."+strings.ToUpper(name))
-			p := pod(name, fmt.Sprint("n", n), all[o][n])
-			pods = append(pods, p)
-		}
-		// Each pod has its own Common, since each has another port.
-		applyPods(as, pods...)
-	}
-	collectors := map[string]int{}
-	for o := range owners {
-		name := fmt.Sprint("o", o)
-		var hashes []string
-		for _, a := range as {
-			view := a.await(t, name, hasKnowledge(nodecache.Known))
-			if got := view.Services(); len(got) != 2 || got[1] != "pkg."+strings.ToUpper(name) {
-				t.Fatalf("agent of %s: services of %s are %v", a.node, name, got)
+	bubble.Run(t, func(t *testing.T) {
+		as := cluster(t, 5)
+		const owners = 40
+		var all [owners][5]*workload
+		for o := range owners {
+			name := fmt.Sprint("o", o)
+			var pods []*nodecache.Pod
+			for n := range all[o] {
+				all[o][n] = serve(t, "pkg."+strings.ToUpper(name))
+				p := pod(name, fmt.Sprint("n", n), all[o][n])
+				pods = append(pods, p)
 			}
-			if view.Origin == nodecache.OriginSelf {
-				collectors[a.node]++
+			// Each pod has its own Common, since each has another port.
+			applyPods(as, pods...)
+		}
+		collectors := map[string]int{}
+		for o := range owners {
+			name := fmt.Sprint("o", o)
+			var hashes []string
+			for _, a := range as {
+				view := a.await(t, name, hasKnowledge(nodecache.Known))
+				if got := view.Services(); len(got) != 2 || got[1] != "pkg."+strings.ToUpper(name) {
+					t.Fatalf("agent of %s: services of %s are %v", a.node, name, got)
+				}
+				if view.Origin == nodecache.OriginSelf {
+					collectors[a.node]++
+				}
+				port := view.Info.Ports[0]
+				hashes = append(hashes, port.Hash)
+				if len(port.Files) != 1 || !port.Linkable {
+					t.Errorf("agent of %s has %d files of %s", a.node, len(port.Files), name)
+				}
 			}
-			port := view.Info.Ports[0]
-			hashes = append(hashes, port.Hash)
-			if len(port.Files) != 1 || !port.Linkable {
-				t.Errorf("agent of %s has %d files of %s", a.node, len(port.Files), name)
+			for _, h := range hashes {
+				if h != hashes[0] {
+					t.Errorf("owner %s has hashes %v", name, hashes)
+				}
 			}
 		}
-		for _, h := range hashes {
-			if h != hashes[0] {
-				t.Errorf("owner %s has hashes %v", name, hashes)
+		for o := range owners {
+			asked := int32(0)
+			for _, w := range all[o] {
+				asked += w.asked.Load()
+			}
+			if asked != 1 {
+				t.Errorf("owner o%d was asked %d times", o, asked)
 			}
 		}
-	}
-	for o := range owners {
-		asked := int32(0)
-		for _, w := range all[o] {
-			asked += w.asked.Load()
+		if len(collectors) < 3 {
+			t.Errorf("collectors %v: the owners are not shared out", collectors)
 		}
-		if asked != 1 {
-			t.Errorf("owner o%d was asked %d times", o, asked)
-		}
-	}
-	if len(collectors) < 3 {
-		t.Errorf("collectors %v: the owners are not shared out", collectors)
-	}
+	})
 }
 
 // If the collecting agent dies, exactly one other agent collects.
 func TestCollectorLostDuringItsCollectCostsOneMore(t *testing.T) {
-	as := cluster(t, 5)
-	var pods []*nodecache.Pod
-	var ws []*workload
-	for n := range as {
-		w := serveBlocked(t, "pkg.A")
-		ws = append(ws, w)
-		pods = append(pods, pod("a", fmt.Sprint("n", n), w))
-	}
-	applyPods(as, pods...)
-	var lost *agent
-	eventually(t, "a collect", func() bool {
-		for n, w := range ws {
-			if w.asked.Load() > 0 {
-				lost = as[n]
+	bubble.Run(t, func(t *testing.T) {
+		as := cluster(t, 5)
+		var pods []*nodecache.Pod
+		var ws []*workload
+		for n := range as {
+			w := serveBlocked(t, "pkg.A")
+			ws = append(ws, w)
+			pods = append(pods, pod("a", fmt.Sprint("n", n), w))
+		}
+		applyPods(as, pods...)
+		var lost *agent
+		rig.Until(t, testTimeout, "a collect", func() bool {
+			for n, w := range ws {
+				if w.asked.Load() > 0 {
+					lost = as[n]
+				}
+			}
+			return lost != nil
+		})
+		lost.stop()
+		for _, w := range ws {
+			close(w.open)
+		}
+		asked := func() (sum int32) {
+			for _, w := range ws {
+				sum += w.asked.Load()
+			}
+			return sum
+		}
+		for _, a := range as {
+			if a != lost {
+				a.await(t, "a", hasKnowledge(nodecache.Known))
 			}
 		}
-		return lost != nil
+		if n := asked(); n != 2 {
+			t.Errorf("asked %d times, want once by the lost agent and once more", n)
+		}
 	})
-	lost.stop()
-	for _, w := range ws {
-		close(w.open)
-	}
-	asked := func() (sum int32) {
-		for _, w := range ws {
-			sum += w.asked.Load()
-		}
-		return sum
-	}
-	for _, a := range as {
-		if a != lost {
-			a.await(t, "a", hasKnowledge(nodecache.Known))
-		}
-	}
-	if n := asked(); n != 2 {
-		t.Errorf("asked %d times, want once by the lost agent and once more", n)
-	}
 }

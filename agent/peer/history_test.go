@@ -10,7 +10,9 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/callhistory"
 	"github.com/fingerpost/fingerpost/agent/peer"
 	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
+	"github.com/fingerpost/fingerpost/internal/bubble"
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/rig"
 )
 
 // startWithHistory starts the agent of a node whose history is empty.
@@ -31,49 +33,53 @@ func knows(h *callhistory.History, callers int) func() bool {
 }
 
 func TestReplacedNodeKnowsAgainWhoCalledWhat(t *testing.T) {
-	const n = 4
-	var agents []*agent
-	var histories []*callhistory.History
-	for i := range n {
-		a, h := startWithHistory(t, fmt.Sprint("n", i))
-		call(h, fmt.Sprint("web", i))
-		agents, histories = append(agents, a), append(histories, h)
-	}
-	for _, a := range agents {
-		a.exchange.SetMembers(members(agents))
-	}
-	for i, h := range histories {
-		eventually(t, fmt.Sprintf("n%d knows the callers of all nodes", i), knows(h, n))
-	}
-	agents[0].stop()
-	replaced, h := startWithHistory(t, "n0")
-	agents[0] = replaced
-	for _, a := range agents {
-		a.exchange.SetMembers(members(agents))
-	}
-	eventually(t, "the new agent of n0 knows the callers of all nodes", knows(h, n))
+	bubble.Run(t, func(t *testing.T) {
+		const n = 4
+		var agents []*agent
+		var histories []*callhistory.History
+		for i := range n {
+			a, h := startWithHistory(t, fmt.Sprint("n", i))
+			call(h, fmt.Sprint("web", i))
+			agents, histories = append(agents, a), append(histories, h)
+		}
+		for _, a := range agents {
+			a.exchange.SetMembers(members(agents))
+		}
+		for i, h := range histories {
+			rig.Until(t, testTimeout, fmt.Sprintf("n%d knows the callers of all nodes", i), knows(h, n))
+		}
+		agents[0].stop()
+		replaced, h := startWithHistory(t, "n0")
+		agents[0] = replaced
+		for _, a := range agents {
+			a.exchange.SetMembers(members(agents))
+		}
+		rig.Until(t, testTimeout, "the new agent of n0 knows the callers of all nodes", knows(h, n))
+	})
 }
 
 func TestAgentOfTheFirstReleaseIsNotAvoidedSinceItHasNoHistory(t *testing.T) {
-	a, h := startWithHistory(t, "n0")
-	b, other := startWithHistory(t, "n1")
-	call(other, "web")
-	old := newMaliciousPeer(t, "n2")
-	old.sync = sendMessages(&peerv1.SyncResponse{Complete: true})
-	var asked atomic.Int32
-	old.fetch = func(context.Context, *peerv1.FetchRequest) (*peerv1.FetchResponse, error) { // it ignores fields that it does not know
-		asked.Add(1)
-		return &peerv1.FetchResponse{}, nil
-	}
-	old.listen(t)
-	for _, x := range []*agent{a, b} {
-		x.exchange.SetMembers([]peer.Member{a.member(), b.member(), old.member()})
-	}
-	eventually(t, "n0 knows what n1 knows", knows(h, 1))
-	eventually(t, "the old agent was asked", func() bool { return asked.Load() > 0 })
-	for _, p := range a.exchange.Status() {
-		if p.State == peer.StateBackoff || p.Reason != "" {
-			t.Errorf("the peer is %+v", p)
+	bubble.Run(t, func(t *testing.T) {
+		a, h := startWithHistory(t, "n0")
+		b, other := startWithHistory(t, "n1")
+		call(other, "web")
+		old := newMaliciousPeer(t, "n2")
+		old.sync = sendMessages(&peerv1.SyncResponse{Complete: true})
+		var asked atomic.Int32
+		old.fetch = func(context.Context, *peerv1.FetchRequest) (*peerv1.FetchResponse, error) { // it ignores fields that it does not know
+			asked.Add(1)
+			return &peerv1.FetchResponse{}, nil
 		}
-	}
+		old.listen(t)
+		for _, x := range []*agent{a, b} {
+			x.exchange.SetMembers([]peer.Member{a.member(), b.member(), old.member()})
+		}
+		rig.Until(t, testTimeout, "n0 knows what n1 knows", knows(h, 1))
+		rig.Until(t, testTimeout, "the old agent was asked", func() bool { return asked.Load() > 0 })
+		for _, p := range a.exchange.Status() {
+			if p.State == peer.StateBackoff || p.Reason != "" {
+				t.Errorf("the peer is %+v", p)
+			}
+		}
+	})
 }

@@ -20,6 +20,8 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/peer"
 	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
+	"github.com/fingerpost/fingerpost/internal/bubble"
+	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -99,7 +101,7 @@ func newMaliciousPeer(t *testing.T, node string) *maliciousPeer {
 
 func (l *maliciousPeer) listen(t *testing.T) {
 	t.Helper()
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	ln, err := bubble.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -211,59 +213,60 @@ func TestForgedAnswersChangeNothingAndAreCounted(t *testing.T) {
 		"nothing, ever": {func(l *maliciousPeer, _ peer.Member) []*peerv1.SyncResponse { return nil }, "", false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			victim, good := start(t, "n0"), start(t, "n2")
-			l := newMaliciousPeer(t, "n1")
-			may := make(chan struct{}) // closed when the peer may send
-			l.sync = func(st syncStream) error {
-				select {
-				case <-may:
-				case <-st.Context().Done():
-					return nil
-				}
-				send := tc.send
-				if send == nil {
-					// Every record has the public key.
-					send = func(l *maliciousPeer, _ peer.Member) []*peerv1.SyncResponse {
-						r := l.sign(forgedStatement(key("onlyn2"), "n2"))
-						r.PublicKey = good.public()
-						return []*peerv1.SyncResponse{records(r)}
+			bubble.Run(t, func(t *testing.T) {
+				victim, good := start(t, "n0"), start(t, "n2")
+				l := newMaliciousPeer(t, "n1")
+				may := make(chan struct{}) // closed when the peer may send
+				l.sync = func(st syncStream) error {
+					select {
+					case <-may:
+					case <-st.Context().Done():
+						return nil
 					}
-				}
-				return sendMessages(send(l, good.member())...)(st)
-			}
-			l.listen(t)
-			a, b := serve(t, "pkg.A"), serve(t, "pkg.B")
-			applyPods([]*agent{victim, good}, pod("onlyn2", "n2", a), pod("shared", "n0", b), pod("shared", "n1", b), pod("shared", "n2", b))
-			ms := []peer.Member{victim.member(), l.member(), good.member()}
-			victim.exchange.SetMembers(ms)
-			good.exchange.SetMembers(ms)
-			// The valid records of the other agents come first.
-			victim.await(t, "onlyn2", hasKnowledge(nodecache.Known))
-			victim.await(t, "shared", hasKnowledge(nodecache.Known))
-			close(may)
-			if tc.reason != "" {
-				eventually(t, "rejected as "+tc.reason, func() bool { return victim.rejected(t, tc.reason) > 0 })
-			}
-			if tc.shunned {
-				eventually(t, "the malicious peer is avoided", func() bool {
-					for _, p := range victim.exchange.Status() {
-						if p.Node == "n1" && p.State == peer.StateBackoff && time.Until(p.Until) > 10*time.Second {
-							return true
+					send := tc.send
+					if send == nil {
+						// Every record has the public key.
+						send = func(l *maliciousPeer, _ peer.Member) []*peerv1.SyncResponse {
+							r := l.sign(forgedStatement(key("onlyn2"), "n2"))
+							r.PublicKey = good.public()
+							return []*peerv1.SyncResponse{records(r)}
 						}
 					}
-					return false
-				})
-			}
-			// The records of the honest agent still come.
-			c := serve(t, "pkg.C")
-			applyPods([]*agent{victim, good}, pod("late", "n2", c))
-			victim.await(t, "late", hasKnowledge(nodecache.Known))
-			for owner, want := range map[string]string{"onlyn2": "pkg.A", "shared": "pkg.B", "late": "pkg.C"} {
-				if got := victim.dir.Owner(key(owner)).Services(); !slices.Contains(got, want) || slices.Contains(got, "evil.Service") {
-					t.Errorf("services of %s: %v", owner, got)
+					return sendMessages(send(l, good.member())...)(st)
 				}
-			}
+				l.listen(t)
+				a, b := serve(t, "pkg.A"), serve(t, "pkg.B")
+				applyPods([]*agent{victim, good}, pod("onlyn2", "n2", a), pod("shared", "n0", b), pod("shared", "n1", b), pod("shared", "n2", b))
+				ms := []peer.Member{victim.member(), l.member(), good.member()}
+				victim.exchange.SetMembers(ms)
+				good.exchange.SetMembers(ms)
+				// The valid records of the other agents come first.
+				victim.await(t, "onlyn2", hasKnowledge(nodecache.Known))
+				victim.await(t, "shared", hasKnowledge(nodecache.Known))
+				close(may)
+				if tc.reason != "" {
+					rig.Until(t, testTimeout, "rejected as "+tc.reason, func() bool { return victim.rejected(t, tc.reason) > 0 })
+				}
+				if tc.shunned {
+					rig.Until(t, testTimeout, "the malicious peer is avoided", func() bool {
+						for _, p := range victim.exchange.Status() {
+							if p.Node == "n1" && p.State == peer.StateBackoff && time.Until(p.Until) > 10*time.Second {
+								return true
+							}
+						}
+						return false
+					})
+				}
+				// The records of the honest agent still come.
+				c := serve(t, "pkg.C")
+				applyPods([]*agent{victim, good}, pod("late", "n2", c))
+				victim.await(t, "late", hasKnowledge(nodecache.Known))
+				for owner, want := range map[string]string{"onlyn2": "pkg.A", "shared": "pkg.B", "late": "pkg.C"} {
+					if got := victim.dir.Owner(key(owner)).Services(); !slices.Contains(got, want) || slices.Contains(got, "evil.Service") {
+						t.Errorf("services of %s: %v", owner, got)
+					}
+				}
+			})
 		})
 	}
 }

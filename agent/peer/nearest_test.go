@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/fingerpost/fingerpost/agent/peer"
+	"github.com/fingerpost/fingerpost/internal/bubble"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -32,7 +33,7 @@ func (a *recordedNetwork) Sync(ctx context.Context, to peer.Member) (peer.Client
 // A new agent receives all records from the nearest of its sources, and then the rest from the
 // other sources.
 func TestNearestPeerIsAskedFirst(t *testing.T) {
-	peer.InBubble(t, func(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
 		w := newMemoryCluster()
 		const nodes = 12
 		for n := range nodes {

@@ -13,6 +13,8 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/peer"
 	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
+	"github.com/fingerpost/fingerpost/internal/bubble"
+	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -54,25 +56,26 @@ func addPorts(st *peerv1.Statement, n uint32) {
 func TestRecordsOfLaterReleasesAreReadAsFarAsTheyAreUnderstood(t *testing.T) {
 	for name, tc := range later {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			a, l := start(t, "n0"), newMaliciousPeer(t, "n1")
-			applyPods([]*agent{a}, pod("new", "n1", serve(t, "pkg.A")), pod("plain", "n1", serve(t, "pkg.A")))
-			l.sync = func(st syncStream) error {
-				changed := forgedStatement(key("new"), "n1")
-				tc.change(changed)
-				return sendMessages(records(l.sign(changed), l.sign(forgedStatement(key("plain"), "n1"))))(st)
-			}
-			l.listen(t)
-			a.exchange.SetMembers([]peer.Member{a.member(), l.member()})
-			a.await(t, "plain", hasKnowledge(nodecache.Known))
-			if tc.reason != "" {
-				eventually(t, "counted", func() bool { return a.rejected(t, tc.reason) == 1 })
-			} else if got := a.dir.Owner(key("new")).Services(); !slices.Equal(got, tc.want) {
-				t.Errorf("services %v, want %v", got, tc.want)
-			}
-			if p := a.awaitConnected(t, "n1"); p.Reason != "" {
-				t.Errorf("the peer is %+v", p)
-			}
+			bubble.Run(t, func(t *testing.T) {
+				a, l := start(t, "n0"), newMaliciousPeer(t, "n1")
+				applyPods([]*agent{a}, pod("new", "n1", serve(t, "pkg.A")), pod("plain", "n1", serve(t, "pkg.A")))
+				l.sync = func(st syncStream) error {
+					changed := forgedStatement(key("new"), "n1")
+					tc.change(changed)
+					return sendMessages(records(l.sign(changed), l.sign(forgedStatement(key("plain"), "n1"))))(st)
+				}
+				l.listen(t)
+				a.exchange.SetMembers([]peer.Member{a.member(), l.member()})
+				a.await(t, "plain", hasKnowledge(nodecache.Known))
+				if tc.reason != "" {
+					rig.Until(t, testTimeout, "counted", func() bool { return a.rejected(t, tc.reason) == 1 })
+				} else if got := a.dir.Owner(key("new")).Services(); !slices.Equal(got, tc.want) {
+					t.Errorf("services %v, want %v", got, tc.want)
+				}
+				if p := a.awaitConnected(t, "n1"); p.Reason != "" {
+					t.Errorf("the peer is %+v", p)
+				}
+			})
 		})
 	}
 }
@@ -80,7 +83,7 @@ func TestRecordsOfLaterReleasesAreReadAsFarAsTheyAreUnderstood(t *testing.T) {
 // awaitConnected returns a peer's status once it is connected, which is only after its first records are applied.
 func (a *agent) awaitConnected(t *testing.T, node string) (status peer.PeerStatus) {
 	t.Helper()
-	eventually(t, node+" is connected", func() bool {
+	rig.Until(t, testTimeout, node+" is connected", func() bool {
 		for _, p := range a.exchange.Status() {
 			if p.Node == node {
 				status = p
@@ -93,20 +96,22 @@ func (a *agent) awaitConnected(t *testing.T, node string) (status peer.PeerStatu
 
 // A port with a state of a later release keeps its known services.
 func TestPortStateOfALaterReleaseTakesNoKnownServiceAway(t *testing.T) {
-	a, l := start(t, "n0"), newMaliciousPeer(t, "n1")
-	applyPods([]*agent{a}, pod("new", "n1", serve(t, "pkg.A")), pod("plain", "n1", serve(t, "pkg.A")))
-	l.sync = func(st syncStream) error {
-		changed := forgedStatement(key("new"), "n1")
-		changed.CollectedMs += 1000
-		changed.Ports[0].State = "connect-rpc"
-		return sendMessages(records(l.sign(forgedStatement(key("new"), "n1"))), records(l.sign(changed), l.sign(forgedStatement(key("plain"), "n1"))))(st)
-	}
-	l.listen(t)
-	a.exchange.SetMembers([]peer.Member{a.member(), l.member()})
-	a.await(t, "plain", hasKnowledge(nodecache.Known))
-	if got := a.dir.Owner(key("new")).Services(); !slices.Equal(got, []string{"evil.Service"}) {
-		t.Errorf("services %v", got)
-	}
+	bubble.Run(t, func(t *testing.T) {
+		a, l := start(t, "n0"), newMaliciousPeer(t, "n1")
+		applyPods([]*agent{a}, pod("new", "n1", serve(t, "pkg.A")), pod("plain", "n1", serve(t, "pkg.A")))
+		l.sync = func(st syncStream) error {
+			changed := forgedStatement(key("new"), "n1")
+			changed.CollectedMs += 1000
+			changed.Ports[0].State = "connect-rpc"
+			return sendMessages(records(l.sign(forgedStatement(key("new"), "n1"))), records(l.sign(changed), l.sign(forgedStatement(key("plain"), "n1"))))(st)
+		}
+		l.listen(t)
+		a.exchange.SetMembers([]peer.Member{a.member(), l.member()})
+		a.await(t, "plain", hasKnowledge(nodecache.Known))
+		if got := a.dir.Owner(key("new")).Services(); !slices.Equal(got, []string{"evil.Service"}) {
+			t.Errorf("services %v", got)
+		}
+	})
 }
 
 // v0.1.0 agents reject a message with an unknown value. They receive all other records, by Fetch and Sync. Agents with
@@ -135,7 +140,7 @@ func TestAgentsOfTheFirstReleaseGetRecordsTheyCanRead(t *testing.T) {
 		}
 	}
 	a.exchange.SetMembers([]peer.Member{a.member(), l.member()})
-	eventually(t, "all records are held", func() bool {
+	rig.Until(t, testTimeout, "all records are held", func() bool {
 		for _, p := range a.exchange.Status() {
 			if p.Node == "n1" {
 				return p.Records == held

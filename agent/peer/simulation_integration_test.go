@@ -6,6 +6,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/fingerpost/fingerpost/internal/bubble"
 )
 
 // The limits that the tests check.
@@ -17,7 +19,7 @@ const (
 
 // simulate runs all phases of a cluster, reports each as it ends, and checks the limits.
 func simulate(t *testing.T, size simSize, report func(simRow)) {
-	InBubble(t, func(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
 		c := newSimCluster(size)
 		pods := 0
 		for _, o := range c.current() {

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 	"unique"
+
+	"github.com/fingerpost/fingerpost/internal/bubble"
 )
 
 // simRow is the cost of one phase of the simulation.
@@ -260,7 +262,7 @@ func simNumber(node string) int {
 
 // The collector and the exchange read the changes of the directory independently.
 func TestNewHostWaitsEvenIfItsCollectorSeesThePodFirst(t *testing.T) {
-	InBubble(t, func(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
 		c := newSimCluster(simSize{nodes: 2, replicas: 1})
 		o, _ := c.newOwner(time.Time{})
 		c.host(o, c.names[1:])

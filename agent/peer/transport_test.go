@@ -7,7 +7,6 @@ import (
 	"net"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -16,6 +15,8 @@ import (
 	"github.com/fingerpost/fingerpost/agent/peer"
 	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
 	"github.com/fingerpost/fingerpost/agent/schedule"
+	"github.com/fingerpost/fingerpost/internal/bubble"
+	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -72,21 +73,23 @@ func TestRemovedKeyIsRefusedAtOnce(t *testing.T) {
 
 // Records from another server that listens on an agent's address are rejected.
 func TestServerWithAnotherKeyIsNotTrusted(t *testing.T) {
-	a := start(t, "n0")
-	l := newMaliciousPeer(t, "n1")
-	l.sync = func(st syncStream) error {
-		t.Error("the other server got a stream")
-		return sendMessages(records(l.sign(forgedStatement(key("a"), "n1"))))(st)
-	}
-	l.listen(t)
-	m := l.member()
-	m.Keys = []peer.Fingerprint{newMaliciousPeer(t, "n1").key()}
-	applyPods([]*agent{a}, pod("a", "n1", serve(t, "pkg.A")))
-	a.exchange.SetMembers([]peer.Member{a.member(), m})
-	eventually(t, "the other server is counted", func() bool { return a.rejected(t, "unknown-key") > 0 })
-	if o := a.dir.Owner(key("a")); o.Info != nil {
-		t.Errorf("owner %+v", o)
-	}
+	bubble.Run(t, func(t *testing.T) {
+		a := start(t, "n0")
+		l := newMaliciousPeer(t, "n1")
+		l.sync = func(st syncStream) error {
+			t.Error("the other server got a stream")
+			return sendMessages(records(l.sign(forgedStatement(key("a"), "n1"))))(st)
+		}
+		l.listen(t)
+		m := l.member()
+		m.Keys = []peer.Fingerprint{newMaliciousPeer(t, "n1").key()}
+		applyPods([]*agent{a}, pod("a", "n1", serve(t, "pkg.A")))
+		a.exchange.SetMembers([]peer.Member{a.member(), m})
+		rig.Until(t, testTimeout, "the other server is counted", func() bool { return a.rejected(t, "unknown-key") > 0 })
+		if o := a.dir.Owner(key("a")); o.Info != nil {
+			t.Errorf("owner %+v", o)
+		}
+	})
 }
 
 // Records from a Fetch are validated like records from a stream.
@@ -110,23 +113,24 @@ func TestForgedAnswersToAFetchChangeNothing(t *testing.T) {
 		}, "too-much"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			a := start(t, "n0")
-			l := newMaliciousPeer(t, "n1")
-			l.fetch = func(context.Context, *peerv1.FetchRequest) (*peerv1.FetchResponse, error) { return tc.fetch(l) }
-			l.sync = sendMessages(&peerv1.SyncResponse{Complete: true})
-			l.listen(t)
-			applyPods([]*agent{a}, pod("a", "n1", serve(t, "pkg.A")), pod("b", "n2", serve(t, "pkg.B")))
-			a.exchange.SetMembers([]peer.Member{a.member(), l.member()})
-			eventually(t, "rejected as "+tc.reason, func() bool {
-				a.exchange.Want(key("a"))
-				return a.rejected(t, tc.reason) > 0
-			})
-			for _, owner := range []string{"a", "b"} {
-				if o := a.dir.Owner(key(owner)); o.Info != nil {
-					t.Errorf("owner %+v", o)
+			bubble.Run(t, func(t *testing.T) {
+				a := start(t, "n0")
+				l := newMaliciousPeer(t, "n1")
+				l.fetch = func(context.Context, *peerv1.FetchRequest) (*peerv1.FetchResponse, error) { return tc.fetch(l) }
+				l.sync = sendMessages(&peerv1.SyncResponse{Complete: true})
+				l.listen(t)
+				applyPods([]*agent{a}, pod("a", "n1", serve(t, "pkg.A")), pod("b", "n2", serve(t, "pkg.B")))
+				a.exchange.SetMembers([]peer.Member{a.member(), l.member()})
+				rig.Until(t, testTimeout, "rejected as "+tc.reason, func() bool {
+					a.exchange.Want(key("a"))
+					return a.rejected(t, tc.reason) > 0
+				})
+				for _, owner := range []string{"a", "b"} {
+					if o := a.dir.Owner(key(owner)); o.Info != nil {
+						t.Errorf("owner %+v", o)
+					}
 				}
-			}
+			})
 		})
 	}
 }
@@ -214,7 +218,7 @@ func (l *pipeListener) Addr() net.Addr { return &net.UnixAddr{Name: "pipe"} }
 // istio#57064, gateway#1746: half-open connections stayed for days. Here both sides close them
 // in less than a minute.
 func TestHalfOpenConnectionIsClosedWithinAMinute(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
 		w := &freezableNetwork{l: &pipeListener{conns: make(chan net.Conn), closed: make(chan struct{})}, cut: make(chan struct{})}
 		ctx, cancel := context.WithCancel(context.Background())
 		var running sync.WaitGroup
@@ -282,7 +286,7 @@ func TestUnauthenticatedConnectionsAreLimited(t *testing.T) {
 		}
 		defer c.Close()
 	}
-	eventually(t, "the others are closed", func() bool { return a.rejected(t, "too-many-connections") == 100-8 })
+	rig.Until(t, testTimeout, "the others are closed", func() bool { return a.rejected(t, "too-many-connections") == 100-8 })
 	c, err := grpc.NewClient("passthrough:///"+a.address.String(),
 		grpc.WithTransportCredentials(credentials.NewTLS(&tls.Config{Certificates: l.config.Certificates, InsecureSkipVerify: true})),
 		grpc.WithContextDialer(func(ctx context.Context, to string) (net.Conn, error) {

@@ -11,6 +11,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/collect"
 	"github.com/fingerpost/fingerpost/agent/peer"
 	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
+	"github.com/fingerpost/fingerpost/internal/bubble"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -19,7 +20,7 @@ var address = netip.MustParseAddrPort("192.0.2.1:50051")
 // Sixty agents start together. Each has streams from four others, and soon has the records of
 // all owners without a Fetch.
 func TestAllAgentsLearnFromAFew(t *testing.T) {
-	peer.InBubble(t, func(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
 		w := newMemoryCluster()
 		const nodes, owners = 60, 100
 		for n := range nodes {
@@ -96,7 +97,7 @@ func counter(t *testing.T, a *memoryAgent, name string) float64 {
 
 // An unresponsive peer delays a caller by one second, and is then put into backoff.
 func TestPeerThatDoesNotAnswerDelaysByASecond(t *testing.T) {
-	peer.InBubble(t, func(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
 		w := newMemoryCluster()
 		for n := range 3 {
 			w.add(t, fmt.Sprint("n", n))
@@ -143,7 +144,7 @@ func TestPeerThatDoesNotAnswerDelaysByASecond(t *testing.T) {
 
 // Owners that are wanted at the same time share one Fetch per responsible agent, up to the request limit.
 func TestSimultaneousWantsShareOneFetch(t *testing.T) {
-	peer.InBubble(t, func(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
 		w := newMemoryCluster()
 		for n := range 3 {
 			w.add(t, fmt.Sprint("n", n))
@@ -170,7 +171,7 @@ func TestSimultaneousWantsShareOneFetch(t *testing.T) {
 
 // An agent that gets no records sends no more fetches than its rate limit allows.
 func TestFetchesStayWithinTheirBudget(t *testing.T) {
-	peer.InBubble(t, func(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
 		w := newMemoryCluster()
 		const nodes = 40
 		for n := range nodes {
@@ -192,7 +193,7 @@ func TestFetchesStayWithinTheirBudget(t *testing.T) {
 
 // An agent's readiness waits for owners that other agents collect, unless the responsible agent is unreachable.
 func TestFirstAttemptOfAnOwnerElsewhereIsAnAttemptToLearnIt(t *testing.T) {
-	peer.InBubble(t, func(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
 		w := newMemoryCluster()
 		for n := range 3 {
 			w.add(t, fmt.Sprint("n", n))
@@ -221,7 +222,7 @@ func TestFirstAttemptOfAnOwnerElsewhereIsAnAttemptToLearnIt(t *testing.T) {
 // When the pods on the collector's node are gone, the responsible agent re-signs the record, so a new agent learns the
 // services without collecting.
 func TestNewAgentLearnsWhatARemovedNodeCollected(t *testing.T) {
-	peer.InBubble(t, func(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
 		w := newMemoryCluster()
 		for n := range 4 {
 			w.add(t, fmt.Sprint("n", n))
@@ -262,7 +263,7 @@ func TestNewAgentLearnsWhatARemovedNodeCollected(t *testing.T) {
 
 // A restarted agent has a new key. It re-signs the results from its checkpoint, so no agent has to collect.
 func TestRestartedAgentSignsAnewWhatItKnows(t *testing.T) {
-	peer.InBubble(t, func(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
 		w := newMemoryCluster()
 		for n := range 3 {
 			w.add(t, fmt.Sprint("n", n))
@@ -296,7 +297,7 @@ func TestRestartedAgentSignsAnewWhatItKnows(t *testing.T) {
 
 // An agent whose watch lags keeps records that arrive before their pod.
 func TestRecordThatComesBeforeThePodIsNotLost(t *testing.T) {
-	peer.InBubble(t, func(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
 		w := newMemoryCluster()
 		for n := range 3 {
 			w.add(t, fmt.Sprint("n", n))
@@ -321,7 +322,7 @@ func TestRecordThatComesBeforeThePodIsNotLost(t *testing.T) {
 
 // Agents exchange failures too: no other agent collects the owner, and each knows the reason.
 func TestFailureOfTheCollectorIsKnownToAll(t *testing.T) {
-	peer.InBubble(t, func(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
 		w := newMemoryCluster()
 		for n := range 3 {
 			w.add(t, fmt.Sprint("n", n)).takes = time.Hour
@@ -355,7 +356,7 @@ func TestFailureOfTheCollectorIsKnownToAll(t *testing.T) {
 
 // Pods with new images have their own responsible agent, chosen among the nodes that run such a pod.
 func TestPodsOfOtherImagesAreAskedOnTheirNode(t *testing.T) {
-	peer.InBubble(t, func(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
 		w := newMemoryCluster()
 		for n := range 4 {
 			w.add(t, fmt.Sprint("n", n))
@@ -423,7 +424,7 @@ func TestPodsOfOtherImagesAreAskedOnTheirNode(t *testing.T) {
 // istio#57809: thousands of peers return at the same time. Their requests stay within the rate
 // limit, and each peer gets its share.
 func TestPeersThatAskTooOftenAreRefused(t *testing.T) {
-	peer.InBubble(t, func(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
 		w := newMemoryCluster()
 		x := w.add(t, "n0").exchange
 		w.setMembers()

@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/fingerpost/fingerpost/bpf/redirect"
+	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -138,10 +139,10 @@ func TestProgramsOfAnOlderAgentAtTheRootAreReplaced(t *testing.T) {
 			}
 		})
 	}()
-	until(t, "the first call", func() bool { return calls.Load() > 0 })
+	rig.Until(t, soon, "the first call", func() bool { return calls.Load() > 0 })
 	r := n.open()
 	before := calls.Load()
-	until(t, "calls after the upgrade", func() bool { return calls.Load() > before+10 })
+	rig.Until(t, soon, "calls after the upgrade", func() bool { return calls.Load() > before+10 })
 	close(stop)
 	if err := <-done; err != nil {
 		t.Error(err)
@@ -221,7 +222,7 @@ func TestConnectionsToRemovedDestinationsAreReset(t *testing.T) {
 	gone.lives()
 	reset()
 	for _, s := range []*stream{gone, gone6} {
-		until(t, "a reset connection", func() bool {
+		rig.Until(t, soon, "a reset connection", func() bool {
 			_, err := fmt.Fprintln(s, "hello")
 			if err == nil {
 				_, err = s.Read(make([]byte, 64))
@@ -232,7 +233,7 @@ func TestConnectionsToRemovedDestinationsAreReset(t *testing.T) {
 	unready.lives()
 	there.lives()
 	// The sidecar must notice the reset too, or its end stays open.
-	until(t, "the end of the sidecar's socket", func() bool {
+	rig.Until(t, soon, "the end of the sidecar's socket", func() bool {
 		var table []byte
 		p.do(func() (err error) { table, err = os.ReadFile("/proc/thread-self/net/tcp"); return err })
 		return !slices.ContainsFunc(sockets, func(s string) bool { return strings.Contains(string(table), s) })

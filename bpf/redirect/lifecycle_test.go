@@ -20,6 +20,7 @@ import (
 	"github.com/cilium/ebpf/link"
 
 	"github.com/fingerpost/fingerpost/bpf/redirect"
+	"github.com/fingerpost/fingerpost/internal/rig"
 )
 
 // attached checks that each program is attached n times to the cgroup.
@@ -31,7 +32,7 @@ func (n *node) attached(times int) {
 	}
 	for name, at := range redirect.Programs() {
 		// The kernel detaches closed links with a delay.
-		until(n.t, fmt.Sprintf("%s is attached %d times", name, times), func() bool {
+		rig.Until(n.t, soon, fmt.Sprintf("%s is attached %d times", name, times), func() bool {
 			dir, err := os.Open(n.options.Cgroup)
 			if err != nil {
 				n.t.Fatal(err)
@@ -199,10 +200,10 @@ func TestUpgradeThatChangesMaps(t *testing.T) {
 					}
 				})
 			}()
-			until(t, "the first call", func() bool { return calls.Load() > 0 })
+			rig.Until(t, soon, "the first call", func() bool { return calls.Load() > 0 })
 			r := n.open()
 			before := calls.Load()
-			until(t, "calls after the upgrade", func() bool { return calls.Load() > before+10 })
+			rig.Until(t, soon, "calls after the upgrade", func() bool { return calls.Load() > before+10 })
 			close(stop)
 			if err := <-done; err != nil {
 				t.Error(err)
@@ -303,7 +304,7 @@ func TestCgroupIsRecreated(t *testing.T) {
 	for name, wait := range map[string]func(n *node, l link.Link){
 		"at once": func(*node, link.Link) {},
 		"after it was noticed": func(n *node, l link.Link) {
-			until(n.t, "the link is severed", func() bool {
+			rig.Until(n.t, soon, "the link is severed", func() bool {
 				info, err := l.Info()
 				return err == nil && info.Cgroup() != nil && info.Cgroup().CgroupId == 0
 			})

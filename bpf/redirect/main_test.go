@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/fingerpost/fingerpost/bpf/redirect"
+	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -171,7 +172,7 @@ func (n *node) pod(addrs ...string) *pod {
 		p.Claim(n.t, a)
 	}
 	for _, a := range addrs { // an IPv6 address is usable after a moment
-		until(n.t, "the route to "+a, func() bool {
+		rig.Until(n.t, soon, "the route to "+a, func() bool {
 			routes, err := p.RouteGet(netip.MustParseAddr(a).AsSlice())
 			return err == nil && len(routes) == 1 && routes[0].Type == unix.RTN_LOCAL
 		})
@@ -372,14 +373,4 @@ func onThread(f func() error) error {
 		done <- f()
 	}()
 	return <-done
-}
-
-// until waits for a condition.
-func until(t testing.TB, what string, f func() bool) {
-	t.Helper()
-	for end := time.Now().Add(soon); !f(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("not within %s: %s", soon, what)
-		}
-	}
 }

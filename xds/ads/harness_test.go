@@ -3,7 +3,6 @@ package ads_test
 import (
 	"context"
 	"fmt"
-	"net"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -21,6 +20,8 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/fingerpost/fingerpost/internal/bubble"
+	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads"
 	"github.com/fingerpost/fingerpost/xds/client"
@@ -38,11 +39,12 @@ const (
 // patience is the overall test timeout. No test makes timing assertions against it.
 const patience = time.Minute
 
-// testServer is a server on a unix socket.
+// testServer is a server on a unix socket, which is in memory within [bubble.Run].
 type testServer struct {
 	t      testing.TB
 	server *ads.Server
 	path   string
+	dialer grpc.DialOption
 	conn   *grpc.ClientConn
 	ctx    context.Context
 }
@@ -50,14 +52,15 @@ type testServer struct {
 func newTestServer(t testing.TB, opts ads.Options, server ...grpc.ServerOption) *testServer {
 	t.Helper()
 	w := &testServer{t: t, server: ads.New(opts), path: filepath.Join(t.TempDir(), "ads.sock")}
-	l, err := net.Listen("unix", w.path)
+	l, err := bubble.Listen("unix", w.path)
 	if err != nil {
 		t.Fatal(err)
 	}
 	g := ads.NewGRPCServer(w.server, server...)
 	served := make(chan struct{})
 	go func() { defer close(served); _ = g.Serve(l) }()
-	if w.conn, err = client.Dial(w.path); err != nil {
+	w.dialer = grpc.WithContextDialer(bubble.Dialer(l))
+	if w.conn, err = client.Dial(w.path, w.dialer); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
@@ -178,18 +181,11 @@ func (s *stream) endError() error {
 	}
 }
 
-// waitFor polls until a condition holds.
+// waitFor waits until a condition holds.
 func (w *testServer) waitFor(what string, ok func() bool) {
 	w.t.Helper()
-	tick := time.NewTicker(time.Millisecond)
-	defer tick.Stop()
-	for !ok() {
-		select {
-		case <-tick.C:
-		case <-w.ctx.Done():
-			w.t.Fatalf("never came true: %s", what)
-		}
-	}
+	bubble.Settle()
+	rig.Until(w.t, patience, what, ok)
 }
 
 func in(scope xds.Scope, r *xds.Resource) *xds.Resource {

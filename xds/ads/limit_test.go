@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/fingerpost/fingerpost/internal/bubble"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads"
 	"github.com/fingerpost/fingerpost/xds/client"
@@ -25,7 +26,7 @@ func TestLargestClientIsDisconnectedIfAllTogetherUseTooMuch(t *testing.T) {
 	f := w.connectRaw([]string{"A"})
 	ask := func(pod string, mebibytes int) error {
 		t.Helper()
-		conn, err := client.Dial(w.path)
+		conn, err := client.Dial(w.path, w.dialer)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -89,7 +90,7 @@ func TestUnauthenticatedClientsOfOneNetworkShareALimit(t *testing.T) {
 		who.Network = network
 		k.setCaller(who)
 		for i := 0; i < ids; i += 1000 { // streams of one connection
-			conn, err := client.Dial(w.path)
+			conn, err := client.Dial(w.path, w.dialer)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -122,7 +123,7 @@ func TestUnauthenticatedClientsOfOneNetworkShareALimit(t *testing.T) {
 // rawDelta opens a stream on a new connection. It never replies to responses.
 func (w *testServer) rawDelta() discovery.AggregatedDiscoveryService_DeltaAggregatedResourcesClient {
 	w.t.Helper()
-	conn, err := client.Dial(w.path)
+	conn, err := client.Dial(w.path, w.dialer)
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -266,7 +267,7 @@ func TestNodeThatIsTooLargeIsRefused(t *testing.T) {
 func TestThousandStreamsOfOneClientAreTooMany(t *testing.T) {
 	w := newReadyServer(t, cluster("A", 1), cla("A", 1))
 	f := w.connectRaw([]string{"A"})
-	conn, err := client.Dial(w.path)
+	conn, err := client.Dial(w.path, w.dialer)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -295,45 +296,47 @@ func TestThousandStreamsOfOneClientAreTooMany(t *testing.T) {
 }
 
 func TestSlowClientIsShownAsSlow(t *testing.T) {
-	reg := prometheus.NewRegistry()
-	w := newTestServer(t, ads.Options{Grace: 20 * time.Millisecond, Registerer: reg})
-	w.server.SetReady()
-	names := numberedNames(3000)
-	for _, n := range names {
-		w.set(cluster(n, 1), cla(n, 1))
-	}
-	state := func(id string) string {
-		for _, c := range w.server.Clients() {
-			if c.ID == id {
-				return c.State
-			}
+	bubble.Run(t, func(t *testing.T) {
+		reg := prometheus.NewRegistry()
+		w := newTestServer(t, ads.Options{Grace: 20 * time.Millisecond, Registerer: reg})
+		w.server.SetReady()
+		names := numberedNames(3000)
+		for _, n := range names {
+			w.set(cluster(n, 1), cla(n, 1))
 		}
-		return "not connected"
-	}
-	f := w.connectRaw(names)
-	s := w.connect(client.Options{Delta: true, Node: &corev3.Node{Id: "prod/silent"}, Reply: ignoring(cds)})
-	s.subscribe(cds)
-	s.next()
-	w.waitFor("shown as silent", func() bool { return strings.Contains(state("prod/silent"), "has not acknowledged cds for") })
-	if n := metric(t, reg, "fingerpost_ads_slow_streams", ""); n != 1 {
-		t.Errorf("%v streams count as slow", n)
-	}
-	if err := s.Ack(cds, ""); err != nil {
-		t.Fatal(err)
-	}
-	w.waitFor("shown as well", func() bool { return state("prod/silent") == "" })
+		state := func(id string) string {
+			for _, c := range w.server.Clients() {
+				if c.ID == id {
+					return c.State
+				}
+			}
+			return "not connected"
+		}
+		f := w.connectRaw(names)
+		s := w.connect(client.Options{Delta: true, Node: &corev3.Node{Id: "prod/silent"}, Reply: ignoring(cds)})
+		s.subscribe(cds)
+		s.next()
+		w.waitFor("shown as silent", func() bool { return strings.Contains(state("prod/silent"), "has not acknowledged cds for") })
+		if n := metric(t, reg, "fingerpost_ads_slow_streams", ""); n != 1 {
+			t.Errorf("%v streams count as slow", n)
+		}
+		if err := s.Ack(cds, ""); err != nil {
+			t.Fatal(err)
+		}
+		w.waitFor("shown as well", func() bool { return state("prod/silent") == "" })
 
-	// This client does not read. Responses that gRPC has buffered for it are shown as unacknowledged.
-	stuck := w.rawDelta()
-	_ = stuck.Send(&discovery.DeltaDiscoveryRequest{TypeUrl: cds.URL(), Node: &corev3.Node{Id: "prod/stuck"}})
-	_ = stuck.Send(&discovery.DeltaDiscoveryRequest{TypeUrl: eds.URL(), ResourceNamesSubscribe: names})
-	w.waitFor("shown as stuck", func() bool {
-		return strings.Contains(state("prod/stuck"), "not reading: ") || strings.Contains(state("prod/stuck"), "has not acknowledged")
+		// This client does not read. Responses that gRPC has buffered for it are shown as unacknowledged.
+		stuck := w.rawDelta()
+		_ = stuck.Send(&discovery.DeltaDiscoveryRequest{TypeUrl: cds.URL(), Node: &corev3.Node{Id: "prod/stuck"}})
+		_ = stuck.Send(&discovery.DeltaDiscoveryRequest{TypeUrl: eds.URL(), ResourceNamesSubscribe: names})
+		w.waitFor("shown as stuck", func() bool {
+			return strings.Contains(state("prod/stuck"), "not reading: ") || strings.Contains(state("prod/stuck"), "has not acknowledged")
+		})
+		w.expectUpdates(f, names[7], 2)
+		if got := state("prod/a-1"); got != "" {
+			t.Fatalf("another client is shown as %q", got)
+		}
 	})
-	w.expectUpdates(f, names[7], 2)
-	if got := state("prod/a-1"); got != "" {
-		t.Fatalf("another client is shown as %q", got)
-	}
 }
 
 // cilium#44543: a lost acknowledgement blocked the updater for hours.

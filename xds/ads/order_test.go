@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/fingerpost/fingerpost/internal/bubble"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads"
 	"github.com/fingerpost/fingerpost/xds/client"
@@ -410,40 +411,42 @@ func TestRouteWaitsAtMostTheGraceForACLAThatIsNotRequested(t *testing.T) {
 // A reconnecting client's routes may reference a cluster that has since been removed. The client must keep the cluster
 // until it accepts new routes, regardless of the order of its requests.
 func TestRemovalAfterReconnectWaitsForTheOtherTypesFirstRequests(t *testing.T) {
-	w := newServerWithGrace(t, time.Hour, cluster("B", 1), cla("B", 1), listener("L", 1), route("R", 2))
-	s := w.connect(client.Options{Delta: true, Memory: memoryOf("", cluster("A", 1), cla("A", 1), listener("L", 1), route("R", 1)), Reply: ignoring(rds)})
-	s.subscribe(cds)
-	w.waitFor("the request has come", func() bool { return len(w.server.Clients()) == 1 })
-	s.subscribe(eds, "A")
-	s.subscribe(lds)
-	s.subscribe(rds, "R")
-	s.expect(cds, "B")
-	s.subscribe(eds, "B")
-	got := []string{}
-	for range 3 {
-		r := s.next()
-		if len(r.Removed) > 0 && r.Type == cds {
-			t.Fatalf("removed %q before the route was accepted", r.Removed)
-		}
-		got = append(got, r.Type.String())
-		if r.Type == rds {
-			break
-		}
-	}
-	if got[len(got)-1] != "rds" {
-		t.Fatalf("no route: %q", got)
-	}
-	if err := s.Ack(rds, ""); err != nil {
-		t.Fatal(err)
-	}
-	for {
-		if r := s.next(); r.Type == cds {
-			if len(r.Removed) != 1 || r.Removed[0] != "A" {
-				t.Fatalf("got %q and %q", r.Names(), r.Removed)
+	bubble.Run(t, func(t *testing.T) {
+		w := newServerWithGrace(t, time.Hour, cluster("B", 1), cla("B", 1), listener("L", 1), route("R", 2))
+		s := w.connect(client.Options{Delta: true, Memory: memoryOf("", cluster("A", 1), cla("A", 1), listener("L", 1), route("R", 1)), Reply: ignoring(rds)})
+		s.subscribe(cds)
+		w.waitFor("the request has come", func() bool { return len(w.server.Clients()) == 1 })
+		s.subscribe(eds, "A")
+		s.subscribe(lds)
+		s.subscribe(rds, "R")
+		s.expect(cds, "B")
+		s.subscribe(eds, "B")
+		got := []string{}
+		for range 3 {
+			r := s.next()
+			if len(r.Removed) > 0 && r.Type == cds {
+				t.Fatalf("removed %q before the route was accepted", r.Removed)
 			}
-			return
+			got = append(got, r.Type.String())
+			if r.Type == rds {
+				break
+			}
 		}
-	}
+		if got[len(got)-1] != "rds" {
+			t.Fatalf("no route: %q", got)
+		}
+		if err := s.Ack(rds, ""); err != nil {
+			t.Fatal(err)
+		}
+		for {
+			if r := s.next(); r.Type == cds {
+				if len(r.Removed) != 1 || r.Removed[0] != "A" {
+					t.Fatalf("got %q and %q", r.Names(), r.Removed)
+				}
+				return
+			}
+		}
+	})
 }
 
 func TestRemovalAfterReconnectOfAClientThatAsksForClustersOnlyIsNotLost(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/fingerpost/fingerpost/internal/bubble"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads"
 	"github.com/fingerpost/fingerpost/xds/client"
@@ -32,40 +33,44 @@ func memoryOf(version string, rs ...*xds.Resource) client.Memory {
 }
 
 func TestRequestsWaitUntilTheServerIsReady(t *testing.T) {
-	for _, delta := range []bool{true, false} {
-		w := newTestServer(t, ads.Options{})
-		w.set(cluster("A", 1))
-		s := w.connect(client.Options{Delta: delta})
-		s.subscribe(cds)
-		w.waitFor("the request has come", func() bool { return len(w.server.Clients()) == 1 })
-		w.set(cluster("B", 1))
-		select {
-		case r := <-s.Responses():
-			t.Fatalf("answered before SetReady: %v", r.Names())
-		default:
+	bubble.Run(t, func(t *testing.T) {
+		for _, delta := range []bool{true, false} {
+			w := newTestServer(t, ads.Options{})
+			w.set(cluster("A", 1))
+			s := w.connect(client.Options{Delta: delta})
+			s.subscribe(cds)
+			w.waitFor("the request has come", func() bool { return len(w.server.Clients()) == 1 })
+			w.set(cluster("B", 1))
+			select {
+			case r := <-s.Responses():
+				t.Fatalf("answered before SetReady: %v", r.Names())
+			default:
+			}
+			if sent := w.server.Clients()[0].Types["cds"].Sent; sent != "" {
+				t.Fatalf("sent %q before SetReady", sent)
+			}
+			w.server.SetReady()
+			s.expect(cds, "A", "B")
 		}
-		if sent := w.server.Clients()[0].Types["cds"].Sent; sent != "" {
-			t.Fatalf("sent %q before SetReady", sent)
-		}
-		w.server.SetReady()
-		s.expect(cds, "A", "B")
-	}
+	})
 }
 
 // While the agent starts, resources change several times until they are complete.
 func TestNothingIsSentIfTheResourceBecomesWhatTheClientHas(t *testing.T) {
-	w := newTestServer(t, ads.Options{})
-	w.set(route("A", 1), route("B", 1))
-	s := w.connect(client.Options{Delta: true, Memory: memoryOf("v", route("A", 3), route("B", 3), route("C", 3))})
-	s.subscribe(rds, "A", "B", "C")
-	w.waitFor("the request has come", func() bool { return len(w.server.Clients()) == 1 })
-	w.set(route("A", 2), route("B", 3), route("C", 2))
-	w.set(route("A", 3), route("B", 2), route("C", 3))
-	w.server.SetReady()
-	s.expect(rds, "B")
-	s.expectNothing()
-	w.set(route("B", 3)) // a sent version replaces the one from the earlier stream
-	s.expect(rds, "B")
+	bubble.Run(t, func(t *testing.T) {
+		w := newTestServer(t, ads.Options{})
+		w.set(route("A", 1), route("B", 1))
+		s := w.connect(client.Options{Delta: true, Memory: memoryOf("v", route("A", 3), route("B", 3), route("C", 3))})
+		s.subscribe(rds, "A", "B", "C")
+		w.waitFor("the request has come", func() bool { return len(w.server.Clients()) == 1 })
+		w.set(route("A", 2), route("B", 3), route("C", 2))
+		w.set(route("A", 3), route("B", 2), route("C", 3))
+		w.server.SetReady()
+		s.expect(rds, "B")
+		s.expectNothing()
+		w.set(route("B", 3)) // a sent version replaces the one from the earlier stream
+		s.expect(rds, "B")
+	})
 }
 
 func TestStreamsEndAfterTheHoldLimitIfTheServerIsNotReady(t *testing.T) {
@@ -124,35 +129,37 @@ func TestReconnectShowsTheAcceptedVersions(t *testing.T) {
 	before, after := []*xds.Resource{cluster("A", 1), cluster("B", 1)}, []*xds.Resource{cluster("A", 2), cluster("B", 1)}
 	for _, delta := range []bool{true, false} {
 		t.Run(fmt.Sprint("delta ", delta), func(t *testing.T) {
-			first := newReadyServer(t, before...)
-			s := first.connect(client.Options{Delta: delta})
-			s.subscribe(cds)
-			version := s.next().Version
-			s.expectNothing()
+			bubble.Run(t, func(t *testing.T) {
+				first := newReadyServer(t, before...)
+				s := first.connect(client.Options{Delta: delta})
+				s.subscribe(cds)
+				version := s.next().Version
+				s.expectNothing()
 
-			var errs atomic.Value
-			w := newTestServer(t, ads.Options{Refused: func(r ads.Refusal) { errs.Store(r.Accepted) }})
-			w.set(after...)
-			s = w.connect(client.Options{Delta: delta, Memory: memoryOf(version, before...), Reply: func(client.Response) client.Reply {
-				return client.Reply{Nack: "A is bad"}
-			}})
-			s.subscribe(cds)
-			acked := func() bool { c := w.server.Clients(); return len(c) == 1 && c[0].Types["cds"].Acked == version }
-			w.waitFor("the client is shown with its version", acked)
-			w.server.SetReady()
-			s.next()
-			w.waitFor("it refuses", func() bool { return errs.Load() != nil })
-			if got := errs.Load(); got != version || !acked() {
-				t.Errorf("a client that refuses goes on with %q, want %q", got, version)
-			}
-			all, _ := w.server.Inventories(func(*corev3.Node) bool { return true }, 10)
-			want := before[0].Version
-			if !delta {
-				want = "" // a SotW client sends one version for all resources
-			}
-			if a := all[0].Items[0]; a.Name != "A" || a.Accepted != want {
-				t.Errorf("it has %s in version %q, want %q", a.Name, a.Accepted, want)
-			}
+				var errs atomic.Value
+				w := newTestServer(t, ads.Options{Refused: func(r ads.Refusal) { errs.Store(r.Accepted) }})
+				w.set(after...)
+				s = w.connect(client.Options{Delta: delta, Memory: memoryOf(version, before...), Reply: func(client.Response) client.Reply {
+					return client.Reply{Nack: "A is bad"}
+				}})
+				s.subscribe(cds)
+				acked := func() bool { c := w.server.Clients(); return len(c) == 1 && c[0].Types["cds"].Acked == version }
+				w.waitFor("the client is shown with its version", acked)
+				w.server.SetReady()
+				s.next()
+				w.waitFor("it refuses", func() bool { return errs.Load() != nil })
+				if got := errs.Load(); got != version || !acked() {
+					t.Errorf("a client that refuses goes on with %q, want %q", got, version)
+				}
+				all, _ := w.server.Inventories(func(*corev3.Node) bool { return true }, 10)
+				want := before[0].Version
+				if !delta {
+					want = "" // a SotW client sends one version for all resources
+				}
+				if a := all[0].Items[0]; a.Name != "A" || a.Accepted != want {
+					t.Errorf("it has %s in version %q, want %q", a.Name, a.Accepted, want)
+				}
+			})
 		})
 	}
 }
@@ -227,59 +234,65 @@ func (w *testServer) heldStreams(typ xds.Type) int {
 }
 
 func TestSotWClientWithAVersionWaitsForCompleteness(t *testing.T) {
-	for _, typ := range []xds.Type{cds, eds, lds, rds} {
-		w := newTestServer(t, ads.Options{})
-		w.setCompleteness(xds.Shared, xds.Pending)
-		w.server.SetReady()
-		w.set(of(typ, "A", 1))
-		holder := w.connect(client.Options{Memory: memoryOf("v1", of(typ, "A", 1), of(typ, "B", 1))})
-		holder.subscribe(typ, "A", "B")
-		w.waitFor("the holder has asked", func() bool { return w.heldStreams(typ) == 1 })
-		fresh := w.sotw()
-		fresh.subscribe(typ, "A", "B")
-		fresh.expect(typ, "A")
-		if w.heldStreams(typ) != 1 {
-			t.Fatalf("%s: the client was answered before the resources were complete", typ)
+	bubble.Run(t, func(t *testing.T) {
+		for _, typ := range []xds.Type{cds, eds, lds, rds} {
+			w := newTestServer(t, ads.Options{})
+			w.setCompleteness(xds.Shared, xds.Pending)
+			w.server.SetReady()
+			w.set(of(typ, "A", 1))
+			holder := w.connect(client.Options{Memory: memoryOf("v1", of(typ, "A", 1), of(typ, "B", 1))})
+			holder.subscribe(typ, "A", "B")
+			w.waitFor("the holder has asked", func() bool { return w.heldStreams(typ) == 1 })
+			fresh := w.sotw()
+			fresh.subscribe(typ, "A", "B")
+			fresh.expect(typ, "A")
+			if w.heldStreams(typ) != 1 {
+				t.Fatalf("%s: the client was answered before the resources were complete", typ)
+			}
+			w.setCompleteness(xds.Shared, xds.Failed)
+			holder.expect(typ, "A")
 		}
-		w.setCompleteness(xds.Shared, xds.Failed)
-		holder.expect(typ, "A")
-	}
+	})
 }
 
 func TestSotWClientIsAnsweredIfNothingCanBeMissing(t *testing.T) {
-	for _, typ := range []xds.Type{cds, eds, lds, rds} {
-		w := newTestServer(t, ads.Options{})
-		w.setCompleteness(xds.Shared, xds.Pending)
-		w.server.SetReady()
-		w.set(of(typ, "A", 1))
-		holder := w.connect(client.Options{Memory: memoryOf("v1", of(typ, "A", 1), of(typ, "B", 1))})
-		holder.subscribe(typ, "A", "B")
-		w.waitFor("the holder has asked", func() bool { return w.heldStreams(typ) == 1 })
-		w.set(of(typ, "B", 1))
-		holder.expect(typ, "A", "B")
-	}
+	bubble.Run(t, func(t *testing.T) {
+		for _, typ := range []xds.Type{cds, eds, lds, rds} {
+			w := newTestServer(t, ads.Options{})
+			w.setCompleteness(xds.Shared, xds.Pending)
+			w.server.SetReady()
+			w.set(of(typ, "A", 1))
+			holder := w.connect(client.Options{Memory: memoryOf("v1", of(typ, "A", 1), of(typ, "B", 1))})
+			holder.subscribe(typ, "A", "B")
+			w.waitFor("the holder has asked", func() bool { return w.heldStreams(typ) == 1 })
+			w.set(of(typ, "B", 1))
+			holder.expect(typ, "A", "B")
+		}
+	})
 }
 
 func TestSotWClientWithTheSameResourcesNeedNotWait(t *testing.T) {
-	w := newReadyServer(t, cluster("A", 1), cla("A", 1))
-	first := w.sotw()
-	first.subscribe(cds)
-	first.expect(cds, "A")
-	first.subscribe(eds, "A")
-	first.expect(eds, "A")
-	w.setCompleteness(xds.Shared, xds.Pending)
-	same := w.connect(client.Options{Memory: first.Memory()})
-	same.subscribe(cds)
-	same.subscribe(eds, "A")
-	same.expect(eds, "A")
-	same.expectNothing()
-	// Equal clusters do not mean that a missing CLA does not exist.
-	more := w.connect(client.Options{Memory: first.Memory()})
-	more.subscribe(cds)
-	more.subscribe(eds, "A", "B")
-	w.waitFor("the client has asked", func() bool { return w.heldStreams(eds) == 1 })
-	w.setCompleteness(xds.Shared, xds.Complete)
-	more.expect(eds, "A")
+	bubble.Run(t, func(t *testing.T) {
+		w := newReadyServer(t, cluster("A", 1), cla("A", 1))
+		first := w.sotw()
+		first.subscribe(cds)
+		first.expect(cds, "A")
+		first.subscribe(eds, "A")
+		first.expect(eds, "A")
+		w.setCompleteness(xds.Shared, xds.Pending)
+		same := w.connect(client.Options{Memory: first.Memory()})
+		same.subscribe(cds)
+		same.subscribe(eds, "A")
+		same.expect(eds, "A")
+		same.expectNothing()
+		// Equal clusters do not mean that a missing CLA does not exist.
+		more := w.connect(client.Options{Memory: first.Memory()})
+		more.subscribe(cds)
+		more.subscribe(eds, "A", "B")
+		w.waitFor("the client has asked", func() bool { return w.heldStreams(eds) == 1 })
+		w.setCompleteness(xds.Shared, xds.Complete)
+		more.expect(eds, "A")
+	})
 }
 
 func TestSotWClientThatWaitsTooLongIsClosed(t *testing.T) {

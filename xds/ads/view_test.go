@@ -5,6 +5,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/fingerpost/fingerpost/internal/bubble"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads"
 	"github.com/fingerpost/fingerpost/xds/client"
@@ -88,31 +89,33 @@ func newStartingOnDemandServer(t *testing.T, wanted ...string) (*testServer, *fa
 }
 
 func TestClientOnDemandGetsTheClustersThatItRequests(t *testing.T) {
-	w, a := newOnDemandServer(t)
-	w.set(in(nsScope, cluster("A", 1)), in(nsScope, cla("A", 1)), in(nsScope, cluster("B", 1)), cluster("tracing", 1), listener("egress", 1))
-	s := w.delta()
-	s.subscribe(cds)
-	s.expect(cds, "tracing")
-	s.subscribe(lds)
-	s.expect(lds, "egress")
-	w.set(in(nsScope, cluster("B", 2)))
-	s.expectNothing()
-	s.subscribe(cds, "A")
-	s.expect(cds, "A")
-	s.subscribe(eds, "A")
-	s.expect(eds, "A")
-	w.set(in(nsScope, cla("A", 2)))
-	s.expect(eds, "A")
-	all := w.sotw()
-	all.subscribe(cds)
-	all.expect(cds, "A", "B", "tracing")
-	if cs := w.server.Clients(); len(cs) != 2 || cs[0].Clusters == cs[1].Clusters {
-		t.Errorf("clients: %+v", cs)
-	}
-	s.unsubscribe(cds, "A")
-	w.waitFor("dropped", func() (ok bool) { a.read(func() { ok = slices.Equal(a.dropped, []string{"A"}) }); return })
-	s.Close()
-	w.waitFor("closed", func() (ok bool) { a.read(func() { ok = a.closed }); return })
+	bubble.Run(t, func(t *testing.T) {
+		w, a := newOnDemandServer(t)
+		w.set(in(nsScope, cluster("A", 1)), in(nsScope, cla("A", 1)), in(nsScope, cluster("B", 1)), cluster("tracing", 1), listener("egress", 1))
+		s := w.delta()
+		s.subscribe(cds)
+		s.expect(cds, "tracing")
+		s.subscribe(lds)
+		s.expect(lds, "egress")
+		w.set(in(nsScope, cluster("B", 2)))
+		s.expectNothing()
+		s.subscribe(cds, "A")
+		s.expect(cds, "A")
+		s.subscribe(eds, "A")
+		s.expect(eds, "A")
+		w.set(in(nsScope, cla("A", 2)))
+		s.expect(eds, "A")
+		all := w.sotw()
+		all.subscribe(cds)
+		all.expect(cds, "A", "B", "tracing")
+		if cs := w.server.Clients(); len(cs) != 2 || cs[0].Clusters == cs[1].Clusters {
+			t.Errorf("clients: %+v", cs)
+		}
+		s.unsubscribe(cds, "A")
+		w.waitFor("dropped", func() (ok bool) { a.read(func() { ok = slices.Equal(a.dropped, []string{"A"}) }); return })
+		s.Close()
+		w.waitFor("closed", func() (ok bool) { a.read(func() { ok = a.closed }); return })
+	})
 }
 
 func TestFallbackIsReplacedByTheClusterAndBack(t *testing.T) {
@@ -241,22 +244,24 @@ func TestInitialClustersComeWithoutARequest(t *testing.T) {
 
 // View.Wanted is called when the server is ready, not when the client connects.
 func TestInitialClustersComeWithTheFirstAnswerOfAStartingAgent(t *testing.T) {
-	w, _ := newStartingOnDemandServer(t, "A", "B")
-	s := w.delta()
-	s.subscribe(cds)
-	w.waitFor("connected", func() bool { return len(w.server.Clients()) == 1 })
-	w.set(in(nsScope, cluster("A", 1)), in(nsScope, cluster("C", 1)), cluster("tracing", 1))
-	w.server.SetReady()
-	got := s.expect(cds, "A", "B", "tracing")
-	for _, r := range got.Resources {
-		if r.Name == "B" && r.Version != cluster("B", 99).Version {
-			t.Errorf("B, which does not exist, has version %s", r.Version)
+	bubble.Run(t, func(t *testing.T) {
+		w, _ := newStartingOnDemandServer(t, "A", "B")
+		s := w.delta()
+		s.subscribe(cds)
+		w.waitFor("connected", func() bool { return len(w.server.Clients()) == 1 })
+		w.set(in(nsScope, cluster("A", 1)), in(nsScope, cluster("C", 1)), cluster("tracing", 1))
+		w.server.SetReady()
+		got := s.expect(cds, "A", "B", "tracing")
+		for _, r := range got.Resources {
+			if r.Name == "B" && r.Version != cluster("B", 99).Version {
+				t.Errorf("B, which does not exist, has version %s", r.Version)
+			}
 		}
-	}
-	// The client has the cluster before its first call.
-	w.set(in(nsScope, cluster("B", 1)))
-	s.expect(cds, "B")
-	s.expectNothing()
+		// The client has the cluster before its first call.
+		w.set(in(nsScope, cluster("B", 1)))
+		s.expect(cds, "B")
+		s.expectNothing()
+	})
 }
 
 func TestClientWithoutAWildcardGetsNoInitialClusters(t *testing.T) {
@@ -290,28 +295,30 @@ func TestInitialClustersOfAClientThatReconnects(t *testing.T) {
 }
 
 func TestViewIsClosedIfTheClientLeavesDuringItsFirstRequest(t *testing.T) {
-	a := &fakeDemand{}
-	entered, leave := make(chan struct{}), make(chan struct{})
-	w := newTestServer(t, ads.Options{View: func(ads.ClientInfo) (ads.View, error) {
-		close(entered)
-		<-leave
-		return ads.View{Scopes: []xds.Scope{nsScope}, Demand: a, Closed: a.Close}, nil
-	}})
-	a.w = w
-	s := w.delta()
-	s.subscribe(cds, "A")
-	<-entered
-	s.Close()
-	if err := w.server.Shutdown(w.ctx, 0); err != nil {
-		t.Fatal(err)
-	}
-	a.read(func() {
-		if a.closed {
-			t.Error("closed before it began")
+	bubble.Run(t, func(t *testing.T) {
+		a := &fakeDemand{}
+		entered, leave := make(chan struct{}), make(chan struct{})
+		w := newTestServer(t, ads.Options{View: func(ads.ClientInfo) (ads.View, error) {
+			close(entered)
+			<-leave
+			return ads.View{Scopes: []xds.Scope{nsScope}, Demand: a, Closed: a.Close}, nil
+		}})
+		a.w = w
+		s := w.delta()
+		s.subscribe(cds, "A")
+		<-entered
+		s.Close()
+		if err := w.server.Shutdown(w.ctx, 0); err != nil {
+			t.Fatal(err)
 		}
+		a.read(func() {
+			if a.closed {
+				t.Error("closed before it began")
+			}
+		})
+		close(leave)
+		w.waitFor("closed", func() (ok bool) { a.read(func() { ok = a.closed }); return })
 	})
-	close(leave)
-	w.waitFor("closed", func() (ok bool) { a.read(func() { ok = a.closed }); return })
 }
 
 const dialScope xds.Scope = "api/dial/prod"
@@ -360,54 +367,58 @@ func (d *fakeHandler) has(names ...string) func() bool {
 }
 
 func TestHandlerPublishesNamedResourcesForItsClientOnly(t *testing.T) {
-	for _, delta := range []bool{false, true} {
-		d := &fakeHandler{names: map[string]bool{}}
-		w := newTestServer(t, ads.Options{View: func(in ads.ClientInfo) (ads.View, error) {
-			node := in.Node
-			v := ads.View{Scopes: []xds.Scope{dialScope, xds.Shared}}
-			if node.GetId() == "prod/a-1" {
-				v.Dialer = d
+	bubble.Run(t, func(t *testing.T) {
+		for _, delta := range []bool{false, true} {
+			d := &fakeHandler{names: map[string]bool{}}
+			w := newTestServer(t, ads.Options{View: func(in ads.ClientInfo) (ads.View, error) {
+				node := in.Node
+				v := ads.View{Scopes: []xds.Scope{dialScope, xds.Shared}}
+				if node.GetId() == "prod/a-1" {
+					v.Dialer = d
+				}
+				return v, nil
+			}})
+			d.w = w
+			w.server.SetReady()
+			w.set(listener("egress", 1))
+			s := w.sotw()
+			if delta {
+				s = w.delta()
 			}
-			return v, nil
-		}})
-		d.w = w
-		w.server.SetReady()
-		w.set(listener("egress", 1))
-		s := w.sotw()
-		if delta {
-			s = w.delta()
+			s.subscribe(lds, "A")
+			s.expect(lds, "A")
+			s.subscribe(lds, "B")
+			if delta {
+				s.expect(lds, "B")
+			} else {
+				s.expect(lds, "A", "B")
+			}
+			w.waitFor("both are asked for", d.has("lds A", "lds B"))
+			s.unsubscribe(lds, "A")
+			w.waitFor("one is", d.has("lds B"))
+			s.Close()
+			w.waitFor("closed", func() bool { d.mu.Lock(); defer d.mu.Unlock(); return d.closed })
+			// A wildcard does not include them.
+			other := w.delta()
+			other.subscribe(lds)
+			other.expect(lds, "egress")
+			other.Close()
 		}
-		s.subscribe(lds, "A")
-		s.expect(lds, "A")
-		s.subscribe(lds, "B")
-		if delta {
-			s.expect(lds, "B")
-		} else {
-			s.expect(lds, "A", "B")
-		}
-		w.waitFor("both are asked for", d.has("lds A", "lds B"))
-		s.unsubscribe(lds, "A")
-		w.waitFor("one is", d.has("lds B"))
-		s.Close()
-		w.waitFor("closed", func() bool { d.mu.Lock(); defer d.mu.Unlock(); return d.closed })
-		// A wildcard does not include them.
-		other := w.delta()
-		other.subscribe(lds)
-		other.expect(lds, "egress")
-		other.Close()
-	}
+	})
 }
 
 func TestHandlerIsToldOfMissingNamesThatAreDropped(t *testing.T) {
-	d := &fakeHandler{names: map[string]bool{}}
-	w := newTestServer(t, ads.Options{View: func(ads.ClientInfo) (ads.View, error) {
-		return ads.View{Scopes: []xds.Scope{xds.Shared}, Dialer: d}, nil
-	}})
-	d.w = newTestServer(t, ads.Options{}) // the listeners are published at another server
-	w.server.SetReady()
-	s := w.sotw()
-	s.subscribe(lds, "A", "B")
-	w.waitFor("both are asked for", d.has("lds A", "lds B"))
-	s.unsubscribe(lds, "A")
-	w.waitFor("one is", d.has("lds B"))
+	bubble.Run(t, func(t *testing.T) {
+		d := &fakeHandler{names: map[string]bool{}}
+		w := newTestServer(t, ads.Options{View: func(ads.ClientInfo) (ads.View, error) {
+			return ads.View{Scopes: []xds.Scope{xds.Shared}, Dialer: d}, nil
+		}})
+		d.w = newTestServer(t, ads.Options{}) // the listeners are published at another server
+		w.server.SetReady()
+		s := w.sotw()
+		s.subscribe(lds, "A", "B")
+		w.waitFor("both are asked for", d.has("lds A", "lds B"))
+		s.unsubscribe(lds, "A")
+		w.waitFor("one is", d.has("lds B"))
+	})
 }

@@ -1,3 +1,5 @@
+//go:build integration
+
 // Package securitymodel_test checks the security invariant on generated histories of one node: a call succeeds only if
 // the rules allow it, a strict pod neither answers nor sends plaintext, and application errors never lead to plaintext.
 //
@@ -11,12 +13,12 @@ package securitymodel_test
 import (
 	"flag"
 	"fmt"
-	"runtime"
 	"strings"
 	"testing"
-	"testing/synctest"
 
 	"go.uber.org/goleak"
+
+	"github.com/fingerpost/fingerpost/internal/bubble"
 )
 
 const defaultSeeds = 16
@@ -30,12 +32,10 @@ var (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func TestHistoriesKeepTheSecurityInvariant(t *testing.T) {
-	// The race detector can crash in a synctest bubble whose goroutines run in parallel (golang/go#78156).
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	seen, completed := coverage{}, 0
 	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Run(t, func(t *testing.T) {
 				w := newWorld(t, seed, seen)
 				defer w.close()
 				if err := w.run(); err != nil {
