@@ -1,6 +1,7 @@
 // Package e2e contains the end-to-end tests. They run the fingerpost binary against manifest files or a real API
 // server, with real Envoys and gRPC clients. Each directory is an independent package:
 //
+//	smoke      one test of each main feature; the only package without the build tag integration
 //	sources    pods, Services and routes from files and from the API server
 //	endpoints  endpoint selection for a service
 //	algorithms load balancing algorithms, slow start and session affinity

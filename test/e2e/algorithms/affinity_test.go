@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -24,7 +25,7 @@ func onlyPod(t *testing.T, services []string, conns ...*grpc.ClientConn) (string
 	served := map[string]int{}
 	for _, conn := range conns {
 		for _, service := range services {
-			maps.Copy(served, shares(t, conn, service, 8))
+			maps.Copy(served, fixture.CountCalls(t, conn, service, 8))
 		}
 	}
 	pods := slices.Sorted(maps.Keys(served))

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/annotations"
+	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -21,7 +22,7 @@ func TestLeastRequestIsTheDefaultAndRoundRobinIsOptional(t *testing.T) {
 	conn := s.dial(t, "cart")
 	testbed.WaitAnsweredBy(t, conn, cart, "cart-1-a", "cart-1-b", "cart-1-c")
 	testbed.OpenStreamTo(t, conn, cart, "cart-1-a")
-	if got := shares(t, conn, cart, 450); got["cart-1-a"] < 90 || got["cart-1-a"] > 110 {
+	if got := fixture.CountCalls(t, conn, cart, 450); got["cart-1-a"] < 90 || got["cart-1-a"] > 110 {
 		t.Errorf("shares: %v, want 100 calls for the busy pod", got)
 	}
 
@@ -41,7 +42,7 @@ func TestLeastRequestIsTheDefaultAndRoundRobinIsOptional(t *testing.T) {
 		return nil
 	})
 	want := map[string]int{"cart-1-a": 10, "cart-1-b": 10, "cart-1-c": 10}
-	if got := shares(t, conn, cart, 30); !maps.Equal(got, want) {
+	if got := fixture.CountCalls(t, conn, cart, 30); !maps.Equal(got, want) {
 		t.Errorf("round robin gave the shares %v", got)
 	}
 	e.CheckInSync()
@@ -64,18 +65,18 @@ func TestSlowStartRampsUpANewPod(t *testing.T) {
 			s.serve("cart-1-new")
 			s.apply()
 			harness.Eventually(t, testbed.Timeout, func() error {
-				if got := shares(t, e.Conn, cart, 1); got["cart-1-new"] == 0 {
+				if got := fixture.CountCalls(t, e.Conn, cart, 1); got["cart-1-new"] == 0 {
 					return fmt.Errorf("the new pod got no call: %v", got)
 				}
 				return nil
 			})
-			got := shares(t, e.Conn, cart, 100)
+			got := fixture.CountCalls(t, e.Conn, cart, 100)
 			weight := max(0.1, float64(time.Since(added))/float64(window)) // an upper bound, also on a busy machine
 			if most := 100*weight/(1+weight) + 5; float64(got["cart-1-new"]) > most {
 				t.Errorf("shares at the start: %v, want at most %.0f for the new pod", got, most)
 			}
 			harness.Eventually(t, testbed.Timeout, func() error {
-				if got := shares(t, e.Conn, cart, 100); got["cart-1-new"] < 48 {
+				if got := fixture.CountCalls(t, e.Conn, cart, 100); got["cart-1-new"] < 48 {
 					return fmt.Errorf("shares at the end: %v", got)
 				}
 				return nil

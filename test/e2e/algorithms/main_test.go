@@ -65,20 +65,6 @@ func (s *shop) dial(t *testing.T, authority string) *grpc.ClientConn {
 	return s.DialSidecar(t, nil, authority)
 }
 
-// shares makes n sequential calls, and returns how many each pod served.
-func shares(t *testing.T, conn *grpc.ClientConn, service string, n int) map[string]int {
-	t.Helper()
-	served := map[string]int{}
-	for i := range n {
-		pod, err := testbed.Call(t, conn, service)
-		if err != nil {
-			t.Fatalf("call %d: %v", i, err)
-		}
-		served[pod]++
-	}
-	return served
-}
-
 const (
 	userKey  = "x-user"
 	numUsers = 120

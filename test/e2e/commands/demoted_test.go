@@ -30,9 +30,8 @@ func TestCommandsNameADemotedPod(t *testing.T) {
 	w.Add(testbed.NewPod("web-1-a", testbed.NextAddr(), 1)).Spec.Containers[0].Ports = nil
 	agent := s.StartAgent(t, "--source", w.Write().Source(), "--identity=false").WaitReady()
 	s.StartSidecar(t, "delta", "prod/web-1-a")
-	conn, tick := s.DialSidecar(t, nil, "cart.prod:80"), time.Tick(10*time.Millisecond)
+	conn := s.DialSidecar(t, nil, "cart.prod:80")
 	_, stop := testbed.RepeatCall(t, func(int64) error {
-		<-tick
 		_, err := testbed.Call(t, conn, service)
 		return err
 	})

@@ -38,9 +38,8 @@ func TestTopShowsTheCrossZoneShareWithAnyLoadBalancing(t *testing.T) {
 	client.Spec.Containers[0].Ports, client.Labels[corev1.LabelTopologyZone] = nil, "z1"
 	agent := s.StartAgent(t, "--source", w.Write().Source(), "--identity=false").WaitReady()
 	s.StartSidecar(t, "delta", "prod/web-1-a")
-	conn, tick := s.DialSidecar(t, nil, ""), time.Tick(10*time.Millisecond)
+	conn := s.DialSidecar(t, nil, "")
 	_, stop := testbed.RepeatCall(t, func(i int64) error {
-		<-tick
 		_, err := testbed.Call(t, conn, workloads[int(i)%len(workloads)].name+".Service")
 		return err
 	})

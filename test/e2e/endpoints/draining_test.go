@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -22,7 +23,7 @@ func TestDrainingPodKeepsItsStreamsAndGetsNoCalls(t *testing.T) {
 		s.StartAgent(t, "--source", w.Source()).WaitReady()
 		f := start()
 		stream := testbed.OpenStreamTo(t, f.Conn, "shop.v1.Cart", "cart-1-a")
-		answered, stop := testbed.CallConstantly(t, f.Conn, "shop.v1.Cart")
+		answered, stop := fixture.CallWithoutPause(t, f.Conn, "shop.v1.Cart")
 
 		testbed.Terminate(a)
 		w.Write()

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -23,6 +22,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds/resources"
@@ -123,24 +123,16 @@ func (y *callCounter) countNext(t *testing.T, calls int) map[string]int {
 	return by
 }
 
-// checkShares checks that no pod received more than its share of the calls, and returns the largest share. It allows
-// six standard deviations of a random choice.
-func checkShares(t *testing.T, by map[string]int, serving int, pods []replica) (most float64) {
+// checkEvenShares checks that all pods received the same share of the calls.
+func checkEvenShares(t *testing.T, by map[string]int, pods []replica) {
 	t.Helper()
-	calls := 0
-	for _, n := range by {
-		calls += n
-	}
-	share := 1 / float64(serving)
-	noise := 6 * math.Sqrt(share*(1-share)/float64(calls))
+	want := map[string]float64{}
 	for _, p := range pods {
-		got := float64(by[p.Name]) / float64(calls)
-		most = max(most, got)
-		if got > share+noise {
-			t.Errorf("%s got %.3f of %d calls beside %d other pods, want at most %.3f and %.3f of noise", p.Name, got, calls, serving-1, share, noise)
-		}
+		want[p.Name] = 1 / float64(len(pods))
 	}
-	return most
+	if err := rig.CheckShares(by, want); err != nil {
+		t.Error(err)
+	}
 }
 
 const replicas = 10
@@ -186,7 +178,7 @@ func TestRolloutWithBrokenReflectionKeepsServiceAndShares(t *testing.T) {
 			var y callCounter
 			stop := y.start(t, e.Conn, service)
 
-			option, most := c.option(t), 0.0
+			option := c.option(t)
 			if c.moved {
 				port = 0
 			}
@@ -196,7 +188,7 @@ func TestRolloutWithBrokenReflectionKeepsServiceAndShares(t *testing.T) {
 				young, port = append(young, r), r.Port()
 				w.Write()
 				e.WaitEndpoints("prod/"+service, endpointsOf(old, young))
-				most = max(most, checkShares(t, y.countNext(t, 600), replicas+1, old)*(replicas+1))
+				checkEvenShares(t, y.countNext(t, 600), slices.Concat(old, young))
 
 				testbed.Terminate(old[0].Pod)
 				w.Write()
@@ -205,10 +197,8 @@ func TestRolloutWithBrokenReflectionKeepsServiceAndShares(t *testing.T) {
 				w.Write()
 				old = old[1:]
 				e.WaitEndpoints("prod/"+service, endpointsOf(old, young))
-				most = max(most, checkShares(t, y.countNext(t, 600), replicas, old)*replicas)
+				checkEvenShares(t, y.countNext(t, 600), slices.Concat(old, young))
 			}
-			t.Logf("no old pod got more than %.2f times its share", most)
-			checkShares(t, y.countNext(t, 600), replicas, young)
 			ending.Wait()
 
 			checkInherited(t, a, service, young, c.knowledge)

@@ -15,6 +15,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/annotations"
+	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -40,20 +41,6 @@ func ServeOnNode(w *testbed.Manifest, node, id, service string) (*corev1.Pod, *d
 	p, s := w.Serve(id, []string{service})
 	p.Spec.NodeName = node
 	return p, s
-}
-
-// countAnswers makes sequential calls and returns the number that each pod served.
-func countAnswers(t *testing.T, conn *grpc.ClientConn, service string, calls int) map[string]int {
-	t.Helper()
-	by := map[string]int{}
-	for range calls {
-		who, err := testbed.Call(t, conn, service)
-		if err != nil {
-			t.Fatalf("a call of %s: %v", service, err)
-		}
-		by[who]++
-	}
-	return by
 }
 
 // layout is the number of pods of a service on the client's node, elsewhere in its zone,
@@ -103,7 +90,7 @@ func TestSharesOfCallsByLocality(t *testing.T) {
 				for i, l := range layouts {
 					const calls = 60 // divisible by every pod count from 1 to 6
 					var got layout
-					by := countAnswers(t, e.Conn, l.service(), calls)
+					by := fixture.CountCalls(t, e.Conn, l.service(), calls)
 					if len(by) != l.podsCalled(policy) {
 						t.Errorf("%s: %d pods answer, want %d", l.service(), len(by), l.podsCalled(policy))
 					}
@@ -138,7 +125,7 @@ func TestSharesOfCallsByLocality(t *testing.T) {
 func waitOnlyAnsweredBy(t *testing.T, conn *grpc.ClientConn, service, pod string) {
 	t.Helper()
 	harness.Eventually(t, testbed.Timeout, func() error {
-		if by := countAnswers(t, conn, service, 40); by[pod] != 40 {
+		if by := fixture.CountCalls(t, conn, service, 40); by[pod] != 40 {
 			return fmt.Errorf("calls of %s are answered by %v, want only %s", service, by, pod)
 		}
 		return nil
@@ -227,7 +214,7 @@ func TestDeadPodNearbyGetsNoCalls(t *testing.T) {
 		}
 	}
 	// The tolerance is six standard deviations.
-	if by := countAnswers(t, e.Conn, "shop.v1.Cart", 300); min(by["cart-1-b"], by["cart-1-c"], by["cart-1-d"]) < 50 {
+	if by := fixture.CountCalls(t, e.Conn, "shop.v1.Cart", 300); min(by["cart-1-b"], by["cart-1-c"], by["cart-1-d"]) < 50 {
 		t.Errorf("the others answer %v, want about 100 calls each", by)
 	}
 	again, err := demo.StartSample("cart-1-here", dead.Addr(), []string{"shop.v1.Cart"})
@@ -394,7 +381,7 @@ func TestDeadPodsNearbySendAShareOfTheCallsElsewhere(t *testing.T) {
 		})
 	}
 	callsElsewhere := func() (n int) {
-		for who, k := range countAnswers(t, e.Conn, "shop.v1.Cart", 200) {
+		for who, k := range fixture.CountCalls(t, e.Conn, "shop.v1.Cart", 200) {
 			if strings.HasPrefix(who, "cart-1-far") {
 				n += k
 			}

@@ -7,6 +7,8 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/fingerpost/fingerpost/internal/rig"
+	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 )
 
@@ -23,7 +25,7 @@ func TestRollingUpdateUnderLoadLosesNoCall(t *testing.T) {
 		f := start()
 		stream := testbed.OpenStreamTo(t, f.Conn, "shop.v1.Cart", "cart-1-stays")
 		testbed.WaitAnsweredBy(t, f.Conn, "shop.v1.Cart", "cart-1-stays", "cart-1-0")
-		answered, stop := testbed.CallConstantly(t, f.Conn, "shop.v1.Cart")
+		answered, stop := fixture.CallWithoutPause(t, f.Conn, "shop.v1.Cart")
 		var ending sync.WaitGroup
 		for i := range rounds {
 			next, successor := w.Serve(fmt.Sprintf("cart-1-%d", i+1), []string{"shop.v1.Cart"})
@@ -35,6 +37,9 @@ func TestRollingUpdateUnderLoadLosesNoCall(t *testing.T) {
 			w.Remove(old)
 			w.Write()
 			old, server = next, successor
+			// Envoy sends calls before the server's handshake, and cannot retry them if the server stops just then.
+			fixture.Sync(a)
+			rig.Until(t, testbed.Timeout, "a call to the new pod", func() bool { return server.Calls("shop.v1.Cart") > 0 })
 		}
 		testbed.WaitAnsweredBy(t, f.Conn, "shop.v1.Cart", "cart-1-stays", fmt.Sprintf("cart-1-%d", rounds))
 		testbed.WaitMoreCalls(t, answered)

@@ -232,6 +232,9 @@ func TestWaitEndsWithTheCallAndWithItsTime(t *testing.T) {
 	t.Parallel()
 	n := newUnreadyNode(t, "2s")
 	n.waitRefusedAfterWait(t)
+	n.waitCallsWaiting(t, 0, 0)
+
+	n = newUnreadyNode(t, "30s") // only the call's deadline ends this wait
 	ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
 	defer cancel()
 	if _, err := demo.Say(ctx, n.byName, "shop.Cart"); status.Code(err) != codes.DeadlineExceeded {

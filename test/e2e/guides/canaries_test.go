@@ -25,6 +25,8 @@ import (
 
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/rig"
+	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -177,23 +179,11 @@ func requestFailures(t *testing.T, conn *grpc.ClientConn) {
 	}
 }
 
-// waitShare waits until a pod answers a percentage of the calls, within three standard deviations.
+// waitShare waits until a pod answers a percentage of the calls.
 func waitShare(t *testing.T, conn *grpc.ClientConn, pod string, percent int) {
 	t.Helper()
-	const calls = 400
-	share := float64(percent) / 100
 	harness.Eventually(t, testbed.Timeout, func() error {
-		answered := 0.0
-		for range calls {
-			by, err := testbed.Call(t, conn, cartService)
-			if must(t, err); by == pod {
-				answered++
-			}
-		}
-		if math.Abs(answered-calls*share) > 3*math.Sqrt(calls*share*(1-share)) {
-			return fmt.Errorf("%s answered %v of %d calls, want %d%%", pod, answered, calls, percent)
-		}
-		return nil
+		return rig.CheckShares(fixture.CountCalls(t, conn, cartService, 1300), map[string]float64{pod: float64(percent) / 100})
 	})
 }
 

@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/emptypb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
@@ -25,6 +26,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 )
 
@@ -32,7 +34,7 @@ var busyTime = flag.Duration("busy-time", 0, "how long TestBusyNode measures eac
 
 // TestBusyNode measures 300 calls per second while an application that requests one CPU keeps all cores busy. The caller
 // and the server run outside the pod's cgroup, so that only the sidecar competes with the application. Without flags,
-// the test only checks that the calls work.
+// the test checks the default request instead of measuring.
 func TestBusyNode(t *testing.T) {
 	n := testbed.NewTLSNode(t, nil)
 	server := n.NewPod("cart-1-a", mtls.Disabled).Serve(cartService)
@@ -42,21 +44,24 @@ func TestBusyNode(t *testing.T) {
 	redirected := web.StartSidecar().Dial(address)
 	testbed.WaitAnsweredBy(t, direct, cartService, "cart-1-a")
 	testbed.WaitAnsweredBy(t, redirected, cartService, "cart-1-a")
-	if *busyTime == 0 {
-		return
-	}
 
 	pod := topCPUGroup(t).child(fmt.Sprint("fingerpost-busy-", os.Getpid()))
 	app, sidecar := pod.child("app"), pod.child("sidecar")
 	app.request("1")
 	sidecar.write("cgroup.procs", web.Sidecar.Pid())
 	t.Cleanup(web.Sidecar.Stop) // before its cgroup is removed
+	var loops []int
 	for range 2 * runtime.NumCPU() {
 		busy := exec.CommandContext(t.Context(), "sh", "-c", "ulimit -t 600; while :; do :; done")
 		busy.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 		must(t, busy.Start())
 		t.Cleanup(func() { _ = busy.Wait() })
 		app.write("cgroup.procs", busy.Process.Pid)
+		loops = append(loops, busy.Process.Pid)
+	}
+	if *busyTime == 0 {
+		checkDefaultRequest(t, redirected, sidecar, loops)
+		return
 	}
 	samples, failed := figures{}, map[string]float64{}
 	for range *costRounds {
@@ -78,6 +83,45 @@ func TestBusyNode(t *testing.T) {
 		samples.add(name, "failed", 100*count/float64(len(samples[name+"/p50"])))
 	}
 	writeFigures(t, samples)
+}
+
+// checkDefaultRequest checks that a burst of calls succeeds with the default request, and takes at least twice as long
+// with 10m. The clock is the CPU time of the application's loops, which other load slows down along with the sidecar.
+func checkDefaultRequest(t *testing.T, conn *grpc.ClientConn, sidecar cpuGroup, loops []int) {
+	clock := func() (used time.Duration) {
+		for _, pid := range loops {
+			used += cpuTime(t, pid)
+		}
+		return used
+	}
+	const calls = 900
+	var answered atomic.Int64
+	var burst errgroup.Group
+	start := func(request string) time.Duration {
+		sidecar.request(request)
+		answered.Store(0)
+		began := clock()
+		for range calls {
+			burst.Go(func() error {
+				defer answered.Add(1)
+				_, err := testbed.Call(t, conn, cartService)
+				return err
+			})
+		}
+		return began
+	}
+	began := start(injection.DefaultCPURequest)
+	must(t, burst.Wait())
+	needed := clock() - began
+
+	began = start("10m")
+	rig.Until(t, testbed.Timeout, "the application runs twice as long", func() bool { return clock()-began > 2*needed })
+	t.Logf("default: %d calls in %v; 10m: %d calls in %v", calls, needed, answered.Load(), clock()-began)
+	if answered.Load() == calls {
+		t.Errorf("the default request of %s is not twice as fast as 10m", injection.DefaultCPURequest)
+	}
+	sidecar.request("1")
+	must(t, burst.Wait())
 }
 
 // callAtRate returns the latencies of calls with a deadline of one second, in milliseconds, and how many failed.

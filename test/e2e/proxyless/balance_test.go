@@ -10,7 +10,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -210,7 +209,6 @@ func TestProxylessClientsFollowTheDemotionsOfTheirNamespace(t *testing.T) {
 	conn := m.DialAuthority("cart.prod:80")
 	testbed.RepeatCall(t, func(int64) error {
 		_, _ = testbed.Call(t, conn, "shop.v1.Cart") // the failures are the evidence
-		time.Sleep(10 * time.Millisecond)
 		return nil
 	})
 	for _, program := range programs {

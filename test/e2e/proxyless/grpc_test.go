@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -25,7 +26,7 @@ func TestProxylessCallsFollowThePods(t *testing.T) {
 	conn := s.DialProxyless(t, "prod/web", "shop.v1.Cart")
 	testbed.WaitAnsweredBy(t, conn, "shop.v1.Cart", "cart-1-a", "cart-1-b")
 
-	answered, stop := testbed.CallConstantly(t, conn, "shop.v1.Cart")
+	answered, stop := fixture.CallWithoutPause(t, conn, "shop.v1.Cart")
 	w.Remove(b)
 	w.Write()
 	testbed.WaitNoCallsTo(t, server, "shop.v1.Cart", answered)
@@ -84,7 +85,7 @@ func TestProxylessClientKeepsCallingWithoutTheAgent(t *testing.T) {
 			a := s.StartAgent(t, "--source", w.Source()).WaitReady()
 			conn := s.DialProxyless(t, "prod/web", "shop.v1.Cart")
 			testbed.WaitAnsweredBy(t, conn, "shop.v1.Cart", "cart-1-a", "cart-1-b")
-			answered, stop := testbed.CallConstantly(t, conn, "shop.v1.Cart")
+			answered, stop := fixture.CallWithoutPause(t, conn, "shop.v1.Cart")
 			end.how(a)
 			testbed.WaitMoreCalls(t, answered)
 			a = s.StartAgent(t, "--source", w.Source()).WaitReady()

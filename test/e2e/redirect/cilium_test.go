@@ -7,6 +7,8 @@ import (
 	"net/netip"
 	"testing"
 
+	"github.com/fingerpost/fingerpost/internal/rig"
+	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -17,26 +19,16 @@ import (
 func TestRedirectionWorksWithASocketLoadBalancer(t *testing.T) {
 	n, one, _ := redirectedShop(t)
 	harness.LoadBalancer(t, n.RootCgroup, netip.MustParseAddrPort("10.96.0.10:80"), netip.MustParseAddrPort("10.77.5.1:50051"))
+	fixture.PinRoundRobin(n.Pods...)
 	a := n.StartRedirectingAgent()
 	a.WaitPart("observe", "on")
 	WaitAnsweredBy(one, "10.96.0.10:80", "shop.Users", "users-1-a") // the sidecar does not listen yet
 	one.StartSidecar()
 	WaitAnsweredBy(one, "10.96.0.10:80", "shop.Users", "users-1-a users-1-b")
 	conn := one.Dial("10.96.0.10:80", "users.prod.svc:80")
-	answers := func() map[string]int {
-		t.Helper()
-		by := map[string]int{}
-		for range 200 {
-			who, err := testbed.Call(t, conn, "shop.Users")
-			if err != nil {
-				t.Fatal(err)
-			}
-			by[who]++
-		}
-		return by
-	}
-	if by := answers(); by["users-1-a"] < 60 || by["users-1-b"] < 60 { // more than five standard deviations
-		t.Errorf("calls on one connection are answered by %v", by)
+	answers := func() map[string]int { return fixture.CountCalls(t, conn, "shop.Users", 200) }
+	if err := rig.CheckShares(answers(), map[string]float64{"users-1-a": 0.5, "users-1-b": 0.5}); err != nil {
+		t.Errorf("calls on one connection: %v", err)
 	}
 	n.Remove(n.Pods[0]) // users-1-a
 	n.Write()

@@ -8,20 +8,18 @@ import (
 
 	discoveryv1 "k8s.io/api/discovery/v1"
 
-	"github.com/fingerpost/fingerpost/internal/annotations"
+	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 )
 
 // An agent releases the eBPF programs up to a second before it closes its streams.
 func TestEndpointsChangeDuringAHandover(t *testing.T) {
 	n, one, _ := redirectedShop(t)
-	for _, p := range n.Pods { // only the handover may change the cluster
-		p.Annotations = map[string]string{annotations.LoadBalancer: "round-robin"}
-	}
+	fixture.PinRoundRobin(n.Pods...) // only the handover may change the cluster
 	old := n.StartRedirectingAgent()
 	one.StartSidecar()
 	WaitAnsweredBy(one, "10.96.0.10:80", "shop.Users", "users-1-a users-1-b")
-	answered, stop := testbed.CallConstantly(t, one.Dial("10.96.0.10:80", "users.prod.svc:80"), "shop.Users")
+	answered, stop := fixture.CallWithoutPause(t, one.Dial("10.96.0.10:80", "users.prod.svc:80"), "shop.Users")
 	defer stop()
 	const replaced = "cluster_manager.cluster_modified"
 	sidecar := &testbed.Sidecar{Envoy: one.Envoy, T: t}

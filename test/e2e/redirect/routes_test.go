@@ -13,6 +13,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -91,7 +92,7 @@ func TestRoutesApplyToRedirectedCalls(t *testing.T) {
 		t.Errorf("a call to a port without a route is redirected: %s", got)
 	}
 
-	answered, stop := testbed.CallConstantly(t, one.Dial("10.96.0.10:80", "users"), "shop.Users")
+	answered, stop := fixture.CallWithoutPause(t, one.Dial("10.96.0.10:80", "users"), "shop.Users")
 	defer stop()
 	testbed.WaitMoreCalls(t, answered)
 	n.Objects = append(n.Objects,

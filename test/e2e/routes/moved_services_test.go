@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 )
 
@@ -31,7 +32,7 @@ func TestRouteMovedFromADeletedServiceLosesNoCall(t *testing.T) {
 		m.StartSidecar(t, api, "prod/me")
 		conn := m.DialAuthority("shop.prod")
 		testbed.WaitAnsweredBy(t, conn, "shop.Web", "blue-1-a")
-		answered, stop := testbed.CallConstantly(t, conn, "shop.Web")
+		answered, stop := fixture.CallWithoutPause(t, conn, "shop.Web")
 		for range 10 {
 			move("blue", "green")
 			testbed.WaitAnsweredBy(t, conn, "shop.Web", "green-1-a")

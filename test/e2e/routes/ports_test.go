@@ -12,6 +12,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -48,7 +49,7 @@ func TestExternalNameServiceGetsCallsWhileItIsTheOldest(t *testing.T) {
 			a := s.StartAgent(t, "--source", w.Source()).WaitReady()
 			conn := connect(t, s)
 			testbed.WaitAnsweredBy(t, conn, "bank.Accounts", "bank-1-a")
-			answered, stop := testbed.CallConstantly(t, conn, "bank.Accounts")
+			answered, stop := fixture.CallWithoutPause(t, conn, "bank.Accounts")
 			younger, older := testbed.NewExternalService(3, "localhost", outside.Port()), testbed.NewExternalService(1, "localhost", outside.Port())
 			for range 3 {
 				write(younger)

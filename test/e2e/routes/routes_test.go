@@ -12,6 +12,8 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/fingerpost/fingerpost/internal/rig"
+	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -144,9 +146,8 @@ func TestInvalidBackendFailsItsShareOfTheCalls(t *testing.T) {
 			t.Errorf("%s: %d %s, %v; want %d", path, got, body, err, code)
 		}
 	}
-	got := map[string]float64{}
-	const n = 3000
-	for range n {
+	got := map[string]int{}
+	for range 6000 {
 		code, body, err := m.Request(testbed.HTTPRequest{Host: "a.prod", Path: "/split"})
 		if err != nil {
 			t.Fatal(err)
@@ -157,11 +158,8 @@ func TestInvalidBackendFailsItsShareOfTheCalls(t *testing.T) {
 		}
 		got[who]++
 	}
-	// The tolerance is four standard deviations.
-	for who, p := range map[string]float64{"a": 0.7, "b": 0.2, "500": 0.1} {
-		if d := got[who]/n - p; d*d > 16*p*(1-p)/n {
-			t.Errorf("%s got %v of %d, want %v of them", who, got[who], n, p)
-		}
+	if err := rig.CheckShares(got, map[string]float64{"a": 0.7, "b": 0.2, "500": 0.1}); err != nil {
+		t.Error(err)
 	}
 	e.CheckInSync()
 }
@@ -267,7 +265,7 @@ func TestRouteMovedUnderLoadLosesNoCall(t *testing.T) {
 		conn := m.DialAuthority("shop.prod")
 		testbed.WaitAnsweredBy(t, conn, "shop.Web", "blue-1-a")
 		listeners := e.ConfigDump()["dynamic_listeners egress"]
-		answered, stop := testbed.CallConstantly(t, conn, "shop.Web")
+		answered, stop := fixture.CallWithoutPause(t, conn, "shop.Web")
 		for range 10 {
 			move("green")
 			testbed.WaitAnsweredBy(t, conn, "shop.Web", "green-1-a")

@@ -21,6 +21,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -160,7 +161,7 @@ func TestHotRestartOfEnvoyLosesNoCall(t *testing.T) {
 		testbed.WaitAnsweredBy(t, e.current.Conn, "shop.v1.Cart", "cart-1-a", "cart-1-b")
 		testbed.WaitAnsweredBy(t, e.current.Conn, "shop.v1.Stock", "stock-1-a")
 		a.WaitAccepted("prod/web", "cds", "eds", "lds", "rds")
-		unary, stopUnary := testbed.CallConstantly(t, e.current.Conn, "shop.v1.Cart")
+		unary, stopUnary := fixture.CallWithoutPause(t, e.current.Conn, "shop.v1.Cart")
 		fresh, stopFresh := e.CallOnNewConnections("shop.v1.Stock")
 		streams, stopStreams := e.OpenStreams("shop.v1.Cart")
 		for _, c := range []struct {

@@ -45,6 +45,7 @@ func (n *TLSNode) Expose(name string, spec corev1.ServiceSpec, pods ...*TLSPod) 
 	if ip := service.Spec.ClusterIP; ip != corev1.ClusterIPNone {
 		n.translate(ip, pods[0].IP)
 	}
+	n.sync()
 	return service.Spec.ClusterIP
 }
 

@@ -123,14 +123,13 @@ func WaitAnsweredBy(t testing.TB, conn *grpc.ClientConn, service string, pods ..
 	fixture.WaitAnsweredBy(t, conn, service, pods...)
 }
 
-// CallConstantly calls a service in a loop until stop is called. answered returns the number of successful calls. stop
-// fails the test if any call failed.
+// CallConstantly is [RepeatCall] for calls to a service.
 func CallConstantly(t *testing.T, conn *grpc.ClientConn, service string) (answered func() int64, stop func()) {
 	t.Helper()
 	return fixture.CallConstantly(t, conn, service)
 }
 
-// RepeatCall runs call in a loop, until stop is called or a call fails. answered returns the
+// RepeatCall runs call up to 100 times a second, until stop is called or a call fails. answered returns the
 // number of successful calls. stop fails the test if a call failed.
 func RepeatCall(t *testing.T, call func(n int64) error) (answered func() int64, stop func()) {
 	t.Helper()

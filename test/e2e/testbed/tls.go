@@ -124,14 +124,17 @@ func (n *TLSNode) LabelNamespace(mode string) {
 	}
 }
 
-// AddService creates a Service that selects the pods on port 80, and returns its ClusterIP and port.
+// AddService creates a Service that selects the pods on port 80, and returns its ClusterIP and port once the agent
+// and its clients have the change.
 func (n *TLSNode) AddService(name string, pods ...*TLSPod) string {
 	n.T.Helper()
 	var endpoints []*corev1.Pod
 	for _, p := range pods {
 		endpoints = append(endpoints, p.Pod)
 	}
-	return n.API.CreateService(name, endpoints...)
+	address := n.API.CreateService(name, endpoints...)
+	n.sync()
+	return address
 }
 
 // TLSPod is a pod on a [TLSNode]. Its service account is named after its workload.
