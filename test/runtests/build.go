@@ -26,15 +26,19 @@ type testBinary struct {
 	file string
 }
 
-// build sends a binary for each package, or records a failure. It runs at a low priority, so that it uses the time in
-// which tests wait, and does not delay them.
+// build sends a binary for each package, or records a failure. With both tiers it runs at a low priority, so that it
+// uses the time in which tests wait. The first tier hardly waits, and other load on the machine would starve its builds.
 func (r *runner) build(ctx context.Context, packages []testPackage, built chan<- testBinary) {
+	niceness := "0"
+	if r.all {
+		niceness = "19"
+	}
 	for len(packages) > 0 {
 		var batch []testPackage
 		batch, packages = r.nextBatch(packages)
 		dir := filepath.Join(r.dir, strconv.Itoa(len(packages)))
 		// The linters run go vet.
-		cmd := compiler(ctx, "nice", "-n", "19", "go", "test", "-c", r.tags(), "-vet=off", "-ldflags=-s -w", "-o", dir+"/")
+		cmd := compiler(ctx, "nice", "-n", niceness, "go", "test", "-c", r.tags(), "-vet=off", "-ldflags=-s -w", "-o", dir+"/")
 		if r.usesRace(batch[0]) {
 			cmd.Args, cmd.Env = append(cmd.Args, "-race"), append(cmd.Env, "CGO_ENABLED=1")
 		}

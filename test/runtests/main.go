@@ -46,6 +46,9 @@ func run(ctx context.Context, r *runner, patterns []string) error {
 	} else if err != nil {
 		return err
 	}
+	if r.all {
+		schedule(packages, recordedDurations)
+	}
 	if err := os.MkdirAll(filepath.Dir(logFile), 0o755); err != nil {
 		return err
 	}
@@ -80,5 +83,6 @@ func run(ctx context.Context, r *runner, patterns []string) error {
 	case !r.all && total.skipped > 0:
 		err = errors.New("tests were skipped: a test that the first tier cannot run needs the build tag integration")
 	}
-	return errors.Join(err, os.WriteFile(summaryFile, fmt.Appendln(nil, total), 0o644))
+	return errors.Join(err, os.WriteFile(summaryFile, fmt.Appendln(nil, total), 0o644),
+		os.WriteFile(durationsFile, r.results.durations(), 0o644))
 }
