@@ -14,6 +14,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent"
 	"github.com/fingerpost/fingerpost/agent/collect"
+	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/xds/ads/socket"
 )
 
@@ -34,7 +35,7 @@ func TestExplainPodNamesAPortThatRefusesConnections(t *testing.T) {
 	w.start()
 	waitExplained := func(want string) {
 		t.Helper()
-		eventually(t, func() error {
+		rig.Eventually(t, soon, func() error {
 			var e agent.Explanation
 			if err := getJSON(w.ownAdminSocket(), "/explain/pod?name=prod/race1-1-0", &e); err != nil {
 				return err
@@ -62,7 +63,7 @@ func TestExplainPodNamesAPortThatRefusesConnections(t *testing.T) {
 func TestExplainCallWithoutACallerNamesTheNamespace(t *testing.T) {
 	s := newTestNode(t)
 	s.start()
-	eventually(t, func() error {
+	rig.Eventually(t, soon, func() error {
 		var e agent.CallExplanation
 		if err := getJSON(s.ownAdminSocket(), "/explain/call?authority=cart&path=/shop.Cart/Get", &e); err != nil {
 			return err
@@ -100,7 +101,7 @@ func TestExplanationsNoteIgnoredAnnotations(t *testing.T) {
 	w.api.put(slice)
 	w.start()
 	for _, query := range []string{"service?name=race.S1", "service?name=prod/race1", "workload?name=prod/race1"} {
-		eventually(t, func() error {
+		rig.Eventually(t, soon, func() error {
 			var e agent.Explanation
 			err := getJSON(w.ownAdminSocket(), "/explain/"+query, &e)
 			if err == nil && !strings.Contains(fmt.Sprint(e.Facts), `load-shedding: "True" is ignored`) {
@@ -120,7 +121,7 @@ func TestExplainNamesTheRolloutOfAnUnreadyPod(t *testing.T) {
 	for _, query := range []string{
 		"pod?name=prod/race1-1-0", "workload?name=prod/Rollout/race1", "workload?name=prod/Deployment/race1",
 	} {
-		eventually(t, func() error {
+		rig.Eventually(t, soon, func() error {
 			var e agent.Explanation
 			if err := getJSON(w.ownAdminSocket(), "/explain/"+query, &e); err != nil || !strings.Contains(fmt.Sprint(e), "Rollout/race1") {
 				return fmt.Errorf("%s: %v, %v", query, e, err)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/agent"
+	"github.com/fingerpost/fingerpost/internal/rig"
 )
 
 // Every client that reaches the node can connect to the HTTP address, so its connections are
@@ -27,7 +28,7 @@ func TestHTTPAddressLimitsItsConnections(t *testing.T) {
 	dial := func() net.Conn {
 		t.Helper()
 		var c net.Conn
-		eventually(t, func() (err error) {
+		rig.Eventually(t, soon, func() (err error) {
 			c, err = net.Dial("tcp", s.config.HTTPAddress)
 			return err
 		})

@@ -7,6 +7,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/fingerpost/fingerpost/internal/rig"
 )
 
 func TestEmptyNamespaceIsKnownUntilItIsDeleted(t *testing.T) {
@@ -17,7 +19,7 @@ func TestEmptyNamespaceIsKnownUntilItIsDeleted(t *testing.T) {
 	w.start()
 	waitNamespaces := func(want ...string) {
 		t.Helper()
-		eventually(t, func() error {
+		rig.Eventually(t, soon, func() error {
 			var got []string
 			if err := getJSON(w.ownAdminSocket(), "/namespaces", &got); err != nil || !slices.Equal(got, want) {
 				return fmt.Errorf("got %q, %v, want %q", got, err, want)

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/fingerpost/fingerpost/agent"
+	"github.com/fingerpost/fingerpost/internal/rig"
 )
 
 // While the API server slowly sends 20,000 pods, the agent is live but not ready, and reports why. The kubelet must not
@@ -50,7 +51,7 @@ func TestAgentWithASlowPodListIsLiveAndNotReady(t *testing.T) {
 		}
 		close(stops[at])
 	}
-	eventually(t, func() error {
+	rig.Eventually(t, soon, func() error {
 		st, err := w.status()
 		if err == nil && (st.Pods != pods || st.Gate != "open") {
 			err = fmt.Errorf("%d pods, gate %s", st.Pods, st.Gate)

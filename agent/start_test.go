@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/fingerpost/fingerpost/agent"
+	"github.com/fingerpost/fingerpost/internal/rig"
 )
 
 const (
@@ -27,7 +28,7 @@ func newAgentWithPods(t *testing.T) *wiredAgent {
 // waitAllPods waits until the directory has all pods and the given number of discovered owners.
 func (w *wiredAgent) waitAllPods(known int) {
 	w.t.Helper()
-	eventually(w.t, func() error {
+	rig.Eventually(w.t, soon, func() error {
 		st, err := w.status()
 		if err == nil && (st.Pods != startOwners*startReplicas || st.Owners["known"] != known) {
 			err = fmt.Errorf("%d pods, owners %v, want %d known", st.Pods, st.Owners, known)
@@ -99,7 +100,7 @@ func TestReadinessWaitsForAllRoundsOfCollects(t *testing.T) {
 		now := min(limit, startOwners-done)
 		// The agent queries as many servers as the limit allows.
 		var held []int
-		eventually(t, func() error {
+		rig.Eventually(t, soon, func() error {
 			if held = w.pods.heldRaces(); len(held) != now {
 				return fmt.Errorf("%d servers are queried in round %d, want %d", len(held), rounds+1, now)
 			}

@@ -1,24 +1,100 @@
+//go:build integration
+
 package ui_test
 
 import (
 	"context"
 	"os"
-	"sync"
+	"strings"
 	"testing"
+	"time"
+
+	"github.com/chromedp/cdproto/emulation"
+	"github.com/chromedp/chromedp"
+
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/ui"
+	"github.com/fingerpost/fingerpost/test/harness"
 )
 
-// browser is the Chromium instance shared by all tests. Each test opens its own tab.
-var browser struct {
-	start sync.Once
-	ctx   context.Context
-	stop  context.CancelFunc
-	err   error
+// tab is a browser tab that shows the page.
+type tab struct {
+	*testing.T
+	ctx     context.Context
+	address string
 }
 
-func TestMain(m *testing.M) {
-	code := m.Run()
-	if browser.stop != nil {
-		browser.stop()
+// openTab serves the page for the given agents and opens it.
+func openTab(t *testing.T, a *agents, opts ui.Options) *tab {
+	t.Helper()
+	path := harness.Program(t, "chromium")
+	browser.start.Do(func() {
+		options := append(chromedp.DefaultExecAllocatorOptions[:],
+			chromedp.ExecPath(path),
+			chromedp.Flag("host-resolver-rules", "MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"), // blocks all other hosts
+			chromedp.Flag("disable-component-update", true),
+			chromedp.Flag("lang", "en-GB"),
+		)
+		if os.Geteuid() == 0 {
+			options = append(options, chromedp.NoSandbox) // Chromium's sandbox does not work as root
+		}
+		allocator, stopAllocator := chromedp.NewExecAllocator(context.Background(), options...)
+		ctx, stop := chromedp.NewContext(allocator)
+		browser.ctx, browser.stop = ctx, func() { stop(); stopAllocator() }
+		browser.err = chromedp.Do(ctx)
+	})
+	if browser.err != nil {
+		t.Fatal(browser.err)
 	}
-	os.Exit(code)
+	ctx, closeTab := chromedp.NewContext(browser.ctx)
+	t.Cleanup(closeTab)
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Minute) // a missing element must not hang the whole test binary
+	t.Cleanup(cancel)
+	address, _ := serve(t, a, opts)
+	p := &tab{t, ctx, address}
+	p.do(chromedp.EmulateViewport(1280, 800), chromedp.Navigate(address))
+	return p
+}
+
+func (p *tab) do(steps ...chromedp.Action[chromedp.Void]) {
+	p.Helper()
+	if err := chromedp.Do(p.ctx, steps...); err != nil {
+		p.Fatal(err)
+	}
+}
+
+// wait waits until a JavaScript expression is true.
+func (p *tab) wait(expression string) {
+	p.Helper()
+	if _, err := chromedp.Run(p.ctx, chromedp.Poll[bool](expression, chromedp.WithPollingTimeout(2*time.Minute))); err != nil {
+		p.Fatalf("%s: %v; the page shows:\n%s", expression, err, p.text("body"))
+	}
+}
+
+// text returns an element's visible text with whitespace collapsed.
+func (p *tab) text(selector string) string {
+	p.Helper()
+	text, err := chromedp.Run(p.ctx, chromedp.Text(chromedp.CSS(selector)))
+	if err != nil {
+		p.Fatalf("%s: %v", selector, err)
+	}
+	return strings.Join(strings.Fields(text), " ")
+}
+
+// focused returns the text of the focused element.
+func (p *tab) focused() string {
+	p.Helper()
+	text, err := chromedp.Run(p.ctx, chromedp.Evaluate[string]("document.activeElement.textContent"))
+	if err != nil {
+		p.Fatal(err)
+	}
+	return strings.Join(strings.Fields(text), " ")
+}
+
+// prefer sets the browser's preferred color scheme.
+func (p *tab) prefer(scheme string) {
+	p.Helper()
+	media := emulation.SetEmulatedMediaParams{Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: scheme}}}
+	if _, err := chromedp.Call(p.ctx, emulation.SetEmulatedMedia, media); err != nil {
+		p.Fatal(err)
+	}
 }

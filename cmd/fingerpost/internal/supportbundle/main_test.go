@@ -1,0 +1,11 @@
+package supportbundle_test
+
+import (
+	"testing"
+
+	"go.uber.org/goleak"
+
+	"github.com/fingerpost/fingerpost/internal/rig"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(rig.Main{M: m}) }
