@@ -29,3 +29,20 @@ func TestRecordedDurationsOrderAndDivideThePackages(t *testing.T) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }
+
+// These packages take minutes to compile, and the product does not link them.
+func TestFirstTierImportsNoLargeTestDependency(t *testing.T) {
+	const format = `{{if eq .Name "main"}}{{.ImportPath}} {{join .Deps " "}}{{end}}`
+	out, err := compiler(t.Context(), "go", "list", "-C", "../..", "-e", "-tags=", "-test", "-f", format, "./...").Output()
+	if err != nil || !strings.Contains(string(out), ".test ") {
+		t.Fatalf("found no test binaries: %v", err)
+	}
+	for line := range strings.Lines(string(out)) {
+		name, imports, isTest := strings.Cut(line, ".test ")
+		for _, large := range []string{"k8s.io/client-go/kubernetes", "github.com/chromedp/chromedp"} {
+			if isTest && slices.Contains(strings.Fields(imports), large) {
+				t.Errorf("the tests of %s import %s: use internal/rig, or add the build tag integration", name, large)
+			}
+		}
+	}
+}

@@ -1,44 +1,106 @@
+//go:build integration
+
 package balance
 
-import "fmt"
+import (
+	"cmp"
+	"flag"
+	"runtime"
+	"slices"
+	"testing"
 
-const (
-	// A result is as good as another if its p99 is at most p99Margin times as high, and at most failureMargin points
-	// more of its calls fail.
-	p99Margin, failureMargin = 1.1, 0.5
+	"golang.org/x/sync/errgroup"
 )
 
-// shortfall returns by how much a result is worse than another, where 1 is the margin. The p99 of an algorithm that
-// fails clearly more calls is no standard: its failed calls leave the other pods idle.
-func (r result) shortfall(other result) float64 {
-	failures := (r.failed - other.failed) / failureMargin
-	if failures < -1 {
-		return 0
-	}
-	return max(failures, (r.p99/other.p99-1)/(p99Margin-1))
+var (
+	scenarios = flag.Int("scenarios", 100, "number of generated scenarios with a load below 90%")
+	firstSeed = flag.Uint64("first-seed", 0, "seed of the first generated scenario")
+)
+
+// criterion is met by a scenario if the median shortfall of three runs is at most 1. In a single run of a busy pool,
+// chance alone can move the p99 by more than the margin.
+type criterion struct {
+	name      string
+	share     float64 // of the scenarios that must meet it
+	shortfall func(outcome) float64
 }
 
-// best returns the baseline with the lowest p99 among those with about the fewest failures.
-func (b baselines) best() (best result) {
-	fewest := min(b.roundRobin.failed, b.leastRequest.failed, b.peakEWMA.failed)
-	for _, r := range []result{b.roundRobin, b.leastRequest, b.peakEWMA} {
-		if r.failed <= fewest+failureMargin && (best.p99 == 0 || r.p99 < best.p99) {
-			best = r
+func (c criterion) isMet(o outcome) bool { return c.shortfall(o) <= 1 }
+
+func (c criterion) worstFirst(a, b outcome) int { return cmp.Compare(c.shortfall(b), c.shortfall(a)) }
+
+// runThreeTimes omits the third run if the first two meet all criteria, because the median then does too.
+func runThreeTimes(s scenario, criteria []criterion) (runs []outcome) {
+	allMet := true
+	for ; s.repeat < 2 || s.repeat == 2 && !allMet; s.repeat++ {
+		t := runTrial(s)
+		runs = append(runs, outcome{s, t.result, t.baselines})
+		for _, c := range criteria {
+			allMet = allMet && c.isMet(runs[s.repeat])
 		}
 	}
-	return best
+	return runs
 }
 
-func (r result) String() string { return fmt.Sprintf("%.0f ms %.1f%%", r.p99, r.failed) }
-
-// outcome is a trial without its simulation.
-type outcome struct {
-	scenario
-	own result
-	baselines
+// checkGenerated runs the first n generated scenarios whose load is, or is not, below 90% of the remaining capacity.
+// It returns the runs of each.
+func checkGenerated(t *testing.T, n int, hasCapacity bool, criteria ...criterion) [][]outcome {
+	all := make([][]outcome, n)
+	var running errgroup.Group
+	running.SetLimit(runtime.GOMAXPROCS(0))
+	for i, seed := 0, *firstSeed; i < n; seed++ {
+		if s, runs := generate(seed), &all[i]; s.load() < 0.9 == hasCapacity {
+			i++
+			running.Go(func() error {
+				*runs = runThreeTimes(s, criteria)
+				return nil
+			})
+		}
+	}
+	_ = running.Wait()
+	for _, c := range criteria {
+		var misses []outcome
+		metAtFirst := 0.0
+		for _, runs := range all {
+			metAtFirst += oneIf(c.isMet(runs[0]))
+			if median := slices.SortedFunc(slices.Values(runs), c.worstFirst)[1]; !c.isMet(median) {
+				misses = append(misses, median)
+			}
+		}
+		log := t.Logf
+		if float64(n-len(misses))/float64(n) < c.share {
+			log = t.Errorf
+		}
+		log("%d of %d scenarios are %s (%.0f in the first run), want %.0f%%", n-len(misses), n, c.name, metAtFirst, 100*c.share)
+		slices.SortFunc(misses, c.worstFirst)
+		for _, o := range misses[:min(5, len(misses))] {
+			t.Log("  ", o)
+		}
+	}
+	return all
 }
 
-func (o outcome) String() string {
-	return fmt.Sprintf("%v: %v; round robin %v, least request %v, peak EWMA %v",
-		o.scenario, o.own, o.roundRobin, o.leastRequest, o.peakEWMA)
+func TestGeneratedScenarios(t *testing.T) {
+	roundRobin := criterion{"as good as round robin", 0.99, func(o outcome) float64 { return o.own.shortfall(o.roundRobin) }}
+	best := criterion{"as good as the best baseline", 0.9, func(o outcome) float64 { return o.own.shortfall(o.best()) }}
+	excused := 0.0
+	for _, runs := range checkGenerated(t, *scenarios, true, roundRobin, best) {
+		excused += oneIf(runs[0].own.p99 > p99Margin*runs[0].roundRobin.p99 && roundRobin.isMet(runs[0]))
+	}
+	t.Logf("in %.0f first runs, round robin has a lower p99 but fails more calls", excused)
+}
+
+// Near and beyond the capacity, latency depends on the deadline. What matters is how many calls succeed.
+func TestGeneratedOverloads(t *testing.T) {
+	const margin = 2 // points
+	checkGenerated(t, max(*scenarios/10, 10), false, criterion{"as successful as round robin", 0.9, func(o outcome) float64 {
+		return (o.own.failed - o.roundRobin.failed) / margin
+	}})
+}
+
+func TestSimulationIsReproducible(t *testing.T) {
+	s := usual(slower(2, 0.5, 8), fails(1, 0.3)).with(nodes(4), func(s *scenario) { s.sidecars, s.replaced = 3, 4 })
+	if a, b := runTrial(s), runTrial(s); a.p99 != b.p99 || !slices.Equal(a.shares, b.shares) {
+		t.Errorf("two runs gave %v and %v", a.shares, b.shares)
+	}
 }

@@ -1,239 +1,133 @@
+//go:build integration
+
 package envoy
 
 import (
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	cryptorand "crypto/rand"
-	"crypto/tls"
-	"crypto/x509"
-	"encoding/pem"
+	"encoding/json"
 	"fmt"
-	"io"
-	"net"
+	"math/rand/v2"
 	"net/http"
-	"net/http/httptest"
-	"net/url"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
-	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
-	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
-	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
-	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
-	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
-	"google.golang.org/protobuf/encoding/protojson"
-
 	"github.com/fingerpost/fingerpost/internal/authz"
-	"github.com/fingerpost/fingerpost/internal/bootstrapversion"
-	"github.com/fingerpost/fingerpost/internal/mtls"
-	"github.com/fingerpost/fingerpost/internal/rig"
-	"github.com/fingerpost/fingerpost/nodecache"
+	"github.com/fingerpost/fingerpost/internal/callstats"
 )
 
-// callers have names with common prefixes and suffixes.
-var callers = []mtls.Identity{
-	{Namespace: "shop", ServiceAccount: "web", Workload: "web", UID: "1"},
-	{Namespace: "shop", ServiceAccount: "web-2", Workload: "web.shop", UID: "2"},
-	{Namespace: "shop-2", ServiceAccount: "web", Workload: "web", UID: "3"},
-	{Namespace: "web", ServiceAccount: "shop", Workload: "a.web", UID: "4"},
+func pick[T any](r *rand.Rand, from ...T) T { return from[r.IntN(len(from))] }
+
+var longService = strings.Repeat("long.", 40) + "A"
+
+func randomRules(r *rand.Rand, ports []uint16) (rules authz.Rules) {
+	for i := range r.IntN(4) {
+		p := authz.New("shop", fmt.Sprint("p", i), pick(r, authz.ModeEnforce, authz.ModeShadow))
+		for j := range r.IntN(4) {
+			rule := authz.Rule{Name: fmt.Sprint("r", j)}
+			for range 1 + r.IntN(2) {
+				namespace, id := pick(r, callers...).Namespace, pick(r, callers...)
+				rule.Sources = append(rule.Sources, pick(r,
+					authz.Source{Workload: &authz.Reference{Namespace: namespace, Name: id.Workload}},
+					authz.Source{ServiceAccount: &authz.Reference{Namespace: namespace, Name: id.ServiceAccount}},
+					authz.Source{ServiceAccount: &authz.Reference{Namespace: pick(r, namespace, authz.Any), Name: authz.Any}},
+				))
+			}
+			for range r.IntN(3) {
+				port := int32(pick(r, ports...))
+				rule.Ports = append(rule.Ports, pick(r, port, port, port/10))
+			}
+			for range r.IntN(3) {
+				rule.GRPC = append(rule.GRPC, authz.GRPCService{Service: pick(r, "a.A", "a.A", "b.B", longService), Methods: pick(r, nil, []string{"M"}, []string{"MM", "N"})})
+			}
+			p.Spec.Rules = append(p.Spec.Rules, rule)
+		}
+		rules = append(rules, p)
+	}
+	return rules
 }
 
-// guardedServer is an application behind a real Envoy with the inbound listener. The authority of a call is the index
-// of its rules.
-type guardedServer struct {
-	*rig.Envoy
-	address string
-	// ports has the application's gRPC port, its other port that accepts tunnels, and a port that it does not declare.
-	ports    []uint16
-	accepted atomic.Int64 // connections to the application
-	configs  map[mtls.Identity]*tls.Config
-	clients  map[authz.Call]*http.Transport // by caller and port
+func startRandomGuards(t *testing.T, r *rand.Rand) (*guardedServer, []guard) {
+	s, all := newGuardedServer(t), make([]guard, 80)
+	for i := range all {
+		all[i] = guard{rules: randomRules(r, s.ports), permissive: r.IntN(2) == 0}
+	}
+	s.start(t, all...)
+	return s, all
 }
 
-// guard is the authorization setup of a pod.
-type guard struct {
-	rules      authz.Rules
-	permissive bool
-	limits     []nodecache.RateLimit
-}
-
-// tunnel returns a tunnel to one of s.ports.
-func (s *guardedServer) tunnel(g guard, caller mtls.Identity, port uint16) authz.Call {
-	return authz.Call{Caller: caller, Port: port, Tunnel: true, GRPCPort: port == s.ports[0], Permissive: g.permissive}
-}
-
-// tunnels returns the tunnels that the pod accepts.
-func (s *guardedServer) tunnels(g guard) []authz.Call {
-	return []authz.Call{s.tunnel(g, mtls.Identity{}, s.ports[0]), s.tunnel(g, mtls.Identity{}, s.ports[1])}
-}
-
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
+func TestEnvoyDecidesAsTheAgentPredicts(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 2))
+	s, all := startRandomGuards(t, r)
+	seen := map[authz.Result]int{}
+	for range 3000 {
+		path := pick(r,
+			pick(r, "/a.A/M", "/a.A/MM", "/a.A/N", "/b.B/M", "/"+longService+"/M"),
+			pick(r, "/a.A/../b.B/M", "/b.B/../a.A/M", "/a.A/..%2Fb.B%2FM", "/a.A/..", `/a.A/..\b.B\M`, "/a.A/M?x=1", "/a.A/M?/b.B/M", "/a.A/M;x",
+				"/a.A/M/", "/a.A//M", "/a.A/", "/a.A", "/a.AA/M", "/aXA/M", "/a.a/m", "/a.A/%4D", "/"),
+		)
+		i, c, header := r.IntN(len(all)), authz.Call{Caller: pick(r, callers...), Path: path, IsGRPC: r.IntN(5) > 0}, http.Header{}
+		if c.Port = pick(r, s.ports...); r.IntN(10) == 0 {
+			header = http.Header{"Connection": {"upgrade"}, "Upgrade": {"websocket"}}
+		}
+		want, _ := all[i].rules.Decide(c)
+		wantMessage := ""
+		if active, _ := all[i].rules.Active(); want == authz.Refused {
+			wantMessage = authz.Refusal(authz.FormatCaller(c.Caller.Workload, c.Caller.URI().String()), path, active.String())
+		}
+		if got, message := s.call(t, i, c, header); got != want || message != wantMessage {
+			text, _ := json.Marshal(all[i].rules)
+			t.Fatalf("%+v %v is %s %q, want %s %q, by %s", c, header, got, message, want, wantMessage, text)
+		}
+		seen[want]++
+	}
+	if len(seen) != 3 {
+		t.Errorf("the cases have only these results: %v", seen)
 	}
 }
 
-func selfSigned(t *testing.T, id mtls.Identity) *tls.Certificate {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), cryptorand.Reader)
-	check(t, err)
-	c := &x509.Certificate{NotAfter: time.Now().Add(time.Hour), URIs: []*url.URL{id.URI()}, DNSNames: []string{id.PodName(), id.WorkloadName()}}
-	c.Subject.CommonName = id.UID
-	der, err := x509.CreateCertificate(cryptorand.Reader, c, c, key.Public(), key)
-	check(t, err)
-	return &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
-}
-
-func answer(w http.ResponseWriter, r *http.Request) {
-	w.Header().Set("caller", r.Header.Get("x-forwarded-client-cert"))
-	switch {
-	case strings.HasSuffix(r.URL.Path, "/Watch"):
-		w.(http.Flusher).Flush()
-		<-r.Context().Done()
-	case r.URL.Path == "/chat":
-		w.Header().Set("Connection", "upgrade")
-		w.Header().Set("Upgrade", "websocket")
-		w.WriteHeader(http.StatusSwitchingProtocols)
-	case strings.Contains(r.URL.Path, "/Invented"):
-		w.Header().Set("grpc-status", "12")
-	case r.Header.Get("content-type") != "":
-		w.Header().Set("grpc-status", "0")
+func TestInventedMethodsLeaveRoomForOtherCounters(t *testing.T) {
+	s := startWithoutRules(t)
+	grpc := func(path string) authz.Call {
+		return authz.Call{Caller: callers[0], Port: s.ports[0], Path: path, IsGRPC: true}
 	}
-}
+	s.call(t, closed, grpc("/a.A/M"), nil)
+	for i := range callstats.MaxInboundSeries + 10 {
+		s.call(t, open, grpc(fmt.Sprint("/a.A/Invented", i)), nil)
+	}
+	s.call(t, open, grpc("/a.A/M"), nil)
+	s.call(t, open, grpc("/a.A/M?x"), nil)
+	s.call(t, shadow, grpc("/a.A/M"), nil)
+	s.call(t, closed, grpc("/a.A/N"), nil)
+	s.call(t, closed, authz.Call{Caller: callers[0], Port: s.ports[0], Path: "/metrics"}, http.Header{})
+	defer s.send(t, open, grpc("/a.A/Watch"), nil).Body.Close()
 
-// newGuardedServer starts the application.
-func newGuardedServer(t *testing.T) *guardedServer {
-	s := &guardedServer{configs: map[mtls.Identity]*tls.Config{}, clients: map[authz.Call]*http.Transport{}}
-	for range 3 {
-		app := httptest.NewUnstartedServer(http.HandlerFunc(answer))
-		app.Config.Protocols = &http.Protocols{}
-		app.Config.Protocols.SetHTTP1(true)
-		app.Config.Protocols.SetUnencryptedHTTP2(true)
-		app.Config.ConnState = func(_ net.Conn, state http.ConnState) {
-			if state == http.StateNew {
-				s.accepted.Add(1)
+	caller := authz.FormatCaller("web", callers[0].URI().String())
+	s.WaitFor(t, time.Minute, func() error {
+		counts, rejected := map[callstats.InboundTag]string{}, 0
+		for line := range strings.Lines(s.Admin(t, "/stats?format=prometheus&filter=^calls")) {
+			name, rest, _ := strings.Cut(strings.TrimSpace(line), `{call="`)
+			if tag, count, _ := strings.Cut(rest, `"} `); !strings.Contains(tag, "Invented") {
+				counts[callstats.ParseInboundTag(tag)] = count
+			}
+			if strings.HasSuffix(name, "rejected") {
+				rejected++
 			}
 		}
-		app.Start()
-		t.Cleanup(app.Close)
-		s.ports = append(s.ports, uint16(app.Listener.Addr().(*net.TCPAddr).Port))
-	}
-	return s
-}
-
-// start starts the sidecar.
-func (s *guardedServer) start(t *testing.T, all ...guard) {
-	port := rig.FreePort(t)
-	s.address = fmt.Sprint("127.0.0.1:", port)
-	own, roots := selfSigned(t, mtls.Identity{Namespace: "shop", ServiceAccount: "cart", Workload: "cart", UID: "0"}), x509.NewCertPool()
-	encode := func(c *tls.Certificate) []byte {
-		return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Certificate[0]})
-	}
-	roots.AppendCertsFromPEM(encode(own))
-	var trusted []byte
-	for _, id := range callers {
-		c := selfSigned(t, id)
-		trusted = append(trusted, encode(c)...)
-		s.configs[id] = &tls.Config{Certificates: []tls.Certificate{*c}, RootCAs: roots}
-	}
-
-	table := &routev3.RouteConfiguration{}
-	for i, g := range all {
-		routes := InboundTable(g.rules, s.tunnels(g))
-		SetRateLimits(routes, g.limits)
-		host := routes.VirtualHosts[0]
-		host.Name, host.Domains = fmt.Sprint(i), []string{fmt.Sprint(i, ":1")}
-		host.ResponseHeadersToAdd = []*corev3.HeaderValueOption{{Header: &corev3.HeaderValue{Key: "shadow", Value: "%DYNAMIC_METADATA(" + rbacFilter + ":shadow_engine_result)%"}}}
-		table.VirtualHosts = append(table.VirtualHosts, host)
-	}
-	features := bootstrapversion.Of(bootstrapversion.Latest)
-	l, m := InboundListener(false, ListenerOptions{Features: features}), inboundManager(features)
-	m.RouteSpecifier = &hcmv3.HttpConnectionManager_RouteConfig{RouteConfig: table}
-	m.AccessLogOptions.AccessLogFlushInterval = duration(time.Second)
-	l.Address = tcpAddress("127.0.0.1", uint16(port))
-	chain := l.FilterChains[0]
-	chain.Filters[len(chain.Filters)-1].ConfigType = &listenerv3.Filter_TypedConfig{TypedConfig: pack(m)}
-	file := func(path string) *corev3.DataSource {
-		return &corev3.DataSource{Specifier: &corev3.DataSource_Filename{Filename: path}}
-	}
-	certificate, key := rig.WriteKeyPair(t, own)
-	chain.TransportSocket = tlsSocket(&tlsv3.DownstreamTlsContext{CommonTlsContext: &tlsv3.CommonTlsContext{
-		AlpnProtocols:   []string{"h2", "http/1.1"},
-		TlsCertificates: []*tlsv3.TlsCertificate{{CertificateChain: file(certificate), PrivateKey: file(key)}},
-		ValidationContextType: &tlsv3.CommonTlsContext_ValidationContext{ValidationContext: &tlsv3.CertificateValidationContext{
-			TrustedCa: &corev3.DataSource{Specifier: &corev3.DataSource_InlineBytes{InlineBytes: trusted}},
-		}},
-	}})
-	s.inlineTunnelRules(l, all)
-	text, err := protojson.Marshal(inboundBootstrap(l))
-	check(t, err)
-	s.Envoy = rig.StartEnvoy(t, string(text), rig.EnvoyOptions{})
-	s.WaitReady(t, time.Minute)
-}
-
-// tlsConfig returns the configuration for connections from the call's caller to its port.
-func (s *guardedServer) tlsConfig(c authz.Call) *tls.Config {
-	config := s.configs[c.Caller].Clone()
-	config.ServerName = mtls.ServerName("0", c.Port)
-	return config
-}
-
-// send returns once the response headers arrive.
-func (s *guardedServer) send(t *testing.T, rules int, c authz.Call, header http.Header) *http.Response {
-	t.Helper()
-	r := &http.Request{Method: http.MethodGet, Host: fmt.Sprint(rules, ":1"), URL: &url.URL{Scheme: "https", Host: s.address, Opaque: c.Path}, Header: header}
-	if c.IsGRPC {
-		r.Method, r.Header = http.MethodPost, http.Header{"Content-Type": {"application/grpc+proto"}}
-	}
-	if c.Tunnel {
-		body, w := io.Pipe()
-		t.Cleanup(func() { w.Close() })
-		r.Method, r.URL.Opaque, r.Body = http.MethodConnect, "", body
-	}
-	key := authz.Call{Caller: c.Caller, Port: c.Port}
-	if s.clients[key] == nil {
-		s.clients[key] = &http.Transport{ForceAttemptHTTP2: true, TLSClientConfig: s.tlsConfig(c)}
-	}
-	response, err := s.clients[key].RoundTrip(r.WithContext(t.Context()))
-	check(t, err)
-	return response
-}
-
-func (s *guardedServer) call(t *testing.T, rules int, c authz.Call, header http.Header) (result authz.Result, message string) {
-	t.Helper()
-	r := s.send(t, rules, c, header)
-	defer r.Body.Close()
-	body, err := io.ReadAll(r.Body)
-	check(t, err)
-	switch {
-	case c.IsGRPC && r.Header.Get("grpc-status") == "7":
-		message, err = url.PathUnescape(r.Header.Get("grpc-message"))
-		check(t, err)
-		return authz.Refused, message
-	case !c.IsGRPC && r.StatusCode == http.StatusForbidden && r.ProtoMajor == 2:
-		if len(body) > 0 {
-			t.Errorf("a denial over HTTP/2 has the body %q", body)
+		for tag, want := range map[callstats.InboundTag]string{
+			{Caller: caller, Path: "/a.A/M"}:                                                          "2",
+			{Caller: caller, Path: "/a.A/M", Shadow: "denied"}:                                        "1",
+			{Caller: caller, Path: "/a.A/M", Enforced: "denied", LogType: "DownstreamEnd", Code: "7"}: "1",
+			{Caller: caller, Enforced: "denied", LogType: "DownstreamEnd"}:                            "1",
+			{Caller: caller, Path: "/a.A/Watch", LogType: "DownstreamPeriodic", Code: "2"}:            "",
+			{Enforced: "denied"}: "3",
+		} {
+			if got, ok := counts[tag]; !ok || want != "" && got != want {
+				return fmt.Errorf("%q is %q, want %q; there are %q", tag, got, want, counts)
+			}
 		}
-		return authz.Refused, r.Header.Get(errorHeader)
-	case !c.IsGRPC && r.StatusCode == http.StatusForbidden:
-		return authz.Refused, string(body)
-	case !strings.HasSuffix(r.Header.Get("caller"), ";URI="+c.Caller.URI().String()):
-		t.Fatalf("%+v: %s %v %s", c, r.Status, r.Header, body)
-	case r.Header.Get("shadow") == "denied":
-		return authz.ShadowRefused, ""
-	}
-	return authz.Allowed, ""
-}
-
-// The guards of startWithoutRules.
-const open, shadow, closed = 0, 1, 2
-
-func startWithoutRules(t *testing.T) *guardedServer {
-	s := newGuardedServer(t)
-	s.start(t, guard{},
-		guard{rules: authz.Rules{authz.New("shop", "p", authz.ModeShadow)}},
-		guard{rules: authz.Rules{authz.New("shop", "p", authz.ModeEnforce)}})
-	return s
+		if rejected != callstats.MaxInboundSeries {
+			return fmt.Errorf("%d counters of rejected calls", rejected)
+		}
+		return nil
+	})
 }
