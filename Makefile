@@ -59,7 +59,7 @@ test-all: ## run both test tiers with the race detector, and verify-bpf; needs r
 	@$(BRING) -apt test test-all $(if $(filter ./...,$(PKG)),kernel qemu)
 	@BOTH_TIERS=1 RACE=1 tools/steps.sh test $(if $(filter ./...,$(PKG)),verify-bpf)
 
-ci: ## run the checks of generate-check, lint and test-all, and allow no skipped tests; needs root
+ci: ## run the checks of generate-check, lint, test and test-all, and allow no skipped tests; needs root
 	@.ci/run
 
 ci-tools: ## install everything that .ci/run needs; needs root

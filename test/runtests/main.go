@@ -80,6 +80,8 @@ func run(ctx context.Context, r *runner, patterns []string) error {
 	switch {
 	case total.failed > 0:
 		err = errors.New("tests failed")
+	case r.all && total.skipped > 0 && os.Getenv("CI") != "":
+		err = errors.New("tests were skipped, which CI does not allow")
 	case !r.all && total.skipped > 0:
 		err = errors.New("tests were skipped: a test that the first tier cannot run needs the build tag integration")
 	}
