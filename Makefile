@@ -57,7 +57,8 @@ test: ## run the first test tier (unit tests, and smoke tests with the agent and
 
 test-all: ## run both test tiers with the race detector, and verify-bpf; needs root and installs missing Debian packages; PKG=./bpf/... selects packages
 	@$(BRING) -apt test test-all $(if $(filter ./...,$(PKG)),kernel qemu)
-	@BOTH_TIERS=1 RACE=1 tools/steps.sh test $(if $(filter ./...,$(PKG)),verify-bpf)
+	@BOTH_TIERS=1 RACE=1 tools/steps.sh test
+	@$(if $(filter ./...,$(PKG)),tools/steps.sh verify-bpf)
 
 ci: ## run the checks of generate-check, lint, test and test-all, and allow no skipped tests; needs root
 	@.ci/run

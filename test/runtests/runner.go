@@ -59,7 +59,7 @@ func (r *runner) run(ctx context.Context, packages []testPackage) error {
 	// Tests mostly wait for other processes, so more shards run than there are CPUs. With many more, the tests that
 	// generate load miss their deadlines.
 	var running errgroup.Group
-	running.SetLimit(3 * runtime.GOMAXPROCS(0))
+	running.SetLimit(2 * runtime.GOMAXPROCS(0))
 	for binary := range built {
 		shards := r.shardsOf(ctx, binary)
 		var finished atomic.Int64
