@@ -118,17 +118,19 @@ func replace(t *testing.T, path, text string) {
 }
 
 // run runs the source until the test ends.
-func run(t *testing.T, s kube.Source) {
+func run(t *testing.T, s kube.Source) (stop func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- s.Run(ctx) }()
-	t.Cleanup(func() {
+	stop = sync.OnceFunc(func() {
 		cancel()
 		if err := <-done; err != nil {
 			t.Errorf("Run: %v", err)
 		}
 	})
+	t.Cleanup(stop)
+	return stop
 }
 
 func waitSynced(t *testing.T, s kube.Source) {

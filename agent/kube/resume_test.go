@@ -53,12 +53,11 @@ func bookmark(version int) string {
 // checkpointed runs a source until it has the pods, and returns its checkpoint.
 func checkpointed(t *testing.T, s *apiServer) (u nodecache.SavedPods) {
 	t.Helper()
-	t.Run("first agent", func(t *testing.T) {
-		x := newCluster(t, s.URL)
-		run(t, x.src)
-		waitSynced(t, x.src)
-		u = x.saved(t, s)
-	})
+	x := newCluster(t, s.URL)
+	stop := run(t, x.src)
+	waitSynced(t, x.src)
+	u = x.saved(t, s)
+	stop()
 	s.do(func() { clear(s.asked); s.from = nil })
 	return u
 }

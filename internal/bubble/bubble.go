@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 )
 
 // current is the network of the running bubble, or nil.
@@ -25,9 +26,10 @@ func Run(t *testing.T, f func(*testing.T)) {
 	synctest.Test(t, f)
 }
 
-// Settle waits until all other goroutines of the bubble are blocked. Outside [Run], it returns immediately.
+// Settle waits until all other goroutines of the bubble are blocked, and advances the clock, so that later events
+// have later timestamps. Outside [Run], it returns immediately.
 func Settle() {
 	if current.Load() != nil {
-		synctest.Wait()
+		time.Sleep(time.Microsecond)
 	}
 }

@@ -30,7 +30,7 @@ type rawClient struct {
 // arrived.
 func (w *testServer) connectRaw(names []string, opts ...grpc.DialOption) *rawClient {
 	w.t.Helper()
-	conn, err := client.Dial(w.path, opts...)
+	conn, err := client.Dial(w.path, append([]grpc.DialOption{w.dialer}, opts...)...)
 	if err != nil {
 		w.t.Fatal(err)
 	}

@@ -22,6 +22,7 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds/resources"
@@ -184,7 +185,7 @@ func TestRedirectedCallsSurviveAgentRestarts(t *testing.T) {
 	var answered []func() int64
 	var stops []func()
 	for _, to := range []string{"10.96.0.10:80", "10.96.0.11:80", "[fd00:96::10]:80", "10.77.5.2:50051"} {
-		n, stop := testbed.CallConstantly(t, one.Dial(to, "users.prod.svc:80"), "shop.Users")
+		n, stop := fixture.CallWithoutPause(t, one.Dial(to, "users.prod.svc:80"), "shop.Users")
 		answered, stops = append(answered, n), append(stops, stop)
 	}
 	made := func() (sum int64) {
