@@ -3,7 +3,7 @@
 #
 #	tools/steps.sh TARGET [BACKGROUND-TARGET...]
 #
-# The background targets run one after the other at a low priority, while the first target waits for its tests. Their
+# The background targets run one after the other at a low priority, on the cores that the first leaves idle. Their
 # output follows at the end.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit

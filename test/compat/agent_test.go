@@ -23,7 +23,7 @@ type agent struct {
 	program, dir string
 }
 
-// needsAgent must precede startAgent, in the top-level test.
+// needsAgent skips the test under -short.
 func needsAgent(t *testing.T) {
 	if testing.Short() {
 		t.Skip("-short: skipping a test that starts an agent")

@@ -60,9 +60,7 @@ func TestHTTPAddressInUseIsBoundOnceItIsFree(t *testing.T) {
 		}
 		return err
 	})
-	if part := a.Status().Parts["http"]; part != "on" {
-		t.Errorf("status of http is %q", part)
-	}
+	a.WaitPart("http", "on")
 	if code, _, err := fetch(t, "http://"+addr+"/debug/pprof/"); err != nil || code != http.StatusNotFound {
 		t.Errorf("pprof over TCP: %d %v", code, err)
 	}

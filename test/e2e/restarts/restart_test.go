@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
@@ -373,6 +374,7 @@ func TestPodsAreListedWhileTheirOwnerIsCollected(t *testing.T) {
 		}
 		return nil
 	})
+	rig.Until(t, testbed.Timeout, "the agent has read all pods", func() bool { return a.Status().Source.Synced })
 	owners := a.Owners()
 	if len(owners) != 1 || !slices.Equal(owners[0].Pods, want) || owners[0].Knowledge != "collecting" {
 		t.Errorf("owners during the collect: %+v", owners)

@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds/client"
@@ -80,9 +81,7 @@ func TestHandOverRemovesAndRepeatsNoResources(t *testing.T) {
 		if _, body, err := a.Get("/ready"); err != nil || !strings.Contains(body, "the ADS socket is served by another agent") {
 			t.Errorf("/ready of the predecessor: %s, %v", body, err)
 		}
-		if n := a.Status().Proxies; n != 0 {
-			t.Errorf("the predecessor has %d clients", n)
-		}
+		rig.Until(t, testbed.Timeout, "the predecessor has no clients", func() bool { return a.Status().Proxies == 0 })
 		if got := delta.Received(); len(got) != 0 {
 			t.Errorf("the delta client was sent %v again", got)
 		}

@@ -132,9 +132,7 @@ func TestWarmRestartServesTheSameWithoutReflection(t *testing.T) {
 					t.Errorf("the delta client was sent %s", word)
 				}
 			}
-			if p := a.Part("checkpoint"); p != "on" {
-				t.Errorf("status of the checkpoint is %q", p)
-			}
+			a.WaitPart("checkpoint", "on")
 		})
 	}
 }
@@ -211,9 +209,7 @@ func TestAgentServesWithoutAUsableStateDirectory(t *testing.T) {
 	} {
 		s := testbed.NewNode(t)
 		a := s.StartAgent(t, "--source", w.Source(), "--state-dir", c.dir).WaitReady()
-		if p := a.Part("checkpoint"); !strings.HasPrefix(p, c.part) {
-			t.Errorf("--state-dir %q: status of the checkpoint is %q, want %q", c.dir, p, c.part)
-		}
+		a.WaitPart("checkpoint", c.part)
 		cl := testbed.ConnectADS(t, s.ADSSocket, client.Options{Delta: true})
 		cl.MustSubscribe(xds.Cluster)
 		cl.WaitResources(xds.Cluster, "prod/shop.Web")

@@ -276,9 +276,12 @@ func TestAgentServesWithoutTheAPIServer(t *testing.T) {
 	if code, body, err := a2.Get("/live"); err != nil || code != 200 {
 		t.Errorf("/live: %d %s %v", code, body, err)
 	}
-	if st := a2.Status(); st.Gate != "closed" || !strings.Contains(st.Reason, "refused") {
-		t.Errorf("the status has the gate %s and the reason %q", st.Gate, st.Reason)
-	}
+	harness.Eventually(t, testbed.Timeout, func() error {
+		if st := a2.Status(); st.Gate != "closed" || !strings.Contains(st.Reason, "refused") {
+			return fmt.Errorf("the status has the gate %s and the reason %q", st.Gate, st.Reason)
+		}
+		return nil
+	})
 	held := openDeltaStream(t, s2, c.NS+"/web")
 	if err := held.Subscribe(xds.Cluster); err != nil {
 		t.Fatal(err)
