@@ -78,14 +78,6 @@ func (w *wiredAgent) createAtOnce(pods ...*corev1.Pod) {
 	runAtOnce(fs...)
 }
 
-// checkDialedOnce returns an error unless the agent dialed the race's pods exactly once.
-func (w *wiredAgent) checkDialedOnce(n int) error {
-	if got := w.pods.dials(n); got != 1 {
-		return fmt.Errorf("%d dials, want 1", got)
-	}
-	return nil
-}
-
 // firstError calls the functions until one returns an error.
 func firstError(steps ...func() error) error {
 	for _, s := range steps {

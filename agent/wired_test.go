@@ -371,3 +371,11 @@ func (n *podNet) ServerReflectionInfo(st reflectionpb.ServerReflection_ServerRef
 		}
 	}
 }
+
+// checkDialedOnce returns an error unless the agent dialed the race's pods exactly once.
+func (w *wiredAgent) checkDialedOnce(n int) error {
+	if got := w.pods.dials(n); got != 1 {
+		return fmt.Errorf("%d dials, want 1", got)
+	}
+	return nil
+}
