@@ -19,7 +19,7 @@ const (
 	durationsFile      = "bin/test-durations.txt"
 	minRecordedSeconds = 20
 	// maxShardSeconds is long, because each shard starts its own API server.
-	maxShardSeconds = 500
+	maxShardSeconds = 1300
 )
 
 // schedule puts the slowest packages first, and divides the very slow ones, so that none runs alone at the end.
