@@ -75,7 +75,8 @@ func Check(dir string, order Order, patterns ...string) ([]string, error) {
 		return nil, err
 	}
 	pkgs = slices.DeleteFunc(pkgs, func(p *packages.Package) bool {
-		return strings.Contains(p.PkgPath, "/test/") || strings.Contains(p.PkgPath, "/e2e/")
+		return strings.Contains(p.PkgPath, "/test/") || strings.Contains(p.PkgPath, "/e2e/") ||
+			p.Name == "rig" || p.Name == "bubble"
 	})
 	for _, p := range pkgs {
 		for _, e := range p.Errors {
