@@ -68,6 +68,9 @@ func serveHTTP(t *testing.T, handler http.Handler) *httptest.Server {
 		t.Fatal(err)
 	}
 	s := &httptest.Server{Listener: l, Config: &http.Server{Handler: handler}}
+	// net/http sets and clears a read deadline after each response. bufconn can apply that deadline late, which would
+	// cancel every later request on the connection.
+	s.Config.SetKeepAlivesEnabled(false)
 	s.Start()
 	t.Cleanup(s.Close)
 	return s
@@ -287,7 +290,7 @@ func (x *clusterFixture) waitError(t *testing.T, want string) {
 	t.Helper()
 	eventually(t, func() string {
 		if st := x.src.Status(); !strings.Contains(st.Error, want) || (want == "") != (st.Error == "") {
-			return fmt.Sprintf("status %+v, want error %q", st, want)
+			return fmt.Sprintf("status %+v, want error %q; logged %q", st, want, x.log.get())
 		}
 		return ""
 	})
