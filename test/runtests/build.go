@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"os"
 	"os/exec"
@@ -8,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/fingerpost/fingerpost/tools"
@@ -26,36 +28,21 @@ type testBinary struct {
 	file string
 }
 
-// build sends a binary for each package, or records a failure. With both tiers it runs at a low priority, so that it
-// uses the time in which tests wait. The first tier hardly waits, and other load on the machine would starve its builds.
+// build sends a binary for each package, or records a failure.
 func (r *runner) build(ctx context.Context, packages []testPackage, built chan<- testBinary) {
-	niceness := "0"
-	if r.all {
-		niceness = "19"
-	}
 	for len(packages) > 0 {
 		var batch []testPackage
 		batch, packages = r.nextBatch(packages)
-		dir := filepath.Join(r.dir, strconv.Itoa(len(packages)))
-		// The linters run go vet.
-		cmd := compiler(ctx, "nice", "-n", niceness, "go", "test", "-c", r.tags(), "-vet=off", "-ldflags=-s -w", "-o", dir+"/")
-		if r.usesRace(batch[0]) {
-			cmd.Args, cmd.Env = append(cmd.Args, "-race"), append(cmd.Env, "CGO_ENABLED=1")
-		}
-		for _, p := range batch {
-			cmd.Args = append(cmd.Args, p.path)
-		}
-		if err := cmd.Run(); ctx.Err() != nil {
-			return
-		} else if cmd.ProcessState == nil {
-			r.results.end("go test -c", "fail", err.Error())
+		dir := cmp.Or(r.keptDir(batch[0]), filepath.Join(r.dir, strconv.Itoa(len(packages))))
+		err := r.compile(ctx, dir, batch)
+		if ctx.Err() != nil {
 			return
 		}
-		r.buildCPU += cpuTime(cmd.ProcessState)
 		for _, p := range batch {
 			file := filepath.Join(dir, path.Base(p.path)+".test")
-			if _, err := os.Stat(file); err != nil {
-				r.results.end(p.path, "fail", "build failed")
+			// After an error, a file may be left from an earlier run.
+			if err != nil && (len(batch) == 1 || r.compile(ctx, dir, []testPackage{p}) != nil) {
+				r.results.end(p.path, "fail", "build failed: "+err.Error())
 				continue
 			}
 			built <- testBinary{p, file}
@@ -63,21 +50,48 @@ func (r *runner) build(ctx context.Context, packages []testPackage, built chan<-
 	}
 }
 
+// compile writes the binaries of a batch, unless they are up to date. With both tiers it runs at a low priority, so that
+// it uses the time in which tests wait. The first tier hardly waits, and other load would starve its builds.
+func (r *runner) compile(ctx context.Context, dir string, batch []testPackage) error {
+	niceness := "0"
+	if r.all {
+		niceness = "19"
+	}
+	// The linters run go vet.
+	cmd := compiler(ctx, "nice", "-n", niceness, "go", "test", "-c", r.tags(), "-vet=off", "-ldflags=-s -w", "-o", dir+"/")
+	if batch[0].race {
+		cmd.Args, cmd.Env = append(cmd.Args, "-race"), append(cmd.Env, "CGO_ENABLED=1")
+	}
+	for _, p := range batch {
+		cmd.Args = append(cmd.Args, p.path)
+	}
+	err := cmd.Run()
+	if cmd.ProcessState != nil {
+		r.buildCPU += cpuTime(cmd.ProcessState)
+	}
+	return err
+}
+
+// keptDir returns the directory in which a package's binary is kept for the next run, or "".
+func (r *runner) keptDir(p testPackage) string {
+	if r.keepIn == "" {
+		return ""
+	}
+	return filepath.Join(r.keepIn, path.Dir(strings.TrimPrefix(p.path, module)))
+}
+
 // nextBatch returns the first packages that one go command can build: they have the same flags and different names.
 func (r *runner) nextBatch(packages []testPackage) (batch, rest []testPackage) {
 	for _, p := range packages {
 		sameName := func(q testPackage) bool { return path.Base(q.path) == path.Base(p.path) }
-		if len(batch) < batchSize && r.usesRace(p) == r.usesRace(packages[0]) && !slices.ContainsFunc(batch, sameName) {
+		sameFlags := p.race == packages[0].race && r.keptDir(p) == r.keptDir(packages[0])
+		if len(batch) < batchSize && sameFlags && !slices.ContainsFunc(batch, sameName) {
 			batch = append(batch, p)
 		} else {
 			rest = append(rest, p)
 		}
 	}
 	return batch, rest
-}
-
-func (r *runner) usesRace(p testPackage) bool {
-	return r.race && !slices.ContainsFunc(withoutRace, p.matches)
 }
 
 // compiler returns a command that runs the Go compiler.

@@ -22,6 +22,9 @@ import (
 const (
 	logFile     = "bin/test.json"
 	summaryFile = "bin/test-summary.txt"
+	// binariesDir keeps the binaries of the first tier, which take as long to link as to run. Those of both tiers would
+	// take too much space.
+	binariesDir = "bin/tests"
 )
 
 func main() {
@@ -48,6 +51,13 @@ func run(ctx context.Context, r *runner, patterns []string) error {
 	}
 	if r.all {
 		schedule(packages, recordedDurations)
+	}
+	if r.race {
+		packages = withRace(packages)
+	} else if !r.all {
+		if r.keepIn, err = filepath.Abs(binariesDir); err != nil {
+			return err
+		}
 	}
 	if err := os.MkdirAll(filepath.Dir(logFile), 0o755); err != nil {
 		return err

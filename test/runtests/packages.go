@@ -8,17 +8,12 @@ import (
 
 const module = "github.com/fingerpost/fingerpost/"
 
-// withoutRace are the packages in which the race detector would check only the test: they run the fingerpost binary,
-// render manifests or analyze source code.
-var withoutRace = []string{
-	"test/e2e/...", "test/compat", "test/kubeproxy", "daemonset", "docs", "internal", "tools/lockorder", "tools/refdocs",
-	"agent/internal/balance", // an exception: the race detector makes its simulation take ten CPU minutes
-}
-
 // testPackage is a package with tests.
 type testPackage struct {
 	path, dir string
 	shards    int // zero means one
+	race      bool
+	isSplit   bool // see [raceTests]
 }
 
 // matches reports whether the package is a directory of the module, or below it if the pattern ends with "/...".

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -10,7 +11,7 @@ import (
 )
 
 func TestListedPackagesExist(t *testing.T) {
-	for _, pattern := range withoutRace {
+	for _, pattern := range slices.AppendSeq(slices.Clone(withoutRace), maps.Keys(raceTests)) {
 		if _, err := os.Stat(filepath.Join("..", "..", strings.TrimSuffix(pattern, "/..."))); err != nil {
 			t.Error(err)
 		}
@@ -43,6 +44,16 @@ func TestFirstTierImportsNoLargeTestDependency(t *testing.T) {
 			if isTest && slices.Contains(strings.Fields(imports), large) {
 				t.Errorf("the tests of %s import %s: use internal/rig, or add the build tag integration", name, large)
 			}
+		}
+	}
+}
+
+func TestEachTestOfASplitPackageRunsInOneBinary(t *testing.T) {
+	for test, wantRace := range map[string]bool{"TestHeapOfManyPods": false, "TestAnyOther": true} {
+		runsIn := slices.DeleteFunc(withRace([]testPackage{{path: module + "agent/kube"}}),
+			func(p testPackage) bool { return p.omits(test) })
+		if len(runsIn) != 1 || runsIn[0].race != wantRace {
+			t.Errorf("%s runs in %+v, want one binary with race=%t", test, runsIn, wantRace)
 		}
 	}
 }

@@ -19,6 +19,7 @@ import (
 type runner struct {
 	race, all bool
 	dir       string // temporary, for the binaries
+	keepIn    string // if set, the test binaries are kept in this directory instead
 	results   *results
 	buildCPU  time.Duration // written only by build
 }
@@ -66,7 +67,7 @@ func (r *runner) run(ctx context.Context, packages []testPackage) error {
 		for _, s := range shards {
 			running.Go(func() error {
 				r.runShard(ctx, s)
-				if finished.Add(1) == int64(len(shards)) {
+				if finished.Add(1) == int64(len(shards)) && r.keepIn == "" {
 					_ = os.Remove(binary.file)
 				}
 				return ctx.Err()

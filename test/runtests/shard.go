@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -28,19 +29,27 @@ var listedTest = regexp.MustCompile(`(?m)^(Test|Example|Fuzz)\S*$`)
 
 // shardsOf divides a binary's tests between its shards.
 func (r *runner) shardsOf(ctx context.Context, b testBinary) []shard {
-	whole := []shard{{testBinary: b, name: b.path}}
-	if b.shards <= 1 {
+	name := b.path
+	if b.isSplit && b.race {
+		name += " [race]"
+	}
+	whole := []shard{{testBinary: b, name: name}}
+	if b.shards <= 1 && !b.isSplit {
 		return whole
 	}
 	out, err := r.testCommand(ctx, b, b.file, "-test.list=.").Output()
 	tests := listedTest.FindAllString(string(out), -1)
-	if err != nil || len(tests) < b.shards {
+	if err != nil || len(tests) == 0 {
 		return whole // the run reports why TestMain failed
 	}
-	shards := make([]shard, b.shards)
+	tests = slices.DeleteFunc(tests, b.omits)
+	shards := make([]shard, min(max(b.shards, 1), len(tests)))
 	for i := range shards {
-		shards[i] = shard{testBinary: b, name: fmt.Sprintf("%s [%d/%d]", b.path, i+1, b.shards)}
-		for j := i; j < len(tests); j += b.shards {
+		shards[i] = whole[0]
+		if len(shards) > 1 {
+			shards[i].name = fmt.Sprintf("%s [%d/%d]", name, i+1, len(shards))
+		}
+		for j := i; j < len(tests); j += len(shards) {
 			shards[i].tests = append(shards[i].tests, tests[j])
 		}
 	}
@@ -78,6 +87,7 @@ func (r *runner) testCommand(ctx context.Context, b testBinary, name string, arg
 	cmd.Env = append(cmd.Environ(),
 		tools.FingerpostEnv+"="+r.fingerpost(),
 		"FINGERPOST_REQUIRE_TOOLS=1",
+		fmt.Sprint("TEST_FIRST_TIER=", !r.all),              // rig.Tool rejects other tools, even if they are installed
 		"KUBECONFIG="+filepath.Join(r.dir, "no-kubeconfig"), // no test may reach the user's cluster
 	)
 	// test2json does not forward signals.
