@@ -18,6 +18,9 @@ func Tool(t testing.TB, name string) string {
 	if testing.Short() {
 		t.Skipf("-short: skipping a test that starts %s", name)
 	}
+	if tool, _ := tools.Find(name); tool.Group != tools.Test && os.Getenv("TEST_FIRST_TIER") == "true" {
+		t.Fatalf("make test does not install %s: add the build tag integration to this test", name)
+	}
 	path, err := tools.Path(name)
 	if err == nil {
 		_, err = os.Stat(path)

@@ -4,6 +4,7 @@ package bootstrap_test
 
 import (
 	"net/netip"
+	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -12,7 +13,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
+	"github.com/fingerpost/fingerpost/tools"
+	"github.com/fingerpost/fingerpost/xds/bootstrap"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
@@ -44,5 +48,16 @@ func TestEnvoyCallsItsLastHostAndNeverEjectsForStatus(t *testing.T) {
 		if line != "" && !strings.HasSuffix(line, ": 0") {
 			t.Error(line)
 		}
+	}
+}
+
+// Envoy logs a stack trace for a feature flag that it does not have.
+func TestOldestEnvoyLoadsTheBootstrapWithoutErrors(t *testing.T) {
+	b, err := bootstrap.Envoy(bootstrap.Options{NodeID: "prod/a-1", ADSSocket: filepath.Join(t.TempDir(), "ads.sock")})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if log := rig.StartEnvoy(t, string(b), rig.EnvoyOptions{Tool: tools.Envoy137}).Log(); strings.Contains(log, "[error]") {
+		t.Errorf("Envoy logged errors:\n%s", log)
 	}
 }

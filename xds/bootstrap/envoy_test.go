@@ -23,7 +23,6 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
-	"github.com/fingerpost/fingerpost/tools"
 	"github.com/fingerpost/fingerpost/xds/bootstrap"
 	"github.com/fingerpost/fingerpost/xds/resources"
 	"github.com/fingerpost/fingerpost/xds/unknown"
@@ -53,17 +52,6 @@ func TestEnvoyAcceptsBootstrap(t *testing.T) {
 			t.Fatal(err)
 		}
 		validate(t, b)
-	}
-}
-
-// Envoy logs a stack trace for a feature flag that it does not have.
-func TestOldestEnvoyLoadsTheBootstrapWithoutErrors(t *testing.T) {
-	b, err := bootstrap.Envoy(bootstrap.Options{NodeID: "prod/a-1", ADSSocket: filepath.Join(t.TempDir(), "ads.sock")})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if log := rig.StartEnvoy(t, string(b), rig.EnvoyOptions{Tool: tools.Envoy137}).Log(); strings.Contains(log, "[error]") {
-		t.Errorf("Envoy logged errors:\n%s", log)
 	}
 }
 
