@@ -48,6 +48,9 @@ type Policy struct {
 
 	// LoadShedding lets agents limit the calls in flight while the workload is overloaded.
 	LoadShedding bool `format:"load-shedding=true"`
+
+	// HTTPIdleTimeout is how long a sidecar keeps an idle connection to an HTTP/1.1 server.
+	HTTPIdleTimeout time.Duration `format:"http-idle-timeout=%v" json:",omitempty"`
 }
 
 // IsAdaptive reports whether the agent may adjust the pods' weights. p may be nil.

@@ -56,6 +56,8 @@ const (
 	IdempotentMethods = prefix + "idempotent-methods"
 	// LoadShedding makes the callers' sidecars reject excess calls during an overload if "true".
 	LoadShedding = prefix + "load-shedding"
+	// HTTPIdleTimeout is how long the callers' sidecars keep idle HTTP/1.1 connections.
+	HTTPIdleTimeout = prefix + "http-idle-timeout"
 
 	// PlaintextPorts is a comma-separated list of pod ports that accept plaintext in strict mode.
 	PlaintextPorts = prefix + "plaintext-ports"
@@ -147,6 +149,10 @@ var table = [...]annotation{
 		return nil
 	}},
 	22: {name: RateLimits},
+	23: {HTTPIdleTimeout, func(p *nodecache.Policy, text string) (err error) {
+		p.HTTPIdleTimeout, err = parseDuration(text, 2*time.Second, 5*time.Minute)
+		return err
+	}},
 }
 
 func indexOf(name string) int {

@@ -124,6 +124,10 @@ var keys = map[string][]key{
 		Values: "`1ms` to `1m`", Default: "`1s`",
 		Description: "Timeout for connecting to an endpoint.",
 	}, {
+		Name: "http-idle-timeout", On: onPodOrService, Guide: retriesGuide,
+		Values: "`2s` to `5m`", Default: "`1.5s`",
+		Description: "Time for which callers without mTLS keep an idle HTTP/1.1 connection. It must be shorter than the server's own timeout.",
+	}, {
 		Name: "keepalive-interval", On: onPodOrService, Guide: retriesGuide,
 		Values: "`1s` to `1h`", Default: "`6m`",
 		Description: "Interval between HTTP/2 keepalive pings. The server must allow pings at this rate.",

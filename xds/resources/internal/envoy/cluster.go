@@ -114,7 +114,7 @@ func sidecarCluster(plan *endpoints.Plan) (*clusterv3.Cluster, *upstreamv3.HttpP
 	}
 	if plan.AnyProtocol && !plan.MostlyHTTP2 {
 		probeConnections(c)
-		expireIdleConnections(c, options)
+		expireIdleConnections(c, options, p)
 	} else {
 		closeStalledConnections(c)
 	}

@@ -94,9 +94,10 @@ func probeConnections(c *clusterv3.Cluster) {
 
 // expireIdleConnections closes idle connections before an HTTP/1.1 server does, which can fail a request that is not
 // safe to retry. Gunicorn waits for 2 seconds, and Node.js for 5. In older Envoy versions, the timeout also limits
-// the handshake.
-func expireIdleConnections(c *clusterv3.Cluster, options *upstreamv3.HttpProtocolOptions) {
-	options.CommonHttpProtocolOptions.IdleTimeout = duration(c.GetConnectTimeout().AsDuration() + 500*time.Millisecond)
+// the handshake, so a policy can only raise it.
+func expireIdleConnections(c *clusterv3.Cluster, options *upstreamv3.HttpProtocolOptions, p *nodecache.Policy) {
+	shortest := c.GetConnectTimeout().AsDuration() + 500*time.Millisecond
+	options.CommonHttpProtocolOptions.IdleTimeout = duration(max(shortest, p.HTTPIdleTimeout))
 }
 
 // withCallersProtocol modifies HTTP/2 options to preserve the caller's HTTP version.
