@@ -108,6 +108,7 @@ func (c *Collector) recordFailure(o *nodecache.Owner, pods []nodecache.PodView, 
 	if !slices.ContainsFunc(a.queried, func(uid string) bool { return !f.queried[uid] }) {
 		clear(f.queried)
 	}
+	f.queried = onlyOf(pods, f.queried)
 	for _, uid := range a.queried {
 		f.queried[uid] = true
 	}

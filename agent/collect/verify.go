@@ -66,6 +66,7 @@ func (c *Collector) sortForVerify(key nodecache.OwnerKey, pods []nodecache.PodVi
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	state := c.ownerLocked(key)
+	state.queried = onlyOf(pods, state.queried)
 	if !slices.ContainsFunc(pods, func(p nodecache.PodView) bool { return !state.queried[p.UID] }) {
 		state.queried = map[string]bool{state.lastQueried: true}
 	}
@@ -84,6 +85,17 @@ func (c *Collector) sortForVerify(key nodecache.OwnerKey, pods []nodecache.PodVi
 	}
 	slices.SortStableFunc(pods, func(a, b nodecache.PodView) int { return cmp.Compare(rank(a), rank(b)) })
 	return pods
+}
+
+// onlyOf returns the UIDs in a set that belong to the pods.
+func onlyOf(pods []nodecache.PodView, uids map[string]bool) map[string]bool {
+	kept := map[string]bool{}
+	for _, p := range pods {
+		if uids[p.UID] {
+			kept[p.UID] = true
+		}
+	}
+	return kept
 }
 
 func (c *Collector) recordQueried(key nodecache.OwnerKey, a attempt) {

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -62,7 +63,16 @@ func (d *Dependencies) Use(w nodecache.Workload, clusters []string, now time.Tim
 	}
 }
 
+// stable replaces a CronJob's Job with the CronJob, so that each run preloads what the earlier ones have called.
+func stable(w nodecache.Workload) nodecache.Workload {
+	if name := mtls.WorkloadOf(w.Kind, w.Name); name != w.Name {
+		w.Kind, w.Name = "CronJob", name
+	}
+	return w
+}
+
 func (d *Dependencies) useLocked(w nodecache.Workload, name string, at time.Time) {
+	w = stable(w)
 	names := d.workloads[w]
 	last, known := names[name]
 	if known && at.Sub(last) < usageResolution {
@@ -128,7 +138,7 @@ func (d *Dependencies) Of(w nodecache.Workload, now time.Time) []Dependency {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	var list []Dependency
-	for name, at := range d.workloads[w] {
+	for name, at := range d.workloads[stable(w)] {
 		if now.Sub(at) < nodecache.DependencyTTL {
 			list = append(list, Dependency{name, at})
 		}

@@ -297,6 +297,7 @@ func (b *Balancer) account(namespace string, members int) {
 	b.total += members
 	if b.members[namespace] += members; b.members[namespace] == 0 {
 		delete(b.members, namespace)
+		b.demotions.DeletePartialMatch(prometheus.Labels{"source_workload_namespace": namespace})
 	}
 }
 

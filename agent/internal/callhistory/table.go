@@ -87,8 +87,9 @@ func (t *table) trim() (evicted []use) {
 // mayHaveEvicted reports whether a call made on or after a day may have been evicted. A full table stays full, so this
 // also holds after a restart, and for entries that a peer evicted.
 func (t *table) mayHaveEvicted(since day) bool {
-	if t.count >= maxUses {
-		return true // even today's calls of Jobs and bare pods are evicted
+	isEvictedFirst := func(u use) bool { return u.rank() < int(since)-shortLivedPenalty }
+	if t.count >= maxUses && !slices.ContainsFunc(t.list(), isEvictedFirst) {
+		return true
 	}
 	isOlder := func(u use) bool { return u.last < since }
 	for _, w := range t.callers {
@@ -113,18 +114,11 @@ func (w *caller) list(uses []use) []use {
 	return uses
 }
 
-// evict removes and returns all but kept of the uses, in the same order on every agent. Bare pods and Jobs are evicted
-// first, because each has a new name and they would crowd out long-lived workloads.
+// evict removes and returns all but kept of the uses, in the same order on every agent.
 func (t *table) evict(uses []use, kept int) []use {
 	slices.SortFunc(uses, func(a, b use) int {
-		switch {
-		case a.caller.isShortLived() != b.caller.isShortLived():
-			if a.caller.isShortLived() {
-				return 1
-			}
-			return -1
-		case a.last != b.last:
-			return cmp.Compare(b.last, a.last)
+		if n := cmp.Compare(b.rank(), a.rank()); n != 0 {
+			return n
 		}
 		return cmp.Or(cmp.Compare(a.caller.name, b.caller.name), cmp.Compare(a.callee, b.callee), cmp.Compare(a.method, b.method))
 	})
@@ -135,6 +129,18 @@ func (t *table) evict(uses []use, kept int) []use {
 		}
 	}
 	return uses[kept:]
+}
+
+// shortLivedPenalty is how many days older the calls of bare pods and Jobs count. Each has a new name, and they would
+// otherwise crowd out long-lived workloads.
+const shortLivedPenalty = 100
+
+// rank is lowest for the use to evict first.
+func (u use) rank() int {
+	if u.caller.isShortLived() {
+		return int(u.last) - shortLivedPenalty
+	}
+	return int(u.last)
 }
 
 func (w *caller) isShortLived() bool {

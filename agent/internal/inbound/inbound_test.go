@@ -131,3 +131,18 @@ func TestRateLimitedCallsCountOnceAndAreNoDenials(t *testing.T) {
 		t.Errorf("got %d rate-limited and %d denied calls, want 3 and 4", limited, refused)
 	}
 }
+
+func TestCallersOfThePastMakeRoomForNewOnes(t *testing.T) {
+	l := NewLog(Saved{})
+	for i := range maxRows[1] {
+		addCall(l, fmt.Sprint("job-", i), "/a.A/M", "", i%2)
+	}
+	addCall(l, "early", "/a.A/M", "", protectedDays)
+	addCall(l, "web", "/a.A/M", "", 20)
+	if r := report(l, 7, 20); len(r.Rows) != 1 || r.Workloads[0].Incomplete {
+		t.Errorf("the last week is %+v, want the new caller", r)
+	}
+	if r := report(l, 20, 20); len(r.Rows) != maxRows[1]/2+1 || !r.Workloads[0].Incomplete {
+		t.Errorf("%d rows of %+v, want all but those of the first day", len(r.Rows), r.Workloads)
+	}
+}

@@ -17,6 +17,8 @@ var maxRows = [...]int{512, 2048, 8192}
 
 const (
 	inventedShare = 8
+	// protectedDays is how long a row without calls is safe from eviction. It covers weekly Jobs.
+	protectedDays = 7
 	// maxServers limits the number of tracked workloads. Each bare pod counts as one.
 	maxServers = 4096
 )
@@ -114,16 +116,53 @@ func (l *Log) Expire(now time.Time) {
 	first := daysBefore(now, authz.MaxDays)
 	maps.DeleteFunc(l.servers, func(_ Server, o observation) bool { return o.Last < first })
 	for key, days := range l.rows {
-		if l.rows[key] = slices.DeleteFunc(days, func(d dayCounts) bool { return d.Day < first }); len(l.rows[key]) > 0 {
-			continue
-		}
-		delete(l.rows, key)
-		for _, quota := range key.quotas() {
-			if l.used[quota]--; l.used[quota] == 0 {
-				delete(l.used, quota)
-			}
+		if l.rows[key] = slices.DeleteFunc(days, func(d dayCounts) bool { return d.Day < first }); len(l.rows[key]) == 0 {
+			l.remove(key)
 		}
 	}
+}
+
+func (l *Log) remove(key rowKey) {
+	delete(l.rows, key)
+	for _, quota := range key.quotas() {
+		if l.used[quota]--; l.used[quota] == 0 {
+			delete(l.used, quota)
+		}
+	}
+}
+
+// fullQuota returns the index of the narrowest quota that has no room for a row, or -1.
+func (l *Log) fullQuota(key rowKey) int {
+	for i, quota := range key.quotas() {
+		if l.used[quota] >= maxRows[i] || !key.Exists && l.used[quota] >= maxRows[i]/inventedShare {
+			return i
+		}
+	}
+	return -1
+}
+
+// evictFor removes the rows of the earliest day from the quota that a new row exceeds, unless they are recent. Reports that
+// include that day are then incomplete. It reports whether it removed any.
+func (l *Log) evictFor(key rowKey, now time.Time) bool {
+	i, earliest := l.fullQuota(key), daysBefore(now, protectedDays+1)
+	var oldest []rowKey
+	for other, days := range l.rows {
+		switch last := days[len(days)-1].Day; {
+		case last > earliest || other.quotas()[i] != key.quotas()[i]:
+		case last < earliest:
+			earliest, oldest = last, []rowKey{other}
+		default:
+			oldest = append(oldest, other)
+		}
+	}
+	for _, other := range oldest {
+		l.remove(other)
+		if o, known := l.servers[other.Server]; known {
+			o.Full = max(o.Full, earliest)
+			l.servers[other.Server] = o
+		}
+	}
+	return len(oldest) > 0
 }
 
 // reserve reports whether the row exists or fits within the quotas, and charges a new row to them.
@@ -131,10 +170,8 @@ func (l *Log) reserve(key rowKey) bool {
 	if l.rows[key] != nil {
 		return true
 	}
-	for i, quota := range key.quotas() {
-		if l.used[quota] >= maxRows[i] || !key.Exists && l.used[quota] >= maxRows[i]/inventedShare {
-			return false
-		}
+	if l.fullQuota(key) >= 0 {
+		return false
 	}
 	for _, quota := range key.quotas() {
 		l.used[quota]++
@@ -152,7 +189,7 @@ func (l *Log) Add(server Server, counters []Counter, isListed func(service, meth
 		o = observation{Server: server, Since: now.UTC().Truncate(time.Second)}
 	}
 	changed, o.Last = o.Last != today, today
-	series := map[string]int{}
+	series, mayEvict := map[string]int{}, true
 	for i := range counters {
 		c := &counters[i]
 		if series[c.name]++; series[c.name] >= callstats.MaxInboundSeries {
@@ -165,6 +202,10 @@ func (l *Log) Add(server Server, counters []Counter, isListed func(service, meth
 		key, ok := c.row(server, isListed)
 		if !ok {
 			continue
+		}
+		if mayEvict && key.Exists && l.rows[key] == nil && l.fullQuota(key) >= 0 {
+			mayEvict = l.evictFor(key, now)
+			o.Full = max(o.Full, l.servers[server].Full)
 		}
 		if !l.reserve(key) {
 			o.Full = today

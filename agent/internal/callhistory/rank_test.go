@@ -1,0 +1,21 @@
+package callhistory
+
+import (
+	"fmt"
+	"testing"
+)
+
+func TestJobsOutrankWorkloadsThatStoppedCallingLongAgo(t *testing.T) {
+	const today = 1000
+	for age, keepsJob := range map[day]bool{30: false, 365: true} {
+		uses := newTable(1)
+		for i := range maxUses {
+			uses.add(fmt.Sprint("shop/Deployment/web-", i), call{}, span{today - age, today - age})
+		}
+		uses.add("shop/Job/migrate", call{}, span{today, today})
+		uses.trim()
+		if got := uses.callers["shop/Job/migrate"] != nil; got != keepsJob || uses.mayHaveEvicted(today-7) == keepsJob {
+			t.Errorf("with calls from %d days ago: kept the Job: %t, warns: %t", age, got, uses.mayHaveEvicted(today-7))
+		}
+	}
+}
