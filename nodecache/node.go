@@ -96,6 +96,16 @@ func (d *Directory) Nodes() []NodeView {
 	return views
 }
 
+// NotReadyNodes is like [Directory.Nodes], but returns only the nodes that are NotReady, without zones and counts. It scans
+// only their pods.
+func (d *Directory) NotReadyNodes() []NodeView {
+	nodes := map[string]NodeView{}
+	eachRecord(d, d.nodeNotReady, func(p *Pod) {
+		nodes[p.Node] = NodeView{Name: p.Node, State: d.nodeStates[p.Node], NotReady: true, Pod: Name{p.Namespace, p.Name}}
+	})
+	return slices.SortedFunc(maps.Values(nodes), func(a, b NodeView) int { return strings.Compare(a.Name, b.Name) })
+}
+
 // SetNodeStates replaces the state of all nodes. Nodes missing from states become NodeUnknown. Subscribers are notified
 // of the owners and Services whose endpoints change.
 //

@@ -271,12 +271,12 @@ func (d *Directory) CollectableNodes(key OwnerKey) (nodes []string, hasPods bool
 		return nil, false
 	}
 	for _, p := range rec.pods {
-		if !slices.Contains(nodes, p.Node) && d.isCollectable(p) {
+		if d.isCollectable(p) {
 			nodes = append(nodes, p.Node)
 		}
 	}
 	slices.Sort(nodes)
-	return nodes, true
+	return slices.Compact(nodes), true
 }
 
 // IsCollectable reports whether the owner has pods, and whether an agent on node may query one of them. An empty node

@@ -37,6 +37,14 @@ type ServiceEndpoint struct {
 // ReasonEndpointNotReady is the [ServiceEndpoint.Reason] of an endpoint that is not ready in its slice.
 const ReasonEndpointNotReady = "its EndpointSlice does not say that it is ready"
 
+// HasService reports whether a Kubernetes Service exists, without building its view.
+func (d *Directory) HasService(name Name) bool {
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	rec := d.services.byName[name]
+	return rec != nil && rec.service != nil
+}
+
 // Service returns a view of a Kubernetes Service, or nil if it does not exist.
 func (d *Directory) Service(name Name) *ServiceView {
 	d.mu.RLock()

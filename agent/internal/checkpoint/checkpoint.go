@@ -21,6 +21,8 @@ const (
 	// podInterval is the minimum time between saves of pods. Pods change constantly, and the next agent catches up
 	// through its watch.
 	podInterval = 30 * time.Second
+	// Each podsPerInterval bytes of pods add another interval, up to maxPodInterval.
+	podsPerInterval, maxPodInterval = 512 << 10, 5 * time.Minute
 
 	// Other changes are batched for changeDelay. The time between saves is at least minInterval, and at least
 	// durationFactor times the duration of the last save.
@@ -58,6 +60,7 @@ type Checkpoint struct {
 	savedAt      time.Time
 	savedPodsAt  time.Time
 	saveDuration time.Duration
+	podBytes     int // in the last save of pods
 	failing      bool
 }
 
@@ -149,7 +152,7 @@ func (c *Checkpoint) Run(ctx context.Context, collector *collect.Collector, lear
 				timer.Reset(due.Sub(now))
 			}
 		case <-timer.C:
-			c.save(ctx, podTimeout, time.Now().Add(-podInterval), collector)
+			c.save(ctx, podTimeout, time.Now().Add(-min(podInterval*time.Duration(1+c.podBytes/podsPerInterval), maxPodInterval)), collector)
 			wait := podInterval
 			if c.failing {
 				wait = retryInterval
@@ -190,7 +193,7 @@ func (c *Checkpoint) save(ctx context.Context, podTimeout time.Duration, podsBef
 		return
 	}
 	if pods.Line != "" {
-		now.pods, c.savedPodsAt = pods.Version, c.savedAt
+		now.pods, c.savedPodsAt, c.podBytes = pods.Version, c.savedAt, len(pods.Data)
 	}
 	c.saved = now
 	c.saves.WithLabelValues("ok").Inc()

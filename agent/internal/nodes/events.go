@@ -31,7 +31,7 @@ func (n *Nodes) Report(ctx context.Context, emit func(report.Event)) {
 	for {
 		select {
 		case now := <-tick.C:
-			for _, e := range r.compare(now, n.rows(nil)) {
+			for _, e := range r.compare(now, n.rows(n.Directory.NotReadyNodes(), nil)) {
 				emit(e)
 			}
 		case <-ctx.Done():

@@ -28,11 +28,11 @@ type Nodes struct {
 // All returns a row for each node that has an agent, an endpoint or a pod, sorted by name.
 func (n *Nodes) All() []nodestatus.Node {
 	_, uncovered := n.AgentCoverage()
-	return n.rows(uncovered)
+	return n.rows(n.Directory.Nodes(), uncovered)
 }
 
 // rows implements All. Callers that ignore [nodestatus.Node.LacksAgent] pass nil, which saves a scan of all pods.
-func (n *Nodes) rows(lackAgent []string) []nodestatus.Node {
+func (n *Nodes) rows(views []nodecache.NodeView, lackAgent []string) []nodestatus.Node {
 	rows := map[string]*nodestatus.Node{}
 	at := func(name string) *nodestatus.Node {
 		if rows[name] == nil {
@@ -41,7 +41,7 @@ func (n *Nodes) rows(lackAgent []string) []nodestatus.Node {
 		}
 		return rows[name]
 	}
-	for _, v := range n.Directory.Nodes() {
+	for _, v := range views {
 		row := at(v.Name)
 		row.Zone, row.Kubernetes, row.Endpoints = v.Zone, describeReadiness(&v), v.Endpoints
 	}
@@ -99,7 +99,7 @@ type Summary struct {
 // Summary returns the nodes that are unreachable, and the nodes that are reachable but NotReady.
 func (n *Nodes) Summary() Summary {
 	s := Summary{ByState: map[string]int{nodestatus.Answers: 0, nodestatus.Silent: 0, nodestatus.Lost: 0, nodestatus.Unknown: 0}}
-	for _, row := range n.rows(nil) {
+	for _, row := range n.rows(n.Directory.Nodes(), nil) {
 		s.ByState[row.Agents]++
 		if row.Agents == nodestatus.Lost {
 			s.Lost = append(s.Lost, row.Name)
