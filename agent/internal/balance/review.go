@@ -24,6 +24,8 @@ const (
 	expiryCalls = 800.0
 	minExpiry   = 0.06
 	maxExpiry   = 0.5
+	// In a large pool, a unit lasts for expiryRounds calls per member, or it would expire between two calls to a pod.
+	expiryRounds = 8.0
 	// sheddingExpiry applies while calls are shed. A suspect may only have had the longest backlog, and its capacity is
 	// worth more than the probes.
 	sheddingExpiry = 2.0
@@ -89,7 +91,7 @@ func (p *pool) age(elapsed float64) {
 	var (
 		recent  = fading(recentSeconds, recentSamples)
 		speed   = fading(speedSeconds, speedSamples*float64(len(p.members)))
-		expired = elapsed * clamp(p.load.rate()/expiryCalls, minExpiry, maxExpiry)
+		expired = elapsed * clamp(p.load.rate()/max(expiryCalls, expiryRounds*float64(len(p.members))), minExpiry, maxExpiry)
 	)
 	if p.overload.hasShedRecently() {
 		expired = elapsed * sheddingExpiry
