@@ -207,8 +207,14 @@ func (c *Cluster) KnowsNamespaces() bool { return c.namespaces.listed.Load() }
 
 // Status implements [Source]. Pod watch errors take precedence over other errors.
 func (c *Cluster) Status() Status {
-	st := Status{Kind: "kube", Pods: c.store.Len()}
+	st := c.WatchStatus()
 	st.setStates(c.gateway.state(), c.policies.state())
+	return st
+}
+
+// WatchStatus is [Cluster.Status] without the descriptions of routes and policies, which take time for each policy.
+func (c *Cluster) WatchStatus() Status {
+	st := Status{Kind: "kube", Pods: c.store.Len()}
 	for _, w := range c.allWatches() {
 		st.Pending += w.queue.len()
 	}

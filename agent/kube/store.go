@@ -46,6 +46,7 @@ type Store struct {
 	mu            sync.RWMutex
 	pods          *podrecord.Table
 	former        formerPods
+	revisions     revisions
 	regions       regionCounts
 	localTopology podrecord.Topology // from the Node object, which only files provide
 	placeRevision uint64             // counts changes to the fields above
@@ -170,6 +171,9 @@ func (s *Store) putLocked(r *podrecord.Pod) *podrecord.Pod {
 		s.regions.add(old, -1)
 		s.notifyIfLocalLocked(old)
 	}
+	if s.revisions.add(r, 1); old != nil {
+		s.revisions.add(old, -1)
+	}
 	s.regions.add(r, 1)
 	s.placeRevision++
 	s.pods.Put(r)
@@ -225,6 +229,7 @@ func (s *Store) Remove(namespace, pod string, uids ...string) {
 		return
 	}
 	s.pods.Remove(name)
+	s.revisions.add(old, -1)
 	s.former.add(old)
 	s.placeRevision++
 	s.regions.add(old, -1)

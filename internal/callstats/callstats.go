@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/mtls"
 )
 
 // Placeholder method names.
@@ -51,6 +52,15 @@ func (p Party) String() string {
 		return cmp.Or(p.Namespace, "unknown")
 	}
 	return p.Namespace + "/" + p.Workload
+}
+
+// Stable returns the party's workload as call metrics name a caller: a CronJob stands for its Jobs.
+func (p Party) Stable() Party {
+	kind, name, _ := strings.Cut(p.Workload, "/")
+	if cronJob := mtls.WorkloadOf(kind, name); cronJob != name {
+		p.Workload = "CronJob/" + cronJob
+	}
+	return Party{Namespace: p.Namespace, Workload: p.Workload}
 }
 
 // Stored returns the party as policies and older agents name it, for comparisons: a Rollout becomes a Deployment.

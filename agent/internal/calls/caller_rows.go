@@ -66,8 +66,15 @@ func (r *Receiver) sentTraffic() sentTraffic {
 	if r.state == nil {
 		return sent
 	}
+	for key, last := range r.state.past {
+		if key.Port == 0 {
+			sent.requests[rowKey{caller: key.Caller, callee: key.Callee}] = last
+		} else {
+			sent.tunnels[key] = last
+		}
+	}
 	for key, row := range r.state.rows {
-		sent.callers[stableParty(key.caller)] = true
+		sent.callers[key.caller.Stable()] = true
 		if key.method == callstats.MethodHTTP {
 			sent.requests[key] = row.counted
 		}

@@ -21,7 +21,8 @@
 // # Limits
 //
 // A caller can make up methods and report arbitrary data, so memory use is limited per caller and in total; see
-// [quota.MayGrow]. Calls beyond the limits are counted under [callstats.MethodOther].
+// [quota.MayGrow]. The rows of deleted revisions and workloads expire, and give way at a limit. Calls beyond the limits
+// are counted under [callstats.MethodOther].
 package calls
 
 import (
@@ -100,6 +101,8 @@ type Options struct {
 	ConnectionFailed func(ctx context.Context, nodeID string, level ejection.Level)
 	// Failed is called for each failed call. It must not block.
 	Failed func(*Failure)
+	// Unserved is called with the clusters for which calls from a namespace found no endpoint, or waited in vain.
+	Unserved func(namespace string, clusters ...string)
 	// Used is called when an authenticated pod calls a known method (pkg.Service/Method) of a workload: at least once
 	// per day of use, but not for every report. It must not block.
 	Used func(caller, callee callstats.Party, method string, at time.Time)

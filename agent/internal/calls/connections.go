@@ -4,7 +4,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/fingerpost/fingerpost/agent/internal/quota"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 )
 
@@ -24,7 +23,7 @@ func (r *connectionRow) tally(measure string) *tally {
 
 // connectionRowOf returns the row to add connections to. Beyond the limit, it uses the caller's row without a port.
 func (t *totals) connectionRowOf(key callstats.ConnectionKey) *connectionRow {
-	if t.connections[key] == nil && (key.Port == 0 || !quota.MayGrow(t.byCaller[key.Caller], t.series, t.limit)) {
+	if t.connections[key] == nil && (key.Port == 0 || !t.makeRoom(key.Caller)) {
 		key = callstats.ConnectionKey{Caller: key.Caller, Encrypted: key.Encrypted}
 	}
 	if t.connections[key] == nil {
@@ -37,6 +36,9 @@ func (t *totals) connectionRowOf(key callstats.ConnectionKey) *connectionRow {
 }
 
 func (t *totals) removeConnectionRow(r *connectionRow) {
+	if r.key.Encrypted && r.key.Port != 0 {
+		t.past.add(r.key, r.counted)
+	}
 	delete(t.connections, r.key)
 	if r.key.Port != 0 {
 		t.addSeries(r.key.Caller, -1)
@@ -68,7 +70,7 @@ func (sc *sidecar) unjoinedClusters(f *flush) map[tcpCluster]callstats.Connectio
 
 // joinCluster attributes a cluster's connections to a destination. r.mu must not be held.
 func (r *Receiver) joinCluster(c *caller, cluster tcpCluster) callstats.ConnectionKey {
-	key := callstats.ConnectionKey{Caller: c.party, Encrypted: cluster.isTunnel}
+	key := callstats.ConnectionKey{Caller: c.party.Stable(), Encrypted: cluster.isTunnel}
 	if r.o.Destination == nil {
 		return key
 	}

@@ -34,6 +34,12 @@ type savedState struct {
 	Connections []savedConnections `json:"connections,omitempty"`
 	Unrecorded  []unrecordedClient `json:"unrecorded,omitempty"`
 	ServedHTTP  []savedServer      `json:"served_http,omitempty"`
+	Past        []savedTraffic     `json:"past,omitempty"`
+}
+
+type savedTraffic struct {
+	callstats.ConnectionKey
+	Last time.Time `json:"last"`
 }
 
 type savedServer struct {
@@ -109,6 +115,9 @@ func (s *state) saved(now time.Time) *savedState {
 	for to, last := range s.servedHTTP {
 		out.ServedHTTP = append(out.ServedHTTP, savedServer{to, last})
 	}
+	for key, last := range s.past {
+		out.Past = append(out.Past, savedTraffic{key, last})
+	}
 	for _, r := range s.rows {
 		row := savedRow{Caller: r.caller, Callee: r.callee, Service: r.service, Method: r.method, Encrypted: r.encrypted}
 		for _, o := range r.outcomes {
@@ -159,6 +168,9 @@ func (saved *savedState) restore(limit int, now time.Time) *state {
 	}
 	for _, c := range saved.Unrecorded {
 		s.unrecorded[c.Workload] = c
+	}
+	for _, t := range saved.Past {
+		s.past.add(t.ConnectionKey, t.Last)
 	}
 	for _, r := range saved.Rows {
 		key := rowKey{caller: r.Caller, callee: r.Callee, service: r.Service, method: r.Method, encrypted: r.Encrypted}

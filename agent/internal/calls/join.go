@@ -90,14 +90,14 @@ func (f *flush) evidence(missing []int) evidence {
 
 // join attributes a counter to a workload and method. r.mu must not be held.
 func (r *Receiver) join(c *caller, t *tags, others evidence) joined {
-	j := joined{row: rowKey{caller: c.party}, outcome: outcomeOf(t)}
+	j := joined{row: rowKey{caller: c.party.Stable()}, outcome: outcomeOf(t)}
 	j.row.service = r.calledService(c.namespace, t.cluster)
 	ownerName, encrypted := strings.CutSuffix(t.owner, callstats.EncryptedSuffix)
 	j.row.encrypted = encrypted
 	owner := r.owners.find(ownerName)
 	if owner != nil {
 		_, name, _ := strings.Cut(ownerName, "/")
-		j.row.callee = partyOf(owner.workload, owner.name)
+		j.row.callee = partyOf(owner.Workload, owner.Name)
 		j.row.callee.Revision = name
 	}
 	j.provisional = ownerName != "" && owner == nil
@@ -106,7 +106,7 @@ func (r *Receiver) join(c *caller, t *tags, others evidence) joined {
 	} else if ownerName == "" && resources.HasAddress(t.cluster) {
 		// The address may be that of a pod which is gone. Earlier calls show whose pod it was.
 		if earlier := r.owners.find(others.owners[t.cluster]); earlier != nil {
-			j.row.callee = partyOf(earlier.workload, earlier.name)
+			j.row.callee = partyOf(earlier.Workload, earlier.Name)
 		}
 	}
 	if t.isHTTP {
@@ -160,15 +160,15 @@ func (r *Receiver) calledService(namespace, cluster string) string {
 
 // isKnownMethod reports whether a method exists: either this caller has reported a response for it, or reflection lists
 // it for the callee, the Service's pods or a provider. Reports from other callers are ignored.
-func (r *Receiver) isKnownMethod(c *caller, service, method, called string, owner *ownerRef) bool {
+func (r *Receiver) isKnownMethod(c *caller, service, method, called string, owner *kube.Revision) bool {
 	r.mu.Lock()
-	known := r.state != nil && r.state.methods[callerMethod{c.party, service + "/" + method}] > 0
+	known := r.state != nil && r.state.methods[callerMethod{c.party.Stable(), service + "/" + method}] > 0
 	r.mu.Unlock()
 	if known {
 		return true
 	}
 	if owner != nil {
-		return hasMethod(r.o.Directory.Owner(owner.key), service, method)
+		return hasMethod(r.o.Directory.Owner(owner.Key), service, method)
 	}
 	if ns, name, ok := strings.Cut(called, "/"); ok {
 		if v := r.o.Directory.Service(nodecache.Name{Namespace: ns, Name: name}); v != nil {
@@ -220,65 +220,27 @@ func (k *outcomeKey) reason() string {
 	return callstats.ReasonOf(k.flags)
 }
 
-// ownerRef is an entry of an ownerIndex.
-type ownerRef struct {
-	key      nodecache.OwnerKey
-	name     string // for example, ReplicaSet/cart-7d9c5f6b8
-	workload nodecache.Workload
-}
-
 // ownerIndex looks up owners by "namespace/name", the form that sidecars report.
 type ownerIndex struct {
 	store     *kube.Store
 	directory *nodecache.Directory
 
-	// mu guards the caches below.
-	mu         sync.Mutex
-	namespaces map[string]*namespaceOwners
-	services   map[string]behindService
+	// mu guards the cache below.
+	mu       sync.Mutex
+	services map[string]behindService
 }
 
-type namespaceOwners struct {
-	byName map[string]*ownerRef
-	at     time.Time
-}
-
-// ownersAge is how long lookups of Services and failed lookups of owners are cached.
+// ownersAge is how long lookups of Services are cached.
 const ownersAge = time.Second
 
 // find returns the owner for a tag, or nil if it is unknown.
-func (x *ownerIndex) find(tag string) *ownerRef {
-	namespace, name, ok := strings.Cut(tag, "/")
-	if !ok || name == "" {
-		return nil
-	}
-	x.mu.Lock()
-	known := x.namespaces[namespace]
-	x.mu.Unlock()
-	if known != nil && (known.byName[name] != nil || time.Since(known.at) < ownersAge) {
-		return known.byName[name]
-	}
-	fresh := &namespaceOwners{byName: map[string]*ownerRef{}, at: time.Now()}
-	add := func(display string, key nodecache.OwnerKey, w nodecache.Workload) {
-		if _, name, _ := strings.Cut(display, "/"); fresh.byName[name] == nil {
-			fresh.byName[name] = &ownerRef{key, display, w}
-		}
-	}
-	pods := x.store.InNamespace(namespace)
-	if len(pods) == 0 {
-		return nil // the namespace may be made up, so do not cache it
-	}
-	for _, p := range pods {
-		add(p.OwnerName, p.Owner, p.Workload)
-	}
-	for _, o := range x.directory.Retained(namespace) {
-		add(o.Name, o.Key, o.Workload)
-	}
+func (x *ownerIndex) find(tag string) *kube.Revision {
+	namespace, name, _ := strings.Cut(tag, "/")
+	return x.store.Revision(namespace, name)
+}
+
+func (x *ownerIndex) clearCache() {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if x.namespaces == nil {
-		x.namespaces = map[string]*namespaceOwners{}
-	}
-	x.namespaces[namespace] = fresh
-	return fresh.byName[name]
+	x.services = nil
 }

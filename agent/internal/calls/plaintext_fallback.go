@@ -35,7 +35,7 @@ func (r *Receiver) countPlaintextFallbacks(row *callstats.Row) (n uint64) {
 // callsWithTLS reports whether a workload has pods on this node, which all have mTLS.
 func (r *Receiver) callsWithTLS(workload callstats.Party) (found bool) {
 	for _, pod := range r.o.Store.OnNode(r.o.Node) {
-		if pod.Namespace == workload.Namespace && partyOf(pod.Workload, pod.OwnerName).Workload == workload.Workload {
+		if pod.Namespace == workload.Namespace && partyOf(pod.Workload, pod.OwnerName).Stable().Workload == workload.Workload {
 			if pod.TLS == nodecache.TLSDisabled {
 				return false
 			}

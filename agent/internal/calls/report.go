@@ -130,7 +130,7 @@ func (r *Receiver) zoneOf(revision *callstats.Party) (zone string) {
 	if owner == nil {
 		return ""
 	}
-	for i, pod := range r.o.Store.OfOwner(owner.key) {
+	for i, pod := range r.o.Store.OfOwner(owner.Key) {
 		if i > 0 && pod.Zone != zone {
 			return ""
 		}

@@ -154,6 +154,7 @@ func (r *Receiver) write(file *stateFile, s *savedState) {
 }
 
 func (r *Receiver) sweep(now time.Time) {
+	r.owners.clearCache()
 	pods := map[string]bool{}
 	r.mu.Lock()
 	if r.state != nil {
@@ -173,7 +174,7 @@ func (r *Receiver) sweep(now time.Time) {
 		r.state.sweep(now, func(pod string) bool {
 			exists, checked := pods[pod]
 			return exists || !checked
-		})
+		}, r.newDeadCheck(callstats.Party{}))
 	}
 	r.recent.removeOld(now)
 	r.expireLoggedLocked(now)

@@ -31,6 +31,7 @@ func (r *Receiver) addSingleCalls(st *stream, entries []*accesslog.HTTPAccessLog
 		r.updateCaller(st, false)
 	}
 	c := cmp.Or(st.caller, &caller{}) // nil if its pod is not known yet
+	r.reportUnserved(c, entries)
 	r.mu.Lock()
 	_, tapped := r.taps[c.pod]
 	r.mu.Unlock()

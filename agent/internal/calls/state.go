@@ -164,8 +164,10 @@ func (r *Receiver) count(st *stream, f *flush, ends bool) bool {
 	}
 	sc.isJoining = false
 	r.addInboundLocked(sc, st.caller, owner, f)
+	s.eviction = eviction{r.newDeadCheck(st.caller.party.Stable()), now}
 	s.addConnections(sc, f, clusters, now)
 	used, beyond := s.add(sc, f, found, services, now)
+	s.eviction = eviction{}
 	r.mu.Unlock()
 	r.metrics.beyondLimit.Add(float64(beyond))
 	r.reportUsage(st.caller, f)
@@ -227,8 +229,8 @@ func (s *state) add(sc *sidecar, f *flush, found map[uint64]*joined, unready map
 			continue // a duplicate in this flush
 		}
 		if j := found[r.id]; j != nil {
+			var isBeyond bool
 			if c.isOpen = r.isOpen; !c.isOpen {
-				var isBeyond bool
 				if c.outcome, isBeyond = s.outcomeOf(j); isBeyond {
 					beyond += n
 				}
@@ -242,18 +244,15 @@ func (s *state) add(sc *sidecar, f *flush, found map[uint64]*joined, unready map
 			if n > 0 && j.row.method == callstats.MethodHTTP {
 				s.addServedHTTP(j.row.callee, now)
 			}
-			if c.joinedAt = (time.Time{}); j.provisional {
+			if c.joinedAt = (time.Time{}); j.provisional || isBeyond && s.limit > 0 {
 				c.joinedAt = now
 			}
 		}
 		c.total, c.flush, c.uptime = r.total, sc.flushes, f.uptime
-		if c.outcome == nil {
+		if c.outcome == nil || n == 0 {
 			continue
 		}
 		c.outcome = s.current(c.outcome)
-		if n == 0 {
-			continue
-		}
 		s.changes++
 		if r.original != "" {
 			s.countFallbacks(sc, callstats.Fallbacks{Calls: n, Last: now})
@@ -274,7 +273,7 @@ func (s *state) add(sc *sidecar, f *flush, found map[uint64]*joined, unready map
 		}
 	}
 	for i := range f.latencies {
-		if c := sc.counters[f.latencies[i].id]; c != nil && c.outcome != nil {
+		if c := sc.counters[f.latencies[i].id]; c != nil && c.outcome != nil && f.latencies[i].Count() > 0 {
 			c.outcome = s.current(c.outcome)
 			if c.isHeld() {
 				c.hold(sc.clock).latency.Add(f.latencies[i].Latency)
@@ -318,8 +317,10 @@ func isKnownMethod(method string) bool {
 const goneAfter = time.Minute
 
 // sweep removes expired state. exists reports whether a pod may still exist.
-func (s *state) sweep(now time.Time, exists func(pod string) bool) {
-	s.removeIdle(now)
+func (s *state) sweep(now time.Time, exists func(pod string) bool, isDead func(subjects) bool) {
+	if s.expire(now, isDead) {
+		s.changes++
+	}
 	s.inbound.Expire(now)
 	s.gaps = slices.DeleteFunc(s.gaps, func(g callstats.Gap) bool { return now.Sub(g.To) > time.Hour })
 	maps.DeleteFunc(s.early, func(_ string, e earlyCalls) bool { return now.Sub(e.last) > goneAfter })

@@ -30,9 +30,9 @@ func (r *Receiver) describedStreams(f *flush) map[uint64]bool {
 			continue
 		}
 		path := withoutQuery(c.path)
-		if r.o.Directory.IsStreaming(owner.key, path) {
+		if r.o.Directory.IsStreaming(owner.Key, path) {
 			described[c.id] = true
-		} else if service, method := resources.ParseCallPath(path); hasMethod(r.o.Directory.Owner(owner.key), service, method) {
+		} else if service, method := resources.ParseCallPath(path); hasMethod(r.o.Directory.Owner(owner.Key), service, method) {
 			described[c.id] = false
 		}
 	}

@@ -3,7 +3,6 @@ package calls
 import (
 	"time"
 
-	"github.com/fingerpost/fingerpost/agent/internal/quota"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 )
 
@@ -29,6 +28,8 @@ type totals struct {
 	methods  map[callerMethod]int // number of rows per caller and method
 
 	connections map[callstats.ConnectionKey]*connectionRow
+	past        pastTraffic
+	eviction    eviction // set while a flush is added
 }
 
 // callerMethod is a method that a workload calls.
@@ -96,6 +97,7 @@ func newTotals(limit int) totals {
 		byCaller:    map[callstats.Party]int{},
 		methods:     map[callerMethod]int{},
 		connections: map[callstats.ConnectionKey]*connectionRow{},
+		past:        pastTraffic{},
 	}
 }
 
@@ -110,7 +112,7 @@ func (t *totals) outcomeOf(j *joined) (o *outcome, beyond bool) {
 		}
 	}
 	beyond = !j.row.isBeyond()
-	if beyond && quota.MayGrow(t.byCaller[j.row.caller], t.series, t.limit) {
+	if beyond && t.makeRoom(j.row.caller) {
 		return t.add(j.row, j.outcome), false
 	}
 	key, how := rowKey{caller: j.row.caller, method: callstats.MethodOther}, outcomeKey{status: j.outcome.status}
@@ -135,7 +137,7 @@ func (t *totals) add(key rowKey, how outcomeKey) *outcome {
 	r := t.rows[key]
 	if r == nil {
 		r = &row{rowKey: key, outcomes: map[outcomeKey]*outcome{}, durations: map[durationKey]*callstats.Latency{}}
-		t.rows[key] = r
+		t.rows[key], r.counted = r, t.eviction.now
 		t.methods[callerMethod{key.caller, key.method}]++
 	}
 	o := &outcome{row: r, outcomeKey: how}
@@ -148,6 +150,9 @@ func (t *totals) add(key rowKey, how outcomeKey) *outcome {
 
 // remove deletes a row. See current.
 func (t *totals) remove(r *row) {
+	if r.method == callstats.MethodHTTP {
+		t.past.add(callstats.ConnectionKey{Caller: r.caller, Callee: r.callee}, r.counted)
+	}
 	r.removed = true
 	delete(t.rows, r.rowKey)
 	method := callerMethod{r.caller, r.method}
@@ -164,26 +169,6 @@ func (t *totals) addSeries(caller callstats.Party, n int) {
 	t.series += n
 	if t.byCaller[caller] += n; t.byCaller[caller] == 0 {
 		delete(t.byCaller, caller)
-	}
-}
-
-// keepIdle is how long an idle row is kept when the table is more than half full.
-const keepIdle = time.Hour
-
-// removeIdle deletes idle rows, such as those of old revisions, once the table is more than half full.
-func (t *totals) removeIdle(now time.Time) {
-	if t.series <= t.limit/2 {
-		return
-	}
-	for _, r := range t.rows {
-		if now.Sub(r.counted) > keepIdle {
-			t.remove(r)
-		}
-	}
-	for _, r := range t.connections {
-		if now.Sub(r.counted) > keepIdle {
-			t.removeConnectionRow(r)
-		}
 	}
 }
 

@@ -33,7 +33,7 @@ func (r *Receiver) NoteUnrecorded(clients ...callstats.Silent) {
 		c.Reason = sanitize(c.Reason)
 		client := unrecordedClient{Silent: c, Workload: callstats.Party{Namespace: namespace}, Last: time.Now().UTC()}
 		if pod := r.o.Store.Pod(namespace, name); pod != nil {
-			client.Workload = partyOf(pod.Workload, pod.OwnerName)
+			client.Workload = partyOf(pod.Workload, pod.OwnerName).Stable()
 		}
 		r.mu.Lock()
 		if r.state != nil {

@@ -10,15 +10,6 @@ import (
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
-// stableParty returns a workload as the call history names it: a CronJob stands for its Jobs.
-func stableParty(p callstats.Party) callstats.Party {
-	t := authz.TargetOf(p.Workload)
-	if name := mtls.WorkloadOf(t.Kind, t.Name); name != t.Name {
-		p.Workload = "CronJob/" + name
-	}
-	return callstats.Party{Namespace: p.Namespace, Workload: p.Workload}
-}
-
 // workloadIndex translates the workloads of call metrics to the names and identities that policies use.
 type workloadIndex struct {
 	store      *kube.Store
@@ -42,13 +33,13 @@ func (x *workloadIndex) pods(p callstats.Party) []*nodecache.Pod {
 		byName = map[string][]*nodecache.Pod{}
 		for _, pod := range x.store.InNamespace(p.Namespace) {
 			if pod.TLS != nodecache.TLSDisabled {
-				name := stableParty(partyOf(pod.Workload, pod.OwnerName)).Workload
+				name := partyOf(pod.Workload, pod.OwnerName).Stable().Workload
 				byName[name] = append(byName[name], &pod.Pod)
 			}
 		}
 		x.namespaces[p.Namespace] = byName
 	}
-	return byName[stableParty(p).Workload]
+	return byName[p.Stable().Workload]
 }
 
 // name returns a workload's KIND/NAME as a target.
@@ -56,7 +47,7 @@ func (x *workloadIndex) name(p callstats.Party) string {
 	if pods := x.pods(p); len(pods) > 0 {
 		return authz.WorkloadOf(pods[0])
 	}
-	return stableParty(p).Workload
+	return p.Stable().Workload
 }
 
 // identities returns the identities of a caller's pods with mTLS. Without such pods, the service account comes from the

@@ -48,7 +48,7 @@ func (c *call) addReported(at int) {
 	defer func() { c.Facts = append(c.Facts, later...) }()
 
 	report := c.reportedRows()
-	workload := format.Workload(c.caller.Workload.String(), c.caller.OwnerName)
+	workload := c.reportedCaller()
 	if c.isDirect && len(c.clients) > 0 {
 		c.addReportedTunnels(report, workload)
 		return
@@ -223,7 +223,12 @@ func (c *call) authorityOfService(service string) string {
 
 // isFromCaller reports whether a row belongs to the calling pod's workload.
 func (c *call) isFromCaller(r *callstats.Row) bool {
-	return r.Caller.Namespace == c.namespace && r.Caller.Workload == format.Workload(c.caller.Workload.String(), c.caller.OwnerName)
+	return r.Caller.Namespace == c.namespace && r.Caller.Workload == c.reportedCaller()
+}
+
+// reportedCaller returns the calling pod's workload as the metrics name it.
+func (c *call) reportedCaller() string {
+	return callstats.Party{Workload: format.Workload(c.caller.Workload.String(), c.caller.OwnerName)}.Stable().Workload
 }
 
 // hasHandledCalls reports whether, according to the caller's sidecars, an owner's pods have handled calls to this method.

@@ -32,6 +32,12 @@ func (l *Lookup) find(p callstats.Party) string {
 	if ok {
 		return shown
 	}
+	isRun := func(r *kube.Record) bool {
+		return callstats.Party{Namespace: r.Namespace, Workload: r.Workload.String()}.Stable() == p.Stable()
+	}
+	if kind == "CronJob" && len(l.store.LocalPods(isRun)) > 0 {
+		shown = p.Workload
+	}
 	recorded := w
 	if kind == "Deployment" {
 		recorded.Kind = "ReplicaSet"
@@ -54,13 +60,14 @@ func (l *Lookup) Display(p callstats.Party) callstats.Party {
 	return p
 }
 
-func (l *Lookup) isGone(p callstats.Party) bool { return p.Workload != "" && l.find(p) == "" }
+// IsGone reports whether a party has a workload without pods. For a CronJob, only this node counts.
+func (l *Lookup) IsGone(p callstats.Party) bool { return p.Workload != "" && l.find(p) == "" }
 
 // UpdateReport applies [Lookup.Display] to a report, and marks the workloads without pods.
 func (l *Lookup) UpdateReport(report *callstats.Report) {
 	for i := range report.Rows {
 		r := &report.Rows[i]
-		r.CallerGone, r.CalleeGone = l.isGone(r.Caller), l.isGone(r.Callee)
+		r.CallerGone, r.CalleeGone = l.IsGone(r.Caller), l.IsGone(r.Callee)
 		r.Caller, r.Callee = l.Display(r.Caller), l.Display(r.Callee)
 	}
 	for i := range report.Connections {

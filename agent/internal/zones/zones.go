@@ -18,6 +18,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -26,8 +27,8 @@ const (
 	period = 30 * time.Second
 	// maxShareAge is how long a share outlives its last period's start. It bridges pauses in sampling.
 	maxShareAge = 2 * time.Minute
-	// keepIdle is how long an edge without calls keeps its metric series.
-	keepIdle = time.Hour
+	// keepIdle is how long an edge without calls keeps its metric series, and keepDead how long if its revision is gone.
+	keepIdle, keepDead = time.Hour, 5 * time.Minute
 	// refreshInterval is the interval at which the node's zone is looked up and idle edges are removed.
 	refreshInterval = 5 * time.Second
 )
@@ -43,6 +44,7 @@ type Meter struct {
 	mu          sync.Mutex
 	zone        string // of this node
 	refreshedAt time.Time
+	fullAt      time.Time // when no edge could be evicted
 	edges       map[edge]*window
 	byNamespace map[string]int // number of edges, by caller namespace
 }
@@ -109,10 +111,11 @@ func (m *Meter) Count(pod string, to netip.Addr, calls float64) {
 	if caller == nil || !found || callee.Zone() == "" {
 		return
 	}
-	e := edge{workloadOf(&caller.Pod), namespace, workloadOf(callee.Pod), callee.Namespace, withoutKind(callee.OwnerName)}
+	e := edge{mtls.WorkloadOf(caller.Workload.Kind, workloadOf(&caller.Pod)), namespace,
+		workloadOf(callee.Pod), callee.Namespace, withoutKind(callee.OwnerName)}
 	crossZone := callee.Zone() != m.zone
 	if m.edges[e] == nil {
-		if !quota.MayGrow(m.byNamespace[namespace], len(m.edges), m.maxEdges) {
+		if !m.makeRoomLocked(namespace, now) {
 			return
 		}
 		m.edges[e] = &window{}
@@ -125,9 +128,36 @@ func (m *Meter) Count(pod string, to netip.Addr, calls float64) {
 
 func (m *Meter) refreshLocked(now time.Time) {
 	m.zone, m.refreshedAt = m.store.Place().Zone, now
+	m.removeIdleLocked(now, keepDead)
+}
+
+// Expire removes idle edges, even if no more calls are counted.
+func (m *Meter) Expire(now time.Time) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.removeIdleLocked(now, keepDead)
+}
+
+// makeRoomLocked reports whether a namespace may add an edge. At the limit, it removes the edges of deleted revisions.
+func (m *Meter) makeRoomLocked(namespace string, now time.Time) bool {
+	hasRoom := func() bool { return quota.MayGrow(m.byNamespace[namespace], len(m.edges), m.maxEdges) }
+	if !hasRoom() && now.Sub(m.fullAt) >= refreshInterval {
+		if m.removeIdleLocked(now, 0); !hasRoom() {
+			m.fullAt = now
+		}
+	}
+	return hasRoom()
+}
+
+func (m *Meter) hasRevision(e edge) bool {
+	r := m.store.Revision(e.calleeNamespace, e.revision)
+	return r != nil && r.Pods > 0
+}
+
+func (m *Meter) removeIdleLocked(now time.Time, keepDead time.Duration) {
 	clear(m.byNamespace)
 	for e, w := range m.edges {
-		if now.Sub(w.start) < keepIdle {
+		if idle := now.Sub(w.start); idle < keepDead || idle < keepIdle && m.hasRevision(e) {
 			m.byNamespace[e.callerNamespace]++
 			continue
 		}

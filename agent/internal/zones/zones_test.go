@@ -132,3 +132,12 @@ func TestSeriesAreBoundedPerNamespaceAndExpire(t *testing.T) {
 		n.checkSeries("[0 3]")
 	})
 }
+
+func TestDeletedRevisionMakesRoom(t *testing.T) {
+	n := newNode(t)
+	old, current := n.addPod("shop", "old", "b"), n.addPod("shop", "new", "b")
+	n.Count("shop/web-1", old, 1)
+	n.store.Remove("shop", "old-3")
+	n.Count("shop/web-1", current, 2)
+	n.checkSeries("[0 2]")
+}

@@ -209,8 +209,9 @@ func (f *follower) chooseTaps(ctx context.Context) error {
 	isCalling := map[string]bool{}
 	for i := range owners {
 		o := &owners[i]
+		cronJob := callstats.Party{Namespace: o.Namespace, Workload: format.Workload(o.Workload, o.Name)}.Stable()
 		for _, pod := range o.Pods {
-			isCalling[pod] = calling[workloadOf(o)]
+			isCalling[pod] = calling[workloadOf(o)] || calling[cronJob.String()]
 		}
 	}
 	clients, err := adminapi.Get[[]client](ctx, f.src, adminapi.Proxies, nil)
