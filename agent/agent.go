@@ -80,6 +80,9 @@ const (
 	// expireInterval is how often the agent expires owners that no longer have pods.
 	expireInterval = 30 * time.Second
 
+	// maxPreloadedBackends route backends take about 3 MiB in each sidecar.
+	maxPreloadedBackends = 50
+
 	// identityTimeout is how long a client waits for its pod to be identified. On a busy node, the kubelet reports a
 	// pod's IP address many seconds after it is assigned. The application starts as soon as its sidecar is configured,
 	// and connections made before the pod is authenticated are not redirected.
@@ -199,6 +202,9 @@ func newAgent(c Config) (_ *Agent, err error) {
 	compilerOptions := resources.Options{
 		EgressPort: uint16(c.EgressPort), Tracing: c.Tracing, Locality: c.Locality, Here: c.nodeName(), ClusterDomain: a.domain,
 		ExportAll: c.ExportDefault == "all", Witness: a.decisionLog, TracingSampleRate: c.TracingSampleRate,
+	}
+	if !c.PreloadAllRoutes {
+		compilerOptions.MaxPreloadedBackends = maxPreloadedBackends
 	}
 	serverOptions := ads.Options{
 		View:            a.view,
@@ -469,6 +475,8 @@ func (a *Agent) expire(ctx context.Context) {
 		select {
 		case now := <-tick.C:
 			a.directory.Expire(now)
+			a.store.Expire(now)
+			a.zones.Expire(now)
 			a.publisher.LearnDependencies(now)
 		case <-ctx.Done():
 			return

@@ -51,7 +51,7 @@ func (a *Agent) newCalls() *calls.Receiver {
 		Health: a.health, Logger: a.stateLog, Metrics: a.registry,
 	}
 	o.OpenTunnels, o.Unrecorded = a.features.Tunnels.Report, a.unrecordedClients
-	o.OpenStreams = a.balancer.SetStreams
+	o.OpenStreams, o.Unserved = a.balancer.SetStreams, a.publisher.KeepClusters
 	o.ConnectionFailed = a.server.ReportConnectionFailure
 	if a.redirection != nil {
 		o.Destination = a.redirection.Destination

@@ -49,6 +49,9 @@ type Config struct {
 
 	CallSeries int // maximum number of per-method metric series; 0 disables them
 
+	// PreloadAllRoutes makes every sidecar preload the backends of all routes, however many there are.
+	PreloadAllRoutes bool
+
 	SidecarImage string // the image that injection adds to new pods; older sidecars are reported as outdated
 
 	// NoIdentity, NoObserve and NoReset disable components that are otherwise enabled whenever the kernel supports

@@ -43,7 +43,7 @@ func (a *Agent) newWriter(config *rest.Config) (err error) {
 	})
 	a.routeStatuses, err = report.NewStatuses(config, report.StatusOptions{
 		Directory: a.directory, Routes: a.store.Routes(), Writer: a.writer, Metrics: a.registry,
-		Current: func() bool { return a.source.Status().RoutesCurrent },
+		Current: func() bool { return a.watchStatus().RoutesCurrent },
 	})
 	return err
 }

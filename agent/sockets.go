@@ -19,6 +19,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/handover"
 	"github.com/fingerpost/fingerpost/agent/internal/publish"
 	"github.com/fingerpost/fingerpost/agent/internal/tlsclients"
+	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/bpf/origin"
 	"github.com/fingerpost/fingerpost/internal/controller/client"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
@@ -76,7 +77,7 @@ func (a *Agent) newUnknownServer(o unknown.Options) *unknown.Server {
 	o.Deliver = func(node, cluster string) { a.server.SubscribeClusters(node, cluster) }
 	o.Domain, o.Describe = a.domain, a.queryDescriptors
 	o.Waits, o.Refresh = a.waits, a.publisher.PublishChanges
-	o.Readiness = a.clusterReadiness
+	o.Readiness, o.Called = a.clusterReadiness, a.publisher.KeepClusters
 	return unknown.New(a.resolver(), o)
 }
 
@@ -164,7 +165,15 @@ func (a *Agent) clusterModeOf(nodeID, pod string) resources.ClusterMode {
 const staleAfter = 5 * time.Second
 
 // isSourceCurrent reports whether the directory is up to date with the cluster.
-func (a *Agent) isSourceCurrent() bool { return a.source.Status().StaleSeconds < staleAfter.Seconds() }
+func (a *Agent) isSourceCurrent() bool { return a.watchStatus().StaleSeconds < staleAfter.Seconds() }
+
+// watchStatus returns the part of the source's status that is cheap enough to read after every change.
+func (a *Agent) watchStatus() kube.Status {
+	if cluster, ok := a.source.(*kube.Cluster); ok {
+		return cluster.WatchStatus()
+	}
+	return a.source.Status()
+}
 
 // prioritizeCollects moves the owners to the front of the discovery queue, because a call is waiting for them.
 func (a *Agent) prioritizeCollects(keys []nodecache.OwnerKey) {

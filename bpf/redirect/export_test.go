@@ -7,6 +7,7 @@ import (
 
 	"github.com/cilium/ebpf"
 
+	"github.com/fingerpost/fingerpost/internal/numbering"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -36,12 +37,12 @@ func OpenWith(o Options, change func(*ebpf.CollectionSpec)) (*Redirector, error)
 }
 
 // SetNext sets the number that is used next.
-func (r *Redirector) SetNext(address uint32) { r.numbers.next = address }
+func (r *Redirector) SetNext(address uint32) { r.numbers.Next = address }
 
 // First and Last are the lowest and the highest number.
 const (
-	First = firstAddress
-	Last  = lastAddress
+	First = numbering.First
+	Last  = numbering.Last
 )
 
 // RenewedBefore is Renew as if it had been called some time ago.

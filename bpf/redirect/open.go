@@ -60,7 +60,7 @@ func open(o Options, load func() (*ebpf.CollectionSpec, error)) (_ *Redirector, 
 	if err := copyMaps(pinned, created); err != nil {
 		return nil, unavailable(Kernel, "failed to copy the old maps: %w", err)
 	}
-	if r.numbers, err = readNumbers(coll.Maps); err != nil {
+	if err = r.readNumbers(coll.Maps); err != nil {
 		return nil, unavailable(Kernel, "failed to read destination numbers: %w", err)
 	}
 	for _, name := range []string{redirectMapConnections, redirectMapSidecars, redirectMapOwnAddresses} {
@@ -128,7 +128,7 @@ func Adopt(o Options) (_ *Redirector, err error) {
 		}
 		r.links[h.name] = l
 	}
-	if r.numbers, err = readNumbers(r.maps); err != nil {
+	if err = r.readNumbers(r.maps); err != nil {
 		return nil, unavailable(Kernel, "failed to read destination numbers: %w", err)
 	}
 	return r, nil

@@ -58,6 +58,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/fingerpost/fingerpost/bpf/cgroup"
+	"github.com/fingerpost/fingerpost/internal/numbering"
 	"github.com/fingerpost/fingerpost/internal/redirection"
 )
 
@@ -114,11 +115,12 @@ type Redirector struct {
 	renumbered bool
 
 	// setting serializes SetDestinations and Reset, which update the eBPF maps based on numbers.
-	setting sync.Mutex
-	refused map[netip.AddrPort]bool // the keys of the refusals map; guarded by setting
-	// mu guards numbers.
-	mu      sync.RWMutex
-	numbers numbers
+	setting     sync.Mutex
+	refused     map[netip.AddrPort]bool // the keys of the refusals map; guarded by setting
+	lastRefused []netip.AddrPort        // the list that refused was written for
+
+	numbers *numbering.Table
+	series  uint32 // never 0
 }
 
 // Check returns an [Unavailable] if the programs no longer run because the cgroup was recreated ([AttachPoint]), or if

@@ -4,9 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/fingerpost/fingerpost/internal/numbering"
 )
 
 // SetRefused replaces the destinations to which new connections from redirected pods fail with ECONNREFUSED, whatever
@@ -31,9 +34,13 @@ func (r *Redirector) SetRefused(list []netip.AddrPort, ttl time.Duration) error 
 
 // storeRefusals writes the difference between r.refused and the list. r.setting must be held.
 func (r *Redirector) storeRefusals(list []netip.AddrPort) error {
+	if r.lastRefused != nil && slices.Equal(list, r.lastRefused) {
+		return nil
+	}
+	r.lastRefused = nil
 	m, wanted := r.maps[redirectMapRefusals], make(map[netip.AddrPort]bool, len(list))
 	for _, to := range list {
-		wanted[unmap(to)] = true
+		wanted[numbering.Key(to)] = true
 	}
 	for to := range r.refused {
 		if wanted[to] {
@@ -56,6 +63,7 @@ func (r *Redirector) storeRefusals(list []netip.AddrPort) error {
 		}
 		r.refused[to] = true
 	}
+	r.lastRefused = slices.Clone(list)
 	return nil
 }
 

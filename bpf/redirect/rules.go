@@ -1,12 +1,14 @@
 package redirect
 
 import (
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
 
 	"github.com/cilium/ebpf"
 
+	"github.com/fingerpost/fingerpost/internal/numbering"
 	"github.com/fingerpost/fingerpost/internal/redirection"
 )
 
@@ -27,37 +29,58 @@ func entriesOf(rule redirection.Rule) entries {
 	return entries{listed: rule.IsHTTP(), rule: rule}
 }
 
-// storeEntries changes a destination's entries, and stores its number. The rule overrides the listing, so it is written
-// first and deleted last.
-func (r *Redirector) storeEntries(to netip.AddrPort, n *number, want entries) error {
-	defer func() { r.storeNumber(to, *n) }()
-	key, rules, destinations := destinationOf(to), r.maps[redirectMapRules], r.maps[redirectMapDestinations]
+// PutRule changes a destination's entries. The rule overrides the listing, so it is written first and deleted last.
+func (m numberMaps) PutRule(to netip.AddrPort, number uint32, rule redirection.Rule) error {
+	key, rules, destinations := destinationOf(to), m.r.maps[redirectMapRules], m.r.maps[redirectMapDestinations]
+	want := entriesOf(rule)
 	hasRule := want.rule != redirection.Rule{}
-	if rules != nil && hasRule && want.rule != n.rule {
-		if err := rules.Put(key, encodeRule(n.address, want.rule)); err != nil {
+	if rules != nil && hasRule {
+		if err := rules.Put(key, encodeRule(number, want.rule)); err != nil {
 			return err
 		}
-		n.rule = want.rule
 	}
-	if want.listed != n.listed {
-		var err error
-		if want.listed {
-			err = destinations.Put(key, network32(n.address))
-		} else {
-			err = deleteKey(destinations, key)
-		}
-		if err != nil {
-			return err
-		}
-		n.listed = want.listed
+	var err error
+	if want.listed {
+		err = destinations.Put(key, network32(number))
+	} else {
+		err = deleteKey(destinations, key)
 	}
-	if !hasRule && n.rule != want.rule {
-		if err := deleteKey(rules, key); err != nil {
-			return err
-		}
-		n.rule = want.rule
+	if err != nil || rules == nil || hasRule {
+		return err
 	}
-	return nil
+	return deleteKey(rules, key)
+}
+
+// effectiveRule returns the rule that the programs apply.
+func (e entries) effectiveRule() redirection.Rule {
+	if e.listed && e.rule == (redirection.Rule{}) {
+		return proxyAll
+	}
+	return e.rule
+}
+
+// readRules adds the rules in the maps to the stored numbers.
+func readRules(maps map[string]*ebpf.Map, stored map[netip.AddrPort]numbering.Entry) error {
+	found := map[netip.AddrPort]entries{}
+	readListed := func(address uint32, e *entries) uint32 {
+		e.listed = true
+		return address
+	}
+	readRule := func(rule redirectRule, e *entries) uint32 {
+		e.rule = rule.decode()
+		return rule.Address
+	}
+	err := errors.Join(
+		readEntries(maps[redirectMapDestinations], stored, found, readListed),
+		readEntries(maps[redirectMapRules], stored, found, readRule),
+	)
+	for to, has := range found {
+		e := stored[to]
+		e.Rule = has.effectiveRule()
+		e.IsStale = entriesOf(e.Rule) != has
+		stored[to] = e
+	}
+	return err
 }
 
 func encodeRule(address uint32, rule redirection.Rule) redirectRule {
@@ -90,7 +113,10 @@ func flag(b bool) uint32 {
 
 // readEntries loads a map of destinations, which may be nil, and deletes the entries whose number is not in use. read
 // returns a value's loopback address, and adds the value to the destination's entries.
-func readEntries[V any](m *ebpf.Map, n *numbers, read func(V, *entries) (address uint32)) error {
+func readEntries[V any](
+	m *ebpf.Map, stored map[netip.AddrPort]numbering.Entry, found map[netip.AddrPort]entries,
+	read func(V, *entries) (address uint32),
+) error {
 	if m == nil {
 		return nil
 	}
@@ -100,12 +126,13 @@ func readEntries[V any](m *ebpf.Map, n *numbers, read func(V, *entries) (address
 	it := m.Iterate()
 	for it.Next(&key, &value) {
 		to := key.addrPort()
-		known, ok := n.byDestination[to]
-		if address := read(value, &known.entries); !ok || known.address != network32(address) || known.retired != 0 {
+		known, ok := stored[to]
+		has := found[to]
+		if address := read(value, &has); !ok || known.Number != network32(address) || known.Retired != 0 {
 			wrong = append(wrong, key)
 			continue
 		}
-		n.byDestination[to] = known
+		found[to] = has
 	}
 	if err := it.Err(); err != nil {
 		return err
@@ -160,12 +187,9 @@ func getOptional[V any](m *ebpf.Map, cookie uint64) (value V) {
 
 // Path returns the way that a new connection from a redirected network namespace takes, if its sidecar is listening.
 func (r *Redirector) Path(cookie uint64, to netip.AddrPort) redirection.Path {
-	r.mu.RLock()
-	n := r.numbers.byDestination[unmap(to)]
-	r.mu.RUnlock()
-	rule := n.rule
-	if n.listed && rule == (redirection.Rule{}) {
-		rule = proxyAll
+	rule := r.numbers.Rule(to)
+	if r.maps[redirectMapRules] == nil { // adopted programs of v0.2.0
+		rule = entries{listed: rule.IsHTTP()}.effectiveRule()
 	}
 	if own := getOptional[podAddresses](r.maps[redirectMapOwnAddresses], cookie); slices.Contains(own[:], to.Addr().As16()) {
 		return redirection.Direct

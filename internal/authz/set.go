@@ -86,3 +86,27 @@ func (s *Set) Update(removed []nodecache.Name, added ...*Policy) {
 	s.namespaces.Store(&namespaces)
 	s.changed.Notify()
 }
+
+// Snapshot is an immutable state of a [Set], by namespace.
+type Snapshot map[string]Rules
+
+// Snapshot returns the current policies, or nil if they are not known.
+func (s *Set) Snapshot() Snapshot {
+	if !s.IsKnown() {
+		return nil
+	}
+	return s.load()
+}
+
+// Differences returns the namespaces whose policies differ between two snapshots.
+func (s Snapshot) Differences(other Snapshot) map[string]bool {
+	namespaces := map[string]bool{}
+	for _, either := range []Snapshot{s, other} {
+		for namespace := range either {
+			if !slices.Equal(s[namespace], other[namespace]) {
+				namespaces[namespace] = true
+			}
+		}
+	}
+	return namespaces
+}

@@ -16,6 +16,8 @@ var withoutRace = []string{
 // raceTests selects the tests that use the race detector, in the packages where the others would take minutes with it.
 // Those run in one goroutine, or repeat a smaller test at a larger size.
 var raceTests = map[string]func(test string) bool{
+	"agent/internal/nodemodel": allExcept("TestOldNodeHoldsWhatANewNodeWould", "TestWorkDoesNotGrowWithUnrelatedObjects",
+		"TestSidecarRequestsClustersAgainOnceItsUnknownNamesExpire"),
 	"agent/kube":    allExcept("TestHeapOfManyPods", "TestListsOfManySourcesAreSpread"),
 	"agent/peer":    allExcept("TestClusterOf300NodesCollectsEachOwnerOnce"),
 	"nodecache":     allExcept("TestRandomHistoriesAgreeWithTheModel"),

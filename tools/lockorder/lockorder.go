@@ -76,7 +76,7 @@ func Check(dir string, order Order, patterns ...string) ([]string, error) {
 	}
 	pkgs = slices.DeleteFunc(pkgs, func(p *packages.Package) bool {
 		return strings.Contains(p.PkgPath, "/test/") || strings.Contains(p.PkgPath, "/e2e/") ||
-			p.Name == "rig" || p.Name == "bubble"
+			p.Name == "rig" || p.Name == "bubble" || p.Name == "fakecluster"
 	})
 	for _, p := range pkgs {
 		for _, e := range p.Errors {

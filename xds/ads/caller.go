@@ -183,7 +183,7 @@ func (st *stream) identifyClient(node *corev3.Node) error {
 	if view.Demand == nil {
 		view.Wanted = nil
 	}
-	scopes := st.server.scopesOf(&view)
+	scopes := st.scopesOf(&view)
 	st.server.reportCaller(&caller, nodeID)
 	st.mu.Lock()
 	st.node, st.nodeID, st.caller, st.key = trimNode(node), nodeID, caller, client.Key

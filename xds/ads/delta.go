@@ -1,8 +1,6 @@
 package ads
 
 import (
-	"maps"
-	"slices"
 	"sync"
 	"time"
 
@@ -46,9 +44,7 @@ func (st *stream) receiveDelta(req *discovery.DeltaDiscoveryRequest) error {
 	}
 	onDemand := t == xds.Cluster && st.isOnDemand()
 	if onDemand {
-		st.requestClusters(subscribe, true)
-		// The client requested these on an earlier stream.
-		st.requestClusters(slices.Collect(maps.Keys(initial)), false)
+		st.demandClusters(subscribe, initial)
 	}
 	if t == xds.Secret && st.view.HeldSecrets != nil && len(subscribe) > 0 {
 		st.view.HeldSecrets(initial)

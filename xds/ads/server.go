@@ -140,6 +140,18 @@ func (s *Server) freeIDsLocked() {
 	s.sweepAt = max(minSweep, 2*s.table.NumUnused())
 }
 
+// Sweep frees the names and scopes that have neither resources nor clients.
+func (s *Server) Sweep() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var used table.IDSet
+	for st := range s.streams {
+		used.Unite(st.usedScopes)
+	}
+	s.table.FreeScopes(used)
+	s.freeIDsLocked()
+}
+
 // SetReady makes the server start responding, including to requests that are already waiting. It is idempotent.
 func (s *Server) SetReady() {
 	s.mu.Lock()

@@ -52,6 +52,8 @@ type stream struct {
 	notify    chan struct{} // capacity 1
 	done      chan struct{} // closed when the handler returns
 
+	usedScopes table.IDSet // all scopes that the stream has had; guarded by Server.mu
+
 	// mu guards all fields below. It is acquired after Server.mu.
 	mu     sync.Mutex
 	node   *corev3.Node // nil before the first request; its id is the authenticated pod, if any
@@ -342,6 +344,10 @@ func (st *stream) markChange(c *table.Change) bool {
 		return true
 	}
 	ts.toSend.Clear(c.ID)
+	if _, ok := ts.unconfirmed[name]; ok && c.Old != nil && st.scopes.IsFallback(c.Old) {
+		ts.forget(c.ID) // the client keeps its earlier cluster until that is known not to exist
+		return true
+	}
 	old := c.Old
 	if ts.rejected.Has(c.ID) {
 		old = ts.substitute(c.ID, old)

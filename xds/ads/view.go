@@ -1,6 +1,7 @@
 package ads
 
 import (
+	"maps"
 	"slices"
 
 	"github.com/fingerpost/fingerpost/xds"
@@ -14,6 +15,9 @@ type View struct {
 	// Demand publishes the clusters that the client requests. It is nil if the client receives all clusters through its
 	// wildcard.
 	Demand Demand
+	// Resume, if set, replaces [Demand.Ask] for the first request of a client that has had an earlier stream. requested has
+	// the names that it subscribes to, and held the versions of its clusters.
+	Resume func(requested []string, held map[string]string) []xds.Scope
 	// Dialer, if set, publishes the resources that the client subscribes to by name.
 	Dialer SubscriptionHandler
 	// Fallback is searched after Scopes and holds fallbacks for nonexistent clusters. A fallback replaces a cluster
@@ -83,10 +87,12 @@ type SubscriptionHandler interface {
 }
 
 // scopesOf converts a view's scopes to table scopes.
-func (s *Server) scopesOf(v *View) table.Scopes {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.table.NewScopes(v.Scopes, v.Fallback, v.Demand != nil)
+func (st *stream) scopesOf(v *View) table.Scopes {
+	st.server.mu.Lock()
+	defer st.server.mu.Unlock()
+	scopes := st.server.table.NewScopes(v.Scopes, v.Fallback, v.Demand != nil)
+	scopes.AddTo(&st.usedScopes)
+	return scopes
 }
 
 // subscriptionHandler returns the handler for named subscriptions to the type, or nil.
@@ -215,6 +221,20 @@ func (st *stream) isOnDemand() bool {
 	return st.view.Demand != nil
 }
 
+// demandClusters publishes the clusters that a delta request subscribes to or holds.
+func (st *stream) demandClusters(subscribe []string, held map[string]string) {
+	st.mu.Lock()
+	// A new Envoy subscribes to names only after its wildcard has had a response.
+	resumes := !st.types[xds.Cluster].requested && (len(held) > 0 || slices.Contains(subscribe, wildcard))
+	st.mu.Unlock()
+	if !resumes || st.view.Resume == nil {
+		st.requestClusters(subscribe, true)
+		st.requestClusters(slices.Collect(maps.Keys(held)), false)
+	} else if scopes := st.view.Resume(withoutWildcard(subscribe), held); scopes != nil {
+		st.setScopes(scopes)
+	}
+}
+
 // requestClusters publishes the clusters through the Demand, and applies any resulting change of scopes.
 func (st *stream) requestClusters(names []string, byClient bool) {
 	if names = withoutWildcard(names); len(names) == 0 {
@@ -248,7 +268,7 @@ func (st *stream) viewChanged() <-chan struct{} {
 
 // setScopes replaces the client's scopes and queues the resources that differ.
 func (st *stream) setScopes(list []xds.Scope) {
-	scopes := st.server.scopesOf(&View{Scopes: list, Demand: st.view.Demand, Fallback: st.view.Fallback})
+	scopes := st.scopesOf(&View{Scopes: list, Demand: st.view.Demand, Fallback: st.view.Fallback})
 	st.server.mu.RLock()
 	defer st.server.mu.RUnlock()
 	st.mu.Lock()

@@ -1,6 +1,7 @@
 package resources
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/base64"
 	"fmt"
@@ -53,6 +54,16 @@ func (c *Compiler) addAuthoritySet(dir Services, set *authoritySet, services []n
 	for _, name := range services {
 		c.compileAuthorityClusters(r, set, name)
 	}
+}
+
+// removeAuthoritySet removes a set with its clusters, if it exists. c.mu must be held.
+func (c *Compiler) removeAuthoritySet(scope xds.Scope) {
+	for _, clusters := range cmp.Or(c.authorityClusters[scope], &authoritySet{}).clusters {
+		for cluster := range clusters {
+			c.removeCluster(cluster, scope)
+		}
+	}
+	delete(c.authorityClusters, scope)
 }
 
 // compileAuthorityClusters publishes the clusters of a Service, if it belongs to the set. c.mu must be held.
@@ -197,13 +208,8 @@ func (c *Compiler) RemoveDependencies(scope xds.Scope) xds.Update {
 	if d.clients--; d.clients > 0 {
 		return xds.Update{}
 	}
-	for _, clusters := range c.authorityClusters[scope].clusters {
-		for cluster := range clusters {
-			c.removeCluster(cluster, scope)
-		}
-	}
+	c.removeAuthoritySet(scope)
 	c.setCompleteness(&d.published, xds.Complete, scope)
-	delete(c.authorityClusters, scope)
 	delete(c.dependencies, scope)
 	return c.takeUpdate()
 }

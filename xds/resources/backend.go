@@ -28,13 +28,13 @@ type backendUse struct{ retries, transcodes bool }
 func (r *routeUpdate) compileBackends(name nodecache.Name) {
 	s := r.c.routed[name]
 	for b := range s.backends {
-		if _, ok := r.c.named[b]; !ok || !Callable(s.service, b.Port) {
+		if _, ok := r.c.named[name][b]; !ok || !Callable(s.service, b.Port) {
 			delete(s.backends, b)
 		}
 	}
-	for b, use := range r.c.named {
+	for b, use := range r.c.named[name] {
 		port, ok := endpoints.PortOf(s.service, b.Port)
-		if b.Service != name || !ok {
+		if !ok {
 			continue
 		}
 		old := cmp.Or(s.backends[b], &backend{})
@@ -68,7 +68,7 @@ func (c *Compiler) renderBackend(b *backend) bool {
 
 // publishBackend publishes a backend to a namespace's clients, or removes it if it no longer exists. c.mu must be held.
 func (c *Compiler) publishBackend(namespace string, name clustername.Backend) {
-	scope, s := xds.BackendScope(namespace), c.routed[name.Service]
+	scope, s := c.backends[namespace].scope(namespace, name), c.routed[name.Service]
 	if s == nil || s.backends[name] == nil {
 		c.removeCluster(name.String(), scope)
 		return

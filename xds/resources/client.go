@@ -67,6 +67,8 @@ type Client struct {
 	Shape int
 	// OnlyConnect makes an mTLS sidecar open its tunnels as in bootstrap version 4. It is not part of the node.
 	OnlyConnect bool
+	// OnDemandBackends adds the scope of the backends beyond [Options.MaxPreloadedBackends]. It is not part of the node.
+	OnDemandBackends bool
 	// OnDemand is set if the client fetches each cluster on its first call.
 	OnDemand bool
 	// UnknownSocket is the path of the client's unknown.sock, or ADDRESS@DIRECTORY for xDS over TLS. It is empty if
@@ -260,6 +262,9 @@ func (c Client) scopes(mode ClusterMode) []xds.Scope {
 		scopes = append(scopes, mode.scope(c.Namespace), xds.AuthorityScope(c.Namespace))
 	}
 	scopes = append(scopes, xds.NamespaceScope(c.Namespace), xds.BackendScope(c.Namespace))
+	if c.OnDemandBackends {
+		scopes = append(scopes, onDemandBackendScope(c.Namespace))
+	}
 	if !c.isEnvoy { // a tool, which may inspect the resources of either kind of client
 		scopes = append(scopes, xds.ProxylessScope(c.Namespace), xds.APIScope(c.Namespace))
 	}

@@ -82,6 +82,9 @@ type Options struct {
 	TracingSampleRate string
 	// Locality is the topology-aware routing policy for pods that do not set one: even (the default), zone or node.
 	Locality string
+	// MaxPreloadedBackends is the number of route backends in the cluster up to which every sidecar preloads them all.
+	// Zero means no limit. With a limit, clients need [Client.OnDemandBackends].
+	MaxPreloadedBackends int
 	// ExportAll exports every service to all namespaces, unless its pods have the export annotation.
 	ExportAll bool
 	// Here is the node that the clients run on, or empty if unknown.
@@ -145,14 +148,16 @@ type Compiler struct {
 	update    xds.Update
 	// The clients' cluster modes and the backends that their route tables reference, by namespace.
 	modes    map[string]map[ClusterMode]struct{}
-	backends map[string]map[clustername.Backend]struct{}
+	backends map[string]tableBackends
+	// tableAddrs holds the destinations whose redirect addresses are in each namespace's route tables.
+	tableAddrs map[string]map[netip.AddrPort]bool
 	// redirectSeries identifies the current series of redirect addresses, or is 0 without redirection.
 	redirectSeries uint32
 	// split holds the addresses of the Service ports whose pods serve different gRPC services; see shared.go.
 	split map[nodecache.Name][]netip.AddrPort
 	// routed holds the Services that are route parents or backends. named holds the backends of all routes.
 	routed map[nodecache.Name]*routedService
-	named  map[clustername.Backend]backendUse
+	named  map[nodecache.Name]map[clustername.Backend]backendUse
 	// descriptors holds backend descriptors by hash. unlinked lists the ports whose descriptors are not linked yet.
 	descriptors map[string]*descriptorSet
 	unlinked    []*nodecache.PortInfo
@@ -164,6 +169,7 @@ type Compiler struct {
 	requested    map[requestID]*requestedCluster
 	placeholders map[requestID]map[string]int // client count by unknown.sock path
 	unready      unreadyClusters
+	unserved     unservedNames
 	proxyless    map[proxylessID]*proxylessName
 	dependents   dependents
 
@@ -206,7 +212,9 @@ func New(o Options) (*Compiler, error) {
 		published:         map[xds.ID]*xds.Resource{},
 		settings:          map[xds.ID]endpoints.Settings{},
 		modes:             map[string]map[ClusterMode]struct{}{},
-		backends:          map[string]map[clustername.Backend]struct{}{},
+		backends:          map[string]tableBackends{},
+		tableAddrs:        map[string]map[netip.AddrPort]bool{},
+		unserved:          newUnservedNames(),
 		split:             map[nodecache.Name][]netip.AddrPort{},
 		routed:            map[nodecache.Name]*routedService{},
 		descriptors:       map[string]*descriptorSet{},
@@ -266,8 +274,8 @@ func (c *Compiler) Initial() xds.Update {
 // first call, the services that other namespaces export to it. Republishing the table is a no-op.
 //
 // Publish the update before returning the client's scopes to the server, so that the client always finds the table.
-// Tables are created only for namespaces with clients and are never removed. AddNamespace returns an error if the name
-// is invalid or the namespace limit is reached.
+// Tables are created only for namespaces with clients and stay until [Compiler.PruneNamespace]. AddNamespace returns
+// an error if the name is invalid or the namespace limit is reached.
 func (c *Compiler) AddNamespace(name string, mode ClusterMode) (xds.Update, error) {
 	if !clustername.IsDNSLabel(name) {
 		return xds.Update{}, fmt.Errorf("invalid namespace %.70q: must be a DNS label", name)
@@ -287,7 +295,6 @@ func (c *Compiler) AddNamespace(name string, mode ClusterMode) (xds.Update, erro
 		modes[mode] = struct{}{}
 		hosts, _ := c.virtualHosts(name)
 		c.compileRouteTable(name, mode, hosts)
-		c.compileRedirectTable(name, hosts)
 	case len(c.modes) >= maxNamespaces:
 		return xds.Update{}, fmt.Errorf("failed to create a route table: clients already use the maximum of %d namespaces", maxNamespaces)
 	default:
@@ -296,7 +303,7 @@ func (c *Compiler) AddNamespace(name string, mode ClusterMode) (xds.Update, erro
 		c.compileImports(name)
 	}
 	// Proxyless clients have a mode that is not on demand.
-	if !mode.OnDemand() && c.addVariant(proxylessClient, xds.NamespaceScope(name), xds.APIScope(name)) {
+	if !mode.OnDemand() && c.addVariant(name, proxylessClient, xds.NamespaceScope(name), xds.APIScope(name)) {
 		c.recompile(nil, invalidation{namespace: name, all: true})
 	}
 	return c.takeUpdate(), nil

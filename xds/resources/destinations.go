@@ -17,43 +17,87 @@ type Destinations struct {
 	dir      Services
 	security endpoints.Security
 	services map[nodecache.Name][]redirection.Destination
-	owners   map[nodecache.OwnerKey][]redirection.Destination
+	owners   map[nodecache.OwnerKey]ownerDestinations // those with pods
 	refusals map[nodecache.Name][]*refusal
+	// refused is the last result of Refused. It is valid while isSettled is set.
+	refused   []netip.AddrPort
+	isSettled bool
+
+	omitsPods          bool
+	ofServices, ofPods destinationIndex
+	changed            map[netip.AddrPort]struct{} // nil before the first call of All
+}
+
+type ownerDestinations struct {
+	namespace string
+	all       []redirection.Destination
 }
 
 // NewDestinations returns an empty set of destinations.
 func NewDestinations(dir Services) *Destinations {
 	return &Destinations{
-		dir:      dir,
-		services: map[nodecache.Name][]redirection.Destination{},
-		owners:   map[nodecache.OwnerKey][]redirection.Destination{},
-		refusals: map[nodecache.Name][]*refusal{},
+		dir:        dir,
+		services:   map[nodecache.Name][]redirection.Destination{},
+		owners:     map[nodecache.OwnerKey]ownerDestinations{},
+		refusals:   map[nodecache.Name][]*refusal{},
+		ofServices: destinationIndex{},
+		ofPods:     destinationIndex{},
 	}
 }
 
 // SetSecurity sets the inputs that the directory lacks, and reports whether the destinations changed. Pods created since
-// uncertifiedSince may lack a certificate; the zero time means that all have one. Call it again whenever the results of
-// hasMethodRules change.
+// uncertifiedSince may lack a certificate; the zero time means that all have one. Whenever the results of hasMethodRules
+// change, call it again, or call [Destinations.ReloadPods].
 func (d *Destinations) SetSecurity(uncertifiedSince time.Time, hasMethodRules func(*nodecache.Pod) bool) (changed bool) {
 	d.security = endpoints.Security{UncertifiedSince: uncertifiedSince, HasMethodRules: hasMethodRules}
 	return d.Apply(slices.Collect(maps.Keys(d.owners)), slices.Collect(maps.Keys(d.services)))
+}
+
+// ReloadPods reloads the pods of some namespaces, and reports whether the destinations changed.
+func (d *Destinations) ReloadPods(namespaces map[string]bool) (changed bool) {
+	var keys []nodecache.OwnerKey
+	for key, o := range d.owners {
+		if !d.omitsPods && namespaces[o.namespace] {
+			keys = append(keys, key)
+		}
+	}
+	return d.Apply(keys, nil)
+}
+
+// IncludePods sets whether the addresses of pods are destinations, which they are by default. Only callers with mTLS need
+// them. It reports whether the destinations changed.
+func (d *Destinations) IncludePods(include bool) (changed bool) {
+	if d.omitsPods != include {
+		return false
+	}
+	d.omitsPods = !include
+	return d.Apply(slices.Collect(maps.Keys(d.owners)), nil)
 }
 
 // Apply reloads the given owners and Services, and reports whether the destinations changed.
 func (d *Destinations) Apply(keys []nodecache.OwnerKey, names []nodecache.Name) (changed bool) {
 	r := endpoints.NewResolver(d.dir, "", "")
 	for _, key := range keys {
-		var all []redirection.Destination
+		var current ownerDestinations
 		o := r.Owner(key)
-		for _, pod := range podsOf(d.dir, key, o) {
-			all = append(all, d.ofPod(o, pod)...)
+		pods := podsOf(d.dir, key, o)
+		for _, pod := range pods {
+			if current.namespace = pod.Namespace; !d.omitsPods {
+				current.all = append(current.all, d.ofPod(o, pod)...)
+			}
 		}
-		changed = setDestinations(d.owners, key, all) || changed
+		changed = d.replace(d.ofPods, d.owners[key].all, current.all) || changed
+		if d.owners[key] = current; len(pods) == 0 {
+			delete(d.owners, key)
+		}
 	}
 	for _, name := range names {
 		all := r.ServiceDestinations(d.security, r.Service(name), d.dir.RoutesOf(name), d.services[name])
 		d.setRefusals(r, name, all)
-		changed = setDestinations(d.services, name, all) || changed
+		changed = d.replace(d.ofServices, d.services[name], all) || changed
+		if d.services[name] = all; len(all) == 0 {
+			delete(d.services, name)
+		}
 	}
 	return changed
 }
@@ -82,29 +126,41 @@ func podsOf(dir Directory, key nodecache.OwnerKey, o *nodecache.Owner) (pods []n
 	return append(pods, o.Pods...)
 }
 
-func setDestinations[K comparable](m map[K][]redirection.Destination, key K, all []redirection.Destination) (changed bool) {
-	slices.SortStableFunc(all, compareAddrs)
-	if slices.Equal(m[key], all) {
-		return false
-	}
-	if len(all) == 0 {
-		delete(m, key)
-	} else {
-		m[key] = all
-	}
-	return true
+// replace sorts the current destinations of a Service or owner, indexes them, and reports whether they have changed.
+func (d *Destinations) replace(x destinationIndex, old, current []redirection.Destination) (changed bool) {
+	slices.SortStableFunc(current, compareAddrs)
+	x.replace(old, current, func(addr netip.AddrPort) {
+		if changed = true; d.changed != nil {
+			d.changed[addr] = struct{}{}
+		}
+	})
+	return changed
 }
 
-func compareAddrs(a, b redirection.Destination) int { return a.Addr.Compare(b.Addr) }
+// All returns all destinations as a complete update, and starts to record changes for [Destinations.TakeChanges].
+func (d *Destinations) All() redirection.Changes {
+	d.changed = map[netip.AddrPort]struct{}{}
+	return redirection.Changes{Services: d.ofServices.sorted(), Pods: d.ofPods.sorted(), IsComplete: true}
+}
+
+// TakeChanges returns the destinations that have changed since its last call, or since [Destinations.All].
+func (d *Destinations) TakeChanges() (changes redirection.Changes) {
+	for _, addr := range sortedKeys(d.changed, netip.AddrPort.Compare) {
+		if d.ofServices[addr] != nil {
+			changes.Services = append(changes.Services, d.ofServices.at(addr))
+		} else {
+			changes.Pods = append(changes.Pods, d.ofPods.at(addr))
+		}
+	}
+	if len(d.changed) > 0 {
+		d.changed = map[netip.AddrPort]struct{}{}
+	}
+	return changes
+}
 
 // Rules returns the destinations, sorted by address, with Service addresses first.
 func (d *Destinations) Rules() []redirection.Destination {
-	sorted := func(lists [][]redirection.Destination) []redirection.Destination {
-		all := slices.Concat(lists...)
-		slices.SortFunc(all, compareAddrs)
-		return slices.CompactFunc(all, func(a, b redirection.Destination) bool { return a.Addr == b.Addr })
-	}
-	return append(sorted(slices.Collect(maps.Values(d.services))), sorted(slices.Collect(maps.Values(d.owners)))...)
+	return append(d.ofServices.sorted(), d.ofPods.sorted()...)
 }
 
 // List returns the addresses from [Destinations.Rules] that every sidecar can proxy: the plaintext gRPC ports of

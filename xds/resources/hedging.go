@@ -148,16 +148,19 @@ func (c *Compiler) hedgedHosts(q *hedgingQuota, routed []routedHost) []routedHos
 		}
 		host := envoy.VirtualHost(s.service.Key().String(), authorities, envoy.HedgedRoutes(s.hedging))
 		if len(authorities) > 0 && q.spend(s.service.Namespace, host.GetName(), proto.Size(host)) {
-			hosts = append(hosts, routedHost{host, addrs, true, map[string]endpoints.Hedging{"": s.hedging}})
+			hosts = append(hosts, routedHost{
+				VirtualHost: host, addrs: addrs, isDefault: true, hedging: map[string]endpoints.Hedging{"": s.hedging},
+			})
 		}
 	}
 	return hosts
 }
 
-// hedgeEntry returns an entry's routes, each preceded by its hedged copies, and records the hedging in the host. A
-// method is hedged only if all of the rule's backends hedge it. c.mu must be held for reading or writing.
-func (c *Compiler) hedgeEntry(q *hedgingQuota, host *routedHost, e routetable.Entry, shares []envoy.Share, routes []*routev3.Route) []*routev3.Route {
-	var h endpoints.Hedging
+// hedgingOf returns the methods that all of an entry's backends hedge. c.mu must be held for reading or writing.
+func (c *Compiler) hedgingOf(e routetable.Entry, shares []envoy.Share) (h endpoints.Hedging) {
+	if !envoy.AllowsHedging(e.RouteRule()) {
+		return h
+	}
 	for i, s := range shares {
 		backend := cmp.Or(c.routed[s.Backend.Service], &routedService{}).hedging
 		if i == 0 {
@@ -165,7 +168,14 @@ func (c *Compiler) hedgeEntry(q *hedgingQuota, host *routedHost, e routetable.En
 		}
 		h = h.Intersect(backend)
 	}
-	if h.IsZero() || !envoy.AllowsHedging(e.RouteRule()) {
+	return h
+}
+
+// hedgeEntry returns an entry's routes, each preceded by its hedged copies, and records the hedging in the host.
+// c.mu must be held for reading or writing.
+func (c *Compiler) hedgeEntry(q *hedgingQuota, host *routedHost, e routetable.Entry, shares []envoy.Share, routes []*routev3.Route) []*routev3.Route {
+	h := c.hedgingOf(e, shares)
+	if h.IsZero() {
 		return routes
 	}
 	name := envoy.EntryName(e)
@@ -195,8 +205,8 @@ func (c *Compiler) HedgeDelay(call Call, choice *Choice) time.Duration {
 			service, method, _ = strings.Cut(choice.Transcoded, "/")
 		}
 	}
-	c.mu.RLock()
-	defer c.mu.RUnlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	if choice != nil && slices.ContainsFunc(choice.Shares, func(s Share) bool {
 		return cmp.Or(c.routed[s.Backend.Service], &routedService{}).hedging.IsZero()
 	}) {

@@ -67,7 +67,7 @@ func (c *Compiler) recompileBackends(in *invalidation) {
 				c.renderBackend(s.backends[b])
 			}
 			for namespace, used := range c.backends {
-				if _, ok := used[b]; ok && in.covers(namespace) {
+				if _, ok := used.isPreloaded[b]; ok && in.covers(namespace) {
 					c.publishBackend(namespace, b)
 				}
 			}

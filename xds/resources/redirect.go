@@ -1,11 +1,18 @@
 package resources
 
 import (
+	"maps"
 	"net/netip"
+	"slices"
+
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 
 	"github.com/fingerpost/fingerpost/internal/bootstrapversion"
 	"github.com/fingerpost/fingerpost/internal/clustername"
+	"github.com/fingerpost/fingerpost/internal/numbering"
+	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/xds"
+	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
 	"github.com/fingerpost/fingerpost/xds/resources/internal/envoy"
 )
 
@@ -39,14 +46,20 @@ func (c *Compiler) setRedirectSeries(series uint32) {
 		return
 	}
 	for namespace := range c.modes {
-		c.remove(xds.Route, envoy.RedirectTableName(c.redirectSeries, perServiceTable), noCELRedirectTableScope(namespace))
-		c.remove(xds.Route, envoy.RedirectTableName(c.redirectSeries, perServiceTable), redirectTableScope(namespace))
-		c.remove(xds.Route, envoy.RedirectTableName(c.redirectSeries, sharedTable), redirectTableScope(namespace))
+		c.removeRedirectTables(namespace)
 	}
 	c.redirectSeries = series
 	for _, cluster := range envoy.OriginalClusters() {
 		c.publish(xds.Cluster, cluster.GetName(), scopeOriginal, cluster)
 	}
+}
+
+// removeRedirectTables removes a namespace's route tables for redirected calls. c.mu must be held.
+func (c *Compiler) removeRedirectTables(namespace string) {
+	c.remove(xds.Route, envoy.RedirectTableName(c.redirectSeries, perServiceTable), noCELRedirectTableScope(namespace))
+	c.remove(xds.Route, envoy.RedirectTableName(c.redirectSeries, perServiceTable), redirectTableScope(namespace))
+	c.remove(xds.Route, envoy.RedirectTableName(c.redirectSeries, sharedTable), redirectTableScope(namespace))
+	delete(c.tableAddrs, namespace)
 }
 
 // RedirectTable returns the name of the route table for redirected calls in bootstrap version 3.
@@ -69,15 +82,65 @@ func noCELRedirectTableScope(namespace string) xds.Scope {
 
 // compileRedirectTable publishes a namespace's route tables for redirected calls. Routes are selected by the dialed
 // address, not by the authority. c.mu must be held.
-func (c *Compiler) compileRedirectTable(namespace string, routed []routedHost) {
+func (c *Compiler) compileRedirectTable(namespace string, routed []routedHost, versions ...bootstrapversion.Features) {
 	if c.redirectSeries == 0 {
 		return
 	}
-	v3 := envoy.RedirectTable(c.redirectSeries, perServiceTable, c.redirectHosts(routed, perServiceTable))
-	v4 := envoy.RedirectTable(c.redirectSeries, sharedTable, c.redirectHosts(routed, sharedTable))
-	c.publishTable(noCELRedirectTableScope(namespace), v3)
-	c.publishTable(redirectTableScope(namespace), envoy.WithDeadlineStatus(v3))
-	c.publishTable(redirectTableScope(namespace), v4)
+	addrs := map[netip.AddrPort]bool{}
+	for _, h := range append(slices.Clip(routed), routedHost{addrs: c.splitAddrs()}) {
+		for _, addr := range h.addrs {
+			addrs[numbering.Key(addr)] = true
+		}
+	}
+	c.tableAddrs[namespace] = addrs
+	for _, f := range versions {
+		build := func(hosts []routedHost) *routev3.RouteConfiguration {
+			return envoy.RedirectTable(c.redirectSeries, f, c.redirectHosts(hosts, f))
+		}
+		if f.SharedClusters {
+			c.publishTable(redirectTableScope(namespace), routed, build)
+			continue
+		}
+		c.publishTable(noCELRedirectTableScope(namespace), routed, build)
+		c.publishTable(redirectTableScope(namespace), routed, func(hosts []routedHost) *routev3.RouteConfiguration {
+			return envoy.WithDeadlineStatus(build(hosts))
+		})
+	}
+}
+
+// compileRedirectTables calls compileRedirectTable for all namespaces with clients. c.mu must be held.
+func (c *Compiler) compileRedirectTables(versions ...bootstrapversion.Features) {
+	for _, namespace := range slices.Sorted(maps.Keys(c.modes)) {
+		hosts, _ := c.virtualHosts(namespace)
+		c.compileRedirectTable(namespace, hosts, versions...)
+	}
+}
+
+// RefreshRedirectedClusters recompiles the clusters and routes for redirected calls after the redirect address mapping
+// has changed, and returns the resulting update.
+func (c *Compiler) RefreshRedirectedClusters(dir Services) xds.Update {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.recompile(c.resolver(dir), invalidation{redirected: true})
+	c.compileRedirectTables(perServiceTable, sharedTable)
+	return c.takeUpdate()
+}
+
+// RefreshNumbers is like [Compiler.RefreshRedirectedClusters], but recompiles only what depends on the given changes.
+func (c *Compiler) RefreshNumbers(dir Services, changed []redirection.Numbered) xds.Update {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, n := range changed {
+		maps.Copy(c.dependents.stale, c.dependents.bySubject[endpoints.Subject{Addr: n.Number}])
+	}
+	c.dependents.compileStale(c.resolver(dir))
+	for namespace, addrs := range c.tableAddrs {
+		if slices.ContainsFunc(changed, func(n redirection.Numbered) bool { return addrs[n.Addr] }) {
+			hosts, _ := c.virtualHosts(namespace)
+			c.compileRedirectTable(namespace, hosts, perServiceTable, sharedTable)
+		}
+	}
+	return c.takeUpdate()
 }
 
 // redirectHosts addresses the routed hosts and the split destinations by their redirect addresses. c.mu must be held.
@@ -100,6 +163,6 @@ func (c *Compiler) redirectHosts(routed []routedHost, f bootstrapversion.Feature
 		}
 	}
 	hosts := envoy.RedirectHosts{Split: takeDomains(c.splitAddrs())}
-	hosts.Routed, hosts.Hedged = splitHosts(numbered)
+	hosts.Routed, hosts.Hedged = splitHosts(numbered, true)
 	return hosts
 }

@@ -39,12 +39,17 @@ func (d *Destinations) setRefusals(r *endpoints.Resolver, name nodecache.Name, a
 		}
 		d.refusals[name] = append(d.refusals[name], next)
 	}
+	d.isSettled = d.isSettled && slices.Equal(old, d.refusals[name])
 }
 
 // Refused returns the addresses to which new connections must fail, in no particular order: the proxied Service ports
 // without a route and wait-for-ready that have had no endpoints for [UnreadyGrace]. Call it after each
-// [Destinations.Apply], and about once per second.
+// [Destinations.Apply], and about once per second. Successive results can share their elements.
 func (d *Destinations) Refused(now time.Time) (addrs []netip.AddrPort) {
+	if d.isSettled {
+		return d.refused
+	}
+	d.isSettled = true
 	for _, all := range d.refusals {
 		for _, f := range all {
 			if f.since.IsZero() {
@@ -52,8 +57,11 @@ func (d *Destinations) Refused(now time.Time) (addrs []netip.AddrPort) {
 			}
 			if now.Sub(f.since) >= f.grace {
 				addrs = append(addrs, f.addr)
+			} else {
+				d.isSettled = false
 			}
 		}
 	}
-	return addrs
+	d.refused = slices.Clip(addrs)
+	return d.refused
 }

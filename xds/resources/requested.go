@@ -2,7 +2,7 @@ package resources
 
 import (
 	"cmp"
-	"maps"
+	"iter"
 	"slices"
 
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
@@ -39,6 +39,7 @@ type requestedCluster struct {
 	profile endpoints.Profile // of a shared cluster's pods; see [requestedCluster.keepProfile]
 	// needsConnect is [endpoints.Cluster.NeedsConnect].
 	needsConnect bool
+	isGone       bool // its destination does not exist
 }
 
 // RequestClusters compiles the named clusters for a client in the namespace whose unknown.sock is at socket. The
@@ -49,15 +50,7 @@ func (c *Compiler) RequestClusters(dir Services, namespace, socket string, names
 	var accepted []string
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	r := c.resolver(dir)
-	for _, name := range names {
-		id, ref := requestID{namespace, name}, clustername.Parse(name)
-		if !ref.IsRequestable(namespace) {
-			continue
-		}
-		if ref.Kind != clustername.ByName { // which is compiled whether or not it is requested
-			c.ensureRequested(r, id, ref).clients++
-		}
+	for id := range c.reference(dir, namespace, names) {
 		if !c.isServed(id) {
 			if room <= 0 {
 				c.releaseCluster(id)
@@ -65,17 +58,82 @@ func (c *Compiler) RequestClusters(dir Services, namespace, socket string, names
 			}
 			room--
 		}
-		accepted = append(accepted, name)
-		if c.placeholders[id] == nil {
-			c.placeholders[id] = map[string]int{}
-		}
-		if c.placeholders[id][socket]++; c.placeholders[id][socket] == 1 {
-			placeholder := envoy.PlaceholderCluster(ref, namespace+"/"+AnyPod, socket)
-			c.publish(xds.Cluster, name, xds.FallbackScope(namespace, socket), placeholder)
-			c.publishUnready(id, socket)
-		}
+		accepted = append(accepted, id.name)
+		c.addPlaceholder(id, socket, false)
 	}
 	return c.takeUpdate(), accepted
+}
+
+// A reconnecting client's unserved names get placeholders only if there are at most this many. A few without a cluster
+// may have been called while no agent was running. More than that are names whose placeholders had expired.
+const maxHeldPlaceholders, maxAwaited = 1 << 10, 16
+
+// ResumeClusters is like [Compiler.RequestClusters], for the names that a client requested on an earlier stream. areHeld
+// is set if it still has their clusters. Names that nothing serves count as deleted destinations.
+func (c *Compiler) ResumeClusters(dir Services, namespace, socket string, names []string, areHeld bool) (xds.Update, []string) {
+	var accepted []string
+	room := maxAwaited
+	if areHeld {
+		room = maxHeldPlaceholders
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	ids := slices.Collect(c.reference(dir, namespace, names))
+	for _, id := range ids {
+		if accepted = append(accepted, id.name); c.isUnserved(id) && !c.unserved.wasDormant(id) {
+			room--
+		}
+	}
+	for _, id := range ids {
+		hasRoom := room >= 0 && (areHeld || !c.unserved.wasDormant(id))
+		if hasRoom || !c.isUnserved(id) || c.unserved.active[id] != nil {
+			c.addPlaceholder(id, socket, true)
+			continue
+		}
+		c.addSocket(id, socket)
+		c.makeDormant(id)
+	}
+	return c.takeUpdate(), accepted
+}
+
+// reference yields the valid names, after it has added a reference to each one's cluster. c.mu must be held.
+func (c *Compiler) reference(dir Services, namespace string, names []string) iter.Seq[requestID] {
+	return func(yield func(requestID) bool) {
+		r := c.resolver(dir)
+		for _, name := range names {
+			id, ref := requestID{namespace, name}, clustername.Parse(name)
+			if !ref.IsRequestable(namespace) {
+				continue
+			}
+			if ref.Kind != clustername.ByName { // which is compiled whether or not it is requested
+				c.ensureRequested(r, id, ref).clients++
+			}
+			if !yield(id) {
+				return
+			}
+		}
+	}
+}
+
+// addPlaceholder adds a client to a name's placeholder. c.mu must be held.
+func (c *Compiler) addPlaceholder(id requestID, socket string, wasServed bool) {
+	if c.placeholders[id] == nil && c.isUnserved(id) {
+		c.unserved.add(id, wasServed)
+	}
+	c.wake(id)
+	if c.addSocket(id, socket) {
+		c.publishFallback(id, socket)
+		c.publishUnready(id, socket)
+	}
+}
+
+// addSocket counts a client of a name, and reports whether it is the first with that socket. c.mu must be held.
+func (c *Compiler) addSocket(id requestID, socket string) (isFirst bool) {
+	if c.placeholders[id] == nil {
+		c.placeholders[id] = map[string]int{}
+	}
+	c.placeholders[id][socket]++
+	return c.placeholders[id][socket] == 1
 }
 
 // ensureRequested returns a requested cluster, and compiles it if it is new. c.mu must be held.
@@ -84,9 +142,13 @@ func (c *Compiler) ensureRequested(r *endpoints.Resolver, id requestID, ref clus
 		return q
 	}
 	q := &requestedCluster{requestID: id, ref: ref, dependent: dependent{key: id.namespace + " " + id.name}}
-	q.compile = func(r *endpoints.Resolver) { c.compileRequested(r, q) }
-	if ref.IsTCP() {
-		q.compile = func(r *endpoints.Resolver) { c.compileTCP(r, q) }
+	q.compile = func(r *endpoints.Resolver) {
+		if q.ref.IsTCP() {
+			c.compileTCP(r, q)
+		} else {
+			c.compileRequested(r, q)
+		}
+		c.trackServed(q.requestID)
 	}
 	c.requested[id] = q
 	q.compile(r)
@@ -105,6 +167,7 @@ func (c *Compiler) ReleaseClusters(namespace, socket string, names []string) xds
 			c.remove(xds.Cluster, name, xds.UnreadyScope(namespace, socket))
 			if delete(c.placeholders[id], socket); len(c.placeholders[id]) == 0 {
 				delete(c.placeholders, id)
+				c.unserved.release(id)
 			}
 		}
 	}
@@ -131,7 +194,7 @@ func (c *Compiler) ServedClusters(namespace string, names []string) (served []st
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	for _, name := range names {
-		if c.isServed(requestID{namespace, name}) {
+		if c.isServed(requestID{namespace, name}) || c.hasCluster(name, onDemandBackendScope(namespace)) {
 			served = append(served, name)
 		}
 	}
@@ -139,16 +202,18 @@ func (c *Compiler) ServedClusters(namespace string, names []string) (served []st
 }
 
 // CountRequestedClusters returns the number of requested authority clusters that resolve to endpoints, and the number
-// that do not.
+// that have a placeholder instead.
 func (c *Compiler) CountRequestedClusters() (found, missing int) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	for id := range c.requested {
 		if c.isServed(id) {
 			found++
+		} else if !c.unserved.dormant[id] {
+			missing++
 		}
 	}
-	return found, len(c.requested) - found
+	return found, missing
 }
 
 // isServed reports whether a cluster resolves to endpoints. c.mu must be held for reading or writing.
@@ -167,24 +232,21 @@ func (c *Compiler) authorityOf(ref clustername.Ref) string {
 	return ref.Authority
 }
 
-// RefreshRedirectedClusters recompiles the clusters and routes for redirected calls after the redirect address mapping
-// has changed, and returns the resulting update.
-func (c *Compiler) RefreshRedirectedClusters(dir Services) xds.Update {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.recompile(c.resolver(dir), invalidation{redirected: true})
-	for _, namespace := range slices.Sorted(maps.Keys(c.modes)) {
-		hosts, _ := c.virtualHosts(namespace)
-		c.compileRedirectTable(namespace, hosts)
+// resolveRequested resolves a requested cluster's authority or redirect address. c.mu must be held.
+func (c *Compiler) resolveRequested(r *endpoints.Resolver, q *requestedCluster) endpoints.Target {
+	t := r.Resolve(q.namespace, c.authorityOf(q.ref), q.ref.GRPC)
+	if q.ref.Number.IsValid() {
+		t.Subjects = append(t.Subjects, endpoints.Subject{Addr: q.ref.Number})
 	}
-	return c.takeUpdate()
+	c.dependents.set(&q.dependent, t.Subjects)
+	c.setGone(q, t.Reason != "")
+	return t
 }
 
 // compileRequested resolves a requested cluster's authority or redirect address and publishes the cluster. c.mu must be
 // held.
 func (c *Compiler) compileRequested(r *endpoints.Resolver, q *requestedCluster) {
-	t := r.Resolve(q.namespace, c.authorityOf(q.ref), q.ref.GRPC)
-	c.dependents.set(&q.dependent, t.Subjects)
+	t := c.resolveRequested(r, q)
 	scope := xds.DemandScope(q.namespace)
 	if t.Reason != "" || t.Candidates.NoneServes(q.ref.GRPC) {
 		c.setReady(q.requestID)

@@ -2,17 +2,13 @@ package resources
 
 import (
 	"fmt"
-	"iter"
 	"maps"
-	"net/netip"
 	"slices"
 
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
-	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/fingerpost/fingerpost/internal/clustername"
 	"github.com/fingerpost/fingerpost/nodecache"
-	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
 	"github.com/fingerpost/fingerpost/xds/resources/internal/envoy"
 	"github.com/fingerpost/fingerpost/xds/resources/routetable"
@@ -27,6 +23,7 @@ type routedService struct {
 	// descriptors holds the descriptor hash for each HTTPRoute backend, or "" if there is nothing to transcode.
 	descriptors map[clustername.Backend]string
 	hedging     endpoints.Hedging
+	encoded     map[routetable.Entry]encodedEntry // a cache for routes
 }
 
 // routeUpdate accumulates the routes and backends that a change affects. c.mu must be held while it is in use.
@@ -37,6 +34,7 @@ type routeUpdate struct {
 	// touched holds the Services whose backends may have changed. tables is set if the route tables may have changed.
 	touched map[nodecache.Name]struct{}
 	tables  bool
+	split   bool // the split destinations have changed
 }
 
 func (c *Compiler) routeUpdate(r *endpoints.Resolver, dir Services) *routeUpdate {
@@ -58,7 +56,7 @@ func (r *routeUpdate) reload(name nodecache.Name) {
 		r.tables = r.tables || s.descriptors[b] != old
 	}
 	if !slices.Equal(s.routes, routes) {
-		s.routes, r.tables = routes, true
+		s.routes, s.encoded, r.tables = routes, map[routetable.Entry]encodedEntry{}, true
 	}
 }
 
@@ -90,18 +88,22 @@ func (r *routeUpdate) finish() {
 		r.compileBackends(name)
 	}
 	if !r.tables {
+		if r.split {
+			r.c.compileRedirectTables(sharedTable)
+		}
 		return
 	}
 	for _, ns := range slices.Sorted(maps.Keys(r.c.modes)) {
 		r.c.compileRouteTables(ns)
 	}
+	r.c.recompileBackends(&invalidation{services: slices.Collect(maps.Keys(r.touched))})
 	r.c.removeUnrouted()
 }
 
 // findBackends recomputes the backends of all routes, and touches the Services whose backends were added or removed.
 func (r *routeUpdate) findBackends() {
 	old := r.c.named
-	r.c.named = map[clustername.Backend]backendUse{}
+	r.c.named = map[nodecache.Name]map[clustername.Backend]backendUse{}
 	for _, s := range maps.Clone(r.c.routed) { // addBackends may add Services
 		for _, route := range s.routes {
 			for i := range route.Rules {
@@ -109,14 +111,14 @@ func (r *routeUpdate) findBackends() {
 			}
 		}
 	}
-	for b, use := range r.c.named {
-		if had, ok := old[b]; !ok || had != use {
-			r.touch(b.Service)
+	for name, uses := range r.c.named {
+		if !maps.Equal(uses, old[name]) {
+			r.touch(name)
 		}
 	}
-	for b := range old {
-		if _, ok := r.c.named[b]; !ok {
-			r.touch(b.Service)
+	for name := range old {
+		if r.c.named[name] == nil {
+			r.touch(name)
 		}
 	}
 }
@@ -153,10 +155,14 @@ func (r *routeUpdate) addBackends(kind nodecache.RouteKind, rule *nodecache.Rout
 		services = append(services, d.set.Services...)
 	}
 	for _, b := range backends {
+		if r.c.named[b.Service] == nil {
+			r.c.named[b.Service] = map[clustername.Backend]backendUse{}
+		}
+		uses := r.c.named[b.Service]
 		for _, service := range services {
 			b := b.For(service)
-			use := r.c.named[b]
-			r.c.named[b] = backendUse{retries: use.retries || rule.Retry != nil, transcodes: use.transcodes || service != ""}
+			use := uses[b]
+			uses[b] = backendUse{retries: use.retries || rule.Retry != nil, transcodes: use.transcodes || service != ""}
 		}
 	}
 }
@@ -165,8 +171,8 @@ func (r *routeUpdate) addBackends(kind nodecache.RouteKind, rule *nodecache.Rout
 // must be held.
 func (c *Compiler) removeUnrouted() {
 	services, hashes := map[nodecache.Name]bool{}, map[string]bool{}
-	for b := range c.named {
-		services[b.Service] = true
+	for name := range c.named {
+		services[name] = true
 	}
 	hedged := map[string]bool{} // by namespace
 	for name, s := range c.routed {
@@ -180,7 +186,7 @@ func (c *Compiler) removeUnrouted() {
 			continue
 		}
 		maps.DeleteFunc(s.descriptors, func(b clustername.Backend, _ string) bool {
-			_, ok := c.named[b]
+			_, ok := c.named[name][b]
 			return !ok
 		})
 		for _, hash := range s.descriptors {
@@ -193,17 +199,9 @@ func (c *Compiler) removeUnrouted() {
 // compileRouteTables publishes the route tables of a namespace that has clients, and adds or removes the clusters that
 // they reference. c.mu must be held.
 func (c *Compiler) compileRouteTables(namespace string) {
-	hosts, named := c.virtualHosts(namespace)
+	hosts, backends := c.virtualHosts(namespace)
 	c.publishRouteTables(namespace, hosts)
-	for _, b := range sortedKeys(c.backends[namespace], clustername.Backend.Compare) {
-		if _, ok := named[b]; !ok {
-			c.removeCluster(b.String(), xds.BackendScope(namespace))
-		}
-	}
-	for _, b := range sortedKeys(named, clustername.Backend.Compare) {
-		c.publishBackend(namespace, b)
-	}
-	c.backends[namespace] = named
+	c.setBackends(namespace, backends)
 }
 
 // publishRouteTables publishes all route tables of a namespace that has clients. c.mu must be held.
@@ -211,86 +209,26 @@ func (c *Compiler) publishRouteTables(namespace string, hosts []routedHost) {
 	for mode := range c.modes[namespace] {
 		c.compileRouteTable(namespace, mode, hosts)
 	}
-	c.compileRedirectTable(namespace, hosts)
+	c.compileRedirectTable(namespace, hosts, perServiceTable, sharedTable)
 }
 
 // compileRouteTable publishes the route tables of a namespace for one cluster mode. c.mu must be
 // held.
 func (c *Compiler) compileRouteTable(namespace string, mode ClusterMode, routed []routedHost) {
-	hosts, hedged := splitHosts(routed)
-	if mode.OnDemand() {
-		hosts = envoy.WithoutOnDemand(hosts)
-	}
-	defaultRoute := envoy.DefaultRouteV1(namespace)
-	if mode != AllClustersV1 {
-		defaultRoute = envoy.DefaultRouteV2(c.options.ClusterDomain, namespace, mode.String())
-	}
-	table := envoy.AddHedgedHosts(envoy.RouteTable(hosts, defaultRoute), hedged)
 	for i, scope := range mode.scopes(namespace) {
-		if i == 1 {
-			table = envoy.RouteTable(hosts, envoy.DefaultRouteV3(c.options.ClusterDomain, namespace, mode.String()))
-			table = envoy.WithDeadlineStatus(envoy.AddHedgedHosts(table, hedged))
-		}
-		c.publishTable(scope, table)
-	}
-}
-
-// routedPort is a Service port that has routes.
-type routedPort struct {
-	service     *nodecache.KubeService
-	port        nodecache.ServicePort
-	authorities []string
-	table       routetable.Table
-}
-
-// virtualHost returns the name of the port's virtual host.
-func (p *routedPort) virtualHost() string { return fmt.Sprintf("%s/%d", p.service.Key(), p.port.Port) }
-
-// addrs returns the port's ClusterIP addresses.
-func (p *routedPort) addrs() []netip.AddrPort {
-	var addrs []netip.AddrPort
-	for _, ip := range p.service.ClusterIPs {
-		addrs = append(addrs, netip.AddrPortFrom(ip, p.port.Port))
-	}
-	return addrs
-}
-
-// oldestServices returns the matching Services that callers can name, oldest first. c.mu must be held for reading or
-// writing.
-func (c *Compiler) oldestServices(matches func(*routedService) bool) []*routedService {
-	var all []*routedService
-	for _, s := range c.routed {
-		if s.service != nil && matches(s) && clustername.IsDNSLabel(s.service.Name) && clustername.IsDNSLabel(s.service.Namespace) {
-			all = append(all, s)
-		}
-	}
-	slices.SortFunc(all, func(a, b *routedService) int { return a.service.Compare(b.service) })
-	return all
-}
-
-// routedPorts yields the ports that have routes for callers in the namespace, oldest Service first. Two Services can
-// share an address while one is being deleted, in which case the older one wins. c.mu must be held for reading or
-// writing.
-func (c *Compiler) routedPorts(namespace string) iter.Seq[routedPort] {
-	return func(yield func(routedPort) bool) {
-		taken := map[string]bool{}
-		for _, s := range c.oldestServices(func(s *routedService) bool { return len(s.routes) > 0 }) {
-			for _, port := range s.service.Ports {
-				p := routedPort{service: s.service, port: port, table: routetable.New(namespace, s.service.Key(), port, s.routes)}
-				if len(p.table.Entries) == 0 {
-					continue
-				}
-				for _, a := range endpoints.Authorities(c.options.ClusterDomain, namespace, s.service, port) {
-					if !taken[a] {
-						taken[a] = true
-						p.authorities = append(p.authorities, a)
-					}
-				}
-				if len(p.authorities) > 0 && !yield(p) {
-					return
-				}
+		c.publishTable(scope, routed, func(routed []routedHost) *routev3.RouteConfiguration {
+			hosts, hedged := splitHosts(routed, mode.OnDemand())
+			with := func(defaultRoute *routev3.Route) *routev3.RouteConfiguration {
+				return envoy.AddHedgedHosts(envoy.RouteTable(hosts, defaultRoute), hedged)
 			}
-		}
+			switch {
+			case mode == AllClustersV1:
+				return with(envoy.DefaultRouteV1(namespace))
+			case i == 0:
+				return with(envoy.DefaultRouteV2(c.options.ClusterDomain, namespace, mode.String()))
+			}
+			return envoy.WithDeadlineStatus(with(envoy.DefaultRouteV3(c.options.ClusterDomain, namespace, mode.String())))
+		})
 	}
 }
 
@@ -304,85 +242,6 @@ func (c *Compiler) hasPort(name nodecache.Name, port uint16) bool {
 func Callable(s *nodecache.KubeService, port uint16) bool {
 	_, ok := endpoints.PortOf(s, port)
 	return ok
-}
-
-// routedHost is the virtual host of a port that has routes, or of a destination with hedged methods.
-type routedHost struct {
-	*routev3.VirtualHost
-	addrs []netip.AddrPort // the ClusterIP addresses of its ports
-	// isDefault is set if the host has only hedged routes, and its calls go where the default route sends them.
-	isDefault bool
-	// hedging is keyed by entry name for a port with routes, by gRPC service for [loopbackHost], and otherwise by "".
-	hedging map[string]endpoints.Hedging
-}
-
-// splitHosts separates the hosts of ports with routes from the hosts that only hedge.
-func splitHosts(all []routedHost) (routed, hedged []*routev3.VirtualHost) {
-	for _, h := range all {
-		if h.isDefault {
-			hedged = append(hedged, h.VirtualHost)
-		} else {
-			routed = append(routed, h.VirtualHost)
-		}
-	}
-	return routed, hedged
-}
-
-// virtualHosts returns the virtual hosts for a namespace's callers and the backends that their routes reference. c.mu
-// must be held.
-func (c *Compiler) virtualHosts(namespace string) ([]routedHost, map[clustername.Backend]struct{}) {
-	return c.buildVirtualHosts(namespace, func(name string, err error) {
-		c.options.Report(xds.ID{Type: xds.Route, Name: name, Scope: xds.NamespaceScope(namespace)}, err)
-	})
-}
-
-// buildVirtualHosts is like virtualHosts, but passes errors to report. c.mu must be held for reading or writing.
-func (c *Compiler) buildVirtualHosts(namespace string, report func(name string, err error)) ([]routedHost, map[clustername.Backend]struct{}) {
-	named := map[clustername.Backend]struct{}{}
-	quota := &hedgingQuota{namespace: namespace, used: map[string]int{}, report: report}
-	hosts := c.loopbackHosts(quota)
-	for p := range c.routedPorts(namespace) {
-		host := routedHost{addrs: p.addrs(), hedging: map[string]endpoints.Hedging{}}
-		var transcoded, routes []*routev3.Route
-		for _, e := range p.table.Entries {
-			targets, services := envoy.TargetsOf(e, c.hasPort), []string{""}
-			rs, err := envoy.EntryRoutes(e, targets)
-			if d := c.descriptorsFor(e.Route.Kind, e.RouteRule()); d != nil && err == nil {
-				var extra []*routev3.Route
-				if extra, err = envoy.TranscodedRoutes(e, targets, d.set.Services); err == nil {
-					transcoded = append(transcoded, c.hedgeEntry(quota, &host, e, targets.Shares, extra)...)
-					services = append(services, d.set.Services...)
-					for _, r := range rs {
-						if r.GetRoute() == nil {
-							continue // a CORS preflight response
-						}
-						if r.TypedPerFilterConfig == nil {
-							r.TypedPerFilterConfig = map[string]*anypb.Any{}
-						}
-						r.TypedPerFilterConfig[envoy.TranscoderFilter] = d.config
-					}
-				}
-			}
-			if err != nil && e.RouteRule().Refused == "" { // a refused rule was reported when it was parsed
-				report(envoy.EntryName(e), err)
-			}
-			routes = append(routes, c.hedgeEntry(quota, &host, e, targets.Shares, rs)...)
-			for _, s := range targets.All() {
-				for _, service := range services {
-					if s.HasBackend() {
-						named[s.Backend.For(service)] = struct{}{}
-					}
-				}
-			}
-		}
-		host.VirtualHost = envoy.VirtualHost(p.virtualHost(), p.authorities, append(transcoded, routes...))
-		if err := host.ValidateAll(); err != nil {
-			report(host.Name, err)
-			continue
-		}
-		hosts = append(hosts, host)
-	}
-	return append(hosts, c.hedgedHosts(quota, hosts)...), named
 }
 
 // UnsupportedRules returns the errors of the rules that Envoy would reject, by rule index. The calls of such a rule

@@ -104,6 +104,7 @@ func (c *Compiler) compileService(id serviceID) {
 	c.publishServiceListeners(id, &cluster, !cluster.Policy.Equal(s.policy))
 	s.policy = cluster.Policy
 	c.publishCluster(id.namespace, xds.NamespaceScope(id.namespace), &cluster, plainSidecar)
+	c.trackServed(requestID{id.namespace, cluster.Ref.Name})
 	if request := (requestID{id.namespace, cluster.Ref.Name}); len(cluster.Endpoints) > 0 {
 		c.setReady(request)
 	} else {
@@ -151,8 +152,10 @@ func (c *Compiler) removeService(id serviceID) {
 	}
 	delete(c.namespaces[id.namespace].services, id.name)
 	c.remove(xds.Listener, id.name, xds.APIScope(id.namespace))
-	c.setReady(requestID{id.namespace, clustername.ForService(id.namespace, id.name).Name})
-	c.removeCluster(clustername.ForService(id.namespace, id.name).Name, xds.NamespaceScope(id.namespace))
+	request := requestID{id.namespace, clustername.ForService(id.namespace, id.name).Name}
+	c.setReady(request)
+	c.removeCluster(request.name, xds.NamespaceScope(id.namespace))
+	c.trackServed(request)
 	c.refreshProxylessName(id)
 }
 

@@ -22,7 +22,7 @@ func (r *routeUpdate) reloadSplit(name nodecache.Name) {
 	if slices.Equal(addrs, r.c.split[name]) {
 		return
 	}
-	if r.c.split[name], r.tables = addrs, true; len(addrs) == 0 {
+	if r.c.split[name], r.split = addrs, true; len(addrs) == 0 {
 		delete(r.c.split, name)
 	}
 }

@@ -17,13 +17,12 @@ import (
 func (c *Compiler) compileTCP(r *endpoints.Resolver, q *requestedCluster) {
 	scope := xds.DemandScope(q.namespace)
 	destination, ok := c.options.Destination(q.ref.Number)
-	if !ok {
-		c.dependents.set(&q.dependent, nil)
+	t := c.resolveRequested(r, q)
+	if !ok || c.unserved.dormant[q.requestID] {
+		q.needsConnect = false
 		c.removeCluster(q.name, scope)
 		return
 	}
-	t := r.Resolve(q.namespace, destination.String(), "")
-	c.dependents.set(&q.dependent, t.Subjects)
 	cluster := endpoints.Cluster{Ref: q.ref}
 	if q.ref.IsTunnel() {
 		service := r.Service(t.Service)

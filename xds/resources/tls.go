@@ -33,6 +33,7 @@ func (c *Compiler) AddTLS(dir Services, namespace, socket string, plain []xds.Sc
 	varied := []xds.Scope{
 		xds.UnreadyScope(namespace, socket), xds.DemandScope(namespace), xds.NamespaceScope(namespace), xds.BackendScope(namespace),
 		OnDemand.scopes(namespace)[1], OnDemandLimited.scopes(namespace)[1], redirectTableScope(namespace),
+		onDemandBackendScope(namespace),
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -47,7 +48,7 @@ func (c *Compiler) AddTLS(dir Services, namespace, socket string, plain []xds.Sc
 			scopes = append(scopes, scope)
 		}
 	}
-	if c.addVariant(client, originals...) {
+	if c.addVariant(namespace, client, originals...) {
 		if c.modes[namespace] != nil {
 			hosts, _ := c.buildVirtualHosts(namespace, func(string, error) {}) // errors were reported with the originals
 			c.publishRouteTables(namespace, hosts)

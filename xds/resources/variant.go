@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
@@ -17,8 +16,9 @@ import (
 
 // variant is the version of a scope for one kind of client.
 type variant struct {
-	client endpoints.Client
-	scope  xds.Scope
+	client    endpoints.Client
+	scope     xds.Scope
+	namespace string
 }
 
 // The kinds of client without mTLS.
@@ -36,9 +36,9 @@ func variantScope(scope xds.Scope, client endpoints.Client) xds.Scope {
 
 // addVariant starts compiling a variant of the scopes. It reports whether the variant is new to any of them, in which
 // case the caller must recompile their resources. c.mu must be held.
-func (c *Compiler) addVariant(client endpoints.Client, scopes ...xds.Scope) (isNew bool) {
+func (c *Compiler) addVariant(namespace string, client endpoints.Client, scopes ...xds.Scope) (isNew bool) {
 	for _, scope := range scopes {
-		if v := (variant{client, variantScope(scope, client)}); !slices.Contains(c.variants[scope], v) {
+		if v := (variant{client, variantScope(scope, client), namespace}); !slices.Contains(c.variants[scope], v) {
 			c.variants[scope], isNew = append(c.variants[scope], v), true
 		}
 	}
@@ -47,18 +47,18 @@ func (c *Compiler) addVariant(client endpoints.Client, scopes ...xds.Scope) (isN
 
 func (v variant) isTLS() bool { return v.client.TLS != "" }
 
-// publishTable publishes a route table with its mTLS variants. c.mu must be held.
-func (c *Compiler) publishTable(scope xds.Scope, table *routev3.RouteConfiguration) {
+// publishTable publishes the route table that build returns for the hosts, with its mTLS variants. c.mu must be held.
+func (c *Compiler) publishTable(scope xds.Scope, hosts []routedHost, build func([]routedHost) *routev3.RouteConfiguration) {
+	table := envoy.WithRetryRoutes(build(hosts))
 	id := xds.ID{Type: xds.Route, Name: table.GetName(), Scope: scope}
 	old := c.published[id]
-	table = envoy.WithRetryRoutes(table)
-	c.publish(id.Type, id.Name, scope, table)
+	c.publish(id.Type, id.Name, scope, envoy.Table{RouteConfiguration: table})
 	for _, v := range c.variants[scope] {
 		isCurrent := c.published[id] == old && c.published[xds.ID{Type: id.Type, Name: id.Name, Scope: v.scope}] != nil
 		if v.isTLS() && !isCurrent {
-			secured := proto.CloneOf(table) // tables share their routes
+			secured := envoy.WithRetryRoutes(build(forTLS(hosts)))
 			envoy.AddTLSRetries(secured)
-			c.publish(id.Type, id.Name, v.scope, secured)
+			c.publish(id.Type, id.Name, v.scope, envoy.Table{RouteConfiguration: secured})
 		}
 	}
 }

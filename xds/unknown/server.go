@@ -84,6 +84,8 @@ type Options struct {
 	Caller func(context.Context) (pod string, err error)
 	// Deliver, if set, pushes a cluster to a sidecar that will not request it. It must not block.
 	Deliver func(node, cluster string)
+	// Called, if set, receives the cluster of each call, which was a placeholder or missing.
+	Called func(namespace string, clusters ...string)
 	// Describe, if set, queries one of an owner's pods for descriptors that are not cached. It returns a response with
 	// files, or an error.
 	Describe func(context.Context, *nodecache.Owner, uint16, *reflectionv1.ServerReflectionRequest) (*reflectionv1.ServerReflectionResponse, error)
@@ -182,8 +184,12 @@ func (s *Server) handle(_ any, stream grpc.ServerStream) error {
 	}
 	node, cluster, _ := strings.Cut(first(md, NodeHeader), " ")
 	call := Call{Node: cmp.Or(pod, node), Authority: first(md, ":authority"), Path: path, Form: s.options.Form(node, pod), Domain: s.options.Domain}
+	namespace, _, _ := strings.Cut(call.Node, "/")
+	if s.options.Called != nil {
+		route := resources.RouteByName(resources.Call{Namespace: namespace, Authority: call.Authority, Path: path, Form: resources.OnDemand})
+		s.options.Called(namespace, cmp.Or(cluster, route.Cluster))
+	}
 	if cluster != "" {
-		namespace, _, _ := strings.Cut(call.Node, "/")
 		// A redirected call is explained by the address that was dialed, whatever its authority.
 		if call.Authority = s.options.Readiness(namespace, cluster).Dialed; call.Authority == "" {
 			return s.handleUnready(stream, call.Node, pod, cluster)

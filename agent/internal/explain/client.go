@@ -177,7 +177,7 @@ func (c *call) findMissing(needs ...xds.ID) (missing problem) {
 		switch {
 		case h.State == ads.Acked:
 		case c.mode.OnDemand() && id.Type != xds.Route && (h.State == ads.Missing || h.State == ads.Unasked):
-			if id.Type == xds.Cluster && c.mode == resources.OnDemand {
+			if id.Type == xds.Cluster && (c.mode == resources.OnDemand || resources.IsRouteBackend(id.Name)) {
 				c.add("on-demand", "the first call requests the %s", what)
 			} else if id.Type == xds.Cluster {
 				p = problem{

@@ -8,6 +8,7 @@ import (
 	"github.com/fingerpost/fingerpost/bpf/redirect"
 	"github.com/fingerpost/fingerpost/bpf/reset"
 	"github.com/fingerpost/fingerpost/bpf/strict"
+	"github.com/fingerpost/fingerpost/internal/numbering"
 	"github.com/fingerpost/fingerpost/internal/redirection"
 )
 
@@ -43,10 +44,10 @@ type Redirector interface {
 	Reset(exists func(netip.Addr) bool) error
 	Series() uint32
 	SetRefused(list []netip.AddrPort, ttl time.Duration) error
-	SetRules([]redirection.Destination) (redirect.Destinations, error)
 	SetSidecar(cookie uint64, s redirection.Sidecar) error
 	SetTLS(cookie uint64, pod redirect.TLSPod) error
 	TLSPods() (map[uint64]redirect.TLSPod, error)
+	UpdateRules(redirection.Changes) (numbering.Result, error)
 }
 
 // Filter has the methods of [strict.Filter].

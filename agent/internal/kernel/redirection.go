@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"net/netip"
 	"sync"
@@ -64,18 +63,19 @@ type Redirection struct {
 
 	// mu guards the fields below. The compiler acquires it to look up a destination. Only Run writes redirector,
 	// offReason and err, so Run reads them without mu.
-	mu           sync.RWMutex
-	redirector   Redirector               // nil: this process redirects nothing
-	numbers      numbering                // the last redirector, even after it was closed
-	offReason    string                   // metric label; empty while another agent redirects
-	err          error                    // cause of offReason; if redirector is set too, it has adopted the previous programs
-	setErr       error                    // result of the last destination update
-	pods         map[string]redirectedPod // pods with a listening sidecar, by "namespace/name"
-	destinations redirect.Destinations
+	mu            sync.RWMutex
+	redirector    Redirector               // nil: this process redirects nothing
+	numbers       numberLookup             // the last redirector, even after it was closed
+	offReason     string                   // metric label; empty while another agent redirects
+	err           error                    // cause of offReason; if redirector is set too, it has adopted the previous programs
+	setErr        error                    // result of the last destination update
+	pods          map[string]redirectedPod // pods with a listening sidecar, by "namespace/name"
+	destinations  redirect.Destinations
+	lacksPodRules bool // see needsPodRules
 
 	// The fields below are owned by Run.
-	listed    []redirection.Destination // destinations not yet recorded in occupants
-	occupants map[netip.Addr]string     // what each destination last was: the UID of a pod, or "" for a Service
+	occupants occupants
+	sawTLSPod time.Time // see needsPodRules
 	// State after a renumbering: sidecars need listeners for the new numbers, or are draining the old listeners.
 	needsListeners bool
 	drainingSince  time.Time
@@ -86,6 +86,7 @@ type redirectedPod struct {
 	network uint64 // network namespace cookie
 	user    uint32 // the sidecar's UID, which is exempt from redirection
 	sidecar redirection.Sidecar
+	usesTLS bool
 }
 
 // NewRedirection returns a Redirection that is inactive until [Redirection.Run] is called. Programs and maps are pinned
@@ -94,7 +95,7 @@ func NewRedirection(o Options, dir string) *Redirection {
 	o.Health.Set(health.Redirect, health.Off(health.Starting, "starting"))
 	return &Redirection{
 		o: o, log: o.Logger.With("part", health.Redirect), dir: cmp.Or(dir, redirect.DefaultDir), startedAt: time.Now(),
-		offReason: reasonStarting, pods: map[string]redirectedPod{}, occupants: map[netip.Addr]string{}, started: make(chan struct{}),
+		offReason: reasonStarting, pods: map[string]redirectedPod{}, occupants: newOccupants(), started: make(chan struct{}),
 	}
 }
 
@@ -114,7 +115,7 @@ func (r *Redirection) AllowClient(node *corev3.Node, caller ads.Caller) {
 		return
 	}
 	pod := redirectedPod{uid: record.UID, network: caller.Network, user: caller.User, sidecar: client.Redirection()}
-	pod.sidecar.PodAddrs = ownAddrs(&record.Pod)
+	pod.sidecar.PodAddrs, pod.usesTLS = ownAddrs(&record.Pod), client.PodUID != ""
 	r.mu.Lock()
 	if before := r.pods[caller.Pod]; before.uid == pod.uid {
 		pod.sidecar.Uncertified = before.sidecar.Uncertified
@@ -126,6 +127,7 @@ func (r *Redirection) AllowClient(node *corev3.Node, caller ads.Caller) {
 	}
 	r.mu.Unlock()
 	r.logNotAllowed(caller.Pod, err)
+	r.waitForPodRules(caller.Pod)
 }
 
 // waitForHandover blocks until this agent redirects or has failed to, for at most handoverTimeout. An agent receives
@@ -173,7 +175,8 @@ func (r *Redirection) Run(ctx context.Context, p *publish.Publisher, holding *no
 	defer r.close()
 	defer r.stopped.Store(true)
 	known := resources.NewDestinations(r.o.Directory)
-	changed, isReady := true, false
+	known.IncludePods(false)
+	isWritten, isReady := false, false // isWritten: the kernel lacks only known.TakeChanges
 	var holdsSince, failedAt, checkedAt, sweptAt time.Time
 	var pauses pauseDetector
 	var addresses addressWatch
@@ -185,7 +188,7 @@ func (r *Redirection) Run(ctx context.Context, p *publish.Publisher, holding *no
 		setStarted()
 		batched := time.After(batchInterval)
 		var retry <-chan time.Time
-		if r.redirector != nil && isReady && changed || r.redirector == nil && holding.IsSet() && time.Since(failedAt) > checkInterval {
+		if r.redirector != nil && isReady && !isWritten || r.redirector == nil && holding.IsSet() && time.Since(failedAt) > checkInterval {
 			retry = batched
 		}
 		select {
@@ -194,6 +197,7 @@ func (r *Redirection) Run(ctx context.Context, p *publish.Publisher, holding *no
 		case <-holdingChanged:
 		case <-security.policiesChanged:
 		case <-callersChanged:
+		case <-addresses.sidecarsChanged:
 		case <-ready:
 			ready, isReady = nil, true
 		case <-retry:
@@ -203,8 +207,11 @@ func (r *Redirection) Run(ctx context.Context, p *publish.Publisher, holding *no
 	}
 	for ; ctx.Err() == nil; wait() {
 		holdingChanged = holding.Changed()
-		changed = security.update(known, p.Compiler().UncertifiedSince()) || changed
-		changed = known.Apply(sub.Poll(), sub.PollServices()) || changed
+		security.update(known, p.Compiler().UncertifiedSince())
+		known.Apply(sub.Poll(), sub.PollServices())
+		if r.redirector == nil {
+			known.TakeChanges() // the next redirector gets all destinations
+		}
 		addresses.update(r) // before the kernel gets rules for a new address
 		if notify.IsClosed(callersChanged) {
 			callersChanged = p.TLSCallersChanged()
@@ -221,7 +228,7 @@ func (r *Redirection) Run(ctx context.Context, p *publish.Publisher, holding *no
 		if r.redirector == nil && time.Since(failedAt) > checkInterval {
 			switch err := r.attach(p); {
 			case err == nil:
-				changed, checkedAt = true, time.Now()
+				isWritten, checkedAt = false, time.Now()
 			case redirect.ReasonOf(err) == redirect.Busy && time.Since(holdsSince) < handoverTimeout:
 				// The predecessor is about to close its programs.
 			default:
@@ -236,10 +243,7 @@ func (r *Redirection) Run(ctx context.Context, p *publish.Publisher, holding *no
 		if r.redirector == nil || !isReady {
 			continue
 		}
-		if changed {
-			changed = !r.setDestinations(known.Rules(), p)
-		}
-		if !changed {
+		if isWritten = r.writeDestinations(known, isWritten, p); isWritten {
 			r.renewRefusals(known, pauses.hasCaughtUp(time.Now()) && p.IsCurrent())
 			r.drainOldNumbers(p)
 		}
@@ -248,36 +252,6 @@ func (r *Redirection) Run(ctx context.Context, p *publish.Publisher, holding *no
 			r.sweep()
 		}
 	}
-}
-
-// setDestinations writes the destinations to the kernel and publishes the clusters for redirected calls. It reports
-// whether the write succeeded.
-func (r *Redirection) setDestinations(list []redirection.Destination, p *publish.Publisher) bool {
-	r.listed = list
-	set, err := r.redirector.SetRules(list)
-	r.mu.Lock()
-	before := r.destinations
-	if r.setErr = err; err == nil {
-		r.destinations = set
-	}
-	r.mu.Unlock()
-	if err != nil {
-		r.log.Error("failed to update redirection destinations", "error", err)
-		return false
-	}
-	state := health.OK
-	if set.Left > 0 {
-		state = health.On(health.Degraded,
-			fmt.Sprintf("%d destinations redirected, %d over the limit bypass the sidecar", set.Redirected, set.Left))
-		if before.Left == 0 {
-			r.log.Warn("too many redirection destinations; connections to the excess bypass the sidecar", "redirected", set.Redirected, "left", set.Left)
-		}
-	}
-	if r.err == nil {
-		r.o.Health.Set(health.Redirect, state)
-	}
-	p.PublishDestinations()
-	return true
 }
 
 // Path returns the way that a new connection from a pod ("namespace/name") to a destination takes.

@@ -2,9 +2,9 @@ package kernel
 
 import "net/netip"
 
-// numbering maps destinations to redirect addresses and back. An agent that has released the programs still serves its
+// numberLookup maps destinations to redirect addresses and back. An agent that has released the programs still serves its
 // sidecars until it exits. Without the numbers, any update would replace their clusters with placeholders.
-type numbering interface {
+type numberLookup interface {
 	Destination(loopback netip.Addr) (netip.AddrPort, bool)
 	Number(to netip.AddrPort) (netip.Addr, bool)
 }

@@ -29,10 +29,11 @@ func (r *Redirection) attach(p *publish.Publisher) error {
 			return rejected
 		}
 	}
+	tlsPods, _ := redirector.TLSPods()
 	failed := map[string]error{}
 	r.mu.Lock()
 	r.redirector, r.offReason, r.err = redirector, string(redirect.ReasonOf(rejected)), rejected
-	r.numbers = redirector
+	r.numbers, r.lacksPodRules = redirector, len(tlsPods) == 0 // the previous agent may not have written them
 	for name, pod := range r.pods {
 		if err := r.allowLocked(name, pod); err != nil {
 			failed[name] = err

@@ -15,17 +15,23 @@ type securityWatch struct {
 	policies         *authz.Set
 	policiesChanged  <-chan struct{} // nil before the first update
 	uncertifiedSince time.Time
+	snapshot         authz.Snapshot
 }
 
-// update passes any change to the destinations, and reports whether they changed.
-func (w *securityWatch) update(d *resources.Destinations, uncertifiedSince time.Time) bool {
-	if w.policiesChanged != nil && !notify.IsClosed(w.policiesChanged) && uncertifiedSince.Equal(w.uncertifiedSince) {
-		return false
+// update passes any change to the destinations.
+func (w *securityWatch) update(d *resources.Destinations, uncertifiedSince time.Time) {
+	affectsAll := w.policiesChanged == nil || !uncertifiedSince.Equal(w.uncertifiedSince)
+	if !affectsAll && !notify.IsClosed(w.policiesChanged) {
+		return
 	}
+	before := w.snapshot
 	w.policiesChanged, w.uncertifiedSince = w.policies.Changed(), uncertifiedSince
-	return d.SetSecurity(uncertifiedSince, func(pod *nodecache.Pod) bool {
-		rules, known := w.policies.For(pod)
-		return !known || rules.HasMethodRules()
+	if w.snapshot = w.policies.Snapshot(); !affectsAll && before != nil {
+		d.ReloadPods(w.snapshot.Differences(before))
+		return
+	}
+	d.SetSecurity(uncertifiedSince, func(pod *nodecache.Pod) bool {
+		return w.snapshot == nil || w.snapshot[pod.Namespace].OfPod(pod).HasMethodRules()
 	})
 }
 

@@ -71,29 +71,16 @@ func (r *Redirection) forgetDeletedPods() error {
 // would fail every call on them with UNAVAILABLE, and a client with an open connection does not re-resolve. Terminating
 // pods are skipped so that they can finish their in-flight calls.
 func (r *Redirection) closeConnectionsToDeletedPods() error {
-	dir, store := r.o.Directory, r.o.Store
-	for _, to := range r.listed {
-		if pod, ok := dir.PodViewAt(to.Addr.Addr()); ok {
-			r.occupants[to.Addr.Addr()] = pod.UID
-		} else if _, service := dir.ServiceAt(to.Addr.Addr()); service {
-			r.occupants[to.Addr.Addr()] = ""
-		}
-	}
-	r.listed = nil
-	err := r.redirector.Reset(func(addr netip.Addr) (exists bool) {
-		if _, service := dir.ServiceAt(addr); service {
+	exists := func(addr netip.Addr) bool {
+		if _, service := r.o.Directory.ServiceAt(addr); service {
 			return true
 		}
-		if uid, ok := r.occupants[addr]; ok { // the address may have been reused by another pod
-			return store.WithUID(uid) != nil
+		if uid, ok := r.occupants.byAddr[addr]; ok { // the address may have been reused by another pod
+			return r.o.Store.WithUID(uid) != nil
 		}
 		// A destination inherited from the previous agent may be a terminating pod.
-		return store.At(addr) != nil || time.Since(r.startedAt) < reconnectPeriod
-	})
-	for addr, uid := range r.occupants {
-		if _, service := dir.ServiceAt(addr); !service && store.WithUID(uid) == nil {
-			delete(r.occupants, addr)
-		}
+		return r.o.Store.At(addr) != nil || time.Since(r.startedAt) < reconnectPeriod
 	}
-	return err
+	defer r.occupants.forgetDeleted(exists)
+	return r.redirector.Reset(exists)
 }

@@ -1,6 +1,7 @@
 package publish
 
 import (
+	"slices"
 	"time"
 
 	"github.com/fingerpost/fingerpost/xds"
@@ -31,5 +32,76 @@ func (r stagedRequests) Ask(t xds.Type, names []string) {
 		p.compiler.StageProxylessRoutes(r.namespace, names, func(step func() xds.Update) {
 			time.AfterFunc(clusterLoadTime, func() { p.update(step) })
 		})
+	}
+}
+
+// proxylessRequests tracks the names that a proxyless client subscribes to on one stream. It implements
+// [ads.SubscriptionHandler].
+type proxylessRequests struct {
+	publisher *Publisher
+	namespace string // read-only
+
+	// Publisher.mu guards the fields below.
+	names  map[xds.ID]struct{} // without scope
+	closed bool
+}
+
+// Ask publishes the resources that the client needs to call the names.
+func (r *proxylessRequests) Ask(t xds.Type, names []string) {
+	names = slices.DeleteFunc(slices.Clone(names), func(n string) bool { return !resources.IsProxylessName(t, n) })
+	if len(names) == 0 {
+		return
+	}
+	p := r.publisher
+	p.mu.Lock()
+	defer p.unlock()
+	if r.closed {
+		return
+	}
+	var added []string
+	for _, name := range names {
+		id := xds.ID{Type: t, Name: name}
+		if _, ok := r.names[id]; !ok && len(r.names) < maxProxylessNames {
+			r.names[id] = struct{}{}
+			added = append(added, name)
+		}
+	}
+	if len(added) > 0 {
+		p.publishLocked(p.compiler.AddProxylessNames(p.o.Directory, r.namespace, t, added))
+	}
+}
+
+// Drop removes names that the client no longer subscribes to.
+func (r *proxylessRequests) Drop(t xds.Type, names []string) {
+	r.publisher.mu.Lock()
+	defer r.publisher.unlock()
+	r.dropLocked(t, names)
+}
+
+func (r *proxylessRequests) dropLocked(t xds.Type, names []string) {
+	var dropped []string
+	for _, name := range names {
+		id := xds.ID{Type: t, Name: name}
+		if _, ok := r.names[id]; ok {
+			delete(r.names, id)
+			dropped = append(dropped, name)
+		}
+	}
+	if len(dropped) > 0 {
+		r.publisher.publishLocked(r.publisher.compiler.RemoveProxylessNames(r.namespace, t, dropped))
+	}
+}
+
+// Close releases all names when the stream ends.
+func (r *proxylessRequests) Close() {
+	r.publisher.mu.Lock()
+	defer r.publisher.unlock()
+	r.closed = true
+	names := map[xds.Type][]string{}
+	for id := range r.names {
+		names[id.Type] = append(names[id.Type], id.Name)
+	}
+	for t, of := range names {
+		r.dropLocked(t, of)
 	}
 }

@@ -12,11 +12,9 @@ package publish
 import (
 	"context"
 	"log/slog"
-	"maps"
 	"net/netip"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -26,6 +24,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/learn"
 	"github.com/fingerpost/fingerpost/agent/schedule"
 	"github.com/fingerpost/fingerpost/internal/notify"
+	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads"
@@ -56,16 +55,16 @@ type Options struct {
 
 // Publisher publishes the directory's contents as xDS resources. All methods are safe for concurrent use.
 type Publisher struct {
-	o        Options
-	node     string
-	compiler *resources.Compiler
+	o           Options
+	node        string
+	compiler    *resources.Compiler
+	destination func(netip.Addr) (netip.AddrPort, bool) // may be nil
 
 	invalidResources   prometheus.Counter
 	refusedDescriptors prometheus.Counter
 	routeExchanges     prometheus.Counter
 
-	callersChanged      notify.Signal // see TLSCallersChanged
-	destinationsChanged atomic.Bool   // since the last preloadUpstreams
+	callersChanged notify.Signal // see TLSCallersChanged
 
 	// mu guards the fields below and the requests of all streams.
 	mu            sync.Mutex
@@ -73,8 +72,12 @@ type Publisher struct {
 	placeRevision uint64          // the store's PlaceRevision when the compiler was last told the node's location
 	linkJobs      []*schedule.Job // pending descriptor linking
 	pendingLogs   []func()        // written by unlock
-	// unknownSockets is the set of unknown.sock paths that clients have specified.
-	unknownSockets map[string]struct{}
+	// unknownSockets has the number of streams for each path of unknown.sock.
+	unknownSockets map[string]int
+	uses           map[*namespaceUse]struct{} // one per open stream
+	released       map[string]time.Time       // when a stream last ended, by namespace
+	needsUpstreams bool                       // for all requests; see preloadUpstreams
+	pacer          pacer
 	requests       map[*clusterRequests]struct{} // one per open stream with on-demand clusters
 	sidecars       map[string]int                // number of open streams that use runtime values, by pod
 	taps           map[string]bool               // pods whose sidecars report every call
@@ -93,14 +96,20 @@ func New(o Options, c resources.Options) (*Publisher, error) {
 		return c
 	}
 	p := &Publisher{
-		o: o, node: c.Here, unknownSockets: map[string]struct{}{}, requests: map[*clusterRequests]struct{}{},
+		o: o, node: c.Here, unknownSockets: map[string]int{}, requests: map[*clusterRequests]struct{}{},
 		sidecars: map[string]int{}, taps: map[string]bool{}, tlsStreams: map[xds.Scope]*tlsStream{},
 		admitted: map[string]uint64{}, sampling: map[string]sampling{}, reportsSlow: map[string]bool{},
-		steering: newSteering(),
+		steering: newSteering(), uses: map[*namespaceUse]struct{}{}, released: map[string]time.Time{},
+		destination: c.Destination,
 	}
 	if o.IsCurrent == nil {
 		p.o.IsCurrent = func() bool { return true }
 	}
+	p.pacer = newPacer(func(due func() xds.Update) {
+		p.mu.Lock()
+		defer p.unlock()
+		p.o.Server.Publish(due())
+	})
 	c.Report = p.reportInvalid
 	var err error
 	if p.compiler, err = resources.New(c); err != nil {
@@ -131,18 +140,23 @@ func (p *Publisher) Run(ctx context.Context, synced <-chan struct{}) {
 	}
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
+	sweep := time.Tick(sweepInterval)
 	var split []netip.AddrPort
 	for {
 		select {
 		case <-p.subscription.Changed():
 			p.PublishChanges()
+		case <-sweep:
+			p.o.Server.Sweep()
 		case now := <-tick.C:
 			split = p.preloadSuccessors(split)
-			if p.destinationsChanged.Swap(false) {
-				p.preloadUpstreams()
-			}
+			p.preloadUpstreams()
+			p.pruneNamespaces(now)
 			p.expireSteering(now)
 			isCurrent := p.o.IsCurrent()
+			if isCurrent {
+				p.expireClusters(now)
+			}
 			p.update(func() xds.Update { return p.compiler.PublishUnready(now, isCurrent) })
 			if p.o.Certificates != nil {
 				since := p.o.Certificates.UncertifiedSince()
@@ -170,6 +184,9 @@ func (p *Publisher) PublishChanges() {
 	}
 	// Run even if no Service changed, because a client may have requested a pod's address.
 	p.publishLocked(p.compiler.ApplyServices(dir, services))
+	if len(services) > 0 {
+		p.markUpstreamsLocked(services)
+	}
 	p.linkJobs = slices.DeleteFunc(p.linkJobs, func(j *schedule.Job) bool { return notify.IsClosed(j.Done()) })
 	for _, port := range p.compiler.UnlinkedDescriptors() {
 		p.linkJobs = append(p.linkJobs, p.o.Scheduler.Submit(schedule.Transcode, schedule.Normal, "", func(context.Context) { p.linkDescriptors(port) }))
@@ -216,15 +233,36 @@ func (p *Publisher) LearnDependencies(now time.Time) {
 	p.mu.Lock()
 	defer p.unlock()
 	for r := range p.requests {
-		r.learnLocked(slices.Collect(maps.Keys(r.names)), now)
+		r.learnLocked(r.allNamesLocked(), now)
 	}
 	p.o.Dependencies.Expire(now)
 }
 
 // PublishDestinations republishes the clusters for redirected calls after their destination addresses have changed.
 func (p *Publisher) PublishDestinations() {
-	p.update(func() xds.Update { return p.compiler.RefreshRedirectedClusters(p.o.Directory) })
-	p.destinationsChanged.Store(true)
+	p.update(func() xds.Update {
+		p.needsUpstreams = true
+		return p.compiler.RefreshRedirectedClusters(p.o.Directory)
+	})
+}
+
+// PublishNumbers is like PublishDestinations, for some destinations. ofServices is set if a Service's rule has changed.
+func (p *Publisher) PublishNumbers(changed []redirection.Numbered, ofServices bool) {
+	if len(changed) == 0 && !ofServices {
+		return
+	}
+	p.update(func() xds.Update {
+		p.needsUpstreams = p.needsUpstreams || ofServices
+		return p.compiler.RefreshNumbers(p.o.Directory, changed)
+	})
+}
+
+// isAssigned reports whether a redirect address stands for a destination.
+func (p *Publisher) isAssigned(number netip.Addr) (ok bool) {
+	if p.destination != nil {
+		_, ok = p.destination(number)
+	}
+	return ok
 }
 
 // SetRedirectListeners makes sidecars listen for connections that are redirected to the given address series. A series
@@ -287,7 +325,8 @@ func (p *Publisher) publishLocked(u xds.Update) {
 		u = injectFault(p, u)
 	}
 	p.publishSteeringRuntimeLocked(u)
-	p.o.Server.Publish(u)
+	p.needsUpstreams = p.needsUpstreams || slices.ContainsFunc(u.Set, func(r *xds.Resource) bool { return r.Type == xds.Route })
+	p.o.Server.Publish(p.pacer.pace(u))
 }
 
 // logAfterUnlockLocked defers a log call until mu is released.

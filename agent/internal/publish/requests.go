@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/fingerpost/fingerpost/internal/clustername"
 	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
@@ -12,8 +13,8 @@ import (
 )
 
 const (
-	// unservedThreshold is the number of unserved clusters at which a client is switched to the limited route table,
-	// which requests no more clusters. Each cluster costs memory in the client.
+	// unservedThreshold is the number of never served clusters at which a client is switched to the limited route table,
+	// which requests no more clusters. Each cluster costs memory in the client. It switches back at half that number.
 	unservedThreshold = 64
 	// maxUnserved limits a stream's unserved clusters until its client has switched to the limited route table.
 	maxUnserved = 1 << 10
@@ -31,12 +32,17 @@ type clusterRequests struct {
 	client   resources.Client
 	workload nodecache.Workload // the authenticated pod's workload; if zero, no dependencies are learned
 	socket   string             // for calls without a cluster
+	changed  chan struct{}      // capacity 1: the ADS server must ask for the current scopes
 
 	// Publisher.mu guards the fields below.
-	names       map[string]bool // true if the client requested the cluster for a call, false if it was preloaded
-	limitedMode bool            // the client has the limited route table
-	closed      bool
-	tls         *tlsStream // nil without mTLS
+	use            *namespaceUse
+	unknown        []string        // includes all names that have never been served
+	backends       map[string]bool // the route backends that the client requested, which need no reference
+	needsUpstreams bool            // see preloadUpstreams
+	names          map[string]bool // true if the client requested the cluster for a call, false if it was preloaded
+	limitedMode    bool            // the client has the limited route table
+	closed         bool
+	tls            *tlsStream // nil without mTLS
 }
 
 // RequestedClusters returns the on-demand clusters that clients requested for calls, by node ID.
@@ -62,53 +68,125 @@ func (r *clusterRequests) Ask(names []string, byClient bool) []xds.Scope {
 	if r.closed {
 		return nil
 	}
-	scopes := r.addLocked(names)
-	if byClient {
-		for _, name := range names {
-			if _, ok := r.names[name]; ok {
-				r.names[name] = true
-			}
-		}
-		r.learnLocked(names, time.Now())
+	if added := r.selectNewLocked(names); len(added) > 0 {
+		p, room := r.publisher, maxUnserved-r.countUnknownLocked()
+		r.acceptLocked(p.compiler.RequestClusters(p.o.Directory, r.client.Namespace, r.socket, added, room))
 	}
-	return scopes
+	if byClient {
+		r.markCalledLocked(names)
+	}
+	return r.updateModeLocked()
 }
 
-// addLocked publishes the clusters that the client does not have yet. It returns the client's new scopes if it switches
-// the client to the limited route table, and nil otherwise.
-func (r *clusterRequests) addLocked(names []string) []xds.Scope {
-	p, namespace := r.publisher, r.client.Namespace
-	var added []string
-	for _, name := range names {
-		if _, ok := r.names[name]; !ok && len(r.names)+len(added) < maxRequested {
-			added = append(added, name)
+// resume implements [ads.View.Resume].
+func (r *clusterRequests) resume(requested []string, held map[string]string) []xds.Scope {
+	p := r.publisher
+	p.mu.Lock()
+	defer p.unlock()
+	if r.closed {
+		return nil
+	}
+	add := func(names []string, areHeld bool) {
+		for batch := range slices.Chunk(names, maxRequested/4) { // expired names make room for the next batch
+			r.acceptLocked(p.compiler.ResumeClusters(p.o.Directory, r.client.Namespace, r.socket, r.selectNewLocked(batch), areHeld))
 		}
 	}
-	if len(added) == 0 {
-		return nil
+	add(slices.Collect(maps.Keys(held)), true)
+	add(requested, false)
+	r.markCalledLocked(requested)
+	return r.updateModeLocked()
+}
+
+// selectNewLocked returns the names that the client does not have yet, without duplicates, and as far as there is room.
+func (r *clusterRequests) selectNewLocked(names []string) []string {
+	seen := map[string]bool{}
+	added := slices.DeleteFunc(slices.Clone(names), func(name string) bool {
+		_, has := r.names[name]
+		has, seen[name] = has || seen[name], true
+		return has
+	})
+	if excess := len(r.names) + len(added) - maxRequested; excess > 0 {
+		r.dropExpiredLocked(max(excess, maxRequested/16))
 	}
-	countUnserved := func(names []string) int { return len(names) - len(p.compiler.ServedClusters(namespace, names)) }
-	unserved := countUnserved(slices.Collect(maps.Keys(r.names)))
-	u, accepted := p.compiler.RequestClusters(p.o.Directory, namespace, r.socket, added, maxUnserved-unserved)
-	for _, name := range accepted {
+	return added[:min(len(added), maxRequested-len(r.names))]
+}
+
+// dropExpiredLocked stops watching up to n names without a placeholder, starting with those that are unlikely to return.
+func (r *clusterRequests) dropExpiredLocked(n int) {
+	p := r.publisher
+	var unassigned, others []string
+	for name := range r.names {
+		if !p.compiler.IsExpiredCluster(r.client.Namespace, name) {
+			continue
+		}
+		if number := clustername.Parse(name).Number; number.IsValid() && !p.isAssigned(number) {
+			unassigned = append(unassigned, name)
+		} else {
+			others = append(others, name)
+		}
+	}
+	expired := slices.Concat(unassigned, others)
+	r.dropLocked(expired[:min(n, len(expired))])
+}
+
+// acceptLocked adds the names that the compiler has accepted, and publishes their clusters.
+func (r *clusterRequests) acceptLocked(u xds.Update, names []string) {
+	for _, name := range names {
 		r.names[name] = false
 	}
-	p.publishLocked(u)
-	if r.limitedMode || unserved+countUnserved(accepted) < unservedThreshold {
+	r.unknown = append(r.unknown, names...)
+	r.publisher.publishLocked(u)
+}
+
+// markCalledLocked records that the client has requested names for its calls.
+func (r *clusterRequests) markCalledLocked(names []string) {
+	for _, name := range names {
+		if _, ok := r.names[name]; ok {
+			r.names[name] = true
+		} else if resources.IsRouteBackend(name) && len(r.backends) < maxRequested {
+			r.backends[name], r.needsUpstreams = true, true
+		}
+	}
+	r.learnLocked(names, time.Now())
+}
+
+func (r *clusterRequests) allNamesLocked() []string {
+	return slices.AppendSeq(slices.Collect(maps.Keys(r.names)), maps.Keys(r.backends))
+}
+
+// countUnknownLocked returns the number of the client's placeholders for names that have never been served.
+func (r *clusterRequests) countUnknownLocked() int {
+	r.unknown = slices.DeleteFunc(r.unknown, func(name string) bool {
+		_, has := r.names[name]
+		return !has || !r.publisher.compiler.IsUnknownCluster(r.client.Namespace, name)
+	})
+	return len(r.unknown)
+}
+
+// updateModeLocked switches the client to or from the limited route table. It returns the new scopes of a client without
+// mTLS, or nil.
+func (r *clusterRequests) updateModeLocked() []xds.Scope {
+	p := r.publisher
+	switch unknown := r.countUnknownLocked(); {
+	case r.limitedMode && unknown <= unservedThreshold/2:
+		r.limitedMode = false
+	case !r.limitedMode && unknown >= unservedThreshold && p.addModeLocked(r.use, resources.OnDemandLimited) == nil:
+		r.limitedMode = true
+		p.routeExchanges.Inc()
+	default:
 		return nil
 	}
-	table, err := p.compiler.AddNamespace(namespace, resources.OnDemandLimited)
-	if err != nil {
-		return nil
-	}
-	r.limitedMode = true
-	p.routeExchanges.Inc()
-	p.publishLocked(table)
-	if r.tls != nil {
-		notify.Wake(r.tls.changed)
+	if notify.Wake(r.changed); r.tls != nil {
 		return nil
 	}
 	return r.plainScopesLocked()
+}
+
+// plainScopes implements [ads.View.Current] for a client without mTLS.
+func (r *clusterRequests) plainScopes() ([]xds.Scope, error) {
+	r.publisher.mu.Lock()
+	defer r.publisher.unlock()
+	return r.plainScopesLocked(), nil
 }
 
 // plainScopesLocked returns the client's current scopes, excluding those for mTLS.
@@ -131,7 +209,7 @@ func (r *clusterRequests) learnLocked(names []string, now time.Time) {
 	if r.workload == (nodecache.Workload{}) {
 		return
 	}
-	requested := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !r.names[name] })
+	requested := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !r.names[name] && !r.backends[name] })
 	p := r.publisher
 	p.o.Dependencies.Use(r.workload, p.compiler.ServedClusters(r.client.Namespace, requested), now)
 }
@@ -146,6 +224,7 @@ func (r *clusterRequests) Drop(names []string) {
 func (r *clusterRequests) dropLocked(names []string) {
 	var dropped []string
 	for _, name := range names {
+		delete(r.backends, name)
 		if _, ok := r.names[name]; ok {
 			delete(r.names, name)
 			dropped = append(dropped, name)
@@ -164,78 +243,10 @@ func (r *clusterRequests) close() {
 	}
 	r.closed = true
 	delete(r.publisher.requests, r)
-	names := slices.Collect(maps.Keys(r.names))
+	if r.publisher.unknownSockets[r.socket]--; r.publisher.unknownSockets[r.socket] == 0 {
+		delete(r.publisher.unknownSockets, r.socket)
+	}
+	names := r.allNamesLocked()
 	r.learnLocked(names, time.Now())
 	r.dropLocked(names)
-}
-
-// proxylessRequests tracks the names that a proxyless client subscribes to on one stream. It implements
-// [ads.SubscriptionHandler].
-type proxylessRequests struct {
-	publisher *Publisher
-	namespace string // read-only
-
-	// Publisher.mu guards the fields below.
-	names  map[xds.ID]struct{} // without scope
-	closed bool
-}
-
-// Ask publishes the resources that the client needs to call the names.
-func (r *proxylessRequests) Ask(t xds.Type, names []string) {
-	names = slices.DeleteFunc(slices.Clone(names), func(n string) bool { return !resources.IsProxylessName(t, n) })
-	if len(names) == 0 {
-		return
-	}
-	p := r.publisher
-	p.mu.Lock()
-	defer p.unlock()
-	if r.closed {
-		return
-	}
-	var added []string
-	for _, name := range names {
-		id := xds.ID{Type: t, Name: name}
-		if _, ok := r.names[id]; !ok && len(r.names) < maxProxylessNames {
-			r.names[id] = struct{}{}
-			added = append(added, name)
-		}
-	}
-	if len(added) > 0 {
-		p.publishLocked(p.compiler.AddProxylessNames(p.o.Directory, r.namespace, t, added))
-	}
-}
-
-// Drop removes names that the client no longer subscribes to.
-func (r *proxylessRequests) Drop(t xds.Type, names []string) {
-	r.publisher.mu.Lock()
-	defer r.publisher.unlock()
-	r.dropLocked(t, names)
-}
-
-func (r *proxylessRequests) dropLocked(t xds.Type, names []string) {
-	var dropped []string
-	for _, name := range names {
-		id := xds.ID{Type: t, Name: name}
-		if _, ok := r.names[id]; ok {
-			delete(r.names, id)
-			dropped = append(dropped, name)
-		}
-	}
-	if len(dropped) > 0 {
-		r.publisher.publishLocked(r.publisher.compiler.RemoveProxylessNames(r.namespace, t, dropped))
-	}
-}
-
-// Close releases all names when the stream ends.
-func (r *proxylessRequests) Close() {
-	r.publisher.mu.Lock()
-	defer r.publisher.unlock()
-	r.closed = true
-	names := map[xds.Type][]string{}
-	for id := range r.names {
-		names[id.Type] = append(names[id.Type], id.Name)
-	}
-	for t, of := range names {
-		r.dropLocked(t, of)
-	}
 }

@@ -47,11 +47,14 @@ func (p *Publisher) Steer(id resources.PoolID, s *resources.Steering) {
 }
 
 // StopSteering permanently restores even weights, because nothing will correct them once the agent has stopped. It
-// reports whether any pool was steered.
+// also publishes delayed endpoints, and reports whether anything changed.
 func (p *Publisher) StopSteering() (changed bool) {
 	p.mu.Lock()
 	defer p.unlock()
 	p.steering.stopped = true
+	held := p.pacer.stop()
+	p.o.Server.Publish(held)
+	changed = !held.Empty()
 	for id, withdrawn := range p.steering.pools {
 		if withdrawn.IsZero() {
 			p.publishLocked(p.compiler.SetSteering(p.o.Directory, id, nil))

@@ -31,7 +31,6 @@ type tlsStream struct {
 	scope    xds.Scope
 	sandbox  sandbox
 	wake     chan struct{} // capacity 1: the lease, the pod's owner or the tunnel log has changed
-	changed  chan struct{} // capacity 1: the ADS server must call scopes
 
 	// Publisher.mu guards the fields below.
 	own       resources.SidecarTLS
@@ -86,11 +85,10 @@ func (p *Publisher) wakeTLSLocked(owners []nodecache.OwnerKey) {
 func (p *Publisher) addTLS(v *ads.View, r *clusterRequests, own resources.SidecarTLS, in ads.ClientInfo) {
 	s := &tlsStream{
 		requests: r, lease: p.o.Certificates.NewLease(own.Pod.String(), own.Pod.UID, in.Token, in.Network),
-		wake: make(chan struct{}, 1), changed: make(chan struct{}, 1), published: map[xds.ID]struct{}{},
+		wake: make(chan struct{}, 1), published: map[xds.ID]struct{}{},
 		sandbox: sandbox{network: in.Network, identified: in.Proved}, onlyConnect: p.o.Store.ExpectsRollback(),
 	}
 	p.mu.Lock()
-	// The server never frees a scope, so reuse the names of closed streams.
 	for i := 0; s.scope == "" || p.tlsStreams[s.scope] != nil; i++ {
 		s.scope = xds.Scope(fmt.Sprint("sidecar/", i))
 	}
@@ -103,22 +101,21 @@ func (p *Publisher) addTLS(v *ads.View, r *clusterRequests, own resources.Sideca
 	var running sync.WaitGroup
 	running.Go(func() { s.lease.Run(ctx, func() { notify.Wake(s.wake) }) })
 	running.Go(func() { s.follow(ctx, own) })
-	v.Changed, v.Current = s.changed, s.scopes
+	v.Current = s.scopes
 	v.RequiredListeners = resources.InboundListeners()
 	v.HeldSecrets = func(versions map[string]string) {
 		s.lease.SetHeld(versions[resources.CertificateSecret])
 		notify.Wake(s.wake)
 	}
-	v.Closed = func() {
+	onClose(v, func() {
 		cancel()
 		running.Wait()
-		r.close()
 		p.update(func() xds.Update {
 			delete(p.tlsStreams, s.scope)
 			s.setTunnelLogLocked(time.Time{})
 			return xds.Update{Remove: slices.Collect(maps.Keys(s.published))}
 		})
-	}
+	})
 }
 
 // follow publishes changes for the sidecar until ctx is canceled. The sidecar of a deleted pod keeps its mode and
@@ -165,7 +162,7 @@ func (s *tlsStream) update(own resources.SidecarTLS, state certificates.State) (
 	defer p.unlock()
 	if onlyConnect != s.onlyConnect {
 		s.onlyConnect = onlyConnect
-		notify.Wake(s.changed)
+		notify.Wake(s.requests.changed)
 	}
 	if s.held = held; held {
 		state.Certificate = nil
@@ -209,7 +206,7 @@ func (s *tlsStream) publishLocked(own resources.SidecarTLS, state certificates.S
 	}
 	if caller != s.caller || state.NeedsToken {
 		s.caller = caller
-		notify.Wake(s.changed)
+		notify.Wake(s.requests.changed)
 		s.requests.publisher.callersChanged.Notify()
 	}
 }
@@ -239,6 +236,9 @@ func (s *tlsStream) scopes() ([]xds.Scope, error) {
 // scopesLocked returns the stream's scopes, and publishes any resources missing from them.
 func (s *tlsStream) scopesLocked() []xds.Scope {
 	r, p := s.requests, s.requests.publisher
+	if !slices.Contains(r.use.callers, s.caller) {
+		r.use.callers = append(r.use.callers, s.caller)
+	}
 	scopes, u := p.compiler.AddTLS(p.o.Directory, r.client.Namespace, r.socket, r.plainScopesLocked(), s.caller)
 	p.publishLocked(u)
 	return slices.Insert(scopes, 0, s.scope)

@@ -3,26 +3,67 @@ package publish
 import (
 	"maps"
 	"slices"
+	"strings"
+	"time"
 
+	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
-// redirectedUpstreams returns the clusters for redirected connections to the upstreams that a client's pod declares.
-func (p *Publisher) redirectedUpstreams(client resources.Client) []string {
+// declaredUpstreams returns the clusters for redirected and routed calls to the upstreams that a client's pod declares.
+func (p *Publisher) declaredUpstreams(client resources.Client) []string {
 	pod := p.o.Store.Pod(client.Namespace, client.Pod)
-	if pod == nil {
+	if pod == nil || len(pod.Upstreams) == 0 {
 		return nil
 	}
-	return p.compiler.RedirectedDependencyClusters(p.o.Directory, client, pod.Upstreams)
+	return append(p.compiler.RedirectedDependencyClusters(p.o.Directory, client, pod.Upstreams),
+		p.compiler.RouteClusters(p.o.Directory, client.Namespace, pod.Upstreams, nil)...)
 }
 
-// preloadUpstreams sends sidecars the clusters of declared upstreams that were not redirected when they connected.
-func (p *Publisher) preloadUpstreams() {
+// calledBackends returns all backends of the routed Services that a client or its workload has called.
+func (p *Publisher) calledBackends(r *clusterRequests) []string {
 	p.mu.Lock()
-	all := slices.Collect(maps.Keys(p.requests))
+	called := maps.Clone(r.backends)
 	p.unlock()
-	for _, r := range all {
-		if names := p.redirectedUpstreams(r.client); len(names) > 0 {
+	for _, d := range p.o.Dependencies.Of(r.workload, time.Now()) {
+		if resources.IsRouteBackend(d.Cluster) {
+			called[d.Cluster] = true
+		}
+	}
+	if len(called) == 0 {
+		return nil
+	}
+	return p.compiler.RouteClusters(p.o.Directory, r.client.Namespace, nil, called)
+}
+
+// markUpstreamsLocked marks the sidecars whose declared upstreams may be among the changed Services.
+func (p *Publisher) markUpstreamsLocked(services []nodecache.Name) {
+	for r := range p.requests {
+		pod := p.o.Store.Pod(r.client.Namespace, r.client.Pod)
+		if pod == nil {
+			continue
+		}
+		for _, d := range pod.Upstreams {
+			r.needsUpstreams = r.needsUpstreams || slices.ContainsFunc(services, func(s nodecache.Name) bool {
+				return d.Authority == "" && s.Namespace == r.client.Namespace || strings.HasPrefix(d.Authority, s.Name)
+			})
+		}
+	}
+}
+
+// preloadUpstreams sends sidecars the clusters that their upstreams have come to need since they connected.
+func (p *Publisher) preloadUpstreams() {
+	var due []*clusterRequests
+	p.mu.Lock()
+	for r := range p.requests {
+		if r.needsUpstreams || p.needsUpstreams {
+			due, r.needsUpstreams = append(due, r), false
+		}
+	}
+	p.needsUpstreams = false
+	p.unlock()
+	for _, r := range due {
+		if names := append(p.declaredUpstreams(r.client), p.calledBackends(r)...); len(names) > 0 {
 			p.o.Server.SubscribeClusters(r.client.Namespace+"/"+r.client.Pod, names...)
 		}
 	}

@@ -39,12 +39,15 @@ func (p *Publisher) View(in ads.ClientInfo) (ads.View, error) {
 	for _, w := range client.Warnings {
 		p.o.Logger.Warn("client requested an unsupported configuration", "client", in.Node.GetId(), "warning", w)
 	}
-	if err := p.addNamespace(client.Namespace, client.ClusterMode()); err != nil {
+	client.OnDemandBackends = true
+	use, err := p.addNamespace(client.Namespace, client.ClusterMode())
+	if err != nil {
 		return ads.View{}, err
 	}
 	v := ads.View{
 		Scopes: client.Scopes(), Warnings: client.Warnings,
 		Dialer: p.newDialer(client),
+		Closed: func() { p.releaseNamespace(use) },
 	}
 	if p.compiler.NamesSpans(&client) {
 		// The pod is looked up when the first listener is sent, because the store may not have synced yet.
@@ -54,12 +57,16 @@ func (p *Publisher) View(in ads.ClientInfo) (ads.View, error) {
 	pod := p.o.Store.Pod(client.Namespace, client.Pod)
 	switch client.ClusterMode() {
 	case resources.OnDemand:
-		r := &clusterRequests{publisher: p, client: client, names: map[string]bool{}}
+		r := &clusterRequests{
+			publisher: p, client: client, use: use, changed: make(chan struct{}, 1),
+			names: map[string]bool{}, backends: map[string]bool{},
+		}
 		if in.Proved && pod != nil {
 			r.workload = pod.Workload
 		}
 		p.addRequests(r)
-		v.Demand, v.Closed = r, r.close
+		onClose(&v, r.close)
+		v.Demand, v.Resume, v.Changed, v.Current = r, r.resume, r.changed, r.plainScopes
 		v.Scopes, v.Fallback = r.withPlaceholders(v.Scopes), xds.FallbackScope(client.Namespace, r.socket)
 		v.Wanted = func() []ads.InitialCluster { return p.initialClusters(r) }
 		if tls.Pod != nil {
@@ -76,17 +83,11 @@ func (p *Publisher) View(in ads.ClientInfo) (ads.View, error) {
 		})
 		if scope != xds.Shared { // the pod declares a dependency
 			v.Scopes = append(v.Scopes, scope)
-			v.Closed = func() { p.update(func() xds.Update { return p.compiler.RemoveDependencies(scope) }) }
+			onClose(&v, func() { p.update(func() xds.Update { return p.compiler.RemoveDependencies(scope) }) })
 		}
 	}
 	if client.HasRuntime() {
-		closed, removeRuntime := v.Closed, p.addRuntime(&client)
-		v.Closed = func() {
-			removeRuntime()
-			if closed != nil {
-				closed()
-			}
-		}
+		onClose(&v, p.addRuntime(&client))
 	}
 	return v, nil
 }
@@ -99,20 +100,13 @@ func (p *Publisher) spanService(client *resources.Client) string {
 	return client.Pod
 }
 
-// addNamespace publishes the resources shared by a namespace's clients in the given mode. It returns an error if the
-// namespace name is invalid.
-func (p *Publisher) addNamespace(namespace string, mode resources.ClusterMode) error {
-	p.mu.Lock()
-	defer p.unlock()
-	u, err := p.compiler.AddNamespace(namespace, mode)
-	if err != nil {
-		return err
+// onClose makes a view call f first when its stream ends.
+func onClose(v *ads.View, f func()) {
+	closed := v.Closed
+	v.Closed = func() {
+		f()
+		closed()
 	}
-	p.publishLocked(u)
-	if mode == resources.AllClusters {
-		p.publishLocked(p.compiler.AuthorityClusters(p.o.Directory, namespace))
-	}
-	return nil
 }
 
 // addRequests registers r, which LearnDependencies reads until it is closed. It sets r's socket to the path that the
@@ -123,11 +117,11 @@ func (p *Publisher) addRequests(r *clusterRequests) {
 	p.requests[r] = struct{}{}
 	r.socket = p.o.UnknownSocket
 	if s := r.client.UnknownSocket; s != "" {
-		if _, ok := p.unknownSockets[s]; ok || len(p.unknownSockets) < maxUnknownSockets {
-			p.unknownSockets[s] = struct{}{}
+		if p.unknownSockets[s] > 0 || len(p.unknownSockets) < maxUnknownSockets {
 			r.socket = s
 		}
 	}
+	p.unknownSockets[r.socket]++
 }
 
 // The reasons for preloading a cluster.
@@ -154,13 +148,16 @@ func (p *Publisher) initialClusters(r *clusterRequests) []ads.InitialCluster {
 			}
 		}
 	}
-	for _, name := range p.redirectedUpstreams(r.client) {
+	for _, name := range p.declaredUpstreams(r.client) {
 		add(name, originDeclared)
 	}
 	for _, d := range p.o.Dependencies.Of(r.workload, time.Now()) {
 		if p.compiler.IsClusterServed(p.o.Directory, namespace, d.Cluster) {
 			add(d.Cluster, originLearned)
 		}
+	}
+	for _, name := range p.calledBackends(r) {
+		add(name, originLearned)
 	}
 	return list
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/fingerpost/fingerpost/xds"
+	"github.com/fingerpost/fingerpost/xds/internal/served"
 )
 
 // Scopes is the list of scopes visible to one client.
@@ -42,11 +43,41 @@ func (s *Scopes) IsFallback(e *Entry) bool { return e.Scope == s.fallback }
 func (tb *Table) scopeID(s xds.Scope) uint32 {
 	id, ok := tb.scopeIDs[s]
 	if !ok {
-		id = uint32(len(tb.scopes))
-		tb.scopeIDs[s] = id
-		tb.scopes = append(tb.scopes, scopeState{namedOnly: s.NamedOnly(), onDemand: s.OnDemand()})
+		if n := len(tb.freeScopes); n > 0 {
+			id, tb.freeScopes = tb.freeScopes[n-1], tb.freeScopes[:n-1]
+		} else {
+			id, tb.scopes = uint32(len(tb.scopes)), append(tb.scopes, scopeState{})
+		}
+		tb.scopeIDs[s], tb.scopes[id] = id, scopeState{namedOnly: s.NamedOnly(), onDemand: s.OnDemand()}
 	}
 	return id
+}
+
+// AddTo adds the IDs of the scopes to a set.
+func (s *Scopes) AddTo(set *IDSet) {
+	for _, id := range s.ids {
+		set.Set(id)
+	}
+}
+
+// FreeScopes releases the complete scopes without resources, except those in use, and removes their tombstones.
+func (tb *Table) FreeScopes(inUse IDSet) {
+	var freed IDSet
+	for scope, id := range tb.scopeIDs {
+		if s := &tb.scopes[id]; !inUse.Has(id) && s.completeness == xds.Complete && s.hashes == [served.Types]Hash{} {
+			delete(tb.scopeIDs, scope)
+			tb.freeScopes = append(tb.freeScopes, id)
+			freed.Set(id)
+		}
+	}
+	if freed.IsEmpty() {
+		return
+	}
+	for i := range tb.slots {
+		for t, entries := range tb.slots[i].entries {
+			tb.slots[i].entries[t] = slices.DeleteFunc(entries, func(e *Entry) bool { return freed.Has(e.Scope) })
+		}
+	}
 }
 
 // Includes reports whether a scope is visible to the client.

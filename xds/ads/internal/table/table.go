@@ -107,12 +107,13 @@ type scopeState struct {
 // Table maps names to IDs and IDs to entries. A name is assigned an ID when it is first published, and the ID can be
 // reused after [Table.Free]. A Table is not safe for concurrent use.
 type Table struct {
-	ids      map[string]uint32
-	slots    []slot
-	free     []uint32
-	unused   int // number of named slots without a resource
-	scopeIDs map[xds.Scope]uint32
-	scopes   []scopeState
+	ids        map[string]uint32
+	slots      []slot
+	free       []uint32
+	unused     int // number of named slots without a resource
+	scopeIDs   map[xds.Scope]uint32
+	scopes     []scopeState
+	freeScopes []uint32
 }
 
 // New returns an empty table.

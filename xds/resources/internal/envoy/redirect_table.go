@@ -93,7 +93,7 @@ type RedirectHosts struct {
 func RedirectTable(series uint32, f bootstrapversion.Features, hosts RedirectHosts) *routev3.RouteConfiguration {
 	prefix, suffix := redirectAffixes(f)
 	code := fmt.Sprintf("local FIRST, LAST = %d, %d\n%s", len(prefix)+1, -len(suffix)-1, redirectV3)
-	table := redirectRoutes(RedirectTableName(series, f), code, WithoutOnDemand(hosts.Routed))
+	table := redirectRoutes(RedirectTableName(series, f), code, hosts.Routed)
 	table.VhostHeader = RedirectHeader
 	rest := table.GetVirtualHosts()[len(hosts.Routed)]
 	rest.RequestBodyBufferLimit = bodyLimit()

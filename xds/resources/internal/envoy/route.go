@@ -79,17 +79,14 @@ func RouteTable(hosts []*routev3.VirtualHost, defaultRoute *routev3.Route) *rout
 	}
 }
 
-// WithoutOnDemand returns copies of the virtual hosts with the on-demand filter disabled. Route backends are always
-// preloaded, so a call to a missing backend must fail as the route specifies.
-func WithoutOnDemand(hosts []*routev3.VirtualHost) []*routev3.VirtualHost {
-	out := make([]*routev3.VirtualHost, len(hosts))
-	for i, h := range hosts {
-		out[i] = &routev3.VirtualHost{
-			Name: h.Name, Domains: h.Domains, Routes: h.Routes, RequestBodyBufferLimit: h.RequestBodyBufferLimit,
-			TypedPerFilterConfig: map[string]*anypb.Any{OnDemandFilter: pack(&routev3.FilterConfig{Disabled: true})},
-		}
-	}
-	return out
+var withoutOnDemand = map[string]*anypb.Any{OnDemandFilter: pack(&routev3.FilterConfig{Disabled: true})}
+
+// WithoutOnDemand returns a copy of a [VirtualHost] with the on-demand filter disabled. Its backends must be preloaded. A
+// call to a missing backend then fails as the route specifies.
+func WithoutOnDemand(h *routev3.VirtualHost) *routev3.VirtualHost {
+	h = VirtualHost(h.GetName(), h.GetDomains(), h.GetRoutes())
+	h.TypedPerFilterConfig = withoutOnDemand
+	return h
 }
 
 // luaRoute returns a catch-all route whose cluster is computed by the Lua code.

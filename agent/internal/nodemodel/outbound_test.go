@@ -1,6 +1,6 @@
 //go:build integration
 
-package securitymodel_test
+package nodemodel_test
 
 import (
 	"fmt"

@@ -1,14 +1,18 @@
 //go:build integration
 
-// Package securitymodel_test checks the security invariant on generated histories of one node: a call succeeds only if
-// the rules allow it, a strict pod neither answers nor sends plaintext, and application errors never lead to plaintext.
+// Package nodemodel_test checks three invariants on generated histories of one node.
+//
+// Age: an old node holds what a new node would. Size: an event's work does not depend on unrelated objects.
+//
+// Security: a call succeeds only if the rules allow it, a strict pod neither answers nor sends plaintext, and application
+// errors never lead to plaintext.
 //
 //	history ─▶ API server ─▶ agent ─▶ sidecars, kernel ─▶ what a call does
 //	   └─────▶ oracle ──────────────────────────────────▶ what it may do
 //
 // The agent's components are real, and run in virtual time. The API server, the controller's server, Envoy and the
 // eBPF programs are stand-ins.
-package securitymodel_test
+package nodemodel_test
 
 import (
 	"flag"

@@ -1,6 +1,6 @@
 //go:build integration
 
-package securitymodel_test
+package nodemodel_test
 
 import (
 	"fmt"
@@ -243,7 +243,9 @@ func (w *world) startAgent() bool {
 	slow := pick(w, "nothing", "pods", "namespaces", "authorizationpolicies")
 	w.record("start the agent; the API server is slow to send %s", slow)
 	w.api.setSlow(slow)
-	w.agent = startAgent(w)
+	w.agent = startAgent(machine{
+		t: w.t, api: w.api, kernel: w.kernel, controller: w.controller, socket: w.socket, checkpoint: w.checkpoint,
+	})
 	return true
 }
 
@@ -264,6 +266,6 @@ func (w *world) reboot() bool {
 		w.stopSandbox(p)
 		w.save(p)
 	}
-	w.kernel = newKernelMaps()
+	w.kernel = newKernelMaps(realMaps)
 	return true
 }

@@ -1,6 +1,6 @@
 //go:build integration
 
-package securitymodel_test
+package nodemodel_test
 
 import (
 	"fmt"
@@ -85,10 +85,10 @@ func newWorld(t *testing.T, seed uint64, seen coverage) *world {
 		started:          time.Now(),
 		strictNamespaces: map[string]bool{},
 		api:              newAPIServer(),
-		kernel:           newKernelMaps(),
+		kernel:           newKernelMaps(realMaps),
 		socket:           &socket{},
 	}
-	w.controller = newController(t, w.api)
+	w.controller = newController(t, certificateLifetime, w.api.pod)
 	for _, name := range append([]string{"kube-system"}, namespaces...) {
 		w.api.put(namespaceObject(name, false))
 	}

@@ -1,14 +1,16 @@
 //go:build integration
 
-package securitymodel_test
+package nodemodel_test
 
 import (
 	"context"
 	"log/slog"
 	"net"
+	"net/http"
 	"net/netip"
 	"sync"
 	"sync/atomic"
+	"testing"
 	"time"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -16,12 +18,15 @@ import (
 	"google.golang.org/grpc"
 	"k8s.io/client-go/rest"
 
+	"github.com/fingerpost/fingerpost/agent/collect"
+	callmetrics "github.com/fingerpost/fingerpost/agent/internal/calls"
 	"github.com/fingerpost/fingerpost/agent/internal/certificates"
 	"github.com/fingerpost/fingerpost/agent/internal/kernel"
 	"github.com/fingerpost/fingerpost/agent/internal/publish"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/agent/learn"
 	"github.com/fingerpost/fingerpost/agent/schedule"
+	"github.com/fingerpost/fingerpost/internal/bubble"
 	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/nodecache"
@@ -32,14 +37,33 @@ import (
 // identityWait is how long a sidecar waits for its address to be reported before the agent serves it regardless.
 const identityWait = 20 * time.Second
 
-// agent has the components that mTLS depends on. Keep their wiring the same as in agent/agent.go and
+// agent has the components that the invariants depend on. Keep their wiring the same as in agent/agent.go and
 // agent/readiness.go, which need real sockets and therefore cannot run in virtual time.
 type agent struct {
-	source *kube.Cluster
-	stop   func()
+	source     *kube.Cluster
+	directory  *nodecache.Directory
+	publisher  *publish.Publisher
+	calls      *callmetrics.Receiver
+	metrics    *prometheus.Registry
+	components []any
+	stop       func()
 }
 
-func startAgent(w *world) *agent {
+// machine is what an agent runs on.
+type machine struct {
+	t          *testing.T
+	api        http.RoundTripper
+	kernel     *kernelMaps
+	controller *controller
+	socket     *socket
+	checkpoint nodecache.SavedPods
+	collects   bool // the agent discovers the gRPC services that pods declare
+}
+
+// Limits that a history reaches.
+const callSeries, preloadedBackends = 240, 4
+
+func startAgent(w machine) *agent {
 	log, metrics := slog.New(slog.DiscardHandler), prometheus.NewRegistry()
 	if *agentLog {
 		log = slog.New(slog.NewTextHandler(w.t.Output(), nil))
@@ -64,6 +88,7 @@ func startAgent(w *world) *agent {
 	redirection := kernel.NewRedirection(onNode, "")
 	strict := kernel.NewStrict(onNode, source, redirection)
 	issuer := certificates.NewIssuer(w.controller, log, metrics)
+	scheduler := schedule.New(schedule.Options{})
 	var publisher *publish.Publisher
 	server := ads.New(ads.Options{
 		View: func(client ads.ClientInfo) (ads.View, error) {
@@ -84,7 +109,8 @@ func startAgent(w *world) *agent {
 		Directory:     directory,
 		Store:         store,
 		Server:        server,
-		Scheduler:     schedule.New(schedule.Options{}),
+		Scheduler:     scheduler,
+		IsCurrent:     func() bool { return source.WatchStatus().StaleSeconds == 0 },
 		Dependencies:  learn.New(nil, time.Now()),
 		IsSynced:      func() bool { return notify.IsClosed(source.Current()) && source.KnowsNamespaces() },
 		Certificates:  issuer,
@@ -92,7 +118,9 @@ func startAgent(w *world) *agent {
 		UnknownSocket: "/run/unknown.sock",
 		Logger:        log,
 		Metrics:       metrics,
-	}, resources.Options{Here: nodeName})
+	}, resources.Options{
+		Here: nodeName, Destination: redirection.Destination, Number: redirection.Number, MaxPreloadedBackends: preloadedBackends,
+	})
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -109,6 +137,34 @@ func startAgent(w *world) *agent {
 		}
 		return ctx.Err() == nil
 	}
+	receiver := callmetrics.New(callmetrics.Options{
+		Node:          nodeName,
+		ClusterDomain: resources.DefaultClusterDomain,
+		Directory:     directory,
+		Store:         store,
+		Started:       ready,
+		Authorize:     func(context.Context) error { return nil },
+		Destination:   redirection.Destination,
+		Series:        callSeries,
+		Health:        onNode.Health,
+		Logger:        log,
+		Metrics:       metrics,
+	})
+	collector := collect.New(collect.Options{
+		Directory: directory, Scheduler: scheduler, Node: nodeName, Logger: log, Dial: bubble.DialTCP,
+	})
+	if w.collects {
+		running.Go(func() { scheduler.Run(ctx) })
+		running.Go(func() { collector.Run(ctx) })
+	}
+	running.Go(func() { receiver.Run(ctx, &holding) })
+	running.Go(func() {
+		for notify.Sleep(ctx, 30*time.Second) {
+			directory.Expire(time.Now())
+			store.Expire(time.Now())
+			publisher.LearnDependencies(time.Now())
+		}
+	})
 	running.Go(func() { _ = source.Run(ctx) })
 	running.Go(func() { publisher.Run(ctx, source.Synced()) })
 	running.Go(func() { issuer.Run(ctx) })
@@ -127,15 +183,18 @@ func startAgent(w *world) *agent {
 			publisher.MarkSynced()
 		}
 	})
-	g := ads.NewGRPCServer(server, grpc.Creds(ads.Credentials(authenticator{store})), grpc.WaitForHandlers(true))
+	g := ads.NewGRPCServer(server,
+		append(callmetrics.ServerOptions(), grpc.Creds(ads.Credentials(authenticator{store})), grpc.WaitForHandlers(true))...)
+	receiver.Register(g)
 	l := w.socket.listen()
 	running.Go(func() { _ = g.Serve(l) })
-	return &agent{source, func() {
+	components := []any{source, publisher, receiver, collector, redirection, strict}
+	return &agent{source, directory, publisher, receiver, metrics, components, sync.OnceFunc(func() {
 		cancel()
 		g.Stop()
 		running.Wait()
 		strict.Close()
-	}}
+	})}
 }
 
 // peer is what the kernel knows about a sidecar's process.

@@ -1,6 +1,6 @@
 //go:build integration
 
-package securitymodel_test
+package nodemodel_test
 
 import (
 	"context"
@@ -15,6 +15,8 @@ import (
 	"testing"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/controller/client"
@@ -28,15 +30,16 @@ var errControllerDown = errors.New("the controller is down")
 
 // controller signs certificates for the identity that the real controller derives from a pod. A pod's token is its UID.
 type controller struct {
-	api    *apiServer
-	ca     *x509.Certificate
-	key    ed25519.PrivateKey
-	bundle []byte
-	up     atomic.Bool
+	pod      func(uid string) *corev1.Pod
+	lifetime time.Duration
+	ca       *x509.Certificate
+	key      ed25519.PrivateKey
+	bundle   []byte
+	up       atomic.Bool
 }
 
-func newController(t *testing.T, api *apiServer) *controller {
-	c := &controller{api: api, key: ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))}
+func newController(t *testing.T, lifetime time.Duration, pod func(uid string) *corev1.Pod) *controller {
+	c := &controller{pod: pod, lifetime: lifetime, key: ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))}
 	c.ca = &x509.Certificate{Subject: pkix.Name{CommonName: "CA"}, IsCA: true, BasicConstraintsValid: true}
 	var err error
 	if c.bundle, err = c.sign(c.ca, c.key.Public()); err != nil {
@@ -57,14 +60,14 @@ func (c *controller) Trust(context.Context, []byte) (protocol.Trust, error) {
 	if !c.isUp() {
 		return protocol.Trust{}, errControllerDown
 	}
-	return protocol.Trust{Bundle: c.bundle, Lifetime: certificateLifetime}, nil
+	return protocol.Trust{Bundle: c.bundle, Lifetime: c.lifetime}, nil
 }
 
 func (c *controller) PodCertificate(_ context.Context, r *protocol.PodCertificateRequest) (protocol.Certificate, error) {
 	if !c.isUp() {
 		return protocol.Certificate{}, errControllerDown
 	}
-	pod := c.api.pod(r.Token)
+	pod := c.pod(r.Token)
 	if pod == nil || r.UID != r.Token {
 		return protocol.Certificate{}, &client.RefusedError{Reason: "the token is not bound to this pod"}
 	}
@@ -74,7 +77,7 @@ func (c *controller) PodCertificate(_ context.Context, r *protocol.PodCertificat
 	}
 	id := authz.IdentityOf(&kube.Convert(pod).Pod, pod.Spec.ServiceAccountName)
 	chain, err := c.sign(&x509.Certificate{
-		NotAfter: time.Now().Add(certificateLifetime),
+		NotAfter: time.Now().Add(c.lifetime),
 		URIs:     []*url.URL{id.URI()},
 		DNSNames: []string{id.PodName(), id.WorkloadName()},
 	}, request.PublicKey)

@@ -1,38 +1,83 @@
 //go:build integration
 
-package securitymodel_test
+package nodemodel_test
 
 import (
 	"maps"
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/fingerpost/fingerpost/agent/internal/kernel"
 	"github.com/fingerpost/fingerpost/bpf/redirect"
 	"github.com/fingerpost/fingerpost/bpf/reset"
 	"github.com/fingerpost/fingerpost/bpf/strict"
+	"github.com/fingerpost/fingerpost/internal/numbering"
 	"github.com/fingerpost/fingerpost/internal/redirection"
 )
 
 // kernelMaps stands in for the pinned eBPF maps, which outlive agents, and for the inbound rules of bpf/strict/strict.c.
 // It implements [kernel.Programs].
 type kernelMaps struct {
+	series    uint32 // 0 saves compiling the listeners and routes for redirected calls
+	numbers   *numbering.Table
+	writes    atomic.Int64 // by numbers
+	writeTime atomic.Int64 // of each of these, in nanoseconds
+
 	// mu guards the fields below.
 	mu         sync.Mutex
 	assigned   map[netip.Addr]bool // the addresses of the sandboxes
 	redirected map[uint64]uint32
 	marks      map[uint64]redirect.TLSPod
+	numbered   map[uint32]netip.AddrPort
+	rules      map[netip.AddrPort]redirection.Rule
 	filter     *filter // nil while the programs are detached
 }
 
-func newKernelMaps() *kernelMaps {
-	return &kernelMaps{
+var realMaps = numbering.Limits{InUse: 1 << 16, Numbers: 1 << 17, Grace: 24 * time.Hour}
+
+func newKernelMaps(limits numbering.Limits) *kernelMaps {
+	k := &kernelMaps{
 		assigned:   map[netip.Addr]bool{},
 		redirected: map[uint64]uint32{},
 		marks:      map[uint64]redirect.TLSPod{},
+		numbered:   map[uint32]netip.AddrPort{},
+		rules:      map[netip.AddrPort]redirection.Rule{},
 	}
+	k.numbers = numbering.New(k, limits, nil, 0)
+	return k
+}
+
+func (k *kernelMaps) write(f func()) error {
+	k.writes.Add(1)
+	time.Sleep(time.Duration(k.writeTime.Load()))
+	return k.locked(f)
+}
+
+func (k *kernelMaps) PutNext(uint32) error { return k.write(func() {}) }
+func (k *kernelMaps) DeleteNumber(number uint32) error {
+	return k.write(func() { delete(k.numbered, number) })
+}
+
+func (k *kernelMaps) PutNumber(to netip.AddrPort, e numbering.Entry) error {
+	return k.write(func() { k.numbered[e.Number] = to })
+}
+
+func (k *kernelMaps) PutRule(to netip.AddrPort, _ uint32, rule redirection.Rule) error {
+	return k.write(func() { k.rules[to] = rule })
+}
+
+// destinations returns the rule of each address that has a number.
+func (k *kernelMaps) destinations() map[string]redirection.Rule {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	all := map[string]redirection.Rule{}
+	for _, to := range k.numbered {
+		all[to.String()] = k.rules[to]
+	}
+	return all
 }
 
 func (k *kernelMaps) locked(f func()) error {
@@ -166,8 +211,7 @@ func (*filter) TakeBlocked() ([]reset.Connection, error) { return nil, nil }
 func (*filter) Check() error                             { return nil }
 func (*filter) Close()                                   {}
 
-// redirector keeps the pods of a [redirect.Redirector], from which a new agent learns their network namespaces. It has
-// no destinations.
+// redirector keeps the pods of a [redirect.Redirector], from which a new agent learns their network namespaces.
 type redirector struct {
 	kernel.Redirector // nil: the methods for metrics and status are not called
 	k                 *kernelMaps
@@ -203,17 +247,22 @@ func (r redirector) TLSPods() (map[uint64]redirect.TLSPod, error) {
 
 func (redirector) SetRefused([]netip.AddrPort, time.Duration) error { return nil }
 
-func (redirector) SetRules([]redirection.Destination) (redirect.Destinations, error) {
-	return redirect.Destinations{}, nil
+func (r redirector) UpdateRules(changes redirection.Changes) (numbering.Result, error) {
+	return r.k.numbers.Update(changes, time.Since(time.Unix(0, 0)))
+}
+
+func (r redirector) Reset(exists func(netip.Addr) bool) error    { return r.k.numbers.MarkGone(exists) }
+func (r redirector) Number(to netip.AddrPort) (netip.Addr, bool) { return r.k.numbers.Number(to) }
+func (r redirector) Destination(number netip.Addr) (netip.AddrPort, bool) {
+	return r.k.numbers.Destination(number)
 }
 
 func (redirector) SetSidecar(uint64, redirection.Sidecar) error { return nil }
-func (redirector) Reset(func(netip.Addr) bool) error            { return nil }
 func (redirector) Renew() error                                 { return nil }
 func (redirector) Check() error                                 { return nil }
 func (redirector) Close()                                       {}
 func (redirector) Cgroup() string                               { return "" }
-func (redirector) Series() uint32                               { return 0 }
+func (r redirector) Series() uint32                             { return r.k.series }
 func (redirector) Recreated() int                               { return 0 }
 func (redirector) Replaced() bool                               { return false }
 func (redirector) Renumbered() bool                             { return false }

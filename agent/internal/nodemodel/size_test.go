@@ -1,0 +1,140 @@
+//go:build integration
+
+package nodemodel_test
+
+import (
+	"flag"
+	"fmt"
+	"maps"
+	"runtime"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/fingerpost/fingerpost/internal/fakecluster"
+)
+
+var unrelated = flag.Int("unrelated", 40, "number of unrelated objects of each kind in the size test's control")
+
+// maxGrowth is how much more work an event may cause with ten times as many unrelated objects.
+const maxGrowth = 1.3
+
+// scene is a node whose sidecars call one Service.
+type scene struct {
+	*node
+	tls                      string
+	called, uncalled, routed *fakecluster.Service
+	caller                   *caller
+	added                    int
+}
+
+// unrelatedKinds add one object that no event involves.
+var unrelatedKinds = map[string]func(s *scene, namespace, name string){
+	"pods":           func(s *scene, namespace, name string) { s.cluster.AddService(namespace, name, 10, withTLS(s.tls)) },
+	"empty Services": func(s *scene, namespace, name string) { s.cluster.AddService(namespace, name, 0) },
+	"routes":         func(s *scene, namespace, name string) { s.cluster.AddService(namespace, name, 1).Route() },
+	"policies":       func(s *scene, namespace, name string) { s.cluster.AddService(namespace, name, 1).Protect() },
+	"namespaces":     func(s *scene, _, name string) { s.cluster.Put("namespaces", "", name, nil) },
+	"deleted namespaces": func(s *scene, _, name string) {
+		if s.added%4 == 0 { // each takes long
+			s.addCaller(name, "ReplicaSet", "web-1", "").leave()
+		}
+	},
+}
+
+// sizeEvents leave the cluster as large as it was.
+var sizeEvents = map[string]func(*scene){
+	"nothing":                  func(*scene) { time.Sleep(10 * time.Second) },
+	"call":                     func(s *scene) { s.caller.call(s.called) },
+	"replace a called pod":     func(s *scene) { s.called.Replace(0, step) },
+	"replace an uncalled pod":  func(s *scene) { s.uncalled.Replace(0, step) },
+	"replace a route's pod":    func(s *scene) { s.routed.Replace(0, step) },
+	"roll out":                 func(s *scene) { s.called.RollOut(step); s.caller.call(s.called) },
+	"add and delete a policy":  func(s *scene) { s.uncalled.Protect(); time.Sleep(step); s.uncalled.Unprotect() },
+	"add and delete a route":   func(s *scene) { s.uncalled.Route(); time.Sleep(step); s.uncalled.Unroute() },
+	"start and stop a sidecar": func(s *scene) { s.addCaller("shop", "Job", "report", s.tls).leave() },
+	"add and delete a Service": func(s *scene) {
+		added := s.cluster.AddService("other", "new", 2, withTLS(s.tls))
+		time.Sleep(step)
+		added.Delete()
+	},
+}
+
+// growsWith lists the exceptions. A route table has the rules of all routes, and is sent as a whole.
+var growsWith = map[string]string{"add and delete a route": "routes", "start and stop a sidecar": "routes"}
+
+var workUnits = [...]string{"allocations", "allocated bytes", "map writes", "sent resources", "sent bytes"}
+
+type work [len(workUnits)]int64
+
+// periodicWork allows for the timers that fire during one measurement but not another.
+var periodicWork = work{200, 16 << 10}
+
+func (s *scene) workSoFar() work {
+	var m runtime.MemStats
+	runtime.ReadMemStats(&m)
+	return work{int64(m.Mallocs), int64(m.TotalAlloc), s.kernel.writes.Load(), s.sentResources.Load(), s.sentBytes.Load()}
+}
+
+// measure returns the work for each event. It is the least of several runs, because maps grow and watches restart at
+// random times.
+func (s *scene) measure() map[string]work {
+	time.Sleep(3 * time.Minute)
+	all := map[string]work{}
+	for _, name := range slices.Sorted(maps.Keys(sizeEvents)) {
+		var least work
+		for run := range 7 {
+			clear(s.caller.totals)
+			before := s.workSoFar()
+			sizeEvents[name](s)
+			time.Sleep(2 * time.Second)
+			for i, after := range s.workSoFar() {
+				if run == 0 || after-before[i] < least[i] {
+					least[i] = after - before[i]
+				}
+			}
+		}
+		all[name] = least
+	}
+	return all
+}
+
+func (s *scene) add(kind string, n int) {
+	for range n {
+		s.added++
+		unrelatedKinds[kind](s, fmt.Sprint("team-", s.added%20), fmt.Sprint("app-", s.added))
+	}
+}
+
+func TestWorkDoesNotGrowWithUnrelatedObjects(t *testing.T) {
+	for _, kind := range slices.Sorted(maps.Keys(unrelatedKinds)) {
+		t.Run(kind, func(t *testing.T) {
+			forEachMode(t, func(t *testing.T, tls string) { testSize(t, kind, tls) })
+		})
+	}
+}
+
+func testSize(t *testing.T, kind, tls string) {
+	s := &scene{node: startNode(t, fakecluster.New(), realMaps), tls: tls}
+	s.called = s.cluster.AddService("shop", "cart", 3, withTLS(tls))
+	s.uncalled = s.cluster.AddService("other", "stock", 3, withTLS(tls))
+	s.routed = s.cluster.AddService("other", "search", 3, withTLS(tls)).Route()
+	s.add(kind, *unrelated)
+	s.caller = s.addCaller("shop", "ReplicaSet", "web-1", tls)
+	s.caller.call(s.called)
+	small, clusters := s.measure(), len(s.caller.endpoints())
+	s.add(kind, *unrelated*9)
+	for event, large := range s.measure() {
+		for i, unit := range workUnits {
+			if float64(large[i]-periodicWork[i]) > maxGrowth*float64(small[event][i]) && growsWith[event] != kind {
+				t.Errorf("%s: %d %s, and %d with a tenth of the %s", event, large[i], unit, small[event][i], kind)
+			}
+		}
+	}
+	if now := len(s.caller.endpoints()); now > clusters {
+		t.Errorf("the sidecar has %d clusters, and had %d with a tenth of the %s", now, clusters, kind)
+	}
+	if w := small["replace a called pod"]; w[3] == 0 || (w[2] > 0) != (tls != "") {
+		t.Errorf("replacing a called pod causes %v %q; want resources, and map writes only with mTLS", w, workUnits)
+	}
+}

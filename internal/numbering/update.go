@@ -1,0 +1,164 @@
+package numbering
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/fingerpost/fingerpost/internal/redirection"
+)
+
+// Result describes a table after an update.
+type Result struct {
+	InUse, Waiting int
+	// Changed lists the numbers that were assigned, retired or released.
+	Changed []redirection.Numbered
+}
+
+// Update applies changes, releases expired numbers, and gives any room to the waiting destinations. Of several rules for
+// one address, the first applies. now must be positive. After an error, only a complete update is sure to repair the maps.
+func (t *Table) Update(changes redirection.Changes, now time.Duration) (Result, error) {
+	t.changed = nil
+	added, err := t.updateExisting(changes, now)
+	if err == nil {
+		err = t.expire(now)
+	}
+	if err == nil {
+		err = t.admit(added, true, now)
+	}
+	if err == nil {
+		err = t.admit(added, false, now)
+	}
+	result := Result{InUse: t.inUse, Waiting: len(t.waitingServices) + len(t.waitingPods), Changed: t.changed}
+	t.changed = nil
+	if result.Waiting == 0 && len(added) > 0 { // a map keeps the memory of its deleted entries
+		t.waitingServices, t.waitingPods = map[netip.AddrPort]redirection.Rule{}, map[netip.AddrPort]redirection.Rule{}
+	}
+	return result, err
+}
+
+func (t *Table) waiting(isService bool) map[netip.AddrPort]redirection.Rule {
+	if isService {
+		return t.waitingServices
+	}
+	return t.waitingPods
+}
+
+// updateExisting changes and retires the destinations in use. The others start to wait, and are returned in order.
+func (t *Table) updateExisting(changes redirection.Changes, now time.Duration) (added []netip.AddrPort, err error) {
+	if changes.IsComplete {
+		clear(t.waitingServices)
+		clear(t.waitingPods)
+	}
+	seen := map[netip.AddrPort]bool{}
+	for i, d := range slices.Concat(changes.Services, changes.Pods) {
+		to, isService, isRemoved := Key(d.Addr), i < len(changes.Services), d.Rule == redirection.Rule{}
+		if seen[to] || isRemoved && changes.IsComplete {
+			continue
+		}
+		seen[to] = true
+		delete(t.waitingServices, to)
+		delete(t.waitingPods, to)
+		switch e := t.byDestination[to]; {
+		case isRemoved:
+			err = t.retire(to, now)
+		case e.isInUse():
+			err = t.use(to, d.Rule, isService)
+		default:
+			t.waiting(isService)[to], added = d.Rule, append(added, to)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	if changes.IsComplete {
+		for to := range t.byDestination {
+			if !seen[to] && err == nil {
+				err = t.retire(to, now)
+			}
+		}
+	}
+	return added, err
+}
+
+// admit puts the waiting destinations of one kind to use while there is room, starting with those in first.
+func (t *Table) admit(first []netip.AddrPort, isService bool, now time.Duration) (err error) {
+	waiting := t.waiting(isService)
+	try := func(to netip.AddrPort) (hasRoom bool) {
+		if hasRoom, err = t.makeRoom(to, isService, now); hasRoom && err == nil {
+			err = t.use(to, waiting[to], isService)
+			delete(waiting, to)
+		}
+		return hasRoom && err == nil
+	}
+	for _, isNumbered := range []bool{true, false} { // a retired number needs less room
+		for _, to := range first {
+			_, has := t.byDestination[to]
+			if _, waits := waiting[to]; waits && has == isNumbered && !try(to) {
+				return err
+			}
+		}
+	}
+	for to := range waiting {
+		if !try(to) {
+			break
+		}
+	}
+	return err
+}
+
+// use redirects a destination, and assigns a number to it if necessary.
+func (t *Table) use(to netip.AddrPort, rule redirection.Rule, isService bool) error {
+	e := t.byDestination[to]
+	if !e.isInUse() {
+		if e.Number == 0 {
+			e.Number = t.allocate()
+			if err := t.maps.PutNext(t.Next); err != nil {
+				return fmt.Errorf("failed to store the next number: %w", err)
+			}
+		}
+		e.Retired, e.Gone = 0, false
+		if err := t.maps.PutNumber(to, e); err != nil {
+			return fmt.Errorf("failed to assign a number to %s: %w", to, err)
+		}
+		t.noteChanged(to, e)
+	}
+	e.isService = isService
+	t.set(to, e) // readers must know the number before any connection uses it
+	if err := t.setRule(to, rule); err != nil {
+		return fmt.Errorf("failed to add destination %s: %w", to, err)
+	}
+	return nil
+}
+
+func (t *Table) setRule(to netip.AddrPort, rule redirection.Rule) error {
+	e := t.byDestination[to]
+	if e.Rule == rule && !e.IsStale {
+		return nil
+	}
+	err := t.maps.PutRule(to, e.Number, rule)
+	if e.IsStale = err != nil; err == nil {
+		e.Rule = rule
+	}
+	t.set(to, e)
+	return err
+}
+
+// allocate returns a free number.
+func (t *Table) allocate() uint32 {
+	for {
+		if t.Next < First || t.Next > Last {
+			t.Next = First
+		}
+		number := t.Next
+		t.Next++
+		if _, taken := t.byNumber[number]; !taken {
+			return number
+		}
+	}
+}
+
+func (t *Table) noteChanged(to netip.AddrPort, e Entry) {
+	t.changed = append(t.changed, redirection.Numbered{Addr: to, Number: e.addr()})
+}

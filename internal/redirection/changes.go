@@ -1,0 +1,17 @@
+package redirection
+
+import "net/netip"
+
+// Changes is an update of the redirected destinations. A destination with the zero rule is removed.
+type Changes struct {
+	// Services take precedence over Pods if the eBPF maps are full.
+	Services, Pods []Destination
+	// IsComplete also removes the destinations that are not listed.
+	IsComplete bool
+}
+
+// Numbered is a destination with the loopback address that stands for it.
+type Numbered struct {
+	Addr   netip.AddrPort
+	Number netip.Addr
+}
