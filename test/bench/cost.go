@@ -51,10 +51,14 @@ func runCost(ctx context.Context, r *runner) ([]result, error) {
 
 // measureInTest runs a test of test/e2e/mtls with flags, and returns the figures that it writes.
 func (r *runner) measureInTest(ctx context.Context, test string, flags ...string) (map[string]float64, error) {
+	return r.measureInPackage(ctx, "test/e2e/mtls", test, flags...)
+}
+
+func (r *runner) measureInPackage(ctx context.Context, dir, test string, flags ...string) (map[string]float64, error) {
 	file := filepath.Join(r.dir, test+".json")
 	args := []string{
 		"test", "-tags", "grpcnotrace,integration", "-count", "1", "-run", "^" + test + "$",
-		"github.com/fingerpost/fingerpost/test/e2e/mtls", "-cost-file", file,
+		"github.com/fingerpost/fingerpost/" + dir, "-cost-file", file,
 	}
 	out, err := exec.CommandContext(ctx, "go", append(args, flags...)...).CombinedOutput()
 	if err != nil {

@@ -90,7 +90,7 @@ func TestBusyNode(t *testing.T) {
 func checkDefaultRequest(t *testing.T, conn *grpc.ClientConn, sidecar cpuGroup, loops []int) {
 	clock := func() (used time.Duration) {
 		for _, pid := range loops {
-			used += cpuTime(t, pid)
+			used += rig.CPUTime(t, pid)
 		}
 		return used
 	}

@@ -23,6 +23,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -164,22 +165,7 @@ func (w *way) cpuPerCall(t *testing.T) float64 {
 
 func envoyCPU(t *testing.T, envoys ...*harness.Envoy) (sum time.Duration) {
 	for _, e := range envoys {
-		sum += cpuTime(t, e.Pid())
-	}
-	return sum
-}
-
-// cpuTime returns the CPU time that the threads of a process have used.
-func cpuTime(t *testing.T, pid int) (sum time.Duration) {
-	threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", pid))
-	must(t, err)
-	for _, file := range threads {
-		text, err := os.ReadFile(file)
-		must(t, err)
-		var used time.Duration
-		_, err = fmt.Sscan(string(text), &used)
-		must(t, err)
-		sum += used
+		sum += rig.CPUTime(t, e.Pid())
 	}
 	return sum
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -32,10 +33,10 @@ func TestIdleCost(t *testing.T) {
 				n.Agent.WaitPart("tls", "on: "+sidecars)
 				time.Sleep(*idleTime / 3) // let startup work finish
 				pid := n.Agent.Process.Process.Pid
-				before, began := cpuTime(t, pid), time.Now()
+				before, began := rig.CPUTime(t, pid), time.Now()
 				time.Sleep(*idleTime)
 				name := program[0] + "/" + figure
-				samples[name] = append(samples[name], 1000*(cpuTime(t, pid)-before).Seconds()/time.Since(began).Seconds())
+				samples[name] = append(samples[name], 1000*(rig.CPUTime(t, pid)-before).Seconds()/time.Since(began).Seconds())
 			}
 		}
 	}

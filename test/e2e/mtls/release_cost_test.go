@@ -13,6 +13,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/tools"
@@ -139,10 +140,10 @@ func TestLeaseCost(t *testing.T) {
 			})
 			time.Sleep(*idleTime * 2 / 3) // let startup work finish
 			pid := n.Agent.Process.Process.Pid
-			sidecars, agent, began := envoyCPU(t, envoys...), cpuTime(t, pid), time.Now()
+			sidecars, agent, began := envoyCPU(t, envoys...), rig.CPUTime(t, pid), time.Now()
 			time.Sleep(*idleTime)
 			millicores := func(used time.Duration) float64 { return 1000 * used.Seconds() / time.Since(began).Seconds() }
-			samples.add(program[0], "agent", millicores(cpuTime(t, pid)-agent))
+			samples.add(program[0], "agent", millicores(rig.CPUTime(t, pid)-agent))
 			samples.add(program[0], "sidecar", millicores(envoyCPU(t, envoys...)-sidecars)/float64(len(envoys)))
 		}
 	}
