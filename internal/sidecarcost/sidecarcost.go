@@ -3,8 +3,8 @@
 package sidecarcost
 
 // Millicores returns the CPU usage of a sidecar with a rate of small calls per second. The first calls cost most, because
-// each wakes Envoy with cold caches.
-func Millicores(rate float64) float64 { return 0.7*min(rate, 200) + 0.3*max(rate-200, 0) }
+// each wakes Envoy with cold caches. Beyond 1,000, a call costs about as much as in a saturated sidecar.
+func Millicores(rate float64) float64 { return min(1.1*rate, 70+0.4*rate, 270+0.2*rate) }
 
 // Usage is what a sidecar needs memory for, apart from buffers.
 type Usage struct {

@@ -15,12 +15,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/fingerpost/fingerpost/internal/sidecarcost"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
 const (
-	// cpuPerCall is the result of the benchmark cost/plaintext/cpu.
-	cpuPerCall = 200 * time.Microsecond
 	// window is the period over which calls are averaged, and after which a silent sidecar is forgotten.
 	window = time.Minute
 	// warnInterval is how often a warning is repeated. The pod is read again first, because it may have been resized.
@@ -111,7 +110,7 @@ func (m *Monitor) add(r report) *sidecar {
 	s.seen, s.used.mebibytes = r.at, float64(r.memory)/(1<<20)
 	s.calls += float64(r.calls)
 	if span := r.at.Sub(s.since); span >= window {
-		s.used.millicores = 1000 * s.calls * cpuPerCall.Seconds() / span.Seconds()
+		s.used.millicores = sidecarcost.Millicores(s.calls / span.Seconds())
 		s.since, s.calls = r.at, 0
 	}
 	return s

@@ -66,13 +66,14 @@ func TestWarnsOnlyAboutUsageAboveTheRequest(t *testing.T) {
 		reads           int
 		want            string
 	}{
-		"quiet":                  {usual, nil, 40, 20, 0, ""},
-		"within its requests":    {usual, nil, 490, 63, 1, ""},
-		"many calls":             {usual, nil, 1000, 20, 1, "cpu-request to 300m"},
+		"quiet":                  {usual, nil, 8, 20, 0, ""},
+		"within its requests":    {usual, nil, 90, 63, 1, ""},
+		"many calls":             {usual, nil, 1000, 20, 1, "cpu-request to 600m"},
+		"moderate rate":          {usual, nil, 200, 20, 1, "cpu-request to 200m"},
 		"much memory":            {usual, nil, 0, 90, 1, "memory-request to 128Mi"},
-		"sidecar of v0.3.0":      {sidecarWith("10m", "64Mi"), nil, 300, 0, 1, "cpu-request to 100m"},
-		"no requests in the pod": {sidecarWith("0", "0"), container("app", "0", "0"), 300, 90, 1, ""},
-		"only the application":   {sidecarWith("0", "0"), container("app", "1", "1Gi"), 300, 20, 1, "cpu-request to 100m"},
+		"sidecar of v0.3.0":      {sidecarWith("10m", "64Mi"), nil, 50, 0, 1, "cpu-request to 100m"},
+		"no requests in the pod": {sidecarWith("0", "0"), container("app", "0", "0"), 50, 90, 1, ""},
+		"only the application":   {sidecarWith("0", "0"), container("app", "1", "1Gi"), 50, 20, 1, "cpu-request to 100m"},
 		"not injected":           {nil, container("gateway", "10m", "64Mi"), 1000, 90, 1, ""},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -102,8 +103,8 @@ func TestWarningFollowsThePod(t *testing.T) {
 		}
 		n.err = nil
 		step("API server back", 2, 1000, 1)
-		step("fewer calls", 2, 100, 0)
-		n.pod.Spec.InitContainers = sidecarWith("300m", "64Mi")
+		step("fewer calls", 2, 50, 0)
+		n.pod.Spec.InitContainers = sidecarWith("600m", "64Mi")
 		step("resized", 10, 1000, 0)
 		step("more calls", 2, 2000, 1)
 		time.Sleep(3 * time.Minute)

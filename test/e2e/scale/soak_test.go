@@ -84,9 +84,12 @@ func TestSoak(t *testing.T) {
 			testbed.WaitAnsweredBy(t, conn, fakecluster.GRPCService, cart.Pod.Name, current.Pod.Name)
 		}
 		name, replica := fmt.Sprint("preview-", i), addReplica(n, cart, i)
-		preview := dial(n.API.CreateService(name, cart.Pod))
+		preview := dial(n.AddService(name, cart)) // waits for the EndpointSlice
 		_, err := testbed.Call(t, preview, fakecluster.GRPCService)
-		must(t, errors.Join(err, preview.Close(),
+		if err != nil {
+			t.Errorf("the first call to %s failed: %v\n%s", name, err, n.Agent.Run("tls", "status"))
+		}
+		must(t, errors.Join(preview.Close(),
 			n.API.Client.CoreV1().Services(n.API.NS).Delete(t.Context(), name, metav1.DeleteOptions{}),
 			endpointSlices.Delete(t.Context(), sliceOf(n, name, cart.Pod).Name, metav1.DeleteOptions{})))
 		n.API.Remove(t, replica)
