@@ -8,7 +8,7 @@ import (
 func TestJobsOutrankWorkloadsThatStoppedCallingLongAgo(t *testing.T) {
 	const today = 1000
 	for age, keepsJob := range map[day]bool{30: false, 365: true} {
-		uses := newTable(1)
+		uses := newTable(2)
 		for i := range maxUses {
 			uses.add(fmt.Sprint("shop/Deployment/web-", i), call{}, span{today - age, today - age})
 		}
