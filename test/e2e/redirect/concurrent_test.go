@@ -14,7 +14,6 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // serveEveryAddress serves shop.Users on every address in a prefix. Each response is the address that the client
@@ -67,12 +66,8 @@ func TestManyConcurrentConnectionsReachTheirDestinations(t *testing.T) {
 		callers = append(callers, n.NewCaller(fmt.Sprintf("caller%d-1-a", i), fmt.Sprintf("10.77.6.%d", 1+i)))
 	}
 	a := n.StartRedirectingAgent()
-	harness.Eventually(t, testbed.Timeout, func() error {
-		if got := a.Metric(`fingerpost_redirect_destinations{redirected="true"}`); got != fmt.Sprint(len(targets)+len(callers)) {
-			return fmt.Errorf("%s destinations, want %d", got, len(targets)+len(callers))
-		}
-		return nil
-	})
+	// The addresses of pods count only on a node with mTLS.
+	a.WaitMetric(`fingerpost_redirect_destinations{redirected="true"}`, fmt.Sprint(2*pods))
 	for _, c := range callers {
 		c.StartSidecar()
 	}
