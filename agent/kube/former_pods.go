@@ -23,7 +23,7 @@ type formerPods struct {
 }
 
 type formerPod struct {
-	*nodecache.Pod
+	record  *podrecord.Pod
 	removed time.Time
 }
 
@@ -31,9 +31,9 @@ func (f *formerPods) add(r *podrecord.Pod) {
 	switch {
 	case !r.Addr.IsValid() || r.HostNetwork:
 	case len(f.ring) < maxFormerPods:
-		f.ring = append(f.ring, formerPod{&r.Pod, time.Now()})
+		f.ring = append(f.ring, formerPod{r, time.Now()})
 	default:
-		f.forgotten, f.ring[f.oldest] = f.ring[f.oldest].removed, formerPod{&r.Pod, time.Now()}
+		f.forgotten, f.ring[f.oldest] = f.ring[f.oldest].removed, formerPod{r, time.Now()}
 		f.oldest = (f.oldest + 1) % maxFormerPods
 	}
 }
@@ -53,10 +53,26 @@ func (s *Store) FormerlyAt(addr netip.Addr, t time.Time) (pod *nodecache.Pod, is
 	for p := range s.pods.ByAddr(addr) {
 		consider(&p.Pod)
 	}
-	for _, p := range s.former.ring {
-		if p.Addr == addr || slices.Contains(p.More, addr) {
-			consider(p.Pod)
+	for _, former := range s.former.ring {
+		if p := &former.record.Pod; p.Addr == addr || slices.Contains(p.More, addr) {
+			consider(p)
 		}
 	}
 	return pod, t.Sub(s.started) > formerGrace && t.Sub(s.former.forgotten) > formerGrace
+}
+
+// RecentPod is like [Store.Pod], but also finds a pod that was just deleted. A sidecar's last report can arrive after that.
+func (s *Store) RecentPod(namespace, name string) *Record {
+	if r := s.Pod(namespace, name); r != nil {
+		return r
+	}
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	last := formerPod{removed: time.Now().Add(-formerGrace)}
+	for _, p := range s.former.ring {
+		if p.record.Name == name && p.record.Namespace == namespace && p.removed.After(last.removed) {
+			last = p
+		}
+	}
+	return (*Record)(last.record)
 }

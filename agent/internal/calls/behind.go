@@ -50,13 +50,14 @@ func (x *ownerIndex) behind(service string) behindService {
 			fresh.unready = false
 			fresh.hasPlaintext = fresh.hasPlaintext || e.Pod.Pod == nil || e.Pod.TLS == nodecache.TLSDisabled
 		}
-		if e.Pod.Pod == nil {
+		// Pods and slices have separate watches, so during a rollout an endpoint's pod can be unknown.
+		if e.Pod.Pod != nil {
+			add(partyOf(e.Pod.Workload, e.Pod.OwnerName))
+		} else if e.Endpoint.Pod == "" || e.Slice.Imported {
 			add(callstats.Party{})
-		} else if pod := x.store.Pod(namespace, e.Pod.Name); pod != nil {
-			add(partyOf(pod.Workload, pod.OwnerName))
 		}
 	}
-	if len(s.Endpoints) == 0 {
+	if len(workloads) == 0 {
 		for _, o := range x.directory.Retained(namespace) {
 			if slices.ContainsFunc(o.Behind, func(s *nodecache.ServicePorts) bool { return s.Key() == key }) {
 				add(partyOf(o.Workload, o.Name))

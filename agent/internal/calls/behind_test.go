@@ -36,6 +36,7 @@ func TestCallsThatReachNoPodAreThoseOfTheWorkloadBehindTheService(t *testing.T) 
 	n.addService("both", true, "cart", "app")
 	n.addService("starting", false, "cart")
 	n.addService("empty", true)
+	n.addService("rolling", true, "cart", "not-yet-known")
 	a, e := n.start(), n.envoy("web")
 	e.connect(a)
 	cart := callstats.Party{Namespace: "shop", Workload: "Deployment/cart"}
@@ -44,6 +45,7 @@ func TestCallsThatReachNoPodAreThoseOfTheWorkloadBehindTheService(t *testing.T) 
 		reason string
 	}{
 		"cart":     {cart, "connection failed"},
+		"rolling":  {cart, "connection failed"},
 		"both":     {callstats.Party{}, "connection failed"},
 		"starting": {cart, "Service shop/starting has no ready endpoint"},
 		"empty":    {callstats.Party{}, "Service shop/empty has no ready endpoint"},
@@ -98,5 +100,17 @@ func TestCallsToAPodThatIsGoneKeepItsWorkload(t *testing.T) {
 		if row.Callee.Workload != "Deployment/cart" {
 			t.Errorf("calls with the outcomes %v are attributed to %+v", row.Outcomes, row.Callee)
 		}
+	}
+}
+
+func TestReportAfterThePodsDeletionKeepsItsWorkload(t *testing.T) {
+	n := newNode(t)
+	a, e := n.start(), n.envoy("web")
+	n.store.Remove("shop", "web-5f6b8-1")
+	e.connect(a)
+	e.flush(5*time.Second, series{"/" + get, "0", "", 1, 1})
+	a.waitTotal(get, "OK", 1)
+	if caller := a.Report().Rows[0].Caller; caller.Workload != "Deployment/web" {
+		t.Errorf("the call is attributed to %+v", caller)
 	}
 }

@@ -64,6 +64,15 @@ type anyRow struct {
 	connections *connectionRow
 }
 
+// isStandIn reports whether a row has only successful calls to a workload's unknown revision, as when a new pod is called
+// before the agent has seen it. Later calls are counted by revision.
+func (r anyRow) isStandIn() bool {
+	if r.calls == nil || r.callee.Workload == "" || r.callee.Revision != "" {
+		return false
+	}
+	return len(r.calls.outcomes) == 1 && r.calls.outcomes[outcomeKey{status: callstats.StatusOK}] != nil
+}
+
 func (t *totals) allRows() iter.Seq[anyRow] {
 	return func(yield func(anyRow) bool) {
 		for _, r := range t.rows {
@@ -93,7 +102,7 @@ func (t *totals) expire(now time.Time, isDead func(subjects) bool) (changed bool
 	for r := range t.allRows() {
 		idle := now.Sub(r.counted)
 		isVague := r.callee.Workload == "" && r.service == "" // nothing shows when its destination is gone
-		if idle > keepIdle && (isCrowded || isVague) || idle > keepDead && isDead(r.subjects) {
+		if idle > keepIdle && (isCrowded || isVague) || idle > keepDead && (r.isStandIn() || isDead(r.subjects)) {
 			t.removeAny(r)
 			changed = true
 		}

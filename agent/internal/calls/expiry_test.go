@@ -57,3 +57,14 @@ func TestOnlyDeadRowsGiveWayAtALimit(t *testing.T) {
 		}
 	}
 }
+
+func TestSuccessfulCallsToAnUnknownRevisionExpire(t *testing.T) {
+	for status, want := range map[string]bool{callstats.StatusOK: true, callstats.StatusDeadlineExceeded: false} {
+		now, table := time.Now(), newTotals(DefaultSeries)
+		o, _ := table.outcomeOf(&joined{row: rowKey{callee: callstats.Party{Workload: "Deployment/cart"}}, outcome: outcomeKey{status: status}})
+		o.count(batch{n: 1}, now)
+		if got := table.expire(now.Add(2*keepDead), func(subjects) bool { return false }); got != want {
+			t.Errorf("the row with %s calls expired: %t, want %t", status, got, want)
+		}
+	}
+}

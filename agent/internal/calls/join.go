@@ -34,7 +34,7 @@ func (r *Receiver) identifyCaller(st *stream, now bool) *caller {
 	namespace, name, err := resources.ParseNodeID(pod)
 	var record *kube.Record
 	if err == nil {
-		record = r.o.Store.Pod(namespace, name)
+		record = r.o.Store.RecentPod(namespace, name)
 	}
 	switch {
 	case (!now || r.o.Store.Len() == 0) && (record == nil && err == nil || identity.Pending && !c.authenticated):

@@ -155,7 +155,8 @@ func TestDeploymentsCost(t *testing.T) {
 	lost, _ := n.sum(unattributed)
 	_, runs := n.sum(`grpc_client_calls_total.*source_workload="report-`)
 	if record(t, "unattributed-calls", lost); lost+runs > 0 {
-		t.Errorf("%v calls have no method or workload, and %v series are named after a run of the CronJob", lost, runs)
+		t.Errorf("%v calls have no method or workload, and %v series are named after a run of the CronJob:\n%s",
+			lost, runs, strings.Join(n.series(unattributed), "\n"))
 	}
 	time.Sleep(sized(retention, 0))
 	_, series = n.sum("grpc_")

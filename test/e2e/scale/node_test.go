@@ -149,12 +149,17 @@ func (n *node) addUnrelated(services, pods, routes int) (s *fakecluster.Service)
 	return s
 }
 
-// sum adds up the agent's metrics that match an expression, and counts them.
-func (n *node) sum(expression string) (sum, series float64) {
+// series returns the lines of the agent's metrics that match an expression.
+func (n *node) series(expression string) []string {
 	_, text, err := n.agent.Get("/metrics")
 	must(n.T, err)
-	for _, match := range regexp.MustCompile(`(?m)^`+expression+`.* (\S+)$`).FindAllStringSubmatch(text, -1) {
-		value, err := strconv.ParseFloat(match[1], 64)
+	return regexp.MustCompile(`(?m)^`+expression+`.* \S+$`).FindAllString(text, -1)
+}
+
+// sum adds up the agent's metrics that match an expression, and counts them.
+func (n *node) sum(expression string) (sum, series float64) {
+	for _, line := range n.series(expression) {
+		value, err := strconv.ParseFloat(line[strings.LastIndex(line, " ")+1:], 64)
 		must(n.T, err)
 		sum, series = sum+value, series+1
 	}
