@@ -150,7 +150,7 @@ var table = [...]annotation{
 	}},
 	22: {name: RateLimits},
 	23: {HTTPIdleTimeout, func(p *nodecache.Policy, text string) (err error) {
-		p.HTTPIdleTimeout, err = parseDuration(text, 2*time.Second, 5*time.Minute)
+		p.HTTPIdleTimeout, err = parseDuration(text, 1500*time.Millisecond, 5*time.Minute)
 		return err
 	}},
 }

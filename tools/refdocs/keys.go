@@ -125,7 +125,7 @@ var keys = map[string][]key{
 		Description: "Timeout for connecting to an endpoint.",
 	}, {
 		Name: "http-idle-timeout", On: onPodOrService, Guide: retriesGuide,
-		Values: "`2s` to `5m`", Default: "`1.5s`",
+		Values: "`1.5s` to `5m`", Default: "`1.5s`",
 		Description: "Time for which callers without mTLS keep an idle HTTP/1.1 connection. It must be shorter than the server's own timeout.",
 	}, {
 		Name: "keepalive-interval", On: onPodOrService, Guide: retriesGuide,

@@ -30,6 +30,7 @@ const (
 	outliers       option = "outlier-detection"
 	waitForReady   option = "wait-for-ready"
 	upstreams      option = "upstreams"
+	idleTimeout    option = "http-idle-timeout"
 )
 
 const (
@@ -60,6 +61,7 @@ var optionTable = []optionRow{
 	{outliers, annotations.OutlierDetection, []string{"off", "2"}},
 	{waitForReady, annotations.WaitForReady, []string{"2m"}},
 	{upstreams, annotations.Upstreams, []string{"declared"}},
+	{idleTimeout, annotations.HTTPIdleTimeout, []string{"1m"}},
 }
 
 // options holds the values of the options that are set.
