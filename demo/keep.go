@@ -22,7 +22,7 @@ func (d *demo) keep(ctx context.Context, sidecar *grpc.ClientConn) error {
 	d.printDetail("%s status --admin-socket %s", os.Args[0], d.config.AdminSocket)
 	d.printDetail("%s diagnostics xds get --type clusters --node-id %s/me --ads-socket %s",
 		os.Args[0], Namespace, d.config.ADSSocket)
-	d.printDetail("$EDITOR %s  # for example, set a pod's Ready condition to False", d.cluster.file)
+	d.printDetail("$EDITOR %s  # for example, set a cart pod's Ready condition to False", d.cluster.file)
 	if sidecar == nil {
 		<-ctx.Done()
 		return nil
