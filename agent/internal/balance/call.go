@@ -14,10 +14,11 @@ const (
 	Succeeded Outcome = iota
 	Failed            // through the server's fault
 	TimedOut
-	Canceled // by the caller; the call would have taken at least its duration
-	Rejected // by the pod, with a status that blames the caller, such as NOT_FOUND
-	Neutral  // by the sidecar itself; it says nothing about the pod
-	Shed     // by the agent's limit; the call has only its cluster
+	Canceled    // by the caller; the call would have taken at least its duration
+	Rejected    // by the pod, with a status that blames the caller, such as NOT_FOUND
+	Neutral     // by the sidecar itself; it says nothing about the pod
+	RateLimited // by the pod's sidecar
+	Shed        // by the agent's limit; the call has only its cluster
 )
 
 // Call is a call that a sidecar has reported.
@@ -30,8 +31,10 @@ type Call struct {
 	Duration time.Duration // of the last attempt
 	Total    time.Duration // of the whole call, which the sidecar compares with its threshold for slow calls
 	Deadline time.Duration // the caller's timeout, or 0
-	Outcome  Outcome
-	Status   uint16 // the gRPC code or HTTP status of a rejected call
+	// FirstResponse is the time from the start of the last attempt to the response headers, or 0 without a response.
+	FirstResponse time.Duration
+	Outcome       Outcome
+	Status        uint16 // the gRPC code or HTTP status of a rejected call
 	// Hidden is set for an attempt that was retried or lost to a hedge. It has the Total and Sampled of its call.
 	Hidden bool
 	// Sampled is set if the sidecar reports only its sampling percentage of such calls. Tapped is set if it currently

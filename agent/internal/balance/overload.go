@@ -38,7 +38,7 @@ type overload struct {
 
 // addToOverload adds a unary call.
 func (b *Balancer) addToOverload(p *pool, from *sidecar, c *Call, s *sample, now time.Time) {
-	if c.Hidden || c.Outcome == Neutral {
+	if c.Hidden || c.Outcome == Neutral || c.Outcome == RateLimited {
 		return
 	}
 	b.loadPolicy(p, now)

@@ -136,7 +136,7 @@ func (p *pool) forgetUnusedMethods(now time.Time) {
 func (p *pool) add(from *sidecar, m *member, h *method, s *sample, now time.Time) {
 	p.rotate(now)
 	m.totals[1].add(s)
-	if s.outcome == Neutral {
+	if s.outcome == Neutral || s.outcome == RateLimited {
 		return
 	}
 	p.newSamples += s.samples()
