@@ -32,7 +32,7 @@ func (r *Receiver) hiddenAttempts(common *accesslog.AccessLogCommon, call *balan
 	for i, addr := range addrs {
 		a := *call
 		a.Addr, a.Hidden, a.Status, a.LooksLikeStream = addr, true, 0, false
-		a.Outcome, a.Duration = balance.Failed, interval
+		a.Outcome, a.Duration, a.FirstResponse = balance.Failed, interval, 0
 		if r.isHedgedAfter(addr, interval) {
 			a.Outcome, a.Duration = balance.Canceled, call.Total-time.Duration(i)*interval
 		}

@@ -75,6 +75,15 @@ func TestRepeatedHedgesAreNotFailures(t *testing.T) {
 	}
 }
 
+func TestOnlyTheLastAttemptHasAFirstResponse(t *testing.T) {
+	e := entryWithAttempts(time.Second, "10.0.0.4,10.0.0.3", 20*time.Millisecond)
+	e.CommonProperties.TimeToFirstUpstreamRxByte = durationpb.New(25 * time.Millisecond)
+	got := observing(newNode(t))(e)
+	if len(got) != 2 || got[0].FirstResponse != 5*time.Millisecond || got[1].FirstResponse != 0 {
+		t.Errorf("got %+v, want a first response after 5ms, and a hidden attempt without a response", got)
+	}
+}
+
 const hedgeDelay = 100 * time.Millisecond
 
 func (n *node) addHedgedPod(name string, number int) {

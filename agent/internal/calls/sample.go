@@ -59,6 +59,9 @@ func balancerCall(e *accesslog.HTTPAccessLogEntry, sampled bool) (balance.Call, 
 	if protocolOf(request) == plainHTTP || len(request.GetPath()) > maxText {
 		c.Method = request.GetRequestMethod().String()
 	}
+	if headers := common.GetTimeToFirstUpstreamRxByte(); headers != nil {
+		c.FirstResponse = max(headers.AsDuration()-common.GetTimeToFirstUpstreamTxByte().AsDuration(), 0)
+	}
 	isLong := func(d time.Duration) bool { return d > max(minStreamTime, total/2) }
 	since := func(t *durationpb.Duration) time.Duration {
 		if t == nil {
@@ -98,6 +101,8 @@ func failedOutcome(e *accesslog.HTTPAccessLogEntry) balance.Outcome {
 		Status:   end.status(),
 	}
 	switch {
+	case flags == callstats.RateLimited:
+		return balance.RateLimited
 	case callstats.IsRejection(flags):
 		return balance.Neutral
 	case call.Status == callstats.StatusDeadlineExceeded, hasPassedDeadline(&call, flags), strings.Contains(flags, "UT"):

@@ -11,6 +11,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/internal/balance"
 	"github.com/fingerpost/fingerpost/agent/internal/calls"
+	"github.com/fingerpost/fingerpost/internal/callstats"
 )
 
 // observing starts a receiver, and returns a function that logs an entry and returns what the load balancer got.
@@ -37,6 +38,11 @@ func TestCallsAreClassifiedForTheLoadBalancer(t *testing.T) {
 			e.Request.Path, e.Response = "/users/17", &accesslog.HTTPResponseProperties{ResponseCode: wrapperspb.UInt32(code)}
 		})
 	}
+	rejected := func(status, name string) *accesslog.HTTPAccessLogEntry {
+		e := entry(took, "", status, nil)
+		e.Response.ResponseHeaders = map[string]string{callstats.RejectionHeader: name}
+		return e
+	}
 	reset := &accesslog.ResponseFlags{DownstreamRemoteReset: true}
 	observe := observing(newNode(t))
 	for name, c := range map[string]struct {
@@ -51,6 +57,8 @@ func TestCallsAreClassifiedForTheLoadBalancer(t *testing.T) {
 		"reset at deadline":   {entry(took, "1S", "", reset), balance.Call{Outcome: balance.TimedOut, Deadline: took}},
 		"canceled":            {entry(took, "9S", "", reset), balance.Call{Outcome: balance.Canceled, Deadline: 9 * took}},
 		"the sidecar's limit": {entry(took, "", "14", &accesslog.ResponseFlags{UpstreamOverflow: true}), balance.Call{Outcome: balance.Neutral}},
+		"rate limited":        {rejected("8", callstats.RateLimited), balance.Call{Outcome: balance.RateLimited}},
+		"denied":              {rejected("7", callstats.Denied), balance.Call{Outcome: balance.Neutral}},
 		"HTTP 200":            {http(200), balance.Call{Method: "POST", Sampled: true}},
 		"HTTP 404":            {http(404), balance.Call{Method: "POST", Sampled: true, Outcome: balance.Rejected, Status: 404}},
 		"HTTP 503":            {http(503), balance.Call{Method: "POST", Outcome: balance.Failed}},
@@ -60,10 +68,11 @@ func TestCallsAreClassifiedForTheLoadBalancer(t *testing.T) {
 		}), balance.Call{Sampled: true}},
 		"retried": {edited(func(e *accesslog.HTTPAccessLogEntry) {
 			e.CommonProperties.TimeToFirstUpstreamTxByte = durationpb.New(took - time.Millisecond)
-		}), balance.Call{Sampled: true, Duration: time.Millisecond}},
+			e.CommonProperties.TimeToFirstUpstreamRxByte = durationpb.New(took - time.Millisecond/4)
+		}), balance.Call{Sampled: true, Duration: time.Millisecond, FirstResponse: 750 * time.Microsecond}},
 		"server stream": {edited(func(e *accesslog.HTTPAccessLogEntry) {
 			e.CommonProperties.TimeToFirstUpstreamRxByte = durationpb.New(time.Millisecond)
-		}), balance.Call{Sampled: true, LooksLikeStream: true}},
+		}), balance.Call{Sampled: true, LooksLikeStream: true, FirstResponse: time.Millisecond}},
 		"client stream": {edited(func(e *accesslog.HTTPAccessLogEntry) {
 			e.CommonProperties.TimeToLastRxByte = durationpb.New(took)
 		}), balance.Call{Sampled: true, LooksLikeStream: true}},

@@ -19,6 +19,6 @@ func (r *Receiver) excuseRateLimit(c *caller, e *accesslog.HTTPAccessLogEntry, c
 		return
 	}
 	if pod := r.o.Store.At(call.Addr); pod != nil && len(pod.RateLimits) > 0 {
-		call.Outcome, call.Status, call.Sampled = balance.Neutral, 0, false
+		call.Outcome, call.Status, call.Sampled = balance.RateLimited, 0, false
 	}
 }

@@ -18,7 +18,7 @@ func TestRateLimitsAreNoEvidenceFromSidecarsWithoutMarks(t *testing.T) {
 	const exhausted, unavailable = "8", "14"
 	for _, c := range []struct {
 		callerVersion, limits, status string
-		isNeutral                     bool
+		isLimited                     bool
 	}{
 		{"4", "5/s", exhausted, true},
 		{"4", "5/s", unavailable, false},
@@ -37,7 +37,7 @@ func TestRateLimitsAreNoEvidenceFromSidecarsWithoutMarks(t *testing.T) {
 			})
 			n.store.Upsert(kube.Convert(p))
 		}
-		if got := observing(n)(entry(time.Millisecond, "", c.status, nil))[0]; (got.Outcome == balance.Neutral) != c.isNeutral {
+		if got := observing(n)(entry(time.Millisecond, "", c.status, nil))[0]; (got.Outcome == balance.RateLimited) != c.isLimited {
 			t.Errorf("%+v: the load balancer got %+v", c, got)
 		}
 	}
