@@ -9,22 +9,14 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/fingerpost/fingerpost/internal/lbmodel"
 )
-
-// picker is a model of one client's load balancer. It has no clock, and is not safe for concurrent use.
-type picker interface {
-	// pick returns the pod for a call.
-	pick(now time.Duration) int
-	// finish records the result of a call.
-	finish(now time.Duration, pod int, latency time.Duration, ok bool)
-}
-
-type newPicker func(pods int, random *rand.Rand) picker
 
 // These ways run a model in real time, in the caller and without a proxy.
 var (
-	peakEWMAModel      = way{"peak-ewma-model", inCaller(newPeakEWMA)}
-	tunedPeakEWMAModel = way{"tuned-peak-ewma-model", inCaller(newTunedPeakEWMA)}
+	peakEWMAModel      = way{"peak-ewma-model", inCaller(lbmodel.PeakEWMA)}
+	tunedPeakEWMAModel = way{"tuned-peak-ewma-model", inCaller(lbmodel.TunedPeakEWMA)}
 )
 
 // modelConn is a connection to all pods.
@@ -34,10 +26,10 @@ type modelConn struct {
 
 	// mu protects the picker.
 	mu     sync.Mutex
-	picker picker
+	picker lbmodel.Picker
 }
 
-func inCaller(model newPicker) func(context.Context, *setup) error {
+func inCaller(model lbmodel.Model) func(context.Context, *setup) error {
 	return func(ctx context.Context, u *setup) error {
 		network, err := u.addNetwork()
 		if err != nil {
@@ -65,29 +57,15 @@ func newRandom() *rand.Rand { return rand.New(rand.NewPCG(rand.Uint64(), 0)) }
 
 func (m *modelConn) Invoke(ctx context.Context, method string, request, response any, options ...grpc.CallOption) error {
 	m.mu.Lock()
-	pod, began := m.picker.pick(time.Since(m.created)), time.Now()
+	pod, began := m.picker.Pick(time.Since(m.created)), time.Now()
 	m.mu.Unlock()
 	err := m.pods[pod].Invoke(ctx, method, request, response, options...)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.picker.finish(time.Since(m.created), pod, time.Since(began), err == nil)
+	m.picker.Finish(time.Since(m.created), pod, time.Since(began), err == nil)
 	return err
 }
 
 func (*modelConn) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.CallOption) (grpc.ClientStream, error) {
 	return nil, status.Error(codes.Unimplemented, "the model has no streams")
-}
-
-// candidates returns the available pods, or all pods if none is available.
-func candidates(pods int, available func(pod int) bool) []int {
-	list := make([]int, 0, pods)
-	for pod := range pods {
-		if available(pod) {
-			list = append(list, pod)
-		}
-	}
-	if len(list) == 0 {
-		return candidates(pods, func(int) bool { return true })
-	}
-	return list
 }

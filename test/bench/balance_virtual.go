@@ -5,19 +5,21 @@ import (
 	"slices"
 	"sort"
 	"time"
+
+	"github.com/fingerpost/fingerpost/internal/lbmodel"
 )
 
 // virtualWay is a model of a load balancer that replays a trial's calls in virtual time.
 type virtualWay struct {
 	name     string
-	model    newPicker
+	model    lbmodel.Model
 	realTime way // runs beside the model with -real-time
 }
 
 var (
-	virtualPeakEWMA     = virtualWay{"virtual-peak-ewma", newTunedPeakEWMA, tunedPeakEWMAModel}
-	virtualLeastRequest = virtualWay{"virtual-least-request", newTwoChoices, tunedLeastRequest}
-	virtualRoundRobin   = virtualWay{"virtual-round-robin", newRotation, roundRobin}
+	virtualPeakEWMA     = virtualWay{"virtual-peak-ewma", lbmodel.TunedPeakEWMA, tunedPeakEWMAModel}
+	virtualLeastRequest = virtualWay{"virtual-least-request", lbmodel.TunedLeastRequest(2), tunedLeastRequest}
+	virtualRoundRobin   = virtualWay{"virtual-round-robin", lbmodel.RoundRobin, roundRobin}
 	virtualWays         = []virtualWay{virtualPeakEWMA, virtualLeastRequest, virtualRoundRobin}
 )
 
@@ -78,7 +80,7 @@ func (w virtualWay) figures(t *trial, calls []call, h hops) map[figure]float64 {
 
 func (w virtualWay) replay(t *trial, calls []call, h hops, random *rand.Rand) map[figure]float64 {
 	s := t.scenario
-	pods, pickers := make([]podQueue, s.pods), make([]picker, s.callers())
+	pods, pickers := make([]podQueue, s.pods), make([]lbmodel.Picker, s.callers())
 	for i := range pods {
 		pods[i] = podQueue{scenario: s, index: i, random: random}
 	}
@@ -96,14 +98,14 @@ func (w virtualWay) replay(t *trial, calls []call, h hops, random *rand.Rand) ma
 			inFlight[0].finish()
 		}
 		client, cost, deadline := pickers[c.caller%len(pickers)], h.at(c.at), c.at+callDeadline
-		pod := client.pick(c.at)
+		pod := client.Pick(c.at)
 		done, ok := pods[pod].serve(c, deadline)
 		ok = ok && done+cost < deadline
 		outcomes[n] = outcome{call: c, latency: min(done+cost, deadline) - c.at, ok: ok}
 
 		seen := min(done+cost/2, deadline) // a proxy sees only the upstream half of the hop
 		i := sort.Search(len(inFlight), func(i int) bool { return inFlight[i].at > seen })
-		inFlight = slices.Insert(inFlight, i, pending{seen, func() { client.finish(seen, pod, seen-c.at, ok) }})
+		inFlight = slices.Insert(inFlight, i, pending{seen, func() { client.Finish(seen, pod, seen-c.at, ok) }})
 	}
 	var arrivals [][]time.Duration
 	for i := range pods {
