@@ -115,6 +115,10 @@ func deploy(t *testing.T, s *fakecluster.Service, conn *grpc.ClientConn) {
 		must(t, err)
 		return text == s.Pods[0].IP
 	})
+	callMethods(t, conn)
+}
+
+func callMethods(t testing.TB, conn *grpc.ClientConn) {
 	for m := range methods {
 		_, err := call(conn, m)
 		must(t, err)
@@ -122,11 +126,15 @@ func deploy(t *testing.T, s *fakecluster.Service, conn *grpc.ClientConn) {
 }
 
 // waitCounted waits until each method of a Service's current revision has a series.
-func (n *node) waitCounted(s *fakecluster.Service) {
+func (n *node) waitCounted(s *fakecluster.Service, conn *grpc.ClientConn) {
 	n.T.Helper()
-	rig.Until(n.T, 2*testbed.Timeout, "the revision's calls are counted", func() bool {
-		_, series := n.sum(`grpc_client_calls_total.*destination_revision="` + s.Pods[0].Owner + `".*source_workload="web"`)
-		return series == methods
+	rig.Eventually(n.T, 2*testbed.Timeout, func() error {
+		callMethods(n.T, conn) // calls have no revision if the EndpointSlice overtakes the pod
+		series := n.series(`grpc_client_calls_total.*destination_revision="` + s.Pods[0].Owner + `".*source_workload="web"`)
+		if len(series) != methods {
+			return fmt.Errorf("the revision has the series %q", series)
+		}
+		return nil
 	})
 }
 
@@ -138,11 +146,7 @@ func TestDeploymentsCost(t *testing.T) {
 	s := n.cluster.AddService("shop", "cart", 1)
 	n.start("--call-series", sized("5000", "80"))
 	conn := n.addWeb().dial(s)
-	for m := range methods {
-		_, err := call(conn, m)
-		must(t, err)
-	}
-	n.waitCounted(s)
+	n.waitCounted(s, conn)
 	_, series := n.sum("grpc_")
 	record(t, "metric-series/control", series)
 	for i := range sized(500, 8) {
@@ -151,7 +155,7 @@ func TestDeploymentsCost(t *testing.T) {
 			mustCall(t, n.addCaller(t, fakecluster.Pod{Kind: "Job", Owner: fmt.Sprint("report-", 29979360+i)}).dial(s), 1)
 		})
 	}
-	n.waitCounted(s)
+	n.waitCounted(s, conn)
 	lost, _ := n.sum(unattributed)
 	_, runs := n.sum(`grpc_client_calls_total.*source_workload="report-`)
 	if record(t, "unattributed-calls", lost); lost+runs > 0 {

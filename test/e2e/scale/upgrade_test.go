@@ -37,7 +37,7 @@ func TestAgentRecoversFromAFullMetricsTable(t *testing.T) {
 	n.program = testbed.Program
 	n.start("--call-series=80")
 	deploy(t, s, conn)
-	n.waitCounted(s)
+	n.waitCounted(s, conn)
 }
 
 // Pods with 50 ports each stand for a day of churn.
