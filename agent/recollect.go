@@ -64,7 +64,7 @@ func (a *Agent) recollect(ctx context.Context, o *nodecache.Owner) Recollected {
 // serve. Client reports are untrusted, so they have no other effect.
 func (a *Agent) verifyUnimplemented(c *calls.Failure) {
 	to, err := netip.ParseAddrPort(c.Address)
-	if err != nil || c.Status != "UNIMPLEMENTED" || c.Reason != "" { // a reason means that the sidecar responded, not the server
+	if err != nil || c.Status != "UNIMPLEMENTED" || c.ReasonCode != "" { // a reason means that the sidecar responded, not the server
 		return
 	}
 	service, _, _ := strings.Cut(c.Method, "/")

@@ -147,9 +147,11 @@ type Outcome struct {
 	// Status is a gRPC status name such as UNAVAILABLE, or an HTTP status such as "HTTP 503". It is CANCELLED if the
 	// caller canceled the call.
 	Status string `json:"status"`
-	// Reason explains a response that the sidecar generated, such as "connection refused" or [NoEndpoint]. It is empty
-	// if the server responded.
-	Reason string `json:"reason,omitempty"`
+	// These fields explain a response that the sidecar generated, and are empty if the server responded. Use
+	// [Outcome.Why] and [Outcome.SetReason], because v0.4.0 and earlier have only Reason.
+	Reason       string     `json:"reason,omitempty"`
+	ReasonCode   ReasonCode `json:"reason_code,omitempty"`
+	ReasonDetail string     `json:"reason_detail,omitempty"`
 	// Total is the count since [Report.Since], and is never 0. Minute is the count for the last minute.
 	Total  uint64 `json:"total"`
 	Minute uint64 `json:"minute"`
@@ -174,7 +176,10 @@ type Call struct {
 
 	Status  string `json:"status"`
 	Message string `json:"message,omitempty"` // gRPC status message
-	Reason  string `json:"reason,omitempty"`  // as in Outcome
+	// The reason is as in [Outcome].
+	Reason       string     `json:"reason,omitempty"`
+	ReasonCode   ReasonCode `json:"reason_code,omitempty"`
+	ReasonDetail string     `json:"reason_detail,omitempty"`
 	// Attempts is the number of attempts, or 0 if it is unknown.
 	Attempts int `json:"attempts,omitempty"`
 	// Seconds is the duration of the call. Deadline is its timeout in seconds, or 0 if it had none.

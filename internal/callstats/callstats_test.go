@@ -62,32 +62,31 @@ func TestAnswersOfServersDoNotLowerTheSuccessRate(t *testing.T) {
 
 func TestCauseSaysWhoseMatterAFailedCallIs(t *testing.T) {
 	at := callstats.Call{Status: "UNAVAILABLE", Address: "10.0.0.7:50051", Callee: callstats.Party{Namespace: "shop", Pod: "cart-a"}}
-	for reason, want := range map[string]string{
-		"":                       "the service: 10.0.0.7:50051 (pod shop/cart-a) returned UNAVAILABLE; see the server's logs",
-		callstats.ReasonOf("UF"): "the network: failed to connect to 10.0.0.7:50051 (pod shop/cart-a)",
-		callstats.ReasonOf("UF") + ": connection refused": "the service: nothing is listening on 10.0.0.7:50051 (pod shop/cart-a)",
-		callstats.ReasonOf("UC"):                          "the service: 10.0.0.7:50051 (pod shop/cart-a) ended the call without a response",
-		callstats.ReasonOf("UF") + ": no route to host":   "the network: ",
-		callstats.ReasonOf("UR"):                          "the service: ",
-		callstats.ReasonOf("UPE"):                         "the service: ",
-		callstats.ReasonOf("UMSDR"):                       "the service: ",
-		callstats.ReasonOf("SI"):                          "the service: ",
-		callstats.ReasonOf("UT"):                          "the configuration: ",
-		callstats.ReasonOf("UO"):                          "the configuration: ",
-		callstats.ReasonOf("OM"):                          "the proxy: ",
-		callstats.ReasonOf("LH"):                          "the proxy: ",
-		callstats.ReasonOf("NFCF"):                        "the proxy: ",
+	for reason, want := range map[callstats.ReasonCode]string{
+		"":                                "the service: 10.0.0.7:50051 (pod shop/cart-a) returned UNAVAILABLE; see the server's logs",
+		callstats.ReasonOf("UF"):          "the network: failed to connect to 10.0.0.7:50051 (pod shop/cart-a)",
+		callstats.ReasonConnectionRefused: "the service: nothing is listening on 10.0.0.7:50051 (pod shop/cart-a)",
+		callstats.ReasonOf("UC"):          "the service: 10.0.0.7:50051 (pod shop/cart-a) ended the call without a response",
+		callstats.ReasonOf("UR"):          "the service: ",
+		callstats.ReasonOf("UPE"):         "the service: ",
+		callstats.ReasonOf("UMSDR"):       "the service: ",
+		callstats.ReasonOf("SI"):          "the service: ",
+		callstats.ReasonOf("UT"):          "the configuration: ",
+		callstats.ReasonOf("UO"):          "the configuration: ",
+		callstats.ReasonOf("OM"):          "the proxy: ",
+		callstats.ReasonOf("LH"):          "the proxy: ",
+		callstats.ReasonOf("NFCF"):        "the proxy: ",
 	} {
 		call := at
-		if call.Reason = reason; !strings.HasPrefix(call.Cause(), want) {
+		if call.ReasonCode = reason; !strings.HasPrefix(call.Cause(), want) {
 			t.Errorf("%q: %q, want %q…", reason, call.Cause(), want)
 		}
 	}
-	toClusterIP := callstats.Call{Address: "10.96.0.7:80", Service: "shop/cart", Reason: callstats.ReasonOf("UF")}
+	toClusterIP := callstats.Call{Address: "10.96.0.7:80", Service: "shop/cart", ReasonCode: callstats.ReasonOf("UF")}
 	if cause := toClusterIP.Cause(); !strings.Contains(cause, "10.96.0.7:80 (Service shop/cart)") {
 		t.Errorf("a call to a ClusterIP: %q", cause)
 	}
-	nowhere := callstats.Call{Status: "UNIMPLEMENTED", Reason: callstats.ReasonOf("NC")}
+	nowhere := callstats.Call{Status: "UNIMPLEMENTED", ReasonCode: callstats.ReasonOf("NC")}
 	if cause := nowhere.Cause(); cause != "" {
 		t.Errorf("a call that reached no endpoint: %q", cause)
 	}
@@ -109,17 +108,17 @@ func TestCallTagKeepsWhatCallersWrite(t *testing.T) {
 }
 
 func TestCallsWithoutAnEndpointDoNotCountAsPlaintext(t *testing.T) {
-	for reason, want := range map[string]float64{
-		callstats.NoEndpoint("shop/cart"): 1,
-		callstats.ReasonOf("UH"):          1,
-		callstats.ReasonOf("NC"):          1,
-		callstats.ReasonOf("NR"):          1,
-		callstats.ReasonOf("UC"):          0.75,
-		"":                                0.75,
+	for reason, want := range map[callstats.ReasonCode]float64{
+		callstats.ReasonNoReadyEndpoint: 1,
+		callstats.ReasonOf("UH"):        1,
+		callstats.ReasonOf("NC"):        1,
+		callstats.ReasonOf("NR"):        1,
+		callstats.ReasonOf("UC"):        0.75,
+		"":                              0.75,
 	} {
 		var s callstats.Sum
 		s.Add(&callstats.Row{Encrypted: true, Outcomes: []callstats.Outcome{{Status: "OK", Minute: 30}}})
-		s.Add(&callstats.Row{Outcomes: []callstats.Outcome{{Status: "UNAVAILABLE", Reason: reason, Minute: 10}}})
+		s.Add(&callstats.Row{Outcomes: []callstats.Outcome{{Status: "UNAVAILABLE", ReasonCode: reason, Minute: 10}}})
 		if got := s.EncryptedShare(); got != want {
 			t.Errorf("reason %q: encrypted share is %v, want %v", reason, got, want)
 		}

@@ -1,7 +1,6 @@
 package callstats
 
 import (
-	"cmp"
 	"fmt"
 	"strings"
 )
@@ -11,40 +10,36 @@ const (
 	endedBySidecar = "the proxy: the caller's sidecar ended the call; see its logs"
 )
 
-// causes maps a failed call's reason to the component at fault and a next step. %s is the endpoint. An entry without a
-// detail applies to every other detail.
-var causes = map[string]string{
-	ReasonOf("UF") + ": connection refused": "the service: nothing is listening on %s; " +
+// causes maps a failed call's reason to the component at fault and a next step. %s is the endpoint.
+var causes = map[ReasonCode]string{
+	ReasonConnectionRefused: "the service: nothing is listening on %s; " +
 		"make sure that the server is running on that address and port",
-	ReasonOf("UF"): "the network: failed to connect to %s; " +
+	ReasonConnectionFailed: "the network: failed to connect to %s; " +
 		"run fingerpost diagnostics paths -o wide, and check whether a NetworkPolicy blocks the connection",
-	ReasonOf("UO"): "the configuration: the workload's limit of concurrent calls or retries was reached; " +
+	ReasonCircuitBreaker: "the configuration: the workload's limit of concurrent calls or retries was reached; " +
 		"see fingerpost.dev/max-requests and fingerpost.dev/retry-budget",
-	ReasonOf("UT"):    "the configuration: %s did not respond within the route's timeout",
-	ReasonOf("UMSDR"): "the service: %s did not respond within the call's deadline; run fingerpost top",
-	ReasonOf("SI"):    "the service: %s sent no data within the idle timeout; see the server's logs",
-	ReasonOf("UPE"):   endedByServer,
-	ReasonOf("UC"):    endedByServer,
-	ReasonOf("UR"):    endedByServer,
-	ReasonOf("LR"):    endedBySidecar,
-	ReasonOf("OM"):    endedBySidecar,
-	ReasonOf("LH"):    endedBySidecar,
-	ReasonOf("NFCF"):  endedBySidecar,
+	ReasonRouteTimeout:         "the configuration: %s did not respond within the route's timeout",
+	ReasonDeadlineExceeded:     "the service: %s did not respond within the call's deadline; run fingerpost top",
+	ReasonIdleTimeout:          "the service: %s sent no data within the idle timeout; see the server's logs",
+	ReasonServerProtocolError:  endedByServer,
+	ReasonServerClosed:         endedByServer,
+	ReasonServerReset:          endedByServer,
+	ReasonSidecarReset:         endedBySidecar,
+	ReasonSidecarOverloaded:    endedBySidecar,
+	ReasonSidecarUnhealthy:     endedBySidecar,
+	ReasonSidecarFilterMissing: endedBySidecar,
+
+	ReasonDenied:      "the configuration: an AuthorizationPolicy denied the call; run fingerpost authz denials",
+	ReasonShed:        "the service: it is overloaded, so the caller's sidecar shed the call; add replicas or reduce the load",
+	ReasonRateLimited: "the configuration: the caller exceeded its rate limit; see the server's fingerpost.dev/rate-limits",
 }
-
-// NoEndpoint returns the [Outcome.Reason] for calls to a Kubernetes Service (NAMESPACE/NAME) without ready endpoints.
-func NoEndpoint(service string) string { return "Service " + service + noEndpoint }
-
-const noEndpoint = " has no ready endpoint"
 
 // Cause attributes a failed call to the service, the network, the configuration or the proxy, and suggests a next step.
 // It returns "" if the call has too little information, for example because it reached no endpoint.
 func (c *Call) Cause() string {
-	if strings.HasSuffix(c.Reason, noEndpoint) {
-		return "the service: " + c.Reason + "; scale up its workload, or check why the pods are not ready"
-	}
-	if r := rejectionFor(c.Reason); r != nil {
-		return r.Cause
+	reason := c.Why()
+	if reason.Code == ReasonNoReadyEndpoint {
+		return "the service: " + reason.String() + "; scale up its workload, or check why the pods are not ready"
 	}
 	where := c.Address
 	if c.Callee.Pod != "" {
@@ -52,11 +47,10 @@ func (c *Call) Cause() string {
 	} else if where != "" && c.Service != "" {
 		where += " (Service " + c.Service + ")"
 	}
-	if c.Reason == "" && where != "" {
+	if reason.Code == "" && where != "" {
 		return fmt.Sprintf("the service: %s returned %s; see the server's logs", where, strings.TrimSuffix(c.Status+": "+c.Message, ": "))
 	}
-	reason, _, _ := strings.Cut(c.Reason, ": ")
-	text := cmp.Or(causes[c.Reason], causes[reason])
+	text := causes[reason.Code]
 	if where == "" && strings.Contains(text, "%s") {
 		return ""
 	}

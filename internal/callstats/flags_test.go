@@ -7,11 +7,11 @@ import (
 )
 
 func TestDeniedRetryKeepsTheReasonOfTheFailure(t *testing.T) {
-	for flags, want := range map[string]string{
-		"UO":    "too many calls or connections at a time",
-		"UO,DI": "too many calls or connections at a time",
-		"UF,UO": "connection failed",
-		"UO,UR": "the server reset the call",
+	for flags, want := range map[string]callstats.ReasonCode{
+		"UO":    callstats.ReasonCircuitBreaker,
+		"UO,DI": callstats.ReasonCircuitBreaker,
+		"UF,UO": callstats.ReasonConnectionFailed,
+		"UO,UR": callstats.ReasonServerReset,
 	} {
 		if got := callstats.ReasonOf(flags); got != want {
 			t.Errorf("ReasonOf(%q) = %q, want %q", flags, got, want)

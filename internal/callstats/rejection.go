@@ -24,24 +24,11 @@ const (
 // evidence against a pod.
 type Rejection struct {
 	Name   string // replaces the call's response flags; at most 16 bytes
-	Reason string // as in [Flag]
-	Cause  string // see [Call.Cause]
+	Reason ReasonCode
 }
 
 // Rejections lists all rejections. The chart's recording rules list their names too.
-var Rejections = []Rejection{{
-	Name:   Denied,
-	Reason: "denied by policy",
-	Cause:  "the configuration: an AuthorizationPolicy denied the call; run fingerpost authz denials",
-}, {
-	Name:   Shed,
-	Reason: "load shedding",
-	Cause:  "the service: it is overloaded, so the caller's sidecar shed the call; add replicas or reduce the load",
-}, {
-	Name:   RateLimited,
-	Reason: "rate limited",
-	Cause:  "the configuration: the caller exceeded its rate limit; see the server's fingerpost.dev/rate-limits",
-}}
+var Rejections = []Rejection{{Denied, ReasonDenied}, {Shed, ReasonShed}, {RateLimited, ReasonRateLimited}}
 
 // IsRejection reports whether one of the [Rejections] has the name.
 func IsRejection(name string) bool {
@@ -56,33 +43,29 @@ func RejectionIn(path string) string {
 	return ""
 }
 
-// rejectionFor returns the rejection with an [Outcome.Reason], or nil.
-func rejectionFor(reason string) *Rejection {
-	if i := slices.IndexFunc(Rejections, func(r Rejection) bool { return r.Reason == reason }); i >= 0 {
-		return &Rejections[i]
-	}
-	return nil
+func (r Reason) isRejection() bool {
+	return slices.ContainsFunc(Rejections, func(rejection Rejection) bool { return rejection.Reason == r.Code })
 }
 
 // IsRejected reports whether the outcome is one of the [Rejections].
-func (o Outcome) IsRejected() bool { return rejectionFor(o.Reason) != nil }
+func (o Outcome) IsRejected() bool { return o.Why().isRejection() }
 
 // IsRejected reports whether the call ended with one of the [Rejections].
-func (c *Call) IsRejected() bool { return rejectionFor(c.Reason) != nil }
+func (c *Call) IsRejected() bool { return c.Why().isRejection() }
 
 // QualifiedStatus returns the status, followed by the reason if that is one of the [Rejections], as in
 // "UNAVAILABLE (load shedding)".
-func QualifiedStatus(status, reason string) string {
-	if rejectionFor(reason) == nil {
+func QualifiedStatus(status string, reason Reason) string {
+	if !reason.isRejection() {
 		return status
 	}
-	return status + " (" + reason + ")"
+	return status + " (" + reason.String() + ")"
 }
 
 // Rejected returns the number of calls in the last minute that ended with the named rejection.
 func (s *Sum) Rejected(name string) (calls uint64) {
 	for _, o := range s.Outcomes {
-		if r := rejectionFor(o.Reason); r != nil && r.Name == name {
+		if o.Why().Code == ReasonOf(name) {
 			calls += o.Minute
 		}
 	}

@@ -19,7 +19,7 @@ func calls(caller, revision string, all, failed uint64) callstats.Row {
 
 func TestRevisionIsWorseOnlyIfItsCallsSaySoClearly(t *testing.T) {
 	limited := calls("web", "cart-2", 1000, 900)
-	limited.Outcomes[1].Reason = callstats.ReasonOf(callstats.RateLimited)
+	limited.Outcomes[1].ReasonCode = callstats.ReasonRateLimited
 	for name, test := range map[string]struct {
 		rows  []callstats.Row
 		worse string // a revision; empty: none

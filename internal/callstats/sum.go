@@ -67,13 +67,8 @@ func (s *Sum) CrossZoneShare() *float64 {
 	return new(s.crossZone / s.zoned)
 }
 
-// noEndpointReasons are the reasons for calls without a cluster, a route or a healthy endpoint.
-var noEndpointReasons = []string{ReasonOf("NC"), ReasonOf("NR"), ReasonOf("UH")}
-
-// hasNoEndpoint reports whether an [Outcome.Reason] means that the sidecar had nowhere to send the call.
-func hasNoEndpoint(reason string) bool {
-	return strings.HasSuffix(reason, noEndpoint) || slices.Contains(noEndpointReasons, reason)
-}
+// unsentReasons mean that the sidecar had nowhere to send the call.
+var unsentReasons = []ReasonCode{ReasonNoCluster, ReasonNoRoute, ReasonNoHealthyEndpoint, ReasonNoReadyEndpoint}
 
 // Add adds a row from a report that covers the whole last minute.
 func (s *Sum) Add(r *Row) { s.add(r, minuteSeconds) }
@@ -86,6 +81,7 @@ func (s *Sum) add(r *Row, seconds int) {
 		s.LastFailure = r.LastFailure
 	}
 	for _, o := range r.Outcomes {
+		o.SetReason(o.Why()) // older agents send no code
 		rate := float64(o.Minute) / float64(seconds)
 		s.PerSecond += rate
 		if r.CrossZone != nil {
@@ -96,14 +92,14 @@ func (s *Sum) add(r *Row, seconds int) {
 		s.Total += o.Total
 		if r.Encrypted {
 			s.Encrypted += o.Minute
-		} else if hasNoEndpoint(o.Reason) {
+		} else if slices.Contains(unsentReasons, o.ReasonCode) {
 			s.unsent += o.Minute
 		}
 		if o.IsFailure() {
 			s.Failed += o.Minute
 			s.TotalFailed += o.Total
 		}
-		i := slices.IndexFunc(s.Outcomes, func(p Outcome) bool { return p.Status == o.Status && p.Reason == o.Reason })
+		i := slices.IndexFunc(s.Outcomes, func(p Outcome) bool { return p.Status == o.Status && p.Why() == o.Why() })
 		if i < 0 {
 			s.Outcomes = append(s.Outcomes, o)
 			continue

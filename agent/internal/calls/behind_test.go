@@ -40,15 +40,16 @@ func TestCallsThatReachNoPodAreThoseOfTheWorkloadBehindTheService(t *testing.T) 
 	a, e := n.start(), n.envoy("web")
 	e.connect(a)
 	cart := callstats.Party{Namespace: "shop", Workload: "Deployment/cart"}
+	failed := callstats.Reason{Code: callstats.ReasonConnectionFailed}
 	for service, want := range map[string]struct {
 		callee callstats.Party
-		reason string
+		reason callstats.Reason
 	}{
-		"cart":     {cart, "connection failed"},
-		"rolling":  {cart, "connection failed"},
-		"both":     {callstats.Party{}, "connection failed"},
-		"starting": {cart, "Service shop/starting has no ready endpoint"},
-		"empty":    {callstats.Party{}, "Service shop/empty has no ready endpoint"},
+		"cart":     {cart, failed},
+		"rolling":  {cart, failed},
+		"both":     {callstats.Party{}, failed},
+		"starting": {cart, callstats.NoEndpoint("shop/starting")},
+		"empty":    {callstats.Party{}, callstats.NoEndpoint("shop/empty")},
 	} {
 		e.service = service
 		method := "shop.v1." + service + "/" + callstats.MethodOther
@@ -58,23 +59,21 @@ func TestCallsThatReachNoPodAreThoseOfTheWorkloadBehindTheService(t *testing.T) 
 			if r.Method != method {
 				continue
 			}
-			reason := want.reason
-			if reason == "connection failed" {
-				reason = callstats.ReasonOf("UF")
-			}
-			if r.Callee != want.callee || len(r.Outcomes) != 1 || r.Outcomes[0] != (callstats.Outcome{Status: "UNAVAILABLE", Reason: reason, Total: 3, Minute: 3}) || r.LastFailure.IsZero() {
+			outcome := callstats.Outcome{Status: "UNAVAILABLE", Total: 3, Minute: 3}
+			outcome.SetReason(want.reason)
+			if r.Callee != want.callee || len(r.Outcomes) != 1 || r.Outcomes[0] != outcome || r.LastFailure.IsZero() {
 				t.Errorf("%s: %+v", service, r)
 			}
 		}
 		n.log(a, e.pod, toService(service, time.Millisecond, "", "14", &accesslog.ResponseFlags{UpstreamConnectionFailure: true}))
 		recent, _ := a.Recent(time.Minute)
-		if c := recent[len(recent)-1]; c.Callee != want.callee || c.Reason != want.reason || c.Address != "10.96.0.1:80" {
+		if c := recent[len(recent)-1]; c.Callee != want.callee || c.Why() != want.reason || c.Address != "10.96.0.1:80" {
 			t.Errorf("%s: %+v", service, c)
 		}
 	}
 	n.log(a, "shop/web-5f6b8-1", toService("empty", time.Second, "1S", "4", &accesslog.ResponseFlags{}))
 	recent, _ := a.Recent(time.Minute)
-	if c := recent[len(recent)-1]; c.Status != "DEADLINE_EXCEEDED" || c.Reason != callstats.NoEndpoint("shop/empty") {
+	if c := recent[len(recent)-1]; c.Status != "DEADLINE_EXCEEDED" || c.Why() != callstats.NoEndpoint("shop/empty") {
 		t.Errorf("%+v", c)
 	}
 	// Alerts use the flags to distinguish circuit breaking from Services without endpoints.

@@ -209,15 +209,23 @@ func outcomeOf(t *tags) outcomeKey {
 	return outcomeKey{e.status(), e.flags}
 }
 
-// reason returns why the sidecar responded instead of the server, or "" if the server responded.
-func (k *outcomeKey) reason() string {
+// reason returns why the sidecar responded instead of the server. transportError is Envoy's text, and may be empty.
+func (k *outcomeKey) reason(transportError string) callstats.Reason {
 	switch k.status {
 	case callstats.StatusOK: // a flag can only say that a hedged attempt was not started
-		return ""
+		return callstats.Reason{}
 	case callstats.StatusDeadlineExceeded:
-		return callstats.ReasonOf("UMSDR") // regardless of who ended the call
+		return callstats.Reason{Code: callstats.ReasonDeadlineExceeded} // regardless of who ended the call
 	}
-	return callstats.ReasonOf(k.flags)
+	code := callstats.ReasonOf(k.flags)
+	detail := strings.ToLower(strings.TrimSpace(transportError[strings.LastIndexByte(transportError, ':')+1:]))
+	switch {
+	case code == "":
+		return callstats.Reason{}
+	case code == callstats.ReasonConnectionFailed && detail == "connection refused": // Envoy logs no error number
+		return callstats.Reason{Code: callstats.ReasonConnectionRefused}
+	}
+	return callstats.Reason{Code: code, Detail: sanitize(detail)}
 }
 
 // ownerIndex looks up owners by "namespace/name", the form that sidecars report.

@@ -22,7 +22,7 @@ func (r *Receiver) countPlaintextFallbacks(row *callstats.Row) (n uint64) {
 		return 0
 	}
 	for _, o := range row.Outcomes {
-		if o.Reason == "" && !o.IsFailure() { // the agent's own responses have no reason either
+		if o.ReasonCode == "" && !o.IsFailure() { // the agent's own responses have no reason either
 			n += o.Minute
 		}
 	}

@@ -289,7 +289,7 @@ func TestReportIsJoinedWithWhatTheAgentKnows(t *testing.T) {
 	if r.Latency.Count() != 4 || r.Latency.Buckets[2] != 4 || r.Latency.Seconds != 0.008 {
 		t.Errorf("%+v", r.Latency)
 	}
-	if o := r.Outcomes; len(o) != 2 || o[0] != (callstats.Outcome{Status: "OK", Total: 3, Minute: 3}) || o[1] != (callstats.Outcome{Status: "UNAVAILABLE", Reason: "connection failed", Total: 1, Minute: 1}) {
+	if o := r.Outcomes; len(o) != 2 || o[0] != (callstats.Outcome{Status: "OK", Total: 3, Minute: 3}) || o[1] != (callstats.Outcome{Status: "UNAVAILABLE", Reason: "connection failed", ReasonCode: "connection_failed", Total: 1, Minute: 1}) {
 		t.Errorf("%+v", o)
 	}
 	if other := report.Rows[1]; other.Method != "shop.v1.Cart/other" || other.Outcomes[0].Total != 2 {

@@ -92,7 +92,7 @@ func (r *row) describe(now time.Time) callstats.Row {
 	out := callstats.Row{Caller: r.caller, Callee: r.callee, Service: r.service, Method: r.method, Encrypted: r.encrypted, Latency: r.recent.sum(now)}
 	out.StatusInBody = r.statusInBody
 	add := func(one callstats.Outcome) {
-		i := slices.IndexFunc(out.Outcomes, func(p callstats.Outcome) bool { return p.Status == one.Status && p.Reason == one.Reason })
+		i := slices.IndexFunc(out.Outcomes, func(p callstats.Outcome) bool { return p.Status == one.Status && p.Why() == one.Why() })
 		switch {
 		case one.Total == 0:
 		case i < 0:
@@ -103,14 +103,16 @@ func (r *row) describe(now time.Time) callstats.Row {
 		}
 	}
 	for _, o := range r.outcomes {
-		one := callstats.Outcome{Status: o.status, Reason: o.reason(), Total: o.total, Minute: o.recent.sum(now)}
+		one := callstats.Outcome{Status: o.status, Total: o.total, Minute: o.recent.sum(now)}
+		one.SetReason(o.reason(""))
 		if one.Minute > 0 && one.IsFailure() {
 			if last := o.recent.lastTime(); last.After(out.LastFailure) {
 				out.LastFailure = last
 			}
 		}
 		if o.noEndpoint != nil {
-			part := callstats.Outcome{Status: o.status, Reason: callstats.NoEndpoint(r.service), Total: o.noEndpoint.total, Minute: o.noEndpoint.recent.sum(now)}
+			part := callstats.Outcome{Status: o.status, Total: o.noEndpoint.total, Minute: o.noEndpoint.recent.sum(now)}
+			part.SetReason(callstats.NoEndpoint(r.service))
 			part.Minute = min(part.Minute, one.Minute) // merged reports can expire at slightly different times
 			one.Total -= part.Total
 			one.Minute -= part.Minute

@@ -83,7 +83,7 @@ func TestEveryFlagOfEnvoyHasARow(t *testing.T) {
 		}
 	}
 	set := &accesslog.ResponseFlags{UpstreamRetryLimitExceeded: true, UpstreamConnectionFailure: true}
-	if got := flagsOf(set); got != "UF,URX" || callstats.ReasonOf(got) != "connection failed" {
+	if got := flagsOf(set); got != "UF,URX" || callstats.ReasonOf(got) != callstats.ReasonConnectionFailed {
 		t.Errorf("%s: %s", got, callstats.ReasonOf(got))
 	}
 }

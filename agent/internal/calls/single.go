@@ -107,15 +107,12 @@ func (r *Receiver) newCall(c *caller, e *accesslog.HTTPAccessLogEntry) (f *Failu
 		late = lateKeyOf(path, common.GetUpstreamCluster(), f.Status, owner)
 		f.Status = callstats.StatusDeadlineExceeded
 	}
-	f.Reason = (&outcomeKey{f.Status, end.flags}).reason()
-	if why := common.GetUpstreamTransportFailureReason(); why != "" && f.Reason != "" && f.Status != callstats.StatusDeadlineExceeded {
-		f.Reason += ": " + sanitize(strings.ToLower(strings.TrimSpace(why[strings.LastIndexByte(why, ':')+1:])))
-	}
+	f.SetReason((&outcomeKey{f.Status, end.flags}).reason(common.GetUpstreamTransportFailureReason()))
 	if f.Callee.Pod == "" && f.Service != "" {
 		behind := r.owners.behind(f.Service)
 		f.Callee = behind.workload
 		if behind.unready && callstats.IsFailure(f.Status) {
-			f.Reason = callstats.NoEndpoint(f.Service)
+			f.SetReason(callstats.NoEndpoint(f.Service))
 		}
 	}
 	if how := (outcomeKey{f.Status, end.flags}); how.mayBeRouteFailure(common.GetUpstreamCluster()) {

@@ -25,7 +25,7 @@ func summarizeFailedSum(s *callstats.Sum, which string) string {
 	var statuses []string
 	for _, o := range s.Outcomes {
 		if o.Minute > 0 && o.IsFailure() {
-			statuses = append(statuses, callstats.QualifiedStatus(o.Status, o.Reason))
+			statuses = append(statuses, callstats.QualifiedStatus(o.Status, o.Why()))
 		}
 	}
 	return failureSummary(fmt.Sprintf("%d of %s", s.Failed, format.Plural(int(s.Minute), "call")), which, statuses)
@@ -39,7 +39,7 @@ func summarizeFailedCalls(calls []callstats.Call, complete bool, which string) s
 	}
 	var statuses []string
 	for i := range calls {
-		statuses = append(statuses, callstats.QualifiedStatus(calls[i].Status, calls[i].Reason))
+		statuses = append(statuses, callstats.QualifiedStatus(calls[i].Status, calls[i].Why()))
 	}
 	count := format.Plural(len(calls), "call")
 	if !complete {
@@ -74,7 +74,7 @@ func (c *call) addTargetFailures() {
 	}
 	// The rejection of another caller or method says nothing about this call, unless the cause is overload.
 	others = slices.DeleteFunc(others, func(c callstats.Call) bool {
-		return c.IsRejected() && c.Reason != callstats.ReasonOf(callstats.Shed)
+		return c.IsRejected() && c.Why().Code != callstats.ReasonShed
 	})
 	c.Failing = cmp.Or(c.partialFailure, summarizeFailedCalls(others, complete, "to the same endpoints"))
 	c.isTargetFailing = c.Failing != ""

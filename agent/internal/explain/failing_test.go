@@ -43,7 +43,7 @@ func TestCallVerdictLeadsWithFailures(t *testing.T) {
 	}
 	rejected := func(status, name string) []callstats.Call {
 		calls := single("shop.v1.Cart/Put", status, time.Second)
-		calls[0].Reason = callstats.ReasonOf(name)
+		calls[0].ReasonCode = callstats.ReasonOf(name)
 		return calls
 	}
 	for _, test := range []struct {

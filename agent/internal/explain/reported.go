@@ -240,7 +240,7 @@ func (c *call) hasHandledCalls(o *nodecache.Owner) bool {
 	return slices.ContainsFunc(c.reportedRows().Rows, func(r callstats.Row) bool {
 		return r.Method == c.name.Service+"/"+c.name.Method && c.isFromCaller(&r) && r.Callee.Namespace == o.Workload.Namespace && r.Callee.Revision == revision &&
 			slices.ContainsFunc(r.Outcomes, func(o callstats.Outcome) bool {
-				return o.Total > 0 && o.Reason == "" && o.Status != callstats.StatusCancelled && !o.IsFailure()
+				return o.Total > 0 && o.Why().Code == "" && o.Status != callstats.StatusCancelled && !o.IsFailure()
 			})
 	})
 }
@@ -375,7 +375,7 @@ func describeOutcomes(outcomes []callstats.Outcome, matches func(callstats.Outco
 	outcomes = slices.DeleteFunc(slices.Clone(outcomes), func(o callstats.Outcome) bool { return o.Minute == 0 || !matches(o) })
 	var texts []phrase
 	for _, o := range outcomes {
-		text := describeStatus(o.Status, o.Reason)
+		text := describeStatus(o.Status, o.Why())
 		if len(outcomes) > 1 {
 			text = phrasef("%d %s", o.Minute, text)
 		}
@@ -384,16 +384,16 @@ func describeOutcomes(outcomes []callstats.Outcome, matches func(callstats.Outco
 	return abbreviate(texts, 3)
 }
 
-func describeStatus(status, reason string) phrase {
-	if reason == "" {
+func describeStatus(status string, reason callstats.Reason) phrase {
+	if reason.Code == "" {
 		return plain(status)
 	}
-	return plain(status) + ", " + relayed(reason)
+	return plain(status) + ", " + relayed(reason.String())
 }
 
 // serverMessage returns a call's status message if the server sent it. With a reason, it came from the sidecar.
 func serverMessage(c *callstats.Call) string {
-	if c.Reason != "" {
+	if c.Why().Code != "" {
 		return ""
 	}
 	return c.Message
@@ -401,7 +401,7 @@ func serverMessage(c *callstats.Call) string {
 
 // describeCall returns when, where and how a call failed.
 func describeCall(c *callstats.Call) phrase {
-	text := describeStatus(c.Status, c.Reason)
+	text := describeStatus(c.Status, c.Why())
 	if message := serverMessage(c); message != "" {
 		text += phrasef(": %q", quoted(message))
 	}
@@ -446,9 +446,10 @@ func (f *recentFailures) describe(calls []callstats.Call) phrase {
 	var outcomes []callstats.Outcome
 	var callers []string
 	for _, c := range calls {
-		i := slices.IndexFunc(outcomes, func(o callstats.Outcome) bool { return o.Status == c.Status && o.Reason == c.Reason })
+		i := slices.IndexFunc(outcomes, func(o callstats.Outcome) bool { return o.Status == c.Status && o.Why() == c.Why() })
 		if i < 0 {
-			i, outcomes = len(outcomes), append(outcomes, callstats.Outcome{Status: c.Status, Reason: c.Reason})
+			i, outcomes = len(outcomes), append(outcomes, callstats.Outcome{Status: c.Status})
+			outcomes[i].SetReason(c.Why())
 		}
 		outcomes[i].Minute++
 		if name := c.Caller.Namespace + "/" + c.Caller.Pod; !slices.Contains(callers, name) {

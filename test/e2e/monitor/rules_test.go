@@ -154,7 +154,7 @@ func TestSidecarAndProxylessCallsAreRecordedAlike(t *testing.T) {
 	for _, r := range callstats.Rejections {
 		flags := `response_flags="` + r.Name + `"}`
 		tests = append(tests, ruleTest{
-			Name: r.Reason,
+			Name: r.Name,
 			InputSeries: []series{
 				{`grpc_client_calls_total{` + caller + callee + `grpc_status="PERMISSION_DENIED",` + flags, "0+60x10"},
 				{`http_client_requests_total{` + caller + callee + `http_response_status_code="403",` + flags, "0+60x10"},

@@ -231,7 +231,7 @@ func TestOutcomesAreCountedByStatusAndReason(t *testing.T) {
 		{Status: "UNAVAILABLE", Reason: "no endpoint can be called", Minute: 1}, {Status: "OK", Minute: 50},
 		{Status: "CANCELLED", Reason: "the caller gave up", Minute: 1}, {Status: "NOT_FOUND", Minute: 20}, {Status: "INTERNAL", Total: 5}, {Status: "HTTP 204", Minute: 1},
 	}
-	const want = "6 UNAVAILABLE (3 connection failed, 1 no endpoint can be called), 1 CANCELLED (the caller gave up), 20 NOT_FOUND"
+	const want = "6 UNAVAILABLE (3 connection failed, 1 no healthy endpoint), 1 CANCELLED (canceled by client), 20 NOT_FOUND"
 	got, first := describeOutcomes(outcomes)
 	if got != want {
 		t.Errorf("%s, want %s", got, want)
@@ -270,7 +270,7 @@ func TestReasonOfTheMostFrequentFailureIsWhole(t *testing.T) {
 	a := startFakeAgent(t, map[string]any{"/calls": reports})
 	for args, want := range map[string]string{
 		"top --once --by method":         "  7 UNAVAILABLE (Service shop/cart has no ready endpoint)…\n",
-		"top --once --by method -o wide": "  7 UNAVAILABLE (Service shop/cart has no ready endpoint), 3 DEADLINE_EXCEEDED (deadline passed)\n",
+		"top --once --by method -o wide": "  7 UNAVAILABLE (Service shop/cart has no ready endpoint), 3 DEADLINE_EXCEEDED (deadline exceeded)\n",
 	} {
 		if out, _, err := a.run(t, strings.Fields(args)...); err != nil || !strings.Contains(out, want) {
 			t.Errorf("%s: %v\n%s", args, err, out)

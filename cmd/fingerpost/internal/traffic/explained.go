@@ -206,7 +206,7 @@ func (s *subject) summarizeFailures(reports []callstats.Report, failed []callsta
 	var statuses []string
 	count := format.Plural(len(failed), "call")
 	for i := range failed {
-		statuses = append(statuses, callstats.QualifiedStatus(failed[i].Status, failed[i].Reason))
+		statuses = append(statuses, callstats.QualifiedStatus(failed[i].Status, failed[i].Why()))
 	}
 	if len(failed) == callstats.MaxRecent {
 		count = "at least " + count
@@ -215,7 +215,7 @@ func (s *subject) summarizeFailures(reports []callstats.Report, failed []callsta
 		count = fmt.Sprintf("%d of %s", sum.Failed, format.Plural(int(sum.Minute), "call"))
 		for _, o := range sum.Outcomes {
 			if o.Minute > 0 && o.IsFailure() {
-				statuses = append(statuses, callstats.QualifiedStatus(o.Status, o.Reason))
+				statuses = append(statuses, callstats.QualifiedStatus(o.Status, o.Why()))
 			}
 		}
 	}

@@ -13,14 +13,14 @@ func TestViewsSeparateShedAndLimitedCalls(t *testing.T) {
 		Callee: callstats.Party{Namespace: "shop", Workload: "Deployment/cart"},
 		Outcomes: []callstats.Outcome{
 			{Status: "OK", Minute: 50},
-			{Status: "UNAVAILABLE", Reason: shed, Minute: 40},
-			{Status: "HTTP 429", Reason: limited, Minute: 9},
+			{Status: "UNAVAILABLE", ReasonCode: shed, Minute: 40},
+			{Status: "HTTP 429", ReasonCode: limited, Minute: 9},
 			{Status: "UNAVAILABLE", Minute: 1},
 		},
 	}
 	recovered := callstats.Row{
 		Callee:   callstats.Party{Namespace: "shop", Workload: "Deployment/stock"},
-		Outcomes: []callstats.Outcome{{Status: "HTTP 429", Minute: 5}, {Status: "UNAVAILABLE", Reason: shed, Total: 7}},
+		Outcomes: []callstats.Outcome{{Status: "HTTP 429", Minute: 5}, {Status: "UNAVAILABLE", ReasonCode: shed, Total: 7}},
 	}
 	reports := []callstats.Report{{Rows: []callstats.Row{cart, recovered}}}
 	expect := func(got, want string) {

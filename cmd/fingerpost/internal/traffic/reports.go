@@ -141,15 +141,15 @@ func describeOutcomes(outcomes []callstats.Outcome) (text string, first int) {
 			statuses = append(statuses, o.Status)
 		}
 		counts[o.Status] += o.Minute
-		if o.Reason != "" {
+		if o.Why().Code != "" {
 			reasons[o.Status] = append(reasons[o.Status], o)
 		}
 	}
 	for i, status := range statuses {
 		texts := make([]string, len(reasons[status]))
 		for j, o := range reasons[status] {
-			if texts[j] = o.Reason; o.Minute < counts[status] {
-				texts[j] = fmt.Sprintf("%d %s", o.Minute, o.Reason)
+			if texts[j] = o.Why().String(); o.Minute < counts[status] {
+				texts[j] = fmt.Sprintf("%d %s", o.Minute, o.Why())
 			}
 		}
 		text := fmt.Sprintf("%d %s", counts[status], status)

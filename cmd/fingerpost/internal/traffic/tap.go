@@ -295,6 +295,7 @@ func (f *follower) print(calls []callstats.Call) error {
 
 func (f *follower) printCall(c *callstats.Call) error {
 	if f.isJSON {
+		c.SetReason(c.Why()) // older agents send no code
 		return json.NewEncoder(f.out).Encode(c)
 	}
 	texts := []string{
@@ -330,12 +331,12 @@ func (f *follower) describeParty(p callstats.Party, dialed string) string {
 
 // describeReason returns why a call failed: the sidecar's reason, or else the status message.
 func describeReason(c *callstats.Call) string {
-	text := cmp.Or(c.Reason, c.Message)
+	text := cmp.Or(c.Why().String(), c.Message)
 	if c.IsRejected() && c.Message != "" {
 		text += ": " + c.Message
 	}
 	switch {
-	case !c.Failed() && c.Reason == "":
+	case !c.Failed() && c.Why().Code == "":
 		return ""
 	case c.Status == callstats.StatusDeadlineExceeded && c.Deadline > 0 && c.Seconds > 0.9*c.Deadline: // the caller's deadline, not a server's status
 		text = fmt.Sprintf("deadline of %s exceeded", callstats.FormatSeconds(c.Deadline))

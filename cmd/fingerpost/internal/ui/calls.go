@@ -68,14 +68,19 @@ type sum struct {
 	P95         float64 `json:"p95"`
 	P99         float64 `json:"p99"`
 	// Failures lists the outcomes of the last minute's failed calls, most frequent first.
-	Failures []callstats.Outcome `json:"failures"`
+	Failures []outcome `json:"failures"`
+}
+
+type outcome struct {
+	callstats.Outcome
+	ReasonText string `json:"reason_text"`
 }
 
 func newSum(s *callstats.Sum) sum {
-	failures := []callstats.Outcome{}
+	failures := []outcome{}
 	for _, o := range s.Outcomes {
 		if o.IsFailure() && o.Minute > 0 {
-			failures = append(failures, o)
+			failures = append(failures, outcome{o, o.Why().String()})
 		}
 	}
 	return sum{s.Minute, 60 * s.PerSecond, s.Failed, s.Total, s.TotalFailed, s.Latency.Quantile(0.5), s.Latency.Quantile(0.95), s.Latency.Quantile(0.99), failures}
@@ -162,7 +167,7 @@ func edges(last *snapshot) []edge {
 		e := byEnds[k]
 		e.sum = newSum(s)
 		if len(e.Failures) > 0 {
-			e.Last = &failure{Ago: max(0, now.Sub(s.LastFailure).Seconds()), Status: e.Failures[0].Status, Reason: e.Failures[0].Reason}
+			e.Last = &failure{Ago: max(0, now.Sub(s.LastFailure).Seconds()), Status: e.Failures[0].Status, Reason: e.Failures[0].ReasonText}
 		}
 	}
 	for _, c := range slices.Backward(last.failed) {
@@ -182,10 +187,10 @@ func edges(last *snapshot) []edge {
 
 // add merges an individual call into f. Calls must be added newest first. The text comes from the newest call with the
 // most frequent status or rejection, which keeps it stable between refreshes.
-func (f *failure) add(c *callstats.Call, frequent callstats.Outcome, now time.Time) {
+func (f *failure) add(c *callstats.Call, frequent outcome, now time.Time) {
 	f.Ago = min(f.Ago, max(0, now.Sub(c.End()).Seconds()))
-	if !f.isText && callstats.QualifiedStatus(c.Status, c.Reason) == callstats.QualifiedStatus(frequent.Status, frequent.Reason) {
-		f.Status, f.Reason, f.isText = c.Status, cmp.Or(c.Reason, c.Message), true
+	if !f.isText && callstats.QualifiedStatus(c.Status, c.Why()) == callstats.QualifiedStatus(frequent.Status, frequent.Why()) {
+		f.Status, f.Reason, f.isText = c.Status, cmp.Or(c.Why().String(), c.Message), true
 	}
 }
 
@@ -211,7 +216,8 @@ type details struct {
 
 type failedCall struct {
 	callstats.Call
-	Cause string `json:"cause"` // one line; empty if unknown
+	ReasonText string `json:"reason_text"`
+	Cause      string `json:"cause"` // one line; empty if unknown
 }
 
 type method struct {
@@ -263,7 +269,7 @@ func (s *Server) serveEdge(r *http.Request) (any, error) {
 	}
 	for _, c := range slices.Backward(calls) {
 		if len(d.Calls) < recentCalls && endsOfCall(&c) == wanted {
-			d.Calls = append(d.Calls, failedCall{c, c.Cause()})
+			d.Calls = append(d.Calls, failedCall{c, c.Why().String(), c.Cause()})
 		}
 	}
 	return d, nil

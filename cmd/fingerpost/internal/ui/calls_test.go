@@ -9,13 +9,13 @@ import (
 func TestEdgeDoesNotConfuseARejectionWithTheServersStatus(t *testing.T) {
 	const status = callstats.StatusUnavailable
 	for _, r := range callstats.Rejections {
-		for frequent, latest := range map[string]string{r.Reason: "", "": r.Reason} {
-			outcomes := []callstats.Outcome{{Status: status, Reason: frequent, Minute: 9}, {Status: status, Reason: latest, Minute: 1}}
+		for frequent, latest := range map[callstats.ReasonCode]callstats.ReasonCode{r.Reason: "", "": r.Reason} {
+			outcomes := []callstats.Outcome{{Status: status, ReasonCode: frequent, Minute: 9}, {Status: status, ReasonCode: latest, Minute: 1}}
 			got := edges(&snapshot{
 				reports: []callstats.Report{{Rows: []callstats.Row{{Outcomes: outcomes}}}},
-				failed:  []callstats.Call{{Status: status, Reason: frequent}, {Status: status, Reason: latest}},
+				failed:  []callstats.Call{{Status: status, ReasonCode: frequent}, {Status: status, ReasonCode: latest}},
 			})[0]
-			if len(got.Failures) != 2 || got.Last.Reason != frequent {
+			if len(got.Failures) != 2 || got.Last.Reason != outcomes[0].Why().String() {
 				t.Errorf("got %+v led by %q, want two failures led by %q", got.Failures, got.Last.Reason, frequent)
 			}
 		}

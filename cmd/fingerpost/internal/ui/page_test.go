@@ -53,7 +53,7 @@ func TestCausesComeBeforeWhatFollowsFromThem(t *testing.T) {
 	p.wait(loaded)
 	for i, want := range []string{
 		"checkout → payment ✕ 12 % failing just now: UNAVAILABLE: connection failed: connection refused",
-		"shipping → carrier ✕ 100 % failing just now: UNAVAILABLE: no endpoint can be called",
+		"shipping → carrier ✕ 100 % failing just now: UNAVAILABLE: no healthy endpoint",
 		"web → checkout ✕ 18 % failing caused by checkout → payment: UNAVAILABLE: payment is not available, try again later",
 		"mobile-api → checkout ✕ 16 % failing caused by checkout → payment: UNAVAILABLE: payment is not available, try again later",
 	} {
@@ -72,12 +72,12 @@ func TestAServiceWithoutPodsIsTheCauseOfAllDeadlines(t *testing.T) {
 	p := openTab(t, &agents{reports: []callstats.Report{{Rows: []callstats.Row{
 		late("web", "orders", "deadline passed", 600, 276),
 		late("orders", "payment", "deadline passed", 300, 280),
-		late("payment", "risk", callstats.NoEndpoint("shop/risk"), 290, 290),
+		late("payment", "risk", "Service shop/risk has no ready endpoint", 290, 290),
 	}}}}, ui.Options{})
 	p.wait(loaded)
 	want := "payment → risk ✕ 100 % failing just now: DEADLINE_EXCEEDED: Service shop/risk has no ready endpoint " +
-		"orders → payment ✕ 93 % failing caused by payment → risk: DEADLINE_EXCEEDED: deadline passed " +
-		"web → orders ✕ 46 % failing caused by payment → risk: DEADLINE_EXCEEDED: deadline passed"
+		"orders → payment ✕ 93 % failing caused by payment → risk: DEADLINE_EXCEEDED: deadline exceeded " +
+		"web → orders ✕ 46 % failing caused by payment → risk: DEADLINE_EXCEEDED: deadline exceeded"
 	if got := p.text("#problems"); got != want {
 		t.Errorf("the page says\n%s, want\n%s", got, want)
 	}

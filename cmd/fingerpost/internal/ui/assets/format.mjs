@@ -97,8 +97,8 @@ export const compareHealth = (a, b) => order.indexOf(a) - order.indexOf(b);
  */
 export const byHealth = (a, b) => compareHealth(health(a), health(b));
 
-/** @param {{status: string, reason?: string}} outcome */
-export const outcome = ({ status, reason }) => (reason ? `${status}: ${reason}` : status);
+/** @param {{status: string, reason_text: string}} outcome */
+export const outcome = ({ status, reason_text: reason }) => (reason ? `${status}: ${reason}` : status);
 
 /**
  * @param {number} n

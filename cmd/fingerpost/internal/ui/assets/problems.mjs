@@ -20,8 +20,8 @@ function causeOf(edge, failing) {
   const seen = new Set([edge]);
   let cause = edge;
   for (;;) {
-    const { reason } = cause.failures[0];
-    const isAnswered = !reason || reason === 'deadline passed'; // a server that waits for a dependency misses the deadline
+    const code = cause.failures[0].reason_code;
+    const isAnswered = !code || code === 'deadline_exceeded'; // a server that waits for a dependency misses the deadline
     const next = isAnswered && failing.filter((e) => e.from.id === cause.to.id && 2 * e.failed >= cause.failed).sort((a, b) => b.failed - a.failed)[0];
     if (!next) return { cause, steps: seen.size - 1 };
     if (seen.has(next)) return { cause: edge, steps: 0 }; // a cycle
@@ -136,7 +136,7 @@ export class Problems {
     const item = this.linkItem(keyOf(e), e);
     item.className = callHealth(e);
     const [, state, why] = item.children;
-    let text = outcome(e.last ?? e.failures[0]);
+    let text = outcome(e.last ? { status: e.last.status, reason_text: e.last.reason } : e.failures[0]);
     if (cause && cause !== e) text = `caused by ${nameOf(cause)}: ${text}`;
     else if (cause && e.last) text = `${ago(e.last.ago)}: ${text}`;
     setText(state, cause ? `✕ ${failures(e)} failing` : `recovering: no failures for ${Math.round(e.last?.ago ?? 0)}s`);

@@ -2,7 +2,8 @@
 
 export interface Outcome {
   status: string;
-  reason?: string;
+  reason_code?: string;
+  reason_text: string;
   minute: number;
 }
 
@@ -89,7 +90,7 @@ export interface Call {
   method: string;
   status: string;
   message?: string;
-  reason?: string;
+  reason_text: string;
   cause: string;
   attempts?: number;
   seconds: number;
