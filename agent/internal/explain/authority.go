@@ -42,7 +42,7 @@ func (c *call) explainAuthority(d *unknown.Decision) {
 	to := c.resolve(c.namespace, cmp.Or(c.dialed, c.Authority), service)
 	// setUnknown records that the call is routed to unknown.sock.
 	setUnknown := func(detail phrase, fix advice) {
-		c.add("cluster", "none: the call is routed to unknown.sock")
+		c.add(aboutCluster, "none: the call is routed to unknown.sock")
 		c.set(newResult(d.Status, problem{relayed(d.Status.Message()) + detail, fix}))
 		c.correctForEarlierCluster()
 	}
@@ -63,7 +63,7 @@ func (c *call) explainAuthority(d *unknown.Decision) {
 	target := c.addTarget(resolutionName(&to), to.Service, service, to.Members)
 	switch {
 	case to.Refused && isShared:
-		c.add("cluster", "%s", clusterName(c.Cluster))
+		c.add(aboutCluster, "%s", clusterName(c.Cluster))
 		c.set(result{codeUnimplemented, "", problem{
 			"unknown service " + plain(service) + ": " + abbreviate(target.absent, 2),
 			callOtherService,
@@ -91,7 +91,7 @@ func (c *call) explainAuthority(d *unknown.Decision) {
 	case to.Rest:
 		c.Cluster = c.name.Rest
 	}
-	c.add("cluster", "%s", clusterName(c.Cluster))
+	c.add(aboutCluster, "%s", clusterName(c.Cluster))
 	needs := []xds.ID{{Type: xds.Cluster, Name: c.Cluster}, {Type: xds.Endpoint, Name: c.Cluster}}
 	if c.proxyless {
 		needs = append([]xds.ID{{Type: xds.Listener, Name: c.Authority}}, needs...)
@@ -105,7 +105,7 @@ func (c *call) explainAuthority(d *unknown.Decision) {
 
 // setService records the Service or pod that the authority resolves to.
 func (c *call) setService(to *resources.Resolution) {
-	c.add("names", "%s, resolved from namespace %s", resolutionName(to), namespaceName(c.namespace))
+	c.add(aboutNames, "%s, resolved from namespace %s", resolutionName(to), namespaceName(c.namespace))
 	if to.Service != (nodecache.Name{}) {
 		c.service = to.Service
 	}
@@ -288,7 +288,7 @@ func (c *call) passesSidecar() (connection, bool) {
 	if conn.isTunneled {
 		how = "are tunneled over mTLS"
 	}
-	c.add("redirect", "calls that dial %s %s: %s", relayed(c.Authority), how, conn.cause).as(info)
+	c.add(aboutRedirect, "calls that dial %s %s: %s", relayed(c.Authority), how, conn.cause).as(info)
 	if !callsSidecar {
 		c.condition = problem{
 			phrasef("only if the application calls 127.0.0.1:%d explicitly, because %s; ", c.EgressPort, conn.cause),
@@ -378,7 +378,7 @@ func (c *call) explainDirect(conn *connection) {
 	if conn.isTunneled {
 		c.tls = c.Publisher.TLSCallers()[c.From]
 	}
-	c.add("redirect", "%s: %s", bypass, conn.cause)
+	c.add(aboutRedirect, "%s: %s", bypass, conn.cause)
 	if !conn.isUnresolved { // otherwise, the result already includes the reason
 		bypass += ": " + conn.cause
 	}
@@ -410,7 +410,7 @@ func (c *call) explainDirect(conn *connection) {
 		return
 	}
 	if len(c.Directory.RoutesOf(to.Service)) > 0 {
-		c.add("routes", "Gateway API routes do not apply to this call")
+		c.add(aboutRoutes, "Gateway API routes do not apply to this call")
 	}
 	c.setService(to)
 	target := c.addTarget(resolutionName(to), to.Service, c.name.Service, to.Members)

@@ -22,7 +22,7 @@ func (c *call) authorize(r *kube.Record, port uint16, isEncrypted bool) result {
 		return result{}
 	}
 	add := func(format string, args ...any) *shortForm {
-		return c.addOnce("authorization", phrasef(format, args...))
+		return c.addOnce(aboutAuthorization, phrasef(format, args...))
 	}
 	rules, _ := c.Store.Policies().For(&r.Pod)
 	active, _ := rules.Active()
@@ -106,7 +106,7 @@ func (e *Explainer) addTunnelRules(out *Explanation, r *kube.Record) {
 		if otherwise == authz.ShadowRefused {
 			others = "allowed in shadow mode only"
 		}
-		out.add("authorization", "tunnels to port %d: allowed by %s; others are %s",
+		out.add(aboutAuthorization, "tunnels to port %d: allowed by %s; others are %s",
 			port.Port, cmp.Or(abbreviate(names, 3), "no rule"), others)
 	}
 }

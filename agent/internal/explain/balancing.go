@@ -18,16 +18,16 @@ func (c *call) addBalancing(to *target, p *nodecache.Policy) {
 	defer c.addShedding(to, p)
 	if c.isDirect {
 		if len(to.endpoints) > 1 {
-			c.add("balancer", "none: all calls on a connection go to the same endpoint")
+			c.add(aboutBalancer, "none: all calls on a connection go to the same endpoint")
 		}
 		return
 	}
 	c.addIgnoredAnnotations(to)
-	c.add("locality", "%s", plain(c.Compiler.DescribeSpread(to.endpoints)))
+	c.add(aboutLocality, "%s", plain(c.Compiler.DescribeSpread(to.endpoints)))
 	if len(to.endpoints) < 2 {
 		return
 	}
-	c.add("balancer", "%s", describeBalancer(p, c.proxyless))
+	c.add(aboutBalancer, "%s", describeBalancer(p, c.proxyless))
 	if p.IsAdaptive() {
 		c.addWeights(to)
 	}
@@ -81,7 +81,7 @@ func (c *call) addHedging(authority string, choice *resources.Choice) {
 	}
 	call := resources.Call{Namespace: c.namespace, Authority: authority, Path: c.Path}
 	if delay := c.Compiler.HedgeDelay(call, choice); delay > 0 {
-		c.add("hedging", "a second attempt starts after %s (%s); UNAVAILABLE and resets are retried",
+		c.add(aboutHedging, "a second attempt starts after %s (%s); UNAVAILABLE and resets are retried",
 			delay, plain(annotations.HedgeDelay))
 	}
 }
@@ -107,7 +107,7 @@ func (c *call) addWeights(to *target) {
 		addr, _ := netip.ParseAddrPort(ep.Address)
 		switch p, found := c.weights[addr.Addr().String()]; {
 		case p.Demotion != nil:
-			c.add("demoted", "%s: %s", endpointName(&ep), plain(p.Demotion.Describe()))
+			c.add(aboutDemoted, "%s: %s", endpointName(&ep), plain(p.Demotion.Describe()))
 			to.demoted = append(to.demoted, phrasef("%s (%s)", endpointName(&ep), plain(p.Weight.Reason)))
 		case found:
 			others = append(others, weighted{endpointName(&ep), p.Weight})
@@ -115,7 +115,7 @@ func (c *call) addWeights(to *target) {
 	}
 	slices.SortStableFunc(others, func(a, b weighted) int { return a.Compare(b.Weight) })
 	for _, w := range others[:min(len(others), maxWeights)] {
-		c.add("weight", "%s: %s", w.name, plain(w.Describe())).warnIf(w.IsImpaired())
+		c.add(aboutWeight, "%s: %s", w.name, plain(w.Describe())).warnIf(w.IsImpaired())
 	}
 	if len(others) > maxWeights {
 		var impaired []phrase
@@ -125,7 +125,7 @@ func (c *call) addWeights(to *target) {
 			}
 		}
 		// If a pod is in another namespace, redaction has cut off the explanation at its endpoint.
-		c.add("weight", "for the other pods, see fingerpost top --by pod").
+		c.add(aboutWeight, "for the other pods, see fingerpost top --by pod").
 			warnIf(len(impaired) > 0).shorten(abbreviate(impaired, 2))
 	}
 }

@@ -29,10 +29,10 @@ func (e *Explainer) bypassing(pod string) (groups []Bypassing) {
 // addBypassing adds a pod's bypassing connections, and its earlier fallbacks.
 func (e *Explainer) addBypassing(out *Explanation, pod string) {
 	for _, b := range e.bypassing(pod) {
-		out.add("bypass", "%s; found at %s; %s", relayed(b.String()), age(b.Since), plain(b.Fix))
+		out.add(aboutBypass, "%s; found at %s; %s", relayed(b.String()), age(b.Since), plain(b.Fix))
 	}
 	for _, note := range e.Fallbacks(pod).Notes() {
-		out.add("fallback", "%s", plain(note))
+		out.add(aboutFallback, "%s", plain(note))
 	}
 }
 

@@ -187,7 +187,7 @@ func (c *call) explain(form url.Values) {
 		c.addHedging(authority, &choice)
 	} else {
 		c.Cluster = c.name.Cluster
-		c.add("rule", "route %q of virtual host %q: %s", plain(c.name.Route), plain(c.name.VirtualHost), plain(c.name.Why))
+		c.add(aboutRule, "route %q of virtual host %q: %s", plain(c.name.Route), plain(c.name.VirtualHost), plain(c.name.Why))
 		c.explainByName(authority)
 		if c.proxyless {
 			c.correctForProxyless()
@@ -284,7 +284,7 @@ func (c *call) explainByName(authority string) {
 	service := c.name.Service
 	switch {
 	case service == "" && (c.name.Cluster == "" || c.proxyless):
-		c.add("cluster", "none: the path is not /package.Service/Method")
+		c.add(aboutCluster, "none: the path is not /package.Service/Method")
 		c.set(newResult(d.Status, problem{
 			relayed(d.Status.Message()),
 			do("use a path of the form /package.Service/Method"),
@@ -294,12 +294,12 @@ func (c *call) explainByName(authority string) {
 		c.explainAuthority(&d)
 		return
 	case d.Reflection:
-		c.add("cluster", "none: the agent responds itself, using the descriptors of the services visible to %s",
+		c.add(aboutCluster, "none: the agent responds itself, using the descriptors of the services visible to %s",
 			namespaceName(c.namespace))
 		c.set(result{codeOK, "", problem{"the agent serves server reflection", doNothing}})
 		return
 	case nodecache.IsInfrastructure(service):
-		c.add("cluster", "none: %s is an infrastructure service, common to all servers", plain(service))
+		c.add(aboutCluster, "none: %s is an infrastructure service, common to all servers", plain(service))
 		c.set(newResult(d.Status, problem{
 			plain(service) + " is an infrastructure service, which is never routed by service name",
 			do("dial the pod directly"),
@@ -322,7 +322,7 @@ func (c *call) explainByName(authority string) {
 
 // explainNotReady explains a call that the agent cannot route yet because it is still starting.
 func (c *call) explainNotReady(s *status.Status) {
-	c.add("cluster", "%s", clusterName(c.Cluster))
+	c.add(aboutCluster, "%s", clusterName(c.Cluster))
 	p := problem{"the agent is still syncing after startup", do("retry in a few seconds")}
 	if reason := c.NotReady(); reason != "" {
 		p = problem{
@@ -333,18 +333,18 @@ func (c *call) explainNotReady(s *status.Status) {
 			p.advice = do("restore the agent's access to its source; see fingerpost status")
 		}
 	}
-	c.add("ready", "%s", p.cause)
+	c.add(aboutReady, "%s", p.cause)
 	c.set(newResult(s, p))
 	c.correctForEarlierCluster()
 }
 
 // explainNoProvider explains a call to a gRPC service that no known workload serves.
 func (c *call) explainNoProvider(d *unknown.Decision) {
-	c.add("cluster", "none: no known workload serves %s to namespace %s", plain(c.name.Service), namespaceName(c.namespace))
+	c.add(aboutCluster, "none: no known workload serves %s to namespace %s", plain(c.name.Service), namespaceName(c.namespace))
 	var causes []phrase
 	problems := c.explainUnknown(c.namespace, c.name.Service)
 	for _, p := range problems {
-		c.addAside("because", p.cause)
+		c.addAside(aboutBecause, p.cause)
 		causes = append(causes, p.cause)
 	}
 	p := problem{relayed(d.Status.Message()), do("fix the cause, then run fingerpost diagnostics rediscover")}
@@ -368,7 +368,7 @@ func (c *call) explainNoProvider(d *unknown.Decision) {
 // removes a resource that a reconnecting client holds while that resource might still exist.
 func (c *call) correctForEarlierCluster() {
 	if h := c.holding(xds.ID{Type: xds.Cluster, Name: c.Cluster}); h.Earlier {
-		c.add(xds.Cluster.String(), "cluster of %s: %s", clusterName(c.Cluster), describeHolding(&h)).as(detail)
+		c.add(topic{label: xds.Cluster.String()}, "cluster of %s: %s", clusterName(c.Cluster), describeHolding(&h)).as(detail)
 		c.set(result{codeOK, "", problem{"the client keeps using its last cluster and endpoints; " + c.Cause, c.Do}})
 	}
 }
@@ -377,19 +377,19 @@ func (c *call) correctForEarlierCluster() {
 // gets if the client is missing a resource.
 func (c *call) explainProvider(d *resources.ServiceDetails, s *status.Status) {
 	if of := d.Provider[0].Workload.Namespace; of == c.namespace {
-		c.add("cluster", "%s: in the caller's namespace", clusterName(c.Cluster))
+		c.add(aboutCluster, "%s: in the caller's namespace", clusterName(c.Cluster))
 	} else {
-		c.add("cluster", "%s: exported by namespace %s, and %s has no provider of its own",
+		c.add(aboutCluster, "%s: exported by namespace %s, and %s has no provider of its own",
 			clusterName(c.Cluster), namespaceName(of), namespaceName(c.namespace))
 	}
 	for i, w := range d.Order {
-		c.add("order", "%d: %s", i+1, plain(w))
+		c.add(aboutOrder, "%d: %s", i+1, plain(w))
 	}
 	for _, o := range d.Provider {
-		c.add("provider", "%s, %s", ownerName(o), c.describeCollect(o))
+		c.add(aboutProvider, "%s, %s", ownerName(o), c.describeCollect(o))
 	}
 	for _, o := range d.Rivals {
-		c.add("conflicting", "%s with %s, which receives no calls routed by service name",
+		c.add(aboutConflicting, "%s with %s, which receives no calls routed by service name",
 			ownerName(o), plural(len(o.Pods), "pod"))
 	}
 	to := c.addProvider(d)
@@ -404,7 +404,7 @@ func (c *call) explainProvider(d *resources.ServiceDetails, s *status.Status) {
 func (c *call) finish() {
 	if src := c.Source.Status(); src.Synced && src.Error != "" {
 		c.Cause += phrasef("; based on data that is %ds out of date: %s", int(src.StaleSeconds), quoted(src.Error))
-		c.add("source", "stale since %s: %s", age(src.Since), quoted(src.Error))
+		c.add(aboutSource, "stale since %s: %s", age(src.Since), quoted(src.Error))
 	}
 	c.addTargetFailures()
 	c.Cluster = resources.ClusterLabel(c.Cluster)
@@ -423,7 +423,7 @@ func (c *Call) conclude() {
 	if c.Code == codeOK && c.Failing != "" {
 		code += " according to the configuration, but failures were found"
 	}
-	c.add("code", "%s", joinReason(code, c.Message))
+	c.add(aboutCode, "%s", joinReason(code, c.Message))
 	c.addAdvice(c.Do)
 	c.addDecisions(c.Decisions)
 }

@@ -46,22 +46,22 @@ func (c *call) findClients() {
 // addCaller adds the caller's identity and how it was established.
 func (c *call) addCaller() {
 	if c.From == "" {
-		c.add("caller", "no pod specified with --from; resolving names in namespace %s", namespaceName(c.namespace))
+		c.add(aboutCaller, "no pod specified with --from; resolving names in namespace %s", namespaceName(c.namespace))
 		return
 	}
 	if len(c.clients) == 0 {
-		c.add("identity", "%s, as specified; no client with this ID is connected", qualified(c.From))
+		c.add(aboutIdentity, "%s, as specified; no client with this ID is connected", qualified(c.From))
 	} else if id := c.clients[0].Identity; id.Pod != "" {
-		c.add("identity", "%s",
+		c.add(aboutIdentity, "%s",
 			joinReason(phrasef("%s, authenticated by %s", qualified(id.Pod), plain(id.Method)), relayed(id.Reason)))
 	} else {
-		c.add("identity", "%s, claimed by node.id (not authenticated: %s)", qualified(c.From), relayed(id.Reason))
+		c.add(aboutIdentity, "%s, claimed by node.id (not authenticated: %s)", qualified(c.From), relayed(id.Reason))
 	}
 	if c.caller == nil {
-		c.add("caller", "pod %s not found", qualified(c.From)).warnIf(len(c.clients) == 0).
+		c.add(aboutCaller, "pod %s not found", qualified(c.From)).warnIf(len(c.clients) == 0).
 			suggest("check the value of --from")
 	} else {
-		c.add("caller", "%s on node %q",
+		c.add(aboutCaller, "%s on node %q",
 			joinReason(plain(c.caller.State.String()), plain(c.caller.Reason)), plain(c.caller.Node))
 	}
 	for _, client := range c.clients {
@@ -74,9 +74,9 @@ func (c *call) addCaller() {
 			protocol += ", proxyless gRPC"
 		}
 		for _, w := range client.Warnings {
-			c.add("warning", "%s", relayed(w))
+			c.add(aboutWarning, "%s", relayed(w))
 		}
-		c.add("client", "%s",
+		c.add(aboutClient, "%s",
 			joinReason(phrasef("connected since %s, %s", age(client.Connected), protocol), relayed(client.State))).
 			warnIf(client.State != "")
 	}
@@ -172,13 +172,13 @@ func (c *call) findMissing(needs ...xds.ID) (missing problem) {
 			name = plain(id.Name)
 		}
 		what := phrasef("%s of %s", noun, name)
-		c.add(id.Type.String(), "%s: %s", what, describeHolding(&h)).as(detail) // the result has any problem
+		c.add(topic{label: id.Type.String()}, "%s: %s", what, describeHolding(&h)).as(detail) // the result has any problem
 		var p problem
 		switch {
 		case h.State == ads.Acked:
 		case c.mode.OnDemand() && id.Type != xds.Route && (h.State == ads.Missing || h.State == ads.Unasked):
 			if id.Type == xds.Cluster && (c.mode == resources.OnDemand || resources.IsRouteBackend(id.Name)) {
-				c.add("on-demand", "the first call requests the %s", what)
+				c.add(aboutOnDemand, "the first call requests the %s", what)
 			} else if id.Type == xds.Cluster {
 				p = problem{
 					phrasef("the sidecar has reached its limit of requests for unknown names; the first call fails and triggers the agent to send the %s",

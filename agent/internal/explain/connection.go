@@ -29,16 +29,16 @@ func (c *call) tracePaths(conn *connection, addresses []netip.AddrPort) {
 		case redirection.Proxied:
 			first = cmp.Or(first, number)
 			cluster, _ := c.redirectedCluster(number)
-			c.add("redirect", "connections to %s are redirected to the sidecar via %s: cluster %s",
+			c.add(aboutRedirect, "connections to %s are redirected to the sidecar via %s: cluster %s",
 				addr, number, clusterName(cluster))
 			if c.Redirection.Refuses(addr) {
-				c.add("redirect", "the kernel refuses new connections to %s until it has a ready endpoint", addr)
+				c.add(aboutRedirect, "the kernel refuses new connections to %s until it has a ready endpoint", addr)
 			}
 			if why := c.explainProxiedPod(addr); why != "" {
-				c.add("redirect", "the sidecar parses connections to %s as HTTP instead of tunneling them: %s", addr, why)
+				c.add(aboutRedirect, "the sidecar parses connections to %s as HTTP instead of tunneling them: %s", addr, why)
 			}
 		case redirection.Tunneled:
-			c.add("redirect", "connections to %s are tunneled via %s", addr, number)
+			c.add(aboutRedirect, "connections to %s are tunneled via %s", addr, number)
 			conn.isTunneled = true
 			conn.problem = problem{
 				"the sidecars do not parse it, so it has no per-method metrics, retries or per-call load balancing",
@@ -178,7 +178,7 @@ func (c *call) skipUntunneled(all []resources.EndpointView) []resources.Endpoint
 			why = relayed(tlsstatus.PortObstacle(pod, to.Port()).Cause)
 		}
 		if why != "" {
-			c.add("tls", "skipping %s: %s", relayed(ep.Address), why).as(warning)
+			c.add(aboutTLS, "skipping %s: %s", relayed(ep.Address), why).as(warning)
 		}
 		return why != ""
 	})
@@ -242,17 +242,17 @@ func (e *Explainer) addConnectionPaths(out *Explanation, r *kube.Record) {
 		return
 	}
 	if r.State == nodecache.Absent {
-		out.add("by address", "connections to %s go to this pod, ready or not", r.Addr)
+		out.add(aboutByAddress, "connections to %s go to this pod, ready or not", r.Addr)
 	}
 	if len(r.ExcludedPorts) > 0 {
-		out.add("excluded", "connections to port %s are never redirected", joinPorts(r.ExcludedPorts))
+		out.add(aboutExcluded, "connections to port %s are never redirected", joinPorts(r.ExcludedPorts))
 	}
 	if ports := slices.DeleteFunc(pod.InboundPorts(), func(port uint16) bool { return !pod.RefusesTunnels(port) }); len(ports) > 0 {
-		out.add("tunnels", "refused on port %s because of the annotation "+annotations.IdentityPorts+
+		out.add(aboutTunnels, "refused on port %s because of the annotation "+annotations.IdentityPorts+
 			"; see fingerpost tls status", joinPorts(ports)).as(info)
 	}
 	if ports := resources.LimitedPorts(e.Directory, pod.UID); len(ports) > 0 {
-		out.add("tunnels", "refused on port %s because of the annotation "+annotations.RateLimits, joinPorts(ports)).
+		out.add(aboutTunnels, "refused on port %s because of the annotation "+annotations.RateLimits, joinPorts(ports)).
 			as(info)
 	}
 	ports := tlsstatus.TunnelPorts(e.Directory, pod)
@@ -260,14 +260,14 @@ func (e *Explainer) addConnectionPaths(out *Explanation, r *kube.Record) {
 		return
 	}
 	if o := tlsstatus.PortObstacle(pod, ports[0]); o.Cause != "" {
-		out.add("tunnels", "none: %s; %s", relayed(o.Cause), plain(o.Fix)).as(warning)
+		out.add(aboutTunnels, "none: %s; %s", relayed(o.Cause), plain(o.Fix)).as(warning)
 		return
 	}
 	text := "accepted on port " + joinPorts(ports)
 	if rules, _ := e.Store.Policies().For(pod.Pod); rules.HasMethodRules() {
 		text += "; gRPC is not tunneled, because a policy has rules for methods"
 	}
-	out.add("tunnels", "%s", text)
+	out.add(aboutTunnels, "%s", text)
 }
 
 func joinPorts(ports []uint16) phrase {

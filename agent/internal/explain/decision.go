@@ -38,6 +38,6 @@ func (e *Explainer) recentDecisions(keep func(*journal.Entry) bool) []decision {
 // addDecisions appends decisions, labeled with their timestamps.
 func (e *Explanation) addDecisions(all []decision) {
 	for _, d := range all {
-		e.add(d.At.Format("2006-01-02T15:04:05.000Z"), "%s", d.says).as(detail)
+		e.add(topic{label: d.At.Format("2006-01-02T15:04:05.000Z")}, "%s", d.says).as(detail)
 	}
 }

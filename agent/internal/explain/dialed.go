@@ -95,11 +95,11 @@ func (d *dialedPorts) unmarked(id string) (ports []UnmarkedPort, whyUnknown stri
 func (e *Explainer) addUnmarked(out *Explanation, id string) {
 	ports, whyUnknown := e.newDialedPorts().unmarked(id)
 	for _, p := range ports {
-		out.add("unmarked", "the pod connects to %s; if that serves gRPC, mark it: %s",
+		out.add(aboutUnmarked, "the pod connects to %s; if that serves gRPC, mark it: %s",
 			about(p.Namespace, p.String()), plain(p.Command)).suggest("mark the ports that serve gRPC")
 	}
 	if whyUnknown != "" {
-		out.add("unmarked", "cannot list all unmarked ports that the pod connects to: %s", relayed(whyUnknown)).as(info)
+		out.add(aboutUnmarked, "cannot list all unmarked ports that the pod connects to: %s", relayed(whyUnknown)).as(info)
 	}
 }
 
@@ -126,7 +126,7 @@ func (c *call) adviseMarking(conn *connection, r *result) {
 		case r.code == codeOK:
 			r.advice = adviseOnUnmarked(p)
 		default:
-			c.add("unmarked", "%s", adviseOnUnmarked(p))
+			c.add(aboutUnmarked, "%s", adviseOnUnmarked(p))
 		}
 		return
 	}

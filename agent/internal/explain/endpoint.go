@@ -112,23 +112,23 @@ func (c *call) addEncryption(all []resources.EndpointView) []resources.EndpointV
 		}
 	}
 	if len(encrypted) > 0 {
-		c.add("tls", "mTLS to %d of %s; the caller verifies each pod's identity",
+		c.add(aboutTLS, "mTLS to %d of %s; the caller verifies each pod's identity",
 			len(encrypted), plural(len(all), "endpoint"))
 	}
 	switch {
 	case len(unused) > 0 && c.tls == "":
-		c.add("tls", "plaintext: the call does not go through a sidecar with mTLS").as(warning)
+		c.add(aboutTLS, "plaintext: the call does not go through a sidecar with mTLS").as(warning)
 	case len(unused) > 0:
-		c.add("tls", "plaintext to %s: a certificate may be missing; see fingerpost tls status", abbreviate(unused, 3)).
+		c.add(aboutTLS, "plaintext to %s: a certificate may be missing; see fingerpost tls status", abbreviate(unused, 3)).
 			as(warning)
 	}
 	switch {
 	case len(without) > 0 && c.tls == resources.StrictCaller && !c.isDirect:
-		c.add("tls", "skipping %s: mTLS is not enabled there, and the caller is in strict mode", abbreviate(without, 3)).
+		c.add(aboutTLS, "skipping %s: mTLS is not enabled there, and the caller is in strict mode", abbreviate(without, 3)).
 			as(warning)
 		return encrypted
 	case len(without) > 0 && c.tls != "":
-		c.add("tls", "plaintext to %s: mTLS is not enabled there", abbreviate(without, 3)).as(warning)
+		c.add(aboutTLS, "plaintext to %s: mTLS is not enabled there", abbreviate(without, 3)).as(warning)
 	}
 	return all
 }
@@ -232,10 +232,10 @@ func (e *Explainer) addPath(out *Explanation, prefix phrase, to netip.AddrPort, 
 	if !to.Addr().IsValid() {
 		return
 	}
-	out.add("path", "%s%s", prefix, relayed(e.Paths.Describe(to.Addr(), node)))
+	out.add(aboutPath, "%s%s", prefix, relayed(e.Paths.Describe(to.Addr(), node)))
 	for _, s := range e.Paths.Observer().At(to.Addr()) {
 		if to.Port() == 0 || to.Port() == s.Destination.Port() {
-			out.add("observed", "%s%s", prefix, describeConnections(&s)).
+			out.add(aboutObserved, "%s%s", prefix, describeConnections(&s)).
 				warnIf(s.End != "" && s.End != observe.OK && time.Since(s.Last) < maxFailureAge)
 		}
 	}
@@ -407,5 +407,5 @@ func (e *Explainer) addLost(out *Explanation, nodes []string) {
 	default:
 		out.Verdict += "; calls skip " + describeLost(lost)
 	}
-	out.add("do", "%s", states.explainLost(lost[0]).advice)
+	out.add(aboutAdvice, "%s", states.explainLost(lost[0]).advice)
 }

@@ -47,9 +47,9 @@ type (
 	}
 )
 
-// add appends a fact unless its text is empty. The label what is never redacted. The result is valid until the next
+// add appends a fact unless its text is empty. The label is never redacted. The result is valid until the next
 // fact is added.
-func (e *Explanation) add(what, format string, args ...any) *shortForm {
+func (e *Explanation) add(what topic, format string, args ...any) *shortForm {
 	says := phrasef(format, args...)
 	if says == "" {
 		return &shortForm{}
@@ -58,23 +58,23 @@ func (e *Explanation) add(what, format string, args ...any) *shortForm {
 	return &e.Facts[len(e.Facts)-1].short
 }
 
-func newFact(what string, says phrase) taggedFact {
+func newFact(what topic, says phrase) taggedFact {
 	return taggedFact{
-		Fact:  Fact{what, says.String()},
+		Fact:  Fact{what.label, says.String()},
 		says:  says,
-		short: shortForm{level: defaultLevels[what], what: what, says: says},
+		short: shortForm{level: what.level, topic: what, says: says},
 	}
 }
 
-// addIn is like add, for a fact that is labeled with its namespace. what is its label in the short form.
-func (e *Explanation) addIn(namespace, what, format string, args ...any) *shortForm {
+// addIn is like add, for a fact that is labeled with its namespace. what is its topic in the short form.
+func (e *Explanation) addIn(namespace string, what topic, format string, args ...any) *shortForm {
 	says := phrasef(format, args...).tagged(tagNamespace, namespace)
-	return e.add(namespace, "%s", says).under(what).as(defaultLevels[what])
+	return e.add(topic{label: namespace}, "%s", says).under(what).as(what.level)
 }
 
 // addOnce appends a fact unless it is already present.
-func (e *Explanation) addOnce(what string, says phrase) *shortForm {
-	fact := Fact{what, says.String()}
+func (e *Explanation) addOnce(what topic, says phrase) *shortForm {
+	fact := Fact{what.label, says.String()}
 	if slices.ContainsFunc(e.Facts, func(f taggedFact) bool { return f.Fact == fact }) {
 		return &shortForm{}
 	}
@@ -82,7 +82,7 @@ func (e *Explanation) addOnce(what string, says phrase) *shortForm {
 }
 
 // addAside appends a fact that is not a step of a call's route.
-func (e *Explanation) addAside(what string, says phrase) {
+func (e *Explanation) addAside(what topic, says phrase) {
 	f := newFact(what, says)
 	f.isAside = true
 	e.Facts = append(e.Facts, f)

@@ -132,7 +132,7 @@ func TestCallVerdictLeadsWithFailures(t *testing.T) {
 				name:           resources.NameRoute{Service: "shop.v1.Cart", Method: "Get"},
 				partialFailure: test.partial,
 			}
-			c.add("names", "Service %s", nodecache.Name{Namespace: "bank", Name: "pay"})
+			c.add(aboutNames, "Service %s", nodecache.Name{Namespace: "bank", Name: "pay"})
 			c.addReportedAt(netip.MustParseAddrPort(endpoint))
 			c.addReported(0)
 			c.addTargetFailures()

@@ -37,8 +37,8 @@ func TestHighlightsKeepEveryProblem(t *testing.T) {
 			c.proxyless = true
 			c.addShedding(&target{}, &nodecache.Policy{LoadShedding: true})
 		}, "has no effect", "correct or remove"},
-		{"fallback", func(c *call, _ *callstats.Pool) { c.add("fallback", "3 calls") }, "3 calls", "fingerpost status"},
-		{"unclassified fact", func(c *call, _ *callstats.Pool) { c.add("new", "text") }, "text", ""},
+		{"fallback", func(c *call, _ *callstats.Pool) { c.add(aboutFallback, "3 calls") }, "3 calls", "fingerpost status"},
+		{"unclassified fact", func(c *call, _ *callstats.Pool) { c.add(topic{label: "new"}, "text") }, "text", ""},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			pool, to := callstats.Pool{Namespace: "shop"}, &target{}

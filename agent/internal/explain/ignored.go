@@ -16,14 +16,14 @@ import (
 // addIgnoredOfRoute adds the labels and annotations of a route that have no effect.
 func (e *Explanation) addIgnoredOfRoute(r *nodecache.Route) {
 	if r.Ignored != "" {
-		e.addOnce("note", phrasef("%s %s: %s", r.Kind, r.Key(), about(r.Namespace, r.Ignored)))
+		e.addOnce(aboutNote, phrasef("%s %s: %s", r.Kind, r.Key(), about(r.Namespace, r.Ignored)))
 	}
 }
 
 // addIgnored adds the labels and annotations of a revision's pods that have no effect.
 func (e *Explanation) addIgnored(o *nodecache.Owner) {
 	for _, note := range slices.Concat(each(o.Ignored, relayed), overriddenPolicies(o), unknownMethods(o)) {
-		e.addOnce("note", ownerName(o)+": "+note)
+		e.addOnce(aboutNote, ownerName(o)+": "+note)
 	}
 }
 

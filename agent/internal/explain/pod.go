@@ -30,23 +30,23 @@ func (e *Explainer) Pod(ctx context.Context, id string) (*Explanation, error) {
 	state, published := e.podState(r)
 	switch {
 	case published:
-		out.add("state", "%s", state)
-		out.add("ready", "no, but it receives calls because all its Services set publishNotReadyAddresses")
+		out.add(aboutState, "%s", state)
+		out.add(aboutReady, "no, but it receives calls because all its Services set publishNotReadyAddresses")
 	case state == nodecache.Absent:
-		out.add("state", "%s: %s", state, problem.cause)
+		out.add(aboutState, "%s: %s", state, problem.cause)
 	default:
-		out.add("state", "%s", joinReason(plain(state.String()), plain(r.Reason)))
+		out.add(aboutState, "%s", joinReason(plain(state.String()), plain(r.Reason)))
 	}
 	address := phrase("none")
 	if r.Addr.IsValid() {
 		address = phrasef("%s", r.Addr)
 	}
-	out.add("address", "%s on node %q", address, plain(r.Node))
+	out.add(aboutAddress, "%s on node %q", address, plain(r.Node))
 	e.addConnectionPaths(out, r)
-	out.add("node", "%s", q.nodes.describe(r.Node))
+	out.add(aboutNode, "%s", q.nodes.describe(r.Node))
 	e.addPath(out, "", netip.AddrPortFrom(r.Addr, 0), r.Node)
 	e.addReportedPod(out, r)
-	out.add("owner", "%s (%s), in workload %s",
+	out.add(aboutOwner, "%s (%s), in workload %s",
 		plain(r.OwnerName), about(r.Namespace, r.Owner.String()),
 		plain(format.Manager(r.Common).String()))
 	pod, ok := e.Directory.PodView(r.UID)
@@ -54,31 +54,31 @@ func (e *Explainer) Pod(ctx context.Context, id string) (*Explanation, error) {
 		pod = nodecache.PodView{Pod: &r.Pod}
 	}
 	for _, p := range pod.GRPCPorts() {
-		out.add("marked", "port %d by %s", p.Port, relayed(p.Why))
+		out.add(aboutMarked, "port %d by %s", p.Port, relayed(p.Why))
 	}
 	for _, port := range pod.TentativePorts() {
-		out.add("tentative", "port %d has grpc in its name, and counts as gRPC once it responds to a query", port)
+		out.add(aboutTentative, "port %d has grpc in its name, and counts as gRPC once it responds to a query", port)
 	}
 	e.addUnmarked(out, id)
 	e.addBypassing(out, id)
 	for _, ep := range pod.Endpoints {
 		ready := map[nodecache.PodState]phrase{nodecache.Serving: "ready", nodecache.Draining: "terminating", nodecache.Absent: "not ready"}[ep.State()]
-		out.add("service", "endpoint of %s, %s; %s according to its EndpointSlice", ep.Service.Front, describeTargetPorts(ep.Service), ready)
+		out.add(aboutService, "endpoint of %s, %s; %s according to its EndpointSlice", ep.Service.Front, describeTargetPorts(ep.Service), ready)
 	}
 	for _, d := range r.Declared {
-		out.add("declared", "port %d serves %s", d.Port, list(d.Services))
+		out.add(aboutDeclared, "port %d serves %s", d.Port, list(d.Services))
 	}
 	e.addTunnelRules(out, r)
 	e.addRateLimits(out, &r.Pod)
 	for _, d := range r.Upstreams {
 		text, isResolved := e.describeDependency(namespace, d)
-		out.add("upstream", "%s", text).warnIf(!isResolved)
+		out.add(aboutUpstream, "%s", text).warnIf(!isResolved)
 	}
 	for _, note := range r.Notes() {
-		out.add("note", "%s", relayed(note))
+		out.add(aboutNote, "%s", relayed(note))
 	}
 	if r.Policy != nil {
-		out.add("says", "traffic policy for its workload: %s", plain(r.Policy.String()))
+		out.add(aboutSays, "traffic policy for its workload: %s", plain(r.Policy.String()))
 	}
 	o := e.Directory.Owner(r.Owner)
 	if o != nil && state != nodecache.Absent {
@@ -120,10 +120,10 @@ func (q *query) addServices(out *Explanation, id string, o *nodecache.Owner, r *
 			continue
 		}
 		if target.Presumed != nil {
-			out.add("inherited", "%s on port %d, %s", plain(s), target.Addr.Port(), q.describeInherited(o, target.Presumed))
+			out.add(aboutInherited, "%s on port %d, %s", plain(s), target.Addr.Port(), q.describeInherited(o, target.Presumed))
 		}
 		if d, ok := q.Compiler.DescribeService(o.Workload.Namespace, s); ok && slices.Contains(d.Claimants, o.Key.String()) {
-			out.add("conflicting", "calls to %s are routed to its provider %s",
+			out.add(aboutConflicting, "calls to %s are routed to its provider %s",
 				plain(s), relayed(strings.Join(d.Owners, ", ")))
 			others = append(others, s)
 			continue
@@ -131,8 +131,8 @@ func (q *query) addServices(out *Explanation, id string, o *nodecache.Owner, r *
 		p, known := unreachable[target.Addr]
 		if !known {
 			if p = q.explainUnreachable(target.Addr, r, nodecache.Name{}); p.cause != "" {
-				out.add("fault", "%s", p.cause)
-				out.add("do", "%s", p.advice)
+				out.add(aboutFault, "%s", p.cause)
+				out.add(aboutAdvice, "%s", p.advice)
 			}
 			unreachable[target.Addr] = p
 		}
@@ -160,10 +160,10 @@ func (q *query) addServices(out *Explanation, id string, o *nodecache.Owner, r *
 
 // addOwner adds the owner's discovery results that apply to the pod.
 func (e *Explainer) addOwner(out *Explanation, o *nodecache.Owner, pod *nodecache.Pod) {
-	out.add("knowledge", "%s", e.describeCollect(o)).
-		warnIf(o.Knowledge == nodecache.Failed).suggest(defaultSteps["discovery"])
+	out.add(aboutKnowledge, "%s", e.describeCollect(o)).
+		warnIf(o.Knowledge == nodecache.Failed).suggest(aboutDiscovery.next)
 	if o.Policy != nil {
-		out.add("policy", "traffic policy of the latest revision of %s: %s", o.Workload, plain(o.Policy.String()))
+		out.add(aboutPolicy, "traffic policy of the latest revision of %s: %s", o.Workload, plain(o.Policy.String()))
 	}
 	if o.Info == nil {
 		return
@@ -173,10 +173,10 @@ func (e *Explainer) addOwner(out *Explanation, o *nodecache.Owner, pod *nodecach
 		if v.Pod == "" {
 			of = "pods with the same images"
 		}
-		out.add("variant", "other pods of this revision serve different services; this result applies to %s and was discovered from pod %s at %s",
+		out.add(aboutVariant, "other pods of this revision serve different services; this result applies to %s and was discovered from pod %s at %s",
 			of, relayed(v.From), age(v.Collected))
 	}
 	for _, p := range o.Info.For(pod) {
-		out.add(fmt.Sprintf("port %d", p.Port), "%s", describePort(&p)).as(detail)
+		out.add(topic{label: fmt.Sprintf("port %d", p.Port)}, "%s", describePort(&p)).as(detail)
 	}
 }

@@ -14,8 +14,6 @@ import (
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
-const aboutRateLimit = "rate limit"
-
 // addRateLimits adds a pod's rate limits in their order of precedence.
 func (e *Explainer) addRateLimits(out *Explanation, pod *nodecache.Pod) {
 	for _, l := range pod.RateLimits {

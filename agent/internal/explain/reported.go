@@ -62,9 +62,9 @@ func (c *call) addReported(at int) {
 	}
 	if sum.Total == 0 {
 		c.Reported.Missing = c.explainNoReport(report)
-		c.add("reported", "no metrics for %s: %s", plain(method), relayed(c.Reported.Missing))
+		c.add(aboutReported, "no metrics for %s: %s", plain(method), relayed(c.Reported.Missing))
 	} else {
-		c.add("reported", "%s; reported by the sidecars of %s on node %q",
+		c.add(aboutReported, "%s; reported by the sidecars of %s on node %q",
 			describeSum(&sum, "to "+method), plain(workload), plain(c.Node)).
 			shorten(describeSum(&sum, "from this workload and node"))
 	}
@@ -81,14 +81,14 @@ func (c *call) addReported(at int) {
 		c.Failing = summarizeFailedCalls(uncounted, false, "")
 	}
 	if c.Code == codeUnavailable && sum.Minute > 0 && c.Failing == "" {
-		c.add("reported", "either the problem is new, or the calls use an earlier connection to one pod, such as the ClusterIP fallback")
+		c.add(aboutReported, "either the problem is new, or the calls use an earlier connection to one pod, such as the ClusterIP fallback")
 	}
 	if len(recent) == 0 {
 		return
 	}
 	last := &recent[len(recent)-1]
 	c.Reported.LastFailed = last
-	c.add("last failed", "%s; reported by the sidecar of %s", describeCall(last), qualified(c.From)).
+	c.add(aboutLastFailed, "%s; reported by the sidecar of %s", describeCall(last), qualified(c.From)).
 		as(info).warnIf(last.IsFailure() && time.Since(last.End()) < reportWindow)
 	if c.Code == codeOK && c.Do.isOptional && last.IsFailure() && time.Since(last.End()) < reportWindow {
 		if cause := last.Cause(); cause != "" {
@@ -105,10 +105,10 @@ func (c *call) addReportedTunnels(report *callstats.Report, workload string) {
 	c.Reported = &ReportedCalls{Missing: "the sidecar does not parse these calls", Outcomes: []callstats.Outcome{}}
 	text, sum := c.describeTunnels(report)
 	if text == "" {
-		c.add("reported", "no metrics: %s", relayed(c.Reported.Missing))
+		c.add(aboutReported, "no metrics: %s", relayed(c.Reported.Missing))
 		return
 	}
-	c.add("reported", "%s; reported by the sidecars of %s on node %q", text, plain(workload), plain(c.Node))
+	c.add(aboutReported, "%s; reported by the sidecars of %s on node %q", text, plain(workload), plain(c.Node))
 	if failures := sum.DescribeFailures(); failures != "" {
 		c.Failing = "connections in the last minute: " + failures
 	}
@@ -135,7 +135,7 @@ func (c *call) useReportedAuthority() {
 		text = phrasef("%s, which the application last dialed for these calls according to its sidecar; it also dials %s (select one with --authority)",
 			relayed(c.Authority), abbreviate(each(dialed[1:], relayed), 3))
 	}
-	c.add("authority", "%s", text)
+	c.add(aboutAuthority, "%s", text)
 }
 
 // dialedAuthorities returns the authorities that the calling pod dials for matching calls, most recent first. Calls
@@ -481,7 +481,7 @@ func (c *call) addReportedAt(to netip.AddrPort) {
 		c.failures = c.recentFailures()
 	}
 	if text := c.failures.describe(c.failures.byAddress[to.String()]); text != "" {
-		c.add("reported", "%s: %s", to, text).as(warning)
+		c.add(aboutReported, "%s: %s", to, text).as(warning)
 	}
 }
 
@@ -498,7 +498,7 @@ func (e *Explainer) addReportedPod(out *Explanation, r *kube.Record) {
 		}
 	}
 	if text := failures.describe(toPod); text != "" {
-		out.add("reported", "%s", text)
+		out.add(aboutReported, "%s", text)
 		out.Failing = summarizeFailedCalls(toPod, failures.complete, "to this pod")
 		return
 	}
@@ -545,5 +545,5 @@ func (e *Explainer) addReportedRows(out *Explanation, which string, keep func(*c
 	if e.Peering.Agents() > 1 {
 		text += "; run fingerpost calls for all nodes"
 	}
-	out.add("reported", "%s", text)
+	out.add(aboutReported, "%s", text)
 }

@@ -76,8 +76,8 @@ func TestExplainSaysHowCallsOfTheMethodEnded(t *testing.T) {
 			query: &query{Explainer: &Explainer{Reports: reports, Node: "n1"}}, Call: &Call{From: pod.String(), Authority: ownAddress},
 			namespace: "shop", caller: pod, clients: []ads.Client{{}}, name: resources.NameRoute{Service: service, Method: method},
 		}
-		c.add("caller", "x")
-		c.add("cluster", "y")
+		c.add(aboutCaller, "x")
+		c.add(aboutCluster, "y")
 		c.addReported(1)
 		return c.Call
 	}

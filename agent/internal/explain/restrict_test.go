@@ -71,8 +71,8 @@ func TestTagsAreNotEncoded(t *testing.T) {
 
 func TestQuotedWordHidesOnlyItsLine(t *testing.T) {
 	c := &Call{Code: codeOK, Cause: "routed"}
-	c.add("last failed", "%s", quoted("the bank is closed"))
-	c.add("endpoint", "%s", qualified("shop/a"))
+	c.add(aboutLastFailed, "%s", quoted("the bank is closed"))
+	c.add(aboutEndpoint, "%s", qualified("shop/a"))
 	restrictToShop().applyToCall(c)
 	if got := says(&c.Explanation); got != "endpoint: shop/a" || c.Cause != "routed" {
 		t.Errorf("got facts %q and cause %q", got, c.Cause)

@@ -23,27 +23,27 @@ func (c *call) explainRoutes(choice *resources.Choice, table xds.ID) {
 	c.isHTTP = c.isHTTP || c.name.Service == "" && choice.Kind == nodecache.HTTPRoute
 	port := phrasef("port %d of Service %s", choice.Port, choice.Service)
 	if c.redirectNumber.IsValid() {
-		c.add("service", "the dialed address is %s, which has routes", port)
+		c.add(aboutService, "the dialed address is %s, which has routes", port)
 	} else {
-		c.add("service", "authority %s is %s, which has routes", relayed(c.Authority), port)
+		c.add(aboutService, "authority %s is %s, which has routes", relayed(c.Authority), port)
 	}
 	if missing := c.findMissing(table); missing.cause != "" {
 		c.fail(missing)
 		return
 	}
 	for _, r := range choice.Conflicted {
-		c.add("route", "HTTPRoute %s is ignored because a GRPCRoute is attached to the same port", r.Key()).as(warning)
+		c.add(aboutRoute, "HTTPRoute %s is ignored because a GRPCRoute is attached to the same port", r.Key()).as(warning)
 	}
 	for _, r := range c.Directory.RoutesOf(choice.Service) {
 		for _, text := range describeRefusals(r) {
-			c.add("refused", "%s", text)
+			c.add(aboutRefused, "%s", text)
 		}
 		if r.Namespace == c.namespace || r.Namespace == choice.Service.Namespace { // not the routes of other consumers
 			c.addIgnoredOfRoute(r)
 		}
 	}
 	if choice.Route == nil {
-		c.add("rule", "no rule in %s matches the call", at)
+		c.add(aboutRule, "no rule in %s matches the call", at)
 		c.setLocalReply(choice, problem{
 			phrasef("%s has routes, but no rule matches the call", port),
 			do("add a matching rule to a %s", choice.Kind),
@@ -52,13 +52,13 @@ func (c *call) explainRoutes(choice *resources.Choice, table xds.ID) {
 	}
 	c.Route = phrasef("%s %s", choice.Route.Kind, choice.Route.Key())
 	rule := phrasef("rule %d of %s", choice.Rule, c.Route)
-	c.add("rule", "%s, match %d (%s), in %s", rule, choice.Match, describeMatch(&choice.Route.Rules[choice.Rule].Matches[choice.Match]), at).
+	c.add(aboutRule, "%s, match %d (%s), in %s", rule, choice.Match, describeMatch(&choice.Route.Rules[choice.Rule].Matches[choice.Match]), at).
 		as(info).shorten(rule)
 	if of := choice.Service.Namespace; choice.Route.Namespace == of {
-		c.add("precedence", "producer route in the Service's namespace; %s has no consumer route for this Service",
+		c.add(aboutPrecedence, "producer route in the Service's namespace; %s has no consumer route for this Service",
 			namespaceName(c.namespace))
 	} else {
-		c.add("precedence", "consumer route in the caller's namespace %s, which overrides all producer routes in %s",
+		c.add(aboutPrecedence, "consumer route in the caller's namespace %s, which overrides all producer routes in %s",
 			namespaceName(c.namespace), namespaceName(of))
 	}
 	switch {
@@ -71,7 +71,7 @@ func (c *call) explainRoutes(choice *resources.Choice, table xds.ID) {
 			})
 			return
 		} else if len(gaps) > 0 {
-			c.add("left out", "%s: not supported by proxyless gRPC", list(gaps))
+			c.add(aboutLeftOut, "%s: not supported by proxyless gRPC", list(gaps))
 		}
 	default:
 		c.addTranscoding(choice)
@@ -102,9 +102,9 @@ func (c *call) explainRoutes(choice *resources.Choice, table xds.ID) {
 func (c *call) addMirrors(rule *nodecache.RouteRule) {
 	for _, b := range rule.Mirrors {
 		if v := c.Directory.Service(b.Service); b.Refused == "" && v != nil && resources.Callable(v.Front, b.Port) {
-			c.add("mirror", "%.4g%% of calls are mirrored to %s", float64(b.Weight)/10_000, describeBackend(b))
+			c.add(aboutMirror, "%.4g%% of calls are mirrored to %s", float64(b.Weight)/10_000, describeBackend(b))
 		} else {
-			c.add("mirror", "no calls are mirrored: %s", c.explainBackend(b).cause).as(warning)
+			c.add(aboutMirror, "no calls are mirrored: %s", c.explainBackend(b).cause).as(warning)
 		}
 	}
 }
@@ -118,16 +118,16 @@ func (c *call) setLocalReply(choice *resources.Choice, p problem) {
 func (c *call) addTranscoding(choice *resources.Choice) {
 	switch {
 	case choice.Transcoded != "":
-		c.add("transcoded", "to %s, using the backend's descriptors; a query parameter that is not a field of the request message fails with 400",
+		c.add(aboutTranscoded, "to %s, using the backend's descriptors; a query parameter that is not a field of the request message fails with 400",
 			plain(choice.Transcoded))
 		if service, method, ok := strings.Cut(choice.Transcoded, "/"); ok {
 			c.name.Service, c.name.Method, c.transcoded = service, method, choice.Transcoded
 		}
 	case len(choice.Transcodes) > 0:
-		c.add("transcoded", "no: this rule transcodes JSON calls for %s, but this call matches none of their methods",
+		c.add(aboutTranscoded, "no: this rule transcodes JSON calls for %s, but this call matches none of their methods",
 			list(choice.Transcodes))
 	case choice.NotTranscoded != "":
-		c.add("transcoded", "no: the descriptors are not used: %s", relayed(choice.NotTranscoded)).as(warning)
+		c.add(aboutTranscoded, "no: the descriptors are not used: %s", relayed(choice.NotTranscoded)).as(warning)
 	}
 }
 
@@ -147,14 +147,14 @@ func (c *call) explainShare(choice *resources.Choice, s *resources.Share) (r res
 	backend := describeBackend(b)
 	if s.Cluster == "" {
 		p := c.explainBackend(b)
-		c.add("backend", "weight %d, %s: %s", s.Weight, backend, p.cause).as(warning)
+		c.add(aboutBackend, "weight %d, %s: %s", s.Weight, backend, p.cause).as(warning)
 		message := choice.Text
 		if !c.isHTTP && !c.proxyless {
 			message = cmp.Or(message, s.Message)
 		}
 		return result{c.codeOf(cmp.Or(choice.Status, choice.Missing)), relayed(message), p}
 	}
-	c.add("backend", "weight %d, %s: cluster %s", s.Weight, backend, clusterName(s.Cluster)).
+	c.add(aboutBackend, "weight %d, %s: cluster %s", s.Weight, backend, clusterName(s.Cluster)).
 		shorten(phrasef("weight %d, %s", s.Weight, backend))
 	c.service = b.Service
 	to := c.addTarget(backend, b.Service, s.Called(), s.Endpoints(c.Directory))

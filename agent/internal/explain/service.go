@@ -51,7 +51,7 @@ func (e *Explainer) explainService(name, only string) *Explanation {
 		switch {
 		case only != "" && s.Namespace != only:
 			if s.Name == name && slices.Contains(s.Exported, only) {
-				out.addIn(only, "export", "exported to %s by another namespace", namespaceName(only)).as(info)
+				out.addIn(only, aboutExport, "exported to %s by another namespace", namespaceName(only)).as(info)
 			}
 		case s.Name != name:
 			others = append(others, s.Name)
@@ -69,7 +69,7 @@ func (e *Explainer) explainService(name, only string) *Explanation {
 	} else {
 		for _, o := range e.Directory.Owners() {
 			if (!o.Knowledge.IsFinal() || hasUnlistedServices(o)) && (only == "" || o.Workload.Namespace == only) {
-				out.addIn(o.Workload.Namespace, "discovery", "%s might serve it: %s", ownerName(o), e.describeKnowledge(o))
+				out.addIn(o.Workload.Namespace, aboutDiscovery, "%s might serve it: %s", ownerName(o), e.describeKnowledge(o))
 			}
 		}
 		why := phrase("no workload implements it")
@@ -114,8 +114,8 @@ func (e *Explainer) explainKubeService(out *Explanation, s *nodecache.ServiceVie
 		if slices.ContainsFunc(o.Behind, func(behind *nodecache.ServicePorts) bool { return behind.Key() == s.Key() }) {
 			served = append(served, o.CallableServices()...)
 			pods += len(o.Pods)
-			out.add("owner", "%s, %s", ownerName(o), e.describeKnowledge(o)).
-				as(info).warnIf(o.Knowledge == nodecache.Failed).suggest(defaultSteps["discovery"])
+			out.add(aboutOwner, "%s, %s", ownerName(o), e.describeKnowledge(o)).
+				as(info).warnIf(o.Knowledge == nodecache.Failed).suggest(aboutDiscovery.next)
 			out.addIgnored(o)
 		}
 	}
@@ -124,10 +124,10 @@ func (e *Explainer) explainKubeService(out *Explanation, s *nodecache.ServiceVie
 		wait = p.WaitForReady
 	}
 	if wait > 0 {
-		out.add("waits", "calls wait up to %s for a ready pod (%s)", wait, plain(annotations.WaitForReady))
+		out.add(aboutWaits, "calls wait up to %s for a ready pod (%s)", wait, plain(annotations.WaitForReady))
 	}
 	if s.Ignored != "" {
-		out.add("note", "%s", relayed(s.Ignored))
+		out.add(aboutNote, "%s", relayed(s.Ignored))
 	}
 	for _, r := range e.Directory.RoutesOf(s.Key()) {
 		out.addIgnoredOfRoute(r)
@@ -141,7 +141,7 @@ func (e *Explainer) explainKubeService(out *Explanation, s *nodecache.ServiceVie
 	}
 	if len(served) > 0 {
 		out.Verdict = phrasef("%s is a Kubernetes Service that serves %s", s.Key(), list(served))
-		out.add("do", "fingerpost explain service %s", plain(served[0])).as(detail)
+		out.add(aboutAdvice, "fingerpost explain service %s", plain(served[0])).as(detail)
 	}
 	var nodes []string
 	for _, ep := range s.Endpoints {
@@ -157,18 +157,18 @@ func (e *Explainer) explainKubeService(out *Explanation, s *nodecache.ServiceVie
 
 // addService adds the details of a gRPC service in one namespace.
 func (e *Explainer) addService(out *Explanation, s *resources.ServiceView) {
-	out.addIn(s.Namespace, "cluster", "cluster %s/%s, provided by %s",
+	out.addIn(s.Namespace, aboutCluster, "cluster %s/%s, provided by %s",
 		namespaceName(s.Namespace), plain(s.Name), relayed(strings.Join(s.Owners, ", ")))
 	for _, ep := range s.Endpoints {
-		out.addIn(s.Namespace, "endpoint", "%s, %s", describeEndpoint(&ep), e.describeState(&ep, s.Name)).
-			warnIf(ep.NodeNotReady).suggest(defaultSteps["node"])
+		out.addIn(s.Namespace, aboutEndpoint, "%s, %s", describeEndpoint(&ep), e.describeState(&ep, s.Name)).
+			warnIf(ep.NodeNotReady).suggest(aboutNode.next)
 	}
-	out.addIn(s.Namespace, "locality", "%s", plain(e.Compiler.DescribeSpread(s.Endpoints)))
+	out.addIn(s.Namespace, aboutLocality, "%s", plain(e.Compiler.DescribeSpread(s.Endpoints)))
 	if len(s.Endpoints) == 0 {
-		out.addIn(s.Namespace, "endpoints", "no endpoints: none of the provider's pods is serving")
+		out.addIn(s.Namespace, aboutEndpoints, "no endpoints: none of the provider's pods is serving")
 	}
 	if s.Policy != "" {
-		out.addIn(s.Namespace, "policy", "traffic policy: %s", plain(s.Policy))
+		out.addIn(s.Namespace, aboutPolicy, "traffic policy: %s", plain(s.Policy))
 	}
 	for _, c := range s.Claimants {
 		name := relayed(c)
@@ -177,19 +177,19 @@ func (e *Explainer) addService(out *Explanation, s *resources.ServiceView) {
 				name = ownerName(o)
 			}
 		}
-		out.addIn(s.Namespace, "conflicting", "%s also serves it, but only receives calls through Services and routes, not by service name",
+		out.addIn(s.Namespace, aboutConflicting, "%s also serves it, but only receives calls through Services and routes, not by service name",
 			name)
 	}
 	for _, o := range e.Compiler.Providers(s.Namespace, s.Name) {
-		out.addIn(s.Namespace, "export", "%s", e.describeExport(o)).warnIf(e.IsExportIgnored(o, ""))
+		out.addIn(s.Namespace, aboutExport, "%s", e.describeExport(o)).warnIf(e.IsExportIgnored(o, ""))
 		out.addIgnored(o)
 	}
 	if len(s.Exported) > 0 {
-		out.addIn(s.Namespace, "export", "exported to %s", join(each(s.Exported, namespaceName), ", ")).as(info)
+		out.addIn(s.Namespace, aboutExport, "exported to %s", join(each(s.Exported, namespaceName), ", ")).as(info)
 	}
 	if len(s.Claimants) > 0 {
 		for i, w := range s.Order {
-			out.addIn(s.Namespace, "order", "order %d: %s", i+1, plain(w))
+			out.addIn(s.Namespace, aboutOrder, "order %d: %s", i+1, plain(w))
 		}
 	}
 }

@@ -20,7 +20,7 @@ func (c *call) addShedding(to *target, p *nodecache.Policy) {
 	isEnabled := p != nil && p.LoadShedding
 	if why := c.whyNotShedding(); why != "" {
 		if isEnabled {
-			c.addOnce("note", name+" has no effect on this caller: "+why)
+			c.addOnce(aboutNote, name+" has no effect on this caller: "+why)
 		}
 		return
 	}
@@ -46,11 +46,11 @@ func (c *call) addShedding(to *target, p *nodecache.Policy) {
 		}
 	default:
 		if isEnabled {
-			c.add("overload", "none detected; load shedding is enabled (%s)", name).as(info)
+			c.add(aboutOverload, "none detected; load shedding is enabled (%s)", name).as(info)
 		}
 		return
 	}
-	c.add("overload", "%s; %s", found.cause, found.advice.phrase).suggest(found.advice.phrase)
+	c.add(aboutOverload, "%s; %s", found.cause, found.advice.phrase).suggest(found.advice.phrase)
 }
 
 // whyNotShedding returns why the caller cannot shed calls, or "".

@@ -15,7 +15,7 @@ func (c *call) explainPlaintext(r *kube.Record, port uint16) result {
 		return result{}
 	}
 	passes := func(why phrase) result {
-		c.addOnce("tls", phrasef("pod %s is in strict mode, but plaintext is NOT blocked: %s", r, why)).as(warning)
+		c.addOnce(aboutTLS, phrasef("pod %s is in strict mode, but plaintext is NOT blocked: %s", r, why)).as(warning)
 		return result{}
 	}
 	cause := phrasef("pod %s is in strict mode and rejects plaintext on port %d", r, port)

@@ -110,7 +110,7 @@ func (c *call) addTarget(what phrase, name nodecache.Name, grpcService string, a
 
 func (c *call) addEndpoint(ep *resources.EndpointView) {
 	c.Endpoints = append(c.Endpoints, *ep)
-	c.add("endpoint", "%s, %s", describeEndpoint(ep), c.describeState(ep, c.name.Service))
+	c.add(aboutEndpoint, "%s, %s", describeEndpoint(ep), c.describeState(ep, c.name.Service))
 	if addr, err := netip.ParseAddrPort(ep.Address); err == nil {
 		c.addPath(&c.Explanation, relayed(ep.Address)+": ", addr, ep.Node)
 		c.addReportedAt(addr)
@@ -119,7 +119,7 @@ func (c *call) addEndpoint(ep *resources.EndpointView) {
 
 // addAbsent adds an excluded endpoint. kind precedes its name in sentences.
 func (c *call) addAbsent(to *target, kind, name phrase, node string, why phrase) {
-	c.add("absent", "%s on node %q: %s", kind+name, plain(node), why).shorten(phrasef("%s (%s)", kind+name, why))
+	c.add(aboutAbsent, "%s on node %q: %s", kind+name, plain(node), why).shorten(phrasef("%s (%s)", kind+name, why))
 	c.Absent = append(c.Absent, taggedAbsentPod{AbsentPod{Pod: name.String(), Node: node, Why: why.String()}, why})
 	to.absent = append(to.absent, phrasef("%s (%s)", kind+name, why))
 }
@@ -167,7 +167,7 @@ func (c *call) explainUnreadyTarget(to *target) result {
 		r.message = relayed(known.Reason)
 	}
 	if wait := c.Compiler.WaitForReady(c.Directory, c.namespace, c.Cluster); wait > 0 {
-		c.add("waits", "the call waits up to %s for a ready pod (%s)", wait, plain(annotations.WaitForReady))
+		c.add(aboutWaits, "the call waits up to %s for a ready pod (%s)", wait, plain(annotations.WaitForReady))
 		r.cause = phrasef("if no pod is ready within %s; %s", wait, r.cause)
 	}
 	return r
@@ -197,7 +197,7 @@ func (c *call) reach(to *target) result {
 			notReady++
 		}
 		if f := c.findFault(ep); f.cause != "" {
-			c.add("fault", "%s: %s", relayed(ep.Address), f.cause).shorten(f.cause)
+			c.add(aboutFault, "%s: %s", relayed(ep.Address), f.cause).shorten(f.cause)
 			faults = append(faults, f)
 		}
 	}

@@ -54,7 +54,7 @@ func (e *Explainer) Workload(ctx context.Context, id string) (*Explanation, erro
 	}
 	provided, others := e.addProvided(out, workload, owners[workload])
 	for _, d := range e.Dependencies.Of(workload, time.Now()) {
-		out.add("upstream", "calls %s, last used by a sidecar at %s (accurate to the hour); preloaded in the sidecars of new pods",
+		out.add(aboutUpstream, "calls %s, last used by a sidecar at %s (accurate to the hour); preloaded in the sidecars of new pods",
 			clusterName(d.Cluster), plain(d.Used.UTC().Format(time.RFC3339)))
 	}
 	pods := e.addPods(ctx, out, workload)
@@ -115,27 +115,27 @@ func (e *Explainer) FindOwners(id string) ([]*nodecache.Owner, error) {
 // addRevision adds a revision's services, and the Services and routes that lead to it.
 func (e *Explainer) addRevision(out *Explanation, o *nodecache.Owner) {
 	for _, s := range o.Presumed {
-		out.add("inherited", "%s serves %s, %s", ownerName(o), plain(s.Service), e.describeInherited(o, &s))
+		out.add(aboutInherited, "%s serves %s, %s", ownerName(o), plain(s.Service), e.describeInherited(o, &s))
 	}
-	out.add("revision", "%s (%s) with %s, %s", ownerName(o), ownerKey(o, o.Key), plural(len(o.Pods), "pod"), e.describeCollect(o)).
-		warnIf(o.Knowledge == nodecache.Failed).suggest(defaultSteps["discovery"])
+	out.add(aboutRevision, "%s (%s) with %s, %s", ownerName(o), ownerKey(o, o.Key), plural(len(o.Pods), "pod"), e.describeCollect(o)).
+		warnIf(o.Knowledge == nodecache.Failed).suggest(aboutDiscovery.next)
 	change := e.Watcher.Change(o.Key)
 	if c := change; len(c.Added)+len(c.Dropped) > 0 {
-		out.add("contract", "%s adds %s and drops %s, compared with %s",
+		out.add(aboutContract, "%s adds %s and drops %s, compared with %s",
 			ownerName(o), joinOrNothing(c.Added), joinOrNothing(c.Dropped), ownerKey(o, c.Previous))
 	}
 	for _, u := range report.CallersOf(e.History, o, change) {
-		out.add("caller", "%s calls %s (last on %s), which %s no longer serves",
+		out.add(aboutCaller, "%s calls %s (last on %s), which %s no longer serves",
 			about(u.Caller.Namespace, workloads.NewLookup(e.Store).Display(u.Caller).String()),
 			plain(u.Method), plain(u.Last), ownerName(o)).
 			as(warning).suggest("restore the dropped methods, or update their callers")
 	}
 	for _, s := range o.Behind {
-		out.add("service", "%s is behind %s, %s", ownerName(o), s.Front, describeTargetPorts(s))
+		out.add(aboutService, "%s is behind %s, %s", ownerName(o), s.Front, describeTargetPorts(s))
 	}
 	if o.Info != nil {
 		for p := range o.Info.All() {
-			out.add(fmt.Sprintf("port %d", p.Port), "%s: %s", ownerName(o), describePort(p)).as(detail)
+			out.add(topic{label: fmt.Sprintf("port %d", p.Port)}, "%s: %s", ownerName(o), describePort(p)).as(detail)
 		}
 	}
 	e.addRoutes(out, o)
@@ -143,9 +143,9 @@ func (e *Explainer) addRevision(out *Explanation, o *nodecache.Owner) {
 		e.addRateLimits(out, pod.Pod)
 	}
 	out.addIgnored(o)
-	out.add("export", "%s", e.describeExport(o)).warnIf(e.IsExportIgnored(o, ""))
+	out.add(aboutExport, "%s", e.describeExport(o)).warnIf(e.IsExportIgnored(o, ""))
 	if o.Policy != nil { // the same for all revisions
-		out.addOnce("policy", phrasef("traffic policy of the latest revision: %s", plain(o.Policy.String())))
+		out.addOnce(aboutPolicy, phrasef("traffic policy of the latest revision: %s", plain(o.Policy.String())))
 	}
 }
 
@@ -161,14 +161,14 @@ func (e *Explainer) addProvided(out *Explanation, w nodecache.Workload, owners [
 		d, ok := e.Compiler.DescribeService(w.Namespace, s)
 		switch {
 		case !ok:
-			out.add(s, "no cluster: it failed to build, or this is an infrastructure service").under("not served")
+			out.add(topic{label: s}, "no cluster: it failed to build, or this is an infrastructure service").under(aboutNotServed)
 		case slices.ContainsFunc(d.Provider, func(o *nodecache.Owner) bool { return o.Workload == w }):
 			provided = append(provided, s)
-			out.add(s, "provided, with %s in total", plural(len(d.Endpoints), "endpoint")).as(detail)
+			out.add(topic{label: s}, "provided, with %s in total", plural(len(d.Endpoints), "endpoint")).as(detail)
 		default:
 			others = append(others, s)
-			out.add(s, "also served by %s, which receives the calls routed by service name", d.Provider[0].Workload).
-				under("conflicting")
+			out.add(topic{label: s}, "also served by %s, which receives the calls routed by service name", d.Provider[0].Workload).
+				under(aboutConflicting)
 		}
 	}
 	return provided, others
@@ -201,22 +201,22 @@ func (e *Explainer) addPods(ctx context.Context, out *Explanation, w nodecache.W
 	for _, r := range e.Store.OfWorkload(w) {
 		for _, d := range r.Upstreams {
 			text, isResolved := e.describeDependency(w.Namespace, d)
-			out.addOnce("upstream", text).warnIf(!isResolved)
+			out.addOnce(aboutUpstream, text).warnIf(!isResolved)
 		}
 		why := q.explainNotCalled(r, "").cause
 		dialed := q.dialedServices(r)
 		switch {
 		case why == "":
 			pods.serving++
-			out.add("pod", "%s on node %q, %s, %s", r, plain(r.Node), r.Addr, r.State)
+			out.add(aboutPod, "%s on node %q, %s, %s", r, plain(r.Node), r.Addr, r.State)
 		case len(dialed) > 0:
 			pods.unknown++
 			pods.dialed, pods.why = append(pods.dialed, dialed...), cmp.Or(pods.why, why)
-			out.add("pod", "%s on node %q, %s, %s, only through %s: %s",
+			out.add(aboutPod, "%s on node %q, %s, %s, only through %s: %s",
 				r, plain(r.Node), r.Addr, r.State, join(dialed, " or "), why)
 		default:
 			pods.absent = append(pods.absent, phrasef("pod %s (%s)", r, why))
-			out.add("absent", "pod %s on node %q: %s", r, plain(r.Node), why).shorten(pods.absent[len(pods.absent)-1])
+			out.add(aboutAbsent, "pod %s on node %q: %s", r, plain(r.Node), why).shorten(pods.absent[len(pods.absent)-1])
 		}
 	}
 	return pods
@@ -227,7 +227,7 @@ func (e *Explainer) addRoutes(out *Explanation, o *nodecache.Owner) {
 	const limit = 50
 	for i, entry := range o.Routes {
 		if i == limit {
-			out.add("route", "and %d more", len(o.Routes)-limit)
+			out.add(aboutRoute, "and %d more", len(o.Routes)-limit)
 			break
 		}
 		r := e.Directory.Route(entry.Route)
@@ -238,14 +238,14 @@ func (e *Explainer) addRoutes(out *Explanation, o *nodecache.Owner) {
 		if why := e.explainUnused(r); why != "" {
 			unused = ", " + why
 		}
-		out.add("route", "rule %d of %s %s routes to %s%s: %s",
+		out.add(aboutRoute, "rule %d of %s %s routes to %s%s: %s",
 			entry.Rule, r.Kind, r.Key(), ownerName(o), unused, describeMatch(&r.Rules[entry.Rule].Matches[entry.Match])).
 			warnIf(unused != "" && slices.ContainsFunc(r.Parents, nodecache.RouteParent.IsService))
 	}
 	for _, s := range o.Behind {
 		for _, r := range e.Directory.RoutesTo(s.Key()) {
 			for _, text := range describeRefusals(r) {
-				out.addOnce("refused", text)
+				out.addOnce(aboutRefused, text)
 			}
 			out.addIgnoredOfRoute(r)
 		}
