@@ -1,8 +1,11 @@
 // Package calls receives call metrics from sidecars and attributes them to workloads, revisions and Services.
 //
-//	sidecar ──metrics, every 5 s──▶ stream ──▶ flush ──deltas──▶ totals ──▶ /calls, /metrics
-//	        ──access log entries──▶ stream ──▶ callstats.Call ─▶ recent ──▶ /calls/recent
-//	                                       ──▶ balance.Call ───▶ Options.Observe
+//	metrics, every 5 s ──▶ decode.Flush ──▶ attribution ──▶ ledger ──▶ totals ──▶ /calls, /metrics
+//	                                                          ▲ notes
+//	access log entries ──▶ decode.Call ─┬─▶ attribution ──────┴──────▶ recent ──▶ /calls/recent
+//	                                    └─▶ samples ──▶ Options.Observe
+//
+// Each step is a package under internal. This package has the streams, the lock, the state file and the callbacks.
 //
 // Reports come from untrusted clients.
 //
@@ -39,6 +42,11 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/fingerpost/fingerpost/agent/internal/balance"
+	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/attribution"
+	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/authzreport"
+	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/counterlog"
+	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/ledger"
+	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/recent"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/ejection"
@@ -113,12 +121,7 @@ type Options struct {
 }
 
 // Failure is an individual failed call.
-type Failure struct {
-	callstats.Call // Reason is empty if the server itself responded
-	// Authenticated is set if the caller's pod is authenticated. Otherwise, the caller is only the sidecar's claim.
-	Authenticated bool
-	Owner         nodecache.OwnerKey // owner of the callee's pod; zero if unknown
-}
+type Failure = attribution.Call
 
 // Receiver receives call metrics and access logs from sidecars. All methods are safe for concurrent use.
 type Receiver struct {
@@ -126,19 +129,20 @@ type Receiver struct {
 	accesslogservice.UnimplementedAccessLogServiceServer
 
 	// Set by New, read-only.
-	o       Options
-	log     *slog.Logger
-	metrics *metrics
-	owners  ownerIndex      // has its own lock
-	wake    chan struct{}   // wakes Run
-	file    chan *stateFile // acts as a lock: holds the file while it is not in use
+	o        Options
+	log      *slog.Logger
+	metrics  *metrics
+	resolver attribution.Resolver // has its own lock, and takes mu
+	authz    authzreport.Builder
+	wake     chan struct{}   // wakes Run
+	file     chan *stateFile // acts as a lock: holds the file while it is not in use
 
-	// mu guards the fields below. Reports are decoded and joined without it.
+	// mu guards the fields below. Reports are decoded and attributed without it.
 	mu      sync.Mutex
 	streams streams
-	state   *state // nil unless this agent is counting
-	recent  recentCalls
-	logged  counterLog
+	ledger  *ledger.Ledger // nil unless this agent is counting
+	recent  recent.Calls
+	logged  counterlog.Log
 	taps    map[string]time.Time // expiry time, by pod
 	// denialSeries has the time of the last update of each workload's series of denied or rate-limited calls.
 	denialSeries map[nodecache.Name]time.Time
@@ -147,9 +151,19 @@ type Receiver struct {
 // New returns a receiver. It starts counting once [Receiver.Run] has loaded the saved state.
 func New(o Options) *Receiver {
 	r := &Receiver{
-		o: o, log: o.Logger.With("part", health.Calls), owners: ownerIndex{store: o.Store, directory: o.Directory},
-		wake: make(chan struct{}, 1), file: make(chan *stateFile, 1), streams: newStreams(), taps: map[string]time.Time{},
-		denialSeries: map[nodecache.Name]time.Time{}, logged: newCounterLog(),
+		o: o, log: o.Logger.With("part", health.Calls),
+		authz: authzreport.Builder{Node: o.Node, Directory: o.Directory, Store: o.Store, Enforces: o.Enforces},
+		wake:  make(chan struct{}, 1), file: make(chan *stateFile, 1), streams: newStreams(), taps: map[string]time.Time{},
+		denialSeries: map[nodecache.Name]time.Time{}, logged: counterlog.New(),
+	}
+	r.resolver = attribution.Resolver{
+		Node:          o.Node,
+		ClusterDomain: o.ClusterDomain,
+		Directory:     o.Directory,
+		Store:         o.Store,
+		Providers:     o.Providers,
+		Destination:   o.Destination,
+		HasCalled:     r.hasCalled,
 	}
 	r.file <- newStateFile(o.StateDir, r.log)
 	r.metrics = newMetrics(o.Metrics, r)
@@ -161,4 +175,20 @@ func New(o Options) *Receiver {
 func (r *Receiver) Register(s grpc.ServiceRegistrar) {
 	metricsservice.RegisterMetricsServiceServer(s, r)
 	accesslogservice.RegisterAccessLogServiceServer(s, r)
+}
+
+// withLedger calls f with r.mu held. It returns false instead if this agent is not counting.
+func (r *Receiver) withLedger(f func(*ledger.Ledger)) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.ledger == nil {
+		return false
+	}
+	f(r.ledger)
+	return true
+}
+
+func (r *Receiver) hasCalled(caller callstats.Party, method string) (ok bool) {
+	r.withLedger(func(l *ledger.Ledger) { ok = l.Totals.HasCalled(caller, method) })
+	return ok
 }

@@ -5,9 +5,9 @@ import (
 	"strings"
 	"time"
 
-	accesslog "github.com/envoyproxy/go-control-plane/envoy/data/accesslog/v3"
 	dto "github.com/prometheus/client_model/go"
 
+	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/decode"
 	"github.com/fingerpost/fingerpost/internal/ejection"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
@@ -20,13 +20,13 @@ type connectionFailures struct {
 }
 
 // addLoggedFailures handles the entries of [ejection.LogName].
-func (r *Receiver) addLoggedFailures(st *stream, entries []*accesslog.HTTPAccessLogEntry) {
-	for _, e := range entries {
+func (r *Receiver) addLoggedFailures(st *stream, calls []*decode.Call) {
+	for _, call := range calls {
 		switch {
-		case !r.hasPodsToEject(st, e.GetCommonProperties().GetUpstreamCluster()):
-		case !e.GetCommonProperties().GetResponseFlags().GetUpstreamConnectionTermination():
+		case !r.hasPodsToEject(st, call.Cluster):
+		case !call.LostConnection:
 			r.notifyFailure(st, ejection.Unreachable)
-		case e.GetProtocolVersion() == accesslog.HTTPAccessLogEntry_HTTP2: // HTTP/1.1 has no other way to reset a request
+		case call.IsHTTP2: // HTTP/1.1 has no other way to reset a request
 			r.notifyFailure(st, ejection.Failed)
 		}
 	}
@@ -34,12 +34,11 @@ func (r *Receiver) addLoggedFailures(st *stream, entries []*accesslog.HTTPAccess
 
 // addFutileWaits finds the calls that ended while their only attempt waited for a connection, as to a pod whose packets
 // are dropped. A caller's deadline often precedes the connect timeout.
-func (r *Receiver) addFutileWaits(st *stream, entries []*accesslog.HTTPAccessLogEntry) {
+func (r *Receiver) addFutileWaits(st *stream, calls []*decode.Call) {
 	const slowConnect = 50 * time.Millisecond
-	for _, e := range entries {
-		c := e.GetCommonProperties()
-		isUnsent := c.GetUpstreamRequestAttemptCount() == 1 && c.GetUpstreamLocalAddress() == nil && c.GetTimeToFirstUpstreamTxByte() == nil
-		if isUnsent && c.GetDuration().AsDuration() >= slowConnect && r.hasPodsToEject(st, c.GetUpstreamCluster()) {
+	for _, call := range calls {
+		isUnsent := call.Attempts == 1 && !call.WasConnected && !call.WasSent
+		if isUnsent && call.Duration >= slowConnect && r.hasPodsToEject(st, call.Cluster) {
 			r.notifyFailure(st, ejection.Failed)
 		}
 	}
@@ -53,13 +52,13 @@ func (r *Receiver) addCountedFailures(st *stream, families []*dto.MetricFamily) 
 		if name != "cluster.upstream_cx_connect_fail" && name != "cluster.http2.keepalive_timeout" {
 			continue
 		}
-		for _, m := range family.GetMetric()[:min(len(family.GetMetric()), maxCounters-len(totals))] {
+		for _, m := range family.GetMetric()[:min(len(family.GetMetric()), decode.MaxCounters-len(totals))] {
 			i := slices.IndexFunc(m.GetLabel(), func(l *dto.LabelPair) bool { return l.GetName() == "envoy.cluster_name" })
 			if i < 0 {
 				continue
 			}
 			cluster := m.GetLabel()[i].GetValue()
-			id := hash(name, cluster)
+			id := decode.Hash(name, cluster)
 			if totals[id] = m.GetCounter().GetValue(); totals[id] != st.failures.totals[id] && r.hasPodsToEject(st, cluster) {
 				r.notifyFailure(st, ejection.Failed)
 			}
@@ -71,12 +70,12 @@ func (r *Receiver) addCountedFailures(st *stream, families []*dto.MetricFamily) 
 // hasPodsToEject reports whether the failures of a cluster matter. They are expected at the ClusterIP of a Service
 // without endpoints. The clusters for the agent and for the pod's own application have no slash.
 func (r *Receiver) hasPodsToEject(st *stream, cluster string) bool {
-	if _, _, isTCP := resources.ParseTCPCluster(cluster); isTCP || !strings.Contains(cluster, "/") || len(cluster) > maxTag {
+	if _, _, isTCP := resources.ParseTCPCluster(cluster); isTCP || !strings.Contains(cluster, "/") || len(cluster) > decode.MaxTag {
 		return false
 	}
 	namespace, _, _ := strings.Cut(st.nodeID, "/")
-	service := r.calledService(namespace, strings.ReplaceAll(cluster, "_", ".")) // statistics have no dots
-	return service == "" || !r.owners.behind(service).unready
+	service := r.resolver.CalledService(namespace, strings.ReplaceAll(cluster, "_", ".")) // statistics have no dots
+	return service == "" || !r.resolver.Behind(service).Unready
 }
 
 // notifyFailure repeats a level at most once per second.

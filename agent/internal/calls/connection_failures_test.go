@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/decode"
 	"github.com/fingerpost/fingerpost/internal/ejection"
 )
 
@@ -22,21 +23,21 @@ func TestOnlyFailedConnectionsToEndpointsEnableEjection(t *testing.T) {
 			ResponseFlags:   flags,
 			UpstreamCluster: "prod/shop.Cart",
 		}}
-		return func() { r.addLoggedFailures(&stream{}, []*accesslog.HTTPAccessLogEntry{e}) }
+		return func() { r.addLoggedFailures(&stream{}, decode.ParseCalls(e)) }
 	}
 	canceled := func(after time.Duration, attempts uint32, sent *durationpb.Duration) func() {
 		e := &accesslog.HTTPAccessLogEntry{CommonProperties: &accesslog.AccessLogCommon{
 			UpstreamCluster: "prod/shop.Cart", UpstreamRequestAttemptCount: attempts,
 			Duration: durationpb.New(after), TimeToFirstUpstreamTxByte: sent,
 		}}
-		return func() { r.addFutileWaits(&stream{}, []*accesslog.HTTPAccessLogEntry{e}) }
+		return func() { r.addFutileWaits(&stream{}, decode.ParseCalls(e)) }
 	}
 	counted := func(cluster string, before, after float64) func() {
 		f := &dto.MetricFamily{Name: proto.String("cluster.upstream_cx_connect_fail"), Metric: []*dto.Metric{{
 			Label:   []*dto.LabelPair{{Name: proto.String("envoy.cluster_name"), Value: &cluster}},
 			Counter: &dto.Counter{Value: &after},
 		}}}
-		st := &stream{failures: connectionFailures{totals: map[uint64]float64{hash(f.GetName(), cluster): before}}}
+		st := &stream{failures: connectionFailures{totals: map[uint64]float64{decode.Hash(f.GetName(), cluster): before}}}
 		return func() { r.addCountedFailures(st, []*dto.MetricFamily{f}) }
 	}
 	for name, c := range map[string]struct {

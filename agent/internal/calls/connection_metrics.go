@@ -7,6 +7,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/ledger"
+	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/totals"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 )
 
@@ -32,12 +34,9 @@ var (
 )
 
 func (r *Receiver) copyConnections(now time.Time) []callstats.ConnectionRow {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.state == nil {
-		return nil
-	}
-	return r.state.describeConnections(now)
+	var rows []callstats.ConnectionRow
+	r.withLedger(func(l *ledger.Ledger) { rows = l.DescribeConnections(now) })
+	return rows
 }
 
 // collectConnections sends the series of a row.
@@ -47,7 +46,7 @@ func collectConnections(ch chan<- prometheus.Metric, r *callstats.ConnectionRow)
 		port = strconv.Itoa(int(r.Port))
 	}
 	labels := []string{
-		bareName(r.Caller.Workload), r.Caller.Namespace, bareName(r.Callee.Workload), r.Callee.Namespace,
+		totals.BareName(r.Caller.Workload), r.Caller.Namespace, totals.BareName(r.Callee.Workload), r.Callee.Namespace,
 		r.Service, port, strconv.FormatBool(r.Encrypted),
 	}
 	count := func(d *prometheus.Desc, n callstats.Count, first ...string) {
@@ -67,7 +66,7 @@ func collectConnections(ch chan<- prometheus.Metric, r *callstats.ConnectionRow)
 func withoutKinds(rows []callstats.ConnectionRow) []callstats.ConnectionSum {
 	for i := range rows {
 		for _, p := range []*callstats.Party{&rows[i].Caller, &rows[i].Callee} {
-			p.Workload = "/" + bareName(p.Workload)
+			p.Workload = "/" + totals.BareName(p.Workload)
 		}
 	}
 	return callstats.SumConnections([]callstats.Report{{Connections: rows}})

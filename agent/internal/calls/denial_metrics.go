@@ -3,6 +3,8 @@ package calls
 import (
 	"time"
 
+	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/ledger"
+	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/totals"
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
@@ -12,7 +14,7 @@ const modeEnforce, modeShadow = "enforce", "shadow"
 
 // denialSeriesOf returns the namespace and the workload name that label the denials of a pod.
 func denialSeriesOf(pod *nodecache.Pod) nodecache.Name {
-	return nodecache.Name{Namespace: pod.Namespace, Name: bareName(authz.WorkloadOf(pod))}
+	return nodecache.Name{Namespace: pod.Namespace, Name: totals.BareName(authz.WorkloadOf(pod))}
 }
 
 // countDenialsLocked counts the calls that a pod denied, or would have denied in shadow mode.
@@ -40,7 +42,7 @@ func (r *Receiver) removeDenialSeries(now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for series, updated := range r.denialSeries {
-		if !hasPods[series] && now.Sub(updated) > goneAfter {
+		if !hasPods[series] && now.Sub(updated) > ledger.GoneAfter {
 			delete(r.denialSeries, series)
 			r.metrics.refused.DeleteLabelValues(modeEnforce, series.Name, series.Namespace)
 			r.metrics.refused.DeleteLabelValues(modeShadow, series.Name, series.Namespace)

@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/ledger"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/internal/notify"
@@ -57,7 +58,7 @@ func TestDenialSeriesEndWithTheLastPodOfTheirWorkload(t *testing.T) {
 
 		count(pods[1])
 		store.Remove(pods[1].Namespace, pods[1].Name)
-		expectAfter(goneAfter, 3)
+		expectAfter(ledger.GoneAfter, 3)
 		expectAfter(2*sweepInterval, 0)
 	})
 }

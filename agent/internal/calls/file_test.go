@@ -27,7 +27,7 @@ func TestUnreadableTotalsAreNeverOverwritten(t *testing.T) {
 			f := newStateFile(dir, slog.New(slog.DiscardHandler))
 			s, _ := f.open(DefaultSeries, time.Now(), true)
 			t.Cleanup(f.unlock)
-			return func() { _ = f.write(s.saved(time.Now())) }
+			return func() { _ = f.write(s.Close(time.Now())) }
 		},
 	}.Run(t)
 }
@@ -45,7 +45,7 @@ func TestReleasedTotalsAreLoadedAndSavedUnchanged(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer f.unlock()
-		if err := f.write(s.saved(header.Saved)); err != nil {
+		if err := f.write(s.Close(header.Saved)); err != nil {
 			t.Fatal(err)
 		}
 		saved, err := os.ReadFile(filepath.Join(dir, "calls.json"))

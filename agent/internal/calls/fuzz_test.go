@@ -29,6 +29,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/agent/internal/balance"
+	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/attribution"
+	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/decode"
+	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/ledger"
+	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/totals"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/callstats"
@@ -108,11 +112,9 @@ func metricOf(name, tag string, value float64) *dto.MetricFamily {
 	}}}
 }
 
-func sumOfCalls(s *state) (n uint64) {
-	for _, row := range s.rows {
-		for _, o := range row.outcomes {
-			n += o.total
-		}
+func sumOfCalls(s *ledger.Ledger) (n uint64) {
+	for _, calls := range s.Totals.Snapshot().Calls {
+		n += calls
 	}
 	return n
 }
@@ -139,7 +141,7 @@ func FuzzMetrics(f *testing.F) {
 		{callstats.StatRefused, "-|-|-|denied|-|-|", "listener.15008.ssl.fail_verify_san", ""},
 	} {
 		f.Add(message, s[0], s[1], s[2], s[3], 3.0, true)
-		f.Add([]byte{}, s[0], s[1], s[2], s[3], float64(maxCount/2-1), false)
+		f.Add([]byte{}, s[0], s[1], s[2], s[3], float64(1<<52-1), false)
 	}
 	f.Add([]byte{}, callstats.StatServed, served, "", "", 3.0, true)
 	f.Add(message, callstats.StatUptime, "", callstats.StatDuration, ok, math.NaN(), true)
@@ -160,12 +162,12 @@ func FuzzMetrics(f *testing.F) {
 			}
 		}
 		later := time.Now().Add(time.Minute)
-		r.state.countHeldOfEnded(later)
+		final := r.ledger.Close(later)
 		if _, err := registry.Gather(); err != nil {
 			t.Errorf("the scrape failed: %v", err)
 		}
 		report, received := r.Report(), &authz.Report{Namespace: "shop"}
-		r.addReceived(received, 1)
+		r.ledger.Inbound.AddTo(received, 1, time.Now())
 		if _, err := json.Marshal([]any{report, received}); err != nil {
 			t.Errorf("the reports cannot be served: %v", err)
 		}
@@ -173,19 +175,19 @@ func FuzzMetrics(f *testing.F) {
 			t.Error("an inbound call was not counted")
 		}
 		for _, row := range report.Rows {
-			if row.Caller.Namespace != "shop" || bareName(row.Caller.Workload) != "web" {
+			if row.Caller.Namespace != "shop" || totals.BareName(row.Caller.Workload) != "web" {
 				t.Errorf("calls were attributed to %+v", row.Caller)
 			}
 		}
-		if r.state.series > r.o.Series {
-			t.Errorf("%d series exceed the limit of %d", r.state.series, r.o.Series)
+		if n := r.ledger.Totals.Snapshot().Series; n > r.o.Series {
+			t.Errorf("%d series exceed the limit of %d", n, r.o.Series)
 		}
-		var saved savedState
-		data, err := json.Marshal(r.state.saved(later))
+		var saved ledger.Saved
+		data, err := json.Marshal(final)
 		if err == nil {
 			err = json.Unmarshal(data, &saved)
 		}
-		if got, want := sumOfCalls(saved.restore(r.o.Series, later)), sumOfCalls(r.state); err != nil || got != want {
+		if got, want := sumOfCalls(saved.Restore(r.o.Series, later)), sumOfCalls(r.ledger); err != nil || got != want {
 			t.Errorf("restored %d of %d calls: %v", got, want, err)
 		}
 	})
@@ -197,7 +199,7 @@ func FuzzAccessLog(f *testing.F) {
 		func(*accesslog.HTTPAccessLogEntry) {},
 		func(e *accesslog.HTTPAccessLogEntry) { e.Response.ResponseTrailers["grpc-status"] = "0" },
 		func(e *accesslog.HTTPAccessLogEntry) { e.Request.Path, e.Response = "/users/17?key=secret", nil },
-		func(e *accesslog.HTTPAccessLogEntry) { e.Request.Authority = strings.Repeat("é", maxText) },
+		func(e *accesslog.HTTPAccessLogEntry) { e.Request.Authority = strings.Repeat("é", decode.MaxText) },
 		func(e *accesslog.HTTPAccessLogEntry) { e.CommonProperties.UpstreamCluster = "to/127.128.0.1/a.B" },
 		func(e *accesslog.HTTPAccessLogEntry) { e.CommonProperties.Duration.Seconds = 1 << 32 },
 		func(e *accesslog.HTTPAccessLogEntry) { e.CommonProperties.StartTime.Seconds = math.MinInt64 },
@@ -232,7 +234,7 @@ func FuzzAccessLog(f *testing.F) {
 		}
 		r, _ := newCountingReceiver(redirects)
 		r.o.Observe = func(_ string, calls ...balance.Call) {
-			if len(calls) > 0 && len(calls[0].Cluster)+len(calls[0].Method) > 3*maxText {
+			if len(calls) > 0 && len(calls[0].Cluster)+len(calls[0].Method) > 3*decode.MaxText {
 				t.Errorf("the load balancer got %+v", calls[0])
 			}
 		}
@@ -241,7 +243,7 @@ func FuzzAccessLog(f *testing.F) {
 		err := r.StreamAccessLogs(&replayedLogs{pod: "shop/web-0", messages: []*accesslogservice.StreamAccessLogsMessage{
 			{LogEntries: &accesslogservice.StreamAccessLogsMessage_HttpLogs{HttpLogs: logs}},
 		}})
-		recorded := r.recent.byPod["shop/web-0"]
+		recorded, _ := r.recent.EndedAfter(time.Time{})
 		if err != nil || len(recorded) != 1 {
 			t.Fatalf("recorded %d calls: %v", len(recorded), err)
 		}
@@ -250,11 +252,12 @@ func FuzzAccessLog(f *testing.F) {
 			t.Errorf("the call cannot be served: %v", err)
 		}
 		for _, text := range []string{call.Authority, call.Cluster, call.Service, call.Method, call.Message, call.Reason, call.Address} {
-			if len(text) > 2*maxText || strings.ContainsFunc(text, unicode.IsControl) {
+			if len(text) > 2*decode.MaxText || strings.ContainsFunc(text, unicode.IsControl) {
 				t.Errorf("recorded the text %q", text)
 			}
 		}
-		if r.recent.removeOld(time.Now().Add(2 * callstats.MaxAge)); r.recent.number > 0 {
+		r.recent.RemoveOld(time.Now().Add(2 * callstats.MaxAge))
+		if left, _ := r.recent.EndedAfter(time.Time{}); len(left) > 0 {
 			t.Errorf("the call does not expire, because it ends at %v", call.End())
 		}
 	})
@@ -263,7 +266,8 @@ func FuzzAccessLog(f *testing.F) {
 func TestRecordedMethodDoesNotKeepTheQueryStringInMemory(t *testing.T) {
 	r, _ := newCountingReceiver(false)
 	path := "/a.B/Get?" + strings.Repeat("x", 1<<20)
-	f, _ := r.newCall(&caller{}, &accesslog.HTTPAccessLogEntry{Request: &accesslog.HTTPRequestProperties{Path: path}})
+	call := decode.ParseCalls(&accesslog.HTTPAccessLogEntry{Request: &accesslog.HTTPRequestProperties{Path: path}})[0]
+	f, _ := r.resolver.ResolveCall(&attribution.Caller{}, call)
 	if f.Method != "a.B/Get" || unsafe.StringData(f.Method) == unsafe.StringData(path[1:]) {
 		t.Errorf("the method %q is wrong, or shares memory with the path", f.Method)
 	}

@@ -2,12 +2,13 @@ package calls
 
 import (
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
+	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/ledger"
+	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/totals"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 )
 
@@ -59,66 +60,42 @@ func (*metrics) Describe(ch chan<- *prometheus.Desc) {
 	}
 }
 
-// seriesKey identifies a Prometheus series. Rows that differ only in fields without a label share a series, because a
-// duplicate series would fail the whole scrape.
-type seriesKey struct {
-	rowKey
-	outcomeKey
-}
-
-// histogramKey identifies a series of descDuration, or of descStreams if isStream is set.
-type histogramKey struct {
-	seriesKey
-	isStream bool
-}
-
-// seriesOf returns the series of a row's calls. Labels do not have the kind of a workload.
-func seriesOf(row rowKey, how outcomeKey) seriesKey {
-	row.caller.Workload, row.callee.Workload = "/"+bareName(row.caller.Workload), "/"+bareName(row.callee.Workload)
-	return seriesKey{row, how}
-}
-
-// counterOf is like seriesOf, for a counter. The counter of HTTP requests has no method, and a numeric status that is
-// empty if there was no response.
-func counterOf(row rowKey, how outcomeKey) seriesKey {
-	if code, isHTTP := strings.CutPrefix(how.status, "HTTP "); isHTTP {
-		row.method, how.status = callstats.MethodHTTP, code
-	} else if row.method == callstats.MethodHTTP {
-		how.status = ""
-	}
-	return seriesOf(row, how)
-}
-
 // Collect implements [prometheus.Collector].
 func (m *metrics) Collect(ch chan<- prometheus.Metric) {
-	totals, histograms, series, dropped, counts := m.receiver.copyTotals(time.Now())
+	var current *totals.Snapshot
+	var dropped uint64
+	m.receiver.withLedger(func(l *ledger.Ledger) {
+		if l.HasCaughtUp(time.Now()) {
+			current, dropped = l.Totals.Snapshot(), l.Dropped
+		}
+	})
 	ch <- prometheus.MustNewConstMetric(descSilent, prometheus.GaugeValue, float64(len(m.receiver.Silent())))
 	m.receiver.collectFallbacks(ch)
 	m.receiver.collectPlaintextFallbacks(ch)
-	if !counts {
+	if current == nil {
 		return // another agent on the node exports them, or sidecars have not reported to this one yet
 	}
-	ch <- prometheus.MustNewConstMetric(descSeries, prometheus.GaugeValue, float64(series))
+	ch <- prometheus.MustNewConstMetric(descSeries, prometheus.GaugeValue, float64(current.Series))
 	ch <- prometheus.MustNewConstMetric(descDropped, prometheus.CounterValue, float64(dropped))
-	for k, calls := range totals {
-		if k.method == callstats.MethodHTTP {
-			ch <- prometheus.MustNewConstMetric(descRequests, prometheus.CounterValue, float64(calls), k.labels(k.status, k.flags)...)
+	for k, calls := range current.Calls {
+		if k.Method == callstats.MethodHTTP {
+			ch <- prometheus.MustNewConstMetric(descRequests, prometheus.CounterValue, float64(calls), labelsOf(k.RowKey, k.Status, k.Flags)...)
 			continue
 		}
-		ch <- prometheus.MustNewConstMetric(descCalls, prometheus.CounterValue, float64(calls), k.labels(k.method, k.status, k.flags)...)
+		ch <- prometheus.MustNewConstMetric(descCalls, prometheus.CounterValue, float64(calls), labelsOf(k.RowKey, k.Method, k.Status, k.Flags)...)
 	}
 	connections := withoutKinds(m.receiver.copyConnections(time.Now()))
 	for i := range connections {
 		collectConnections(ch, &connections[i].ConnectionRow)
 	}
-	for k, h := range histograms {
+	for k, h := range current.Histograms {
 		buckets, n := map[float64]uint64{}, uint64(0)
 		for i, bound := range callstats.Bounds {
 			n += h.Buckets[i]
 			buckets[bound] = n
 		}
-		labels := k.labels(k.method, k.status)
-		if k.isStream {
+		labels := labelsOf(k.RowKey, k.Method, k.Status)
+		if k.IsStream {
 			ch <- prometheus.MustNewConstHistogram(descStreams, h.Count(), h.Seconds, buckets, labels...)
 		} else {
 			ch <- prometheus.MustNewConstHistogram(descDuration, h.Count(), h.Seconds, buckets, labels...)
@@ -126,44 +103,7 @@ func (m *metrics) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// labels returns the given values followed by the values for partyLabels.
-func (k *rowKey) labels(first ...string) []string {
-	return append(first, bareName(k.caller.Workload), k.caller.Namespace, bareName(k.callee.Workload), k.callee.Namespace, k.callee.Revision, k.service, strconv.FormatBool(k.encrypted))
-}
-
-// flagNoEndpoint is Envoy's response flag for "no healthy upstream". It labels all calls to a Service without ready
-// endpoints, regardless of the error that Envoy got from the ClusterIP.
-const flagNoEndpoint = "UH"
-
-// copyTotals returns a snapshot for Prometheus. ok is false if the values could be lower than those that the previous
-// agent exported.
-func (r *Receiver) copyTotals(now time.Time) (
-	totals map[seriesKey]uint64, histograms map[histogramKey]callstats.Latency, series int, dropped uint64, ok bool,
-) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	s := r.state
-	if s == nil || len(s.awaited) > 0 && now.Sub(s.counts) < reportTime {
-		return nil, nil, 0, 0, false
-	}
-	totals, histograms = map[seriesKey]uint64{}, map[histogramKey]callstats.Latency{}
-	for _, row := range s.rows {
-		for _, o := range row.outcomes {
-			n := o.total
-			if o.noEndpoint != nil {
-				totals[counterOf(row.rowKey, outcomeKey{o.status, flagNoEndpoint})] += o.noEndpoint.total
-				n -= o.noEndpoint.total
-			}
-			if n > 0 || o.noEndpoint == nil {
-				totals[counterOf(row.rowKey, o.outcomeKey)] += n
-			}
-		}
-		for of, l := range row.durations {
-			key := histogramKey{seriesOf(row.rowKey, outcomeKey{status: of.status}), of.isStream}
-			sum := histograms[key]
-			sum.Add(*l)
-			histograms[key] = sum
-		}
-	}
-	return totals, histograms, s.series, s.dropped, true
+// labelsOf returns the given values followed by the values for partyLabels.
+func labelsOf(k totals.RowKey, first ...string) []string {
+	return append(first, totals.BareName(k.Caller.Workload), k.Caller.Namespace, totals.BareName(k.Callee.Workload), k.Callee.Namespace, k.Callee.Revision, k.Service, strconv.FormatBool(k.Encrypted))
 }

@@ -3,10 +3,9 @@ package calls
 import (
 	"cmp"
 	"context"
-	"math"
 	"time"
 
-	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/ledger"
 	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/internal/notify"
 )
@@ -19,11 +18,6 @@ const (
 	sweepInterval                 = time.Minute
 	// lockTimeout is how long this agent waits for its predecessor to save.
 	lockTimeout = 10 * time.Second
-	// reportTime is the longest that totals are withheld from Prometheus after this agent starts counting. Until every
-	// sidecar has reported, the totals may be lower than the previous agent's.
-	reportTime = 3 * callstats.FlushInterval
-	// tapTime is how long a tap stays active after it was requested.
-	tapTime = 10 * time.Second
 )
 
 // Run counts calls while this agent holds the sockets, until ctx is canceled. [Receiver.CloseStreams] saves the final
@@ -76,13 +70,13 @@ func (r *Receiver) Run(ctx context.Context, holding *notify.Flag) {
 func (r *Receiver) isCounting() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.state != nil
+	return r.ledger != nil
 }
 
 func (r *Receiver) hasEndedSidecar() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.state != nil && r.state.sidecarEnded
+	return r.ledger != nil && r.ledger.SidecarEnded
 }
 
 // acquire starts counting unless another agent still is. force overrides that check.
@@ -101,7 +95,7 @@ func (r *Receiver) acquire(force bool) {
 	r.o.Health.Set(health.Calls, state)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.state, r.streams.refuse = s, false
+	r.ledger, r.streams.refuse = s, false
 }
 
 // release stops counting and hands the totals over to the next agent.
@@ -110,18 +104,13 @@ func (r *Receiver) release() {
 	defer func() { r.file <- file }()
 	now := time.Now()
 	r.mu.Lock()
-	s := r.state
-	r.state = nil
+	s := r.ledger
+	r.ledger = nil
 	r.mu.Unlock()
 	if s == nil {
 		return
 	}
-	for _, list := range s.sidecars {
-		for _, sc := range list {
-			s.countHeld(sc, now)
-		}
-	}
-	r.write(file, s.saved(now))
+	r.write(file, s.Close(now))
 	file.unlock()
 	notify.Wake(r.wake)
 }
@@ -130,103 +119,18 @@ func (r *Receiver) release() {
 func (r *Receiver) save() {
 	file := <-r.file
 	defer func() { r.file <- file }()
-	r.mu.Lock()
-	s := r.state
-	if s == nil || s.changes == s.savedChanges && !s.sidecarEnded {
-		r.mu.Unlock()
-		return
+	var saved *ledger.Saved
+	r.withLedger(func(l *ledger.Ledger) { saved = l.Checkpoint(time.Now()) })
+	if saved != nil {
+		r.write(file, saved)
 	}
-	now := time.Now()
-	s.sidecarEnded = s.sidecarEnded && s.countHeldOfEnded(now)
-	saved := s.saved(now)
-	s.savedChanges = s.changes
-	r.mu.Unlock()
-	r.write(file, saved)
 }
 
 // write writes the state file, and logs the first of a series of failures.
-func (r *Receiver) write(file *stateFile, s *savedState) {
+func (r *Receiver) write(file *stateFile, s *ledger.Saved) {
 	err := file.write(s)
 	if err != nil && !file.failed {
 		r.log.Warn("failed to save call totals; the next agent will start from older values", "error", err)
 	}
 	file.failed = err != nil
-}
-
-func (r *Receiver) sweep(now time.Time) {
-	r.owners.clearCache()
-	pods := map[string]bool{}
-	r.mu.Lock()
-	if r.state != nil {
-		for pod := range r.state.sidecars {
-			pods[pod] = true
-		}
-	}
-	r.mu.Unlock()
-	// An empty store means that the source has not synced.
-	known := r.o.Store.Len() > 0
-	for pod := range pods {
-		pods[pod] = !known || r.podExists(pod)
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.state != nil {
-		r.state.sweep(now, func(pod string) bool {
-			exists, checked := pods[pod]
-			return exists || !checked
-		}, r.newDeadCheck(callstats.Party{}))
-	}
-	r.recent.removeOld(now)
-	r.expireLoggedLocked(now)
-}
-
-// Tap makes the sidecar of a pod on this node ("namespace/name") report every call individually for tapTime. It ignores
-// other pods.
-func (r *Receiver) Tap(pod string) {
-	if !r.podExists(pod) {
-		return
-	}
-	r.mu.Lock()
-	r.taps[pod] = time.Now().Add(tapTime)
-	r.mu.Unlock()
-	notify.Wake(r.wake)
-}
-
-// updateTaps notifies the sidecars whose tap starts or ends, and returns the time until the next tap expires. Only Run
-// calls it, which keeps the notifications in order.
-func (r *Receiver) updateTaps(on map[string]bool, now time.Time) time.Duration {
-	var begin, end []string
-	next := time.Duration(math.MaxInt64)
-	r.mu.Lock()
-	for pod, until := range r.taps {
-		if !now.Before(until) {
-			delete(r.taps, pod)
-			continue
-		}
-		next = min(next, until.Sub(now))
-		if !on[pod] {
-			begin = append(begin, pod)
-		}
-	}
-	for pod := range on {
-		if _, ok := r.taps[pod]; !ok {
-			end = append(end, pod)
-		}
-	}
-	r.mu.Unlock()
-	for _, pod := range begin {
-		on[pod] = true
-		r.setTap(pod, true)
-	}
-	for _, pod := range end {
-		delete(on, pod)
-		r.setTap(pod, false)
-	}
-	return next
-}
-
-func (r *Receiver) setTap(pod string, on bool) {
-	if r.o.SetTap != nil {
-		r.o.SetTap(pod, on)
-	}
 }

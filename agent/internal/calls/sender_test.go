@@ -62,7 +62,7 @@ func readAll(t *testing.T, r *Receiver, streams ...metricsservice.MetricsService
 		})
 	}
 	wg.Wait()
-	return sumOfCalls(r.state)
+	return sumOfCalls(r.ledger)
 }
 
 // An Envoy abandons its connections to a hung agent, which later reads all of them at once.
@@ -71,7 +71,7 @@ func TestBacklogOfSeveralStreamsIsCountedOnce(t *testing.T) {
 		"control":       {},
 		"hang":          {time.Minute, 0},
 		"hang and load": {time.Minute, time.Second},
-		"long stalls":   {time.Minute, 2 * streamSilence},
+		"long stalls":   {time.Minute, 22 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var wrong []uint64
@@ -104,7 +104,7 @@ func TestSuccessorIgnoresAnOlderStream(t *testing.T) {
 		e := newReporter()
 		older := e.open(2, noDelay)
 		readAll(t, r, e.open(2, noDelay))
-		r.state = r.state.saved(time.Now()).restore(r.o.Series, time.Now())
+		r.ledger = r.ledger.Close(time.Now()).Restore(r.o.Series, time.Now())
 		if got := readAll(t, r, older, e.open(1, noDelay)); got != e.total {
 			t.Errorf("got %d calls, want %d", got, e.total)
 		}

@@ -18,6 +18,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/attribution"
+	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/decode"
+	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/ledger"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/ejection"
 	"github.com/fingerpost/fingerpost/internal/notify"
@@ -45,21 +48,17 @@ var errClosing = status.Error(codes.Unavailable, "the agent is stopping or being
 type stream struct {
 	ctx     context.Context
 	began   time.Time
-	key     string          // key for the per-caller limit
-	nodeID  string          // as sent by the sidecar
-	caller  *caller         // nil until identified
-	waiting []*flush        // queued reports, oldest first
-	done    chan struct{}   // closed when the stream has ended
-	closing <-chan struct{} // closed to make the stream end
+	key     string              // key for the per-caller limit
+	nodeID  string              // as sent by the sidecar
+	caller  *attribution.Caller // nil until identified
+	waiting []*decode.Flush     // queued reports, oldest first
+	done    chan struct{}       // closed when the stream has ended
+	closing <-chan struct{}     // closed to make the stream end
 
-	// firstSent and lastSent are flush.sent of the first and the latest report. Other goroutines may read firstSent
-	// through sidecar.stream.
-	firstSent, lastSent int64
-
+	source   ledger.Stream // shared with the ledger
 	failures connectionFailures
 
-	logsCounters bool   // the metrics stream of a sidecar with [resources.Client.CounterLog]
-	lastFlush    *flush // the last counted flush, if logsCounters is set; written with Receiver.mu held
+	logsCounters bool // the metrics stream of a sidecar with [resources.Client.CounterLog]
 }
 
 // streams tracks the open streams. Receiver.mu guards it.
@@ -106,8 +105,8 @@ func (r *Receiver) closeStream(st *stream) {
 	if r.streams.byCaller[st.key]--; r.streams.byCaller[st.key] == 0 {
 		delete(r.streams.byCaller, st.key)
 	}
-	if r.state != nil {
-		r.state.detach(st)
+	if r.ledger != nil {
+		r.ledger.Detach(&st.source)
 		notify.Wake(r.wake)
 	}
 	close(st.done)
@@ -144,8 +143,8 @@ func (r *Receiver) closeDelay() time.Duration {
 func (r *Receiver) StreamMetrics(g metricsservice.MetricsService_StreamMetricsServer) error {
 	sender := &stream{}
 	defer func() {
-		if c := sender.caller; c != nil && c.pod != "" && !c.authenticated {
-			r.NoteUnrecorded(callstats.Silent{Client: c.pod, Reason: Unauthenticated})
+		if c := sender.caller; c != nil && c.Pod != "" && !c.Authenticated {
+			r.NoteUnrecorded(callstats.Silent{Client: c.Pod, Reason: Unauthenticated})
 		}
 	}()
 	return serve(r, g, func(st *stream, m *metricsservice.StreamMetricsMessage) {
@@ -155,12 +154,12 @@ func (r *Receiver) StreamMetrics(g metricsservice.MetricsService_StreamMetricsSe
 			st.logsCounters = resources.UsesCounterLog(node)
 		}
 		if len(m.GetEnvoyMetrics()) > 0 {
-			st.enqueue(parseFlush(m, time.Now()))
+			st.enqueue(decode.ParseFlush(m, time.Now()))
 			r.addCountedFailures(st, m.GetEnvoyMetrics())
 		}
 		r.countWaiting(st, false)
 		if r.mayBalance(st.caller) {
-			r.o.Observe(st.caller.pod)
+			r.o.Observe(st.caller.Pod)
 		}
 	})
 }
@@ -173,16 +172,17 @@ func (r *Receiver) StreamAccessLogs(g accesslogservice.AccessLogService_StreamAc
 		sender = st
 		st.identify(m.GetIdentifier().GetNode())
 		logName = cmp.Or(logName, m.GetIdentifier().GetLogName())
-		switch entries := slices.DeleteFunc(m.GetHttpLogs().GetLogEntry(), isRestarted); logName {
+		switch entries := slices.DeleteFunc(m.GetHttpLogs().GetLogEntry(), decode.IsRestarted); logName {
 		case callstats.TunnelLogName:
 			r.addOpenTunnels(st, entries)
 		case ejection.LogName:
-			r.addLoggedFailures(st, entries)
+			r.addLoggedFailures(st, decode.ParseCalls(entries...))
 		case callstats.CounterLogName:
 			r.addLoggedCounts(st, entries, false)
 		default:
-			r.addFutileWaits(st, entries)
-			r.addSingleCalls(st, entries)
+			calls := decode.ParseCalls(entries...)
+			r.addFutileWaits(st, calls)
+			r.addSingleCalls(st, calls)
 		}
 	})
 	// There were too many streams, or a message was too large.
@@ -200,11 +200,9 @@ func (st *stream) identify(node *corev3.Node) {
 	}
 }
 
-func (st *stream) enqueue(f *flush) {
-	if st.firstSent == 0 {
-		st.firstSent = f.sent
-	}
-	st.waiting, st.lastSent = append(st.waiting, f), f.sent
+func (st *stream) enqueue(f *decode.Flush) {
+	st.source.Received(f)
+	st.waiting = append(st.waiting, f)
 }
 
 // serve reads a stream's messages until it ends. It keeps reading regardless of the agent's state, because Envoy
@@ -255,70 +253,5 @@ func serve[M, A any](r *Receiver, g grpc.ClientStreamingServer[M, A], handle fun
 		case <-stop:
 			return errClosing
 		}
-	}
-}
-
-// countLast counts the remaining reports of a closed stream, waiting if necessary for this agent to start and for the
-// previous agent to save.
-func (r *Receiver) countLast(st *stream) {
-	if st.lastFlush != nil && len(st.waiting) == 0 {
-		st.waiting = append(st.waiting, st.lastFlush) // repeating it adds only what was logged since
-	}
-	if len(st.waiting) > 0 && r.waitsForStart(st) {
-		select {
-		case <-r.o.Started:
-		case <-time.After(startTimeout - time.Since(st.began)):
-		case <-st.closing:
-		}
-	}
-	timeout := time.After(lockTimeout)
-	for {
-		r.countWaiting(st, true)
-		if len(st.waiting) == 0 {
-			return
-		}
-		select {
-		case <-time.After(retryInterval):
-		case <-timeout:
-			return
-		case <-st.closing:
-			return
-		}
-	}
-}
-
-// waitsForStart reports whether a stream's reports must wait for [Options.Started]. Counted calls are never attributed
-// again, and the first report after a restart has all calls of the downtime.
-func (r *Receiver) waitsForStart(st *stream) bool {
-	return r.o.Started != nil && !notify.IsClosed(r.o.Started) && time.Since(st.began) < startTimeout
-}
-
-// updateCaller identifies a stream's caller, unless it is already authenticated. See identifyCaller for now.
-func (r *Receiver) updateCaller(st *stream, now bool) {
-	if st.caller == nil {
-		st.caller = r.identifyCaller(st, now)
-	} else if !st.caller.authenticated {
-		// The caller may have been authenticated since, as the pod that it claimed to be.
-		if c := r.identifyCaller(st, false); c != nil && c.authenticated && c.pod == st.caller.pod {
-			st.caller = c
-		}
-	}
-}
-
-// countWaiting counts a stream's queued reports if the caller is known and this agent is counting. If the stream is
-// ending, it accepts the identity that the sidecar claims.
-func (r *Receiver) countWaiting(st *stream, ends bool) {
-	if len(st.waiting) == 0 {
-		return
-	}
-	if ends || !r.waitsForStart(st) {
-		r.updateCaller(st, ends || time.Since(st.began) > identityTimeout)
-		for st.caller != nil && len(st.waiting) > 0 && r.count(st, st.waiting[0], ends) {
-			st.waiting = st.waiting[1:]
-		}
-	}
-	if len(st.waiting) > maxWaiting {
-		// Keep the first, which shows how long the stream has waited, and the last, which has the latest totals.
-		st.waiting = slices.Delete(st.waiting, 1, 2)
 	}
 }

@@ -6,7 +6,7 @@ import accesslog "github.com/envoyproxy/go-control-plane/envoy/data/accesslog/v3
 // before the authentication are dropped, because the sidecar repeats them.
 func (r *Receiver) addOpenTunnels(st *stream, entries []*accesslog.HTTPAccessLogEntry) {
 	r.updateCaller(st, false)
-	if c := st.caller; c != nil && c.authenticated && c.tlsPod != nil && r.o.OpenTunnels != nil {
-		r.o.OpenTunnels(c.tlsPod.UID, entries)
+	if c := st.caller; c != nil && c.Authenticated && c.TLSPod != nil && r.o.OpenTunnels != nil {
+		r.o.OpenTunnels(c.TLSPod.UID, entries)
 	}
 }

@@ -1,46 +1,42 @@
 package calls
 
 import (
-	"net/netip"
-
-	accesslog "github.com/envoyproxy/go-control-plane/envoy/data/accesslog/v3"
-
+	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/attribution"
+	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/decode"
 	"github.com/fingerpost/fingerpost/internal/clustername"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
 // reportUnserved passes the clusters of the calls that reached no server to [Options.Unserved].
-func (r *Receiver) reportUnserved(c *caller, entries []*accesslog.HTTPAccessLogEntry) {
+func (r *Receiver) reportUnserved(c *attribution.Caller, calls []*decode.Call) {
 	var clusters []string
-	for _, e := range entries {
-		switch common := e.GetCommonProperties(); {
-		case common.GetUpstreamRemoteAddress().GetSocketAddress() != nil:
-		case common.GetUpstreamCluster() != "":
-			clusters = append(clusters, common.GetUpstreamCluster())
+	for _, call := range calls {
+		switch {
+		case call.Endpoint.IsValid():
+		case call.Cluster != "":
+			clusters = append(clusters, call.Cluster)
 		default:
-			clusters = append(clusters, missingClusters(c.namespace, e)...)
+			clusters = append(clusters, missingClusters(c.Namespace, call)...)
 		}
 	}
 	if len(clusters) > 0 && r.o.Unserved != nil {
-		r.o.Unserved(c.namespace, clusters...)
+		r.o.Unserved(c.Namespace, clusters...)
 	}
 }
 
 // missingClusters returns the clusters that a call without one may have waited for. Envoy does not log the name.
-func missingClusters(namespace string, e *accesslog.HTTPAccessLogEntry) []string {
-	request := e.GetRequest()
+func missingClusters(namespace string, call *decode.Call) []string {
 	route := resources.RouteByName(resources.Call{
 		Namespace: namespace,
-		Authority: request.GetAuthority(),
-		Path:      request.GetPath(),
-		IsHTTP:    protocolOf(request) != grpcCall,
+		Authority: call.Authority,
+		Path:      call.RequestURI,
+		IsHTTP:    call.Protocol != decode.GRPC,
 		Form:      resources.OnDemand,
 	})
 	clusters := []string{route.Cluster}
-	local := e.GetCommonProperties().GetDownstreamLocalAddress().GetSocketAddress().GetAddress()
-	if number, err := netip.ParseAddr(local); err == nil {
+	if call.Local.IsValid() {
 		for _, service := range []string{route.Service, clustername.SharedService} {
-			clusters = append(clusters, resources.RedirectedCluster(number.Unmap(), service))
+			clusters = append(clusters, resources.RedirectedCluster(call.Local, service))
 		}
 	}
 	return clusters

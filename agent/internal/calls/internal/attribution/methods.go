@@ -1,0 +1,76 @@
+package attribution
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/decode"
+	"github.com/fingerpost/fingerpost/agent/kube"
+	"github.com/fingerpost/fingerpost/nodecache"
+	"github.com/fingerpost/fingerpost/xds/resources"
+)
+
+// isKnownMethod reports whether a method exists: either this caller has reported a response for it, or reflection lists
+// it for the callee, the Service's pods or a provider. Reports from other callers are ignored.
+func (r *Resolver) isKnownMethod(c *Caller, service, method, called string, owner *kube.Revision) bool {
+	if r.HasCalled(c.Party.Stable(), service+"/"+method) {
+		return true
+	}
+	if owner != nil {
+		return HasMethod(r.Directory.Owner(owner.Key), service, method)
+	}
+	if ns, name, ok := strings.Cut(called, "/"); ok {
+		if v := r.Directory.Service(nodecache.Name{Namespace: ns, Name: name}); v != nil {
+			checked := map[nodecache.OwnerKey]bool{}
+			for i := range v.Endpoints {
+				pod := v.Endpoints[i].Pod.Pod
+				if pod == nil || checked[pod.Owner] {
+					continue
+				}
+				checked[pod.Owner] = true
+				if HasMethod(r.Directory.Owner(pod.Owner), service, method) {
+					return true
+				}
+			}
+		}
+	}
+	return r.Providers != nil && slices.ContainsFunc(r.Providers(c.Namespace, service), func(o *nodecache.Owner) bool { return HasMethod(o, service, method) })
+}
+
+// HasMethod reports whether reflection lists the method for an owner, which may be nil.
+func HasMethod(o *nodecache.Owner, service, method string) bool {
+	if o == nil {
+		return false
+	}
+	for p := range o.AllPorts() {
+		for _, s := range p.Services {
+			if s.Name == service && slices.Contains(s.Methods, method) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// describedStreams returns whether each timed counter of a flush is for a streaming method, by id. It omits the methods
+// without a descriptor.
+func (r *Resolver) describedStreams(f *decode.Flush) map[uint64]bool {
+	timed, described := f.CountTimed(), map[uint64]bool{}
+	for i := range f.Counters {
+		c := &f.Counters[i]
+		if timed[c.ID] == 0 {
+			continue
+		}
+		owner := r.findOwner(c.OwnerName())
+		if owner == nil {
+			continue
+		}
+		path := decode.WithoutQuery(c.Path)
+		if r.Directory.IsStreaming(owner.Key, path) {
+			described[c.ID] = true
+		} else if service, method := resources.ParseCallPath(path); HasMethod(r.Directory.Owner(owner.Key), service, method) {
+			described[c.ID] = false
+		}
+	}
+	return described
+}

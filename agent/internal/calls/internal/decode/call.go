@@ -1,0 +1,126 @@
+// Package decode converts the reports of sidecars to typed records: an access log entry to a [Call], and a metrics
+// message to a [Flush]. It has no state, and accepts arbitrary input.
+package decode
+
+import (
+	"net/netip"
+	"time"
+
+	accesslog "github.com/envoyproxy/go-control-plane/envoy/data/accesslog/v3"
+
+	"github.com/fingerpost/fingerpost/internal/callstats"
+)
+
+// Call is a decoded access log entry. Its strings are as the client sent them; see [Sanitize].
+type Call struct {
+	Protocol   Protocol
+	IsHTTP2    bool
+	HTTPMethod string
+	Authority  string
+	Path       string // without the query string, which may contain secrets
+	RequestURI string // with the query string
+
+	Local    netip.Addr // the address at which the sidecar accepted the call
+	Cluster  string
+	Endpoint netip.AddrPort // invalid if none was chosen, or if the agent responded through unknown.sock
+	Attempts int
+	Tried    []netip.Addr // the endpoints of all attempts, if there were several
+
+	Start    time.Time
+	Duration time.Duration
+	Timeout  time.Duration // the caller's, or 0
+	// AttemptStart is the time from Start until the last attempt was sent, or 0 unless WasSent is set.
+	AttemptStart time.Duration
+	// FirstResponse is the time from AttemptStart to the endpoint's response headers, or 0 unless HasResponse is set.
+	FirstResponse time.Duration
+	// The last attempt got a connection, was written to it, and got response headers.
+	WasConnected, WasSent, HasResponse bool
+
+	// Counted is the outcome in the sidecar's counters, which do not know the deadline.
+	Counted Outcome
+	// Status is what the caller saw. It differs from Counted.Status if a gRPC or Connect call passed its deadline.
+	Status string
+	Reason callstats.Reason
+	// Code is the gRPC code if HasGRPCStatus is set, or else usually HTTPStatus, which is 0 without a response.
+	Code          uint16
+	HTTPStatus    uint32
+	HasGRPCStatus bool
+	Message       string // the gRPC status message
+
+	PassedDeadline  bool // the caller or the server ended the call at its Timeout
+	LostConnection  bool // the endpoint closed the connection
+	WasShed         bool // by this sidecar
+	IsSample        bool // logged only because of sampling, a tap or its duration
+	LooksLikeStream bool // the request or the response stayed open for most of the call
+}
+
+// ParseCalls decodes access log entries.
+func ParseCalls(entries ...*accesslog.HTTPAccessLogEntry) []*Call {
+	calls := make([]*Call, len(entries))
+	for i, e := range entries {
+		c := &Call{}
+		c.setRequest(e)
+		c.setDestination(e.GetCommonProperties())
+		c.setTimes(e.GetCommonProperties())
+		c.setOutcome(e)
+		calls[i] = c
+	}
+	return calls
+}
+
+func (c *Call) setRequest(e *accesslog.HTTPAccessLogEntry) {
+	request := e.GetRequest()
+	c.Protocol, c.IsHTTP2 = protocolOf(request), e.GetProtocolVersion() == accesslog.HTTPAccessLogEntry_HTTP2
+	c.HTTPMethod, c.Authority = request.GetRequestMethod().String(), request.GetAuthority()
+	c.RequestURI, c.Path = request.GetPath(), WithoutQuery(request.GetPath())
+	if headers := request.GetRequestHeaders(); c.Protocol == Connect {
+		c.Timeout = parseTimeout(headers["connect-timeout-ms"] + "m")
+	} else {
+		c.Timeout = parseTimeout(headers["grpc-timeout"])
+	}
+}
+
+func (c *Call) setDestination(common *accesslog.AccessLogCommon) {
+	c.Local = parseAddress(common.GetDownstreamLocalAddress()).Addr()
+	c.Cluster, c.Endpoint = common.GetUpstreamCluster(), parseAddress(common.GetUpstreamRemoteAddress())
+	c.WasConnected = common.GetUpstreamLocalAddress() != nil
+	tried := common.GetMetadata().GetFilterMetadata()[callstats.AttemptsMetadata].GetFields()[callstats.AttemptsKey]
+	c.Attempts, c.Tried = int(common.GetUpstreamRequestAttemptCount()), parseAttempts(tried.GetStringValue())
+}
+
+// minStreamTime is how long a request or response must stay open for its call to look like a stream.
+const minStreamTime = 100 * time.Millisecond
+
+func (c *Call) setTimes(common *accesslog.AccessLogCommon) {
+	c.Start, c.Duration = common.GetStartTime().AsTime(), common.GetDuration().AsDuration()
+	sent, headers := common.GetTimeToFirstUpstreamTxByte(), common.GetTimeToFirstUpstreamRxByte()
+	c.AttemptStart, c.WasSent, c.HasResponse = sent.AsDuration(), sent != nil, headers != nil
+	requesting, responding := c.Duration, time.Duration(0)
+	if end := common.GetTimeToLastRxByte(); end != nil {
+		requesting = end.AsDuration()
+	}
+	if c.HasResponse {
+		c.FirstResponse, responding = max(headers.AsDuration()-c.AttemptStart, 0), c.Duration-headers.AsDuration()
+	}
+	c.LooksLikeStream = max(requesting, responding) > max(minStreamTime, c.Duration/2)
+}
+
+func (c *Call) setOutcome(e *accesslog.HTTPAccessLogEntry) {
+	common, end := e.GetCommonProperties(), endingOf(e, c.Protocol)
+	c.Counted, c.IsSample = Outcome{end.status(), end.flags}, end.isSample()
+	c.Code, c.HTTPStatus = statusNumber(e.GetResponse()), end.httpStatus
+	if c.HasGRPCStatus = end.grpcStatus != ""; c.HasGRPCStatus {
+		c.Message = grpcMessage(e.GetResponse())
+	}
+	c.LostConnection = common.GetResponseFlags().GetUpstreamConnectionTermination()
+	c.WasShed = common.GetResponseFlags().GetUpstreamOverflow() && end.flags == callstats.Shed
+
+	// The caller's clock starts before the sidecar's: by a few milliseconds, or much more on a busy node.
+	tolerance := max(5*time.Millisecond, min(c.Timeout/4, 500*time.Millisecond))
+	c.PassedDeadline = c.Timeout > 0 && c.Duration >= c.Timeout-tolerance && c.Counted.MayBeDeadline()
+	seen := c.Counted
+	if c.PassedDeadline && c.Protocol != PlainHTTP {
+		seen.Status = callstats.StatusDeadlineExceeded
+	}
+	c.Status, c.Reason = seen.Status, seen.Reason(common.GetUpstreamTransportFailureReason())
+}

@@ -1,0 +1,51 @@
+package decode
+
+import (
+	"strings"
+
+	"github.com/fingerpost/fingerpost/internal/callstats"
+)
+
+// Outcome identifies how calls ended.
+type Outcome struct {
+	Status string
+	Flags  string // comma-separated Envoy response flags, limited to callstats.Flags; or the name of a rejection
+}
+
+// Reason returns why the sidecar responded instead of the server. transportError is Envoy's text, and may be empty.
+func (o Outcome) Reason(transportError string) callstats.Reason {
+	switch o.Status {
+	case callstats.StatusOK: // a flag can only say that a hedged attempt was not started
+		return callstats.Reason{}
+	case callstats.StatusDeadlineExceeded:
+		return callstats.Reason{Code: callstats.ReasonDeadlineExceeded} // regardless of who ended the call
+	}
+	code := callstats.ReasonOf(o.Flags)
+	detail := strings.ToLower(strings.TrimSpace(transportError[strings.LastIndexByte(transportError, ':')+1:]))
+	switch {
+	case code == "":
+		return callstats.Reason{}
+	case code == callstats.ReasonConnectionFailed && detail == "connection refused": // Envoy logs no error number
+		return callstats.Reason{Code: callstats.ReasonConnectionRefused}
+	}
+	return callstats.Reason{Code: code, Detail: Sanitize(detail)}
+}
+
+// MayBeDeadline reports whether calls with this outcome may have exceeded their deadline.
+func (o Outcome) MayBeDeadline() bool {
+	switch o.Status {
+	case callstats.StatusCancelled:
+		return o.Flags != ""
+	case callstats.StatusUnavailable, callstats.StatusInternal: // before and after the response headers
+		return o.Flags == "UR"
+	}
+	return false
+}
+
+// MayBeRouteFailure reports whether a route may have failed calls with this outcome and cluster.
+func (o Outcome) MayBeRouteFailure(cluster string) bool {
+	return cluster == "" && (o.Flags == "NR" || o.Flags == "NC" || o.Flags == "" && callstats.IsFailure(o.Status))
+}
+
+// HasFlag reports whether the calls have the response flag.
+func (o Outcome) HasFlag(name string) bool { return hasAnyFlag(o.Flags, name) }
