@@ -109,3 +109,19 @@ func (r *ownerRecord) whyNotHedged() string {
 	}
 	return ignored + "no unary method is known to declare an idempotency_level; list methods in fingerpost.dev/idempotent-methods"
 }
+
+// unhedgedServices describes the Services whose settings override the hedge-delay of a policy, which may be nil.
+func unhedgedServices(p *Policy, services []*ServicePorts) (lines []string) {
+	if p == nil || p.HedgeDelay == 0 {
+		return nil
+	}
+	for _, s := range services {
+		switch ignored := "fingerpost.dev/hedge-delay is ignored for Service " + s.Name + ": "; {
+		case s.HasAffinity():
+			lines = append(lines, ignored+"a hedge would break its sessionAffinity")
+		case s.WaitForReady > 0:
+			lines = append(lines, ignored+"it has fingerpost.dev/wait-for-ready")
+		}
+	}
+	return lines
+}

@@ -165,11 +165,6 @@ func (d *Directory) setPods(o *Owner, rec *ownerRecord) {
 	for _, c := range commons {
 		o.Ignored = append(o.Ignored, c.Ignored...)
 	}
-	if why := rec.whyNotHedged(); why != "" {
-		o.Ignored = append(o.Ignored, why)
-	}
-	slices.Sort(o.Ignored)
-	o.Ignored = slices.Compact(o.Ignored)
 	var services []*ServicePorts
 	for _, p := range o.Pods {
 		for _, e := range p.Endpoints {
@@ -181,6 +176,12 @@ func (d *Directory) setPods(o *Owner, rec *ownerRecord) {
 	if len(services) > 0 {
 		o.Behind = mergeServicePorts(services)
 	}
+	if why := rec.whyNotHedged(); why != "" {
+		o.Ignored = append(o.Ignored, why)
+	}
+	o.Ignored = append(o.Ignored, unhedgedServices(rec.policy(), services)...)
+	slices.Sort(o.Ignored)
+	o.Ignored = slices.Compact(o.Ignored)
 }
 
 // commonsOf returns the pods' Common values, omitting consecutive duplicates.

@@ -58,7 +58,8 @@ func TestPolicyPrintsAsItsAnnotations(t *testing.T) {
 		"retry-on=reset,unavailable, num-retries=3, retry-budget=50%, max-requests=7, connect-timeout=2s, " +
 			"keepalive-interval=1m0s, outlier-detection=4, wait-for-ready=1.5s",
 		"load-balancer=round-robin, slow-start=30s",
-		"load-balancer=hash:x-user, hedge-delay=20ms, idempotent-methods=a.A/Get,b.B/*",
+		"load-balancer=hash:x-user",
+		"hedge-delay=20ms, idempotent-methods=a.A/Get,b.B/*",
 	} {
 		var values Values
 		for setting := range strings.SplitSeq(settings, ", ") {
@@ -69,6 +70,16 @@ func TestPolicyPrintsAsItsAnnotations(t *testing.T) {
 		values.ReadPod(&pod, nil)
 		if got := pod.Policy.String(); got != settings || pod.Ignored != nil {
 			t.Errorf("policy %q, ignored %q; want %q", got, pod.Ignored, settings)
+		}
+	}
+}
+
+func TestConflictingSettingsDisableHedging(t *testing.T) {
+	for name, value := range map[string]string{LoadBalancer: "hash:x-user", WaitForReady: "5s", NumRetries: "0"} {
+		pod := ParsePod("shop", map[string]string{name: value, HedgeDelay: "20ms"})
+		want := ParsePod("shop", map[string]string{name: value}).Policy
+		if !pod.Policy.Equal(want) || len(pod.Ignored) != 1 || !strings.Contains(pod.Ignored[0], name) {
+			t.Errorf("with %s: policy %q, ignored %q", name, pod.Policy, pod.Ignored)
 		}
 	}
 }

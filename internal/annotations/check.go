@@ -48,17 +48,22 @@ func checkKeys(on Place, m, except *metav1.ObjectMeta) []string {
 	return errs
 }
 
-// CheckPod returns a message for each label and annotation of a pod or pod template that has no effect. It assumes that
-// the pod has one gRPC port, so it accepts a [Services] annotation without ports.
+// CheckPod returns a message for each label and annotation of a pod or pod template that has no effect.
 func CheckPod(m *metav1.ObjectMeta) []string {
-	v := valuesOf(m.Annotations)
+	return append(CheckKeys(OnPod, m), ParsePod(m.Namespace, m.Annotations).Ignored...)
+}
+
+// ParsePod returns the settings in the annotations of a pod or pod template. It assumes that the pod has one gRPC port,
+// so it accepts a [Services] annotation without ports.
+func ParsePod(namespace string, all map[string]string) *nodecache.Common {
+	v := valuesOf(all)
 	var detected []nodecache.GRPCPort
 	if _, ok := v.get(GRPCPort); !ok {
 		detected = []nodecache.GRPCPort{{Port: 1}}
 	}
-	c := nodecache.Common{Namespace: m.Namespace}
-	v.ReadPod(&c, detected)
-	return append(CheckKeys(OnPod, m), c.Ignored...)
+	c := &nodecache.Common{Namespace: namespace}
+	v.ReadPod(c, detected)
+	return c
 }
 
 // CheckService returns a message for each label and annotation of a Service that has no effect.

@@ -10,9 +10,24 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/suggest"
+	"github.com/fingerpost/fingerpost/nodecache"
 )
 
 var errSlowStartWithHash = errors.New("slow start does not apply to hashing: remove this annotation or " + LoadBalancer)
+
+// hedgingConflict returns an error if a policy has a hedge delay, and another setting that overrides it.
+func hedgingConflict(p *nodecache.Policy) error {
+	switch {
+	case p.HedgeDelay == 0:
+	case p.HashKey != "":
+		return errors.New("a hedge would leave the pod that owns the hashed key: remove this annotation or " + LoadBalancer)
+	case p.WaitForReady > 0:
+		return errors.New("calls that wait for a ready pod cannot be hedged: remove this annotation or " + WaitForReady)
+	case p.NoRetries:
+		return errors.New("a hedge is a retry, and " + NumRetries + " is 0")
+	}
+	return nil
+}
 
 func parseOutlierDetection(text string) (failures uint32, off bool, err error) {
 	if text == "off" {

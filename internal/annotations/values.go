@@ -152,6 +152,11 @@ func (v *Values) policy(bad *ignored) *nodecache.Policy {
 	if text, _ := v.get(SlowStart); p.SlowStart != 0 && p.HashKey != "" {
 		bad.add(SlowStart, text, errSlowStartWithHash)
 	}
+	if err := hedgingConflict(&p); err != nil {
+		text, _ := v.get(HedgeDelay)
+		bad.add(HedgeDelay, text, err)
+		p.HedgeDelay = 0 // it would also change outlier detection and retries
+	}
 	if p == (nodecache.Policy{}) {
 		return nil
 	}

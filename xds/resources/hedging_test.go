@@ -198,3 +198,20 @@ func TestAddressesWithoutPodsAreHedgedByTheirService(t *testing.T) {
 	m.expect("by Service name", m.hedged("prod", "web"), "Get")
 	m.expect("by gRPC service name", m.hedged("prod", "localhost"), "Get")
 }
+
+func TestServiceThatDisablesHedgingIsReported(t *testing.T) {
+	for want, s := range map[string]*nodecache.KubeService{
+		"sessionAffinity": {ClientIP: true},
+		"wait-for-ready":  {WaitForReady: time.Second},
+	} {
+		m := newMesh(t, "prod")
+		key := m.podWithPolicy(web, "1-a", hedging("pkg.S/Get"))
+		m.expect("without "+want, m.hedged("prod", "web"), "Get")
+		s.UID, s.Namespace, s.Name, s.Type, s.Ports = "uid-web", "prod", "web", "ClusterIP", []nodecache.ServicePort{api}
+		m.dir.UpsertService(s)
+		m.expect("with "+want, m.hedged("prod", "web"), "")
+		if got := m.dir.Owner(key).Ignored; len(got) != 1 || !strings.Contains(got[0], want) {
+			t.Errorf("reported %q, want %s", got, want)
+		}
+	}
+}

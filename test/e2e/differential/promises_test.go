@@ -15,7 +15,7 @@ import (
 
 // The promises of the options, and which option overrides which, are those of docs/guides.
 
-func (o options) hedges() bool { return o.has(hedging) && !o.has(waitForReady, affinity) }
+func (o options) hedges() bool { return o.has(hedging) && !o.has(waitForReady, hashing, affinity) }
 
 func (o options) staysNear() bool { return o.has(locality) && (o.has(affinity) || !o.has(hashing)) }
 
@@ -64,7 +64,7 @@ func (c comparison) checkPlacement() error {
 			return errors.New("the call left the zone, although its pods are reachable")
 		}
 	}
-	if c.options.has(hashing, affinity) && !c.isHedged() && c.home != nil && len(attempts) > 0 && attempts[0].pod != c.home {
+	if c.options.has(hashing, affinity) && c.home != nil && len(attempts) > 0 && attempts[0].pod != c.home {
 		return fmt.Errorf("the call moved away from %s", c.home.name)
 	}
 	return nil

@@ -236,3 +236,29 @@ func TestRoutesHedgeIfAllBackendsDo(t *testing.T) {
 	}
 	e.CheckInSync()
 }
+
+func TestHashedCallsAreNotHedgedOnAnyPath(t *testing.T) {
+	m, s := testbed.NewRouteNode(t), newServers()
+	sharded := hedged("10ms", cart+"/Say")
+	sharded[annotations.LoadBalancer] = "hash:call"
+	s.addWorkload(m, "cart", sharded)
+	s.addWorkload(m, "other", hedged("10ms", cart+"/Say"))
+	for name, backends := range map[string]string{
+		"routed": "{name: cart, port: 80}",
+		"split":  "{name: other, port: 80}, {name: cart, port: 80}",
+	} {
+		m.AddService(name)
+		m.ServiceObjects[name][0].(*corev1.Service).Spec.ClusterIP = testbed.NextAddr()
+		m.SetRoute("GRPCRoute", "prod", name, name, "  - {backendRefs: ["+backends+"]}\n")
+	}
+	m.Apply()
+	m.StartSidecar(t, "delta", "prod/web")
+	s.waitHedged(t, "without hashing", m.DialAuthority("other"))
+	for _, authority := range []string{"localhost", "cart", "routed", "split"} {
+		s.checkSentOnce(t, authority, m.DialAuthority(authority), say)
+	}
+	text, errs, _ := testbed.RunCommand(t, "explain", "workload", "-o", "wide", "prod/cart", "--admin-socket", m.AdminSocket)
+	if strings.Count(text, "a hedge would leave the pod") != 1 {
+		t.Errorf("want one note about the ignored delay:\n%s%s", text, errs)
+	}
+}
