@@ -58,6 +58,7 @@ func (c *Compiler) publishTable(scope xds.Scope, hosts []routedHost, build func(
 		if v.isTLS() && !isCurrent {
 			secured := envoy.WithRetryRoutes(build(forTLS(hosts)))
 			envoy.AddTLSRetries(secured)
+			envoy.AlignStatusMessage(secured)
 			c.publish(id.Type, id.Name, v.scope, envoy.Table{RouteConfiguration: secured})
 		}
 	}

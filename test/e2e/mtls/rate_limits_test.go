@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
@@ -47,8 +48,41 @@ func waitLimited(t *testing.T, conn *grpc.ClientConn, account string) {
 		var trailer metadata.MD
 		_, err := testbed.Call(t, conn, cartService, grpc.Trailer(&trailer))
 		if status.Code(err) != codes.ResourceExhausted || len(trailer["grpc-retry-pushback-ms"]) != 1 ||
-			!strings.Contains(err.Error(), "/sa/"+account+") exceeded its rate limit for /shop.v1.Cart/Say") {
+			!strings.Contains(err.Error(), "exceeded its rate limit") || retryDelay(err) < time.Second {
 			return fmt.Errorf("the call of %s ended with %v and the trailers %v", account, err, trailer)
+		}
+		return nil
+	})
+}
+
+// retryDelay returns the delay in the RetryInfo of an error, or 0.
+func retryDelay(err error) time.Duration {
+	for _, detail := range status.Convert(err).Details() {
+		if info, ok := detail.(*errdetails.RetryInfo); ok {
+			return info.GetRetryDelay().AsDuration()
+		}
+	}
+	return 0
+}
+
+// checkMessagesAgree checks that a rejection has the same message in grpc-message and in its details. grpc-go shows
+// only the latter.
+func checkMessagesAgree(t *testing.T, caller *testbed.TLSPod, address string) {
+	transport := &http.Transport{DialContext: caller.Network.Dial, Protocols: new(http.Protocols)}
+	transport.Protocols.SetUnencryptedHTTP2(true)
+	defer transport.CloseIdleConnections()
+	harness.Eventually(t, testbed.Timeout, func() error {
+		request, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+address+"/"+cartService+"/Say", nil)
+		must(t, err)
+		request.Header.Set("content-type", "application/grpc")
+		response, err := transport.RoundTrip(request)
+		if err != nil {
+			return err
+		}
+		defer response.Body.Close()
+		_, err = testbed.Call(t, caller.Sidecar.Conn, cartService)
+		if err == nil || response.Header.Get("grpc-message") != status.Convert(err).Message() {
+			return fmt.Errorf("the status is %v, but the headers are %v", err, response.Header)
 		}
 		return nil
 	})
@@ -104,6 +138,8 @@ func TestRateLimitsHoldOnEveryPathToAPod(t *testing.T) {
 		}
 		return nil
 	})
+	checkMessagesAgree(t, web, address)
+	checkMessagesAgree(t, ads, address)
 	must(t, pingEcho(database))
 
 	t.Log("a change closes no connection")

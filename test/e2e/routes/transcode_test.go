@@ -49,6 +49,10 @@ func TestJSONCallsAreTranscodedByCollectedDescriptors(t *testing.T) {
 		{testbed.HTTPRequest{Path: "/v1/Films/8"}, `200 {"id":"8","label":"films-1-a Get"}`},
 		{testbed.HTTPRequest{Path: "/v1/Films/8", Method: "PUT"}, `200 {"id":"8","label":"writer-1-a Put"}`},
 		{testbed.HTTPRequest{Path: "/v1/Books/none"}, `404 {"code":5,"message":"no such item"}`},
+		{
+			testbed.HTTPRequest{Path: "/v1/Books/limited"},
+			`429 {"code":8,"message":"later","details":[{"@type":"type.googleapis.com/google.rpc.RetryInfo"}]}`,
+		},
 		{testbed.HTTPRequest{Path: "/v1/Films/8", Headers: map[string]string{"x-old": "yes"}}, "500 rule 1 of HTTPRoute prod/library has no backend that can be called"},
 		{testbed.HTTPRequest{Path: "/v1/web"}, "200 web GET /v1/web"},
 		{testbed.HTTPRequest{Path: "/v1/Books2"}, "200 web GET /v1/Books2"},

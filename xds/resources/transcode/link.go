@@ -30,7 +30,8 @@ const (
 
 // Set is the transcoder input for one port. It is immutable.
 type Set struct {
-	// Descriptors is a serialized FileDescriptorSet in dependency order, containing only the files that Services need.
+	// Descriptors is a serialized FileDescriptorSet in dependency order, containing only the files that Services need
+	// and the standard error details.
 	Descriptors []byte
 	// Services lists the full names of the services that have HTTP rules, sorted. It may be empty.
 	Services []string
@@ -86,7 +87,7 @@ func Link(p *nodecache.PortInfo) (*Set, error) {
 	if sorted, err = withImports(files, needed); err != nil {
 		return nil, err
 	}
-	s.Descriptors, err = proto.MarshalOptions{Deterministic: true}.Marshal(&descriptorpb.FileDescriptorSet{File: sorted})
+	s.Descriptors, err = proto.MarshalOptions{Deterministic: true}.Marshal(&descriptorpb.FileDescriptorSet{File: withErrorDetails(sorted)})
 	if err != nil {
 		return nil, err
 	}

@@ -115,8 +115,21 @@ func TestSetHasImportsBeforeImportersAndNothingElse(t *testing.T) {
 			t.Errorf("%s has its source", f.GetName())
 		}
 	}
-	if len(seen) != 4 || seen["other.proto"] {
+	if len(seen) != 6 || !seen["google/rpc/error_details.proto"] || seen["other.proto"] {
 		t.Errorf("files %v", seen)
+	}
+}
+
+func TestErrorDetailsUnderAnotherPathAreNotDefinedTwice(t *testing.T) {
+	vendored := &descriptorpb.FileDescriptorProto{
+		Name: proto.String("vendor/details.proto"), Package: proto.String("google.rpc"), Syntax: proto.String("proto3"),
+		MessageType: []*descriptorpb.DescriptorProto{{Name: proto.String("RetryInfo")}},
+	}
+	file := lib(get("/v1/{id}"))
+	file.Dependency = append(file.Dependency, vendored.GetName())
+	s, err := transcode.Link(port(t, file, vendored))
+	if err != nil || strings.Count(string(s.Descriptors), "RetryInfo") != 1 {
+		t.Errorf("%+v, %v", s, err)
 	}
 }
 

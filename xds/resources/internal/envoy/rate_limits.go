@@ -66,6 +66,7 @@ func SetRateLimits(table *routev3.RouteConfiguration, limits []nodecache.RateLim
 		FilterEnforced:                  always,
 		RateLimitedAsResourceExhausted:  true,
 		EnableRetryAfterHeader:          true,
+		ResponseHeadersToAdd:            retryInfoHeaders(limits),
 		TokenBucket:                     tokenBucket(unlimited, time.Second), // Envoy requires one for all other calls
 		AlwaysConsumeDefaultTokenBucket: no(),
 		MaxDynamicDescriptors:           number(maxLimitedCallers),

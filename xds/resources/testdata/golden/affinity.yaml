@@ -188,7 +188,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect+permissive]
-digest: "Y-HzU_ZNtrQ"
+digest: "mUa-5w72g3I"
 like: "capture/000005d9/4 for v4+redirect+permissive in defaults"
 ---
 rds: "egress"
@@ -198,5 +198,5 @@ like: "egress for v4+on-demand in defaults"
 ---
 rds: "egress"
 clients: [v4+redirect+permissive]
-digest: "dTGJgMpXRWE"
+digest: "qQqaIDiUGZ0"
 like: "egress for v4+redirect+permissive in defaults"

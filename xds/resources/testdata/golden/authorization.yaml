@@ -250,7 +250,7 @@ except: {name: inbound-tcp, alt_stat_name: (removed), typed_extension_protocol_o
 ---
 rds: "egress"
 clients: [v3+strict, v4+strict]
-digest: "dTGJgMpXRWE"
+digest: "qQqaIDiUGZ0"
 like: "egress for v4+redirect+permissive in defaults"
 ---
 rds: "inbound"

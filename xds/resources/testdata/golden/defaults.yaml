@@ -617,9 +617,10 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect+permissive, v5+redirect+permissive]
-digest: "Y-HzU_ZNtrQ"
+digest: "mUa-5w72g3I"
 like: "capture/000005d9/4 for v4+redirect in defaults"
 except:
+  response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]
   response_headers_to_remove: [(1 unchanged), fingerpost-retry]
   virtual_hosts:
     - name: capture
@@ -943,9 +944,12 @@ except:
 ---
 rds: "egress"
 clients: [v4+redirect+permissive, v5+redirect+permissive]
-digest: "dTGJgMpXRWE"
+digest: "qQqaIDiUGZ0"
 like: "egress for v4+on-demand in defaults"
 except:
+  response_headers_to_add:
+    - (1 unchanged)
+    - {append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}
   response_headers_to_remove: [(1 unchanged), fingerpost-retry]
   virtual_hosts:
     - name: egress

@@ -319,9 +319,12 @@ except:
 ---
 rds: "egress"
 clients: [v4+permissive]
-digest: "i8LLlfWk7x0"
+digest: "D89JlO0so7A"
 like: "egress for v4+on-demand in demotion"
 except:
+  response_headers_to_add:
+    - (1 unchanged)
+    - {append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}
   response_headers_to_remove: [(1 unchanged), fingerpost-retry]
   virtual_hosts:
     - name: shop/cart/80

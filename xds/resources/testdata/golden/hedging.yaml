@@ -527,9 +527,10 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect+permissive]
-digest: "D-thNcfSXX4"
+digest: "nxbGQjggP14"
 like: "capture/000005d9/4 for v4+redirect in hedging"
 except:
+  response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]
   response_headers_to_remove: [(1 unchanged), fingerpost-retry]
   virtual_hosts:
     - name: shop/cart
@@ -1088,9 +1089,12 @@ except:
 ---
 rds: "egress"
 clients: [v4+redirect+permissive]
-digest: "MujXcj_6ki8"
+digest: "sCZlR9U-fJg"
 like: "egress for v4+redirect in hedging"
 except:
+  response_headers_to_add:
+    - (1 unchanged)
+    - {append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}
   response_headers_to_remove: [(1 unchanged), fingerpost-retry]
   virtual_hosts:
     - name: shop/front/80

@@ -1651,9 +1651,12 @@ except:
 ---
 rds: "capture/000005d9"
 clients: [v3+redirect+strict]
-digest: "WSCkz8reZmE"
+digest: "zRMUQ02QlIo"
 like: "capture/000005d9 for v3+redirect in defaults"
 except:
+  response_headers_to_add:
+    - (1 unchanged)
+    - {append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}
   response_headers_to_remove: [(1 unchanged), fingerpost-retry]
   virtual_hosts:
     - name: capture
@@ -1671,7 +1674,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+ipv6+redirect+strict, v4+redirect+strict+envoy-1.39]
-digest: "Y-HzU_ZNtrQ"
+digest: "mUa-5w72g3I"
 like: "capture/000005d9/4 for v4+redirect+permissive in defaults"
 ---
 rds: "egress"
@@ -1686,7 +1689,7 @@ like: "egress for v4+redirect+no-cel in defaults"
 ---
 rds: "egress"
 clients: [v3+redirect+strict, v4+ipv6+redirect+strict, v4+redirect+strict+envoy-1.39]
-digest: "dTGJgMpXRWE"
+digest: "qQqaIDiUGZ0"
 like: "egress for v4+redirect+permissive in defaults"
 ---
 rds: "egress"

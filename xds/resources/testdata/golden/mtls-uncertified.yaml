@@ -121,7 +121,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect+permissive, v4+redirect+strict]
-digest: "flUICsaKsB0"
+digest: "JI_0gXYpjWU"
 like: "capture/000005d9/4 for v4+redirect+permissive in defaults"
 except:
   virtual_hosts:
@@ -180,7 +180,7 @@ except:
 ---
 rds: "egress"
 clients: [v4+redirect+permissive, v4+redirect+strict]
-digest: "i8LLlfWk7x0"
+digest: "D89JlO0so7A"
 like: "egress for v4+redirect+permissive in defaults"
 except:
   virtual_hosts:

@@ -304,12 +304,12 @@ except: {name: inbound-tcp, alt_stat_name: (removed), typed_extension_protocol_o
 ---
 rds: "egress"
 clients: [v5+strict]
-digest: "dTGJgMpXRWE"
+digest: "qQqaIDiUGZ0"
 like: "egress for v4+redirect+permissive in defaults"
 ---
 rds: "inbound"
 clients: [v5+strict]
-digest: "qLgCSDMh98E"
+digest: "k4L1_OJgpYk"
 resource:
   name: inbound
   response_headers_to_add:
@@ -380,6 +380,13 @@ resource:
                       '@type': envoy.extensions.rate_limit_descriptors.expr.v3.Descriptor
                       descriptor_key: caller
                       text: connection.uri_san_peer_certificate
+          response_headers_to_add:
+            - header:
+                key: grpc-status-details-bin
+                value: CAgSWnRoZSBjYWxsZXIgZXhjZWVkZWQgaXRzIHJhdGUgbGltaXQ6IHNlZSB0aGUgc2VydmVyJ3MgYW5ub3RhdGlvbiBmaW5nZXJwb3N0LmRldi9yYXRlLWxpbWl0cxowCih0eXBlLmdvb2dsZWFwaXMuY29tL2dvb2dsZS5ycGMuUmV0cnlJbmZvEgQKAggB
+            - header:
+                key: fingerpost-status-message
+                value: 'the caller exceeded its rate limit: see the server''s annotation fingerpost.dev/rate-limits'
           stat_prefix: inbound
           token_bucket: {fill_interval: 1s, max_tokens: 1000000000, tokens_per_fill: 1000000000}
 ---

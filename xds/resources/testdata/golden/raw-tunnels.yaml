@@ -57,10 +57,10 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [v5+redirect+strict]
-digest: "Y-HzU_ZNtrQ"
+digest: "mUa-5w72g3I"
 like: "capture/000005d9/4 for v4+redirect+permissive in defaults"
 ---
 rds: "egress"
 clients: [v5+redirect+strict]
-digest: "dTGJgMpXRWE"
+digest: "qQqaIDiUGZ0"
 like: "egress for v4+redirect+permissive in defaults"

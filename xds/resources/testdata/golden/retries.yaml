@@ -273,5 +273,5 @@ like: "egress for v4+on-demand in defaults"
 ---
 rds: "egress"
 clients: [v4+permissive]
-digest: "dTGJgMpXRWE"
+digest: "qQqaIDiUGZ0"
 like: "egress for v4+redirect+permissive in defaults"

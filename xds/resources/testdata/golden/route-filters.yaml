@@ -192,9 +192,12 @@ except:
 ---
 rds: "egress"
 clients: [v4+permissive]
-digest: "moUuVqEgbi4"
+digest: "mXIfIb1o2FA"
 like: "egress for v4+on-demand in route-filters"
 except:
+  response_headers_to_add:
+    - (1 unchanged)
+    - {append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}
   response_headers_to_remove: [(1 unchanged), fingerpost-retry]
   virtual_hosts:
     - name: shop/web/80

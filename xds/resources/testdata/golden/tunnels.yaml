@@ -152,7 +152,7 @@ like: "capture/000005d9/4 for v4+redirect in defaults"
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect+permissive, v4+redirect+uncertified, v4+redirect+strict]
-digest: "Y-HzU_ZNtrQ"
+digest: "mUa-5w72g3I"
 like: "capture/000005d9/4 for v4+redirect+permissive in defaults"
 ---
 rds: "egress"
@@ -162,5 +162,5 @@ like: "egress for v4+on-demand in defaults"
 ---
 rds: "egress"
 clients: [v4+redirect+permissive, v4+redirect+uncertified, v4+redirect+strict]
-digest: "dTGJgMpXRWE"
+digest: "qQqaIDiUGZ0"
 like: "egress for v4+redirect+permissive in defaults"

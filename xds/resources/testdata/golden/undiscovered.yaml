@@ -121,5 +121,5 @@ like: "egress for v4 in defaults"
 ---
 rds: "egress"
 clients: [v4+permissive, v4+strict]
-digest: "dTGJgMpXRWE"
+digest: "qQqaIDiUGZ0"
 like: "egress for v4+redirect+permissive in defaults"

@@ -438,9 +438,10 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect+permissive]
-digest: "zfZp5uMYIwQ"
+digest: "OCN_MF01Tb0"
 like: "capture/000005d9/4 for v4+redirect in weighted-routes"
 except:
+  response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]
   response_headers_to_remove: [(1 unchanged), fingerpost-retry]
   virtual_hosts:
     - name: shop/cart/80
@@ -848,9 +849,12 @@ except:
 ---
 rds: "egress"
 clients: [v4+redirect+permissive]
-digest: "bDqSwAYWWq8"
+digest: "7DWS3J53oSM"
 like: "egress for v3+redirect in weighted-routes"
 except:
+  response_headers_to_add:
+    - (1 unchanged)
+    - {append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}
   response_headers_to_remove: [(1 unchanged), fingerpost-retry]
   virtual_hosts:
     - name: shop/cart/80
