@@ -62,11 +62,14 @@ func transform(files []File, change func(*workload, *corev1.Namespace) (Outcome,
 	}
 	// A Namespace may come after its workloads.
 	namespaces := map[string]*corev1.Namespace{}
+	var workloads []*workload
 	for _, d := range documents {
 		if err := d.read(namespaces); err != nil {
 			return nil, nil, fmt.Errorf("%s: %w", d, err)
 		}
+		workloads = append(workloads, d.workloads...)
 	}
+	noteUnmatched(workloads)
 	var outcomes []Outcome
 	for _, d := range documents {
 		for _, w := range d.workloads {

@@ -33,6 +33,10 @@ func TestTypingErrorsAreNamed(t *testing.T) {
 		{in: pod("Pod", "fingerpost.dev/tls: disabled", "fingerpost.dev/rate-limits: 5/s"), warning: "has no effect without mTLS"},
 		{in: pod("Pod", "fingerpost.dev/tls: permissive", "fingerpost.dev/rate-limits: 5/s"), warning: "plaintext callers bypass"},
 		{in: pod("Pod", "fingerpost.dev/tls: strict", "fingerpost.dev/rate-limits: 5/s")},
+		{in: pod("Pod", "fingerpost.dev/tls: strict", "fingerpost.dev/rate-limits: 'batch 5/s'")},
+		{in: pod("Pod", "fingerpost.dev/tls: strict", "fingerpost.dev/rate-limits: 'sa/batch 5/s'"), warning: "did you mean shop/batch?"},
+		{in: pod("Pod", "fingerpost.dev/tls: strict", "fingerpost.dev/rate-limits: 'p 5/s'"), warning: "did you mean shop/default?"},
+		{in: pod("Pod", "fingerpost.dev/tls: strict", "fingerpost.dev/rate-limits: '* /api/* 5/s'"), warning: "looks like an HTTP path"},
 		{in: pod("Pod", "", "fingerpost.dev/colour: red"), warning: "unknown annotation fingerpost.dev/colour has no effect"},
 		{in: pod("Pod", "", "fingerpost.dev/inject: grpc"), warning: "fingerpost.dev/inject has no effect as an annotation: set it as a label"},
 		{

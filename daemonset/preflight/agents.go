@@ -106,6 +106,7 @@ func Agents(ctx context.Context, r *Report, client agents.Client) {
 	r.addReported(about, reported)
 	r.addComponent("TLS for clients", features.tlsClients, "on these nodes, pods in namespaces that enforce Pod Security cannot reach their agent")
 	r.addFeatures(features)
+	r.addUnmatchedMethods(ctx, client, list)
 }
 
 // agentsNamespace returns the namespace that [Cluster] has checked, or else the default namespace.

@@ -66,6 +66,8 @@ type Report struct {
 	Shell Shell `json:"-"`
 
 	namespace string // of the agents; set by Cluster
+	// limitedNodes run pods whose rate limits name methods. [Cluster] finds the nodes, and [Agents] queries them.
+	limitedNodes []string
 }
 
 // Missing returns the number of findings with the state [Missing].

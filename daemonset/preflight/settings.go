@@ -15,6 +15,8 @@ import (
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
 )
 
+const aboutSettings = "labels and annotations"
+
 // settingKinds are the workloads whose labels and annotations are checked.
 var settingKinds = []struct{ apiVersion, kind string }{
 	{"apps/v1", "Deployment"},
@@ -27,7 +29,7 @@ var settingKinds = []struct{ apiVersion, kind string }{
 
 // checkSettings lists the Fingerpost labels and annotations that have no effect. It adds no finding if there are none.
 func (c *cluster) checkSettings(ctx context.Context) {
-	const about, shown = "labels and annotations", 50
+	const about, shown = aboutSettings, 50
 	var lines []string
 	// Pods and Jobs repeat the mistakes of the workloads that create them.
 	type mistake struct{ namespace, text string }
@@ -73,11 +75,13 @@ func (c *cluster) checkSettings(ctx context.Context) {
 			errs = append(errs, err) // the Gateway API is optional
 		}
 	}
+	names := &limitNames{cluster: c, sampled: map[string]bool{}}
 	for _, namespace := range slices.Sorted(maps.Keys(limited)) {
 		errs = append(errs, kubeclient.Each(ctx, c.Client, "/api/v1/namespaces/"+namespace+"/pods", "", func(p *corev1.Pod) {
-			add("Pod", &p.ObjectMeta, c.whyNotLimited(p))
+			add("Pod", &p.ObjectMeta, append(c.whyNotLimited(p), names.check(ctx, p)...))
 		}))
 	}
+	errs = append(errs, names.err)
 	for _, line := range lines[:min(len(lines), shown)] {
 		c.add(about, Note, line, "")
 	}

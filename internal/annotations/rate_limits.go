@@ -31,9 +31,10 @@ const (
 )
 
 var (
-	isCaller = regexp.MustCompile(`^([a-z0-9][-a-z0-9]*/)?(\*|[a-z0-9][-a-z0-9.]*)$`).MatchString
-	isRate   = regexp.MustCompile(`^([0-9]+/[sm]|unlimited);?$`).MatchString
-	isNumber = regexp.MustCompile(`^[0-9.]+$`).MatchString
+	isCaller  = regexp.MustCompile(`^([a-z0-9][-a-z0-9]*/)?(\*|[a-z0-9][-a-z0-9.]*)$`).MatchString
+	isRate    = regexp.MustCompile(`^([0-9]+/[sm]|unlimited);?$`).MatchString
+	isNumber  = regexp.MustCompile(`^[0-9.]+$`).MatchString
+	isAddress = regexp.MustCompile(`^([0-9]+\.){3}[0-9]+(/[0-9]+)?$`).MatchString
 	// A namespace has neither dots nor capitals.
 	resemblesMethod = regexp.MustCompile(`^/?\w*[.A-Z][\w.]*/(\w+|\*)$`).MatchString
 	ratePeriods     = map[string]time.Duration{"s": time.Second, "m": time.Minute}
@@ -94,6 +95,8 @@ const rateLimitForm = "[CALLER [METHOD]] RATE"
 func checkRateLimitForm(words []string) error {
 	entry, last := strings.Join(words, " "), len(words)-1
 	switch i := slices.IndexFunc(words[:last], isRate); {
+	case strings.HasPrefix(entry, "spiffe://") || isAddress(words[0]):
+		return fmt.Errorf("invalid caller %q: name its service account as [NAMESPACE/]SERVICE-ACCOUNT", words[0])
 	case strings.Contains(entry, "#") || strings.Contains(entry, "//"):
 		return errors.New("comments are not supported: remove the comment")
 	case i >= 0:

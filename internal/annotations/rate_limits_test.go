@@ -30,6 +30,8 @@ func TestRateLimitsAreSortedByPrecedenceAndApplyOnlyIfAllAreValid(t *testing.T) 
 		{"1000001/s", "", "invalid rate"},
 		{"5/h", "", "invalid rate"},
 		{"a.A/Get 5/s", "", `write "* a.A/Get 5/s"`},
+		{"spiffe://cluster.local/ns/shop/sa/web 5/s", "", "name its service account"},
+		{"10.0.0.1 5/s", "", "name its service account"},
 		{"*/web 5/s", "", "invalid caller"},
 		{`we"b 5/s`, "", "invalid caller"},
 		{"web Get 5/s", "", "invalid method"},

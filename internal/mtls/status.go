@@ -26,6 +26,8 @@ type PodStatus struct {
 	IdentityPorts []IdentityPort `json:"identity_ports,omitempty"`
 	// FailedHandshakes counts failed handshakes since the sidecar started.
 	FailedHandshakes []Handshakes `json:"failed_handshakes,omitempty"`
+	// UnmatchedMethods repeats the Problems about methods that a pod with rate limits names, but does not serve.
+	UnmatchedMethods []string `json:"unmatched_methods,omitempty"`
 	// Problems has one message for each problem.
 	Problems []string `json:"problems"`
 }

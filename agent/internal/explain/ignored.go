@@ -6,10 +6,8 @@ import (
 	"cmp"
 	"maps"
 	"slices"
-	"strings"
 
-	"github.com/fingerpost/fingerpost/internal/annotations"
-	"github.com/fingerpost/fingerpost/internal/suggest"
+	"github.com/fingerpost/fingerpost/internal/unmatched"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -46,51 +44,15 @@ func overriddenPolicies(o *nodecache.Owner) (notes []phrase) {
 
 // unknownMethods describes the methods that a revision's annotations name, but that it is known not to serve.
 func unknownMethods(o *nodecache.Owner) (notes []phrase) {
-	type mention struct{ annotation, method string }
-	mentions := map[mention]bool{}
+	seen := map[*nodecache.Common]bool{}
 	for _, p := range o.Pods {
-		for _, l := range p.RateLimits {
-			mentions[mention{annotations.RateLimits, l.Method}] = true
+		if seen[p.Common] {
+			continue
 		}
-		if p.Policy != nil {
-			for method := range strings.SplitSeq(p.Policy.IdempotentMethods, ",") {
-				mentions[mention{annotations.IdempotentMethods, method}] = true
-			}
-		}
-	}
-	for m := range mentions {
-		if why := whyNoMethod(o, m.method); why != "" {
-			notes = append(notes, about(o.Workload.Namespace, "annotation "+m.annotation+" names "+m.method+", but "+why))
+		seen[p.Common] = true
+		for _, message := range unmatched.Methods(p.Common, o) {
+			notes = append(notes, about(o.Workload.Namespace, message))
 		}
 	}
 	return sortedSet(notes)
-}
-
-// whyNoMethod returns why pkg.Service/Method or pkg.Service/* matches no method of a revision, or "" if it may match.
-func whyNoMethod(o *nodecache.Owner, pattern string) string {
-	service, method, ok := strings.Cut(pattern, "/")
-	if !ok || nodecache.IsInfrastructure(service) {
-		return ""
-	}
-	if services := o.CallableServices(); !slices.Contains(services, service) {
-		if len(services) == 0 || hasUnlistedServices(o) || o.WhyUnknown(service) != "" {
-			return ""
-		}
-		return "no such gRPC service was discovered" + suggest.DidYouMean(service, services)
-	}
-	if method == "*" || o.Info == nil {
-		return ""
-	}
-	var methods []string
-	for p := range o.Info.All() {
-		for _, s := range p.Services {
-			if s.Name == service {
-				methods = append(methods, s.Methods...)
-			}
-		}
-	}
-	if len(methods) == 0 || slices.Contains(methods, method) {
-		return ""
-	}
-	return "the service has no such method" + suggest.DidYouMean(method, methods)
 }

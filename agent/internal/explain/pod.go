@@ -10,9 +10,11 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/fingerpost/fingerpost/agent/internal/tlsstatus"
 	"github.com/fingerpost/fingerpost/agent/journal"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/unmatched"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -69,7 +71,7 @@ func (e *Explainer) Pod(ctx context.Context, id string) (*Explanation, error) {
 		out.add(aboutDeclared, "port %d serves %s", d.Port, list(d.Services))
 	}
 	e.addTunnelRules(out, r)
-	e.addRateLimits(out, &r.Pod)
+	e.addRateLimits(out, &r.Pod, tlsstatus.NewCallerCheck(e.Store))
 	for _, d := range r.Upstreams {
 		text, isResolved := e.describeDependency(namespace, d)
 		out.add(aboutUpstream, "%s", text).warnIf(!isResolved)
@@ -81,6 +83,9 @@ func (e *Explainer) Pod(ctx context.Context, id string) (*Explanation, error) {
 		out.add(aboutSays, "traffic policy for its workload: %s", plain(r.Policy.String()))
 	}
 	o := e.Directory.Owner(r.Owner)
+	for _, message := range unmatched.Methods(r.Common, o) {
+		out.add(aboutNote, "%s", about(r.Namespace, message)).as(warning)
+	}
 	if o != nil && state != nodecache.Absent {
 		e.addOwner(out, o, &r.Pod)
 	}

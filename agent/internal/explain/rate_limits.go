@@ -15,9 +15,13 @@ import (
 )
 
 // addRateLimits adds a pod's rate limits in their order of precedence.
-func (e *Explainer) addRateLimits(out *Explanation, pod *nodecache.Pod) {
+func (e *Explainer) addRateLimits(out *Explanation, pod *nodecache.Pod, callers *tlsstatus.CallerCheck) {
 	for _, l := range pod.RateLimits {
 		out.addOnce(aboutRateLimit, describeRateLimit(pod, l))
+		namespace, _, _ := strings.Cut(l.Caller, "/")
+		for _, message := range callers.Unmatched(pod.Namespace, l) {
+			out.addOnce(aboutRateLimit, about(namespace, message)).as(warning)
+		}
 	}
 	for _, gap := range e.rateLimitGaps(pod) {
 		out.addOnce(aboutRateLimit, gap).as(warning)

@@ -14,6 +14,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/clustername"
 	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/internal/suggest"
+	"github.com/fingerpost/fingerpost/internal/unmatched"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads"
@@ -68,7 +69,7 @@ func (e *Explainer) explainService(name, only string) *Explanation {
 		e.addLost(out, nodes)
 	} else {
 		for _, o := range e.Directory.Owners() {
-			if (!o.Knowledge.IsFinal() || hasUnlistedServices(o)) && (only == "" || o.Workload.Namespace == only) {
+			if (!o.Knowledge.IsFinal() || unmatched.HasUnlistedServices(o)) && (only == "" || o.Workload.Namespace == only) {
 				out.addIn(o.Workload.Namespace, aboutDiscovery, "%s might serve it: %s", ownerName(o), e.describeKnowledge(o))
 			}
 		}
@@ -91,19 +92,6 @@ func (e *Explainer) explainService(name, only string) *Explanation {
 		return d.Service == name && (only == "" || d.Namespace == only)
 	}))
 	return out
-}
-
-// hasUnlistedServices reports whether the owner has a gRPC port on which reflection is missing or denied.
-func hasUnlistedServices(o *nodecache.Owner) bool {
-	if o.Info == nil {
-		return false
-	}
-	for p := range o.Info.All() {
-		if p.State == nodecache.PortNoReflection || p.State == nodecache.PortDenied {
-			return true
-		}
-	}
-	return false
 }
 
 // explainKubeService lists the gRPC services behind a Kubernetes Service.

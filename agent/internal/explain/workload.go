@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/fingerpost/fingerpost/agent/internal/tlsstatus"
 	"github.com/fingerpost/fingerpost/agent/internal/workloads"
 	"github.com/fingerpost/fingerpost/agent/journal"
 	"github.com/fingerpost/fingerpost/agent/kube"
@@ -139,8 +140,9 @@ func (e *Explainer) addRevision(out *Explanation, o *nodecache.Owner) {
 		}
 	}
 	e.addRoutes(out, o)
+	callers := tlsstatus.NewCallerCheck(e.Store)
 	for _, pod := range o.Pods {
-		e.addRateLimits(out, pod.Pod)
+		e.addRateLimits(out, pod.Pod, callers)
 	}
 	out.addIgnored(o)
 	out.add(aboutExport, "%s", e.describeExport(o)).warnIf(e.IsExportIgnored(o, ""))

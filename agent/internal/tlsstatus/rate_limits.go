@@ -5,6 +5,8 @@ import (
 	"slices"
 
 	"github.com/fingerpost/fingerpost/internal/annotations"
+	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/unmatched"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
@@ -35,4 +37,18 @@ func RateLimitGaps(dir *nodecache.Directory, pod nodecache.PodView) (gaps []stri
 			"list the pod's HTTP ports in "+annotations.IdentityPorts)
 	}
 	return gaps
+}
+
+// addUnmatched adds the callers and methods that a pod with rate limits names, but that match no calls.
+func (s Sources) addUnmatched(row *mtls.PodStatus, pod *nodecache.Pod, callers *CallerCheck) {
+	if len(pod.RateLimits) == 0 {
+		return
+	}
+	row.UnmatchedMethods = unmatched.Methods(pod.Common, s.Directory.Owner(pod.Owner))
+	messages := slices.Clone(row.UnmatchedMethods)
+	for _, l := range pod.RateLimits {
+		messages = append(messages, callers.Unmatched(pod.Namespace, l)...)
+	}
+	slices.Sort(messages)
+	row.Problems = append(row.Problems, slices.Compact(messages)...)
 }

@@ -67,7 +67,7 @@ func (s Sources) Pods() []mtls.PodStatus {
 		}
 	}
 	dialed, _ := s.Paths.Observer().Dialed() // the observe component reports why there are none
-	unreachable := s.unreachablePods()
+	unreachable, limitedCallers := s.unreachablePods(), NewCallerCheck(s.Store)
 	rows, held, rejected := []mtls.PodStatus{}, s.HeldPods(), rejections(s.Clients())
 	for _, r := range s.Store.LocalPods(isRunning) {
 		row := mtls.PodStatus{
@@ -93,6 +93,7 @@ func (s Sources) Pods() []mtls.PodStatus {
 				row.TunnelPorts, row.AcceptsRawTunnels = TunnelPorts(s.Directory, pod), pod.AcceptsRawTunnels
 			}
 			row.Problems = append(row.Problems, RateLimitGaps(s.Directory, pod)...)
+			s.addUnmatched(&row, &r.Pod, limitedCallers)
 			s.addCallers(&row, pod, callers)
 			s.addDirectCallees(&row, &r.Pod, dialed)
 			s.addCallees(&row, &r.Pod, report.Rows)
