@@ -106,7 +106,8 @@ bench-smoke: ## compare a sample of the benchmarks with the latest release (10 m
 bench-short: BENCH_FLAGS = -short
 bench-smoke: BENCH_FLAGS = -smoke -o bin/bench-smoke.json $(if $(BASE),-base "$(BASE)") $(if $(ROUNDS),-rounds $(ROUNDS))
 bench bench-short bench-smoke:
-	@$(BRING) envoy $(if $(filter-out balance/%,$(subst $(comma), ,$(or $(ONLY),all))),etcd kube-apiserver) $(if $(ONLY)$(filter bench-smoke,$@),,kernel)
+	@$(BRING) envoy $(if $(filter-out balance/%,$(subst $(comma), ,$(or $(ONLY),all))),etcd kube-apiserver) $(if $(ONLY)$(filter bench-smoke,$@),,kernel grpc-java) \
+		$(if $(filter balance balance/ balance/jvm%,$(subst $(comma), ,$(ONLY))),grpc-java)
 	@mkdir -p bin
 	$(GOENV) $(GO) build -o bin/bench ./test/bench
 	exec env $(GOENV) bin/bench $(BENCH_FLAGS) -only "$(ONLY)"

@@ -14,6 +14,8 @@ var (
 	p99All   = figure{"p99-all", "ms"} // including failed calls
 	failed   = figure{"failed", "%"}
 	attempts = figure{"attempts", "per call"} // counted at the pods
+	// meanLatency includes failed calls.
+	meanLatency = figure{"mean", "ms"}
 	// faultyShare and largestShare are the calls that the first pod and the busiest pod received, relative to the mean.
 	faultyShare  = figure{"faulty-share", "x"}
 	largestShare = figure{"largest-share", "x"}
@@ -127,9 +129,11 @@ func (s *scenario) allChecks() []check {
 
 func balanceResultName(scenario string, f figure) string { return "balance/" + scenario + "/" + f.name }
 
-func (s *scenario) resultNames() (names []string) {
-	for _, c := range s.allChecks() {
-		names = append(names, balanceResultName(s.name, c.figure))
+func (s *scenario) resultNames() []string { return checkNames(s.name, s.allChecks()) }
+
+func checkNames(scenario string, checks []check) (names []string) {
+	for _, c := range checks {
+		names = append(names, balanceResultName(scenario, c.figure))
 	}
 	return names
 }

@@ -14,6 +14,7 @@ var (
 	roundRobin        = way{"round-robin", plainEnvoy("ROUND_ROBIN", "")}
 	leastRequest      = way{"least-request", plainEnvoy("LEAST_REQUEST", "")}
 	tunedLeastRequest = way{"tuned-least-request", plainEnvoy("LEAST_REQUEST", outlierDetection)}
+	leastOfAll        = way{"least-of-all", startLeastOfAll}
 )
 
 // outlierDetection has Envoy's defaults, except that any number of pods may be ejected, and without delay.
@@ -67,6 +68,12 @@ func plainEnvoy(policy, clusterFields string) func(context.Context, *setup) erro
 		}
 		return nil
 	}
+}
+
+// startLeastOfAll has three choices per pod, because Envoy may draw a pod more than once.
+func startLeastOfAll(ctx context.Context, u *setup) error {
+	choices := fmt.Sprintf("    least_request_lb_config: {choice_count: %d}\n", 3*len(u.pods))
+	return plainEnvoy("LEAST_REQUEST", choices)(ctx, u)
 }
 
 func plainEndpoints(pods []*cartPod) string {

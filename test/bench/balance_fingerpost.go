@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/callstats"
@@ -108,7 +109,8 @@ func (u *setup) startAgents(ctx context.Context) error {
 func nodeName(node int) string      { return fmt.Sprintf("n%d", node) }
 func callerName(node, i int) string { return fmt.Sprintf("web-%d-%d", node, i) }
 
-// podFormat is a format for a pod's workload, name, node, address, annotations, ports and further labels.
+// podFormat is a format for a pod's workload, name, node, address, annotations, ports, further labels, creation time
+// and revision.
 const podFormat = `---
 apiVersion: v1
 kind: Pod
@@ -116,15 +118,15 @@ metadata:
   name: %[2]s
   namespace: shop
   uid: %[2]s
-  creationTimestamp: "2026-01-01T00:00:00Z"
-  labels: {app: %[1]s, pod-template-hash: h1%[7]s}
+  creationTimestamp: %[8]q
+  labels: {app: %[1]s, pod-template-hash: h%[9]d%[7]s}
   annotations: %[5]s
-  ownerReferences: [{apiVersion: apps/v1, kind: ReplicaSet, name: %[1]s-h1, uid: %[1]s, controller: true}]
+  ownerReferences: [{apiVersion: apps/v1, kind: ReplicaSet, name: %[1]s-h%[9]d, uid: %[1]s-h%[9]d, controller: true}]
 spec: {nodeName: %[3]s, containers: [{name: app, image: app, ports: [%[6]s]}]}
 status:
   phase: Running
   podIP: %[4]s
-  conditions: [{type: Ready, status: "True", lastTransitionTime: "2026-01-01T00:00:01Z"}]
+  conditions: [{type: Ready, status: "True", lastTransitionTime: %[8]q}]
 `
 
 // serviceFormat is a format for the Service's port and endpoints.
@@ -163,7 +165,8 @@ func (u *setup) objects() (string, error) {
 	var pods, endpoints strings.Builder
 	for node := range u.scenario.agents {
 		for i := range u.scenario.sidecars + u.scenario.simulated {
-			fmt.Fprintf(&pods, podFormat, "web", callerName(node, i), nodeName(node), u.callerIP(node, i), "{}", "", localZone)
+			fmt.Fprintf(&pods, podFormat, "web", callerName(node, i), nodeName(node), u.callerIP(node, i), "{}", "", localZone,
+				anHourAgo.Format(time.RFC3339), 0)
 		}
 		if u.scenario.peers {
 			fmt.Fprintf(&pods, agentPodFormat, nodeName(node), nodeIP(node), peerPort)
@@ -175,7 +178,8 @@ func (u *setup) objects() (string, error) {
 		if u.scenario.isRemote(i) {
 			node, zone = "remote", zoneLabel+"b"
 		}
-		fmt.Fprintf(&pods, podFormat, "cart", p.name, node, p.ip, annotations, port, zone)
+		fmt.Fprintf(&pods, podFormat, "cart", p.name, node, p.ip, annotations, port, zone,
+			p.created.Format(time.RFC3339), p.revision)
 		fmt.Fprintf(&endpoints, endpointFormat, p.name, node, p.ip)
 	}
 	return pods.String() + fmt.Sprintf(serviceFormat, cartPort, endpoints.String()), nil

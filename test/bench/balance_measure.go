@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sort"
 	"time"
@@ -17,12 +18,7 @@ func (t *trial) counting(outcomes []outcome) []outcome {
 
 // callFigures returns the figures of the calls that count. arrivals has their times at each pod.
 func (t *trial) callFigures(outcomes []outcome, arrivals [][]time.Duration) map[figure]float64 {
-	var latencies, successful []time.Duration
-	for _, o := range t.counting(outcomes) {
-		if latencies = append(latencies, o.latency); o.ok {
-			successful = append(successful, o.latency)
-		}
-	}
+	outcomes = t.counting(outcomes)
 	var largest, remote int
 	for pod, times := range arrivals {
 		if largest = max(largest, len(times)); t.scenario.isRemote(pod) {
@@ -31,16 +27,33 @@ func (t *trial) callFigures(outcomes []outcome, arrivals [][]time.Duration) map[
 	}
 	all := slices.Concat(arrivals...)
 	slices.Sort(all)
-	made, mean := float64(len(latencies)), max(float64(len(all))/float64(len(arrivals)), 1)
-	return map[figure]float64{
-		p99:          milliseconds(quantile(successful, 0.99)),
-		p99All:       milliseconds(quantile(latencies, 0.99)),
-		failed:       100 * float64(len(latencies)-len(successful)) / made,
+	made, mean := float64(len(outcomes)), max(float64(len(all))/float64(len(arrivals)), 1)
+	figures := map[figure]float64{
 		attempts:     float64(len(all)) / made,
 		crossZone:    100 * float64(remote) / made,
 		faultyShare:  float64(len(arrivals[0])) / mean,
 		largestShare: float64(largest) / mean,
 		recovery:     recoveryTime(arrivals[0], all, len(arrivals)),
+	}
+	maps.Copy(figures, outcomeFigures(outcomes))
+	return figures
+}
+
+// outcomeFigures returns the figures that callers can see.
+func outcomeFigures(outcomes []outcome) map[figure]float64 {
+	var latencies, successful []time.Duration
+	var total time.Duration
+	for _, o := range outcomes {
+		if latencies, total = append(latencies, o.latency), total+o.latency; o.ok {
+			successful = append(successful, o.latency)
+		}
+	}
+	made := float64(len(outcomes))
+	return map[figure]float64{
+		meanLatency: milliseconds(total) / made,
+		p99:         milliseconds(quantile(successful, 0.99)),
+		p99All:      milliseconds(quantile(latencies, 0.99)),
+		failed:      100 * float64(len(latencies)-len(successful)) / made,
 	}
 }
 

@@ -34,7 +34,9 @@ const (
 // cartPod is a gRPC server that stays Ready whatever its behavior.
 type cartPod struct {
 	name, ip string
-	server   *grpc.Server
+	created  time.Time
+	revision int
+	server   *grpc.Server               // nil if the server is another process
 	began    *atomic.Pointer[time.Time] // see [setup]
 
 	// mu protects the queue.
@@ -42,13 +44,19 @@ type cartPod struct {
 	queue podQueue
 }
 
+// anHourAgo is the default creation time of pods, which are therefore past their warm-up.
+var anHourAgo = time.Now().Add(-time.Hour)
+
+func cartIP(i int) string { return fmt.Sprintf("127.0.%d.%d", 20+i/250, 1+i%250) }
+
 func newCartPod(s *scenario, i int, began *atomic.Pointer[time.Time]) (*cartPod, error) {
 	p := &cartPod{
-		name:   fmt.Sprintf("cart-%d", i),
-		ip:     fmt.Sprintf("127.0.20.%d", i+1),
-		server: grpc.NewServer(),
-		began:  began,
-		queue:  podQueue{scenario: s, index: i, random: newRandom()},
+		name:    fmt.Sprintf("cart-%d", i),
+		ip:      cartIP(i),
+		created: anHourAgo,
+		server:  grpc.NewServer(),
+		began:   began,
+		queue:   podQueue{scenario: s, index: i, random: newRandom()},
 	}
 
 	service := grpc.ServiceDesc{ServiceName: cartService, Metadata: "cart.proto"}

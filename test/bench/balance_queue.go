@@ -6,19 +6,17 @@ import (
 	"time"
 )
 
-const (
-	pausePeriod = 4 * time.Second
-	// zoneDelay is the additional round-trip time to another zone.
-	zoneDelay = time.Millisecond
-)
+// zoneDelay is the additional round-trip time to another zone.
+const zoneDelay = time.Millisecond
 
 // behavior describes how a pod serves Get and List.
 type behavior struct {
-	work         time.Duration // for a call of size 1
-	slowList     bool
-	slow, fails  float64       // the shares of the calls that are slow, and that fail immediately
-	workers      int           // calls queue for this many workers; 0 means unlimited
-	pause, phase time.Duration // the pod stops for pause in every pausePeriod
+	work        time.Duration // for a call of size 1
+	slowList    bool
+	slow, fails float64 // the shares of the calls that are slow, and that fail immediately
+	workers     int     // calls queue for this many workers; 0 means unlimited
+	// The pod stops for pause in every period.
+	pause, period, phase time.Duration
 	// After its work, a call waits for a dependency for wait plus a random part of jitter, without occupying a worker.
 	wait, jitter time.Duration
 }
@@ -66,7 +64,7 @@ func (q *podQueue) serve(c call, deadline time.Duration) (done time.Duration, ok
 		begin += zoneDelay
 	}
 	if b.pause > 0 {
-		begin += max(0, b.pause-(begin+b.phase)%pausePeriod)
+		begin += max(0, b.pause-(begin+b.phase)%b.period)
 	}
 	if b.jitter > 0 {
 		b.wait += time.Duration(q.random.Int64N(int64(b.jitter)))

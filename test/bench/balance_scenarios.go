@@ -133,6 +133,8 @@ func scenarios() []*scenario {
 			[]check{p99NoWorse, failedNoWorse, atMost(demotions, 1)}, slowMethod(1)),
 		newScenario("streams/no-reflection", withLeastRequest, aboutTwice, idleStreams),
 		newScenario("streams/reflection", withLeastRequest, aboutTwice, idleStreams, withReflection),
+		newScenario("1000-pods/50-fail", onlyFingerpost, []check{atMost(failed, 0.5), atMost(machineBusy, busyLimit)},
+			thousandPods, logNormal, failing(50, 1), countedBetween(40*time.Second, 50*time.Second)),
 	}
 	for _, size := range []struct {
 		name string
@@ -156,7 +158,7 @@ func scenarios() []*scenario {
 			all = append(all, newScenario(name, withLeastRequest, fault.checks, size.option, fault.option))
 		}
 	}
-	return slices.Concat(faultScenarios(), all, cpuScenarios())
+	return slices.Concat(faultScenarios(), pauseScenarios(), all, cpuScenarios())
 }
 
 // inFirstPods returns a fault that affects only the first n pods.
@@ -191,8 +193,9 @@ func allOverloaded(s *scenario) {
 
 // pauses stops the pods in turn, as garbage collections would.
 func pauses(s *scenario) {
+	const period = 4 * time.Second
 	s.fault = func(i int, b *behavior) {
-		b.pause, b.phase = 200*time.Millisecond, pausePeriod*time.Duration(i)/time.Duration(s.pods)
+		b.pause, b.period, b.phase = 200*time.Millisecond, period, period*time.Duration(i)/time.Duration(s.pods)
 	}
 }
 
@@ -207,6 +210,12 @@ func heals(after, length time.Duration) option {
 	return func(s *scenario) { s.healsAfter, s.length = after, length }
 }
 
+// countedBetween counts the calls between two times since the start of the fault.
+func countedBetween(from, to time.Duration) option {
+	return func(s *scenario) { s.faultStart, s.settleTime, s.length = 5*time.Second, from, to-from }
+}
+
+func thousandPods(s *scenario)   { s.pods, s.rate = 1000, 150 }
 func fewCalls(s *scenario)       { s.rate = lowRate }
 func tenMinutes(s *scenario)     { s.length, s.runs = 10*time.Minute, 1 }
 func idleStreams(s *scenario)    { s.streams = 20 * s.pods }

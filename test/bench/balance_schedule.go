@@ -26,6 +26,7 @@ func (t *trial) weight() int64 {
 	if s.hasVirtual() {
 		rate += probeRate
 	}
+	rate = max(rate, s.pods/3) // each change of weights sends all pods
 	return int64(min(rate, totalRate))
 }
 

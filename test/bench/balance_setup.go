@@ -48,6 +48,8 @@ type setup struct {
 	proxies  []*process
 	samples  atomic.Int64 // the calls that simulated sidecars have reported
 	callers  []grpc.ClientConnInterface
+	// onlyNetwork, if set, is shared by all processes, because the pods can listen in only one network.
+	onlyNetwork *harness.Network
 	// publish tells the load balancer about the current pods. It is nil if the way supports no changes.
 	publish func() error
 
@@ -102,6 +104,9 @@ func (u *setup) addPod() error {
 }
 
 func (u *setup) addNetwork() (*harness.Network, error) {
+	if u.onlyNetwork != nil {
+		return u.onlyNetwork, nil
+	}
 	network, err := harness.CreateNetwork()
 	if err != nil {
 		return nil, err
