@@ -23,6 +23,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/fingerpost/fingerpost/agent/internal/quota"
+	"github.com/fingerpost/fingerpost/agent/internal/sampling"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/nodecache"
@@ -50,10 +51,8 @@ type Options struct {
 	// IsStreaming reports whether a method of an owner is known to be a streaming method.
 	IsStreaming func(owner nodecache.OwnerKey, path string) bool
 	// Steer publishes a pool's steering. nil restores the default.
-	Steer func(resources.PoolID, *resources.Steering)
-	// SetSampling sets which successful calls the sidecar of a pod ("namespace/name") reports: a percentage, and all
-	// that take at least slow, unless that is 0. It returns whether the sidecar supports the latter.
-	SetSampling func(pod string, percent int, slow time.Duration) (reportsSlow bool)
+	Steer       func(resources.PoolID, *resources.Steering)
+	SetSampling sampling.SetFilter
 	// Share receives all of this node's findings for a pool whenever they change. It may be nil, and must not block.
 	Share func(resources.PoolID, []Finding)
 	// Count receives each call that a pod's sidecar reports, with the number of calls that it stands for. It may be nil.
@@ -76,17 +75,17 @@ type Balancer struct {
 	queries   chan chan []callstats.Pool
 
 	// Owned by the goroutine of Run.
-	sidecars  map[string]*sidecar // by pod
-	pools     map[resources.PoolID]*pool
-	members   map[string]int                 // number of members, by the namespace of their pool
-	total     int                            // sum of members
-	warnings  map[resources.PoolID][]Finding // of other nodes
-	sampledAt time.Time                      // the last call of updateSampling
+	sidecars     map[string]*sidecar // by pod
+	pools        map[resources.PoolID]*pool
+	members      map[string]int                 // number of members, by the namespace of their pool
+	total        int                            // sum of members
+	peerFindings map[resources.PoolID][]Finding // of other nodes
+	budget       *sampling.Budget
 
-	// mu guards inbox and newWarnings.
-	mu          sync.Mutex
-	inbox       map[string]*queue // by pod; a key without calls means that the sidecar is connected
-	newWarnings map[resources.PoolID][]Finding
+	// mu guards inbox and newPeerFindings.
+	mu              sync.Mutex
+	inbox           map[string]*queue // by pod; a key without calls means that the sidecar is connected
+	newPeerFindings map[resources.PoolID][]Finding
 }
 
 // New returns a balancer. It does nothing until [Balancer.Run] is called.
@@ -94,7 +93,8 @@ func New(o Options) *Balancer {
 	b := &Balancer{
 		o: o, wake: make(chan struct{}, 1), queries: make(chan chan []callstats.Pool), inbox: map[string]*queue{},
 		sidecars: map[string]*sidecar{}, pools: map[resources.PoolID]*pool{}, members: map[string]int{},
-		warnings: map[resources.PoolID][]Finding{}, newWarnings: map[resources.PoolID][]Finding{},
+		peerFindings: map[resources.PoolID][]Finding{}, newPeerFindings: map[resources.PoolID][]Finding{},
+		budget: sampling.NewBudget(o.SetSampling),
 		demotions: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "fingerpost_demotions_total",
 			Help: "Number of times that a slow or failing pod was demoted for the callers in a namespace.",
@@ -137,7 +137,7 @@ func (b *Balancer) queueLocked(pod string) *queue {
 func (b *Balancer) SetPeerFindings(id resources.PoolID, findings []Finding) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.newWarnings[id] = findings
+	b.newPeerFindings[id] = findings
 	notify.Wake(b.wake)
 }
 
@@ -177,24 +177,24 @@ func (b *Balancer) Pools(ctx context.Context) []callstats.Pool {
 // be called again.
 func (b *Balancer) evaluate(now time.Time) time.Duration {
 	b.mu.Lock()
-	inbox, warnings := b.inbox, b.newWarnings
-	b.inbox, b.newWarnings = map[string]*queue{}, map[resources.PoolID][]Finding{}
+	inbox, peerFindings := b.inbox, b.newPeerFindings
+	b.inbox, b.newPeerFindings = map[string]*queue{}, map[resources.PoolID][]Finding{}
 	b.mu.Unlock()
-	for id, findings := range warnings {
-		if b.warnings[id] = findings; len(findings) == 0 {
-			delete(b.warnings, id)
+	for id, findings := range peerFindings {
+		if b.peerFindings[id] = findings; len(findings) == 0 {
+			delete(b.peerFindings, id)
 		}
 		if p := b.pools[id]; p != nil {
-			p.warn(findings, now)
+			p.setPeerFindings(findings, now)
 		}
 	}
 	for _, pod := range slices.Sorted(maps.Keys(inbox)) { // sorted, so that a simulation is reproducible
 		if b.sidecars[pod] == nil {
-			b.sidecars[pod], b.sampledAt = newSidecar(pod, now), time.Time{}
+			b.sidecars[pod] = newSidecar(pod, b.budget.Add(pod, now))
 		}
 		b.receive(b.sidecars[pod], inbox[pod], now)
 	}
-	next := b.updateSampling(now)
+	next := min(b.budget.Divide(now), idleInterval)
 	for _, p := range b.pools {
 		if now.Sub(p.calledAt) > forgetPoolAfter {
 			b.removePool(p, now)
@@ -208,8 +208,15 @@ func (b *Balancer) evaluate(now time.Time) time.Duration {
 			next = min(next, pendingInterval)
 		}
 	}
-	for _, s := range b.sidecars {
-		b.publishLimits(s)
+	for pod, s := range b.sidecars {
+		if now.Sub(s.seenAt) > forgetSidecarAfter {
+			delete(b.sidecars, pod)
+			b.budget.Remove(pod)
+			s.limits.Close()
+		}
+		if limits := s.limits.TakeLimits(); limits != nil {
+			b.o.SetLimits(pod, limits)
+		}
 	}
 	return next
 }
@@ -218,22 +225,23 @@ func (b *Balancer) evaluate(now time.Time) time.Duration {
 func (b *Balancer) receive(from *sidecar, q *queue, now time.Time) {
 	from.seenAt = now
 	if q.streams != nil {
-		from.setStreams(q.streams)
+		from.limits.SetStreams(q.streams)
 	}
 	for _, cluster := range q.shed {
-		if g := from.gates[cluster]; g != nil {
-			g.hasShed, g.usedAt = true, now
-		}
+		from.limits.NoteShed(cluster, now)
 	}
 	lookups := maxLookups
 	for i := range q.calls {
 		call := &q.calls[i]
-		s := newSample(call, now)
-		if !from.sampling.count(call, q.scale(), &s) {
+		weight, ok := from.sampler.Count(sampling.Report{
+			End: call.End, Total: call.Total, Sampled: call.Sampled, Tapped: call.Tapped, Hidden: call.Hidden,
+		}, q.scale())
+		if !ok {
 			continue
 		}
+		s := newSample(call, weight, now)
 		if b.o.Count != nil {
-			b.o.Count(from.pod, call, s.calls)
+			b.o.Count(from.pod, call, s.Calls)
 		}
 		if id, ok := from.poolOf(call.Cluster, now, &lookups, b.o.PoolOf); ok {
 			if p := b.pool(id, now); p != nil {
@@ -256,7 +264,7 @@ func (b *Balancer) add(p *pool, from *sidecar, call *Call, s *sample, now time.T
 	if m == nil || len(p.members) < 2 {
 		return
 	}
-	from.sampling.noteUse(p.demoted > 0, now)
+	from.sampler.NoteUse(p.demoted > 0, now)
 	if isStream {
 		s.setStream()
 	}
@@ -289,7 +297,7 @@ func (b *Balancer) refresh(p *pool, now time.Time) {
 	before := p.size()
 	p.setMembers(p.spillOver.apply(b.o.Members(p.id)), now)
 	p.forgetUnusedMethods(now)
-	p.warn(b.warnings[p.id], now)
+	p.setPeerFindings(b.peerFindings[p.id], now)
 	b.account(p.id.Namespace, p.size()-before)
 }
 
@@ -328,7 +336,7 @@ func (b *Balancer) share(p *pool, findings []Finding) {
 }
 
 func (b *Balancer) removePool(p *pool, now time.Time) {
-	p.overload.forgetGates(now)
+	p.overload.Close(now)
 	if p.isSteered {
 		b.o.Steer(p.id, nil)
 	}

@@ -4,6 +4,8 @@ import (
 	"net/netip"
 	"slices"
 	"time"
+
+	"github.com/fingerpost/fingerpost/agent/internal/shedding"
 )
 
 // Outcome is how a call ended.
@@ -60,7 +62,7 @@ func (q *queue) add(calls []Call) {
 	for i := range calls {
 		switch c := &calls[i]; {
 		case c.Outcome == Shed: // these would crowd out the samples
-			if len(q.shed) < maxGates && !slices.Contains(q.shed, c.Cluster) {
+			if len(q.shed) < shedding.MaxBreakers && !slices.Contains(q.shed, c.Cluster) {
 				q.shed = append(q.shed, c.Cluster)
 			}
 		case len(q.calls) < maxQueued:

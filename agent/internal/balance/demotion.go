@@ -17,7 +17,7 @@ const (
 	confirmWeight  = 0.025
 	// If reports stop for silenceTime, nothing can refute a fault that was shorter than confirmTime. Its penalty ends.
 	silenceTime = 3 * time.Second
-	// A warning leaves too few calls for a confirmation. It counts once other nodes have upheld it for upheldTime.
+	// A peer finding leaves too few calls for a confirmation. It counts once other nodes have upheld it for upheldTime.
 	upheldTime = 10 * time.Second
 )
 
@@ -51,9 +51,9 @@ func (m *member) dropBriefFaults() {
 func (m *member) updateDemotion(now time.Time) bool {
 	was := m.isDemoted()
 	symptom, penalty := m.penalties.worst()
-	isUpheld := m.penalties.warning > 0 && now.Sub(m.warning.since) >= upheldTime
-	if isUpheld && m.penalties.warning > penalty {
-		symptom, penalty = m.warning.symptom, m.penalties.warning
+	isUpheld := m.penalties.peerFinding > 0 && now.Sub(m.peerFinding.since) >= upheldTime
+	if isUpheld && m.penalties.peerFinding > penalty {
+		symptom, penalty = m.peerFinding.symptom, m.penalties.peerFinding
 	}
 	isLow := penalty >= demotedPenalty && m.weight <= factorOf(demotedPenalty)
 	switch {

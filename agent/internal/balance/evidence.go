@@ -3,6 +3,8 @@ package balance
 import (
 	"math"
 	"time"
+
+	"github.com/fingerpost/fingerpost/agent/internal/fading"
 )
 
 // Scores are natural logarithms of likelihood ratios.
@@ -43,12 +45,12 @@ type evidence struct {
 	margin float64 // added to the threshold; see [falseAlarms.margin]
 	// These describe the episode's calls: the share that the fault has affected, the share that was bad, and their
 	// relative duration.
-	affected, bad, relative average
+	affected, bad, relative fading.Mean
 	// badSeconds is the duration of the calls that raised the score.
-	badSeconds average
+	badSeconds fading.Mean
 	// since is the start of the episode's first call, and lastBad is the end of the last call that raised the score.
 	since, lastBad time.Time
-	stride         float64 // [sample.stride] of the last call
+	stride         float64 // [sampling.Weight.Stride] of the last call
 	turns          float64 // the calls that an even share would have given the pod while it was a suspect
 	lastRatio      float64 // [observation.ratio] of the last call
 }
@@ -61,7 +63,7 @@ func (e *evidence) add(s *sample, o observation, relative, calls float64) float6
 		}
 		e.since = s.end.Add(-s.duration)
 	}
-	share := clamp((e.affected.sum+firstShare*firstCalls)/(e.affected.weight+firstCalls), minAffected, maxAffected)
+	share := clamp((e.affected.Sum+firstShare*firstCalls)/(e.affected.Weight+firstCalls), minAffected, maxAffected)
 	ratio := 1 - share + share*o.ratio
 	if ratio > 1 {
 		if relative > 0 && s.end.Sub(e.lastBad) < s.duration {
@@ -70,17 +72,17 @@ func (e *evidence) add(s *sample, o observation, relative, calls float64) float6
 		if s.end.After(e.lastBad) {
 			e.lastBad = s.end
 		}
-		e.badSeconds.add(s.duration.Seconds(), calls)
+		e.badSeconds.Add(s.duration.Seconds(), calls)
 	}
-	e.affected.add(share*o.ratio/ratio, calls)
-	e.bad.add(oneIf(o.isBad), calls)
-	e.relative.add(relative, calls)
-	if factor := max(episodeCalls, episodeSamples*s.stride) / e.bad.weight; factor < 1 {
-		e.affected.fade(factor)
-		e.bad.fade(factor)
-		e.relative.fade(factor)
+	e.affected.Add(share*o.ratio/ratio, calls)
+	e.bad.Count(o.isBad, calls)
+	e.relative.Add(relative, calls)
+	if factor := max(episodeCalls, episodeSamples*s.Stride) / e.bad.Weight; factor < 1 {
+		e.affected.Fade(factor)
+		e.bad.Fade(factor)
+		e.relative.Fade(factor)
 	}
-	e.lastRatio, e.stride = o.ratio, s.stride
+	e.lastRatio, e.stride = o.ratio, s.Stride
 	change := max(calls*math.Log(ratio), -maxRelief)
 	// Samples arrive after later bad calls. If those were cut off by the maximum, they have outweighed the sample.
 	if ratio > 1 || !s.end.Before(e.lastBad) || e.score < e.maxScore()-headroom {
@@ -106,20 +108,20 @@ func (e *evidence) span() time.Duration { return e.lastBad.Sub(e.since) }
 // mayBeScheduling reports whether scheduling delays can explain an episode of slow calls. Such delays arrive in runs,
 // and are reported before the good calls between them, so they prove a fault only if they last.
 func (e *evidence) mayBeScheduling() bool {
-	return e.span() < confirmTime && e.badSeconds.or(0) < schedulingDelay
+	return e.span() < confirmTime && e.badSeconds.Or(0) < schedulingDelay
 }
 
 // retest limits the score to what the episode proves if the given share of bad calls is normal. When all pods
 // degrade together, the first to show it were compared with a past that no longer applies.
 func (e *evidence) retest(usual float64) {
-	own := min(e.bad.or(0), 0.999)
+	own := min(e.bad.Or(0), 0.999)
 	switch {
 	case usual <= slowChance:
 	case own <= usual:
 		e.setScore(0)
 	default:
 		divergence := own*math.Log(own/usual) + (1-own)*math.Log((1-own)/(1-usual))
-		calls := e.bad.weight / (1 + unseenCalls*usual*(e.stride-1)*oneIf(e.turns > settleTurns))
+		calls := e.bad.Weight / (1 + unseenCalls*usual*(e.stride-1)*oneIf(e.turns > settleTurns))
 		e.setScore(min(e.score, retestFactor*calls*divergence))
 	}
 }

@@ -31,7 +31,7 @@ func (es *examples) add(s *sample, h *method, c comparison) {
 		*es = slices.Delete(*es, 0, 1)
 	}
 	isSlow := c.relative > 0 && c.chance[slow] < slowChance && s.outcome != TimedOut
-	*es = append(*es, example{s.end.UnixNano(), s.duration, h, float32(s.calls), s.outcome, isSlow})
+	*es = append(*es, example{s.end.UnixNano(), s.duration, h, float32(s.Calls), s.outcome, isSlow})
 }
 
 // summarize sorts the calls by duration, and counts them.
@@ -85,8 +85,8 @@ func (p *pool) explain(m *member) (callstats.Weight, *callstats.Demotion) {
 	case !m.isDemoted() && p.isStandby(m):
 		w = callstats.Weight{Reason: callstats.WeightStandby}
 	case !m.isDemoted() && m.published == 1 && !m.Remote:
-	case m.penalties.warning > max(own, other) && own < demotedPenalty:
-		w.Reason, w.ReportedBy = m.warning.symptom.reason(), m.warning.nodes
+	case m.penalties.peerFinding > max(own, other) && own < demotedPenalty:
+		w.Reason, w.ReportedBy = m.peerFinding.symptom.reason(), m.peerFinding.nodes
 	case m.isDemoted() || own > other:
 		e := &m.evidence[s]
 		w.Reason, w.Since, w.Recovering = s.reason(), e.since, e.lastRatio < 1 && own < demotedPenalty

@@ -8,7 +8,7 @@ import (
 const (
 	// falseAlarmSeconds is for how long a false alarm is remembered.
 	falseAlarmSeconds = 1800.0
-	// A warning that is withdrawn within briefTime was a false alarm.
+	// A peer finding that is withdrawn within briefTime was a false alarm.
 	briefTime = 4 * time.Second
 	// With halvingAlarms false alarms, the margin halves their rate. maxMargin costs about one more bad call.
 	halvingAlarms = 4.0

@@ -29,7 +29,7 @@ func (p *pool) findings(now time.Time) (findings []Finding) {
 		for _, s := range [...]symptom{failing, rejecting, slow} {
 			e := &m.evidence[s]
 			isFresh := e.lastRatio > findingRatio && p.falseAlarms[s] < maxFalseAlarms &&
-				(m.warning.nodes > 0 || now.Sub(e.lastBad).Seconds() < findingSeconds)
+				(m.peerFinding.nodes > 0 || now.Sub(e.lastBad).Seconds() < findingSeconds)
 			if (isFresh || m.penalties.evidence[s] >= findingPenalty) && len(findings) < maxFindings {
 				findings = append(findings, Finding{Member: m.ID, Reason: s.demotionReason()})
 				break

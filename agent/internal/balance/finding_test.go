@@ -41,7 +41,7 @@ func TestOneBadCallIsAFindingUnlessThatIsCommon(t *testing.T) {
 	})
 }
 
-func TestWarningAppliesUntilOwnCallsRefuteIt(t *testing.T) {
+func TestPeerFindingAppliesUntilOwnCallsRefuteIt(t *testing.T) {
 	withFixture(t, 6, func(t *testing.T, f *fixture) {
 		f.reportPods("shop", callstats.DemotedSlow, 2, 5) // before the first call
 		f.call("web", 5, time.Second, nil)
@@ -57,7 +57,7 @@ func TestWarningAppliesUntilOwnCallsRefuteIt(t *testing.T) {
 	})
 }
 
-func TestWarningsAffectAtMostAThird(t *testing.T) {
+func TestPeerFindingsAffectAtMostAThird(t *testing.T) {
 	withFixture(t, 11, func(_ *testing.T, f *fixture) {
 		f.call("shop", 11, time.Second, nil)
 		f.reportPods("shop", callstats.DemotedFailing, convincingNodes, 0, 1, 2, 3)

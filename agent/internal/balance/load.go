@@ -1,6 +1,11 @@
 package balance
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/fingerpost/fingerpost/agent/internal/fading"
+	"github.com/fingerpost/fingerpost/agent/internal/sampling"
+)
 
 // load measures the calls of this node's sidecars to a pool, over the last few seconds.
 type load struct {
@@ -15,14 +20,14 @@ type caller struct {
 }
 
 func (l *load) add(from *sidecar, s *sample) {
-	if l.calls += s.calls; s.outcome != Succeeded {
+	if l.calls += s.Calls; s.outcome != Succeeded {
 		return
 	}
 	i := slices.IndexFunc(l.callers, func(c caller) bool { return c.sidecar == from })
 	if i < 0 {
 		i, l.callers = len(l.callers), append(l.callers, caller{sidecar: from})
 	}
-	l.callers[i].busy += s.calls * s.duration.Seconds()
+	l.callers[i].busy += s.Calls * s.duration.Seconds()
 }
 
 // advance adds time to the measurement, and fades it.
@@ -35,13 +40,13 @@ func (l *load) advance(seconds, factor float64) {
 }
 
 // rate returns the calls per second.
-func (l *load) rate() float64 { return l.calls / max(l.seconds, flushInterval.Seconds()) }
+func (l *load) rate() float64 { return l.calls / max(l.seconds, sampling.FlushInterval.Seconds()) }
 
 // callsInFlight returns how many unary calls the sidecar of a typical call has in flight, by Little's law.
 func (l *load) callsInFlight() float64 {
-	var busy average
+	var busy fading.Mean
 	for _, c := range l.callers {
-		busy.add(c.busy, c.busy)
+		busy.Add(c.busy, c.busy)
 	}
-	return busy.or(0) / max(l.seconds, flushInterval.Seconds())
+	return busy.Or(0) / max(l.seconds, sampling.FlushInterval.Seconds())
 }

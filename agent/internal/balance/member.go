@@ -4,6 +4,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/fingerpost/fingerpost/agent/internal/fading"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
@@ -21,7 +22,7 @@ type member struct {
 	// What is known about the pod.
 	evidence    [symptoms]evidence
 	isAlarmed   [symptoms]bool // see [falseAlarms.observe]
-	warning     warning
+	peerFinding peerFinding
 	succeededAt time.Time // the last good call
 	reportedAt  time.Time // see cascadeTime
 	recent      recent
@@ -54,7 +55,7 @@ func (m *member) name() string {
 func (m *member) add(s *sample, h *method, c comparison, unreported float64, alarms *falseAlarms) (isUrgent bool) {
 	m.examples.add(s, h, c)
 	if c.relative > 0 {
-		m.recent.relative.add(c.relative, s.calls)
+		m.recent.relative.Add(c.relative, s.Calls)
 		m.speed.add(math.Log(c.relative), s)
 	}
 	for symptom := range symptoms {
@@ -62,17 +63,17 @@ func (m *member) add(s *sample, h *method, c comparison, unreported float64, ala
 			continue
 		}
 		e, o := &m.evidence[symptom], symptom.observe(s.outcome, c.chance[symptom])
-		m.recent.bad[symptom].add(oneIf(o.isBad), s.calls)
+		m.recent.bad[symptom].Count(o.isBad, s.Calls)
 		if o.isBad {
-			h.isComplete[symptom] = s.isCertain
+			h.isComplete[symptom] = s.IsCertain
 		}
 		calls := 1.0
 		if h.isComplete[symptom] {
 			if o.ratio < 1 {
-				calls = s.calls // the calls that were not reported were good too
+				calls = s.Calls // the calls that were not reported were good too
 			}
 			// Bad calls are reported sooner and more often than good ones, so even a healthy pod's arrive in runs.
-			calls /= 1 + runDiscount*o.usual*(s.stride-1+unreported)
+			calls /= 1 + runDiscount*o.usual*(s.Stride-1+unreported)
 		}
 		if e.score == 0 && o.ratio > 1 {
 			e.margin = alarms.margin(symptom)
@@ -81,7 +82,7 @@ func (m *member) add(s *sample, h *method, c comparison, unreported float64, ala
 		m.demotion.observe(symptom, s, e.add(s, o, c.relative*oneIf(symptom == slow), calls))
 		alarms.observe(m, symptom, o)
 		isUrgent = isUrgent || math.Abs(e.penalty()-before) > minChange || o.ratio > findingRatio
-		m.warning.observe(symptom, s, o)
+		m.peerFinding.observe(symptom, s, o)
 	}
 	if s.outcome == Succeeded {
 		m.succeededAt = s.end
@@ -96,16 +97,16 @@ func (m *member) suspicion() float64 {
 
 // recent describes the calls of about the last second.
 type recent struct {
-	bad      [symptoms]average // the share of calls with each symptom
-	relative average           // see [comparison.relative]
+	bad      [symptoms]fading.Mean // the share of calls with each symptom
+	relative fading.Mean           // see [comparison.relative]
 }
 
 // add adds other calls, whose weight is scaled by the factor.
 func (r *recent) add(other *recent, factor float64) {
 	for s := range symptoms {
-		r.bad[s] = r.bad[s].plus(other.bad[s], factor)
+		r.bad[s] = r.bad[s].Plus(other.bad[s], factor)
 	}
-	r.relative = r.relative.plus(other.relative, factor)
+	r.relative = r.relative.Plus(other.relative, factor)
 }
 
 func (r *recent) fade(factor float64) { r.add(r, factor-1) }

@@ -65,7 +65,7 @@ type comparison struct {
 // add records a call, and compares it with the earlier ones.
 func (h *method) add(m *member, s *sample, now time.Time) comparison {
 	r := record{
-		member: m, calls: float32(s.calls), status: s.status, outcome: s.outcome,
+		member: m, calls: float32(s.Calls), status: s.status, outcome: s.outcome,
 		isBaseline: m.isAlone && m.suspicion() == 0,
 	}
 	seconds := s.duration.Seconds() + jitter

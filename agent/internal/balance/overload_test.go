@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/fingerpost/fingerpost/internal/callstats"
 )
@@ -169,16 +168,6 @@ func TestSheddingThatEndsACollapseIsNotFutile(t *testing.T) {
 		if got := runAgents(s).sim.goodput(); got < 65 {
 			t.Errorf("seed %d: the goodput is %.0f%%, want 65%%", s.seed, got)
 		}
-	}
-}
-
-func TestSheddingEndsIfOnlyCallsWithoutADeadlineRemain(t *testing.T) {
-	o := overload{limiter: &limiter{limit: 1}}
-	if o.continueShedding(idleTime/2, 1, true, time.Time{}); o.limiter == nil {
-		t.Fatal("a gap in the samples ended the shedding")
-	}
-	if o.continueShedding(idleTime, 1, true, time.Time{}); o.limiter != nil {
-		t.Error("the limit outlasted its samples")
 	}
 }
 

@@ -3,6 +3,8 @@ package balance
 import (
 	"math"
 	"time"
+
+	"github.com/fingerpost/fingerpost/agent/internal/fading"
 )
 
 // Sidecars count idle streams as active requests, so pods with fewer streams attract calls. Open streams are not
@@ -29,9 +31,9 @@ type picks struct {
 }
 
 func (p *picks) add(s *sample) {
-	if p.actual += s.samples(); s.outcome.isFailure() || s.outcome == Rejected {
-		p.errors, p.oneError = p.errors+s.samples(), s.samples()
-		p.timeouts += s.samples() * oneIf(s.outcome == TimedOut)
+	if p.actual += s.Samples(); s.outcome.isFailure() || s.outcome == Rejected {
+		p.errors, p.oneError = p.errors+s.Samples(), s.Samples()
+		p.timeouts += s.Samples() * oneIf(s.outcome == TimedOut)
 	} else if s.outcome == Succeeded {
 		p.sinceStarved++
 	}
@@ -70,10 +72,10 @@ func (g *group) expectPicks(samples float64) {
 func (g *group) distortion(now time.Time) (isStarved, isCrowded bool) {
 	// The bias also evens out different weights, so only members with about the full weight set the standard.
 	isFull := func(m *member) bool { return m.trust > 0.5 && m.published > 0.7 }
-	var ratio, speeds average
+	var ratio, speeds fading.Mean
 	for _, m := range g.members {
 		if isFull(m) {
-			ratio, speeds = ratio.plus(average{m.picks.actual, m.picks.expected}, 1), speeds.plus(m.speed.log, 1)
+			ratio, speeds = ratio.Plus(fading.Mean{Sum: m.picks.actual, Weight: m.picks.expected}, 1), speeds.Plus(m.speed.log, 1)
 		}
 	}
 	// The square root of a count has a standard deviation of 1/2.
@@ -83,12 +85,12 @@ func (g *group) distortion(now time.Time) (isStarved, isCrowded bool) {
 	}
 	favored := 0
 	for _, m := range g.members {
-		p, faster := &m.picks, speeds.or(0)-m.speed.log.or(speeds.or(0))
+		p, faster := &m.picks, speeds.Or(0)-m.speed.log.Or(speeds.Or(0))
 		if math.Sqrt(p.actual) > math.Sqrt(p.expected)+0.5 {
 			favored++
 		}
 		isCrowded = isCrowded || exceeds(p.actual-p.errors, p.full, faster)
-		if !isFull(m) || !exceeds(p.expected*ratio.or(1), p.actual, -faster) {
+		if !isFull(m) || !exceeds(p.expected*ratio.Or(1), p.actual, -faster) {
 			p.sinceStarved = 0
 		}
 		isStarved = isStarved || p.sinceStarved >= minCompleted && now.Sub(m.joinedAt) > newTime

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/fingerpost/fingerpost/agent/internal/sampling"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
@@ -103,7 +104,7 @@ func (p *pool) setMembers(priorities [][]resources.PoolMember, now time.Time) {
 		}
 	}
 	for i := range min(len(oldGroups), len(p.groups)) {
-		p.groups[i].strain = oldGroups[i].strain
+		p.groups[i].queueing = oldGroups[i].queueing
 	}
 	for _, m := range old {
 		if p.byAddr[m.Addr] == m {
@@ -139,11 +140,11 @@ func (p *pool) add(from *sidecar, m *member, h *method, s *sample, now time.Time
 	if s.outcome == Neutral || s.outcome == RateLimited {
 		return
 	}
-	p.newSamples += s.samples()
+	p.newSamples += s.Samples()
 	m.picks.add(s)
 	p.load.add(from, s)
 	c := h.add(m, s, now)
 	p.zone.add(m, s, c)
-	unreported := m.published * p.load.rate() / float64(len(p.groups[0].members)) * flushInterval.Seconds()
+	unreported := m.published * p.load.rate() / float64(len(p.groups[0].members)) * sampling.FlushInterval.Seconds()
 	p.isUrgent = m.add(s, h, c, unreported, &p.falseAlarms) || p.isUrgent
 }

@@ -23,14 +23,14 @@ type totals struct {
 }
 
 func (t *totals) add(s *sample) {
-	t.calls += s.calls
+	t.calls += s.Calls
 	switch s.outcome {
 	case Failed, TimedOut:
-		t.failures += s.calls
+		t.failures += s.Calls
 	case Rejected:
-		t.rejected += s.calls
+		t.rejected += s.Calls
 	case Succeeded:
-		if t.credit += s.samples(); t.credit < 0.5 {
+		if t.credit += s.Samples(); t.credit < 0.5 {
 			return
 		}
 		t.credit--

@@ -60,7 +60,7 @@ func (p *pool) review(now time.Time) (changed []*member) {
 		}
 	}
 	for i, g := range p.groups {
-		g.limitWarnings(now)
+		g.limitPeerFindings(now)
 		g.weigh(p.load.rate(), seconds)
 		if i == 0 {
 			g.expectPicks(p.newSamples)
@@ -83,17 +83,17 @@ func (p *pool) review(now time.Time) (changed []*member) {
 
 // age lets measurements fade and evidence expire.
 func (p *pool) age(elapsed float64) {
-	fading := func(seconds, samples float64) float64 {
+	remaining := func(seconds, samples float64) float64 {
 		return math.Exp(-max(min(elapsed/seconds, p.newSamples/samples), elapsed/maxMemory))
 	}
-	p.load.advance(elapsed, fading(loadSeconds, recentSamples))
+	p.load.advance(elapsed, remaining(loadSeconds, recentSamples))
 	p.falseAlarms.fade(elapsed)
 	var (
-		recent  = fading(recentSeconds, recentSamples)
-		speed   = fading(speedSeconds, speedSamples*float64(len(p.members)))
+		recent  = remaining(recentSeconds, recentSamples)
+		speed   = remaining(speedSeconds, speedSamples*float64(len(p.members)))
 		expired = elapsed * clamp(p.load.rate()/max(expiryCalls, expiryRounds*float64(len(p.members))), minExpiry, maxExpiry)
 	)
-	if p.overload.hasShedRecently() {
+	if p.overload.HasShedRecently() {
 		expired = elapsed * sheddingExpiry
 	}
 	for _, m := range p.members {

@@ -9,11 +9,11 @@ import (
 // A sidecar divides each weight by (active requests + 1)^bias. That reacts to a queue or a hang before any call is
 // reported, but also to idle streams, so the right bias depends on the pool.
 const (
-	// busyBias beats both a lower bias and comparing five pods where calls queue. It applies from a strain of busyStrain,
+	// busyBias beats both a lower bias and comparing five pods where calls queue. It applies from a queueing of busyQueueing,
 	// or busyCalls in flight per sidecar and pod, or if the pods differ in speed.
-	busyBias   = 2.0
-	busyStrain = 0.1
-	busyCalls  = 0.7
+	busyBias     = 2.0
+	busyQueueing = 0.1
+	busyCalls    = 0.7
 	// A bias is kept for biasTime, because each change updates all sidecars of the namespace. Only trying again shows
 	// whether idle streams remain.
 	biasTime = 5 * time.Minute
@@ -53,7 +53,7 @@ func (s *scheduler) choose(p *pool, now time.Time) scheduling {
 	}
 	s.checkDistortion(g, bias, now)
 	switch {
-	case p.overload.isLimitedWithStreams():
+	case p.overload.IsLimitedWithStreams():
 		// Two choices or a high bias would leave a pod with many streams idle. Without a bias, queues would drift apart.
 		return defaultScheduling
 	case now.Sub(s.overloadedAt) < overloadTime:
@@ -85,7 +85,7 @@ func (s *scheduler) checkDistortion(g *group, bias float64, now time.Time) {
 
 // isBusy reports whether a sidecar's calls in flight say much about the pods.
 func (g *group) isBusy(inFlight float64) bool {
-	isBusy := g.strain > busyStrain || inFlight > busyCalls*float64(len(g.members))
+	isBusy := g.queueing > busyQueueing || inFlight > busyCalls*float64(len(g.members))
 	for _, m := range g.members {
 		isBusy = isBusy || m.penalties.speed > minChange && m.suspicion() == 0
 	}

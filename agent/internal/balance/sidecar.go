@@ -4,6 +4,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/fingerpost/fingerpost/agent/internal/sampling"
+	"github.com/fingerpost/fingerpost/agent/internal/shedding"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
@@ -21,22 +23,18 @@ type sidecar struct {
 	pod       string
 	namespace string
 	seenAt    time.Time
-	sampling  sampling
+	sampler   *sampling.Sampler
+	limits    *shedding.Sidecar
 	// clusters caches the pool of each cluster. The zero PoolID means that a cluster has none.
 	clusters  map[string]resources.PoolID
 	clearedAt time.Time
-
-	// gates and streams are by cluster.
-	gates        map[string]*gate
-	streams      map[string]uint32
-	hasNewLimits bool
 }
 
-func newSidecar(pod string, now time.Time) *sidecar {
+func newSidecar(pod string, sampler *sampling.Sampler) *sidecar {
 	namespace, _, _ := strings.Cut(pod, "/")
 	return &sidecar{
-		pod: pod, namespace: namespace, sampling: sampling{updatedAt: now, duty: 1}, clusters: map[string]resources.PoolID{},
-		gates: map[string]*gate{},
+		pod: pod, namespace: namespace, sampler: sampler, clusters: map[string]resources.PoolID{},
+		limits: shedding.NewSidecar(pod, sampler),
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/fingerpost/fingerpost/agent/internal/sampling"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
@@ -65,6 +66,11 @@ type simAgent struct {
 	evaluatedAt, dueAt float64
 }
 
+type filter struct {
+	percent int
+	slow    time.Duration
+}
+
 // reporter is a sidecar's access logs.
 type reporter struct {
 	pod            string
@@ -107,7 +113,7 @@ func (a *agents) addNode(node int) {
 		},
 		SetSampling: func(pod string, percent int, slow time.Duration) bool {
 			a.count(&a.filterUpdates)
-			s.after(applyDelay.Seconds(), func() { reporters[pod].filter = filter{percent, slow} })
+			s.after(xdsDelay/2, func() { reporters[pod].filter = filter{percent, slow} })
 			return !s.oldSidecars
 		},
 		Shedding: func(resources.PoolID) resources.SheddingPolicy {
@@ -167,7 +173,7 @@ func (a *agents) done(last *attempt) {
 	if !isUrgent && s.random.IntN(100) >= r.filter.percent {
 		return
 	}
-	buffer, interval := &r.sample, flushInterval.Seconds()
+	buffer, interval := &r.sample, sampling.FlushInterval.Seconds()
 	if isUrgent && !s.oldSidecars {
 		buffer, interval = &r.urgent, urgentFlush
 	}

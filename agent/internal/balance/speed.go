@@ -3,6 +3,8 @@ package balance
 import (
 	"math"
 	"slices"
+
+	"github.com/fingerpost/fingerpost/agent/internal/fading"
 )
 
 // Evidence finds pods whose calls stand out. It misses pods that are merely slower on average, as on older nodes,
@@ -24,50 +26,50 @@ const (
 
 // speed is the mean logarithm of a pod's relative durations.
 type speed struct {
-	log            average
+	log            fading.Mean
 	squares        float64 // the weighted sum of the squared logarithms
 	squaredWeights float64
 	// covariance is that of successive samples. last is the previous one, with its weight in ordinary samples.
-	covariance        average
+	covariance        fading.Mean
 	last, lastSamples float64
 }
 
 func (s *speed) add(log float64, from *sample) {
-	if mean := s.log.or(0); s.samples() > 3 {
-		s.covariance.add(clamp((log-mean)*(s.last-mean), -maxProduct, maxProduct), from.samples()*s.lastSamples)
+	if mean := s.log.Or(0); s.samples() > 3 {
+		s.covariance.Add(clamp((log-mean)*(s.last-mean), -maxProduct, maxProduct), from.Samples()*s.lastSamples)
 	}
-	s.last, s.lastSamples = log, from.samples()
-	calls := from.calls
-	s.log.add(log, calls)
+	s.last, s.lastSamples = log, from.Samples()
+	calls := from.Calls
+	s.log.Add(log, calls)
 	s.squares += calls * log * log
 	s.squaredWeights += calls * calls
 }
 
 func (s *speed) fade(factor float64) {
-	s.log.fade(factor)
-	s.covariance.fade(factor)
+	s.log.Fade(factor)
+	s.covariance.Fade(factor)
 	s.squares *= factor
 	s.squaredWeights *= factor
 }
 
 // samples returns the number of equally weighted samples that would be as precise.
 func (s *speed) samples() float64 {
-	if s.log.weight < 0.01 {
+	if s.log.Weight < 0.01 {
 		return 0
 	}
-	return s.log.weight * s.log.weight / s.squaredWeights
+	return s.log.Weight * s.log.Weight / s.squaredWeights
 }
 
 // variances splits the variance of the log durations into the parts within and between pods.
 func (g *group) variances() (mean, within, between float64) {
-	var means, squaredMeans, spread average
+	var means, squaredMeans, spread fading.Mean
 	pods := 0.0
 	for _, m := range g.members {
 		if n := m.speed.samples(); n > 0 {
-			own := m.speed.log.or(0)
-			means.add(own, n)
-			squaredMeans.add(own*own, n)
-			spread = spread.plus(average{n * (m.speed.squares/m.speed.log.weight - own*own), max(n-1, 0)}, 1)
+			own := m.speed.log.Or(0)
+			means.Add(own, n)
+			squaredMeans.Add(own*own, n)
+			spread = spread.Plus(fading.Mean{Sum: n * (m.speed.squares/m.speed.log.Weight - own*own), Weight: max(n-1, 0)}, 1)
 			pods += min(n, 1)
 		}
 	}
@@ -75,8 +77,8 @@ func (g *group) variances() (mean, within, between float64) {
 		return 0, 0, 0
 	}
 	// Until there are several calls per pod, assume that durations vary widely.
-	mean, within = means.or(0), spread.plus(average{1, 1}, 1).or(0)
-	return mean, within, squaredMeans.or(0) - mean*mean - noiseFactor*within*pods/means.weight
+	mean, within = means.Or(0), spread.Plus(fading.Mean{Sum: 1, Weight: 1}, 1).Or(0)
+	return mean, within, squaredMeans.Or(0) - mean*mean - noiseFactor*within*pods/means.Weight
 }
 
 // compareSpeeds sets each member's penalty for being slower than the fastest quarter. Each speed is first pulled
@@ -90,7 +92,7 @@ func (g *group) compareSpeeds(mean, within, between float64) {
 	}
 	estimate := func(m *member) (log, variance float64) {
 		shrinkage := within / (within + between*m.speed.samples())
-		return shrinkage*mean + (1-shrinkage)*m.speed.log.or(mean), shrinkage * between
+		return shrinkage*mean + (1-shrinkage)*m.speed.log.Or(mean), shrinkage * between
 	}
 	logs := make([]float64, len(g.members))
 	for i, m := range g.members {

@@ -4,12 +4,13 @@ import (
 	"slices"
 	"time"
 
+	"github.com/fingerpost/fingerpost/agent/internal/sampling"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
 const (
 	// spillTime is how long the other zones get their share of the calls before any are shed.
-	spillTime = 2 * flushInterval
+	spillTime = 2 * sampling.FlushInterval
 	// returnTime is how long the preferred pods must cope with nearly all calls before they get all of them again.
 	returnTime = 30 * time.Second
 )
@@ -26,7 +27,7 @@ func (b *Balancer) updateSpillOver(p *pool, isNeeded bool, now time.Time) {
 	if isNeeded || p.zone.isSpilling && now.Sub(p.calledAt) < returnTime {
 		s.neededAt = now
 	}
-	merge := s.isMerged && p.overload.policy.Enabled && now.Sub(s.neededAt) < returnTime
+	merge := s.isMerged && p.overload.Enabled && now.Sub(s.neededAt) < returnTime
 	if p.zone.isSuspended = isNeeded; isNeeded {
 		merge = merge || slices.ContainsFunc(p.members, func(m *member) bool { return m.priority > 0 && !m.Standby })
 		if merge != s.isMerged || p.zone.level > zoneReserve {

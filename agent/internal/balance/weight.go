@@ -9,8 +9,8 @@ const (
 	// harmGain is the penalty per unit of log cost. A pod that is three times slower keeps under 1% of its weight, which
 	// takes it out of the callers' 99th percentile.
 	harmGain = 6.0
-	// strainDamping lowers that gain in a busy pool, to a quarter at the highest strain. Weights would oscillate otherwise.
-	strainDamping = 4.0
+	// queueingDamping lowers that gain in a busy pool, to a quarter at the highest queueing. Weights would oscillate otherwise.
+	queueingDamping = 4.0
 	// failureCost is the cost of a failed call, in usual durations.
 	failureCost = 100.0
 	// backoff limits the time between calls to a suspect, as a multiple of the time for which its fault was observed.
@@ -26,11 +26,11 @@ const (
 	onlyResponderShare = 0.99
 )
 
-// penalties are the reasons for a member's weight. Only the highest of evidence, warning and speed applies, since they
+// penalties are the reasons for a member's weight. Only the highest of evidence, peer finding and speed applies, since they
 // describe the same fault.
 type penalties struct {
-	evidence             [symptoms]float64
-	warning, speed, zone float64
+	evidence                 [symptoms]float64
+	peerFinding, speed, zone float64
 }
 
 // worst returns the symptom with the highest penalty. Timeouts are slow and failing, and count as failing.
@@ -45,7 +45,7 @@ func (p *penalties) worst() (symptom, float64) {
 }
 
 func (p *penalties) forErrors() float64 {
-	return max(p.evidence[failing], p.evidence[rejecting], p.warning)
+	return max(p.evidence[failing], p.evidence[rejecting], p.peerFinding)
 }
 
 func (p *penalties) forLatency() float64 { return max(p.evidence[slow], p.speed) }
@@ -53,8 +53,8 @@ func (p *penalties) forLatency() float64 { return max(p.evidence[slow], p.speed)
 // group is a set of members that can take each other's calls: usually one priority.
 type group struct {
 	members []*member
-	// strain is the standard deviation that queues add to the log durations of trusted members.
-	strain float64
+	// queueing is the standard deviation that queues add to the log durations of trusted members.
+	queueing float64
 }
 
 // weigh sets the members' weights after some seconds, apart from the zone preference.
@@ -67,13 +67,13 @@ func (g *group) weigh(rate, seconds float64) {
 	mean, within, between := g.variances()
 	g.compareSpeeds(mean, within, between)
 	all := g.updateTrust()
-	g.updateStrain(within, seconds)
+	g.updateQueueing(within, seconds)
 	perPod := rate / float64(len(g.members))
 	for _, m := range g.members {
 		m.penalties.evidence = [symptoms]float64{}
-		m.penalties.warning = 0
-		if m.warning.isHeeded {
-			m.penalties.warning = clamp(warningPenalty-m.warning.refuted, 0, g.penaltyFor(warningHarm/all.relative.or(1)))
+		m.penalties.peerFinding = 0
+		if m.peerFinding.isHeeded {
+			m.penalties.peerFinding = clamp(peerFindingPenalty-m.peerFinding.refuted, 0, g.penaltyFor(peerFindingHarm/all.relative.Or(1)))
 		}
 		if m.suspicion() == 0 {
 			continue
@@ -83,7 +83,7 @@ func (g *group) weigh(rate, seconds float64) {
 		for s := range symptoms {
 			if e := &m.evidence[s]; e.penalty() > 0 {
 				e.turns += seconds * perPod
-				e.retest(peers.bad[s].or(0))
+				e.retest(peers.bad[s].Or(0))
 				m.penalties.evidence[s] = min(e.penalty(), g.harm(s, e, &peers), m.probeLimit(e, perPod))
 			}
 		}
@@ -97,10 +97,10 @@ func (g *group) weigh(rate, seconds float64) {
 func (g *group) excuseOnlyResponder() {
 	completed := 0.0
 	for _, m := range g.members {
-		completed += m.recent.relative.weight
+		completed += m.recent.relative.Weight
 	}
 	for _, m := range g.members {
-		if !m.isAlone && m.recent.relative.weight > onlyResponderShare*completed {
+		if !m.isAlone && m.recent.relative.Weight > onlyResponderShare*completed {
 			m.penalties.evidence[slow], m.penalties.speed = 0, 0
 		}
 	}
@@ -118,7 +118,7 @@ func (m *member) probeLimit(e *evidence, rate float64) float64 {
 // penaltyFor returns the penalty for a pod whose calls cost the given multiple of its peers'. A difference that
 // queues cause anyway does not count.
 func (g *group) penaltyFor(harm float64) float64 {
-	return harmGain / (1 + strainDamping*g.strain) * max(math.Log(harm)-g.strain, 0)
+	return harmGain / (1 + queueingDamping*g.queueing) * max(math.Log(harm)-g.queueing, 0)
 }
 
 // harm returns the penalty that the cost of a suspect's calls justifies.
@@ -127,17 +127,17 @@ func (g *group) harm(s symptom, e *evidence, peers *recent) float64 {
 		if e.mayBeScheduling() {
 			return 0
 		}
-		return g.penaltyFor(e.relative.or(0) / max(peers.relative.or(1), 1e-6)) // peers is a difference, with rounding errors
+		return g.penaltyFor(e.relative.Or(0) / max(peers.relative.Or(1), 1e-6)) // peers is a difference, with rounding errors
 	}
-	own, usual := e.bad.or(0), peers.bad[s].or(0)
-	cost := (1 + failureCost*own) / (max(peers.relative.or(1), 1) + failureCost*usual)
+	own, usual := e.bad.Or(0), peers.bad[s].Or(0)
+	cost := (1 + failureCost*own) / (max(peers.relative.Or(1), 1) + failureCost*usual)
 	return min(g.penaltyFor(cost), errorGain*math.Log(max(own/max(usual, 1e-6), 1)))
 }
 
 // updateTrust sets the members' trust, relative to the best member. It returns the recent calls, weighted by trust.
 func (g *group) updateTrust() (all recent) {
 	distrust := func(m *member) float64 {
-		return max(m.suspicion(), m.penalties.speed, m.penalties.warning, errorDistrust*m.picks.errorShare())
+		return max(m.suspicion(), m.penalties.speed, m.penalties.peerFinding, errorDistrust*m.picks.errorShare())
 	}
 	least := math.Inf(1)
 	for _, m := range g.members {

@@ -1,6 +1,10 @@
 package balance
 
-import "math"
+import (
+	"math"
+
+	"github.com/fingerpost/fingerpost/agent/internal/fading"
+)
 
 const (
 	// minRemoteShare of the calls go to other zones, to keep their latency known.
@@ -25,7 +29,7 @@ type zonePreference struct {
 	// level is the logarithm of the multiple of an even share that each local pod gets.
 	level float64
 	// local has the log latencies since the last review, and remote has the latest ones.
-	local, remote average
+	local, remote fading.Mean
 	samples       float64 // in local
 	isSpilling    bool
 	isSuspended   bool // by an overload, which needs all zones
@@ -39,12 +43,12 @@ func (z *zonePreference) add(m *member, s *sample, c comparison) {
 		}
 		cost = math.Log(c.relative)
 	}
-	samples := m.trust * s.samples()
+	samples := m.trust * s.Samples()
 	if m.Remote {
-		z.remote.add(cost, samples)
-		z.remote.fade(min(remoteSamples/z.remote.weight, 1))
+		z.remote.Add(cost, samples)
+		z.remote.Fade(min(remoteSamples/z.remote.Weight, 1))
 	} else {
-		z.local.add(cost, samples)
+		z.local.Add(cost, samples)
 	}
 	z.samples += samples
 }
@@ -64,10 +68,10 @@ func (z *zonePreference) apply(g *group, seconds float64) {
 		return
 	}
 	even := local / (local + remote)
-	if z.local.weight > 0 && z.remote.weight > 0 {
-		advantage := z.remote.or(0) + zoneMargin - z.local.or(0)
+	if z.local.Weight > 0 && z.remote.Weight > 0 {
+		advantage := z.remote.Or(0) + zoneMargin - z.local.Or(0)
 		z.level += zoneGain * advantage * min(z.samples, zoneSampleRate*seconds, zoneSampleRate)
-		z.local, z.samples = average{}, 0
+		z.local, z.samples = fading.Mean{}, 0
 	}
 	// The preference must not outweigh the evidence if all local pods are bad.
 	z.level = clamp(z.level, 0, zoneReserve-math.Log(even/best))

@@ -1,9 +1,11 @@
-package balance
+package shedding
 
 import (
 	"math"
 	"net/netip"
 	"time"
+
+	"github.com/fingerpost/fingerpost/agent/internal/fading"
 )
 
 const (
@@ -33,39 +35,39 @@ const (
 
 // pressure measures how close a pool's unary calls come to their deadlines. Times are logarithms of seconds.
 type pressure struct {
-	latency  average
-	byPod    map[netip.Addr]average // latency; nil while hardly any calls expire
-	usage    average                // see targetUsage
-	deadline average                // of the calls that dominate usage
-	expired  average
+	latency  fading.Mean
+	byPod    map[netip.Addr]fading.Mean // latency; nil while hardly any calls expire
+	usage    fading.Mean                // see targetUsage
+	deadline fading.Mean                // of the calls that dominate usage
+	expired  fading.Mean
 	// usual is the latency without a queue in seconds, or 0 if it is unknown.
 	usual               float64
 	samples, newSamples float64
 }
 
-func (p *pressure) add(c *Call, s *sample) {
-	used := clamp(c.Total.Seconds()/c.Deadline.Seconds(), 0, 1)
+func (p *pressure) add(c *Call) {
+	used := min(max(c.Total.Seconds()/c.Deadline.Seconds(), 0), 1)
 	latency, usage := math.Log(max(c.Total, time.Millisecond).Seconds()), math.Pow(used, usageExponent)
-	hasExpired := c.Outcome == TimedOut && used > 0.5 // otherwise the server passed on another call's status
-	p.latency.add(latency, s.calls)
-	p.usage.add(usage, s.calls)
-	p.deadline.add(math.Log(c.Deadline.Seconds()), usage*s.calls)
-	p.expired.add(oneIf(hasExpired), s.calls)
-	p.samples, p.newSamples = p.samples+s.samples(), p.newSamples+s.samples()
+	hasExpired := c.TimedOut && used > 0.5 // otherwise the server passed on another call's status
+	p.latency.Add(latency, c.Calls)
+	p.usage.Add(usage, c.Calls)
+	p.deadline.Add(math.Log(c.Deadline.Seconds()), usage*c.Calls)
+	p.expired.Count(hasExpired, c.Calls)
+	p.samples, p.newSamples = p.samples+c.Samples(), p.newSamples+c.Samples()
 	if hasExpired && p.byPod == nil {
-		p.byPod = map[netip.Addr]average{}
+		p.byPod = map[netip.Addr]fading.Mean{}
 	}
 	if pod, found := p.byPod[c.Addr]; found || p.byPod != nil && len(p.byPod) < maxJudgedPods {
-		pod.add(latency, s.samples())
+		pod.Add(latency, c.Samples())
 		p.byPod[c.Addr] = pod
 	}
 }
 
 // typicalLatency returns the geometric mean in seconds.
-func (p *pressure) typicalLatency() float64 { return math.Exp(p.latency.or(0)) }
+func (p *pressure) typicalLatency() float64 { return math.Exp(p.latency.Or(0)) }
 
 // criticalDeadline returns the deadline of the calls that are closest to expiring, in seconds.
-func (p *pressure) criticalDeadline() float64 { return math.Exp(p.deadline.or(0)) }
+func (p *pressure) criticalDeadline() float64 { return math.Exp(p.deadline.Or(0)) }
 
 func (p *pressure) hasRisen() bool { return p.usual > 0 && p.typicalLatency() >= minRise*p.usual }
 
@@ -73,11 +75,11 @@ func (p *pressure) hasRisen() bool { return p.usual > 0 && p.typicalLatency() >=
 func (p *pressure) isSlow() bool { return p.typicalLatency() > p.criticalDeadline()/2 }
 
 // doAllExpire reports whether shedding has nothing to lose.
-func (p *pressure) doAllExpire() bool { return p.expired.or(0) > 0.95 }
+func (p *pressure) doAllExpire() bool { return p.expired.Or(0) > 0.95 }
 
 // isCritical reports whether calls expire because of a delay that most calls have, unlike calls that hang.
 func (p *pressure) isCritical() bool {
-	expired := p.expired.or(0)
+	expired := p.expired.Or(0)
 	return p.samples >= pressureSamples && expired >= minExpired && p.isSlow() && (p.hasRisen() || expired >= collapseShare)
 }
 
@@ -85,14 +87,14 @@ func (p *pressure) isCritical() bool {
 func (p *pressure) arePodsSlow() bool {
 	slow, limit := 0.0, math.Log(p.criticalDeadline()/2)
 	for _, pod := range p.byPod {
-		slow += oneIf(pod.or(limit) > limit)
+		slow += oneIf(pod.Or(limit) > limit)
 	}
 	return slow > 0 && slow >= minSlowPods*float64(len(p.byPod))
 }
 
 // level returns the latency as a multiple of the latency that shedding aims at. base is the latency without a queue.
 func (p *pressure) level(base float64) float64 {
-	return min(math.Pow(p.usage.or(0), 1.0/usageExponent)/targetUsage,
+	return min(math.Pow(p.usage.Or(0), 1.0/usageExponent)/targetUsage,
 		p.typicalLatency()/max(shortQueue*p.criticalDeadline(), usualMargin*base))
 }
 
@@ -116,17 +118,17 @@ func (p *pressure) age(seconds, memory float64) {
 	if p.samples*factor < 0.1 { // the last measurement stays valid
 		factor = 1
 	}
-	if p.expired.or(0) < minExpired/10 {
+	if p.expired.Or(0) < minExpired/10 {
 		p.byPod = nil
 	}
 	for addr, pod := range p.byPod {
-		pod.fade(factor)
-		if p.byPod[addr] = pod; pod.weight < 0.1 {
+		pod.Fade(factor)
+		if p.byPod[addr] = pod; pod.Weight < 0.1 {
 			delete(p.byPod, addr)
 		}
 	}
-	for _, a := range []*average{&p.latency, &p.usage, &p.deadline, &p.expired} {
-		a.fade(factor)
+	for _, a := range []*fading.Mean{&p.latency, &p.usage, &p.deadline, &p.expired} {
+		a.Fade(factor)
 	}
 	p.samples, p.newSamples = p.samples*factor, 0
 }

@@ -1,6 +1,10 @@
 package balance
 
-import "math"
+import (
+	"math"
+
+	"github.com/fingerpost/fingerpost/agent/internal/fading"
+)
 
 // In a pool with spare capacity, taking calls from a suspect costs nothing. In a busy pool it moves the queue to the
 // other pods, which then become suspects in turn. A busy pool shows in the durations of its trusted pods: a queue
@@ -14,26 +18,26 @@ const (
 	minPairs = 8.0
 	// maxProduct limits what one pair adds, so that a rare stall does not look like constant queueing.
 	maxProduct = 1.0
-	// maxStrain is reached when queues double and halve durations.
-	maxStrain = 0.7
-	// strainSeconds is how slowly strain fades. Caution removes the symptom, but the pool is still busy.
-	strainSeconds = 40.0
+	// maxQueueing is reached when queues double and halve durations.
+	maxQueueing = 0.7
+	// queueingSeconds is how slowly queueing fades. Caution removes the symptom, but the pool is still busy.
+	queueingSeconds = 40.0
 )
 
-// updateStrain sets g.strain after some seconds. within is the variance of the log durations at a pod.
-func (g *group) updateStrain(within, seconds float64) {
+// updateQueueing sets g.queueing after some seconds. within is the variance of the log durations at a pod.
+func (g *group) updateQueueing(within, seconds float64) {
 	// One pod's calls also correlate when its fault begins or ends, so the largest contribution is left out.
-	var covariance, largest average
+	var covariance, largest fading.Mean
 	for _, m := range g.members {
-		own := average{}.plus(m.speed.covariance, m.trust)
-		if own.sum > largest.sum {
+		own := fading.Mean{}.Plus(m.speed.covariance, m.trust)
+		if own.Sum > largest.Sum {
 			own, largest = largest, own
 		}
-		covariance = covariance.plus(own, 1)
+		covariance = covariance.Plus(own, 1)
 	}
-	if covariance.weight < minPairs {
-		covariance = average{}
+	if covariance.Weight < minPairs {
+		covariance = fading.Mean{}
 	}
-	excess := covariance.or(0) - minCovariance - covarianceSigmas*min(within, maxProduct/2)/math.Sqrt(covariance.weight+1)
-	g.strain = clamp(math.Sqrt(max(excess, 0)), g.strain*math.Exp(-seconds/strainSeconds), maxStrain)
+	excess := covariance.Or(0) - minCovariance - covarianceSigmas*min(within, maxProduct/2)/math.Sqrt(covariance.Weight+1)
+	g.queueing = clamp(math.Sqrt(max(excess, 0)), g.queueing*math.Exp(-seconds/queueingSeconds), maxQueueing)
 }

@@ -1,4 +1,4 @@
-package balance
+package shedding
 
 import (
 	"testing"
@@ -9,11 +9,9 @@ import (
 func pressureOf(latencies ...float64) *pressure {
 	p := &pressure{usual: 0.05}
 	for _, latency := range latencies {
-		c := Call{Total: time.Duration(latency * float64(time.Second)), Deadline: time.Second, Outcome: Succeeded}
-		if latency >= 1 {
-			c.Outcome = TimedOut
-		}
-		p.add(&c, &sample{calls: 1, stride: 1})
+		c := Call{Total: time.Duration(latency * float64(time.Second)), Deadline: time.Second}
+		c.Succeeded, c.TimedOut, c.Calls, c.Stride = latency < 1, latency >= 1, 1, 1
+		p.add(&c)
 	}
 	p.newSamples = 4 * pressureSamples
 	return p
@@ -63,5 +61,15 @@ func TestSheddingIsNotFutileWhileOnePodHasABacklog(t *testing.T) {
 		if l.isFutile() != isFutile {
 			t.Errorf("with a typical latency of %.2f s, futile = %t", p.typicalLatency(), l.isFutile())
 		}
+	}
+}
+
+func TestSheddingEndsIfOnlyCallsWithoutADeadlineRemain(t *testing.T) {
+	o := Controller{limiter: &limiter{limit: 1}}
+	if o.continueShedding(idleTime/2, 1, true, time.Time{}); o.limiter == nil {
+		t.Fatal("a gap in the samples ended the shedding")
+	}
+	if o.continueShedding(idleTime, 1, true, time.Time{}); o.limiter != nil {
+		t.Error("the limit outlasted its samples")
 	}
 }

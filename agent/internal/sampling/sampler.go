@@ -1,19 +1,13 @@
-package balance
+package sampling
 
 import (
-	"cmp"
 	"math"
-	"slices"
 	"time"
 )
 
 // Sampling rates, in successful calls per second. Reporting a call costs the sidecar about a fifth of the CPU time of
 // the call itself.
 const (
-	// nodeBudget is shared by all sidecars, and bounds the agent's CPU time.
-	nodeBudget = 400
-	// A sidecar sends at most messageRate messages, each of which costs the agent as much as messageCost samples.
-	messageRate, messageCost = 2, 8
 	// A sidecar wants baseRate samples, but at least minShare of its calls, so that a busy destination does not hide a
 	// quiet one.
 	baseRate, minShare = 25, 0.05
@@ -31,8 +25,6 @@ const (
 	// maxDebt is how many seconds of its allowance a sidecar may use in advance before its sampling is paused.
 	maxDebt  = 5
 	maxPause = time.Minute
-	// samplingInterval is the minimum time between two divisions of the budget.
-	samplingInterval = 250 * time.Millisecond
 )
 
 // filter selects the successful calls that a sidecar reports.
@@ -41,9 +33,9 @@ type filter struct {
 	slow    time.Duration // calls that take this long are all reported; 0 means none
 }
 
-// sampling controls the percentage of a sidecar's successful calls that it reports. Envoy supports only whole
+// Sampler controls the percentage of a sidecar's successful calls that it reports. Envoy supports only whole
 // percentages, so sampling is paused part of the time if 1% is too much.
-type sampling struct {
+type Sampler struct {
 	filter
 	previous    filter
 	reportsSlow bool // whether the sidecar applies filter.slow
@@ -63,9 +55,30 @@ type sampling struct {
 	usedAt, probedAt time.Time
 }
 
-// count records a reported call, which stands for scale reported calls, and sets the number of actual calls in its
-// sample. It returns false if the call must be ignored.
-func (s *sampling) count(c *Call, scale float64, out *sample) bool {
+// Report describes why a sidecar reported a call.
+type Report struct {
+	End   time.Time
+	Total time.Duration
+	// Sampled is set for a successful call, Tapped while a tap reports all calls, and Hidden for a call's earlier attempt.
+	Sampled, Tapped, Hidden bool
+}
+
+// Weight is what a report stands for.
+type Weight struct {
+	// Calls is the number of actual calls. Stride is that number for an ordinary, successful call of the same sidecar.
+	Calls, Stride float64
+	// IsCertain is set if the sidecar reports all calls like this one.
+	IsCertain bool
+}
+
+// Samples returns the calls in ordinary samples.
+func (w Weight) Samples() float64 { return w.Calls / w.Stride }
+
+// Share returns the share of its successful calls that the sidecar reports.
+func (s *Sampler) Share() float64 { return float64(s.percent) / 100 }
+
+// Count records a report, which stands for scale reports. It returns false if the call must be ignored.
+func (s *Sampler) Count(c Report, scale float64) (out Weight, ok bool) {
 	f, duty := s.filter, s.duty
 	switch {
 	case c.Tapped:
@@ -74,11 +87,11 @@ func (s *sampling) count(c *Call, scale float64, out *sample) bool {
 		f = s.previous
 	}
 	if f.percent == 0 { // failures without successes would distort the picture
-		return false
+		return out, false
 	}
 	calls, stride := scale, scale*100/float64(f.percent)
-	out.isCertain = !c.Sampled || f.percent == 100 || s.reportsSlow && f.slow > 0 && c.Total >= f.slow
-	if !out.isCertain {
+	out.IsCertain = !c.Sampled || f.percent == 100 || s.reportsSlow && f.slow > 0 && c.Total >= f.slow
+	if !out.IsCertain {
 		calls = stride
 	}
 	if c.Sampled && !c.Hidden {
@@ -89,19 +102,19 @@ func (s *sampling) count(c *Call, scale float64, out *sample) bool {
 		s.rate.calls += calls
 		s.durations.add(c.Total, calls)
 	}
-	out.calls, out.stride = calls/duty, stride/duty
-	return true
+	out.Calls, out.Stride = calls/duty, stride/duty
+	return out, true
 }
 
-// noteUse records a call to a pool.
-func (s *sampling) noteUse(hasDemotion bool, now time.Time) {
+// NoteUse records a call to a pool.
+func (s *Sampler) NoteUse(hasDemotion bool, now time.Time) {
 	if s.usedAt = now; hasDemotion {
 		s.probedAt = now
 	}
 }
 
 // measure accounts for the time since the last call.
-func (s *sampling) measure(now time.Time) {
+func (s *Sampler) measure(now time.Time) {
 	elapsed := now.Sub(s.updatedAt)
 	s.debt, s.updatedAt = max(s.debt-s.allowance*elapsed.Seconds(), 0), now
 	if s.isMeasured = s.percent > 0 && s.rate.advance(elapsed, s.allowance); s.isMeasured {
@@ -111,7 +124,7 @@ func (s *sampling) measure(now time.Time) {
 
 // wanted returns the samples per second that the sidecar should send if the node had no budget. It may exceed the call
 // rate.
-func (s *sampling) wanted(now time.Time) float64 {
+func (s *Sampler) wanted(now time.Time) float64 {
 	switch {
 	case now.Sub(s.usedAt) > useAge:
 		return watchRate
@@ -122,7 +135,7 @@ func (s *sampling) wanted(now time.Time) float64 {
 }
 
 // adjust sets the filter for an allowance of samples per second, and reports whether it has changed.
-func (s *sampling) adjust(allowance float64, now time.Time) bool {
+func (s *Sampler) adjust(allowance float64, now time.Time) bool {
 	s.allowance = allowance
 	exact := 100.0
 	if s.rate.perSecond > allowance {
@@ -142,7 +155,7 @@ func (s *sampling) adjust(allowance float64, now time.Time) bool {
 		}
 	case s.debt > maxDebt*allowance:
 		pause := min(time.Duration(s.debt/allowance*float64(time.Second)), maxPause)
-		s.ranFor, s.resumeAt, percent = max(age, samplingInterval), now.Add(pause), 0
+		s.ranFor, s.resumeAt, percent = max(age, divideInterval), now.Add(pause), 0
 	case ratio > 0.65 && ratio < 1.6: // each change is an xDS update
 		percent = s.percent
 	}
@@ -157,55 +170,4 @@ func (s *sampling) adjust(allowance float64, now time.Time) bool {
 	}
 	s.previous, s.filter, s.changedAt = s.filter, next, now
 	return true
-}
-
-// costOf returns the part of the node's budget that a sidecar's samples take. affordable is its inverse.
-func costOf(samples float64) float64 { return samples + messageCost*min(samples, messageRate) }
-
-func affordable(cost float64) float64 { return max(cost/(1+messageCost), cost-messageCost*messageRate) }
-
-// updateSampling divides the node's budget between the sidecars, and publishes changed percentages. Sidecars that need
-// less than an equal share leave the rest to the others. It returns the time until a paused sidecar resumes, at most
-// idleInterval.
-func (b *Balancer) updateSampling(now time.Time) time.Duration {
-	if age := now.Sub(b.sampledAt); age < samplingInterval {
-		return samplingInterval - age
-	}
-	b.sampledAt = now
-	type demand struct {
-		pod            string
-		wanted, needed float64
-	}
-	demands := make([]demand, 0, len(b.sidecars))
-	for pod, s := range b.sidecars {
-		if now.Sub(s.seenAt) > forgetSidecarAfter {
-			delete(b.sidecars, pod)
-			b.o.SetSampling(pod, 0, 0)
-			for _, g := range s.gates {
-				g.open()
-				g.usedAt = time.Time{}
-			}
-			b.publishLimits(s)
-			continue
-		}
-		s.sampling.measure(now)
-		wanted := s.sampling.wanted(now)
-		demands = append(demands, demand{pod, wanted, min(wanted, s.sampling.rate.perSecond)})
-	}
-	slices.SortFunc(demands, func(a, b demand) int {
-		return cmp.Or(cmp.Compare(a.needed, b.needed), cmp.Compare(a.pod, b.pod))
-	})
-	left, next := float64(nodeBudget), idleInterval
-	for i, d := range demands {
-		share := affordable(left / float64(len(demands)-i))
-		left -= costOf(min(d.needed, share))
-		s := &b.sidecars[d.pod].sampling
-		if s.adjust(min(d.wanted, share), now) {
-			s.reportsSlow = b.o.SetSampling(d.pod, s.percent, s.slow)
-		}
-		if s.resumeAt.After(now) {
-			next = min(next, max(s.resumeAt.Sub(now), samplingInterval))
-		}
-	}
-	return next
 }

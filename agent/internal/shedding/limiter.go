@@ -1,6 +1,10 @@
-package balance
+package shedding
 
-import "math"
+import (
+	"math"
+
+	"github.com/fingerpost/fingerpost/agent/internal/sampling"
+)
 
 const (
 	// minLimit keeps enough calls going to measure the latency.
@@ -29,8 +33,8 @@ const (
 	patience, longPatience = 4.0, 30.0
 )
 
-// limiter finds the number of calls that each of a pool's gates may have in flight. It knows neither the pods' capacity
-// nor the other nodes' calls. All gates have the same limit, so the busiest callers lose calls first.
+// limiter finds the number of calls that each of a pool's breakers may have in flight. It knows neither the pods' capacity
+// nor the other nodes' calls. All breakers have the same limit, so the busiest callers lose calls first.
 type limiter struct {
 	limit float64
 	// lowest is the latency that shedding has achieved. It is above the usual latency if a dependency has slowed down.
@@ -48,7 +52,7 @@ type limiter struct {
 	backlog      float64 // the seconds of work that may have piled up during a suspension
 }
 
-// newLimiter returns the limiter for a pool whose typical gate has inFlight calls.
+// newLimiter returns the limiter for a pool whose typical breaker has inFlight calls.
 func newLimiter(p *pressure, inFlight float64) *limiter {
 	share := max(startShare, 0.6*p.usual/p.typicalLatency())
 	return &limiter{limit: share*inFlight + burstRoom, lowest: p.typicalLatency()}
@@ -64,9 +68,9 @@ func (l *limiter) update(p *pressure, seconds, inFlight float64, hasShed bool) {
 	}
 	seconds, l.waited = l.waited, 0
 	level := l.level(p)
-	l.judge(p, level, min(seconds, maxReportDelay.Seconds())) // a stall of the node is no evidence
+	l.judge(p, level, min(seconds, sampling.MaxDelay.Seconds())) // a stall of the node is no evidence
 
-	rounds := min(seconds/(1.5*flushInterval.Seconds()+p.typicalLatency()), 1)
+	rounds := min(seconds/(1.5*sampling.FlushInterval.Seconds()+p.typicalLatency()), 1)
 	if level < 1 {
 		l.calm, l.strained, l.pendingCut = l.calm+rounds, 0, trialCut*oneIf(l.isShedding())
 	} else {
@@ -83,12 +87,12 @@ func (l *limiter) update(p *pressure, seconds, inFlight float64, hasShed bool) {
 	}
 	l.lastLevel = level
 	l.pendingCut += min(growth*rounds, 0)
-	l.limit = clamp(l.limit*math.Exp(growth*rounds), minLimit, math.MaxUint32)
+	l.limit = min(max(l.limit*math.Exp(growth*rounds), minLimit), math.MaxUint32)
 }
 
 // level returns the latency as a multiple of the target.
 func (l *limiter) level(p *pressure) float64 {
-	base, isHarmless := p.usual, p.expired.or(0) < fewExpired
+	base, isHarmless := p.usual, p.expired.Or(0) < fewExpired
 	isSteady := l.strained > steadyRounds && l.pendingCut <= 0
 	if latency := p.typicalLatency(); latency < l.lowest || isHarmless && isSteady {
 		l.lowest = latency
@@ -102,7 +106,7 @@ func (l *limiter) level(p *pressure) float64 {
 // judge updates the evidence that shedding does not help.
 func (l *limiter) judge(p *pressure, level, seconds float64) {
 	l.sawCollapse = l.sawCollapse || p.doAllExpire()
-	switch expired := p.expired.or(0); {
+	switch expired := p.expired.Or(0); {
 	case level < 0.9 && expired < 3*fewExpired:
 		l.hasHelped = l.hasHelped || l.sawCollapse || p.level(p.usual) < 1
 		// Otherwise a few calls may have met their deadline by luck, so the evidence fades by the sample.
@@ -124,3 +128,10 @@ func (l *limiter) isIdle() bool { return l.idle >= idleTime }
 // isStale reports whether the samples have ended, for example because only calls without a deadline remain. Nothing would
 // raise the limit again.
 func (l *limiter) isStale(p *pressure) bool { return l.waited >= idleTime+p.criticalDeadline() }
+
+func oneIf(condition bool) float64 {
+	if condition {
+		return 1
+	}
+	return 0
+}
