@@ -100,7 +100,7 @@ func generate(seed uint64) history {
 	r, events := rand.New(rand.NewPCG(seed, 0)), eventsOf(nodeOf(seed))
 	h := history{
 		seed:       seed,
-		options:    optionSets(rand.New(rand.NewPCG(nodeOf(seed), 2)))[seed%historiesPerNode],
+		options:    optionSets(rand.New(rand.NewPCG(nodeOf(seed), 3)))[seed%historiesPerNode],
 		family:     pick(r, ipv4, ipv4, ipv4, ipv6, ipv6, dualStack, ipv4Server),
 		route:      pick(r, "", "", "", "", "", "", "GRPCRoute", "HTTPRoute"),
 		hasStandby: oneIn(r, 5),
