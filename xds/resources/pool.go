@@ -1,7 +1,9 @@
 package resources
 
 import (
+	"cmp"
 	"net/netip"
+	"time"
 
 	"github.com/fingerpost/fingerpost/internal/clustername"
 	"github.com/fingerpost/fingerpost/nodecache"
@@ -31,6 +33,8 @@ type PoolMember struct {
 	Remote bool
 	// Standby is set if the member is in a Kubernetes cluster that gets calls only on failover.
 	Standby bool
+	// SlowStart is the slow start period of the pool's traffic policy, or 0.
+	SlowStart time.Duration
 }
 
 // PoolOf returns the pool of a cluster that clients in the namespace use. It returns false if the cluster does not
@@ -60,6 +64,7 @@ func (c *Compiler) PoolMembers(dir Services, id PoolID) [][]PoolMember {
 		return nil
 	}
 	var priorities [][]PoolMember
+	slowStart := cmp.Or(plan.Policy, &nodecache.Policy{}).SlowStart
 	weighsZones := c.locality.WeighsZones(cluster.Endpoints)
 	for _, g := range plan.Groups {
 		var members []PoolMember
@@ -73,6 +78,7 @@ func (c *Compiler) PoolMembers(dir Services, id PoolID) [][]PoolMember {
 					CrossZone: !inZone && e.Zone != "" && c.locality.Location.Zone != "",
 					Remote:    !inZone && weighsZones && g.Priority == 0,
 					Standby:   g.IsStandby(),
+					SlowStart: slowStart,
 				})
 			}
 		}

@@ -13,6 +13,9 @@ import (
 // DefaultBias is the [Steering.Bias] of a pool that is not steered.
 const DefaultBias = endpoints.DefaultBias
 
+// ComparedWeight is the weight above which a member takes part in the comparison of [Steering.CompareAll].
+const ComparedWeight = endpoints.ComparedWeight
+
 // Steering determines how a namespace's clients balance their calls across a pool.
 type Steering struct {
 	Adjustments []Adjustment
@@ -23,6 +26,11 @@ type Steering struct {
 	// LeastBusy makes sidecars compare the active requests of two random members with a full weight instead. They then
 	// reconnect to a member that loses or regains its full weight.
 	LeastBusy bool
+	// CompareAll is like LeastBusy, but compares Choices random members, and ignores weights above [ComparedWeight]. It does
+	// not apply to mTLS calls, or with a policy for retries, hedging, load shedding or the maximum number of requests.
+	CompareAll bool
+	// Choices is part of the cluster, so sidecars reconnect to all members when it changes. Zero means two.
+	Choices uint8
 	// SpillOver merges the priorities of topology-aware routing, so that only weights prefer the nearest members.
 	SpillOver bool
 }
@@ -78,8 +86,11 @@ func (c *Compiler) newSteeredPool(r *endpoints.Resolver, id PoolID, s *Steering)
 	c.steeringGeneration++
 	pool := steeredPool{
 		adjustments: slices.Clone(s.Adjustments),
-		picking:     endpoints.Picking{Bias: s.Bias, LeastBusy: s.LeastBusy, SpillOver: s.SpillOver, Generation: c.steeringGeneration},
-		keys:        map[endpoints.PickingKey]struct{}{},
+		picking: endpoints.Picking{
+			Bias: s.Bias, LeastBusy: s.LeastBusy, CompareAll: s.CompareAll, Choices: s.Choices,
+			SpillOver: s.SpillOver, Generation: c.steeringGeneration,
+		},
+		keys: map[endpoints.PickingKey]struct{}{},
 	}
 	for _, e := range c.poolCluster(r, id).Endpoints {
 		if e.LastResort {

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
 
 	"github.com/fingerpost/fingerpost/nodecache"
@@ -69,6 +70,24 @@ func newSteeredMesh(t *testing.T, policy *nodecache.Policy) *mesh {
 	_, u = m.c.AddDependencies(m.dir, "other", dependencies("web.prod:80"))
 	m.publish(u)
 	return m
+}
+
+func TestSidecarsCompareAllPodsUnlessCallsAreLimited(t *testing.T) {
+	const weighted = "2 choices, 0:1*0.5,2*0.02,3*1=3"
+	for policy, want := range map[*nodecache.Policy]string{
+		{}:                   "9 choices, 0:1,3=2000 0:2=20",
+		{MaxRequests: 5}:     weighted,
+		{LoadShedding: true}: weighted,
+	} {
+		m, id := newSteeredMesh(t, policy), resources.PoolID{Namespace: "prod", Service: web, Port: 80}
+		members := m.c.PoolMembers(m.dir, id)[0]
+		s := steering(resources.Adjustment{Member: members[0], Weight: 0.5}, resources.Adjustment{Member: members[1], Weight: 0.02})
+		s.CompareAll, s.Choices = true, 9
+		m.publish(m.c.SetSteering(m.dir, id, s))
+		cluster := decode(t, m.published[xds.ID{Scope: xds.NamespaceScope("prod"), Type: xds.Cluster, Name: "prod/pkg.S"}], &clusterv3.Cluster{})
+		choices := cluster.GetLeastRequestLbConfig().GetChoiceCount().GetValue()
+		m.expect(fmt.Sprintf("%+v", *policy), fmt.Sprint(choices, " choices, ", weights(m.cla("prod", "pkg.S"))), want)
+	}
 }
 
 func TestAdjustmentsApplyToEveryClusterOfOneNamespace(t *testing.T) {

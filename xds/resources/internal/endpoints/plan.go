@@ -45,6 +45,8 @@ type Settings struct {
 	ClosesCallers bool
 	// StreamLimit is the lowest [Endpoint.StreamLimit], or 0 if there is none.
 	StreamLimit uint8
+	// Choices is the number of endpoints that least request compares if they have no weights, or 0 for the default.
+	Choices uint8
 	// ConnectVia is the sidecar's own tunnel listener if [Cluster.NeedsConnect]. It replaces the endpoints.
 	ConnectVia netip.AddrPort
 }

@@ -38,6 +38,14 @@ func (pl Planner) Plan(c *Cluster, client Client) Plan {
 	if c.HasOwnEndpoints(client) {
 		es, p.LacksTLS = pl.secure(c, es, client.TLS)
 	}
+	if p.IsWeighted() && !picking.LeastBusy && picking.Choices > 0 && c.mayCompareAll(client) {
+		p.Choices, picking.LeastBusy = picking.Choices, picking.CompareAll
+		for i := range es { // a copy, since the cluster is steered
+			if picking.CompareAll && es[i].Weight > ComparedWeight {
+				es[i].Weight = 0
+			}
+		}
+	}
 	priorities := pl.Locality.Priorities(es)
 	if picking.SpillOver {
 		priorities = mergeTiers(priorities)

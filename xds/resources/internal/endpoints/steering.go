@@ -10,12 +10,18 @@ import (
 // than a third of the calls.
 const DefaultBias = 0.8
 
+// ComparedWeight is the weight above which [Picking.CompareAll] compares an endpoint instead of weighting it.
+const ComparedWeight = 0.1
+
 // Picking is how a sidecar picks among the endpoints of a least request cluster.
 type Picking struct {
 	// Bias is the exponent in an endpoint's effective weight: weight / (active requests + 1)^Bias.
 	Bias float64
 	// LeastBusy compares the active requests of a few random endpoints instead.
 	LeastBusy bool
+	// CompareAll compares Choices endpoints instead, where that is safe; see [Cluster.mayCompareAll].
+	CompareAll bool
+	Choices    uint8
 	// SpillOver merges the tiers of topology-aware routing.
 	SpillOver bool
 	// Generation increases with each decision of the load balancer; see [endpointWeights].
@@ -28,6 +34,7 @@ func (p Picking) merge(q Picking) Picking {
 		p.Bias = q.Bias
 	}
 	p.LeastBusy, p.SpillOver = p.LeastBusy || q.LeastBusy, p.SpillOver || q.SpillOver
+	p.CompareAll, p.Choices = p.CompareAll || q.CompareAll, max(p.Choices, q.Choices)
 	p.Generation = max(p.Generation, q.Generation)
 	return p
 }
@@ -101,4 +108,12 @@ func (s Steering) apply(c *Cluster) ([]Endpoint, Picking) {
 		}
 	}
 	return es, picking
+}
+
+// mayCompareAll reports whether a client may send nearly every call to the least busy pod, which can be a pod that fails
+// quickly. With mTLS, such a pod is not ejected, and would win the picks of retries too. Its calls would also exceed a retry
+// budget. And Envoy forgets its active requests when the number of choices changes, which would break limits.
+func (c *Cluster) mayCompareAll(client Client) bool {
+	hasLimit := c.Policy != nil && (c.Policy.MaxRequests > 0 || c.Policy.LoadShedding)
+	return !client.Proxyless && !c.HasOwnEndpoints(client) && !HasRetryBudget(c.Policy) && !hasLimit
 }

@@ -1,6 +1,8 @@
 package envoy
 
 import (
+	"cmp"
+
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
@@ -16,7 +18,7 @@ import (
 )
 
 // The number of random endpoints that least request compares if the endpoints have no weights. More choices avoid busy
-// pods better, but calls use this only while all pods are overloaded, and more choices then fail more calls.
+// pods better, but fail more calls while all pods are overloaded. See also [endpoints.Settings.Choices].
 const callChoices, connectionChoices = 2, 5
 
 // BiasKey returns the runtime key for the [endpoints.Plan.Bias] of a cluster.
@@ -34,7 +36,7 @@ const maglevTableSize = 16381
 //
 // Hashing uses Maglev. With ring hash, the number of points per endpoint depends on the number of endpoints, so adding
 // a pod would also move many keys between the other pods.
-func setBalancer(c *clusterv3.Cluster, p *nodecache.Policy, isWeighted bool) {
+func setBalancer(c *clusterv3.Cluster, p *nodecache.Policy, plan *endpoints.Plan) {
 	c.CommonLbConfig = &clusterv3.Cluster_CommonLbConfig{
 		// Panic mode uses ejected endpoints and ignores locality weights, so enter it only if practically all are ejected.
 		HealthyPanicThreshold: &typev3.Percent{Value: 1},
@@ -65,8 +67,8 @@ func setBalancer(c *clusterv3.Cluster, p *nodecache.Policy, isWeighted bool) {
 		return
 	}
 	config := &clusterv3.Cluster_LeastRequestLbConfig{ChoiceCount: number(connectionChoices), SlowStartConfig: slowStart}
-	if isWeighted {
-		config.ChoiceCount = number(callChoices)
+	if plan.IsWeighted() {
+		config.ChoiceCount = number(uint32(cmp.Or(plan.Choices, callChoices)))
 		config.ActiveRequestBias = &corev3.RuntimeDouble{DefaultValue: endpoints.DefaultBias, RuntimeKey: BiasKey(c.GetName())}
 	}
 	c.LbPolicy = clusterv3.Cluster_LEAST_REQUEST

@@ -79,7 +79,7 @@ func sidecarCluster(plan *endpoints.Plan) (*clusterv3.Cluster, *upstreamv3.HttpP
 		c.DnsLookupFamily = clusterv3.Cluster_ALL
 		ignoreRetryPriority(c)
 	} else {
-		setBalancer(c, p, plan.IsWeighted())
+		setBalancer(c, p, plan)
 	}
 	c.CircuitBreakers = circuitBreakers(p)
 	if p.LoadShedding {
