@@ -17,6 +17,8 @@ const (
 	forgetBreakerAfter = 2 * time.Minute
 	// A breaker that sheds calls is blocked if blockedSamples samples of admitted calls are overdue.
 	blockedSamples = 6
+	// A limit applies to all methods, so it costs more calls than it saves unless minDelayed of the calls are delayed.
+	minDelayed = 0.15
 	// noLimit is the limit of a breaker that admits all calls.
 	noLimit = -1
 )
@@ -30,6 +32,9 @@ type breaker struct {
 	// busy is the total duration of the recent calls, and the time in which they ended.
 	busy    fading.Mean
 	hasShed bool // since the last update
+	// delayed is the share of the recent calls that expired or waited in the queue. Only affected breakers get a limit.
+	delayed    fading.Mean
+	isAffected bool
 
 	limit int64 // as published, with streams
 	// slots is the part of the limit for unary calls, and remainder is its rounding error.
@@ -73,7 +78,8 @@ func (o *Controller) forgetBreakers(before time.Time) {
 }
 
 // add records an admitted call.
-func (b *breaker) add(c *Call) {
+func (b *breaker) add(c *Call, isDelayed bool) {
+	b.delayed.Count(isDelayed, c.Calls)
 	b.busy.Sum += c.Calls * max(c.Total.Seconds(), 0)
 	b.silence, b.overdue = 0, 0
 }

@@ -7,7 +7,6 @@ package shedding
 
 import (
 	"math"
-	"net/netip"
 	"slices"
 	"time"
 
@@ -32,6 +31,7 @@ type Controller struct {
 	MaxRequests uint32
 
 	pressure pressure
+	methods  methods
 	breakers []*breaker
 	limiter  *limiter // nil unless the pool sheds
 
@@ -43,25 +43,20 @@ type Controller struct {
 	hadSuccesses bool // when the suspension began
 }
 
-// Call is a unary call that a sidecar has admitted.
-type Call struct {
-	Cluster, Method string
-	Addr            netip.Addr
-	Total           time.Duration
-	Deadline        time.Duration // the caller's timeout, or 0
-	// A call that neither succeeded nor timed out may have skipped the queue.
-	Succeeded, TimedOut bool
-	sampling.Weight
-}
-
 // Add adds a call.
 func (o *Controller) Add(from *Sidecar, c *Call, now time.Time) {
+	o.calledAt = now
+	p, m := &o.pressure, o.methods.get(c.Method)
+	usual, high := m.usual()
+	m.add(c, !o.IsIdle())
 	if b := o.breaker(from, c.Cluster, now); b != nil {
 		from.sampler.NoteUse(false, now)
-		b.add(c)
+		isQueued := p.hadQueue && c.Total.Seconds() > max(minRise*usual, 2*shortQueue*p.criticalDeadline())
+		b.add(c, c.hasExpired() || isQueued && (p.hasRisen() || usual == 0))
 	}
-	if o.calledAt = now; c.Deadline > 0 && (c.Succeeded || c.TimedOut) {
-		o.pressure.add(c)
+	// A deadline that other callers' calls often exceed expires at any load.
+	if c.Deadline.Seconds() > high && (c.Succeeded || c.TimedOut) {
+		p.add(c)
 	}
 }
 
@@ -97,7 +92,7 @@ func (o *Controller) Update(seconds float64, mayStart bool, now time.Time) {
 		o.limiter = nil
 	case o.limiter != nil:
 		o.continueShedding(seconds, inFlight, hasShed, now)
-	case isOverloaded && !o.isSuspended(now) && mayStart:
+	case isOverloaded && !o.isSuspended(now) && mayStart && inFlight > 0:
 		if !o.pressure.hasRisen() {
 			o.pressure.usual = 0 // it was measured during the overload
 		}
@@ -107,7 +102,7 @@ func (o *Controller) Update(seconds float64, mayStart bool, now time.Time) {
 		o.suspension, o.resumeAt = 0, time.Time{}
 	}
 	for _, b := range o.breakers {
-		if o.limiter == nil {
+		if !b.isAffected || o.limiter == nil {
 			b.open()
 		} else {
 			b.allowForUnreported(&o.pressure, b.sidecar.sampler.Share(), seconds)
@@ -128,7 +123,10 @@ func (o *Controller) measureBreakers(seconds float64) (inFlight float64, hasShed
 	var typical fading.Mean
 	for _, b := range o.breakers {
 		b.busy.Weight += seconds
-		typical.Add(b.busy.Or(0), b.busy.Or(0))
+		if b.isAffected = b.delayed.Or(0) >= minDelayed || b.isAffected && o.limiter != nil; b.isAffected {
+			typical.Add(b.busy.Or(0), b.busy.Or(0))
+		}
+		b.delayed.Fade(math.Exp(-seconds))
 		b.busy.Fade(math.Exp(-min(seconds, 5)))
 		hasShed = hasShed || b.hasShed
 	}

@@ -3,7 +3,6 @@ package shedding
 import (
 	"math"
 	"net/netip"
-	"time"
 
 	"github.com/fingerpost/fingerpost/agent/internal/fading"
 )
@@ -18,11 +17,13 @@ const (
 )
 
 // A pool is overloaded if minExpired of its calls miss their deadline, and minSlowPods of its pods need over half of that
-// deadline. Unless collapseShare of the calls expire, the latency must also be minRise times the usual latency.
+// deadline. Unless collapseShare of the calls expire, the latency must also be minRise times the usual latency. Unless
+// nearlyAll calls expire, there must have been a queue: as it grew, minExpired of the calls succeeded late. Calls that hang
+// expire without that.
 const (
-	minExpired, collapseShare = 0.05, 0.5
-	minSlowPods               = 0.8
-	minRise                   = 1.5
+	minExpired, collapseShare, nearlyAll = 0.05, 0.5, 0.95
+	minSlowPods                          = 0.8
+	minRise                              = 1.5
 )
 
 const (
@@ -34,31 +35,38 @@ const (
 )
 
 // pressure measures how close a pool's unary calls come to their deadlines. Times are logarithms of seconds.
+//
+// Calls that skip the queue would hide it, so a call counts less the further it stays below shortQueue.
 type pressure struct {
 	latency  fading.Mean
 	byPod    map[netip.Addr]fading.Mean // latency; nil while hardly any calls expire
 	usage    fading.Mean                // see targetUsage
 	deadline fading.Mean                // of the calls that dominate usage
 	expired  fading.Mean
+	// lost and late are the shares of all calls that expired, and that succeeded after half of their deadline.
+	lost, late fading.Mean
+	hadQueue   bool // since calls began to expire
 	// usual is the latency without a queue in seconds, or 0 if it is unknown.
 	usual               float64
 	samples, newSamples float64
 }
 
 func (p *pressure) add(c *Call) {
-	used := min(max(c.Total.Seconds()/c.Deadline.Seconds(), 0), 1)
-	latency, usage := math.Log(max(c.Total, time.Millisecond).Seconds()), math.Pow(used, usageExponent)
-	hasExpired := c.TimedOut && used > 0.5 // otherwise the server passed on another call's status
-	p.latency.Add(latency, c.Calls)
-	p.usage.Add(usage, c.Calls)
+	used := c.usedDeadline()
+	latency, usage := c.logLatency(), math.Pow(used, usageExponent)
+	relevance := max(math.Pow(min(used/shortQueue, 1), 2), 0.01)
+	p.latency.Add(latency, relevance*c.Calls)
+	p.usage.Add(usage, relevance*c.Calls)
+	p.expired.Count(c.hasExpired(), relevance*c.Calls)
 	p.deadline.Add(math.Log(c.Deadline.Seconds()), usage*c.Calls)
-	p.expired.Count(hasExpired, c.Calls)
+	p.lost.Count(c.hasExpired(), c.Calls)
+	p.late.Count(c.Succeeded && used > 0.5, c.Calls)
 	p.samples, p.newSamples = p.samples+c.Samples(), p.newSamples+c.Samples()
-	if hasExpired && p.byPod == nil {
+	if c.hasExpired() && p.byPod == nil {
 		p.byPod = map[netip.Addr]fading.Mean{}
 	}
 	if pod, found := p.byPod[c.Addr]; found || p.byPod != nil && len(p.byPod) < maxJudgedPods {
-		pod.Add(latency, c.Samples())
+		pod.Add(latency, relevance*c.Samples())
 		p.byPod[c.Addr] = pod
 	}
 }
@@ -75,12 +83,13 @@ func (p *pressure) hasRisen() bool { return p.usual > 0 && p.typicalLatency() >=
 func (p *pressure) isSlow() bool { return p.typicalLatency() > p.criticalDeadline()/2 }
 
 // doAllExpire reports whether shedding has nothing to lose.
-func (p *pressure) doAllExpire() bool { return p.expired.Or(0) > 0.95 }
+func (p *pressure) doAllExpire() bool { return p.expired.Or(0) > nearlyAll }
 
-// isCritical reports whether calls expire because of a delay that most calls have, unlike calls that hang.
+// isCritical reports whether calls expire because of a queue.
 func (p *pressure) isCritical() bool {
-	expired := p.expired.Or(0)
-	return p.samples >= pressureSamples && expired >= minExpired && p.isSlow() && (p.hasRisen() || expired >= collapseShare)
+	lost := p.lost.Or(0)
+	return p.samples >= pressureSamples && p.isSlow() &&
+		(lost > nearlyAll || p.hadQueue && lost >= minExpired && (p.hasRisen() || lost >= collapseShare))
 }
 
 // arePodsSlow reports whether the delay affects so many pods that weights cannot avoid it.
@@ -118,16 +127,17 @@ func (p *pressure) age(seconds, memory float64) {
 	if p.samples*factor < 0.1 { // the last measurement stays valid
 		factor = 1
 	}
-	if p.expired.Or(0) < minExpired/10 {
-		p.byPod = nil
+	if p.lost.Or(0) < minExpired/10 {
+		p.byPod, p.hadQueue = nil, false
 	}
+	p.hadQueue = p.hadQueue || p.late.Or(0) >= minExpired
 	for addr, pod := range p.byPod {
 		pod.Fade(factor)
-		if p.byPod[addr] = pod; pod.Weight < 0.1 {
+		if p.byPod[addr] = pod; pod.Weight < 0.001 {
 			delete(p.byPod, addr)
 		}
 	}
-	for _, a := range []*fading.Mean{&p.latency, &p.usage, &p.deadline, &p.expired} {
+	for _, a := range []*fading.Mean{&p.latency, &p.usage, &p.deadline, &p.expired, &p.lost, &p.late} {
 		a.Fade(factor)
 	}
 	p.samples, p.newSamples = p.samples*factor, 0

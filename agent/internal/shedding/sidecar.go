@@ -59,3 +59,6 @@ func (s *Sidecar) TakeLimits() map[string]uint32 {
 	s.hasNewLimits = false
 	return limits
 }
+
+// HasStreams reports whether a cluster has open streams.
+func (s *Sidecar) HasStreams(cluster string) bool { return s.streams[cluster] > 0 }
