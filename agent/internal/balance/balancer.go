@@ -5,8 +5,9 @@
 //	                                                         findings     other nodes' findings, zone
 //
 // Each call is compared with the other pods' calls to its method. Unusual calls add up to evidence, which lowers the
-// pod's weight and expires with time. That is all there is to detection, probing and recovery. If all pods are slow,
-// weights cannot help, and [overload] limits the calls instead.
+// pod's weight and expires with time. A [trial] finds out whether a slow pod only lacks calls, and the [scheduler] chooses how
+// sidecars use their active requests. If all pods are slow, weights cannot help, and package shedding limits the calls.
+// docs/internals/balancer.md lists each mechanism with the scenario that needs it.
 //
 // Reports are not trusted. A sidecar's calls count only for the pools of its own namespace, and every namespace has a
 // bounded share of memory and CPU time.
@@ -257,7 +258,8 @@ func (b *Balancer) add(p *pool, from *sidecar, call *Call, s *sample, now time.T
 		b.refresh(p, now)
 	}
 	m := p.byAddr[call.Addr]
-	isStream := call.LooksLikeStream || m != nil && b.o.IsStreaming(m.Pod.Owner, call.Method)
+	isDescribed := m != nil && b.o.IsStreaming(m.Pod.Owner, call.Method)
+	isStream := isDescribed || call.LooksLikeStream
 	if p.calledAt = now; !isStream {
 		b.addToOverload(p, from, call, s, now)
 	}
@@ -265,8 +267,11 @@ func (b *Balancer) add(p *pool, from *sidecar, call *Call, s *sample, now time.T
 		return
 	}
 	from.sampler.NoteUse(p.demoted > 0, now)
+	if from.limits.HasStreams(call.Cluster) {
+		p.scheduler.streamsAt = now
+	}
 	if isStream {
-		s.setStream()
+		s.setStream(call.FirstResponse, isDescribed)
 	}
 	h := p.methods[call.Method]
 	if h == nil {
@@ -311,7 +316,7 @@ func (b *Balancer) account(namespace string, members int) {
 
 // review updates a pool's weights and publishes any change.
 func (b *Balancer) review(p *pool, now time.Time) {
-	if now.Sub(p.loadedAt) > membersAge {
+	if now.Sub(p.loadedAt) > membersAge || p.hasSlowStart() && now.Sub(p.loadedAt) >= minMembersAge {
 		b.refresh(p, now)
 	}
 	demoted := p.demoted

@@ -180,15 +180,30 @@ func TestWhatCountsAgainstAPod(t *testing.T) {
 	}
 }
 
-func TestStreamingMethodsAreNotTimed(t *testing.T) {
+func TestStreamDurationsDoNotCount(t *testing.T) {
 	withFixture(t, 4, func(_ *testing.T, f *fixture) {
 		f.call("shop", 4, 5*time.Second, func(pod int, c *Call) {
-			if c.Method = "/shop.Cart/Watch"; pod == 0 {
-				c.Duration, c.Outcome = time.Minute, TimedOut
+			if c.Method, c.FirstResponse = "/shop.Cart/Watch", ms; pod == 0 {
+				c.Duration, c.Outcome = 20*time.Second, Canceled
 			}
 		})
 		f.wantLowered("shop")
 	})
+}
+
+func TestExpiredStreamsAreFailuresUnlessAllExpire(t *testing.T) {
+	for expiring, want := range map[int][]int{1: {0}, 3: {0, 1, 2}, 4: nil} {
+		withFixture(t, 4, func(t *testing.T, f *fixture) {
+			f.call("shop", 4, 10*time.Second, func(pod int, c *Call) {
+				if c.Method, c.FirstResponse = "/shop.Cart/Watch", ms; pod < expiring {
+					c.Duration, c.Outcome = time.Minute, TimedOut
+				}
+			})
+			if f.wantLowered("shop", want...); f.pod(0).Failures > 0 != (want != nil) {
+				t.Errorf("streams expire at %d pods, and the first has %v failures", expiring, f.pod(0).Failures)
+			}
+		})
+	}
 }
 
 func TestWeightEndsWithItsPod(t *testing.T) {

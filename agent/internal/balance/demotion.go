@@ -57,7 +57,8 @@ func (m *member) updateDemotion(now time.Time) bool {
 	}
 	isLow := penalty >= demotedPenalty && m.weight <= factorOf(demotedPenalty)
 	switch {
-	case max(penalty, m.penalties.speed*oneIf(was)) < restoredPenalty || m.weight == 1:
+	case was && m.trial != nil && penalty >= restoredPenalty:
+	case m.isWarmingUp() && symptom == slow, max(penalty, m.penalties.speed*oneIf(was)) < restoredPenalty || m.weight == 1:
 		m.demotion = nil
 	case was || !isLow:
 	case m.demotion == nil:

@@ -39,7 +39,7 @@ static_resources:
 const modelCluster = `
   - name: %[1]s
     lb_policy: LEAST_REQUEST
-    least_request_lb_config: {active_request_bias: {default_value: %[2]f, runtime_key: unused}}
+    least_request_lb_config: {choice_count: %[4]d, active_request_bias: {default_value: %[2]f, runtime_key: unused}}
     load_assignment: {cluster_name: %[1]s, endpoints: [{lb_endpoints: [%[3]s]}]}`
 
 // modelCase is a sequence of calls in which time plays no part: a call ends after a number of further calls.
@@ -95,6 +95,7 @@ func TestEnvoyModel(t *testing.T) {
 		"busy":        {even, 2, 0, []int{40, 15, 15}},
 		"fails-fast":  {[]float64{0.01, 1, 0.999}, 2, 0, []int{0, 20, 20}},
 		"blind-picks": {even, 2, 0, []int{1, 0, 0}}, // the call has ended by the pod's next turn
+		"all-choices": {[]float64{1, 1, 1}, 0.8, 9, []int{40, 10, 10}},
 		"two-choices": {[]float64{1, 1, 1}, 0.8, 2, []int{40, 0, 0}},
 	}
 	ports, held := startHoldingPods(t, len(even))
@@ -105,7 +106,7 @@ func TestEnvoyModel(t *testing.T) {
 			endpoints = append(endpoints, fmt.Sprintf("{load_balancing_weight: %.0f, endpoint: {address: "+
 				"{socket_address: {address: 127.0.0.1, port_value: %d}}}}", 1000*weight, ports[pod]))
 		}
-		fmt.Fprintf(&clusters, modelCluster, name, c.bias, strings.Join(endpoints, ", "))
+		fmt.Fprintf(&clusters, modelCluster, name, c.bias, strings.Join(endpoints, ", "), max(c.choices, 2))
 	}
 	port := rig.FreePort(t)
 	rig.StartEnvoy(t, fmt.Sprintf(modelBootstrap, port, &clusters), rig.EnvoyOptions{}).WaitReady(t, time.Minute)

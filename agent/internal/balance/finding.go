@@ -28,8 +28,13 @@ func (p *pool) findings(now time.Time) (findings []Finding) {
 	for _, m := range p.members {
 		for _, s := range [...]symptom{failing, rejecting, slow} {
 			e := &m.evidence[s]
-			isFresh := e.lastRatio > findingRatio && p.falseAlarms[s] < maxFalseAlarms &&
-				(m.peerFinding.nodes > 0 || now.Sub(e.lastBad).Seconds() < findingSeconds)
+			age := now.Sub(e.lastBad)
+			// Any pod of a busy pool has a few slow calls. If all nodes then avoid it, no call can refute them.
+			isUpheld := m.peerFinding.nodes > 0 && (s != slow || age < upheldTime)
+			isFresh := e.lastRatio > findingRatio && p.falseAlarms[s] < maxFalseAlarms && (isUpheld || age.Seconds() < findingSeconds)
+			if s == slow && m.isWarmingUp() {
+				continue
+			}
 			if (isFresh || m.penalties.evidence[s] >= findingPenalty) && len(findings) < maxFindings {
 				findings = append(findings, Finding{Member: m.ID, Reason: s.demotionReason()})
 				break

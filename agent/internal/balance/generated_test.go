@@ -14,6 +14,7 @@ import (
 
 var (
 	scenarios = flag.Int("scenarios", 100, "number of generated scenarios with a load below 90%")
+	listed    = flag.Int("listed", 5, "number of missed scenarios to list")
 	firstSeed = flag.Uint64("first-seed", 0, "seed of the first generated scenario")
 )
 
@@ -33,8 +34,8 @@ func (c criterion) worstFirst(a, b outcome) int { return cmp.Compare(c.shortfall
 func runThreeTimes(s scenario, criteria []criterion) (runs []outcome) {
 	allMet := true
 	for ; s.repeat < 2 || s.repeat == 2 && !allMet; s.repeat++ {
-		t := runTrial(s)
-		runs = append(runs, outcome{s, t.result, t.baselines})
+		t := runContest(s)
+		runs = append(runs, outcome{s, t.result, t.baselines, t.sim.lowestFinalShare(), t.sim.brokenPromise(t.roundRobin)})
 		for _, c := range criteria {
 			allMet = allMet && c.isMet(runs[s.repeat])
 		}
@@ -44,7 +45,7 @@ func runThreeTimes(s scenario, criteria []criterion) (runs []outcome) {
 
 // checkGenerated runs the first n generated scenarios whose load is, or is not, below 90% of the remaining capacity.
 // It returns the runs of each.
-func checkGenerated(t *testing.T, n int, hasCapacity bool, criteria ...criterion) [][]outcome {
+func checkGenerated(t *testing.T, generate func(uint64) scenario, n int, hasCapacity bool, criteria ...criterion) [][]outcome {
 	all := make([][]outcome, n)
 	var running errgroup.Group
 	running.SetLimit(runtime.GOMAXPROCS(0))
@@ -73,18 +74,34 @@ func checkGenerated(t *testing.T, n int, hasCapacity bool, criteria ...criterion
 		}
 		log("%d of %d scenarios are %s (%.0f in the first run), want %.0f%%", n-len(misses), n, c.name, metAtFirst, 100*c.share)
 		slices.SortFunc(misses, c.worstFirst)
-		for _, o := range misses[:min(5, len(misses))] {
+		for _, o := range misses[:min(*listed, len(misses))] {
 			t.Log("  ", o)
 		}
 	}
 	return all
 }
 
+func asGoodAsRoundRobin(share float64) criterion {
+	return criterion{"as good as round robin", share, func(o outcome) float64 { return o.own.shortfall(o.roundRobin) }}
+}
+
+var fairShares = criterion{"fair to healthy pods", 0.98, func(o outcome) float64 { return 2 * (1 - o.lowestShare) }}
+
+func TestGeneratedRealServers(t *testing.T) {
+	promises := criterion{"true to their options", 0.98, func(o outcome) float64 { return 2 * oneIf(o.brokenPromise != "") }}
+	// Locality auto accepts short queues in the client's zone, which round robin avoids by using all zones.
+	all := asGoodAsRoundRobin(0.95)
+	otherLocalities := criterion{all.name + ", or have locality auto", 0.98, func(o outcome) float64 {
+		return all.shortfall(o) * oneIf(o.scenario.local == 0)
+	}}
+	checkGenerated(t, generateRealistic, *scenarios, true, all, otherLocalities, fairShares, promises)
+}
+
 func TestGeneratedScenarios(t *testing.T) {
-	roundRobin := criterion{"as good as round robin", 0.99, func(o outcome) float64 { return o.own.shortfall(o.roundRobin) }}
+	roundRobin := asGoodAsRoundRobin(0.99)
 	best := criterion{"as good as the best baseline", 0.9, func(o outcome) float64 { return o.own.shortfall(o.best()) }}
 	excused := 0.0
-	for _, runs := range checkGenerated(t, *scenarios, true, roundRobin, best) {
+	for _, runs := range checkGenerated(t, generate, *scenarios, true, roundRobin, best, fairShares) {
 		excused += oneIf(runs[0].own.p99 > p99Margin*runs[0].roundRobin.p99 && roundRobin.isMet(runs[0]))
 	}
 	t.Logf("in %.0f first runs, round robin has a lower p99 but fails more calls", excused)
@@ -93,14 +110,14 @@ func TestGeneratedScenarios(t *testing.T) {
 // Near and beyond the capacity, latency depends on the deadline. What matters is how many calls succeed.
 func TestGeneratedOverloads(t *testing.T) {
 	const margin = 2 // points
-	checkGenerated(t, max(*scenarios/10, 10), false, criterion{"as successful as round robin", 0.9, func(o outcome) float64 {
+	checkGenerated(t, generate, max(*scenarios/10, 10), false, criterion{"as successful as round robin", 0.9, func(o outcome) float64 {
 		return (o.own.failed - o.roundRobin.failed) / margin
 	}})
 }
 
 func TestSimulationIsReproducible(t *testing.T) {
 	s := usual(slower(2, 0.5, 8), fails(1, 0.3)).with(nodes(4), func(s *scenario) { s.sidecars, s.replaced = 3, 4 })
-	if a, b := runTrial(s), runTrial(s); a.p99 != b.p99 || !slices.Equal(a.shares, b.shares) {
+	if a, b := runContest(s), runContest(s); a.p99 != b.p99 || !slices.Equal(a.shares, b.shares) {
 		t.Errorf("two runs gave %v and %v", a.shares, b.shares)
 	}
 }

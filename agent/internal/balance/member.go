@@ -14,22 +14,30 @@ const runDiscount = 0.5
 // member is a pod in a pool.
 type member struct {
 	resources.PoolMember
-	priority int
-	joinedAt time.Time // zero for the first members of the pool
+	priority     int
+	slowStartEnd time.Time // zero unless the member was new when it joined
 	// isAlone is set for the only member of the first priority. Its peers get no calls until it is demoted.
 	isAlone bool
 
 	// What is known about the pod.
-	evidence    [symptoms]evidence
-	isAlarmed   [symptoms]bool // see [falseAlarms.observe]
-	peerFinding peerFinding
-	succeededAt time.Time // the last good call
-	reportedAt  time.Time // see cascadeTime
-	recent      recent
-	speed       speed
-	picks       picks
-	totals      [2]totals
-	examples    examples
+	evidence       [symptoms]evidence
+	isAlarmed      [symptoms]bool // see [falseAlarms.observe]
+	peerFinding    peerFinding
+	succeededAt    time.Time // the last good call
+	reportedAt     time.Time // see cascadeTime
+	recent         recent
+	speed          speed
+	picks          picks
+	totals         [2]totals
+	examples       examples
+	last, lastSlow span // see [overtaking] and [pauses]
+	wasBrieflySlow bool // at the previous review
+	isRateLimited  bool // since the last review
+
+	trial        *trial  // nil unless one is running
+	probes       speed   // the calls since the pod became slow
+	usual        float64 // the log latency of the trusted pods, with which both are compared
+	failedTrials int
 
 	// trust is how much the member's calls count when others are compared with them, between 0 and 1.
 	trust     float64
@@ -40,7 +48,15 @@ type member struct {
 	demotion                      *demotion // nil unless demoted
 }
 
-func newMember() *member { return &member{trust: 1, weight: 1, published: 1, configured: 1} }
+// span is the time that a call took.
+type span struct {
+	end      time.Time
+	duration time.Duration
+}
+
+func newMember(pm resources.PoolMember) *member {
+	return &member{PoolMember: pm, trust: 1, weight: 1, published: 1, configured: 1}
+}
 
 // name returns the pod's name, or its address.
 func (m *member) name() string {
@@ -57,6 +73,7 @@ func (m *member) add(s *sample, h *method, c comparison, unreported float64, ala
 	if c.relative > 0 {
 		m.recent.relative.Add(c.relative, s.Calls)
 		m.speed.add(math.Log(c.relative), s)
+		m.addToTrial(math.Log(c.relative), s)
 	}
 	for symptom := range symptoms {
 		if c.chance[symptom] == 0 {

@@ -119,6 +119,8 @@ func (h *method) compare(call *record) (c comparison) {
 		case r.outcome == Succeeded:
 		case r.outcome.isFailure() && r.member != call.member: // a pod's past does not excuse its failures
 			failed += n
+		case r.outcome == expired && call.outcome == expired:
+			failed += n
 		case r.outcome == Rejected && (call.outcome != Rejected || call.status == r.status):
 			rejected += n
 		}
@@ -128,7 +130,7 @@ func (h *method) compare(call *record) (c comparison) {
 	}
 	if calls > 0 {
 		c.chance[failing], c.chance[rejecting] = share(failed, calls, samples), share(rejected, calls, samples)
-	} else if call.member.isAlone {
+	} else if call.member.isAlone && call.outcome != expired {
 		c.chance[failing] = pseudocount
 	}
 	if timed > 0 && call.power > 0 {

@@ -22,6 +22,7 @@ func generateSurge(seed uint64) scenario {
 			s.pods, s.workers, s.work = int(g.between(1, 31)), int(g.between(1, 17)), g.between(0.003, 0.1)
 		}
 		s.deadline = max(g.between(0.3, 2), 15*s.meanWork())
+		s.cheap = g.sometimes(0.3, 0.1, 0.7)
 		s.settle *= max(s.deadline, 1)
 	})
 }

@@ -32,7 +32,7 @@ func dependency(wait, jitter float64) func(*scenario) {
 func keepsExpired(s *scenario)    { s.keepsExpired = true }
 func retryingClients(s *scenario) { s.clientRetries = 2 }
 func manyStreams(s *scenario)     { s.streams = 60 }
-func firstPodIsNear(s *scenario)  { s.alone = true }
+func firstPodIsNear(s *scenario)  { s.near = 1 }
 func withoutShedding(s *scenario) { s.sheds = false }
 
 func mixedDeadlines(s *scenario) {
@@ -85,6 +85,12 @@ func TestSheddingKeepsGoodputAndEnds(t *testing.T) {
 	check("streams", 90, surgeTo(2, manyStreams))
 	check("unreported streams", 90, surgeTo(2, func(s *scenario) { s.unreportedStreams = 60 }))
 	check("streams on one pod", 90, surgeTo(2, manyStreams, func(s *scenario) { s.podsWithoutStreams = 2 }))
+	for _, share := range []float64{0.3, 0.5, 0.75} {
+		check(fmt.Sprint("cheap calls ", share), 85, surgeTo(2, func(s *scenario) { s.cheap = share }))
+		check(fmt.Sprint("cheap calls, keeps expired ", share), 85, surgeTo(2, keepsExpired, func(s *scenario) { s.cheap = share }))
+	}
+	check("a patient caller", 90, surgeTo(2, clients(1, 2), func(s *scenario) { s.firstDeadline = 20 }))
+	check("an impatient caller", 70, surgeTo(2, clients(1, 8), func(s *scenario) { s.firstDeadline = 0.02 }))
 	check("one pod", 90, surgeTo(2, pods(1), keepsExpired))
 	check("high call rate", 90, surgeTo(2, work(0.005), clients(1, 8), keepsExpired))
 	check("no calls before", 90, surgeTo(2, fromTheStart, keepsExpired))
@@ -125,6 +131,28 @@ func TestNothingIsShedWithoutAnOverload(t *testing.T) {
 		for _, nodes := range []int{1, 8} {
 			if shed := overSeeds(s.with(clients(nodes, 1)), shedCalls)[0]; slices.Max(shed) > 0 {
 				t.Errorf("%s, %d nodes: shed %v calls", name, nodes, shed)
+			}
+		}
+	}
+}
+
+func TestOneCallersOrMethodsTroubleShedsNoOtherCalls(t *testing.T) {
+	isOther, isCheap := func(a attempt) bool { return a.sidecar > 0 }, func(a attempt) bool { return a.method == cheapMethod }
+	idle := usual().with(work(0.5), rate(50), clients(1, 2), func(s *scenario) { s.sheds, s.deadline, s.spread = true, 10, 0.1 })
+	for name, c := range map[string]struct {
+		scenario
+		isHealthy func(attempt) bool
+	}{
+		"too short a deadline": {idle.with(func(s *scenario) { s.firstDeadline = 0.3 }), isOther},
+		"a tight deadline":     {idle.with(func(s *scenario) { s.firstDeadline = 0.51 }), isOther},
+		"a long tail":          {idle.with(work(0.07), counting(0, 120), func(s *scenario) { s.firstDeadline, s.spread = 0.13, 0.9 }), isOther},
+		"a dependency hangs":   {idle.with(withFault(hangs(10)), func(s *scenario) { s.cheap, s.deadline = 0.2, 2 }), isCheap},
+		"a cheap caller":       {surgeTo(4, clients(1, 2), func(s *scenario) { s.firstIsCheap = true }), isCheap},
+		"a rare method":        {surgeTo(2, pods(1), func(s *scenario) { s.cheap = 0.95 }), isCheap},
+	} {
+		for c.seed = range uint64(3) {
+			if slices.ContainsFunc(runAgents(c.scenario).sim.attempts, func(a attempt) bool { return a.result == Shed && c.isHealthy(a) }) {
+				t.Errorf("%s, seed %d: healthy calls were shed", name, c.seed)
 			}
 		}
 	}

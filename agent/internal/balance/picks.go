@@ -2,13 +2,12 @@ package balance
 
 import (
 	"math"
-	"time"
 
 	"github.com/fingerpost/fingerpost/agent/internal/fading"
 )
 
-// Sidecars count idle streams as active requests, so pods with fewer streams attract calls. Open streams are not
-// reported, but their effect shows in the shares.
+// Sidecars count idle streams as active requests, so pods with fewer streams attract calls. Open streams are
+// reported late and not by pod, but their effect shows in the shares.
 const (
 	// Shares are distorted if a pod's calls differ from its weight by a log ratio of maxDistortion, and by
 	// distortionSigmas standard deviations more than its speed explains.
@@ -16,8 +15,8 @@ const (
 	distortionSigmas = 3.0
 	// A pod that hangs is starved too, and rightly so. A pod with streams still completes minCompleted calls.
 	minCompleted = 2
-	// For newTime after it joins, a pod may be starved by slow start.
-	newTime = time.Minute
+	// A pod gets no calls if overdueSamples of its samples are missing.
+	overdueSamples = 6
 )
 
 // picks counts a member's calls, in samples.
@@ -28,9 +27,14 @@ type picks struct {
 	oneError                 float64 // what the last error added
 	// sinceStarved is the number of calls that have succeeded since the member became starved.
 	sinceStarved int
+	// overdue is the samples that were expected since the last one. restarts counts the restarts of the schedule since then.
+	overdue  float64
+	restarts int
+	hasNew   bool // samples since the last review
 }
 
 func (p *picks) add(s *sample) {
+	p.overdue, p.restarts, p.hasNew = 0, 0, true
 	if p.actual += s.Samples(); s.outcome.isFailure() || s.outcome == Rejected {
 		p.errors, p.oneError = p.errors+s.Samples(), s.Samples()
 		p.timeouts += s.Samples() * oneIf(s.outcome == TimedOut)
@@ -63,13 +67,15 @@ func (g *group) expectPicks(samples float64) {
 	}
 	for _, m := range g.members {
 		m.picks.expected += samples * m.published / total
+		m.picks.overdue += samples * m.published / total * oneIf(!m.picks.hasNew)
+		m.picks.hasNew = false
 		m.picks.full += samples / total
 	}
 }
 
 // distortion reports whether a member gets far fewer calls than its weight and its speed explain, and whether a few
 // members get far more.
-func (g *group) distortion(now time.Time) (isStarved, isCrowded bool) {
+func (g *group) distortion() (isStarved, isCrowded bool) {
 	// The bias also evens out different weights, so only members with about the full weight set the standard.
 	isFull := func(m *member) bool { return m.trust > 0.5 && m.published > 0.7 }
 	var ratio, speeds fading.Mean
@@ -93,7 +99,7 @@ func (g *group) distortion(now time.Time) (isStarved, isCrowded bool) {
 		if !isFull(m) || !exceeds(p.expected*ratio.Or(1), p.actual, -faster) {
 			p.sinceStarved = 0
 		}
-		isStarved = isStarved || p.sinceStarved >= minCompleted && now.Sub(m.joinedAt) > newTime
+		isStarved = isStarved || p.sinceStarved >= minCompleted && !m.isWarmingUp()
 	}
 	// If many pods are favored, the others may hang.
 	return isStarved, isCrowded && 3*favored <= len(g.members)

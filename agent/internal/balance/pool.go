@@ -2,6 +2,7 @@ package balance
 
 import (
 	"maps"
+	"math"
 	"net/netip"
 	"strings"
 	"time"
@@ -36,6 +37,10 @@ type pool struct {
 	periods     [2]time.Time // the starts of member.totals
 	calledAt    time.Time
 	scheduler   scheduler
+	pauses      pauses
+	overtaking  overtaking
+	trials      trials
+	shareLimit  shareLimit
 	falseAlarms falseAlarms
 	overload    overload
 	spillOver   spillOver
@@ -59,6 +64,8 @@ func newPool(id resources.PoolID, now time.Time) *pool {
 		methods:    map[string]*method{},
 		periods:    [2]time.Time{now, now},
 		calledAt:   now,
+		trials:     trials{waitingSince: now},
+		shareLimit: shareLimit(math.Inf(1)),
 		reviewedAt: now,
 		overload:   overload{updatedAt: now},
 		published:  defaultScheduling,
@@ -93,13 +100,15 @@ func (p *pool) setMembers(priorities [][]resources.PoolMember, now time.Time) {
 		for _, pm := range members {
 			m := oldByAddr[pm.Addr]
 			if m == nil || m.ID != pm.ID {
-				if m = newMember(); len(old) > 0 {
-					m.joinedAt = now
-				}
+				m = newMember(pm)
+				m.join(len(old) == 0, now)
 				m.totals = p.departed[pm.ID]
 				delete(p.departed, pm.ID)
 			}
 			m.PoolMember, m.priority, m.isAlone = pm, i, i == 0 && len(members) == 1
+			if len(p.groups) > 1 { // it gets no calls
+				m.trial = nil
+			}
 			p.members, g.members, p.byAddr[pm.Addr] = append(p.members, m), append(g.members, m), m
 		}
 	}
@@ -136,14 +145,19 @@ func (p *pool) forgetUnusedMethods(now time.Time) {
 // add adds a call to a member.
 func (p *pool) add(from *sidecar, m *member, h *method, s *sample, now time.Time) {
 	p.rotate(now)
-	m.totals[1].add(s)
 	if s.outcome == Neutral || s.outcome == RateLimited {
+		m.totals[1].add(s)
+		m.isRateLimited = m.isRateLimited || s.outcome == RateLimited
 		return
 	}
+	c := h.add(m, s, now)
+	s.settleExpiry(&c)
+	m.totals[1].add(s)
 	p.newSamples += s.Samples()
 	m.picks.add(s)
 	p.load.add(from, s)
-	c := h.add(m, s, now)
+	p.pauses.add(m, s, c)
+	p.overtaking.add(m, s)
 	p.zone.add(m, s, c)
 	unreported := m.published * p.load.rate() / float64(len(p.groups[0].members)) * sampling.FlushInterval.Seconds()
 	p.isUrgent = m.add(s, h, c, unreported, &p.falseAlarms) || p.isUrgent

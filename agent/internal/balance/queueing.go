@@ -41,3 +41,21 @@ func (g *group) updateQueueing(within, seconds float64) {
 	excess := covariance.Or(0) - minCovariance - covarianceSigmas*min(within, maxProduct/2)/math.Sqrt(covariance.Weight+1)
 	g.queueing = clamp(math.Sqrt(max(excess, 0)), g.queueing*math.Exp(-seconds/queueingSeconds), maxQueueing)
 }
+
+func (m *member) isBrieflySlow() bool { return m.penalties.evidence[slow] > math.Ln2 && !m.isDemoted() }
+
+// noteMovedQueue raises g.queueing if one pod has just recovered while its calls have made another pod slow. In a small
+// pool, that would escalate before the correlation is certain.
+func (g *group) noteMovedQueue() {
+	var recovered, suspected int
+	for _, m := range g.members {
+		if m.isBrieflySlow() {
+			suspected++
+		} else if m.wasBrieflySlow && m.penalties.evidence[slow] == 0 {
+			recovered++
+		}
+	}
+	if 5*min(recovered, suspected) >= len(g.members) {
+		g.queueing = max(g.queueing, maxQueueing/2)
+	}
+}

@@ -30,7 +30,7 @@ func (t *totals) add(s *sample) {
 	case Rejected:
 		t.rejected += s.Calls
 	case Succeeded:
-		if t.credit += s.Samples(); t.credit < 0.5 {
+		if t.credit += s.Samples() * oneIf(!s.isStream); t.credit < 0.5 {
 			return
 		}
 		t.credit--

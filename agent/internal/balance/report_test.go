@@ -47,7 +47,7 @@ func TestReportExplainsWeightsWithoutAFault(t *testing.T) {
 		callstats.WeightCapacity:  usual(fault{first: 5, pods: 5, share: 1, factor: 1.8}).with(fromTheStart),
 		callstats.WeightOtherZone: usual().with(localPods(3)),
 		callstats.WeightSpillOver: usual().with(localPods(2), loaded(1, 0.3)),
-		callstats.WeightStandby:   usual().with(func(s *scenario) { s.alone = true }),
+		callstats.WeightStandby:   usual().with(func(s *scenario) { s.near = 1 }),
 	} {
 		_, pool := simulate(s)
 		reasons := map[string]int{}

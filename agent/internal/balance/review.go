@@ -2,6 +2,7 @@ package balance
 
 import (
 	"math"
+	"slices"
 	"time"
 )
 
@@ -24,10 +25,10 @@ const (
 	expiryCalls = 800.0
 	minExpiry   = 0.06
 	maxExpiry   = 0.5
-	// In a large pool, a unit lasts for expiryRounds calls per member, or it would expire between two calls to a pod.
-	expiryRounds = 8.0
-	// sheddingExpiry applies while calls are shed. A suspect may only have had the longest backlog, and its capacity is
-	// worth more than the probes.
+	// Beyond expiryMembers, a unit lasts longer, or it would expire between two calls to a pod.
+	expiryMembers = 100.0
+	// sheddingExpiry applies while calls are shed or rate-limited. A suspect may only have had the longest backlog, and its
+	// capacity is worth more than the probes.
 	sheddingExpiry = 2.0
 )
 
@@ -47,8 +48,13 @@ func (p *pool) needsReview(now time.Time) bool {
 		age >= idleInterval && (p.newSamples > 0 || p.isSteered)
 }
 
-// isPending reports whether an update is postponed, or findings may have to be withdrawn.
-func (p *pool) isPending() bool { return p.mustPublish || len(p.shared) > 0 }
+// isPending reports whether an update is postponed, findings may have to be withdrawn, or a trial or a slow start can
+// begin or end.
+func (p *pool) isPending() bool {
+	return p.mustPublish || len(p.shared) > 0 || p.trials.running > 0 || p.hasSlowStart()
+}
+
+func (p *pool) hasSlowStart() bool { return len(p.members) > 0 && p.members[0].SlowStart > 0 }
 
 // review updates the weights, and returns the members that were just demoted or restored.
 func (p *pool) review(now time.Time) (changed []*member) {
@@ -59,12 +65,17 @@ func (p *pool) review(now time.Time) (changed []*member) {
 			m.dropBriefFaults()
 		}
 	}
+	p.trials.running = 0
 	for i, g := range p.groups {
 		g.limitPeerFindings(now)
 		g.weigh(p.load.rate(), seconds)
 		if i == 0 {
+			p.trials.update(g, now)
+			p.shareLimit.update(g, seconds)
+		}
+		if g.limitGain(clamp(float64(p.shareLimit), 1+minChange/2, maxGain)); i == 0 {
 			g.expectPicks(p.newSamples)
-			p.zone.apply(g, seconds)
+			p.zone.apply(g, p.shareLimit, seconds)
 		}
 		g.normalize()
 	}
@@ -88,12 +99,14 @@ func (p *pool) age(elapsed float64) {
 	}
 	p.load.advance(elapsed, remaining(loadSeconds, recentSamples))
 	p.falseAlarms.fade(elapsed)
+	p.pauses.seen.Fade(math.Exp(-elapsed / pauseSeconds))
+	p.overtaking.Fade(math.Exp(-elapsed / pauseSeconds))
 	var (
 		recent  = remaining(recentSeconds, recentSamples)
 		speed   = remaining(speedSeconds, speedSamples*float64(len(p.members)))
-		expired = elapsed * clamp(p.load.rate()/max(expiryCalls, expiryRounds*float64(len(p.members))), minExpiry, maxExpiry)
+		expired = elapsed * min(max(p.load.rate()/expiryCalls, minExpiry)*min(expiryMembers/float64(len(p.members)), 1), maxExpiry)
 	)
-	if p.overload.HasShedRecently() {
+	if p.overload.HasShedRecently() || slices.ContainsFunc(p.members, func(m *member) bool { return m.isRateLimited }) {
 		expired = elapsed * sheddingExpiry
 	}
 	for _, m := range p.members {

@@ -12,11 +12,20 @@ type sample struct {
 	duration time.Duration
 	outcome  Outcome
 	status   uint16
+	isStream bool
 	sampling.Weight
 }
 
-// untimed is the outcome of a stream that ended without a failure. Its duration says nothing about the pod.
-const untimed = Shed + 1
+// Streams have further outcomes.
+const (
+	// untimed is a stream that has neither a failure nor a meaningful time to its first response.
+	untimed = Shed + 1 + iota
+	// expired is a stream that has reached its deadline; see [sample.settleExpiry].
+	expired
+)
+
+// maxTimedStream is the duration from which a stream's first response is too old to compare, or has waited for an event.
+const maxTimedStream = 30 * time.Second
 
 func newSample(c *Call, weight sampling.Weight, now time.Time) sample {
 	return sample{
@@ -28,10 +37,27 @@ func newSample(c *Call, weight sampling.Weight, now time.Time) sample {
 	}
 }
 
-// setStream marks the call as a stream. Streams routinely end by a deadline or a cancellation.
-func (s *sample) setStream() {
-	if s.outcome == Succeeded || s.outcome == TimedOut || s.outcome == Canceled {
+// setStream marks the call as a stream, whose latency is the time to its first response. Unless a descriptor says that
+// the method streams, a late response may have waited for a slow upload.
+func (s *sample) setStream(firstResponse time.Duration, isDescribed bool) {
+	switch s.isStream = true; {
+	case s.outcome == TimedOut:
+		s.outcome = expired
+	case s.outcome != Succeeded && s.outcome != Canceled:
+	case s.duration > maxTimedStream || !isDescribed && (firstResponse <= 0 || firstResponse > s.duration/2):
 		s.outcome = untimed
+	case firstResponse > 0:
+		s.outcome, s.duration = Succeeded, firstResponse
+	}
+}
+
+// settleExpiry counts an expired stream as a failure, unless the method's streams end like that at the other pods too.
+func (s *sample) settleExpiry(c *comparison) {
+	if s.outcome != expired {
+		return
+	}
+	if s.outcome = Failed; c.chance[failing] == 0 || c.chance[failing] > maxAffected {
+		s.outcome, *c = untimed, comparison{}
 	}
 }
 

@@ -1,6 +1,8 @@
 package balance
 
 import (
+	"math"
+	"slices"
 	"time"
 
 	"github.com/fingerpost/fingerpost/xds/resources"
@@ -10,10 +12,13 @@ import (
 // reported, but also to idle streams, so the right bias depends on the pool.
 const (
 	// busyBias beats both a lower bias and comparing five pods where calls queue. It applies from a queueing of busyQueueing,
-	// or busyCalls in flight per sidecar and pod, or if the pods differ in speed.
+	// or if the pods differ in speed.
 	busyBias     = 2.0
 	busyQueueing = 0.1
-	busyCalls    = 0.7
+	// Comparing all pods beats any bias if pods pause, or if they have queues and a sidecar has busyCalls in flight at each.
+	// With choicesPerPod random choices, one pick in twenty misses the best pod, so that retries still find another.
+	busyCalls                 = 0.4
+	choicesPerPod, maxChoices = 3, 96
 	// A bias is kept for biasTime, because each change updates all sidecars of the namespace. Only trying again shows
 	// whether idle streams remain.
 	biasTime = 5 * time.Minute
@@ -29,8 +34,9 @@ const (
 
 // scheduling is how sidecars use their active requests; see [resources.Steering].
 type scheduling struct {
-	bias      float64
-	leastBusy bool
+	bias                  float64
+	leastBusy, compareAll bool
+	choices               uint8
 }
 
 var defaultScheduling = scheduling{bias: resources.DefaultBias}
@@ -38,37 +44,86 @@ var defaultScheduling = scheduling{bias: resources.DefaultBias}
 // scheduler chooses a pool's scheduling.
 type scheduler struct {
 	busyAt, overloadedAt, distortedAt, unevenAt time.Time
+	streamsAt                                   time.Time // when a sidecar last had open streams, or a pod got no calls
+	// stalledAt is when the pool last had pauses or lasting queues, and calmAt when it had no queues.
+	stalledAt, calmAt time.Time
 	// limit is the highest bias that has not distorted the shares. It applies for biasTime after distortedAt.
 	limit float64
 }
 
 func (s *scheduler) choose(p *pool, now time.Time) scheduling {
-	g, bias := p.groups[0], p.published.bias
+	g, inFlight := p.groups[0], p.load.callsInFlight()
 	// With a zone preference, the bias spills calls faster than the agent can, and also while the agent is down.
-	if p.zone.level > 0 || g.isBusy(p.load.callsInFlight()) {
+	if p.zone.level > 0 || g.isBusy(inFlight) {
 		s.busyAt = now
 	}
 	if g.isOverloaded() {
 		s.overloadedAt = now
 	}
-	s.checkDistortion(g, bias, now)
+	s.checkDistortion(g, p.published.bias, now)
+	s.checkOverdue(p, now)
+	hasStreams := p.calledAt.Sub(s.streamsAt) < unevenTime
+	isStarting := slices.ContainsFunc(g.members, func(m *member) bool { return now.Before(m.slowStartEnd) })
+	next := scheduling{bias: resources.DefaultBias, choices: p.published.choices}
 	switch {
+	case isStarting && (hasStreams || inFlight <= 1):
+		next.bias = 0 // the old pods' streams would outweigh the slow start
 	case p.overload.IsLimitedWithStreams():
 		// Two choices or a high bias would leave a pod with many streams idle. Without a bias, queues would drift apart.
-		return defaultScheduling
 	case now.Sub(s.overloadedAt) < overloadTime:
-		return scheduling{bias: bias, leastBusy: true}
+		return scheduling{bias: p.published.bias, leastBusy: true}
 	case now.Sub(s.distortedAt) < biasTime:
-		return scheduling{bias: s.limit}
-	case now.Sub(s.busyAt) < biasTime:
-		return scheduling{bias: busyBias}
+		next.bias = s.limit
+	default:
+		if now.Sub(s.busyAt) < biasTime {
+			next.bias = busyBias
+		}
+		next.compareAll = s.shouldCompareAll(p, inFlight, now) && !hasStreams && !isStarting
 	}
-	return defaultScheduling
+	// Sidecars reconnect when the number of choices changes, so it is kept while it roughly fits.
+	wanted, have := min(choicesPerPod*len(g.members), maxChoices), int(next.choices)
+	if next.compareAll && (2*have < wanted || 2*have > 3*wanted) {
+		next.choices = uint8(wanted)
+	}
+	return next
+}
+
+// shouldCompareAll reports whether active requests say more about the pods than their weights do.
+func (s *scheduler) shouldCompareAll(p *pool, inFlight float64, now time.Time) bool {
+	g := p.groups[0]
+	hasQueues := g.queueing > busyQueueing || p.overtaking.isRare()
+	if !hasQueues || inFlight < max(busyCalls*float64(len(g.members)), 1) || s.calmAt.IsZero() {
+		s.calmAt = now
+	}
+	if now.Sub(s.calmAt) > briefTime || p.pauses.arePresent() && inFlight > 1 {
+		s.stalledAt = now
+	}
+	// A pod that returns errors quickly would attract the calls, and other zones would lose their weights.
+	needsWeight := func(m *member) bool {
+		errors, _ := m.appliedPenalties()
+		return errors > 0 || m.Remote || m.isAlone
+	}
+	return now.Sub(s.stalledAt) < biasTime && now.Sub(s.overloadedAt) > biasTime && p.shareLimit > maxGain &&
+		!slices.ContainsFunc(g.members, needsWeight)
+}
+
+// checkOverdue looks after trusted pods that get no calls. Envoy sets a pod's next turn when it picks the pod, so after a
+// burst a high bias postpones that turn for long. An update restarts the schedule. If that does not help, the pod has streams.
+func (s *scheduler) checkOverdue(p *pool, now time.Time) {
+	for _, m := range p.groups[0].members {
+		if m.published < 1 || m.picks.overdue < math.Ldexp(overdueSamples, m.picks.restarts) {
+			continue
+		}
+		p.mustPublish = p.mustPublish || p.published.bias > 1
+		if m.picks.restarts++; m.picks.restarts > 1 {
+			s.streamsAt = now
+		}
+	}
 }
 
 // checkDistortion lowers the limit while the present bias distorts the shares.
 func (s *scheduler) checkDistortion(g *group, bias float64, now time.Time) {
-	isStarved, isCrowded := g.distortion(now)
+	isStarved, isCrowded := g.distortion()
 	switch {
 	case !isStarved && !isCrowded || now.Sub(s.unevenAt) < biasTime || g.members[0].isAlone:
 	case bias > 0:
@@ -85,7 +140,7 @@ func (s *scheduler) checkDistortion(g *group, bias float64, now time.Time) {
 
 // isBusy reports whether a sidecar's calls in flight say much about the pods.
 func (g *group) isBusy(inFlight float64) bool {
-	isBusy := g.queueing > busyQueueing || inFlight > busyCalls*float64(len(g.members))
+	isBusy := g.queueing > busyQueueing
 	for _, m := range g.members {
 		isBusy = isBusy || m.penalties.speed > minChange && m.suspicion() == 0
 	}

@@ -25,6 +25,7 @@ var (
 	simEpoch   = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	simMethods = []string{
 		"/shop.Cart/Get", "/shop.Cart/List", "/shop.Cart/Add", "/shop.Cart/Remove", "/shop.Cart/Clear", "/shop.Cart/Pay",
+		cheapMethod: "/shop.Cart/Ping",
 	}
 )
 
@@ -35,7 +36,7 @@ func poolID(namespace string) resources.PoolID {
 }
 
 func podAddr(pod, generation int) netip.Addr {
-	return netip.AddrFrom4([4]byte{10, 0, byte(generation), byte(pod)})
+	return netip.AddrFrom4([4]byte{10, byte(generation), byte(pod >> 8), byte(pod)})
 }
 
 func poolMember(pod, generation int) resources.PoolMember {
@@ -44,6 +45,14 @@ func poolMember(pod, generation int) resources.PoolMember {
 		ID: name, Addr: podAddr(pod, generation),
 		Pod: &nodecache.Pod{Name: name, UID: name, Common: &nodecache.Common{Namespace: "shop"}},
 	}
+}
+
+func (s *simulation) member(pod int) resources.PoolMember {
+	m := poolMember(pod, s.servers[pod].generation)
+	if m.Remote, m.SlowStart = s.isRemote(pod), toDuration(s.slowStart); s.allCold || s.servers[pod].generation > 0 {
+		m.Pod.Created = simEpoch.Add(toDuration(s.now))
+	}
+	return m
 }
 
 // agents is Fingerpost's algorithm: a real Balancer per node, and what connects it to its sidecars and its peers.
@@ -91,8 +100,7 @@ func newAgents(sc scenario) *agents {
 	a := &agents{envoys: newEnvoys(s, resources.DefaultBias, 0)}
 	s.algorithm, a.gossip = a, gossip{all: a, byNode: make([][]Finding, s.nodes), accepted: make([][]Finding, s.nodes)}
 	for pod := range s.pods {
-		a.members = append(a.members, poolMember(pod, 0))
-		a.members[pod].Remote = s.isRemote(pod)
+		a.members = append(a.members, s.member(pod))
 	}
 	for node := range s.nodes {
 		a.addNode(node)
@@ -106,7 +114,7 @@ func (a *agents) addNode(node int) {
 	n.Balancer = New(Options{
 		PoolOf:      func(namespace, cluster string) (resources.PoolID, bool) { return poolID(namespace), cluster == "cart" },
 		Members:     a.priorities,
-		IsStreaming: func(nodecache.OwnerKey, string) bool { return false },
+		IsStreaming: func(nodecache.OwnerKey, string) bool { return s.streaming },
 		Steer: func(_ resources.PoolID, steering *resources.Steering) {
 			a.count(&a.updates)
 			s.after(xdsDelay, func() { n.steer(steering) })
@@ -150,15 +158,14 @@ func (a *agents) count(total *int) {
 func (a *agents) time() time.Time { return simEpoch.Add(toDuration(a.sim.now)) }
 
 func (a *agents) priorities(resources.PoolID) [][]resources.PoolMember {
-	if a.sim.alone {
-		return [][]resources.PoolMember{a.members[:1], a.members[1:]}
+	if near := a.sim.near; near > 0 {
+		return [][]resources.PoolMember{a.members[:near], a.members[near:a.sim.ready]}
 	}
-	return [][]resources.PoolMember{a.members}
+	return [][]resources.PoolMember{a.members[:a.sim.ready]}
 }
 
 func (a *agents) replace(pod int) {
-	a.members[pod] = poolMember(pod, a.sim.servers[pod].generation)
-	a.members[pod].Remote = a.sim.isRemote(pod)
+	a.members[pod] = a.sim.member(pod)
 	a.envoys.replace(pod)
 	for _, n := range a.nodes {
 		n.steer(n.steering)
@@ -189,8 +196,8 @@ func (a *agents) done(last *attempt) {
 		*buffer = append(*buffer, Call{
 			Cluster: "cart", Addr: podAddr(at.pod, at.generation), Method: simMethods[at.method],
 			End: a.time(), Duration: toDuration(at.ended - at.began), Total: total,
-			Deadline: toDuration(s.deadlineOf(at.request)),
-			Outcome:  at.result, Status: uint16(oneIf(at.result != at.outcome)),
+			Deadline: toDuration(s.deadlineOf(at.request)), FirstResponse: toDuration(s.firstResponse(at)),
+			Outcome: at.result, Status: uint16(oneIf(at.result != at.outcome)),
 			Sampled: last.result == Succeeded, Hidden: at != last,
 		})
 	}
@@ -217,16 +224,29 @@ func (n *simAgent) steer(steering *resources.Steering) {
 	if n.steering = steering; steering == nil {
 		steering = &resources.Steering{Bias: resources.DefaultBias}
 	}
-	weights, isAlone := evenWeights(n.all.sim.pods), n.all.sim.alone && !steering.SpillOver
+	s, choices := n.all.sim, 2*int(oneIf(steering.LeastBusy))
+	comparesAll := steering.CompareAll && !s.sheds && !s.retries
+	if comparesAll {
+		choices = int(steering.Choices)
+	}
+	weights, healthyNear := evenWeights(s.ready), s.near
 	for _, a := range steering.Adjustments {
-		if pod := a.Member.Addr.As4()[3]; n.all.members[pod].Addr == a.Member.Addr {
-			weights[pod], isAlone = a.Weight, isAlone && (pod > 0 || !a.Demoted)
+		addr := a.Member.Addr.As4()
+		pod := int(addr[2])<<8 | int(addr[3])
+		if n.all.members[pod].Addr != a.Member.Addr {
+			continue
+		}
+		if !comparesAll || a.Weight <= resources.ComparedWeight {
+			weights[pod] = max(a.Weight, 0.002*oneIf(choices > 0))
+		}
+		if pod < s.near && a.Demoted {
+			healthyNear--
 		}
 	}
-	if isAlone {
-		clear(weights[1:])
+	if healthyNear > 0 && !steering.SpillOver {
+		weights = weights[:s.near]
 	}
 	for i := range n.models {
-		n.models[i].update(weights, steering.Bias, 2*int(oneIf(steering.LeastBusy)))
+		n.models[i].update(weights, steering.Bias, choices)
 	}
 }

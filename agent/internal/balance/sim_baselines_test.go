@@ -1,72 +1,64 @@
 package balance
 
-import "math"
+import (
+	"cmp"
+
+	"github.com/fingerpost/fingerpost/internal/lbmodel"
+)
 
 // baselines are the results of the other algorithms for the same requests.
 type baselines struct{ roundRobin, leastRequest, peakEWMA result }
 
 func runBaselines(sc scenario, requests []request) baselines {
-	run := func(create func(*simulation) algorithm) result {
-		s := newSimulation(sc)
-		s.algorithm = create(s)
-		return s.run(requests)
-	}
 	return baselines{
-		roundRobin:   run(func(s *simulation) algorithm { return newEnvoys(s, 0, 0) }),
-		leastRequest: run(func(s *simulation) algorithm { return newEnvoys(s, 1, 2) }),
-		peakEWMA:     run(newPeakEWMA),
+		roundRobin:   runRoundRobin(sc, requests),
+		leastRequest: runModel(sc, requests, lbmodel.LeastRequest(2)),
+		peakEWMA:     runModel(sc, requests, lbmodel.PeakEWMA),
 	}
 }
 
-// peakEWMA models Linkerd's default: the cheaper of two pods, by peak latency times calls in flight. Streams stop
-// counting with their first response.
-type peakEWMA struct {
-	sim   *simulation
-	costs [][]peakCost // by sidecar and pod
+// runRoundRobin keeps the scenario's slow start, which only Envoy's scheduler has.
+func runRoundRobin(sc scenario, requests []request) result {
+	if sc.slowStart == 0 {
+		return runModel(sc, requests, lbmodel.RoundRobin)
+	}
+	s := newSimulation(sc)
+	s.algorithm = newEnvoys(s, 0, 0)
+	return s.run(requests)
 }
 
-type peakCost struct{ latency, updatedAt, pending float64 }
-
-const firstLatency, peakDecay = 0.03, 10 // seconds
-
-func newPeakEWMA(s *simulation) algorithm {
-	p := &peakEWMA{sim: s}
+func runModel(sc scenario, requests []request, model lbmodel.Model) result {
+	s := newSimulation(sc)
+	p := &pickers{sim: s}
 	for range s.active {
-		p.costs = append(p.costs, make([]peakCost, s.pods))
+		p.bySidecar = append(p.bySidecar, model(cmp.Or(s.near, s.ready), s.random))
 	}
-	for pod := range s.pods {
-		p.replace(pod)
-	}
-	return p
+	s.algorithm = p
+	return s.run(requests)
 }
 
-func (c *peakCost) observe(latency, now float64) (cost float64) {
-	decay := math.Exp((c.updatedAt - now) / peakDecay)
-	c.latency, c.updatedAt = max(latency, c.latency*decay+latency*(1-decay)), now
-	return c.latency * (c.pending + 1)
+// pickers is the algorithm of a baseline model. It calls only the first priority, and idle streams do not affect it.
+type pickers struct {
+	sim       *simulation
+	bySidecar []lbmodel.Picker
 }
 
-func (p *peakEWMA) pick(sidecar int) int {
-	s, costs := p.sim, p.costs[sidecar]
-	pod := s.random.IntN(s.pods)
-	if other := (pod + 1 + s.random.IntN(s.pods-1)) % s.pods; costs[other].observe(0, s.now) < costs[pod].observe(0, s.now) {
-		pod = other
-	}
-	costs[pod].pending++
-	return pod
-}
+func (p *pickers) pick(sidecar int) int { return p.bySidecar[sidecar].Pick(toDuration(p.sim.now)) }
 
-func (p *peakEWMA) done(a *attempt) {
+func (p *pickers) done(a *attempt) {
 	for ; a != nil; a = a.previous {
-		if c := &p.costs[a.sidecar][a.pod]; a.generation == p.sim.servers[a.pod].generation {
-			c.pending--
-			c.observe(a.ended-a.began, p.sim.now)
+		if a.generation == p.sim.servers[a.pod].generation {
+			p.bySidecar[a.sidecar].Finish(toDuration(p.sim.now), a.pod, toDuration(a.ended-a.began), a.result == Succeeded)
 		}
 	}
 }
 
-func (p *peakEWMA) replace(pod int) {
-	for _, costs := range p.costs {
-		costs[pod] = peakCost{latency: firstLatency, updatedAt: p.sim.now}
+func (p *pickers) replace(pod int) {
+	for _, picker := range p.bySidecar {
+		if pod < cmp.Or(p.sim.near, p.sim.ready) {
+			picker.Add(toDuration(p.sim.now), pod)
+		} else if p.sim.near == 0 {
+			picker.Remove(pod)
+		}
 	}
 }

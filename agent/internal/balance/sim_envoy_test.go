@@ -1,6 +1,7 @@
 package balance
 
 import (
+	"cmp"
 	"math"
 	"math/rand/v2"
 )
@@ -12,7 +13,7 @@ type envoyModel struct {
 	// warmth returns a pod's factor of slow start. It is nil while no pod is in slow start.
 	warmth func(pod int) float64
 
-	weights []float64 // 0 for a pod in a lower priority
+	weights []float64 // without the pods of a lower priority
 	bias    float64
 	// choices, if set, is the number of pods with a full weight that are compared.
 	choices int
@@ -85,7 +86,7 @@ type envoys struct {
 }
 
 func newEnvoys(s *simulation, bias float64, choices int) *envoys {
-	e, weights := &envoys{sim: s}, evenWeights(s.pods)
+	e, weights := &envoys{sim: s}, evenWeights(cmp.Or(s.near, s.ready))
 	for _, active := range s.active {
 		e.models = append(e.models, envoyModel{random: s.random, active: active, weights: weights, bias: bias, choices: choices})
 	}
@@ -106,6 +107,10 @@ func (e *envoys) done(*attempt) {}
 
 func (e *envoys) replace(int) {
 	s := e.sim
+	weights := evenWeights(cmp.Or(s.near, s.ready))
+	for i := range e.models {
+		e.models[i].weights = weights
+	}
 	setWarmth := func(warmth func(int) float64) {
 		for i := range e.models {
 			e.models[i].warmth, e.models[i].isBuilt = warmth, false

@@ -31,14 +31,15 @@ func (b baselines) best() (best result) {
 
 func (r result) String() string { return fmt.Sprintf("%.0f ms %.1f%%", r.p99, r.failed) }
 
-// outcome is a trial without its simulation.
+// outcome is a contest without its simulation.
 type outcome struct {
 	scenario
 	own result
 	baselines
+	lowestShare   float64 // see [simulation.lowestFinalShare]
+	brokenPromise string
 }
 
 func (o outcome) String() string {
-	return fmt.Sprintf("%v: %v; round robin %v, least request %v, peak EWMA %v",
-		o.scenario, o.own, o.roundRobin, o.leastRequest, o.peakEWMA)
+	return fmt.Sprintf("%v: %v; round robin %v; lowest share %.2f %s", o.scenario, o.own, o.roundRobin, o.lowestShare, o.brokenPromise)
 }

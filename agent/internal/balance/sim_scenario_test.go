@@ -18,8 +18,8 @@ type scenario struct {
 	workers int // concurrent calls per pod; 0 is unlimited
 	// maxWait, if set, makes a pod fail a call that it would have to queue for longer.
 	maxWait float64
-	local   int  // pods in the clients' zone, with the policy auto; 0 means no zones
-	alone   bool // the first pod has a priority of its own
+	local   int // pods in the clients' zone, with the policy auto; 0 means no zones
+	near    int // pods in a first priority, as with the policies node and zone
 
 	nodes, sidecars int     // sidecars per node
 	oldSidecars     bool    // they report only every 500 ms, and do not report all slow calls
@@ -37,9 +37,12 @@ type scenario struct {
 
 	faults []fault
 	surge
-	// replaced is the number of pods that a rollout replaces while calls count.
-	replaced  int
-	slowStart float64
+	realism
+	// replaced is the number of pods that a rollout replaces while calls count, or within rolloutTime.
+	replaced               int
+	slowStart, rolloutTime float64
+	// An autoscaler adds the last pods at the start, and removes the last pods halfway.
+	added, removed int
 
 	// Faults begin at start. Calls count from settle later, for length.
 	start, settle, length float64
@@ -106,7 +109,7 @@ func (s *scenario) meanWork() (work float64) {
 	for i, factor := range s.methods {
 		work += s.methodShare(i) * factor
 	}
-	return work * s.work * math.Exp(s.spread*s.spread/2) * (1 + 9*s.misses)
+	return work * s.work * math.Exp(s.spread*s.spread/2) * (1 + 9*s.misses) * (1 - s.cheap)
 }
 
 // capacity returns the calls per second that the pods can serve successfully during the faults.
@@ -115,7 +118,7 @@ func (s *scenario) capacity() float64 {
 		return math.Inf(1)
 	}
 	pods := 0.0
-	for pod := range s.pods {
+	for pod := range s.pods - s.removed {
 		left := 1.0
 		for _, f := range s.faults {
 			switch {
@@ -163,7 +166,13 @@ func (s *scenario) requests() []request {
 		case x > 1-s.misses:
 			r.work *= 10
 		}
-		r.work = min(r.work*s.work*s.methods[r.method], s.deadlineOf(&r)/2)
+		r.work = min(r.work*s.work*s.methods[r.method], s.deadlineOf(&request{sidecar: 1, method: r.method})/2)
+		if s.cheap > 0 && random.Float64() < s.cheap || s.firstIsCheap && r.sidecar == 0 {
+			r.method, r.work = cheapMethod, cheapWork
+		}
+		if s.firstIsInvalid && r.sidecar == 0 {
+			r.outcome, r.work = Rejected, 0
+		}
 		all = append(all, r)
 	}
 	return all
@@ -187,6 +196,20 @@ func (s scenario) String() string {
 	add(s.oldSidecars, "old sidecars")
 	add(s.replaced > 0, "rollout")
 	add(s.slowStart > 0, "slow start")
+	add(s.added > 0, "%d added", s.added)
+	add(s.removed > 0, "%d removed", s.removed)
+	add(s.local > 0, "%d local", s.local)
+	add(s.near > 0, "%d near", s.near)
+	add(s.coldCalls > 0, "%.1fx for %.0f cold calls", s.coldFactor, s.coldCalls)
+	add(s.allCold, "all cold")
+	add(s.cacheKeys > 0, "%d keys for %.0f s, or %.1fx", s.cacheKeys, s.cacheTime, s.missFactor)
+	add(s.batchSize > 0, "batches of %d or %.2f s", s.batchSize, s.batchWait)
+	add(s.streaming, "streaming")
+	add(s.earlyHeaders, "early headers")
+	add(s.rateLimit > 0, "limit %.1f/s", s.rateLimit)
+	add(s.cheap > 0, "%.0f%% cheap", 100*s.cheap)
+	add(s.firstDeadline > 0, "a caller with %.3f s", s.firstDeadline)
+	add(s.firstIsInvalid, "an invalid caller")
 	for _, f := range s.faults {
 		effect := cmp.Or(map[Outcome]string{Failed: "fail", Rejected: "reject"}[f.outcome], fmt.Sprintf("take %.2gx on", f.factor))
 		add(f.pause > 0, "%d pause %.2f of %.1f s", f.pods, f.pause, f.period)
@@ -197,7 +220,7 @@ func (s scenario) String() string {
 	add(s.keepsExpired, "keeps expired calls")
 	add(s.clientRetries > 0, "clients retry")
 	add(s.ownDeadlines, "mixed deadlines")
-	add(s.sheds, "deadline %.1f s", s.deadline)
+	add(s.sheds, "sheds at a deadline of %.1f s", s.deadline)
 	add(s.start == 0, "from the start")
 	return strings.Join(parts, ", ")
 }

@@ -24,7 +24,10 @@ func (s *scenario) rateAt(at float64) float64 {
 }
 
 func (s *scenario) deadlineOf(r *request) float64 {
-	if s.ownDeadlines {
+	if s.firstDeadline > 0 && r.sidecar == 0 {
+		return s.firstDeadline
+	}
+	if s.ownDeadlines && r.method != cheapMethod {
 		return s.deadline * s.methods[r.method]
 	}
 	return s.deadline
@@ -71,7 +74,7 @@ func (s *simulation) admit(a *attempt) bool {
 
 func (s *simulation) release(a *attempt) {
 	s.open[a.sidecar]--
-	if a.result == a.outcome && s.now >= s.start+s.settle && s.now < s.end() {
+	if a.result == a.outcome && a.method != cheapMethod && s.now >= s.start+s.settle && s.now < s.end() {
 		s.usefulWork += a.work
 	}
 }

@@ -1,6 +1,7 @@
 package balance
 
 import (
+	"cmp"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -15,7 +16,7 @@ const hop = 0.001
 // algorithm selects pods for all sidecars of a simulation.
 type algorithm interface {
 	pick(sidecar int) (pod int)
-	// done is called when an attempt ends, and replace when a new pod takes the place of an old one.
+	// done is called when an attempt ends, and replace when a pod is added, replaced or removed.
 	done(*attempt)
 	replace(pod int)
 }
@@ -29,12 +30,6 @@ type attempt struct {
 	previous        *attempt // the attempt that this one retries
 }
 
-type simPod struct {
-	workers    timeline[struct{}] // when each is free
-	generation int
-	startedAt  float64
-}
-
 type simulation struct {
 	scenario
 	algorithm algorithm
@@ -42,9 +37,11 @@ type simulation struct {
 	now       float64
 	timers    timeline[func()]
 	inFlight  timeline[*attempt]
-	servers   []simPod
+	servers   []*simPod
+	ready     int       // the number of pods that exist
 	active    [][]int32 // requests and streams, by sidecar and pod
 
+	attempts []attempt // the first of each request
 	breakers
 
 	// The calls that count.
@@ -56,18 +53,25 @@ type simulation struct {
 func newSimulation(sc scenario) *simulation {
 	s := &simulation{scenario: sc, random: rand.New(rand.NewPCG(sc.seed, 2*sc.repeat+2)), received: make([]float64, sc.pods)}
 	for range s.pods {
-		s.servers = append(s.servers, simPod{workers: make(timeline[struct{}], s.workers), startedAt: math.Inf(-1)})
+		s.servers = append(s.servers, s.newPod(0, math.Inf(-1)))
 	}
 	for range s.nodes * s.sidecars {
 		active, first := make([]int32, s.pods), s.random.IntN(s.pods)
 		for i := range s.streams {
-			active[(first+i)%(s.pods-s.podsWithoutStreams)]++
+			active[(first+i)%(s.pods-s.added-s.podsWithoutStreams)]++
 		}
 		s.active = append(s.active, active)
 	}
 	s.breakers = newBreakers(&sc)
 	for i := range s.replaced {
-		s.after(s.start+s.length*float64(i)/float64(s.replaced), func() { s.replace(s.pods - 1 - i) })
+		s.after(s.start+cmp.Or(s.rolloutTime, s.length)*float64(i)/float64(s.replaced), func() { s.replace(s.pods - 1 - i) })
+	}
+	s.ready = s.pods - s.added
+	for range s.added {
+		s.after(s.start, func() { s.ready++; s.replace(s.ready - 1) })
+	}
+	for range s.removed {
+		s.after(s.start+s.length/2, func() { s.ready--; s.replace(s.ready) })
 	}
 	return s
 }
@@ -75,7 +79,7 @@ func newSimulation(sc scenario) *simulation {
 func (s *simulation) after(delay float64, f func()) { s.timers.push(s.now+delay, f) }
 
 func (s *simulation) replace(pod int) {
-	s.servers[pod] = simPod{make(timeline[struct{}], s.workers), s.servers[pod].generation + 1, s.now}
+	s.servers[pod] = s.newPod(s.servers[pod].generation+1, s.now)
 	for _, active := range s.active {
 		active[pod] = 0
 	}
@@ -85,13 +89,14 @@ func (s *simulation) replace(pod int) {
 // run makes the requests, and waits for them to end.
 func (s *simulation) run(requests []request) result {
 	attempts := make([]attempt, len(requests))
+	s.attempts = attempts
 	s.latencies = make([]float64, 0, len(requests))
 	for i := range requests {
 		s.advance(requests[i].at)
 		attempts[i].request = &requests[i]
 		s.send(&attempts[i])
 	}
-	for len(s.inFlight) > 0 {
+	for s.advance(s.now + s.batchWait); len(s.inFlight) > 0; {
 		s.advance(s.inFlight[0].at)
 	}
 	return s.result()
@@ -123,50 +128,20 @@ func (s *simulation) send(a *attempt) {
 	}
 	a.pod = s.algorithm.pick(int(a.sidecar))
 	a.began, a.generation = s.now, s.servers[a.pod].generation
-	a.ended, a.result = s.serve(a)
-	a.ended += s.dependencyOf(a.request)
+	s.active[a.sidecar][a.pod]++
+	s.received[a.pod] += oneIf(s.counts(a.request))
+	s.receive(s.servers[a.pod], a)
+}
+
+func (s *simulation) respond(a *attempt, at float64, result Outcome) {
+	a.ended, a.result = at, result
 	if a.ended += hop * (1 + oneIf(s.isRemote(a.pod))); a.ended > a.at+s.deadlineOf(a.request) {
 		a.ended, a.result = a.at+s.deadlineOf(a.request), TimedOut
 	}
-	s.active[a.sidecar][a.pod]++
-	s.received[a.pod] += oneIf(s.counts(a.request))
-	s.inFlight.push(a.ended, a)
+	s.inFlight.push(max(a.ended, s.now), a)
 }
 
 func (s *simulation) isRemote(pod int) bool { return s.local > 0 && pod >= s.local }
-
-// serve returns when and how a pod responds. Pods serve calls in order, and drop them at their deadline.
-func (s *simulation) serve(a *attempt) (float64, Outcome) {
-	workers, begin, work := s.servers[a.pod].workers, s.now, a.work
-	if len(workers) > 0 {
-		begin = max(begin, workers[0].at)
-	}
-	for i := range s.faults {
-		switch f := &s.faults[i]; {
-		case float64(a.luck) >= f.share || f.method > 0 && f.method != int(a.method) || !f.affects(a.pod, s.pods, s.now-s.start):
-		case f.outcome != Succeeded:
-			return s.now, f.outcome
-		case f.pause > 0:
-			phase := oneIf(!f.together) * f.period * float64(a.pod) / float64(s.pods)
-			work += max(f.pause-math.Mod(begin+phase, f.period), 0)
-		default:
-			work *= f.factor
-		}
-	}
-	if s.maxWait > 0 && begin-s.now > s.maxWait {
-		return s.now, Failed
-	}
-	if len(workers) > 0 {
-		switch deadline := a.at + s.deadlineOf(a.request); {
-		case s.keepsExpired, s.finishesStarted && begin < deadline:
-			workers[0].at = begin + work
-		default:
-			workers[0].at = max(begin, min(begin+work, deadline))
-		}
-		workers.sink(0)
-	}
-	return begin + work, a.outcome
-}
 
 func (s *simulation) finish(a *attempt) {
 	s.release(a)
@@ -179,7 +154,7 @@ func (s *simulation) finish(a *attempt) {
 	}
 	s.algorithm.done(a)
 	switch {
-	case !s.counts(a.request) || a.outcome != Succeeded:
+	case !s.counts(a.request) || a.outcome != Succeeded || s.deadlineOf(a.request) < a.work:
 	case a.result == Succeeded:
 		s.latencies = append(s.latencies, a.ended-a.at)
 	default:
@@ -189,10 +164,10 @@ func (s *simulation) finish(a *attempt) {
 
 // result describes the calls that count.
 type result struct {
-	p99    float64   // of the successful calls, in milliseconds
-	failed float64   // percent
-	remote float64   // percent
-	shares []float64 // by pod, as multiples of an even share
+	p99, mean float64   // of the successful calls, in milliseconds
+	failed    float64   // percent
+	remote    float64   // percent
+	shares    []float64 // by pod, as multiples of an even share
 }
 
 func (s *simulation) result() result {
@@ -205,7 +180,7 @@ func (s *simulation) result() result {
 			slowest[0].at = latency
 			slowest.sink(0)
 		}
-		r.p99 = 1000 * slowest[0].at
+		r.p99, r.mean = 1000*slowest[0].at, r.mean+1000*latency/float64(len(s.latencies))
 	}
 	total := 0.0
 	for _, n := range s.received {

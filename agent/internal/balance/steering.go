@@ -18,21 +18,20 @@ const (
 	updateInterval = 500 * time.Millisecond
 	// minWeight is the lowest weight that the compiler renders.
 	minWeight = 1e-6
-	// While sidecars compare pods, a weight takes a pod out of the comparison. That is worth it below leastBusyWeight.
-	leastBusyWeight = 0.1
 )
 
 // target returns the member's share relative to a full one, and the weight that gives it that share. They differ
 // because the bias favors a pod that has few active requests because it gets few calls. active is the number of
 // requests that a sidecar has at a pod with a full share. For speed, that feedback is welcome.
 func (m *member) target(s scheduling, active float64) (share, weight float64) {
-	if m.weight > 1-minChange/2 || s.leastBusy && m.weight > leastBusyWeight {
+	if m.weight > 1-minChange/2 || s.leastBusy && m.weight > resources.ComparedWeight {
 		return 1, 1
 	}
 	if active == 0 || s.leastBusy {
 		return m.weight, m.weight
 	}
-	penalty := max(m.penalties.forErrors(), m.penalties.evidence[slow]-maxSpeedPenalty) + m.penalties.zone
+	errors, latency := m.appliedPenalties()
+	penalty := max(errors, latency-maxSpeedPenalty) + m.penalties.zone
 	own := active * max(factorOf(penalty), m.weight)
 	return m.weight, max(m.weight*math.Pow((own+1)/(active+1), s.bias), minWeight)
 }
@@ -70,7 +69,9 @@ func (p *pool) steer(now time.Time) (_ *resources.Steering, ok bool) {
 		return nil, false
 	}
 	p.published, p.mustPublish, p.updatesPaidAt = s, false, now.Add(backlog+updateInterval)
-	steering := &resources.Steering{Bias: s.bias, LeastBusy: s.leastBusy, SpillOver: p.spillOver.isMerged}
+	steering := &resources.Steering{
+		Bias: s.bias, LeastBusy: s.leastBusy, CompareAll: s.compareAll, Choices: s.choices, SpillOver: p.spillOver.isMerged,
+	}
 	for _, m := range p.members {
 		if m.published, m.configured = m.target(s, active); m.published < 1 {
 			steering.Adjustments = append(steering.Adjustments,

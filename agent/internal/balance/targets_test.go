@@ -8,49 +8,49 @@ import (
 	"testing"
 )
 
-// trial is a scenario's result with Fingerpost, and with the other algorithms.
-type trial struct {
+// contest is a scenario's result with Fingerpost, and with the other algorithms.
+type contest struct {
 	result
 	baselines
 	*agents
 }
 
-func runTrial(s scenario) trial {
+func runContest(s scenario) contest {
 	requests, a := s.requests(), newAgents(s)
-	return trial{a.sim.run(requests), runBaselines(s, requests), a}
+	return contest{a.sim.run(requests), runBaselines(s, requests), a}
 }
 
 // target is an upper limit for the median of a figure.
 type target struct {
 	name   string
-	figure func(trial) float64
+	figure func(contest) float64
 	limit  float64
 }
 
-func figure(name string, f func(trial) float64) func(limit float64) target {
+func figure(name string, f func(contest) float64) func(limit float64) target {
 	return func(limit float64) target { return target{name, f, limit} }
 }
 
 var (
-	ofRoundRobin     = figure("p99/round-robin", func(t trial) float64 { return t.p99 / t.roundRobin.p99 })
-	ofLeastRequest   = figure("p99/least-request", func(t trial) float64 { return t.p99 / t.leastRequest.p99 })
-	ofPeakEWMA       = figure("p99/peak-EWMA", func(t trial) float64 { return t.p99 / t.peakEWMA.p99 })
-	failedPercent    = figure("failed%", func(t trial) float64 { return t.failed })
-	failedRatio      = figure("failed/least-request", func(t trial) float64 { return t.failed / t.leastRequest.failed })
-	remotePercent    = figure("remote%", func(t trial) float64 { return t.remote })
-	largestShare     = figure("largest-share", trial.largestShare)
-	firstShareOf     = figure("first-share", func(t trial) float64 { return t.shares[0] })
-	firstShortfall   = figure("first-shortfall", func(t trial) float64 { return 1 - t.shares[0] })
-	findingRate      = figure("findings/min", func(t trial) float64 { return 60 * float64(t.findings) / t.sim.length })
-	undemoted        = figure("nodes-without-demotion", func(t trial) float64 { return float64(t.sim.nodes) - t.demotions() })
-	firstHalfPercent = figure("first-half%", func(t trial) (percent float64) {
+	ofRoundRobin     = figure("p99/round-robin", func(t contest) float64 { return t.p99 / t.roundRobin.p99 })
+	ofLeastRequest   = figure("p99/least-request", func(t contest) float64 { return t.p99 / t.leastRequest.p99 })
+	ofPeakEWMA       = figure("p99/peak-EWMA", func(t contest) float64 { return t.p99 / t.peakEWMA.p99 })
+	failedPercent    = figure("failed%", func(t contest) float64 { return t.failed })
+	failedRatio      = figure("failed/least-request", func(t contest) float64 { return t.failed / t.leastRequest.failed })
+	remotePercent    = figure("remote%", func(t contest) float64 { return t.remote })
+	largestShare     = figure("largest-share", contest.largestShare)
+	firstShareOf     = figure("first-share", func(t contest) float64 { return t.shares[0] })
+	firstShortfall   = figure("first-shortfall", func(t contest) float64 { return 1 - t.shares[0] })
+	findingRate      = figure("findings/min", func(t contest) float64 { return 60 * float64(t.findings) / t.sim.length })
+	undemoted        = figure("nodes-without-demotion", func(t contest) float64 { return float64(t.sim.nodes) - t.demotions() })
+	firstHalfPercent = figure("first-half%", func(t contest) (percent float64) {
 		for _, share := range t.shares[:t.sim.pods/2] {
 			percent += 100 * share / float64(t.sim.pods)
 		}
 		return percent
 	})
-	demotionCount = figure("demotions", trial.demotions)
-	updateRate    = figure("updates/min", func(t trial) float64 {
+	demotionCount = figure("demotions", contest.demotions)
+	updateRate    = figure("updates/min", func(t contest) float64 {
 		return 60 * float64(t.updates) / t.sim.length / float64(t.sim.nodes)
 	})
 )
@@ -146,8 +146,8 @@ func namedScenarios() (all []namedScenario) {
 	add("settled/unequal-50-ms", usual().with(work(0.05), settled, unequal, settled), ofLeastRequest(1.05))
 	add("settled/old-sidecars", usual(oneSlow).with(oldSidecars, settled), ofPeakEWMA(1.2))
 	add("settled/retried", usual(fails(1, 0.5)).with(settled, func(s *scenario) { s.retries = true }), firstShareOf(0.1))
-	add("settled/alone-slow", usual(oneSlow).with(settled, func(s *scenario) { s.alone = true }), firstShareOf(0.1))
-	add("settled/alone-fails", usual(fails(1, 1)).with(fromTheStart, func(s *scenario) { s.alone = true }),
+	add("settled/alone-slow", usual(oneSlow).with(settled, func(s *scenario) { s.near = 1 }), firstShareOf(0.1))
+	add("settled/alone-fails", usual(fails(1, 1)).with(fromTheStart, func(s *scenario) { s.near = 1 }),
 		firstShareOf(0.1))
 	add("settled/slow-method",
 		usual(fault{pods: 1, share: 1, factor: 10, method: 2}).with(settled, func(s *scenario) { s.methods = []float64{1, 1, 1} }),
@@ -187,14 +187,14 @@ func namedScenarios() (all []namedScenario) {
 }
 
 func TestNamedScenariosMeetTheirTargets(t *testing.T) {
-	for _, n := range namedScenarios() {
+	for _, n := range append(namedScenarios(), realServerScenarios()...) {
 		t.Run(n.name, func(t *testing.T) {
 			t.Parallel()
 			values := make([][]float64, len(n.targets))
 			for n.seed = range uint64(*seeds) {
-				trial := runTrial(n.scenario)
+				contest := runContest(n.scenario)
 				for i, target := range n.targets {
-					values[i] = append(values[i], target.figure(trial))
+					values[i] = append(values[i], target.figure(contest))
 				}
 			}
 			for i, target := range n.targets {

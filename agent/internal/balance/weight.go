@@ -18,8 +18,6 @@ const (
 	backoff = 15.0
 	// errorDistrust lowers the trust in a pod by its share of errors. Otherwise most pods could fail and be the norm.
 	errorDistrust = 5.0
-	// errorGain limits the penalty per unit of log error ratio. If the peers fail often too, probing costs little.
-	errorGain = 2.0
 	// maxGain is the multiple of an even share that speed can earn. A pod may be fast because it responds wrongly.
 	maxGain = 2.2
 	// onlyResponderShare exceeds the share that a zone preference can give one pod.
@@ -44,8 +42,14 @@ func (p *penalties) worst() (symptom, float64) {
 	return worst, max(p.evidence[slow], p.evidence[failing], p.evidence[rejecting])
 }
 
-func (p *penalties) forErrors() float64 {
-	return max(p.evidence[failing], p.evidence[rejecting], p.peerFinding)
+// appliedPenalties returns the penalties that determine the member's weight.
+func (m *member) appliedPenalties() (errors, latency float64) {
+	p := &m.penalties
+	errors = max(p.evidence[failing], p.evidence[rejecting], p.peerFinding*oneIf(m.peerFinding.symptom != slow))
+	if m.trial != nil {
+		return errors, min(m.slowness(), m.trial.penalty)
+	}
+	return errors, m.slowness()
 }
 
 func (p *penalties) forLatency() float64 { return max(p.evidence[slow], p.speed) }
@@ -55,9 +59,10 @@ type group struct {
 	members []*member
 	// queueing is the standard deviation that queues add to the log durations of trusted members.
 	queueing float64
+	variance float64 // of the log durations at a pod
 }
 
-// weigh sets the members' weights after some seconds, apart from the zone preference.
+// weigh sets the members' penalties after some seconds, apart from the zone preference.
 // rate is the group's calls per second.
 //
 // The penalty for a symptom is the lowest of three: how certain the fault is, how much worse the pod is than its peers
@@ -65,11 +70,13 @@ type group struct {
 // overloaded without it.
 func (g *group) weigh(rate, seconds float64) {
 	mean, within, between := g.variances()
+	g.variance = within
 	g.compareSpeeds(mean, within, between)
 	all := g.updateTrust()
 	g.updateQueueing(within, seconds)
 	perPod := rate / float64(len(g.members))
 	for _, m := range g.members {
+		m.wasBrieflySlow = m.isBrieflySlow()
 		m.penalties.evidence = [symptoms]float64{}
 		m.penalties.peerFinding = 0
 		if m.peerFinding.isHeeded {
@@ -88,8 +95,8 @@ func (g *group) weigh(rate, seconds float64) {
 			}
 		}
 	}
+	g.noteMovedQueue()
 	g.excuseOnlyResponder()
-	g.limitGain()
 }
 
 // excuseOnlyResponder removes the penalties for latency from a pod that completes nearly all calls. Its peers hang or
@@ -131,7 +138,7 @@ func (g *group) harm(s symptom, e *evidence, peers *recent) float64 {
 	}
 	own, usual := e.bad.Or(0), peers.bad[s].Or(0)
 	cost := (1 + failureCost*own) / (max(peers.relative.Or(1), 1) + failureCost*usual)
-	return min(g.penaltyFor(cost), errorGain*math.Log(max(own/max(usual, 1e-6), 1)))
+	return g.penaltyFor(cost)
 }
 
 // updateTrust sets the members' trust, relative to the best member. It returns the recent calls, weighted by trust.
@@ -151,22 +158,22 @@ func (g *group) updateTrust() (all recent) {
 	return all
 }
 
-// limitGain sets the weights. It lowers the penalties for latency as far as maxGain requires, the smaller ones first.
+// limitGain sets the weights. It lowers the penalties for latency as far as the gain requires, the smaller ones first.
 // Pods that return errors have no such limit, because they add no capacity.
-func (g *group) limitGain() {
+func (g *group) limitGain(gain float64) {
 	total := func(relief float64) (sum float64) {
 		for _, m := range g.members {
-			latency := m.penalties.forLatency()
+			errors, latency := m.appliedPenalties()
 			if latency > 0 {
 				part := relief / latency
 				latency *= 1 - part*part*part
 			}
-			m.weight = factorOf(max(m.penalties.forErrors(), latency))
+			m.weight = factorOf(max(errors, latency))
 			sum += m.weight
 		}
 		return sum
 	}
-	needed := total(math.Inf(1)) / maxGain
+	needed := total(math.Inf(1)) / gain
 	// No penalty falls more than three times as fast as the relief grows, so these steps hardly overshoot.
 	for relief, sum := 0.0, total(0); sum < needed; sum = total(relief) {
 		relief += max(math.Log(needed/sum)/3, 0.03)

@@ -54,7 +54,7 @@ func (z *zonePreference) add(m *member, s *sample, c comparison) {
 }
 
 // apply updates the preference after some seconds, and lowers the weights of the members in other zones.
-func (z *zonePreference) apply(g *group, seconds float64) {
+func (z *zonePreference) apply(g *group, h shareLimit, seconds float64) {
 	var local, remote, best float64
 	for _, m := range g.members {
 		if m.penalties.zone = 0; m.Remote {
@@ -75,6 +75,7 @@ func (z *zonePreference) apply(g *group, seconds float64) {
 	}
 	// The preference must not outweigh the evidence if all local pods are bad.
 	z.level = clamp(z.level, 0, zoneReserve-math.Log(even/best))
+	z.level = clamp(math.Log(float64(h)*(local+remote)/float64(len(g.members))), 0, z.level)
 	if z.isSuspended {
 		z.level = 0
 	}
