@@ -134,7 +134,8 @@ var keys = map[string][]key{
 	}, {
 		Name: "outlier-detection", On: onPodOrService, Guide: retriesGuide,
 		Values: "`off`, or 1 to 1000", Default: "5",
-		Description: "Number of consecutive connection failures after which an endpoint is ejected.",
+		Description: "Number of consecutive connection failures after which an endpoint is ejected. " +
+			"`off` also disables adaptive weights and locality `auto`.",
 	}, {
 		Name: "wait-for-ready", On: "Pod, any Service", Guide: retriesGuide,
 		Values: "`100ms` to `5m`", Default: "calls fail immediately",
