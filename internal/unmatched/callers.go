@@ -84,7 +84,7 @@ func (a *Accounts) correct(home, namespace, name string) string {
 	switch labels := strings.Split(name, "."); {
 	case slices.Contains([]string{"all", "any", "everyone"}, name):
 		return strings.TrimPrefix(namespace+"/*", home+"/")
-	case namespace == home && len(labels) > 1: // a DNS name
+	case namespace == home && len(labels) > 1 && (a.has(labels[1], "*") || slices.Contains(labels, "svc")): // a DNS name
 		return labels[1] + "/" + labels[0]
 	case a.has(namespace, "*"):
 	case namespace == "ns" || namespace == "namespace":
@@ -110,7 +110,11 @@ func (a *Accounts) correct(home, namespace, name string) string {
 // closestIn returns the account of a namespace that has the name, belongs to a workload with the name, or is similar.
 func (a *Accounts) closestIn(namespace, name string) string {
 	if !a.has(namespace, name) {
-		name = cmp.Or(a.byWorkload[nodecache.Name{Namespace: namespace, Name: name}], suggest.Closest(name, a.names[namespace]))
+		similar := suggest.Closest(name, a.names[namespace])
+		if a.source == Manifests && strings.HasPrefix(similar, name) { // cart may well call cart-api
+			similar = ""
+		}
+		name = cmp.Or(a.byWorkload[nodecache.Name{Namespace: namespace, Name: name}], similar)
 	}
 	if name == "" {
 		return ""

@@ -31,6 +31,8 @@ func TestUnknownCallersGetTheClosestAccount(t *testing.T) {
 		{"shop/batch", "mean jobs/batch?", ""},
 		{"shop/jobs", "mean jobs/*?", ""},
 		{"jbos/*", "mean jobs/*?", ""},
+		{"jobs/bat", "mean jobs/batch?", ""},
+		{"shop/batch.worker", "no such service account exists", ""},
 		{"billing/export", "no such service account exists", ""},
 	} {
 		for source, want := range map[Source]string{Cluster: c.inCluster, Manifests: c.inManifests} {
