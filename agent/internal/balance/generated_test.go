@@ -92,14 +92,31 @@ func TestGeneratedRealServers(t *testing.T) {
 	// Locality auto accepts short queues in the client's zone, which round robin avoids by using all zones.
 	all := asGoodAsRoundRobin(0.95)
 	otherLocalities := criterion{all.name + ", or have locality auto", 0.98, func(o outcome) float64 {
-		return all.shortfall(o) * oneIf(o.scenario.local == 0)
+		return all.shortfall(o) * oneIf(o.local == 0)
 	}}
 	checkGenerated(t, generateRealistic, *scenarios, true, all, otherLocalities, fairShares, promises)
 }
 
+func (s *scenario) hasSlowNewPod() bool {
+	for pod := s.pods - s.replaced; pod < s.pods; pod++ {
+		isSlow := func(f fault) bool {
+			return f.outcome == Succeeded && f.factor < hangFactor && f.affects(pod, s.pods, 0)
+		}
+		if slices.ContainsFunc(s.faults, isSlow) {
+			return true
+		}
+	}
+	return false
+}
+
 func TestGeneratedScenarios(t *testing.T) {
 	roundRobin := asGoodAsRoundRobin(0.99)
-	best := criterion{"as good as the best baseline", 0.9, func(o outcome) float64 { return o.own.shortfall(o.best()) }}
+	best := criterion{"as good as the best baseline", 0.9, func(o outcome) float64 {
+		if o.hasSlowNewPod() { // its warm-up is meant to cost latency
+			return roundRobin.shortfall(o)
+		}
+		return o.own.shortfall(o.best())
+	}}
 	excused := 0.0
 	for _, runs := range checkGenerated(t, generate, *scenarios, true, roundRobin, best, fairShares) {
 		excused += oneIf(runs[0].own.p99 > p99Margin*runs[0].roundRobin.p99 && roundRobin.isMet(runs[0]))

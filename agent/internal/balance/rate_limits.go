@@ -22,7 +22,7 @@ func (h *shareLimit) update(g *group, seconds float64) {
 	*h *= shareLimit(math.Exp(shareGrowth * seconds))
 	for _, m := range g.members {
 		if m.isRateLimited {
-			*h, m.isRateLimited = min(*h, shareLimit(max(factorOf(minChange)*m.published/weights.Or(1), 1))), false
+			*h = min(*h, shareLimit(max(factorOf(minChange)*m.published/weights.Or(1), 1)))
 		}
 	}
 }

@@ -37,6 +37,8 @@ func realServerScenarios() (all []namedScenario) {
 	add("warm-up/never", four().with(realistic(realism{coldCalls: 1e9, coldFactor: 10}), joins, counting(90, 30)), lastShare(0.05))
 	add("warm-up/rollout", four().with(jvm, counting(0, 120), func(s *scenario) { s.replaced, s.workers = 4, 4 }), ofRoundRobin(1))
 	add("slow-start-beside-streams", four().with(joins, slowStart, counting(1, 5), manyStreams), lastShare(0.4))
+	add("after-slow-start-beside-streams",
+		four().with(pods(8), slowStart, counting(40, 20), manyStreams, func(s *scenario) { s.added = 6 }), fair)
 	for _, n := range []int{1, 4} {
 		name, later := fmt.Sprintf("/%d-nodes", n), counting(122, 15)
 		add("cache"+name, four(hiccup).with(realistic(realism{cacheKeys: 3, cacheTime: 3, missFactor: 9}), nodes(n), later), fair)

@@ -81,6 +81,7 @@ func (p *pool) review(now time.Time) (changed []*member) {
 	}
 	p.demoted = 0
 	for _, m := range p.members {
+		m.isRateLimited = false
 		if m.updateDemotion(now) {
 			changed, p.mustPublish = append(changed, m), p.mustPublish || m.isAlone
 		}

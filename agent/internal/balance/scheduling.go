@@ -44,6 +44,7 @@ var defaultScheduling = scheduling{bias: resources.DefaultBias}
 // scheduler chooses a pool's scheduling.
 type scheduler struct {
 	busyAt, overloadedAt, distortedAt, unevenAt time.Time
+	startingAt                                  time.Time // when a slow start last turned the bias off
 	streamsAt                                   time.Time // when a sidecar last had open streams, or a pod got no calls
 	// stalledAt is when the pool last had pauses or lasting queues, and calmAt when it had no queues.
 	stalledAt, calmAt time.Time
@@ -67,7 +68,7 @@ func (s *scheduler) choose(p *pool, now time.Time) scheduling {
 	next := scheduling{bias: resources.DefaultBias, choices: p.published.choices}
 	switch {
 	case isStarting && (hasStreams || inFlight <= 1):
-		next.bias = 0 // the old pods' streams would outweigh the slow start
+		next.bias, s.startingAt = 0, now // the old pods' streams would outweigh the slow start
 	case p.overload.IsLimitedWithStreams():
 		// Two choices or a high bias would leave a pod with many streams idle. Without a bias, queues would drift apart.
 	case now.Sub(s.overloadedAt) < overloadTime:
@@ -133,7 +134,7 @@ func (s *scheduler) checkDistortion(g *group, bias float64, now time.Time) {
 		for _, m := range g.members {
 			m.picks = picks{}
 		}
-	case now.Sub(s.distortedAt) > unevenTime:
+	case now.Sub(s.distortedAt) > unevenTime && now.Sub(s.startingAt) > unevenTime:
 		s.distortedAt, s.unevenAt = time.Time{}, now
 	}
 }

@@ -45,8 +45,7 @@ type Controller struct {
 
 // Add adds a call.
 func (o *Controller) Add(from *Sidecar, c *Call, now time.Time) {
-	o.calledAt = now
-	p, m := &o.pressure, o.methods.get(c.Method)
+	p, m := &o.pressure, o.methods.of(c)
 	usual, high := m.usual()
 	m.add(c, !o.IsIdle())
 	if b := o.breaker(from, c.Cluster, now); b != nil {
@@ -57,6 +56,7 @@ func (o *Controller) Add(from *Sidecar, c *Call, now time.Time) {
 	// A deadline that other callers' calls often exceed expires at any load.
 	if c.Deadline.Seconds() > high && (c.Succeeded || c.TimedOut) {
 		p.add(c)
+		o.calledAt = now
 	}
 }
 

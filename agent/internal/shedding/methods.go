@@ -18,26 +18,42 @@ type method struct {
 
 type methods map[string]*method
 
-func (ms *methods) get(name string) *method {
-	m := (*ms)[name]
-	if m == nil {
-		if *ms == nil || len(*ms) == maxMethods {
-			*ms = methods{}
-		}
-		m = &method{}
-		(*ms)[strings.Clone(name)] = m
+// of returns a call's method. A method is stored from its first success, if necessary in place of the least called one.
+func (ms *methods) of(c *Call) *method {
+	if m := (*ms)[c.Method]; m != nil {
+		return m
 	}
+	m := &method{}
+	switch {
+	case !c.Succeeded:
+		return m
+	case *ms == nil:
+		*ms = methods{}
+	case len(*ms) == maxMethods:
+		rarest, least := "", math.Inf(1)
+		for name, other := range *ms {
+			if other.fade(1 - 1.0/methodSamples); other.log.Weight < least {
+				rarest, least = name, other.log.Weight
+			}
+		}
+		delete(*ms, rarest)
+	}
+	(*ms)[strings.Clone(c.Method)] = m
 	return m
+}
+
+func (m *method) fade(factor float64) {
+	m.log.Fade(factor)
+	m.squares.Fade(factor)
 }
 
 func (m *method) add(c *Call, isOverloaded bool) {
 	if m.longest *= 1 - 5*c.Samples()/methodSamples; !c.Succeeded || isOverloaded {
 		return
 	}
-	log, factor := c.logLatency(), min(methodSamples/m.log.Weight, 1)
-	m.log.Fade(factor)
+	log := c.logLatency()
+	m.fade(min(methodSamples/m.log.Weight, 1))
 	m.log.Add(log, c.Samples())
-	m.squares.Fade(factor)
 	m.squares.Add(log*log, c.Samples())
 	m.longest = max(m.longest, c.Total.Seconds())
 }
