@@ -158,7 +158,7 @@ func (p *pool) add(from *sidecar, m *member, h *method, s *sample, now time.Time
 	p.load.add(from, s)
 	p.pauses.add(m, s, c)
 	p.overtaking.add(m, s)
-	p.zone.add(m, s, c)
+	p.zone.add(m, h, s, c)
 	unreported := m.published * p.load.rate() / float64(len(p.groups[0].members)) * sampling.FlushInterval.Seconds()
 	p.isUrgent = m.add(s, h, c, unreported, &p.falseAlarms) || p.isUrgent
 }

@@ -76,7 +76,7 @@ func (s *scheduler) choose(p *pool, now time.Time) scheduling {
 	case now.Sub(s.distortedAt) < biasTime:
 		next.bias = s.limit
 	default:
-		if now.Sub(s.busyAt) < biasTime {
+		if now.Sub(s.busyAt) < biasTime && !hasStreams {
 			next.bias = busyBias
 		}
 		next.compareAll = s.shouldCompareAll(p, inFlight, now) && !hasStreams && !isStarting

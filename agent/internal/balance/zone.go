@@ -30,12 +30,13 @@ type zonePreference struct {
 	level float64
 	// local has the log latencies since the last review, and remote has the latest ones.
 	local, remote fading.Mean
-	samples       float64 // in local
+	samples       float64     // in local
+	unit          fading.Mean // of the latest calls' methods
 	isSpilling    bool
 	isSuspended   bool // by an overload, which needs all zones
 }
 
-func (z *zonePreference) add(m *member, s *sample, c comparison) {
+func (z *zonePreference) add(m *member, h *method, s *sample, c comparison) {
 	cost := zoneFailure
 	if !s.outcome.isFailure() {
 		if c.relative == 0 {
@@ -43,7 +44,11 @@ func (z *zonePreference) add(m *member, s *sample, c comparison) {
 		}
 		cost = math.Log(c.relative)
 	}
-	samples := m.trust * s.Samples()
+	// Calls count by their method's usual duration. Cheap calls often skip the queue, and would hide it.
+	unit := max(h.unit, jitter)
+	z.unit.Add(unit, s.Samples())
+	z.unit.Fade(min(remoteSamples/z.unit.Weight, 1))
+	samples := m.trust * s.Samples() * max(unit/z.unit.Or(unit), oneIf(s.outcome.isFailure()))
 	if m.Remote {
 		z.remote.Add(cost, samples)
 		z.remote.Fade(min(remoteSamples/z.remote.Weight, 1))

@@ -24,7 +24,7 @@ func (s *steady) flush(to *Ledger, now time.Time) {
 	found := map[uint64]*totals.Attribution{}
 	for _, code := range []string{"0", "14"} {
 		r := decode.Counter{Tags: decode.Tags{Path: "/a.B/C", Code: code, Owner: "shop/b"}, Total: uint64(uptime) * 5}
-		r.ID = r.Tags.CounterID()
+		r.ID = r.CounterID()
 		f.Counters = append(f.Counters, r)
 		f.Latencies = append(f.Latencies, decode.Histogram{ID: r.ID, Latency: callstats.Latency{Buckets: []uint64{min(r.Total-s.last, 25)}}})
 		found[r.ID] = &totals.Attribution{Row: totals.RowKey{Method: "a.B/C"}, Outcome: r.Outcome()}

@@ -15,7 +15,7 @@ func TestCallsBetweenTwoFlushes(t *testing.T) {
 		f := &decode.Flush{Started: 2e9}
 		if total > 0 {
 			c := decode.Counter{Tags: decode.Tags{Path: "/a.B/C", Code: "0"}, Total: total}
-			c.ID = c.Tags.CounterID()
+			c.ID = c.CounterID()
 			f.Counters = append(f.Counters, c)
 			f.Latencies = append(f.Latencies, decode.Histogram{ID: c.ID, Latency: callstats.Latency{Buckets: []uint64{timed}}})
 		}

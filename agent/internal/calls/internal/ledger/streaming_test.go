@@ -29,7 +29,7 @@ func TestStreamsWithoutDescriptorsAreRecognizedFromOpenCalls(t *testing.T) {
 			{Tags: decode.Tags{Code: "0", IsOpen: true}, Total: c.waiting},
 		} {
 			r.Path, r.Owner = "/a.B/C", "shop/b"
-			r.ID = r.Tags.CounterID()
+			r.ID = r.CounterID()
 			f.Counters, found[r.ID] = append(f.Counters, r), &totals.Attribution{Row: key, Outcome: r.Outcome()}
 		}
 		ended := f.Counters[0].ID
@@ -50,7 +50,7 @@ func TestServersOfPlainHTTPOutlastTheirSeriesAndARestart(t *testing.T) {
 	now, server := time.Now(), callstats.Party{Namespace: "shop", Workload: "Deployment/gateway"}
 	then, s := now.AddDate(0, 0, -3), New(testSeries, now.AddDate(0, 0, -4))
 	r := decode.Counter{Tags: decode.Tags{Code: "200"}, Total: 1}
-	r.ID = r.Tags.CounterID()
+	r.ID = r.CounterID()
 	f := &decode.Flush{Started: then.Unix(), Uptime: 5, Counters: []decode.Counter{r}}
 	a := &totals.Attribution{Row: totals.RowKey{Callee: server, Method: callstats.MethodHTTP}, Outcome: r.Outcome()}
 	s.addCalls(s.addSidecar("shop/a", f.Started, then), &Update{Flush: *f, Found: map[uint64]*totals.Attribution{r.ID: a}}, then)
