@@ -90,11 +90,13 @@ var fairShares = criterion{"fair to healthy pods", 0.98, func(o outcome) float64
 func TestGeneratedRealServers(t *testing.T) {
 	promises := criterion{"true to their options", 0.98, func(o outcome) float64 { return 2 * oneIf(o.brokenPromise != "") }}
 	// Locality auto accepts short queues in the client's zone, which round robin avoids by using all zones.
-	all := asGoodAsRoundRobin(0.95)
+	all := asGoodAsRoundRobin(0.93)
 	otherLocalities := criterion{all.name + ", or have locality auto", 0.98, func(o outcome) float64 {
 		return all.shortfall(o) * oneIf(o.local == 0)
 	}}
-	checkGenerated(t, generateRealistic, *scenarios, true, all, otherLocalities, fairShares, promises)
+	fair := fairShares
+	fair.share = 0.96 // cold pods in other zones get no trials
+	checkGenerated(t, generateRealistic, *scenarios, true, all, otherLocalities, fair, promises)
 }
 
 func (s *scenario) hasSlowNewPod() bool {

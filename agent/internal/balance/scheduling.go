@@ -46,10 +46,20 @@ type scheduler struct {
 	busyAt, overloadedAt, distortedAt, unevenAt time.Time
 	startingAt                                  time.Time // when a slow start last turned the bias off
 	streamsAt                                   time.Time // when a sidecar last had open streams, or a pod got no calls
+	manyStreamsAt                               time.Time // when a sidecar last had a stream for every other pod
 	// stalledAt is when the pool last had pauses or lasting queues, and calmAt when it had no queues.
 	stalledAt, calmAt time.Time
 	// limit is the highest bias that has not distorted the shares. It applies for biasTime after distortedAt.
 	limit float64
+}
+
+func (s *scheduler) noteStreams(streams, pods int, now time.Time) {
+	if streams > 0 {
+		s.streamsAt = now
+	}
+	if 2*streams > pods {
+		s.manyStreamsAt = now
+	}
 }
 
 func (s *scheduler) choose(p *pool, now time.Time) scheduling {
@@ -76,7 +86,7 @@ func (s *scheduler) choose(p *pool, now time.Time) scheduling {
 	case now.Sub(s.distortedAt) < biasTime:
 		next.bias = s.limit
 	default:
-		if now.Sub(s.busyAt) < biasTime && !hasStreams {
+		if now.Sub(s.busyAt) < biasTime && p.calledAt.Sub(s.manyStreamsAt) > unevenTime {
 			next.bias = busyBias
 		}
 		next.compareAll = s.shouldCompareAll(p, inFlight, now) && !hasStreams && !isStarting

@@ -60,5 +60,5 @@ func (s *Sidecar) TakeLimits() map[string]uint32 {
 	return limits
 }
 
-// HasStreams reports whether a cluster has open streams.
-func (s *Sidecar) HasStreams(cluster string) bool { return s.streams[cluster] > 0 }
+// Streams returns the number of a cluster's open streams.
+func (s *Sidecar) Streams(cluster string) int { return int(s.streams[cluster]) }
