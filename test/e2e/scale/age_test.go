@@ -57,6 +57,7 @@ func TestDeletedServicesCost(t *testing.T) {
 		for range batch {
 			all = append(all, n.cluster.AddService("shop", fmt.Sprint("job-", len(all)), 1))
 		}
+		n.waitForRefusals(c, all[len(all)-1])
 		for _, s := range all[len(all)-batch:] {
 			callFirst(s)
 			s.Delete()
@@ -65,13 +66,13 @@ func TestDeletedServicesCost(t *testing.T) {
 	record(t, "deleted-services/control", countClusters(t, c.Envoy)-before)
 	time.Sleep(sized(retention, 0))
 	left := countClusters(t, c.Envoy)
-	callFirst(n.cluster.AddService("shop", "job-0", 1))
+	callFirst(n.waitForRefusals(c, n.cluster.AddService("shop", "job-0", 1)))
 	returned := countClusters(t, c.Envoy) - left
 	n.start()
 	n.agent.WaitAccepted("shop/"+c.ID, "cds")
 	record(t, "deleted-services", max(left, countClusters(t, c.Envoy)-returned)-before)
-	callFirst(n.cluster.AddService("shop", "job-1", 1))
-	callFirst(n.cluster.AddService("shop", "new", 1))
+	callFirst(n.waitForRefusals(c, n.cluster.AddService("shop", "job-1", 1)))
+	callFirst(n.waitForRefusals(c, n.cluster.AddService("shop", "new", 1)))
 
 	// Calls bring back the placeholder, which explains their failure.
 	conn := ways["explicit"](c, all[2])

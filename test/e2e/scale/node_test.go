@@ -199,6 +199,16 @@ func (c caller) dial(s *fakecluster.Service) *grpc.ClientConn {
 	return c.Dial(s.Address(), s.Authority())
 }
 
+// waitForRefusals waits until the kernel has the rules and refusals of the Services up to last. A new Service is refused
+// until its EndpointSlice arrives, but only a moment after it is redirected, so [caller.dial] could return too early.
+func (n *node) waitForRefusals(c caller, last *fakecluster.Service) *fakecluster.Service {
+	_ = c.dial(last).Close()
+	later := n.cluster.AddService(last.Namespace, "after-"+last.Name, 1)
+	_ = c.dial(later).Close()
+	later.Delete()
+	return last
+}
+
 // ways are the two ways in which calls reach a sidecar.
 var ways = map[string]func(caller, *fakecluster.Service) *grpc.ClientConn{
 	"redirected": caller.dial,
