@@ -215,3 +215,12 @@ func TestServiceThatDisablesHedgingIsReported(t *testing.T) {
 		}
 	}
 }
+
+// A policy need not come from this release's annotation parser, which drops the delay.
+func TestHashedCallsAreNotHedged(t *testing.T) {
+	m, p := newMesh(t, "prod"), hedging("pkg.S/Get")
+	p.HashKey = "x-user"
+	m.podWithPolicy(web, "1-a", p)
+	m.expect("by Service name", m.hedged("prod", "web"), "")
+	m.expect("by gRPC service name", m.hedged("prod", "localhost"), "")
+}

@@ -72,9 +72,9 @@ func contains(sorted []string, s string) bool {
 }
 
 // Hedges reports whether a traffic policy, which may be nil, enables hedging. A call that waits for a ready pod would
-// use up its retries on hedges, and a hedge would break session affinity.
+// use up its retries on hedges, and a hedge would break session affinity and hashing.
 func Hedges(p *nodecache.Policy) bool {
-	return p != nil && p.HedgeDelay > 0 && !p.NoRetries && p.WaitForReady == 0 && !p.Affinity
+	return p != nil && p.HedgeDelay > 0 && !p.NoRetries && p.WaitForReady == 0 && !p.Affinity && p.HashKey == ""
 }
 
 // podGroup stands for the pods of an owner that share a traffic policy.
