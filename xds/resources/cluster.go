@@ -44,9 +44,13 @@ func (c *Compiler) publishCluster(namespace string, scope xds.Scope, cluster *en
 func (c *Compiler) publishVariants(namespace string, scope xds.Scope, cluster *endpoints.Cluster) {
 	pl := c.planner(namespace)
 	for _, v := range c.variants[scope] {
-		plan := c.plan(pl, cluster, v.client)
+		isOwn := cluster.HasOwnEndpoints(v.client) ||
+			v.client.Proxyless && (c.hasProxyless[namespace] || pl.Steering.Affects(cluster))
+		planned := v.client
+		planned.Proxyless = planned.Proxyless && isOwn // a group per pod takes time, and the settings are the same
+		plan := c.plan(pl, cluster, planned)
 		c.publishSettings(v.scope, &plan, v.client)
-		if cluster.HasOwnEndpoints(v.client) || v.client.Proxyless && pl.Steering.Affects(cluster) {
+		if isOwn {
 			c.publishEndpoints(v.scope, &plan)
 		} else {
 			c.remove(xds.Endpoint, plan.Ref.Name, v.scope)

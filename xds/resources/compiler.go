@@ -171,6 +171,7 @@ type Compiler struct {
 	unready      unreadyClusters
 	unserved     unservedNames
 	proxyless    map[proxylessID]*proxylessName
+	hasProxyless map[string]bool // by namespace; see [Compiler.AddProxylessClient]
 	dependents   dependents
 
 	variants           map[xds.Scope][]variant       // by the scope of the originals
@@ -225,6 +226,7 @@ func New(o Options) (*Compiler, error) {
 		unready:           unreadyClusters{byID: map[requestID]*unreadyCluster{}, waitFor: map[requestID]struct{}{}, isCurrent: true},
 		variants:          map[xds.Scope][]variant{},
 		proxyless:         map[proxylessID]*proxylessName{},
+		hasProxyless:      map[string]bool{},
 		steering:          map[string]*namespaceSteering{},
 		dependents:        dependents{bySubject: map[endpoints.Subject]map[*dependent]struct{}{}, stale: map[*dependent]struct{}{}},
 	}

@@ -132,7 +132,7 @@ func TestLostNodesComeLastInEveryCluster(t *testing.T) {
 		"demand/prod at/10.0.0.2:1000/pkg.S":      "0 //: n2", // there is no other
 		"demand/prod to/127.1.0.0/pkg.S":          podsAndClusterIP,
 		"backend/prod backend/prod/web/80":        podsAndClusterIP,
-		"api/dial/prod backend/prod/web/80/pkg.S": pods,
+		"api/dial/prod backend/prod/web/80/pkg.S": "0 //pod/10.0.0.1:1000: n1, 1 //pod/10.0.0.2:1000: n2, 2 //fallback/cluster-ip: -",
 	}
 	if !maps.Equal(got, want) {
 		t.Errorf("clusters %v, want %v", got, want)

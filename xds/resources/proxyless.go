@@ -237,7 +237,7 @@ func UnsupportedByGRPC(rule *nodecache.RouteRule) (gaps []string, fails bool) {
 func IsHiddenFromGRPC(header string) bool { return envoy.IsHiddenFromAPIRoutes(header) }
 
 // compileProxylessCluster publishes a backend's cluster. A cluster without a gRPC service contains all ready endpoints
-// of the port. There is no ClusterIP fallback. c.mu must be held.
+// of the port. c.mu must be held.
 func (c *Compiler) compileProxylessCluster(r *endpoints.Resolver, p *proxylessName, ref clustername.Ref) {
 	var t endpoints.Target
 	if ref.Kind == clustername.RouteBackend {
@@ -247,7 +247,7 @@ func (c *Compiler) compileProxylessCluster(r *endpoints.Resolver, p *proxylessNa
 	cluster := endpoints.Cluster{
 		Ref:       ref,
 		Policy:    c.proxylessPolicy(r, p.namespace, ref),
-		Endpoints: t.Candidates.Endpoints(ref.GRPC),
+		Endpoints: t.ProxylessEndpoints(ref.GRPC),
 	}
 	c.publishCluster(p.namespace, xds.ProxylessScope(p.namespace), &cluster, proxylessClient)
 }

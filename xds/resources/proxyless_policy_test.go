@@ -2,7 +2,7 @@ package resources_test
 
 import (
 	"fmt"
-	"slices"
+	"path"
 	"strings"
 	"testing"
 
@@ -49,8 +49,8 @@ func (m *mesh) proxylessSettings(target string) string {
 	a := m.firstAPIAction(target)
 	c := decode(m.t, m.seenBy("gRPC Go", xds.Cluster, a.GetCluster()), &clusterv3.Cluster{})
 	settings := []string{c.GetLbPolicy().String()}
-	if c.GetLoadBalancingPolicy() != nil {
-		settings = append(settings, "least request")
+	for _, p := range c.GetLoadBalancingPolicy().GetPolicies() {
+		settings[0] += " " + path.Ext(p.GetTypedExtensionConfig().GetName())[1:]
 	}
 	for _, h := range a.GetHashPolicy() {
 		settings = append(settings, h.GetHeader().GetHeaderName()+h.GetFilterState().GetKey())
@@ -65,10 +65,10 @@ func (m *mesh) proxylessSettings(target string) string {
 }
 
 func TestTrafficPolicyAppliesToEveryKindOfProxylessTarget(t *testing.T) {
-	const byDefault = "ROUND_ROBIN; least request"
+	const byDefault = "ROUND_ROBIN LeastRequest RoundRobin"
 	for want, policies := range map[string][]nodecache.Policy{
-		byDefault:                        {{Retries: 3}, {RetryOn: "reset"}, {RetryOn: "internal", NoRetries: true}, {NoOutliers: true}},
-		"ROUND_ROBIN":                    {{RoundRobin: true}},
+		byDefault:                        {{Retries: 3}, {RetryOn: "reset"}, {RetryOn: "internal", NoRetries: true}},
+		"ROUND_ROBIN RoundRobin":         {{RoundRobin: true}, {NoOutliers: true}},
 		"RING_HASH; x-user":              {{HashKey: "x-user"}},
 		byDefault + "; 2 on unavailable": {{RetryOn: "reset,unavailable"}},
 		byDefault + "; 4 on internal":    {{RetryOn: "internal", Retries: 4}},
@@ -98,14 +98,36 @@ func TestDemotionsApplyToEveryKindOfProxylessTarget(t *testing.T) {
 	clusters := []string{"backend/prod/web/50051", "backend/prod/web/50051/pkg.A"}
 	m.addProxylessNames(clusters...)
 	pool := resources.PoolID{Namespace: "prod", Service: web, Port: 50051}
-	m.publish(m.c.SetSteering(m.dir, pool, steering(resources.Adjustment{Member: m.c.PoolMembers(m.dir, pool)[0][0], Weight: 0.05})))
-	for _, name := range append(clusters, "prod/pkg.A") {
-		var weights []uint32
-		for _, l := range decode(t, m.seenBy("gRPC Go", xds.Endpoint, name), &endpointv3.ClusterLoadAssignment{}).GetEndpoints() {
-			weights = append(weights, l.GetLoadBalancingWeight().GetValue())
+	m.addProxylessNames("web:50051", "pkg.A")
+	m.publish(m.c.AddProxylessClient("prod"))
+	members := m.c.PoolMembers(m.dir, pool)[0]
+	own := func(keep bool, weights ...float64) *resources.Steering {
+		s := &resources.ProxylessSteering{Weights: map[string]float64{}, KeepLeastRequest: keep}
+		for i, weight := range weights {
+			s.Weights[members[i].ID] = weight
 		}
-		slices.Sort(weights)
-		m.expect(name, fmt.Sprint(weights), "[50 1000]")
+		return &resources.Steering{Proxyless: s}
+	}
+	const unweighted = "LeastRequest RoundRobin"
+	for _, c := range []struct {
+		steering             *resources.Steering
+		policies, localities string
+	}{
+		{nil, unweighted, "0:1=1000 0:2=1000"},
+		{steering(resources.Adjustment{Member: members[0], Weight: 0.05}), unweighted, "0:2=1000 1:1=1000"},
+		{steering(resources.Adjustment{Member: members[0], Weight: 0.3}), "WrrLocality", "0:2=1000 0:1=300"},
+		{own(false, 0), unweighted, "0:2=1000 1:1=1000"},
+		{own(false, 0, 0), unweighted, "0:1=1000 0:2=1000"},
+		{own(false, 0.3), "WrrLocality", "0:1=300 0:2=1000"},
+		{own(true, 0.3), "LeastRequest WrrLocality", "0:1=300 0:2=1000"},
+	} {
+		m.publish(m.c.SetSteering(m.dir, pool, c.steering))
+		for _, name := range append(clusters, "prod/pkg.A") {
+			m.expect(name, weights(decode(t, m.seenBy("gRPC Go", xds.Endpoint, name), &endpointv3.ClusterLoadAssignment{})), c.localities)
+		}
+		for _, target := range []string{"web:50051", "pkg.A"} {
+			m.expect(target, m.proxylessSettings(target), "ROUND_ROBIN "+c.policies)
+		}
 	}
 }
 
@@ -145,7 +167,7 @@ func TestSidecarsAndProxylessClientsShareNoCluster(t *testing.T) {
 		t.Errorf("a sidecar gets %v", r.ID)
 	}
 	isFallback := func(addr string) bool { return strings.HasPrefix(addr, "10.96.") }
-	if addrs := addrsOf(t, m.seenBy("gRPC Java", xds.Endpoint, backend)); len(addrs) != 2 || slices.ContainsFunc(addrs, isFallback) {
+	if addrs := addrsOf(t, m.seenBy("gRPC Java", xds.Endpoint, backend)); len(addrs) != 3 || !isFallback(addrs[2]) {
 		t.Errorf("endpoints of a gRPC client: %v", addrs)
 	}
 }

@@ -101,9 +101,9 @@ func TestProxylessListenerHasARouteForEachGRPCServiceAndADefault(t *testing.T) {
 		m.expect(name, m.listenerRoutes(name), web)
 	}
 	m.addProxylessNames("backend/prod/web/50051/pkg.A", "backend/prod/web/50051/pkg.B", "backend/prod/web/50051", "backend/prod/web/50051/pkg.Else")
-	m.expect("of both", m.clusterEndpoints("backend/prod/web/50051/pkg.A"), "10.0.0.1:1000 10.0.0.2:1001")
+	m.expect("of both", m.clusterEndpoints("backend/prod/web/50051/pkg.A"), "10.0.0.1:1000 10.0.0.2:1001 10.96.0.1:50051")
 	m.expect("of one", m.clusterEndpoints("backend/prod/web/50051/pkg.B"), "10.0.0.1:1000")
-	m.expect("of all that is ready", m.clusterEndpoints("backend/prod/web/50051"), "10.0.0.1:1000 10.0.0.2:1001")
+	m.expect("of all that is ready", m.clusterEndpoints("backend/prod/web/50051"), "10.0.0.1:1000 10.0.0.2:1001 10.96.0.1:50051")
 	m.expect("of nobody", m.clusterEndpoints("backend/prod/web/50051/pkg.Else"), "")
 
 	// A new pod changes only endpoints, regardless of its discovery state.

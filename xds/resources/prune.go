@@ -31,6 +31,9 @@ func (c *Compiler) PruneNamespace(namespace string, modes []ClusterMode, callers
 		c.removeNamespace(namespace)
 	}
 	mayBeProxyless := slices.ContainsFunc(modes, func(m ClusterMode) bool { return !m.OnDemand() })
+	if !mayBeProxyless {
+		delete(c.hasProxyless, namespace)
+	}
 	c.removeVariants(func(v variant) bool {
 		isUsed := v.client.Proxyless && mayBeProxyless || v.isTLS() && slices.Contains(callers, v.client.TLS)
 		return v.namespace == namespace && !isUsed

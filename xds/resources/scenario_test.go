@@ -189,6 +189,7 @@ func (r *scenarioRun) connect() {
 		r.publish(u)
 		switch {
 		case client.Proxyless:
+			r.publish(r.c.AddProxylessClient(ns))
 			r.publish(r.c.AddProxylessNames(r.dir, ns, xds.Listener, r.Targets))
 			r.publish(r.c.AddProxylessNames(r.dir, ns, xds.Cluster, slices.DeleteFunc(r.dialedClusters(client),
 				func(name string) bool { return !resources.IsProxylessName(xds.Cluster, name) })))

@@ -33,13 +33,16 @@ type Steering struct {
 	Choices uint8
 	// SpillOver merges the priorities of topology-aware routing, so that only weights prefer the nearest members.
 	SpillOver bool
+	// Proxyless replaces the weights of Adjustments for proxyless clients. If it is nil, they avoid the members with at most
+	// [ComparedWeight], or apply all weights if any other is clearly reduced.
+	Proxyless *ProxylessSteering
 }
 
 // Adjustment changes how a namespace's clients call one member of a pool.
 type Adjustment struct {
 	Member PoolMember
 	// Weight is the member's share of calls relative to a member without an adjustment, at most 1. Zero means 1. Each
-	// member gets at least a millionth of the highest weight, or 0.002 with LeastBusy and for proxyless clients.
+	// member gets at least a millionth of the highest weight, or 0.002 with LeastBusy.
 	Weight float64
 	// Demoted is set if the member is slow or failing. A priority with only such members joins the next priority.
 	Demoted bool
@@ -56,6 +59,7 @@ type namespaceSteering struct {
 
 type steeredPool struct {
 	adjustments []Adjustment
+	proxyless   map[string]float64 // see [ProxylessSteering.Weights]
 	picking     endpoints.Picking
 	keys        map[endpoints.PickingKey]struct{}
 	owners      []nodecache.OwnerKey
@@ -92,6 +96,7 @@ func (c *Compiler) newSteeredPool(r *endpoints.Resolver, id PoolID, s *Steering)
 		},
 		keys: map[endpoints.PickingKey]struct{}{},
 	}
+	pool.proxyless, pool.picking.Weighing = s.forProxyless()
 	for _, e := range c.poolCluster(r, id).Endpoints {
 		if e.LastResort {
 			continue
@@ -135,6 +140,9 @@ func (s *namespaceSteering) unite() {
 	for _, pool := range s.byPool {
 		for key := range pool.keys {
 			s.union.AddPicking(key, pool.picking)
+		}
+		for id, weight := range pool.proxyless {
+			s.union.AddProxylessWeight(id, float32(min(max(weight, 0), 1)))
 		}
 		for _, a := range pool.adjustments {
 			if a.Weight > 0 {

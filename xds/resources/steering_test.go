@@ -107,7 +107,7 @@ func TestAdjustmentsApplyToEveryClusterOfOneNamespace(t *testing.T) {
 					t.Errorf("steering in %s changed %v", namespace, id)
 				}
 			case id.Scope == xds.ProxylessScope(namespace), strings.HasSuffix(string(id.Scope), "|grpc"):
-				m.expect(fmt.Sprint(id), weights(decode(t, r, &endpointv3.ClusterLoadAssignment{})), "0:1,3=2000 0:2=20")
+				m.expect(fmt.Sprint(id), weights(decode(t, r, &endpointv3.ClusterLoadAssignment{})), "0:1=1000 0:3=1000 1:2=1000")
 			default:
 				steered++
 				m.expect(fmt.Sprint(id), weights(decode(t, r, &endpointv3.ClusterLoadAssignment{})), "0:1*1,2*0.02,3*1=3")

@@ -44,6 +44,9 @@ func (p *Publisher) View(in ads.ClientInfo) (ads.View, error) {
 	if err != nil {
 		return ads.View{}, err
 	}
+	if client.Proxyless {
+		p.update(func() xds.Update { return p.compiler.AddProxylessClient(client.Namespace) })
+	}
 	v := ads.View{
 		Scopes: client.Scopes(), Warnings: client.Warnings,
 		Dialer: p.newDialer(client),

@@ -47,6 +47,8 @@ type Endpoint struct {
 	Weight float32
 	// Demoted is set if the weight is low because the pod is slow or failing.
 	Demoted bool
+	// Avoided is set if proxyless clients call the pod only if no other pod accepts connections.
+	Avoided bool
 	// StreamLimit is the pod's [nodecache.Owner.StreamLimit].
 	StreamLimit uint8
 	// HashKey identifies the endpoint in consistent hashing, whatever its address and port. It is empty without hashing.

@@ -47,6 +47,8 @@ type Settings struct {
 	StreamLimit uint8
 	// Choices is the number of endpoints that least request compares if they have no weights, or 0 for the default.
 	Choices uint8
+	// Weighing is for proxyless clients.
+	Weighing Weighing
 	// ConnectVia is the sidecar's own tunnel listener if [Cluster.NeedsConnect]. It replaces the endpoints.
 	ConnectVia netip.AddrPort
 }

@@ -28,7 +28,7 @@ func (pl Planner) Plan(c *Cluster, client Client) Plan {
 		p.ConnectVia = c.TunnelListener
 		return p
 	}
-	es, picking := pl.Steering.apply(c)
+	es, picking := pl.Steering.apply(c, client)
 	p.Bias = picking.Bias
 	if len(es) > 0 && es[0].Host != "" {
 		p.Host, p.LacksTLS = es[0].String(), client.TLS == Strict
@@ -51,9 +51,12 @@ func (pl Planner) Plan(c *Cluster, client Client) Plan {
 		priorities = mergeTiers(priorities)
 	}
 	priorities = mergeDemoted(priorities)
+	if client.Proxyless {
+		p.planProxyless(priorities, picking.Weighing)
+		return p
+	}
 	p.Sticky = len(priorities) > 1 && priorities[1].IsLast()
-	// gRPC ignores endpoint weights.
-	byEndpoint := p.IsWeighted() && !client.Proxyless && !picking.LeastBusy
+	byEndpoint := p.IsWeighted() && !picking.LeastBusy
 	for _, g := range groupsOf(priorities) {
 		if byEndpoint {
 			p.Groups = append(p.Groups, pl.Locality.weighEndpoints(g, picking.Generation, HasRetryBudget(p.Policy))...)

@@ -24,6 +24,8 @@ type Picking struct {
 	Choices    uint8
 	// SpillOver merges the tiers of topology-aware routing.
 	SpillOver bool
+	// Weighing is how proxyless clients apply weights, if there are any.
+	Weighing Weighing
 	// Generation increases with each decision of the load balancer; see [endpointWeights].
 	Generation uint64
 }
@@ -35,15 +37,16 @@ func (p Picking) merge(q Picking) Picking {
 	}
 	p.LeastBusy, p.SpillOver = p.LeastBusy || q.LeastBusy, p.SpillOver || q.SpillOver
 	p.CompareAll, p.Choices = p.CompareAll || q.CompareAll, max(p.Choices, q.Choices)
-	p.Generation = max(p.Generation, q.Generation)
+	p.Generation, p.Weighing = max(p.Generation, q.Generation), max(p.Weighing, q.Weighing)
 	return p
 }
 
 // Steering has the load balancer's decisions for the clients of one namespace. They apply in every cluster that contains
 // the pod. The zero value changes nothing.
 type Steering struct {
-	weights map[string]podWeight // by [Endpoint.ID]
-	picking map[PickingKey]Picking
+	weights   map[string]podWeight // by [Endpoint.ID]
+	proxyless map[string]float32   // the weights for proxyless clients; 0 means avoided
+	picking   map[PickingKey]Picking
 }
 
 type podWeight struct {
@@ -67,7 +70,7 @@ func PickingKeyOf(pod *nodecache.Pod, id string) PickingKey {
 
 // NewSteering returns a Steering to which decisions can be added.
 func NewSteering() Steering {
-	return Steering{weights: map[string]podWeight{}, picking: map[PickingKey]Picking{}}
+	return Steering{weights: map[string]podWeight{}, proxyless: map[string]float32{}, picking: map[PickingKey]Picking{}}
 }
 
 // AddPicking adds a pool's decision for some of its endpoints.
@@ -86,6 +89,13 @@ func (s Steering) AddWeight(id string, weight float32, demoted bool) {
 	s.weights[id] = podWeight{weight, demoted}
 }
 
+// AddProxylessWeight is like [Steering.AddWeight] for proxyless clients, which avoid an endpoint with 0.
+func (s Steering) AddProxylessWeight(id string, weight float32) {
+	if old, ok := s.proxyless[id]; !ok || weight < old {
+		s.proxyless[id] = weight
+	}
+}
+
 // Affects reports whether any decision applies to the cluster.
 func (s Steering) Affects(c *Cluster) bool {
 	return len(s.picking) > 0 && c.Policy.IsAdaptive() && slices.ContainsFunc(c.Endpoints, func(e Endpoint) bool {
@@ -95,7 +105,7 @@ func (s Steering) Affects(c *Cluster) bool {
 }
 
 // apply returns the cluster's endpoints with their weights, and how to pick among them.
-func (s Steering) apply(c *Cluster) ([]Endpoint, Picking) {
+func (s Steering) apply(c *Cluster, client Client) ([]Endpoint, Picking) {
 	picking := Picking{Bias: DefaultBias}
 	if !s.Affects(c) {
 		return c.Endpoints, picking
@@ -105,6 +115,12 @@ func (s Steering) apply(c *Cluster) ([]Endpoint, Picking) {
 		e, id := &es[i], es[i].ID()
 		if p, ok := s.picking[PickingKeyOf(e.Pod, id)]; ok && !e.LastResort && !e.NodeLost {
 			e.Weight, e.Demoted, picking = s.weights[id].weight, s.weights[id].demoted, picking.merge(p)
+		}
+	}
+	if client.Proxyless && picking.Weighing != AsSidecars {
+		for i := range es {
+			weight, ok := s.proxyless[es[i].ID()]
+			es[i].Weight, es[i].Avoided = weight, ok && weight == 0
 		}
 	}
 	return es, picking

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 
+	"github.com/fingerpost/fingerpost/internal/clustername"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -87,7 +88,7 @@ func separate(g Group, matches func(Endpoint) bool) []Group {
 			own = append(own, Group{
 				Priority:  g.Priority,
 				Weight:    weight,
-				SubZone:   "weighted/" + e.String(),
+				SubZone:   clustername.WeightedLocality(e.Addr),
 				Endpoints: g.Endpoints[i : i+1],
 				tier:      g.tier,
 			})

@@ -31,15 +31,21 @@ func apiCluster(plan *endpoints.Plan) *clusterv3.Cluster {
 	if setDiscovery(c, plan); plan.Host != "" {
 		return c
 	}
+	c.LrsServer = &corev3.ConfigSource{ConfigSourceSpecifier: &corev3.ConfigSource_Self{Self: &corev3.SelfConfigSource{}}}
+	// Each library uses the first policy that it implements. Only wrr_locality applies the pods' weights.
+	leastRequest, roundRobin := &leastrequestv3.LeastRequest{ChoiceCount: number(2)}, &roundrobinv3.RoundRobin{}
+	weighted := &wrrlocalityv3.WrrLocality{EndpointPickingPolicy: firstSupported(leastRequest, roundRobin)}
 	switch {
 	case p.IsHashed():
 		c.LbPolicy = clusterv3.Cluster_RING_HASH // the route supplies the hash (gRFC A42)
-	case !p.RoundRobin:
-		// Each library uses the first policy that it implements. wrr_locality applies the pods' weights.
-		c.LoadBalancingPolicy = firstSupported(&wrrlocalityv3.WrrLocality{EndpointPickingPolicy: firstSupported(
-			&leastrequestv3.LeastRequest{ChoiceCount: number(2)},
-			&roundrobinv3.RoundRobin{},
-		)})
+	case !p.IsAdaptive(): // least request would prefer a pod that fails quickly, and nothing would correct that
+		c.LoadBalancingPolicy = firstSupported(roundRobin)
+	case plan.Weighing == endpoints.AllLibraries:
+		c.LoadBalancingPolicy = firstSupported(weighted)
+	case plan.Weighing == endpoints.RoundRobinLibraries:
+		c.LoadBalancingPolicy = firstSupported(leastRequest, weighted)
+	default:
+		c.LoadBalancingPolicy = firstSupported(leastRequest, roundRobin)
 	}
 	if p.OutlierFailures > 0 {
 		c.OutlierDetection = apiOutlierDetection(p.OutlierFailures)

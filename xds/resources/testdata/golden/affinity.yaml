@@ -28,13 +28,13 @@ except:
 ---
 cds: "backend/shop/cart/80"
 clients: [proxyless]
-digest: "wEbsoeLTOGQ"
+digest: "E2XCtaLIBO4"
 like: "backend/shop/cart/80 for proxyless in defaults"
 except: {lb_policy: RING_HASH, load_balancing_policy: (removed)}
 ---
 cds: "backend/shop/cart/80/shop.Cart"
 clients: [proxyless]
-digest: "dHdomuFxc3E"
+digest: "TDsea3eyGsI"
 like: "backend/shop/cart/80 for proxyless in affinity"
 except: {name: backend/shop/cart/80/shop.Cart}
 ---
@@ -52,7 +52,7 @@ except: {name: shop/shop.Cart, alt_stat_name: shop/shop_Cart}
 ---
 cds: "shop/shop.Cart"
 clients: [proxyless]
-digest: "ywzLuyCLl_g"
+digest: "07I_GSDc-Vk"
 like: "backend/shop/cart/80 for proxyless in affinity"
 except: {name: shop/shop.Cart}
 ---
@@ -134,27 +134,37 @@ resource:
 ---
 eds: "backend/shop/cart/80"
 clients: [proxyless]
-digest: "a-Ij117X9zw"
-like: "at/cart:80/shop.Cart for v4+on-demand in affinity"
-except: {cluster_name: backend/shop/cart/80, endpoints: [(1 unchanged), (1 fewer)], policy: (removed)}
+digest: "kwnqi_6IwSo"
+like: "backend/shop/cart/80 for proxyless in defaults"
+except:
+  endpoints:
+    - {lb_endpoints: [{metadata: {filter_metadata: {envoy.lb: {hash_key: cart-1}}}}]}
+    - {lb_endpoints: [{metadata: {filter_metadata: {envoy.lb: {hash_key: cart-2}}}}]}
+    - (1 unchanged)
 ---
 eds: "backend/shop/cart/80/shop.Cart"
 clients: [proxyless]
-digest: "pejlThCho1c"
+digest: "9meQLpyI170"
 like: "backend/shop/cart/80 for proxyless in affinity"
 except: {cluster_name: backend/shop/cart/80/shop.Cart}
 ---
 eds: "shop/shop.Cart"
-clients: [v4+on-demand, proxyless]
+clients: [v4+on-demand]
 digest: "r8o3htJxurk"
-like: "backend/shop/cart/80 for proxyless in affinity"
-except: {cluster_name: shop/shop.Cart}
+like: "at/cart:80/shop.Cart for v4+on-demand in affinity"
+except: {cluster_name: shop/shop.Cart, endpoints: [(1 unchanged), (1 fewer)], policy: (removed)}
 ---
 eds: "shop/shop.Cart"
 clients: [v4+redirect+permissive]
 digest: "wY4HAkklSxU"
 like: "at/cart:80/shop.Cart for v4+redirect+permissive in affinity"
 except: {cluster_name: shop/shop.Cart, endpoints: [(1 unchanged), (1 fewer)], policy: (removed)}
+---
+eds: "shop/shop.Cart"
+clients: [proxyless]
+digest: "wWL_kKPefZU"
+like: "backend/shop/cart/80 for proxyless in affinity"
+except: {cluster_name: shop/shop.Cart, endpoints: [(2 unchanged), (1 fewer)]}
 ---
 eds: "tunnel/127.1.0.1"
 clients: [v4+on-demand, v4+redirect+permissive]

@@ -51,7 +51,7 @@ except:
 ---
 cds: "backend/shop/cart/80"
 clients: [proxyless]
-digest: "Q-MJ7NBdoAs"
+digest: "c07ojVUbetY"
 like: "backend/shop/cart/80 for proxyless in defaults"
 except:
   circuit_breakers: {thresholds: [{max_requests: 100}]}
@@ -68,7 +68,7 @@ except:
 ---
 cds: "backend/shop/cart/80/shop.Cart"
 clients: [proxyless]
-digest: "nl4B23Xqg8Y"
+digest: "-xDMohA_1XU"
 like: "backend/shop/cart/80 for proxyless in connection-settings"
 except: {name: backend/shop/cart/80/shop.Cart}
 ---
@@ -92,7 +92,7 @@ except:
 ---
 cds: "shop/shop.Cart"
 clients: [proxyless]
-digest: "b-9kw0Qp8NA"
+digest: "Y_xlMN89-Ss"
 like: "backend/shop/cart/80 for proxyless in connection-settings"
 except: {name: shop/shop.Cart}
 ---
@@ -105,9 +105,21 @@ except:
 ---
 eds: "backend/shop/cart/80"
 clients: [proxyless]
-digest: "ux95ANm1lNw"
+digest: "D0wv9vekshg"
+like: "backend/shop/cart/80 for proxyless in defaults"
+except: {endpoints: [(2 unchanged), (1 fewer)]}
+---
+eds: "backend/shop/cart/80/shop.Cart"
+clients: [proxyless]
+digest: "kSp_2nB5bOg"
+like: "backend/shop/cart/80/shop.Cart for proxyless in defaults"
+except: {endpoints: [(2 unchanged), (1 fewer)]}
+---
+eds: "shop/shop.Cart"
+clients: [v4+on-demand, v4+permissive]
+digest: "lNk7oPD24pA"
 resource:
-  cluster_name: backend/shop/cart/80
+  cluster_name: shop/shop.Cart
   endpoints:
     - lb_endpoints:
         - endpoint: {address: {socket_address: {address: 10.0.1.1, port_value: 50051}}}
@@ -116,17 +128,11 @@ resource:
       load_balancing_weight: 1
       locality: {}
 ---
-eds: "backend/shop/cart/80/shop.Cart"
-clients: [proxyless]
-digest: "H1P02n2ksLQ"
-like: "backend/shop/cart/80 for proxyless in connection-settings"
-except: {cluster_name: backend/shop/cart/80/shop.Cart}
----
 eds: "shop/shop.Cart"
-clients: [v4+on-demand, v4+permissive, proxyless]
-digest: "lNk7oPD24pA"
-like: "backend/shop/cart/80 for proxyless in connection-settings"
-except: {cluster_name: shop/shop.Cart}
+clients: [proxyless]
+digest: "CMdgevtaEQI"
+like: "shop/shop.Cart for proxyless in defaults"
+except: {endpoints: [(1 unchanged), (1 fewer)]}
 ---
 lds: "cart:80"
 clients: [proxyless]

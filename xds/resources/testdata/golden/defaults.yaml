@@ -151,7 +151,7 @@ except:
 ---
 cds: "backend/shop/cart/80"
 clients: [proxyless]
-digest: "5oeMVXOr9EY"
+digest: "m-X-TUPSB_w"
 resource:
   name: backend/shop/cart/80
   circuit_breakers: {thresholds: [{max_requests: 4294967295}]}
@@ -159,22 +159,17 @@ resource:
   load_balancing_policy:
     policies:
       - typed_extension_config:
-          name: envoy.extensions.load_balancing_policies.wrr_locality.v3.WrrLocality
-          typed_config:
-            '@type': envoy.extensions.load_balancing_policies.wrr_locality.v3.WrrLocality
-            endpoint_picking_policy:
-              policies:
-                - typed_extension_config:
-                    name: envoy.extensions.load_balancing_policies.least_request.v3.LeastRequest
-                    typed_config: {'@type': envoy.extensions.load_balancing_policies.least_request.v3.LeastRequest, choice_count: 2}
-                - typed_extension_config:
-                    name: envoy.extensions.load_balancing_policies.round_robin.v3.RoundRobin
-                    typed_config: {'@type': envoy.extensions.load_balancing_policies.round_robin.v3.RoundRobin}
+          name: envoy.extensions.load_balancing_policies.least_request.v3.LeastRequest
+          typed_config: {'@type': envoy.extensions.load_balancing_policies.least_request.v3.LeastRequest, choice_count: 2}
+      - typed_extension_config:
+          name: envoy.extensions.load_balancing_policies.round_robin.v3.RoundRobin
+          typed_config: {'@type': envoy.extensions.load_balancing_policies.round_robin.v3.RoundRobin}
+  lrs_server: {self: {}}
   type: EDS
 ---
 cds: "backend/shop/cart/80/shop.Cart"
 clients: [proxyless]
-digest: "BOwcUrIkWcI"
+digest: "8Ay2EmgY4sY"
 like: "backend/shop/cart/80 for proxyless in defaults"
 except: {name: backend/shop/cart/80/shop.Cart}
 ---
@@ -260,7 +255,7 @@ except:
 ---
 cds: "shop/shop.Cart"
 clients: [proxyless]
-digest: "nHvGnkG9-6I"
+digest: "vUkd_wACC5k"
 like: "backend/shop/cart/80 for proxyless in defaults"
 except: {name: shop/shop.Cart}
 ---
@@ -307,7 +302,7 @@ except: {cluster_name: 'at/cart:80/shop.Cart'}
 ---
 eds: "backend/shop/cart/80"
 clients: [proxyless]
-digest: "32akGo_zM2I"
+digest: "Vd6Gyz5PfW4"
 resource:
   cluster_name: backend/shop/cart/80
   endpoints:
@@ -315,23 +310,36 @@ resource:
         - endpoint: {address: {socket_address: {address: 10.0.1.1, port_value: 50051}}}
           health_status: HEALTHY
           metadata: {filter_metadata: {fingerpost: {owner: shop/cart-v1}}}
+      load_balancing_weight: 1000
+      locality: {sub_zone: 'pod/10.0.1.1:50051'}
+    - lb_endpoints:
         - endpoint: {address: {socket_address: {address: 10.0.1.2, port_value: 50051}}}
           health_status: HEALTHY
           metadata: {filter_metadata: {fingerpost: {owner: shop/cart-v1}}}
-      load_balancing_weight: 2
-      locality: {}
+      load_balancing_weight: 1000
+      locality: {sub_zone: 'pod/10.0.1.2:50051'}
+    - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}, health_status: HEALTHY}]
+      load_balancing_weight: 1000
+      locality: {sub_zone: fallback/cluster-ip}
+      priority: 1
 ---
 eds: "backend/shop/cart/80/shop.Cart"
 clients: [proxyless]
-digest: "F-8PmYgnDCI"
+digest: "gZS8zWNHMlo"
 like: "backend/shop/cart/80 for proxyless in defaults"
 except: {cluster_name: backend/shop/cart/80/shop.Cart}
 ---
 eds: "shop/shop.Cart"
-clients: [v4+on-demand, v4, v4+limited, v4+redirect, v4+redirect+permissive, v4+redirect+no-cel, v3, v3+redirect, v2, v2+redirect, v2+limited, v1, proxyless, v5+redirect, v5+redirect+permissive]
+clients: [v4+on-demand, v4, v4+limited, v4+redirect, v4+redirect+permissive, v4+redirect+no-cel, v3, v3+redirect, v2, v2+redirect, v2+limited, v1, v5+redirect, v5+redirect+permissive]
 digest: "jmrtRj58IKw"
 like: "at/cart.shop:80/ for v4 in defaults"
 except: {cluster_name: shop/shop.Cart, endpoints: [(1 unchanged), (1 fewer)], policy: (removed)}
+---
+eds: "shop/shop.Cart"
+clients: [proxyless]
+digest: "O6uaP6oE0kk"
+like: "backend/shop/cart/80 for proxyless in defaults"
+except: {cluster_name: shop/shop.Cart, endpoints: [(2 unchanged), (1 fewer)]}
 ---
 lds: "cart:80"
 clients: [proxyless]

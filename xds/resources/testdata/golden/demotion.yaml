@@ -43,8 +43,25 @@ except:
 ---
 cds: "backend/shop/cart/80"
 clients: [proxyless]
-digest: "5oeMVXOr9EY"
+digest: "IMJ4bS2rXWY"
 like: "backend/shop/cart/80 for proxyless in defaults"
+except:
+  load_balancing_policy:
+    policies:
+      - typed_extension_config:
+          name: envoy.extensions.load_balancing_policies.wrr_locality.v3.WrrLocality
+          typed_config:
+            '@type': envoy.extensions.load_balancing_policies.wrr_locality.v3.WrrLocality
+            choice_count: (removed)
+            endpoint_picking_policy:
+              policies:
+                - typed_extension_config:
+                    name: envoy.extensions.load_balancing_policies.least_request.v3.LeastRequest
+                    typed_config: {'@type': envoy.extensions.load_balancing_policies.least_request.v3.LeastRequest, choice_count: 2}
+                - typed_extension_config:
+                    name: envoy.extensions.load_balancing_policies.round_robin.v3.RoundRobin
+                    typed_config: {'@type': envoy.extensions.load_balancing_policies.round_robin.v3.RoundRobin}
+      - (1 fewer)
 ---
 cds: "shop/shop.Cart"
 clients: [v4, v4+on-demand]
@@ -58,8 +75,9 @@ like: "shop/shop.Cart for v4+redirect+permissive in defaults"
 ---
 cds: "shop/shop.Cart"
 clients: [proxyless]
-digest: "nHvGnkG9-6I"
-like: "shop/shop.Cart for proxyless in defaults"
+digest: "CqajS6y9Gy0"
+like: "backend/shop/cart/80 for proxyless in demotion"
+except: {name: shop/shop.Cart}
 ---
 eds: "at/cart.shop:80/"
 clients: [v4]
@@ -112,7 +130,7 @@ except: {cluster_name: backend/shop/cart/80}
 ---
 eds: "backend/shop/cart/80"
 clients: [proxyless]
-digest: "_GwE1cMvI1c"
+digest: "XzrG1wxyT4o"
 resource:
   cluster_name: backend/shop/cart/80
   endpoints:
@@ -137,6 +155,10 @@ resource:
           metadata: {filter_metadata: {fingerpost: {owner: shop/cart-v1}}}
       load_balancing_weight: 500
       locality: {sub_zone: 'weighted/10.0.1.3:50051'}
+    - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}, health_status: HEALTHY}]
+      load_balancing_weight: 1
+      locality: {sub_zone: fallback/cluster-ip}
+      priority: 1
 ---
 eds: "shop/shop.Cart"
 clients: [v4, v4+on-demand, v4+permissive]
@@ -148,7 +170,7 @@ eds: "shop/shop.Cart"
 clients: [proxyless]
 digest: "zwTDhZHT84I"
 like: "backend/shop/cart/80 for proxyless in demotion"
-except: {cluster_name: shop/shop.Cart}
+except: {cluster_name: shop/shop.Cart, endpoints: [(3 unchanged), (1 fewer)]}
 ---
 lds: "cart:80"
 clients: [proxyless]

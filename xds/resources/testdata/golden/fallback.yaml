@@ -121,7 +121,7 @@ except:
 ---
 cds: "backend/shop/cart/80"
 clients: [proxyless]
-digest: "5oeMVXOr9EY"
+digest: "m-X-TUPSB_w"
 like: "backend/shop/cart/80 for proxyless in defaults"
 ---
 cds: "shop/shop.Stock"

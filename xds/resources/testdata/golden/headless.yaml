@@ -20,12 +20,12 @@ except:
 ---
 cds: "backend/shop/cart/80"
 clients: [proxyless]
-digest: "5oeMVXOr9EY"
+digest: "m-X-TUPSB_w"
 like: "backend/shop/cart/80 for proxyless in defaults"
 ---
 cds: "backend/shop/cart/80/shop.Cart"
 clients: [proxyless]
-digest: "BOwcUrIkWcI"
+digest: "8Ay2EmgY4sY"
 like: "backend/shop/cart/80/shop.Cart for proxyless in defaults"
 ---
 eds: "at/cart-2.cart:50051/shop.Cart"
@@ -49,13 +49,15 @@ except: {cluster_name: 'at/cart:50051/shop.Cart'}
 ---
 eds: "backend/shop/cart/80"
 clients: [proxyless]
-digest: "32akGo_zM2I"
-like: "backend/shop/cart/80 for proxyless in defaults"
+digest: "0IuSJ6yy8-E"
+like: "shop/shop.Cart for proxyless in defaults"
+except: {cluster_name: backend/shop/cart/80}
 ---
 eds: "backend/shop/cart/80/shop.Cart"
 clients: [proxyless]
-digest: "F-8PmYgnDCI"
+digest: "N7QttD8e26w"
 like: "backend/shop/cart/80/shop.Cart for proxyless in defaults"
+except: {endpoints: [(2 unchanged), (1 fewer)]}
 ---
 lds: "cart:80"
 clients: [proxyless]

@@ -28,13 +28,13 @@ except:
 ---
 cds: "backend/shop/stock/80"
 clients: [proxyless]
-digest: "7Wff4ETNRS4"
+digest: "KPdLK44asnM"
 like: "backend/shop/cart/80 for proxyless in defaults"
 except: {name: backend/shop/stock/80, lb_policy: RING_HASH, load_balancing_policy: (removed)}
 ---
 cds: "backend/shop/stock/80/shop.Stock"
 clients: [proxyless]
-digest: "P3yHLBK-ago"
+digest: "OXDlBByPofg"
 like: "backend/shop/stock/80 for proxyless in load-balancers"
 except: {name: backend/shop/stock/80/shop.Stock}
 ---
@@ -58,9 +58,9 @@ except:
 ---
 cds: "shop/shop.Cart"
 clients: [proxyless]
-digest: "xHkxOEysLRA"
+digest: "tt62T9n0tPY"
 like: "shop/shop.Cart for proxyless in defaults"
-except: {load_balancing_policy: (removed)}
+except: {load_balancing_policy: {policies: [(1 unchanged), (1 fewer)]}}
 ---
 eds: "at/stock:80/shop.Stock"
 clients: [v4+on-demand]
@@ -118,18 +118,35 @@ resource:
 ---
 eds: "backend/shop/stock/80"
 clients: [proxyless]
-digest: "fj0oXiiGtlo"
-like: "at/stock:80/shop.Stock for v4+on-demand in load-balancers"
-except: {cluster_name: backend/shop/stock/80, endpoints: [(1 unchanged), (1 fewer)], policy: (removed)}
+digest: "i67yIGMwCDI"
+resource:
+  cluster_name: backend/shop/stock/80
+  endpoints:
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.0.2.1, port_value: 50051}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {envoy.lb: {hash_key: stock-1}, fingerpost: {owner: shop/stock-v1}}}
+      load_balancing_weight: 1000
+      locality: {sub_zone: 'pod/10.0.2.1:50051'}
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.0.2.2, port_value: 50051}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {envoy.lb: {hash_key: stock-2}, fingerpost: {owner: shop/stock-v1}}}
+      load_balancing_weight: 1000
+      locality: {sub_zone: 'pod/10.0.2.2:50051'}
+    - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.2, port_value: 80}}}, health_status: HEALTHY}]
+      load_balancing_weight: 1000
+      locality: {sub_zone: fallback/cluster-ip}
+      priority: 1
 ---
 eds: "backend/shop/stock/80/shop.Stock"
 clients: [proxyless]
-digest: "E1GEJAso0BU"
+digest: "0SYaMllRv2g"
 like: "backend/shop/stock/80 for proxyless in load-balancers"
 except: {cluster_name: backend/shop/stock/80/shop.Stock}
 ---
 eds: "shop/shop.Cart"
-clients: [v4+on-demand, v4+permissive, proxyless]
+clients: [v4+on-demand, v4+permissive]
 digest: "lNk7oPD24pA"
 resource:
   cluster_name: shop/shop.Cart
@@ -140,6 +157,12 @@ resource:
           metadata: {filter_metadata: {fingerpost: {owner: shop/cart-v1}}}
       load_balancing_weight: 1
       locality: {}
+---
+eds: "shop/shop.Cart"
+clients: [proxyless]
+digest: "CMdgevtaEQI"
+like: "shop/shop.Cart for proxyless in defaults"
+except: {endpoints: [(1 unchanged), (1 fewer)]}
 ---
 lds: "shop.Cart"
 clients: [proxyless]

@@ -12,7 +12,7 @@ like: "shop/shop.Cart for v4+on-demand in defaults"
 ---
 cds: "shop/shop.Cart"
 clients: [proxyless]
-digest: "nHvGnkG9-6I"
+digest: "vUkd_wACC5k"
 like: "shop/shop.Cart for proxyless in defaults"
 ---
 eds: "at/cart:80/shop.Cart"
@@ -59,7 +59,7 @@ except: {cluster_name: shop/shop.Cart, endpoints: [(3 unchanged), (1 fewer)]}
 ---
 eds: "shop/shop.Cart"
 clients: [proxyless]
-digest: "j4e9dnCxZxo"
+digest: "Edp6JOFJ5e4"
 resource:
   cluster_name: shop/shop.Cart
   endpoints:
@@ -68,27 +68,28 @@ resource:
           health_status: HEALTHY
           metadata: {filter_metadata: {fingerpost: {owner: shop/cart-v1}}}
       load_balancing_weight: 1000
-      locality: {region: east, zone: a}
-    - lb_endpoints:
-        - endpoint: {address: {socket_address: {address: 10.0.1.1, port_value: 50051}}}
-          health_status: HEALTHY
-          metadata: {filter_metadata: {fingerpost: {owner: shop/cart-v1}}}
-      load_balancing_weight: 100
-      locality: {sub_zone: 'weighted/10.0.1.1:50051'}
+      locality: {sub_zone: 'pod/10.0.1.2:50051'}
     - lb_endpoints:
         - endpoint: {address: {socket_address: {address: 10.0.1.3, port_value: 50051}}}
           health_status: HEALTHY
           metadata: {filter_metadata: {fingerpost: {owner: shop/cart-v1}}}
-      load_balancing_weight: 1
-      locality: {region: east}
+      load_balancing_weight: 1000
+      locality: {sub_zone: 'pod/10.0.1.3:50051'}
       priority: 1
     - lb_endpoints:
         - endpoint: {address: {socket_address: {address: 10.0.1.4, port_value: 50051}}}
           health_status: HEALTHY
           metadata: {filter_metadata: {fingerpost: {owner: shop/cart-v1}}}
-      load_balancing_weight: 1
-      locality: {}
+      load_balancing_weight: 1000
+      locality: {sub_zone: 'pod/10.0.1.4:50051'}
       priority: 2
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.0.1.1, port_value: 50051}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: shop/cart-v1}}}
+      load_balancing_weight: 1000
+      locality: {sub_zone: 'pod/10.0.1.1:50051'}
+      priority: 3
 ---
 lds: "shop.Cart"
 clients: [proxyless]

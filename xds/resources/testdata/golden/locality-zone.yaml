@@ -43,7 +43,7 @@ except:
 ---
 cds: "backend/shop/cart/80"
 clients: [proxyless]
-digest: "5oeMVXOr9EY"
+digest: "m-X-TUPSB_w"
 like: "backend/shop/cart/80 for proxyless in defaults"
 ---
 cds: "shop/shop.Cart"
@@ -58,7 +58,7 @@ like: "shop/shop.Cart for v4+redirect+permissive in defaults"
 ---
 cds: "shop/shop.Cart"
 clients: [proxyless]
-digest: "nHvGnkG9-6I"
+digest: "vUkd_wACC5k"
 like: "shop/shop.Cart for proxyless in defaults"
 ---
 eds: "at/cart.shop:80/"
@@ -117,19 +117,52 @@ except: {cluster_name: backend/shop/cart/80}
 ---
 eds: "backend/shop/cart/80"
 clients: [proxyless]
-digest: "zPn4401vY3c"
-like: "backend/shop/cart/80 for v4 in locality-zone"
-except:
+digest: "TL6FlRreWPo"
+resource:
+  cluster_name: backend/shop/cart/80
   endpoints:
-    - {lb_endpoints: [{load_balancing_weight: (removed)}, {load_balancing_weight: (removed)}]}
-    - (2 unchanged)
-    - (1 fewer)
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.0.1.1, port_value: 50051}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: shop/cart-v1}}}
+      load_balancing_weight: 1000
+      locality: {sub_zone: 'pod/10.0.1.1:50051'}
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.0.1.2, port_value: 50051}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: shop/cart-v1}}}
+      load_balancing_weight: 1000
+      locality: {sub_zone: 'pod/10.0.1.2:50051'}
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.0.1.3, port_value: 50051}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: shop/cart-v1}}}
+      load_balancing_weight: 1000
+      locality: {sub_zone: 'pod/10.0.1.3:50051'}
+      priority: 1
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.0.1.4, port_value: 50051}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: shop/cart-v1}}}
+      load_balancing_weight: 1000
+      locality: {sub_zone: 'pod/10.0.1.4:50051'}
+      priority: 2
+    - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}, health_status: HEALTHY}]
+      load_balancing_weight: 1000
+      locality: {sub_zone: fallback/cluster-ip}
+      priority: 3
 ---
 eds: "shop/shop.Cart"
-clients: [v4, v4+on-demand, v4+permissive, proxyless]
+clients: [v4, v4+on-demand, v4+permissive]
 digest: "EScEwiKHngE"
 like: "at/cart.shop:80/ for v4 in locality-zone"
 except: {cluster_name: shop/shop.Cart, endpoints: [(3 unchanged), (1 fewer)]}
+---
+eds: "shop/shop.Cart"
+clients: [proxyless]
+digest: "fFuZCTIo8C8"
+like: "backend/shop/cart/80 for proxyless in locality-zone"
+except: {cluster_name: shop/shop.Cart, endpoints: [(4 unchanged), (1 fewer)]}
 ---
 lds: "cart:80"
 clients: [proxyless]

@@ -29,13 +29,13 @@ except:
 ---
 cds: "backend/auth/users/80"
 clients: [proxyless]
-digest: "NF1yDqGi4NM"
+digest: "YiiKriyfcNM"
 like: "backend/shop/cart/80 for proxyless in defaults"
 except: {name: backend/auth/users/80}
 ---
 cds: "backend/auth/users/80/auth.Users"
 clients: [proxyless]
-digest: "1SMbWN9LIbw"
+digest: "JxWrRuNU0gA"
 like: "backend/shop/cart/80 for proxyless in defaults"
 except: {name: backend/auth/users/80/auth.Users}
 ---
@@ -50,7 +50,7 @@ except:
 ---
 cds: "shop/auth.Users"
 clients: [proxyless]
-digest: "Po7N4FQh6D8"
+digest: "UapeyXPV5bk"
 like: "backend/shop/cart/80 for proxyless in defaults"
 except: {name: shop/auth.Users}
 ---
@@ -103,7 +103,7 @@ resource:
 ---
 eds: "backend/auth/users/80"
 clients: [proxyless]
-digest: "hwBgB3bg2OY"
+digest: "je73nibmEaE"
 resource:
   cluster_name: backend/auth/users/80
   endpoints:
@@ -112,17 +112,22 @@ resource:
           health_status: HEALTHY
           metadata: {filter_metadata: {fingerpost: {owner: auth/users-v1}}}
       load_balancing_weight: 1000
-      locality: {}
+      locality: {sub_zone: 'pod/10.0.1.1:50051'}
     - lb_endpoints:
         - endpoint: {address: {socket_address: {address: 10.0.1.2, port_value: 50051}}}
           health_status: HEALTHY
           metadata: {filter_metadata: {fingerpost: {owner: auth/users-v1}}}
-      load_balancing_weight: 100
-      locality: {sub_zone: 'weighted/10.0.1.2:50051'}
+      load_balancing_weight: 1000
+      locality: {sub_zone: 'pod/10.0.1.2:50051'}
+      priority: 1
+    - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}, health_status: HEALTHY}]
+      load_balancing_weight: 1000
+      locality: {sub_zone: fallback/cluster-ip}
+      priority: 2
 ---
 eds: "backend/auth/users/80/auth.Users"
 clients: [proxyless]
-digest: "9_I479cxYzo"
+digest: "WVIHOd7Rdh4"
 like: "backend/auth/users/80 for proxyless in other-namespace"
 except: {cluster_name: backend/auth/users/80/auth.Users}
 ---
@@ -134,9 +139,9 @@ except: {cluster_name: shop/auth.Users, endpoints: [(1 unchanged), (1 fewer)], p
 ---
 eds: "shop/auth.Users"
 clients: [proxyless]
-digest: "MniizJW6owQ"
+digest: "Wpq6deXHyMs"
 like: "backend/auth/users/80 for proxyless in other-namespace"
-except: {cluster_name: shop/auth.Users}
+except: {cluster_name: shop/auth.Users, endpoints: [(2 unchanged), (1 fewer)]}
 ---
 lds: "auth.Users"
 clients: [proxyless]

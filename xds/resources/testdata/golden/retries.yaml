@@ -92,12 +92,12 @@ except:
 ---
 cds: "backend/shop/cart/80"
 clients: [proxyless]
-digest: "5oeMVXOr9EY"
+digest: "m-X-TUPSB_w"
 like: "backend/shop/cart/80 for proxyless in defaults"
 ---
 cds: "backend/shop/cart/80/shop.Cart"
 clients: [proxyless]
-digest: "BOwcUrIkWcI"
+digest: "8Ay2EmgY4sY"
 like: "backend/shop/cart/80/shop.Cart for proxyless in defaults"
 ---
 cds: "shop/shop.Cart"
@@ -120,7 +120,7 @@ except:
 ---
 cds: "shop/shop.Cart"
 clients: [proxyless]
-digest: "nHvGnkG9-6I"
+digest: "vUkd_wACC5k"
 like: "shop/shop.Cart for proxyless in defaults"
 ---
 cds: "shop/shop.Stock"
@@ -167,7 +167,7 @@ except:
 ---
 cds: "shop/shop.Stock"
 clients: [proxyless]
-digest: "xwgNPq6zQ34"
+digest: "NBqyXJJCQ9g"
 like: "backend/shop/cart/80 for proxyless in defaults"
 except: {name: shop/shop.Stock}
 ---
@@ -180,9 +180,21 @@ except:
 ---
 eds: "backend/shop/cart/80"
 clients: [proxyless]
-digest: "ux95ANm1lNw"
+digest: "D0wv9vekshg"
+like: "backend/shop/cart/80 for proxyless in defaults"
+except: {endpoints: [(2 unchanged), (1 fewer)]}
+---
+eds: "backend/shop/cart/80/shop.Cart"
+clients: [proxyless]
+digest: "kSp_2nB5bOg"
+like: "backend/shop/cart/80/shop.Cart for proxyless in defaults"
+except: {endpoints: [(2 unchanged), (1 fewer)]}
+---
+eds: "shop/shop.Cart"
+clients: [v4+on-demand, v4+permissive]
+digest: "lNk7oPD24pA"
 resource:
-  cluster_name: backend/shop/cart/80
+  cluster_name: shop/shop.Cart
   endpoints:
     - lb_endpoints:
         - endpoint: {address: {socket_address: {address: 10.0.1.1, port_value: 50051}}}
@@ -191,20 +203,14 @@ resource:
       load_balancing_weight: 1
       locality: {}
 ---
-eds: "backend/shop/cart/80/shop.Cart"
-clients: [proxyless]
-digest: "H1P02n2ksLQ"
-like: "backend/shop/cart/80 for proxyless in retries"
-except: {cluster_name: backend/shop/cart/80/shop.Cart}
----
 eds: "shop/shop.Cart"
-clients: [v4+on-demand, v4+permissive, proxyless]
-digest: "lNk7oPD24pA"
-like: "backend/shop/cart/80 for proxyless in retries"
-except: {cluster_name: shop/shop.Cart}
+clients: [proxyless]
+digest: "CMdgevtaEQI"
+like: "shop/shop.Cart for proxyless in defaults"
+except: {endpoints: [(1 unchanged), (1 fewer)]}
 ---
 eds: "shop/shop.Stock"
-clients: [v4+on-demand, v4+permissive, proxyless]
+clients: [v4+on-demand, v4+permissive]
 digest: "xUozpLKtVGw"
 resource:
   cluster_name: shop/shop.Stock
@@ -215,6 +221,19 @@ resource:
           metadata: {filter_metadata: {fingerpost: {owner: shop/stock-v1}}}
       load_balancing_weight: 1
       locality: {}
+---
+eds: "shop/shop.Stock"
+clients: [proxyless]
+digest: "FNQjyk9fxbE"
+resource:
+  cluster_name: shop/shop.Stock
+  endpoints:
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.0.2.1, port_value: 50051}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: shop/stock-v1}}}
+      load_balancing_weight: 1000
+      locality: {sub_zone: 'pod/10.0.2.1:50051'}
 ---
 lds: "cart:80"
 clients: [proxyless]

@@ -21,17 +21,17 @@ except:
 ---
 cds: "backend/shop/cart/80"
 clients: [proxyless]
-digest: "5oeMVXOr9EY"
+digest: "m-X-TUPSB_w"
 like: "backend/shop/cart/80 for proxyless in defaults"
 ---
 cds: "backend/shop/cart/80/shop.Cart"
 clients: [proxyless]
-digest: "BOwcUrIkWcI"
+digest: "8Ay2EmgY4sY"
 like: "backend/shop/cart/80/shop.Cart for proxyless in defaults"
 ---
 cds: "backend/shop/cart/80/shop.Wishlist"
 clients: [proxyless]
-digest: "2owPNPybl8k"
+digest: "OEfqJtuGai0"
 like: "backend/shop/cart/80 for proxyless in defaults"
 except: {name: backend/shop/cart/80/shop.Wishlist}
 ---
@@ -116,7 +116,7 @@ resource:
 ---
 eds: "backend/shop/cart/80"
 clients: [proxyless]
-digest: "Z0YTs-V2T_k"
+digest: "u_QoTehGpQY"
 resource:
   cluster_name: backend/shop/cart/80
   endpoints:
@@ -124,26 +124,37 @@ resource:
         - endpoint: {address: {socket_address: {address: 10.0.1.1, port_value: 50051}}}
           health_status: HEALTHY
           metadata: {filter_metadata: {fingerpost: {owner: shop/cart-v1}}}
-        - endpoint: {address: {socket_address: {address: 10.0.1.2, port_value: 50051}}}
-          health_status: DRAINING
-          metadata: {filter_metadata: {fingerpost: {owner: shop/cart-v1}}}
+      load_balancing_weight: 1000
+      locality: {sub_zone: 'pod/10.0.1.1:50051'}
+    - lb_endpoints:
         - endpoint: {address: {socket_address: {address: 10.0.1.3, port_value: 50051}}}
           health_status: HEALTHY
           metadata: {filter_metadata: {fingerpost: {owner: shop/cart-v2}}}
-      load_balancing_weight: 3
-      locality: {}
+      load_balancing_weight: 1000
+      locality: {sub_zone: 'pod/10.0.1.3:50051'}
+    - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}, health_status: HEALTHY}]
+      load_balancing_weight: 1000
+      locality: {sub_zone: fallback/cluster-ip}
+      priority: 1
 ---
 eds: "backend/shop/cart/80/shop.Cart"
 clients: [proxyless]
-digest: "1otf4brFd6g"
+digest: "-2DxPtMipdc"
 like: "backend/shop/cart/80 for proxyless in rollout"
 except: {cluster_name: backend/shop/cart/80/shop.Cart}
 ---
 eds: "backend/shop/cart/80/shop.Wishlist"
 clients: [proxyless]
-digest: "p9vmCUbfmRc"
-like: "at/cart.shop:80/shop.Wishlist for v4 in rollout"
-except: {cluster_name: backend/shop/cart/80/shop.Wishlist}
+digest: "eEm5FxicUA4"
+resource:
+  cluster_name: backend/shop/cart/80/shop.Wishlist
+  endpoints:
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.0.1.3, port_value: 50051}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: shop/cart-v2}}}
+      load_balancing_weight: 1000
+      locality: {sub_zone: 'pod/10.0.1.3:50051'}
 ---
 eds: "shop/shop.Cart"
 clients: [v4]

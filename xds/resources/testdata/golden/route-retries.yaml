@@ -86,7 +86,7 @@ except:
 ---
 cds: "backend/shop/cart/80"
 clients: [proxyless]
-digest: "5oeMVXOr9EY"
+digest: "m-X-TUPSB_w"
 like: "backend/shop/cart/80 for proxyless in defaults"
 ---
 eds: "backend/shop/cart/80"
@@ -109,9 +109,9 @@ resource:
 ---
 eds: "backend/shop/cart/80"
 clients: [proxyless]
-digest: "ux95ANm1lNw"
-like: "backend/shop/cart/80 for v4+on-demand in route-retries"
-except: {endpoints: [(1 unchanged), (1 fewer)], policy: (removed)}
+digest: "D0wv9vekshg"
+like: "backend/shop/cart/80 for proxyless in defaults"
+except: {endpoints: [(2 unchanged), (1 fewer)]}
 ---
 lds: "cart:80"
 clients: [proxyless]

@@ -30,12 +30,12 @@ except:
 ---
 cds: "backend/shop/cart/80"
 clients: [proxyless]
-digest: "5oeMVXOr9EY"
+digest: "m-X-TUPSB_w"
 like: "backend/shop/cart/80 for proxyless in defaults"
 ---
 cds: "backend/shop/cart/80/shop.Cart"
 clients: [proxyless]
-digest: "BOwcUrIkWcI"
+digest: "8Ay2EmgY4sY"
 like: "backend/shop/cart/80/shop.Cart for proxyless in defaults"
 ---
 cds: "shop/shop.Cart"
@@ -86,13 +86,13 @@ resource:
 ---
 eds: "backend/shop/cart/80"
 clients: [proxyless]
-digest: "Mp_3WD4UNIc"
+digest: "niueDpv2nkw"
 like: "backend/shop/cart/80 for proxyless in defaults"
-except: {endpoints: [{lb_endpoints: [(1 unchanged), {metadata: (removed)}]}]}
+except: {endpoints: [(1 unchanged), {lb_endpoints: [{metadata: (removed)}]}, (1 unchanged)]}
 ---
 eds: "backend/shop/cart/80/shop.Cart"
 clients: [proxyless]
-digest: "L3TikymsJkc"
+digest: "CgHaN0zIc-w"
 like: "backend/shop/cart/80 for proxyless in undiscovered"
 except: {cluster_name: backend/shop/cart/80/shop.Cart}
 ---

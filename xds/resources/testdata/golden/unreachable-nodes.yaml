@@ -12,7 +12,7 @@ like: "shop/shop.Cart for v4+on-demand in defaults"
 ---
 cds: "shop/shop.Cart"
 clients: [proxyless]
-digest: "nHvGnkG9-6I"
+digest: "vUkd_wACC5k"
 like: "shop/shop.Cart for proxyless in defaults"
 ---
 eds: "at/cart:80/shop.Cart"
@@ -51,10 +51,43 @@ resource:
   policy: {overprovisioning_factor: 10000}
 ---
 eds: "shop/shop.Cart"
-clients: [v4+on-demand, proxyless]
+clients: [v4+on-demand]
 digest: "RmTiknsJdCo"
 like: "at/cart:80/shop.Cart for v4+on-demand in unreachable-nodes"
 except: {cluster_name: shop/shop.Cart, endpoints: [(2 unchanged), (1 fewer)]}
+---
+eds: "shop/shop.Cart"
+clients: [proxyless]
+digest: "VlYeB85g3QQ"
+resource:
+  cluster_name: shop/shop.Cart
+  endpoints:
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.0.1.1, port_value: 50051}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: shop/cart-v1}}}
+      load_balancing_weight: 1000
+      locality: {sub_zone: 'pod/10.0.1.1:50051'}
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.0.1.3, port_value: 50051}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: shop/cart-v1}}}
+      load_balancing_weight: 1000
+      locality: {sub_zone: 'pod/10.0.1.3:50051'}
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.0.1.2, port_value: 50051}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: shop/cart-v1}}}
+      load_balancing_weight: 1000
+      locality: {sub_zone: 'pod/10.0.1.2:50051'}
+      priority: 1
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.0.1.4, port_value: 50051}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: shop/cart-v1}}}
+      load_balancing_weight: 1000
+      locality: {sub_zone: 'pod/10.0.1.4:50051'}
+      priority: 1
 ---
 lds: "shop.Cart"
 clients: [proxyless]

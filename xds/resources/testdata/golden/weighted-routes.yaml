@@ -51,7 +51,7 @@ except:
 ---
 cds: "backend/shop/canary/80"
 clients: [proxyless]
-digest: "rfVpZPGYlog"
+digest: "hy-ZSfNHHS8"
 like: "backend/shop/cart/80 for proxyless in defaults"
 except: {name: backend/shop/canary/80}
 ---
@@ -75,7 +75,7 @@ except:
 ---
 cds: "backend/shop/canary/80/shop.Cart"
 clients: [proxyless]
-digest: "iDPDvkN4z-w"
+digest: "lfaloXAt5VQ"
 like: "backend/shop/cart/80 for proxyless in defaults"
 except: {name: backend/shop/canary/80/shop.Cart}
 ---
@@ -99,18 +99,18 @@ except:
 ---
 cds: "backend/shop/cart/80/shop.Cart"
 clients: [proxyless]
-digest: "BOwcUrIkWcI"
+digest: "8Ay2EmgY4sY"
 like: "backend/shop/cart/80/shop.Cart for proxyless in defaults"
 ---
 cds: "backend/shop/missing/80/shop.Cart"
 clients: [proxyless]
-digest: "JL7YZiniVfY"
+digest: "WlvGkO7ZvlY"
 like: "backend/shop/cart/80 for proxyless in defaults"
 except: {name: backend/shop/missing/80/shop.Cart}
 ---
 cds: "nobody:no GRPCRoute of shop/cart/80 takes the call"
 clients: [proxyless]
-digest: "01bEz8SITYU"
+digest: "PBvRy2zNoLg"
 like: "backend/shop/cart/80 for proxyless in defaults"
 except: {name: 'nobody:no GRPCRoute of shop/cart/80 takes the call'}
 ---
@@ -161,9 +161,11 @@ except: {cluster_name: backend/shop/canary/80}
 ---
 eds: "backend/shop/canary/80"
 clients: [proxyless]
-digest: "L1GnnFzd_xE"
+digest: "tGGjzp-d5Cs"
 like: "backend/shop/canary/80 for v1 in weighted-routes"
-except: {endpoints: [(1 unchanged), (1 fewer)], policy: (removed)}
+except:
+  endpoints: [{load_balancing_weight: 1000, locality: {sub_zone: 'pod/10.0.2.1:50051'}}, {load_balancing_weight: 1000}]
+  policy: (removed)
 ---
 eds: "backend/shop/canary/80/shop.Cart"
 clients: [v1, v2, v3+redirect, v4+redirect, v4+redirect+permissive]
@@ -173,7 +175,7 @@ except: {cluster_name: backend/shop/canary/80/shop.Cart}
 ---
 eds: "backend/shop/canary/80/shop.Cart"
 clients: [proxyless]
-digest: "fdJKbp44VQg"
+digest: "xx7V1fNREUI"
 like: "backend/shop/canary/80 for proxyless in weighted-routes"
 except: {cluster_name: backend/shop/canary/80/shop.Cart}
 ---
@@ -185,7 +187,7 @@ except: {cluster_name: backend/shop/cart/80/shop.Cart}
 ---
 eds: "backend/shop/cart/80/shop.Cart"
 clients: [proxyless]
-digest: "F-8PmYgnDCI"
+digest: "gZS8zWNHMlo"
 like: "backend/shop/cart/80/shop.Cart for proxyless in defaults"
 ---
 eds: "backend/shop/missing/80/shop.Cart"
@@ -201,8 +203,15 @@ resource: {cluster_name: 'nobody:no GRPCRoute of shop/cart/80 takes the call'}
 eds: "shop/shop.Cart"
 clients: [v1, v2]
 digest: "CR2z5OM_Iis"
-like: "backend/shop/canary/80 for proxyless in weighted-routes"
-except: {cluster_name: shop/shop.Cart}
+resource:
+  cluster_name: shop/shop.Cart
+  endpoints:
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.0.2.1, port_value: 50051}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: shop/canary-v1}}}
+      load_balancing_weight: 1
+      locality: {}
 ---
 lds: "cart:80"
 clients: [proxyless]
