@@ -52,6 +52,7 @@ func (a *Agent) newCalls() *calls.Receiver {
 	}
 	o.OpenTunnels, o.Unrecorded = a.features.Tunnels.Report, a.unrecordedClients
 	o.OpenStreams, o.Unserved = a.balancer.SetStreams, a.publisher.KeepClusters
+	o.ObserveLoads, o.LoadReports = a.balancer.ObserveLoads, a.balancer.LoadReports()
 	o.ConnectionFailed = a.server.ReportConnectionFailure
 	if a.redirection != nil {
 		o.Destination = a.redirection.Destination
@@ -79,6 +80,8 @@ func (a *Agent) silentClients() []callstats.Silent {
 	var silent []callstats.Silent
 	for _, c := range a.server.Clients() {
 		if client, ok := whyUnrecorded(c.Node, nil); ok {
+			kind, _ := resources.ParseClient(c.Node)
+			client.Proxyless = kind.Proxyless
 			silent = append(silent, client)
 		}
 	}

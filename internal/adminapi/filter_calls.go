@@ -43,7 +43,12 @@ func restrictReports(reports []callstats.Report, namespace string) []callstats.R
 				rows = append(rows, r)
 			}
 		}
-		reports[i].Connections = nil
+		reports[i].Connections, reports[i].Proxyless = nil, nil
+		for _, r := range report.Proxyless {
+			if restrictRow(&r.Caller, &r.Callee, &r.Service, namespace) {
+				reports[i].Proxyless = append(reports[i].Proxyless, r)
+			}
+		}
 		for _, r := range report.Connections {
 			if restrictRow(&r.Caller, &r.Callee, &r.Service, namespace) {
 				reports[i].Connections = append(reports[i].Connections, r)
@@ -94,6 +99,7 @@ func restrictPools(pools []callstats.Pool, namespace string) []callstats.Pool {
 			hidden.Calls += p.Calls
 			hidden.Failures += p.Failures
 			hidden.Rejected += p.Rejected
+			hidden.Proxyless.Add(p.Proxyless)
 			hidden.Latency.Add(p.Latency)
 		}
 		if !isCaller && !isDialed && len(own) == 0 {

@@ -2,7 +2,7 @@ package callstats
 
 import "time"
 
-// Pool is a set of pods across which the sidecars of one namespace on one node balance their calls. Its figures are
+// Pool is a set of pods across which the clients of one namespace on one node balance their calls. Its figures are
 // estimates from sampled calls.
 type Pool struct {
 	Node      string `json:"node"`      // the callers' node
@@ -45,6 +45,8 @@ type PoolPod struct {
 	Failures float64 `json:"failures"`
 	// Rejected is the number of calls with a status that is normally the caller's fault, such as NOT_FOUND.
 	Rejected float64 `json:"rejected,omitempty"`
+	// Proxyless has the calls of proxyless clients, which the other figures omit.
+	Proxyless ProxylessCalls `json:"proxyless,omitzero"`
 	// Latency has the durations of the sampled calls, without streams.
 	Latency Latency `json:"latency"`
 	// Weight is zero for a hidden pod, and from agents of v0.3.0, which report only Demotion.
@@ -79,4 +81,7 @@ type Evidence struct {
 	Slow   int `json:"slow"`
 	// MedianSeconds is the median duration, or 0 if unknown.
 	MedianSeconds float64 `json:"medianSeconds"`
+	// Proxyless is set for evidence from load reports. Failed then counts the calls that were not OK or hang, and
+	// MedianSeconds is a rough estimate of the mean.
+	Proxyless bool `json:"proxyless,omitempty"`
 }

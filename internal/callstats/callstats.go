@@ -90,6 +90,8 @@ type Report struct {
 	Rows          []Row `json:"rows"`
 	// Connections counts what sidecars tunnel or pass through. Agents of v0.2.0 and earlier omit it.
 	Connections []ConnectionRow `json:"connections,omitempty"`
+	// Proxyless has the calls of proxyless gRPC clients. Agents of v0.4.0 and earlier omit it.
+	Proxyless []ProxylessRow `json:"proxyless,omitempty"`
 	// Silent lists the connected clients that do not report call metrics.
 	Silent []Silent `json:"silent"`
 	// Undercounted lists the sidecars that may have lost entries of [CounterLogName] in the last hour.
@@ -108,6 +110,8 @@ type Gap struct {
 type Silent struct {
 	Client string `json:"client"` // NAMESPACE/NAME of its pod
 	Reason string `json:"reason"` // one line with the cause and the fix
+	// Proxyless is set for a connected client whose call counts are in [Report.Proxyless].
+	Proxyless bool `json:"proxyless,omitempty"`
 }
 
 // Row has the calls of one method from one workload to one revision of another.

@@ -24,8 +24,9 @@ type PodSum struct {
 	Address string
 	// Destination is [Pool.Destination]. Service and GRPCService are as in [Pool].
 	Destination, Service, GRPCService string
-	// PerSecond is the rate of all calls, including the failed and the rejected calls.
+	// PerSecond is the rate of the sidecars' calls, including the failed and the rejected calls.
 	PerSecond, FailedPerSecond, RejectedPerSecond float64
+	Proxyless                                     ProxylessRate
 	// Share is the pod's fraction of the destination's calls.
 	Share   float64
 	Latency Latency
@@ -69,12 +70,12 @@ func SumPods(pools []Pool) []PodSum {
 	}
 	totals := map[string]float64{}
 	for _, s := range byKey {
-		totals[s.group()] += s.PerSecond
+		totals[s.group()] += s.PerSecond + s.Proxyless.PerSecond
 	}
 	var sums []PodSum
 	for _, s := range byKey {
-		if s.PerSecond > 0 {
-			s.Share = s.PerSecond / totals[s.group()]
+		if all := s.PerSecond + s.Proxyless.PerSecond; all > 0 {
+			s.Share = all / totals[s.group()]
 		}
 		slices.Sort(s.Nodes)
 		s.Nodes = slices.Compact(s.Nodes)
@@ -93,6 +94,7 @@ func (s *PodSum) add(pool *Pool, p *PoolPod) {
 	if pool.Seconds > 0 {
 		s.PerSecond += max(p.Calls, p.Failures+p.Rejected) / pool.Seconds // an estimate can be below the exact counts
 		s.RejectedPerSecond += p.Rejected / pool.Seconds
+		s.Proxyless.Add(p.Proxyless.Over(pool.Seconds))
 		s.FailedPerSecond += p.Failures / pool.Seconds
 	}
 	s.Latency.Add(p.Latency)

@@ -120,11 +120,17 @@ func compareFailures(pod, peers Evidence, verb string) string {
 	if pod.Failed == 0 {
 		return ""
 	}
+	if pod.Proxyless {
+		verb = "were not OK"
+	}
 	return fmt.Sprintf("%d of %s %s, against %d of %d on the other pods",
 		pod.Failed, format.Plural(pod.Calls, "recent call"), verb, peers.Failed, peers.Calls)
 }
 
 func compareMedians(pod, peers Evidence) string {
+	if pod.Proxyless && pod.MedianSeconds > peers.MedianSeconds {
+		return "calls stay in progress for about " + FormatSeconds(pod.MedianSeconds) + ", longer than on the other pods"
+	}
 	// The median explains nothing if only some calls are slow, as with CPU throttling or a fault that has just begun.
 	if peers.MedianSeconds <= 0 || pod.MedianSeconds <= peers.MedianSeconds || pod.Slow > 0 && 2*pod.Slow <= pod.Calls {
 		return ""

@@ -1,4 +1,4 @@
-// Package balance sets the weights of pods from the calls that this node's sidecars report.
+// Package balance sets the weights of pods from the calls that this node's sidecars and proxyless clients report.
 //
 //	sidecar ──failed, slow and sampled calls──▶ method ──▶ evidence, speed ──▶ weight ──▶ steering ──▶ compiler
 //	        ◀──percentage, slow threshold── sampling            ▼                  ▲
@@ -7,6 +7,7 @@
 // Each call is compared with the other pods' calls to its method. Unusual calls add up to evidence, which lowers the
 // pod's weight and expires with time. A [trial] finds out whether a slow pod only lacks calls, and the [scheduler] chooses how
 // sidecars use their active requests. If all pods are slow, weights cannot help, and package shedding limits the calls.
+// Proxyless clients report only counts, from which [progress] derives samples.
 // docs/internals/balancer.md lists each mechanism with the scenario that needs it.
 //
 // Reports are not trusted. A sidecar's calls count only for the pools of its own namespace, and every namespace has a
@@ -17,6 +18,7 @@ import (
 	"context"
 	"log/slog"
 	"maps"
+	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -77,15 +79,17 @@ type Balancer struct {
 
 	// Owned by the goroutine of Run.
 	sidecars     map[string]*sidecar // by pod
+	proxyless    map[string]*client  // by pod
 	pools        map[resources.PoolID]*pool
 	members      map[string]int                 // number of members, by the namespace of their pool
 	total        int                            // sum of members
 	peerFindings map[resources.PoolID][]Finding // of other nodes
 	budget       *sampling.Budget
 
-	// mu guards inbox and newPeerFindings.
+	// mu guards inbox, loads and newPeerFindings.
 	mu              sync.Mutex
 	inbox           map[string]*queue // by pod; a key without calls means that the sidecar is connected
+	loads           map[string][]Load // by pod
 	newPeerFindings map[resources.PoolID][]Finding
 }
 
@@ -95,6 +99,7 @@ func New(o Options) *Balancer {
 		o: o, wake: make(chan struct{}, 1), queries: make(chan chan []callstats.Pool), inbox: map[string]*queue{},
 		sidecars: map[string]*sidecar{}, pools: map[resources.PoolID]*pool{}, members: map[string]int{},
 		peerFindings: map[resources.PoolID][]Finding{}, newPeerFindings: map[resources.PoolID][]Finding{},
+		proxyless: map[string]*client{}, loads: map[string][]Load{},
 		budget: sampling.NewBudget(o.SetSampling),
 		demotions: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "fingerpost_demotions_total",
@@ -178,8 +183,8 @@ func (b *Balancer) Pools(ctx context.Context) []callstats.Pool {
 // be called again.
 func (b *Balancer) evaluate(now time.Time) time.Duration {
 	b.mu.Lock()
-	inbox, peerFindings := b.inbox, b.newPeerFindings
-	b.inbox, b.newPeerFindings = map[string]*queue{}, map[resources.PoolID][]Finding{}
+	inbox, loads, peerFindings := b.inbox, b.loads, b.newPeerFindings
+	b.inbox, b.loads, b.newPeerFindings = map[string]*queue{}, map[string][]Load{}, map[resources.PoolID][]Finding{}
 	b.mu.Unlock()
 	for id, findings := range peerFindings {
 		if b.peerFindings[id] = findings; len(findings) == 0 {
@@ -195,6 +200,13 @@ func (b *Balancer) evaluate(now time.Time) time.Duration {
 		}
 		b.receive(b.sidecars[pod], inbox[pod], now)
 	}
+	for _, pod := range slices.Sorted(maps.Keys(loads)) {
+		if b.proxyless[pod] == nil {
+			b.proxyless[pod] = newClient(pod)
+		}
+		b.receiveLoads(b.proxyless[pod], loads[pod], now)
+	}
+	maps.DeleteFunc(b.proxyless, func(_ string, c *client) bool { return now.Sub(c.seenAt) > forgetSidecarAfter })
 	next := min(b.budget.Divide(now), idleInterval)
 	for _, p := range b.pools {
 		if now.Sub(p.calledAt) > forgetPoolAfter {
@@ -244,23 +256,18 @@ func (b *Balancer) receive(from *sidecar, q *queue, now time.Time) {
 		if b.o.Count != nil {
 			b.o.Count(from.pod, call, s.Calls)
 		}
-		if id, ok := from.poolOf(call.Cluster, now, &lookups, b.o.PoolOf); ok {
-			if p := b.pool(id, now); p != nil {
-				b.add(p, from, call, &s, now)
-			}
+		if p := b.poolOf(from.client, call.Cluster, &lookups, now); p != nil {
+			b.add(p, from, call, &s, now)
 		}
 	}
 }
 
 // add adds a call to its pool.
 func (b *Balancer) add(p *pool, from *sidecar, call *Call, s *sample, now time.Time) {
-	if p.needsMembers(call.Addr, now) {
-		b.refresh(p, now)
-	}
-	m := p.byAddr[call.Addr]
+	m := b.member(p, call.Addr, now)
 	isDescribed := m != nil && b.o.IsStreaming(m.Pod.Owner, call.Method)
 	isStream := isDescribed || call.LooksLikeStream
-	if p.calledAt = now; !isStream {
+	if !isStream {
 		b.addToOverload(p, from, call, s, now)
 	}
 	if m == nil || len(p.members) < 2 {
@@ -271,21 +278,38 @@ func (b *Balancer) add(p *pool, from *sidecar, call *Call, s *sample, now time.T
 	if isStream {
 		s.setStream(call.FirstResponse, isDescribed)
 	}
-	h := p.methods[call.Method]
+	p.add(from, m, b.method(p, call.Method), s, now)
+}
+
+// member records a call to a pool, and returns the member at the address or nil.
+func (b *Balancer) member(p *pool, addr netip.Addr, now time.Time) *member {
+	if p.calledAt = now; p.needsMembers(addr, now) {
+		b.refresh(p, now)
+	}
+	return p.byAddr[addr]
+}
+
+// method is [pool.method] within the namespace's limit.
+func (b *Balancer) method(p *pool, name string) *method {
+	h := p.methods[name]
 	if h == nil {
 		before := p.size()
-		h = p.method(call.Method, b.hasRoom(p.id.Namespace))
+		h = p.method(name, b.hasRoom(p.id.Namespace))
 		b.account(p.id.Namespace, p.size()-before)
 	}
-	p.add(from, m, h, s, now)
+	return h
 }
 
 func (b *Balancer) hasRoom(namespace string) bool {
 	return quota.MayGrow(b.members[namespace], b.total, maxMembers)
 }
 
-// pool returns a pool, creating it if necessary. It returns nil if the namespace has no room.
-func (b *Balancer) pool(id resources.PoolID, now time.Time) *pool {
+// poolOf returns a cluster's pool, creating it if necessary. It returns nil if there is none or the namespace has no room.
+func (b *Balancer) poolOf(from *client, cluster string, lookups *int, now time.Time) *pool {
+	id, ok := from.poolOf(cluster, now, lookups, b.o.PoolOf)
+	if !ok {
+		return nil
+	}
 	p := b.pools[id]
 	if p == nil && b.hasRoom(id.Namespace) {
 		p = newPool(id, now)

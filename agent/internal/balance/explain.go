@@ -15,12 +15,13 @@ const maxExamples, maxExamplePeers = 16, 16
 
 // example is a call as users see it. Weights do not depend on examples.
 type example struct {
-	end      int64 // Unix nanoseconds
-	duration time.Duration
-	method   *method
-	calls    float32
-	outcome  Outcome
-	isSlow   bool
+	end        int64 // Unix nanoseconds
+	duration   time.Duration
+	method     *method
+	calls      float32
+	outcome    Outcome
+	isSlow     bool
+	isEstimate bool
 }
 
 // examples are a member's latest calls, oldest first.
@@ -31,7 +32,7 @@ func (es *examples) add(s *sample, h *method, c comparison) {
 		*es = slices.Delete(*es, 0, 1)
 	}
 	isSlow := c.relative > 0 && c.chance[slow] < slowChance && s.outcome != TimedOut
-	*es = append(*es, example{s.end.UnixNano(), s.duration, h, float32(s.Calls), s.outcome, isSlow})
+	*es = append(*es, example{s.end.UnixNano(), s.duration, h, float32(s.Calls), s.outcome, isSlow, s.isEstimate})
 }
 
 // summarize sorts the calls by duration, and counts them.
@@ -48,12 +49,18 @@ func (es examples) summarize(s symptom) callstats.Evidence {
 			timed, median = timed-2*float64(e.calls), e.duration.Seconds()
 		}
 	}
+	if len(es) > 0 && es[len(es)/2].isEstimate {
+		return callstats.Evidence{MedianSeconds: median, Proxyless: true}
+	}
 	round := func(x float64) int { return int(math.Round(x)) }
 	return callstats.Evidence{Calls: round(calls), Failed: round(failed), Slow: round(slow), MedianSeconds: median}
 }
 
 // evidenceFor summarizes a member's calls since a time, and the calls of healthy peers to the same methods.
 func (p *pool) evidenceFor(m *member, s symptom, since time.Time) (pod, peers callstats.Evidence) {
+	if s == notOK {
+		return p.reportedEvidence(m)
+	}
 	own := slices.DeleteFunc(slices.Clone(m.examples), func(e example) bool { return time.Unix(0, e.end).Before(since) })
 	if i := slices.IndexFunc(own, func(e example) bool { return e.isSlow }); i > 0 && s == slow && !since.IsZero() {
 		own = own[i:] // an episode can begin by chance before the fault
@@ -70,6 +77,20 @@ func (p *pool) evidenceFor(m *member, s symptom, since time.Time) (pod, peers ca
 		}
 	}
 	return own.summarize(s), others.summarize(s)
+}
+
+// reportedEvidence summarizes the episode of a member's symptom notOK, and the last minute of its healthy peers.
+func (p *pool) reportedEvidence(m *member) (pod, peers callstats.Evidence) {
+	var others callstats.ProxylessCalls
+	for _, peer := range p.members {
+		if peer != m && peer.trust >= 0.8 {
+			others.Add(peer.totals[0].proxyless)
+			others.Add(peer.totals[1].proxyless)
+		}
+	}
+	own := m.evidence[notOK].bad
+	return callstats.Evidence{Calls: int(math.Round(own.Weight)), Failed: int(math.Round(own.Sum)), Proxyless: true},
+		callstats.Evidence{Calls: int(others.Calls), Failed: int(others.NotOK), Proxyless: true}
 }
 
 // explain returns the weight that clients have for a member, with its main reason, and the member's demotion if any.

@@ -26,7 +26,7 @@ type Finding struct {
 // findings returns what this node's own calls have shown.
 func (p *pool) findings(now time.Time) (findings []Finding) {
 	for _, m := range p.members {
-		for _, s := range [...]symptom{failing, rejecting, slow} {
+		for _, s := range [...]symptom{failing, rejecting, notOK, slow} {
 			e := &m.evidence[s]
 			age := now.Sub(e.lastBad)
 			// Any pod of a busy pool has a few slow calls. If all nodes then avoid it, no call can refute them.

@@ -35,7 +35,10 @@ func runThreeTimes(s scenario, criteria []criterion) (runs []outcome) {
 	allMet := true
 	for ; s.repeat < 2 || s.repeat == 2 && !allMet; s.repeat++ {
 		t := runContest(s)
-		runs = append(runs, outcome{s, t.result, t.baselines, t.sim.lowestFinalShare(), t.sim.brokenPromise(t.roundRobin)})
+		runs = append(runs, outcome{s, t.result, t.baselines, t.sim.lowestFinalShare(), t.sim.brokenPromise(t.roundRobin), result{}})
+		if s.proxyless > 0 {
+			runs[s.repeat].withoutReports = runWithoutReports(s)
+		}
 		for _, c := range criteria {
 			allMet = allMet && c.isMet(runs[s.repeat])
 		}

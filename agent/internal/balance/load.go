@@ -7,27 +7,30 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/sampling"
 )
 
-// load measures the calls of this node's sidecars to a pool, over the last few seconds.
+// load measures the calls of this node's sidecars, or of its proxyless clients, to a pool, over the last few seconds.
 type load struct {
 	calls, seconds float64
 	callers        []caller
 }
 
-// caller is a sidecar, with the total duration of its successful unary calls.
+// caller is a client, with the total duration of its successful unary calls.
 type caller struct {
-	*sidecar
+	*client
 	busy float64
 }
 
 func (l *load) add(from *sidecar, s *sample) {
-	if l.calls += s.Calls; s.outcome != Succeeded {
-		return
+	if l.calls += s.Calls; s.outcome == Succeeded {
+		l.addBusy(from.client, s.Calls*s.duration.Seconds())
 	}
-	i := slices.IndexFunc(l.callers, func(c caller) bool { return c.sidecar == from })
+}
+
+func (l *load) addBusy(from *client, seconds float64) {
+	i := slices.IndexFunc(l.callers, func(c caller) bool { return c.client == from })
 	if i < 0 {
-		i, l.callers = len(l.callers), append(l.callers, caller{sidecar: from})
+		i, l.callers = len(l.callers), append(l.callers, caller{client: from})
 	}
-	l.callers[i].busy += s.Calls * s.duration.Seconds()
+	l.callers[i].busy += seconds
 }
 
 // advance adds time to the measurement, and fades it.

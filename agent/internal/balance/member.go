@@ -28,6 +28,7 @@ type member struct {
 	recent         recent
 	speed          speed
 	picks          picks
+	proxyless      proxylessMember
 	totals         [2]totals
 	examples       examples
 	last, lastSlow span // see [overtaking] and [pauses]
@@ -69,7 +70,6 @@ func (m *member) name() string {
 // add learns from a call to a method. unreported is the number of the member's calls that sidecars usually still hold
 // back. It reports whether the member's weight or findings may have to change immediately.
 func (m *member) add(s *sample, h *method, c comparison, unreported float64, alarms *falseAlarms) (isUrgent bool) {
-	m.examples.add(s, h, c)
 	if c.relative > 0 {
 		m.recent.relative.Add(c.relative, s.Calls)
 		m.speed.add(math.Log(c.relative), s)
@@ -109,8 +109,12 @@ func (m *member) add(s *sample, h *method, c comparison, unreported float64, ala
 
 // suspicion returns the highest penalty that the certainty of any symptom justifies.
 func (m *member) suspicion() float64 {
-	return max(m.evidence[slow].penalty(), m.evidence[failing].penalty(), m.evidence[rejecting].penalty())
+	return max(m.evidence[slow].penalty(), m.evidence[failing].penalty(), m.evidence[rejecting].penalty(),
+		m.evidence[notOK].penalty())
 }
+
+// errorShare estimates the share of the member's calls that were not OK.
+func (m *member) errorShare() float64 { return max(m.picks.errorShare(), m.proxyless.errorShare()) }
 
 // recent describes the calls of about the last second.
 type recent struct {
@@ -126,4 +130,15 @@ func (r *recent) add(other *recent, factor float64) {
 	r.relative = r.relative.Plus(other.relative, factor)
 }
 
-func (r *recent) fade(factor float64) { r.add(r, factor-1) }
+// fade has a separate factor for the outcomes in load reports, which are far more frequent than their latencies.
+func (r *recent) fade(factor, outcomes float64) {
+	kept := r.bad[notOK]
+	kept.Fade(outcomes)
+	r.add(r, factor-1)
+	r.bad[notOK] = kept
+}
+
+// completed returns the number of calls that got a response.
+func (r *recent) completed() float64 {
+	return r.relative.Weight + r.bad[notOK].Weight - r.bad[notOK].Sum
+}

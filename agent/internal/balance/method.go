@@ -30,6 +30,8 @@ type method struct {
 	usedAt  time.Time
 	// unit is the geometric mean of the durations, in seconds. It makes the durations of different methods comparable.
 	unit, timed float64
+	// inProgress is what load reports usually give for a pod that completes calls.
+	inProgress float64
 	// isComplete says for each symptom whether sidecars report all calls that have it, judging by the last one.
 	isComplete [symptoms]bool
 }

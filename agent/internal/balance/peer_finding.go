@@ -35,6 +35,9 @@ type peerFinding struct {
 
 // observe lets this node's own calls override the peer finding.
 func (w *peerFinding) observe(about symptom, s *sample, o observation) {
+	if about == notOK {
+		about = failing
+	}
 	switch {
 	case w.nodes == 0 || about != w.symptom:
 	case o.isBad:
@@ -72,7 +75,7 @@ func (p *pool) setPeerFindings(findings []Finding, now time.Time) {
 // contradictsPeerFinding reports whether this node's own calls outweigh the nodes that report the member.
 func (m *member) contradictsPeerFinding(now time.Time) bool {
 	return m.peerFinding.nodes < convincingNodes && now.Sub(m.succeededAt).Seconds() < contradictionSeconds &&
-		m.evidence[m.peerFinding.symptom].score < threshold/2
+		max(m.evidence[m.peerFinding.symptom].score, m.evidence[notOK].score) < threshold/2
 }
 
 // limitPeerFindings heeds the peer findings for at most a third of the members, those that most nodes report.

@@ -21,7 +21,7 @@ const (
 	maxMethods, methodSize = 64, 6
 )
 
-// pool holds the calls of one namespace's sidecars to one destination.
+// pool holds the calls of one namespace's clients to one destination.
 type pool struct {
 	id       resources.PoolID
 	members  []*member // by priority
@@ -33,6 +33,7 @@ type pool struct {
 
 	methods     map[string]*method
 	load        load
+	proxyless   proxylessPool
 	zone        zonePreference
 	periods     [2]time.Time // the starts of member.totals
 	calledAt    time.Time
@@ -122,7 +123,7 @@ func (p *pool) setMembers(priorities [][]resources.PoolMember, now time.Time) {
 		if len(p.departed) < maxDeparted {
 			p.departed[m.ID] = m.totals
 		}
-		p.mustPublish = p.mustPublish || m.published < 1
+		p.mustPublish = p.mustPublish || m.published < 1 || m.proxyless.applied > 0
 		*m = member{trust: m.trust} // records still refer to it
 	}
 }
@@ -155,6 +156,7 @@ func (p *pool) add(from *sidecar, m *member, h *method, s *sample, now time.Time
 	m.totals[1].add(s)
 	p.newSamples += s.Samples()
 	m.picks.add(s)
+	m.examples.add(s, h, c)
 	p.load.add(from, s)
 	p.pauses.add(m, s, c)
 	p.overtaking.add(m, s)

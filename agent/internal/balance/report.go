@@ -18,9 +18,12 @@ const halfMinute = 30 * time.Second
 type totals struct {
 	calls, failures, rejected float64
 	latency                   callstats.Latency
+	proxyless                 callstats.ProxylessCalls
 	// credit thins out the slow calls in latency, which are reported more often than the others.
 	credit float64
 }
+
+func (t *totals) all() float64 { return t.calls + t.proxyless.Calls }
 
 func (t *totals) add(s *sample) {
 	t.calls += s.Calls
@@ -56,7 +59,7 @@ func (p *pool) rotate(now time.Time) {
 		}
 	}
 	for id, t := range p.departed {
-		if p.departed[id] = [2]totals{t[1]}; idle || t[1].calls == 0 {
+		if p.departed[id] = [2]totals{t[1]}; idle || t[1].all() == 0 {
 			delete(p.departed, id)
 		}
 	}
@@ -71,7 +74,7 @@ func (p *pool) seconds(now time.Time) float64 { return max(now.Sub(p.periods[0])
 // calls returns the number of calls in the members' totals.
 func (p *pool) calls() (n float64) {
 	for _, m := range p.byAddr {
-		n += m.totals[0].calls + m.totals[1].calls
+		n += m.totals[0].all() + m.totals[1].all()
 	}
 	return n
 }
@@ -119,6 +122,7 @@ func (m *member) report() callstats.PoolPod {
 	for _, t := range m.totals {
 		r.Calls += t.calls
 		r.Failures += t.failures
+		r.Proxyless.Add(t.proxyless)
 		r.Rejected += t.rejected
 		r.Latency.Add(t.latency)
 	}

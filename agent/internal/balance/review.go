@@ -41,11 +41,11 @@ const (
 )
 
 func (p *pool) needsReview(now time.Time) bool {
-	age := now.Sub(p.reviewedAt)
+	age, samples := now.Sub(p.reviewedAt), p.newSamples+p.proxyless.newOutcomes
 	return p.isUrgent ||
-		age >= reviewInterval && p.newSamples*membersPerSample >= float64(len(p.members)) && p.newSamples > 0 ||
+		age >= reviewInterval && samples*membersPerSample >= float64(len(p.members)) && samples > 0 ||
 		age >= pendingInterval && p.isPending() ||
-		age >= idleInterval && (p.newSamples > 0 || p.isSteered)
+		age >= idleInterval && (samples > 0 || p.isSteered)
 }
 
 // isPending reports whether an update is postponed, findings may have to be withdrawn, or a trial or a slow start can
@@ -68,7 +68,7 @@ func (p *pool) review(now time.Time) (changed []*member) {
 	p.trials.running = 0
 	for i, g := range p.groups {
 		g.limitPeerFindings(now)
-		g.weigh(p.load.rate(), seconds)
+		g.weigh(p.rate(), seconds)
 		if i == 0 {
 			p.trials.update(g, now)
 			p.shareLimit.update(g, seconds)
@@ -79,6 +79,7 @@ func (p *pool) review(now time.Time) (changed []*member) {
 		}
 		g.normalize()
 	}
+	p.mustPublish = p.proxyless.update(p, seconds, now) || p.mustPublish
 	p.demoted = 0
 	for _, m := range p.members {
 		m.isRateLimited = false
@@ -90,33 +91,42 @@ func (p *pool) review(now time.Time) (changed []*member) {
 		}
 	}
 	p.reviewedAt, p.newSamples, p.isUrgent = now, 0, false
+	p.proxyless.newOutcomes, p.proxyless.newLatencies = 0, 0
 	return changed
 }
 
 // age lets measurements fade and evidence expire.
 func (p *pool) age(elapsed float64) {
-	remaining := func(seconds, samples float64) float64 {
-		return math.Exp(-max(min(elapsed/seconds, p.newSamples/samples), elapsed/maxMemory))
+	remaining := func(seconds, progress float64) float64 {
+		return math.Exp(-max(min(elapsed/seconds, progress), elapsed/maxMemory))
 	}
-	p.load.advance(elapsed, remaining(loadSeconds, recentSamples))
+	timed, outcomes := p.newSamples+p.proxyless.newLatencies, p.proxyless.newOutcomes
+	load := remaining(loadSeconds, (p.newSamples+outcomes)/recentSamples)
+	p.load.advance(elapsed, load)
+	p.proxyless.load.advance(elapsed, load)
 	p.falseAlarms.fade(elapsed)
 	p.pauses.seen.Fade(math.Exp(-elapsed / pauseSeconds))
 	p.overtaking.Fade(math.Exp(-elapsed / pauseSeconds))
 	var (
-		recent  = remaining(recentSeconds, recentSamples)
-		speed   = remaining(speedSeconds, speedSamples*float64(len(p.members)))
-		expired = elapsed * min(max(p.load.rate()/expiryCalls, minExpiry)*min(expiryMembers/float64(len(p.members)), 1), maxExpiry)
+		recent   = remaining(recentSeconds, timed/recentSamples)
+		reported = remaining(recentSeconds, (p.newSamples+outcomes)/recentSamples)
+		speed    = remaining(speedSeconds, timed/(speedSamples*float64(len(p.members))))
+		expired  = elapsed * min(max(p.rate()/expiryCalls, minExpiry)*min(expiryMembers/float64(len(p.members)), 1), maxExpiry)
 	)
+	if p.estimatesLatency() {
+		speed = math.Exp(-elapsed / estimateSeconds)
+	}
 	if p.overload.HasShedRecently() || slices.ContainsFunc(p.members, func(m *member) bool { return m.isRateLimited }) {
 		expired = elapsed * sheddingExpiry
 	}
 	for _, m := range p.members {
-		m.recent.fade(recent)
+		m.recent.fade(recent, reported)
+		m.proxyless.errors.Fade(speed)
 		m.speed.fade(speed)
 		m.picks.fade(speed)
 		for s := range symptoms {
 			if e := &m.evidence[s]; e.score > 0 {
-				e.setScore(e.score - expired)
+				e.setScore(e.score - max(expired, elapsed*avoidedExpiry*oneIf(m.proxyless.isAvoided)))
 			}
 		}
 	}

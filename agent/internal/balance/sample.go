@@ -8,11 +8,12 @@ import (
 
 // sample is a reported call to a member.
 type sample struct {
-	end      time.Time
-	duration time.Duration
-	outcome  Outcome
-	status   uint16
-	isStream bool
+	end        time.Time
+	duration   time.Duration
+	outcome    Outcome
+	status     uint16
+	isStream   bool
+	isEstimate bool // the mean of many calls; see [progress]
 	sampling.Weight
 }
 

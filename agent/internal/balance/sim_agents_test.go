@@ -60,11 +60,12 @@ type agents struct {
 	*envoys
 	members   []resources.PoolMember
 	nodes     []*simAgent
-	reporters []*reporter // by sidecar
+	reporters []*reporter        // by sidecar
+	grpc      map[int]*grpcModel // the clients that are proxyless instead
 	gossip    gossip
 
 	// Totals while calls count.
-	updates, filterUpdates, reports, findings int
+	updates, proxylessUpdates, filterUpdates, reports, findings int
 }
 
 type simAgent struct {
@@ -73,6 +74,8 @@ type simAgent struct {
 	models             []envoyModel
 	steering           *resources.Steering
 	evaluatedAt, dueAt float64
+	grpc               []*grpcModel
+	proxylessSteering  resources.ProxylessSteering
 }
 
 type filter struct {
@@ -97,7 +100,7 @@ func (noMetrics) MustRegister(...prometheus.Collector) {}
 
 func newAgents(sc scenario) *agents {
 	s := newSimulation(sc)
-	a := &agents{envoys: newEnvoys(s, resources.DefaultBias, 0)}
+	a := &agents{envoys: newEnvoys(s, resources.DefaultBias, 0), grpc: map[int]*grpcModel{}}
 	s.algorithm, a.gossip = a, gossip{all: a, byNode: make([][]Finding, s.nodes), accepted: make([][]Finding, s.nodes)}
 	for pod := range s.pods {
 		a.members = append(a.members, s.member(pod))
@@ -133,7 +136,12 @@ func (a *agents) addNode(node int) {
 	})
 	for i := range s.sidecars {
 		r := &reporter{pod: fmt.Sprint("shop/web-", node, "-", i), index: len(a.reporters), agent: n, phase: s.random.Float64()}
-		reporters[r.pod], a.reporters = r, append(a.reporters, r)
+		if a.reporters = append(a.reporters, r); i < s.proxyless {
+			a.grpc[r.index] = newGRPCModel(n, r.index)
+			n.grpc = append(n.grpc, a.grpc[r.index])
+		} else {
+			reporters[r.pod] = r
+		}
 	}
 	var heartbeat func()
 	heartbeat = func() {
@@ -172,8 +180,19 @@ func (a *agents) replace(pod int) {
 	}
 }
 
+func (a *agents) pick(client int) int {
+	if g := a.grpc[client]; g != nil {
+		return g.pick()
+	}
+	return a.envoys.pick(client)
+}
+
 // done reports a call as a sidecar's access logs would.
 func (a *agents) done(last *attempt) {
+	if g := a.grpc[int(last.sidecar)]; g != nil {
+		g.done(last)
+		return
+	}
 	s, r := a.sim, a.reporters[last.sidecar]
 	total := toDuration(last.ended - last.at)
 	isUrgent := last.result != Succeeded || r.filter.slow > 0 && total >= r.filter.slow
@@ -229,14 +248,14 @@ func (n *simAgent) steer(steering *resources.Steering) {
 	if comparesAll {
 		choices = int(steering.Choices)
 	}
-	weights, healthyNear := evenWeights(s.ready), s.near
+	weights, exact, healthyNear := evenWeights(s.ready), evenWeights(s.pods), s.near
 	for _, a := range steering.Adjustments {
 		addr := a.Member.Addr.As4()
 		pod := int(addr[2])<<8 | int(addr[3])
 		if n.all.members[pod].Addr != a.Member.Addr {
 			continue
 		}
-		if !comparesAll || a.Weight <= resources.ComparedWeight {
+		if exact[pod] = a.Weight; !comparesAll || a.Weight <= resources.ComparedWeight {
 			weights[pod] = max(a.Weight, 0.002*oneIf(choices > 0))
 		}
 		if pod < s.near && a.Demoted {
@@ -246,6 +265,7 @@ func (n *simAgent) steer(steering *resources.Steering) {
 	if healthyNear > 0 && !steering.SpillOver {
 		weights = weights[:s.near]
 	}
+	n.steerProxyless(steering.Proxyless, exact[:len(weights)])
 	for i := range n.models {
 		n.models[i].update(weights, steering.Bias, choices)
 	}

@@ -36,10 +36,15 @@ type outcome struct {
 	scenario
 	own result
 	baselines
-	lowestShare   float64 // see [simulation.lowestFinalShare]
-	brokenPromise string
+	lowestShare    float64 // see [simulation.lowestFinalShare]
+	brokenPromise  string
+	withoutReports result // of proxyless clients
 }
 
 func (o outcome) String() string {
-	return fmt.Sprintf("%v: %v; round robin %v; lowest share %.2f %s", o.scenario, o.own, o.roundRobin, o.lowestShare, o.brokenPromise)
+	control := ""
+	if o.proxyless > 0 {
+		control = fmt.Sprint("; without reports ", o.withoutReports)
+	}
+	return fmt.Sprintf("%v: %v; round robin %v; lowest share %.2f %s", o.scenario, o.own, o.roundRobin, o.lowestShare, o.brokenPromise) + control
 }

@@ -38,6 +38,7 @@ type scenario struct {
 	faults []fault
 	surge
 	realism
+	proxylessClients
 	// replaced is the number of pods that a rollout replaces while calls count, or within rolloutTime.
 	replaced               int
 	slowStart, rolloutTime float64
@@ -187,6 +188,7 @@ func (s scenario) String() string {
 		}
 	}
 	add(s.workers > 0, "%d workers at %.0f%%", s.workers, 100*s.load())
+	add(s.proxyless > 0, "%d of them %s", s.proxyless, s.library.name)
 	add(s.maxWait > 0, "short queues")
 	add(len(s.methods) > 1, "%d methods", len(s.methods))
 	add(s.misses > 0, "%.0f%% misses", 100*s.misses)

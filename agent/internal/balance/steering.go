@@ -71,6 +71,7 @@ func (p *pool) steer(now time.Time) (_ *resources.Steering, ok bool) {
 	p.published, p.mustPublish, p.updatesPaidAt = s, false, now.Add(backlog+updateInterval)
 	steering := &resources.Steering{
 		Bias: s.bias, LeastBusy: s.leastBusy, CompareAll: s.compareAll, Choices: s.choices, SpillOver: p.spillOver.isMerged,
+		Proxyless: p.proxyless.steering(p.members),
 	}
 	for _, m := range p.members {
 		if m.published, m.configured = m.target(s, active); m.published < 1 {
@@ -78,7 +79,8 @@ func (p *pool) steer(now time.Time) (_ *resources.Steering, ok bool) {
 				resources.Adjustment{Member: m.PoolMember, Weight: m.configured, Demoted: m.isDemoted()})
 		}
 	}
-	if p.isSteered = s != defaultScheduling || steering.SpillOver || len(steering.Adjustments) > 0; !p.isSteered {
+	p.isSteered = s != defaultScheduling || steering.SpillOver || len(steering.Adjustments) > 0 || p.proxyless.isUneven
+	if !p.isSteered {
 		return nil, true
 	}
 	return steering, true

@@ -10,11 +10,12 @@ const (
 	slow symptom = iota
 	failing
 	rejecting
+	notOK    // failing or rejecting, which load reports do not tell apart
 	symptoms // their number
 )
 
 func (s symptom) reason() string {
-	return [...]string{callstats.WeightSlow, callstats.WeightFailing, callstats.WeightRejecting}[s]
+	return [...]string{callstats.WeightSlow, callstats.WeightFailing, callstats.WeightRejecting, callstats.WeightFailing}[s]
 }
 
 // demotionReason returns the reason in demotions and findings, which do not tell rejections from failures.
@@ -52,7 +53,7 @@ func (s symptom) observe(outcome Outcome, chance float64) observation {
 		// thousandth, and hardly ever near their median.
 		faster := (1 - chance) * (1 - chance)
 		return observation{ratio: slowScale * faster * faster / chance, isBad: chance < slowChance, usual: slowChance}
-	case rejecting:
+	case rejecting, notOK:
 		isBad, chance = outcome == Rejected, max(chance, minRejections)
 	}
 	return observation{ratio: oneIf(isBad) / chance, isBad: isBad, usual: chance}

@@ -98,7 +98,7 @@ func (ts *trials) update(g *group, now time.Time) {
 			ts.endRound(m, g.variance, now)
 		}
 		// More calls cannot help a pod that returns errors, and would not reach a pod in another zone.
-		if m.trial == nil && m.slowness() > 2*minChange && m.picks.errorShare() < 0.5 && m.penalties.zone < math.Ln2 {
+		if m.trial == nil && m.slowness() > 2*minChange && m.errorShare() < 0.5 && m.penalties.zone < math.Ln2 {
 			waiting = append(waiting, m)
 		}
 		isBusy = isBusy || m.trial != nil && !m.trial.isWarmUp

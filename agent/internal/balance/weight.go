@@ -1,6 +1,9 @@
 package balance
 
-import "math"
+import (
+	"math"
+	"slices"
+)
 
 // A penalty is the negative natural logarithm of a factor of the weight.
 const (
@@ -39,13 +42,14 @@ func (p *penalties) worst() (symptom, float64) {
 			worst = s
 		}
 	}
-	return worst, max(p.evidence[slow], p.evidence[failing], p.evidence[rejecting])
+	return worst, slices.Max(p.evidence[:])
 }
 
 // appliedPenalties returns the penalties that determine the member's weight.
 func (m *member) appliedPenalties() (errors, latency float64) {
 	p := &m.penalties
-	errors = max(p.evidence[failing], p.evidence[rejecting], p.peerFinding*oneIf(m.peerFinding.symptom != slow))
+	errors = max(p.evidence[failing], p.evidence[rejecting], p.evidence[notOK],
+		p.peerFinding*oneIf(m.peerFinding.symptom != slow))
 	if m.trial != nil {
 		return errors, min(m.slowness(), m.trial.penalty)
 	}
@@ -104,10 +108,10 @@ func (g *group) weigh(rate, seconds float64) {
 func (g *group) excuseOnlyResponder() {
 	completed := 0.0
 	for _, m := range g.members {
-		completed += m.recent.relative.Weight
+		completed += m.recent.completed()
 	}
 	for _, m := range g.members {
-		if !m.isAlone && m.recent.relative.Weight > onlyResponderShare*completed {
+		if !m.isAlone && m.recent.completed() > onlyResponderShare*completed {
 			m.penalties.evidence[slow], m.penalties.speed = 0, 0
 		}
 	}
@@ -144,7 +148,7 @@ func (g *group) harm(s symptom, e *evidence, peers *recent) float64 {
 // updateTrust sets the members' trust, relative to the best member. It returns the recent calls, weighted by trust.
 func (g *group) updateTrust() (all recent) {
 	distrust := func(m *member) float64 {
-		return max(m.suspicion(), m.penalties.speed, m.penalties.peerFinding, errorDistrust*m.picks.errorShare())
+		return max(m.suspicion(), m.penalties.speed, m.penalties.peerFinding, errorDistrust*m.errorShare())
 	}
 	least := math.Inf(1)
 	for _, m := range g.members {

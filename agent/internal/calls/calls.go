@@ -5,6 +5,9 @@
 //	access log entries ──▶ decode.Call ─┬─▶ attribution ──────┴──────▶ recent ──▶ /calls/recent
 //	                                    └─▶ samples ──▶ Options.Observe
 //
+//	load reports of proxyless clients ─┬─▶ attribution ──▶ loadtotals ──▶ /calls, /metrics
+//	                                   └─▶ Options.ObserveLoads
+//
 // Each step is a package under internal. This package has the streams, the lock, the state file and the callbacks.
 //
 // Reports come from untrusted clients.
@@ -37,6 +40,7 @@ import (
 
 	accesslog "github.com/envoyproxy/go-control-plane/envoy/data/accesslog/v3"
 	accesslogservice "github.com/envoyproxy/go-control-plane/envoy/service/accesslog/v3"
+	lrs "github.com/envoyproxy/go-control-plane/envoy/service/load_stats/v3"
 	metricsservice "github.com/envoyproxy/go-control-plane/envoy/service/metrics/v3"
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
@@ -46,7 +50,9 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/authzreport"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/counterlog"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/ledger"
+	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/loadtotals"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/recent"
+	"github.com/fingerpost/fingerpost/agent/internal/sampling"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/ejection"
@@ -98,6 +104,10 @@ type Options struct {
 	// RequireAuthentication is set, it is called only for authenticated pods.
 	Observe               func(pod string, calls ...balance.Call)
 	RequireAuthentication bool
+	// ObserveLoads is called for the same pods, and is required with Observe; see [balance.Balancer.ObserveLoads].
+	ObserveLoads func(pod string, loads []balance.Load)
+	// LoadReports sets the intervals of load reports. If it is nil, the agent accepts none.
+	LoadReports *sampling.LoadReports
 	// OpenStreams is called for the same pods with each report; see [balance.Balancer.SetStreams].
 	OpenStreams func(pod string, byCluster map[string]uint32)
 	// Usage is called for the same pods with each report: the number of new calls in both directions, and the sidecar's
@@ -134,6 +144,7 @@ type Receiver struct {
 	metrics  *metrics
 	resolver attribution.Resolver // has its own lock, and takes mu
 	authz    authzreport.Builder
+	loads    *loadtotals.Totals
 	wake     chan struct{}   // wakes Run
 	file     chan *stateFile // acts as a lock: holds the file while it is not in use
 
@@ -154,7 +165,7 @@ func New(o Options) *Receiver {
 		o: o, log: o.Logger.With("part", health.Calls),
 		authz: authzreport.Builder{Node: o.Node, Directory: o.Directory, Store: o.Store, Enforces: o.Enforces},
 		wake:  make(chan struct{}, 1), file: make(chan *stateFile, 1), streams: newStreams(), taps: map[string]time.Time{},
-		denialSeries: map[nodecache.Name]time.Time{}, logged: counterlog.New(),
+		denialSeries: map[nodecache.Name]time.Time{}, logged: counterlog.New(), loads: loadtotals.New(time.Now()),
 	}
 	r.resolver = attribution.Resolver{
 		Node:          o.Node,
@@ -171,10 +182,13 @@ func New(o Options) *Receiver {
 	return r
 }
 
-// Register registers the services that sidecars report to. The server needs [ServerOptions].
+// Register registers the services that clients report to. The server needs [ServerOptions].
 func (r *Receiver) Register(s grpc.ServiceRegistrar) {
 	metricsservice.RegisterMetricsServiceServer(s, r)
 	accesslogservice.RegisterAccessLogServiceServer(s, r)
+	if r.o.LoadReports != nil {
+		lrs.RegisterLoadReportingServiceServer(s, r)
+	}
 }
 
 // withLedger calls f with r.mu held. It returns false instead if this agent is not counting.

@@ -55,6 +55,7 @@ func (*metrics) Describe(ch chan<- *prometheus.Desc) {
 		ch <- d
 	}
 	ch <- descPlaintextFallbacks
+	ch <- descProxyless
 	for _, d := range connectionDescs {
 		ch <- d
 	}
@@ -70,6 +71,7 @@ func (m *metrics) Collect(ch chan<- prometheus.Metric) {
 		}
 	})
 	ch <- prometheus.MustNewConstMetric(descSilent, prometheus.GaugeValue, float64(len(m.receiver.Silent())))
+	m.receiver.collectLoads(ch)
 	m.receiver.collectFallbacks(ch)
 	m.receiver.collectPlaintextFallbacks(ch)
 	if current == nil {

@@ -16,6 +16,7 @@ import (
 func (r *Receiver) Report() callstats.Report {
 	now := time.Now()
 	report := callstats.Report{Since: now.UTC(), Gaps: []callstats.Gap{}, Rows: []callstats.Row{}, Silent: r.Silent()}
+	report.Proxyless = r.loads.LastMinute(now)
 	report.Undercounted = r.Undercounted(now.Add(-time.Hour))
 	r.withLedger(func(l *ledger.Ledger) { l.Describe(&report, now) })
 	here, zones := r.o.Store.Place().Zone, map[callstats.Party]string{}

@@ -44,6 +44,7 @@ func (r *Receiver) newDeadCheck(active callstats.Party) func(totals.Subjects) bo
 
 func (r *Receiver) sweep(now time.Time) {
 	r.resolver.ClearCache()
+	r.loads.Sweep(now)
 	var tracked []string
 	r.withLedger(func(l *ledger.Ledger) { tracked = l.Pods() })
 	// An empty store means that the source has not synced.

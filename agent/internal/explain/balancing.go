@@ -63,6 +63,8 @@ func describeBalancer(policy *nodecache.Policy, proxyless bool) phrase {
 			"endpoint", plain(annotations.LoadBalancer), plain(p.HashKey))
 	case p.RoundRobin:
 		text = phrasef("round robin (%s)", plain(annotations.LoadBalancer))
+	case p.NoOutliers && proxyless:
+		text = "round robin, because outlier detection is off"
 	case p.NoOutliers:
 		text = leastRequest + "; latency and errors do not change weights, because outlier detection is off"
 	default:

@@ -62,7 +62,12 @@ func (c *call) addReported(at int) {
 	}
 	if sum.Total == 0 {
 		c.Reported.Missing = c.explainNoReport(report)
-		c.add(aboutReported, "no metrics for %s: %s", plain(method), relayed(c.Reported.Missing))
+		isOwn := func(r *callstats.Row) bool {
+			return r.Caller.Namespace == c.caller.Namespace && r.Caller.Workload == workload && c.isToDestination(r)
+		}
+		if !c.addProxyless(&c.Explanation, report, isOwn) {
+			c.add(aboutReported, "no metrics for %s: %s", plain(method), relayed(c.Reported.Missing))
+		}
 	} else {
 		c.add(aboutReported, "%s; reported by the sidecars of %s on node %q",
 			describeSum(&sum, "to "+method), plain(workload), plain(c.Node)).
@@ -533,7 +538,7 @@ func (e *Explainer) addReportedRows(out *Explanation, which string, keep func(*c
 	}
 	report := e.Reports.Report()
 	sum := sumRows(&report, keep)
-	if sum.Minute == 0 && e.Peering.Agents() > 1 {
+	if hasProxyless := e.addProxyless(out, &report, keep); sum.Minute == 0 && (hasProxyless || e.Peering.Agents() > 1) {
 		return // the callers may be on other nodes
 	}
 	out.Failing = summarizeFailedSum(&sum, which)

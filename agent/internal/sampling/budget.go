@@ -1,5 +1,5 @@
 // Package sampling decides which successful calls each sidecar reports, and how many calls each report stands for.
-// Nothing in it is safe for concurrent use.
+// Only [LoadReports] is safe for concurrent use.
 package sampling
 
 import (
@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	// nodeBudget, in samples per second, is shared by all sidecars, and bounds the agent's CPU time.
+	// nodeBudget, in samples per second, is shared by all clients, and bounds the agent's CPU time.
 	nodeBudget = 400
 	// A sidecar sends at most messageRate messages, each of which costs the agent as much as messageCost samples.
 	messageRate, messageCost = 2, 8
@@ -21,15 +21,19 @@ const (
 // at least slow, unless that is 0. It returns whether the sidecar supports the latter.
 type SetFilter func(pod string, percent int, slow time.Duration) (reportsSlow bool)
 
-// Budget divides a node's samples between its sidecars.
+// Budget divides a node's samples between its sidecars and proxyless clients.
 type Budget struct {
+	LoadReports *LoadReports
+
 	set       SetFilter
 	samplers  map[string]*Sampler // by pod
 	dividedAt time.Time
 }
 
 // NewBudget returns a budget without sidecars.
-func NewBudget(set SetFilter) *Budget { return &Budget{set: set, samplers: map[string]*Sampler{}} }
+func NewBudget(set SetFilter) *Budget {
+	return &Budget{LoadReports: NewLoadReports(), set: set, samplers: map[string]*Sampler{}}
+}
 
 // Add adds a pod's sidecar, which starts to sample with the next [Budget.Divide].
 func (b *Budget) Add(pod string, now time.Time) *Sampler {
@@ -56,7 +60,7 @@ func (b *Budget) Divide(now time.Time) time.Duration {
 	}
 	b.dividedAt = now
 	type demand struct {
-		pod            string
+		pod            string // empty for a proxyless client
 		wanted, needed float64
 	}
 	demands := make([]demand, 0, len(b.samplers))
@@ -65,14 +69,20 @@ func (b *Budget) Divide(now time.Time) time.Duration {
 		wanted := s.wanted(now)
 		demands = append(demands, demand{pod, wanted, min(wanted, s.rate.perSecond)})
 	}
+	for _, cost := range b.LoadReports.demands() {
+		demands = append(demands, demand{needed: affordable(cost)})
+	}
 	slices.SortFunc(demands, func(a, b demand) int {
 		return cmp.Or(cmp.Compare(a.needed, b.needed), cmp.Compare(a.pod, b.pod))
 	})
-	left, next := float64(nodeBudget), maxPause
+	left, next, share := float64(nodeBudget), maxPause, affordable(nodeBudget)
 	for i, d := range demands {
-		share := affordable(left / float64(len(demands)-i))
+		share = affordable(left / float64(len(demands)-i))
 		left -= costOf(min(d.needed, share))
 		s := b.samplers[d.pod]
+		if s == nil {
+			continue
+		}
 		if s.adjust(min(d.wanted, share), now) {
 			s.reportsSlow = b.set(d.pod, s.percent, s.slow)
 		}
@@ -80,5 +90,6 @@ func (b *Budget) Divide(now time.Time) time.Duration {
 			next = min(next, max(s.resumeAt.Sub(now), divideInterval))
 		}
 	}
+	b.LoadReports.setShare(costOf(share)) // the last share is the largest
 	return next
 }

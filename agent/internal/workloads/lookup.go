@@ -70,6 +70,10 @@ func (l *Lookup) UpdateReport(report *callstats.Report) {
 		r.CallerGone, r.CalleeGone = l.IsGone(r.Caller), l.IsGone(r.Callee)
 		r.Caller, r.Callee = l.Display(r.Caller), l.Display(r.Callee)
 	}
+	for i := range report.Proxyless {
+		r := &report.Proxyless[i]
+		r.Caller, r.Callee = l.Display(r.Caller), l.Display(r.Callee)
+	}
 	for i := range report.Connections {
 		r := &report.Connections[i]
 		r.Caller, r.Callee = l.Display(r.Caller), l.Display(r.Callee)

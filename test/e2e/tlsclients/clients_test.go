@@ -60,14 +60,14 @@ func TestPodsWithoutSocketCallByNameOfTheService(t *testing.T) {
 			t.Errorf("%s is authenticated as %+v, %v", id, p.Identity, err)
 		}
 	}
-	// The sidecar reports call metrics on the same port. The other clients cannot.
+	// The sidecar reports call metrics on the same port, and the other clients their load.
 	harness.Eventually(t, testbed.Timeout, func() error {
 		_, text, err := a.Get("/calls")
 		var reports []callstats.Report
 		if err == nil {
 			err = json.Unmarshal([]byte(text), &reports)
 		}
-		if err != nil || len(reports) != 1 || len(reports[0].Rows) == 0 {
+		if err != nil || len(reports) != 1 || len(reports[0].Rows) == 0 || len(reports[0].Proxyless) < 2 {
 			return fmt.Errorf("no call is reported, %w: %s", err, text)
 		}
 		row, silent := reports[0].Rows[0], reports[0].Silent

@@ -30,7 +30,8 @@ type podFigures struct {
 
 // poolConditions explains why a destination with calls has no pool.
 const poolConditions = "agents measure pods only for destinations with adaptive load balancing and at least two pods, " +
-	"and only from sidecars with a current bootstrap, which must be authenticated if --identity is set; " +
+	"and only from proxyless clients and sidecars with a current bootstrap, " +
+	"which must be authenticated if --identity is set; " +
 	"see fingerpost explain call"
 
 // loadPods fetches the pools, and sets the rows to one row per pod and destination.
@@ -146,6 +147,7 @@ func newPodRow(p *callstats.PodSum) topRow {
 	row := topRow{
 		Namespace: podSide(p).namespace,
 		Name:      podName(p),
+		Proxyless: p.Proxyless,
 		figures:   figures{CallsPerSecond: p.PerSecond, SuccessRate: p.SuccessRate(), Outcomes: []callstats.Outcome{}},
 		podFigures: &podFigures{
 			Destination: p.Destination,

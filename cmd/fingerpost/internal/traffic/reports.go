@@ -395,6 +395,9 @@ func describeSilent(reports []callstats.Report, isShown func(client string) bool
 			if !isShown(s.Client) {
 				continue
 			}
+			if s.Proxyless {
+				s.Reason = ""
+			}
 			if clients[s.Reason] == nil {
 				reasons = append(reasons, s.Reason)
 			}
@@ -407,6 +410,9 @@ func describeSilent(reports []callstats.Report, isShown func(client string) bool
 			who, verb = who+" and "+format.Plural(n, "other"), "do"
 		}
 		reasons[i] = fmt.Sprintf("%s %s not report calls: %s", who, verb, reason)
+		if reason == "" {
+			reasons[i] = fmt.Sprintf("%s %s not report methods, statuses or latencies: proxyless clients report only counts", who, verb)
+		}
 	}
 	return reasons
 }

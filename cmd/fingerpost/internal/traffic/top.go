@@ -39,7 +39,12 @@ type topRow struct {
 	Name      string `json:"name"` // workload, service, method, revision or pod
 	figures
 	*podFigures // nil unless the row is a pod
+	// Proxyless has the calls of proxyless clients, which are not part of figures.
+	Proxyless callstats.ProxylessRate `json:"proxyless,omitzero"`
 }
+
+// rate returns the calls per second of all clients.
+func (r *topRow) rate() float64 { return r.CallsPerSecond + r.Proxyless.PerSecond }
 
 // topNames maps each value of --by, except [byPod] and [byConnection], to a function that returns a row's group.
 var topNames = map[string]func(*callstats.Row) string{
@@ -63,7 +68,7 @@ func qualifiedCalleeName(r *callstats.Row) string { return calleeOf(r).namespace
 // topOrders maps each value of --sort to a comparison. Ties are sorted by name.
 var topOrders = map[string]func(a, b *topRow) int{
 	"success": func(a, b *topRow) int { return cmp.Compare(a.SuccessRate, b.SuccessRate) },
-	"calls":   func(a, b *topRow) int { return cmp.Compare(b.CallsPerSecond, a.CallsPerSecond) },
+	"calls":   func(a, b *topRow) int { return cmp.Compare(b.rate(), a.rate()) },
 	"p50":     func(a, b *topRow) int { return cmp.Compare(b.P50, a.P50) },
 	"p95":     func(a, b *topRow) int { return cmp.Compare(b.P95, a.P95) },
 	"p99":     func(a, b *topRow) int { return cmp.Compare(b.P99, a.P99) },
@@ -88,6 +93,8 @@ NOT OK column; -o wide shows that column in full.
 LAST FAILURE is the time since the latest failed call. Latencies exclude streams,
 and denied, shed and rate-limited calls.
 CROSS-ZONE is the estimated share of calls that went to a pod in another zone.
+PROXYLESS has the calls of proxyless gRPC clients, which also count in CALLS/S.
+They report no methods, statuses or latencies.
 
 With --by pod, show each pod's share of its destination's calls, its load
 balancing weight, and the reason for that weight. NAME can then also be a pod.
@@ -150,6 +157,7 @@ func calleeSide(r *callstats.Row) []side { return []side{calleeOf(r)} }
 // topResult holds the data for one table.
 type topResult struct {
 	rows          []topRow
+	proxyless     []callstats.ProxylessRow
 	connections   []callstats.ConnectionSum
 	all, selected []callstats.Report // unfiltered, and filtered by the arguments
 	missing       error              // lists the arguments that match no row
@@ -162,7 +170,7 @@ func (a *topResult) isEmpty() bool { return len(a.rows)+len(a.connections) == 0 
 func (a *topResult) notes(namespace string) []string {
 	lines := slices.Concat(describeFallbacks(a.selected), describeOverload(a.selected), a.podNotes,
 		describeRevisions(a.selected, namespace), describeStatusInBody(a.selected, namespace),
-		DescribeMissing(a.all, namespace, time.Now()))
+		describeProxyless(a.proxyless, namespace), DescribeMissing(a.all, namespace, time.Now()))
 	if len(a.rows) > 0 {
 		lines = append(lines, describeWindow(a.all)...)
 	}
@@ -184,10 +192,11 @@ func (t *top) load(ctx context.Context, src *agentclient.Source, args []string) 
 	if t.by == "workload" && t.output.IsTable() {
 		a.connections = selectConnections(all, m)
 	}
-	a.selected = selectRows(all, m, calleeSide)
+	a.selected, a.proxyless = selectRows(all, m, calleeSide), selectProxyless(all, m)
 	a.missing = m.missing("no calls reported")
 	if t.by != byPod {
 		a.group(topNames[t.by])
+		a.addProxyless(topNames[t.by])
 	} else if err := a.loadPods(ctx, src, args); err != nil {
 		return nil, err
 	}
@@ -285,6 +294,8 @@ func (t *top) printTable(out io.Writer, src *agentclient.Source, rows []topRow) 
 		list = slices.Insert(list, 0, cli.Column[topRow]{Head: "NAMESPACE", Text: func(r *topRow) string { return r.Namespace }})
 	}
 	rest := figureColumns(func(r *topRow) *figures { return &r.figures }, cli.Plain)
+	rest[0].Text = func(r *topRow) string { return formatRate(r.rate()) }
+	rest = append(rest, proxylessColumn)
 	if t.by == byPod {
 		rest = podColumns(rest)
 	}

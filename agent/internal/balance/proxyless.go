@@ -1,0 +1,137 @@
+package balance
+
+import (
+	"math"
+	"time"
+
+	"github.com/fingerpost/fingerpost/agent/internal/fading"
+	"github.com/fingerpost/fingerpost/xds/resources"
+)
+
+// gRPC libraries apply weights only by picking at random, and grpc-js reconnects with each update. So proxyless clients
+// either call a pod or avoid it, and get weights only for differences that last.
+const (
+	// A pod is avoided from avoidedPenalty, until its evidence has expired to readmittedPenalty.
+	avoidedPenalty, readmittedPenalty = 2.3, 0.7
+	// avoidedExpiry is the lowest rate at which that evidence expires, since no call can refute it.
+	avoidedExpiry = 0.15
+	// Penalties are averaged over lastingSeconds. Weights apply from unevenPenalty, and end or change with lastingChange.
+	lastingSeconds, unevenPenalty, lastingChange = 3.0, 0.6, 0.3
+	// estimateSeconds is how slowly a speed fades that rests on estimates.
+	estimateSeconds = 10.0
+	// Least request beats weights if a client has comparedCalls in flight per pod.
+	comparedCalls = 0.3
+)
+
+// proxylessPool is a pool's state for proxyless clients.
+type proxylessPool struct {
+	load                      load
+	hasReports                bool
+	newOutcomes, newLatencies float64 // samples since the last review
+
+	isUneven, keepsLeastRequest bool
+	// followedAt is when the sidecars last had weights that clients should follow without averaging, or zero.
+	followedAt time.Time
+}
+
+// proxylessMember is a member's state for proxyless clients.
+type proxylessMember struct {
+	progress []progress
+	errors   fading.Mean // the share of the samples that were not OK
+
+	isAvoided    bool
+	readmittedAt time.Time
+	// lasting is the average penalty, and applied is the penalty that clients have.
+	lasting, applied float64
+}
+
+// errorShare is like [picks.errorShare].
+func (m *proxylessMember) errorShare() float64 { return max(m.errors.Sum-1, 0) / (m.errors.Weight + 1) }
+
+// update decides after some seconds how proxyless clients call the pods, and reports whether that has changed.
+func (x *proxylessPool) update(p *pool, seconds float64, now time.Time) (changed bool) {
+	if !x.hasReports {
+		return false
+	}
+	lowest, highest, slower := math.Inf(1), 0.0, 0.0
+	for _, m := range p.members {
+		changed = m.updateAvoidance(now) || changed
+		own := &m.proxyless
+		penalty := -math.Log(m.weight)
+		if own.isAvoided {
+			penalty = min(penalty, m.penalties.speed+m.penalties.zone)
+		}
+		penalty = min(penalty, avoidedPenalty+m.penalties.zone)
+		own.lasting += (penalty - own.lasting) * -math.Expm1(-seconds/lastingSeconds)
+		if !own.isAvoided && !p.isStandby(m) {
+			lowest, highest = min(lowest, own.lasting), max(highest, own.lasting)
+		}
+		slower += oneIf(m.penalties.forLatency() > lastingChange)
+	}
+	isUneven := highest-lowest > unevenPenalty || x.isUneven && highest-lowest > lastingChange
+	// Least request needs calls in flight to tell the pods apart, and knows no zones.
+	needed := comparedCalls * float64(len(p.members)) / (1 + oneIf(x.keepsLeastRequest))
+	keeps := p.zone.level < lastingChange && x.load.callsInFlight() > max(needed, 1)
+	isStale := isUneven != x.isUneven || isUneven && keeps != x.keepsLeastRequest
+	for _, m := range p.members {
+		own := &m.proxyless
+		isStale = isStale || isUneven && !own.isAvoided && math.Abs(own.lasting-own.applied) > lastingChange
+	}
+	if x.isUneven, x.keepsLeastRequest = isUneven, keeps; isStale {
+		for _, m := range p.members {
+			m.proxyless.applied = m.proxyless.lasting * oneIf(isUneven)
+		}
+	}
+	isFollowed := !p.estimatesLatency() && (isUneven || slower > 1)
+	return x.follow(isFollowed, now) || x.followedAt.IsZero() && (changed || isStale)
+}
+
+// follow updates followedAt, and reports whether clients have started or stopped following the sidecars.
+func (x *proxylessPool) follow(isNeeded bool, now time.Time) bool {
+	was := x.followedAt.IsZero()
+	if isNeeded {
+		x.followedAt = now
+	} else if now.Sub(x.followedAt).Seconds() > estimateSeconds {
+		x.followedAt = time.Time{}
+	}
+	return was != x.followedAt.IsZero()
+}
+
+// updateAvoidance reports whether the member was just avoided or readmitted.
+func (m *member) updateAvoidance(now time.Time) bool {
+	own := &m.proxyless
+	symptom, penalty := m.penalties.worst()
+	if penalty = max(penalty, m.penalties.peerFinding); m.trial != nil {
+		penalty, _ = m.appliedPenalties()
+	}
+	switch penalty = min(penalty, -math.Log(m.weight)); {
+	case own.isAvoided && penalty < readmittedPenalty:
+		own.readmittedAt = now
+		for i, old := range own.progress {
+			own.progress[i] = progress{of: old.of, usual: old.usual}
+		}
+	case !own.isAvoided && penalty >= avoidedPenalty:
+		// A fault that has outlasted one absence is as certain as it can get without calls.
+		if e := &m.evidence[symptom]; e.since.Before(own.readmittedAt) && e.lastBad.After(own.readmittedAt) {
+			e.setScore(e.maxScore())
+		}
+	default:
+		return false
+	}
+	own.isAvoided = !own.isAvoided
+	return true
+}
+
+// steering returns nil if clients follow the sidecars.
+func (x *proxylessPool) steering(members []*member) *resources.ProxylessSteering {
+	if !x.hasReports || !x.followedAt.IsZero() {
+		return nil
+	}
+	s := &resources.ProxylessSteering{Weights: map[string]float64{}, KeepLeastRequest: x.keepsLeastRequest || !x.isUneven}
+	for _, m := range members {
+		if own := &m.proxyless; own.isAvoided || own.applied > 0 {
+			s.Weights[m.ID] = factorOf(own.applied) * oneIf(!own.isAvoided)
+		}
+	}
+	return s
+}

@@ -1,0 +1,47 @@
+package loadtotals
+
+import (
+	"fmt"
+	"math"
+	"testing"
+	"time"
+
+	"github.com/fingerpost/fingerpost/internal/callstats"
+)
+
+var epoch = time.Unix(1e9, 0)
+
+func TestRateDoesNotDependOnTheInterval(t *testing.T) {
+	for _, interval := range []time.Duration{97 * time.Millisecond, 2300 * time.Millisecond, time.Hour} {
+		totals, now := New(epoch), epoch
+		for now.Sub(epoch) < 3*time.Minute {
+			now = now.Add(interval)
+			totals.Add(Key{}, callstats.ProxylessCalls{Calls: 100 * interval.Seconds(), NotOK: interval.Seconds()}, interval, now)
+		}
+		if r := totals.LastMinute(now)[0]; math.Abs(r.PerSecond-100) > 4 || math.Abs(r.NotOKPerSecond-1) > 0.04 {
+			t.Errorf("with reports every %s: %+v, want 100 and 1", interval, r)
+		}
+		if rows := totals.LastMinute(now.Add(time.Minute)); len(rows) > 0 {
+			t.Errorf("a minute after the last report: %+v", rows)
+		}
+	}
+}
+
+func TestOneNamespaceCannotFillTheTotals(t *testing.T) {
+	totals, one := New(epoch), callstats.ProxylessCalls{Calls: 1}
+	for i := range 2 * maxRows {
+		totals.Add(Key{Caller: callstats.Party{Namespace: "greedy"}, Service: fmt.Sprint(i)}, one, 0, epoch)
+	}
+	other := Key{Caller: callstats.Party{Namespace: "shop"}, Service: "shop/cart"}
+	totals.Add(other, one, 0, epoch)
+	all, calls := totals.All(), 0.0
+	for _, c := range all {
+		calls += c.Calls
+	}
+	if all[other] != one || len(all) > maxRows/2 || calls != 2*maxRows+1 {
+		t.Errorf("%d rows have %g calls, and the other namespace has %+v", len(all), calls, all[other])
+	}
+	if totals.Sweep(epoch.Add(2 * retention)); len(totals.rows)+len(totals.byNamespace) > 0 {
+		t.Errorf("%d rows and %v remain", len(totals.rows), totals.byNamespace)
+	}
+}

@@ -1,0 +1,91 @@
+package sampling
+
+import (
+	"maps"
+	"math"
+	"sync"
+	"time"
+)
+
+const (
+	// MinReportInterval is no round number, or reports would always see a periodic caller at the same point.
+	MinReportInterval = 97 * time.Millisecond
+	maxReportInterval = 30 * time.Second
+	// entryCost is the cost of a pod in a load report, in samples.
+	entryCost = 0.2
+)
+
+// LoadReports is the part of a [Budget] for proxyless clients, which cannot sample but can report less often. It is safe
+// for concurrent use.
+type LoadReports struct {
+	// mu guards the fields below, and those of each [LoadStream].
+	mu      sync.Mutex
+	streams map[*LoadStream]struct{}
+	byPod   map[string]float64      // the cost of one report on each of a pod's streams, at the last division
+	closed  map[string]closedStream // the last of each pod, whose cost the next one starts with
+	share   float64                 // the part of the budget that a pod may take
+}
+
+// LoadStream is a stream of load reports. A client can have one for each target.
+type LoadStream struct {
+	all  *LoadReports
+	pod  string
+	cost float64 // of a recent report
+}
+
+type closedStream struct {
+	cost float64
+	at   time.Time
+}
+
+// NewLoadReports returns the load reports of a node without clients.
+func NewLoadReports() *LoadReports {
+	return &LoadReports{streams: map[*LoadStream]struct{}{}, closed: map[string]closedStream{}, share: nodeBudget}
+}
+
+// Open adds a stream of a pod. The caller must close it.
+func (r *LoadReports) Open(pod string) *LoadStream {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	s := &LoadStream{all: r, pod: pod, cost: max(r.closed[pod].cost, messageCost)}
+	r.streams[s] = struct{}{}
+	return s
+}
+
+// Close removes the stream.
+func (s *LoadStream) Close() {
+	s.all.mu.Lock()
+	defer s.all.mu.Unlock()
+	delete(s.all.streams, s)
+	s.all.closed[s.pod] = closedStream{s.cost, time.Now()}
+}
+
+// Count records a report with a number of entries, and returns the interval that the stream can afford.
+func (s *LoadStream) Count(entries int) time.Duration {
+	s.all.mu.Lock()
+	defer s.all.mu.Unlock()
+	s.cost += (messageCost + entryCost*float64(entries) - s.cost) / 4
+	seconds := max(s.all.byPod[s.pod], s.cost) / s.all.share
+	return min(max(time.Duration(math.Round(seconds*1000))*time.Millisecond, MinReportInterval), maxReportInterval)
+}
+
+// demands returns the part of the budget that each pod would take at the shortest interval.
+func (r *LoadReports) demands() (costs []float64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	maps.DeleteFunc(r.closed, func(_ string, s closedStream) bool { return time.Since(s.at) > 2*maxReportInterval })
+	r.byPod = map[string]float64{}
+	for s := range r.streams {
+		r.byPod[s.pod] += s.cost
+	}
+	for _, cost := range r.byPod {
+		costs = append(costs, cost/MinReportInterval.Seconds())
+	}
+	return costs
+}
+
+func (r *LoadReports) setShare(share float64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.share = share
+}
