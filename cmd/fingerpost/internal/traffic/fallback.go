@@ -7,20 +7,31 @@ import (
 	"slices"
 
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/ui"
 	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 )
 
-// describeFallbacks returns notes about the calls that the ClusterIP fallback served. They succeed, so no figure shows them.
-func describeFallbacks(reports []callstats.Report) (notes []string) {
+// findFallbacks returns warnings about the calls that the ClusterIP fallback served. They succeed, so no figure shows them.
+func findFallbacks(reports []callstats.Report) (warnings []ui.Warning) {
 	if calls := summarizeCalls(reports, func(r *callstats.Row) uint64 { return r.PlaintextFallbacks }); calls != "" {
-		notes = append(notes, fmt.Sprintf("%s fell back from mTLS to plaintext in the last minute; "+
-			"if this continues, run fingerpost check to find NetworkPolicies that block port %d", calls, mtls.Port))
+		text := fmt.Sprintf("%s fell back from mTLS to plaintext in the last minute; "+
+			"if this continues, run fingerpost check to find NetworkPolicies that block port %d", calls, mtls.Port)
+		warnings = append(warnings, ui.Warning{Headline: "Some calls fell back to plaintext", Details: []string{text}})
 	}
 	if calls := summarizeCalls(reports, countUnbalanced); calls != "" {
-		notes = append(notes, calls+unbalancedText+"; "+unbalancedAdvice)
+		text := calls + unbalancedText + "; " + unbalancedAdvice
+		warnings = append(warnings, ui.Warning{Headline: "Some calls fell back to the ClusterIP", Details: []string{text}})
+	}
+	return warnings
+}
+
+// describeFallbacks returns the warnings of [findFallbacks] as notes below a table.
+func describeFallbacks(reports []callstats.Report) (notes []string) {
+	for _, w := range findFallbacks(reports) {
+		notes = append(notes, w.Details...)
 	}
 	return notes
 }

@@ -59,10 +59,13 @@ contains an access token; anyone who can open it sees the same data as you.`,
 // serveUI serves the page until the command is interrupted.
 func serveUI(cmd *cobra.Command, src *agentclient.Source, namespace string, port int, open bool) error {
 	ctx := cmd.Context()
-	missing := func(reports []callstats.Report) []string {
-		return append(describeFallbacks(reports), DescribeMissing(reports, "", time.Now())...)
-	}
-	server := ui.New(ui.Options{Agents: src.WithWarnings, Asked: src.Description(), Namespace: namespace, Missing: missing})
+	server := ui.New(ui.Options{
+		Agents:    src.WithWarnings,
+		Asked:     src.Description(),
+		Namespace: namespace,
+		Missing:   func(reports []callstats.Report) []string { return DescribeMissing(reports, "", time.Now()) },
+		Warnings:  findFallbacks,
+	})
 	if err := server.Refresh(ctx); err != nil { // fail in the terminal rather than on the page
 		return err
 	}

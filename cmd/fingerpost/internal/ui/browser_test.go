@@ -98,3 +98,17 @@ func (p *tab) prefer(scheme string) {
 		p.Fatal(err)
 	}
 }
+
+// expandProblems shows the details of all problems.
+func (p *tab) expandProblems() {
+	p.Helper()
+	p.do(chromedp.Evaluate[chromedp.Void](`document.querySelectorAll('#problems details').forEach((d) => { d.open = true; })`))
+}
+
+// checkText compares an element's visible text.
+func (p *tab) checkText(selector, want string) {
+	p.Helper()
+	if got := p.text(selector); got != want {
+		p.Errorf("%s shows\n%s, want\n%s", selector, got, want)
+	}
+}

@@ -23,10 +23,12 @@ type overview struct {
 	Age       float64 `json:"age"`       // seconds since the agents responded
 	Pause     float64 `json:"pause"`     // seconds until the next query to the agents
 	Error     string  `json:"error"`     // error of the latest query
-	// Notes explain gaps in the data.
-	Notes   []string   `json:"notes"`
-	Edges   []edge     `json:"edges"`
-	Demoted []demotion `json:"demoted"`
+	// Missing explains gaps in the data. Notes has the details of all Warnings, followed by Missing.
+	Missing  []string   `json:"missing"`
+	Notes    []string   `json:"notes"`
+	Warnings []Warning  `json:"warnings"`
+	Edges    []edge     `json:"edges"`
+	Demoted  []demotion `json:"demoted"`
 }
 
 // edge holds the calls and connections from one workload to another.
@@ -124,11 +126,15 @@ func target(caller, callee callstats.Party, service, method string) node {
 
 func (s *Server) serveCalls(r *http.Request) (any, error) {
 	last, pause, err := s.refresh(r.Context())
-	o := overview{Asked: s.Asked, Namespace: s.Namespace, Pause: pause.Seconds(), Notes: append([]string{}, last.warnings...), Edges: edges(&last)}
-	o.Demoted = demotions(last.demoted)
+	o := overview{Asked: s.Asked, Namespace: s.Namespace, Pause: pause.Seconds(), Missing: []string{}, Notes: []string{}, Edges: edges(&last)}
+	o.Demoted, o.Warnings = demotions(last.demoted), s.warnings(&last)
 	if s.Missing != nil {
-		o.Notes = append(o.Notes, s.Missing(last.reports)...)
+		o.Missing = append(o.Missing, s.Missing(last.reports)...)
 	}
+	for _, w := range o.Warnings {
+		o.Notes = append(o.Notes, w.Details...)
+	}
+	o.Notes = append(o.Notes, o.Missing...)
 	if err != nil {
 		o.Error = err.Error()
 	}

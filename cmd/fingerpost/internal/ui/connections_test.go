@@ -27,6 +27,7 @@ func TestPageShowsTunneledConnections(t *testing.T) {
 		},
 	}}}, ui.Options{})
 	p.wait(loaded)
+	p.expandProblems()
 	const toDB = `[data-edge="shop/Deployment/cart\a shop/Deployment/db"]`
 	for selector, want := range map[string]string{
 		"#problems": "web → db ✕ connections failing port 5432: 5 denied",

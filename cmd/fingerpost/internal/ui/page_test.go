@@ -33,6 +33,7 @@ const loaded = `document.querySelector('#problems li') !== null`
 func TestPageShowsWhatFailsAndWhy(t *testing.T) {
 	p := openTab(t, shop(), ui.Options{Asked: "the cluster dev"})
 	p.wait(loaded)
+	p.expandProblems()
 	for selector, want := range map[string]string{
 		"#problems": "checkout → payment ✕ 12 % failing just now: UNAVAILABLE: connection failed",
 		"#edges":    "shipping → calls carrier",
@@ -45,19 +46,20 @@ func TestPageShowsWhatFailsAndWhy(t *testing.T) {
 	}
 	p.wait(`document.querySelectorAll('#map .edge.failing').length === 4`)
 	p.wait(`document.querySelectorAll('#map .node').length === 13`)
-	p.wait(`document.querySelector('#map').textContent.includes('/s, 12 % fail')`)
+	p.wait(`[...document.querySelectorAll('#map .label')].some((l) => l.textContent === '6/s' + '12 % fail')`)
 }
 
 func TestCausesComeBeforeWhatFollowsFromThem(t *testing.T) {
 	p := openTab(t, shop(), ui.Options{})
 	p.wait(loaded)
+	p.expandProblems()
 	for i, want := range []string{
 		"checkout → payment ✕ 12 % failing just now: UNAVAILABLE: connection failed: connection refused",
 		"shipping → carrier ✕ 100 % failing just now: UNAVAILABLE: no healthy endpoint",
 		"web → checkout ✕ 18 % failing caused by checkout → payment: UNAVAILABLE: payment is not available, try again later",
 		"mobile-api → checkout ✕ 16 % failing caused by checkout → payment: UNAVAILABLE: payment is not available, try again later",
 	} {
-		if got := p.text(fmt.Sprintf("#problems li:nth-child(%d)", i+1)); got != want {
+		if got := p.text(fmt.Sprintf("#problems li:nth-child(%d)", i+1)); got != want+" Inspect" {
 			t.Errorf("problem %d is %q, want %q", i+1, got, want)
 		}
 	}
@@ -75,9 +77,10 @@ func TestAServiceWithoutPodsIsTheCauseOfAllDeadlines(t *testing.T) {
 		late("payment", "risk", "Service shop/risk has no ready endpoint", 290, 290),
 	}}}}, ui.Options{})
 	p.wait(loaded)
-	want := "payment → risk ✕ 100 % failing just now: DEADLINE_EXCEEDED: Service shop/risk has no ready endpoint " +
-		"orders → payment ✕ 93 % failing caused by payment → risk: DEADLINE_EXCEEDED: deadline exceeded " +
-		"web → orders ✕ 46 % failing caused by payment → risk: DEADLINE_EXCEEDED: deadline exceeded"
+	p.expandProblems()
+	want := "payment → risk ✕ 100 % failing just now: DEADLINE_EXCEEDED: Service shop/risk has no ready endpoint Inspect " +
+		"orders → payment ✕ 93 % failing caused by payment → risk: DEADLINE_EXCEEDED: deadline exceeded Inspect " +
+		"web → orders ✕ 46 % failing caused by payment → risk: DEADLINE_EXCEEDED: deadline exceeded Inspect"
 	if got := p.text("#problems"); got != want {
 		t.Errorf("the page says\n%s, want\n%s", got, want)
 	}
@@ -89,7 +92,8 @@ func TestWhatFailsNoMoreIsNoPresentFault(t *testing.T) {
 	p.wait(`document.querySelector('#problems li')?.textContent.startsWith('checkout → payment')`)
 	a.set(func(a *agents) { a.reports[0].At = a.reports[0].At.Add(28 * time.Second) })
 	p.wait(`document.querySelector('#problems li')?.textContent.startsWith('shipping → carrier')`)
-	if got, want := p.text("#problems .mended"), "checkout → payment recovering: no failures for 30s"; !strings.HasPrefix(got, want) {
+	p.expandProblems()
+	if got, want := p.text("#problems .mended"), "checkout → payment recovering no failures for 30s"; !strings.HasPrefix(got, want) {
 		t.Errorf("the page says %q, want %q", got, want)
 	}
 	p.wait(`document.querySelectorAll('#map .edge.failing').length === 1`)
@@ -100,7 +104,7 @@ func TestWhatFailsNoMoreIsNoPresentFault(t *testing.T) {
 			}
 		}
 	})
-	p.wait(`document.querySelector('#problems').textContent.startsWith('the agent on node node-3')`)
+	p.wait(`document.querySelector('#problems p').textContent.startsWith('the agent on node node-3') && !document.querySelector('#problems .mended')`)
 	p.wait(`document.querySelectorAll('#map .node').length === 12 && document.querySelectorAll('#map .node.idle').length === 12`)
 	if got := p.text("#edges"); strings.Contains(got, "carrier") {
 		t.Errorf("calls that reached no endpoint are still in the list: %s", got)
@@ -122,7 +126,8 @@ func TestPageNamesADemotedPodWithItsEvidence(t *testing.T) {
 	}
 	p := openTab(t, a, ui.Options{Pause: 1})
 	p.wait(loaded)
-	want := `shop/cart-7d9-b is demoted for calls to shop/cart:80 from node "n1": 5 of 5 recent calls were slow, ` +
+	p.expandProblems()
+	want := `cart 1 slow pod demoted shop/cart-7d9-b is demoted for calls to shop/cart:80 from node "n1": 5 of 5 recent calls were slow, ` +
 		`median 104ms against 11ms on the other pods; weight 2% of a healthy pod's; demoted at `
 	if got := p.text("#problems"); !strings.HasPrefix(got, want) || strings.Contains(got, "No problems") {
 		t.Errorf("the page says\n%s, want\n%s", got, want)
@@ -137,7 +142,7 @@ func TestPageNamesADemotedPodWithItsEvidence(t *testing.T) {
 	search("cart")
 	p.wait(`document.querySelectorAll('#problems .demoted').length === 1`)
 	a.set(func(a *agents) { a.pools = []callstats.Pool{} })
-	p.wait(noProblems)
+	p.wait(noProblems + ` && !document.querySelector('#map .demoted')`)
 }
 
 func TestPageDrawsThePodsShares(t *testing.T) {
@@ -329,8 +334,9 @@ const lowContrast = `(() => {
 })()`
 
 func TestTextCanBeReadInLightAndDark(t *testing.T) {
-	p := openTab(t, shop(), ui.Options{})
+	p := openTab(t, withSlowPod(shop(), workload("shop", "cart")), ui.Options{})
 	p.wait(loaded)
+	p.expandProblems()
 	for _, scheme := range []string{"light", "dark"} {
 		p.prefer(scheme)
 		low, err := chromedp.Run(p.ctx, chromedp.Evaluate[[]string](lowContrast))
@@ -381,7 +387,7 @@ func withPalette(t *testing.T, file []byte) []byte {
 
 // Run with UPDATE=1 to regenerate the screenshots in the docs.
 func TestImagesOfTheDocs(t *testing.T) {
-	p := openTab(t, shop(), ui.Options{Asked: "the cluster dev"})
+	p := openTab(t, withSlowPod(shop(), workload("shop", "cart")), ui.Options{Asked: "the cluster dev"})
 	p.wait(loaded)
 	save := func(name string) {
 		t.Helper()
@@ -396,6 +402,7 @@ func TestImagesOfTheDocs(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	p.do(chromedp.Evaluate[chromedp.Void](`document.querySelector('#problems details').open = true`))
 	save("ui.png")
 	p.do(chromedp.Click(chromedp.CSS(`[data-edge="shop/Deployment/checkout\a shop/Deployment/payment"] rect`)))
 	p.wait(`document.querySelectorAll('#failed-calls li .message').length === 6`)

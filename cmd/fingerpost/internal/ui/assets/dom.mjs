@@ -69,3 +69,13 @@ export function setChildren(parent, children) {
 export function setText(element, text) {
   if (element.textContent !== text) element.textContent = text;
 }
+
+/**
+ * Gives an element one paragraph per text. Unchanged paragraphs keep the user's selection.
+ * @param {Element} parent
+ * @param {string[]} texts
+ */
+export function setParagraphs(parent, texts) {
+  setChildren(parent, texts.map((_, i) => parent.children[i] ?? html('p')));
+  texts.forEach((text, i) => setText(parent.children[i], text));
+}

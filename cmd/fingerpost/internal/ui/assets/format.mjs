@@ -71,14 +71,14 @@ export const health = (counts) => [callHealth(counts), ...(counts.connections ??
 export const portOf = (c) => String(c.port || 'other');
 
 /**
- * Summarizes connections, such as "3 open, 5 failed".
+ * Summarizes connections, such as ["3 open", "5 failed"]. Either text can be empty.
  * @param {Connections[]} all
  */
 export function describeConnections(all) {
   const [open, opened, failed] = /** @type {const} */ (['open', 'opened', 'failed']).map((key) => all.reduce((n, c) => n + c[key], 0));
   const count = (/** @type {number} */ n) => n.toLocaleString('en');
-  const state = open === 0 && opened > 0 ? `${rate(opened)} opened` : `${count(open)} open`;
-  return failed > 0 ? `${open + opened > 0 ? `${state}, ` : ''}${count(failed)} failed` : state;
+  const state = open === 0 && opened > 0 ? `${rate(opened)} new` : `${count(open)} open`;
+  return failed > 0 ? [open + opened > 0 ? state : '', `${count(failed)} failed`] : [state, ''];
 }
 
 const order = ['failing', 'mended', 'some', 'good', 'idle'];

@@ -2,6 +2,7 @@
 
 import { byHealth, compareHealth, health, portOf } from './format.mjs';
 
+/** @typedef {import('./types').Demotion} Demotion */
 /** @typedef {import('./types').Edge} Edge */
 /** @typedef {import('./types').Graph} Graph */
 /** @typedef {import('./types').MapNode} MapNode */
@@ -46,15 +47,22 @@ const groupOf = (namespace) => `namespace ${namespace}`;
 export const hasWorkload = (node, w) => node === w.id || node === groupOf(w.namespace);
 
 /**
- * Builds the graph for the edges. If it would be too large, namespaces collapse into single nodes and failing edges take
- * priority. Edges of the previous graph are kept if there is room.
+ * Counts demoted pods. A pod has one demotion per destination.
+ * @param {Demotion[]} demotions
+ */
+export const countPods = (demotions) => new Set(demotions.map((d) => d.pod)).size;
+
+/**
+ * Builds the graph for the edges. If it would be too large, namespaces collapse into single nodes, and failing edges
+ * and workloads with demoted pods take priority. Edges of the previous graph are kept if there is room.
  * @param {Edge[]} edges
+ * @param {Demotion[]} demotions
  * @param {string} namespace  always expanded
  * @param {Graph | null} previous
  * @param {{nodes: number, edges: number}} size
  * @returns {Graph}
  */
-export function makeGraph(edges, namespace, previous, size) {
+export function makeGraph(edges, demotions, namespace, previous, size) {
   const open = openNamespaces(edges, namespace, previous, size.nodes);
   /** @type {Map<string, MapEdge>} */
   const all = new Map();
@@ -69,7 +77,7 @@ export function makeGraph(edges, namespace, previous, size) {
     if (!nodes.has(id)) {
       const name = isOpen ? w.name : w.namespace || 'unknown';
       const kind = isOpen ? w.kind : 'namespace';
-      nodes.set(id, { id, name, namespace: w.namespace, kind, workloads: 0, inside: null, unreached: isOpen && !!w.unreached, idle: true });
+      nodes.set(id, { id, name, namespace: w.namespace, kind, workloads: 0, demoted: 0, inside: null, unreached: isOpen && !!w.unreached, idle: true });
       members.set(id, new Set());
     }
     members.get(id)?.add(w.id);
@@ -88,14 +96,19 @@ export function makeGraph(edges, namespace, previous, size) {
     edge.edges.push(e);
     all.set(id, edge);
   }
-  for (const [id, node] of nodes) if (!open.has(node.namespace)) node.workloads = members.get(id)?.size ?? 0;
+  for (const [id, node] of nodes) {
+    if (!open.has(node.namespace)) node.workloads = members.get(id)?.size ?? 0;
+    node.demoted = countPods(demotions.filter((d) => members.get(id)?.has(d.to)));
+  }
 
   const kept = previous?.edges;
   const sorted = [...all.values()].sort((a, b) =>
     compareHealth(a.health, b.health) || Number(kept?.has(b.id) ?? 0) - Number(kept?.has(a.id) ?? 0) || b.calls - a.calls);
+  const failing = sorted.filter((e) => e.health === 'failing');
+  const toDemoted = [...nodes.values()].filter((n) => n.demoted > 0).flatMap((n) => sorted.find((e) => e.to === n.id) ?? []);
   /** @type {Graph} */
   const graph = { nodes: new Map(), edges: new Map(), open, omitted: 0 };
-  for (const e of sorted) {
+  for (const e of new Set([...failing, ...toDemoted, ...sorted])) {
     const added = new Set([e.from, e.to].filter((id) => !graph.nodes.has(id)));
     if (graph.nodes.size + added.size > size.nodes || (e.from !== e.to && graph.edges.size >= size.edges)) {
       graph.omitted += e.edges.length;
@@ -110,7 +123,8 @@ export function makeGraph(edges, namespace, previous, size) {
 
 /**
  * Returns the namespaces to expand into workloads, as far as there is room: first the selected namespace, then those
- * that were already expanded, then those with failures.
+ * that were already expanded, then those with failures. Without a selection, a namespace that has most of the workloads
+ * counts as selected, because the map would otherwise be nearly empty.
  * @param {Edge[]} edges
  * @param {string} namespace
  * @param {Graph | null} previous
@@ -128,6 +142,8 @@ function openNamespaces(edges, namespace, previous, maxNodes) {
       all.set(w.namespace, n);
     }
   }
+  const total = [...all.values()].reduce((sum, n) => sum + n.workloads.size, 0);
+  namespace ||= [...all.values()].find((n) => 2 * n.workloads.size > total)?.name ?? '';
   /** @param {string} name */
   const rank = (name) => (name === namespace ? 2 : previous?.open.has(name) ? 1 : 0);
   let nodes = all.size;

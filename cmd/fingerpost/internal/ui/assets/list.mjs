@@ -67,7 +67,7 @@ export class List {
     row.className = health(e);
     const [name, calls, fails, p95] = row.children;
     const ports = [...new Set(e.connections?.map(portOf))].join(', ');
-    setText(/** @type {Element} */ (name.lastElementChild), e.connections ? `TCP ${ports}: ${describeConnections(e.connections)}` : '');
+    setText(/** @type {Element} */ (name.lastElementChild), e.connections ? `TCP ${ports}: ${describeConnections(e.connections).filter(Boolean).join(', ')}` : '');
     const hasCalls = e.methods.length > 0;
     setText(calls, hasCalls ? rate(e.per_minute) : '–');
     setText(fails, e.failed > 0 ? failures(e) : hasCalls ? '0' : '–');

@@ -1,8 +1,8 @@
 // The call map: an SVG of nodes and edges that supports panning and zooming.
 
-import { setText, svg } from './dom.mjs';
-import { callHealth, describeConnections, failures, plural, rate } from './format.mjs';
-import { arrange, boxOf, nodeHeight, nodeWidth } from './layout.mjs';
+import { setChildren, setText, svg } from './dom.mjs';
+import { callHealth, compareHealth, describeConnections, failures, plural, rate } from './format.mjs';
+import { arrange, arrowLength, boundsOf, labelHeight, labelWidth, nodeHeight, nodeWidth } from './layout.mjs';
 
 /** @typedef {import('./types').Graph} Graph */
 /** @typedef {import('./types').Layout} Layout */
@@ -10,13 +10,11 @@ import { arrange, boxOf, nodeHeight, nodeWidth } from './layout.mjs';
 /** @typedef {import('./types').MapNode} MapNode */
 /** @typedef {import('./types').Point} Point */
 
-const longest = 19; // maximum length of a node's label
+/** Maximum factor by which a text is condensed to fit its place. */
+const maxCondensing = 1.5;
 
 /** Maximum number of map units per pixel at which text is still legible. */
 const smallest = 1.45;
-
-/** @param {string} text */
-const shorten = (text) => (text.length > longest ? `${text.slice(0, longest - 1)}…` : text);
 
 export class CallMap {
   /** @type {Layout | null} */
@@ -39,7 +37,7 @@ export class CallMap {
     this.labels = svg('g');
     this.nodes = svg('g');
     const arrows = ['good', 'idle', 'some', 'mended', 'failing'].map((name) =>
-      svg('marker', { id: `arrow-${name}`, viewBox: '0 0 8 8', refX: 7, refY: 4, markerWidth: 8, markerHeight: 8, markerUnits: 'userSpaceOnUse', orient: 'auto', class: name },
+      svg('marker', { id: `arrow-${name}`, viewBox: '0 0 8 8', refX: 0.5, refY: 4, markerWidth: arrowLength, markerHeight: arrowLength, markerUnits: 'userSpaceOnUse', orient: 'auto', class: name },
         svg('path', { d: 'M0 0 8 4 0 8z' })));
     root.append(svg('defs', {}, ...arrows), this.edges, this.labels, this.nodes);
     new ResizeObserver(() => (this.isFitted ? this.fit() : this.setView(this.view))).observe(root);
@@ -69,6 +67,8 @@ export class CallMap {
       element.remove();
       this.elements.delete(id);
     }
+    const worstOnTop = [...graph.edges.values()].sort((a, b) => compareHealth(b.health, a.health) || a.id.localeCompare(b.id));
+    setChildren(this.edges, worstOnTop.flatMap((e) => this.elements.get(`edge ${e.id}`) ?? []));
     this.root.setAttribute('aria-label', `Map of ${plural(graph.nodes.size, 'node')} and ${plural(graph.edges.size, 'edge')}. The table contains the same data.`);
     return !isChanged || !this.isFitted || this.fit() <= smallest;
   }
@@ -95,14 +95,18 @@ export class CallMap {
    */
   showEdge(e, layout) {
     const state = e.health;
-    const { path, label } = routeOf(e, layout);
+    const { path, label } = /** @type {import('./types').Route} */ (layout.edges.get(e.id));
     const open = () => this.graph?.edges.has(e.id) && this.open.edge(/** @type {MapEdge} */ (this.graph.edges.get(e.id)));
     const keys = [`edge ${e.id}`, `label ${e.id}`];
     const g = this.element(keys[0], this.edges, () => [svg('path', { class: 'line' }), svg('path', { class: 'hit', click: open }), svg('title')]);
     const [line, hit, title] = g.children;
     g.setAttribute('class', `edge ${state}`);
-    const labelled = this.element(keys[1], this.labels, () => [svg('rect', { y: -9, height: 18, rx: 9, click: open }), svg('text', { y: 4 })]);
-    const [rect, text] = labelled.children;
+    const labelled = this.element(keys[1], this.labels, () => [
+      svg('rect', { x: -labelWidth / 2, y: -labelHeight / 2, width: labelWidth, height: labelHeight, click: open }),
+      svg('text', { y: -6 }),
+      svg('text', { y: 14, class: 'fails' }),
+    ]);
+    const [, ...texts] = labelled.children;
     labelled.setAttribute('class', `label ${state}`);
     labelled.setAttribute('transform', `translate(${label.x} ${label.y})`);
     labelled.dataset.edge = e.id;
@@ -110,11 +114,7 @@ export class CallMap {
     line.setAttribute('marker-end', `url(#arrow-${state})`);
     line.setAttribute('stroke-width', (1.25 + Math.min(Math.log10(1 + e.calls) / 2, 2.5)).toFixed(2));
     hit.setAttribute('d', path);
-    setText(text, state === 'idle' ? '' : describeEdge(e));
-    const length = text.textContent?.length ?? 0;
-    const half = length && length * 3.1 + 6;
-    rect.setAttribute('x', String(-half));
-    rect.setAttribute('width', String(2 * half));
+    describeEdge(e).forEach((text, i) => fitText(texts[i], state === 'idle' ? '' : text, labelWidth));
     setText(title, `${e.edges[0].from.id} → ${e.edges[0].to.id}${e.edges.length > 1 ? ` and ${e.edges.length - 1} more` : ''}`);
     return keys;
   }
@@ -128,18 +128,22 @@ export class CallMap {
     const open = () => this.graph?.nodes.has(n.id) && this.open.node(/** @type {MapNode} */ (this.graph.nodes.get(n.id)));
     const g = this.element(key, this.nodes, () => [
       svg('rect', { width: nodeWidth, height: nodeHeight, rx: 7 }), svg('text', { x: 12, y: 19, class: 'name' }), svg('text', { x: 12, y: 34, class: 'kind' }), svg('title'),
+      svg('g', { class: 'badge', transform: `translate(${nodeWidth / 2} -2)` },
+        svg('rect', { x: -56, y: -8, width: 112, height: 16, rx: 8 }), svg('text', { y: 4 })),
     ]);
     if (!g.onclick) g.onclick = open;
-    const [, name, kind, title] = g.children;
+    const [, name, kind, title, badge] = g.children;
     const place = /** @type {Point} */ (layout.nodes.get(n.id));
     const state = n.idle ? 'idle' : n.inside && n.inside.health !== 'idle' ? n.inside.health : '';
     g.setAttribute('class', `node ${state}${n.workloads > 0 ? ' group' : ''}${n.unreached ? ' unreached' : ''}`);
+    g.classList.toggle('demoted', n.demoted > 0);
     g.setAttribute('transform', `translate(${place.x - nodeWidth / 2} ${place.y - nodeHeight / 2})`);
     let detail = n.workloads > 0 ? plural(n.workloads, 'workload') : n.unreached ? 'no endpoint reached' : n.namespace;
     if (n.inside && n.inside.failed > 0) detail = `${n.workloads > 0 ? 'internal' : 'to itself'}: ${describeFailures(n.inside)}`;
     if (n.idle) detail += ' · idle';
-    setText(name, shorten(n.name));
-    setText(kind, detail);
+    fitText(name, n.name, nodeWidth - 20);
+    fitText(kind, detail, nodeWidth - 20);
+    fitText(badge.children[1], n.demoted > 0 ? `${plural(n.demoted, 'pod')} demoted` : '', 102);
     setText(title, n.workloads > 0 ? `namespace ${n.name}` : `${n.kind} ${n.namespace}/${n.name}`);
     return key;
   }
@@ -160,7 +164,7 @@ export class CallMap {
     this.isFitted = true;
     const { clientWidth, clientHeight } = this.root;
     if (!this.layout || this.layout.nodes.size === 0 || clientWidth === 0 || clientHeight === 0) return 1;
-    const box = boxOf(this.layout);
+    const box = boundsOf(this.layout);
     const needed = Math.max(box.width / clientWidth, box.height / clientHeight);
     const scale = Math.min(Math.max(needed, 0.87), smallest);
     const [width, height] = [scale * clientWidth, scale * clientHeight];
@@ -210,31 +214,34 @@ export class CallMap {
 }
 
 /**
- * Returns an edge's SVG path and label position.
- * @param {MapEdge} e
- * @param {Layout} layout
+ * Sets an SVG text. A text that is too wide is condensed, and truncated if that is not enough.
+ * @param {Element} element
+ * @param {string} content
+ * @param {number} width
  */
-function routeOf(e, layout) {
-  const known = layout.edges.get(e.id);
-  if (known) return { path: smooth(known.points), label: known.label };
-  const from = /** @type {Point} */ (layout.nodes.get(e.from));
-  const to = /** @type {Point} */ (layout.nodes.get(e.to));
-  const side = from.x <= to.x ? nodeWidth / 2 : -nodeWidth / 2;
-  const start = { x: from.x + side, y: from.y };
-  const end = { x: to.x - side, y: to.y };
-  const middle = (start.x + end.x) / 2;
-  return { path: smooth([start, end]), label: { x: middle, y: (start.y + end.y) / 2 } };
+function fitText(element, content, width) {
+  const text = /** @type {SVGTextElement} */ (element);
+  if ((text.dataset.content ?? '') === content) return; // measuring forces a reflow
+  text.dataset.content = content;
+  text.removeAttribute('textLength');
+  setText(text, content);
+  const excess = text.getComputedTextLength() / width;
+  if (excess <= 1) return;
+  if (excess > maxCondensing) setText(text, `${content.slice(0, Math.floor(content.length * maxCondensing / excess) - 3)}…`);
+  text.setAttribute('textLength', String(width));
+  text.setAttribute('lengthAdjust', 'spacingAndGlyphs');
 }
 
 /**
- * Returns an edge's label. It mentions tunneled connections only if they fail, or if there are no calls.
+ * Returns the texts above and below an edge: its rate and its failures. They mention tunneled connections only if those
+ * fail, or if there are no calls.
  * @param {MapEdge} e
  */
 function describeEdge(e) {
   const connections = e.edges.flatMap((one) => one.connections ?? []);
   if (e.calls === 0) return describeConnections(connections);
   const failing = describeFailures(e) || (connections.some((c) => c.failed > 0) ? 'TCP fails' : '');
-  return [rate(e.per_minute), failing].filter(Boolean).join(', ');
+  return [rate(e.per_minute), failing];
 }
 
 /**
@@ -245,26 +252,4 @@ function describeFailures(e) {
   if (e.failed === 0) return '';
   const failing = e.edges.filter((one) => callHealth(one) === 'failing').length;
   return failing > 0 && e.edges.length > 1 ? `${failing} of ${e.edges.length} fail` : `${failures(e)} fail`;
-}
-
-/**
- * Returns an SVG path through the points that does not overshoot them (Steffen's monotone cubic interpolation).
- * @param {Point[]} points
- */
-function smooth(points) {
-  const slope = (/** @type {Point} */ a, /** @type {Point} */ b) => (b.y - a.y) / (b.x - a.x || 1e-6);
-  const slopes = points.map((p, i) => {
-    if (i === 0 || i === points.length - 1) return 0;
-    const [before, after] = [points[i - 1], points[i + 1]];
-    const [s0, s1] = [slope(before, p), slope(p, after)];
-    const both = (s0 * (after.x - p.x) + s1 * (p.x - before.x)) / (after.x - before.x || 1e-6);
-    return (Math.sign(s0) + Math.sign(s1)) * Math.min(Math.abs(s0), Math.abs(s1), Math.abs(both) / 2);
-  });
-  let path = `M${points[0].x} ${points[0].y}`;
-  for (let i = 1; i < points.length; i++) {
-    const [p, next] = [points[i - 1], points[i]];
-    const part = 0.45 * (next.x - p.x);
-    path += `C${p.x + part} ${p.y + part * slopes[i - 1]} ${next.x - part} ${next.y - part * slopes[i]} ${next.x} ${next.y}`;
-  }
-  return path;
 }

@@ -6,7 +6,7 @@ import { plural } from './format.mjs';
 import { hasWorkload, keyOf, makeGraph, select, sizes } from './graph.mjs';
 import { List } from './list.mjs';
 import { CallMap } from './map.mjs';
-import { Problems } from './problems.mjs';
+import { ProblemList } from './problem-list.mjs';
 
 /** @typedef {import('./types').Edge} Edge */
 /** @typedef {import('./types').Graph} Graph */
@@ -47,7 +47,7 @@ const namespace = byID('namespace');
 const text = byID('text');
 const details = new Details(request);
 const list = new List({ open, point: mark });
-const problems = new Problems(open);
+const problems = new ProblemList({ open, point: mark });
 const map = new CallMap(byID('map'), {
   edge(e) {
     if (e.edges.length === 1) open(keyOf(e.edges[0]));
@@ -131,11 +131,11 @@ function changeFilter() {
 function show() {
   if (!overview) return;
   const edges = select(overview.edges, namespace.value, text.value);
-  graph = makeGraph(edges, namespace.value, graph, sizes[size]);
+  graph = makeGraph(edges, overview.demoted, namespace.value, graph, sizes[size]);
   while (!map.show(graph) && size < sizes.length - 1) {
     size++;
     map.reset();
-    graph = makeGraph(edges, namespace.value, null, sizes[size]);
+    graph = makeGraph(edges, overview.demoted, namespace.value, null, sizes[size]);
   }
   const isEmpty = edges.length === 0;
   byID('empty').hidden = !isEmpty;

@@ -1,14 +1,34 @@
-// The list of current problems: root causes first, then their effects, then edges that appear to have recovered, then
-// failing connections, then demoted pods.
+// Finds the current problems, and rates their harm.
 
-import { byID, html, setChildren, setText } from './dom.mjs';
-import { callHealth, connectionHealth, failures, health, outcome, portOf, recently } from './format.mjs';
-import { keyOf } from './graph.mjs';
+import { callHealth, connectionHealth, failures, outcome, plural, portOf, recently } from './format.mjs';
+import { countPods, keyOf } from './graph.mjs';
 
+/** @typedef {import('./types').Demotion} Demotion */
 /** @typedef {import('./types').Edge} Edge */
 /** @typedef {import('./types').Overview} Overview */
+/** @typedef {import('./types').Problem} Problem */
 
-const maxProblems = 5;
+/**
+ * The kinds of problems, most harmful first. The load balancer has already limited the harm of a demoted pod.
+ * @type {Problem['kind'][]}
+ */
+export const kinds = ['failing', 'warning', 'demoted', 'mended'];
+
+/**
+ * Returns the problems of the given edges, and those that belong to no edge.
+ * @param {Edge[]} edges
+ * @param {Overview} overview
+ * @returns {Problem[]}
+ */
+export function findProblems(edges, overview) {
+  return [
+    ...failingCalls(edges, overview.edges),
+    ...edges.filter((e) => e.connections?.some((c) => connectionHealth(c) === 'failing')).map(failingConnections),
+    ...overview.warnings.map((w) => /** @type {Problem} */ ({ ...w, key: w.headline, kind: 'warning', harm: 0 })),
+    ...demotedPods(edges, overview.demoted),
+    ...edges.filter((e) => callHealth(e) === 'mended').map(recoveringCalls),
+  ];
+}
 
 /**
  * Follows the chain of failing edges that starts at an edge, and returns its root cause and length. An edge is its own
@@ -36,112 +56,87 @@ const nameOf = (e) => `${e.from.name} → ${e.to.name}`;
 /** @param {number} seconds */
 const ago = (seconds) => (seconds < recently ? 'just now' : `${Math.round(seconds)}s ago`);
 
-export class Problems {
-  /** @type {Map<string, HTMLLIElement>} */
-  items = new Map();
-  /** @type {string[]} keys of the displayed edges, in order */
-  order = [];
+/** @param {Edge} e */
+const lastOutcome = (e) => outcome(e.last ? { status: e.last.status, reason_text: e.last.reason } : e.failures[0]);
 
-  /** @param {(key: string) => void} open  called when an edge is clicked */
-  constructor(open) {
-    this.open = open;
-    this.root = byID('problems');
-  }
+/**
+ * Returns a problem for each edge whose calls fail. The harm of a root cause includes the failures that it causes.
+ * @param {Edge[]} edges
+ * @param {Edge[]} all  including the edges that the filter hides
+ * @returns {Problem[]}
+ */
+function failingCalls(edges, all) {
+  const failing = all.filter((e) => callHealth(e) === 'failing');
+  const chains = failing.map((edge) => ({ edge, ...causeOf(edge, failing) }));
+  /** @type {Map<Edge, number>} */
+  const caused = new Map();
+  for (const { edge, cause } of chains) caused.set(cause, (caused.get(cause) ?? 0) + edge.failed);
+  const shown = new Set(edges);
+  return chains.filter(({ edge }) => shown.has(edge)).map(({ edge, cause, steps }) => ({
+    key: keyOf(edge),
+    kind: 'failing',
+    steps,
+    harm: caused.get(edge) ?? edge.failed,
+    subject: nameOf(edge),
+    headline: `✕ ${failures(edge)} failing`,
+    details: [`${steps > 0 ? `caused by ${nameOf(cause)}` : ago(edge.last?.ago ?? 0)}: ${lastOutcome(edge)}`],
+    edge,
+  }));
+}
 
-  /**
-   * Shows the problems among the given edges.
-   * @param {Edge[]} edges
-   * @param {Overview} overview
-   */
-  show(edges, overview) {
-    const failing = overview.edges.filter((e) => callHealth(e) === 'failing');
-    const causes = new Map(failing.map((e) => [keyOf(e), causeOf(e, failing)]));
-    const rank = (/** @type {Edge} */ e) => causes.get(keyOf(e))?.steps ?? Infinity;
-    const wrong = edges.filter((e) => ['failing', 'mended'].includes(callHealth(e)));
-    const place = (/** @type {Edge} */ e) => this.order.indexOf(keyOf(e)) + 1 || Infinity;
-    const compare = (/** @type {number} */ a, /** @type {number} */ b) => (a === b ? 0 : a - b);
-    // Keep the order stable: an item moves only if its rank changes, and never while the list is hovered or focused. If
-    // the list overflows, show the worst edges.
-    const isUsed = this.root.matches(':hover, :focus-within');
-    const isFull = wrong.length > maxProblems;
-    wrong.sort((a, b) => (isUsed && compare(place(a), place(b))) || compare(rank(a), rank(b)) || (!isFull && compare(place(a), place(b))) || b.failed - a.failed);
-    const shown = wrong.slice(0, maxProblems);
-    const items = shown.map((e) => this.problem(e, causes.get(keyOf(e))?.cause));
-    if (wrong.length > maxProblems) items.push(this.item('more', 'failing', `${wrong.length - maxProblems} more at the top of the table`));
-    const cut = edges.filter((e) => e.connections?.some((c) => connectionHealth(c) === 'failing'));
-    items.push(...cut.slice(0, maxProblems).map((e) => this.connectionProblem(e)));
-    if (cut.length > maxProblems) {
-      items.push(this.item('more connections', 'failing', `${cut.length - maxProblems} more with failing connections in the table`));
-    }
-    const demoted = overview.demoted.filter((d) => edges.some((e) => e.to.id === d.to));
-    for (const d of demoted.slice(0, maxProblems)) items.push(this.item(`demoted ${d.id}`, 'demoted', d.text));
-    if (demoted.length > maxProblems) {
-      items.push(this.item('more demoted', 'demoted', `${demoted.length - maxProblems} more demoted; see fingerpost top --by pod`));
-    }
-    for (const note of overview.notes) items.push(this.item(`note ${note}`, 'note', note));
-    if (items.length === 0 && overview.error) items.push(this.item('stale', 'note', 'The current state is unknown.'));
-    if (items.length === 0) {
-      items.push(this.item('good', 'good', edges.some((e) => health(e) !== 'idle') ? '✓ No problems in the last minute.' : 'No calls in the last minute.'));
-    }
-    this.order = shown.map(keyOf);
-    setChildren(this.root, items);
-    const kept = new Set(items);
-    for (const [key, item] of this.items) if (!kept.has(item)) this.items.delete(key);
-  }
+/**
+ * @param {Edge} edge
+ * @returns {Problem}
+ */
+function failingConnections(edge) {
+  const ports = (edge.connections ?? []).filter((c) => c.failed > 0);
+  return {
+    key: `connections ${keyOf(edge)}`,
+    kind: 'failing',
+    harm: ports.reduce((n, c) => n + c.failed, 0),
+    subject: nameOf(edge),
+    headline: '✕ connections failing',
+    details: ports.map((c) => `port ${portOf(c)}: ${c.failures}`),
+    edge,
+  };
+}
 
-  /**
-   * Returns the list item for a key, creating it if needed, and sets its text.
-   * @param {string} key
-   * @param {string} state
-   * @param {string} text
-   */
-  item(key, state, text) {
-    const item = this.items.get(key) ?? html('li', { class: state });
-    this.items.set(key, item);
-    setText(item, text);
-    return item;
-  }
+/**
+ * Returns a problem for each called workload that has demoted pods.
+ * @param {Edge[]} edges
+ * @param {Demotion[]} all
+ * @returns {Problem[]}
+ */
+function demotedPods(edges, all) {
+  return [...new Set(all.map((d) => d.to))].flatMap((id) => {
+    const [edge] = edges.filter((e) => e.to.id === id).sort((a, b) => b.calls - a.calls);
+    if (!edge) return [];
+    const demotions = all.filter((d) => d.to === id);
+    const reasons = [...new Set(demotions.map((d) => d.reason))].sort().join(' or ');
+    return {
+      key: `demoted ${id}`,
+      kind: 'demoted',
+      harm: countPods(demotions),
+      subject: edge.to.name,
+      headline: `${plural(countPods(demotions), `${reasons} pod`)} demoted`,
+      details: demotions.map((d) => d.text),
+      edge,
+    };
+  });
+}
 
-  /**
-   * Returns the list item with a link to an edge, creating it if needed.
-   * @param {string} key
-   * @param {Edge} e
-   */
-  linkItem(key, e) {
-    const item = this.items.get(key) ?? html('li', {},
-      html('button', { type: 'button', class: 'link', click: () => this.open(keyOf(e)) }, nameOf(e)), ' ', html('span'), html('div', { class: 'quiet why' }));
-    this.items.set(key, item);
-    return item;
-  }
-
-  /**
-   * Returns the list item for an edge whose connections fail.
-   * @param {Edge} e
-   */
-  connectionProblem(e) {
-    const item = this.linkItem(`connections ${keyOf(e)}`, e);
-    item.className = 'failing';
-    const [, state, why] = item.children;
-    setText(state, '✕ connections failing');
-    setText(why, (e.connections ?? []).filter((c) => c.failed > 0).map((c) => `port ${portOf(c)}: ${c.failures}`).join('; '));
-    return item;
-  }
-
-  /**
-   * Returns the list item for an edge whose calls fail.
-   * @param {Edge} e
-   * @param {Edge} [cause]
-   */
-  problem(e, cause) {
-    const item = this.linkItem(keyOf(e), e);
-    item.className = callHealth(e);
-    const [, state, why] = item.children;
-    let text = outcome(e.last ? { status: e.last.status, reason_text: e.last.reason } : e.failures[0]);
-    if (cause && cause !== e) text = `caused by ${nameOf(cause)}: ${text}`;
-    else if (cause && e.last) text = `${ago(e.last.ago)}: ${text}`;
-    setText(state, cause ? `✕ ${failures(e)} failing` : `recovering: no failures for ${Math.round(e.last?.ago ?? 0)}s`);
-    setText(why, text);
-    why.setAttribute('title', text);
-    return item;
-  }
+/**
+ * @param {Edge} edge
+ * @returns {Problem}
+ */
+function recoveringCalls(edge) {
+  return {
+    key: keyOf(edge),
+    kind: 'mended',
+    harm: edge.failed,
+    subject: nameOf(edge),
+    headline: 'recovering',
+    details: [`no failures for ${Math.round(edge.last?.ago ?? 0)}s; before that: ${lastOutcome(edge)}`],
+    edge,
+  };
 }

@@ -60,7 +60,9 @@ export interface Overview {
   age: number;
   pause: number;
   error: string;
-  notes: string[];
+  /** Gaps in the metrics that are not problems. */
+  missing: string[];
+  warnings: { headline: string; details: string[] }[];
   edges: Edge[];
   demoted: Demotion[];
 }
@@ -70,7 +72,23 @@ export interface Demotion {
   id: string;
   /** The ID of the pod's workload. */
   to: string;
+  pod: string;
+  reason: string;
   text: string;
+}
+
+/** An entry in the list of current problems. */
+export interface Problem {
+  key: string;
+  kind: 'failing' | 'warning' | 'demoted' | 'mended';
+  /** Number of edges to the root cause. */
+  steps?: number;
+  /** Orders problems of one kind: the failures in the last minute, or the number of demoted pods. */
+  harm: number;
+  subject?: string;
+  headline: string;
+  details: string[];
+  edge?: Edge;
 }
 
 export interface Party {
@@ -129,6 +147,8 @@ export interface MapNode {
   kind: string;
   /** Number of workloads, if the node is a namespace. */
   workloads: number;
+  /** Number of demoted pods. */
+  demoted: number;
   /** Calls from the node to itself. */
   inside: MapEdge | null;
   unreached: boolean;
@@ -162,8 +182,21 @@ export interface Point {
   y: number;
 }
 
-/** Node and edge positions. An edge without points is drawn directly between its nodes. */
+/** A rectangle around a point. */
+export interface Box extends Point {
+  width: number;
+  height: number;
+}
+
+export interface Route {
+  /** An SVG path. */
+  path: string;
+  /** The space that the path's horizontal parts and the label occupy. */
+  lanes: Box[];
+  label: Point;
+}
+
 export interface Layout {
-  nodes: Map<string, Point>;
-  edges: Map<string, { points: Point[]; label: Point }>;
+  nodes: Map<string, Box>;
+  edges: Map<string, Route>;
 }
