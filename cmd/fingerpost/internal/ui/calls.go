@@ -39,7 +39,8 @@ type edge struct {
 	sum
 	Last *failure `json:"last,omitempty"` // nil if no call failed in the last minute
 
-	Connections []connections `json:"connections,omitempty"`
+	Connections []connections           `json:"connections,omitempty"`
+	Proxyless   callstats.ProxylessRate `json:"proxyless,omitzero"`
 }
 
 // failure describes an edge's latest failed call.
@@ -182,6 +183,7 @@ func edges(last *snapshot) []edge {
 		}
 	}
 	addConnections(byEnds, reports)
+	addProxyless(byEnds, reports)
 	all := make([]edge, 0, len(byEnds))
 	for _, e := range byEnds {
 		slices.Sort(e.Methods)
@@ -249,6 +251,11 @@ func (s *Server) serveEdge(r *http.Request) (any, error) {
 			}
 		}
 		selected = append(selected, callstats.Report{MinuteSeconds: report.MinuteSeconds, Rows: rows[before:]})
+		for _, row := range report.Proxyless {
+			if endsOf(row.Ends()) == wanted {
+				rows = append(rows, *row.Ends())
+			}
+		}
 		if len(rows) > before && report.Agent != "" {
 			nodes = append(nodes, report.Agent)
 		}

@@ -46,6 +46,7 @@ func podShares(pools []callstats.Pool, rows []callstats.Row, nodes []string) []p
 
 // usesPool reports whether a row's calls go to a pool's destination, from the pool's namespace.
 func usesPool(r *callstats.Row, p *callstats.Pool) bool {
+	isCallee := func(pod callstats.PoolPod) bool { return pod.Callee.Workload == r.Callee.Workload }
 	return p.Namespace == r.Caller.Namespace && p.Service == r.Service &&
-		(p.Service != "" || strings.HasPrefix(r.Method, p.GRPCService+"/"))
+		(p.Service != "" || strings.HasPrefix(r.Method, p.GRPCService+"/") || r.Method == "" && slices.ContainsFunc(p.Pods, isCallee))
 }

@@ -1,7 +1,7 @@
 // The details panel for one edge: its methods, pods and connections, its recent failed calls and their explanations.
 
 import { byID, html, setText } from './dom.mjs';
-import { connectionHealth, duration, failures, health, outcome, portOf, rate } from './format.mjs';
+import { connectionHealth, describeProxyless, duration, failures, health, outcome, portOf, rate } from './format.mjs';
 import { podBars } from './pods.mjs';
 
 /** @typedef {import('./types').Call} Call */
@@ -45,7 +45,9 @@ export class Details {
     setText(byID('edge-ends'), `${edge.from.id} calls ${edge.to.id}${edge.to.unreached ? ' (no endpoint reached)' : ''}`);
     byID('connection-table').hidden = !edge.connections;
     byID('connections').replaceChildren(...(edge.connections ?? []).flatMap(connectionRows));
-    byID('call-details').hidden = edge.methods.length === 0;
+    byID('proxyless').hidden = !edge.proxyless;
+    setText(byID('proxyless'), edge.proxyless ? `${describeProxyless(edge.proxyless)}; methods, statuses and latencies are unknown` : '');
+    byID('call-details').hidden = byID('failure-details').hidden = edge.methods.length === 0;
     /** @type {DetailsResponse} */
     let response;
     try {

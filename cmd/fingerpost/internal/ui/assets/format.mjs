@@ -3,6 +3,7 @@
 /** @typedef {{calls: number, failed: number, last?: {ago: number}}} Counts  for the last minute; last is the latest failure */
 
 /** @typedef {import('./types').Connections} Connections */
+/** @typedef {import('./types').Proxyless} Proxyless */
 
 /** @param {number} calls  per minute */
 export function rate(calls) {
@@ -63,9 +64,21 @@ export const connectionHealth = (c) => callHealth({ calls: Math.max(c.opened + c
 
 /**
  * Returns the worst health of the calls and the connections.
- * @param {Counts & {connections?: Connections[]}} counts
+ * @param {Counts & {connections?: Connections[], proxyless?: Proxyless}} counts
  */
-export const health = (counts) => [callHealth(counts), ...(counts.connections ?? []).map(connectionHealth)].sort(compareHealth)[0];
+export const health = (counts) => [
+  callHealth(counts), callHealth({ calls: proxylessRate(counts), failed: 0 }), ...(counts.connections ?? []).map(connectionHealth),
+].sort(compareHealth)[0];
+
+/**
+ * Returns an edge's proxyless calls per minute.
+ * @param {{proxyless?: Proxyless}} edge
+ */
+export const proxylessRate = ({ proxyless }) => 60 * (proxyless?.calls_per_second ?? 0);
+
+/** @param {Proxyless} p */
+export const describeProxyless = ({ calls_per_second: calls, not_ok_per_second: failed }) =>
+  `proxyless: ${rate(60 * calls)}, ${failures({ calls, failed })} not OK`;
 
 /** @param {Connections} c */
 export const portOf = (c) => String(c.port || 'other');

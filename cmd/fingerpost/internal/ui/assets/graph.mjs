@@ -1,6 +1,6 @@
 // Reduces the edges to a graph that is small enough to read.
 
-import { byHealth, compareHealth, health, portOf } from './format.mjs';
+import { byHealth, compareHealth, health, portOf, proxylessRate } from './format.mjs';
 
 /** @typedef {import('./types').Demotion} Demotion */
 /** @typedef {import('./types').Edge} Edge */
@@ -90,7 +90,7 @@ export function makeGraph(edges, demotions, namespace, previous, size) {
     const id = `${from}\n${to}`;
     const edge = all.get(id) ?? { id, from, to, calls: 0, per_minute: 0, failed: 0, health: 'idle', edges: [] };
     edge.calls += e.calls;
-    edge.per_minute += e.per_minute;
+    edge.per_minute += e.per_minute + proxylessRate(e);
     edge.failed += e.failed;
     if (compareHealth(health(e), edge.health) < 0) edge.health = health(e);
     edge.edges.push(e);

@@ -1,7 +1,7 @@
 // The table of all edges beside the map.
 
 import { byID, html, setChildren, setText } from './dom.mjs';
-import { byHealth, describeConnections, duration, failures, health, portOf, rate } from './format.mjs';
+import { byHealth, describeConnections, describeProxyless, duration, failures, health, portOf, proxylessRate, rate } from './format.mjs';
 import { keyOf } from './graph.mjs';
 
 /** @typedef {import('./types').Edge} Edge */
@@ -67,9 +67,10 @@ export class List {
     row.className = health(e);
     const [name, calls, fails, p95] = row.children;
     const ports = [...new Set(e.connections?.map(portOf))].join(', ');
-    setText(/** @type {Element} */ (name.lastElementChild), e.connections ? `TCP ${ports}: ${describeConnections(e.connections).filter(Boolean).join(', ')}` : '');
+    const tcp = e.connections && `TCP ${ports}: ${describeConnections(e.connections).filter(Boolean).join(', ')}`;
+    setText(/** @type {Element} */ (name.lastElementChild), [tcp, e.proxyless && describeProxyless(e.proxyless)].filter(Boolean).join('; '));
     const hasCalls = e.methods.length > 0;
-    setText(calls, hasCalls ? rate(e.per_minute) : '–');
+    setText(calls, hasCalls || e.proxyless ? rate(e.per_minute + proxylessRate(e)) : '–');
     setText(fails, e.failed > 0 ? failures(e) : hasCalls ? '0' : '–');
     setText(p95, duration(e.p95));
     return row;

@@ -112,7 +112,7 @@ export class CallMap {
     labelled.dataset.edge = e.id;
     line.setAttribute('d', path);
     line.setAttribute('marker-end', `url(#arrow-${state})`);
-    line.setAttribute('stroke-width', (1.25 + Math.min(Math.log10(1 + e.calls) / 2, 2.5)).toFixed(2));
+    line.setAttribute('stroke-width', (1.25 + Math.min(Math.log10(1 + e.per_minute) / 2, 2.5)).toFixed(2));
     hit.setAttribute('d', path);
     describeEdge(e).forEach((text, i) => fitText(texts[i], state === 'idle' ? '' : text, labelWidth));
     setText(title, `${e.edges[0].from.id} → ${e.edges[0].to.id}${e.edges.length > 1 ? ` and ${e.edges.length - 1} more` : ''}`);
@@ -239,7 +239,7 @@ function fitText(element, content, width) {
  */
 function describeEdge(e) {
   const connections = e.edges.flatMap((one) => one.connections ?? []);
-  if (e.calls === 0) return describeConnections(connections);
+  if (e.per_minute === 0) return describeConnections(connections);
   const failing = describeFailures(e) || (connections.some((c) => c.failed > 0) ? 'TCP fails' : '');
   return [rate(e.per_minute), failing];
 }

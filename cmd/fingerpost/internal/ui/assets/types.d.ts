@@ -44,6 +44,12 @@ export interface Connections {
   received: string;
 }
 
+/** The calls of proxyless clients. Any status other than OK is "not OK", so they never count as failing. */
+export interface Proxyless {
+  calls_per_second: number;
+  not_ok_per_second: number;
+}
+
 /** The calls and connections from one workload to another. */
 export interface Edge extends Sum {
   from: Workload;
@@ -52,6 +58,7 @@ export interface Edge extends Sum {
   /** The latest failed call in the last minute. */
   last?: { ago: number; status: string; reason: string };
   connections?: Connections[];
+  proxyless?: Proxyless;
 }
 
 export interface Overview {
