@@ -107,7 +107,8 @@ bench-short: BENCH_FLAGS = -short
 bench-smoke: BENCH_FLAGS = -smoke -o bin/bench-smoke.json $(if $(BASE),-base "$(BASE)") $(if $(ROUNDS),-rounds $(ROUNDS))
 bench bench-short bench-smoke:
 	@$(BRING) envoy $(if $(filter-out balance/%,$(subst $(comma), ,$(or $(ONLY),all))),etcd kube-apiserver) $(if $(ONLY)$(filter bench-smoke,$@),,kernel grpc-java) \
-		$(if $(filter balance balance/ balance/jvm%,$(subst $(comma), ,$(ONLY))),grpc-java)
+		$(if $(filter balance balance/ balance/jvm%,$(subst $(comma), ,$(ONLY))),grpc-java) \
+		$(if $(filter balance balance/ balance/proxyless%,$(subst $(comma), ,$(or $(ONLY),$(if $(filter bench-smoke,$@),,balance)))),grpcio grpc-js-xds grpc-java-xds)
 	@mkdir -p bin
 	$(GOENV) $(GO) build -o bin/bench ./test/bench
 	exec env $(GOENV) bin/bench $(BENCH_FLAGS) -only "$(ONLY)"

@@ -40,7 +40,7 @@ func runBalance(ctx context.Context, r *runner) ([]result, error) {
 	// A process that starts would disturb Fingerpost's measurements of the pods more than those of a virtual way.
 	var batched, overlapping []*trial
 	for _, t := range trials {
-		if t.scenario.hasVirtual() {
+		if t.scenario.hasVirtual() || t.scenario.proxyless.count > 0 {
 			batched = append(batched, t)
 		} else {
 			overlapping = append(overlapping, t)

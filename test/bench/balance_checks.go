@@ -17,8 +17,9 @@ var (
 	// meanLatency includes failed calls.
 	meanLatency = figure{"mean", "ms"}
 	// faultyShare and largestShare are the calls that the first pod and the busiest pod received, relative to the mean.
-	faultyShare  = figure{"faulty-share", "x"}
-	largestShare = figure{"largest-share", "x"}
+	faultyShare   = figure{"faulty-share", "x"}
+	largestShare  = figure{"largest-share", "x"}
+	smallestShare = figure{"smallest-share", "x"}
 	// recovery is the time from the end of the fault until the first pod has its full share.
 	recovery  = figure{"recovery", "s"}
 	demotions = figure{"demotions", "demotions"}

@@ -164,7 +164,7 @@ func (u *setup) objects() (string, error) {
 	}
 	var pods, endpoints strings.Builder
 	for node := range u.scenario.agents {
-		for i := range u.scenario.sidecars + u.scenario.simulated {
+		for i := range u.scenario.sidecars + u.scenario.simulated + u.scenario.proxyless.count {
 			fmt.Fprintf(&pods, podFormat, "web", callerName(node, i), nodeName(node), u.callerIP(node, i), "{}", "", localZone,
 				anHourAgo.Format(time.RFC3339), 0)
 		}

@@ -19,9 +19,9 @@ func (t *trial) counting(outcomes []outcome) []outcome {
 // callFigures returns the figures of the calls that count. arrivals has their times at each pod.
 func (t *trial) callFigures(outcomes []outcome, arrivals [][]time.Duration) map[figure]float64 {
 	outcomes = t.counting(outcomes)
-	var largest, remote int
+	largest, smallest, remote := 0, len(arrivals[0]), 0
 	for pod, times := range arrivals {
-		if largest = max(largest, len(times)); t.scenario.isRemote(pod) {
+		if largest, smallest = max(largest, len(times)), min(smallest, len(times)); t.scenario.isRemote(pod) {
 			remote += len(times)
 		}
 	}
@@ -29,11 +29,12 @@ func (t *trial) callFigures(outcomes []outcome, arrivals [][]time.Duration) map[
 	slices.Sort(all)
 	made, mean := float64(len(outcomes)), max(float64(len(all))/float64(len(arrivals)), 1)
 	figures := map[figure]float64{
-		attempts:     float64(len(all)) / made,
-		crossZone:    100 * float64(remote) / made,
-		faultyShare:  float64(len(arrivals[0])) / mean,
-		largestShare: float64(largest) / mean,
-		recovery:     recoveryTime(arrivals[0], all, len(arrivals)),
+		attempts:      float64(len(all)) / made,
+		crossZone:     100 * float64(remote) / made,
+		faultyShare:   float64(len(arrivals[0])) / mean,
+		largestShare:  float64(largest) / mean,
+		smallestShare: float64(smallest) / mean,
+		recovery:      recoveryTime(arrivals[0], all, len(arrivals)),
 	}
 	maps.Copy(figures, outcomeFigures(outcomes))
 	return figures

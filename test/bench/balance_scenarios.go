@@ -30,6 +30,7 @@ type scenario struct {
 	sidecars  int  // per agent
 	// simulated is the number of simulated sidecars on the first agent. They make no calls and only report them.
 	simulated int
+	proxyless proxylessClients
 
 	// fault changes the behavior of pod i. It may be nil.
 	fault func(i int, b *behavior)
@@ -47,7 +48,7 @@ type scenario struct {
 	checks []check
 }
 
-func (s *scenario) callers() int          { return s.agents * s.sidecars }
+func (s *scenario) callers() int          { return max(s.agents*s.sidecars, 1) }
 func (s *scenario) isRemote(pod int) bool { return s.localPods > 0 && pod >= s.localPods }
 
 func (s *scenario) hasWay(name string) bool {
@@ -158,7 +159,7 @@ func scenarios() []*scenario {
 			all = append(all, newScenario(name, withLeastRequest, fault.checks, size.option, fault.option))
 		}
 	}
-	return slices.Concat(faultScenarios(), pauseScenarios(), all, cpuScenarios())
+	return slices.Concat(faultScenarios(), pauseScenarios(), all, proxylessScenarios(), cpuScenarios())
 }
 
 // inFirstPods returns a fault that affects only the first n pods.

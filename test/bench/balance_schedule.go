@@ -19,7 +19,7 @@ const (
 // weight returns the trial's part of totalRate. Many sidecars take the whole machine.
 func (t *trial) weight() int64 {
 	s := t.scenario
-	if s.sidecars+s.simulated > 1 {
+	if s.sidecars+s.simulated > 1 || s.proxyless.count > 1 {
 		return totalRate
 	}
 	rate := int(s.rate)*len(s.ways) + nodeRate*(s.agents-1)
