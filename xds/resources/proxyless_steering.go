@@ -15,6 +15,8 @@ type ProxylessSteering struct {
 	// KeepLeastRequest lets gRPC libraries that implement least request ignore the weights above 0. No library can
 	// combine the two.
 	KeepLeastRequest bool
+	// NeedsReports overrides another pool with the same pods, whose weights would hide pods from the load reports.
+	NeedsReports bool
 }
 
 // ignoredWeight is the weight from which a member alone is no reason to give proxyless clients the sidecars' weights.

@@ -97,6 +97,7 @@ func (c *Compiler) newSteeredPool(r *endpoints.Resolver, id PoolID, s *Steering)
 		keys: map[endpoints.PickingKey]struct{}{},
 	}
 	pool.proxyless, pool.picking.Weighing = s.forProxyless()
+	pool.picking.NeedsReports = s.Proxyless != nil && s.Proxyless.NeedsReports
 	for _, e := range c.poolCluster(r, id).Endpoints {
 		if e.LastResort {
 			continue

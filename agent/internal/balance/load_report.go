@@ -1,6 +1,7 @@
 package balance
 
 import (
+	"math"
 	"net/netip"
 	"time"
 
@@ -53,6 +54,8 @@ func (b *Balancer) receiveLoads(from *client, loads []Load, now time.Time) {
 			p.proxyless.hasReports, p.mustPublish = true, p.mustPublish || p.isSteered
 		}
 		p.proxyless.load.calls += float64(l.OK) + float64(l.NotOK)
+		p.proxyless.notOK += float64(l.NotOK)
+		p.proxyless.newOutcomes += oneIf(!l.Addr.IsValid())
 		p.proxyless.load.addBusy(from, float64(l.InProgress)*l.Interval.Seconds())
 		if m := b.member(p, l.Addr, now); m != nil && len(p.members) > 1 {
 			p.addLoad(m, l, b.method(p, "outcomes "+l.Cluster), b.method(p, "latencies "+l.Cluster), now)
@@ -68,9 +71,10 @@ func (p *pool) addLoad(m *member, l *Load, outcomes, latencies *method, now time
 	m.totals[1].proxyless.NotOK += bad
 	latencies.usedAt = now
 
-	in := m.progressOf(outcomes)
-	if in.isCrowded = float64(l.InProgress) > crowdedRatio*outcomes.inProgress; l.OK > 0 {
-		outcomes.inProgress += (float64(l.InProgress) - outcomes.inProgress) / min(float64(len(outcomes.records)+1), unitSamples)
+	in := m.progressOf(outcomes, now)
+	if in.isCrowded = float64(l.InProgress) > crowdedRatio*outcomes.inProgress.Or(math.Inf(1)); l.OK > 0 {
+		outcomes.inProgress.Fade(1 - 1/unitSamples)
+		outcomes.inProgress.Add(float64(l.InProgress), 1)
 	}
 	if hanging := in.countHanging(l, latencies.unit); hanging > 0 {
 		bad, ended = hanging, hanging

@@ -5,6 +5,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -57,6 +58,32 @@ func TestStreamsThatOpenLaterLowerNoWeight(t *testing.T) {
 			})
 			time.Sleep(100 * ms)
 			f.wantLowered("shop")
+		}
+	})
+}
+
+func TestOnlyLocalPodDoesNotHangIfAllCallsAreStreams(t *testing.T) {
+	withFixture(t, 3, func(_ *testing.T, f *fixture) {
+		f.setPods(poolMembers(3)[:1], poolMembers(3)[1:])
+		for streams := range uint32(300) {
+			f.ObserveLoads("shop/web", []Load{{Addr: podAddr(0, 0), End: time.Now(), Interval: 100 * ms, Started: 2, InProgress: 2 * streams}})
+			time.Sleep(100 * ms)
+		}
+		f.wantLowered("shop")
+	})
+}
+
+func TestErrorsWithoutAPodEndTheFollowingOfSidecars(t *testing.T) {
+	withFixture(t, 4, func(t *testing.T, f *fixture) {
+		for notOK := range uint32(2) {
+			for range 100 {
+				f.ObserveLoads("shop/job", []Load{{End: time.Now(), Interval: 100 * ms, OK: 3, NotOK: notOK}})
+				f.call("shop", 4, 100*ms, func(pod int, c *Call) { c.Duration *= time.Duration(1 + pod%2) })
+			}
+			synctest.Wait()
+			if got := f.pools[poolID("shop")].proxyless.isFollowing(); got != (notOK == 0) {
+				t.Errorf("with %d errors per report, clients follow the sidecars: %t", notOK, got)
+			}
 		}
 	})
 }

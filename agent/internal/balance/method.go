@@ -3,6 +3,8 @@ package balance
 import (
 	"math"
 	"time"
+
+	"github.com/fingerpost/fingerpost/agent/internal/fading"
 )
 
 const (
@@ -31,7 +33,7 @@ type method struct {
 	// unit is the geometric mean of the durations, in seconds. It makes the durations of different methods comparable.
 	unit, timed float64
 	// inProgress is what load reports usually give for a pod that completes calls.
-	inProgress float64
+	inProgress fading.Mean
 	// isComplete says for each symptom whether sidecars report all calls that have it, judging by the last one.
 	isComplete [symptoms]bool
 }

@@ -43,11 +43,12 @@ type rise struct {
 	calls float64
 }
 
-func (m *member) progressOf(h *method) *progress {
+func (m *member) progressOf(h *method, now time.Time) *progress {
 	all := &m.proxyless.progress
 	if i := slices.IndexFunc(*all, func(p progress) bool { return p.of == h }); i >= 0 {
 		return &(*all)[i]
 	}
+	*all = slices.DeleteFunc(*all, func(p progress) bool { return now.Sub(p.reportedAt) > forgetSidecarAfter })
 	if len(*all) < maxProgress {
 		*all = append(*all, progress{of: h})
 	}
@@ -76,7 +77,7 @@ func (p *progress) estimate(l *Load) (_ time.Duration, ok bool) {
 	if l.OK == 0 || p.ended == 0 || p.busy+p.ended*jitter < sightings*l.Interval.Seconds() {
 		return 0, false
 	}
-	latency := time.Duration(p.busy / p.ended * float64(time.Second))
+	latency := time.Duration(min(p.busy/p.ended, maxTimedStream.Seconds()) * float64(time.Second))
 	p.busy, p.ended = 0, 0
 	return latency, true
 }

@@ -30,3 +30,10 @@ func TestStreamsDoNotChangeTheEstimatedLatency(t *testing.T) {
 		}
 	}
 }
+
+func TestForgedCountsGiveAValidLatency(t *testing.T) {
+	p := progress{busy: 1e12}
+	if latency, _ := p.estimate(&Load{End: simEpoch, Interval: time.Second, Started: 1, OK: 1}); latency != maxTimedStream {
+		t.Errorf("the latency is %s", latency)
+	}
+}

@@ -18,7 +18,8 @@ const (
 	// Penalties are averaged over lastingSeconds. Weights apply from unevenPenalty, and end or change with lastingChange.
 	lastingSeconds, unevenPenalty, lastingChange = 3.0, 0.6, 0.3
 	// estimateSeconds is how slowly a speed fades that rests on estimates.
-	estimateSeconds = 10.0
+	estimateSeconds        = 10.0
+	followTime, errorsTime = 10 * time.Second, 5 * time.Minute // see [proxylessPool.follows]
 	// Least request beats weights if a client has comparedCalls in flight per pod.
 	comparedCalls = 0.3
 )
@@ -26,12 +27,14 @@ const (
 // proxylessPool is a pool's state for proxyless clients.
 type proxylessPool struct {
 	load                      load
+	notOK                     float64 // of the calls in load
 	hasReports                bool
 	newOutcomes, newLatencies float64 // samples since the last review
 
 	isUneven, keepsLeastRequest bool
-	// followedAt is when the sidecars last had weights that clients should follow without averaging, or zero.
-	followedAt time.Time
+	// follows is set while the sidecars have weights that clients should apply without averaging. The reports then name
+	// only some pods, so hasErrors overrides it.
+	follows, hasErrors latch
 }
 
 // proxylessMember is a member's state for proxyless clients.
@@ -82,19 +85,26 @@ func (x *proxylessPool) update(p *pool, seconds float64, now time.Time) (changed
 			m.proxyless.applied = m.proxyless.lasting * oneIf(isUneven)
 		}
 	}
-	isFollowed := !p.estimatesLatency() && (isUneven || slower > 1)
-	return x.follow(isFollowed, now) || x.followedAt.IsZero() && (changed || isStale)
+	followed := x.isFollowing()
+	x.follows.update(!p.estimatesLatency() && (isUneven || slower > 1), followTime, now)
+	changed = x.hasErrors.update(x.notOK > 1+x.load.calls/float64(2*len(p.members)+1), errorsTime, now) || changed
+	return x.isFollowing() != followed || !followed && (changed || isStale)
 }
 
-// follow updates followedAt, and reports whether clients have started or stopped following the sidecars.
-func (x *proxylessPool) follow(isNeeded bool, now time.Time) bool {
-	was := x.followedAt.IsZero()
-	if isNeeded {
-		x.followedAt = now
-	} else if now.Sub(x.followedAt).Seconds() > estimateSeconds {
-		x.followedAt = time.Time{}
+func (x *proxylessPool) isFollowing() bool { return x.follows.isSet && !x.hasErrors.isSet }
+
+// latch stays set for some time after its condition held.
+type latch struct {
+	isSet bool
+	until time.Time
+}
+
+func (l *latch) update(condition bool, hold time.Duration, now time.Time) (changed bool) {
+	if condition {
+		l.until = now.Add(hold)
 	}
-	return was != x.followedAt.IsZero()
+	changed, l.isSet = l.isSet != now.Before(l.until), now.Before(l.until)
+	return changed
 }
 
 // updateAvoidance reports whether the member was just avoided or readmitted.
@@ -124,10 +134,12 @@ func (m *member) updateAvoidance(now time.Time) bool {
 
 // steering returns nil if clients follow the sidecars.
 func (x *proxylessPool) steering(members []*member) *resources.ProxylessSteering {
-	if !x.hasReports || !x.followedAt.IsZero() {
+	if !x.hasReports || x.isFollowing() {
 		return nil
 	}
-	s := &resources.ProxylessSteering{Weights: map[string]float64{}, KeepLeastRequest: x.keepsLeastRequest || !x.isUneven}
+	s := &resources.ProxylessSteering{
+		Weights: map[string]float64{}, KeepLeastRequest: x.keepsLeastRequest || !x.isUneven, NeedsReports: x.hasErrors.isSet,
+	}
 	for _, m := range members {
 		if own := &m.proxyless; own.isAvoided || own.applied > 0 {
 			s.Weights[m.ID] = factorOf(own.applied) * oneIf(!own.isAvoided)

@@ -104,6 +104,7 @@ func (p *pool) age(elapsed float64) {
 	load := remaining(loadSeconds, (p.newSamples+outcomes)/recentSamples)
 	p.load.advance(elapsed, load)
 	p.proxyless.load.advance(elapsed, load)
+	p.proxyless.notOK *= load
 	p.falseAlarms.fade(elapsed)
 	p.pauses.seen.Fade(math.Exp(-elapsed / pauseSeconds))
 	p.overtaking.Fade(math.Exp(-elapsed / pauseSeconds))

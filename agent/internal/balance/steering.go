@@ -79,7 +79,8 @@ func (p *pool) steer(now time.Time) (_ *resources.Steering, ok bool) {
 				resources.Adjustment{Member: m.PoolMember, Weight: m.configured, Demoted: m.isDemoted()})
 		}
 	}
-	p.isSteered = s != defaultScheduling || steering.SpillOver || len(steering.Adjustments) > 0 || p.proxyless.isUneven
+	p.isSteered = s != defaultScheduling || steering.SpillOver || len(steering.Adjustments) > 0 ||
+		p.proxyless.isUneven || p.proxyless.hasErrors.isSet
 	if !p.isSteered {
 		return nil, true
 	}

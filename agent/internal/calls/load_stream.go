@@ -21,7 +21,10 @@ const (
 	intervalSlack, shrinkAfter = 1.4, 30 * time.Second
 )
 
-var errNewInterval = status.Error(codes.Unavailable, "the load reporting interval has changed; reconnect")
+var (
+	errOverdrawn   = status.Error(codes.ResourceExhausted, "this pod's load reports exceed its share of the agent")
+	errNewInterval = status.Error(codes.Unavailable, "the load reporting interval has changed; reconnect")
+)
 
 // StreamLoadStats receives the load reports of a proxyless client.
 func (r *Receiver) StreamLoadStats(g lrs.LoadReportingService_StreamLoadStatsServer) error {
@@ -61,6 +64,9 @@ func (r *Receiver) receiveLoads(st *stream, g lrs.LoadReportingService_StreamLoa
 	var interval time.Duration
 	var setAt time.Time
 	for pace := (readPace{time.Now()}); err == nil; m, err = g.Recv() {
+		if budget.IsOverdrawn() {
+			return errOverdrawn
+		}
 		wanted := max(budget.Count(r.addLoads(st, m, interval)), shortest)
 		ratio := interval.Seconds() / wanted.Seconds()
 		if ratio < 1/intervalSlack || ratio > intervalSlack && time.Since(setAt) > shrinkAfter {

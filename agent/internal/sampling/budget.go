@@ -60,7 +60,7 @@ func (b *Budget) Divide(now time.Time) time.Duration {
 	}
 	b.dividedAt = now
 	type demand struct {
-		pod            string // empty for a proxyless client
+		pod            string
 		wanted, needed float64
 	}
 	demands := make([]demand, 0, len(b.samplers))
@@ -69,20 +69,16 @@ func (b *Budget) Divide(now time.Time) time.Duration {
 		wanted := s.wanted(now)
 		demands = append(demands, demand{pod, wanted, min(wanted, s.rate.perSecond)})
 	}
-	for _, cost := range b.LoadReports.demands() {
-		demands = append(demands, demand{needed: affordable(cost)})
-	}
 	slices.SortFunc(demands, func(a, b demand) int {
 		return cmp.Or(cmp.Compare(a.needed, b.needed), cmp.Compare(a.pod, b.pod))
 	})
-	left, next, share := float64(nodeBudget), maxPause, affordable(nodeBudget)
+	reports, total := b.LoadReports.demands()
+	reserved := min(total, reservedForReports)
+	left, next := nodeBudget-reserved, maxPause
 	for i, d := range demands {
-		share = affordable(left / float64(len(demands)-i))
+		share := affordable(left / float64(len(demands)-i))
 		left -= costOf(min(d.needed, share))
 		s := b.samplers[d.pod]
-		if s == nil {
-			continue
-		}
 		if s.adjust(min(d.wanted, share), now) {
 			s.reportsSlow = b.set(d.pod, s.percent, s.slow)
 		}
@@ -90,6 +86,6 @@ func (b *Budget) Divide(now time.Time) time.Duration {
 			next = min(next, max(s.resumeAt.Sub(now), divideInterval))
 		}
 	}
-	b.LoadReports.setShare(costOf(share)) // the last share is the largest
+	b.LoadReports.divide(reports, left+reserved)
 	return next
 }

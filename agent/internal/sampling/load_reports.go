@@ -3,6 +3,7 @@ package sampling
 import (
 	"maps"
 	"math"
+	"slices"
 	"sync"
 	"time"
 )
@@ -13,6 +14,8 @@ const (
 	maxReportInterval = 30 * time.Second
 	// entryCost is the cost of a pod in a load report, in samples.
 	entryCost = 0.2
+	// reservedForReports is the part of the budget that proxyless clients keep if the sidecars need all of it.
+	reservedForReports = nodeBudget / 4
 )
 
 // LoadReports is the part of a [Budget] for proxyless clients, which cannot sample but can report less often. It is safe
@@ -23,6 +26,7 @@ type LoadReports struct {
 	streams map[*LoadStream]struct{}
 	byPod   map[string]float64      // the cost of one report on each of a pod's streams, at the last division
 	closed  map[string]closedStream // the last of each pod, whose cost the next one starts with
+	paidAt  map[string]time.Time    // by pod; see [LoadStream.IsOverdrawn]
 	share   float64                 // the part of the budget that a pod may take
 }
 
@@ -40,7 +44,9 @@ type closedStream struct {
 
 // NewLoadReports returns the load reports of a node without clients.
 func NewLoadReports() *LoadReports {
-	return &LoadReports{streams: map[*LoadStream]struct{}{}, closed: map[string]closedStream{}, share: nodeBudget}
+	return &LoadReports{
+		streams: map[*LoadStream]struct{}{}, closed: map[string]closedStream{}, paidAt: map[string]time.Time{}, share: nodeBudget,
+	}
 }
 
 // Open adds a stream of a pod. The caller must close it.
@@ -60,32 +66,52 @@ func (s *LoadStream) Close() {
 	s.all.closed[s.pod] = closedStream{s.cost, time.Now()}
 }
 
+// IsOverdrawn reports whether the pod has taken over twice its share for some time, as it could with ever new streams.
+// Its reports must then be ignored.
+func (s *LoadStream) IsOverdrawn() bool {
+	s.all.mu.Lock()
+	defer s.all.mu.Unlock()
+	return time.Until(s.all.paidAt[s.pod]) >= maxReportInterval
+}
+
 // Count records a report with a number of entries, and returns the interval that the stream can afford.
 func (s *LoadStream) Count(entries int) time.Duration {
 	s.all.mu.Lock()
 	defer s.all.mu.Unlock()
-	s.cost += (messageCost + entryCost*float64(entries) - s.cost) / 4
+	cost := messageCost + entryCost*float64(entries)
+	if debt := max(time.Until(s.all.paidAt[s.pod]), 0); debt < maxReportInterval && entries > 0 {
+		s.all.paidAt[s.pod] = time.Now().Add(debt + time.Duration(cost/s.all.share/2*float64(time.Second)))
+	}
+	s.cost += (cost - s.cost) / 4
 	seconds := max(s.all.byPod[s.pod], s.cost) / s.all.share
 	return min(max(time.Duration(math.Round(seconds*1000))*time.Millisecond, MinReportInterval), maxReportInterval)
 }
 
 // demands returns the part of the budget that each pod would take at the shortest interval.
-func (r *LoadReports) demands() (costs []float64) {
+func (r *LoadReports) demands() (costs []float64, total float64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	maps.DeleteFunc(r.closed, func(_ string, s closedStream) bool { return time.Since(s.at) > 2*maxReportInterval })
+	maps.DeleteFunc(r.paidAt, func(_ string, at time.Time) bool { return time.Since(at) > 0 })
 	r.byPod = map[string]float64{}
 	for s := range r.streams {
 		r.byPod[s.pod] += s.cost
 	}
 	for _, cost := range r.byPod {
-		costs = append(costs, cost/MinReportInterval.Seconds())
+		cost /= MinReportInterval.Seconds()
+		costs, total = append(costs, cost), total+cost
 	}
-	return costs
+	return costs, total
 }
 
-func (r *LoadReports) setShare(share float64) {
+// divide sets the share. Pods that need less than an equal share leave the rest to the others.
+func (r *LoadReports) divide(demands []float64, left float64) {
+	slices.Sort(demands)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.share = share
+	r.share = max(left, reservedForReports)
+	for i, demand := range demands {
+		r.share = left / float64(len(demands)-i)
+		left -= min(demand, r.share)
+	}
 }

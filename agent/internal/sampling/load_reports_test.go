@@ -38,3 +38,15 @@ func TestReconnectingKeepsTheInterval(t *testing.T) {
 		t.Errorf("the interval fell from %s to %s", want, got)
 	}
 }
+
+func TestNewStreamsDoNotRenewTheShare(t *testing.T) {
+	r := NewLoadReports()
+	for range 100 {
+		s := r.Open("greedy/pod")
+		s.Count(100_000)
+		s.Close()
+	}
+	if !r.Open("greedy/pod").IsOverdrawn() || r.Open("shop/web").IsOverdrawn() {
+		t.Errorf("only the greedy pod should be overdrawn: %v", r.paidAt)
+	}
+}

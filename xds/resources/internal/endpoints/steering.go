@@ -26,6 +26,8 @@ type Picking struct {
 	SpillOver bool
 	// Weighing is how proxyless clients apply weights, if there are any.
 	Weighing Weighing
+	// NeedsReports rules out [AsSidecars].
+	NeedsReports bool
 	// Generation increases with each decision of the load balancer; see [endpointWeights].
 	Generation uint64
 }
@@ -38,6 +40,9 @@ func (p Picking) merge(q Picking) Picking {
 	p.LeastBusy, p.SpillOver = p.LeastBusy || q.LeastBusy, p.SpillOver || q.SpillOver
 	p.CompareAll, p.Choices = p.CompareAll || q.CompareAll, max(p.Choices, q.Choices)
 	p.Generation, p.Weighing = max(p.Generation, q.Generation), max(p.Weighing, q.Weighing)
+	if p.NeedsReports = p.NeedsReports || q.NeedsReports; p.NeedsReports {
+		p.Weighing = min(p.Weighing, AllLibraries)
+	}
 	return p
 }
 
