@@ -185,7 +185,7 @@ func (d *demo) runSteps(ctx context.Context) error {
 	if !d.Full {
 		d.printDetail("--full (make demo FULL=1)  also show discovery, proxyless gRPC and debugging")
 	}
-	d.printDetail("--keep (make demo KEEP=1)  keep running, to try top, tap and ui")
+	d.printDetail("--keep (make demo KEEP=1)  keep running, to try top, explain and ui")
 	return nil
 }
 

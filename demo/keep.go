@@ -2,44 +2,61 @@ package demo
 
 import (
 	"context"
+	"fmt"
 	"os"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc"
 )
 
-// keptCallInterval is the interval between calls while --keep is in effect.
-const keptCallInterval = 250 * time.Millisecond
+// keptIntervals has the intervals between calls while --keep is in effect. The slow cart pod gets few of its service's
+// calls, and the agent needs several to confirm the demotion that top and ui show.
+var keptIntervals = map[string]time.Duration{
+	cartService:     10 * time.Millisecond,
+	stockService:    time.Second,
+	paymentsService: time.Second,
+}
 
 // keep prints commands to try, and makes calls until ctx is canceled.
 func (d *demo) keep(ctx context.Context, sidecar *grpc.ClientConn) error {
+	commands := []string{"status", "explain workload " + Namespace + "/cart"}
 	if sidecar != nil {
 		if err := d.breakPayments(ctx, sidecar); err != nil {
 			return err
 		}
+		var callers sync.WaitGroup
+		defer callers.Wait()
+		for service, interval := range keptIntervals {
+			callers.Go(func() { callRepeatedly(ctx, sidecar, service, interval) })
+		}
+		explain := fmt.Sprintf("explain call --from %s/%s /%s/Say", Namespace, caller, paymentsService)
+		commands = append(commands, "top", "top --by pod", "tap --failed", explain, "ui")
 	}
 	d.printStep("The demo keeps running until you press Ctrl-C. Try these commands in another terminal:")
-	d.printDetail("%s status --admin-socket %s", os.Args[0], d.config.AdminSocket)
-	d.printDetail("%s diagnostics xds get --type clusters --node-id %s/me --ads-socket %s",
-		os.Args[0], Namespace, d.config.ADSSocket)
-	d.printDetail("$EDITOR %s  # for example, set a cart pod's Ready condition to False", d.cluster.file)
-	if sidecar == nil {
-		<-ctx.Done()
-		return nil
-	}
-	for _, command := range []string{"ui", "top", "top --by pod", "tap --failed"} {
+	for _, command := range commands {
 		d.printDetail("%s %s --admin-socket %s", os.Args[0], command, d.config.AdminSocket)
 	}
-	d.printDetail("grpcurl -plaintext 127.0.0.1:%d list", d.config.EgressPort)
-	d.printDetail("Calls to %s fail on purpose, so that you can diagnose them.", paymentsService)
-	tick := time.NewTicker(keptCallInterval)
+	d.printDetail("$EDITOR %s  # for example, set a cart pod's Ready condition to False", d.cluster.file)
+	if sidecar != nil {
+		d.printDetail("Calls to %s fail on purpose, so that you can diagnose them.", paymentsService)
+		d.printDetail("The figures of top cover the last minute, including the steps above.")
+		d.printDetail("Your own gRPC client can call the sidecar at 127.0.0.1:%d.", d.config.EgressPort)
+	}
+	<-ctx.Done()
+	return nil
+}
+
+// callRepeatedly calls a service until ctx is canceled.
+func callRepeatedly(ctx context.Context, conn *grpc.ClientConn, service string, interval time.Duration) {
+	tick := time.NewTicker(interval)
 	defer tick.Stop()
-	for i := 0; ; i++ {
+	for {
+		_, _ = Say(ctx, conn, service)
 		select {
 		case <-ctx.Done():
-			return nil
+			return
 		case <-tick.C:
-			_, _ = Say(ctx, sidecar, []string{cartService, cartService, stockService, paymentsService}[i%4])
 		}
 	}
 }

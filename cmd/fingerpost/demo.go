@@ -27,7 +27,7 @@ then slows down a pod. It cleans up when it exits.`,
   # Run the full tour
   fingerpost demo --full
 
-  # Keep it running, to try top, tap and ui
+  # Keep it running, to try top, explain and ui
   fingerpost demo --keep`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

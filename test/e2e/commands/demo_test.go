@@ -11,6 +11,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -60,6 +61,30 @@ func TestTwoDemosRunAtTheSameTime(t *testing.T) {
 	left, err := filepath.Glob(filepath.Join(os.Getenv("TMPDIR"), "*"))
 	if err != nil || len(left) > 0 {
 		t.Errorf("left behind: %v %v", left, err)
+	}
+}
+
+func TestKeptDemoSuggestsCommandsThatShowItsFaults(t *testing.T) {
+	demo, err := rig.Start(t.TempDir(), "demo", testbed.Program, "demo", "--keep", "--envoy", harness.Tool(t, "envoy"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer demo.Stop()
+	for command, want := range map[string]string{
+		"top --by pod":     `cart-7d9c5-c .*(slow|capacity)`,
+		"explain workload": `cart-7d9c5-c`,
+		"explain call":     `nothing is listening`,
+	} {
+		rig.Eventually(t, 3*testbed.Timeout, func() error {
+			line := regexp.MustCompile(command + ` .*--admin-socket .*\n`).FindString(demo.Tail())
+			if line == "" {
+				return fmt.Errorf("the demo does not suggest %s:\n%s", command, demo.Tail())
+			}
+			if out, errs, _ := testbed.RunCommand(t, strings.Fields(line)...); !regexp.MustCompile(want).MatchString(out) {
+				return fmt.Errorf("the output of %s does not match %s:\n%s%s", command, want, out, errs)
+			}
+			return nil
+		})
 	}
 }
 
