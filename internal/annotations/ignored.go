@@ -9,28 +9,34 @@ import (
 // entries there are, and the messages are kept in memory, logged and written to Events.
 const maxIgnored = 16
 
+// maxQuoted limits the bytes of a value that a message quotes.
+const maxQuoted = 200
+
 // ignored collects messages that explain which annotation values were ignored and why.
 type ignored []string
 
 // add appends a message for each non-nil error.
 func (l *ignored) add(name, text string, errs ...error) {
-	start := "annotation " + name + ": "
 	for _, err := range errs {
-		if err == nil {
-			continue
+		if err != nil {
+			l.addMessage(name, fmt.Sprintf("%q is ignored", truncate(text, maxQuoted)), err)
 		}
-		lines := 0
-		for _, line := range *l {
-			if strings.HasPrefix(line, start) {
-				lines++
-			}
+	}
+}
+
+// addMessage appends a message with the effect of an error.
+func (l *ignored) addMessage(name, effect string, err error) {
+	start, lines := "annotation "+name+": ", 0
+	for _, line := range *l {
+		if strings.HasPrefix(line, start) {
+			lines++
 		}
-		switch {
-		case lines < maxIgnored:
-			*l = append(*l, fmt.Sprintf("%s%q is ignored: %s", start, truncate(text, 200), truncate(err.Error(), 1000)))
-		case lines == maxIgnored:
-			*l = append(*l, start+"further invalid entries are ignored")
-		}
+	}
+	switch {
+	case lines < maxIgnored:
+		*l = append(*l, start+effect+": "+truncate(err.Error(), 1000))
+	case lines == maxIgnored:
+		*l = append(*l, start+"further invalid entries are ignored")
 	}
 }
 

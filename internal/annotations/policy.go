@@ -20,7 +20,8 @@ func hedgingConflict(p *nodecache.Policy) error {
 	switch {
 	case p.HedgeDelay == 0:
 	case p.HashKey != "":
-		return errors.New("a hedge would leave the pod that owns the hashed key: remove this annotation or " + LoadBalancer)
+		return errors.New("hedging sends a call to a second pod, but hashing allows only one pod per key: " +
+			"remove this annotation or " + LoadBalancer)
 	case p.WaitForReady > 0:
 		return errors.New("calls that wait for a ready pod cannot be hedged: remove this annotation or " + WaitForReady)
 	case p.NoRetries:

@@ -31,6 +31,9 @@ const (
 )
 
 var (
+	// A comma separates entries, except in a number such as 1,000. No valid entry ends with a digit.
+	rateLimitEntry = regexp.MustCompile(`([0-9](,[0-9]+)+|[^,\n])+`)
+
 	isCaller  = regexp.MustCompile(`^([a-z0-9][-a-z0-9]*/)?(\*|[a-z0-9][-a-z0-9.]*)$`).MatchString
 	isRate    = regexp.MustCompile(`^([0-9]+/[sm]|unlimited);?$`).MatchString
 	isNumber  = regexp.MustCompile(`^[0-9.]+$`).MatchString
@@ -41,15 +44,14 @@ var (
 )
 
 // parseRateLimits returns the [nodecache.Common.RateLimits] of a pod in the namespace, or nil if any entry is invalid.
-// The other entries could limit the wrong callers: "batch 10,500/m" contains "500/m", and a default would cover the
-// callers of a mistyped exemption.
+// The other entries could limit the wrong callers: a default would cover the callers of a mistyped exemption.
 func parseRateLimits(text, namespace string, bad *ignored) (limits []nodecache.RateLimit) {
 	if len(text) > MaxRateLimitsBytes {
 		bad.add(RateLimits, text, fmt.Errorf("longer than %d bytes: use wildcards", MaxRateLimitsBytes))
 		return nil
 	}
 	isValid := true
-	for entry := range strings.FieldsFuncSeq(text, func(r rune) bool { return r == ',' || r == '\n' }) {
+	for _, entry := range rateLimitEntry.FindAllString(text, -1) {
 		if entry = strings.TrimSpace(entry); entry == "" {
 			continue
 		}
@@ -66,7 +68,7 @@ func parseRateLimits(text, namespace string, bad *ignored) (limits []nodecache.R
 		}
 		if err != nil {
 			isValid = false
-			bad.add(RateLimits, entry, fmt.Errorf("%w; no limits apply until every entry is valid", err))
+			bad.addMessage(RateLimits, fmt.Sprintf("no limits apply until %q is fixed", truncate(entry, maxQuoted)), err)
 		}
 	}
 	if !isValid || !slices.ContainsFunc(limits, func(l nodecache.RateLimit) bool { return l.Calls > 0 }) {
@@ -102,7 +104,7 @@ func checkRateLimitForm(words []string) error {
 	case i >= 0:
 		return fmt.Errorf("missing separator after %q: the rate comes last, with a comma or a line break between entries",
 			strings.TrimSuffix(words[i], ";"))
-	case slices.ContainsFunc(words, isNumber):
+	case slices.ContainsFunc(words, isNumber) || strings.Contains(entry, ","):
 		return errors.New("invalid rate: must be N/s or N/m, without commas or spaces, such as 10500/m")
 	case len(words) > 3:
 		return errors.New("must be " + rateLimitForm + ", with a comma or a line break between entries")

@@ -16,11 +16,12 @@ func TestRateLimitsAreSortedByPrecedenceAndApplyOnlyIfAllAreValid(t *testing.T) 
 		},
 		{"", "", ""},
 		{"unlimited", "", ""},
-		{"9/s, web 5", "", `"web 5" is ignored: invalid rate`},
+		{"9/s, web 5", "", `"web 5" is fixed: invalid rate`},
 		{"batch 10,500/m", "", "without commas or spaces"},
 		{"10 500/m", "", "without commas or spaces"},
 		{"batch\n10/s", "", "invalid rate"},
-		{"9/s, ops/* unlimite", "", "no limits apply until every entry is valid"},
+		{"9/s, ops/* unlimite", "", `no limits apply until "ops/* unlimite" is fixed`},
+		{"web 1/s,200/s", "shop/web 1/s * 200/s", ""},
 		{"# batch 1/s, web 2/s", "", "comments are not supported"},
 		{"web 2/s # was 3/s, 4/s", "", "comments are not supported"},
 		{"100/s 10/m", "", `missing separator after "100/s"`},
@@ -55,5 +56,17 @@ func TestTooManyRateLimitsAreInvalid(t *testing.T) {
 	var bad ignored
 	if got := parseRateLimits(text, "shop", &bad); got != nil || len(bad) != 1 {
 		t.Errorf("got %d limits and %q", len(got), bad)
+	}
+}
+
+func TestThousandsSeparatorGetsOneWarningThatStartsWithItsEffect(t *testing.T) {
+	for _, entry := range []string{"1,000/s", "batch 1,000,000/m"} {
+		var bad ignored
+		got := parseRateLimits("web 5/s,"+entry, "shop", &bad)
+		want := fmt.Sprintf("annotation %s: no limits apply until %q is fixed: "+
+			"invalid rate: must be N/s or N/m, without commas or spaces, such as 10500/m", RateLimits, entry)
+		if got != nil || len(bad) != 1 || bad[0] != want {
+			t.Errorf("got %v and %q, want only %q", got, bad, want)
+		}
 	}
 }

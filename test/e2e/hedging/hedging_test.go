@@ -258,7 +258,7 @@ func TestHashedCallsAreNotHedgedOnAnyPath(t *testing.T) {
 		s.checkSentOnce(t, authority, m.DialAuthority(authority), say)
 	}
 	text, errs, _ := testbed.RunCommand(t, "explain", "workload", "-o", "wide", "prod/cart", "--admin-socket", m.AdminSocket)
-	if strings.Count(text, "a hedge would leave the pod") != 1 {
+	if strings.Count(text, "hedging sends a call to a second pod") != 1 {
 		t.Errorf("want one note about the ignored delay:\n%s%s", text, errs)
 	}
 }

@@ -235,7 +235,7 @@ func checkUnenforcedLimits(n *testbed.TLSNode) {
 		annotations.RateLimitsNeedTLS:     n.NewPod("plain-1-a", mtls.Disabled, limited),
 		annotations.RateLimitsNeedRestart: n.NewPod("old-1-a", mtls.Strict, limited, testbed.WithBootstrapVersion("4")),
 		annotations.RateLimitsNeedStrict:  n.NewPod("open-1-a", mtls.Permissive, limited),
-		`"web 5" is ignored`:              n.NewPod("typo-1-a", mtls.Strict, withLimits("web 5")),
+		`until "web 5" is fixed`:          n.NewPod("typo-1-a", mtls.Strict, withLimits("web 5")),
 	}
 	n.NewPod("http-1-a", mtls.Strict, limited, func(p *corev1.Pod) { p.Annotations[annotations.PlaintextPorts] = "50051" })
 	var report preflight.Report
