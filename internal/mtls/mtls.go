@@ -18,7 +18,7 @@ const Label = "fingerpost.dev/tls"
 // The values of [Label].
 const (
 	Permissive = "permissive" // mTLS if both pods support it, otherwise plaintext
-	Strict     = "strict"     // no plaintext, in either direction
+	Strict     = "strict"     // mTLS for inbound connections, and for outbound calls to gRPC ports
 	Disabled   = "disabled"
 )
 

@@ -35,7 +35,8 @@ var keys = map[string][]key{
 		Name: "tls", On: onAnyLevel, Guide: mtlsGuide,
 		Values: "`permissive`, `strict`, `disabled`", Default: "`disabled`",
 		Description: "Enables mTLS. `permissive` uses mTLS if both pods support it, and plaintext otherwise. " +
-			"`strict` allows no plaintext in either direction. Requires a sidecar and the controller.",
+			"`strict` requires mTLS for inbound connections and for outbound calls to gRPC ports. " +
+			"Requires a sidecar and the controller.",
 	}},
 
 	"Discovery": {{
