@@ -68,6 +68,8 @@ type Demotion struct {
 	Weight float64 `json:"weight"`
 	// Recovering is set once the pod has responded well again and its weight is growing.
 	Recovering bool `json:"recovering,omitempty"`
+	// OnTrial is set while a slow pod gets more calls, to find out whether it only lacked them.
+	OnTrial bool `json:"onTrial,omitempty"`
 	// Pod and Peers are the evidence: the calls to this pod that led to the demotion, and the calls to the other pods
 	// on the same methods in the same period.
 	Pod   Evidence `json:"pod"`

@@ -205,6 +205,9 @@ func (d *Demotion) Describe() string {
 		text = strings.Trim(countSlow(d.Pod)+", "+compareMedians(d.Pod, d.Peers), ", ")
 	}
 	text = fmt.Sprintf("%s; weight %s of a healthy pod's", cmp.Or(text, d.Reason), FormatPercent(d.Weight))
+	if d.OnTrial {
+		text += " during a trial"
+	}
 	if d.Recovering {
 		text += " and recovering"
 	}

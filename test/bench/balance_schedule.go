@@ -23,6 +23,9 @@ func (t *trial) weight() int64 {
 		return totalRate
 	}
 	rate := int(s.rate)*len(s.ways) + nodeRate*(s.agents-1)
+	if s.proxyless.language == "node" { // grpc-js needs about twice the CPU time
+		rate *= 2
+	}
 	if s.hasVirtual() {
 		rate += probeRate
 	}

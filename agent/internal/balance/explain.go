@@ -126,6 +126,7 @@ func (p *pool) explain(m *member) (callstats.Weight, *callstats.Demotion) {
 	w.Since = m.demotion.since
 	return w, &callstats.Demotion{
 		Since: w.Since, Reason: s.demotionReason(), Weight: w.Value, Recovering: w.Recovering, Pod: w.Pod, Peers: w.Peers,
+		OnTrial: m.trial != nil,
 	}
 }
 
