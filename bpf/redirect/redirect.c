@@ -55,6 +55,9 @@ struct rule {
 	__u32 needs_detection, routed;
 };
 
+// A bit in rule.needs_detection. It is set only if rule.proxy is NO_CALLERS, so earlier programs ignore it.
+#define DETECTED 2
+
 // See redirection.Sidecar.
 struct sidecar {
 	__u32 detects, tunnels, uncertified;
@@ -358,6 +361,7 @@ static __always_inline struct target find_target(struct bpf_sock_addr *ctx, stru
 	caller = classify_caller(cookie, sidecar);
 	tunneled = caller <= rule.tunnel && sidecar.tunnels;
 	proxied = caller <= rule.proxy && (sidecar.detects || !rule.needs_detection);
+	proxied |= (rule.needs_detection & DETECTED) && (sidecar.detects & FALLS_BACK);
 	if (!tunneled && !proxied && caller > rule.refuse)
 		return t;
 	if (caller == ALL_CALLERS && !(sidecar.detects & FALLS_BACK) && !agent_is_alive())
@@ -481,6 +485,8 @@ int connect4(struct bpf_sock_addr *ctx)
 		record_direct(ctx, ip_from4(ctx->user_ip4), 0);
 		return t.strict ? DENY : ALLOW;
 	}
+	if (t.port == TUNNEL_PORT)
+		record_direct(ctx, ip_from4(ctx->user_ip4), 0);
 	ctx->user_ip4 = t.address;
 	ctx->user_port = bpf_htons(t.port);
 	if (t.port != CLOSED_PORT)
@@ -547,6 +553,8 @@ int connect6(struct bpf_sock_addr *ctx)
 		record_direct(ctx, to, ipv6_only);
 		return t.strict ? DENY : ALLOW;
 	}
+	if (t.port == TUNNEL_PORT)
+		record_direct(ctx, to, 0);
 	ctx->user_ip6[0] = 0;
 	ctx->user_ip6[1] = 0;
 	ctx->user_ip6[2] = bpf_htonl(0xffff);

@@ -12,6 +12,9 @@ import (
 	"github.com/fingerpost/fingerpost/internal/redirection"
 )
 
+// DETECTED and FALLS_BACK in redirect.c.
+const detectedBit, fallsBackBit = 2, 2
+
 // proxyAll is the rule of a destination that is only in the destinations map.
 var proxyAll = redirection.Rule{Proxy: redirection.AllCallers}
 
@@ -89,7 +92,7 @@ func encodeRule(address uint32, rule redirection.Rule) redirectRule {
 		Tunnel:         uint32(rule.Tunnel),
 		Proxy:          uint32(rule.Proxy),
 		Refuse:         uint32(rule.Refuse),
-		NeedsDetection: flag(rule.NeedsDetection),
+		NeedsDetection: flag(rule.NeedsDetection) | flag(rule.Detected)*detectedBit,
 		Routed:         flag(rule.Routed),
 	}
 }
@@ -99,7 +102,8 @@ func (r redirectRule) decode() redirection.Rule {
 		Tunnel:         redirection.Callers(r.Tunnel),
 		Proxy:          redirection.Callers(r.Proxy),
 		Refuse:         redirection.Callers(r.Refuse),
-		NeedsDetection: r.NeedsDetection != 0,
+		NeedsDetection: r.NeedsDetection&^detectedBit != 0,
+		Detected:       r.NeedsDetection&detectedBit != 0,
 		Routed:         r.Routed != 0,
 	}
 }
@@ -148,7 +152,7 @@ func readEntries[V any](
 // SetSidecar records what the sidecar in a network namespace supports, and the addresses of its pod.
 func (r *Redirector) SetSidecar(cookie uint64, s redirection.Sidecar) error {
 	features := redirectSidecar{
-		Detects:     flag(s.Detects) | flag(s.FallsBack)<<1, // FALLS_BACK in redirect.c
+		Detects:     flag(s.Detects) | flag(s.FallsBack)*fallsBackBit,
 		Tunnels:     flag(s.Tunnels),
 		Uncertified: flag(s.Uncertified),
 	}
@@ -205,5 +209,9 @@ func (r *Redirector) Path(cookie uint64, to netip.AddrPort) redirection.Path {
 	case s.Uncertified != 0:
 		caller = redirection.TLSCallers
 	}
-	return rule.Path(caller, redirection.Sidecar{Detects: s.Detects != 0, Tunnels: s.Tunnels != 0})
+	return rule.Path(caller, redirection.Sidecar{
+		Detects:   s.Detects != 0,
+		Tunnels:   s.Tunnels != 0,
+		FallsBack: s.Detects&fallsBackBit != 0,
+	})
 }

@@ -54,6 +54,9 @@ type Rule struct {
 	NeedsDetection bool
 	// Routed selects [RoutedPort] instead of [Port].
 	Routed bool
+	// Detected also proxies the callers whose sidecars have [Sidecar.FallsBack], because HTTP/2 was detected on an
+	// unmarked port. They have no mTLS, so no connection leaves a tunnel, and no strict caller loses a plaintext server.
+	Detected bool
 }
 
 // IsHTTP reports whether the rule proxies connections that any sidecar can handle.
@@ -76,7 +79,7 @@ func (r Rule) Path(caller Callers, s Sidecar) Path {
 	switch {
 	case caller <= r.Tunnel && s.Tunnels:
 		return Tunneled
-	case caller <= r.Proxy && (s.Detects || !r.NeedsDetection):
+	case caller <= r.Proxy && (s.Detects || !r.NeedsDetection), r.Detected && s.FallsBack:
 		return Proxied
 	case caller <= r.Refuse:
 		return Refused
@@ -94,7 +97,7 @@ type Destination struct {
 type Sidecar struct {
 	Detects bool // it detects protocols, and listens on [RoutedPort]
 	Tunnels bool // it listens on [TunnelPort]
-	// FallsBack is set if it uses [OriginalPort] while the agent is down. It requires Detects.
+	// FallsBack is set if it uses [OriginalPort] while the agent is down. It requires Detects, and no mTLS.
 	FallsBack bool
 	// Uncertified is set while the sidecar has no valid certificate.
 	Uncertified bool

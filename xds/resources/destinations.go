@@ -23,6 +23,8 @@ type Destinations struct {
 	refused   []netip.AddrPort
 	isSettled bool
 
+	balancesDetected func(*nodecache.ServiceView, nodecache.ServicePort) bool
+
 	omitsPods          bool
 	ofServices, ofPods destinationIndex
 	changed            map[netip.AddrPort]struct{} // nil before the first call of All
@@ -53,6 +55,12 @@ func (d *Destinations) SetSecurity(uncertifiedSince time.Time, hasMethodRules fu
 	return d.Apply(slices.Collect(maps.Keys(d.owners)), slices.Collect(maps.Keys(d.services)))
 }
 
+// BalanceDetected selects the unmarked Service ports that are load-balanced for callers without mTLS. Call it before the
+// first [Destinations.Apply], and apply a Service again whenever its results change.
+func (d *Destinations) BalanceDetected(selects func(*nodecache.ServiceView, nodecache.ServicePort) bool) {
+	d.balancesDetected = selects
+}
+
 // ReloadPods reloads the pods of some namespaces, and reports whether the destinations changed.
 func (d *Destinations) ReloadPods(namespaces map[string]bool) (changed bool) {
 	var keys []nodecache.OwnerKey
@@ -77,6 +85,7 @@ func (d *Destinations) IncludePods(include bool) (changed bool) {
 // Apply reloads the given owners and Services, and reports whether the destinations changed.
 func (d *Destinations) Apply(keys []nodecache.OwnerKey, names []nodecache.Name) (changed bool) {
 	r := endpoints.NewResolver(d.dir, "", "")
+	r.BalancesDetected = d.balancesDetected
 	for _, key := range keys {
 		var current ownerDestinations
 		o := r.Owner(key)

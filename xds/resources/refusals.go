@@ -24,14 +24,14 @@ func (d *Destinations) setRefusals(r *endpoints.Resolver, name nodecache.Name, a
 	old := d.refusals[name]
 	delete(d.refusals, name)
 	for _, to := range all {
-		if to.Proxy != redirection.AllCallers || to.Routed {
+		if !isBalanced(to.Rule) || to.Routed {
 			continue
 		}
 		if t := r.Resolve(name.Namespace, to.Addr.String(), ""); !r.RefusesCallers(&t) {
 			continue
 		}
 		next := &refusal{addr: to.Addr}
-		wasProxied := func(p redirection.Destination) bool { return p.Addr == to.Addr && p.Proxy == to.Proxy }
+		wasProxied := func(p redirection.Destination) bool { return p.Addr == to.Addr && isBalanced(p.Rule) }
 		if i := slices.IndexFunc(old, func(f *refusal) bool { return f.addr == to.Addr }); i >= 0 {
 			next = old[i]
 		} else if slices.ContainsFunc(d.services[name], wasProxied) {
@@ -41,6 +41,8 @@ func (d *Destinations) setRefusals(r *endpoints.Resolver, name nodecache.Name, a
 	}
 	d.isSettled = d.isSettled && slices.Equal(old, d.refusals[name])
 }
+
+func isBalanced(r redirection.Rule) bool { return r.Proxy == redirection.AllCallers || r.Detected }
 
 // Refused returns the addresses to which new connections must fail, in no particular order: the proxied Service ports
 // without a route and wait-for-ready that have had no endpoints for [UnreadyGrace]. Call it after each

@@ -98,16 +98,19 @@ func (r *Resolver) ServiceDestinations(s Security, v *nodecache.ServiceView, rou
 	}
 	for _, port := range v.Ports {
 		cs, routed := r.candidates(v, port.Port, false, v.IPv6), hasRoute(v.Key(), port, routes)
+		isDetected := r.BalancesDetected != nil && r.BalancesDetected(v, port)
 		for _, ip := range v.ClusterIPs {
 			d := redirection.Destination{Addr: netip.AddrPortFrom(ip.Unmap(), port.Port)}
 			if i := slices.IndexFunc(previous, func(p redirection.Destination) bool { return p.Addr == d.Addr }); i >= 0 {
 				d.Rule = previous[i].Rule
+				d.Detected = false // it must not affect other callers
 			}
 			if port.DeclaresOtherProtocol() && cs.hasReadyWithoutPod() {
 				d.Proxy = redirection.NoCallers // no query can correct the previous rule
 			}
 			d.Rule = s.serviceRule(cs, routed, isGRPC(port), v.WaitForReady > 0, d.Rule)
-			if d.Rule = forOtherClusters(d.Rule, v, port, cs); d.Rule != (redirection.Rule{}) {
+			d.Rule = forOtherClusters(d.Rule, v, port, cs)
+			if d.Detected = isDetected && d.Proxy == redirection.NoCallers; d.Rule != (redirection.Rule{}) {
 				all = append(all, d)
 			}
 		}
