@@ -51,6 +51,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/calls"
 	"github.com/fingerpost/fingerpost/agent/internal/certificates"
 	"github.com/fingerpost/fingerpost/agent/internal/checkpoint"
+	"github.com/fingerpost/fingerpost/agent/internal/detection"
 	"github.com/fingerpost/fingerpost/agent/internal/explain"
 	"github.com/fingerpost/fingerpost/agent/internal/handover"
 	"github.com/fingerpost/fingerpost/agent/internal/kernel"
@@ -105,6 +106,7 @@ type Agent struct {
 	checkpoint *checkpoint.Checkpoint
 	restoreGC  func() // restores GOGC after the checkpoint is loaded
 	history    *callhistory.History
+	detected   *detection.Ports
 	stateLog   *slog.Logger // for state files; discards output if the checkpoint has already reported the directory as unusable
 
 	scheduler         *schedule.Scheduler
@@ -196,6 +198,8 @@ func newAgent(c Config) (_ *Agent, err error) {
 	a.setStaticHealth()
 
 	onNode := kernel.Options{Node: c.nodeName(), Directory: a.directory, Store: a.store, Cgroup: c.RedirectCgroup, Health: a.health, Logger: a.log}
+	a.detected = detection.NewPorts(a.directory)
+	onNode.Detected, onNode.BalanceDetected = a.detected, c.BalanceDetectedPorts
 	a.authenticator = kernel.NewAuthenticator(onNode, c.NoIdentity, c.RequireIdentity)
 	a.paths = kernel.NewPaths(onNode)
 	a.resetter = kernel.NewResetter(onNode, a.paths, c.NoReset)
@@ -223,6 +227,7 @@ func newAgent(c Config) (_ *Agent, err error) {
 		serverOptions.Joined = func(node *corev3.Node, caller ads.Caller) {
 			a.redirection.AllowClient(node, caller)
 			a.strict.AddClient(node, caller)
+			a.features.Bypasses.WaitWatching(caller.Pod)
 			a.startSampling(node, caller)
 		}
 	}
@@ -246,12 +251,15 @@ func newAgent(c Config) (_ *Agent, err error) {
 	if err := a.history.Load(c.StateDir); err != nil {
 		a.stateLog.Warn("cannot load call history; will sync from peers", "error", err)
 	}
+	if err := a.detected.Load(c.StateDir); err != nil {
+		a.stateLog.Warn("cannot load the detected ports; will sync from peers", "error", err)
+	}
 
 	a.scheduler = schedule.New(schedule.Options{Limits: limits, Metrics: a.registry})
 	a.peering, err = peering.New(apiServer, peering.Options{
 		Node: c.nodeName(), Namespace: c.LeaseNamespace, Pod: c.PodName, Address: c.PeerAddress, CertDir: c.PeerCertDir, Scope: c.CollectScope,
 		Source: a.source, Store: a.store, Directory: a.directory, Scheduler: a.scheduler, History: a.history, Cost: a.peerCost,
-		APIServerAnswers: a.apiServerAnswers, Logger: a.log, Metrics: a.registry,
+		APIServerAnswers: a.apiServerAnswers, Detected: a.detected, Logger: a.log, Metrics: a.registry,
 	})
 	if err != nil {
 		return nil, err
@@ -399,6 +407,7 @@ func (a *Agent) run(ctx context.Context) error {
 	start(func(ctx context.Context) { a.checkpoint.Run(ctx, a.collector, a.publisher.LearnDependencies) })
 	if c.StateDir != "" {
 		start(func(ctx context.Context) { a.history.Keep(ctx, c.StateDir, a.stateLog) })
+		start(func(ctx context.Context) { a.detected.Keep(ctx, c.StateDir, a.stateLog) })
 	}
 	start(func(ctx context.Context) { a.calls.Run(ctx, a.handover.Holding()) })
 	start(a.balancer.Run)
@@ -477,6 +486,9 @@ func (a *Agent) expire(ctx context.Context) {
 			a.directory.Expire(now)
 			a.store.Expire(now)
 			a.zones.Expire(now)
+			if a.isCurrent() {
+				a.detected.Expire(now)
+			}
 			a.publisher.LearnDependencies(now)
 		case <-ctx.Done():
 			return

@@ -64,6 +64,7 @@ func (a *Agent) viewCalls(*http.Request) ([]callstats.Report, error) {
 	report := a.calls.Report()
 	a.zones.SetShares(report.Rows)
 	workloads.NewLookup(a.store).UpdateReport(&report)
+	report.Unbalanced = a.features.Bypasses.Unbalanced()
 	return []callstats.Report{report}, nil
 }
 

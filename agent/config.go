@@ -51,6 +51,8 @@ type Config struct {
 
 	// PreloadAllRoutes makes every sidecar preload the backends of all routes, however many there are.
 	PreloadAllRoutes bool
+	// BalanceDetectedPorts load-balances the unmarked Service ports on which HTTP/2 is detected. It requires Redirect.
+	BalanceDetectedPorts bool
 
 	SidecarImage string // the image that injection adds to new pods; older sidecars are reported as outdated
 

@@ -7,6 +7,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/explain"
 	"github.com/fingerpost/fingerpost/agent/internal/podrelay"
 	"github.com/fingerpost/fingerpost/agent/schedule"
+	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/internal/health"
 )
@@ -35,6 +36,8 @@ type Status struct {
 	// Idle counts sidecars that handle no calls. IdleReason is the most common reason.
 	Idle       int    `json:"idle,omitempty"`
 	IdleReason string `json:"idle_reason,omitempty"`
+	// Unbalanced lists the unmarked ports to which the node's pods send gRPC calls without load balancing.
+	Unbalanced []callstats.UnbalancedPort `json:"unbalanced_ports,omitempty"`
 	// NodesLost lists the nodes that other agents cannot reach. NodesNotReadyAnswering lists the nodes that are
 	// NotReady but reachable. See fingerpost nodes.
 	NodesLost              []string `json:"nodes_lost,omitempty"`

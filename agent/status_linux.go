@@ -29,6 +29,7 @@ func (a *Agent) Status() Status {
 		Components: a.componentStates(src),
 		Parts:      map[string]string{},
 		Failures:   a.failures(),
+		Unbalanced: a.features.Bypasses.Unbalanced(),
 	}
 	s.Gate, s.Reason = a.readinessState()
 	for name, state := range s.Components {

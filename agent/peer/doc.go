@@ -38,6 +38,10 @@
 // An agent also uses Fetch to sync the call history ([Options.History]) from the agents that stream to it: from all of
 // them at startup, then from one per minute. If the histories match, this costs one request of a few bytes.
 //
+// # Detected ports
+//
+// Sync streams also carry [Options.Detected]. The ports are not signed, because a client on any node can detect one.
+//
 // # Heartbeats
 //
 // Observe streams carry heartbeats and liveness reports. Package agent/internal/liveness runs them over the connections

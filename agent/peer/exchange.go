@@ -13,6 +13,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/collect"
 	"github.com/fingerpost/fingerpost/agent/internal/callhistory"
+	"github.com/fingerpost/fingerpost/agent/internal/detection"
 	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
 	"github.com/fingerpost/fingerpost/agent/schedule"
 	"github.com/fingerpost/fingerpost/internal/notify"
@@ -46,7 +47,9 @@ type Options struct {
 	FreeDescriptorBytes func(nodecache.OwnerKey) int
 	// History is the call history to share with other agents. If nil, this agent does not share it.
 	History *callhistory.History
-	Logger  *slog.Logger // optional
+	// Detected has the detected ports to share with other agents. If nil, this agent does not share them.
+	Detected *detection.Ports
+	Logger   *slog.Logger // optional
 	// Metrics registers the exchange's metrics. It may be nil.
 	Metrics prometheus.Registerer
 
@@ -68,6 +71,7 @@ type Exchange struct {
 	cost                func(Member) time.Duration
 	freeDescriptorBytes func(nodecache.OwnerKey) int
 	history             *callhistory.History
+	detected            *detection.Ports
 	log                 *slog.Logger
 	decode              func(*peerv1.Record) (*Record, error)
 
@@ -121,6 +125,7 @@ func New(o Options) *Exchange {
 	x := &Exchange{
 		node: o.Node, dir: o.Directory, identity: o.Identity, network: o.Network, scheduler: o.Scheduler, trust: o.Trust,
 		remote: o.Remote, cost: o.Cost, freeDescriptorBytes: o.FreeDescriptorBytes, history: o.History, log: o.Logger, decode: o.decode,
+		detected: o.Detected,
 
 		started:        time.Now(),
 		wantedFetches:  rate.NewLimiter(wantedRate, wantedBurst),

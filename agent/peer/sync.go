@@ -214,6 +214,7 @@ func (x *Exchange) receiveSync(ctx context.Context, from Member, s *syncClient) 
 		for _, r := range resp.GetRecords() {
 			budget -= proto.Size(r)
 		}
+		budget -= x.receiveDetected(resp.GetDetectedPorts())
 		if budget -= x.receiveFiles(resp.GetFiles(), s); budget < 0 {
 			return transport.ErrTooMuch
 		}
@@ -278,6 +279,10 @@ func (x *Exchange) serveSync(from string, stream ServerStream) error {
 		}
 	}()
 
+	detected := x.detected.Feed()
+	if err := sendDetected(stream, detected); err != nil {
+		return err
+	}
 	x.mu.Lock()
 	records := x.differingRecordsLocked(first.GetSums(), first.GetVersion())
 	next := x.recentOffset + len(x.recent) // the number of the next record to send
@@ -312,6 +317,10 @@ func (x *Exchange) serveSync(from string, stream ServerStream) error {
 		case <-changed:
 		case <-push.C:
 			isDue = true
+		case <-detected.Added():
+			if err := sendDetected(stream, detected); err != nil {
+				return err
+			}
 		case hashes := <-fileRequests:
 			if err := x.sendFiles(stream, hashes); err != nil {
 				return err

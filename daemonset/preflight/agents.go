@@ -14,6 +14,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/agents"
+	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/internal/wellknown"
@@ -37,6 +38,8 @@ type agentStatus struct {
 
 	NodesLost              []string `json:"nodes_lost"`
 	NodesNotReadyAnswering []string `json:"nodes_not_ready_answering"`
+
+	Unbalanced []callstats.UnbalancedPort `json:"unbalanced_ports"`
 }
 
 // Agents queries the status of every ready agent and adds the findings to r.
@@ -107,6 +110,7 @@ func Agents(ctx context.Context, r *Report, client agents.Client) {
 	r.addComponent("TLS for clients", features.tlsClients, "on these nodes, pods in namespaces that enforce Pod Security cannot reach their agent")
 	r.addFeatures(features)
 	r.addUnmatchedMethods(ctx, client, list)
+	r.addUnbalancedPorts(statuses)
 }
 
 // agentsNamespace returns the namespace that [Cluster] has checked, or else the default namespace.

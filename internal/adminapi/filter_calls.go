@@ -51,8 +51,21 @@ func restrictReports(reports []callstats.Report, namespace string) []callstats.R
 		}
 		reports[i].Rows, reports[i].Silent = rows, restrictSilent(report.Silent, namespace)
 		reports[i].Undercounted = restrictSilent(report.Undercounted, namespace)
+		reports[i].Unbalanced = restrictUnbalanced(report.Unbalanced, namespace)
 	}
 	return reports
+}
+
+func restrictUnbalanced(ports []callstats.UnbalancedPort, namespace string) (kept []callstats.UnbalancedPort) {
+	for _, p := range ports {
+		if !InNamespace(p.Service, namespace) {
+			p.Marking = callstats.Marking{}
+		}
+		if restrictRow(&p.Caller, &callstats.Party{}, &p.Service, namespace) {
+			kept = append(kept, p)
+		}
+	}
+	return callstats.SortUnbalanced(kept)
 }
 
 func restrictSilent(clients []callstats.Silent, namespace string) []callstats.Silent {

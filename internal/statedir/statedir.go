@@ -27,6 +27,7 @@ const (
 	ClientCertificate Name = "client-tls.pem"
 	ClientTokens      Name = "client-tokens.json"
 	ControllerOutage  Name = "controller-outage.json"
+	DetectedPorts     Name = "detected-ports.json"
 )
 
 // files has an entry for every state file. The names of locks are shared with released versions.
@@ -42,6 +43,7 @@ var files = map[Name]struct {
 	ClientCertificate: {title: "the stored certificate"},
 	ClientTokens:      {title: "the file of accepted tokens"},
 	ControllerOutage:  {title: "the record of the controller outage"},
+	DetectedPorts:     {title: "the file of detected ports"},
 }
 
 // MaxSize is the size of the largest file that is read, in bytes.

@@ -3,34 +3,21 @@
 // Records the direct connections from redirected pods to destinations that sidecars proxy. The programs read packets,
 // so it does not matter when a connection was opened. They never drop a packet. UAPI only.
 
-#include <linux/if_ether.h>
-#include <linux/in.h>
-#include <linux/tcp.h>
-
 #include "../../../bpf/direct.h"
+#include "content.h"
+#include "detect.h"
 
-#define PASS 1
 #define AF_INET 2
 #define SOCK_STREAM 1
-#define LOOPBACK_IFINDEX 1
-#define ALL_CALLERS 4 // as in redirect.c
 
-// HTTP/2 frames (RFC 9113).
-#define FRAME_HEADER 9
-#define DATA 0
-#define HEADERS 1
-#define SETTINGS 4
-#define PING 6
-#define WINDOW_UPDATE 8
-#define END_STREAM 1
-#define END_HEADERS 4
-#define PRIORITY 0x20
-#define PING_SIZE 17
-#define UPDATE_SIZE 13
+// As in redirect.c.
+#define ALL_CALLERS 4
+#define DETECTED 2
 
 struct pod {
 	__u64 network; // network namespace cookie
 	__u64 sidecar_uid;
+	__u64 falls_back; // see redirection.Sidecar
 };
 
 // Every field is made of whole words; see words.h. Ports are in host byte order, and times in ns of the monotonic clock.
@@ -60,7 +47,7 @@ struct { // by socket cookie; an evicted connection returns with its next packet
 
 // These maps belong to redirect.c.
 struct rule {
-	__u32 address, tunnel, proxy, others[3];
+	__u32 address, tunnel, proxy, refuse, needs_detection, routed;
 };
 
 struct {
@@ -81,14 +68,17 @@ struct {
 
 // Destinations that are redirected only for mTLS do not count: permissive pods reach them directly during every agent
 // upgrade, and a tunnel balances nothing.
-static __always_inline int is_proxied_for_all(struct ip to, __u16 port)
+static __always_inline int is_balanced(struct ip to, __u16 port, __u64 falls_back)
 {
 	__u64 destination[] = {to.first, to.second, bpf_htons(port)};
-	struct rule *rule = bpf_map_lookup_elem(&rules, destination);
+	volatile struct rule *rule = bpf_map_lookup_elem(&rules, destination);
 	__u32 *address;
 
-	if (rule)
-		return rule->proxy == ALL_CALLERS;
+	if (rule) {
+		__u32 proxy = rule->proxy, detected = rule->needs_detection & DETECTED; // before any branch; see words.h
+
+		return proxy == ALL_CALLERS || (detected && falls_back);
+	}
 	address = bpf_map_lookup_elem(&destinations, destination);
 	return address && *address;
 }
@@ -122,7 +112,7 @@ static __always_inline int describe(struct __sk_buff *skb, struct connection *c)
 	struct bpf_sock *sk = skb->sk;
 	struct direct_socket *direct;
 	struct bpf_tcp_sock *tcp;
-	__u64 network, sidecar_uid, ipv6_only = 0;
+	__u64 network, sidecar_uid, falls_back, ipv6_only = 0;
 	struct pod *pod;
 
 	if (!sk)
@@ -136,6 +126,7 @@ static __always_inline int describe(struct __sk_buff *skb, struct connection *c)
 		return 0;
 	network = pod->network;
 	sidecar_uid = pod->sidecar_uid;
+	falls_back = pod->falls_back;
 	if (bpf_get_socket_uid(skb) == sidecar_uid)
 		return 0;
 	direct = bpf_sk_storage_get(&direct_sockets, sk, 0, 0);
@@ -149,7 +140,7 @@ static __always_inline int describe(struct __sk_buff *skb, struct connection *c)
 		c->dialed = remote_address(sk);
 		c->dialed_port = bpf_ntohs(sk->dst_port);
 	}
-	if (!is_proxied_for_all(c->dialed, c->dialed_port))
+	if (!is_balanced(c->dialed, c->dialed_port, falls_back))
 		return 0;
 	c->remote = remote_address(sk);
 	c->local_port = sk->src_port;
@@ -160,69 +151,6 @@ static __always_inline int describe(struct __sk_buff *skb, struct connection *c)
 	if (tcp && tcp->bytes_acked <= 1) // the SYN counts as a byte
 		c->began = bpf_ktime_get_ns();
 	return sk->state;
-}
-
-enum content { EMPTY, CLOSE, UNKNOWN, HTTP1, HTTP2, HTTP2_CONTROL };
-
-#define TEXT(s) ((__u32)s[0] << 24 | s[1] << 16 | s[2] << 8 | s[3])
-
-// Guesses from its size whether a payload that begins with a control frame carries no call. After a response, grpc-go
-// can send a PING, the acknowledgment of the server's PING, and window updates together.
-static __always_inline int has_only_control(__u32 size)
-{
-	return size <= PING_SIZE + 2 * UPDATE_SIZE || size == 2 * PING_SIZE + UPDATE_SIZE ||
-	       size == 2 * PING_SIZE + 2 * UPDATE_SIZE;
-}
-
-// Guesses a payload's protocol from its first bytes.
-static __always_inline enum content classify_payload(struct __sk_buff *skb, __u32 offset, __u32 size)
-{
-	__u64 bytes[2] = {};
-	__u32 first, length, type, flags, stream;
-
-	if (bpf_skb_load_bytes(skb, offset, bytes, FRAME_HEADER))
-		return UNKNOWN;
-	first = bpf_ntohl(bytes[0]);
-	if (first == TEXT("PRI "))
-		return HTTP2;
-	if (first == TEXT("POST") || first == TEXT("HEAD") || first == TEXT("PATC") || first == TEXT("DELE") ||
-	    ((first == TEXT("GET ") || first == TEXT("PUT ")) && (__u8)(bytes[0] >> 32) == '/'))
-		return HTTP1;
-	length = first >> 8;
-	type = (__u8)first;
-	flags = (__u8)(bytes[0] >> 32);
-	stream = bpf_ntohl(bytes[0] >> 40 | bytes[1] << 24);
-	if (length + FRAME_HEADER > size)
-		return UNKNOWN;
-	if ((type == PING && length == 8 && flags <= 1 && !stream) || (type == WINDOW_UPDATE && length == 4 && !flags) ||
-	    (type == SETTINGS && !length && flags == 1 && !stream))
-		return has_only_control(size) ? HTTP2_CONTROL : HTTP2;
-	if (!(stream & 1) || stream >> 31 || !length)
-		return UNKNOWN;
-	if ((type == HEADERS && (flags & ~(END_STREAM | PRIORITY)) == END_HEADERS) ||
-	    (type == DATA && flags <= END_STREAM && length + FRAME_HEADER == size))
-		return HTTP2;
-	return UNKNOWN;
-}
-
-static __always_inline enum content classify(struct __sk_buff *skb)
-{
-	STACK_BUFFER(struct tcphdr, tcp);
-	__u32 offset = 40, length = skb->len;
-	__u64 ip = 0;
-
-	if (bpf_skb_load_bytes(skb, 0, &ip, sizeof(ip)))
-		return EMPTY;
-	if (skb->protocol == bpf_htons(ETH_P_IP))
-		offset = (ip & 0xf) * 4;
-	else if ((__u8)(ip >> 48) != IPPROTO_TCP) // an extension header
-		return UNKNOWN;
-	if (bpf_skb_load_bytes(skb, offset, tcp, sizeof(*tcp)))
-		return EMPTY;
-	if (tcp->fin || tcp->rst)
-		return CLOSE;
-	offset += tcp->doff * 4;
-	return length > offset ? classify_payload(skb, offset, length - offset) : EMPTY;
 }
 
 static __always_inline void record(__u64 *cookie, enum content content, int is_egress)
@@ -256,7 +184,7 @@ int bypass_egress(struct __sk_buff *skb)
 
 	if (skb->ifindex == LOOPBACK_IFINDEX || !(state = describe(skb, &c)))
 		return PASS;
-	content = classify(skb);
+	content = classify(skb, &(struct payload){});
 	cookie = bpf_get_socket_cookie(skb);
 	if (state == BPF_TCP_ESTABLISHED && content > CLOSE && !bpf_map_lookup_elem(&bypassing, &cookie))
 		bpf_map_update_elem(&bypassing, &cookie, &c, BPF_NOEXIST);
@@ -273,7 +201,7 @@ int bypass_ingress(struct __sk_buff *skb)
 		return PASS;
 	cookie = bpf_get_socket_cookie(skb);
 	if (bpf_map_lookup_elem(&bypassing, &cookie))
-		record(&cookie, classify(skb), 0);
+		record(&cookie, classify(skb, &(struct payload){}), 0);
 	return PASS;
 }
 

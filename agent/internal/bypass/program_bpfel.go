@@ -36,6 +36,14 @@ type programIp struct {
 	Second uint64
 }
 
+type programSighting struct {
+	_          structs.HostLayout
+	Network    uint64
+	Dialed     programIp
+	DialedPort uint64
+	Handshake  uint64
+}
+
 // Names of all BPF objects in the ELF.
 //
 // Used for safe lookups in a Collection or CollectionSpec.
@@ -43,10 +51,15 @@ const (
 	programMapBypassing      = "bypassing"
 	programMapDestinations   = "destinations"
 	programMapDirectSockets  = "direct_sockets"
+	programMapPods           = "pods"
 	programMapRules          = "rules"
+	programMapSightings      = "sightings"
+	programMapSocketEvidence = "socket_evidence"
 	programMapWatchedPods    = "watched_pods"
 	programProgBypassEgress  = "bypass_egress"
 	programProgBypassIngress = "bypass_ingress"
+	programProgDetectEgress  = "detect_egress"
+	programProgDetectIngress = "detect_ingress"
 )
 
 // loadProgram returns the embedded CollectionSpec for program.
@@ -93,17 +106,22 @@ type programSpecs struct {
 type programProgramSpecs struct {
 	BypassEgress  *ebpf.ProgramSpec `ebpf:"bypass_egress"`
 	BypassIngress *ebpf.ProgramSpec `ebpf:"bypass_ingress"`
+	DetectEgress  *ebpf.ProgramSpec `ebpf:"detect_egress"`
+	DetectIngress *ebpf.ProgramSpec `ebpf:"detect_ingress"`
 }
 
 // programMapSpecs contains maps before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type programMapSpecs struct {
-	Bypassing     *ebpf.MapSpec `ebpf:"bypassing"`
-	Destinations  *ebpf.MapSpec `ebpf:"destinations"`
-	DirectSockets *ebpf.MapSpec `ebpf:"direct_sockets"`
-	Rules         *ebpf.MapSpec `ebpf:"rules"`
-	WatchedPods   *ebpf.MapSpec `ebpf:"watched_pods"`
+	Bypassing      *ebpf.MapSpec `ebpf:"bypassing"`
+	Destinations   *ebpf.MapSpec `ebpf:"destinations"`
+	DirectSockets  *ebpf.MapSpec `ebpf:"direct_sockets"`
+	Pods           *ebpf.MapSpec `ebpf:"pods"`
+	Rules          *ebpf.MapSpec `ebpf:"rules"`
+	Sightings      *ebpf.MapSpec `ebpf:"sightings"`
+	SocketEvidence *ebpf.MapSpec `ebpf:"socket_evidence"`
+	WatchedPods    *ebpf.MapSpec `ebpf:"watched_pods"`
 }
 
 // programVariableSpecs contains global variables before they are loaded into the kernel.
@@ -132,11 +150,14 @@ func (o *programObjects) Close() error {
 //
 // It can be passed to loadProgramObjects or ebpf.CollectionSpec.LoadAndAssign.
 type programMaps struct {
-	Bypassing     *ebpf.Map `ebpf:"bypassing"`
-	Destinations  *ebpf.Map `ebpf:"destinations"`
-	DirectSockets *ebpf.Map `ebpf:"direct_sockets"`
-	Rules         *ebpf.Map `ebpf:"rules"`
-	WatchedPods   *ebpf.Map `ebpf:"watched_pods"`
+	Bypassing      *ebpf.Map `ebpf:"bypassing"`
+	Destinations   *ebpf.Map `ebpf:"destinations"`
+	DirectSockets  *ebpf.Map `ebpf:"direct_sockets"`
+	Pods           *ebpf.Map `ebpf:"pods"`
+	Rules          *ebpf.Map `ebpf:"rules"`
+	Sightings      *ebpf.Map `ebpf:"sightings"`
+	SocketEvidence *ebpf.Map `ebpf:"socket_evidence"`
+	WatchedPods    *ebpf.Map `ebpf:"watched_pods"`
 }
 
 func (m *programMaps) Close() error {
@@ -144,7 +165,10 @@ func (m *programMaps) Close() error {
 		m.Bypassing,
 		m.Destinations,
 		m.DirectSockets,
+		m.Pods,
 		m.Rules,
+		m.Sightings,
+		m.SocketEvidence,
 		m.WatchedPods,
 	)
 }
@@ -161,12 +185,16 @@ type programVariables struct {
 type programPrograms struct {
 	BypassEgress  *ebpf.Program `ebpf:"bypass_egress"`
 	BypassIngress *ebpf.Program `ebpf:"bypass_ingress"`
+	DetectEgress  *ebpf.Program `ebpf:"detect_egress"`
+	DetectIngress *ebpf.Program `ebpf:"detect_ingress"`
 }
 
 func (p *programPrograms) Close() error {
 	return _ProgramClose(
 		p.BypassEgress,
 		p.BypassIngress,
+		p.DetectEgress,
+		p.DetectIngress,
 	)
 }
 

@@ -1,5 +1,5 @@
 // Package bypass finds the connections that bypass a pod's sidecar although they would be proxied now, and resets them
-// so that the application reconnects through the sidecar.
+// so that the application reconnects through the sidecar. It also finds HTTP/2 on other connections; see [Sighting].
 //
 //	pod sends data ──▶ Watcher (eBPF) ──▶ Tracker.Scan ──sidecar can serve it──▶ Tracker.ResetQuiet ──▶ bpf/reset
 package bypass
@@ -20,18 +20,20 @@ import (
 	"github.com/fingerpost/fingerpost/bpf/reset"
 )
 
-//go:generate go -C ../../../tools/bpf run . ../../agent/internal/bypass program bypass.c -no-global-types -type ip -type connection
+//go:generate go -C ../../../tools/bpf run . ../../agent/internal/bypass program bypass.c -no-global-types -type ip -type connection -type sighting
 
 // minKernel is the oldest kernel that supports redirection.
 const minKernel = "Linux 5.14"
 
-// hooks lists the attach points, in the order BypassIngress, BypassEgress.
+// hooks lists the attach points of each pair of programs.
 var hooks = [...]ebpf.AttachType{ebpf.AttachCGroupInetIngress, ebpf.AttachCGroupInetEgress}
 
 // Pod is a redirected pod. It has the layout of struct pod in bypass.c.
 type Pod struct {
 	Network    uint64 // network namespace cookie
 	SidecarUID uint64
+	FallsBack  bool // see redirection.Sidecar
+	_          [7]byte
 }
 
 // Connection is a direct HTTP connection from a redirected pod to a destination that sidecars proxy.
@@ -58,7 +60,7 @@ type Watcher struct {
 // OpenWatcher attaches the programs to a cgroup. The caller must have opened a redirector for redirectDir.
 func OpenWatcher(cgroupDir, redirectDir string) (_ *Watcher, err error) {
 	shared := map[string]*ebpf.Map{}
-	for _, name := range []string{programMapRules, programMapDestinations, programMapDirectSockets} {
+	for _, name := range []string{programMapRules, programMapDestinations, programMapDirectSockets, programMapPods} {
 		if shared[name], err = ebpf.LoadPinnedMap(filepath.Join(redirectDir, name), nil); err != nil {
 			return nil, fmt.Errorf("failed to open redirection map %s: %w", name, err)
 		}
@@ -72,8 +74,9 @@ func OpenWatcher(cgroupDir, redirectDir string) (_ *Watcher, err error) {
 	if err := loadProgramObjects(&w.objects, &ebpf.CollectionOptions{MapReplacements: shared}); err != nil {
 		return nil, cgroup.NotLoaded(err, minKernel)
 	}
-	for i, program := range []*ebpf.Program{w.objects.BypassIngress, w.objects.BypassEgress} {
-		l, err := link.AttachCgroup(link.CgroupOptions{Path: cgroupDir, Attach: hooks[i], Program: program})
+	o := &w.objects
+	for i, program := range []*ebpf.Program{o.BypassIngress, o.BypassEgress, o.DetectIngress, o.DetectEgress} {
+		l, err := link.AttachCgroup(link.CgroupOptions{Path: cgroupDir, Attach: hooks[i%len(hooks)], Program: program})
 		if err != nil {
 			w.Close()
 			return nil, cgroup.NotAttached(err, cgroupDir)

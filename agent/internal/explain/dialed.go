@@ -67,7 +67,7 @@ func (d *dialedPorts) unmarked(id string) (ports []UnmarkedPort, whyUnknown stri
 			}
 			d.at[to] = p
 		}
-		if p.Port != 0 {
+		if p.Port != 0 && !d.Redirection.BalancesDetected(id, to) {
 			ports = append(ports, p)
 		}
 	}
@@ -95,8 +95,9 @@ func (d *dialedPorts) unmarked(id string) (ports []UnmarkedPort, whyUnknown stri
 func (e *Explainer) addUnmarked(out *Explanation, id string) {
 	ports, whyUnknown := e.newDialedPorts().unmarked(id)
 	for _, p := range ports {
-		out.add(aboutUnmarked, "the pod connects to %s; if that serves gRPC, mark it: %s",
-			about(p.Namespace, p.String()), plain(p.Command)).suggest("mark the ports that serve gRPC")
+		out.add(aboutUnmarked, "the pod connects to %s; if that serves gRPC, mark it (%s): %s",
+			about(p.Namespace, p.String()), about(p.Namespace, p.Warning), plain(p.Command)).
+			suggest("mark the ports that serve gRPC")
 	}
 	if whyUnknown != "" {
 		out.add(aboutUnmarked, "cannot list all unmarked ports that the pod connects to: %s", relayed(whyUnknown)).as(info)
@@ -121,7 +122,7 @@ func (c *call) adviseMarking(conn *connection, r *result) {
 	for _, to := range c.dialedAddresses(&conn.to) {
 		p, ok := unmarkedPortAt(c.Directory, to)
 		switch {
-		case !ok:
+		case !ok || c.Redirection.BalancesDetected(c.From, to):
 			continue
 		case r.code == codeOK:
 			r.advice = adviseOnUnmarked(p)
@@ -133,5 +134,6 @@ func (c *call) adviseMarking(conn *connection, r *result) {
 }
 
 func adviseOnUnmarked(p UnmarkedPort) advice {
-	return do("if %s serves gRPC, mark it: %s", about(p.Namespace, p.String()), plain(p.Command))
+	return do("if %s serves gRPC, mark it (%s): %s",
+		about(p.Namespace, p.String()), about(p.Namespace, p.Warning), plain(p.Command))
 }

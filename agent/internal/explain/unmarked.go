@@ -5,21 +5,14 @@ package explain
 import (
 	"fmt"
 	"net/netip"
-	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/fingerpost/fingerpost/agent/internal/detection"
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/format"
-	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
-
-// otherProtocols are words in port names that indicate a protocol other than plaintext gRPC.
-var otherProtocols = []string{
-	"amqp", "dns", "http", "https", "kafka", "memcached", "metrics", "mongo", "mongodb", "mysql", "postgres",
-	"postgresql", "redis", "tls",
-}
 
 // unmarkedPortAt returns the port of a Service or pod at an address, and whether it is unmarked. It prefers to mark the
 // Service, which restarts no pod.
@@ -30,7 +23,7 @@ func unmarkedPortAt(dir *nodecache.Directory, to netip.AddrPort) (UnmarkedPort, 
 		})
 	}
 	pod, ok := dir.PodViewAt(to.Addr())
-	if !ok || !isUnmarked(dir, pod, to.Port()) {
+	if !ok || !detection.IsUnmarked(dir, pod, to.Port()) {
 		return UnmarkedPort{}, false
 	}
 	for _, e := range pod.Endpoints {
@@ -42,17 +35,6 @@ func unmarkedPortAt(dir *nodecache.Directory, to netip.AddrPort) (UnmarkedPort, 
 		}
 	}
 	return unmarkedPodPort(pod, to.Port()), true
-}
-
-// isUnmarked reports whether the agent knows nothing about the protocol of a pod's port, and will not query it.
-func isUnmarked(dir *nodecache.Directory, pod nodecache.PodView, port uint16) bool {
-	isDeclared := slices.ContainsFunc(pod.Declared, func(d nodecache.Declared) bool { return d.Port == port })
-	if port == mtls.Port || isDeclared || pod.IsMarked(port) || pod.Excludes(port) ||
-		pod.AllowsQueries() && slices.Contains(pod.TentativePorts(), port) {
-		return false
-	}
-	info := dir.CollectResult(pod.Owner).Info
-	return info == nil || !slices.ContainsFunc(info.For(pod.Pod), func(p nodecache.PortInfo) bool { return p.Port == port })
 }
 
 // unmarkedServicePort returns the first port of a Service that matches for an endpoint with a pod, and whether that
@@ -71,15 +53,11 @@ func unmarkedServicePort(
 			if !ok || e.Pod.Pod == nil || !matches(e, port.Port, target) {
 				continue
 			}
-			protocol := "grpc"
-			if !e.Pod.AllowsQueries() {
-				protocol = "kubernetes.io/h2c" // the marker must also rule out TLS
-			}
+			marking := detection.MarkingOf(s)
 			p := UnmarkedPort{Namespace: name.Namespace, Object: "service/" + name.Name, Port: port.Port}
-			p.Command = patchCommand(p, fmt.Sprintf(`{"spec":{"ports":[{"port":%d,"appProtocol":%q}]}}`, p.Port, protocol))
-			p.isLikelyOther = e.Pod.DeclaresOtherProtocol(target) ||
-				slices.ContainsFunc(strings.Split(port.Name, "-"), func(w string) bool { return slices.Contains(otherProtocols, w) })
-			return p, isUnmarked(dir, e.Pod, target)
+			p.Command, p.Warning = marking.Command(s.String(), p.Port), marking.Warning
+			p.isLikelyOther = e.Pod.DeclaresOtherProtocol(target) || detection.NamesOtherProtocol(port)
+			return p, detection.IsUnmarked(dir, e.Pod, target)
 		}
 	}
 	return UnmarkedPort{}, false
@@ -99,10 +77,7 @@ func unmarkedPodPort(pod nodecache.PodView, port uint16) UnmarkedPort {
 	if target := format.RolloutTarget(format.Manager(pod.Common)); target != "" {
 		p.Object, patch = target, `{"spec":{"template":`+patch+`}}`
 	}
-	p.Command = patchCommand(p, patch)
+	p.Command = fmt.Sprintf("kubectl -n %s patch %s -p %s", p.Namespace, p.Object, shellQuote(patch))
+	p.Warning = detection.MarkingWarning(pod.TLS != nodecache.TLSDisabled)
 	return p
-}
-
-func patchCommand(p UnmarkedPort, patch string) string {
-	return fmt.Sprintf("kubectl -n %s patch %s -p %s", p.Namespace, p.Object, shellQuote(patch))
 }

@@ -11,8 +11,9 @@ type UnmarkedPort struct {
 	// Object is the Service, or the workload or pod if no Service has the port, such as service/cart.
 	Object string `json:"object"`
 	Port   uint16 `json:"port"`
-	// Command marks the port as gRPC.
+	// Command marks the port as gRPC. Warning describes which calls can fail as a result.
 	Command string `json:"command"`
+	Warning string `json:"warning,omitempty"`
 
 	isLikelyOther bool // its name or appProtocol suggests another protocol
 }

@@ -21,6 +21,7 @@ const (
 // bypassReport is the immutable result of a scan.
 type bypassReport struct {
 	bypasses []bypass.Bypass
+	flows    http2Flows
 	err      error // why connections are not watched
 }
 

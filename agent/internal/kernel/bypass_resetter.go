@@ -26,6 +26,8 @@ const (
 	// quietInterval is how often pending connections are checked for a quiet moment. A round number could stay in step
 	// with the application's calls.
 	quietInterval = 13 * time.Millisecond
+	// attachTimeout is how long a sidecar waits for the programs.
+	attachTimeout = 2 * time.Second
 )
 
 // BypassResetter reports the connections that bypass their sidecars, and resets them; see package bypass. It is active
@@ -38,8 +40,9 @@ type BypassResetter struct {
 	redirection *Redirection
 	clients     func() []ads.Client
 
-	report atomic.Pointer[bypassReport]
-	count  atomic.Uint64 // connections reset so far
+	report  atomic.Pointer[bypassReport]
+	count   atomic.Uint64 // connections reset so far
+	started notify.Flag   // the programs are attached, or have failed
 }
 
 // NewBypassResetter returns a resetter, or nil if r is nil. It resets nothing if the reset component is off.
@@ -61,6 +64,7 @@ func (b *BypassResetter) Run(ctx context.Context) {
 			err = b.watch(ctx, redirector)
 			changed = nil
 		}
+		b.started.Set(err != nil)
 		before := b.report.Swap(&bypassReport{err: err})
 		switch {
 		case err != nil:
@@ -74,6 +78,16 @@ func (b *BypassResetter) Run(ctx context.Context) {
 			case <-ctx.Done():
 			}
 		}
+	}
+}
+
+// WaitWatching blocks until the connections of a redirected pod ("namespace/name") are watched. Otherwise the programs
+// could miss the handshakes of the node's first pod, and its ports would stay unbalanced.
+func (b *BypassResetter) WaitWatching(pod string) {
+	if b.o.BalanceDetected && b.redirection.RedirectsPod(pod) && b.redirection.failure() == nil {
+		ctx, cancel := context.WithTimeout(context.Background(), attachTimeout)
+		defer cancel()
+		b.started.Wait(ctx)
 	}
 }
 
@@ -95,6 +109,7 @@ func (b *BypassResetter) watch(ctx context.Context, redirector Redirector) error
 		return err
 	}
 	defer watcher.Close()
+	b.started.Set(true)
 	var sockets bypass.Sockets
 	if !b.o.Health.Get(health.Reset).IsOff() {
 		resetter, err := reset.Open(b.log)
@@ -124,7 +139,11 @@ func (b *BypassResetter) watch(ctx context.Context, redirector Redirector) error
 		if err := tracker.Scan(b.callers(pods)); err != nil {
 			return err
 		}
-		b.report.Store(&bypassReport{bypasses: tracker.Bypasses()})
+		sightings, err := watcher.TakeSightings()
+		if err != nil {
+			return err
+		}
+		b.report.Store(&bypassReport{bypasses: tracker.Bypasses(), flows: b.detect(sightings, redirected, b.report.Load().flows)})
 		b.resetUntilNextScan(ctx, tracker, changed)
 	}
 	return nil
@@ -135,7 +154,7 @@ func (b *BypassResetter) resetUntilNextScan(ctx context.Context, tracker *bypass
 		began := time.Now()
 		closed, pending := tracker.ResetQuiet()
 		if closed > 0 {
-			b.report.Store(&bypassReport{bypasses: tracker.Bypasses()})
+			b.report.Store(&bypassReport{bypasses: tracker.Bypasses(), flows: b.report.Load().flows})
 			b.count.Add(uint64(closed))
 		}
 		var again <-chan time.Time
@@ -162,7 +181,8 @@ func (b *BypassResetter) byAddress(all []redirectedPod) (map[netip.Addr]bypass.P
 			continue
 		}
 		for _, addr := range append([]netip.Addr{r.Addr}, r.More...) {
-			watched[addr], pods[addr] = bypass.Pod{Network: p.network, SidecarUID: uint64(p.user)}, &r.Pod
+			watched[addr] = bypass.Pod{Network: p.network, SidecarUID: uint64(p.user), FallsBack: p.sidecar.FallsBack}
+			pods[addr] = &r.Pod
 		}
 	}
 	return watched, pods

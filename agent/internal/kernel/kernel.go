@@ -6,7 +6,7 @@
 //   - [Strict] blocks plaintext traffic to and from strict pods.
 //   - [Resetter] resets connections to unreachable nodes.
 //   - [TunnelResetter] closes tunnels that are no longer allowed.
-//   - [BypassResetter] resets connections that bypass their sidecar.
+//   - [BypassResetter] resets connections that bypass their sidecar, and detects HTTP/2 on unmarked ports.
 //
 // A component turns itself off if the kernel or the agent's capabilities do not support it. The rest of the agent keeps
 // working.
@@ -16,6 +16,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/fingerpost/fingerpost/agent/internal/detection"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/nodecache"
@@ -34,4 +35,8 @@ type Options struct {
 	Health    *health.Registry
 	Logger    *slog.Logger
 	Programs  Programs // nil: the real kernel
+
+	// Detected is required by [BypassResetter], which adds ports. With BalanceDetected, [Redirection] redirects them.
+	Detected        *detection.Ports
+	BalanceDetected bool
 }

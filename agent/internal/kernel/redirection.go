@@ -176,6 +176,7 @@ func (r *Redirection) Run(ctx context.Context, p *publish.Publisher, holding *no
 	defer r.stopped.Store(true)
 	known := resources.NewDestinations(r.o.Directory)
 	known.IncludePods(false)
+	detected := r.followDetected(known)
 	isWritten, isReady := false, false // isWritten: the kernel lacks only known.TakeChanges
 	var holdsSince, failedAt, checkedAt, sweptAt time.Time
 	var pauses pauseDetector
@@ -197,6 +198,7 @@ func (r *Redirection) Run(ctx context.Context, p *publish.Publisher, holding *no
 		case <-holdingChanged:
 		case <-security.policiesChanged:
 		case <-callersChanged:
+		case <-detected.Added():
 		case <-addresses.sidecarsChanged:
 		case <-ready:
 			ready, isReady = nil, true
@@ -208,7 +210,7 @@ func (r *Redirection) Run(ctx context.Context, p *publish.Publisher, holding *no
 	for ; ctx.Err() == nil; wait() {
 		holdingChanged = holding.Changed()
 		security.update(known, p.Compiler().UncertifiedSince())
-		known.Apply(sub.Poll(), sub.PollServices())
+		known.Apply(sub.Poll(), r.withDetected(sub.PollServices(), detected))
 		if r.redirector == nil {
 			known.TakeChanges() // the next redirector gets all destinations
 		}

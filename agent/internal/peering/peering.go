@@ -24,6 +24,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/collect"
 	"github.com/fingerpost/fingerpost/agent/internal/callhistory"
+	"github.com/fingerpost/fingerpost/agent/internal/detection"
 	"github.com/fingerpost/fingerpost/agent/internal/findings"
 	"github.com/fingerpost/fingerpost/agent/internal/liveness"
 	"github.com/fingerpost/fingerpost/agent/kube"
@@ -68,6 +69,7 @@ type Options struct {
 	Directory *nodecache.Directory
 	Scheduler *schedule.Scheduler
 	History   *callhistory.History
+	Detected  *detection.Ports
 	Cost      func(peer.Member) time.Duration
 	// APIServerAnswers is [liveness.Options.APIServerAnswers].
 	APIServerAnswers func(at time.Time)
@@ -167,6 +169,7 @@ func (p *Peering) open(config *rest.Config) (err error) {
 	p.exchange = peer.New(peer.Options{
 		Node: o.Node, Directory: peer.WrapDirectory(o.Directory), Identity: identity, Network: p.transport, Scheduler: o.Scheduler, Trust: trust,
 		Remote: o.Scope == "", Cost: o.Cost, FreeDescriptorBytes: o.Directory.FreeDescriptorBytes, History: o.History, Logger: o.Logger, Metrics: o.Metrics,
+		Detected: o.Detected,
 	})
 	p.monitor = liveness.New(liveness.Options{
 		Node: o.Node, Identity: identity, Transport: p.transport, Exchange: p.exchange, APIServerAnswers: o.APIServerAnswers, Logger: o.Logger,

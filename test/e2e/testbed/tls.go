@@ -41,6 +41,8 @@ type TLSNode struct {
 	Address        string
 	StopController func()
 
+	name              string
+	peerPod           string // the agent's pod, if it has a neighbor
 	kernel            *RedirectNode
 	options           func(*controller.Options)
 	controllerAddress string
@@ -59,6 +61,7 @@ func NewTLSNode(t *testing.T, options func(*controller.Options)) *TLSNode {
 	tlsNodes++
 	n := &TLSNode{
 		Node: kernel.Node, T: t, API: NewClusterIn(t, api), Control: controllertest.NewCluster(t, api), Address: fmt.Sprintf("10.97.%d.1", tlsNodes),
+		name:         "n1",
 		AgentProgram: Program, kernel: kernel, options: options, controllerAddress: fmt.Sprint("127.0.0.1:", harness.FreePort(t)), stateDir: t.TempDir(),
 	}
 	n.Network = harness.ThisNetwork(t)
@@ -112,6 +115,11 @@ func (n *TLSNode) startAgent(args ...string) *Agent {
 		"--redirect", "--redirect-cgroup", n.kernel.PodsCgroup, "--redirect-dir", n.kernel.PinDir,
 	), args...)...)...)
 	cmd.Env = append(os.Environ(), "POD_NAMESPACE="+n.Control.Namespace)
+	if n.peerPod != "" {
+		// The DaemonSet's permissions do not cover pods in the controller's test namespace.
+		cmd.Args = append(cmd.Args, "--kubeconfig", n.API.Kubeconfig, "--node-name", n.name, "--peer-address", n.Address+":9642")
+		cmd.Env = append(cmd.Env, "POD_NAME="+n.peerPod)
+	}
 	return n.StartAgentCommand(n.T, cmd)
 }
 
@@ -173,6 +181,7 @@ func (n *TLSNode) NewPodAt(id, mode, ip string, edits ...func(*corev1.Pod)) *TLS
 	p.Network.Default(t, podGateway)
 	pod := NewPod(id, "", 50051)
 	pod.OwnerReferences[0].UID += types.UID("-" + n.API.NS)
+	pod.Spec.NodeName = n.name
 	pod.Spec.ServiceAccountName, _, _ = strings.Cut(id, "-")
 	if mode != "" {
 		pod.Labels[mtls.Label] = mode

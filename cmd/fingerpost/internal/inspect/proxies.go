@@ -208,15 +208,22 @@ func adviseRestarts(rows []proxyRow) []string {
 	return listCommands("to replace outdated sidecars:", commands)
 }
 
-// adviseMarking returns the commands that mark the unmarked ports.
-func adviseMarking(rows []proxyRow) []string {
-	var commands []string
+// adviseMarking returns the commands that mark the unmarked ports, grouped by their warnings.
+func adviseMarking(rows []proxyRow) (lines []string) {
+	commands := map[string][]string{}
 	for i := range rows {
 		for _, p := range rows[i].Value.Unmarked {
-			commands = append(commands, p.Command)
+			commands[p.Warning] = append(commands[p.Warning], p.Command)
 		}
 	}
-	return listCommands("if an unmarked port serves gRPC, mark it:", commands)
+	for _, warning := range slices.Sorted(maps.Keys(commands)) {
+		heading := "if an unmarked port serves gRPC, mark it"
+		if warning != "" {
+			heading += " (" + warning + ")"
+		}
+		lines = append(lines, listCommands(heading+":", commands[warning])...)
+	}
+	return lines
 }
 
 // listCommands returns the heading and the distinct, non-empty commands, or nothing if there are none.

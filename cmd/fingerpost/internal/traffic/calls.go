@@ -128,6 +128,7 @@ func (c *calls) print(cmd *cobra.Command, src *agentclient.Source, args []string
 			fmt.Fprintln(cmd.ErrOrStderr(), explainIdle(src.Namespace))
 		}
 		lines := append(describeFallbacks(selected), DescribeMissing(all, src.Namespace, time.Now())...)
+		lines = append(lines, describeUnbalancedPorts(all, newMatcher(src.Namespace, args))...)
 		if len(rows) > 0 {
 			lines = append(lines, describeWindow(all)...)
 		}

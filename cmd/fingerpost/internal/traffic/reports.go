@@ -432,7 +432,8 @@ func explainNoCalls(ctx context.Context, src *agentclient.Source, all []callstat
 		return "no calls reported" + where + "; use -A to show all namespaces"
 	case !isConnected:
 		return "no calls reported" + where + " because no sidecar is connected; label the calling workload fingerpost.dev/inject=envoy"
-	case len(DescribeMissing(all, src.Namespace, time.Now())) > 0:
+	case len(DescribeMissing(all, src.Namespace, time.Now())) > 0,
+		len(describeUnbalancedPorts(all, newMatcher(src.Namespace, nil))) > 0:
 		return "no calls reported" + where + "; see the notes below"
 	}
 	return "no calls reported" + where + " yet (sidecars report every 5s); " +

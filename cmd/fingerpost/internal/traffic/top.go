@@ -154,13 +154,14 @@ type topResult struct {
 	all, selected []callstats.Report // unfiltered, and filtered by the arguments
 	missing       error              // lists the arguments that match no row
 	podNotes      []string
+	portNotes     []string
 }
 
 func (a *topResult) isEmpty() bool { return len(a.rows)+len(a.connections) == 0 }
 
 // notes returns the lines to print below the table.
 func (a *topResult) notes(namespace string) []string {
-	lines := slices.Concat(describeFallbacks(a.selected), describeOverload(a.selected), a.podNotes,
+	lines := slices.Concat(a.portNotes, describeFallbacks(a.selected), describeOverload(a.selected), a.podNotes,
 		describeRevisions(a.selected, namespace), describeStatusInBody(a.selected, namespace),
 		DescribeMissing(a.all, namespace, time.Now()))
 	if len(a.rows) > 0 {
@@ -176,6 +177,7 @@ func (t *top) load(ctx context.Context, src *agentclient.Source, args []string) 
 		return nil, err
 	}
 	a, m := &topResult{all: all}, newMatcher(src.Namespace, args)
+	a.portNotes = describeUnbalancedPorts(all, newMatcher(src.Namespace, args))
 	if t.by == byConnection {
 		a.connections = selectConnections(all, m)
 		a.missing = m.missing("no connections reported")
@@ -221,7 +223,7 @@ func (t *top) print(cmd *cobra.Command, src *agentclient.Source, args []string) 
 		return err
 	}
 	if a.isEmpty() && a.missing != nil {
-		return a.missing
+		return errors.Join(printLines(cmd.ErrOrStderr(), a.portNotes), a.missing)
 	}
 	if !t.output.IsTable() {
 		var rows any = a.rows

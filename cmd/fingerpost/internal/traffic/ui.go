@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"runtime"
+	"slices"
 	"strconv"
 	"time"
 
@@ -60,7 +61,8 @@ contains an access token; anyone who can open it sees the same data as you.`,
 func serveUI(cmd *cobra.Command, src *agentclient.Source, namespace string, port int, open bool) error {
 	ctx := cmd.Context()
 	missing := func(reports []callstats.Report) []string {
-		return append(describeFallbacks(reports), DescribeMissing(reports, "", time.Now())...)
+		return slices.Concat(describeFallbacks(reports), describeUnbalancedPorts(reports, newMatcher("", nil)),
+			DescribeMissing(reports, "", time.Now()))
 	}
 	server := ui.New(ui.Options{Agents: src.WithWarnings, Asked: src.Description(), Namespace: namespace, Missing: missing})
 	if err := server.Refresh(ctx); err != nil { // fail in the terminal rather than on the page

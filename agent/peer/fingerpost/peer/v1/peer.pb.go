@@ -989,7 +989,9 @@ type SyncResponse struct {
 	Records []*Record              `protobuf:"bytes,1,rep,name=records,proto3" json:"records,omitempty"`
 	Files   []*File                `protobuf:"bytes,2,rep,name=files,proto3" json:"files,omitempty"`
 	// Set in the last message of the initial synchronization.
-	Complete      bool `protobuf:"varint,3,opt,name=complete,proto3" json:"complete,omitempty"`
+	Complete bool `protobuf:"varint,3,opt,name=complete,proto3" json:"complete,omitempty"`
+	// All detected ports at the start of the stream, and then the new ones. Agents of v0.4.0 and earlier ignore them.
+	DetectedPorts []*DetectedPort `protobuf:"bytes,4,rep,name=detected_ports,json=detectedPorts,proto3" json:"detected_ports,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1045,6 +1047,82 @@ func (x *SyncResponse) GetComplete() bool {
 	return false
 }
 
+func (x *SyncResponse) GetDetectedPorts() []*DetectedPort {
+	if x != nil {
+		return x.DetectedPorts
+	}
+	return nil
+}
+
+// DetectedPort is an unmarked Service port on which an agent has seen an HTTP/2 handshake.
+type DetectedPort struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Service       string                 `protobuf:"bytes,2,opt,name=service,proto3" json:"service,omitempty"`
+	ServiceUid    string                 `protobuf:"bytes,3,opt,name=service_uid,json=serviceUid,proto3" json:"service_uid,omitempty"`
+	Port          uint32                 `protobuf:"varint,4,opt,name=port,proto3" json:"port,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DetectedPort) Reset() {
+	*x = DetectedPort{}
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DetectedPort) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DetectedPort) ProtoMessage() {}
+
+func (x *DetectedPort) ProtoReflect() protoreflect.Message {
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DetectedPort.ProtoReflect.Descriptor instead.
+func (*DetectedPort) Descriptor() ([]byte, []int) {
+	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *DetectedPort) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *DetectedPort) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *DetectedPort) GetServiceUid() string {
+	if x != nil {
+		return x.ServiceUid
+	}
+	return ""
+}
+
+func (x *DetectedPort) GetPort() uint32 {
+	if x != nil {
+		return x.Port
+	}
+	return 0
+}
+
 // File is a serialized FileDescriptorProto, identified by its hash.
 type File struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1055,7 +1133,7 @@ type File struct {
 
 func (x *File) Reset() {
 	*x = File{}
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[15]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1067,7 +1145,7 @@ func (x *File) String() string {
 func (*File) ProtoMessage() {}
 
 func (x *File) ProtoReflect() protoreflect.Message {
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[15]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1080,7 +1158,7 @@ func (x *File) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use File.ProtoReflect.Descriptor instead.
 func (*File) Descriptor() ([]byte, []int) {
-	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{15}
+	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *File) GetContent() []byte {
@@ -1107,7 +1185,7 @@ type Record struct {
 
 func (x *Record) Reset() {
 	*x = Record{}
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[16]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1119,7 +1197,7 @@ func (x *Record) String() string {
 func (*Record) ProtoMessage() {}
 
 func (x *Record) ProtoReflect() protoreflect.Message {
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[16]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1132,7 +1210,7 @@ func (x *Record) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Record.ProtoReflect.Descriptor instead.
 func (*Record) Descriptor() ([]byte, []int) {
-	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{16}
+	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Record) GetStatement() []byte {
@@ -1188,7 +1266,7 @@ type Statement struct {
 
 func (x *Statement) Reset() {
 	*x = Statement{}
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[17]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1200,7 +1278,7 @@ func (x *Statement) String() string {
 func (*Statement) ProtoMessage() {}
 
 func (x *Statement) ProtoReflect() protoreflect.Message {
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[17]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1213,7 +1291,7 @@ func (x *Statement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Statement.ProtoReflect.Descriptor instead.
 func (*Statement) Descriptor() ([]byte, []int) {
-	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{17}
+	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Statement) GetOwner() *OwnerKey {
@@ -1300,7 +1378,7 @@ type Variant struct {
 
 func (x *Variant) Reset() {
 	*x = Variant{}
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[18]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1312,7 +1390,7 @@ func (x *Variant) String() string {
 func (*Variant) ProtoMessage() {}
 
 func (x *Variant) ProtoReflect() protoreflect.Message {
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[18]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1325,7 +1403,7 @@ func (x *Variant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Variant.ProtoReflect.Descriptor instead.
 func (*Variant) Descriptor() ([]byte, []int) {
-	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{18}
+	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Variant) GetImages() string {
@@ -1384,7 +1462,7 @@ type Port struct {
 
 func (x *Port) Reset() {
 	*x = Port{}
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[19]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1396,7 +1474,7 @@ func (x *Port) String() string {
 func (*Port) ProtoMessage() {}
 
 func (x *Port) ProtoReflect() protoreflect.Message {
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[19]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1409,7 +1487,7 @@ func (x *Port) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Port.ProtoReflect.Descriptor instead.
 func (*Port) Descriptor() ([]byte, []int) {
-	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{19}
+	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Port) GetPort() uint32 {
@@ -1486,7 +1564,7 @@ type Service struct {
 
 func (x *Service) Reset() {
 	*x = Service{}
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[20]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1498,7 +1576,7 @@ func (x *Service) String() string {
 func (*Service) ProtoMessage() {}
 
 func (x *Service) ProtoReflect() protoreflect.Message {
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[20]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1511,7 +1589,7 @@ func (x *Service) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Service.ProtoReflect.Descriptor instead.
 func (*Service) Descriptor() ([]byte, []int) {
-	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{20}
+	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Service) GetName() string {
@@ -1548,7 +1626,7 @@ type Failure struct {
 
 func (x *Failure) Reset() {
 	*x = Failure{}
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[21]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1560,7 +1638,7 @@ func (x *Failure) String() string {
 func (*Failure) ProtoMessage() {}
 
 func (x *Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[21]
+	mi := &file_fingerpost_peer_v1_peer_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1573,7 +1651,7 @@ func (x *Failure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Failure.ProtoReflect.Descriptor instead.
 func (*Failure) Descriptor() ([]byte, []int) {
-	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{21}
+	return file_fingerpost_peer_v1_peer_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Failure) GetReason() string {
@@ -1662,11 +1740,18 @@ const file_fingerpost_peer_v1_peer_proto_rawDesc = "" +
 	"\vSyncRequest\x12\x12\n" +
 	"\x04sums\x18\x01 \x03(\x06R\x04sums\x12\x14\n" +
 	"\x05files\x18\x02 \x03(\fR\x05files\x12\x18\n" +
-	"\aversion\x18\x03 \x01(\rR\aversion\"\x90\x01\n" +
+	"\aversion\x18\x03 \x01(\rR\aversion\"\xd9\x01\n" +
 	"\fSyncResponse\x124\n" +
 	"\arecords\x18\x01 \x03(\v2\x1a.fingerpost.peer.v1.RecordR\arecords\x12.\n" +
 	"\x05files\x18\x02 \x03(\v2\x18.fingerpost.peer.v1.FileR\x05files\x12\x1a\n" +
-	"\bcomplete\x18\x03 \x01(\bR\bcomplete\" \n" +
+	"\bcomplete\x18\x03 \x01(\bR\bcomplete\x12G\n" +
+	"\x0edetected_ports\x18\x04 \x03(\v2 .fingerpost.peer.v1.DetectedPortR\rdetectedPorts\"{\n" +
+	"\fDetectedPort\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x18\n" +
+	"\aservice\x18\x02 \x01(\tR\aservice\x12\x1f\n" +
+	"\vservice_uid\x18\x03 \x01(\tR\n" +
+	"serviceUid\x12\x12\n" +
+	"\x04port\x18\x04 \x01(\rR\x04port\" \n" +
 	"\x04File\x12\x18\n" +
 	"\acontent\x18\x01 \x01(\fR\acontent\"\x85\x01\n" +
 	"\x06Record\x12\x1c\n" +
@@ -1738,7 +1823,7 @@ func file_fingerpost_peer_v1_peer_proto_rawDescGZIP() []byte {
 }
 
 var file_fingerpost_peer_v1_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_fingerpost_peer_v1_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_fingerpost_peer_v1_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_fingerpost_peer_v1_peer_proto_goTypes = []any{
 	(Verdict)(0),              // 0: fingerpost.peer.v1.Verdict
 	(*WatchPodsRequest)(nil),  // 1: fingerpost.peer.v1.WatchPodsRequest
@@ -1756,48 +1841,50 @@ var file_fingerpost_peer_v1_peer_proto_goTypes = []any{
 	(*FetchResult)(nil),       // 13: fingerpost.peer.v1.FetchResult
 	(*SyncRequest)(nil),       // 14: fingerpost.peer.v1.SyncRequest
 	(*SyncResponse)(nil),      // 15: fingerpost.peer.v1.SyncResponse
-	(*File)(nil),              // 16: fingerpost.peer.v1.File
-	(*Record)(nil),            // 17: fingerpost.peer.v1.Record
-	(*Statement)(nil),         // 18: fingerpost.peer.v1.Statement
-	(*Variant)(nil),           // 19: fingerpost.peer.v1.Variant
-	(*Port)(nil),              // 20: fingerpost.peer.v1.Port
-	(*Service)(nil),           // 21: fingerpost.peer.v1.Service
-	(*Failure)(nil),           // 22: fingerpost.peer.v1.Failure
+	(*DetectedPort)(nil),      // 16: fingerpost.peer.v1.DetectedPort
+	(*File)(nil),              // 17: fingerpost.peer.v1.File
+	(*Record)(nil),            // 18: fingerpost.peer.v1.Record
+	(*Statement)(nil),         // 19: fingerpost.peer.v1.Statement
+	(*Variant)(nil),           // 20: fingerpost.peer.v1.Variant
+	(*Port)(nil),              // 21: fingerpost.peer.v1.Port
+	(*Service)(nil),           // 22: fingerpost.peer.v1.Service
+	(*Failure)(nil),           // 23: fingerpost.peer.v1.Failure
 }
 var file_fingerpost_peer_v1_peer_proto_depIdxs = []int32{
 	4,  // 0: fingerpost.peer.v1.ObserveMessage.reports:type_name -> fingerpost.peer.v1.SignedReport
 	6,  // 1: fingerpost.peer.v1.FetchRequest.owners:type_name -> fingerpost.peer.v1.OwnerKey
 	9,  // 2: fingerpost.peer.v1.FetchRequest.history:type_name -> fingerpost.peer.v1.HistoryRequest
 	13, // 3: fingerpost.peer.v1.FetchResponse.results:type_name -> fingerpost.peer.v1.FetchResult
-	16, // 4: fingerpost.peer.v1.FetchResponse.files:type_name -> fingerpost.peer.v1.File
+	17, // 4: fingerpost.peer.v1.FetchResponse.files:type_name -> fingerpost.peer.v1.File
 	10, // 5: fingerpost.peer.v1.FetchResponse.history:type_name -> fingerpost.peer.v1.HistoryResponse
 	11, // 6: fingerpost.peer.v1.HistoryResponse.workloads:type_name -> fingerpost.peer.v1.CallingWorkload
 	11, // 7: fingerpost.peer.v1.HistoryResponse.evicted:type_name -> fingerpost.peer.v1.CallingWorkload
 	12, // 8: fingerpost.peer.v1.CallingWorkload.methods:type_name -> fingerpost.peer.v1.CalledMethod
 	6,  // 9: fingerpost.peer.v1.FetchResult.owner:type_name -> fingerpost.peer.v1.OwnerKey
 	0,  // 10: fingerpost.peer.v1.FetchResult.verdict:type_name -> fingerpost.peer.v1.Verdict
-	17, // 11: fingerpost.peer.v1.FetchResult.record:type_name -> fingerpost.peer.v1.Record
-	17, // 12: fingerpost.peer.v1.SyncResponse.records:type_name -> fingerpost.peer.v1.Record
-	16, // 13: fingerpost.peer.v1.SyncResponse.files:type_name -> fingerpost.peer.v1.File
-	6,  // 14: fingerpost.peer.v1.Statement.owner:type_name -> fingerpost.peer.v1.OwnerKey
-	20, // 15: fingerpost.peer.v1.Statement.ports:type_name -> fingerpost.peer.v1.Port
-	19, // 16: fingerpost.peer.v1.Statement.variants:type_name -> fingerpost.peer.v1.Variant
-	22, // 17: fingerpost.peer.v1.Statement.failure:type_name -> fingerpost.peer.v1.Failure
-	20, // 18: fingerpost.peer.v1.Variant.ports:type_name -> fingerpost.peer.v1.Port
-	21, // 19: fingerpost.peer.v1.Port.services:type_name -> fingerpost.peer.v1.Service
-	7,  // 20: fingerpost.peer.v1.PeerService.Fetch:input_type -> fingerpost.peer.v1.FetchRequest
-	14, // 21: fingerpost.peer.v1.PeerService.Sync:input_type -> fingerpost.peer.v1.SyncRequest
-	3,  // 22: fingerpost.peer.v1.NodeService.Observe:input_type -> fingerpost.peer.v1.ObserveMessage
-	1,  // 23: fingerpost.peer.v1.PodService.WatchPods:input_type -> fingerpost.peer.v1.WatchPodsRequest
-	8,  // 24: fingerpost.peer.v1.PeerService.Fetch:output_type -> fingerpost.peer.v1.FetchResponse
-	15, // 25: fingerpost.peer.v1.PeerService.Sync:output_type -> fingerpost.peer.v1.SyncResponse
-	3,  // 26: fingerpost.peer.v1.NodeService.Observe:output_type -> fingerpost.peer.v1.ObserveMessage
-	2,  // 27: fingerpost.peer.v1.PodService.WatchPods:output_type -> fingerpost.peer.v1.WatchPodsResponse
-	24, // [24:28] is the sub-list for method output_type
-	20, // [20:24] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	18, // 11: fingerpost.peer.v1.FetchResult.record:type_name -> fingerpost.peer.v1.Record
+	18, // 12: fingerpost.peer.v1.SyncResponse.records:type_name -> fingerpost.peer.v1.Record
+	17, // 13: fingerpost.peer.v1.SyncResponse.files:type_name -> fingerpost.peer.v1.File
+	16, // 14: fingerpost.peer.v1.SyncResponse.detected_ports:type_name -> fingerpost.peer.v1.DetectedPort
+	6,  // 15: fingerpost.peer.v1.Statement.owner:type_name -> fingerpost.peer.v1.OwnerKey
+	21, // 16: fingerpost.peer.v1.Statement.ports:type_name -> fingerpost.peer.v1.Port
+	20, // 17: fingerpost.peer.v1.Statement.variants:type_name -> fingerpost.peer.v1.Variant
+	23, // 18: fingerpost.peer.v1.Statement.failure:type_name -> fingerpost.peer.v1.Failure
+	21, // 19: fingerpost.peer.v1.Variant.ports:type_name -> fingerpost.peer.v1.Port
+	22, // 20: fingerpost.peer.v1.Port.services:type_name -> fingerpost.peer.v1.Service
+	7,  // 21: fingerpost.peer.v1.PeerService.Fetch:input_type -> fingerpost.peer.v1.FetchRequest
+	14, // 22: fingerpost.peer.v1.PeerService.Sync:input_type -> fingerpost.peer.v1.SyncRequest
+	3,  // 23: fingerpost.peer.v1.NodeService.Observe:input_type -> fingerpost.peer.v1.ObserveMessage
+	1,  // 24: fingerpost.peer.v1.PodService.WatchPods:input_type -> fingerpost.peer.v1.WatchPodsRequest
+	8,  // 25: fingerpost.peer.v1.PeerService.Fetch:output_type -> fingerpost.peer.v1.FetchResponse
+	15, // 26: fingerpost.peer.v1.PeerService.Sync:output_type -> fingerpost.peer.v1.SyncResponse
+	3,  // 27: fingerpost.peer.v1.NodeService.Observe:output_type -> fingerpost.peer.v1.ObserveMessage
+	2,  // 28: fingerpost.peer.v1.PodService.WatchPods:output_type -> fingerpost.peer.v1.WatchPodsResponse
+	25, // [25:29] is the sub-list for method output_type
+	21, // [21:25] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_fingerpost_peer_v1_peer_proto_init() }
@@ -1811,7 +1898,7 @@ func file_fingerpost_peer_v1_peer_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fingerpost_peer_v1_peer_proto_rawDesc), len(file_fingerpost_peer_v1_peer_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   22,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

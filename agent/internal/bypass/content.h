@@ -1,0 +1,96 @@
+// Guesses what a TCP segment contains.
+
+#pragma once
+
+#include <linux/if_ether.h>
+#include <linux/in.h>
+#include <linux/tcp.h>
+
+#include "../../../bpf/words.h"
+
+#define PASS 1
+#define LOOPBACK_IFINDEX 1
+
+// HTTP/2 frames (RFC 9113).
+#define FRAME_HEADER 9
+#define DATA 0
+#define HEADERS 1
+#define SETTINGS 4
+#define PING 6
+#define WINDOW_UPDATE 8
+#define END_STREAM 1
+#define END_HEADERS 4
+#define PRIORITY 0x20
+#define PING_SIZE 17
+#define UPDATE_SIZE 13
+
+enum content { EMPTY, CLOSE, UNKNOWN, HTTP1, HTTP2, HTTP2_CONTROL };
+
+#define TEXT(s) ((__u32)s[0] << 24 | s[1] << 16 | s[2] << 8 | s[3])
+
+// Guesses from its size whether a payload that begins with a control frame carries no call. After a response, grpc-go
+// can send a PING, the acknowledgment of the server's PING, and window updates together.
+static __always_inline int has_only_control(__u32 size)
+{
+	return size <= PING_SIZE + 2 * UPDATE_SIZE || size == 2 * PING_SIZE + UPDATE_SIZE ||
+	       size == 2 * PING_SIZE + 2 * UPDATE_SIZE;
+}
+
+// Guesses a payload's protocol from its first bytes.
+static __always_inline enum content classify_payload(struct __sk_buff *skb, __u32 offset, __u32 size)
+{
+	__u64 bytes[2] = {};
+	__u32 first, length, type, flags, stream;
+
+	if (bpf_skb_load_bytes(skb, offset, bytes, FRAME_HEADER))
+		return UNKNOWN;
+	first = bpf_ntohl(bytes[0]);
+	if (first == TEXT("PRI "))
+		return HTTP2;
+	if (first == TEXT("POST") || first == TEXT("HEAD") || first == TEXT("PATC") || first == TEXT("DELE") ||
+	    ((first == TEXT("GET ") || first == TEXT("PUT ")) && (__u8)(bytes[0] >> 32) == '/'))
+		return HTTP1;
+	length = first >> 8;
+	type = (__u8)first;
+	flags = (__u8)(bytes[0] >> 32);
+	stream = bpf_ntohl(bytes[0] >> 40 | bytes[1] << 24);
+	if (length + FRAME_HEADER > size)
+		return UNKNOWN;
+	if ((type == PING && length == 8 && flags <= 1 && !stream) || (type == WINDOW_UPDATE && length == 4 && !flags) ||
+	    (type == SETTINGS && !length && flags == 1 && !stream))
+		return has_only_control(size) ? HTTP2_CONTROL : HTTP2;
+	if (!(stream & 1) || stream >> 31 || !length)
+		return UNKNOWN;
+	if ((type == HEADERS && (flags & ~(END_STREAM | PRIORITY)) == END_HEADERS) ||
+	    (type == DATA && flags <= END_STREAM && length + FRAME_HEADER == size))
+		return HTTP2;
+	return UNKNOWN;
+}
+
+struct payload {
+	__u64 offset, sequence;
+};
+
+// Classifies a packet. It fills payload if it finds any data.
+static __always_inline enum content classify(struct __sk_buff *skb, struct payload *payload)
+{
+	STACK_BUFFER(struct tcphdr, tcp);
+	__u32 offset = 40, length = skb->len;
+	__u64 ip = 0;
+
+	if (bpf_skb_load_bytes(skb, 0, &ip, sizeof(ip)))
+		return EMPTY;
+	if (skb->protocol == bpf_htons(ETH_P_IP))
+		offset = (ip & 0xf) * 4;
+	else if ((__u8)(ip >> 48) != IPPROTO_TCP) // an extension header
+		return UNKNOWN;
+	if (bpf_skb_load_bytes(skb, offset, tcp, sizeof(*tcp)))
+		return EMPTY;
+	if (tcp->fin || tcp->rst)
+		return CLOSE;
+	offset += tcp->doff * 4;
+	if (length <= offset)
+		return EMPTY;
+	*payload = (struct payload){offset, bpf_ntohl(tcp->seq)};
+	return classify_payload(skb, offset, length - offset);
+}

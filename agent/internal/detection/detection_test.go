@@ -1,0 +1,169 @@
+package detection
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/fingerpost/fingerpost/internal/redirection"
+	"github.com/fingerpost/fingerpost/internal/statedir"
+	"github.com/fingerpost/fingerpost/internal/statedir/statedirtest"
+	"github.com/fingerpost/fingerpost/nodecache"
+	"github.com/fingerpost/fingerpost/xds/resources"
+)
+
+var cart = Port{Namespace: "shop", Service: "cart", UID: "s", Port: 80}
+
+// shop has the objects behind the port cart.
+type shop struct {
+	pod     nodecache.Pod
+	service nodecache.KubeService
+	route   *nodecache.RouteParent
+}
+
+// apply writes the objects to a directory. edit may be nil.
+func apply(t *testing.T, dir *nodecache.Directory, edit func(*shop)) {
+	s := shop{
+		pod: nodecache.Pod{
+			UID: "a", Name: "cart-a", State: nodecache.Serving, Addr: netip.MustParseAddr("10.0.0.1"), AcceptsTunnels: true,
+			Common: &nodecache.Common{Namespace: "shop", Owner: nodecache.OwnerKey{UID: "o"}},
+		},
+		service: nodecache.KubeService{
+			UID: "s", Namespace: "shop", Name: "cart", ClusterIPs: []netip.Addr{netip.MustParseAddr("10.96.0.1")},
+			Ports: []nodecache.ServicePort{{Port: 80}},
+		},
+	}
+	if edit != nil {
+		edit(&s)
+	}
+	dir.UpsertPod(&s.pod)
+	dir.UpsertService(&s.service)
+	dir.UpsertSlice(&nodecache.EndpointSlice{
+		UID: "e", Namespace: "shop", Name: "cart", Service: "cart",
+		Ports:     []nodecache.EndpointPort{{Name: s.service.Ports[0].Name, Port: 9000}},
+		Endpoints: []nodecache.Endpoint{{Pod: "a", Ready: true, Serving: true}},
+	})
+	if s.route != nil {
+		route := &nodecache.Route{UID: "r", Namespace: "shop", Name: "cart", Parents: []nodecache.RouteParent{*s.route}}
+		if err := dir.UpsertRoute(route); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func newDetected(t *testing.T) *Ports {
+	ports := NewPorts(nodecache.New(nodecache.Options{}))
+	apply(t, ports.dir, nil)
+	ports.Add(cart)
+	return ports
+}
+
+func TestChangeOfADetectedPort(t *testing.T) {
+	type rule = redirection.Rule
+	target := []uint16{9000}
+	for name, tc := range map[string]struct {
+		edit                   func(*shop)
+		want                   rule
+		isForgotten, isRefused bool
+	}{
+		"none":              {want: rule{Detected: true}},
+		"neutral name":      {edit: func(s *shop) { s.service.Ports[0].Name = "flight" }, want: rule{Detected: true}},
+		"other name":        {edit: func(s *shop) { s.service.Ports[0].Name = "http-api" }, isForgotten: true},
+		"other appProtocol": {edit: func(s *shop) { s.service.Ports[0].AppProtocol = "tcp" }, isForgotten: true},
+		"removed":           {edit: func(s *shop) { s.service.Ports[0].Port = 81 }, isForgotten: true},
+		"recreated":         {edit: func(s *shop) { s.service.UID = "new" }, isForgotten: true},
+		"excluded":          {edit: func(s *shop) { s.pod.ExcludedPorts = target }},
+		"session affinity":  {edit: func(s *shop) { s.service.ClientIP = true }},
+		"global":            {edit: func(s *shop) { s.service.Global = true }, want: rule{Refuse: redirection.StrictCallers}},
+		"route for all ports": {
+			edit: func(s *shop) { s.route = &nodecache.RouteParent{Kind: "Service", Name: cart.ServiceName()} },
+		},
+		"marked": {
+			edit: func(s *shop) { s.service.Ports[0].Name = "grpc" },
+			want: rule{Proxy: redirection.AllCallers}, isForgotten: true,
+		},
+		"no ready pod": {
+			edit: func(s *shop) { s.pod.State, s.pod.Reason = nodecache.Absent, nodecache.ReasonNotReady },
+			want: rule{Detected: true}, isRefused: true,
+		},
+		"permissive": {
+			edit: func(s *shop) { s.pod.TLS = nodecache.TLSPermissive },
+			want: rule{Tunnel: redirection.CapableCallers, Detected: true},
+		},
+		"strict": {edit: func(s *shop) { s.pod.TLS = nodecache.TLSStrict }, want: rule{Tunnel: redirection.TLSCallers}},
+		"identity port": {
+			edit: func(s *shop) { s.pod.TLS, s.pod.IdentityPorts = nodecache.TLSPermissive, target },
+			want: rule{Proxy: redirection.CapableCallers, Routed: true},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			ports := newDetected(t)
+			sub, known := ports.dir.SubscribeServices(), resources.NewDestinations(ports.dir)
+			defer sub.Close()
+			known.BalanceDetected(ports.MayBalance)
+			known.Apply(nil, sub.PollServices())
+			apply(t, ports.dir, tc.edit)
+			changed := sub.PollServices()
+			ports.Review(changed)
+			known.Apply(nil, changed)
+
+			var got rule
+			for _, d := range known.Rules() {
+				got = d.Rule
+			}
+			if got != tc.want || ports.Has(cart) == tc.isForgotten {
+				t.Errorf("rule %+v, want %+v; remembered: %v", got, tc.want, ports.Has(cart))
+			}
+			now := time.Now()
+			if early, late := known.Refused(now), known.Refused(now.Add(resources.UnreadyGrace)); len(early) > 0 || len(late) > 0 != tc.isRefused {
+				t.Errorf("refused %v, and %v after the grace period", early, late)
+			}
+		})
+	}
+}
+
+func TestPortsOfUnknownServicesAreBoundedAndNotForwarded(t *testing.T) {
+	ports := newDetected(t)
+	feed := ports.Feed()
+	if got := feed.Take(); !slices.Equal(got, []Port{cart}) {
+		t.Errorf("the feed starts with %v", got)
+	}
+	for i := range 2 * maxPorts {
+		ports.Add(Port{Namespace: fmt.Sprint(i / (maxPortsPerNamespace + 1)), Service: "unknown", Port: uint16(i)})
+	}
+	ports.Expire(time.Now())
+	if got := feed.Take(); len(got) > 0 || ports.count != maxPorts || ports.byNamespace["0"] != maxPortsPerNamespace {
+		t.Errorf("forwarded %d ports, and kept %d: %v", len(got), ports.count, ports.byNamespace)
+	}
+	ports.Expire(time.Now().Add(2 * serviceTimeout))
+	if !ports.Has(cart) || ports.count != 1 || len(ports.byService) != 1 || len(ports.byNamespace) != 1 {
+		t.Errorf("%d ports are left: %v", ports.count, ports.byNamespace)
+	}
+}
+
+func TestStateFile(t *testing.T) {
+	valid := []byte(`{"version":1,"ports":[{"namespace":"shop","service":"cart","uid":"s","port":80}]}`)
+	ports := NewPorts(nil)
+	if err := ports.Load(statedirtest.DirWith(t, statedir.DetectedPorts, valid)); err != nil || !ports.Has(cart) {
+		t.Errorf("the port was not loaded: %v", err)
+	}
+	statedirtest.Component{
+		Name:  statedir.DetectedPorts,
+		Valid: valid,
+		Newer: []byte(`{"version":2,"ports":{}}`),
+		Start: func(t *testing.T, dir string) func() {
+			ports := NewPorts(nil)
+			_ = ports.Load(dir) // the file may be damaged
+			ctx, cancel := context.WithCancel(t.Context())
+			cancel()
+			return func() {
+				ports.Add(Port{Port: uint16(ports.count)})
+				ports.Keep(ctx, dir, slog.New(slog.DiscardHandler))
+			}
+		},
+	}.Run(t)
+}

@@ -1,0 +1,56 @@
+package kernel
+
+import (
+	"github.com/fingerpost/fingerpost/agent/internal/detection"
+	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/redirection"
+)
+
+// Unbalanced returns the unmarked Service ports to which this node's pods send HTTP/2 without load balancing, sorted.
+func (b *BypassResetter) Unbalanced() (all []callstats.UnbalancedPort) {
+	if b == nil {
+		return nil
+	}
+	flows, ports := b.report.Load().flows, dialedPorts{}
+	_, pods := b.redirection.activePods()
+	for _, pod := range pods {
+		record := b.o.Store.WithUID(pod.uid)
+		if record == nil || hasExited(record) {
+			continue
+		}
+		for to := range flows[pod.network] {
+			port := ports.at(b.o.Directory, to)
+			if port.eligibility == detection.Ignored || b.redirection.Path(record.String(), to) == redirection.Proxied {
+				continue
+			}
+			if reason := b.whyUnbalanced(pod, port, to.Port()); reason != "" {
+				all = append(all, callstats.UnbalancedPort{
+					Caller:  callstats.Party{Namespace: record.Namespace, Workload: format.Manager(record.Common).String()}.Stable(),
+					Service: port.service.String(),
+					Port:    to.Port(),
+					Reason:  reason,
+					Marking: detection.MarkingOf(port.service),
+				})
+			}
+		}
+	}
+	return callstats.SortUnbalanced(all)
+}
+
+// whyUnbalanced returns why a pod's connections to a port are not proxied, or "" if they are about to be.
+func (b *BypassResetter) whyUnbalanced(pod redirectedPod, port dialedPort, number uint16) callstats.UnbalancedReason {
+	switch {
+	case pod.usesTLS:
+		return callstats.UnbalancedTLS
+	case port.eligibility == detection.ReportOnly:
+		return callstats.UnbalancedService
+	case !b.o.BalanceDetected:
+		return callstats.UnbalancedDisabled
+	case !pod.sidecar.FallsBack:
+		return callstats.UnbalancedOldSidecar
+	case !b.o.Detected.Has(detection.PortOf(port.service, number)):
+		return callstats.UnbalancedUnconfirmed
+	}
+	return ""
+}
