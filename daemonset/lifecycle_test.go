@@ -57,6 +57,7 @@ func checkUpgradeFromLatestRelease(t *testing.T, c *cluster, latest string) {
 	for _, line := range []string{upgrade + latest + values, upgrade + "chart --reuse-values" + values, rollback + "1"} {
 		c.run(t, line)
 		c.checkControllerService(t)
+		c.checkBalancesDetectedPorts(t, false)
 	}
 	c.run(t, uninstall)
 }
@@ -71,6 +72,7 @@ func checkFirstInstallation(t *testing.T, c *cluster, hasMutatingPolicy bool) {
 		t.Fatalf("the controller is installed: %v", hasMutatingPolicy)
 	}
 	c.run(t, upgrade+"chart --set logs.level=debug")
+	c.checkBalancesDetectedPorts(t, true)
 	if c.hasController(t, agents) == hasMutatingPolicy {
 		t.Fatalf("after an upgrade, the controller is installed: %v", hasMutatingPolicy)
 	}
@@ -100,6 +102,7 @@ func checkUpgradeWithoutController(t *testing.T, c *cluster, previous string, ha
 	if c.hasController(t, agents) {
 		t.Error("the upgrade enabled the controller")
 	}
+	c.checkBalancesDetectedPorts(t, false)
 	if hasMutatingPolicy {
 		c.inject(t, c.Namespace(t), "")
 	} else {

@@ -9,6 +9,8 @@ agent:
   affinity: {}
   podLabels: {}
   podAnnotations: {}
+redirect:
+  balanceDetectedPorts: auto
 injection:
   resources: {}
 controller:

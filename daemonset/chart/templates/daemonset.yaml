@@ -21,6 +21,9 @@ Prometheus scrapes from other nodes, so listen on all node addresses. The port s
 {{- $_ := set $env "FINGERPOST_REDIRECT" "true" }}
 {{- $_ := set $env "FINGERPOST_REDIRECT_DIR" "/run/fingerpost-admin/bpf" }}
 {{- end }}
+{{- if include "fingerpost.balancesDetectedPorts" . }}
+{{- $_ := set $env "FINGERPOST_BALANCE_DETECTED_PORTS" "true" }}
+{{- end }}
 {{- /* identity and observe turn on whenever the agent has the capabilities, so disable them explicitly. */}}
 {{- if and $bpf (not .Values.identity.enabled) }}
 {{- $_ := set $env "FINGERPOST_IDENTITY" "false" }}
