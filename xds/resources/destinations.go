@@ -85,7 +85,6 @@ func (d *Destinations) IncludePods(include bool) (changed bool) {
 // Apply reloads the given owners and Services, and reports whether the destinations changed.
 func (d *Destinations) Apply(keys []nodecache.OwnerKey, names []nodecache.Name) (changed bool) {
 	r := endpoints.NewResolver(d.dir, "", "")
-	r.BalancesDetected = d.balancesDetected
 	for _, key := range keys {
 		var current ownerDestinations
 		o := r.Owner(key)
@@ -101,7 +100,8 @@ func (d *Destinations) Apply(keys []nodecache.OwnerKey, names []nodecache.Name) 
 		}
 	}
 	for _, name := range names {
-		all := r.ServiceDestinations(d.security, r.Service(name), d.dir.RoutesOf(name), d.services[name])
+		v := r.Service(name)
+		all := r.ServiceDestinations(d.security, v, d.dir.RoutesOf(name), d.services[name], d.detectedPorts(v)...)
 		d.setRefusals(r, name, all)
 		changed = d.replace(d.ofServices, d.services[name], all) || changed
 		if d.services[name] = all; len(all) == 0 {
@@ -109,6 +109,19 @@ func (d *Destinations) Apply(keys []nodecache.OwnerKey, names []nodecache.Name) 
 		}
 	}
 	return changed
+}
+
+// detectedPorts returns the ports that [Destinations.BalanceDetected] selects. v may be nil.
+func (d *Destinations) detectedPorts(v *nodecache.ServiceView) (ports []uint16) {
+	if v == nil || d.balancesDetected == nil {
+		return nil
+	}
+	for _, port := range v.Ports {
+		if d.balancesDetected(v, port) {
+			ports = append(ports, port.Port)
+		}
+	}
+	return ports
 }
 
 // ofPod returns a pod's destinations, unless it is terminating and another pod has taken over its address.

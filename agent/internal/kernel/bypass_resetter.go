@@ -143,7 +143,8 @@ func (b *BypassResetter) watch(ctx context.Context, redirector Redirector) error
 		if err != nil {
 			return err
 		}
-		b.report.Store(&bypassReport{bypasses: tracker.Bypasses(), flows: b.detect(sightings, redirected, b.report.Load().flows)})
+		flows := b.detect(sightings, redirected, b.report.Load().flows)
+		b.report.Store(&bypassReport{bypasses: tracker.Bypasses(), flows: flows})
 		b.resetUntilNextScan(ctx, tracker, changed)
 	}
 	return nil

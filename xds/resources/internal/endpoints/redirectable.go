@@ -92,13 +92,15 @@ func (s Security) tlsCallers(pod *nodecache.Pod, port uint16) redirection.Caller
 }
 
 // ServiceDestinations returns the rules for the addresses of a Service. v may be nil. previous is the last result.
-func (r *Resolver) ServiceDestinations(s Security, v *nodecache.ServiceView, routes []*nodecache.Route, previous []redirection.Destination) (all []redirection.Destination) {
+// detected lists the ports for [redirection.Rule.Detected].
+func (r *Resolver) ServiceDestinations(
+	s Security, v *nodecache.ServiceView, routes []*nodecache.Route, previous []redirection.Destination, detected ...uint16,
+) (all []redirection.Destination) {
 	if v == nil || v.Headless || v.External != "" {
 		return nil
 	}
 	for _, port := range v.Ports {
 		cs, routed := r.candidates(v, port.Port, false, v.IPv6), hasRoute(v.Key(), port, routes)
-		isDetected := r.BalancesDetected != nil && r.BalancesDetected(v, port)
 		for _, ip := range v.ClusterIPs {
 			d := redirection.Destination{Addr: netip.AddrPortFrom(ip.Unmap(), port.Port)}
 			if i := slices.IndexFunc(previous, func(p redirection.Destination) bool { return p.Addr == d.Addr }); i >= 0 {
@@ -110,7 +112,8 @@ func (r *Resolver) ServiceDestinations(s Security, v *nodecache.ServiceView, rou
 			}
 			d.Rule = s.serviceRule(cs, routed, isGRPC(port), v.WaitForReady > 0, d.Rule)
 			d.Rule = forOtherClusters(d.Rule, v, port, cs)
-			if d.Detected = isDetected && d.Proxy == redirection.NoCallers; d.Rule != (redirection.Rule{}) {
+			d.Detected = slices.Contains(detected, port.Port) && d.Proxy == redirection.NoCallers
+			if d.Rule != (redirection.Rule{}) {
 				all = append(all, d)
 			}
 		}

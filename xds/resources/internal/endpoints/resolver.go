@@ -23,9 +23,6 @@ type Directory interface {
 // Resolver resolves call targets for the clients on one node. It caches each directory view that it reads, so its
 // results are consistent with each other. It is not safe for concurrent use.
 type Resolver struct {
-	// BalancesDetected selects the Service ports for [redirection.Rule.Detected]. It may be nil.
-	BalancesDetected func(*nodecache.ServiceView, nodecache.ServicePort) bool
-
 	dir           Directory
 	clusterDomain string
 	node          string
