@@ -23,6 +23,8 @@ type Destinations struct {
 	refused   []netip.AddrPort
 	isSettled bool
 
+	balancesDetected func(*nodecache.ServiceView, nodecache.ServicePort) bool
+
 	omitsPods          bool
 	ofServices, ofPods destinationIndex
 	changed            map[netip.AddrPort]struct{} // nil before the first call of All
@@ -51,6 +53,12 @@ func NewDestinations(dir Services) *Destinations {
 func (d *Destinations) SetSecurity(uncertifiedSince time.Time, hasMethodRules func(*nodecache.Pod) bool) (changed bool) {
 	d.security = endpoints.Security{UncertifiedSince: uncertifiedSince, HasMethodRules: hasMethodRules}
 	return d.Apply(slices.Collect(maps.Keys(d.owners)), slices.Collect(maps.Keys(d.services)))
+}
+
+// BalanceDetected selects the unmarked Service ports that are load-balanced for callers without mTLS. Call it before the
+// first [Destinations.Apply], and apply a Service again whenever its results change.
+func (d *Destinations) BalanceDetected(selects func(*nodecache.ServiceView, nodecache.ServicePort) bool) {
+	d.balancesDetected = selects
 }
 
 // ReloadPods reloads the pods of some namespaces, and reports whether the destinations changed.
@@ -92,7 +100,8 @@ func (d *Destinations) Apply(keys []nodecache.OwnerKey, names []nodecache.Name) 
 		}
 	}
 	for _, name := range names {
-		all := r.ServiceDestinations(d.security, r.Service(name), d.dir.RoutesOf(name), d.services[name])
+		v := r.Service(name)
+		all := r.ServiceDestinations(d.security, v, d.dir.RoutesOf(name), d.services[name], d.detectedPorts(v)...)
 		d.setRefusals(r, name, all)
 		changed = d.replace(d.ofServices, d.services[name], all) || changed
 		if d.services[name] = all; len(all) == 0 {
@@ -100,6 +109,19 @@ func (d *Destinations) Apply(keys []nodecache.OwnerKey, names []nodecache.Name) 
 		}
 	}
 	return changed
+}
+
+// detectedPorts returns the ports that [Destinations.BalanceDetected] selects. v may be nil.
+func (d *Destinations) detectedPorts(v *nodecache.ServiceView) (ports []uint16) {
+	if v == nil || d.balancesDetected == nil {
+		return nil
+	}
+	for _, port := range v.Ports {
+		if d.balancesDetected(v, port) {
+			ports = append(ports, port.Port)
+		}
+	}
+	return ports
 }
 
 // ofPod returns a pod's destinations, unless it is terminating and another pod has taken over its address.

@@ -92,7 +92,10 @@ func (s Security) tlsCallers(pod *nodecache.Pod, port uint16) redirection.Caller
 }
 
 // ServiceDestinations returns the rules for the addresses of a Service. v may be nil. previous is the last result.
-func (r *Resolver) ServiceDestinations(s Security, v *nodecache.ServiceView, routes []*nodecache.Route, previous []redirection.Destination) (all []redirection.Destination) {
+// detected lists the ports for [redirection.Rule.Detected].
+func (r *Resolver) ServiceDestinations(
+	s Security, v *nodecache.ServiceView, routes []*nodecache.Route, previous []redirection.Destination, detected ...uint16,
+) (all []redirection.Destination) {
 	if v == nil || v.Headless || v.External != "" {
 		return nil
 	}
@@ -102,12 +105,15 @@ func (r *Resolver) ServiceDestinations(s Security, v *nodecache.ServiceView, rou
 			d := redirection.Destination{Addr: netip.AddrPortFrom(ip.Unmap(), port.Port)}
 			if i := slices.IndexFunc(previous, func(p redirection.Destination) bool { return p.Addr == d.Addr }); i >= 0 {
 				d.Rule = previous[i].Rule
+				d.Detected = false // it must not affect other callers
 			}
 			if port.DeclaresOtherProtocol() && cs.hasReadyWithoutPod() {
 				d.Proxy = redirection.NoCallers // no query can correct the previous rule
 			}
 			d.Rule = s.serviceRule(cs, routed, isGRPC(port), v.WaitForReady > 0, d.Rule)
-			if d.Rule = forOtherClusters(d.Rule, v, port, cs); d.Rule != (redirection.Rule{}) {
+			d.Rule = forOtherClusters(d.Rule, v, port, cs)
+			d.Detected = slices.Contains(detected, port.Port) && d.Proxy == redirection.NoCallers
+			if d.Rule != (redirection.Rule{}) {
 				all = append(all, d)
 			}
 		}
