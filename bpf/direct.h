@@ -7,7 +7,7 @@
 
 struct direct_socket {
 	struct ip address; // as dialed: a socket-level load balancer replaces it afterward
-	__u64 network;	   // network namespace cookie
+	__u64 network;	   // network namespace cookie; 0 for a sidecar's own socket
 	__u32 port;	   // as dialed, in network byte order
 	__u32 ipv6_only;   // 1 if the socket would have been redirected, but cannot use IPv4
 };
@@ -19,9 +19,8 @@ struct {
 	__type(value, struct direct_socket);
 } direct_sockets SEC(".maps");
 
-static __always_inline void record_direct(struct bpf_sock_addr *ctx, struct ip to, __u32 ipv6_only)
+static __always_inline void store_direct(struct bpf_sock_addr *ctx, __u64 network, struct ip to, __u32 ipv6_only)
 {
-	__u64 network = bpf_get_netns_cookie(ctx);
 	struct bpf_sock *sk = ctx->sk;
 	struct direct_socket *s;
 

@@ -406,6 +406,15 @@ static __always_inline int is_sidecar(__u64 cookie)
 	return exempt_uid == (__u32)bpf_get_current_uid_gid();
 }
 
+// Records a connection that is not redirected. Packet programs see UIDs as the pod's user namespace maps them, so only
+// this hook can recognize the sidecar.
+static __always_inline void record_direct(struct bpf_sock_addr *ctx, struct ip to, __u32 ipv6_only)
+{
+	__u64 cookie = bpf_get_netns_cookie(ctx);
+
+	store_direct(ctx, is_sidecar(cookie) ? 0 : cookie, to, ipv6_only);
+}
+
 // Reports whether a sidecar without mTLS is connecting to the original destination of a number.
 static __always_inline int is_fallback(struct bpf_sock_addr *ctx)
 {
@@ -469,6 +478,7 @@ int connect4(struct bpf_sock_addr *ctx)
 	if (!is_tcp(ctx))
 		return ALLOW;
 	if (is_fallback(ctx)) {
+		store_direct(ctx, 0, (struct ip){}, 0);
 		restore4(ctx, ctx->user_ip4);
 		return ALLOW;
 	}
@@ -528,6 +538,7 @@ int connect6(struct bpf_sock_addr *ctx)
 	if (!is_tcp(ctx))
 		return ALLOW;
 	if (ip_is4(to) && is_fallback(ctx)) {
+		store_direct(ctx, 0, (struct ip){}, 0);
 		restore6(ctx, ip_to4(to));
 		return ALLOW;
 	}
