@@ -27,6 +27,8 @@ type KubeService struct {
 	Local bool
 	// ClientIP is set if spec.sessionAffinity is ClientIP. See [KubeService.HasAffinity].
 	ClientIP bool
+	// Idled is set if OpenShift has scaled the Service to zero, and wakes it when a packet reaches its ClusterIP.
+	Idled bool
 	// IPv6 is set if the first IP family of the Service is IPv6.
 	IPv6 bool
 	// Global is set if the network plugin also sends connections to the ClusterIP to other clusters, as Cilium does for a

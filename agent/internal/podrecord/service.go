@@ -27,6 +27,7 @@ func ConvertService(s *corev1.Service) *nodecache.KubeService {
 		NotReady:  s.Spec.PublishNotReadyAddresses,
 		Local:     ptr.Deref(s.Spec.InternalTrafficPolicy, "") == corev1.ServiceInternalTrafficPolicyLocal,
 		ClientIP:  s.Spec.SessionAffinity == corev1.ServiceAffinityClientIP,
+		Idled:     s.Annotations["idling.alpha.openshift.io/idled-at"] != "",
 		External:  strings.Clone(strings.TrimSuffix(s.Spec.ExternalName, ".")),
 		Created:   s.CreationTimestamp.UTC(),
 	}

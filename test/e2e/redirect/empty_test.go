@@ -18,6 +18,7 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/peer"
+	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"github.com/fingerpost/fingerpost/internal/annotations"
@@ -181,4 +182,22 @@ func TestSidecarSurvivesTheRemovalOfAClusterDuringRetries(t *testing.T) {
 		}
 		return nil
 	})
+}
+
+func TestIdledServiceIsWokenThroughItsClusterIP(t *testing.T) {
+	const addr = "10.96.0.10:80"
+	n := testbed.NewRedirectNode(t)
+	n.AddService("users", []string{"10.96.0.10"}, n.ServeAt("users-1-a", "10.77.5.1", "shop.Users"))
+	lastSlice(n).Endpoints = nil
+	service := n.Objects[len(n.Objects)-2].(*corev1.Service)
+	n.StartHostServer("woken", addr, "shop.Users")
+	c := n.NewCaller("one-1-a", "10.77.6.1")
+	n.StartRedirectingAgent()
+	c.StartSidecar()
+	waitDial(c, addr, syscall.ECONNREFUSED)
+
+	service.Annotations = map[string]string{"idling.alpha.openshift.io/idled-at": "2026-01-01T00:00:00Z"}
+	n.Write()
+	waitDial(c, addr, nil)
+	testbed.WaitAnsweredBy(t, c.Dial(addr, "users:80"), "shop.Users", "woken")
 }

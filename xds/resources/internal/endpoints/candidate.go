@@ -65,7 +65,7 @@ func (r *Resolver) candidates(v *nodecache.ServiceView, number uint16, podPorts,
 		}
 		cs = append(cs, c)
 	}
-	return cs.withGlobalAddress(v, number, ipv6)
+	return cs.withWorkingClusterIP(v, number, ipv6)
 }
 
 // candidate builds the candidate for a Service endpoint. found reports whether the endpoint has the target port.

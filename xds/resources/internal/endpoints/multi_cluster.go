@@ -23,14 +23,14 @@ func (r *Resolver) locate(c *Candidate, v *nodecache.ServiceView, e *nodecache.S
 		v.ClusterAffinity == nodecache.AffinityRemote && !c.Remote
 }
 
-// withGlobalAddress adds the ClusterIP of a global Service if no candidate is ready. It leads to the other clusters,
-// whose endpoints need not be in any EndpointSlice.
-func (cs Candidates) withGlobalAddress(v *nodecache.ServiceView, port uint16, ipv6 bool) Candidates {
-	if !v.Global || len(v.ClusterIPs) == 0 || cs.anyReady() {
+// withWorkingClusterIP adds the ClusterIP of a global Service if no candidate is ready. It leads to the other clusters,
+// whose endpoints need not be in any EndpointSlice. An idled Service gets its ClusterIP too, because a packet wakes it.
+func (cs Candidates) withWorkingClusterIP(v *nodecache.ServiceView, port uint16, ipv6 bool) Candidates {
+	if !v.Global && !v.Idled || len(v.ClusterIPs) == 0 || cs.anyReady() {
 		return cs
 	}
 	e := AtService(v, clusterIP(v, port, ipv6))
-	e.Remote = true
+	e.Remote = v.Global
 	return append(cs, Candidate{Endpoint: e})
 }
 
