@@ -54,3 +54,22 @@ func (p *pod) whyNotLimited() []string {
 	}
 	return nil
 }
+
+// undeclaredIdentityPorts returns a message for each identity port that may be a Service's port instead of the pod's.
+func (p *pod) undeclaredIdentityPorts() (messages []string) {
+	declared := map[int32]bool{}
+	for _, c := range slices.Concat(p.Spec.InitContainers, p.Spec.Containers) {
+		for _, port := range c.Ports {
+			if c.Name != Container {
+				declared[port.ContainerPort] = true
+			}
+		}
+	}
+	for _, port := range annotations.ParsePod("", p.Annotations).IdentityPorts {
+		if len(declared) > 0 && !declared[int32(port)] {
+			messages = append(messages, fmt.Sprintf("annotation %s lists port %d, which no container declares: "+
+				"list the pod's port, not the Service's", annotations.IdentityPorts, port))
+		}
+	}
+	return messages
+}

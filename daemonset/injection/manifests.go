@@ -153,6 +153,7 @@ func (w *workload) inject(o Options, ns *corev1.Namespace) (Outcome, error) {
 		return Outcome{}, errors.New(why)
 	}
 	warnings = append(warnings, w.warnings(p.whyNotLimited())...)
+	warnings = append(warnings, w.warnings(p.undeclaredIdentityPorts())...)
 	if p.mode != Never {
 		warnings = append(warnings, w.warnings(p.ineffectiveOptions(o, ns))...)
 	}

@@ -12,6 +12,7 @@ func TestTypingErrorsAreNamed(t *testing.T) {
 		return "apiVersion: v1\nkind: " + kind + "\nmetadata: {name: p, namespace: shop, labels: {" + labels + "}, annotations: {" + annotations + "}}\n" +
 			"spec: {containers: [{name: app, image: app}]}\n"
 	}
+	withPort := strings.NewReplacer("image: app", "image: app, ports: [{containerPort: 8080}]").Replace
 	for _, c := range []struct{ in, err, warning string }{
 		{in: strings.Replace(pod("Deploymnet", "", ""), "v1", "apps/v1", 1), err: `unknown kind "Deploymnet"; did you mean Deployment?`},
 		{in: pod("pod", "", ""), err: `unknown kind "pod"; did you mean Pod?`},
@@ -29,6 +30,8 @@ func TestTypingErrorsAreNamed(t *testing.T) {
 		{in: pod("Pod", "", `fingerpost.dev/exclude-ports: "70000"`), warning: `annotation fingerpost.dev/exclude-ports: "70000" is ignored`},
 		{in: pod("Pod", "", "fingerpost.dev/locality: planet"), warning: `annotation fingerpost.dev/locality: "planet" is ignored`},
 		{in: pod("Pod", "", "fingerpost.dev/services: shop.Cart")},
+		{in: withPort(pod("Pod", "", `fingerpost.dev/identity-ports: "8080,"`))},
+		{in: withPort(pod("Pod", "", `fingerpost.dev/identity-ports: "80"`)), warning: "port 80, which no container declares"},
 		{in: pod("Pod", "", "fingerpost.dev/rate-limits: 5/s"), warning: "has no effect without mTLS"},
 		{in: pod("Pod", "fingerpost.dev/tls: disabled", "fingerpost.dev/rate-limits: 5/s"), warning: "has no effect without mTLS"},
 		{in: pod("Pod", "fingerpost.dev/tls: permissive", "fingerpost.dev/rate-limits: 5/s"), warning: "plaintext callers bypass"},

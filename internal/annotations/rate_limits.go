@@ -32,12 +32,15 @@ const (
 
 var (
 	isCaller  = regexp.MustCompile(`^([a-z0-9][-a-z0-9]*/)?(\*|[a-z0-9][-a-z0-9.]*)$`).MatchString
-	isRate    = regexp.MustCompile(`^([0-9]+/[sm]|unlimited);?$`).MatchString
+	isRate    = regexp.MustCompile(`^([0-9]+/(s|sec|second|m|min|minute)|unlimited);?$`).MatchString
 	isNumber  = regexp.MustCompile(`^[0-9.]+$`).MatchString
 	isAddress = regexp.MustCompile(`^([0-9]+\.){3}[0-9]+(/[0-9]+)?$`).MatchString
 	// A namespace has neither dots nor capitals.
 	resemblesMethod = regexp.MustCompile(`^/?\w*[.A-Z][\w.]*/(\w+|\*)$`).MatchString
-	ratePeriods     = map[string]time.Duration{"s": time.Second, "m": time.Minute}
+	ratePeriods     = map[string]time.Duration{
+		"s": time.Second, "sec": time.Second, "second": time.Second,
+		"m": time.Minute, "min": time.Minute, "minute": time.Minute,
+	}
 )
 
 // parseRateLimits returns the [nodecache.Common.RateLimits] of a pod in the namespace, or nil if any entry is invalid.

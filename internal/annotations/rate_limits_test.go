@@ -14,6 +14,8 @@ func TestRateLimitsAreSortedByPrecedenceAndApplyOnlyIfAllAreValid(t *testing.T) 
 			"9/s, ops/* unlimited\nweb 1/s, web a.A/* 2/s, * /a.A/Get 3/s, ops/cli a.A/Get 4/s",
 			"ops/cli a.A/Get 4/s * a.A/Get 3/s shop/web a.A/* 2/s shop/web 1/s ops/* unlimited * 9/s", "",
 		},
+		{"a 1/sec, b 2/second, c 3/min, d 4/minute", "shop/a 1/s shop/b 2/s shop/c 3/m shop/d 4/m", ""},
+		{"100/sec 10/min", "", `missing separator after "100/sec"`},
 		{"", "", ""},
 		{"unlimited", "", ""},
 		{"9/s, web 5", "", `"web 5" is ignored: invalid rate`},

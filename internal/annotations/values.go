@@ -92,8 +92,8 @@ func (v *Values) ReadPod(c *nodecache.Common, detected []nodecache.GRPCPort) (co
 
 // ports returns the sorted ports that an annotation lists.
 func (v *Values) ports(name string, bad *ignored) []uint16 {
-	text, ok := v.get(name)
-	if !ok {
+	text, _ := v.get(name)
+	if text = strings.Trim(text, ", \t\r\n"); text == "" { // templates leave empty values and trailing commas
 		return nil
 	}
 	return slices.Compact(slices.Sorted(slices.Values(parsePorts(name, text, bad))))

@@ -53,12 +53,12 @@ func TestExcludePortsAnnotation(t *testing.T) {
 }
 
 func TestInvalidIdentityPortsCloseAllTunnels(t *testing.T) {
-	for value, isValid := range map[string]bool{"80": true, " 81, 80": true, "80,http": false, "": false, "79-81": false} {
+	for value, isValid := range map[string]bool{"80": true, " 81, 80": true, "80,": true, "": true, "80,http": false, "79-81": false} {
 		pod := podtest.ServingPod("a", "u", "192.0.2.1")
 		pod.Annotations = map[string]string{annotations.IdentityPorts: value}
 		r := podrecord.Convert(pod)
 		isReported := strings.Contains(strings.Join(r.Notes(), "\n"), "accepts no tunnels")
-		if !r.RefusesTunnels(80) || r.RefusesTunnels(5432) == isValid || isReported == isValid {
+		if r.RefusesTunnels(80) != (value != "") || r.RefusesTunnels(5432) == isValid || isReported == isValid {
 			t.Errorf("%q: ports %v, invalid: %t, notes %q", value, r.IdentityPorts, r.InvalidIdentityPorts, r.Notes())
 		}
 	}
