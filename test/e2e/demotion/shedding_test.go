@@ -74,7 +74,7 @@ func TestOverloadedServiceShedsCallsUntilTheAgentDies(t *testing.T) {
 		pod.Annotations = map[string]string{annotations.LoadShedding: "true"}
 	}
 	n.Apply()
-	waitUnavailable(t, toCart, "load shedding")
+	waitUnavailable(t, toCart, "load shedding rejected this call; retry with backoff (the following hint does not apply),")
 	waitOutput(t, n.Agent, explain, `load shedding limits each sidecar`)
 	waitOutput(t, n.Agent, "top -o wide", `Deployment/cart .*UNAVAILABLE \(.*load shedding`)
 	harness.Eventually(t, timeout, func() error { // while shedding is suspended, expired calls evict the shed calls

@@ -14,8 +14,11 @@ const RuntimeShedding = "fingerpost.shedding"
 
 const (
 	sheddingMetadata = "fingerpost.shedding"
-	sheddingMessage  = "fingerpost: the service is overloaded, and load shedding rejected this call; retry with backoff"
-	overflowMessage  = "fingerpost: overflow: too many calls in flight; see fingerpost.dev/max-requests"
+	// Envoy evaluates all of a mapper's ADD_IF_ABSENT headers before it adds one, so the listeners of bootstrap version
+	// 5 append a comma and overflowMessage to sheddingMessage.
+	sheddingMessage = "fingerpost: the service is overloaded, and load shedding rejected this call; retry with backoff " +
+		"(the following hint does not apply)"
+	overflowMessage = "fingerpost: overflow: too many calls in flight; see fingerpost.dev/max-requests"
 )
 
 // MaxRequestsKey returns the runtime key that overrides a cluster's limit for calls in flight.
