@@ -424,6 +424,11 @@ func (c *Call) conclude() {
 		code += " according to the configuration, but failures were found"
 	}
 	c.add(aboutCode, "%s", joinReason(code, c.Message))
+	if steps := c.stepsForWarnings(); steps != "" && c.Do.isOptional && c.Do.phrase != "" { // empty if redacted
+		if c.Do.phrase = steps; c.Do.improvement != "" {
+			c.Do = c.Do.and("; " + c.Do.improvement)
+		}
+	}
 	c.addAdvice(c.Do)
 	c.addDecisions(c.Decisions)
 }

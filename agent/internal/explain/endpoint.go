@@ -21,12 +21,21 @@ import (
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
+// resembles reports whether two faults have the same fix. Their causes then differ in little more than the pod.
+func (r result) resembles(other result) bool { return r.code == other.code && r.advice == other.advice }
+
+// joinCauses describes the first fault of each kind, and counts the others unless they have the same text.
 func joinCauses(faults []result) phrase {
 	var causes []phrase
-	for _, f := range faults {
-		if !slices.Contains(causes, f.cause) {
-			causes = append(causes, f.cause)
+	for i, f := range faults {
+		if slices.ContainsFunc(faults[:i], f.resembles) {
+			continue
 		}
+		others := slices.DeleteFunc(slices.Clone(faults), func(o result) bool { return !f.resembles(o) || o.cause == f.cause })
+		if len(others) > 0 {
+			f.cause += phrasef(" (similar at %s)", plural(len(others), "more endpoint"))
+		}
+		causes = append(causes, f.cause)
 	}
 	return abbreviate(causes, 2)
 }

@@ -4,6 +4,7 @@ package explain
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/fingerpost/fingerpost/internal/adminapi"
 )
@@ -60,6 +61,25 @@ func (e *Explanation) addAdvice(a advice) {
 	} else if a.isOptional {
 		s.as(detail)
 	}
+}
+
+// stepsForWarnings returns what to do about the warnings and failed calls, or "" if there are none.
+func (e *Explanation) stepsForWarnings() phrase {
+	var steps []phrase
+	var fallback phrase
+	for _, f := range e.Facts {
+		if f.short.level != warning {
+			continue
+		}
+		fallback = "review the warnings"
+		if next := cmp.Or(f.short.next, f.short.topic.next); next != "" && !slices.Contains(steps, next) {
+			steps = append(steps, next)
+		}
+	}
+	if e.Failing != "" {
+		fallback = aboutLastFailed.next
+	}
+	return cmp.Or(abbreviate(steps, 3), fallback)
 }
 
 // setHighlights must run after redaction.

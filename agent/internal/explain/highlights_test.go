@@ -56,6 +56,9 @@ func TestHighlightsKeepEveryProblem(t *testing.T) {
 			if body, err := json.Marshal(c.Call); err != nil || strings.Contains(string(body), "highlights") {
 				t.Errorf("without a request for highlights: %s, %v", body, err)
 			}
+			if got := c.Do.String(); (got == "nothing") != (test.says == "") || !strings.Contains(got, test.next) {
+				t.Errorf("the advice is %q, want %q", got, test.next)
+			}
 			c.setHighlights()
 			if len(c.Highlights) != min(len(test.says), 1) {
 				t.Fatalf("got %+v, want only %q", c.Highlights, test.says)

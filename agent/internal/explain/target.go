@@ -197,12 +197,16 @@ func (c *call) reach(to *target) result {
 			notReady++
 		}
 		if f := c.findFault(ep); f.cause != "" {
-			c.add(aboutFault, "%s: %s", relayed(ep.Address), f.cause).shorten(f.cause)
+			c.add(aboutFault, "%s: %s", relayed(ep.Address), f.cause).shorten(f.cause).
+				as(detail).warnIf(!slices.ContainsFunc(faults, f.resembles))
 			faults = append(faults, f)
 		}
 	}
 	n := plural(len(called), "endpoint")
 	p := problem{phrasef("routed to %s of %s", n, to.name), doNothing}
+	if c.isDirect && len(called) > 1 {
+		p.cause = phrasef("not load-balanced: each connection stays on one of %s of %s", n, to.name)
+	}
 	if states[nodecache.Draining.String()] == len(called) {
 		p = problem{
 			phrasef("routed to %s of %s, all draining, because no other endpoint is left", n, to.name),
