@@ -25,6 +25,8 @@ type Column[T any] struct {
 	Kind ColumnKind
 	// Whole returns how many leading characters of a cell are never truncated. If it is nil, only Kind applies.
 	Whole func(*T) int
+	// WholeInPipe keeps the last column from being truncated unless the output is a terminal.
+	WholeInPipe bool
 }
 
 // ColumnKind determines when a column is shown and how it is truncated.
@@ -78,6 +80,9 @@ func (c *Columns[T]) Print(out io.Writer, columns []Column[T], rows []T, wide bo
 	}
 	if !wide {
 		c.cut()
+	}
+	if last := len(c.columns) - 1; last >= 0 && c.columns[last].WholeInPipe && c.Width == 0 && TerminalSize(out) == nil {
+		c.columns[last].Kind = Plain
 	}
 	heads := make([]string, len(c.columns))
 	for i, column := range c.columns {

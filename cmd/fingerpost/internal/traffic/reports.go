@@ -103,7 +103,7 @@ func figureColumns[T any](of func(*T) *figures, latencies cli.ColumnKind) []cli.
 			Whole: func(*T) int { return len("55s ago") },
 		},
 		{
-			Head: "NOT OK", Kind: cli.IfAny,
+			Head: "NOT OK", Kind: cli.IfAny, WholeInPipe: true,
 			Text:  func(v *T) string { text, _ := describeOutcomes(of(v).Outcomes); return text },
 			Whole: func(v *T) int { _, first := describeOutcomes(of(v).Outcomes); return first },
 		},

@@ -84,7 +84,7 @@ A call counts as failed if its status is UNKNOWN, DEADLINE_EXCEEDED,
 RESOURCE_EXHAUSTED, UNIMPLEMENTED, INTERNAL, UNAVAILABLE, DATA_LOSS, HTTP 429 or
 HTTP 5xx, or if a sidecar denied, shed or rate-limited it. Other statuses, such as
 NOT_FOUND, and canceled calls do not lower the success rate, but appear in the
-NOT OK column; -o wide shows that column in full.
+NOT OK column. On a terminal, only -o wide shows that column in full.
 LAST FAILURE is the time since the latest failed call. Latencies exclude streams,
 and denied, shed and rate-limited calls.
 CROSS-ZONE is the estimated share of calls that went to a pod in another zone.
