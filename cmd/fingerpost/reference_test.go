@@ -20,7 +20,7 @@ var sharedFlags = []struct {
 	title string
 	names []string
 }{
-	{"connection flags", []string{"admin-socket", "agents-namespace", "as", "as-group", "context", "kubeconfig"}},
+	{"connection flags", []string{"admin-socket", "agents-namespace", "as", "as-group", "context", "kubeconfig", "request-timeout"}},
 	{"namespace flags", []string{"all-namespaces", "namespace"}},
 }
 

@@ -42,6 +42,9 @@ archive before you share it: it names your workloads, nodes and gRPC services.`,
 			if megabytes <= 0 {
 				return cli.UsageError("invalid --max-size %d: must be positive", megabytes)
 			}
+			if err := agentclient.CheckTimeout(o.Timeout); err != nil {
+				return err
+			}
 			config, err := env.RESTConfig()
 			if err != nil {
 				return err
@@ -66,6 +69,7 @@ archive before you share it: it names your workloads, nodes and gRPC services.`,
 	f := cmd.Flags()
 	f.StringVar(&file, "output-file", "", "`file` to write (default: ./fingerpost-support-TIME.tar.gz)")
 	env.AddFlags(cmd)
+	agentclient.AddTimeout(cmd, &o.Timeout)
 	f.StringVar(&o.Namespace, "agents-namespace", "", agentclient.AgentsNamespaceUsage)
 	f.StringArrayVar(&o.Nodes, "node", nil, "collect only from the agent on this `node`; can be repeated (default: all)")
 	f.Int64Var(&megabytes, "max-size", 200, "maximum total size before compression, in `MB`")

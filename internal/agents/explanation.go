@@ -1,6 +1,7 @@
 package agents
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -26,6 +27,11 @@ func mergeExplanation(ctx context.Context, r request, all []Agent) (any, error) 
 	other, isUntraced := agentOn(all, first.OtherNode), first.From != "" && first.Code == ""
 	// A pod that is only called needs no agent on its node.
 	if other.Node != "" && other.Node != result.from.Node && (isUntraced || slices.Contains(all, other)) {
+		if isUntraced { // there is no result without this agent
+			patient := *r.View
+			patient.Timeout = cmp.Or(r.Timeout, 2*Timeout)
+			r.View = &patient
+		}
 		if better, _ := askAll[explanation](ctx, r, []Agent{other}); len(better) > 0 { // it warns of a failure
 			result = better[0]
 		} else if isUntraced {

@@ -20,12 +20,12 @@ const nodeCheckDelay = time.Second
 const stragglerTimeout = 5 * time.Second
 
 var (
-	errLostNode  = errors.New("other agents report the node as unreachable; run fingerpost nodes")
-	errStraggler = errors.New("timed out; run fingerpost nodes and fingerpost status")
+	errLostNode = errors.New("other agents report the node as unreachable; run fingerpost nodes")
+	errTimeout  = errors.New("timed out; set a longer --request-timeout, or run fingerpost nodes")
 )
 
 // lostNodes cancels requests to agents on unreachable nodes, which it gets from the first agent that responds. It also
-// applies stragglerTimeout.
+// limits the wait for the other agents.
 type lostNodes struct {
 	client    Client
 	ctx       context.Context // canceled by stop
@@ -53,14 +53,15 @@ func (l *lostNodes) stop() {
 	l.asking.Wait()
 }
 
-// giveUp returns a context for a request to a node's agent. It may be canceled with errLostNode or errStraggler.
-func (l *lostNodes) giveUp(ctx context.Context, node string) (_ context.Context, done func()) {
+// giveUp returns a context for a request to a node's agent. It is canceled with errLostNode, or with errTimeout if
+// the request outlasts another agent's response by patience.
+func (l *lostNodes) giveUp(ctx context.Context, node string, patience time.Duration) (_ context.Context, done func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	go func() {
 		select {
 		case <-l.responded:
-			if notify.Sleep(ctx, stragglerTimeout) {
-				cancel(errStraggler)
+			if notify.Sleep(ctx, patience) {
+				cancel(errTimeout)
 			}
 		case <-ctx.Done():
 		}

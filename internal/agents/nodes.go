@@ -32,7 +32,7 @@ func mergeNodes(ctx context.Context, r request, all []Agent) (any, error) {
 			others = except(others, row.Value.Name)
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, otherTimeout)
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(r.Timeout, otherTimeout))
 	defer cancel()
 	// One response is enough, and askAll warns of the agents that fail.
 	replies, _ := askAll[[]nodestatus.Node](ctx, r.with("answering", "false"), others)

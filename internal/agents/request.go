@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// Timeout bounds one request to an agent.
+	// Timeout bounds one request to an agent, unless the user chooses another limit.
 	Timeout = 10 * time.Second
 	// nextAttemptDelay is how long to wait for an agent before another one is tried too, when one response is enough.
 	nextAttemptDelay = 2 * time.Second
@@ -72,10 +72,13 @@ func askOne[T any](ctx context.Context, r request, a Agent) (reply[T], error) {
 	if a.Down != "" {
 		return reply[T]{from: a}, errors.New(a.Down)
 	}
-	ctx, cancel := context.WithTimeout(ctx, Timeout)
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(r.Timeout, Timeout))
 	defer cancel()
 	e, result := r.endpoint, reply[T]{from: a}
 	body, err := r.Client.Get(ctx, a, e.Path, r.query)
+	if errors.Is(err, context.DeadlineExceeded) {
+		err = errTimeout
+	}
 	if refused, ok := errors.AsType[*RefusedError](err); ok && refused.Text == adminapi.UnknownPath {
 		err = fmt.Errorf("the agent is too old to serve %s: upgrade it", e.Path)
 	}
@@ -141,11 +144,11 @@ func askAll[T any](ctx context.Context, r request, all []Agent) ([]reply[T], err
 	group.SetLimit(maxRequests)
 	for i, a := range all {
 		group.Go(func() error {
-			ctx, done := lost.giveUp(ctx, a.Node)
+			ctx, done := lost.giveUp(ctx, a.Node, cmp.Or(r.Timeout, stragglerTimeout))
 			defer done()
 			if results[i], errs[i] = askOne[T](ctx, r, a); errs[i] == nil {
 				lost.learnFrom(a)
-			} else if cause := context.Cause(ctx); errors.Is(cause, errLostNode) || errors.Is(cause, errStraggler) {
+			} else if cause := context.Cause(ctx); errors.Is(cause, errLostNode) || errors.Is(cause, errTimeout) {
 				errs[i] = cause
 			}
 			return nil

@@ -14,6 +14,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/agents"
+	"github.com/fingerpost/fingerpost/internal/notify"
 )
 
 // scripted is a cluster whose responses come from a function. An empty response never arrives.
@@ -39,7 +40,7 @@ func TestEveryViewNamesTheNodesThatItCouldNotRead(t *testing.T) {
 		{Node: "starting", Pod: "s"}, {Node: "typo", Down: "no image"},
 	}
 	want := []string{
-		"the agent on node hung did not respond: timed out; run fingerpost nodes and fingerpost status",
+		"the agent on node hung did not respond: timed out; set a longer --request-timeout, or run fingerpost nodes",
 		"the agent on node refusing did not respond: not synced",
 		"node typo has no ready agent: no image",
 		"node starting has no ready agent: pod s is not ready",
@@ -126,4 +127,43 @@ func TestUnscheduledAgentCountsUnlessItsPredecessorRuns(t *testing.T) {
 	if got := agents.OnePerNode([]agents.Agent{pending, old, {}}); !slices.Equal(got, []agents.Agent{old}) {
 		t.Errorf("got %+v, want only the old agent", got)
 	}
+}
+
+func TestSlowAgentsAreReadWithALongerTimeout(t *testing.T) {
+	const untraced = `{"other_node":"slow","from":"shop/web"}`
+	for _, c := range []struct {
+		endpoint       *adminapi.Endpoint
+		body           string
+		timeout, delay time.Duration
+		isRead         bool
+	}{
+		{adminapi.Calls, "[]", 0, 8 * time.Second, false},
+		{adminapi.Calls, "[]", time.Minute, 50 * time.Second, true},
+		{adminapi.Calls, "[]", time.Minute, 70 * time.Second, false},
+		{adminapi.Nodes, "[]", time.Minute, 50 * time.Second, true},
+		{adminapi.ExplainCall, untraced, 0, 15 * time.Second, true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			all, warning := []agents.Agent{{Node: "good", Ready: true}, {Node: "slow", Ready: true}}, ""
+			cluster := delayed{scripted{all, func(_, _ string) (string, error) { return c.body, nil }}, c.delay}
+			v := agents.View{Client: cluster, Timeout: c.timeout, Warn: func(text string) { warning = text }}
+			_, err := v.Do(t.Context(), c.endpoint, nil)
+			if err != nil || (warning == "") != c.isRead || !c.isRead && !strings.Contains(warning, "--request-timeout") {
+				t.Errorf("%s after %s, with the timeout %s: %v, %q", c.endpoint.Path, c.delay, c.timeout, err, warning)
+			}
+		})
+	}
+}
+
+// delayed delays the responses of the node "slow".
+type delayed struct {
+	scripted
+	delay time.Duration
+}
+
+func (d delayed) Get(ctx context.Context, a agents.Agent, path string, query url.Values) ([]byte, error) {
+	if a.Node == "slow" && !notify.Sleep(ctx, d.delay) {
+		return nil, ctx.Err()
+	}
+	return d.scripted.Get(ctx, a, path, query)
 }

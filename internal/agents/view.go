@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"time"
 
 	"github.com/fingerpost/fingerpost/internal/adminapi"
 )
@@ -19,6 +20,9 @@ type View struct {
 	Namespace string
 	// Warn is called before Do returns, once for each node that could not be read. It may be nil.
 	Warn func(string)
+	// Timeout is how long to wait for each agent on a reachable node. If it is 0, the wait is [Timeout], and shorter
+	// once another agent has responded.
+	Timeout time.Duration
 }
 
 // strategies implement the values of [adminapi.Merge]. Each returns the cluster-wide response.

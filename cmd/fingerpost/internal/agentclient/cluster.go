@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 	authorizationv1 "k8s.io/api/authorization/v1"
@@ -31,6 +32,7 @@ type cluster struct {
 	namespace string       // default namespace of the kubeconfig context
 	shown     string       // namespace to query; empty for all
 	mayExec   bool
+	timeout   time.Duration // as in [agents.View]
 }
 
 // connect returns a client for the cluster that the flags select.
@@ -42,9 +44,8 @@ func (f *Flags) connect(cmd *cobra.Command) (*cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &cluster{namespace: namespace}
+	c := &cluster{namespace: namespace, timeout: f.timeout}
 	c.print = func(text string) { fmt.Fprintf(cmd.ErrOrStderr(), "fingerpost: %s\n", cli.OneLine(errors.New(text))) }
-	c.warn = c.print
 	if c.api, err = kubeclient.New(config); err != nil {
 		return nil, err
 	}
@@ -79,7 +80,7 @@ func (c *cluster) Do(ctx context.Context, e *adminapi.Endpoint, query url.Values
 		return c.recollect(ctx, query)
 	}
 	if c.mayExec {
-		view := &agents.View{Client: c.agents, Warn: c.warn}
+		view := &agents.View{Client: c.agents, Warn: c.warn, Timeout: c.timeout}
 		body, err := view.Do(ctx, e, query)
 		if err == nil && e == adminapi.Nodes {
 			return c.addKubernetesNodes(ctx, body)
@@ -94,7 +95,7 @@ func (c *cluster) Do(ctx context.Context, e *adminapi.Endpoint, query url.Values
 	if namespace, _, ok := strings.Cut(cmp.Or(query.Get("name"), query.Get("from")), "/"); ok && c.shown != "" {
 		c.shown = namespace
 	}
-	controller := view.Client{API: c.api, Namespace: c.shown, Warn: c.warn}
+	controller := view.Client{API: c.api, Namespace: c.shown, Warn: c.warn, Timeout: c.timeout}
 	return controller.Do(ctx, e, query)
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -21,6 +22,7 @@ type Flags struct {
 	Env             *cli.Env
 	socket          string
 	agentsNamespace string
+	timeout         time.Duration
 	Namespace       string
 	AllNamespaces   bool
 }
@@ -31,7 +33,21 @@ func (f *Flags) Add(cmd *cobra.Command) {
 	fs.StringVar(&f.socket, "admin-socket", agent.Defaults().AdminSocket,
 		"`path` of the local agent's admin socket; in an agent's container, selects that agent")
 	fs.StringVar(&f.agentsNamespace, "agents-namespace", "", AgentsNamespaceUsage)
+	AddTimeout(cmd, &f.timeout)
 	f.Env.AddQueryFlags(cmd)
+}
+
+// AddTimeout adds --request-timeout, whose value 0 selects the default. Validate it with [CheckTimeout].
+func AddTimeout(cmd *cobra.Command, timeout *time.Duration) {
+	cmd.Flags().DurationVar(timeout, "request-timeout", 0, "time to wait for each agent (default: 5s to 20s, by query)")
+}
+
+// CheckTimeout returns a usage error for an invalid --request-timeout.
+func CheckTimeout(timeout time.Duration) error {
+	if timeout < 0 {
+		return cli.UsageError("invalid --request-timeout %s: must not be negative", timeout)
+	}
+	return nil
 }
 
 // AddNamespace adds the flags of Add, --namespace and --all-namespaces.
@@ -69,9 +85,12 @@ func (f *Flags) OpenUnchecked(cmd *cobra.Command) (*Source, error) {
 	if f.AllNamespaces && f.Namespace != "" {
 		return nil, cli.UsageError("--namespace and --all-namespaces are mutually exclusive")
 	}
+	if err := CheckTimeout(f.timeout); err != nil {
+		return nil, err
+	}
 	if !f.Env.QueriesCluster(cmd, f.socket) {
 		s := ForNode(f.socket)
-		s.Namespace = f.Namespace
+		s.Namespace, s.node.timeout = f.Namespace, f.timeout
 		return s, nil
 	}
 	c, err := f.connect(cmd)
@@ -79,6 +98,7 @@ func (f *Flags) OpenUnchecked(cmd *cobra.Command) (*Source, error) {
 		return nil, err
 	}
 	s := &Source{cluster: c}
+	s.onUnread(c.print)
 	if !f.AllNamespaces {
 		s.Namespace = cmp.Or(f.Namespace, c.namespace)
 	}

@@ -1,6 +1,7 @@
 package agentclient
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -31,11 +32,14 @@ const (
 )
 
 // node queries the local agent through its admin socket.
-type node struct{ socket string }
+type node struct {
+	socket  string
+	timeout time.Duration // 0 selects the default
+}
 
 // NodeStatus returns the /status response of the agent at an admin socket.
 func NodeStatus(ctx context.Context, socket string) ([]byte, error) {
-	return node{socket}.Do(ctx, adminapi.Status, nil)
+	return node{socket: socket}.Do(ctx, adminapi.Status, nil)
 }
 
 // Do implements [adminapi.Client].
@@ -44,6 +48,7 @@ func (n node) Do(ctx context.Context, e *adminapi.Endpoint, query url.Values) ([
 	if e == adminapi.Recollect {
 		timeout = recollectTimeout
 	}
+	timeout = cmp.Or(n.timeout, timeout)
 	code, body, err := n.send(ctx, e.Method, &url.URL{Path: e.Path, RawQuery: query.Encode()}, timeout)
 	if err == nil && code != http.StatusOK {
 		var r agent.Readiness

@@ -5,6 +5,7 @@ package agentclient
 import (
 	"context"
 	"net/url"
+	"sync/atomic"
 
 	"github.com/fingerpost/fingerpost/internal/adminapi"
 )
@@ -15,11 +16,12 @@ type Source struct {
 	Namespace string
 	node      node // used if cluster is nil
 	cluster   *cluster
+	isPartial atomic.Bool
 }
 
 // ForNode returns a source that queries the agent at an admin socket for all namespaces.
 func ForNode(socket string) *Source {
-	return &Source{node: node{socket}}
+	return &Source{node: node{socket: socket}}
 }
 
 // Do implements [adminapi.Client].
@@ -39,6 +41,17 @@ func (s *Source) Close() {
 
 // IsCluster reports whether the source queries a cluster rather than the local agent.
 func (s *Source) IsCluster() bool { return s.cluster != nil }
+
+// IsPartial reports whether any response so far lacked a node. A verdict on such responses must say so.
+func (s *Source) IsPartial() bool { return s.isPartial.Load() }
+
+// onUnread sets the receiver of a cluster's warnings about nodes that could not be read.
+func (s *Source) onUnread(warn func(string)) {
+	s.cluster.warn = func(text string) {
+		s.isPartial.Store(true)
+		warn(text)
+	}
+}
 
 // Description names the source for display.
 func (s *Source) Description() string {
@@ -74,7 +87,7 @@ func (s *Source) WithWarnings(warn func(string)) adminapi.Client {
 func (s *Source) KeepWarnings() func() []string {
 	var kept []string
 	if s.cluster != nil {
-		s.cluster.warn = func(text string) { kept = append(kept, text) }
+		s.onUnread(func(text string) { kept = append(kept, text) })
 	}
 	return func() []string {
 		last := kept

@@ -1,6 +1,7 @@
 package supportbundle
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -11,6 +12,7 @@ import (
 	"slices"
 	"strconv"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 	"k8s.io/client-go/rest"
@@ -39,8 +41,9 @@ const (
 
 // Options configures [Write].
 type Options struct {
-	Config *rest.Config  // API server configuration
-	Agents agents.Client // client for the agents' admin API
+	Config  *rest.Config  // API server configuration
+	Agents  agents.Client // client for the agents' admin API
+	Timeout time.Duration // for a request to an agent; 0 selects the default
 	// Namespace is the agents' namespace.
 	Namespace string
 	// Nodes limits collection to these nodes. If it is empty, all nodes are included.
@@ -204,7 +207,7 @@ func (b *bundle) addState(ctx context.Context, dir string, a agents.Agent) {
 			continue
 		}
 		name := dir + a.Pod + "/" + e.BundleFile
-		request, cancel := context.WithTimeout(ctx, stateTimeout)
+		request, cancel := context.WithTimeout(ctx, cmp.Or(b.Timeout, stateTimeout))
 		text, err := b.Agents.Get(request, a, e.Path, nil)
 		cancel()
 		if errors.Is(err, context.DeadlineExceeded) {

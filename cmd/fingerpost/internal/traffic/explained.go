@@ -33,6 +33,7 @@ func AddReports(
 			s.findRevision(ctx, src)
 		}
 		failed := findFailed(ctx, src, &s)
+		s.isPartial = src.IsPartial()
 		text := s.describe(reports, failed)
 		setReported(e, text)
 		highlights = append(highlights, adminapi.Highlight{What: "reported", Says: text})
@@ -110,7 +111,8 @@ type subject struct {
 	name string // NAMESPACE/NAME, NAMESPACE/KIND/NAME (workloads only), or a gRPC service name
 	only string // limits a gRPC service to one namespace; empty for all
 
-	revision string // name of a pod's owner
+	revision  string // name of a pod's owner
+	isPartial bool   // the reports lack a node
 }
 
 // findRevision looks up a pod's owner, because call metrics are aggregated by revision.
@@ -192,6 +194,9 @@ func (s *subject) describe(reports []callstats.Report, failed []callstats.Call) 
 		last := &failed[len(failed)-1]
 		text += fmt.Sprintf("; %s to this pod failed, most recently with %s",
 			format.Plural(len(failed), "call"), strings.TrimSpace(last.Status+" "+describeReason(last)))
+	}
+	if s.isPartial {
+		return text + "; INCOMPLETE: some agents did not respond"
 	}
 	text += "; reported by sidecars on all nodes"
 	if silent > 0 {

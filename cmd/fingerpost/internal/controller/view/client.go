@@ -5,10 +5,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/url"
 	"path"
 	"strings"
+	"time"
 
 	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
@@ -21,8 +23,9 @@ type Client struct {
 	// Namespace restricts queries to one namespace; empty means all. Explanations of a pod, workload or call always use
 	// the subject's own namespace.
 	Namespace string
-	// Warn is as in agents.View.
-	Warn func(string)
+	// Warn and Timeout are as in agents.View.
+	Warn    func(string)
+	Timeout time.Duration
 }
 
 // Do implements [adminapi.Client] for the endpoints that the APIService exposes.
@@ -36,6 +39,11 @@ func (c *Client) Do(ctx context.Context, e *adminapi.Endpoint, query url.Values)
 	}
 	if namespace != "" {
 		prefix += "/namespaces/" + url.PathEscape(namespace)
+	}
+	if c.Timeout > 0 {
+		timed := url.Values{timeoutParam: {c.Timeout.String()}}
+		maps.Copy(timed, query)
+		query = timed
 	}
 	var object json.RawMessage
 	if err := c.API.Query(ctx, prefix+path.Join("/", e.Resource.Name, e.Object), query, c.Warn, &object); err != nil {

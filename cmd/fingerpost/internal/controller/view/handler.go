@@ -16,6 +16,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/url"
+	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -34,6 +35,13 @@ type Options struct {
 // maxQueries limits concurrent queries to agents. In a large cluster, a response for all namespaces is tens of
 // megabytes.
 const maxQueries = 4
+
+const (
+	// timeoutParam is the query parameter for [agents.View.Timeout].
+	timeoutParam = "agentTimeout"
+	// maxTimeout keeps a user from holding one of the maxQueries for long, and is below the CLI's own timeout.
+	maxTimeout = 25 * time.Second
+)
 
 // server handles API requests. It is safe for concurrent use.
 type server struct {
@@ -145,7 +153,8 @@ func (s *server) authorize(r *http.Request, namespace string) error {
 }
 
 // queryAgents returns the agents' response for a namespace, or for all namespaces if it is empty.
-func (s *server) queryAgents(ctx context.Context, namespace string, e *adminapi.Endpoint, query url.Values) ([]byte, error) {
+func (s *server) queryAgents(r *http.Request, namespace string, e *adminapi.Endpoint, query url.Values) ([]byte, error) {
+	ctx := r.Context()
 	select {
 	case s.queries <- struct{}{}:
 		defer func() { <-s.queries }()
@@ -156,6 +165,9 @@ func (s *server) queryAgents(ctx context.Context, namespace string, e *adminapi.
 		s.Log.Warn(text)
 		ctx.Value(warningsKey{}).(*warnings).add(text)
 	}}
+	if timeout, err := time.ParseDuration(r.URL.Query().Get(timeoutParam)); err == nil && timeout > 0 {
+		v.Timeout = min(timeout, maxTimeout)
+	}
 	body, err := v.Do(ctx, e, query)
 	var refused *agents.RefusedError
 	switch {

@@ -46,7 +46,7 @@ func (s *server) rows(r *http.Request, resource *adminapi.Resource) ([]row, erro
 	if e == adminapi.Owners && r.URL.Query().Get(adminapi.UnreadyParam) == "true" {
 		query = adminapi.WithUnready()
 	}
-	body, err := s.queryAgents(r.Context(), namespace, e, query)
+	body, err := s.queryAgents(r, namespace, e, query)
 	if err != nil {
 		return nil, err
 	}

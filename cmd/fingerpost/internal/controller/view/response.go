@@ -65,7 +65,7 @@ func (s *server) getResponse(r *http.Request, resource *adminapi.Resource) (any,
 	if !isCalls {
 		query.Del(e.NamespaceParam)
 	}
-	body, err := s.queryAgents(r.Context(), visible, e, query)
+	body, err := s.queryAgents(r, visible, e, query)
 	if err != nil {
 		return nil, err
 	}
