@@ -60,6 +60,7 @@ type programSeen struct {
 const (
 	programMapAddresses    = "addresses"
 	programMapBlocked      = "blocked"
+	programMapCallees      = "callees"
 	programMapCallers      = "callers"
 	programMapDestinations = "destinations"
 	programMapDropped      = "dropped"
@@ -129,6 +130,7 @@ type programProgramSpecs struct {
 type programMapSpecs struct {
 	Addresses    *ebpf.MapSpec `ebpf:"addresses"`
 	Blocked      *ebpf.MapSpec `ebpf:"blocked"`
+	Callees      *ebpf.MapSpec `ebpf:"callees"`
 	Callers      *ebpf.MapSpec `ebpf:"callers"`
 	Destinations *ebpf.MapSpec `ebpf:"destinations"`
 	Dropped      *ebpf.MapSpec `ebpf:"dropped"`
@@ -166,6 +168,7 @@ func (o *programObjects) Close() error {
 type programMaps struct {
 	Addresses    *ebpf.Map `ebpf:"addresses"`
 	Blocked      *ebpf.Map `ebpf:"blocked"`
+	Callees      *ebpf.Map `ebpf:"callees"`
 	Callers      *ebpf.Map `ebpf:"callers"`
 	Destinations *ebpf.Map `ebpf:"destinations"`
 	Dropped      *ebpf.Map `ebpf:"dropped"`
@@ -179,6 +182,7 @@ func (m *programMaps) Close() error {
 	return _ProgramClose(
 		m.Addresses,
 		m.Blocked,
+		m.Callees,
 		m.Callers,
 		m.Destinations,
 		m.Dropped,

@@ -29,16 +29,58 @@ func (f *Filter) Callers() ([]Caller, error) {
 	if err := t.read(f.objects.Maps[programMapCallers]); err != nil && !errors.Is(err, ebpf.ErrIterationAborted) {
 		return nil, fmt.Errorf("failed to list plaintext callers: %w", err)
 	}
-	var clock unix.Timespec
-	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &clock); err != nil {
-		return nil, fmt.Errorf("failed to read the clock: %w", err)
+	boot, err := bootTime()
+	if err != nil {
+		return nil, err
 	}
-	boot := time.Now().Add(-time.Duration(clock.Nano()))
 	var callers []Caller
 	for c, seen := range t.entries {
 		callers = append(callers, Caller{Pod: c.To.Pod, Port: uint16(c.To.Port), From: c.From.addr(), Last: boot.Add(time.Duration(seen.Last)), Refused: seen.Refused != 0})
 	}
 	return callers, nil
+}
+
+// Callee is a destination with which a pod has exchanged data without mTLS, on a connection that the pod opened.
+type Callee struct {
+	Pod  uint64 // [Pod.ID]
+	To   netip.AddrPort
+	Last time.Time // of the latest data
+}
+
+// Callees returns up to 8,192 recent callees in no particular order, including callees of removed pods. If callees of
+// the last day may be missing, it returns an error together with the others.
+func (f *Filter) Callees() ([]Callee, error) {
+	boot, err := bootTime()
+	if err != nil {
+		return nil, err
+	}
+	var t table[programCaller, uint64]
+	m := f.objects.Maps[programMapCallees]
+	if err = t.read(m); err != nil {
+		err = fmt.Errorf("failed to list plaintext destinations: %w", err)
+	}
+	var callees []Callee
+	var recent uint32
+	for c, ns := range t.entries {
+		to, last := netip.AddrPortFrom(c.From.addr(), uint16(c.To.Port)), boot.Add(time.Duration(ns))
+		callees = append(callees, Callee{Pod: c.To.Pod, To: to, Last: last})
+		if time.Since(last) < 24*time.Hour {
+			recent++
+		}
+	}
+	if recent >= m.MaxEntries()/2 { // each CPU reserves entries, so evictions begin before the map is full
+		err = errors.New("the node's mTLS pods have too many plaintext destinations to record")
+	}
+	return callees, err
+}
+
+// bootTime returns when the kernel's monotonic clock was 0.
+func bootTime() (time.Time, error) {
+	var clock unix.Timespec
+	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &clock); err != nil {
+		return time.Time{}, fmt.Errorf("failed to read the clock: %w", err)
+	}
+	return time.Now().Add(-time.Duration(clock.Nano())), nil
 }
 
 // TakeBlocked returns the open connections that had a packet dropped since the last call. They hang until they are

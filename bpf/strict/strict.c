@@ -89,6 +89,7 @@ MAP(destinations, BPF_MAP_TYPE_HASH, 65536, BPF_F_NO_PREALLOC, struct destinatio
 // The programs write these maps. An accepted socket gets a copy of its listener's entry.
 MAP(sockets, BPF_MAP_TYPE_SK_STORAGE, 0, BPF_F_NO_PREALLOC | BPF_F_CLONE, int, struct socket);
 MAP(callers, BPF_MAP_TYPE_LRU_HASH, 8192, 0, struct caller, struct seen);
+MAP(callees, BPF_MAP_TYPE_LRU_HASH, 8192, 0, struct caller, __u64); // remote port and address -> as seen.last
 MAP(blocked, BPF_MAP_TYPE_HASH, 4096, 0, struct connection, __u8);
 MAP(dropped, BPF_MAP_TYPE_ARRAY, 2, 0, __u32, __u64); // by socket.outbound
 
@@ -273,6 +274,19 @@ static __always_inline void record_caller(void *caller, __u32 refused)
 		bpf_map_update_elem(&callers, caller, seen, BPF_ANY);
 }
 
+// Records data on a pod's outbound connection without mTLS.
+static __always_inline void record_callee(__u64 pod, struct packet *p)
+{
+	__u64 callee[] = {pod, p->remote_port, p->remote.first, p->remote.second};
+	__u64 now = bpf_ktime_get_ns();
+	__u64 *last = bpf_map_lookup_elem(&callees, callee);
+
+	if (last)
+		*last = now;
+	else
+		bpf_map_update_elem(&callees, callee, &now, BPF_ANY);
+}
+
 static __always_inline int drop(__u32 outbound)
 {
 	__u64 *n = array_element(&dropped, outbound);
@@ -313,7 +327,7 @@ static __always_inline int filter(struct __sk_buff *skb, int ingress)
 	if (stored)
 		s = *stored;
 	pod = find_pod(s.network, p.local);
-	if (!pod || s.from_node || (!ingress && !pod->strict))
+	if (!pod || s.from_node || (!ingress && !pod->strict && stored && !s.outbound))
 		return PASS;
 	is_listener = sk->state == BPF_TCP_LISTEN;
 	if (!stored && !is_listener) {
@@ -324,8 +338,13 @@ static __always_inline int filter(struct __sk_buff *skb, int ingress)
 
 		bpf_sk_storage_get(&sockets, sk, socket, BPF_SK_STORAGE_GET_F_CREATE);
 	}
-	if (s.outbound)
-		return pod->strict && bypasses_sidecar(pod->network, s.user, &p) ? block(&p, 1) : PASS;
+	if (s.outbound) {
+		if (pod->strict && bypasses_sidecar(pod->network, s.user, &p))
+			return block(&p, 1);
+		if (p.has_data && p.remote_port != MTLS_PORT)
+			record_callee(pod->id, &p);
+		return PASS;
+	}
 
 	// A struct caller, which begins with a struct port.
 	__u64 caller[] = {pod->id, p.local_port, p.remote.first, p.remote.second};

@@ -1,4 +1,4 @@
-// Package strict drops plaintext TCP traffic of pods in strict mode, and records plaintext callers of mTLS pods.
+// Package strict drops plaintext TCP traffic of pods in strict mode, and records the plaintext peers of mTLS pods.
 //
 //	another pod or host ──▶ ingress ──▶ a port of the pod         dropped, unless the port is open
 //	application ──────────▶ egress ───▶ a redirected destination  dropped: the connection bypasses the sidecar

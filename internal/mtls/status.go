@@ -13,8 +13,13 @@ type PodStatus struct {
 	Expires time.Time `json:"expires,omitzero"`
 	// PlaintextFrom lists the callers that strict mode denies, or would deny.
 	PlaintextFrom []Plaintext `json:"plaintext_from"`
-	// PlaintextTo lists the workloads without mTLS that the pod's workload has called from this node.
+	// PlaintextTo lists the workloads that the pod, or its workload on this node, has reached without mTLS.
 	PlaintextTo []string `json:"plaintext_to"`
+	// PlaintextConnections has the details for the entries of PlaintextTo that strict mode may not reject.
+	PlaintextConnections []PlaintextConnection `json:"plaintext_connections,omitempty"`
+	// PlaintextComplete is set if the node records the pod's plaintext in both directions. Otherwise PlaintextFrom and
+	// PlaintextTo may lack entries, as they do with agents of v0.4.0 and earlier.
+	PlaintextComplete bool `json:"plaintext_complete"`
 	// PlaintextPorts lists the ports that accept plaintext in strict mode.
 	PlaintextPorts []uint16 `json:"plaintext_ports,omitempty"`
 	// AcceptsTunnels is set if the pod's sidecar and agent support tunnels. TunnelPorts lists the ports that accept them.
@@ -50,6 +55,15 @@ type Plaintext struct {
 	// Cause is why the caller did not use mTLS, and Fix is the remedy. Agents of v0.2.0 and earlier omit both.
 	Cause string `json:"cause,omitempty"`
 	Fix   string `json:"fix,omitempty"`
+}
+
+// PlaintextConnection is a port of a workload that a pod has reached without mTLS.
+type PlaintextConnection struct {
+	Callee string    `json:"callee"` // NAMESPACE/KIND/NAME
+	Port   uint16    `json:"port"`   // of the called pod
+	Last   time.Time `json:"last"`
+	Cause  string    `json:"cause"`
+	Fix    string    `json:"fix"`
 }
 
 // Handshakes counts the TLS handshakes that failed for the same reason.

@@ -54,6 +54,7 @@ type Redirector interface {
 type Filter interface {
 	Add([]strict.Pod) error
 	AddrsAndPorts(id uint64) (addrs []netip.Addr, openPorts []uint16)
+	Callees() ([]strict.Callee, error)
 	Callers() ([]strict.Caller, error)
 	Check() error
 	Close()

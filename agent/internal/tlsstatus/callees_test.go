@@ -1,13 +1,16 @@
 package tlsstatus
 
 import (
+	"net/netip"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/fingerpost/fingerpost/agent/kube"
+	"github.com/fingerpost/fingerpost/bpf/strict"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/nodecache"
@@ -41,12 +44,13 @@ func TestTerminatingPodsAreNoPlaintextCallees(t *testing.T) {
 		"terminating":           {[]*kube.Record{pod("cart", "192.0.2.4", new(metav1.Now()), corev1.ConditionFalse)}, 0},
 		"replaced without mTLS": {[]*kube.Record{draining, running}, 1},
 	} {
-		s := Sources{Store: kube.NewStore(nodecache.New(nodecache.Options{}), nil)}
+		dir := nodecache.New(nodecache.Options{})
+		s := Sources{Store: kube.NewStore(dir, nil), Directory: dir}
 		for _, r := range c.pods {
 			s.Store.Upsert(r)
 		}
 		var byPodIP, byService mtls.PodStatus
-		s.addDirectCallee(&byPodIP, c.pods[0])
+		s.addConnections(&byPodIP, &web.Pod, []strict.Callee{{To: netip.AddrPortFrom(c.pods[0].Addr, 80), Last: time.Now()}})
 		s.addCallees(&byService, &web.Pod, calls)
 		if len(byPodIP.PlaintextTo) != c.want || len(byService.PlaintextTo) != c.want {
 			t.Errorf("%s: got %v by pod IP and %v by Service, want %d each", name, byPodIP.PlaintextTo, byService.PlaintextTo, c.want)

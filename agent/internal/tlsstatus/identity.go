@@ -17,6 +17,7 @@ type enforcement struct {
 	blocksPlaintext bool
 	isConfigured    bool // the sidecar is connected, and has rejected nothing
 	hasStuckTunnels bool
+	servicePorts    []uint16 // see [Sources.serviceOnlyPorts]
 }
 
 // addIdentityPorts adds whether the pod can trust the identity header on each of its identity ports.
@@ -47,6 +48,8 @@ func whyNotGuaranteed(pod *nodecache.Pod, port uint16, e enforcement) (reason, m
 		return "plaintext-port", alsoIn(annotations.PlaintextPorts)
 	case pod.Excludes(port):
 		return "excluded-port", alsoIn(annotations.ExcludePorts)
+	case slices.Contains(e.servicePorts, port):
+		return "service-port", "it is a port of the pod's Service, but not of the pod; list the targetPort instead"
 	case !e.blocksPlaintext:
 		return "not-enforced", "the node does not enforce strict mode for the pod; see fingerpost status"
 	case !e.isConfigured:
@@ -55,4 +58,18 @@ func whyNotGuaranteed(pod *nodecache.Pod, port uint16, e enforcement) (reason, m
 		return "tunnel-not-closed", "earlier tunnels could not be closed; restart the pod"
 	}
 	return "", ""
+}
+
+// serviceOnlyPorts returns the ports of a pod's Services that the pod does not declare, and that no Service targets.
+func (s Sources) serviceOnlyPorts(uid string) (ports []uint16) {
+	pod, _ := s.Directory.AnyPodView(uid)
+	for _, e := range pod.Endpoints {
+		for _, p := range e.Service.Front.Ports {
+			isTarget := func(e nodecache.PodEndpoint) bool { return e.Service.HasPort(p.Port) }
+			if !slices.Contains(pod.Ports, p.Port) && !slices.ContainsFunc(pod.Endpoints, isTarget) {
+				ports = append(ports, p.Port)
+			}
+		}
+	}
+	return ports
 }

@@ -17,6 +17,7 @@ func TestIdentityIsGuaranteedOnlyIfNothingBypassesTheSidecar(t *testing.T) {
 		"not-strict":        func() { pod.TLS = nodecache.TLSPermissive },
 		"plaintext-port":    func() { pod.PlaintextPorts = pod.IdentityPorts },
 		"excluded-port":     func() { pod.ExcludedPorts = pod.IdentityPorts },
+		"service-port":      func() { e.servicePorts = pod.IdentityPorts },
 		"not-enforced":      func() { e.blocksPlaintext = false },
 		"not-configured":    func() { e.isConfigured = false },
 		"tunnel-not-closed": func() { e.hasStuckTunnels = true },

@@ -14,9 +14,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/inbound"
 	"github.com/fingerpost/fingerpost/agent/internal/kernel"
 	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
-	"github.com/fingerpost/fingerpost/agent/internal/workloads"
 	"github.com/fingerpost/fingerpost/agent/kube"
-	"github.com/fingerpost/fingerpost/bpf/observe"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/internal/health"
@@ -66,7 +64,7 @@ func (s Sources) Pods() []mtls.PodStatus {
 			report.Rows = append(report.Rows, callstats.Row{Caller: c.Caller, Callee: c.Callee, Service: c.Service, Encrypted: c.Encrypted})
 		}
 	}
-	dialed, _ := s.Paths.Observer().Dialed() // the observe component reports why there are none
+	callees, calleesErr := s.Strict.PlaintextCallees()
 	unreachable, limitedCallers := s.unreachablePods(), NewCallerCheck(s.Store)
 	rows, held, rejected := []mtls.PodStatus{}, s.HeldPods(), rejections(s.Clients())
 	for _, r := range s.Store.LocalPods(isRunning) {
@@ -95,8 +93,9 @@ func (s Sources) Pods() []mtls.PodStatus {
 			row.Problems = append(row.Problems, RateLimitGaps(s.Directory, pod)...)
 			s.addUnmatched(&row, &r.Pod, limitedCallers)
 			s.addCallers(&row, pod, callers)
-			s.addDirectCallees(&row, &r.Pod, dialed)
 			s.addCallees(&row, &r.Pod, report.Rows)
+			s.addConnections(&row, &r.Pod, callees[r.UID])
+			s.addCompleteness(&row, calleesErr)
 		case s.Store.IsStrict(r.Namespace):
 			row.Problems = append(row.Problems, "the namespace is strict, but the pod has no sidecar with mTLS, so it accepts and sends plaintext; enable injection and restart it")
 		case len(r.IdentityPorts) == 0 && !r.InvalidIdentityPorts:
@@ -106,6 +105,7 @@ func (s Sources) Pods() []mtls.PodStatus {
 			blocksPlaintext: !row.Unenforced,
 			isConfigured:    len(leases[row.Pod]) > 0 && len(rejected[row.Pod]) == 0,
 			hasStuckTunnels: s.Tunnels.IsStuck(r.UID),
+			servicePorts:    s.serviceOnlyPorts(r.UID),
 		})
 		rows = append(rows, row)
 	}
@@ -207,52 +207,4 @@ func (s Sources) isProxied(pod nodecache.PodView, port uint16) bool {
 	}
 	_, isRedirected := s.Redirection.Number(netip.AddrPortFrom(pod.Addr, port))
 	return isRedirected && !slices.Contains(resources.TunnelPorts(s.Directory, pod.UID), resources.TunnelPort{Port: port})
-}
-
-// addDirectCallees adds the workloads without mTLS to whose gRPC ports the pod has connected by pod IP. Such connections
-// bypass a permissive sidecar, so they have no call metrics.
-func (s Sources) addDirectCallees(row *mtls.PodStatus, pod *nodecache.Pod, dialed []observe.Dialed) {
-	if s.Redirection == nil {
-		return
-	}
-	for _, c := range dialed {
-		if c.From != pod.Addr && !slices.Contains(pod.More, c.From) || c.Last.Before(pod.Created) {
-			continue
-		}
-		to := s.Store.At(c.To.Addr())
-		if _, isGRPC := s.Redirection.Number(c.To); isGRPC && to != nil && to.TLS == nodecache.TLSDisabled {
-			s.addDirectCallee(row, to)
-		}
-	}
-}
-
-// addDirectCallee adds the workload of a pod without mTLS, unless a rollout has replaced all such pods.
-func (s Sources) addDirectCallee(row *mtls.PodStatus, to *kube.Record) {
-	if needsPlaintext(to) || slices.ContainsFunc(s.Store.OfWorkload(to.Workload), needsPlaintext) {
-		callee := callstats.Party{Namespace: to.Namespace, Workload: format.Manager(to.Common).String()}
-		row.PlaintextTo = append(row.PlaintextTo, callee.String())
-	}
-}
-
-func needsPlaintext(r *kube.Record) bool {
-	return r.TLS == nodecache.TLSDisabled && isRunning(r) && !r.IsTerminating()
-}
-
-// addCallees adds the destinations that the pod's workload has called in plaintext and that still have a pod without
-// mTLS, or no pods at all.
-func (s Sources) addCallees(row *mtls.PodStatus, pod *nodecache.Pod, rows []callstats.Row) {
-	for i := range rows {
-		r := &rows[i]
-		switch {
-		case r.Encrypted || !isWorkloadOf(r.Caller, pod):
-		case r.Callee.Workload == "" && r.Service != "":
-			row.PlaintextTo = append(row.PlaintextTo, "Service "+r.Service)
-		case slices.ContainsFunc(s.Store.InNamespace(r.Callee.Namespace), func(p *kube.Record) bool {
-			return isWorkloadOf(r.Callee, &p.Pod) && needsPlaintext(p)
-		}):
-			row.PlaintextTo = append(row.PlaintextTo, workloads.NewLookup(s.Store).Display(r.Callee).String())
-		}
-	}
-	slices.Sort(row.PlaintextTo)
-	row.PlaintextTo = slices.Compact(row.PlaintextTo)
 }

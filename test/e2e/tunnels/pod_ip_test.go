@@ -142,8 +142,6 @@ func TestProxiedConnectionEndsWhenItsPodTerminates(t *testing.T) {
 // The connection bypasses the permissive sidecar, so it is in no call metrics.
 func TestStatusWarnsOfCallsToPodIPsThatStrictModeWouldReject(t *testing.T) {
 	n := testbed.NewTLSNode(t, nil)
-	n.RestartAgent("--observe")
-	n.Agent.WaitPart("observe", "on")
 	cart := n.NewPod("cart-1-a", mtls.Disabled).Serve(cartService)
 	web := n.NewPod("web-1-a", "").StartSidecar()
 	testbed.WaitAnsweredBy(t, web.Dial(cart.IP+":50051"), cartService, "cart-1-a")

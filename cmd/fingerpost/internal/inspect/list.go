@@ -30,6 +30,8 @@ type list[T any] struct {
 	// layout, which scripts parse.
 	onNode map[string]cli.Column[row[T]]
 	notes  func([]row[T]) []string
+	// conclude, if set, returns the lines after the notes. isPartial is set if the rows of some nodes are missing.
+	conclude func(rows []row[T], isPartial bool) []string
 	// clusterScoped is set if the rows describe nodes and have no namespace.
 	clusterScoped bool
 	// podOf, if set, returns the NAMESPACE/NAME of a row's pod. The pod's workload and owner then also select the row.

@@ -156,7 +156,11 @@ func (r *listRun[T]) printTable(cmd *cobra.Command, src *agentclient.Source, col
 	if err := columns.Print(out, r.visibleColumns(src, rows), rows, r.output.Format == "wide"); err != nil || r.notes == nil {
 		return err
 	}
-	for i, note := range r.notes(rows) {
+	notes := r.notes(rows)
+	if r.conclude != nil {
+		notes = append(notes, r.conclude(rows, src.IsPartial())...)
+	}
+	for i, note := range notes {
 		if i == 0 {
 			fmt.Fprintln(out)
 		}

@@ -24,14 +24,15 @@ var tlsList = &list[mtls.PodStatus]{
 
   CERTIFICATE    time until the certificate expires
   PLAINTEXT IN   callers and ports that reached the pod without mTLS
-  PLAINTEXT OUT  workloads without mTLS that the pod called
+  PLAINTEXT OUT  workloads that the pod reached without mTLS, on any TCP port
   TUNNEL PORTS   ports on which any TCP protocol is tunneled over mTLS
   OPEN PORTS     ports in the fingerpost.dev/plaintext-ports annotation
   IDENTITY       ports in the fingerpost.dev/identity-ports annotation, and
                  whether x-forwarded-client-cert is guaranteed on them
 
-Strict mode rejects both kinds of plaintext traffic. Notes below the table list
-that traffic and any problems.`,
+Strict mode rejects inbound plaintext, and outbound plaintext to gRPC ports. Notes
+below the table list the traffic and any problems. If a node cannot record all of
+a pod's plaintext, the counts are "unknown" or end with "+".`,
 	example: `  # Check what strict mode would reject in a namespace
   fingerpost tls status -n shop`,
 	key: func(s *mtls.PodStatus) (string, []string) {
@@ -47,13 +48,14 @@ that traffic and any problems.`,
 		{Head: "NODE", Kind: cli.WideIfAny, Text: func(r *tlsRow) string { return r.Agent }},
 		{Head: "MODE", Text: func(r *tlsRow) string { return describeMode(&r.Value) }},
 		{Head: "CERTIFICATE", Kind: cli.Age, Text: func(r *tlsRow) string { return describeExpiry(r.Value.Expires) }},
-		{Head: "PLAINTEXT IN", Text: func(r *tlsRow) string { return fmt.Sprint(len(r.Value.PlaintextFrom)) }},
-		{Head: "PLAINTEXT OUT", Text: func(r *tlsRow) string { return fmt.Sprint(len(r.Value.PlaintextTo)) }},
+		{Head: "PLAINTEXT IN", Text: func(r *tlsRow) string { return formatCount(r, len(r.Value.PlaintextFrom)) }},
+		{Head: "PLAINTEXT OUT", Text: func(r *tlsRow) string { return formatCount(r, len(r.Value.PlaintextTo)) }},
 		{Head: "TUNNEL PORTS", Kind: cli.IfAny, Text: func(r *tlsRow) string { return joinPorts(r.Value.TunnelPorts) }},
 		{Head: "OPEN PORTS", Kind: cli.IfAny, Text: func(r *tlsRow) string { return joinPorts(r.Value.PlaintextPorts) }},
 		{Head: "IDENTITY", Kind: cli.IfAny, Text: func(r *tlsRow) string { return describeIdentityPorts(r.Value.IdentityPorts) }},
 	},
-	notes: describeTLS,
+	notes:    describeTLS,
+	conclude: concludeTLS,
 }
 
 func newTLS(env *cli.Env) *cobra.Command {
@@ -68,6 +70,17 @@ func newTLS(env *cli.Env) *cobra.Command {
 	}
 	cmd.AddCommand(status)
 	return cmd
+}
+
+// formatCount formats the number of a pod's plaintext peers, which may be a lower bound.
+func formatCount(r *tlsRow, n int) string {
+	switch {
+	case r.Value.PlaintextComplete:
+		return fmt.Sprint(n)
+	case n == 0:
+		return "unknown"
+	}
+	return fmt.Sprint(n, "+")
 }
 
 func describeMode(s *mtls.PodStatus) string {
@@ -137,12 +150,32 @@ func describeTLS(rows []tlsRow) (lines []string) {
 			}
 			lines = append(lines, line)
 		}
+		described := map[string]bool{}
+		for _, c := range s.PlaintextConnections {
+			described[c.Callee] = true
+			lines = append(lines, fmt.Sprintf("%s: it reaches %s on port %d without mTLS, last seen %s: %s; %s",
+				s.Pod, c.Callee, c.Port, format.Age(c.Last), c.Cause, c.Fix))
+		}
 		for _, callee := range s.PlaintextTo {
-			lines = append(lines, fmt.Sprintf("%s: %s its calls to %s, which does not use mTLS",
-				s.Pod, rejects, callee))
+			if !described[callee] {
+				lines = append(lines, fmt.Sprintf("%s: %s its calls to %s, which does not use mTLS", s.Pod, rejects, callee))
+			}
 		}
 	}
-	if len(lines) == 0 && slices.ContainsFunc(rows, func(r tlsRow) bool { return r.Value.Mode == mtls.Permissive }) {
+	return lines
+}
+
+// concludeTLS returns the lines about all pods together.
+func concludeTLS(rows []tlsRow, isPartial bool) (lines []string) {
+	isUnknown := func(r tlsRow) bool { return !r.Value.PlaintextComplete && r.Value.Mode != mtls.Disabled }
+	isPermissive := func(r tlsRow) bool { return r.Value.Mode == mtls.Permissive }
+	switch {
+	case isPartial:
+		lines = append(lines, "INCOMPLETE: some agents did not respond, so their pods and plaintext traffic are missing")
+	case slices.ContainsFunc(rows, isUnknown):
+		lines = append(lines, "INCOMPLETE: some pods may have more plaintext traffic; "+
+			"resolve their problems, and upgrade agents of v0.4.0 or earlier")
+	case len(describeTLS(rows)) == 0 && slices.ContainsFunc(rows, isPermissive):
 		lines = append(lines, "strict mode would not reject any observed traffic")
 	}
 	if slices.ContainsFunc(rows, func(r tlsRow) bool { return r.Value.AcceptsTunnels && len(r.Value.PlaintextPorts) > 0 }) {
