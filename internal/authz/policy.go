@@ -42,6 +42,7 @@ const (
 	TypeServiceAccount = "ServiceAccount"
 	TypeWorkload       = "Workload"
 	KindNamespace      = "Namespace" // as a target: all workloads of the policy's namespace
+	KindRollout        = "Rollout"   // as a target: an Argo Rollout, whose pods have a Deployment as their origin
 	Any                = "*"         // wildcard for a method, or for a service account's name and then its namespace
 )
 
@@ -231,7 +232,7 @@ func checkTargets(targets []Target) error {
 // stays valid, because any custom resource can own pods.
 func (p *Policy) MisspeltTarget() string {
 	for i, t := range p.Spec.TargetRefs {
-		for _, kind := range []string{KindNamespace, "Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "CronJob", "Job", kindPod} {
+		for _, kind := range []string{KindNamespace, "Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "CronJob", "Job", KindRollout, kindPod} {
 			// One letter is too small a difference for the short kinds: XJob may well exist.
 			isMeant := strings.EqualFold(t.Kind, kind) || strings.EqualFold(t.Kind, kind+"s") ||
 				len(kind) > len(kindPod) && suggest.IsMisspelt(t.Kind, kind)

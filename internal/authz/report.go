@@ -30,6 +30,8 @@ type Report struct {
 	CallerRows []Row `json:"caller_rows,omitempty"`
 	// Wildcards is set if all agents that responded can read rules with wildcards.
 	Wildcards bool `json:"wildcards,omitempty"`
+	// Rollouts is set if all agents that responded apply targets of the kind [KindRollout].
+	Rollouts bool `json:"rollouts,omitempty"`
 	// Unanswered lists the nodes whose agents did not respond.
 	Unanswered []string `json:"unanswered"`
 }
@@ -155,6 +157,7 @@ func (r *Report) Add(o *Report) {
 	r.Rows = append(r.Rows, o.Rows...)
 	r.CallerRows = append(r.CallerRows, o.CallerRows...)
 	r.Wildcards = r.Wildcards && o.Wildcards
+	r.Rollouts = r.Rollouts && o.Rollouts
 	for _, other := range o.Policies { // a policy can be invalid only for agents of an earlier release
 		if other.Error == "" {
 			continue

@@ -59,6 +59,9 @@ func TargetOf(workload string) Target {
 // Matches reports whether the target includes a workload (KIND/NAME) of its namespace.
 func (t Target) Matches(workload string) bool {
 	other := TargetOf(workload)
+	if t.Kind == KindRollout && other.Kind == kindDeployment {
+		other.Kind = KindRollout
+	}
 	return t.Kind == KindNamespace || t.Name == other.Name && (t.Kind == other.Kind || other.Kind == Any && t.Kind != kindPod)
 }
 

@@ -56,8 +56,11 @@ func (r *run) denials() error {
 		for _, row := range r.report.Rows {
 			calls += int(row.Allowed)
 		}
-		_, err := fmt.Fprintf(r.cmd.OutOrStdout(),
-			"the policies deny none of the %s that sidecars received\n", format.Plural(calls, "call"))
+		text := fmt.Sprintf("the policies deny none of the %s that sidecars received", format.Plural(calls, "call"))
+		if r.isPartial() {
+			text = "INCOMPLETE: some agents did not respond; on the other nodes, " + text
+		}
+		_, err := fmt.Fprintln(r.cmd.OutOrStdout(), text)
 		return err
 	}
 	table := cli.NewTable(r.cmd.OutOrStdout())

@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,15 +30,15 @@ credentials. Warnings on standard error list observed calls that would be denied
 targets that match no workload, and pods where plaintext callers bypass the
 policies.
 
-If a call that a server or a caller reported would be denied, nothing is changed
-unless you pass --force. The exit code is 1 in that case, or if the namespace has
-no policies or a policy cannot be updated.`,
+Without --force, nothing is changed if a reported call would be denied, or if the
+agent of a targeted pod did not respond. The exit code is 1 in these cases, or if
+the namespace has no policies or a policy cannot be updated.`,
 		Example: `  # Preview the effect, then enforce
   fingerpost authz enforce -n shop --dry-run
   fingerpost authz enforce -n shop`,
 	}, env, func(r *run) error { return r.enforce(dryRun, force) }, "table", "json", "yaml")
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "print the warnings without changing anything")
-	cmd.Flags().BoolVar(&force, "force", false, "enforce the policies even if they deny observed calls")
+	cmd.Flags().BoolVar(&force, "force", false, "enforce the policies even if they deny observed calls, or agents did not respond")
 	return cmd
 }
 
@@ -53,7 +54,13 @@ func (r *run) enforce(dryRun, force bool) error {
 		func(row *authz.Row) bool { return r.report.WouldBreak(row) && !row.Unevaluated })
 	r.warnRows("rules with grpc do not allow tunneled gRPC connections, whose methods are unknown; "+authz.RevealMethods,
 		func(row *authz.Row) bool { return row.Passed() && !row.Permitted && row.GRPCPort })
+	unread := r.unreadTargets()
+	r.warn("the calls to these workloads could not be read, so enforcing their policies requires --force", unread...)
 	if !dryRun {
+		if !force && len(unread) > 0 {
+			return errors.New("nothing was changed: the policies may deny calls that could not be read; " +
+				"run kubectl fingerpost authz enforce when all agents respond, or use --force")
+		}
 		if !force && slices.ContainsFunc(r.report.Rows, func(row authz.Row) bool { return r.report.WouldBreak(&row) }) {
 			return errors.New("nothing was changed: add rules for the calls above, or use --force to deny them")
 		}
@@ -85,6 +92,29 @@ func (r *run) enforce(dryRun, force bool) error {
 		fmt.Fprintf(r.cmd.OutOrStdout(), "%s %s/%s %s\n", authz.Kind, r.report.Namespace, p.Name, p.Result)
 	}
 	return nil
+}
+
+// unreadTargets returns the targets of shadow-mode policies whose calls may be recorded on a node that was not read.
+func (r *run) unreadTargets() (names []string) {
+	isPartial := r.isPartial()
+	if r.source.IsCluster() && !isPartial {
+		return nil
+	}
+	for _, w := range r.report.Workloads {
+		if w.Reporting < w.TLS && r.report.PoliciesOf(w.Name, authz.ModeShadow) != nil {
+			names = append(names, w.Name)
+		}
+	}
+	// A workload without pods, such as a CronJob, may have run on any node.
+	running := r.runningWorkloads()
+	for _, p := range r.report.Policies {
+		for _, t := range p.Targets {
+			if isPartial && p.Mode == authz.ModeShadow && !slices.ContainsFunc(running, t.Matches) {
+				names = append(names, t.Kind+"/"+cmp.Or(t.Name, r.report.Namespace))
+			}
+		}
+	}
+	return names
 }
 
 // setEnforced updates the policies, provided that they have not changed since the warnings were computed.

@@ -39,3 +39,16 @@ func (r *run) fetchReport(namespace string) (err error) {
 	r.report.IncludeCallers(rows)
 	return nil
 }
+
+// isPartial reports whether the report lacks a node. Only the source knows of nodes without an agent pod.
+func (r *run) isPartial() bool { return len(r.report.Unanswered) > 0 || r.source.IsPartial() }
+
+// runningWorkloads returns the KIND/NAME of the workloads that have pods.
+func (r *run) runningWorkloads() (names []string) {
+	for _, w := range r.report.Workloads {
+		if w.Pods > 0 {
+			names = append(names, w.Name)
+		}
+	}
+	return names
+}

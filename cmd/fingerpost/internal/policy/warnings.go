@@ -87,18 +87,16 @@ func (r *run) warnUnevaluated() {
 
 // warnInvalid warns about invalid policies, and about targets that match no workload or only a Flagger canary.
 func (r *run) warnInvalid() {
-	var names []string
-	for _, w := range r.report.Workloads {
-		if w.Pods > 0 {
-			names = append(names, w.Name)
-		}
-	}
+	names := r.runningWorkloads()
 	for _, p := range r.report.Policies {
 		if p.Error != "" {
 			r.warn("policy "+p.Name+" is invalid and allows nothing", p.Error)
 		}
 		for _, t := range p.Targets {
-			if name := t.Kind + "/" + t.Name; t.Kind != authz.KindNamespace && !slices.Contains(names, name) {
+			if t.Kind == authz.KindRollout && !r.report.Rollouts {
+				r.warn("agents of v0.4.0 or earlier ignore a target of policy "+p.Name, t.Kind+"/"+t.Name)
+			}
+			if name := t.Kind + "/" + t.Name; t.Kind != authz.KindNamespace && !slices.ContainsFunc(names, t.Matches) {
 				r.warn("a target of policy "+p.Name+" matches no workload with pods", name+suggest.DidYouMean(name, names))
 			}
 		}

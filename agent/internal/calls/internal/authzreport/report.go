@@ -31,6 +31,7 @@ type Observed struct {
 // Complete adds workloads, policies and the callers' view to a report with the received calls, and evaluates its rows.
 func (b *Builder) Complete(report *authz.Report, policies authz.Rules, o Observed) {
 	report.Workloads = append(b.describeWorkloads(report.Namespace, o.Reporting), report.Workloads...)
+	report.Rollouts = true
 	for _, p := range policies {
 		report.Policies = append(report.Policies, p.View())
 	}
