@@ -1,10 +1,12 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
 	"path/filepath"
+	"time"
 
 	"github.com/spf13/cobra"
 	"k8s.io/client-go/rest"
@@ -22,6 +24,7 @@ func newCheck() *cobra.Command {
 	var output cli.Output
 	var namespace, adsSocket, adminSocket string
 	var nodeOnly bool
+	var timeout time.Duration
 	var shell preflight.Shell
 	cmd := &cobra.Command{
 		Use:   "check",
@@ -51,7 +54,7 @@ redirection or strict mode is enabled but does not work.`,
   kubectl -n fingerpost exec POD -- /fingerpost check --local`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := output.Check(); err != nil {
+			if err := cmp.Or(output.Check(), agentclient.CheckTimeout(timeout)); err != nil {
 				return err
 			}
 			if err := shell.Validate(); err != nil {
@@ -61,7 +64,7 @@ redirection or strict mode is enabled but does not work.`,
 				shell.Chart = preflight.SourceChart
 			}
 			shell.Program, shell.Kubeconfig, shell.Context = cmd.Root().CommandPath(), env.Kubeconfig.Path, env.Kubeconfig.Context
-			report := &preflight.Report{Shell: shell}
+			report := &preflight.Report{Shell: shell, AgentTimeout: timeout}
 			preflight.Machine(cmd.Context(), report, "/", adsSocket)
 			if !nodeOnly {
 				if err := checkCluster(cmd, &env, report, namespace); err != nil {
@@ -86,6 +89,7 @@ redirection or strict mode is enabled but does not work.`,
 	f := cmd.Flags()
 	output.AddForList(cmd)
 	env.AddFlags(cmd)
+	agentclient.AddTimeout(cmd, &timeout)
 	f.StringVar(&namespace, "agents-namespace", "", agentclient.AgentsNamespaceUsage)
 	f.StringVar(&adsSocket, "ads-socket", agent.Defaults().ADSSocket, "`path` of the local agent's ADS socket")
 	f.StringVar(&adminSocket, "admin-socket", agent.Defaults().AdminSocket, "`path` of the local agent's admin socket")

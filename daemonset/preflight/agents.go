@@ -53,7 +53,7 @@ func Agents(ctx context.Context, r *Report, client agents.Client) {
 	group.SetLimit(maxConcurrentQueries)
 	for i, a := range list {
 		group.Go(func() error {
-			ctx, cancel := context.WithTimeout(ctx, agents.Timeout)
+			ctx, cancel := context.WithTimeout(ctx, cmp.Or(r.AgentTimeout, agents.Timeout))
 			defer cancel()
 			body, err := client.Get(ctx, a, adminapi.Status.Path, nil)
 			if err == nil {
@@ -105,6 +105,7 @@ func Agents(ctx context.Context, r *Report, client agents.Client) {
 	}
 	r.addReported(about, reported)
 	r.addComponent("TLS for clients", features.tlsClients, "on these nodes, pods in namespaces that enforce Pod Security cannot reach their agent")
+	r.addRolloutTargets(ctx, client)
 	r.addFeatures(features)
 	r.addUnmatchedMethods(ctx, client, list)
 }

@@ -41,6 +41,7 @@ type cluster struct {
 	platform        string // name of the chart's preset for the detected platform; may be empty
 	domain          string // the cluster's DNS domain, if it is known and agents do not use it
 	nativeSidecars  bool
+	hasCilium       bool
 	mutatingPolicy  bool        // the API server supports MutatingAdmissionPolicies
 	injected        *corev1.Pod // a dry-run pod that admission has injected; may be nil
 	nothingInjects  bool        // admission should inject labeled pods, but does not
@@ -84,10 +85,13 @@ func Cluster(ctx context.Context, r *Report, config *rest.Config, namespace stri
 	c.checkPlacement(ctx)
 	c.checkAPIService(ctx)
 	c.checkBroadRules(ctx)
+	c.checkPolicyTargets(ctx)
 	c.checkTunnels(ctx)
 	c.checkNamespaces(ctx)
 	c.checkSettings(ctx)
+	c.checkTargetPorts(ctx)
 	c.checkNetworkPolicies(ctx)
+	c.checkPluginPolicies(ctx)
 	if c.installed {
 		c.checkRBAC(ctx)
 		return nil

@@ -53,6 +53,7 @@ func (c *cluster) checkPlugins(ctx context.Context) {
 			text := strings.TrimSpace(p.name+" "+v) + " (DaemonSet " + d.Namespace + "/" + d.Name + ")"
 			state, means := Good, ""
 			if p.name == cilium {
+				c.hasCilium = true
 				state, means = c.checkCilium(ctx, d.Namespace, v)
 			}
 			c.add(about, state, text, means)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 
@@ -66,6 +67,31 @@ func (c *cluster) checkNetworkPolicies(ctx context.Context) {
 	}
 }
 
+// checkPluginPolicies reports the network plugins' own policies, which [cluster.checkNetworkPolicies] cannot analyze.
+func (c *cluster) checkPluginPolicies(ctx context.Context) {
+	var found []string
+	for _, r := range []struct{ group, version, resource string }{
+		{"cilium.io", "v2", "ciliumnetworkpolicies"},
+		{"cilium.io", "v2", "ciliumclusterwidenetworkpolicies"},
+		{"crd.projectcalico.org", "v1", "networkpolicies"},
+		{"crd.projectcalico.org", "v1", "globalnetworkpolicies"},
+	} {
+		groupVersion := r.group + "/" + r.version
+		if served, _ := c.serves(ctx, groupVersion, r.resource); !served {
+			continue
+		}
+		var list struct{ Items []struct{} }
+		err := c.Query(ctx, "/apis/"+groupVersion+"/"+r.resource, url.Values{"limit": {"1"}}, nil, &list)
+		if err != nil || len(list.Items) > 0 {
+			found = append(found, r.resource+"."+r.group)
+		}
+	}
+	if len(found) > 0 {
+		c.add("other network policies", Note, "not analyzed: "+strings.Join(found, ", "),
+			fmt.Sprintf("for mTLS, these policies must allow TCP port %d wherever they allow a connection between pods", mtls.Port))
+	}
+}
+
 // mayUseTLS reports whether a pod has mTLS, or would get it from its namespace's mTLS label and a restart.
 func mayUseTLS(p *corev1.Pod, ns *corev1.Namespace) bool {
 	hasSidecar := sidecarResources(&p.Spec) != nil || cmp.Or(p.Labels[injection.Label], ns.Labels[injection.Label]) == injection.Envoy
@@ -85,6 +111,9 @@ func (c *cluster) addBlockingPolicy(e netpol.Effect) {
 	state, means := Note, "these connections would fail with mTLS, even in permissive mode: allow the port before you enable mTLS"
 	if e.Example.HasTLS {
 		state, means = Missing, "these connections fail or fall back to plaintext: allow the port"
+	}
+	if e.IfBlocksIgnorePods && !c.hasCilium {
+		state, means = Note, "if the network plugin applies no ipBlock to pods, like Cilium, "+means
 	}
 	if len(e.Opened) > 0 {
 		means += "; that also opens " + describePorts(e.Opened) + " to the same clients: " + restrictPorts

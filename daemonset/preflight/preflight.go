@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+	"time"
 )
 
 // State is the result of a check.
@@ -64,10 +65,14 @@ type Report struct {
 	Findings []Finding `json:"findings"`
 	// Shell configures the commands of the findings. Set it before running a check.
 	Shell Shell `json:"-"`
+	// AgentTimeout bounds each request to an agent. 0 means 10 seconds.
+	AgentTimeout time.Duration `json:"-"`
 
 	namespace string // of the agents; set by Cluster
 	// limitedNodes run pods whose rate limits name methods. [Cluster] finds the nodes, and [Agents] queries them.
 	limitedNodes []string
+	// rolloutPolicies, as NAMESPACE/NAME, target a Rollout. [Cluster] finds them, and [Agents] checks for support.
+	rolloutPolicies []string
 }
 
 // Missing returns the number of findings with the state [Missing].

@@ -1,6 +1,7 @@
 package preflight
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -64,7 +65,7 @@ func (r *Report) addUnmatchedMethods(ctx context.Context, client agents.Client, 
 			continue
 		}
 		group.Go(func() error {
-			ctx, cancel := context.WithTimeout(ctx, agents.Timeout)
+			ctx, cancel := context.WithTimeout(ctx, cmp.Or(r.AgentTimeout, agents.Timeout))
 			defer cancel()
 			body, err := client.Get(ctx, a, adminapi.TLS.Path, nil)
 			if err == nil {

@@ -24,15 +24,14 @@ type group struct {
 	peerOf    map[*rule]bool
 }
 
-// AddPod adds a pod that uses mTLS, or could use it.
-func (c *Cluster) AddPod(pod *corev1.Pod, ns *corev1.Namespace) {
+func (c *reading) addPod(pod *corev1.Pod, ns *corev1.Namespace, services []*corev1.ServiceSpec) {
 	g := &group{
 		example: pod.Namespace + "/" + pod.Name,
 		hasTLS:  injection.HasTLS(&pod.Spec),
 		rules:   map[string][]*rule{},
 		peerOf:  map[*rule]bool{},
 	}
-	g.ports, g.portNames = inboundPorts(pod, c.services[pod.Namespace])
+	g.ports, g.portNames = inboundPorts(pod, services)
 	key := fmt.Appendln(nil, g.hasTLS, g.ports, g.portNames)
 	for i, p := range c.policies {
 		if p.Namespace == pod.Namespace && p.pods.Matches(labels.Set(pod.Labels)) {

@@ -3,38 +3,26 @@
 package netpol
 
 import (
-	"cmp"
 	"slices"
 
-	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 
 	"github.com/fingerpost/fingerpost/internal/mtls"
 )
 
-// Cluster holds the objects to analyze. Add all Services before the first pod.
-type Cluster struct {
+// reading is a cluster under one interpretation of ipBlock.
+type reading struct {
 	policies   []*policy
-	services   map[string][]*corev1.ServiceSpec // by namespace
 	groups     []*group
 	groupByKey map[string]*group
 }
 
-// New returns a cluster with policies that the API server has defaulted.
-func New(policies []*networkingv1.NetworkPolicy) *Cluster {
-	c := &Cluster{services: map[string][]*corev1.ServiceSpec{}, groupByKey: map[string]*group{}}
+func newReading(policies []*networkingv1.NetworkPolicy, blocksMatchPods bool) *reading {
+	c := &reading{groupByKey: map[string]*group{}}
 	for _, p := range policies {
-		c.policies = append(c.policies, parsePolicy(p))
+		c.policies = append(c.policies, parsePolicy(p, blocksMatchPods))
 	}
 	return c
-}
-
-// AddService adds a Service, whose target ports count as declared ports of its pods.
-func (c *Cluster) AddService(s *corev1.Service) {
-	if len(s.Spec.Selector) > 0 {
-		spec := &corev1.ServiceSpec{Selector: s.Spec.Selector, Ports: s.Spec.Ports}
-		c.services[s.Namespace] = append(c.services[s.Namespace], spec)
-	}
 }
 
 // Effect describes how a policy and mTLS affect each other.
@@ -44,6 +32,8 @@ type Effect struct {
 	Blocking []Rule
 	// Example is such a connection, if possible one that already uses mTLS.
 	Example Connection
+	// IfBlocksIgnorePods is set if the example fails only where an ipBlock matches no pods, as with Cilium.
+	IfBlocksIgnorePods bool
 	// Opened has the ports that the policies deny to some peer of this policy, but that the peer can reach through the
 	// mTLS port once all blocking rules allow it. It is sorted.
 	Opened []uint16
@@ -56,8 +46,8 @@ type Connection struct {
 	HasTLS   bool // both pods already have mTLS
 }
 
-// Effects returns the policies that block mTLS or that mTLS weakens, in their original order.
-func (c *Cluster) Effects() []Effect {
+// effects returns an unsorted effect for each policy, in their original order.
+func (c *reading) effects() []Effect {
 	byPolicy := map[*policy]*Effect{}
 	for _, p := range c.policies {
 		byPolicy[p] = &Effect{Policy: p.NetworkPolicy}
@@ -70,13 +60,7 @@ func (c *Cluster) Effects() []Effect {
 	}
 	var effects []Effect
 	for _, p := range c.policies {
-		if e := byPolicy[p]; len(e.Blocking)+len(e.Opened) > 0 {
-			slices.Sort(e.Opened)
-			slices.SortFunc(e.Blocking, func(a, b Rule) int {
-				return cmp.Or(cmp.Compare(a.Direction, b.Direction), a.Index-b.Index)
-			})
-			effects = append(effects, *e)
-		}
+		effects = append(effects, *byPolicy[p])
 	}
 	return effects
 }
@@ -88,7 +72,7 @@ type pair struct {
 	gates [][]*rule
 }
 
-func (c *Cluster) pairs(yield func(pair) bool) {
+func (c *reading) pairs(yield func(pair) bool) {
 	for _, to := range c.groups {
 		for _, from := range c.groups {
 			if from == to && to.size == 1 {

@@ -54,6 +54,10 @@ func TestEffects(t *testing.T) {
 		"egress is denied": {policies: specs{from(web), out("")}},
 		"inactive rules":   {policies: specs{in("{}") + ", egress: [" + sql + "]"}},
 		"plaintext port":   {policies: specs{from(web)}, annotations: "fingerpost.dev/plaintext-ports: '5432'"},
+		"block that Cilium does not apply to pods": {
+			policies: specs{out("{to: [{podSelector: {}}], ports: [{port: 5432}]}, {to: [{ipBlock: {cidr: 0.0.0.0/0}}]}")},
+			want:     "p0 [{egress 0}] shop/web [8008 9187]; depends on the plugin",
+		},
 		"excluded port": {
 			policies:    specs{from(web)},
 			annotations: "fingerpost.dev/exclude-ports: '9187'",
@@ -100,6 +104,9 @@ func TestEffects(t *testing.T) {
 			var effects []string
 			for _, e := range cluster.Effects() {
 				effects = append(effects, fmt.Sprintf("%s %v %s %v", e.Policy.Name, e.Blocking, e.Example.From, e.Opened))
+				if e.IfBlocksIgnorePods {
+					effects = append(effects, "depends on the plugin")
+				}
 			}
 			if got := strings.Join(effects, "; "); got != c.want {
 				t.Errorf("got %q, want %q", got, c.want)

@@ -37,12 +37,12 @@ type rule struct {
 // peer reports whether an entry of a rule's from or to matches a pod.
 type peer func(*corev1.Pod, *corev1.Namespace) bool
 
-func parsePolicy(o *networkingv1.NetworkPolicy) *policy {
+func parsePolicy(o *networkingv1.NetworkPolicy, blocksMatchPods bool) *policy {
 	p := &policy{NetworkPolicy: o, pods: selector(&o.Spec.PodSelector), rules: map[string][]*rule{}}
 	add := func(id Rule, peers []networkingv1.NetworkPolicyPeer, ports []networkingv1.NetworkPolicyPort) {
 		r := &rule{Rule: id, policy: p, ports: ports}
 		for _, entry := range peers {
-			r.peers = append(r.peers, parsePeer(entry, o.Namespace))
+			r.peers = append(r.peers, parsePeer(entry, o.Namespace, blocksMatchPods))
 		}
 		p.rules[id.Direction] = append(p.rules[id.Direction], r)
 	}
@@ -73,9 +73,9 @@ func selector(s *metav1.LabelSelector) labels.Selector {
 	return parsed
 }
 
-func parsePeer(entry networkingv1.NetworkPolicyPeer, namespace string) peer {
+func parsePeer(entry networkingv1.NetworkPolicyPeer, namespace string, blocksMatchPods bool) peer {
 	if entry.IPBlock != nil {
-		return func(pod *corev1.Pod, _ *corev1.Namespace) bool { return inBlock(entry.IPBlock, pod) }
+		return func(pod *corev1.Pod, _ *corev1.Namespace) bool { return blocksMatchPods && inBlock(entry.IPBlock, pod) }
 	}
 	pods, namespaces := selector(entry.PodSelector), selector(entry.NamespaceSelector)
 	return func(pod *corev1.Pod, ns *corev1.Namespace) bool {
