@@ -17,7 +17,7 @@ import (
 
 // A misconfigured agent exits at startup while its predecessor on the same node keeps running, so every node responds.
 func TestStatusNamesAgentsThatDoNotStart(t *testing.T) {
-	p := newPlugin(t)
+	p := newPlugin(t, harness.SharedAPIServer(t).Namespace(t))
 	p.check(t, 0, []string{p.nodes[0]}, "status", "-o", "wide", "--check")
 	crash := func(name, node string) {
 		pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: p.agentsNamespace, Labels: map[string]string{"app.kubernetes.io/name": "fingerpost"}}}

@@ -36,10 +36,10 @@ type plugin struct {
 	older string
 }
 
-func newPlugin(t *testing.T) *plugin {
+func newPlugin(t *testing.T, agentsNamespace string) *plugin {
 	t.Helper()
 	c := testbed.NewCluster(t)
-	p := &plugin{Cluster: c, agentsNamespace: c.Namespace(t), agents: map[string]*testbed.Agent{}}
+	p := &plugin{Cluster: c, agentsNamespace: agentsNamespace, agents: map[string]*testbed.Agent{}}
 	web, _ := c.Serve("web-1-a", []string{"shop.v1.Web"})
 	c.Serve("cart-1-a", []string{"shop.v1.Cart"})
 	for i := range 2 {
@@ -132,7 +132,7 @@ func (p *plugin) kubeconfig(user string) string {
 
 func TestPlugin(t *testing.T) {
 	t.Parallel()
-	p := newPlugin(t)
+	p := newPlugin(t, harness.SharedAPIServer(t).Namespace(t))
 	t.Run("queries the cluster through exec", p.testLists)
 	t.Run("shows the Kubernetes status of nodes", p.testNodes)
 	t.Run("explains", p.testExplains)
