@@ -261,7 +261,7 @@ func TestTimeOfTheNumbersIsTold(t *testing.T) {
 		CALLS/S and SUCCESS for 1 node cover only the last 30s`)
 }
 
-func TestReasonOfTheMostFrequentFailureIsWhole(t *testing.T) {
+func TestReasonsAreWholeInAPipe(t *testing.T) {
 	reports := sampleReports()[:1]
 	row := &reports[0].Rows[0]
 	row.Method = "shop.v1.ACartWithAVeryLongName/AMethodWithAVeryLongName"
@@ -269,7 +269,7 @@ func TestReasonOfTheMostFrequentFailureIsWhole(t *testing.T) {
 		callstats.Outcome{Status: "DEADLINE_EXCEEDED", Reason: "deadline passed", Minute: 3}, callstats.Outcome{Status: "UNAVAILABLE", Reason: "Service shop/cart has no ready endpoint", Minute: 7})
 	a := startFakeAgent(t, map[string]any{"/calls": reports})
 	for args, want := range map[string]string{
-		"top --once --by method":         "  7 UNAVAILABLE (Service shop/cart has no ready endpoint)…\n",
+		"top --once --by method":         "  7 UNAVAILABLE (Service shop/cart has no ready endpoint), 3 DEADLINE_EXCEEDED (deadline exceeded)\n",
 		"top --once --by method -o wide": "  7 UNAVAILABLE (Service shop/cart has no ready endpoint), 3 DEADLINE_EXCEEDED (deadline exceeded)\n",
 	} {
 		if out, _, err := a.run(t, strings.Fields(args)...); err != nil || !strings.Contains(out, want) {

@@ -15,10 +15,13 @@ func TestReasonsAreTruncatedOnlyOnATerminal(t *testing.T) {
 		o.SetReason(callstats.Reason{Code: callstats.ReasonOf(callstats.Denied)})
 		row.Outcomes = append(row.Outcomes, o)
 	}
-	for width, isWhole := range map[int]bool{0: true, 120: false} {
+	for width, want := range map[int]string{
+		0:  "PERMISSION_DENIED (denied by policy)\n",
+		80: "  100 UNAVAILABLE (denied by policy)…\n", // the first reason stays whole
+	} {
 		var out strings.Builder
 		err := (&top{by: "workload", width: width}).printTable(&out, &agentclient.Source{}, []topRow{row})
-		if err != nil || strings.Contains(out.String(), "PERMISSION_DENIED (denied by policy)") != isWhole {
+		if err != nil || !strings.HasSuffix(out.String(), want) {
 			t.Errorf("with the width %d: %v\n%s", width, err, &out)
 		}
 	}
