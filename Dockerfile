@@ -7,7 +7,9 @@ COPY go.mod go.sum ./
 RUN go mod download
 COPY . .
 ARG VERSION=unknown
-RUN GOTOOLCHAIN=local make build VERSION=${VERSION} && touch -d @0 bin/fingerpost && chmod 755 bin/fingerpost
+RUN GOTOOLCHAIN=local make build notices VERSION=${VERSION} && \
+    mkdir -p /image/licenses && cp bin/fingerpost /image && cp LICENSE bin/THIRD_PARTY_NOTICES /image/licenses && \
+    chmod -R u=rwX,go=rX /image && touch -d @0 /image/* /image/licenses/*
 
 # Runs as root to create directories under /run on the node. The identity, observe and redirect components of the
 # manifests add the capabilities that they need.
@@ -15,6 +17,6 @@ FROM scratch
 ARG VERSION=unknown
 LABEL org.opencontainers.image.title=fingerpost org.opencontainers.image.version=${VERSION}
 ENV PATH=/
-COPY --from=build /src/bin/fingerpost /fingerpost
+COPY --from=build /image /
 ENTRYPOINT ["/fingerpost"]
 CMD ["agent"]

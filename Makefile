@@ -155,13 +155,17 @@ image: build bin/image ## build the image archive bin/fingerpost-image.tar for a
 		case $$arch in amd64 | arm64) ;; *) echo "invalid architecture $$arch: ARCHS must list amd64, arm64 or host" >&2; exit 2 ;; esac; \
 		if [ "$$($(GO) env GOOS)/$$($(GO) env GOARCH)" = linux/$$arch ]; then cp $(PROGRAM) bin/fingerpost-linux-$$arch; \
 		else $(MAKE) --no-print-directory build GOOS=linux GOARCH=$$arch PROGRAM=bin/fingerpost-linux-$$arch; fi || exit; \
+		$(MAKE) --no-print-directory notices GOOS=linux GOARCH=$$arch PROGRAM=bin/linux-$$arch/ || exit; \
 	done
 	bin/image -o bin/fingerpost-image.tar -name $(IMAGE) -arch $(IMAGE_ARCHS) -entrypoint /fingerpost -arg agent \
-		-label org.opencontainers.image.title=fingerpost -label org.opencontainers.image.version=$(VERSION) 'bin/fingerpost-linux-{arch}=/fingerpost'
+		-label org.opencontainers.image.title=fingerpost -label org.opencontainers.image.version=$(VERSION) 'bin/fingerpost-linux-{arch}=/fingerpost' \
+		LICENSE=/licenses/LICENSE 'bin/linux-{arch}/THIRD_PARTY_NOTICES=/licenses/THIRD_PARTY_NOTICES'
 
 image-example: bin/image ## build bin/shop-image.tar, the sample application of docs/getting-started.md
 	GOOS=linux CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=false -tags $(TAGS) -ldflags '-s -w' -o bin/shop ./examples/shop
-	bin/image -o bin/shop-image.tar -name shop:example -arch $$($(GO) env GOARCH) -entrypoint /shop bin/shop=/shop
+	@$(MAKE) --no-print-directory notices GOOS=linux MAIN=./examples/shop PROGRAM=bin/example/
+	bin/image -o bin/shop-image.tar -name shop:example -arch $$($(GO) env GOARCH) -entrypoint /shop bin/shop=/shop \
+		LICENSE=/licenses/LICENSE bin/example/THIRD_PARTY_NOTICES=/licenses/THIRD_PARTY_NOTICES
 
 image-envoy: bin/image ## build bin/envoy-image.tar for tests, from the pinned Envoy and this machine's glibc; ENVOY_IMAGE=name:tag
 	@$(BRING) envoy

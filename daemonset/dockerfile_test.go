@@ -3,6 +3,7 @@
 package daemonset_test
 
 import (
+	"archive/tar"
 	"bytes"
 	"compress/gzip"
 	"encoding/json"
@@ -48,7 +49,7 @@ func TestDockerfileMakesTheImageOfMakeImage(t *testing.T) {
 	}
 	archive := filepath.Join(work, "builder.tar")
 	image := []string{"-o", archive, "-name", "builder:base", "-libs", "-dir", "/tmp"}
-	for _, program := range []string{"/bin/sh", "/usr/bin/make", "/usr/bin/touch", "/usr/bin/chmod", "/usr/bin/mkdir"} {
+	for _, program := range []string{"/bin/sh", "/usr/bin/make", "/usr/bin/touch", "/usr/bin/chmod", "/usr/bin/mkdir", "/usr/bin/cp"} {
 		image = append(image, program+"="+program)
 	}
 	run("make", "bin/image")
@@ -93,7 +94,9 @@ func TestDockerfileMakesTheImageOfMakeImage(t *testing.T) {
 	}
 	root := t.TempDir()
 	list := extract(t, read(manifest.Layers[0]), root)
-	if len(list) != len(wantFiles) || list[0].Name != wantFiles[0].Name || list[0].Mode&0o7777 != wantFiles[0].Mode || !list[0].ModTime.Equal(wantFiles[0].ModTime) {
+	if !slices.EqualFunc(list, wantFiles, func(a, b tar.Header) bool {
+		return a.Name == b.Name && a.Size == b.Size && a.Mode&0o7777 == b.Mode && a.ModTime.Equal(b.ModTime)
+	}) {
 		t.Errorf("the layer has %+v, want %+v", list, wantFiles)
 	}
 	if programOf(t, read(manifest.Layers[0])) != programOf(t, layer) {
@@ -154,7 +157,8 @@ func TestArchitecturesOfMakeImage(t *testing.T) {
 		}
 		return unpackedFile(t, filepath.Join(dir, "bin/fingerpost-image.tar"))
 	}
-	checkMultiArchImage(t, build(""), "fingerpost")
+	checkMultiArchImage(t, build(""), "fingerpost", "LICENSE", "THIRD_PARTY_NOTICES")
+	t.Run("PushedByAnOrdinaryUser", func(t *testing.T) { checkPush(t, filepath.Join(dir, "bin/fingerpost-image.tar")) })
 	// The image builder must still run on this machine.
 	foreign := map[string]string{"amd64": "arm64", "arm64": "amd64"}[runtime.GOARCH]
 	for variables, arch := range map[string]string{"GOARCH=" + foreign: foreign, "GOOS=darwin ARCHS=host": runtime.GOARCH} {

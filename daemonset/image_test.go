@@ -226,9 +226,16 @@ func TestImageIsSmallAndTheSameWhoeverBuildsItAndRunsWithAReadOnlyRoot(t *testin
 		t.Errorf("config is %+v", config)
 	}
 	root := t.TempDir()
-	list := extract(t, layer, root)
-	if len(list) != 1 || list[0].Name != "fingerpost" || list[0].Mode != 0o755 || list[0].Uid != 0 || list[0].Gid != 0 || list[0].ModTime.Unix() != 0 {
-		t.Errorf("the layer has %+v, want only the binary, owned by root and with a zero timestamp", list)
+	var list []string
+	for _, h := range extract(t, layer, root) {
+		list = append(list, fmt.Sprintf("%s %o", h.Name, h.Mode))
+		if h.Uid != 0 || h.Gid != 0 || h.ModTime.Unix() != 0 {
+			t.Errorf("the layer has %+v, want the owner root and a zero timestamp", h)
+		}
+	}
+	want := []string{"fingerpost 755", "licenses/ 755", "licenses/LICENSE 644", "licenses/THIRD_PARTY_NOTICES 644"}
+	if !slices.Equal(list, want) {
+		t.Errorf("the layer has %q, want %q", list, want)
 	}
 	// If this function is linked in, the linker keeps every exported method, which makes the binary about 20% larger.
 	if program, err := os.ReadFile(filepath.Join(root, "fingerpost")); err != nil || bytes.Contains(program, []byte("text/template.(*state).evalField")) {

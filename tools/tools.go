@@ -91,7 +91,7 @@ const (
 	Grpcio      = "grpcio"        // a Python interpreter that has grpcio
 	OpenAPI     = "openapi"       // a directory with the schemas of Kubernetes, such as 1.37.json
 	Dagre       = "dagre"         // a directory with node_modules
-	Servers     = "servers"       // a root directory with Debian's PostgreSQL, Redis and nginx, and their clients
+	Servers     = "servers"       // a root directory with Debian's PostgreSQL, Redis, nginx and image registry, and clients
 )
 
 const (
@@ -126,6 +126,7 @@ const (
 	// The version in the pinned kubectl, so that tests read the same objects as kubectl apply -k applies.
 	kustomizeVersion = "v5.8.1"
 	helmVersion      = "v4.3.2"
+	helm3Version     = "v3.19.0"
 )
 
 // EnvoySHA256 is the checksum of the Envoy binary in the pinned wheel, by GOARCH.
@@ -144,6 +145,7 @@ var all = []Tool{
 	{Envoy139, "1.39.3", TestAll, "envoy/1.39", ""},
 	{"kustomize", kustomizeVersion, TestAll, "kustomize", "sigs.k8s.io/kustomize/kustomize/v5"},
 	{"helm", helmVersion, TestAll, "helm", "helm.sh/helm/v4/cmd/helm"},
+	{"helm3", helm3Version, TestAll, "helm3", "helm.sh/helm/v3/cmd/helm"},
 	{"echo-basic", echoVersion, TestAll, "echo", "sigs.k8s.io/gateway-api/conformance/echo-basic"},
 	{EchoClient, istioVersion, TestAll, "echo-advanced", "istio.io/istio/pkg/test/echo/cmd/client"},
 	{EchoServer, istioVersion, TestAll, "echo-advanced", "istio.io/istio/pkg/test/echo/cmd/server"},
@@ -158,7 +160,7 @@ var all = []Tool{
 	{GrpcJava, javaVersion, TestAll, "grpc-java", ""},
 	{GrpcJavaXDS, javaVersion, TestAll, "grpc-java-xds", ""},
 	{Tonic, tonicVersion, TestAll, "tonic", ""},
-	{Servers, "1", TestAll, "", ""}, // not pinned: Debian's current packages
+	{Servers, "2", TestAll, "", ""}, // not pinned: Debian's current packages
 	{"golangci-lint", lintVersion, Lint, "lint", "github.com/golangci/golangci-lint/v2/cmd/golangci-lint"},
 	{"actionlint", actionlintVersion, Lint, "actionlint", "github.com/rhysd/actionlint/cmd/actionlint"},
 	{"ruff", ruffVersion, Lint, "ruff", ""},

@@ -18,7 +18,7 @@ type condaPackage struct {
 	sha256 string // of the binary
 }
 
-// condaPackages are keyed by tool. conda-forge's etcd, Kubernetes, Helm and Prometheus are too old.
+// condaPackages are keyed by tool. conda-forge's etcd, Kubernetes, Helm 4 and Prometheus are too old.
 var condaPackages = map[string]condaPackage{
 	"actionlint": {
 		spec:   "actionlint=1.7.12=h8bc977c_0",
@@ -34,6 +34,11 @@ var condaPackages = map[string]condaPackage{
 		spec:   "grpcurl=1.9.3=ha8f183a_1",
 		binary: "grpcurl",
 		sha256: "0d214b00941cba3bdbf9d376bbcfe716968daf4b493a779c85147b92fc9bb940",
+	},
+	"helm3": {
+		spec:   "kubernetes-helm=3.19.0=h519d9b9_0",
+		binary: "helm",
+		sha256: "b39f2235d3b0d09db7252269044796d8d0400655b23808538688261e46671eb7",
 	},
 	"kustomize": {
 		spec:   "kustomize=5.8.1=ha8f183a_0",

@@ -109,6 +109,10 @@ print(sys.version)`),
 		always: []string{kernel}, check: programs("buildah"),
 	},
 	{
+		name: "skopeo", debian: "skopeo",
+		always: []string{kernel}, check: programs("skopeo"),
+	},
+	{
 		name:   "root, with the capabilities SYS_ADMIN, NET_ADMIN and BPF",
 		remedy: "run make as root, in a container with --privileged; make test needs no root",
 		always: []string{kernel}, check: privileged,

@@ -14,7 +14,7 @@ import (
 
 // serverPackages are the Debian packages of [tools.Servers], besides PostgreSQL's, whose names contain the version.
 // After changing them, increase the tool's version.
-var serverPackages = []string{"curl", "etcd-client", "nginx", "redis-server", "redis-tools"}
+var serverPackages = []string{"curl", "docker-registry", "etcd-client", "nginx", "redis-server", "redis-tools"}
 
 var postgreSQLPackage = regexp.MustCompile(`\bpostgresql(-client)?-\d+\b`)
 

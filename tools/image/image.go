@@ -32,6 +32,11 @@ type image struct {
 	labels     map[string]string
 }
 
+// plainImage has no artifactType in an index. Older versions of skopeo drop that field, which changes the digest.
+type plainImage struct{ v1.Image }
+
+func (plainImage) ArtifactType() (string, error) { return "", nil }
+
 // write builds the archive from each architecture's files. It returns the digest of the image or multi-arch index, and
 // the compressed size of the layers in bytes.
 func (i image) write(roots map[string]tree, file string) (digest string, size int64, err error) {
@@ -50,7 +55,7 @@ func (i image) write(roots map[string]tree, file string) (digest string, size in
 			return "", 0, err
 		}
 		size += n
-		images = append(images, mutate.IndexAddendum{Add: img, Descriptor: v1.Descriptor{Platform: &v1.Platform{OS: "linux", Architecture: arch}}})
+		images = append(images, mutate.IndexAddendum{Add: plainImage{img}, Descriptor: v1.Descriptor{Platform: &v1.Platform{OS: "linux", Architecture: arch}}})
 	}
 	tag, err := name.NewTag(i.name)
 	if err != nil {
@@ -161,12 +166,15 @@ func pack(dir, file string) (err error) {
 	defer func() { err = errors.Join(err, f.Close()) }()
 	out := tar.NewWriter(f)
 	err = filepath.WalkDir(dir, func(p string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() || p == file {
+		if err != nil || p == dir || p == file {
 			return err
 		}
 		rel, err := filepath.Rel(dir, p)
 		if err != nil {
 			return err
+		}
+		if d.IsDir() { // skopeo gives a directory without an entry to root, which fails for other users
+			return out.WriteHeader(&tar.Header{Typeflag: tar.TypeDir, Name: rel + "/", Mode: 0o755, Format: tar.FormatUSTAR})
 		}
 		info, err := d.Info()
 		if err != nil {
