@@ -66,6 +66,7 @@ func Cluster(ctx context.Context, r *Report, config *rest.Config, namespace stri
 	c.readController(ctx)
 	c.readNamespaces(ctx)
 	c.readRelease(ctx)
+	c.checkReleaseState(ctx)
 	c.checkPlatform()
 	c.checkAPIs(ctx)
 	c.checkPolicies(ctx)

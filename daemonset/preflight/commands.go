@@ -58,6 +58,7 @@ const (
 	showAgent          template = "fingerpost status %s --agents-namespace %s"
 	installChart       template = "helm install fingerpost %s --namespace %s --create-namespace"
 	upgradeChart       template = "helm upgrade %s %s --namespace %s --reset-then-reuse-values"
+	rollBackChart      template = "helm rollback %s %s --namespace %s"
 
 	valueController   template = "controller.enabled=true"
 	valueOpenPort     template = "controller.port=10250"

@@ -53,6 +53,7 @@ func TestEveryPrintedCommandRuns(t *testing.T) {
 		u.do("kubectl delete mutatingadmissionpolicybinding fingerpost-inject")
 		u.fix("injection", missing, "nothing injects")
 		blockTLSPort(u)
+		failUninstall(u)
 		useOtherCharts(u)
 	})
 	if !t.Failed() {
