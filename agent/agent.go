@@ -437,6 +437,7 @@ func (a *Agent) run(ctx context.Context) error {
 		})
 		start(func(ctx context.Context) { a.runWhenReady(ctx, a.routeStatuses.Run) })
 		start(func(ctx context.Context) { a.runWhenReady(ctx, a.reportFailures) })
+		start(func(ctx context.Context) { a.runWhenReady(ctx, a.guardUninstall) })
 	}
 	if c.LiftTaint {
 		start(a.removeStartupTaint)

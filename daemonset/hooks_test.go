@@ -3,188 +3,267 @@
 package daemonset_test
 
 import (
-	"cmp"
 	"fmt"
-	"net/http"
-	"os/exec"
-	"path"
-	"path/filepath"
-	"regexp"
+	"os"
+	"slices"
 	"strings"
-	"sync"
 	"testing"
-	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/client-go/tools/clientcmd"
 
+	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/rig"
+	"github.com/fingerpost/fingerpost/internal/startuptaint"
 	"github.com/fingerpost/fingerpost/test/harness"
+	"github.com/fingerpost/fingerpost/tools"
 )
 
-// checkHooks runs the hooks' containers as processes, with the permissions of their pods.
-func checkHooks(t *testing.T, c *cluster) {
-	const change = "helm upgrade fingerpost chart -n fingerpost --reuse-values --set "
-	const remove = "helm uninstall fingerpost -n fingerpost"
-	k := &hookKubelet{cluster: c, program: harness.Fingerpost(t)}
+// Arguments for [hookKubelet.tryHelm].
+const (
+	firstInstall = " fingerpost chart --create-namespace --set platform=kind"
+	changeValues = "upgrade fingerpost chart --reuse-values --set "
+	removeChart  = "uninstall fingerpost"
+
+	uninstallCheck = "fingerpost-uninstall-check"
+)
+
+// checkHooks runs Helm with hooks. latest is the chart of the latest release.
+func checkHooks(t *testing.T, c *cluster, latest string) {
+	k := &hookKubelet{cluster: c, programs: map[string]string{
+		"fingerpost:kind":     harness.Fingerpost(t),
+		"fingerpost:next":     harness.Fingerpost(t),
+		"fingerpost:released": harness.Release(t, tools.LatestRelease),
+	}}
 	c.ServeKubelet(t, "node", k.serveLog)
-	refused := func(line, want string) string {
-		t.Helper()
-		logs, err := k.helm(t, line)
-		t.Log(logs)
-		if err == nil || !strings.Contains(logs, want) {
-			t.Fatalf("%s: %v; want a failure with %q in\n%s", line, err, want, logs)
-		}
-		if set, err := c.Client.AppsV1().DaemonSets(agents).Get(t.Context(), agents, metav1.GetOptions{}); err != nil || set.Generation != 1 {
-			t.Fatalf("%s changed the agents: %v", line, err)
-		}
-		return logs
-	}
-	accepted := func(line string) {
-		t.Helper()
-		if logs, err := k.helm(t, line); err != nil {
-			t.Fatalf("%v\n%s", err, logs)
-		}
-	}
-	c.run(t, upgrade+"chart --set controller.enabled=true")
-	pod := c.inject(t, c.Namespace(t), "")
-	logs := refused(remove, pod.Namespace+"/pod/"+pod.Name)
-	c.run(t, regexp.MustCompile(`helm rollback [\w -]*`).FindString(logs))
-
-	logs = refused(change+"agent.args={--locality=nearby},controller.certificateLifetime=1s", "invalid --locality")
-	if !strings.Contains(logs, "invalid --certificate-lifetime") {
-		t.Errorf("the controller's settings were not checked:\n%s", logs)
-	}
-
-	t.Log("the image of ready agents reports why the new image does not start")
-	sets := c.Client.AppsV1().DaemonSets(agents)
-	set, err := sets.Get(t.Context(), agents, metav1.GetOptions{})
-	must(t, err)
-	set.Status = appsv1.DaemonSetStatus{ObservedGeneration: 1, DesiredNumberScheduled: 1, UpdatedNumberScheduled: 1, NumberReady: 1}
-	_, err = sets.UpdateStatus(t.Context(), set, metav1.UpdateOptions{})
-	must(t, err)
-	refused(change+"image.tag=typo", "cannot run image fingerpost:typo")
-	accepted(change + "agent.args={--locality=zone}")
-
 	c.run(t, "kubectl delete pods -A -l fingerpost.dev/inject=envoy --wait=false")
-	c.CreatePod(t, &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: agents, Name: "agent"}, Spec: set.Spec.Template.Spec})
-	accepted(remove)
-	if left := c.run(t, "kubectl get pods,serviceaccounts,roles,rolebindings -o name -n "+agents); strings.Contains(left, "-check") {
-		t.Errorf("the hooks left objects:\n%s", left)
+	for _, k.helm = range []string{"helm3", "helm"} {
+		t.Run(k.helm, func(t *testing.T) {
+			k.recoverFromWrongTag(t)
+			k.checkUninstall(t)
+			k.checkNothingIsLeft(t)
+		})
+	}
+	t.Run("from the latest release", func(t *testing.T) {
+		k.accepted(t, "install fingerpost "+latest+" --create-namespace --set platform=kind,image.tag=released,controller.enabled=true")
+		k.checkFailedUpgrades(t)
+		k.checkNodesWithMTLSPods(t)
+		k.accepted(t, removeChart)
+		k.checkNothingIsLeft(t)
+	})
+}
+
+// recoverFromWrongTag ends with a working release.
+func (k *hookKubelet) recoverFromWrongTag(t *testing.T) {
+	// Each installation also shows that the step before it has freed the release's name.
+	failInstall := func(flags string) {
+		t.Helper()
+		out, err := k.tryHelm(t, "install"+firstInstall+",image.tag=typo "+flags)
+		if err == nil || !strings.Contains(out, "deadline") {
+			t.Fatalf("install %s did not time out: %v\n%s", flags, err, out)
+		}
+	}
+	failInstall("--atomic --timeout 15s") // the timeout also applies to the removal
+	failInstall("--wait --timeout 1s")
+	k.accepted(t, removeChart)
+	failInstall("--wait --timeout 1s")
+	k.accepted(t, "upgrade --install"+firstInstall)
+	if image := k.agents(t).Spec.Template.Spec.Containers[0].Image; image != "fingerpost:kind" {
+		t.Fatalf("the agents have the image %s", image)
 	}
 }
 
-// hookKubelet runs the pods of hooks. It has only the image fingerpost:kind.
-type hookKubelet struct {
-	*cluster
-	program string
-	logs    sync.Map // of the last pod, by container name
+// checkUninstall removes a release without a controller, after two refusals.
+func (k *hookKubelet) checkUninstall(t *testing.T) {
+	defer k.Remove(t, k.createAgentPod(t, "node"))
+	agent := k.startAgent(t)
+	first := k.inject(t, k.Namespace(t), "")
+	k.waitForDependent(t, first)
+	k.refused(t, removeChart, first.Namespace+"/pod/"+first.Name, "uninstall cluster", "--no-hooks")
+
+	second := k.inject(t, k.Namespace(t), "")
+	k.Remove(t, first)
+	k.waitForDependent(t, second)
+
+	t.Log("a refusal does not block upgrades, and an upgrade that stops all agents does not lift it")
+	k.accepted(t, changeValues+"image.tag=typo --no-hooks")
+	agent.Stop()
+	k.refused(t, removeChart, second.Namespace+"/pod/"+second.Name)
+	for _, controller := range []string{"generic-garbage-collector", "namespace-controller"} {
+		k.run(t, "kubectl delete lease "+uninstallCheck+" --dry-run=server -n fingerpost --as system:serviceaccount:kube-system:"+controller)
+	}
+
+	agent = k.startAgent(t)
+	k.SetStatus(t, second.Namespace, second.Name, func(s *corev1.PodStatus) { s.Phase = corev1.PodSucceeded })
+	rig.Until(t, timeout, "the agent deletes the Lease", func() bool {
+		_, err := k.Client.CoordinationV1().Leases(agents).Get(t.Context(), uninstallCheck, metav1.GetOptions{})
+		return apierrors.IsNotFound(err)
+	})
+	k.accepted(t, removeChart)
+	agent.Stop()
 }
 
-func (k *hookKubelet) serveLog(w http.ResponseWriter, r *http.Request) {
-	log, ok := k.logs.Load(path.Base(r.URL.Path))
-	if !ok {
-		http.Error(w, "the container is waiting to start", http.StatusBadRequest)
-		return
-	}
-	_, _ = w.Write(log.([]byte))
-}
+// checkFailedUpgrades starts from agents that keep no Lease.
+func (k *hookKubelet) checkFailedUpgrades(t *testing.T) {
+	k.refused(t, changeValues+"image.tag=next,agent.args={--locality=nearby},controller.certificateLifetime=1s",
+		"invalid --locality", "invalid --certificate-lifetime")
 
-// helm runs a Helm command that has one hook, and returns Helm's output.
-func (k *hookKubelet) helm(t *testing.T, line string) (string, error) {
-	t.Helper()
-	var out string
-	done := make(chan error, 1)
-	go func() {
-		var err error
-		out, err = k.try(t, line)
-		done <- err
-	}()
-	pending := metav1.ListOptions{LabelSelector: "app.kubernetes.io/name=fingerpost-hook", FieldSelector: "status.phase=Pending"}
-	for {
-		select {
-		case err := <-done:
-			t.Fatalf("%s ran no hook: %v", line, err)
-		case <-time.After(100 * time.Millisecond):
-		}
-		list, err := k.Client.CoreV1().Pods(agents).List(t.Context(), pending)
-		must(t, err)
-		if len(list.Items) > 0 {
-			k.runPod(t, &list.Items[0])
-			err := <-done
-			return out, err
-		}
-	}
-}
-
-func (k *hookKubelet) runPod(t *testing.T, pod *corev1.Pod) {
-	binding := &corev1.Binding{ObjectMeta: metav1.ObjectMeta{Name: pod.Name}, Target: corev1.ObjectReference{Name: "node"}}
-	must(t, k.Client.CoreV1().Pods(agents).Bind(t.Context(), binding, metav1.CreateOptions{}))
-	var statuses []corev1.ContainerStatus
-	var runnable []corev1.Container
-	for _, c := range pod.Spec.Containers {
-		if r := c.Resources.Requests; !r.Cpu().IsZero() || !r.Memory().IsZero() || pod.Spec.PriorityClassName != "" {
-			t.Errorf("container %s would not fit on a full node, or preempt pods: %v", c.Name, r)
-		}
-		state := corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "ErrImagePull"}}
-		if c.Image == "fingerpost:kind" {
-			state, runnable = corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}, append(runnable, c)
-		}
-		statuses = append(statuses, corev1.ContainerStatus{Name: c.Name, Image: c.Image, State: state})
-	}
-	k.SetStatus(t, agents, pod.Name, func(s *corev1.PodStatus) { s.ContainerStatuses = statuses })
-
-	config, err := clientcmd.LoadFromFile(k.Kubeconfig)
+	t.Log("the image of ready agents reports why the new image does not start, and makes the uninstall check")
+	set := k.agents(t)
+	set.Status = appsv1.DaemonSetStatus{ObservedGeneration: 1, DesiredNumberScheduled: 1, UpdatedNumberScheduled: 1, NumberReady: 1}
+	_, err := k.Client.AppsV1().DaemonSets(agents).UpdateStatus(t.Context(), set, metav1.UpdateOptions{})
 	must(t, err)
-	for _, user := range config.AuthInfos {
-		user.Impersonate = fmt.Sprintf("system:serviceaccount:%s:%s", agents, cmp.Or(pod.Spec.ServiceAccountName, "default"))
-	}
-	kubeconfig := filepath.Join(t.TempDir(), "kubeconfig")
-	must(t, clientcmd.WriteToFile(*config, kubeconfig))
+	k.refused(t, changeValues+"image.tag=typo", "cannot run image fingerpost:typo")
+	pod := k.inject(t, k.Namespace(t), "")
+	defer k.Remove(t, pod)
+	k.refused(t, removeChart, pod.Namespace+"/pod/"+pod.Name)
 
-	k.logs.Clear()
-	phase := corev1.PodSucceeded
-	fields := map[string]string{"NODE_NAME": "node", "POD_NAMESPACE": agents, "POD_NAME": pod.Name}
-	for _, c := range runnable {
-		if c.Name == "report" {
-			if strings.Join(c.Args, " ") != "version" {
-				t.Fatalf("an earlier release's image would reject %v", c.Args)
-			}
-		} else if c.Args[0] != "helm-hook" && c.Args[1] != "--dry-run" {
-			t.Fatalf("container %s would start a component: %v", c.Name, c.Args)
+	// Argo CD runs that check from the current image.
+	k.programs["fingerpost:released"] = k.programs["fingerpost:next"]
+	k.refused(t, removeChart, pod.Namespace+"/pod/"+pod.Name, "no deployed releases, run `helm rollback fingerpost 3 ")
+	k.programs["fingerpost:released"] = harness.Release(t, tools.LatestRelease)
+}
+
+func (k *hookKubelet) checkNodesWithMTLSPods(t *testing.T) {
+	namespace := k.Namespace(t)
+	for _, name := range []string{"healthy", "blocked", "full", "down", "plaintext"} {
+		node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}}
+		if name != "down" {
+			node.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}
 		}
-		cmd := exec.CommandContext(t.Context(), k.program, c.Args...)
-		cmd.Env = []string{"KUBECONFIG=" + kubeconfig}
-		for _, e := range c.Env {
-			cmd.Env = append(cmd.Env, e.Name+"="+cmp.Or(e.Value, fields[e.Name]))
+		_, err := k.Client.CoreV1().Nodes().Create(t.Context(), node, metav1.CreateOptions{})
+		must(t, err)
+		defer k.Remove(t, k.createAgentPod(t, name))
+		sidecar := corev1.Container{Name: "sidecar"}
+		if name != "plaintext" {
+			sidecar.Ports = []corev1.ContainerPort{{Name: mtls.PortName, ContainerPort: mtls.Port}}
 		}
-		log, err := cmd.CombinedOutput()
-		k.logs.Store(c.Name, log)
-		if err != nil {
-			phase = corev1.PodFailed
-		}
+		defer k.Remove(t, k.CreatePod(t, &corev1.Pod{
+			ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name},
+			Spec:       corev1.PodSpec{NodeName: name, Containers: []corev1.Container{sidecar}},
+		}))
 	}
-	pod = k.SetStatus(t, agents, pod.Name, func(s *corev1.PodStatus) { s.Phase = phase })
-	if deadline := *pod.Spec.ActiveDeadlineSeconds; len(runnable) < len(statuses) && deadline > 1 {
-		t.Errorf("the pod would stay pending for %d s", deadline)
+	denied := corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "ErrImagePull", Message: "403"}}
+	k.probes = map[string]corev1.PodStatus{
+		"healthy": {Phase: corev1.PodSucceeded},
+		"full":    {Phase: corev1.PodFailed, Reason: "OutOfpods"},
+		"blocked": {Phase: corev1.PodPending, ContainerStatuses: []corev1.ContainerStatus{{Name: "mtls-nodes", State: denied}}},
+	}
+	for _, k.helm = range []string{"helm3", "helm"} {
+		k.refused(t, changeValues+"image.tag=next", "cannot run image fingerpost:next on node blocked", "ErrImagePull: 403")
+	}
+	t.Log("a pull that never ends is a failure")
+	k.probes["blocked"] = corev1.PodStatus{Phase: corev1.PodPending}
+	k.refused(t, changeValues+"image.tag=next,hooks.timeoutSeconds=20", "on node blocked", "did not start within")
+
+	k.probes["blocked"] = k.probes["healthy"]
+	k.accepted(t, changeValues+"image.tag=next,agent.args={--locality=zone}", "not checked on node down", "not checked on node full")
+}
+
+func (k *hookKubelet) checkNothingIsLeft(t *testing.T) {
+	const kinds = "pods,serviceaccounts,roles,rolebindings,clusterroles,clusterrolebindings,leases"
+	for name := range strings.Lines(k.run(t, "kubectl get -o name -n fingerpost "+kinds)) {
+		if strings.Contains(name, "-check") {
+			t.Errorf("the hooks left %s", name)
+		}
 	}
 }
 
-func TestValuesDisableEachHook(t *testing.T) {
-	for value, want := range map[string]string{
-		"hooks.upgradeCheck":   "Pod/fingerpost-uninstall-check",
-		"hooks.uninstallCheck": "Pod/fingerpost-upgrade-check",
-	} {
-		const more = ",image.pullSecrets={registry},agent.resources.limits=null,"
-		out, err := templateText(t, everything+more+value+"=false", "--no-hooks=false")
-		must(t, err)
-		pod := typed[corev1.Pod](t, parse(t, []byte(out)), want)
-		if n := strings.Count(out, "helm.sh/hook:"); n != 1 || len(pod.Spec.ImagePullSecrets) != 1 {
-			t.Errorf("%s=false renders %d hooks, and the pull secrets %v", value, n, pod.Spec.ImagePullSecrets)
+func (k *hookKubelet) accepted(t *testing.T, args string, want ...string) {
+	t.Helper()
+	out, err := k.tryHelm(t, args)
+	must(t, err)
+	mustContain(t, out, want)
+}
+
+func (k *hookKubelet) refused(t *testing.T, args string, want ...string) {
+	t.Helper()
+	before := k.agents(t)
+	out, err := k.tryHelm(t, args)
+	t.Log(out)
+	if err == nil || k.agents(t).Generation != before.Generation {
+		t.Fatalf("%s succeeded, or changed the agents: %v", args, err)
+	}
+	mustContain(t, out, want)
+}
+
+func mustContain(t *testing.T, out string, want []string) {
+	t.Helper()
+	for _, text := range want {
+		if !strings.Contains(out, text) {
+			t.Fatalf("no %q in\n%s", text, out)
 		}
-		if pod.Labels["app.kubernetes.io/part-of"] != "fingerpost" {
-			t.Errorf("uninstall cluster would not find %s by its labels %v", want, pod.Labels)
+	}
+}
+
+func (c *cluster) agents(t *testing.T) *appsv1.DaemonSet {
+	t.Helper()
+	set, err := c.Client.AppsV1().DaemonSets(agents).Get(t.Context(), agents, metav1.GetOptions{})
+	must(t, err)
+	return set
+}
+
+func (c *cluster) createAgentPod(t *testing.T, node string) *corev1.Pod {
+	template := c.agents(t).Spec.Template
+	template.Namespace, template.Name, template.Spec.NodeName = agents, "agent-"+node, node
+	return c.CreatePod(t, &corev1.Pod{ObjectMeta: template.ObjectMeta, Spec: template.Spec})
+}
+
+// startAgent runs an agent with the permissions that the chart gives it. It wins the election immediately.
+func (c *cluster) startAgent(t *testing.T) *rig.Process {
+	c.run(t, "kubectl delete lease --ignore-not-found -n fingerpost "+reports)
+	dir, err := os.MkdirTemp("", "agent-") // t.TempDir may be too long for a socket
+	must(t, err)
+	t.Cleanup(func() { _ = os.RemoveAll(dir) })
+	agent, err := rig.Start(dir, "agent", "env", "POD_NAMESPACE="+agents, "POD_NAME=agent-node", harness.Fingerpost(t), "agent",
+		"--kubeconfig="+c.kubeconfigOf(t, "fingerpost"), "--node-name=node", "--identity=false", "--observe=false",
+		"--ads-socket="+dir+"/ads/ads.sock", "--admin-socket="+dir+"/admin/admin.sock",
+		"--http-address=", "--peer-address=", "--state-dir=")
+	must(t, err)
+	t.Cleanup(func() {
+		if agent.Kill(); t.Failed() {
+			t.Log(agent.Tail())
+		}
+	})
+	return agent
+}
+
+// waitForDependent waits until the Lease cannot be deleted because of only that pod.
+func (c *cluster) waitForDependent(t *testing.T, pod *corev1.Pod) {
+	t.Helper()
+	rig.Eventually(t, timeout, func() error {
+		dryRun := metav1.DeleteOptions{DryRun: []string{metav1.DryRunAll}}
+		err := c.Client.CoordinationV1().Leases(agents).Delete(t.Context(), uninstallCheck, dryRun)
+		if !strings.Contains(fmt.Sprint(err), "pods of "+pod.Namespace+"/pod/"+pod.Name+".") {
+			return fmt.Errorf("deleting the Lease: %v", err)
+		}
+		return nil
+	})
+}
+
+func TestEachHookOfArgoCDStartsOnNewNodesHasADeadlineAndCanBeDisabled(t *testing.T) {
+	for disabled, other := range map[string]string{"upgrade": "uninstall", "uninstall": "upgrade"} {
+		const more = ",image.pullSecrets={registry},agent.resources.limits=null,"
+		out, err := templateText(t, everything+more+"hooks."+disabled+"Check=false", "--no-hooks=false")
+		must(t, err)
+		if strings.Contains(out, "fingerpost-"+disabled+"-check") {
+			t.Errorf("the disabled %s check is rendered", disabled)
+		}
+		job := typed[batchv1.Job](t, parse(t, []byte(out)), "Job/fingerpost-"+other+"-check")
+		pod := job.Spec.Template.Spec
+		if len(pod.ImagePullSecrets) != 1 || *job.Spec.ActiveDeadlineSeconds != 240 || *job.Spec.BackoffLimit != 0 {
+			t.Errorf("%s lacks the pull secret or a limit:\n%s", job.Name, text(t, job.Spec))
+		}
+		if job.Labels["app.kubernetes.io/part-of"] != "fingerpost" {
+			t.Errorf("uninstall cluster would not find %s by its labels %v", job.Name, job.Labels)
+		}
+		for _, key := range []string{startuptaint.Key, startuptaint.AutoscalerKey} {
+			if !slices.Contains(pod.Tolerations, corev1.Toleration{Key: key, Operator: corev1.TolerationOpExists}) {
+				t.Errorf("%s does not tolerate %s", job.Name, key)
+			}
 		}
 	}
 }

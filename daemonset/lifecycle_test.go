@@ -43,7 +43,7 @@ func TestReleaseLifecycle(t *testing.T) {
 			t.Run("v0.2.0 with the controller", func(t *testing.T) { checkUpgradeWithController(t, c, previous) })
 			t.Run("latest release", func(t *testing.T) { checkUpgradeFromLatestRelease(t, c, latest) })
 			if hasMutatingPolicy {
-				t.Run("hooks", func(t *testing.T) { checkHooks(t, c) })
+				t.Run("hooks", func(t *testing.T) { checkHooks(t, c, latest) })
 			} else {
 				t.Run("strict mode", func(t *testing.T) { checkStrictFailsClosed(t, c) })
 			}

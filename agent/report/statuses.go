@@ -108,7 +108,7 @@ func (s *Statuses) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		if s.o.Writer.isElected() {
+		if s.o.Writer.IsElected() {
 			s.runElected(ctx)
 		}
 	}
@@ -146,12 +146,12 @@ func (s *Statuses) runElected(ctx context.Context) {
 			queue.pausedUntil = time.Now().Add(statusDelay)
 		}
 		for uid := range queue.due(time.Now()) {
-			if ctx.Err() != nil || !s.o.Writer.isElected() {
+			if ctx.Err() != nil || !s.o.Writer.IsElected() {
 				return
 			}
 			s.attempt(ctx, uid, &queue)
 		}
-		if !s.o.Writer.isElected() {
+		if !s.o.Writer.IsElected() {
 			return
 		}
 		timer.Reset(queue.wait(time.Now(), s.o.Writer.o.Lease/6))

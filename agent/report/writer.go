@@ -148,7 +148,8 @@ func (w *Writer) wakeUp() { notify.Wake(w.wake) }
 
 func (w *Writer) electedLocked() bool { return time.Now().Before(w.until) }
 
-func (w *Writer) isElected() bool {
+// IsElected reports whether this agent is the leader.
+func (w *Writer) IsElected() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.electedLocked()

@@ -16,16 +16,17 @@ import (
 // it runs the hook, and does not undo that. A failed upgrade leaves its predecessor deployed.
 const uninstallRefusal = "nothing was removed: pods of %s depend on the agents. " +
 	"Use `kubectl fingerpost uninstall cluster --agents-namespace %[2]s`, or skip this check with --no-hooks. " +
-	"To keep Fingerpost, check `helm history %[3]s -n %[2]s`. " +
-	"If a revision is still deployed, do not roll back: revision %[4]d was a failed upgrade. " +
-	"Only if none is deployed, run `helm rollback %[3]s %[4]d -n %[2]s`.\n"
+	"If helm upgrade now reports no deployed releases, run `helm rollback %[3]s %[4]d -n %[2]s`.\n"
 
-// selectUpgradeHook replaces the command line with the pre-upgrade hook if the environment requests it. Charts run that
-// hook from the image of the running agents, which can be of any release. An image without the hook ignores the variable,
-// whereas an unknown argument would fail the upgrade. Later charts depend on the variable's name.
+// selectUpgradeHook replaces the command line with a pre-upgrade hook if the environment requests one. Charts run these
+// hooks from images of any release. An image without the hook ignores the variable, whereas an unknown argument would
+// fail the upgrade. Later charts depend on the variables' names.
 func selectUpgradeHook(root *cobra.Command) {
 	if namespace := os.Getenv("FINGERPOST_UPGRADE_CHECK_NAMESPACE"); namespace != "" {
 		root.SetArgs([]string{"helm-hook", "pre-upgrade", "--agents-namespace", namespace})
+	}
+	if namespace := os.Getenv("FINGERPOST_NODE_CHECK_NAMESPACE"); namespace != "" {
+		root.SetArgs([]string{"helm-hook", "check-nodes", "--agents-namespace", namespace})
 	}
 }
 
@@ -35,10 +36,10 @@ func newHelmHook() *cobra.Command {
 	var namespace, release string
 	var revision int
 	cmd := &cobra.Command{
-		Use:       "helm-hook pre-upgrade|pre-delete",
+		Use:       "helm-hook pre-upgrade|check-nodes|pre-delete",
 		Short:     "Run a hook of the Helm chart",
 		Hidden:    true,
-		ValidArgs: []string{"pre-upgrade", "pre-delete"},
+		ValidArgs: []string{"pre-upgrade", "check-nodes", "pre-delete"},
 		Args:      cobra.MatchAll(cobra.ExactArgs(1), cobra.OnlyValidArgs),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			config, err := env.RESTConfig()
@@ -50,8 +51,11 @@ func newHelmHook() *cobra.Command {
 				return err
 			}
 			defer api.Close()
-			if args[0] == "pre-upgrade" {
+			switch args[0] {
+			case "pre-upgrade":
 				return upgradecheck.Watch(cmd.Context(), api, namespace, cmd.OutOrStdout())
+			case "check-nodes":
+				return upgradecheck.Nodes(cmd.Context(), api, namespace, os.Getenv("POD_NAME"), cmd.OutOrStdout())
 			}
 			names, err := uninstall.Dependents(cmd.Context(), api, namespace)
 			if err != nil || len(names) == 0 {

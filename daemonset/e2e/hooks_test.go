@@ -17,7 +17,8 @@ import (
 // Strict pods have no fallback, so they would lose calls in the first rollout after their agent has stopped.
 func TestStrictPodsSurviveHelmMistakesAndTheLossOfAController(t *testing.T) {
 	startOver(t)
-	installChart(t, "--set", "controller.enabled=true,image.pullPolicy=Never")
+	registry := startRegistry(t, "v1", "v2")
+	installChart(t, "--set", "controller.enabled=true,"+fromRegistry+"v1")
 	labelShop(t, "fingerpost.dev/inject=envoy")
 	labelShop(t, mtls.Label+"="+mtls.Strict)
 	openShop(t)
@@ -25,7 +26,7 @@ func TestStrictPodsSurviveHelmMistakesAndTheLossOfAController(t *testing.T) {
 	waitCalling(t, callers)
 	waitTLS(t, mtls.Strict)
 
-	t.Run("Helm", checkHelmMistakes)
+	t.Run("Helm", func(t *testing.T) { checkHelmMistakes(t, registry) })
 	t.Run("StoppedController", checkStrictPodStartsWithoutAControllersNode)
 
 	for _, node := range workers(t) {
@@ -39,13 +40,18 @@ func TestStrictPodsSurviveHelmMistakesAndTheLossOfAController(t *testing.T) {
 	}
 }
 
-func checkHelmMistakes(t *testing.T) {
+func checkHelmMistakes(t *testing.T, registry string) {
 	const upgrade = "upgrade fingerpost ../chart --reset-then-reuse-values"
 	agentPods := func() string { return kubectl(t, "-n", agents, "get", "pods", "-l", agentLabel, "-o", "name") }
 	before := agentPods()
 	w := watch(t, callers)
+	// The hook's own pod must not be the one that fails, so the node is cordoned.
+	blocked := workers(t)[0]
+	kubectl(t, "cordon", blocked)
+	pullFrom(t, blocked, "127.0.0.1:1")
 	for _, c := range []struct{ command, reason string }{
-		{upgrade + " --set image.tag=typo", "cannot run image fingerpost:typo"},
+		{upgrade + " --set image.tag=v2", "fingerpost:v2 on node " + blocked + ", whose mTLS pods"},
+		{upgrade + " --set image.tag=typo", "cannot run image " + registryHost + "/fingerpost:typo"},
 		{upgrade + " --set agent.args={--locality=nearby}", `invalid --locality "nearby"`},
 		{"uninstall fingerpost", "depend on the agents"},
 	} {
@@ -59,10 +65,12 @@ func checkHelmMistakes(t *testing.T) {
 				kubectl(t, "-n", agents, "describe", "pods", "-l", "app.kubernetes.io/name=fingerpost-hook"))
 		}
 	}
+	kubectl(t, "uncordon", blocked)
+	gone := restartServers(t)
+	pullFrom(t, blocked, registry)
 	if out, err := tryHelm(t, strings.Fields(upgrade)...); err != nil {
 		t.Errorf("a valid upgrade failed: %v\n%s", err, out)
 	}
-	gone := restartServers(t)
 	checkLossless(t, "Helm mistakes and a rollout", w.end(t), gone)
 	if after := agentPods(); after != before {
 		t.Errorf("the agents changed from\n%sto\n%s", before, after)

@@ -63,6 +63,7 @@ else
 	images+=(bin/envoy-image.tar)
 fi
 if [ "$suite" = all ]; then
+	go run ./tools/bring servers # for the registry
 	daemonset/e2e/application/image.sh bin/application-image.tar
 	images+=(bin/application-image.tar)
 	if [ -z "${MODE:-}" ]; then

@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/fingerpost/fingerpost/internal/dependents"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/xds/bootstrap"
@@ -41,11 +42,7 @@ var (
 )
 
 // HasTLS reports whether a pod's sidecar is configured for mTLS.
-func HasTLS(spec *corev1.PodSpec) bool {
-	return slices.ContainsFunc(slices.Concat(spec.InitContainers, spec.Containers), func(c corev1.Container) bool {
-		return slices.ContainsFunc(c.Ports, func(p corev1.ContainerPort) bool { return p.ContainerPort == mtls.Port && p.Name == mtls.PortName })
-	})
-}
+func HasTLS(spec *corev1.PodSpec) bool { return dependents.HasTLS(spec) }
 
 // setTLS resolves the mTLS label from the pod, its workload and its namespace. ns is nil if unknown.
 func (p *pod) setTLS(workloadValue string, ns *corev1.Namespace) {

@@ -14,6 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"github.com/fingerpost/fingerpost/internal/dependents"
 	"github.com/fingerpost/fingerpost/internal/wellknown"
 	"github.com/fingerpost/fingerpost/xds/bootstrap"
 )
@@ -45,7 +46,7 @@ const (
 	// Container is the name of the sidecar container.
 	Container = wellknown.SidecarContainer
 	// Volume is the name of the volume with the agent's sockets. Its presence marks a pod as injected.
-	Volume = "fingerpost-sockets"
+	Volume = dependents.Volume
 	// UID is the sidecar's user and group ID, which distinguishes its connections from the application's. It is below
 	// 65,536 so that it is mapped in pods that use a user namespace.
 	UID = 15001

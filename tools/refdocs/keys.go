@@ -214,6 +214,9 @@ var keys = map[string][]key{
 		Name: "ports-used-by", On: "AuthorizationPolicy CRD",
 		Description: "The policies that use `ports`, for the [rollback guard](../operations/controller.md#rollback-guard).",
 	}, {
+		Name: "dependents", On: "Lease `fingerpost-uninstall-check`",
+		Description: "Some workloads that depend on the agents, for the [uninstall check](../operations/uninstall.md#uninstall-check).",
+	}, {
 		Name: "bpf", On: "Agent DaemonSet",
 		Description: "`observe` or `redirect`. Keeps kustomize components from patching the DaemonSet twice.",
 	}, {

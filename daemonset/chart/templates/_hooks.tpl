@@ -1,11 +1,53 @@
-{{/* The metadata of a hook's pod, except for its name. A failed pod stays for inspection. Takes (list ROOT EVENT). */}}
-{{- define "fingerpost.hookPodMetadata" -}}
+{{/* Non-empty if Helm renders the chart for a cluster. It is empty for helm template, and so for Argo CD. */}}
+{{- define "fingerpost.isLive" }}
+{{- if lookup "v1" "Namespace" "" "kube-system" }}true{{ end }}
+{{- end }}
+
+{{/* The running agents' image, if it is known to work. Its hook commands were added together with bootstrap version 5. */}}
+{{- define "fingerpost.runningImage" }}
+{{- with lookup "apps/v1" "DaemonSet" .Release.Namespace "fingerpost" }}
+{{- $isObserved := eq (int .status.observedGeneration) (int .metadata.generation) }}
+{{- $isUpdated := eq (int .status.updatedNumberScheduled) (int .status.desiredNumberScheduled) }}
+{{- $hasCommand := ge (dig "metadata" "annotations" "fingerpost.dev/bootstrap-version" "0" .spec.template | atoi) 5 }}
+{{- if and $isObserved $isUpdated .status.numberReady $hasCommand }}
+{{- range .spec.template.spec.containers }}
+{{- if eq .name "agent" }}{{ .image }}{{ end }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/*
+A hook that runs a pod. By default, a failed pod stays for inspection. Takes (list ROOT NAME ANNOTATIONS POD-SPEC).
+
+A pod's deadline starts only on a node. Helm's --timeout covers the time before that, but Argo CD has no timeout, so it
+gets a Job. Helm does not, because released images find the pod by its name.
+*/}}
+{{- define "fingerpost.hook" }}
 {{- $root := first . }}
-{{- $labels := dict "app.kubernetes.io/name" "fingerpost-hook" "fingerpost.dev/inject" "false" }}
-{{- $annotations := dict "helm.sh/hook" (last .) "helm.sh/hook-output-log-policy" "hook-failed" }}
-{{- $_ := set $annotations "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" -}}
-namespace: {{ $root.Release.Namespace }}
-{{ include "fingerpost.metadata" (list $root (merge $labels $root.Values.agent.podLabels) $annotations) }}
+{{- $isLive := include "fingerpost.isLive" $root }}
+{{- $labels := merge (dict "app.kubernetes.io/name" "fingerpost-hook" "fingerpost.dev/inject" "false") $root.Values.agent.podLabels }}
+{{- $policies := dict "helm.sh/hook-output-log-policy" "hook-failed" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
+{{- $spec := printf "%s\n%s" (include "fingerpost.hookPod" $root) (last .) -}}
+apiVersion: {{ empty $isLive | ternary "batch/v1" "v1" }}
+kind: {{ empty $isLive | ternary "Job" "Pod" }}
+metadata:
+  name: {{ index . 1 }}
+  namespace: {{ $root.Release.Namespace }}
+  {{- include "fingerpost.metadata" (list $root $labels (merge (index . 2) $policies)) | nindent 2 }}
+spec:
+  {{- if $isLive }}
+  {{- $spec | nindent 2 }}
+  {{- else }}
+  backoffLimit: 0
+  # Later than the pod's deadline, because an expired Job deletes its pod.
+  activeDeadlineSeconds: {{ mul 2 (int $root.Values.hooks.timeoutSeconds) }}
+  template:
+    metadata:
+      {{- include "fingerpost.metadata" (list $root $labels) | nindent 6 }}
+    spec:
+      {{- $spec | nindent 6 }}
+  {{- end }}
 {{- end }}
 
 {{/* The pod spec of the agents. */}}
@@ -18,6 +60,9 @@ namespace: {{ $root.Release.Namespace }}
 {{- $agent := include "fingerpost.agentPod" . | fromYaml }}
 {{- /* A pod that tolerated every taint could be scheduled on an unreachable node. */}}
 {{- $tolerations := list }}
+{{- range list "fingerpost.dev/agent-not-ready" "startup-taint.cluster-autoscaler.kubernetes.io/fingerpost-agent-not-ready" }}
+{{- $tolerations = append $tolerations (dict "key" . "operator" "Exists") }}
+{{- end }}
 {{- range $agent.tolerations }}
 {{- if .key }}
 {{- $tolerations = append $tolerations . }}

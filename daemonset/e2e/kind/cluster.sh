@@ -41,7 +41,7 @@ running() { local pid; pid=$(cat "$dockerd/pid" 2>/dev/null) && [ "$(cat "/proc/
 
 packages() {
 	local p need=()
-	for p in docker.io debootstrap mmdebstrap libseccomp-dev iptables iproute2 jq gcc pkg-config; do
+	for p in docker.io debootstrap mmdebstrap libseccomp-dev iptables iproute2 jq gcc pkg-config skopeo; do
 		dpkg -s "$p" >/dev/null 2>&1 || need+=("$p")
 	done
 	[ ${#need[@]} = 0 ] && return
@@ -100,6 +100,10 @@ config() {
 		  ipFamily: ipv4
 		  podSubnet: $pods
 		  serviceSubnet: $services
+		containerdConfigPatches:
+		- |
+		  [plugins."io.containerd.grpc.v1.cri".registry]
+		    config_path = "/etc/containerd/certs.d"
 		kubeadmConfigPatches:
 		- |
 		  kind: KubeletConfiguration

@@ -15,6 +15,7 @@ import (
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
+	"github.com/fingerpost/fingerpost/internal/dependents"
 	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
 	"github.com/fingerpost/fingerpost/internal/startuptaint"
@@ -230,7 +231,7 @@ func describeReport(p *corev1.Pod) (r NodeReport, text string) {
 	text = "clean, " + format.Plural(r.Removed, "path") + " removed"
 	if r.Mounted > 0 {
 		text += fmt.Sprintf("; kept the empty directory %s: still mounted by %s",
-			socketDirectory, format.Plural(r.Mounted, "container"))
+			dependents.SocketDirectory, format.Plural(r.Mounted, "container"))
 	}
 	return r, text
 }

@@ -1,13 +1,11 @@
 package uninstall
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io"
 	"maps"
 	"net/http"
-	"path"
 	"slices"
 	"strings"
 	"text/tabwriter"
@@ -16,11 +14,11 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
+	"github.com/fingerpost/fingerpost/internal/dependents"
 	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/nodecache"
-	"github.com/fingerpost/fingerpost/xds/bootstrap"
 )
 
 // workloads holds the users' objects that are affected by injection.
@@ -147,7 +145,7 @@ func (u *uninstaller) findWorkloads(ctx context.Context) (w *workloads, lacking 
 		if tests[p.Namespace] || !hasSocketVolume(&p.Spec) || p.Status.Phase == corev1.PodSucceeded || p.Status.Phase == corev1.PodFailed {
 			return
 		}
-		id := workloadOf(p)
+		id := dependents.Workload(p)
 		of := w.injected[id]
 		if of == nil {
 			of = &injectedPods{proxyless: !slices.ContainsFunc(p.Spec.InitContainers, func(c corev1.Container) bool { return c.Name == injection.Container })}
@@ -166,23 +164,6 @@ func (u *uninstaller) findWorkloads(ctx context.Context) (w *workloads, lacking 
 
 func hasSocketVolume(s *corev1.PodSpec) bool {
 	return slices.ContainsFunc(s.Volumes, func(v corev1.Volume) bool { return v.Name == injection.Volume })
-}
-
-// workloadOf returns the object that manages a pod.
-func workloadOf(p *corev1.Pod) nodecache.Workload {
-	w := nodecache.Workload{Namespace: p.Namespace, Kind: "Pod", Name: p.Name}
-	owner := metav1.GetControllerOf(p)
-	if owner == nil || owner.Kind == "Node" {
-		return w
-	}
-	w.Kind, w.Name = owner.Kind, owner.Name
-	revision := p.Labels["pod-template-hash"]
-	if hash := cmp.Or(revision, p.Labels["rollouts-pod-template-hash"]); hash != "" {
-		w.Name = strings.TrimSuffix(w.Name, "-"+hash)
-	}
-	return format.Manager(&nodecache.Common{
-		Workload: w, OwnerName: owner.Kind + "/" + owner.Name, Owner: nodecache.OwnerKey{Revision: revision},
-	})
 }
 
 // checkManifests describes the workloads whose pods could not start without an agent, or returns "" if there are none.
@@ -301,6 +282,3 @@ func (w *workloads) printPending(out io.Writer) {
 		fmt.Fprintf(out, "    kubectl -n %s delete pod %s\n", namespace, strings.Join(w.pending[namespace], " "))
 	}
 }
-
-// socketDirectory is the host directory that injected pods mount.
-var socketDirectory = path.Dir(bootstrap.DefaultADSSocket)

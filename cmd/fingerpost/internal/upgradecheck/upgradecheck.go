@@ -1,5 +1,5 @@
-// Package upgradecheck reports why the containers of the chart's pre-upgrade hook cannot start. It runs in the hook's
-// pod, from the image of the running agents.
+// Package upgradecheck implements the chart's pre-upgrade hook. In the hook's pod, [Watch] runs from the image of the
+// running agents, and [Nodes] from the new image.
 package upgradecheck
 
 import (
