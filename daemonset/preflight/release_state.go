@@ -34,6 +34,6 @@ func (c *cluster) checkReleaseState(ctx context.Context) {
 		return
 	}
 	c.add("Helm release", Note, fmt.Sprintf("revision %d of %s is in the state uninstalling", last, name),
-		`helm upgrade fails with "has no deployed releases": roll back to that revision, which restarts no pod`,
+		`upgrades fail with "has no deployed releases": roll back to that revision, which restarts no pod`,
 	).Command = c.Shell.command(rollBackChart.with(name, strconv.Itoa(last), c.agents))
 }
