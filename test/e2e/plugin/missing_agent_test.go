@@ -105,6 +105,8 @@ func TestNoVerdictIsUnqualifiedWithAnAgentMissing(t *testing.T) {
 	t.Run("the node has no agent pod", checkVerdicts)
 
 	p.check(t, 0, []string{"/db enforced"}, "authz", "enforce", "--force")
-	shadow("cart") // it has no pod on that node
-	waitPrinted("authz enforce", "/cart enforced")
+	shadow("cart") // it has no pod on that node, but may have had one
+	waitPrinted("authz enforce --dry-run", "/cart enforced")
+	waitPrinted("authz enforce --dry-run", "/db unchanged")
+	p.check(t, 1, []string{"calls that could not be read"}, "authz", "enforce")
 }

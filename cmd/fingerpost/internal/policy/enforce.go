@@ -30,8 +30,8 @@ credentials. Warnings on standard error list observed calls that would be denied
 targets that match no workload, and pods where plaintext callers bypass the
 policies.
 
-Without --force, nothing is changed if a reported call would be denied, or if the
-agent of a targeted pod did not respond. The exit code is 1 in these cases, or if
+Without --force, nothing is changed if a reported call would be denied, or if any
+node's agent did not respond. The exit code is 1 in these cases, or if
 the namespace has no policies or a policy cannot be updated.`,
 		Example: `  # Preview the effect, then enforce
   fingerpost authz enforce -n shop --dry-run
@@ -95,13 +95,14 @@ func (r *run) enforce(dryRun, force bool) error {
 }
 
 // unreadTargets returns the targets of shadow-mode policies whose calls may be recorded on a node that was not read.
+// Records stay on a node after its pods have left, so a missing node may have calls to any target.
 func (r *run) unreadTargets() (names []string) {
 	isPartial := r.isPartial()
-	if r.source.IsCluster() && !isPartial {
+	if !isPartial && r.source.IsCluster() {
 		return nil
 	}
 	for _, w := range r.report.Workloads {
-		if w.Reporting < w.TLS && r.report.PoliciesOf(w.Name, authz.ModeShadow) != nil {
+		if (isPartial && w.Pods > 0 || w.Reporting < w.TLS) && r.report.PoliciesOf(w.Name, authz.ModeShadow) != nil {
 			names = append(names, w.Name)
 		}
 	}

@@ -25,3 +25,21 @@ func TestTransitionAllowsTheTunnelsThatAnyPolicyAllows(t *testing.T) {
 		}
 	}
 }
+
+func TestAMissingNodeMayHaveCallsToAnyTarget(t *testing.T) {
+	const db = "StatefulSet/db"
+	for _, target := range []authz.Target{authz.TargetOf(db), {Kind: authz.KindNamespace}, authz.TargetOf("CronJob/backup")} {
+		r := &run{report: authz.Report{
+			Namespace: "shop", Unanswered: []string{"n2"},
+			Workloads: []authz.Workload{{Name: db, Pods: 1, TLS: 1, Reporting: 1}},
+			Policies:  []authz.PolicyView{authz.New("shop", "p", authz.ModeShadow, target).View()},
+		}}
+		if got := r.unreadTargets(); len(got) != 1 {
+			t.Errorf("%v: the unread targets are %v, want one", target, got)
+		}
+		r.report.Policies[0].Mode = authz.ModeEnforce
+		if got := r.unreadTargets(); got != nil {
+			t.Errorf("%v is already enforced, but the unread targets are %v", target, got)
+		}
+	}
+}
