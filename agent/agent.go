@@ -418,6 +418,7 @@ func (a *Agent) run(ctx context.Context) error {
 	start(func(ctx context.Context) { a.paths.Run(ctx, !c.NoObserve, a.source.Synced(), a.ownPod) })
 	start(a.resetter.Run)
 	start(a.strict.Run)
+	start(a.tlsStatus().PruneCallees)
 	start(a.features.Tunnels.Run)
 	if a.redirection != nil {
 		start(func(ctx context.Context) { a.redirection.Run(ctx, a.publisher, a.handover.Holding(), a.ready) })

@@ -355,11 +355,16 @@ func (s *Store) WithUID(uid string) *Record {
 	return nil
 }
 
+// AllAt returns all pods with the address, including those that [Store.At] ignores.
+func (s *Store) AllAt(addr netip.Addr) []*Record {
+	return find(s, (*podrecord.Table).ByAddr, addr.Unmap())
+}
+
 // At returns the pod with the address, or nil. It ignores finished, terminating and host-network pods. If several pods
 // share the address, it prefers Ready pods, then the newest.
 func (s *Store) At(addr netip.Addr) *Record {
 	var best *Record
-	for _, r := range find(s, (*podrecord.Table).ByAddr, addr.Unmap()) {
+	for _, r := range s.AllAt(addr) {
 		if (*podrecord.Pod)(r).OwnsAddress() && (best == nil || cmp.Or(
 			cmp.Compare(r.State, best.State), // Absent is the lowest
 			r.Created.Compare(best.Created),

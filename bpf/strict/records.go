@@ -41,6 +41,7 @@ func (f *Filter) Callers() ([]Caller, error) {
 }
 
 // Callee is a destination with which a pod has exchanged data without mTLS, on a connection that the pod opened.
+// Port 0 is no destination: it means that the pod ran before Last under programs that recorded no callees.
 type Callee struct {
 	Pod  uint64 // [Pod.ID]
 	To   netip.AddrPort
@@ -68,10 +69,40 @@ func (f *Filter) Callees() ([]Callee, error) {
 			recent++
 		}
 	}
-	if recent >= m.MaxEntries()/2 { // each CPU reserves entries, so evictions begin before the map is full
+	// Each CPU reserves up to 128 entries, so evictions begin before the map is full.
+	cpus, cpusErr := ebpf.PossibleCPU()
+	if recent >= m.MaxEntries()/2 && (cpusErr != nil || int(recent)+128*(cpus+1) >= int(m.MaxEntries())) {
+		f.overflowed = time.Now()
+	}
+	if time.Since(f.overflowed) < 24*time.Hour {
 		err = errors.New("the node's mTLS pods have too many plaintext destinations to record")
 	}
 	return callees, err
+}
+
+// RemoveCallees deletes the records of the callees.
+func (f *Filter) RemoveCallees(callees []Callee) error {
+	t := table[programCaller, uint64]{kernel: f.objects.Maps[programMapCallees], entries: map[programCaller]uint64{}}
+	for _, c := range callees {
+		to := programPort{Pod: c.Pod, Port: uint32(c.To.Port())}
+		t.entries[programCaller{To: to, From: programAddress{Bytes: c.To.Addr().As16()}}] = 0
+	}
+	return t.prune(nil)
+}
+
+// markUnrecorded adds a [Callee] with port 0 for each pod that the kernel already has.
+func (f *Filter) markUnrecorded() error {
+	boot, err := bootTime()
+	if err != nil {
+		return err
+	}
+	for _, pod := range f.addresses.entries {
+		key := programCaller{To: programPort{Pod: pod.Id}}
+		if err := f.objects.Maps[programMapCallees].Put(key, uint64(time.Since(boot))); err != nil {
+			return fmt.Errorf("failed to start recording plaintext destinations: %w", err)
+		}
+	}
+	return nil
 }
 
 // bootTime returns when the kernel's monotonic clock was 0.

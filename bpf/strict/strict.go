@@ -15,6 +15,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"time"
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/link"
@@ -51,6 +52,8 @@ type Filter struct {
 	objects     *ebpf.Collection
 	// unpinned is set while objects has new maps in place of pinned maps that this process may not open.
 	unpinned bool
+	// overflowed is when the kernel was last found to have possibly evicted recent callees.
+	overflowed time.Time
 
 	networks  table[uint64, programPod]
 	addresses table[programAddress, programPod]
@@ -64,11 +67,15 @@ type Filter struct {
 // new maps.
 func Open(cgroupDir, redirectDir string) (*Filter, error) {
 	f := &Filter{cgroup: cgroupDir, dir: filepath.Join(redirectDir, pinsName)}
+	_, calleesErr := os.Stat(filepath.Join(f.dir, programMapCallees))
 	if err := f.load(redirectDir); err != nil {
 		return nil, notLoaded(err)
 	}
 	maps := f.objects.Maps
 	err := errors.Join(f.networks.read(maps[programMapNetworks]), f.addresses.read(maps[programMapAddresses]), f.openPorts.read(maps[programMapOpenPorts]))
+	if err == nil && errors.Is(calleesErr, fs.ErrNotExist) {
+		err = f.markUnrecorded()
+	}
 	if err == nil && !f.unpinned {
 		err = f.attachAll()
 	}

@@ -207,3 +207,36 @@ func TestProgramsStayUntilUninstall(t *testing.T) {
 		t.Error("the filter does not notice that it is detached")
 	}
 }
+
+func TestCalleesAreRemovedAndALateStartIsMarked(t *testing.T) {
+	inBothFamilies(t, func(t *testing.T, n *node) {
+		callees := func(want int) []strict.Callee {
+			t.Helper()
+			got, err := n.filter.Callees()
+			if err != nil || len(got) != want {
+				t.Fatalf("the callees are %+v, %v; want %d", got, err, want)
+			}
+			return got
+		}
+		n.open()
+		n.set(n.pod(false))
+		n.open()
+		callees(0)
+
+		n.must(os.Remove(n.pins + "/strict/callees")) // v0.4.0 has no such map
+		n.open()
+		if c := callees(1)[0]; c.Pod != 7 || c.To.Port() != 0 {
+			t.Errorf("got %+v, want port 0 for pod 7", c)
+		}
+		n.listen(n.clientPod, "80")
+		n.passes(n.serverPod, n.client, "80")
+		harness.Eventually(t, timeout, func() error { // a retransmission is recorded again
+			all, err := n.filter.Callees()
+			n.must(errors.Join(err, n.filter.RemoveCallees(all)))
+			if len(all) > 0 {
+				return fmt.Errorf("the callees are %+v, want none", all)
+			}
+			return nil
+		})
+	})
+}

@@ -59,7 +59,7 @@ type Plaintext struct {
 
 // PlaintextConnection is a port of a workload that a pod has reached without mTLS.
 type PlaintextConnection struct {
-	Callee string    `json:"callee"` // NAMESPACE/KIND/NAME
+	Callee string    `json:"callee"` // NAMESPACE/KIND/NAME, or an IP address if the pod is unknown
 	Port   uint16    `json:"port"`   // of the called pod
 	Last   time.Time `json:"last"`
 	Cause  string    `json:"cause"`

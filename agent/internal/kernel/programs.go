@@ -60,6 +60,7 @@ type Filter interface {
 	Close()
 	Dropped() (inbound, outbound uint64, err error)
 	IsStrict(strict.Pod) bool
+	RemoveCallees([]strict.Callee) error
 	Set([]strict.Pod) error
 	TakeBlocked() ([]reset.Connection, error)
 }

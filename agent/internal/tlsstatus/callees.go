@@ -42,7 +42,15 @@ func (s Sources) addCallees(row *mtls.PodStatus, pod *nodecache.Pod, rows []call
 func (s Sources) addConnections(row *mtls.PodStatus, pod *nodecache.Pod, callees []strict.Callee) {
 	var found []mtls.PlaintextConnection
 	for _, c := range callees {
-		for _, to := range s.targetsOf(c) {
+		targets := s.targetsOf(c)
+		if len(targets) == 0 {
+			if o := s.addressObstacle(pod, c); o.Cause != "" {
+				found = append(found, mtls.PlaintextConnection{
+					Callee: c.To.Addr().String(), Port: c.To.Port(), Last: c.Last, Cause: o.Cause, Fix: o.Fix,
+				})
+			}
+		}
+		for _, to := range targets {
 			o := s.calleeObstacle(pod, to, c.Last)
 			if o.Cause == "" {
 				continue
@@ -71,13 +79,15 @@ func (s Sources) addConnections(row *mtls.PodStatus, pod *nodecache.Pod, callees
 
 // target is a port of a pod that a connection has reached, or that its next one may reach.
 type target struct {
-	pod      nodecache.PodView
-	port     uint16
-	isDialed bool // by its own address, not through a ClusterIP
+	pod           nodecache.PodView
+	port          uint16
+	isDialed      bool // by its own address, not through a ClusterIP
+	isReplacement bool // the connection reached another pod
 }
 
 // targetsOf returns the current pods behind a destination. For a pod that has left, these are its replacements.
 func (s Sources) targetsOf(c strict.Callee) (targets []target) {
+	dialed, _ := s.Store.FormerlyAt(c.To.Addr(), c.Last)
 	add := func(r *kube.Record, port uint16, isDialed bool) {
 		if r == nil || !isRunning(r) || r.IsTerminating() {
 			return
@@ -86,7 +96,11 @@ func (s Sources) targetsOf(c strict.Callee) (targets []target) {
 		if !ok {
 			pod = nodecache.PodView{Pod: &r.Pod}
 		}
-		targets = append(targets, target{pod, port, isDialed})
+		if isDialed && r.HostNetwork && !declares(pod, port) {
+			return
+		}
+		isReplacement := r.Created.After(c.Last) || dialed != nil && dialed.UID != r.UID
+		targets = append(targets, target{pod, port, isDialed, isReplacement})
 	}
 	name, _ := s.Directory.ServiceAt(c.To.Addr())
 	if service := s.Directory.Service(name); service != nil {
@@ -101,9 +115,12 @@ func (s Sources) targetsOf(c strict.Callee) (targets []target) {
 		}
 		return targets
 	}
-	if pod, _ := s.Store.FormerlyAt(c.To.Addr(), c.Last); pod != nil {
-		if add(s.Store.WithUID(pod.UID), c.To.Port(), true); targets == nil {
-			for _, r := range s.Store.OfWorkload(pod.Workload) {
+	for _, r := range s.hostPodsAt(c.To.Addr()) {
+		add(r, c.To.Port(), true)
+	}
+	if dialed != nil {
+		if add(s.Store.WithUID(dialed.UID), c.To.Port(), true); targets == nil {
+			for _, r := range s.Store.OfWorkload(dialed.Workload) {
 				add(r, c.To.Port(), true)
 			}
 		}
@@ -114,7 +131,7 @@ func (s Sources) targetsOf(c strict.Callee) (targets []target) {
 // calleeObstacle returns why a pod reaches a target without mTLS, or the zero value if it no longer does.
 func (s Sources) calleeObstacle(from *nodecache.Pod, to target, last time.Time) Obstacle {
 	o := findObstacle(from, to.pod, to.port, to.pod.TLS != nodecache.TLSDisabled && s.isProxied(to.pod, to.port))
-	if o.Cause != "" || time.Since(last) > time.Minute {
+	if o.Cause != "" || to.isReplacement || time.Since(last) > time.Minute {
 		return o
 	}
 	return Obstacle{
@@ -124,10 +141,11 @@ func (s Sources) calleeObstacle(from *nodecache.Pod, to target, last time.Time) 
 }
 
 // addCompleteness records whether the pod's plaintext is known. err is the error from reading the kernel's records.
-func (s Sources) addCompleteness(row *mtls.PodStatus, err error) {
+func (s Sources) addCompleteness(row *mtls.PodStatus, callees []strict.Callee, err error) {
 	if err != nil {
 		row.Problems = append(row.Problems, "its plaintext traffic is unknown: "+err.Error())
 	}
 	// The node's kernel does not see the sockets of a pod that it does not redirect, such as a sandboxed pod.
-	row.PlaintextComplete = err == nil && s.Redirection != nil && s.Redirection.RedirectsPod(row.Pod)
+	row.PlaintextComplete = err == nil && !slices.ContainsFunc(callees, isLateStart) &&
+		s.Redirection != nil && s.Redirection.RedirectsPod(row.Pod)
 }

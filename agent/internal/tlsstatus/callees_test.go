@@ -2,6 +2,7 @@ package tlsstatus
 
 import (
 	"net/netip"
+	"strings"
 	"testing"
 	"time"
 
@@ -54,6 +55,70 @@ func TestTerminatingPodsAreNoPlaintextCallees(t *testing.T) {
 		s.addCallees(&byService, &web.Pod, calls)
 		if len(byPodIP.PlaintextTo) != c.want || len(byService.PlaintextTo) != c.want {
 			t.Errorf("%s: got %v by pod IP and %v by Service, want %d each", name, byPodIP.PlaintextTo, byService.PlaintextTo, c.want)
+		}
+	}
+}
+
+// serverAt returns a ready pod of a StatefulSet with the gRPC port 80.
+func serverAt(workload, ip string, hostNetwork bool) *kube.Record {
+	owner := metav1.OwnerReference{APIVersion: "apps/v1", Kind: "StatefulSet", Name: workload, UID: types.UID(workload), Controller: new(true)}
+	return kube.Convert(&corev1.Pod{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: ip, UID: types.UID(ip), OwnerReferences: []metav1.OwnerReference{owner}},
+		Spec: corev1.PodSpec{
+			HostNetwork: hostNetwork,
+			Containers:  []corev1.Container{{Ports: []corev1.ContainerPort{{Name: "grpc", ContainerPort: 80}}}},
+		},
+		Status: corev1.PodStatus{
+			Phase: corev1.PodRunning, PodIP: ip, PodIPs: []corev1.PodIP{{IP: ip}},
+			Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}},
+		},
+	})
+}
+
+func TestCalleesThatMayBePodsAreListedAndKept(t *testing.T) {
+	dir := nodecache.New(nodecache.Options{})
+	s := Sources{Store: kube.NewStore(dir, nil), Directory: dir}
+	s.Store.Upsert(serverAt("logs", "198.51.100.1", true))
+	web := serverAt("web", "192.0.2.1", false)
+	for name, c := range map[string]struct {
+		to     string
+		age    time.Duration
+		want   string
+		isKept bool
+	}{
+		"host-network pod":          {"198.51.100.1:80", 0, "shop/StatefulSet/logs", true},
+		"other port of a node":      {"198.51.100.1:81", 0, "198.51.100.1", true},
+		"before the agent started":  {"192.0.2.9:80", time.Hour, "192.0.2.9", true},
+		"long before":               {"192.0.2.9:80", 2 * doubtPeriod, "", false},
+		"while all pods were known": {"192.0.2.9:80", -time.Hour, "", true},
+		"external":                  {"203.0.113.1:80", 0, "", false},
+		"late start":                {"[::]:0", time.Hour, "", true},
+		"expired late start":        {"[::]:0", 2 * doubtPeriod, "", false},
+	} {
+		callee := strict.Callee{To: netip.MustParseAddrPort(c.to), Last: time.Now().Add(-c.age)}
+		var row mtls.PodStatus
+		s.addConnections(&row, &web.Pod, []strict.Callee{callee})
+		if got, isKept := strings.Join(row.PlaintextTo, " "), s.isRelevant(&web.Pod, callee); got != c.want || isKept != c.isKept {
+			t.Errorf("%s: got %q, kept: %t; want %q, %t", name, got, isKept, c.want, c.isKept)
+		}
+	}
+}
+
+func TestAReplacementWithTLSIsNoPlaintextCallee(t *testing.T) {
+	dir := nodecache.New(nodecache.Options{})
+	s := Sources{Store: kube.NewStore(dir, nil), Directory: dir}
+	s.Store.Upsert(serverAt("cart", "192.0.2.2", false))
+	s.Store.Upsert(serverAt("cart", "192.0.2.3", false))
+	s.Store.Remove("shop", "192.0.2.2")
+	withTLS := &nodecache.Pod{Common: &nodecache.Common{Ports: []uint16{80}}, TLS: nodecache.TLSStrict, AcceptsTunnels: true}
+	for to, want := range map[string]bool{"192.0.2.2:80": false, "192.0.2.3:80": true} {
+		targets := s.targetsOf(strict.Callee{To: netip.MustParseAddrPort(to), Last: time.Now()})
+		if len(targets) != 1 {
+			t.Fatalf("%s has %d targets, want 1", to, len(targets))
+		}
+		targets[0].pod = nodecache.PodView{Pod: withTLS}
+		if o := s.calleeObstacle(withTLS, targets[0], time.Now()); (o.Cause != "") != want {
+			t.Errorf("%s: got the obstacle %q, want one: %t", to, o.Cause, want)
 		}
 	}
 }

@@ -95,7 +95,7 @@ func (s Sources) Pods() []mtls.PodStatus {
 			s.addCallers(&row, pod, callers)
 			s.addCallees(&row, &r.Pod, report.Rows)
 			s.addConnections(&row, &r.Pod, callees[r.UID])
-			s.addCompleteness(&row, calleesErr)
+			s.addCompleteness(&row, callees[r.UID], calleesErr)
 		case s.Store.IsStrict(r.Namespace):
 			row.Problems = append(row.Problems, "the namespace is strict, but the pod has no sidecar with mTLS, so it accepts and sends plaintext; enable injection and restart it")
 		case len(r.IdentityPorts) == 0 && !r.InvalidIdentityPorts:

@@ -174,7 +174,7 @@ func concludeTLS(rows []tlsRow, isPartial bool) (lines []string) {
 		lines = append(lines, "INCOMPLETE: some agents did not respond, so their pods and plaintext traffic are missing")
 	case slices.ContainsFunc(rows, isUnknown):
 		lines = append(lines, "INCOMPLETE: some pods may have more plaintext traffic; "+
-			"resolve their problems, and upgrade agents of v0.4.0 or earlier")
+			"resolve their problems, or wait a day after upgrading agents of v0.4.0 or earlier")
 	case len(describeTLS(rows)) == 0 && slices.ContainsFunc(rows, isPermissive):
 		lines = append(lines, "strict mode would not reject any observed traffic")
 	}
