@@ -102,6 +102,18 @@ func (k *hookKubelet) checkUninstall(t *testing.T) {
 		_, err := k.Client.CoordinationV1().Leases(agents).Get(t.Context(), uninstallCheck, metav1.GetOptions{})
 		return apierrors.IsNotFound(err)
 	})
+
+	t.Log("during a rollout, a missing Lease proves nothing, so an upgrade adds the pod that checks")
+	for updated, want := range map[int32]bool{1: true, 2: false} {
+		set := k.agents(t)
+		set.Status = appsv1.DaemonSetStatus{DesiredNumberScheduled: 2, UpdatedNumberScheduled: updated, NumberReady: 1}
+		_, err := k.Client.AppsV1().DaemonSets(agents).UpdateStatus(t.Context(), set, metav1.UpdateOptions{})
+		must(t, err)
+		out, err := k.tryHelm(t, changeValues+"image.tag=next --dry-run=server")
+		if must(t, err); strings.Contains(out, "- pre-delete") != want {
+			t.Errorf("with %d of 2 agents updated, want a pod: %t", updated, want)
+		}
+	}
 	k.accepted(t, removeChart)
 	agent.Stop()
 }

@@ -48,7 +48,9 @@ func checkHelmMistakes(t *testing.T, registry string) {
 	// The hook's own pod must not be the one that fails, so the node is cordoned.
 	blocked := workers(t)[0]
 	kubectl(t, "cordon", blocked)
+	defer kubectl(t, "uncordon", blocked)
 	pullFrom(t, blocked, "127.0.0.1:1")
+	defer pullFrom(t, blocked, registry)
 	for _, c := range []struct{ command, reason string }{
 		{upgrade + " --set image.tag=v2", "fingerpost:v2 on node " + blocked + ", whose mTLS pods"},
 		{upgrade + " --set image.tag=typo", "cannot run image " + registryHost + "/fingerpost:typo"},

@@ -92,10 +92,13 @@ subjects:
 
 {{- /*
 A pod makes the check where the Lease cannot: Argo CD does not run hooks as Helm does, and an upgrade that adds the
-policy can fail before it has done so.
+policy can fail before it has done so. During a rollout, a missing Lease may only mean that an older agent is elected.
 */}}
-{{- $hasAgents := dig "status" "numberReady" 0 (lookup "apps/v1" "DaemonSet" $namespace "fingerpost") }}
-{{- if or (not $isLive) (and $hasAgents (not (lookup "rbac.authorization.k8s.io/v1" "Role" $namespace $name))) }}
+{{- $status := dig "status" dict (lookup "apps/v1" "DaemonSet" $namespace "fingerpost") }}
+{{- $isRolledOut := eq (int $status.updatedNumberScheduled) (int $status.desiredNumberScheduled) }}
+{{- $hasRole := lookup "rbac.authorization.k8s.io/v1" "Role" $namespace $name }}
+{{- $isGuarded := and $hasRole (or $isRolledOut (lookup "coordination.k8s.io/v1" "Lease" $namespace $name)) }}
+{{- if or (not $isLive) (and $status.numberReady (not $isGuarded)) }}
 {{- $annotations := dict "helm.sh/hook" "pre-delete" }}
 {{- if $isLive }}
 {{- /* Helm has printed the log by then. */}}
