@@ -79,8 +79,8 @@ func (c *cluster) stop() {
 	}
 }
 
-// caller is the client pod that the demo's Envoy belongs to.
-const caller = "web-7d9c5-a"
+// caller is the client pod that the demo's Envoy belongs to, and proxylessCaller is the pod of its proxyless client.
+const caller, proxylessCaller = "web-7d9c5-a", "client-7d9c5-a"
 
 // podYAML is a format for a pod's name, workload, ports and address. A text/template would make the binary larger:
 // it calls methods by name, which disables dead method elimination.
@@ -110,6 +110,7 @@ func (c *cluster) write() error {
 	var b bytes.Buffer
 	b.WriteString("apiVersion: v1\nkind: List\nitems:")
 	fmt.Fprintf(&b, podYAML, caller, "web", "", "127.0.0.1")
+	fmt.Fprintf(&b, podYAML, proxylessCaller, "client", "", "127.0.0.254")
 	for _, m := range c.pods {
 		fmt.Fprintf(&b, podYAML, m.Name, m.Workload, fmt.Sprintf("{name: grpc, containerPort: %d}", m.Port()), m.IP())
 	}

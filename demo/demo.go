@@ -290,7 +290,7 @@ func (d *demo) showNewService(ctx context.Context, sidecar *grpc.ClientConn) (*p
 
 // proxyless connects to a service as a proxyless gRPC client.
 func (d *demo) proxyless(service string) (*grpc.ClientConn, error) {
-	conf, err := bootstrap.GRPC(bootstrap.Options{ADSSocket: d.config.ADSSocket, NodeID: Namespace + "/client"})
+	conf, err := bootstrap.GRPC(bootstrap.Options{ADSSocket: d.config.ADSSocket, NodeID: Namespace + "/" + proxylessCaller})
 	if err != nil {
 		return nil, err
 	}

@@ -1,6 +1,7 @@
 package calls
 
 import (
+	"cmp"
 	"math"
 	"time"
 
@@ -8,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/fingerpost/fingerpost/agent/internal/balance"
+	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/attribution"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/decode"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/loadtotals"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/totals"
@@ -27,11 +29,11 @@ func (r *Receiver) addLoads(st *stream, m *lrs.LoadStatsRequest, interval time.D
 		r.updateCaller(st, time.Since(st.began) > identityTimeout)
 	}
 	var loads []balance.Load
-	now, c := time.Now(), st.caller
+	now, c := time.Now(), cmp.Or(st.caller, &attribution.Caller{}) // nil if its pod is not known yet
 	for _, cluster := range m.GetClusterStats() {
 		name, localities := cluster.GetClusterName(), cluster.GetUpstreamLocalityStats()
 		room := balance.MaxLoads - entries
-		if entries += 1 + len(localities); c == nil || room <= 0 || len(name) > 2*decode.MaxText {
+		if entries += 1 + len(localities); room <= 0 || len(name) > 2*decode.MaxText {
 			continue
 		}
 		service, period := r.resolver.ExistingService(c.Namespace, name), cluster.GetLoadReportInterval().AsDuration()

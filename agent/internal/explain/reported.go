@@ -543,6 +543,7 @@ func (e *Explainer) addReportedRows(out *Explanation, which string, keep func(*c
 	}
 	out.Failing = summarizeFailedSum(&sum, which)
 	text := phrasef("%s; reported by the sidecars on node %q", describeSum(&sum, which), plain(e.Node))
+	report.Silent = slices.DeleteFunc(report.Silent, func(s callstats.Silent) bool { return s.Proxyless })
 	if n := len(report.Silent); n > 0 {
 		// Do not name the clients: they may be in namespaces that the user cannot access.
 		text += phrasef("; no metrics from %s on this node: %s", plural(n, "client"), relayed(report.Silent[0].Reason))
