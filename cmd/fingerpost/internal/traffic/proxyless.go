@@ -11,6 +11,7 @@ import (
 // proxylessColumn shows the calls of proxyless clients, which have no success rate and no latency.
 var proxylessColumn = cli.Column[topRow]{
 	Head: "PROXYLESS", Kind: cli.IfAny, Text: func(r *topRow) string { return r.Proxyless.Describe() },
+	Whole: func(r *topRow) int { return len(r.Proxyless.Describe()) },
 }
 
 // selectProxyless returns the calls of proxyless clients whose callee matches.

@@ -297,7 +297,7 @@ func (t *top) printTable(out io.Writer, src *agentclient.Source, rows []topRow) 
 	}
 	rest := figureColumns(func(r *topRow) *figures { return &r.figures }, cli.Plain)
 	rest[0].Text = func(r *topRow) string { return formatRate(r.rate()) }
-	rest = append(rest, proxylessColumn)
+	rest = slices.Insert(rest, len(rest)-1, proxylessColumn) // the last column takes the remaining width
 	if t.by == byPod {
 		rest = podColumns(rest)
 	}
