@@ -1,7 +1,6 @@
 package endpoints
 
 import (
-	"math"
 	"slices"
 
 	"github.com/fingerpost/fingerpost/internal/clustername"
@@ -50,7 +49,7 @@ func (p *Plan) planProxyless(priorities []Priority, weighing Weighing) {
 			}
 			own := g
 			own.Priority, own.Region, own.Zone, own.Endpoints = priority, "", "", g.Endpoints[i:i+1]
-			own.Weight = uint32(math.Round(fullGroupWeight * max(e.share(), minGroupShare)))
+			own.Weight = e.groupWeight()
 			if !e.LastResort {
 				own.SubZone = clustername.PodLocality(e.Addr)
 			}

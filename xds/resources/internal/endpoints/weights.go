@@ -22,6 +22,11 @@ const (
 
 func (e *Endpoint) share() float64 { return float64(cmp.Or(e.Weight, 1)) }
 
+// groupWeight returns what the endpoint adds to the weight of its group.
+func (e *Endpoint) groupWeight() uint32 {
+	return uint32(math.Round(fullGroupWeight * max(e.share(), minGroupShare)))
+}
+
 // endpointWeights returns [Group.EndpointWeights].
 //
 // The weights are dithered, for two reasons. With equal weights, Envoy would prefer an idle pod almost always, even if
@@ -83,7 +88,7 @@ func separate(g Group, matches func(Endpoint) bool) []Group {
 	rest := g
 	rest.Weight, rest.Endpoints = 0, make([]Endpoint, 0, len(g.Endpoints))
 	for i, e := range g.Endpoints {
-		weight := uint32(math.Round(fullGroupWeight * max(e.share(), minGroupShare)))
+		weight := e.groupWeight()
 		if e.IsServing() && matches(e) {
 			own = append(own, Group{
 				Priority:  g.Priority,
