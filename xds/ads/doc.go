@@ -33,7 +33,8 @@
 //
 // A cluster is removed only after the client has accepted the current listeners and routes, or after the grace period.
 // Its CLA is removed afterwards. A reconnecting client's routes may be older than its clusters, so the first removals
-// wait up to one second for it to request clusters, listeners and routes.
+// wait up to one second for it to request clusters, listeners and routes. A gRPC client's CLAs wait for its
+// first cluster request, up to the grace period.
 //
 // Every cluster update is followed by the cluster's CLA, even if unchanged, because Envoy keeps a cluster warming until
 // a CLA arrives. Envoy skips unchanged clusters in a SotW response, so for SotW this applies only to changed clusters.

@@ -3,6 +3,7 @@ package ads
 import (
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/fingerpost/fingerpost/xds"
@@ -74,7 +75,7 @@ func (st *stream) nextResponses() (responses []table.Response, deadline, recheck
 	add(xds.Secret, selection{additions: true})
 	overdue := st.isRemovalOverdue(removalDue, now)
 	add(xds.Cluster, selection{additions: true, removals: overdue || st.areReferencesRemoved()})
-	if until := st.runtimeAwaitedUntil(); now.Before(until) {
+	if until := st.endpointsHeldUntil(); now.Before(until) {
 		recheck = earliest(recheck, until)
 	} else {
 		add(xds.Endpoint, selection{additions: true, removals: true, without: st.heldBackCLAs()})
@@ -99,9 +100,15 @@ func (st *stream) nextResponses() (responses []table.Response, deadline, recheck
 	return responses, deadline, recheck
 }
 
-// runtimeAwaitedUntil returns how long CLAs wait for unsent runtime values, or zero. Envoy's load balancers read the
-// runtime only when their endpoints change.
-func (st *stream) runtimeAwaitedUntil() time.Time {
+// endpointsHeldUntil returns how long all CLAs wait for settings that clients read only when their endpoints change, or
+// zero.
+func (st *stream) endpointsHeldUntil() time.Time {
+	// A reconnecting gRPC client requests the types in any order. grpc-java reads a cluster's load reporting server only
+	// when it creates a priority.
+	if !st.types[xds.Cluster].requested && st.only == aggregated && strings.HasPrefix(st.node.GetUserAgentName(), "gRPC") {
+		return st.firstRequest.Add(st.server.opts.Grace)
+	}
+	// Envoy's load balancers read the runtime.
 	if rtds := &st.types[xds.Runtime]; rtds.inFlight && !rtds.toSend.IsEmpty() {
 		return rtds.sentAt.Add(st.server.opts.requestWait())
 	}

@@ -457,3 +457,22 @@ func TestRemovalAfterReconnectOfAClientThatAsksForClustersOnlyIsNotLost(t *testi
 	}
 	s.expect(cds, "B", "-A")
 }
+
+func TestGRPCClientGetsClustersBeforeEndpointsThatItRequestedFirst(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
+		w := newReadyServer(t, cluster("A", 2), cla("A", 2))
+		reconnect := func() *stream {
+			node := &corev3.Node{Id: "prod/a-1", UserAgentName: "gRPC Java"}
+			s := w.connect(client.Options{Node: node, Memory: memoryOf("v1", cluster("A", 1), cla("A", 1))})
+			s.subscribe(eds, "A")
+			return s
+		}
+		s := reconnect()
+		time.Sleep(ads.DefaultGrace / 2)
+		s.subscribe(cds, "A")
+		s.expect(cds, "A")
+		s.expect(eds, "A")
+
+		reconnect().expect(eds, "A") // after the grace period, if it never requests a cluster
+	})
+}
