@@ -61,23 +61,15 @@ func (f *Filter) Callees() ([]Callee, error) {
 		err = fmt.Errorf("failed to list plaintext destinations: %w", err)
 	}
 	var callees []Callee
-	var recent uint32
+	var recent int
 	for c, ns := range t.entries {
 		to, last := netip.AddrPortFrom(c.From.addr(), uint16(c.To.Port)), boot.Add(time.Duration(ns))
 		callees = append(callees, Callee{Pod: c.To.Pod, To: to, Last: last})
-		if time.Since(last) < 24*time.Hour {
+		if time.Since(last) < recentPeriod {
 			recent++
 		}
 	}
-	// Each CPU reserves up to 128 entries, so evictions begin before the map is full.
-	cpus, cpusErr := ebpf.PossibleCPU()
-	if recent >= m.MaxEntries()/2 && (cpusErr != nil || int(recent)+128*(cpus+1) >= int(m.MaxEntries())) {
-		f.overflowed = time.Now()
-	}
-	if time.Since(f.overflowed) < 24*time.Hour {
-		err = errors.New("the node's mTLS pods have too many plaintext destinations to record")
-	}
-	return callees, err
+	return callees, cmp.Or(f.checkOverflow(recent, boot), err)
 }
 
 // RemoveCallees deletes the records of the callees.
@@ -88,21 +80,6 @@ func (f *Filter) RemoveCallees(callees []Callee) error {
 		t.entries[programCaller{To: to, From: programAddress{Bytes: c.To.Addr().As16()}}] = 0
 	}
 	return t.prune(nil)
-}
-
-// markUnrecorded adds a [Callee] with port 0 for each pod that the kernel already has.
-func (f *Filter) markUnrecorded() error {
-	boot, err := bootTime()
-	if err != nil {
-		return err
-	}
-	for _, pod := range f.addresses.entries {
-		key := programCaller{To: programPort{Pod: pod.Id}}
-		if err := f.objects.Maps[programMapCallees].Put(key, uint64(time.Since(boot))); err != nil {
-			return fmt.Errorf("failed to start recording plaintext destinations: %w", err)
-		}
-	}
-	return nil
 }
 
 // bootTime returns when the kernel's monotonic clock was 0.

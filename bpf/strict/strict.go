@@ -15,7 +15,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"time"
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/link"
@@ -52,8 +51,6 @@ type Filter struct {
 	objects     *ebpf.Collection
 	// unpinned is set while objects has new maps in place of pinned maps that this process may not open.
 	unpinned bool
-	// overflowed is when the kernel was last found to have possibly evicted recent callees.
-	overflowed time.Time
 
 	networks  table[uint64, programPod]
 	addresses table[programAddress, programPod]
@@ -67,15 +64,11 @@ type Filter struct {
 // new maps.
 func Open(cgroupDir, redirectDir string) (*Filter, error) {
 	f := &Filter{cgroup: cgroupDir, dir: filepath.Join(redirectDir, pinsName)}
-	_, calleesErr := os.Stat(filepath.Join(f.dir, programMapCallees))
 	if err := f.load(redirectDir); err != nil {
 		return nil, notLoaded(err)
 	}
 	maps := f.objects.Maps
 	err := errors.Join(f.networks.read(maps[programMapNetworks]), f.addresses.read(maps[programMapAddresses]), f.openPorts.read(maps[programMapOpenPorts]))
-	if err == nil && errors.Is(calleesErr, fs.ErrNotExist) {
-		err = f.markUnrecorded()
-	}
 	if err == nil && !f.unpinned {
 		err = f.attachAll()
 	}
@@ -111,6 +104,7 @@ func (f *Filter) load(redirectDir string) error {
 	if err != nil {
 		return err
 	}
+	spec.Maps[coverageMap] = coverageSpec()
 	shared := map[string]*ebpf.Map{}
 	for name := range spec.Maps {
 		if !isShared(name) {
@@ -162,12 +156,15 @@ func (f *Filter) replacePinned() error {
 }
 
 func (f *Filter) attachAll() error {
+	if err := f.markUnrecorded(); err != nil {
+		return err
+	}
 	for _, h := range hooks {
 		if err := f.attach(h.name, h.attach); err != nil {
 			return err
 		}
 	}
-	return nil
+	return f.objects.Maps[coverageMap].Put(recorderKey, f.attachedEgress())
 }
 
 // attach atomically replaces the program of a pinned link. If no link to the cgroup is pinned, it creates and pins one.

@@ -223,7 +223,7 @@ func TestCalleesAreRemovedAndALateStartIsMarked(t *testing.T) {
 		n.open()
 		callees(0)
 
-		n.must(os.Remove(n.pins + "/strict/callees")) // v0.4.0 has no such map
+		n.must(os.Remove(n.pins + "/strict/coverage")) // v0.4.0 has no such map
 		n.open()
 		if c := callees(1)[0]; c.Pod != 7 || c.To.Port() != 0 {
 			t.Errorf("got %+v, want port 0 for pod 7", c)
