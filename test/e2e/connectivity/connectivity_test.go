@@ -148,6 +148,7 @@ func TestEveryPathIsCalled(t *testing.T) {
 	c := newCluster(t)
 	c.injectByLabel()
 	c.StartRedirectingAgent()
+	c.loseAgents()
 	// Instead of kube-proxy, a server listens on the ClusterIP and handles the calls that are not redirected.
 	r := c.startTest()
 	harness.Eventually(t, testbed.Timeout, func() error {
@@ -171,6 +172,22 @@ func TestEveryPathIsCalled(t *testing.T) {
 			t.Errorf("%s: %+v", path, row)
 		}
 	}
+	if row := rows["nodes without a ready agent"]; row.State != "not tried" || row.Detail != "n8, 1 node without an agent pod" {
+		t.Errorf("the missing agents are reported as %+v", row)
+	}
+}
+
+// loseAgents adds two nodes to the DaemonSet: n8, whose agent is not ready, and one without a pod.
+func (c *cluster) loseAgents() {
+	sets := c.Client.AppsV1().DaemonSets(c.agents)
+	set, err := sets.Patch(c.t.Context(), "fingerpost", types.MergePatchType,
+		[]byte(`{"status": {"desiredNumberScheduled": 2}}`), metav1.PatchOptions{}, "status")
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	pod := &corev1.Pod{ObjectMeta: set.Spec.Template.ObjectMeta, Spec: set.Spec.Template.Spec}
+	pod.Name, pod.Namespace, pod.Spec.NodeName = "agent", c.agents, "n8"
+	c.CreatePod(c.t, pod)
 }
 
 func TestCauseOfAFailure(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/internal/authz"
+	"github.com/fingerpost/fingerpost/internal/dependents"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
@@ -21,6 +22,7 @@ import (
 // allClear matches the statements that need every agent.
 var allClear = regexp.MustCompile(`(?m)^OK\b|: OK: |^the policies deny none|would not reject|on all nodes`)
 
+// fingerpost test needs running pods, so TestEveryPathIsCalled in package connectivity covers it.
 func TestNoVerdictIsUnqualifiedWithAnAgentMissing(t *testing.T) {
 	apply := func(file, stdin string) {
 		harness.Eventually(t, testbed.Timeout, func() error { // discovery lags behind a new CRD
@@ -41,6 +43,7 @@ func TestNoVerdictIsUnqualifiedWithAnAgentMissing(t *testing.T) {
 	db := testbed.NewPod("db-1-a", "", 1)
 	db.Spec.NodeName = missing
 	db.Spec.Containers[0].Ports = []corev1.ContainerPort{{Name: mtls.PortName, ContainerPort: mtls.Port}}
+	db.Spec.Volumes = []corev1.Volume{{Name: dependents.Volume}}
 	p.Create(db, testbed.NextAddr())
 	shadow := func(name string) {
 		apply("-", fmt.Sprintf("apiVersion: %s\nkind: %s\nmetadata: {name: %s, namespace: %s}\n"+
@@ -84,6 +87,8 @@ func TestNoVerdictIsUnqualifiedWithAnAgentMissing(t *testing.T) {
 		{"calls", 0, ""},
 		{"tap --failed --since 1m --watch=false", 0, ""},
 		{"proxies", 0, ""},
+		{"nodes", 0, "unknown"},
+		{"nodes " + missing, 0, "the node has no"},
 	}
 	checkVerdicts := func(t *testing.T) {
 		for _, v := range verdicts {
@@ -92,6 +97,10 @@ func TestNoVerdictIsUnqualifiedWithAnAgentMissing(t *testing.T) {
 				t.Errorf("%s gives an all-clear:\n%s", v.command, out)
 			}
 		}
+		// The guards of a removal read the pods from the API server.
+		p.check(t, 0, []string{p.NS + "/deployment/db", "A real run would stop"},
+			"uninstall", "cluster", "--dry-run", "--cleanup-image=fingerpost")
+		p.check(t, 1, []string{p.NS + "/deployment/db"}, "helm-hook", "pre-delete")
 	}
 	p.agents[missing].Kill()
 	waitPrinted("authz enforce --dry-run", "requires --force: Deployment/db") // the other agent has caught up

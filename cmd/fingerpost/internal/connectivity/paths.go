@@ -36,6 +36,9 @@ var pathTitles = map[string]string{
 // pathServers is the path of the row that reports servers that did not start.
 const pathServers = "start of the servers"
 
+// pathUnready is the path of the row that lists the nodes for which the other rows prove nothing.
+const pathUnready = "nodes without a ready agent"
+
 // Title returns the name of the row's path for display.
 func (r Row) Title() string { return cmp.Or(pathTitles[r.Path], r.Path) }
 

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/url"
 	"slices"
@@ -16,6 +17,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
+	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
 	"github.com/fingerpost/fingerpost/internal/podstatus"
 )
@@ -62,6 +64,7 @@ type test struct {
 	redirects  bool              // redirection is enabled
 	controller bool              // the controller is installed
 	agentPods  map[string]string // by node
+	unready    []string          // nodes whose agent is not ready
 	created    []string          // namespaces
 	rows       []Row
 }
@@ -126,9 +129,22 @@ func (t *test) readInstallation(ctx context.Context) error {
 	if err != nil && kubeclient.Code(err) != http.StatusNotFound {
 		return fmt.Errorf("failed to get Deployment %s/%s: %w", t.Agents, protocol.ControllerName, err)
 	}
-	return t.API.EachAgentPod(ctx, t.Agents, func(p *corev1.Pod) {
-		t.agentPods[p.Spec.NodeName] = p.Name
+	return t.readAgents(ctx, int(set.Status.DesiredNumberScheduled))
+}
+
+// readAgents finds the agents' pods, and the nodes that lack a ready one. desired is the number of nodes that need one.
+func (t *test) readAgents(ctx context.Context, desired int) error {
+	isReady := map[string]bool{}
+	err := t.API.EachAgentPod(ctx, t.Agents, func(p *corev1.Pod) {
+		if node := p.Spec.NodeName; node != "" && !isReady[node] {
+			t.agentPods[node], isReady[node] = p.Name, podstatus.IsReady(p)
+		}
 	})
+	t.unready = slices.DeleteFunc(slices.Sorted(maps.Keys(isReady)), func(node string) bool { return isReady[node] })
+	if n := desired - len(isReady); n > 0 {
+		t.unready = append(t.unready, format.Plural(n, "node")+" without an agent pod")
+	}
+	return err
 }
 
 // callAll starts the servers and clients, and records the results in t.rows.
@@ -148,6 +164,7 @@ func (t *test) callAll(ctx context.Context) error {
 	}
 	clients, skipped := t.clients(backends)
 	node := backends[0].Spec.NodeName
+	t.Progress("the clients run on node " + node + ", so only its agent is tested")
 	var running []client
 	for _, c := range clients {
 		p, err := t.newClient(c, node)
@@ -168,6 +185,9 @@ func (t *test) callAll(ctx context.Context) error {
 	}
 	t.rows = append(t.rows, skipped...)
 	t.sort()
+	if len(t.unready) > 0 {
+		t.rows = append(t.rows, Row{pathUnready, NotTried, strings.Join(t.unready, ", "), "fingerpost status"})
+	}
 	return nil
 }
 
