@@ -320,5 +320,6 @@ func TestExplainCallFollowsRoutes(t *testing.T) {
 	t.Run("usage", func(t *testing.T) {
 		testbed.CheckRefused(t, 2, "--http-method", nil, "explain", "call", "--from", "shop/me", "--method", "G T", "/a", "--admin-socket", m.AdminSocket)
 		testbed.CheckRefused(t, 2, "NAME=VALUE", nil, "explain", "call", "--from", "shop/me", "--header", "x", "/a", "--admin-socket", m.AdminSocket)
+		testbed.CheckRefused(t, 2, "pass the target to --authority", nil, "explain", "call", "--from", "shop/me", "xds:///cart:80")
 	})
 }

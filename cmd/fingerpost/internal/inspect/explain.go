@@ -158,7 +158,7 @@ query a cluster, the command selects that agent automatically.`,
 }
 
 func (c *explainCall) run(cmd *cobra.Command, args []string) error {
-	if err := c.check(cmd); err != nil {
+	if err := c.check(cmd, args[0]); err != nil {
 		return err
 	}
 	src, err := c.flags.Open(cmd)
@@ -247,7 +247,10 @@ func podOf(ctx context.Context, src *agentclient.Source, name string) (string, e
 	return "", fmt.Errorf("%s in namespace %s has no pods", name, src.Namespace)
 }
 
-func (c *explainCall) check(cmd *cobra.Command) error {
+func (c *explainCall) check(cmd *cobra.Command, path string) error {
+	if scheme, _, ok := strings.Cut(path, "://"); ok && httpToken.MatchString(scheme) {
+		return cli.UsageError("invalid path %q: must be /PACKAGE.SERVICE/METHOD; pass the target to --authority", path)
+	}
 	if c.from == "" && !cmd.Flags().Changed("authority") {
 		return cli.UsageError("--from is required: specify the NAMESPACE/NAME of the calling pod")
 	}
