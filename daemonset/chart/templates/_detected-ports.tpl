@@ -14,7 +14,7 @@ so auto enables it only in a cluster that is known to lack Fingerpost. Without a
 {{- end }}
 {{- end }}
 {{- end }}
-{{- else if and (not (lookup "v1" "ServiceAccount" .Release.Namespace "fingerpost")) (lookup "v1" "Namespace" "" "kube-system") }}
+{{- else if and (not (lookup "v1" "ServiceAccount" .Release.Namespace "fingerpost")) (include "fingerpost.isLive" .) }}
 {{- $value = "true" }}
 {{- end }}
 {{- end }}

@@ -61,3 +61,18 @@ func TestDualStackServersMayListenInOneFamily(t *testing.T) {
 		t.Errorf("the passed-through connection failed: %v", err)
 	}
 }
+
+func TestGRPCIsDetectedOverIPv6(t *testing.T) {
+	n, one := dualStackShop(t)
+	for _, p := range n.Pods {
+		p.Spec.Containers[0].Ports[0].Name = ""
+	}
+	n.Objects = testbed.NewService("users", 0, "", n.Pods[:2]...)
+	n.Objects[0].(*corev1.Service).Spec.ClusterIPs = []string{"10.96.0.10", "fd00:96::10"}
+	n.StartRedirectingAgent("--balance-detected-ports")
+	one.StartSidecar()
+
+	conn := openChannel(one, users6, "directly", nil)
+	WaitAnsweredBy(one, users6, "shop.Users", "users-1-a users-1-b")
+	waitCalling(t, func() error { return conn.reaches("users-1-b") })
+}
