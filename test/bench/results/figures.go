@@ -75,13 +75,17 @@ func (f *figures) highest(names []string) (value float64) {
 
 // source describes the origin of the values that were read since its last call.
 func (f *figures) source() string {
-	var origins []string
+	commits := map[string][]string{} // by machine
 	fewest, most := math.MaxInt, 0
 	for _, r := range f.used {
-		origins = append(origins, fmt.Sprintf("commit %s (%s)", r.Commit, r.Machine))
+		commits[r.Machine] = append(commits[r.Machine], r.Commit)
 		fewest, most = min(fewest, max(r.Runs, 1)), max(most, r.Runs)
 	}
 	f.used = nil
+	var origins []string
+	for machine, list := range commits {
+		origins = append(origins, fmt.Sprintf("commit %s (%s)", strings.Join(distinct(list), " or "), machine))
+	}
 	runs := "One run"
 	if fewest < most {
 		runs = fmt.Sprintf("Medians of %d to %d runs", fewest, most)
