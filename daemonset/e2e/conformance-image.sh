@@ -10,6 +10,7 @@ cd "$(dirname "$0")/../.."
 . daemonset/e2e/goenv.sh
 go run ./tools/bring echo-server echo-client
 server=$(go run ./tools/bring -path echo-server) client=$(go run ./tools/bring -path echo-client)
+go mod download sigs.k8s.io/gateway-api/conformance # go list prints no directory otherwise
 name=$(sed -n 's/^ *image: //p' "$(go list -m -f '{{.Dir}}' sigs.k8s.io/gateway-api/conformance)/mesh/manifests.yaml" | sort -u)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
