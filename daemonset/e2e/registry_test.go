@@ -41,8 +41,10 @@ func startRegistry(t *testing.T, tags ...string) string {
 		}
 		return conn.Close()
 	})
+	// The image needs its own ID. Once a kubelet has pulled an ID, it no longer trusts that ID's preloaded names.
+	archive := agentImage(t, "../../bin/fingerpost", "registry")
 	for _, tag := range tags {
-		rig.PushImage(t, "../../bin/fingerpost-image.tar", address+"/fingerpost:"+tag)
+		rig.PushImage(t, archive, address+"/fingerpost:"+tag)
 	}
 	for node := range nodes(t) {
 		pullFrom(t, node, address)

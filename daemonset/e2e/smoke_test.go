@@ -157,7 +157,8 @@ func checkBalancedSince(t *testing.T, label string, since time.Time) {
 		t.Logf("%s: %v", caller, answers)
 		for server := range servers {
 			if answers[server] < sum(answers)/int64(len(servers))/2 {
-				t.Errorf("%s sent only %d of %d calls to %s", caller, answers[server], sum(answers), server)
+				weights, _ := hostProgram(t, "explain", "pod", "-n", shop, server)
+				t.Errorf("%s sent only %d of %d calls to %s:\n%s", caller, answers[server], sum(answers), server, weights)
 			}
 		}
 	}
