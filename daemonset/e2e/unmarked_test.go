@@ -4,6 +4,7 @@ package e2e_test
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 )
@@ -32,12 +33,28 @@ func TestUnnamedPortIsBalanced(t *testing.T) {
 		return nil
 	})
 	t.Logf("every caller had reached all pods %v after the rollout", took)
+	waitFullWeights(t)
 	checkBalancedSince(t, callers, time.Now())
 
 	// New pods need no reset.
 	s := watch(t, callers)
 	restartCallers(t, s)
+	waitFullWeights(t)
 	checkBalancedSince(t, callers, time.Now())
 	checkLossless(t, "new callers", s.end(t), nil)
 	removeAll(t)
+}
+
+// waitFullWeights waits until no cart pod has a reduced weight. All nodes share the machine, so a rollout can starve a
+// server of CPU time, and callers then rightly avoid it.
+func waitFullWeights(t *testing.T) {
+	t.Helper()
+	took := eventually(t, waitTimeout, func() error {
+		out, err := hostProgram(t, "top", "-n", shop, "--by", "pod", "--watch=false")
+		if err != nil || strings.Count(out, " healthy") != 3 {
+			return fmt.Errorf("want three healthy pods: %v\n%s", err, out)
+		}
+		return nil
+	})
+	t.Logf("all pods had their full weight after %v", took)
 }
