@@ -1,5 +1,5 @@
 apiVersion: gateway.networking.k8s.io/v1
-date: "2026-12-31T10:21:25Z"
+date: "2027-01-02T05:54:16Z"
 gatewayAPIChannel: standard
 gatewayAPIVersion: v1.6.3
 implementation:
@@ -8,7 +8,7 @@ implementation:
   organization: fingerpost
   project: fingerpost
   url: https://github.com/fingerpost/fingerpost
-  version: 8c1865d5
+  version: 7960c234
 kind: ConformanceReport
 mode: default
 profiles:
