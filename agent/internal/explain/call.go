@@ -425,9 +425,7 @@ func (c *Call) conclude() {
 	}
 	c.add(aboutCode, "%s", joinReason(code, c.Message))
 	if steps := c.stepsForWarnings(); steps != "" && c.Do.isOptional && c.Do.phrase != "" { // empty if redacted
-		if c.Do.phrase = steps; c.Do.improvement != "" {
-			c.Do = c.Do.and("; " + c.Do.improvement)
-		}
+		c.Do = c.Do.withSteps(steps)
 	}
 	c.addAdvice(c.Do)
 	c.addDecisions(c.Decisions)

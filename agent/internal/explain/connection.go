@@ -206,7 +206,7 @@ func (c *call) describeOtherProtocol(endpoints []resources.EndpointView) problem
 			continue
 		}
 		if p := c.explainOtherProtocol(r, to.Port()); p.cause != "" {
-			return problem{p.cause, doNothing.and(" if the client speaks that protocol; otherwise " + p.advice.phrase)}
+			return problem{p.cause, doNothing.unless("the client uses plaintext gRPC", p.advice.phrase)}
 		}
 	}
 	return problem{}

@@ -71,3 +71,12 @@ func TestHighlightsKeepEveryProblem(t *testing.T) {
 		})
 	}
 }
+
+func TestFailuresKeepAConditionalRemedy(t *testing.T) {
+	c := &Call{Code: codeOK, Do: doNothing.unless("the client uses plaintext gRPC", "use TLS")}
+	c.Failing = "3 calls failed"
+	c.conclude()
+	if want := aboutLastFailed.next + "; if the client uses plaintext gRPC, use TLS"; c.Do.phrase != want {
+		t.Errorf("got %q, want %q", c.Do.phrase, want)
+	}
+}

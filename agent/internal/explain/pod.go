@@ -98,9 +98,9 @@ func (e *Explainer) Pod(ctx context.Context, id string) (*Explanation, error) {
 			problem.advice = lost.advice
 		}
 	case len(dialed) > 0 && o != nil:
-		out.Verdict = phrasef("%s receives calls through %s; its gRPC services are unknown: %s",
+		out.Verdict = phrasef("%s receives calls through %s; its gRPC services are unknown, which is harmless for these calls: %s",
 			qualified(id), join(dialed, " or "), problem.cause)
-		problem.advice = doNothing.and(", unless clients call it by gRPC service name; in that case, " + adviseOwner(o).phrase)
+		problem.advice = doNothing.unless("clients call it by gRPC service name", adviseOwner(o).phrase)
 	default:
 		out.Verdict = phrasef("%s receives no calls: %s", qualified(id), problem.cause)
 	}

@@ -15,6 +15,8 @@ type advice struct {
 	isOptional bool
 	// improvement is the part of optional advice that the user would benefit from.
 	improvement phrase
+	// remedy is the part of optional advice that applies under a condition which the agent cannot check.
+	remedy phrase
 }
 
 var doNothing = advice{phrase: "nothing", isOptional: true}
@@ -26,6 +28,23 @@ func do(format string, args ...any) advice { return advice{phrase: phrasef(forma
 func (a advice) offering(improvement phrase) advice {
 	a.improvement = improvement
 	return a.and("; " + improvement)
+}
+
+// unless returns optional advice with a remedy for a condition.
+func (a advice) unless(condition, remedy phrase) advice {
+	a.remedy = "if " + condition + ", " + remedy
+	return a.and(", unless " + condition + "; in that case, " + remedy)
+}
+
+// withSteps returns optional advice that has the steps in place of "nothing".
+func (a advice) withSteps(steps phrase) advice {
+	a.phrase = steps
+	for _, more := range []phrase{a.remedy, a.improvement} {
+		if more != "" {
+			a = a.and("; " + more)
+		}
+	}
+	return a
 }
 
 // and returns the advice with more text.

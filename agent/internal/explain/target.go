@@ -223,7 +223,8 @@ func (c *call) reach(to *target) result {
 		p = problem{p.cause + "; " + other.cause, other.advice}
 	} else if !to.implements && !to.answers && len(faults) == 0 && !c.isHTTP && !nodecache.IsInfrastructure(c.name.Service) {
 		p.cause += ", whose gRPC services are unknown"
-		p.advice = doNothing.and(", unless the call fails with UNIMPLEMENTED; in that case, check the service and method names, which the agent can only verify by reflection")
+		p.advice = doNothing.unless("the call fails with UNIMPLEMENTED",
+			"check the service and method names, which the agent can only verify by reflection")
 	}
 	if inherited := states[resources.StateInherited]; inherited > 0 {
 		p.cause += phrasef("; %d of them inherited from the previous revision", inherited)

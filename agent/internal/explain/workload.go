@@ -71,7 +71,7 @@ func (e *Explainer) Workload(ctx context.Context, id string) (*Explanation, erro
 				plural(pods.unknown, "pod"), dialed, pods.why)
 		}
 	case pods.unknown > 0:
-		verdict = phrasef("receives calls through %s with %s; its gRPC services are unknown: %s",
+		verdict = phrasef("receives calls through %s with %s; its gRPC services are unknown, which is harmless for these calls: %s",
 			dialed, plural(pods.unknown, "pod"), pods.why)
 	case len(others) > 0:
 		verdict = "receives no calls"

@@ -28,11 +28,11 @@ func TestApplicationWithoutReflectionIsExplained(t *testing.T) {
 
 	const direct = "calling /shop.Orders/Say: "
 	for _, row := range []struct{ args, want string }{
-		{"explain pod -o wide prod/orders-1-a", "prod/orders-1-a receives calls through Service prod/orders; its gRPC services are unknown: "},
+		{"explain pod -o wide prod/orders-1-a", "prod/orders-1-a receives calls through Service prod/orders; its gRPC services are unknown, which is harmless for these calls: "},
 		{"explain pod -o wide prod/orders-1-a", "in workload Deployment/orders"},
 		{"explain pod -o wide pod/orders-1-a -n prod", "prod/orders-1-a receives calls through"},
 		{"explain pod -o wide prod/web-1-a", "prod/web-1-a receives no calls: "},
-		{"explain workload -o wide -n prod deploy/orders", "Deployment/orders in namespace prod receives calls through Service prod/orders with 1 pod; its gRPC services are unknown: "},
+		{"explain workload -o wide -n prod deploy/orders", "Deployment/orders in namespace prod receives calls through Service prod/orders with 1 pod; its gRPC services are unknown, which is harmless for these calls: "},
 		{"explain service -o wide -n prod orders", "prod/orders is a Kubernetes Service with no known gRPC services; calls to it are routed to its 1 pod\n"},
 		{"explain service -o wide svc/orders -n prod", "prod/orders is a Kubernetes Service"},
 		{"explain service -o wide shop.Orders", "ReplicaSet/orders-1 might serve it: "},
