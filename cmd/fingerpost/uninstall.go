@@ -157,7 +157,8 @@ func confirm(cmd *cobra.Command, question string) (bool, error) {
 		return false, cmd.Context().Err()
 	case a := <-answered:
 		if errors.Is(a.err, io.EOF) && a.text == "" {
-			return false, cli.UsageError("cannot prompt for confirmation without a terminal; use --yes")
+			return false, cli.UsageError("cannot prompt for confirmation without a terminal; " +
+				"use --yes to run all steps without a pause, or --dry-run to list them")
 		}
 		text := strings.ToLower(strings.TrimSpace(a.text))
 		return text == "y" || text == "yes", nil

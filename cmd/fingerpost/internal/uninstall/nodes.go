@@ -197,7 +197,7 @@ func (u *uninstaller) cleanNodes(ctx context.Context) error {
 		u.problem("node %s was not cleaned within %v: %s", name, u.Timeout, cmp.Or(waiting[name], "the cleanup pod was deleted"))
 	}
 	if mounted > 0 || len(nodes) > 0 {
-		what := "After restarting the pods above"
+		what := "Once all injected pods have exited"
 		if len(nodes) > 0 {
 			what = "Once these nodes have recovered"
 		}

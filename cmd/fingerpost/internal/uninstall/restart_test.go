@@ -118,3 +118,21 @@ func TestPrintedCommandsRestartEveryKindOfOwner(t *testing.T) {
 		t.Errorf("the node has the taints %s", got)
 	}
 }
+
+func TestTerminatingPodsNeedNoRestart(t *testing.T) {
+	c := newCluster(t, "one")
+	pod := c.CreatePod(t, &corev1.Pod{
+		ObjectMeta: metav1.ObjectMeta{Name: "leaving", Namespace: c.Namespace(t)},
+		Spec: corev1.PodSpec{
+			NodeName:   "elsewhere",
+			Containers: []corev1.Container{{Name: "app", Image: "app"}},
+			Volumes:    []corev1.Volume{{Name: injection.Volume}},
+		},
+	})
+	defer c.Remove(t, pod)
+	c.Terminate(t, pod)
+	out, err := c.run(t.Context(), c.Config, func(o *uninstall.Options) { o.Image, o.DryRun = "mine:1", true })
+	if err != nil || !strings.Contains(out, "ignoring 1 terminating pod") || strings.Contains(out, pod.Name) {
+		t.Errorf("%v\n%s", err, out)
+	}
+}

@@ -191,6 +191,10 @@ func (u *uninstaller) run(ctx context.Context) error {
 		u.print("\n%s", dryRunResult)
 	} else if len(u.problems) == 0 {
 		u.print("\nFingerpost has been removed.")
+		if n := len(workloads.injected); n > 0 {
+			u.print(`The pods of %s are still injected. To finish, follow "Sidecars" and then "Nodes" above.`,
+				format.Plural(n, "workload"))
+		}
 	}
 	return nil
 }

@@ -133,7 +133,7 @@ func TestReportSaysWhatHappens(t *testing.T) {
 	if err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	for _, want := range []string{"one: clean, 7 paths removed; kept the empty directory /run/fingerpost: still mounted by 1 container\n", "two: clean, 5 paths removed\n", "fingerpost uninstall cluster --cleanup-image fingerpost:kind\n", "never start", "kubectl -n shop delete pod cart-7d4f-x\n", "Fingerpost has been removed."} {
+	for _, want := range []string{"one: clean, 7 paths removed; kept the empty directory /run/fingerpost: still mounted by 1 container\n", "two: clean, 5 paths removed\n", "fingerpost uninstall cluster --cleanup-image fingerpost:kind\n", "never start", "kubectl -n shop delete pod cart-7d4f-x\n", "Fingerpost has been removed.\nThe pods of "} {
 		if !strings.Contains(out, want) {
 			t.Errorf("the output has no %q:\n%s", want, out)
 		}

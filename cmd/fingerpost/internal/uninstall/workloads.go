@@ -28,6 +28,7 @@ type workloads struct {
 	inManifest  []nodecache.Workload // workloads whose own pod template mounts the agent's sockets
 	injected    map[nodecache.Workload]*injectedPods
 	pending     map[string][]string // pending injected pods, by namespace
+	terminating int                 // injected pods that need no restart
 	// rolls holds the workloads that exist and replace their pods on a rolling restart.
 	rolls map[nodecache.Workload]bool
 	// inTemplate holds the workloads whose pod template has an injection label that can be removed.
@@ -145,6 +146,10 @@ func (u *uninstaller) findWorkloads(ctx context.Context) (w *workloads, lacking 
 		if tests[p.Namespace] || !hasSocketVolume(&p.Spec) || p.Status.Phase == corev1.PodSucceeded || p.Status.Phase == corev1.PodFailed {
 			return
 		}
+		if p.DeletionTimestamp != nil {
+			w.terminating++
+			return
+		}
 		id := dependents.Workload(p)
 		of := w.injected[id]
 		if of == nil {
@@ -241,6 +246,9 @@ func patchCommand(namespace, targets, patch string) string {
 
 // printSidecars lists the injected pods, explains what happens to them, and prints the commands to restart them.
 func (w *workloads) printSidecars(out io.Writer) {
+	if w.terminating > 0 {
+		fmt.Fprintf(out, "  ignoring %s\n", format.Plural(w.terminating, "terminating pod"))
+	}
 	if len(w.injected) == 0 {
 		fmt.Fprintln(out, "  no pods have a sidecar")
 		return
@@ -261,7 +269,7 @@ func (w *workloads) printSidecars(out io.Writer) {
 	}
 	_ = table.Flush() // write errors are ignored, like those of other progress output
 	if sidecars > 0 {
-		fmt.Fprintln(out, "  Without agents, sidecars keep their last configuration. "+
+		fmt.Fprintln(out, "  Without agents, sidecars keep their last endpoints, with equal weights. "+
 			"Within a few minutes, new connections bypass the sidecar.")
 	}
 	if proxyless > 0 {
