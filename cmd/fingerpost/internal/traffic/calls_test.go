@@ -258,7 +258,7 @@ func TestTimeOfTheNumbersIsTold(t *testing.T) {
 		shop shop.v1.Cart 20.0 98% 3.5ms 4.85ms 4.97ms 25s ago 12 UNAVAILABLE (connection refused)
 
 		shop/Deployment/cart: revision cart-2 failed 100% of its calls in the last minute; other revisions failed 0% of comparable calls
-		CALLS/S and SUCCESS for 1 node cover only the last 30s`)
+		CALLS/S and SUCCESS for 1 node cover only the last 30s; rates of newer callers are still rising`)
 }
 
 func TestReasonsAreWholeInAPipe(t *testing.T) {

@@ -382,7 +382,7 @@ func describeWindow(reports []callstats.Report) []string {
 	if begun == 0 {
 		return nil
 	}
-	return []string{fmt.Sprintf("CALLS/S and SUCCESS for %s cover only the last %ds",
+	return []string{fmt.Sprintf("CALLS/S and SUCCESS for %s cover only the last %ds; rates of newer callers are still rising",
 		format.Plural(begun, "node"), known)}
 }
 
