@@ -124,7 +124,7 @@ func TestTerminatingPodsNeedNoRestart(t *testing.T) {
 	pod := c.CreatePod(t, &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: "leaving", Namespace: c.Namespace(t)},
 		Spec: corev1.PodSpec{
-			NodeName:   "elsewhere",
+			NodeName:   deadNode,
 			Containers: []corev1.Container{{Name: "app", Image: "app"}},
 			Volumes:    []corev1.Volume{{Name: injection.Volume}},
 		},
