@@ -57,7 +57,7 @@ var reasonTexts = map[ReasonCode]string{
 	ReasonServerProtocolError:   "server protocol error",
 	ReasonServerClosed:          "connection closed by server",
 	ReasonServerReset:           "stream reset by server",
-	ReasonClientProtocolError:   "client protocol error",
+	ReasonClientProtocolError:   "client disconnect or protocol error",
 	ReasonClientCanceled:        "canceled by client",
 	ReasonClientClosed:          "connection closed by client",
 	ReasonSidecarReset:          "stream reset by sidecar",

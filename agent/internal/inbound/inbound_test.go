@@ -94,6 +94,24 @@ func TestInventedMethodsLeaveRoomForRealOnes(t *testing.T) {
 	}
 }
 
+func TestStreamThatTheCallerEndsShowsThatItsMethodExists(t *testing.T) {
+	for _, c := range []struct {
+		name, code, flags string
+		exists            bool
+	}{
+		{"canceled", "2", "DR", true},
+		{"connection closed", "2", "DC", true},
+		{"grpc-go channel closed", "2", "DPE", true},
+		{"closed before the response", "", "DPE", false},
+		{"invalid request", "13", "DPE", false},
+	} {
+		counter := Counter{name: callstats.StatFailed, tag: callstats.InboundTag{Path: "/a.A/Watch", Code: c.code, Flags: c.flags}}
+		if _, exists := counter.method(func(string, string) bool { return false }); exists != c.exists {
+			t.Errorf("%s: method exists = %t, want %t", c.name, exists, c.exists)
+		}
+	}
+}
+
 func TestEachCallCountsOnce(t *testing.T) {
 	var totals Totals
 	for _, step := range []struct {

@@ -268,7 +268,9 @@ func (c *Counter) method(isListed func(service, method string) bool) (name strin
 	}
 	isAnswered := c.tag.Enforced != denied && c.tag.Flags == "" && callstats.StatusOf(c.tag.Code) != callstats.StatusUnimplemented
 	// A stream that the caller canceled has a flag, and also a code if the server had started to respond.
-	isCancelled := c.tag.Code != "" && c.name == callstats.StatFailed && (c.tag.Flags == "DR" || c.tag.Flags == "DC")
+	// A closed grpc-go channel has the same flag as an invalid request, but the sidecar's response to that is not UNKNOWN.
+	isClosed := c.tag.Flags == "DPE" && callstats.StatusOf(c.tag.Code) == callstats.StatusUnknown
+	isCancelled := c.tag.Code != "" && c.name == callstats.StatFailed && (c.tag.Flags == "DR" || c.tag.Flags == "DC" || isClosed)
 	return service + "/" + method, isAnswered || isCancelled || isListed(service, method)
 }
 

@@ -50,6 +50,7 @@ const (
 	finishes
 	cut
 	canceled
+	disconnected // a gRPC client closes its channel
 	expires
 )
 
@@ -88,6 +89,9 @@ func generate(r *rand.Rand) *script {
 	}
 	if r.IntN(25) == 0 && s.protocol != plainHTTP {
 		s.fate = pick(r, hangs, expires)
+	}
+	if s.fate == canceled && s.protocol == nativeGRPC {
+		s.fate = pick(r, canceled, disconnected)
 	}
 	if s.fate == rejected && s.code == codes.OK && s.protocol == nativeGRPC {
 		s.code = codes.ResourceExhausted
@@ -146,6 +150,7 @@ func (scripts scriptedServer) ServeHTTP(w http.ResponseWriter, r *http.Request) 
 // scriptedClient makes the generated calls through a sidecar.
 type scriptedClient struct {
 	address string
+	dial    func(workload string) *grpc.ClientConn
 	conns   map[string]*grpc.ClientConn // by workload
 	http    map[bool]*http.Transport    // by script.http2
 }
@@ -212,7 +217,12 @@ func (c *scriptedClient) call(ctx context.Context, index int, s *script) (kind, 
 
 func (c *scriptedClient) callGRPC(ctx context.Context, s *script, onMessage func()) error {
 	ctx = metadata.NewOutgoingContext(ctx, metadata.New(s.headers))
-	stream, err := c.conns[s.workload].NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, "/shop.v1.Cart/"+s.method)
+	conn := c.conns[s.workload]
+	if s.fate == disconnected {
+		conn = c.dial(s.workload)
+		onMessage = func() { _ = conn.Close() }
+	}
+	stream, err := conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, "/shop.v1.Cart/"+s.method)
 	if err != nil {
 		return err
 	}
@@ -298,6 +308,7 @@ func TestMetricsMatchWhatTheCallerSaw(t *testing.T) {
 	})
 	c := &scriptedClient{
 		address: fmt.Sprint("127.0.0.1:", n.EgressPort),
+		dial:    func(workload string) *grpc.ClientConn { return n.DialAuthority(workload + ":80") },
 		conns:   map[string]*grpc.ClientConn{"cart": n.DialAuthority("cart:80"), "basket": n.DialAuthority("basket:80")},
 		http:    map[bool]*http.Transport{},
 	}

@@ -136,8 +136,9 @@ func endingOf(entry *accesslog.HTTPAccessLogEntry, p Protocol) ending {
 	return e
 }
 
-// callerCanceled reports whether the response flags show that the caller ended the call.
-func callerCanceled(flags string) bool { return hasAnyFlag(flags, "DR", "DC") }
+// callerCanceled reports whether the response flags show that the caller ended the call. When grpc-go closes a channel,
+// its GOAWAY frame names one of its own streams, which Envoy reports as a protocol error.
+func callerCanceled(flags string) bool { return hasAnyFlag(flags, "DR", "DC", "DPE") }
 
 // responseWasCut reports whether the response flags show that the server or a timeout interrupted a call. If the
 // response has started, the sidecar then resets the stream, which a gRPC client reports as INTERNAL.
