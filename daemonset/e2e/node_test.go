@@ -197,8 +197,12 @@ func annotateCart(t *testing.T, annotation, value string) {
 		}
 	}
 	t.Cleanup(func() {
-		if _, err := run(cleanup(t), "", "kubectl", patch("null")...); err != nil {
-			t.Error(err)
+		// The next test must not start during the rollout.
+		finish := []string{"-n", shop, "rollout", "status", "deployment/cart", "--timeout", waitTimeout.String()}
+		for _, args := range [][]string{patch("null"), finish} {
+			if _, err := run(cleanup(t), "", "kubectl", args...); err != nil {
+				t.Error(err)
+			}
 		}
 	})
 	kubectl(t, patch(value)...)
