@@ -236,7 +236,9 @@ func (r *runner) runAll(ctx context.Context, benchmarks []benchmark, out string)
 			return results, errors.Join(append(failed, ctx.Err())...)
 		}
 		if err != nil {
-			err = fmt.Errorf("not measured: %s: %w", strings.Join(names, ", "), err)
+			measured := namesOf(got)
+			missing := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return slices.Contains(measured, name) })
+			err = fmt.Errorf("not measured: %s: %w", strings.Join(missing, ", "), err)
 			r.progress("%v", err)
 			failed = append(failed, err)
 		}

@@ -16,7 +16,9 @@ func TestFailedBenchmarkStopsNoOther(t *testing.T) {
 	benchmarks := []benchmark{
 		{[]string{"a/one", "a/two"}, func(context.Context, *runner) ([]result, error) { return nil, errors.New("no Envoy") }},
 		{[]string{"b/one"}, func(context.Context, *runner) ([]result, error) { return []result{{Name: "b/one", Value: 1}}, nil }},
-		{[]string{"c/one"}, func(context.Context, *runner) ([]result, error) { return nil, errors.New("no root") }},
+		{[]string{"c/one", "c/two"}, func(context.Context, *runner) ([]result, error) {
+			return []result{{Name: "c/two", Value: 1}}, errors.New("no root")
+		}},
 	}
 	out := filepath.Join(t.TempDir(), "bench.json")
 	_, err := (&runner{began: time.Now()}).runAll(t.Context(), benchmarks, out)
