@@ -86,13 +86,18 @@ func endpointSlice(service int) *discoveryv1.EndpointSlice {
 // events for each of the two pods.
 const podEvents, sliceEvents = 8, 4
 
-// replacePods generates the events for n pod replacements, at 50 per second.
-func (c *largeCluster) replacePods(ctx context.Context, n int) (err error) {
+// replacePods generates the events for n pod replacements, at up to 50 per second. It calls drain before each
+// replacement, because the API server may end a watch that falls ten events behind.
+func (c *largeCluster) replacePods(ctx context.Context, n int, drain func()) (err error) {
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
 	for i := 0; i < n*(podEvents+sliceEvents) && err == nil; i++ {
+		event := i % (podEvents + sliceEvents)
+		if event == 0 {
+			drain()
+		}
 		<-tick.C
-		if pod := i * 37 % c.pods; i%(podEvents+sliceEvents) < podEvents {
+		if pod := i * 37 % c.pods; event < podEvents {
 			err = c.api.WritePods(ctx, clusterPods(pod, pod+1, podsPerService))
 		} else {
 			err = c.api.WriteSlices(ctx, slices.Values([]*discoveryv1.EndpointSlice{endpointSlice(pod / podsPerService)}))

@@ -106,7 +106,8 @@ func (c *largeCluster) measureWatchers(ctx context.Context, counts []int, replac
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	w := &watchers{cluster: c, fail: cancel}
-	replace := func() error { return c.replacePods(ctx, replaced) }
+	drain := func() { w.waitForSilence(ctx, 100*time.Millisecond) }
+	replace := func() error { return c.replacePods(ctx, replaced, drain) }
 	without, err := w.measure(ctx, replace)
 	if err != nil {
 		return nil, err
@@ -188,11 +189,16 @@ func (w *watchers) measure(ctx context.Context, f func() error) (serverLoad, err
 	return after.minus(before), err
 }
 
-// settledLoad waits until events stop arriving and returns the cumulative load.
-func (w *watchers) settledLoad(ctx context.Context) (serverLoad, error) {
-	for events := int64(-1); events != w.events.Load() && ctx.Err() == nil; time.Sleep(300 * time.Millisecond) {
+// waitForSilence returns when no event has arrived for the given period.
+func (w *watchers) waitForSilence(ctx context.Context, period time.Duration) {
+	for events := int64(-1); events != w.events.Load() && ctx.Err() == nil; time.Sleep(period) {
 		events = w.events.Load()
 	}
+}
+
+// settledLoad waits until events stop arriving and returns the cumulative load.
+func (w *watchers) settledLoad(ctx context.Context) (serverLoad, error) {
+	w.waitForSilence(ctx, 300*time.Millisecond)
 	cpu, err := processorTime(w.cluster.api.PID())
 	if err != nil {
 		return serverLoad{}, err
