@@ -36,22 +36,22 @@ const (
 )
 
 var (
-	// cpuTests run one at a time.
-	cpuTests = []scaleTest{
+	// timedTests run one at a time, because their figures depend on other load.
+	timedTests = []scaleTest{
 		{"TestClusterSizeCost", []scaleFigure{{"pods", "ms", 2}, {"pods-with-mtls", "ms", 2}}},
 		{"TestRoutesCost", []scaleFigure{
 			{"routes", "ms", 2}, {"route-change", "ms", noTarget}, {"route-memory", "MiB", 1.5}, {"route-clusters", "clusters", 1},
 		}},
 		{"TestDeletedNamespacesCost", []scaleFigure{{"deleted-namespaces", "ms", 1.2}}},
+		{"TestRolloutCost", []scaleFigure{{"rollout", "MB", 0.25}}},
 	}
 	// countingTests run together, because they mostly wait.
 	countingTests = []scaleTest{
-		{"TestRolloutCost", []scaleFigure{{"rollout", "MB", 0.25}}},
 		{"TestDeletedServicesCost", []scaleFigure{{"deleted-services", "clusters", 0}}},
 		{"TestDeletedPodsCost", []scaleFigure{{"deleted-pods", "clusters", 0}}},
 		{"TestDeploymentsCost", []scaleFigure{{"unattributed-calls", "calls", 0}, {"metric-series", "series", 1}}},
 	}
-	scaleTests  = slices.Concat(cpuTests, countingTests)
+	scaleTests  = slices.Concat(timedTests, countingTests)
 	sizingTests = []scaleTest{
 		{"TestCallRateCost", slices.Concat(
 			sizingFigures("cpu/plaintext/", "millicores", "50", "200", "1000"),
@@ -111,7 +111,7 @@ func runScale(ctx context.Context, r *runner) ([]result, error) {
 	if _, err := tools.Release(ctx, tools.FourthRelease); err != nil { // the tests cannot download its modules
 		return nil, err
 	}
-	timed, timedErr := r.runScaleTests(ctx, "scale/", cpuTests, 1)
+	timed, timedErr := r.runScaleTests(ctx, "scale/", timedTests, 1)
 	counted, err := r.runScaleTests(ctx, "scale/", countingTests, len(countingTests))
 	return append(timed, counted...), errors.Join(timedErr, err)
 }
