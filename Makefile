@@ -100,7 +100,7 @@ sim: ## simulate the peer protocol on 5,000 nodes (30 minutes, 11 GB) for docs/i
 sim-nodes: ## simulate node failure detection with 5,000 agents for docs/internals/scalability.md; NODES=1000 for a smaller run, ONLY=PREFIX selects scenarios
 	@NODES="$(NODES)" ONLY="$(ONLY)" GOGC=50 $(GO) test -tags integration,sim -count 1 -timeout 4h -run TestSimulation ./agent/internal/liveness -v
 
-bench: ## run the benchmarks and write bench.json (2.5 hours, needs root); ONLY=PREFIX,... selects benchmarks
+bench: ## run the benchmarks and write bench.json (about 4 hours, needs root); ONLY=PREFIX,... selects benchmarks
 bench-short: ## run the benchmarks with small counts (a few minutes)
 bench-smoke: ## compare a sample of the benchmarks with the latest release (10 minutes, needs root); ONLY=PREFIX,... BASE=COMMIT ROUNDS=5
 bench-short: BENCH_FLAGS = -short
