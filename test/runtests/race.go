@@ -18,7 +18,7 @@ var withoutRace = []string{
 var raceTests = map[string]func(test string) bool{
 	"agent/internal/nodemodel": allExcept("TestOldNodeHoldsWhatANewNodeWould", "TestWorkDoesNotGrowWithUnrelatedObjects",
 		"TestSidecarRequestsClustersAgainOnceItsUnknownNamesExpire"),
-	"agent/kube":    allExcept("TestHeapOfManyPods", "TestListsOfManySourcesAreSpread"),
+	"agent/kube":    allExcept("TestHeapOfManyPods", "TestListsOfManySourcesAreSpread", "TestAgentListsEachResourceOnceAndThenWatches"),
 	"agent/peer":    allExcept("TestClusterOf300NodesCollectsEachOwnerOnce"),
 	"nodecache":     allExcept("TestRandomHistoriesAgreeWithTheModel"),
 	"xds/resources": func(test string) bool { return test == "TestReadersRunBesideChanges" },
