@@ -11,6 +11,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
@@ -314,21 +315,21 @@ func (w *wiredAgent) checkViewsStay(n int, stop <-chan struct{}) error {
 		o    *nodecache.Owner
 		text string
 	}
+	if err := w.waitDirectory(func() bool { return w.dir.Owner(ownerOf(n)) != nil }); err != nil {
+		return err
+	}
 	var views []seen
-	for {
-		select {
-		case <-stop:
-			for _, v := range views {
-				if now := fmt.Sprintf("%+v", *v.o); now != v.text {
-					return fmt.Errorf("a view changed from %s to %s", v.text, now)
-				}
-			}
-			return nil
-		default:
-		}
-		if o := w.dir.Owner(ownerOf(n)); o != nil && len(views) < 100 {
+	for len(views) < 100 && !notify.IsClosed(stop) {
+		if o := w.dir.Owner(ownerOf(n)); o != nil {
 			views = append(views, seen{o, fmt.Sprintf("%+v", *o)})
 		}
 		runtime.Gosched()
 	}
+	<-stop
+	for _, v := range views {
+		if now := fmt.Sprintf("%+v", *v.o); now != v.text {
+			return fmt.Errorf("a view changed from %s to %s", v.text, now)
+		}
+	}
+	return nil
 }
