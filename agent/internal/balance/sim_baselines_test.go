@@ -2,18 +2,26 @@ package balance
 
 import (
 	"cmp"
+	"sync"
 
 	"github.com/fingerpost/fingerpost/internal/lbmodel"
 )
 
-// baselines are the results of the other algorithms for the same requests.
-type baselines struct{ roundRobin, leastRequest, peakEWMA result }
+// baselines are the results of the other algorithms for the same requests. Those that few tests need run on first use.
+type baselines struct {
+	roundRobin             result
+	leastRequest, peakEWMA func() result
+}
 
 func runBaselines(sc scenario, requests []request) baselines {
+	lazily := func(model lbmodel.Model) func() result {
+		// Keeping the requests of all scenarios would take too much memory.
+		return sync.OnceValue(func() result { return runModel(sc, sc.requests(), model) })
+	}
 	return baselines{
 		roundRobin:   runRoundRobin(sc, requests),
-		leastRequest: runModel(sc, requests, lbmodel.LeastRequest(2)),
-		peakEWMA:     runModel(sc, requests, lbmodel.PeakEWMA),
+		leastRequest: lazily(lbmodel.LeastRequest(2)),
+		peakEWMA:     lazily(lbmodel.PeakEWMA),
 	}
 }
 

@@ -20,8 +20,8 @@ func (r result) shortfall(other result) float64 {
 
 // best returns the baseline with the lowest p99 among those with about the fewest failures.
 func (b baselines) best() (best result) {
-	fewest := min(b.roundRobin.failed, b.leastRequest.failed, b.peakEWMA.failed)
-	for _, r := range []result{b.roundRobin, b.leastRequest, b.peakEWMA} {
+	fewest := min(b.roundRobin.failed, b.leastRequest().failed, b.peakEWMA().failed)
+	for _, r := range []result{b.roundRobin, b.leastRequest(), b.peakEWMA()} {
 		if r.failed <= fewest+failureMargin && (best.p99 == 0 || r.p99 < best.p99) {
 			best = r
 		}

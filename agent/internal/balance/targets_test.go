@@ -33,10 +33,10 @@ func figure(name string, f func(contest) float64) func(limit float64) target {
 
 var (
 	ofRoundRobin     = figure("p99/round-robin", func(t contest) float64 { return t.p99 / t.roundRobin.p99 })
-	ofLeastRequest   = figure("p99/least-request", func(t contest) float64 { return t.p99 / t.leastRequest.p99 })
-	ofPeakEWMA       = figure("p99/peak-EWMA", func(t contest) float64 { return t.p99 / t.peakEWMA.p99 })
+	ofLeastRequest   = figure("p99/least-request", func(t contest) float64 { return t.p99 / t.leastRequest().p99 })
+	ofPeakEWMA       = figure("p99/peak-EWMA", func(t contest) float64 { return t.p99 / t.peakEWMA().p99 })
 	failedPercent    = figure("failed%", func(t contest) float64 { return t.failed })
-	failedRatio      = figure("failed/least-request", func(t contest) float64 { return t.failed / t.leastRequest.failed })
+	failedRatio      = figure("failed/least-request", func(t contest) float64 { return t.failed / t.leastRequest().failed })
 	remotePercent    = figure("remote%", func(t contest) float64 { return t.remote })
 	largestShare     = figure("largest-share", contest.largestShare)
 	firstShareOf     = figure("first-share", func(t contest) float64 { return t.shares[0] })
