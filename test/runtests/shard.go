@@ -87,6 +87,7 @@ func (r *runner) testCommand(ctx context.Context, b testBinary, name string, arg
 	cmd.Env = append(cmd.Environ(),
 		tools.FingerpostEnv+"="+r.fingerpost(),
 		"FINGERPOST_REQUIRE_TOOLS=1",
+		"GOGC=300",                                          // trades memory for CPU time, also in Helm, etcd and the linker
 		fmt.Sprint("TEST_FIRST_TIER=", !r.all),              // rig.Tool rejects other tools, even if they are installed
 		"KUBECONFIG="+filepath.Join(r.dir, "no-kubeconfig"), // no test may reach the user's cluster
 	)

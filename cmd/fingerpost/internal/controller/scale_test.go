@@ -42,6 +42,7 @@ func usage(t *testing.T, pid int) (files, resident, peak int) {
 func TestOneReplicaServesAllAgents(t *testing.T) {
 	const concurrentAgents, burst = 64, 8
 	t.Setenv("MEMORY_LIMIT", strconv.Itoa(512<<20)) // as in the chart
+	t.Setenv("GOGC", "")
 	c := controllertest.NewCluster(t, harness.SharedAPIServer(t))
 	running := c.StartController()
 	pod := c.Pod(c.Namespace, "agent", controllertest.AgentAccount, "n1", "10.0.0.1")
