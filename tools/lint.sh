@@ -21,7 +21,10 @@ lint() {
 	[ ${#files[@]} = 0 ] || "$@" "${files[@]}" || fail=1
 }
 
-"$(path golangci-lint)" run --allow-parallel-runners ./... || fail=1
+# Each checkout needs its own cache. Cached findings have absolute paths, at which golangci-lint looks for their nolint
+# comments.
+cache=${GOLANGCI_LINT_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/golangci-lint}/checkouts$PWD
+GOLANGCI_LINT_CACHE=$cache "$(path golangci-lint)" run --allow-parallel-runners ./... || fail=1
 
 lint '*.py' -- "$(path ruff)" check --no-cache --quiet
 
