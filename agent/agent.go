@@ -68,7 +68,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/peer"
 	"github.com/fingerpost/fingerpost/agent/report"
 	"github.com/fingerpost/fingerpost/agent/schedule"
-	"github.com/fingerpost/fingerpost/bpf/origin"
+	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/internal/intake"
 	"github.com/fingerpost/fingerpost/nodecache"
@@ -131,6 +131,7 @@ type Agent struct {
 	authenticator *kernel.Authenticator
 	paths         *kernel.Paths
 	redirection   *kernel.Redirection // nil if disabled
+	origins       *kernel.Origins     // nil if redirection or xDS over TLS is disabled
 	resetter      *kernel.Resetter
 	strict        *kernel.Strict
 	features      *kernel.Features
@@ -138,7 +139,6 @@ type Agent struct {
 	handover       *handover.Handover
 	ownAdminSocket *socket.Socket      // private to this process
 	tlsClients     *tlsclients.Clients // nil if disabled
-	origins        *origin.Recorder    // identifies connections of xDS-over-TLS clients; nil if they are not redirected
 
 	nodes         *nodes.Nodes
 	watcher       *report.Watcher
@@ -320,6 +320,10 @@ func newAgent(c Config) (_ *Agent, err error) {
 	}
 	a.sizing = a.newSizing()
 	a.calls = a.newCalls()
+	if controller != nil && a.redirection != nil {
+		a.origins = kernel.NewOrigins(onNode, protocol.AgentPort)
+		a.features.Origins = a.origins
+	}
 	a.tlsClients = a.newTLSClients(controller)
 	a.nodes = &nodes.Nodes{
 		Directory:     a.directory,
@@ -427,6 +431,10 @@ func (a *Agent) run(ctx context.Context) error {
 	start(a.expire)
 
 	start(func(ctx context.Context) { a.paths.Run(ctx, !c.NoObserve, a.source.Synced(), a.ownPod) })
+	start(a.authenticator.Run)
+	if a.origins != nil {
+		start(a.origins.Run)
+	}
 	start(a.resetter.Run)
 	start(a.strict.Run)
 	start(a.tlsStatus().PruneCallees)

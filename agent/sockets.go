@@ -21,10 +21,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/publish"
 	"github.com/fingerpost/fingerpost/agent/internal/tlsclients"
 	"github.com/fingerpost/fingerpost/agent/kube"
-	"github.com/fingerpost/fingerpost/bpf/origin"
 	"github.com/fingerpost/fingerpost/internal/controller/client"
-	"github.com/fingerpost/fingerpost/internal/controller/protocol"
-	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/internal/intake"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
 	"github.com/fingerpost/fingerpost/nodecache"
@@ -65,7 +62,7 @@ func (a *Agent) servers(stopAgent func()) handover.Servers {
 		},
 		GRPC: func() (*grpc.Server, *unknown.Server) {
 			credentials := intake.Credentials{
-				TransportCredentials: ads.Credentials(a.authenticator),
+				TransportCredentials: a.authenticator.Credentials(),
 				Budget:               a.clientBudget,
 				Tenant:               tenantOf,
 			}
@@ -129,13 +126,6 @@ func (a *Agent) newTLSClients(controller *client.Client) *tlsclients.Clients {
 	c := &a.config
 	if controller == nil {
 		return nil
-	}
-	if a.redirection != nil {
-		var err error
-		if a.origins, err = origin.Open(c.RedirectCgroup, protocol.AgentPort); err != nil {
-			a.features.OriginErr = err
-			a.log.Warn("cannot redirect connections of pods that use xDS over TLS", "part", health.TLSClients, "error", err)
-		}
 	}
 	return tlsclients.New(tlsclients.Options{
 		Address: c.ClientAddress, Controller: controller, StateDir: c.StateDir, Node: c.nodeName(), Origins: a.origins,

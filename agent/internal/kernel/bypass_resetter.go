@@ -103,7 +103,8 @@ func (r *Redirection) activePods() (Redirector, []redirectedPod) {
 	return r.redirector, slices.Collect(maps.Values(r.pods))
 }
 
-// watch runs for as long as a redirector is active.
+// watch runs for as long as a redirector is active. It also returns when the reset component recovers, so that the next
+// call can reset connections.
 func (b *BypassResetter) watch(ctx context.Context, redirector Redirector) error {
 	watcher, err := bypass.OpenWatcher(redirector.Cgroup(), b.redirection.dir)
 	if err != nil {
@@ -124,7 +125,8 @@ func (b *BypassResetter) watch(ctx context.Context, redirector Redirector) error
 	for ctx.Err() == nil {
 		changed := b.redirection.changed.Changed()
 		active, redirected := b.redirection.activePods()
-		if active != redirector {
+		resetHasRecovered := sockets == nil && !b.o.Health.Get(health.Reset).IsOff()
+		if active != redirector || resetHasRecovered {
 			break
 		}
 		if time.Since(checkedAt) > checkInterval {

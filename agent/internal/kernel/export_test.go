@@ -1,16 +1,13 @@
 package kernel
 
-import (
-	"github.com/fingerpost/fingerpost/bpf/redirect"
-	"github.com/fingerpost/fingerpost/internal/health"
-)
+import "github.com/fingerpost/fingerpost/bpf/redirect"
 
 // PodSockets is the interface that tests fake.
 type PodSockets = podSockets
 
 // NewResetterOf returns a resetter that uses fake sockets.
 func NewResetterOf(o Options, sockets PodSockets) *Resetter {
-	return newResetter(o, &Paths{}, sockets, health.OK)
+	return newResetter(o, &Paths{}, func() (podSockets, error) { return sockets, nil })
 }
 
 // SetRedirector injects a redirector into a Redirection that is not running.

@@ -37,8 +37,8 @@ type Features struct {
 	Bypasses      *BypassResetter // nil: redirection is disabled
 	// IdentityEnabled and RedirectEnabled reflect the configuration, not whether the features work.
 	IdentityEnabled, RedirectEnabled bool
-	// OriginErr is the error that prevents finding the network namespaces of sidecars that use xDS over TLS, or nil.
-	OriginErr error
+	// Origins is nil if redirection or xDS over TLS is disabled.
+	Origins *Origins
 }
 
 const (
@@ -112,7 +112,7 @@ func (f *Features) identityFailures(sidecars []AffectedPod) []Failure {
 	if !f.IdentityEnabled {
 		return nil
 	}
-	if reason := f.Authenticator.offReason; reason != "" {
+	if reason := f.Authenticator.OffReason(); reason != "" {
 		return []Failure{newFailure(health.Identity, "unavailable", reason,
 			"grant the agent the capability NET_ADMIN and the host's network, as the Helm chart does", sidecars)}
 	}
@@ -122,7 +122,7 @@ func (f *Features) identityFailures(sidecars []AffectedPod) []Failure {
 	}
 	return []Failure{newFailure(health.Identity, "sidecar-not-identified",
 		"sidecars are not identified, so their pods' connections cannot be redirected (methods: "+
-			f.Authenticator.authenticator.Methods()+")",
+			f.Authenticator.current.Load().methods.Methods()+")",
 		"fingerpost proxies -A -o json shows each sidecar's reason; without a host route per pod, the cgroup method "+
 			"must work, or the pods need the annotation fingerpost.dev/agent-connection: tls", unidentified)}
 }
@@ -131,6 +131,7 @@ func (f *Features) identityFailures(sidecars []AffectedPod) []Failure {
 // not redirected.
 func (f *Features) redirectFailures(sidecars []AffectedPod) []Failure {
 	r, err := f.Redirection, f.Redirection.failure()
+	originErr := f.Origins.failure()
 	var missed []AffectedPod
 	for _, pod := range sidecars {
 		if pod.Detail == "" && (err != nil || !r.redirects(pod.Pod)) {
@@ -142,9 +143,9 @@ func (f *Features) redirectFailures(sidecars []AffectedPod) []Failure {
 		reason := cmp.Or(redirect.ReasonOf(err), redirect.Kernel)
 		return []Failure{newFailure(health.Redirect, string(reason), err.Error(), redirectFixes[reason], missed)}
 	case r.DisabledReason() != "": // this agent is starting, or another agent redirects
-	case f.OriginErr != nil:
+	case originErr != nil:
 		return []Failure{newFailure(health.Redirect, "tls-clients",
-			"pods that use xDS over TLS are not redirected: "+f.OriginErr.Error(), fixKernel, missed)}
+			"pods that use xDS over TLS are not redirected: "+originErr.Error(), fixKernel, missed)}
 	case len(missed) > 0:
 		return []Failure{newFailure(health.Redirect, "sidecar-not-redirected",
 			"the kernel does not redirect the connections of some identified sidecars",

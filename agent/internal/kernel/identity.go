@@ -2,9 +2,11 @@ package kernel
 
 import (
 	"cmp"
+	"context"
 	"net"
 	"net/netip"
 	"slices"
+	"sync/atomic"
 	"syscall"
 
 	"github.com/fingerpost/fingerpost/agent/kube"
@@ -13,68 +15,139 @@ import (
 	"github.com/fingerpost/fingerpost/xds/ads"
 )
 
-// Authenticator identifies the pod behind a Unix socket connection. It implements [ads.Authenticator].
+// Authenticator identifies the pod behind a Unix socket connection. All methods except Run and Close are safe for
+// concurrent use.
 type Authenticator struct {
-	authenticator *identity.Authenticator // nil if the component is off
-	offReason     string
+	// Set at creation, read-only.
+	o        Options
+	required bool
+	open     func() (identityMethods, error) // nil if the component is disabled
+
+	current atomic.Pointer[identityState]
+
+	// The fields below are owned by Run.
+	markReplaced context.CancelFunc // cancels the context of current
+	opened       []identityMethods  // at most two; replaced methods may still be in use, so only Close closes them
+}
+
+// identityMethods is implemented by [identity.Authenticator].
+type identityMethods interface {
+	Authenticate(syscall.Conn) identity.Caller
+	Complete() bool
+	Methods() string
+	Close()
+}
+
+// identityState has either the methods that work, or the reason why none does.
+type identityState struct {
+	methods   identityMethods
+	offReason string
+	ctx       context.Context // canceled once better methods are available
 }
 
 // NewAuthenticator returns an authenticator. It is off if disabled is set or the kernel lacks support. If it is off and
 // required is set, all clients are rejected.
 func NewAuthenticator(o Options, disabled, required bool) *Authenticator {
-	a := &Authenticator{offReason: "switched off (--identity=false)"}
-	if !disabled {
-		var err error
-		a.offReason = ""
-		options := identity.Options{Pods: localPods{o.Store}, UseCgroups: true, PodsCgroup: o.Cgroup}
-		if a.authenticator, err = identity.Open(options); err != nil {
-			a.offReason = err.Error()
-		}
-	}
-	state := health.Off(health.Error, a.offReason)
 	if disabled {
-		state.Reason = health.Disabled
+		return newAuthenticator(o, required, nil)
 	}
-	log := o.Logger.With("part", health.Identity)
-	switch {
-	case a.offReason == "":
-		if state = health.OK; !a.authenticator.Complete() {
-			state = health.On(health.Degraded, a.authenticator.Methods())
-		}
-		log.Info("caller identity enabled", "methods", a.authenticator.Methods())
-	case required:
-		state.Message += "; --require-identity rejects all clients"
-		log.Error("caller identity is unavailable; rejecting all clients", "state", state.String())
-	default:
-		log.Info("caller identity is off", "state", state.String())
+	return newAuthenticator(o, required, func() (identityMethods, error) {
+		return identity.Open(identity.Options{Pods: localPods{o.Store}, UseCgroups: true, PodsCgroup: o.Cgroup})
+	})
+}
+
+func newAuthenticator(o Options, required bool, open func() (identityMethods, error)) *Authenticator {
+	o.Logger = o.Logger.With("part", health.Identity)
+	a := &Authenticator{o: o, required: required, open: open}
+	a.setMethods(nil)
+	if open == nil {
+		a.setOff(health.Off(health.Disabled, "switched off (--identity=false)"))
+	} else {
+		a.tryOpen()
 	}
-	o.Health.Set(health.Identity, state)
 	return a
 }
 
-// Close releases the authenticator's kernel resources.
+// Run retries the methods that failed to open, until they are complete or ctx is canceled.
+func (a *Authenticator) Run(ctx context.Context) {
+	methods := a.current.Load().methods
+	isComplete := methods != nil && methods.Complete()
+	if a.open != nil && !isComplete {
+		retryUntil(ctx, a.tryOpen)
+	}
+}
+
+// tryOpen opens the methods, and uses them if they are an improvement. It reports whether they are complete.
+func (a *Authenticator) tryOpen() bool {
+	isOff := a.current.Load().methods == nil
+	methods, err := a.open()
+	if err != nil {
+		if isOff {
+			a.setOff(health.Failed(err))
+		}
+		return false
+	}
+	if !isOff && !methods.Complete() {
+		methods.Close()
+		return false
+	}
+	a.opened = append(a.opened, methods)
+	a.setMethods(methods)
+	state := health.OK
+	if !methods.Complete() {
+		state = health.On(health.Degraded, methods.Methods())
+	}
+	a.o.Health.Set(health.Identity, state)
+	a.o.Logger.Info("caller identity enabled", "methods", methods.Methods())
+	return methods.Complete()
+}
+
+// setMethods applies methods to new connections, and closes the open connections.
+func (a *Authenticator) setMethods(methods identityMethods) {
+	ctx, cancel := context.WithCancel(context.Background())
+	a.current.Store(&identityState{methods: methods, ctx: ctx})
+	if a.markReplaced != nil {
+		a.markReplaced()
+	}
+	a.markReplaced = cancel
+}
+
+func (a *Authenticator) setOff(state health.State) {
+	a.current.Store(&identityState{offReason: state.Message, ctx: a.current.Load().ctx})
+	if a.required {
+		state = state.With("--require-identity rejects all clients")
+	}
+	changed := a.o.Health.Set(health.Identity, state)
+	if changed && a.required {
+		a.o.Logger.Error("caller identity is unavailable; rejecting all clients", "state", state.String())
+	} else if changed {
+		a.o.Logger.Info("caller identity is off", "state", state.String())
+	}
+}
+
+// Close releases the authenticator's kernel resources. Call it after Run has returned.
 func (a *Authenticator) Close() {
-	if a.authenticator != nil {
-		a.authenticator.Close()
+	for _, methods := range a.opened {
+		methods.Close()
 	}
 }
 
 // OffReason returns why authentication is off, or "" if it is on.
-func (a *Authenticator) OffReason() string { return a.offReason }
+func (a *Authenticator) OffReason() string { return a.current.Load().offReason }
 
-// Prove returns the pod at the other end of a connection.
-func (a *Authenticator) Prove(conn net.Conn) ads.Caller {
+// prove returns the pod at the other end of a connection.
+func (s *identityState) prove(conn net.Conn) ads.Caller {
 	none := func(reason string) ads.Caller {
 		return ads.Caller{Identity: ads.Identity{Method: string(identity.None), Reason: reason}}
 	}
-	if a.authenticator == nil {
-		return none(a.offReason)
+	if s.methods == nil {
+		return none(s.offReason)
 	}
 	socket, ok := conn.(syscall.Conn)
 	if !ok {
 		return none("the connection is not a socket")
 	}
-	c := a.authenticator.Authenticate(socket)
+	c := s.methods.Authenticate(socket)
 	caller := ads.Caller{Identity: ads.Identity{Pod: c.Pod.String(), Method: string(c.Method)}}
 	if c.Method == identity.None {
 		// Only a pending caller has a pod's network namespace, which strict mode may adopt; see Strict.AddSandbox.

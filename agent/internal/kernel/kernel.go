@@ -3,28 +3,41 @@
 //   - [Authenticator] identifies the pod behind a Unix socket connection.
 //   - [Paths] tracks routes and connection statistics for pod addresses.
 //   - [Redirection] redirects pod connections to their sidecars.
+//   - [Origins] finds the network namespace behind a connection for xDS over TLS.
 //   - [Strict] blocks plaintext traffic to and from strict pods.
 //   - [Resetter] resets connections to unreachable nodes.
 //   - [TunnelResetter] closes tunnels that are no longer allowed.
 //   - [BypassResetter] resets connections that bypass their sidecar, and detects HTTP/2 on unmarked ports.
 //
 // A component turns itself off if the kernel or the agent's capabilities do not support it. The rest of the agent keeps
-// working.
+// working, and the component tries again every 30 seconds.
 package kernel
 
 import (
+	"context"
 	"log/slog"
 	"time"
 
 	"github.com/fingerpost/fingerpost/agent/internal/detection"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/health"
+	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
 // checkInterval is how often the agent verifies that its eBPF programs are still attached, and retries failed
 // attachments.
 const checkInterval = 30 * time.Second
+
+// retryUntil calls try after each checkInterval, until try succeeds or ctx is canceled. It reports whether try succeeded.
+func retryUntil(ctx context.Context, try func() bool) bool {
+	for notify.Sleep(ctx, checkInterval) {
+		if try() {
+			return true
+		}
+	}
+	return false
+}
 
 // Options holds the dependencies shared by [Paths], [Redirection], [Strict] and [Resetter].
 type Options struct {

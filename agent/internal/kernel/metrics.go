@@ -60,7 +60,7 @@ func (m Metrics) Collect(ch chan<- prometheus.Metric) {
 		strictReason = labelRedirectDisabled
 	}
 	for part, offReason := range map[string]string{
-		health.Identity: m.Authenticator.offReason,
+		health.Identity: m.Authenticator.OffReason(),
 		health.Path:     states.Get(health.Path).OffMessage(),
 		health.Observe:  states.Get(health.Observe).OffMessage(),
 		health.Redirect: m.Redirection.DisabledReason(),

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"net/netip"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -20,69 +21,99 @@ const maxRTTAge = 10 * time.Minute
 // Paths tracks the network paths from this node to pods: kernel routes (the path component) and connection statistics
 // (the observe component). All methods are safe for concurrent use.
 type Paths struct {
-	o        Options
-	routes   *path.Map // nil if opening failed
-	observer atomic.Pointer[observe.Observer]
-	started  atomic.Pointer[time.Time] // when the latest observer was opened
+	o          Options
+	openRoutes func() (routeMap, error)
+	routes     atomic.Pointer[routeMap] // nil until opening succeeds; not to be used while the path component is off
+	observer   atomic.Pointer[observe.Observer]
+	started    atomic.Pointer[time.Time] // when the latest observer was opened
+}
+
+// routeMap is implemented by [path.Map].
+type routeMap interface {
+	Of(to netip.Addr, local bool) path.Path
+	Run(context.Context) error
+	Close()
 }
 
 // NewPaths returns a Paths that can look up routes. Connection statistics are available once [Paths.Run] has started.
 func NewPaths(o Options) *Paths {
-	p := &Paths{o: o}
+	return newPaths(o, func() (routeMap, error) { return path.Open(path.Options{}) })
+}
+
+func newPaths(o Options, openRoutes func() (routeMap, error)) *Paths {
+	p := &Paths{o: o, openRoutes: openRoutes}
 	o.Health.Set(health.Observe, health.Off(health.Starting, "it has just started"))
-	routes, err := path.Open(path.Options{})
-	if err != nil {
-		o.Health.Set(health.Path, health.Failed(err))
-		return p
-	}
-	o.Health.Set(health.Path, health.OK)
-	p.routes = routes
+	p.tryOpenRoutes()
 	return p
 }
 
-// Close releases the kernel resources.
+// tryOpenRoutes reports whether routes can now be looked up.
+func (p *Paths) tryOpenRoutes() bool {
+	routes, err := p.openRoutes()
+	if err != nil {
+		p.disable(health.Path, health.Failed(err))
+		return false
+	}
+	failed := p.routes.Swap(&routes)
+	if failed != nil {
+		(*failed).Close() // unused for at least checkInterval
+	}
+	p.o.Health.Set(health.Path, health.OK)
+	return true
+}
+
+// Close releases the kernel resources. Call it after Run has returned.
 func (p *Paths) Close() {
-	if p.routes != nil {
-		p.routes.Close()
+	if routes := p.routes.Load(); routes != nil {
+		(*routes).Close()
 	}
 }
 
 // Run watches route changes and, if observe is set, TCP connections until ctx is canceled. synced is closed once the
 // store has synced. After that, ownPod returns the agent's pod, or nil if it is unknown.
 func (p *Paths) Run(ctx context.Context, observe bool, synced <-chan struct{}, ownPod func() *nodecache.Pod) {
-	observed := make(chan struct{})
-	go func() {
-		defer close(observed)
-		if observe {
-			p.runObserver(ctx)
-		} else {
-			p.disable(health.Observe, health.Off(health.Disabled, "switched off (--observe=false)"))
-		}
-	}()
-	defer func() { <-observed }()
-	if p.routes == nil {
-		p.disable(health.Path, p.o.Health.Get(health.Path))
-		return
+	var observing sync.WaitGroup
+	defer observing.Wait()
+	if observe {
+		observing.Go(func() { p.runObserver(ctx) })
+	} else {
+		p.disable(health.Observe, health.Off(health.Disabled, "switched off (--observe=false)"))
 	}
-	followed := make(chan error, 1)
-	go func() { followed <- p.routes.Run(ctx) }()
-	select {
-	case <-synced:
-		if own := ownPod(); own != nil && !own.HostNetwork {
-			p.disable(health.Path, health.Off(health.Error, "the agent's pod is not on the host network and cannot see the node's routes; set hostNetwork: true"))
-		} else {
-			p.o.Logger.Info("route tracking enabled", "part", health.Path)
+	isOpen := p.routes.Load() != nil
+	for isOpen || retryUntil(ctx, p.tryOpenRoutes) {
+		err := p.watchRoutes(ctx, synced, ownPod)
+		if err == nil {
+			return
 		}
-	case <-ctx.Done():
-	}
-	if err := <-followed; err != nil {
 		p.disable(health.Path, health.Off(health.Error, "failed to watch route changes: "+err.Error()))
+		isOpen = false
 	}
 }
 
+// watchRoutes keeps the open routes up to date. It returns nil when ctx is canceled.
+func (p *Paths) watchRoutes(ctx context.Context, synced <-chan struct{}, ownPod func() *nodecache.Pod) error {
+	routes := *p.routes.Load()
+	ended := make(chan error, 1)
+	go func() { ended <- routes.Run(ctx) }()
+	select {
+	case err := <-ended:
+		return err
+	case <-synced:
+	}
+	if own := ownPod(); own != nil && !own.HostNetwork {
+		p.disable(health.Path, health.Off(health.Error,
+			"the agent's pod is not on the host network and cannot see the node's routes; set hostNetwork: true"))
+	} else {
+		p.o.Logger.Info("route tracking enabled", "part", health.Path)
+	}
+	return <-ended
+}
+
 func (p *Paths) disable(component string, state health.State) {
-	p.o.Health.Set(component, state)
-	p.o.Logger.Info("kernel component is off", "part", component, "state", state.String())
+	changed := p.o.Health.Set(component, state)
+	if changed {
+		p.o.Logger.Info("kernel component is off", "part", component, "state", state.String())
+	}
 }
 
 // runObserver observes connections until ctx is canceled, retrying after each failure.
@@ -92,9 +123,7 @@ func (p *Paths) runObserver(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		if state := health.Failed(err); state != p.o.Health.Get(health.Observe) {
-			p.disable(health.Observe, state)
-		}
+		p.disable(health.Observe, health.Failed(err))
 		notify.Sleep(ctx, checkInterval)
 	}
 }
@@ -136,11 +165,12 @@ func (p *Paths) observe(ctx context.Context) error {
 
 // PathTo returns the path to a pod address on the given node.
 func (p *Paths) PathTo(addr netip.Addr, node string) path.Path {
-	routes := p.routes
+	isLocal := node != "" && node == p.o.Node
 	if p.o.Health.Get(health.Path).IsOff() {
-		routes = nil // a nil Map is valid and has no routes
+		var none *path.Map // a nil Map is valid and has no routes
+		return none.Of(addr, isLocal)
 	}
-	return routes.Of(addr, node != "" && node == p.o.Node)
+	return (*p.routes.Load()).Of(addr, isLocal)
 }
 
 // Cost estimates the round-trip time to a pod on the given node. It uses the lowest recent measurement of any port, or

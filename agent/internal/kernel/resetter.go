@@ -55,16 +55,17 @@ const (
 // All methods except Run and Close are safe for concurrent use.
 type Resetter struct {
 	// Set at creation, read-only.
-	o       Options
-	log     *slog.Logger
-	sockets podSockets // nil if the component is off
-	paths   *Paths     // supplies connections that bypass conntrack
+	o     Options
+	log   *slog.Logger
+	open  func() (podSockets, error) // nil if the component is disabled
+	paths *Paths                     // supplies connections that bypass conntrack
 
 	lost    atomic.Pointer[[]string] // sorted names of the unreachable nodes
 	changed chan struct{}            // signals a change to lost
 	count   atomic.Uint64            // connections reset so far
 
 	// The fields below are owned by Run.
+	sockets podSockets           // nil until opening succeeds
 	outages map[string]*outage   // by node name
 	slow    map[string]time.Time // when each slow node recovered
 	silent  map[reset.Connection]silence
@@ -107,22 +108,37 @@ type silence struct {
 func NewResetter(o Options, paths *Paths, disabled bool) *Resetter {
 	o.Logger = o.Logger.With("part", health.Reset)
 	if disabled {
-		return newResetter(o, paths, nil, health.Off(health.Disabled, "switched off (--reset=false)"))
+		return newResetter(o, paths, nil)
 	}
-	sockets, err := reset.Open(o.Logger)
-	if err != nil {
-		o.Logger.Info("connections to unreachable nodes will not be reset", "reason", err)
-		return newResetter(o, paths, nil, health.Failed(err))
-	}
-	return newResetter(o, paths, sockets, health.OK)
+	return newResetter(o, paths, func() (podSockets, error) { return reset.Open(o.Logger) })
 }
 
-func newResetter(o Options, paths *Paths, sockets podSockets, state health.State) *Resetter {
-	o.Health.Set(health.Reset, state)
-	return &Resetter{
-		o: o, log: o.Logger, sockets: sockets, paths: paths, changed: make(chan struct{}, 1),
+func newResetter(o Options, paths *Paths, open func() (podSockets, error)) *Resetter {
+	r := &Resetter{
+		o: o, log: o.Logger, open: open, paths: paths, changed: make(chan struct{}, 1),
 		outages: map[string]*outage{}, slow: map[string]time.Time{}, silent: map[reset.Connection]silence{},
 	}
+	if open == nil {
+		o.Health.Set(health.Reset, health.Off(health.Disabled, "switched off (--reset=false)"))
+	} else {
+		r.tryOpen()
+	}
+	return r
+}
+
+// tryOpen reports whether connections can now be reset.
+func (r *Resetter) tryOpen() bool {
+	sockets, err := r.open()
+	if err == nil {
+		r.sockets = sockets
+		r.o.Health.Set(health.Reset, health.OK)
+		return true
+	}
+	changed := r.o.Health.Set(health.Reset, health.Failed(err))
+	if changed {
+		r.log.Info("connections to unreachable nodes will not be reset", "reason", err)
+	}
+	return false
 }
 
 // Close releases the kernel resources. Call it after Run has returned.
@@ -150,7 +166,10 @@ func (r *Resetter) SetNodeStates(states map[string]nodecache.NodeState) {
 
 // Run resets connections until ctx is canceled.
 func (r *Resetter) Run(ctx context.Context) {
-	if r.sockets == nil {
+	if r.open == nil {
+		return
+	}
+	if r.sockets == nil && !retryUntil(ctx, r.tryOpen) {
 		return
 	}
 	next := time.NewTimer(0)

@@ -138,14 +138,12 @@ func (s *Strict) Run(ctx context.Context) {
 	if s.redirection == nil {
 		return
 	}
-	// The programs are not attached until the first mTLS pod appears, so check up front that they load.
-	err := s.o.programs().VerifyFilter()
-	s.mu.Lock()
-	s.verifyErr = err
-	s.mu.Unlock()
-	var resetting sync.WaitGroup
-	defer resetting.Wait()
-	resetting.Go(func() { s.resetBlocked(ctx) })
+	var running sync.WaitGroup
+	defer running.Wait()
+	if !s.tryVerify() {
+		running.Go(func() { retryUntil(ctx, s.tryVerify) }) // the next Sync reports the result
+	}
+	running.Go(func() { s.resetBlocked(ctx) })
 	synced, current := s.source.Synced(), s.source.Current()
 	for ctx.Err() == nil {
 		podsChanged, redirectionChanged := s.o.Store.LocalChanged(), s.redirection.changed.Changed()
@@ -162,6 +160,16 @@ func (s *Strict) Run(ctx context.Context) {
 		case <-ctx.Done():
 		}
 	}
+}
+
+// tryVerify reports whether the programs load. They are not attached until the first mTLS pod appears, which is too late
+// to learn of a failure.
+func (s *Strict) tryVerify() bool {
+	err := s.o.programs().VerifyFilter()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.verifyErr = err
+	return err == nil
 }
 
 // resetBlocked resets the connections whose packets the filter drops, until ctx is canceled.

@@ -30,8 +30,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/fingerpost/fingerpost/agent/internal/calls"
+	"github.com/fingerpost/fingerpost/agent/internal/kernel"
 	"github.com/fingerpost/fingerpost/agent/kube"
-	"github.com/fingerpost/fingerpost/bpf/origin"
 	"github.com/fingerpost/fingerpost/internal/controller/client"
 	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/internal/intake"
@@ -55,9 +55,9 @@ const (
 type Options struct {
 	Address    string // HOST:PORT to listen on
 	Controller *client.Client
-	StateDir   string           // where the certificate is saved; empty: in memory only
-	Node       string           // the name of this node
-	Origins    *origin.Recorder // identifies the origin of connections to the port, for redirection; may be nil
+	StateDir   string          // where the certificate is saved; empty: in memory only
+	Node       string          // the name of this node
+	Origins    *kernel.Origins // identifies the origin of connections to the port, for redirection; may be nil
 	Store      *kube.Store
 	Budget     *intake.Budget
 	Health     *health.Registry
@@ -117,6 +117,7 @@ func (c *Clients) Run(ctx context.Context, holding *notify.Flag, s Servers) {
 	defer c.o.Controller.Close()
 	var current *port
 	var overlapEnd <-chan time.Time
+	originsRecovered := c.o.Origins.Recovered()
 	warned := false
 	for {
 		changed := holding.Changed()
@@ -150,6 +151,14 @@ func (c *Clients) Run(ctx context.Context, holding *notify.Flag, s Servers) {
 		case <-changed:
 		case <-renewed:
 		case <-recheck:
+		case <-originsRecovered:
+			// Reopen the port, so that clients make new connections, whose origins are known.
+			originsRecovered = nil
+			if current != nil {
+				running.Go(current.stop)
+				current = nil
+				overlapEnd = nil
+			}
 		case <-overlapEnd:
 			running.Go(current.stop)
 			current, overlapEnd = nil, nil
