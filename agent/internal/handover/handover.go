@@ -46,6 +46,9 @@ const (
 	// lockTimeout is how long a successor retries a released lock. Agents that poll the lock hold it briefly.
 	lockTimeout = 2 * time.Second
 
+	// acceptInterval is the time before a failure to accept a successor is retried.
+	acceptInterval = 200 * time.Millisecond
+
 	// closeSpread is the period over which streams are closed, so that clients do not all reconnect simultaneously.
 	closeSpread = time.Second
 )
@@ -276,7 +279,10 @@ func (h *Handover) waitForSuccessor(ctx context.Context, s *sockets) *socket.Suc
 	ctx, cancel := context.WithCancel(ctx)
 	requests := make(chan *socket.Successor)
 	var accepting sync.WaitGroup
-	accept := func(l *net.UnixListener) { accepting.Go(func() { acceptSuccessors(ctx, l, requests) }) }
+	accept := func(l *net.UnixListener) {
+		next := func() (*socket.Successor, error) { return socket.Accept(l) }
+		accepting.Go(func() { acceptSuccessors(ctx, next, requests) })
+	}
 	accept(s.request.UnixListener)
 	defer func() {
 		cancel()
@@ -314,12 +320,16 @@ func (h *Handover) waitForSuccessor(ctx context.Context, s *sockets) *socket.Suc
 	}
 }
 
-// acceptSuccessors sends the agents that request the sockets to a channel, until the listener fails or ctx is done.
-func acceptSuccessors(ctx context.Context, l *net.UnixListener, requests chan<- *socket.Successor) {
-	for {
-		successor, err := socket.Accept(l)
-		if err != nil {
+// acceptSuccessors sends the agents that request the sockets to a channel, until the listener is closed or ctx is done.
+func acceptSuccessors(ctx context.Context, accept func() (*socket.Successor, error), requests chan<- *socket.Successor) {
+	for ctx.Err() == nil {
+		successor, err := accept()
+		if errors.Is(err, net.ErrClosed) {
 			return
+		}
+		if err != nil { // for example, too many open files
+			notify.Sleep(ctx, acceptInterval)
+			continue
 		}
 		select {
 		case requests <- successor:
