@@ -60,6 +60,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/process"
 	"github.com/fingerpost/fingerpost/agent/internal/publish"
 	"github.com/fingerpost/fingerpost/agent/internal/sizing"
+	"github.com/fingerpost/fingerpost/agent/internal/syncstate"
 	"github.com/fingerpost/fingerpost/agent/internal/tlsclients"
 	"github.com/fingerpost/fingerpost/agent/internal/zones"
 	"github.com/fingerpost/fingerpost/agent/journal"
@@ -98,9 +99,9 @@ type Agent struct {
 	log      *slog.Logger
 	registry *prometheus.Registry
 	health   *health.Registry
-	ready    chan struct{} // closed once the agent serves clients; see readiness.go
 
 	source     kube.Source
+	stages     *syncstate.Stages
 	whyNotLean error // why the relayed pod watch is unavailable; nil if it is available
 	store      *kube.Store
 	directory  *nodecache.Directory
@@ -173,7 +174,7 @@ func newAgent(c Config) (_ *Agent, err error) {
 		return nil, &UsageError{Err: err}
 	}
 	a := &Agent{
-		config: c, domain: c.clusterDomain(), log: c.Logger(), registry: prometheus.NewRegistry(), health: &health.Registry{}, ready: make(chan struct{}),
+		config: c, domain: c.clusterDomain(), log: c.Logger(), registry: prometheus.NewRegistry(), health: &health.Registry{},
 		decisionLog: journal.New(0), waits: unknown.NewWaits(unknown.WaitLimits{}), descriptorQueries: semaphore.NewWeighted(maxDescriptorQueries),
 	}
 	defer func() {
@@ -193,7 +194,9 @@ func newAgent(c Config) (_ *Agent, err error) {
 	if err != nil {
 		return nil, err
 	}
-	a.handover, err = handover.Open(handover.Options{Paths: c.sockets(), Takeover: c.Takeover, Ready: a.ready, Health: a.health, Logger: a.log})
+	a.handover, err = handover.Open(handover.Options{
+		Paths: c.sockets(), Takeover: c.Takeover, Ready: a.stages.Ready(), Health: a.health, Logger: a.log,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -240,7 +243,7 @@ func newAgent(c Config) (_ *Agent, err error) {
 			a.startSampling(node, caller)
 		}
 	}
-	a.strict = kernel.NewStrict(onNode, a.source, a.redirection)
+	a.strict = kernel.NewStrict(onNode, a.stages, a.redirection)
 	a.features = &kernel.Features{
 		Node: c.nodeName(), Store: a.store, Authenticator: a.authenticator, Redirection: a.redirection, Strict: a.strict,
 		IdentityEnabled: !c.NoIdentity && (c.ExpectIdentity || c.RequireIdentity || c.Redirect), RedirectEnabled: c.Redirect,
@@ -267,7 +270,7 @@ func newAgent(c Config) (_ *Agent, err error) {
 	a.scheduler = schedule.New(schedule.Options{Limits: limits, Metrics: a.registry})
 	a.peering, err = peering.New(apiServer, peering.Options{
 		Node: c.nodeName(), Namespace: c.LeaseNamespace, Pod: c.PodName, Address: c.PeerAddress, CertDir: c.PeerCertDir, Scope: c.CollectScope,
-		Source: a.source, Store: a.store, Directory: a.directory, Scheduler: a.scheduler, History: a.history, Cost: a.peerCost,
+		Stages: a.stages, Store: a.store, Directory: a.directory, Scheduler: a.scheduler, History: a.history, Cost: a.peerCost,
 		APIServerAnswers: a.apiServerAnswers, Detected: a.detected, Logger: a.log, Metrics: a.registry,
 	})
 	if err != nil {
@@ -297,8 +300,8 @@ func newAgent(c Config) (_ *Agent, err error) {
 	a.clientBudget = intake.NewBudget(a.log)
 	compilerOptions.Node = a.peering.OnlyNode()
 	a.publisher, err = publish.New(publish.Options{
-		Directory: a.directory, Store: a.store, Server: a.server, Scheduler: a.scheduler, Dependencies: a.dependencies, IsCurrent: a.isSourceCurrent,
-		IsSynced: a.knowsTLSModes, Certificates: a.certificates, Strict: a.strict,
+		Directory: a.directory, Store: a.store, Server: a.server, Scheduler: a.scheduler, Dependencies: a.dependencies,
+		Stages: a.stages, Certificates: a.certificates, Strict: a.strict,
 		UnknownSocket: UnknownSocket(c.ADSSocket), Logger: a.log, Metrics: a.registry,
 	}, compilerOptions)
 	if err != nil {
@@ -337,12 +340,13 @@ func newAgent(c Config) (_ *Agent, err error) {
 	return a, nil
 }
 
-// openSource creates the source and the Event and status writers, and loads a file source for the first time. It
-// returns the API server's configuration, or nil for a file source.
+// openSource creates the source, its stages and the Event and status writers, and loads a file source for the first
+// time. It returns the API server's configuration, or nil for a file source.
 func (a *Agent) openSource() (*rest.Config, error) {
 	if path, ok := a.config.filePath(); ok {
 		f := kube.NewFile(path, a.store, a.log)
 		a.source = f
+		a.stages = syncstate.New(f, a.store)
 		a.health.Set("reports", health.Off(health.Disabled, "not available with a file source"))
 		return nil, f.Load()
 	}
@@ -354,6 +358,7 @@ func (a *Agent) openSource() (*rest.Config, error) {
 	if a.source, err = kube.NewCluster(config, a.config.Version, a.store, a.log); err != nil {
 		return nil, err
 	}
+	a.stages = syncstate.New(a.source, a.store)
 	return config, a.newWriter(config)
 }
 
@@ -418,7 +423,7 @@ func (a *Agent) run(ctx context.Context) error {
 	start(a.collector.Run)
 	g.Go(func() error { return a.peering.Run(ctx) })
 	start(func(ctx context.Context) { a.nodes.Follow(ctx, a.log, a.resetter.SetNodeStates) })
-	start(func(ctx context.Context) { a.publisher.Run(ctx, a.source.Synced()) })
+	start(func(ctx context.Context) { a.publisher.Run(ctx, a.stages.Listed()) })
 	start(func(ctx context.Context) { a.checkpoint.Run(ctx, a.collector, a.publisher.LearnDependencies) })
 	if c.StateDir != "" {
 		start(func(ctx context.Context) { a.history.Keep(ctx, c.StateDir, a.stateLog) })
@@ -430,7 +435,7 @@ func (a *Agent) run(ctx context.Context) error {
 	start(a.becomeReady)
 	start(a.expire)
 
-	start(func(ctx context.Context) { a.paths.Run(ctx, !c.NoObserve, a.source.Synced(), a.ownPod) })
+	start(func(ctx context.Context) { a.paths.Run(ctx, !c.NoObserve, a.stages.Listed(), a.ownPod) })
 	start(a.authenticator.Run)
 	if a.origins != nil {
 		start(a.origins.Run)
@@ -440,7 +445,7 @@ func (a *Agent) run(ctx context.Context) error {
 	start(a.tlsStatus().PruneCallees)
 	start(a.features.Tunnels.Run)
 	if a.redirection != nil {
-		start(func(ctx context.Context) { a.redirection.Run(ctx, a.publisher, a.handover.Holding(), a.ready) })
+		start(func(ctx context.Context) { a.redirection.Run(ctx, a.publisher, a.handover.Holding(), a.stages.Ready()) })
 		start(a.features.Bypasses.Run)
 	} else if c.Source == "kube" && c.ADSSocket == Defaults().ADSSocket { // otherwise this is not the node's agent
 		start(func(ctx context.Context) {
@@ -508,7 +513,7 @@ func (a *Agent) expire(ctx context.Context) {
 			a.directory.Expire(now)
 			a.store.Expire(now)
 			a.zones.Expire(now)
-			if a.isCurrent() {
+			if a.stages.CaughtUp().IsReached() {
 				a.detected.Expire(now)
 			}
 			a.publisher.LearnDependencies(now)

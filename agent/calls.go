@@ -36,7 +36,7 @@ func init() {
 func (a *Agent) newCalls() *calls.Receiver {
 	o := calls.Options{
 		Node: a.config.nodeName(), ClusterDomain: a.domain, Directory: a.directory, Store: a.store,
-		Started:   a.ready,
+		Stages:    a.stages,
 		Authorize: func(ctx context.Context) error { _, err := a.server.Caller(ctx); return err },
 		IsTokenOf: a.certificates.IsTokenOf,
 		Enforces:  a.strict.Enforces,

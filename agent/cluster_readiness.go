@@ -5,7 +5,6 @@ package agent
 import (
 	"time"
 
-	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
@@ -15,8 +14,9 @@ const startupWait = 10 * time.Second
 // clusterReadiness reports whether a cluster has endpoints. A starting agent does not know the redirect addresses yet,
 // and must not take them for those of deleted Services.
 func (a *Agent) clusterReadiness(namespace, cluster string) resources.Readiness {
-	if resources.IsRedirected(cluster) && !notify.IsClosed(a.ready) {
-		return resources.Readiness{Reason: "the agent on this node is starting", Wait: startupWait, Ready: a.ready}
+	ready := a.stages.Ready()
+	if resources.IsRedirected(cluster) && !ready.IsReached() {
+		return resources.Readiness{Reason: "the agent on this node is starting", Wait: startupWait, Ready: ready}
 	}
 	return a.compiler.Readiness(a.directory, namespace, cluster)
 }

@@ -42,7 +42,7 @@ func (a *Agent) newExplainer() *explain.Explainer {
 			}
 			return ""
 		},
-		KnowsAllNames: a.knowsAllNames, IsExportIgnored: a.exportIsIgnored,
+		KnowsAllNames: a.stages.KnowsAllNames, IsExportIgnored: a.exportIsIgnored,
 	}
 }
 

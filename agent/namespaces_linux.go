@@ -13,7 +13,7 @@ func init() { handle(adminapi.Namespaces, (*Agent).viewNamespaces) }
 
 // viewNamespaces serves [adminapi.Namespaces].
 func (a *Agent) viewNamespaces(*http.Request) ([]string, error) {
-	if !a.knowsTLSModes() { // which requires all pods and namespaces
+	if !a.stages.KnowsPodsAndNamespaces() {
 		return nil, errors.New("cache not synced")
 	}
 	names := append([]string{}, a.store.Namespaces()...)

@@ -10,9 +10,7 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/agent/internal/process"
-	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/format"
-	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
 )
@@ -25,7 +23,7 @@ const firstCollectTimeout = 10 * time.Second
 // attempted for each owner, and redirection has started. It waits at most firstCollectTimeout after the sync.
 func (a *Agent) becomeReady(ctx context.Context) {
 	select {
-	case <-a.source.Synced():
+	case <-a.stages.Listed():
 	case <-ctx.Done():
 		return
 	}
@@ -46,8 +44,8 @@ func (a *Agent) becomeReady(ctx context.Context) {
 		case <-timeout.Done():
 		}
 	}
-	current := a.isCurrent()
-	if current {
+	hasCaughtUp := a.stages.CaughtUp().IsReached()
+	if hasCaughtUp {
 		a.publisher.MarkSynced()
 	} else {
 		// The watch may still deliver objects that are newer than the checkpoint.
@@ -55,16 +53,16 @@ func (a *Agent) becomeReady(ctx context.Context) {
 	}
 	a.strict.Sync() // applications start as soon as their sidecars are configured
 	a.server.SetReady()
-	close(a.ready)
+	a.stages.MarkReady()
 	after := time.Since(begun).Round(time.Millisecond)
 	if err != nil {
 		a.log.Warn("ready, but discovery is incomplete for some revisions", "after", after, "missing", a.missingOwners())
 	} else {
 		a.log.Info("ready", "after", after)
 	}
-	if !current {
+	if !hasCaughtUp {
 		select {
-		case <-a.source.Current():
+		case <-a.stages.CaughtUp():
 			a.publisher.PublishChanges()
 			a.publisher.MarkSynced()
 			a.publishCompleteness(xds.Complete)
@@ -84,7 +82,7 @@ func (a *Agent) publishCompleteness(c xds.Completeness) {
 // the initial state, not a change.
 func (a *Agent) runWhenReady(ctx context.Context, run func(context.Context)) {
 	select {
-	case <-a.ready:
+	case <-a.stages.Ready():
 		run(ctx)
 	case <-ctx.Done():
 	}
@@ -99,17 +97,10 @@ func (a *Agent) Ready(ctx context.Context) error {
 	return a.handover.CheckReachable(ctx)
 }
 
-// isCurrent reports whether the agent has caught up with all changes made before it started.
-func (a *Agent) isCurrent() bool { return notify.IsClosed(a.source.Current()) }
-
-// knowsAllNames reports whether an authority that is unknown to the agent does not exist in the cluster. Discovery may
-// still be incomplete.
-func (a *Agent) knowsAllNames() bool { return notify.IsClosed(a.ready) && a.isCurrent() }
-
 // readinessState returns the state of the gate and what is still pending.
 func (a *Agent) readinessState() (state, reason string) {
 	missing := a.missingOwners()
-	if notify.IsClosed(a.ready) {
+	if a.stages.Ready().IsReached() {
 		return gateOpen, missing
 	}
 	switch s := a.source.Status(); {
@@ -145,10 +136,4 @@ func (a *Agent) missingOwners() string {
 		names = append(names[:shown], "…")
 	}
 	return fmt.Sprintf("discovery pending for %s: %s", format.Plural(n, "revision"), strings.Join(names, ", "))
-}
-
-// knowsTLSModes reports whether the store has the current labels of all pods and namespaces.
-func (a *Agent) knowsTLSModes() bool {
-	cluster, ok := a.source.(*kube.Cluster)
-	return a.isCurrent() && (!ok || cluster.KnowsNamespaces())
 }

@@ -43,7 +43,7 @@ func (a *Agent) newWriter(config *rest.Config) (err error) {
 	})
 	a.routeStatuses, err = report.NewStatuses(config, report.StatusOptions{
 		Directory: a.directory, Routes: a.store.Routes(), Writer: a.writer, Metrics: a.registry,
-		Current: func() bool { return a.watchStatus().RoutesCurrent },
+		Current: a.stages.HasFreshRoutes,
 	})
 	return err
 }
@@ -99,7 +99,7 @@ func (a *Agent) removeStartupTaint(ctx context.Context) {
 		return
 	}
 	select {
-	case <-a.ready:
+	case <-a.stages.Ready():
 	case <-ctx.Done():
 	}
 	for wait := taintPollInterval; ctx.Err() == nil; {

@@ -20,7 +20,6 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/handover"
 	"github.com/fingerpost/fingerpost/agent/internal/publish"
 	"github.com/fingerpost/fingerpost/agent/internal/tlsclients"
-	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/controller/client"
 	"github.com/fingerpost/fingerpost/internal/intake"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
@@ -86,7 +85,7 @@ func tenantOf(ctx context.Context) intake.Tenant {
 
 // newUnknownServer creates a server for calls without a cluster. o specifies how it authenticates callers.
 func (a *Agent) newUnknownServer(o unknown.Options) *unknown.Server {
-	o.Synced, o.Hurry, o.Form = a.knowsAllNames, a.prioritizeCollects, a.clusterModeOf
+	o.Synced, o.Hurry, o.Form = a.stages.KnowsAllNames, a.prioritizeCollects, a.clusterModeOf
 	o.Deliver = func(node, cluster string) { a.server.SubscribeClusters(node, cluster) }
 	o.Domain, o.Describe = a.domain, a.queryDescriptors
 	o.Waits, o.Refresh = a.waits, a.publisher.PublishChanges
@@ -165,20 +164,6 @@ func (a *Agent) clusterModeOf(nodeID, pod string) resources.ClusterMode {
 		return mode
 	}
 	return resources.OnDemandLimited
-}
-
-// staleAfter is how far the source may lag before its view of pod readiness is no longer trusted to fail calls.
-const staleAfter = 5 * time.Second
-
-// isSourceCurrent reports whether the directory is up to date with the cluster.
-func (a *Agent) isSourceCurrent() bool { return a.watchStatus().StaleSeconds < staleAfter.Seconds() }
-
-// watchStatus returns the part of the source's status that is cheap enough to read after every change.
-func (a *Agent) watchStatus() kube.Status {
-	if cluster, ok := a.source.(*kube.Cluster); ok {
-		return cluster.WatchStatus()
-	}
-	return a.source.Status()
 }
 
 // prioritizeCollects moves the owners to the front of the discovery queue, because a call is waiting for them.

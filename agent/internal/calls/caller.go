@@ -22,8 +22,11 @@ func (r *Receiver) identifyCaller(st *stream, now bool) *attribution.Caller {
 	if err == nil {
 		record = r.o.Store.RecentPod(namespace, name)
 	}
+	mayWait := !now || !r.o.Stages.HasPods()
+	isPodUnknown := record == nil && err == nil
+	isIdentityPending := identity.Pending && !c.Authenticated
 	switch {
-	case (!now || r.o.Store.Len() == 0) && (record == nil && err == nil || identity.Pending && !c.Authenticated):
+	case mayWait && (isPodUnknown || isIdentityPending):
 		return nil
 	case record == nil, !c.Authenticated && record.Node != r.o.Node: // that pod cannot be a client of this agent
 		return &attribution.Caller{}

@@ -54,6 +54,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/loadtotals"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/recent"
 	"github.com/fingerpost/fingerpost/agent/internal/sampling"
+	"github.com/fingerpost/fingerpost/agent/internal/syncstate"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/ejection"
@@ -74,9 +75,9 @@ type Options struct {
 	ClusterDomain string
 	Directory     *nodecache.Directory
 	Store         *kube.Store
-	// Started is closed once the agent knows the pods, Services and methods that calls are attributed to. Reports wait
-	// for that for a limited time. If it is nil, they do not wait.
-	Started <-chan struct{}
+	// Stages defaults to [syncstate.Complete]. Reports wait for a limited time until the agent is ready, and so knows the
+	// pods, Services and methods that calls are attributed to.
+	Stages *syncstate.Stages
 	// Authorize returns an error to reject the caller of a stream. It is required.
 	Authorize func(context.Context) error
 	// IsTokenOf reports whether a token is known to belong to a pod ("namespace/name").
@@ -164,6 +165,9 @@ type Receiver struct {
 
 // New returns a receiver. It starts counting once [Receiver.Run] has loaded the saved state.
 func New(o Options) *Receiver {
+	if o.Stages == nil {
+		o.Stages = syncstate.Complete(o.Store)
+	}
 	r := &Receiver{
 		o: o, log: o.Logger.With("part", health.Calls),
 		authz: authzreport.Builder{Node: o.Node, Directory: o.Directory, Store: o.Store, Enforces: o.Enforces},

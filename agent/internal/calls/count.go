@@ -8,7 +8,6 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/counterlog"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/decode"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/ledger"
-	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -101,7 +100,7 @@ func (r *Receiver) countLast(st *stream) {
 	}
 	if len(st.waiting) > 0 && r.waitsForStart(st) {
 		select {
-		case <-r.o.Started:
+		case <-r.o.Stages.Ready():
 		case <-time.After(startTimeout - time.Since(st.began)):
 		case <-st.closing:
 		}
@@ -122,8 +121,8 @@ func (r *Receiver) countLast(st *stream) {
 	}
 }
 
-// waitsForStart reports whether a stream's reports must wait for [Options.Started]. Counted calls are never attributed
-// again, and the first report after a restart has all calls of the downtime.
+// waitsForStart reports whether a stream's reports must wait for the agent to be ready. Counted calls are never
+// attributed again, and the first report after a restart has all calls of the downtime.
 func (r *Receiver) waitsForStart(st *stream) bool {
-	return r.o.Started != nil && !notify.IsClosed(r.o.Started) && time.Since(st.began) < startTimeout
+	return !r.o.Stages.Ready().IsReached() && time.Since(st.began) < startTimeout
 }

@@ -9,6 +9,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/fingerpost/fingerpost/agent/internal/syncstate"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/podtest"
@@ -40,8 +41,8 @@ func TestReportsWaitForTheAgentToStart(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r, _ := newCountingReceiver(false)
-				started, ended := make(chan struct{}), make(chan error)
-				r.o.Started = started
+				ended := make(chan error)
+				r.o.Stages = syncstate.New(nil, r.o.Store)
 				s := &lingeringMetrics{replayedMetrics{pod: "shop/web-0"}, c.linger}
 				s.messages = []*metricsservice.StreamMetricsMessage{{EnvoyMetrics: []*dto.MetricFamily{
 					metricOf(callstats.StatUptime, "", 0),
@@ -57,7 +58,7 @@ func TestReportsWaitForTheAgentToStart(t *testing.T) {
 				}
 				r.o.Store.Upsert(kube.Convert(callee))
 				if c.starts {
-					close(started)
+					r.o.Stages.MarkReady()
 				} else {
 					time.Sleep(startTimeout / 2)
 				}

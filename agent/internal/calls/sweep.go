@@ -9,7 +9,6 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/totals"
 	"github.com/fingerpost/fingerpost/agent/internal/workloads"
 	"github.com/fingerpost/fingerpost/internal/callstats"
-	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -19,8 +18,8 @@ func (r *Receiver) newDeadCheck(active callstats.Party) func(totals.Subjects) bo
 	var callers map[callstats.Party]bool
 	var lookup *workloads.Lookup
 	return func(s totals.Subjects) bool {
-		if r.o.Store.Len() == 0 || r.o.Started != nil && !notify.IsClosed(r.o.Started) {
-			return false // the source has not synced
+		if !r.o.Stages.HasPods() || !r.o.Stages.Ready().IsReached() {
+			return false
 		}
 		if callers == nil {
 			callers, lookup = map[callstats.Party]bool{active: true}, workloads.NewLookup(r.o.Store)
@@ -47,11 +46,10 @@ func (r *Receiver) sweep(now time.Time) {
 	r.loads.Sweep(now)
 	var tracked []string
 	r.withLedger(func(l *ledger.Ledger) { tracked = l.Pods() })
-	// An empty store means that the source has not synced.
-	known := r.o.Store.Len() > 0
+	hasPods := r.o.Stages.HasPods()
 	pods := map[string]bool{}
 	for _, pod := range tracked {
-		pods[pod] = !known || r.podExists(pod)
+		pods[pod] = !hasPods || r.podExists(pod)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()

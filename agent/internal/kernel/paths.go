@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/fingerpost/fingerpost/agent/internal/syncstate"
 	"github.com/fingerpost/fingerpost/bpf/observe"
 	"github.com/fingerpost/fingerpost/bpf/path"
 	"github.com/fingerpost/fingerpost/internal/health"
@@ -69,9 +70,9 @@ func (p *Paths) Close() {
 	}
 }
 
-// Run watches route changes and, if observe is set, TCP connections until ctx is canceled. synced is closed once the
-// store has synced. After that, ownPod returns the agent's pod, or nil if it is unknown.
-func (p *Paths) Run(ctx context.Context, observe bool, synced <-chan struct{}, ownPod func() *nodecache.Pod) {
+// Run watches route changes and, if observe is set, TCP connections until ctx is canceled. Once listed is reached,
+// ownPod returns the agent's pod, or nil if it is unknown.
+func (p *Paths) Run(ctx context.Context, observe bool, listed syncstate.Stage, ownPod func() *nodecache.Pod) {
 	var observing sync.WaitGroup
 	defer observing.Wait()
 	if observe {
@@ -81,7 +82,7 @@ func (p *Paths) Run(ctx context.Context, observe bool, synced <-chan struct{}, o
 	}
 	isOpen := p.routes.Load() != nil
 	for isOpen || retryUntil(ctx, p.tryOpenRoutes) {
-		err := p.watchRoutes(ctx, synced, ownPod)
+		err := p.watchRoutes(ctx, listed, ownPod)
 		if err == nil {
 			return
 		}
@@ -91,14 +92,14 @@ func (p *Paths) Run(ctx context.Context, observe bool, synced <-chan struct{}, o
 }
 
 // watchRoutes keeps the open routes up to date. It returns nil when ctx is canceled.
-func (p *Paths) watchRoutes(ctx context.Context, synced <-chan struct{}, ownPod func() *nodecache.Pod) error {
+func (p *Paths) watchRoutes(ctx context.Context, listed syncstate.Stage, ownPod func() *nodecache.Pod) error {
 	routes := *p.routes.Load()
 	ended := make(chan error, 1)
 	go func() { ended <- routes.Run(ctx) }()
 	select {
 	case err := <-ended:
 		return err
-	case <-synced:
+	case <-listed:
 	}
 	if own := ownPod(); own != nil && !own.HostNetwork {
 		p.disable(health.Path, health.Off(health.Error,

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/bpf/strict"
-	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -42,7 +41,7 @@ func (s *Strict) PruneCallees(ctx context.Context, keep func(*nodecache.Pod, str
 		case <-ctx.Done():
 			return
 		}
-		if !notify.IsClosed(s.source.Current()) {
+		if !s.stages.CaughtUp().IsReached() {
 			continue
 		}
 		callees := s.readCallees() // before the pods, so that a new pod does not look removed

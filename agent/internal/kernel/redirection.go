@@ -255,7 +255,7 @@ func (r *Redirection) Run(ctx context.Context, p *publish.Publisher, holding *no
 		isSweepDue := time.Since(sweptAt) > sweepInterval
 		wasWritten := isWritten
 		if isWritten = r.writeDestinations(known, isWritten, p); isWritten {
-			r.renewRefusals(known, pauses.hasCaughtUp(time.Now()) && p.IsCurrent())
+			r.renewRefusals(known, pauses.hasCaughtUp(time.Now()) && p.IsFresh())
 			r.drainOldNumbers(p)
 		}
 		r.writeDetected(detected.clients, !wasWritten || isSweepDue)

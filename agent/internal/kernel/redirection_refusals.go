@@ -11,10 +11,10 @@ import (
 const refusalTTL = 2 * clockInterval
 
 // renewRefusals makes the kernel refuse connections to Services without endpoints, as kube-proxy does. An agent whose
-// view of the cluster is not current refuses nothing, because kube-proxy may know of new pods.
-func (r *Redirection) renewRefusals(known *resources.Destinations, isCurrent bool) {
+// view of the cluster is not fresh refuses nothing, because kube-proxy may know of new pods.
+func (r *Redirection) renewRefusals(known *resources.Destinations, isFresh bool) {
 	var list []netip.AddrPort
-	if isCurrent {
+	if isFresh {
 		list = known.Refused(time.Now())
 	}
 	if err := r.redirector.SetRefused(list, refusalTTL); err != nil {
@@ -29,7 +29,7 @@ func (r *Redirection) Refuses(to netip.AddrPort) bool {
 	return r.redirector != nil && r.redirector.Refuses(to)
 }
 
-// pauseDetector notices that the agent has hung. Its source then seems current, but has yet to read what it missed.
+// pauseDetector notices that the agent has hung. Its source then seems fresh, but has yet to read what it missed.
 type pauseDetector struct{ lastRun, resumed time.Time }
 
 // hasCaughtUp reports whether the last pause is long enough ago. It must be called every [clockInterval].

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/peer"
 
+	"github.com/fingerpost/fingerpost/agent/internal/syncstate"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/bpf/identity"
 	"github.com/fingerpost/fingerpost/bpf/origin"
@@ -82,11 +83,6 @@ type unverifiedPrograms struct {
 
 func (p unverifiedPrograms) VerifyFilter() error { return p.verify() }
 
-type fakeSource struct{ kube.Source }
-
-func (fakeSource) Synced() <-chan struct{}  { return nil }
-func (fakeSource) Current() <-chan struct{} { return nil }
-
 func TestComponentsThatFailAtStartupAreRetried(t *testing.T) {
 	isOn := func(o Options, component string) func() bool {
 		return func() bool { return !o.Health.Get(component).IsOff() }
@@ -115,7 +111,7 @@ func TestComponentsThatFailAtStartupAreRetried(t *testing.T) {
 		},
 		"strict": func(ctx context.Context, o Options, try func() error) func() bool {
 			o.Programs = unverifiedPrograms{verify: try}
-			s := NewStrict(o, fakeSource{}, NewRedirection(o, ""))
+			s := NewStrict(o, syncstate.Complete(o.Store), NewRedirection(o, ""))
 			go s.Run(ctx)
 			return func() bool {
 				s.mu.Lock()

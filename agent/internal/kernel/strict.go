@@ -16,6 +16,7 @@ import (
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 
+	"github.com/fingerpost/fingerpost/agent/internal/syncstate"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/bpf/redirect"
 	"github.com/fingerpost/fingerpost/bpf/reset"
@@ -59,7 +60,7 @@ type Strict struct {
 	// Set at creation, read-only.
 	o           Options
 	log         *slog.Logger
-	source      kube.Source
+	stages      *syncstate.Stages
 	redirection *Redirection // nil if disabled
 
 	changed   notify.Signal // see Changed
@@ -81,9 +82,9 @@ type Strict struct {
 }
 
 // NewStrict returns a Strict that is inactive until the source has synced. It is off if redirection is nil.
-func NewStrict(o Options, source kube.Source, redirection *Redirection) *Strict {
+func NewStrict(o Options, stages *syncstate.Stages, redirection *Redirection) *Strict {
 	s := &Strict{
-		o: o, log: o.Logger.With("part", health.Strict), source: source, redirection: redirection,
+		o: o, log: o.Logger.With("part", health.Strict), stages: stages, redirection: redirection,
 		networks: podNetworks{}, deleted: newDeletedPods(),
 	}
 	s.Sync()
@@ -144,7 +145,7 @@ func (s *Strict) Run(ctx context.Context) {
 		running.Go(func() { retryUntil(ctx, s.tryVerify) }) // the next Sync reports the result
 	}
 	running.Go(func() { s.resetBlocked(ctx) })
-	synced, current := s.source.Synced(), s.source.Current()
+	listed, caughtUp := s.stages.Listed(), s.stages.CaughtUp()
 	for ctx.Err() == nil {
 		podsChanged, redirectionChanged := s.o.Store.LocalChanged(), s.redirection.changed.Changed()
 		s.releaseDeleted()
@@ -152,10 +153,10 @@ func (s *Strict) Run(ctx context.Context) {
 		select {
 		case <-podsChanged:
 		case <-redirectionChanged:
-		case <-synced:
-			synced = nil
-		case <-current:
-			current = nil
+		case <-listed:
+			listed = nil
+		case <-caughtUp:
+			caughtUp = nil
 		case <-time.After(s.untilResync()):
 		case <-ctx.Done():
 		}
@@ -259,11 +260,9 @@ func (s *Strict) syncLocked() error {
 	if r == nil {
 		return fmt.Errorf("%w but disabled (--redirect, --identity)", errNeedsRedirect)
 	}
-	// Check the source first, so that the pods are at least as recent as these flags.
-	synced, current := notify.IsClosed(s.source.Synced()), notify.IsClosed(s.source.Current())
-	if cluster, ok := s.source.(interface{ KnowsNamespaces() bool }); ok && !cluster.KnowsNamespaces() {
-		current = false
-	}
+	// Check the stages first, so that the pods are at least as recent as these flags.
+	listed := s.stages.Listed().IsReached()
+	current := s.stages.KnowsPodsAndNamespaces()
 	s.pods, s.deleted.held = s.listPods(), nil
 
 	r.mu.RLock() // keeps the redirector open, which holds the lock on the pins
@@ -272,7 +271,7 @@ func (s *Strict) syncLocked() error {
 		return err
 	}
 	switch {
-	case r.offReason == reasonStarting, !synced:
+	case r.offReason == reasonStarting, !listed:
 		return errStarting
 	case r.offReason != "":
 		return fmt.Errorf("%w but unavailable (%w)", errNeedsRedirect, r.err)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/internal/kernel"
 	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
+	"github.com/fingerpost/fingerpost/agent/internal/syncstate"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/bpf/redirect"
 	"github.com/fingerpost/fingerpost/internal/health"
@@ -42,7 +43,8 @@ func TestDeletedPodStaysStrictIfAnEarlierPodClaimsItsAddress(t *testing.T) {
 	redirection.SetRedirector(redirector)
 	closed := make(chan struct{})
 	close(closed)
-	s := kernel.NewStrict(o, restoredSource{synced: closed, current: closed, namespaces: true}, redirection)
+	source := restoredSource{synced: closed, current: closed, namespaces: true}
+	s := kernel.NewStrict(o, syncstate.New(source, o.Store), redirection)
 	defer s.Close()
 
 	const addr, network = "10.77.6.1", 1 << 60

@@ -14,6 +14,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/internal/kernel"
 	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
+	"github.com/fingerpost/fingerpost/agent/internal/syncstate"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/bpf/redirect"
 	"github.com/fingerpost/fingerpost/internal/health"
@@ -59,9 +60,10 @@ func TestStrictBeginsAtOnceAndEndsOnlyWithACurrentSource(t *testing.T) {
 	redirection.SetRedirector(redirector)
 	source := &restoredSource{synced: make(chan struct{}), current: make(chan struct{})}
 	close(source.synced)
+	stages := syncstate.New(source, o.Store)
 
 	setMode(mtls.Permissive)
-	s := kernel.NewStrict(o, source, redirection)
+	s := kernel.NewStrict(o, stages, redirection)
 	var l net.Listener
 	must(server.Network.Do(func() (err error) { l, err = net.Listen("tcp", ":80"); return err }))
 	defer l.Close()
@@ -91,7 +93,7 @@ func TestStrictBeginsAtOnceAndEndsOnlyWithACurrentSource(t *testing.T) {
 
 	// The next agent's checkpoint lacks the pod, or has an older mode.
 	o.Store.Remove(pod.Namespace, pod.Name)
-	s = kernel.NewStrict(o, source, redirection)
+	s = kernel.NewStrict(o, stages, redirection)
 	defer s.Close()
 	setMode(mtls.Permissive)
 	s.Sync()
@@ -103,7 +105,7 @@ func TestStrictBeginsAtOnceAndEndsOnlyWithACurrentSource(t *testing.T) {
 	s.Sync()
 	check(false)
 
-	if err := kernel.NewStrict(o, source, nil).Enforces(pod); err == nil || !strings.Contains(err.Error(), "--redirect") {
+	if err := kernel.NewStrict(o, stages, nil).Enforces(pod); err == nil || !strings.Contains(err.Error(), "--redirect") {
 		t.Errorf("without redirection: %v", err)
 	}
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/certificates"
 	"github.com/fingerpost/fingerpost/agent/internal/kernel"
 	"github.com/fingerpost/fingerpost/agent/internal/publish"
+	"github.com/fingerpost/fingerpost/agent/internal/syncstate"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/agent/learn"
 	"github.com/fingerpost/fingerpost/agent/schedule"
@@ -76,6 +77,7 @@ func startAgent(w machine) *agent {
 		w.t.Fatal(err)
 	}
 	source.Resume(w.checkpoint)
+	stages := syncstate.New(source, store)
 
 	onNode := kernel.Options{
 		Node:      nodeName,
@@ -86,7 +88,7 @@ func startAgent(w machine) *agent {
 		Programs:  w.kernel,
 	}
 	redirection := kernel.NewRedirection(onNode, "")
-	strict := kernel.NewStrict(onNode, source, redirection)
+	strict := kernel.NewStrict(onNode, stages, redirection)
 	issuer := certificates.NewIssuer(w.controller, log, metrics)
 	scheduler := schedule.New(schedule.Options{})
 	var publisher *publish.Publisher
@@ -110,9 +112,8 @@ func startAgent(w machine) *agent {
 		Store:         store,
 		Server:        server,
 		Scheduler:     scheduler,
-		IsCurrent:     func() bool { return source.WatchStatus().StaleSeconds == 0 },
 		Dependencies:  learn.New(nil, time.Now()),
-		IsSynced:      func() bool { return notify.IsClosed(source.Current()) && source.KnowsNamespaces() },
+		Stages:        stages,
 		Certificates:  issuer,
 		Strict:        strict,
 		UnknownSocket: "/run/unknown.sock",
@@ -129,7 +130,6 @@ func startAgent(w machine) *agent {
 	var running sync.WaitGroup
 	var holding notify.Flag
 	holding.Set(true)
-	ready := make(chan struct{})
 	await := func(c <-chan struct{}) bool {
 		select {
 		case <-c:
@@ -142,7 +142,7 @@ func startAgent(w machine) *agent {
 		ClusterDomain: resources.DefaultClusterDomain,
 		Directory:     directory,
 		Store:         store,
-		Started:       ready,
+		Stages:        stages,
 		Authorize:     func(context.Context) error { return nil },
 		Destination:   redirection.Destination,
 		Series:        callSeries,
@@ -166,19 +166,19 @@ func startAgent(w machine) *agent {
 		}
 	})
 	running.Go(func() { _ = source.Run(ctx) })
-	running.Go(func() { publisher.Run(ctx, source.Synced()) })
+	running.Go(func() { publisher.Run(ctx, stages.Listed()) })
 	running.Go(func() { issuer.Run(ctx) })
 	running.Go(func() { strict.Run(ctx) })
-	running.Go(func() { redirection.Run(ctx, publisher, &holding, ready) })
+	running.Go(func() { redirection.Run(ctx, publisher, &holding, stages.Ready()) })
 	running.Go(func() {
-		if !await(source.Synced()) || !await(redirection.Started()) {
+		if !await(stages.Listed()) || !await(redirection.Started()) {
 			return
 		}
 		publisher.PublishChanges()
 		strict.Sync()
 		server.SetReady()
-		close(ready)
-		if await(source.Current()) {
+		stages.MarkReady()
+		if await(stages.CaughtUp()) {
 			publisher.PublishChanges()
 			publisher.MarkSynced()
 		}

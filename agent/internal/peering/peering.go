@@ -27,6 +27,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/detection"
 	"github.com/fingerpost/fingerpost/agent/internal/findings"
 	"github.com/fingerpost/fingerpost/agent/internal/liveness"
+	"github.com/fingerpost/fingerpost/agent/internal/syncstate"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/agent/peer"
 	"github.com/fingerpost/fingerpost/agent/schedule"
@@ -64,7 +65,7 @@ type Options struct {
 	// Scope is the value of --collect-scope: node or cluster. Empty means this node, plus nodes that have no agent.
 	Scope string
 
-	Source    kube.Source
+	Stages    *syncstate.Stages
 	Store     *kube.Store
 	Directory *nodecache.Directory
 	Scheduler *schedule.Scheduler
@@ -300,10 +301,10 @@ func (p *Peering) Run(ctx context.Context) error {
 	}
 	g.Go(func() error { p.serve(ctx, setReachable); return nil })
 	g.Go(func() error { p.followAgents(ctx, setReachable); return nil })
-	runAfter(p.o.Source.Synced(), p.exchange.Run)
+	runAfter(p.o.Stages.Listed(), p.exchange.Run)
 	g.Go(func() error { p.monitor.Run(ctx); return nil })
 	if p.findings != nil {
-		runAfter(p.o.Source.Synced(), p.findings.Run)
+		runAfter(p.o.Stages.Listed(), p.findings.Run)
 	}
 	if p.announcer != nil {
 		runAfter(reachable, p.announcer.Run)
@@ -337,13 +338,13 @@ func (p *Peering) serve(ctx context.Context, setReachable func()) {
 // followAgents keeps the exchange's membership up to date. If an agent that is being replaced still holds this node's
 // address, peers reach that agent.
 func (p *Peering) followAgents(ctx context.Context, setReachable func()) {
-	synced, grace := p.o.Source.Synced(), (<-chan time.Time)(nil)
+	listed, grace := p.o.Stages.Listed(), (<-chan time.Time)(nil)
 	members := map[string]peer.Member{} // by node
 	pace := rate.NewLimiter(rate.Every(memberUpdateInterval), memberUpdateBurst)
 	for {
 		select {
-		case <-synced:
-			synced = nil
+		case <-listed:
+			listed = nil
 			if p.announcer != nil {
 				// Agents without a published key look like any other pod, so the pod count is the upper bound.
 				p.announcer.SetMaxAgents(p.o.Store.Len())
@@ -380,7 +381,7 @@ func (p *Peering) followAgents(ctx context.Context, setReachable func()) {
 				others++
 			}
 		}
-		if synced != nil {
+		if listed != nil {
 			p.transport.Introduce(all) // a relayed pod watch needs peers in order to sync
 		} else {
 			p.exchange.SetMembers(all)
@@ -390,7 +391,7 @@ func (p *Peering) followAgents(ctx context.Context, setReachable func()) {
 		p.noteOwnKey()
 		select {
 		case <-time.After(pace.Reserve().Delay()):
-		case <-synced:
+		case <-listed:
 		case <-ctx.Done():
 			return
 		}

@@ -20,6 +20,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/fingerpost/fingerpost/agent/internal/certificates"
+	"github.com/fingerpost/fingerpost/agent/internal/syncstate"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/agent/learn"
 	"github.com/fingerpost/fingerpost/agent/schedule"
@@ -43,13 +44,10 @@ type Options struct {
 	// UnknownSocket is the path of the socket for calls without a cluster. It applies to clients that do not specify
 	// their own.
 	UnknownSocket string
-	// IsCurrent reports whether the directory is up to date with the cluster. If nil, it always is.
-	IsCurrent func() bool
-	// IsSynced reports whether the store has all pods and namespaces. IsSynced and Certificates are only required for
-	// sidecars with mTLS.
-	IsSynced     func() bool
-	Certificates *certificates.Issuer
-	Strict       StrictMode // only required for sidecars with mTLS
+	// Stages defaults to [syncstate.Complete].
+	Stages       *syncstate.Stages
+	Certificates *certificates.Issuer // only required for sidecars with mTLS
+	Strict       StrictMode           // only required for sidecars with mTLS
 	Logger       *slog.Logger
 	Metrics      prometheus.Registerer
 }
@@ -107,8 +105,8 @@ func New(o Options, c resources.Options) (*Publisher, error) {
 		destination: c.Destination, references: map[string]int{}, claimed: map[string]int{},
 		requestedLimit: intake.Scale(maxRequestedBytes),
 	}
-	if o.IsCurrent == nil {
-		p.o.IsCurrent = func() bool { return true }
+	if o.Stages == nil {
+		p.o.Stages = syncstate.Complete(o.Store)
 	}
 	p.pacer = newPacer(func(due func() xds.Update) {
 		p.mu.Lock()
@@ -132,15 +130,15 @@ func New(o Options, c resources.Options) (*Publisher, error) {
 // Compiler returns the compiler, for read-only use.
 func (p *Publisher) Compiler() *resources.Compiler { return p.compiler }
 
-// IsCurrent reports whether the directory is up to date with the cluster.
-func (p *Publisher) IsCurrent() bool { return p.o.IsCurrent() }
+// IsFresh is [syncstate.Stages.IsFresh].
+func (p *Publisher) IsFresh() bool { return p.o.Stages.IsFresh() }
 
 // Run publishes changes until ctx is canceled. It waits for the source to sync first: no clients are served before
 // then, and compiling an owner once is cheaper than recompiling it for each pod.
-func (p *Publisher) Run(ctx context.Context, synced <-chan struct{}) {
+func (p *Publisher) Run(ctx context.Context, listed syncstate.Stage) {
 	defer p.subscription.Close()
 	select {
-	case <-synced:
+	case <-listed:
 	case <-ctx.Done():
 		return
 	}
@@ -161,11 +159,11 @@ func (p *Publisher) Run(ctx context.Context, synced <-chan struct{}) {
 			p.pruneNamespaces(now)
 			p.rechargeNames()
 			p.expireSteering(now)
-			isCurrent := p.o.IsCurrent()
-			if isCurrent {
+			isFresh := p.o.Stages.IsFresh()
+			if isFresh {
 				p.expireClusters(now)
 			}
-			p.update(func() xds.Update { return p.compiler.PublishUnready(now, isCurrent) })
+			p.update(func() xds.Update { return p.compiler.PublishUnready(now, isFresh) })
 			if p.o.Certificates != nil {
 				since := p.o.Certificates.UncertifiedSince()
 				p.update(func() xds.Update { return p.compiler.SetUncertifiedSince(p.o.Directory, since) })

@@ -54,7 +54,7 @@ func (p *Publisher) findTLSPod(c *resources.Client) (own resources.SidecarTLS, e
 	unavailable := func(reason string) error {
 		return status.Errorf(codes.Unavailable, "cannot configure mTLS for pod %s/%s with UID %.64q: %s", c.Namespace, c.Pod, c.PodUID, reason)
 	}
-	if !p.o.IsSynced() {
+	if !p.o.Stages.KnowsPodsAndNamespaces() {
 		return own, unavailable("pods and namespaces are not synced yet")
 	}
 	pod := p.o.Store.Pod(c.Namespace, c.Pod)
