@@ -7,6 +7,8 @@
 //	                          discovery results             ▼
 //	                                          └── collect.Collector ◀──▶ peering.Peering ◀──▶ other agents
 //
+// newAgent creates the components, and runners.go lists their goroutines.
+//
 // # Pod termination
 //
 //  1. The API server sets the pod's deletionTimestamp. agent/kube reports the pod as Draining while it is Ready, and then
@@ -40,7 +42,6 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
-	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
 	"k8s.io/client-go/rest"
 
@@ -160,7 +161,7 @@ func Run(ctx context.Context, c Config) error {
 		return err
 	}
 	defer a.close()
-	return a.run(ctx)
+	return runAll(ctx, a.runners)
 }
 
 // newAgent creates all components in dependency order. It loads a file source and binds the sockets, but starts no
@@ -406,78 +407,6 @@ func (a *Agent) setStaticHealth() {
 		export += "; from namespaces: " + cmp.Or(strings.Join(namespaces, ", "), "none")
 	}
 	a.health.Set("export", health.On(health.Setting, export))
-}
-
-// run starts all goroutines and waits for them to exit, which they do when ctx is canceled or one of them fails.
-func (a *Agent) run(ctx context.Context) error {
-	c := &a.config
-	g, stopping := errgroup.WithContext(ctx)
-	// All components keep running until the handover has revoked the sidecars' leases.
-	ctx, stop := context.WithCancel(context.WithoutCancel(ctx))
-	defer stop()
-	start := func(run func(context.Context)) { g.Go(func() error { run(ctx); return nil }) }
-
-	g.Go(func() error { return a.source.Run(ctx) })
-	start(a.refusals.run)
-	start(a.scheduler.Run)
-	start(a.collector.Run)
-	g.Go(func() error { return a.peering.Run(ctx) })
-	start(func(ctx context.Context) { a.nodes.Follow(ctx, a.log, a.resetter.SetNodeStates) })
-	start(func(ctx context.Context) { a.publisher.Run(ctx, a.stages.Listed()) })
-	start(func(ctx context.Context) { a.checkpoint.Run(ctx, a.collector, a.publisher.LearnDependencies) })
-	if c.StateDir != "" {
-		start(func(ctx context.Context) { a.history.Keep(ctx, c.StateDir, a.stateLog) })
-		start(func(ctx context.Context) { a.detected.Keep(ctx, c.StateDir, a.stateLog) })
-	}
-	start(func(ctx context.Context) { a.calls.Run(ctx, a.handover.Holding()) })
-	start(a.balancer.Run)
-	start(a.certificates.Run)
-	start(a.becomeReady)
-	start(a.expire)
-
-	start(func(ctx context.Context) { a.paths.Run(ctx, !c.NoObserve, a.stages.Listed(), a.ownPod) })
-	start(a.authenticator.Run)
-	if a.origins != nil {
-		start(a.origins.Run)
-	}
-	start(a.resetter.Run)
-	start(a.strict.Run)
-	start(a.tlsStatus().PruneCallees)
-	start(a.features.Tunnels.Run)
-	if a.redirection != nil {
-		start(func(ctx context.Context) { a.redirection.Run(ctx, a.publisher, a.handover.Holding(), a.stages.Ready()) })
-		start(a.features.Bypasses.Run)
-	} else if c.Source == "kube" && c.ADSSocket == Defaults().ADSSocket { // otherwise this is not the node's agent
-		start(func(ctx context.Context) {
-			kernel.RemoveRedirection(ctx, c.RedirectDir, a.handover.Holding(), a.log)
-		})
-	}
-
-	g.Go(func() error { return a.handover.Run(stopping, a.servers(stop)) })
-	g.Go(func() error { return admin.Serve(ctx, a.ownAdminSocket, admin.NewServer(a.adminHandler())) })
-	start(func(ctx context.Context) { handover.Restore(ctx, a.ownAdminSocket, a.log) })
-	if a.tlsClients != nil {
-		start(a.serveTLSClients)
-	}
-	if c.HTTPAddress != "" {
-		g.Go(func() error { return admin.ListenAndServe(ctx, c.HTTPAddress, a.healthHandler(), a.health, a.log) })
-	}
-
-	start(func(ctx context.Context) { a.runWhenReady(ctx, a.watcher.Run) })
-	if a.writer != nil {
-		start(a.writer.Run)
-		start(a.sizing.Run)
-		start(func(ctx context.Context) {
-			a.runWhenReady(ctx, func(ctx context.Context) { a.nodes.Report(ctx, a.writer.Say) })
-		})
-		start(func(ctx context.Context) { a.runWhenReady(ctx, a.routeStatuses.Run) })
-		start(func(ctx context.Context) { a.runWhenReady(ctx, a.reportFailures) })
-		start(func(ctx context.Context) { a.runWhenReady(ctx, a.guardUninstall) })
-	}
-	if c.LiftTaint {
-		start(a.removeStartupTaint)
-	}
-	return g.Wait()
 }
 
 // close releases the resources that newAgent opened.

@@ -19,14 +19,9 @@ import (
 // each owner. It must be below the 15s after which gRPC clients treat a requested resource as nonexistent.
 const firstCollectTimeout = 10 * time.Second
 
-// becomeReady starts serving clients once the source has synced, all listed objects are published, discovery was
-// attempted for each owner, and redirection has started. It waits at most firstCollectTimeout after the sync.
+// becomeReady is called once the source has listed all objects. It starts serving clients when those are published,
+// discovery was attempted for each owner, and redirection has started. It waits at most firstCollectTimeout.
 func (a *Agent) becomeReady(ctx context.Context) {
-	select {
-	case <-a.stages.Listed():
-	case <-ctx.Done():
-		return
-	}
 	begun := time.Now()
 	timeout, cancel := context.WithTimeout(ctx, firstCollectTimeout)
 	defer cancel()
@@ -76,16 +71,6 @@ func (a *Agent) becomeReady(ctx context.Context) {
 // publishCompleteness tells the server whether a missing shared resource is known not to exist.
 func (a *Agent) publishCompleteness(c xds.Completeness) {
 	a.server.Publish(xds.Update{Evidence: map[xds.Scope]xds.Completeness{xds.Shared: c}})
-}
-
-// runWhenReady calls run once the agent is ready. It is for components that report changes: anything learned earlier is
-// the initial state, not a change.
-func (a *Agent) runWhenReady(ctx context.Context, run func(context.Context)) {
-	select {
-	case <-a.stages.Ready():
-		run(ctx)
-	case <-ctx.Done():
-	}
 }
 
 // Ready returns nil if the agent serves clients and the ADS socket leads to this process. Otherwise, the error
