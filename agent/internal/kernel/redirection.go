@@ -2,7 +2,6 @@ package kernel
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"log/slog"
 	"net/netip"
@@ -13,7 +12,6 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 
 	"github.com/fingerpost/fingerpost/agent/internal/detection"
-	"github.com/fingerpost/fingerpost/agent/internal/publish"
 	"github.com/fingerpost/fingerpost/bpf/redirect"
 	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/internal/notify"
@@ -169,100 +167,6 @@ func (r *Redirection) allowLocked(name string, pod redirectedPod) error {
 func (r *Redirection) logNotAllowed(pod string, err error) {
 	if err != nil {
 		r.log.Warn("failed to enable redirection for pod", "pod", pod, "error", err)
-	}
-}
-
-// Run manages redirection whenever this agent holds the sockets, until ctx is canceled. Destinations and pods are left
-// unchanged until ready is closed, because the agent may know less than its predecessor before then.
-func (r *Redirection) Run(ctx context.Context, p *publish.Publisher, holding *notify.Flag, ready <-chan struct{}) {
-	sub := r.o.Directory.SubscribeServices()
-	defer sub.Close()
-	defer r.changed.Notify()
-	defer r.close()
-	defer r.stopped.Store(true)
-	known := resources.NewDestinations(r.o.Directory)
-	known.IncludePods(false)
-	r.followDetected(known)
-	var detected detectionWatch
-	isWritten, isReady := false, false // isWritten: the kernel lacks only known.TakeChanges
-	var holdsSince, failedAt, checkedAt, sweptAt time.Time
-	var pauses pauseDetector
-	var addresses addressWatch
-	var holdingChanged <-chan struct{}
-	security, callersChanged := securityWatch{policies: r.o.Store.Policies()}, p.TLSCallersChanged()
-	setStarted := sync.OnceFunc(func() { close(r.started) })
-	clock := time.Tick(clockInterval)
-	wait := func() {
-		setStarted()
-		batched := time.After(batchInterval)
-		var retry <-chan time.Time
-		if r.redirector != nil && isReady && !isWritten || r.redirector == nil && holding.IsSet() && time.Since(failedAt) > checkInterval {
-			retry = batched
-		}
-		select {
-		case <-sub.Changed():
-			<-batched
-		case <-holdingChanged:
-		case <-security.policiesChanged:
-		case <-callersChanged:
-		case <-detected.updated:
-		case <-addresses.sidecarsChanged:
-		case <-ready:
-			ready, isReady = nil, true
-		case <-retry:
-		case <-clock:
-		case <-ctx.Done():
-		}
-	}
-	for ; ctx.Err() == nil; wait() {
-		holdingChanged = holding.Changed()
-		security.update(known, p.Compiler().UncertifiedSince())
-		known.Apply(sub.Poll(), detected.update(r.o.Detected, sub.PollServices()))
-		if r.redirector == nil {
-			known.TakeChanges() // the next redirector gets all destinations
-		}
-		addresses.update(r) // before the kernel gets rules for a new address
-		if notify.IsClosed(callersChanged) {
-			callersChanged = p.TLSCallersChanged()
-			r.markUncertified(p)
-		}
-		if !holding.IsSet() {
-			r.close() // the agent that holds the sockets redirects
-			holdsSince, failedAt = time.Time{}, time.Time{}
-			continue
-		}
-		if holdsSince.IsZero() {
-			holdsSince = time.Now()
-		}
-		if r.redirector == nil && time.Since(failedAt) > checkInterval {
-			switch err := r.attach(p); {
-			case err == nil:
-				isWritten, checkedAt = false, time.Now()
-			case redirect.ReasonOf(err) == redirect.Busy && time.Since(holdsSince) < handoverTimeout:
-				// The predecessor is about to close its programs.
-			default:
-				failedAt = time.Now()
-				r.disable(err, p)
-			}
-		}
-		if r.redirector != nil && time.Since(checkedAt) > checkInterval {
-			checkedAt = time.Now()
-			r.check(p)
-		}
-		if r.redirector == nil || !isReady {
-			continue
-		}
-		isSweepDue := time.Since(sweptAt) > sweepInterval
-		wasWritten := isWritten
-		if isWritten = r.writeDestinations(known, isWritten, p); isWritten {
-			r.renewRefusals(known, pauses.hasCaughtUp(time.Now()) && p.IsFresh())
-			r.drainOldNumbers(p)
-		}
-		r.writeDetected(detected.clients, !wasWritten || isSweepDue)
-		if isSweepDue {
-			sweptAt = time.Now()
-			r.sweep()
-		}
 	}
 }
 
