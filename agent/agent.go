@@ -316,7 +316,7 @@ func newAgent(c Config) (_ *Agent, err error) {
 		a.publisher.KeepRedirectListeners()
 	}
 	a.features.Tunnels = kernel.NewTunnelResetter(a.log, a.publisher)
-	a.features.Bypasses = kernel.NewBypassResetter(a.redirection, a.server.Clients)
+	a.features.Bypasses = kernel.NewBypassMonitor(a.redirection, a.server.Clients)
 	a.zones = zones.NewMeter(a.store, a.directory, c.CallSeries, a.registry)
 	a.balancer = a.newBalancer()
 	if a.features.IdentityEnabled { // otherwise a sidecar could report in the name of another namespace

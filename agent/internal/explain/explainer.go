@@ -45,8 +45,8 @@ type Explainer struct {
 	History      *callhistory.History
 	DecisionLog  *journal.Journal
 	Paths        *kernel.Paths
-	Redirection  *kernel.Redirection    // nil: --redirect is not set
-	Bypasses     *kernel.BypassResetter // nil without Redirection
+	Redirection  *kernel.Redirection   // nil: --redirect is not set
+	Bypasses     *kernel.BypassMonitor // nil without Redirection
 	Strict       *kernel.Strict
 	Peering      *peering.Peering
 	Health       *health.Registry

@@ -26,7 +26,7 @@ type bypassReport struct {
 }
 
 // Bypasses returns the connections of a pod ("namespace/name") that bypass its sidecar.
-func (b *BypassResetter) Bypasses(pod string) (found []bypass.Bypass) {
+func (b *BypassMonitor) Bypasses(pod string) (found []bypass.Bypass) {
 	if b == nil {
 		return nil
 	}
@@ -39,7 +39,7 @@ func (b *BypassResetter) Bypasses(pod string) (found []bypass.Bypass) {
 }
 
 // failures returns one failure for each reason for which connections keep bypassing their sidecars.
-func (b *BypassResetter) failures() (failures []Failure) {
+func (b *BypassMonitor) failures() (failures []Failure) {
 	if b == nil {
 		return nil
 	}
@@ -65,7 +65,7 @@ func (b *BypassResetter) failures() (failures []Failure) {
 	return failures
 }
 
-func (b *BypassResetter) collect(ch chan<- prometheus.Metric) {
+func (b *BypassMonitor) collect(ch chan<- prometheus.Metric) {
 	open := map[bypass.Reason]int{}
 	for _, c := range b.report.Load().bypasses {
 		open[c.Reason]++

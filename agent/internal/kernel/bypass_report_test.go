@@ -11,7 +11,7 @@ import (
 
 func TestOnlyALastingBypassIsAFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := NewBypassResetter(&Redirection{}, nil)
+		b := NewBypassMonitor(&Redirection{}, nil)
 		c := bypass.Bypass{Caller: bypass.Caller{Pod: &nodecache.Pod{}}, Reason: bypass.CannotReset, Since: time.Now()}
 		b.report.Store(&bypassReport{bypasses: []bypass.Bypass{c, c}})
 		time.Sleep(20 * time.Second)

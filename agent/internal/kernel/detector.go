@@ -20,7 +20,7 @@ const (
 type http2Flows map[uint64]map[netip.AddrPort]time.Time
 
 // detect adds or renews the findings of the sightings with a handshake, and returns the updated flows of the pods.
-func (b *BypassResetter) detect(sightings []bypass.Sighting, pods []redirectedPod, before http2Flows) http2Flows {
+func (b *BypassMonitor) detect(sightings []bypass.Sighting, pods []redirectedPod, before http2Flows) http2Flows {
 	now, flows, ports := time.Now(), http2Flows{}, dialedPorts{}
 	byNetwork := map[uint64]redirectedPod{}
 	for _, pod := range pods {

@@ -7,7 +7,7 @@ import (
 )
 
 // Unbalanced returns the unmarked Service ports to which this node's pods send HTTP/2 without load balancing, sorted.
-func (b *BypassResetter) Unbalanced() (all []callstats.UnbalancedPort) {
+func (b *BypassMonitor) Unbalanced() (all []callstats.UnbalancedPort) {
 	if b == nil {
 		return nil
 	}
@@ -38,7 +38,7 @@ func (b *BypassResetter) Unbalanced() (all []callstats.UnbalancedPort) {
 }
 
 // whyUnbalanced returns why a pod's connections to a port are not proxied, or "" if they are about to be.
-func (b *BypassResetter) whyUnbalanced(pod redirectedPod, port dialedPort) callstats.UnbalancedReason {
+func (b *BypassMonitor) whyUnbalanced(pod redirectedPod, port dialedPort) callstats.UnbalancedReason {
 	switch {
 	case pod.usesTLS:
 		return callstats.UnbalancedTLS

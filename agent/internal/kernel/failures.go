@@ -34,7 +34,7 @@ type Features struct {
 	Redirection   *Redirection // nil: disabled
 	Strict        *Strict
 	Tunnels       *TunnelResetter
-	Bypasses      *BypassResetter // nil: redirection is disabled
+	Bypasses      *BypassMonitor // nil: redirection is disabled
 	// IdentityEnabled and RedirectEnabled reflect the configuration, not whether the features work.
 	IdentityEnabled, RedirectEnabled bool
 	// Origins is nil if redirection or xDS over TLS is disabled.

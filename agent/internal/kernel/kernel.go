@@ -7,7 +7,7 @@
 //   - [Strict] blocks plaintext traffic to and from strict pods.
 //   - [Resetter] resets connections to unreachable nodes.
 //   - [TunnelResetter] closes tunnels that are no longer allowed.
-//   - [BypassResetter] resets connections that bypass their sidecar, and detects HTTP/2 on unmarked ports.
+//   - [BypassMonitor] resets connections that bypass their sidecar, and detects HTTP/2 on unmarked ports.
 //
 // A component turns itself off if the kernel or the agent's capabilities do not support it. The rest of the agent keeps
 // working, and the component tries again every 30 seconds.
@@ -49,7 +49,7 @@ type Options struct {
 	Logger    *slog.Logger
 	Programs  Programs // nil: the real kernel
 
-	// Detected is required by [BypassResetter], which adds ports. With BalanceDetected, [Redirection] redirects them.
+	// Detected is required by [BypassMonitor], which adds ports. With BalanceDetected, [Redirection] redirects them.
 	Detected        *detection.Ports
 	BalanceDetected bool
 	// ReportDetected, if set, is called when a pod's connections to a detected port begin to be load-balanced.

@@ -45,7 +45,7 @@ type Metrics struct {
 	Redirection   *Redirection
 	Resetter      *Resetter
 	Strict        *Strict
-	Bypasses      *BypassResetter
+	Bypasses      *BypassMonitor
 }
 
 // Describe implements [prometheus.Collector]. The collector is unchecked, because the set of metrics depends on the

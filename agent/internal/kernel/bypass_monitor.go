@@ -31,10 +31,10 @@ const (
 	attachTimeout = 2 * time.Second
 )
 
-// BypassResetter reports the connections that bypass their sidecars, and resets them; see package bypass. It is active
-// while this agent redirects at least one pod. A nil BypassResetter reports nothing. All methods except Run are safe
-// for concurrent use.
-type BypassResetter struct {
+// BypassMonitor watches the connections that do not go through their pod's sidecar; see package bypass. It resets those
+// that should, and detects HTTP/2 on those to unmarked ports (detector.go). It is active while this agent redirects at
+// least one pod. A nil BypassMonitor reports nothing. All methods except Run are safe for concurrent use.
+type BypassMonitor struct {
 	// Set at creation, read-only.
 	o           Options
 	log         *slog.Logger
@@ -46,18 +46,18 @@ type BypassResetter struct {
 	started notify.Flag   // the programs are attached, or have failed
 }
 
-// NewBypassResetter returns a resetter, or nil if r is nil. It resets nothing if the reset component is off.
-func NewBypassResetter(r *Redirection, clients func() []ads.Client) *BypassResetter {
+// NewBypassMonitor returns a monitor, or nil if r is nil. It resets nothing if the reset component is off.
+func NewBypassMonitor(r *Redirection, clients func() []ads.Client) *BypassMonitor {
 	if r == nil {
 		return nil
 	}
-	b := &BypassResetter{o: r.o, log: r.log, redirection: r, clients: clients}
+	b := &BypassMonitor{o: r.o, log: r.log, redirection: r, clients: clients}
 	b.report.Store(&bypassReport{})
 	return b
 }
 
 // Run watches connections until ctx is canceled.
-func (b *BypassResetter) Run(ctx context.Context) {
+func (b *BypassMonitor) Run(ctx context.Context) {
 	for ctx.Err() == nil {
 		changed := b.redirection.changed.Changed()
 		var err error
@@ -84,7 +84,7 @@ func (b *BypassResetter) Run(ctx context.Context) {
 
 // WaitWatching blocks until the connections of a redirected pod ("namespace/name") are watched. Otherwise the programs
 // could miss the handshakes of the node's first pod, and its ports would stay unbalanced.
-func (b *BypassResetter) WaitWatching(pod string) {
+func (b *BypassMonitor) WaitWatching(pod string) {
 	if b.o.BalanceDetected && b.redirection.RedirectsPod(pod) && b.redirection.failure() == nil {
 		ctx, cancel := context.WithTimeout(context.Background(), attachTimeout)
 		defer cancel()
@@ -105,7 +105,7 @@ func (r *Redirection) activePods() (Redirector, []redirectedPod) {
 
 // watch runs for as long as a redirector is active. It also returns when the reset component recovers, so that the next
 // call can reset connections.
-func (b *BypassResetter) watch(ctx context.Context, redirector Redirector) error {
+func (b *BypassMonitor) watch(ctx context.Context, redirector Redirector) error {
 	watcher, err := bypass.OpenWatcher(redirector.Cgroup(), b.redirection.dir)
 	if err != nil {
 		return err
@@ -153,7 +153,7 @@ func (b *BypassResetter) watch(ctx context.Context, redirector Redirector) error
 	return nil
 }
 
-func (b *BypassResetter) resetUntilNextScan(ctx context.Context, tracker *bypass.Tracker, changed <-chan struct{}) {
+func (b *BypassMonitor) resetUntilNextScan(ctx context.Context, tracker *bypass.Tracker, changed <-chan struct{}) {
 	for scan := time.After(bypassScanInterval); ; {
 		began := time.Now()
 		closed, pending := tracker.ResetQuiet()
@@ -177,7 +177,7 @@ func (b *BypassResetter) resetUntilNextScan(ctx context.Context, tracker *bypass
 }
 
 // byAddress indexes the redirected pods. Terminating pods are skipped, so that they can finish their calls.
-func (b *BypassResetter) byAddress(all []redirectedPod) (map[netip.Addr]bypass.Pod, map[netip.Addr]*nodecache.Pod) {
+func (b *BypassMonitor) byAddress(all []redirectedPod) (map[netip.Addr]bypass.Pod, map[netip.Addr]*nodecache.Pod) {
 	watched, pods := map[netip.Addr]bypass.Pod{}, map[netip.Addr]*nodecache.Pod{}
 	for _, p := range all {
 		r := b.o.Store.WithUID(p.uid)
@@ -193,7 +193,7 @@ func (b *BypassResetter) byAddress(all []redirectedPod) (map[netip.Addr]bypass.P
 }
 
 // callers returns a lookup function for one scan. It reads nothing until it is called.
-func (b *BypassResetter) callers(pods map[netip.Addr]*nodecache.Pod) func(bypass.Flow) bypass.Caller {
+func (b *BypassMonitor) callers(pods map[netip.Addr]*nodecache.Pod) func(bypass.Flow) bypass.Caller {
 	connected, destinations := sync.OnceValue(b.connectedSidecars), map[netip.AddrPort]bypassedPort{}
 	return func(f bypass.Flow) bypass.Caller {
 		pod := pods[f.From]
@@ -213,7 +213,7 @@ func (b *BypassResetter) callers(pods map[netip.Addr]*nodecache.Pod) func(bypass
 }
 
 // connectedSidecars returns when each pod's responsive sidecar connected.
-func (b *BypassResetter) connectedSidecars() map[string]time.Time {
+func (b *BypassMonitor) connectedSidecars() map[string]time.Time {
 	connected := map[string]time.Time{}
 	for _, c := range b.clients() {
 		if client, err := resources.ParseClient(c.Node); err == nil && client.Redirect && c.State == "" {
@@ -232,7 +232,7 @@ type bypassedPort struct {
 	hasTLS          bool // any of its pods has mTLS
 }
 
-func (b *BypassResetter) describePort(to netip.AddrPort) bypassedPort {
+func (b *BypassMonitor) describePort(to netip.AddrPort) bypassedPort {
 	service, port := servicePortAt(b.o.Directory, to)
 	if service == nil {
 		return bypassedPort{}
