@@ -81,7 +81,8 @@ type Config struct {
 
 	PodName string // this agent's pod, in LeaseNamespace; empty if unknown
 
-	// The Lease used to elect the agent that writes Events.
+	// LeaseNamespace and LeaseName identify the Kubernetes Lease that elects the agent that writes Events.
+	// LeaseNamespace is also the namespace of the agents and the controller.
 	LeaseNamespace, LeaseName string
 
 	Locality        string // even, auto, zone or node

@@ -19,9 +19,9 @@ func FuzzHeldVersion(f *testing.F) {
 	}
 	issuer := NewIssuer(nil, slog.New(slog.DiscardHandler), prometheus.NewRegistry())
 	f.Fuzz(func(t *testing.T, version string) {
-		lease := issuer.NewLease("shop/web", "uid", "token", 1)
-		lease.SetHeld(version)
-		s := lease.State()
+		rotator := issuer.NewRotator("shop/web", "uid", "token", 1)
+		rotator.SetHeld(version)
+		s := rotator.State()
 		if s.Certificate != nil || s.Running != (version != "") || !s.Expires.IsZero() && !s.Issued.Before(s.Expires) {
 			t.Errorf("invalid state %+v", s)
 		}

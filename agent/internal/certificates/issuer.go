@@ -1,6 +1,6 @@
 // Package certificates obtains mTLS certificates for the node's sidecars from the controller.
 //
-//	ADS stream with the pod's token ─▶ Lease ── token, CSR ──▶ controller ── certificate ──▶ SDS on that stream
+//	ADS stream with the pod's token ─▶ Rotator ── token, CSR ──▶ controller ── certificate ──▶ SDS on that stream
 //
 // Each stream gets its own key, certified for the token that the stream presented. Keys are never stored or sent on
 // another stream, so a pod cannot obtain another pod's key even if the agent misidentifies it.
@@ -52,7 +52,7 @@ type Controller interface {
 	Trust(ctx context.Context, bundle []byte) (protocol.Trust, error)
 }
 
-// Issuer manages the leases of all sidecars and their trust bundle. It is safe for concurrent use.
+// Issuer manages the rotators of all sidecars and their trust bundle. It is safe for concurrent use.
 type Issuer struct {
 	controller    Controller // nil if none is configured
 	log           *slog.Logger
@@ -61,10 +61,10 @@ type Issuer struct {
 	turns         *fairshare.Semaphore
 	bundleChanged notify.Signal
 
-	// mu guards the fields below and the fields of all leases.
+	// mu guards the fields below and the fields of all rotators.
 	mu          sync.Mutex
-	leases      map[*Lease]struct{}
-	limiters    map[string]*rate.Limiter // by [Lease.client]
+	rotators    map[*Rotator]struct{}
+	limiters    map[string]*rate.Limiter // by [Rotator.client]
 	trust       protocol.Trust
 	lastSuccess time.Time // time of the last successful poll, or of the agent's start
 	failures    int       // since lastSuccess
@@ -75,7 +75,7 @@ type Issuer struct {
 
 // NewIssuer returns an issuer. If controller is nil, no certificates are issued.
 func NewIssuer(controller Controller, log *slog.Logger, metrics prometheus.Registerer) *Issuer {
-	i := &Issuer{controller: controller, log: log, leases: map[*Lease]struct{}{}, limiters: map[string]*rate.Limiter{}, lastSuccess: time.Now()}
+	i := &Issuer{controller: controller, log: log, rotators: map[*Rotator]struct{}{}, limiters: map[string]*rate.Limiter{}, lastSuccess: time.Now()}
 	i.turns = fairshare.NewSemaphore(maxRequests)
 	if controller == nil {
 		i.err = ErrNoController
@@ -178,14 +178,14 @@ func (i *Issuer) uncertifiedSinceLocked() time.Time {
 	return i.outageBegin.Truncate(time.Second) // same precision as a pod's creationTimestamp
 }
 
-// States returns the states of all leases, in any order.
+// States returns the states of all rotators, in any order.
 func (i *Issuer) States() []State {
 	i.mu.Lock()
-	leases := slices.Collect(maps.Keys(i.leases))
+	rotators := slices.Collect(maps.Keys(i.rotators))
 	i.mu.Unlock()
-	states := make([]State, len(leases))
-	for n, l := range leases {
-		states[n] = l.State()
+	states := make([]State, len(rotators))
+	for n, r := range rotators {
+		states[n] = r.State()
 	}
 	return states
 }

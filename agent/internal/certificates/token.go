@@ -7,8 +7,8 @@ import "crypto/subtle"
 func (i *Issuer) IsTokenOf(pod, token string) bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	for l := range i.leases {
-		if l.pod == pod && l.state.Certificate != nil && subtle.ConstantTimeCompare([]byte(l.token), []byte(token)) == 1 {
+	for r := range i.rotators {
+		if r.pod == pod && r.state.Certificate != nil && subtle.ConstantTimeCompare([]byte(r.token), []byte(token)) == 1 {
 			return true
 		}
 	}

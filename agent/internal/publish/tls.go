@@ -31,11 +31,11 @@ var errNeedsToken = status.Error(codes.Unavailable, "the sidecar's certificate i
 type tlsStream struct {
 	// Read-only once addTLS has returned.
 	requests *clusterRequests
-	lease    *certificates.Lease
+	rotator  *certificates.Rotator
 	scope    xds.Scope
 	sandbox  sandbox
 	holding  *intake.Holding // may be nil
-	wake     chan struct{}   // capacity 1: the lease, the pod's owner or the tunnel log has changed
+	wake     chan struct{}   // capacity 1: the rotator, the pod's owner or the tunnel log has changed
 
 	// Publisher.mu guards the fields below.
 	own       resources.SidecarTLS
@@ -89,7 +89,7 @@ func (p *Publisher) wakeTLSLocked(owners []nodecache.OwnerKey) {
 // addTLS adds mTLS to a sidecar's view.
 func (p *Publisher) addTLS(v *ads.View, r *clusterRequests, own resources.SidecarTLS, in ads.ClientInfo) {
 	s := &tlsStream{
-		requests: r, lease: p.o.Certificates.NewLease(own.Pod.String(), own.Pod.UID, in.Token, in.Network),
+		requests: r, rotator: p.o.Certificates.NewRotator(own.Pod.String(), own.Pod.UID, in.Token, in.Network),
 		wake: make(chan struct{}, 1), published: map[xds.ID]struct{}{}, holding: intake.NewHolding(in.Context),
 		sandbox: sandbox{network: in.Network, identified: in.Proved}, onlyConnect: p.o.Store.ExpectsRollback(),
 	}
@@ -104,12 +104,12 @@ func (p *Publisher) addTLS(v *ads.View, r *clusterRequests, own resources.Sideca
 
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
-	running.Go(func() { s.lease.Run(ctx, func() { notify.Wake(s.wake) }) })
+	running.Go(func() { s.rotator.Run(ctx, func() { notify.Wake(s.wake) }) })
 	running.Go(func() { s.follow(ctx, own) })
 	v.Current = s.scopes
 	v.RequiredListeners = resources.InboundListeners()
 	v.HeldSecrets = func(versions map[string]string) {
-		s.lease.SetHeld(versions[resources.CertificateSecret])
+		s.rotator.SetHeld(versions[resources.CertificateSecret])
 		notify.Wake(s.wake)
 	}
 	onClose(v, func() {
@@ -133,7 +133,7 @@ func (s *tlsStream) follow(ctx context.Context, own resources.SidecarTLS) {
 		if now, err := p.findTLSPod(&s.requests.client); err == nil {
 			own = now
 		}
-		state := s.lease.State()
+		state := s.rotator.State()
 		if held := s.update(own, state); !held {
 			protectionChanged = nil
 		}
@@ -231,7 +231,7 @@ func (s *tlsStream) takeUnusedClustersLocked(all []*xds.Resource) (unused []xds.
 
 // scopes implements [ads.View.Current].
 func (s *tlsStream) scopes() ([]xds.Scope, error) {
-	if s.lease.State().NeedsToken {
+	if s.rotator.State().NeedsToken {
 		return nil, errNeedsToken
 	}
 	s.requests.publisher.mu.Lock()

@@ -54,9 +54,9 @@ func (s Sources) State() health.State {
 // Pods returns a row for each pod on the node that has mTLS or identity ports, or is in a strict namespace, sorted by
 // namespace and name.
 func (s Sources) Pods() []mtls.PodStatus {
-	leases := map[string][]certificates.State{}
+	states := map[string][]certificates.State{}
 	for _, l := range s.Issuer.States() {
-		leases[l.Pod] = append(leases[l.Pod], l)
+		states[l.Pod] = append(states[l.Pod], l)
 	}
 	callers, report, handshakes := s.Strict.PlaintextCallers(), s.Calls.Report(), s.Calls.HandshakeFailures()
 	for _, c := range report.Connections { // strict mode also rejects what sidecars pass through in plaintext
@@ -74,13 +74,13 @@ func (s Sources) Pods() []mtls.PodStatus {
 		}
 		switch {
 		case r.TLS != nodecache.TLSDisabled:
-			addCertificate(&row, leases[row.Pod])
+			addCertificate(&row, states[row.Pod])
 			row.Problems = append(row.Problems, rejected[row.Pod]...)
 			if held[r.UID] {
 				row.Problems = append(row.Problems, "it stays unready until its sidecar is identified and the node "+
 					"enforces strict mode for it; see fingerpost status")
 			}
-			s.addEnforcement(&row, &r.Pod, len(leases[row.Pod]) > 0)
+			s.addEnforcement(&row, &r.Pod, len(states[row.Pod]) > 0)
 			addHandshakes(&row, handshakes[row.Pod])
 			addUnreachable(&row, &r.Pod, unreachable, &report)
 			pod, ok := s.Directory.AnyPodView(r.UID)
@@ -103,7 +103,7 @@ func (s Sources) Pods() []mtls.PodStatus {
 		}
 		addIdentityPorts(&row, &r.Pod, enforcement{
 			blocksPlaintext: !row.Unenforced,
-			isConfigured:    len(leases[row.Pod]) > 0 && len(rejected[row.Pod]) == 0,
+			isConfigured:    len(states[row.Pod]) > 0 && len(rejected[row.Pod]) == 0,
 			hasStuckTunnels: s.Tunnels.IsStuck(r.UID),
 			servicePorts:    s.serviceOnlyPorts(r.UID),
 		})
@@ -118,11 +118,11 @@ func isRunning(r *kube.Record) bool {
 }
 
 // addCertificate adds the certificate state of the streams that claim to belong to the pod.
-func addCertificate(row *mtls.PodStatus, leases []certificates.State) {
-	if len(leases) == 0 {
+func addCertificate(row *mtls.PodStatus, states []certificates.State) {
+	if len(states) == 0 {
 		row.Problems = append(row.Problems, "its sidecar is not connected, or the agent has not synced pods, namespaces and policies; see fingerpost status and the log of the fingerpost-envoy container")
 	}
-	for _, l := range leases {
+	for _, l := range states {
 		if l.Expires.After(row.Expires) {
 			row.Expires = l.Expires
 		}

@@ -41,7 +41,7 @@ type Certificate struct {
 	Version string
 }
 
-// State is the state of a [Lease].
+// State is the state of a [Rotator].
 type State struct {
 	Pod         string       // NAMESPACE/NAME
 	Certificate *Certificate // nil if none was issued on this stream
@@ -64,8 +64,8 @@ type State struct {
 // IsRefused reports whether the controller has refused the last request.
 func (s State) IsRefused() bool { return errors.As(s.Err, new(*client.RefusedError)) }
 
-// Lease keeps the certificate of the sidecar on one ADS stream valid. It is safe for concurrent use.
-type Lease struct {
+// Rotator keeps the certificate of the sidecar on one ADS stream valid. It is safe for concurrent use.
+type Rotator struct {
 	issuer          *Issuer
 	pod, uid, token string
 	client          string // rate limit key
@@ -76,35 +76,35 @@ type Lease struct {
 	subscribed bool // the sidecar has reported which certificate it holds
 }
 
-// NewLease returns a lease for a sidecar that claims to belong to the pod with the given UID. network is the cookie of
-// its network namespace, or 0 if unknown. It is part of the rate limit key, so that an impostor cannot exhaust the
-// pod's limit.
-func (i *Issuer) NewLease(pod, uid, token string, network uint64) *Lease {
-	return &Lease{issuer: i, pod: pod, uid: uid, token: token, client: fmt.Sprint(pod, " ", network), opened: time.Now(), state: State{Pod: pod}}
+// NewRotator returns a rotator for a sidecar that claims to belong to the pod with the given UID. network is the
+// cookie of its network namespace, or 0 if unknown. It is part of the rate limit key, so that an impostor cannot exhaust
+// the pod's limit.
+func (i *Issuer) NewRotator(pod, uid, token string, network uint64) *Rotator {
+	return &Rotator{issuer: i, pod: pod, uid: uid, token: token, client: fmt.Sprint(pod, " ", network), opened: time.Now(), state: State{Pod: pod}}
 }
 
 // SetHeld records the [Certificate.Version] that the sidecar holds from an earlier stream, or "" for none.
-func (l *Lease) SetHeld(version string) {
+func (r *Rotator) SetHeld(version string) {
 	var issued, expires int64
 	_, err := fmt.Sscanf(version, "%d-%d", &issued, &expires)
-	l.issuer.mu.Lock()
-	defer l.issuer.mu.Unlock()
-	l.subscribed, l.state.Running = true, l.state.Running || version != ""
+	r.issuer.mu.Lock()
+	defer r.issuer.mu.Unlock()
+	r.subscribed, r.state.Running = true, r.state.Running || version != ""
 	const maxTime = 1 << 47 // in the year 6429; JSON cannot encode years after 9999
-	if err == nil && issued >= 0 && issued < expires && expires < maxTime && l.state.Certificate == nil {
-		l.state.Issued, l.state.Expires = time.UnixMilli(issued), time.UnixMilli(expires)
+	if err == nil && issued >= 0 && issued < expires && expires < maxTime && r.state.Certificate == nil {
+		r.state.Issued, r.state.Expires = time.UnixMilli(issued), time.UnixMilli(expires)
 	}
 }
 
 // State returns the current state.
-func (l *Lease) State() State {
-	l.issuer.mu.Lock()
-	defer l.issuer.mu.Unlock()
-	s := l.state
-	s.Bundle = l.issuer.trust.Bundle
-	now, validUntil, waitUntil := time.Now(), s.Expires.Add(-margin(s.Expires.Sub(s.Issued))), l.opened.Add(startWait)
+func (r *Rotator) State() State {
+	r.issuer.mu.Lock()
+	defer r.issuer.mu.Unlock()
+	s := r.state
+	s.Bundle = r.issuer.trust.Bundle
+	now, validUntil, waitUntil := time.Now(), s.Expires.Add(-margin(s.Expires.Sub(s.Issued))), r.opened.Add(startWait)
 	isValid, isWaiting := now.Before(validUntil), now.Before(waitUntil)
-	s.Missing = l.subscribed && !isValid && (s.Running || s.Err != nil || !isWaiting)
+	s.Missing = r.subscribed && !isValid && (s.Running || s.Err != nil || !isWaiting)
 	if isValid {
 		s.Recheck = validUntil
 	} else if isWaiting {
@@ -115,49 +115,49 @@ func (l *Lease) State() State {
 
 // Run obtains a certificate and renews it at half its lifetime, until ctx is canceled. It calls changed after each
 // attempt.
-func (l *Lease) Run(ctx context.Context, changed func()) {
-	i := l.issuer
+func (r *Rotator) Run(ctx context.Context, changed func()) {
+	i := r.issuer
 	i.mu.Lock()
-	i.leases[l] = struct{}{}
+	i.rotators[r] = struct{}{}
 	i.mu.Unlock()
 	for wait := time.Duration(0); notify.Sleep(ctx, wait); {
-		if wait = notify.UntilCheck(l.renewalTime()); wait <= 0 {
-			wait = l.renew(ctx)
+		if wait = notify.UntilCheck(r.renewalTime()); wait <= 0 {
+			wait = r.renew(ctx)
 			changed()
 		}
 	}
 	i.mu.Lock()
-	delete(i.leases, l)
+	delete(i.rotators, r)
 	i.mu.Unlock()
 }
 
 // renewalTime returns the middle of the certificate's lifetime, or zero if none was issued on this stream.
-func (l *Lease) renewalTime() time.Time {
-	l.issuer.mu.Lock()
-	defer l.issuer.mu.Unlock()
-	if l.state.Certificate == nil {
+func (r *Rotator) renewalTime() time.Time {
+	r.issuer.mu.Lock()
+	defer r.issuer.mu.Unlock()
+	if r.state.Certificate == nil {
 		return time.Time{}
 	}
-	return l.state.Issued.Add(l.state.Expires.Sub(l.state.Issued) / 2)
+	return r.state.Issued.Add(r.state.Expires.Sub(r.state.Issued) / 2)
 }
 
 // renew makes one attempt. It returns the time until a retry, or zero after a success.
-func (l *Lease) renew(ctx context.Context) time.Duration {
-	i := l.issuer
+func (r *Rotator) renew(ctx context.Context) time.Duration {
+	i := r.issuer
 	i.mu.Lock()
-	// During an outage, the issuer's poll detects recovery on behalf of all leases.
+	// During an outage, the issuer's poll detects recovery on behalf of all rotators.
 	isDown := i.controller == nil || i.failures >= outageFailures
 	if isDown {
-		l.state.Err = i.err
+		r.state.Err = i.err
 	}
 	// A token also ages while the machine is suspended, so Round strips the monotonic clock.
-	l.state.NeedsToken = !isDown && time.Since(l.opened.Round(0)) > tokenAge
-	skip := isDown || l.state.NeedsToken || !i.allowLocked(l.client)
+	r.state.NeedsToken = !isDown && time.Since(r.opened.Round(0)) > tokenAge
+	skip := isDown || r.state.NeedsToken || !i.allowLocked(r.client)
 	i.mu.Unlock()
 	if skip {
 		return retryInterval
 	}
-	err := l.request(ctx)
+	err := r.request(ctx)
 	if ctx.Err() != nil {
 		return 0
 	}
@@ -169,11 +169,11 @@ func (l *Lease) renew(ctx context.Context) time.Duration {
 	}
 	i.requests.WithLabelValues(result).Inc()
 	i.mu.Lock()
-	before := l.state.Err
-	l.state.Err = err
+	before := r.state.Err
+	r.state.Err = err
 	i.mu.Unlock()
 	if err != nil && before == nil {
-		i.log.Warn("failed to obtain a sidecar certificate", "pod", l.pod, "error", err)
+		i.log.Warn("failed to obtain a sidecar certificate", "pod", r.pod, "error", err)
 	}
 	return wait
 }
@@ -187,9 +187,9 @@ func (i *Issuer) allowLocked(key string) bool {
 }
 
 // request generates a key and has it signed.
-func (l *Lease) request(ctx context.Context) error {
-	i := l.issuer
-	namespace, _, _ := strings.Cut(l.pod, "/")
+func (r *Rotator) request(ctx context.Context) error {
+	i := r.issuer
+	namespace, _, _ := strings.Cut(r.pod, "/")
 	waiting, cancel := context.WithTimeout(ctx, turnTimeout)
 	defer cancel()
 	if err := i.turns.Acquire(waiting, namespace); err != nil {
@@ -204,7 +204,7 @@ func (l *Lease) request(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	signed, err := i.controller.PodCertificate(ctx, &protocol.PodCertificateRequest{Token: l.token, UID: l.uid, CSR: csr})
+	signed, err := i.controller.PodCertificate(ctx, &protocol.PodCertificateRequest{Token: r.token, UID: r.uid, CSR: csr})
 	if err != nil {
 		return err
 	}
@@ -221,8 +221,8 @@ func (l *Lease) request(ctx context.Context) error {
 	if i.trust.Bundle == nil {
 		i.setBundleLocked(signed.Bundle)
 	}
-	l.state.Issued, l.state.Expires = issued, expires
-	l.state.Certificate = &Certificate{Chain: signed.Chain, Key: keyPEM, Version: fmt.Sprintf("%d-%d", issued.UnixMilli(), expires.UnixMilli())}
+	r.state.Issued, r.state.Expires = issued, expires
+	r.state.Certificate = &Certificate{Chain: signed.Chain, Key: keyPEM, Version: fmt.Sprintf("%d-%d", issued.UnixMilli(), expires.UnixMilli())}
 	return nil
 }
 

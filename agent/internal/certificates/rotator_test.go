@@ -46,16 +46,16 @@ func (s *signer) PodCertificate(_ context.Context, r *protocol.PodCertificateReq
 	return protocol.Certificate{Chain: pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})}, err
 }
 
-func start(t *testing.T) (*signer, *Issuer, func(held string) *Lease) {
+func start(t *testing.T) (*signer, *Issuer, func(held string) *Rotator) {
 	s := &signer{}
 	i := NewIssuer(s, slog.New(slog.DiscardHandler), prometheus.NewRegistry())
 	go i.Run(t.Context())
-	return s, i, func(held string) *Lease {
-		l := i.NewLease("shop/web", "uid", "token", 1)
-		l.SetHeld(held)
-		go l.Run(t.Context(), func() {})
+	return s, i, func(held string) *Rotator {
+		r := i.NewRotator("shop/web", "uid", "token", 1)
+		r.SetHeld(held)
+		go r.Run(t.Context(), func() {})
 		synctest.Wait()
-		return l
+		return r
 	}
 }
 
@@ -67,19 +67,19 @@ func pass(d time.Duration) {
 func TestRenewalAsksForANewTokenOnlyIfTheControllerAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _, connect := start(t)
-		l := connect("")
+		r := connect("")
 		pass(day/2 - time.Minute)
-		if state := l.State(); state.NeedsToken || state.Certificate == nil {
+		if state := r.State(); state.NeedsToken || state.Certificate == nil {
 			t.Fatalf("before half its life: %+v", state)
 		}
 		s.away.Store(true)
 		pass(time.Hour)
-		if state := l.State(); state.NeedsToken || state.Missing || state.Err == nil {
+		if state := r.State(); state.NeedsToken || state.Missing || state.Err == nil {
 			t.Errorf("without a controller: %+v", state)
 		}
 		s.away.Store(false)
 		pass(2 * protocol.TrustInterval)
-		if state := l.State(); !state.NeedsToken || s.signed.Load() != 1 {
+		if state := r.State(); !state.NeedsToken || s.signed.Load() != 1 {
 			t.Errorf("after %d certificates: %+v", s.signed.Load(), state)
 		}
 	})

@@ -2,8 +2,8 @@
 
 package agent
 
-// canLease reports whether the agent can resolve any redirect address to current endpoints. If not, it also returns the
-// channel to wait for.
+// canLease reports whether the agent may renew the sidecars' leases, because it can resolve any redirect address to
+// current endpoints. If not, it also returns the channel to wait for.
 func (a *Agent) canLease() (bool, <-chan struct{}) {
 	switch {
 	case !a.stages.Ready().IsReached():
