@@ -11,14 +11,14 @@ import (
 	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
 )
 
-// maxFindingsPerMessage keeps a message far below maxMessage.
-const maxFindingsPerMessage = 1024
+// maxDetectionsPerMessage keeps a message far below maxMessage.
+const maxDetectionsPerMessage = 1024
 
-// sendDetected sends the new and renewed findings of a feed.
+// sendDetected sends the new and renewed detections of a feed.
 func sendDetected(stream ServerStream, feed *detection.Feed) error {
-	for findings := range slices.Chunk(feed.Take(), maxFindingsPerMessage) {
+	for detections := range slices.Chunk(feed.Take(), maxDetectionsPerMessage) {
 		var resp peerv1.SyncResponse
-		for _, f := range findings {
+		for _, f := range detections {
 			p := &peerv1.DetectedPort{
 				Namespace:       f.Namespace,
 				Service:         f.Service,
@@ -41,14 +41,14 @@ func sendDetected(stream ServerStream, feed *detection.Feed) error {
 	return nil
 }
 
-// receiveDetected adds a peer's findings, and returns their size in bytes.
+// receiveDetected adds a peer's detections, and returns their size in bytes.
 func (x *Exchange) receiveDetected(resp *peerv1.SyncResponse) (size int) {
 	for _, p := range slices.Concat(resp.GetDetectedPorts(), resp.GetDetectedClientPorts()) {
 		size += proto.Size(p)
 		if x.detected == nil || p.GetPort() > math.MaxUint16 {
 			continue
 		}
-		f := detection.Finding{
+		f := detection.Detection{
 			Port: detection.Port{
 				Namespace: p.GetNamespace(),
 				Service:   p.GetService(),

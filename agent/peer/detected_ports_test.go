@@ -20,7 +20,7 @@ func (s *sentResponses) Send(r *peerv1.SyncResponse) error {
 }
 
 // An agent of v0.5.0 applies everything in detected_ports to all callers.
-func TestFindingsWithAClientReachOnlyAgentsThatKnowClients(t *testing.T) {
+func TestDetectionsWithAClientReachOnlyAgentsThatKnowClients(t *testing.T) {
 	dir := nodecache.New(nodecache.Options{})
 	dir.UpsertService(&nodecache.KubeService{
 		UID: "s", Namespace: "shop", Name: "cart", Ports: []nodecache.ServicePort{{Port: 80}, {Port: 81}},
@@ -29,8 +29,8 @@ func TestFindingsWithAClientReachOnlyAgentsThatKnowClients(t *testing.T) {
 	forWeb := detection.Port{Namespace: "shop", Service: "cart", UID: "s", Port: 81}
 	web := detection.Client{Namespace: "shop", Workload: "Deployment/web"}
 	sender := detection.NewPorts(dir)
-	sender.Add(detection.Finding{Port: forAll})
-	sender.Add(detection.Finding{Port: forWeb, Client: web})
+	sender.Add(detection.Detection{Port: forAll})
+	sender.Add(detection.Detection{Port: forWeb, Client: web})
 
 	var stream sentResponses
 	if err := sendDetected(&stream, sender.Feed()); err != nil || len(stream.all) != 1 {

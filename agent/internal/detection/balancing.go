@@ -9,13 +9,13 @@ import (
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
-// BalancesForAll reports whether a port is [Balanceable], and has a finding for [AllClients]. As in v0.5.0, the number of
+// BalancesForAll reports whether a port is [Balanceable], and has a detection for [AllClients]. As in v0.5.0, the number of
 // endpoints does not matter, so that an upgrade changes no path.
 func (ps *Ports) BalancesForAll(s *nodecache.ServiceView, port nodecache.ServicePort) bool {
 	return ps.Has(PortOf(s, port.Port), AllClients) && EligibilityOf(ps.dir, s, port) == Balanceable
 }
 
-// BalancesForSome reports whether a port is [Balanceable], and has any finding.
+// BalancesForSome reports whether a port is [Balanceable], and has any detection.
 func (ps *Ports) BalancesForSome(s *nodecache.ServiceView, port nodecache.ServicePort) bool {
 	return ps.hasAnyClient(PortOf(s, port.Port)) && EligibilityOf(ps.dir, s, port) == Balanceable
 }
@@ -37,7 +37,7 @@ type Balanced struct {
 	Addrs []netip.AddrPort // one for each ClusterIP
 }
 
-// BalancedFor returns the ports that the client's own findings load-balance on a node, sorted.
+// BalancedFor returns the ports that the client's own detections load-balance on a node, sorted.
 func (ps *Ports) BalancedFor(client Client, node string) (all []Balanced) {
 	ps.mu.Lock()
 	ports := slices.Collect(maps.Keys(ps.byClient[client]))

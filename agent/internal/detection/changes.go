@@ -22,7 +22,7 @@ func (c *Changes) add(k key) {
 	c.Clients[k.client] = struct{}{}
 }
 
-// TakeChanges returns the changes since its last call, and a channel that is closed at the next update of a finding.
+// TakeChanges returns the changes since its last call, and a channel that is closed at the next update of a detection.
 // The first call returns no changes. A set can have only one caller of this method.
 func (ps *Ports) TakeChanges() (changes Changes, next <-chan struct{}) {
 	ps.mu.Lock()

@@ -63,21 +63,21 @@ func apply(t *testing.T, dir *nodecache.Directory, edit func(*shop)) {
 func newDetected(t *testing.T) *Ports {
 	ports := NewPorts(nodecache.New(nodecache.Options{}))
 	apply(t, ports.dir, nil)
-	ports.Add(Finding{Port: cart})
+	ports.Add(Detection{Port: cart})
 	return ports
 }
 
-func TestFindingSurvivesASliceThatArrivesBeforeItsService(t *testing.T) {
+func TestDetectionSurvivesASliceThatArrivesBeforeItsService(t *testing.T) {
 	ports := NewPorts(nodecache.New(nodecache.Options{}))
-	ports.Add(Finding{Port: cart, Client: web})
+	ports.Add(Detection{Port: cart, Client: web})
 	ports.dir.UpsertSlice(&nodecache.EndpointSlice{Namespace: "shop", Name: "cart", Service: "cart"})
 	ports.Review([]nodecache.Name{cart.ServiceName()})
 	if !ports.Has(cart, web) {
-		t.Fatal("an agent that is starting forgets the finding")
+		t.Fatal("an agent that is starting forgets the detection")
 	}
 	ports.Expire(time.Now().Add(2 * serviceTimeout))
 	if ports.Has(cart, web) {
-		t.Error("the finding outlives its Service")
+		t.Error("the detection outlives its Service")
 	}
 }
 
@@ -151,11 +151,11 @@ func TestPortsOfUnknownServicesAreBoundedAndNotForwarded(t *testing.T) {
 	if got := feed.Take(); len(got) != 1 || got[0].Port != cart {
 		t.Errorf("the feed starts with %v", got)
 	}
-	for i := range 2 * maxFindings {
-		ports.Add(Finding{Port: Port{Namespace: fmt.Sprint(i / (maxPerNamespace + 1)), Service: "unknown", Port: uint16(i)}})
+	for i := range 2 * maxDetections {
+		ports.Add(Detection{Port: Port{Namespace: fmt.Sprint(i / (maxPerNamespace + 1)), Service: "unknown", Port: uint16(i)}})
 	}
 	ports.Expire(time.Now())
-	if got := feed.Take(); len(got) > 0 || ports.count != maxFindings || ports.byNamespace["0"] != maxPerNamespace {
+	if got := feed.Take(); len(got) > 0 || ports.count != maxDetections || ports.byNamespace["0"] != maxPerNamespace {
 		t.Errorf("forwarded %d ports, and kept %d: %v", len(got), ports.count, ports.byNamespace)
 	}
 	ports.Expire(time.Now().Add(2 * serviceTimeout))
@@ -180,7 +180,7 @@ func TestStateFile(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			cancel()
 			return func() {
-				ports.Add(Finding{Port: Port{Port: uint16(ports.count)}})
+				ports.Add(Detection{Port: Port{Port: uint16(ports.count)}})
 				ports.Keep(ctx, dir, slog.New(slog.DiscardHandler))
 			}
 		},

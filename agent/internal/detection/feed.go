@@ -13,19 +13,19 @@ type Feed struct {
 	updated <-chan struct{}
 }
 
-// Feed returns a feed that starts with all findings. The feed of a nil set stays empty.
+// Feed returns a feed that starts with all detections. The feed of a nil set stays empty.
 func (ps *Ports) Feed() *Feed { return &Feed{ports: ps} }
 
 // Updated returns a channel that is closed once the set has changed after the last call of [Feed.Take].
 func (f *Feed) Updated() <-chan struct{} { return f.updated }
 
-// Take returns the findings that were added or renewed since its last call. It skips those that the directory does not
+// Take returns the detections that were added or renewed since its last call. It skips those that the directory does not
 // confirm, so that agents cannot keep a deleted port alive by sending it to each other.
-func (f *Feed) Take() (findings []Finding) {
+func (f *Feed) Take() (detections []Detection) {
 	if f.ports == nil || f.updated != nil && !notify.IsClosed(f.updated) {
 		return nil
 	}
 	f.updated = f.ports.updated.Changed()
-	findings, f.version = f.ports.since(f.version)
-	return slices.DeleteFunc(findings, func(found Finding) bool { return !f.ports.isCurrent(found.Port) })
+	detections, f.version = f.ports.since(f.version)
+	return slices.DeleteFunc(detections, func(found Detection) bool { return !f.ports.isCurrent(found.Port) })
 }

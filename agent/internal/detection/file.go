@@ -18,9 +18,9 @@ const (
 
 type savedPorts struct {
 	Version int `json:"version"`
-	// Ports has the findings for [AllClients]. The others have their own key, which v0.5.0 ignores after a rollback.
-	Ports   []Finding `json:"ports"`
-	Clients []Finding `json:"clients,omitempty"`
+	// Ports has the detections for [AllClients]. The others have their own key, which v0.5.0 ignores after a rollback.
+	Ports   []Detection `json:"ports"`
+	Clients []Detection `json:"clients,omitempty"`
 }
 
 func newFile(dir string, log *slog.Logger) *statedir.File[savedPorts] {
@@ -64,8 +64,8 @@ func (ps *Ports) Keep(ctx context.Context, dir string, log *slog.Logger) {
 	}
 	save := func() error {
 		saved := savedPorts{Version: fileVersion}
-		findings, _ := ps.since(0)
-		for _, f := range findings {
+		detections, _ := ps.since(0)
+		for _, f := range detections {
 			if f.Client == AllClients {
 				saved.Ports = append(saved.Ports, f)
 			} else {

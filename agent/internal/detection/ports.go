@@ -19,29 +19,29 @@ import (
 )
 
 const (
-	// Findings count for the client's namespace, so that no namespace can use up the share of another.
-	maxFindings, maxPerNamespace, maxPerClient = 8192, 1024, 128
-	// maxNameBytes limits the total length of a finding's strings, which can come from a peer.
+	// Detections count for the client's namespace, so that no namespace can use up the share of another.
+	maxDetections, maxPerNamespace, maxPerClient = 8192, 1024, 128
+	// maxNameBytes limits the total length of a detection's strings, which can come from a peer.
 	maxNameBytes = 400
-	// serviceTimeout is how long a finding waits for its Service to appear in this agent's watch.
+	// serviceTimeout is how long a detection waits for its Service to appear in this agent's watch.
 	serviceTimeout = time.Minute
-	// A finding expires after lifetime without HTTP/2. Traffic renews it only after renewAfter, because each renewal is
+	// A detection expires after lifetime without HTTP/2. Traffic renews it only after renewAfter, because each renewal is
 	// saved and sent to all agents.
 	lifetime, renewAfter = 7 * 24 * time.Hour, 12 * time.Hour
-	// At a limit, findings that are no longer being renewed, such as those of finished Jobs, expire after shortLifetime.
+	// At a limit, detections that are no longer being renewed, such as those of finished Jobs, expire after shortLifetime.
 	shortLifetime = 2 * renewAfter
 )
 
-// Ports is the set of findings. It is safe for concurrent use.
+// Ports is the set of detections. It is safe for concurrent use.
 type Ports struct {
 	dir     *nodecache.Directory // read-only
-	updated notify.Signal        // a finding was added, renewed or removed
+	updated notify.Signal        // a detection was added, renewed or removed
 
 	// mu guards the fields below.
 	mu          sync.Mutex
 	byClient    map[Client]map[Port]entry
 	byService   map[nodecache.Name]map[key]struct{}
-	byNamespace map[string]int // number of findings
+	byNamespace map[string]int // number of detections
 	count       int
 	version     uint64   // counts additions, renewals and removals
 	changes     *Changes // nil before the first call of TakeChanges
@@ -69,9 +69,9 @@ func NewPorts(dir *nodecache.Directory) *Ports {
 	}
 }
 
-// Add adds or renews a finding, whose Service need not be known yet. A zero or future time stands for now. It reports
-// whether the finding was added.
-func (ps *Ports) Add(f Finding) bool {
+// Add adds or renews a detection, whose Service need not be known yet. A zero or future time stands for now. It reports
+// whether the detection was added.
+func (ps *Ports) Add(f Detection) bool {
 	now := time.Now()
 	if f.Seen.IsZero() || f.Seen.After(now) {
 		f.Seen = now
@@ -114,13 +114,13 @@ func (ps *Ports) nextVersion() uint64 {
 	return ps.version
 }
 
-// isFull reports whether a limit on the findings of a key's client, namespace or set has been reached. ps.mu must be held.
+// isFull reports whether a limit on the detections of a key's client, namespace or set has been reached. ps.mu must be held.
 func (ps *Ports) isFull(k key) bool {
 	isClientFull := k.client != AllClients && len(ps.byClient[k.client]) >= maxPerClient
-	return isClientFull || ps.byNamespace[k.namespace()] >= maxPerNamespace || ps.count >= maxFindings
+	return isClientFull || ps.byNamespace[k.namespace()] >= maxPerNamespace || ps.count >= maxDetections
 }
 
-// remove removes a finding, if it exists. ps.mu must be held.
+// remove removes a detection, if it exists. ps.mu must be held.
 func (ps *Ports) remove(k key) {
 	if _, ok := ps.byClient[k.client][k.port]; !ok {
 		return
@@ -143,7 +143,7 @@ func (ps *Ports) remove(k key) {
 	ps.changes.add(k)
 }
 
-// Has reports whether there is a finding for exactly this client, which may be [AllClients].
+// Has reports whether there is a detection for exactly this client, which may be [AllClients].
 func (ps *Ports) Has(p Port, client Client) bool {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
@@ -151,16 +151,16 @@ func (ps *Ports) Has(p Port, client Client) bool {
 	return ok
 }
 
-// HasClient reports whether a client has a finding of its own.
+// HasClient reports whether a client has a detection of its own.
 func (ps *Ports) HasClient(client Client) bool {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	return len(ps.byClient[client]) > 0
 }
 
-// Review removes the findings of ports that changed Services no longer have, or whose protocol they now specify. The
-// other findings of these Services count as [Changes]. A Service that is missing may not have arrived yet, so only
-// [Ports.Expire] removes its findings.
+// Review removes the detections of ports that changed Services no longer have, or whose protocol they now specify. The
+// other detections of these Services count as [Changes]. A Service that is missing may not have arrived yet, so only
+// [Ports.Expire] removes its detections.
 func (ps *Ports) Review(services []nodecache.Name) {
 	var keys []key
 	ps.mu.Lock()
@@ -174,7 +174,7 @@ func (ps *Ports) Review(services []nodecache.Name) {
 	ps.removeObsolete(slices.DeleteFunc(keys, func(k key) bool { return !ps.dir.HasService(k.port.ServiceName()) }))
 }
 
-// Expire removes the findings without recent HTTP/2, and those whose Services never appeared. The directory must be
+// Expire removes the detections without recent HTTP/2, and those whose Services never appeared. The directory must be
 // synced.
 func (ps *Ports) Expire(now time.Time) {
 	var expired, others []key
@@ -224,16 +224,16 @@ func (ps *Ports) find(p Port) (*nodecache.ServiceView, nodecache.ServicePort) {
 	return nil, nodecache.ServicePort{}
 }
 
-// since returns the findings that were added or renewed after a version, in no particular order, and the current version.
-func (ps *Ports) since(version uint64) (findings []Finding, current uint64) {
+// since returns the detections that were added or renewed after a version, in no particular order, and the current version.
+func (ps *Ports) since(version uint64) (detections []Detection, current uint64) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	for client, entries := range ps.byClient {
 		for port, e := range entries {
 			if e.version > version {
-				findings = append(findings, Finding{Port: port, Client: client, Seen: e.seen})
+				detections = append(detections, Detection{Port: port, Client: client, Seen: e.seen})
 			}
 		}
 	}
-	return findings, ps.version
+	return detections, ps.version
 }

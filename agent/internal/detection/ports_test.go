@@ -15,7 +15,7 @@ import (
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
-// newWithClient returns a set with web's finding for cart. The Service has a second pod, on node n2.
+// newWithClient returns a set with web's detection for cart. The Service has a second pod, on node n2.
 func newWithClient(t *testing.T, edit func(*shop)) *Ports {
 	ports := NewPorts(nodecache.New(nodecache.Options{}))
 	apply(t, ports.dir, edit)
@@ -28,11 +28,11 @@ func newWithClient(t *testing.T, edit func(*shop)) *Ports {
 		Ports:     []nodecache.EndpointPort{{Port: 9000}},
 		Endpoints: []nodecache.Endpoint{{Pod: "b", Ready: true, Serving: true}},
 	})
-	ports.Add(Finding{Port: cart, Client: web})
+	ports.Add(Detection{Port: cart, Client: web})
 	return ports
 }
 
-func TestFindingAppliesToItsClientWhileThereIsAChoice(t *testing.T) {
+func TestDetectionAppliesToItsClientWhileThereIsAChoice(t *testing.T) {
 	local := func(node string) func(*shop) {
 		return func(s *shop) {
 			s.service.Local = true
@@ -61,7 +61,7 @@ func TestFindingAppliesToItsClientWhileThereIsAChoice(t *testing.T) {
 }
 
 // The rule would otherwise pin the open connections, and release them again, in each rollout.
-func TestRuleOfAClientsFindingOutlastsTheSecondPod(t *testing.T) {
+func TestRuleOfAClientsDetectionOutlastsTheSecondPod(t *testing.T) {
 	ports := newWithClient(t, func(s *shop) { s.pod.State = nodecache.Absent })
 	known := resources.NewDestinations(ports.dir)
 	known.BalanceDetected(ports.BalancesForAll)
@@ -72,17 +72,17 @@ func TestRuleOfAClientsFindingOutlastsTheSecondPod(t *testing.T) {
 	}
 }
 
-func TestFindingsExpireAfterAWeekWithoutHTTP2(t *testing.T) {
+func TestDetectionsExpireAfterAWeekWithoutHTTP2(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ports, idle := newWithClient(t, nil), Client{Namespace: "shop", Workload: "Job/import"}
-		ports.Add(Finding{Port: cart, Client: idle})
-		ports.Add(Finding{Port: cart, Client: AllClients})
+		ports.Add(Detection{Port: cart, Client: idle})
+		ports.Add(Detection{Port: cart, Client: AllClients})
 		feed := ports.Feed()
 		old, renewals := feed.Take(), 0
 		ports.TakeChanges()
 		for range 8 * 24 {
 			time.Sleep(time.Hour)
-			ports.Add(Finding{Port: cart, Client: web})
+			ports.Add(Detection{Port: cart, Client: web})
 			for _, f := range old { // a peer repeats them
 				ports.Add(f)
 			}
@@ -90,7 +90,7 @@ func TestFindingsExpireAfterAWeekWithoutHTTP2(t *testing.T) {
 			renewals += len(feed.Take())
 		}
 		if !ports.Has(cart, web) || ports.count != 1 || renewals == 0 || renewals > 16 {
-			t.Errorf("after %d renewals, the findings are %v", renewals, ports.byClient)
+			t.Errorf("after %d renewals, the detections are %v", renewals, ports.byClient)
 		}
 		changes, _ := ports.TakeChanges()
 		if _, ok := changes.Clients[idle]; !ok || len(changes.Services) != 1 {
@@ -103,13 +103,13 @@ func TestNamespaceFillsOnlyItsOwnShare(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ports := newWithClient(t, nil)
 		add := func(namespace string, job int) bool {
-			return ports.Add(Finding{Port: cart, Client: Client{Namespace: namespace, Workload: fmt.Sprint("Job/", job)}})
+			return ports.Add(Detection{Port: cart, Client: Client{Namespace: namespace, Workload: fmt.Sprint("Job/", job)}})
 		}
 		for job := range 2 * maxPerNamespace {
 			add("tenant", job)
 		}
 		if ports.byNamespace["tenant"] != maxPerNamespace || !add("shop", 0) {
-			t.Errorf("the findings by namespace are %v", ports.byNamespace)
+			t.Errorf("the detections by namespace are %v", ports.byNamespace)
 		}
 		time.Sleep(3 * renewAfter)
 		ports.Expire(time.Now())
@@ -119,7 +119,7 @@ func TestNamespaceFillsOnlyItsOwnShare(t *testing.T) {
 	})
 }
 
-func TestClientsFindingSurvivesARestartAndIsHiddenFromARollback(t *testing.T) {
+func TestClientsDetectionSurvivesARestartAndIsHiddenFromARollback(t *testing.T) {
 	before := newWithClient(t, nil)
 	saved, after := save(t, before), NewPorts(nil)
 	if err := after.Load(statedirtest.DirWith(t, statedir.DetectedPorts, saved)); err != nil {

@@ -19,7 +19,7 @@ const (
 // destination. It is immutable.
 type http2Flows map[uint64]map[netip.AddrPort]time.Time
 
-// detect adds or renews the findings of the sightings with a handshake, and returns the updated flows of the pods.
+// detect adds or renews the detections of the sightings with a handshake, and returns the updated flows of the pods.
 func (b *BypassMonitor) detect(sightings []bypass.Sighting, pods []redirectedPod, before http2Flows) http2Flows {
 	now, flows, ports := time.Now(), http2Flows{}, dialedPorts{}
 	byNetwork := map[uint64]redirectedPod{}
@@ -38,8 +38,8 @@ func (b *BypassMonitor) detect(sightings []bypass.Sighting, pods []redirectedPod
 		if !isRedirected || port.eligibility == detection.Ignored {
 			continue
 		}
-		finding := detection.Finding{Port: detection.PortOf(port.service, s.Dialed.Port()), Client: pod.client}
-		if s.Handshake && !pod.usesTLS && b.o.Detected.Add(finding) {
+		detected := detection.Detection{Port: detection.PortOf(port.service, s.Dialed.Port()), Client: pod.client}
+		if s.Handshake && !pod.usesTLS && b.o.Detected.Add(detected) {
 			b.log.Info("detected HTTP/2 on an unmarked port",
 				"service", port.service.String(), "port", s.Dialed.Port(), "client", pod.client.String())
 		}

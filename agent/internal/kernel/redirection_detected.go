@@ -17,7 +17,7 @@ type podDetection struct {
 	ports   []detection.Balanced
 }
 
-// detectionWatch follows the findings for [Redirection.Run].
+// detectionWatch follows the detections for [Redirection.Run].
 type detectionWatch struct {
 	updated <-chan struct{}
 	clients map[detection.Client]struct{} // their ports may have changed
@@ -31,7 +31,7 @@ func (r *Redirection) followDetected(known *resources.Destinations) {
 	}
 }
 
-// update reviews the findings of the changed Services, and appends the Services whose findings have changed. ports may
+// update reviews the detections of the changed Services, and appends the Services whose detections have changed. ports may
 // be nil.
 func (w *detectionWatch) update(ports *detection.Ports, changed []nodecache.Name) []nodecache.Name {
 	if ports == nil {

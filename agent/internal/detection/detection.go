@@ -9,8 +9,8 @@ import (
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
-// Finding states that a workload has spoken HTTP/2 to an unmarked port.
-type Finding struct {
+// Detection states that a workload has spoken HTTP/2 to an unmarked port.
+type Detection struct {
 	Port
 	Client Client    `json:"client,omitzero"`
 	Seen   time.Time `json:"seen,omitzero"` // the last HTTP/2 traffic, to within renewAfter
@@ -40,7 +40,7 @@ type Client struct {
 	Workload  string `json:"workload"` // KIND/NAME
 }
 
-// AllClients is the client of a finding of v0.5.0, which recorded none. Such a finding is never renewed, but each
+// AllClients is the client of a detection of v0.5.0, which recorded none. Such a detection is never renewed, but each
 // workload that uses it for HTTP/2 gets its own.
 var AllClients = Client{}
 
