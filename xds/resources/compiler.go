@@ -98,11 +98,13 @@ type Options struct {
 	TablePacer TablePacer
 	// ExportAll exports every service to all namespaces, unless its pods have the export annotation.
 	ExportAll bool
-	// Here is the node that the clients run on, or empty if unknown.
+	// Here is the name of the local node, on which the clients run, or empty if unknown. Topology-aware routing and
+	// internalTrafficPolicy refer to it.
 	Here string
 	// ClusterDomain is the cluster's DNS domain. Empty means [DefaultClusterDomain].
 	ClusterDomain string
-	// Node restricts discovery to the pods on this node. Empty means all nodes.
+	// Node is not the local node, which is Here. Set it only if services are discovered on a single node: the compiler
+	// then does not wait for the discovery of pods on other nodes. Empty means that discovery covers all nodes.
 	Node string
 	// Report, if set, is called for each resource that is skipped because it cannot be built. It is called with the
 	// compiler's lock held and must not call the compiler.
