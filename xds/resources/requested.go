@@ -13,6 +13,31 @@ import (
 	"github.com/fingerpost/fingerpost/xds/resources/internal/envoy"
 )
 
+// One request for a cluster has state in three packages:
+//
+//	Envoy
+//	  │ subscribes to a name
+//	  ▼
+//	ads.stream               per stream: the subscribed and held names. It sends the first match in its scopes ◀──┐
+//	  │ Ask                                                                                                       │
+//	  ▼                                                                                                           │
+//	publish.clusterRequests  per stream: the names that it references, and their limits                           │
+//	  │ RequestClusters                                                                                           │
+//	  ▼                                                                                                           │
+//	Compiler                 per namespace and name: the tables below ───────────────── xds.Update ───────────────┘
+//
+//	table           has a name while                    publishes
+//	unready         its cluster has no endpoints        a placeholder in UnreadyScope, which hides the cluster
+//	requested       a stream references it (*)          the cluster in DemandScope, if the name resolves
+//	placeholders    a stream references it              a placeholder in FallbackScope, which the cluster hides
+//	unserved        nothing serves it                   nothing; it expires the placeholder (unserved.go)
+//	dependents      it is in requested                  nothing; it finds the clusters to recompile after a change
+//
+// (*) The cluster of a gRPC service name is in NamespaceScope instead, whether or not it is requested.
+//
+// The end of a stream takes the same path, through Drop and ReleaseClusters. A reconnecting client takes it through
+// Resume and ResumeClusters.
+
 // NodeHeader is the request header in which a sidecar sends its node id to unknown.sock.
 const NodeHeader = envoy.NodeHeader
 

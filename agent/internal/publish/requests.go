@@ -26,6 +26,7 @@ const (
 )
 
 // clusterRequests tracks the on-demand clusters of one stream. It implements [ads.Demand].
+// xds/resources/requested.go has a diagram of a request.
 type clusterRequests struct {
 	publisher *Publisher
 	// Read-only once addRequests has returned.
