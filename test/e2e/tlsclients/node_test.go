@@ -160,16 +160,22 @@ func (c *caller) startSidecar() (*harness.Envoy, *grpc.ClientConn) {
 	return harness.StartEnvoy(c.t, conf, harness.EnvoyOptions{Network: c.network}), c.DialSidecar(c.t, c.network, "")
 }
 
-// startRedirectedSidecar starts an Envoy that listens for redirected connections, under a different UID than the
-// application.
-func (c *caller) startRedirectedSidecar(cgroup string) {
+// launchRedirectedSidecar is like startRedirectedSidecar, but does not wait for the listeners.
+func (c *caller) launchRedirectedSidecar(cgroup string) *harness.Envoy {
 	c.t.Helper()
 	const user = 15001
 	if err := os.Chown(c.dir, user, user); err != nil {
 		c.t.Fatal(err)
 	}
 	conf := c.bootstrap("envoy", "--redirect", "--admin-socket-envoy", filepath.Join(c.dir, "admin.sock"))
-	e := harness.StartEnvoy(c.t, conf, harness.EnvoyOptions{Network: c.network, Cgroup: cgroup, User: user})
+	return harness.StartEnvoy(c.t, conf, harness.EnvoyOptions{Network: c.network, Cgroup: cgroup, User: user})
+}
+
+// startRedirectedSidecar starts an Envoy that listens for redirected connections, under a different UID than the
+// application.
+func (c *caller) startRedirectedSidecar(cgroup string) {
+	c.t.Helper()
+	e := c.launchRedirectedSidecar(cgroup)
 	e.WaitFor(c.t, testbed.Timeout, func() error {
 		if body, err := e.Get("/listeners"); err != nil || !strings.Contains(body, "capture::0.0.0.0:15002") {
 			return fmt.Errorf("listeners: %w, %s", errors.Join(err), body)
