@@ -121,8 +121,8 @@ type Silent struct {
 // Row has the calls of one method from one workload to one revision of another.
 type Row struct {
 	Caller Party `json:"caller"`
-	// Callee has no Revision if the calls were not sent to a pod IP. It is then the workload behind the Service, or the
-	// zero value if the Service has no workload or several.
+	// Callee has no Revision if the calls were not sent to a pod that the agent knew. It is then the workload behind
+	// the Service, or the zero value if the Service has no workload or several.
 	Callee Party `json:"callee"`
 	// CallerGone and CalleeGone are set if that workload no longer has any pods.
 	CallerGone bool `json:"caller_gone,omitempty"`
@@ -135,8 +135,10 @@ type Row struct {
 	// Encrypted is set if the calls used mTLS.
 	Encrypted bool      `json:"encrypted,omitempty"`
 	Outcomes  []Outcome `json:"outcomes"`
-	// PlaintextFallbacks is the number of calls in the last minute that the ClusterIP fallback served in plaintext,
-	// although the caller and all pods of the Service have mTLS.
+	// ClusterIPFallbacks is the number of calls in the last minute that the ClusterIP fallback served. Agents of v0.5.0
+	// and earlier omit it.
+	ClusterIPFallbacks uint64 `json:"cluster_ip_fallbacks,omitempty"`
+	// PlaintextFallbacks is like ClusterIPFallbacks, but is 0 unless the caller and all pods of the Service have mTLS.
 	PlaintextFallbacks uint64 `json:"plaintext_fallbacks,omitempty"`
 	// CrossZone is the fraction of the caller's recent calls to the revision, on any method, that went to another zone.
 	// It is an estimate from sampled calls, and nil without samples or if the zones are unknown.

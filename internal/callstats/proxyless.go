@@ -51,6 +51,8 @@ type ProxylessRow struct {
 	Callee  Party  `json:"callee"`
 	Service string `json:"service,omitempty"`
 	ProxylessRate
+	// ClusterIPFallbacks is as in [Row], but counts only calls with the status OK.
+	ClusterIPFallbacks uint64 `json:"cluster_ip_fallbacks,omitempty"`
 }
 
 // Ends returns a row with the same caller and destination, and without calls.

@@ -48,6 +48,8 @@ const (
 	// EncryptedSuffix is appended to the owner of an endpoint that is called with mTLS. A separate tag would cost CPU
 	// time on every call.
 	EncryptedSuffix = "+tls"
+	// FallbackOwner is the owner of the ClusterIP fallback. Agents of v0.5.0 and earlier count it as an unknown owner.
+	FallbackOwner = "+fallback"
 )
 
 // Units of the latency histograms. Sidecars report the bucket bounds as [Bounds] converted to these units.

@@ -7,6 +7,9 @@ import (
 
 const podLocality, weightedLocality = "pod/", "weighted/"
 
+// FallbackLocality is the sub-zone of the ClusterIP fallback, by which load reports identify it.
+const FallbackLocality = "fallback/cluster-ip"
+
 // PodLocality returns the sub-zone of the locality that holds only this endpoint. Proxyless clients report their calls
 // by locality, and grpc-go keeps the name that a connection had when it opened, so the name depends on nothing else.
 func PodLocality(endpoint netip.AddrPort) string { return podLocality + endpoint.String() }

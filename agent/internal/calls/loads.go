@@ -51,7 +51,12 @@ func (r *Receiver) addLoads(st *stream, m *lrs.LoadStatsRequest, interval time.D
 				IsRoundRobin: st.isRoundRobin,
 			}
 			if ended := load.OK + load.NotOK; ended > 0 {
-				key := loadtotals.Key{Caller: c.Party.Stable(), Callee: r.resolver.RevisionAt(load.Addr, service), Service: service}
+				key := loadtotals.Key{
+					Caller:     c.Party.Stable(),
+					Callee:     r.resolver.RevisionAt(load.Addr, service),
+					Service:    service,
+					IsFallback: service != "" && l.GetLocality().GetSubZone() == clustername.FallbackLocality,
+				}
 				r.loads.Add(key, callstats.ProxylessCalls{Calls: float64(ended), NotOK: float64(load.NotOK)}, period, now)
 			}
 			if isCurrent {

@@ -29,7 +29,7 @@ func (r *Receiver) collectPlaintextFallbacks(ch chan<- prometheus.Metric) {
 	}
 }
 
-// rowsWithoutPod returns the calls that were not sent to a pod IP.
+// rowsWithoutPod returns the calls that were not sent to a known pod.
 func (r *Receiver) rowsWithoutPod(now time.Time) (rows []callstats.Row) {
 	r.withLedger(func(l *ledger.Ledger) {
 		rows = l.Totals.DescribeRows(now, func(key totals.RowKey) bool { return key.Callee.Revision == "" })

@@ -180,11 +180,13 @@ type envoy struct {
 	pod      string // the authenticated pod
 	id       string // node.id
 	started  time.Time
-	service  string // if set, calls go to this Service's ClusterIP instead of the cart pod
+	service  string // if set, calls go to an endpoint of this Service instead of the cart pod
 	stream   grpc.ClientStreamingClient[metricsservice.StreamMetricsMessage, metricsservice.StreamMetricsResponse]
 	sent     bool
 	unrouted bool                // calls have no cluster
 	more     []*dto.MetricFamily // sent with each flush
+
+	serviceOwner string // the owner tag of that Service's endpoint
 }
 
 // connect opens a stream to an agent, like a reconnecting Envoy.
@@ -240,7 +242,7 @@ func (e *envoy) flush(uptime time.Duration, counters ...series) {
 		}
 		call := callstats.CallTag{Code: s.code, Flags: flags, Owner: "shop/cart-5f6b8", Cluster: "shop/shop.v1.Cart", Path: s.path}
 		if e.service != "" {
-			call.Owner, call.Cluster = "", "backend/shop/"+e.service+"/80"
+			call.Owner, call.Cluster = e.serviceOwner, "backend/shop/"+e.service+"/80"
 		}
 		if e.address != "" {
 			if call.Cluster = "at/" + e.address + "/shop.v1.Cart"; s.code != "0" {

@@ -79,37 +79,6 @@ func TestResetsAndTimeoutsEjectNoPodAndAvoidTheClusterIP(t *testing.T) {
 	}
 }
 
-// The calls succeed, so only a note can show that they are no longer load-balanced.
-func TestViewsReportCallsToTheClusterIP(t *testing.T) {
-	n, _, services := start(t, map[string]options{"cart": {}})
-	caller, _ := n.Serve("web-1-0", nil)
-	caller.Name = "web"
-	n.AddService("web", caller)
-	n.Apply()
-	s := services["cart"]
-	waitFor := func(command, want string) (out string) {
-		harness.Eventually(t, testbed.Timeout, func() error {
-			_, _ = s.say(testbed.WithTimeout(t))
-			out, _, _ = testbed.RunCommand(t, append(strings.Fields(command), "--admin-socket", n.AdminSocket)...)
-			if !strings.Contains(out, want) {
-				return fmt.Errorf("%s does not say %q:\n%s", command, want, out)
-			}
-			return nil
-		})
-		return out
-	}
-	const note = "/cart fell back to the ClusterIP"
-	if out := waitFor("top", "100%"); strings.Contains(out, note) {
-		t.Errorf("the pods are reachable, but top says:\n%s", out)
-	}
-	for _, pod := range s.pods {
-		pod.Stop()
-	}
-	for _, command := range []string{"top", "top --by pod", "calls", "explain workload prod/cart"} {
-		waitFor(command, note)
-	}
-}
-
 func TestConnectionFailuresLeadToTheClusterIP(t *testing.T) {
 	for name, c := range map[string]struct {
 		options

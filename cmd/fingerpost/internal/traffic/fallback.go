@@ -41,25 +41,25 @@ const (
 	unbalancedAdvice = "if this continues, run fingerpost explain call to see why no pod is reachable"
 )
 
-// countUnbalanced counts the calls that a Service's workload served although the sidecar chose none of its pods. It omits
-// those in [callstats.Row.PlaintextFallbacks].
-func countUnbalanced(r *callstats.Row) (n uint64) {
-	if r.Service == "" || r.Callee.Workload == "" || r.Callee.Revision != "" || r.Encrypted || r.PlaintextFallbacks > 0 {
+// countUnbalanced counts the calls that the ClusterIP fallback served, except those in [callstats.Row.PlaintextFallbacks].
+func countUnbalanced(r *callstats.Row) uint64 {
+	if r.PlaintextFallbacks > 0 {
 		return 0
 	}
-	for _, o := range r.Outcomes {
-		if o.Status == callstats.StatusOK {
-			n += o.Minute
-		}
-	}
-	return n
+	return r.ClusterIPFallbacks
 }
 
 // summarizeCalls returns the total count with its destinations, as in "3 calls to shop/cart", or "" if it is zero.
 func summarizeCalls(reports []callstats.Report, count func(*callstats.Row) uint64) string {
 	calls, services := 0, map[string]bool{}
 	for _, report := range reports {
-		for _, r := range report.Rows {
+		rows := slices.Clone(report.Rows)
+		for _, p := range report.Proxyless {
+			row := p.Ends()
+			row.ClusterIPFallbacks = p.ClusterIPFallbacks
+			rows = append(rows, *row)
+		}
+		for _, r := range rows {
 			if n := count(&r); n > 0 {
 				calls += int(n)
 				services[cmp.Or(r.Service, r.Callee.String())] = true

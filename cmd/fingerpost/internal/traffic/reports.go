@@ -256,6 +256,9 @@ func selectRows(reports []callstats.Report, m *matcher, sides func(*callstats.Ro
 		selected[i].Rows = slices.DeleteFunc(slices.Clone(reports[i].Rows), func(r callstats.Row) bool {
 			return !m.matches(sides(&r)...)
 		})
+		selected[i].Proxyless = slices.DeleteFunc(slices.Clone(reports[i].Proxyless), func(r callstats.ProxylessRow) bool {
+			return !m.matches(sides(r.Ends())...)
+		})
 	}
 	return selected
 }

@@ -109,7 +109,7 @@ func groupsOf(priorities []Priority) []Group {
 		case p.tier == onStandby:
 			g.SubZone = "standby/cluster"
 		case p.IsLast():
-			g.SubZone = "fallback/cluster-ip"
+			g.SubZone = clustername.FallbackLocality
 		}
 		groups = append(groups, g)
 	}

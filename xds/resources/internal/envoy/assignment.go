@@ -26,7 +26,12 @@ func Assignment(plan *endpoints.Plan) *endpointv3.ClusterLoadAssignment {
 	for _, g := range plan.Groups {
 		lbs := make([]*endpointv3.LbEndpoint, len(g.Endpoints))
 		for i, e := range g.Endpoints {
-			if lbs[i] = lbEndpoint(e, encoded); !e.IsServing() && !g.CallsDraining {
+			lbs[i] = lbEndpoint(e, encoded)
+			if e.LastResort {
+				// Not in lbEndpoint: placeholders embed their endpoints, so sidecars would rebuild those clusters.
+				lbs[i].Metadata = namedOwnerMetadata(callstats.FallbackOwner)
+			}
+			if !e.IsServing() && !g.CallsDraining {
 				lbs[i].HealthStatus = corev3.HealthStatus_DRAINING
 			}
 			if g.EndpointWeights != nil {

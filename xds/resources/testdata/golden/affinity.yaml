@@ -84,7 +84,7 @@ except:
 ---
 eds: "at/cart:80/shop.Cart"
 clients: [v4+on-demand]
-digest: "VmoUQWE9XYs"
+digest: "uuEm8qUBzFE"
 resource:
   cluster_name: at/cart:80/shop.Cart
   endpoints:
@@ -97,7 +97,10 @@ resource:
           metadata: {filter_metadata: {envoy.lb: {hash_key: cart-2}, fingerpost: {owner: shop/cart-v1}}}
       load_balancing_weight: 2
       locality: {}
-    - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}, health_status: HEALTHY}]
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: +fallback}}}
       load_balancing_weight: 1
       locality: {sub_zone: fallback/cluster-ip}
       priority: 1
@@ -105,7 +108,7 @@ resource:
 ---
 eds: "at/cart:80/shop.Cart"
 clients: [v4+redirect+permissive]
-digest: "YHnI8iqiLYQ"
+digest: "6oKQv1yMmlg"
 resource:
   cluster_name: at/cart:80/shop.Cart
   endpoints:
@@ -126,7 +129,10 @@ resource:
               fingerpost: {owner: shop/cart-v1+tls}
       load_balancing_weight: 2
       locality: {}
-    - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}, health_status: HEALTHY}]
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: +fallback}}}
       load_balancing_weight: 1
       locality: {sub_zone: fallback/cluster-ip}
       priority: 1
@@ -134,7 +140,7 @@ resource:
 ---
 eds: "backend/shop/cart/80"
 clients: [proxyless]
-digest: "kwnqi_6IwSo"
+digest: "OoQ5qv1lKQc"
 like: "backend/shop/cart/80 for proxyless in defaults"
 except:
   endpoints:
@@ -144,7 +150,7 @@ except:
 ---
 eds: "backend/shop/cart/80/shop.Cart"
 clients: [proxyless]
-digest: "9meQLpyI170"
+digest: "gTiTubWMOkU"
 like: "backend/shop/cart/80 for proxyless in affinity"
 except: {cluster_name: backend/shop/cart/80/shop.Cart}
 ---

@@ -261,7 +261,7 @@ except: {name: shop/shop.Cart}
 ---
 eds: "at/cart.shop:80/"
 clients: [v4, v3, v2]
-digest: "YWWJDKcK7vY"
+digest: "14APv9wG7Uk"
 resource:
   cluster_name: at/cart.shop:80/
   endpoints:
@@ -276,7 +276,10 @@ resource:
           metadata: {filter_metadata: {fingerpost: {owner: shop/cart-v1}}}
       load_balancing_weight: 2
       locality: {}
-    - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}, health_status: HEALTHY}]
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: +fallback}}}
       load_balancing_weight: 1
       locality: {sub_zone: fallback/cluster-ip}
       priority: 1
@@ -284,25 +287,25 @@ resource:
 ---
 eds: "at/cart.shop:80/shop.Cart"
 clients: [v4, v3, v2]
-digest: "qroDoCw3Z1g"
+digest: "EwPQ0gX5md4"
 like: "at/cart.shop:80/ for v4 in defaults"
 except: {cluster_name: 'at/cart.shop:80/shop.Cart'}
 ---
 eds: "at/cart:80/"
 clients: [v4+on-demand, v4+limited, v4+redirect, v4+redirect+permissive, v4+redirect+no-cel, v3+redirect, v2+redirect, v2+limited, v5+redirect, v5+redirect+permissive]
-digest: "LK7wk7DG5Oc"
+digest: "QGLBpQc15DQ"
 like: "at/cart.shop:80/ for v4 in defaults"
 except: {cluster_name: 'at/cart:80/'}
 ---
 eds: "at/cart:80/shop.Cart"
 clients: [v4+on-demand, v4+limited, v4+redirect, v4+redirect+permissive, v4+redirect+no-cel, v3+redirect, v2+redirect, v2+limited, v5+redirect, v5+redirect+permissive]
-digest: "49-JkMpHMjk"
+digest: "t_K29Bhp_Mc"
 like: "at/cart.shop:80/ for v4 in defaults"
 except: {cluster_name: 'at/cart:80/shop.Cart'}
 ---
 eds: "backend/shop/cart/80"
 clients: [proxyless]
-digest: "Vd6Gyz5PfW4"
+digest: "nJ2ZnnOltQE"
 resource:
   cluster_name: backend/shop/cart/80
   endpoints:
@@ -318,14 +321,17 @@ resource:
           metadata: {filter_metadata: {fingerpost: {owner: shop/cart-v1}}}
       load_balancing_weight: 1000
       locality: {sub_zone: 'pod/10.0.1.2:50051'}
-    - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}, health_status: HEALTHY}]
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: +fallback}}}
       load_balancing_weight: 1000
       locality: {sub_zone: fallback/cluster-ip}
       priority: 1
 ---
 eds: "backend/shop/cart/80/shop.Cart"
 clients: [proxyless]
-digest: "gZS8zWNHMlo"
+digest: "IfdCqprcGPA"
 like: "backend/shop/cart/80 for proxyless in defaults"
 except: {cluster_name: backend/shop/cart/80/shop.Cart}
 ---

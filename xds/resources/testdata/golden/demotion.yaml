@@ -81,7 +81,7 @@ except: {name: shop/shop.Cart}
 ---
 eds: "at/cart.shop:80/"
 clients: [v4]
-digest: "EE0QjoRC31Q"
+digest: "NXx2MpEMdNQ"
 resource:
   cluster_name: at/cart.shop:80/
   endpoints:
@@ -104,7 +104,10 @@ resource:
           metadata: {filter_metadata: {fingerpost: {owner: shop/cart-v1}}}
       load_balancing_weight: 4
       locality: {}
-    - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}, health_status: HEALTHY}]
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: +fallback}}}
       load_balancing_weight: 1
       locality: {sub_zone: fallback/cluster-ip}
       priority: 1
@@ -112,25 +115,25 @@ resource:
 ---
 eds: "at/cart.shop:80/shop.Cart"
 clients: [v4]
-digest: "1Q1I3rPx-vc"
+digest: "kZiFibXvqfg"
 like: "at/cart.shop:80/ for v4 in demotion"
 except: {cluster_name: 'at/cart.shop:80/shop.Cart'}
 ---
 eds: "at/cart:80/shop.Cart"
 clients: [v4+on-demand, v4+permissive]
-digest: "tvoUz0GwrR8"
+digest: "ICj_atlKoV8"
 like: "at/cart.shop:80/ for v4 in demotion"
 except: {cluster_name: 'at/cart:80/shop.Cart'}
 ---
 eds: "backend/shop/cart/80"
 clients: [v4, v4+on-demand, v4+permissive]
-digest: "sS6BYgIvBXo"
+digest: "WhKeUmZwOoI"
 like: "at/cart.shop:80/ for v4 in demotion"
 except: {cluster_name: backend/shop/cart/80}
 ---
 eds: "backend/shop/cart/80"
 clients: [proxyless]
-digest: "XzrG1wxyT4o"
+digest: "GYvAlBkQT34"
 resource:
   cluster_name: backend/shop/cart/80
   endpoints:
@@ -155,7 +158,10 @@ resource:
           metadata: {filter_metadata: {fingerpost: {owner: shop/cart-v1}}}
       load_balancing_weight: 500
       locality: {sub_zone: 'weighted/10.0.1.3:50051'}
-    - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}, health_status: HEALTHY}]
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: +fallback}}}
       load_balancing_weight: 1
       locality: {sub_zone: fallback/cluster-ip}
       priority: 1

@@ -39,7 +39,7 @@ resource:
 ---
 eds: "to/127.1.0.1/shop.Cart"
 clients: [v4+redirect]
-digest: "3VBX8lz1O8E"
+digest: "fRtxBLMdxD0"
 resource:
   cluster_name: to/127.1.0.1/shop.Cart
   endpoints:
@@ -56,6 +56,7 @@ resource:
             additional_addresses: [{address: {socket_address: {address: 'fd96::1', port_value: 80}}}]
             address: {socket_address: {address: 10.96.0.1, port_value: 80}}
           health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: +fallback}}}
       load_balancing_weight: 1
       locality: {sub_zone: fallback/cluster-ip}
       priority: 1
@@ -63,7 +64,7 @@ resource:
 ---
 eds: "to/127.1.0.2/shop.Cart"
 clients: [v4+redirect]
-digest: "r6kVJWfkudU"
+digest: "SWO8sWDZFE8"
 resource:
   cluster_name: to/127.1.0.2/shop.Cart
   endpoints:
@@ -80,6 +81,7 @@ resource:
             additional_addresses: [{address: {socket_address: {address: 10.96.0.1, port_value: 80}}}]
             address: {socket_address: {address: 'fd96::1', port_value: 80}}
           health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: +fallback}}}
       load_balancing_weight: 1
       locality: {sub_zone: fallback/cluster-ip}
       priority: 1

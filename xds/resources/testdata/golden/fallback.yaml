@@ -135,17 +135,20 @@ except:
 ---
 eds: "at/cart.shop:80/"
 clients: [v4]
-digest: "EXVwzgLKjCg"
+digest: "Pb9XSeRcLBk"
 resource:
   cluster_name: at/cart.shop:80/
   endpoints:
-    - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}, health_status: HEALTHY}]
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: +fallback}}}
       load_balancing_weight: 1
       locality: {sub_zone: fallback/cluster-ip}
 ---
 eds: "at/cart:80/"
 clients: [v4+on-demand, v4+permissive]
-digest: "caZ6sGuPKQ8"
+digest: "Y9DNbkYtcfk"
 like: "at/cart.shop:80/ for v4 in fallback"
 except: {cluster_name: 'at/cart:80/'}
 ---
@@ -156,7 +159,7 @@ resource: {cluster_name: 'at/cart:80/'}
 ---
 eds: "at/cart:80/shop.Cart"
 clients: [v4+on-demand, v4+permissive]
-digest: "ZHIx6Exfd7Q"
+digest: "AL4l6QwMv9Q"
 like: "at/cart.shop:80/ for v4 in fallback"
 except: {cluster_name: 'at/cart:80/shop.Cart'}
 ---
@@ -167,7 +170,7 @@ resource: {cluster_name: 'at/cart:80/shop.Cart'}
 ---
 eds: "at/stock.shop:80/"
 clients: [v4]
-digest: "XLAi2VHmypM"
+digest: "SDf4-FZmMN8"
 resource:
   cluster_name: at/stock.shop:80/
   endpoints:
@@ -177,7 +180,10 @@ resource:
           metadata: {filter_metadata: {fingerpost: {owner: shop/stock-v1}}}
       load_balancing_weight: 1
       locality: {}
-    - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.2, port_value: 80}}}, health_status: HEALTHY}]
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.96.0.2, port_value: 80}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: +fallback}}}
       load_balancing_weight: 1
       locality: {sub_zone: fallback/cluster-ip}
       priority: 1
@@ -185,13 +191,13 @@ resource:
 ---
 eds: "at/stock.shop:80/shop.Stock"
 clients: [v4]
-digest: "UT50FgJXbBs"
+digest: "6a65uMh23cM"
 like: "at/stock.shop:80/ for v4 in fallback"
 except: {cluster_name: 'at/stock.shop:80/shop.Stock'}
 ---
 eds: "at/stock:80/shop.Stock"
 clients: [v4+on-demand, v4+permissive]
-digest: "c5MGDbe3XTY"
+digest: "bz4yvuExq2M"
 like: "at/stock.shop:80/ for v4 in fallback"
 except: {cluster_name: 'at/stock:80/shop.Stock'}
 ---

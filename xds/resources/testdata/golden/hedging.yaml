@@ -202,36 +202,39 @@ except:
 ---
 eds: "at/cart.shop:80/"
 clients: [v2]
-digest: "shM-nv_yv0I"
+digest: "P53g_ZJ6djM"
 like: "at/cart.shop:80/ for v4 in defaults"
 except:
   endpoints: [{lb_endpoints: [{load_balancing_weight: (removed)}, (1 fewer)], load_balancing_weight: 1}, (1 unchanged)]
 ---
 eds: "at/cart.shop:80/shop.Cart"
 clients: [v2]
-digest: "Y7n6mQNXBzw"
+digest: "cBFFUlVqH4U"
 like: "at/cart.shop:80/ for v2 in hedging"
 except: {cluster_name: 'at/cart.shop:80/shop.Cart'}
 ---
 eds: "at/cart:80/shop.Cart"
 clients: [v4+redirect, v4+redirect+permissive]
-digest: "eUqIbivUKjM"
+digest: "XgBfKHTAAu0"
 like: "at/cart.shop:80/ for v2 in hedging"
 except: {cluster_name: 'at/cart:80/shop.Cart'}
 ---
 eds: "at/front.shop:80/"
 clients: [v2]
-digest: "MqtFW8akZOg"
+digest: "dBoUKOY7ShU"
 resource:
   cluster_name: at/front.shop:80/
   endpoints:
-    - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.2, port_value: 80}}}, health_status: HEALTHY}]
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.96.0.2, port_value: 80}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: +fallback}}}
       load_balancing_weight: 1
       locality: {sub_zone: fallback/cluster-ip}
 ---
 eds: "backend/shop/cart/80"
 clients: [v2, v4+redirect, v4+redirect+permissive]
-digest: "kqeM7qt7K84"
+digest: "Nft7mbC9b0s"
 like: "at/cart.shop:80/ for v2 in hedging"
 except: {cluster_name: backend/shop/cart/80}
 ---

@@ -277,7 +277,7 @@ except:
 ---
 eds: "at/vault.shop:80/"
 clients: [v4+all-stats]
-digest: "B3XRftvHBJg"
+digest: "BgXwVITEG_0"
 resource:
   cluster_name: at/vault.shop:80/
   endpoints:
@@ -287,7 +287,10 @@ resource:
           metadata: {filter_metadata: {fingerpost: {owner: shop/vault-v1}}}
       load_balancing_weight: 1
       locality: {}
-    - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.9, port_value: 80}}}, health_status: HEALTHY}]
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.96.0.9, port_value: 80}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: +fallback}}}
       load_balancing_weight: 1
       locality: {sub_zone: fallback/cluster-ip}
       priority: 1
@@ -295,7 +298,7 @@ resource:
 ---
 eds: "at/vault.shop:80/shop.Vault"
 clients: [v4+all-stats]
-digest: "KjW4UdOUb2M"
+digest: "xx5RBt30SCI"
 like: "at/vault.shop:80/ for v4+all-stats in listeners"
 except: {cluster_name: 'at/vault.shop:80/shop.Vault'}
 ---

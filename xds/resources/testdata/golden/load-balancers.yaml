@@ -64,7 +64,7 @@ except: {load_balancing_policy: {policies: [(1 unchanged), (1 fewer)]}}
 ---
 eds: "at/stock:80/shop.Stock"
 clients: [v4+on-demand]
-digest: "V1Vw7ev9IlY"
+digest: "7QEUzmYEJyw"
 resource:
   cluster_name: at/stock:80/shop.Stock
   endpoints:
@@ -77,7 +77,10 @@ resource:
           metadata: {filter_metadata: {envoy.lb: {hash_key: stock-2}, fingerpost: {owner: shop/stock-v1}}}
       load_balancing_weight: 2
       locality: {}
-    - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.2, port_value: 80}}}, health_status: HEALTHY}]
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.96.0.2, port_value: 80}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: +fallback}}}
       load_balancing_weight: 1
       locality: {sub_zone: fallback/cluster-ip}
       priority: 1
@@ -85,7 +88,7 @@ resource:
 ---
 eds: "at/stock:80/shop.Stock"
 clients: [v4+permissive]
-digest: "kcjpUNa1B80"
+digest: "PWipsk8GcbE"
 resource:
   cluster_name: at/stock:80/shop.Stock
   endpoints:
@@ -110,7 +113,10 @@ resource:
               fingerpost: {owner: shop/stock-v1+tls}
       load_balancing_weight: 2
       locality: {}
-    - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.2, port_value: 80}}}, health_status: HEALTHY}]
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.96.0.2, port_value: 80}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: +fallback}}}
       load_balancing_weight: 1
       locality: {sub_zone: fallback/cluster-ip}
       priority: 1
@@ -118,7 +124,7 @@ resource:
 ---
 eds: "backend/shop/stock/80"
 clients: [proxyless]
-digest: "i67yIGMwCDI"
+digest: "fdJs688q800"
 resource:
   cluster_name: backend/shop/stock/80
   endpoints:
@@ -134,14 +140,17 @@ resource:
           metadata: {filter_metadata: {envoy.lb: {hash_key: stock-2}, fingerpost: {owner: shop/stock-v1}}}
       load_balancing_weight: 1000
       locality: {sub_zone: 'pod/10.0.2.2:50051'}
-    - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.2, port_value: 80}}}, health_status: HEALTHY}]
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.96.0.2, port_value: 80}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: +fallback}}}
       load_balancing_weight: 1000
       locality: {sub_zone: fallback/cluster-ip}
       priority: 1
 ---
 eds: "backend/shop/stock/80/shop.Stock"
 clients: [proxyless]
-digest: "0SYaMllRv2g"
+digest: "DwN2WGwuHdE"
 like: "backend/shop/stock/80 for proxyless in load-balancers"
 except: {cluster_name: backend/shop/stock/80/shop.Stock}
 ---

@@ -17,7 +17,7 @@ like: "shop/shop.Cart for proxyless in defaults"
 ---
 eds: "at/cart:80/shop.Cart"
 clients: [v4+on-demand]
-digest: "FWr02_h05Rc"
+digest: "ZM1_yb9Wr-M"
 resource:
   cluster_name: at/cart:80/shop.Cart
   endpoints:
@@ -46,7 +46,10 @@ resource:
       load_balancing_weight: 1
       locality: {}
       priority: 2
-    - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}, health_status: HEALTHY}]
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: +fallback}}}
       load_balancing_weight: 1
       locality: {sub_zone: fallback/cluster-ip}
       priority: 3

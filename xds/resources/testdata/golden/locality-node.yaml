@@ -17,7 +17,7 @@ like: "shop/shop.Cart for proxyless in defaults"
 ---
 eds: "at/cart:80/shop.Cart"
 clients: [v4+on-demand]
-digest: "BeNEY3xhhJw"
+digest: "T_z9C8JV_08"
 resource:
   cluster_name: at/cart:80/shop.Cart
   endpoints:
@@ -48,7 +48,10 @@ resource:
       load_balancing_weight: 1
       locality: {}
       priority: 3
-    - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}, health_status: HEALTHY}]
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: +fallback}}}
       load_balancing_weight: 1
       locality: {sub_zone: fallback/cluster-ip}
       priority: 4

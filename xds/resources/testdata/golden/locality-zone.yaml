@@ -63,7 +63,7 @@ like: "shop/shop.Cart for proxyless in defaults"
 ---
 eds: "at/cart.shop:80/"
 clients: [v4]
-digest: "lBDh8bNzusk"
+digest: "TEsz2Nq0wxg"
 resource:
   cluster_name: at/cart.shop:80/
   endpoints:
@@ -92,32 +92,35 @@ resource:
       load_balancing_weight: 1
       locality: {}
       priority: 2
-    - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}, health_status: HEALTHY}]
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: +fallback}}}
       load_balancing_weight: 1
       locality: {sub_zone: fallback/cluster-ip}
       priority: 3
 ---
 eds: "at/cart.shop:80/shop.Cart"
 clients: [v4]
-digest: "clHsYoj4oko"
+digest: "mwpIoeZHpL4"
 like: "at/cart.shop:80/ for v4 in locality-zone"
 except: {cluster_name: 'at/cart.shop:80/shop.Cart'}
 ---
 eds: "at/cart:80/shop.Cart"
 clients: [v4+on-demand, v4+permissive]
-digest: "AgJmDpKKEzo"
+digest: "lCBpvz3zLJw"
 like: "at/cart.shop:80/ for v4 in locality-zone"
 except: {cluster_name: 'at/cart:80/shop.Cart'}
 ---
 eds: "backend/shop/cart/80"
 clients: [v4, v4+on-demand, v4+permissive]
-digest: "A5B2-YsTnqk"
+digest: "XcLB_nhKibo"
 like: "at/cart.shop:80/ for v4 in locality-zone"
 except: {cluster_name: backend/shop/cart/80}
 ---
 eds: "backend/shop/cart/80"
 clients: [proxyless]
-digest: "TL6FlRreWPo"
+digest: "Uf9ewUCOXF4"
 resource:
   cluster_name: backend/shop/cart/80
   endpoints:
@@ -147,7 +150,10 @@ resource:
       load_balancing_weight: 1000
       locality: {sub_zone: 'pod/10.0.1.4:50051'}
       priority: 2
-    - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}, health_status: HEALTHY}]
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: +fallback}}}
       load_balancing_weight: 1000
       locality: {sub_zone: fallback/cluster-ip}
       priority: 3

@@ -36,7 +36,7 @@ except:
 ---
 eds: "at/cart:80/shop.Cart"
 clients: [v4+redirect+permissive]
-digest: "EyrftaDiMd4"
+digest: "ObwdTdwOIwU"
 resource:
   cluster_name: at/cart:80/shop.Cart
   endpoints:
@@ -51,7 +51,10 @@ resource:
           metadata: {filter_metadata: {fingerpost: {owner: shop/cart-v1}}}
       load_balancing_weight: 2
       locality: {}
-    - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}, health_status: HEALTHY}]
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: +fallback}}}
       load_balancing_weight: 1
       locality: {sub_zone: fallback/cluster-ip}
       priority: 1
@@ -77,7 +80,7 @@ resource:
 ---
 eds: "backend/shop/cart/80"
 clients: [v4+redirect+permissive]
-digest: "yz-QFS9-HPk"
+digest: "0KMvNpT0sfI"
 like: "at/cart:80/shop.Cart for v4+redirect+permissive in mtls-uncertified"
 except: {cluster_name: backend/shop/cart/80}
 ---

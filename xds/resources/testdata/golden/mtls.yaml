@@ -79,7 +79,7 @@ like: "shop/shop.Cart for v4+redirect+permissive in defaults"
 ---
 eds: "at/cart:80/shop.Cart"
 clients: [v4+on-demand, v4+uncertified]
-digest: "dV7S4sg49mE"
+digest: "dX2BrbOBFpY"
 like: "at/cart:80/shop.Cart for v4+on-demand in defaults"
 except:
   endpoints:
@@ -88,7 +88,7 @@ except:
 ---
 eds: "at/cart:80/shop.Cart"
 clients: [v4+permissive]
-digest: "P6gKEJqbMA8"
+digest: "PC5bn5RvNGU"
 resource:
   cluster_name: at/cart:80/shop.Cart
   endpoints:
@@ -103,7 +103,10 @@ resource:
           metadata: {filter_metadata: {envoy.transport_socket_match: {tls: true}, fingerpost: {owner: shop/cart-v2+tls}}}
       load_balancing_weight: 2
       locality: {}
-    - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}, health_status: HEALTHY}]
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: +fallback}}}
       load_balancing_weight: 1
       locality: {sub_zone: fallback/cluster-ip}
       priority: 1
@@ -124,7 +127,7 @@ resource:
 ---
 eds: "at/stock:80/shop.Stock"
 clients: [v4+on-demand, v4+permissive, v4+uncertified]
-digest: "c5MGDbe3XTY"
+digest: "bz4yvuExq2M"
 resource:
   cluster_name: at/stock:80/shop.Stock
   endpoints:
@@ -134,7 +137,10 @@ resource:
           metadata: {filter_metadata: {fingerpost: {owner: shop/stock-v1}}}
       load_balancing_weight: 1
       locality: {}
-    - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.2, port_value: 80}}}, health_status: HEALTHY}]
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.96.0.2, port_value: 80}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: +fallback}}}
       load_balancing_weight: 1
       locality: {sub_zone: fallback/cluster-ip}
       priority: 1
@@ -152,7 +158,7 @@ resource:
 ---
 eds: "at/vault:80/shop.Vault"
 clients: [v4+on-demand]
-digest: "qtho5o1XLps"
+digest: "EA94cQv5Ons"
 resource:
   cluster_name: at/vault:80/shop.Vault
   endpoints:
@@ -162,7 +168,10 @@ resource:
           metadata: {filter_metadata: {fingerpost: {owner: shop/vault-v1}}}
       load_balancing_weight: 1
       locality: {}
-    - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.9, port_value: 80}}}, health_status: HEALTHY}]
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.96.0.9, port_value: 80}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: +fallback}}}
       load_balancing_weight: 1
       locality: {sub_zone: fallback/cluster-ip}
       priority: 1
@@ -185,13 +194,13 @@ resource:
 ---
 eds: "backend/shop/cart/80"
 clients: [v4+on-demand, v4+uncertified]
-digest: "Dvu7t390jXo"
+digest: "mBVYB2lJVlQ"
 like: "at/cart:80/shop.Cart for v4+on-demand in mtls"
 except: {cluster_name: backend/shop/cart/80}
 ---
 eds: "backend/shop/cart/80"
 clients: [v4+permissive]
-digest: "CO8QOjiMAbM"
+digest: "dAs0T0IJlVA"
 like: "at/cart:80/shop.Cart for v4+permissive in mtls"
 except: {cluster_name: backend/shop/cart/80}
 ---

@@ -21,7 +21,7 @@ except:
 ---
 eds: "to/127.1.0.1/shop.Cart"
 clients: [v4+redirect]
-digest: "sN6xIR_3rho"
+digest: "nuw-IHamZYQ"
 resource:
   cluster_name: to/127.1.0.1/shop.Cart
   endpoints:
@@ -32,7 +32,10 @@ resource:
       load_balancing_weight: 1
       locality: {sub_zone: standby/cluster}
       priority: 1
-    - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}, health_status: HEALTHY}]
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: +fallback}}}
       load_balancing_weight: 1
       locality: {sub_zone: fallback/cluster-ip}
       priority: 2

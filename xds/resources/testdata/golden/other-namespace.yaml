@@ -56,7 +56,7 @@ except: {name: shop/auth.Users}
 ---
 eds: "at/users.auth:80/"
 clients: [v4]
-digest: "2nj5DgAK9II"
+digest: "cKmpQHL_Hdk"
 resource:
   cluster_name: at/users.auth:80/
   endpoints:
@@ -71,7 +71,10 @@ resource:
           metadata: {filter_metadata: {fingerpost: {owner: auth/users-v1}}}
       load_balancing_weight: 2
       locality: {}
-    - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}, health_status: HEALTHY}]
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: +fallback}}}
       load_balancing_weight: 1
       locality: {sub_zone: fallback/cluster-ip}
       priority: 1
@@ -79,13 +82,13 @@ resource:
 ---
 eds: "at/users.auth:80/auth.Users"
 clients: [v4, v4+on-demand]
-digest: "D-awAYbPgE8"
+digest: "qUPzq_Hx4oE"
 like: "at/users.auth:80/ for v4 in other-namespace"
 except: {cluster_name: 'at/users.auth:80/auth.Users'}
 ---
 eds: "at/web.shop:80/"
 clients: [v4]
-digest: "W86xLrqNlRk"
+digest: "GYVCfBQ-sog"
 resource:
   cluster_name: at/web.shop:80/
   endpoints:
@@ -95,7 +98,10 @@ resource:
           metadata: {filter_metadata: {fingerpost: {owner: shop/web-v1}}}
       load_balancing_weight: 1
       locality: {}
-    - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.2, port_value: 80}}}, health_status: HEALTHY}]
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.96.0.2, port_value: 80}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: +fallback}}}
       load_balancing_weight: 1
       locality: {sub_zone: fallback/cluster-ip}
       priority: 1
@@ -103,7 +109,7 @@ resource:
 ---
 eds: "backend/auth/users/80"
 clients: [proxyless]
-digest: "je73nibmEaE"
+digest: "TN4EI8VOGXY"
 resource:
   cluster_name: backend/auth/users/80
   endpoints:
@@ -120,14 +126,17 @@ resource:
       load_balancing_weight: 1000
       locality: {sub_zone: 'pod/10.0.1.2:50051'}
       priority: 1
-    - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}, health_status: HEALTHY}]
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: +fallback}}}
       load_balancing_weight: 1000
       locality: {sub_zone: fallback/cluster-ip}
       priority: 2
 ---
 eds: "backend/auth/users/80/auth.Users"
 clients: [proxyless]
-digest: "WVIHOd7Rdh4"
+digest: "AYooAKwpmlA"
 like: "backend/auth/users/80 for proxyless in other-namespace"
 except: {cluster_name: backend/auth/users/80/auth.Users}
 ---

@@ -155,7 +155,7 @@ resource:
 ---
 eds: "to/127.1.0.1"
 clients: [v2+redirect, v3+redirect, v4+redirect, v4+redirect+permissive]
-digest: "u4Akx2fRQbM"
+digest: "WcG9x9C3hH0"
 like: "at/cart.shop:80/ for v4 in defaults"
 except:
   cluster_name: to/127.1.0.1
@@ -165,13 +165,13 @@ except:
 ---
 eds: "to/127.1.0.1/grpc.health.any"
 clients: [v2+redirect, v3+redirect, v4+redirect, v4+redirect+permissive]
-digest: "dTrFzbyurco"
+digest: "0Sb6uhuR5dk"
 like: "to/127.1.0.1 for v2+redirect in redirect"
 except: {cluster_name: to/127.1.0.1/grpc.health.any}
 ---
 eds: "to/127.1.0.1/shop.Cart"
 clients: [v2+redirect, v3+redirect, v4+redirect, v4+redirect+permissive]
-digest: "M9W8hWrHC8o"
+digest: "HKHIm5DSSoA"
 like: "to/127.1.0.1 for v2+redirect in redirect"
 except: {cluster_name: to/127.1.0.1/shop.Cart}
 ---

@@ -173,20 +173,20 @@ except: {name: shop/shop.Stock}
 ---
 eds: "at/cart:80/shop.Cart"
 clients: [v4+on-demand, v4+permissive]
-digest: "eUqIbivUKjM"
+digest: "XgBfKHTAAu0"
 like: "at/cart:80/shop.Cart for v4+on-demand in defaults"
 except:
   endpoints: [{lb_endpoints: [{load_balancing_weight: (removed)}, (1 fewer)], load_balancing_weight: 1}, (1 unchanged)]
 ---
 eds: "backend/shop/cart/80"
 clients: [proxyless]
-digest: "D0wv9vekshg"
+digest: "Ywmf08mgotc"
 like: "backend/shop/cart/80 for proxyless in defaults"
 except: {endpoints: [(2 unchanged), (1 fewer)]}
 ---
 eds: "backend/shop/cart/80/shop.Cart"
 clients: [proxyless]
-digest: "kSp_2nB5bOg"
+digest: "slhRzFNTvyQ"
 like: "backend/shop/cart/80/shop.Cart for proxyless in defaults"
 except: {endpoints: [(2 unchanged), (1 fewer)]}
 ---

@@ -70,7 +70,7 @@ except:
 ---
 eds: "at/cart.shop:80/"
 clients: [v4]
-digest: "doXhwJN1KIc"
+digest: "-7OnEC4L9a8"
 resource:
   cluster_name: at/cart.shop:80/
   endpoints:
@@ -89,7 +89,10 @@ resource:
           metadata: {filter_metadata: {fingerpost: {owner: shop/cart-v2}}}
       load_balancing_weight: 3
       locality: {}
-    - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}, health_status: HEALTHY}]
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: +fallback}}}
       load_balancing_weight: 1
       locality: {sub_zone: fallback/cluster-ip}
       priority: 1
@@ -97,7 +100,7 @@ resource:
 ---
 eds: "at/cart.shop:80/shop.Cart"
 clients: [v4]
-digest: "pOS-8fALiPU"
+digest: "6SBzJwd-kBQ"
 like: "at/cart.shop:80/ for v4 in rollout"
 except: {cluster_name: 'at/cart.shop:80/shop.Cart'}
 ---
@@ -116,7 +119,7 @@ resource:
 ---
 eds: "backend/shop/cart/80"
 clients: [proxyless]
-digest: "u_QoTehGpQY"
+digest: "gyxY-P0dxUE"
 resource:
   cluster_name: backend/shop/cart/80
   endpoints:
@@ -132,14 +135,17 @@ resource:
           metadata: {filter_metadata: {fingerpost: {owner: shop/cart-v2}}}
       load_balancing_weight: 1000
       locality: {sub_zone: 'pod/10.0.1.3:50051'}
-    - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}, health_status: HEALTHY}]
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: +fallback}}}
       load_balancing_weight: 1000
       locality: {sub_zone: fallback/cluster-ip}
       priority: 1
 ---
 eds: "backend/shop/cart/80/shop.Cart"
 clients: [proxyless]
-digest: "-2DxPtMipdc"
+digest: "tREZ_fWVJkg"
 like: "backend/shop/cart/80 for proxyless in rollout"
 except: {cluster_name: backend/shop/cart/80/shop.Cart}
 ---
@@ -170,7 +176,7 @@ except: {cluster_name: shop/shop.Wishlist}
 ---
 eds: "to/127.1.0.1/grpc.health.any"
 clients: [v4+redirect]
-digest: "a38yBEmTj0k"
+digest: "IQnFoumAYwc"
 like: "at/cart.shop:80/ for v4 in rollout"
 except: {cluster_name: to/127.1.0.1/grpc.health.any}
 ---

@@ -65,7 +65,7 @@ except:
 ---
 eds: "backend/shop/web/80"
 clients: [v4+on-demand, v4+permissive]
-digest: "mZvPBwP6eOI"
+digest: "cYY5Jy553aQ"
 resource:
   cluster_name: backend/shop/web/80
   endpoints:
@@ -75,7 +75,10 @@ resource:
           metadata: {filter_metadata: {fingerpost: {owner: shop/web-v1}}}
       load_balancing_weight: 1
       locality: {}
-    - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.3, port_value: 80}}}, health_status: HEALTHY}]
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.96.0.3, port_value: 80}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: +fallback}}}
       load_balancing_weight: 1
       locality: {sub_zone: fallback/cluster-ip}
       priority: 1
@@ -83,7 +86,7 @@ resource:
 ---
 eds: "mirror/http/shop/canary/80"
 clients: [v4+on-demand, v4+permissive]
-digest: "SnUMe4YpjcQ"
+digest: "SgJCO4iky2w"
 resource:
   cluster_name: mirror/http/shop/canary/80
   endpoints:
@@ -93,7 +96,10 @@ resource:
           metadata: {filter_metadata: {fingerpost: {owner: shop/canary-v1}}}
       load_balancing_weight: 1
       locality: {}
-    - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.2, port_value: 80}}}, health_status: HEALTHY}]
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.96.0.2, port_value: 80}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: +fallback}}}
       load_balancing_weight: 1
       locality: {sub_zone: fallback/cluster-ip}
       priority: 1

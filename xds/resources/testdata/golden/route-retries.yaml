@@ -91,25 +91,15 @@ like: "backend/shop/cart/80 for proxyless in defaults"
 ---
 eds: "backend/shop/cart/80"
 clients: [v4+on-demand, v4+permissive]
-digest: "kqeM7qt7K84"
-resource:
+digest: "Nft7mbC9b0s"
+like: "at/cart.shop:80/ for v4 in defaults"
+except:
   cluster_name: backend/shop/cart/80
-  endpoints:
-    - lb_endpoints:
-        - endpoint: {address: {socket_address: {address: 10.0.1.1, port_value: 50051}}}
-          health_status: HEALTHY
-          metadata: {filter_metadata: {fingerpost: {owner: shop/cart-v1}}}
-      load_balancing_weight: 1
-      locality: {}
-    - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}, health_status: HEALTHY}]
-      load_balancing_weight: 1
-      locality: {sub_zone: fallback/cluster-ip}
-      priority: 1
-  policy: {overprovisioning_factor: 10000}
+  endpoints: [{lb_endpoints: [{load_balancing_weight: (removed)}, (1 fewer)], load_balancing_weight: 1}, (1 unchanged)]
 ---
 eds: "backend/shop/cart/80"
 clients: [proxyless]
-digest: "D0wv9vekshg"
+digest: "Ywmf08mgotc"
 like: "backend/shop/cart/80 for proxyless in defaults"
 except: {endpoints: [(2 unchanged), (1 fewer)]}
 ---

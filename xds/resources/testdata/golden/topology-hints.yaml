@@ -20,7 +20,7 @@ except:
 ---
 eds: "at/logs:80/shop.Logs"
 clients: [v4+on-demand]
-digest: "JNOQXy_gnBQ"
+digest: "iwZMNDPZJ8c"
 resource:
   cluster_name: at/logs:80/shop.Logs
   endpoints:
@@ -30,7 +30,10 @@ resource:
           metadata: {filter_metadata: {fingerpost: {owner: shop/logs-v1}}}
       load_balancing_weight: 1
       locality: {}
-    - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.3, port_value: 80}}}, health_status: HEALTHY}]
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.96.0.3, port_value: 80}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: +fallback}}}
       load_balancing_weight: 1
       locality: {sub_zone: fallback/cluster-ip}
       priority: 1
@@ -38,7 +41,7 @@ resource:
 ---
 eds: "at/stock:80/shop.Stock"
 clients: [v4+on-demand]
-digest: "6DkkLHBSjCg"
+digest: "4Rebdnd8kVU"
 resource:
   cluster_name: at/stock:80/shop.Stock
   endpoints:
@@ -60,7 +63,10 @@ resource:
       load_balancing_weight: 1
       locality: {}
       priority: 1
-    - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.2, port_value: 80}}}, health_status: HEALTHY}]
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.96.0.2, port_value: 80}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: +fallback}}}
       load_balancing_weight: 1
       locality: {sub_zone: fallback/cluster-ip}
       priority: 2

@@ -39,12 +39,12 @@ like: "shop/shop.Cart for v4+on-demand in defaults"
 ---
 eds: "at/cart.shop:80/"
 clients: [v2, v4]
-digest: "YWWJDKcK7vY"
+digest: "14APv9wG7Uk"
 like: "at/cart.shop:80/ for v4 in defaults"
 ---
 eds: "at/cart.shop:80/shop.Cart"
 clients: [v2, v4]
-digest: "qroDoCw3Z1g"
+digest: "EwPQ0gX5md4"
 like: "at/cart.shop:80/shop.Cart for v4 in defaults"
 ---
 eds: "shop/shop.Cart"

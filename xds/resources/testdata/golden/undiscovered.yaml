@@ -55,13 +55,13 @@ resource:
 ---
 eds: "at/cart.shop:80/"
 clients: [v4]
-digest: "C52-FEyM5Ls"
+digest: "Q5BHTbqKwmw"
 like: "at/cart.shop:80/ for v4 in defaults"
 except: {endpoints: [{lb_endpoints: [(1 unchanged), {metadata: (removed)}]}, (1 unchanged)]}
 ---
 eds: "at/cart.shop:80/shop.Cart"
 clients: [v4]
-digest: "Usao2tF3X0o"
+digest: "Y0l1av_N7D8"
 like: "at/cart.shop:80/ for v4 in undiscovered"
 except: {cluster_name: 'at/cart.shop:80/shop.Cart'}
 ---
@@ -86,13 +86,13 @@ resource:
 ---
 eds: "backend/shop/cart/80"
 clients: [proxyless]
-digest: "niueDpv2nkw"
+digest: "L81GcG2mdmk"
 like: "backend/shop/cart/80 for proxyless in defaults"
 except: {endpoints: [(1 unchanged), {lb_endpoints: [{metadata: (removed)}]}, (1 unchanged)]}
 ---
 eds: "backend/shop/cart/80/shop.Cart"
 clients: [proxyless]
-digest: "CgHaN0zIc-w"
+digest: "36bEdb2fonk"
 like: "backend/shop/cart/80 for proxyless in undiscovered"
 except: {cluster_name: backend/shop/cart/80/shop.Cart}
 ---

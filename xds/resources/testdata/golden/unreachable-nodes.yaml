@@ -17,7 +17,7 @@ like: "shop/shop.Cart for proxyless in defaults"
 ---
 eds: "at/cart:80/shop.Cart"
 clients: [v4+on-demand]
-digest: "wDv8BOTvuNA"
+digest: "p4seXjZh_cg"
 resource:
   cluster_name: at/cart:80/shop.Cart
   endpoints:
@@ -44,7 +44,10 @@ resource:
       load_balancing_weight: 2
       locality: {sub_zone: unreachable/}
       priority: 1
-    - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}, health_status: HEALTHY}]
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.96.0.1, port_value: 80}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: +fallback}}}
       load_balancing_weight: 1
       locality: {sub_zone: fallback/cluster-ip}
       priority: 2

@@ -121,7 +121,7 @@ like: "shop/shop.Cart for v4+on-demand in defaults"
 ---
 eds: "at/canary.shop:80/"
 clients: [v2]
-digest: "cqDm9smgnRQ"
+digest: "af7RDzUuXRU"
 resource:
   cluster_name: at/canary.shop:80/
   endpoints:
@@ -131,7 +131,10 @@ resource:
           metadata: {filter_metadata: {fingerpost: {owner: shop/canary-v1}}}
       load_balancing_weight: 1
       locality: {}
-    - lb_endpoints: [{endpoint: {address: {socket_address: {address: 10.96.0.2, port_value: 80}}}, health_status: HEALTHY}]
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 10.96.0.2, port_value: 80}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: +fallback}}}
       load_balancing_weight: 1
       locality: {sub_zone: fallback/cluster-ip}
       priority: 1
@@ -139,29 +142,29 @@ resource:
 ---
 eds: "at/canary.shop:80/shop.Cart"
 clients: [v2]
-digest: "lp4gtXUTFOg"
+digest: "x48EJMRGLak"
 like: "at/canary.shop:80/ for v2 in weighted-routes"
 except: {cluster_name: 'at/canary.shop:80/shop.Cart'}
 ---
 eds: "at/cart.shop:80/"
 clients: [v2]
-digest: "YWWJDKcK7vY"
+digest: "14APv9wG7Uk"
 like: "at/cart.shop:80/ for v4 in defaults"
 ---
 eds: "at/cart.shop:80/shop.Cart"
 clients: [v2]
-digest: "qroDoCw3Z1g"
+digest: "EwPQ0gX5md4"
 like: "at/cart.shop:80/shop.Cart for v4 in defaults"
 ---
 eds: "backend/shop/canary/80"
 clients: [v1, v2, v3+redirect, v4+redirect, v4+redirect+permissive]
-digest: "9LdgMulTkSY"
+digest: "wPjchjtH4m4"
 like: "at/canary.shop:80/ for v2 in weighted-routes"
 except: {cluster_name: backend/shop/canary/80}
 ---
 eds: "backend/shop/canary/80"
 clients: [proxyless]
-digest: "tGGjzp-d5Cs"
+digest: "smfyzVd9J9M"
 like: "backend/shop/canary/80 for v1 in weighted-routes"
 except:
   endpoints: [{load_balancing_weight: 1000, locality: {sub_zone: 'pod/10.0.2.1:50051'}}, {load_balancing_weight: 1000}]
@@ -169,25 +172,25 @@ except:
 ---
 eds: "backend/shop/canary/80/shop.Cart"
 clients: [v1, v2, v3+redirect, v4+redirect, v4+redirect+permissive]
-digest: "s-HmKrIP88Q"
+digest: "zjIEjz_G6dA"
 like: "at/canary.shop:80/ for v2 in weighted-routes"
 except: {cluster_name: backend/shop/canary/80/shop.Cart}
 ---
 eds: "backend/shop/canary/80/shop.Cart"
 clients: [proxyless]
-digest: "xx7V1fNREUI"
+digest: "DZoiMupLNZM"
 like: "backend/shop/canary/80 for proxyless in weighted-routes"
 except: {cluster_name: backend/shop/canary/80/shop.Cart}
 ---
 eds: "backend/shop/cart/80/shop.Cart"
 clients: [v1, v2, v3+redirect, v4+redirect, v4+redirect+permissive]
-digest: "OGLz0OeSV2k"
+digest: "59ul4Kq5dDs"
 like: "at/cart.shop:80/ for v4 in defaults"
 except: {cluster_name: backend/shop/cart/80/shop.Cart}
 ---
 eds: "backend/shop/cart/80/shop.Cart"
 clients: [proxyless]
-digest: "gZS8zWNHMlo"
+digest: "IfdCqprcGPA"
 like: "backend/shop/cart/80/shop.Cart for proxyless in defaults"
 ---
 eds: "backend/shop/missing/80/shop.Cart"

@@ -6,19 +6,11 @@ import (
 )
 
 // CountPlaintextFallbacks returns [callstats.Row.PlaintextFallbacks].
-func (r *Resolver) CountPlaintextFallbacks(row *callstats.Row) (n uint64) {
-	if row.Encrypted || row.Service == "" || row.Callee.Revision != "" {
+func (r *Resolver) CountPlaintextFallbacks(row *callstats.Row) uint64 {
+	if row.ClusterIPFallbacks == 0 || !r.Behind(row.Service).usesTLS() || !r.callsWithTLS(row.Caller) {
 		return 0
 	}
-	for _, o := range row.Outcomes {
-		if o.ReasonCode == "" && !o.IsFailure() { // the agent's own responses have no reason either
-			n += o.Minute
-		}
-	}
-	if n == 0 || !r.Behind(row.Service).usesTLS() || !r.callsWithTLS(row.Caller) {
-		return 0
-	}
-	return n
+	return row.ClusterIPFallbacks
 }
 
 // callsWithTLS reports whether a workload has pods on this node, which all have mTLS.

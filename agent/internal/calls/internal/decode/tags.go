@@ -15,8 +15,11 @@ import (
 type Tags struct {
 	IsHTTP, IsOpen                    bool // of [callstats.StatHTTP] and [callstats.StatOpenCalls]
 	Cluster, Path, Code, Flags, Owner string
-	// Original is empty unless the calls fell back. It is then [callstats.CallTag.Original] and the original cluster.
+	// Original is empty unless the calls went to their original destination, because the agent was unavailable. It is
+	// then [callstats.CallTag.Original] and the original cluster.
 	Original string
+	// isFallbackEndpoint is set for [callstats.FallbackOwner]. Owner is then empty, as for any endpoint without a pod.
+	isFallbackEndpoint bool
 }
 
 // ParseTags parses the labels of the statistic with the name.
@@ -30,6 +33,10 @@ func ParseTags(labels []*dto.LabelPair, name string) Tags {
 				t.Cluster, t.Original = FallbackCluster(to.Addr()), c.Original+c.Cluster
 			}
 		}
+	}
+	if t.Owner == callstats.FallbackOwner {
+		t.Owner = ""
+		t.isFallbackEndpoint = true
 	}
 	code, json := strings.CutPrefix(t.Code, "HTTP ")
 	// With a response tag, "HTTP 0" must stay: without it, the counter would have the same id as one of gRPC-Web.
@@ -47,13 +54,20 @@ func (t *Tags) CounterID() uint64 {
 	} else if t.IsOpen {
 		kind = "open"
 	}
-	return Hash(kind+t.Original, t.Cluster, t.Path, t.Code, t.Owner, t.Flags)
+	owner := t.Owner
+	if t.isFallbackEndpoint {
+		owner = callstats.FallbackOwner // as v0.5.0 does, or a rollback would count the calls again
+	}
+	return Hash(kind+t.Original, t.Cluster, t.Path, t.Code, owner, t.Flags)
 }
+
+// IsFallback reports whether the sidecar left the choice of a pod to the ClusterIP.
+func (t *Tags) IsFallback() bool { return t.isFallbackEndpoint || t.Original != "" }
 
 // MethodID identifies a method of a revision.
 func (t *Tags) MethodID() uint64 { return Hash(t.OwnerName(), WithoutQuery(t.Path)) }
 
-// OwnerName returns the NAMESPACE/NAME of the callee's owner, or "" if the calls were not sent to a pod's address.
+// OwnerName returns the NAMESPACE/NAME of the callee's owner, or "" if the calls were not sent to a known pod.
 func (t *Tags) OwnerName() string { return strings.TrimSuffix(t.Owner, callstats.EncryptedSuffix) }
 
 // IsAnswered reports whether a server handled the counter's calls, which proves that the method exists.

@@ -84,7 +84,8 @@ func (l *Ledger) addCalls(sc *sidecar, u *Update, now time.Time) (result Result)
 			c.unreadyAt = now
 		}
 		// A flush can also include calls from before the Service became ready.
-		made := totals.Batch{N: n, Recent: n, Span: span, NoEndpoint: now.Sub(c.unreadyAt) <= 2*callstats.FlushInterval}
+		wasUnready := now.Sub(c.unreadyAt) <= 2*callstats.FlushInterval
+		made := totals.Batch{N: n, Recent: n, Span: span, NoEndpoint: wasUnready, IsFallback: r.IsFallback()}
 		if timed != nil {
 			made.Recent = min(n, timed[r.ID])
 		}

@@ -4,6 +4,7 @@ package loadtotals
 
 import (
 	"maps"
+	"math"
 	"sync"
 	"time"
 
@@ -22,6 +23,7 @@ const (
 type Key struct {
 	Caller, Callee callstats.Party
 	Service        string
+	IsFallback     bool // the calls were sent to the ClusterIP fallback
 }
 
 type row struct {
@@ -103,11 +105,14 @@ func (t *Totals) LastMinute(now time.Time) (rows []callstats.ProxylessRow) {
 		for second := first; second <= min(r.last, now.Unix()); second++ {
 			sum.Add(r.seconds[second%window])
 		}
-		if sum.Calls > 0 {
-			rows = append(rows, callstats.ProxylessRow{
-				Caller: k.Caller, Callee: k.Callee, Service: k.Service, ProxylessRate: sum.Over(seconds),
-			})
+		if sum.Calls <= 0 {
+			continue
 		}
+		out := callstats.ProxylessRow{Caller: k.Caller, Callee: k.Callee, Service: k.Service, ProxylessRate: sum.Over(seconds)}
+		if k.IsFallback {
+			out.ClusterIPFallbacks = uint64(math.Round(max(sum.Calls-sum.NotOK, 0)))
+		}
+		rows = append(rows, out)
 	}
 	callstats.SortProxyless(rows)
 	return rows

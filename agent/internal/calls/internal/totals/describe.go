@@ -44,6 +44,10 @@ func (r *row) describe(now time.Time) callstats.Row {
 				out.LastFailure = last
 			}
 		}
+		wasServed := one.ReasonCode == "" && !one.IsFailure()
+		if o.fallbacks != nil && wasServed && r.Service != "" {
+			out.ClusterIPFallbacks += min(o.fallbacks.recent.sum(now), one.Minute)
+		}
 		if o.noEndpoint != nil {
 			part := callstats.Outcome{Status: o.Status, Total: o.noEndpoint.total, Minute: o.noEndpoint.recent.sum(now)}
 			part.SetReason(callstats.NoEndpoint(r.Service))

@@ -39,6 +39,7 @@ type savedOutcome struct {
 	Flags  string `json:"flags,omitempty"`
 	savedTally
 	NoEndpoint *savedTally `json:"no_endpoint,omitempty"`
+	Fallbacks  *savedTally `json:"fallbacks,omitempty"`
 }
 
 type savedTally struct {
@@ -76,6 +77,10 @@ func (t *Table) Store(now time.Time) (out Stored) {
 				part := o.noEndpoint.savedCalls(now)
 				one.NoEndpoint = &part
 			}
+			if o.fallbacks != nil {
+				part := o.fallbacks.savedCalls(now)
+				one.Fallbacks = &part
+			}
 			row.Outcomes = append(row.Outcomes, one)
 		}
 		out.Rows = append(out.Rows, row)
@@ -106,6 +111,12 @@ func (t *Table) Load(saved *Stored, at, now time.Time) {
 					to.noEndpoint = &tally{}
 				}
 				to.noEndpoint.addSaved(o.NoEndpoint, at)
+			}
+			if o.Fallbacks != nil {
+				if to.fallbacks == nil {
+					to.fallbacks = &tally{}
+				}
+				to.fallbacks.addSaved(o.Fallbacks, at)
 			}
 			to.row.counted = now
 		}

@@ -70,6 +70,8 @@ type Series struct {
 	tally
 	// NoEndpoint counts the subset made while the Service had no ready endpoint. It is nil if there were none.
 	noEndpoint *tally
+	// fallbacks counts the subset that was sent to the ClusterIP fallback. It is nil if there were none.
+	fallbacks *tally
 }
 
 // tally counts calls, connections or bytes.
@@ -83,11 +85,16 @@ type Batch struct {
 	N, Recent  uint64        // all calls, and those in the last minute
 	Span       time.Duration // the period over which the recent calls were made
 	NoEndpoint bool          // as in Series
+	IsFallback bool          // the calls were sent to the ClusterIP fallback
 }
 
 // Add appends the calls of the next flush.
 func (b *Batch) Add(next Batch) {
-	*b = Batch{N: b.N + next.N, Recent: b.Recent + next.Recent, Span: min(b.Span+next.Span, time.Minute), NoEndpoint: next.NoEndpoint}
+	b.N += next.N
+	b.Recent += next.Recent
+	b.Span = min(b.Span+next.Span, time.Minute)
+	b.NoEndpoint = next.NoEndpoint
+	b.IsFallback = next.IsFallback
 }
 
 // Take removes n calls and returns them.
@@ -204,6 +211,12 @@ func (o *Series) Count(b Batch, now time.Time) {
 			o.noEndpoint = &tally{}
 		}
 		o.noEndpoint.count(b, now)
+	}
+	if b.IsFallback {
+		if o.fallbacks == nil {
+			o.fallbacks = &tally{}
+		}
+		o.fallbacks.count(b, now)
 	}
 }
 
