@@ -8,7 +8,6 @@ import (
 	"net"
 	"net/netip"
 	"slices"
-	"strconv"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -140,54 +139,6 @@ func adviseMissingCluster(to *resources.Resolution) advice {
 			plain(to.Service.Name), namespaceName(to.Service.Namespace), to.Port, plain(kube.UpstreamsAnnotation))
 	}
 	return do("generate the sidecar's bootstrap with --clusters on-demand")
-}
-
-// explainUnresolved returns why the authority does not resolve, and suggests the closest name. detail is the part of
-// the cause that to.Reason lacks, to be appended to a message with that reason.
-func (c *call) explainUnresolved(to *resources.Resolution) (p problem, detail phrase) {
-	host, port, _ := strings.Cut(c.Authority, ":")
-	reason := relayed(to.Reason)
-	dialAnyPort := func(host phrase, s *nodecache.ServiceView) advice {
-		return do("dial %s", cmp.Or(withPorts(host, s), "one of the Service's ports"))
-	}
-	if s := c.Directory.Service(to.Service); s != nil && s.External == "" {
-		if p = (problem{c.addDefaultPort(reason), dialAnyPort(about(s.Namespace, host), s)}); c.dialsDefaultPort() {
-			detail = "; " + p.cause
-		}
-		return p, detail
-	}
-	if c.isOutside() {
-		return problem{reason, do("dial it directly: the sidecar's own port only routes to Services and pods")}, ""
-	}
-	closest, name := closestHost(host, c.namespace, c.Directory.ServiceNames())
-	s := c.Directory.Service(name)
-	if s == nil {
-		return problem{reason, do("correct the name; it is resolved like a DNS name in the calling pod")}, ""
-	}
-	meant := about(name.Namespace, closest)
-	if number, err := strconv.ParseUint(port, 10, 16); err == nil {
-		if slices.ContainsFunc(s.Ports, func(p nodecache.ServicePort) bool { return uint64(p.Port) == number }) {
-			meant += ":" + plain(port)
-		} else {
-			meant = withPorts(meant, s)
-		}
-	} else if port == "" {
-		meant = cmp.Or(withPorts(meant, s), meant)
-	} else {
-		p = problem{phrasef("%q is not a port number", plain(port)), dialAnyPort(meant, s)}
-		if i := slices.IndexFunc(s.Ports, func(p nodecache.ServicePort) bool { return p.Name == port }); i >= 0 {
-			p.cause += phrasef("; port %s of Service %s is %d", plain(port), name, s.Ports[i].Port)
-			p.advice = do("dial %s:%d", meant, s.Ports[i].Port)
-		}
-		return p, "; " + p.cause
-	}
-	detail = phrasef("; did you mean %s?", meant)
-	return problem{reason + detail, do("dial %s", meant)}, detail
-}
-
-// withPorts lists host:port for each port of a Service, as alternatives.
-func withPorts(host phrase, s *nodecache.ServiceView) phrase {
-	return join(each(s.Ports, func(p nodecache.ServicePort) phrase { return phrasef("%s:%d", host, p.Port) }), " or ")
 }
 
 // explainNoEndpoint returns why a Service has no endpoints.

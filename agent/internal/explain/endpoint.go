@@ -184,7 +184,7 @@ func (c *call) explainRefusal(r *kube.Record, port uint16) result {
 		p := problem{
 			phrasef("pod %s does not implement %s on port %d (available: %s)",
 				r, plain(service), port, cmp.Or(abbreviate(each(has, plain), 3), "none")),
-			do("call one of the available gRPC services"),
+			adviseAvailable("gRPC services", has),
 		}
 		if name := suggest.Closest(service, has); name != "" {
 			p = problem{p.cause + phrasef("; did you mean %s?", plain(name)), do("call %s", plain(name))}
@@ -197,9 +197,17 @@ func (c *call) explainRefusal(r *kube.Record, port uint16) result {
 	}
 	return result{codeUnimplemented, phrasef("unknown method %s for service %s", plain(method), plain(service)), problem{
 		phrasef("the pods of %s do not implement method %s of %s (available: %s)",
-			ownerName(o), plain(method), plain(service), abbreviate(each(info.Services[i].Methods, plain), 5)),
-		do("call one of the available methods"),
+			ownerName(o), plain(method), plain(service), cmp.Or(abbreviate(each(info.Services[i].Methods, plain), 5), "none")),
+		adviseAvailable("methods", info.Services[i].Methods),
 	}}
+}
+
+// adviseAvailable returns the fix for a call to a gRPC service or method that the server lacks. what is a plural noun.
+func adviseAvailable(what phrase, available []string) advice {
+	if len(available) == 0 {
+		return do("call another server or port, because this one has no %s", what)
+	}
+	return do("call one of the available %s", what)
 }
 
 // explainOtherProtocol returns a problem if a pod's port is known not to speak plaintext gRPC.
@@ -277,11 +285,12 @@ func describeConnections(s *observe.Stat) phrase {
 // if the address has no pod. service is the Service that targets the address, if any.
 func (q *query) explainUnreachable(to netip.AddrPort, r *kube.Record, service nodecache.Name) problem {
 	cause, isRefused := q.explainFailedConnections(to, r)
+	tlsFix := tlsstatus.ConnectObstacle(q.latestConnection(to)).Fix // empty if only discovery has seen the failure
 	switch {
 	case cause == "":
 		return problem{}
-	case r != nil && to.Port() == mtls.Port:
-		return problem{cause, do("%s", plain(tlsstatus.ConnectObstacle(q.latestConnection(to)).Fix))}
+	case r != nil && to.Port() == mtls.Port && tlsFix != "":
+		return problem{cause, do("%s", plain(tlsFix))}
 	case !isRefused:
 		return problem{cause, do("check that the host is up, and that NetworkPolicies and firewalls allow TCP port %d", to.Port())}
 	case r == nil:

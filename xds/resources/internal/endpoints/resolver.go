@@ -1,6 +1,7 @@
 package endpoints
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -198,7 +199,8 @@ func (r *Resolver) resolveService(t *Target, v *nodecache.ServiceView, ipv6 bool
 		for _, p := range v.Ports {
 			ports = append(ports, strconv.Itoa(int(p.Port)))
 		}
-		t.Reason = fmt.Sprintf("Service %s has no TCP port %d (available ports: %s)", v.Key(), t.Port, strings.Join(ports, ", "))
+		available := cmp.Or(strings.Join(ports, ", "), "none")
+		t.Reason = fmt.Sprintf("Service %s has no TCP port %d (available ports: %s)", v.Key(), t.Port, available)
 		return
 	}
 	t.Candidates = r.candidates(v, t.Port, v.Headless, ipv6)
