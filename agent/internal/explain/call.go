@@ -99,9 +99,10 @@ type call struct {
 	report          *callstats.Report            // loaded lazily
 	weights         map[string]callstats.PoolPod // by IP address; loaded lazily
 	// podAdvice is the suggested fix for the first excluded pod.
-	podAdvice advice
-	// partialFailure is set if the call fails at some, but not all, of its endpoints or backends.
-	partialFailure string
+	podAdvice      advice
+	partialFailure partialFailure
+	// isDowngraded is set if mTLS fails at every endpoint, and the ClusterIP fallback serves the call in plaintext.
+	isDowngraded bool
 }
 
 // traceCall traces a call without making it. The form has the parameters from, authority, path, method (for non-gRPC

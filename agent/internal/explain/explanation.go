@@ -12,7 +12,7 @@ import (
 type Explanation struct {
 	// Verdict is a one-line summary. It starts with "FAILING" if Failing is set.
 	Verdict phrase `json:"verdict"`
-	// Failing summarizes the calls that are failing. It is empty if no failures are known.
+	// Failing summarizes the calls that are failing. It is empty below the thresholds of [callstats.AreFailing].
 	Failing string       `json:"failing,omitempty"`
 	Facts   []taggedFact `json:"facts"`
 	// OtherNode is the pod's node if that is not this agent's node. The agent there has more details.

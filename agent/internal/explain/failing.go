@@ -3,7 +3,6 @@
 package explain
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -16,10 +15,10 @@ import (
 // must run once, after redaction.
 func (e *Explanation) leadWithFailures() { e.Verdict = plain(VerdictPrefix(e.Failing)) + e.Verdict }
 
-// summarizeFailedSum returns the failure summary for call metrics, or "" if no call failed in the last minute. which
+// summarizeFailedSum returns the failure summary for call metrics, or "" unless the calls are failing. which
 // optionally qualifies the calls, as in "to this workload".
 func summarizeFailedSum(s *callstats.Sum, which string) string {
-	if s.Failed == 0 {
+	if !s.IsFailing() {
 		return ""
 	}
 	var statuses []string
@@ -31,12 +30,9 @@ func summarizeFailedSum(s *callstats.Sum, which string) string {
 	return failureSummary(fmt.Sprintf("%d of %s", s.Failed, format.Plural(int(s.Minute), "call")), which, statuses)
 }
 
-// summarizeFailedCalls returns the failure summary for individual failed calls, or "" if there are none. complete is
-// false if more calls may have failed.
+// summarizeFailedCalls returns the failure summary for individual failed calls. complete is false if more calls may
+// have failed.
 func summarizeFailedCalls(calls []callstats.Call, complete bool, which string) string {
-	if len(calls) == 0 {
-		return ""
-	}
 	var statuses []string
 	for i := range calls {
 		statuses = append(statuses, callstats.QualifiedStatus(calls[i].Status, calls[i].Why()))
@@ -54,28 +50,71 @@ func failureSummary(count, which string, statuses []string) string {
 		strings.TrimSpace(count+" "+which), strings.Join(slices.Compact(statuses), " or "))
 }
 
-// addTargetFailures sets Failing if the call is predicted to succeed and the caller has reported no failures, but
-// part of the destination is failing.
+// isPodFailing reports whether the failed calls to one pod, or to an address without a pod, make it a failing one.
+func (e *Explainer) isPodFailing(report *callstats.Report, failed []callstats.Call, complete bool) bool {
+	if len(failed) == 0 {
+		return false
+	}
+	callee := failed[0].Callee
+	sum := sumRows(report, func(r *callstats.Row) bool {
+		isSameRevision := r.Callee.Namespace == callee.Namespace && r.Callee.Revision == callee.Revision
+		return isSameRevision && (callee.Revision != "" || r.Service == failed[0].Service)
+	})
+	pods := 1
+	if revision := e.Store.Revision(callee.Namespace, callee.Revision); revision != nil {
+		pods = len(e.Store.OfOwner(revision.Key))
+	}
+	return sum.IsPodFailing(len(failed), pods, complete)
+}
+
+// partialFailure is the prediction that a call fails at some, but not all, of its endpoints or backends.
+type partialFailure struct {
+	summary string
+	share   float64 // of all calls, from 0 to 1
+}
+
+// addTargetFailures sets Failing if the call is predicted to succeed and the caller's calls are not failing, but part
+// of the destination is.
 func (c *call) addTargetFailures() {
 	if c.Failing != "" || c.Code != codeOK {
 		return
 	}
-	var others []callstats.Call
-	complete := true
-	if c.failures != nil {
-		complete = c.failures.complete
-		seen := map[string]bool{} // several backends of a route may share an endpoint
-		for _, ep := range c.Endpoints {
-			if !seen[ep.Address] {
-				seen[ep.Address] = true
-				others = append(others, c.failures.byAddress[ep.Address]...)
-			}
-		}
+	var observed uint64
+	if c.Reported != nil {
+		observed = c.Reported.Calls
 	}
-	// The rejection of another caller or method says nothing about this call, unless the cause is overload.
-	others = slices.DeleteFunc(others, func(c callstats.Call) bool {
-		return c.IsRejected() && c.Why().Code != callstats.ReasonShed
-	})
-	c.Failing = cmp.Or(c.partialFailure, summarizeFailedCalls(others, complete, "to the same endpoints"))
+	// Retries can hide a bad endpoint. After enough calls, the caller's own results override the prediction.
+	isRefuted := callstats.AreFailing(uint64(c.partialFailure.share*float64(observed)), observed)
+	switch {
+	case c.isDowngraded:
+		c.Failing = "mTLS fails at every endpoint, so calls fall back to plaintext"
+	case callstats.IsFailingShare(c.partialFailure.share) && !isRefuted:
+		c.Failing = c.partialFailure.summary
+	case observed == 0:
+		c.Failing = c.summarizeFailingEndpoints()
+	}
 	c.isTargetFailing = c.Failing != ""
+}
+
+// summarizeFailingEndpoints returns the failure summary for other calls to the endpoints, or "" if none is failing.
+func (c *call) summarizeFailingEndpoints() string {
+	if c.failures == nil {
+		return ""
+	}
+	var others []callstats.Call
+	seen := map[string]bool{} // several backends of a route may share an endpoint
+	for _, ep := range c.Endpoints {
+		// The rejection of another caller or method says nothing about this call, unless the cause is overload.
+		failed := slices.DeleteFunc(slices.Clone(c.failures.byAddress[ep.Address]), func(c callstats.Call) bool {
+			return c.IsRejected() && c.Why().Code != callstats.ReasonShed
+		})
+		if !seen[ep.Address] && c.isPodFailing(c.reportedRows(), failed, c.failures.complete) {
+			others = append(others, failed...)
+		}
+		seen[ep.Address] = true
+	}
+	if len(others) == 0 {
+		return ""
+	}
+	return summarizeFailedCalls(others, c.failures.complete, "to the same endpoints")
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -36,32 +37,47 @@ func TestCallVerdictLeadsWithFailures(t *testing.T) {
 		return callstats.Outcome{Status: status, Total: 100, Minute: n}
 	}
 	ok := callstats.Outcome{Status: "OK", Total: 100, Minute: 28}
-	single := func(method, status string, age time.Duration) []callstats.Call {
+	five := func(method, status string, age time.Duration) []callstats.Call {
 		c := callstats.Call{Time: time.Now().Add(-age), Caller: reportedWeb, Address: endpoint, Method: method, Status: status}
 		c.Caller.Pod = "web-a"
-		return []callstats.Call{c}
+		return slices.Repeat([]callstats.Call{c}, 5)
 	}
 	rejected := func(status, name string) []callstats.Call {
-		calls := single("shop.v1.Cart/Put", status, time.Second)
-		calls[0].ReasonCode = callstats.ReasonOf(name)
+		calls := five("shop.v1.Cart/Put", status, time.Second)
+		for i := range calls {
+			calls[i].ReasonCode = callstats.ReasonOf(name)
+		}
 		return calls
 	}
+	oneOfThree := partialFailure{"calls fail at 1 of 3 endpoints", 1.0 / 3}
+	many := callstats.Outcome{Status: "OK", Total: 1308, Minute: 1308}
 	for _, test := range []struct {
 		name     string
 		code     string // empty: OK
 		outcomes []callstats.Outcome
 		calls    []callstats.Call
-		partial  string
+		partial  partialFailure
 		hidden   bool // the user cannot access the destination's namespace
 		want     string
 	}{
 		{name: "no calls"},
 		{name: "all succeed", outcomes: []callstats.Outcome{ok}},
+		{
+			name:     "one of 1,309",
+			outcomes: []callstats.Outcome{many, failed(1, "UNAVAILABLE")},
+			calls:    five("shop.v1.Cart/Get", "UNAVAILABLE", time.Second)[:1],
+		},
+		{name: "a small share that is not counted yet", outcomes: []callstats.Outcome{many}, calls: five("shop.v1.Cart/Get", "INTERNAL", time.Second)},
+		{name: "a few of few", outcomes: []callstats.Outcome{ok, failed(2, "UNAVAILABLE")}},
+		{name: "one call of another method", calls: five("shop.v1.Cart/Put", "INTERNAL", time.Second)[:1]},
+		{name: "only another method fails", outcomes: []callstats.Outcome{ok}, calls: five("shop.v1.Cart/Put", "INTERNAL", time.Second)},
+		{name: "retries hide a bad endpoint", outcomes: []callstats.Outcome{ok}, partial: oneOfThree},
+		{name: "a tiny share of a route", partial: partialFailure{"0.1% of calls are routed to a failing backend", 0.001}},
 		{name: "application errors", outcomes: []callstats.Outcome{ok, failed(12, "NOT_FOUND")}},
 		{
 			name:     "failures older than a minute",
 			outcomes: []callstats.Outcome{ok, failed(0, "UNAVAILABLE")},
-			calls:    single("shop.v1.Cart/Get", "UNAVAILABLE", 5*time.Minute),
+			calls:    five("shop.v1.Cart/Get", "UNAVAILABLE", 5*time.Minute),
 		},
 		{
 			name:     "some fail",
@@ -70,24 +86,24 @@ func TestCallVerdictLeadsWithFailures(t *testing.T) {
 		},
 		{
 			name:     "several statuses",
-			outcomes: []callstats.Outcome{failed(2, "UNAVAILABLE"), failed(1, "INTERNAL")},
-			want:     "3 of 3 calls in the last minute failed with INTERNAL or UNAVAILABLE",
+			outcomes: []callstats.Outcome{failed(4, "UNAVAILABLE"), failed(1, "INTERNAL")},
+			want:     "5 of 5 calls in the last minute failed with INTERNAL or UNAVAILABLE",
 		},
 		{
 			name:     "the configuration predicts the failure",
 			code:     codeUnavailable,
-			outcomes: []callstats.Outcome{failed(1, "UNAVAILABLE")},
-			want:     "1 of 1 call in the last minute failed with UNAVAILABLE",
+			outcomes: []callstats.Outcome{failed(5, "UNAVAILABLE")},
+			want:     "5 of 5 calls in the last minute failed with UNAVAILABLE",
 		},
 		{
 			name:  "the counters lag behind",
-			calls: single("shop.v1.Cart/Get", "UNAVAILABLE", time.Second),
-			want:  "at least 1 call in the last minute failed with UNAVAILABLE",
+			calls: five("shop.v1.Cart/Get", "UNAVAILABLE", time.Second),
+			want:  "at least 5 calls in the last minute failed with UNAVAILABLE",
 		},
 		{
 			name:  "another method fails at the endpoint",
-			calls: single("shop.v1.Cart/Put", "INTERNAL", time.Second),
-			want:  "1 call to the same endpoints in the last minute failed with INTERNAL",
+			calls: five("shop.v1.Cart/Put", "INTERNAL", time.Second),
+			want:  "5 calls to the same endpoints in the last minute failed with INTERNAL",
 		},
 		{
 			name:     "rate limited",
@@ -98,11 +114,11 @@ func TestCallVerdictLeadsWithFailures(t *testing.T) {
 		{
 			name:  "another method is shed",
 			calls: rejected("UNAVAILABLE", callstats.Shed),
-			want:  "1 call to the same endpoints in the last minute failed with UNAVAILABLE (load shedding)",
+			want:  "5 calls to the same endpoints in the last minute failed with UNAVAILABLE (load shedding)",
 		},
-		{name: "some endpoints fail", partial: "calls fail at 1 of 3 endpoints", want: "calls fail at 1 of 3 endpoints"},
-		{name: "other calls to a hidden destination", calls: single("shop.v1.Cart/Put", "INTERNAL", time.Second), hidden: true},
-		{name: "endpoints of a hidden destination", partial: "calls fail at 1 of 3 endpoints", hidden: true},
+		{name: "some endpoints fail", partial: oneOfThree, want: "calls fail at 1 of 3 endpoints"},
+		{name: "other calls to a hidden destination", calls: five("shop.v1.Cart/Put", "INTERNAL", time.Second), hidden: true},
+		{name: "endpoints of a hidden destination", partial: oneOfThree, hidden: true},
 		{
 			name:     "own calls to a hidden destination",
 			outcomes: []callstats.Outcome{ok, failed(12, "UNAVAILABLE")},
@@ -164,9 +180,9 @@ func TestReportsThatContradictTheConfigurationAreQualified(t *testing.T) {
 			reports := &fakeReports{report: callstats.Report{Rows: []callstats.Row{row}}}
 			if test.failedAgo > 0 {
 				row.Caller.Pod = "web-a"
-				reports.calls = []callstats.Call{{
+				reports.calls = slices.Repeat([]callstats.Call{{
 					Time: time.Now().Add(-test.failedAgo), Caller: row.Caller, Method: row.Method, Address: "192.0.2.7:80", Status: "UNAVAILABLE",
-				}}
+				}}, 5)
 			}
 			c := &call{
 				query:     &query{Explainer: &Explainer{Reports: reports}},
@@ -187,28 +203,37 @@ func TestReportsThatContradictTheConfigurationAreQualified(t *testing.T) {
 }
 
 func TestObjectVerdictLeadsWithFailures(t *testing.T) {
-	e := &Explainer{Reports: newReports(), Peering: &peering.Peering{}}
+	reports := newReports()
+	reports.report.Rows[0].Outcomes[1].Minute = 6
+	reports.calls = slices.Repeat(reports.calls, 3)
+	once := reports.calls[2]
+	once.Address, once.Callee.Pod = "192.0.2.9:50051", "cart-c"
+	reports.calls = append(reports.calls, once)
+	e := &Explainer{Reports: reports, Peering: &peering.Peering{}, Store: newEmptyStore()}
 	const suffix = " in the last minute failed with UNAVAILABLE"
 	for _, test := range []struct {
 		name, want string
 		add        func(*Explanation)
 	}{
-		{"pod", "2 calls to this pod" + suffix, func(out *Explanation) {
+		{"pod", "6 calls to this pod" + suffix, func(out *Explanation) {
 			e.addReportedPod(out, newReportedPod("cart", "cart-a"))
 		}},
-		{"another pod of the revision", "4 of 127 calls to pods of ReplicaSet/cart-7d9" + suffix, func(out *Explanation) {
+		{"another pod of the revision", "", func(out *Explanation) {
 			e.addReportedPod(out, newReportedPod("cart", "cart-b"))
 		}},
-		{"workload", "4 of 127 calls to this workload" + suffix, func(out *Explanation) {
+		{"a pod with one failed call", "", func(out *Explanation) {
+			e.addReportedPod(out, newReportedPod("cart", "cart-c"))
+		}},
+		{"workload", "6 of 129 calls to this workload" + suffix, func(out *Explanation) {
 			e.addReportedWorkload(out, "shop", "Deployment/cart")
 		}},
 		{"workload without failures", "", func(out *Explanation) {
 			e.addReportedWorkload(out, "shop", "Deployment/web")
 		}},
-		{"gRPC service", "8 of 131 calls to this service" + suffix, func(out *Explanation) {
+		{"gRPC service", "10 of 133 calls to this service" + suffix, func(out *Explanation) {
 			e.addReportedService(out, "shop.v1.Cart", "")
 		}},
-		{"Service", "4 of 127 calls to this Service" + suffix, func(out *Explanation) {
+		{"Service", "6 of 129 calls to this Service" + suffix, func(out *Explanation) {
 			e.addReportedKubeService(out, nodecache.Name{Namespace: "shop", Name: "cart"})
 		}},
 	} {
@@ -219,3 +244,28 @@ func TestObjectVerdictLeadsWithFailures(t *testing.T) {
 		})
 	}
 }
+
+func TestOneFailureAmongManyCallsNeedsNoAction(t *testing.T) {
+	for succeeded, wantAction := range map[uint64]bool{1308: false, 0: true} {
+		reports := newReports()
+		reports.calls = reports.calls[1:2]
+		reports.calls[0].ReasonCode = callstats.ReasonConnectionRefused
+		reports.report.Rows[0].Outcomes[0].Minute = succeeded
+		reports.report.Rows[0].Outcomes[1].Minute = 1
+		c := &call{
+			query:     &query{Explainer: &Explainer{Reports: reports, Store: newEmptyStore()}},
+			Call:      &Call{From: "shop/web-a", Authority: ownAddress, Code: codeOK, Do: doNothing},
+			namespace: "shop",
+			caller:    newReportedPod("web", "web-a"),
+			name:      resources.NameRoute{Service: "shop.v1.Cart", Method: "Get"},
+		}
+		c.addReportedAt(netip.MustParseAddrPort("192.0.2.7:50051"))
+		c.addReported(0)
+		hasWarning := c.stepsForWarnings() != ""
+		if c.Failing != "" || hasWarning != wantAction || c.Do.isOptional == wantAction {
+			t.Errorf("with %d successful calls: failing %q, advice %q, warning %t", succeeded, c.Failing, c.Do, hasWarning)
+		}
+	}
+}
+
+func newEmptyStore() *kube.Store { return kube.NewStore(nodecache.New(nodecache.Options{}), nil) }

@@ -78,14 +78,15 @@ func (c *call) addReported(at int) {
 	recent = slices.DeleteFunc(recent, func(r callstats.Call) bool {
 		return !r.Failed() || !isPod(&r.Caller, c.caller) || !c.matchesCall(&r) || !c.hasDestinationOf(&r)
 	})
-	if c.Failing == "" {
-		// Failed calls are reported immediately, but counters lag by several seconds.
-		uncounted := slices.DeleteFunc(slices.Clone(recent), func(r callstats.Call) bool {
-			return !r.IsFailure() || time.Since(r.End()) >= reportWindow
-		})
-		c.Failing = summarizeFailedCalls(uncounted, false, "")
+	// Failed calls are reported immediately, but counters lag by several seconds.
+	latest := slices.DeleteFunc(slices.Clone(recent), func(r callstats.Call) bool {
+		return !r.IsFailure() || time.Since(r.End()) >= reportWindow
+	})
+	if c.Failing == "" && callstats.AreFailing(uint64(len(latest)), sum.Minute) {
+		c.Failing = summarizeFailedCalls(latest, false, "")
 	}
-	if c.Code == codeUnavailable && sum.Minute > 0 && c.Failing == "" {
+	noneFailed := sum.Failed == 0 && len(latest) == 0
+	if c.Code == codeUnavailable && sum.Minute > 0 && noneFailed {
 		c.add(aboutReported, "either the problem is new, or the calls use an earlier connection to one pod, such as the ClusterIP fallback")
 	}
 	if len(recent) == 0 {
@@ -93,9 +94,12 @@ func (c *call) addReported(at int) {
 	}
 	last := &recent[len(recent)-1]
 	c.Reported.LastFailed = last
+	isCurrent := last.IsFailure() && time.Since(last.End()) < reportWindow
+	noneSucceeded := sum.Failed == sum.Minute // as after a single trial call
+	needsAction := isCurrent && (c.Failing != "" || noneSucceeded)
 	c.add(aboutLastFailed, "%s; reported by the sidecar of %s", describeCall(last), qualified(c.From)).
-		as(info).warnIf(last.IsFailure() && time.Since(last.End()) < reportWindow)
-	if c.Code == codeOK && c.Do.isOptional && last.IsFailure() && time.Since(last.End()) < reportWindow {
+		as(info).warnIf(needsAction)
+	if c.Code == codeOK && c.Do.isOptional && needsAction {
 		if cause := last.Cause(); cause != "" {
 			c.Do = do("check %s", relayed(cause).quoting(serverMessage(last)))
 			if quiet := time.Since(last.End()); quiet >= quietPeriod {
@@ -114,8 +118,8 @@ func (c *call) addReportedTunnels(report *callstats.Report, workload string) {
 		return
 	}
 	c.add(aboutReported, "%s; reported by the sidecars of %s on node %q", text, plain(workload), plain(c.Node))
-	if failures := sum.DescribeFailures(); failures != "" {
-		c.Failing = "connections in the last minute: " + failures
+	if failed := sum.AllFailed().Minute; callstats.AreFailing(failed, sum.Opened.Minute+failed) {
+		c.Failing = "connections in the last minute: " + sum.DescribeFailures()
 	}
 }
 
@@ -485,8 +489,9 @@ func (c *call) addReportedAt(to netip.AddrPort) {
 	if c.failures == nil {
 		c.failures = c.recentFailures()
 	}
-	if text := c.failures.describe(c.failures.byAddress[to.String()]); text != "" {
-		c.add(aboutReported, "%s: %s", to, text).as(warning)
+	failed := c.failures.byAddress[to.String()]
+	if text := c.failures.describe(failed); text != "" {
+		c.add(aboutReported, "%s: %s", to, text).warnIf(c.isPodFailing(c.reportedRows(), failed, c.failures.complete))
 	}
 }
 
@@ -504,13 +509,16 @@ func (e *Explainer) addReportedPod(out *Explanation, r *kube.Record) {
 	}
 	if text := failures.describe(toPod); text != "" {
 		out.add(aboutReported, "%s", text)
-		out.Failing = summarizeFailedCalls(toPod, failures.complete, "to this pod")
+		if report := e.Reports.Report(); e.isPodFailing(&report, toPod, failures.complete) {
+			out.Failing = summarizeFailedCalls(toPod, failures.complete, "to this pod")
+		}
 		return
 	}
 	_, revision, _ := strings.Cut(r.OwnerName, "/")
 	e.addReportedRows(out, "to pods of "+r.OwnerName, func(row *callstats.Row) bool {
 		return row.Callee.Namespace == r.Namespace && row.Callee.Revision == revision
 	})
+	out.Failing = "" // those are the failures of other pods
 }
 
 // addReportedWorkload adds the outcomes of calls to a workload. name is KIND/NAME.

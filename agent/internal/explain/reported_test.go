@@ -106,7 +106,7 @@ func TestExplainSaysHowCallsOfTheMethodEnded(t *testing.T) {
 }
 
 func TestExplainSaysHowCallsToAnObjectEnded(t *testing.T) {
-	e := &Explainer{Reports: newReports(), Node: "n1", Peering: &peering.Peering{}}
+	e := &Explainer{Reports: newReports(), Node: "n1", Peering: &peering.Peering{}, Store: newEmptyStore()}
 	const silent = `; reported by the sidecars on node "n1"; no metrics from 1 client on this node: its bootstrap is outdated; restart the pod`
 	for _, test := range []struct {
 		name, want string

@@ -220,7 +220,10 @@ func (c *call) combineShares(rule phrase, results []result) {
 	}
 	if r.code == codeOK && failing >= 0 {
 		r.advice = results[failing].advice
-		c.partialFailure = fmt.Sprintf("%.4g%% of calls are routed to a failing backend", 100*failingSum/sum)
+		c.partialFailure = partialFailure{
+			summary: fmt.Sprintf("%.4g%% of calls are routed to a failing backend", 100*failingSum/sum),
+			share:   failingSum / sum,
+		}
 	}
 	r.cause = phrasef("matched %s: %s", rule, r.cause)
 	c.Cluster = c.Shares[best].Cluster

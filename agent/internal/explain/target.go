@@ -246,12 +246,15 @@ func (c *call) reach(to *target) result {
 		}
 	case len(called):
 		if c.fallsBackToPlaintext(to, called) {
-			c.partialFailure = "mTLS fails at every endpoint, so calls fall back to plaintext"
+			c.isDowngraded = true
 			return result{codeOK, "", problem{joinCauses(faults), faults[0].advice}}
 		}
 		return result{faults[0].code, faults[0].message, problem{joinCauses(faults) + "; " + p.cause, faults[0].advice}}
 	default:
-		c.partialFailure = fmt.Sprintf("calls fail at %d of %s", len(faults), n)
+		c.partialFailure = partialFailure{
+			summary: fmt.Sprintf("calls fail at %d of %s", len(faults), n),
+			share:   float64(len(faults)) / float64(len(called)),
+		}
 		p = problem{phrasef("%s; calls fail at %d of them: %s", p.cause, len(faults), joinCauses(faults)), faults[0].advice}
 	}
 	return result{codeOK, "", p}

@@ -283,9 +283,9 @@ func TestExplainCallFollowsRoutes(t *testing.T) {
 	})
 	t.Run("JSON", func(t *testing.T) {
 		e := testbed.CheckKeys(t, "call", testbed.QueryJSON(t, m.Agent, "explain", "call", "--from", "shop/me", "--authority", "rest.prod", "--method", "GET", "/half"),
-			"verdict", "failing", "facts", "from", "authority", "path", "code", "message", "cause", "do", "route", "shares", "cluster", "endpoints", "absent", "decisions", "reported")
-		if want := "FAILING: 0.0001% of calls are routed to a failing backend. "; !strings.HasPrefix(e["verdict"].(string), want) {
-			t.Errorf("verdict %q, want prefix %q", e["verdict"], want)
+			"verdict", "facts", "from", "authority", "path", "code", "message", "cause", "do", "route", "shares", "cluster", "endpoints", "absent", "decisions", "reported")
+		if want := "0.0001% of calls get "; !strings.Contains(e["verdict"].(string), want) { // too few for a headline
+			t.Errorf("verdict %q, want %q", e["verdict"], want)
 		}
 		if e["route"] != "HTTPRoute prod/rest" || e["cluster"] != "backend/prod/rest/80" {
 			t.Errorf("route %v, cluster %v", e["route"], e["cluster"])

@@ -107,12 +107,12 @@ func newExplainCall(env *cli.Env) *cobra.Command {
 		Short: "Explain how a call is routed and what the caller receives",
 		Long: `Explain how a pod's call is routed and what the caller receives. No call is made.
 
-The result comes first. It starts with FAILING and a summary if such
-calls failed in the last minute. It then gives the gRPC status code that the
-configuration predicts and, for an error, the cause. OK means that the call
-reaches a pod, which can still return an error. For plain HTTP requests (with
---http-method, or if an HTTPRoute matches a path that is not a gRPC method), it
-gives the HTTP status.
+The result comes first. It starts with FAILING and a summary if at least
+5 such calls, and 1% of them, failed in the last minute. It then gives the
+gRPC status code that the configuration predicts and, for an error, the cause.
+OK means that the call reaches a pod, which can still return an error. For plain
+HTTP requests (with --http-method, or if an HTTPRoute matches a path that is not
+a gRPC method), it gives the HTTP status.
 
 The next step and any warnings, marked with "!", follow the result.
 

@@ -37,8 +37,9 @@ func AddReports(
 		text := s.describe(reports, failed)
 		setReported(e, text)
 		highlights = append(highlights, adminapi.Highlight{What: "reported", Says: text})
-		// Without a summary of its own, keep the agent's: its node may be missing from the reports.
-		if summary := s.summarizeFailures(reports, failed); summary != "" {
+		// The agent has judged only its own node. Keep its summary if the reports may lack those calls.
+		coversAllCalls := !s.isPartial && s.sumCalls(reports).Minute > 0
+		if summary := s.summarizeFailures(reports, failed); summary != "" || coversAllCalls {
 			e.SetFailing(summary)
 		}
 	}
@@ -112,6 +113,7 @@ type subject struct {
 	only string // limits a gRPC service to one namespace; empty for all
 
 	revision  string // name of a pod's owner
+	pods      int    // number of that owner's pods
 	isPartial bool   // the reports lack a node
 }
 
@@ -124,6 +126,7 @@ func (s *subject) findRevision(ctx context.Context, src *agentclient.Source) {
 	for _, o := range owners {
 		if slices.Contains(o.Pods, s.name) {
 			s.revision = agentclient.WithoutKind(o.Name)
+			s.pods = len(o.Pods)
 		}
 	}
 }
@@ -178,13 +181,13 @@ func (s *subject) describe(reports []callstats.Report, failed []callstats.Call) 
 	for _, r := range reports {
 		silent += len(r.Silent)
 	}
-	sum := callstats.Group(reports, func(r *callstats.Row) bool { return s.isCalled(r) })[true]
+	sum := s.sumCalls(reports)
 	what := "this " + s.kind
 	if s.kind == "pod" {
 		what = "pods of " + cmp.Or(s.revision, "its revision")
 	}
 	text := "no calls to " + what + " in the last minute"
-	if sum != nil && sum.Minute > 0 {
+	if sum.Minute > 0 {
 		text = fmt.Sprintf("%s to %s in the last minute, %s successful", format.Plural(int(sum.Minute), "call"), what, formatShare(sum.SuccessRate()))
 		if others, _ := describeOutcomes(sum.Outcomes); others != "" {
 			text += "; not OK: " + others
@@ -205,26 +208,35 @@ func (s *subject) describe(reports []callstats.Report, failed []callstats.Call) 
 	return text
 }
 
-// summarizeFailures returns the summary that opens the verdict, or "" if no call to the subject failed in the last
-// minute. A pod is judged only by its own failed calls, because call metrics cover its whole revision.
+// sumCalls totals the calls to the subject or, for a pod, to its revision.
+func (s *subject) sumCalls(reports []callstats.Report) *callstats.Sum {
+	return cmp.Or(callstats.Group(reports, s.isCalled)[true], &callstats.Sum{})
+}
+
+// summarizeFailures returns the summary that opens the verdict, or "" unless the calls to the subject are failing. A pod
+// is judged by its own failed calls, because call metrics cover its whole revision.
 func (s *subject) summarizeFailures(reports []callstats.Report, failed []callstats.Call) string {
+	var count string
 	var statuses []string
-	count := format.Plural(len(failed), "call")
-	for i := range failed {
-		statuses = append(statuses, callstats.QualifiedStatus(failed[i].Status, failed[i].Why()))
-	}
-	if len(failed) == callstats.MaxRecent {
-		count = "at least " + count
-	}
-	if sum := callstats.Group(reports, s.isCalled)[true]; s.kind != "pod" && sum != nil {
+	sum := s.sumCalls(reports)
+	isComplete := len(failed) < callstats.MaxRecent
+	switch {
+	case s.kind == "pod" && sum.IsPodFailing(len(failed), s.pods, isComplete):
+		count = format.Plural(len(failed), "call")
+		if !isComplete {
+			count = "at least " + count
+		}
+		for i := range failed {
+			statuses = append(statuses, callstats.QualifiedStatus(failed[i].Status, failed[i].Why()))
+		}
+	case s.kind != "pod" && sum.IsFailing():
 		count = fmt.Sprintf("%d of %s", sum.Failed, format.Plural(int(sum.Minute), "call"))
 		for _, o := range sum.Outcomes {
 			if o.Minute > 0 && o.IsFailure() {
 				statuses = append(statuses, callstats.QualifiedStatus(o.Status, o.Why()))
 			}
 		}
-	}
-	if len(statuses) == 0 {
+	default:
 		return ""
 	}
 	slices.Sort(statuses)

@@ -77,7 +77,7 @@ func describeFailingWithoutPods(reports []callstats.Report, pods []callstats.Pod
 		delete(sums, name)
 	}
 	for name, sum := range sums {
-		if sum.Failed > 0 {
+		if sum.IsFailing() {
 			failures, _ := describeOutcomes(sum.Outcomes)
 			notes = append(notes, fmt.Sprintf("%s is failing but has no per-pod metrics: %s success, %s",
 				name, formatShare(sum.SuccessRate()), failures))

@@ -3,6 +3,7 @@ package traffic
 import (
 	"encoding/json"
 	"net/url"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -124,7 +125,8 @@ func TestFailuresOnAnyNodeLeadTheExplanation(t *testing.T) {
 		{subject{kind: "workload", name: "shop/web"}, nil, ""},
 		{subject{kind: "service", name: "bank/pay"}, nil, ""}, // CANCELLED is not a failure
 		{pod, nil, ""}, // other pods of its revision fail
-		{pod, []callstats.Call{{Status: "INTERNAL"}}, "1 call to this pod in the last minute failed with INTERNAL"},
+		{pod, []callstats.Call{{Status: "INTERNAL"}}, ""},
+		{pod, slices.Repeat([]callstats.Call{{Status: "INTERNAL"}}, 9), "9 calls to this pod in the last minute failed with INTERNAL"},
 	} {
 		if got := test.subject.summarizeFailures(sampleReports(), test.failed); got != test.want {
 			t.Errorf("%+v: got %q, want %q", test.subject, got, test.want)
