@@ -52,6 +52,7 @@ func (a *Agent) newCalls() *calls.Receiver {
 	}
 	o.OpenTunnels, o.Unrecorded = a.features.Tunnels.Report, a.unrecordedClients
 	o.OpenStreams, o.Unserved = a.balancer.SetStreams, a.publisher.KeepClusters
+	o.Waiting = a.publisher.WakeClusters
 	o.ObserveLoads, o.LoadReports = a.balancer.ObserveLoads, a.balancer.LoadReports()
 	o.ConnectionFailed = a.server.ReportConnectionFailure
 	if a.redirection != nil {

@@ -1,6 +1,7 @@
 package resources
 
 import (
+	"slices"
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/clustername"
@@ -16,12 +17,16 @@ import (
 //	   └─────destination returns───────┘   └───────call────────┘  │
 //	   └──────────────────────────────────────────────────────────┘
 //
-// A call to a dormant name fails only after a timeout, so names that may get occasional calls stay longer.
+// A call to a dormant name waits until the agent learns of it from the sidecar's metrics, or else until a timeout. Names
+// that may get occasional calls therefore stay longer.
 const (
 	// keepDeleted is how long the placeholder of a deleted destination outlives its last call.
 	keepDeleted = 5 * time.Minute
 	// keepUnknown applies to the other placeholders, and to those that a call has brought back.
 	keepUnknown = 24 * time.Hour
+
+	// maxWoken limits the placeholders that one report of waiting calls brings back.
+	maxWoken = 64
 
 	// A released name keeps its state for keepReleased, in case its client is reconnecting.
 	keepReleased = 30 * time.Second
@@ -36,6 +41,7 @@ type unservedName struct {
 	releasedAt time.Time // likewise
 	wasServed  bool
 	isRevived  bool
+	isWoken    bool // by [Compiler.WakeClusters], so it may have had no call
 	wasDormant bool // when it was released
 }
 
@@ -189,7 +195,28 @@ func (c *Compiler) KeepClusters(namespace string, names []string) xds.Update {
 		wasDormant := c.unserved.dormant[id]
 		c.wake(id)
 		if n := c.unserved.active[id]; n != nil {
-			n.idleSince, n.isRevived = time.Time{}, n.isRevived || wasDormant
+			n.idleSince = time.Time{}
+			n.isRevived = n.isRevived || n.isWoken || wasDormant
+		}
+	}
+	return c.takeUpdate()
+}
+
+// WakeClusters restores the expired placeholders that a namespace's calls to some gRPC services may be waiting for.
+// Envoy neither requests such a name again nor reports it, so all names of those services qualify.
+func (c *Compiler) WakeClusters(namespace string, services []string) xds.Update {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	woken := 0
+	for id := range c.unserved.dormant {
+		if id.namespace != namespace || !slices.Contains(services, clustername.Parse(id.name).GRPC) {
+			continue
+		}
+		c.wake(id)
+		c.unserved.active[id].isWoken = true
+		woken++
+		if woken == maxWoken {
+			break
 		}
 	}
 	return c.takeUpdate()

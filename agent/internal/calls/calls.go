@@ -123,6 +123,8 @@ type Options struct {
 	Failed func(*Failure)
 	// Unserved is called with the clusters for which calls from a namespace found no endpoint, or waited in vain.
 	Unserved func(namespace string, clusters ...string)
+	// Waiting is called with the gRPC services whose calls from a namespace have waited a second or more for a cluster.
+	Waiting func(namespace string, services []string)
 	// Used is called when an authenticated pod calls a known method (pkg.Service/Method) of a workload: at least once
 	// per day of use, but not for every report. It must not block.
 	Used func(caller, callee callstats.Party, method string, at time.Time)

@@ -67,6 +67,7 @@ func (r *Receiver) publish(c *attribution.Caller, u *ledger.Update, result ledge
 	if r.o.OpenStreams != nil && r.mayBalance(c) {
 		r.o.OpenStreams(c.Pod, result.OpenStreams)
 	}
+	r.reportWaiting(c, result.Waiting)
 	if r.o.Used != nil {
 		for key := range result.Used {
 			r.o.Used(key.Caller, key.Callee, key.Method, now)

@@ -1,6 +1,8 @@
 package calls
 
 import (
+	"slices"
+
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/attribution"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/decode"
 	"github.com/fingerpost/fingerpost/internal/clustername"
@@ -21,6 +23,23 @@ func (r *Receiver) reportUnserved(c *attribution.Caller, calls []*decode.Call) {
 	}
 	if len(clusters) > 0 && r.o.Unserved != nil {
 		r.o.Unserved(c.Namespace, clusters...)
+	}
+}
+
+// maxWaitingServices limits the work for one flush.
+const maxWaitingServices = 16
+
+// reportWaiting passes the gRPC services of the calls that wait for a cluster to [Options.Waiting].
+func (r *Receiver) reportWaiting(c *attribution.Caller, paths []string) {
+	var services []string
+	for _, path := range paths {
+		service, _ := resources.ParseCallPath(path)
+		if service != "" && len(services) < maxWaitingServices && !slices.Contains(services, service) {
+			services = append(services, service)
+		}
+	}
+	if len(services) > 0 && r.o.Waiting != nil {
+		r.o.Waiting(c.Namespace, services)
 	}
 }
 

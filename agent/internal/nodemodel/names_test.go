@@ -55,6 +55,29 @@ func TestPlaceholderLastsAsLongAsItIsCalled(t *testing.T) {
 	})
 }
 
+func TestWaitingCallWakesTheExpiredNamesOfItsService(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
+		n := startNode(t, fakecluster.New(), realMaps)
+		s, c := n.cluster.AddService("shop", "cart", 1), n.addCaller("shop", "Job", "web", "")
+		name := clustername.ForAuthority(s.Authority(), fakecluster.GRPCService).Name
+		services := []string{fakecluster.GRPCService}
+		c.call(s)
+		s.Delete()
+		time.Sleep(6 * time.Minute)
+		n.agent.publisher.WakeClusters("other", services)
+		n.agent.publisher.WakeClusters("shop", []string{"other.Service"})
+		c.checkHas("while other calls wait", name, false)
+		n.agent.publisher.WakeClusters("shop", services)
+		c.checkHas("while a call waits", name, true)
+		time.Sleep(6 * time.Minute)
+		c.checkHas("if that call was to another name", name, false)
+		n.agent.publisher.WakeClusters("shop", services)
+		n.agent.publisher.KeepClusters("shop", name)
+		time.Sleep(time.Hour)
+		c.checkHas("an hour after a call to this name", name, true)
+	})
+}
+
 // reconnect ends the stream, as a certificate renewal does.
 func (c *caller) reconnect() {
 	time.Sleep(step)

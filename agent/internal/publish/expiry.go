@@ -112,3 +112,8 @@ func (p *Publisher) expireClusters(now time.Time) {
 func (p *Publisher) KeepClusters(namespace string, names ...string) {
 	p.update(func() xds.Update { return p.compiler.KeepClusters(namespace, names) })
 }
+
+// WakeClusters records that calls from a namespace to some gRPC services are waiting for their clusters.
+func (p *Publisher) WakeClusters(namespace string, services []string) {
+	p.update(func() xds.Update { return p.compiler.WakeClusters(namespace, services) })
+}

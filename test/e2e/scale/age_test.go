@@ -74,14 +74,10 @@ func TestDeletedServicesCost(t *testing.T) {
 	callFirst(n.waitForRefusals(c, n.cluster.AddService("shop", "job-1", 1)))
 	callFirst(n.waitForRefusals(c, n.cluster.AddService("shop", "new", 1)))
 
-	// Calls bring back the placeholder, which explains their failure.
-	conn := ways["explicit"](c, all[2])
-	rig.Eventually(t, 3*testbed.Timeout, func() error {
-		if _, err := call(conn, 0); !strings.Contains(fmt.Sprint(err), "no Service") {
-			return fmt.Errorf("a call to a deleted Service got: %w", err)
-		}
-		return nil
-	})
+	// The first call brings back the placeholder, which explains its failure.
+	if _, err := call(ways["explicit"](c, all[2]), 0); !strings.Contains(fmt.Sprint(err), "no Service") {
+		t.Errorf("a call to a deleted Service got: %v", err)
+	}
 }
 
 // An mTLS client dials pods that are then deleted, as a scraper does.

@@ -66,6 +66,9 @@ func (l *Ledger) addCalls(sc *sidecar, u *Update, now time.Time) (result Result)
 			}
 		}
 		c.total, c.flush, c.uptime = r.Total, sc.flushes, u.Uptime
+		if r.IsOpen && r.Cluster == "" && n > 0 {
+			result.Waiting = append(result.Waiting, r.Path)
+		}
 		if c.series == nil || n == 0 {
 			continue
 		}

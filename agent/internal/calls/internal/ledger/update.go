@@ -38,6 +38,7 @@ type Result struct {
 	Untimed     uint64                 // the calls of the previous flush that turned out to have no histogram
 	Used        map[totals.RowKey]bool // the methods that an authenticated sidecar called for the first time today
 	OpenStreams map[string]uint32      // by cluster
+	Waiting     []string               // the paths of calls that were open without a cluster
 }
 
 // Begin starts to count a stream's oldest uncounted flush. ends is set if the stream has closed. takeLogged is nil unless
