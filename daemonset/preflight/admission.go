@@ -55,6 +55,9 @@ func (c *cluster) findProbeNamespace(ctx context.Context) string {
 	return metav1.NamespaceDefault
 }
 
+// notInstalledYet is the result of a check whose subject comes with the installation.
+const notInstalledYet = "not installed yet; the chart adds it"
+
 // checkPolicies dry-runs pods with the injection label to test the admission policies or the controller's webhook.
 func (c *cluster) checkPolicies(ctx context.Context) {
 	namespace := c.findProbeNamespace(ctx)
@@ -76,8 +79,8 @@ func (c *cluster) checkPolicies(ctx context.Context) {
 		c.nothingInjects = true
 		c.addBrokenWebhook(webhook, err)
 		return // the webhook also validates, and another call would wait for its timeout again
-	case err == nil && !c.installed: // expected before installation
-		c.add("injection", Note, inactive, "")
+	case err == nil && !c.installed: // the finding about the agents reports that
+		c.add("injection", Good, notInstalledYet, "")
 	case err == nil:
 		c.nothingInjects = true
 		c.addWithValues("injection", Note, inactive, "only manifests from the inject command get a sidecar, and labels have no effect", c.injectionValues()...)
@@ -91,7 +94,7 @@ func (c *cluster) checkPolicies(ctx context.Context) {
 	// Active policies deny every pod with this invalid label value.
 	switch _, err := create("check"); {
 	case err == nil && !c.installed:
-		c.add("refusals", Note, inactive, "")
+		c.add("refusals", Good, notInstalledYet, "")
 	case err == nil:
 		c.add("refusals", Note, inactive, "the API server does not deny pods that cannot be injected; the inject command still does")
 	case strings.Contains(err.Error(), injection.Label):

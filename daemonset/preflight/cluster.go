@@ -100,7 +100,7 @@ func Cluster(ctx context.Context, r *Report, config *rest.Config, namespace stri
 		c.checkRBAC(ctx)
 		return nil
 	}
-	r.add("rights of the agents", Note, "DaemonSet "+c.agents+"/fingerpost not found", "")
+	r.add("rights of the agents", Good, notInstalledYet, "")
 	c.predict()
 	return nil
 }

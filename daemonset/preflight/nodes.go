@@ -112,7 +112,8 @@ func (c *cluster) checkNodes(ctx context.Context) {
 		}
 		return
 	case len(ready) == 0 && !c.installed:
-		c.add("agents", Note, fmt.Sprintf("not installed; %d nodes", nodes), "injected pods will wait until an agent is running")
+		c.add("agents", Note, fmt.Sprintf("not installed; %d nodes", nodes),
+			"injected pods will wait until the DaemonSet "+c.agents+"/fingerpost is running")
 	case len(without) > 0 && c.daemonSet != nil && scheduled > 0 && len(ready) == scheduled && int(c.daemonSet.Status.DesiredNumberScheduled) == scheduled:
 		c.add("agents", Note, "the agents' node selector, affinity or tolerations exclude "+describeNodes(without),
 			"pods with a sidecar cannot start on these nodes: schedule them elsewhere")

@@ -50,13 +50,13 @@ func TestReportFollowsTheCluster(t *testing.T) {
 	checkFinding(t, r, "EndpointSlices", preflight.Good)
 	checkFinding(t, r, "HTTPRoutes", preflight.Note, "CRDs")
 	checkFinding(t, r, "MutatingAdmissionPolicies", preflight.Good)
-	checkFinding(t, r, "refusals", preflight.Note, "not installed")
-	checkFinding(t, r, "injection", preflight.Note, "not installed")
+	checkFinding(t, r, "refusals", preflight.Good, "not installed")
+	checkFinding(t, r, "injection", preflight.Good, "not installed")
 	checkFinding(t, r, "IP families", preflight.Good, "IPv4")
 	checkFinding(t, r, "other meshes", preflight.Good)
-	checkFinding(t, r, "agents", preflight.Note, "not installed; 0 nodes")
+	checkFinding(t, r, "agents", preflight.Note, "not installed; 0 nodes", "DaemonSet fingerpost/fingerpost")
 	checkFinding(t, r, "namespaces", preflight.Good, "not enabled anywhere")
-	checkFinding(t, r, "rights of the agents", preflight.Note, "DaemonSet fingerpost/fingerpost not found")
+	checkFinding(t, r, "rights of the agents", preflight.Good, "not installed")
 	if r.Missing() != 0 || r.Cluster == "" {
 		t.Errorf("%+v", r)
 	}
@@ -69,7 +69,7 @@ func TestReportFollowsTheCluster(t *testing.T) {
 	install(t, s, "ValidatingAdmissionPolicy", "ValidatingAdmissionPolicyBinding", "MutatingAdmissionPolicy")
 	harness.Eventually(t, time.Minute, func() error {
 		r := check(t, s.Config, "fingerpost")
-		if err := finding(r, "refusals", preflight.Good, "active"); err != nil {
+		if err := finding(r, "refusals", preflight.Good, "is active"); err != nil {
 			return err
 		}
 		return finding(r, "injection", preflight.Missing, "both policies")
