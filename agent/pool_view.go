@@ -23,6 +23,9 @@ func (a *Agent) viewPools(r *http.Request) ([]callstats.Pool, error) {
 			for i := range pool.Pods {
 				pool.Pods[i].Callee = lookup.Display(pool.Pods[i].Callee)
 			}
+			for i := range pool.Departed {
+				pool.Departed[i].Callee = lookup.Display(pool.Departed[i].Callee)
+			}
 			pools = append(pools, pool)
 		}
 	}

@@ -102,26 +102,16 @@ func restrictPools(pools []callstats.Pool, namespace string) []callstats.Pool {
 	kept := []callstats.Pool{}
 	for _, pool := range pools {
 		isCaller, isDialed := pool.Namespace == namespace, InNamespace(pool.Service, namespace)
-		var own []callstats.PoolPod
-		hidden := callstats.PoolPod{Callee: callstats.Party{Hidden: true}}
-		for _, p := range pool.Pods {
-			// An endpoint without a pod belongs to the namespace of its Service.
-			if p.Callee.Namespace == namespace || p.Callee.Namespace == "" && isDialed {
-				own = append(own, p)
-				continue
-			}
-			hidden.Calls += p.Calls
-			hidden.Failures += p.Failures
-			hidden.Rejected += p.Rejected
-			hidden.Proxyless.Add(p.Proxyless)
-			hidden.Latency.Add(p.Latency)
+		// An endpoint without a pod belongs to the namespace of its Service.
+		isOwn := func(p callstats.PoolPod) bool {
+			return p.Callee.Namespace == namespace || p.Callee.Namespace == "" && isDialed
 		}
-		if !isCaller && !isDialed && len(own) == 0 {
+		isServer := slices.ContainsFunc(pool.Pods, isOwn) || slices.ContainsFunc(pool.Departed, isOwn)
+		if !isCaller && !isDialed && !isServer {
 			continue
 		}
-		if len(own) < len(pool.Pods) {
-			pool.Pods = append(own, hidden)
-		}
+		pool.Pods = hidePods(pool.Pods, isOwn)
+		pool.Departed = hidePods(pool.Departed, isOwn)
 		if !isCaller {
 			pool.Namespace = ""
 		}
@@ -131,6 +121,27 @@ func restrictPools(pools []callstats.Pool, namespace string) []callstats.Pool {
 		kept = append(kept, pool)
 	}
 	return kept
+}
+
+// hidePods replaces the pods that are not own with one hidden pod.
+func hidePods(pods []callstats.PoolPod, isOwn func(callstats.PoolPod) bool) []callstats.PoolPod {
+	var own []callstats.PoolPod
+	hidden := callstats.PoolPod{Callee: callstats.Party{Hidden: true}}
+	for _, p := range pods {
+		if isOwn(p) {
+			own = append(own, p)
+			continue
+		}
+		hidden.Calls += p.Calls
+		hidden.Failures += p.Failures
+		hidden.Rejected += p.Rejected
+		hidden.Proxyless.Add(p.Proxyless)
+		hidden.Latency.Add(p.Latency)
+	}
+	if len(own) == len(pods) {
+		return pods
+	}
+	return append(own, hidden)
 }
 
 func restrictHistory(h callstats.History, namespace string) callstats.History {

@@ -30,6 +30,7 @@ func TestPoolsOfANamespaceHideOtherNamespaces(t *testing.T) {
 			{Node: "n2", Namespace: "billing", Service: "billing/alias", Port: 80, Pods: pods{foreign, own}},
 			{Node: "n2", Namespace: "billing", Service: "billing/pay", Port: 80, Pods: pods{foreign, podless}},
 			{Node: "n2", Namespace: "billing", GRPCService: "x.Pay", Pods: pods{foreign}},
+			{Node: "n2", Namespace: "billing", GRPCService: "x.Cart", Departed: pods{foreign, own}},
 		}},
 	}}
 	want := []callstats.Pool{
@@ -37,6 +38,7 @@ func TestPoolsOfANamespaceHideOtherNamespaces(t *testing.T) {
 		{Node: "n1", Namespace: "shop", Service: "billing/pay", Port: 80, Pods: pods{hidden(120, 2)}},
 		{Node: "n2", Service: "shop/cart", Port: 80, Pods: pods{own}},
 		{Node: "n2", Pods: pods{own, hidden(10, 1)}},
+		{Node: "n2", GRPCService: "x.Cart", Departed: pods{own, hidden(10, 1)}},
 	}
 	var warnings []string
 	v := &agents.View{Client: n, Namespace: "shop", Warn: func(text string) { warnings = append(warnings, text) }}

@@ -30,7 +30,7 @@ type PodSum struct {
 	// Share is the pod's fraction of the destination's calls.
 	Share   float64
 	Latency Latency
-	// Nodes lists the nodes whose sidecars can call the pod, sorted.
+	// Nodes lists the nodes whose sidecars can call the pod, sorted. It is empty for a pod that has left all pools.
 	Nodes []string
 	// Weights has one entry per pool, sorted by [Weight.Compare]. It is empty for a hidden pod.
 	Weights []PoolWeight
@@ -53,19 +53,32 @@ type PoolDemotion struct {
 }
 
 // SumPods sums pools by destination and pod. The result is sorted by pod, and then by destination.
-func SumPods(pools []Pool) []PodSum {
+func SumPods(pools []Pool) []PodSum { return sumPods(pools, false) }
+
+// SumPodsWithDeparted is like [SumPods], but includes [Pool.Departed].
+func SumPodsWithDeparted(pools []Pool) []PodSum { return sumPods(pools, true) }
+
+func sumPods(pools []Pool, withDeparted bool) []PodSum {
 	type key struct{ destination, namespace, pod, address string }
 	byKey := map[key]*PodSum{}
+	sumOf := func(pool *Pool, p *PoolPod) *PodSum {
+		k := key{pool.Destination(), p.Callee.Namespace, p.Callee.Pod, p.Address}
+		if byKey[k] == nil {
+			byKey[k] = &PodSum{
+				Callee: p.Callee, Address: p.Address,
+				Destination: k.destination, Service: pool.Service, GRPCService: pool.GRPCService,
+			}
+		}
+		return byKey[k]
+	}
 	for _, pool := range pools {
 		for _, p := range pool.Pods {
-			k := key{pool.Destination(), p.Callee.Namespace, p.Callee.Pod, p.Address}
-			if byKey[k] == nil {
-				byKey[k] = &PodSum{
-					Callee: p.Callee, Address: p.Address,
-					Destination: k.destination, Service: pool.Service, GRPCService: pool.GRPCService,
-				}
+			sumOf(&pool, &p).add(&pool, &p)
+		}
+		if withDeparted {
+			for _, p := range pool.Departed {
+				sumOf(&pool, &p).addCalls(&pool, &p)
 			}
-			byKey[k].add(&pool, &p)
 		}
 	}
 	totals := map[string]float64{}
@@ -90,7 +103,7 @@ func SumPods(pools []Pool) []PodSum {
 	return sums
 }
 
-func (s *PodSum) add(pool *Pool, p *PoolPod) {
+func (s *PodSum) addCalls(pool *Pool, p *PoolPod) {
 	if pool.Seconds > 0 {
 		s.PerSecond += max(p.Calls, p.Failures+p.Rejected) / pool.Seconds // an estimate can be below the exact counts
 		s.RejectedPerSecond += p.Rejected / pool.Seconds
@@ -98,6 +111,10 @@ func (s *PodSum) add(pool *Pool, p *PoolPod) {
 		s.FailedPerSecond += p.Failures / pool.Seconds
 	}
 	s.Latency.Add(p.Latency)
+}
+
+func (s *PodSum) add(pool *Pool, p *PoolPod) {
+	s.addCalls(pool, p)
 	s.Nodes = append(s.Nodes, pool.Node)
 	if !p.Callee.Hidden {
 		s.Weights = append(s.Weights, PoolWeight{pool.Node, pool.Namespace, p.EffectiveWeight()})

@@ -27,7 +27,7 @@ type pool struct {
 	byAddr   map[netip.Addr]*member
 	loadedAt time.Time
 	// departed has the totals of members that left, by ID. A pod that was briefly not ready gets them back.
-	departed map[string][2]totals
+	departed map[string]*departure
 
 	methods     map[string]*method
 	load        load
@@ -59,7 +59,7 @@ type pool struct {
 func newPool(id resources.PoolID, now time.Time) *pool {
 	return &pool{
 		id:         id,
-		departed:   map[string][2]totals{},
+		departed:   map[string]*departure{},
 		methods:    map[string]*method{},
 		periods:    [2]time.Time{now, now},
 		calledAt:   now,
@@ -96,7 +96,9 @@ func (p *pool) setMembers(priorities [][]resources.PoolMember, now time.Time) {
 			if m == nil || m.ID != pm.ID {
 				m = newMember(pm)
 				m.join(len(old) == 0, now)
-				m.totals = p.departed[pm.ID]
+				if d := p.departed[pm.ID]; d != nil {
+					m.totals = d.totals
+				}
 				delete(p.departed, pm.ID)
 			}
 			m.PoolMember, m.priority, m.isAlone = pm, i, i == 0 && len(members) == 1
@@ -114,7 +116,7 @@ func (p *pool) setMembers(priorities [][]resources.PoolMember, now time.Time) {
 			continue
 		}
 		if len(p.departed) < maxDeparted {
-			p.departed[m.ID] = m.totals
+			p.departed[m.ID] = &departure{m.PoolMember, m.totals}
 		}
 		p.mustPublish = p.mustPublish || m.published < 1 || m.proxyless.applied > 0
 		*m = member{trust: m.trust} // records still refer to it

@@ -2,6 +2,7 @@ package balance
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/nodecache"
+	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
 // halfMinute is the length of each of the two periods that a report covers.
@@ -21,6 +23,12 @@ type totals struct {
 	proxyless                 callstats.ProxylessCalls
 	// credit thins out the slow calls in latency, which are reported more often than the others.
 	credit float64
+}
+
+// departure is a member that has left its pool.
+type departure struct {
+	member resources.PoolMember
+	totals [2]totals
 }
 
 func (t *totals) all() float64 { return t.calls + t.proxyless.Calls }
@@ -58,8 +66,9 @@ func (p *pool) rotate(now time.Time) {
 			m.totals[0] = totals{}
 		}
 	}
-	for id, t := range p.departed {
-		if p.departed[id] = [2]totals{t[1]}; idle || t[1].all() == 0 {
+	for id, d := range p.departed {
+		d.totals = [2]totals{d.totals[1]}
+		if idle || d.totals[0].all() == 0 {
 			delete(p.departed, id)
 		}
 	}
@@ -84,7 +93,8 @@ func (b *Balancer) report(now time.Time) []callstats.Pool {
 	var reports []callstats.Pool
 	for _, p := range b.pools {
 		overload := p.reportOverload(now)
-		if p.rotate(now); p.calls() == 0 && p.demoted == 0 && overload == nil {
+		p.rotate(now)
+		if p.calls() == 0 && len(p.reportDeparted()) == 0 && p.demoted == 0 && overload == nil {
 			continue
 		}
 		if now.Sub(p.loadedAt) > membersAge {
@@ -92,13 +102,13 @@ func (b *Balancer) report(now time.Time) []callstats.Pool {
 		}
 		r := callstats.Pool{
 			Node: b.o.Node, Namespace: p.id.Namespace, Port: p.id.Port, GRPCService: p.id.GRPCService, Seconds: p.seconds(now),
-			Pods: make([]callstats.PoolPod, 0, len(p.members)), Overload: overload,
+			Pods: make([]callstats.PoolPod, 0, len(p.members)), Departed: p.reportDeparted(), Overload: overload,
 		}
 		if p.id.Service != (nodecache.Name{}) {
 			r.Service = p.name()
 		}
 		for _, m := range p.members {
-			pod := m.report()
+			pod := reportMember(m.PoolMember, m.totals)
 			pod.Weight, pod.Demotion = p.explain(m)
 			r.Pods = append(r.Pods, pod)
 		}
@@ -111,7 +121,17 @@ func (b *Balancer) report(now time.Time) []callstats.Pool {
 	return reports
 }
 
-func (m *member) report() callstats.PoolPod {
+// reportDeparted returns the departed members that have calls, sorted by ID.
+func (p *pool) reportDeparted() (pods []callstats.PoolPod) {
+	for _, id := range slices.Sorted(maps.Keys(p.departed)) {
+		if d := p.departed[id]; d.totals[0].all()+d.totals[1].all() > 0 {
+			pods = append(pods, reportMember(d.member, d.totals))
+		}
+	}
+	return pods
+}
+
+func reportMember(m resources.PoolMember, periods [2]totals) callstats.PoolPod {
 	r := callstats.PoolPod{Address: m.Addr.String()}
 	if pod := m.Pod; pod.Name != "" {
 		r.Callee = callstats.Party{
@@ -119,7 +139,7 @@ func (m *member) report() callstats.PoolPod {
 		}
 		_, r.Callee.Revision, _ = strings.Cut(pod.OwnerName, "/")
 	}
-	for _, t := range m.totals {
+	for _, t := range periods {
 		r.Calls += t.calls
 		r.Failures += t.failures
 		r.Proxyless.Add(t.proxyless)

@@ -88,3 +88,18 @@ func TestIdlePoolDoesNotReportADeletedPod(t *testing.T) {
 		}
 	})
 }
+
+func TestPodThatLeftIsReportedWhileItHasCalls(t *testing.T) {
+	withFixture(t, 3, func(t *testing.T, f *fixture) {
+		f.call("shop", 3, 10*time.Second, nil)
+		f.setPods(poolMembers(2))
+		f.call("shop", 2, 2*membersAge, nil)
+		if departed := f.Pools(t.Context())[0].Departed; len(departed) != 1 || departed[0].Calls != 100 {
+			t.Errorf("got %+v, want one pod with 100 calls", departed)
+		}
+		f.call("shop", 2, 2*halfMinute, nil)
+		if departed := f.Pools(t.Context())[0].Departed; len(departed) > 0 {
+			t.Errorf("a minute later: %+v", departed)
+		}
+	})
+}

@@ -41,7 +41,7 @@ func (a *topResult) loadPods(ctx context.Context, src *agentclient.Source, args 
 		return err
 	}
 	m := newMatcher(src.Namespace, args)
-	pods := selectPods(callstats.SumPods(pools), a.all, m)
+	pods := selectPods(callstats.SumPodsWithDeparted(pools), a.all, m)
 	const problem = "no per-pod metrics"
 	missing := m.missing(problem)
 	if a.missing == nil && missing != nil { // the arguments name destinations that have calls, so they are no typos
@@ -167,6 +167,10 @@ func newPodRow(p *callstats.PodSum) topRow {
 	}
 	row.setLatency(&p.Latency)
 	row.reason, row.details = p.WeightReason()
+	if len(p.Nodes) == 0 && !p.Callee.Hidden {
+		row.reason = "removed"
+		row.details = "not ready, deleted or unreachable; it had calls in the last minute"
+	}
 	if p.PerSecond > 0 {
 		row.RejectedRate = p.RejectedPerSecond / p.PerSecond
 	}

@@ -23,3 +23,15 @@ func TestFailingDestinationWithoutPodRowsIsNamed(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+func TestPodThatLeftItsPoolKeepsItsRow(t *testing.T) {
+	pod := func(name string, calls float64) []callstats.PoolPod {
+		return []callstats.PoolPod{{Callee: callstats.Party{Namespace: "shop", Pod: name}, Calls: calls}}
+	}
+	pools := []callstats.Pool{{Node: "n1", Service: "shop/cart", Seconds: 60, Pods: pod("a", 90), Departed: pod("b", 30)}}
+	pods := callstats.SumPodsWithDeparted(pools)
+	ready, left := newPodRow(&pods[0]), newPodRow(&pods[1])
+	if ready.Share != 0.75 || ready.reason == "removed" || left.Share != 0.25 || left.reason != "removed" || left.weight != "" {
+		t.Errorf("got %+v and %+v", ready.podFigures, left.podFigures)
+	}
+}
