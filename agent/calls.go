@@ -66,7 +66,9 @@ func (a *Agent) viewCalls(*http.Request) ([]callstats.Report, error) {
 	report := a.calls.Report()
 	a.zones.SetShares(report.Rows)
 	workloads.NewLookup(a.store).UpdateReport(&report)
-	report.Unbalanced = a.features.Bypasses.Unbalanced()
+	status := a.Status()
+	report.Unbalanced = status.Unbalanced
+	report.Problems = status.Problems
 	return []callstats.Report{report}, nil
 }
 

@@ -31,6 +31,7 @@ func (a *Agent) newExplainer() *explain.Explainer {
 		Bypasses:  a.features.Bypasses,
 		Fallbacks: a.calls.Fallbacks,
 		Reports:   a.calls,
+		Problems:  func() []Problem { return a.Status().Problems },
 		Pools:     a.balancer.Pools,
 
 		Node: a.config.nodeName(), AgentPod: nodecache.Name{Namespace: a.config.LeaseNamespace, Name: a.config.PodName},

@@ -74,7 +74,7 @@ func (g *gauges) Collect(ch chan<- prometheus.Metric) {
 		gauge(descOmitted, float64(files.Omitted[budget]), string(budget))
 	}
 	failed := map[health.Feature]float64{}
-	for _, f := range g.a.failures() {
+	for _, f := range g.a.features.Failures(g.a.server.Clients()) {
 		if f.Reason != kernel.ReasonBypassed { // any pod can cause it, so it has its own metric and a milder alert
 			failed[f.Feature] = 1
 		}

@@ -1,14 +1,10 @@
 package agent
 
 import (
-	"fmt"
-	"time"
-
 	"github.com/fingerpost/fingerpost/agent/internal/explain"
-	"github.com/fingerpost/fingerpost/agent/internal/podrelay"
 	"github.com/fingerpost/fingerpost/agent/schedule"
 	"github.com/fingerpost/fingerpost/internal/callstats"
-	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/internal/health"
 )
 
@@ -49,6 +45,9 @@ type Status struct {
 	// Failures are the features that are enabled but do not work. It is nil if there are none, and for agents of
 	// v0.2.0 and earlier.
 	Failures []Failure `json:"failures,omitzero"`
+	// Problems lists everything that is wrong with the agent and its node's workloads, the most serious first. It is nil
+	// for agents of v0.5.0 and earlier; see [Status.Diagnose].
+	Problems []Problem `json:"problems,omitzero"`
 	// Limits has the concurrency limits for background jobs, keyed by flag name.
 	Limits map[string]schedule.Setting `json:"limits,omitempty"`
 }
@@ -58,8 +57,26 @@ type ComponentState = health.State
 
 // Health returns the states and failures in a form that also covers agents of v0.2.0 and earlier.
 func (s *Status) Health() health.Report {
-	return health.Report{Components: s.Components, Failures: s.Failures, Parts: s.Parts}
+	limits := map[string]health.Limit{}
+	for name, limit := range s.Limits {
+		limits[name] = health.Limit{Warning: limit.Warning}
+	}
+	return health.Report{
+		Problems: s.Problems, Components: s.Components, Failures: s.Failures, Parts: s.Parts,
+		Source: health.Source{
+			Synced: s.Source.Synced, Error: s.Source.Error, Warning: s.Source.Warning, PodWatch: s.Source.PodWatch,
+		},
+		Gate: s.Gate, Reason: s.Reason, Limits: limits,
+		NodesLost: s.NodesLost, NodesNotReadyAnswering: s.NodesNotReadyAnswering,
+		Owners: s.Owners, Nacks: s.Nacks, Slow: s.Slow, Limited: s.Limited, Unbalanced: s.Unbalanced,
+	}
 }
+
+// Problem is something that is wrong: a stable code and a severity, with a human-readable cause and remedy.
+type Problem = diagnosis.Problem
+
+// Diagnose returns [Status.Problems], or derives them from the other fields for an agent of v0.5.0 or earlier.
+func (s *Status) Diagnose() []Problem { return s.Health().Diagnose() }
 
 // Source is the state of the source of pods.
 type Source struct {
@@ -75,27 +92,13 @@ type Source struct {
 	PodWatch string `json:"pod_watch,omitempty"`
 }
 
-// Trouble returns the most important problem in one line, or "" if there is none.
+// Trouble returns the most important failure in one line, or "" if there is none.
 func (s *Status) Trouble() string {
-	report := s.Health()
-	failures := report.Failed()
-	switch {
-	case !s.Source.Synced:
-		return "cache not synced: " + s.Source.Error
-	case s.Gate != gateOpen:
-		return "the agent is not ready: " + s.Reason
-	case report.State(health.Sockets).IsOff():
-		return "sockets are " + s.Parts[health.Sockets]
-	case len(failures) > 0:
-		return failures[0].String()
-	case s.Source.Error != "":
-		return fmt.Sprintf("the source has been stale for %s: %s", time.Duration(s.Source.StaleSeconds)*time.Second, s.Source.Error)
-	case s.Nacks > 0:
-		return fmt.Sprintf("%s rejected by clients; see fingerpost proxies", format.Plural(s.Nacks, "update"))
-	case s.Source.PodWatch == string(podrelay.RoleFallback):
-		return "no relays are available, so the agent watches all pods itself; " + podrelay.Advice
+	failures := diagnosis.Filter(s.Diagnose(), Problem.IsFailure)
+	if len(failures) == 0 {
+		return ""
 	}
-	return ""
+	return failures[0].Text() + ". Fix: " + failures[0].Advice()
 }
 
 // countIdle counts the sidecars that handle no calls, and finds the most common reason.
@@ -126,6 +129,6 @@ type Failure = health.Failure
 
 // The values of [Status.Gate]. The agent serves no clients until the gate opens.
 const (
-	gateOpen   = "open"
+	gateOpen   = health.GateOpen
 	gateClosed = "closed"
 )

@@ -28,10 +28,13 @@ func (a *Agent) Status() Status {
 		Proxies:    len(clients),
 		Components: a.componentStates(src),
 		Parts:      map[string]string{},
-		Failures:   a.failures(),
 		Unbalanced: a.features.Bypasses.Unbalanced(),
 	}
 	s.Gate, s.Reason = a.readinessState()
+	failures := a.features.Failures(a.server.Clients())
+	for _, f := range failures {
+		s.Failures = append(s.Failures, f.Failure)
+	}
 	for name, state := range s.Components {
 		s.Parts[name] = state.String()
 	}
@@ -59,6 +62,7 @@ func (a *Agent) Status() Status {
 	s.countIdle(clients)
 	nodes := a.nodes.Summary()
 	s.NodesLost, s.NodesNotReadyAnswering = nodes.Lost, nodes.Held
+	s.Problems = a.problems(&s, clients, failures)
 	return s
 }
 
@@ -70,14 +74,14 @@ func (a *Agent) componentStates(src kube.Status) map[string]health.State {
 		health.Sockets:  a.handover.State(),
 		"authorization": src.PoliciesState,
 		"descriptors":   a.descriptorsState(),
-		"locality":      a.localityState(),
+		health.Locality: a.localityState(),
 		"nodes":         a.peering.NodesState(),
 		"peers":         a.peering.State(),
 		"routes":        src.RoutesState,
 		"tls":           a.tlsStatus().State(),
 	})
 	if src.Kind == "kube" {
-		states["scale"] = a.scaleState(src)
+		states[health.Scale] = a.scaleState(src)
 	}
 	a.addSizingState(states)
 	return states

@@ -17,6 +17,8 @@ import (
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/podexec"
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
+	"github.com/fingerpost/fingerpost/internal/adminapi"
+	"github.com/fingerpost/fingerpost/internal/agents"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
 )
 
@@ -36,15 +38,16 @@ important findings come first. -o wide also lists the checks that passed.
 Before you install Fingerpost, check shows which features the cluster supports
 and, with --install-image, prints the install command. Afterwards, it shows
 whether every node has a ready agent, which eBPF features each agent loaded,
-whether the API server can reach the controller, and what prevents sidecar
-injection. Helm commands are printed only if the chart is known; see --chart.
+whether the API server can reach the controller, what prevents sidecar
+injection, and the problems of clients and calls. Helm commands are printed only
+if the chart is known; see --chart.
 
 The command uses your credentials and changes nothing; it tests admission by
 creating pods in dry-run mode. If no cluster is configured, it checks only the
 local machine and its agent.
 
-The exit code is 1 if a requirement is not met, or if caller identity,
-redirection or strict mode is enabled but does not work.`,
+The exit code is 1 if a requirement is not met, or if a problem has the severity
+"failure", as for "status --check". Failing calls are only notes.`,
 		Example: `  # Check the cluster of the current context
   fingerpost check
 
@@ -73,9 +76,13 @@ redirection or strict mode is enabled but does not work.`,
 				}
 			}
 			// If no agent runs here, the "node: agent" finding already reports that.
-			if status, err := agentclient.NodeStatus(cmd.Context(), adminSocket); err == nil {
+			local := agentclient.Node(adminSocket)
+			if status, err := local.Do(cmd.Context(), adminapi.Status, nil); err == nil {
 				if err := preflight.LocalAgent(report, status); err != nil {
 					return fmt.Errorf("invalid status from the agent at %s: %w", adminSocket, err)
+				}
+				if report.Cluster == "" {
+					preflight.Calls(cmd.Context(), report, local)
 				}
 			}
 			if err := printCheck(cmd.OutOrStdout(), &output, report); err != nil {
@@ -122,21 +129,22 @@ func checkCluster(cmd *cobra.Command, env *cli.Env, r *preflight.Report, namespa
 	config, err := env.RESTConfig()
 	switch {
 	case err == nil:
-		agents, err := connectAgents(cmd.Context(), config, namespace)
+		client, err := connectAgents(cmd.Context(), config, namespace)
 		if err != nil {
 			return err
 		}
-		defer agents.Close()
-		if err := preflight.Cluster(cmd.Context(), r, config, agents.Namespace()); err != nil {
+		defer client.Close()
+		if err := preflight.Cluster(cmd.Context(), r, config, client.Namespace()); err != nil {
 			return fmt.Errorf("%w; use --local to check only this machine", err)
 		}
-		if err := preflight.Variables(cmd.Context(), r, config, agents.Namespace(), unknownVariablesFunc(cmd.Root())); err != nil {
+		if err := preflight.Variables(cmd.Context(), r, config, client.Namespace(), unknownVariablesFunc(cmd.Root())); err != nil {
 			return err
 		}
-		if err := budgetcheck.Cluster(cmd.Context(), r, config, agents.Namespace()); err != nil {
+		if err := budgetcheck.Cluster(cmd.Context(), r, config, client.Namespace()); err != nil {
 			return err
 		}
-		preflight.Agents(cmd.Context(), r, agents)
+		preflight.Agents(cmd.Context(), r, client)
+		preflight.Calls(cmd.Context(), r, &agents.View{Client: client, Timeout: r.AgentTimeout})
 	case env.Kubeconfig.IsExplicit():
 		return err
 	default:

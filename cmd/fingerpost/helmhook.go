@@ -9,6 +9,7 @@ import (
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/uninstall"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/upgradecheck"
+	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
 	"github.com/fingerpost/fingerpost/internal/shell"
 )
@@ -65,7 +66,7 @@ func newHelmHook() *cobra.Command {
 			if err != nil || len(names) == 0 {
 				return err
 			}
-			fmt.Fprintf(cmd.OutOrStdout(), uninstallRefusal, cli.Abbreviate(names),
+			fmt.Fprintf(cmd.OutOrStdout(), uninstallRefusal, format.Abbreviate(names),
 				shell.Command("kubectl fingerpost uninstall cluster --agents-namespace %s", namespace),
 				shell.Command("helm rollback %s %s -n %s", release, revision, namespace))
 			return errSilent

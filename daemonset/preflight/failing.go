@@ -10,6 +10,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/agents"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
 )
@@ -17,7 +18,8 @@ import (
 // checkFailing reports agent and controller pods that fail to start. During an upgrade this can happen even though
 // every node still has a ready agent.
 func (c *cluster) checkFailing(ctx context.Context) {
-	const about, shown = "pods that do not start", 3
+	const shown = 3
+	about := diagnosis.StartFailed.Check
 	failing, err := agents.FindFailing(ctx, c.Client, c.agents)
 	if err != nil {
 		return // reported by the "agents" check
@@ -27,8 +29,7 @@ func (c *cluster) checkFailing(ctx context.Context) {
 			c.add(about, Missing, format.Plural(len(failing)-shown, "more pod"), "")
 			break
 		}
-		c.add(about, Missing, f.String(), "upgrades are blocked until this pod starts: fix the cause and upgrade again, or roll back").
-			Inspect = c.Shell.command(describePod.with(c.agents, f.Pod))
+		c.addProblem(about, f.Problem()).Inspect = c.Shell.command(describePod.with(c.agents, f.Pod))
 	}
 }
 

@@ -2,6 +2,7 @@ package preflight
 
 import (
 	"context"
+	"encoding/json"
 	"net/http"
 	"reflect"
 	"slices"
@@ -20,6 +21,8 @@ type injectionUse struct {
 	labeled []string
 	// missed has those that admission has not seen, because they were labeled while nothing injected.
 	missed []string
+	// waiting has the pods without a label that the namespace's label would inject if they were recreated.
+	waiting []string
 	// sidecars has the distinct sidecars of the pods and workloads.
 	sidecars []sidecar
 	// usesSocket is set if any of them, or any proxyless client, connects to the agent socket.
@@ -95,6 +98,11 @@ func (c *cluster) findInjection(ctx context.Context) (map[string]*injectionUse, 
 			u.labeled, u.missed = append(u.labeled, "pod/"+p.Name), append(u.missed, "pod/"+p.Name)
 		}
 	})
+	for name, n := range c.namespaces {
+		if err == nil && enablesInjection(n.Labels) {
+			of(name).waiting, err = c.findWaiting(ctx, n)
+		}
+	}
 	// Check workloads too: a workload whose pods are denied has no pods to list.
 	for _, k := range workloadKinds {
 		if err != nil {
@@ -138,6 +146,21 @@ func (c *cluster) findInjection(ctx context.Context) (map[string]*injectionUse, 
 		}
 	}
 	return enabled, err
+}
+
+// findWaiting returns [injectionUse.waiting] for a labeled namespace.
+func (c *cluster) findWaiting(ctx context.Context, ns *corev1.Namespace) (pods []string, err error) {
+	err = kubeclient.Each(ctx, c.Client, "/api/v1/namespaces/"+ns.Name+"/pods", "!"+injection.Label, func(p *corev1.Pod) {
+		if isTerminated(p) || injection.Injected(p) {
+			return
+		}
+		object, _ := json.Marshal(p) // it was just decoded
+		// Unsupported pods get no patch.
+		if patch, _ := injection.Patch("pods", object, ns, injection.Options{}); patch != nil {
+			pods = append(pods, "pod/"+p.Name)
+		}
+	})
+	return pods, err
 }
 
 func isTerminated(p *corev1.Pod) bool {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"maps"
 	"net/url"
 	"slices"
 	"testing"
@@ -26,7 +27,9 @@ func (s statuses) Get(_ context.Context, a agents.Agent, path string, _ url.Valu
 	if s[a.Node] == nil {
 		return nil, errors.New("exec is forbidden")
 	}
-	return json.Marshal(s[a.Node])
+	status := map[string]any{"gate": "open", "source": map[string]any{"synced": true}}
+	maps.Copy(status, s[a.Node])
+	return json.Marshal(status)
 }
 
 func TestAgentsReportDisabledAndFailedComponents(t *testing.T) {
@@ -40,12 +43,12 @@ func TestAgentsReportDisabledAndFailedComponents(t *testing.T) {
 	r = &preflight.Report{}
 	preflight.Agents(t.Context(), r, statuses{
 		"n1": on,
-		"n2": {"version": "v0.1.0", "parts": map[string]string{"redirect": "off: no-bpffs: not mounted"}, "source": map[string]any{"error": "no route to host"}},
+		"n2": {"version": "v0.1.0", "parts": map[string]string{"redirect": "off: no-bpffs: not mounted"}, "source": map[string]any{"synced": true, "error": "no route to host"}},
 	})
 	checkFinding(t, r, "versions of the agents", preflight.Note, "v0.1.0, v0.2.0")
-	checkFinding(t, r, "state of the agents", preflight.Note, "1 node (n2)", "no route to host")
+	checkFinding(t, r, "state of the agents", preflight.Missing, "n2: ", "no route to host")
 	if !slices.ContainsFunc(r.Findings, func(f preflight.Finding) bool {
-		return f.About == "redirection" && f.State == preflight.Missing && f.Found == "failed on 1 node (n2): no-bpffs: not mounted"
+		return f.About == "redirection" && f.State == preflight.Missing && f.Found == "n2: redirection does not work: no-bpffs: not mounted"
 	}) {
 		t.Errorf("%+v", r.Findings)
 	}
@@ -56,19 +59,23 @@ func TestAgentsReportDisabledAndFailedComponents(t *testing.T) {
 	// A node that cannot enforce strict mode is a failure only once it has a strict pod.
 	r = &preflight.Report{}
 	preflight.Agents(t.Context(), r, statuses{"n1": {"failures": []any{}, "parts": map[string]string{"redirect": "on", "strict": "off: too old"}}})
-	checkFinding(t, r, "strict mode", preflight.Note, "off on 1 node (n1): too old", "will not become ready")
+	checkFinding(t, r, "strict mode", preflight.Note, "n1: strict is off", "too old", "will not become ready")
 	r = &preflight.Report{}
 	preflight.Agents(t.Context(), r, statuses{"n1": {"failures": []any{}, "parts": map[string]string{"redirect": "off: not asked for", "strict": "off: it needs"}}})
 	checkFinding(t, r, "strict mode", preflight.Good, "disabled")
 
 	r = &preflight.Report{}
-	preflight.Agents(t.Context(), r, statuses{"n1": on, "n2": {"source": map[string]any{"pod_watch": "fallback"}}})
-	checkFinding(t, r, "lean watch", preflight.Note, "1 node (n2)", "no relays")
+	preflight.Agents(t.Context(), r, statuses{"n1": on, "n2": {"source": map[string]any{"synced": true, "pod_watch": "fallback"}}})
+	checkFinding(t, r, "lean watch", preflight.Missing, "n2: ", "no relays")
 
 	r = &preflight.Report{}
-	sizing := map[string]any{"sizing": map[string]string{"state": "on", "reason": "degraded"}}
+	sizing := map[string]any{"sizing": map[string]string{"state": "on", "reason": "degraded", "message": "1 sidecar"}}
 	preflight.Agents(t.Context(), r, statuses{"n1": on, "n2": {"components": sizing}})
-	checkFinding(t, r, "sidecar resources", preflight.Note, "1 node (n2)")
+	checkFinding(t, r, "sidecar resources", preflight.Note, "n2: 1 sidecar")
+
+	r = &preflight.Report{}
+	preflight.Agents(t.Context(), r, statuses{"n1": on, "n2": {"slow": 1}})
+	checkFinding(t, r, "state of the agents", preflight.Note, "not acknowledging")
 
 	r = &preflight.Report{}
 	preflight.Agents(t.Context(), r, statuses{"n1": nil})

@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
 )
 
@@ -79,8 +80,11 @@ func (c *cluster) checkNamespace(ns *corev1.Namespace, use *injectionUse, reject
 		c.Findings = append(c.Findings, *rejected)
 	case c.has("TLS in namespace " + ns.Name): // that finding is the verdict
 	case c.injected != nil && len(use.missed) > 0:
-		c.add(about, Note, "these objects were labeled while nothing injected sidecars: "+abbreviate(use.missed),
-			"their calls are not load-balanced: restart or relabel the workloads, and recreate the pods")
+		c.addProblem(about, diagnosis.SidecarMissing.Raise(
+			"these objects have the label but no sidecar, so their calls are not load-balanced: %s", abbreviate(use.missed)))
+	case c.injected != nil && len(use.waiting) > 0:
+		c.addProblem(about, diagnosis.RestartNeeded.Raise(
+			"these pods predate the namespace's label, or started while injection was unavailable: %s", abbreviate(use.waiting)))
 	case overTLS:
 		c.add(about, Good, found+": its pods use xDS over TLS", "")
 	case strictLevel(ns, "warn") != "" || strictLevel(ns, "audit") != "":

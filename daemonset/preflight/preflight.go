@@ -25,6 +25,8 @@ type Finding struct {
 	About string `json:"about"`
 	State State  `json:"state"`
 	Found string `json:"found"`
+	// Code is set if the finding is a problem that other commands also report, under this code.
+	Code string `json:"code,omitempty"`
 	// Means describes the impact and the fix. It is empty if there is neither.
 	Means string `json:"means,omitempty"`
 	// Command is a shell command that applies the fix, and Inspect is one that shows more about the cause. Each is

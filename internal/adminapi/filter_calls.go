@@ -5,6 +5,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 )
 
@@ -58,6 +59,7 @@ func restrictReports(reports []callstats.Report, namespace string) []callstats.R
 		reports[i].Undercounted = restrictSilent(report.Undercounted, namespace)
 		reports[i].Untimed = restrictSilent(report.Untimed, namespace)
 		reports[i].Unbalanced = restrictUnbalanced(report.Unbalanced, namespace)
+		reports[i].Problems = diagnosis.Restrict(report.Problems, namespace)
 	}
 	return reports
 }

@@ -1,5 +1,7 @@
 package adminapi
 
+import "github.com/fingerpost/fingerpost/internal/diagnosis"
+
 // HighlightsParam set to "true" adds the key "highlights" to an explanation. Agents of v0.3.0 and earlier ignore it.
 const HighlightsParam = "highlights"
 
@@ -13,5 +15,10 @@ type Highlight struct {
 	Next string `json:"next,omitempty"`
 }
 
-// CheckWeightedPod is the next step for a pod whose weight is reduced because of its latency or errors.
-const CheckWeightedPod = "check the logs and resource usage of the pod with the reduced weight; see fingerpost top --by pod"
+// HighlightOf returns a problem as a highlight. A note includes its remedy, because only warnings have a next step.
+func HighlightOf(p diagnosis.Problem) Highlight {
+	if !p.NeedsAttention() {
+		return Highlight{What: p.Label(), Says: p.Text() + "; " + p.Advice()}
+	}
+	return Highlight{What: p.Label(), Says: p.Text(), IsWarning: true, Next: p.Advice()}
+}

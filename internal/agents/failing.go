@@ -14,6 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
 	"github.com/fingerpost/fingerpost/internal/podstatus"
 )
@@ -38,6 +39,9 @@ func (f Failing) String() string {
 	}
 	return text
 }
+
+// Problem returns the pod as a problem of the installation.
+func (f Failing) Problem() diagnosis.Problem { return diagnosis.StartFailed.Raise("%s", f) }
 
 // FindFailing returns the failing agent and controller pods in a namespace, sorted by node. During an upgrade, a node
 // can have a failing new agent next to a working old one.

@@ -10,7 +10,11 @@ const (
 // AreFailing reports whether so many of the last minute's calls or connections failed that a view should lead with
 // them. Fewer failures are a plain fact. total may be less than failed, because counters lag behind individual calls.
 func AreFailing(failed, total uint64) bool {
-	return failed >= minFailingCalls && IsFailingShare(float64(failed)/float64(max(total, failed)))
+	share := float64(failed) / float64(max(total, failed, 1))
+	if failed < minFailingCalls {
+		return failed > 1 && share > 0.5 // a rarely called destination can be down, too
+	}
+	return IsFailingShare(share)
 }
 
 // IsFailingShare is the part of [AreFailing] that applies to a predicted fraction of calls, which has no count.

@@ -13,7 +13,9 @@ func TestFailingTakesAShareAndACount(t *testing.T) {
 	}{
 		{0, 0, false},
 		{1, 1309, false},
-		{4, 4, false},
+		{4, 8, false},
+		{1, 1, false},
+		{2, 2, true},
 		{5, 5, true},
 		{5, 0, true}, // the counters lag behind
 		{5, 500, true},

@@ -215,6 +215,15 @@ func (s *PodSum) DescribeDemotion() string {
 	return fmt.Sprintf("%s is demoted for %s from %s: %s", s.Name(), calls, where, worst.Describe())
 }
 
+// DescribeNamedWeight is like [PodSum.DescribeWeight], and names the pod and the destination.
+func (s *PodSum) DescribeNamedWeight() string {
+	name := s.Name()
+	if s.Destination != "" {
+		name += " for calls to " + s.Destination
+	}
+	return name + ": " + s.DescribeWeight()
+}
+
 // ForeignDemoters names the namespaces whose calls have demoted a pod, such as "namespace ads". It returns "" if the
 // pod's own namespace is among them. The sums are those of one pod.
 func ForeignDemoters(sums ...PodSum) string {

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/internal/shell"
 )
 
@@ -59,57 +59,38 @@ func (m Marking) Command(service string, port uint16) string {
 // SortUnbalanced sorts the ports, and removes duplicates.
 func SortUnbalanced(ports []UnbalancedPort) []UnbalancedPort {
 	slices.SortFunc(ports, func(p, q UnbalancedPort) int {
-		return cmp.Or(p.compareCause(q), cmp.Compare(p.Caller.String(), q.Caller.String()))
+		return cmp.Or(cmp.Compare(p.Service, q.Service), cmp.Compare(p.Port, q.Port), cmp.Compare(p.Reason, q.Reason),
+			cmp.Compare(p.Caller.String(), q.Caller.String()))
 	})
 	return slices.Compact(ports)
 }
 
-func (p UnbalancedPort) compareCause(q UnbalancedPort) int {
-	return cmp.Or(cmp.Compare(p.Service, q.Service), cmp.Compare(p.Port, q.Port), cmp.Compare(p.Reason, q.Reason))
-}
-
-// UnbalancedHint describes the callers of one port that are not load-balanced for the same reason.
-type UnbalancedHint struct {
-	Problem, Remedy string
-	Command         string // marks the port; may be empty
-}
-
-// String returns the hint in one line.
-func (h UnbalancedHint) String() string {
-	return strings.TrimSuffix(h.Problem+"; "+h.Remedy+": "+h.Command, ": ")
-}
-
-// DescribeUnbalanced returns the hints for the ports that any number of agents have reported.
-func DescribeUnbalanced(ports []UnbalancedPort) (hints []UnbalancedHint) {
-	for ports = SortUnbalanced(slices.Clone(ports)); len(ports) > 0; {
-		n := 1
-		for n < len(ports) && ports[n].compareCause(ports[0]) == 0 {
-			n++
-		}
-		hints, ports = append(hints, ports[0].describe(n-1)), ports[n:]
+// Problem returns the port as a problem of its caller.
+func (p UnbalancedPort) Problem() diagnosis.Problem {
+	kind := diagnosis.PortUnmarked
+	if p.Reason == UnbalancedOneEndpoint {
+		kind = diagnosis.SingleEndpoint
 	}
-	return hints
-}
-
-func (p UnbalancedPort) describe(otherCallers int) UnbalancedHint {
-	who, texts := p.Caller.String(), unbalancedTexts[p.Reason]
-	if otherCallers > 0 {
-		who += " and " + format.Plural(otherCallers, "other")
-	}
-	h := UnbalancedHint{
-		Problem: fmt.Sprintf("HTTP/2 requests from %s to port %d of Service %s are not load-balanced: the port is unmarked",
-			who, p.Port, p.Service),
-		Remedy: "ask the Service's owner to mark the port (strict callers then need mTLS on the server)",
-	}
+	problem := kind.Raise("HTTP/2 requests to port %d of Service %s are not load-balanced: the port is unmarked",
+		p.Port, p.Service).To(p.Service).For(diagnosis.Subject{Namespace: p.Caller.Namespace, Workload: p.Caller.Workload})
+	texts := unbalancedTexts[p.Reason]
 	if texts.cause != "" {
-		h.Problem += ", and " + texts.cause
+		problem.Detail += ", and " + texts.cause
 	}
 	if m := p.Marking; m != (Marking{}) {
-		h.Remedy = fmt.Sprintf("set the port's appProtocol to %s (%s)", m.AppProtocol, m.Warning)
-		h.Command = m.Command(p.Service, p.Port)
+		problem.Remedy = fmt.Sprintf("set the port's appProtocol to %s (%s)", m.AppProtocol, m.Warning)
+		problem.Command = m.Command(p.Service, p.Port)
 	}
 	if texts.alternative != "" {
-		h.Remedy = texts.alternative + ", or " + h.Remedy
+		problem.Remedy = texts.alternative + ", or " + problem.Remedy
 	}
-	return h
+	return problem
+}
+
+// DiagnoseUnbalanced returns the problems for the ports that an agent of v0.5.0 reports.
+func DiagnoseUnbalanced(ports []UnbalancedPort) (problems []diagnosis.Problem) {
+	for _, p := range ports {
+		problems = append(problems, p.Problem())
+	}
+	return problems
 }

@@ -54,3 +54,12 @@ func StoredWorkload(workload string) string {
 	}
 	return workload
 }
+
+// Abbreviate joins a few items, and counts the rest.
+func Abbreviate(items []string) string {
+	const shown = 4
+	if len(items) <= shown {
+		return strings.Join(items, ", ")
+	}
+	return fmt.Sprintf("%s and %d more", strings.Join(items[:shown-1], ", "), len(items)-shown+1)
+}

@@ -9,9 +9,11 @@ import (
 const (
 	Calls      = "calls"
 	Checkpoint = "checkpoint"
+	Locality   = "locality"
 	Observe    = "observe"
 	Path       = "path"
 	Reset      = "reset"
+	Scale      = "scale"
 	Sizing     = "sizing"
 	Sockets    = "sockets"
 	Takeover   = "takeover"

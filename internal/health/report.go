@@ -1,13 +1,50 @@
 package health
 
-import "strings"
+import (
+	"strings"
 
-// Report has the keys of an agent's /status that describe its health. Agents of v0.2.0 and earlier send only Parts.
+	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
+)
+
+// Report has the keys of an agent's /status that describe its health; see agent.Status. Agents of v0.5.0 and earlier
+// send no Problems, and those of v0.2.0 and earlier neither Components nor Failures.
 type Report struct {
-	Components map[string]State  `json:"components"`
-	Failures   []Failure         `json:"failures"`
-	Parts      map[string]string `json:"parts"`
+	Problems   []diagnosis.Problem `json:"problems"`
+	Components map[string]State    `json:"components"`
+	Failures   []Failure           `json:"failures"`
+	Parts      map[string]string   `json:"parts"`
+
+	Source                 Source           `json:"source"`
+	Gate                   string           `json:"gate"`
+	Reason                 string           `json:"reason"`
+	NodesLost              []string         `json:"nodes_lost"`
+	NodesNotReadyAnswering []string         `json:"nodes_not_ready_answering"`
+	Limits                 map[string]Limit `json:"limits"`
+
+	// These keys summarize the problems of workloads. They are read only if Problems is nil.
+	Owners     map[string]int             `json:"owners"`
+	Nacks      int                        `json:"nacks"`
+	Slow       int                        `json:"slow"`
+	Limited    int                        `json:"limited"`
+	Unbalanced []callstats.UnbalancedPort `json:"unbalanced_ports"`
 }
+
+// Source is the state of an agent's source of pods.
+type Source struct {
+	Synced   bool   `json:"synced"`
+	Error    string `json:"error"`
+	Warning  string `json:"warning"`
+	PodWatch string `json:"pod_watch"`
+}
+
+// Limit is a concurrency limit. Warning is set if it is invalid.
+type Limit struct {
+	Warning string `json:"warning"`
+}
+
+// GateOpen is the value of [Report.Gate] for an agent that serves clients.
+const GateOpen = "open"
 
 // State returns the state of a component.
 func (r Report) State(component string) State {

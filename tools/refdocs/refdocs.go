@@ -1,5 +1,5 @@
-// Package refdocs generates the annotation, Helm value and metric pages in docs/reference from the repository's
-// sources. Its test fails if a page is out of date. To regenerate the pages, run:
+// Package refdocs generates the annotation, Helm value and metric pages in docs/reference, and the table of
+// problems, from the repository's sources. Its test fails if a page is out of date. To regenerate the pages, run:
 //
 //	go test ./tools/refdocs -update
 package refdocs

@@ -31,6 +31,15 @@ func TestPagesAreUpToDate(t *testing.T) {
 	}
 }
 
+// The test of the manual's links then checks each problem's anchor.
+func TestTableOfProblemsIsUpToDate(t *testing.T) {
+	text, err := withProblems(os.DirFS(root))
+	if err != nil {
+		t.Fatal(err)
+	}
+	golden.Check(t, root+"/"+troubleshootingPage, text)
+}
+
 // A key that is missing from the table would be reported as unknown.
 func TestDocumentedPlacesAreThoseOfTheTable(t *testing.T) {
 	documented := map[string]annotations.Place{}

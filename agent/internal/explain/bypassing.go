@@ -8,6 +8,9 @@ import (
 	"github.com/fingerpost/fingerpost/internal/format"
 )
 
+// bypassPending is the [Bypassing.Reason] of connections that are about to be reset.
+const bypassPending = "pending"
+
 // Bypassing is a pod's open connections to one destination that bypass its sidecar, although they would be proxied now.
 type Bypassing struct {
 	Destination netip.AddrPort `json:"destination"`

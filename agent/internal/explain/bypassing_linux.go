@@ -26,16 +26,6 @@ func (e *Explainer) bypassing(pod string) (groups []Bypassing) {
 	return groups[:min(len(groups), maxBypassing)]
 }
 
-// addBypassing adds a pod's bypassing connections, and its earlier fallbacks.
-func (e *Explainer) addBypassing(out *Explanation, pod string) {
-	for _, b := range e.bypassing(pod) {
-		out.add(aboutBypass, "%s; found at %s; %s", relayed(b.String()), age(b.Since), plain(b.Fix))
-	}
-	for _, note := range e.Fallbacks(pod).Notes() {
-		out.add(aboutFallback, "%s", plain(note))
-	}
-}
-
 // correctForBypass qualifies a successful result if open connections to the call's destination bypass the sidecar.
 func (c *call) correctForBypass() {
 	for _, b := range c.bypassing(c.From) {

@@ -147,7 +147,7 @@ func (e *Explainer) traceCall(ctx context.Context, form url.Values) (*Call, erro
 			c.useReportedAuthority()
 		}
 		c.explain(form)
-		c.addBypassing(&c.Explanation, c.From)
+		c.addProblems(&c.Explanation, c.From, func(service string) bool { return service == c.service.String() })
 		c.correctForBypass()
 		c.addReported(afterCaller)
 	}

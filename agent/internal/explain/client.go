@@ -73,12 +73,7 @@ func (c *call) addCaller() {
 			c.proxyless = true
 			protocol += ", proxyless gRPC"
 		}
-		for _, w := range client.Warnings {
-			c.add(aboutWarning, "%s", relayed(w))
-		}
-		c.add(aboutClient, "%s",
-			joinReason(phrasef("connected since %s, %s", age(client.Connected), protocol), relayed(client.State))).
-			warnIf(client.State != "")
+		c.add(aboutClient, "connected since %s, %s", age(client.Connected), protocol)
 	}
 }
 
@@ -295,7 +290,7 @@ func (e *Explainer) sidecarCalls(c *ads.Client, requested []string, connections 
 	case dialed > 0:
 		return SidecarCalls{State: CallsDialed, Reason: "calls to the sidecar's own address requested " + format.Plural(dialed, "cluster")}
 	case err == nil && client.OnDemand && c.Delta && len(c.Upstreams) == 0:
-		return SidecarCalls{State: CallsNone, Reason: cmp.Or(why, "the pod has made no outbound connection to an address known to serve plaintext gRPC")}
+		return SidecarCalls{State: CallsNone, Reason: cmp.Or(why, "the pod has made no outbound connection to a ClusterIP that is known to serve plaintext gRPC")}
 	}
 	text := "the sidecar's clusters were preloaded, so the agent cannot tell whether they are used"
 	if why != "" {

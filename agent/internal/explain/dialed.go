@@ -104,10 +104,12 @@ func (e *Explainer) addUnmarked(out *Explanation, id string) {
 	}
 }
 
-// ProxiesWithPorts is like [Explainer.Proxies], and adds the unmarked and the detected ports.
+// ProxiesWithPorts is like [Explainer.Proxies], and adds the unmarked ports, the detected ports and the problems.
 func (e *Explainer) ProxiesWithPorts() []Proxy {
 	rows, dialed := e.Proxies(), e.newDialedPorts()
+	problems := e.Problems()
 	for i := range rows {
+		rows[i].Problems = problemsOfPod(problems, podOf(&rows[i].Client))
 		rows[i].Unmarked, rows[i].UnmarkedUnknown = dialed.unmarked(rows[i].Identity.Pod)
 		rows[i].Detected = e.detectedPorts(rows[i].Identity.Pod)
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/learn"
 	"github.com/fingerpost/fingerpost/agent/report"
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/internal/suggest"
@@ -52,6 +53,8 @@ type Explainer struct {
 	Health       *health.Registry
 	Nodes        *nodes.Nodes
 	Reports      CallReports // nil: no sidecar can report calls
+	// Problems returns the current problems of the agent and its node's workloads.
+	Problems func() []diagnosis.Problem
 
 	Node          string         // this agent's node
 	AgentPod      nodecache.Name // empty if unknown

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
@@ -37,7 +38,14 @@ func TestHighlightsKeepEveryProblem(t *testing.T) {
 			c.proxyless = true
 			c.addShedding(&target{}, &nodecache.Policy{LoadShedding: true})
 		}, "has no effect", "correct or remove"},
-		{"fallback", func(c *call, _ *callstats.Pool) { c.add(aboutFallback, "3 calls") }, "3 calls", "fingerpost status"},
+		{"problem of the pod", func(c *call, _ *callstats.Pool) {
+			slow := diagnosis.ClientSlow.Raise("the client is slow").For(diagnosis.Pod("shop/web"))
+			e := &Explainer{
+				Problems:  func() []diagnosis.Problem { return []diagnosis.Problem{slow} },
+				Fallbacks: func(string) callstats.Fallbacks { return callstats.Fallbacks{} },
+			}
+			e.addProblems(&c.Explanation, "shop/web", nil)
+		}, "the client is slow", "short of CPU"},
 		{"unclassified fact", func(c *call, _ *callstats.Pool) { c.add(topic{label: "new"}, "text") }, "text", ""},
 	} {
 		t.Run(test.name, func(t *testing.T) {

@@ -62,7 +62,7 @@ func (e *Explainer) Pod(ctx context.Context, id string) (*Explanation, error) {
 		out.add(aboutTentative, "port %d has grpc in its name, and counts as gRPC once it responds to a query", port)
 	}
 	e.addUnmarked(out, id)
-	e.addBypassing(out, id)
+	e.addProblems(out, id, func(string) bool { return true })
 	for _, ep := range pod.Endpoints {
 		ready := map[nodecache.PodState]phrase{nodecache.Serving: "ready", nodecache.Draining: "terminating", nodecache.Absent: "not ready"}[ep.State()]
 		out.add(aboutService, "endpoint of %s, %s; %s according to its EndpointSlice", ep.Service.Front, describeTargetPorts(ep.Service), ready)

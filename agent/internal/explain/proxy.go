@@ -1,7 +1,11 @@
 package explain
 
 import (
+	"maps"
+	"slices"
+
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/xds/ads"
 )
 
@@ -25,6 +29,35 @@ type Proxy struct {
 	Bypassing []Bypassing `json:"bypassing,omitempty"`
 	// Fallbacks is what the pod sent to ClusterIPs while it had no agent.
 	Fallbacks callstats.Fallbacks `json:"fallbacks,omitzero"`
+	// Problems are those of the client's pod, without their subjects. It is nil for agents of v0.5.0 and earlier.
+	Problems []diagnosis.Problem `json:"problems,omitzero"`
+}
+
+// Diagnose returns [Proxy.Problems], or derives them from the other fields if they are not set.
+func (p *Proxy) Diagnose() []diagnosis.Problem {
+	if p.Problems != nil {
+		return p.Problems
+	}
+	var all []diagnosis.Problem
+	for _, name := range slices.Sorted(maps.Keys(p.Types)) {
+		if nack := p.Types[name].Nack; nack != nil {
+			all = append(all, diagnosis.ConfigRejected.Raise("rejected %s", name).Quoting(nack.Error))
+		}
+	}
+	if p.State != "" {
+		all = append(all, diagnosis.ClientSlow.Raise("the client is slow").Quoting(p.State))
+	}
+	for _, text := range p.Warnings {
+		all = append(all, diagnosis.ClientLimited.Raise("limited configuration").Quoting(text))
+	}
+	for _, b := range p.Bypassing {
+		kind := diagnosis.SidecarBypassed
+		if b.Reason == bypassPending {
+			kind = diagnosis.ResetPending
+		}
+		all = append(all, kind.Raise("%s", b).Advising(b.Fix))
+	}
+	return all
 }
 
 // SidecarCalls reports whether a sidecar handles its pod's calls.

@@ -2,7 +2,7 @@
 
 package explain
 
-import "github.com/fingerpost/fingerpost/internal/adminapi"
+import "github.com/fingerpost/fingerpost/internal/diagnosis"
 
 // topic is what a fact is about.
 type topic struct {
@@ -13,12 +13,8 @@ type topic struct {
 
 // Topics that are warnings by default.
 var (
-	aboutAbsent  = topic{label: "absent", next: "run fingerpost explain pod for an excluded pod"}
-	aboutBecause = topic{label: "because"}
-	aboutBypass  = topic{
-		label: "bypass",
-		next:  "see fingerpost proxies for the connections that bypass the sidecar",
-	}
+	aboutAbsent      = topic{label: "absent", next: "run fingerpost explain pod for an excluded pod"}
+	aboutBecause     = topic{label: "because"}
 	aboutConflicting = topic{
 		label: "conflicting",
 		next:  "if both workloads should receive the calls, put them behind one Service",
@@ -26,7 +22,6 @@ var (
 	aboutDemoted    = topic{label: "demoted"}
 	aboutDiscovery  = topic{label: "discovery", next: "check the REASON column of fingerpost diagnostics owners"}
 	aboutEndpoints  = topic{label: "endpoints", next: "make sure that a pod is Ready"}
-	aboutFallback   = topic{label: "fallback", next: "check whether the agent was down; see fingerpost status"}
 	aboutFault      = topic{label: "fault"}
 	aboutLastFailed = topic{label: "last failed", next: "run fingerpost tap --failed to see the failed calls"}
 	aboutLeftOut    = topic{label: "left out", next: "use a sidecar, or remove the unsupported parts from the route"}
@@ -37,9 +32,8 @@ var (
 	aboutReady      = topic{label: "ready"}
 	aboutRefused    = topic{label: "refused", next: "correct the route"}
 	aboutRoutes     = topic{label: "routes"}
-	aboutSource     = topic{label: "source", next: "restore the agent's access to its source; see fingerpost status"}
+	aboutSource     = topic{label: "source", next: plain(diagnosis.SourceStale.Remedy)}
 	aboutUnmarked   = topic{label: "unmarked"}
-	aboutWarning    = topic{label: "warning", next: "run fingerpost proxies"}
 )
 
 // Other topics that the short form shows.
@@ -57,6 +51,7 @@ var (
 	aboutContract   = topic{label: "contract", level: info}
 	aboutDetected   = topic{label: "detected", level: info}
 	aboutExcluded   = topic{label: "excluded", level: info}
+	aboutFallback   = topic{label: "fallback", level: info}
 	aboutHedging    = topic{label: "hedging", level: info}
 	aboutHint       = topic{label: "hint", level: info}
 	aboutLocality   = topic{label: "locality", level: info}
@@ -74,7 +69,7 @@ var (
 var (
 	aboutByAddress = topic{label: "by address", level: detail}
 	aboutCaller    = topic{label: "caller", level: detail}
-	aboutClient    = topic{label: "client", level: detail, next: "check the client's log; see fingerpost proxies"}
+	aboutClient    = topic{label: "client", level: detail}
 	aboutCluster   = topic{label: "cluster", level: detail}
 	aboutCode      = topic{label: "code", level: detail}
 	aboutDeclared  = topic{label: "declared", level: detail}
@@ -115,5 +110,5 @@ var (
 		level: detail,
 		next:  "correct the declared dependency, or start its server",
 	}
-	aboutWeight = topic{label: "weight", level: detail, next: adminapi.CheckWeightedPod}
+	aboutWeight = topic{label: "weight", level: detail, next: plain(diagnosis.PodImpaired.Remedy)}
 )

@@ -1,17 +1,45 @@
 package kernel
 
 import (
+	"net/netip"
+
 	"github.com/fingerpost/fingerpost/agent/internal/detection"
+	"github.com/fingerpost/fingerpost/agent/internal/workloads"
+	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/internal/redirection"
 )
 
 // Unbalanced returns the unmarked Service ports to which this node's pods send HTTP/2 without load balancing, sorted.
 func (b *BypassMonitor) Unbalanced() (all []callstats.UnbalancedPort) {
+	ports := dialedPorts{}
+	b.eachFlow(func(pod redirectedPod, record *kube.Record, to netip.AddrPort) {
+		if port, ok := b.unbalancedPort(ports, pod, record, to); ok {
+			all = append(all, port)
+		}
+	})
+	return callstats.SortUnbalanced(all)
+}
+
+// Problems returns a problem for each pod and destination with HTTP/2 traffic that is not load-balanced.
+func (b *BypassMonitor) Problems() (all []diagnosis.Problem) {
+	ports := dialedPorts{}
+	b.eachFlow(func(pod redirectedPod, record *kube.Record, to netip.AddrPort) {
+		subject := workloads.SubjectOf(&record.Pod)
+		if port, ok := b.unbalancedPort(ports, pod, record, to); ok {
+			all = append(all, port.Problem().For(subject))
+		}
+	})
+	return all
+}
+
+// eachFlow visits the recent HTTP/2 traffic of the running pods.
+func (b *BypassMonitor) eachFlow(visit func(redirectedPod, *kube.Record, netip.AddrPort)) {
 	if b == nil {
-		return nil
+		return
 	}
-	flows, ports := b.report.Load().flows, dialedPorts{}
+	flows := b.report.Load().flows
 	_, pods := b.redirection.activePods()
 	for _, pod := range pods {
 		record := b.o.Store.WithUID(pod.uid)
@@ -19,22 +47,27 @@ func (b *BypassMonitor) Unbalanced() (all []callstats.UnbalancedPort) {
 			continue
 		}
 		for to := range flows[pod.network] {
-			port := ports.at(b.o.Directory, to)
-			if port.eligibility == detection.Ignored || b.redirection.Path(record.String(), to) == redirection.Proxied {
-				continue
-			}
-			if reason := b.whyUnbalanced(pod, port); reason != "" {
-				all = append(all, callstats.UnbalancedPort{
-					Caller:  callstats.Party{Namespace: pod.client.Namespace, Workload: pod.client.Workload},
-					Service: port.service.String(),
-					Port:    to.Port(),
-					Reason:  reason,
-					Marking: detection.MarkingOf(port.service),
-				})
-			}
+			visit(pod, record, to)
 		}
 	}
-	return callstats.SortUnbalanced(all)
+}
+
+// unbalancedPort returns the unmarked port at an address, unless the pod's connections to it are or will be proxied.
+func (b *BypassMonitor) unbalancedPort(
+	ports dialedPorts, pod redirectedPod, record *kube.Record, to netip.AddrPort,
+) (_ callstats.UnbalancedPort, ok bool) {
+	port := ports.at(b.o.Directory, to)
+	if port.eligibility == detection.Ignored || b.redirection.Path(record.String(), to) == redirection.Proxied {
+		return callstats.UnbalancedPort{}, false
+	}
+	reason := b.whyUnbalanced(pod, port)
+	return callstats.UnbalancedPort{
+		Caller:  callstats.Party{Namespace: pod.client.Namespace, Workload: pod.client.Workload},
+		Service: port.service.String(),
+		Port:    to.Port(),
+		Reason:  reason,
+		Marking: detection.MarkingOf(port.service),
+	}, reason != ""
 }
 
 // whyUnbalanced returns why a pod's connections to a port are not proxied, or "" if they are about to be.

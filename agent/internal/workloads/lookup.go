@@ -10,6 +10,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
@@ -90,4 +91,9 @@ func (l *Lookup) UpdateUnused(u *callstats.Unused) {
 			parties[i] = l.Display(p)
 		}
 	}
+}
+
+// SubjectOf returns a pod as the subject of a problem.
+func SubjectOf(pod *nodecache.Pod) diagnosis.Subject {
+	return diagnosis.Subject{Namespace: pod.Namespace, Workload: format.Manager(pod.Common).String(), Pod: pod.Name}
 }

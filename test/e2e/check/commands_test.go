@@ -170,7 +170,7 @@ func (a troubledAgent) Get(context.Context, agents.Agent, string, url.Values) ([
 // inspectAgents runs the commands for imitated problems against the real agent.
 func inspectAgents(u *user) {
 	r := &preflight.Report{Shell: preflight.Shell{Program: "kubectl fingerpost", Kubeconfig: u.Kubeconfig, Context: "test"}}
-	preflight.Agents(u.t.Context(), r, troubledAgent(`{"nacks": 1, "nodes_lost": ["n2"], "source": {"pod_watch": "fallback"}}`))
+	preflight.Agents(u.t.Context(), r, troubledAgent(`{"nacks": 1, "nodes_lost": ["n2"], "source": {"synced": true, "pod_watch": "fallback"}}`))
 	preflight.Agents(u.t.Context(), r, troubledAgent(`{"source": {"error": "timeout"}}`))
 	preflight.Agents(u.t.Context(), r, troubledAgent(`{"components": {"sizing": {"state": "on", "reason": "degraded"}}}`))
 	u.read(r)
@@ -263,7 +263,7 @@ func restrictNamespace(u *user) {
   spec: {limits: [{type: Container, min: {cpu: 150m, memory: 100Mi}}]}}`)
 	u.run(u.expect("namespace shop", missing, "default Pod Security level").Command)
 	u.run(u.expect("quotas of shop", missing, "at least 150m of cpu", "at least 100Mi of memory").Command)
-	u.expect("namespace shop", note, "labeled while nothing injected", "deployment/web")
+	u.expect("namespace shop", missing, "have the label but no sidecar", "deployment/web")
 	u.do("kubectl -n shop rollout restart deployment/web")
 	u.expect("namespace shop", good, "xDS over TLS")
 	if got := u.do(create); got != "fingerpost-envoy" {

@@ -290,7 +290,7 @@ func TestStatusCheckFailsForAnUnreadyAgentABrokenSourceAndARejection(t *testing.
 		reject := func(client.Response) client.Reply { return client.Reply{Nack: "not to my taste"} }
 		c := testbed.ConnectADS(t, s.ADSSocket, client.Options{Delta: delta, Reply: reject})
 		c.MustSubscribe(xds.Cluster)
-		waitCheck("1 update rejected by clients")
+		waitCheck("rejected cds: not to my taste")
 		nack := testbed.CheckKeys(t, "nack", testbed.QueryJSON(t, a, "proxies").([]any)[0].(map[string]any)["types"].(map[string]any)["cds"].(map[string]any)["nack"], "version", "error", "at")
 		if nack["error"] != "not to my taste" || nack["version"] == "" {
 			t.Errorf("nack: %v", nack)

@@ -46,7 +46,7 @@ func TestCommandsNameADemotedPod(t *testing.T) {
 		{"top --by pod", []string{"prod cart-1-c prod/cart:80 ", "% slow (1/1 nodes)"}},
 		{"top --by pod shop.v1.Cart", []string{"prod cart-1-a prod/cart:80 ", " 100% healthy "}},
 		{"top --by pod cart-1-c", []string{`prod/cart-1-c is demoted for calls to prod/cart:80 from node "n1"`, evidence}},
-		{"top", []string{"demoted as slow or failing: prod/cart-1-c;"}},
+		{"top", []string{"warning[pod-demoted]: prod/cart-1-c is demoted"}},
 		{explainCall, []string{"OK: routed to 3 endpoints", "; demoted: pod prod/cart-1-c (slow)"}},
 		{explainCall, []string{"balancer adaptive: least request"}},
 		{explainCall, []string{"demoted pod prod/cart-1-c: ", evidence}},

@@ -80,7 +80,7 @@ func TestSuspendedNodeIsShownAsLost(t *testing.T) {
 	}
 	check([]string{"KUBERNETES", "node-3  Ready ", "unreachable ", "not routed"}, "nodes")
 	check([]string{"unreachable since ", "node-1 receives no heartbeats", "node-2 receives no heartbeats"}, "nodes", "node-3")
-	check([]string{"unreachable nodes ", "node-3; calls are routed to other nodes"}, "status", "-o", "wide")
+	check([]string{"warning[node-unreachable] ", "node-3 is unreachable; calls are routed to other nodes"}, "status", "-o", "wide")
 	check([]string{"routed to 2 endpoints of ", "excluded: 1 endpoint on unreachable nodes (node-3)"}, call...)
 	check([]string{"calls skip 1 endpoint on unreachable nodes (node-3)"}, "explain", "service", "-o", "wide", "shop.S")
 	check([]string{"receives calls only if no other endpoint is left: node node-3 is unreachable since ", "restart node node-3"}, "explain", "pod", "-o", "wide", f.NS+"/"+o.pods["node-3"].Name)

@@ -123,7 +123,7 @@ func TestUnidentifiedSidecarFailsTheChecks(t *testing.T) {
 	if got := a.Metric(`fingerpost_feature_failed{feature="identity"}`); got != "1" {
 		t.Errorf("the metric is %s, want 1", got)
 	}
-	if out := a.Run("status", "-o", "wide", "--ready"); !strings.Contains(out, "FAILED") {
+	if out := a.Run("status", "-o", "wide", "--ready"); !strings.Contains(out, "failure[identity-failed]") {
 		t.Errorf("status does not show the failure:\n%s", out)
 	}
 }

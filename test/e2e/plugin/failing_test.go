@@ -37,7 +37,7 @@ func TestStatusNamesAgentsThatDoNotStart(t *testing.T) {
 	p.check(t, 0, []string{says, p.nodes[0]}, "status", "-o", "wide")
 	p.check(t, 1, []string{says, "1 pod failed to start"}, "status", "-o", "wide", "--check")
 	p.check(t, 0, []string{p.nodes[0]}, "status", "-o", "wide", p.nodes[0], "--check")
-	p.check(t, 1, []string{"UNHEALTHY: ", "\nNext: ", "! failing pod ", "pod agent-new"}, "status", "--check")
+	p.check(t, 1, []string{"UNHEALTHY: ", "\nNext: ", "! start-failed ", "pod agent-new"}, "status", "--check")
 
 	// A node with no other agent also gets a row.
 	lonely := p.NS + "-lonely"

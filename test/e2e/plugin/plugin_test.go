@@ -145,7 +145,7 @@ func TestPlugin(t *testing.T) {
 		p.older = p.nodes[0]
 		const why = " did not respond: the agent runs an older release"
 		p.check(t, 0, []string{"the agent on node " + p.nodes[0] + why, p.nodes[1] + " "}, "status", "-o", "wide")
-		p.check(t, 1, []string{"1 agent did not respond", "! no response ", p.nodes[0]}, "status", "--check")
+		p.check(t, 1, []string{"1 agent did not respond", "! agent-unreachable ", p.nodes[0]}, "status", "--check")
 		ui := testbed.StartUI(t, []string{"FINGERPOST_AGENTS_NAMESPACE=" + p.agentsNamespace}, "--kubeconfig", p.kubeconfig("admin"))
 		var shown struct{ Notes []string }
 		if err := ui.Get(t, "calls", &shown); err != nil || len(shown.Notes) != 2 || !strings.Contains(shown.Notes[0], p.nodes[0]+why) {

@@ -37,10 +37,8 @@ type node struct {
 	timeout time.Duration // 0 selects the default
 }
 
-// NodeStatus returns the /status response of the agent at an admin socket.
-func NodeStatus(ctx context.Context, socket string) ([]byte, error) {
-	return node{socket: socket}.Do(ctx, adminapi.Status, nil)
-}
+// Node returns a client for the agent at an admin socket.
+func Node(socket string) adminapi.Client { return node{socket: socket} }
 
 // Do implements [adminapi.Client].
 func (n node) Do(ctx context.Context, e *adminapi.Endpoint, query url.Values) ([]byte, error) {

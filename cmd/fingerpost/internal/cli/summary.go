@@ -45,13 +45,6 @@ func (s *Summary) Warn(label, text, next string) {
 	s.Next = cmp.Or(s.Next, next)
 }
 
-// WarnUnread adds a warning for each message about a node whose agent could not be queried.
-func (s *Summary) WarnUnread(messages []string) {
-	for _, text := range messages {
-		s.Warn("no response", text, "run fingerpost nodes and fingerpost check to find out why agents do not respond")
-	}
-}
-
 // Add adds a row that is not a warning.
 func (s *Summary) Add(label, text string) {
 	s.Rows = append(s.Rows, SummaryRow{Label: label, Text: text})

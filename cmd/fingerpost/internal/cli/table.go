@@ -58,15 +58,6 @@ func Alternatives(values []string) string {
 	return strings.Join(values[:last], ", ") + " or " + values[last]
 }
 
-// Abbreviate joins up to four items, and shortens a longer list to "a, b, c and N more".
-func Abbreviate(items []string) string {
-	const shown = 4
-	if len(items) <= shown {
-		return strings.Join(items, ", ")
-	}
-	return fmt.Sprintf("%s and %d more", strings.Join(items[:shown-1], ", "), len(items)-shown+1)
-}
-
 // Wrap breaks text at spaces into lines of at most width characters; longer words are not split. It returns at least
 // one line.
 func Wrap(text string, width int) []string { return wrapWords(strings.Fields(text), width) }

@@ -47,7 +47,7 @@ func printExplanation(
 	switch {
 	case output.IsShort():
 		s := e.summarize()
-		s.WarnUnread(unread())
+		s.AddProblems(cli.UnreadProblems(unread()))
 		return s.Print(out)
 	case output.IsTable():
 		return e.printWide(out)

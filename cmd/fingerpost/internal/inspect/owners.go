@@ -8,6 +8,7 @@ import (
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/internal/adminapi"
+	"github.com/fingerpost/fingerpost/internal/format"
 )
 
 var ownersList = &list[agent.OwnerView]{
@@ -49,7 +50,7 @@ func describeServices(o *agent.OwnerView) string {
 			services = append(services, name+" (inherited)")
 		}
 	}
-	return cli.Abbreviate(services)
+	return format.Abbreviate(services)
 }
 
 func describeChange(o *agent.OwnerView) string {
@@ -60,5 +61,5 @@ func describeChange(o *agent.OwnerView) string {
 	for _, name := range o.Dropped {
 		change = append(change, "-"+name)
 	}
-	return cli.Abbreviate(change)
+	return format.Abbreviate(change)
 }

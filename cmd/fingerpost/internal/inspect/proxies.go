@@ -11,6 +11,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/internal/adminapi"
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/internal/format"
 )
 
@@ -26,7 +27,7 @@ that bypass a sidecar.
 CALLS shows how the application's calls reach the client:
 
   redirected  connections are redirected to the sidecar
-  dialled     the application dials the sidecar's address
+  dialled     the application dials the sidecar's address, 127.0.0.1:15001
   none        the sidecar has seen no outbound calls; a note gives the reason
   unknown     calls cannot be detected; -o json gives the reason
   direct      the client is a proxyless gRPC client
@@ -73,7 +74,8 @@ gRPC, each with the command that marks it.`,
 		"CLIENT":    {Head: "ID", Kind: cli.Name, Text: func(r *proxyRow) string { return r.Value.ID }},
 	},
 	notes: func(rows []proxyRow) []string {
-		return slices.Concat(describeProblems(rows), adviseRestarts(rows), adviseMarking(rows))
+		return slices.Concat(cli.ProblemLines(problemsOfClients(rows)), describeClients(rows),
+			adviseRestarts(rows), adviseMarking(rows))
 	},
 }
 
@@ -145,9 +147,20 @@ func describeClusters(p *agent.ProxyView) string {
 	return fmt.Sprintf("%s (%s)", p.Clusters, strings.Join(parts, ", "))
 }
 
-// describeProblems returns one line per rejection, warning and reason for receiving no calls. Clients with the same
-// problem share a line.
-func describeProblems(rows []proxyRow) []string {
+// problemsOfClients merges the problems of the clients.
+func problemsOfClients(rows []proxyRow) []diagnosis.Problem {
+	var all []diagnosis.Problem
+	for i := range rows {
+		client := &rows[i].Value
+		for _, p := range client.Diagnose() {
+			all = append(all, p.For(diagnosis.Pod(client.ID)))
+		}
+	}
+	return diagnosis.Merge(all)
+}
+
+// describeClients returns the facts that have no column, one per line. Clients with the same fact share a line.
+func describeClients(rows []proxyRow) []string {
 	clients := map[string][]string{}
 	var texts []string
 	add := func(r *proxyRow, text string) {
@@ -161,23 +174,11 @@ func describeProblems(rows []proxyRow) []string {
 	}
 	for i := range rows {
 		r := &rows[i]
-		add(r, r.Value.State)
-		for _, w := range r.Value.Warnings {
-			add(r, w)
-		}
-		for _, name := range discoveryTypes {
-			if t := r.Value.Types[name]; t.Nack != nil {
-				add(r, fmt.Sprintf("rejected %s: %s", name, t.Nack.Error))
-			}
-		}
 		if r.Value.Calls.State == agent.CallsNone {
 			add(r, "no calls: "+r.Value.Calls.Reason)
 		}
 		for _, note := range r.Value.Fallbacks.Notes() {
 			add(r, note)
-		}
-		for _, b := range r.Value.Bypassing {
-			add(r, b.String()+"; "+b.Fix)
 		}
 		for _, p := range r.Value.Unmarked {
 			add(r, "connects to the unmarked "+p.String())

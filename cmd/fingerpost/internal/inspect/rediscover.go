@@ -13,6 +13,7 @@ import (
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/internal/adminapi"
+	"github.com/fingerpost/fingerpost/internal/format"
 )
 
 type rediscover struct {
@@ -81,6 +82,6 @@ func (r *rediscover) run(cmd *cobra.Command, args []string) error {
 func rediscoverTable(w *cli.Table, rows []agent.Recollected) {
 	w.Row("NAMESPACE", "REVISION", "RESULT", "POD", "SERVICES", "REASON")
 	for _, r := range rows {
-		w.Row(r.Owner.Namespace, r.Owner.Name, r.Report.Result, r.Report.Pod, cli.Abbreviate(r.Owner.Services), r.Report.Detail)
+		w.Row(r.Owner.Namespace, r.Owner.Name, r.Report.Result, r.Report.Pod, format.Abbreviate(r.Owner.Services), r.Report.Detail)
 	}
 }

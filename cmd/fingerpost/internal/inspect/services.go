@@ -9,6 +9,7 @@ import (
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/internal/adminapi"
+	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
@@ -44,7 +45,7 @@ var servicesList = &list[agent.ServiceRow]{
 	},
 	onNode: map[string]cli.Column[row[agent.ServiceRow]]{
 		"ENDPOINTS": {Head: "ENDPOINTS", Text: func(r *row[agent.ServiceRow]) string {
-			return cmp.Or(cli.Abbreviate(describeEndpoints(r.Value.Endpoints)), "none")
+			return cmp.Or(format.Abbreviate(describeEndpoints(r.Value.Endpoints)), "none")
 		}},
 	},
 }
@@ -93,11 +94,11 @@ func countEndpoints(eps []resources.EndpointView) string {
 // shortNames joins owner names without their kinds. It falls back to keys, which are all that older agents send.
 func shortNames(names, keys []string) string {
 	if len(names) == 0 {
-		return cli.Abbreviate(keys)
+		return format.Abbreviate(keys)
 	}
 	short := make([]string, len(names))
 	for i, name := range names {
 		short[i] = agentclient.WithoutKind(name)
 	}
-	return cli.Abbreviate(short)
+	return format.Abbreviate(short)
 }

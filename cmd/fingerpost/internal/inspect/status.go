@@ -15,6 +15,7 @@ import (
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/agents"
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/internal/health"
 )
@@ -41,36 +42,9 @@ var statusList = &list[agent.Status]{
 		{Head: "POD WATCH", Kind: cli.IfAny, Text: func(r *statusRow) string { return r.Value.Source.PodWatch }},
 		{Head: "SOURCE", Kind: cli.Wide, Text: func(r *statusRow) string { return describeSource(&r.Value.Source) }},
 		{Head: "OFF", Kind: cli.WideIfAny, Text: func(r *statusRow) string { return disabledComponents(&r.Value) }},
-		{Head: "PROBLEM", Kind: cli.IfAny, Text: func(r *statusRow) string { return r.Value.Trouble() }},
+		{Head: "PROBLEMS", Kind: cli.IfAny, Text: func(r *statusRow) string { return problemCodes(&r.Value) }},
 	},
-	notes: func(rows []statusRow) []string {
-		var lines []string
-		for _, note := range nodeNotes(rows...) {
-			lines = append(lines, note[0]+": "+note[1])
-		}
-		return lines
-	},
-}
-
-// nodeNotes returns a label and a message for unreachable nodes, and for NotReady nodes that still send heartbeats.
-func nodeNotes(rows ...statusRow) (notes [][2]string) {
-	var lost, answering []string
-	for _, r := range rows {
-		lost, answering = append(lost, r.Value.NodesLost...), append(answering, r.Value.NodesNotReadyAnswering...)
-	}
-	for _, n := range []struct {
-		name, follows string
-		nodes         []string
-	}{
-		{"unreachable nodes", "calls are routed to other nodes", lost},
-		{"NotReady nodes", "still reachable, so they keep receiving calls", answering},
-	} {
-		if nodes := slices.Compact(slices.Sorted(slices.Values(n.nodes))); len(nodes) > 0 {
-			notes = append(notes, [2]string{n.name, fmt.Sprintf("%s; %s; see fingerpost nodes",
-				cli.Abbreviate(nodes), n.follows)})
-		}
-	}
-	return notes
+	notes: func(rows []statusRow) []string { return cli.ProblemLines(problemsOfAgents(rows)) },
 }
 
 func newStatus(env *cli.Env) *cobra.Command {
@@ -86,9 +60,8 @@ is idle if it has seen no outbound calls, which is normal for a server.
 -o wide shows one row per agent. For one NODE or the local agent, it shows the
 state of the source, what the agent has discovered, and every component.
 
-With --check, the exit code is 1 if an agent is not ready, its source is stale or
-not synced, a client has rejected a resource, a relayed pod watch has no relays,
-or caller identity, redirection or strict mode is enabled but does not work.
+With --check, the exit code is 1 if any problem has the severity "failure", as
+when an agent is not ready or a client has rejected its configuration.
 
 With --ready, which is meant for readiness probes, the exit code is 1 if the
 agent is not ready or another agent owns the ADS socket. Without a flag, it is 1
@@ -228,8 +201,17 @@ func (s *statusRun) addFailing(all []statusRow, failing []agents.Failing) []stat
 	return all
 }
 
+// problemCodes returns the distinct codes of the agent's problems that need attention.
+func problemCodes(s *agent.Status) string {
+	var codes []string
+	for _, p := range diagnosis.Filter(s.Diagnose(), diagnosis.Problem.NeedsAttention) {
+		codes = append(codes, p.Code)
+	}
+	return strings.Join(slices.Compact(codes), ", ")
+}
+
 func readyText(s *agent.Status) string {
-	return map[bool]string{true: "yes", false: "no"}[s.Gate == "open"]
+	return map[bool]string{true: "yes", false: "no"}[s.Gate == health.GateOpen]
 }
 
 func describeSource(s *agent.Source) string {
@@ -272,9 +254,9 @@ func statusTable(w *cli.Table, s agent.Status) {
 		ready += ": " + s.Reason
 	}
 	w.Row("ready", ready)
-	for _, f := range s.Health().Failed() {
-		w.Row("FAILED", f.Feature.Title()+": "+f.Message)
-		w.Row("", "fix: "+f.Fix)
+	for _, p := range s.Diagnose() {
+		w.Row(fmt.Sprintf("%s[%s]", p.Severity, p.Code), p.Text())
+		w.Row("", "fix: "+p.Advice())
 	}
 	var owners []string
 	for _, k := range []string{"known", "none", "collecting", "unknown", "failed"} {
@@ -292,9 +274,6 @@ func statusTable(w *cli.Table, s agent.Status) {
 	}
 	if s.Idle > 0 {
 		w.Row("idle", describeIdle(&s))
-	}
-	for _, note := range nodeNotes(statusRow{Value: s}) {
-		w.Row(note[0], note[1])
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.Parts)) {
 		w.Row(name, s.Parts[name])

@@ -9,6 +9,7 @@ import (
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/agents"
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/internal/golden"
 	"github.com/fingerpost/fingerpost/internal/health"
 )
@@ -65,10 +66,10 @@ func TestExplanationOfALargeWorkload(t *testing.T) {
 
 	for i := range 200 {
 		e.Highlights = append(e.Highlights, adminapi.Highlight{
-			What: "weight", Says: fmt.Sprintf("shop/cart-%d: 30%%, slow", i), IsWarning: true, Next: adminapi.CheckWeightedPod,
+			What: "weight", Says: fmt.Sprintf("shop/cart-%d: 30%%, slow", i), IsWarning: true, Next: diagnosis.PodImpaired.Remedy,
 		})
 	}
 	s := e.summarize()
-	s.WarnUnread([]string{"the agent on node n2 did not respond", "the agent on node n2 did not respond"})
+	s.AddProblems(cli.UnreadProblems([]string{"the agent on node n2 did not respond", "the agent on node n2 did not respond"}))
 	checkSummary(t, "explain-slow", s)
 }

@@ -14,7 +14,7 @@ import (
 // warn prints a warning that lists the items, unless there are none.
 func (r *run) warn(text string, items ...string) {
 	if len(items) > 0 {
-		fmt.Fprintln(r.cmd.ErrOrStderr(), cli.EscapeControls("warning: "+text+": "+cli.Abbreviate(slices.Compact(items))))
+		fmt.Fprintln(r.cmd.ErrOrStderr(), cli.EscapeControls("warning: "+text+": "+format.Abbreviate(slices.Compact(items))))
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
 )
 
 // callRow holds the metrics for one caller, callee and method.
@@ -127,8 +128,8 @@ func (c *calls) print(cmd *cobra.Command, src *agentclient.Source, args []string
 		case len(rows) == 0:
 			fmt.Fprintln(cmd.ErrOrStderr(), explainIdle(src.Namespace))
 		}
-		lines := append(describeFallbacks(selected), DescribeMissing(all, src.Namespace, time.Now())...)
-		lines = append(lines, describeUnbalancedPorts(all, newMatcher(src.Namespace, args))...)
+		problems := diagnosis.Merge(append(selectProblems(all, src.Namespace, args), callstats.DiagnoseCalls(selected)...))
+		lines := append(cli.ProblemLines(problems), DescribeMissing(all, src.Namespace, time.Now())...)
 		if len(rows) > 0 {
 			lines = append(lines, describeWindow(all)...)
 		}

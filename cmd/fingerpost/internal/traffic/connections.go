@@ -37,7 +37,7 @@ func printConnections(out io.Writer, namespace string, sums []callstats.Connecti
 	type sum = callstats.ConnectionSum
 	list := []cli.Column[sum]{
 		{Head: "NAMESPACE", Text: func(c *sum) string { return calleeOf(destinationOf(c)).namespace }},
-		{Head: "CONNECTIONS TO", Kind: cli.Name, Text: func(c *sum) string { return calleeName(destinationOf(c)) }},
+		{Head: "CONNECTIONS TO", Kind: cli.Name, Text: func(c *sum) string { return destinationOf(c).CalleeName() }},
 		{Head: "SERVICE", Kind: cli.WideIfAny, Text: func(c *sum) string { return c.Service }},
 		{Head: "PORT", Text: func(c *sum) string { return formatPort(c.Port) }},
 		{Head: "FROM", Kind: cli.Name, Text: func(c *sum) string {

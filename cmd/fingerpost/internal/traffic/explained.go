@@ -13,13 +13,14 @@ import (
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient"
 	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/internal/format"
 )
 
 // AddReports adds call metrics to the explanation of a pod, workload or service. An agent knows only its own sidecars,
 // so for a cluster the "reported" fact is replaced with the calls from all nodes, and the verdict leads with their
-// failures. For a workload, it also adds the revisions whose failure rate is significantly higher than the rest.
-// The pods' weights are added for every subject. It returns the highlights of the added facts.
+// failures. It also adds the subject's problems and its pods' weights.
+// It returns the highlights of the added facts.
 func AddReports(
 	ctx context.Context, src *agentclient.Source, kind string, query url.Values, e *agent.Explanation,
 ) (highlights []adminapi.Highlight) {
@@ -43,57 +44,53 @@ func AddReports(
 			e.SetFailing(summary)
 		}
 	}
-	for _, text := range s.describeRevisions(reports) {
-		e.Facts = append(e.Facts, agent.Fact{What: "failures", Says: text})
-		highlights = append(highlights, adminapi.Highlight{
-			What:      "failures",
-			Says:      text,
-			IsWarning: true,
-			Next:      "check the logs of the failing revision, or roll it back",
-		})
-	}
-	if h, found := s.warnOfFallbacks(reports); found {
-		e.Facts, highlights = append(e.Facts, agent.Fact{What: h.What, Says: h.Says}), append(highlights, h)
-	}
 	// Weights are a supplement, and older agents serve no pools.
 	pools, _ := adminapi.Get[[]callstats.Pool](ctx, src.WithWarnings(nil), adminapi.Pools, nil)
-	facts, warnings := s.describeWeights(callstats.SumPods(pools))
-	e.Facts = append(e.Facts, facts...)
-	return append(highlights, warnings...)
+	pods := slices.DeleteFunc(callstats.SumPods(pools), func(p callstats.PodSum) bool { return !s.hasPod(&p) })
+	for _, p := range s.problems(reports, pods) {
+		h := adminapi.HighlightOf(p)
+		highlights = append(highlights, h)
+		if !p.Is(diagnosis.PodImpaired) { // among the weights
+			e.Facts = append(e.Facts, agent.Fact{What: h.What, Says: h.Says})
+		}
+	}
+	e.Facts = append(e.Facts, describeWeights(pods)...)
+	return highlights
+}
+
+// problems returns the problems of the calls to the subject and of its pods. For a pod, the agent has added its own.
+func (s *subject) problems(reports []callstats.Report, pods []callstats.PodSum) []diagnosis.Problem {
+	calls := diagnosis.Filter(callstats.DiagnoseCalls(keepRows(reports, s.isCalled)), func(p diagnosis.Problem) bool {
+		return !p.Is(diagnosis.CallsFailing) // the verdict has it
+	})
+	reported := diagnosis.Filter(callstats.ReportedProblems(reports), func(p diagnosis.Problem) bool {
+		switch s.kind {
+		case "service":
+			return p.Service == s.name
+		case "workload":
+			return slices.ContainsFunc(p.Subjects, func(of diagnosis.Subject) bool {
+				return isWorkload(callstats.Party{Namespace: of.Namespace, Workload: of.Workload}, s.name)
+			})
+		}
+		return false
+	})
+	return diagnosis.Merge(slices.Concat(calls, reported, callstats.DiagnosePods(pods)))
 }
 
 // maxWeights is the maximum number of "weight" facts for a subject's pods.
 const maxWeights = 10
 
-// describeWeights returns a fact for each of the subject's pods and their destinations, reduced weights first, and a
-// warning for each pod that is slow or fails.
-func (s *subject) describeWeights(pods []callstats.PodSum) (facts []agent.Fact, warnings []adminapi.Highlight) {
-	warn := func(f agent.Fact) {
-		warnings = append(warnings,
-			adminapi.Highlight{What: f.What, Says: f.Says, IsWarning: true, Next: adminapi.CheckWeightedPod})
-	}
-	pods = slices.DeleteFunc(pods, func(p callstats.PodSum) bool { return !s.hasPod(&p) || len(p.Weights) == 0 })
+// describeWeights returns a fact for each pod that is not demoted and each of its destinations, reduced weights first.
+func describeWeights(pods []callstats.PodSum) (facts []agent.Fact) {
+	pods = slices.DeleteFunc(pods, func(p callstats.PodSum) bool { return len(p.Weights) == 0 || len(p.Demotions) > 0 })
 	slices.SortStableFunc(pods, func(a, b callstats.PodSum) int { return a.Weights[0].Compare(b.Weights[0].Weight) })
-	var demoted, others []agent.Fact
-	for _, p := range pods {
-		if len(p.Demotions) > 0 {
-			demoted = append(demoted, agent.Fact{What: "demoted", Says: p.DescribeDemotion()})
-			warn(demoted[len(demoted)-1])
-			continue
+	for i := range pods {
+		if i == maxWeights {
+			return append(facts, agent.Fact{What: "weight", Says: "for the other pods, see fingerpost top --by pod"})
 		}
-		name := p.Name()
-		if p.Destination != "" {
-			name += " for calls to " + p.Destination
-		}
-		others = append(others, agent.Fact{What: "weight", Says: name + ": " + p.DescribeWeight()})
-		if p.Weights[0].IsImpaired() {
-			warn(others[len(others)-1])
-		}
+		facts = append(facts, agent.Fact{What: "weight", Says: pods[i].DescribeNamedWeight()})
 	}
-	if len(others) > maxWeights {
-		others = append(others[:maxWeights], agent.Fact{What: "weight", Says: "for the other pods, see fingerpost top --by pod"})
-	}
-	return append(demoted, others...), warnings
+	return facts
 }
 
 // setReported replaces all "reported" facts with a single fact, at the position of the first.
@@ -242,17 +239,4 @@ func (s *subject) summarizeFailures(reports []callstats.Report, failed []callsta
 	slices.Sort(statuses)
 	return fmt.Sprintf("%s to this %s in the last minute failed with %s",
 		count, s.kind, strings.Join(slices.Compact(statuses), " or "))
-}
-
-// describeRevisions describes the workload's revisions whose failure rate is significantly higher than the others'.
-func (s *subject) describeRevisions(reports []callstats.Report) []string {
-	var lines []string
-	if s.kind == "workload" {
-		for _, w := range callstats.WorseRevisions(reports) {
-			if isWorkload(w.Workload, s.name) {
-				lines = append(lines, w.String())
-			}
-		}
-	}
-	return lines
 }

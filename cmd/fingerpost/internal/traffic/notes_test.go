@@ -2,6 +2,7 @@ package traffic
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -13,9 +14,8 @@ func TestNoteNamesTheNamespaceThatDemotedAPod(t *testing.T) {
 		callee := callstats.Party{Namespace: "shop", Pod: pod}
 		return callstats.PodSum{Callee: callee, Demotions: []callstats.PoolDemotion{{Namespace: caller}}}
 	}
-	got := pointAtDemoted([]callstats.PodSum{demoted("a", "ads"), demoted("b", "ads"), demoted("b", "shop")})
-	want := "demoted as slow or failing: shop/a (only for calls from namespace ads), shop/b; use --by pod for details"
-	if !slices.Equal(got, []string{want}) {
+	got := callstats.DiagnosePods([]callstats.PodSum{demoted("a", "ads"), demoted("b", "shop")})
+	if len(got) != 2 || !strings.Contains(got[0].Text(), "from namespace ads") || strings.Contains(got[1].Text(), "namespace") {
 		t.Errorf("got %q", got)
 	}
 }

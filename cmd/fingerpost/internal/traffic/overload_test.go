@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 )
 
@@ -31,8 +32,9 @@ func TestViewsSeparateShedAndLimitedCalls(t *testing.T) {
 	}
 	column, _ := describeOutcomes(cart.Outcomes)
 	expect(column, "41 UNAVAILABLE (40 load shedding), 9 HTTP 429 (rate limited)")
-	expect(strings.Join(describeOverload(reports), "\n"),
-		"shop/Deployment/cart: 40 calls shed because of overload, 9 calls rate limited, 1 other failure")
+	expect(strings.Join(cli.ProblemLines(callstats.DiagnoseCalls([]callstats.Report{{Rows: []callstats.Row{cart}}})), "\n"),
+		"warning[calls-rejected]: shop/Deployment/cart: 40 calls shed because of overload, 9 calls rate limited, "+
+			"1 other failure; add replicas, reduce the load, or raise the rate limit")
 	expect((&subject{kind: "workload", name: "shop/cart"}).summarizeFailures(reports, nil),
 		"50 of 100 calls to this workload in the last minute failed with "+
 			"HTTP 429 (rate limited) or UNAVAILABLE or UNAVAILABLE (load shedding)")

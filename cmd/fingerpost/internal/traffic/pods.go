@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
@@ -51,10 +50,8 @@ func (a *topResult) loadPods(ctx context.Context, src *agentclient.Source, args 
 	a.rows, a.missing = []topRow{}, missing
 	for i := range pods {
 		a.rows = append(a.rows, newPodRow(&pods[i]))
-		if text := pods[i].DescribeDemotion(); text != "" {
-			a.podNotes = append(a.podNotes, text)
-		}
 	}
+	a.problems = append(a.problems, callstats.DiagnosePods(pods)...)
 	a.podNotes = append(a.podNotes, describeFailingWithoutPods(a.selected, pods)...)
 	if len(pods) > 0 {
 		a.podNotes = append(a.podNotes, "per-pod figures are estimates from sampled calls, without the ClusterIP fallback and destinations with one pod")
@@ -65,9 +62,9 @@ func (a *topResult) loadPods(ctx context.Context, src *agentclient.Source, args 
 // describeFailingWithoutPods returns a note for each destination that fails but has no row, for example because it has one pod.
 // It also reports rejected calls, which count against no pod.
 func describeFailingWithoutPods(reports []callstats.Report, pods []callstats.PodSum) (notes []string) {
-	sums := callstats.Group(reports, qualifiedCalleeName)
+	sums := callstats.Group(reports, (*callstats.Row).QualifiedCalleeName)
 	for i := range pods {
-		name := qualifiedCalleeName(&callstats.Row{Callee: pods[i].Callee, Service: pods[i].Service})
+		name := (&callstats.Row{Callee: pods[i].Callee, Service: pods[i].Service}).QualifiedCalleeName()
 		if sum := sums[name]; sum != nil {
 			rejected := slices.DeleteFunc(sum.Outcomes, func(o callstats.Outcome) bool { return !o.IsRejected() })
 			if text, _ := describeOutcomes(rejected); text != "" {
@@ -90,31 +87,6 @@ func describeFailingWithoutPods(reports []callstats.Report, pods []callstats.Pod
 // getDemoted returns the demoted pods, without warnings about agents that are too old.
 func getDemoted(ctx context.Context, src *agentclient.Source) []callstats.PodSum {
 	return adminapi.GetDemoted(ctx, src.WithWarnings(nil))
-}
-
-// pointAtDemoted returns a note that names the demoted pods, if there are any.
-func pointAtDemoted(pods []callstats.PodSum) []string {
-	if len(pods) == 0 {
-		return nil
-	}
-	var names []string
-	for len(pods) > 0 { // sorted by name
-		name, n := pods[0].Name(), 1
-		for n < len(pods) && pods[n].Name() == name {
-			n++
-		}
-		if callers := callstats.ForeignDemoters(pods[:n]...); callers != "" {
-			name += " (only for calls from " + callers + ")"
-		}
-		names = append(names, name)
-		pods = pods[n:]
-	}
-	const shown = 3
-	text := strings.Join(names[:min(len(names), shown)], ", ")
-	if len(names) > shown {
-		text += fmt.Sprintf(" and %d more", len(names)-shown)
-	}
-	return []string{"demoted as slow or failing: " + text + "; use --by pod for details"}
 }
 
 // selectPods returns the pods that match. Pools have no methods, so the reports determine which methods select a pod.

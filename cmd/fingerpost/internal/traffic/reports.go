@@ -200,17 +200,13 @@ func callerOf(r *callstats.Row) side {
 	return side{r.Caller.Namespace, workloadNames(r.Caller)}
 }
 
-// calleeOf returns the called workload, which the Kubernetes Service, gRPC service and method also select. If the calls
-// reached no endpoint, the namespace is the Service's, or else the caller's.
+// calleeOf returns the called workload, which the Kubernetes Service, gRPC service and method also select.
 func calleeOf(r *callstats.Row) side {
-	namespace, service, _ := strings.Cut(r.Service, "/")
+	_, service, _ := strings.Cut(r.Service, "/")
 	names := append(workloadNames(r.Callee), r.Callee.Revision, service)
 	names = append(names, methodNames(r.Method)...)
 	names = slices.DeleteFunc(names, func(name string) bool { return name == "" })
-	if r.Callee.Hidden {
-		return side{r.Callee.String(), names}
-	}
-	return side{cmp.Or(r.Callee.Namespace, namespace, r.Caller.Namespace), names}
+	return side{r.CalleeNamespace(), names}
 }
 
 func workloadNames(p callstats.Party) []string {
@@ -251,13 +247,16 @@ func (s side) isNamed(arg, shown string) bool {
 
 // selectRows returns copies of the reports with only the rows of which one of the sides matches.
 func selectRows(reports []callstats.Report, m *matcher, sides func(*callstats.Row) []side) []callstats.Report {
+	return keepRows(reports, func(r *callstats.Row) bool { return m.matches(sides(r)...) })
+}
+
+// keepRows returns copies of the reports with only the rows that satisfy keep.
+func keepRows(reports []callstats.Report, keep func(*callstats.Row) bool) []callstats.Report {
 	selected := slices.Clone(reports)
 	for i := range selected {
-		selected[i].Rows = slices.DeleteFunc(slices.Clone(reports[i].Rows), func(r callstats.Row) bool {
-			return !m.matches(sides(&r)...)
-		})
+		selected[i].Rows = slices.DeleteFunc(slices.Clone(reports[i].Rows), func(r callstats.Row) bool { return !keep(&r) })
 		selected[i].Proxyless = slices.DeleteFunc(slices.Clone(reports[i].Proxyless), func(r callstats.ProxylessRow) bool {
-			return !m.matches(sides(r.Ends())...)
+			return !keep(r.Ends())
 		})
 	}
 	return selected
@@ -447,7 +446,7 @@ func explainNoCalls(ctx context.Context, src *agentclient.Source, all []callstat
 	case !isConnected:
 		return "no calls reported" + where + " because no sidecar is connected; label the calling workload fingerpost.dev/inject=envoy"
 	case len(DescribeMissing(all, src.Namespace, time.Now())) > 0,
-		len(describeUnbalancedPorts(all, newMatcher(src.Namespace, nil))) > 0:
+		len(selectProblems(all, src.Namespace, nil)) > 0:
 		return "no calls reported" + where + "; see the notes below"
 	}
 	return "no calls reported" + where + " yet (sidecars report every 5s); " +

@@ -17,6 +17,7 @@ import (
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/internal/notify"
 )
 
@@ -48,22 +49,11 @@ func (r *topRow) rate() float64 { return r.CallsPerSecond + r.Proxyless.PerSecon
 
 // topNames maps each value of --by, except [byPod] and [byConnection], to a function that returns a row's group.
 var topNames = map[string]func(*callstats.Row) string{
-	"workload": calleeName,
+	"workload": (*callstats.Row).CalleeName,
 	"service":  func(r *callstats.Row) string { return cmp.Or(serviceOf(r.Method), r.Method) },
 	"method":   func(r *callstats.Row) string { return r.Method },
 	"revision": func(r *callstats.Row) string { return cmp.Or(r.Callee.Revision, "unknown") },
 }
-
-// calleeName returns the called workload, or else the best available name of the destination.
-func calleeName(r *callstats.Row) string {
-	service := ""
-	if r.Service != "" {
-		service = "Service" + r.Service[strings.IndexByte(r.Service, '/'):]
-	}
-	return cmp.Or(r.Callee.Workload, service, serviceOf(r.Method), "unknown")
-}
-
-func qualifiedCalleeName(r *callstats.Row) string { return calleeOf(r).namespace + "/" + calleeName(r) }
 
 // topOrders maps each value of --sort to a comparison. Ties are sorted by name.
 var topOrders = map[string]func(a, b *topRow) int{
@@ -162,16 +152,16 @@ type topResult struct {
 	all, selected []callstats.Report // unfiltered, and filtered by the arguments
 	missing       error              // lists the arguments that match no row
 	podNotes      []string
-	portNotes     []string
+	problems      []diagnosis.Problem
 }
 
 func (a *topResult) isEmpty() bool { return len(a.rows)+len(a.connections) == 0 }
 
 // notes returns the lines to print below the table.
 func (a *topResult) notes(namespace string) []string {
-	lines := slices.Concat(a.portNotes, describeFallbacks(a.selected), describeOverload(a.selected), a.podNotes,
-		describeRevisions(a.selected, namespace), describeStatusInBody(a.selected, namespace),
-		describeProxyless(a.proxyless, namespace), DescribeMissing(a.all, namespace, time.Now()))
+	lines := slices.Concat(cli.ProblemLines(diagnosis.Merge(a.problems)), a.podNotes,
+		describeStatusInBody(a.selected, namespace), describeProxyless(a.proxyless, namespace),
+		DescribeMissing(a.all, namespace, time.Now()))
 	if len(a.rows) > 0 {
 		lines = append(lines, describeWindow(a.all)...)
 	}
@@ -185,9 +175,10 @@ func (t *top) load(ctx context.Context, src *agentclient.Source, args []string) 
 		return nil, err
 	}
 	a, m := &topResult{all: all}, newMatcher(src.Namespace, args)
-	a.portNotes = describeUnbalancedPorts(all, newMatcher(src.Namespace, args))
+	a.problems = selectProblems(all, src.Namespace, args)
 	if t.by == byConnection {
 		a.connections = selectConnections(all, m)
+		a.problems = append(a.problems, callstats.DiagnoseConnections(a.connections)...)
 		a.missing = m.missing("no connections reported")
 		return a, nil
 	}
@@ -195,6 +186,7 @@ func (t *top) load(ctx context.Context, src *agentclient.Source, args []string) 
 		a.connections = selectConnections(all, m)
 	}
 	a.selected, a.proxyless = selectRows(all, m, calleeSide), selectProxyless(all, m)
+	a.problems = slices.Concat(a.problems, callstats.DiagnoseCalls(a.selected), callstats.DiagnoseConnections(a.connections))
 	a.missing = m.missing("no calls reported")
 	if t.by != byPod {
 		a.group(topNames[t.by])
@@ -204,7 +196,7 @@ func (t *top) load(ctx context.Context, src *agentclient.Source, args []string) 
 	}
 	if t.by != byPod && t.output.IsTable() {
 		demoted := selectPods(getDemoted(ctx, src), all, newMatcher(src.Namespace, args))
-		a.podNotes = pointAtDemoted(demoted)
+		a.problems = append(a.problems, callstats.DiagnosePods(demoted)...)
 	}
 	order := topOrders[t.sort]
 	slices.SortStableFunc(a.rows, func(a, b topRow) int {
@@ -232,7 +224,7 @@ func (t *top) print(cmd *cobra.Command, src *agentclient.Source, args []string) 
 		return err
 	}
 	if a.isEmpty() && a.missing != nil {
-		return errors.Join(printLines(cmd.ErrOrStderr(), a.portNotes), a.missing)
+		return errors.Join(printLines(cmd.ErrOrStderr(), cli.ProblemLines(a.problems)), a.missing)
 	}
 	if !t.output.IsTable() {
 		var rows any = a.rows

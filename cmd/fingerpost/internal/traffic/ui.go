@@ -64,7 +64,6 @@ func serveUI(cmd *cobra.Command, src *agentclient.Source, namespace string, port
 		Asked:     src.Description(),
 		Namespace: namespace,
 		Missing:   func(reports []callstats.Report) []string { return DescribeMissing(reports, "", time.Now()) },
-		Warnings:  findWarnings,
 	})
 	if err := server.Refresh(ctx); err != nil { // fail in the terminal rather than on the page
 		return err
@@ -107,13 +106,4 @@ func openBrowser(address string) error {
 	}
 	go func() { _ = cmd.Wait() }()
 	return nil
-}
-
-// findWarnings implements [ui.Options.Warnings].
-func findWarnings(reports []callstats.Report) []ui.Warning {
-	warnings := findFallbacks(reports)
-	if notes := describeUnbalancedPorts(reports, newMatcher("", nil)); len(notes) > 0 {
-		warnings = append(warnings, ui.Warning{Headline: "Some gRPC ports are not load-balanced", Details: notes})
-	}
-	return warnings
 }

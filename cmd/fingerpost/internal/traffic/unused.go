@@ -139,7 +139,7 @@ func listParties(workloads []callstats.Party, namespace string) string {
 	for i, p := range workloads {
 		names[i] = shortParty(p, namespace)
 	}
-	return cli.Abbreviate(names)
+	return format.Abbreviate(names)
 }
 
 // selectUnused filters methods by namespace (empty for all) and by the arguments. The error lists the arguments that
@@ -219,7 +219,7 @@ func describeCaveats(u *callstats.Unused, withoutSidecar []callstats.Party, name
 		lines = append(lines, "these workloads have no connected sidecar, and may call the methods: "+listParties(neighbors, namespace))
 	}
 	if len(u.Unanswered) > 0 {
-		lines = append(lines, "calls may be missing from the nodes whose agents did not respond: "+cli.Abbreviate(u.Unanswered))
+		lines = append(lines, "calls may be missing from the nodes whose agents did not respond: "+format.Abbreviate(u.Unanswered))
 	}
 	if len(u.ServingHTTP) > 0 {
 		lines = append(lines, "methods of these servers may be in use through the plain HTTP requests that they receive: "+

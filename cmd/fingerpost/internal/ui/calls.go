@@ -24,11 +24,11 @@ type overview struct {
 	Pause     float64 `json:"pause"`     // seconds until the next query to the agents
 	Error     string  `json:"error"`     // error of the latest query
 	// Missing explains gaps in the data. Notes has the details of all Warnings, followed by Missing.
-	Missing  []string   `json:"missing"`
-	Notes    []string   `json:"notes"`
-	Warnings []Warning  `json:"warnings"`
-	Edges    []edge     `json:"edges"`
-	Demoted  []demotion `json:"demoted"`
+	Missing  []string       `json:"missing"`
+	Notes    []string       `json:"notes"`
+	Warnings []problemGroup `json:"warnings"`
+	Edges    []edge         `json:"edges"`
+	Demoted  []demotion     `json:"demoted"`
 }
 
 // edge holds the calls and connections from one workload to another.
@@ -71,7 +71,8 @@ type sum struct {
 	P95         float64 `json:"p95"`
 	P99         float64 `json:"p99"`
 	// Failures lists the outcomes of the last minute's failed calls, most frequent first.
-	Failures []outcome `json:"failures"`
+	Failures  []outcome `json:"failures"`
+	IsFailing bool      `json:"failing"` // see [callstats.AreFailing]
 }
 
 type outcome struct {
@@ -86,7 +87,11 @@ func newSum(s *callstats.Sum) sum {
 			failures = append(failures, outcome{o, o.Why().String()})
 		}
 	}
-	return sum{s.Minute, 60 * s.PerSecond, s.Failed, s.Total, s.TotalFailed, s.Latency.Quantile(0.5), s.Latency.Quantile(0.95), s.Latency.Quantile(0.99), failures}
+	return sum{
+		Calls: s.Minute, PerMinute: 60 * s.PerSecond, Failed: s.Failed, Total: s.Total, TotalFailed: s.TotalFailed,
+		P50: s.Latency.Quantile(0.5), P95: s.Latency.Quantile(0.95), P99: s.Latency.Quantile(0.99),
+		Failures: failures, IsFailing: s.IsFailing(),
+	}
 }
 
 // ends holds the IDs of an edge's nodes.
@@ -128,7 +133,7 @@ func target(caller, callee callstats.Party, service, method string) node {
 func (s *Server) serveCalls(r *http.Request) (any, error) {
 	last, pause, err := s.refresh(r.Context())
 	o := overview{Asked: s.Asked, Namespace: s.Namespace, Pause: pause.Seconds(), Missing: []string{}, Notes: []string{}, Edges: edges(&last)}
-	o.Demoted, o.Warnings = demotions(last.demoted), s.warnings(&last)
+	o.Demoted, o.Warnings = demotions(last.demoted), problemsWithoutEdge(&last)
 	if s.Missing != nil {
 		o.Missing = append(o.Missing, s.Missing(last.reports)...)
 	}

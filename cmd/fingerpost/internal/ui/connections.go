@@ -13,7 +13,8 @@ type connections struct {
 	Opened    uint64 `json:"opened"`
 	Failed    uint64 `json:"failed"`
 	Failures  string `json:"failures"` // such as "5 denied"
-	Sent      string `json:"sent"`     // per second, such as 12.5kB
+	IsFailing bool   `json:"failing"`
+	Sent      string `json:"sent"` // per second, such as 12.5kB
 	Received  string `json:"received"`
 }
 
@@ -40,6 +41,7 @@ func addConnections(byEnds map[ends]*edge, reports []callstats.Report) {
 			Opened:    c.Opened.Minute,
 			Failed:    c.AllFailed().Minute,
 			Failures:  c.DescribeFailures(),
+			IsFailing: c.IsFailing(),
 			Sent:      callstats.FormatBytes(c.SentPerSecond),
 			Received:  callstats.FormatBytes(c.ReceivedPerSecond),
 		})

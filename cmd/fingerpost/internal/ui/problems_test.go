@@ -11,6 +11,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/ui"
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
 )
 
 // withSlowPod demotes one pod of a workload, on two ports.
@@ -45,14 +46,13 @@ func lake() *agents {
 
 func TestProblemsAreHeadlinesOrderedByHarm(t *testing.T) {
 	a := lake()
-	p := openTab(t, a, ui.Options{Pause: 1, Warnings: func([]callstats.Report) []ui.Warning {
-		return []ui.Warning{{Headline: "Some calls fell back", Details: []string{"3 calls"}}}
-	}})
+	a.reports[0].Rows[2].ClusterIPFallbacks = 3
+	p := openTab(t, a, ui.Options{Pause: 1})
 	p.wait(loaded)
 	p.checkText("#problems", "master-with-a-very-long-name → volume ✕ connections failing "+
 		"s3 → volume ✕ 10 % failing "+
 		"filer → volume ✕ connections failing "+
-		"Some calls fell back "+
+		"Some calls fell back to the ClusterIP "+
 		"filer 1 slow pod demoted "+
 		"s3 → filer recovering")
 
@@ -76,6 +76,15 @@ func TestManyFailuresDoNotHideOtherProblems(t *testing.T) {
 	p.checkText("#more-problems", "Show 2 more problems")
 	p.do(chromedp.Click(chromedp.CSS("#more-problems")))
 	p.wait(subjects + ` === '6,5,4,3,2,1,0,db'`)
+}
+
+func TestNoteIsListedBelowTheAllClear(t *testing.T) {
+	note := diagnosis.SingleEndpoint.Raise("connections go to shop/cart").For(diagnosis.Pod("shop/web-a"))
+	rows := []callstats.Row{row(workload("shop", "web"), workload("shop", "pay"), "shop.Pay/Get", 60, 0)}
+	p := openTab(t, &agents{reports: []callstats.Report{{Rows: rows, Problems: []diagnosis.Problem{note}}}}, ui.Options{})
+	p.wait(loaded)
+	p.do(chromedp.Click(chromedp.CSS("#problems .note summary")))
+	p.checkText("#problems", "✓ No problems in the last minute. "+note.Headline+" "+note.Text()+"; "+note.Advice())
 }
 
 func TestClientWithoutMetricsIsNoProblem(t *testing.T) {

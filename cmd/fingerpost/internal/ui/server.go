@@ -47,8 +47,6 @@ type Options struct {
 	Namespace string
 	// Missing, if set, returns notes about gaps in the reports. The page does not list them as problems.
 	Missing func([]callstats.Report) []string
-	// Warnings, if set, returns the problems that fail no call, most harmful first.
-	Warnings func([]callstats.Report) []Warning
 	// Pause is the minimum interval between queries to the agents. It defaults to 5s.
 	Pause time.Duration
 }

@@ -14,8 +14,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/wait"
 
-	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/internal/dependents"
+	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
 )
 
@@ -33,7 +33,7 @@ func WaitForDependents(ctx context.Context, api *kubeclient.Client, agents, ownP
 			return true, err
 		}
 		message := fmt.Sprintf("Nothing was removed: pods of %s depend on the agents. Remove their fingerpost.dev labels "+
-			"and restart them, or set the value hooks.uninstallCheck to false.", cli.Abbreviate(names))
+			"and restart them, or set the value hooks.uninstallCheck to false.", format.Abbreviate(names))
 		if message == reported {
 			return false, nil
 		}

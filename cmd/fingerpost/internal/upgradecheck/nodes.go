@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/internal/dependents"
+	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
 	"github.com/fingerpost/fingerpost/internal/notify"
 )
@@ -47,7 +47,7 @@ func Nodes(ctx context.Context, api *kubeclient.Client, namespace, hook string, 
 	if nodes := c.nodes(failed); len(nodes) > 0 {
 		others := ""
 		if len(nodes) > 1 {
-			others = " It also failed on " + cli.Abbreviate(nodes[1:]) + "."
+			others = " It also failed on " + format.Abbreviate(nodes[1:]) + "."
 		}
 		return fmt.Errorf("nothing was changed: cannot run image %s on node %s, whose mTLS pods would lose their agent: %s.%s "+
 			"Make the image available there and try again, or skip this check with --no-hooks",

@@ -38,6 +38,12 @@ func hideOtherNamespaces(p *agent.ProxyView, namespace string) {
 	p.Upstreams = slices.DeleteFunc(p.Upstreams, func(c ads.InitialCluster) bool { return !isOwnResource(c.Cluster, namespace) })
 	p.Unmarked = slices.DeleteFunc(p.Unmarked, func(u agent.UnmarkedPortView) bool { return u.Namespace != namespace })
 	p.Detected = slices.DeleteFunc(p.Detected, func(d agent.DetectedPortView) bool { return d.Namespace != namespace })
+	for i, problem := range p.Problems {
+		if problem.Service != "" && !adminapi.InNamespace(problem.Service, namespace) {
+			p.Problems[i] = problem.Generic()
+		}
+		hide(&p.Problems[i].Quote)
+	}
 	hide(&p.State)
 	hide(&p.Identity.Reason)
 	hide(&p.Calls.Reason)

@@ -1,6 +1,6 @@
 // Number formatting and health classification.
 
-/** @typedef {{calls: number, failed: number, last?: {ago: number}}} Counts  for the last minute; last is the latest failure */
+/** @typedef {{calls: number, failed: number, failing?: boolean, last?: {ago: number}}} Counts  for the last minute; last is the latest failure */
 
 /** @typedef {import('./types').Connections} Connections */
 /** @typedef {import('./types').Proxyless} Proxyless */
@@ -43,7 +43,7 @@ function isMended({ calls, failed, last }) {
 }
 
 /**
- * Returns "failing" if at least 1% of calls fail, "mended" if they appear to have recovered, "some" if fewer fail,
+ * Returns "failing" if the server says so, "mended" if the calls appear to have recovered since, "some" if fewer fail,
  * "good" if none fail, and "idle" if there are no calls.
  * @param {Counts} counts
  * @returns {Health}
@@ -52,7 +52,7 @@ export function callHealth(counts) {
   const { calls, failed } = counts;
   if (calls === 0) return 'idle';
   if (failed === 0) return 'good';
-  if (100 * failed < calls) return 'some';
+  if (!counts.failing) return 'some';
   return isMended(counts) ? 'mended' : 'failing';
 }
 
@@ -60,7 +60,7 @@ export function callHealth(counts) {
  * Like callHealth, for connections. They are never idle, because the server sends only active ones.
  * @param {Connections} c
  */
-export const connectionHealth = (c) => callHealth({ calls: Math.max(c.opened + c.failed, 1), failed: c.failed });
+export const connectionHealth = (c) => callHealth({ ...c, calls: Math.max(c.opened + c.failed, 1) });
 
 /**
  * Returns the worst health of the calls and the connections.

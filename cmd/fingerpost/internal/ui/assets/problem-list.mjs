@@ -39,7 +39,8 @@ export class ProblemList {
     this.items = new Map(shown.map((problem, place) => [problem.key, { element: this.item(problem), problem, place }]));
     this.allClear.className = overview.error ? 'warning' : 'good';
     setText(this.allClear, describeAllClear(edges, overview));
-    setChildren(this.root, all.length > 0 ? [...this.items.values()].map((item) => item.element) : [this.allClear]);
+    const elements = [...this.items.values()].map((item) => item.element);
+    setChildren(this.root, all.every((p) => p.kind === 'note') ? [this.allClear, ...elements] : elements);
 
     const more = byID('more-problems');
     more.hidden = rest.size === 0;

@@ -12,7 +12,7 @@ import { countPods, keyOf } from './graph.mjs';
  * The kinds of problems, most harmful first. The load balancer has already limited the harm of a demoted pod.
  * @type {Problem['kind'][]}
  */
-export const kinds = ['failing', 'warning', 'demoted', 'mended'];
+export const kinds = ['failure', 'failing', 'warning', 'demoted', 'mended', 'note'];
 
 /**
  * Returns the problems of the given edges, and those that belong to no edge.
@@ -24,7 +24,7 @@ export function findProblems(edges, overview) {
   return [
     ...failingCalls(edges, overview.edges),
     ...edges.filter((e) => e.connections?.some((c) => connectionHealth(c) === 'failing')).map(failingConnections),
-    ...overview.warnings.map((w) => /** @type {Problem} */ ({ ...w, key: w.headline, kind: 'warning', harm: 0 })),
+    ...overview.warnings.map((w) => ({ ...w, key: w.code, kind: w.severity, harm: 0 })),
     ...demotedPods(edges, overview.demoted),
     ...edges.filter((e) => callHealth(e) === 'mended').map(recoveringCalls),
   ];

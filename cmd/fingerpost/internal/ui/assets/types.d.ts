@@ -1,4 +1,4 @@
-// Types of the server's responses (keep in sync with calls.go, connections.go, demotions.go and pods.go) and of the map.
+// Types of the server's responses (keep in sync with calls.go, connections.go, demotions.go, pods.go and problems.go) and of the map.
 
 export interface Outcome {
   status: string;
@@ -19,6 +19,8 @@ export interface Sum {
   p95: number;
   p99: number;
   failures: Outcome[];
+  /** Whether enough calls fail to count as a problem. */
+  failing: boolean;
 }
 
 export interface Workload {
@@ -39,6 +41,7 @@ export interface Connections {
   opened: number;
   failed: number;
   failures: string;
+  failing: boolean;
   /** Bytes per second, formatted. */
   sent: string;
   received: string;
@@ -69,7 +72,8 @@ export interface Overview {
   error: string;
   /** Gaps in the metrics that are not problems. */
   missing: string[];
-  warnings: { headline: string; details: string[] }[];
+  /** The problems that belong to no edge. */
+  warnings: { code: string; severity: 'failure' | 'warning' | 'note'; headline: string; details: string[] }[];
   edges: Edge[];
   demoted: Demotion[];
 }
@@ -87,7 +91,7 @@ export interface Demotion {
 /** An entry in the list of current problems. */
 export interface Problem {
   key: string;
-  kind: 'failing' | 'warning' | 'demoted' | 'mended';
+  kind: 'failure' | 'failing' | 'warning' | 'demoted' | 'mended' | 'note';
   /** Number of edges to the root cause. */
   steps?: number;
   /** Orders problems of one kind: the failures in the last minute, or the number of demoted pods. */

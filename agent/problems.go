@@ -1,0 +1,94 @@
+//go:build linux
+
+package agent
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/fingerpost/fingerpost/agent/internal/kernel"
+	"github.com/fingerpost/fingerpost/agent/internal/workloads"
+	"github.com/fingerpost/fingerpost/agent/report"
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
+	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/nodecache"
+)
+
+const (
+	// failureInterval is how often the agent checks which pods are affected by a failure.
+	failureInterval = 5 * time.Second
+	// maxProblems is the number of problems that the agent lists for the workloads of one namespace.
+	maxProblems = 64
+)
+
+// problems collects what the agent's components have raised. s must be complete except for its problems.
+func (a *Agent) problems(s *Status, clients []ProxyView, failures []kernel.Failure) []Problem {
+	ofAgent := s.Health().AgentProblems()
+	held := a.publisher.HeldPods()
+	for _, f := range failures {
+		for _, pod := range f.Pods {
+			ofAgent = append(ofAgent, problemOfPod(f.Failure, pod.Pod, held[pod.UID]))
+		}
+	}
+	ofWorkloads := a.features.Bypasses.Problems()
+	for i := range clients {
+		ofWorkloads = append(ofWorkloads, a.explainer.ProblemsOf(&clients[i])...)
+	}
+	if s.Owners[nodecache.Failed.String()] > 0 {
+		ofWorkloads = append(ofWorkloads, a.discoveryProblems()...)
+	}
+	ofWorkloads, _ = diagnosis.Limit(diagnosis.Merge(ofWorkloads), maxProblems,
+		func(p Problem) string { return p.Subjects[0].Namespace })
+	return diagnosis.Merge(slices.Concat(ofAgent, ofWorkloads))
+}
+
+func (a *Agent) discoveryProblems() (problems []Problem) {
+	for _, o := range a.directory.Owners() {
+		if o.Knowledge != nodecache.Failed {
+			continue
+		}
+		workload := format.ManagerOf(o.Workload, o.Key, o.Name)
+		problems = append(problems, diagnosis.DiscoveryFailed.Raise("discovery failed").Quoting(o.Reason).
+			For(diagnosis.Subject{Namespace: workload.Namespace, Workload: workload.String()}))
+	}
+	return problems
+}
+
+// problemOfPod returns what a failure means for a pod. isHeld is set if the pod's sidecar is kept from becoming ready.
+func problemOfPod(f Failure, pod *nodecache.Pod, isHeld bool) Problem {
+	p := f.Problem()
+	if isHeld {
+		p = diagnosis.StrictPodHeld.Raise("new strict pods stay unready, because %s", p.Detail).Quoting(f.Message).Advising(f.Fix)
+	}
+	return p.For(workloads.SubjectOf(pod))
+}
+
+// reportFailures writes an Event for each pod that a failure affects, until ctx is canceled. A pod must be affected in
+// two consecutive checks, so that a sidecar that is still connecting causes no Event.
+func (a *Agent) reportFailures(ctx context.Context) {
+	type key struct{ code, uid string }
+	var before map[key]bool
+	for tick := time.Tick(failureInterval); ; {
+		now, held := map[key]bool{}, a.publisher.HeldPods()
+		for _, f := range a.features.Failures(a.server.Clients()) {
+			for _, pod := range f.Pods {
+				p := problemOfPod(f.Failure, pod.Pod, held[pod.UID])
+				if pod.Detail != "" && p.Is(diagnosis.IdentityFailed) {
+					p.Quote = pod.Detail
+				}
+				k := key{p.Code, pod.UID}
+				now[k] = true
+				if before[k] {
+					a.writer.Say(report.PodWarning(pod.Pod, p.Kind().Event, p.Headline+": "+p.Quote+". Fix: "+p.Advice()))
+				}
+			}
+		}
+		before = now
+		select {
+		case <-tick:
+		case <-ctx.Done():
+			return
+		}
+	}
+}

@@ -1,0 +1,49 @@
+package cli
+
+import (
+	"fmt"
+
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
+	"github.com/fingerpost/fingerpost/internal/format"
+)
+
+// maxProblemsPerCode is the number of problems with one code that are printed below a table.
+const maxProblemsPerCode = 5
+
+// ProblemLines returns the lines for merged problems below a table.
+func ProblemLines(problems []diagnosis.Problem) (lines []string) {
+	shown, omitted := diagnosis.Limit(problems, maxProblemsPerCode, func(p diagnosis.Problem) string { return p.Code })
+	for i, p := range shown {
+		lines = append(lines, p.String())
+		isLastOfCode := i == len(shown)-1 || shown[i+1].Code != p.Code
+		if n := omitted[p.Code]; n > 0 && isLastOfCode {
+			lines = append(lines, fmt.Sprintf("%s[%s]: %s; fingerpost check -o wide lists all",
+				p.Severity, p.Code, format.Plural(n, "more problem")))
+		}
+	}
+	return lines
+}
+
+// AddProblems adds a row for each problem. The first remedy that needs attention becomes the next step, unless there
+// already is one. Each other remedy follows its first problem.
+func (s *Summary) AddProblems(problems []diagnosis.Problem) {
+	advised := map[string]bool{s.Next: true}
+	for _, p := range problems {
+		row := SummaryRow{Label: p.Code, Text: p.Text(), IsWarning: p.NeedsAttention()}
+		if s.Next == "" && p.NeedsAttention() {
+			s.Next = p.Advice()
+		} else if !advised[p.Advice()] {
+			row.Advice = p.Advice()
+		}
+		advised[p.Advice()] = true
+		s.Rows = append(s.Rows, row)
+	}
+}
+
+// UnreadProblems returns a problem for each message about a node whose agent could not be queried.
+func UnreadProblems(messages []string) (problems []diagnosis.Problem) {
+	for _, text := range messages {
+		problems = append(problems, diagnosis.AgentUnreachable.Raise("%s", text))
+	}
+	return problems
+}

@@ -1,0 +1,64 @@
+package preflight
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/fingerpost/fingerpost/internal/adminapi"
+	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
+)
+
+// Calls reports the problems in the last minute's call metrics. It reports nothing if the agents cannot be queried,
+// because [Agents] and [Machine] do.
+func Calls(ctx context.Context, r *Report, client adminapi.Client) {
+	reports, err := adminapi.Get[[]callstats.Report](ctx, client, adminapi.Calls, nil)
+	if err != nil {
+		return
+	}
+	r.addProblems(diagnosis.Merge(slices.Concat(
+		callstats.DiagnoseCalls(reports),
+		callstats.DiagnoseConnections(callstats.SumConnections(reports)),
+		callstats.DiagnosePods(adminapi.GetDemoted(ctx, client)))))
+}
+
+func (r *Report) addProblems(problems []diagnosis.Problem) {
+	for _, p := range problems {
+		about := cmp.Or(p.Kind().Check, p.Code)
+		if slices.Contains(checkedComponents, p.Component) {
+			about = aboutComponent(p.Component)
+		}
+		r.addProblem(about, p)
+	}
+}
+
+// addProblem adds a problem as a finding. It omits the problem's command, because a finding's command must be safe to
+// run, and marking a port is not. The result is valid until the next finding is added.
+func (r *Report) addProblem(about string, p diagnosis.Problem) *Finding {
+	state := Note
+	if p.IsFailure() {
+		state = Missing
+	}
+	f := r.add(about, state, p.Text(), p.Remedy)
+	f.Code = p.Code
+	if inspect := r.inspectionOf(p); inspect != "" {
+		f.Inspect = r.Shell.command(inspect)
+	}
+	return f
+}
+
+// inspectionOf returns the command that shows more about a problem, if there is one.
+func (r *Report) inspectionOf(p diagnosis.Problem) template {
+	switch {
+	case p.Is(diagnosis.SidecarUndersized):
+		return listEvents.with(p.Kind().Event)
+	case p.Is(diagnosis.NodeUnreachable, diagnosis.NodeNotReady):
+		return listNodes.with(r.agentsNamespace())
+	case p.Is(diagnosis.ConfigRejected, diagnosis.ClientSlow, diagnosis.ClientLimited):
+		return listProxies.with(r.agentsNamespace())
+	case p.Scope == diagnosis.OfAgent && len(p.Nodes) > 0:
+		return showAgent.with(p.Nodes[0], r.agentsNamespace())
+	}
+	return ""
+}

@@ -1,0 +1,180 @@
+package callstats
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
+	"github.com/fingerpost/fingerpost/internal/format"
+)
+
+// ReportedProblems returns the problems that the agents have sent with their reports.
+func ReportedProblems(reports []Report) []diagnosis.Problem {
+	var all []diagnosis.Problem
+	for i := range reports {
+		problems := reports[i].Problems
+		if problems == nil {
+			problems = DiagnoseUnbalanced(reports[i].Unbalanced)
+		}
+		all = append(all, diagnosis.OnNode(reports[i].Agent, problems)...)
+	}
+	return diagnosis.Merge(all)
+}
+
+// DiagnoseCalls returns the problems in the last minute's calls. No agent raises them, because they depend on the calls
+// from all nodes.
+func DiagnoseCalls(reports []Report) []diagnosis.Problem {
+	all := slices.Concat(diagnoseFailures(reports), diagnoseRejections(reports), diagnoseFallbacks(reports))
+	for _, w := range WorseRevisions(reports) {
+		all = append(all, diagnosis.RevisionFailing.Raise("%s", w))
+	}
+	return diagnosis.Merge(all)
+}
+
+// CalleeName returns the called workload, or else the best available name of the destination.
+func (r *Row) CalleeName() string {
+	if r.Callee.Workload != "" {
+		return r.Callee.Workload
+	}
+	if _, name, isService := strings.Cut(r.Service, "/"); isService {
+		return "Service/" + name
+	}
+	if service, _, isGRPC := strings.Cut(r.Method, "/"); isGRPC && service != "" {
+		return service
+	}
+	return "unknown"
+}
+
+// CalleeNamespace returns the namespace of the called workload. If the calls reached no endpoint, it is the Service's,
+// or else the caller's.
+func (r *Row) CalleeNamespace() string {
+	if r.Callee.Hidden {
+		return r.Callee.String()
+	}
+	ofService, _, _ := strings.Cut(r.Service, "/")
+	return cmp.Or(r.Callee.Namespace, ofService, r.Caller.Namespace)
+}
+
+// QualifiedCalleeName returns the callee's namespace and name.
+func (r *Row) QualifiedCalleeName() string { return r.CalleeNamespace() + "/" + r.CalleeName() }
+
+// diagnoseFailures judges each pair of caller and callee, as the map does.
+func diagnoseFailures(reports []Report) (problems []diagnosis.Problem) {
+	type edge struct{ caller, callee string }
+	for e, sum := range Group(reports, func(r *Row) edge { return edge{r.Caller.String(), r.QualifiedCalleeName()} }) {
+		failures := slices.DeleteFunc(slices.Clone(sum.Outcomes), func(o Outcome) bool {
+			code := o.Why().Code
+			return !o.IsFailure() || code == ReasonOf(Shed) || code == ReasonOf(RateLimited)
+		})
+		if !AreFailing(sum.Failed-sum.Rejected(Shed)-sum.Rejected(RateLimited), sum.Minute) {
+			continue
+		}
+		frequent := slices.MaxFunc(failures, func(a, b Outcome) int { return cmp.Compare(a.Minute, b.Minute) })
+		status := "with " + frequent.Status
+		if frequent.Minute < sum.Failed {
+			status = "most often " + status
+		}
+		if why := frequent.Why(); why.Code != "" {
+			status += " (" + why.String() + ")"
+		}
+		problems = append(problems, diagnosis.CallsFailing.Raise("%d of %s from %s to %s failed in the last minute, %s",
+			sum.Failed, format.Plural(int(sum.Minute), "call"), e.caller, e.callee, status))
+	}
+	return problems
+}
+
+func diagnoseRejections(reports []Report) (problems []diagnosis.Problem) {
+	for name, sum := range Group(reports, (*Row).QualifiedCalleeName) {
+		shed, limited := sum.Rejected(Shed), sum.Rejected(RateLimited)
+		var counts []string
+		if shed > 0 {
+			counts = append(counts, format.Plural(int(shed), "call")+" shed because of overload")
+		}
+		if limited > 0 {
+			counts = append(counts, format.Plural(int(limited), "call")+" rate limited")
+		}
+		if len(counts) > 0 {
+			problems = append(problems, diagnosis.CallsRejected.Raise("%s: %s, %s",
+				name, strings.Join(counts, ", "), format.Plural(int(sum.Failed-shed-limited), "other failure")))
+		}
+	}
+	return problems
+}
+
+// fallbackCalls counts the calls that the ClusterIP fallback served, by destination.
+type fallbackCalls map[string]uint64
+
+func (f fallbackCalls) add(r *Row, calls uint64) {
+	if calls > 0 {
+		f[cmp.Or(r.Service, r.Callee.String())] += calls
+	}
+}
+
+// String returns a phrase such as "3 calls to shop/cart".
+func (f fallbackCalls) String() string {
+	total := 0
+	for _, calls := range f {
+		total += int(calls)
+	}
+	return format.Plural(total, "call") + " to " + format.Abbreviate(slices.Sorted(maps.Keys(f)))
+}
+
+// diagnoseFallbacks reports calls that succeed, so that no figure shows them.
+func diagnoseFallbacks(reports []Report) (problems []diagnosis.Problem) {
+	plaintext, others := fallbackCalls{}, fallbackCalls{}
+	for i := range reports {
+		for _, r := range reports[i].Rows {
+			if r.PlaintextFallbacks > 0 {
+				plaintext.add(&r, r.PlaintextFallbacks)
+			} else {
+				others.add(&r, r.ClusterIPFallbacks)
+			}
+		}
+		for _, r := range reports[i].Proxyless {
+			others.add(r.Ends(), r.ClusterIPFallbacks)
+		}
+	}
+	if len(plaintext) > 0 {
+		problems = append(problems,
+			diagnosis.PlaintextFallback.Raise("%s fell back from mTLS to plaintext in the last minute", plaintext))
+	}
+	if len(others) > 0 {
+		problems = append(problems,
+			diagnosis.ClusterIPFallback.Raise("%s fell back to the ClusterIP in the last minute, without load balancing", others))
+	}
+	return problems
+}
+
+// IsFailing applies [AreFailing] to the last minute's connections.
+func (c *ConnectionSum) IsFailing() bool {
+	failed := c.AllFailed().Minute
+	return AreFailing(failed, c.Opened.Minute+failed)
+}
+
+// DiagnoseConnections returns the problems of tunneled and passed-through connections.
+func DiagnoseConnections(sums []ConnectionSum) (problems []diagnosis.Problem) {
+	for _, c := range sums {
+		if c.IsFailing() {
+			to := &Row{Caller: c.Caller, Callee: c.Callee, Service: c.Service}
+			problems = append(problems, diagnosis.ConnectionsFailing.Raise("connections from %s to port %d of %s failed in the last minute: %s",
+				c.Caller, c.Port, to.QualifiedCalleeName(), c.DescribeFailures()))
+		}
+	}
+	return problems
+}
+
+// DiagnosePods returns a problem for each pod whose latency or failures have reduced its weight.
+func DiagnosePods(pods []PodSum) (problems []diagnosis.Problem) {
+	for i := range pods {
+		p := &pods[i]
+		switch {
+		case len(p.Demotions) > 0:
+			problems = append(problems, diagnosis.PodDemoted.Raise("%s", p.DescribeDemotion()))
+		case len(p.Weights) > 0 && p.Weights[0].IsImpaired():
+			problems = append(problems, diagnosis.PodImpaired.Raise("%s", p.DescribeNamedWeight()))
+		}
+	}
+	return problems
+}

@@ -1,0 +1,291 @@
+package diagnosis
+
+const (
+	troubleshooting = "operations/troubleshooting.md"
+	agentStatus     = "state of the agents"
+	applyFix        = "apply the fix in the message"
+	readAgentLog    = "read the agent's log, and run fingerpost status NODE -o wide"
+)
+
+// The problems of the installation.
+var (
+	StartFailed = define(Kind{
+		Code: "start-failed", Severity: Failure, Scope: OfInstallation,
+		Headline: "An agent or controller pod fails to start",
+		Remedy:   "upgrades are blocked until this pod starts: fix the cause and upgrade again, or roll back",
+		Docs:     troubleshooting + "#pods-that-do-not-start",
+		Check:    "pods that do not start",
+	})
+	AgentUnreachable = define(Kind{
+		Code: "agent-unreachable", Severity: Failure, Scope: OfInstallation,
+		Headline: "An agent does not respond",
+		Remedy:   "run fingerpost nodes and fingerpost check to find out why agents do not respond",
+		Docs:     "concepts/failure-modes.md#agent-failure",
+	})
+	SidecarMissing = define(Kind{
+		Code: "sidecar-missing", Severity: Failure, Scope: OfInstallation,
+		Headline: "A labeled pod or workload was not injected",
+		Remedy: "restart or relabel the workloads, and recreate the pods; " +
+			"with the webhook, injection.failurePolicy=Fail prevents this",
+		Docs: "guides/sidecar-injection.md",
+	})
+	RestartNeeded = define(Kind{
+		Code: "restart-needed", Severity: Warning, Scope: OfInstallation,
+		Headline: "Pods in a labeled namespace have no sidecar",
+		Remedy:   "restart the workloads, or label them fingerpost.dev/inject=false",
+		Docs:     "guides/sidecar-injection.md",
+	})
+)
+
+// The problems of an agent or its node.
+var (
+	SourceNotSynced = define(Kind{
+		Code: "source-not-synced", Severity: Failure, Scope: OfAgent,
+		Headline: "An agent has not synced its cache",
+		Remedy:   "restore the agent's access to the API server or its source file",
+		Docs:     troubleshooting + "#agent",
+		Check:    agentStatus,
+	})
+	AgentNotReady = define(Kind{
+		Code: "agent-not-ready", Severity: Failure, Scope: OfAgent,
+		Headline: "An agent is not ready",
+		Remedy:   "wait 10 seconds after a start; otherwise " + readAgentLog,
+		Docs:     troubleshooting + "#agent",
+		Check:    agentStatus,
+	})
+	SocketsUnavailable = define(Kind{
+		Code: "sockets-unavailable", Severity: Failure, Scope: OfAgent,
+		Headline: "Clients cannot reach an agent's sockets",
+		Remedy:   "stop any other agent on the node; if the directory was deleted, restart the agent and the injected pods",
+		Docs:     troubleshooting + "#agent",
+		Check:    agentStatus,
+	})
+	RedirectionFailed = define(Kind{
+		Code: "redirection-failed", Severity: Failure, Scope: OfAgent,
+		Headline: "Redirection does not work, so calls may bypass the sidecar",
+		Remedy:   applyFix,
+		Docs:     troubleshooting + "#failed-kernel-features",
+		Check:    "redirection", Event: "NotRedirected",
+	})
+	IdentityFailed = define(Kind{
+		Code: "identity-failed", Severity: Failure, Scope: OfAgent,
+		Headline: "Caller identity does not work, so calls may bypass the sidecar",
+		Remedy:   applyFix,
+		Docs:     troubleshooting + "#failed-kernel-features",
+		Check:    "caller identity", Event: "NotRedirected",
+	})
+	StrictModeFailed = define(Kind{
+		Code: "strict-mode-failed", Severity: Failure, Scope: OfAgent,
+		Headline: "Strict mode does not work, so strict pods may accept plaintext",
+		Remedy:   applyFix,
+		Docs:     troubleshooting + "#failed-kernel-features",
+		Check:    "strict mode", Event: "StrictModeNotEnforced",
+	})
+	StrictPodHeld = define(Kind{
+		Code: "strict-pod-held", Severity: Failure, Scope: OfAgent,
+		Headline: "New strict pods stay unready until their node enforces strict mode",
+		Remedy:   "repair the node, or make the pods permissive",
+		Docs:     troubleshooting + "#failed-kernel-features",
+		Check:    "strict mode", Event: "StrictPodHeld",
+	})
+	TunnelNotClosed = define(Kind{
+		Code: "tunnel-not-closed", Severity: Failure, Scope: OfAgent,
+		Headline: "A denied caller is still connected",
+		Remedy:   "restart the called pod or its caller",
+		Docs:     troubleshooting + "#failed-kernel-features",
+		Check:    "authorization", Event: "TunnelNotClosed",
+	})
+	SourceStale = define(Kind{
+		Code: "source-stale", Severity: Failure, Scope: OfAgent,
+		Headline: "An agent serves outdated endpoints",
+		Remedy:   "restore the agent's access to the API server or its source file",
+		Docs:     "operations/upgrade.md#api-server-outages",
+		Check:    agentStatus,
+	})
+	RelaysUnavailable = define(Kind{
+		Code: "relays-unavailable", Severity: Failure, Scope: OfAgent,
+		Headline: "The relayed pod watch has no relays",
+		Remedy:   "open port 9642 between nodes",
+		Docs:     "guides/network-policies.md",
+		Check:    "lean watch",
+	})
+	NodeUnreachable = define(Kind{
+		Code: "node-unreachable", Severity: Warning, Scope: OfAgent,
+		Headline: "A node is unreachable",
+		Remedy:   "run fingerpost nodes, and repair or remove the node",
+		Docs:     "concepts/failure-modes.md",
+		Check:    "nodes as agents see them",
+	})
+	NodeNotReady = define(Kind{
+		Code: "node-not-ready", Severity: Warning, Scope: OfAgent,
+		Headline: "A NotReady node is still reachable",
+		Remedy:   "run fingerpost nodes, and check the node's kubelet",
+		Docs:     "concepts/failure-modes.md",
+		Check:    "nodes as agents see them",
+	})
+	ComponentOff = define(Kind{
+		Code: "component-off", Severity: Warning, Scope: OfAgent,
+		Headline: "A component of an agent has failed",
+		Remedy:   readAgentLog,
+		Docs:     troubleshooting + "#agent",
+		Check:    agentStatus,
+	})
+	ComponentDegraded = define(Kind{
+		Code: "component-degraded", Severity: Warning, Scope: OfAgent,
+		Headline: "A component of an agent has a limitation",
+		Remedy:   readAgentLog,
+		Docs:     troubleshooting + "#agent",
+		Check:    agentStatus,
+	})
+	SidecarUndersized = define(Kind{
+		Code: "sidecar-undersized", Severity: Warning, Scope: OfAgent,
+		Headline: "Sidecars use more CPU or memory than they request",
+		Remedy:   "set the requests that the pods' Events name, or calls can time out on a busy node",
+		Docs:     "guides/sidecar-injection.md#sidecar-resources",
+		Check:    "sidecar resources", Event: "SidecarUndersized",
+	})
+	ZoneUnknown = define(Kind{
+		Code: "zone-unknown", Severity: Warning, Scope: OfAgent,
+		Headline: "Topology-aware routing lacks a node's zone",
+		Remedy:   "label the node with topology.kubernetes.io/zone, or use locality even",
+		Docs:     "guides/load-balancing.md#topology-aware-routing",
+		Check:    agentStatus,
+	})
+	SourceSuspect = define(Kind{
+		Code: "source-suspect", Severity: Warning, Scope: OfAgent,
+		Headline: "An agent's source has a likely mistake",
+		Remedy:   "correct the source that the agent reads",
+		Docs:     troubleshooting + "#agent",
+		Check:    agentStatus,
+	})
+	LimitIgnored = define(Kind{
+		Code: "limit-ignored", Severity: Warning, Scope: OfAgent,
+		Headline: "A concurrency limit is invalid",
+		Remedy:   "correct the agent's environment",
+		Docs:     "reference/limits.md",
+		Check:    agentStatus,
+	})
+	ComponentStarting = define(Kind{
+		Code: "component-starting", Severity: Note, Scope: OfAgent,
+		Headline: "A component of an agent is starting",
+		Remedy:   "if this lasts more than a minute, read the agent's log",
+		Docs:     troubleshooting + "#agent",
+		Check:    agentStatus,
+	})
+)
+
+// The problems of a workload.
+var (
+	ConfigRejected = define(Kind{
+		Code: "config-rejected", Severity: Failure, Scope: OfWorkload,
+		Headline: "A client rejected its configuration",
+		Remedy:   "correct the route or setting that the error names, or file a bug",
+		Docs:     troubleshooting + "#xds-clients",
+		Check:    agentStatus, Event: "ConfigurationRejected",
+	})
+	ClientSlow = define(Kind{
+		Code: "client-slow", Severity: Warning, Scope: OfWorkload,
+		Headline: "A client does not acknowledge updates",
+		Remedy:   "check whether the client is stopped or short of CPU",
+		Docs:     troubleshooting + "#xds-clients",
+		Check:    agentStatus,
+	})
+	ClientLimited = define(Kind{
+		Code: "client-limited", Severity: Warning, Scope: OfWorkload,
+		Headline: "A client lacks a feature",
+		Remedy:   "correct the client's bootstrap, or upgrade its Envoy or gRPC library",
+		Docs:     "reference/sidecar.md#running-your-own-envoy",
+		Check:    agentStatus, Fact: "warning",
+	})
+	SidecarBypassed = define(Kind{
+		Code: "sidecar-bypassed", Severity: Warning, Scope: OfWorkload,
+		Headline: "Open connections bypass a sidecar",
+		Remedy:   "apply the fix in the message, or restart the pod",
+		Docs:     troubleshooting + "#bypassing-connections",
+		Fact:     "bypass",
+	})
+	PortUnmarked = define(Kind{
+		Code: "port-unmarked", Severity: Warning, Scope: OfWorkload,
+		Headline: "HTTP/2 requests to an unmarked port are not load-balanced",
+		Remedy:   "ask the Service's owner to mark the port (strict callers then need mTLS on the server)",
+		Docs:     "concepts/service-discovery.md#unmarked-ports",
+		Check:    "unmarked ports",
+	})
+	DiscoveryFailed = define(Kind{
+		Code: "discovery-failed", Severity: Warning, Scope: OfWorkload,
+		Headline: "A revision's gRPC services could not be discovered",
+		Remedy:   "make sure that the pods listen on their gRPC ports; see fingerpost diagnostics owners -A",
+		Docs:     troubleshooting + "#service-discovery",
+	})
+	SingleEndpoint = define(Kind{
+		Code: "single-endpoint", Severity: Note, Scope: OfWorkload,
+		Headline: "An unmarked HTTP/2 port has only one endpoint",
+		Remedy:   "for call metrics, ask the Service's owner to mark the port",
+		Docs:     "concepts/service-discovery.md#unmarked-ports",
+		Check:    "unmarked ports",
+	})
+	ResetPending = define(Kind{
+		Code: "reset-pending", Severity: Note, Scope: OfWorkload,
+		Headline: "Connections are about to move to a sidecar",
+		Remedy:   "wait up to 20s",
+		Docs:     troubleshooting + "#bypassing-connections",
+		Fact:     "bypass",
+	})
+)
+
+// The problems in the call metrics.
+var (
+	CallsFailing = define(Kind{
+		Code: "calls-failing", Severity: Warning, Scope: OfCalls,
+		Headline: "Calls are failing",
+		Remedy:   "run fingerpost tap --failed, and then fingerpost explain call for one of the calls",
+		Docs:     troubleshooting + "#failed-calls",
+	})
+	ConnectionsFailing = define(Kind{
+		Code: "connections-failing", Severity: Warning, Scope: OfCalls,
+		Headline: "Tunneled connections are failing",
+		Remedy:   "check that the server listens, and run fingerpost authz denials and fingerpost tls status",
+		Docs:     "guides/mtls.md#troubleshooting",
+	})
+	CallsRejected = define(Kind{
+		Code: "calls-rejected", Severity: Warning, Scope: OfCalls,
+		Headline: "Calls are shed or rate-limited",
+		Remedy:   "add replicas, reduce the load, or raise the rate limit",
+		Docs:     "guides/overload.md",
+	})
+	RevisionFailing = define(Kind{
+		Code: "revision-failing", Severity: Warning, Scope: OfCalls,
+		Headline: "One revision fails more than the others",
+		Remedy:   "check the logs of the failing revision, or roll it back",
+		Docs:     "guides/observability.md",
+		Fact:     "failures",
+	})
+	PlaintextFallback = define(Kind{
+		Code: "plaintext-fallback", Severity: Warning, Scope: OfCalls,
+		Headline: "Some calls fell back to plaintext",
+		Remedy:   "if this continues, run fingerpost check to find NetworkPolicies that block port 15008",
+		Docs:     "guides/mtls.md#troubleshooting",
+		Fact:     "unbalanced",
+	})
+	ClusterIPFallback = define(Kind{
+		Code: "clusterip-fallback", Severity: Warning, Scope: OfCalls,
+		Headline: "Some calls fell back to the ClusterIP",
+		Remedy:   "if this continues, run fingerpost explain call to see why no pod is reachable",
+		Docs:     "concepts/load-balancing.md#clusterip-fallback",
+		Fact:     "unbalanced",
+	})
+	PodDemoted = define(Kind{
+		Code: "pod-demoted", Severity: Warning, Scope: OfCalls,
+		Headline: "A slow or failing pod is demoted",
+		Remedy:   "check the logs and resource usage of the pod; see fingerpost top --by pod",
+		Docs:     troubleshooting + "#demoted-pods",
+		Fact:     "demoted",
+	})
+	PodImpaired = define(Kind{
+		Code: "pod-impaired", Severity: Warning, Scope: OfCalls,
+		Headline: "A slow or failing pod has a reduced weight",
+		Remedy:   "check the logs and resource usage of the pod; see fingerpost top --by pod",
+		Docs:     troubleshooting + "#demoted-pods",
+		Fact:     "weight",
+	})
+)
