@@ -217,6 +217,13 @@ var (
 		Remedy:   "make sure that the pods listen on their gRPC ports; see fingerpost diagnostics owners -A",
 		Docs:     troubleshooting + "#service-discovery",
 	})
+	HeadlessService = define(Kind{
+		Code: "headless-service", Severity: Note, Scope: OfWorkload,
+		Headline: "Connections to a headless Service are not load-balanced",
+		Remedy: "dial a Service with a ClusterIP instead, unless clients must choose their pod, as with etcd or shards; " +
+			"docs/guides/headless-services.md has the steps",
+		Docs: "guides/headless-services.md",
+	})
 	SingleEndpoint = define(Kind{
 		Code: "single-endpoint", Severity: Note, Scope: OfWorkload,
 		Headline: "An unmarked HTTP/2 port has only one endpoint",

@@ -41,7 +41,7 @@ func texts(problems []diagnosis.Problem) (all []string) {
 }
 
 func TestMergeCombinesEqualProblemsAndPutsFailuresFirst(t *testing.T) {
-	headless := diagnosis.SingleEndpoint.Raise("headless").To("shop/cart")
+	headless := diagnosis.HeadlessService.Raise("headless").To("shop/cart")
 	stale := diagnosis.SourceStale.Raise("stale").Quoting("timeout")
 	got := texts(diagnosis.Merge(slices.Concat(
 		diagnosis.OnNode("n2", []diagnosis.Problem{headless.For(pod("shop", "web", "web-b")), stale}),
@@ -81,8 +81,8 @@ func TestRestrictRevealsNothingOfOtherNamespaces(t *testing.T) {
 		diagnosis.ConfigRejected.Raise("rejected").Quoting("secret/route").For(pod("shop", "web", "web-a"), pod("secret", "x", "x-a")),
 		diagnosis.ClientSlow.Raise("secret client").For(pod("secret", "x", "x-a")),
 		port.To("bank/pay").For(pod("shop", "web", "web-a")),
-		diagnosis.SingleEndpoint.Raise("headless").To("shop/cart").For(pod("secret", "x", "x-a"), pod("secret", "y", "y-a")),
-		diagnosis.SingleEndpoint.Raise("secret Service").To("secret/db").For(pod("secret", "x", "x-a")),
+		diagnosis.HeadlessService.Raise("headless").To("shop/cart").For(pod("secret", "x", "x-a"), pod("secret", "y", "y-a")),
+		diagnosis.HeadlessService.Raise("secret Service").To("secret/db").For(pod("secret", "x", "x-a")),
 	}
 	visible := diagnosis.Restrict(problems, "shop")
 	want := []string{"shop/web-a: rejected", "shop/web-a: unmarked", "another namespace: headless"}

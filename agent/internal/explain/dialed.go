@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/fingerpost/fingerpost/agent/internal/detection"
 	"github.com/fingerpost/fingerpost/bpf/observe"
 	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/xds/resources"
@@ -62,7 +63,9 @@ func (d *dialedPorts) unmarked(id string) (ports []UnmarkedPort, whyUnknown stri
 	add := func(to netip.AddrPort) {
 		p, ok := d.at[to]
 		if !ok {
-			if p, ok = unmarkedPortAt(d.Directory, to); !ok || p.isLikelyOther {
+			p, ok = unmarkedPortAt(d.Directory, to)
+			_, isHeadless := detection.HeadlessServiceAt(d.Directory, to) // marking the port would balance nothing
+			if !ok || p.isLikelyOther || isHeadless {
 				p = UnmarkedPort{}
 			}
 			d.at[to] = p

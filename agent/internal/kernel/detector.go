@@ -15,9 +15,22 @@ const (
 	maxFlowsPerPod = 32
 )
 
-// http2Flows has the time of each pod's last HTTP/2 traffic to unmarked Service ports, by network namespace cookie and
-// destination. It is immutable.
-type http2Flows map[uint64]map[netip.AddrPort]time.Time
+// http2Flows has the time of each pod's last HTTP/2 traffic to unmarked Service ports and headless Services, by network
+// namespace cookie and destination. It is immutable.
+type http2Flows map[uint64]map[flowDestination]time.Time
+
+// flowDestination has one of its fields set.
+type flowDestination struct {
+	clusterIP netip.AddrPort
+	headless  nodecache.Name // stands for all of the Service's pods
+}
+
+func (f http2Flows) add(network uint64, to flowDestination, now time.Time) {
+	own := f[network]
+	if len(own) < maxFlowsPerPod || !own[to].IsZero() {
+		own[to] = now
+	}
+}
 
 // detect adds or renews the detections of the sightings with a handshake, and returns the updated flows of the pods.
 func (b *BypassMonitor) detect(sightings []bypass.Sighting, pods []redirectedPod, before http2Flows) http2Flows {
@@ -25,7 +38,7 @@ func (b *BypassMonitor) detect(sightings []bypass.Sighting, pods []redirectedPod
 	byNetwork := map[uint64]redirectedPod{}
 	for _, pod := range pods {
 		byNetwork[pod.network] = pod
-		flows[pod.network] = map[netip.AddrPort]time.Time{}
+		flows[pod.network] = map[flowDestination]time.Time{}
 		for to, last := range before[pod.network] {
 			if now.Sub(last) < reportFlowsFor {
 				flows[pod.network][to] = last
@@ -34,8 +47,14 @@ func (b *BypassMonitor) detect(sightings []bypass.Sighting, pods []redirectedPod
 	}
 	for _, s := range sightings {
 		pod, isRedirected := byNetwork[s.Network]
+		if !isRedirected {
+			continue
+		}
+		if service, isHeadless := detection.HeadlessServiceAt(b.o.Directory, s.Dialed); isHeadless {
+			flows.add(s.Network, flowDestination{headless: service}, now)
+		}
 		port := ports.at(b.o.Directory, s.Dialed)
-		if !isRedirected || port.eligibility == detection.Ignored {
+		if port.eligibility == detection.Ignored {
 			continue
 		}
 		detected := detection.Detection{Port: detection.PortOf(port.service, s.Dialed.Port()), Client: pod.client}
@@ -43,9 +62,7 @@ func (b *BypassMonitor) detect(sightings []bypass.Sighting, pods []redirectedPod
 			b.log.Info("detected HTTP/2 on an unmarked port",
 				"service", port.service.String(), "port", s.Dialed.Port(), "client", pod.client.String())
 		}
-		if own := flows[s.Network]; len(own) < maxFlowsPerPod || !own[s.Dialed].IsZero() {
-			own[s.Dialed] = now
-		}
+		flows.add(s.Network, flowDestination{clusterIP: s.Dialed}, now)
 	}
 	return flows
 }

@@ -14,8 +14,8 @@ import (
 // Unbalanced returns the unmarked Service ports to which this node's pods send HTTP/2 without load balancing, sorted.
 func (b *BypassMonitor) Unbalanced() (all []callstats.UnbalancedPort) {
 	ports := dialedPorts{}
-	b.eachFlow(func(pod redirectedPod, record *kube.Record, to netip.AddrPort) {
-		if port, ok := b.unbalancedPort(ports, pod, record, to); ok {
+	b.eachFlow(func(pod redirectedPod, record *kube.Record, to flowDestination) {
+		if port, ok := b.unbalancedPort(ports, pod, record, to.clusterIP); ok {
 			all = append(all, port)
 		}
 	})
@@ -25,17 +25,21 @@ func (b *BypassMonitor) Unbalanced() (all []callstats.UnbalancedPort) {
 // Problems returns a problem for each pod and destination with HTTP/2 traffic that is not load-balanced.
 func (b *BypassMonitor) Problems() (all []diagnosis.Problem) {
 	ports := dialedPorts{}
-	b.eachFlow(func(pod redirectedPod, record *kube.Record, to netip.AddrPort) {
+	b.eachFlow(func(pod redirectedPod, record *kube.Record, to flowDestination) {
 		subject := workloads.SubjectOf(&record.Pod)
-		if port, ok := b.unbalancedPort(ports, pod, record, to); ok {
+		if port, ok := b.unbalancedPort(ports, pod, record, to.clusterIP); ok {
 			all = append(all, port.Problem().For(subject))
+		}
+		if service := b.o.Directory.Service(to.headless); service != nil && service.Headless {
+			all = append(all, diagnosis.HeadlessService.Raise("HTTP/2 connections go to the pods of headless Service %s, "+
+				"and the sidecar does not load-balance connections to pod IPs", service).To(service.String()).For(subject))
 		}
 	})
 	return all
 }
 
 // eachFlow visits the recent HTTP/2 traffic of the running pods.
-func (b *BypassMonitor) eachFlow(visit func(redirectedPod, *kube.Record, netip.AddrPort)) {
+func (b *BypassMonitor) eachFlow(visit func(redirectedPod, *kube.Record, flowDestination)) {
 	if b == nil {
 		return
 	}

@@ -79,7 +79,7 @@ func TestManyFailuresDoNotHideOtherProblems(t *testing.T) {
 }
 
 func TestNoteIsListedBelowTheAllClear(t *testing.T) {
-	note := diagnosis.SingleEndpoint.Raise("connections go to shop/cart").For(diagnosis.Pod("shop/web-a"))
+	note := diagnosis.HeadlessService.Raise("connections go to shop/cart").For(diagnosis.Pod("shop/web-a"))
 	rows := []callstats.Row{row(workload("shop", "web"), workload("shop", "pay"), "shop.Pay/Get", 60, 0)}
 	p := openTab(t, &agents{reports: []callstats.Report{{Rows: rows, Problems: []diagnosis.Problem{note}}}}, ui.Options{})
 	p.wait(loaded)
