@@ -31,16 +31,25 @@ func (a *Agent) problems(s *Status, clients []ProxyView, failures []kernel.Failu
 			ofAgent = append(ofAgent, problemOfPod(f.Failure, pod.Pod, held[pod.UID]))
 		}
 	}
-	ofWorkloads := a.features.Bypasses.Problems()
-	for i := range clients {
-		ofWorkloads = append(ofWorkloads, a.explainer.ProblemsOf(&clients[i])...)
-	}
+	ofWorkloads := slices.Concat(a.features.Bypasses.Problems(), a.explainer.ProblemsOf(clients))
 	if s.Owners[nodecache.Failed.String()] > 0 {
 		ofWorkloads = append(ofWorkloads, a.discoveryProblems()...)
 	}
-	ofWorkloads, _ = diagnosis.Limit(diagnosis.Merge(ofWorkloads), maxProblems,
-		func(p Problem) string { return p.Subjects[0].Namespace })
-	return diagnosis.Merge(slices.Concat(ofAgent, ofWorkloads))
+	return diagnosis.Merge(slices.Concat(ofAgent, limitPerNamespace(ofWorkloads)))
+}
+
+// limitPerNamespace keeps the most serious problems of each namespace. Each problem must have one subject.
+func limitPerNamespace(problems []Problem) (kept []Problem) {
+	byNamespace := map[string][]Problem{}
+	for _, p := range problems {
+		namespace := p.Subjects[0].Namespace
+		byNamespace[namespace] = append(byNamespace[namespace], p)
+	}
+	for _, own := range byNamespace {
+		merged := diagnosis.Merge(own)
+		kept = append(kept, merged[:min(len(merged), maxProblems)]...)
+	}
+	return kept
 }
 
 func (a *Agent) discoveryProblems() (problems []Problem) {

@@ -100,18 +100,3 @@ func (p Problem) Generic() Problem {
 	p.Command = ""
 	return p
 }
-
-// Limit returns the first n problems of each group, and counts the rest by group.
-func Limit(problems []Problem, n int, groupOf func(Problem) string) (kept []Problem, omitted map[string]int) {
-	counts := map[string]int{}
-	omitted = map[string]int{}
-	kept = Filter(problems, func(p Problem) bool {
-		group := groupOf(p)
-		counts[group]++
-		if counts[group] > n {
-			omitted[group]++
-		}
-		return counts[group] <= n
-	})
-	return kept, omitted
-}

@@ -7,17 +7,35 @@ import (
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
 )
 
-// ProblemsOf returns the problems that follow from a row of [Explainer.Proxies], with the client's pod as their subject.
-func (e *Explainer) ProblemsOf(row *Proxy) []diagnosis.Problem {
-	subject := diagnosis.Pod(podOf(&row.Client))
-	if pod := e.Store.Pod(subject.Namespace, subject.Pod); pod != nil {
-		subject = workloads.SubjectOf(&pod.Pod)
+// ProblemsOf returns the problems that follow from the rows of [Explainer.Proxies]. Each has one subject.
+func (e *Explainer) ProblemsOf(rows []Proxy) (all []diagnosis.Problem) {
+	for i, subject := range subjectsOf(rows) {
+		if pod := e.Store.Pod(subject.Namespace, subject.Pod); pod != nil {
+			subject = workloads.SubjectOf(&pod.Pod)
+		}
+		for _, p := range rows[i].Diagnose() {
+			all = append(all, p.For(subject))
+		}
 	}
-	problems := row.Diagnose()
-	for i := range problems {
-		problems[i] = problems[i].For(subject)
+	return all
+}
+
+// subjectsOf returns the pod of each client. A client that only claims to be a pod with an authenticated client belongs
+// to no namespace, so that its problems are not that pod's.
+func subjectsOf(rows []Proxy) (subjects []diagnosis.Subject) {
+	isAuthenticated := map[string]bool{}
+	for i := range rows {
+		isAuthenticated[rows[i].Identity.Pod] = true
 	}
-	return problems
+	for i := range rows {
+		client := &rows[i].Client
+		subject := diagnosis.Pod(podOf(client))
+		if client.Identity.Pod == "" && isAuthenticated[client.ID] {
+			subject = diagnosis.Subject{Pod: client.ID + " (unauthenticated)"}
+		}
+		subjects = append(subjects, subject)
+	}
+	return subjects
 }
 
 // problemsOfPod returns the problems of a pod ("namespace/name"), without subjects, which would name other pods.

@@ -111,8 +111,8 @@ func (e *Explainer) addUnmarked(out *Explanation, id string) {
 func (e *Explainer) ProxiesWithPorts() []Proxy {
 	rows, dialed := e.Proxies(), e.newDialedPorts()
 	problems := e.Problems()
-	for i := range rows {
-		rows[i].Problems = problemsOfPod(problems, podOf(&rows[i].Client))
+	for i, subject := range subjectsOf(rows) {
+		rows[i].Problems = problemsOfPod(problems, subject.String())
 		rows[i].Unmarked, rows[i].UnmarkedUnknown = dialed.unmarked(rows[i].Identity.Pod)
 		rows[i].Detected = e.detectedPorts(rows[i].Identity.Pod)
 	}

@@ -12,14 +12,20 @@ const maxProblemsPerCode = 5
 
 // ProblemLines returns the lines for merged problems below a table.
 func ProblemLines(problems []diagnosis.Problem) (lines []string) {
-	shown, omitted := diagnosis.Limit(problems, maxProblemsPerCode, func(p diagnosis.Problem) string { return p.Code })
-	for i, p := range shown {
-		lines = append(lines, p.String())
-		isLastOfCode := i == len(shown)-1 || shown[i+1].Code != p.Code
-		if n := omitted[p.Code]; n > 0 && isLastOfCode {
-			lines = append(lines, fmt.Sprintf("%s[%s]: %s; fingerpost check -o wide lists all",
-				p.Severity, p.Code, format.Plural(n, "more problem")))
+	count := 0 // of the current code
+	for i, p := range problems {
+		count++
+		if count <= maxProblemsPerCode {
+			lines = append(lines, p.String())
 		}
+		if i+1 < len(problems) && problems[i+1].Code == p.Code {
+			continue
+		}
+		if count > maxProblemsPerCode {
+			lines = append(lines, fmt.Sprintf("%s[%s]: %s; fingerpost check -o wide lists all",
+				p.Severity, p.Code, format.Plural(count-maxProblemsPerCode, "more problem")))
+		}
+		count = 0
 	}
 	return lines
 }
