@@ -12,7 +12,7 @@ import { countPods, keyOf } from './graph.mjs';
  * The kinds of problems, most harmful first. The load balancer has already limited the harm of a demoted pod.
  * @type {Problem['kind'][]}
  */
-export const kinds = ['failure', 'failing', 'warning', 'demoted', 'mended', 'note'];
+export const kinds = ['failing', 'failure', 'warning', 'demoted', 'mended', 'note'];
 
 /**
  * Returns the problems of the given edges, and those that belong to no edge.
