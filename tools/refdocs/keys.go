@@ -210,7 +210,7 @@ var keys = map[string][]key{
 	}, {
 		Name: "bootstrap-version", On: "Agent pod",
 		Description: "The latest bootstrap version that the agent serves. The pods on a node accept no tunnels while an agent without it runs there. " +
-			"Set it to `4` before a [rollback to v0.3.0](../operations/upgrade.md#rolling-back-to-v030).",
+			"Set it to `4` before a [rollback to v0.3.0](../../CHANGELOG.md#rolling-back-to-v030).",
 	}, {
 		Name: "ports-used-by", On: "AuthorizationPolicy CRD",
 		Description: "The policies that use `ports`, for the [rollback guard](../operations/controller.md#rollback-guard).",
