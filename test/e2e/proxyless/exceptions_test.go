@@ -11,7 +11,7 @@ import (
 )
 
 // This file has all differences from plain round robin that the differential test accepts. Each is a behavior of the
-// library that docs/guides/proxyless-grpc.md describes.
+// library that docs/reference/compatibility.md or docs/guides/proxyless-grpc.md describes.
 
 // longPick matches grpc-js's error for a call that got no pod, or got one only when a later update had come.
 var longPick = regexp.MustCompile(`Waiting for LB pick|LB pick: \d\d+\.\d+s`)
