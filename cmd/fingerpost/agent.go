@@ -142,7 +142,7 @@ docs/guides/mtls.md.`,
 		_ = f.SetAnnotation(name, cli.OwnEnvironment, []string{""})
 	}
 	f.StringVar(&c.Locality, "locality", c.Locality,
-		"default locality policy: even, auto, zone or node; see docs/guides/load-balancing.md")
+		"default locality policy: even, auto, zone or node; see docs/guides/load-balancing-options.md")
 	f.StringVar(&c.ClusterDomain, "cluster-domain", c.ClusterDomain,
 		"cluster DNS `domain` (default: from the search list in "+agent.ResolvConf+", or cluster.local)")
 	f.StringVar(&c.Tracing, "tracing", c.Tracing, "export sidecar spans to otlp:`ADDR`; empty to disable")

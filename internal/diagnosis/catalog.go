@@ -148,7 +148,7 @@ var (
 		Code: "zone-unknown", Severity: Warning, Scope: OfAgent,
 		Headline: "Topology-aware routing lacks a node's zone",
 		Remedy:   "label the node with topology.kubernetes.io/zone, or use locality even",
-		Docs:     "guides/load-balancing.md#topology-aware-routing",
+		Docs:     "guides/load-balancing-options.md#topology-aware-routing",
 		Check:    agentStatus,
 	})
 	SourceSuspect = define(Kind{

@@ -17,7 +17,7 @@ const (
 
 	injectionGuide = "guides/sidecar-injection.md"
 	discoveryGuide = "concepts/service-discovery.md"
-	balancingGuide = "guides/load-balancing.md"
+	balancingGuide = "guides/load-balancing-options.md"
 	retriesGuide   = "guides/retries-and-timeouts.md"
 	hedgingGuide   = "guides/retries-and-timeouts.md#hedging"
 	mtlsGuide      = "guides/mtls.md"
@@ -79,7 +79,7 @@ var keys = map[string][]key{
 		Values: "`1s` to `1h`", Default: "no slow start",
 		Description: "Period over which a new pod's share of calls grows to its full size. Has no effect with hashing.",
 	}, {
-		Name: "locality", On: onPodOrService, Guide: "guides/load-balancing.md#topology-aware-routing",
+		Name: "locality", On: onPodOrService, Guide: "guides/load-balancing-options.md#topology-aware-routing",
 		Values: "`even`, `cluster`, `auto`, `zone`, `node`", Default: "the agent's `--locality`, which defaults to `even`",
 		Description: "Enables topology-aware routing: clients prefer endpoints in their own cluster or zone, or on their own node. " +
 			"`auto` prefers the zone, and spills over when its pods respond more slowly.",
