@@ -45,9 +45,9 @@ type Status struct {
 	// Failures are the features that are enabled but do not work. It is nil if there are none, and for agents of
 	// v0.2.0 and earlier.
 	Failures []Failure `json:"failures,omitzero"`
-	// Problems lists everything that is wrong with the agent and its node's workloads, the most serious first. It is nil
-	// for agents of v0.5.0 and earlier; see [Status.Diagnose].
-	Problems []Problem `json:"problems,omitzero"`
+	// Problems lists everything that is wrong with the agent and its node's workloads, the most serious first. Agents of
+	// v0.5.0 and earlier omit it; see [Status.Diagnose].
+	Problems []Problem `json:"problems,omitempty"`
 	// Limits has the concurrency limits for background jobs, keyed by flag name.
 	Limits map[string]schedule.Setting `json:"limits,omitempty"`
 }

@@ -102,7 +102,7 @@ type Report struct {
 	// Unbalanced lists the unmarked ports whose calls are missing from Rows. Agents of v0.4.0 and earlier omit it.
 	Unbalanced []UnbalancedPort `json:"unbalanced_ports,omitempty"`
 	// Problems are those of the agent and its node's workloads. Agents of v0.5.0 and earlier omit it.
-	Problems []diagnosis.Problem `json:"problems,omitzero"`
+	Problems []diagnosis.Problem `json:"problems,omitempty"`
 	// At is the time of the response, on the same clock as the other timestamps.
 	At time.Time `json:"at,omitzero"`
 }

@@ -15,7 +15,7 @@ func ReportedProblems(reports []Report) []diagnosis.Problem {
 	var all []diagnosis.Problem
 	for i := range reports {
 		problems := reports[i].Problems
-		if problems == nil {
+		if len(problems) == 0 { // as with an agent of v0.5.0
 			problems = DiagnoseUnbalanced(reports[i].Unbalanced)
 		}
 		all = append(all, diagnosis.OnNode(reports[i].Agent, problems)...)

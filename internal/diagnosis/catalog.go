@@ -4,7 +4,7 @@ const (
 	troubleshooting = "operations/troubleshooting.md"
 	agentStatus     = "state of the agents"
 	applyFix        = "apply the fix in the message"
-	readAgentLog    = "read the agent's log, and run fingerpost status NODE -o wide"
+	readAgentLog    = "read the agent's log"
 )
 
 // The problems of the installation.
@@ -42,7 +42,7 @@ var (
 	SourceNotSynced = define(Kind{
 		Code: "source-not-synced", Severity: Failure, Scope: OfAgent,
 		Headline: "An agent has not synced its cache",
-		Remedy:   "restore the agent's access to the API server or its source file",
+		Remedy:   "restore the agent's access to the API server, or correct its source file",
 		Docs:     troubleshooting + "#agent",
 		Check:    agentStatus,
 	})
@@ -98,7 +98,7 @@ var (
 	SourceStale = define(Kind{
 		Code: "source-stale", Severity: Failure, Scope: OfAgent,
 		Headline: "An agent serves outdated endpoints",
-		Remedy:   "restore the agent's access to the API server or its source file",
+		Remedy:   "restore the agent's access to the API server, or correct its source file",
 		Docs:     "operations/upgrade.md#api-server-outages",
 		Check:    agentStatus,
 	})

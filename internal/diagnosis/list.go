@@ -7,10 +7,10 @@ import (
 )
 
 // Merge combines the problems that differ only in their subjects and nodes, and sorts them: the most serious first, and
-// causes before their effects. The result is not nil.
+// causes before their effects.
 func Merge(problems []Problem) []Problem {
 	type key struct{ code, detail, quote, remedy, command, service string }
-	merged := []Problem{}
+	var merged []Problem
 	index := map[key]int{}
 	for _, p := range problems {
 		k := key{p.Code, p.Detail, p.Quote, p.Remedy, p.Command, p.Service}
@@ -43,9 +43,9 @@ func Merge(problems []Problem) []Problem {
 	return merged
 }
 
-// Filter returns the problems that satisfy keep. The result is not nil.
+// Filter returns the problems that satisfy keep.
 func Filter(problems []Problem, keep func(Problem) bool) []Problem {
-	kept := []Problem{}
+	var kept []Problem
 	for _, p := range problems {
 		if keep(p) {
 			kept = append(kept, p)
@@ -66,11 +66,8 @@ func OnNode(node string, problems []Problem) []Problem {
 }
 
 // Restrict returns what the users of one namespace may see: the problems of its pods, and those of the connections to
-// its Services. It hides the subjects in other namespaces, and the quotes. The result is nil only if problems is nil.
+// its Services. It hides the subjects in other namespaces, and the quotes.
 func Restrict(problems []Problem, namespace string) []Problem {
-	if problems == nil {
-		return nil
-	}
 	var kept []Problem
 	for _, p := range problems {
 		isOwnService := strings.HasPrefix(p.Service, namespace+"/")

@@ -10,7 +10,7 @@ import (
 
 // Diagnose returns the agent's problems, the most serious first.
 func (r Report) Diagnose() []diagnosis.Problem {
-	if r.Problems != nil {
+	if len(r.Problems) > 0 {
 		return r.Problems
 	}
 	return diagnosis.Merge(append(r.AgentProblems(), r.countedProblems()...))

@@ -22,7 +22,7 @@ type Report struct {
 	NodesNotReadyAnswering []string         `json:"nodes_not_ready_answering"`
 	Limits                 map[string]Limit `json:"limits"`
 
-	// These keys summarize the problems of workloads. They are read only if Problems is nil.
+	// These keys summarize the problems of workloads. They are read only if Problems is empty.
 	Owners     map[string]int             `json:"owners"`
 	Nacks      int                        `json:"nacks"`
 	Slow       int                        `json:"slow"`

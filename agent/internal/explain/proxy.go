@@ -29,13 +29,13 @@ type Proxy struct {
 	Bypassing []Bypassing `json:"bypassing,omitempty"`
 	// Fallbacks is what the pod sent to ClusterIPs while it had no agent.
 	Fallbacks callstats.Fallbacks `json:"fallbacks,omitzero"`
-	// Problems are those of the client's pod, without their subjects. It is nil for agents of v0.5.0 and earlier.
-	Problems []diagnosis.Problem `json:"problems,omitzero"`
+	// Problems are those of the client's pod, without their subjects. Agents of v0.5.0 and earlier omit it.
+	Problems []diagnosis.Problem `json:"problems,omitempty"`
 }
 
-// Diagnose returns [Proxy.Problems], or derives them from the other fields if they are not set.
+// Diagnose returns [Proxy.Problems], or derives them from the other fields if it is empty.
 func (p *Proxy) Diagnose() []diagnosis.Problem {
-	if p.Problems != nil {
+	if len(p.Problems) > 0 {
 		return p.Problems
 	}
 	var all []diagnosis.Problem

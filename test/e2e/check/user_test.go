@@ -136,7 +136,8 @@ func (u *user) read(r *preflight.Report) {
 		return f.About == "controller" && f.Found != "off"
 	})
 	for _, f := range r.Findings {
-		if commandInText.MatchString(f.Found + " " + f.Means) {
+		isShared := f.Code != "" // other commands print the same text, and have no separate fields for commands
+		if !isShared && commandInText.MatchString(f.Found+" "+f.Means) {
 			u.t.Errorf("a message contains a command: %+v", f)
 		}
 		if hasController && strings.Contains(f.Found+f.Means+f.Command, "controller.enabled") {

@@ -38,7 +38,7 @@ func TestCommandsOfAnAgentWithoutPods(t *testing.T) {
 			t.Errorf("%s says %q, want a heading", command, out)
 		}
 	}
-	st := testbed.CheckKeys(t, "status", testbed.QueryJSON(t, a, "status"), "node", "version", "source", "gate", "reason", "owners", "pods", "proxies", "nacks", "components", "parts", "limits")
+	st := testbed.CheckKeys(t, "status", testbed.QueryJSON(t, a, "status"), "node", "version", "source", "gate", "reason", "owners", "pods", "proxies", "nacks", "components", "parts", "limits", "problems")
 	src := testbed.CheckKeys(t, "source", st["source"], "kind", "synced", "warning", "stale_seconds", "error")
 	if src["kind"] != "file" || src["synced"] != true || src["stale_seconds"] != 0. || src["error"] != "" || src["warning"] == "" {
 		t.Errorf("source: %v", src)

@@ -81,7 +81,7 @@ func TestWaitFailsWithAnUnreadyAgentOrAStaleSource(t *testing.T) {
 		}
 		return nil
 	})
-	s.StartWait(t, "--service", "shop.Web", "--timeout", "30s").CheckEnd(1, "the source has been stale")
+	s.StartWait(t, "--service", "shop.Web", "--timeout", "30s").CheckEnd(1, "the source is stale")
 	w.Write()
 	harness.Eventually(t, testbed.Timeout, func() error {
 		if a.Status().Source.Error != "" {

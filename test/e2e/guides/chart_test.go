@@ -102,7 +102,7 @@ func testFluxLabels(g *guide) {
 	}
 	inGit := withMTLS()
 	unstructured.RemoveNestedField(inGit[0].Object, "metadata", "labels", injectLabel) // the page's command adds it
-	waitMTLSSidecarIn(g, "default", corev1.PodTemplateSpec{ // until injection is active
+	waitMTLSSidecarIn(g, "default", corev1.PodTemplateSpec{                            // until injection is active
 		ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{injectLabel: "envoy", mtls.Label: mtls.Strict}},
 		Spec:       corev1.PodSpec{Containers: []corev1.Container{{Name: "app", Image: "app"}}},
 	})
