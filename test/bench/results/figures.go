@@ -28,7 +28,6 @@ func (f *figures) funcs() template.FuncMap {
 		"matching": f.matching,
 		"highest":  f.highest,
 		"behind":   f.behind,
-		"release":  f.release,
 		"source":   f.source,
 		"quantity": quantity,
 		"fields":   strings.Fields,
@@ -59,15 +58,6 @@ func (f *figures) value(name string, way ...string) float64 {
 // show returns a value with its unit.
 func (f *figures) show(name string, way ...string) string {
 	return quantity(f.results[name].Unit, f.value(name, way...))
-}
-
-// release returns the release that was a result's baseline. [figures.err] reports a result that names none.
-func (f *figures) release(name string) string {
-	release := f.results[name].Release
-	if release == "" {
-		f.missing = append(f.missing, name)
-	}
-	return release
 }
 
 // matching returns the sorted names of the results that match a regular expression.

@@ -19,7 +19,6 @@ type result struct {
 	Name, Unit      string
 	Value, Baseline float64
 	Others          map[string]float64
-	Release         string
 	Runs            int
 	Short           bool
 	Commit, Machine string

@@ -49,15 +49,13 @@ func TestRecordingReplacesOnlyMeasuredResultsAndRefusesOtherRuns(t *testing.T) {
 
 func TestTemplatesShowValuesWithTheirSource(t *testing.T) {
 	results := map[string]result{
-		"a": {Unit: "us", Value: 1234.4, Baseline: 2.46, Release: "v0.4.0", Commit: "c", Machine: "m"},
+		"a": {Unit: "us", Value: 1234.4, Baseline: 2.46, Commit: "c", Machine: "m"},
 		"b": {Unit: "%", Others: map[string]float64{"x": 0.0041}, Runs: 3, Commit: "d", Machine: "n"},
 	}
 	for _, c := range []struct{ text, want string }{
 		{`{{both "a"}} {{source}}`, "1234 µs | 2.5 µs *One run at commit c (m).*"},
 		{`{{$_ := show "a"}}{{$_ = source}}{{show "b" "x"}} {{source}}`, "0.0041% *Medians of 3 runs at commit d (n).*"},
 		{`{{highest (matching ".")}} {{source}}`, "1234.4 *Medians of 1 to 3 runs at commit c (m) and commit d (n).*"},
-		{`{{release "a"}}`, "v0.4.0"},
-		{`{{release "b"}}`, "results are missing; record the output of make bench ONLY=b"},
 		{`{{both "z"}}{{show "b" "y"}}`, "results are missing; record the output of make bench ONLY=b,z"},
 	} {
 		f := &figures{results: results}
