@@ -47,7 +47,7 @@ func (c *call) addProvider(d *resources.ServiceDetails) *target {
 		for _, r := range c.Store.OfWorkload(o.Workload) {
 			if !slices.ContainsFunc(d.Endpoints, func(ep resources.EndpointView) bool { return ep.Pod == r.String() }) {
 				why := cmp.Or(c.explainPod(r, d.Name), "no EndpointSlice lists it, or another pod of the provider has the same address and port")
-				c.addAbsent(to, "pod ", qualified(r.String()), r.Node, why)
+				c.addAbsent(to, "pod ", qualified(r.String()), r.Node, why).expectIf(isStartingOrStopping(r))
 			}
 		}
 	}
@@ -118,10 +118,11 @@ func (c *call) addEndpoint(ep *resources.EndpointView) {
 }
 
 // addAbsent adds an excluded endpoint. kind precedes its name in sentences.
-func (c *call) addAbsent(to *target, kind, name phrase, node string, why phrase) {
-	c.add(aboutAbsent, "%s on node %q: %s", kind+name, plain(node), why).shorten(phrasef("%s (%s)", kind+name, why))
+func (c *call) addAbsent(to *target, kind, name phrase, node string, why phrase) *shortForm {
 	c.Absent = append(c.Absent, taggedAbsentPod{AbsentPod{Pod: name.String(), Node: node, Why: why.String()}, why})
-	to.absent = append(to.absent, phrasef("%s (%s)", kind+name, why))
+	short := phrasef("%s (%s)", kind+name, why)
+	to.absent = append(to.absent, short)
+	return c.add(aboutAbsent, "%s on node %q: %s", kind+name, plain(node), why).shorten(short)
 }
 
 // explainPod returns why a pod is excluded, and saves the advice for the first such pod.
@@ -135,13 +136,14 @@ func (c *call) explainPod(r *kube.Record, service string) phrase {
 func (c *call) addAbsentMember(to *target, ep *resources.TargetEndpointView, service string) {
 	why := plain(ep.Absent)
 	if ep.UID == "" {
-		c.addAbsent(to, "", cmp.Or(relayed(ep.Address), "an address"), ep.Node, why)
+		c.addAbsent(to, "", cmp.Or(relayed(ep.Address), "an address"), ep.Node, why).
+			expectIf(ep.Absent == resources.NotReady)
 		return
 	}
 	r := c.Store.WithUID(ep.UID)
 	if r == nil {
 		why = "listed in the EndpointSlice, but the pod does not exist"
-		c.addAbsent(to, "", "the pod with UID "+relayed(ep.UID), ep.Node, why)
+		c.addAbsent(to, "", "the pod with UID "+relayed(ep.UID), ep.Node, why).expectIf(isStartingOrStopping(r))
 		return
 	}
 	switch ep.Absent {
@@ -153,7 +155,8 @@ func (c *call) addAbsentMember(to *target, ep *resources.TargetEndpointView, ser
 			why = phrasef("does not implement %s: %s", plain(service), c.explainNotServing(o, &pod, service))
 		}
 	}
-	c.addAbsent(to, "pod ", qualified(r.String()), r.Node, why)
+	isMisconfigured := ep.Absent == resources.NoSuchPort || ep.Absent == resources.LacksService
+	c.addAbsent(to, "pod ", qualified(r.String()), r.Node, why).expectIf(!isMisconfigured && isStartingOrStopping(r))
 }
 
 // explainUnreadyTarget predicts the result of a call to a target without endpoints. A sidecar with on-demand clusters

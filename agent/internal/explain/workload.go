@@ -218,7 +218,10 @@ func (e *Explainer) addPods(ctx context.Context, out *Explanation, w nodecache.W
 				r, plain(r.Node), r.Addr, r.State, join(dialed, " or "), why)
 		default:
 			pods.absent = append(pods.absent, phrasef("pod %s (%s)", r, why))
-			out.add(aboutAbsent, "pod %s on node %q: %s", r, plain(r.Node), why).shorten(pods.absent[len(pods.absent)-1])
+			o := e.Directory.Owner(r.Owner)
+			isOnlyClient := r.State == nodecache.Serving && o != nil && o.Knowledge == nodecache.None
+			out.add(aboutAbsent, "pod %s on node %q: %s", r, plain(r.Node), why).shorten(pods.absent[len(pods.absent)-1]).
+				expectIf(isOnlyClient || isStartingOrStopping(r))
 		}
 	}
 	return pods

@@ -1,0 +1,37 @@
+//go:build linux
+
+package explain
+
+import (
+	"testing"
+	"time"
+
+	"github.com/fingerpost/fingerpost/agent/kube"
+	"github.com/fingerpost/fingerpost/nodecache"
+)
+
+func TestOnlyALastingExclusionIsAWarning(t *testing.T) {
+	pod := func(age time.Duration, state nodecache.PodState, reason string) *kube.Record {
+		return &kube.Record{Pod: nodecache.Pod{Created: time.Now().Add(-age), State: state, Reason: reason}}
+	}
+	for _, test := range []struct {
+		name        string
+		pod         *kube.Record
+		wantWarning bool
+	}{
+		{"only in the EndpointSlice", nil, false},
+		{"starting", pod(time.Second, nodecache.Absent, nodecache.ReasonNotReady), false},
+		{"draining", pod(time.Hour, nodecache.Draining, ""), false},
+		{"terminating", pod(time.Hour, nodecache.Absent, nodecache.ReasonTerminating), false},
+		{"finished", pod(time.Hour, nodecache.Absent, kube.ReasonSucceeded), false},
+		{"failed", pod(time.Hour, nodecache.Absent, kube.ReasonFailed), true},
+		{"not ready", pod(time.Hour, nodecache.Absent, nodecache.ReasonNotReady), true},
+	} {
+		c := &call{Call: &Call{}}
+		c.addAbsent(&target{}, "pod ", "shop/cart-a", "n1", "a reason").expectIf(isStartingOrStopping(test.pod))
+		c.setHighlights()
+		if len(c.Highlights) != 1 || c.Highlights[0].IsWarning != test.wantWarning {
+			t.Errorf("%s: got %+v, want one row with warning=%t", test.name, c.Highlights, test.wantWarning)
+		}
+	}
+}
