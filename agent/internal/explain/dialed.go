@@ -100,7 +100,7 @@ func (e *Explainer) addUnmarked(out *Explanation, id string) {
 	for _, p := range ports {
 		out.add(aboutUnmarked, "the pod connects to %s; if that serves gRPC, mark it (%s): %s",
 			about(p.Namespace, p.String()), about(p.Namespace, p.Warning), plain(p.Command)).
-			suggest("mark the ports that serve gRPC")
+			as(info) // the port may serve any protocol; HTTP/2 that is not load-balanced raises its own problem
 	}
 	if whyUnknown != "" {
 		out.add(aboutUnmarked, "cannot list all unmarked ports that the pod connects to: %s", relayed(whyUnknown)).as(info)
