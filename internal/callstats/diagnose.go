@@ -165,14 +165,14 @@ func DiagnoseConnections(sums []ConnectionSum) (problems []diagnosis.Problem) {
 	return problems
 }
 
-// DiagnosePods returns a problem for each pod whose latency or failures have reduced its weight.
+// DiagnosePods returns a problem for each pod whose latency or failures keep its weight low.
 func DiagnosePods(pods []PodSum) (problems []diagnosis.Problem) {
 	for i := range pods {
 		p := &pods[i]
 		switch {
 		case len(p.Demotions) > 0:
 			problems = append(problems, diagnosis.PodDemoted.Raise("%s", p.DescribeDemotion()))
-		case len(p.Weights) > 0 && p.Weights[0].IsImpaired():
+		case slices.ContainsFunc(p.Weights, PoolWeight.NeedsAttention):
 			problems = append(problems, diagnosis.PodImpaired.Raise("%s", p.DescribeNamedWeight()))
 		}
 	}

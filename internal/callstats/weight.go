@@ -59,6 +59,18 @@ func (w Weight) IsFault() bool {
 // IsImpaired reports whether latency or errors determine the weight, as opposed to the configuration.
 func (w Weight) IsImpaired() bool { return w.IsFault() || w.Reason == WeightCapacity }
 
+// minImpairedTime is how long evidence must lower a weight before it is more than chance.
+const minImpairedTime = 10 * time.Second
+
+// NeedsAttention reports whether the weight is impaired by more than chance. The load balancer reacts to a single
+// failed call or a short run of NOT_FOUND, and restores the weight within seconds.
+func (w Weight) NeedsAttention() bool {
+	isBrief := time.Since(w.Since) < minImpairedTime
+	countsFailures := w.Reason == WeightFailing || w.Reason == WeightRejecting
+	hasFewFailures := countsFailures && w.Pod.Calls > 0 && w.Pod.Failed < minFailingCalls
+	return w.IsImpaired() && !isBrief && !hasFewFailures
+}
+
 // Compare orders weights by how much attention they need: faults first, and then by ascending value. Standby pods come
 // directly before healthy pods, because their weight is intended.
 func (w Weight) Compare(other Weight) int {

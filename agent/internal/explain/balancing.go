@@ -117,12 +117,12 @@ func (c *call) addWeights(to *target) {
 	}
 	slices.SortStableFunc(others, func(a, b weighted) int { return a.Compare(b.Weight) })
 	for _, w := range others[:min(len(others), maxWeights)] {
-		c.add(aboutWeight, "%s: %s", w.name, plain(w.Describe())).warnIf(w.IsImpaired())
+		c.add(aboutWeight, "%s: %s", w.name, plain(w.Describe())).warnIf(w.NeedsAttention())
 	}
 	if len(others) > maxWeights {
 		var impaired []phrase
 		for _, w := range others[maxWeights:] {
-			if w.IsImpaired() {
+			if w.NeedsAttention() {
 				impaired = append(impaired, w.name+": "+plain(w.Describe()))
 			}
 		}
