@@ -5,6 +5,7 @@ package agent
 import (
 	"net/http"
 	"slices"
+	"time"
 
 	"github.com/fingerpost/fingerpost/agent/internal/explain"
 	"github.com/fingerpost/fingerpost/internal/adminapi"
@@ -33,6 +34,7 @@ func (a *Agent) newExplainer() *explain.Explainer {
 		Reports:   a.calls,
 		Problems:  func() []Problem { return a.Status().Problems },
 		Pools:     a.balancer.Pools,
+		Started:   time.Now(),
 
 		Node: a.config.nodeName(), AgentPod: nodecache.Name{Namespace: a.config.LeaseNamespace, Name: a.config.PodName},
 		ClusterDomain: a.domain, EgressPort: a.config.EgressPort, SidecarImage: a.config.SidecarImage,

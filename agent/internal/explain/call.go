@@ -142,7 +142,7 @@ func (e *Explainer) traceCall(ctx context.Context, form url.Values) (*Call, erro
 	c.name = c.routeByName(c.Authority)
 	c.addCaller()
 	afterCaller := len(c.Facts)
-	if !c.isOnOtherNode(form) {
+	if !c.isOnOtherNode(form) && !c.awaitsRestart() {
 		if form.Get("authority") == "" {
 			c.useReportedAuthority()
 		}

@@ -10,6 +10,7 @@ package explain
 
 import (
 	"context"
+	"time"
 
 	"github.com/fingerpost/fingerpost/agent/collect"
 	"github.com/fingerpost/fingerpost/agent/internal/callhistory"
@@ -61,6 +62,9 @@ type Explainer struct {
 	ClusterDomain string
 	EgressPort    int    // the sidecars' egress port
 	SidecarImage  string // the image that injection adds to new pods
+
+	// Started is when the agent started.
+	Started time.Time
 
 	// Pools returns the pools that this node's sidecars call. It may be nil.
 	Pools func(context.Context) []callstats.Pool

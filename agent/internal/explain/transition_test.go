@@ -4,6 +4,7 @@ package explain
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/fingerpost/fingerpost/agent/kube"
@@ -33,5 +34,35 @@ func TestOnlyALastingExclusionIsAWarning(t *testing.T) {
 		if len(c.Highlights) != 1 || c.Highlights[0].IsWarning != test.wantWarning {
 			t.Errorf("%s: got %+v, want one row with warning=%t", test.name, c.Highlights, test.wantWarning)
 		}
+	}
+}
+
+func TestCallIsNotPredictedUntilARestartIsComplete(t *testing.T) {
+	for _, test := range []struct {
+		name             string
+		agentAge, podAge time.Duration
+		isSynced         bool
+		tls              nodecache.TLSMode
+		want             bool
+	}{
+		{"syncing", time.Second, time.Hour, false, nodecache.TLSDisabled, true},
+		{"syncing for too long", time.Minute, time.Hour, false, nodecache.TLSDisabled, false},
+		{"the pod knew no earlier agent", time.Second, 0, false, nodecache.TLSDisabled, false},
+		{"reconnecting", time.Second, time.Hour, true, nodecache.TLSPermissive, true},
+		{"disconnected for too long", time.Minute, time.Hour, true, nodecache.TLSPermissive, false},
+		{"no sidecar", time.Second, time.Hour, true, nodecache.TLSDisabled, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			e := &Explainer{
+				Started:       time.Now().Add(-test.agentAge),
+				NotReady:      func() string { return "" },
+				KnowsAllNames: func() bool { return test.isSynced },
+			}
+			caller := &kube.Record{Pod: nodecache.Pod{Created: time.Now().Add(-test.podAge), TLS: test.tls}}
+			c := &call{query: &query{Explainer: e}, Call: &Call{}, caller: caller}
+			if got := c.awaitsRestart(); got != test.want || (c.Cause != "") != test.want {
+				t.Errorf("%s: got %t with cause %q, want %t", test.name, got, c.Cause, test.want)
+			}
+		})
 	}
 }
