@@ -19,6 +19,7 @@
 //	peers      sharing of discovery results between agents, including v0.1.0
 //	restarts   agent restarts, upgrades and health
 //	differential generated histories, with a sidecar and with kube-proxy
+//	healthy    generated healthy histories, in which no view may report a problem
 //	explain    fingerpost explain
 //	check      the commands that fingerpost check prints
 //	commands   all other commands

@@ -158,7 +158,7 @@ func (s *session) explanationAlarms(of subject) (alarms []alarm) {
 	if e.Failing != "" {
 		raise(failing, e.Verdict)
 	}
-	if of.kind == "call" && e.Code != "OK" {
+	if e.Code != "" && e.Code != "OK" { // a new agent cannot predict a call yet
 		raise(e.Code, e.Verdict)
 	}
 	for _, h := range e.Highlights {

@@ -64,7 +64,7 @@ func (h history) String() string {
 // generate returns a history that has every action, in a random order and with random workloads.
 func generate(seed uint64) history {
 	r := rand.New(rand.NewPCG(seed, 0))
-	h := history{seed: seed, usesTLS: seed%3 == 0, kinds: kinds}
+	h := history{seed: seed, usesTLS: seed%3 == 2, kinds: kinds}
 	if h.usesTLS {
 		// Every server has a sidecar. An unmarked port is not load-balanced, which deserves its warning.
 		h.kinds = []kind{ordinary, noReflection}

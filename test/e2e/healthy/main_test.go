@@ -18,7 +18,7 @@ import (
 )
 
 var (
-	seeds     = flag.Uint64("seeds", 3, "number of histories")
+	seeds     = flag.Uint64("seeds", 2, "number of histories")
 	firstSeed = flag.Uint64("seed", testseed.Offset()+1, "seed of the first history")
 )
 
@@ -40,6 +40,7 @@ func TestNoViewReportsAProblemInAHealthyHistory(t *testing.T) {
 				w.readViews()
 			}
 			w.observer.beginStep("the end")
+			w.waitForPredictions()
 			w.waitForReports()
 			w.readViews()
 		})

@@ -25,7 +25,7 @@ type alarm struct {
 func (a alarm) resembles(b alarm) bool { return a.view == b.view && a.code == b.code }
 
 func (a alarm) String() string {
-	return fmt.Sprintf("%s reported %s %d times, first in %s: %s", a.view, a.code, a.times, a.step, a.text)
+	return fmt.Sprintf("%s reported %q %d times, first in %s: %s", a.view, a.code, a.times, a.step, a.text)
 }
 
 // observer collects the alarms of all views. It is safe for concurrent use.

@@ -16,9 +16,8 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/fingerpost/fingerpost/agent"
 	"github.com/fingerpost/fingerpost/demo"
-	"github.com/fingerpost/fingerpost/internal/adminapi"
-	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -131,17 +130,8 @@ func (s *server) create() {
 func (s *server) watch() {
 	w := s.workload.w
 	subject := explainPod(w.qualified(s.name))
-	rig.Eventually(w.T, testbed.Timeout, func() error {
-		session := newSession(w.AdminSocket)
-		defer session.close()
-		var e explanation
-		if err := session.get(subject.path(), &e); err != nil {
-			return err
-		}
-		if slices.ContainsFunc(e.Highlights, func(h adminapi.Highlight) bool { return h.What == "ready" }) {
-			return fmt.Errorf("the agent has not seen that %s is Ready: %s", s.name, e.Verdict)
-		}
-		return nil
+	w.waitForExplanation(subject, "the agent has seen that the pod is Ready", func(e *explanation) bool {
+		return slices.ContainsFunc(e.Facts, func(f agent.Fact) bool { return f.What == "state" && f.Says == "serving" })
 	})
 	w.observer.watch(subject)
 }

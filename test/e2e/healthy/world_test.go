@@ -158,6 +158,29 @@ func (w *world) waitForCalls() {
 	}
 }
 
+// waitForPredictions shows that no explanation of a call avoids alarms by never predicting anything.
+func (w *world) waitForPredictions() {
+	for _, server := range w.servers {
+		w.waitForExplanation(explainCall(w.web.ID, server), "the call is predicted to succeed",
+			func(e *explanation) bool { return e.Code == "OK" })
+	}
+}
+
+func (w *world) waitForExplanation(of subject, what string, holds func(*explanation) bool) {
+	rig.Eventually(w.T, testbed.Timeout, func() error {
+		s := newSession(w.AdminSocket)
+		defer s.close()
+		var e explanation
+		if err := s.get(of.path(), &e); err != nil {
+			return err
+		}
+		if !holds(&e) {
+			return fmt.Errorf("waiting until %s: %s", what, e.Verdict)
+		}
+		return nil
+	})
+}
+
 // waitForReports lets the effects of the last step reach the call metrics and the Events. No event marks an alarm that
 // is not raised.
 func (w *world) waitForReports() {
