@@ -244,16 +244,16 @@ func (e *Explainer) portInfo(r *kube.Record, port uint16) (nodecache.PortInfo, b
 const maxFailureAge = 24 * time.Hour
 
 // addPath adds the network path to an address and the connections observed to its port, or to all ports if the port is
-// 0. Each line starts with prefix.
-func (e *Explainer) addPath(out *Explanation, prefix phrase, to netip.AddrPort, node string) {
+// 0. Each line starts with prefix. A draining pod may have stopped listening, so its failures are no warning.
+func (e *Explainer) addPath(out *Explanation, prefix phrase, to netip.AddrPort, node string, isDraining bool) {
 	if !to.Addr().IsValid() {
 		return
 	}
 	out.add(aboutPath, "%s%s", prefix, relayed(e.Paths.Describe(to.Addr(), node)))
 	for _, s := range e.Paths.Observer().At(to.Addr()) {
 		if to.Port() == 0 || to.Port() == s.Destination.Port() {
-			out.add(aboutObserved, "%s%s", prefix, describeConnections(&s)).
-				warnIf(s.End != "" && s.End != observe.OK && time.Since(s.Last) < maxFailureAge)
+			hasFailed := s.End != "" && s.End != observe.OK && time.Since(s.Last) < maxFailureAge
+			out.add(aboutObserved, "%s%s", prefix, describeConnections(&s)).warnIf(hasFailed && !isDraining)
 		}
 	}
 }

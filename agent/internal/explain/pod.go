@@ -46,7 +46,7 @@ func (e *Explainer) Pod(ctx context.Context, id string) (*Explanation, error) {
 	out.add(aboutAddress, "%s on node %q", address, plain(r.Node))
 	e.addConnectionPaths(out, r)
 	out.add(aboutNode, "%s", q.nodes.describe(r.Node))
-	e.addPath(out, "", netip.AddrPortFrom(r.Addr, 0), r.Node)
+	e.addPath(out, "", netip.AddrPortFrom(r.Addr, 0), r.Node, state == nodecache.Draining)
 	e.addReportedPod(out, r)
 	out.add(aboutOwner, "%s (%s), in workload %s",
 		plain(r.OwnerName), about(r.Namespace, r.Owner.String()),

@@ -7,6 +7,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/nodecache"
+	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
 const (
@@ -26,6 +27,8 @@ func isStartingOrStopping(r *kube.Record) bool {
 	isTerminating := r.State == nodecache.Draining || r.Reason == nodecache.ReasonTerminating
 	return isNew || isTerminating || r.Reason == kube.ReasonSucceeded
 }
+
+func isDraining(ep resources.EndpointView) bool { return ep.State == nodecache.Draining.String() }
 
 // awaitsRestart reports whether the caller may still use the configuration from the previous agent, which this agent
 // does not know. It then sets the cause, and leaves the result unknown.
