@@ -37,11 +37,14 @@ func (c *call) awaitsRestart() bool {
 	if !predatesAgent || time.Since(c.Started) > restartTime || c.NotReady() != "" {
 		return false
 	}
-	hasSidecar := c.caller.TLS != nodecache.TLSDisabled || c.Redirection != nil && c.Redirection.RedirectsPod(c.From)
+	usesTLS := c.caller.TLS != nodecache.TLSDisabled
+	isRedirected := c.Redirection != nil && c.Redirection.RedirectsPod(c.From)
+	// A sidecar with mTLS has reconnected once it has asked for its certificate.
+	isConnected := len(c.clients) > 0 && (!usesTLS || c.Publisher.TLSCallers()[c.From] != "")
 	switch {
 	case !c.KnowsAllNames():
 		c.Cause = "the agent is still syncing after startup"
-	case hasSidecar && len(c.clients) == 0:
+	case (usesTLS || isRedirected) && !isConnected:
 		c.Cause = "the agent has just started, and the pod's sidecar has not reconnected yet"
 	default:
 		return false
