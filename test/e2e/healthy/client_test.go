@@ -5,6 +5,7 @@ package healthy_test
 import (
 	"context"
 	"fmt"
+	"net"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -12,6 +13,7 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -39,7 +41,8 @@ type tally struct {
 type caller struct {
 	name      string
 	succeeded atomic.Int64
-	stop      func() // lets the call in flight finish, and closes the connection
+	isDirect  atomic.Bool // the last successful call did not go through a sidecar
+	stop      func()      // lets the call in flight finish, and closes the connection
 }
 
 func (w *world) startCaller(from string, conn *grpc.ClientConn, to *workload, pause time.Duration) *caller {
@@ -68,10 +71,13 @@ func (w *world) startCaller(from string, conn *grpc.ClientConn, to *workload, pa
 func (w *world) call(c *caller, conn *grpc.ClientConn, to *workload) {
 	ctx, cancel := context.WithTimeout(w.T.Context(), testbed.Timeout)
 	defer cancel()
-	_, err := demo.Say(ctx, conn, to.grpcService())
+	var ends peer.Peer
+	_, err := demo.Say(ctx, conn, to.grpcService(), grpc.Peer(&ends))
 	w.tally.calls.Add(1)
 	switch s := status.Convert(err); {
 	case s.Code() == codes.OK || s.Code() == codes.NotFound:
+		local, isTCP := ends.LocalAddr.(*net.TCPAddr)
+		c.isDirect.Store(isTCP && !local.IP.IsLoopback())
 		c.succeeded.Add(1)
 	case s.Message() == failureMessage:
 		w.tally.intended.Add(1)
@@ -139,6 +145,17 @@ func (c *client) stopCalling(to *workload) {
 	c.w.observer.unwatch(explainCall(c.ID, to))
 	c.callers[to].stop()
 	delete(c.callers, to)
+}
+
+// waitForDetection waits until the connections to unmarked ports have moved to the sidecar. A new agent never moves a
+// connection that its predecessor left direct, so that connection would deserve its warning.
+func (c *client) waitForDetection() {
+	for to, calls := range c.callers {
+		if to.kind == unmarkedPort {
+			rig.Until(c.w.T, testbed.Timeout, "calls from "+calls.name+" are redirected",
+				func() bool { return !calls.isDirect.Load() })
+		}
+	}
 }
 
 func (c *client) terminate() {

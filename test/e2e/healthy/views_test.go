@@ -121,7 +121,7 @@ func (w *world) readMap() {
 }
 
 func (w *world) readEvents() {
-	options := metav1.ListOptions{FieldSelector: "type=" + corev1.EventTypeWarning}
+	options := metav1.ListOptions{FieldSelector: "source=fingerpost,type=" + corev1.EventTypeWarning}
 	events, err := w.API.Client.CoreV1().Events(w.API.NS).List(w.T.Context(), options)
 	must(w.T, err)
 	for _, e := range events.Items {

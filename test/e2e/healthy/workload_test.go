@@ -129,9 +129,10 @@ func (l *workload) removeOldestPod() {
 }
 
 func (l *workload) scaleDown() {
-	if len(l.pods) > 1 {
-		l.removeOldestPod()
+	if l.kind == unmarkedPort && len(l.pods) == replicas {
+		l.addPod() // a port with one endpoint is not load-balanced
 	}
+	l.removeOldestPod()
 }
 
 // rollOut replaces the pods one by one, with a surge of one.

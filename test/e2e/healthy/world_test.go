@@ -118,11 +118,14 @@ func (w *world) play(s step) {
 	case runJob:
 		w.runJob(server)
 	case restartAgent:
+		w.web.waitForDetection()
 		w.RestartAgent()
 	case killAgent:
+		w.web.waitForDetection()
 		w.Agent.Kill()
 		w.RestartAgent()
 	case replaceAgent:
+		w.web.waitForDetection()
 		w.TakeOver(testbed.Program)
 	}
 }
