@@ -82,7 +82,7 @@ func (w *world) call(c *caller, conn *grpc.ClientConn, to *workload) {
 	case s.Message() == failureMessage:
 		w.tally.intended.Add(1)
 	case w.T.Context().Err() == nil:
-		const maxLogged = 10
+		const maxLogged = 3
 		if n := w.tally.unintended.Add(1); n <= maxLogged {
 			w.T.Logf("%s: a call from %s failed: %v", w.observer.currentStep(), c.name, err)
 		}

@@ -46,7 +46,7 @@ func TestRealFaultsRaiseAlarms(t *testing.T) {
 		w.readViews()
 		got := w.observer.allAlarms()
 		for _, a := range want {
-			if !slices.ContainsFunc(got, func(b alarm) bool { return a.resembles(b) && excuse(b) == "" }) {
+			if !slices.ContainsFunc(got, a.resembles) {
 				return fmt.Errorf("%s has not reported %s; the alarms are %v", a.view, a.code, got)
 			}
 		}

@@ -11,6 +11,7 @@ package healthy_test
 import (
 	"flag"
 	"fmt"
+	"math"
 	"testing"
 
 	"github.com/fingerpost/fingerpost/internal/testseed"
@@ -20,6 +21,7 @@ import (
 var (
 	seeds     = flag.Uint64("seeds", 2, "number of histories")
 	firstSeed = flag.Uint64("seed", testseed.Offset()+1, "seed of the first history")
+	maxSteps  = flag.Int("steps", math.MaxInt, "maximum number of steps to play of each history")
 )
 
 func TestMain(m *testing.M) { testbed.Main(m) }
@@ -28,6 +30,7 @@ func TestNoViewReportsAProblemInAHealthyHistory(t *testing.T) {
 	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			h := generate(seed)
+			h.steps = h.steps[:min(len(h.steps), *maxSteps)]
 			t.Logf("repeat with -seed %d -seeds 1: %v", seed, h)
 			w := newWorld(t, h)
 			defer w.report()
@@ -47,15 +50,11 @@ func TestNoViewReportsAProblemInAHealthyHistory(t *testing.T) {
 	}
 }
 
-// report fails the test for each alarm that no exception covers.
+// report fails the test for each alarm.
 func (w *world) report() {
 	w.stopPolling()
 	for _, a := range w.observer.allAlarms() {
-		if reason := excuse(a); reason != "" {
-			w.T.Logf("excused, because %s: %v", reason, a)
-		} else {
-			w.T.Errorf("false alarm: %v", a)
-		}
+		w.T.Errorf("false alarm: %v", a)
 	}
 	polls := w.observer.polls.Load()
 	if polls == 0 {
