@@ -6,7 +6,9 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/agent/kube"
+	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/nodecache"
+	"github.com/fingerpost/fingerpost/xds/ads"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
@@ -46,12 +48,34 @@ func (c *call) awaitsRestart() bool {
 		c.Cause = "the agent is still syncing after startup"
 	case (usesTLS || isRedirected) && !isConnected:
 		c.Cause = "the agent has just started, and the pod's sidecar has not reconnected yet"
+	case c.isRedirectionPending():
+		c.Cause = "the agent has just started, and has not taken over the redirection of the pod's connections yet"
 	default:
 		return false
 	}
 	c.Cause += "; meanwhile, a running sidecar uses its last configuration"
 	c.Do = do("retry in a few seconds")
 	return true
+}
+
+// isRedirectionPending reports whether the caller's sidecar is connected, and nothing but time keeps this agent from
+// redirecting its pod.
+func (c *call) isRedirectionPending() bool {
+	if len(c.clients) == 0 || c.Redirection == nil || c.caller.HostNetwork {
+		return false
+	}
+	client := &c.clients[len(c.clients)-1]
+	node, err := resources.ParseClient(client.Node)
+	if err != nil || !node.Redirect || client.Identity.Pod == "" {
+		return false
+	}
+	if c.Redirection.DisabledReason() != "" {
+		reason := c.Health.Get(health.Redirect).Reason
+		return reason == health.Starting || reason == health.OtherAgent
+	}
+	listener := c.latestHolding(client.ID, resources.RedirectListenerIDs()[0])
+	isRejected := listener.State == ads.Rejected || listener.State == ads.Suspect
+	return !isRejected && c.explainNotRedirected(client, &node).cause != ""
 }
 
 // expectIf lowers a warning to a plain row.
