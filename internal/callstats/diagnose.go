@@ -10,7 +10,8 @@ import (
 	"github.com/fingerpost/fingerpost/internal/format"
 )
 
-// ReportedProblems returns the problems that the agents have sent with their reports.
+// ReportedProblems returns the problems that the agents have sent with their reports. Of the agents' own problems, it
+// returns only the failures, which can affect any call.
 func ReportedProblems(reports []Report) []diagnosis.Problem {
 	var all []diagnosis.Problem
 	for i := range reports {
@@ -20,7 +21,9 @@ func ReportedProblems(reports []Report) []diagnosis.Problem {
 		}
 		all = append(all, diagnosis.OnNode(reports[i].Agent, problems)...)
 	}
-	return diagnosis.Merge(all)
+	return diagnosis.Merge(diagnosis.Filter(all, func(p diagnosis.Problem) bool {
+		return p.Scope != diagnosis.OfAgent || p.IsFailure()
+	}))
 }
 
 // DiagnoseCalls returns the problems in the last minute's calls. No agent raises them, because they depend on the calls

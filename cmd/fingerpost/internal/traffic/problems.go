@@ -14,7 +14,7 @@ func selectProblems(reports []callstats.Report, namespace string, args []string)
 	m := newMatcher(namespace, args)
 	return diagnosis.Filter(callstats.ReportedProblems(reports), func(p diagnosis.Problem) bool {
 		if p.Scope == diagnosis.OfAgent && len(p.Subjects) == 0 {
-			return p.IsFailure()
+			return true
 		}
 		return m.matches(sidesOf(p)...)
 	})
