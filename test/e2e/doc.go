@@ -21,6 +21,7 @@
 //	differential generated histories, with a sidecar and with kube-proxy
 //	healthy    generated healthy histories, in which no view may report a problem
 //	explain    fingerpost explain
+//	diagnosis  each problem of the catalog, in every view
 //	check      the commands that fingerpost check prints
 //	commands   all other commands
 //	guides     the manifests and commands of docs/guides

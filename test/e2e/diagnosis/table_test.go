@@ -1,0 +1,98 @@
+//go:build integration
+
+package diagnosis_test
+
+import "github.com/fingerpost/fingerpost/internal/diagnosis"
+
+// The usual views of a problem, by what has it.
+var (
+	ofAgentWarning = []*view{status, check}
+	ofAgentFailure = []*view{status, check, top, callMap}
+	ofWorkload     = []*view{status, check, top, explain, callMap}
+	ofClient       = []*view{status, check, top, proxies, explain, callMap}
+	ofCalls        = []*view{check, top, explain, callMap}
+)
+
+const (
+	needsPeers      = "it needs several agents and a network fault between them"
+	needsKernelRace = "it lasts only while the kernel fails to reset a connection"
+	needsMTLS       = "it would occupy a node with mTLS for more than a minute"
+	isTransient     = "it ends by itself, at a time that a test cannot choose"
+)
+
+var table = []row{
+	// The installation
+	{kind: diagnosis.StartFailed, views: []*view{status, check}, start: crashingAgent},
+	// Lists print a plain warning for an agent that does not respond, and check reports that it is incomplete.
+	{kind: diagnosis.AgentUnreachable, views: []*view{status, callMap}, start: stoppedAgent},
+	{kind: diagnosis.SidecarMissing, views: []*view{check}, start: podThatAdmissionMissed},
+	{kind: diagnosis.RestartNeeded, views: []*view{check}, start: podOlderThanItsNamespaceLabel},
+
+	// Agents and nodes
+	{kind: diagnosis.SourceNotSynced, views: ofAgentFailure, start: unreachableAPIServer},
+	{kind: diagnosis.AgentNotReady, views: ofAgentFailure, start: fedStatus(closedGate), fedBecause: isTransient},
+	{kind: diagnosis.SocketsUnavailable, views: ofAgentFailure, start: replacedSocket},
+	{kind: diagnosis.RedirectionFailed, views: allViews, start: missingBPFFileSystem, runsAlone: true},
+	{kind: diagnosis.IdentityFailed, views: allViews, start: podWithoutHostRoute, runsAlone: true},
+	{kind: diagnosis.StrictModeFailed, views: allViews, start: strictPodWithoutRedirection, runsAlone: true},
+	{kind: diagnosis.StrictPodHeld, views: allViews, start: newStrictPodWithoutRedirection, runsAlone: true},
+	{kind: diagnosis.TunnelNotClosed, views: ofAgentFailure, start: fedStatus(openTunnel), fedBecause: needsKernelRace},
+	{kind: diagnosis.SourceStale, views: ofAgentFailure, start: invalidSourceFile, isCommon: true},
+	{kind: diagnosis.RelaysUnavailable, views: ofAgentFailure, start: fedStatus(noRelays), fedBecause: needsPeers},
+	{kind: diagnosis.NodeUnreachable, views: ofAgentWarning, start: fedStatus(lostNode), fedBecause: needsPeers},
+	{kind: diagnosis.NodeNotReady, views: ofAgentWarning, start: fedStatus(notReadyNode), fedBecause: needsPeers},
+	{
+		kind: diagnosis.ComponentOff, views: ofAgentWarning, start: fedStatus(failedComponent),
+		fedBecause: "it stands for unforeseen errors",
+	},
+	{
+		kind: diagnosis.ComponentDegraded, views: ofAgentWarning, start: fedStatus(degradedComponent),
+		fedBecause: "it needs a cluster with 50,000 pods",
+	},
+	{
+		kind: diagnosis.SidecarUndersized, views: ofAgentWarning, start: fedStatus(undersizedSidecar),
+		fedBecause: "it needs minutes of load",
+	},
+	{kind: diagnosis.ZoneUnknown, views: ofAgentWarning, start: localityWithoutZone},
+	{kind: diagnosis.SourceSuspect, views: ofAgentWarning, start: sourceWithoutPods},
+	{kind: diagnosis.LimitIgnored, views: ofAgentWarning, start: invalidLimit},
+	{
+		kind: diagnosis.ComponentStarting, views: ofAgentWarning, start: fedStatus(startingComponent),
+		fedBecause: isTransient,
+	},
+
+	// Workloads
+	{kind: diagnosis.ConfigRejected, views: ofClient, start: rejectingClient, isCommon: true},
+	{kind: diagnosis.ConfigRejected, variant: "in a cluster", views: allViews, start: rejectingPod, runsAlone: true},
+	{kind: diagnosis.ClientSlow, views: ofClient, start: frozenSidecar, isCommon: true},
+	{kind: diagnosis.ClientLimited, views: ofClient, start: unsupportedBootstrap},
+	{kind: diagnosis.SidecarBypassed, views: ofClient, start: fedBypass("cannot-reset"), fedBecause: needsKernelRace},
+	{kind: diagnosis.PortUnmarked, views: ofClient, start: unmarkedPort(2), runsAlone: true},
+	{kind: diagnosis.DiscoveryFailed, views: ofWorkload, start: podThatDoesNotListen},
+	{kind: diagnosis.HeadlessService, views: ofClient, start: headlessServices, runsAlone: true, isCommon: true},
+	{kind: diagnosis.HeadlessService, variant: "with mTLS", views: ofClient, start: headlessWithMTLS, runsAlone: true},
+	{kind: diagnosis.SingleEndpoint, views: ofClient, start: unmarkedPort(1), runsAlone: true},
+	{kind: diagnosis.ResetPending, views: ofClient, start: fedBypass("pending"), fedBecause: isTransient},
+
+	// Calls
+	{kind: diagnosis.CallsFailing, views: ofCalls, start: failingServers, agesOut: true},
+	{
+		kind: diagnosis.ConnectionsFailing, views: []*view{check, top, callMap}, start: fedCalls(refusedConnections),
+		fedBecause: needsMTLS,
+	},
+	{
+		kind: diagnosis.CallsRejected, views: ofCalls, start: fedCalls(rateLimitedCalls),
+		fedBecause: needsMTLS,
+	},
+	{kind: diagnosis.RevisionFailing, views: ofCalls, start: failingRevision, agesOut: true},
+	{
+		kind: diagnosis.PlaintextFallback, views: ofCalls, start: fedCalls(plaintextCalls),
+		fedBecause: needsMTLS,
+	},
+	{kind: diagnosis.ClusterIPFallback, views: ofCalls, start: unreachablePods, agesOut: true},
+	{kind: diagnosis.PodDemoted, views: ofCalls, start: slowPod},
+	{
+		kind: diagnosis.PodImpaired, views: []*view{explain}, start: fedImpairedPod,
+		fedBecause: "a real pod passes through this state on its way to demotion",
+	},
+}
