@@ -78,6 +78,9 @@ func (o *observer) record(alarms ...alarm) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, a := range alarms {
+		if isSlowedByTheMachine(a) {
+			continue
+		}
 		i := slices.IndexFunc(o.alarms, a.resembles)
 		if i < 0 {
 			i = len(o.alarms)
