@@ -13,6 +13,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/peering"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/ads"
 	"github.com/fingerpost/fingerpost/xds/resources"
@@ -269,3 +270,24 @@ func TestOneFailureAmongManyCallsNeedsNoAction(t *testing.T) {
 }
 
 func newEmptyStore() *kube.Store { return kube.NewStore(nodecache.New(nodecache.Options{}), nil) }
+
+func TestOneFailureDuringATakeoverNeedsNoAction(t *testing.T) {
+	for state, wantWarning := range map[health.State]bool{health.ByOtherAgent: false, health.OK: true} {
+		reports := newReports()
+		reports.calls = reports.calls[1:2]
+		reports.report.Rows = nil
+		e := &Explainer{Reports: reports, Store: newEmptyStore(), Health: &health.Registry{}, Started: time.Now()}
+		e.Health.Set(health.Calls, state)
+		c := &call{
+			query:     &query{Explainer: e},
+			Call:      &Call{From: "shop/web-a", Authority: ownAddress, Code: codeOK, Do: doNothing},
+			namespace: "shop",
+			caller:    newReportedPod("web", "web-a"),
+			name:      resources.NameRoute{Service: "shop.v1.Cart", Method: "Get"},
+		}
+		c.addReported(0)
+		if hasWarning := c.stepsForWarnings() != ""; hasWarning != wantWarning {
+			t.Errorf("with the calls component %q, the warning is %t", state, hasWarning)
+		}
+	}
+}

@@ -95,7 +95,8 @@ func (c *call) addReported(at int) {
 	last := &recent[len(recent)-1]
 	c.Reported.LastFailed = last
 	isCurrent := last.IsFailure() && time.Since(last.End()) < reportWindow
-	noneSucceeded := sum.Failed == sum.Minute // as after a single trial call
+	// As after a single trial call. An agent that has just started may not have the counters of the successful calls yet.
+	noneSucceeded := sum.Failed == sum.Minute && (sum.Minute > 0 || !c.lacksCounters(&sum))
 	needsAction := isCurrent && (c.Failing != "" || noneSucceeded)
 	c.add(aboutLastFailed, "%s; reported by the sidecar of %s", describeCall(last), qualified(c.From)).
 		as(info).warnIf(needsAction)

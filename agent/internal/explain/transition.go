@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/agent/kube"
+	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/ads"
@@ -84,4 +85,13 @@ func (s *shortForm) expectIf(isExpected bool) *shortForm {
 		s.level = info
 	}
 	return s
+}
+
+// lacksCounters reports whether a sum without recent calls may be the effect of an agent restart.
+func (c *call) lacksCounters(sum *callstats.Sum) bool {
+	if time.Since(c.Started) > restartTime {
+		return false
+	}
+	reason := c.Health.Get(health.Calls).Reason
+	return reason == health.Starting || reason == health.OtherAgent || sum.Total > sum.TotalFailed
 }
