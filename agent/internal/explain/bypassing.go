@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/internal/format"
 )
 
@@ -26,4 +27,12 @@ type Bypassing struct {
 // String returns the connections and the cause in one line.
 func (b Bypassing) String() string {
 	return fmt.Sprintf("the sidecar is bypassed by %s to %s: %s", format.Plural(b.Connections, "connection"), b.Destination, b.Cause)
+}
+
+func (b Bypassing) problem() diagnosis.Problem {
+	kind := diagnosis.SidecarBypassed
+	if b.Reason == bypassPending {
+		kind = diagnosis.ResetPending
+	}
+	return kind.Raise("%s", b).Advising(b.Fix)
 }

@@ -7,7 +7,8 @@ import (
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
 )
 
-// ProblemsOf returns the problems that follow from the rows of [Explainer.Proxies]. Each has one subject.
+// ProblemsOf returns the problems of the rows of [Explainer.Proxies], and of bypassing connections.
+// Each has one subject.
 func (e *Explainer) ProblemsOf(rows []Proxy) (all []diagnosis.Problem) {
 	for i, subject := range subjectsOf(rows) {
 		if pod := e.Store.Pod(subject.Namespace, subject.Pod); pod != nil {
@@ -15,6 +16,11 @@ func (e *Explainer) ProblemsOf(rows []Proxy) (all []diagnosis.Problem) {
 		}
 		for _, p := range rows[i].Diagnose() {
 			all = append(all, p.For(subject))
+		}
+	}
+	for _, pod := range e.Bypasses.BypassingPods() { // a pod whose sidecar is down has no row
+		for _, b := range e.bypassing(pod.String()) {
+			all = append(all, b.problem().For(workloads.SubjectOf(pod)))
 		}
 	}
 	return all

@@ -45,17 +45,13 @@ func (p *Proxy) Diagnose() []diagnosis.Problem {
 		}
 	}
 	if p.State != "" {
-		all = append(all, diagnosis.ClientSlow.Raise("the client is slow").Quoting(p.State))
+		all = append(all, diagnosis.ClientSlow.Raise("the client is slow: %s", p.State))
 	}
 	for _, text := range p.Warnings {
 		all = append(all, diagnosis.ClientLimited.Raise("limited configuration").Quoting(text))
 	}
 	for _, b := range p.Bypassing {
-		kind := diagnosis.SidecarBypassed
-		if b.Reason == bypassPending {
-			kind = diagnosis.ResetPending
-		}
-		all = append(all, kind.Raise("%s", b).Advising(b.Fix))
+		all = append(all, b.problem())
 	}
 	return all
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/internal/bypass"
 	"github.com/fingerpost/fingerpost/internal/health"
+	"github.com/fingerpost/fingerpost/nodecache"
 )
 
 const (
@@ -36,6 +37,18 @@ func (b *BypassMonitor) Bypasses(pod string) (found []bypass.Bypass) {
 		}
 	}
 	return found
+}
+
+// BypassingPods returns the pods with connections that bypass their sidecars.
+func (b *BypassMonitor) BypassingPods() []*nodecache.Pod {
+	if b == nil {
+		return nil
+	}
+	pods := map[string]*nodecache.Pod{}
+	for _, c := range b.report.Load().bypasses {
+		pods[c.Pod.UID] = c.Pod
+	}
+	return slices.Collect(maps.Values(pods))
 }
 
 // failures returns one failure for each reason for which connections keep bypassing their sidecars.
