@@ -47,7 +47,7 @@ creating pods in dry-run mode. If no cluster is configured, it checks only the
 local machine and its agent.
 
 The exit code is 1 if a requirement is not met, or if a problem has the severity
-"failure", as for "status --check". Failing calls are only notes.`,
+"failure", as for "status --check". Failing calls are only warnings.`,
 		Example: `  # Check the cluster of the current context
   fingerpost check
 

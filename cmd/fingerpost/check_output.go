@@ -61,10 +61,10 @@ func summarizeCheck(r *preflight.Report, findings []preflight.Finding) *cli.Summ
 		}
 		s.Next = cmp.Or(s.Next, nextStep(f))
 		s.Rows = append(s.Rows, cli.SummaryRow{
-			Label:     fmt.Sprintf("%-7s %s", stateText(f.State), f.Title()),
-			Text:      f.Found,
-			Kind:      string(f.State) + " " + kindOf(f),
-			IsWarning: f.State == preflight.Missing,
+			Label:     fmt.Sprintf("%-7s %s", stateText(f), f.Title()),
+			Text:      foundText(f),
+			Kind:      string(f.State) + " " + cmp.Or(f.Code, kindOf(f)),
+			IsWarning: f.State == preflight.Missing || f.IsWarning(),
 			Advice:    f.Means,
 			Commands:  commandsOf(f),
 		})
@@ -74,10 +74,18 @@ func summarizeCheck(r *preflight.Report, findings []preflight.Finding) *cli.Summ
 
 func checkVerdict(r *preflight.Report, findings []preflight.Finding) string {
 	counts := map[preflight.State]int{}
+	warnings := 0
 	for _, f := range findings {
-		counts[f.State]++
+		if f.IsWarning() {
+			warnings++
+		} else {
+			counts[f.State]++
+		}
 	}
 	verdict, parts := "OK", []string{format.Plural(counts[preflight.Good], "check") + " passed"}
+	if warnings > 0 {
+		parts = append(parts, format.Plural(warnings, "warning"))
+	}
 	if n := counts[preflight.Note]; n > 0 {
 		parts = append(parts, format.Plural(n, "note"))
 	}
@@ -117,12 +125,23 @@ func kindOf(f preflight.Finding) string {
 	return f.About
 }
 
-// stateText returns a state for people. The state itself is a released JSON value.
-func stateText(s preflight.State) string {
-	if s == preflight.Missing {
+// stateText returns a finding's state for people. The state itself is a released JSON value.
+func stateText(f preflight.Finding) string {
+	switch {
+	case f.State == preflight.Missing:
 		return "failed"
+	case f.IsWarning():
+		return "warning"
 	}
-	return string(s)
+	return string(f.State)
+}
+
+// foundText returns what was found, with the problem's code unless that is the finding's title.
+func foundText(f preflight.Finding) string {
+	if f.Code == "" || f.Code == f.Title() {
+		return f.Found
+	}
+	return f.Found + " [" + f.Code + "]"
 }
 
 func commandsOf(f preflight.Finding) (lines []string) {
@@ -143,8 +162,8 @@ func checkTable(w *cli.Table, r *preflight.Report, findings []preflight.Finding)
 		w.Row("machine", "", r.Node)
 	}
 	for _, f := range findings {
-		about, state := f.Title(), stateText(f.State)
-		lines := cli.Wrap(f.Found, checkWidth)
+		about, state := f.Title(), stateText(f)
+		lines := cli.Wrap(foundText(f), checkWidth)
 		if f.Means != "" {
 			for i, line := range cli.Wrap(f.Means, checkWidth-2) {
 				lines = append(lines, []string{"→ ", "  "}[min(i, 1)]+line)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -58,17 +59,23 @@ func Agents(ctx context.Context, r *Report, client agents.Client) {
 
 	var responded []agentStatus
 	unreachable := map[string][]string{} // nodes by error
+	var forbidden error
 	for i, a := range list {
-		if failures[i] != nil {
-			text := format.OneLine(failures[i])
-			unreachable[text] = append(unreachable[text], a.Node)
-			continue
+		switch err := failures[i]; {
+		case errors.Is(err, agents.ErrNoExec):
+			forbidden = err
+		case err != nil:
+			unreachable[format.OneLine(err)] = append(unreachable[format.OneLine(err)], a.Node)
+		default:
+			statuses[i].Node = a.Node
+			responded = append(responded, statuses[i])
 		}
-		statuses[i].Node = a.Node
-		responded = append(responded, statuses[i])
+	}
+	if forbidden != nil {
+		r.add(aboutAgents, Unknown, "failed to query the agents: "+format.OneLine(forbidden), "")
 	}
 	for _, text := range slices.Sorted(maps.Keys(unreachable)) {
-		r.add(aboutAgents, Unknown, "failed to query "+describeNodes(unreachable[text])+": "+text, "")
+		r.addProblem(aboutAgents, diagnosis.AgentUnreachable.Raise("failed to query %s: %s", describeNodes(unreachable[text]), text))
 	}
 	r.addStatuses(responded)
 	r.addRolloutTargets(ctx, client)

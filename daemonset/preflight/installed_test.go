@@ -3,7 +3,7 @@ package preflight_test
 import (
 	"context"
 	"encoding/json"
-	"errors"
+	"fmt"
 	"maps"
 	"net/url"
 	"slices"
@@ -25,7 +25,7 @@ func (s statuses) Agents(context.Context) (all []agents.Agent, err error) {
 
 func (s statuses) Get(_ context.Context, a agents.Agent, path string, _ url.Values) ([]byte, error) {
 	if s[a.Node] == nil {
-		return nil, errors.New("exec is forbidden")
+		return nil, fmt.Errorf("%w: exec is forbidden", agents.ErrNoExec)
 	}
 	status := map[string]any{"gate": "open", "source": map[string]any{"synced": true}}
 	maps.Copy(status, s[a.Node])

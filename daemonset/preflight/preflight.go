@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
 )
 
 // State is the result of a check.
@@ -25,8 +27,10 @@ type Finding struct {
 	About string `json:"about"`
 	State State  `json:"state"`
 	Found string `json:"found"`
-	// Code is set if the finding is a problem that other commands also report, under this code.
-	Code string `json:"code,omitempty"`
+	// Code and Severity are set if the finding is a problem that other commands also report. A warning has the state
+	// [Note].
+	Code     string             `json:"code,omitempty"`
+	Severity diagnosis.Severity `json:"severity,omitempty"`
 	// Means describes the impact and the fix. It is empty if there is neither.
 	Means string `json:"means,omitempty"`
 	// Command is a shell command that applies the fix, and Inspect is one that shows more about the cause. Each is
@@ -38,6 +42,9 @@ type Finding struct {
 // IsSummary reports whether the finding is the summary for a cluster without Fingerpost. Its command installs
 // Fingerpost.
 func (f Finding) IsSummary() bool { return f.About == whatWillWork }
+
+// IsWarning reports whether the finding is a note that needs attention.
+func (f Finding) IsWarning() bool { return f.Severity == diagnosis.Warning }
 
 // Title returns the name of the finding's check as tables show it.
 func (f Finding) Title() string { return titles.Replace(f.About) }
@@ -98,7 +105,10 @@ func (r *Report) Sorted() []Finding {
 		if f.IsSummary() {
 			return 1 // directly after the Missing findings
 		}
-		return 2 * slices.Index(order, f.State)
+		if f.IsWarning() {
+			return 2 // before the other notes
+		}
+		return 3 * slices.Index(order, f.State)
 	}
 	return slices.SortedStableFunc(slices.Values(r.Findings), func(a, b Finding) int { return cmp.Compare(rank(a), rank(b)) })
 }

@@ -42,6 +42,7 @@ func (r *Report) addProblem(about string, p diagnosis.Problem) *Finding {
 	}
 	f := r.add(about, state, p.Text(), p.Remedy)
 	f.Code = p.Code
+	f.Severity = p.Severity
 	if inspect := r.inspectionOf(p); inspect != "" {
 		f.Inspect = r.Shell.command(inspect)
 	}

@@ -23,8 +23,9 @@ func TestUnbalancedPortIsOneFindingForAllNodes(t *testing.T) {
 		State: Note,
 		Found: "shop/Deployment/ads, shop/Deployment/web: " +
 			"HTTP/2 requests to port 80 of Service shop/cart are not load-balanced: the port is unmarked",
-		Code:  "port-unmarked",
-		Means: "set the Helm value redirect.balanceDetectedPorts=true, or set the port's appProtocol to grpc (strict pods fail)",
+		Code:     "port-unmarked",
+		Severity: "warning",
+		Means:    "set the Helm value redirect.balanceDetectedPorts=true, or set the port's appProtocol to grpc (strict pods fail)",
 	}}
 	if !slices.Equal(r.Findings[:1], want) || r.Findings[1].State != Good {
 		t.Errorf("found %+v, want %+v", r.Findings, want)

@@ -10,3 +10,6 @@ var ErrForbidden = errors.New("access is restricted to one namespace")
 type RefusedError struct{ Text string }
 
 func (e *RefusedError) Error() string { return e.Text }
+
+// ErrNoExec is returned by a [Client] if the user lacks the RBAC permissions to list the agents' pods or exec into them.
+var ErrNoExec = errors.New("no permission to exec into the agents' pods")

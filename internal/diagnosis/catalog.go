@@ -19,7 +19,7 @@ var (
 	AgentUnreachable = define(Kind{
 		Code: "agent-unreachable", Severity: Failure, Scope: OfInstallation,
 		Headline: "An agent does not respond",
-		Remedy:   "run fingerpost nodes and fingerpost check to find out why agents do not respond",
+		Remedy:   "run fingerpost nodes, and check the agent's pod and its log",
 		Docs:     "concepts/failure-modes.md#agent-failure",
 	})
 	SidecarMissing = define(Kind{

@@ -23,8 +23,8 @@ const (
 var table = []row{
 	// The installation
 	{kind: diagnosis.StartFailed, views: []*view{status, check}, start: crashingAgent},
-	// Lists print a plain warning for an agent that does not respond, and check reports that it is incomplete.
-	{kind: diagnosis.AgentUnreachable, views: []*view{status, callMap}, start: stoppedAgent},
+	// Lists print a plain warning for an agent that does not respond.
+	{kind: diagnosis.AgentUnreachable, views: []*view{status, check, callMap}, start: stoppedAgent},
 	{kind: diagnosis.SidecarMissing, views: []*view{check}, start: podThatAdmissionMissed},
 	{kind: diagnosis.RestartNeeded, views: []*view{check}, start: podOlderThanItsNamespaceLabel},
 

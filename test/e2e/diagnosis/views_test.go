@@ -93,7 +93,6 @@ var (
 
 var (
 	needsAttention = []diagnosis.Severity{diagnosis.Warning, diagnosis.Failure}
-	isNoFailure    = []diagnosis.Severity{diagnosis.Note, diagnosis.Warning}
 )
 
 // findRows reads the rows with a label from a summary, each with its continuation lines.
@@ -136,9 +135,9 @@ func lookAtCheck(t *testing.T, g *target, kind *diagnosis.Kind) (seen sighting) 
 			continue
 		}
 		seen.description += line
-		seen.severities = isNoFailure
-		if f.State == preflight.Missing {
-			seen.severities = []diagnosis.Severity{diagnosis.Failure}
+		seen.severities = []diagnosis.Severity{f.Severity}
+		if (f.State == preflight.Missing) != (f.Severity == diagnosis.Failure) {
+			seen.err = fmt.Errorf("a %s has the state %s", f.Severity, f.State)
 		}
 	}
 	return seen

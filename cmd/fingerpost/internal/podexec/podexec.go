@@ -39,7 +39,7 @@ const (
 )
 
 // ErrForbidden means that the user lacks the RBAC permissions to list the agents' pods or exec into them.
-var ErrForbidden = errors.New("no permission to exec into the agents' pods")
+var ErrForbidden = agents.ErrNoExec
 
 // Client reaches the agents of one namespace. It is safe for concurrent use.
 type Client struct {
