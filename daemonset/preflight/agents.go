@@ -111,7 +111,8 @@ func (r *Report) addStatuses(statuses []agentStatus) {
 	}
 	problems = diagnosis.Merge(problems)
 	r.addProblems(problems)
-	if len(statuses) > 0 && !r.has(aboutAgents) {
+	contradicts := func(f Finding) bool { return f.About == aboutAgents && f.Severity != diagnosis.Note }
+	if len(statuses) > 0 && !slices.ContainsFunc(r.Findings, contradicts) {
 		r.add(aboutAgents, Good, "agents are in sync, and clients accept their configuration", "")
 	}
 	if len(versions) > 1 {

@@ -78,6 +78,15 @@ func TestAgentsReportDisabledAndFailedComponents(t *testing.T) {
 	checkFinding(t, r, "state of the agents", preflight.Note, "not acknowledging")
 
 	r = &preflight.Report{}
+	starting := map[string]any{"reports": map[string]string{"state": "off", "reason": "starting"}}
+	preflight.Agents(t.Context(), r, statuses{"n1": {"components": starting}})
+	if !slices.ContainsFunc(r.Findings, func(f preflight.Finding) bool {
+		return f.About == "state of the agents" && f.State == preflight.Good
+	}) {
+		t.Errorf("a component that is starting hides that the agents are in sync: %+v", r.Findings)
+	}
+
+	r = &preflight.Report{}
 	preflight.Agents(t.Context(), r, statuses{"n1": nil})
 	checkFinding(t, r, "state of the agents", preflight.Unknown, "exec is forbidden")
 }
