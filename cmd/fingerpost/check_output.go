@@ -84,7 +84,8 @@ func checkVerdict(r *preflight.Report, findings []preflight.Finding) string {
 	}
 	verdict, parts := "OK", []string{format.Plural(counts[preflight.Good], "check") + " passed"}
 	if warnings > 0 {
-		parts = append(parts, format.Plural(warnings, "warning"))
+		verdict = "WARNING"
+		parts = slices.Insert(parts, 0, format.Plural(warnings, "warning"))
 	}
 	if n := counts[preflight.Note]; n > 0 {
 		parts = append(parts, format.Plural(n, "note"))

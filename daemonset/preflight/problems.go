@@ -18,7 +18,7 @@ func Calls(ctx context.Context, r *Report, client adminapi.Client) {
 		return
 	}
 	r.addProblems(diagnosis.Merge(slices.Concat(
-		callstats.DiagnoseCalls(reports),
+		callstats.DiagnoseCallsWith(reports, adminapi.NewFailureExplainer(ctx, client)),
 		callstats.DiagnoseConnections(callstats.SumConnections(reports)),
 		callstats.DiagnosePods(adminapi.GetDemoted(ctx, client)))))
 }

@@ -28,8 +28,14 @@ func ReportedProblems(reports []Report) []diagnosis.Problem {
 
 // DiagnoseCalls returns the problems in the last minute's calls. No agent raises them, because they depend on the calls
 // from all nodes.
-func DiagnoseCalls(reports []Report) []diagnosis.Problem {
-	all := slices.Concat(diagnoseFailures(reports), diagnoseRejections(reports), diagnoseFallbacks(reports))
+func DiagnoseCalls(reports []Report) []diagnosis.Problem { return DiagnoseCallsWith(reports, nil) }
+
+// Explainer adds the cause to the problem of the failing calls from a workload to a [Row.QualifiedCalleeName].
+type Explainer func(p diagnosis.Problem, caller Party, callee string) diagnosis.Problem
+
+// DiagnoseCallsWith is like [DiagnoseCalls]. It passes failing calls to explain, most failures first, unless that is nil.
+func DiagnoseCallsWith(reports []Report, explain Explainer) []diagnosis.Problem {
+	all := slices.Concat(diagnoseFailures(reports, explain), diagnoseRejections(reports), diagnoseFallbacks(reports))
 	for _, w := range WorseRevisions(reports) {
 		all = append(all, diagnosis.RevisionFailing.Raise("%s", w))
 	}
@@ -64,9 +70,17 @@ func (r *Row) CalleeNamespace() string {
 func (r *Row) QualifiedCalleeName() string { return r.CalleeNamespace() + "/" + r.CalleeName() }
 
 // diagnoseFailures judges each pair of caller and callee, as the map does.
-func diagnoseFailures(reports []Report) (problems []diagnosis.Problem) {
-	type edge struct{ caller, callee string }
-	for e, sum := range Group(reports, func(r *Row) edge { return edge{r.Caller.String(), r.QualifiedCalleeName()} }) {
+func diagnoseFailures(reports []Report, explain Explainer) (problems []diagnosis.Problem) {
+	type edge struct {
+		caller Party
+		callee string
+	}
+	sums := Group(reports, func(r *Row) edge {
+		return edge{Party{Namespace: r.Caller.Namespace, Workload: r.Caller.Workload, Hidden: r.Caller.Hidden}, r.QualifiedCalleeName()}
+	})
+	byFailures := func(a, b edge) int { return cmp.Compare(sums[b].Failed, sums[a].Failed) }
+	for _, e := range slices.SortedFunc(maps.Keys(sums), byFailures) {
+		sum := sums[e]
 		failures := slices.DeleteFunc(slices.Clone(sum.Outcomes), func(o Outcome) bool {
 			code := o.Why().Code
 			return !o.IsFailure() || code == ReasonOf(Shed) || code == ReasonOf(RateLimited)
@@ -82,8 +96,12 @@ func diagnoseFailures(reports []Report) (problems []diagnosis.Problem) {
 		if why := frequent.Why(); why.Code != "" {
 			status += " (" + why.String() + ")"
 		}
-		problems = append(problems, diagnosis.CallsFailing.Raise("%d of %s from %s to %s failed in the last minute, %s",
-			sum.Failed, format.Plural(int(sum.Minute), "call"), e.caller, e.callee, status))
+		p := diagnosis.CallsFailing.Raise("%d of %s from %s to %s failed in the last minute, %s",
+			sum.Failed, format.Plural(int(sum.Minute), "call"), e.caller, e.callee, status)
+		if explain != nil {
+			p = explain(p, e.caller, e.callee)
+		}
+		problems = append(problems, p)
 	}
 	return problems
 }

@@ -5,11 +5,14 @@ package diagnosis_test
 import (
 	"encoding/json"
 	"fmt"
+	"strings"
 	"testing"
 
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -70,6 +73,29 @@ func failingServers(t *testing.T) *scene {
 		says:   []string{"INTERNAL"},
 		remedy: s.faults.Clear,
 	}
+}
+
+// The call metrics have only the status. The cause comes from the agent's prediction.
+func TestCheckNamesTheCauseOfFailingCalls(t *testing.T) {
+	t.Parallel()
+	s := startShop(t)
+	_, conn := s.connectWeb()
+	callTimes(t, conn, 3)
+	for range 10 {
+		err := conn.Invoke(t.Context(), "/shop.v0.Removed/Say", &emptypb.Empty{}, &emptypb.Empty{})
+		if err == nil {
+			t.Fatal("a call to an unknown service succeeded")
+		}
+	}
+	target := localTarget(s.Node, explainCart)
+	harness.Eventually(t, testbed.Timeout, func() error {
+		seen := lookAtCheck(t, &target, diagnosis.CallsFailing)
+		if !strings.Contains(seen.description, "unknown service shop.v0.Removed") ||
+			strings.Contains(seen.description, diagnosis.CallsFailing.Remedy) {
+			return fmt.Errorf("check names no cause or no specific remedy:\n%s", seen.output)
+		}
+		return nil
+	})
 }
 
 func failingRevision(t *testing.T) *scene {

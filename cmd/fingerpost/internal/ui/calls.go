@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"net/http"
-	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -295,13 +294,6 @@ func (s *Server) serveEdge(r *http.Request) (any, error) {
 
 // serveExplanation returns the result of "explain call" for an individual call.
 func (s *Server) serveExplanation(r *http.Request) (any, error) {
-	query := url.Values{"from": {r.FormValue("from")}, "authority": {r.FormValue("authority")}}
-	method, path, isHTTP := strings.Cut(r.FormValue("method"), " ")
-	if isHTTP {
-		query.Set("method", method)
-		query.Set("path", path)
-	} else {
-		query.Set("path", "/"+method)
-	}
+	query := adminapi.QueryForCall(r.FormValue("from"), r.FormValue("authority"), r.FormValue("method"))
 	return adminapi.Get[agent.Explanation](r.Context(), s.Agents(nil), adminapi.ExplainCall, query)
 }
