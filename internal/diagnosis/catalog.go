@@ -231,6 +231,13 @@ var (
 		Docs:     "concepts/service-discovery.md#unmarked-ports",
 		Check:    "unmarked ports",
 	})
+	SidecarUnused = define(Kind{
+		Code: "sidecar-unused", Severity: Note, Scope: OfWorkload,
+		Headline: "A client has sent nothing through its sidecar",
+		Remedy: "if the application makes gRPC calls, check its log and its target: " +
+			"a Service in another namespace needs the name SERVICE.NAMESPACE",
+		Docs: troubleshooting + "#calls-that-bypass-the-sidecar",
+	})
 	ResetPending = define(Kind{
 		Code: "reset-pending", Severity: Note, Scope: OfWorkload,
 		Headline: "Connections are about to move to a sidecar",
@@ -245,7 +252,7 @@ var (
 	CallsFailing = define(Kind{
 		Code: "calls-failing", Severity: Warning, Scope: OfCalls,
 		Headline: "Calls are failing",
-		Remedy:   "run fingerpost tap --failed, and then fingerpost explain call for one of the calls",
+		Remedy:   "run fingerpost tap --failed -A, and then fingerpost explain call for one of the calls",
 		Docs:     troubleshooting + "#failed-calls",
 	})
 	ConnectionsFailing = define(Kind{

@@ -3,7 +3,13 @@
 package explain
 
 import (
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
 	"github.com/fingerpost/fingerpost/agent/internal/workloads"
+	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
 )
 
@@ -21,6 +27,39 @@ func (e *Explainer) ProblemsOf(rows []Proxy) (all []diagnosis.Problem) {
 	for _, pod := range e.Bypasses.BypassingPods() { // a pod whose sidecar is down has no row
 		for _, b := range e.bypassing(pod.String()) {
 			all = append(all, b.problem().For(workloads.SubjectOf(pod)))
+		}
+	}
+	return all
+}
+
+// unusedTime is how long a sidecar must be connected before the lack of calls is worth a note.
+const unusedTime = 30 * time.Second
+
+// UnusedSidecars returns a problem for each sidecar that has no purpose but its pod's calls, and has seen none. known has
+// the problems that may already explain that.
+func (e *Explainer) UnusedSidecars(rows []Proxy, known []diagnosis.Problem) (all []diagnosis.Problem) {
+	callers := sync.OnceValue(func() map[string]*callstats.Sum {
+		return callstats.Group([]callstats.Report{e.Reports.Report()}, func(r *callstats.Row) string { return r.Caller.String() })
+	})
+	for i := range rows {
+		row := &rows[i]
+		namespace, name, _ := strings.Cut(row.Identity.Pod, "/")
+		pod := e.Store.Pod(namespace, name)
+		isNeverRedirected := row.Calls.Connections != nil && *row.Calls.Connections == 0
+		isIdle := row.Calls.State == CallsNone || row.Calls.State == CallsUnknown
+		if pod == nil || !isNeverRedirected || !isIdle || row.TLS != "" || time.Since(row.Connected) < unusedTime {
+			continue
+		}
+		view, isRunning := e.Directory.PodView(pod.UID)
+		isServer := isRunning && len(view.GRPCPorts()) > 0
+		isExplained := slices.ContainsFunc(known, func(p diagnosis.Problem) bool { return p.HasPod(row.Identity.Pod) })
+		if isServer || isExplained {
+			continue
+		}
+		subject := workloads.SubjectOf(&pod.Pod)
+		workload := callstats.Party{Namespace: namespace, Workload: subject.Workload}.Stored().Stable()
+		if sum := callers()[workload.String()]; sum == nil || sum.Minute == 0 {
+			all = append(all, diagnosis.SidecarUnused.Raise("no connection has reached the sidecar").For(subject))
 		}
 	}
 	return all

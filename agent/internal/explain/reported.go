@@ -140,7 +140,7 @@ func (c *call) useReportedAuthority() {
 	}
 	c.Authority, c.isAuthorityReported = dialed[0], true
 	c.name = c.routeByName(c.Authority)
-	text := relayed(c.Authority) + ", which the application dials for these calls according to its sidecar"
+	text := relayed(c.Authority) + ", as reported for earlier calls of this workload; if the pod dials another, pass --authority"
 	if len(dialed) > 1 {
 		text = phrasef("%s, which the application last dialed for these calls according to its sidecar; it also dials %s (select one with --authority)",
 			relayed(c.Authority), abbreviate(each(dialed[1:], relayed), 3))

@@ -13,6 +13,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/resolver"
@@ -260,6 +261,28 @@ func unmarkedPort(replicas int) func(*testing.T) *scene {
 			testbed.WaitAnsweredBy(t, client.Dial(addressOf(service)), cartService, carts...)
 		}
 		return s
+	}
+}
+
+// The client's target does not resolve, so it opens no connection. The server's sidecar is idle too, which is normal.
+func clientWithoutCalls(t *testing.T) *scene {
+	n := newServiceNode(t)
+	carts := n.serve("cart", mtls.Disabled, 1)
+	service := n.create(newService("cart", "grpc", ""))
+	n.servers[0].StartSidecar()
+	client := n.NewPod("web-1-a", mtls.Disabled)
+	return &scene{
+		target: podTarget(n.TLSNode, client),
+		cause: func() {
+			client.StartSidecar()
+			time.Sleep(25 * time.Second) // most of the time for which a new sidecar may be idle
+		},
+		says:   []string{"no connection has reached the sidecar"},
+		spares: carts,
+		remedy: func() {
+			client.WaitRedirected(addressOf(service))
+			testbed.WaitAnsweredBy(t, client.Dial(addressOf(service)), cartService, carts...)
+		},
 	}
 }
 

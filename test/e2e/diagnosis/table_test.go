@@ -72,6 +72,7 @@ var table = []row{
 	{kind: diagnosis.HeadlessService, views: ofClient, start: headlessServices, runsAlone: true, isCommon: true},
 	{kind: diagnosis.HeadlessService, variant: "with mTLS", views: ofClient, start: headlessWithMTLS, runsAlone: true},
 	{kind: diagnosis.SingleEndpoint, views: ofClient, start: unmarkedPort(1), runsAlone: true},
+	{kind: diagnosis.SidecarUnused, views: ofClient, start: clientWithoutCalls, runsAlone: true},
 	{kind: diagnosis.ResetPending, views: ofClient, start: fedBypass("pending"), fedBecause: isTransient},
 
 	// Calls

@@ -136,7 +136,7 @@ func checkWords(t *testing.T, what, got, want string) {
 func TestTopShowsTheWorstFirst(t *testing.T) {
 	a := startFakeAgent(t, map[string]any{"/calls": sampleReports()})
 	const notes = `
-		warning[calls-failing]: 12 of 660 calls from shop/Deployment/web to shop/Deployment/cart failed in the last minute, with UNAVAILABLE (connection refused); run fingerpost tap --failed, and then fingerpost explain call for one of the calls
+		warning[calls-failing]: 12 of 660 calls from shop/Deployment/web to shop/Deployment/cart failed in the last minute, with UNAVAILABLE (connection refused); run fingerpost tap --failed -A, and then fingerpost explain call for one of the calls
 		warning[revision-failing]: shop/Deployment/cart: revision cart-2 failed 100% of its calls in the last minute; other revisions failed 0% of comparable calls; check the logs of the failing revision, or roll it back
 		shop/old-1 and 1 other do not report calls: its bootstrap is too old; restart the pod
 		bank/direct-1 does not report calls: it is a gRPC program
@@ -258,7 +258,7 @@ func TestTimeOfTheNumbersIsTold(t *testing.T) {
 	checkWords(t, "top", out, `NAMESPACE SERVICE CALLS/S SUCCESS P50 P95 P99 LAST FAILURE NOT OK
 		shop shop.v1.Cart 20.0 98% 3.5ms 4.85ms 4.97ms 25s ago 12 UNAVAILABLE (connection refused)
 
-		warning[calls-failing]: 12 of 600 calls from shop/Deployment/web to shop/Deployment/cart failed in the last minute, with UNAVAILABLE (connection refused); run fingerpost tap --failed, and then fingerpost explain call for one of the calls
+		warning[calls-failing]: 12 of 600 calls from shop/Deployment/web to shop/Deployment/cart failed in the last minute, with UNAVAILABLE (connection refused); run fingerpost tap --failed -A, and then fingerpost explain call for one of the calls
 		warning[revision-failing]: shop/Deployment/cart: revision cart-2 failed 100% of its calls in the last minute; other revisions failed 0% of comparable calls; check the logs of the failing revision, or roll it back
 		CALLS/S and SUCCESS for 1 node cover only the last 30s; rates of newer callers are still rising`)
 }
