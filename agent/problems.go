@@ -12,6 +12,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/report"
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -69,7 +70,7 @@ func (a *Agent) discoveryProblems() (problems []Problem) {
 func problemOfPod(f Failure, pod *nodecache.Pod, isHeld bool) Problem {
 	p := f.Problem()
 	if isHeld {
-		p = diagnosis.StrictPodHeld.Raise("new strict pods stay unready, because %s", p.Detail).Quoting(f.Message).Advising(f.Fix)
+		p = diagnosis.StrictPodHeld.Raise("new strict pods stay unready").Quoting(p.Cause()).Advising(f.Fix)
 	}
 	return p.For(workloads.SubjectOf(pod))
 }
@@ -83,10 +84,11 @@ func (a *Agent) reportFailures(ctx context.Context) {
 		now, held := map[key]bool{}, a.publisher.HeldPods()
 		for _, f := range a.features.Failures(a.server.Clients()) {
 			for _, pod := range f.Pods {
-				p := problemOfPod(f.Failure, pod.Pod, held[pod.UID])
-				if pod.Detail != "" && p.Is(diagnosis.IdentityFailed) {
-					p.Quote = pod.Detail
+				failure := f.Failure
+				if pod.Detail != "" && f.Feature == health.Identity {
+					failure.Message = pod.Detail
 				}
+				p := problemOfPod(failure, pod.Pod, held[pod.UID])
 				k := key{p.Code, pod.UID}
 				now[k] = true
 				if before[k] {

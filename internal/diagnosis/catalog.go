@@ -83,7 +83,7 @@ var (
 	})
 	StrictPodHeld = define(Kind{
 		Code: "strict-pod-held", Severity: Failure, Scope: OfAgent,
-		Headline: "New strict pods stay unready until their node enforces strict mode",
+		Headline: "A new strict pod stays unready until its node enforces strict mode",
 		Remedy:   "repair the node, or make the pods permissive",
 		Docs:     troubleshooting + "#failed-kernel-features",
 		Check:    "strict mode", Event: "StrictPodHeld",

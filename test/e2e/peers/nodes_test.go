@@ -97,7 +97,7 @@ func TestSuspendedNodeIsShownAsLost(t *testing.T) {
 	if n := one.waitNode("node-2", nodestatus.NotReady, nodestatus.Answers); n.Calls != "go on" {
 		t.Errorf("the NotReady node: %+v", n)
 	}
-	check([]string{"NotReady nodes ", "node-2; still reachable"}, "status", "-o", "wide")
+	check([]string{"warning[node-not-ready] ", "node-2 is NotReady but reachable"}, "status", "-o", "wide")
 	one.WaitMetric("fingerpost_nodes_not_ready_answering", "1")
 	// One agent writes an Event once that has lasted for 30 s.
 	harness.Eventually(t, 4*testbed.Timeout, func() error {
