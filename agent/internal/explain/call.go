@@ -142,11 +142,18 @@ func (e *Explainer) traceCall(ctx context.Context, form url.Values) (*Call, erro
 	c.name = c.routeByName(c.Authority)
 	c.addCaller()
 	afterCaller := len(c.Facts)
-	if !c.isOnOtherNode(form) && !c.awaitsRestart() {
+	if !c.isOnOtherNode(form) {
+		var restart phrase
+		if _, isCluster := e.Source.(*kube.Cluster); isCluster { // files can list pods that have never run
+			restart = c.explainRestart()
+		}
 		if form.Get("authority") == "" {
 			c.useReportedAuthority()
 		}
 		c.explain(form)
+		if restart != "" {
+			c.withdrawPrediction(restart)
+		}
 		c.addProblems(&c.Explanation, c.From, func(service string) bool { return service == c.service.String() })
 		c.correctForBypass()
 		c.addReported(afterCaller)

@@ -33,12 +33,12 @@ func isStartingOrStopping(r *kube.Record) bool {
 
 func isDraining(ep resources.EndpointView) bool { return ep.State == nodecache.Draining.String() }
 
-// awaitsRestart reports whether the caller may still use the configuration from the previous agent, which this agent
-// does not know. It then sets the cause, and leaves the result unknown.
-func (c *call) awaitsRestart() bool {
+// explainRestart returns why the caller may still use the configuration from the previous agent, which this agent does
+// not know, or "" if it does not.
+func (c *call) explainRestart() phrase {
 	predatesAgent := c.caller != nil && c.caller.Created.Before(c.Started)
 	if !predatesAgent || time.Since(c.Started) > restartTime || c.NotReady() != "" {
-		return false
+		return ""
 	}
 	usesTLS := c.caller.TLS != nodecache.TLSDisabled
 	isRedirected := c.Redirection != nil && c.Redirection.RedirectsPod(c.From)
@@ -46,17 +46,27 @@ func (c *call) awaitsRestart() bool {
 	isConnected := len(c.clients) > 0 && (!usesTLS || c.Publisher.TLSCallers()[c.From] != "")
 	switch {
 	case !c.KnowsAllNames():
-		c.Cause = "the agent is still syncing after startup"
+		return "the agent is still syncing after startup"
 	case (usesTLS || isRedirected) && !isConnected:
-		c.Cause = "the agent has just started, and the pod's sidecar has not reconnected yet"
+		return "the agent has just started, and the pod's sidecar has not reconnected yet"
 	case c.isRedirectionPending():
-		c.Cause = "the agent has just started, and has not taken over the redirection of the pod's connections yet"
-	default:
-		return false
+		return "the agent has just started, and has not taken over the redirection of the pod's connections yet"
 	}
-	c.Cause += "; meanwhile, a running sidecar uses its last configuration"
-	c.Do = do("retry in a few seconds")
-	return true
+	return ""
+}
+
+// withdrawPrediction makes the result of a trace unknown, and keeps its facts.
+func (c *call) withdrawPrediction(why phrase) {
+	c.set(result{problem: problem{
+		why + "; meanwhile, a running sidecar uses its last configuration",
+		do("retry in a few seconds"),
+	}})
+	c.partialFailure = partialFailure{}
+	for i := range c.Facts {
+		if short := &c.Facts[i].short; short.level == warning {
+			short.as(info)
+		}
+	}
 }
 
 // isRedirectionPending reports whether the caller's sidecar is connected, and nothing but time keeps this agent from

@@ -60,8 +60,8 @@ func TestCallIsNotPredictedUntilARestartIsComplete(t *testing.T) {
 			}
 			caller := &kube.Record{Pod: nodecache.Pod{Created: time.Now().Add(-test.podAge), TLS: test.tls}}
 			c := &call{query: &query{Explainer: e}, Call: &Call{}, caller: caller}
-			if got := c.awaitsRestart(); got != test.want || (c.Cause != "") != test.want {
-				t.Errorf("%s: got %t with cause %q, want %t", test.name, got, c.Cause, test.want)
+			if cause := c.explainRestart(); (cause != "") != test.want {
+				t.Errorf("%s: got the cause %q, want one: %t", test.name, cause, test.want)
 			}
 		})
 	}
