@@ -14,10 +14,8 @@
 package cgroup
 
 import (
-	"bufio"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -26,6 +24,8 @@ import (
 	"github.com/cilium/ebpf/asm"
 	"github.com/cilium/ebpf/link"
 	"golang.org/x/sys/unix"
+
+	"github.com/fingerpost/fingerpost/internal/cgroupfs"
 )
 
 // ErrNone indicates that no cgroup2 file system is visible to this process.
@@ -34,34 +34,17 @@ var ErrNone = errors.New("no cgroup2 file system is mounted; mount the host's /s
 // Find returns the directory of the kubelet's parent cgroup for pods: kubepods, or kubepods.slice with the systemd
 // driver. It is below the root or, as on kind nodes, below the kubelet's --cgroup-root.
 func Find() (string, error) {
-	f, err := os.Open("/proc/self/mountinfo")
+	mounts, err := cgroupfs.Mounts()
 	if err != nil {
 		return "", err
 	}
-	defer f.Close()
-	points, err := mountPoints(f)
-	if err != nil {
-		return "", err
+	var points []string
+	for _, m := range mounts {
+		if m.IsV2 {
+			points = append(points, m.Point)
+		}
 	}
 	return findPods(points)
-}
-
-// mountPoints returns the cgroup2 mount points listed in mountinfo (proc(5)):
-//
-//	36 35 0:29 / /sys/fs/cgroup/unified rw,relatime shared:9 - cgroup2 cgroup2 rw
-func mountPoints(r io.Reader) ([]string, error) {
-	var points []string
-	lines := bufio.NewScanner(r)
-	for lines.Scan() {
-		mount, fs, ok := strings.Cut(lines.Text(), " - ")
-		fields := strings.Fields(mount)
-		if kind, _, _ := strings.Cut(fs, " "); !ok || kind != "cgroup2" || len(fields) < 5 {
-			continue
-		}
-		// Space, tab, newline and backslash are octal-escaped.
-		points = append(points, strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`).Replace(fields[4]))
-	}
-	return points, lines.Err()
 }
 
 // findPods searches the mount points for the pods cgroup.
@@ -72,8 +55,10 @@ func findPods(points []string) (string, error) {
 		if err := unix.Statfs(point, &fs); err != nil || fs.Type != unix.CGROUP2_SUPER_MAGIC {
 			continue // another file system is mounted over it
 		}
-		if dir := podsBelow(point); dir != "" {
-			return dir, nil
+		for _, dir := range cgroupfs.PodsDirs(point) {
+			if hasProcesses(dir) {
+				return dir, nil
+			}
 		}
 		without = append(without, point)
 	}
@@ -81,43 +66,6 @@ func findPods(points []string) (string, error) {
 		return "", ErrNone
 	}
 	return "", fmt.Errorf("no populated kubepods cgroup found in %s; mount the host's /sys/fs/cgroup into the agent's container (on cgroup v1 hosts, pods may not be in cgroup2)", strings.Join(without, ", "))
-}
-
-// podsDepth is the maximum search depth below a mount point. With --cgroup-root=/a/b, the pods cgroup is /a/b/kubepods.
-// Deeper matches belong to nodes that run as containers on this host.
-const podsDepth = 3
-
-// podsBelow returns the topmost populated pods cgroup, or "" if there is none. An empty one is left over from a kubelet
-// that used another cgroup driver.
-func podsBelow(point string) string {
-	level := []string{point}
-	for range podsDepth {
-		var next []string
-		for _, dir := range level {
-			entries, err := os.ReadDir(dir)
-			if err != nil {
-				continue // removed concurrently
-			}
-			for _, e := range entries {
-				below := filepath.Join(dir, e.Name())
-				switch {
-				case !e.IsDir():
-				case isPodsName(e.Name()) && hasProcesses(below):
-					return below
-				default:
-					next = append(next, below)
-				}
-			}
-		}
-		level = next
-	}
-	return ""
-}
-
-// isPodsName reports whether name is one that the kubelet uses for the pods cgroup. The systemd driver prefixes it with
-// the names of the parent slices.
-func isPodsName(name string) bool {
-	return name == "kubepods" || name == "kubepods.slice" || strings.HasSuffix(name, "-kubepods.slice")
 }
 
 // hasProcesses reports whether the cgroup or any descendant contains a process.

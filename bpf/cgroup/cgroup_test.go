@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -20,30 +19,6 @@ import (
 	"github.com/fingerpost/fingerpost/bpf/cgroup"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
-
-// merbridge/merbridge#60, #124: cgroup2 is not always mounted at /sys/fs/cgroup, and on some
-// hosts not at all.
-func TestMountinfo(t *testing.T) {
-	for name, test := range map[string]struct {
-		text string
-		want []string
-	}{
-		"cgroup2 alone": {"31 23 0:27 / /sys/fs/cgroup rw,nosuid shared:9 - cgroup2 cgroup2 rw,nsdelegate\n", []string{"/sys/fs/cgroup"}},
-		"hybrid": {"30 23 0:26 / /sys/fs/cgroup ro - tmpfs tmpfs ro\n31 30 0:27 / /sys/fs/cgroup/unified rw shared:9 - cgroup2 cgroup2 rw\n" +
-			"32 30 0:28 / /sys/fs/cgroup/systemd rw shared:10 - cgroup cgroup rw,name=systemd\n", []string{"/sys/fs/cgroup/unified"}},
-		"cgroup v1 only":        {"30 23 0:26 / /sys/fs/cgroup ro - tmpfs tmpfs ro\n32 30 0:28 / /sys/fs/cgroup/memory rw - cgroup cgroup rw,memory\n", nil},
-		"several":               {"31 23 0:27 / /sys/fs/cgroup ro master:2 shared:3 - cgroup2 cgroup2 rw\n40 23 0:27 /kubepods.slice /host/cg rw - cgroup2 cgroup rw\n", []string{"/sys/fs/cgroup", "/host/cg"}},
-		"no optional fields":    {"31 23 0:27 / /cg rw - cgroup2 none rw\n", []string{"/cg"}},
-		"spaces in its name":    {`31 23 0:27 / /a\040b\134c rw - cgroup2 none rw` + "\n", []string{`/a b\c`}},
-		"a device of that name": {"31 23 8:1 / /mnt rw - ext4 cgroup2 rw\n", nil},
-		"rubbish":               {"\n- cgroup2\n1 2 3 - cgroup2 x\n", nil},
-		"nothing":               {"", nil},
-	} {
-		if got, err := cgroup.MountPoints(strings.NewReader(test.text)); err != nil || !slices.Equal(got, test.want) {
-			t.Errorf("%s: %q, %v, want %q", name, got, err, test.want)
-		}
-	}
-}
 
 // The cgroup's name depends on the kubelet's cgroup driver, and its location on --cgroup-root (which kind sets).
 func TestCgroupOfPods(t *testing.T) {

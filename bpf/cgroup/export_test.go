@@ -2,8 +2,5 @@
 
 package cgroup
 
-// These are the two steps of Find.
-var (
-	MountPoints = mountPoints
-	FindPods    = findPods
-)
+// FindPods is the second step of Find.
+var FindPods = findPods
