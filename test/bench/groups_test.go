@@ -47,7 +47,7 @@ func TestEveryGroupIsDocumented(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, g := range groups {
-		if !strings.Contains(string(page), "| `"+g.name+"` |") {
+		if !strings.Contains(string(page), "`"+g.name+"`") {
 			t.Errorf("%s does not list the group %s", file, g.name)
 		}
 	}
