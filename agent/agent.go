@@ -58,6 +58,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/kernel"
 	"github.com/fingerpost/fingerpost/agent/internal/nodes"
 	"github.com/fingerpost/fingerpost/agent/internal/peering"
+	"github.com/fingerpost/fingerpost/agent/internal/priority"
 	"github.com/fingerpost/fingerpost/agent/internal/process"
 	"github.com/fingerpost/fingerpost/agent/internal/publish"
 	"github.com/fingerpost/fingerpost/agent/internal/sizing"
@@ -137,6 +138,7 @@ type Agent struct {
 	resetter      *kernel.Resetter
 	strict        *kernel.Strict
 	features      *kernel.Features
+	priority      *priority.Controller // nil if disabled
 
 	handover       *handover.Handover
 	ownAdminSocket *socket.Socket      // private to this process
@@ -226,7 +228,7 @@ func newAgent(c Config) (_ *Agent, err error) {
 		View:            a.view,
 		RequireIdentity: c.RequireIdentity, IdentityWait: identityTimeout, Pod: a.claimedPod, Refused: a.newRejectionReporter(),
 		Identifier: "fingerpost/" + c.Version + " " + c.nodeName(), Logger: a.log, Registerer: a.registry,
-		Joined: a.startSampling,
+		Joined: a.addClient,
 	}
 	switch {
 	case !c.Redirect:
@@ -237,12 +239,6 @@ func newAgent(c Config) (_ *Agent, err error) {
 		a.redirection = kernel.NewRedirection(onNode, c.RedirectDir)
 		compilerOptions.Destination, compilerOptions.Number = a.redirection.Destination, a.redirection.Number
 		compilerOptions.IsProxied = a.redirection.IsProxied
-		serverOptions.Joined = func(node *corev3.Node, caller ads.Caller) {
-			a.redirection.AllowClient(node, caller)
-			a.strict.AddClient(node, caller)
-			a.features.Bypasses.WaitWatching(caller.Pod)
-			a.startSampling(node, caller)
-		}
 	}
 	a.strict = kernel.NewStrict(onNode, a.stages, a.redirection)
 	a.features = &kernel.Features{
@@ -323,6 +319,7 @@ func newAgent(c Config) (_ *Agent, err error) {
 		a.peering.EnableFindings(a.balancer.SetPeerFindings)
 	}
 	a.sizing = a.newSizing()
+	a.priority = a.newPriority()
 	a.calls = a.newCalls()
 	if controller != nil && a.redirection != nil {
 		a.origins = kernel.NewOrigins(onNode, protocol.AgentPort)
@@ -339,6 +336,17 @@ func newAgent(c Config) (_ *Agent, err error) {
 	a.explainer = a.newExplainer()
 	a.registry.MustRegister(&gauges{a}, a.nodes, kernel.Metrics{Authenticator: a.authenticator, Paths: a.paths, Redirection: a.redirection, Resetter: a.resetter, Strict: a.strict, Bypasses: a.features.Bypasses})
 	return a, nil
+}
+
+// addClient implements [ads.Options.Joined].
+func (a *Agent) addClient(node *corev3.Node, caller ads.Caller) {
+	if a.redirection != nil {
+		a.redirection.AllowClient(node, caller)
+		a.strict.AddClient(node, caller)
+		a.features.Bypasses.WaitWatching(caller.Pod)
+	}
+	a.startSampling(node, caller)
+	a.prioritize(node, caller)
 }
 
 // openSource creates the source, its stages and the Event and status writers, and loads a file source for the first

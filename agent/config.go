@@ -59,6 +59,9 @@ type Config struct {
 	BalanceDetectedPorts bool
 
 	SidecarImage string // the image that injection adds to new pods; older sidecars are reported as outdated
+	// SidecarPriority raises the CPU weight of injected sidecars inside their pods. It requires an API server, caller
+	// identity and write access to the pods' cgroups.
+	SidecarPriority bool
 
 	// NoIdentity, NoObserve and NoReset disable components that are otherwise enabled whenever the kernel supports
 	// them.

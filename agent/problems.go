@@ -34,6 +34,9 @@ func (a *Agent) problems(s *Status, clients []ProxyView, failures []kernel.Failu
 	}
 	ofWorkloads := slices.Concat(a.features.Bypasses.Problems(), a.explainer.ProblemsOf(clients))
 	ofWorkloads = append(ofWorkloads, a.explainer.UnusedSidecars(clients, slices.Concat(ofAgent, ofWorkloads))...)
+	if a.priority != nil {
+		ofWorkloads = append(ofWorkloads, a.priority.Problems()...)
+	}
 	if s.Owners[nodecache.Failed.String()] > 0 {
 		ofWorkloads = append(ofWorkloads, a.discoveryProblems()...)
 	}

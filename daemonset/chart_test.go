@@ -39,6 +39,31 @@ func TestAgentsOnEKSHaveTheSELinuxTypeOfSuperPrivilegedContainers(t *testing.T) 
 	}
 }
 
+func TestCgroupsAreWritableOnlyForSidecarPriority(t *testing.T) {
+	const (
+		writable = "mountPath: /host/sys/fs/cgroup - name"
+		readOnly = "mountPath: /host/sys/fs/cgroup readOnly: true"
+	)
+	for values, want := range map[string]string{
+		"redirect.enabled=true":                         writable,
+		"redirect.enabled=false":                        writable,
+		"sidecarPriority.enabled=false":                 readOnly,
+		"redirect.enabled=false,identity.enabled=false": readOnly,
+		"redirect.enabled=false,observe.enabled=false":  "",
+	} {
+		out, err := templateText(t, "platform=kind,"+values, "--show-only", "templates/daemonset.yaml")
+		if err != nil {
+			t.Fatal(err)
+		}
+		out = strings.Join(strings.Fields(out), " ")
+		isMounted := strings.Contains(out, "/sys/fs/cgroup")
+		isEnabled := strings.Contains(out, "FINGERPOST_SIDECAR_PRIORITY")
+		if !strings.Contains(out, want) || isMounted != (want != "") || isEnabled != (want == writable) {
+			t.Errorf("%s: want %q:\n%s", values, want, out)
+		}
+	}
+}
+
 // helm runs helm with isolated configuration and cache directories, and returns its output.
 func helm(t *testing.T, args ...string) (string, error) {
 	t.Helper()

@@ -124,6 +124,8 @@ docs/guides/mtls.md.`,
 		"send every sidecar the backends of all Gateway API routes, even if the cluster has more than 50")
 	f.StringVar(&c.SidecarImage, "sidecar-image", c.SidecarImage,
 		"`image` of injected sidecars; \"fingerpost proxies\" marks older sidecars as outdated")
+	f.BoolVar(&c.SidecarPriority, "sidecar-priority", c.SidecarPriority,
+		"raise the CPU weight of injected sidecars inside their pods; requires write access to the pods' cgroups")
 	f.StringVar(&c.PodWatch, "pod-watch", c.PodWatch,
 		"how to watch pods on other nodes: "+
 			"all (from the API server), lean (relayed by a few agents) or auto (lean with 1,000 or more agents)")

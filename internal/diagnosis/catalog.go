@@ -197,6 +197,13 @@ var (
 		Docs:     "reference/sidecar.md#running-your-own-envoy",
 		Check:    agentStatus, Fact: "warning",
 	})
+	SidecarStarved = define(Kind{
+		Code: "sidecar-starved", Severity: Warning, Scope: OfWorkload,
+		Headline: "A sidecar is short of CPU, so calls are delayed",
+		Remedy:   "raise the pod's CPU requests or limits, or add replicas",
+		Docs:     "guides/sidecar-injection.md#sidecar-resources",
+		Check:    "sidecar resources", Event: "SidecarStarved",
+	})
 	SidecarBypassed = define(Kind{
 		Code: "sidecar-bypassed", Severity: Warning, Scope: OfWorkload,
 		Headline: "Open connections bypass a sidecar",

@@ -74,6 +74,7 @@ func (r Report) componentNames() map[string]bool {
 // Effects describes what happens while a component is off, if that is not obvious.
 var Effects = map[string]string{
 	Identity:   "the agent trusts the pod name that a client sends",
+	Priority:   "sidecars get only their CPU request on a busy node",
 	Redirect:   "sidecars receive only calls to 127.0.0.1:15001",
 	Strict:     "new strict pods will not become ready",
 	TLSClients: "pods in namespaces that enforce Pod Security cannot reach their agent",

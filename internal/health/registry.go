@@ -12,6 +12,7 @@ const (
 	Locality   = "locality"
 	Observe    = "observe"
 	Path       = "path"
+	Priority   = "sidecar-priority"
 	Reset      = "reset"
 	Scale      = "scale"
 	Sizing     = "sizing"

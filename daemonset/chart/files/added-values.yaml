@@ -11,6 +11,8 @@ agent:
   podAnnotations: {}
 redirect:
   balanceDetectedPorts: auto
+sidecarPriority:
+  enabled: true
 injection:
   resources: {}
 controller:

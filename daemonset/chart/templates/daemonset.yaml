@@ -1,4 +1,5 @@
 {{- $bpf := or .Values.observe.enabled .Values.redirect.enabled }}
+{{- $priority := and $bpf .Values.identity.enabled .Values.sidecarPriority.enabled }}
 {{- /*
 Environment variables that set flags; agent.env overrides them. Throughout this file, optional list items come first,
 where kustomize patches insert them, so that migrating from kustomize to the chart does not restart the agents.
@@ -30,6 +31,9 @@ Prometheus scrapes from other nodes, so listen on all node addresses. The port s
 {{- end }}
 {{- if and .Values.redirect.enabled (not .Values.observe.enabled) }}
 {{- $_ := set $env "FINGERPOST_OBSERVE" "false" }}
+{{- end }}
+{{- if $priority }}
+{{- $_ := set $env "FINGERPOST_SIDECAR_PRIORITY" "true" }}
 {{- end }}
 {{- if .Values.startupTaint.enabled }}
 {{- $_ := set $env "FINGERPOST_LIFT_TAINT" "true" }}
@@ -234,7 +238,13 @@ spec:
             {{- if $bpf }}
             - name: cgroups
               mountPath: /host/sys/fs/cgroup
+              {{- if not $priority }}
               readOnly: true
+              {{- if semverCompare ">=1.31-0" .Capabilities.KubeVersion.Version }}
+              # With cgroup v1, each controller is a mount of its own.
+              recursiveReadOnly: IfPossible
+              {{- end }}
+              {{- end }}
             {{- end }}
             - name: ads
               mountPath: /run/fingerpost

@@ -10,7 +10,10 @@ spec:
   template:
     spec:
       containers:
-      - name: agent
+      - env:
+        - name: FINGERPOST_SIDECAR_PRIORITY
+          value: "true"
+        name: agent
         securityContext:
           capabilities:
             add:
@@ -19,7 +22,6 @@ spec:
         volumeMounts:
         - mountPath: /host/sys/fs/cgroup
           name: cgroups
-          readOnly: true
       volumes:
       - hostPath:
           path: /sys/fs/cgroup

@@ -18,6 +18,8 @@ spec:
           value: "true"
         - name: FINGERPOST_REDIRECT_DIR
           value: /run/fingerpost-admin/bpf
+        - name: FINGERPOST_SIDECAR_PRIORITY
+          value: "true"
         name: agent
         securityContext:
           appArmorProfile:
@@ -29,7 +31,6 @@ spec:
         volumeMounts:
         - mountPath: /host/sys/fs/cgroup
           name: cgroups
-          readOnly: true
       initContainers:
       - args:
         - mount-bpffs

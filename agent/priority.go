@@ -1,0 +1,63 @@
+//go:build linux
+
+package agent
+
+import (
+	"strings"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+
+	"github.com/fingerpost/fingerpost/agent/internal/priority"
+	"github.com/fingerpost/fingerpost/agent/kube"
+	"github.com/fingerpost/fingerpost/agent/report"
+	"github.com/fingerpost/fingerpost/internal/grpclibrary"
+	"github.com/fingerpost/fingerpost/internal/health"
+	"github.com/fingerpost/fingerpost/nodecache"
+	"github.com/fingerpost/fingerpost/xds/ads"
+)
+
+// newPriority creates the controller of the sidecars' CPU weights. It returns nil if the component is off.
+func (a *Agent) newPriority() *priority.Controller {
+	state := health.OK
+	switch {
+	case !a.config.SidecarPriority:
+		state = health.Off(health.Disabled, "switched off (--sidecar-priority is not set)")
+	case a.config.NoIdentity:
+		state = health.Off(health.Dependency, "requires caller identity, which is disabled (--identity=false)")
+	case a.config.Source != "kube":
+		state = health.Off(health.Dependency, "not available with a file source")
+	}
+	a.health.Set(health.Priority, state)
+	if state.IsOff() {
+		return nil
+	}
+	return priority.New(priority.Options{
+		Read:   a.readPod,
+		Exists: a.isRunning,
+		Warn: func(pod *nodecache.Pod, p Problem) {
+			a.writer.Say(report.PodWarning(pod, p.Kind().Event, p.Headline+": "+p.Detail+". Fix: "+p.Advice()))
+		},
+		Health: a.health,
+		Logger: a.log,
+	})
+}
+
+// prioritize passes the pod of a new client to the controller, if the client is an authenticated Envoy on this node.
+func (a *Agent) prioritize(node *corev3.Node, caller ads.Caller) {
+	if a.priority == nil || grpclibrary.IsProxyless(node) {
+		return
+	}
+	namespace, name, _ := strings.Cut(caller.Pod, "/")
+	if pod := a.store.Pod(namespace, name); pod != nil && pod.Node == a.config.nodeName() {
+		a.priority.Add(&pod.Pod)
+	}
+}
+
+// isRunning reports whether a pod still exists, and has not finished.
+func (a *Agent) isRunning(pod *nodecache.Pod) bool {
+	current := a.store.Pod(pod.Namespace, pod.Name)
+	if current == nil || current.UID != pod.UID {
+		return false
+	}
+	return current.Reason != kube.ReasonSucceeded && current.Reason != kube.ReasonFailed
+}
