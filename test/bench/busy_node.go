@@ -2,34 +2,58 @@ package main
 
 import "context"
 
-// busyNode compares the sidecar's default CPU request with 10m while the application keeps all cores busy. It needs
-// root; see TestBusyNode in test/e2e/costs.
-var busyNode = benchmark{names: namesOf(compareRequests(nil)), run: runBusyNode}
+// busyNode compares sidecars with and without priority while their applications keep all cores busy. It needs root; see
+// TestBusyNode in test/e2e/costs.
+var busyNode = benchmark{names: namesOf(comparePriority(nil)), run: runBusyNode}
 
-func compareRequests(figures map[string]float64) (results []result) {
-	for _, f := range []figure{{"p50", "ms"}, {"p99", "ms"}, {"failed", "%"}} {
-		r := newResult("busy-node/"+f.name, f.unit, figures["default/"+f.name], figures["10m/"+f.name])
-		r.Others = map[string]float64{"no sidecar": figures["no-sidecar/"+f.name]}
-		switch f.name {
-		case "p99":
-			r.requireAtMost(1.0 / 3)
-		case "failed":
-			r.Target, r.Met = "no failed call", new(r.Value == 0)
-		}
-		results = append(results, r)
+func comparePriority(figures map[string]float64) (results []result) {
+	compare := func(load, name, unit string) result {
+		return newResult("busy-node/"+load+"/"+name, unit, figures[load+"/default/"+name], figures[load+"/no-priority/"+name])
 	}
-	return results
+	for _, load := range []struct {
+		name                              string
+		isStarving, hasNeighbor, isInside bool
+	}{
+		{name: "50"},
+		{name: "50-neighbor", hasNeighbor: true},
+		{name: "200", isStarving: true},
+		{name: "200-neighbor", isStarving: true, hasNeighbor: true},
+		{name: "1000", isStarving: true},
+		{name: "1000-neighbor", isStarving: true, hasNeighbor: true},
+		{name: "200-inside-neighbor", hasNeighbor: true, isInside: true},
+	} {
+		p50 := compare(load.name, "p50", "ms")
+		p99 := compare(load.name, "p99", "ms")
+		if load.isStarving {
+			p99.requireAtMost(0.2)
+		}
+		if load.isInside {
+			p50.Others = map[string]float64{"no sidecar": figures[load.name+"/no-sidecar/p50"]}
+			p99.Others = map[string]float64{"no sidecar": figures[load.name+"/no-sidecar/p99"]}
+		}
+		failed := compare(load.name, "failed", "%")
+		failed.Target, failed.Met = "no failed call", new(failed.Value == 0)
+		results = append(results, p50, p99, failed)
+		if load.hasNeighbor {
+			share := compare(load.name, "neighbor-share", "%")
+			share.Target, share.Met = "at most 5 points below the baseline", new(share.Value >= share.Baseline-5)
+			results = append(results, share)
+		}
+	}
+	share := compare("flood", "application-share", "%")
+	share.Target, share.Met = "at least 20%", new(share.Value >= 20)
+	return append(results, share)
 }
 
 func runBusyNode(ctx context.Context, r *runner) ([]result, error) {
-	rounds, each := "3", "8s"
+	rounds, each := "4", "4s"
 	if r.short {
-		rounds, each = "1", "2s"
+		rounds, each = "1", "1s"
 	}
-	r.progress("busy-node: %s rounds of 3 x %s", rounds, each)
+	r.progress("busy-node: %s rounds of 17 x %s", rounds, each)
 	figures, err := r.measureInTest(ctx, "TestBusyNode", "-cost-rounds", rounds, "-busy-time", each)
 	if err != nil {
 		return nil, err
 	}
-	return compareRequests(figures), nil
+	return comparePriority(figures), nil
 }

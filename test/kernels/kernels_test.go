@@ -32,7 +32,7 @@ func TestSuites(t *testing.T) {
 				packages = append(packages, "bpf/"+name)
 			}
 		}
-		packages = append(packages, "test/e2e/platforms")
+		packages = append(packages, "agent/internal/priority", "test/e2e/platforms")
 	}
 	f := newFiles(t)
 	f.addTests(packages...)

@@ -3,189 +3,200 @@
 package costs_test
 
 import (
-	"context"
 	"flag"
 	"fmt"
-	"math"
-	"os"
-	"os/exec"
-	"path/filepath"
-	"regexp"
 	"runtime"
-	"sync"
-	"sync/atomic"
-	"syscall"
+	"slices"
 	"testing"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-	"google.golang.org/grpc"
-	"google.golang.org/protobuf/types/known/emptypb"
-	"google.golang.org/protobuf/types/known/wrapperspb"
-	"k8s.io/apimachinery/pkg/api/resource"
-
-	"github.com/fingerpost/fingerpost/daemonset/injection"
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/rig"
+	"github.com/fingerpost/fingerpost/test/e2e/internal/mtlsfixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 )
 
-var busyTime = flag.Duration("busy-time", 0, "how long TestBusyNode measures each CPU request in a round")
+var busyTime = flag.Duration("busy-time", 2*time.Second, "how long TestBusyNode measures each setup in a round")
 
-// TestBusyNode measures 300 calls per second while an application that requests one CPU keeps all cores busy. The caller
-// and the server run outside the pod's cgroup, so that only the sidecar competes with the application. Without flags,
-// the test checks the default request instead of measuring.
-func TestBusyNode(t *testing.T) {
+// busyNode has client pods whose applications keep all cores busy, one pod at a time. The server runs outside their
+// cgroups.
+type busyNode struct {
+	t        *testing.T
+	node     *testbed.TLSNode
+	neighbor *rig.CPUGroup // another pod that requests one CPU
+
+	prioritized, unprioritized, direct busyClient
+	samples                            figures
+	failed                             map[string]float64
+}
+
+type busyClient struct {
+	*mtlsfixture.Containers
+	name, address string
+}
+
+// busyLoad is what happens on the node during a measurement.
+type busyLoad struct {
+	rate        int
+	hasNeighbor bool
+	isInside    bool // the caller shares the application's cgroup
+}
+
+func (l busyLoad) String() string {
+	name := fmt.Sprint(l.rate)
+	if l.rate == flood {
+		name = "flood"
+	}
+	if l.isInside {
+		name += "-inside"
+	}
+	if l.hasNeighbor {
+		name += "-neighbor"
+	}
+	return name
+}
+
+func newBusyNode(t *testing.T) *busyNode {
 	n := testbed.NewTLSNode(t, nil)
+	kubepods := mtlsfixture.StartPriority(n)
 	server := n.NewPod("cart-1-a", mtls.Disabled).Serve(cartService)
 	address := n.AddService("cart", server)
-	direct, web := n.NewPod("direct-1-a", mtls.Disabled).Dial(server.IP+":50051"), n.NewPod("web-1-a", mtls.Disabled)
-	web.Envoy.Concurrency = 2
-	redirected := web.StartSidecar().Dial(address)
-	testbed.WaitAnsweredBy(t, direct, cartService, "cart-1-a")
-	testbed.WaitAnsweredBy(t, redirected, cartService, "cart-1-a")
+	pod := func(id string) *mtlsfixture.Containers {
+		return mtlsfixture.NewContainers(n, kubepods, id, mtls.Disabled)
+	}
+	b := &busyNode{
+		t:             t,
+		node:          n,
+		neighbor:      kubepods.Child("neighbor").Request(mtlsfixture.AppRequest),
+		prioritized:   busyClient{pod("web-1-a").StartProxy().ReportProxy().WaitPrioritized(), "default", address},
+		unprioritized: busyClient{pod("before-1-a").StartProxy(), "no-priority", address},
+		direct:        busyClient{pod("direct-1-a"), "no-sidecar", server.IP + ":50051"},
+		samples:       figures{},
+		failed:        map[string]float64{},
+	}
+	for _, c := range []busyClient{b.prioritized, b.unprioritized, b.direct} {
+		testbed.WaitAnsweredBy(t, c.Dial(c.address), cartService, "cart-1-a")
+	}
+	return b
+}
 
-	pod := topCPUGroup(t).child(fmt.Sprint("fingerpost-busy-", os.Getpid()))
-	app, sidecar := pod.child("app"), pod.child("sidecar")
-	app.request("1")
-	sidecar.write("cgroup.procs", web.Sidecar.Pid())
-	t.Cleanup(web.Sidecar.Stop) // before its cgroup is removed
-	var loops []int
-	for range 2 * runtime.NumCPU() {
-		busy := exec.CommandContext(t.Context(), "sh", "-c", "ulimit -t 600; while :; do :; done")
-		busy.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-		must(t, busy.Start())
-		t.Cleanup(func() { _ = busy.Wait() })
-		app.write("cgroup.procs", busy.Process.Pid)
-		loops = append(loops, busy.Process.Pid)
+// measure adds samples of the latency, of the neighbor's share of the node, and of the application's share of its pod.
+func (b *busyNode) measure(c busyClient, load busyLoad, duration time.Duration) {
+	var app, neighbor *rig.Loops
+	var began time.Time
+	var appBefore, neighborBefore, sidecarBefore time.Duration
+	sidecarTime := func() time.Duration {
+		if c.Sidecar == nil {
+			return 0
+		}
+		return rig.CPUTime(b.t, c.Sidecar.Pid())
 	}
-	if *busyTime == 0 {
-		checkDefaultRequest(t, redirected, sidecar, loops)
-		return
+	var callerGroup *rig.CPUGroup
+	if load.isInside {
+		callerGroup = c.App
 	}
-	samples, failed := figures{}, map[string]float64{}
+	report := callFrom(b.t, c.TLSPod, callerGroup, c.address, load.rate, duration, func() {
+		app = c.App.KeepBusy()
+		if load.hasNeighbor {
+			neighbor = b.neighbor.KeepBusy()
+		}
+		began = time.Now()
+		appBefore = app.CPUTime()
+		neighborBefore = neighbor.CPUTime()
+		sidecarBefore = sidecarTime()
+	})
+	name := load.String() + "/" + c.name
+	appTime := float64(app.CPUTime() - appBefore)
+	b.samples.add(name, "application-share", 100*appTime/(appTime+float64(sidecarTime()-sidecarBefore)))
+	app.Stop()
+	if load.hasNeighbor {
+		capacity := float64(time.Since(began)) * float64(runtime.NumCPU())
+		b.samples.add(name, "neighbor-share", 100*float64(neighbor.CPUTime()-neighborBefore)/capacity)
+		neighbor.Stop()
+	}
+	b.samples[name+"/p50"] = append(b.samples[name+"/p50"], report.Latencies...)
+	b.failed[name] += report.Failed
+	// A starved sidecar works off its backlog before the next measurement.
+	testbed.WaitAnsweredBy(b.t, c.Dial(c.address), cartService, "cart-1-a")
+}
+
+// TestBusyNode measures calls with and without sidecar priority. Without -cost-file, it only floods both sidecars, and
+// checks how each pod divides its CPU time.
+func TestBusyNode(t *testing.T) {
+	b := newBusyNode(t)
+	loads := []busyLoad{{rate: flood}}
+	if *costFile != "" {
+		for _, rate := range []int{50, 200, 1000} {
+			loads = append(loads, busyLoad{rate: rate}, busyLoad{rate: rate, hasNeighbor: true})
+		}
+		loads = append(loads, busyLoad{rate: 200, hasNeighbor: true, isInside: true})
+	}
 	for range *costRounds {
-		for _, w := range []struct {
-			name, request string
-			conn          *grpc.ClientConn
-		}{
-			{"default", injection.DefaultCPURequest, redirected},
-			{"10m", "10m", redirected},
-			{"no-sidecar", "1", direct}, // meanwhile, the sidecar works off its backlog
-		} {
-			sidecar.request(w.request)
-			latencies, failures := callAtRate(t, w.conn)
-			samples[w.name+"/p50"] = append(samples[w.name+"/p50"], latencies...)
-			failed[w.name] += failures
-		}
-	}
-	for name, count := range failed {
-		samples.add(name, "failed", 100*count/float64(len(samples[name+"/p50"])))
-	}
-	writeFigures(t, samples)
-}
-
-// checkDefaultRequest checks that a burst of calls succeeds with the default request, and takes at least twice as long
-// with 10m. The clock is the CPU time of the application's loops, which other load slows down along with the sidecar.
-func checkDefaultRequest(t *testing.T, conn *grpc.ClientConn, sidecar cpuGroup, loops []int) {
-	clock := func() (used time.Duration) {
-		for _, pid := range loops {
-			used += rig.CPUTime(t, pid)
-		}
-		return used
-	}
-	const calls = 900
-	var answered atomic.Int64
-	var burst errgroup.Group
-	start := func(request string) time.Duration {
-		sidecar.request(request)
-		answered.Store(0)
-		began := clock()
-		for range calls {
-			burst.Go(func() error {
-				defer answered.Add(1)
-				_, err := testbed.Call(t, conn, cartService)
-				return err
-			})
-		}
-		return began
-	}
-	began := start(injection.DefaultCPURequest)
-	must(t, burst.Wait())
-	needed := clock() - began
-
-	began = start("10m")
-	rig.Until(t, testbed.Timeout, "the application runs twice as long", func() bool { return clock()-began > 2*needed })
-	t.Logf("default: %d calls in %v; 10m: %d calls in %v", calls, needed, answered.Load(), clock()-began)
-	if answered.Load() == calls {
-		t.Errorf("the default request of %s is not twice as fast as 10m", injection.DefaultCPURequest)
-	}
-	sidecar.request("1")
-	must(t, burst.Wait())
-}
-
-// callAtRate returns the latencies of calls with a deadline of one second, in milliseconds, and how many failed.
-func callAtRate(t *testing.T, conn *grpc.ClientConn) (latencies []float64, failures float64) {
-	const interval = time.Second / 300
-	latencies = make([]float64, *busyTime/interval)
-	var calls sync.WaitGroup
-	var failed atomic.Int64
-	began := time.Now()
-	for i := range latencies {
-		time.Sleep(time.Until(began.Add(time.Duration(i) * interval)))
-		calls.Go(func() {
-			start := time.Now()
-			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-			defer cancel()
-			if conn.Invoke(ctx, "/"+cartService+"/Say", wrapperspb.String("x"), &emptypb.Empty{}) != nil {
-				failed.Add(1)
+		for _, load := range loads {
+			b.measure(b.prioritized, load, *busyTime)
+			b.measure(b.unprioritized, load, *busyTime)
+			if load.isInside {
+				b.measure(b.direct, load, *busyTime)
 			}
-			latencies[i] = 1000 * time.Since(start).Seconds()
+		}
+	}
+	for name, count := range b.failed {
+		b.samples.add(name, "failed", 100*count/float64(len(b.samples[name+"/p50"])))
+	}
+	writeFigures(t, b.samples)
+
+	with := quantile(b.samples["flood/default/application-share"], 0.5)
+	without := quantile(b.samples["flood/no-priority/application-share"], 0.5)
+	if with < 20 || 100-with < 2*(100-without) {
+		t.Errorf("next to a flooded sidecar, the application gets %.0f%% of its pod's CPU time, and %.0f%% without priority; "+
+			"want at least 20%%, and twice the share for the sidecar", with, without)
+	}
+}
+
+// Priority cannot help a sidecar whose whole pod requests too little. The control is a pod that requests enough.
+func TestStarvingSidecarIsReported(t *testing.T) {
+	b := newBusyNode(t)
+	c := b.prioritized
+	isReported := func() bool {
+		return slices.ContainsFunc(b.node.Agent.Status().Problems, func(p diagnosis.Problem) bool {
+			return p.Is(diagnosis.SidecarStarved) && p.HasPod(c.ID)
 		})
 	}
-	calls.Wait()
-	return latencies, float64(failed.Load())
-}
-
-// cpuGroup is a cgroup with the CPU controller.
-type cpuGroup struct {
-	t    *testing.T
-	dir  string
-	isV2 bool
-}
-
-// topCPUGroup returns this process's cgroup with cgroup v1. With v2 it returns the root, because no other cgroup can have
-// both processes and children with a controller.
-func topCPUGroup(t *testing.T) cpuGroup {
-	own, err := os.ReadFile("/proc/self/cgroup")
-	must(t, err)
-	if m := regexp.MustCompile(`[:,]cpu(?:,\w+)*:(.*)`).FindSubmatch(own); m != nil {
-		return cpuGroup{t, filepath.Join("/sys/fs/cgroup/cpu", string(m[1])), false}
+	const twoWindows = 45 * time.Second
+	b.measure(c, busyLoad{rate: 100, hasNeighbor: true}, twoWindows)
+	p99 := quantile(b.samples["100-neighbor/default/p50"], 0.99)
+	keepsUp := p99 < 100 // on an overloaded machine, the report can be right
+	if keepsUp && isReported() {
+		t.Errorf("a sidecar with a p99 of %.0f ms is reported", p99)
 	}
-	return cpuGroup{t, "/sys/fs/cgroup", true}
-}
-
-func (g cpuGroup) child(name string) cpuGroup {
-	if g.isV2 {
-		g.write("cgroup.subtree_control", "+cpu")
-	}
-	g.dir = filepath.Join(g.dir, name)
-	must(g.t, os.Mkdir(g.dir, 0o755))
-	g.t.Cleanup(func() { must(g.t, os.Remove(g.dir)) })
-	return g
-}
-
-// request sets the weight of a CPU request. On cgroup v2, it uses the same proportions as the kubelet on v1. Container
-// runtimes differ in how they convert those, and favor very small requests.
-func (g cpuGroup) request(quantity string) {
-	cores := new(resource.MustParse(quantity)).AsApproximateFloat64()
-	if g.isV2 {
-		g.write("cpu.weight", math.Round(100*cores))
-	} else {
-		g.write("cpu.shares", int(1024*cores))
+	c.Group.Request(25)
+	b.measure(c, busyLoad{rate: 500, hasNeighbor: true}, twoWindows)
+	if !isReported() {
+		t.Errorf("a starving sidecar is not reported; %.0f calls failed", b.failed["500-neighbor/default"])
 	}
 }
 
-func (g cpuGroup) write(file string, value any) {
-	must(g.t, os.WriteFile(filepath.Join(g.dir, file), fmt.Append(nil, value), 0))
+func TestSidecarKeepsItsWeight(t *testing.T) {
+	n := testbed.NewTLSNode(t, nil)
+	kubepods := mtlsfixture.StartPriority(n)
+	bySocket := mtlsfixture.NewContainers(n, kubepods, "web-1-a", mtls.Strict)
+	byTLS := mtlsfixture.NewContainers(n, kubepods, "restricted-1-a", mtls.Disabled)
+	byTLS.Bootstrap.AgentAddress = n.Address
+	pods := []*mtlsfixture.Containers{bySocket, byTLS}
+	for _, c := range pods {
+		c.StartProxy().ReportProxy().WaitPrioritized()
+		c.Sidecar.Stop()
+		c.Proxy.Remove()
+		c.StartProxy().ReportProxy().WaitPrioritized()
+	}
+
+	n.Agent.Stop()
+	bySocket.WaitPrioritized()
+	byTLS.Proxy.Request(mtlsfixture.SidecarRequest)
+	n.RestartAgent("--sidecar-priority")
+	byTLS.WaitPrioritized()
+	if state := n.Agent.Status().Parts["sidecar-priority"]; state != "on" {
+		t.Errorf("sidecar-priority is %s", state)
+	}
 }

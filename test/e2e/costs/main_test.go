@@ -11,7 +11,7 @@ import (
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 )
 
-func TestMain(m *testing.M) { testbed.Main(m) }
+func TestMain(m *testing.M) { testbed.Main(m, callerRole) }
 
 const (
 	cartService = mtlsfixture.CartService

@@ -26,6 +26,8 @@ import (
 
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/rig"
+	"github.com/fingerpost/fingerpost/test/e2e/internal/mtlsfixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -282,6 +284,32 @@ func clientWithoutCalls(t *testing.T) *scene {
 		remedy: func() {
 			client.WaitRedirected(addressOf(service))
 			testbed.WaitAnsweredBy(t, client.Dial(addressOf(service)), cartService, carts...)
+		},
+	}
+}
+
+// Loops stand in for the calls that use up the sidecar's CPU limit.
+func throttledSidecar(t *testing.T) *scene {
+	n := newServiceNode(t)
+	kubepods := mtlsfixture.StartPriority(n.TLSNode)
+	carts := n.serve("cart", mtls.Disabled, 1)
+	service := n.create(newService("cart", "grpc", ""))
+	client := mtlsfixture.NewContainers(n.TLSNode, kubepods, "web-1-a", mtls.Disabled)
+	client.StartProxy().ReportProxy().WaitPrioritized().WaitRedirected(addressOf(service))
+	testbed.WaitAnsweredBy(t, client.Dial(addressOf(service)), cartService, carts...)
+	var loops *rig.Loops
+	return &scene{
+		target: podTarget(n.TLSNode, client.TLSPod),
+		cause: func() {
+			client.Proxy.Limit(50)
+			loops = client.Proxy.KeepBusy()
+			time.Sleep(20 * time.Second) // the agent's window
+		},
+		says:   []string{"CPU limit"},
+		spares: carts,
+		remedy: func() {
+			client.Proxy.Limit(0)
+			loops.Stop()
 		},
 	}
 }

@@ -123,6 +123,9 @@ func (n *TLSNode) startAgent(args ...string) *Agent {
 	return n.StartAgentCommand(n.T, cmd)
 }
 
+// PodsCgroup returns the cgroup v2 directory that contains the node's pods.
+func (n *TLSNode) PodsCgroup() string { return n.kernel.PodsCgroup }
+
 // LabelNamespace sets the TLS label of the pods' namespace.
 func (n *TLSNode) LabelNamespace(mode string) {
 	n.T.Helper()
