@@ -121,7 +121,8 @@ func (r *Rotator) Run(ctx context.Context, changed func()) {
 	i.rotators[r] = struct{}{}
 	i.mu.Unlock()
 	for wait := time.Duration(0); notify.Sleep(ctx, wait); {
-		if wait = notify.UntilCheck(r.renewalTime()); wait <= 0 {
+		wait = notify.UntilCheck(r.renewalTime())
+		if wait <= 0 {
 			wait = r.renew(ctx)
 			changed()
 		}
