@@ -39,7 +39,9 @@ func handle[T any](e *adminapi.Endpoint, respond func(*Agent, *http.Request) (T,
 
 func init() {
 	handle(adminapi.Status, func(a *Agent, _ *http.Request) (Status, error) { return a.Status(), nil })
-	handle(adminapi.Proxies, func(a *Agent, _ *http.Request) (any, error) { return a.explainer.ProxiesWithPorts(), nil })
+	handle(adminapi.Proxies, func(a *Agent, _ *http.Request) (any, error) {
+		return a.explainer.ProxiesWithPorts(a.problems), nil
+	})
 	handle(adminapi.TLS, func(a *Agent, _ *http.Request) (any, error) { return a.tlsStatus().Pods(), nil })
 	handle(adminapi.Decisions, func(a *Agent, r *http.Request) (any, error) { return a.decisionLog.Query(r.URL.Query()) })
 	handle(adminapi.Nodes, func(a *Agent, r *http.Request) (any, error) {

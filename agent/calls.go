@@ -66,9 +66,8 @@ func (a *Agent) viewCalls(*http.Request) ([]callstats.Report, error) {
 	report := a.calls.Report()
 	a.zones.SetShares(report.Rows)
 	workloads.NewLookup(a.store).UpdateReport(&report)
-	status := a.Status()
-	report.Unbalanced = status.Unbalanced
-	report.Problems = status.Problems
+	report.Unbalanced = a.features.Bypasses.Unbalanced()
+	report.Problems = a.problems(a.explainer.Proxies())
 	return []callstats.Report{report}, nil
 }
 

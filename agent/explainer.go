@@ -32,7 +32,7 @@ func (a *Agent) newExplainer() *explain.Explainer {
 		Bypasses:  a.features.Bypasses,
 		Fallbacks: a.calls.Fallbacks,
 		Reports:   a.calls,
-		Problems:  func() []Problem { return a.Status().Problems },
+		Problems:  func() []Problem { return a.problems(a.explainer.Proxies()) },
 		Pools:     a.balancer.Pools,
 		Started:   time.Now(),
 

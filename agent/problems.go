@@ -23,8 +23,15 @@ const (
 	maxProblems = 64
 )
 
-// problems collects what the agent's components have raised. s must be complete except for its problems.
-func (a *Agent) problems(s *Status, clients []ProxyView, failures []kernel.Failure) []Problem {
+// problems returns [Status.Problems]. clients are the rows of the explainer's Proxies.
+func (a *Agent) problems(clients []ProxyView) []Problem {
+	failures := a.features.Failures(a.server.Clients())
+	s := a.ownStatus(failures)
+	return a.collectProblems(&s, clients, failures)
+}
+
+// collectProblems collects what the agent's components have raised. s must have the fields of [Agent.ownStatus].
+func (a *Agent) collectProblems(s *Status, clients []ProxyView, failures []kernel.Failure) []Problem {
 	ofAgent := s.Health().AgentProblems()
 	held := a.publisher.HeldPods()
 	for _, f := range failures {

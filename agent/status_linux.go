@@ -7,6 +7,7 @@ import (
 	"os"
 	"strings"
 
+	"github.com/fingerpost/fingerpost/agent/internal/kernel"
 	"github.com/fingerpost/fingerpost/agent/internal/podrelay"
 	"github.com/fingerpost/fingerpost/agent/internal/tlsstatus"
 	"github.com/fingerpost/fingerpost/agent/kube"
@@ -18,31 +19,14 @@ import (
 
 // Status returns the state of the agent and its components.
 func (a *Agent) Status() Status {
-	src, counts, clients := a.source.Status(), a.directory.Counts(), a.explainer.Proxies()
-	s := Status{
-		Node:       a.config.nodeName(),
-		Version:    a.config.Version,
-		Source:     Source{Kind: src.Kind, Synced: src.Synced, StaleSeconds: int64(src.StaleSeconds), Error: src.Error, Warning: src.Warning},
-		Owners:     map[string]int{},
-		Pods:       counts.Pods[nodecache.Serving] + counts.Pods[nodecache.Draining],
-		Proxies:    len(clients),
-		Components: a.componentStates(src),
-		Parts:      map[string]string{},
-		Unbalanced: a.features.Bypasses.Unbalanced(),
-	}
-	s.Gate, s.Reason = a.readinessState()
+	clients := a.explainer.Proxies()
 	failures := a.features.Failures(a.server.Clients())
-	for _, f := range failures {
-		s.Failures = append(s.Failures, f.Failure)
-	}
+	s := a.ownStatus(failures)
+	s.Proxies = len(clients)
+	s.Unbalanced = a.features.Bypasses.Unbalanced()
+	s.Parts = map[string]string{}
 	for name, state := range s.Components {
 		s.Parts[name] = state.String()
-	}
-	if role := src.PodWatch.Role; role != string(podrelay.RoleAll) {
-		s.Source.PodWatch = role
-	}
-	for k, n := range counts.Owners {
-		s.Owners[k.String()] = n
 	}
 	for _, c := range clients {
 		for _, t := range c.Types {
@@ -58,11 +42,35 @@ func (a *Agent) Status() Status {
 			s.Limited++
 		}
 	}
-	s.Limits, _ = schedule.Settings(a.config.Limits, os.LookupEnv) // validated by newAgent
 	s.countIdle(clients)
+	s.Problems = a.collectProblems(&s, clients, failures)
+	return s
+}
+
+// ownStatus returns the fields of [Agent.Status] that the agent's own problems are derived from.
+func (a *Agent) ownStatus(failures []kernel.Failure) Status {
+	src, counts := a.source.Status(), a.directory.Counts()
+	s := Status{
+		Node:       a.config.nodeName(),
+		Version:    a.config.Version,
+		Source:     Source{Kind: src.Kind, Synced: src.Synced, StaleSeconds: int64(src.StaleSeconds), Error: src.Error, Warning: src.Warning},
+		Owners:     map[string]int{},
+		Pods:       counts.Pods[nodecache.Serving] + counts.Pods[nodecache.Draining],
+		Components: a.componentStates(src),
+	}
+	s.Gate, s.Reason = a.readinessState()
+	for _, f := range failures {
+		s.Failures = append(s.Failures, f.Failure)
+	}
+	if role := src.PodWatch.Role; role != string(podrelay.RoleAll) {
+		s.Source.PodWatch = role
+	}
+	for k, n := range counts.Owners {
+		s.Owners[k.String()] = n
+	}
+	s.Limits, _ = schedule.Settings(a.config.Limits, os.LookupEnv) // validated by newAgent
 	nodes := a.nodes.Summary()
 	s.NodesLost, s.NodesNotReadyAnswering = nodes.Lost, nodes.Held
-	s.Problems = a.problems(&s, clients, failures)
 	return s
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/internal/detection"
 	"github.com/fingerpost/fingerpost/bpf/observe"
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
@@ -108,9 +109,10 @@ func (e *Explainer) addUnmarked(out *Explanation, id string) {
 }
 
 // ProxiesWithPorts is like [Explainer.Proxies], and adds the unmarked ports, the detected ports and the problems.
-func (e *Explainer) ProxiesWithPorts() []Proxy {
+// diagnose is like [Explainer.Problems], for rows that are already built.
+func (e *Explainer) ProxiesWithPorts(diagnose func([]Proxy) []diagnosis.Problem) []Proxy {
 	rows, dialed := e.Proxies(), e.newDialedPorts()
-	problems := e.Problems()
+	problems := diagnose(rows)
 	for i, subject := range subjectsOf(rows) {
 		rows[i].Problems = problemsOfPod(problems, subject.String())
 		rows[i].Unmarked, rows[i].UnmarkedUnknown = dialed.unmarked(rows[i].Identity.Pod)
