@@ -282,7 +282,7 @@ func TestDetectionChangesNothingForCallersWithMTLS(t *testing.T) {
 	waitUnbalanced(n, func() { direct.reach("cart-1-a") }, "web cart mtls", "ads stock mtls", "plain stock one-endpoint")
 	waitOutput(n, "top", `web-1-a: HTTP/2 requests to port 50051 of Service \S+/cart are not load-balanced.*strict pods then fail.*patch service/cart`,
 		`ads-1-a: HTTP/2 requests to port 50051 of Service \S+/stock are not load-balanced.*AuthorizationPolicies`)
-	waitOutput(n, "proxies", `strict pods then fail.*\n.*patch service/cart`)
+	waitOutput(n, "proxies", `strict pods then fail.*patch service/cart`)
 	waitOutput(n, "explain call -o wide /shop.v1.Cart/Say --authority "+cart+" --from "+web.ID, `strict pods then fail`)
 	dialCounted(t, web, cart).reach("cart-1-a").check(1, 0, 0)
 	dialCounted(t, ads, cart).reach("cart-1-a").check(1, 0, 0)

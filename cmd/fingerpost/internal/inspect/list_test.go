@@ -13,6 +13,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
+	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
@@ -55,6 +56,25 @@ func TestTLSStatusIsSortedByPod(t *testing.T) {
 	err := r.printTable(&cmd, &agentclient.Source{Namespace: "shop"}, &cli.Columns[tlsRow]{}, rows)
 	if _, rest, _ := strings.Cut(out.String(), "cart"); err != nil || !strings.Contains(rest, "web") {
 		t.Errorf("want cart before web: %v\n%s", err, &out)
+	}
+}
+
+func TestProxiesNamesEachUnmarkedPortOnce(t *testing.T) {
+	marking := callstats.Marking{AppProtocol: "grpc"}
+	client := agent.ProxyView{}
+	client.ID = "shop/web"
+	for _, port := range []uint16{8080, 9090} {
+		client.Unmarked = append(client.Unmarked, agent.UnmarkedPortView{
+			Namespace: "shop", Object: "service/cart", Port: port, Command: marking.Command("shop/cart", port),
+		})
+	}
+	withHTTP2 := callstats.UnbalancedPort{Service: "shop/cart", Port: 8080, Reason: callstats.UnbalancedTLS, Marking: marking}
+	client.Problems = []agent.Problem{withHTTP2.Problem()}
+	notes := strings.Join(proxiesList.notes([]proxyRow{{Value: client}}), "\n")
+	for _, port := range client.Unmarked {
+		if strings.Count(notes, fmt.Sprint("port ", port.Port)) != 1 || strings.Count(notes, port.Command) != 1 {
+			t.Errorf("want port %d and its command once:\n%s", port.Port, notes)
+		}
 	}
 }
 

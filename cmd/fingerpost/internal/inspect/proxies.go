@@ -180,7 +180,7 @@ func describeClients(rows []proxyRow) []string {
 		for _, note := range r.Value.Fallbacks.Notes() {
 			add(r, note)
 		}
-		for _, p := range r.Value.Unmarked {
+		for _, p := range otherUnmarkedPorts(&r.Value) {
 			add(r, "connects to the unmarked "+p.String())
 		}
 		for _, p := range r.Value.Detected {
@@ -203,6 +203,15 @@ func describeClients(rows []proxyRow) []string {
 	return texts
 }
 
+// otherUnmarkedPorts returns the client's unmarked ports, except those whose command is part of one of its problems.
+func otherUnmarkedPorts(client *agent.ProxyView) []agent.UnmarkedPortView {
+	return slices.DeleteFunc(slices.Clone(client.Unmarked), func(port agent.UnmarkedPortView) bool {
+		return slices.ContainsFunc(client.Problems, func(p diagnosis.Problem) bool {
+			return p.Command != "" && p.Command == port.Command
+		})
+	})
+}
+
 // adviseRestarts returns the commands that replace outdated sidecars.
 func adviseRestarts(rows []proxyRow) []string {
 	var commands []string
@@ -216,7 +225,7 @@ func adviseRestarts(rows []proxyRow) []string {
 func adviseMarking(rows []proxyRow) (lines []string) {
 	commands := map[string][]string{}
 	for i := range rows {
-		for _, p := range rows[i].Value.Unmarked {
+		for _, p := range otherUnmarkedPorts(&rows[i].Value) {
 			commands[p.Warning] = append(commands[p.Warning], p.Command)
 		}
 	}
