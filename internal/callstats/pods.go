@@ -36,6 +36,8 @@ type PodSum struct {
 	Weights []PoolWeight
 	// Demotions is sorted by ascending weight.
 	Demotions []PoolDemotion
+
+	calls, failures float64 // the counts behind PerSecond and FailedPerSecond
 }
 
 // PoolWeight is a weight, with the callers to which it applies.
@@ -110,6 +112,8 @@ func (s *PodSum) addCalls(pool *Pool, p *PoolPod) {
 		s.Proxyless.Add(p.Proxyless.Over(pool.Seconds))
 		s.FailedPerSecond += p.Failures / pool.Seconds
 	}
+	s.calls += p.Calls
+	s.failures += p.Failures
 	s.Latency.Add(p.Latency)
 }
 
@@ -171,6 +175,9 @@ func (s *PodSum) WeightReason() (reason, details string) {
 	}
 	first, nodes := s.Weights[0], map[string]bool{}
 	if first.Reason == WeightHealthy {
+		if AreFailing(uint64(s.failures), uint64(s.calls)) { // weights compare pods, so all of them may be failing
+			return "not-demoted", "calls failed in the last minute, but the other pods are not known to do better now"
+		}
 		return first.Reason, ""
 	}
 	for _, w := range s.Weights {
