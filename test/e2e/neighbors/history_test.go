@@ -169,7 +169,8 @@ func newShop(t *testing.T, n *testbed.TLSNode) *shop {
 	s := &shop{namespace: newNamespace(t, n)}
 	s.pods = []*testbed.TLSPod{s.serve("cart-1-a", cart), s.serve("cart-1-b", cart)}
 	s.address = s.CreateService("cart", s.pods[0].Pod, s.pods[1].Pod)
-	s.CreateService("canary", s.serve("canary-1-a", cart).Pod)
+	// The oldest Service selects the provider of a gRPC service. Within one second, the name decides.
+	s.CreateService("cart-canary", s.serve("canary-1-a", cart).Pod)
 	s.web = s.localPod("web-1-a").StartSidecar()
 	s.web.WaitRedirected(s.address)
 	s.conn = s.web.Dial(s.address)
@@ -206,7 +207,7 @@ func (s *shop) timeEndpointUpdates() time.Duration {
 // routeCanary creates a route, and waits until it applies and has its status.
 func (s *shop) routeCanary() {
 	s.create(gateway.GRPCRoute, "cart", route("cart",
-		object{"matches": []any{object{"headers": []any{object{"name": "x-canary", "value": "true"}}}}, "backendRefs": backends("canary")},
+		object{"matches": []any{object{"headers": []any{object{"name": "x-canary", "value": "true"}}}}, "backendRefs": backends("cart-canary")},
 		object{"backendRefs": backends("cart")}))
 	rig.Until(s.T, testbed.Timeout, "web follows the new route", func() bool {
 		return callAll(s.T, s.conn, 1, "x-canary", "true") == "canary-1-a"
