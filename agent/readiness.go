@@ -20,7 +20,8 @@ import (
 const firstCollectTimeout = 10 * time.Second
 
 // becomeReady is called once the source has listed all objects. It starts serving clients when those are published,
-// discovery was attempted for each owner, and redirection has started. It waits at most firstCollectTimeout.
+// discovery was attempted for each owner, and redirection has started. Only publishing can take longer than
+// firstCollectTimeout: a client must not receive a partial configuration.
 func (a *Agent) becomeReady(ctx context.Context) {
 	begun := time.Now()
 	timeout, cancel := context.WithTimeout(ctx, firstCollectTimeout)

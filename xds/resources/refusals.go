@@ -23,6 +23,7 @@ type refusal struct {
 func (d *Destinations) setRefusals(r *endpoints.Resolver, name nodecache.Name, all []redirection.Destination) {
 	old := d.refusals[name]
 	delete(d.refusals, name)
+	r, _ = r.Condense(r.Service(name))
 	for _, to := range all {
 		if !isBalanced(to.Rule) || to.Routed {
 			continue

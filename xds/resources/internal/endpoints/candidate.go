@@ -43,17 +43,28 @@ func (r *Resolver) candidates(v *nodecache.ServiceView, number uint16, podPorts,
 		ipv6 = !ipv6 // use the family that DNS would return
 	}
 	policy, others := r.ServicePolicy(v.Key(), nil), otherAddrs(v, ipv6)
+	type targetPort struct {
+		number uint16
+		found  bool
+	}
+	targets := map[*nodecache.EndpointSlice]targetPort{} // a slice can have thousands of ports
 	cs := make(Candidates, 0, len(v.Endpoints))
 	for i := range v.Endpoints {
 		e := &v.Endpoints[i]
 		if !ofFamily(*e) {
 			continue
 		}
-		target, found := number, true
-		if listed && !(podPorts && slices.ContainsFunc(e.Slice.Ports, func(p nodecache.EndpointPort) bool { return p.Port == number })) {
-			target, found = e.Slice.Target(v.Front, port)
+		target, ok := targets[e.Slice]
+		if !ok {
+			target = targetPort{number: number, found: true}
+			hasNumber := func(p nodecache.EndpointPort) bool { return p.Port == number }
+			isPodPort := podPorts && slices.ContainsFunc(e.Slice.Ports, hasNumber)
+			if listed && !isPodPort {
+				target.number, target.found = e.Slice.Target(v.Front, port)
+			}
+			targets[e.Slice] = target
 		}
-		c := r.candidate(v, e, target, found)
+		c := r.candidate(v, e, target.number, target.found)
 		c.OtherAddr = others[e.Endpoint.Pod]
 		c.applyHashing(policy)
 		// An endpoint can appear in several slices, while it moves between them or if they have different ports.

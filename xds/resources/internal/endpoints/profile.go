@@ -64,6 +64,7 @@ func (r *Resolver) SplitAddrs(v *nodecache.ServiceView, previous []netip.AddrPor
 	if v == nil || r.hasIdenticalPods(v) {
 		return nil
 	}
+	r, v = r.Condense(v)
 	for _, ip := range v.ClusterIPs {
 		for _, port := range v.Ports {
 			addr, t := netip.AddrPortFrom(ip.Unmap(), port.Port), Target{Port: port.Port}

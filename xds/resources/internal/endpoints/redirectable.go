@@ -101,6 +101,7 @@ func (r *Resolver) ServiceDestinations(
 	if v == nil || v.Headless || v.External != "" {
 		return nil
 	}
+	r, v = r.Condense(v)
 	for _, port := range v.Ports {
 		cs, routed := r.candidates(v, port.Port, false, v.IPv6), hasRoute(v.Key(), port, routes)
 		for _, ip := range v.ClusterIPs {
