@@ -257,8 +257,15 @@ func TestMethodRulesRevealTunneledGRPCAndCannotBeBypassed(t *testing.T) {
 	waitOutput(n, explain, `UNAVAILABLE`, `checked by port`, `rule with ports: \[50051\]`)
 
 	kubectl(n, policyFor(n, authz.ModeShadow, methods("Other")), "apply", "-f", "-")
-	waitCall(codes.OK, "web")
-	waitOutput(n, "authz propose "+ns, `name: from-web`, `- Say`)
+	// The server's sidecar can allow the tunnel again before the kernel sends new connections to the proxy.
+	harness.Eventually(t, testbed.Timeout, func() error {
+		waitCall(codes.OK, "web")
+		out, errs, _ := testbed.RunCommand(t, "authz", "propose", ns, "--admin-socket", n.AdminSocket)
+		if !strings.Contains(out, "name: from-web") || !strings.Contains(out, "- Say") {
+			return fmt.Errorf("the proposal lacks the method:\n%s%s", out, errs)
+		}
+		return nil
+	})
 
 	kubectl(n, policyFor(n, authz.ModeEnforce, methods("Other")), "apply", "-f", "-")
 	waitCall(codes.PermissionDenied, "")
