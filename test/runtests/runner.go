@@ -72,7 +72,7 @@ func (r *runner) run(ctx context.Context, packages []testPackage) error {
 	// generate load miss their deadlines.
 	var running errgroup.Group
 	running.SetLimit(2 * runtime.GOMAXPROCS(0))
-	start := func(binary testBinary) {
+	for binary := range built {
 		shards := r.shardsOf(ctx, binary)
 		var finished atomic.Int64
 		for _, s := range shards {
@@ -85,21 +85,5 @@ func (r *runner) run(ctx context.Context, packages []testPackage) error {
 			})
 		}
 	}
-	var last []testBinary
-	for binary := range built {
-		if binary.matches(needsTheMachine) {
-			last = append(last, binary)
-		} else {
-			start(binary)
-		}
-	}
-	err := running.Wait()
-	for _, binary := range last {
-		start(binary)
-	}
-	return cmp.Or(err, running.Wait(), ctx.Err())
+	return cmp.Or(running.Wait(), ctx.Err())
 }
-
-// needsTheMachine is the package that runs after all others. It saturates the CPUs by itself, and compares an agent
-// with a control that other tests would slow down by a different amount.
-const needsTheMachine = "test/e2e/neighbors"
