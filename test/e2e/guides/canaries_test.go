@@ -65,11 +65,14 @@ func TestArgoRolloutsSteps(t *testing.T) {
 	n.pod("cart-old-a", labels[mtls.Label], revision(labels, "old")).StartSidecar().Serve(cartService)
 	selectRevision(strategy.CanaryService, "old")
 	address := selectRevision(strategy.StableService, "old")
-	conn := n.waitCode(n.pod("web-1-a", mtls.Strict, nil).StartSidecar(), address, codes.OK)
+	web := n.pod("web-1-a", mtls.Strict, nil).StartSidecar()
+	conn := n.waitCode(web, address, codes.OK)
 	_, stop := testbed.CallConstantly(t, conn, cartService)
 
 	n.pod("cart-new-a", labels[mtls.Label], revision(labels, "new")).StartSidecar().Serve(cartService, failsOnRequest)
-	selectRevision(strategy.CanaryService, "new")
+	// Argo Rollouts waits for an available canary. The agent watches pods, EndpointSlices and routes separately.
+	canary := n.waitCode(web, selectRevision(strategy.CanaryService, "new"), codes.OK)
+	testbed.WaitAnsweredBy(t, canary, cartService, "cart-new-a")
 	for _, step := range strategy.Steps {
 		if step.SetWeight > 0 {
 			setWeight(step.SetWeight)
