@@ -3,6 +3,7 @@ package ads
 import (
 	"sync"
 	"time"
+	"unique"
 
 	discovery "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 
@@ -107,6 +108,9 @@ func (st *stream) applyDelta(t xds.Type, req *discovery.DeltaDiscoveryRequest) f
 		// These are the resources that the client last accepted. If the type had no other resources, their hash is the
 		// version of that response.
 		ts.ackedVersion = all.Short()
+		if len(ts.notFound) == 0 {
+			ts.notFound = nil // its names have moved to unconfirmed, and maps do not shrink
+		}
 	}
 	if first {
 		st.restoreRejections(t)
@@ -159,6 +163,7 @@ func (st *stream) subscribe(t xds.Type, name string) {
 		}
 		ts.forget(id)
 	} else {
+		name = st.share(name)
 		put(&ts.missing, name, struct{}{})
 	}
 	ts.addNotFound(name)
@@ -236,7 +241,16 @@ func (st *stream) addInitialVersion(t xds.Type, name, version string) {
 		}
 	}
 	delete(ts.notFound, name)
-	put(&ts.unconfirmed, name, version)
+	put(&ts.unconfirmed, st.share(name), st.share(version))
+}
+
+// share returns a copy of a name or version that other streams can use too. After a restart, all clients can reconnect
+// before their resources are published, and each stream must keep the same strings. Both locks must be held.
+func (st *stream) share(text string) string {
+	if st.server.ready {
+		return text
+	}
+	return unique.Make(text).Value()
 }
 
 // sendFallbacks replaces clusters from an earlier stream with their fallbacks, once those clusters are known not to

@@ -235,6 +235,7 @@ func TestSuccessorTakesOverEarlyIfTheHolderDies(t *testing.T) {
 func TestReconnectingClientsAreSentNothingAgain(t *testing.T) {
 	fixture.WithoutRaceDetector(t)
 	w, s := testbed.NewManifest(t), testbed.NewNode(t)
+	reflection := testbed.NewReflection()
 	var clusters []string
 	for i := range 10 {
 		var services []string
@@ -242,7 +243,7 @@ func TestReconnectingClientsAreSentNothingAgain(t *testing.T) {
 			services = append(services, fmt.Sprintf("shop.v%d.Service%d", i, j))
 			clusters = append(clusters, "prod/"+services[j])
 		}
-		w.Serve(fmt.Sprintf("web%d-1-a", i), services)
+		w.Serve(fmt.Sprintf("web%d-1-a", i), services, reflection.ServerOption())
 	}
 	w.Write()
 	a := s.StartInstance(t, "--source", w.Source()).WaitReady()
@@ -275,7 +276,11 @@ func TestReconnectingClientsAreSentNothingAgain(t *testing.T) {
 			a.Stop()
 		} else {
 			a.Kill()
-			b = s.StartAgent(t, "--source", w.Source()).WaitLive() // clients reconnect before it can serve them
+			// The worst case: all clients reconnect before the agent knows any of their resources.
+			reflection.Hold()
+			b = s.StartAgent(t, "--source", w.Source()).WaitLive()
+			waitAllClients(b)
+			reflection.Release()
 		}
 		waitAllClients(b)
 		b.WaitReady()
