@@ -100,7 +100,7 @@ const (
 const (
 	kubeVersion   = "v1.37.2" // also in openapi/modules.sum
 	etcdVersion   = "v3.7.3"
-	envoyVersion  = "1.40.0"
+	envoyVersion  = "1.40.2"
 	lintVersion   = "v2.12.2"
 	echoVersion   = "v1.6.3"
 	istioVersion  = "v0.0.0-20260827124520-eed52ebb66ad" // of the module; it has no releases
@@ -137,8 +137,8 @@ const (
 
 // EnvoySHA256 is the checksum of the Envoy binary in the pinned wheel, by GOARCH.
 var EnvoySHA256 = map[string]string{
-	"amd64": "8aa137a7d00994ce43f613556f5a120709229f63bedb86eedde5ccbc402c2b80",
-	"arm64": "03cacc952561635c0b7d2a829291f341dadbebc32050475efbe7321b1bbe18c2",
+	"amd64": "1d64506e25c1844f146162ddb2ece7010fa4e784faddb40a079021491f1f03cc",
+	"arm64": "b9d6d1e06dd5838a3506de9f4deebad3de9a2ce6cadb87cd76222ca286213baf",
 }
 
 var all = []Tool{

@@ -62,7 +62,7 @@ func TestOldestSupportedLibrariesArePinned(t *testing.T) {
 func TestPathFollowsTheEnvironment(t *testing.T) {
 	t.Setenv(tools.DirEnv, "/somewhere")
 	t.Setenv(tools.EnvoyEnv, "")
-	if got, err := tools.Path("envoy"); err != nil || got != "/somewhere/envoy-1.40.0/envoy" {
+	if got, err := tools.Path("envoy"); err != nil || got != "/somewhere/envoy-1.40.2/envoy" {
 		t.Errorf("Path(envoy) = %q, %v", got, err)
 	}
 	if got, err := tools.Path(tools.Grpcio); err != nil || !strings.HasPrefix(got, "/somewhere/grpcio-") || filepath.Base(got) != "python3" {

@@ -78,7 +78,7 @@ fi
 go run ./tools/bring helm
 make --no-print-directory image IMAGE=fingerpost:kind ARCHS=host
 # Use the default name of the injected image, so that no override is needed.
-envoy=docker.io/envoyproxy/envoy:distroless-v1.40.0
+envoy=docker.io/envoyproxy/envoy:distroless-v1.40.2
 [ -n "${STOCK_ENVOY:-}" ] || make --no-print-directory image-envoy ENVOY_IMAGE=$envoy
 go build -ldflags '-s -w' -o bin/workload ./daemonset/e2e/workload
 bin/image -o bin/workload-image.tar -name workload:kind -entrypoint /workload bin/workload=/workload

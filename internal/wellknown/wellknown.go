@@ -2,4 +2,4 @@
 package wellknown
 
 // SidecarImage is the default image of sidecars: Envoy's own, without a shell.
-const SidecarImage = "docker.io/envoyproxy/envoy:distroless-v1.40.0"
+const SidecarImage = "docker.io/envoyproxy/envoy:distroless-v1.40.2"

@@ -1,5 +1,5 @@
 {{- /* Generated from daemonset/injection by go generate. */}}
-{{- define "fingerpost.sidecarImage" }}{{ .Values.injection.image | default "docker.io/envoyproxy/envoy:distroless-v1.40.0" }}{{ end }}
+{{- define "fingerpost.sidecarImage" }}{{ .Values.injection.image | default "docker.io/envoyproxy/envoy:distroless-v1.40.2" }}{{ end }}
 
 {{/* Replaces the placeholders in generated admission policies. Takes (list ROOT TEXT). */}}
 {{- define "fingerpost.withSidecarSettings" }}

@@ -39,7 +39,7 @@ spec:
             fieldRef:
               apiVersion: v1
               fieldPath: status.podIP
-        image: docker.io/envoyproxy/envoy:distroless-v1.40.0
+        image: docker.io/envoyproxy/envoy:distroless-v1.40.2
         name: fingerpost-envoy
         resources:
           requests:

@@ -560,7 +560,7 @@ spec:
     patchType: JSONPatch
   reinvocationPolicy: IfNeeded
   variables:
-  - expression: '''docker.io/envoyproxy/envoy:distroless-v1.40.0'''
+  - expression: '''docker.io/envoyproxy/envoy:distroless-v1.40.2'''
     name: image
   - expression: |-
       {
