@@ -49,7 +49,7 @@ func TestSidecarPriority(t *testing.T) {
 	}
 	restartSidecar := func() {
 		id := containerID(pod().Status.InitContainerStatuses[0])
-		docker(t, "exec", node, "crictl", "stop", "--timeout=1", id)
+		docker(t, "exec", node, "crictl", "--timeout=1m", "stop", "--timeout=1", id)
 	}
 	waitWeights("the start", true)
 	docker(t, "exec", node, "systemctl", "daemon-reload")
