@@ -32,8 +32,8 @@ func (a *Agent) newPriority() *priority.Controller {
 		return nil
 	}
 	return priority.New(priority.Options{
-		Read:   a.readPod,
-		Exists: a.isRunning,
+		Read:    a.readPod,
+		Current: a.unfinishedPod,
 		Warn: func(pod *nodecache.Pod, p Problem) {
 			a.writer.Say(report.PodWarning(pod, p.Kind().Event, p.Headline+": "+p.Detail+". Fix: "+p.Advice()))
 		},
@@ -53,11 +53,14 @@ func (a *Agent) prioritize(node *corev3.Node, caller ads.Caller) {
 	}
 }
 
-// isRunning reports whether a pod still exists, and has not finished.
-func (a *Agent) isRunning(pod *nodecache.Pod) bool {
+// unfinishedPod returns the latest state of a pod, or nil if it is gone or has finished.
+func (a *Agent) unfinishedPod(pod *nodecache.Pod) *nodecache.Pod {
 	current := a.store.Pod(pod.Namespace, pod.Name)
 	if current == nil || current.UID != pod.UID {
-		return false
+		return nil
 	}
-	return current.Reason != kube.ReasonSucceeded && current.Reason != kube.ReasonFailed
+	if current.Reason == kube.ReasonSucceeded || current.Reason == kube.ReasonFailed {
+		return nil
+	}
+	return &current.Pod
 }

@@ -45,8 +45,8 @@ const (
 type Options struct {
 	// Read reads a pod from the API server.
 	Read func(context.Context, *nodecache.Pod) (*corev1.Pod, error)
-	// Exists reports whether a pod is still on the node, and has not finished.
-	Exists func(*nodecache.Pod) bool
+	// Current returns the latest state of a pod, or nil if it is gone or has finished.
+	Current func(*nodecache.Pod) *nodecache.Pod
 	// Warn is called when a sidecar begins to starve, possibly concurrently.
 	Warn   func(*nodecache.Pod, diagnosis.Problem)
 	Health *health.Registry
@@ -146,8 +146,9 @@ func (c *Controller) updatePods() {
 		}
 	}
 	for uid, s := range c.sidecars {
+		s.pod = c.o.Current(s.pod) // its address changes with its sandbox
 		switch {
-		case !c.o.Exists(s.pod):
+		case s.pod == nil:
 			delete(c.sidecars, uid)
 		case s.container != nil && s.container.hasExited():
 			s.restartSearch(now)

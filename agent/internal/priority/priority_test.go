@@ -57,10 +57,13 @@ func startNode(t *testing.T, open func() (*hierarchy, error)) *node {
 			n.reads++
 			return n.pods[pod.UID], n.readErr
 		},
-		Exists: func(pod *nodecache.Pod) bool {
+		Current: func(pod *nodecache.Pod) *nodecache.Pod {
 			n.mu.Lock()
 			defer n.mu.Unlock()
-			return n.pods[pod.UID] != nil
+			if n.pods[pod.UID] == nil {
+				return nil
+			}
+			return pod
 		},
 		Warn: func(_ *nodecache.Pod, p diagnosis.Problem) {
 			n.locked(func() { n.warnings = append(n.warnings, p.Detail) })
