@@ -30,10 +30,6 @@ const (
 	overlapCredit = 0.5
 	// retestFactor scales the limit of [evidence.retest], which sees only whether calls were bad, and not how bad.
 	retestFactor = 2.0
-	// unseenCalls lowers that limit if good calls are sampled. A short episode may then lack all of them.
-	// That applies after settleTurns. Until then, the peers may include faulty pods that are not yet suspects.
-	unseenCalls = 2.0
-	settleTurns = 15.0
 	// schedulingDelay, in seconds, is a few time slices. On a saturated node, the calls to any pod can take this long.
 	schedulingDelay = 0.015
 )
@@ -50,8 +46,6 @@ type evidence struct {
 	badSeconds fading.Mean
 	// since is the start of the episode's first call, and lastBad is the end of the last call that raised the score.
 	since, lastBad time.Time
-	stride         float64 // [sampling.Weight.Stride] of the last call
-	turns          float64 // the calls that an even share would have given the pod while it was a suspect
 	lastRatio      float64 // [observation.ratio] of the last call
 }
 
@@ -82,10 +76,11 @@ func (e *evidence) add(s *sample, o observation, relative, calls float64) float6
 		e.bad.Fade(factor)
 		e.relative.Fade(factor)
 	}
-	e.lastRatio, e.stride = o.ratio, s.Stride
+	e.lastRatio = o.ratio
 	change := max(calls*math.Log(ratio), -maxRelief)
 	// Samples arrive after later bad calls. If those were cut off by the maximum, they have outweighed the sample.
-	if ratio > 1 || !s.end.Before(e.lastBad) || e.score < e.maxScore()-headroom {
+	isOutweighed := s.end.Before(e.lastBad) && e.score >= e.maxScore()-headroom
+	if ratio > 1 || !isOutweighed {
 		e.setScore(e.score + change)
 	}
 	return change
@@ -94,7 +89,8 @@ func (e *evidence) add(s *sample, o observation, relative, calls float64) float6
 func (e *evidence) maxScore() float64 { return threshold + e.margin + maxPenalty/steepness + headroom }
 
 func (e *evidence) setScore(score float64) {
-	if e.score = min(score, e.maxScore()); e.score <= 0 {
+	e.score = min(score, e.maxScore())
+	if e.score <= 0 {
 		*e = evidence{}
 	}
 }
@@ -121,7 +117,6 @@ func (e *evidence) retest(usual float64) {
 		e.setScore(0)
 	default:
 		divergence := own*math.Log(own/usual) + (1-own)*math.Log((1-own)/(1-usual))
-		calls := e.bad.Weight / (1 + unseenCalls*usual*(e.stride-1)*oneIf(e.turns > settleTurns))
-		e.setScore(min(e.score, retestFactor*calls*divergence))
+		e.setScore(min(e.score, retestFactor*e.bad.Weight*divergence))
 	}
 }

@@ -31,7 +31,7 @@ type member struct {
 	proxyless      proxylessMember
 	totals         [2]totals
 	examples       examples
-	last, lastSlow span // see [overtaking] and [pauses]
+	lastSlow       span // see [pauses]
 	wasBrieflySlow bool // at the previous review
 	isRateLimited  bool // since the last review
 
@@ -79,7 +79,8 @@ func (m *member) add(s *sample, h *method, c comparison, unreported float64, ala
 		if c.chance[symptom] == 0 {
 			continue
 		}
-		e, o := &m.evidence[symptom], symptom.observe(s.outcome, c.chance[symptom])
+		e := &m.evidence[symptom]
+		o := symptom.observe(s.outcome, c.chance[symptom])
 		m.recent.bad[symptom].Count(o.isBad, s.Calls)
 		if o.isBad {
 			h.isComplete[symptom] = s.IsCertain
@@ -95,10 +96,16 @@ func (m *member) add(s *sample, h *method, c comparison, unreported float64, ala
 		if e.score == 0 && o.ratio > 1 {
 			e.margin = alarms.margin(symptom)
 		}
+		relative := 0.0
+		if symptom == slow {
+			relative = c.relative
+		}
 		before := e.penalty()
-		m.demotion.observe(symptom, s, e.add(s, o, c.relative*oneIf(symptom == slow), calls))
+		m.demotion.observe(symptom, s, e.add(s, o, relative, calls))
 		alarms.observe(m, symptom, o)
-		isUrgent = isUrgent || math.Abs(e.penalty()-before) > minChange || o.ratio > findingRatio
+		if math.Abs(e.penalty()-before) > minChange || o.ratio > findingRatio {
+			isUrgent = true
+		}
 		m.peerFinding.observe(symptom, s, o)
 	}
 	if s.outcome == Succeeded {

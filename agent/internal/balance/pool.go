@@ -37,7 +37,6 @@ type pool struct {
 	calledAt    time.Time
 	scheduler   scheduler
 	pauses      pauses
-	overtaking  overtaking
 	trials      trials
 	shareLimit  shareLimit
 	falseAlarms falseAlarms
@@ -85,7 +84,8 @@ func (p *pool) size() int { return 2 + len(p.members) + methodSize*len(p.methods
 // setMembers replaces the members. Those that remain keep their state.
 func (p *pool) setMembers(priorities [][]resources.PoolMember, now time.Time) {
 	old, oldGroups, oldByAddr := p.members, p.groups, p.byAddr
-	p.members, p.groups, p.byAddr, p.loadedAt = nil, nil, make(map[netip.Addr]*member, len(old)), now
+	p.members, p.groups, p.byAddr = nil, nil, make(map[netip.Addr]*member, len(old))
+	p.loadedAt = now
 	for i, members := range priorities {
 		if i != 1 || len(priorities[0]) > 1 { // a demoted pod that is alone in its priority moves to the next
 			p.groups = append(p.groups, &group{})
@@ -101,11 +101,15 @@ func (p *pool) setMembers(priorities [][]resources.PoolMember, now time.Time) {
 				}
 				delete(p.departed, pm.ID)
 			}
-			m.PoolMember, m.priority, m.isAlone = pm, i, i == 0 && len(members) == 1
+			m.PoolMember = pm
+			m.priority = i
+			m.isAlone = i == 0 && len(members) == 1
 			if len(p.groups) > 1 { // it gets no calls
 				m.trial = nil
 			}
-			p.members, g.members, p.byAddr[pm.Addr] = append(p.members, m), append(g.members, m), m
+			p.members = append(p.members, m)
+			g.members = append(g.members, m)
+			p.byAddr[pm.Addr] = m
 		}
 	}
 	for i := range min(len(oldGroups), len(p.groups)) {
@@ -139,7 +143,6 @@ func (p *pool) add(from *sidecar, m *member, h *method, s *sample, now time.Time
 	m.examples.add(s, h, c)
 	p.load.add(from, s)
 	p.pauses.add(m, s, c)
-	p.overtaking.add(m, s)
 	p.zone.add(m, h, s, c)
 	unreported := m.published * p.load.rate() / float64(len(p.groups[0].members)) * sampling.FlushInterval.Seconds()
 	p.isUrgent = m.add(s, h, c, unreported, &p.falseAlarms) || p.isUrgent

@@ -26,14 +26,9 @@ const (
 
 // updateQueueing sets g.queueing after some seconds. within is the variance of the log durations at a pod.
 func (g *group) updateQueueing(within, seconds float64) {
-	// One pod's calls also correlate when its fault begins or ends, so the largest contribution is left out.
-	var covariance, largest fading.Mean
+	var covariance fading.Mean
 	for _, m := range g.members {
-		own := fading.Mean{}.Plus(m.speed.covariance, m.trust)
-		if own.Sum > largest.Sum {
-			own, largest = largest, own
-		}
-		covariance = covariance.Plus(own, 1)
+		covariance = covariance.Plus(m.speed.covariance, m.trust)
 	}
 	if covariance.Weight < minPairs {
 		covariance = fading.Mean{}

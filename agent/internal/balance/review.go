@@ -42,8 +42,9 @@ const (
 
 func (p *pool) needsReview(now time.Time) bool {
 	age, samples := now.Sub(p.reviewedAt), p.newSamples+p.proxyless.newOutcomes
+	hasEnoughSamples := samples > 0 && samples*membersPerSample >= float64(len(p.members))
 	return p.isUrgent ||
-		age >= reviewInterval && samples*membersPerSample >= float64(len(p.members)) && samples > 0 ||
+		age >= reviewInterval && hasEnoughSamples ||
 		age >= pendingInterval && p.isPending() ||
 		age >= idleInterval && (samples > 0 || p.isSteered)
 }
@@ -74,7 +75,8 @@ func (p *pool) review(now time.Time) (changed []*member) {
 			p.trials.update(g, now)
 			p.shareLimit.update(g, seconds)
 		}
-		if g.limitGain(clamp(float64(p.shareLimit), 1+minChange/2, maxGain)); i == 0 {
+		g.limitGain(clamp(float64(p.shareLimit), 1+minChange/2, maxGain))
+		if i == 0 {
 			g.expectPicks(p.newSamples)
 			p.zone.apply(g, p.shareLimit, seconds)
 		}
@@ -85,14 +87,16 @@ func (p *pool) review(now time.Time) (changed []*member) {
 	for _, m := range p.members {
 		m.isRateLimited = false
 		if m.updateDemotion(now) {
-			changed, p.mustPublish = append(changed, m), p.mustPublish || m.isAlone
+			changed = append(changed, m)
+			p.mustPublish = p.mustPublish || m.isAlone
 		}
 		if m.isDemoted() {
 			p.demoted++
 		}
 	}
-	p.reviewedAt, p.newSamples, p.isUrgent = now, 0, false
-	p.proxyless.newOutcomes, p.proxyless.newLatencies = 0, 0
+	p.reviewedAt = now
+	p.isUrgent = false
+	p.newSamples, p.proxyless.newOutcomes, p.proxyless.newLatencies = 0, 0, 0
 	return changed
 }
 
@@ -108,7 +112,6 @@ func (p *pool) age(elapsed float64) {
 	p.proxyless.unnamedErrors *= load
 	p.falseAlarms.fade(elapsed)
 	p.pauses.seen.Fade(math.Exp(-elapsed / pauseSeconds))
-	p.overtaking.Fade(math.Exp(-elapsed / pauseSeconds))
 	var (
 		recent   = remaining(recentSeconds, timed/recentSamples)
 		reported = remaining(recentSeconds, (p.newSamples+outcomes)/recentSamples)
@@ -125,10 +128,12 @@ func (p *pool) age(elapsed float64) {
 		m.recent.fade(recent, reported)
 		m.speed.fade(speed)
 		m.picks.fade(speed)
+		lost := expired
+		if m.proxyless.isAvoided {
+			lost = max(lost, elapsed*avoidedExpiry)
+		}
 		for s := range symptoms {
-			if e := &m.evidence[s]; e.score > 0 {
-				e.setScore(e.score - max(expired, elapsed*avoidedExpiry*oneIf(m.proxyless.isAvoided)))
-			}
+			m.evidence[s].setScore(m.evidence[s].score - lost)
 		}
 	}
 }

@@ -78,7 +78,8 @@ func (s *scheduler) choose(p *pool, now time.Time) scheduling {
 	next := scheduling{bias: resources.DefaultBias, choices: p.published.choices}
 	switch {
 	case isStarting && (hasStreams || inFlight <= 1):
-		next.bias, s.startingAt = 0, now // the old pods' streams would outweigh the slow start
+		next.bias = 0 // the old pods' streams would outweigh the slow start
+		s.startingAt = now
 	case p.overload.IsLimitedWithStreams():
 		// Two choices or a high bias would leave a pod with many streams idle. Without a bias, queues would drift apart.
 	case now.Sub(s.overloadedAt) < overloadTime:
@@ -102,7 +103,7 @@ func (s *scheduler) choose(p *pool, now time.Time) scheduling {
 // shouldCompareAll reports whether active requests say more about the pods than their weights do.
 func (s *scheduler) shouldCompareAll(p *pool, inFlight float64, now time.Time) bool {
 	g := p.groups[0]
-	hasQueues := g.queueing > busyQueueing || p.overtaking.isRare()
+	hasQueues := g.queueing > busyQueueing
 	if !hasQueues || inFlight < max(busyCalls*float64(len(g.members)), 1) || s.calmAt.IsZero() {
 		s.calmAt = now
 	}
@@ -126,7 +127,8 @@ func (s *scheduler) checkOverdue(p *pool, now time.Time) {
 			continue
 		}
 		p.mustPublish = p.mustPublish || p.published.bias > 1
-		if m.picks.restarts++; m.picks.restarts > 1 {
+		m.picks.restarts++
+		if m.picks.restarts > 1 {
 			s.streamsAt = now
 		}
 	}
@@ -138,7 +140,9 @@ func (s *scheduler) checkDistortion(g *group, bias float64, now time.Time) {
 	switch {
 	case !isStarved && !isCrowded || now.Sub(s.unevenAt) < biasTime || g.members[0].isAlone:
 	case bias > 0:
-		if s.distortedAt, s.limit = now, 0; bias > resources.DefaultBias && !isCrowded {
+		s.distortedAt = now
+		s.limit = 0
+		if bias > resources.DefaultBias && !isCrowded {
 			s.limit = resources.DefaultBias
 		}
 		for _, m := range g.members {
@@ -151,10 +155,8 @@ func (s *scheduler) checkDistortion(g *group, bias float64, now time.Time) {
 
 // isBusy reports whether a sidecar's calls in flight say much about the pods.
 func (g *group) isBusy(inFlight float64) bool {
-	isBusy := g.queueing > busyQueueing
-	for _, m := range g.members {
-		isBusy = isBusy || m.penalties.speed > minChange && m.suspicion() == 0
-	}
+	hasLessCapacity := func(m *member) bool { return m.penalties.speed > minChange && m.suspicion() == 0 }
+	isBusy := g.queueing > busyQueueing || slices.ContainsFunc(g.members, hasLessCapacity)
 	return isBusy && inFlight > 1 // all that a sequential caller has active at a pick are its streams
 }
 

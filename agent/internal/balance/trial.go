@@ -16,7 +16,7 @@ const (
 	// trialGain is the penalty per unit of log latency. It applies to a warm-up, and to the first round of other trials.
 	// Below 1, the pod is busier than its peers, but its queue still lowers its share.
 	trialGain = 0.5
-	// A round takes between minRound and maxRound. Trials are at least maxRound apart, unless the last one has helped.
+	// A round takes between minRound and maxRound. Trials are at least maxRound apart.
 	minRound, maxRound = 3 * time.Second, 30 * time.Second
 	// trialBudget is the share of a pool's calls that failed trials may take.
 	trialBudget = 0.004
@@ -45,7 +45,8 @@ func (m *member) startTrial(length time.Duration, now time.Time) {
 func (m *member) join(isFirst bool, now time.Time) {
 	if !isFirst || now.Sub(m.Pod.Created) < 2*warmUpTime {
 		m.startTrial(minRound, now)
-		m.trial.isWarmUp, m.slowStartEnd = true, now.Add(m.SlowStart)
+		m.trial.isWarmUp = true
+		m.slowStartEnd = now.Add(m.SlowStart)
 	}
 }
 
@@ -56,12 +57,16 @@ func (m *member) isWarmingUp() bool { return m.trial != nil && m.trial.isWarmUp 
 
 // slowness returns the penalty for latency that applies outside of trials.
 func (m *member) slowness() float64 {
-	return max(m.penalties.forLatency(), m.penalties.peerFinding*oneIf(m.peerFinding.symptom == slow))
+	if m.peerFinding.symptom == slow {
+		return max(m.penalties.forLatency(), m.penalties.peerFinding)
+	}
+	return m.penalties.forLatency()
 }
 
 // addToTrial adds a call's log latency to the member's trial, or to the probes that the next trial must beat.
 func (m *member) addToTrial(log float64, s *sample) {
-	switch log -= m.usual; {
+	log -= m.usual
+	switch {
 	case m.trial != nil:
 		m.trial.round.add(log, s)
 	case m.slowness() > 0:
@@ -83,7 +88,6 @@ type trials struct {
 	// waitingSince is when the last trial ended, or when a pod became slow after that.
 	waitingSince time.Time
 	lastLength   time.Duration
-	haveHelped   bool // the last time
 	running      int
 }
 
@@ -98,36 +102,37 @@ func (ts *trials) update(g *group, now time.Time) {
 			ts.endRound(m, g.variance, now)
 		}
 		// More calls cannot help a pod that returns errors, and would not reach a pod in another zone.
-		if m.trial == nil && m.slowness() > 2*minChange && m.errorShare() < 0.5 && m.penalties.zone < math.Ln2 {
+		canBenefit := m.errorShare() < 0.5 && m.penalties.zone < math.Ln2
+		if m.trial == nil && m.slowness() > 2*minChange && canBenefit {
 			waiting = append(waiting, m)
 		}
 		isBusy = isBusy || m.trial != nil && !m.trial.isWarmUp
 	}
-	if len(waiting) == 0 || isBusy && !ts.haveHelped {
+	if len(waiting) == 0 || isBusy {
 		ts.waitingSince = now
 	} else {
 		ts.start(waiting, len(g.members), now)
 	}
 	for _, m := range g.members {
-		if m.usual = usual.Or(0); m.trial != nil {
-			ts.running++
-			isFull := now.Before(m.slowStartEnd) || !m.trial.isWarmUp && m.trial.length > m.firstRound()
-			m.trial.penalty = trialGain * max(m.speed.log.Or(0)-m.usual, 0) * oneIf(!isFull)
+		m.usual = usual.Or(0)
+		if m.trial == nil {
+			continue
+		}
+		ts.running++
+		m.trial.penalty = trialGain * max(m.speed.log.Or(0)-m.usual, 0)
+		isLaterRound := !m.trial.isWarmUp && m.trial.length > m.firstRound()
+		if isLaterRound || now.Before(m.slowStartEnd) {
+			m.trial.penalty = 0
 		}
 	}
 }
 
-// start starts the trials that are due. Nodes that agree on the slow pods choose the same pod and about the same time, so
+// start starts a trial if one is due. Nodes that agree on the slow pods choose the same pod and about the same time, so
 // that the pod gets a real share of all calls.
 func (ts *trials) start(waiting []*member, members int, now time.Time) {
-	if ts.haveHelped && now.Truncate(minRound).After(ts.waitingSince) {
-		for _, m := range waiting {
-			m.startTrial(m.firstRound(), now)
-		}
-		return
-	}
 	m := slices.MinFunc(waiting, func(a, b *member) int { return cmp.Compare(a.failedTrials, b.failedTrials) })
-	length, waited := m.firstRound(), now.Truncate(4*minRound).Sub(ts.waitingSince)
+	length := m.firstRound()
+	waited := now.Truncate(4 * minRound).Sub(ts.waitingSince)
 	share := 0.5 / float64(members-len(waiting)+1) // of a pod that is four times slower
 	if waited > maxRound && trialBudget*waited.Seconds() > share*max(length, ts.lastLength).Seconds() {
 		m.startTrial(length, now)
@@ -137,21 +142,26 @@ func (ts *trials) start(waiting []*member, members int, now time.Time) {
 // endRound starts a trial's next round, or ends the trial.
 func (ts *trials) endRound(m *member, variance float64, now time.Time) {
 	t := m.trial
-	isSlow, hasImproved := m.slowness() > minChange, t.hasImproved(variance)
-	if !t.isWarmUp && !isSlow {
-		m.trial, ts.haveHelped = nil, ts.haveHelped || hasImproved
-		return
-	}
-	isExcused := t.isWarmUp && !t.wasFast && now.Sub(m.slowStartEnd) < warmUpTime || now.Before(m.slowStartEnd)
+	isSlow := m.slowness() > minChange
+	inSlowStart := now.Before(m.slowStartEnd)
+	mayBeCold := t.isWarmUp && !t.wasFast && now.Sub(m.slowStartEnd) < warmUpTime
 	switch {
-	case hasImproved || isExcused:
-		t.wasFast = t.wasFast || !isSlow && t.penalty < minChange && t.round.samples() > 3 && now.After(m.slowStartEnd)
+	case !t.isWarmUp && !isSlow:
+		m.trial = nil
+	case t.hasImproved(variance) || mayBeCold || inSlowStart:
+		keptUp := !isSlow && t.penalty < minChange && t.round.samples() > 3
+		if keptUp && !inSlowStart {
+			t.wasFast = true
+		}
 		t.length = min(2*t.length, maxRound)
-		t.before, t.round, t.endsAt = t.round, speed{}, now.Add(t.length)
+		t.endsAt = now.Add(t.length)
+		t.before, t.round = t.round, speed{}
 	case t.isWarmUp:
 		m.trial = nil
 	default:
-		m.trial, m.failedTrials = nil, m.failedTrials+1
-		ts.haveHelped, ts.lastLength, ts.waitingSince = false, now.Sub(t.startedAt), now
+		m.trial = nil
+		m.failedTrials++
+		ts.lastLength = now.Sub(t.startedAt)
+		ts.waitingSince = now
 	}
 }

@@ -48,8 +48,10 @@ func (p *penalties) worst() (symptom, float64) {
 // appliedPenalties returns the penalties that determine the member's weight.
 func (m *member) appliedPenalties() (errors, latency float64) {
 	p := &m.penalties
-	errors = max(p.evidence[failing], p.evidence[rejecting], p.evidence[notOK],
-		p.peerFinding*oneIf(m.peerFinding.symptom != slow))
+	errors = max(p.evidence[failing], p.evidence[rejecting], p.evidence[notOK])
+	if m.peerFinding.symptom != slow {
+		errors = max(errors, p.peerFinding)
+	}
 	if m.trial != nil {
 		return errors, min(m.slowness(), m.trial.penalty)
 	}
@@ -93,7 +95,6 @@ func (g *group) weigh(rate, seconds float64) {
 		peers.add(&m.recent, -m.trust)
 		for s := range symptoms {
 			if e := &m.evidence[s]; e.penalty() > 0 {
-				e.turns += seconds * perPod
 				e.retest(peers.bad[s].Or(0))
 				m.penalties.evidence[s] = min(e.penalty(), g.harm(s, e, &peers), m.probeLimit(e, perPod))
 			}
