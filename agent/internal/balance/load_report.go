@@ -52,14 +52,17 @@ func (b *Balancer) receiveLoads(from *client, loads []Load, now time.Time) {
 			continue
 		}
 		if !p.proxyless.hasReports {
-			p.proxyless.hasReports, p.mustPublish = true, p.mustPublish || p.isSteered
+			p.proxyless.hasReports = true
+			p.mustPublish = p.mustPublish || p.isSteered
 		}
 		p.proxyless.load.calls += float64(l.OK) + float64(l.NotOK)
 		if l.IsRoundRobin {
 			p.proxyless.roundRobinInterval = l.Interval
 		}
-		p.proxyless.unnamedErrors += float64(l.NotOK) * oneIf(!l.Addr.IsValid())
-		p.proxyless.newOutcomes += oneIf(!l.Addr.IsValid())
+		if !l.Addr.IsValid() {
+			p.proxyless.unnamedErrors += float64(l.NotOK)
+			p.proxyless.newOutcomes++
+		}
 		p.proxyless.load.addBusy(from, float64(l.InProgress)*l.Interval.Seconds())
 		if m := b.member(p, l.Addr, now); m != nil && len(p.members) > 1 {
 			p.addLoad(m, l, b.method(p, "outcomes "+l.Cluster), b.method(p, "latencies "+l.Cluster), now)
@@ -70,23 +73,31 @@ func (b *Balancer) receiveLoads(from *client, loads []Load, now time.Time) {
 // addLoad turns a load into samples. A cluster is the closest thing to a method that reports have.
 func (p *pool) addLoad(m *member, l *Load, outcomes, latencies *method, now time.Time) {
 	p.rotate(now)
-	bad, ended := float64(l.NotOK), float64(l.OK)+float64(l.NotOK)
-	m.totals[1].proxyless.Calls += ended
-	m.totals[1].proxyless.NotOK += bad
+	m.totals[1].proxyless.Calls += float64(l.OK) + float64(l.NotOK)
+	m.totals[1].proxyless.NotOK += float64(l.NotOK)
 	latencies.usedAt = now
 	in := m.progressOf(outcomes, now)
-	if in.isCrowded = float64(l.InProgress) > crowdedRatio*outcomes.inProgress.Or(math.Inf(1)); l.OK > 0 {
+	in.isCrowded = float64(l.InProgress) > crowdedRatio*outcomes.inProgress.Or(math.Inf(1))
+	if l.OK > 0 {
 		outcomes.inProgress.Fade(1 - 1/unitSamples)
 		outcomes.inProgress.Add(float64(l.InProgress), 1)
 	}
+	// Least request can send a whole burst of bad requests to one pod, so errors count only in place of its usual calls.
+	bad := float64(l.NotOK)
+	if l.Interval < time.Second { // a longer report has too many other errors
+		bad = min(bad, max(in.usual-float64(l.OK), 1))
+	}
+	ended := float64(l.OK) + bad
 	if hanging := in.countHanging(l, latencies.unit); hanging > 0 {
 		bad, ended = hanging, hanging
 	}
 	samples := min(ended, maxOutcomes)
 	for range int(samples) {
 		s := sample{end: l.End, outcome: untimed, Weight: sampling.Weight{Calls: ended / samples, Stride: ended / samples}}
-		if in.errorCredit += bad / ended; in.errorCredit > 0.5 {
-			s.outcome, in.errorCredit = Rejected, in.errorCredit-1
+		in.errorCredit += bad / ended
+		if in.errorCredit > 0.5 {
+			s.outcome = Rejected
+			in.errorCredit--
 		}
 		p.addOutcome(m, outcomes, &s, now)
 	}
@@ -104,7 +115,8 @@ func (p *pool) addLoad(m *member, l *Load, outcomes, latencies *method, now time
 // addOutcome adds a sample for the symptom notOK.
 func (p *pool) addOutcome(m *member, h *method, s *sample, now time.Time) {
 	var c comparison
-	if c.chance[notOK] = h.add(m, s, now).chance[rejecting]; m.isAlone {
+	c.chance[notOK] = h.add(m, s, now).chance[rejecting]
+	if m.isAlone {
 		c.chance[notOK] = min(c.chance[notOK], maxOverload) // its past does not excuse that nearly no call is OK
 	}
 	p.proxyless.newOutcomes++

@@ -31,9 +31,10 @@ type member struct {
 	proxyless      proxylessMember
 	totals         [2]totals
 	examples       examples
-	lastSlow       span // see [pauses]
-	wasBrieflySlow bool // at the previous review
-	isRateLimited  bool // since the last review
+	lastSlow       span    // see [pauses]
+	spared         float64 // see maxSpared
+	wasBrieflySlow bool    // at the previous review
+	isRateLimited  bool    // since the last review
 
 	trial        *trial  // nil unless one is running
 	probes       speed   // the calls since the pod became slow

@@ -69,6 +69,9 @@ func (p *pool) review(now time.Time) (changed []*member) {
 	p.mustPublish = p.proxyless.updateDoubt(p, now) || p.mustPublish
 	p.trials.running = 0
 	for i, g := range p.groups {
+		for _, s := range [...]symptom{failing, rejecting, notOK} {
+			g.excuseBurst(s, now)
+		}
 		g.limitPeerFindings(now)
 		g.weigh(p.rate(), seconds)
 		if i == 0 {

@@ -46,7 +46,21 @@ func generateRealistic(seed uint64) scenario {
 	if g.chance(0.6) {
 		s.workers = max(int(math.Ceil(s.rate*s.meanWork()*(1+s.missFactor/5)/called/g.between(0.15, 0.85))), s.batchSize)
 	}
+	s.bursts = generateBursts(seed)
 	return s
+}
+
+// generateBursts has its own random numbers, so that bursts do not depend on the traits.
+func generateBursts(seed uint64) bursts {
+	g := generator{rand.New(rand.NewPCG(seed, 4))}
+	if !g.chance(0.15) {
+		return bursts{}
+	}
+	b := bursts{size: int(g.between(3, 100)), period: g.between(1, 30), gap: g.between(0.0002, 0.01), outcome: Rejected}
+	if g.chance(0.5) {
+		b.outcome = Failed
+	}
+	return b
 }
 
 func (s *scenario) ratePerPod() float64 { return s.rate / float64(s.pods) }

@@ -177,7 +177,7 @@ func (s *scenario) requests() []request {
 		all = append(all, r)
 	}
 	s.applySequence(all)
-	return all
+	return s.addBursts(all)
 }
 
 func (s scenario) String() string {
@@ -213,6 +213,7 @@ func (s scenario) String() string {
 	add(s.cheap > 0, "%.0f%% cheap", 100*s.cheap)
 	add(s.firstDeadline > 0, "a caller with %.3f s", s.firstDeadline)
 	add(s.firstIsInvalid, "an invalid caller")
+	add(s.bursts.size > 0, "%d bad requests every %.1f s", s.bursts.size, s.bursts.period)
 	for _, f := range s.faults {
 		effect := cmp.Or(map[Outcome]string{Failed: "fail", Rejected: "reject"}[f.outcome], fmt.Sprintf("take %.2gx on", f.factor))
 		add(f.pause > 0, "%d pause %.2f of %.1f s", f.pods, f.pause, f.period)

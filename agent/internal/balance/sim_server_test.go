@@ -21,6 +21,7 @@ type realism struct {
 	// The first sidecar can have its own deadline, send only invalid requests, or call only cheapMethod.
 	firstDeadline                float64
 	firstIsInvalid, firstIsCheap bool
+	bursts                       bursts
 }
 
 const cheapMethod, cheapWork = 6, 0.0005

@@ -187,7 +187,7 @@ func namedScenarios() (all []namedScenario) {
 }
 
 func TestNamedScenariosMeetTheirTargets(t *testing.T) {
-	for _, n := range slices.Concat(namedScenarios(), realServerScenarios(), proxylessScenarios()) {
+	for _, n := range slices.Concat(namedScenarios(), realServerScenarios(), burstScenarios(), proxylessScenarios()) {
 		t.Run(n.name, func(t *testing.T) {
 			t.Parallel()
 			values := make([][]float64, len(n.targets))
