@@ -6,8 +6,8 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/fading"
 )
 
-// shareGrowth is the log ratio per second by which a share limit recovers.
-const shareGrowth = 0.005
+// A rate-limited call cuts a share limit by the log ratio shareCut. The limit recovers by shareGrowth per second.
+const shareCut, shareGrowth = 0.5, 0.005
 
 // shareLimit limits the multiple of an even share that speed or its zone can give a pod. Rate limits apply per pod, so a
 // rate-limited call says nothing about the pod, but shows that the calls must be divided more evenly.
@@ -22,7 +22,7 @@ func (h *shareLimit) update(g *group, seconds float64) {
 	*h *= shareLimit(math.Exp(shareGrowth * seconds))
 	for _, m := range g.members {
 		if m.isRateLimited {
-			*h = min(*h, shareLimit(max(factorOf(minChange)*m.published/weights.Or(1), 1)))
+			*h = min(*h, shareLimit(max(factorOf(shareCut)*m.published/weights.Or(1), 1)))
 		}
 	}
 }

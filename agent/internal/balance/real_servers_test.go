@@ -35,6 +35,7 @@ func realServerScenarios() (all []namedScenario) {
 	add("warm-up/ten-nodes", four().with(jvm, joins, nodes(10), counting(60, 15)), fair)
 	add("warm-up/long", four().with(realistic(realism{coldCalls: 2000, coldFactor: 10}), joins, counting(240, 15)), fair)
 	add("warm-up/never", four().with(realistic(realism{coldCalls: 1e9, coldFactor: 10}), joins, counting(90, 30)), lastShare(0.05))
+	add("warm-up/other-zone", four().with(jvm, joins, localPods(2), counting(140, 30)), ofRoundRobin(1.1), remotePercent(10))
 	add("warm-up/rollout", four().with(jvm, counting(0, 120), func(s *scenario) { s.replaced, s.workers = 4, 4 }), ofRoundRobin(1))
 	add("slow-start-beside-streams", four().with(joins, slowStart, counting(1, 5), manyStreams), lastShare(0.4))
 	add("after-slow-start-beside-streams",

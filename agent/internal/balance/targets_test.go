@@ -134,6 +134,8 @@ func namedScenarios() (all []namedScenario) {
 	add("zone-slows-down",
 		usual(slower(10, 1, 5)).with(nodes(4), localPods(2), loaded(4, 0.4), func(s *scenario) { s.start = 20 }),
 		noneFails, ofPeakEWMA(1.5))
+	add("zone-near-capacity", usual().with(pods(4), localPods(1), work(0.08), func(s *scenario) { s.spread = 0.2 },
+		loaded(8, 0.26), counting(0, 180)), ofRoundRobin(1.3))
 	add("zone-fails", usual(fails(3, 1)).with(localPods(3), counting(2, 30)), failedPercent(0.5))
 	add("zone-loses-a-pod", usual(fails(1, 1)).with(localPods(3), counting(5, 30)), failedPercent(0.3), remotePercent(7))
 

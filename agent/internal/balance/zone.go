@@ -10,15 +10,18 @@ const (
 	// minRemoteShare of the calls go to other zones, to keep their latency known.
 	minRemoteShare = 0.03
 	// zoneMargin is by how much the log latency in the clients' zone may exceed that of other zones.
-	zoneMargin = 0.12
+	zoneMargin = 0.1
 	// The preference moves by zoneGain per sample and unit of log latency. Beyond zoneSampleRate samples per second it
 	// moves no faster, because queues take time to build and samples to arrive.
 	zoneGain       = 0.05
 	zoneSampleRate = 40.0
+	// The preference falls with retreatGain times that gain. It grows no faster than for maxAdvantage, because other zones
+	// may be slow only for lack of calls.
+	retreatGain, maxAdvantage = 6.0, 0.2
 	// zoneReserve is how far the preference can grow beyond its full effect, so that noise does not move calls.
-	zoneReserve = 0.3
-	// remoteSamples is the number of samples that describe the other zones.
-	remoteSamples = 60.0
+	zoneReserve = 0.5
+	// These numbers of samples describe the zones. With fewer, retreatGain would turn noise into a retreat.
+	localSamples, remoteSamples = 15.0, 60.0
 	// zoneFailure is the log latency that a failed call counts as. An overloaded pod may fail instead of queueing.
 	zoneFailure = 5.0
 )
@@ -28,27 +31,29 @@ const (
 type zonePreference struct {
 	// level is the logarithm of the multiple of an even share that each local pod gets.
 	level float64
-	// local has the log latencies since the last review, and remote has the latest ones.
+	// local and remote have the latest log latencies.
 	local, remote fading.Mean
-	samples       float64     // in local
+	samples       float64     // since the last review
 	unit          fading.Mean // of the latest calls' methods
 	isSpilling    bool
 	isSuspended   bool // by an overload, which needs all zones
 }
 
 func (z *zonePreference) add(m *member, h *method, s *sample, c comparison) {
-	cost := zoneFailure
-	if !s.outcome.isFailure() {
-		if c.relative == 0 {
-			return
-		}
-		cost = math.Log(c.relative)
+	if c.relative == 0 && !s.outcome.isFailure() {
+		return
 	}
 	// Calls count by their method's usual duration. Cheap calls often skip the queue, and would hide it.
 	unit := max(h.unit, jitter)
 	z.unit.Add(unit, s.Samples())
 	z.unit.Fade(min(remoteSamples/z.unit.Weight, 1))
-	samples := m.trust * s.Samples() * max(unit/z.unit.Or(unit), oneIf(s.outcome.isFailure()))
+	cost := math.Log(c.relative)
+	importance := unit / z.unit.Or(unit)
+	if s.outcome.isFailure() {
+		cost = zoneFailure
+		importance = max(importance, 1)
+	}
+	samples := m.trust * s.Samples() * importance
 	if m.Remote {
 		z.remote.Add(cost, samples)
 		z.remote.Fade(min(remoteSamples/z.remote.Weight, 1))
@@ -62,11 +67,13 @@ func (z *zonePreference) add(m *member, h *method, s *sample, c comparison) {
 func (z *zonePreference) apply(g *group, h shareLimit, seconds float64) {
 	var local, remote, best float64
 	for _, m := range g.members {
-		if m.penalties.zone = 0; m.Remote {
+		m.penalties.zone = 0
+		if m.Remote {
 			remote += m.weight
-		} else {
-			local, best = local+m.weight, max(best, m.weight)
+			continue
 		}
+		local += m.weight
+		best = max(best, m.weight)
 	}
 	if local == 0 || remote == 0 {
 		*z = zonePreference{}
@@ -74,9 +81,13 @@ func (z *zonePreference) apply(g *group, h shareLimit, seconds float64) {
 	}
 	even := local / (local + remote)
 	if z.local.Weight > 0 && z.remote.Weight > 0 {
-		advantage := z.remote.Or(0) + zoneMargin - z.local.Or(0)
+		advantage := min(z.remote.Or(0)+zoneMargin-z.local.Or(0), maxAdvantage)
+		if advantage < 0 {
+			advantage *= retreatGain
+		}
 		z.level += zoneGain * advantage * min(z.samples, zoneSampleRate*seconds, zoneSampleRate)
-		z.local, z.samples = fading.Mean{}, 0
+		z.samples = 0
+		z.local.Fade(min(localSamples/z.local.Weight, 1))
 	}
 	// The preference must not outweigh the evidence if all local pods are bad.
 	z.level = clamp(z.level, 0, zoneReserve-math.Log(even/best))
@@ -88,8 +99,9 @@ func (z *zonePreference) apply(g *group, h shareLimit, seconds float64) {
 	z.isSpilling = share < 1-2*minRemoteShare
 	factor := (1 - share) / share * local / remote
 	for _, m := range g.members {
-		if m.Remote {
-			m.weight, m.penalties.zone = m.weight*factor, -math.Log(factor)
+		if m.Remote && !m.isWarmingUp() { // a cold pod would stay cold, and slow down the calls that measure its zone
+			m.weight *= factor
+			m.penalties.zone = -math.Log(factor)
 		}
 	}
 }
