@@ -5,6 +5,7 @@ package balance
 import (
 	"cmp"
 	"flag"
+	"math"
 	"runtime"
 	"slices"
 	"testing"
@@ -31,6 +32,22 @@ type criterion struct {
 func (c criterion) isMet(o outcome) bool { return c.shortfall(o) <= 1 }
 
 func (c criterion) worstFirst(a, b outcome) int { return cmp.Compare(c.shortfall(b), c.shortfall(a)) }
+
+// allowedMisses returns how many of n scenarios may miss the criterion. A full run must reach the share. A smaller run is
+// a sample, and fails only with so many misses that a balancer with that share has them once in a thousand runs.
+func (c criterion) allowedMisses(n int) int {
+	const fullRun, falseAlarmRate = 1000, 0.001
+	if *scenarios >= fullRun {
+		return n - int(math.Ceil(c.share*float64(n)-1e-9))
+	}
+	misses := 0
+	exactly := math.Pow(c.share, float64(n)) // the binomial probability of that many misses
+	for more := 1 - exactly; more > falseAlarmRate; more -= exactly {
+		exactly *= float64(n-misses) / float64(misses+1) * (1 - c.share) / c.share
+		misses++
+	}
+	return misses
+}
 
 // runThreeTimes omits the third run if the first two meet all criteria, because the median then does too.
 func runThreeTimes(s scenario, criteria []criterion) (runs []outcome) {
@@ -74,10 +91,11 @@ func checkGenerated(t *testing.T, generate func(uint64) scenario, n int, hasCapa
 			}
 		}
 		log := t.Logf
-		if float64(n-len(misses))/float64(n) < c.share {
+		if len(misses) > c.allowedMisses(n) {
 			log = t.Errorf
 		}
-		log("%d of %d scenarios are %s (%.0f in the first run), want %.0f%%", n-len(misses), n, c.name, metAtFirst, 100*c.share)
+		log("%d of %d scenarios are %s (%.0f in the first run), want %.0f%%, or at most %d misses",
+			n-len(misses), n, c.name, metAtFirst, 100*c.share, c.allowedMisses(n))
 		slices.SortFunc(misses, c.worstFirst)
 		for _, o := range misses[:min(*listed, len(misses))] {
 			t.Log("  ", o)
@@ -94,8 +112,7 @@ var fairShares = criterion{"fair to healthy pods", 0.98, func(o outcome) float64
 
 func TestGeneratedRealServers(t *testing.T) {
 	promises := criterion{"true to their options", 0.98, func(o outcome) float64 { return 2 * oneIf(o.brokenPromise != "") }}
-	// Locality auto accepts short queues in the client's zone, which round robin avoids by using all zones.
-	all := asGoodAsRoundRobin(0.93)
+	all := asGoodAsRoundRobin(0.97)
 	otherLocalities := criterion{all.name + ", or have locality auto", 0.98, func(o outcome) float64 {
 		return all.shortfall(o) * oneIf(o.local == 0)
 	}}
