@@ -5,10 +5,12 @@ package e2e_test
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"testing"
 	"time"
 
 	"github.com/fingerpost/fingerpost/daemonset/e2e/internal/traffic"
+	"github.com/fingerpost/fingerpost/internal/wellknown"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -69,7 +71,24 @@ func loadRelease(t testing.TB, commit, tag string) string {
 	sources := filepath.Join(dir, "sources.tar")
 	mustRun(t, "git", "-C", "../..", "archive", "--output", sources, commit, "daemonset")
 	mustRun(t, "tar", "-C", dir, "-xf", sources)
+	provideSidecarImage(t, dir)
 	return dir
+}
+
+// provideSidecarImage gives today's Envoy the name of the image that a release injects, unless the nodes pull Envoy.
+func provideSidecarImage(t testing.TB, releaseDir string) {
+	t.Helper()
+	patch, err := os.ReadFile(filepath.Join(releaseDir, "daemonset/components/injection-patches/pod.yaml"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	image := regexp.MustCompile(`docker\.io/envoyproxy/envoy:[\w.-]+`).FindString(string(patch))
+	if image == wellknown.SidecarImage || os.Getenv("STOCK_ENVOY") != "" {
+		return
+	}
+	for node := range nodes(t) {
+		docker(t, "exec", node, "ctr", "-n", "k8s.io", "images", "tag", "--force", wellknown.SidecarImage, image)
+	}
 }
 
 // agentImage builds the image fingerpost:TAG from a binary, and returns its archive.
