@@ -149,6 +149,20 @@ func (g *CPUGroup) weightFile() string {
 	return "cpu.shares"
 }
 
+// CPUTime returns the CPU time that the cgroup and its descendants have used.
+func (g *CPUGroup) CPUTime() time.Duration {
+	g.t.Helper()
+	var microseconds time.Duration
+	text, err := os.ReadFile(filepath.Join(g.unified, "cpu.stat"))
+	if err == nil {
+		_, err = fmt.Sscanf(string(text), "usage_usec %d", &microseconds)
+	}
+	if err != nil {
+		g.t.Fatal(err)
+	}
+	return microseconds * time.Microsecond
+}
+
 // Add moves a process into the cgroup.
 func (g *CPUGroup) Add(pid int) {
 	g.t.Helper()
@@ -164,16 +178,13 @@ func (g *CPUGroup) write(dir, file string, value any) {
 }
 
 // Loops are processes that use all the CPU time that they get.
-type Loops struct {
-	t        testing.TB
-	commands []*exec.Cmd
-}
+type Loops struct{ commands []*exec.Cmd }
 
 // KeepBusy starts enough loops in the cgroup to occupy all cores. They run until they are stopped or the test ends, and
 // for at most ten minutes of CPU time.
 func (g *CPUGroup) KeepBusy() *Loops {
 	g.t.Helper()
-	l := &Loops{t: g.t}
+	l := &Loops{}
 	g.t.Cleanup(l.Stop)
 	for range 2 * runtime.NumCPU() {
 		cmd := exec.Command("sh", "-c", "ulimit -t 600; while :; do :; done")
@@ -185,22 +196,6 @@ func (g *CPUGroup) KeepBusy() *Loops {
 		g.Add(cmd.Process.Pid)
 	}
 	return l
-}
-
-// CPUTime returns the CPU time that the loops have used. It is zero for nil.
-func (l *Loops) CPUTime() (sum time.Duration) {
-	if l == nil {
-		return 0
-	}
-	for _, cmd := range l.commands {
-		var used time.Duration
-		text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/schedstat", cmd.Process.Pid))
-		if _, err := fmt.Sscan(string(text), &used); err != nil {
-			l.t.Fatalf("cannot read the CPU time of a loop: %v", err)
-		}
-		sum += used
-	}
-	return sum
 }
 
 // Stop ends the loops.

@@ -39,13 +39,12 @@ func newKernelPod(t *testing.T, driver harness.CgroupDriver) kernelPod {
 
 // sidecarShare returns the sidecar's share of the pod's CPU time while both containers are busy.
 func (p kernelPod) sidecarShare(t *testing.T) float64 {
-	sidecar, app := p.sidecar.KeepBusy(), p.app.KeepBusy()
-	defer sidecar.Stop()
-	defer app.Stop()
-	sidecarBefore, appBefore := sidecar.CPUTime(), app.CPUTime()
-	total := func() time.Duration { return sidecar.CPUTime() - sidecarBefore + app.CPUTime() - appBefore }
-	rig.Until(t, timeout, "the pod has run", func() bool { return total() > 4*time.Second })
-	return float64(sidecar.CPUTime()-sidecarBefore) / float64(total())
+	defer p.sidecar.KeepBusy().Stop()
+	defer p.app.KeepBusy().Stop()
+	sidecarBefore := p.sidecar.CPUTime()
+	podBefore := p.pod.CPUTime()
+	rig.Until(t, timeout, "the pod has run", func() bool { return p.pod.CPUTime()-podBefore > 4*time.Second })
+	return float64(p.sidecar.CPUTime()-sidecarBefore) / float64(p.pod.CPUTime()-podBefore)
 }
 
 // TestKernel uses this machine's cgroup version. The kernels of make test-kernels have only cgroup v2.

@@ -5,7 +5,6 @@ package costs_test
 import (
 	"flag"
 	"fmt"
-	"runtime"
 	"slices"
 	"testing"
 	"time"
@@ -81,40 +80,33 @@ func newBusyNode(t *testing.T) *busyNode {
 	return b
 }
 
-// measure adds samples of the latency, of the neighbor's share of the node, and of the application's share of its pod.
+// measure adds samples of the latency, of the application's share of its pod's CPU time, and of the neighbor's share of
+// both pods' CPU time. The rest of the node's CPU time goes to the caller and the server, which work less if calls fail.
 func (b *busyNode) measure(c busyClient, load busyLoad, duration time.Duration) {
-	var app, neighbor *rig.Loops
-	var began time.Time
-	var appBefore, neighborBefore, sidecarBefore time.Duration
-	sidecarTime := func() time.Duration {
-		if c.Sidecar == nil {
-			return 0
-		}
-		return rig.CPUTime(b.t, c.Sidecar.Pid())
-	}
+	var loops []*rig.Loops
+	var appBefore, podBefore, neighborBefore time.Duration
 	var callerGroup *rig.CPUGroup
 	if load.isInside {
 		callerGroup = c.App
 	}
 	report := callFrom(b.t, c.TLSPod, callerGroup, c.address, load.rate, duration, func() {
-		app = c.App.KeepBusy()
+		loops = append(loops, c.App.KeepBusy())
 		if load.hasNeighbor {
-			neighbor = b.neighbor.KeepBusy()
+			loops = append(loops, b.neighbor.KeepBusy())
 		}
-		began = time.Now()
-		appBefore = app.CPUTime()
-		neighborBefore = neighbor.CPUTime()
-		sidecarBefore = sidecarTime()
+		appBefore = c.App.CPUTime()
+		podBefore = c.Group.CPUTime()
+		neighborBefore = b.neighbor.CPUTime()
 	})
-	name := load.String() + "/" + c.name
-	appTime := float64(app.CPUTime() - appBefore)
-	b.samples.add(name, "application-share", 100*appTime/(appTime+float64(sidecarTime()-sidecarBefore)))
-	app.Stop()
-	if load.hasNeighbor {
-		capacity := float64(time.Since(began)) * float64(runtime.NumCPU())
-		b.samples.add(name, "neighbor-share", 100*float64(neighbor.CPUTime()-neighborBefore)/capacity)
-		neighbor.Stop()
+	app := float64(c.App.CPUTime() - appBefore)
+	pod := float64(c.Group.CPUTime() - podBefore)
+	neighbor := float64(b.neighbor.CPUTime() - neighborBefore)
+	for _, l := range loops {
+		l.Stop()
 	}
+	name := load.String() + "/" + c.name
+	b.samples.add(name, "application-share", 100*app/pod)
+	b.samples.add(name, "neighbor-share", 100*neighbor/(neighbor+pod))
 	b.samples[name+"/p50"] = append(b.samples[name+"/p50"], report.Latencies...)
 	b.failed[name] += report.Failed
 	// A starved sidecar works off its backlog before the next measurement.
