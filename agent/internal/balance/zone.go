@@ -97,11 +97,16 @@ func (z *zonePreference) apply(g *group, h shareLimit, seconds float64) {
 	}
 	share := max(min(even*math.Exp(z.level), 1-minRemoteShare), even)
 	z.isSpilling = share < 1-2*minRemoteShare
-	factor := (1 - share) / share * local / remote
 	for _, m := range g.members {
-		if m.Remote && !m.isWarmingUp() { // a cold pod would stay cold, and slow down the calls that measure its zone
-			m.weight *= factor
-			m.penalties.zone = -math.Log(factor)
+		if !m.Remote {
+			continue
 		}
+		factor := (1 - share) / share * local / remote
+		if m.isWarmingUp() {
+			// It keeps its even share. A cold pod would stay cold, and slow down the calls that measure its zone.
+			factor = even / share
+		}
+		m.weight *= factor
+		m.penalties.zone = -math.Log(factor)
 	}
 }
