@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/grpclog"
@@ -204,12 +205,17 @@ var behaviours = []behaviour{
 		return status.Code(conn.Invoke(ctx, "/grpc.testing.TestService/UnimplementedCall", &testpb.Empty{}, &testpb.Empty{})).String()
 	}},
 	besideIdleStream("5,000 streams at a time", func(ctx context.Context, conn *grpc.ClientConn) error {
+		var opening errgroup.Group
+		opening.SetLimit(50)
 		for i := range 5000 {
-			if _, err := openDuplexStream(ctx, conn); err != nil {
-				return fmt.Errorf("stream %d: %w", i, err)
-			}
+			opening.Go(func() error {
+				if _, err := openDuplexStream(ctx, conn); err != nil {
+					return fmt.Errorf("stream %d: %w", i, err)
+				}
+				return nil
+			})
 		}
-		return nil
+		return opening.Wait()
 	}),
 	besideIdleStream("10,000 cancelled calls", func(ctx context.Context, conn *grpc.ClientConn) error {
 		for range 10000 {
