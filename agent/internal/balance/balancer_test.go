@@ -349,3 +349,24 @@ func TestHugeServiceLeavesRoomForOtherNamespaces(t *testing.T) {
 		t.Errorf("room for the namespace: %t, for another: %t", b.hasRoom("ads"), b.hasRoom("shop"))
 	}
 }
+
+func TestPodThatFailsEveryCallStaysAvoidedWhenItsPeerSlowsDown(t *testing.T) {
+	for _, lateCalls := range []int{0, 20} {
+		withFixture(t, 2, func(t *testing.T, f *fixture) {
+			f.call("shop", 2, 5*time.Second, nil)
+			late := Call{Addr: podAddr(0, 0), Method: simMethods[0], End: time.Now(), Duration: 10 * ms, Sampled: true, Tapped: true}
+			time.Sleep(100 * ms)
+			f.call("shop", 2, 300*ms, firstFails)
+			f.Observe("shop/web", slices.Repeat([]Call{late}, lateCalls)...)
+			f.call("shop", 2, 2*time.Second, func(pod int, c *Call) {
+				firstFails(pod, c)
+				if pod == 1 {
+					c.Duration = time.Second
+				}
+			})
+			if weight := f.pod(0).Weight.Value; weight > 0.05 {
+				t.Errorf("with %d late reports of earlier calls, the failing pod has the weight %.2f", lateCalls, weight)
+			}
+		})
+	}
+}

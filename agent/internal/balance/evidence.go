@@ -69,7 +69,11 @@ func (e *evidence) add(s *sample, o observation, relative, calls float64) float6
 		e.badSeconds.Add(s.duration.Seconds(), calls)
 	}
 	e.affected.Add(share*o.ratio/ratio, calls)
-	e.bad.Count(o.isBad, calls)
+	// Good calls from before the episode are reported late, and would understate the share of errors.
+	isEarlier := ratio <= 1 && s.end.Before(e.since)
+	if relative > 0 || !isEarlier {
+		e.bad.Count(o.isBad, calls)
+	}
 	e.relative.Add(relative, calls)
 	if factor := max(episodeCalls, episodeSamples*s.Stride) / e.bad.Weight; factor < 1 {
 		e.affected.Fade(factor)

@@ -142,7 +142,8 @@ func (g *group) harm(s symptom, e *evidence, peers *recent) float64 {
 		return g.penaltyFor(e.relative.Or(0) / max(peers.relative.Or(1), 1e-6)) // peers is a difference, with rounding errors
 	}
 	own, usual := e.bad.Or(0), peers.bad[s].Or(0)
-	cost := (1 + failureCost*own) / (max(peers.relative.Or(1), 1) + failureCost*usual)
+	relief := max(peers.relative.Or(1)-1, 0) * (1 - own) // only the calls that it completes relieve slow peers
+	cost := (1 + failureCost*own) / (1 + relief + failureCost*usual)
 	return g.penaltyFor(cost)
 }
 
