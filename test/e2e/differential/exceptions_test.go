@@ -119,7 +119,9 @@ func mayHaveLostClose(c conversation, tr transcript) bool {
 
 // excuseConversation returns the exception that covers a failed conversation, or nil.
 func excuseConversation(mode string, l lane, c conversation, tr transcript) *exception {
-	wasSilent := tr.acceptedAfter >= time.Second // or an overloaded machine delayed the client's first bytes
+	// Envoy's detection timeout can end slightly early, so the time alone does not identify a silent client.
+	waitsForServer := !c.Client.Opens && tr.acceptedAfter > 0
+	wasSilent := waitsForServer || tr.acceptedAfter >= time.Second // an overloaded machine can delay the first bytes
 	if mode == mtls.Strict && l.isGRPC && wasSilent && c.Server.Ending == halfCloses {
 		return &silentTunnel
 	}
