@@ -38,7 +38,7 @@ func (a *Agent) startSampling(node *corev3.Node, caller ads.Caller) {
 	if err != nil || !client.HasRuntime() || caller.Pod == "" && a.features.IdentityEnabled {
 		return
 	}
-	if pod := a.store.Pod(client.Namespace, client.Pod); pod != nil && pod.Node == a.config.nodeName() {
+	if a.localPod(client.Namespace, client.Pod) != nil {
 		a.balancer.Observe(client.Namespace + "/" + client.Pod)
 	}
 }

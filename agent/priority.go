@@ -7,9 +7,8 @@ import (
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 
+	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
 	"github.com/fingerpost/fingerpost/agent/internal/priority"
-	"github.com/fingerpost/fingerpost/agent/kube"
-	"github.com/fingerpost/fingerpost/agent/report"
 	"github.com/fingerpost/fingerpost/internal/grpclibrary"
 	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/nodecache"
@@ -34,11 +33,9 @@ func (a *Agent) newPriority() *priority.Controller {
 	return priority.New(priority.Options{
 		Read:    a.readPod,
 		Current: a.unfinishedPod,
-		Warn: func(pod *nodecache.Pod, p Problem) {
-			a.writer.Say(report.PodWarning(pod, p.Kind().Event, p.Headline+": "+p.Detail+". Fix: "+p.Advice()))
-		},
-		Health: a.health,
-		Logger: a.log,
+		Warn:    func(pod *nodecache.Pod, p Problem) { a.warnPod(pod, p, p.Detail) },
+		Health:  a.health,
+		Logger:  a.log,
 	})
 }
 
@@ -48,18 +45,15 @@ func (a *Agent) prioritize(node *corev3.Node, caller ads.Caller) {
 		return
 	}
 	namespace, name, _ := strings.Cut(caller.Pod, "/")
-	if pod := a.store.Pod(namespace, name); pod != nil && pod.Node == a.config.nodeName() {
-		a.priority.Add(&pod.Pod)
+	if pod := a.localPod(namespace, name); pod != nil {
+		a.priority.Add(pod)
 	}
 }
 
 // unfinishedPod returns the latest state of a pod, or nil if it is gone or has finished.
 func (a *Agent) unfinishedPod(pod *nodecache.Pod) *nodecache.Pod {
 	current := a.store.Pod(pod.Namespace, pod.Name)
-	if current == nil || current.UID != pod.UID {
-		return nil
-	}
-	if current.Reason == kube.ReasonSucceeded || current.Reason == kube.ReasonFailed {
+	if current == nil || current.UID != pod.UID || podrecord.HasFinished(&current.Pod) {
 		return nil
 	}
 	return &current.Pod

@@ -102,7 +102,7 @@ func (a *Agent) reportFailures(ctx context.Context) {
 				k := key{p.Code, pod.UID}
 				now[k] = true
 				if before[k] {
-					a.writer.Say(report.PodWarning(pod.Pod, p.Kind().Event, p.Headline+": "+p.Quote+". Fix: "+p.Advice()))
+					a.warnPod(pod.Pod, p, p.Quote)
 				}
 			}
 		}
@@ -113,4 +113,9 @@ func (a *Agent) reportFailures(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// warnPod records a problem and its cause as an Event of a pod.
+func (a *Agent) warnPod(pod *nodecache.Pod, p Problem, cause string) {
+	a.writer.Say(report.PodWarning(pod, p.Kind().Event, p.Headline+": "+cause+". Fix: "+p.Advice()))
 }

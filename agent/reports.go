@@ -74,9 +74,9 @@ func (a *Agent) newRejectionReporter() func(ads.Refusal) {
 		if err != nil || r.Said || a.writer == nil {
 			return
 		}
-		pod := a.store.Pod(client.Namespace, client.Pod)
-		if pod != nil && pod.Node == a.config.nodeName() && limit.TryAccept() {
-			a.writer.Say(report.Rejected(&pod.Pod, r.Type.String(), r.Error))
+		pod := a.localPod(client.Namespace, client.Pod)
+		if pod != nil && limit.TryAccept() {
+			a.writer.Say(report.Rejected(pod, r.Type.String(), r.Error))
 		}
 	}
 }

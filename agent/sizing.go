@@ -34,9 +34,18 @@ func (a *Agent) newSizing() *sizing.Monitor {
 // observeUsage passes the report of a pod ("namespace/name") to the monitor, which needs an API server.
 func (a *Agent) observeUsage(id string, calls, memory uint64) {
 	namespace, name, _ := strings.Cut(id, "/")
-	if pod := a.store.Pod(namespace, name); pod != nil && pod.Node == a.config.nodeName() && a.writer != nil {
-		a.sizing.Observe(&pod.Pod, calls, memory)
+	if pod := a.localPod(namespace, name); pod != nil && a.writer != nil {
+		a.sizing.Observe(pod, calls, memory)
 	}
+}
+
+// localPod returns a pod on this node, or nil if it is unknown or on another node.
+func (a *Agent) localPod(namespace, name string) *nodecache.Pod {
+	pod := a.store.Pod(namespace, name)
+	if pod == nil || pod.Node != a.config.nodeName() {
+		return nil
+	}
+	return &pod.Pod
 }
 
 // readPod reads a pod from the API server's cache.

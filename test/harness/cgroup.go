@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/fingerpost/fingerpost/internal/cgroupfs"
 	"github.com/fingerpost/fingerpost/internal/rig"
 )
 
@@ -105,13 +106,13 @@ func (c *Cgroup) Hold(attr *syscall.SysProcAttr) {
 
 // cgroup2 returns the mount point of cgroup2. It mounts the file system if the machine has no mount.
 func cgroup2(t testing.TB) (string, error) {
-	mounts, err := os.ReadFile("/proc/self/mountinfo")
+	mounts, err := cgroupfs.Mounts()
 	if err != nil {
 		return "", err
 	}
-	for line := range strings.Lines(string(mounts)) {
-		if mount, fs, _ := strings.Cut(line, " - "); strings.HasPrefix(fs, "cgroup2 ") {
-			return strings.Fields(mount)[4], nil
+	for _, m := range mounts {
+		if m.IsV2 {
+			return m.Point, nil
 		}
 	}
 	dir, err := os.MkdirTemp("", "cgroup2-")

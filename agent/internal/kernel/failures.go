@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/bpf/redirect"
 	"github.com/fingerpost/fingerpost/internal/health"
@@ -191,9 +192,7 @@ func (s *Strict) failures() (failures []Failure) {
 // isStrict reports whether a pod is in strict mode and has not exited.
 func isStrict(r *kube.Record) bool { return r.TLS == nodecache.TLSStrict && !hasExited(r) }
 
-func hasExited(r *kube.Record) bool {
-	return r.Reason == kube.ReasonSucceeded || r.Reason == kube.ReasonFailed
-}
+func hasExited(r *kube.Record) bool { return podrecord.HasFinished(&r.Pod) }
 
 func isTerminating(r *kube.Record) bool {
 	return r.State == nodecache.Draining || r.Reason == kube.ReasonTerminating

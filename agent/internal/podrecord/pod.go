@@ -27,6 +27,11 @@ const (
 	ReasonTerminating = nodecache.ReasonTerminating
 )
 
+// HasFinished reports whether all of a pod's containers have exited for good.
+func HasFinished(p *nodecache.Pod) bool {
+	return p.Reason == ReasonSucceeded || p.Reason == ReasonFailed
+}
+
 // Pod is the cached form of a pod. It is immutable.
 type Pod struct {
 	nodecache.Pod

@@ -18,6 +18,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/internal/cgroupfs"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds/bootstrap"
@@ -45,30 +46,7 @@ func NewRedirectNode(t *testing.T) *RedirectNode {
 	if err := os.Chmod(filepath.Dir(filepath.Dir(n.ADSSocket)), 0o755); err != nil { // sidecars are not root
 		t.Fatal(err)
 	}
-	root, own := "", ""
-	for file, f := range map[string]func(string){
-		"/proc/self/mountinfo": func(line string) {
-			if mount, fs, ok := strings.Cut(line, " - "); ok && strings.HasPrefix(fs, "cgroup2 ") {
-				root = strings.Fields(mount)[4]
-			}
-		},
-		"/proc/self/cgroup": func(line string) {
-			if path, ok := strings.CutPrefix(strings.TrimSpace(line), "0::"); ok {
-				own = path
-			}
-		},
-	} {
-		text, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for line := range strings.Lines(string(text)) {
-			f(line)
-		}
-	}
-	if root == "" {
-		t.Fatal("redirection tests require a cgroup2 mount")
-	}
+	root, own := ownCgroup(t)
 	var err error
 	if n.RootCgroup, err = os.MkdirTemp(root, "fingerpost-test-"); err != nil {
 		t.Fatalf("redirection tests require root and a dedicated cgroup: %v", err)
@@ -278,4 +256,31 @@ func DialFrom(t *testing.T, network *harness.Network, addr string, opts ...grpc.
 		t.Fatal(err)
 	}
 	return conn
+}
+
+// ownCgroup returns the mount point of cgroup2, and this process's cgroup below it.
+func ownCgroup(t *testing.T) (root, own string) {
+	t.Helper()
+	mounts, err := cgroupfs.Mounts()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, m := range mounts {
+		if m.IsV2 {
+			root = m.Point
+		}
+	}
+	if root == "" {
+		t.Fatal("redirection tests require a cgroup2 mount")
+	}
+	memberships, err := os.ReadFile("/proc/self/cgroup")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for line := range strings.Lines(string(memberships)) {
+		if path, ok := strings.CutPrefix(strings.TrimSpace(line), "0::"); ok {
+			own = path
+		}
+	}
+	return root, own
 }
