@@ -66,7 +66,7 @@ var table = []row{
 	{kind: diagnosis.ConfigRejected, variant: "in a cluster", views: allViews, start: rejectingPod, runsAlone: true},
 	{kind: diagnosis.ClientSlow, views: ofClient, start: frozenSidecar, isCommon: true},
 	{kind: diagnosis.ClientLimited, views: ofClient, start: unsupportedBootstrap},
-	{kind: diagnosis.SidecarStarved, views: ofClient, start: throttledSidecar, runsAlone: true},
+	{kind: diagnosis.SidecarStarved, views: allViews, start: throttledSidecar, runsAlone: true},
 	{kind: diagnosis.SidecarBypassed, views: ofClient, start: fedBypass("cannot-reset"), fedBecause: needsKernelRace},
 	{kind: diagnosis.PortUnmarked, views: ofClient, start: unmarkedPort(2), runsAlone: true},
 	{kind: diagnosis.DiscoveryFailed, views: ofWorkload, start: podThatDoesNotListen},
