@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -74,7 +75,25 @@ func newRound(t *testing.T, first, end uint64) *round {
 	}
 	r.writeManifest()
 	r.startAgent()
+	r.loadJavaClasses()
 	return r
+}
+
+// loadJavaClasses makes the first call of each proxyless JVM, without a deadline and to a target that no history uses.
+// That call takes two seconds of CPU time, so on a busy machine it misses the workers' deadline with any xDS server.
+func (r *round) loadJavaClasses() {
+	for l, workers := range r.workers {
+		if !strings.HasPrefix(l.name, "grpc-java") {
+			continue
+		}
+		select {
+		case <-workers.proxyless.start("watch", "xds:///unserved.prod:80", "/unserved.v1.Service/Watch"):
+		case <-workers.proxyless.exited:
+			r.failOnExit()
+		case <-time.After(8 * testbed.Timeout):
+			r.t.Fatalf("the first call of %s did not end", l.name)
+		}
+	}
 }
 
 func (r *round) workersOf(l *library) pair[*worker] {
