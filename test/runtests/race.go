@@ -22,6 +22,8 @@ var raceTests = map[string]func(test string) bool{
 	"agent/peer":    allExcept("TestClusterOf300NodesCollectsEachOwnerOnce"),
 	"nodecache":     allExcept("TestRandomHistoriesAgreeWithTheModel"),
 	"xds/resources": func(test string) bool { return test == "TestReadersRunBesideChanges" },
+	// This test measures allocations, and the race detector pads each short string to 16 bytes.
+	"internal/intake": allExcept("TestEstimateCoversWhatDecodingAllocates"),
 }
 
 func allExcept(tests ...string) func(string) bool {
