@@ -27,7 +27,8 @@ func TestProgramsLoad(t *testing.T) {
 func TestSuites(t *testing.T) {
 	packages := strings.Fields(strings.ReplaceAll(os.Getenv("PKG"), "./", ""))
 	if len(packages) == 0 {
-		for _, dir := range strings.Fields(run(t, repository, "go", "list", "./bpf/...")) {
+		const ifTested = "{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}"
+		for _, dir := range strings.Fields(run(t, repository, "go", "list", "-tags", "integration", "-f", ifTested, "./bpf/...")) {
 			if _, name, ok := strings.Cut(dir, "/bpf/"); ok {
 				packages = append(packages, "bpf/"+name)
 			}
