@@ -80,7 +80,7 @@ func (a *Agent) discoveryProblems() (problems []Problem) {
 func problemOfPod(f Failure, pod *nodecache.Pod, isHeld bool) Problem {
 	p := f.Problem()
 	if isHeld {
-		p = diagnosis.StrictPodHeld.Raise("new strict pods stay unready").Quoting(p.Cause()).Advising(f.Fix)
+		p = diagnosis.StrictPodHeld.Raise("a new strict pod stays unready").Quoting(p.Cause()).Advising(f.Fix)
 	}
 	return p.For(workloads.SubjectOf(pod))
 }

@@ -71,7 +71,7 @@ func newStrictPodWithoutRedirection(t *testing.T) *scene {
 			n.DisableRedirection()
 			pod.StartSidecarEarly()
 		},
-		says: []string{"unready", "--redirect"},
+		says: []string{"strict pod stays unready", "--redirect"},
 		remedy: func() {
 			n.RestartAgent()
 			pod.Sidecar.WaitReady(t, testbed.Timeout)
