@@ -117,6 +117,10 @@ func (f files) boot(t *testing.T, r release, clock []string, flags string, packa
 // checkConsole reports the result of each package as a subtest.
 func checkConsole(t *testing.T, console string, packages []string) {
 	t.Log(regexp.MustCompile(`(?m)^Linux .*`).FindString(console))
+	const noMatch = "testing: warning: no tests to run"
+	if strings.Count(console, noMatch) == len(packages) {
+		t.Fatal("no package has a test that matches ONLY")
+	}
 	for _, p := range packages {
 		t.Run(p, func(t *testing.T) {
 			_, output, started := strings.Cut(console, "\nBEGIN "+p+"\n")
@@ -125,7 +129,11 @@ func checkConsole(t *testing.T, console string, packages []string) {
 				t.Fatalf("the guest exited before it ran the tests:\n%s", console[max(0, len(console)-2000):])
 			}
 			passed, skipped := strings.Count(output, "--- PASS: "), regexp.MustCompile(`--- SKIP: \S+`).FindAllString(output, -1)
-			if !strings.HasPrefix(status, "0\n") || passed == 0 {
+			succeeded := strings.HasPrefix(status, "0\n")
+			if succeeded && strings.Contains(output, noMatch) {
+				t.Skip("no test matches ONLY")
+			}
+			if !succeeded || passed == 0 {
 				t.Fatalf("the tests failed:\n%s", output)
 			}
 			t.Logf("%d passed, %d skipped %s", passed, len(skipped), strings.Join(skipped, " "))
