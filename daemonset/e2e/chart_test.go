@@ -91,11 +91,12 @@ func provideSidecarImage(t testing.TB, releaseDir string) {
 	}
 }
 
-// agentImage builds the image fingerpost:TAG from a binary, and returns its archive.
+// agentImage builds the image fingerpost:TAG from a binary, and returns its archive. A label gives each tag its own
+// image ID: once a kubelet has pulled an ID, it no longer trusts that ID's preloaded names.
 func agentImage(t testing.TB, program, tag string) string {
 	t.Helper()
 	archive := filepath.Join(t.TempDir(), "image.tar")
-	mustRun(t, "../../bin/image", "-o", archive, "-name", "fingerpost:"+tag, "-libs",
+	mustRun(t, "../../bin/image", "-o", archive, "-name", "fingerpost:"+tag, "-label", "tag="+tag, "-libs",
 		"-entrypoint", "/fingerpost", "-arg", "agent", program+"=/fingerpost")
 	return archive
 }

@@ -41,7 +41,6 @@ func startRegistry(t *testing.T, tags ...string) string {
 		}
 		return conn.Close()
 	})
-	// The image needs its own ID. Once a kubelet has pulled an ID, it no longer trusts that ID's preloaded names.
 	archive := agentImage(t, "../../bin/fingerpost", "registry")
 	for _, tag := range tags {
 		rig.PushImage(t, archive, address+"/fingerpost:"+tag)
