@@ -14,6 +14,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/podstatus"
 )
 
 const (
@@ -49,7 +50,10 @@ func (u *uninstaller) findPod(ctx context.Context, installed []object) error {
 		if agent.Affinity != nil {
 			u.pod.Affinity = &corev1.Affinity{NodeAffinity: agent.Affinity.NodeAffinity}
 		}
-		return nil
+		if u.Image != "" {
+			return nil
+		}
+		return u.preferRunningImage(ctx)
 	}
 	var state corev1.ConfigMap
 	err := u.api.Get(ctx, u.statePath(), &state)
@@ -85,6 +89,26 @@ func (u *uninstaller) findPod(ctx context.Context, installed []object) error {
 		return fmt.Errorf("nothing was changed: cannot determine the cleanup image because the agents' DaemonSet was " +
 			"deleted; " +
 			"set --cleanup-image to the installed image (fingerpost:kind for the kind overlay), or use --skip-nodes")
+	}
+	return nil
+}
+
+// preferRunningImage gives the cleanup pod the image of a ready agent, unless a ready agent already has the pod's image.
+// After a failed upgrade, the DaemonSet can name an image that does not exist.
+func (u *uninstaller) preferRunningImage(ctx context.Context) error {
+	pods, err := u.findAgentPods(ctx)
+	if err != nil {
+		return err
+	}
+	var running []string
+	for _, p := range pods {
+		if podstatus.IsReady(&p) {
+			running = append(running, agentContainer(&p.Spec).Image)
+		}
+	}
+	cleanup := &u.pod.Containers[0]
+	if len(running) > 0 && !slices.Contains(running, cleanup.Image) {
+		cleanup.Image = running[0]
 	}
 	return nil
 }

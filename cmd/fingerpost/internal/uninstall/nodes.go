@@ -40,15 +40,21 @@ const (
 // account is the agents' service account. On OpenShift, it is allowed to run privileged pods.
 const account = "fingerpost"
 
+// agentContainer returns the container named agent, or else the first one. It is empty if the pod has no containers.
+func agentContainer(pod *corev1.PodSpec) corev1.Container {
+	if len(pod.Containers) == 0 {
+		return corev1.Container{}
+	}
+	i := slices.IndexFunc(pod.Containers, func(c corev1.Container) bool { return c.Name == "agent" })
+	return pod.Containers[max(0, i)]
+}
+
 // cleanupPod derives, from the agents' pod spec, a pod that runs "fingerpost uninstall" on its node. The image may be
 // of an older release, so the pod uses the command without a subcommand, and passes options as environment variables
 // because v0.1.0 would reject the flags. It also keeps the agents' host mounts, which v0.1.0 needs to reach the node.
 func cleanupPod(agent *corev1.PodSpec, image string) *corev1.PodSpec {
 	const hostProc = "/host/proc"
-	var from corev1.Container
-	if len(agent.Containers) > 0 {
-		from = agent.Containers[max(0, slices.IndexFunc(agent.Containers, func(c corev1.Container) bool { return c.Name == "agent" }))]
-	}
+	from := agentContainer(agent)
 	isHostPath := func(name string) bool {
 		return slices.ContainsFunc(agent.Volumes, func(v corev1.Volume) bool { return v.Name == name && v.HostPath != nil })
 	}

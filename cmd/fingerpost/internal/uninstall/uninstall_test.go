@@ -284,6 +284,38 @@ func TestNodeWithoutAnAnswerIsNamed(t *testing.T) {
 	}
 }
 
+func TestNodesAreCleanedWithAnImageThatRuns(t *testing.T) {
+	c := newCluster(t, "one", "two")
+	c.apply(kustomize(t, "../../../../daemonset/overlays/kind"))
+	setReady := func(node string) {
+		t.Helper()
+		list, err := c.Client.CoreV1().Pods(agents).List(t.Context(), metav1.ListOptions{FieldSelector: "spec.nodeName=" + node})
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.SetReady(t, &list.Items[0], true, "10.0.0.1")
+	}
+	check := func(when, flag, want string) {
+		t.Helper()
+		out, err := c.run(t.Context(), c.Config, func(o *uninstall.Options) { o.DryRun, o.Image = true, flag })
+		if err != nil || !strings.Contains(out, "with image "+want+"\n") {
+			t.Errorf("%s: want image %s: %v\n%s", when, want, err, out)
+		}
+	}
+	c.startAgents("one")
+	c.shell("kubectl -n fingerpost set image daemonset/fingerpost '*=fingerpost:next'")
+	c.startAgents("two")
+	check("no agent is ready", "", "fingerpost:next")
+	setReady("one")
+	check("only the old agent is ready", "", "fingerpost:kind")
+	check("with --cleanup-image", "fingerpost:next", "fingerpost:next")
+	setReady("two")
+	check("a new agent is ready", "", "fingerpost:next")
+	if out, err := c.run(t.Context(), c.Config, nil); err != nil {
+		t.Errorf("%v\n%s", err, out)
+	}
+}
+
 func TestNodesThatTheAgentsAvoidGetNoCleanupPod(t *testing.T) {
 	c := newCluster(t, "one", "other-pool", "s390x", "windows")
 	c.apply(kustomize(t, "../../../../daemonset/overlays/kind"))
