@@ -1,5 +1,5 @@
 apiVersion: gateway.networking.k8s.io/v1
-date: "2027-01-02T05:54:16Z"
+date: "2027-01-04T10:38:46Z"
 gatewayAPIChannel: standard
 gatewayAPIVersion: v1.6.3
 implementation:
@@ -8,7 +8,7 @@ implementation:
   organization: fingerpost
   project: fingerpost
   url: https://github.com/fingerpost/fingerpost
-  version: 7960c234
+  version: c6c6f063
 kind: ConformanceReport
 mode: default
 profiles:
