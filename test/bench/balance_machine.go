@@ -8,7 +8,12 @@ import (
 )
 
 // machineTicks is the CPU time of all cores. Time that the hypervisor withheld counts as busy.
-type machineTicks struct{ busy, idle float64 }
+type machineTicks struct{ busy, idle, withheld float64 }
+
+// withheldSince returns the percentage of the busy time since before that the hypervisor withheld.
+func (t machineTicks) withheldSince(before machineTicks) float64 {
+	return 100 * (t.withheld - before.withheld) / max(t.busy-before.busy, 1)
+}
 
 // busyBetween waits until end, and returns the machine's CPU usage since start, in percent.
 func busyBetween(ctx context.Context, start, end time.Time) (float64, error) {
@@ -32,5 +37,5 @@ func ticksAt(ctx context.Context, at time.Time) (machineTicks, error) {
 	var user, nice, system, idle, iowait, irq, softirq, steal float64
 	_, err = fmt.Sscanf(string(stat), "cpu %f %f %f %f %f %f %f %f",
 		&user, &nice, &system, &idle, &iowait, &irq, &softirq, &steal)
-	return machineTicks{busy: user + nice + system + irq + softirq + steal, idle: idle + iowait}, err
+	return machineTicks{busy: user + nice + system + irq + softirq + steal, idle: idle + iowait, withheld: steal}, err
 }

@@ -1,6 +1,13 @@
 package main
 
-import "context"
+import (
+	"context"
+	"time"
+)
+
+// withheldLimit is the percentage of CPU time that a hypervisor may withhold. Some stop saturated cores for 100 ms at a
+// time, which then determines the p99 of every setup.
+const withheldLimit = 1
 
 // busyNode compares sidecars with and without priority while their applications keep all cores busy. It needs root; see
 // TestBusyNode in test/e2e/costs.
@@ -42,7 +49,10 @@ func comparePriority(figures map[string]float64) (results []result) {
 	}
 	share := compare("flood", "application-share", "%")
 	share.Target, share.Met = "at least 20%", new(share.Value >= 20)
-	return append(results, share)
+	withheld := newResult("busy-node/withheld-cpu", "%", figures["withheld"], 0)
+	withheld.Target = "under 1%, or the p99 measures the hypervisor"
+	withheld.Met = new(withheld.Value < withheldLimit)
+	return append(results, share, withheld)
 }
 
 func runBusyNode(ctx context.Context, r *runner) ([]result, error) {
@@ -51,9 +61,18 @@ func runBusyNode(ctx context.Context, r *runner) ([]result, error) {
 		rounds, each = "1", "1s"
 	}
 	r.progress("busy-node: %s rounds of 17 x %s", rounds, each)
+	before, err := ticksAt(ctx, time.Now())
+	if err != nil {
+		return nil, err
+	}
 	figures, err := r.measureInTest(ctx, "TestBusyNode", "-cost-rounds", rounds, "-busy-time", each)
 	if err != nil {
 		return nil, err
 	}
+	after, err := ticksAt(ctx, time.Now())
+	if err != nil {
+		return nil, err
+	}
+	figures["withheld"] = after.withheldSince(before)
 	return comparePriority(figures), nil
 }
