@@ -90,7 +90,11 @@ func FlagError(cmd *cobra.Command, err error) error {
 				names = append(names, "--"+f.Name)
 			}
 		})
-		err = fmt.Errorf("%w%s", err, suggest.DidYouMean("--"+unknown.GetSpecifiedName(), names))
+		typed := "--" + unknown.GetSpecifiedName()
+		if shorthands := unknown.GetSpecifiedShortnames(); shorthands != "" { // or a long flag with one dash
+			typed = "-" + shorthands
+		}
+		err = fmt.Errorf("%w%s", err, suggest.DidYouMean(typed, names))
 	}
 	return WithHelp(cmd, err)
 }
@@ -122,7 +126,8 @@ func SuggestCommand(parent *cobra.Command, name string) string {
 	replacements := map[string]string{}
 	for _, sub := range parent.Commands() {
 		replacements[sub.Name()] = Replacement(sub)
-		if sub.IsAvailableCommand() || Replacement(sub) != "" {
+		isOpposite := sub.Name() == "un"+name
+		if !isOpposite && (sub.IsAvailableCommand() || Replacement(sub) != "") {
 			names = append(names, sub.Name())
 		}
 	}
