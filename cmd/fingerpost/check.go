@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -123,8 +124,8 @@ func connectAgents(ctx context.Context, config *rest.Config, namespace string) (
 	return podexec.New(config, namespace)
 }
 
-// checkCluster adds the cluster's findings to r. A missing kubeconfig is reported as a finding, whereas a configured
-// cluster that does not respond is an error.
+// checkCluster adds the cluster's findings to r. A missing kubeconfig is reported as a finding, whereas an invalid
+// one or a cluster that does not respond is an error.
 func checkCluster(cmd *cobra.Command, env *cli.Env, r *preflight.Report, namespace string) error {
 	config, err := env.RESTConfig()
 	switch {
@@ -147,6 +148,8 @@ func checkCluster(cmd *cobra.Command, env *cli.Env, r *preflight.Report, namespa
 		preflight.Calls(cmd.Context(), r, &agents.View{Client: client, Timeout: r.AgentTimeout})
 	case env.Kubeconfig.IsExplicit():
 		return err
+	case errors.Is(err, kubeclient.ErrInvalidKubeconfig):
+		return fmt.Errorf("%w; use --local to check only this machine", err)
 	default:
 		r.Findings = append(r.Findings, preflight.Finding{
 			About: "cluster", State: preflight.Unknown, Found: cli.OneLine(err),

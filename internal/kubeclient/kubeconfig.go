@@ -18,8 +18,10 @@ import (
 var (
 	// ErrUnknownContext is wrapped by the error for a context that the kubeconfig does not define.
 	ErrUnknownContext = errors.New("--context: the kubeconfig has no context")
-	// ErrNoCluster is returned by [Kubeconfig.Load] if there is no kubeconfig and no in-cluster configuration.
+	// ErrNoCluster is wrapped by the error if no kubeconfig names a cluster, and there is no in-cluster configuration.
 	ErrNoCluster = errors.New("no cluster is configured")
+	// ErrInvalidKubeconfig is wrapped by the error for a default kubeconfig that exists, but cannot be used.
+	ErrInvalidKubeconfig = errors.New("invalid kubeconfig")
 )
 
 // Kubeconfig selects a cluster and a user, like the kubectl flags of the same names.
@@ -56,7 +58,7 @@ func (k *Kubeconfig) Load() (*rest.Config, string, error) {
 	config, namespace, err := k.load()
 	switch {
 	case clientcmd.IsEmptyConfig(err):
-		err = ErrNoCluster
+		err = k.noCluster()
 	case err != nil && !errors.Is(err, ErrUnknownContext):
 		err = fmt.Errorf("kubeconfig: %w", err)
 	}
@@ -76,18 +78,29 @@ func (k *Kubeconfig) LoadInClusterFirst() (*rest.Config, error) {
 		}
 	}
 	config, _, err := k.load()
-	switch variable := os.Getenv(clientcmd.RecommendedConfigPathEnvVar); {
+	switch {
 	case err == nil || errors.Is(err, ErrUnknownContext):
 		return config, err
 	case k.Path != "":
 		return nil, fmt.Errorf("kubeconfig %q: %s", k.Path, manifest.OneLine(err))
 	case k.Context != "":
 		return nil, fmt.Errorf("context %q: %s", k.Context, manifest.OneLine(err))
-	case variable != "":
-		return nil, fmt.Errorf("no API server: KUBECONFIG %q does not exist or names no cluster; "+
-			"correct it, or use --kubeconfig: %s", variable, manifest.OneLine(err))
+	case clientcmd.IsEmptyConfig(err):
+		return nil, fmt.Errorf("%w: run in a pod, or set --kubeconfig or KUBECONFIG", k.noCluster())
 	}
-	return nil, fmt.Errorf("no API server: run in a pod, or set --kubeconfig or KUBECONFIG: %s", manifest.OneLine(err))
+	return nil, fmt.Errorf("%w: %s", ErrInvalidKubeconfig, manifest.OneLine(err))
+}
+
+// noCluster returns [ErrNoCluster], with the file that the user has specified, if any.
+func (k *Kubeconfig) noCluster() error {
+	variable := os.Getenv(clientcmd.RecommendedConfigPathEnvVar)
+	switch {
+	case k.Path != "":
+		return fmt.Errorf("%w in %q", ErrNoCluster, k.Path)
+	case variable != "":
+		return fmt.Errorf("%w (KUBECONFIG %q does not exist or names no cluster)", ErrNoCluster, variable)
+	}
+	return ErrNoCluster
 }
 
 func (k *Kubeconfig) rules() *clientcmd.ClientConfigLoadingRules {

@@ -319,6 +319,35 @@ func TestCheckWithoutAClusterChecksTheNode(t *testing.T) {
 	testbed.CheckRefused(t, 2, "--output", nil, "check", "-o", "xml")
 }
 
+func TestCommandsNameWhatIsWrongWithTheKubeconfig(t *testing.T) {
+	const context = "contexts: [{name: x, context: {cluster: x}}]\n"
+	for name, tc := range map[string]struct {
+		content, want string
+		isAbsent      bool // check then examines only this machine
+	}{
+		"empty":           {want: "does not exist or names no cluster", isAbsent: true},
+		"malformed":       {content: "clusters: [", want: "did not find expected node content"},
+		"unknown context": {content: context + "current-context: gone", want: "context was not found for specified context: gone"},
+		"missing CA file": {
+			content: context + "current-context: x\nclusters: [{name: x, cluster: {server: 'https://127.0.0.1:1', certificate-authority: gone}}]",
+			want:    "unable to read certificate-authority",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			path := filepath.Join(t.TempDir(), "config")
+			if err := os.WriteFile(path, []byte(tc.content), 0o644); err != nil {
+				t.Fatal(err)
+			}
+			env := []string{"KUBECONFIG=" + path, "HOME=" + t.TempDir()}
+			testbed.CheckRefused(t, 1, tc.want, env, "top", "--agents-namespace", "fingerpost")
+			testbed.CheckRefused(t, 1, tc.want, env, "uninstall", "cluster", "--dry-run")
+			if !tc.isAbsent {
+				testbed.CheckRefused(t, 1, tc.want, env, "check")
+			}
+		})
+	}
+}
+
 func TestCheckExits1WhenTheClusterForbidsInjectedPods(t *testing.T) {
 	s := harness.SharedAPIServer(t)
 	ns := s.Namespace(t)
