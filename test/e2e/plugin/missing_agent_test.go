@@ -60,11 +60,14 @@ func TestNoVerdictIsUnqualifiedWithAnAgentMissing(t *testing.T) {
 	shadow("db")
 	waitPrinted("authz enforce --dry-run", "/db enforced")
 	harness.Eventually(t, testbed.Timeout, func() error { // the API server may refuse an agent's first watch of a new CRD
-		if out, errs, _ := p.run("authz", "denials"); !allClear.MatchString(out) || strings.Contains(errs, "v0.4.0") {
-			return fmt.Errorf("with all agents, authz denials prints:\n%s%s", out, errs)
+		if _, errs, _ := p.run("authz", "denials"); strings.Contains(errs, "has not synced AuthorizationPolicies") {
+			return fmt.Errorf("an agent lacks the policies:\n%s", errs)
 		}
 		return nil
 	})
+	if out, errs, _ := p.run("authz", "denials"); !allClear.MatchString(out) || strings.Contains(errs, "v0.4.0") {
+		t.Errorf("with all agents, authz denials prints:\n%s%s", out, errs)
+	}
 
 	verdicts := []struct {
 		command string
