@@ -168,24 +168,6 @@ func diagnoseFallbacks(reports []Report) (problems []diagnosis.Problem) {
 	return problems
 }
 
-// IsFailing applies [AreFailing] to the last minute's connections.
-func (c *ConnectionSum) IsFailing() bool {
-	failed := c.AllFailed().Minute
-	return AreFailing(failed, c.Opened.Minute+failed)
-}
-
-// DiagnoseConnections returns the problems of tunneled and passed-through connections.
-func DiagnoseConnections(sums []ConnectionSum) (problems []diagnosis.Problem) {
-	for _, c := range sums {
-		if c.IsFailing() {
-			to := &Row{Caller: c.Caller, Callee: c.Callee, Service: c.Service}
-			problems = append(problems, diagnosis.ConnectionsFailing.Raise("connections from %s to port %d of %s failed in the last minute: %s",
-				c.Caller, c.Port, to.QualifiedCalleeName(), c.DescribeFailures()))
-		}
-	}
-	return problems
-}
-
 // DiagnosePods returns a problem for each pod whose latency or failures keep its weight low.
 func DiagnosePods(pods []PodSum) (problems []diagnosis.Problem) {
 	for i := range pods {

@@ -29,6 +29,30 @@ var (
 			"with the webhook, injection.failurePolicy=Fail prevents this",
 		Docs: "guides/sidecar-injection.md",
 	})
+	PodDenied = define(Kind{
+		Code: "pod-denied", Severity: Failure, Scope: OfInstallation,
+		Headline: "Admission denies pods once they are injected",
+		Remedy:   "exempt the sidecar from the policy that the message names, or disable injection there",
+		Docs:     troubleshooting + "#pods-that-do-not-start",
+	})
+	SidecarStartFailed = define(Kind{
+		Code: "sidecar-start-failed", Severity: Failure, Scope: OfInstallation,
+		Headline: "A sidecar fails to start, so its pod does not run",
+		Remedy:   "fix the cause in the message, and delete the pods",
+		Docs:     troubleshooting + "#pods-that-do-not-start",
+	})
+	RouteIgnored = define(Kind{
+		Code: "route-ignored", Severity: Failure, Scope: OfInstallation,
+		Headline: "A route was not accepted, so it has no effect",
+		Remedy:   "correct the route as its status describes",
+		Docs:     "guides/gateway-api.md",
+	})
+	RouteUnresolved = define(Kind{
+		Code: "route-unresolved", Severity: Warning, Scope: OfInstallation,
+		Headline: "A route has an invalid backend, so the calls that select it fail",
+		Remedy:   "correct the route as its status describes",
+		Docs:     "guides/gateway-api.md",
+	})
 	RestartNeeded = define(Kind{
 		Code: "restart-needed", Severity: Warning, Scope: OfInstallation,
 		Headline: "Pods in a labeled namespace have no sidecar",
@@ -183,6 +207,19 @@ var (
 		Docs:     troubleshooting + "#xds-clients",
 		Check:    agentStatus, Event: "ConfigurationRejected",
 	})
+	PlaintextRejected = define(Kind{
+		Code: "plaintext-rejected", Severity: Warning, Scope: OfWorkload,
+		Headline: "Strict mode drops the connections of a caller without mTLS",
+		Remedy:   "run fingerpost tls status --check, and enable mTLS for the caller or make the pod permissive",
+		Docs:     "guides/mtls.md#troubleshooting",
+		Event:    "PlaintextRejected",
+	})
+	TargetUnknown = define(Kind{
+		Code: "target-unknown", Severity: Warning, Scope: OfWorkload,
+		Headline: "A proxyless client's target has no endpoints",
+		Remedy:   "correct the client's target, or create the Service",
+		Docs:     "guides/proxyless-grpc.md",
+	})
 	ClientSlow = define(Kind{
 		Code: "client-slow", Severity: Warning, Scope: OfWorkload,
 		Headline: "A client does not acknowledge updates",
@@ -301,6 +338,12 @@ var (
 		Remedy:   "check the logs and resource usage of the pod; see fingerpost top --by pod",
 		Docs:     troubleshooting + "#demoted-pods",
 		Fact:     "demoted",
+	})
+	CallsNotOK = define(Kind{
+		Code: "calls-not-ok", Severity: Note, Scope: OfCalls,
+		Headline: "Nearly all calls end with a status that can be a normal response",
+		Remedy:   "if the status is unexpected, check the logs of the client and the server",
+		Docs:     troubleshooting + "#failed-calls",
 	})
 	PodImpaired = define(Kind{
 		Code: "pod-impaired", Severity: Warning, Scope: OfCalls,
