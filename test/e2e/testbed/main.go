@@ -80,7 +80,7 @@ var knownLeak = goleak.IgnoreTopFunction("github.com/moby/spdystream.(*Connectio
 // buildAndRun builds the binary unless make test already has, and runs the tests, in a network namespace if possible.
 func buildAndRun(m *testing.M, onLoopback bool) error {
 	var denied error
-	if out, err := selfInNetwork(probeEnv + "=1").CombinedOutput(); err != nil {
+	if out, err := selfInNetwork(probeEnv+"=1", nil).CombinedOutput(); err != nil {
 		denied = fmt.Errorf("cannot create a network namespace: %w %s", err, out)
 	}
 	if denied != nil && !onLoopback {
@@ -103,14 +103,17 @@ func buildAndRun(m *testing.M, onLoopback bool) error {
 		}
 		return goleak.Find(knownLeak)
 	}
-	tests := selfInNetwork(networkEnv + "=" + Program)
+	tests := SelfInNetwork(os.Args[1:]...)
 	tests.Stdin, tests.Stdout, tests.Stderr = os.Stdin, os.Stdout, os.Stderr
 	return tests.Run()
 }
 
+// SelfInNetwork returns a command that runs the tests in a new network namespace. args are flags of the test binary.
+func SelfInNetwork(args ...string) *exec.Cmd { return selfInNetwork(networkEnv+"="+Program, args) }
+
 // selfInNetwork returns a command that runs the test binary in a new network namespace, with one more variable.
-func selfInNetwork(variable string) *exec.Cmd {
-	cmd := exec.Command(os.Args[0], os.Args[1:]...)
+func selfInNetwork(variable string, args []string) *exec.Cmd {
+	cmd := exec.Command(os.Args[0], args...)
 	cmd.Env = append(os.Environ(), variable)
 	cmd.SysProcAttr = harness.OwnNetwork()
 	cmd.SysProcAttr.Pdeathsig = unix.SIGKILL

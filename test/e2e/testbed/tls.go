@@ -57,10 +57,16 @@ var tlsNodes int
 func NewTLSNode(t *testing.T, options func(*controller.Options)) *TLSNode {
 	t.Helper()
 	api := harness.SharedAPIServer(t) // before this process enters the cgroup of the pods
+	return NewTLSNodeIn(t, NewClusterIn(t, api), controllertest.NewCluster(t, api), options)
+}
+
+// NewTLSNodeIn is like [NewTLSNode], with existing namespaces for the pods and the controller.
+func NewTLSNodeIn(t *testing.T, pods *Cluster, control *controllertest.Cluster, options func(*controller.Options)) *TLSNode {
+	t.Helper()
 	kernel := NewRedirectNode(t)
 	tlsNodes++
 	n := &TLSNode{
-		Node: kernel.Node, T: t, API: NewClusterIn(t, api), Control: controllertest.NewCluster(t, api), Address: fmt.Sprintf("10.97.%d.1", tlsNodes),
+		Node: kernel.Node, T: t, API: pods, Control: control, Address: fmt.Sprintf("10.97.%d.1", tlsNodes),
 		name:         "n1",
 		AgentProgram: Program, kernel: kernel, options: options, controllerAddress: fmt.Sprint("127.0.0.1:", harness.FreePort(t)), stateDir: t.TempDir(),
 	}
