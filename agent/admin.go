@@ -42,7 +42,7 @@ func init() {
 	handle(adminapi.Proxies, func(a *Agent, _ *http.Request) (any, error) {
 		return a.explainer.ProxiesWithPorts(a.problems), nil
 	})
-	handle(adminapi.TLS, func(a *Agent, _ *http.Request) (any, error) { return a.tlsStatus().Pods(), nil })
+	handle(adminapi.TLS, (*Agent).viewTLS)
 	handle(adminapi.Decisions, func(a *Agent, r *http.Request) (any, error) { return a.decisionLog.Query(r.URL.Query()) })
 	handle(adminapi.Nodes, func(a *Agent, r *http.Request) (any, error) {
 		if r.FormValue("answering") == "false" {

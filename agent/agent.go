@@ -64,6 +64,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/sizing"
 	"github.com/fingerpost/fingerpost/agent/internal/syncstate"
 	"github.com/fingerpost/fingerpost/agent/internal/tlsclients"
+	"github.com/fingerpost/fingerpost/agent/internal/tlsstatus"
 	"github.com/fingerpost/fingerpost/agent/internal/zones"
 	"github.com/fingerpost/fingerpost/agent/journal"
 	"github.com/fingerpost/fingerpost/agent/kube"
@@ -137,6 +138,8 @@ type Agent struct {
 	origins       *kernel.Origins     // nil if redirection or xDS over TLS is disabled
 	resetter      *kernel.Resetter
 	strict        *kernel.Strict
+	strictDrops   *tlsstatus.Drops
+	podSpecs      *tlsstatus.Specs
 	features      *kernel.Features
 	priority      *priority.Controller // nil if disabled
 
@@ -241,6 +244,8 @@ func newAgent(c Config) (_ *Agent, err error) {
 		compilerOptions.IsProxied = a.redirection.IsProxied
 	}
 	a.strict = kernel.NewStrict(onNode, a.stages, a.redirection)
+	a.strictDrops = tlsstatus.NewDrops()
+	a.podSpecs = tlsstatus.NewSpecs(a.source)
 	a.features = &kernel.Features{
 		Node: c.nodeName(), Store: a.store, Authenticator: a.authenticator, Redirection: a.redirection, Strict: a.strict,
 		IdentityEnabled: !c.NoIdentity && (c.ExpectIdentity || c.RequireIdentity || c.Redirect), RedirectEnabled: c.Redirect,

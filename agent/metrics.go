@@ -27,6 +27,7 @@ var (
 	descFiles     = prometheus.NewDesc("fingerpost_descriptors_bytes", "Size of cached protobuf descriptors, after deduplication.", nil, nil)
 	descOmitted   = prometheus.NewDesc("fingerpost_descriptors_omitted_ports", "Number of ports whose descriptors are not cached, by the budget that they exceed. The value peer means that the discovering agent did not send them.", []string{"budget"}, nil)
 	descFailed    = prometheus.NewDesc("fingerpost_feature_failed", "1 if a feature (identity, redirect, strict, authorization) is enabled on this node but does not work, else 0.", []string{"feature"}, nil)
+	descRejected  = prometheus.NewDesc("fingerpost_strict_rejected_callers", "Number of callers whose plaintext connections strict mode keeps dropping, counted once per local pod and port.", nil, nil)
 	descBuild     = prometheus.NewDesc("fingerpost_build_info", "Always 1. The label shows the agent's version.", []string{"version"}, nil)
 )
 
@@ -34,7 +35,7 @@ var (
 type gauges struct{ a *Agent }
 
 func (*gauges) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descOwners, descPods, descStale, descSynced, descPodWatch, descGateway, descUnread, descRequested, descLearned, descWaiting, descFiles, descOmitted, descFailed, descBuild} {
+	for _, d := range []*prometheus.Desc{descOwners, descPods, descStale, descSynced, descPodWatch, descGateway, descUnread, descRequested, descLearned, descWaiting, descFiles, descOmitted, descFailed, descRejected, descBuild} {
 		ch <- d
 	}
 }
@@ -82,5 +83,6 @@ func (g *gauges) Collect(ch chan<- prometheus.Metric) {
 	for _, feature := range slices.Concat(health.Features, []health.Feature{health.Authorization}) {
 		gauge(descFailed, failed[feature], string(feature))
 	}
+	gauge(descRejected, float64(g.a.tlsStatus().CountRejected()))
 	gauge(descBuild, 1, g.a.config.Version)
 }

@@ -39,7 +39,8 @@ func (a *Agent) collectProblems(s *Status, clients []ProxyView, failures []kerne
 			ofAgent = append(ofAgent, problemOfPod(f.Failure, pod.Pod, held[pod.UID]))
 		}
 	}
-	ofWorkloads := slices.Concat(a.features.Bypasses.Problems(), a.explainer.ProblemsOf(clients))
+	ofWorkloads := slices.Concat(a.features.Bypasses.Problems(), a.explainer.ProblemsOf(clients),
+		a.tlsStatus().Problems())
 	ofWorkloads = append(ofWorkloads, a.explainer.UnusedSidecars(clients, slices.Concat(ofAgent, ofWorkloads))...)
 	if a.priority != nil {
 		ofWorkloads = append(ofWorkloads, a.priority.Problems()...)
@@ -50,7 +51,8 @@ func (a *Agent) collectProblems(s *Status, clients []ProxyView, failures []kerne
 	return diagnosis.Merge(slices.Concat(ofAgent, limitPerNamespace(ofWorkloads)))
 }
 
-// limitPerNamespace keeps the most serious problems of each namespace. Each problem must have one subject.
+// limitPerNamespace keeps the most serious problems of each namespace. The subjects of a problem must share a
+// namespace.
 func limitPerNamespace(problems []Problem) (kept []Problem) {
 	byNamespace := map[string][]Problem{}
 	for _, p := range problems {
@@ -107,10 +109,23 @@ func (a *Agent) reportFailures(ctx context.Context) {
 			}
 		}
 		before = now
+		a.reportRejections()
 		select {
 		case <-tick:
 		case <-ctx.Done():
 			return
+		}
+	}
+}
+
+// reportRejections writes an Event for both ends of the connections that strict mode drops. It omits the quote, which
+// names another namespace.
+func (a *Agent) reportRejections() {
+	for _, p := range limitPerNamespace(a.tlsStatus().Problems()) {
+		for _, subject := range p.Subjects {
+			if r := a.store.Pod(subject.Namespace, subject.Pod); r != nil {
+				a.warnPod(&r.Pod, p, p.Detail)
+			}
 		}
 	}
 }

@@ -62,6 +62,7 @@ func (a *Agent) runners(stopOthers func()) []runner {
 		{name: "reset", run: a.resetter.Run},
 		{name: "strict", run: a.strict.Run},
 		{name: "plaintext-callees", run: a.tlsStatus().PruneCallees},
+		{name: "strict-drops", run: a.tlsStatus().WatchDrops},
 		{name: "sidecar-priority", disabled: a.priority == nil, run: a.priority.Run},
 		{name: "tunnels", run: a.features.Tunnels.Run},
 		{name: "redirection", disabled: !redirects, run: func(ctx context.Context) {

@@ -99,7 +99,7 @@ func (a *Agent) tlsStatus() tlsstatus.Sources {
 	return tlsstatus.Sources{
 		Store: a.store, Directory: a.directory, Issuer: a.certificates, Strict: a.strict, Redirection: a.redirection,
 		Paths: a.paths, Calls: a.calls, Health: a.health, HeldPods: a.publisher.HeldPods, Clients: a.server.Clients,
-		Tunnels: a.features.Tunnels,
+		Tunnels: a.features.Tunnels, Specs: a.podSpecs, Drops: a.strictDrops,
 	}
 }
 

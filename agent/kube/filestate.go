@@ -76,6 +76,8 @@ func (s *fileState) add(o *manifest.Object) error {
 		s.namespaces[ns.Name] = podrecord.Namespace{
 			CollectOff: before.CollectOff || now.CollectOff,
 			Strict:     before.Strict || now.Strict,
+			TLS:        cmp.Or(now.TLS, before.TLS),
+			Inject:     cmp.Or(now.Inject, before.Inject),
 			Ignored:    cmp.Or(now.Ignored, before.Ignored),
 		}
 		return err

@@ -76,3 +76,16 @@ func (s *Store) RecentPod(namespace, name string) *Record {
 	}
 	return (*Record)(last.record)
 }
+
+// FormerPods returns the last pods that were deleted or lost their address, and that satisfy f.
+func (s *Store) FormerPods(f func(*Record) bool) []*Record {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	var found []*Record
+	for i := range s.former.pods.Len() {
+		if r := (*Record)(s.former.pods.At(i).record); f(r) {
+			found = append(found, r)
+		}
+	}
+	return found
+}

@@ -42,3 +42,10 @@ func (s *Store) removeNamespace(namespace string) {
 	defer s.mu.Unlock()
 	delete(s.namespaces, namespace)
 }
+
+// InjectionLabels returns the values of a namespace's labels fingerpost.dev/inject and fingerpost.dev/tls.
+func (s *Store) InjectionLabels(namespace string) (inject, tls string) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.namespaces[namespace].Inject, s.namespaces[namespace].TLS
+}

@@ -2,8 +2,12 @@ package mtls
 
 import "time"
 
+// CheckParam is the query parameter of /tls with which an agent responds only once it has synced, and adds rows that
+// have only [PodStatus.Pod] and [PodStatus.Steps], for the callers of that pod's predecessors.
+const CheckParam = "check"
+
 // PodStatus is a row of an agent's /tls response. It describes a local pod that has mTLS or identity ports, or whose
-// namespace is strict.
+// namespace is strict, or that lacks the mTLS that its labels ask for.
 type PodStatus struct {
 	Pod  string `json:"pod"`  // NAMESPACE/NAME
 	Mode string `json:"mode"` // [Permissive], [Strict] or [Disabled]
@@ -35,6 +39,8 @@ type PodStatus struct {
 	UnmatchedMethods []string `json:"unmatched_methods,omitempty"`
 	// Problems has one message for each problem.
 	Problems []string `json:"problems"`
+	// Steps lists the changes that strict mode needs for this pod. It is nil with agents of v0.6.0 and earlier.
+	Steps []Step `json:"steps"`
 }
 
 // IdentityPort is a port whose server relies on the x-forwarded-client-cert header.

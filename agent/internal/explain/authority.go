@@ -206,6 +206,8 @@ type connection struct {
 	// problem is why the sidecar does not parse the connection.
 	problem
 	isTunneled bool
+	// predatesTLS is set if the caller also has a plaintext connection, from before both pods had mTLS.
+	predatesTLS bool
 	// isUnresolved is set if the problem is that the authority does not resolve.
 	isUnresolved bool
 	// redirectNumber is invalid if the sidecar does not parse the connection.
@@ -349,6 +351,9 @@ func (c *call) explainDirect(conn *connection) {
 				relayed(service.External), to.Service),
 			conn.advice,
 		}})
+		return
+	case to.Reason != "" && to.Service == (nodecache.Name{}) && c.dialedNode() != "":
+		c.set(c.explainNodeAddress())
 		return
 	case to.Reason != "" && to.Service == (nodecache.Name{}) && c.isOutside():
 		c.set(result{codeOK, "", problem{

@@ -32,6 +32,7 @@ func (c *call) tracePaths(conn *connection, addresses []netip.AddrPort) {
 			c.add(aboutRedirect, "connections to %s are redirected to the sidecar via %s: cluster %s",
 				addr, number, clusterName(cluster))
 			c.addDetected(addr)
+			c.addOldConnection(conn, addr)
 			if c.Redirection.Refuses(addr) {
 				c.add(aboutRedirect, "the kernel refuses new connections to %s until it has a ready endpoint", addr)
 			}
@@ -45,6 +46,7 @@ func (c *call) tracePaths(conn *connection, addresses []netip.AddrPort) {
 				"the sidecars do not parse it, so it has no per-method metrics, retries or per-call load balancing",
 				doNothing,
 			}
+			c.addOldConnection(conn, addr)
 		case redirection.Refused:
 			if conn.cause == "" {
 				conn.problem = problem{phrasef("the kernel refuses new connections to %s", addr), doNothing}
@@ -60,8 +62,24 @@ func (c *call) tracePaths(conn *connection, addresses []netip.AddrPort) {
 	}
 }
 
+// addOldConnection adds a warning if the caller still uses a plaintext connection to an address that now has mTLS.
+func (c *call) addOldConnection(conn *connection, addr netip.AddrPort) {
+	if !c.callerHasTLS() || conn.predatesTLS {
+		return
+	}
+	status := tlsstatus.Sources{Store: c.Store, Directory: c.Directory, Strict: c.Strict, Redirection: c.Redirection}
+	if step, isOpen := status.OldConnection(&c.caller.Pod, addr); isOpen {
+		conn.predatesTLS = true
+		c.add(aboutTLS, "plaintext to %s in the last minute: %s", addr, plain(step.Cause)).
+			as(warning).suggest(about(step.Namespace, step.Advice()))
+	}
+}
+
 // describeBypass summarizes a connection that the sidecar does not parse.
 func (conn *connection) describeBypass() phrase {
+	if conn.isTunneled && conn.predatesTLS {
+		return "an earlier connection predates mTLS and is still plaintext; a new connection is tunneled over mTLS"
+	}
 	if conn.isTunneled {
 		return "the connection is tunneled over mTLS"
 	}

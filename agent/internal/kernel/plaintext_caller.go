@@ -2,10 +2,12 @@ package kernel
 
 import (
 	"cmp"
+	"context"
 	"net/netip"
 	"slices"
 	"time"
 
+	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/bpf/strict"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
@@ -23,6 +25,30 @@ type PlaintextCaller struct {
 // PlaintextCallers returns up to 8,192 recent plaintext callers of local pods, sorted by pod, port and address. It
 // returns nil while the component is off.
 func (s *Strict) PlaintextCallers() []PlaintextCaller {
+	return s.callersOf(s.o.Store.LocalPods(hasTLS))
+}
+
+// FormerPlaintextCallers is like [Strict.PlaintextCallers], for the deleted pods that the store remembers.
+func (s *Strict) FormerPlaintextCallers() []PlaintextCaller {
+	pods := s.o.Store.FormerPods(func(r *kube.Record) bool { return r.Node == s.o.Node && r.TLS != nodecache.TLSDisabled })
+	return s.callersOf(pods)
+}
+
+// DroppedInbound returns the number of inbound packets that strict mode has dropped, or 0 while the component is off.
+func (s *Strict) DroppedInbound() uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.filter == nil {
+		return 0
+	}
+	inbound, _, _ := s.filter.Dropped() // 0 on error
+	return inbound
+}
+
+// WaitFiltering waits until the node has mTLS pods. It returns false if ctx is canceled.
+func (s *Strict) WaitFiltering(ctx context.Context) bool { return s.filtering.Wait(ctx) }
+
+func (s *Strict) callersOf(records []*kube.Record) []PlaintextCaller {
 	var recorded []strict.Caller
 	var err error
 	s.mu.Lock()
@@ -34,7 +60,7 @@ func (s *Strict) PlaintextCallers() []PlaintextCaller {
 		s.log.Warn("failed to read plaintext callers", "error", err)
 	}
 	pods := map[uint64]*nodecache.Pod{}
-	for _, r := range s.o.Store.LocalPods(hasTLS) {
+	for _, r := range records {
 		pods[podID(r.UID)] = &r.Pod
 	}
 	var callers []PlaintextCaller

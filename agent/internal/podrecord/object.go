@@ -7,6 +7,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/wellknown"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -30,6 +31,8 @@ type Kept struct {
 type Namespace struct {
 	CollectOff bool // pods in the namespace must not be queried by reflection
 	Strict     bool // mTLS pods without their own label are in strict mode
+	// TLS and Inject are the values of the labels, which decide what new pods get.
+	TLS, Inject string
 	// Ignored explains which labels and annotations of the namespace have no effect, or is empty.
 	Ignored string
 }
@@ -73,6 +76,8 @@ func ConvertNamespace(ns *corev1.Namespace) Namespace {
 	return Namespace{
 		CollectOff: ns.Annotations[annotations.Collect] == "false",
 		Strict:     ns.Labels[mtls.Label] == mtls.Strict,
+		TLS:        ns.Labels[mtls.Label],
+		Inject:     ns.Labels[wellknown.InjectLabel],
 		Ignored:    annotations.Join(annotations.CheckKeys(annotations.OnNamespace, &ns.ObjectMeta)),
 	}
 }

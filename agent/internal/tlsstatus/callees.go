@@ -2,6 +2,7 @@ package tlsstatus
 
 import (
 	"cmp"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -27,10 +28,14 @@ func (s Sources) addCallees(row *mtls.PodStatus, pod *nodecache.Pod, rows []call
 		case r.Encrypted || !isWorkloadOf(r.Caller, pod):
 		case r.Callee.Workload == "" && r.Service != "":
 			row.PlaintextTo = append(row.PlaintextTo, "Service "+r.Service)
-		case slices.ContainsFunc(s.Store.InNamespace(r.Callee.Namespace), func(p *kube.Record) bool {
-			return isWorkloadOf(r.Callee, &p.Pod) && needsPlaintext(p)
-		}):
-			row.PlaintextTo = append(row.PlaintextTo, workloads.NewLookup(s.Store).Display(r.Callee).String())
+			s.addServiceSteps(row, pod, r.Service)
+		default:
+			pods := s.Store.InNamespace(r.Callee.Namespace)
+			i := slices.IndexFunc(pods, func(p *kube.Record) bool { return isWorkloadOf(r.Callee, &p.Pod) && needsPlaintext(p) })
+			if i >= 0 {
+				row.PlaintextTo = append(row.PlaintextTo, workloads.NewLookup(s.Store).Display(r.Callee).String())
+				s.addCalleeStep(row, pod, &pods[i].Pod)
+			}
 		}
 	}
 	slices.Sort(row.PlaintextTo)
@@ -44,11 +49,14 @@ func (s Sources) addConnections(row *mtls.PodStatus, pod *nodecache.Pod, callees
 	for _, c := range callees {
 		targets := s.targetsOf(c)
 		if len(targets) == 0 {
-			if o := s.addressObstacle(pod, c); o.Cause != "" {
+			if o := cmp.Or(s.hostPortObstacle(c), s.addressObstacle(pod, c)); o.Cause != "" {
 				found = append(found, mtls.PlaintextConnection{
 					Callee: c.To.Addr().String(), Port: c.To.Port(), Last: c.Last, Cause: o.Cause, Fix: o.Fix,
 				})
 			}
+		}
+		if s.predatesMTLS(pod, c) {
+			addStep(row, reconnectStep(pod))
 		}
 		for _, to := range targets {
 			o := s.calleeObstacle(pod, to, c.Last)
@@ -58,6 +66,7 @@ func (s Sources) addConnections(row *mtls.PodStatus, pod *nodecache.Pod, callees
 			name := callstats.Party{Namespace: to.pod.Namespace, Workload: format.Manager(to.pod.Common).String()}.String()
 			if to.isDialed && to.pod.TLS == nodecache.TLSDisabled && s.isProxied(to.pod, to.port) {
 				row.PlaintextTo = append(row.PlaintextTo, name) // strict mode rejects these gRPC calls
+				s.addCalleeStep(row, pod, to.pod.Pod)
 				continue
 			}
 			found = append(found, mtls.PlaintextConnection{Callee: name, Port: to.port, Last: c.Last, Cause: o.Cause, Fix: o.Fix})
@@ -92,10 +101,7 @@ func (s Sources) targetsOf(c strict.Callee) (targets []target) {
 		if r == nil || !isRunning(r) || r.IsTerminating() {
 			return
 		}
-		pod, ok := s.Directory.AnyPodView(r.UID)
-		if !ok {
-			pod = nodecache.PodView{Pod: &r.Pod}
-		}
+		pod := s.view(&r.Pod)
 		if isDialed && r.HostNetwork && !declares(pod, port) {
 			return
 		}
@@ -131,13 +137,34 @@ func (s Sources) targetsOf(c strict.Callee) (targets []target) {
 // calleeObstacle returns why a pod reaches a target without mTLS, or the zero value if it no longer does.
 func (s Sources) calleeObstacle(from *nodecache.Pod, to target, last time.Time) Obstacle {
 	o := findObstacle(from, to.pod, to.port, to.pod.TLS != nodecache.TLSDisabled && s.isProxied(to.pod, to.port))
-	if o.Cause != "" || to.isReplacement || time.Since(last) > time.Minute {
+	if o.Cause != "" || to.isReplacement || time.Since(last) > activePeriod {
 		return o
 	}
-	return Obstacle{
-		"mTLS was unavailable when the connection was opened, or its Service has pods without mTLS",
-		"if this persists, restart the pod or run fingerpost explain call",
+	step := reconnectStep(from)
+	return Obstacle{step.Cause, step.Advice()}
+}
+
+// predatesMTLS reports whether a pod still uses a plaintext connection to a destination whose pods all support mTLS.
+func (s Sources) predatesMTLS(from *nodecache.Pod, c strict.Callee) bool {
+	if time.Since(c.Last) > activePeriod {
+		return false
 	}
+	isReached := false
+	for _, to := range s.targetsOf(c) {
+		if findObstacle(from, to.pod, to.port, to.pod.TLS != nodecache.TLSDisabled && s.isProxied(to.pod, to.port)).Cause != "" {
+			return false
+		}
+		isReached = isReached || !to.isReplacement
+	}
+	return isReached
+}
+
+// OldConnection returns the step for a local pod that still uses a plaintext connection to an address, although new
+// connections use mTLS. It needs only Store, Directory, Strict and Redirection.
+func (s Sources) OldConnection(from *nodecache.Pod, to netip.AddrPort) (step mtls.Step, isOpen bool) {
+	callees, _ := s.Strict.PlaintextCallees() // a partial list is still evidence
+	isOld := func(c strict.Callee) bool { return c.To == to && s.predatesMTLS(from, c) }
+	return reconnectStep(from), slices.ContainsFunc(callees[from.UID], isOld)
 }
 
 // addCompleteness records whether the pod's plaintext is known. err is the error from reading the kernel's records.

@@ -3,6 +3,7 @@ package tlsstatus
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"net/netip"
 	"slices"
@@ -35,10 +36,14 @@ type Sources struct {
 	Paths       *kernel.Paths
 	Calls       *calls.Receiver
 	Health      *health.Registry
+	Specs       *Specs
+	Drops       *Drops
 	// HeldPods returns the UIDs of the strict pods that are kept from starting.
 	HeldPods func() map[string]bool
 	// Clients returns the connected xDS clients.
 	Clients func() []ads.Client
+
+	wanted map[string]*nodecache.Pod // by UID; see [withSpecs]
 }
 
 // State returns the state of the tls component.
@@ -51,9 +56,13 @@ func (s Sources) State() health.State {
 	return health.On("", format.Plural(len(s.Issuer.States()), "sidecar"))
 }
 
-// Pods returns a row for each pod on the node that has mTLS or identity ports, or is in a strict namespace, sorted by
-// namespace and name.
-func (s Sources) Pods() []mtls.PodStatus {
+// Pods returns a row for each pod on the node that has mTLS or identity ports, is in a strict namespace, or lacks the
+// mTLS that its labels ask for, sorted by namespace and name.
+func (s Sources) Pods(ctx context.Context) []mtls.PodStatus {
+	return withSpecs(ctx, s, labelsTTL, Sources.pods)
+}
+
+func (s Sources) pods() []mtls.PodStatus {
 	states := map[string][]certificates.State{}
 	for _, l := range s.Issuer.States() {
 		states[l.Pod] = append(states[l.Pod], l)
@@ -70,8 +79,9 @@ func (s Sources) Pods() []mtls.PodStatus {
 	for _, r := range s.Store.LocalPods(isRunning) {
 		row := mtls.PodStatus{
 			Pod: r.String(), Mode: r.TLS.String(), PlaintextPorts: r.PlaintextPorts,
-			PlaintextFrom: []mtls.Plaintext{}, PlaintextTo: []string{}, Problems: []string{},
+			PlaintextFrom: []mtls.Plaintext{}, PlaintextTo: []string{}, Problems: []string{}, Steps: []mtls.Step{},
 		}
+		s.addOwnSteps(&row, r)
 		switch {
 		case r.TLS != nodecache.TLSDisabled:
 			addCertificate(&row, states[row.Pod])
@@ -83,10 +93,8 @@ func (s Sources) Pods() []mtls.PodStatus {
 			s.addEnforcement(&row, &r.Pod, len(states[row.Pod]) > 0)
 			addHandshakes(&row, handshakes[row.Pod])
 			addUnreachable(&row, &r.Pod, unreachable, &report)
-			pod, ok := s.Directory.AnyPodView(r.UID)
-			if !ok {
-				pod = nodecache.PodView{Pod: &r.Pod}
-			}
+			faults := slices.Clone(row.Problems) // strict mode does not make the following problems worse
+			pod := s.view(&r.Pod)
 			if row.AcceptsTunnels = pod.AcceptsTunnels; pod.AcceptsTunnels {
 				row.TunnelPorts, row.AcceptsRawTunnels = TunnelPorts(s.Directory, pod), pod.AcceptsRawTunnels
 			}
@@ -96,6 +104,17 @@ func (s Sources) Pods() []mtls.PodStatus {
 			s.addCallees(&row, &r.Pod, report.Rows)
 			s.addConnections(&row, &r.Pod, callees[r.UID])
 			s.addCompleteness(&row, callees[r.UID], calleesErr)
+			addRepairs(&row, &r.Pod, faults)
+			if r.IsTerminating() {
+				row.Steps = slices.DeleteFunc(row.Steps, func(step mtls.Step) bool { return !isAboutOther(step, &r.Pod) })
+			}
+		case len(row.Steps) > 0:
+			step := &row.Steps[0]
+			problem := step.Cause + "; " + step.Advice()
+			if s.Store.IsStrict(r.Namespace) {
+				problem = "the namespace is strict, but " + problem
+			}
+			row.Problems = append(row.Problems, problem)
 		case s.Store.IsStrict(r.Namespace):
 			row.Problems = append(row.Problems, "the namespace is strict, but the pod has no sidecar with mTLS, so it accepts and sends plaintext; enable injection and restart it")
 		case len(r.IdentityPorts) == 0 && !r.InvalidIdentityPorts:
@@ -111,6 +130,14 @@ func (s Sources) Pods() []mtls.PodStatus {
 	}
 	slices.SortFunc(rows, func(a, b mtls.PodStatus) int { return strings.Compare(a.Pod, b.Pod) })
 	return rows
+}
+
+// view returns a pod with its Services, if the directory has it.
+func (s Sources) view(p *nodecache.Pod) nodecache.PodView {
+	if pod, ok := s.Directory.AnyPodView(p.UID); ok {
+		return pod
+	}
+	return nodecache.PodView{Pod: p}
 }
 
 func isRunning(r *kube.Record) bool {
@@ -155,36 +182,6 @@ func (s Sources) addEnforcement(row *mtls.PodStatus, pod *nodecache.Pod, isConne
 	}
 	if isConnected && (s.Redirection == nil || !s.Redirection.RedirectsPod(row.Pod)) {
 		row.Problems = append(row.Problems, "its connections are not redirected, so only calls to the sidecar's own address are encrypted; see fingerpost proxies")
-	}
-}
-
-func (s Sources) addCallers(row *mtls.PodStatus, pod nodecache.PodView, callers []kernel.PlaintextCaller) {
-	for _, c := range callers {
-		if c.Pod.UID != pod.UID {
-			continue
-		}
-		p := mtls.Plaintext{Port: c.Port, Last: c.Last, Refused: c.Refused}
-		var o Obstacle
-		if from := s.Store.At(c.From); from != nil && from.Created.Before(c.Last) {
-			p.Caller, o = from.String(), findObstacle(&from.Pod, pod, c.Port, s.isProxied(pod, c.Port))
-		} else if p.Caller, o = s.describeAbsent(c, pod); o.Cause == "" {
-			continue
-		}
-		if o.Cause == "" && time.Since(c.Last) > time.Minute {
-			continue // the caller now uses mTLS for these connections
-		}
-		if pod.RequiresHTTP(c.Port) {
-			o = cmp.Or(o, Obstacle{
-				"the caller's sidecar had no certificate or no agent, or the connection to this identity port was not HTTP",
-				"use plaintext gRPC or HTTP, and check the caller with fingerpost explain call",
-			})
-		}
-		o = cmp.Or(o, Obstacle{
-			"the caller's sidecar could not reach port 15008, had no certificate or no agent, or dialed a Service with pods that accept no tunnels",
-			"check the caller with fingerpost explain call",
-		})
-		p.Cause, p.Fix = o.Cause, o.Fix
-		row.PlaintextFrom = append(row.PlaintextFrom, p)
 	}
 }
 

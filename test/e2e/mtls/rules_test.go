@@ -39,8 +39,8 @@ func kubectl(n *testbed.TLSNode, stdin string, args ...string) string {
 	return string(out)
 }
 
-// askCluster returns a function that runs a command for the whole cluster, which reaches the agent by kubectl exec.
-func askCluster(n *testbed.TLSNode) func(args ...string) (stdout, stderr string) {
+// serveAgentPod creates a pod through which kubectl exec reaches the agent, and returns its namespace.
+func serveAgentPod(n *testbed.TLSNode) string {
 	t, namespace := n.T, n.API.Namespace(n.T)
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "agent", Namespace: namespace, Labels: map[string]string{"app.kubernetes.io/name": "fingerpost"}}}
 	pod.Spec.NodeName, pod.Spec.Containers = namespace, []corev1.Container{{Name: "agent"}}
@@ -48,6 +48,12 @@ func askCluster(n *testbed.TLSNode) func(args ...string) (stdout, stderr string)
 	n.API.ServeExec(t, namespace, func(_ string, args []string) *exec.Cmd {
 		return exec.Command(testbed.Program, append(args[1:], "--admin-socket", n.AdminSocket)...)
 	})
+	return namespace
+}
+
+// askCluster returns a function that runs a command for the whole cluster, which reaches the agent by kubectl exec.
+func askCluster(n *testbed.TLSNode) func(args ...string) (stdout, stderr string) {
+	t, namespace := n.T, serveAgentPod(n)
 	return func(args ...string) (stdout, stderr string) {
 		t.Helper()
 		stdout, stderr, code := testbed.RunCommand(t, append(args, "--kubeconfig", n.API.Kubeconfig, "--agents-namespace", namespace)...)

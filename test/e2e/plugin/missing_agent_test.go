@@ -80,6 +80,8 @@ func TestNoVerdictIsUnqualifiedWithAnAgentMissing(t *testing.T) {
 		{"check", 1, "FAILED"},
 		{"tls status", 0, "INCOMPLETE"},
 		{"tls status -o json", 0, ""},
+		{"tls status --check", 1, "INCOMPLETE"},
+		{"tls status --check -o json", 1, `"ready": false`},
 		{"authz propose", 1, "nothing to propose"},
 		{"authz denials", 0, "INCOMPLETE"},
 		{"authz enforce --dry-run", 0, "requires --force: Deployment/db"},

@@ -20,7 +20,7 @@ func TestOutput(t *testing.T) {
 		"paths", "paths -o wide",
 		"peers", "peers -o wide",
 		"nodes", "nodes n2", "nodes -o json",
-		"tls status", "tls status -n bank",
+		"tls status", "tls status -n bank", "tls status --check", "tls status --check -n bank -o json",
 		"status", "status --check", "status -o wide", "status -o json",
 		"explain pod shop/cart-7d9-a", "explain service shop.v1.Cart", "explain workload shop/cart",
 		"explain workload shop/cart -o yaml", "explain call --from shop/web-5f6-a /shop.v1.Cart/Get",

@@ -51,8 +51,10 @@ type row[T any] struct {
 	names     []string
 }
 
-func (l *list[T]) command(env *cli.Env) *cobra.Command {
-	var r listRun[T]
+func (l *list[T]) command(env *cli.Env) *cobra.Command { return l.commandFor(&listRun[T]{}, env) }
+
+// commandFor returns a command that stores its flags in r.
+func (l *list[T]) commandFor(r *listRun[T], env *cli.Env) *cobra.Command {
 	r.list, r.flags.Env = l, env
 	cmd := &cobra.Command{
 		Use:               l.endpoint.Name() + " [NAME...]",

@@ -32,9 +32,13 @@ var tlsList = &list[mtls.PodStatus]{
 
 Strict mode rejects inbound plaintext, and outbound plaintext to gRPC ports. Notes
 below the table list the traffic and any problems. If a node cannot record all of
-a pod's plaintext, the counts are "unknown" or end with "+".`,
-	example: `  # Check what strict mode would reject in a namespace
-  fingerpost tls status -n shop`,
+a pod's plaintext, the counts are "unknown" or end with "+".
+
+--check prints a verdict instead: the workloads to restart and the callers that
+strict mode would reject, each with a fix. The exit code is 1 until that list is
+empty and every agent has responded.`,
+	example: `  # Check whether a namespace is ready for strict mode
+  fingerpost tls status --check -n shop`,
 	key: func(s *mtls.PodStatus) (string, []string) {
 		namespace, name, _ := strings.Cut(s.Pod, "/")
 		return namespace, []string{name}
@@ -59,8 +63,11 @@ a pod's plaintext, the counts are "unknown" or end with "+".`,
 }
 
 func newTLS(env *cli.Env) *cobra.Command {
-	status := tlsList.command(env)
+	run := &tlsRun{}
+	status := tlsList.commandFor(&run.listRun, env)
 	status.Use = "status [NAME...]"
+	status.RunE = run.run
+	status.Flags().BoolVar(&run.check, "check", false, "list the steps that strict mode needs, and exit with code 1 if there are any")
 	cmd := &cobra.Command{
 		Use:     "tls",
 		Short:   "Show mTLS status",
@@ -175,6 +182,8 @@ func concludeTLS(rows []tlsRow, isPartial bool) (lines []string) {
 	case slices.ContainsFunc(rows, isUnknown):
 		lines = append(lines, "INCOMPLETE: some pods may have more plaintext traffic; "+
 			"resolve their problems, or wait a day after upgrading agents of v0.4.0 or earlier")
+	case slices.ContainsFunc(rows, func(r tlsRow) bool { return len(r.Value.Steps) > 0 }):
+		lines = append(lines, "use --check to list the steps that strict mode needs")
 	case len(describeTLS(rows)) == 0 && slices.ContainsFunc(rows, isPermissive):
 		lines = append(lines, "strict mode would not reject any observed traffic")
 	}

@@ -1,0 +1,185 @@
+package inspect
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
+	"github.com/fingerpost/fingerpost/daemonset/injection"
+	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/plaintextports"
+	"github.com/fingerpost/fingerpost/internal/shell"
+)
+
+// tlsVerdict is the result of "tls status --check".
+type tlsVerdict struct {
+	Ready     bool   `json:"ready"`
+	Namespace string `json:"namespace,omitempty"`
+	// Pods is the number of pods with mTLS, and Strict is how many of them are already strict.
+	Pods   int         `json:"pods"`
+	Strict int         `json:"strict"`
+	Steps  []mtls.Step `json:"steps"` // in the order in which to apply them
+	// Unread has a message for each node whose agent did not respond.
+	Unread []string `json:"unread"`
+	Notes  []string `json:"notes"`
+}
+
+func (v *tlsVerdict) addRows(rows []tlsRow) {
+	var steps []mtls.Step
+	hasOldAgent := false
+	for i := range rows {
+		s := &rows[i].Value
+		switch s.Mode {
+		case mtls.Strict:
+			v.Strict++
+			v.Pods++
+		case mtls.Permissive:
+			v.Pods++
+		}
+		steps = append(steps, s.Steps...)
+		if s.Steps == nil {
+			hasOldAgent = true
+			steps = append(steps, stepsOfOldAgent(s)...)
+		}
+	}
+	if hasOldAgent {
+		v.Notes = append(v.Notes, "agents of v0.6.0 and earlier report neither host ports, nor pods that predate the label "+
+			mtls.Label+", unless they have had plaintext traffic")
+	}
+	if v.Pods == 0 && len(steps) == 0 && len(v.Unread) == 0 {
+		step := mtls.Step{Action: mtls.Enable, Cause: "no pod has mTLS", Fix: "label the namespace, then restart its workloads"}
+		if v.Namespace != "" {
+			step.Command = shell.Command("kubectl label namespace %s %s %s --overwrite",
+				v.Namespace, injection.Label+"="+injection.Envoy, mtls.Label+"="+mtls.Permissive)
+		}
+		steps = append(steps, step)
+	}
+	v.Steps = mergeSteps(steps)
+}
+
+// stepsOfOldAgent derives the steps from a row of v0.6.0 or earlier.
+func stepsOfOldAgent(s *mtls.PodStatus) (steps []mtls.Step) {
+	if s.Mode == mtls.Disabled {
+		return nil
+	}
+	add := func(cause, fix string, rejected ...string) {
+		namespace, name, _ := strings.Cut(s.Pod, "/")
+		steps = append(steps, mtls.Step{
+			Action: mtls.Repair, Namespace: namespace, Workload: "Pod/" + name, Cause: cause, Fix: fix, Rejected: rejected,
+		})
+	}
+	const seeProblems = "resolve the problems that fingerpost tls status lists for the pod"
+	switch {
+	case !s.Expires.After(time.Now()):
+		add("it has no valid certificate", seeProblems)
+	case s.Unenforced:
+		add("its node does not enforce strict mode", seeProblems)
+	case !s.PlaintextComplete:
+		add("its node has not recorded all of its plaintext traffic", seeProblems+", or upgrade the agents and restart it")
+	}
+	for _, p := range s.PlaintextFrom {
+		add(cmp.Or(p.Cause, "the caller does not use mTLS"), cmp.Or(p.Fix, "enable mTLS for the caller"),
+			fmt.Sprintf("connections from %s to port %d", p.Caller, p.Port))
+	}
+	for _, callee := range s.PlaintextTo {
+		if !slices.ContainsFunc(s.PlaintextConnections, func(c mtls.PlaintextConnection) bool { return c.Callee == callee }) {
+			add("the server does not use mTLS", "enable mTLS for the server", "calls to "+callee)
+		}
+	}
+	return steps
+}
+
+// mergeSteps combines the steps that make the same change, and sorts them.
+func mergeSteps(steps []mtls.Step) []mtls.Step {
+	slices.SortStableFunc(steps, func(a, b mtls.Step) int {
+		return cmp.Or(
+			cmp.Compare(slices.Index(mtls.Actions, a.Action), slices.Index(mtls.Actions, b.Action)),
+			cmp.Compare(a.Namespace, b.Namespace),
+			cmp.Compare(a.Workload, b.Workload),
+			cmp.Compare(len(a.Rejected), len(b.Rejected)), // a pod's own step has the simplest cause
+			cmp.Compare(a.Cause, b.Cause))
+	})
+	type key struct{ namespace, workload, change string }
+	merged, index := []mtls.Step{}, map[key]int{}
+	for _, step := range steps {
+		k := key{step.Namespace, step.Workload, cmp.Or(step.Command, step.Fix)}
+		switch step.Action {
+		case mtls.OpenPort:
+			k.change = string(mtls.OpenPort)
+		case mtls.Reconnect:
+			k.change += string(mtls.Reconnect) // not an earlier restart, because it must follow the servers' rollouts
+		case mtls.Repair:
+			k.change += step.Cause
+		}
+		i, isKnown := index[k]
+		if !isKnown {
+			index[k] = len(merged)
+			merged = append(merged, step)
+			continue
+		}
+		known := &merged[i]
+		known.Rejected = slices.Compact(slices.Sorted(slices.Values(slices.Concat(known.Rejected, step.Rejected))))
+		known.HasEnded = known.HasEnded && step.HasEnded
+		if step.Action == mtls.OpenPort {
+			plaintextports.Add(known, step.Ports...)
+			if !strings.Contains(known.Cause, step.Cause) {
+				known.Cause += "; " + step.Cause
+			}
+		}
+	}
+	return merged
+}
+
+// print prints the verdict. isWhole is set unless it covers only some pods.
+func (v *tlsVerdict) print(out io.Writer, isWhole bool) error {
+	where := ""
+	if v.Namespace != "" && isWhole {
+		where = " in namespace " + v.Namespace
+	}
+	var lines []string
+	switch {
+	case len(v.Steps) > 0:
+		lines = append(lines, fmt.Sprintf("NOT READY: strict mode needs %s%s", format.Plural(len(v.Steps), "step"), where))
+	case !v.Ready:
+	case v.Strict == v.Pods:
+		lines = append(lines, fmt.Sprintf("OK: strict mode rejects no observed traffic of %s%s", format.Plural(v.Pods, "pod"), where))
+	default:
+		lines = append(lines, fmt.Sprintf("OK: strict mode would reject no observed traffic of %s%s", format.Plural(v.Pods, "pod"), where))
+	}
+	if len(v.Unread) > 0 {
+		lines = append(lines, "INCOMPLETE: some agents did not respond, so their pods and plaintext traffic are missing")
+		for _, text := range v.Unread {
+			lines = append(lines, "   "+text)
+		}
+	}
+	for i, step := range v.Steps {
+		subject := ""
+		if step.Workload != "" {
+			subject = step.Namespace + "/" + step.Workload + ": "
+		}
+		lines = append(lines, fmt.Sprintf("%d. %s%s", i+1, subject, step.Cause))
+		for _, traffic := range step.Rejected {
+			lines = append(lines, "   affects "+traffic)
+		}
+		if step.Fix != "" {
+			lines = append(lines, "   → "+step.Fix)
+		}
+		if step.Command != "" {
+			lines = append(lines, "   "+step.Command)
+		}
+	}
+	for _, note := range v.Notes {
+		lines = append(lines, "note: "+note)
+	}
+	for _, line := range lines {
+		if _, err := fmt.Fprintln(out, cli.EscapeControls(line)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
