@@ -9,7 +9,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -35,9 +34,6 @@ func TestGettingStarted(t *testing.T) {
 	var logs, tops []string
 	for _, s := range steps {
 		t.Logf("$ %s\n%s", s.command, s.output)
-		if strings.Contains(s.command, "tls status") { // lists pods by node, which the scheduler chooses
-			s.output = strings.Join(slices.Sorted(strings.Lines(s.output)), "")
-		}
 		if !shownPattern(s.shown).MatchString(maskVariable(s.output)) {
 			t.Errorf("$ %s\nprinted:\n%s\nbut the page shows:\n%s", s.command, s.output, s.shown)
 		}
