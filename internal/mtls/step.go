@@ -29,7 +29,7 @@ type Step struct {
 	Command string `json:"command,omitempty"`
 	// Ports are the workload's plaintext ports after an [OpenPort] step.
 	Ports []uint16 `json:"ports,omitempty"`
-	// Rejected describes the observed traffic that strict mode rejects without this step.
+	// Rejected has examples of the observed traffic that strict mode rejects without this step.
 	Rejected []string `json:"rejected,omitempty"`
 	// HasEnded is set if the workload is a Job or CronJob whose pod has ended. Agents do not see its current template.
 	HasEnded bool `json:"has_ended,omitempty"`

@@ -36,9 +36,18 @@ func (s Sources) publishes(pod *nodecache.Pod, to netip.AddrPort) bool {
 		slices.ContainsFunc(own.hostPorts, func(p HostPort) bool { return p.Host == to.Port() })
 }
 
+type publishedPort struct {
+	pod string // UID
+	HostPort
+}
+
 // dialersOf returns the local mTLS pods that have sent data to a host port. The pod behind it may see only the address
 // of the node or of its gateway.
 func (s Sources) dialersOf(pod *nodecache.Pod, port HostPort) (dialers []*nodecache.Pod) {
+	key := publishedPort{pod.UID, port}
+	if known, ok := s.dialers[key]; ok {
+		return known
+	}
 	callees, _ := s.Strict.PlaintextCallees() // a partial list is still evidence
 	isHostPort := func(c strict.Callee) bool { return c.To.Port() == port.Host && s.publishes(pod, c.To) }
 	for uid, own := range callees {
@@ -47,6 +56,7 @@ func (s Sources) dialersOf(pod *nodecache.Pod, port HostPort) (dialers []*nodeca
 		}
 	}
 	slices.SortFunc(dialers, (*nodecache.Pod).Compare)
+	s.dialers[key] = dialers
 	return dialers
 }
 

@@ -1,6 +1,7 @@
 package tlsstatus
 
 import (
+	"slices"
 	"time"
 
 	"github.com/fingerpost/fingerpost/agent/internal/workloads"
@@ -15,6 +16,7 @@ const settledAge = time.Minute
 
 // rejected returns the callers that strict mode keeps dropping. It does not wait for the API server.
 func (s Sources) rejected() (callers []plaintextCaller) {
+	s.dialers = map[publishedPort][]*nodecache.Pod{}
 	for _, streak := range s.Drops.current() {
 		var c plaintextCaller
 		if r := s.Store.WithUID(streak.Pod.UID); r != nil && isRunning(r) {
@@ -46,7 +48,7 @@ func (s Sources) Problems() (problems []diagnosis.Problem) {
 	callers := s.rejected()
 	toOpen := map[nodecache.Workload][]uint16{}
 	for _, c := range callers {
-		if c.step.Action == mtls.OpenPort {
+		if c.step.Action == mtls.OpenPort && !slices.Contains(toOpen[c.server.Workload], c.Port) {
 			toOpen[c.server.Workload] = append(toOpen[c.server.Workload], c.Port)
 		}
 	}

@@ -3,7 +3,6 @@ package tlsstatus
 import (
 	"cmp"
 	"context"
-	"reflect"
 	"slices"
 	"strings"
 
@@ -19,6 +18,9 @@ import (
 
 // Values of the injection label.
 const injectEnvoy, injectGRPC = "envoy", "grpc"
+
+// trafficPerStep is the number of examples in [mtls.Step.Rejected]. A port can have thousands of outside callers.
+const trafficPerStep = 10
 
 func enablesTLS(label string) bool { return label == mtls.Permissive || label == mtls.Strict }
 
@@ -39,9 +41,20 @@ func isAboutOther(step mtls.Step, pod *nodecache.Pod) bool {
 	return step.Namespace != pod.Namespace || step.Workload != workloadOf(pod)
 }
 
+// addStep adds a step, or its traffic to an equal step.
 func addStep(row *mtls.PodStatus, step mtls.Step) {
-	if !slices.ContainsFunc(row.Steps, func(known mtls.Step) bool { return reflect.DeepEqual(known, step) }) {
+	i := slices.IndexFunc(row.Steps, func(s mtls.Step) bool {
+		return s.Namespace == step.Namespace && s.Workload == step.Workload && s.Cause == step.Cause && s.Command == step.Command
+	})
+	if i < 0 {
 		row.Steps = append(row.Steps, step)
+		return
+	}
+	known := &row.Steps[i]
+	for _, traffic := range step.Rejected {
+		if len(known.Rejected) < trafficPerStep && !slices.Contains(known.Rejected, traffic) {
+			known.Rejected = append(known.Rejected, traffic)
+		}
 	}
 }
 
@@ -185,6 +198,7 @@ func (s Sources) Predecessors(ctx context.Context) []mtls.PodStatus {
 }
 
 func (s Sources) predecessors() (rows []mtls.PodStatus) {
+	s.dialers = map[publishedPort][]*nodecache.Pod{}
 	for _, c := range s.Strict.FormerPlaintextCallers() {
 		if found, ok := s.explainForSuccessor(c); ok {
 			rows = append(rows, mtls.PodStatus{Pod: found.server.String(), Steps: []mtls.Step{found.describedStep()}})

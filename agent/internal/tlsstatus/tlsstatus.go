@@ -44,6 +44,8 @@ type Sources struct {
 	Clients func() []ads.Client
 
 	wanted map[string]*nodecache.Pod // by UID; see [withSpecs]
+	// dialers caches [Sources.dialersOf] for one query, because a host port can have many callers.
+	dialers map[publishedPort][]*nodecache.Pod
 }
 
 // State returns the state of the tls component.
@@ -63,6 +65,7 @@ func (s Sources) Pods(ctx context.Context) []mtls.PodStatus {
 }
 
 func (s Sources) pods() []mtls.PodStatus {
+	s.dialers = map[publishedPort][]*nodecache.Pod{}
 	states := map[string][]certificates.State{}
 	for _, l := range s.Issuer.States() {
 		states[l.Pod] = append(states[l.Pod], l)
