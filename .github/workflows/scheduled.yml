@@ -36,7 +36,7 @@ jobs:
       fail-fast: false
       matrix:
         group: # see daemonset/e2e/groups.txt
-          [smoke, installation, upgrades, rollouts, node-failures, outages, routing, mtls, application, lean, flux, argocd]
+          [smoke, faults, installation, upgrades, rollouts, node-failures, outages, routing, mtls, application, lean, flux, argocd]
         kubernetes: ["1.37"]
         cilium: [""]
         include:

@@ -48,7 +48,7 @@ if [ -n "${GROUP:-}" ]; then
 	timeout=2h
 	case $GROUP in
 	lean) export MODE=lean ;;
-	smoke) suite=smoke timeout=20m ;;
+	smoke | faults) suite=smoke timeout=20m ;;
 	flux | argocd)
 		if [ -z "${KIND_NODE_IMAGE:-}" ] || [ -z "${GITOPS_REPOSITORY:-}" ]; then
 			echo "GROUP=$GROUP requires KIND_NODE_IMAGE and GITOPS_REPOSITORY, because it downloads the controllers and the chart" >&2
