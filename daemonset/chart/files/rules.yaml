@@ -380,6 +380,14 @@ groups:
         annotations:
           summary: 'Strict pods on the node of the agent at {{ $labels.instance }} accept plaintext, which bypasses authorization policies.'
           runbook: 'Run "kubectl fingerpost tls status" to see the pods and why their node cannot enforce strict mode.'
+      # A caller's attempts move between the nodes of its servers. The gauge ignores the stray packets of a rollout.
+      - alert: FingerpostPlaintextRejected
+        labels: {severity: warning}
+        expr: sum(fingerpost_strict_rejected_callers) > 0
+        for: 2m
+        annotations:
+          summary: 'Strict mode keeps dropping the connections of callers without mTLS, so their calls time out.'
+          runbook: 'Run "kubectl fingerpost check" to see the callers and the fix.'
       # An isolated handshake failure is normal when a new pod reuses the IP address of a deleted pod.
       - alert: FingerpostHandshakesFail
         labels: {severity: warning}

@@ -64,6 +64,7 @@ var table = []row{
 	// Workloads
 	{kind: diagnosis.ConfigRejected, views: ofClient, start: rejectingClient, isCommon: true},
 	{kind: diagnosis.ConfigRejected, variant: "in a cluster", views: allViews, start: rejectingPod, runsAlone: true},
+	{kind: diagnosis.PlaintextRejected, views: allViews, start: plaintextCallerOfAStrictPod, runsAlone: true},
 	{kind: diagnosis.ClientSlow, views: ofClient, start: frozenSidecar, isCommon: true},
 	{kind: diagnosis.ClientLimited, views: ofClient, start: unsupportedBootstrap},
 	{kind: diagnosis.SidecarStarved, views: allViews, start: throttledSidecar, runsAlone: true},

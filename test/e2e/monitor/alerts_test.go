@@ -91,6 +91,7 @@ func TestEachAlertIsRaisedAndCleared(t *testing.T) {
 		{"FingerpostPodCertificateRefused", "warning", []series{{`fingerpost_pod_certificate_requests_total{result="refused"}`, "0x10 0+1x20 20x20"}}, "10m", "30m", "40m"},
 		{"FingerpostSidecarUndersized", "warning", gauge("fingerpost_undersized_sidecars", "0x10 1x20 0x20"), "20m", "30m", "40m"},
 		{"FingerpostHandshakesFail", "warning", gauge("fingerpost_tls_handshake_failures_total", "0x10 0+6x20 120x20"), "10m", "30m", "40m"},
+		{"FingerpostPlaintextRejected", "warning", gauge("fingerpost_strict_rejected_callers", "0x10 1x10 0x10"), "12m", "15m", "25m"},
 		{"FingerpostStrictNotEnforced", "critical", []series{{`fingerpost_strict_pods{enforced="false"}`, "0x10 1x15 0x10"}}, "15m", "24m", "30m"},
 		{"FingerpostReportsBeyondLimit", "warning", gauge("fingerpost_calls_beyond_limit_total", "0x10 0+9x3 27x30"), "10m", "14m", "40m"},
 		{"FingerpostReportsBeyondLimit", "warning", gauge("fingerpost_calls_dropped_counters_total", "0x10 0+9x3 27x30"), "10m", "14m", "40m"},

@@ -49,6 +49,9 @@ func AddReports(
 	pods := slices.DeleteFunc(callstats.SumPods(pools), func(p callstats.PodSum) bool { return !s.hasPod(&p) })
 	for _, p := range s.problems(reports, pods) {
 		h := adminapi.HighlightOf(p)
+		if kind == "pod" && p.Is(diagnosis.PlaintextRejected) && slices.ContainsFunc(e.Facts, func(f agent.Fact) bool { return f.What == h.What }) {
+			continue // the pod's own agent has reported it
+		}
 		highlights = append(highlights, h)
 		if !p.Is(diagnosis.PodImpaired) { // among the weights
 			e.Facts = append(e.Facts, agent.Fact{What: h.What, Says: h.Says})
@@ -72,7 +75,7 @@ func (s *subject) problems(reports []callstats.Report, pods []callstats.PodSum) 
 				return isWorkload(callstats.Party{Namespace: of.Namespace, Workload: of.Workload}, s.name)
 			})
 		}
-		return false
+		return p.Is(diagnosis.PlaintextRejected) && p.HasPod(s.name) // only the server's agent knows it
 	})
 	return diagnosis.Merge(slices.Concat(calls, reported, callstats.DiagnosePods(pods)))
 }
