@@ -24,11 +24,13 @@ var pinnedMaps = []string{
 	redirectMapRules, redirectMapSidecars, // since v0.3.0
 	redirectMapDirectSockets, redirectMapOwnAddresses,
 	redirectMapDetectedPorts,
+	redirectMapAttempts, redirectMapFailures, redirectMapFailureShares,
 }
 
 // optionalMaps are the pinned maps that adopted programs may lack.
 var optionalMaps = []string{
 	redirectMapRules, redirectMapSidecars, redirectMapDirectSockets, redirectMapOwnAddresses, redirectMapDetectedPorts,
+	redirectMapAttempts, redirectMapFailures, redirectMapFailureShares,
 }
 
 // hooks lists the programs in attach order. The getpeername and reset programs must be in place before any connection

@@ -6,6 +6,7 @@
 #include <linux/bpf.h>
 #include <linux/in.h>
 
+#include "../attempts.h"
 #include "../detected.h"
 #include "../direct.h"
 #include "../words.h"
@@ -333,6 +334,7 @@ struct target {
 	__u32 port;    // in host order
 	__u32 strict;  // the connection must not bypass the sidecar
 	__u32 detected; // the connection is proxied only because its port was detected
+	__u32 refusal;  // why the port is CLOSED_PORT; enum failure_reason
 };
 
 static __always_inline struct target find_target(struct bpf_sock_addr *ctx, struct ip to)
@@ -350,6 +352,7 @@ static __always_inline struct target find_target(struct bpf_sock_addr *ctx, stru
 	if (is_refused(to, ctx->user_port) && (__u32)bpf_get_current_uid_gid() != exempt_uid && !is_bound_to_device(ctx)) {
 		t.address = bpf_htonl(INADDR_LOOPBACK);
 		t.port = CLOSED_PORT;
+		t.refusal = NO_READY_POD;
 		t.strict = classify_caller(cookie, find_sidecar(cookie)) == STRICT_CALLERS;
 		return t;
 	}
@@ -384,6 +387,7 @@ static __always_inline struct target find_target(struct bpf_sock_addr *ctx, stru
 		t.port = capture_port;
 	} else if (t.strict || (!tunneled && !proxied)) {
 		t.port = CLOSED_PORT;
+		t.refusal = tunneled || proxied ? NO_SIDECAR : NO_READY_POD;
 	} else {
 		count(NO_LISTENER);
 		return t;
@@ -417,6 +421,31 @@ static __always_inline void record_direct(struct bpf_sock_addr *ctx, struct ip t
 	__u64 cookie = bpf_get_netns_cookie(ctx);
 
 	store_direct(ctx, is_sidecar(cookie) ? 0 : cookie, to, ipv6_only);
+}
+
+// Counts a connection of a redirected application if this hook refuses it, and marks it for the programs that see the
+// other failures.
+static __always_inline void record_attempt(struct bpf_sock_addr *ctx, struct ip to, struct target t)
+{
+	struct flow flow = {bpf_get_netns_cookie(ctx), to, bpf_ntohs(ctx->user_port)};
+	__u32 *uid = bpf_map_lookup_elem(&pods, &flow.network), exempt_uid;
+	__u64 refusal = !t.address && t.strict ? UNSUPPORTED_SOCKET : t.refusal;
+	struct attempt *a;
+	struct bpf_sock *sk;
+
+	if (!uid)
+		return;
+	exempt_uid = *uid;
+	if (exempt_uid == (__u32)bpf_get_current_uid_gid() || (ip_is4(to) && is_loopback4(ip_to4(to))))
+		return;
+	if (refusal)
+		record_failure(&flow, refusal, 0, 1);
+	sk = ctx->sk;
+	if (!sk)
+		return;
+	a = bpf_sk_storage_get(&attempts, sk, 0, BPF_SK_STORAGE_GET_F_CREATE);
+	if (a)
+		*a = (struct attempt){flow, refusal};
 }
 
 // Reports whether a sidecar without mTLS is connecting to the original destination of a number.
@@ -491,6 +520,7 @@ int connect4(struct bpf_sock_addr *ctx)
 		return ALLOW;
 	}
 	t = find_target(ctx, ip_from4(ctx->user_ip4));
+	record_attempt(ctx, ip_from4(ctx->user_ip4), t);
 	if (!t.address) {
 		record_direct(ctx, ip_from4(ctx->user_ip4), 0);
 		return t.strict ? DENY : ALLOW;
@@ -557,7 +587,9 @@ int connect6(struct bpf_sock_addr *ctx)
 		count(IPV6_ONLY);
 		ipv6_only = 1;
 		t.address = 0;
+		t.refusal = NO_FAILURE;
 	}
+	record_attempt(ctx, to, t);
 	if (!t.address) {
 		if (!ip_is4(to) || !is_loopback4(ip_to4(to)))
 			unbind6(ctx);
@@ -643,6 +675,38 @@ int hop_peer6(struct bpf_sock_addr *ctx)
 	return ALLOW;
 }
 
+// Records whether a connection that record_attempt has marked is established. A client waits 20 seconds or more for a
+// response to its SYN, so retransmissions are recorded too.
+static __always_inline void follow_attempt(struct bpf_sock_ops *ctx)
+{
+	__u32 op = ctx->op, old_state = ctx->args[0], new_state = ctx->args[1], state = ctx->state;
+	__u32 segments = ctx->segs_in, flags = ctx->bpf_sock_ops_cb_flags;
+	struct bpf_sock *sk = ctx->sk;
+	struct attempt *a;
+	struct flow flow;
+	int is_waiting, has_failed;
+
+	asm volatile("" ::: "memory"); // the verifier rejects a read of the context through a computed pointer
+	is_waiting = op == BPF_SOCK_OPS_RTO_CB && state == BPF_TCP_SYN_SENT;
+	has_failed = op == BPF_SOCK_OPS_STATE_CB && old_state == BPF_TCP_SYN_SENT && new_state == BPF_TCP_CLOSE;
+	if (!is_waiting && !has_failed && op != BPF_SOCK_OPS_TCP_CONNECT_CB && op != BPF_SOCK_OPS_ACTIVE_ESTABLISHED_CB)
+		return;
+	if (!sk)
+		return;
+	a = bpf_sk_storage_get(&attempts, sk, 0, 0);
+	if (!a)
+		return;
+	flow = a->flow;
+	if (a->refused)
+		return;
+	if (op == BPF_SOCK_OPS_TCP_CONNECT_CB)
+		bpf_sock_ops_cb_flags_set(ctx, flags | BPF_SOCK_OPS_STATE_CB_FLAG | BPF_SOCK_OPS_RTO_CB_FLAG);
+	else if (op == BPF_SOCK_OPS_ACTIVE_ESTABLISHED_CB)
+		record_success(&flow, UNANSWERED);
+	else
+		record_failure(&flow, segments ? REJECTED : UNANSWERED, 0, op == BPF_SOCK_OPS_STATE_CB);
+}
+
 // Resets proxied connections whose destination was deleted. Otherwise the sidecar would keep them open and the
 // application would keep calling a dead address. The sidecar's socket is made to stop receiving packets, so the kernel
 // responds to the application's next packet with an RST. The check runs on each RTT sample, that is, whenever the
@@ -654,6 +718,7 @@ int reset(struct bpf_sock_ops *ctx)
 	__u64 ifname = half_word('e' | 't' << 8, 'h' | '0' << 8); // "eth0"
 	struct number *n;
 
+	follow_attempt(ctx); // a program of its own would stay attached after a rollback
 	if ((op != BPF_SOCK_OPS_PASSIVE_ESTABLISHED_CB && op != BPF_SOCK_OPS_RTT_CB) ||
 	    ctx->family != AF_INET || (port != capture_port && port != ROUTED_PORT) || !is_loopback4(address))
 		return ALLOW;

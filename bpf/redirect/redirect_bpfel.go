@@ -13,6 +13,14 @@ import (
 	"github.com/cilium/ebpf"
 )
 
+type redirectAttempt struct {
+	_       structs.HostLayout
+	Flow    redirectFlow
+	Refused uint64
+	Client  uint64
+	Server  uint64
+}
+
 type redirectDestination struct {
 	_    structs.HostLayout
 	Addr [4]uint32
@@ -30,6 +38,27 @@ type redirectDirectSocket struct {
 	Network  uint64
 	Port     uint32
 	Ipv6Only uint32
+}
+
+type redirectFailure struct {
+	_            structs.HostLayout
+	Count        uint64
+	Reason       uint64
+	UsesTls      uint64
+	Since        uint64
+	Last         uint64
+	LongestPause uint64
+}
+
+type redirectFlow struct {
+	_       structs.HostLayout
+	Network uint64
+	Dialed  struct {
+		_      structs.HostLayout
+		First  uint64
+		Second uint64
+	}
+	Port uint64
 }
 
 type redirectNumber struct {
@@ -81,12 +110,15 @@ type redirectTlsPod struct {
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
+	redirectMapAttempts      = "attempts"
 	redirectMapConnections   = "connections"
 	redirectMapCounters      = "counters"
 	redirectMapCursor        = "cursor"
 	redirectMapDestinations  = "destinations"
 	redirectMapDetectedPorts = "detected_ports"
 	redirectMapDirectSockets = "direct_sockets"
+	redirectMapFailureShares = "failure_shares"
+	redirectMapFailures      = "failures"
 	redirectMapHeartbeat     = "heartbeat"
 	redirectMapNumbers       = "numbers"
 	redirectMapOwnAddresses  = "own_addresses"
@@ -162,12 +194,15 @@ type redirectProgramSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type redirectMapSpecs struct {
+	Attempts      *ebpf.MapSpec `ebpf:"attempts"`
 	Connections   *ebpf.MapSpec `ebpf:"connections"`
 	Counters      *ebpf.MapSpec `ebpf:"counters"`
 	Cursor        *ebpf.MapSpec `ebpf:"cursor"`
 	Destinations  *ebpf.MapSpec `ebpf:"destinations"`
 	DetectedPorts *ebpf.MapSpec `ebpf:"detected_ports"`
 	DirectSockets *ebpf.MapSpec `ebpf:"direct_sockets"`
+	FailureShares *ebpf.MapSpec `ebpf:"failure_shares"`
+	Failures      *ebpf.MapSpec `ebpf:"failures"`
 	Heartbeat     *ebpf.MapSpec `ebpf:"heartbeat"`
 	Numbers       *ebpf.MapSpec `ebpf:"numbers"`
 	OwnAddresses  *ebpf.MapSpec `ebpf:"own_addresses"`
@@ -207,12 +242,15 @@ func (o *redirectObjects) Close() error {
 //
 // It can be passed to loadRedirectObjects or ebpf.CollectionSpec.LoadAndAssign.
 type redirectMaps struct {
+	Attempts      *ebpf.Map `ebpf:"attempts"`
 	Connections   *ebpf.Map `ebpf:"connections"`
 	Counters      *ebpf.Map `ebpf:"counters"`
 	Cursor        *ebpf.Map `ebpf:"cursor"`
 	Destinations  *ebpf.Map `ebpf:"destinations"`
 	DetectedPorts *ebpf.Map `ebpf:"detected_ports"`
 	DirectSockets *ebpf.Map `ebpf:"direct_sockets"`
+	FailureShares *ebpf.Map `ebpf:"failure_shares"`
+	Failures      *ebpf.Map `ebpf:"failures"`
 	Heartbeat     *ebpf.Map `ebpf:"heartbeat"`
 	Numbers       *ebpf.Map `ebpf:"numbers"`
 	OwnAddresses  *ebpf.Map `ebpf:"own_addresses"`
@@ -227,12 +265,15 @@ type redirectMaps struct {
 
 func (m *redirectMaps) Close() error {
 	return _RedirectClose(
+		m.Attempts,
 		m.Connections,
 		m.Counters,
 		m.Cursor,
 		m.Destinations,
 		m.DetectedPorts,
 		m.DirectSockets,
+		m.FailureShares,
+		m.Failures,
 		m.Heartbeat,
 		m.Numbers,
 		m.OwnAddresses,

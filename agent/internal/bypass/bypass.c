@@ -8,6 +8,7 @@
 #include "../../../bpf/socket.h"
 #include "content.h"
 #include "detect.h"
+#include "handshake.h"
 
 #define SOCK_STREAM 1
 
@@ -192,6 +193,22 @@ int bypass_ingress(struct __sk_buff *skb)
 	cookie = bpf_get_socket_cookie(skb);
 	if (bpf_map_lookup_elem(&bypassing, &cookie))
 		record(&cookie, classify(skb, &(struct payload){}), 0, 0);
+	return PASS;
+}
+
+SEC("cgroup_skb/egress")
+int detect_egress(struct __sk_buff *skb)
+{
+	detect(skb, 1);
+	check_handshake(skb, 1);
+	return PASS;
+}
+
+SEC("cgroup_skb/ingress")
+int detect_ingress(struct __sk_buff *skb)
+{
+	detect(skb, 0);
+	check_handshake(skb, 0);
 	return PASS;
 }
 

@@ -139,17 +139,3 @@ static __always_inline void detect(struct __sk_buff *skb, int is_egress)
 	if (!bpf_map_lookup_elem(&sightings, &s))
 		bpf_map_update_elem(&sightings, &s, &s.handshake, BPF_NOEXIST);
 }
-
-SEC("cgroup_skb/egress")
-int detect_egress(struct __sk_buff *skb)
-{
-	detect(skb, 1);
-	return PASS;
-}
-
-SEC("cgroup_skb/ingress")
-int detect_ingress(struct __sk_buff *skb)
-{
-	detect(skb, 0);
-	return PASS;
-}

@@ -51,10 +51,13 @@ type programSighting struct {
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
+	programMapAttempts       = "attempts"
 	programMapBypassing      = "bypassing"
 	programMapDestinations   = "destinations"
 	programMapDetectedPorts  = "detected_ports"
 	programMapDirectSockets  = "direct_sockets"
+	programMapFailureShares  = "failure_shares"
+	programMapFailures       = "failures"
 	programMapPods           = "pods"
 	programMapRules          = "rules"
 	programMapSightings      = "sightings"
@@ -118,10 +121,13 @@ type programProgramSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type programMapSpecs struct {
+	Attempts       *ebpf.MapSpec `ebpf:"attempts"`
 	Bypassing      *ebpf.MapSpec `ebpf:"bypassing"`
 	Destinations   *ebpf.MapSpec `ebpf:"destinations"`
 	DetectedPorts  *ebpf.MapSpec `ebpf:"detected_ports"`
 	DirectSockets  *ebpf.MapSpec `ebpf:"direct_sockets"`
+	FailureShares  *ebpf.MapSpec `ebpf:"failure_shares"`
+	Failures       *ebpf.MapSpec `ebpf:"failures"`
 	Pods           *ebpf.MapSpec `ebpf:"pods"`
 	Rules          *ebpf.MapSpec `ebpf:"rules"`
 	Sightings      *ebpf.MapSpec `ebpf:"sightings"`
@@ -155,10 +161,13 @@ func (o *programObjects) Close() error {
 //
 // It can be passed to loadProgramObjects or ebpf.CollectionSpec.LoadAndAssign.
 type programMaps struct {
+	Attempts       *ebpf.Map `ebpf:"attempts"`
 	Bypassing      *ebpf.Map `ebpf:"bypassing"`
 	Destinations   *ebpf.Map `ebpf:"destinations"`
 	DetectedPorts  *ebpf.Map `ebpf:"detected_ports"`
 	DirectSockets  *ebpf.Map `ebpf:"direct_sockets"`
+	FailureShares  *ebpf.Map `ebpf:"failure_shares"`
+	Failures       *ebpf.Map `ebpf:"failures"`
 	Pods           *ebpf.Map `ebpf:"pods"`
 	Rules          *ebpf.Map `ebpf:"rules"`
 	Sightings      *ebpf.Map `ebpf:"sightings"`
@@ -168,10 +177,13 @@ type programMaps struct {
 
 func (m *programMaps) Close() error {
 	return _ProgramClose(
+		m.Attempts,
 		m.Bypassing,
 		m.Destinations,
 		m.DetectedPorts,
 		m.DirectSockets,
+		m.FailureShares,
+		m.Failures,
 		m.Pods,
 		m.Rules,
 		m.Sightings,

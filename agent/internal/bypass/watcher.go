@@ -11,6 +11,7 @@ import (
 	"io/fs"
 	"net/netip"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/cilium/ebpf"
@@ -65,11 +66,12 @@ type Watcher struct {
 // OpenWatcher attaches the programs to a cgroup. The caller must have opened a redirector for redirectDir.
 func OpenWatcher(cgroupDir, redirectDir string) (_ *Watcher, err error) {
 	shared := map[string]*ebpf.Map{}
-	names := []string{programMapRules, programMapDestinations, programMapDirectSockets, programMapPods, programMapDetectedPorts}
-	for _, name := range names {
+	required := []string{programMapRules, programMapDestinations, programMapDirectSockets, programMapPods}
+	optional := []string{programMapDetectedPorts, programMapAttempts, programMapFailures, programMapFailureShares}
+	for _, name := range slices.Concat(required, optional) {
 		m, err := ebpf.LoadPinnedMap(filepath.Join(redirectDir, name), nil)
-		if name == programMapDetectedPorts && errors.Is(err, fs.ErrNotExist) {
-			continue // adopted programs of v0.5.0 or earlier
+		if slices.Contains(optional, name) && errors.Is(err, fs.ErrNotExist) {
+			continue // adopted programs of an earlier release
 		}
 		if err != nil {
 			return nil, fmt.Errorf("failed to open redirection map %s: %w", name, err)
