@@ -57,6 +57,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/handover"
 	"github.com/fingerpost/fingerpost/agent/internal/kernel"
 	"github.com/fingerpost/fingerpost/agent/internal/nodes"
+	"github.com/fingerpost/fingerpost/agent/internal/outages"
 	"github.com/fingerpost/fingerpost/agent/internal/peering"
 	"github.com/fingerpost/fingerpost/agent/internal/priority"
 	"github.com/fingerpost/fingerpost/agent/internal/process"
@@ -153,6 +154,7 @@ type Agent struct {
 	routeStatuses *report.Statuses // nil without an API server
 	decisionLog   *journal.Journal
 	explainer     *explain.Explainer
+	outages       *outages.Monitor
 }
 
 // Run runs an agent until ctx is canceled, and then returns nil. An invalid configuration yields a one-line error
@@ -339,6 +341,7 @@ func newAgent(c Config) (_ *Agent, err error) {
 	}
 	a.watcher = a.newWatcher()
 	a.explainer = a.newExplainer()
+	a.outages = a.newOutages()
 	a.registry.MustRegister(&gauges{a}, a.nodes, kernel.Metrics{Authenticator: a.authenticator, Paths: a.paths, Redirection: a.redirection, Resetter: a.resetter, Strict: a.strict, Bypasses: a.features.Bypasses})
 	return a, nil
 }

@@ -65,6 +65,7 @@ func (a *Agent) newCalls() *calls.Receiver {
 func (a *Agent) viewCalls(*http.Request) ([]callstats.Report, error) {
 	report := a.calls.Report()
 	a.zones.SetShares(report.Rows)
+	a.outages.MarkFailing(report.Connections)
 	workloads.NewLookup(a.store).UpdateReport(&report)
 	report.Unbalanced = a.features.Bypasses.Unbalanced()
 	report.Problems = a.problems(a.explainer.Proxies())

@@ -90,6 +90,7 @@ func (a *Agent) runners(stopOthers func()) []runner {
 
 		// Reporting. What the agent learns before it is ready is the initial state, not a change.
 		{name: "revision-changes", after: ready, run: a.watcher.Run},
+		{name: "outages", after: ready, run: a.outages.Run},
 		{name: "event-writer", disabled: !writesEvents, run: a.writer.Run},
 		{name: "sizing", disabled: !writesEvents, run: a.sizing.Run},
 		{name: "node-events", disabled: !writesEvents, after: ready, run: func(ctx context.Context) {

@@ -68,6 +68,19 @@ const (
 	ConnectionUnreachable = "unreachable" // any other failure, such as a timeout or a failed TLS handshake
 )
 
+// The keys of [ConnectionCounts.Failed] for the failures that the kernel counts. It does not count the successful
+// connections of the same row.
+const (
+	ConnectionNoReadyPod        = "no_ready_pod"       // the agent refused it
+	ConnectionNoSidecar         = "no_sidecar"         // the sidecar of a strict caller was not listening
+	ConnectionUnsupportedSocket = "unsupported_socket" // the socket of a strict caller cannot reach its sidecar
+	ConnectionRejected          = "rejected"           // a direct connection got an RST
+	ConnectionUnanswered        = "unanswered"         // a direct connection got no response, or an ICMP error
+	ConnectionClosedEarly       = "closed_early"       // the server sent no byte in response to a handshake
+	ConnectionNotTLS            = "not_tls"            // the server did not respond to TLS with TLS
+	ConnectionNotHTTP2          = "not_http2"          // the server did not respond to HTTP/2 with HTTP/2
+)
+
 // Count is a cumulative count since [Report.Since], and its increase in the last minute.
 type Count struct {
 	Total  uint64 `json:"total"`
@@ -106,6 +119,8 @@ type ConnectionCounts struct {
 	// Sent is from the caller to the callee. In bootstrap version 4, both include the HTTP/2 framing of tunnels.
 	Sent     Count `json:"sent_bytes"`
 	Received Count `json:"received_bytes"`
+	// Diagnosed is set if [Report.Problems] says that the connections are failing. Agents of v0.6.0 and earlier omit it.
+	Diagnosed bool `json:"diagnosed,omitempty"`
 }
 
 // AllFailed returns the number of failed connections, for any reason.
@@ -139,6 +154,7 @@ type ConnectionSum struct {
 // add adds a row from a report that covers the given number of seconds.
 func (s *ConnectionSum) add(r *ConnectionRow, seconds float64) {
 	s.Open += r.Open
+	s.Diagnosed = s.Diagnosed || r.Diagnosed
 	s.Opened, s.Sent, s.Received = s.Opened.plus(r.Opened), s.Sent.plus(r.Sent), s.Received.plus(r.Received)
 	for reason, n := range r.Failed {
 		s.Failed[reason] = s.Failed[reason].plus(n)

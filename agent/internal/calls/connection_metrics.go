@@ -21,7 +21,7 @@ var (
 	descOpened = prometheus.NewDesc("tcp_client_connections_opened_total",
 		"Number of outgoing connections that this node's sidecars tunneled or passed through.", connectionLabels, nil)
 	descFailed = prometheus.NewDesc("tcp_client_connections_failed_total",
-		"Number of outgoing connections that this node's sidecars failed to tunnel or pass through.",
+		"Number of outgoing connections of this node's pods with sidecars that failed before a call could be parsed.",
 		append([]string{"failure"}, connectionLabels...), nil)
 	descOpen = prometheus.NewDesc("tcp_client_open_connections",
 		"Number of tunneled or passed-through connections that are open in this node's sidecars.", connectionLabels, nil)

@@ -50,14 +50,15 @@ func (r *Receiver) addLoads(st *stream, m *lrs.LoadStatsRequest, interval time.D
 
 				IsRoundRobin: st.isRoundRobin,
 			}
-			if ended := load.OK + load.NotOK; ended > 0 {
+			if ended := load.OK + load.NotOK; ended > 0 || load.InProgress > 0 {
 				key := loadtotals.Key{
 					Caller:     c.Party.Stable(),
 					Callee:     r.resolver.RevisionAt(load.Addr, service),
 					Service:    service,
 					IsFallback: service != "" && l.GetLocality().GetSubZone() == clustername.FallbackLocality,
 				}
-				r.loads.Add(key, callstats.ProxylessCalls{Calls: float64(ended), NotOK: float64(load.NotOK)}, period, now)
+				calls := callstats.ProxylessCalls{Calls: float64(ended), NotOK: float64(load.NotOK)}
+				r.loads.Add(key, calls, float64(load.InProgress), period, now)
 			}
 			if isCurrent {
 				loads = append(loads, load)
@@ -69,6 +70,12 @@ func (r *Receiver) addLoads(st *stream, m *lrs.LoadStatsRequest, interval time.D
 	}
 	return entries
 }
+
+// LoadSummary describes the last minute's calls from a workload's proxyless clients to one destination.
+type LoadSummary = loadtotals.Summary
+
+// LoadSummaries returns a summary for each caller and destination with calls in the last minute.
+func (r *Receiver) LoadSummaries() []LoadSummary { return r.loads.Summaries(time.Now()) }
 
 // plausible returns 0 for a count that has wrapped around or is made up.
 func plausible(n uint64) uint32 {

@@ -26,7 +26,8 @@ func problemsWithoutEdge(last *snapshot) []problemGroup {
 	}
 	groups := []problemGroup{}
 	for _, p := range diagnosis.Merge(all) {
-		if p.Is(diagnosis.CallsFailing, diagnosis.CallsRejected) {
+		isOfProxyless := len(p.Subjects) > 0 // their edges have no success rate
+		if p.Is(diagnosis.CallsFailing, diagnosis.CallsRejected) && !isOfProxyless {
 			continue
 		}
 		if len(groups) == 0 || groups[len(groups)-1].Code != p.Code {

@@ -1,6 +1,8 @@
 package attribution
 
 import (
+	"net/netip"
+
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/decode"
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/callstats"
@@ -18,7 +20,14 @@ func (r *Resolver) resolveCluster(c *Caller, cluster decode.TCPCluster) callstat
 	if !known {
 		return key
 	}
-	key.Port = to.Port()
+	key = r.ResolveConnection(key.Caller, to)
+	key.Encrypted = cluster.IsTunnel
+	return key
+}
+
+// ResolveConnection attributes a caller's unencrypted connections to the Service or pod at an address.
+func (r *Resolver) ResolveConnection(caller callstats.Party, to netip.AddrPort) callstats.ConnectionKey {
+	key := callstats.ConnectionKey{Caller: caller, Port: to.Port()}
 	if service, ok := r.Directory.ServiceAt(to.Addr()); ok {
 		key.Service = service.String()
 		key.Callee = r.Behind(key.Service).workload

@@ -122,6 +122,12 @@ func (l *Ledger) addConnections(sc *sidecar, u *Update, now time.Time) {
 	sc.clusters = active
 }
 
+// CountFailedConnections counts connections that no sidecar reports, and that have just failed.
+func (l *Ledger) CountFailedConnections(key callstats.ConnectionKey, reason string, n uint64, now time.Time) {
+	l.Totals.CountConnections(key, reason, evenBatch(n, time.Second), now)
+	l.changes++
+}
+
 // evenBatch returns a batch of n that is assumed to be spread evenly over the span.
 func evenBatch(n uint64, span time.Duration) totals.Batch {
 	if span > time.Minute {

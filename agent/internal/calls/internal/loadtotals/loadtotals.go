@@ -26,10 +26,16 @@ type Key struct {
 	IsFallback     bool // the calls were sent to the ClusterIP fallback
 }
 
+// slot has the calls of one second.
+type slot struct {
+	callstats.ProxylessCalls
+	busy float64 // the mean number of calls in progress
+}
+
 type row struct {
 	total   callstats.ProxylessCalls
-	seconds [window]callstats.ProxylessCalls // a ring
-	last    int64                            // the Unix time of the newest entry
+	seconds [window]slot // a ring
+	last    int64        // the Unix time of the newest entry
 }
 
 // Totals is safe for concurrent use.
@@ -47,8 +53,9 @@ func New(now time.Time) *Totals {
 	return &Totals{since: now, rows: map[Key]*row{}, byNamespace: map[string]int{}}
 }
 
-// Add adds the calls of the period that ends now. Beyond a namespace's limit, they are counted without their workloads.
-func (t *Totals) Add(k Key, calls callstats.ProxylessCalls, period time.Duration, now time.Time) {
+// Add adds the calls of the period that ends now, and samples those in progress. Beyond a namespace's limit, they are
+// counted without their workloads.
+func (t *Totals) Add(k Key, calls callstats.ProxylessCalls, inProgress float64, period time.Duration, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	namespace := k.Caller.Namespace
@@ -62,13 +69,15 @@ func (t *Totals) Add(k Key, calls callstats.ProxylessCalls, period time.Duration
 		t.byNamespace[namespace]++
 	}
 	for second := max(r.last, now.Unix()-window) + 1; second <= now.Unix(); second++ {
-		r.seconds[second%window], r.last = callstats.ProxylessCalls{}, second
+		r.seconds[second%window], r.last = slot{}, second
 	}
 	r.total.Add(calls)
 	seconds := max(int64(period.Seconds()), 1)
 	part := callstats.ProxylessCalls{Calls: calls.Calls / float64(seconds), NotOK: calls.NotOK / float64(seconds)}
 	for ago := range min(seconds, window) {
-		r.seconds[(r.last-ago)%window].Add(part)
+		second := &r.seconds[(r.last-ago)%window]
+		second.Add(part)
+		second.busy += inProgress * period.Seconds() / float64(seconds)
 	}
 }
 
@@ -89,7 +98,9 @@ func (t *Totals) All() map[Key]callstats.ProxylessCalls {
 	defer t.mu.Unlock()
 	all := make(map[Key]callstats.ProxylessCalls, len(t.rows))
 	for k, r := range t.rows {
-		all[k] = r.total
+		if r.total.Calls > 0 {
+			all[k] = r.total
+		}
 	}
 	return all
 }
@@ -103,7 +114,7 @@ func (t *Totals) LastMinute(now time.Time) (rows []callstats.ProxylessRow) {
 	for k, r := range t.rows {
 		var sum callstats.ProxylessCalls
 		for second := first; second <= min(r.last, now.Unix()); second++ {
-			sum.Add(r.seconds[second%window])
+			sum.Add(r.seconds[second%window].ProxylessCalls)
 		}
 		if sum.Calls <= 0 {
 			continue

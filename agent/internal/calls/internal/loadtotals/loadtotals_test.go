@@ -16,7 +16,7 @@ func TestRateDoesNotDependOnTheInterval(t *testing.T) {
 		totals, now := New(epoch), epoch
 		for now.Sub(epoch) < 3*time.Minute {
 			now = now.Add(interval)
-			totals.Add(Key{}, callstats.ProxylessCalls{Calls: 100 * interval.Seconds(), NotOK: interval.Seconds()}, interval, now)
+			totals.Add(Key{}, callstats.ProxylessCalls{Calls: 100 * interval.Seconds(), NotOK: interval.Seconds()}, 0, interval, now)
 		}
 		if r := totals.LastMinute(now)[0]; math.Abs(r.PerSecond-100) > 4 || math.Abs(r.NotOKPerSecond-1) > 0.04 {
 			t.Errorf("with reports every %s: %+v, want 100 and 1", interval, r)
@@ -30,10 +30,10 @@ func TestRateDoesNotDependOnTheInterval(t *testing.T) {
 func TestOneNamespaceCannotFillTheTotals(t *testing.T) {
 	totals, one := New(epoch), callstats.ProxylessCalls{Calls: 1}
 	for i := range 2 * maxRows {
-		totals.Add(Key{Caller: callstats.Party{Namespace: "greedy"}, Service: fmt.Sprint(i)}, one, 0, epoch)
+		totals.Add(Key{Caller: callstats.Party{Namespace: "greedy"}, Service: fmt.Sprint(i)}, one, 0, 0, epoch)
 	}
 	other := Key{Caller: callstats.Party{Namespace: "shop"}, Service: "shop/cart"}
-	totals.Add(other, one, 0, epoch)
+	totals.Add(other, one, 0, 0, epoch)
 	all, calls := totals.All(), 0.0
 	for _, c := range all {
 		calls += c.Calls
@@ -43,5 +43,51 @@ func TestOneNamespaceCannotFillTheTotals(t *testing.T) {
 	}
 	if totals.Sweep(epoch.Add(2 * retention)); len(totals.rows)+len(totals.byNamespace) > 0 {
 		t.Errorf("%d rows and %v remain", len(totals.rows), totals.byNamespace)
+	}
+}
+
+func TestSummaryHasTheLatestCallsAndTheirDuration(t *testing.T) {
+	totals, now := New(epoch), epoch
+	for second := range 40 {
+		now = now.Add(time.Second)
+		calls := callstats.ProxylessCalls{Calls: 2}
+		if second >= 20 {
+			calls.NotOK = 2
+		}
+		for _, revision := range []string{"cart-1", "cart-2"} {
+			totals.Add(Key{Service: "shop/cart", Callee: callstats.Party{Revision: revision}}, calls, 1, time.Second, now)
+		}
+	}
+	want := Summary{
+		Service:   "shop/cart",
+		Minute:    callstats.ProxylessCalls{Calls: 160, NotOK: 80},
+		Latest:    callstats.ProxylessCalls{Calls: 60, NotOK: 60},
+		Duration:  500 * time.Millisecond,
+		LastOK:    epoch.Add(20 * time.Second),
+		WasSteady: true,
+	}
+	if got := totals.Summaries(now); len(got) != 1 || got[0] != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+	if got := totals.Summaries(now.Add(time.Minute)); len(got) > 0 {
+		t.Errorf("a minute after the last report: %+v", got)
+	}
+}
+
+func TestWatchesThatOutlastOtherCallsWereNeverSteady(t *testing.T) {
+	totals, now := New(epoch), epoch
+	for second := range 50 {
+		now = now.Add(time.Second)
+		var calls callstats.ProxylessCalls
+		if second < 25 {
+			calls.Calls = 10
+		}
+		if second%7 == 6 {
+			calls.Add(callstats.ProxylessCalls{Calls: 5, NotOK: 5})
+		}
+		totals.Add(Key{}, calls, 5, time.Second, now)
+	}
+	if s := totals.Summaries(now)[0]; s.WasSteady || s.Latest.Calls != s.Latest.NotOK {
+		t.Errorf("got %+v", s)
 	}
 }

@@ -1,0 +1,50 @@
+package kernel
+
+import (
+	"time"
+
+	"github.com/fingerpost/fingerpost/agent/internal/attempts"
+	"github.com/fingerpost/fingerpost/agent/kube"
+	"github.com/fingerpost/fingerpost/nodecache"
+)
+
+// FailureRetention is how long a flow is remembered after its last failure. It exceeds gRPC's longest pause between two
+// attempts, which is 120 seconds and 20% of jitter.
+const FailureRetention = 150 * time.Second
+
+// FailedFlow has the failed connections of a redirected pod to a Service or a pod.
+type FailedFlow struct {
+	attempts.Failure
+	Pod *nodecache.Pod // nil until its sidecar has connected to this agent
+	// IsEnding is set if the calling pod is terminating or has exited.
+	IsEnding bool
+}
+
+// FailedFlows returns the recent failures, and frees the kernel's other records. ok is false unless this agent redirects.
+// It must not be called concurrently.
+func (r *Redirection) FailedFlows() (flows []FailedFlow, ok bool) {
+	if r.DisabledReason() != "" {
+		return nil, false
+	}
+	_, pods := r.activePods()
+	records := map[uint64]*kube.Record{}
+	for _, pod := range pods {
+		records[pod.network] = r.o.Store.WithUID(pod.uid)
+	}
+	failures, err := attempts.Sweep(r.dir, func(f *attempts.Failure) bool {
+		return time.Since(f.Last) < FailureRetention && r.namespaceAt(f.Dialed.Addr()) != ""
+	})
+	if err != nil {
+		r.log.Debug("failed to read the failed connections", "error", err)
+		return nil, false
+	}
+	for _, f := range failures {
+		flow := FailedFlow{Failure: f}
+		if record := records[f.Network]; record != nil {
+			flow.Pod = &record.Pod
+			flow.IsEnding = isTerminating(record) || hasExited(record)
+		}
+		flows = append(flows, flow)
+	}
+	return flows, true
+}
