@@ -86,6 +86,13 @@ func (n *serviceNode) create(s *corev1.Service) *corev1.Service {
 	s.Namespace = namespace
 	s, err := n.API.Client.CoreV1().Services(namespace).Create(t.Context(), s, metav1.CreateOptions{})
 	must(t, err)
+	n.createSlice(s)
+	return s
+}
+
+// createSlice creates the EndpointSlice of a Service.
+func (n *serviceNode) createSlice(s *corev1.Service) {
+	t, namespace := n.T, n.API.NS
 	slice := &discoveryv1.EndpointSlice{AddressType: discoveryv1.AddressTypeIPv4}
 	slice.Name = s.Name
 	slice.Labels = map[string]string{discoveryv1.LabelServiceName: s.Name}
@@ -98,9 +105,8 @@ func (n *serviceNode) create(s *corev1.Service) *corev1.Service {
 			TargetRef: &corev1.ObjectReference{Kind: "Pod", Namespace: namespace, Name: p.Pod.Name, UID: p.Pod.UID},
 		})
 	}
-	_, err = n.API.Client.DiscoveryV1().EndpointSlices(namespace).Create(t.Context(), slice, metav1.CreateOptions{})
+	_, err := n.API.Client.DiscoveryV1().EndpointSlices(namespace).Create(t.Context(), slice, metav1.CreateOptions{})
 	must(t, err)
-	return s
 }
 
 func addressOf(s *corev1.Service) string {
