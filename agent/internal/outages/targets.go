@@ -23,7 +23,9 @@ type targetState struct {
 
 // findTargets returns the targets of proxyless clients that no call can reach. A client does not report such calls, so
 // only its earlier calls show whether a Service was scaled to zero because nobody needs it.
-func (m *Monitor) findTargets(targets []explain.ProxylessTarget, loads []calls.LoadSummary, now time.Time) (findings []finding) {
+func (m *Monitor) findTargets(
+	targets []explain.ProxylessTarget, loads []calls.LoadSummary, now time.Time,
+) (findings []finding) {
 	before := m.targets
 	m.targets = targetStates{}
 	for i := range targets {

@@ -122,6 +122,7 @@ func TestTunnelsAreShownAndExplained(t *testing.T) {
 	want := []string{
 		"Deployment/cart:50051 tls=true open=0 opened=1 failed=0 kB=0/0",
 		"Deployment/db:5432 tls=true open=1 opened=2 failed=0 kB=100/100",
+		"Deployment/db:7000 tls=false open=0 opened=0 failed=1 kB=0/0", // strict mode dropped it
 		"Deployment/stock:50051 tls=false open=0 opened=1 failed=0 kB=0/0",
 	}
 	waitConnections(want...)
