@@ -219,6 +219,7 @@ var (
 		Headline: "A proxyless client's target has no endpoints",
 		Remedy:   "correct the client's target, or create the Service",
 		Docs:     "guides/proxyless-grpc.md",
+		Event:    "TargetUnknown",
 	})
 	ClientSlow = define(Kind{
 		Code: "client-slow", Severity: Warning, Scope: OfWorkload,
@@ -301,9 +302,10 @@ var (
 	})
 	ConnectionsFailing = define(Kind{
 		Code: "connections-failing", Severity: Warning, Scope: OfCalls,
-		Headline: "Tunneled connections are failing",
-		Remedy:   "check that the server listens, and run fingerpost authz denials and fingerpost tls status",
-		Docs:     "guides/mtls.md#troubleshooting",
+		Headline: "Connections are failing",
+		Remedy:   "check that the server is ready and listens; with mTLS, run fingerpost authz denials and fingerpost tls status",
+		Docs:     troubleshooting + "#failed-calls",
+		Event:    "ConnectionsFailing",
 	})
 	CallsRejected = define(Kind{
 		Code: "calls-rejected", Severity: Warning, Scope: OfCalls,

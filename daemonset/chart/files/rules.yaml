@@ -155,6 +155,15 @@ groups:
           summary: 'A pod of {{ $labels.destination_service }} has been demoted as slow or failing for about 30 minutes, and receives few calls from namespace {{ $labels.source_workload_namespace }}.'
           runbook: 'Run "kubectl fingerpost top --by pod -A" to find the pod and the evidence. Check its logs, its resource usage and its node, or replace it.'
 
+      # No sidecar reports these failures as calls.
+      - alert: FingerpostCallersFail
+        labels: {severity: warning}
+        expr: sum by (code, source_workload_namespace, source_workload, destination_service) (fingerpost_failing_callers) > 0
+        for: 2m
+        annotations:
+          summary: 'The connections or proxyless calls of {{ $labels.source_workload_namespace }}/{{ $labels.source_workload }} keep failing ({{ $labels.code }}, Service "{{ $labels.destination_service }}").'
+          runbook: 'Run "kubectl fingerpost check" to see the cause and the fix.'
+
       - alert: FingerpostRequestLimit
         labels: {severity: warning}
         expr: |

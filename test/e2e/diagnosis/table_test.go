@@ -65,6 +65,7 @@ var table = []row{
 	{kind: diagnosis.ConfigRejected, views: ofClient, start: rejectingClient, isCommon: true},
 	{kind: diagnosis.ConfigRejected, variant: "in a cluster", views: allViews, start: rejectingPod, runsAlone: true},
 	{kind: diagnosis.PlaintextRejected, views: allViews, start: plaintextCallerOfAStrictPod, runsAlone: true},
+	{kind: diagnosis.TargetUnknown, views: ofClient, start: misspelledTarget},
 	{kind: diagnosis.ClientSlow, views: ofClient, start: frozenSidecar, isCommon: true},
 	{kind: diagnosis.ClientLimited, views: ofClient, start: unsupportedBootstrap},
 	{kind: diagnosis.SidecarStarved, views: allViews, start: throttledSidecar, runsAlone: true},
@@ -82,6 +83,10 @@ var table = []row{
 	{
 		kind: diagnosis.ConnectionsFailing, views: []*view{check, top, callMap}, start: fedCalls(refusedConnections),
 		fedBecause: needsMTLS,
+	},
+	{
+		kind: diagnosis.ConnectionsFailing, variant: "without a ready pod", views: allViews, start: serviceWithWrongSelector,
+		runsAlone: true,
 	},
 	{
 		kind: diagnosis.CallsRejected, views: ofCalls, start: fedCalls(rateLimitedCalls),

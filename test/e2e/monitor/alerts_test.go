@@ -57,6 +57,9 @@ func TestEachAlertIsRaisedAndCleared(t *testing.T) {
 		{"FingerpostRequestLimit", "warning", []series{
 			{`grpc_client_calls_total{` + called + `grpc_status="UNAVAILABLE",response_flags="UO"}`, "0x10 0+6x20 120x20"},
 		}, "10m", "30m", "40m"},
+		{"FingerpostCallersFail", "warning", []series{ // a gap in a rollout, then an outage
+			{`fingerpost_failing_callers{code="connections-failing",destination_service="shop/cart"}`, "_x5 1 stale _x3 1x10 stale"},
+		}, "9m", "15m", "25m"},
 		{"FingerpostPodDemoted", "warning", []series{ // restored once, briefly
 			{demotedPods, "_x10 1x15 stale _ 1x20 stale"},
 		}, "35m", "45m", "60m"},
