@@ -65,6 +65,12 @@ func TestCrashingAgentIsReported(t *testing.T) {
 		checkFinding(t, r, "agents", preflight.Good, "all 1 nodes")
 		checkFinding(t, r, about, preflight.Missing, "pod new on node worker failed to start: container agent "+want, `Last log line: fingerpost: FINGERPOST_LOCALITY="zoen": must be even, zone or node`)
 	}
+	s.SetStatus(t, ns, "new", func(status *corev1.PodStatus) {
+		status.Phase = corev1.PodFailed
+		status.Reason = "Evicted"
+		status.ContainerStatuses = []corev1.ContainerStatus{{Name: "agent", State: ended}}
+	})
+	checkNoFinding(t, check(t, s.Config, ns), about)
 }
 
 func TestVariablesWithoutEffectAreReported(t *testing.T) {

@@ -54,7 +54,7 @@ func FindFailing(ctx context.Context, api *kubeclient.Client, namespace string) 
 	var found []container
 	selector := "app.kubernetes.io/name in (fingerpost," + protocol.ControllerName + ")"
 	err := kubeclient.Each(ctx, api, path, selector, func(p *corev1.Pod) {
-		if s := failedContainer(p); s != nil && p.DeletionTimestamp == nil {
+		if s := failedContainer(p); s != nil && !podstatus.IsTerminated(p) {
 			f := Failing{Node: p.Spec.NodeName, Pod: p.Name, Reason: podstatus.ExplainUnready(p).Reason}
 			if s.State.Running != nil {
 				f.Reason = fmt.Sprintf("container %s exited with code %d and was restarted", s.Name, s.LastTerminationState.Terminated.ExitCode)

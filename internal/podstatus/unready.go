@@ -18,6 +18,11 @@ func IsReady(pod *corev1.Pod) bool {
 	return c != nil && c.Status == corev1.ConditionTrue
 }
 
+// IsTerminated reports whether a pod has finished, was evicted, or is being deleted. Such a pod never starts again.
+func IsTerminated(pod *corev1.Pod) bool {
+	return pod.DeletionTimestamp != nil || pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed
+}
+
 // UnreadyReason explains why a pod is not ready. It is empty if the status has no explanation.
 type UnreadyReason struct {
 	Reason string // such as "container server is in CrashLoopBackOff"
