@@ -123,7 +123,7 @@ func WebhookTemplate() ([]byte, error) {
 		workloadWarnings(injectLabel), validatingBinding(WorkloadPolicyName, admissionv1.Warn),
 		tlsNamespacePolicy(), validatingBinding(TLSNamespacePolicyName, admissionv1.Deny),
 		workloadWarnings(tlsLabel), validatingBinding(TLSWorkloadPolicyName, admissionv1.Warn),
-	}, budgetWarnings(chartOptions.Resources), settingsWarnings())...)
+	}, budgetWarnings(chartOptions.Resources), settingsWarnings(chartOptions.Resources))...)
 	if err != nil {
 		return nil, err
 	}

@@ -162,6 +162,7 @@ func (w *workload) inject(o Options, ns *corev1.Namespace) (Outcome, error) {
 	if unchanged != "" {
 		return Outcome{Reason: unchanged, Warnings: strings.Join(warnings, "\n")}, nil
 	}
+	warnings = append(warnings, w.warnings(p.whyBurstable(o, ns))...)
 	additions, err := p.additions(o, ns)
 	if err != nil {
 		return Outcome{}, err

@@ -15,7 +15,7 @@ const gatewayGroup = "gateway.networking.k8s.io"
 // settingsWarnings returns a policy and its binding that warn when a workload, Service, route or namespace gets a
 // Fingerpost label or annotation that is unknown or misplaced. Agents cannot read workloads, so they write no Events
 // about those.
-func settingsWarnings() []any {
+func settingsWarnings(defaults Resources) []any {
 	p := warningPolicy(settingsPolicyName)
 	p.Spec.MatchConstraints.ResourceRules = append(p.Spec.MatchConstraints.ResourceRules,
 		resourceRule("", "v1", []string{"services"}, admissionv1.Create, admissionv1.Update),
@@ -58,6 +58,7 @@ func settingsWarnings() []any {
 				quote(before+" ")+` + variables.`+v.name+`.join(', ') + `+quote(after)))
 		}
 	}
+	addQoSWarning(p, defaults)
 	return []any{p, validatingBinding(settingsPolicyName, admissionv1.Warn)}
 }
 

@@ -1318,6 +1318,30 @@ spec:
       fingerpost check for the fix'
     messageExpression: '''unknown or misplaced annotation '' + variables.annotationsInTemplate.join('',
       '') + '' has no effect on the pod template: run fingerpost check for the fix'''
+  - expression: '!(size(variables.template.?spec.containers.orValue([])) > 0 && (variables.template.?metadata.labels[?''fingerpost.dev/inject''].orValue('''')
+      == ''envoy'' && ((object.?metadata.labels[?''fingerpost.dev/inject''].orValue('''')
+      in [''envoy'', ''grpc'']) && (request.operation == ''CREATE'' || object.?metadata.labels[?''fingerpost.dev/inject''].orValue('''')
+      != oldObject.?metadata.labels[?''fingerpost.dev/inject''].orValue('''')) ||
+      (dyn(dyn(object).?spec.template.or(dyn(object).?spec.jobTemplate.spec.template).orValue({})).?metadata.labels[?''fingerpost.dev/inject''].orValue('''')
+      in [''envoy'', ''grpc'']) && (request.operation == ''CREATE'' || dyn(dyn(object).?spec.template.or(dyn(object).?spec.jobTemplate.spec.template).orValue({})).?metadata.labels[?''fingerpost.dev/inject''].orValue('''')
+      != dyn(dyn(oldObject).?spec.template.or(dyn(oldObject).?spec.jobTemplate.spec.template).orValue({})).?metadata.labels[?''fingerpost.dev/inject''].orValue('''')))
+      || variables.template.?metadata.labels[?''fingerpost.dev/inject''].orValue('''')
+      == '''' && request.operation == ''CREATE'' && namespaceObject.?metadata.labels[?''fingerpost.dev/inject''].orValue('''')
+      == ''envoy'') && !(request.resource.resource == ''pods'' ? dyn(object) : dyn(dyn(object).?spec.template.or(dyn(object).?spec.jobTemplate.spec.template).orValue({}))).?spec.volumes.orValue([]).exists(v,
+      v.name == ''fingerpost-sockets'') && !(size(variables.template.?spec.resources.requests.orValue({}))
+      + size(variables.template.?spec.resources.limits.orValue({})) > 0) && (variables.template.spec.?initContainers.orValue([])
+      + variables.template.spec.containers).all(c, quantity(c.?resources.limits.orValue({}).?cpu.orValue(''0'')).asApproximateFloat()
+      > 0.0 && quantity(c.?resources.requests.orValue({}).?cpu.orValue(c.?resources.limits.orValue({}).?cpu.orValue(''0''))).compareTo(quantity(c.?resources.limits.orValue({}).?cpu.orValue(''0'')))
+      == 0 && quantity(c.?resources.limits.orValue({}).?memory.orValue(''0'')).asApproximateFloat()
+      > 0.0 && quantity(c.?resources.requests.orValue({}).?memory.orValue(c.?resources.limits.orValue({}).?memory.orValue(''0''))).compareTo(quantity(c.?resources.limits.orValue({}).?memory.orValue(''0'')))
+      == 0) && !(quantity(variables.limits.?cpu.orValue(''0'')).asApproximateFloat()
+      > 0.0 && quantity(variables.requests.?cpu.orValue(variables.limits.?cpu.orValue(''0''))).compareTo(quantity(variables.limits.?cpu.orValue(''0'')))
+      == 0 && quantity(variables.limits.?memory.orValue(''0'')).asApproximateFloat()
+      > 0.0 && quantity(variables.requests.?memory.orValue(variables.limits.?memory.orValue(''0''))).compareTo(quantity(variables.limits.?memory.orValue(''0'')))
+      == 0))'
+    message: 'the sidecar changes the pods'' QoS class from Guaranteed to Burstable:
+      to keep it, set the annotations fingerpost.dev/sidecar-cpu-limit and fingerpost.dev/sidecar-memory-limit
+      to the sidecar''s requests'
   variables:
   - expression: '[''fingerpost.dev/peer'', ''fingerpost.dev/bootstrap-version'', ''fingerpost.dev/bpf'',
       ''fingerpost.dev/inject-template'', ''fingerpost.dev/inject-rollback'', ''fingerpost.dev/tls-template'',
@@ -1366,6 +1390,53 @@ spec:
       'fingerpost.dev/sidecar-cpu-limit', 'fingerpost.dev/sidecar-memory-limit'])
       && (request.operation == 'CREATE' || !(k in dyn(dyn(oldObject).?spec.template.or(dyn(oldObject).?spec.jobTemplate.spec.template).orValue({})).?metadata.annotations.orValue({}))))
     name: annotationsInTemplate
+  - expression: |-
+      {
+        'fingerpost.dev/sidecar-cpu-limit': dyn('SIDECAR-CPU-LIMIT'),
+        'fingerpost.dev/sidecar-cpu-request': dyn('SIDECAR-CPU-REQUEST'),
+        'fingerpost.dev/sidecar-memory-limit': dyn('SIDECAR-MEMORY-LIMIT'),
+        'fingerpost.dev/sidecar-memory-request': dyn('SIDECAR-MEMORY-REQUEST')
+      }
+    name: resources
+  - expression: dyn(dyn(object).?spec.template.or(dyn(object).?spec.jobTemplate.spec.template).orValue({}))
+    name: template
+  - expression: |-
+      (size(variables.template.?spec.resources.requests.orValue({})) + size(variables.template.?spec.resources.limits.orValue({})) > 0) ? [dyn(variables.template.?metadata.annotations.orValue({}))] :
+      [dyn(variables.template.?metadata.annotations.orValue({})), dyn(dyn(namespaceObject).?metadata.annotations.orValue({})), dyn(variables.resources)]
+    name: levels
+  - expression: (variables.levels.filter(l, ((isQuantity(l[?'fingerpost.dev/sidecar-cpu-request'].orValue(''))
+      && !l[?'fingerpost.dev/sidecar-cpu-request'].orValue('').startsWith('-')) &&
+      !l[?'fingerpost.dev/sidecar-cpu-request'].orValue('').matches('[ikMGTP]'))).map(l,
+      string(l['fingerpost.dev/sidecar-cpu-request'])) + [''])[0]
+    name: cpuRequest
+  - expression: (variables.levels.filter(l, ((isQuantity(l[?'fingerpost.dev/sidecar-cpu-limit'].orValue(''))
+      && !l[?'fingerpost.dev/sidecar-cpu-limit'].orValue('').startsWith('-')) && !l[?'fingerpost.dev/sidecar-cpu-limit'].orValue('').matches('[ikMGTP]'))).map(l,
+      string(l['fingerpost.dev/sidecar-cpu-limit'])) + [''])[0]
+    name: cpuLimit
+  - expression: |-
+      !(isQuantity(variables.cpuRequest) && isQuantity(variables.cpuLimit) && quantity(variables.cpuRequest).asApproximateFloat() > quantity(variables.cpuLimit).asApproximateFloat() + 0.0005) ? [variables.cpuRequest, variables.cpuLimit] :
+      variables.levels.filter(l, ((isQuantity(l[?'fingerpost.dev/sidecar-cpu-request'].orValue('')) && !l[?'fingerpost.dev/sidecar-cpu-request'].orValue('').startsWith('-')) && !l[?'fingerpost.dev/sidecar-cpu-request'].orValue('').matches('[ikMGTP]')) || ((isQuantity(l[?'fingerpost.dev/sidecar-cpu-limit'].orValue('')) && !l[?'fingerpost.dev/sidecar-cpu-limit'].orValue('').startsWith('-')) && !l[?'fingerpost.dev/sidecar-cpu-limit'].orValue('').matches('[ikMGTP]'))).map(l, ((isQuantity(l[?'fingerpost.dev/sidecar-cpu-limit'].orValue('')) && !l[?'fingerpost.dev/sidecar-cpu-limit'].orValue('').startsWith('-')) && !l[?'fingerpost.dev/sidecar-cpu-limit'].orValue('').matches('[ikMGTP]')))[0] ? [variables.cpuLimit, variables.cpuLimit] : [variables.cpuRequest, variables.cpuRequest]
+    name: cpu
+  - expression: (variables.levels.filter(l, ((isQuantity(l[?'fingerpost.dev/sidecar-memory-request'].orValue(''))
+      && !l[?'fingerpost.dev/sidecar-memory-request'].orValue('').startsWith('-'))
+      && !l[?'fingerpost.dev/sidecar-memory-request'].orValue('').matches('^.{1,8}[mun]$'))).map(l,
+      string(l['fingerpost.dev/sidecar-memory-request'])) + [''])[0]
+    name: memoryRequest
+  - expression: (variables.levels.filter(l, ((isQuantity(l[?'fingerpost.dev/sidecar-memory-limit'].orValue(''))
+      && !l[?'fingerpost.dev/sidecar-memory-limit'].orValue('').startsWith('-')) &&
+      !l[?'fingerpost.dev/sidecar-memory-limit'].orValue('').matches('^.{1,8}[mun]$'))).map(l,
+      string(l['fingerpost.dev/sidecar-memory-limit'])) + [''])[0]
+    name: memoryLimit
+  - expression: |-
+      !(isQuantity(variables.memoryRequest) && isQuantity(variables.memoryLimit) && quantity(variables.memoryRequest).asApproximateFloat() > quantity(variables.memoryLimit).asApproximateFloat() + 0.0005) ? [variables.memoryRequest, variables.memoryLimit] :
+      variables.levels.filter(l, ((isQuantity(l[?'fingerpost.dev/sidecar-memory-request'].orValue('')) && !l[?'fingerpost.dev/sidecar-memory-request'].orValue('').startsWith('-')) && !l[?'fingerpost.dev/sidecar-memory-request'].orValue('').matches('^.{1,8}[mun]$')) || ((isQuantity(l[?'fingerpost.dev/sidecar-memory-limit'].orValue('')) && !l[?'fingerpost.dev/sidecar-memory-limit'].orValue('').startsWith('-')) && !l[?'fingerpost.dev/sidecar-memory-limit'].orValue('').matches('^.{1,8}[mun]$'))).map(l, ((isQuantity(l[?'fingerpost.dev/sidecar-memory-limit'].orValue('')) && !l[?'fingerpost.dev/sidecar-memory-limit'].orValue('').startsWith('-')) && !l[?'fingerpost.dev/sidecar-memory-limit'].orValue('').matches('^.{1,8}[mun]$')))[0] ? [variables.memoryLimit, variables.memoryLimit] : [variables.memoryRequest, variables.memoryRequest]
+    name: memory
+  - expression: '{?''cpu'': optional.ofNonZeroValue(variables.cpu[0]), ?''memory'':
+      optional.ofNonZeroValue(variables.memory[0])}'
+    name: requests
+  - expression: '{?''cpu'': optional.ofNonZeroValue(variables.cpu[1]), ?''memory'':
+      optional.ofNonZeroValue(variables.memory[1])}'
+    name: limits
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
