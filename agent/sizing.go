@@ -23,6 +23,10 @@ import (
 func (a *Agent) newSizing() *sizing.Monitor {
 	return sizing.New(sizing.Options{
 		Read: a.readPod,
+		Exists: func(pod *nodecache.Pod) bool {
+			current := a.localPod(pod.Namespace, pod.Name)
+			return current != nil && current.UID == pod.UID
+		},
 		Warn: func(pod *nodecache.Pod, message string) {
 			a.writer.Say(report.PodWarning(pod, wellknown.ReasonUndersized, message))
 		},

@@ -94,8 +94,8 @@ func diagnoseComponent(name string, s State) (p diagnosis.Problem, isProblem boo
 		return diagnosis.ComponentStarting.Raise("%s is starting", name).Quoting(s.Message), s.IsOff()
 	case Degraded:
 		switch name {
-		case Sizing:
-			return diagnosis.SidecarUndersized.Raise("%s", s.Message), true
+		case Sizing: // raised for each pod
+			return p, false
 		case Locality:
 			return diagnosis.ZoneUnknown.Raise("%s", s.Message), true
 		}
@@ -136,6 +136,9 @@ func (r Report) countedProblems() []diagnosis.Problem {
 	if r.Limited > 0 {
 		all = append(all, diagnosis.ClientLimited.Raise("%s with warnings", format.Plural(r.Limited, "client")).
 			Advising(findClients))
+	}
+	if s := r.State(Sizing); s.Reason == Degraded {
+		all = append(all, diagnosis.SidecarUndersized.Raise("%s", s.Message).In(Sizing))
 	}
 	if n := r.Owners["failed"]; n > 0 {
 		all = append(all, diagnosis.DiscoveryFailed.Raise("discovery failed for %s", format.Plural(n, "revision")))

@@ -7,10 +7,11 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/internal/wellknown"
 )
 
-// amounts are a sidecar's usage or requests.
+// amounts are a sidecar's usage, requests or limits.
 type amounts struct{ millicores, mebibytes float64 }
 
 // negligible usage causes no warning, so that the pods of quiet sidecars are never read.
@@ -39,19 +40,49 @@ func requestsOf(pod *corev1.PodSpec) amounts {
 	return a
 }
 
-// warnings returns a message for each request that the usage exceeds.
-func (a amounts) warnings(requests amounts) (messages []string) {
+// limitsOf returns the limits of a pod's sidecar, which are infinite where it has none.
+func limitsOf(pod *corev1.PodSpec) amounts {
+	a := amounts{math.Inf(1), math.Inf(1)}
+	for _, c := range slices.Concat(pod.InitContainers, pod.Containers) {
+		if c.Name != wellknown.SidecarContainer {
+			continue
+		}
+		if cpu := c.Resources.Limits.Cpu(); !cpu.IsZero() {
+			a.millicores = float64(cpu.MilliValue())
+		}
+		if memory := c.Resources.Limits.Memory(); !memory.IsZero() {
+			a.mebibytes = memory.AsApproximateFloat64() / (1 << 20)
+		}
+	}
+	return a
+}
+
+// diagnose returns a problem for each request that the usage exceeds. It omits the exact usage, so that the problems of
+// a workload's pods can be merged.
+func (a amounts) diagnose(requests, limits amounts) (problems []diagnosis.Problem) {
 	if a.millicores > requests.millicores {
-		messages = append(messages, fmt.Sprintf("The sidecar's call rate needs more CPU than it requests, "+
-			"so calls can time out on a busy node: set fingerpost.dev/sidecar-cpu-request to %.0fm on the pod template",
-			suggest(a.millicores, 100)))
+		problems = append(problems, diagnosis.SidecarUndersized.Raise(
+			"the sidecar's call rate needs more CPU than it requests (over %.0fm), so calls can time out on a busy node",
+			requests.millicores).
+			Advising(advise("cpu", suggest(a.millicores, 100), limits.millicores, "m")))
 	}
 	if a.mebibytes > requests.mebibytes {
-		messages = append(messages, fmt.Sprintf("The sidecar uses more memory than it requests, "+
-			"so the pod can be evicted: set fingerpost.dev/sidecar-memory-request to %.0fMi on the pod template",
-			suggest(a.mebibytes, 64)))
+		problems = append(problems, diagnosis.SidecarUndersized.Raise(
+			"the sidecar uses more memory than it requests (over %.0fMi), so the pod can be evicted",
+			requests.mebibytes).
+			Advising(advise("memory", suggest(a.mebibytes, 64), limits.mebibytes, "Mi")))
 	}
-	return messages
+	return problems
+}
+
+// advise names the annotations for a new request. Admission denies a request that exceeds the limit.
+func advise(resource string, request, limit float64, unit string) string {
+	prefix := "fingerpost.dev/sidecar-" + resource
+	keys := prefix + "-request"
+	if request > limit {
+		keys = "both " + prefix + "-limit and " + keys
+	}
+	return fmt.Sprintf("set %s to %.0f%s on the pod template", keys, request, unit)
 }
 
 // suggest returns a request with some headroom, as a multiple of step.

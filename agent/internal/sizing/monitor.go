@@ -8,6 +8,7 @@ import (
 	"context"
 	"log/slog"
 	"maps"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -15,6 +16,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/fingerpost/fingerpost/agent/internal/workloads"
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/internal/sidecarcost"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
@@ -31,6 +34,7 @@ const (
 // Options configures a [Monitor]. All fields are required.
 type Options struct {
 	Read    func(context.Context, *nodecache.Pod) (*corev1.Pod, error)
+	Exists  func(*nodecache.Pod) bool // called concurrently
 	Warn    func(pod *nodecache.Pod, message string)
 	Logger  *slog.Logger
 	Metrics prometheus.Registerer
@@ -40,8 +44,8 @@ type Options struct {
 type Monitor struct {
 	o          Options
 	reports    chan report
-	sidecars   map[string]*sidecar // by pod UID; owned by Run
-	undersized atomic.Int64
+	sidecars   map[string]*sidecar       // by pod UID; owned by Run
+	undersized atomic.Pointer[[]sidecar] // copies
 }
 
 type report struct {
@@ -51,17 +55,20 @@ type report struct {
 }
 
 type sidecar struct {
+	pod      *nodecache.Pod
 	seen     time.Time
 	since    time.Time // start of the current window
 	calls    float64   // in that window
 	used     amounts
 	requests *amounts // nil until the pod has been read
+	limits   amounts
 	nextRead time.Time
 }
 
 // New returns a monitor.
 func New(o Options) *Monitor {
 	m := &Monitor{o: o, reports: make(chan report, maxQueued), sidecars: map[string]*sidecar{}}
+	m.undersized.Store(new([]sidecar))
 	promauto.With(o.Metrics).NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "fingerpost_undersized_sidecars",
 		Help: "Number of sidecars on this node that need more CPU or memory than they request.",
@@ -70,7 +77,27 @@ func New(o Options) *Monitor {
 }
 
 // Undersized returns the number of sidecars that need more than they request.
-func (m *Monitor) Undersized() int { return int(m.undersized.Load()) }
+func (m *Monitor) Undersized() int { return len(m.currentlyUndersized()) }
+
+// Problems returns a problem for each request that a sidecar exceeds.
+func (m *Monitor) Problems() (problems []diagnosis.Problem) {
+	for _, s := range m.currentlyUndersized() {
+		for _, p := range s.used.diagnose(*s.requests, s.limits) {
+			problems = append(problems, p.For(workloads.SubjectOf(s.pod)))
+		}
+	}
+	return problems
+}
+
+// currentlyUndersized omits deleted pods, whose sidecars are forgotten only after a window of silence.
+func (m *Monitor) currentlyUndersized() (current []sidecar) {
+	for _, s := range *m.undersized.Load() {
+		if m.o.Exists(s.pod) {
+			current = append(current, s)
+		}
+	}
+	return current
+}
 
 // Observe records a sidecar's calls since its last report, and its memory in bytes. It never blocks.
 func (m *Monitor) Observe(pod *nodecache.Pod, calls, memory uint64) {
@@ -91,20 +118,20 @@ func (m *Monitor) Run(ctx context.Context) {
 		case now := <-tick:
 			maps.DeleteFunc(m.sidecars, func(_ string, s *sidecar) bool { return now.Sub(s.seen) > window })
 		}
-		var count int64
+		var undersized []sidecar
 		for _, s := range m.sidecars {
 			if s.isUndersized() {
-				count++
+				undersized = append(undersized, *s)
 			}
 		}
-		m.undersized.Store(count)
+		m.undersized.Store(&undersized)
 	}
 }
 
 func (m *Monitor) add(r report) *sidecar {
 	s := m.sidecars[r.pod.UID]
 	if s == nil {
-		s, r.calls = &sidecar{since: r.at}, 0 // these calls span an unknown time
+		s, r.calls = &sidecar{pod: r.pod, since: r.at}, 0 // these calls span an unknown time
 		m.sidecars[r.pod.UID] = s
 	}
 	s.seen, s.used.mebibytes = r.at, float64(r.memory)/(1<<20)
@@ -133,8 +160,9 @@ func (m *Monitor) check(ctx context.Context, pod *nodecache.Pod, s *sidecar) {
 		return
 	}
 	s.requests = new(requestsOf(&current.Spec))
-	for _, message := range s.used.warnings(*s.requests) {
-		m.o.Warn(pod, message)
+	s.limits = limitsOf(&current.Spec)
+	for _, p := range s.used.diagnose(*s.requests, s.limits) {
+		m.o.Warn(pod, strings.ToUpper(p.Detail[:1])+p.Detail[1:]+": "+p.Remedy)
 		s.nextRead = s.seen.Add(warnInterval)
 	}
 }

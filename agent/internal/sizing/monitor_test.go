@@ -24,6 +24,7 @@ type node struct {
 	*Monitor
 	pod      corev1.Pod
 	err      error
+	isGone   bool
 	reads    int
 	warnings []string
 }
@@ -41,6 +42,7 @@ func startNode(t *testing.T, sidecar, app []corev1.Container) *node {
 	n := &node{pod: corev1.Pod{Spec: corev1.PodSpec{InitContainers: sidecar, Containers: app}}}
 	n.Monitor = New(Options{
 		Read:    func(context.Context, *nodecache.Pod) (*corev1.Pod, error) { n.reads++; return &n.pod, n.err },
+		Exists:  func(*nodecache.Pod) bool { return !n.isGone },
 		Warn:    func(_ *nodecache.Pod, message string) { n.warnings = append(n.warnings, message) },
 		Logger:  slog.New(slog.DiscardHandler),
 		Metrics: prometheus.NewRegistry(),
@@ -110,4 +112,25 @@ func TestWarningFollowsThePod(t *testing.T) {
 		time.Sleep(3 * time.Minute)
 		step("exited", 0, 0, 0)
 	})
+}
+
+func TestRemedyRaisesALimitThatIsInTheWay(t *testing.T) {
+	const request, limit = "fingerpost.dev/sidecar-cpu-request", "fingerpost.dev/sidecar-cpu-limit"
+	for cpuLimit, keys := range map[string]string{"15m": "both " + limit + " and " + request, "100m": request} {
+		synctest.Test(t, func(t *testing.T) {
+			sidecar := sidecarWith("15m", "64Mi")
+			sidecar[0].Resources.Limits = corev1.ResourceList{"cpu": resource.MustParse(cpuLimit)}
+			n := startNode(t, sidecar, nil)
+			n.load(2, 50, 20)
+			want, problems := "set "+keys+" to 100m on the pod template", n.Problems()
+			if len(problems) != 1 || problems[0].Remedy != want || !problems[0].HasPod("web") ||
+				!strings.Contains(problems[0].Detail, "15m") || !strings.HasSuffix(n.warnings[0], want) {
+				t.Errorf("limit %s: problems %v, warnings %q", cpuLimit, problems, n.warnings)
+			}
+			n.isGone = true
+			if n.Undersized() != 0 || len(n.Problems()) != 0 {
+				t.Errorf("the deleted pod has the problems %v", n.Problems())
+			}
+		})
+	}
 }
