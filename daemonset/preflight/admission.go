@@ -6,6 +6,7 @@ import (
 	"net/url"
 	"strings"
 
+	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -39,6 +40,22 @@ func newPod(namespace string) *corev1.Pod {
 func (c *cluster) dryRun(ctx context.Context, p *corev1.Pod) (*corev1.Pod, error) {
 	var made corev1.Pod
 	return &made, c.Send(ctx, http.MethodPost, "/api/v1/namespaces/"+url.PathEscape(p.Namespace)+"/pods", url.Values{"dryRun": {"All"}}, p, &made)
+}
+
+// maxConcurrentDryRuns limits the load on the API server and its webhooks.
+const maxConcurrentDryRuns = 16
+
+// inParallel calls dryRuns for each index below n.
+func inParallel(n int, dryRuns func(i int)) {
+	var group errgroup.Group
+	group.SetLimit(maxConcurrentDryRuns)
+	for i := range n {
+		group.Go(func() error {
+			dryRuns(i)
+			return nil
+		})
+	}
+	_ = group.Wait() // no function returns an error
 }
 
 // findProbeNamespace returns a namespace in which only Fingerpost's admission can deny a pod. The webhook skips the

@@ -203,7 +203,7 @@ func (c *cluster) checkAPIs(ctx context.Context) {
 			c.mutatingPolicy = c.mutatingPolicy || a.resource == "mutatingadmissionpolicies"
 			c.add(a.about, Good, a.groupVersion, "")
 		default:
-			c.add(a.about, a.without, a.groupVersion+" not available", a.means)
+			c.add(a.about, a.without, a.groupVersion+" not available", a.means).IsInformational = a.without == Note
 		}
 	}
 }
@@ -250,7 +250,7 @@ func (c *cluster) checkMeshes(ctx context.Context) {
 	case err != nil:
 		c.add("other meshes", Unknown, reason(err), "")
 	case len(found) > 0:
-		c.add("other meshes", Note, strings.Join(found, ", "), "a pod can be in only one mesh: pods in another mesh are denied if they enable Fingerpost injection")
+		c.inform("other meshes", strings.Join(found, ", "), "a pod can be in only one mesh: pods in another mesh are denied if they enable Fingerpost injection")
 	default:
 		c.add("other meshes", Good, "none found", "")
 	}
@@ -278,6 +278,6 @@ func (c *cluster) checkRuntimes(ctx context.Context) {
 	case err != nil:
 		c.add(about, Unknown, reason(err), "")
 	case len(all) > 0:
-		c.add(about, Note, abbreviate(all), means)
+		c.add(about, Note, abbreviate(all), means).IsInformational = len(unrecognized) == 0
 	}
 }

@@ -54,6 +54,8 @@ const (
 	useXDSOverTLS      template = "kubectl annotate namespace %s --overwrite fingerpost.dev/agent-connection=tls"
 	sizeSidecars       template = "kubectl annotate namespace %s --overwrite fingerpost.dev/sidecar-%s"
 	patchNetworkPolicy template = "kubectl -n %s patch networkpolicy %s --type=json -p %s"
+	deletePods         template = "kubectl -n %s delete pod --ignore-not-found %s"
+	restartWorkloads   template = "kubectl -n %s rollout restart %s"
 	listEvents         template = "kubectl get events -A --field-selector reason=%s"
 	listProxies        template = "fingerpost proxies -A --agents-namespace %s"
 	listNodes          template = "fingerpost nodes --agents-namespace %s"

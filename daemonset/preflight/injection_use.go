@@ -3,16 +3,16 @@ package preflight
 import (
 	"context"
 	"encoding/json"
-	"net/http"
 	"reflect"
 	"slices"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/podstatus"
 )
 
 // injectionUse describes how a namespace uses injection.
@@ -22,7 +22,14 @@ type injectionUse struct {
 	// missed has those that admission has not seen, because they were labeled while nothing injected.
 	missed []string
 	// waiting has the pods without a label that the namespace's label would inject if they were recreated.
-	waiting []string
+	waiting []managedPod
+	// sidecarPods has the pods that have a sidecar, and stuck those whose sidecar fails to start.
+	sidecarPods []managedPod
+	stuck       []stuckPod
+	// workloads has the workloads whose pods are injected, by their own label or by the namespace's.
+	workloads []*workload
+	// example is a pod that admission would inject if it were created again. It may be nil.
+	example *workload
 	// sidecars has the distinct sidecars of the pods and workloads.
 	sidecars []sidecar
 	// usesSocket is set if any of them, or any proxyless client, connects to the agent socket.
@@ -65,104 +72,120 @@ func enablesInjection(labels map[string]string) bool {
 	return labels[injection.Label] == injection.Envoy || labels[injection.Label] == injection.GRPC
 }
 
-var workloadKinds = []struct{ apiVersion, kind string }{
-	{"apps/v1", "deployment"},
-	{"apps/v1", "statefulset"},
-	{"apps/v1", "daemonset"},
-	{"batch/v1", "cronjob"},
-	{"argoproj.io/v1alpha1", "rollout"},
+// usesByNamespace has the namespaces in which injection is enabled.
+type usesByNamespace map[string]*injectionUse
+
+func (m usesByNamespace) of(namespace string) *injectionUse {
+	if m[namespace] == nil {
+		m[namespace] = &injectionUse{}
+	}
+	return m[namespace]
 }
 
 // findInjection returns the namespaces in which injection is enabled. After an error, the result is incomplete.
-func (c *cluster) findInjection(ctx context.Context) (map[string]*injectionUse, error) {
-	enabled := map[string]*injectionUse{}
-	of := func(namespace string) *injectionUse {
-		if enabled[namespace] == nil {
-			enabled[namespace] = &injectionUse{}
-		}
-		return enabled[namespace]
-	}
+func (c *cluster) findInjection(ctx context.Context) (usesByNamespace, error) {
+	enabled := usesByNamespace{}
+	selector := injection.Label + " in (envoy,grpc)"
 	for name, n := range c.namespaces {
 		if enablesInjection(n.Labels) {
-			of(name).labeled = []string{"namespace/" + name}
-			of(name).add(n.Labels[injection.Label], &corev1.PodTemplateSpec{}, n, false)
+			enabled.of(name).labeled = []string{"namespace/" + name}
+			enabled.of(name).add(n.Labels[injection.Label], &corev1.PodTemplateSpec{}, n, false)
+			selector = injection.Label + "!=" + injection.Never
 		}
 	}
-	err := kubeclient.Each(ctx, c.Client, "/api/v1/pods", injection.Label+" in (envoy,grpc)", func(p *corev1.Pod) {
-		if isTerminated(p) {
-			return
-		}
-		u := of(p.Namespace)
-		u.add(p.Labels[injection.Label], &corev1.PodTemplateSpec{ObjectMeta: p.ObjectMeta, Spec: p.Spec}, c.namespaces[p.Namespace], true)
-		if !injection.Injected(p) {
-			u.labeled, u.missed = append(u.labeled, "pod/"+p.Name), append(u.missed, "pod/"+p.Name)
+	err := kubeclient.Each(ctx, c.Client, "/api/v1/pods", selector, func(p *corev1.Pod) {
+		if !isTerminated(p) {
+			c.addPod(enabled, p)
 		}
 	})
-	for name, n := range c.namespaces {
-		if err == nil && enablesInjection(n.Labels) {
-			of(name).waiting, err = c.findWaiting(ctx, n)
-		}
+	if err != nil {
+		return enabled, err
 	}
 	// Check workloads too: a workload whose pods are denied has no pods to list.
-	for _, k := range workloadKinds {
-		if err != nil {
-			break
+	return enabled, c.eachWorkload(ctx, func(w *workload) { c.addWorkload(enabled, w) })
+}
+
+func (c *cluster) addPod(enabled usesByNamespace, p *corev1.Pod) {
+	ns := c.namespaces[p.Namespace]
+	if !enablesInjection(p.Labels) {
+		if isWaiting(p, ns) {
+			u := enabled.of(p.Namespace)
+			u.waiting = append(u.waiting, newManagedPod(p))
+			u.offerExample(p)
 		}
-		err = kubeclient.Each(ctx, c.Client, "/apis/"+k.apiVersion+"/"+k.kind+"s", "", func(w *struct {
-			Metadata metav1.ObjectMeta
-			Spec     struct {
-				Template    corev1.PodTemplateSpec
-				JobTemplate struct {
-					Spec struct{ Template corev1.PodTemplateSpec }
-				}
-			}
-		}) {
-			t := &w.Spec.Template
-			if k.kind == "cronjob" {
-				t = &w.Spec.JobTemplate.Spec.Template
-			}
-			labels := t.Labels
-			_, inTemplate := labels[injection.Label]
-			if !inTemplate {
-				labels = w.Metadata.Labels
-			}
-			if !enablesInjection(labels) {
-				return
-			}
-			u, name := of(w.Metadata.Namespace), k.kind+"/"+w.Metadata.Name
-			u.add(labels[injection.Label], t, c.namespaces[w.Metadata.Namespace], false)
-			if injection.Injected(&corev1.Pod{Spec: t.Spec}) { // by the inject command
-				return
-			}
-			u.labeled = append(u.labeled, name)
-			// Admission never copies the label of an owned workload, or of a Rollout without a template.
-			if !inTemplate && metav1.GetControllerOf(&w.Metadata) == nil && len(t.Spec.Containers) > 0 {
-				u.missed = append(u.missed, name)
-			}
-		})
-		// Argo Rollouts is optional. The API server checks permissions before it checks that a resource exists.
-		if code := kubeclient.Code(err); k.kind == "rollout" && (code == http.StatusNotFound || code == http.StatusForbidden) {
-			err = nil
+		return
+	}
+	u := enabled.of(p.Namespace)
+	u.add(p.Labels[injection.Label], &corev1.PodTemplateSpec{ObjectMeta: p.ObjectMeta, Spec: p.Spec}, ns, true)
+	switch {
+	case !injection.Injected(p):
+		u.labeled = append(u.labeled, "pod/"+p.Name)
+		u.missed = append(u.missed, "pod/"+p.Name)
+		u.offerExample(p)
+	case sidecarResources(&p.Spec) != nil:
+		u.sidecarPods = append(u.sidecarPods, newManagedPod(p))
+		u.offerExample(p)
+		if failure := podstatus.FindSidecarFailure(p, injection.Container, time.Now()); failure != nil {
+			u.stuck = append(u.stuck, stuckPod{p.DeepCopy(), failure})
 		}
 	}
-	return enabled, err
 }
 
-// findWaiting returns [injectionUse.waiting] for a labeled namespace.
-func (c *cluster) findWaiting(ctx context.Context, ns *corev1.Namespace) (pods []string, err error) {
-	err = kubeclient.Each(ctx, c.Client, "/api/v1/namespaces/"+ns.Name+"/pods", "!"+injection.Label, func(p *corev1.Pod) {
-		if isTerminated(p) || injection.Injected(p) {
-			return
-		}
-		object, _ := json.Marshal(p) // it was just decoded
-		// Unsupported pods get no patch.
-		if patch, _ := injection.Patch("pods", object, ns, injection.Options{}); patch != nil {
-			pods = append(pods, "pod/"+p.Name)
-		}
-	})
-	return pods, err
+// isWaiting reports whether a pod belongs in [injectionUse.waiting]. ns may be nil.
+func isWaiting(p *corev1.Pod, ns *corev1.Namespace) bool {
+	_, isLabeled := p.Labels[injection.Label]
+	if isLabeled || ns == nil || !enablesInjection(ns.Labels) || injection.Injected(p) {
+		return false
+	}
+	object, _ := json.Marshal(p) // it was just decoded
+	// Unsupported pods get no patch.
+	patch, _ := injection.Patch("pods", object, ns, injection.Options{})
+	return patch != nil
 }
 
-func isTerminated(p *corev1.Pod) bool {
-	return p.DeletionTimestamp != nil || p.Status.Phase == corev1.PodSucceeded || p.Status.Phase == corev1.PodFailed
+// offerExample sets [injectionUse.example], unless there is one.
+func (u *injectionUse) offerExample(p *corev1.Pod) {
+	if u.example != nil {
+		return
+	}
+	t := (&corev1.PodTemplateSpec{ObjectMeta: p.ObjectMeta, Spec: p.Spec}).DeepCopy()
+	t.Spec.NodeName = ""
+	t.Spec.EphemeralContainers = nil
+	u.example = &workload{namespace: p.Namespace, name: "pod/" + p.Name, template: t}
+	if injection.Injected(p) {
+		u.example.original = t.Spec.DeepCopy()
+		removeSidecar(&t.Spec)
+	}
 }
+
+func (c *cluster) addWorkload(enabled usesByNamespace, w *workload) {
+	ns := c.namespaces[w.namespace]
+	mode, inTemplate := w.template.Labels[injection.Label]
+	if !inTemplate {
+		mode = w.labels[injection.Label]
+	}
+	isLabeled := mode == injection.Envoy || mode == injection.GRPC
+	inherits := mode == "" && ns != nil && enablesInjection(ns.Labels)
+	if w.isJob { // its template is immutable, so only the template's label counts
+		isLabeled = isLabeled && inTemplate
+	}
+	if !isLabeled && !inherits {
+		return
+	}
+	u := enabled.of(w.namespace)
+	u.workloads = append(u.workloads, w)
+	if !isLabeled {
+		return
+	}
+	u.add(mode, w.template, ns, false)
+	if w.isInjected() {
+		return
+	}
+	u.labeled = append(u.labeled, w.name)
+	// Admission never copies the label of an owned workload, or of a Rollout without a template.
+	if !inTemplate && !w.isOwned && len(w.template.Spec.Containers) > 0 {
+		u.missed = append(u.missed, w.name)
+	}
+}
+
+func isTerminated(p *corev1.Pod) bool { return podstatus.IsTerminated(p) }

@@ -23,28 +23,38 @@ func (c *cluster) checkTLS(ctx context.Context) {
 	const about = "TLS between pods"
 	enabled := map[string]bool{}
 	for _, name := range slices.Sorted(maps.Keys(c.namespaces)) {
-		switch value := c.namespaces[name].Labels[mtls.Label]; value {
-		case "", mtls.Disabled:
-		case mtls.Permissive:
+		switch value := c.namespaces[name].Labels[mtls.Label]; {
+		case enablesTLS(value):
 			enabled[name] = true
-		case mtls.Strict:
-			enabled[name] = true
-			c.checkStrictPods(ctx, name)
-		default:
+		case !isValidTLSLabel(c.namespaces[name]):
 			c.add("TLS in namespace "+name, Missing, fmt.Sprintf("invalid label %s=%q", mtls.Label, value),
 				"new pods with a sidecar are denied, and running pods are not strict: set the label to permissive, strict or disabled")
 		}
 	}
 	selector := mtls.Label + " in (" + mtls.Permissive + "," + mtls.Strict + ")"
-	if c.lacksController() && c.checkOrphanedPolicies(ctx) {
-		selector = "" // pods keep their mTLS sidecar after their namespace loses its label
+	// Pods keep their mTLS sidecar after their namespace loses its label.
+	hadController := c.lacksController() && c.checkOrphanedPolicies(ctx)
+	if hadController || len(enabled) > 0 {
+		selector = ""
 	}
+	plaintext := map[string][]string{} // pods of strict namespaces
+	var lowLimits []string
 	err := kubeclient.Each(ctx, c.Client, "/api/v1/pods", selector, func(p *corev1.Pod) {
-		mode := p.Labels[mtls.Label]
-		if !isTerminated(p) && (mode == mtls.Permissive || mode == mtls.Strict || injection.HasTLS(&p.Spec)) {
+		mode, isLabeled := p.Labels[mtls.Label]
+		ns := c.namespaces[p.Namespace]
+		switch {
+		case isTerminated(p):
+		case enablesTLS(mode) || injection.HasTLS(&p.Spec):
 			enabled[p.Namespace] = true
+			lowLimits = append(lowLimits, describeLowMemoryLimit(p)...)
+		case !isLabeled && ns != nil && ns.Labels[mtls.Label] == mtls.Strict:
+			plaintext[p.Namespace] = append(plaintext[p.Namespace], p.Name)
 		}
 	})
+	for _, name := range slices.Sorted(maps.Keys(plaintext)) {
+		c.add("TLS in namespace "+name, Missing, "the namespace is strict, but these pods have no mTLS: "+abbreviate(plaintext[name]),
+			"these pods accept plaintext, and strict pods cannot call them: inject a sidecar and restart them, or label them "+mtls.Label+"="+mtls.Disabled)
+	}
 	c.usesMTLS = c.usesMTLS || len(enabled) > 0
 	found := fmt.Sprintf("mTLS is enabled in %s: %s", format.Plural(len(enabled), "namespace"), abbreviate(slices.Sorted(maps.Keys(enabled))))
 	const means = "pods get no certificates, so permissive pods use plaintext and calls from strict pods fail"
@@ -59,7 +69,15 @@ func (c *cluster) checkTLS(ctx context.Context) {
 	default:
 		c.add(about, Good, found, "")
 	}
-	c.checkSidecarMemory(ctx, slices.Sorted(maps.Keys(enabled)))
+	c.addLowMemoryLimits(lowLimits)
+}
+
+// enablesTLS reports whether a value of the mTLS label enables mTLS.
+func enablesTLS(value string) bool { return value == mtls.Permissive || value == mtls.Strict }
+
+func isValidTLSLabel(ns *corev1.Namespace) bool {
+	value := ns.Labels[mtls.Label]
+	return value == "" || value == mtls.Disabled || enablesTLS(value)
 }
 
 // checkOrphanedPolicies reports the AuthorizationPolicies of a cluster without a controller. It returns whether their
@@ -80,22 +98,6 @@ func (c *cluster) checkOrphanedPolicies(ctx context.Context) (hasCRD bool) {
 			"policies apply only to mTLS calls, which require the controller", valueController)
 	}
 	return err == nil
-}
-
-// checkStrictPods reports pods in a strict namespace that have neither mTLS nor their own mTLS label.
-func (c *cluster) checkStrictPods(ctx context.Context, namespace string) {
-	var plaintext []string
-	err := kubeclient.Each(ctx, c.Client, "/api/v1/namespaces/"+namespace+"/pods", "!"+mtls.Label, func(p *corev1.Pod) {
-		if !isTerminated(p) && !injection.HasTLS(&p.Spec) {
-			plaintext = append(plaintext, p.Name)
-		}
-	})
-	if about := "TLS in namespace " + namespace; err != nil {
-		c.add(about, Unknown, reason(err), "")
-	} else if len(plaintext) > 0 {
-		c.add(about, Missing, "the namespace is strict, but these pods have no mTLS: "+abbreviate(plaintext),
-			"these pods accept plaintext, and strict pods cannot call them: inject a sidecar and restart them, or label them "+mtls.Label+"="+mtls.Disabled)
-	}
 }
 
 // hasToken reports whether a pod has a projected service account token for the controller.

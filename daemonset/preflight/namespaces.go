@@ -41,16 +41,18 @@ func (c *cluster) checkNamespaces(ctx context.Context) {
 	c.checkPodSecurity(ctx, enabled)
 	c.checkTLS(ctx)
 	rejections := c.checkQuotas(ctx, enabled)
+	admissions := c.probeAdmission(ctx, enabled)
 	for _, name := range slices.Sorted(maps.Keys(enabled)) {
 		if ns := c.namespaces[name]; ns != nil { // nil if created since the list
-			c.checkNamespace(ns, enabled[name], rejections[name])
+			c.checkStuckSidecars(ns, enabled[name])
+			c.checkNamespace(ns, enabled[name], rejections[name], admissions[name])
 		}
 	}
 }
 
 // checkNamespace gives one verdict on a namespace in which injection is enabled: its most serious problem. rejected is
 // nil if its quotas admit sidecars.
-func (c *cluster) checkNamespace(ns *corev1.Namespace, use *injectionUse, rejected *Finding) {
+func (c *cluster) checkNamespace(ns *corev1.Namespace, use *injectionUse, rejected *Finding, tested admission) {
 	about, level, mesh := "namespace "+ns.Name, strictLevel(ns, "enforce"), injection.MeshOf(ns)
 	overTLS := injection.AgentConnection(nil, ns) == injection.TLS || !use.usesSocket
 	found := "injection is enabled, with annotation " + injection.ConnectionAnnotation
@@ -64,6 +66,8 @@ func (c *cluster) checkNamespace(ns *corev1.Namespace, use *injectionUse, reject
 	if c.lacksController() {
 		annotate, advice = "", advice+", which requires "+string(valueController)
 	}
+	injects := c.injected != nil || tested.injects
+	outdated := use.findOutdated(ns)
 	switch {
 	case mesh != "" && (len(use.sidecars) > 0 || !isOnlyAmbient(ns)):
 		c.add(about, Missing, "injection is enabled, but the namespace is also in the mesh of "+mesh,
@@ -72,24 +76,33 @@ func (c *cluster) checkNamespace(ns *corev1.Namespace, use *injectionUse, reject
 		c.add(about, Missing, "nothing injects sidecars, but these objects have the label "+injection.Label+": "+abbreviate(use.labeled),
 			"their calls are not load-balanced: see the injection check")
 	case level != "" && !overTLS:
-		c.add(about, Missing, found+", but its pods use the agent socket",
-			"injected pods are denied because the agent socket is a hostPath volume: "+advice).Command = annotate
+		f := c.add(about, Missing, found+", but its pods use the agent socket",
+			"injected pods are denied because the agent socket is a hostPath volume: "+advice)
+		f.Command = annotate
+		f.markDenied(tested.denial)
 	case overTLS && c.lacksController():
 		c.addWithValues(about, Missing, found, "its pods use xDS over TLS instead of the agent socket's hostPath volume, which requires the controller", valueController)
 	case rejected != nil:
+		rejected.markDenied(tested.denial)
 		c.Findings = append(c.Findings, *rejected)
-	case c.has("TLS in namespace " + ns.Name): // that finding is the verdict
-	case c.injected != nil && len(use.missed) > 0:
+	case !isValidTLSLabel(ns): // the finding about mTLS is the verdict
+	case tested.denial != nil:
+		c.addDenial(about, tested.denial)
+	case tested.unknown != "":
+		c.add(about, Unknown, tested.unknown, "a dry run did not show whether the sidecar is the cause; after a fix, controllers retry within minutes")
+	case injects && len(use.missed) > 0:
 		c.addProblem(about, diagnosis.SidecarMissing.Raise(
 			"these objects have the label but no sidecar, so their calls are not load-balanced: %s", abbreviate(use.missed)))
-	case c.injected != nil && len(use.waiting) > 0:
-		c.addProblem(about, diagnosis.RestartNeeded.Raise(
-			"these pods predate the namespace's label, or started while injection was unavailable: %s", abbreviate(use.waiting)))
+	case injects && len(outdated) > 0:
+		c.addRestart(ns, use, outdated)
+	case c.has("TLS in namespace " + ns.Name): // that finding is the verdict
 	case overTLS:
 		c.add(about, Good, found+": its pods use xDS over TLS", "")
 	case strictLevel(ns, "warn") != "" || strictLevel(ns, "audit") != "":
 		c.add(about, Note, "injection is enabled, and Pod Security is in warn or audit mode",
 			"each injected pod triggers a warning or audit entry for its hostPath volume: "+advice).Command = annotate
+	case !tested.admits:
+		c.add(about, Good, "injection is enabled; no conflicts found, but no dry run admitted an injected pod", "")
 	default:
 		c.add(about, Good, "injection is enabled; no conflicts found", "")
 	}

@@ -84,6 +84,10 @@ func (c *cluster) readNodes(ctx context.Context) {
 	}
 }
 
+// withoutAgent is the effect of a missing agent.
+const withoutAgent = "on these nodes, new pods with mTLS cannot start, " +
+	"other new sidecars start after a minute and do not load-balance"
+
 // checkNodes checks that every node has a ready agent and that all agents run the same version.
 func (c *cluster) checkNodes(ctx context.Context) {
 	if c.daemonSetErr != nil {
@@ -93,7 +97,7 @@ func (c *cluster) checkNodes(ctx context.Context) {
 	ready, images := map[string]bool{}, map[string][]string{} // ready has every node with an agent pod
 	err := c.EachAgentPod(ctx, c.agents, func(p *corev1.Pod) {
 		ready[p.Spec.NodeName] = ready[p.Spec.NodeName] || podstatus.IsReady(p)
-		if image := agentImage(p.Spec.Containers); image != "" && p.DeletionTimestamp == nil {
+		if image := agentImage(p.Spec.Containers); image != "" && !isTerminated(p) {
 			images[image] = append(images[image], p.Spec.NodeName)
 		}
 	})
@@ -116,20 +120,20 @@ func (c *cluster) checkNodes(ctx context.Context) {
 			"injected pods will wait until the DaemonSet "+c.agents+"/fingerpost is running")
 	case len(without) > 0 && c.daemonSet != nil && scheduled > 0 && len(ready) == scheduled && int(c.daemonSet.Status.DesiredNumberScheduled) == scheduled:
 		c.add("agents", Note, "the agents' node selector, affinity or tolerations exclude "+describeNodes(without),
-			"pods with a sidecar cannot start on these nodes: schedule them elsewhere")
+			withoutAgent+": schedule them elsewhere")
 	case len(without) > 0:
 		c.add("agents", Missing, fmt.Sprintf("%d of %d nodes have no ready agent: %s", len(without), nodes, abbreviate(without)),
-			"pods with a sidecar cannot start on these nodes").Inspect = c.inspectAgents(describeAgents)
+			withoutAgent+", and running sidecars get no updates").Inspect = c.inspectAgents(describeAgents)
 	default:
 		c.add("agents", Good, fmt.Sprintf("all %d nodes have a ready agent", nodes), "")
 	}
 	c.checkVersions(images)
 	c.checkArchitectures()
 	if len(c.nodes.windows) > 0 {
-		c.add("Windows nodes", Note, abbreviate(c.nodes.windows), "agents do not run on Windows, and Windows pods are not injected")
+		c.inform("Windows nodes", abbreviate(c.nodes.windows), "agents do not run on Windows, and Windows pods are not injected")
 	}
 	if len(c.nodes.virtual) > 0 {
-		c.add("virtual nodes", Note, abbreviate(c.nodes.virtual), "Fargate and virtual-kubelet do not run DaemonSets, so these nodes have no agent: do not enable injection for their pods")
+		c.inform("virtual nodes", abbreviate(c.nodes.virtual), "Fargate and virtual-kubelet do not run DaemonSets, so these nodes have no agent: do not enable injection for their pods")
 	}
 	for _, release := range slices.Sorted(maps.Keys(c.nodes.kernels)) {
 		c.checkKernel(fmt.Sprintf("kernel of %d nodes", c.nodes.kernels[release]), release)
@@ -159,7 +163,7 @@ func (c *cluster) checkArchitectures() {
 		c.add(about, Note, found, "there is no image for "+strings.Join(unsupported, " or ")+
 			": exclude these nodes with agent.nodeSelector, and do not enable injection for their pods")
 	case len(all) > 1:
-		c.add(about, Note, found, "agents crash on nodes whose architecture the image lacks: push the multi-arch image with all its platforms")
+		c.inform(about, found, "agents crash on nodes whose architecture the image lacks: push the multi-arch image with all its platforms")
 	case len(all) == 1:
 		c.add(about, Good, found, "")
 	}

@@ -29,7 +29,8 @@ func strictLevel(ns *corev1.Namespace, mode string) string {
 // forbids hostPath volumes, as on Talos. No API shows that default or its exemptions, so this uses dry runs: in a few
 // namespaces to detect the default, and in those where the result matters. The error is set if no dry run had a result.
 func (c *cluster) findStrictByDefault(ctx context.Context, enabled map[string]*injectionUse) (strict []string, err error) {
-	samples, hasResult := 3, false
+	samples := 3
+	var names []string
 	for _, name := range slices.Sorted(maps.Keys(c.namespaces)) {
 		if c.namespaces[name].Labels[podSecurityPrefix+"enforce"] != "" {
 			continue
@@ -40,11 +41,19 @@ func (c *cluster) findStrictByDefault(ctx context.Context, enabled map[string]*i
 			}
 			samples--
 		}
-		p := newPod(name)
+		names = append(names, name)
+	}
+	denials := make([]error, len(names))
+	inParallel(len(names), func(i int) {
+		p := newPod(names[i])
 		p.Spec.Volumes = []corev1.Volume{{
 			Name: "check", VolumeSource: corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: "/fingerpost-check"}},
 		}}
-		switch _, denial := c.dryRun(ctx, p); {
+		_, denials[i] = c.dryRun(ctx, p)
+	})
+	hasResult := false
+	for i, name := range names {
+		switch denial := denials[i]; {
 		case denial == nil:
 			hasResult = true
 		case strings.Contains(denial.Error(), "violates PodSecurity"):
@@ -89,14 +98,14 @@ func (c *cluster) checkPodSecurity(ctx context.Context, enabled map[string]*inje
 		if !byDefault {
 			means = "their pods can receive calls but cannot be clients without xDS over TLS"
 		}
-		c.addWithValues(about, Note, found, means+", which requires the controller", valueController)
+		c.addWithValues(about, Note, found, means+", which requires the controller", valueController).IsInformational = true
 	case byDefault:
-		c.add(about, Note, found, means)
+		c.inform(about, found, means)
 	case c.forbidsSocket:
 		c.add(about, Good, found, means)
 	case err != nil:
 		c.add(about, Unknown, "no namespace label forbids hostPath volumes, but the API server's default level is unknown: "+reason(err), "failed to create a dry-run pod")
 	default:
-		c.add(about, Good, "no namespace forbids the agent socket's hostPath volume", "")
+		c.add(about, Good, "no Pod Security level forbids the agent socket's hostPath volume", "")
 	}
 }

@@ -37,6 +37,8 @@ type Finding struct {
 	// empty if there is none; see [Shell].
 	Command string `json:"command,omitempty"`
 	Inspect string `json:"inspect,omitempty"`
+	// IsInformational is set for a note that needs no action once Fingerpost is installed.
+	IsInformational bool `json:"-"`
 }
 
 // IsSummary reports whether the finding is the summary for a cluster without Fingerpost. Its command installs
@@ -123,3 +125,13 @@ func (r *Report) add(about string, state State, found, means string) *Finding {
 	r.Findings = append(r.Findings, Finding{About: about, State: state, Found: found, Means: means})
 	return &r.Findings[len(r.Findings)-1]
 }
+
+// inform adds a note that needs no action. The result is valid until the next finding is added.
+func (r *Report) inform(about, found, means string) *Finding {
+	f := r.add(about, Note, found, means)
+	f.IsInformational = true
+	return f
+}
+
+// AddProblem adds a problem that the fingerpost command has found, as a finding of the named check.
+func (r *Report) AddProblem(about string, p diagnosis.Problem) { r.addProblem(about, p) }

@@ -63,7 +63,7 @@ func (c *cluster) checkQuotas(ctx context.Context, enabled map[string]*injection
 	if first == nil {
 		c.add(about, Good, "no quota would reject sidecars in namespaces without injection", "")
 	} else {
-		c.add(about, Note, fmt.Sprintf("sidecars would be rejected in %s. In %s, %s", abbreviate(others), others[0], first.Found),
+		c.inform(about, fmt.Sprintf("sidecars would be rejected in %s. In %s, %s", abbreviate(others), others[0], first.Found),
 			"before you enable injection, set the sidecar's resources with namespace annotations").Command = first.Command
 	}
 	return rejections

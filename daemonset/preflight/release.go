@@ -43,11 +43,13 @@ func (c *cluster) upgrade(values ...template) string {
 }
 
 // addWithValues adds a finding that Helm values fix. The instruction is appended to means.
-func (c *cluster) addWithValues(about string, state State, found, means string, values ...template) {
+func (c *cluster) addWithValues(about string, state State, found, means string, values ...template) *Finding {
 	if c.installed {
 		means += ": set " + joinValues(values) + " in the Helm values"
 	} else {
 		means += ": install with " + joinValues(values)
 	}
-	c.add(about, state, found, means).Command = c.upgrade(values...)
+	f := c.add(about, state, found, means)
+	f.Command = c.upgrade(values...)
+	return f
 }
