@@ -1,5 +1,5 @@
-// Package budgetcheck finds the objects that exceed the budgets of their namespace, for fingerpost check. It reads them
-// with the agent's own code, so the result also holds before an upgrade to this release.
+// Package budgetcheck finds the objects that exceed the budgets of their namespace, and the routes that do not apply, for
+// fingerpost check. It reads them with the agent's own code, so the result also holds before an upgrade to this release.
 package budgetcheck
 
 import (
@@ -25,6 +25,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/budget"
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
 	"github.com/fingerpost/fingerpost/nodecache"
@@ -40,10 +41,12 @@ type checker struct {
 	store  *kube.Store
 	// refused has the objects that exceed a budget, by the message that names their namespace and the budget.
 	refused map[string][]string
+	routes  []routeStatus
 	err     error // the first failure to read objects
 }
 
-// Cluster adds a finding for each exceeded budget to r. agents is the namespace of the agents. Services that only
+// Cluster adds a finding for each exceeded budget and faulty route to r.
+// agents is the namespace of the agents. Services that only
 // reflection would reveal are not counted.
 func Cluster(ctx context.Context, r *preflight.Report, config *rest.Config, agents string) error {
 	api, err := kubeclient.New(config)
@@ -51,7 +54,10 @@ func Cluster(ctx context.Context, r *preflight.Report, config *rest.Config, agen
 		return err
 	}
 	defer api.Close()
-	c := &checker{api: api, factor: readFactor(ctx, api, agents), refused: map[string][]string{}}
+	var set appsv1.DaemonSet
+	err = api.Get(ctx, "/apis/apps/v1/namespaces/"+agents+"/daemonsets/fingerpost", &set) // other checks report errors
+	isInstalled := kubeclient.Code(err) != http.StatusNotFound
+	c := &checker{api: api, factor: factorOf(&set), refused: map[string][]string{}}
 	c.dir = nodecache.New(nodecache.Options{BudgetFactor: int(c.factor)})
 	c.store = kube.NewStore(c.dir, nil)
 	c.readServices(ctx)
@@ -62,13 +68,12 @@ func Cluster(ctx context.Context, r *preflight.Report, config *rest.Config, agen
 	c.readPolicies(ctx)
 	c.addVerdictsOfDirectory()
 	r.Findings = append(r.Findings, c.findings()...)
+	c.reportRoutes(ctx, r, isInstalled)
 	return nil
 }
 
-// readFactor returns the budget factor of the installed agents, or the default.
-func readFactor(ctx context.Context, api *kubeclient.Client, agents string) budget.Factor {
-	var set appsv1.DaemonSet
-	_ = api.Get(ctx, "/apis/apps/v1/namespaces/"+agents+"/daemonsets/fingerpost", &set) // other checks report errors
+// factorOf returns the budget factor of the installed agents, or the default.
+func factorOf(set *appsv1.DaemonSet) budget.Factor {
 	value := ""
 	for _, c := range set.Spec.Template.Spec.Containers {
 		for _, v := range c.Env {
@@ -120,6 +125,7 @@ func (c *checker) readRoutes(ctx context.Context, kind string) {
 	each(ctx, c, "/apis/"+gateway.Group+"/v1/"+gateway.Resource(kind), func(data *json.RawMessage) {
 		if o, err := gateway.Decode(kind, *data); err == nil && o.Route != nil {
 			routes[o.Name] = o
+			c.routes = append(c.routes, decodeStatus(o.UID, *data))
 			stored.Set(o.Name, o.Route.StorageCharge())
 		}
 	})
@@ -177,7 +183,9 @@ func (c *checker) findings() (all []preflight.Finding) {
 		if len(objects) > shown {
 			found += fmt.Sprintf(" and %d more", len(objects)-shown)
 		}
-		all = append(all, preflight.Finding{About: about, State: preflight.Note, Found: found, Means: message})
+		all = append(all, preflight.Finding{
+			About: about, State: preflight.Note, Severity: diagnosis.Warning, Found: found, Means: message,
+		})
 	}
 	switch {
 	case c.err != nil:
