@@ -18,7 +18,6 @@ import (
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/podexec"
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
-	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/agents"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
 )
@@ -34,7 +33,8 @@ func newCheck() *cobra.Command {
 		Use:   "check",
 		Short: "Check the cluster and the installation for problems",
 		Long: `Check the cluster and the installation for problems, and suggest fixes. The most
-important findings come first. -o wide also lists the checks that passed.
+important findings come first. -o wide also lists the checks that passed, and
+the notes that need no action.
 
 Before you install Fingerpost, check shows which features the cluster supports
 and, with --install-image, prints the install command. Afterwards, it shows
@@ -76,15 +76,13 @@ The exit code is 1 if a requirement is not met, or if a problem has the severity
 					return err
 				}
 			}
-			// If no agent runs here, the "node: agent" finding already reports that.
-			local := agentclient.Node(adminSocket)
-			if status, err := local.Do(cmd.Context(), adminapi.Status, nil); err == nil {
-				if err := preflight.LocalAgent(report, status); err != nil {
-					return fmt.Errorf("invalid status from the agent at %s: %w", adminSocket, err)
-				}
-				if report.Cluster == "" {
-					preflight.Calls(cmd.Context(), report, local)
-				}
+			local := localAgent{
+				socket:      adminSocket,
+				isNamed:     cmd.Flags().Changed("admin-socket") || adminSocket != agent.Defaults().AdminSocket,
+				isRequested: nodeOnly,
+			}
+			if err := local.check(cmd.Context(), report); err != nil {
+				return err
 			}
 			if err := printCheck(cmd.OutOrStdout(), &output, report); err != nil {
 				return err

@@ -10,6 +10,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/internal/format"
 )
 
@@ -24,16 +25,23 @@ func printCheck(out io.Writer, output *cli.Output, r *preflight.Report) error {
 	findings := r.Sorted()
 	if isWorkstation(r) {
 		findings = slices.DeleteFunc(findings, func(f preflight.Finding) bool {
-			return strings.HasPrefix(f.About, "node: ") && f.State != preflight.Missing
+			return isAboutMachine(f) && f.State != preflight.Missing
 		})
+	}
+	if output.IsShort() {
+		findings = slices.DeleteFunc(findings, needsNoAction(r)) // also from the verdict's counts
+		findings = promoteFailingCalls(findings)
 	}
 	summary, w := summarizeCheck(r, findings), cli.NewTable(out)
 	var err error
-	if output.IsShort() {
-		err = summary.Print(out)
-	} else {
+	switch {
+	case !output.IsShort():
 		err = summary.PrintVerdict(out)
 		checkTable(w, r, findings)
+	case len(summary.Rows) == 0:
+		_, err = fmt.Fprintln(out, cli.EscapeControls(summary.Verdict[0]))
+	default:
+		err = summary.Print(out)
 	}
 	if i := slices.IndexFunc(findings, isInstallation); i >= 0 {
 		w.Row("") // ends column alignment, so that the command stays on one line for copying
@@ -44,19 +52,62 @@ func printCheck(out io.Writer, output *cli.Output, r *preflight.Report) error {
 }
 
 // isWorkstation reports whether the local machine is irrelevant to the cluster that was checked.
-func isWorkstation(r *preflight.Report) bool {
-	return r.Cluster != "" && !slices.ContainsFunc(r.Findings, func(f preflight.Finding) bool {
+func isWorkstation(r *preflight.Report) bool { return r.Cluster != "" && !hasLocalAgent(r) }
+
+func hasLocalAgent(r *preflight.Report) bool {
+	return slices.ContainsFunc(r.Findings, func(f preflight.Finding) bool {
 		return f.About == "node: agent" && f.State == preflight.Good
 	})
 }
 
+func isAboutMachine(f preflight.Finding) bool { return strings.HasPrefix(f.About, "node: ") }
+
+// needsNoAction returns a test for the notes that the short output omits. Before installation it omits none, because
+// they show what will work.
+func needsNoAction(r *preflight.Report) func(preflight.Finding) bool {
+	isInstalled := !slices.ContainsFunc(r.Findings, preflight.Finding.IsSummary)
+	// Notes about the machine are predictions. Once its agent runs, they matter only as causes of that agent's problems.
+	agentWorks := hasLocalAgent(r) && !slices.ContainsFunc(r.Findings, func(f preflight.Finding) bool {
+		isOfAgent := diagnosis.Problem{Code: f.Code}.Kind().Scope == diagnosis.OfAgent
+		return f.State == preflight.Missing || isOfAgent && f.IsWarning()
+	})
+	return func(f preflight.Finding) bool {
+		switch {
+		case f.State != preflight.Note:
+			return false
+		case isAboutMachine(f):
+			return agentWorks
+		case f.Code == diagnosis.ComponentStarting.Code: // a component with its own check affects calls
+			return f.About == diagnosis.ComponentStarting.Check
+		}
+		return f.Code == diagnosis.ResetPending.Code || f.IsInformational && isInstalled
+	}
+}
+
+// promoteFailingCalls moves the warnings about failing calls to directly after the most important finding, which may be
+// their cause. That keeps them on the first screen.
+func promoteFailingCalls(findings []preflight.Finding) []preflight.Finding {
+	var front, rest []preflight.Finding
+	for i, f := range findings {
+		isAboutCalls := diagnosis.Problem{Code: f.Code}.Is(
+			diagnosis.CallsFailing, diagnosis.ConnectionsFailing, diagnosis.PlaintextRejected, diagnosis.TargetUnknown)
+		if i == 0 || isAboutCalls {
+			front = append(front, f)
+		} else {
+			rest = append(rest, f)
+		}
+	}
+	return append(front, rest...)
+}
+
 func isInstallation(f preflight.Finding) bool { return f.IsSummary() && f.Command != "" }
 
-// summarizeCheck omits the checks that passed and need no action. findings must be sorted.
+// summarizeCheck omits the findings that need no action. The most important finding must be first.
 func summarizeCheck(r *preflight.Report, findings []preflight.Finding) *cli.Summary {
 	s := &cli.Summary{Verdict: []string{checkVerdict(r, findings)}}
+	isOmitted := needsNoAction(r)
 	for _, f := range findings {
-		if f.State == preflight.Good && !f.IsSummary() && f.Command == "" {
+		if f.State == preflight.Good && !f.IsSummary() && f.Command == "" || isOmitted(f) {
 			continue
 		}
 		s.Next = cmp.Or(s.Next, nextStep(f))
@@ -65,6 +116,7 @@ func summarizeCheck(r *preflight.Report, findings []preflight.Finding) *cli.Summ
 			Text:      foundText(f),
 			Kind:      string(f.State) + " " + cmp.Or(f.Code, kindOf(f)),
 			IsWarning: f.State == preflight.Missing || f.IsWarning(),
+			IsWhole:   true,
 			Advice:    f.Means,
 			Commands:  commandsOf(f),
 		})

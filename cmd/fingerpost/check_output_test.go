@@ -8,6 +8,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/internal/golden"
 )
 
@@ -26,6 +27,16 @@ func TestCheckOutput(t *testing.T) {
 			Means:   "fix the cause and upgrade again, or roll back",
 			Inspect: "kubectl -n fingerpost describe pod fingerpost-x",
 		},
+	}
+	optional := preflight.Finding{About: "HTTPRoutes", State: preflight.Note, Found: "not served", IsInformational: true}
+	warning := func(kind *diagnosis.Kind, text string) preflight.Finding {
+		return preflight.Finding{About: kind.Code, State: preflight.Note, Found: text, Code: kind.Code, Severity: kind.Severity}
+	}
+	warnings := []preflight.Finding{
+		optional,
+		warning(diagnosis.CallsNotOK, "all calls end with UNAUTHENTICATED"),
+		warning(diagnosis.RouteUnresolved, strings.Repeat("begin ", 70)+"middle"+strings.Repeat(" end", 100)),
+		warning(diagnosis.CallsFailing, "all calls fail"),
 	}
 	var namespaces []preflight.Finding
 	for i := range 200 {
@@ -47,11 +58,12 @@ func TestCheckOutput(t *testing.T) {
 		name, formats string
 		findings      []preflight.Finding
 	}{
-		{"healthy", "table wide", nil},
+		{"healthy", "table wide", []preflight.Finding{optional}},
+		{"warnings", "table", warnings},
 		{"problems", "table wide json", problems},
 		{"incomplete", "table", problems[:2]},
-		{"not-installed", "table wide", []preflight.Finding{install}},
-		{"large", "table", slices.Concat(namespaces, problems)},
+		{"not-installed", "table wide", []preflight.Finding{install, optional}},
+		{"large", "table", slices.Concat(namespaces, problems, warnings[3:])},
 	} {
 		r := &preflight.Report{Node: "laptop", Cluster: "https://192.0.2.1", Findings: slices.Concat(healthy, test.findings)}
 		var out strings.Builder

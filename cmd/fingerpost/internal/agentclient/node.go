@@ -37,8 +37,10 @@ type node struct {
 	timeout time.Duration // 0 selects the default
 }
 
-// Node returns a client for the agent at an admin socket.
-func Node(socket string) adminapi.Client { return node{socket: socket} }
+// Node returns a client for the agent at an admin socket. A timeout of 0 selects the default.
+func Node(socket string, timeout time.Duration) adminapi.Client {
+	return node{socket: socket, timeout: timeout}
+}
 
 // Do implements [adminapi.Client].
 func (n node) Do(ctx context.Context, e *adminapi.Endpoint, query url.Values) ([]byte, error) {
@@ -105,7 +107,7 @@ func unreachable(socket string, err error) error {
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return fmt.Errorf("%w at %s: connection refused; the agent may have crashed", errNoAgent, socket)
 	case errors.Is(err, fs.ErrPermission):
-		return fmt.Errorf("failed to open %s: permission denied; run as the agent's user", socket)
+		return fmt.Errorf("failed to open %s: %w; run as the agent's user", socket, fs.ErrPermission)
 	}
 	var u *url.Error
 	if errors.As(err, &u) {

@@ -35,7 +35,7 @@ func ProblemLines(problems []diagnosis.Problem) (lines []string) {
 func (s *Summary) AddProblems(problems []diagnosis.Problem) {
 	advised := map[string]bool{s.Next: true}
 	for _, p := range problems {
-		row := SummaryRow{Label: p.Code, Text: p.Text(), IsWarning: p.NeedsAttention()}
+		row := SummaryRow{Label: p.Code, Text: p.Text(), IsWarning: p.NeedsAttention(), IsWhole: true}
 		if s.Next == "" && p.NeedsAttention() {
 			s.Next = p.Advice()
 		} else if !advised[p.Advice()] {

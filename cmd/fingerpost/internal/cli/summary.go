@@ -34,6 +34,8 @@ type SummaryRow struct {
 	Kind string
 	// IsWarning marks the row, and moves it before the others.
 	IsWarning bool
+	// IsWhole keeps the middle of a long text, because the text is a cause and not a list.
+	IsWhole bool
 	// Advice and Commands follow the text on their own lines.
 	Advice   string
 	Commands []string
@@ -79,7 +81,7 @@ func (s *Summary) lines(width int) []string {
 
 func (s *Summary) heading(width int) (lines []string) {
 	for _, text := range s.Verdict {
-		lines = append(lines, hang("", text, width)...)
+		lines = append(lines, hang("", elide(text), width)...)
 	}
 	return append(lines, hang("Next: ", s.Next, width)...)
 }
@@ -129,6 +131,9 @@ func formatGroups(groups [][]SummaryRow, limit, width int) (lines []string) {
 		if utf8.RuneCountInString(prefix) > len(indent) || r.Text == "" {
 			lines, prefix = append(lines, hang(mark, r.Label, width)...), indent
 		}
+		if !r.IsWhole {
+			r.Text = elide(r.Text)
+		}
 		lines = append(lines, hang(prefix, r.Text, width)...)
 		lines = append(lines, hang(indent+"→ ", r.Advice, width)...)
 		for _, command := range r.Commands {
@@ -147,7 +152,7 @@ func hang(prefix, text string, width int) []string {
 		return nil
 	}
 	indent := utf8.RuneCountInString(prefix)
-	lines := wrapWords(unbreakable.FindAllString(EscapeControls(elide(text)), -1), width-indent)
+	lines := wrapWords(unbreakable.FindAllString(EscapeControls(text), -1), width-indent)
 	for i := range lines {
 		lines[i], prefix = prefix+lines[i], strings.Repeat(" ", indent)
 	}
