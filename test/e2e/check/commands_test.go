@@ -44,6 +44,7 @@ func TestEveryPrintedCommandRuns(t *testing.T) {
 		misconfigure(u)
 		openPort(u, controller)
 		restrictNamespace(u)
+		restartForTLS(u)
 	})
 	t.Run("policy", func(t *testing.T) {
 		u := newUser(t, harness.StartAPIServer(t), printed)
@@ -52,6 +53,7 @@ func TestEveryPrintedCommandRuns(t *testing.T) {
 		u.expect("injection", good)
 		u.do("kubectl delete mutatingadmissionpolicybinding fingerpost-inject")
 		u.fix("injection", missing, "nothing injects")
+		replaceStuckPods(u)
 		blockTLSPort(u)
 		failUninstall(u)
 		useOtherCharts(u)
@@ -93,9 +95,13 @@ plugins:
 }
 
 // startNode creates the node n1, whose kubelet executes commands next to a real agent.
-func startNode(u *user) {
+func startNode(u *user) *testbed.Node {
 	node := testbed.NewNode(u.t)
-	node.StartAgent(u.t, "--source", testbed.NewManifest(u.t).Write().Source(), "--node-name", "n1").WaitReady()
+	manifest := testbed.NewManifest(u.t)
+	client := testbed.NewPod("web-1-a", testbed.NextAddr(), 1)
+	client.Spec.Containers[0].Ports = nil
+	manifest.Pods = append(manifest.Pods, client)
+	node.StartAgent(u.t, "--source", manifest.Write().Source(), "--node-name", "n1", "--observe=false").WaitReady()
 	u.ServeExec(u.t, "n1", func(_ string, args []string) *exec.Cmd {
 		if len(args) == 0 { // a request for logs
 			return nil
@@ -107,6 +113,7 @@ func startNode(u *user) {
 	u.do(`kubectl label node n1 cloud.google.com/gke-nodepool=pool &&
 		kubectl patch node n1 --subresource=status -p '{"status": {"allocatable": {"cpu": "1", "memory": "4Gi", "pods": "10"}}}' &&
 		kubectl -n kube-system create configmap coredns --from-literal='Corefile=kubernetes corp.example in-addr.arpa {}'`)
+	return node
 }
 
 func install(u *user) {
@@ -242,16 +249,20 @@ func misconfigure(u *user) {
 	u.run(u.expect("injection", note, "injection.method=auto").Command)
 }
 
-// openPort points the webhook and the APIService at the controller.
-func openPort(u *user, port string) {
+func pointWebhookAt(u *user, port string) {
 	var patches []string
 	for i := range strings.Fields(u.do("kubectl get mutatingwebhookconfiguration fingerpost-inject -o jsonpath={.webhooks[*].name}")) {
 		patches = append(patches, fmt.Sprintf(`{"op": "replace", "path": "/webhooks/%d/clientConfig/service/port", "value": %s}`, i, port))
 	}
 	u.do(`kubectl -n fingerpost delete service fingerpost-controller &&
 		kubectl -n fingerpost create service externalname fingerpost-controller --external-name localhost &&
-		kubectl patch mutatingwebhookconfiguration fingerpost-inject --type=json -p '[` + strings.Join(patches, ",") + `]' &&
-		kubectl patch apiservice v1alpha1.view.fingerpost.dev --type=merge -p '{"spec": {"service": {"port": ` + port + `}}}'`)
+		kubectl patch mutatingwebhookconfiguration fingerpost-inject --type=json -p '[` + strings.Join(patches, ",") + `]'`)
+}
+
+// openPort points the webhook and the APIService at the controller.
+func openPort(u *user, port string) {
+	pointWebhookAt(u, port)
+	u.do(`kubectl patch apiservice v1alpha1.view.fingerpost.dev --type=merge -p '{"spec": {"service": {"port": ` + port + `}}}'`)
 	u.expect("injection", good)
 	u.expect("APIService", good, "is available")
 }

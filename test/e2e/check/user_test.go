@@ -76,6 +76,15 @@ func (u *user) do(command string) string {
 	return out
 }
 
+// waitFor repeats a command until it succeeds.
+func (u *user) waitFor(command string) {
+	u.t.Helper()
+	harness.Eventually(u.t, testbed.Timeout, func() error {
+		_, err := u.shell(command, "KUBECONFIG="+u.Kubeconfig)
+		return err
+	})
+}
+
 func (u *user) apply(manifests string) {
 	u.t.Helper()
 	u.do("kubectl apply -f - <<'END'\n---\n" + manifests + "\nEND")
