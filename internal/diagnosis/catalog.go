@@ -12,7 +12,7 @@ var (
 	StartFailed = define(Kind{
 		Code: "start-failed", Severity: Failure, Scope: OfInstallation,
 		Headline: "An agent or controller pod fails to start",
-		Remedy:   "upgrades are blocked until this pod starts: fix the cause and upgrade again, or roll back",
+		Remedy:   "fix the cause in the message; if an upgrade introduced it, you can also roll back",
 		Docs:     troubleshooting + "#pods-that-do-not-start",
 		Check:    "pods that do not start",
 	})
@@ -49,13 +49,13 @@ var (
 	})
 	RouteUnresolved = define(Kind{
 		Code: "route-unresolved", Severity: Warning, Scope: OfInstallation,
-		Headline: "A route has an invalid backend, so the calls that select it fail",
+		Headline: "A route has an invalid backend or rule",
 		Remedy:   "correct the route as its status describes",
 		Docs:     "guides/gateway-api.md",
 	})
 	RestartNeeded = define(Kind{
 		Code: "restart-needed", Severity: Warning, Scope: OfInstallation,
-		Headline: "Pods in a labeled namespace have no sidecar",
+		Headline: "Pods predate their injection or mTLS label",
 		Remedy:   "restart the workloads, or label them fingerpost.dev/inject=false",
 		Docs:     "guides/sidecar-injection.md",
 	})
@@ -161,13 +161,6 @@ var (
 		Docs:     troubleshooting + "#agent",
 		Check:    agentStatus,
 	})
-	SidecarUndersized = define(Kind{
-		Code: "sidecar-undersized", Severity: Warning, Scope: OfAgent,
-		Headline: "Sidecars use more CPU or memory than they request",
-		Remedy:   "set the requests that the pods' Events name, or calls can time out on a busy node",
-		Docs:     "guides/sidecar-injection.md#sidecar-resources",
-		Check:    "sidecar resources", Event: "SidecarUndersized",
-	})
 	ZoneUnknown = define(Kind{
 		Code: "zone-unknown", Severity: Warning, Scope: OfAgent,
 		Headline: "Topology-aware routing lacks a node's zone",
@@ -241,6 +234,14 @@ var (
 		Remedy:   "raise the pod's CPU requests or limits, or add replicas",
 		Docs:     "guides/sidecar-injection.md#sidecar-resources",
 		Check:    "sidecar resources", Event: "SidecarStarved",
+	})
+	// It follows SidecarStarved, whose remedy comes first if a sidecar has both.
+	SidecarUndersized = define(Kind{
+		Code: "sidecar-undersized", Severity: Warning, Scope: OfAgent,
+		Headline: "Sidecars use more CPU or memory than they request",
+		Remedy:   "set the requests that the pods' Events name, or calls can time out on a busy node",
+		Docs:     "guides/sidecar-injection.md#sidecar-resources",
+		Check:    "sidecar resources", Event: "SidecarUndersized",
 	})
 	SidecarBypassed = define(Kind{
 		Code: "sidecar-bypassed", Severity: Warning, Scope: OfWorkload,

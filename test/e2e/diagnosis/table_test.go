@@ -26,6 +26,10 @@ var table = []row{
 	// Lists print a plain warning for an agent that does not respond.
 	{kind: diagnosis.AgentUnreachable, views: []*view{status, check, callMap}, start: stoppedAgent},
 	{kind: diagnosis.SidecarMissing, views: []*view{check}, start: podThatAdmissionMissed},
+	{kind: diagnosis.PodDenied, views: []*view{check}, start: policyThatRequiresLimits},
+	{kind: diagnosis.SidecarStartFailed, views: []*view{check}, start: sidecarWithoutImage},
+	{kind: diagnosis.RouteIgnored, views: []*view{check}, start: routeTo("canary", "cart")},
+	{kind: diagnosis.RouteUnresolved, views: []*view{check}, start: routeTo("cart", "canary")},
 	{kind: diagnosis.RestartNeeded, views: []*view{check}, start: podOlderThanItsNamespaceLabel},
 
 	// Agents and nodes
