@@ -201,12 +201,12 @@ type Call struct {
 }
 
 // Failed reports whether the caller received an error. Unlike [IsFailure], it includes statuses such as NOT_FOUND. It
-// is false for calls that the caller canceled.
+// is false for calls that the caller canceled, and with [ReasonStreamDeadline].
 func (c *Call) Failed() bool {
 	if code, ok := strings.CutPrefix(c.Status, "HTTP "); ok {
 		return code >= "400"
 	}
-	return c.Status != StatusOK && c.Status != StatusCancelled
+	return c.Status != StatusOK && c.Status != StatusCancelled && c.Why().Code != ReasonStreamDeadline
 }
 
 // History records which workload called which method, by day. It is replicated to all agents.

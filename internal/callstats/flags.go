@@ -45,13 +45,20 @@ var Flags = []Flag{
 	{"RFCF", "response_from_cache_filter", ""},
 }
 
-// ReasonOf returns the reason for a comma-separated list of response flags, as in %RESPONSE_FLAGS%, or for the name of
-// a [Rejection].
+// StreamDeadline replaces the response flags of a stream that delivered messages, and ended at its caller's deadline.
+// That is how a client renews a watch, so it is not a failure. The chart's recording rules list the name too.
+const StreamDeadline = "STREAM_DEADLINE"
+
+// ReasonOf returns the reason for a comma-separated list of response flags, as in %RESPONSE_FLAGS%, for the name of a
+// [Rejection], or for [StreamDeadline].
 //
 // Envoy adds UO to a failed call if the retry budget denied its retry. The reason is then the failure itself.
 func ReasonOf(flags string) ReasonCode {
 	if flags == "" || flags == "-" {
 		return ""
+	}
+	if flags == StreamDeadline {
+		return ReasonStreamDeadline
 	}
 	for _, r := range Rejections {
 		if r.Name == flags {

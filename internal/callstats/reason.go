@@ -14,6 +14,7 @@ const (
 	ReasonConnectionFailed      ReasonCode = "connection_failed"
 	ReasonConnectionRefused     ReasonCode = "connection_refused"
 	ReasonDeadlineExceeded      ReasonCode = "deadline_exceeded"
+	ReasonStreamDeadline        ReasonCode = "stream_deadline"
 	ReasonRouteTimeout          ReasonCode = "route_timeout"
 	ReasonIdleTimeout           ReasonCode = "idle_timeout"
 	ReasonMaxConnectionAge      ReasonCode = "max_connection_age"
@@ -51,6 +52,7 @@ var reasonTexts = map[ReasonCode]string{
 	ReasonConnectionFailed:      "connection failed",
 	ReasonConnectionRefused:     "connection failed: connection refused",
 	ReasonDeadlineExceeded:      "deadline exceeded",
+	ReasonStreamDeadline:        "stream ran until its deadline",
 	ReasonRouteTimeout:          "route timeout",
 	ReasonIdleTimeout:           "stream idle timeout",
 	ReasonMaxConnectionAge:      "maximum connection age reached",

@@ -13,6 +13,7 @@ var releasedTexts = map[ReasonCode]string{
 	ReasonConnectionFailed:      "connection failed",
 	ReasonConnectionRefused:     "connection failed: connection refused",
 	ReasonDeadlineExceeded:      "deadline passed",
+	ReasonStreamDeadline:        "stream ran until its deadline",
 	ReasonRouteTimeout:          "timeout of the route",
 	ReasonIdleTimeout:           "no data for too long",
 	ReasonMaxConnectionAge:      "the connection was too old",

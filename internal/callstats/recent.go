@@ -107,3 +107,18 @@ func SortByEnd(calls []Call) []Call {
 	})
 	return calls
 }
+
+// MissedDeadline reports whether the call failed at its caller's deadline. A server can also return that status earlier.
+func (c *Call) MissedDeadline() bool {
+	isTimeout := c.Status == StatusDeadlineExceeded && c.Why().Code != ReasonRouteTimeout && c.IsFailure()
+	return isTimeout && HasReachedDeadline(seconds(c.Seconds), seconds(c.Deadline))
+}
+
+// HasReachedDeadline reports whether a call that a sidecar has timed lasted until its timeout, which may be 0 for none.
+func HasReachedDeadline(duration, timeout time.Duration) bool {
+	// The caller's clock starts before the sidecar's: by a few milliseconds, or much more on a busy node.
+	tolerance := max(5*time.Millisecond, min(timeout/4, 500*time.Millisecond))
+	return timeout > 0 && duration >= timeout-tolerance
+}
+
+func seconds(n float64) time.Duration { return time.Duration(n * float64(time.Second)) }

@@ -14,17 +14,21 @@ var serverFailures = []string{
 	StatusResourceExhausted, "HTTP 429",
 }
 
-// IsFailure reports whether a status is a failure whoever sent it. Cancellations and client errors such as NOT_FOUND are
-// not.
+// IsFailure reports whether a status is a failure whoever sent it, except with [ReasonStreamDeadline]. Cancellations and
+// client errors such as NOT_FOUND are not.
 func IsFailure(status string) bool {
 	return strings.HasPrefix(status, "HTTP 5") || slices.Contains(serverFailures, status)
 }
 
 // IsFailure reports whether the outcome lowers the success rate. The dashboard uses the same definition.
-func (o Outcome) IsFailure() bool { return IsFailure(o.Status) || o.IsRejected() }
+func (o Outcome) IsFailure() bool { return isFailure(o.Status, o.Why()) }
 
 // IsFailure is like [Outcome.IsFailure].
-func (c *Call) IsFailure() bool { return IsFailure(c.Status) || c.IsRejected() }
+func (c *Call) IsFailure() bool { return isFailure(c.Status, c.Why()) }
+
+func isFailure(status string, why Reason) bool {
+	return why.Code != ReasonStreamDeadline && (IsFailure(status) || why.isRejection())
+}
 
 // Sum is the aggregate of several rows.
 type Sum struct {

@@ -15,7 +15,7 @@ groups:
       #   destination_revision  revision of the server pod, such as cart-7d9c5f6b8
       #   grpc_method           pkg.Service/Method, or HTTP for non-gRPC requests
       #   grpc_status           for example UNAVAILABLE or "HTTP 503"; DENIED, SHED or RATE_LIMITED if a sidecar
-      #                         rejected the call
+      #                         rejected the call; STREAM_DEADLINE if a stream delivered messages until its deadline
       #   failed                "true" for the statuses that OpenTelemetry treats as server errors, for exhausted
       #                         quotas, and for rejected calls. NOT_FOUND, for example, is not a failure.
       #   reporter              sidecar, or program for proxyless gRPC clients
@@ -41,7 +41,7 @@ groups:
               "destination", "$1/$2", "destination", "([^;]*);([^;]+);.*"),
               "destination", "$1", "destination", "[^;]*;;([^;]+);.*"),
               "destination", "$1", "destination", "[^;]*;;;([^/]*).*"),
-              "grpc_status", "$1", "response_flags", "(DENIED|SHED|RATE_LIMITED)"),
+              "grpc_status", "$1", "response_flags", "(DENIED|SHED|RATE_LIMITED|STREAM_DEADLINE)"),
               "failed", "true", "grpc_status", "UNKNOWN|DEADLINE_EXCEEDED|RESOURCE_EXHAUSTED|UNIMPLEMENTED|INTERNAL|UNAVAILABLE|DATA_LOSS|HTTP 429|HTTP 5.*|DENIED|SHED|RATE_LIMITED")
           )
 
@@ -212,12 +212,12 @@ groups:
         expr: |
           sum by (source_workload_namespace, source_workload, destination_workload_namespace, destination_workload) (
             increase(grpc_client_calls_total{tls="true",response_flags=~"(.+,)?UF(,.+)?"}[2m])
-            or increase(grpc_client_calls_total{tls="true",grpc_status="DEADLINE_EXCEEDED"}[2m])
+            or increase(grpc_client_calls_total{tls="true",grpc_status="DEADLINE_EXCEEDED",response_flags!="STREAM_DEADLINE"}[2m])
             or increase(http_client_requests_total{tls="true",response_flags=~"(.+,)?UF(,.+)?"}[2m])
             or increase(tcp_client_connections_failed_total{tls="true",failure="unreachable"}[2m])
           ) >= 3
           unless on (source_workload_namespace, source_workload, destination_workload_namespace, destination_workload) (
-            irate(grpc_client_calls_total{tls="true",response_flags=~"|RATE_LIMITED"}[5m]) > 0
+            irate(grpc_client_calls_total{tls="true",response_flags=~"|RATE_LIMITED|STREAM_DEADLINE"}[5m]) > 0
             or irate(http_client_requests_total{tls="true",response_flags=~"|RATE_LIMITED"}[5m]) > 0
             or irate(tcp_client_connections_opened_total{tls="true"}[5m]) > 0
           )
@@ -232,7 +232,7 @@ groups:
           sum by (source_workload_namespace, source_workload, destination_service) (
             fingerpost_plaintext_fallback_calls
             unless on (instance, source_workload_namespace, source_workload, destination_service) (
-              irate(grpc_client_calls_total{tls="true",response_flags=~"|RATE_LIMITED"}[5m]) > 0
+              irate(grpc_client_calls_total{tls="true",response_flags=~"|RATE_LIMITED|STREAM_DEADLINE"}[5m]) > 0
               or irate(http_client_requests_total{tls="true",response_flags=~"|RATE_LIMITED"}[5m]) > 0
             )
           ) > 0

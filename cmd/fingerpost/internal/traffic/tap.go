@@ -338,7 +338,7 @@ func describeReason(c *callstats.Call) string {
 	switch {
 	case !c.Failed() && c.Why().Code == "":
 		return ""
-	case c.Status == callstats.StatusDeadlineExceeded && c.Deadline > 0 && c.Seconds > 0.9*c.Deadline: // the caller's deadline, not a server's status
+	case c.MissedDeadline():
 		text = fmt.Sprintf("deadline of %s exceeded", callstats.FormatSeconds(c.Deadline))
 	}
 	if c.Attempts > 1 {

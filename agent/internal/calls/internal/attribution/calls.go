@@ -42,6 +42,10 @@ func (r *Resolver) ResolveCall(c *Caller, call *decode.Call) (out *Call, note le
 	out.Caller, out.Service = c.Party, r.CalledService(c.Namespace, call.Cluster)
 	_, out.Caller.Pod, _ = strings.Cut(c.Pod, "/")
 	r.setCallee(out, call.Endpoint)
+	if call.WasRespondingAtDeadline() && r.isStream(call, out.Owner) {
+		out.SetReason(decode.StreamDeadline.Reason(""))
+		return out, ledger.StreamDeadlineNote(call, out.Callee)
+	}
 	if call.Status != call.Counted.Status {
 		note = ledger.TimeoutNote(call, out.Callee)
 	}

@@ -65,12 +65,26 @@ func (r *Resolver) describedStreams(f *decode.Flush) map[uint64]bool {
 		if owner == nil {
 			continue
 		}
-		path := decode.WithoutQuery(c.Path)
-		if r.Directory.IsStreaming(owner.Key, path) {
-			described[c.ID] = true
-		} else if service, method := resources.ParseCallPath(path); HasMethod(r.Directory.Owner(owner.Key), service, method) {
-			described[c.ID] = false
+		if isStream, isDescribed := r.describesStream(owner.Key, decode.WithoutQuery(c.Path)); isDescribed {
+			described[c.ID] = isStream
 		}
 	}
 	return described
+}
+
+// describesStream reports whether an owner's descriptor says that a method streams, and whether there is a descriptor.
+func (r *Resolver) describesStream(owner nodecache.OwnerKey, path string) (isStream, isDescribed bool) {
+	if r.Directory.IsStreaming(owner, path) {
+		return true, true
+	}
+	service, method := resources.ParseCallPath(path)
+	return false, HasMethod(r.Directory.Owner(owner), service, method)
+}
+
+// isStream reports whether a call to an owner's pod was a stream.
+func (r *Resolver) isStream(call *decode.Call, owner nodecache.OwnerKey) bool {
+	if isStream, isDescribed := r.describesStream(owner, call.Path); isDescribed {
+		return isStream
+	}
+	return call.HasOpenResponse()
 }

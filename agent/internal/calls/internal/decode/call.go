@@ -35,6 +35,8 @@ type Call struct {
 	FirstResponse time.Duration
 	// The last attempt got a connection, was written to it, and got response headers.
 	WasConnected, WasSent, HasResponse bool
+	// HasResponseData is set if the caller received a part of the endpoint's response body.
+	HasResponseData bool
 
 	// Counted is the outcome in the sidecar's counters, which do not know the deadline.
 	Counted Outcome
@@ -112,15 +114,22 @@ func (c *Call) setOutcome(e *accesslog.HTTPAccessLogEntry) {
 	if c.HasGRPCStatus = end.grpcStatus != ""; c.HasGRPCStatus {
 		c.Message = grpcMessage(e.GetResponse())
 	}
+	c.HasResponseData = c.HasResponse && e.GetResponse().GetResponseBodyBytes() > 0
 	c.LostConnection = common.GetResponseFlags().GetUpstreamConnectionTermination()
 	c.WasShed = common.GetResponseFlags().GetUpstreamOverflow() && end.flags == callstats.Shed
 
-	// The caller's clock starts before the sidecar's: by a few milliseconds, or much more on a busy node.
-	tolerance := max(5*time.Millisecond, min(c.Timeout/4, 500*time.Millisecond))
-	c.PassedDeadline = c.Timeout > 0 && c.Duration >= c.Timeout-tolerance && c.Counted.MayBeDeadline()
+	c.PassedDeadline = callstats.HasReachedDeadline(c.Duration, c.Timeout) && c.Counted.MayBeDeadline()
 	seen := c.Counted
 	if c.PassedDeadline && c.Protocol != PlainHTTP {
 		seen.Status = callstats.StatusDeadlineExceeded
 	}
 	c.Status, c.Reason = seen.Status, seen.Reason(common.GetUpstreamTransportFailureReason())
+}
+
+// WasRespondingAtDeadline reports whether the call had delivered response data when it ended at its caller's deadline.
+func (c *Call) WasRespondingAtDeadline() bool { return c.PassedDeadline && c.HasResponseData }
+
+// HasOpenResponse reports whether the response stayed open for longer than that of a unary call usually does.
+func (c *Call) HasOpenResponse() bool {
+	return c.HasResponse && c.Duration-c.AttemptStart-c.FirstResponse > minStreamTime
 }

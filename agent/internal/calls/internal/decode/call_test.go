@@ -56,6 +56,7 @@ func TestReasonOfACall(t *testing.T) {
 		{unconnected, "14", "", refused, callstats.ReasonConnectionRefused, ""},
 		{unconnected, "14", "", "TLS error: Expired", callstats.ReasonConnectionFailed, "expired"},
 		{unconnected, "4", "", refused, callstats.ReasonDeadlineExceeded, ""},
+		{&accesslog.ResponseFlags{UpstreamRequestTimeout: true}, "4", "9S", "", callstats.ReasonRouteTimeout, ""},
 		{canceled, "", "9S", "", callstats.ReasonClientCanceled, ""},
 		{canceled, "", "1200m", "", callstats.ReasonDeadlineExceeded, ""},
 	} {

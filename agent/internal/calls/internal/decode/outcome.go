@@ -12,12 +12,19 @@ type Outcome struct {
 	Flags  string // comma-separated Envoy response flags, limited to callstats.Flags; or the name of a rejection
 }
 
+// StreamDeadline is the outcome of a stream that delivered messages until its caller's deadline.
+var StreamDeadline = Outcome{callstats.StatusDeadlineExceeded, callstats.StreamDeadline}
+
 // Reason returns why the sidecar responded instead of the server. transportError is Envoy's text, and may be empty.
 func (o Outcome) Reason(transportError string) callstats.Reason {
-	switch o.Status {
-	case callstats.StatusOK: // a flag can only say that a hedged attempt was not started
+	switch {
+	case o.Status == callstats.StatusOK: // a flag can only say that a hedged attempt was not started
 		return callstats.Reason{}
-	case callstats.StatusDeadlineExceeded:
+	case o == StreamDeadline:
+		return callstats.Reason{Code: callstats.ReasonStreamDeadline}
+	case o.Status == callstats.StatusDeadlineExceeded && o.HasFlag("UT"):
+		return callstats.Reason{Code: callstats.ReasonRouteTimeout}
+	case o.Status == callstats.StatusDeadlineExceeded:
 		return callstats.Reason{Code: callstats.ReasonDeadlineExceeded} // regardless of who ended the call
 	}
 	code := callstats.ReasonOf(o.Flags)
@@ -31,13 +38,15 @@ func (o Outcome) Reason(transportError string) callstats.Reason {
 	return callstats.Reason{Code: code, Detail: Sanitize(detail)}
 }
 
-// MayBeDeadline reports whether calls with this outcome may have exceeded their deadline.
+// MayBeDeadline reports whether calls with this outcome may have ended at their caller's deadline.
 func (o Outcome) MayBeDeadline() bool {
 	switch o.Status {
 	case callstats.StatusCancelled:
 		return o.Flags != ""
 	case callstats.StatusUnavailable, callstats.StatusInternal: // before and after the response headers
 		return o.Flags == "UR"
+	case callstats.StatusDeadlineExceeded: // in the server's trailers
+		return o.Flags == "" || callerCanceled(o.Flags)
 	}
 	return false
 }

@@ -14,6 +14,7 @@ import (
 // The join of counters and access logs. Counters decide how many calls there were, but misrepresent two kinds of calls:
 //
 //   - A call that exceeds its deadline is ended by its caller or its server, so it is counted as canceled or reset.
+//     Its counter does not show either whether it was a stream that had delivered messages.
 //   - A call that a route fails has no cluster, so its counter does not name the destination.
 //
 // The access log entry of such a call becomes a [Note]. Counters and entries travel on separate streams, and either can
@@ -143,7 +144,12 @@ func (l *Ledger) countNoted(sc *sidecar, c *counter, h *heldCalls, now time.Time
 		for target, n := range sc.notes.takeTargets(c.note, h.N) {
 			countAs(target.seriesOf(c.series), n)
 		}
-	} else if n := sc.notes.takeTimeouts(c.note, h.N); n > 0 {
+		return
+	}
+	if n := sc.notes.takeTimeouts(c.note.ofStream(), h.N); n > 0 {
+		countAs(&totals.Attribution{Row: c.series.Key(), Outcome: decode.StreamDeadline}, n)
+	}
+	if n := sc.notes.takeTimeouts(c.note, h.N); n > 0 {
 		late := decode.Outcome{Status: callstats.StatusDeadlineExceeded, Flags: c.series.Flags}
 		countAs(&totals.Attribution{Row: c.series.Key(), Outcome: late}, n)
 	}

@@ -12,6 +12,8 @@ type Note struct {
 	call   uint64      // hash of the path, the cluster, and the status that the counter shows
 	owner  uint64      // hash of the owner's NAMESPACE/NAME; 0 if it is unknown, which matches any owner
 	target RouteTarget // set if the call was not late, but a route failed it
+	// isStream is set if the late call was a stream that had delivered messages.
+	isStream bool
 }
 
 // RouteTarget is the destination of a call that a route failed.
@@ -27,6 +29,16 @@ func TimeoutNote(c *decode.Call, callee callstats.Party) Note {
 		owner = callee.Namespace + "/" + callee.Revision
 	}
 	return noteOf(c.Path, c.Cluster, c.Counted.Status, owner)
+}
+
+// StreamDeadlineNote returns the note for a call with the outcome [decode.StreamDeadline].
+func StreamDeadlineNote(c *decode.Call, callee callstats.Party) Note {
+	return TimeoutNote(c, callee).ofStream()
+}
+
+func (n Note) ofStream() Note {
+	n.isStream = true
+	return n
 }
 
 // RouteFailureNote returns the note for a call that a route failed.
@@ -93,11 +105,11 @@ func (p *pendingNotes) takeTimeouts(key Note, limit uint64) (taken uint64) {
 		}
 		take(key)
 		if key.owner != 0 {
-			take(Note{call: key.call})
+			take(Note{call: key.call, isStream: key.isStream})
 			continue
 		}
 		for k := range late {
-			if k.call == key.call && k.target == key.target {
+			if k.call == key.call && k.target == key.target && k.isStream == key.isStream {
 				take(k)
 			}
 		}

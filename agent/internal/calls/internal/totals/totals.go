@@ -138,8 +138,8 @@ func (t *Table) SeriesFor(a *Attribution) (o *Series, beyond bool) {
 		return t.add(a.Row, a.Outcome), false
 	}
 	key, how := RowKey{Caller: a.Row.Caller, Method: callstats.MethodOther}, decode.Outcome{Status: a.Outcome.Status}
-	if callstats.IsRejection(a.Outcome.Flags) {
-		how = a.Outcome // the status alone may not be a failure
+	if callstats.IsRejection(a.Outcome.Flags) || a.Outcome == decode.StreamDeadline {
+		how = a.Outcome // the status alone does not tell whether it is a failure
 	}
 	if r := t.rows[key]; r != nil && r.outcomes[how] != nil {
 		return r.outcomes[how], beyond
@@ -206,7 +206,7 @@ func (o *Series) Count(b Batch, now time.Time) {
 	o.total += b.N
 	o.recent.add(b.Recent, b.Span, now)
 	o.row.counted = now
-	if b.NoEndpoint && callstats.IsFailure(o.Status) {
+	if b.NoEndpoint && callstats.IsFailure(o.Status) && o.Outcome != decode.StreamDeadline {
 		if o.noEndpoint == nil {
 			o.noEndpoint = &tally{}
 		}
