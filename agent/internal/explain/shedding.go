@@ -29,7 +29,8 @@ func (c *call) addShedding(to *target, p *nodecache.Policy) {
 	case callstats.OverloadUnprotected:
 		found = problem{
 			"calls miss their deadlines, and nearly all pods are slow",
-			do(`add replicas, or set the annotation %s: "true" on the server's pods to reject excess calls early`, name),
+			do(`add replicas, or set the annotation %s: "true" on the server's pods to reject excess calls early; `+
+				"if the pods are as slow without load, raise the deadline", name),
 		}
 	case callstats.OverloadSpilling:
 		found = problem{"the nearest pods are overloaded, so calls spill over to the others", do("add replicas")}

@@ -32,12 +32,14 @@ type Controller struct {
 
 	pressure pressure
 	methods  methods
+	queueing queueing
 	breakers []*breaker
 	limiter  *limiter // nil unless the pool sheds
 
 	calledAt     time.Time
 	wasCritical  bool      // at the last update
 	seenAt       time.Time // when the pool was last overloaded
+	queuedAt     time.Time // the same, with enough concurrent calls to form a queue
 	suspension   time.Duration
 	resumeAt     time.Time
 	hadSuccesses bool // when the suspension began
@@ -48,6 +50,7 @@ func (o *Controller) Add(from *Sidecar, c *Call, now time.Time) {
 	p, m := &o.pressure, o.methods.of(c)
 	usual, high := m.usual()
 	m.add(c, !o.IsIdle())
+	o.queueing.add(c)
 	if b := o.breaker(from, c.Cluster, now); b != nil {
 		from.sampler.NoteUse(false, now)
 		isQueued := p.hadQueue && c.Total.Seconds() > max(minRise*usual, 2*shortQueue*p.criticalDeadline())
@@ -84,8 +87,12 @@ func (o *Controller) Update(seconds float64, mayStart bool, now time.Time) {
 	if o.pressure.newSamples > 0 || now.Sub(o.calledAt) > overloadAge {
 		o.wasCritical = isCritical
 	}
+	canQueue := o.queueing.update(&o.pressure, seconds)
 	if isOverloaded {
 		o.seenAt = now
+	}
+	if isOverloaded && canQueue {
+		o.queuedAt = now
 	}
 	switch {
 	case !o.Enabled:
@@ -162,7 +169,7 @@ func (o *Controller) Report(now time.Time) *callstats.Overload {
 	switch {
 	case o.HasShedRecently():
 		return &callstats.Overload{State: callstats.OverloadShedding, Limit: o.limiter.limit}
-	case !o.Enabled && now.Sub(o.seenAt) < overloadAge:
+	case !o.Enabled && now.Sub(o.queuedAt) < overloadAge:
 		return &callstats.Overload{State: callstats.OverloadUnprotected}
 	case o.Enabled && now.Before(o.resumeAt):
 		return &callstats.Overload{State: callstats.OverloadSuspended}
