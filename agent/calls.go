@@ -43,6 +43,7 @@ func (a *Agent) newCalls() *calls.Receiver {
 		Providers: a.compiler.Providers,
 		Silent:    a.silentClients,
 		Failed:    a.verifyUnimplemented,
+		Served:    a.collector.ReportServed,
 		SetTap:    a.publisher.SetTap,
 		Usage:     a.observeUsage,
 		Used:      a.history.Use,

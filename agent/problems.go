@@ -11,7 +11,6 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/workloads"
 	"github.com/fingerpost/fingerpost/agent/report"
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
-	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
@@ -64,18 +63,6 @@ func limitPerNamespace(problems []Problem) (kept []Problem) {
 		kept = append(kept, merged[:min(len(merged), maxProblems)]...)
 	}
 	return kept
-}
-
-func (a *Agent) discoveryProblems() (problems []Problem) {
-	for _, o := range a.directory.Owners() {
-		if o.Knowledge != nodecache.Failed {
-			continue
-		}
-		workload := format.ManagerOf(o.Workload, o.Key, o.Name)
-		problems = append(problems, diagnosis.DiscoveryFailed.Raise("discovery failed").Quoting(o.Reason).
-			For(diagnosis.Subject{Namespace: workload.Namespace, Workload: workload.String()}))
-	}
-	return problems
 }
 
 // problemOfPod returns what a failure means for a pod. isHeld is set if the pod's sidecar is kept from becoming ready.

@@ -14,8 +14,9 @@
 // responses. If no pod responds on all ports, a partial result is used. This is safe because a result only excludes a
 // pod from calls that it cannot serve, and a port without a response is treated as unknown.
 //
-// Otherwise the collection fails. It is retried after 1 s, 5 s, 30 s and then every 5 minutes, or immediately when a
-// new pod appears. A timeout or an exceeded budget suggests an overloaded server, so the backoff then starts at 10
+// Otherwise the collection fails. It is retried after 1 s, 5 s, 30 s and then every 5 minutes, or every minute if it could
+// not connect. A new pod, or a successful call ([Collector.ReportServed]), causes an immediate retry.
+// A timeout or an exceeded budget suggests an overloaded server, so the backoff then starts at 10
 // minutes and doubles up to 160, even if the owner is deleted and recreated. Each port of an owner gets at most five
 // connections per hour. These limits survive an agent restart through [Collector.Past], which is saved in the
 // checkpoint.

@@ -13,6 +13,9 @@ import (
 var retryDelays = [...]time.Duration{time.Second, 5 * time.Second, 30 * time.Second, 5 * time.Minute}
 
 const (
+	// maxUnconnectedDelay limits the backoff if no connection was established, which costs the server nothing.
+	maxUnconnectedDelay = time.Minute
+
 	// The backoff after a suspected overload doubles each time.
 	minOverloadDelay = 10 * time.Minute
 	maxOverloadDelay = 160 * time.Minute
@@ -93,7 +96,11 @@ func (c *Collector) recordFailure(o *nodecache.Owner, pods []nodecache.PodView, 
 		f.next = now.Add(jitter(min(minOverloadDelay<<min(f.overloads, 10), maxOverloadDelay)))
 		f.overloads++
 	} else {
-		f.next = now.Add(jitter(retryDelays[min(f.retries, len(retryDelays)-1)]))
+		delay := retryDelays[min(f.retries, len(retryDelays)-1)]
+		if a.failure.Class == Refused || a.failure.Class == Unreachable {
+			delay = min(delay, maxUnconnectedDelay)
+		}
+		f.next = now.Add(jitter(delay))
 		f.retries++
 	}
 	for _, port := range a.failedPorts {

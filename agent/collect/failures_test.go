@@ -85,7 +85,7 @@ func TestRetriesBackOff(t *testing.T) {
 	runWithFakeTime(t, Options{}, schedule.Options{}, refuseConnection, func(b *collectorTest) {
 		b.dir.UpsertPod(testPod("p", "a", "192.0.2.1"))
 		calls := b.connectionsAfter(20 * time.Minute)
-		waits := []time.Duration{time.Second, 5 * time.Second, 30 * time.Second, 5 * time.Minute, 5 * time.Minute}
+		waits := []time.Duration{time.Second, 5 * time.Second, 30 * time.Second, time.Minute, time.Minute}
 		if len(calls) < len(waits)+1 {
 			t.Fatalf("%d attempts: %v", len(calls), calls)
 		}

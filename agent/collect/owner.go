@@ -25,6 +25,7 @@ type ownerState struct {
 	suspect           string    // UID of the pod to query next after ReportUnimplemented, or empty
 	unimplemented     int       // verifications caused by UNIMPLEMENTED since the services last changed
 	nextUnimplemented time.Time // earliest time for the next such verification
+	nextServed        time.Time // earliest time for the next collection that ReportServed triggers
 }
 
 func (o *ownerState) stopTimer() {

@@ -121,6 +121,8 @@ type Options struct {
 	ConnectionFailed func(ctx context.Context, nodeID string, level ejection.Level)
 	// Failed is called for each failed call. It must not block.
 	Failed func(*Failure)
+	// Served is called with the owners whose pods have completed calls with OK. It must not block.
+	Served func(nodecache.OwnerKey)
 	// Unserved is called with the clusters for which calls from a namespace found no endpoint, or waited in vain.
 	Unserved func(namespace string, clusters ...string)
 	// Waiting is called with the gRPC services whose calls from a namespace have waited a second or more for a cluster.

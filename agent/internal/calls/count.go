@@ -68,6 +68,7 @@ func (r *Receiver) publish(c *attribution.Caller, u *ledger.Update, result ledge
 		r.o.OpenStreams(c.Pod, result.OpenStreams)
 	}
 	r.reportWaiting(c, result.Waiting)
+	r.reportServed(result.Served)
 	if r.o.Used != nil {
 		for key := range result.Used {
 			r.o.Used(key.Caller, key.Callee, key.Method, now)

@@ -65,6 +65,7 @@ func (r *Receiver) addLoads(st *stream, m *lrs.LoadStatsRequest, interval time.D
 			}
 		}
 	}
+	r.reportServedLoads(loads)
 	if len(loads) > 0 && r.mayBalance(c) {
 		r.o.ObserveLoads(c.Pod, loads)
 	}

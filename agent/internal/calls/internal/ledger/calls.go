@@ -19,6 +19,9 @@ func (l *Ledger) addCalls(sc *sidecar, u *Update, now time.Time) (result Result)
 	added := sc.added(u, l.since)
 	// If the calls span more than a minute, only those with a latency sample are known to be recent.
 	span, timed := sc.span(u, l.since, now), map[uint64]uint64(nil)
+	if span < streamSilence {
+		sc.isRegular = true
+	}
 	if span > time.Minute {
 		span, timed = callstats.FlushInterval, latencies
 	}
@@ -30,6 +33,7 @@ func (l *Ledger) addCalls(sc *sidecar, u *Update, now time.Time) (result Result)
 		result.OpenStreams = sc.openStreams(u, added, span)
 	}
 	result.Used = map[totals.RowKey]bool{}
+	result.Served = map[string]bool{}
 	if len(u.Counters) >= callstats.MaxSeries && u.logged == nil {
 		sc.markUndercounted(seriesLimitReason, now)
 	}
@@ -83,6 +87,9 @@ func (l *Ledger) addCalls(sc *sidecar, u *Update, now time.Time) (result Result)
 			l.countFallbacks(sc, callstats.Fallbacks{Calls: n, Last: now})
 		}
 		result.Outbound += n
+		if c.series.Status == callstats.StatusOK && r.Owner != "" {
+			result.Served[r.OwnerName()] = true
+		}
 		if r.Owner == "" && u.Unready[c.series.Key().Service] {
 			c.unreadyAt = now
 		}

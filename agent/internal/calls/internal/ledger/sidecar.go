@@ -37,6 +37,7 @@ type sidecar struct {
 	uptime           int64   // as of the last flush
 	sent             int64   // when the last flush was sent; 0 if unknown
 	isUpdating       bool    // a flush is between Begin and Commit, so no other stream may take over
+	isRegular        bool    // it has flushed at the usual interval, which another bootstrap can change
 	stream           *Stream // its metrics stream; nil if disconnected
 	flushes          uint32  // number of flushes that were counted
 	counters         map[uint64]*counter
