@@ -1,22 +1,16 @@
 package adminapi
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 	"net/url"
 	"slices"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
-)
-
-const (
-	// explainedFailures is the number of problems for which an explainer queries the agents.
-	explainedFailures = 5
-	// causeLength is the number of characters at which a cause, which can list many pods, is cut.
-	causeLength = 170
 )
 
 // QueryForCall returns the query of [ExplainCall] for an individual call. method is as in [callstats.Call.Method].
@@ -31,58 +25,111 @@ func QueryForCall(from, authority, method string) url.Values {
 	return query
 }
 
-// NewFailureExplainer returns an explainer that applies "explain call" to the latest failed call. It leaves a problem
-// unchanged if a request fails.
+// ObservedParam is a [callstats.Call] in JSON. With it, [ExplainCall] assumes that the call passes the caller's sidecar,
+// and adds the key "observed" with the cause of that call. Agents of v0.6.0 and earlier ignore it.
+const ObservedParam = "observed"
+
+// An explainer queries the agents for minExplained problems, and for more until explainTime has passed. The other problems
+// get the cause that their calls show by themselves.
+const (
+	minExplained = 5
+	explainTime  = 3 * time.Second
+)
+
+// NewFailureExplainer returns an explainer that applies "explain call" to the latest call with a problem's outcome. It
+// is not safe for concurrent use.
 func NewFailureExplainer(ctx context.Context, c Client) callstats.Explainer {
-	remaining := explainedFailures
-	return func(p diagnosis.Problem, caller callstats.Party, callee string) diagnosis.Problem {
-		if remaining == 0 {
-			return p
+	x := &failureExplainer{client: c, started: time.Now(), recent: map[string][]callstats.Call{}}
+	return func(p diagnosis.Problem, e callstats.Edge, o callstats.Outcome) diagnosis.Problem {
+		return x.explain(ctx, p, e, o)
+	}
+}
+
+type failureExplainer struct {
+	client   Client
+	started  time.Time
+	problems int                         // passed to explain so far
+	recent   map[string][]callstats.Call // by query
+}
+
+func (x *failureExplainer) mayQuery() bool {
+	return x.problems <= minExplained || time.Since(x.started) < explainTime
+}
+
+func (x *failureExplainer) explain(
+	ctx context.Context, p diagnosis.Problem, e callstats.Edge, o callstats.Outcome,
+) diagnosis.Problem {
+	x.problems++
+	call := x.findCall(ctx, e, o)
+	if call == nil {
+		call = &callstats.Call{Status: o.Status}
+		call.SetReason(o.Why())
+		return p.Advising(call.Diagnose().Fix)
+	}
+	if x.mayQuery() {
+		if found := x.askAgent(ctx, call); found.Cause != "" {
+			return p.Quoting(found.Cause).Advising(found.Do)
 		}
-		remaining--
-		recent := callstats.RecentQuery{Since: time.Minute, Failed: true, Workload: caller.Stored().String()}
-		calls, _ := Get[[]callstats.Call](ctx, c, RecentCalls, recent.Values())
-		for _, call := range slices.Backward(calls) {
-			row := callstats.Row{Caller: call.Caller, Callee: call.Callee, Service: call.Service, Method: call.Method}
-			if call.IsFailure() && call.Caller.Stable().String() == caller.String() && row.QualifiedCalleeName() == callee {
-				return withExplanation(ctx, c, p, &call)
+	}
+	cause := call.Diagnose()
+	return p.Quoting(cmp.Or(cause.What, call.Message)).Advising(cause.Fix)
+}
+
+// findCall returns the edge's latest call with the outcome, or else with its status, or nil. One response serves all edges,
+// unless busier ones have filled it.
+func (x *failureExplainer) findCall(ctx context.Context, e callstats.Edge, o callstats.Outcome) (similar *callstats.Call) {
+	for _, workload := range []string{"", e.Caller.Stored().String()} {
+		query := callstats.RecentQuery{
+			Since:    time.Minute + 2*callstats.FlushInterval, // the counters lag behind
+			Failed:   o.Status != callstats.StatusCancelled,
+			Workload: workload,
+		}
+		for _, call := range slices.Backward(x.recentCalls(ctx, query.Values())) {
+			switch {
+			case !e.Has(&call) || call.Status != o.Status || call.IsFailure() != o.IsFailure():
+			case call.Why().Code == o.Why().Code:
+				return &call
+			case similar == nil && call.IsRejected() == o.IsRejected(): // counters know fewer reasons
+				similar = &call
 			}
 		}
-		return p
+		if similar != nil {
+			break
+		}
 	}
+	return similar
 }
 
-// prediction is the part of a response of [ExplainCall] that names a cause.
-type prediction struct {
-	Code, Cause string
-	Shares      []struct{ Why string } // empty for a backend that works
-	Highlights  []Highlight
+func (x *failureExplainer) recentCalls(ctx context.Context, query url.Values) []callstats.Call {
+	key := query.Encode()
+	if _, isKnown := x.recent[key]; !isKnown && x.mayQuery() {
+		x.recent[key], _ = Get[[]callstats.Call](ctx, x.client, RecentCalls, query) // the problem stands without a cause
+	}
+	return x.recent[key]
 }
 
-func withExplanation(ctx context.Context, c Client, p diagnosis.Problem, call *callstats.Call) diagnosis.Problem {
+// observedCause is the value of the key "observed".
+type observedCause struct{ Cause, Do string }
+
+// askAgent returns the cause according to the caller's agent, or the zero value.
+func (x *failureExplainer) askAgent(ctx context.Context, call *callstats.Call) observedCause {
+	encoded, err := json.Marshal(call)
+	if err != nil {
+		return observedCause{}
+	}
 	query := QueryForCall(call.Caller.Namespace+"/"+call.Caller.Pod, call.Authority, call.Method)
-	query.Set(HighlightsParam, "true")
-	predicted, err := Get[prediction](ctx, c, ExplainCall, query)
-	if err != nil || predicted.Code == "" {
-		return p
+	query.Set(ObservedParam, string(encoded))
+	response, err := Get[struct {
+		observedCause
+		Code     string
+		Observed *observedCause
+	}](ctx, x.client, ExplainCall, query)
+	switch {
+	case err != nil:
+	case response.Observed != nil:
+		return *response.Observed
+	case response.Code == call.Status: // the prediction of an older agent
+		return response.observedCause
 	}
-	cause := call.Message
-	for _, share := range predicted.Shares {
-		if share.Why != "" {
-			cause = "a route's backend fails: " + share.Why
-		}
-	}
-	if predicted.Code != callstats.StatusOK {
-		cause = predicted.Cause
-	}
-	if runes := []rune(cause); len(runes) > causeLength {
-		cause = strings.TrimRightFunc(string(runes[:causeLength]), unicode.IsLetter) + "…"
-	}
-	p = p.Quoting(cause)
-	for _, h := range predicted.Highlights {
-		if h.What == "" {
-			return p.Advising(h.Next)
-		}
-	}
-	return p
+	return observedCause{}
 }

@@ -153,6 +153,8 @@ type Row struct {
 	StatusInBody bool `json:"status_in_body,omitempty"`
 	// LastFailure is the approximate time of the last failure within the last minute, or zero if there was none.
 	LastFailure time.Time `json:"last_failure,omitzero"`
+	// LastSuccess is the same for the other calls. Agents of v0.6.0 and earlier omit it.
+	LastSuccess time.Time `json:"last_success,omitzero"`
 }
 
 // Outcome counts the calls of a row that have the same status and reason.

@@ -5,54 +5,116 @@ import (
 	"strings"
 )
 
+// Cause is why a call failed, as far as the call itself shows.
+type Cause struct {
+	// Component is at fault: the service, the network, the configuration, the client or the proxy.
+	Component string
+	// What states what was observed, and Fix is the next step.
+	What, Fix string
+}
+
 const (
-	endedByServer  = "the service: %s ended the call without a response; see the server's logs and restart count"
-	endedBySidecar = "the proxy: the caller's sidecar ended the call; see its logs"
+	theService       = "the service"
+	theConfiguration = "the configuration"
+	readServerLogs   = "see the server's logs"
 )
 
-// causes maps a failed call's reason to the component at fault and a next step. %s is the endpoint.
-var causes = map[ReasonCode]string{
-	ReasonConnectionRefused: "the service: nothing is listening on %s; " +
-		"make sure that the server is running on that address and port",
-	ReasonConnectionFailed: "the network: failed to connect to %s; " +
+var (
+	endedByServer  = Cause{theService, "%s ended the call without a response", readServerLogs + " and restart count"}
+	endedBySidecar = Cause{"the proxy", "the caller's sidecar ended the call", "see the sidecar's logs"}
+	endedByClient  = Cause{
+		"the client", "the client canceled the call before it was complete",
+		"see the client's log, for example for a response above its size limit",
+	}
+)
+
+// causes has the cause for each reason. %s is the endpoint.
+var causes = map[ReasonCode]Cause{
+	ReasonConnectionRefused: {
+		theService, "nothing is listening on %s", "make sure that the server is running on that address and port",
+	},
+	ReasonConnectionFailed: {
+		"the network", "failed to connect to %s",
 		"run fingerpost diagnostics paths -o wide, and check whether a NetworkPolicy blocks the connection",
-	ReasonCircuitBreaker: "the configuration: the workload's limit of concurrent calls or retries was reached; " +
+	},
+	ReasonCircuitBreaker: {
+		theConfiguration, "the workload's limit of concurrent calls or retries was reached",
 		"see fingerpost.dev/max-requests and fingerpost.dev/retry-budget",
-	ReasonRouteTimeout:         "the configuration: %s did not respond within the route's timeout",
-	ReasonDeadlineExceeded:     "the service: %s did not respond within the call's deadline; run fingerpost top",
-	ReasonIdleTimeout:          "the service: %s sent no data within the idle timeout; see the server's logs",
+	},
+	ReasonRouteTimeout: {
+		theConfiguration, "a route's timeout ended the call", "raise or remove the timeouts of the route's rule",
+	},
+	ReasonDeadlineExceeded: {
+		theService, "%s missed the client's deadline",
+		"raise the deadline if it is too short, or find out why the server is slow",
+	},
+	ReasonIdleTimeout:          {theService, "%s sent no data within the idle timeout", readServerLogs},
 	ReasonServerProtocolError:  endedByServer,
 	ReasonServerClosed:         endedByServer,
 	ReasonServerReset:          endedByServer,
+	ReasonClientCanceled:       endedByClient,
+	ReasonClientClosed:         endedByClient,
 	ReasonSidecarReset:         endedBySidecar,
 	ReasonSidecarOverloaded:    endedBySidecar,
 	ReasonSidecarUnhealthy:     endedBySidecar,
 	ReasonSidecarFilterMissing: endedBySidecar,
 
-	ReasonDenied:      "the configuration: an AuthorizationPolicy denied the call; run fingerpost authz denials",
-	ReasonShed:        "the service: it is overloaded, so the caller's sidecar shed the call; add replicas or reduce the load",
-	ReasonRateLimited: "the configuration: the caller exceeded its rate limit; see the server's fingerpost.dev/rate-limits",
+	ReasonDenied: {theConfiguration, "an AuthorizationPolicy denied the call", "run fingerpost authz denials"},
+	ReasonShed: {
+		theService, "the server is overloaded, so the caller's sidecar shed the call", "add replicas or reduce the load",
+	},
+	ReasonRateLimited: {
+		theConfiguration, "the caller exceeded its rate limit", "see the server's fingerpost.dev/rate-limits",
+	},
 }
 
-// Cause attributes a failed call to the service, the network, the configuration or the proxy, and suggests a next step.
-// It returns "" if the call has too little information, for example because it reached no endpoint.
-func (c *Call) Cause() string {
-	reason := c.Why()
-	if reason.Code == ReasonNoReadyEndpoint {
-		return "the service: " + reason.String() + "; scale up its workload, or check why the pods are not ready"
-	}
-	where := c.Address
-	if c.Callee.Pod != "" {
-		where += fmt.Sprintf(" (pod %s/%s)", c.Callee.Namespace, c.Callee.Pod)
-	} else if where != "" && c.Service != "" {
-		where += " (Service " + c.Service + ")"
-	}
-	if reason.Code == "" && where != "" {
-		return fmt.Sprintf("the service: %s returned %s; see the server's logs", where, strings.TrimSuffix(c.Status+": "+c.Message, ": "))
-	}
-	text := causes[reason.Code]
-	if where == "" && strings.Contains(text, "%s") {
+// Cause returns [Call.Diagnose] in one line, or "".
+func (c *Call) Cause() string { return c.Diagnose().String() }
+
+func (c Cause) String() string {
+	if c.What == "" {
 		return ""
 	}
-	return strings.ReplaceAll(text, "%s", where)
+	return c.Component + ": " + c.What + "; " + c.Fix
+}
+
+// Diagnose returns the cause of a call that was not OK. It returns the zero value if the call has too little
+// information, for example because it reached no endpoint.
+func (c *Call) Diagnose() Cause { return c.DiagnoseAt(c.describeEndpoint()) }
+
+// DiagnoseAt is like [Call.Diagnose], with another subject than the call's endpoint, such as "all 3 pods".
+func (c *Call) DiagnoseAt(where string) Cause {
+	reason := c.Why()
+	if reason.Code == ReasonNoReadyEndpoint {
+		return Cause{theService, reason.String(), "scale up its workload, or check why the pods are not ready"}
+	}
+	isServersStatus := reason.Code == "" || reason.Code == ReasonDeadlineExceeded && !c.MissedDeadline()
+	if isServersStatus && where != "" {
+		return Cause{theService, where + " returned " + withDetail(c.Status, c.Message), readServerLogs}
+	}
+	cause := causes[reason.Code]
+	if where == "" && strings.Contains(cause.What, "%s") {
+		return Cause{}
+	}
+	cause.What = strings.Replace(cause.What, "%s", where, 1)
+	switch {
+	case cause.What == "":
+	case reason.Code == ReasonDeadlineExceeded:
+		cause.What += " of " + FormatSeconds(c.Deadline)
+	case reason.Code == ReasonDenied: // the message names the policies
+		cause.What = withDetail(cause.What, c.Message)
+	default:
+		cause.What = withDetail(cause.What, reason.Detail)
+	}
+	return cause
+}
+
+func (c *Call) describeEndpoint() string {
+	switch {
+	case c.Callee.Pod != "":
+		return fmt.Sprintf("%s (pod %s/%s)", c.Address, c.Callee.Namespace, c.Callee.Pod)
+	case c.Address != "" && c.Service != "":
+		return c.Address + " (Service " + c.Service + ")"
+	}
+	return c.Address
 }

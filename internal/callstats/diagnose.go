@@ -30,12 +30,12 @@ func ReportedProblems(reports []Report) []diagnosis.Problem {
 // from all nodes.
 func DiagnoseCalls(reports []Report) []diagnosis.Problem { return DiagnoseCallsWith(reports, nil) }
 
-// Explainer adds the cause to the problem of the failing calls from a workload to a [Row.QualifiedCalleeName].
-type Explainer func(p diagnosis.Problem, caller Party, callee string) diagnosis.Problem
-
 // DiagnoseCallsWith is like [DiagnoseCalls]. It passes failing calls to explain, most failures first, unless that is nil.
 func DiagnoseCallsWith(reports []Report, explain Explainer) []diagnosis.Problem {
-	all := slices.Concat(diagnoseFailures(reports, explain), diagnoseRejections(reports), diagnoseFallbacks(reports))
+	if explain == nil {
+		explain = func(p diagnosis.Problem, _ Edge, _ Outcome) diagnosis.Problem { return p }
+	}
+	all := slices.Concat(diagnoseEdges(reports, explain), diagnoseRejections(reports, explain), diagnoseFallbacks(reports))
 	for _, w := range WorseRevisions(reports) {
 		all = append(all, diagnosis.RevisionFailing.Raise("%s", w))
 	}
@@ -68,61 +68,6 @@ func (r *Row) CalleeNamespace() string {
 
 // QualifiedCalleeName returns the callee's namespace and name.
 func (r *Row) QualifiedCalleeName() string { return r.CalleeNamespace() + "/" + r.CalleeName() }
-
-// diagnoseFailures judges each pair of caller and callee, as the map does.
-func diagnoseFailures(reports []Report, explain Explainer) (problems []diagnosis.Problem) {
-	type edge struct {
-		caller Party
-		callee string
-	}
-	sums := Group(reports, func(r *Row) edge {
-		return edge{Party{Namespace: r.Caller.Namespace, Workload: r.Caller.Workload, Hidden: r.Caller.Hidden}, r.QualifiedCalleeName()}
-	})
-	byFailures := func(a, b edge) int { return cmp.Compare(sums[b].Failed, sums[a].Failed) }
-	for _, e := range slices.SortedFunc(maps.Keys(sums), byFailures) {
-		sum := sums[e]
-		failures := slices.DeleteFunc(slices.Clone(sum.Outcomes), func(o Outcome) bool {
-			code := o.Why().Code
-			return !o.IsFailure() || code == ReasonOf(Shed) || code == ReasonOf(RateLimited)
-		})
-		if !AreFailing(sum.Failed-sum.Rejected(Shed)-sum.Rejected(RateLimited), sum.Minute) {
-			continue
-		}
-		frequent := slices.MaxFunc(failures, func(a, b Outcome) int { return cmp.Compare(a.Minute, b.Minute) })
-		status := "with " + frequent.Status
-		if frequent.Minute < sum.Failed {
-			status = "most often " + status
-		}
-		if why := frequent.Why(); why.Code != "" {
-			status += " (" + why.String() + ")"
-		}
-		p := diagnosis.CallsFailing.Raise("%d of %s from %s to %s failed in the last minute, %s",
-			sum.Failed, format.Plural(int(sum.Minute), "call"), e.caller, e.callee, status)
-		if explain != nil {
-			p = explain(p, e.caller, e.callee)
-		}
-		problems = append(problems, p)
-	}
-	return problems
-}
-
-func diagnoseRejections(reports []Report) (problems []diagnosis.Problem) {
-	for name, sum := range Group(reports, (*Row).QualifiedCalleeName) {
-		shed, limited := sum.Rejected(Shed), sum.Rejected(RateLimited)
-		var counts []string
-		if shed > 0 {
-			counts = append(counts, format.Plural(int(shed), "call")+" shed because of overload")
-		}
-		if limited > 0 {
-			counts = append(counts, format.Plural(int(limited), "call")+" rate limited")
-		}
-		if len(counts) > 0 {
-			problems = append(problems, diagnosis.CallsRejected.Raise("%s: %s, %s",
-				name, strings.Join(counts, ", "), format.Plural(int(sum.Failed-shed-limited), "other failure")))
-		}
-	}
-	return problems
-}
 
 // fallbackCalls counts the calls that the ClusterIP fallback served, by destination.
 type fallbackCalls map[string]uint64

@@ -82,7 +82,7 @@ var reasonTexts = map[ReasonCode]string{
 type Reason struct {
 	Code ReasonCode
 	// Detail is the Service (NAMESPACE/NAME) for [ReasonNoReadyEndpoint], and the whole text for a code that this release
-	// does not know. Otherwise it is the transport error, if any.
+	// does not know. Otherwise it is the transport error or another observation, if any.
 	Detail string
 }
 

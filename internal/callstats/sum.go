@@ -46,6 +46,9 @@ type Sum struct {
 	LastFailure time.Time // as in [Row]
 	Outcomes    []Outcome // by status and reason, sorted by descending count in the last minute
 	Latency     Latency
+	// lastSuccess is the latest [Row.LastSuccess]. hasUndatedSuccess is set if a row of an older agent lacks it.
+	lastSuccess       time.Time
+	hasUndatedSuccess bool
 }
 
 // SuccessRate returns the fraction of calls in the last minute that succeeded, or 1 if there were no calls.
@@ -84,6 +87,9 @@ func (s *Sum) add(r *Row, seconds int) {
 	if r.LastFailure.After(s.LastFailure) {
 		s.LastFailure = r.LastFailure
 	}
+	if r.LastSuccess.After(s.lastSuccess) {
+		s.lastSuccess = r.LastSuccess
+	}
 	for _, o := range r.Outcomes {
 		o.SetReason(o.Why()) // older agents send no code
 		rate := float64(o.Minute) / float64(seconds)
@@ -102,6 +108,8 @@ func (s *Sum) add(r *Row, seconds int) {
 		if o.IsFailure() {
 			s.Failed += o.Minute
 			s.TotalFailed += o.Total
+		} else if o.Minute > 0 && r.LastSuccess.IsZero() {
+			s.hasUndatedSuccess = true
 		}
 		i := slices.IndexFunc(s.Outcomes, func(p Outcome) bool { return p.Status == o.Status && p.Why() == o.Why() })
 		if i < 0 {

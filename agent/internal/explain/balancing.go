@@ -23,6 +23,7 @@ func (c *call) addBalancing(to *target, p *nodecache.Policy) {
 		return
 	}
 	c.addIgnoredAnnotations(to)
+	c.addPolicySettings(to, p)
 	c.add(aboutLocality, "%s", plain(c.Compiler.DescribeSpread(to.endpoints)))
 	if len(to.endpoints) < 2 {
 		return

@@ -58,6 +58,8 @@ type Call struct {
 	Decisions []decision               `json:"decisions"`
 	// Reported has the call metrics of matching calls. It is null if the caller is on another agent's node.
 	Reported *ReportedCalls `json:"reported"`
+	// Observed is set only on request; see [adminapi.ObservedParam].
+	Observed *observedCause `json:"observed,omitempty"`
 
 	isAuthorityReported bool
 	// isTargetFailing is set if Failing describes the destination rather than the caller's own calls.
@@ -71,6 +73,15 @@ type call struct {
 	isHTTP bool // the call is not gRPC
 	// transcoded is the gRPC method that a route transcodes a JSON call to, as package.Service/Method.
 	transcoded string
+
+	// observed is the reported call to explain, or nil. faults and settings are its possible causes, and rule is the
+	// matching rule of a route.
+	observed *callstats.Call
+	faults   []fault
+	settings []setting
+	rule     phrase
+	// otherProtocol is set if the pods of a target do not speak plaintext gRPC.
+	otherProtocol problem
 
 	// The caller.
 	namespace string
@@ -126,11 +137,14 @@ func (e *Explainer) traceCall(ctx context.Context, form url.Values) (*Call, erro
 		},
 		isHTTP: form.Get("method") != "", namespace: namespace, caller: e.Store.Pod(namespace, pod),
 	}
+	if c.observed, err = parseObserved(form); err != nil {
+		return nil, err
+	}
 	if c.caller != nil {
 		e.setNode(&c.Explanation, c.caller.Node)
 	}
 	c.findClients()
-	if from != "" && c.caller == nil && len(c.clients) == 0 {
+	if from != "" && c.caller == nil && len(c.clients) == 0 && c.observed == nil {
 		// Any other unknown pod is explained as a hypothetical caller: files need not list the clients' pods, and the web
 		// page explains past calls.
 		_, isCluster := e.Source.(*kube.Cluster)
@@ -157,6 +171,8 @@ func (e *Explainer) traceCall(ctx context.Context, form url.Values) (*Call, erro
 		c.addProblems(&c.Explanation, c.From, func(service string) bool { return service == c.service.String() })
 		c.correctForBypass()
 		c.addReported(afterCaller)
+		c.addFailingConnections()
+		c.addObserved()
 	}
 	c.finish()
 	return c.Call, nil
@@ -175,8 +191,16 @@ func (c *call) routeByName(authority string) resources.NameRoute {
 // explain traces the call to its destination.
 func (c *call) explain(form url.Values) {
 	target, ok := c.passesSidecar()
-	if !ok {
+	switch {
+	case ok:
+	case c.observed != nil: // it has passed the sidecar, whichever way a new connection would take
+		c.dialed = ""
+		c.paths = nil
+	default:
 		c.explainDirect(&target)
+		if len(c.clients) > 0 && c.wasParsed() {
+			c.Cause = "the sidecar handled the reported calls, but for a new connection: " + c.Cause
+		}
 		return
 	}
 	c.tls = c.Publisher.TLSCallers()[c.From]
@@ -205,9 +229,15 @@ func (c *call) explain(form url.Values) {
 		}
 		c.addHedging(authority, nil)
 	}
+	if c.Code != codeOK {
+		c.Do = cmp.Or(c.otherProtocol.advice, c.Do)
+	}
 	c.Cause += c.previousVersion
-	if len(c.clients) == 0 {
+	if len(c.clients) == 0 && c.observed == nil {
 		c.explainUnconnected()
+	}
+	if c.condition.cause != "" && c.wasParsed() {
+		return // the condition is met
 	}
 	if c.Cause = c.condition.cause + c.Cause; c.condition.advice.phrase != "" && c.Code == codeOK {
 		c.Do = c.condition.advice

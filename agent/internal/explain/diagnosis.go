@@ -23,6 +23,9 @@ func (e *Explainer) ProblemsOf(rows []Proxy) (all []diagnosis.Problem) {
 		for _, p := range rows[i].Diagnose() {
 			all = append(all, p.For(subject))
 		}
+		if rows[i].State == "" && e.Reports != nil && e.Reports.IsStalled(subject.String()) {
+			all = append(all, diagnosis.ClientSlow.Raise("the sidecar has stopped sending its periodic reports").For(subject))
+		}
 	}
 	for _, pod := range e.Bypasses.BypassingPods() { // a pod whose sidecar is down has no row
 		for _, b := range e.bypassing(pod.String()) {
@@ -109,5 +112,18 @@ func (e *Explainer) addProblems(out *Explanation, pod string, isRelevant func(se
 	}
 	for _, note := range e.Fallbacks(pod).Notes() {
 		out.add(aboutFallback, "%s", plain(note))
+	}
+}
+
+// addFailingConnections makes the verdict lead with the caller's failing connections to the Service.
+func (c *call) addFailingConnections() {
+	if !c.isDirect || c.Failing != "" {
+		return
+	}
+	for _, p := range problemsOfPod(c.Problems(), c.From) {
+		if p.Is(diagnosis.ConnectionsFailing) && p.Service == c.service.String() {
+			c.Failing = p.Detail
+			c.isTargetFailing = true
+		}
 	}
 }

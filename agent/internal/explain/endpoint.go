@@ -365,13 +365,16 @@ func (q *query) explainNotListening(port uint16, r *kube.Record, cause phrase, s
 	switch {
 	case declared:
 		return problem{
-			cause + "; the container declares the port, but nothing listens on it at the pod's IP address",
+			"the container declares the port, but nothing listens on it at the pod's IP address: " + cause,
 			do("make the server listen on 0.0.0.0:%d; on 127.0.0.1 it passes exec probes but cannot receive calls", port),
 		}
 	case ports == "":
 		return problem{cause, do("make the server listen on 0.0.0.0:%d, or %s", port, adviseOtherPort(service))}
 	}
-	return problem{phrasef("%s; its containers do not declare this port, only %s", cause, ports), adviseOtherPort(service)}
+	return problem{
+		phrasef("the pod's containers do not declare port %d, only %s: %s", port, ports, cause),
+		adviseOtherPort(service),
+	}
 }
 
 // adviseOtherPort returns the fix for a port that no server listens on.

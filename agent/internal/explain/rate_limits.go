@@ -40,23 +40,27 @@ func (c *call) addRateLimit(r *kube.Record, to netip.AddrPort, isEncrypted bool)
 		c.addOnce(aboutRateLimit, "tunnels are not limited: if the port serves HTTP, list it in "+annotations.IdentityPorts).
 			as(warning)
 	default:
-		c.addOnce(aboutRateLimit, c.describeMatchingLimit(&r.Pod))
+		entry, isMatch := c.describeMatchingLimit(&r.Pod)
+		c.addOnce(aboutRateLimit, entry)
+		if isMatch {
+			c.addRateLimitSetting(r, entry)
+		}
 	}
 	for _, gap := range c.rateLimitGaps(&r.Pod) {
 		c.addOnce(aboutRateLimit, gap).as(warning)
 	}
 }
 
-func (c *call) describeMatchingLimit(pod *nodecache.Pod) phrase {
+func (c *call) describeMatchingLimit(pod *nodecache.Pod) (text phrase, isMatch bool) {
 	caller, method := c.namespace+"/"+c.caller.ServiceAccount, c.transcoded
 	path, _, _ := strings.Cut(c.Path, "?")
 	if _, _, isMethod := authz.ParsePath(path); isMethod && method == "" {
 		method = path[1:]
 	}
 	if i := slices.IndexFunc(pod.RateLimits, func(l nodecache.RateLimit) bool { return l.Matches(caller, method) }); i >= 0 {
-		return describeRateLimit(pod, pod.RateLimits[i])
+		return describeRateLimit(pod, pod.RateLimits[i]), true
 	}
-	return phrasef("none: no entry matches this call from service account %s", qualified(caller))
+	return phrasef("none: no entry matches this call from service account %s", qualified(caller)), false
 }
 
 func describeRateLimit(pod *nodecache.Pod, l nodecache.RateLimit) phrase {

@@ -26,6 +26,8 @@ type CallReports interface {
 	// Recent returns the individual calls that ended within the given time, oldest first: all failed calls, and
 	// possibly others. complete is false if some were already evicted.
 	Recent(within time.Duration) (recent []callstats.Call, complete bool)
+	// IsStalled reports whether the sidecar of a pod ("namespace/name") is connected, but has stopped reporting.
+	IsStalled(pod string) bool
 }
 
 // reportWindow is the window for reported outcomes. It matches [callstats.Outcome.Minute].
@@ -49,7 +51,7 @@ func (c *call) addReported(at int) {
 
 	report := c.reportedRows()
 	workload := c.reportedCaller()
-	if c.isDirect && len(c.clients) > 0 {
+	if c.isDirect && len(c.clients) > 0 && !c.wasParsed() {
 		c.addReportedTunnels(report, workload)
 		return
 	}
@@ -74,10 +76,7 @@ func (c *call) addReported(at int) {
 			shorten(describeSum(&sum, "from this workload and node"))
 	}
 	c.Failing = summarizeFailedSum(&sum, "")
-	recent, _ := c.Reports.Recent(maxLastFailedAge)
-	recent = slices.DeleteFunc(recent, func(r callstats.Call) bool {
-		return !r.Failed() || !isPod(&r.Caller, c.caller) || !c.matchesCall(&r) || !c.hasDestinationOf(&r)
-	})
+	recent := c.recentFailedCalls()
 	// Failed calls are reported immediately, but counters lag by several seconds.
 	latest := slices.DeleteFunc(slices.Clone(recent), func(r callstats.Call) bool {
 		return !r.IsFailure() || time.Since(r.End()) >= reportWindow
@@ -100,13 +99,9 @@ func (c *call) addReported(at int) {
 	needsAction := isCurrent && (c.Failing != "" || noneSucceeded)
 	c.add(aboutLastFailed, "%s; reported by the sidecar of %s", describeCall(last), qualified(c.From)).
 		as(info).warnIf(needsAction)
-	if c.Code == codeOK && c.Do.isOptional && needsAction {
-		if cause := last.Cause(); cause != "" {
-			c.Do = do("check %s", relayed(cause).quoting(serverMessage(last)))
-			if quiet := time.Since(last.End()); quiet >= quietPeriod {
-				c.Do = do("no call has failed for %d seconds, so this may already be fixed; if not, %s", int(quiet.Seconds()), c.Do)
-			}
-		}
+	// The advice for a direct connection does not apply to calls that the sidecar has handled.
+	if c.Code == codeOK && (c.Do.isOptional || c.isDirect) && needsAction {
+		c.Do = cmp.Or(c.adviseOnReported(last), c.Do)
 	}
 }
 
@@ -448,8 +443,9 @@ func (e *Explainer) recentFailures() *recentFailures {
 	return f
 }
 
-// describe summarizes failed calls to one pod. It returns "" if there are none.
-func (f *recentFailures) describe(calls []callstats.Call) phrase {
+// describe summarizes failed calls to one pod. It returns "" if there are none. Individual calls are ahead of the counters,
+// so withCounts must not be set next to a total.
+func (f *recentFailures) describe(calls []callstats.Call, withCounts bool) phrase {
 	if len(calls) == 0 {
 		return ""
 	}
@@ -474,6 +470,10 @@ func (f *recentFailures) describe(calls []callstats.Call) phrase {
 	if len(callers) > 1 {
 		by = phrasef("the sidecars of %s and %s", qualified(callers[0]), plural(len(callers)-1, "other pod"))
 	}
+	if !withCounts {
+		statuses := each(outcomes, func(o callstats.Outcome) phrase { return describeStatus(o.Status, o.Why()) })
+		return phrasef("calls to this pod failed in the last minute: %s; reported by %s", abbreviate(statuses, 3), by)
+	}
 	number := plural(len(calls), "call")
 	if !f.complete {
 		number = "at least " + number
@@ -491,7 +491,7 @@ func (c *call) addReportedAt(to netip.AddrPort) {
 		c.failures = c.recentFailures()
 	}
 	failed := c.failures.byAddress[to.String()]
-	if text := c.failures.describe(failed); text != "" {
+	if text := c.failures.describe(failed, false); text != "" {
 		c.add(aboutReported, "%s: %s", to, text).warnIf(c.isPodFailing(c.reportedRows(), failed, c.failures.complete))
 	}
 }
@@ -508,7 +508,7 @@ func (e *Explainer) addReportedPod(out *Explanation, r *kube.Record) {
 			toPod = append(toPod, calls...)
 		}
 	}
-	if text := failures.describe(toPod); text != "" {
+	if text := failures.describe(toPod, true); text != "" {
 		out.add(aboutReported, "%s", text)
 		if report := e.Reports.Report(); e.isPodFailing(&report, toPod, failures.complete) {
 			out.Failing = summarizeFailedCalls(toPod, failures.complete, "to this pod")

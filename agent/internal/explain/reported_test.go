@@ -22,6 +22,8 @@ type fakeReports struct {
 
 func (r *fakeReports) Report() callstats.Report { return r.report }
 
+func (*fakeReports) IsStalled(string) bool { return false }
+
 func (r *fakeReports) Recent(within time.Duration) (recent []callstats.Call, complete bool) {
 	return slices.DeleteFunc(slices.Clone(r.calls), func(c callstats.Call) bool { return time.Since(c.Time) > within }), true
 }

@@ -140,6 +140,9 @@ func (r *restriction) applyToCall(c *Call) {
 			*text = ""
 		}
 	}
+	if c.Observed != nil && (leaves || r.hides(c.Observed.Cause+c.Observed.Do)) {
+		c.Observed = &observedCause{}
+	}
 	if leaves || r.hides(clusterName(c.Cluster)) {
 		c.Cluster = ""
 	}

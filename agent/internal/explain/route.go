@@ -43,16 +43,19 @@ func (c *call) explainRoutes(choice *resources.Choice, table xds.ID) {
 			c.addIgnoredOfRoute(r)
 		}
 	}
+	c.addRouteSettings(choice)
 	if choice.Route == nil {
+		routes := each(c.routesFor(choice), func(r *nodecache.Route) phrase { return phrasef("%s %s", r.Kind, r.Key()) })
 		c.add(aboutRule, "no rule in %s matches the call", at)
 		c.setLocalReply(choice, problem{
 			phrasef("%s has routes, but no rule matches the call", port),
-			do("add a matching rule to a %s", choice.Kind),
+			do("add a matching rule to %s", cmp.Or(abbreviate(routes, 3), phrasef("a %s", choice.Kind))),
 		})
 		return
 	}
 	c.Route = phrasef("%s %s", choice.Route.Kind, choice.Route.Key())
-	rule := phrasef("rule %d of %s", choice.Rule, c.Route)
+	rule := describeRule(choice.Route, choice.Rule)
+	c.rule = rule
 	c.add(aboutRule, "%s, match %d (%s), in %s", rule, choice.Match, describeMatch(&choice.Route.Rules[choice.Rule].Matches[choice.Match]), at).
 		as(info).shorten(rule)
 	if of := choice.Service.Namespace; choice.Route.Namespace == of {
@@ -149,6 +152,7 @@ func (c *call) explainShare(choice *resources.Choice, s *resources.Share) (r res
 	if s.Cluster == "" {
 		p := c.explainBackend(b)
 		c.add(aboutBackend, "weight %d, %s: %s", s.Weight, backend, p.cause).as(warning)
+		c.faults = append(c.faults, fault{result: result{problem: p}})
 		message := choice.Text
 		if !c.isHTTP && !c.proxyless {
 			message = cmp.Or(message, s.Message)
@@ -273,7 +277,7 @@ func describeRefusals(r *nodecache.Route) (lines []phrase) {
 	unsupported := resources.UnsupportedRules(r)
 	for i := range r.Rules {
 		rule := &r.Rules[i]
-		name := phrasef("rule %d of %s %s", i, r.Kind, r.Key())
+		name := describeRule(r, i)
 		if rule.Refused != "" {
 			lines = append(lines, phrasef("%s fails its calls: %s: %s", name, plain(rule.Refused), relayed(rule.Detail)))
 			continue

@@ -101,11 +101,24 @@ func (c *call) addTarget(what phrase, name nodecache.Name, grpcService string, a
 			phrasef("no pod of %s can receive the call: %s", what, abbreviate(to.absent, 2)),
 			cmp.Or(c.podAdvice, do("make sure that a pod with this service is Ready")),
 		}
+		c.otherProtocol = c.findOtherProtocol(all)
 		if wrongPort {
 			to.noPod.advice = do("correct the targetPort of Service %s: its pods have no port with that name", name)
 		}
 	}
 	return to
+}
+
+// findOtherProtocol returns the problem of the first member that is excluded because it does not speak plaintext gRPC.
+func (c *call) findOtherProtocol(members []resources.TargetEndpointView) problem {
+	for _, ep := range members {
+		if r := c.Store.WithUID(ep.UID); r != nil && ep.Absent == resources.LacksService {
+			if p := c.explainOtherProtocol(r, ep.Port); p.cause != "" {
+				return p
+			}
+		}
+	}
+	return problem{}
 }
 
 func (c *call) addEndpoint(ep *resources.EndpointView) {
@@ -180,7 +193,9 @@ func (c *call) explainUnreadyTarget(to *target) result {
 // to fail.
 func (c *call) reach(to *target) result {
 	if len(to.endpoints) == 0 {
-		return c.explainUnreadyTarget(to)
+		unready := c.explainUnreadyTarget(to)
+		c.faults = append(c.faults, fault{result: unready})
+		return unready
 	}
 	states := map[string]int{}
 	notReady := 0
@@ -207,6 +222,7 @@ func (c *call) reach(to *target) result {
 			c.add(aboutFault, "%s: %s", relayed(ep.Address), f.cause).shorten(f.cause).
 				as(detail).warnIf(!slices.ContainsFunc(faults, f.resembles))
 			faults = append(faults, f)
+			c.faults = append(c.faults, fault{result: f, isAtEndpoint: true})
 		}
 	}
 	n := plural(len(called), "endpoint")
@@ -228,6 +244,7 @@ func (c *call) reach(to *target) result {
 	}
 	if other := c.describeOtherProtocol(called); other.cause != "" {
 		p = problem{p.cause + "; " + other.cause, other.advice}
+		c.otherProtocol = problem{other.cause, do("%s", other.advice.remedy)}
 	} else if !to.implements && !to.answers && len(faults) == 0 && !c.isHTTP && !nodecache.IsInfrastructure(c.name.Service) {
 		p.cause += ", whose gRPC services are unknown"
 		p.advice = doNothing.unless("the call fails with UNIMPLEMENTED",
@@ -248,6 +265,7 @@ func (c *call) reach(to *target) result {
 		for i := range called {
 			if doubt := c.checkDeclaredPort(&called[i]); doubt.cause != "" {
 				p = problem{p.cause + "; " + doubt.cause, doubt.advice}
+				c.faults = append(c.faults, fault{result: result{problem: doubt}, isDoubt: true})
 				break
 			}
 		}

@@ -29,7 +29,7 @@ func TestExplainSaysHowCallsReallyEnded(t *testing.T) {
 	}
 	server.GracefulStop()
 	const failed = `\d+ calls? %s in the last minute, (all|\d+) failed: .*UNAVAILABLE, connection failed.*; reported by the sidecars `
-	toPod := `\d+ calls? to this pod failed in the last minute: .*UNAVAILABLE, connection failed: connection refused.*; reported by the sidecar of prod/web-1-a\n`
+	toPod := `calls? to this pod failed in the last minute: .*UNAVAILABLE, connection failed: connection refused.*; reported by the sidecar of prod/web-1-a\n`
 	cases := []struct {
 		command string
 		says    []string
@@ -40,7 +40,7 @@ func TestExplainSaysHowCallsReallyEnded(t *testing.T) {
 			server.Addr() + ": " + toPod,
 			`do +check the service: nothing is listening on ` + server.Addr(),
 		}},
-		{"explain pod -o wide prod/" + cart.Name, []string{" " + toPod}},
+		{"explain pod -o wide prod/" + cart.Name, []string{` \d+ ` + toPod}},
 		{"explain workload -o wide prod/cart", []string{fmt.Sprintf(failed, "to this workload") + `on node "n1"\n`}},
 		{"explain service -o wide shop.Cart", []string{fmt.Sprintf(failed, "to this service") + `on node "n1"\n`}},
 	}

@@ -30,10 +30,13 @@ func TestViewsSeparateShedAndLimitedCalls(t *testing.T) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
+	cart.Caller = callstats.Party{Namespace: "shop", Workload: "Deployment/web"}
 	column, _ := describeOutcomes(cart.Outcomes)
 	expect(column, "41 UNAVAILABLE (40 load shedding), 9 HTTP 429 (rate limited)")
 	expect(strings.Join(cli.ProblemLines(callstats.DiagnoseCalls([]callstats.Report{{Rows: []callstats.Row{cart}}})), "\n"),
-		"warning[calls-rejected]: shop/Deployment/cart: 40 calls shed because of overload, 9 calls rate limited, "+
+		"warning[calls-rejected]: shop/Deployment/cart: "+
+			"40 calls shed because of overload (fingerpost.dev/load-shedding; from shop/Deployment/web), "+
+			"9 calls rate limited (fingerpost.dev/rate-limits; from shop/Deployment/web), "+
 			"1 other failure; add replicas, reduce the load, or raise the rate limit")
 	expect((&subject{kind: "workload", name: "shop/cart"}).summarizeFailures(reports, nil),
 		"50 of 100 calls to this workload in the last minute failed with "+

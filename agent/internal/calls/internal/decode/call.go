@@ -3,6 +3,7 @@
 package decode
 
 import (
+	"fmt"
 	"net/netip"
 	"time"
 
@@ -124,6 +125,22 @@ func (c *Call) setOutcome(e *accesslog.HTTPAccessLogEntry) {
 		seen.Status = callstats.StatusDeadlineExceeded
 	}
 	c.Status, c.Reason = seen.Status, seen.Reason(common.GetUpstreamTransportFailureReason())
+	if size := e.GetRequest().GetRequestHeadersBytes(); size > usualMetadataLimit && c.wasDroppedByServer() {
+		c.Reason.Detail = fmt.Sprintf("the request had %d KiB of metadata, and many servers allow only %d KiB",
+			size>>10, usualMetadataLimit>>10)
+	}
+}
+
+// usualMetadataLimit is the default limit of most gRPC libraries, in bytes.
+const usualMetadataLimit = 8 << 10
+
+// wasDroppedByServer reports whether the server ended the call without a response or an explanation.
+func (c *Call) wasDroppedByServer() bool {
+	switch c.Reason.Code {
+	case callstats.ReasonServerClosed, callstats.ReasonServerReset, callstats.ReasonServerProtocolError:
+		return !c.HasResponse && c.Reason.Detail == ""
+	}
+	return false
 }
 
 // WasRespondingAtDeadline reports whether the call had delivered response data when it ended at its caller's deadline.

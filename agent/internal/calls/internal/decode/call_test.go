@@ -76,3 +76,18 @@ func TestReasonOfACall(t *testing.T) {
 		}
 	}
 }
+
+func TestLargeMetadataIsNamedIfTheServerDropsTheCall(t *testing.T) {
+	for size, want := range map[uint64]string{
+		500:      "",
+		20 << 10: "the request had 20 KiB of metadata, and many servers allow only 8 KiB",
+	} {
+		got := ParseCalls(&accesslog.HTTPAccessLogEntry{
+			CommonProperties: &accesslog.AccessLogCommon{ResponseFlags: &accesslog.ResponseFlags{UpstreamRemoteReset: true}},
+			Request:          &accesslog.HTTPRequestProperties{RequestHeadersBytes: size},
+		})[0].Reason
+		if got.Code != callstats.ReasonServerReset || got.Detail != want {
+			t.Errorf("%d bytes: got %#v", size, got)
+		}
+	}
+}

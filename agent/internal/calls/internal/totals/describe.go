@@ -39,10 +39,12 @@ func (r *row) describe(now time.Time) callstats.Row {
 	for _, o := range r.outcomes {
 		one := callstats.Outcome{Status: o.Status, Total: o.total, Minute: o.recent.sum(now)}
 		one.SetReason(o.Reason(""))
-		if one.Minute > 0 && one.IsFailure() {
-			if last := o.recent.lastTime(); last.After(out.LastFailure) {
-				out.LastFailure = last
-			}
+		last := &out.LastSuccess
+		if one.IsFailure() {
+			last = &out.LastFailure
+		}
+		if one.Minute > 0 && o.recent.lastTime().After(*last) {
+			*last = o.recent.lastTime()
 		}
 		wasServed := one.ReasonCode == "" && !one.IsFailure()
 		if o.fallbacks != nil && wasServed && r.Service != "" {
