@@ -6,21 +6,48 @@ import (
 	"slices"
 
 	"github.com/fingerpost/fingerpost/internal/adminapi"
+	"github.com/fingerpost/fingerpost/internal/agents"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
+	"github.com/fingerpost/fingerpost/internal/format"
 )
 
-// Calls reports the problems in the last minute's call metrics. It reports nothing if the agents cannot be queried,
-// because [Agents] and [Machine] do.
+// aboutCalls is the name of the check of the call metrics.
+const aboutCalls = "calls"
+
+// Calls reports the problems in the last minute's call metrics, and whether some are unavailable. It must run after
+// [Agents] or [LocalAgent].
 func Calls(ctx context.Context, r *Report, client adminapi.Client) {
+	const means = "failing calls may be missing from this report"
 	reports, err := adminapi.Get[[]callstats.Report](ctx, client, adminapi.Calls, nil)
 	if err != nil {
+		if r.has(aboutAgents) { // otherwise no agent is ready, which other findings report
+			r.add(aboutCalls, Unknown, "failed to query the call metrics: "+format.OneLine(err), means)
+		}
 		return
+	}
+	if nodes := nodesWithoutReport(ctx, client, reports); len(nodes) > 0 {
+		r.add(aboutCalls, Unknown, "failed to query the call metrics of "+format.Abbreviate(nodes), means)
 	}
 	r.addProblems(diagnosis.Merge(slices.Concat(
 		callstats.DiagnoseCallsWith(reports, adminapi.NewFailureExplainer(ctx, client)),
 		callstats.DiagnoseConnections(callstats.SumConnections(reports)),
 		callstats.DiagnosePods(adminapi.GetDemoted(ctx, client)))))
+}
+
+// nodesWithoutReport returns the nodes whose agents are ready, but have not responded.
+func nodesWithoutReport(ctx context.Context, client adminapi.Client, reports []callstats.Report) (nodes []string) {
+	cluster, isCluster := client.(*agents.View)
+	if !isCluster {
+		return nil
+	}
+	all, _ := cluster.Client.Agents(ctx) // the same request has just succeeded
+	for _, a := range all {
+		if a.Ready && !slices.ContainsFunc(reports, func(r callstats.Report) bool { return r.Agent == a.Node }) {
+			nodes = append(nodes, a.Node)
+		}
+	}
+	return nodes
 }
 
 func (r *Report) addProblems(problems []diagnosis.Problem) {

@@ -97,7 +97,7 @@ func (c *calls) print(cmd *cobra.Command, src *agentclient.Source, args []string
 	}
 	m := newMatcher(src.Namespace, args)
 	selected := selectRows(all, m, bothSides)
-	missing := m.missing("no calls reported")
+	missing := m.missing(describeNoCalls(src))
 	rows, out := sumCalls(selected), cmd.OutOrStdout()
 	if len(rows) == 0 && missing != nil {
 		if lines := describeWithoutSidecar(findSilent(cmd.Context(), src, all), src.Namespace, args); len(lines) > 0 {
@@ -126,7 +126,7 @@ func (c *calls) print(cmd *cobra.Command, src *agentclient.Source, args []string
 		case isEmpty:
 			fmt.Fprintln(cmd.ErrOrStderr(), explainNoCalls(cmd.Context(), src, all))
 		case len(rows) == 0:
-			fmt.Fprintln(cmd.ErrOrStderr(), explainIdle(src.Namespace))
+			fmt.Fprintln(cmd.ErrOrStderr(), explainIdle(src))
 		}
 		problems := diagnosis.Merge(append(selectProblems(all, src.Namespace, args), callstats.DiagnoseCalls(selected)...))
 		lines := append(cli.ProblemLines(problems), DescribeMissing(all, src.Namespace, time.Now())...)

@@ -290,7 +290,11 @@ func TestEmptyAnswersSayWhy(t *testing.T) {
 		args    string
 		want    string
 	}{
-		{nil, nil, "top", "no calls reported because no sidecar is connected; label the calling workload fingerpost.dev/inject=envoy"},
+		{nil, nil, "top", "no calls reported because no sidecar is connected; label the calling workload fingerpost.dev/inject=envoy, or check its sidecar if it has one"},
+		{
+			nil, []map[string]any{{"id": "shop/web-1", "calls": map[string]string{"state": "redirected"}}}, "top",
+			"no calls reported yet (sidecars report every 5s, and a stream counts when it ends)",
+		},
 		{nil, client, "calls", "no calls reported yet (sidecars report every 5s); use fingerpost proxies to check whether calls bypass the sidecar"},
 		{idle, client, "top", "no calls in the last minute; use fingerpost calls -o wide to show earlier calls"},
 		{idle, client, "calls gone", "no calls in the last minute; use fingerpost calls -o wide to show earlier calls"},

@@ -195,8 +195,15 @@ func (s *subject) describe(reports []callstats.Report, failed []callstats.Call) 
 	}
 	if len(failed) > 0 {
 		last := &failed[len(failed)-1]
+		count := format.Plural(len(failed), "call")
+		if len(failed) >= callstats.MaxRecent {
+			count = "at least " + count
+		}
+		if uint64(len(failed)) > sum.Failed {
+			text += " (as of up to 10s ago)" // individual calls are ahead of the counters
+		}
 		text += fmt.Sprintf("; %s to this pod failed, most recently with %s",
-			format.Plural(len(failed), "call"), strings.TrimSpace(last.Status+" "+describeReason(last)))
+			count, strings.TrimSpace(last.Status+" "+describeReason(last)))
 	}
 	if s.isPartial {
 		return text + "; INCOMPLETE: some agents did not respond"

@@ -18,6 +18,7 @@ import (
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/internal/format"
 )
 
@@ -424,30 +425,54 @@ func describeSilent(reports []callstats.Report, isShown func(client string) bool
 	return reasons
 }
 
+// explainPartial returns the message for missing calls if some agents did not respond.
+func explainPartial(src *agentclient.Source) string {
+	return "calls" + inNamespace(src.Namespace) + " are unknown, because some agents did not respond; run fingerpost check"
+}
+
 // explainIdle returns the message for calls that are all older than a minute.
-func explainIdle(namespace string) string {
-	return "no calls" + inNamespace(namespace) + " in the last minute; use fingerpost calls -o wide to show earlier calls"
+func explainIdle(src *agentclient.Source) string {
+	if src.IsPartial() {
+		return explainPartial(src)
+	}
+	return "no calls" + inNamespace(src.Namespace) + " in the last minute; use fingerpost calls -o wide to show earlier calls"
+}
+
+// describeNoCalls returns the start of the error for a name that no call matches.
+func describeNoCalls(src *agentclient.Source) string {
+	if src.IsPartial() {
+		return "some agents did not respond, and the others have no calls"
+	}
+	return "no calls reported"
 }
 
 // explainNoCalls returns a one-line explanation of why there are no calls to show. all holds the unfiltered reports.
 func explainNoCalls(ctx context.Context, src *agentclient.Source, all []callstats.Report) string {
+	if src.IsPartial() {
+		return explainPartial(src)
+	}
 	where := inNamespace(src.Namespace)
 	hasRows := slices.ContainsFunc(all, func(r callstats.Report) bool { return len(r.Rows) > 0 })
 	clients, err := adminapi.Get[[]client](ctx, src, adminapi.Proxies, nil)
 	if err != nil {
 		return "no calls reported" + where
 	}
-	isConnected := slices.ContainsFunc(clients, func(c client) bool {
-		return src.Namespace == "" || strings.HasPrefix(c.ID, src.Namespace+"/")
+	clients = slices.DeleteFunc(clients, func(c client) bool {
+		return src.Namespace != "" && !strings.HasPrefix(c.ID, src.Namespace+"/")
 	})
+	problems := selectProblems(all, src.Namespace, nil)
+	hasNotes := len(problems) > 0 || len(DescribeMissing(all, src.Namespace, time.Now())) > 0
+	isBypassed := slices.ContainsFunc(problems, func(p diagnosis.Problem) bool { return p.Is(diagnosis.SidecarBypassed) })
 	switch {
-	case !isConnected && hasRows:
-		return "no calls reported" + where + "; use -A to show all namespaces"
-	case !isConnected:
-		return "no calls reported" + where + " because no sidecar is connected; label the calling workload fingerpost.dev/inject=envoy"
-	case len(DescribeMissing(all, src.Namespace, time.Now())) > 0,
-		len(selectProblems(all, src.Namespace, nil)) > 0:
+	case isBypassed, len(clients) > 0 && hasNotes:
 		return "no calls reported" + where + "; see the notes below"
+	case len(clients) == 0 && hasRows:
+		return "no calls reported" + where + "; use -A to show all namespaces"
+	case len(clients) == 0:
+		return "no calls reported" + where + " because no sidecar is connected; " +
+			"label the calling workload fingerpost.dev/inject=envoy, or check its sidecar if it has one"
+	case slices.ContainsFunc(clients, client.isUsed):
+		return "no calls reported" + where + " yet (sidecars report every 5s, and a stream counts when it ends)"
 	}
 	return "no calls reported" + where + " yet (sidecars report every 5s); " +
 		"use fingerpost proxies to check whether calls bypass the sidecar"

@@ -20,6 +20,13 @@ import (
 type client struct {
 	ID    string // NAMESPACE/POD
 	Agent string // the client's node; empty for the local agent
+	Calls struct{ State string }
+}
+
+// isUsed reports whether connections have reached the client's sidecar.
+func (c client) isUsed() bool {
+	const dialed = "dialled" // as in the JSON of /proxies
+	return c.Calls.State == agent.CallsRedirected || c.Calls.State == dialed
 }
 
 // withoutSidecar returns the workloads that have pods but no connected client, sorted by namespace and name. Their

@@ -78,8 +78,8 @@ the callers' sidecars. NAME is a called workload, service, method or revision.
 A call counts as failed if its status is UNKNOWN, DEADLINE_EXCEEDED,
 RESOURCE_EXHAUSTED, UNIMPLEMENTED, INTERNAL, UNAVAILABLE, DATA_LOSS, HTTP 429 or
 HTTP 5xx, or if a sidecar denied, shed or rate-limited it. Other statuses, such as
-NOT_FOUND, and canceled calls do not lower the success rate, but appear in the
-NOT OK column. On a terminal, only -o wide shows that column in full.
+NOT_FOUND, canceled calls, and streams that delivered messages until their deadline
+appear only in the NOT OK column. On a terminal, only -o wide shows that column in full.
 LAST FAILURE is the time since the latest failed call. Latencies exclude streams,
 and denied, shed and rate-limited calls.
 CROSS-ZONE is the estimated share of calls that went to a pod in another zone.
@@ -187,7 +187,7 @@ func (t *top) load(ctx context.Context, src *agentclient.Source, args []string) 
 	}
 	a.selected, a.proxyless = selectRows(all, m, calleeSide), selectProxyless(all, m)
 	a.problems = slices.Concat(a.problems, callstats.DiagnoseCalls(a.selected), callstats.DiagnoseConnections(a.connections))
-	a.missing = m.missing("no calls reported")
+	a.missing = m.missing(describeNoCalls(src))
 	if t.by != byPod {
 		a.group(topNames[t.by])
 		a.addProxyless(topNames[t.by])
@@ -308,7 +308,7 @@ func (t *top) explainEmpty(ctx context.Context, src *agentclient.Source, all []c
 	case t.by == byPod && sum.Minute > 0:
 		return "no per-pod metrics" + inNamespace(src.Namespace) + ": " + poolConditions
 	}
-	return explainIdle(src.Namespace)
+	return explainIdle(src)
 }
 
 // refresh redraws the table in place until the command is interrupted.

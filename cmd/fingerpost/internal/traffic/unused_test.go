@@ -100,7 +100,7 @@ func TestExplanationHasTheReportsOfAllNodes(t *testing.T) {
 		{subject{kind: "service", name: "bank/pay"}, nil, "12 calls to this service in the last minute, 100% successful; not OK: 6 CANCELLED"},
 		{subject{kind: "service", name: "bank.v1.Pay", only: "cellar"}, nil, "no calls to this service in the last minute"},
 		{subject{kind: "service", name: "shop.v1.Cart", only: "shop"}, nil, "660 calls to this service in the last minute, 98.18% successful; not OK: 12 UNAVAILABLE (connection refused)"},
-		{subject{kind: "pod", name: "shop/cart-1-a", revision: "cart-1"}, failed, "648 calls to pods of cart-1 in the last minute, 100% successful; 1 call to this pod failed, most recently with UNAVAILABLE connection failed: connection refused (8 attempts)"},
+		{subject{kind: "pod", name: "shop/cart-1-a", revision: "cart-1"}, failed, "648 calls to pods of cart-1 in the last minute, 100% successful (as of up to 10s ago); 1 call to this pod failed, most recently with UNAVAILABLE connection failed: connection refused (8 attempts)"},
 	} {
 		var got agent.Explanation
 		if err := json.Unmarshal(explanation, &got); err != nil {
