@@ -102,6 +102,7 @@ var table = []row{
 		fedBecause: needsMTLS,
 	},
 	{kind: diagnosis.ClusterIPFallback, views: ofCalls, start: unreachablePods, agesOut: true},
+	{kind: diagnosis.CallsNotOK, views: ofCalls, start: unauthenticatedCalls},
 	{kind: diagnosis.PodDemoted, views: ofCalls, start: slowPod},
 	{
 		kind: diagnosis.PodImpaired, views: []*view{explain}, start: fedImpairedPod,
