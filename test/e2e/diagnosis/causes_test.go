@@ -114,7 +114,7 @@ func TestCheckNamesTheSettingThatFailsCalls(t *testing.T) {
 			}
 			s.write()
 			if test.rules != "" {
-				s.Objects = append(s.Objects, testbed.NewRoute(t, "HTTPRoute", "prod", "shop", "cart", "  "+test.rules))
+				s.Objects = append(s.Objects, testbed.NewRoute(t, "HTTPRoute", "prod", "shop", "cart", "    "+test.rules))
 				s.Write()
 			}
 			fixture.Sync(s.agent)
