@@ -39,7 +39,7 @@ func (c *cluster) guideValues(t *testing.T, kind, tag string) string {
 func TestLifeWithFlux(t *testing.T) {
 	t.Parallel()
 	released := releasetest.Source(t, tools.FifthRelease, "daemonset/chart")
-	k := newHookKubelet(t, startCluster(t, "1.37"))
+	k := newHookKubelet(t, startCluster(t, "1.37"), tools.FifthRelease)
 	k.helm = "helm-sdk"
 	apply := func(chart, tag string) string {
 		return "apply fingerpost " + chart + " " + k.guideValues(t, "HelmRelease", tag)
@@ -73,7 +73,7 @@ func TestLifeWithFlux(t *testing.T) {
 func TestLifeWithArgoCD(t *testing.T) {
 	t.Parallel()
 	released := releasetest.Source(t, tools.FifthRelease, "daemonset/chart")
-	k := newHookKubelet(t, startCluster(t, "1.37"))
+	k := newHookKubelet(t, startCluster(t, "1.37"), tools.FifthRelease)
 	k.run(t, "kubectl create namespace "+agents)
 	render := func(chart, tag, flags string) application {
 		values := k.guideValues(t, "Application", tag)

@@ -20,6 +20,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/internal/startuptaint"
 	"github.com/fingerpost/fingerpost/test/harness"
+	"github.com/fingerpost/fingerpost/tools"
 )
 
 // Arguments for [hookKubelet.tryHelm].
@@ -33,7 +34,7 @@ const (
 
 // checkHooks runs Helm with hooks. latest is the chart of the latest release.
 func checkHooks(t *testing.T, c *cluster, latest string) {
-	k := newHookKubelet(t, c)
+	k := newHookKubelet(t, c, tools.LatestRelease)
 	c.run(t, "kubectl delete pods -A -l fingerpost.dev/inject=envoy --wait=false")
 	for _, k.helm = range []string{"helm3", "helm"} {
 		t.Run(k.helm, func(t *testing.T) {

@@ -10,21 +10,22 @@ import (
 	"strings"
 )
 
-// The commits of the releases v0.1.0 to v0.5.0.
+// The commits of the releases v0.1.0 to v0.6.0.
 const (
 	FirstRelease  = "cb03df21836f41b5f8e042e185e3ae211e0b11f9"
 	SecondRelease = "94d13260b4a5eb752d7c7dca1a6de9c3084e7852"
 	ThirdRelease  = "29518cdb64fcf4cf124d2a00d621a1f6563a52d2"
 	FourthRelease = "f31da9342cf7c1bf363764371725af9f918fcd04"
 	FifthRelease  = "0c21f0caf482b3ebaa70acc8db655bdda936d538"
+	SixthRelease  = "fd72242c327ea7fd2f6121ecad386b6253af3ed3"
 )
 
 // LatestRelease is the commit of the most recent release. Its value changes with each release.
-const LatestRelease = FifthRelease
+const LatestRelease = SixthRelease
 
 // Releases returns the commits of all releases, oldest first.
 func Releases() []string {
-	return []string{FirstRelease, SecondRelease, ThirdRelease, FourthRelease, FifthRelease}
+	return []string{FirstRelease, SecondRelease, ThirdRelease, FourthRelease, FifthRelease, SixthRelease}
 }
 
 // ErrNotInHistory indicates that the clone lacks a commit.

@@ -57,7 +57,7 @@ func compareWithRelease(prefix string, f figure, figures map[string]float64) res
 
 // releaseName returns the version of a release, or its commit if the version is not listed here.
 func releaseName(commit string) string {
-	versions := []string{"v0.1.0", "v0.2.0", "v0.3.0", "v0.4.0", "v0.5.0"} // in the order of tools.Releases
+	versions := []string{"v0.1.0", "v0.2.0", "v0.3.0", "v0.4.0", "v0.5.0", "v0.6.0"} // in the order of tools.Releases
 	if i := slices.Index(tools.Releases(), commit); i >= 0 && i < len(versions) {
 		return versions[i]
 	}

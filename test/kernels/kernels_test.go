@@ -51,6 +51,7 @@ func TestSuites(t *testing.T) {
 		harness.Tool(t, "envoy"),
 		harness.Release(t, tools.SecondRelease),
 		harness.Release(t, tools.FourthRelease),
+		harness.Release(t, tools.FifthRelease),
 		harness.Release(t, tools.LatestRelease),
 	} {
 		name, ok := strings.CutPrefix(tool, cache)

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"os"
+	"path"
 	"path/filepath"
 	"regexp"
 	"testing"
@@ -187,19 +188,37 @@ func TestStateFile(t *testing.T) {
 	}.Run(t)
 }
 
-func TestReleasedPortsAreLoadedForAllClientsAndSavedWhole(t *testing.T) {
-	want := Port{Namespace: "test-5t4mm", Service: "ledger", UID: "service-ledger", Port: 9000}
+func TestReleasedPortsAreLoadedAndSavedWhole(t *testing.T) {
+	now := time.Date(2027, 1, 5, 0, 0, 0, 0, time.UTC)
+	wantByRelease := map[string]Detection{
+		"0c21f0ca": { // records neither the client nor the time
+			Port:   Port{Namespace: "test-5t4mm", Service: "ledger", UID: "service-ledger", Port: 9000},
+			Client: AllClients,
+			Seen:   now,
+		},
+		"fd72242c": {
+			Port:   Port{Namespace: "shop", Service: "cart", UID: "cart", Port: 50051},
+			Client: Client{Namespace: "shop", Workload: "Deployment/web"},
+			Seen:   time.Date(2027, 1, 4, 15, 51, 40, 9194436, time.UTC),
+		},
+	}
 	statedirtest.EachSample(t, statedir.DetectedPorts, func(t *testing.T, sample []byte) {
+		want := wantByRelease[path.Base(t.Name())]
+		time.Sleep(time.Until(now))
 		ports := NewPorts(nil)
 		if err := ports.Load(statedirtest.DirWith(t, statedir.DetectedPorts, sample)); err != nil {
 			t.Fatal(err)
 		}
-		if got, _ := ports.since(0); len(got) != 1 || !ports.Has(want, AllClients) {
-			t.Errorf("loaded %v, want %v", got, want)
+		got, _ := ports.since(0)
+		if len(got) != 1 || got[0].Port != want.Port || got[0].Client != want.Client || !got[0].Seen.Equal(want.Seen) {
+			t.Errorf("loaded %+v, want %+v", got, want)
 		}
 
 		// A field that Load ignores would be missing from the saved file.
-		saved := regexp.MustCompile(`,"seen":"[^"]*"`).ReplaceAll(save(t, ports), nil)
+		saved := save(t, ports)
+		if want.Client == AllClients {
+			saved = regexp.MustCompile(`,"seen":"[^"]*"`).ReplaceAll(saved, nil)
+		}
 		if !bytes.Equal(saved, sample) {
 			t.Errorf("saved\n%s\nwant\n%s", saved, sample)
 		}

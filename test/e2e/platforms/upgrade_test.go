@@ -124,6 +124,11 @@ func TestUpgradeFromV040AndRollbackLoseNoCall(t *testing.T) {
 	checkUpgradeWithBootstrap(t, harness.Release(t, tools.FourthRelease), "5")
 }
 
+// v0.5.0 lacks the eBPF map of each client's detected ports.
+func TestUpgradeFromV050AndRollbackLoseNoCall(t *testing.T) {
+	checkUpgradeWithBootstrap(t, harness.Release(t, tools.FifthRelease), "5")
+}
+
 func TestUpgradeFromTheLatestReleaseAndRollbackLoseNoCall(t *testing.T) {
 	checkUpgradeWithBootstrap(t, harness.Release(t, tools.LatestRelease), "5")
 }
