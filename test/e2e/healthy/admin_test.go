@@ -36,7 +36,7 @@ func explainWorkload(id string) subject  { return subject{kind: "workload", name
 func explainService(name string) subject { return subject{kind: "service", name: name} }
 
 func explainCall(from string, to *workload) subject {
-	return subject{kind: "call", name: "/" + to.grpcService() + "/Say", from: from, authority: to.authority()}
+	return subject{kind: "call", name: to.mainMethod(), from: from, authority: to.authority()}
 }
 
 func (s subject) path() string {
@@ -57,7 +57,9 @@ func (s subject) args() []string {
 
 type explanation struct {
 	agent.Explanation
-	Code       string               `json:"code"` // only for a call
+	Code       string               `json:"code"`    // only for a call
+	Cluster    string               `json:"cluster"` // only for a call
+	Route      string               `json:"route"`   // only for a call
 	Highlights []adminapi.Highlight `json:"highlights"`
 }
 
@@ -163,7 +165,7 @@ func (s *session) explanationAlarms(of subject) (alarms []alarm) {
 	}
 	for _, h := range e.Highlights {
 		if h.IsWarning {
-			raise(h.What, h.Says)
+			raise(h.What, h.Says+"; the verdict was: "+e.Verdict)
 		}
 	}
 	return alarms

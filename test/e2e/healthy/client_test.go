@@ -20,7 +20,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/fingerpost/fingerpost/demo"
-	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
@@ -35,32 +35,40 @@ const (
 // tally counts the calls of all clients.
 type tally struct {
 	calls, intended, unintended atomic.Int64
+	renewals                    atomic.Int64 // watches that delivered messages until their deadline
 }
 
-// caller keeps calling one server.
+// caller keeps calling and watching one server.
 type caller struct {
 	name      string
-	succeeded atomic.Int64
-	isDirect  atomic.Bool // the last successful call did not go through a sidecar
-	stop      func()      // lets the call in flight finish, and closes the connection
+	to        *workload
+	succeeded atomic.Int64 // unary calls
+	messages  atomic.Int64 // of watches
+	renewals  atomic.Int64
+	isDirect  atomic.Bool // the last successful unary call did not go through a sidecar
+	stop      func()      // lets the unary call in flight finish, cancels the watches, and closes the connection
 }
 
 func (w *world) startCaller(from string, conn *grpc.ClientConn, to *workload, pause time.Duration) *caller {
-	c := &caller{name: from + " to " + to.name}
-	end := make(chan struct{})
+	c := &caller{name: from + " to " + to.name, to: to}
+	untilExit, exit := context.WithCancel(w.T.Context())
 	var running sync.WaitGroup
-	running.Go(func() {
-		for {
-			w.call(c, conn, to)
-			select {
-			case <-end:
-				return
-			case <-time.After(pause):
+	repeat := func(call func()) {
+		running.Go(func() {
+			call()
+			for notify.Sleep(untilExit, pause) {
+				call()
 			}
-		}
-	})
+		})
+	}
+	if to.kind != onlyWatched {
+		repeat(func() { w.call(c, conn) })
+	}
+	for range watchesPerCaller[to.kind] {
+		repeat(func() { w.watch(untilExit, c, conn) })
+	}
 	c.stop = sync.OnceFunc(func() {
-		close(end)
+		exit()
 		running.Wait()
 		conn.Close()
 	})
@@ -68,11 +76,11 @@ func (w *world) startCaller(from string, conn *grpc.ClientConn, to *workload, pa
 	return c
 }
 
-func (w *world) call(c *caller, conn *grpc.ClientConn, to *workload) {
+func (w *world) call(c *caller, conn *grpc.ClientConn) {
 	ctx, cancel := context.WithTimeout(w.T.Context(), testbed.Timeout)
 	defer cancel()
 	var ends peer.Peer
-	_, err := demo.Say(ctx, conn, to.grpcService(), grpc.Peer(&ends))
+	_, err := demo.Say(ctx, conn, c.to.grpcService(), grpc.Peer(&ends))
 	w.tally.calls.Add(1)
 	switch s := status.Convert(err); {
 	case s.Code() == codes.OK || s.Code() == codes.NotFound:
@@ -82,16 +90,27 @@ func (w *world) call(c *caller, conn *grpc.ClientConn, to *workload) {
 	case s.Message() == failureMessage:
 		w.tally.intended.Add(1)
 	case w.T.Context().Err() == nil:
-		const maxLogged = 3
-		if n := w.tally.unintended.Add(1); n <= maxLogged {
-			w.T.Logf("%s: a call from %s failed: %v", w.observer.currentStep(), c.name, err)
-		}
+		w.countUnintendedFailure(c, err)
+	}
+}
+
+func (w *world) countUnintendedFailure(c *caller, err error) {
+	const maxLogged = 10
+	n := w.tally.unintended.Add(1)
+	if n <= maxLogged {
+		w.T.Logf("%s: a call from %s failed: %v", w.observer.currentStep(), c.name, err)
 	}
 }
 
 func (c *caller) waitForCalls(t *testing.T) {
-	want := c.succeeded.Load() + 3
-	rig.Until(t, testbed.Timeout, "calls from "+c.name+" succeed", func() bool { return c.succeeded.Load() >= want })
+	waitForMore := func(count *atomic.Int64, n int, what string) {
+		want := count.Load() + int64(n)
+		rig.Until(t, testbed.Timeout, what, func() bool { return count.Load() >= want })
+	}
+	if c.to.kind != onlyWatched {
+		waitForMore(&c.succeeded, 3, "calls from "+c.name+" succeed")
+	}
+	waitForMore(&c.messages, watchesPerCaller[c.to.kind], "watches from "+c.name+" deliver messages")
 }
 
 // client is a pod with a sidecar.
@@ -111,7 +130,7 @@ func withSidecar(p *corev1.Pod) {
 func withoutPorts(p *corev1.Pod) { p.Spec.Containers[0].Ports = nil }
 
 func (w *world) newClient(name string, edits ...func(*corev1.Pod)) *client {
-	p := w.NewPod(w.nextPod(name, w.pods), w.tlsMode(), append(edits, withoutPorts, withSidecar)...)
+	p := w.NewPod(w.nextPod(name, w.pods), w.podTLSLabel(), append(edits, withoutPorts, withSidecar)...)
 	return &client{TLSPod: p.StartSidecar().SetReady(), w: w, callers: map[*workload]*caller{}}
 }
 
@@ -127,7 +146,11 @@ func (w *world) startClient() *client {
 }
 
 func (c *client) dial(to *workload) *grpc.ClientConn {
-	address := fmt.Sprint(to.clusterIP, ":", servicePort)
+	if to.kind != unmarkedPort { // the agent resets a connection that predates its rule, which fails the watches on it
+		c.w.waitForExplanation(explainCall(c.ID, to), "the call goes through the sidecar",
+			func(e *explanation) bool { return e.Code == "OK" && e.Cluster != "" })
+	}
+	address := fmt.Sprint(to.service.clusterIP, ":", servicePort)
 	return testbed.DialFrom(c.w.T, c.Network, address, grpc.WithAuthority(to.authority()))
 }
 
@@ -189,13 +212,4 @@ func (w *world) runJob(to *workload) {
 		})
 	}
 	w.interleave([]func(){calls.stop, c.Sidecar.Stop, succeed})
-}
-
-// startProxyless starts a pod whose gRPC library is the xDS client.
-func (w *world) startProxyless(to *workload) *caller {
-	p := w.NewPod(w.nextPod("mobile", 1), mtls.Disabled, withoutPorts).SetReady()
-	c := w.startCaller(p.Pod.Name, w.DialProxyless(w.T, p.ID, to.grpcService()), to, longPause)
-	c.waitForCalls(w.T)
-	w.observer.watch(explainPod(p.ID))
-	return c
 }

@@ -10,14 +10,16 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/fingerpost/fingerpost/agent/gateway"
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
+	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 )
 
 // This is the negative control: a test that cannot read a view would find no false alarm in it.
 func TestRealFaultsRaiseAlarms(t *testing.T) {
-	w := newWorld(t, history{kinds: []kind{ordinary}})
+	w := newWorld(t, history{tls: mtls.Disabled, routeKind: gateway.GRPCRoute, kinds: []kind{ordinary}})
 	w.startWorkloads()
 	cart := w.servers[0]
 
@@ -26,6 +28,7 @@ func TestRealFaultsRaiseAlarms(t *testing.T) {
 	_, err := w.API.Client.CoreV1().Services(w.API.NS).
 		Patch(t.Context(), cart.name, types.MergePatchType, misspelled, metav1.PatchOptions{})
 	must(t, err)
+	w.API.CreateRoute(t, gateway.GRPCRoute, "missing", "  - backendRefs: [{name: cart, port: 80}]")
 
 	callsFailing := diagnosis.CallsFailing.Code
 	want := []alarm{
@@ -41,6 +44,7 @@ func TestRealFaultsRaiseAlarms(t *testing.T) {
 		{view: "explain service", code: failing},
 		{view: "map", code: callsFailing},
 		{view: "Events", code: "AnnotationIgnored"},
+		{view: "route status", code: "NoMatchingParent"},
 	}
 	rig.Eventually(t, testbed.Timeout, func() error {
 		w.readViews()

@@ -7,6 +7,9 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+
+	"github.com/fingerpost/fingerpost/agent/gateway"
+	"github.com/fingerpost/fingerpost/internal/mtls"
 )
 
 // action is something that happens in a healthy cluster.
@@ -19,6 +22,10 @@ const (
 	scaleDown      action = "scale down"
 	addWorkload    action = "add"
 	deleteWorkload action = "delete"
+	addRoute       action = "add a route for"
+	changeRoute    action = "change the route of"
+	deleteRoute    action = "delete the route of"
+	switchToStrict action = "switch to strict mode"
 	rollOutClient  action = "roll out the client"
 	runJob         action = "run a Job that calls"
 	restartAgent   action = "restart the agent"
@@ -34,9 +41,10 @@ const (
 	noReflection kind = "legacy" // does not implement reflection
 	idleSidecar  kind = "stock"  // has a sidecar, but makes no calls
 	unmarkedPort kind = "ledger" // the agent has to detect that its port serves gRPC
+	onlyWatched  kind = "feed"   // gets only watches, which end at their deadline
 )
 
-var kinds = []kind{ordinary, noReflection, idleSidecar, unmarkedPort}
+var kinds = []kind{ordinary, noReflection, idleSidecar, unmarkedPort, onlyWatched}
 
 type step struct {
 	action   action
@@ -47,10 +55,12 @@ type step struct {
 func (s step) String() string { return strings.TrimSpace(fmt.Sprint(s.action, " ", s.workload)) }
 
 type history struct {
-	seed    uint64
-	usesTLS bool
-	kinds   []kind // of the servers at the start
-	steps   []step
+	seed            uint64
+	tls             string // the mode at the start
+	kinds           []kind // of the servers at the start
+	routeKind       string
+	startsWithRoute bool // for the first server
+	steps           []step
 }
 
 func (h history) String() string {
@@ -58,24 +68,41 @@ func (h history) String() string {
 	for _, s := range h.steps {
 		steps = append(steps, s.String())
 	}
-	return fmt.Sprintf("mTLS %t, servers %v; %s", h.usesTLS, h.kinds, strings.Join(steps, "; "))
+	return fmt.Sprintf("mTLS %s, servers %v, %s from the start: %t; %s",
+		h.tls, h.kinds, h.routeKind, h.startsWithRoute, strings.Join(steps, "; "))
 }
 
-// generate returns a history that has every action, in a random order and with random workloads.
+// generate returns a history that has every action, in a random order and with random workloads. Any four consecutive
+// seeds have each mTLS mode.
 func generate(seed uint64) history {
 	r := rand.New(rand.NewPCG(seed, 0))
-	h := history{seed: seed, usesTLS: seed%3 == 2, kinds: kinds}
-	if h.usesTLS {
+	h := history{
+		seed:            seed,
+		tls:             [...]string{mtls.Disabled, mtls.Disabled, mtls.Permissive, mtls.Strict}[seed%4],
+		kinds:           kinds,
+		routeKind:       pick(r, []string{gateway.GRPCRoute, gateway.HTTPRoute}),
+		startsWithRoute: seed%3 == 1,
+	}
+	if h.tls != mtls.Disabled {
 		// Every server has a sidecar. An unmarked port is not load-balanced, which deserves its warning.
-		h.kinds = []kind{ordinary, noReflection}
+		h.kinds = []kind{ordinary, noReflection, onlyWatched}
 	}
 	var names []string
 	for _, k := range h.kinds {
 		names = append(names, string(k))
 	}
-	actions := []action{
+	routed := string(pick(r, []kind{ordinary, noReflection, onlyWatched}))
+	routeActions := []action{addRoute, changeRoute, deleteRoute}
+	if h.startsWithRoute {
+		routed = names[0]
+		routeActions = []action{changeRoute, deleteRoute, addRoute}
+	}
+	actions := append([]action{
 		rollOutServer, rollOutServer, undoRollout, scaleUp, scaleDown, addWorkload, deleteWorkload,
 		rollOutClient, runJob, restartAgent, killAgent, replaceAgent,
+	}, routeActions...)
+	if h.tls == mtls.Permissive {
+		actions = append(actions, switchToStrict)
 	}
 	r.Shuffle(len(actions), func(i, j int) { actions[i], actions[j] = actions[j], actions[i] })
 	for _, a := range actions {
@@ -88,12 +115,19 @@ func generate(seed uint64) history {
 			s.workload = "new" + string(s.kind)
 			names = append(names, s.workload)
 		case deleteWorkload:
-			s.workload = pick(r, names[1:]) // the proxyless client keeps calling the first
-			names = slices.DeleteFunc(names, func(name string) bool { return name == s.workload })
+			s.workload = pick(r, without(names[1:], routed)) // the proxyless client keeps calling the first
+			names = without(names, s.workload)
+		case addRoute, changeRoute, deleteRoute: // these keep their order
+			s = step{action: routeActions[0], workload: routed}
+			routeActions = routeActions[1:]
 		}
 		h.steps = append(h.steps, s)
 	}
 	return h
+}
+
+func without(names []string, excluded string) []string {
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return name == excluded })
 }
 
 func pick[T any](r *rand.Rand, from []T) T { return from[r.IntN(len(from))] }

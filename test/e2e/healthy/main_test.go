@@ -2,10 +2,10 @@
 
 // Package healthy_test checks that no view reports a warning or a failure while a cluster is healthy.
 //
-// A seed generates a history of ordinary changes, which is played under steady calls. The admin API is polled whenever
-// the agent is ready, and the commands, the map and the Events are read after each step. The agent, the controller, the
-// API server, the eBPF programs and Envoy are real. The test acts as the kubelet, the EndpointSlice controller and
-// kube-proxy. A seed fixes the order of events, but not their timing.
+// A seed generates a history of ordinary changes, which is played under steady calls and watches. The admin API is
+// polled whenever the agent is ready, and the commands, the map, the Events and the route statuses are read after each
+// step. The agent, the controller, the API server, the eBPF programs and Envoy are real. The test acts as the kubelet,
+// the EndpointSlice controller and kube-proxy. A seed fixes the order of events, but not their timing.
 package healthy_test
 
 import (
@@ -44,6 +44,7 @@ func TestNoViewReportsAProblemInAHealthyHistory(t *testing.T) {
 			}
 			w.observer.beginStep("the end")
 			w.waitForPredictions()
+			w.waitForRenewals()
 			w.waitForReports()
 			w.readViews()
 		})
@@ -60,8 +61,8 @@ func (w *world) report() {
 	if polls == 0 {
 		w.T.Error("the admin API was never polled")
 	}
-	w.T.Logf("%d polls of the admin API, %d calls, %d failed on purpose, %d failed otherwise",
-		polls, w.tally.calls.Load(), w.tally.intended.Load(), w.tally.unintended.Load())
+	w.T.Logf("%d polls of the admin API, %d calls, %d renewed watches, %d failed on purpose, %d failed otherwise",
+		polls, w.tally.calls.Load(), w.tally.renewals.Load(), w.tally.intended.Load(), w.tally.unintended.Load())
 }
 
 func must(t *testing.T, err error) {

@@ -18,6 +18,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent"
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -63,8 +64,8 @@ func (s *server) applyTemplate(p *corev1.Pod) {
 func (s *server) startEvents() [][]func() {
 	w := s.workload.w
 	var kubelet []func()
-	if s.workload.kind == idleSidecar || w.history.usesTLS {
-		s.injected = w.NewPod(s.name, w.tlsMode(), s.applyTemplate, withSidecar).StartSidecar()
+	if s.workload.kind == idleSidecar || w.history.tls != mtls.Disabled {
+		s.injected = w.NewPod(s.name, w.podTLSLabel(), s.applyTemplate, withSidecar).StartSidecar()
 		s.ip = s.injected.IP
 		s.network = s.injected.Network
 		s.object = s.injected.Pod
@@ -94,7 +95,7 @@ func (s *server) stopEvents() [][]func() {
 	}
 	unlist := func() {
 		delete(l.endpoints, s)
-		l.writeSlice()
+		l.writeSlices()
 	}
 	return [][]func(){
 		{func() { w.API.Terminate(w.T, s.object) }, exit, func() { w.API.Remove(w.T, s.object) }},
@@ -105,7 +106,7 @@ func (s *server) stopEvents() [][]func() {
 func (s *server) listAs(conditions discoveryv1.EndpointConditions) func() {
 	return func() {
 		s.workload.endpoints[s] = conditions
-		s.workload.writeSlice()
+		s.workload.writeSlices()
 	}
 }
 
@@ -155,10 +156,13 @@ func (l *workload) interceptCall(
 	return handle(ctx, request)
 }
 
-// interceptStream handles reflection, because clients open no other streams.
+// interceptStream handles watches and reflection.
 func (s *server) interceptStream(
-	service any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, handle grpc.StreamHandler,
+	service any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler,
 ) error {
+	if info.FullMethod == s.workload.watchMethod() {
+		return serveWatch(stream)
+	}
 	if s.workload.kind == noReflection {
 		return status.Error(codes.Unimplemented, "unknown service")
 	}

@@ -27,7 +27,7 @@ var alarmPatterns = []*regexp.Regexp{
 	regexp.MustCompile(`(` + failing + `|UNHEALTHY).*`),           // a verdict
 }
 
-// readViews runs the commands, and reads the map and the Events. The agent must be ready.
+// readViews runs the commands, and reads the map, the Events and the route statuses. The agent must be ready.
 func (w *world) readViews() {
 	w.readText("status --check")
 	w.readText("top")
@@ -42,6 +42,7 @@ func (w *world) readViews() {
 	}
 	w.readMap()
 	w.readEvents()
+	w.readRouteStatuses()
 }
 
 // run returns a command's output. An exit code other than 0 is an alarm.

@@ -4,18 +4,11 @@ package healthy_test
 
 import (
 	"maps"
-	"os/exec"
 	"slices"
 	"strings"
 	"sync/atomic"
 
-	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/util/intstr"
-
-	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 const (
@@ -24,7 +17,7 @@ const (
 	replicas    = 2
 )
 
-// workload is a Deployment of gRPC servers, with its Service and EndpointSlice.
+// workload is a Deployment of gRPC servers, with its Services.
 type workload struct {
 	w    *world
 	name string
@@ -36,10 +29,9 @@ type workload struct {
 	calls        atomic.Int64
 	isBroken     atomic.Bool // fails every call
 
-	clusterIP string
-	hasSlice  bool
+	service   *service
+	canary    *service // nil without a route
 	endpoints map[*server]discoveryv1.EndpointConditions
-	natTarget string // where kube-proxy sends the ClusterIP
 }
 
 // The states of an endpoint.
@@ -51,6 +43,14 @@ var (
 
 func (l *workload) grpcService() string { return "shop.v1." + l.name }
 func (l *workload) authority() string   { return l.name + ":80" }
+
+// mainMethod returns the path of the method that gets most calls.
+func (l *workload) mainMethod() string {
+	if l.kind == onlyWatched {
+		return l.watchMethod()
+	}
+	return "/" + l.grpcService() + "/Say"
+}
 
 func (l *workload) portName() string {
 	if l.kind == unmarkedPort {
@@ -69,8 +69,8 @@ func (w *world) addWorkload(name string, k kind) *workload {
 		lastRevision: 1,
 		endpoints:    map[*server]discoveryv1.EndpointConditions{},
 	}
-	w.T.Cleanup(func() { l.setNAT("") })
-	actors := [][]func(){{l.createService}}
+	l.service = l.newService(name)
+	actors := [][]func(){{l.service.create}}
 	for range replicas {
 		s := l.newServer(l.revision)
 		l.pods = append(l.pods, s)
@@ -83,7 +83,7 @@ func (w *world) addWorkload(name string, k kind) *workload {
 	w.servers = append(w.servers, l)
 	w.observer.watch(explainWorkload(w.qualified(name)))
 	w.observer.watch(explainService(w.qualified(name)))
-	if k == ordinary || k == idleSidecar {
+	if k != noReflection && k != unmarkedPort {
 		w.Agent.WaitProviderIn(w.API.NS, l.grpcService(), l.podNames()+", 0 conflicting")
 		w.observer.watch(explainService(l.grpcService()))
 	}
@@ -105,13 +105,13 @@ func (l *workload) delete() {
 	w.observer.unwatch(explainWorkload(w.qualified(l.name)))
 	w.observer.unwatch(explainService(w.qualified(l.name)))
 	w.observer.unwatch(explainService(l.grpcService()))
-	actors := [][]func(){{l.deleteService}}
+	actors := [][]func(){{l.service.delete}}
 	for _, s := range l.pods {
 		s.unwatch()
 		actors = append(actors, s.stopEvents()...)
 	}
 	w.interleave(actors...)
-	must(w.T, w.API.Client.DiscoveryV1().EndpointSlices(w.API.NS).Delete(w.T.Context(), l.name, metav1.DeleteOptions{}))
+	l.service.deleteSlice()
 }
 
 func (l *workload) addPod() {
@@ -154,94 +154,13 @@ func (l *workload) undoRollout() {
 	l.w.interleave(s.stopEvents()...)
 }
 
-func (l *workload) createService() {
-	w := l.w
-	service, err := w.API.Client.CoreV1().Services(w.API.NS).Create(w.T.Context(), &corev1.Service{
-		ObjectMeta: metav1.ObjectMeta{Name: l.name},
-		Spec: corev1.ServiceSpec{
-			Selector: map[string]string{"app": l.name},
-			Ports:    []corev1.ServicePort{{Name: l.portName(), Port: servicePort, TargetPort: intstr.FromInt(targetPort)}},
-		},
-	}, metav1.CreateOptions{})
-	must(w.T, err)
-	l.clusterIP = service.Spec.ClusterIP
-	l.syncKubeProxy()
-}
-
-func (l *workload) deleteService() {
-	w := l.w
-	must(w.T, w.API.Client.CoreV1().Services(w.API.NS).Delete(w.T.Context(), l.name, metav1.DeleteOptions{}))
-}
-
 func (l *workload) listed() []*server {
 	return slices.SortedFunc(maps.Keys(l.endpoints), func(a, b *server) int { return strings.Compare(a.name, b.name) })
 }
 
-// writeSlice acts as the EndpointSlice controller.
-func (l *workload) writeSlice() {
-	w := l.w
-	slice := &discoveryv1.EndpointSlice{
-		ObjectMeta:  metav1.ObjectMeta{Name: l.name, Labels: map[string]string{discoveryv1.LabelServiceName: l.name}},
-		AddressType: discoveryv1.AddressTypeIPv4,
-		Ports:       []discoveryv1.EndpointPort{{Name: new(l.portName()), Port: new(int32(targetPort))}},
+func (l *workload) writeSlices() {
+	l.service.writeSlice()
+	if l.canary != nil {
+		l.canary.writeSlice()
 	}
-	for _, s := range l.listed() {
-		target := &corev1.ObjectReference{Kind: "Pod", Namespace: w.API.NS, Name: s.name}
-		if s.object != nil {
-			target.UID = s.object.UID
-		}
-		slice.Endpoints = append(slice.Endpoints, discoveryv1.Endpoint{
-			Addresses:  []string{s.ip},
-			Conditions: l.endpoints[s],
-			NodeName:   new("n1"),
-			TargetRef:  target,
-		})
-	}
-	api := w.API.Client.DiscoveryV1().EndpointSlices(w.API.NS)
-	var err error
-	if l.hasSlice {
-		_, err = api.Update(w.T.Context(), slice, metav1.UpdateOptions{})
-	} else {
-		_, err = api.Create(w.T.Context(), slice, metav1.CreateOptions{})
-	}
-	must(w.T, err)
-	l.hasSlice = true
-	l.syncKubeProxy()
-}
-
-// syncKubeProxy sends the connections that are not redirected to a ready endpoint.
-func (l *workload) syncKubeProxy() {
-	if l.clusterIP == "" {
-		return
-	}
-	target := ""
-	for _, s := range l.listed() {
-		if *l.endpoints[s].Ready {
-			target = s.address()
-		}
-	}
-	l.setNAT(target)
-}
-
-// setNAT replaces the Service's DNAT rule. An empty target only removes the rule.
-func (l *workload) setNAT(target string) {
-	t := l.w.T
-	if target == l.natTarget {
-		return
-	}
-	testbed.RequireOwnNetwork(t)
-	change := func(action, to string) {
-		cmd := exec.Command(harness.Program(t, "iptables"),
-			"-w", "-t", "nat", action, "PREROUTING", "-p", "tcp", "-d", l.clusterIP, "-j", "DNAT", "--to", to)
-		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("%s: %v: %s", cmd, err, out)
-		}
-	}
-	if target != "" {
-		change("-I", target)
-	}
-	if l.natTarget != "" {
-		change("-D", l.natTarget)
-	}
-	l.natTarget = target
 }

@@ -4,6 +4,7 @@ package healthy_test
 
 import (
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -28,11 +29,11 @@ type world struct {
 	history history
 	rand    *rand.Rand // orders the events within a step
 
-	servers   []*workload
-	web       *client // has a sidecar, and calls every server
-	proxyless *caller
-	pods      int // numbers pods, and the revisions of clients
-	tally     tally
+	servers []*workload
+	web     *client    // has a sidecar, and calls every server
+	mobile  *proxyless // nil in strict mode
+	pods    int        // numbers pods, and the revisions of clients
+	tally   tally
 
 	observer    *observer
 	stopPolling func()
@@ -42,11 +43,15 @@ type world struct {
 func newWorld(t *testing.T, h history) *world {
 	t.Setenv("FINGERPOST_BALANCE_DETECTED_PORTS", "true") // as the chart does
 	allowLeases(t)
+	harness.SharedAPIServer(t).InstallCRDs(t, harness.GatewayCRDs(t)...)
 	w := &world{
 		TLSNode:  testbed.NewTLSNode(t, nil),
 		history:  h,
 		rand:     rand.New(rand.NewPCG(h.seed, 1)),
 		observer: newObserver(),
+	}
+	if h.tls == mtls.Permissive {
+		w.LabelNamespace(mtls.Permissive)
 	}
 	w.stopPolling = w.observer.startPolling(w.AdminSocket)
 	t.Cleanup(w.stopPolling)
@@ -76,19 +81,19 @@ func allowLeases(t *testing.T) {
 	must(t, err)
 }
 
-func (w *world) tlsMode() string {
-	if w.history.usesTLS {
-		return mtls.Permissive
-	}
-	return mtls.Disabled
-}
-
 func (w *world) startWorkloads() {
 	for _, k := range w.history.kinds {
 		w.addWorkload(string(k), k)
 	}
 	w.web = w.startClient()
-	w.proxyless = w.startProxyless(w.servers[0])
+	if w.history.tls == mtls.Strict {
+		w.waitForStrictMode()
+	} else {
+		w.mobile = w.startProxyless()
+	}
+	if w.history.startsWithRoute {
+		w.servers[0].addRoute()
+	}
 }
 
 func (w *world) play(s step) {
@@ -109,8 +114,19 @@ func (w *world) play(s step) {
 		w.web.keepCalling(w.addWorkload(s.workload, s.kind))
 	case deleteWorkload:
 		w.web.stopCalling(server)
+		if w.mobile != nil {
+			w.mobile.stopCalling(server)
+		}
 		w.servers = slices.DeleteFunc(w.servers, func(l *workload) bool { return l == server })
 		server.delete()
+	case addRoute:
+		server.addRoute()
+	case changeRoute:
+		server.changeRoute()
+	case deleteRoute:
+		server.deleteRoute()
+	case switchToStrict:
+		w.switchToStrict()
 	case rollOutClient:
 		old := w.web
 		w.web = w.startClient()
@@ -155,10 +171,17 @@ func (w *world) waitForPoll() {
 
 // waitForCalls waits until every client has made more successful calls to each of its servers.
 func (w *world) waitForCalls() {
-	w.proxyless.waitForCalls(w.T)
-	for _, server := range w.servers {
-		w.web.callers[server].waitForCalls(w.T)
+	for _, c := range w.callers() {
+		c.waitForCalls(w.T)
 	}
+}
+
+func (w *world) callers() []*caller {
+	all := slices.Collect(maps.Values(w.web.callers))
+	if w.mobile != nil {
+		all = append(all, w.mobile.callers...)
+	}
+	return all
 }
 
 // waitForPredictions shows that no explanation of a call avoids alarms by never predicting anything.
