@@ -19,9 +19,7 @@ type Destinations struct {
 	services map[nodecache.Name][]redirection.Destination
 	owners   map[nodecache.OwnerKey]ownerDestinations // those with pods
 	refusals map[nodecache.Name][]*refusal
-	// refused is the last result of Refused. It is valid while isSettled is set.
-	refused   []netip.AddrPort
-	isSettled bool
+	refused  refusedList // indexes refusals
 
 	balancesDetected, balancesDetectedClients func(*nodecache.ServiceView, nodecache.ServicePort) bool
 

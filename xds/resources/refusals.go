@@ -17,6 +17,7 @@ type refusal struct {
 	// grace is [UnreadyGrace] if the address has just lost its endpoints, and 0 if it never had any.
 	grace time.Duration
 	since time.Time // when [Destinations.Refused] first saw the address, or zero
+	index int       // in refusedList.due, unless the refusal is pending
 }
 
 // setRefusals updates a Service's refusals. It must be called before all replaces the Service's destinations.
@@ -35,36 +36,72 @@ func (d *Destinations) setRefusals(r *endpoints.Resolver, name nodecache.Name, a
 		wasProxied := func(p redirection.Destination) bool { return p.Addr == to.Addr && isBalanced(p.Rule) }
 		if i := slices.IndexFunc(old, func(f *refusal) bool { return f.addr == to.Addr }); i >= 0 {
 			next = old[i]
-		} else if slices.ContainsFunc(d.services[name], wasProxied) {
-			next.grace = UnreadyGrace
+			old = slices.Delete(old, i, i+1)
+		} else {
+			if slices.ContainsFunc(d.services[name], wasProxied) {
+				next.grace = UnreadyGrace
+			}
+			d.refused.add(next)
 		}
 		d.refusals[name] = append(d.refusals[name], next)
 	}
-	d.isSettled = d.isSettled && slices.Equal(old, d.refusals[name])
+	for _, f := range old {
+		d.refused.remove(f)
+	}
 }
 
 func isBalanced(r redirection.Rule) bool { return r.Proxy == redirection.AllCallers || r.Detected }
 
 // Refused returns the addresses to which new connections must fail, in no particular order: the proxied Service ports
 // without a route and wait-for-ready that have had no endpoints for [UnreadyGrace]. Call it after each
-// [Destinations.Apply], and about once per second. Successive results can share their elements.
+// [Destinations.Apply], and about once per second. Successive results share their elements, so clone a result to keep it.
 func (d *Destinations) Refused(now time.Time) (addrs []netip.AddrPort) {
-	if d.isSettled {
-		return d.refused
+	d.refused.promote(now)
+	return slices.Clip(d.refused.addrs)
+}
+
+// refusedList has all refusals, in a form that can be updated without visiting those of other Services.
+type refusedList struct {
+	pending map[*refusal]struct{} // new, or within their grace period
+	due     []*refusal
+	addrs   []netip.AddrPort // of due, in the same order
+}
+
+func (l *refusedList) add(f *refusal) {
+	if l.pending == nil {
+		l.pending = map[*refusal]struct{}{}
 	}
-	d.isSettled = true
-	for _, all := range d.refusals {
-		for _, f := range all {
-			if f.since.IsZero() {
-				f.since = now
-			}
-			if now.Sub(f.since) >= f.grace {
-				addrs = append(addrs, f.addr)
-			} else {
-				d.isSettled = false
-			}
+	l.pending[f] = struct{}{}
+}
+
+func (l *refusedList) remove(f *refusal) {
+	if _, isPending := l.pending[f]; isPending {
+		delete(l.pending, f)
+		return
+	}
+	last := len(l.due) - 1
+	moved := l.due[last]
+	moved.index = f.index
+	l.due[f.index] = moved
+	l.addrs[f.index] = moved.addr
+	l.due = slices.Delete(l.due, last, last+1)
+	l.addrs = l.addrs[:last]
+}
+
+// promote makes the refusals due whose grace period has ended.
+func (l *refusedList) promote(now time.Time) {
+	for f := range l.pending {
+		if f.since.IsZero() {
+			f.since = now
+		}
+		if now.Sub(f.since) >= f.grace {
+			delete(l.pending, f)
+			f.index = len(l.due)
+			l.due = append(l.due, f)
+			l.addrs = append(l.addrs, f.addr)
 		}
 	}
-	d.refused = slices.Clip(addrs)
-	return d.refused
+	if len(l.pending) == 0 {
+		l.pending = nil // an emptied map keeps its size, and iterating over it stays slow
+	}
 }

@@ -1,6 +1,11 @@
 package resources_test
 
 import (
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"net/netip"
+	"slices"
 	"testing"
 	"time"
 
@@ -49,6 +54,33 @@ func TestServiceWithoutEndpointsIsRefusedButStaysRedirected(t *testing.T) {
 		}
 		if all := d.Rules(); len(all) < 2 || all[0].Proxy != redirection.AllCallers || all[1].Proxy != redirection.AllCallers {
 			t.Errorf("%s: connections bypass the sidecar: %+v", step.name, all)
+		}
+	}
+}
+
+func TestRefusedAddressesFollowServicesThatComeAndGo(t *testing.T) {
+	m := newMesh(t)
+	d := resources.NewDestinations(m.dir)
+	r := rand.New(rand.NewPCG(1, 1))
+	services := map[netip.AddrPort]*nodecache.KubeService{}
+	for step := range 300 {
+		n := 1 + r.IntN(8)
+		addr := netip.MustParseAddrPort(fmt.Sprintf("10.96.0.%d:80", n))
+		if s := services[addr]; s != nil {
+			m.dir.RemoveService(s.Key())
+			delete(services, addr)
+		} else {
+			port := nodecache.ServicePort{Name: "grpc", Port: 80}
+			services[addr] = m.serviceWithIP(fmt.Sprint("prod/empty-", n), addr.Addr().String(), port)
+		}
+		d.Apply(m.sub.Poll(), m.sub.PollServices())
+		if r.IntN(3) == 0 {
+			continue // so that some Services go before they are refused
+		}
+		got := slices.SortedFunc(slices.Values(d.Refused(time.Unix(1, 0))), netip.AddrPort.Compare)
+		want := slices.SortedFunc(maps.Keys(services), netip.AddrPort.Compare)
+		if !slices.Equal(got, want) {
+			t.Fatalf("step %d: refused %v, want %v", step, got, want)
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"runtime"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -19,6 +20,12 @@ var unrelated = flag.Int("unrelated", 40, "number of unrelated objects of each k
 // maxGrowth is how much more work an event may cause with ten times as many unrelated objects.
 const maxGrowth = 1.3
 
+// growingEvent is the negative control. It allocates ballastPerObject bytes for each unrelated object.
+const (
+	growingEvent     = "copy the unrelated objects"
+	ballastPerObject = 100
+)
+
 // scene is a node whose sidecars call one Service.
 type scene struct {
 	*node
@@ -26,6 +33,7 @@ type scene struct {
 	called, uncalled, routed *fakecluster.Service
 	caller                   *caller
 	added                    int
+	ballast                  []byte
 }
 
 // unrelatedKinds add one object that no event involves.
@@ -58,6 +66,13 @@ var sizeEvents = map[string]func(*scene){
 		time.Sleep(step)
 		added.Delete()
 	},
+	// Any new Service has no endpoints if it arrives before its EndpointSlice, but that depends on the scheduler.
+	"add and delete an empty Service": func(s *scene) {
+		added := s.cluster.AddService("other", "new", 0)
+		time.Sleep(step)
+		added.Delete()
+	},
+	growingEvent: func(s *scene) { s.ballast = make([]byte, ballastPerObject*s.added) },
 }
 
 // growsWith lists the exceptions. A route table has the rules of all routes, and is sent as a whole.
@@ -69,6 +84,16 @@ type work [len(workUnits)]int64
 
 // periodicWork allows for the timers that fire during one measurement but not another.
 var periodicWork = work{200, 16 << 10}
+
+// growthFrom describes each unit in which w exceeds small by more than is allowed.
+func (w work) growthFrom(small work) (grown []string) {
+	for i, unit := range workUnits {
+		if float64(w[i]-periodicWork[i]) > maxGrowth*float64(small[i]) {
+			grown = append(grown, fmt.Sprintf("%d %s instead of %d", w[i], unit, small[i]))
+		}
+	}
+	return grown
+}
 
 func (s *scene) workSoFar() work {
 	var m runtime.MemStats
@@ -125,10 +150,12 @@ func testSize(t *testing.T, kind, tls string) {
 	small, clusters := s.measure(), len(s.caller.endpoints())
 	s.add(kind, *unrelated*9)
 	for event, large := range s.measure() {
-		for i, unit := range workUnits {
-			if float64(large[i]-periodicWork[i]) > maxGrowth*float64(small[event][i]) && growsWith[event] != kind {
-				t.Errorf("%s: %d %s, and %d with a tenth of the %s", event, large[i], unit, small[event][i], kind)
-			}
+		grown := large.growthFrom(small[event])
+		switch {
+		case event == growingEvent && len(grown) == 0:
+			t.Errorf("%s: the growth from %v to %v %q was not found", event, small[event], large, workUnits)
+		case event != growingEvent && len(grown) > 0 && growsWith[event] != kind:
+			t.Errorf("%s: with ten times as many %s, %s", event, kind, strings.Join(grown, "; "))
 		}
 	}
 	if now := len(s.caller.endpoints()); now > clusters {
