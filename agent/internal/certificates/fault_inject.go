@@ -7,11 +7,12 @@ import (
 	"time"
 )
 
-// tokenAgeEnv overrides tokenAge, so that a test need not wait for it.
+// tokenAgeEnv overrides defaultTokenAge, so that a test need not wait for it.
 const tokenAgeEnv = "FINGERPOST_TEST_TOKEN_AGE"
 
-func init() {
+func tokenAge() time.Duration {
 	if age, err := time.ParseDuration(os.Getenv(tokenAgeEnv)); err == nil {
-		tokenAge = age
+		return age
 	}
+	return defaultTokenAge
 }

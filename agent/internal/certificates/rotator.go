@@ -27,11 +27,10 @@ const (
 	startWait = 2 * time.Second
 	// refusedInterval is the time before a refused request is retried.
 	refusedInterval = 10 * time.Second
+	// defaultTokenAge is how long a stream's token is used. The kubelet renews a token when a fifth of its lifetime is
+	// left, which is at least two minutes.
+	defaultTokenAge = 90 * time.Second
 )
-
-// tokenAge is how long a stream's token is used. The kubelet renews a token when a fifth of its lifetime is left,
-// which is at least two minutes. Only test builds change it; see fault_inject.go.
-var tokenAge = 90 * time.Second
 
 // Certificate is a certificate with its key, in PEM.
 type Certificate struct {
@@ -152,7 +151,7 @@ func (r *Rotator) renew(ctx context.Context) time.Duration {
 		r.state.Err = i.err
 	}
 	// A token also ages while the machine is suspended, so Round strips the monotonic clock.
-	r.state.NeedsToken = !isDown && time.Since(r.opened.Round(0)) > tokenAge
+	r.state.NeedsToken = !isDown && time.Since(r.opened.Round(0)) > tokenAge()
 	skip := isDown || r.state.NeedsToken || !i.allowLocked(r.client)
 	i.mu.Unlock()
 	if skip {

@@ -1,18 +1,13 @@
 package publish
 
-import (
-	"testing"
+import "github.com/fingerpost/fingerpost/xds"
 
-	"github.com/fingerpost/fingerpost/xds"
-)
-
-// InjectFault makes all publishers pass their resources through f until the test ends.
-func InjectFault(t *testing.T, f func(*xds.Resource) *xds.Resource) {
-	injectFault = func(_ *Publisher, u xds.Update) xds.Update {
+// InjectFault makes the publisher pass its resources through f.
+func (o *Options) InjectFault(f func(*xds.Resource) *xds.Resource) {
+	o.injectFault = func(_ *Publisher, u xds.Update) xds.Update {
 		for i, r := range u.Set {
 			u.Set[i] = f(r)
 		}
 		return u
 	}
-	t.Cleanup(func() { injectFault = nil })
 }

@@ -18,14 +18,14 @@ import (
 // that cluster that passes its own validation but that Envoy rejects.
 const faultsEnv = "FINGERPOST_TEST_FAULTS"
 
-func init() {
+func faultFromEnvironment() fault {
 	path := os.Getenv(faultsEnv)
 	if path == "" {
-		return
+		return nil
 	}
 	f := &faultInjector{path: path, valid: map[xds.ID]*xds.Resource{}}
 	f.invalid = f.read()
-	injectFault = func(p *Publisher, u xds.Update) xds.Update {
+	return func(p *Publisher, u xds.Update) xds.Update {
 		f.once.Do(func() { go f.watchFile(p) })
 		return f.inject(u)
 	}

@@ -50,7 +50,12 @@ type Options struct {
 	Strict       StrictMode           // only required for sidecars with mTLS
 	Logger       *slog.Logger
 	Metrics      prometheus.Registerer
+
+	injectFault fault // only set by tests
 }
+
+// fault modifies an update before it is published. It is called with Publisher.mu held.
+type fault func(*Publisher, xds.Update) xds.Update
 
 // Publisher publishes the directory's contents as xDS resources. All methods are safe for concurrent use.
 type Publisher struct {
@@ -107,6 +112,9 @@ func New(o Options, c resources.Options) (*Publisher, error) {
 	}
 	if o.Stages == nil {
 		p.o.Stages = syncstate.Complete(o.Store)
+	}
+	if o.injectFault == nil {
+		p.o.injectFault = faultFromEnvironment()
 	}
 	p.pacer = newPacer(func(due func() xds.Update) {
 		p.mu.Lock()
@@ -327,8 +335,8 @@ func (p *Publisher) update(compile func() xds.Update) {
 }
 
 func (p *Publisher) publishLocked(u xds.Update) {
-	if injectFault != nil {
-		u = injectFault(p, u)
+	if p.o.injectFault != nil {
+		u = p.o.injectFault(p, u)
 	}
 	p.publishSteeringRuntimeLocked(u)
 	p.needsUpstreams = p.needsUpstreams || slices.ContainsFunc(u.Set, func(r *xds.Resource) bool { return r.Type == xds.Route })

@@ -80,8 +80,8 @@ func ruleTo(backend string, matches ...object) object {
 }
 
 // breakTables replaces text in all route tables after they have been validated. Both texts have the same length.
-func breakTables(t *testing.T, isOn func() bool, valid, invalid string) {
-	publish.InjectFault(t, func(r *xds.Resource) *xds.Resource {
+func breakTables(isOn func() bool, valid, invalid string) func(*publish.Options) {
+	replace := func(r *xds.Resource) *xds.Resource {
 		if r.Type != xds.Route || !isOn() {
 			return r
 		}
@@ -94,7 +94,8 @@ func breakTables(t *testing.T, isOn func() bool, valid, invalid string) {
 			panic(err)
 		}
 		return r
-	})
+	}
+	return func(o *publish.Options) { o.InjectFault(replace) }
 }
 
 // grantLeases renews the leases until the test ends, as an agent does.
@@ -151,8 +152,7 @@ func (s *served) waitRoutes(t *testing.T, ok func(ads.TypeStatus) bool) {
 func TestRuleThatEnvoyRejectsFailsOnlyItsOwnCalls(t *testing.T) {
 	for _, c := range []struct{ tool, api string }{{"envoy", "delta"}, {tools.Envoy137, "delta"}, {"envoy", "sotw"}} {
 		t.Run(c.tool+" "+c.api, func(t *testing.T) {
-			breakTables(t, func() bool { return true }, `\p{Greek}`, `\p{Digit}`)
-			s := serveManually(t)
+			s := serveManually(t, breakTables(func() bool { return true }, `\p{Greek}`, `\p{Digit}`))
 			s.grantLeases(t)
 			s.addService(t, "shop", "cart")
 			s.addService(t, "shop", "canary")
@@ -224,8 +224,8 @@ func TestSidecarWithoutARouteTableFailsItsProbe(t *testing.T) {
 	} {
 		t.Run(c.tool+" until "+c.then, func(t *testing.T) {
 			var isFixed atomic.Bool
-			breakTables(t, func() bool { return !isFixed.Load() }, "NAMESPACE = ", "NAMESPACE ! ") // in the default route
-			s := serveManually(t)
+			isBroken := func() bool { return !isFixed.Load() }
+			s := serveManually(t, breakTables(isBroken, "NAMESPACE = ", "NAMESPACE ! ")) // in the default route
 			s.grantLeases(t)
 			s.addService(t, "shop", "cart")
 			s.publisher.PublishChanges()

@@ -45,7 +45,7 @@ func serve(t *testing.T) *served {
 }
 
 // serveManually is like serve, but the test calls PublishChanges.
-func serveManually(t *testing.T) *served {
+func serveManually(t *testing.T, edits ...func(*publish.Options)) *served {
 	t.Helper()
 	s := &served{
 		directory:  nodecache.New(nodecache.Options{}),
@@ -57,11 +57,15 @@ func serveManually(t *testing.T) *served {
 		View:   func(c ads.ClientInfo) (ads.View, error) { return s.publisher.View(c) },
 		Logger: slog.New(slog.NewTextHandler(&s.serverLog, nil)),
 	})
-	var err error
-	s.publisher, err = publish.New(publish.Options{
+	options := publish.Options{
 		Directory: s.directory, Store: kube.NewStore(s.directory, log), Server: s.server, Scheduler: schedule.New(schedule.Options{}),
 		Dependencies: learn.New(nil, time.Now()), UnknownSocket: s.socket + ".unknown", Logger: log, Metrics: prometheus.NewRegistry(),
-	}, resources.Options{EgressPort: s.egressPort, Here: "n0"})
+	}
+	for _, edit := range edits {
+		edit(&options)
+	}
+	var err error
+	s.publisher, err = publish.New(options, resources.Options{EgressPort: s.egressPort, Here: "n0"})
 	if err != nil {
 		t.Fatal(err)
 	}
