@@ -165,8 +165,8 @@ func (e *Explainer) traceCall(ctx context.Context, form url.Values) (*Call, erro
 			c.useReportedAuthority()
 		}
 		c.explain(form)
-		if restart != "" {
-			c.withdrawPrediction(restart)
+		if why := cmp.Or(restart, c.explainHandover()); why != "" {
+			c.withdrawPrediction(why)
 		}
 		c.addProblems(&c.Explanation, c.From, func(service string) bool { return service == c.service.String() })
 		c.correctForBypass()
