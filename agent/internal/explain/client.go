@@ -174,6 +174,7 @@ func (c *call) findMissing(needs ...xds.ID) (missing problem) {
 			}
 		case h.Earlier:
 			c.previousVersion = phrasef("; using a previous version (%s: %s)", what, describeHolding(&h))
+		case c.isBackendInFlight(id, &h):
 		case h.State == ads.Unasked && c.proxyless: // it subscribes when it dials
 		case h.State == ads.Rejected || h.State == ads.Suspect:
 			p = problem{
