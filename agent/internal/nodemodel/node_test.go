@@ -26,9 +26,10 @@ const step = 300 * time.Millisecond
 // node is a node with a running agent, for the tests of age and size.
 type node struct {
 	machine
-	cluster  *fakecluster.Cluster
-	agent    *agent
-	networks uint64
+	cluster     *fakecluster.Cluster
+	agent       *agent
+	networks    uint64
+	apiRequests atomic.Int64
 	// What the sidecars have received.
 	sentBytes, sentResources atomic.Int64
 }
@@ -41,8 +42,12 @@ func startNode(t *testing.T, cluster *fakecluster.Cluster, limits numbering.Limi
 	server := &http.Server{Handler: cluster, ReadHeaderTimeout: time.Minute}
 	go func() { _ = server.Serve(l) }()
 	t.Cleanup(func() { _ = server.Close() })
-	dial := func(ctx context.Context, _, address string) (net.Conn, error) { return bubble.Dialer(l)(ctx, address) }
-	n := &node{cluster: cluster, machine: machine{
+	var n *node
+	dial := func(ctx context.Context, _, address string) (net.Conn, error) {
+		n.apiRequests.Add(1)
+		return bubble.Dialer(l)(ctx, address)
+	}
+	n = &node{cluster: cluster, machine: machine{
 		t:        t,
 		api:      &http.Transport{DialContext: dial, DisableKeepAlives: true},
 		kernel:   newKernelMaps(limits),

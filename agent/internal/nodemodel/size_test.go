@@ -101,27 +101,40 @@ func (s *scene) workSoFar() work {
 	return work{int64(m.Mallocs), int64(m.TotalAlloc), s.kernel.writes.Load(), s.sentResources.Load(), s.sentBytes.Load()}
 }
 
-// measure returns the work for each event. It is the least of several runs, because maps grow and watches restart at
-// random times.
+// measure returns the work for each event. It is the least of several runs, because maps grow at random times.
 func (s *scene) measure() map[string]work {
 	time.Sleep(3 * time.Minute)
 	all := map[string]work{}
 	for _, name := range slices.Sorted(maps.Keys(sizeEvents)) {
-		var least work
-		for run := range 7 {
-			clear(s.caller.totals)
-			before := s.workSoFar()
-			sizeEvents[name](s)
-			time.Sleep(2 * time.Second)
-			for i, after := range s.workSoFar() {
-				if run == 0 || after-before[i] < least[i] {
-					least[i] = after - before[i]
-				}
+		least := s.measureOnce(name)
+		for range 6 {
+			for i, amount := range s.measureOnce(name) {
+				least[i] = min(least[i], amount)
 			}
 		}
 		all[name] = least
 	}
 	return all
+}
+
+// measureOnce returns the work for one event. It repeats the event if a watch restarts meanwhile, which happens at
+// random times, and allocates a megabyte for the in-memory connection.
+func (s *scene) measureOnce(event string) (spent work) {
+	for range 30 {
+		clear(s.caller.totals)
+		requests := s.apiRequests.Load()
+		before := s.workSoFar()
+		sizeEvents[event](s)
+		time.Sleep(2 * time.Second)
+		for i, after := range s.workSoFar() {
+			spent[i] = after - before[i]
+		}
+		if s.apiRequests.Load() == requests {
+			return spent
+		}
+	}
+	s.t.Fatalf("%s: the agent sent a request to the API server in every run", event)
+	return spent
 }
 
 func (s *scene) add(kind string, n int) {
