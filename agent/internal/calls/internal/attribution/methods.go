@@ -52,13 +52,13 @@ func HasMethod(o *nodecache.Owner, service, method string) bool {
 	return false
 }
 
-// describedStreams returns whether each timed counter of a flush is for a streaming method, by id. It omits the methods
-// without a descriptor.
+// describedStreams returns whether the counters of a flush are for streaming methods, by id. It covers those with a
+// latency or a possible deadline, and omits the methods without a descriptor.
 func (r *Resolver) describedStreams(f *decode.Flush) map[uint64]bool {
 	timed, described := f.CountTimed(), map[uint64]bool{}
 	for i := range f.Counters {
 		c := &f.Counters[i]
-		if timed[c.ID] == 0 {
+		if timed[c.ID] == 0 && !c.Outcome().MayBeDeadline() {
 			continue
 		}
 		owner := r.findOwner(c.OwnerName())

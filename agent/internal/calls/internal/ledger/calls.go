@@ -16,6 +16,9 @@ func (l *Ledger) addCalls(sc *sidecar, u *Update, now time.Time) (result Result)
 	awaitsLatency := l.followsLastFlush(sc, u)
 	delete(l.awaited, sc)
 	l.advanceClock(sc, now)
+	if !awaitsLatency {
+		sc.logResumes = sc.clock + 2*callstats.FlushInterval
+	}
 	added := sc.added(u, l.since)
 	// If the calls span more than a minute, only those with a latency sample are known to be recent.
 	span, timed := sc.span(u, l.since, now), map[uint64]uint64(nil)

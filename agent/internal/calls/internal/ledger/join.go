@@ -153,6 +153,11 @@ func (l *Ledger) countNoted(sc *sidecar, c *counter, h *heldCalls, now time.Time
 		late := decode.Outcome{Status: callstats.StatusDeadlineExceeded, Flags: c.series.Flags}
 		countAs(&totals.Attribution{Row: c.series.Key(), Outcome: late}, n)
 	}
+	// Only its entry can show that a stream which may have reached its deadline has failed.
+	mayLackEntries := h.since < sc.logResumes
+	if mayLackEntries && h.N > 0 && c.isStream && callstats.IsFailure(c.series.Status) {
+		countAs(&totals.Attribution{Row: c.series.Key(), Outcome: decode.StreamDeadline}, h.N)
+	}
 }
 
 // seriesOf returns the series for the calls of an unattributed outcome that dialed the target.

@@ -46,9 +46,11 @@ type sidecar struct {
 	undercountReason string    // the cause of that loss
 	untimed          time.Time // when calls last had no histogram
 	// clock advances with each flush, by at most one flush interval, so that a stall does not expire the notes.
-	clock   time.Duration
-	notes   pendingNotes
-	streams map[uint64]bool // by [decode.Tags.MethodID]; see learnStreams
+	clock time.Duration
+	// logResumes is the time on that clock until which calls can lack their notes, because the agent was down.
+	logResumes time.Duration
+	notes      pendingNotes
+	streams    map[uint64]bool // by [decode.Tags.MethodID]; see learnStreams
 
 	clusters  map[decode.TCPCluster]activeCluster
 	fallbacks callstats.Fallbacks // since this agent started counting

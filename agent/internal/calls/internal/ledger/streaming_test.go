@@ -64,3 +64,42 @@ func TestServersOfPlainHTTPOutlastTheirSeriesAndARestart(t *testing.T) {
 		t.Errorf("within a day: got %v, want none", got)
 	}
 }
+
+func TestStreamsThatEndedWhileTheAgentWasDownHaveNotFailed(t *testing.T) {
+	for name, c := range map[string]struct {
+		code, flags string
+		uptime      int64 // of the flush with the calls; the one before has 20
+		isStream    bool
+		wantFailed  uint64
+	}{
+		"status in trailers":  {code: "4", uptime: 60, isStream: true},
+		"reset by the server": {code: "14", flags: "UR", uptime: 60, isStream: true},
+		"unary call":          {code: "4", uptime: 60, wantFailed: 5},
+		"another status":      {code: "13", uptime: 60, isStream: true, wantFailed: 5},
+		"no outage":           {code: "4", uptime: 25, isStream: true, wantFailed: 5},
+	} {
+		start := time.Unix(1e9, 0)
+		l := New(testSeries, start)
+		sc := l.addSidecar("shop/a", start.Unix(), start)
+		r := decode.Counter{Tags: decode.Tags{Path: "/a.B/Watch", Owner: "shop/b", Code: c.code, Flags: c.flags}}
+		r.ID = r.CounterID()
+		var now time.Time
+		for _, uptime := range []int64{5, 10, 15, 20, c.uptime} {
+			now = start.Add(time.Duration(uptime) * time.Second)
+			if uptime == c.uptime {
+				r.Total = 5
+			}
+			l.addCalls(sc, &Update{
+				Flush:     decode.Flush{Started: start.Unix(), Uptime: uptime, Counters: []decode.Counter{r}},
+				Described: map[uint64]bool{r.ID: c.isStream},
+				Found:     map[uint64]*totals.Attribution{r.ID: {Row: totals.RowKey{Method: "a.B/Watch"}, Outcome: r.Outcome()}},
+			}, now)
+		}
+		l.countHeld(sc, now)
+		var sum callstats.Sum
+		sum.Add(&l.Totals.DescribeRows(now, nil)[0])
+		if sum.Total != 5 || sum.TotalFailed != c.wantFailed {
+			t.Errorf("%s: got %+v, want %d of 5 calls failed", name, sum.Outcomes, c.wantFailed)
+		}
+	}
+}
