@@ -145,6 +145,10 @@ func (r *Redirector) Number(to netip.AddrPort) (netip.Addr, bool) {
 	return r.numbers.Number(to)
 }
 
+// IsDeletedService reports whether a destination belonged to a Service that this process has redirected, and that has
+// been deleted within [Options.Grace].
+func (r *Redirector) IsDeletedService(to netip.AddrPort) bool { return r.numbers.IsDeletedService(to) }
+
 // sinceBoot returns the time since boot. Like the pinned maps, this clock survives process restarts.
 func sinceBoot() (time.Duration, error) {
 	var ts unix.Timespec

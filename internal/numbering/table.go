@@ -152,6 +152,13 @@ func (t *Table) Number(to netip.AddrPort) (netip.Addr, bool) {
 	return netip.Addr{}, false
 }
 
+// IsDeletedService reports whether a destination was a Service's, and its address no longer exists. It knows only the
+// Services that were deleted within the grace period, and while this process was running.
+func (t *Table) IsDeletedService(to netip.AddrPort) bool {
+	e := t.entry(to)
+	return e.Gone && e.isService
+}
+
 // Rule returns the rule of a destination.
 func (t *Table) Rule(to netip.AddrPort) redirection.Rule { return t.entry(to).Rule }
 

@@ -33,6 +33,7 @@ type Redirector interface {
 	Counters() (map[string]uint64, error)
 	Destination(loopback netip.Addr) (netip.AddrPort, bool)
 	Forget(cookie uint64) error
+	IsDeletedService(to netip.AddrPort) bool
 	Number(to netip.AddrPort) (netip.Addr, bool)
 	Path(cookie uint64, to netip.AddrPort) redirection.Path
 	Recreated() int

@@ -1,6 +1,7 @@
 package kernel
 
 import (
+	"net/netip"
 	"time"
 
 	"github.com/fingerpost/fingerpost/agent/internal/attempts"
@@ -18,6 +19,8 @@ type FailedFlow struct {
 	Pod *nodecache.Pod // nil until its sidecar has connected to this agent
 	// IsEnding is set if the calling pod is terminating or has exited.
 	IsEnding bool
+	// IsToDeletedService is set if the dialed address was a ClusterIP, and now belongs to nothing.
+	IsToDeletedService bool
 }
 
 // FailedFlows returns the recent failures, and frees the kernel's other records. ok is false unless this agent redirects.
@@ -32,14 +35,15 @@ func (r *Redirection) FailedFlows() (flows []FailedFlow, ok bool) {
 		records[pod.network] = r.o.Store.WithUID(pod.uid)
 	}
 	failures, err := attempts.Sweep(r.dir, func(f *attempts.Failure) bool {
-		return time.Since(f.Last) < FailureRetention && r.namespaceAt(f.Dialed.Addr()) != ""
+		isInCluster := r.namespaceAt(f.Dialed.Addr()) != "" || r.isDeletedService(f.Dialed)
+		return time.Since(f.Last) < FailureRetention && isInCluster
 	})
 	if err != nil {
 		r.log.Debug("failed to read the failed connections", "error", err)
 		return nil, false
 	}
 	for _, f := range failures {
-		flow := FailedFlow{Failure: f}
+		flow := FailedFlow{Failure: f, IsToDeletedService: r.isDeletedService(f.Dialed)}
 		if record := records[f.Network]; record != nil {
 			flow.Pod = &record.Pod
 			flow.IsEnding = isTerminating(record) || hasExited(record)
@@ -47,4 +51,13 @@ func (r *Redirection) FailedFlows() (flows []FailedFlow, ok bool) {
 		flows = append(flows, flow)
 	}
 	return flows, true
+}
+
+func (r *Redirection) isDeletedService(to netip.AddrPort) bool {
+	if r.namespaceAt(to.Addr()) != "" { // the address may be in use again, with other ports
+		return false
+	}
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return r.redirector != nil && r.redirector.IsDeletedService(to)
 }

@@ -138,6 +138,8 @@ func (m *Monitor) mayBeRepaired(f *kernel.FailedFlow, state flowState, isService
 			client, err := resources.ParseClient(c.Node)
 			return err == nil && client.Redirect && c.Identity.Pod == f.Pod.String() && c.Connected.After(f.Last)
 		})
+	case f.IsToDeletedService:
+		return false
 	case !isService && !m.isReadyPod(f):
 		return true
 	case f.Reason == attempts.NoReadyPod && hasEndpoints:
@@ -159,6 +161,10 @@ func (m *Monitor) newConnectionFinding(f *kernel.FailedFlow, row callstats.Conne
 	}
 	p := diagnosis.ConnectionsFailing.Raise("connections to port %d of %s %s", f.Dialed.Port(), destination, s.text).
 		To(row.Service).Advising(s.remedy)
+	if f.IsToDeletedService {
+		p.Detail += ": this was the ClusterIP of a Service that has been deleted"
+		p = p.Advising("recreate the Service, or correct the client's target; restart a client that keeps the old address")
+	}
 	found := finding{
 		findingKey: findingKey{workloads.SubjectOf(f.Pod), fmt.Sprint(f.Dialed, f.Reason, f.UsesTLS)},
 		pod:        f.Pod,
@@ -167,7 +173,7 @@ func (m *Monitor) newConnectionFinding(f *kernel.FailedFlow, row callstats.Conne
 		row:        row,
 	}
 	isOwnCause := f.Reason == attempts.NoSidecar || f.Reason == attempts.UnsupportedSocket || f.Reason == attempts.NotTLS
-	if !isOwnCause {
+	if !isOwnCause && !f.IsToDeletedService {
 		found.explain = func(ctx context.Context) explain.Cause {
 			return m.o.Explainer.ConnectionCause(ctx, f.Pod.String(), &f.Failure)
 		}
