@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/internal/format"
@@ -87,14 +88,42 @@ func (f fallbackCalls) String() string {
 	return format.Plural(total, "call") + " to " + format.Abbreviate(slices.Sorted(maps.Keys(f)))
 }
 
+// fallbackRecovery is how long a caller must have reached the pods again for its fallbacks to be over. Ejections outlast
+// a repair by up to a minute, so waiting for the calls to age out would keep the warning for two.
+const fallbackRecovery = 4 * FlushInterval
+
+// flow is a caller's calls to a Service.
+type flow struct {
+	caller  Party
+	service string
+}
+
+func flowOf(r *Row) flow { return flow{r.Caller, r.Service} }
+
+// lastBalancedCalls returns when the calls of each flow last succeeded at a known pod.
+func lastBalancedCalls(report *Report) map[flow]time.Time {
+	last := map[flow]time.Time{}
+	for i := range report.Rows {
+		r := &report.Rows[i]
+		if r.Callee.Revision != "" && r.LastSuccess.After(last[flowOf(r)]) {
+			last[flowOf(r)] = r.LastSuccess
+		}
+	}
+	return last
+}
+
 // diagnoseFallbacks reports calls that succeed, so that no figure shows them.
 func diagnoseFallbacks(reports []Report) (problems []diagnosis.Problem) {
 	plaintext, others := fallbackCalls{}, fallbackCalls{}
 	for i := range reports {
+		balanced := lastBalancedCalls(&reports[i])
 		for _, r := range reports[i].Rows {
-			if r.PlaintextFallbacks > 0 {
+			hasRecovered := !r.LastSuccess.IsZero() && balanced[flowOf(&r)].Sub(r.LastSuccess) >= fallbackRecovery
+			switch {
+			case hasRecovered:
+			case r.PlaintextFallbacks > 0:
 				plaintext.add(&r, r.PlaintextFallbacks)
-			} else {
+			default:
 				others.add(&r, r.ClusterIPFallbacks)
 			}
 		}
