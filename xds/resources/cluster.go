@@ -43,8 +43,15 @@ func (c *Compiler) publishCluster(namespace string, scope xds.Scope, cluster *en
 	c.publishVariants(namespace, scope, cluster)
 }
 
-// publishVariants publishes the variants of a cluster and its endpoints. c.mu must be held.
+// publishVariants publishes the variants of a cluster and its endpoints. It must follow each publication of the original.
+// c.mu must be held.
 func (c *Compiler) publishVariants(namespace string, scope xds.Scope, cluster *endpoints.Cluster) {
+	id := xds.ID{Type: xds.Cluster, Name: cluster.Ref.Name, Scope: scope}
+	if c.published[id] != nil && endpoints.DependsOnLocation(cluster.Endpoints) {
+		c.located[id] = struct{}{}
+	} else {
+		delete(c.located, id)
+	}
 	pl := c.planner(namespace)
 	for _, v := range c.variants[scope] {
 		isOwn := cluster.HasOwnEndpoints(v.client) ||

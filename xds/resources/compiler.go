@@ -153,7 +153,9 @@ type Compiler struct {
 	namespaces   map[string]*namespace
 	exports      exports
 	locality     endpoints.Locality
-	usesLocality bool // some endpoint uses topology-aware routing
+	usesLocality bool // some endpoint has ever used topology-aware routing
+	// located has the published clusters that use it now.
+	located map[xds.ID]struct{}
 	// The published resources, the settings of the clusters among them unless they are zero, and the changes
 	// accumulated by the current method call.
 	published map[xds.ID]*xds.Resource
@@ -226,6 +228,7 @@ func New(o Options) (*Compiler, error) {
 		exports:           exports{byService: map[string]map[nodecache.OwnerKey]*nodecache.Owner{}, mayServeMore: map[nodecache.OwnerKey]*nodecache.Owner{}},
 		locality:          endpoints.Locality{Default: locality, Node: o.Here},
 		usesLocality:      locality > nodecache.LocalityEven,
+		located:           map[xds.ID]struct{}{},
 		published:         map[xds.ID]*xds.Resource{},
 		settings:          map[xds.ID]endpoints.Settings{},
 		modes:             map[string]map[ClusterMode]struct{}{},
@@ -377,12 +380,12 @@ func (c *Compiler) Relocate(dir Services, location nodecache.NodeLocation) xds.U
 	return c.takeUpdate()
 }
 
-// Locality reports whether the options or any pod so far have requested topology-aware routing, and whether the node's
-// zone is known.
+// Locality reports whether the options or the pods of a published cluster request topology-aware routing, and whether
+// the node's zone is known.
 func (c *Compiler) Locality() (requested, zoneKnown bool) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	return c.usesLocality, c.locality.Location.Zone != ""
+	return c.locality.Default > nodecache.LocalityEven || len(c.located) > 0, c.locality.Location.Zone != ""
 }
 
 func (c *Compiler) resolver(dir Services) *endpoints.Resolver {
@@ -420,6 +423,7 @@ func (c *Compiler) remove(t xds.Type, name string, scope xds.Scope) {
 		c.requestedUsage.replace(scope, c.published[id], nil)
 		delete(c.published, id)
 		delete(c.settings, id)
+		delete(c.located, id)
 		c.update.Remove = append(c.update.Remove, id)
 		for _, v := range c.variants[scope] {
 			c.remove(t, name, v.scope)
