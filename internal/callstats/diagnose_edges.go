@@ -27,6 +27,10 @@ func edgeOfRow(r *Row) Edge {
 // Has reports whether an individual call belongs to the edge.
 func (e Edge) Has(c *Call) bool {
 	row := Row{Caller: c.Caller, Callee: c.Callee, Service: c.Service, Method: c.Method}
+	isHTTP := strings.Contains(c.Method, " ")
+	if !isHTTP && strings.Count(c.Method, "/") != 1 {
+		row = Row{Caller: c.Caller, Method: MethodOther} // counters omit the destination if the path names no method
+	}
 	return c.Caller.Stable().String() == e.Caller.String() && row.QualifiedCalleeName() == e.Callee
 }
 

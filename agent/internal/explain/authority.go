@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/fingerpost/fingerpost/agent/kube"
+	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/clustername"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
@@ -25,7 +26,16 @@ import (
 // noHealthyUpstream is Envoy's message for a cluster without endpoints.
 const noHealthyUpstream = "no healthy upstream"
 
-var callOtherService = do("call a Service whose pods implement the gRPC service; none of these pods do")
+// adviseOnLackingPods returns the fix for a call to a gRPC service that no member of a Service implements.
+func (c *call) adviseOnLackingPods(members []resources.TargetEndpointView) advice {
+	for _, m := range members {
+		if r := c.Store.WithUID(m.UID); r != nil && len(r.Declared) > 0 {
+			return do("correct the annotation %s if the pods implement the gRPC service; otherwise call another Service",
+				plain(annotations.Services))
+		}
+	}
+	return do("call a Service whose pods implement the gRPC service; none of these pods do")
+}
 
 // explainAuthority predicts the result of a call whose authority is a Service or pod without routes. d is the response
 // that unknown.sock would give.
@@ -65,11 +75,11 @@ func (c *call) explainAuthority(d *unknown.Decision) {
 		c.add(aboutCluster, "%s", clusterName(c.Cluster))
 		c.set(result{codeUnimplemented, "", problem{
 			"unknown service " + plain(service) + ": " + abbreviate(target.absent, 2),
-			callOtherService,
+			c.adviseOnLackingPods(to.Members),
 		}})
 		return
 	case to.Refused:
-		setUnknown(": "+abbreviate(target.absent, 2), callOtherService)
+		setUnknown(": "+abbreviate(target.absent, 2), c.adviseOnLackingPods(to.Members))
 		return
 	case c.proxyless:
 		backend := clustername.Backend{Service: to.Service, Port: to.Port}

@@ -162,6 +162,8 @@ func (c *call) describePodsFailingLike(o *callstats.Call) string {
 	switch {
 	case failing < 2:
 		return ""
+	case failing == len(counts) && failing == 2:
+		return "both pods"
 	case failing == len(counts):
 		return fmt.Sprintf("all %d pods", failing)
 	}

@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/fingerpost/fingerpost/agent/kube"
+	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/podstatus"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
@@ -176,6 +177,8 @@ func (e *Explainer) explainNotServing(o *nodecache.Owner, pod *nodecache.PodView
 		return "the discovery state of its revision is " + e.describeKnowledge(o)
 	case o.Knowledge == nodecache.None:
 		return relayed(o.Reason)
+	case len(pod.Declared) > 0 && len(pod.DialPorts()) == 0:
+		return "its annotation " + plain(annotations.Services) + " does not list it, and replaces discovery"
 	case o.Info == nil:
 		return "it does not declare the service, and " + relayed(pod.WhyNotCollectable(e.Peering.OnlyNode()))
 	}
