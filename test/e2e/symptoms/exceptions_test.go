@@ -10,4 +10,13 @@ type exception struct {
 	because string
 }
 
-var exceptions = []exception{}
+var exceptions = []exception{
+	{
+		fault: "target_name", paths: []path{sidecar}, want: errIsOK,
+		because: "DNS does not know the name, so the client opens no connection",
+	},
+	{
+		fault: "client_response_limit", paths: withSidecar, want: errIsOK,
+		because: "the client discards a response that has arrived with the status OK",
+	},
+}

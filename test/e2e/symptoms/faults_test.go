@@ -168,8 +168,8 @@ var serverFaults = []fault{
 	},
 	{
 		name: "server_metadata_limit", paths: withSidecar, cause: `metadata|header`,
-		prepare: func(s *spec) { s.client.MetadataSize = 6000 },
-		plant:   func(s *spec) { s.server.maxMetadataBytes = 4096 },
+		prepare: func(s *spec) { s.client.MetadataSize = 12 << 10 },
+		plant:   func(s *spec) { s.server.maxMetadataBytes = 8 << 10 },
 	},
 	{
 		name: "server_without_reflection", paths: everyPath, cause: `reflection`,
@@ -217,8 +217,8 @@ var clientFaults = []fault{
 		plant:   func(s *spec) { s.client.Deadline = 50 * time.Millisecond },
 	},
 	{
-		name: "client_response_limit", paths: withSidecar, cause: `CANCELLED`, isNote: true,
-		prepare: func(s *spec) { s.client.RequestSize = 1 << 20 }, // the response repeats the request
+		name: "client_response_limit", paths: withSidecar, cause: `larger than max`,
+		prepare: func(s *spec) { s.client.RequestSize = 2000 }, // the response repeats the request
 		plant:   func(s *spec) { s.client.MaxResponseSize = 1024 },
 	},
 	{
@@ -252,7 +252,10 @@ var annotationFaults = []fault{
 	{name: "annotation_grpc_port", paths: configured, cause: `grpc-port`, plant: annotateServers("grpc-port", "80")},
 	{name: "annotation_keepalive", paths: withSidecar, cause: `keepalive-interval`, plant: annotateServers("keepalive-interval", "1s")},
 	{name: "annotation_hash_key", paths: configured, cause: `load-balancer`, plant: annotateServers("load-balancer", "hash:user")},
-	{name: "annotation_locality", paths: configured, cause: `locality`, plant: annotateServers("locality", "node")},
+	{
+		name: "annotation_locality", paths: configured, cause: `zone`, isAlwaysReported: true, isOfInstallation: true,
+		plant: annotateServers("locality", "zone"), // the node has no zone
+	},
 	{name: "annotation_name", paths: configured, cause: `max-request\b`, plant: annotateServers("max-request", "1")},
 	{name: "annotation_value", paths: configured, cause: `num-retries`, plant: annotateServers("num-retries", "many")},
 }
@@ -351,7 +354,7 @@ var routeFaults = []fault{
 
 const (
 	ofCart  = `targetRefs: [{kind: Deployment, name: cart}], `
-	fromWeb = `sources: [{type: Workload, workload: {name: web}}], `
+	fromWeb = `name: web, sources: [{type: Workload, workload: {name: web}}], `
 )
 
 func policy(text string) func(*spec) { return func(s *spec) { s.policy = text } }
@@ -359,11 +362,11 @@ func policy(text string) func(*spec) { return func(s *spec) { s.policy = text } 
 var securityFaults = []fault{
 	{
 		name: "policy_source_name", paths: withMTLS, cause: `lockdown`,
-		plant: policy(ofCart + `rules: [{sources: [{type: Workload, workload: {name: frontend}}], allCalls: true}]`),
+		plant: policy(ofCart + `rules: [{name: web, sources: [{type: Workload, workload: {name: frontend}}], allCalls: true}]`),
 	},
 	{
 		name: "policy_source_namespace", paths: withMTLS, cause: `lockdown`,
-		plant: policy(ofCart + `rules: [{sources: [{type: ServiceAccount, serviceAccount: {namespace: staging, name: web}}], allCalls: true}]`),
+		plant: policy(ofCart + `rules: [{name: web, sources: [{type: ServiceAccount, serviceAccount: {namespace: staging, name: web}}], allCalls: true}]`),
 	},
 	{
 		name: "policy_method", paths: withMTLS, cause: `lockdown`,

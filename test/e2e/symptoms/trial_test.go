@@ -154,7 +154,7 @@ var (
 )
 
 // parties matches the caller or the Service.
-var parties = regexp.MustCompile(`(?i)\b(web|cart)\b`)
+var parties = regexp.MustCompile(`(?i)\b(web|carts?)\b`)
 
 // checkNamed returns an error unless the first screen of check names the fault.
 func (tr trial) checkNamed(s screen) error {

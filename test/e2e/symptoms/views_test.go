@@ -68,12 +68,20 @@ var problemLine = regexp.MustCompile(`(?m)^(warning|failure)\[`)
 // checkOtherViews compares the other views with check, and the counts of all with the client's.
 func (w *world) checkOtherViews(check screen) {
 	top := w.run("top -n shop")
+	// Only check reads Kubernetes objects, which can show a fault before any call is reported.
+	isInCalls := check.exitCode == 0
+	for range 4 {
+		if isInCalls && !problemLine.MatchString(top.text) {
+			time.Sleep(checkPause)
+			top = w.run("top -n shop")
+		}
+	}
 	for _, s := range []screen{check, top, w.run("calls -n shop"), w.run("explain workload -n shop cart")} {
 		if err := s.annotate(w.checkCounts); err != nil {
 			w.T.Error(err)
 		}
 	}
-	if check.exitCode != 0 { // only check reads the state of the installation
+	if !isInCalls {
 		return
 	}
 	if !problemLine.MatchString(top.text) {
