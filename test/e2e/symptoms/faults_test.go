@@ -65,7 +65,7 @@ var serviceFaults = []fault{
 		plant: func(s *spec) { s.port().TargetPort = intstr.FromInt32(8080) },
 	},
 	{
-		name: "service_target_port_name", paths: meshed, cause: `\brpc\b`,
+		name: "service_target_port_name", paths: meshed, cause: `targetPort`,
 		plant: func(s *spec) { s.port().TargetPort = intstr.FromString("rpc") },
 	},
 	{
@@ -81,6 +81,11 @@ var serviceFaults = []fault{
 		name: "service_publishes_unready_pods", paths: meshed, cause: noListener,
 		prepare: func(s *spec) { s.service.PublishNotReadyAddresses = true },
 		plant:   func(s *spec) { s.runtime = serverRuntime{isUnready: true, hasExited: true} },
+	},
+	{
+		name: "service_traffic_policy", paths: []path{sidecar, proxyless, explicit}, cause: `internalTrafficPolicy`,
+		prepare: func(s *spec) { s.server.node = "n2" },
+		plant:   func(s *spec) { s.service.InternalTrafficPolicy = new(corev1.ServiceInternalTrafficPolicyLocal) },
 	},
 	{
 		name: "service_app_protocol", paths: []path{sidecar, proxyless, explicit, plain}, cause: `appProtocol`,
@@ -145,6 +150,14 @@ var serverFaults = []fault{
 		plant: func(s *spec) { s.runtime.code = codes.Unavailable },
 	},
 	{
+		name: "server_returns_resource_exhausted", paths: withSidecar, cause: serverMessage,
+		plant: func(s *spec) { s.runtime.code = codes.ResourceExhausted },
+	},
+	{
+		name: "server_returns_deadline_exceeded", paths: withSidecar, cause: serverMessage,
+		plant: func(s *spec) { s.runtime.code = codes.DeadlineExceeded },
+	},
+	{
 		name: "server_returns_unauthenticated", paths: withSidecar, cause: `UNAUTHENTICATED`, isNote: true,
 		plant: func(s *spec) { s.runtime.code = codes.Unauthenticated },
 	},
@@ -177,7 +190,7 @@ var serverFaults = []fault{
 	},
 	{name: "server_closes_connections", paths: everyPath, cause: `closed`, plant: reconnectOften},
 	{
-		name: "network_drops_packets", paths: []path{sidecar, detected, proxyless, explicit}, cause: `NetworkPolic|timed out|deadline`,
+		name: "network_drops_packets", paths: []path{sidecar, detected, proxyless, explicit}, cause: `NetworkPolic`,
 		plant: func(s *spec) { s.blockedPort = targetPort },
 	},
 }
@@ -244,6 +257,16 @@ var annotationFaults = []fault{
 			s.client.Workers = 6
 		},
 		plant: annotateServers("max-requests", "1"),
+	},
+	{
+		name: "annotation_wait_for_ready", paths: []path{sidecar, explicit, strict}, cause: noReadyPod,
+		prepare: annotateServers("wait-for-ready", "30s"),
+		plant:   func(s *spec) { s.runtime = serverRuntime{isUnready: true, hasExited: true} },
+	},
+	{
+		name: "annotation_retries", paths: []path{sidecar, explicit, permissive}, cause: serverMessage,
+		prepare: annotateServers("retry-on", "unavailable"),
+		plant:   func(s *spec) { s.runtime.code = codes.Unavailable },
 	},
 	{name: "annotation_rate_limits", paths: withMTLS, cause: `rate-limits`, plant: annotateServers("rate-limits", "10/m")},
 	{name: "annotation_services", paths: configured, cause: `fingerpost\.dev/services`, plant: annotateServers("services", "shop.Cart")},
@@ -332,6 +355,11 @@ var routeFaults = []fault{
 			`, filters: [{type: URLRewrite, urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /v1/}}}]`),
 	},
 	{
+		name: "route_header_filter", paths: []path{sidecar, explicit, permissive}, cause: inRoute(`grpc-encoding`),
+		plant: grpcRoute(toCart +
+			`, filters: [{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: grpc-encoding, value: zstd}]}}]`),
+	},
+	{
 		name: "route_redirect", paths: configured, cause: inRoute(`redirect`),
 		plant: httpRoute(`filters: [{type: RequestRedirect, requestRedirect: {scheme: https}}]`),
 	},
@@ -367,6 +395,10 @@ var securityFaults = []fault{
 	{
 		name: "policy_source_namespace", paths: withMTLS, cause: `lockdown`,
 		plant: policy(ofCart + `rules: [{name: web, sources: [{type: ServiceAccount, serviceAccount: {namespace: staging, name: web}}], allCalls: true}]`),
+	},
+	{
+		name: "policy_source_account", paths: withMTLS, cause: `lockdown`,
+		plant: policy(ofCart + `rules: [{name: web, sources: [{type: ServiceAccount, serviceAccount: {name: default}}], allCalls: true}]`),
 	},
 	{
 		name: "policy_method", paths: withMTLS, cause: `lockdown`,
@@ -414,7 +446,7 @@ var securityFaults = []fault{
 	},
 	{name: "client_without_mtls", paths: withMTLS, cause: `mTLS`, plant: func(s *spec) { s.client.tls = "" }},
 	{
-		name: "network_drops_mtls", paths: withMTLS, cause: `15008`, isAlwaysReported: true,
+		name: "network_drops_mtls", paths: withMTLS, cause: `NetworkPolic`, isAlwaysReported: true,
 		plant: func(s *spec) { s.blockedPort = mtls.Port },
 	},
 }

@@ -26,7 +26,7 @@ import (
 var (
 	seed     = flag.Uint64("seed", testseed.Offset(), "selects the path on which each fault is tried")
 	allPaths = flag.Bool("all-paths", false, "try each fault on all of its paths")
-	clusters = flag.Int("clusters", 12, "maximum number of concurrent trials; each needs about 500 MB")
+	clusters = flag.Int("clusters", 16, "maximum number of concurrent trials; each needs about 500 MB")
 
 	// The flags of a trial's own process.
 	trialName   = flag.String("trial", "", "run only this `FAULT/PATH`, in this process")

@@ -4,6 +4,7 @@ package symptoms_test
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -22,6 +23,7 @@ import (
 func (w *world) startPod(name string, template podTemplate, ports ...corev1.ContainerPort) *testbed.TLSPod {
 	p := w.NewPod(name, mtls.Disabled, func(p *corev1.Pod) {
 		p.Spec.Containers[0].Ports = ports
+		p.Spec.NodeName = cmp.Or(template.node, p.Spec.NodeName)
 		p.Annotations = template.annotations
 		delete(p.Labels, mtls.Label)
 		for key, value := range map[string]string{"app": template.app, injection.Label: template.inject, mtls.Label: template.tls} {

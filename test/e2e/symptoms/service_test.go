@@ -93,7 +93,7 @@ func (w *world) newSlice() *discoveryv1.EndpointSlice {
 				Serving:     new(s.isReady()),
 				Terminating: new(false),
 			},
-			NodeName:  new("n1"),
+			NodeName:  new(s.Pod.Spec.NodeName),
 			TargetRef: &corev1.ObjectReference{Kind: "Pod", Namespace: namespace, Name: s.Pod.Name, UID: s.Pod.UID},
 		})
 	}
@@ -115,7 +115,7 @@ func (w *world) syncRules(slice *discoveryv1.EndpointSlice) {
 	if slice != nil {
 		port := w.service.Spec.Ports[0]
 		match := fmt.Sprintf("-A PREROUTING -d %s -p %s --dport %d", clusterIP, strings.ToLower(string(port.Protocol)), port.Port)
-		ready := readyAddresses(slice)
+		ready := readyAddresses(slice, *w.service.Spec.InternalTrafficPolicy == corev1.ServiceInternalTrafficPolicyLocal)
 		for i, address := range ready {
 			rules = append(rules,
 				fmt.Sprintf("%s -m statistic --mode random --probability %f -j DNAT --to %s", match, 1/float64(len(ready)-i), address))
@@ -129,10 +129,10 @@ func (w *world) syncRules(slice *discoveryv1.EndpointSlice) {
 	w.runOnNode(strings.Join(append(rules, "COMMIT\n"), "\n"), "iptables-restore", "-w")
 }
 
-func readyAddresses(slice *discoveryv1.EndpointSlice) (addresses []string) {
+func readyAddresses(slice *discoveryv1.EndpointSlice, isLocal bool) (addresses []string) {
 	for _, port := range slice.Ports {
 		for _, e := range slice.Endpoints {
-			if *e.Conditions.Ready {
+			if *e.Conditions.Ready && (!isLocal || *e.NodeName == "n1") {
 				addresses = append(addresses, fmt.Sprint(e.Addresses[0], ":", *port.Port))
 			}
 		}

@@ -64,6 +64,8 @@ type podTemplate struct {
 	app         string // the label that Services select
 	inject, tls string // the values of Fingerpost's labels; empty for none
 	annotations map[string]string
+	// node is empty for the client's node. Another node has no agent, but is reachable.
+	node string
 }
 
 type serverTemplate struct {
