@@ -3,6 +3,8 @@ package callstats
 import (
 	"fmt"
 	"strings"
+
+	"github.com/fingerpost/fingerpost/internal/mtls"
 )
 
 // Cause is why a call failed, as far as the call itself shows.
@@ -48,6 +50,7 @@ var causes = map[ReasonCode]Cause{
 		theService, "%s missed the client's deadline",
 		"raise the deadline if it is too short, or find out why the server is slow",
 	},
+	ReasonRetriesExhausted:     {theService, "%s failed the last attempt", readServerLogs},
 	ReasonIdleTimeout:          {theService, "%s sent no data within the idle timeout", readServerLogs},
 	ReasonServerProtocolError:  endedByServer,
 	ReasonServerClosed:         endedByServer,
@@ -88,6 +91,12 @@ func (c *Call) DiagnoseAt(where string) Cause {
 	if reason.Code == ReasonNoReadyEndpoint {
 		return Cause{theService, reason.String(), "scale up its workload, or check why the pods are not ready"}
 	}
+	if c.failedBehindServersSidecar() && where != "" {
+		return Cause{
+			theService, "the application does not accept connections from its own sidecar at " + where,
+			"make sure that the server is running, and listens on 0.0.0.0 and on the Service's targetPort",
+		}
+	}
 	isServersStatus := reason.Code == "" || reason.Code == ReasonDeadlineExceeded && !c.MissedDeadline()
 	if isServersStatus && where != "" {
 		return Cause{theService, where + " returned " + withDetail(c.Status, c.Message), readServerLogs}
@@ -101,12 +110,24 @@ func (c *Call) DiagnoseAt(where string) Cause {
 	case cause.What == "":
 	case reason.Code == ReasonDeadlineExceeded:
 		cause.What += " of " + FormatSeconds(c.Deadline)
-	case reason.Code == ReasonDenied: // the message names the policies
+	case reason.Code == ReasonDenied, reason.Code == ReasonRetriesExhausted: // the message has the details
 		cause.What = withDetail(cause.What, c.Message)
 	default:
 		cause.What = withDetail(cause.What, reason.Detail)
 	}
 	return cause
+}
+
+// envoyConnectFailure is Envoy's name for a reset reason, with which its local replies end.
+const envoyConnectFailure = "remote connection failure"
+
+// failedBehindServersSidecar reports whether a server's sidecar responded that it could not connect to its application.
+// That reply has no response flag in the caller's sidecar, unless the retries ran out.
+func (c *Call) failedBehindServersSidecar() bool {
+	code := c.Why().Code
+	isServersReply := code == "" || code == ReasonRetriesExhausted
+	isFromSidecar := strings.HasSuffix(c.Address, fmt.Sprint(":", mtls.Port))
+	return isServersReply && isFromSidecar && strings.HasSuffix(c.Message, envoyConnectFailure)
 }
 
 func (c *Call) describeEndpoint() string {

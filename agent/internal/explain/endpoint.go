@@ -76,6 +76,11 @@ func (c *call) findFault(ep *resources.EndpointView) result {
 		}
 		return result{codeUnavailable, "", p}
 	}
+	if dialed != to && c.latestConnection(to).End == observe.Refused { // the server's sidecar connects to that port
+		if p := c.explainUnreachable(to, r, c.service); p.cause != "" {
+			return result{codeUnavailable, "", p}
+		}
+	}
 	if refused := c.authorize(r, to.Port(), c.isEncrypted(ep)); refused.cause != "" {
 		return refused
 	}
