@@ -3,6 +3,7 @@
 package explain
 
 import (
+	"cmp"
 	"context"
 	"math"
 	"net/netip"
@@ -45,6 +46,8 @@ type TargetState struct {
 	Service string // NAMESPACE/NAME; empty unless the name resolves to a Service
 	// IsSuspect is set if no call seems to reach a server. [Explainer.TargetCause] decides.
 	IsSuspect bool
+	// MayMatchOtherRule is set if calls can still work, with a header or a method that the agent does not know.
+	MayMatchOtherRule bool
 	// IsResolved is set if the name is a callable port of that Service.
 	IsResolved bool
 	// HasNoPods is set if the Service has no pods, ready or not.
@@ -165,7 +168,9 @@ func (k targetChecker) check(from, name string) TargetState {
 			state.path = path
 		}
 	}
-	state.IsSuspect = state.path != "" && !c.hasUncheckedRule(to.Service, len(known) > 0 && len(known) < maxCheckedMethods)
+	state.path = cmp.Or(state.path, anyMethod)
+	state.IsSuspect = true
+	state.MayMatchOtherRule = c.hasUncheckedRule(to.Service, len(known) > 0 && len(known) < maxCheckedMethods)
 	return state
 }
 
@@ -236,10 +241,10 @@ func (k targetChecker) anyMayWork(c *call, members []resources.TargetEndpointVie
 func (k targetChecker) mayWork(c *call, ep *resources.EndpointView) bool {
 	to, _ := netip.ParseAddrPort(ep.Address)
 	seen := c.latestConnection(to)
-	isUnanswered := seen.Connects > 0 && seen.OK == 0
+	isConnecting := seen.Connects > seen.OK+seen.Failed()
+	isUnanswered := isConnecting || seen.Connects > 0 && seen.OK == 0
 	isSuspect := isUnanswered || c.findFault(ep).cause != "" || k.explainProtocol(c, ep).cause != ""
 	// A NetworkPolicy can block discovery, and allow the client.
-	isConnecting := seen.Connects > seen.OK+seen.Failed()
 	return !isSuspect || !isConnecting && seen.OK > 0 && k.hasConnection(c, to)
 }
 

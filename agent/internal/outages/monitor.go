@@ -50,8 +50,9 @@ type Options struct {
 
 // Monitor finds the problems. All methods except Run are safe for concurrent use.
 type Monitor struct {
-	o      Options
-	result atomic.Pointer[result]
+	o       Options
+	started time.Time
+	result  atomic.Pointer[result]
 
 	// The fields below are owned by Run.
 	flows   flowStates
@@ -95,7 +96,7 @@ type findingState struct {
 
 // New returns a monitor without problems.
 func New(o Options) *Monitor {
-	m := &Monitor{o: o}
+	m := &Monitor{o: o, started: time.Now()}
 	m.result.Store(&result{})
 	return m
 }

@@ -155,3 +155,41 @@ func TestEventOmitsOtherNamespaces(t *testing.T) {
 		t.Errorf("the Event is %q, and the problem %q", event, p)
 	}
 }
+
+func TestRuleOnHeadersIsAProblemOnlyIfTheCallsHaveStopped(t *testing.T) {
+	for name, test := range map[string]struct {
+		isNew, workedBefore bool
+		lastOK              float64 // 0 without calls; the routes change at 62
+		want                int
+	}{
+		"calls stop":               {workedBefore: true, lastOK: 61, want: 1},
+		"calls continue":           {workedBefore: true, lastOK: 75},
+		"idle before":              {workedBefore: true},
+		"new client without calls": {isNew: true, want: 1},
+		"new client with a call":   {isNew: true, lastOK: 63},
+		"older than the agent":     {},
+	} {
+		m := New(Options{})
+		m.started = at(0)
+		pod := &nodecache.Pod{Common: &nodecache.Common{}}
+		if test.isNew {
+			pod.Created = at(60)
+		}
+		var loads []calls.LoadSummary
+		if test.lastOK > 0 {
+			loads = []calls.LoadSummary{{Caller: calls.CallerOf(pod), Service: "shop/cart", LastOK: at(test.lastOK)}}
+		}
+		targets := []explain.ProxylessTarget{{Pod: pod, Name: "cart:80"}}
+		targets[0].Service = "shop/cart"
+		targets[0].IsResolved = true
+		if test.workedBefore {
+			m.findTargets(targets, loads, at(0))
+			m.findTargets(targets, loads, at(60))
+		}
+		targets[0].IsSuspect = true
+		targets[0].MayMatchOtherRule = true
+		if found := m.findTargets(targets, loads, at(100)); len(found) != test.want {
+			t.Errorf("%s: got %d findings, want %d", name, len(found), test.want)
+		}
+	}
+}

@@ -19,6 +19,21 @@ type targetState struct {
 	since time.Time // when the client was first seen with the target
 	// wasIdle is set if the client had made no calls for a minute when the target last worked.
 	wasIdle bool
+	// lastWorked is when the target was last not suspect, or zero. hasMatched is set if a call has succeeded since.
+	lastWorked time.Time
+	hasMatched bool
+}
+
+// rulePatience is how long a client gets to show that its calls match a rule which the agent cannot check.
+const rulePatience = 20 * time.Second
+
+// lacksMatch reports whether a client should have completed a call by now if a rule matched its calls: it was making
+// calls before the routes changed, or it is new, and gRPC resolves a target for its first call.
+func (s *targetState) lacksMatch(isNewClient bool) bool {
+	if s.lastWorked.IsZero() {
+		return isNewClient && !s.hasMatched
+	}
+	return !s.wasIdle && !s.hasMatched
 }
 
 // findTargets returns the targets of proxyless clients that no call can reach. A client does not report such calls, so
@@ -38,6 +53,10 @@ func (m *Monitor) findTargets(
 		load := loadOf(t, loads)
 		if !t.IsSuspect {
 			state.wasIdle = t.Pod != nil && load == nil && now.Sub(state.since) > patience
+			state.lastWorked = now
+			state.hasMatched = false
+		} else if load != nil && load.LastOK.Sub(state.lastWorked) > 2*scanInterval {
+			state.hasMatched = true
 		}
 		m.targets[key] = state
 		isScaledToZero := state.wasIdle && t.HasNoPods
@@ -45,10 +64,17 @@ func (m *Monitor) findTargets(
 		if !t.IsSuspect || isScaledToZero || isDisproved {
 			continue
 		}
+		wait := patience
+		if t.MayMatchOtherRule {
+			if !state.lacksMatch(t.Pod != nil && t.Pod.Created.After(m.started)) {
+				continue
+			}
+			wait = rulePatience
+		}
 		findings = append(findings, finding{
 			findingKey: key,
 			pod:        t.Pod,
-			patience:   patience,
+			patience:   wait,
 			needsCause: true,
 			explain:    func(ctx context.Context) explain.Cause { return m.o.Explainer.TargetCause(ctx, t) },
 			raise:      func(cause explain.Cause) diagnosis.Problem { return raiseForTarget(t, cause) },
@@ -60,6 +86,9 @@ func (m *Monitor) findTargets(
 func raiseForTarget(t *explain.ProxylessTarget, cause explain.Cause) diagnosis.Problem {
 	if cause.HasEndpoints {
 		return diagnosis.ConnectionsFailing.Raise("the proxyless client cannot connect to xds:///%s", t.Name).To(t.Service)
+	}
+	if t.MayMatchOtherRule {
+		return diagnosis.TargetUnknown.Raise("no call to xds:///%s has succeeded with the current routes", t.Name).To(t.Service)
 	}
 	return diagnosis.TargetUnknown.Raise("calls to xds:///%s reach no endpoint", t.Name).To(t.Service)
 }
