@@ -19,4 +19,16 @@ var exceptions = []exception{
 		fault: "client_response_limit", paths: withSidecar, want: errIsOK,
 		because: "the client discards a response that has arrived with the status OK",
 	},
+	{
+		fault: "server_returns_internal", paths: []path{proxyless}, want: errNoCause,
+		because: "load reports have no statuses",
+	},
+	{
+		fault: "server_of_another_service", paths: []path{proxyless}, want: errNoCause,
+		because: "load reports have no methods",
+	},
+	{
+		fault: "route_canary_backend", paths: []path{proxyless}, want: errOnlyInCheck,
+		because: "a proxyless client does not report the calls that reach no endpoint",
+	},
 }

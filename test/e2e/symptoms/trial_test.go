@@ -17,8 +17,10 @@ import (
 const (
 	// silentTime is how long a fault that harms no call must raise no warning.
 	silentTime = 30 * time.Second
-	// namingTimeout allows for an overloaded machine. The test logs the time that it took.
-	namingTimeout = 2 * testbed.Timeout
+	// workingTime is how long the application works before the fault.
+	workingTime = 6 * time.Second
+	// namingTimeout allows for an overloaded machine, and for TCP's timeouts. The test logs the time that it took.
+	namingTimeout = 70 * time.Second
 	// clearingTime is how long a problem may outlast its repair.
 	clearingTime = 90 * time.Second
 	// lastingTime is how long a harmful fault stays. By then, what was recorded at its start has aged out, and a client
@@ -55,6 +57,7 @@ func (tr trial) run(t *testing.T, o *outcome) {
 	w := newWorld(t)
 	w.apply(working)
 	w.waitForSuccess(tr.path, 2*testbed.Timeout)
+	time.Sleep(workingTime)
 	must(t, w.check().annotate(checkHealthy))
 
 	began := time.Now()
@@ -121,7 +124,7 @@ func (tr trial) watchFault(w *world, began time.Time, o *outcome) {
 		t.Logf("%s:\n%s", summary, screen.text)
 		tr.judge(t, err)
 		if o.IsHarmful && !screen.isOK() {
-			w.checkOtherViews(screen)
+			w.checkOtherViews(screen, tr.isExcepted(errOnlyInCheck))
 		}
 		return
 	}
@@ -149,8 +152,9 @@ func describeLast(failed results) string {
 }
 
 var (
-	errIsOK    = errors.New("check says OK")
-	errNoCause = errors.New("the first screen lacks the cause")
+	errIsOK        = errors.New("check says OK")
+	errNoCause     = errors.New("the first screen lacks the cause")
+	errOnlyInCheck = errors.New("top and the map show no problem")
 )
 
 // parties matches the caller or the Service.
@@ -173,19 +177,32 @@ func (tr trial) checkNamed(s screen) error {
 
 // judge fails the test unless the result of checkNamed is the expected one. An exception must still be needed.
 func (tr trial) judge(t *testing.T, err error) {
-	for _, e := range exceptions {
-		if e.fault != tr.name || !slices.Contains(e.paths, tr.path) {
-			continue
+	e := tr.exception()
+	switch {
+	case e == nil || tr.isExcepted(errOnlyInCheck):
+		if err != nil {
+			t.Error(err)
 		}
+	case errors.Is(err, e.want):
 		t.Logf("exception: %v, because %s", e.want, e.because)
-		if !errors.Is(err, e.want) {
-			t.Errorf("the exception is outdated: the result is %v", err)
+	default:
+		t.Errorf("the exception is outdated: the result is %v", err)
+	}
+}
+
+// exception returns the trial's exception, or nil.
+func (tr trial) exception() *exception {
+	for i, e := range exceptions {
+		if e.fault == tr.name && slices.Contains(e.paths, tr.path) {
+			return &exceptions[i]
 		}
-		return
 	}
-	if err != nil {
-		t.Error(err)
-	}
+	return nil
+}
+
+func (tr trial) isExcepted(want error) bool {
+	e := tr.exception()
+	return e != nil && errors.Is(e.want, want)
 }
 
 func checkHealthy(s screen) error {

@@ -66,10 +66,10 @@ func (s screen) annotate(check func(screen) error) error {
 var problemLine = regexp.MustCompile(`(?m)^(warning|failure)\[`)
 
 // checkOtherViews compares the other views with check, and the counts of all with the client's.
-func (w *world) checkOtherViews(check screen) {
+func (w *world) checkOtherViews(check screen, isOnlyInCheck bool) {
 	top := w.run("top -n shop")
 	// Only check reads Kubernetes objects, which can show a fault before any call is reported.
-	isInCalls := check.exitCode == 0
+	isInCalls := check.exitCode == 0 && !isOnlyInCheck
 	for range 4 {
 		if isInCalls && !problemLine.MatchString(top.text) {
 			time.Sleep(checkPause)
@@ -103,7 +103,8 @@ func (w *world) checkCounts(s screen) error {
 		failed, _ := strconv.Atoi(match[1])
 		total, _ := strconv.Atoi(match[2])
 		// A connection to an unmarked port passes the sidecar at first, so totals have no lower bound.
-		if failed < len(least.failed()) || failed > len(most.failed()) || total > len(most) {
+		// A worker's last call on a closing connection may not have arrived.
+		if failed+w.applied.client.Workers < len(least.failed()) || failed > len(most.failed()) || total > len(most) {
 			return fmt.Errorf("it says %q, but %d to %d of the client's at most %d calls failed",
 				match[0], len(least.failed()), len(most.failed()), len(most))
 		}
