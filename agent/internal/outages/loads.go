@@ -4,6 +4,7 @@ package outages
 
 import (
 	"cmp"
+	"fmt"
 	"time"
 
 	"github.com/fingerpost/fingerpost/agent/internal/calls"
@@ -63,12 +64,16 @@ func raiseForLoad(l *calls.LoadSummary, isNoWatch bool) diagnosis.Problem {
 	default:
 		destination = "a workload of another namespace"
 	}
-	const text = "%.0f of %.0f proxyless calls to %s were not OK in the last minute"
-	if l.Duration >= minWatch && !isNoWatch {
-		return diagnosis.CallsNotOK.Raise(text+", after about %s each, as when a watch or a slow call reaches its deadline",
-			l.Minute.NotOK, l.Minute.Calls, destination, l.Duration.Round(100*time.Millisecond)).To(l.Service)
+	text := fmt.Sprintf("%.0f of %.0f proxyless calls to %s were not OK in the last minute",
+		l.Minute.NotOK, l.Minute.Calls, destination)
+	if l.Duration >= minWatch {
+		text += fmt.Sprintf(", after about %s each, as when a watch or a slow call reaches its deadline",
+			l.Duration.Round(100*time.Millisecond))
+		if !isNoWatch {
+			return diagnosis.CallsNotOK.Raise("%s", text).To(l.Service)
+		}
 	}
-	return diagnosis.CallsFailing.Raise(text, l.Minute.NotOK, l.Minute.Calls, destination).To(l.Service).
+	return diagnosis.CallsFailing.Raise("%s", text).To(l.Service).
 		Advising("find the status in the logs of the client or the server, because proxyless clients do not report it")
 }
 

@@ -28,6 +28,10 @@ var exceptions = []exception{
 		because: "load reports have no methods",
 	},
 	{
+		fault: "server_with_tls", paths: []path{detected}, want: errNoCause,
+		because: "discovery does not query an unmarked port, and the sidecar sees only a closed connection",
+	},
+	{
 		fault: "route_canary_backend", paths: []path{proxyless}, want: errOnlyInCheck,
 		because: "a proxyless client does not report the calls that reach no endpoint",
 	},

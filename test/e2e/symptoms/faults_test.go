@@ -235,12 +235,19 @@ var clientFaults = []fault{
 		plant:   func(s *spec) { s.client.MaxResponseSize = 1024 },
 	},
 	{
-		name: "client_renews_a_watch", paths: everyPath, cause: `deadline`,
-		plant: func(s *spec) {
-			s.client.Method = "/" + grpcService + "/Watch"
-			s.client.IsWatch = true
-		},
+		name: "client_begins_to_watch", paths: withSidecar, cause: `deadline`, plant: watchOnly,
 	},
+	{
+		// Load reports cannot tell a change from calls to watches from servers that begin to hang.
+		name: "client_keeps_watching", paths: []path{proxyless}, cause: `deadline`,
+		prepare: watchOnly,
+		plant:   func(s *spec) { s.client.Workers = 3 },
+	},
+}
+
+func watchOnly(s *spec) {
+	s.client.Method = "/" + grpcService + "/Watch"
+	s.client.IsWatch = true
 }
 
 func slowServers(s *spec) { s.runtime.delay = 200 * time.Millisecond }
