@@ -27,11 +27,13 @@ func edgeOfRow(r *Row) Edge {
 // Has reports whether an individual call belongs to the edge.
 func (e Edge) Has(c *Call) bool {
 	row := Row{Caller: c.Caller, Callee: c.Callee, Service: c.Service, Method: c.Method}
+	callees := []string{row.QualifiedCalleeName()}
 	isHTTP := strings.Contains(c.Method, " ")
-	if !isHTTP && strings.Count(c.Method, "/") != 1 {
-		row = Row{Caller: c.Caller, Method: MethodOther} // counters omit the destination if the path names no method
+	if !isHTTP && strings.Count(c.Method, "/") != 1 { // counters omit the destination if the path names no method
+		unknown := Row{Caller: c.Caller, Method: MethodOther}
+		callees = append(callees, unknown.QualifiedCalleeName())
 	}
-	return c.Caller.Stable().String() == e.Caller.String() && row.QualifiedCalleeName() == e.Callee
+	return c.Caller.Stable().String() == e.Caller.String() && slices.Contains(callees, e.Callee)
 }
 
 // Explainer adds the cause to the problem of an edge's calls with an outcome.
