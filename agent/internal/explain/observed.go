@@ -55,7 +55,8 @@ func (c *call) explainObserved(o *callstats.Call) (p problem, component string) 
 			suspects = append(suspects, s)
 		}
 	}
-	if p = c.findFittingFault(o); p.cause == "" {
+	p = c.findFittingFault(o)
+	if p.cause == "" {
 		cause := o.Diagnose()
 		if pods := c.describePodsFailingLike(o); pods != "" {
 			cause = o.DiagnoseAt(pods)

@@ -251,8 +251,8 @@ func (r redirector) UpdateRules(changes redirection.Changes) (numbering.Result, 
 	return r.k.numbers.Update(changes, time.Since(time.Unix(0, 0)))
 }
 
-func (r redirector) Reset(exists func(netip.Addr) bool) error    { return r.k.numbers.MarkGone(exists) }
-func (r redirector) IsDeletedService(to netip.AddrPort) bool { return r.k.numbers.IsDeletedService(to) }
+func (r redirector) Reset(exists func(netip.Addr) bool) error { return r.k.numbers.MarkGone(exists) }
+func (r redirector) IsDeletedService(to netip.AddrPort) bool  { return r.k.numbers.IsDeletedService(to) }
 
 func (r redirector) Number(to netip.AddrPort) (netip.Addr, bool) { return r.k.numbers.Number(to) }
 func (r redirector) Destination(number netip.Addr) (netip.AddrPort, bool) {
