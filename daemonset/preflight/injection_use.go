@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/internal/kubeclient"
 	"github.com/fingerpost/fingerpost/internal/podstatus"
 )
@@ -26,6 +27,8 @@ type injectionUse struct {
 	// sidecarPods has the pods that have a sidecar, and stuck those whose sidecar fails to start.
 	sidecarPods []managedPod
 	stuck       []stuckPod
+	// problems are those of [cluster.diagnoseInjected].
+	problems []diagnosis.Problem
 	// workloads has the workloads whose pods are injected, by their own label or by the namespace's.
 	workloads []*workload
 	// example is a pod that admission would inject if it were created again. It may be nil.
@@ -117,6 +120,9 @@ func (c *cluster) addPod(enabled usesByNamespace, p *corev1.Pod) {
 	}
 	u := enabled.of(p.Namespace)
 	u.add(p.Labels[injection.Label], &corev1.PodTemplateSpec{ObjectMeta: p.ObjectMeta, Spec: p.Spec}, ns, true)
+	if injection.Injected(p) {
+		u.problems = append(u.problems, c.diagnoseInjected(p)...)
+	}
 	switch {
 	case !injection.Injected(p):
 		u.labeled = append(u.labeled, "pod/"+p.Name)

@@ -44,6 +44,7 @@ func (c *cluster) checkNamespaces(ctx context.Context) {
 	admissions := c.probeAdmission(ctx, enabled)
 	for _, name := range slices.Sorted(maps.Keys(enabled)) {
 		if ns := c.namespaces[name]; ns != nil { // nil if created since the list
+			c.addProblems(diagnosis.Merge(enabled[name].problems))
 			c.checkStuckSidecars(ns, enabled[name])
 			c.checkNamespace(ns, enabled[name], rejections[name], admissions[name])
 		}

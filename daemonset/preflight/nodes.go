@@ -28,6 +28,7 @@ type nodes struct {
 	platforms map[int]int    // node count by index in platforms
 	autopilot bool
 	tainted   []string // nodes with a startup taint
+	excluded  []string // nodes in linux on which the DaemonSet schedules no agent; set by checkNodes
 
 	skipRestarts  []string        // see [skipsRestarts]
 	architectures map[string]int  // count of the nodes in linux by CPU architecture
@@ -119,6 +120,7 @@ func (c *cluster) checkNodes(ctx context.Context) {
 		c.add("agents", Note, fmt.Sprintf("not installed; %d nodes", nodes),
 			"injected pods will wait until the DaemonSet "+c.agents+"/fingerpost is running")
 	case len(without) > 0 && c.daemonSet != nil && scheduled > 0 && len(ready) == scheduled && int(c.daemonSet.Status.DesiredNumberScheduled) == scheduled:
+		c.nodes.excluded = without
 		c.add("agents", Note, "the agents' node selector, affinity or tolerations exclude "+describeNodes(without),
 			withoutAgent+": schedule them elsewhere")
 	case len(without) > 0:
