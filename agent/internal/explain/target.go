@@ -102,6 +102,9 @@ func (c *call) addTarget(what phrase, name nodecache.Name, grpcService string, a
 			cmp.Or(c.podAdvice, do("make sure that a pod with this service is Ready")),
 		}
 		c.otherProtocol = c.findOtherProtocol(all)
+		if slices.ContainsFunc(all, func(ep resources.TargetEndpointView) bool { return ep.Absent == resources.OtherNode }) {
+			to.noPod.advice = do("set the internalTrafficPolicy of Service %s to Cluster, or run a ready pod on the caller's node", name)
+		}
 		if wrongPort {
 			to.noPod.advice = do("correct the targetPort of Service %s: its pods have no port with that name", name)
 		}

@@ -17,11 +17,15 @@ import (
 func (c *call) explainUnresolved(to *resources.Resolution) (p problem, detail phrase) {
 	host, port, _ := strings.Cut(c.Authority, ":")
 	reason := relayed(to.Reason)
+	var scheme phrase // without it, a proxyless client would use DNS, and lose its load balancing
+	if c.proxyless {
+		scheme = "xds:///"
+	}
 	if s := c.Directory.Service(to.Service); s != nil {
 		if s.External != "" {
 			return problem{reason, c.adviseAlias(s, port)}, ""
 		}
-		p = problem{c.addDefaultPort(reason), adviseAnyPort(about(s.Namespace, host), s)}
+		p = problem{c.addDefaultPort(reason), adviseAnyPort(scheme+about(s.Namespace, host), s)}
 		if c.dialsDefaultPort() {
 			detail = "; " + p.cause
 		}
@@ -41,16 +45,16 @@ func (c *call) explainUnresolved(to *resources.Resolution) (p problem, detail ph
 		return problem{reason + detail, c.adviseAlias(s, port)}, detail
 	}
 	if _, err := strconv.ParseUint(port, 10, 16); err != nil && port != "" {
-		p = problem{phrasef("%q is not a port number", plain(port)), adviseAnyPort(meant, s)}
+		p = problem{phrasef("%q is not a port number", plain(port)), adviseAnyPort(scheme+meant, s)}
 		if i := slices.IndexFunc(s.Ports, func(p nodecache.ServicePort) bool { return p.Name == port }); i >= 0 {
 			p.cause += phrasef("; port %s of Service %s is %d", plain(port), name, s.Ports[i].Port)
-			p.advice = do("dial %s:%d", meant, s.Ports[i].Port)
+			p.advice = do("dial %s:%d", scheme+meant, s.Ports[i].Port)
 		}
 		return p, "; " + p.cause
 	}
 	meant = withClosestPort(meant, port, s)
 	detail = phrasef("; did you mean %s?", meant)
-	return problem{reason + detail, do("dial %s", meant)}, detail
+	return problem{reason + detail, do("dial %s", scheme+meant)}, detail
 }
 
 // adviseAlias returns what to dial instead of an ExternalName Service. It follows aliases of aliases.

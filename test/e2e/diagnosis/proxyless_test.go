@@ -85,7 +85,7 @@ func TestFailuresOfProxylessClientsAreNamedWithTheirCause(t *testing.T) {
 	repeat(t, func() { _, _ = demo.Say(t.Context(), byName, orders) })
 	g := podTarget(n.TLSNode, web)
 	waitForWarnings(t, &g,
-		[]string{"target-unknown", "xds:///cart:81", "dial cart:80"},
+		[]string{"target-unknown", "xds:///cart:81", "dial xds:///cart:80"},
 		[]string{"target-unknown", "xds:///cart.other:80", "did you mean"},
 		[]string{"target-unknown", "xds:///empty:50051", "no pod matches the selector app=empty"},
 		[]string{"target-unknown", "xds:///misrouted:80", "/missing not found"},

@@ -83,7 +83,7 @@ var serviceFaults = []fault{
 		plant:   func(s *spec) { s.runtime = serverRuntime{isUnready: true, hasExited: true} },
 	},
 	{
-		name: "service_traffic_policy", paths: []path{sidecar, proxyless, explicit}, cause: `internalTrafficPolicy`,
+		name: "service_traffic_policy", paths: []path{sidecar, proxyless, explicit}, cause: `set the internalTrafficPolicy`,
 		prepare: func(s *spec) { s.server.node = "n2" },
 		plant:   func(s *spec) { s.service.InternalTrafficPolicy = new(corev1.ServiceInternalTrafficPolicyLocal) },
 	},
