@@ -41,13 +41,13 @@ func (c *call) explainRestart() phrase {
 		return ""
 	}
 	usesTLS := c.caller.TLS != nodecache.TLSDisabled
-	isRedirected := c.Redirection != nil && c.Redirection.RedirectsPod(c.From)
+	mayBeRedirected := c.Redirection != nil && (c.Redirection.RedirectsPod(c.From) || c.awaitsPrograms())
 	// A sidecar with mTLS has reconnected once it has asked for its certificate.
 	isConnected := len(c.clients) > 0 && (!usesTLS || c.Publisher.TLSCallers()[c.From] != "")
 	switch {
 	case !c.KnowsAllNames():
 		return "the agent is still syncing after startup"
-	case (usesTLS || isRedirected) && !isConnected:
+	case (usesTLS || mayBeRedirected) && !isConnected:
 		return "the agent has just started, and the pod's sidecar has not reconnected yet"
 	case c.isRedirectionPending():
 		return "the agent has just started, and has not taken over the redirection of the pod's connections yet"
@@ -81,12 +81,18 @@ func (c *call) isRedirectionPending() bool {
 		return false
 	}
 	if c.Redirection.DisabledReason() != "" {
-		reason := c.Health.Get(health.Redirect).Reason
-		return reason == health.Starting || reason == health.OtherAgent
+		return c.awaitsPrograms()
 	}
 	listener := c.latestHolding(client.ID, resources.RedirectListenerIDs()[0])
 	isRejected := listener.State == ads.Rejected || listener.State == ads.Suspect
 	return !isRejected && c.explainNotRedirected(client, &node).cause != ""
+}
+
+// awaitsPrograms reports whether the agent has yet to take over the eBPF programs, and so cannot know which pods they
+// redirect.
+func (c *call) awaitsPrograms() bool {
+	reason := c.Health.Get(health.Redirect).Reason
+	return reason == health.Starting || reason == health.OtherAgent
 }
 
 // expectIf lowers a warning to a plain row.
