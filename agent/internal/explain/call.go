@@ -96,6 +96,8 @@ type call struct {
 	name           resources.NameRoute // from authority and path only, ignoring Gateway API routes
 	redirectNumber netip.Addr          // see resources.RedirectedCluster; invalid if not redirected
 	service        nodecache.Name      // zero unless the authority names a Service
+	// backends has the Services (NAMESPACE/NAME) between which the matching rule divides the calls.
+	backends []string
 	// dialed is the authority that the application connects to, including the port. It is empty if the application
 	// calls the sidecar's own address.
 	dialed    string

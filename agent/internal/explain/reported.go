@@ -283,7 +283,10 @@ func (c *call) matchesCall(single *callstats.Call) bool {
 
 // matchesService reports whether calls that dialed a Service (NAMESPACE/NAME, or empty) can match the call being explained.
 func (c *call) matchesService(service string) bool {
-	return c.service == (nodecache.Name{}) || service == "" || c.service.String() == service
+	if c.service == (nodecache.Name{}) || service == "" {
+		return true
+	}
+	return c.service.String() == service || slices.Contains(c.backends, service)
 }
 
 // isToDestination reports whether a row belongs to the Service or, for a pod's address, the workload being called.

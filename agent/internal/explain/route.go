@@ -162,6 +162,7 @@ func (c *call) explainShare(choice *resources.Choice, s *resources.Share) (r res
 	c.add(aboutBackend, "weight %d, %s: cluster %s", s.Weight, backend, clusterName(s.Cluster)).
 		shorten(phrasef("weight %d, %s", s.Weight, backend))
 	c.service = b.Service
+	c.backends = append(c.backends, b.Service.String())
 	to := c.addTarget(backend, b.Service, s.Called(), s.Endpoints(c.Directory))
 	if missing := c.findMissing(xds.ID{Type: xds.Cluster, Name: s.Cluster}, xds.ID{Type: xds.Endpoint, Name: s.Cluster}); missing.cause != "" {
 		return result{c.codeOf(choice.Missing), "", missing}
