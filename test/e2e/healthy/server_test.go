@@ -125,6 +125,9 @@ func (s *server) create() {
 	p.OwnerReferences[0].UID += types.UID("-" + w.API.NS)
 	s.applyTemplate(p)
 	s.object = w.API.Create(p, "")
+	if _, isListed := s.workload.endpoints[s]; isListed {
+		s.workload.writeSlices() // a real EndpointSlice always has the pod's UID
+	}
 }
 
 // watch begins to explain the pod, once the agent has seen that it is Ready.
