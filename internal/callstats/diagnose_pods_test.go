@@ -19,6 +19,8 @@ func TestOnlyALastingImpairmentIsAProblem(t *testing.T) {
 	}{
 		{"one failed call, and few calls since", weight(callstats.WeightFailing, time.Minute, 1), 0},
 		{"a short run of NOT_FOUND", weight(callstats.WeightRejecting, 0, 6), 0},
+		{"somewhat more NOT_FOUND", weight(callstats.WeightRejecting, time.Minute, 6), 0},
+		{"mostly NOT_FOUND", weight(callstats.WeightRejecting, time.Minute, 15), 1},
 		{"a moment of slowness", weight(callstats.WeightSlow, 0, 0), 0},
 		{"failing", weight(callstats.WeightFailing, time.Minute, 6), 1},
 		{"slow", weight(callstats.WeightSlow, time.Minute, 0), 1},

@@ -63,12 +63,14 @@ func (w Weight) IsImpaired() bool { return w.IsFault() || w.Reason == WeightCapa
 const minImpairedTime = 10 * time.Second
 
 // NeedsAttention reports whether the weight is impaired by more than chance. The load balancer reacts to a single
-// failed call or a short run of NOT_FOUND, and restores the weight within seconds.
+// failed call or a short run of NOT_FOUND, and restores the weight within seconds. Such statuses can be normal responses,
+// so they count only if most calls get them.
 func (w Weight) NeedsAttention() bool {
 	isBrief := time.Since(w.Since) < minImpairedTime
 	countsFailures := w.Reason == WeightFailing || w.Reason == WeightRejecting
 	hasFewFailures := countsFailures && w.Pod.Calls > 0 && w.Pod.Failed < minFailingCalls
-	return w.IsImpaired() && !isBrief && !hasFewFailures
+	mayBeNormal := w.Reason == WeightRejecting && 2*w.Pod.Failed < w.Pod.Calls
+	return w.IsImpaired() && !isBrief && !hasFewFailures && !mayBeNormal
 }
 
 // Compare orders weights by how much attention they need: faults first, and then by ascending value. Standby pods come
