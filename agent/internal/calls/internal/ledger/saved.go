@@ -68,6 +68,7 @@ func (l *Ledger) Checkpoint(now time.Time) *Saved {
 func (l *Ledger) Close(now time.Time) *Saved {
 	for _, list := range l.sidecars {
 		for _, sc := range list {
+			sc.logResumes = sc.clock + 1 // the entries of the held calls will not arrive
 			l.countHeld(sc, now)
 		}
 	}

@@ -70,12 +70,14 @@ func TestStreamsThatEndedWhileTheAgentWasDownHaveNotFailed(t *testing.T) {
 		code, flags string
 		uptime      int64 // of the flush with the calls; the one before has 20
 		isStream    bool
+		agentStops  bool // before the entries can arrive
 		wantFailed  uint64
 	}{
 		"status in trailers":  {code: "4", uptime: 60, isStream: true},
 		"reset by the server": {code: "14", flags: "UR", uptime: 60, isStream: true},
 		"unary call":          {code: "4", uptime: 60, wantFailed: 5},
 		"another status":      {code: "13", uptime: 60, isStream: true, wantFailed: 5},
+		"the agent stops":     {code: "4", uptime: 25, isStream: true, agentStops: true},
 		"no outage":           {code: "4", uptime: 25, isStream: true, wantFailed: 5},
 	} {
 		start := time.Unix(1e9, 0)
@@ -94,6 +96,9 @@ func TestStreamsThatEndedWhileTheAgentWasDownHaveNotFailed(t *testing.T) {
 				Described: map[uint64]bool{r.ID: c.isStream},
 				Found:     map[uint64]*totals.Attribution{r.ID: {Row: totals.RowKey{Method: "a.B/Watch"}, Outcome: r.Outcome()}},
 			}, now)
+		}
+		if c.agentStops {
+			l.Close(now)
 		}
 		l.countHeld(sc, now)
 		var sum callstats.Sum
