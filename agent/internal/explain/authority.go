@@ -378,7 +378,7 @@ func (c *call) explainDirect(conn *connection) {
 	}
 	c.addRefusedRoutes(c.Directory, to.Service, to.Service.Namespace, c.namespace)
 	if len(c.Directory.RoutesOf(to.Service)) > 0 {
-		c.add(aboutRoutes, "Gateway API routes do not apply to this call")
+		c.add(aboutRoutes, "Gateway API routes do not apply to this call").expectIf(c.mayReconnect())
 	}
 	c.setService(to)
 	target := c.addTarget(resolutionName(to), to.Service, c.name.Service, to.Members)

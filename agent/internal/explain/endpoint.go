@@ -113,6 +113,7 @@ func (c *call) addEncryption(all []resources.EndpointView) []resources.EndpointV
 	all = c.skipUntunneled(all)
 	var encrypted []resources.EndpointView
 	var without, unused []phrase // endpoints without mTLS, and endpoints with mTLS that this call does not use
+	deleted := 0                 // of those without mTLS; the compiled endpoints can outlast a pod
 	for i := range all {
 		to, _ := netip.ParseAddrPort(all[i].Address) // or a host name
 		switch ep, r := &all[i], c.podOfEndpoint(&all[i]); {
@@ -121,6 +122,9 @@ func (c *call) addEncryption(all []resources.EndpointView) []resources.EndpointV
 			encrypted = append(encrypted, *ep)
 		case r == nil || r.TLS == nodecache.TLSDisabled:
 			without = append(without, cmp.Or(qualified(ep.Pod), relayed(ep.Address)))
+			if r == nil && ep.Pod != "" {
+				deleted++
+			}
 		default:
 			unused = append(unused, qualified(ep.Pod))
 		}
@@ -139,10 +143,11 @@ func (c *call) addEncryption(all []resources.EndpointView) []resources.EndpointV
 	switch {
 	case len(without) > 0 && c.tls == resources.StrictCaller && !c.isDirect:
 		c.add(aboutTLS, "skipping %s: mTLS is not enabled there, and the caller is in strict mode", abbreviate(without, 3)).
-			as(warning)
+			as(warning).expectIf(deleted == len(without))
 		return encrypted
 	case len(without) > 0 && c.tls != "":
-		c.add(aboutTLS, "plaintext to %s: mTLS is not enabled there", abbreviate(without, 3)).as(warning)
+		c.add(aboutTLS, "plaintext to %s: mTLS is not enabled there", abbreviate(without, 3)).
+			as(warning).expectIf(deleted == len(without))
 	}
 	return all
 }

@@ -88,6 +88,12 @@ func (c *call) isRedirectionPending() bool {
 	return !isRejected && c.explainNotRedirected(client, &node).cause != ""
 }
 
+// mayReconnect reports whether the caller can have a sidecar that has yet to connect to this new agent.
+func (c *call) mayReconnect() bool {
+	predatesAgent := c.caller != nil && c.caller.Created.Before(c.Started)
+	return len(c.clients) == 0 && predatesAgent && time.Since(c.Started) <= restartTime
+}
+
 // awaitsPrograms reports whether the agent has yet to take over the eBPF programs, and so cannot know which pods they
 // redirect.
 func (c *call) awaitsPrograms() bool {
