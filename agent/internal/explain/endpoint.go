@@ -376,7 +376,7 @@ func (q *query) explainNotListening(port uint16, r *kube.Record, cause phrase, s
 	case declared:
 		return problem{
 			"the container declares the port, but nothing listens on it at the pod's IP address: " + cause,
-			do("make sure that the server is running and listens on 0.0.0.0:%d; "+
+			do("make sure that the server is running, and make it listen on 0.0.0.0:%d; "+
 				"on 127.0.0.1 it passes exec probes but cannot receive calls", port),
 		}
 	case ports == "":
