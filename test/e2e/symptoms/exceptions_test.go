@@ -2,7 +2,7 @@
 
 package symptoms_test
 
-// exception is a harmful fault that check cannot name.
+// exception is a trial in which a view cannot meet the rule. want is how it falls short.
 type exception struct {
 	fault   string
 	paths   []path
@@ -30,6 +30,10 @@ var exceptions = []exception{
 	{
 		fault: "server_with_tls", paths: []path{detected}, want: errNoCause,
 		because: "discovery does not query an unmarked port, and the sidecar sees only a closed connection",
+	},
+	{
+		fault: "client_keeps_watching", paths: []path{proxyless}, want: errHasNote,
+		because: "load reports cannot tell a watch from a call to a server that has always hung",
 	},
 	{
 		fault: "route_canary_backend", paths: []path{proxyless}, want: errOnlyInCheck,

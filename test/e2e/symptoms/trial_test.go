@@ -58,7 +58,7 @@ func (tr trial) run(t *testing.T, o *outcome) {
 	w.apply(working)
 	w.waitForSuccess(tr.path, 2*testbed.Timeout)
 	time.Sleep(workingTime)
-	must(t, w.check().annotate(checkHealthy))
+	must(t, w.check().annotate(tr.checkHealthy))
 
 	began := time.Now()
 	w.apply(broken)
@@ -70,7 +70,7 @@ func (tr trial) run(t *testing.T, o *outcome) {
 
 	w.apply(working)
 	repaired := time.Now()
-	w.waitUntilCleared(repaired)
+	tr.waitUntilCleared(w, repaired)
 	w.waitForSuccess(tr.path, maxReconnectDelay)
 }
 
@@ -154,6 +154,7 @@ func describeLast(failed results) string {
 var (
 	errIsOK        = errors.New("check says OK")
 	errNoCause     = errors.New("the first screen lacks the cause")
+	errHasNote     = errors.New("check has a note about the healthy application")
 	errOnlyInCheck = errors.New("top and the map show no problem")
 )
 
@@ -205,19 +206,19 @@ func (tr trial) isExcepted(want error) bool {
 	return e != nil && errors.Is(e.want, want)
 }
 
-func checkHealthy(s screen) error {
-	if !s.isOK() || s.lines() > 1 {
+func (tr trial) checkHealthy(s screen) error {
+	if !s.isOK() || s.lines() > 1 && !tr.isExcepted(errHasNote) {
 		return errors.New("check of a healthy application must print one line that starts with OK")
 	}
 	return nil
 }
 
 // waitUntilCleared waits until check has nothing left to say.
-func (w *world) waitUntilCleared(repaired time.Time) {
+func (tr trial) waitUntilCleared(w *world, repaired time.Time) {
 	for {
 		screen := w.check()
 		elapsed := screen.start.Sub(repaired)
-		err := screen.annotate(checkHealthy)
+		err := screen.annotate(tr.checkHealthy)
 		if err == nil {
 			w.T.Logf("cleared %v after the repair", elapsed.Round(time.Second))
 			return
