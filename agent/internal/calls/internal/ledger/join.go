@@ -146,17 +146,19 @@ func (l *Ledger) countNoted(sc *sidecar, c *counter, h *heldCalls, now time.Time
 		}
 		return
 	}
+	// Only its entry can show that a stream which may have reached its deadline has failed. These streams take no notes,
+	// because they would take those of later streams, which would then count as failed.
+	mayLackEntries := h.since < sc.logResumes
+	if mayLackEntries && h.N > 0 && c.isStream && callstats.IsFailure(c.series.Status) {
+		countAs(&totals.Attribution{Row: c.series.Key(), Outcome: decode.StreamDeadline}, h.N)
+		return
+	}
 	if n := sc.notes.takeTimeouts(c.note.ofStream(), h.N); n > 0 {
 		countAs(&totals.Attribution{Row: c.series.Key(), Outcome: decode.StreamDeadline}, n)
 	}
 	if n := sc.notes.takeTimeouts(c.note, h.N); n > 0 {
 		late := decode.Outcome{Status: callstats.StatusDeadlineExceeded, Flags: c.series.Flags}
 		countAs(&totals.Attribution{Row: c.series.Key(), Outcome: late}, n)
-	}
-	// Only its entry can show that a stream which may have reached its deadline has failed.
-	mayLackEntries := h.since < sc.logResumes
-	if mayLackEntries && h.N > 0 && c.isStream && callstats.IsFailure(c.series.Status) {
-		countAs(&totals.Attribution{Row: c.series.Key(), Outcome: decode.StreamDeadline}, h.N)
 	}
 }
 

@@ -108,3 +108,35 @@ func TestStreamsThatEndedWhileTheAgentWasDownHaveNotFailed(t *testing.T) {
 		}
 	}
 }
+
+func TestStreamsWhoseEntriesWereLostDoNotTakeTheNotesOfLaterStreams(t *testing.T) {
+	start := time.Unix(1e9, 0)
+	l := New(testSeries, start)
+	sc := l.addSidecar("shop/a", start.Unix(), start)
+	sc.stream = &Stream{}
+	r := decode.Counter{Tags: decode.Tags{Path: "/a.B/Watch", Owner: "shop/b", Code: "4"}}
+	r.ID = r.CounterID()
+	note := noteOf(r.Path, "", callstats.StatusDeadlineExceeded, r.Owner).ofStream()
+	const firstUptime, perFlush = 60, 5
+	var now time.Time
+	for uptime := int64(firstUptime); uptime < 100; uptime += 5 {
+		now = start.Add(time.Duration(uptime) * time.Second)
+		for range perFlush {
+			r.Total++
+			if uptime > firstUptime {
+				l.AddNote("shop/a", note, now)
+			}
+		}
+		l.addCalls(sc, &Update{
+			Flush:     decode.Flush{Started: start.Unix(), Uptime: uptime, Counters: []decode.Counter{r}},
+			Described: map[uint64]bool{r.ID: true},
+			Found:     map[uint64]*totals.Attribution{r.ID: {Row: totals.RowKey{Method: "a.B/Watch"}, Outcome: r.Outcome()}},
+		}, now)
+	}
+	l.countHeld(sc, now)
+	var sum callstats.Sum
+	sum.Add(&l.Totals.DescribeRows(now, nil)[0])
+	if sum.Total != r.Total || sum.TotalFailed != 0 {
+		t.Errorf("got %+v, want %d calls and no failure", sum.Outcomes, r.Total)
+	}
+}
