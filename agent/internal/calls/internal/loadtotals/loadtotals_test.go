@@ -91,3 +91,20 @@ func TestWatchesThatOutlastOtherCallsWereNeverSteady(t *testing.T) {
 		t.Errorf("got %+v", s)
 	}
 }
+
+func TestWatchesKeepTheirDurationAfterTheClientHasStopped(t *testing.T) {
+	totals, now := New(epoch), epoch
+	for range 20 {
+		now = now.Add(time.Second)
+		totals.Add(Key{}, callstats.ProxylessCalls{Calls: 4, NotOK: 4}, 8, time.Second, now)
+	}
+	now = now.Add(time.Second)
+	totals.Add(Key{}, callstats.ProxylessCalls{Calls: 12, NotOK: 12}, 0, time.Second, now)
+	for since := time.Duration(0); since < time.Minute; since += time.Second {
+		for _, s := range totals.Summaries(now.Add(since)) {
+			if s.Duration < time.Second {
+				t.Errorf("%v after the last report: %+v", since, s)
+			}
+		}
+	}
+}

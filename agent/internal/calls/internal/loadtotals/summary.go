@@ -8,7 +8,8 @@ import (
 )
 
 const (
-	// The latest calls are those of latestSeconds, or of as many more seconds as it takes to find latestCalls.
+	// The latest calls are those of the latestSeconds up to the last call, or of as many more seconds as it takes to find
+	// latestCalls. The last report of a client that has stopped has no calls in progress, and so no duration.
 	latestSeconds = 15
 	latestCalls   = 10
 	// The calls of the oldest seconds were in progress before the last minute, so their duration is unknown.
@@ -35,9 +36,10 @@ func (t *Totals) Summaries(now time.Time) (all []Summary) {
 	for k, seconds := range t.lastSeconds(now) {
 		s := Summary{Caller: k.Caller, Callee: k.Callee, Service: k.Service}
 		busy := 0.0
+		lastCall := slices.IndexFunc(seconds[:], func(s slot) bool { return s.Calls > 0 })
 		for ago, second := range seconds {
 			s.Minute.Add(second.ProxylessCalls)
-			if ago < latestSeconds || s.Latest.Calls < latestCalls {
+			if ago < lastCall+latestSeconds || s.Latest.Calls < latestCalls {
 				busy += second.busy
 				if ago < window-oldestSeconds {
 					s.Latest.Add(second.ProxylessCalls)
