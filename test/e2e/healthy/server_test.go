@@ -5,6 +5,7 @@ package healthy_test
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"time"
@@ -153,7 +154,7 @@ func (l *workload) interceptCall(
 	switch {
 	case isRareFailure || l.isBroken.Load():
 		return nil, status.Error(codes.Internal, failureMessage)
-	case l.kind == ordinary && n%notFoundPeriod == 0:
+	case l.kind == ordinary && rand.IntN(notFoundPeriod) == 0: // round robin would give one pod every tenth call
 		return nil, status.Error(codes.NotFound, "no such item")
 	}
 	return handle(ctx, request)
