@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/experimental"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
@@ -35,6 +36,8 @@ func (c Credentials) ServerOptions() []grpc.ServerOption {
 		grpc.ChainStreamInterceptor(c.Budget.intercept),
 		grpc.ReadBufferSize(0), // conn has a buffer
 		grpc.WriteBufferSize(writeBufferSize),
+		// gRPC's pool rounds frames up to 16 KiB, and keeps them for two garbage collections after their refund.
+		experimental.BufferPool(mem.NopBufferPool{}),
 	}
 }
 

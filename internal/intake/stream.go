@@ -109,15 +109,10 @@ func (s *stream) refundLocked(bytes int) {
 	}
 }
 
-// chargeFrameLocked charges the buffer in which gRPC keeps a DATA frame. Its pool has buffers of 4 and 16 KiB.
+// chargeFrameLocked charges the buffer in which gRPC keeps a DATA frame.
 func (s *stream) chargeFrameLocked(length int) error {
 	const overhead = 128
-	bytes := overhead + length
-	if length > 4<<10 {
-		bytes = overhead + 16<<10
-	} else if length > 1<<10 {
-		bytes = overhead + 4<<10
-	}
+	bytes := overhead + allocated(length)
 	s.frameBytes += bytes
 	return s.chargeLocked(bytes, inFlight)
 }
