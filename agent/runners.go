@@ -8,6 +8,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/admin"
 	"github.com/fingerpost/fingerpost/agent/internal/handover"
 	"github.com/fingerpost/fingerpost/agent/internal/kernel"
+	"github.com/fingerpost/fingerpost/agent/internal/process"
 )
 
 // runners lists the agent's goroutines in the direction of the data flow. They start concurrently, so the position in
@@ -82,6 +83,12 @@ func (a *Agent) runners(stopOthers func()) []runner {
 		}},
 		{name: "own-admin-socket-restore", run: func(ctx context.Context) {
 			handover.Restore(ctx, a.ownAdminSocket, a.log)
+		}},
+		{name: "client-memory", run: func(ctx context.Context) {
+			if loaded := &a.clientBudget.Loaded; loaded.Wait(ctx) {
+				a.restoreGC()
+				process.HalveGCPercentWhile(ctx, loaded)
+			}
 		}},
 		{name: "tls-clients", disabled: a.tlsClients == nil, run: a.serveTLSClients},
 		{name: "http", disabled: c.HTTPAddress == "", runOrFail: func(ctx context.Context) error {

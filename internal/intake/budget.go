@@ -80,6 +80,8 @@ func TenantOf(pod, nodeID string) Tenant {
 type Budget struct {
 	log          *slog.Logger
 	share, total int // in bytes
+	// Loaded is set once the accounts together exceed half of a share, until they fall below a quarter.
+	Loaded notify.Flag
 
 	// mu guards the fields below, and the counts of all accounts, connections, streams and holdings.
 	mu              sync.Mutex
@@ -149,6 +151,12 @@ func (b *Budget) addLocked(a *account, bytes int) {
 	b.used += bytes
 	if !a.tenant.IsAuthenticated {
 		b.unauthenticated += bytes
+	}
+	switch isLoaded := b.Loaded.IsSet(); {
+	case !isLoaded && b.used > b.share/2:
+		b.Loaded.Set(true)
+	case isLoaded && b.used < b.share/4:
+		b.Loaded.Set(false)
 	}
 }
 

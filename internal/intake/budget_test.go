@@ -122,6 +122,9 @@ func TestNeighborTakesOnlyItsShare(t *testing.T) {
 				if s.budget.Used() < share/4 {
 					t.Error("the neighbor has not filled its share")
 				}
+				if s.budget.Used() > share/2 && !s.budget.Loaded.IsSet() {
+					t.Error("the budget does not report its load")
+				}
 				expectServed(t, s, "shop/new")
 				s.publish(xds.Endpoint, "2", 100, "small")
 				if _, err := running.Recv(); err != nil {

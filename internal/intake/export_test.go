@@ -14,5 +14,6 @@ func NewSmallBudget(share int) *Budget {
 func (b *Budget) IsEmpty() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.used == 0 && b.unauthenticated == 0 && b.writtenOff == 0 && len(b.accounts)+len(b.streams) == 0
+	hasNoBytes := b.used == 0 && b.unauthenticated == 0 && b.writtenOff == 0
+	return hasNoBytes && !b.Loaded.IsSet() && len(b.accounts)+len(b.streams) == 0
 }

@@ -2,15 +2,20 @@ package process
 
 import (
 	"bufio"
+	"context"
 	"fmt"
 	"log/slog"
 	"os"
+	"runtime"
 	"runtime/debug"
+	"runtime/metrics"
 	"strings"
 	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/fingerpost/fingerpost/internal/notify"
 )
 
 // While the source loads pods from a checkpoint, nearly all allocations stay live, and the garbage collector would scan
@@ -31,6 +36,37 @@ func RaiseGCPercent() (restore func()) {
 	}
 	time.AfterFunc(resumeTimeout, restore)
 	return restore
+}
+
+// HalveGCPercentWhile halves GOGC whenever loaded is set, until ctx is done. The garbage collector lets the heap grow in
+// proportion to what is live, so clients that fill their budget would otherwise cost much more than that budget.
+func HalveGCPercentWhile(ctx context.Context, loaded *notify.Flag) {
+	usual := gcPercent()
+	if usual < 0 { // the user has turned the collector off
+		return
+	}
+	for ctx.Err() == nil && loaded.Wait(ctx) {
+		debug.SetGCPercent(usual / 2)
+		waitUntilCleared(ctx, loaded)
+		runtime.GC() // or the usual percentage would apply to a heap size that still includes the clients' memory
+		debug.SetGCPercent(usual)
+	}
+}
+
+func gcPercent() int {
+	samples := []metrics.Sample{{Name: "/gc/gogc:percent"}}
+	metrics.Read(samples)
+	return int(samples[0].Value.Uint64())
+}
+
+func waitUntilCleared(ctx context.Context, flag *notify.Flag) {
+	for changed := flag.Changed(); flag.IsSet(); changed = flag.Changed() {
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return
+		}
+	}
 }
 
 // ReleaseMemory returns memory that was only needed at startup to the OS. The initial list allocates much more than is

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/fingerpost/fingerpost/internal/notify"
 )
 
 func residentFileMemory(t *testing.T) (kB int) {
@@ -33,18 +35,38 @@ func TestUnmapProgramReleasesPages(t *testing.T) {
 	}
 }
 
+func wantGCPercent(t *testing.T, percent int) {
+	t.Helper()
+	if now := gcPercent(); now != percent {
+		t.Errorf("GOGC is %d, want %d", now, percent)
+	}
+}
+
+func TestGCPercentIsHalvedUnderLoad(t *testing.T) {
+	for usual, halved := range map[int]int{40: 20, -1: -1} {
+		before := debug.SetGCPercent(usual)
+		synctest.Test(t, func(t *testing.T) {
+			var loaded notify.Flag
+			go HalveGCPercentWhile(t.Context(), &loaded)
+			for range 2 {
+				synctest.Wait()
+				wantGCPercent(t, usual)
+				loaded.Set(true)
+				synctest.Wait()
+				wantGCPercent(t, halved)
+				loaded.Set(false)
+			}
+		})
+		wantGCPercent(t, usual)
+		debug.SetGCPercent(before)
+	}
+}
+
 func TestGCPercentIsRaisedForAWhile(t *testing.T) {
 	const usual = 50
 	defer debug.SetGCPercent(debug.SetGCPercent(usual))
-	want := func(percent int) {
-		t.Helper()
-		now := debug.SetGCPercent(usual)
-		debug.SetGCPercent(now)
-		if now != percent {
-			t.Errorf("GOGC is %d, want %d", now, percent)
-		}
-	}
 	synctest.Test(t, func(t *testing.T) {
+		want := func(percent int) { t.Helper(); wantGCPercent(t, percent) }
 		restore := RaiseGCPercent()
 		want(resumeGCPercent)
 		restore()
