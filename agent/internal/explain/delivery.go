@@ -13,9 +13,9 @@ import (
 // ackTime is how long a sidecar on a busy node may take to acknowledge a resource.
 const ackTime = 2 * time.Second
 
-// isBackendInFlight reports whether a route's backend has just been sent to a sidecar that requests its clusters on
-// demand. Its calls wait for the backend, and do not fail.
+// isBackendInFlight reports whether a route's backend is queued for a sidecar that requests its clusters on demand, or
+// has just been sent. Its calls wait for the backend, and do not fail.
 func (c *call) isBackendInFlight(id xds.ID, h *ads.Holding) bool {
 	isJustSent := h.State == ads.Sent && time.Since(h.Since) < ackTime
-	return isJustSent && c.mode.OnDemand() && resources.IsRouteBackend(id.Name)
+	return (isJustSent || h.State == ads.Waiting) && c.mode.OnDemand() && resources.IsRouteBackend(id.Name)
 }

@@ -20,6 +20,7 @@ func TestBackendIsInFlightOnlyBriefly(t *testing.T) {
 		age   time.Duration
 		want  bool
 	}{
+		{"queued", ads.Waiting, 0, true},
 		{"just sent", ads.Sent, ackTime - 1, true},
 		{"never acknowledged", ads.Sent, ackTime, false},
 		{"just rejected", ads.Rejected, 0, false},

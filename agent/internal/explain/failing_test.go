@@ -272,12 +272,20 @@ func TestOneFailureAmongManyCallsNeedsNoAction(t *testing.T) {
 func newEmptyStore() *kube.Store { return kube.NewStore(nodecache.New(nodecache.Options{}), nil) }
 
 func TestOneFailureDuringATakeoverNeedsNoAction(t *testing.T) {
-	for state, wantWarning := range map[health.State]bool{health.ByOtherAgent: false, health.OK: true} {
+	for _, test := range []struct {
+		state       health.State
+		agentAge    time.Duration
+		wantWarning bool
+	}{
+		{health.ByOtherAgent, 3 * callstats.FlushInterval, false},
+		{health.OK, 0, false}, // the sidecar has yet to send its counters to this agent
+		{health.OK, 3 * callstats.FlushInterval, true},
+	} {
 		reports := newReports()
 		reports.calls = reports.calls[1:2]
 		reports.report.Rows = nil
-		e := &Explainer{Reports: reports, Store: newEmptyStore(), Health: &health.Registry{}, Started: time.Now()}
-		e.Health.Set(health.Calls, state)
+		e := &Explainer{Reports: reports, Store: newEmptyStore(), Health: &health.Registry{}, Started: time.Now().Add(-test.agentAge)}
+		e.Health.Set(health.Calls, test.state)
 		c := &call{
 			query:     &query{Explainer: e},
 			Call:      &Call{From: "shop/web-a", Authority: ownAddress, Code: codeOK, Do: doNothing},
@@ -286,8 +294,8 @@ func TestOneFailureDuringATakeoverNeedsNoAction(t *testing.T) {
 			name:      resources.NameRoute{Service: "shop.v1.Cart", Method: "Get"},
 		}
 		c.addReported(0)
-		if hasWarning := c.stepsForWarnings() != ""; hasWarning != wantWarning {
-			t.Errorf("with the calls component %q, the warning is %t", state, hasWarning)
+		if hasWarning := c.stepsForWarnings() != ""; hasWarning != test.wantWarning {
+			t.Errorf("with the calls component %q after %v, the warning is %t", test.state, test.agentAge, hasWarning)
 		}
 	}
 }

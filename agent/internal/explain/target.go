@@ -128,7 +128,7 @@ func (c *call) addEndpoint(ep *resources.EndpointView) {
 	c.Endpoints = append(c.Endpoints, *ep)
 	c.add(aboutEndpoint, "%s, %s", describeEndpoint(ep), c.describeState(ep, c.name.Service))
 	if addr, err := netip.ParseAddrPort(ep.Address); err == nil {
-		c.addPath(&c.Explanation, relayed(ep.Address)+": ", addr, ep.Node, isDraining(*ep))
+		c.addPath(&c.Explanation, relayed(ep.Address)+": ", addr, ep.Node, c.isDraining(*ep))
 		c.addReportedAt(addr)
 	}
 }
@@ -211,14 +211,14 @@ func (c *call) reach(to *target) result {
 		}}
 	}
 	called, lost := splitLost(endpoints)
-	hasServing := slices.ContainsFunc(called, func(ep resources.EndpointView) bool { return !isDraining(ep) })
+	hasServing := slices.ContainsFunc(called, func(ep resources.EndpointView) bool { return !c.isDraining(ep) })
 	for i := range called {
 		ep := &called[i]
 		states[ep.State]++
 		if ep.NodeNotReady {
 			notReady++
 		}
-		if isDraining(*ep) && hasServing {
+		if c.isDraining(*ep) && hasServing {
 			continue // it gets no new calls, and may have stopped listening
 		}
 		if f := c.findFault(ep); f.cause != "" {

@@ -31,7 +31,14 @@ func isStartingOrStopping(r *kube.Record) bool {
 	return isNew || isTerminating || r.Reason == kube.ReasonSucceeded
 }
 
-func isDraining(ep resources.EndpointView) bool { return ep.State == nodecache.Draining.String() }
+// isDraining reports whether an endpoint's pod is terminating. Its EndpointSlice can lag behind the pod.
+func (c *call) isDraining(ep resources.EndpointView) bool {
+	if ep.State == nodecache.Draining.String() {
+		return true
+	}
+	r := c.podOfEndpoint(&ep)
+	return r != nil && r.IsTerminating()
+}
 
 // explainRestart returns why the caller may still use the configuration from the previous agent, which this agent does
 // not know, or "" if it does not.
@@ -115,5 +122,6 @@ func (c *call) lacksCounters(sum *callstats.Sum) bool {
 		return false
 	}
 	reason := c.Health.Get(health.Calls).Reason
-	return reason == health.Starting || reason == health.OtherAgent || sum.Total > sum.TotalFailed
+	awaitsFlush := c.caller.Created.Before(c.Started) && time.Since(c.Started) < 2*callstats.FlushInterval
+	return reason == health.Starting || reason == health.OtherAgent || awaitsFlush || sum.Total > sum.TotalFailed
 }
