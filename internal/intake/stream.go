@@ -112,7 +112,8 @@ func (s *stream) refundLocked(bytes int) {
 // chargeFrameLocked charges the buffer in which gRPC keeps a DATA frame.
 func (s *stream) chargeFrameLocked(length int) error {
 	const overhead = 128
-	bytes := overhead + allocated(length)
+	const fullFrame = 16 << 10 // the usual length, and exactly a size class
+	bytes := overhead + min(allocated(length), fullFrame)
 	s.frameBytes += bytes
 	return s.chargeLocked(bytes, inFlight)
 }
