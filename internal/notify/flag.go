@@ -25,8 +25,13 @@ func (f *Flag) IsSet() bool { return f.value.Load() }
 func (f *Flag) Changed() <-chan struct{} { return f.changed.Changed() }
 
 // Wait returns true once the flag is set, and false if ctx ends first.
-func (f *Flag) Wait(ctx context.Context) bool {
-	for changed := f.Changed(); !f.IsSet(); changed = f.Changed() {
+func (f *Flag) Wait(ctx context.Context) bool { return f.waitFor(ctx, true) }
+
+// WaitUnset returns true once the flag is not set, and false if ctx ends first.
+func (f *Flag) WaitUnset(ctx context.Context) bool { return f.waitFor(ctx, false) }
+
+func (f *Flag) waitFor(ctx context.Context, value bool) bool {
+	for changed := f.Changed(); f.IsSet() != value; changed = f.Changed() {
 		select {
 		case <-changed:
 		case <-ctx.Done():

@@ -47,7 +47,7 @@ func HalveGCPercentWhile(ctx context.Context, loaded *notify.Flag) {
 	}
 	for ctx.Err() == nil && loaded.Wait(ctx) {
 		debug.SetGCPercent(usual / 2)
-		waitUntilCleared(ctx, loaded)
+		loaded.WaitUnset(ctx)
 		runtime.GC() // or the usual percentage would apply to a heap size that still includes the clients' memory
 		debug.SetGCPercent(usual)
 	}
@@ -57,16 +57,6 @@ func gcPercent() int {
 	samples := []metrics.Sample{{Name: "/gc/gogc:percent"}}
 	metrics.Read(samples)
 	return int(samples[0].Value.Uint64())
-}
-
-func waitUntilCleared(ctx context.Context, flag *notify.Flag) {
-	for changed := flag.Changed(); flag.IsSet(); changed = flag.Changed() {
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return
-		}
-	}
 }
 
 // ReleaseMemory returns memory that was only needed at startup to the OS. The initial list allocates much more than is
