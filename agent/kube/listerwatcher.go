@@ -127,6 +127,11 @@ func (l *listerWatcher) watch(ctx context.Context, o metav1.ListOptions) (watch.
 	if o.SendInitialEvents != nil && *o.SendInitialEvents {
 		return l.streamList(ctx, o)
 	}
+	if l.resume.isStalled(o.ResourceVersion) {
+		const reason = "the API server's bookmarks do not advance"
+		l.cluster.log.Info("cannot catch up from the checkpoint; listing pods instead", "reason", reason)
+		return nil, apierrors.NewResourceExpired(reason)
+	}
 	w, err := l.continueWatch(ctx, o)
 	switch {
 	case err != nil:

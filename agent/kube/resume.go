@@ -149,6 +149,9 @@ const (
 	// catchUpWatches limits the number of such watches.
 	catchUpSeconds = 3
 	catchUpWatches = 20
+	// maxIdleWatches of them may end without progress. An etcd before 3.4.31 or 3.5.13 does not advance the API server's
+	// bookmarks, so the watch would stay behind until a pod changes.
+	maxIdleWatches = 3
 )
 
 // resumption starts a reflector from the pods in a checkpoint:
@@ -170,7 +173,9 @@ type resumption struct {
 	// mu protects the fields below.
 	mu           sync.Mutex
 	state        resumeState
-	shortWatches int // watches with the timeout catchUpSeconds
+	shortWatches int    // watches with the timeout catchUpSeconds
+	idleWatches  int    // consecutive watches that ended at the version at which they started
+	lastVersion  string // at which the last watch started
 }
 
 type resumeState int
@@ -241,6 +246,20 @@ func (r *resumption) shortenTimeout(o *metav1.ListOptions) {
 		seconds := int64(catchUpSeconds)
 		o.TimeoutSeconds = &seconds
 	}
+}
+
+// isStalled records the start of a watch, and reports whether the source must list the pods to catch up.
+func (r *resumption) isStalled(version string) bool {
+	if !r.isCatchingUp() {
+		return false
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.idleWatches++
+	if version != r.lastVersion {
+		r.lastVersion, r.idleWatches = version, 0
+	}
+	return r.idleWatches >= maxIdleWatches
 }
 
 // setTarget records the API server's version at the first watch. The checkpointed pods are current once the watch

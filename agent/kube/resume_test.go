@@ -151,6 +151,29 @@ func TestResumedWatchIsCurrentAfterABookmark(t *testing.T) {
 	})
 }
 
+// With an old etcd, bookmarks stay at the version of the last pod change.
+func TestResumedWatchWithoutProgressListsAgain(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
+		s := newAPIServer(t)
+		s.system("1")
+		s.set(true, "ADDED", readyPod("a", "ua", "192.0.2.1"))
+		u := checkpointed(t, s)
+		s.do(func() { s.version += 10 }) // by other resources
+		x := newCluster(t, s.URL)
+		x.src.Resume(u)
+		run(t, x.src)
+		waitSynced(t, x.src)
+		for range 6 {
+			time.Sleep(3 * time.Second)
+			s.sendEvent("pods", bookmark(int(u.Version)))
+			s.closeWatches()
+		}
+		x.waitCurrent(t)
+		x.waitError(t, "")
+		s.expectRequests(t, true)
+	})
+}
+
 func TestStaleVersionListsAgain(t *testing.T) {
 	bubble.Run(t, func(t *testing.T) {
 		s := newAPIServer(t)

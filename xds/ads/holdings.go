@@ -31,7 +31,8 @@ type Holding struct {
 	Connected time.Time    `json:"connected"` // when the stream was opened
 	State     HoldingState `json:"state"`
 	// Since is when the resource was sent, acknowledged or rejected. If the ACK happened on an earlier stream or has
-	// dropped out of the history, Exact is false and Since is an upper bound.
+	// dropped out of the history, Exact is false and Since is an upper bound. For a resource that waits for the client to
+	// answer another response, it is when that response was sent.
 	Since time.Time `json:"since,omitzero"`
 	Exact bool      `json:"exact"`
 	// Earlier is set if the client still uses an earlier version.
@@ -90,6 +91,9 @@ func (st *stream) holdingLocked(t xds.Type, name string) (Holding, *table.Entry)
 		h.State, h.Since, h.Exact = Sent, ts.sentAt, true
 	case ts.toSend.Has(id) || !h.Earlier || unconfirmed && st.scopes.IsFallback(e) || !st.server.ready || !ts.waitingSince.IsZero():
 		h.State = Waiting
+		if ts.inFlight {
+			h.Since = ts.sentAt
+		}
 	default:
 		h.State, h.Earlier = Acked, false
 		if h.Since, h.Exact = ts.acked.since(id); h.Since.IsZero() {

@@ -16,6 +16,7 @@ const ackTime = 2 * time.Second
 // isBackendInFlight reports whether a route's backend is queued for a sidecar that requests its clusters on demand, or
 // has just been sent. Its calls wait for the backend, and do not fail.
 func (c *call) isBackendInFlight(id xds.ID, h *ads.Holding) bool {
-	isJustSent := h.State == ads.Sent && time.Since(h.Since) < ackTime
-	return (isJustSent || h.State == ads.Waiting) && c.mode.OnDemand() && resources.IsRouteBackend(id.Name)
+	isOverdue := !h.Since.IsZero() && time.Since(h.Since) >= ackTime
+	isInFlight := (h.State == ads.Sent || h.State == ads.Waiting) && !isOverdue
+	return isInFlight && c.mode.OnDemand() && resources.IsRouteBackend(id.Name)
 }

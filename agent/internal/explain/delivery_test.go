@@ -21,6 +21,7 @@ func TestBackendIsInFlightOnlyBriefly(t *testing.T) {
 		want  bool
 	}{
 		{"queued", ads.Waiting, 0, true},
+		{"queued behind an unanswered response", ads.Waiting, ackTime, false},
 		{"just sent", ads.Sent, ackTime - 1, true},
 		{"never acknowledged", ads.Sent, ackTime, false},
 		{"just rejected", ads.Rejected, 0, false},
