@@ -8,8 +8,8 @@ import (
 )
 
 func TestOnlyALastingImpairmentIsAProblem(t *testing.T) {
-	weight := func(reason string, age time.Duration, failed int) callstats.Weight {
-		evidence := callstats.Evidence{Calls: 20, Failed: failed}
+	weight := func(reason string, age time.Duration, bad int) callstats.Weight {
+		evidence := callstats.Evidence{Calls: 16, Failed: bad, Slow: bad}
 		return callstats.Weight{Value: 0.3, Reason: reason, Since: time.Now().Add(-age), Pod: evidence}
 	}
 	for _, test := range []struct {
@@ -20,10 +20,12 @@ func TestOnlyALastingImpairmentIsAProblem(t *testing.T) {
 		{"one failed call, and few calls since", weight(callstats.WeightFailing, time.Minute, 1), 0},
 		{"a short run of NOT_FOUND", weight(callstats.WeightRejecting, 0, 6), 0},
 		{"somewhat more NOT_FOUND", weight(callstats.WeightRejecting, time.Minute, 6), 0},
+		{"a run of NOT_FOUND, and few calls since", weight(callstats.WeightRejecting, time.Minute, 9), 0},
 		{"mostly NOT_FOUND", weight(callstats.WeightRejecting, time.Minute, 15), 1},
 		{"a moment of slowness", weight(callstats.WeightSlow, 0, 0), 0},
 		{"failing", weight(callstats.WeightFailing, time.Minute, 6), 1},
-		{"slow", weight(callstats.WeightSlow, time.Minute, 0), 1},
+		{"one slow call", weight(callstats.WeightSlow, time.Minute, 1), 0},
+		{"slow", weight(callstats.WeightSlow, time.Minute, 6), 1},
 		{"found by other nodes", callstats.Weight{Value: 0.3, Reason: callstats.WeightFailing, ReportedBy: 2}, 1},
 		{"in another zone", callstats.Weight{Value: 0.1, Reason: callstats.WeightOtherZone}, 0},
 	} {

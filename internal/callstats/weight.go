@@ -63,14 +63,15 @@ func (w Weight) IsImpaired() bool { return w.IsFault() || w.Reason == WeightCapa
 const minImpairedTime = 10 * time.Second
 
 // NeedsAttention reports whether the weight is impaired by more than chance. The load balancer reacts to a single
-// failed call or a short run of NOT_FOUND, and restores the weight within seconds. Such statuses can be normal responses,
-// so they count only if most calls get them.
+// failed or slow call, and restores the weight within seconds. A run of NOT_FOUND can be a normal response, and leaves
+// the pod too few calls to refute it quickly, so it must be long and include most calls.
 func (w Weight) NeedsAttention() bool {
 	isBrief := time.Since(w.Since) < minImpairedTime
-	countsFailures := w.Reason == WeightFailing || w.Reason == WeightRejecting
-	hasFewFailures := countsFailures && w.Pod.Calls > 0 && w.Pod.Failed < minFailingCalls
-	mayBeNormal := w.Reason == WeightRejecting && 2*w.Pod.Failed < w.Pod.Calls
-	return w.IsImpaired() && !isBrief && !hasFewFailures && !mayBeNormal
+	hasFewFailures := w.Reason == WeightFailing && w.Pod.Calls > 0 && w.Pod.Failed < minFailingCalls
+	hasFewSlowCalls := w.Reason == WeightSlow && w.Pod.Calls > 0 && w.Pod.Slow < minFailingCalls
+	isShortRun := w.Pod.Calls > 0 && w.Pod.Failed < 2*minFailingCalls
+	mayBeNormal := w.Reason == WeightRejecting && (isShortRun || 2*w.Pod.Failed < w.Pod.Calls)
+	return w.IsImpaired() && !isBrief && !hasFewFailures && !hasFewSlowCalls && !mayBeNormal
 }
 
 // Compare orders weights by how much attention they need: faults first, and then by ascending value. Standby pods come

@@ -16,6 +16,9 @@ const (
 	// pseudocount is the fraction of a call that the peers are assumed to have had of any kind, however bad. It limits what
 	// one call can prove against a short history.
 	pseudocount = 0.1
+	// rejectedPseudocount is larger, because a status such as NOT_FOUND can be a frequent and normal response, and still be
+	// absent from a short history.
+	rejectedPseudocount = 1.0
 	// A method's unit is the mean of its first unitSamples durations, and then follows them within unitSeconds. That is
 	// slow enough for relative durations to stay comparable while a pod gets few calls.
 	unitSamples = 30.0
@@ -129,16 +132,17 @@ func (h *method) compare(call *record) (c comparison) {
 			rejected += n
 		}
 	}
-	share := func(part, all, samples float64) float64 {
-		return (part/all*samples + pseudocount) / (samples + pseudocount)
+	share := func(part, all, samples, assumed float64) float64 {
+		return (part/all*samples + assumed) / (samples + assumed)
 	}
 	if calls > 0 {
-		c.chance[failing], c.chance[rejecting] = share(failed, calls, samples), share(rejected, calls, samples)
+		c.chance[failing] = share(failed, calls, samples, pseudocount)
+		c.chance[rejecting] = share(rejected, calls, samples, rejectedPseudocount)
 	} else if call.member.isAlone && call.outcome != expired {
 		c.chance[failing] = pseudocount
 	}
 	if timed > 0 && call.power > 0 {
-		c.chance[slow] = share(slower, timed, timedSamples)
+		c.chance[slow] = share(slower, timed, timedSamples, pseudocount)
 	}
 	if call.outcome == TimedOut { // no surprise if the peers take nearly as long
 		c.chance[failing] = max(c.chance[failing], c.chance[slow])
