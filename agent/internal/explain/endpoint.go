@@ -329,7 +329,7 @@ func (q *query) explainFailedConnections(to netip.AddrPort, r *kube.Record) (cau
 		}
 	}
 	how := map[observe.End]phrase{observe.Refused: "are refused", observe.TimedOut: "time out", observe.Unreachable: "fail: no route to host"}[seen.End]
-	if seen.End == observe.GivenUp && seen.OK == 0 {
+	if keepsTimingOut(seen) {
 		how = "time out"
 	}
 	if to.Port() == mtls.Port {
@@ -340,6 +340,17 @@ func (q *query) explainFailedConnections(to netip.AddrPort, r *kube.Record) (cau
 	}
 	return phrasef("connections to %s %s (%d of %d failed, most recently at %s)",
 		where, how, seen.Failed(), seen.Connects, age(seen.Opened)), seen.End == observe.Refused
+}
+
+// keepsTimingOut reports whether clients abandon their connection attempts to an address before the kernel does. A single
+// attempt may just have been canceled, unless none has ever succeeded.
+func keepsTimingOut(s observe.Stat) bool {
+	const repeated = 3
+	isConnecting := s.End == ""
+	if isConnecting {
+		return s.GivenUp >= repeated && s.GivenUp > s.OK
+	}
+	return s.End == observe.GivenUp && (s.OK == 0 || s.GivenUp >= repeated)
 }
 
 // latestConnection returns the statistics of connections to an address, or the zero Stat if none were observed.

@@ -384,7 +384,17 @@ var routeFaults = []fault{
 			s.route = route{kind: "GRPCRoute", parent: "name: cart, port: 50051", rules: "{" + toCart + "}"}
 		},
 	},
-	{name: "route_that_is_right", paths: everyPath, cause: routeName, plant: httpRoute(`timeouts: {request: 10s}, ` + toCart)},
+	{
+		name: "route_that_is_right", paths: everyPath, cause: routeName,
+		plant: func(s *spec) {
+			s.route = route{kind: "HTTPRoute", parent: "name: cart, port: 80", rules: "{timeouts: {request: 10s}, " + toCart + "}"}
+		},
+	},
+	{
+		// It applies to no unmarked port, and ends the load balancing of a detected one.
+		name: "route_without_port", paths: []path{detected}, cause: `port-unmarked`, isAlwaysReported: true,
+		plant: httpRoute(toCart),
+	},
 }
 
 const (
