@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"hash/maphash"
 	"log/slog"
+	"maps"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -17,6 +18,7 @@ import (
 	kjson "k8s.io/apimachinery/pkg/util/json"
 
 	"github.com/fingerpost/fingerpost/agent/gateway"
+	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
 	"github.com/fingerpost/fingerpost/agent/kube/internal/filewatch"
 	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/internal/manifest"
@@ -195,18 +197,11 @@ func (f *File) apply(state *fileState) {
 	if len(held) == 0 { // on first load, apply the Services' gRPC port markers before the pods
 		f.addServices(state)
 	}
-	for _, r := range state.pods {
-		if r.State == nodecache.Serving {
-			f.store.Upsert((*Record)(r))
-		}
-	}
+	serving, others := state.podsByState()
+	f.store.upsertAll(serving)
 	f.addServices(state)
 	f.applyRoutes(state)
-	for _, r := range state.pods {
-		if r.State != nodecache.Serving {
-			f.store.Upsert((*Record)(r))
-		}
-	}
+	f.store.upsertAll(others)
 	for _, name := range held {
 		if state.pods[name] == nil {
 			f.store.Remove(name.Namespace, name.Name)
@@ -230,33 +225,47 @@ func (f *File) apply(state *fileState) {
 	}
 }
 
+// podsByState returns the serving pods and the others. They are sorted, so that the pods of an owner form batches.
+func (s *fileState) podsByState() (serving, others []*podrecord.Pod) {
+	byName := func(a, b *podrecord.Pod) int { return a.Pod.Compare(&b.Pod) }
+	for _, r := range slices.SortedFunc(maps.Values(s.pods), byName) {
+		if r.State == nodecache.Serving {
+			serving = append(serving, r)
+		} else {
+			others = append(others, r)
+		}
+	}
+	return serving, others
+}
+
 // addServices adds Services and endpoints without removing any endpoints.
 func (f *File) addServices(state *fileState) {
 	for _, s := range state.services {
 		f.store.UpsertService(s)
 	}
-	for _, s := range state.slices {
-		f.store.UpsertSlice(f.withOldEndpoints(s))
+	old := map[nodecache.Name]*nodecache.EndpointSlice{}
+	for name := range state.services {
+		if v := f.store.dir.Service(name); v != nil {
+			for _, s := range v.Slices {
+				old[nodecache.Name{Namespace: s.Namespace, Name: s.Name}] = s
+			}
+		}
+	}
+	for name, s := range state.slices {
+		f.store.UpsertSlice(withOldEndpoints(s, old[name]))
 	}
 }
 
-// withOldEndpoints returns a copy of the slice that also includes the endpoints of its previous version in the
-// directory.
-func (f *File) withOldEndpoints(s *nodecache.EndpointSlice) *nodecache.EndpointSlice {
-	v := f.store.dir.Service(nodecache.Name{Namespace: s.Namespace, Name: s.Service})
-	if v == nil {
+// withOldEndpoints returns a copy of the slice that also includes the endpoints of its previous version, which may be nil.
+func withOldEndpoints(s, old *nodecache.EndpointSlice) *nodecache.EndpointSlice {
+	if old == nil || old.Service != s.Service {
 		return s
 	}
 	out := *s
-	for _, old := range v.Slices {
-		if old.Name != s.Name {
-			continue
-		}
-		for _, e := range old.Endpoints {
-			isSame := func(n nodecache.Endpoint) bool { return n.Pod == e.Pod && slices.Equal(n.Addrs, e.Addrs) }
-			if !slices.ContainsFunc(s.Endpoints, isSame) {
-				out.Endpoints = append(slices.Clip(out.Endpoints), e)
-			}
+	for _, e := range old.Endpoints {
+		isSame := func(n nodecache.Endpoint) bool { return n.Pod == e.Pod && slices.Equal(n.Addrs, e.Addrs) }
+		if !slices.ContainsFunc(s.Endpoints, isSame) {
+			out.Endpoints = append(slices.Clip(out.Endpoints), e)
 		}
 	}
 	return &out
