@@ -56,6 +56,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/explain"
 	"github.com/fingerpost/fingerpost/agent/internal/handover"
 	"github.com/fingerpost/fingerpost/agent/internal/kernel"
+	"github.com/fingerpost/fingerpost/agent/internal/limits"
 	"github.com/fingerpost/fingerpost/agent/internal/nodes"
 	"github.com/fingerpost/fingerpost/agent/internal/outages"
 	"github.com/fingerpost/fingerpost/agent/internal/peering"
@@ -87,7 +88,7 @@ const (
 	// expireInterval is how often the agent expires owners that no longer have pods.
 	expireInterval = 30 * time.Second
 
-	// maxPreloadedBackends route backends take about 3 MiB in each sidecar.
+	// maxPreloadedBackends route backends take at most 16 MiB in each sidecar, with their rules.
 	maxPreloadedBackends = 50
 
 	// identityTimeout is how long a client waits for its pod to be identified. On a busy node, the kubelet reports a
@@ -110,6 +111,7 @@ type Agent struct {
 	store      *kube.Store
 	directory  *nodecache.Directory
 	refusals   *refusalLog
+	limits     limits.Monitor
 	checkpoint *checkpoint.Checkpoint
 	restoreGC  func() // restores GOGC after the checkpoint is loaded
 	history    *callhistory.History
@@ -177,7 +179,7 @@ func newAgent(c Config) (_ *Agent, err error) {
 	if err := c.Check(); err != nil {
 		return nil, err
 	}
-	limits, warnings, err := schedule.ResolveLimits(c.Limits, os.LookupEnv)
+	jobLimits, warnings, err := schedule.ResolveLimits(c.Limits, os.LookupEnv)
 	if err != nil {
 		return nil, &UsageError{Err: err}
 	}
@@ -193,6 +195,9 @@ func newAgent(c Config) (_ *Agent, err error) {
 	a.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 
 	a.directory = nodecache.New(nodecache.Options{BudgetFactor: c.BudgetFactor})
+	if err := limits.Load(a.directory.Budget(), c.StateDir); err != nil {
+		a.log.Warn("failed to load which objects exceeded a budget; the oldest ones apply", "error", err)
+	}
 	a.refusals = newRefusalLog(a.log)
 	a.directory.OnRefused(a.refusals.add)
 	a.store = kube.NewStore(a.directory, a.log)
@@ -226,7 +231,11 @@ func newAgent(c Config) (_ *Agent, err error) {
 		ExportAll: c.ExportDefault == "all", Witness: a.decisionLog, TracingSampleRate: c.TracingSampleRate,
 		BudgetFactor: c.BudgetFactor,
 	}
-	if !c.PreloadAllRoutes {
+	switch {
+	case c.PreloadAllRoutes:
+	case c.PreloadNoRoutes:
+		compilerOptions.MaxPreloadedBackends = -1
+	default:
 		compilerOptions.MaxPreloadedBackends = maxPreloadedBackends
 	}
 	serverOptions := ads.Options{
@@ -271,7 +280,7 @@ func newAgent(c Config) (_ *Agent, err error) {
 		a.stateLog.Warn("cannot load the detected ports; will sync from peers", "error", err)
 	}
 
-	a.scheduler = schedule.New(schedule.Options{Limits: limits, Metrics: a.registry})
+	a.scheduler = schedule.New(schedule.Options{Limits: jobLimits, Metrics: a.registry})
 	a.peering, err = peering.New(apiServer, peering.Options{
 		Node: c.nodeName(), Namespace: c.LeaseNamespace, Pod: c.PodName, Address: c.PeerAddress, CertDir: c.PeerCertDir, Scope: c.CollectScope,
 		Stages: a.stages, Store: a.store, Directory: a.directory, Scheduler: a.scheduler, History: a.history, Cost: a.peerCost,
@@ -312,6 +321,8 @@ func newAgent(c Config) (_ *Agent, err error) {
 		return nil, err
 	}
 	a.compiler = a.publisher.Compiler()
+	a.limits = limits.Monitor{a.directory.Limits, a.publisher.Limits, a.clientBudget.Limits}
+	a.registry.MustRegister(a.limits)
 	if namespaces, all, _ := c.exportingNamespaces(); !all {
 		a.compiler.ExportFrom(namespaces)
 	}

@@ -53,8 +53,10 @@ type Config struct {
 	// BudgetFactor multiplies the budgets of each namespace. Zero means 1.
 	BudgetFactor int
 
-	// PreloadAllRoutes makes every sidecar preload the backends of all routes, however many there are.
+	// PreloadAllRoutes makes every sidecar preload all routes and their backends, however many there are.
 	PreloadAllRoutes bool
+	// PreloadNoRoutes makes sidecars load even a few routes on demand. It is for tests.
+	PreloadNoRoutes bool
 	// BalanceDetectedPorts load-balances the unmarked Service ports on which HTTP/2 is detected. It requires Redirect.
 	BalanceDetectedPorts bool
 

@@ -30,6 +30,7 @@ func (a *Agent) becomeReady(ctx context.Context) {
 	if ctx.Err() != nil {
 		return
 	}
+	a.directory.Budget().Open()
 	a.publisher.PublishChanges()
 	// Otherwise, reconnecting clients would briefly lose their transcoding routes.
 	a.publisher.WaitForDescriptors(timeout)

@@ -8,6 +8,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/admin"
 	"github.com/fingerpost/fingerpost/agent/internal/handover"
 	"github.com/fingerpost/fingerpost/agent/internal/kernel"
+	"github.com/fingerpost/fingerpost/agent/internal/limits"
 	"github.com/fingerpost/fingerpost/agent/internal/process"
 )
 
@@ -54,6 +55,9 @@ func (a *Agent) runners(stopOthers func()) []runner {
 		}},
 		{name: "detected-ports-file", disabled: !hasState, run: func(ctx context.Context) {
 			a.detected.Keep(ctx, c.StateDir, a.stateLog)
+		}},
+		{name: "refused-objects-file", disabled: !hasState, after: ready, run: func(ctx context.Context) {
+			limits.Keep(ctx, a.directory.Budget(), c.StateDir, a.stateLog)
 		}},
 
 		// The kernel.

@@ -186,6 +186,14 @@ func TestAgentsGetTheClusterDomain(t *testing.T) {
 	}
 }
 
+func TestAgentsGetTheBudgetFactor(t *testing.T) {
+	set := typed[appsv1.DaemonSet](t, template(t, builtIn+",agent.budgetFactor=3"), agentSet)
+	env := set.Spec.Template.Spec.Containers[0].Env
+	if !slices.Contains(env, corev1.EnvVar{Name: "FINGERPOST_BUDGET_FACTOR", Value: "3"}) {
+		t.Errorf("the agent has the variables %v", env)
+	}
+}
+
 func TestTagOfDigitsIsAccepted(t *testing.T) {
 	for _, tag := range []string{"1234567", "0123456"} {
 		if out, err := templateText(t, "platform=kind,image.tag="+tag); err != nil || !strings.Contains(out, "image: fingerpost:"+tag+"\n") {

@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/fingerpost/fingerpost/internal/budget"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -46,7 +45,7 @@ func TestNewestRoutesAreRefusedUntilTheirNamespaceHasRoom(t *testing.T) {
 			}
 		}
 	}
-	const third = budget.MaxRoutes/3 - 1000
+	const third = (64<<20)/3 - 1000
 	d.UpsertService(serviceWithPorts("tenant", 1))
 	for _, r := range []*nodecache.Route{
 		costlyRoute("tenant", "new", 1, third), costlyRoute("tenant", "old", 2, third), costlyRoute("shop", "other", 0, 3*third),
@@ -68,8 +67,6 @@ func TestNewestRoutesAreRefusedUntilTheirNamespaceHasRoom(t *testing.T) {
 	want("new", "")
 
 	d.UpsertSlice(&nodecache.EndpointSlice{Namespace: "tenant", Name: "a", Service: "api", Endpoints: make([]nodecache.Endpoint, 1<<18)})
-	want("", "new")
-	d.RemoveSlice(nodecache.Name{Namespace: "tenant", Name: "a"})
 	want("new", "")
 }
 
@@ -95,7 +92,7 @@ func podWithServices(namespace string, number, services int, export string) *nod
 }
 
 func TestNewestOwnersLoseTheirClustersButKeepTheirPods(t *testing.T) {
-	for export, fit := range map[string]int{"": 14, "a,b": 4, nodecache.ExportAll: 0} {
+	for export, fit := range map[string]int{"": 18, "a,b": 6, nodecache.ExportAll: 0} {
 		d := nodecache.New(nodecache.Options{})
 		for i := 30; i >= 0; i-- {
 			d.UpsertPod(podWithServices("tenant", i, 1000, export))
@@ -118,6 +115,56 @@ func TestNewestOwnersLoseTheirClustersButKeepTheirPods(t *testing.T) {
 			t.Errorf("export %q: a deleted owner still takes the room of %s", export, next)
 		}
 		sub.Close()
+	}
+}
+
+func TestRouteInEffectSurvivesMorePortsAndOlderRoutes(t *testing.T) {
+	d := nodecache.New(nodecache.Options{})
+	d.Budget().Open()
+	d.UpsertService(serviceWithPorts("tenant", 1))
+	for _, r := range []*nodecache.Route{costlyRoute("tenant", "first", 1, 35<<20), costlyRoute("tenant", "older", 2, 35<<20)} {
+		if err := d.UpsertRoute(r); err != nil {
+			t.Fatal(err)
+		}
+	}
+	d.UpsertService(serviceWithPorts("tenant", 2))
+	if got := d.Limits().Refusals; d.Route("tenantfirst").Refused != "" || len(got) != 1 || got[0].Name != "older" {
+		t.Errorf("refused: %v", got)
+	}
+}
+
+func TestWorkloadKeepsItsServicesThroughScalingAndRollouts(t *testing.T) {
+	d := nodecache.New(nodecache.Options{})
+	d.Budget().Open()
+	pod := func(revision, replica int) *nodecache.Pod {
+		p := podWithServices("tenant", 0, 500, nodecache.ExportAll)
+		p.UID, p.Created = fmt.Sprint("api-", revision, "-", replica), time.Unix(int64(1000*revision), 0)
+		p.Name, p.Addr = p.UID, netip.AddrFrom4([4]byte{10, 99, byte(revision), byte(replica)})
+		p.Owner, p.Workload.Kind = nodecache.OwnerKey{UID: fmt.Sprint("api-", revision)}, "Deployment"
+		return p
+	}
+	check := func(step string, revision, targets int) {
+		t.Helper()
+		if o := d.Owner(pod(revision, 0).Owner); o.Refused != "" || len(o.Targets("p0.S0000")) != targets {
+			t.Errorf("%s: %d targets, want %d; %s", step, len(o.Targets("p0.S0000")), targets, o.Refused)
+		}
+	}
+	d.UpsertPod(pod(1, 0))
+	d.UpsertPod(podWithServices("tenant", 7, 500, nodecache.ExportAll)) // is older, and waits for room
+	for replica := range 100 {
+		d.UpsertPod(pod(1, replica))
+	}
+	check("scaled beyond the room for endpoints", 1, 32)
+	d.UpsertPod(pod(2, 0))
+	for replica := range 100 {
+		d.RemovePod(pod(1, replica).UID)
+	}
+	check("rolled out", 2, 1)
+	d.RemovePod(pod(2, 0).UID)
+	d.UpsertPod(pod(2, 1))
+	check("scaled to zero and back", 2, 1)
+	if d.Owner(nodecache.OwnerKey{UID: "tenant-7"}).Refused == "" {
+		t.Error("the budget is not full")
 	}
 }
 

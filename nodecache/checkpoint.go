@@ -13,6 +13,7 @@ import (
 	"time"
 	"unique"
 
+	"github.com/fingerpost/fingerpost/internal/budget"
 	"github.com/fingerpost/fingerpost/internal/statedir"
 	"github.com/fingerpost/fingerpost/nodecache/internal/checkpointfile"
 )
@@ -187,7 +188,7 @@ func decodeSaved(sections []checkpointfile.Section) (*Saved, error) {
 	if err != nil {
 		return nil, err
 	}
-	loader := fileLoader{raw: files, loaded: map[string]unique.Handle[string]{}, budget: DescriptorBudget{}.orDefault()}
+	loader := fileLoader{raw: files, loaded: map[string]unique.Handle[string]{}, budget: DescriptorBudget{}.orDefault(budget.ProcessScale(1))}
 	if s.Infos, err = decodeEntries(sections, sectionInfo, loader.decodeInfo); err != nil {
 		return nil, err
 	}

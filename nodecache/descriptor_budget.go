@@ -3,10 +3,12 @@ package nodecache
 import (
 	"cmp"
 	"fmt"
+
+	"github.com/fingerpost/fingerpost/internal/budget"
 )
 
 // DescriptorBudget limits the size, in bytes, of the protobuf descriptor files that a [Directory] keeps. A zero field
-// selects the default. If a port's files exceed a limit, they are dropped and [PortInfo.Omitted] records the reason.
+// selects the default, which for Namespace and Total follows the memory limit. If a port's files exceed a limit, they are dropped and [PortInfo.Omitted] records the reason.
 type DescriptorBudget struct {
 	Port      int // per port; default 4 MiB
 	Namespace int // per namespace, counting identical files once; default 8 MiB
@@ -15,11 +17,11 @@ type DescriptorBudget struct {
 	Total int
 }
 
-func (b DescriptorBudget) orDefault() DescriptorBudget {
+func (b DescriptorBudget) orDefault(s budget.Scale) DescriptorBudget {
 	return DescriptorBudget{
 		Port:      cmp.Or(b.Port, 4<<20),
-		Namespace: cmp.Or(b.Namespace, 8<<20),
-		Total:     cmp.Or(b.Total, 32<<20),
+		Namespace: cmp.Or(b.Namespace, s.Of(budget.Descriptors)),
+		Total:     cmp.Or(b.Total, s.Of(budget.AllDescriptors)),
 	}
 }
 

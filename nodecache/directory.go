@@ -39,6 +39,7 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/budget"
+	"github.com/fingerpost/fingerpost/internal/fairshare"
 	"github.com/fingerpost/fingerpost/nodecache/internal/filebudget"
 )
 
@@ -51,13 +52,16 @@ type Options struct {
 	Descriptors DescriptorBudget
 	// BudgetFactor multiplies each namespace's budgets for routes, gRPC services and discovered names. It defaults to 1.
 	BudgetFactor int
+	// MemoryLimit is the agent's memory limit in bytes, to which the budgets are proportional. It defaults to the limit that
+	// Go's memory limit implies, or else to 1 GiB.
+	MemoryLimit int64
 }
 
 // Directory is the owner directory. All methods are safe for concurrent use and block only on its lock.
 type Directory struct {
 	// These fields are read-only.
 	keep         time.Duration
-	budgetFactor int
+	book         *budget.Book
 	maxNameBytes int
 	onRefused    func(object, reason string)
 
@@ -65,13 +69,14 @@ type Directory struct {
 	// blocks. Subscription.mu may be acquired while mu is held.
 	mu sync.RWMutex
 
-	generation  uint64 // most recently assigned generation
-	owners      map[OwnerKey]*ownerRecord
-	workloads   map[Workload][]OwnerKey // revisions, with or without pods
-	infoChanges uint64                  // see InfoChanges
-	descriptors *filebudget.Budget      // counts the files of all infos
-	nameBytes   map[string]int          // of all infos, by namespace
-	ownerLedger *budget.Ledger[OwnerKey]
+	generation    uint64 // most recently assigned generation
+	owners        map[OwnerKey]*ownerRecord
+	workloads     map[Workload][]OwnerKey // revisions, with or without pods
+	infoChanges   uint64                  // see InfoChanges
+	descriptors   *filebudget.Budget      // counts the files of all infos
+	nameBytes     map[string]int          // of all infos, by namespace
+	ownerLedger   *budget.Ledger[serviceClaim]
+	endpointBytes fairshare.Usage // the sum of ownerRecord.endpointBytes, by namespace
 
 	pods            map[string]*Pod       // pods that receive calls, by UID
 	podByAddr       map[netip.Addr]*Pod   // the pod that owns each address
@@ -108,6 +113,7 @@ type ownerRecord struct {
 	// infoNamespace is the namespace whose descriptor budget is charged for info.
 	infoNamespace string
 	traits        methodTraits // from the descriptors of info, including those that exceeded the budget
+	claim         serviceClaim // as last charged
 
 	// The following fields are set while the owner has pods.
 
@@ -118,6 +124,8 @@ type ownerRecord struct {
 	knowledgeBefore Knowledge // while Collecting: the state that Abandon restores
 	collectAgain    bool      // while Collecting: a new port appeared that this collect may miss
 	failure         Failure   // while Failed
+	endpointBytes   int       // charged for the endpoints of its gRPC services
+	maxTargets      int       // the number of pods for which there is room, or 0 if there is room for all
 
 	// The following fields are set while the owner is retained without pods.
 
@@ -144,17 +152,20 @@ func (r *ownerRecord) common() *Common {
 
 // New returns an empty directory.
 func New(o Options) *Directory {
-	factor := budget.Factor(o.BudgetFactor)
+	scale := budget.ProcessScale(o.BudgetFactor)
+	scale.Memory = cmp.Or(o.MemoryLimit, scale.Memory)
+	book := budget.NewBook(scale)
 	return &Directory{
-		budgetFactor:     o.BudgetFactor,
-		maxNameBytes:     factor.Of(budget.MaxDiscovered),
+		book:             book,
+		endpointBytes:    fairshare.Usage{},
+		maxNameBytes:     scale.Of(budget.Discovered),
 		onRefused:        func(string, string) {},
 		nameBytes:        map[string]int{},
-		ownerLedger:      budget.NewLedger[OwnerKey](factor.Of(budget.MaxServices)),
+		ownerLedger:      budget.NewLedger[serviceClaim](book, budget.Services, nil),
 		keep:             cmp.Or(o.Keep, 10*time.Minute),
 		owners:           map[OwnerKey]*ownerRecord{},
 		workloads:        map[Workload][]OwnerKey{},
-		descriptors:      filebudget.New(filebudget.Limits(o.Descriptors.orDefault())),
+		descriptors:      filebudget.New(filebudget.Limits(o.Descriptors.orDefault(scale))),
 		pods:             map[string]*Pod{},
 		podByAddr:        map[netip.Addr]*Pod{},
 		otherPodsByAddr:  map[netip.Addr][]*Pod{},
@@ -165,7 +176,7 @@ func New(o Options) *Directory {
 		unready:          unreadyPods{byOwner: map[OwnerKey][]*Pod{}, byAddr: map[netip.Addr][]*Pod{}},
 		nodeNotReady:     map[string]*Pod{},
 		services:         newServices(),
-		routes:           newRoutes(factor),
+		routes:           newRoutes(book),
 		workloadPolicies: map[Workload]*Policy{},
 		subs:             map[*Subscription]struct{}{},
 		serviceSubs:      map[*Subscription]struct{}{},
@@ -177,7 +188,7 @@ func New(o Options) *Directory {
 func (d *Directory) OnRefused(f func(object, reason string)) { d.onRefused = f }
 
 // BudgetFactor returns [Options.BudgetFactor].
-func (d *Directory) BudgetFactor() int { return d.budgetFactor }
+func (d *Directory) BudgetFactor() int { return d.book.Scale.Factor }
 
 // Expect preallocates space for the given number of pods. It does nothing if the directory already has pods.
 func (d *Directory) Expect(pods int) {
@@ -282,7 +293,7 @@ func (d *Directory) ensureOwner(p *Pod) *ownerRecord {
 	if old != nil {
 		d.removeRevision(old)
 		rec.services, rec.oldest, rec.info, rec.infoNamespace = old.services, old.oldest, old.info, old.infoNamespace
-		rec.traits = old.traits
+		rec.traits, rec.claim = old.traits, old.claim
 	}
 	if rec.info != nil {
 		d.infoChanges++
@@ -368,13 +379,15 @@ func (d *Directory) endGeneration(rec *ownerRecord, last *Common) {
 		return
 	}
 	d.infoChanges++
+	d.releaseEndpoints(rec)
 	retained := &ownerRecord{
 		key: rec.key, workload: rec.workload, created: rec.created, oldest: rec.oldest, services: rec.services,
 		info: rec.info, infoNamespace: rec.infoNamespace, last: last, lastInfo: lastInfo, expires: time.Now().Add(d.keep),
+		claim: rec.claim,
 	}
 	d.owners[rec.key] = retained
 	d.chargeOwner(retained)
-	if d.ownerLedger.Refuses(rec.key) {
+	if d.isRefused(retained) {
 		d.forgetOwner(retained)
 	}
 }
@@ -385,7 +398,8 @@ func (d *Directory) forgetOwner(rec *ownerRecord) {
 	d.unsetServices(rec)
 	d.removeRevision(rec)
 	delete(d.owners, rec.key)
-	d.applyOwnerVerdicts(d.ownerLedger.Remove(rec.key))
+	d.releaseEndpoints(rec)
+	d.chargeClaim(rec.claim)
 }
 
 // Expire removes the owners that have been retained for longer than [Options.Keep] as of now, and returns how many it
@@ -395,8 +409,11 @@ func (d *Directory) Expire(now time.Time) int {
 	defer d.mu.Unlock()
 	var due []*ownerRecord
 	for _, rec := range d.owners {
-		if rec.isRetained() && (!now.Before(rec.expires) || d.ownerLedger.Refuses(rec.key)) {
+		if rec.isRetained() && (!now.Before(rec.expires) || d.isRefused(rec)) {
 			due = append(due, rec)
+		}
+		if rec.maxTargets > 0 {
+			d.notifyOwner(rec.key) // other owners may have made room
 		}
 	}
 	// Order matters: removing one owner can change whether another is still needed.

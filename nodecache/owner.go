@@ -51,6 +51,7 @@ type Owner struct {
 	Routes []RouteEntry
 
 	traits        methodTraits
+	maxTargets    int                  // see ownerRecord
 	silent        []uint16             // see PortState
 	earlierStates map[uint16]PortState // see EarlierPortState
 }
@@ -120,7 +121,8 @@ func (d *Directory) ownerView(key OwnerKey) *Owner {
 	if rec != nil {
 		o.Name, o.Workload, o.traits = rec.common().OwnerName, rec.workload, rec.traits
 		o.silent = rec.silentPorts()
-		if d.ownerLedger.Refuses(key) {
+		o.maxTargets = rec.maxTargets
+		if d.isRefused(rec) {
 			o.Refused = d.whyNoClusters(rec)
 		}
 		stored := rec.knowledge
@@ -370,7 +372,8 @@ func (o *Owner) AllPorts() iter.Seq[*PortInfo] {
 
 // Targets returns at most one target per pod for a gRPC service, in the order of Pods. Declared services override
 // discovered ones, which override inherited ones. If a pod serves the service on several ports, the order of preference
-// is a port in its annotation, a Service's target port, and the lowest port.
+// is a port in its annotation, a Service's target port, and the lowest port. If the namespace's budget has no room for
+// all pods, only some of the serving ones are returned.
 func (o *Owner) Targets(service string) []Target {
 	var targets []Target
 	var collected []uint16
@@ -396,7 +399,13 @@ func (o *Owner) Targets(service string) []Target {
 			var addr netip.Addr
 			addr, t.State, t.Endpoint = m.ResolveEndpoint()
 			t.Addr = netip.AddrPortFrom(addr, port)
+			ok = o.maxTargets == 0 || t.State == Serving
+		}
+		if ok {
 			targets = append(targets, t)
+		}
+		if o.maxTargets > 0 && len(targets) == o.maxTargets {
+			break
 		}
 	}
 	return targets

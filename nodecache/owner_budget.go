@@ -17,63 +17,147 @@ const (
 	maxRevisions = 100
 )
 
-// chargeOwner updates the charge for the clusters of an owner's gRPC services. It notifies subscribers of the other
+// serviceClaim is what gets a verdict on its gRPC services: a workload with all its revisions, so that a rollout keeps its
+// place, or else a single owner.
+type serviceClaim struct {
+	workload Workload
+	owner    OwnerKey // zero for the revisions of the workload
+}
+
+// claimants returns the owners that share a claim. d.mu must be held, at least for reading.
+func (d *Directory) claimants(c serviceClaim) (recs []*ownerRecord) {
+	keys := []OwnerKey{c.owner}
+	if c.owner == (OwnerKey{}) {
+		keys = d.workloads[c.workload]
+	}
+	for _, key := range keys {
+		if rec := d.owners[key]; rec != nil && rec.claim == c {
+			recs = append(recs, rec)
+		}
+	}
+	return recs
+}
+
+// isRefused reports whether an owner's gRPC services get no clusters. d.mu must be held, at least for reading.
+func (d *Directory) isRefused(rec *ownerRecord) bool { return d.ownerLedger.Refuses(rec.claim) }
+
+// chargeOwner updates the charges for the clusters of an owner's gRPC services. It notifies subscribers of the other
 // owners whose verdict has changed. d.mu must be held.
 func (d *Directory) chargeOwner(rec *ownerRecord) {
-	charge := budget.Charge{Namespace: rec.workload.Namespace, IsOptional: rec.isRetained()}
-	switch {
-	case rec.isRetained():
-		charge.Created = rec.created
-		charge.Bytes = retainedBytes + budget.ClusterBytes(rec.lastInfo.serviceCount(), 0)*(1+importersOf(rec.last))
-	case rec.oldestPod != nil:
-		charge.Created, charge.Bytes = rec.oldestPod.Created, d.clusterBytes(rec)
-	default:
+	if !rec.isRetained() && rec.oldestPod == nil {
 		return // its first pod is being added
 	}
-	if charge.Bytes > 0 {
-		charge.Name = rec.key.String()
+	old := rec.claim
+	rec.claim = serviceClaim{workload: rec.workload}
+	if !slices.Contains(d.workloads[rec.workload], rec.key) {
+		rec.claim.owner = rec.key
 	}
-	wasRefused := d.ownerLedger.Refuses(rec.key)
-	changed := d.ownerLedger.Set(rec.key, charge)
-	if d.ownerLedger.Refuses(rec.key) != wasRefused {
-		changed = append(changed, rec.key)
+	if old != rec.claim && old != (serviceClaim{}) {
+		d.chargeClaim(old)
 	}
-	d.applyOwnerVerdicts(changed)
+	d.chargeClaim(rec.claim)
+	d.chargeEndpoints(rec)
 }
 
-// applyOwnerVerdicts notifies subscribers of owners whose verdict has changed. d.mu must be held.
-func (d *Directory) applyOwnerVerdicts(keys []OwnerKey) {
-	for _, key := range keys {
-		for s := range d.subs {
-			s.addOwner(key)
+// chargeClaim updates the charge of a claim. It does not depend on the number of pods, so scaling changes no verdict. d.mu
+// must be held.
+func (d *Directory) chargeClaim(c serviceClaim) {
+	charge := budget.Charge{Namespace: c.workload.Namespace, Kind: c.workload.Kind, Name: c.workload.Name, IsOptional: true}
+	recs := d.claimants(c)
+	for _, rec := range recs {
+		charge.Created = earlier(charge.Created, earlier(rec.oldest, rec.created))
+		if rec.isRetained() {
+			charge.Bytes += retainedBytes
+		} else {
+			charge.IsOptional = false
 		}
-		if rec := d.ownerWithPods(key); rec != nil && d.ownerLedger.Refuses(key) {
-			kind, name, _ := strings.Cut(rec.common().OwnerName, "/")
-			d.onRefused(kind+" "+rec.workload.Namespace+"/"+name, d.whyNoClusters(rec))
+	}
+	if clusters := clustersOf(recs); clusters > 0 {
+		charge.Bytes += clusters * budget.ClusterBytes
+		charge.IsOptional = charge.IsOptional && c.owner != OwnerKey{} // a workload may have been scaled to zero
+	}
+	wasRefused := d.ownerLedger.Refuses(c)
+	changed := d.ownerLedger.Set(c, charge)
+	if d.ownerLedger.Refuses(c) != wasRefused {
+		changed = append(changed, c)
+	}
+	for _, c := range changed {
+		for _, rec := range d.claimants(c) {
+			d.applyOwnerVerdict(rec)
 		}
 	}
 }
 
-// clusterBytes estimates the memory for the clusters of an owner with pods. d.mu must be held.
-func (d *Directory) clusterBytes(rec *ownerRecord) int {
-	clusters := rec.info.serviceCount()
-	for _, key := range d.workloads[rec.workload] {
-		clusters = max(clusters, d.owners[key].info.serviceCount()) // the owner may inherit them
+// applyOwnerVerdict notifies subscribers of an owner whose verdict has changed. d.mu must be held.
+func (d *Directory) applyOwnerVerdict(rec *ownerRecord) {
+	d.chargeEndpoints(rec)
+	for s := range d.subs {
+		s.addOwner(rec.key)
 	}
-	endpoints, importers, declared := clusters*len(rec.pods), 0, 0
-	previous := &Common{}
-	for _, p := range rec.pods {
-		if p.Common != previous {
-			importers = max(importers, importersOf(p.Common))
-			if !slices.EqualFunc(p.Declared, previous.Declared, Declared.equal) {
-				declared = declaredCount(p.Declared)
-				clusters += declared
+	if len(rec.pods) > 0 && d.isRefused(rec) {
+		kind, name, _ := strings.Cut(rec.common().OwnerName, "/")
+		d.onRefused(kind+" "+rec.workload.Namespace+"/"+name, d.whyNoClusters(rec))
+	}
+}
+
+// clustersOf returns the weight of the clusters for the distinct gRPC services of some owners, in all namespaces.
+func clustersOf(recs []*ownerRecord) (weight int) {
+	seen, importers := map[string]struct{}{}, 0
+	add := func(service string) {
+		if _, ok := seen[service]; !ok {
+			seen[service] = struct{}{}
+			weight += weightOf(service)
+		}
+	}
+	for _, rec := range recs {
+		commons := commonsOf(rec.pods)
+		if rec.isRetained() {
+			commons = []*Common{rec.last}
+		}
+		var previous []Declared
+		for _, c := range commons {
+			importers = max(importers, importersOf(c))
+			if !slices.EqualFunc(c.Declared, previous, Declared.equal) {
+				for _, declared := range c.Declared {
+					for _, service := range declared.Services {
+						add(service)
+					}
+				}
 			}
-			previous = p.Common
+			previous = c.Declared
 		}
-		endpoints += declared
+		if rec.info != nil {
+			for p := range rec.info.All() {
+				for _, s := range p.Services {
+					add(s.Name)
+				}
+			}
+		}
 	}
-	return budget.ClusterBytes(clusters, endpoints) * (1 + importers)
+	return weight * (1 + importers)
+}
+
+// chargeEndpoints sets how many of an owner's pods the clusters of its gRPC services may have. d.mu must be held.
+func (d *Directory) chargeEndpoints(rec *ownerRecord) {
+	d.releaseEndpoints(rec)
+	if len(rec.pods) == 0 || d.isRefused(rec) {
+		return
+	}
+	namespace := rec.workload.Namespace
+	perPod := budget.EndpointBytes * clustersOf(d.claimants(rec.claim)) // it may inherit the services of other revisions
+	pods, room := len(rec.pods), d.book.Scale.Of(budget.ServiceEndpoints)-d.endpointBytes[namespace]
+	if pods*perPod > room && perPod > 0 && pods > budget.MinEndpoints {
+		pods = max(room/perPod, budget.MinEndpoints)
+		rec.maxTargets = pods
+	}
+	rec.endpointBytes = pods * perPod
+	d.endpointBytes.Add(namespace, rec.endpointBytes)
+}
+
+// releaseEndpoints undoes chargeEndpoints. d.mu must be held.
+func (d *Directory) releaseEndpoints(rec *ownerRecord) {
+	d.endpointBytes.Add(rec.workload.Namespace, -rec.endpointBytes)
+	rec.endpointBytes, rec.maxTargets = 0, 0
 }
 
 func importersOf(c *Common) int {
@@ -92,38 +176,10 @@ func weightOf(service string) int {
 	return 1 + len(service)/longName
 }
 
-// declaredCount returns the sum of weightOf.
-func declaredCount(declared []Declared) (n int) {
-	for _, d := range declared {
-		for _, name := range d.Services {
-			n += weightOf(name)
-		}
-	}
-	return n
-}
-
-// serviceCount returns an upper bound on the sum of weightOf for the distinct services. The receiver may be nil.
-func (i *Info) serviceCount() (n int) {
-	if i == nil {
-		return 0
-	}
-	previous := ""
-	for p := range i.All() {
-		if p.Hash != "" && p.Hash == previous {
-			continue
-		}
-		previous = p.Hash
-		for _, s := range p.Services {
-			n += weightOf(s.Name)
-		}
-	}
-	return n
-}
-
 // whyNoClusters returns [Owner.Refused]. d.mu must be held, at least for reading.
 func (d *Directory) whyNoClusters(rec *ownerRecord) string {
-	return "its gRPC services can be called only through a Kubernetes Service: " + budget.Exceeded(rec.workload.Namespace,
-		"gRPC services", d.ownerLedger.Limit(), "declare, serve or export fewer services")
+	return "its gRPC services can be called only through a Kubernetes Service: " +
+		d.ownerLedger.Exceeded(rec.workload.Namespace)
 }
 
 // NameBytes returns the memory that the names of the port's services and methods take.
@@ -153,8 +209,7 @@ func (d *Directory) chargeNames(rec *ownerRecord, info *Info) *Info {
 				needed += n
 				continue
 			}
-			*p = PortInfo{Port: p.Port, State: PortDenied, Detail: budget.Exceeded(rec.infoNamespace,
-				"the names of discovered services and methods", d.maxNameBytes, "serve fewer methods")}
+			*p = PortInfo{Port: p.Port, State: PortDenied, Detail: budget.Discovered.Exceeded(rec.infoNamespace, d.maxNameBytes)}
 		}
 	}
 	if needed > 0 {

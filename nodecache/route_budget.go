@@ -1,55 +1,15 @@
 package nodecache
 
 import (
-	"math/bits"
 	"slices"
 
 	"github.com/fingerpost/fingerpost/internal/budget"
 )
 
-// endpointCost is charged for each endpoint of each cluster that a route needs. Agents compile those clusters even if
-// no sidecar loads them, and the charge limits them to about 400,000 endpoints per namespace.
-const endpointCost = 160
-
-// routeClaim is a route as its source has passed it, whether or not it fits in the budget.
-type routeClaim struct {
-	*Route
-	clusters map[Name]int // the number of clusters for each backend Service
-}
-
-func newRouteClaim(r *Route) *routeClaim {
-	type cluster struct {
-		backend  Name
-		port     uint16
-		service  string
-		isMirror bool
-	}
-	seen, c := map[cluster]bool{}, &routeClaim{Route: r, clusters: map[Name]int{}}
-	if r.Cost == 0 {
-		return c
-	}
-	for _, rule := range r.Rules {
-		for i, b := range slices.Concat(rule.Backends, rule.Mirrors) {
-			for _, m := range rule.Matches {
-				if key := (cluster{b.Service, b.Port, m.Service, i >= len(rule.Backends)}); !seen[key] {
-					seen[key] = true
-					c.clusters[b.Service]++
-				}
-			}
-		}
-	}
-	return c
-}
-
-// services returns the Services on which the route's charge depends.
-func (c *routeClaim) services() []Name {
-	names := c.parents()
-	for name := range c.clusters {
-		if !slices.Contains(names, name) {
-			names = append(names, name)
-		}
-	}
-	return names
+// attachment is a route, by its UID, on one of its parents.
+type attachment struct {
+	uid    string
+	parent Name
 }
 
 // CostOn returns [Route.Cost] for all ports of a Service to which the route is attached. s may be nil.
@@ -65,64 +25,84 @@ func (r *Route) CostOn(s *KubeService) (bytes int) {
 	return bytes
 }
 
-// setClaim replaces the claim with the given UID, or removes it if c is nil. d.mu must be held.
-func (d *Directory) setClaim(uid string, c *routeClaim) {
+// setClaim replaces the route with the given UID, whether or not it fits, or removes it if r is nil. d.mu must be held.
+func (d *Directory) setClaim(uid string, r *Route) {
+	var changed []string
 	if old := d.routes.claims[uid]; old != nil {
-		for _, name := range old.services() {
+		for _, name := range old.parents() {
 			removeFromList(d.routes.claimsOn, name, old)
+			if r == nil || !slices.Contains(r.parents(), name) {
+				changed = append(changed, d.chargeAttachment(attachment{uid, name}, budget.Charge{})...)
+			}
 		}
 	}
-	if c == nil {
+	if r == nil {
 		delete(d.routes.claims, uid)
 		d.replaceRoute(d.routes.byUID[uid], nil)
-		d.applyRouteVerdicts(d.routes.ledger.Remove(uid))
+		d.applyRouteVerdicts(append(changed, d.routes.ledger.Remove(uid)...))
 		return
 	}
-	d.routes.claims[uid] = c
-	for _, name := range c.services() {
-		d.routes.claimsOn[name] = append(d.routes.claimsOn[name], c)
+	d.routes.claims[uid] = r
+	for _, name := range r.parents() {
+		d.routes.claimsOn[name] = append(d.routes.claimsOn[name], r)
 	}
-	d.applyRouteVerdicts(append(d.chargeRoute(c), uid))
+	d.applyRouteVerdicts(append(changed, d.chargeRoute(r)...))
 }
 
-// chargeRoute updates a route's charge, and returns the other routes whose verdict has changed. d.mu must be held.
-func (d *Directory) chargeRoute(c *routeClaim) []string {
-	charge := budget.Charge{Namespace: c.Namespace, Created: c.Created, Name: c.Name + "/" + c.UID}
-	for _, name := range c.parents() {
+// chargeRoute updates a route's charges, and returns the routes whose verdict may have changed. The charges do not depend
+// on pods, so scaling changes no verdict. d.mu must be held.
+func (d *Directory) chargeRoute(r *Route) (changed []string) {
+	charge := budget.Charge{Namespace: r.Namespace, Created: r.Created, Kind: r.Kind.String(), Name: r.Name}
+	for _, name := range r.parents() {
+		onParent := charge
+		onParent.Service, onParent.Bytes = name.String(), 0
 		if rec := d.services.byName[name]; rec != nil {
-			charge.Bytes += c.CostOn(rec.service)
+			onParent.Bytes = r.CostOn(rec.service)
 		}
+		charge.Bytes += onParent.Bytes
+		onParent.Bytes = max(onParent.Bytes, r.Cost) // it keeps its place while the Service is recreated
+		changed = append(changed, d.chargeAttachment(attachment{r.UID, name}, onParent)...)
 	}
-	charge.Bytes = max(charge.Bytes, c.Cost) // agents compile the backends even without a parent
-	for name, clusters := range c.clusters {
-		// Round down, so that the verdict rarely changes with the number of pods.
-		endpoints := 1 << bits.Len(uint(d.services.byName[name].endpointCount())) / 2
-		charge.Bytes += clusters * endpoints * endpointCost
-	}
-	return d.routes.ledger.Set(c.UID, charge)
+	charge.Bytes = max(charge.Bytes, r.Cost)
+	return slices.Concat(changed, d.routes.ledger.Set(r.UID, charge), []string{r.UID})
 }
 
-// chargeRoutesOn updates the routes that reference a Service, after its ports or endpoints have changed. d.mu must be
-// held.
+// chargeAttachment returns the other routes whose verdict may have changed. d.mu must be held.
+func (d *Directory) chargeAttachment(a attachment, c budget.Charge) (changed []string) {
+	for _, other := range d.routes.parentLedger.Set(a, c) {
+		changed = append(changed, other.uid)
+	}
+	return changed
+}
+
+// chargeRoutesOn updates the routes that are attached to a Service, after its ports have changed. d.mu must be held.
 func (d *Directory) chargeRoutesOn(service Name) {
 	var changed []string
-	for _, c := range d.routes.claimsOn[service] {
-		wasRefused := d.routes.ledger.Refuses(c.UID)
-		changed = append(changed, d.chargeRoute(c)...)
-		if d.routes.ledger.Refuses(c.UID) != wasRefused {
-			changed = append(changed, c.UID)
-		}
+	for _, r := range d.routes.claimsOn[service] {
+		changed = append(changed, d.chargeRoute(r)...)
 	}
 	d.applyRouteVerdicts(changed)
+}
+
+// whyRouteIsRefused returns "" if a route fits. d.mu must be held.
+func (d *Directory) whyRouteIsRefused(r *Route) string {
+	for _, name := range r.parents() {
+		if d.routes.parentLedger.Refuses(attachment{r.UID, name}) {
+			return d.routes.parentLedger.Exceeded(r.Namespace)
+		}
+	}
+	if d.routes.ledger.Refuses(r.UID) {
+		return d.routes.ledger.Exceeded(r.Namespace)
+	}
+	return ""
 }
 
 // applyRouteVerdicts indexes each route as its source has passed it, or as refused. d.mu must be held.
 func (d *Directory) applyRouteVerdicts(uids []string) {
 	for _, uid := range uids {
-		old, r := d.routes.byUID[uid], d.routes.claims[uid].Route
-		if d.routes.ledger.Refuses(uid) {
-			r = r.Refuse(budget.RoutesExceeded(r.Namespace, d.routes.ledger.Limit(),
-				"remove routes, matches, filters or regular expressions"))
+		old, r := d.routes.byUID[uid], d.routes.claims[uid]
+		if reason := d.whyRouteIsRefused(r); reason != "" {
+			r = r.Refuse(reason)
 		}
 		if old == r || old != nil && r.Refused != "" && old.Equal(r) {
 			continue
@@ -141,7 +121,8 @@ func (r *Route) StorageCharge() budget.Charge {
 		return budget.Charge{}
 	}
 	return budget.Charge{
-		Namespace: r.Namespace, Name: r.Name, Created: r.Created, Bytes: budget.SizeOf(r), IsOptional: len(r.parents()) == 0,
+		Namespace: r.Namespace, Kind: r.Kind.String(), Name: r.Name, Created: r.Created,
+		Bytes: budget.SizeOf(r), IsOptional: len(r.parents()) == 0,
 	}
 }
 

@@ -16,16 +16,18 @@ type routes struct {
 	refusedByParent map[Name][]*Route
 
 	// The fields above hold the result of the budget's verdicts on the claims.
-	claims   map[string]*routeClaim // by UID
-	claimsOn map[Name][]*routeClaim // by the Services that they reference; unsorted
-	ledger   *budget.Ledger[string]
+	claims       map[string]*Route // by UID, as the source has passed them
+	claimsOn     map[Name][]*Route // by parent; unsorted
+	ledger       *budget.Ledger[string]
+	parentLedger *budget.Ledger[attachment]
 }
 
-func newRoutes(f budget.Factor) routes {
+func newRoutes(book *budget.Book) routes {
 	return routes{
 		byUID: map[string]*Route{}, byParent: map[Name][]*Route{}, byBackend: map[Name][]*Route{},
-		refusedByParent: map[Name][]*Route{}, claims: map[string]*routeClaim{}, claimsOn: map[Name][]*routeClaim{},
-		ledger: budget.NewLedger[string](f.Of(budget.MaxRoutes)),
+		refusedByParent: map[Name][]*Route{}, claims: map[string]*Route{}, claimsOn: map[Name][]*Route{},
+		ledger:       budget.NewLedger[string](book, budget.Routes, nil),
+		parentLedger: budget.NewLedger[attachment](book, budget.ServiceRoutes, nil),
 	}
 }
 
@@ -40,7 +42,7 @@ func (t *routes) parentIndex(r *Route) map[Name][]*Route {
 // UpsertRoute adds a route or replaces the route with the same UID. The Services that it references need not exist yet.
 // It returns [ErrOldRoute] if the directory has a newer generation. An unchanged route notifies no subscribers.
 //
-// If the routes of a namespace exceed its budget, the newest ones are refused until there is room; see [Route.Refused].
+// A route that does not fit in its namespace's budgets is refused until there is room; see [Route.Refused].
 func (d *Directory) UpsertRoute(r *Route) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -52,7 +54,7 @@ func (d *Directory) UpsertRoute(r *Route) error {
 	case old.Equal(r):
 		return nil
 	}
-	d.setClaim(r.UID, newRouteClaim(r))
+	d.setClaim(r.UID, r)
 	return nil
 }
 

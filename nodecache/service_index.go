@@ -114,7 +114,6 @@ func (d *Directory) UpsertSlice(s *EndpointSlice) {
 	changes := newEndpointChanges()
 	if rec != nil && rec.slice.Service != s.Service {
 		d.removeSlice(rec, changes)
-		defer d.chargeRoutesOn(Name{s.Namespace, rec.slice.Service})
 		rec = nil
 	}
 	name := Name{s.Namespace, s.Service}
@@ -127,7 +126,6 @@ func (d *Directory) UpsertSlice(s *EndpointSlice) {
 	d.setSlice(rec, s, service.service, changes)
 	d.applyEndpointChanges(changes)
 	d.serviceChanged(name)
-	d.chargeRoutesOn(name)
 }
 
 // RemoveSlice removes the named EndpointSlice if its UID is in uids, or unconditionally if uids is empty.
@@ -141,7 +139,6 @@ func (d *Directory) RemoveSlice(name Name, uids ...string) {
 	changes := newEndpointChanges()
 	d.removeSlice(rec, changes)
 	d.applyEndpointChanges(changes)
-	d.chargeRoutesOn(Name{name.Namespace, rec.slice.Service})
 }
 
 // removeSlice is RemoveSlice with d.mu held.
@@ -443,16 +440,6 @@ func (s *services) removeIfEmpty(name Name, rec *serviceRecord) {
 	if rec.service == nil && len(rec.slices) == 0 {
 		delete(s.byName, name)
 	}
-}
-
-// endpointCount returns the number of endpoints in all slices. The receiver may be nil.
-func (r *serviceRecord) endpointCount() (n int) {
-	if r != nil {
-		for _, s := range r.slices {
-			n += len(s.slice.Endpoints)
-		}
-	}
-	return n
 }
 
 // podUIDs returns the UIDs of the pods behind the Service.

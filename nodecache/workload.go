@@ -99,7 +99,7 @@ func (d *Directory) olderRevisions(rec, excluded *ownerRecord) (older []revision
 // inheritedServices returns the sorted services that at least one of the owner's pods inherits. It ignores the revision
 // excluded, which may be nil. d.mu must be held, at least for reading.
 func (d *Directory) inheritedServices(rec *ownerRecord, pods []PodView, excluded *ownerRecord) []InheritedService {
-	if d.ownerLedger.Refuses(rec.key) {
+	if d.isRefused(rec) {
 		return nil
 	}
 	older := d.olderRevisions(rec, excluded)
@@ -110,7 +110,7 @@ func (d *Directory) inheritedServices(rec *ownerRecord, pods []PodView, excluded
 	decided := map[string]bool{}
 	var inherited []InheritedService
 	for i, from := range older {
-		if from.info == nil || d.ownerLedger.Refuses(from.key) {
+		if from.info == nil || d.isRefused(from.ownerRecord) {
 			continue
 		}
 		for service, ports := range from.info.servedPorts(from.variants) {

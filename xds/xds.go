@@ -142,7 +142,22 @@ type Resource struct {
 	// Delta is the resource encoded as a DeltaDiscoveryResponse field, including tag and length. SotW is the suffix of
 	// Delta that encodes it as a DiscoveryResponse field.
 	Delta, SotW []byte
+	// Delivery applies only to clusters without EDS. It must not change unless Version does.
+	Delivery Delivery
 }
+
+// Delivery says when a client may receive a resource.
+type Delivery uint8
+
+// Values of [Delivery].
+const (
+	// InOrder sends a resource before those that can refer to it.
+	InOrder Delivery = iota
+	// AfterRoutes waits until the client has accepted its current route tables.
+	AfterRoutes
+	// Withheld waits until another version replaces the resource. It still hides those in later scopes.
+	Withheld
+)
 
 // NewResource validates and encodes m. It returns an error if m violates its protoc-gen-validate constraints or cannot
 // be encoded.

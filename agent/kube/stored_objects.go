@@ -50,9 +50,10 @@ type storedObject struct {
 
 // limitStorage passes the objects of a watch through a new storedObjects.
 func (c *Cluster) limitStorage(w *resourceWatch, clients func(*storedObject) rest.Interface) {
+	isListed := func() bool { return w.listed.Load() }
 	w.stored = &storedObjects{
 		watch: w, forward: w.apply, clients: clients, wake: make(chan struct{}, 1),
-		ledger:  budget.NewLedger[nodecache.Name](budget.Factor(c.store.dir.BudgetFactor()).Of(budget.MaxStored)),
+		ledger:  budget.NewLedger[nodecache.Name](c.store.dir.Budget(), budget.Stored(w.resource), isListed),
 		objects: map[nodecache.Name]*storedObject{}, wanted: map[nodecache.Name]*storedObject{},
 	}
 	w.apply = w.stored.apply
@@ -77,7 +78,7 @@ func (s *storedObjects) stub(o *storedObject) *storedObject {
 	if o.isStub {
 		return o
 	}
-	reason := budget.StorageExceeded(o.Namespace, s.watch.resource, s.ledger.Limit())
+	reason := s.ledger.Exceeded(o.Namespace)
 	kept := *o.Kept
 	switch v := o.Value.(type) {
 	case *gateway.Object:
@@ -96,7 +97,7 @@ func (s *storedObjects) newListFilter() func(podrecord.Object) podrecord.Object 
 	bytes := map[string]int{}
 	return func(listed podrecord.Object) podrecord.Object {
 		o := newStoredObject(listed)
-		if o.charge.Bytes > 0 && bytes[o.Namespace]+o.charge.Bytes > s.ledger.Limit() {
+		if o.charge.Bytes > 0 && bytes[o.Namespace]+o.charge.Bytes > s.ledger.Size() {
 			return s.stub(o)
 		}
 		bytes[o.Namespace] += o.charge.Bytes

@@ -121,7 +121,9 @@ docs/guides/mtls.md.`,
 	f.BoolVar(&c.BalanceDetectedPorts, "balance-detected-ports", c.BalanceDetectedPorts,
 		"with --redirect, load-balance unmarked Service ports for the clients without mTLS that speak HTTP/2 to them")
 	f.BoolVar(&c.PreloadAllRoutes, "preload-all-routes", c.PreloadAllRoutes,
-		"send every sidecar the backends of all Gateway API routes, even if the cluster has more than 50")
+		"send every sidecar all Gateway API routes and their backends, even if the cluster has many")
+	f.BoolVar(&c.PreloadNoRoutes, "preload-no-routes", c.PreloadNoRoutes, "load even a few routes on demand, for tests")
+	f.Lookup("preload-no-routes").Hidden = true
 	f.StringVar(&c.SidecarImage, "sidecar-image", c.SidecarImage,
 		"`image` of injected sidecars; \"fingerpost proxies\" marks older sidecars as outdated")
 	f.BoolVar(&c.SidecarPriority, "sidecar-priority", c.SidecarPriority,

@@ -160,7 +160,7 @@ func Decode(data []byte) (*Policy, error) {
 
 // StorageCharge returns the policy's claim on its namespace's budget for stored policies.
 func (p *Policy) StorageCharge() budget.Charge {
-	return budget.Charge{Namespace: p.Namespace, Name: p.Name, Created: p.created, Bytes: budget.SizeOf(p.Spec)}
+	return budget.Charge{Namespace: p.Namespace, Kind: Kind, Name: p.Name, Created: p.created, Bytes: budget.SizeOf(p.Spec)}
 }
 
 // Refuse returns a small, invalid copy of the policy. It denies all calls to the policy's targets or, if there are many,

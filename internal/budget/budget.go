@@ -1,63 +1,67 @@
-// Package budget limits what the objects of one namespace make every agent keep and every sidecar load.
+// Package budget limits what one namespace makes an agent keep and a sidecar load.
 //
-// A [Ledger] admits a namespace's objects in the order of their age. Its verdicts depend only on the current objects, so
-// all agents agree, also after a restart.
+// [Limits] is the table of these limits, from which the limits reference is generated. A [Scale] gives their sizes in
+// one agent. A [Ledger] decides which objects fit, and each component that enforces a limit describes its state in a
+// [Report].
 package budget
 
 import (
-	"fmt"
-	"strconv"
+	"math"
+	"runtime/debug"
 )
 
-// The budgets of one namespace, in bytes, with a [Factor] of 1.
-const (
-	// MaxRoutes is for the estimated memory that routes take in each sidecar. It has room for about 600 routes with
-	// two rules each.
-	MaxRoutes = 64 << 20
-	// MaxServices is for the estimated memory that the clusters of gRPC services take in each agent.
-	MaxServices = 64 << 20
-	// MaxPreloaded is for the clusters of the sidecars on one node that preload all clusters.
-	MaxPreloaded = 32 << 20
-	// MaxDiscovered is for the names of discovered services and methods.
-	MaxDiscovered = 32 << 20
-	// MaxStored is for the parsed objects of each of the kinds HTTPRoute, GRPCRoute and AuthorizationPolicy.
-	MaxStored = 16 << 20
-)
+// Flag is the agent's flag that sets [Scale.Factor], and HelmValue is the chart's value for it.
+const Flag, HelmValue = "budget-factor", "agent.budgetFactor"
 
-// UnusualWeight multiplies the cost of the parts of routes that few namespaces need much of: large matches, JSON
-// transcoding and preloaded backends. They can therefore take only 16 MiB.
-const UnusualWeight = 4
+// ProblemCode is the code of the problem for a refused object. Error messages repeat it.
+const ProblemCode = "limit-exceeded"
 
-// Flag is the agent's flag that sets the [Factor].
-const Flag = "budget-factor"
-
-// MaxFactor is the largest valid [Factor].
+// MaxFactor is the largest valid [Scale.Factor].
 const MaxFactor = 100
 
-// Factor multiplies all budgets. Zero means 1.
-type Factor int
+const (
+	// DefaultMemory is the memory limit in the chart, for which [Limit.Size] holds.
+	DefaultMemory = 1 << 30
+	// MinMemory is the memory limit below which limits shrink no further.
+	MinMemory = DefaultMemory / 8
+)
 
-// Of returns the size of a budget.
-func (f Factor) Of(bytes int) int { return bytes * max(int(f), 1) }
-
-// Exceeded returns the message for a namespace that has no room in a budget. remedy is an imperative.
-func Exceeded(namespace, subject string, limit int, remedy string) string {
-	return fmt.Sprintf("namespace %s has exceeded its budget of %s MiB for %s; %s, or raise the agents' --%s",
-		namespace, strconv.FormatFloat(float64(limit)/(1<<20), 'f', -1, 64), subject, remedy, Flag)
+// Scale has the settings of an agent on which its limits depend. The zero value stands for the defaults.
+type Scale struct {
+	// Memory is the agent's memory limit in bytes. Zero means [DefaultMemory].
+	Memory int64
+	// Factor multiplies the budgets. Zero means 1.
+	Factor int
 }
 
-// RoutesExceeded is [Exceeded] for [MaxRoutes].
-func RoutesExceeded(namespace string, limit int, remedy string) string {
-	return Exceeded(namespace, "the memory that routes take in each sidecar", limit, remedy)
+// ProcessScale returns the scale of the running agent, whose Go memory limit is 90% of its container's.
+func ProcessScale(factor int) Scale {
+	s := Scale{Factor: factor}
+	if goLimit := debug.SetMemoryLimit(-1); goLimit != math.MaxInt64 {
+		const mib = 1 << 20
+		s.Memory = int64(math.Round(float64(goLimit)/0.9/mib)) * mib
+	}
+	return s
 }
 
-// StorageExceeded is [Exceeded] for [MaxStored]. resource is a name such as httproutes.
-func StorageExceeded(namespace, resource string, limit int) string {
-	return Exceeded(namespace, "stored "+resource, limit, "delete or shorten some of them")
+// Of returns the size of a limit.
+func (s Scale) Of(l *Limit) int {
+	size := float64(l.Size)
+	if l.FollowsMemory && s.Memory != 0 {
+		size *= float64(max(s.Memory, MinMemory)) / DefaultMemory
+	}
+	if l.IsBudget {
+		size *= float64(max(s.Factor, 1))
+	}
+	return int(min(size, math.MaxInt/4))
 }
 
-// ClusterBytes estimates the agent's memory for clusters that have the given number of endpoints in total.
-func ClusterBytes(clusters, endpoints int) int {
-	const perCluster, perEndpoint = 4500, 128
-	return clusters*perCluster + endpoints*perEndpoint
-}
+// UnusualWeight multiplies the cost of a route match beyond a usual size. Such a match takes more of the agent's memory,
+// in proportion to a sidecar's.
+const UnusualWeight = 4
+
+// The agent's memory for a cluster without endpoints, and for each of its endpoints.
+const ClusterBytes, EndpointBytes = 4500, 128
+
+// MinEndpoints is the number of endpoints that a cluster keeps if its namespace has no room for more.
+const MinEndpoints = 8

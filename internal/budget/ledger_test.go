@@ -12,8 +12,12 @@ import (
 	"github.com/fingerpost/fingerpost/internal/budget"
 )
 
+func newLedger[K comparable](b *budget.Book, size int) *budget.Ledger[K] {
+	return budget.NewLedger[K](b, &budget.Limit{Name: "test", Size: size}, nil)
+}
+
 func TestOlderObjectsFitFirstAndALargeOneBlocksNothing(t *testing.T) {
-	l := budget.NewLedger[string](10)
+	l := newLedger[string](budget.NewBook(budget.Scale{}), 10)
 	set := func(name string, age, bytes int, isOptional bool) []string {
 		return l.Set(name, budget.Charge{
 			Namespace: "tenant", Name: name, Bytes: bytes, IsOptional: isOptional, Created: time.Unix(int64(100-age), 0),
@@ -39,9 +43,9 @@ func TestOlderObjectsFitFirstAndALargeOneBlocksNothing(t *testing.T) {
 	want("huge")
 }
 
-func TestVerdictsDependOnlyOnTheCurrentCharges(t *testing.T) {
+func TestVerdictsAtStartupDependOnlyOnTheCurrentCharges(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
-	l, charges, told := budget.NewLedger[int](100), map[int]budget.Charge{}, map[int]bool{}
+	l, charges, told := newLedger[int](budget.NewBook(budget.Scale{}), 100), map[int]budget.Charge{}, map[int]bool{}
 	for step := range 2000 {
 		key := random.IntN(30)
 		charges[key] = budget.Charge{
@@ -52,7 +56,7 @@ func TestVerdictsDependOnlyOnTheCurrentCharges(t *testing.T) {
 			told[changed] = !told[changed]
 		}
 		told[key] = l.Refuses(key)
-		restarted := budget.NewLedger[int](100)
+		restarted := newLedger[int](budget.NewBook(budget.Scale{}), 100)
 		for k, c := range charges {
 			restarted.Set(k, c)
 		}
@@ -60,6 +64,56 @@ func TestVerdictsDependOnlyOnTheCurrentCharges(t *testing.T) {
 			if want := restarted.Refuses(k); l.Refuses(k) != want || told[k] != want {
 				t.Fatalf("step %d: %d is refused: %t, as reported: %t, after a restart: %t", step, k, l.Refuses(k), told[k], want)
 			}
+		}
+	}
+}
+
+func TestWhatIsInEffectStaysInEffect(t *testing.T) {
+	const size, hardSize = 200, 200 + 2*budget.HeadroomPercent
+	random := rand.New(rand.NewPCG(1, 2))
+	book, charges := budget.NewBook(budget.Scale{}), map[int]budget.Charge{}
+	l := newLedger[int](book, size)
+	book.Open()
+	inEffect := func() (keys []int, bytes int) {
+		for key, c := range charges {
+			if c.Bytes > 0 && !l.Refuses(key) {
+				keys, bytes = append(keys, key), bytes+c.Bytes
+			}
+		}
+		slices.Sort(keys)
+		return keys, bytes
+	}
+	for step := range 3000 {
+		before, bytes := inEffect()
+		key := random.IntN(20)
+		old := charges[key]
+		charges[key] = budget.Charge{Name: fmt.Sprint(key), Bytes: max(0, random.IntN(60)-15), Created: time.Unix(random.Int64N(5), 0)}
+		l.Set(key, charges[key])
+		after, total := inEffect()
+		for _, k := range before {
+			mayGo := k == key && (charges[key].Bytes == 0 || bytes-old.Bytes+charges[key].Bytes > hardSize)
+			if !slices.Contains(after, k) && !mayGo {
+				t.Fatalf("step %d: a change of %d has displaced %d", step, key, k)
+			}
+		}
+		for k, c := range charges {
+			if l.Refuses(k) && total+c.Bytes <= size || total > hardSize {
+				t.Fatalf("step %d: %d bytes are in effect, and %d with %d bytes is refused: %t", step, total, k, c.Bytes, l.Refuses(k))
+			}
+		}
+		if step%7 != 0 {
+			continue
+		}
+		verdicts := book.Verdicts()
+		book = budget.NewBook(budget.Scale{})
+		book.Restore(verdicts)
+		l = newLedger[int](book, size)
+		for k, c := range charges {
+			l.Set(k, c)
+		}
+		book.Open()
+		if restarted, _ := inEffect(); !slices.Equal(restarted, after) {
+			t.Fatalf("step %d: %v are in effect after a restart, and %v before", step, restarted, after)
 		}
 	}
 }

@@ -50,6 +50,8 @@ const (
 	EncryptedSuffix = "+tls"
 	// FallbackOwner is the owner of the ClusterIP fallback. Agents of v0.5.0 and earlier count it as an unknown owner.
 	FallbackOwner = "+fallback"
+	// ReentryOwner is the owner of a sidecar's own listener. A call that was sent there is counted on its second pass.
+	ReentryOwner = "+reentry"
 )
 
 // Units of the latency histograms. Sidecars report the bucket bounds as [Bounds] converted to these units.

@@ -1,5 +1,7 @@
 package diagnosis
 
+import "github.com/fingerpost/fingerpost/internal/budget"
+
 const (
 	troubleshooting = "operations/troubleshooting.md"
 	agentStatus     = "state of the agents"
@@ -60,6 +62,14 @@ var (
 		Docs:     "guides/sidecar-injection.md",
 	})
 )
+
+// LimitExceeded is found by the agents, and predicted from Kubernetes objects by the CLI.
+var LimitExceeded = define(Kind{
+	Code: budget.ProblemCode, Severity: Failure, Scope: OfWorkload,
+	Headline: "An object does not fit within a limit",
+	Remedy:   "shrink or remove objects of the namespace, or raise the Helm value agent.budgetFactor",
+	Docs:     "reference/limits.md",
+})
 
 // The problems of an agent or its node.
 var (

@@ -1,8 +1,9 @@
 // Package fairshare keeps one tenant from taking a bounded resource away from the others. A tenant is a namespace, or
 // the address of a client whose namespace is unknown. It may use the whole resource while no other tenant needs it.
 //
-// There are two rules:
+// There are three rules:
 //
+//   - A table that cannot evict keeps room for small tenants; see [MayGrow].
 //   - If all entries are in use, the tenant with the most gives way; see [Usage.Largest].
 //   - In a history, the oldest entries give way, unless a tenant has more than half of the table; see [Trim] and [Log].
 //     Equal shares would let the entries of long-deleted namespaces crowd out the current ones.
@@ -29,4 +30,11 @@ func (u Usage) Largest() (tenant string, entries int) {
 		}
 	}
 	return tenant, entries
+}
+
+// MayGrow reports whether a tenant with own entries may add one to a table that has all entries. Each tenant may use at
+// most a quarter of the limit. The last quarter is reserved for tenants below 1/32 of the limit, so that a few large
+// tenants cannot lock out the others.
+func MayGrow(own, all, limit int) bool {
+	return all < limit && own < max(limit/4, 1) && (all < limit/4*3 || own < max(limit/32, 1))
 }

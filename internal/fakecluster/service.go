@@ -124,11 +124,14 @@ func (s *Service) Ref() Object {
 func (s *Service) routeResource() string { return s.PortName + "routes" }
 
 // Route creates or replaces the Service's route. Without rules, it sends all calls to the Service itself.
-func (s *Service) Route(rules ...Object) *Service {
+func (s *Service) Route(rules ...Object) *Service { return s.RouteAs(s.routeResource(), rules...) }
+
+// RouteAs is like Route, with a resource such as httproutes that need not match the port's name.
+func (s *Service) RouteAs(resource string, rules ...Object) *Service {
 	if len(rules) == 0 {
 		rules = []Object{{"backendRefs": []Object{s.Ref()}}}
 	}
-	s.cluster.Put(s.routeResource(), s.Namespace, s.Name, Object{"spec": Object{"parentRefs": []Object{s.Ref()}, "rules": rules}})
+	s.cluster.Put(resource, s.Namespace, s.Name, Object{"spec": Object{"parentRefs": []Object{s.Ref()}, "rules": rules}})
 	return s
 }
 

@@ -12,10 +12,9 @@
 package intake
 
 import (
+	"cmp"
 	"container/list"
 	"log/slog"
-	"math"
-	"runtime/debug"
 	"strings"
 	"sync"
 	"time"
@@ -24,17 +23,11 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/fingerpost/fingerpost/internal/budget"
 	"github.com/fingerpost/fingerpost/internal/notify"
 )
 
 const (
-	// maxNamespaceBytes limits the account of a namespace, and those of all unauthenticated clients together.
-	maxNamespaceBytes = 128 << 20
-	// maxTotalBytes limits all accounts together.
-	maxTotalBytes = 2 * maxNamespaceBytes
-	// chartMemoryLimit is Go's memory limit in an agent with the chart's 1 GiB. See [Scale].
-	chartMemoryLimit = (1 << 30) / 10 * 9
-
 	// maxWorkRate limits a tenant's frames, in units per second. A frame is one unit, plus one per KiB, and
 	// one per KiB of the decoded message.
 	maxWorkRate = 100_000
@@ -49,15 +42,6 @@ const (
 
 	logInterval = 10 * time.Second
 )
-
-// Scale returns a limit in bytes, raised in proportion to the agent's memory limit if that exceeds the chart's.
-func Scale(limit int) int {
-	memory := debug.SetMemoryLimit(-1)
-	if memory == math.MaxInt64 || memory <= chartMemoryLimit {
-		return limit
-	}
-	return int(float64(limit) * float64(memory) / chartMemoryLimit)
-}
 
 // Tenant is the owner of an account. The zero value stands for the clients of which nothing is known yet.
 type Tenant struct {
@@ -92,6 +76,7 @@ type Budget struct {
 	streams         map[uint64]*stream // by number, until a handler has taken them
 	lastNumber      uint64
 	loggedAt        time.Time
+	refused         map[refusal]time.Time // see limits.go
 }
 
 // NewBudget returns an empty budget. log may be nil.
@@ -99,10 +84,12 @@ func NewBudget(log *slog.Logger) *Budget {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
 	}
+	scale := budget.ProcessScale(1)
 	return &Budget{
+		refused:  map[refusal]time.Time{},
 		log:      log,
-		share:    Scale(maxNamespaceBytes),
-		total:    Scale(maxTotalBytes),
+		share:    scale.Of(budget.Clients),
+		total:    scale.Of(budget.AllClients),
 		accounts: map[Tenant]*account{},
 		streams:  map[uint64]*stream{},
 	}
@@ -119,7 +106,7 @@ func (b *Budget) Used() int {
 type account struct {
 	tenant              Tenant
 	receiving, handling *semaphore.Weighted // see turn.go
-	sent                notify.Signal       // unsent has fallen to maxUnsentBytes
+	sent                notify.Signal       // unsent has fallen to [Budget.maxUnsent]
 
 	used        int
 	connections list.List            // of *connection, oldest first
@@ -185,11 +172,14 @@ func (b *Budget) makeRoomLocked(c *connection, bytes int, l lifetime) error {
 		makeRoom = b.makeNamespaceRoomLocked
 	}
 	if err := makeRoom(c, bytes, l); err != nil {
+		b.noteRefusalLocked(budget.Clients, c.account.tenant)
 		return err
 	}
 	for b.used+bytes > l.usable(b.total) {
 		err := exhausted("all clients on this node", b.total)
-		if !b.evictLocked(b.victimLocked(c, bytes), err) {
+		victim := b.victimLocked(c, bytes)
+		b.noteRefusalLocked(budget.AllClients, cmp.Or(victim, c).account.tenant)
+		if !b.evictLocked(victim, err) {
 			return err
 		}
 	}
@@ -232,7 +222,8 @@ func (b *Budget) unauthenticatedLimitLocked() int {
 
 func exhausted(who string, limit int) error {
 	return status.Errorf(codes.ResourceExhausted, "%s reached the limit of %d MiB for connections, streams, messages "+
-		"and subscriptions; use fewer of them, or raise the agent's memory limit", who, limit>>20)
+		"and subscriptions (%s); use fewer of them, or raise the agent's memory limit",
+		who, limit>>20, budget.ProblemCode)
 }
 
 // victimLocked returns the connection that gives way to c at the total, or nil if c belongs to the largest tenant. All

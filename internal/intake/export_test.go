@@ -1,12 +1,14 @@
 package intake
 
+import "github.com/fingerpost/fingerpost/internal/budget"
+
 // MaxDecodedBytes is maxDecodedBytes.
 const MaxDecodedBytes = maxDecodedBytes
 
 // NewSmallBudget returns a budget with the given share.
 func NewSmallBudget(share int) *Budget {
 	b := NewBudget(nil)
-	b.share, b.total = share, share*maxTotalBytes/maxNamespaceBytes
+	b.share, b.total = share, share*budget.AllClients.Size/budget.Clients.Size
 	return b
 }
 

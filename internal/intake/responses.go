@@ -9,8 +9,6 @@ import (
 )
 
 const (
-	// maxUnsentBytes is the size of a tenant's unsent responses above which its streams wait before they build more.
-	maxUnsentBytes = 16 << 20
 	// maxSendWait limits that wait, because some of the tenant's clients may never read.
 	maxSendWait = 3 * time.Second
 	// minSharedBuffer is the size from which a buffer is charged only once, however many responses contain it.
@@ -90,7 +88,7 @@ func (r *response) releaseLocked(b *Budget) {
 			bytes += buffer.length
 		}
 	}
-	if a.unsent > maxUnsentBytes && a.unsent-bytes <= maxUnsentBytes {
+	if limit := b.maxUnsent(); a.unsent > limit && a.unsent-bytes <= limit {
 		a.sent.Notify()
 	}
 	a.unsent -= bytes
@@ -141,11 +139,14 @@ func WaitToSend(ctx context.Context) {
 	}
 }
 
+// maxUnsent returns the size of a tenant's unsent responses above which its streams wait before they build more.
+func (b *Budget) maxUnsent() int { return b.share / 8 }
+
 // sendBlocker returns nil if the stream may build responses, or else a channel that is closed when it may.
 func (s *stream) sendBlocker() <-chan struct{} {
 	s.budget().mu.Lock()
 	defer s.budget().mu.Unlock()
-	if a := s.connection.account; a.unsent > maxUnsentBytes {
+	if a := s.connection.account; a.unsent > s.budget().maxUnsent() {
 		return a.sent.Changed()
 	}
 	return nil

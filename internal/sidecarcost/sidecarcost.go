@@ -9,7 +9,7 @@ func Millicores(rate float64) float64 { return min(1.1*rate, 70+0.4*rate, 270+0.
 // Usage is what a sidecar needs memory for, apart from buffers.
 type Usage struct {
 	Services, Pods     int // that it calls; a pod counts once per worker that calls it
-	Rules              int // of all routes in the cluster
+	Rules              int // that the sidecar has loaded
 	Connections        int // inbound mTLS connections, and tunnels other than InboundGRPCTunnels
 	InboundGRPCTunnels int
 }

@@ -28,6 +28,7 @@ const (
 	ClientTokens      Name = "client-tokens.json"
 	ControllerOutage  Name = "controller-outage.json"
 	DetectedPorts     Name = "detected-ports.json"
+	RefusedObjects    Name = "refused-objects.json"
 )
 
 // files has an entry for every state file. The names of locks are shared with released versions.
@@ -44,6 +45,7 @@ var files = map[Name]struct {
 	ClientTokens:      {title: "the file of accepted tokens"},
 	ControllerOutage:  {title: "the record of the controller outage"},
 	DetectedPorts:     {title: "the file of detected ports"},
+	RefusedObjects:    {title: "the file of refused objects"},
 }
 
 // MaxSize is the size of the largest file that is read, in bytes.

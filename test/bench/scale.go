@@ -40,8 +40,11 @@ var (
 	timedTests = []scaleTest{
 		{"TestClusterSizeCost", []scaleFigure{{"pods", "ms", 2}, {"pods-with-mtls", "ms", 2}}},
 		{"TestRoutesCost", []scaleFigure{
-			{"routes", "ms", 2}, {"route-change", "ms", noTarget}, {"route-memory", "MiB", 1.5}, {"route-clusters", "clusters", 1},
+			{"routes", "ms", 2}, {"route-change", "ms", 3}, {"route-delay", "ms", 2},
+			{"route-memory", "MiB", 1.15}, {"route-clusters", "clusters", 1},
 		}},
+		{"TestFirstCallCost", []scaleFigure{{"first-routed-call", "ms", 3}}},
+		{"TestLargeServiceStartupCost", []scaleFigure{{"large-service-startup", "ms", 12}}},
 		{"TestDeletedNamespacesCost", []scaleFigure{{"deleted-namespaces", "ms", 1.2}}},
 		{"TestRolloutCost", []scaleFigure{{"rollout", "MB", 0.25}}},
 	}

@@ -40,6 +40,14 @@ func TestTableOfProblemsIsUpToDate(t *testing.T) {
 	golden.Check(t, root+"/"+troubleshootingPage, text)
 }
 
+func TestTableOfLimitsIsUpToDate(t *testing.T) {
+	text, err := withLimits(os.DirFS(root))
+	if err != nil {
+		t.Fatal(err)
+	}
+	golden.Check(t, root+"/"+limitsPage, text)
+}
+
 // A key that is missing from the table would be reported as unknown.
 func TestDocumentedPlacesAreThoseOfTheTable(t *testing.T) {
 	documented := map[string]annotations.Place{}

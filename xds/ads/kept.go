@@ -13,16 +13,17 @@ const (
 	searchBytes  = 256 << 10 // per search in a rejected route table, with the client's errors
 )
 
-// checkMissingNames returns a gRPC status error if the client subscribes to too many nonexistent names.
+// checkMissingNames returns a gRPC status error if the client subscribes to too many nonexistent names. They count for its
+// namespace's account if it has one, and otherwise for the server's own limits.
 func (st *stream) checkMissingNames() error {
 	st.mu.Lock()
 	st.countMissingLocked()
 	missing := st.missingBytes
 	st.mu.Unlock()
-	if err := st.usage.SetMissing(missing); err != nil {
-		return err
+	if st.holding != nil {
+		return st.chargeKept()
 	}
-	return st.chargeKept()
+	return st.usage.SetMissing(missing)
 }
 
 func (st *stream) numMissingLocked() (n int) {

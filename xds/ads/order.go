@@ -74,15 +74,25 @@ func (st *stream) nextResponses() (responses []table.Response, deadline, recheck
 	add(xds.Runtime, selection{additions: true, removals: true})
 	add(xds.Secret, selection{additions: true})
 	overdue := st.isRemovalOverdue(removalDue, now)
-	add(xds.Cluster, selection{additions: true, removals: overdue || st.areReferencesRemoved()})
+	late := st.lateClusters(reconnecting)
+	if reconnecting && !late.IsEmpty() {
+		recheck = earliest(recheck, st.firstRequest.Add(st.server.opts.requestWait()))
+	}
+	add(xds.Cluster, selection{additions: true, removals: overdue || st.areReferencesRemoved(), without: late})
 	if until := st.endpointsHeldUntil(); now.Before(until) {
 		recheck = earliest(recheck, until)
 	} else {
-		add(xds.Endpoint, selection{additions: true, removals: true, without: st.heldBackCLAs()})
+		add(xds.Endpoint, selection{additions: true, removals: true, without: st.heldBackCLAs(late)})
 	}
-	ready := cds.toSend.IsEmpty() && eds.toSend.IsEmpty() && !st.isAwaitingCLAs(now)
+	hasClusters := cds.toSend.Count() == late.Count()
+	ready := hasClusters && eds.toSend.IsEmpty() && !st.isAwaitingCLAs(now)
 	for _, t := range []xds.Type{xds.Listener, xds.Extension, xds.Route} {
 		if t == xds.Route && st.lacksRequiredListener() {
+			continue
+		}
+		// The clusters that a reconnecting sidecar holds determine the rules in its tables.
+		if t == xds.Route && reconnecting && st.view.Demand != nil && !cds.requested {
+			recheck = earliest(recheck, st.firstRequest.Add(st.server.opts.requestWait()))
 			continue
 		}
 		add(t, selection{additions: ready, removals: ready, without: st.types[t].searchedIDs()})
@@ -92,7 +102,7 @@ func (st *stream) nextResponses() (responses []table.Response, deadline, recheck
 			responses = append(responses, r)
 		}
 	}
-	if st.areReferencesRemoved() && cds.toSend.IsEmpty() {
+	if st.areReferencesRemoved() && hasClusters {
 		add(xds.Cluster, selection{removals: true})
 		add(xds.Endpoint, selection{removals: true})
 	}
@@ -103,6 +113,29 @@ func (st *stream) nextResponses() (responses []table.Response, deadline, recheck
 		recheck = earliest(recheck, st.awaitedCLAsUntil)
 	}
 	return responses, deadline, recheck
+}
+
+// lateClusters returns the pending clusters whose [xds.Delivery] does not allow them to be sent yet.
+func (st *stream) lateClusters(reconnecting bool) (late table.IDSet) {
+	if st.view.Demand == nil {
+		return late
+	}
+	rds := &st.types[xds.Route]
+	// After a search, the client has a table in which only the rejected rules fail.
+	hasTables := !reconnecting && !rds.isBusy() && rds.toSend.IsEmpty() && rds.withheld.IsEmpty() && len(rds.searches) == 0
+	for id := range st.types[xds.Cluster].toSend.All() {
+		if d := st.deliveryOf(id); d == xds.Withheld || d == xds.AfterRoutes && !hasTables {
+			late.Set(id)
+		}
+	}
+	return late
+}
+
+func (st *stream) deliveryOf(cluster uint32) xds.Delivery {
+	if e := st.server.table.Resolve(xds.Cluster, cluster, &st.scopes, true); e != nil {
+		return e.Resource.Delivery
+	}
+	return xds.InOrder
 }
 
 // endpointsHeldUntil returns how long all CLAs wait for settings that clients read only when their endpoints change, or
@@ -121,15 +154,19 @@ func (st *stream) endpointsHeldUntil() time.Time {
 }
 
 // heldBackCLAs returns the CLAs that wait for an update of their cluster. That excludes the clusters of an unacknowledged
-// response: Envoy delays the ACK until they have their CLAs, and the update cannot be sent before the ACK.
-func (st *stream) heldBackCLAs() table.IDSet {
+// response: Envoy delays the ACK until they have their CLAs, and the update cannot be sent before the ACK. It also
+// excludes the late clusters, whose predecessors stay in use while they wait for routes.
+func (st *stream) heldBackCLAs(late table.IDSet) table.IDSet {
 	cds := &st.types[xds.Cluster]
-	if !cds.inFlight || cds.toSend.IsEmpty() {
+	if !cds.inFlight && late.IsEmpty() || cds.toSend.IsEmpty() {
 		return cds.toSend
 	}
 	var held table.IDSet
 	held.Unite(cds.toSend)
-	held.Subtract(cds.carried)
+	held.Subtract(late)
+	if cds.inFlight {
+		held.Subtract(cds.carried)
+	}
 	return held
 }
 
@@ -237,6 +274,7 @@ func (st *stream) sendCLAsOf(clusters table.IDSet) {
 		requested := eds.requested && (named || eds.wildcard)
 		switch {
 		case st.server.table.Resolve(xds.Endpoint, id, &st.scopes, named || !requested) == nil:
+		case st.deliveryOf(id) != xds.InOrder: // the CLA belongs to a cluster that this one hides
 		case requested:
 			eds.stopWithholding(id) // even a rejected CLA ends warming
 			eds.toSend.Set(id)

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"encoding/base64"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -48,6 +47,7 @@ type authoritySet struct {
 	clusters map[nodecache.Name]map[string]struct{} // the published names, by Service
 	bytes    map[nodecache.Name]int                 // the estimated size of those clusters
 	total    int                                    // the sum of bytes
+	refused  map[nodecache.Name]struct{}            // the Services with ports that do not fit
 }
 
 // addAuthoritySet registers a new set, and publishes its clusters for the given Services. c.mu must be held.
@@ -83,13 +83,14 @@ func (c *Compiler) compileAuthorityClusters(r *endpoints.Resolver, set *authorit
 	}
 	set.total -= set.bytes[name]
 	delete(set.bytes, name)
+	delete(set.refused, name)
 	for _, port := range servicePorts {
 		if ports != nil && !ports[port.Port] {
 			continue
 		}
 		t := r.ResolvePort(name, port.Port)
 		refs := preloadedClusters(endpoints.CanonicalAuthority(name, port.Port), port, t.Candidates, old)
-		if !c.chargePreloaded(set, name, budget.ClusterBytes(len(refs), len(refs)*len(t.Candidates))) {
+		if !c.chargePreloaded(set, name, len(refs)*(budget.ClusterBytes+budget.EndpointBytes*len(t.Candidates))) {
 			break
 		}
 		for _, ref := range refs {
@@ -112,15 +113,14 @@ func (c *Compiler) compileAuthorityClusters(r *endpoints.Resolver, set *authorit
 
 // chargePreloaded reports whether the set's namespace has room for more clusters of a Service. c.mu must be held.
 func (c *Compiler) chargePreloaded(set *authoritySet, service nodecache.Name, bytes int) bool {
-	limit, needed := budget.Factor(c.options.BudgetFactor).Of(budget.MaxPreloaded), bytes
+	needed := bytes
 	for _, other := range c.authorityClusters {
 		if other.namespace == set.namespace {
 			needed += other.total
 		}
 	}
-	if needed > limit {
-		c.options.Report(xds.ID{Type: xds.Cluster, Name: service.String(), Scope: set.scope},
-			errors.New(budget.Exceeded(set.namespace, "preloaded clusters", limit, "let its sidecars load clusters on demand")))
+	if needed > c.scale.Of(budget.Preloaded) {
+		put(&set.refused, service, struct{}{})
 		return false
 	}
 	set.bytes[service] += bytes

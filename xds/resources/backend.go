@@ -4,12 +4,16 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/fingerpost/fingerpost/internal/budget"
 	"github.com/fingerpost/fingerpost/internal/clustername"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
 	"github.com/fingerpost/fingerpost/xds/resources/internal/envoy"
 )
+
+// backendEndpointBytes is the agent's memory for one endpoint of a [backend].
+const backendEndpointBytes = 160
 
 // backend is the cluster of a [clustername.Backend].
 type backend struct {
@@ -19,13 +23,20 @@ type backend struct {
 	// from their plan.
 	shared   []*xds.Resource
 	settings endpoints.Settings
+	use      backendUse
+	// isReduced is set if the namespace of use has no room for all endpoints.
+	isReduced bool
 }
 
 // backendUse records whether any rule that references a backend has its own retries, or sends it transcoded calls.
 type backendUse struct {
+	namespace           string // of one of those rules
 	retries, transcodes bool
 	isGranted           bool // see [nodecache.RouteBackend.Granted]
 }
+
+// backendUses has the uses of one Service's backends.
+type backendUses map[clustername.Backend]backendUse
 
 // with combines two uses. All routes share a backend's cluster, so the routes of other namespaces shape it only if its
 // own namespace has none.
@@ -36,52 +47,103 @@ func (u backendUse) with(other backendUse) backendUse {
 	case other.isGranted && !u.isGranted:
 		return other
 	}
-	return backendUse{retries: u.retries || other.retries, transcodes: u.transcodes || other.transcodes, isGranted: u.isGranted}
+	return backendUse{
+		namespace:  max(u.namespace, other.namespace),
+		retries:    u.retries || other.retries,
+		transcodes: u.transcodes || other.transcodes,
+		isGranted:  u.isGranted,
+	}
 }
 
-// compileBackends compiles a Service's referenced backends and removes the others.
-func (r *routeUpdate) compileBackends(name nodecache.Name) {
-	s := r.c.routed[name]
-	r.reloadSize(name, s)
-	for b := range s.backends {
-		if _, ok := r.c.named[name][b]; !ok || !Callable(s.service, b.Port) {
-			delete(s.backends, b)
+// uses combines the uses by all routes, whether or not a table holds them, so that a backend does not change when other
+// rules are loaded.
+func (s *routedService) uses() backendUses {
+	all := backendUses{}
+	for _, uses := range s.usedBy {
+		for b, use := range uses {
+			all[b] = all[b].with(use)
 		}
 	}
-	for b, use := range r.c.named[name] {
-		port, ok := endpoints.PortOf(s.service, b.Port)
-		if !ok {
+	return all
+}
+
+// reloadBackends updates what derives from a Service's endpoints and from the routes that reference it.
+func (r *routeUpdate) reloadBackends(s *routedService) {
+	uses := s.uses()
+	for b := range s.descriptors {
+		if _, ok := uses[b]; !ok {
+			delete(s.descriptors, b)
+			r.dropsDescriptors = true
+		}
+	}
+	bytes := 0
+	if v := r.Service(s.name); v != nil {
+		bytes = len(uses) * max(len(v.Endpoints)-usualEndpoints, 0) * costOfEndpoint
+	}
+	r.c.preloading.add(wholeCluster, bytes-s.endpointBytes)
+	s.endpointBytes = bytes
+	r.c.compileBackends(r.Resolver, s, uses, true)
+}
+
+// compileBackends compiles the backends of a Service that tables reference. It keeps those that are already compiled,
+// unless again is set. c.mu must be held.
+func (c *Compiler) compileBackends(r *endpoints.Resolver, s *routedService, uses backendUses, again bool) {
+	for _, b := range sortedKeys(s.references, clustername.Backend.Compare) {
+		port, isCallable := endpoints.PortOf(s.service, b.Port)
+		use, isUsed := uses[b]
+		if !isCallable {
+			c.setBackend(s, b, nil)
+			continue
+		}
+		if s.backends[b] != nil && !again {
 			continue
 		}
 		old := cmp.Or(s.backends[b], &backend{})
-		view := cmp.Or(r.Service(name), &nodecache.ServiceView{Front: s.service}) // its deletion may be postponed
-		policy, t := r.ServicePolicy(name, old.policy).WithWaitForReady(0), r.ResolveBackend(view, b.Port)
-		compiled := &backend{policy: policy, cluster: endpoints.Cluster{Ref: b.Ref(), Policy: policy, Endpoints: t.Endpoints(b.GRPC)}}
+		if !isUsed { // the tables that still reference it are about to change
+			use = old.use
+		}
+		view := cmp.Or(r.Service(s.name), &nodecache.ServiceView{Front: s.service}) // its deletion may be postponed
+		policy, t := r.ServicePolicy(s.name, old.policy).WithWaitForReady(0), r.ResolveBackend(view, b.Port)
+		compiled := &backend{
+			cluster:  endpoints.Cluster{Ref: b.Ref(), Policy: policy, Endpoints: t.Endpoints(b.GRPC)},
+			policy:   policy,
+			settings: old.settings,
+			use:      use,
+		}
 		compiled.cluster.AnyProtocol, compiled.cluster.MostlyHTTP2 = t.Candidates.BackendProtocol(b, port, use.transcodes)
-		compiled.settings = old.settings
 		if use.retries {
 			compiled.cluster.Policy = envoy.WithoutRetries(policy)
 		}
-		if r.c.renderBackend(compiled) {
-			s.backends[b] = compiled
+		c.limitEndpoints(compiled, old)
+		if c.renderBackend(compiled) {
+			c.setBackend(s, b, compiled)
 		}
 	}
 }
 
-// reloadSize updates the size of a Service with backends, on which [routeQuota] depends.
-func (r *routeUpdate) reloadSize(name nodecache.Name, s *routedService) {
-	v := r.Service(name)
-	if v == nil || len(r.c.named[name]) == 0 || s.endpoints == roundEndpoints(len(v.Endpoints)) {
-		return
+func (b *backend) endpointBytes() int { return backendEndpointBytes * len(b.cluster.Endpoints) }
+
+// limitEndpoints reduces the endpoints of a backend that replaces old to the room that its namespace has. Its routes thus
+// stay in effect however many pods it has. c.mu must be held.
+func (c *Compiler) limitEndpoints(b, old *backend) {
+	room := c.scale.Of(budget.RouteEndpoints) - c.backendBytes[b.use.namespace]
+	if old.use.namespace == b.use.namespace {
+		room += old.endpointBytes()
 	}
-	isNew := s.endpoints == 0
-	if !isNew && r.c.postpone(name.Namespace, name) {
-		return
+	all := b.cluster.Endpoints
+	b.cluster.Endpoints = endpoints.Reduce(all, max(room/backendEndpointBytes, budget.MinEndpoints), c.options.Here)
+	b.isReduced = len(b.cluster.Endpoints) < len(all)
+}
+
+// setBackend replaces a compiled backend, or removes it if compiled is nil. c.mu must be held.
+func (c *Compiler) setBackend(s *routedService, name clustername.Backend, compiled *backend) {
+	if old := s.backends[name]; old != nil {
+		c.backendBytes.Add(old.use.namespace, -old.endpointBytes())
+		delete(s.backends, name)
 	}
-	s.endpoints = roundEndpoints(len(v.Endpoints))
-	r.tables = true
-	if !isNew {
-		r.causes[name.Namespace] = true
+	if compiled != nil {
+		c.backendBytes.Add(compiled.use.namespace, compiled.endpointBytes())
+		put(&s.backends, name, compiled)
 	}
 }
 
@@ -102,7 +164,7 @@ func (c *Compiler) renderBackend(b *backend) bool {
 
 // publishBackend publishes a backend to a namespace's clients, or removes it if it no longer exists. c.mu must be held.
 func (c *Compiler) publishBackend(namespace string, name clustername.Backend) {
-	scope, s := c.backends[namespace].scope(namespace, name), c.routed[name.Service]
+	scope, s := c.tables[namespace].scope(namespace, name), c.routed[name.Service]
 	if s == nil || s.backends[name] == nil {
 		c.removeCluster(name.String(), scope)
 		return

@@ -3,6 +3,8 @@ package resources_test
 import (
 	"fmt"
 	"net/netip"
+	"runtime/debug"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -11,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/fingerpost/fingerpost/internal/budget"
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/resources"
@@ -18,72 +21,63 @@ import (
 	"github.com/fingerpost/fingerpost/xds/resources/transcode"
 )
 
-// newBudgetedMesh is like newMesh with the agent's options. It collects the compiler's errors in reported.
-func newBudgetedMesh(t *testing.T, reported *strings.Builder, namespaces ...string) *mesh {
-	c, err := resources.New(resources.Options{
-		MaxPreloadedBackends: 50,
-		Report:               func(_ xds.ID, err error) { fmt.Fprintln(reported, err) },
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	m := newMesh(t)
-	m.c = c
-	for _, ns := range namespaces {
-		m.client(ns)
-	}
-	return m
-}
+// refusals returns the problems of the compiler's limits.
+func (m *mesh) refusals() string { return fmt.Sprint(diagnosis.OfLimits(m.c.Limits())) }
 
-func TestTranscodingGetsTheRoomThatRoutesLeave(t *testing.T) {
-	var reported strings.Builder
-	m := newBudgetedMesh(t, &reported, "prod", "shop")
+func TestTranscodingHasABudget(t *testing.T) {
+	m := newMesh(t, "shop")
 	m.service("prod", "web", api, "a")
 	r := httpRoute("prod", "r", web, to(web, 80), to(web, 80))
 	r.Rules[0].Matches[0].Path = "/first"
-	r.Cost = budget.MaxRoutes - 12<<20
 	m.route(r)
 	m.collect(m.pod("a", "10.0.0.1", nodecache.Serving), withHTTPRules("A", "lib.Books"))
 	m.compile()
 	m.linkDescriptors(func(*nodecache.PortInfo) (*transcode.Set, error) {
-		return &transcode.Set{Descriptors: make([]byte, 128<<10), Services: []string{"lib.Books"}}, nil
+		return &transcode.Set{Descriptors: make([]byte, budget.Transcoding.Size/24), Services: []string{"lib.Books"}}, nil
 	})
-	for call, fits := range map[[2]string]bool{{"shop", "/first"}: true, {"shop", "/second"}: false, {"prod", "/second"}: true} {
-		c, _ := m.c.Choose(call[0], "web.prod", routetable.Call{Path: call[1]}, false)
-		if (c.Transcodes != nil) != fits || strings.Contains(c.NotTranscoded, "budget of 64 MiB") == fits {
-			t.Errorf("%q is transcoded to %q: %s", call, c.Transcodes, c.NotTranscoded)
+	for path, fits := range map[string]bool{"/first": true, "/second": false} {
+		c, _ := m.c.Choose("shop", "web.prod", routetable.Call{Path: path}, false)
+		if (c.Transcodes != nil) != fits || strings.Contains(c.NotTranscoded, "budget of 256 MiB") == fits {
+			t.Errorf("%s is transcoded to %q: %s", path, c.Transcodes, c.NotTranscoded)
 		}
 	}
-	if !strings.HasSuffix(m.transcodedBy("shop"), " -") || !strings.Contains(reported.String(), "not transcoded: namespace prod") {
-		t.Errorf("the table transcodes the second rule, or the compiler reported only %q", reported.String())
+	if !strings.HasSuffix(m.transcodedBy("shop"), " -") || !strings.Contains(m.refusals(), "prod/HTTPRoute/r: JSON requests are not transcoded") {
+		t.Errorf("the table transcodes the second rule, or the compiler reports only %s", m.refusals())
 	}
 }
 
-func TestOtherNamespacesPreloadLargeBackendsOnlyWithinTheBudget(t *testing.T) {
-	var reported strings.Builder
-	m := newBudgetedMesh(t, &reported, "prod", "shop")
-	m.service("prod", "web", api)
-	rule := to(web, 80)
-	rule.Mirrors = rule.Backends
-	m.route(httpRoute("prod", "r", web, rule))
-	preloaded := func(endpoints int, namespace string) (n int) {
-		slice := &nodecache.EndpointSlice{Namespace: "prod", Name: "web", Service: "web", Ports: []nodecache.EndpointPort{{Name: api.Name, Port: 80}}}
-		for i := range endpoints {
-			addr := netip.AddrFrom4([4]byte{10, 1, byte(i >> 8), byte(i)})
-			slice.Endpoints = append(slice.Endpoints, nodecache.Endpoint{Addrs: []netip.Addr{addr}, Ready: true})
-		}
-		m.dir.UpsertSlice(slice)
-		m.compile()
-		for id := range m.published {
-			if id.Type == xds.Cluster && id.Scope == xds.BackendScope(namespace) {
-				n++
-			}
-		}
-		return n
+// setEndpoints gives a Service in the namespace prod endpoints without pods.
+func (m *mesh) setEndpoints(service string, n int) {
+	slice := &nodecache.EndpointSlice{Namespace: "prod", Name: service, Service: service, Ports: []nodecache.EndpointPort{{Name: api.Name, Port: 80}}}
+	for i := range n {
+		addr := netip.AddrFrom4([4]byte{10, 1, byte(i >> 8), byte(i)})
+		slice.Endpoints = append(slice.Endpoints, nodecache.Endpoint{Addrs: []netip.Addr{addr}, Ready: true})
 	}
-	got := fmt.Sprint(preloaded(10, "shop"), preloaded(5000, "shop"), preloaded(5000, "prod"), preloaded(10, "shop"))
-	if got != "2 0 2 2" || !strings.Contains(reported.String(), "not mirrored: namespace prod") {
-		t.Errorf("preloaded %s, want 2 0 2 2; reported %q", got, reported.String())
+	m.dir.UpsertSlice(slice)
+	m.compile()
+}
+
+func TestBackendsBeyondTheBudgetKeepSomeEndpoints(t *testing.T) {
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(budget.MinMemory / 10 * 9))
+	m := newMesh(t, "prod")
+	m.service("prod", "web", api)
+	r := httpRoute("prod", "r", web, to(web, 80))
+	r.Kind, r.Rules[0].Matches = nodecache.GRPCRoute, nil
+	for i := range 60 {
+		r.Rules[0].Matches = append(r.Rules[0].Matches, nodecache.RouteMatch{Service: fmt.Sprint("a.S", i)})
+	}
+	m.route(r)
+	for _, pods := range []int{10, 1000, 20} {
+		m.setEndpoints("web", pods)
+		var sizes []int
+		for _, backend := range strings.Split(m.backends("prod"), "] ") {
+			sizes = append(sizes, strings.Count(backend, ":80"))
+		}
+		isReported := strings.Contains(m.refusals(), "prod/Service/web: only some pods")
+		isReduced := slices.Min(sizes) < pods
+		if len(sizes) != 60 || slices.Min(sizes) < budget.MinEndpoints || isReported != isReduced || isReduced != (pods == 1000) {
+			t.Errorf("with %d pods, the backends have %v endpoints; %s", pods, sizes, m.refusals())
+		}
 	}
 }
 
@@ -112,8 +106,7 @@ func TestRouteOfAnotherNamespaceDoesNotChangeABackendsRetries(t *testing.T) {
 }
 
 func TestPreloadedClustersOfANamespaceHaveABudget(t *testing.T) {
-	var reported strings.Builder
-	m := newBudgetedMesh(t, &reported)
+	m := newMesh(t)
 	for i := range 9 {
 		s := &nodecache.KubeService{UID: fmt.Sprint(i), Namespace: "tenant", Name: fmt.Sprint("s", i), Type: "ClusterIP"}
 		for port := range 1000 {
@@ -123,8 +116,8 @@ func TestPreloadedClustersOfANamespaceHaveABudget(t *testing.T) {
 	}
 	m.service("shop", "web", api)
 	clusters := len(m.c.AuthorityClusters(m.dir, "tenant").Set) / 2
-	if budget.ClusterBytes(clusters, 0) > budget.MaxPreloaded || !strings.Contains(reported.String(), "for preloaded clusters") {
-		t.Errorf("%d clusters; reported %.200q", clusters, reported.String())
+	if clusters*budget.ClusterBytes > budget.Preloaded.Size || !strings.Contains(m.refusals(), "for preloaded clusters") {
+		t.Errorf("%d clusters; reported %.200q", clusters, m.refusals())
 	}
 	if len(m.c.AuthorityClusters(m.dir, "shop").Set) == 0 {
 		t.Error("another namespace gets no clusters")

@@ -68,7 +68,8 @@ type Client struct {
 	Shape int
 	// OnlyConnect makes an mTLS sidecar open its tunnels as in bootstrap version 4. It is not part of the node.
 	OnlyConnect bool
-	// OnDemandBackends adds the scope of the backends beyond [Options.MaxPreloadedBackends]. It is not part of the node.
+	// OnDemandBackends adds the scope of the backends that only clients with all clusters need; see
+	// [Options.MaxPreloadedBackends]. It is not part of the node.
 	OnDemandBackends bool
 	// OnDemand is set if the client fetches each cluster on its first call.
 	OnDemand bool

@@ -18,6 +18,8 @@ const (
 	// OnDemandLimited is for on-demand clients that have requested too many nonexistent clusters. Envoy requests no
 	// more clusters in this mode.
 	OnDemandLimited
+	// NoTables is for proxyless clients, whose routes are part of their listeners. [Client.ClusterMode] never returns it.
+	NoTables
 )
 
 // OnDemand reports whether clients in this mode fetch clusters on demand.
@@ -34,7 +36,10 @@ func (m ClusterMode) scope(namespace string) xds.Scope {
 // scopes returns the scopes of a namespace's route tables: the table for earlier bootstrap versions, followed by the
 // version 3 table if it differs.
 func (m ClusterMode) scopes(namespace string) []xds.Scope {
-	if m == AllClustersV1 {
+	switch m {
+	case NoTables:
+		return nil
+	case AllClustersV1:
 		return []xds.Scope{m.scope(namespace)}
 	}
 	return []xds.Scope{m.scope(namespace), xds.TableScope(namespace, m.String()+"/3")}
@@ -42,5 +47,7 @@ func (m ClusterMode) scopes(namespace string) []xds.Scope {
 
 // String returns the mode's name as used in the route table's Lua code.
 func (m ClusterMode) String() string {
-	return [...]string{AllClusters: "all", AllClustersV1: "shape 1", OnDemand: "on-demand", OnDemandLimited: "asking"}[m]
+	return [...]string{
+		AllClusters: "all", AllClustersV1: "shape 1", OnDemand: "on-demand", OnDemandLimited: "asking", NoTables: "none",
+	}[m]
 }

@@ -36,7 +36,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/fingerpost/fingerpost/internal/budget"
 	"github.com/fingerpost/fingerpost/internal/clustername"
+	"github.com/fingerpost/fingerpost/internal/fairshare"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
@@ -86,13 +88,15 @@ type Options struct {
 	TracingSampleRate string
 	// Locality is the topology-aware routing policy for pods that do not set one: even (the default), zone or node.
 	Locality string
-	// MaxPreloadedBackends is the number of route backends in the cluster up to which every sidecar preloads them all.
-	// Zero means no limit. With a limit, clients need [Client.OnDemandBackends].
+	// MaxPreloadedBackends is the number of route backends, with their usual rules and endpoints, up to which sidecars
+	// preload all routes. Beyond it, they load a Service's rules on their first call. Zero means no limit, and a negative
+	// value that nothing is preloaded. Unless it is zero, clients need [Client.OnDemandBackends] and
+	// [Client.ReentryScopes].
 	MaxPreloadedBackends int
 	// MaxRequestedBytes limits the memory for what one namespace's clients request by name; see
 	// [Compiler.RequestedBytes]. Zero means no limit.
 	MaxRequestedBytes int
-	// BudgetFactor multiplies each namespace's budgets for routes and preloaded clusters. Zero means 1.
+	// BudgetFactor multiplies each namespace's budgets. Zero means 1.
 	BudgetFactor int
 	// TablePacer, if set, postpones frequent changes to the route tables.
 	TablePacer TablePacer
@@ -144,16 +148,18 @@ type Services interface {
 // Updates must be published in the order in which they were produced, except for [Compiler.Initial].
 type Compiler struct {
 	options Options         // read-only, with defaults
+	scale   budget.Scale    // read-only
 	tracing *envoy.Tracing  // read-only
 	initial []*xds.Resource // read-only
 
 	// mu guards the fields below. No blocking operation runs while it is held.
-	mu           sync.RWMutex
-	owners       map[nodecache.OwnerKey]*nodecache.Owner
-	namespaces   map[string]*namespace
-	exports      exports
-	locality     endpoints.Locality
-	usesLocality bool // some endpoint has ever used topology-aware routing
+	mu            sync.RWMutex
+	owners        map[nodecache.OwnerKey]*nodecache.Owner
+	refusedOwners map[nodecache.OwnerKey]*nodecache.Owner // those with Refused
+	namespaces    map[string]*namespace
+	exports       exports
+	locality      endpoints.Locality
+	usesLocality  bool // some endpoint has ever used topology-aware routing
 	// located has the published clusters that use it now.
 	located map[xds.ID]struct{}
 	// The published resources, the settings of the clusters among them unless they are zero, and the changes
@@ -161,18 +167,26 @@ type Compiler struct {
 	published map[xds.ID]*xds.Resource
 	settings  map[xds.ID]endpoints.Settings
 	update    xds.Update
-	// The clients' cluster modes and the backends that their route tables reference, by namespace.
-	modes    map[string]map[ClusterMode]struct{}
-	backends map[string]tableBackends
+	// By namespace: the clients' cluster modes, the rules that they have loaded, and the state of their route tables.
+	modes  map[string]map[ClusterMode]struct{}
+	loaded map[string]map[nodecache.Name]*loadedRules
+	tables map[string]tableContents
+	stale  map[string]staleness
 	// tableAddrs holds the destinations whose redirect addresses are in each namespace's route tables.
 	tableAddrs map[string]map[netip.AddrPort]bool
 	// redirectSeries identifies the current series of redirect addresses, or is 0 without redirection.
 	redirectSeries uint32
 	// split holds the addresses of the Service ports whose pods serve different gRPC services; see shared.go.
-	split map[nodecache.Name][]netip.AddrPort
-	// routed holds the Services that are route parents or backends. named holds the backends of all routes.
-	routed map[nodecache.Name]*routedService
-	named  map[nodecache.Name]map[clustername.Backend]backendUse
+	split   map[nodecache.Name][]netip.AddrPort
+	unsplit map[nodecache.Name]struct{} // those for which split has no room
+	// routed holds the Services that affect route tables. parents indexes them by the namespaces of their routes, and
+	// hedged by their own.
+	routed          map[nodecache.Name]*routedService
+	parents, hedged map[string]map[*routedService]struct{}
+	routedAddrs     routedAddrs
+	preloading      preloading
+	backendBytes    fairshare.Usage // the endpoints of the compiled backends, by the namespace of their routes
+	dir             Services        // from which routed was loaded, for the backends that a table comes to need
 	// postponed holds the Services whose reload waits for a namespace; see [TablePacer].
 	postponed map[string]map[nodecache.Name]struct{}
 	// descriptors holds backend descriptors by hash. unlinked lists the ports whose descriptors are not linked yet.
@@ -222,7 +236,7 @@ func New(o Options) (*Compiler, error) {
 		o.Report = func(xds.ID, error) {}
 	}
 	c := &Compiler{
-		options: o, tracing: tracing,
+		options: o, tracing: tracing, scale: budget.ProcessScale(o.BudgetFactor),
 		owners:            map[nodecache.OwnerKey]*nodecache.Owner{},
 		namespaces:        map[string]*namespace{},
 		exports:           exports{byService: map[string]map[nodecache.OwnerKey]*nodecache.Owner{}, mayServeMore: map[nodecache.OwnerKey]*nodecache.Owner{}},
@@ -232,7 +246,13 @@ func New(o Options) (*Compiler, error) {
 		published:         map[xds.ID]*xds.Resource{},
 		settings:          map[xds.ID]endpoints.Settings{},
 		modes:             map[string]map[ClusterMode]struct{}{},
-		backends:          map[string]tableBackends{},
+		loaded:            map[string]map[nodecache.Name]*loadedRules{},
+		tables:            map[string]tableContents{},
+		stale:             map[string]staleness{},
+		parents:           map[string]map[*routedService]struct{}{},
+		hedged:            map[string]map[*routedService]struct{}{},
+		preloading:        preloading{},
+		backendBytes:      fairshare.Usage{},
 		tableAddrs:        map[string]map[netip.AddrPort]bool{},
 		unserved:          newUnservedNames(),
 		split:             map[nodecache.Name][]netip.AddrPort{},
@@ -314,9 +334,10 @@ func (c *Compiler) AddNamespace(name string, mode ClusterMode) (xds.Update, erro
 	case tables != nil:
 		return xds.Update{Set: tables}, nil
 	case modes != nil:
-		modes[mode] = struct{}{}
-		hosts, _ := c.virtualHosts(name)
-		c.compileRouteTable(name, mode, hosts)
+		if _, has := modes[mode]; !has {
+			modes[mode] = struct{}{}
+			c.compileRouteTables(name)
+		}
 	case len(c.modes) >= maxNamespaces:
 		return xds.Update{}, fmt.Errorf("failed to create a route table: clients already use the maximum of %d namespaces", maxNamespaces)
 	default:
@@ -431,16 +452,13 @@ func (c *Compiler) remove(t xds.Type, name string, scope xds.Scope) {
 	}
 }
 
-// takeUpdate returns the changes since the last update, in sending order. c.mu must be held.
+// takeUpdate rebuilds the stale tables, and returns the changes since the last update, in sending order. c.mu must be held.
 func (c *Compiler) takeUpdate() xds.Update {
+	c.compileStaleTables()
 	u := c.update
 	c.update = xds.Update{}
 	// Drop resources that were replaced or removed within the same update.
 	u.Set = slices.DeleteFunc(u.Set, func(r *xds.Resource) bool { return c.published[r.ID] != r })
 	slices.SortStableFunc(u.Set, func(a, b *xds.Resource) int { return cmp.Compare(a.Type, b.Type) })
 	return u
-}
-
-func sortedKeys[K comparable, V any](m map[K]V, compare func(a, b K) int) []K {
-	return slices.SortedFunc(maps.Keys(m), compare)
 }

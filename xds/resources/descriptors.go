@@ -2,6 +2,7 @@ package resources
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 
 	"google.golang.org/protobuf/types/known/anypb"
@@ -11,6 +12,7 @@ import (
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
 	"github.com/fingerpost/fingerpost/xds/resources/internal/envoy"
+	"github.com/fingerpost/fingerpost/xds/resources/routetable"
 	"github.com/fingerpost/fingerpost/xds/resources/transcode"
 )
 
@@ -49,9 +51,37 @@ func (c *Compiler) ApplyDescriptors(dir Services, p *nodecache.PortInfo, set *tr
 	}
 	d.config = envoy.TranscoderConfig(set)
 	r := c.routeUpdate(c.resolver(dir), dir)
-	r.tables = true
+	for _, s := range c.routed {
+		for _, hash := range s.descriptors {
+			if hash == p.Hash {
+				r.invalidate(s)
+			}
+		}
+	}
 	r.finish()
+	c.dependents.compileStale(r.Resolver) // the rules may have outgrown preloading
 	return c.takeUpdate()
+}
+
+// cost returns the memory that a sidecar needs to transcode an entry's calls. d may be nil.
+func (d *descriptorSet) cost(e routetable.Entry) int {
+	if d == nil {
+		return 0
+	}
+	const routesPerService = 3 // see [envoy.TranscodedRoutes]
+	transcoder := e.Cost(costOfDescriptorByte*len(d.set.Descriptors)) - e.Cost(0)
+	return transcoder + routesPerService*len(d.set.Services)*e.Cost(0)
+}
+
+// dropUnusedDescriptors drops the descriptors that no backend has. c.mu must be held.
+func (c *Compiler) dropUnusedDescriptors() {
+	hashes := map[string]bool{}
+	for _, s := range c.routed {
+		for _, hash := range s.descriptors {
+			hashes[hash] = true
+		}
+	}
+	maps.DeleteFunc(c.descriptors, func(hash string, _ *descriptorSet) bool { return !hashes[hash] })
 }
 
 // descriptorsOf returns the hash of a backend's descriptors, or "" if none have HTTP rules. During a rollout, the older

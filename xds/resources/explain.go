@@ -8,6 +8,7 @@ import (
 
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 
+	"github.com/fingerpost/fingerpost/internal/budget"
 	"github.com/fingerpost/fingerpost/internal/clustername"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
@@ -134,7 +135,7 @@ func (c *Compiler) Choose(namespace, authority string, call routetable.Call, grp
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	authority = strings.ToLower(authority)
-	for p := range c.routedPorts(namespace) {
+	for p := range c.routedPorts(namespace, oldestFirst(membersOf(c.parents))) {
 		if slices.Contains(p.authorities, authority) {
 			return c.choose(namespace, p, call, grpc), true
 		}
@@ -154,15 +155,15 @@ func (c *Compiler) choose(namespace string, p routedPort, call routetable.Call, 
 	targets := envoy.TargetsOf(e, c.hasPort)
 	routes, err := envoy.EntryRoutes(e, targets)
 	descriptors := c.descriptorsFor(e.Route.Kind, e.RouteRule())
-	room := c.newRouteQuota(namespace, func(string, error) {})
+	quota := &tableQuota{}
 	if descriptors != nil {
-		c.buildVirtualHosts(room)
+		_, quota = c.previewHosts(namespace, &out)
 	}
 	switch {
 	case err != nil:
 		out.Flaw = err.Error()
-	case room.untranscoded[e] != "":
-		out.NotTranscoded = room.untranscoded[e]
+	case quota.untranscoded[e]:
+		out.NotTranscoded = budget.Transcoding.Exceeded(e.Route.Namespace, quota.transcodingLimit)
 	case descriptors == nil:
 		out.NotTranscoded = c.whyNotTranscoded(e.RouteRule())
 	default:
@@ -199,6 +200,17 @@ func (c *Compiler) choose(namespace string, p routedPort, call routetable.Call, 
 		out.Shares = append(out.Shares, share)
 	}
 	return out
+}
+
+// previewHosts returns the virtual hosts that a namespace has once it has made a call. choice is nil if the call's
+// destination has no rules. c.mu must be held.
+func (c *Compiler) previewHosts(namespace string, choice *Choice) ([]routedHost, *tableQuota) {
+	parents, quota := c.tableParents(namespace), c.newTableQuota(namespace, func(string, error) {})
+	if choice != nil && c.routed[choice.Service] != nil {
+		parents = oldestFirst(slices.Values(append(parents, c.routed[choice.Service])))
+	}
+	hosts, _ := c.buildVirtualHosts(parents, quota)
+	return hosts, quota
 }
 
 // Endpoints returns the endpoints of the share's backend, including those that receive no calls. It reads only dir. A
@@ -273,6 +285,10 @@ func (c *Compiler) Resolve(dir Services, namespace, authority, service string) R
 	r := c.resolver(dir)
 	t := r.Resolve(namespace, authority, service)
 	n := Resolution{Service: t.Service, Port: t.Port, Reason: t.Reason}
+	host, port := endpoints.SplitAuthority(authority)
+	c.mu.RLock()
+	n.HasRules = c.findRules(namespace, clustername.ForAuthority(host+port, service), &t) != nil
+	c.mu.RUnlock()
 	if t.Reason != "" {
 		return n
 	}
@@ -296,6 +312,9 @@ func (c *Compiler) resolveCanonical(n *Resolution, t *endpoints.Target, port nod
 	isUnmarked := !n.Known && !n.Rest && !n.Refused && len(n.Pending) == 0 && n.Ready()
 	c.mu.RLock()
 	if scope := xds.AuthorityScope(n.Service.Namespace); c.authorityClusters[scope] != nil {
+		if _, isRefused := c.authorityClusters[scope].refused[n.Service]; isRefused {
+			n.Exceeded = budget.Preloaded.Exceeded(n.Service.Namespace, c.scale.Of(budget.Preloaded))
+		}
 		// Prefer the published state: a cluster is kept even after its last discoverable pod is gone.
 		n.Known = c.hasCluster(clustername.ForAuthority(n.Alias, service).Name, scope)
 		n.Rest = !n.Known && c.hasCluster(clustername.ForUndiscovered(n.Alias).Name, scope)

@@ -2,7 +2,6 @@ package resources
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
@@ -18,41 +17,10 @@ import (
 	"github.com/fingerpost/fingerpost/xds/resources/routetable"
 )
 
-// Any client may call any Service, so every route table has the hedged routes of all namespaces, within these limits in
-// bytes. The route of one method takes about 500. The copies that [envoy.WithRetryRoutes] adds do not count.
-const (
-	maxOwnHedging     = 512 << 10 // of the table's own namespace
-	maxForeignHedging = 64 << 10  // of each other namespace
-	maxSharedHedging  = 512 << 10 // of all other namespaces together
-)
-
 // loopbackHost is the name of the virtual host for hedged calls that are addressed only by gRPC service name.
 const loopbackHost = "loopback"
 
-// hedgingQuota accounts for the hedged routes in one namespace's route table.
-type hedgingQuota struct {
-	namespace string
-	used      map[string]int // by the namespace that causes the routes
-	shared    int
-	report    func(name string, err error)
-}
-
-// spend reports whether a namespace may add that many bytes. If not, it reports the calls that are not hedged.
-func (q *hedgingQuota) spend(namespace, destination string, bytes int) bool {
-	limit, shared := maxOwnHedging, q.shared
-	if namespace != q.namespace {
-		limit, shared = maxForeignHedging, shared+bytes
-	}
-	if q.used[namespace]+bytes > limit || shared > maxSharedHedging {
-		q.report(destination, fmt.Errorf("calls are not hedged: the route table has no room for more hedged methods of "+
-			"namespace %s; list pkg.Service/* instead of single methods", namespace))
-		return false
-	}
-	q.used[namespace], q.shared = q.used[namespace]+bytes, shared
-	return true
-}
-
-// updateHedging recomputes the hedging of a changed namespace's gRPC services, and publishes its route tables if the
+// updateHedging recomputes the hedging of a changed namespace's gRPC services, and rebuilds its route tables if the
 // hedging changed. c.mu must be held.
 func (c *Compiler) updateHedging(name string, ns *namespace) {
 	var all map[string]endpoints.Hedging
@@ -69,8 +37,9 @@ func (c *Compiler) updateHedging(name string, ns *namespace) {
 		}
 	}
 	changed := !maps.EqualFunc(all, ns.hedging, endpoints.Hedging.Equal)
-	if ns.hedging = all; changed && c.modes[name] != nil {
-		c.compileRouteTables(name)
+	ns.hedging = all
+	if changed {
+		c.markStale(name, staleTables|isUrgent)
 	}
 }
 
@@ -79,33 +48,41 @@ func (c *Compiler) updateHedging(name string, ns *namespace) {
 func (r *routeUpdate) reloadHedging(name nodecache.Name) {
 	old := cmp.Or(r.c.routed[name], &routedService{})
 	if h := r.ServiceHedging(name, old.hedging); !h.Equal(old.hedging) {
-		r.touch(name).hedging, r.tables = h, true
+		s := r.touch(name)
+		s.hedging = h
+		removeFromSet(r.c.hedged, name.Namespace, s)
+		if !h.IsZero() {
+			addToSet(r.c.hedged, name.Namespace, s)
+		}
+		r.invalidate(s)
+		r.stale |= staleTables
 		for _, other := range r.dir.FrontNames() {
 			if other.Name == name.Namespace {
 				r.touch(other)
 			}
 		}
 	}
-	if r.c.namespaces[name.Name] == nil {
-		return
+	if r.c.hedged[name.Name] != nil {
+		r.touch(name)
 	}
-	for hedged, s := range r.c.routed {
-		if hedged.Namespace == name.Name && !s.hedging.IsZero() {
-			r.touch(name)
-			break
-		}
-	}
+}
+
+// affectsHedging reports whether the hedged routes, which all tables have, depend on a Service. c.mu must be held for
+// reading or writing.
+func (c *Compiler) affectsHedging(s *routedService) bool {
+	return !s.hedging.IsZero() || s.service != nil && c.hedged[s.name.Name] != nil
 }
 
 // loopbackHosts returns the virtual host for hedged calls that are addressed only by gRPC service name, if there are
 // any. c.mu must be held for reading or writing.
-func (c *Compiler) loopbackHosts(q *hedgingQuota) []routedHost {
+func (c *Compiler) loopbackHosts(q *tableQuota) []routedHost {
 	ns := cmp.Or(c.namespaces[q.namespace], &namespace{})
 	hedging := map[string]endpoints.Hedging{}
 	var routes []*routev3.Route
 	for _, service := range slices.Sorted(maps.Keys(ns.hedging)) {
 		rs := envoy.HedgedRoutes(ns.hedging[service])
-		if q.spend(ns.services[service].provider.Namespace, service, proto.Size(&routev3.VirtualHost{Routes: rs})) {
+		w := ns.services[service].provider
+		if q.spendOnHedging(w.Kind, nodecache.Name{Namespace: w.Namespace, Name: w.Name}, proto.Size(&routev3.VirtualHost{Routes: rs})) {
 			routes, hedging[service] = append(routes, rs...), ns.hedging[service]
 		}
 	}
@@ -116,12 +93,14 @@ func (c *Compiler) loopbackHosts(q *hedgingQuota) []routedHost {
 	return []routedHost{{VirtualHost: host, isDefault: true, hedging: hedging}}
 }
 
-// hedgedHosts returns a virtual host for each hedged Service, for its ports that are not among the routed hosts. Older
-// Services get the quota first. c.mu must be held for reading or writing.
-func (c *Compiler) hedgedHosts(q *hedgingQuota, routed []routedHost) []routedHost {
-	taken, hasRoutes := map[string]bool{}, map[string]bool{}
+// hedgedHosts returns a virtual host for each hedged Service, for its ports without rules. Older Services get the quota
+// first. c.mu must be held for reading or writing.
+func (c *Compiler) hedgedHosts(q *tableQuota, routed []routedHost) []routedHost {
+	if len(c.hedged) == 0 {
+		return nil
+	}
+	taken := map[string]bool{}
 	for _, h := range routed {
-		hasRoutes[h.GetName()] = true
 		for _, a := range h.GetDomains() {
 			taken[a] = true
 		}
@@ -131,12 +110,12 @@ func (c *Compiler) hedgedHosts(q *hedgingQuota, routed []routedHost) []routedHos
 		return s != nil && s.service != nil && s.service.Headless
 	}
 	var hosts []routedHost
-	for _, s := range c.oldestServices(func(s *routedService) bool { return !s.hedging.IsZero() }) {
+	for _, s := range oldestFirst(membersOf(c.hedged)) {
 		var authorities []string
 		var addrs []netip.AddrPort
 		for _, port := range s.service.Ports {
 			p := routedPort{service: s.service, port: port}
-			if hasRoutes[p.virtualHost()] {
+			if s.hasRules(q.namespace, port.Port) {
 				continue
 			}
 			for _, a := range endpoints.Authorities(c.options.ClusterDomain, q.namespace, s.service, port) {
@@ -147,7 +126,7 @@ func (c *Compiler) hedgedHosts(q *hedgingQuota, routed []routedHost) []routedHos
 			addrs = append(addrs, p.addrs()...)
 		}
 		host := envoy.VirtualHost(s.service.Key().String(), authorities, envoy.HedgedRoutes(s.hedging))
-		if len(authorities) > 0 && q.spend(s.service.Namespace, host.GetName(), proto.Size(host)) {
+		if len(authorities) > 0 && q.spendOnHedging("Service", s.name, proto.Size(host)) {
 			hosts = append(hosts, routedHost{
 				VirtualHost: host, addrs: addrs, isDefault: true, hedging: map[string]endpoints.Hedging{"": s.hedging},
 			})
@@ -173,7 +152,7 @@ func (c *Compiler) hedgingOf(e routetable.Entry, shares []envoy.Share) (h endpoi
 
 // hedgeEntry returns an entry's routes, each preceded by its hedged copies, and records the hedging in the host.
 // c.mu must be held for reading or writing.
-func (c *Compiler) hedgeEntry(q *hedgingQuota, host *routedHost, e routetable.Entry, shares []envoy.Share, routes []*routev3.Route) []*routev3.Route {
+func (c *Compiler) hedgeEntry(q *tableQuota, host *routedHost, e routetable.Entry, shares []envoy.Share, routes []*routev3.Route) []*routev3.Route {
 	h := c.hedgingOf(e, shares)
 	if h.IsZero() {
 		return routes
@@ -181,7 +160,9 @@ func (c *Compiler) hedgeEntry(q *hedgingQuota, host *routedHost, e routetable.En
 	name := envoy.EntryName(e)
 	var all []*routev3.Route
 	for _, r := range routes {
-		copies, ok := envoy.HedgedCopies(r, h, func(bytes int) bool { return q.spend(e.Route.Namespace, name, bytes) })
+		copies, ok := envoy.HedgedCopies(r, h, func(bytes int) bool {
+			return q.spendOnHedging(e.Route.Kind.String(), e.Route.Key(), bytes)
+		})
 		if !ok {
 			return routes
 		}
@@ -212,7 +193,7 @@ func (c *Compiler) HedgeDelay(call Call, choice *Choice) time.Duration {
 	}) {
 		return 0 // every backend of a rule must hedge
 	}
-	hosts, _ := c.buildVirtualHosts(c.newRouteQuota(call.Namespace, func(string, error) {}))
+	hosts, _ := c.previewHosts(call.Namespace, choice)
 	for _, host := range hosts {
 		if h := host.hedging[key]; slices.Contains(host.GetDomains(), authority) && h.Covers(service+"/"+method) {
 			return h.Delay

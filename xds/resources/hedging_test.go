@@ -137,12 +137,6 @@ func TestServiceCannotHedgeCallsToAPodOfTheSameName(t *testing.T) {
 
 func TestHedgedRoutesOfOtherNamespacesAreBounded(t *testing.T) {
 	m := newMesh(t)
-	var reported []string
-	c, err := resources.New(resources.Options{Report: func(id xds.ID, _ error) { reported = append(reported, id.Name) }})
-	if err != nil {
-		t.Fatal(err)
-	}
-	m.c = c
 	m.client("prod")
 	methods := "pkg.S/Get"
 	for i := range 63 {
@@ -156,8 +150,9 @@ func TestHedgedRoutesOfOtherNamespacesAreBounded(t *testing.T) {
 	const copies = 2 // each route has a variant that stays in its priority
 	flood("greedy")
 	m.podWithPolicy(nodecache.Name{Namespace: "modest", Name: "web"}, "1-a", hedging("pkg.S/Get"))
-	if size := len(m.tableOf("prod").Body.GetValue()); size > copies*70<<10 || len(reported) == 0 {
-		t.Errorf("one namespace grew the table to %d bytes; reported %v", size, reported)
+	size := len(m.tableOf("prod").Body.GetValue())
+	if refused := m.c.Limits().Refusals; size > copies*70<<10 || len(refused) == 0 {
+		t.Errorf("one namespace grew the table to %d bytes; refused: %v", size, refused)
 	}
 	m.expect("another namespace", m.hedged("prod", "web.modest"), "Get")
 	for i := range 20 {

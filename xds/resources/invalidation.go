@@ -66,8 +66,8 @@ func (c *Compiler) recompileBackends(in *invalidation) {
 			if in.all && in.namespace == "" { // an input that all namespaces share
 				c.renderBackend(s.backends[b])
 			}
-			for namespace, used := range c.backends {
-				if _, ok := used.isPreloaded[b]; ok && in.covers(namespace) {
+			for namespace, contents := range c.tables {
+				if _, ok := contents.backends[b]; ok && in.covers(namespace) {
 					c.publishBackend(namespace, b)
 				}
 			}

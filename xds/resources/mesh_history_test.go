@@ -3,6 +3,7 @@ package resources_test
 import (
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/fingerpost/fingerpost/internal/testseed"
 	"github.com/fingerpost/fingerpost/nodecache"
@@ -13,15 +14,28 @@ import (
 // After any changes in any order the published resources are those of a new compiler that sees only
 // the final state. That also holds if changes are postponed.
 func TestRoutesDependOnTheFinalStateAlone(t *testing.T) {
-	for seed := range uint64(50) {
+	for seed := range uint64(200) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			rnd := testseed.Rand(seed, 1)
 			m, waiting := newMesh(t), waitingNamespaces{}
+			options := resources.Options{MaxPreloadedBackends: []int{0, 0, -1, 1}[seed/2%4]}
+			paced := options
 			if seed%2 == 1 {
-				m.world = newWorldOf(t, resources.Options{TablePacer: waiting})
+				paced.TablePacer = waiting
 			}
-			m.client("prod")
-			m.client("shop")
+			m.world = newWorldOf(t, paced)
+			addClients := func(m *mesh) {
+				m.client("prod")
+				if options.MaxPreloadedBackends == 0 {
+					m.client("shop")
+					return
+				}
+				u, _ := m.c.AddNamespace("shop", resources.OnDemand)
+				m.publish(u)
+				u, _ = m.c.RequestClusters(m.dir, "shop", "/sock", []string{"at/web.prod:80/", "at/canary.prod:81/"}, 2)
+				m.publish(u)
+			}
+			addClients(m)
 			pick := func(names ...string) string { return names[rnd.IntN(len(names))] }
 			service := func() nodecache.Name {
 				return nodecache.Name{Namespace: "prod", Name: pick("web", "canary", "third")}
@@ -83,15 +97,22 @@ func TestRoutesDependOnTheFinalStateAlone(t *testing.T) {
 				m.compile()
 			}
 			m.linkDescriptors(good)
-			c, err := resources.New(resources.Options{})
+			settle := func(m *mesh) { // rules and placeholders expire, and preloading resumes
+				for step := range 4 {
+					clear(waiting)
+					m.publish(m.c.ExpireClusters(time.Unix(1, 0).AddDate(0, 0, 2*step)))
+				}
+			}
+			settle(m)
+			c, err := resources.New(options)
 			if err != nil {
 				t.Fatal(err)
 			}
 			late := &mesh{world: &world{t: t, c: c, published: map[xds.ID]*xds.Resource{}, evidence: map[xds.Scope]xds.Completeness{}}, dir: m.dir, sub: m.dir.SubscribeServices()}
 			late.compile()
-			late.client("shop")
-			late.client("prod")
 			late.linkDescriptors(good)
+			addClients(late)
+			settle(late)
 			for id, r := range late.published {
 				if got := m.published[id]; got == nil || got.Version != r.Version {
 					t.Errorf("%v is not published as it is", id)

@@ -117,6 +117,8 @@ func (c *Compiler) setCompleteness(published *xds.Completeness, e xds.Completene
 type Answer struct {
 	// Served is set if the service has a cluster.
 	Served bool
+	// Refused is an owner that serves the service, but whose [nodecache.Owner.Refused] is set. It may be nil.
+	Refused *nodecache.Owner
 	// Suspects are the owners that may serve the service ([nodecache.Owner.WhyUnknown]), sorted by name and key.
 	Suspects []*nodecache.Owner
 	// Changed is closed the next time an owner in the namespace changes. It is nil if there are no suspects.
@@ -135,6 +137,15 @@ func (c *Compiler) Lookup(name, service string) Answer {
 		return Answer{Served: true}
 	}
 	a := Answer{}
+	for _, o := range c.refusedOwners {
+		isCallable := o.Workload.Namespace == name || c.exportsTo(o, name)
+		if isCallable && len(o.Ports(service)) > 0 && (a.Refused == nil || compareOwners(o, a.Refused) < 0) {
+			a.Refused = o
+		}
+	}
+	if a.Refused != nil {
+		return a
+	}
 	for _, o := range slices.AppendSeq(c.exportersThatMayServeMore(name), maps.Values(ns.mayServeMore)) {
 		if mayServe(o, c.options.Node, service) {
 			a.Suspects = append(a.Suspects, o)

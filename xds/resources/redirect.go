@@ -86,16 +86,23 @@ func (c *Compiler) compileRedirectTable(namespace string, routed []routedHost, v
 	if c.redirectSeries == 0 {
 		return
 	}
+	routed = slices.DeleteFunc(slices.Clone(routed), func(h routedHost) bool { return !h.isDefault && !h.isLoaded })
+	consumed := c.consumedAddrs(namespace)
 	addrs := map[netip.AddrPort]bool{}
-	for _, h := range append(slices.Clip(routed), routedHost{addrs: c.splitAddrs()}) {
+	for _, h := range append(slices.Clip(routed), routedHost{addrs: c.splitAddrs()}, routedHost{addrs: consumed}) {
 		for _, addr := range h.addrs {
 			addrs[numbering.Key(addr)] = true
 		}
 	}
 	c.tableAddrs[namespace] = addrs
 	for _, f := range versions {
+		var withRules []netip.AddrPort
+		if f.SharedClusters && !c.preloadsAll() { // older tables have no fallback
+			withRules = slices.Concat(c.routedAddrs.all(), consumed)
+		}
 		build := func(hosts []routedHost) *routev3.RouteConfiguration {
-			return envoy.RedirectTable(c.redirectSeries, f, c.redirectHosts(hosts, f))
+			byAddress := c.redirectHosts(hosts, withRules, f)
+			return c.allowReentry(envoy.RedirectTable(c.redirectSeries, f, byAddress), hosts, len(byAddress.Routed))
 		}
 		if f.SharedClusters {
 			c.publishTable(redirectTableScope(namespace), routed, build)
@@ -108,12 +115,16 @@ func (c *Compiler) compileRedirectTable(namespace string, routed []routedHost, v
 	}
 }
 
-// compileRedirectTables calls compileRedirectTable for all namespaces with clients. c.mu must be held.
-func (c *Compiler) compileRedirectTables(versions ...bootstrapversion.Features) {
-	for _, namespace := range slices.Sorted(maps.Keys(c.modes)) {
-		hosts, _ := c.virtualHosts(namespace)
-		c.compileRedirectTable(namespace, hosts, versions...)
+// consumedAddrs returns the addresses of other namespaces' Services to which a namespace has attached routes, sorted.
+// c.mu must be held.
+func (c *Compiler) consumedAddrs(namespace string) (addrs []netip.AddrPort) {
+	for s := range c.parents[namespace] {
+		if s.name.Namespace != namespace {
+			addrs = append(addrs, s.routedAddrs(namespace)...)
+		}
 	}
+	slices.SortFunc(addrs, netip.AddrPort.Compare)
+	return addrs
 }
 
 // RefreshRedirectedClusters recompiles the clusters and routes for redirected calls after the redirect address mapping
@@ -122,7 +133,9 @@ func (c *Compiler) RefreshRedirectedClusters(dir Services) xds.Update {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.recompile(c.resolver(dir), invalidation{redirected: true})
-	c.compileRedirectTables(perServiceTable, sharedTable)
+	for namespace := range c.modes {
+		c.markStale(namespace, staleTables|isUrgent)
+	}
 	return c.takeUpdate()
 }
 
@@ -134,18 +147,24 @@ func (c *Compiler) RefreshNumbers(dir Services, changed []redirection.Numbered) 
 		maps.Copy(c.dependents.stale, c.dependents.bySubject[endpoints.Subject{Addr: n.Number}])
 	}
 	c.dependents.compileStale(c.resolver(dir))
+	hasRules := !c.preloadsAll() && slices.ContainsFunc(changed, func(n redirection.Numbered) bool {
+		_, ok := slices.BinarySearchFunc(c.routedAddrs.all(), n.Addr, netip.AddrPort.Compare)
+		return ok
+	})
 	for namespace, addrs := range c.tableAddrs {
 		if slices.ContainsFunc(changed, func(n redirection.Numbered) bool { return addrs[n.Addr] }) {
-			hosts, _ := c.virtualHosts(namespace)
-			c.compileRedirectTable(namespace, hosts, perServiceTable, sharedTable)
+			c.markStale(namespace, staleTables|isUrgent)
+		} else if hasRules {
+			c.markStale(namespace, staleSharedTable|c.urgencyOf(namespace))
 		}
 	}
 	return c.takeUpdate()
 }
 
-// redirectHosts addresses the routed hosts and the split destinations by their redirect addresses. c.mu must be held.
-func (c *Compiler) redirectHosts(routed []routedHost, f bootstrapversion.Features) envoy.RedirectHosts {
-	taken := map[netip.Addr]bool{} // two Services can share an address while one is being deleted
+// redirectHosts addresses the routed hosts, the other destinations withRules and the split destinations by their redirect
+// addresses. c.mu must be held.
+func (c *Compiler) redirectHosts(routed []routedHost, withRules []netip.AddrPort, f bootstrapversion.Features) envoy.RedirectHosts {
+	taken := make(map[netip.Addr]bool, len(withRules)) // two Services can share an address while one is being deleted
 	takeDomains := func(addrs []netip.AddrPort) (domains []string) {
 		for _, addr := range addrs {
 			if number, ok := c.options.Number(addr); ok && !taken[number] {
@@ -162,7 +181,8 @@ func (c *Compiler) redirectHosts(routed []routedHost, f bootstrapversion.Feature
 			numbered = append(numbered, h)
 		}
 	}
-	hosts := envoy.RedirectHosts{Split: takeDomains(c.splitAddrs())}
+	hosts := envoy.RedirectHosts{Unloaded: takeDomains(withRules)}
+	hosts.Split = takeDomains(c.splitAddrs())
 	hosts.Routed, hosts.Hedged = splitHosts(numbered, true)
 	return hosts
 }

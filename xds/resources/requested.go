@@ -31,6 +31,7 @@ import (
 //	requested       a stream references it (*)          the cluster in DemandScope, if the name resolves
 //	placeholders    a stream references it              a placeholder in FallbackScope, which the cluster hides
 //	unserved        nothing serves it                   nothing; it expires the placeholder (unserved.go)
+//	loaded          rules apply to its calls            a re-entry cluster, which hides all others (loaded_rules.go)
 //	dependents      it is in requested                  nothing; it finds the clusters to recompile after a change
 //
 // (*) The cluster of a gRPC service name is in NamespaceScope instead, whether or not it is requested.
@@ -65,6 +66,9 @@ type requestedCluster struct {
 	// needsConnect is [endpoints.Cluster.NeedsConnect].
 	needsConnect bool
 	isGone       bool // its destination does not exist
+	// rules is set if it is a re-entry cluster. isWaiting is set while the tables lack them.
+	rules     *loadedRules
+	isWaiting bool
 }
 
 // RequestClusters compiles the named clusters for a client in the namespace whose unknown.sock is at socket. The
@@ -104,6 +108,12 @@ func (c *Compiler) ResumeClusters(dir Services, namespace, socket string, names 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	ids := slices.Collect(c.reference(dir, namespace, names))
+	if !areHeld {
+		c.loadParentsOf(namespace, names)
+	}
+	if c.stale[namespace] != 0 {
+		c.markStale(namespace, isUrgent) // the client may already have the re-entry clusters
+	}
 	for _, id := range ids {
 		if accepted = append(accepted, id.name); c.isUnserved(id) && !c.unserved.wasDormant(id) {
 			room--
@@ -214,6 +224,7 @@ func (c *Compiler) releaseCluster(id requestID) {
 		c.dependents.remove(&q.dependent)
 		c.setReady(id)
 		c.removeCluster(id.name, xds.DemandScope(id.namespace))
+		c.setRules(q, nil)
 		delete(c.requested, id)
 	}
 }
@@ -224,7 +235,7 @@ func (c *Compiler) ServedClusters(namespace string, names []string) (served []st
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	for _, name := range names {
-		if c.isServed(requestID{namespace, name}) || c.hasCluster(name, onDemandBackendScope(namespace)) {
+		if c.isServed(requestID{namespace, name}) {
 			served = append(served, name)
 		}
 	}
@@ -246,8 +257,11 @@ func (c *Compiler) CountRequestedClusters() (found, missing int) {
 	return found, missing
 }
 
-// isServed reports whether a cluster resolves to endpoints. c.mu must be held for reading or writing.
+// isServed reports whether a cluster resolves to endpoints or rules. c.mu must be held for reading or writing.
 func (c *Compiler) isServed(id requestID) bool {
+	if q := c.requested[id]; q != nil && q.rules != nil {
+		return true
+	}
 	return c.hasCluster(id.name, xds.DemandScope(id.namespace)) || c.hasCluster(id.name, xds.NamespaceScope(id.namespace))
 }
 
@@ -268,8 +282,11 @@ func (c *Compiler) resolveRequested(r *endpoints.Resolver, q *requestedCluster) 
 	if q.ref.Number.IsValid() {
 		t.Subjects = append(t.Subjects, endpoints.Subject{Addr: q.ref.Number})
 	}
+	if !q.ref.IsTCP() {
+		c.setRules(q, c.findRules(q.namespace, q.ref, &t))
+	}
 	c.dependents.set(&q.dependent, t.Subjects)
-	c.setGone(q, t.Reason != "")
+	c.setGone(q, t.Reason != "" && q.rules == nil)
 	return t
 }
 

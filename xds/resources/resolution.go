@@ -21,6 +21,8 @@ type Resolution struct {
 	Pod string
 	// Reason is set if the authority does not resolve to anything callable.
 	Reason string
+	// HasRules is set if Gateway API routes apply to the call, in which case the other fields do not say where it goes.
+	HasRules bool
 	// Members lists all endpoints, including those that do not receive the call.
 	Members []TargetEndpointView
 	// Refused is set if all endpoints are known not to serve the called service.
@@ -34,6 +36,8 @@ type Resolution struct {
 	Alias       string
 	Known, Rest bool
 	Silent      string
+	// Exceeded is set if the Service does not fit within the budget for such sidecars, and says so.
+	Exceeded string
 }
 
 // Ready reports whether any endpoint receives calls, regardless of the gRPC service.

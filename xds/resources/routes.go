@@ -6,8 +6,6 @@ import (
 	"maps"
 	"slices"
 
-	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
-
 	"github.com/fingerpost/fingerpost/internal/clustername"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
@@ -15,17 +13,25 @@ import (
 	"github.com/fingerpost/fingerpost/xds/resources/routetable"
 )
 
-// routedService is a Service that affects route tables, as a route's parent or backend or by hedging. Its backends are
-// compiled once, then copied into the scope of each namespace whose route tables reference them.
+// routedService is a Service that affects route tables, as a route's parent or backend or by hedging. Its rules and
+// backends are compiled only while a table holds them, and all namespaces share the result.
 type routedService struct {
-	service  *nodecache.KubeService // nil if the Service does not exist
-	routes   []*nodecache.Route     // routes with this Service as a parent, sorted by UID
-	backends map[clustername.Backend]*backend
+	name    nodecache.Name
+	service *nodecache.KubeService // nil if the Service does not exist
+	hedging endpoints.Hedging
+
+	// As a parent:
+	routes  []*nodecache.Route // sorted by UID
+	rules   ruleSummary
+	encoded map[routetable.Entry]encodedEntry // a cache for routes
+
+	// As a backend:
+	usedBy     map[nodecache.Name]backendUses // by the parent of the routes
+	references map[clustername.Backend]int    // the number of namespaces whose tables have the backend
+	backends   map[clustername.Backend]*backend
 	// descriptors holds the descriptor hash for each HTTPRoute backend, or "" if there is nothing to transcode.
-	descriptors map[clustername.Backend]string
-	hedging     endpoints.Hedging
-	endpoints   int                               // the rounded number of endpoints, if the Service has backends
-	encoded     map[routetable.Entry]encodedEntry // a cache for routes
+	descriptors   map[clustername.Backend]string
+	endpointBytes int // its part of the cluster's [rulesSize]
 }
 
 // routeUpdate accumulates the routes and backends that a change affects. c.mu must be held while it is in use.
@@ -33,15 +39,24 @@ type routeUpdate struct {
 	*endpoints.Resolver
 	c   *Compiler
 	dir Services
-	// touched holds the Services whose backends may have changed. tables is set if the route tables may have changed.
+	// touched holds the Services whose backends may have changed, and changed those whose rules may have.
 	touched map[nodecache.Name]struct{}
-	tables  bool
-	split   bool            // the split destinations have changed
-	causes  map[string]bool // the namespaces whose changes have set tables or split
+	changed map[nodecache.Name]struct{}
+	// stale applies to the tables of all namespaces, whichever rules they hold.
+	stale             staleness
+	dropsDescriptors  bool
+	changesOfServices int             // counts the changes that affect tables, other than to routes
+	causes            map[string]bool // the namespaces whose changes affect tables
 }
 
 func (c *Compiler) routeUpdate(r *endpoints.Resolver, dir Services) *routeUpdate {
-	return &routeUpdate{Resolver: r, c: c, dir: dir, touched: map[nodecache.Name]struct{}{}, causes: map[string]bool{}}
+	c.dir = dir
+	return &routeUpdate{
+		Resolver: r, c: c, dir: dir,
+		touched: map[nodecache.Name]struct{}{},
+		changed: map[nodecache.Name]struct{}{},
+		causes:  map[string]bool{},
+	}
 }
 
 // reload reloads a Service's routes, descriptors, hedging and split ports. Adding or removing a pod like the others does
@@ -59,8 +74,8 @@ func (r *routeUpdate) reload(name nodecache.Name) {
 		return
 	}
 	s := r.touch(name)
-	s.routes, s.encoded = routes, map[routetable.Entry]encodedEntry{}
-	r.tables = true
+	s.routes, s.encoded = routes, nil
+	r.changed[name] = struct{}{}
 	for _, namespace := range changed {
 		r.causes[namespace] = true
 	}
@@ -68,28 +83,29 @@ func (r *routeUpdate) reload(name nodecache.Name) {
 
 // reloadService is reload without the routes.
 func (r *routeUpdate) reloadService(name nodecache.Name) {
-	tables, split := r.tables, r.split
-	r.tables, r.split = false, false
+	before := r.changesOfServices
 	r.reloadHedging(name)
 	r.reloadSplit(name)
 	if r.c.routed[name] != nil {
 		s := r.touch(name)
 		for b, old := range s.descriptors {
 			s.descriptors[b] = r.descriptorsOf(b)
-			r.tables = r.tables || s.descriptors[b] != old
+			if s.descriptors[b] != old {
+				r.dropsDescriptors = true
+				r.invalidate(s)
+			}
 		}
 	}
-	if r.tables || r.split {
+	if r.changesOfServices > before {
 		r.causes[name.Namespace] = true
 	}
-	r.tables, r.split = r.tables || tables, r.split || split
 }
 
 // touch reloads a Service and returns its routedService, creating it if necessary.
 func (r *routeUpdate) touch(name nodecache.Name) *routedService {
 	s := r.c.routed[name]
 	if s == nil {
-		s = &routedService{backends: map[clustername.Backend]*backend{}, descriptors: map[clustername.Backend]string{}}
+		s = &routedService{name: name}
 		r.c.routed[name] = s
 	}
 	r.touched[name] = struct{}{}
@@ -98,163 +114,77 @@ func (r *routeUpdate) touch(name nodecache.Name) *routedService {
 		service = v.Front
 	}
 	if s.service != service {
-		s.service, r.tables = service, true
+		s.service = service
+		r.invalidate(s)
 	}
 	return s
 }
 
-// finish compiles the backends of the touched Services. If the route tables may have changed, it publishes them with
-// their backends. Otherwise [Compiler.recompile] publishes the backends of the reloaded Services.
+// invalidate records that all rules which involve a Service may have changed.
+func (r *routeUpdate) invalidate(s *routedService) {
+	r.changesOfServices++
+	r.changed[s.name] = struct{}{}
+	for parent := range s.usedBy {
+		r.changed[parent] = struct{}{}
+	}
+}
+
+// finish compiles the backends of the touched Services, and marks the tables that hold changed rules as stale.
 func (r *routeUpdate) finish() {
-	if r.tables {
-		r.findBackends()
+	c := r.c
+	for _, name := range slices.Collect(maps.Keys(r.changed)) { // summarize adds the backends that are new
+		r.summarize(c.routed[name])
 	}
 	for name := range r.touched {
-		r.compileBackends(name)
+		r.reloadBackends(c.routed[name])
 	}
-	r.c.chargeRebuild(r.causes)
-	if !r.tables {
-		if r.split {
-			r.c.compileRedirectTables(sharedTable)
-		}
+	r.stopPreloading()
+	r.markStaleTables()
+	c.recompileBackends(&invalidation{services: slices.Collect(maps.Keys(r.touched))})
+	for name := range r.touched {
+		r.dropsDescriptors = c.dropIfUnused(name) || r.dropsDescriptors
+	}
+	if r.dropsDescriptors {
+		c.dropUnusedDescriptors()
+	}
+}
+
+// markStaleTables charges the causes for the largest tables that must be rebuilt immediately.
+func (r *routeUpdate) markStaleTables() {
+	if len(r.changed) == 0 && r.stale == 0 {
 		return
 	}
-	for _, ns := range slices.Sorted(maps.Keys(r.c.modes)) {
-		r.c.compileRouteTables(ns)
-	}
-	r.c.recompileBackends(&invalidation{services: slices.Collect(maps.Keys(r.touched))})
-	r.c.removeUnrouted()
-}
-
-// findBackends recomputes the backends of all routes, and touches the Services whose backends were added or removed.
-func (r *routeUpdate) findBackends() {
-	old := r.c.named
-	r.c.named = map[nodecache.Name]map[clustername.Backend]backendUse{}
-	for _, s := range maps.Clone(r.c.routed) { // addBackends may add Services
-		for _, route := range s.routes {
-			for i := range route.Rules {
-				r.addBackends(route.Kind, &route.Rules[i])
+	c, largest := r.c, -1
+	for namespace := range c.modes {
+		stale := r.stale
+		for name := range r.changed {
+			if c.holdsOrListsRules(namespace, c.routed[name]) {
+				stale |= staleTables
+				break
 			}
 		}
-	}
-	for name, uses := range r.c.named {
-		if !maps.Equal(uses, old[name]) {
-			r.touch(name)
+		if stale == 0 {
+			continue
+		}
+		c.markStale(namespace, stale|c.urgencyOf(namespace))
+		if c.urgencyOf(namespace) == isUrgent {
+			largest = max(largest, c.tables[namespace].cost)
 		}
 	}
-	for name := range old {
-		if r.c.named[name] == nil {
-			r.touch(name)
-		}
+	if largest >= 0 {
+		c.chargeRebuild(r.causes, largest)
 	}
 }
 
-// addBackends adds the backends that a rule references.
-func (r *routeUpdate) addBackends(kind nodecache.RouteKind, rule *nodecache.RouteRule) {
-	isGranted := map[clustername.Backend]bool{} // has all backends
-	for _, ref := range rule.Backends {
-		if rule.Refused != "" || ref.Refused != "" || ref.Weight == 0 {
-			continue
-		}
-		for m := range rule.Matches {
-			isGranted[envoy.BackendOf(kind, &rule.Matches[m], ref)] = ref.Granted
-		}
-		to := r.c.routed[ref.Service]
-		if to == nil {
-			to = r.touch(ref.Service)
-		}
-		b := clustername.Backend{Service: ref.Service, Port: ref.Port}
-		if _, ok := to.descriptors[b]; !ok && kind == nodecache.HTTPRoute {
-			to.descriptors[b] = r.descriptorsOf(b)
-		}
-	}
-	for _, ref := range rule.Mirrors {
-		if rule.Refused != "" || ref.Refused != "" || ref.Weight == 0 {
-			continue
-		}
-		for m := range rule.Matches {
-			isGranted[envoy.MirrorOf(kind, &rule.Matches[m], ref)] = ref.Granted
-		}
-	}
-	services := []string{""}
-	if d := r.c.descriptorsFor(kind, rule); d != nil {
-		services = append(services, d.set.Services...)
-	}
-	for b, granted := range isGranted {
-		if r.c.named[b.Service] == nil {
-			r.c.named[b.Service] = map[clustername.Backend]backendUse{}
-		}
-		uses := r.c.named[b.Service]
-		for _, service := range services {
-			b := b.For(service)
-			uses[b] = uses[b].with(backendUse{retries: rule.Retry != nil, transcodes: service != "", isGranted: granted})
-		}
-	}
-}
-
-// removeUnrouted drops Services that no longer affect route tables, and descriptors that no backend needs. c.mu
+// dropIfUnused forgets a Service that no longer affects route tables. It reports whether the Service had descriptors. c.mu
 // must be held.
-func (c *Compiler) removeUnrouted() {
-	services, hashes := map[nodecache.Name]bool{}, map[string]bool{}
-	for name := range c.named {
-		services[name] = true
+func (c *Compiler) dropIfUnused(name nodecache.Name) (hadDescriptors bool) {
+	s := c.routed[name]
+	if s == nil || len(s.routes)+len(s.usedBy)+len(s.references) > 0 || c.affectsHedging(s) {
+		return false
 	}
-	hedged := map[string]bool{} // by namespace
-	for name, s := range c.routed {
-		if !s.hedging.IsZero() {
-			services[name], hedged[name.Namespace] = true, true
-		}
-	}
-	for name, s := range c.routed {
-		if len(s.routes) == 0 && !services[name] && (s.service == nil || !hedged[name.Name]) {
-			delete(c.routed, name)
-			continue
-		}
-		maps.DeleteFunc(s.descriptors, func(b clustername.Backend, _ string) bool {
-			_, ok := c.named[name][b]
-			return !ok
-		})
-		for _, hash := range s.descriptors {
-			hashes[hash] = true
-		}
-	}
-	maps.DeleteFunc(c.descriptors, func(hash string, _ *descriptorSet) bool { return !hashes[hash] })
-}
-
-// compileRouteTables publishes the route tables of a namespace that has clients, and adds or removes the clusters that
-// they reference. c.mu must be held.
-func (c *Compiler) compileRouteTables(namespace string) {
-	hosts, backends := c.virtualHosts(namespace)
-	c.publishRouteTables(namespace, hosts)
-	c.setBackends(namespace, backends)
-}
-
-// publishRouteTables publishes all route tables of a namespace that has clients. c.mu must be held.
-func (c *Compiler) publishRouteTables(namespace string, hosts []routedHost) {
-	for mode := range c.modes[namespace] {
-		c.compileRouteTable(namespace, mode, hosts)
-	}
-	c.compileRedirectTable(namespace, hosts, perServiceTable, sharedTable)
-}
-
-// compileRouteTable publishes the route tables of a namespace for one cluster mode. c.mu must be
-// held.
-func (c *Compiler) compileRouteTable(namespace string, mode ClusterMode, routed []routedHost) {
-	for i, scope := range mode.scopes(namespace) {
-		c.publishTable(scope, routed, func(routed []routedHost) *routev3.RouteConfiguration {
-			hosts, hedged := splitHosts(routed, mode.OnDemand())
-			with := func(defaultRoute *routev3.Route) *routev3.RouteConfiguration {
-				return envoy.AddHedgedHosts(envoy.RouteTable(hosts, defaultRoute), hedged)
-			}
-			switch {
-			case mode == AllClustersV1:
-				return with(envoy.DefaultRouteV1(namespace))
-			case i == 0:
-				return with(envoy.DefaultRouteV2(c.options.ClusterDomain, namespace, mode.String()))
-			}
-			return envoy.WithDeadlineStatus(with(envoy.DefaultRouteV3(c.options.ClusterDomain, namespace, mode.String())))
-		})
-	}
+	delete(c.routed, name)
+	return len(s.descriptors) > 0
 }
 
 // hasPort reports whether a Service port is a valid route backend. c.mu must be held for reading or writing.

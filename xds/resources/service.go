@@ -45,6 +45,10 @@ func (a affectedNames) add(namespace string, services []string) {
 func (c *Compiler) replaceOwner(key nodecache.OwnerKey, view *nodecache.Owner, affected affectedNames) {
 	old := c.owners[key]
 	c.recordPods(old, view)
+	delete(c.refusedOwners, key)
+	if view != nil && view.Refused != "" {
+		put(&c.refusedOwners, key, view)
+	}
 	if old != nil {
 		services, namespace := servicesWithCluster(old), old.Workload.Namespace
 		c.removeExports(old, services, affected)

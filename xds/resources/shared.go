@@ -20,24 +20,26 @@ import (
 // because the route table must be right before a sidecar's first call.
 func (r *routeUpdate) reloadSplit(name nodecache.Name) {
 	addrs := r.SplitAddrs(r.Service(name), r.c.split[name])
-	if len(addrs) > len(r.c.split[name]) {
-		addrs = addrs[:min(len(addrs), r.c.roomForSplit(name))]
+	delete(r.c.unsplit, name)
+	if len(addrs) > len(r.c.split[name]) && len(addrs) > r.c.roomForSplit(name) {
+		addrs = addrs[:r.c.roomForSplit(name)]
+		put(&r.c.unsplit, name, struct{}{})
 	}
 	if slices.Equal(addrs, r.c.split[name]) {
 		return
 	}
-	r.c.split[name], r.split = addrs, true
+	r.c.split[name] = addrs
+	r.stale |= staleSharedTable
+	r.changesOfServices++
 	if len(addrs) == 0 {
 		delete(r.c.split, name)
 	}
 }
 
-// maxSplit limits the split destinations of a namespace, because every sidecar's route table lists them.
-const maxSplit = 1024
-
-// roomForSplit returns how many destinations of a Service may be split. c.mu must be held.
+// roomForSplit returns how many destinations of a Service may be split. Every sidecar's route table lists them. c.mu must
+// be held.
 func (c *Compiler) roomForSplit(service nodecache.Name) int {
-	room := budget.Factor(c.options.BudgetFactor).Of(maxSplit)
+	room := c.scale.Of(budget.SplitPorts)
 	for name, addrs := range c.split {
 		if name.Namespace == service.Namespace && name != service {
 			room -= len(addrs)
@@ -114,8 +116,8 @@ func (c *Compiler) SharedCluster(version int, number netip.Addr) (string, bool) 
 
 // isShared reports whether a destination is neither split nor hedged. c.mu must be held for reading or writing.
 func (c *Compiler) isShared(to netip.AddrPort) bool {
-	for _, s := range c.routed {
-		if s.service != nil && !s.hedging.IsZero() && slices.Contains(s.service.ClusterIPs, to.Addr()) {
+	for s := range membersOf(c.hedged) {
+		if s.service != nil && slices.Contains(s.service.ClusterIPs, to.Addr()) {
 			return false
 		}
 	}

@@ -6,8 +6,9 @@ import (
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
-// TablePacer limits how often the changes of one namespace make the compiler build all route tables, and all sidecars
-// load them. Endpoint updates wait for both. Its methods are called with the compiler's lock held.
+// TablePacer limits how often the changes and first calls of one namespace make the compiler build route tables, and
+// sidecars load them. Endpoint updates wait for both. Its methods are called with the compiler's lock held.
+// The namespace in their arguments may have a suffix that selects another of its accounts.
 type TablePacer interface {
 	// MustWait reports whether the namespace's changes to route tables must be postponed. They apply in the first later
 	// call of [Compiler.ApplyServices] for which they need not.
@@ -41,29 +42,36 @@ func (c *Compiler) takeDue() (due []nodecache.Name) {
 	return due
 }
 
-// chargeRebuild tells the pacer which namespaces have caused the route tables to be built. c.mu must be held.
-func (c *Compiler) chargeRebuild(causes map[string]bool) {
-	if c.options.TablePacer == nil || len(causes) == 0 || len(c.modes) == 0 {
+// chargeRebuild tells the pacer which namespaces have caused tables of the given cost to be built. c.mu must be held.
+func (c *Compiler) chargeRebuild(causes map[string]bool, cost int) {
+	if c.options.TablePacer == nil {
 		return
-	}
-	cost := 0
-	for _, bytes := range c.routeCosts() {
-		cost += bytes
 	}
 	for namespace := range causes {
 		c.options.TablePacer.Rebuilt(namespace, cost)
 	}
 }
 
-// routeCosts returns the cost of each namespace's routes. c.mu must be held for reading or writing.
-func (c *Compiler) routeCosts() map[string]int {
-	costs := map[string]int{}
-	for _, s := range c.routed {
-		for _, r := range s.routes {
-			costs[r.Namespace] += r.CostOn(s.service)
-		}
+// loadDiscount divides the cost of a rebuild that loads rules. Calls wait for it, and it affects no other namespace's
+// sidecars.
+const loadDiscount = 8
+
+// spendOwnRebuild reports whether a namespace's tables may be rebuilt for the sake of its own clients, and if so charges
+// it. The account is not the one for its changes, so that neither delays the other. c.mu must be held.
+func (c *Compiler) spendOwnRebuild(namespace string) bool {
+	pacer, account := c.options.TablePacer, namespace+"/clients"
+	if pacer == nil {
+		return true
 	}
-	return costs
+	if pacer.MustWait(account) {
+		return false
+	}
+	cost := c.tables[namespace].cost
+	if !c.needsAllRules(namespace) {
+		cost /= loadDiscount
+	}
+	pacer.Rebuilt(account, cost)
+	return true
 }
 
 // changedNamespaces returns the namespaces of the routes that only one of two lists has.

@@ -49,10 +49,7 @@ func (c *Compiler) AddTLS(dir Services, namespace, socket string, plain []xds.Sc
 		}
 	}
 	if c.addVariant(namespace, client, originals...) {
-		if c.modes[namespace] != nil {
-			hosts, _ := c.buildVirtualHosts(c.newRouteQuota(namespace, func(string, error) {})) // errors were reported with the originals
-			c.publishRouteTables(namespace, hosts)
-		}
+		c.markStale(namespace, staleTables|isUrgent)
 		c.recompile(c.resolver(dir), invalidation{namespace: namespace, all: true})
 	}
 	return scopes, c.takeUpdate()

@@ -153,17 +153,13 @@ func (c *Compiler) publishFallback(id requestID, socket string) {
 	c.publish(xds.Cluster, id.name, xds.FallbackScope(id.namespace, socket), placeholder)
 }
 
-// ExpireClusters removes the placeholders that are no longer called. Call it every few seconds while the directory is up
-// to date. Their names stay requested, and get a cluster as soon as something serves them.
+// ExpireClusters removes the placeholders that are no longer called, and the rules that no client needs. Call it every few
+// seconds while the directory is up to date. The names stay requested, and get a cluster as soon as something serves them.
 func (c *Compiler) ExpireClusters(now time.Time) xds.Update {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	isOver := func(since *time.Time, period time.Duration) bool {
-		if since.IsZero() {
-			*since = now
-		}
-		return now.Sub(*since) >= period
-	}
+	c.expirePreloading(now)
+	c.expireRules(now)
 	for id, n := range c.unserved.active {
 		keep := keepUnknown
 		switch q := c.requested[id]; {
@@ -173,16 +169,24 @@ func (c *Compiler) ExpireClusters(now time.Time) xds.Update {
 		case q.isGone && !n.isRevived && (n.wasServed || q.ref.Number.IsValid()):
 			keep = keepDeleted
 		}
-		if isOver(&n.idleSince, keep) {
+		if hasElapsed(&n.idleSince, now, keep) {
 			c.makeDormant(id)
 		}
 	}
 	for id, n := range c.unserved.released {
-		if isOver(&n.releasedAt, keepReleased) {
+		if hasElapsed(&n.releasedAt, now, keepReleased) {
 			c.unserved.forgetReleased(id)
 		}
 	}
 	return c.takeUpdate()
+}
+
+// hasElapsed reports whether a period has passed. It starts the period if since is zero.
+func hasElapsed(since *time.Time, now time.Time, period time.Duration) bool {
+	if since.IsZero() {
+		*since = now
+	}
+	return now.Sub(*since) >= period
 }
 
 // KeepClusters records that clients in the namespace have called some names, so that those which nothing serves keep or

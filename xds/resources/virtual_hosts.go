@@ -3,6 +3,7 @@ package resources
 import (
 	"fmt"
 	"iter"
+	"maps"
 	"net/netip"
 	"slices"
 
@@ -37,26 +38,37 @@ func (p *routedPort) addrs() []netip.AddrPort {
 	return addrs
 }
 
-// oldestServices returns the matching Services that callers can name, oldest first. c.mu must be held for reading or
-// writing.
-func (c *Compiler) oldestServices(matches func(*routedService) bool) []*routedService {
-	var all []*routedService
-	for _, s := range c.routed {
-		if s.service != nil && matches(s) && clustername.IsDNSLabel(s.service.Name) && clustername.IsDNSLabel(s.service.Namespace) {
-			all = append(all, s)
-		}
-	}
+// oldestFirst returns the Services that callers can name, oldest first.
+func oldestFirst(services iter.Seq[*routedService]) []*routedService {
+	all := slices.DeleteFunc(slices.Collect(services), func(s *routedService) bool { return !s.isNameable() })
 	slices.SortFunc(all, func(a, b *routedService) int { return a.service.Compare(b.service) })
-	return all
+	return slices.Compact(all)
 }
 
-// routedPorts yields the ports that have routes for callers in the namespace, oldest Service first. Two Services can
-// share an address while one is being deleted, in which case the older one wins. c.mu must be held for reading or
-// writing.
-func (c *Compiler) routedPorts(namespace string) iter.Seq[routedPort] {
+// tableParents returns the Services whose rules a namespace's tables must hold, oldest first. c.mu must be held for reading
+// or writing.
+func (c *Compiler) tableParents(namespace string) []*routedService {
+	if c.preloadsAll() || c.needsAllRules(namespace) {
+		return oldestFirst(membersOf(c.parents))
+	}
+	var parents []*routedService
+	if c.preloads(namespace) {
+		parents = slices.Collect(maps.Keys(c.parents[namespace]))
+	}
+	for name := range c.loaded[namespace] {
+		if s := c.routed[name]; s != nil && len(s.routes) > 0 {
+			parents = append(parents, s)
+		}
+	}
+	return oldestFirst(slices.Values(parents))
+}
+
+// routedPorts yields the ports of the parents that have routes for callers in the namespace. Two Services can share an
+// address while one is being deleted, in which case the first one wins. c.mu must be held for reading or writing.
+func (c *Compiler) routedPorts(namespace string, parents []*routedService) iter.Seq[routedPort] {
 	return func(yield func(routedPort) bool) {
 		taken := map[string]bool{}
-		for _, s := range c.oldestServices(func(s *routedService) bool { return len(s.routes) > 0 }) {
+		for _, s := range parents {
 			for _, port := range s.service.Ports {
 				p := routedPort{service: s.service, port: port, table: routetable.New(namespace, s.service.Key(), port, s.routes)}
 				if len(p.table.Entries) == 0 {
@@ -85,10 +97,10 @@ type routedHost struct {
 	// hedging is keyed by entry name for a port with routes, by gRPC service for [loopbackHost], and otherwise by "".
 	hedging map[string]endpoints.Hedging
 	// tlsRoutes replaces the routes of a port for mTLS sidecars, because some are already encoded.
-	tlsRoutes []*routev3.Route
-	backends  []clustername.Backend
-	// isOnDemand is set if sidecars may request the backends.
-	isOnDemand bool
+	tlsRoutes  []*routev3.Route
+	backends   []clustername.Backend
+	isLoaded   bool // see [Compiler.isLoaded]
+	hidesTrace bool // see [Compiler.hidesTrace]
 }
 
 // forTLS returns the hosts for mTLS sidecars.
@@ -103,59 +115,70 @@ func forTLS(hosts []routedHost) []routedHost {
 }
 
 // splitHosts separates the hosts of ports with routes from the hosts that only hedge. hasOnDemand is set if the table's
-// listeners have the on-demand filter.
+// listeners have the on-demand filter, in which case the rules that are not loaded are omitted.
 func splitHosts(all []routedHost, hasOnDemand bool) (routed, hedged []*routev3.VirtualHost) {
 	for _, h := range all {
 		switch {
 		case h.isDefault:
 			hedged = append(hedged, h.VirtualHost)
-		case hasOnDemand && !h.isOnDemand:
-			routed = append(routed, envoy.WithoutOnDemand(h.VirtualHost))
-		default:
+		case !hasOnDemand:
 			routed = append(routed, h.VirtualHost)
+		case h.isLoaded:
+			routed = append(routed, envoy.WithoutOnDemand(h.VirtualHost))
 		}
 	}
 	return routed, hedged
 }
 
-// virtualHosts returns the virtual hosts for a namespace's callers and the backends that their routes reference. c.mu
-// must be held.
-func (c *Compiler) virtualHosts(namespace string) ([]routedHost, tableBackends) {
-	return c.buildVirtualHosts(c.newRouteQuota(namespace, func(name string, err error) {
+// agentBytesDivisor converts the size of rules in a sidecar to the agent's memory for all tables that hold them.
+const agentBytesDivisor = 4
+
+// virtualHosts returns the virtual hosts for a namespace's callers, and what they contain. c.mu must be held.
+func (c *Compiler) virtualHosts(namespace string) ([]routedHost, tableContents) {
+	return c.buildVirtualHosts(c.tableParents(namespace), c.newTableQuota(namespace, func(name string, err error) {
 		c.options.Report(xds.ID{Type: xds.Route, Name: name, Scope: xds.NamespaceScope(namespace)}, err)
 	}))
 }
 
-// buildVirtualHosts is like virtualHosts for the namespace of room, to which it passes errors. c.mu must be held.
-func (c *Compiler) buildVirtualHosts(room *routeQuota) ([]routedHost, tableBackends) {
-	namespace, report := room.namespace, room.report
-	backends := tableBackends{map[clustername.Backend]bool{}, map[nodecache.Name][]string{}}
-	quota := &hedgingQuota{namespace: namespace, used: map[string]int{}, report: report}
-	hosts, preloadsAll := c.loopbackHosts(quota), c.preloadsAllBackends()
-	for p := range c.routedPorts(namespace) {
-		host := c.buildRoutedHost(&p, quota, room)
-		host.isOnDemand = host.isOnDemand && !preloadsAll
-		room.limitPreloading(&host, p.table.Entries[0].Route.Namespace)
-		backends.add(p.service.Key(), host.backends, host.isOnDemand)
+// buildVirtualHosts is like virtualHosts, with the rules of the given parents. It passes errors to the quota. c.mu must be
+// held.
+func (c *Compiler) buildVirtualHosts(parents []*routedService, quota *tableQuota) ([]routedHost, tableContents) {
+	namespace := quota.namespace
+	contents := tableContents{services: map[nodecache.Name]bool{}, backends: map[clustername.Backend]bool{}}
+	for _, s := range parents {
+		contents.services[s.name] = c.isLoaded(namespace, s)
+		contents.cost += s.ruleBytes(namespace)
+		if contents.services[s.name] && !c.isPreloaded(namespace, s) {
+			contents.loadedBytes += s.ruleBytes(namespace) / agentBytesDivisor
+		}
+	}
+	hosts := c.loopbackHosts(quota)
+	for p := range c.routedPorts(namespace, parents) {
+		host := c.buildRoutedHost(&p, quota)
+		host.isLoaded = contents.services[p.service.Key()]
+		host.hidesTrace = c.hidesTrace(c.routed[p.service.Key()])
+		for _, b := range host.backends {
+			contents.backends[b] = contents.backends[b] || host.isLoaded
+		}
 		if err := envoy.VirtualHost(host.Name, host.Domains, envoy.WithoutEncoded(host.Routes)).ValidateAll(); err != nil {
-			report(host.Name, err)
+			quota.report(host.Name, err)
 			continue
 		}
 		hosts = append(hosts, host)
 	}
-	return append(hosts, c.hedgedHosts(quota, hosts)...), backends
+	hosts = append(hosts, c.hedgedHosts(quota, hosts)...)
+	contents.limits = quota.limits()
+	return hosts, contents
 }
 
 // buildRoutedHost returns the virtual host of a port, for the quota's namespace. c.mu must be held.
-func (c *Compiler) buildRoutedHost(p *routedPort, quota *hedgingQuota, room *routeQuota) routedHost {
-	host := routedHost{addrs: p.addrs(), hedging: map[string]endpoints.Hedging{}, isOnDemand: true}
+func (c *Compiler) buildRoutedHost(p *routedPort, quota *tableQuota) routedHost {
+	host := routedHost{addrs: p.addrs(), hedging: map[string]endpoints.Hedging{}}
 	var transcoded, routes, tlsRoutes []*routev3.Route
 	for _, e := range p.table.Entries {
-		targets, d := envoy.TargetsOf(e, c.hasPort), room.descriptorsFor(e)
-		// Envoy would request an invalid backend too, and version 1.37 would restart a call that is already transcoded.
-		isInvalid := func(s envoy.Share) bool { return !s.HasBackend() }
-		if e.Route.Namespace == quota.namespace || d != nil || slices.ContainsFunc(targets.Shares, isInvalid) {
-			host.isOnDemand = false
+		targets, d := envoy.TargetsOf(e, c.hasPort), c.descriptorsFor(e.Route.Kind, e.RouteRule())
+		if d != nil && !quota.spendOnTranscoding(e, d) {
+			d = nil
 		}
 		host.addBackends(targets, "")
 		if d == nil && c.hedgingOf(e, targets.Shares).IsZero() {
@@ -224,8 +247,9 @@ func (s *routedService) encode(e routetable.Entry, targets envoy.Targets) (encod
 	if err == nil {
 		encoded.plain, encoded.tls, err = envoy.EncodeRoutes(routes)
 	}
-	if encoded.targets = targets.All(); err == nil {
-		s.encoded[e] = encoded
+	encoded.targets = targets.All()
+	if err == nil {
+		put(&s.encoded, e, encoded)
 	}
 	return encoded, err == nil
 }

@@ -83,6 +83,9 @@ func Decide(k Knowledge, synced bool, c Call) Decision {
 	switch {
 	case answer.Served:
 		return decideKnown(service, &route, c)
+	case answer.Refused != nil:
+		w := answer.Refused.Workload
+		return decision(codes.Unavailable, "%s is served by %s %s/%s, but %s", service, w.Kind, w.Namespace, w.Name, answer.Refused.Refused)
 	case len(answer.Suspects) > 0:
 		d := decision(codes.Unavailable, "%s in namespace %s: %s", service, namespace, describeSuspects(answer.Suspects, service))
 		for _, o := range answer.Suspects {
@@ -114,6 +117,8 @@ func decideAuthority(n *resources.Resolution, route *resources.NameRoute, c Call
 		return decision(code, "authority %.300q: "+format, append([]any{c.Authority}, args...)...)
 	}
 	switch {
+	case n.HasRules && c.Form.OnDemand():
+		return decideKnown(fmt.Sprintf("authority %.300q: %s", c.Authority, n), route, c)
 	case n.Reason != "":
 		return fail(codes.Unavailable, "%s", n.Reason)
 	case n.Refused:
@@ -122,6 +127,8 @@ func decideAuthority(n *resources.Resolution, route *resources.NameRoute, c Call
 		return fail(codes.Unavailable, "the sidecar's bootstrap is too old to route to %s; regenerate the bootstrap", n)
 	case c.Form.OnDemand():
 		return decideKnown(fmt.Sprintf("authority %.300q: %s", c.Authority, n), route, c)
+	case n.Exceeded != "":
+		return fail(codes.Unavailable, "the sidecar has no cluster for %s: %s", n, n.Exceeded)
 	case n.Silent != "":
 		return fail(codes.Unavailable, "%s, so the sidecar has no cluster for it; name the port grpc, or regenerate the bootstrap with --clusters on-demand", n.Silent)
 	case n.Alias == "":

@@ -26,9 +26,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/fingerpost/fingerpost/agent/internal/quota"
 	"github.com/fingerpost/fingerpost/agent/internal/sampling"
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/fairshare"
 	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/resources"
@@ -304,7 +304,7 @@ func (b *Balancer) method(p *pool, name string) *method {
 }
 
 func (b *Balancer) hasRoom(namespace string) bool {
-	return quota.MayGrow(b.members[namespace], b.total, maxMembers)
+	return fairshare.MayGrow(b.members[namespace], b.total, maxMembers)
 }
 
 // refresh reloads a pool's members, and frees its unused methods.

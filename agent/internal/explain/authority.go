@@ -61,6 +61,7 @@ func (c *call) explainAuthority(d *unknown.Decision) {
 		return
 	}
 	c.setService(&to)
+	c.addRefusedRoutes(c.Directory, to.Service, to.Service.Namespace, c.namespace)
 	if c.proxyless && to.Pod != "" {
 		c.fail(problem{"proxyless gRPC clients cannot call individual pods", do("dial the Service")})
 		return

@@ -21,6 +21,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/bootstrapversion"
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/internal/suggest"
 	"github.com/fingerpost/fingerpost/nodecache"
@@ -389,6 +390,8 @@ func (c *call) explainNoProvider(d *unknown.Decision) {
 	}
 	p := problem{relayed(d.Status.Message()), do("fix the cause, then run fingerpost diagnostics rediscover")}
 	switch {
+	case c.Compiler.Lookup(c.namespace, c.name.Service).Refused != nil:
+		p.advice = do("%s", plain(diagnosis.LimitExceeded.Remedy))
 	case len(d.Pending) > 0:
 		p.advice = do("wait: discovery is in progress, and calls wait up to 1s for it")
 	case d.Status.Code() == codes.Unavailable && !d.Unanswered:

@@ -25,7 +25,7 @@ func (e *Explanation) addRefusedRoutes(dir *nodecache.Directory, service nodecac
 		return !slices.Contains(namespaces, r.Namespace)
 	})
 	for _, r := range routes[:min(len(routes), shown)] {
-		e.addOnce(aboutNote, phrasef("%s %s is ignored: %s", r.Kind, r.Key(), about(r.Namespace, r.Refused)))
+		e.addOnce(aboutLimit, phrasef("%s %s is ignored: %s", r.Kind, r.Key(), about(r.Namespace, r.Refused)))
 	}
 }
 

@@ -25,6 +25,7 @@ var (
 	aboutFault      = topic{label: "fault"}
 	aboutLastFailed = topic{label: "last failed", next: "run fingerpost tap --failed to see the failed calls"}
 	aboutLeftOut    = topic{label: "left out", next: "use a sidecar, or remove the unsupported parts from the route"}
+	aboutLimit      = topic{label: "note", next: plain(diagnosis.LimitExceeded.Remedy)}
 	aboutNode       = topic{label: "node", next: "run fingerpost nodes"}
 	aboutNotServed  = topic{label: "not served"}
 	aboutNote       = topic{label: "note", next: "correct or remove the settings that have no effect"}

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/agent/internal/balance"
-	"github.com/fingerpost/fingerpost/agent/internal/quota"
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/fairshare"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
@@ -47,7 +47,7 @@ func (t *table) check(f *finding) result {
 		return accepted
 	case len(t.pools[f.pool][f.member]) >= maxSigners:
 		return redundant
-	case !quota.MayGrow(t.sizes[f.pool.Namespace], t.total, maxFindings):
+	case !fairshare.MayGrow(t.sizes[f.pool.Namespace], t.total, maxFindings):
 		return overLimit
 	}
 	return accepted

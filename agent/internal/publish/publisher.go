@@ -24,7 +24,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/agent/learn"
 	"github.com/fingerpost/fingerpost/agent/schedule"
-	"github.com/fingerpost/fingerpost/internal/intake"
+	"github.com/fingerpost/fingerpost/internal/budget"
 	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/nodecache"
@@ -61,7 +61,8 @@ type fault func(*Publisher, xds.Update) xds.Update
 type Publisher struct {
 	o              Options
 	node           string
-	requestedLimit int // bytes; see maxRequestedBytes
+	requestedLimit int // the size of [budget.Requested]
+	claimedLimit   int // the size of [budget.Claimed]
 	compiler       *resources.Compiler
 	destination    func(netip.Addr) (netip.AddrPort, bool) // may be nil
 
@@ -79,11 +80,12 @@ type Publisher struct {
 	pendingLogs   []func()        // written by unlock
 	// unknownSockets has the number of streams for each path of unknown.sock, by [namespaceUse.tenant].
 	unknownSockets map[string]map[string]int
-	references     map[string]int             // the sum of namespaceUse.names, by namespace
-	claimed        map[string]int             // see admitClaimLocked
-	uses           map[*namespaceUse]struct{} // one per open stream
-	released       map[string]time.Time       // when a stream last ended, by namespace
-	needsUpstreams bool                       // for all requests; see preloadUpstreams
+	references     map[string]int               // the sum of namespaceUse.names, by namespace
+	claimed        map[string]int               // see admitClaimLocked
+	refused        map[budget.Refusal]time.Time // when clients were last refused
+	uses           map[*namespaceUse]struct{}   // one per open stream
+	released       map[string]time.Time         // when a stream last ended, by namespace
+	needsUpstreams bool                         // for all requests; see preloadUpstreams
 	pacer          pacer
 	requests       map[*clusterRequests]struct{} // one per open stream with on-demand clusters
 	sidecars       map[string]int                // number of open streams that use runtime values, by pod
@@ -102,13 +104,15 @@ func New(o Options, c resources.Options) (*Publisher, error) {
 		o.Metrics.MustRegister(c)
 		return c
 	}
+	scale := budget.ProcessScale(c.BudgetFactor)
 	p := &Publisher{
 		o: o, node: c.Here, unknownSockets: map[string]map[string]int{}, requests: map[*clusterRequests]struct{}{},
 		sidecars: map[string]int{}, taps: map[string]bool{}, tlsStreams: map[xds.Scope]*tlsStream{},
 		admitted: map[string]uint64{}, sampling: map[string]sampling{}, reportsSlow: map[string]bool{},
 		steering: newSteering(), uses: map[*namespaceUse]struct{}{}, released: map[string]time.Time{},
 		destination: c.Destination, references: map[string]int{}, claimed: map[string]int{},
-		requestedLimit: intake.Scale(maxRequestedBytes),
+		requestedLimit: scale.Of(budget.Requested), claimedLimit: scale.Of(budget.Claimed),
+		refused: map[budget.Refusal]time.Time{},
 	}
 	if o.Stages == nil {
 		p.o.Stages = syncstate.Complete(o.Store)

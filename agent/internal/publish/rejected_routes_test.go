@@ -29,6 +29,7 @@ import (
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads"
 	"github.com/fingerpost/fingerpost/xds/bootstrap"
+	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
 // object is a JSON object.
@@ -214,6 +215,46 @@ func TestRuleThatEnvoyRejectsFailsOnlyItsOwnCalls(t *testing.T) {
 			setTenant(`.+`)
 			testbed.WaitAnsweredBy(t, dial("api.tenant:80"), "pkg.Admin", "api")
 			s.waitRoutes(t, func(s ads.TypeStatus) bool { return s.Nack == nil })
+		})
+	}
+}
+
+func TestFirstCallWhoseRulesAreRejectedSkipsNoRule(t *testing.T) {
+	var isTableBroken atomic.Bool
+	breakRule := breakTables(func() bool { return true }, `\p{Greek}`, `\p{Digit}`)
+	for name, fault := range map[string]func(*publish.Options){
+		"rule": breakRule, "table": breakTables(isTableBroken.Load, "NAMESPACE = ", "NAMESPACE ! "),
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := serveWith(t, resources.Options{MaxPreloadedBackends: -1}, fault)
+			s.grantLeases(t)
+			s.addService(t, "tenant", "api")
+			s.addService(t, "tenant", "canary")
+			match := object{"headers": []object{{"name": "content-type", "type": "RegularExpression", "value": `\p{Greek}|.+`}}}
+			s.setRoute(t, gateway.GRPCRoute, "tenant", "api", ruleTo("canary", match))
+			s.publisher.PublishChanges()
+			e, probe := s.startSidecar(t, "envoy", bootstrap.Options{NodeID: "shop/web-1"})
+			e.WaitFor(t, testbed.Timeout, probe)
+			isTableBroken.Store(true)
+			defer isTableBroken.Store(false)
+
+			conn := testbed.Dial(t, fmt.Sprintf("passthrough:127.0.0.1:%d", s.egressPort), grpc.WithAuthority("api.tenant:80"))
+			result := make(chan string, 1)
+			go func() {
+				pod, err := testbed.Call(t, conn, "pkg.Cart")
+				result <- pod + status.Convert(err).Message()
+			}()
+			want := "the sidecar rejected rule 0 of GRPCRoute tenant/api"
+			if name == "table" { // the call waits for a table that the sidecar accepts
+				s.waitRoutes(t, func(s ads.TypeStatus) bool { return len(s.Withheld) > 0 })
+				isTableBroken.Store(false)
+				s.setRoute(t, gateway.GRPCRoute, "tenant", "api", ruleTo("canary"))
+				s.publisher.PublishChanges()
+				want = "canary"
+			}
+			if got := <-result; got != want {
+				t.Errorf("the first call got %q, want %q", got, want)
+			}
 		})
 	}
 }

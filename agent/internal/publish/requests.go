@@ -38,7 +38,6 @@ type clusterRequests struct {
 	// Publisher.mu guards the fields below.
 	use            *namespaceUse
 	unknown        []string        // includes all names that have never been served
-	backends       map[string]bool // the route backends that the client requested, which need no reference
 	needsUpstreams bool            // see preloadUpstreams
 	names          map[string]bool // true if the client requested the cluster for a call, false if it was preloaded
 	limitedMode    bool            // the client has the limited route table
@@ -157,19 +156,12 @@ func (r *clusterRequests) markCalledLocked(names []string) {
 	for _, name := range names {
 		if _, ok := r.names[name]; ok {
 			r.names[name] = true
-		} else if resources.IsRouteBackend(name) && len(r.backends) < maxRequested {
-			if !r.backends[name] {
-				r.publisher.addNameLocked(r.use, name)
-			}
-			r.backends[name], r.needsUpstreams = true, true
 		}
 	}
 	r.learnLocked(names, time.Now())
 }
 
-func (r *clusterRequests) allNamesLocked() []string {
-	return slices.AppendSeq(slices.Collect(maps.Keys(r.names)), maps.Keys(r.backends))
-}
+func (r *clusterRequests) allNamesLocked() []string { return slices.Collect(maps.Keys(r.names)) }
 
 // countUnknownLocked returns the number of the client's placeholders for names that have never been served.
 func (r *clusterRequests) countUnknownLocked() int {
@@ -216,9 +208,10 @@ func (r *clusterRequests) plainScopesLocked() []xds.Scope {
 	return r.withPlaceholders(client.Scopes())
 }
 
-// withPlaceholders prepends the scope that holds the placeholders for clusters without endpoints.
+// withPlaceholders prepends the scopes that hide real clusters: those of re-entry clusters, and of the placeholders for
+// clusters without endpoints.
 func (r *clusterRequests) withPlaceholders(scopes []xds.Scope) []xds.Scope {
-	return slices.Insert(scopes, 0, xds.UnreadyScope(r.client.Namespace, r.socket))
+	return slices.Concat(r.client.ReentryScopes(), []xds.Scope{xds.UnreadyScope(r.client.Namespace, r.socket)}, scopes)
 }
 
 // learnLocked records clusters as dependencies of the workload if the client requested them itself and they are served.
@@ -226,7 +219,7 @@ func (r *clusterRequests) learnLocked(names []string, now time.Time) {
 	if r.workload == (nodecache.Workload{}) {
 		return
 	}
-	requested := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !r.names[name] && !r.backends[name] })
+	requested := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !r.names[name] })
 	p := r.publisher
 	p.o.Dependencies.Use(r.workload, p.compiler.ServedClusters(r.client.Namespace, requested), now)
 }
@@ -238,10 +231,6 @@ func (r *clusterRequests) dropLocked(names []string) {
 	p := r.publisher
 	var dropped []string
 	for _, name := range names {
-		if r.backends[name] {
-			delete(r.backends, name)
-			p.removeNameLocked(r.use, name)
-		}
 		if _, ok := r.names[name]; ok {
 			delete(r.names, name)
 			p.removeNameLocked(r.use, name)

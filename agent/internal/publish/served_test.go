@@ -47,6 +47,12 @@ func serve(t *testing.T) *served {
 // serveManually is like serve, but the test calls PublishChanges.
 func serveManually(t *testing.T, edits ...func(*publish.Options)) *served {
 	t.Helper()
+	return serveWith(t, resources.Options{}, edits...)
+}
+
+// serveWith is like serveManually, with options for the compiler.
+func serveWith(t *testing.T, compiler resources.Options, edits ...func(*publish.Options)) *served {
+	t.Helper()
 	s := &served{
 		directory:  nodecache.New(nodecache.Options{}),
 		socket:     filepath.Join(t.TempDir(), "ads.sock"),
@@ -65,7 +71,8 @@ func serveManually(t *testing.T, edits ...func(*publish.Options)) *served {
 		edit(&options)
 	}
 	var err error
-	s.publisher, err = publish.New(options, resources.Options{EgressPort: s.egressPort, Here: "n0"})
+	compiler.EgressPort, compiler.Here = s.egressPort, "n0"
+	s.publisher, err = publish.New(options, compiler)
 	if err != nil {
 		t.Fatal(err)
 	}

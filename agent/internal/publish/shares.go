@@ -4,22 +4,22 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/fingerpost/fingerpost/agent/kube"
-	"github.com/fingerpost/fingerpost/internal/intake"
+	"github.com/fingerpost/fingerpost/internal/budget"
 	"github.com/fingerpost/fingerpost/xds"
 )
 
 const (
-	// maxRequestedBytes limits the clusters and listeners that the clients of a namespace request by name. They are also
-	// charged to the streams that request them.
-	maxRequestedBytes = 96 << 20
-	// maxClaimedNamespaces and maxClaimedBytes limit the namespaces without a pod on this node that unauthenticated
-	// clients name in node.id, and their route tables and clusters.
-	maxClaimedNamespaces, maxClaimedBytes = 64, 16 << 20
+	// maxClaimedNamespaces limits the namespaces without a pod on this node that unauthenticated clients name in node.id.
+	// [budget.Claimed] limits their route tables and clusters.
+	maxClaimedNamespaces = 64
+	// refusalTime is for how long the refusal of a client is reported.
+	refusalTime = time.Minute
 
 	// namesPerLock is the number of a client's names that are handled before other work gets Publisher.mu.
 	namesPerLock = 256
@@ -80,7 +80,7 @@ func (p *Publisher) chargeLocked(use *namespaceUse, before int) bool {
 	requested := p.compiler.RequestedBytes(use.namespace)
 	// The excess may be due to others who claim the namespace, so rechargeNames decides for an authenticated client.
 	if requested > p.requestedLimit && !use.isAuthenticated {
-		use.holding.Fail(p.tooMuchRequested(use.namespace))
+		use.holding.Fail(p.refuseRequestsLocked(use.namespace))
 		return false
 	}
 	return use.setPart(use.part+max(requested-before, 0)) == nil
@@ -98,9 +98,20 @@ func (p *Publisher) fairPartLocked(use *namespaceUse) int {
 	return int(int64(requested) * int64(use.names) / int64(references))
 }
 
-func (p *Publisher) tooMuchRequested(namespace string) error {
-	return status.Errorf(codes.ResourceExhausted, "the clusters and listeners that clients in namespace %s have requested "+
-		"exceed the limit of %d MiB; call fewer names, or raise the agent's memory limit", namespace, p.requestedLimit>>20)
+// refuseRequestsLocked returns the error for a namespace whose clients have requested too much.
+func (p *Publisher) refuseRequestsLocked(namespace string) error {
+	p.refused[budget.ClientRefusal(budget.Requested, p.requestedLimit, namespace)] = time.Now()
+	return status.Error(codes.ResourceExhausted, budget.Requested.Exceeded(namespace, p.requestedLimit))
+}
+
+// Limits returns the state of the limits that the publisher and its compiler enforce.
+func (p *Publisher) Limits() budget.Report {
+	r := p.compiler.Limits()
+	p.mu.Lock()
+	defer p.unlock()
+	r.AddUsage(budget.Claimed, p.claimedLimit, map[string]int{"": p.claimedBytesLocked()})
+	r.Refusals = slices.AppendSeq(r.Refusals, maps.Keys(p.refused))
+	return r
 }
 
 // rechargeNames divides the requested bytes among the streams again, because resources change in size, and the client
@@ -108,6 +119,7 @@ func (p *Publisher) tooMuchRequested(namespace string) error {
 func (p *Publisher) rechargeNames() {
 	p.mu.Lock()
 	defer p.unlock()
+	maps.DeleteFunc(p.refused, func(_ budget.Refusal, at time.Time) bool { return time.Since(at) > refusalTime })
 	for use := range p.uses { // refunds go first, to make room
 		_ = use.setPart(min(use.part, p.fairPartLocked(use)))
 	}
@@ -133,7 +145,7 @@ func (p *Publisher) endStreamsLocked(namespace string, bytes int) {
 	for _, use := range uses {
 		if use.namespace == namespace && use.part > 0 && bytes > 0 {
 			bytes -= use.part
-			use.holding.Fail(p.tooMuchRequested(namespace))
+			use.holding.Fail(p.refuseRequestsLocked(namespace))
 		}
 	}
 }
@@ -152,17 +164,21 @@ func (p *Publisher) admitClaimLocked(use *namespaceUse) error {
 		return nil
 	}
 	maps.DeleteFunc(p.claimed, func(namespace string, _ int) bool { return local[namespace] })
-	bytes := 0
-	for _, n := range p.claimed {
-		bytes += n
-	}
-	if limit := intake.Scale(maxClaimedBytes); len(p.claimed) >= maxClaimedNamespaces || bytes >= limit {
+	if len(p.claimed) >= maxClaimedNamespaces || p.claimedBytesLocked() >= p.claimedLimit {
+		p.refused[budget.ClientRefusal(budget.Claimed, p.claimedLimit, "")] = time.Now()
 		return status.Errorf(codes.ResourceExhausted, "namespace %s has no pod on this node, and unauthenticated clients "+
-			"have reached the limit of %d such namespaces or %d MiB; fix node.id in the bootstrap",
-			use.namespace, maxClaimedNamespaces, limit>>20)
+			"have reached the limit of %d such namespaces or %d MiB (%s); fix node.id in the bootstrap",
+			use.namespace, maxClaimedNamespaces, p.claimedLimit>>20, budget.ProblemCode)
 	}
 	p.claimed[use.namespace] = 0
 	return nil
+}
+
+func (p *Publisher) claimedBytesLocked() (bytes int) {
+	for _, n := range p.claimed {
+		bytes += n
+	}
+	return bytes
 }
 
 // sizeOf estimates the memory of the resources that an update adds.

@@ -1,10 +1,8 @@
 package publish
 
 import (
-	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/resources"
@@ -18,22 +16,6 @@ func (p *Publisher) declaredUpstreams(client resources.Client) []string {
 	}
 	return append(p.compiler.RedirectedDependencyClusters(p.o.Directory, client, pod.Upstreams),
 		p.compiler.RouteClusters(p.o.Directory, client.Namespace, pod.Upstreams, nil)...)
-}
-
-// calledBackends returns all backends of the routed Services that a client or its workload has called.
-func (p *Publisher) calledBackends(r *clusterRequests) []string {
-	p.mu.Lock()
-	called := maps.Clone(r.backends)
-	p.unlock()
-	for _, d := range p.o.Dependencies.Of(r.workload, time.Now()) {
-		if resources.IsRouteBackend(d.Cluster) {
-			called[d.Cluster] = true
-		}
-	}
-	if len(called) == 0 {
-		return nil
-	}
-	return p.compiler.RouteClusters(p.o.Directory, r.client.Namespace, nil, called)
 }
 
 // markUpstreamsLocked marks the sidecars whose declared upstreams may be among the changed Services.
@@ -63,7 +45,7 @@ func (p *Publisher) preloadUpstreams() {
 	p.needsUpstreams = false
 	p.unlock()
 	for _, r := range due {
-		if names := append(p.declaredUpstreams(r.client), p.calledBackends(r)...); len(names) > 0 {
+		if names := p.declaredUpstreams(r.client); len(names) > 0 {
 			p.o.Server.SubscribeClusters(r.client.Namespace+"/"+r.client.Pod, names...)
 		}
 	}

@@ -41,7 +41,11 @@ func (p *Publisher) View(in ads.ClientInfo) (ads.View, error) {
 		p.o.Logger.Warn("client requested an unsupported configuration", "client", in.Node.GetId(), "warning", w)
 	}
 	client.OnDemandBackends = true
-	use, err := p.addNamespace(client.Namespace, client.ClusterMode(), in)
+	mode := client.ClusterMode()
+	if client.Proxyless && !mode.OnDemand() {
+		mode = resources.NoTables
+	}
+	use, err := p.addNamespace(client.Namespace, mode, in)
 	if err != nil {
 		return ads.View{}, err
 	}
@@ -59,11 +63,11 @@ func (p *Publisher) View(in ads.ClientInfo) (ads.View, error) {
 		v.RewriteListener = func(l *xds.Resource) (*xds.Resource, error) { return client.NameSpans(l, service()) }
 	}
 	pod := p.o.Store.Pod(client.Namespace, client.Pod)
-	switch client.ClusterMode() {
+	switch mode {
 	case resources.OnDemand:
 		r := &clusterRequests{
 			publisher: p, client: client, use: use, changed: make(chan struct{}, 1),
-			names: map[string]bool{}, backends: map[string]bool{},
+			names: map[string]bool{},
 		}
 		if in.Proved && pod != nil {
 			r.workload = pod.Workload
@@ -174,9 +178,6 @@ func (p *Publisher) initialClusters(r *clusterRequests) []ads.InitialCluster {
 		if p.compiler.IsClusterServed(p.o.Directory, namespace, d.Cluster) {
 			add(d.Cluster, originLearned)
 		}
-	}
-	for _, name := range p.calledBackends(r) {
-		add(name, originLearned)
 	}
 	return list
 }

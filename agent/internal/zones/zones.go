@@ -14,9 +14,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
-	"github.com/fingerpost/fingerpost/agent/internal/quota"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/fairshare"
 	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/nodecache"
@@ -140,7 +140,7 @@ func (m *Meter) Expire(now time.Time) {
 
 // makeRoomLocked reports whether a namespace may add an edge. At the limit, it removes the edges of deleted revisions.
 func (m *Meter) makeRoomLocked(namespace string, now time.Time) bool {
-	hasRoom := func() bool { return quota.MayGrow(m.byNamespace[namespace], len(m.edges), m.maxEdges) }
+	hasRoom := func() bool { return fairshare.MayGrow(m.byNamespace[namespace], len(m.edges), m.maxEdges) }
 	if !hasRoom() && now.Sub(m.fullAt) >= refreshInterval {
 		if m.removeIdleLocked(now, 0); !hasRoom() {
 			m.fullAt = now

@@ -9,6 +9,7 @@ agent:
   affinity: {}
   podLabels: {}
   podAnnotations: {}
+  budgetFactor: 1
 redirect:
   balanceDetectedPorts: auto
 sidecarPriority:

@@ -412,6 +412,13 @@ groups:
         annotations:
           summary: 'The agent at {{ $labels.instance }} reached its limit on call metric series, so some calls are counted as "other" or dropped.'
           runbook: 'Run "kubectl fingerpost calls -A" to find the workloads that call many methods. If the methods are legitimate, raise --call-series on the agents.'
+      - alert: FingerpostLimitNearlyReached
+        for: 10m
+        labels: {severity: warning}
+        expr: max by (limit, limited_namespace) (fingerpost_limit_usage_ratio) > 0.8
+        annotations:
+          summary: '{{ with $labels.limited_namespace }}Namespace {{ . }}{{ else }}An agent{{ end }} needs {{ $value | humanizePercentage }} of the limit {{ $labels.limit }}.'
+          runbook: 'Run "kubectl fingerpost check" to see whether objects are refused. Remove some, or raise the memory limit of the agents or the Helm value agent.budgetFactor.'
       - alert: FingerpostSidecarUndersized
         for: 15m
         labels: {severity: warning}

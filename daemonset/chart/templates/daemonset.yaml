@@ -49,6 +49,9 @@ Prometheus scrapes from other nodes, so listen on all node addresses. The port s
 {{- if $tls }}
 {{- $_ := set $env "FINGERPOST_CLIENT_ADDRESS" ":9643" }}
 {{- end }}
+{{- if gt (int .Values.agent.budgetFactor) 1 }}
+{{- $_ := set $env "FINGERPOST_BUDGET_FACTOR" (toString (int .Values.agent.budgetFactor)) }}
+{{- end }}
 {{- range $name, $value := .Values.agent.env }}
 {{- $_ := set $env $name (toString $value) }}
 {{- end }}

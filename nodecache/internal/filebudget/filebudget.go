@@ -101,6 +101,15 @@ func (b *Budget) Free(namespace string) int {
 	return max(0, min(b.Namespace-used, b.Total-b.all.bytes))
 }
 
+// ByNamespace returns the total size of each namespace's files.
+func (b *Budget) ByNamespace() map[string]int {
+	bytes := map[string]int{}
+	for name, in := range b.namespaces {
+		bytes[name] = in.bytes
+	}
+	return bytes
+}
+
 // Largest returns the namespace that uses the most bytes, or "" if there are no files.
 func (b *Budget) Largest() (namespace string, bytes int) {
 	for name, in := range b.namespaces {

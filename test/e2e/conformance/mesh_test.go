@@ -53,7 +53,11 @@ var ports = []struct {
 	port, target int32
 }{{"http", 80, 8080}, {"http-alt", 8080, 8080}, {"tcp", 9090, 9090}, {"grpc", 7070, 7070}}
 
-func TestMeshConformance(t *testing.T) {
+func TestMeshConformance(t *testing.T) { runMeshTests(t) }
+
+func TestMeshConformanceWithRoutesOnDemand(t *testing.T) { runMeshTests(t, "--preload-no-routes") }
+
+func runMeshTests(t *testing.T, flags ...string) {
 	m := &mesh{RedirectNode: testbed.NewRedirectNode(t), callers: map[string]*testbed.Caller{}, ips: map[string]netip.Addr{}}
 	one, two := m.startPod("v1", "10.77.5.1"), m.startPod("v2", "10.77.5.2")
 	m.addService("echo", "10.96.0.1", one, two)
@@ -69,7 +73,7 @@ func TestMeshConformance(t *testing.T) {
 			}, Status: corev1.PodStatus{PodIP: map[string]string{"v1": one.Status.PodIP, "v2": two.Status.PodIP}[version]}})
 		}
 	}
-	m.StartRedirectingAgent()
+	m.StartRedirectingAgent(flags...)
 	for _, c := range m.callers {
 		c.StartSidecar()
 	}

@@ -4,6 +4,8 @@ package diagnosis_test
 
 import (
 	"cmp"
+	"fmt"
+	"net/netip"
 	"strings"
 	"testing"
 
@@ -116,6 +118,33 @@ func unsupportedBootstrap(t *testing.T) *scene {
 		},
 		says:   []string{`bootstrap version "99"`},
 		remedy: func() { restartWith(nil) },
+	}
+}
+
+func workloadThatExportsTooMuch(t *testing.T) *scene {
+	s := startShop(t)
+	services := make([]string, 1000)
+	for i := range services {
+		services[i] = fmt.Sprint("shop.v1.Stock", i)
+	}
+	var stock *corev1.Pod
+	return &scene{
+		target: localTarget(s.Node, "workload prod/stock"),
+		cause: func() {
+			stock, _ = s.Serve("stock-1-a", []string{stockService})
+			port := netip.MustParseAddrPort(testbed.AddressOf(stock)).Port()
+			stock.Annotations = map[string]string{
+				annotations.Export:   "*",
+				annotations.Services: fmt.Sprint(port, "=", strings.Join(services, ",")),
+			}
+			s.write()
+		},
+		says:   []string{"prod", "budget"},
+		spares: []string{"cart"},
+		remedy: func() {
+			delete(stock.Annotations, annotations.Export)
+			s.write()
+		},
 	}
 }
 

@@ -75,6 +75,7 @@ var table = []row{
 	{kind: diagnosis.SidecarStarved, views: allViews, start: throttledSidecar, runsAlone: true},
 	{kind: diagnosis.SidecarBypassed, views: ofClient, start: fedBypass("cannot-reset"), fedBecause: needsKernelRace},
 	{kind: diagnosis.PortUnmarked, views: ofClient, start: unmarkedPort(2), runsAlone: true},
+	{kind: diagnosis.LimitExceeded, views: ofWorkload, start: workloadThatExportsTooMuch},
 	{kind: diagnosis.DiscoveryFailed, views: ofWorkload, start: podThatDoesNotListen},
 	{kind: diagnosis.HeadlessService, views: ofClient, start: headlessServices, runsAlone: true, isCommon: true},
 	{kind: diagnosis.HeadlessService, variant: "with mTLS", views: ofClient, start: headlessWithMTLS, runsAlone: true},

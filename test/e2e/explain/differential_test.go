@@ -41,6 +41,7 @@ const (
 // If a rule has several backends, explain call must list exactly those, and a call must go to one of them.
 // Only a repeated header can make the two clients differ.
 func TestClientsAndExplainAgreeOnGeneratedRoutes(t *testing.T) {
+	t.Setenv("FINGERPOST_PRELOAD_NO_ROUTES", "true") // each Service's first call loads its rules
 	g := generator{rand.New(rand.NewPCG(*routeSeed, 0))}
 	m := testbed.NewRouteNode(t)
 	for _, name := range backendNames {

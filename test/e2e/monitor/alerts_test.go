@@ -93,6 +93,7 @@ func TestEachAlertIsRaisedAndCleared(t *testing.T) {
 		{"FingerpostPodCertificateExpires", "critical", gauge("fingerpost_pod_certificate_remaining_ratio", "1x10 0x10 1x10"), "10m", "20m", "25m"},
 		{"FingerpostPodCertificateRefused", "warning", []series{{`fingerpost_pod_certificate_requests_total{result="refused"}`, "0x10 0+1x20 20x20"}}, "10m", "30m", "40m"},
 		{"FingerpostSidecarUndersized", "warning", gauge("fingerpost_undersized_sidecars", "0x10 1x20 0x20"), "20m", "30m", "40m"},
+		{"FingerpostLimitNearlyReached", "warning", gauge("fingerpost_limit_usage_ratio", "0.8x10 0.81x20 0.5x20"), "15m", "30m", "40m"},
 		{"FingerpostHandshakesFail", "warning", gauge("fingerpost_tls_handshake_failures_total", "0x10 0+6x20 120x20"), "10m", "30m", "40m"},
 		{"FingerpostPlaintextRejected", "warning", gauge("fingerpost_strict_rejected_callers", "0x10 1x10 0x10"), "12m", "15m", "25m"},
 		{"FingerpostStrictNotEnforced", "critical", []series{{`fingerpost_strict_pods{enforced="false"}`, "0x10 1x15 0x10"}}, "15m", "24m", "30m"},

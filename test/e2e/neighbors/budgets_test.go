@@ -17,6 +17,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/gateway"
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/authz"
+	"github.com/fingerpost/fingerpost/internal/budget"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -33,7 +34,7 @@ func waitFor(t *testing.T, pattern string, text func() string) {
 }
 
 func TestRefusalsNameTheBudgetAndEndWhenThereIsRoom(t *testing.T) {
-	n := startNode(t)
+	n := startNode(t, chartMemory)
 	ns := newNamespace(t, n)
 	ns.service("api", 1)
 	for _, name := range []string{"a", "b"} { // each takes more than half of the budget
@@ -42,7 +43,7 @@ func TestRefusalsNameTheBudgetAndEndWhenThereIsRoom(t *testing.T) {
 	for i := range 16 {
 		ns.create(authz.Kind, fmt.Sprintf("p%02d", i), largePolicy())
 	}
-	names := repeat(500, func(i int) string { return fmt.Sprint("a.S", i) })
+	names := repeat(600, func(i int) string { return fmt.Sprint("a.S", i) })
 	ns.remotePod("exporter", object{"annotations": object{
 		annotations.Services: "80=" + strings.Join(names, ","), annotations.Export: "*",
 	}}, object{})
@@ -54,10 +55,10 @@ func TestRefusalsNameTheBudgetAndEndWhenThereIsRoom(t *testing.T) {
 		return fmt.Sprint(r.Object["status"])
 	}
 	policies := func() string { return n.Agent.Part("authorization") + n.Agent.Run("status", "-o", "json") }
-	waitFor(t, `budget of 64 MiB for the memory that routes take.*--budget-factor.*reason:BudgetExceeded status:False`, status)
+	waitFor(t, `budget of 64 MiB for the routes of one Service.*--budget-factor.*reason:BudgetExceeded status:False`, status)
 	waitFor(t, `p14 is invalid and allows no calls: .*budget of 16 MiB for stored authorizationpolicies`, policies)
 	waitFor(t, `HTTPRoute \S+/b is ignored`, func() string { return n.Agent.Run("explain", "service", ns.NS+"/api", "-o", "wide") })
-	for pod, want := range map[string]string{"exporter": "budget of 64 MiB for gRPC services", "long": "can have 32 KiB"} {
+	for pod, want := range map[string]string{"exporter": "budget of 80 MiB for gRPC services", "long": "can have 32 KiB"} {
 		waitFor(t, want, func() string {
 			events, err := ns.Client.CoreV1().Events(ns.NS).List(t.Context(), metav1.ListOptions{FieldSelector: "involvedObject.name=" + pod})
 			must(t, err)
@@ -65,10 +66,26 @@ func TestRefusalsNameTheBudgetAndEndWhenThereIsRoom(t *testing.T) {
 		})
 	}
 
+	waitFor(t, `limit-exceeded.*HTTPRoute/b: ignored`, func() string {
+		out, _, _ := testbed.RunCommand(t, "status", "--admin-socket", n.Agent.AdminSocket)
+		return strings.Join(strings.Fields(out), " ")
+	})
+	waitFor(t, `fingerpost_limit_usage_ratio{limit="service-routes",limited_namespace="`+ns.NS+`"} 1\.`, func() string {
+		_, metrics, _ := n.Agent.Get("/metrics")
+		return metrics
+	})
+	_, err := testbed.Call(t, ns.localPod("web-1-a").StartSidecar().Sidecar.Conn, "a.S0")
+	if want := "Pod " + ns.NS + "/exporter, but"; !strings.Contains(fmt.Sprint(err), want) || !strings.Contains(fmt.Sprint(err), "limit-exceeded") {
+		t.Errorf("a call to a refused gRPC service: %v", err)
+	}
+
 	t.Log("check needs no agent")
 	n.Agent.Stop()
-	out, _, _ := testbed.RunCommand(t, "check", "--kubeconfig", ns.Kubeconfig, "-o", "json")
-	for _, want := range []string{"HTTPRoute NS/b", "AuthorizationPolicy NS/p14, AuthorizationPolicy NS/p15", "Pod NS/exporter", "Pod NS/long"} {
+	out, _, code := testbed.RunCommand(t, "check", "--kubeconfig", ns.Kubeconfig, "-o", "json")
+	if code != 1 {
+		t.Errorf("check has exited with %d", code)
+	}
+	for _, want := range []string{"NS/HTTPRoute/b", "NS/AuthorizationPolicy/p14, NS/AuthorizationPolicy/p15", "NS/Pod/exporter", "Pod NS/long"} {
 		if want = strings.ReplaceAll(want, "NS", ns.NS); !strings.Contains(out, `"found": "`+want) {
 			t.Errorf("check does not name %s:\n%s", want, out)
 		}
@@ -94,7 +111,7 @@ func TestRefusalsNameTheBudgetAndEndWhenThereIsRoom(t *testing.T) {
 }
 
 func TestOrdinaryLargeNamespaceIsUnaffected(t *testing.T) {
-	const pods, workloads, routes, methods = 5000, 500, 500, 2000
+	const pods, workloads, routes, methods = 6000, 2000, 2000, 2000
 	n := testbed.NewRouteNode(t)
 	for i := range pods {
 		p := testbed.NewPod(fmt.Sprintf("app%d-1-%d", i%workloads, i), fmt.Sprintf("10.200.%d.%d", i/250, 1+i%250), 50051)
@@ -138,5 +155,24 @@ func TestOrdinaryLargeNamespaceIsUnaffected(t *testing.T) {
 	}
 	if log := n.Agent.Log.String(); strings.Contains(log, "budget") {
 		t.Errorf("the agent has logged:\n%.3000s", log)
+	}
+}
+
+func TestOrdinaryRoutesFitInTheDefaultBudgets(t *testing.T) {
+	origins := repeat(64, func(i int) any { return fmt.Sprintf("https://app-%d.example.com", i) })
+	for name, c := range map[string]struct {
+		routes, ports int
+		route         object
+	}{
+		"canaries":    {2000, 1, usualRoute("s", "api")},
+		"ten matches": {200, 1, route("s", rule(10, nil), rule(1, nil))},
+		"three ports": {300, 3, usualRoute("s", "api")},
+		"64 origins":  {20, 1, route("s", rule(10, object{"type": "CORS", "cors": object{"allowOrigins": origins}}))},
+	} {
+		c.route["metadata"] = object{"namespace": "tenant", "name": "service-1000"}
+		cost := c.ports * costOf(t, c.route)
+		if cost > budget.ServiceRoutes.Size || c.routes*cost > budget.Routes.Size {
+			t.Errorf("%s: each route costs %d kB, so only %d fit", name, cost/1000, budget.Routes.Size/cost)
+		}
 	}
 }

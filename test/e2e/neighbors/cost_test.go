@@ -27,7 +27,11 @@ var shapes = map[string]func(service string) object{
 	},
 	"short headers": func(s string) object { return route(s, rule(8, setHeaders("v"))) },
 	"large headers": func(s string) object { return route(s, rule(1, setHeaders(strings.Repeat("v", 4000)))) },
-	"large CORS": func(s string) object {
+	"exact origins": func(s string) object {
+		origins := repeat(64, func(i int) any { return fmt.Sprintf("https://app-%d.tenant-%d.example.com", i, i*7919) })
+		return route(s, rule(1, object{"type": "CORS", "cors": object{"allowOrigins": origins}}))
+	},
+	"wildcard origins": func(s string) object {
 		origins := repeat(16, func(i int) any { return fmt.Sprintf("https://*.o%d.example", i) })
 		return route(s, rule(1, object{"type": "CORS", "cors": object{"allowOrigins": origins}}))
 	},
@@ -62,10 +66,14 @@ func matchHeaders(service, kind, value string) object {
 	return route(service, object{"backendRefs": backends("api"), "matches": []any{object{"headers": headers}}})
 }
 
-func costOf(t *testing.T, r object) int {
-	data, err := json.Marshal(r)
+func toJSON(t *testing.T, o object) string {
+	data, err := json.Marshal(o)
 	must(t, err)
-	o, err := gateway.Decode(gateway.HTTPRoute, data)
+	return string(data)
+}
+
+func costOf(t *testing.T, r object) int {
+	o, err := gateway.Decode(gateway.HTTPRoute, []byte(toJSON(t, r)))
 	must(t, err)
 	return routetable.Cost(o.Route)
 }
@@ -91,15 +99,16 @@ func tenantRoutes(n int, shape func(string) object) (objects []any) {
 }
 
 func TestRouteCostCoversEnvoysMemory(t *testing.T) {
+	const room = 64 << 20
 	for name, shape := range shapes {
 		t.Run(name, func(t *testing.T) {
 			n := testbed.NewRedirectNode(t)
 			caller := n.NewCaller("web-1-a", "10.99.0.10")
-			a := n.StartRedirectingAgent()
+			a := n.StartRedirectingAgent("--preload-all-routes")
 			caller.StartSidecar()
 			before := testbed.ProcStatus(t, caller.Envoy.Pid(), "VmHWM")
 			cost := costOf(t, shape("service-100"))
-			routes := budget.MaxRoutes / cost
+			routes := room / cost
 			for change := range 4 { // each change replaces the tables
 				n.Objects = tenantRoutes(routes-change%2, shape)
 				n.Write()
@@ -107,12 +116,12 @@ func TestRouteCostCoversEnvoysMemory(t *testing.T) {
 			}
 			grown := (testbed.ProcStatus(t, caller.Envoy.Pid(), "VmHWM") - before) << 10
 			t.Logf("%d routes take %d bytes each, %.2f of the estimate", routes, grown/routes, float64(grown)/float64(routes*cost))
-			limit := budget.MaxRoutes
+			limit := room
 			if strings.HasPrefix(name, "large") {
-				limit = budget.MaxRoutes * 5 / 4 / budget.UnusualWeight // the usual part of each match counts once
+				limit = room * 5 / 4 / budget.UnusualWeight // the usual part of each match counts once
 			}
 			if grown > limit || grown < limit/8 {
-				t.Errorf("routes that fill the budget take %d MiB, want at most %d", grown>>20, limit>>20)
+				t.Errorf("routes with a cost of 64 MiB take %d MiB, want at most %d", grown>>20, limit>>20)
 			}
 		})
 	}

@@ -59,35 +59,48 @@ type outcome struct {
 	update     time.Duration // the median time until calls follow a new endpoint
 }
 
+// maxSidecarGrowth is in MiB.
+const maxSidecarGrowth = 16
+
 func TestNeighborCannotHarmAnotherNamespace(t *testing.T) {
 	var control outcome
-	if !t.Run("control", func(t *testing.T) { control = play(t, nil) }) {
+	if !t.Run("control", func(t *testing.T) { control = play(t, chartMemory, nil) }) {
 		return
 	}
+	compare := func(t *testing.T, got outcome) {
+		if !slices.Equal(got.observed, control.observed) {
+			t.Errorf("with the neighbor:\n%s\nwithout:\n%s", strings.Join(got.observed, "\n"), strings.Join(control.observed, "\n"))
+		}
+		if got.sidecarMiB-control.sidecarMiB > maxSidecarGrowth {
+			t.Errorf("the sidecar grew by more than %d MiB", maxSidecarGrowth)
+		}
+		t.Logf("the sidecar's peak is %d MiB, and %d in the control; endpoint updates take %v, %.1f times the control's",
+			got.sidecarMiB, control.sidecarMiB, got.update, float64(got.update)/float64(control.update))
+	}
+	t.Run("large namespace", func(t *testing.T) { compare(t, play(t, chartMemory, &neighbor{isLegitimate: true})) })
 	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
-		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			got := play(t, &neighbor{Rand: testseed.Rand(seed, 0)})
-			if !slices.Equal(got.observed, control.observed) {
-				t.Errorf("with the neighbor:\n%s\nwithout:\n%s", strings.Join(got.observed, "\n"), strings.Join(control.observed, "\n"))
-			}
-			if got.sidecarMiB-control.sidecarMiB > budget.MaxRoutes>>20 {
-				t.Error("the sidecar grew by more than the neighbor's budget")
-			}
-			t.Logf("the sidecar's peak is %d MiB, and %d in the control; endpoint updates take %v, %.1f times the control's",
-				got.sidecarMiB, control.sidecarMiB, got.update, float64(got.update)/float64(control.update))
-		})
+		for _, memory := range []int{chartMemory, kindMemory} {
+			t.Run(fmt.Sprintf("seed %d with %d MiB", seed, memory>>20), func(t *testing.T) {
+				compare(t, play(t, memory, &neighbor{Rand: testseed.Rand(seed, 0)}))
+			})
+		}
 	}
 }
 
-// play runs one history. Without a neighbor, it is the control.
-func play(t *testing.T, b *neighbor) (o outcome) {
-	n := startNode(t)
+// play runs one history with the agent's memory limit. Without a neighbor, it is the control.
+func play(t *testing.T, memory int, b *neighbor) (o outcome) {
+	n := startNode(t, memory)
 	s := newShop(t, n)
 	answered, stopCalls := testbed.CallConstantly(t, s.conn, cart)
-	stopChurn := func() {}
+	stopChurn, inEffect := func() {}, []string(nil)
 	if b != nil {
 		b.namespace, b.victim = newNamespace(t, n), s
+		disturb := b.createElders()
 		b.act(t)
+		b.sync()
+		inEffect = b.inEffect()
+		disturb()
+		b.checkInEffect(t, "after older objects have grown, scaled and rolled out", inEffect)
 		stopChurn = b.churn()
 	}
 	o.update = s.timeEndpointUpdates()
@@ -95,26 +108,36 @@ func play(t *testing.T, b *neighbor) (o outcome) {
 	o.observed = append(o.observed, s.observe("web", s.conn)...)
 	o.observed = append(o.observed, s.observeNewPod("ads")...)
 	stopChurn()
-	checkAgent(t, n.Agent)
+	checkAgent(t, n.Agent, memory)
 
 	n.RestartAgent()
-	limitMemory(t, n.Agent)
+	limitMemory(t, n.Agent, memory)
 	o.observed = append(o.observed, s.observeNewPod("mail")...)
+	if b != nil {
+		b.checkInEffect(t, "after a restart", inEffect)
+		if isRefused := strings.Contains(n.Agent.Run("status", "-o", "json"), budget.ProblemCode); isRefused == b.isLegitimate && *onlyActs == "" {
+			t.Errorf("status reports refused objects: %t", isRefused)
+		}
+	}
 	testbed.WaitMoreCalls(t, answered)
 	stopCalls()
-	checkAgent(t, n.Agent)
+	checkAgent(t, n.Agent, memory)
 	o.sidecarMiB = peakMiB(t, s.web.Sidecar.Pid())
 	return o
 }
 
-func checkAgent(t *testing.T, a *testbed.Agent) {
+// programMiB is the part of the agent's peak that does not follow its limit: its program's pages, and the parsing of large
+// objects.
+const programMiB = 140
+
+func checkAgent(t *testing.T, a *testbed.Agent, memory int) {
 	if notify.IsClosed(a.Done) {
 		t.Fatalf("the agent has exited: %v", a.Err)
 	}
 	peak := peakMiB(t, a.Process.Process.Pid)
 	t.Logf("the agent's peak is %d MiB", peak)
-	if peak >= memoryLimit>>20/2 {
-		t.Errorf("the agent used %d MiB, more than half of its limit", peak)
+	if limit := max(memory>>20/2, programMiB+memory>>20/3); peak >= limit {
+		t.Errorf("the agent used %d MiB, want less than %d", peak, limit)
 	}
 }
 
@@ -122,6 +145,10 @@ func (b *neighbor) act(t *testing.T) {
 	b.service("api", 1)
 	b.service("crowd", 1000)
 	b.create(gateway.HTTPRoute, "api", usualRoute("api", "api"))
+	if b.isLegitimate {
+		b.buildLargeNamespace()
+		return
+	}
 	names := slices.DeleteFunc(slices.Sorted(maps.Keys(acts)), func(name string) bool {
 		return !regexp.MustCompile(*onlyActs).MatchString(name)
 	})

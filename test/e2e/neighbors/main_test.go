@@ -36,8 +36,8 @@ func TestMain(m *testing.M) { testbed.Main(m) }
 
 const (
 	cart = "shop.v1.Cart"
-	// memoryLimit is the agent's limit in the chart.
-	memoryLimit = 1 << 30
+	// The agent's memory limit in the chart, and in its preset for kind.
+	chartMemory, kindMemory = 1 << 30, 256 << 20
 )
 
 type object = map[string]any
@@ -90,8 +90,8 @@ func installCRDs(t *testing.T) {
 	}
 }
 
-// startNode starts an agent with the chart's memory limit and with redirection.
-func startNode(t *testing.T) *testbed.TLSNode {
+// startNode starts an agent with a memory limit and with redirection.
+func startNode(t *testing.T, memoryLimit int) *testbed.TLSNode {
 	fixture.WithoutRaceDetector(t)
 	installCRDs(t)
 	t.Setenv("MEMORY_LIMIT", fmt.Sprint(memoryLimit))
@@ -99,7 +99,7 @@ func startNode(t *testing.T) *testbed.TLSNode {
 	n := testbed.NewTLSNode(t, nil)
 	allowLease(t, n)
 	n.RestartAgent()
-	limitMemory(t, n.Agent)
+	limitMemory(t, n.Agent, memoryLimit)
 	return n
 }
 
@@ -118,8 +118,8 @@ func allowLease(t *testing.T, n *testbed.TLSNode) {
 	must(t, err)
 }
 
-// limitMemory moves the agent into a cgroup with the chart's memory limit.
-func limitMemory(t *testing.T, a *testbed.Agent) {
+// limitMemory moves the agent into a cgroup with a memory limit.
+func limitMemory(t *testing.T, a *testbed.Agent, memoryLimit int) {
 	own, err := os.ReadFile("/proc/self/cgroup")
 	must(t, err)
 	parent, file := "/sys/fs/cgroup", "memory.max"
@@ -153,7 +153,8 @@ type namespace struct {
 	*testbed.Cluster
 	node    *testbed.TLSNode
 	dynamic dynamic.Interface
-	remote  int // the number of pods on other nodes
+	remote  int      // the number of pods on other nodes
+	parents []string // the Services that createRoute has created
 }
 
 func newNamespace(t *testing.T, n *testbed.TLSNode) *namespace {

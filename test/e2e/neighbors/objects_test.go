@@ -19,7 +19,9 @@ type neighbor struct {
 	*namespace
 	*rand.Rand
 	victim *shop
-	serial int
+	// isLegitimate replaces the acts with a large namespace that must be served completely.
+	isLegitimate bool
+	serial       int
 }
 
 func (b *neighbor) newName() string {
@@ -65,6 +67,7 @@ func (b *neighbor) createRoute(kind string, rules ...any) {
 	name := b.newName()
 	b.service(name, 0)
 	b.create(kind, name, route(name, rules...))
+	b.parents = append(b.parents, name)
 }
 
 // matchOddExpressions creates a route for each text that Go and Envoy may judge differently.
@@ -126,7 +129,7 @@ func (b *neighbor) routeToTheVictim() {
 
 // createManyRoutes creates more small routes than the budget has room for.
 func (b *neighbor) createManyRoutes() {
-	matches := repeat(8, func(i int) any { return object{"path": object{"value": fmt.Sprint("/m", i)}} })
+	matches := repeat(32, func(i int) any { return object{"path": object{"value": fmt.Sprint("/m", i)}} })
 	for range 200 {
 		b.createRoute(gateway.HTTPRoute, object{"matches": matches, "backendRefs": backends("api")},
 			object{"backendRefs": backends("api")})
@@ -141,13 +144,16 @@ func (b *neighbor) storeLargePolicies() {
 }
 
 // largePolicy returns a policy of about 1 MB.
-func largePolicy() object {
+func largePolicy() object { return policy(7) }
+
+// policy returns a policy with 150 kB for each service.
+func policy(services int) object {
 	methods := repeat(500, func(i int) any { return fmt.Sprint("M", i, strings.Repeat("x", 300)) })
 	return object{"spec": object{
 		"action": authz.ActionAllow, "mode": authz.ModeEnforce, "targetRefs": []any{object{"kind": "Deployment", "name": "api"}},
 		"rules": []any{object{
 			"name": "all", "sources": []any{object{"type": authz.TypeWorkload, "workload": object{"name": "web"}}},
-			"grpc": repeat(7, func(i int) any { return object{"service": fmt.Sprint("a.S", i), "methods": methods} }),
+			"grpc": repeat(services, func(i int) any { return object{"service": fmt.Sprint("a.S", i), "methods": methods} }),
 		}},
 	}}
 }

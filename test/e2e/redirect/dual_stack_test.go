@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"regexp"
+	"strings"
 	"testing"
 	"time"
 
@@ -75,4 +77,42 @@ func TestGRPCIsDetectedOverIPv6(t *testing.T) {
 	conn := openChannel(one, users6, "directly", nil)
 	WaitAnsweredBy(one, users6, "shop.Users", "users-1-a users-1-b")
 	waitCalling(t, func() error { return conn.reaches("users-1-b") })
+}
+
+func TestFirstCallsOverIPv6LoadTheirRules(t *testing.T) {
+	n := testbed.NewRedirectNode(t)
+	c := n.NewCaller("one-1-a", "10.77.6.1")
+	n.AddService("users", []string{"10.96.0.10"}, n.ServeAt("users-1-a", "10.77.5.1", "shop.Users"))
+	n.AddService("front", []string{"fd00:96::11"})
+	n.Objects = append(n.Objects, testbed.NewRoute(t, "GRPCRoute", "prod", "front", "front", `
+  - backendRefs: [{name: users, port: 80}]
+`))
+	n.AddService("back", []string{"fd00:96::12"})
+	n.Objects = append(n.Objects, testbed.NewRoute(t, "GRPCRoute", "prod", "back", "back", `
+  - backendRefs: [{name: users, port: 80}]
+`))
+	n.EditBootstrap = func(b map[string]any) {
+		b["node"].(map[string]any)["metadata"].(map[string]any)["fingerpost.dev/ipv6"] = "true"
+	}
+	a := n.StartRedirectingAgent("--preload-no-routes")
+	c.StartSidecar()
+	harness.Eventually(t, testbed.Timeout, func() error {
+		conn, err := c.Network.Dial(t.Context(), "tcp", "[fd00:96::11]:80") // fails until it is redirected
+		if err == nil {
+			err = conn.Close()
+		}
+		return err
+	})
+	for _, address := range []string{"[fd00:96::11]:80", fmt.Sprint("[::1]:", n.EgressPort)} {
+		if who, err := testbed.Call(t, c.Dial(address, "[fd00:96::12]:80"), "shop.Users"); who != "users-1-a" {
+			t.Errorf("the first call to %s reached %q: %v", address, who, err)
+		}
+	}
+	harness.Eventually(t, testbed.Timeout, func() error {
+		_, text, err := a.Get("/metrics")
+		if series := regexp.MustCompile(`(?m)^grpc_client_calls_total.*`).FindAllString(text, -1); len(series) != 1 || !strings.HasSuffix(series[0], " 2") {
+			return fmt.Errorf("the calls are counted as %q: %w", series, err)
+		}
+		return nil
+	})
 }

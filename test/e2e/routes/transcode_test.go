@@ -4,6 +4,8 @@ package routes_test
 
 import (
 	"fmt"
+	"strings"
+	"sync"
 	"testing"
 
 	"google.golang.org/genproto/googleapis/api/annotations"
@@ -81,4 +83,24 @@ func TestJSONCallsAreTranscodedByCollectedDescriptors(t *testing.T) {
 		}
 	}
 	CheckNothingDrained(e, listeners)
+}
+
+func TestConcurrentFirstJSONCallsAreTranscoded(t *testing.T) {
+	t.Setenv("FINGERPOST_PRELOAD_NO_ROUTES", "true")
+	m := testbed.NewRouteNode(t)
+	m.AddService("books", m.StartLibrary("books-1-a", "Books", "title"))
+	m.AddService("web")
+	m.SetRoute("HTTPRoute", "prod", "library", "web", "\n  - backendRefs: [{name: books, port: 80}]")
+	m.Apply()
+	m.StartSidecar(t, "delta", "shop/me")
+	var calls sync.WaitGroup
+	for range 200 {
+		calls.Go(func() {
+			code, body, err := m.Request(testbed.HTTPRequest{Host: "web.prod", Path: "/v1/Books/7"})
+			if code != 200 || !strings.Contains(body, "books-1-a Get") {
+				t.Errorf("got %d %s, %v", code, body, err)
+			}
+		})
+	}
+	calls.Wait()
 }

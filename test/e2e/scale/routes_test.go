@@ -23,7 +23,7 @@ import (
 )
 
 // manyRoutes is more than sidecars preload.
-const manyRoutes = 60
+const manyRoutes = 100
 
 // canary is a Service whose route splits its calls, and mirrors them.
 type canary struct{ parent, stable, next, mirror *fakecluster.Service }
@@ -67,7 +67,7 @@ func (c caller) waitBackends(want ...*fakecluster.Service) {
 	})
 }
 
-func TestBackendsOnDemandKeepTheirSplitAndMirror(t *testing.T) {
+func TestRulesOnDemandKeepTheirSplitAndMirror(t *testing.T) {
 	for name, dial := range ways {
 		t.Run(name, func(t *testing.T) {
 			const calls = 400
@@ -94,18 +94,22 @@ func TestKnownUpstreamsKeepTheirRoutesWithoutAnAgent(t *testing.T) {
 	n, routed := newCanaryNode(t)
 	called := n.addWeb()
 	mustCall(t, called.dial(routed.parent), 1)
+	t.Run("earlier pod", func(t *testing.T) {
+		mustCall(t, n.addCaller(t, fakecluster.Pod{Namespace: "learns"}).dial(routed.parent), 1)
+	})
+	n.start() // forgets the rules of namespaces without sidecars
 	callers := map[string]caller{
 		"called once":   called,
-		"learned":       n.addWeb(),
+		"learned":       n.addCaller(t, fakecluster.Pod{Namespace: "learns"}),
 		"own namespace": n.addCaller(t, fakecluster.Pod{Namespace: "other"}),
 		"declared": n.addCaller(t, fakecluster.Pod{
-			Owner: "declares-1", Annotations: map[string]string{annotations.Upstreams: routed.parent.Authority()},
+			Namespace: "declares", Annotations: map[string]string{annotations.Upstreams: routed.parent.Authority()},
 		}),
 	}
 	for _, c := range callers {
 		c.waitBackends(routed.stable, routed.next)
 	}
-	stranger := n.addCaller(t, fakecluster.Pod{Owner: "stranger-1"})
+	stranger := n.addCaller(t, fakecluster.Pod{Namespace: "strange"})
 	conn := stranger.dial(routed.parent)
 	n.agent.Stop()
 	waiting := make(chan string, 1)

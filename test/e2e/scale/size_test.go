@@ -4,6 +4,7 @@ package scale_test
 
 import (
 	"fmt"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -57,30 +58,108 @@ func TestClusterSizeCost(t *testing.T) {
 	}
 }
 
+func median(values []float64) float64 {
+	slices.Sort(values)
+	return values[len(values)/2]
+}
+
+func milliseconds(d time.Duration) float64 { return 1000 * d.Seconds() }
+
+// canaryRules send the calls with a header to one Service, and all others to another.
+func canaryRules(canary, stable *fakecluster.Service) []object {
+	return []object{
+		{"matches": []object{{"headers": []object{{"name": "x-canary", "value": "true"}}}}, "backendRefs": []object{canary.Ref()}},
+		{"backendRefs": []object{stable.Ref()}},
+	}
+}
+
+// The control has the same Services, and one unrelated route.
 func TestRoutesCost(t *testing.T) {
-	services := sized(500, manyRoutes)
+	services := sized(2000, manyRoutes)
 	withControl(t, "routes", services, 1, func(t *testing.T, routes int) float64 {
 		n, suffix := newNode(t), map[bool]string{true: "/control"}[routes == 1]
-		s := n.addUnrelated(services, sized(10, 1), routes)
+		n.serve("")
+		var unrelated *fakecluster.Service
+		for i := range services {
+			unrelated = n.cluster.AddService(fmt.Sprint("team-", i%50), fmt.Sprint("app-", i), sized(3, 1))
+			if i >= services-routes {
+				unrelated.Route(canaryRules(unrelated, unrelated)...)
+			}
+		}
+		cart, next := n.cluster.AddService("shop", "cart", 1), n.cluster.AddService("shop", "next", 1)
+		cart.Route(canaryRules(next, cart)...)
 		n.start()
 		c := n.addWeb()
 		for i := range sized(9, 1) {
-			n.addCaller(t, fakecluster.Pod{Namespace: fmt.Sprint("team-", i)})
+			n.addCaller(t, fakecluster.Pod{Namespace: fmt.Sprint("caller-", i)})
 		}
+		conn := c.dial(cart)
+		mustCall(t, conn, 1)
 		const updates = `fingerpost_ads_responses_total{type="eds"`
 		before, _ := n.sum(updates)
-		cost := n.podCost(s)
+		cost := n.podCost(unrelated)
 		if after, _ := n.sum(updates); routes > 1 && after != before {
 			t.Errorf("sidecars got %v endpoint updates for a route that they do not use", after-before)
 		}
+
+		pid, changes := n.agent.Process.Process.Pid, sized(60, 2)
+		used, delays := rig.CPUTime(t, pid), []float64{}
+		for i := range changes {
+			to := []*fakecluster.Service{next, cart}[i%2]
+			began := time.Now()
+			cart.Route(canaryRules(next, to)...)
+			for mustCall(t, conn, 1)[to.Pods[0].IP] == 0 && time.Since(began) < testbed.Timeout {
+			}
+			delays = append(delays, milliseconds(time.Since(began)))
+			time.Sleep(100 * time.Millisecond)
+			rules := canaryRules(unrelated, unrelated)
+			unrelated.Route(rules[i%2:]...)
+			time.Sleep(100 * time.Millisecond)
+		}
+		record(t, "route-change"+suffix, milliseconds(rig.CPUTime(t, pid)-used)/float64(2*changes))
+		record(t, "route-delay"+suffix, median(delays))
 		record(t, "route-memory"+suffix, mebibytes(t, c.Envoy.Pid()))
 		record(t, "route-clusters"+suffix, countClusters(t, c.Envoy))
-		pid := n.agent.Process.Process.Pid
-		used := rig.CPUTime(t, pid)
-		s.Unroute()
-		settle(t, pid)
-		record(t, "route-change"+suffix, 1000*(rig.CPUTime(t, pid)-used).Seconds())
 		return cost
+	})
+}
+
+// Routed and unrouted Services alternate, beside many unrelated routes.
+func TestFirstCallCost(t *testing.T) {
+	n := newNode(t)
+	n.serve("")
+	n.addUnrelated(sized(2000, manyRoutes), 1, sized(2000, manyRoutes))
+	var all []*fakecluster.Service
+	for i := range sized(30, 2) {
+		s := n.cluster.AddService("other", fmt.Sprint("cart-", i), 1)
+		if i%2 == 1 {
+			s.Route(canaryRules(s, s)...)
+		}
+		all = append(all, s)
+	}
+	n.start("--preload-no-routes")
+	c := n.addWeb()
+	settle(t, n.agent.Process.Process.Pid)
+	var times [2][]float64
+	for i, s := range all {
+		conn := c.dial(s)
+		time.Sleep(sized(200*time.Millisecond, 0))
+		began := time.Now()
+		mustCall(t, conn, 1)
+		times[i%2] = append(times[i%2], milliseconds(time.Since(began)))
+	}
+	record(t, "first-routed-call/control", median(times[0]))
+	record(t, "first-routed-call", median(times[1]))
+}
+
+// The control has a tenth of the pods.
+func TestLargeServiceStartupCost(t *testing.T) {
+	pods := sized(15000, 200)
+	withControl(t, "large-service-startup", pods, pods/10, func(t *testing.T, pods int) float64 {
+		n := newNode(t)
+		n.cluster.AddService("shop", "cart", pods)
+		n.start()
+		return milliseconds(rig.CPUTime(t, n.agent.Process.Process.Pid))
 	})
 }
 

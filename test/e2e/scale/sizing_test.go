@@ -76,7 +76,7 @@ func TestUpstreamsCost(t *testing.T) {
 			for i := range u.Services {
 				all = append(all, n.cluster.AddService("shop", fmt.Sprint("cart-", i), u.Pods/u.Services))
 			}
-			n.start()
+			n.start("--preload-all-routes")
 			c := n.addWeb()
 			for _, s := range all {
 				conn := c.dial(s)

@@ -65,3 +65,34 @@ func TestSampleRateAppliesToCallsWithoutATrace(t *testing.T) {
 		t.Errorf("the sidecar started %d traces for 600 calls, want about 150", n)
 	}
 }
+
+func TestFirstCallThatLoadsItsRulesHasOneSpan(t *testing.T) {
+	collector := testbed.StartCollector(t, testbed.NextAddr())
+	m := testbed.NewRouteNode(t)
+	server, _ := m.Serve("cart-1-a", []string{cart}, testbed.EchoTraceHeaders())
+	m.AddService("backend", server)
+	trace := testbed.TraceID(1)
+	calls := map[string][]string{"traced": {"traceparent", testbed.TraceParent(trace, "01")}, "untraced": nil}
+	for name := range calls {
+		m.AddService(name)
+		m.SetRoute("GRPCRoute", "prod", name, name, "\n  - backendRefs: [{name: backend, port: 80}]")
+	}
+	m.AddService("matching")
+	m.SetRoute("GRPCRoute", "prod", "matching", "matching", `
+  - matches: [{headers: [{name: traceparent, value: own}]}]
+    backendRefs: [{name: backend, port: 80}]`)
+	m.Agent = m.StartAgent(t, "--source", m.Write().Source(), "--tracing", collector.Flag, "--preload-no-routes").WaitReady()
+	m.Apply()
+	m.StartSidecar(t, "delta", "prod/web-1-a")
+	testbed.CallTraced(t, m.DialAuthority("matching:80"), cart, "traceparent", "own")
+	for name, headers := range calls {
+		testbed.CallTraced(t, m.DialAuthority(name+":80"), cart, headers...)
+	}
+	last, conn := testbed.TraceID(2), m.DialAuthority("traced:80")
+	collector.WaitSpan(t, last, func() { testbed.CallTraced(t, conn, cart, "traceparent", testbed.TraceParent(last, "01")) })
+	spans := slices.DeleteFunc(collector.Spans(), func(s testbed.Span) bool { return s.Trace == last })
+	if len(spans) != 2 || countRoots(spans) != 1 {
+		t.Errorf("two first calls have the spans %+v", spans)
+	}
+	testbed.CheckTracing(t, collector, conn, cart, 10, "web-1-a")
+}

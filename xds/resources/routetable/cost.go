@@ -15,6 +15,8 @@ const (
 	costOfByte        = 56 // a byte of a rule or match, as [budget.SizeOf] counts it
 	costOfExpression  = 9_000
 	costOfInstruction = 64
+	// costOfOriginByte covers an instruction in the expressions of a preflight, a call and their copies for retries.
+	costOfOriginByte = 4 * costOfInstruction
 )
 
 // usualCost is more than a match with a few headers, backends and filters takes. See [budget.UnusualWeight].
@@ -36,18 +38,28 @@ func Cost(r *nodecache.Route) int {
 	return bytes
 }
 
-// Cost returns the entry's part of [Cost], with extra bytes for each of its Envoy routes.
+// Cost returns the entry's part of [Cost], with extra bytes for each of its Envoy routes. A CORS filter's origins count
+// once, although its routes are repeated.
 func (e Entry) Cost(extra int) int {
 	rule := *e.RouteRule()
 	rule.Name, rule.Matches, rule.Ignored = "", nil, nil
+	copies, origins := copiesOf(&rule), 0
+	rule.Filters = slices.Clone(rule.Filters)
+	for i, f := range rule.Filters {
+		if f.CORS != nil {
+			cors := *f.CORS
+			origins, cors.Origins = costOfOriginByte*budget.SizeOf(cors.Origins), nil
+			rule.Filters[i].CORS = &cors
+		}
+	}
 	fields := budget.SizeOf(rule) - budget.SizeOf(nodecache.RouteRule{}) +
 		budget.SizeOf(e.RouteMatch()) - budget.SizeOf(&nodecache.RouteMatch{}) + len(e.Route.Name)
-	bytes := costOfMatch + costOfByte*fields + extra
+	bytes := costOfMatch + costOfByte*fields
 	for _, re := range e.expressions() {
 		bytes += costOfExpression + costOfInstruction*ExpressionSize(re)
 	}
-	bytes *= copiesOf(&rule)
-	return min(bytes, usualCost) + budget.UnusualWeight*max(0, bytes-usualCost)
+	bytes = min(bytes, usualCost) + budget.UnusualWeight*max(0, bytes-usualCost)
+	return copies*(bytes+extra) + origins
 }
 
 // expressions returns the regular expressions that Envoy compiles for the entry's match.
@@ -71,7 +83,7 @@ func copiesOf(rule *nodecache.RouteRule) int {
 	for _, f := range rule.Filters {
 		switch {
 		case f.CORS != nil:
-			copies *= 2 * (1 + len(f.CORS.Origins)) // preflights and calls, for each origin and for all others
+			copies *= 2 * (1 + len(GroupOrigins(f.CORS.Origins))) // preflights and calls, for each group and for all others
 		case f.PathOp != nodecache.PathKeep:
 			copies *= 2
 		}

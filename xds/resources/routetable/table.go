@@ -41,13 +41,18 @@ func Attached(r *nodecache.Route, service nodecache.Name, port nodecache.Service
 	return slices.ContainsFunc(r.Parents, func(p nodecache.RouteParent) bool { return p.Selects(service, port) })
 }
 
+// Applies reports whether the route is attached to the Service port, and any call can match one of its rules.
+func Applies(r *nodecache.Route, service nodecache.Name, port nodecache.ServicePort) bool {
+	return Attached(r, service, port) && slices.ContainsFunc(r.Rules, mayMatch)
+}
+
 // New builds the table for clients in the namespace from the routes attached to the port. Consumer routes, in the
 // clients' namespace, override producer routes, in the Service's namespace. A GRPCRoute overrides all HTTPRoutes.
 // Refused rules keep their place, so that their calls do not fall through to another rule.
 func New(namespace string, service nodecache.Name, port nodecache.ServicePort, routes []*nodecache.Route) Table {
 	var producers, consumers []*nodecache.Route
 	for _, r := range routes {
-		if !Attached(r, service, port) || !slices.ContainsFunc(r.Rules, mayMatch) {
+		if !Applies(r, service, port) {
 			continue
 		}
 		switch r.Namespace {

@@ -6,10 +6,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"fmt"
-	"maps"
 	"net/http"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -36,13 +33,10 @@ const about = "namespace budgets"
 // checker holds a cluster's objects as an agent would.
 type checker struct {
 	api    *kubeclient.Client
-	factor budget.Factor
 	dir    *nodecache.Directory
 	store  *kube.Store
-	// refused has the objects that exceed a budget, by the message that names their namespace and the budget.
-	refused map[string][]string
-	routes  []routeStatus
-	err     error // the first failure to read objects
+	routes []routeStatus
+	err    error // the first failure to read objects
 }
 
 // Cluster adds a finding for each exceeded budget and faulty route to r.
@@ -57,8 +51,8 @@ func Cluster(ctx context.Context, r *preflight.Report, config *rest.Config, agen
 	var set appsv1.DaemonSet
 	err = api.Get(ctx, "/apis/apps/v1/namespaces/"+agents+"/daemonsets/fingerpost", &set) // other checks report errors
 	isInstalled := kubeclient.Code(err) != http.StatusNotFound
-	c := &checker{api: api, factor: factorOf(&set), refused: map[string][]string{}}
-	c.dir = nodecache.New(nodecache.Options{BudgetFactor: int(c.factor)})
+	c := &checker{api: api}
+	c.dir = nodecache.New(nodecache.Options{BudgetFactor: factorOf(&set), MemoryLimit: memoryOf(&set)})
 	c.store = kube.NewStore(c.dir, nil)
 	c.readServices(ctx)
 	c.readDeclaringPods(ctx)
@@ -66,14 +60,13 @@ func Cluster(ctx context.Context, r *preflight.Report, config *rest.Config, agen
 		c.readRoutes(ctx, kind)
 	}
 	c.readPolicies(ctx)
-	c.addVerdictsOfDirectory()
-	r.Findings = append(r.Findings, c.findings()...)
+	c.reportBudgets(r)
 	c.reportRoutes(ctx, r, isInstalled)
 	return nil
 }
 
 // factorOf returns the budget factor of the installed agents, or the default.
-func factorOf(set *appsv1.DaemonSet) budget.Factor {
+func factorOf(set *appsv1.DaemonSet) int {
 	value := ""
 	for _, c := range set.Spec.Template.Spec.Containers {
 		for _, v := range c.Env {
@@ -90,7 +83,17 @@ func factorOf(set *appsv1.DaemonSet) budget.Factor {
 		}
 	}
 	factor, _ := strconv.Atoi(value)
-	return budget.Factor(factor)
+	return factor
+}
+
+// memoryOf returns the memory limit of the installed agents, or else the chart's.
+func memoryOf(set *appsv1.DaemonSet) int64 {
+	for _, c := range set.Spec.Template.Spec.Containers {
+		if limit := c.Resources.Limits.Memory(); c.Name == "agent" && !limit.IsZero() {
+			return limit.Value()
+		}
+	}
+	return budget.DefaultMemory
 }
 
 // each is [kubeclient.Each] for a resource that may not be installed.
@@ -121,7 +124,7 @@ func (c *checker) readDeclaringPods(ctx context.Context) {
 }
 
 func (c *checker) readRoutes(ctx context.Context, kind string) {
-	stored, routes := c.newStorage(), map[nodecache.Name]*gateway.Object{}
+	stored, routes := c.newStorage(gateway.Resource(kind)), map[nodecache.Name]*gateway.Object{}
 	each(ctx, c, "/apis/"+gateway.Group+"/v1/"+gateway.Resource(kind), func(data *json.RawMessage) {
 		if o, err := gateway.Decode(kind, *data); err == nil && o.Route != nil {
 			routes[o.Name] = o
@@ -131,70 +134,38 @@ func (c *checker) readRoutes(ctx context.Context, kind string) {
 	})
 	for name, o := range routes {
 		if stored.Refuses(name) {
-			o.Route = o.Route.Refuse(budget.StorageExceeded(name.Namespace, gateway.Resource(kind), stored.Limit()))
+			o.Route = o.Route.Refuse(stored.Exceeded(name.Namespace))
 		}
 		c.store.Routes().Upsert(o)
 	}
 }
 
 func (c *checker) readPolicies(ctx context.Context) {
-	stored := c.newStorage()
-	var names []nodecache.Name
+	stored := c.newStorage(authz.Resource)
 	each(ctx, c, "/apis/"+authz.APIVersion+"/"+authz.Resource, func(data *json.RawMessage) {
 		if p, err := authz.Decode(*data); err == nil {
-			names = append(names, p.Key())
 			stored.Set(p.Key(), p.StorageCharge())
 		}
 	})
-	for _, name := range names {
-		if stored.Refuses(name) {
-			c.refuse(authz.Kind+" "+name.String(),
-				"denies all calls: "+budget.StorageExceeded(name.Namespace, authz.Resource, stored.Limit()))
-		}
-	}
 }
 
-func (c *checker) newStorage() *budget.Ledger[nodecache.Name] {
-	return budget.NewLedger[nodecache.Name](c.factor.Of(budget.MaxStored))
+func (c *checker) newStorage(resource string) *budget.Ledger[nodecache.Name] {
+	return budget.NewLedger[nodecache.Name](c.dir.Budget(), budget.Stored(resource), nil)
 }
 
-func (c *checker) refuse(object, message string) {
-	c.refused[message] = append(c.refused[message], object)
-}
-
-func (c *checker) addVerdictsOfDirectory() {
-	for _, r := range c.dir.Routes() {
-		if r.Refused != "" && slices.ContainsFunc(r.Parents, nodecache.RouteParent.IsService) {
-			c.refuse(r.Kind.String()+" "+r.Key().String(), "ignored: "+r.Refused)
-		}
-	}
-	for _, o := range c.dir.Owners() {
-		if o.Refused != "" {
-			c.refuse(o.Workload.Kind+" "+o.Workload.Namespace+"/"+o.Workload.Name, o.Refused)
-		}
-	}
-}
-
-func (c *checker) findings() (all []preflight.Finding) {
-	const shown = 3
-	for _, message := range slices.Sorted(maps.Keys(c.refused)) {
-		objects := slices.Compact(slices.Sorted(slices.Values(c.refused[message])))
-		found := strings.Join(objects[:min(len(objects), shown)], ", ")
-		if len(objects) > shown {
-			found += fmt.Sprintf(" and %d more", len(objects)-shown)
-		}
-		all = append(all, preflight.Finding{
-			About: about, State: preflight.Note, Severity: diagnosis.Warning, Found: found, Means: message,
-		})
+// reportBudgets adds the objects that an agent on a new node would refuse.
+func (c *checker) reportBudgets(r *preflight.Report) {
+	problems := diagnosis.OfLimits(c.dir.Limits())
+	for _, p := range problems {
+		r.AddProblem(about, p)
 	}
 	switch {
 	case c.err != nil:
-		all = append(all, preflight.Finding{
+		r.Findings = append(r.Findings, preflight.Finding{
 			About: about, State: preflight.Unknown, Found: format.OneLine(c.err),
 			Means: "objects that exceed a budget may be missing from this report",
 		})
-	case all == nil:
-		all = append(all, preflight.Finding{About: about, State: preflight.Good, Found: "no object exceeds a budget"})
+	case len(problems) == 0:
+		r.Findings = append(r.Findings, preflight.Finding{About: about, State: preflight.Good, Found: "no object exceeds a budget"})
 	}
-	return all
 }

@@ -23,6 +23,8 @@ import (
 
 const (
 	aboutRoutes = "routes"
+	// reasonOverBudget is the reason with which agents refuse a route that does not fit.
+	reasonOverBudget = "BudgetExceeded"
 	// statusPatience is how long the agents may take to write the status of a changed route. They usually take a second.
 	statusPatience = 15 * time.Second
 )
@@ -68,7 +70,7 @@ func (c *checker) reportRoutes(ctx context.Context, r *preflight.Report, isInsta
 	var unconfirmed []string
 	for _, s := range c.routes {
 		route := c.dir.Route(s.uid)
-		if route == nil {
+		if route == nil || route.Refused != "" { // see reportBudgets
 			continue
 		}
 		conditions := s.ofAgents(route)
@@ -114,6 +116,8 @@ func diagnoseConditions(conditions []metav1.Condition) (problems []diagnosis.Pro
 	for _, c := range conditions {
 		var p diagnosis.Problem
 		switch kind := gatewayv1.RouteConditionType(c.Type); {
+		case kind == gatewayv1.RouteConditionAccepted && c.Reason == reasonOverBudget:
+			p = diagnosis.LimitExceeded.Raise("the route is not accepted (%s)", c.Reason)
 		case kind == gatewayv1.RouteConditionAccepted && c.Status == metav1.ConditionFalse:
 			p = diagnosis.RouteIgnored.Raise("the route is not accepted (%s)", c.Reason)
 		case kind == gatewayv1.RouteConditionResolvedRefs && c.Status == metav1.ConditionFalse:

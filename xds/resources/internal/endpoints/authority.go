@@ -112,6 +112,17 @@ func searchDNS(clusterDomain, namespace, host string) []dnsName {
 	return names
 }
 
+// NamedServices returns the Services that an authority can name for a caller in the namespace, whether or not they exist.
+func NamedServices(clusterDomain, namespace, authority string) (services []nodecache.Name) {
+	host, _ := SplitAuthority(authority)
+	for _, name := range searchDNS(clusterDomain, namespace, host) {
+		if name.pod == "" {
+			services = append(services, name.service)
+		}
+	}
+	return services
+}
+
 // PossibleService returns the Service and port that the authority would refer to if the Service existed. The port
 // defaults to 80. It returns false if no Service can have that name.
 func PossibleService(clusterDomain, namespace, authority string) (service nodecache.Name, port uint16, ok bool) {

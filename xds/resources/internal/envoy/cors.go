@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/fingerpost/fingerpost/nodecache"
+	"github.com/fingerpost/fingerpost/xds/resources/routetable"
 )
 
 // The headers of the CORS protocol (Fetch Standard, section 3.3).
@@ -64,21 +65,21 @@ func preflightRoutes(c *nodecache.CORS, verb string, match *routev3.RouteMatch) 
 		}
 	}
 	var out []*routev3.Route
-	for _, origin := range c.Origins {
-		out = append(out, respond(originMatchers(origin), preflightHeaders(c)))
+	for _, origins := range routetable.GroupOrigins(c.Origins) {
+		out = append(out, respond(groupMatchers(origins), preflightHeaders(c)))
 	}
 	return append(out, respond([]*routev3.HeaderMatcher{present(originHeader)}, nil))
 }
 
-// withAllowedOrigins prepends a copy of each route for every allowed origin.
+// withAllowedOrigins prepends a copy of each route for every group of allowed origins.
 func withAllowedOrigins(c *nodecache.CORS, routes []*routev3.Route) []*routev3.Route {
 	var out []*routev3.Route
 	for _, r := range routes {
 		// Envoy removes headers before it adds others.
 		r.ResponseHeadersToRemove = append(slices.Clone(r.ResponseHeadersToRemove), allowOriginHeader, allowCredentialsHeader, exposeHeadersHeader)
-		for _, origin := range c.Origins {
+		for _, origins := range routetable.GroupOrigins(c.Origins) {
 			allowed := proto.CloneOf(r)
-			allowed.Match.Headers = append(allowed.Match.Headers, originMatchers(origin)...)
+			allowed.Match.Headers = append(allowed.Match.Headers, groupMatchers(origins)...)
 			allowed.ResponseHeadersToAdd = append(allowed.ResponseHeadersToAdd, responseHeaders(c)...)
 			out = append(out, allowed)
 		}
@@ -88,6 +89,18 @@ func withAllowedOrigins(c *nodecache.CORS, routes []*routev3.Route) []*routev3.R
 
 func present(name string) *routev3.HeaderMatcher {
 	return &routev3.HeaderMatcher{Name: name, HeaderMatchSpecifier: &routev3.HeaderMatcher_PresentMatch{PresentMatch: true}}
+}
+
+// groupMatchers matches one result of [routetable.GroupOrigins].
+func groupMatchers(origins []string) []*routev3.HeaderMatcher {
+	if len(origins) == 1 {
+		return originMatchers(origins[0])
+	}
+	quoted := make([]string, len(origins))
+	for i, origin := range origins {
+		quoted[i] = regexp.QuoteMeta(origin)
+	}
+	return []*routev3.HeaderMatcher{headerMatcher(originHeader, matchValue(strings.Join(quoted, "|"), nodecache.MatchRegex))}
 }
 
 // originMatchers matches a Gateway API origin: "*" or SCHEME://HOST[:PORT], where HOST may start with a wildcard for

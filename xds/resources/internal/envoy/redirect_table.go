@@ -84,6 +84,8 @@ func RedirectTableName(series uint32, f bootstrapversion.Features) string {
 type RedirectHosts struct {
 	Routed []*routev3.VirtualHost
 	Hedged []*routev3.VirtualHost // see [AddHedgedHosts]
+	// Unloaded lists the domains whose rules the table lacks. Only a table with the ClusterIP fallback needs them.
+	Unloaded []string
 	// Split lists the domains that need a cluster per gRPC service, because their pods serve different services.
 	Split []string
 }
@@ -93,9 +95,13 @@ type RedirectHosts struct {
 func RedirectTable(series uint32, f bootstrapversion.Features, hosts RedirectHosts) *routev3.RouteConfiguration {
 	prefix, suffix := redirectAffixes(f)
 	code := fmt.Sprintf("local FIRST, LAST = %d, %d\n%s", len(prefix)+1, -len(suffix)-1, redirectV3)
-	table := redirectRoutes(RedirectTableName(series, f), code, hosts.Routed)
+	withRules := hosts.Routed
+	if len(hosts.Unloaded) > 0 {
+		withRules = append(slices.Clip(withRules), unloadedHost(hosts.Unloaded))
+	}
+	table := redirectRoutes(RedirectTableName(series, f), code, withRules)
 	table.VhostHeader = RedirectHeader
-	rest := table.GetVirtualHosts()[len(hosts.Routed)]
+	rest := table.GetVirtualHosts()[len(withRules)]
 	rest.RequestBodyBufferLimit = bodyLimit()
 	byService := hosts.Hedged
 	if f.SharedClusters && len(hosts.Split) > 0 {
@@ -106,7 +112,7 @@ func RedirectTable(series uint32, f bootstrapversion.Features, hosts RedirectHos
 		return table
 	}
 	rest.Routes = slices.Concat([]*routev3.Route{sharedRoute()}, rest.GetRoutes())
-	addFallbackRoutes(table, len(hosts.Routed), code)
+	addFallbackRoutes(table, len(withRules), code)
 	return withElapsedHeader(table)
 }
 

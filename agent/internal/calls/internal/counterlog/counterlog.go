@@ -9,7 +9,6 @@ import (
 	accesslog "github.com/envoyproxy/go-control-plane/envoy/data/accesslog/v3"
 
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/decode"
-	"github.com/fingerpost/fingerpost/agent/internal/quota"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/fairshare"
 )
@@ -118,7 +117,7 @@ func (l *Log) add(t *Table, name, tag string, duration time.Duration) {
 }
 
 func (l *Log) mayGrow(p payer) bool {
-	return l.size < maxSize && quota.MayGrow(l.byClient[p.client], l.byNamespace[p.namespace], maxNamespaceSize)
+	return l.size < maxSize && fairshare.MayGrow(l.byClient[p.client], l.byNamespace[p.namespace], maxNamespaceSize)
 }
 
 func (l *Log) charge(p payer, n int) {

@@ -90,16 +90,18 @@ func ParseFlush(m *metricsservice.StreamMetricsMessage, now time.Time) *Flush {
 				if !(total >= 1 && total < maxCount) || len(f.Counters) >= MaxCounters { // also rejects NaN
 					continue
 				}
-				t := ParseTags(metric.GetLabel(), name)
-				f.Counters = append(f.Counters, Counter{t, t.CounterID(), uint64(total)})
+				if t := ParseTags(metric.GetLabel(), name); t.Owner != callstats.ReentryOwner {
+					f.Counters = append(f.Counters, Counter{t, t.CounterID(), uint64(total)})
+				}
 			case callstats.StatDuration, callstats.StatDurationCut:
 				if h := metric.GetHistogram(); h.GetSampleCount() > 0 && h.GetSampleCount() < maxCount && len(f.Latencies) < MaxCounters {
 					unit := callstats.DurationUnit
 					if name == callstats.StatDurationCut {
 						unit = callstats.DurationCutUnit
 					}
-					t := ParseTags(metric.GetLabel(), name)
-					f.Latencies = append(f.Latencies, Histogram{t.CounterID(), parseLatency(h, unit)})
+					if t := ParseTags(metric.GetLabel(), name); t.Owner != callstats.ReentryOwner {
+						f.Latencies = append(f.Latencies, Histogram{t.CounterID(), parseLatency(h, unit)})
+					}
 				}
 			default:
 				if c, ok := inbound.ParseCounter(name, metric); ok && len(f.Inbound) < inbound.MaxCounters {

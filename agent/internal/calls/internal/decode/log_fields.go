@@ -13,12 +13,26 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/redirection"
 )
 
 // IsRestarted reports whether an entry is for a call that Envoy starts again, and will log again. Envoy 1.37 does so when
-// an on-demand cluster arrives.
+// an on-demand cluster arrives, and all versions do for a call that has waited for its Service's rules.
 func IsRestarted(e *accesslog.HTTPAccessLogEntry) bool {
-	return e.GetResponse().GetResponseCodeDetails() == "internal_redirect"
+	return e.GetResponse().GetResponseCodeDetails() == "internal_redirect" || isReentry(e.GetCommonProperties())
+}
+
+// isReentry reports whether a sidecar has sent a call to the listener on which it arrived, or to its counterpart for
+// 127.0.0.1 or for ports without routes.
+func isReentry(common *accesslog.AccessLogCommon) bool {
+	to := parseAddress(common.GetUpstreamRemoteAddress())
+	if !to.Addr().IsLoopback() {
+		return false
+	}
+	listener := parseAddress(common.GetDownstreamLocalAddress())
+	hasAddress := to.Addr() == listener.Addr() || listener.Addr() == netip.IPv6Loopback()
+	hasPort := to.Port() == listener.Port() || to.Port()+redirection.RoutedOffset == listener.Port()
+	return hasAddress && hasPort
 }
 
 // grpcMessage returns a call's status message. In a trailers-only response, it is in the headers.

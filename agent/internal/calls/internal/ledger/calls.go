@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/totals"
-	"github.com/fingerpost/fingerpost/agent/internal/quota"
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/fairshare"
 )
 
 // addCalls counts the calls of an update.
@@ -147,7 +147,7 @@ func (l *Ledger) unreached(sc *sidecar, u *Update) map[string]bool {
 // track returns a sidecar's counter, which it adds if necessary. It returns nil if there is no room.
 func (l *Ledger) track(sc *sidecar, id uint64) *counter {
 	if sc.counters[id] == nil {
-		isWithinShare := quota.MayGrow(len(sc.counters), l.byNamespace[sc.namespace()], maxNamespaceCounters)
+		isWithinShare := fairshare.MayGrow(len(sc.counters), l.byNamespace[sc.namespace()], maxNamespaceCounters)
 		if !isWithinShare || l.counters >= maxCounters {
 			l.Dropped++ // its total is counted once there is room
 			return nil

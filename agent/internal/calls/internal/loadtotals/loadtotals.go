@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/fingerpost/fingerpost/agent/internal/quota"
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/fairshare"
 )
 
 const (
@@ -59,7 +59,7 @@ func (t *Totals) Add(k Key, calls callstats.ProxylessCalls, inProgress float64, 
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	namespace := k.Caller.Namespace
-	if t.rows[k] == nil && !quota.MayGrow(t.byNamespace[namespace], len(t.rows), maxRows) {
+	if t.rows[k] == nil && !fairshare.MayGrow(t.byNamespace[namespace], len(t.rows), maxRows) {
 		k = Key{Caller: callstats.Party{Namespace: namespace}}
 	}
 	r := t.rows[k]

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/fingerpost/fingerpost/agent/internal/quota"
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/fairshare"
 )
 
 // The callers of a namespace share the limit as if they were alone on the node. If the table is full, the namespace with
@@ -27,7 +27,7 @@ func (t *Table) SetEviction(isDead func(Subjects) bool, now time.Time) {
 
 // isWithinShare reports whether a caller could add a series if there were no other namespaces.
 func (t *Table) isWithinShare(caller callstats.Party) bool {
-	return quota.MayGrow(t.byCaller[caller], t.byNamespace[caller.Namespace], t.Limit)
+	return fairshare.MayGrow(t.byCaller[caller], t.byNamespace[caller.Namespace], t.Limit)
 }
 
 func (t *Table) hasRoom(caller callstats.Party) bool {
@@ -51,7 +51,7 @@ func (t *Table) makeRoom(caller callstats.Party) bool {
 // evictUnused evicts the dead or idle rows whose removal helps a caller. It spares smaller namespaces, whose final values
 // may not have been scraped yet.
 func (t *Table) evictUnused(caller callstats.Party) {
-	needsOwnRows := !quota.MayGrow(t.byCaller[caller], 0, t.Limit)
+	needsOwnRows := !fairshare.MayGrow(t.byCaller[caller], 0, t.Limit)
 	needsOwnNamespace := !t.isWithinShare(caller)
 	helps := func(other callstats.Party) bool {
 		switch {
@@ -82,7 +82,7 @@ func (t *Table) evictFromLargest(caller callstats.Party) {
 		t.evict(caller, func(r anyRow) bool { return r.Caller.Namespace == namespace })
 		return
 	}
-	isSmall := quota.MayGrow(t.byCaller[caller], t.Limit-1, t.Limit) // it could use the last quarter
+	isSmall := fairshare.MayGrow(t.byCaller[caller], t.Limit-1, t.Limit) // it could use the last quarter
 	if !isSmall {
 		return
 	}

@@ -1,0 +1,56 @@
+package resources
+
+import (
+	"github.com/fingerpost/fingerpost/internal/budget"
+	"github.com/fingerpost/fingerpost/internal/fairshare"
+	"github.com/fingerpost/fingerpost/nodecache"
+)
+
+// Limits returns the state of the limits that the compiler enforces.
+func (c *Compiler) Limits() (r budget.Report) {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	refuse := func(l *budget.Limit, namespace string, service nodecache.Name) {
+		name := service.Name
+		if service.Namespace != namespace {
+			name += "." + service.Namespace
+		}
+		r.Refusals = append(r.Refusals,
+			budget.Refusal{Limit: l, Size: c.scale.Of(l), Namespace: namespace, Kind: "Service", Name: name})
+	}
+	for _, contents := range c.tables {
+		r.Add(contents.limits)
+	}
+
+	r.AddUsage(budget.RouteEndpoints, c.scale.Of(budget.RouteEndpoints), c.backendBytes)
+	for _, s := range c.routed {
+		for _, b := range s.backends {
+			if b.isReduced {
+				refuse(budget.RouteEndpoints, b.use.namespace, s.name)
+			}
+		}
+	}
+
+	preloaded := fairshare.Usage{}
+	for _, set := range c.authorityClusters {
+		preloaded.Add(set.namespace, set.total)
+		for name := range set.refused {
+			refuse(budget.Preloaded, set.namespace, name)
+		}
+	}
+	r.AddUsage(budget.Preloaded, c.scale.Of(budget.Preloaded), preloaded)
+
+	split := fairshare.Usage{}
+	for name, addrs := range c.split {
+		split.Add(name.Namespace, len(addrs))
+	}
+	r.AddUsage(budget.SplitPorts, c.scale.Of(budget.SplitPorts), split)
+	for name := range c.unsplit {
+		refuse(budget.SplitPorts, name.Namespace, name)
+	}
+
+	if c.options.MaxRequestedBytes > 0 {
+		r.AddUsage(budget.Requested, c.options.MaxRequestedBytes, c.requestedUsage.bytes)
+	}
+	return r
+}

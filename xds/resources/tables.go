@@ -1,0 +1,140 @@
+package resources
+
+import (
+	"maps"
+	"slices"
+
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+
+	"github.com/fingerpost/fingerpost/internal/budget"
+	"github.com/fingerpost/fingerpost/internal/clustername"
+	"github.com/fingerpost/fingerpost/nodecache"
+	"github.com/fingerpost/fingerpost/xds/resources/internal/envoy"
+)
+
+// tableContents describes the published route tables of a namespace. In its maps, false stands for what only the tables
+// of clients that cannot request clusters have.
+type tableContents struct {
+	services map[nodecache.Name]bool // whose rules the tables hold
+	backends map[clustername.Backend]bool
+	cost     int // in a sidecar, in bytes
+	// loadedBytes is charged to the namespace's clients, for the rules that they have loaded on demand.
+	loadedBytes int
+	limits      budget.Report
+}
+
+// staleness says which of a namespace's tables must be rebuilt, and when.
+type staleness uint8
+
+const (
+	staleSharedTable staleness = 1 << iota // only the table for the redirected calls of bootstrap version 4 and later
+	staleTables
+	// Without isUrgent, the tables wait for the namespace's own account in the [TablePacer].
+	isUrgent
+)
+
+// markStale makes [Compiler.takeUpdate] rebuild a namespace's tables, if it has any. c.mu must be held.
+func (c *Compiler) markStale(namespace string, s staleness) {
+	if c.modes[namespace] != nil {
+		c.stale[namespace] |= s
+	}
+}
+
+// urgencyOf returns isUrgent if a change in the cluster may rebuild a namespace's tables immediately. Tables with all rules
+// of a large cluster are that large by the choice of their own clients. c.mu must be held.
+func (c *Compiler) urgencyOf(namespace string) staleness {
+	if c.needsAllRules(namespace) && !c.preloadsAll() {
+		return 0
+	}
+	return isUrgent
+}
+
+// compileStaleTables rebuilds the stale tables that need not wait. c.mu must be held.
+func (c *Compiler) compileStaleTables() {
+	for _, namespace := range slices.Sorted(maps.Keys(c.stale)) {
+		stale := c.stale[namespace]
+		if stale&isUrgent == 0 && !c.spendOwnRebuild(namespace) {
+			continue
+		}
+		if stale&staleTables != 0 || !c.hasTables(namespace) {
+			c.compileRouteTables(namespace)
+			continue
+		}
+		delete(c.stale, namespace)
+		hosts, _ := c.virtualHosts(namespace)
+		c.compileRedirectTable(namespace, hosts, sharedTable)
+	}
+}
+
+// hasTables reports whether a namespace has clients that use route tables. c.mu must be held for reading or writing.
+func (c *Compiler) hasTables(namespace string) bool {
+	for mode := range c.modes[namespace] {
+		if mode != NoTables {
+			return true
+		}
+	}
+	return false
+}
+
+// needsAllRules reports whether a namespace has sidecars that cannot request clusters. c.mu must be held for reading or
+// writing.
+func (c *Compiler) needsAllRules(namespace string) bool {
+	_, has := c.modes[namespace][AllClusters]
+	_, hasV1 := c.modes[namespace][AllClustersV1]
+	return has || hasV1
+}
+
+// compileRouteTables publishes the route tables of a namespace that has clients, and adds or removes the clusters that
+// they reference. c.mu must be held.
+func (c *Compiler) compileRouteTables(namespace string) {
+	delete(c.stale, namespace)
+	if !c.hasTables(namespace) {
+		c.removeRedirectTables(namespace)
+		c.setContents(namespace, tableContents{})
+		return
+	}
+	hosts, contents := c.virtualHosts(namespace)
+	for mode := range c.modes[namespace] {
+		c.compileRouteTable(namespace, mode, hosts)
+	}
+	c.compileRedirectTable(namespace, hosts, perServiceTable, sharedTable)
+	c.setContents(namespace, contents)
+	c.releaseWaiting(namespace)
+}
+
+// compileRouteTable publishes the route tables of a namespace for one cluster mode. c.mu must be held.
+func (c *Compiler) compileRouteTable(namespace string, mode ClusterMode, routed []routedHost) {
+	for i, scope := range mode.scopes(namespace) {
+		c.publishTable(scope, routed, func(routed []routedHost) *routev3.RouteConfiguration {
+			hosts, hedged := splitHosts(routed, mode.OnDemand())
+			with := func(defaultRoute *routev3.Route) *routev3.RouteConfiguration {
+				table := envoy.AddHedgedHosts(envoy.RouteTable(hosts, defaultRoute), hedged)
+				if mode.OnDemand() {
+					table = c.allowReentry(table, routed, len(hosts))
+				}
+				return table
+			}
+			switch {
+			case mode == AllClustersV1:
+				return with(envoy.DefaultRouteV1(namespace))
+			case i == 0:
+				return with(envoy.DefaultRouteV2(c.options.ClusterDomain, namespace, mode.String()))
+			}
+			return envoy.WithDeadlineStatus(with(envoy.DefaultRouteV3(c.options.ClusterDomain, namespace, mode.String())))
+		})
+	}
+}
+
+// allowReentry is [envoy.AllowReentry] if sidecars can have re-entry clusters. c.mu must be held.
+func (c *Compiler) allowReentry(table *routev3.RouteConfiguration, hosts []routedHost, routed int) *routev3.RouteConfiguration {
+	if c.preloadsAll() {
+		return table
+	}
+	var hidesTrace map[string]bool
+	for _, h := range hosts {
+		if h.hidesTrace {
+			put(&hidesTrace, h.GetName(), true)
+		}
+	}
+	return envoy.AllowReentry(table, routed, hidesTrace)
+}
