@@ -15,7 +15,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/wrapperspb"
@@ -42,7 +41,7 @@ var callKinds = map[string]callKind{
 	"bidirectional":    {messages: 1, isBidi: true},
 	"large":            {messages: 1, bytes: 1 << 20},
 	"header":           {messages: 1, header: "x-canary"},
-	"timeout":          {timeout: "200ms"}, // the server waits for a message
+	"timeout":          {messages: 1, header: hangHeader, timeout: "200ms"},
 }
 
 func (k callKind) rule(backend *fakecluster.Service) object {
@@ -69,16 +68,18 @@ func (k callKind) check(t *testing.T, conn *grpc.ClientConn, backend *fakecluste
 	for range k.messages {
 		_ = stream.SendMsg(wrapperspb.String(strings.Repeat("x", k.bytes))) // RecvMsg returns any error
 	}
-	if !k.isBidi && k.timeout == "" {
+	if !k.isBidi {
 		_ = stream.CloseSend()
 	}
 	var out wrapperspb.StringValue
 	err = stream.RecvMsg(&out)
 	switch {
-	case k.timeout != "" && strings.Contains(status.Convert(err).Message(), "timeout") && status.Code(err) == codes.Unavailable:
+	case k.timeout != "" && strings.Contains(status.Convert(err).Message(), "upstream request timeout"):
 		return nil
-	case err != nil || out.GetValue() != backend.Pods[0].IP:
-		return fmt.Errorf("the call reached %q: %w", out.GetValue(), err)
+	case err != nil:
+		return err
+	case out.GetValue() != backend.Pods[0].IP:
+		return fmt.Errorf("the call reached %s", out.GetValue())
 	}
 	if err := stream.RecvMsg(&out); !errors.Is(err, io.EOF) {
 		return fmt.Errorf("the call ended with %w", err)
@@ -115,14 +116,20 @@ func TestConcurrentFirstCallsObeyTheirRulesAndCountOnce(t *testing.T) {
 						t.Errorf("%s: %v", name, err)
 					}
 				}
-				rig.Eventually(t, 2*testbed.Timeout, func() error {
-					if got, _ := n.sum("grpc_client_calls_total"); int(got) != concurrentCalls*len(callKinds) {
+				rig.Eventually(t, testbed.Timeout, func() error {
+					// An Envoy that counts calls by access log drops entries in a burst, also with preloaded routes.
+					made, dropped := float64(concurrentCalls*len(callKinds)), 0.0
+					if envoy != "envoy" {
+						dropped = stat(t, c.Envoy, "access_logs.grpc_access_log.logs_dropped")
+					}
+					if got, _ := n.sum("grpc_client_calls_total"); got > made || got < made-dropped {
 						return fmt.Errorf("the agent has counted %v calls: %q", got, n.series("grpc_client_calls_total"))
 					}
 					return nil
 				})
-				if got := strings.Count(n.agent.Run("tap", "--failed", "-A", "--since", "1m"), "127.0.0.1:"); got > 0 {
-					t.Errorf("tap shows %d first passes", got)
+				tapped, _, _ := testbed.RunCommand(t, "tap", "--failed", "-A", "--since=1m", "--watch=false", "--admin-socket", n.AdminSocket)
+				if !strings.Contains(tapped, "route timeout") || strings.Contains(tapped, "127.0.0.1:") {
+					t.Errorf("tap must show the timeouts, and no first pass:\n%s", tapped)
 				}
 			})
 		}
@@ -218,6 +225,7 @@ func TestUpgradeAndRollbackWithManyRoutesFailNoCall(t *testing.T) {
 			conn := dial(c, parent)
 			answered, stop := testbed.RepeatCall(t, func(int64) error { return callKinds["unary"].check(t, conn, want) })
 			defer stop()
+			testbed.WaitMoreCalls(t, answered)
 			callers = append(callers, answered)
 		}
 	}

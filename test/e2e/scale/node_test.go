@@ -23,6 +23,7 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/wrapperspb"
@@ -109,6 +110,9 @@ func (n *node) serve(ip string) *grpc.Server {
 	return s
 }
 
+// hangHeader makes the server wait until the call is canceled.
+const hangHeader = "x-hang"
+
 func (n *node) respond(_ any, stream grpc.ServerStream) error {
 	p, _ := peer.FromContext(stream.Context())
 	ip := p.LocalAddr.(*net.TCPAddr).IP.String()
@@ -117,6 +121,10 @@ func (n *node) respond(_ any, stream grpc.ServerStream) error {
 	}
 	if err := stream.RecvMsg(&wrapperspb.StringValue{}); err != nil {
 		return err
+	}
+	if len(metadata.ValueFromIncomingContext(stream.Context(), hangHeader)) > 0 {
+		<-stream.Context().Done()
+		return stream.Context().Err()
 	}
 	n.mu.Lock()
 	n.received[ip]++
