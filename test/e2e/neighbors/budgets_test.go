@@ -132,6 +132,9 @@ func TestOrdinaryLargeNamespaceIsUnaffected(t *testing.T) {
 		r["apiVersion"], r["kind"], r["metadata"] = gateway.Group+"/v1", gateway.GRPCRoute, object{"namespace": "prod", "name": name}
 		n.RouteObjects[name] = r
 	}
+	client := testbed.NewPod("gateway-1-a", testbed.NextAddr(), 50051)
+	client.Namespace, client.Spec.Containers[0].Ports = "other", nil
+	n.Add(client)
 	n.Apply()
 	n.StartSidecar(t, "delta", "other/gateway-1-a")
 	if got := callAll(t, n.DialSidecar(t, nil, fmt.Sprintf("app%d.prod:80", routes-1)), 1, "x-canary", "true"); got != "cart-1-a" {

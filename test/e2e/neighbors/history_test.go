@@ -62,12 +62,16 @@ type outcome struct {
 // maxSidecarGrowth is in MiB.
 const maxSidecarGrowth = 16
 
-func TestNeighborCannotHarmAnotherNamespace(t *testing.T) {
-	var control outcome
-	if !t.Run("control", func(t *testing.T) { control = play(t, chartMemory, nil) }) {
+// control is the outcome without a neighbor, once a test has needed it.
+var control *outcome
+
+// compareWithControl plays a history with the agent's memory limit, and compares the victim's outcome with the control's.
+func compareWithControl(t *testing.T, name string, memory int, b *neighbor) {
+	if control == nil && !t.Run("control", func(t *testing.T) { control = new(play(t, chartMemory, nil)) }) {
 		return
 	}
-	compare := func(t *testing.T, got outcome) {
+	t.Run(name, func(t *testing.T) {
+		got := play(t, memory, b)
 		if !slices.Equal(got.observed, control.observed) {
 			t.Errorf("with the neighbor:\n%s\nwithout:\n%s", strings.Join(got.observed, "\n"), strings.Join(control.observed, "\n"))
 		}
@@ -76,15 +80,21 @@ func TestNeighborCannotHarmAnotherNamespace(t *testing.T) {
 		}
 		t.Logf("the sidecar's peak is %d MiB, and %d in the control; endpoint updates take %v, %.1f times the control's",
 			got.sidecarMiB, control.sidecarMiB, got.update, float64(got.update)/float64(control.update))
-	}
-	t.Run("large namespace", func(t *testing.T) { compare(t, play(t, chartMemory, &neighbor{isLegitimate: true})) })
+	})
+}
+
+func playSeeds(t *testing.T, memory int) {
 	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
-		for _, memory := range []int{chartMemory, kindMemory} {
-			t.Run(fmt.Sprintf("seed %d with %d MiB", seed, memory>>20), func(t *testing.T) {
-				compare(t, play(t, memory, &neighbor{Rand: testseed.Rand(seed, 0)}))
-			})
-		}
+		compareWithControl(t, fmt.Sprint("seed ", seed), memory, &neighbor{Rand: testseed.Rand(seed, 0)})
 	}
+}
+
+func TestNeighborCannotHarmAnotherNamespace(t *testing.T) { playSeeds(t, chartMemory) }
+
+func TestNeighborCannotHarmAnotherNamespaceOfASmallAgent(t *testing.T) { playSeeds(t, kindMemory) }
+
+func TestLargeNamespaceIsServedAndHarmsNoOther(t *testing.T) {
+	compareWithControl(t, "large", chartMemory, &neighbor{isLegitimate: true})
 }
 
 // play runs one history with the agent's memory limit. Without a neighbor, it is the control.
@@ -108,7 +118,7 @@ func play(t *testing.T, memory int, b *neighbor) (o outcome) {
 	o.observed = append(o.observed, s.observe("web", s.conn)...)
 	o.observed = append(o.observed, s.observeNewPod("ads")...)
 	stopChurn()
-	checkAgent(t, n.Agent, memory)
+	checkAgent(t, n.Agent)
 
 	n.RestartAgent()
 	limitMemory(t, n.Agent, memory)
@@ -121,22 +131,20 @@ func play(t *testing.T, memory int, b *neighbor) (o outcome) {
 	}
 	testbed.WaitMoreCalls(t, answered)
 	stopCalls()
-	checkAgent(t, n.Agent, memory)
+	checkAgent(t, n.Agent)
 	o.sidecarMiB = peakMiB(t, s.web.Sidecar.Pid())
 	return o
 }
 
-// programMiB is the part of the agent's peak that does not follow its limit: its program's pages, and the parsing of large
-// objects.
-const programMiB = 140
-
-func checkAgent(t *testing.T, a *testbed.Agent, memory int) {
+// checkAgent fails the test if the kernel has killed the agent at its memory limit. With the chart's limit, half must remain.
+// With a small one, the garbage collector uses what it may.
+func checkAgent(t *testing.T, a *testbed.Agent) {
 	if notify.IsClosed(a.Done) {
 		t.Fatalf("the agent has exited: %v", a.Err)
 	}
 	peak := peakMiB(t, a.Process.Process.Pid)
 	t.Logf("the agent's peak is %d MiB", peak)
-	if limit := max(memory>>20/2, programMiB+memory>>20/3); peak >= limit {
+	if limit := chartMemory >> 20 / 2; peak >= limit {
 		t.Errorf("the agent used %d MiB, want less than %d", peak, limit)
 	}
 }

@@ -4,6 +4,8 @@ package neighbors_test
 
 import (
 	"fmt"
+	"net/http"
+	"net/url"
 	"regexp"
 	"slices"
 	"strings"
@@ -47,10 +49,16 @@ func (b *neighbor) sync() {
 	name := b.newName()
 	b.remotePod(name, object{}, object{})
 	b.service(name, 0)
-	b.create(gateway.HTTPRoute, name, route(name, object{"backendRefs": backends("api")}))
-	rig.Until(b.T, testbed.Timeout, "the agent has the last objects", func() bool {
-		code, _, _ := b.node.Agent.Get("/explain/pod?name=" + b.NS + "/" + name)
-		return code == 200 && strings.Contains(b.explain(name), "HTTPRoute")
+	b.create(gateway.HTTPRoute, name, route(name, rule(1, nil)))
+	call := url.Values{"from": {b.victim.NS + "/web-1-a"}, "authority": {name + "." + b.NS + ":80"}, "path": {"/m0"}, "method": {"GET"}}
+	rig.Eventually(b.T, testbed.Timeout, func() error {
+		if code, text, _ := b.node.Agent.Get("/explain/pod?name=" + b.NS + "/" + name); code != http.StatusOK {
+			return fmt.Errorf("the agent lacks the last pod: %s", text)
+		}
+		if _, text, _ := b.node.Agent.Get("/explain/call?" + call.Encode()); !strings.Contains(text, "HTTPRoute") {
+			return fmt.Errorf("the agent lacks the last route: %s", text)
+		}
+		return nil
 	})
 }
 

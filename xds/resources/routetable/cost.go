@@ -10,7 +10,7 @@ import (
 // The memory that a sidecar needs for routes, in bytes. It has two route tables, and holds the old and the new version
 // of each during an update. TestRouteCostCoversEnvoysMemory in test/e2e/neighbors compares these with Envoy.
 const (
-	costOfHost        = 15_000 // a Service port with routes
+	costOfHost        = 17_000 // a Service port with routes
 	costOfMatch       = 35_000
 	costOfByte        = 56 // a byte of a rule or match, as [budget.SizeOf] counts it
 	costOfExpression  = 9_000
