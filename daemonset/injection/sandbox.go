@@ -1,18 +1,15 @@
 package injection
 
 import (
-	"regexp"
-
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/wellknown"
 )
-
-// sandboxedClass matches the conventional names of RuntimeClasses whose pods have their own kernel. Admission sees only
-// the name, not the handler.
-var sandboxedClass = regexp.MustCompile(`(^|[-.])(gvisor|runsc|kata|firecracker)($|[-.])`)
 
 // IsSandboxed reports whether injection treats a RuntimeClass as a sandboxed runtime, such as gVisor or Kata
 // Containers. Such pods cannot connect to the agent's sockets, and eBPF does not see their connections.
-func IsSandboxed(runtimeClassName string) bool { return sandboxedClass.MatchString(runtimeClassName) }
+func IsSandboxed(runtimeClassName string) bool {
+	return wellknown.SandboxedClass.MatchString(runtimeClassName)
+}
 
 // isSandboxed reports whether the pod has a sandboxed runtime. A pod that explicitly selects the socket overrides the
 // detection.
@@ -20,7 +17,7 @@ func (p *pod) isSandboxed() bool {
 	return p.Spec.RuntimeClassName != nil && IsSandboxed(*p.Spec.RuntimeClassName) && p.Annotations[ConnectionAnnotation] != Socket
 }
 
-var celSandboxed = `object.spec.?runtimeClassName.orValue('').matches(` + quote(sandboxedClass.String()) + `) && ` +
+var celSandboxed = `object.spec.?runtimeClassName.orValue('').matches(` + quote(wellknown.SandboxedClass.String()) + `) && ` +
 	`object.metadata.?annotations[?` + quote(ConnectionAnnotation) + `].orValue('') != ` + quote(Socket)
 
 // isStrict reports whether the pod's sidecar would be in strict mode.

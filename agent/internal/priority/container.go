@@ -5,8 +5,10 @@ package priority
 import (
 	"bytes"
 	"errors"
+	"math"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -22,11 +24,22 @@ const weightFactor = 3
 type scale struct {
 	file            string
 	lowest, highest int
+	// ofRequest returns the highest weight that a runtime gives a CPU request, in millicores.
+	ofRequest func(millis int64) int
 }
 
 var scales = []scale{
-	{file: "cpu.weight", lowest: 1, highest: 10_000},
-	{file: "cpu.shares", lowest: 2, highest: 262_144},
+	{file: "cpu.weight", lowest: 1, highest: 10_000, ofRequest: weightOfRequest},
+	{file: "cpu.shares", lowest: 2, highest: 262_144, ofRequest: sharesOfRequest},
+}
+
+func sharesOfRequest(millis int64) int { return int(min(max(millis*1024/1000, 2), 262_144)) }
+
+// weightOfRequest uses the conversion of runc 1.3.2 and crun 1.23, which maps 1,024 shares to 100. Earlier versions give
+// lower weights.
+func weightOfRequest(millis int64) int {
+	l := math.Log2(float64(sharesOfRequest(millis)))
+	return int(math.Ceil(math.Pow(10, (l*l+125*l)/612-7.0/34)))
 }
 
 func scaleOf(dir string) (s scale, hasCPU bool) {
@@ -44,8 +57,9 @@ type container struct {
 	unifiedDir string // in cgroup v2; empty if the container has no cgroup there
 	scale      scale
 
-	assigned int // the last weight that another program set; the agent never goes below it
-	last     int // the weight after the last adjustment
+	request  int64 // in millicores, when the container was found
+	assigned int   // the last weight that the runtime set; the agent never goes below it
+	last     int   // the weight after the last adjustment; zero before the first
 }
 
 // adjust sets the weight to a multiple of the other containers' weights. It uses their actual weights instead of their
@@ -55,10 +69,13 @@ func (c *container) adjust() error {
 	if err != nil {
 		return err
 	}
-	if current != c.last {
+	switch {
+	case c.last == 0: // an earlier agent may have raised it
+		c.assigned = min(current, c.scale.ofRequest(c.request))
+	case current != c.last:
 		c.assigned = current
-		c.last = current
 	}
+	c.last = current
 	want := max(c.assigned, min(weightFactor*c.applicationWeight(), c.scale.highest))
 	if want == current {
 		return nil
@@ -72,18 +89,31 @@ func (c *container) adjust() error {
 
 // applicationWeight returns the total weight of the pod's other containers. The idle pause container has the lowest
 // weight, and would be a large part of a small total, so containers with that weight count only if there are no others.
+// CRI-O has an empty cgroup with the default weight instead.
 func (c *container) applicationWeight() int {
 	total := 0
+	seesProcesses := hasProcesses(c.dir) // the sidecar is running
 	for _, dir := range cgroupfs.Children(filepath.Dir(c.dir)) {
 		if _, isContainer := containerIDOf(dir); !isContainer || dir == c.dir {
 			continue
 		}
 		weight, err := c.weightOf(dir) // fails if the container has just exited
-		if err == nil && weight > c.scale.lowest {
+		isEmpty := seesProcesses && !hasProcesses(dir)
+		if err == nil && weight > c.scale.lowest && !isEmpty {
 			total += weight
 		}
 	}
 	return max(total, c.scale.lowest)
+}
+
+// hasProcesses reports whether a cgroup or a descendant has a process. cgroup v1 lists no processes of other PID
+// namespaces, so used CPU time counts too.
+func hasProcesses(dir string) bool {
+	if readCounter(filepath.Join(dir, "cgroup.events"), "populated ") > 0 || readCounter(filepath.Join(dir, "cpuacct.usage"), "") > 0 {
+		return true
+	}
+	pids, _ := os.ReadFile(filepath.Join(dir, "cgroup.procs"))
+	return len(pids) > 0 || slices.ContainsFunc(cgroupfs.Children(dir), hasProcesses)
 }
 
 func (c *container) weightOf(dir string) (int, error) {

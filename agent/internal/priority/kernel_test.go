@@ -73,6 +73,22 @@ func TestKernel(t *testing.T) {
 	}
 }
 
+func TestKernelWithTheEmptyCgroupOfCRIO(t *testing.T) {
+	p := kernelPod{pod: rig.NewKubepods(t, harness.NewCgroup(t).Below(t, "kubepods").Dir).Child("burstable").Child("pod" + uid).Request(200)}
+	p.sidecar = p.pod.Child("crio-" + id(0)).Request(100)
+	p.app = p.pod.Child("crio-" + id(1)).Request(100)
+	p.pod.Child("crio-" + id(2))
+	p.sidecar.KeepBusy()
+	p.app.KeepBusy()
+	startNode(t, openHierarchy).startSidecar(uid, id(0))
+	rig.Until(t, timeout, "the weight is raised", func() bool { return p.sidecar.Weight() > p.app.Weight() })
+	share := 1 - p.sidecarShare(t)
+	t.Logf("the application gets %.2f of the pod's CPU time", share)
+	if share < 0.2 {
+		t.Error("want at least a fifth")
+	}
+}
+
 func TestKernelReportsDelays(t *testing.T) {
 	p := newKernelPod(t, harness.Systemd)
 	h, err := openHierarchy()

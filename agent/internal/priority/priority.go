@@ -141,7 +141,7 @@ func (c *Controller) updatePods() {
 		if c.sidecars[uid] == nil {
 			c.sidecars[uid] = &sidecar{pod: pod, nextSearch: now}
 		}
-		if s := c.sidecars[uid]; s.container == nil && !s.isNotInjected() {
+		if s := c.sidecars[uid]; s.container == nil && !s.hasNoCgroup() {
 			s.restartSearch(now)
 		}
 	}
@@ -184,11 +184,16 @@ func (c *Controller) find(ctx context.Context, pod *nodecache.Pod) (*container, 
 	if string(current.UID) != pod.UID {
 		return nil, errNotRunning
 	}
-	id, err := sidecarID(current)
+	id, request, err := runningSidecar(current)
 	if err != nil {
 		return nil, err
 	}
-	return c.hierarchy.locate(pod.UID, id)
+	found, err := c.hierarchy.locate(pod.UID, id)
+	if err != nil {
+		return nil, err
+	}
+	found.request = request
+	return found, nil
 }
 
 // adjust sets the weights.

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
@@ -41,6 +42,8 @@ type node struct {
 
 	mu       sync.Mutex
 	pods     map[string]*corev1.Pod // by UID
+	request  string                 // of every sidecar
+	runtime  *string
 	readErr  error
 	reads    int
 	warnings []string
@@ -49,7 +52,7 @@ type node struct {
 }
 
 func startNode(t *testing.T, open func() (*hierarchy, error)) *node {
-	n := &node{t: t, pods: map[string]*corev1.Pod{}}
+	n := &node{t: t, pods: map[string]*corev1.Pod{}, request: "100m"}
 	n.Controller = New(Options{
 		Read: func(_ context.Context, pod *nodecache.Pod) (*corev1.Pod, error) {
 			n.mu.Lock()
@@ -95,7 +98,10 @@ func (n *node) setStatus(uid, name, containerID string) {
 	n.locked(func() {
 		n.pods[uid] = &corev1.Pod{
 			ObjectMeta: metav1.ObjectMeta{UID: types.UID(uid)},
-			Spec:       corev1.PodSpec{InitContainers: []corev1.Container{{Name: name}}},
+			Spec: corev1.PodSpec{RuntimeClassName: n.runtime, InitContainers: []corev1.Container{{
+				Name:      name,
+				Resources: corev1.ResourceRequirements{Requests: corev1.ResourceList{corev1.ResourceCPU: resource.MustParse(n.request)}},
+			}}},
 			Status: corev1.PodStatus{InitContainerStatuses: []corev1.ContainerStatus{{
 				Name: name, ContainerID: "containerd://" + containerID,
 				State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{}},
@@ -190,7 +196,6 @@ func TestWeights(t *testing.T) {
 		"several containers":    {"cpu.shares", 102, []int{2, 1024, 512, 2}, 4608},
 		"a small application":   {"cpu.weight", 4, []int{1, 2}, 6},
 		"no requests":           {"cpu.weight", 1, []int{1, 1}, 3},
-		"a large sidecar":       {"cpu.shares", 4096, []int{2, 1024}, 4096},
 		"the maximum of v1":     {"cpu.shares", 102, []int{2, 131072}, 262144},
 		"the maximum of v2":     {"cpu.weight", 17, []int{1, 5000}, 10000},
 		"no application so far": {"cpu.shares", 102, []int{2}, 102},
@@ -214,6 +219,64 @@ func TestWeights(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestWeightNeverFallsBelowThatOfTheRequest(t *testing.T) {
+	for name, c := range map[string]struct {
+		file, request              string
+		sidecar, application, want int
+	}{
+		"a large sidecar":               {"cpu.shares", "4", 4096, 1024, 4096},
+		"the old conversion":            {"cpu.weight", "4", 157, 39, 157},
+		"the new conversion":            {"cpu.weight", "4", 303, 100, 303},
+		"raised by an earlier agent":    {"cpu.shares", "100m", 12288, 256, 768},
+		"raised, with cgroup v2":        {"cpu.weight", "100m", 909, 35, 105},
+		"raised, without a request now": {"cpu.weight", "100m", 909, 1, 17},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newTree(t, c.file)
+				r.set(podDir+id(0), c.sidecar)
+				r.set(podDir+id(1), c.application)
+				n := startNode(t, r.open)
+				n.request = c.request
+				n.startSidecar(uid, id(0))
+				pass(time.Minute)
+				r.check(podDir+id(0), c.want)
+			})
+		})
+	}
+}
+
+func TestEmptyCgroupIsNoApplication(t *testing.T) {
+	for file, texts := range map[string][2]string{
+		"cgroup.events":          {"populated 1\nfrozen 0\n", "populated 0\nfrozen 0\n"},
+		"cpuacct.usage":          {"1234\n", "0\n"},
+		"cgroup.procs":           {"17\n", ""},
+		"container/cgroup.procs": {"17\n", ""}, // crun
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newTree(t, "cpu.shares")
+			for i, weight := range []int{102, 102, 1024} {
+				r.set(podDir+"crio-"+id(i), weight)
+				r.write(filepath.Join(podDir+"crio-"+id(i), filepath.Dir(file)), filepath.Base(file), texts[i/2])
+			}
+			startNode(t, r.open).startSidecar(uid, id(0))
+			pass(2 * interval)
+			r.check(podDir+"crio-"+id(0), 306)
+		})
+	}
+}
+
+func TestSandboxedSidecarIsNoFailure(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startNode(t, newTree(t, "cpu.weight").open)
+		n.runtime = new("gvisor")
+		n.startSidecar(uid, id(0))
+		pass(time.Hour)
+		n.checkState("", "")
+		n.checkReads(1, 1)
+	})
 }
 
 func TestLayouts(t *testing.T) {

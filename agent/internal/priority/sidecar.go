@@ -24,8 +24,8 @@ const (
 )
 
 var (
-	errNotInjected = errors.New("the pod has no injected sidecar")
-	errNotRunning  = errors.New("the sidecar is not running")
+	errNoCgroup   = errors.New("the pod has no injected sidecar, or a sandboxed one")
+	errNotRunning = errors.New("the sidecar is not running")
 )
 
 // sidecar is the state of a pod that has an authenticated Envoy.
@@ -49,10 +49,10 @@ func (s *sidecar) restartSearch(now time.Time) {
 	*s = sidecar{pod: s.pod, searchBegan: now, nextSearch: next}
 }
 
-func (s *sidecar) isNotInjected() bool { return errors.Is(s.err, errNotInjected) }
+func (s *sidecar) hasNoCgroup() bool { return errors.Is(s.err, errNoCgroup) }
 
 func (s *sidecar) needsSearch(now time.Time) bool {
-	return s.container == nil && !s.isNotInjected() && !now.Before(s.nextSearch)
+	return s.container == nil && !s.hasNoCgroup() && !now.Before(s.nextSearch)
 }
 
 // finishSearch records the result of a search. Each failure doubles the time until the next one.
@@ -72,7 +72,7 @@ func (s *sidecar) failure(now time.Time) error {
 		return s.err
 	}
 	isEarly := now.Sub(s.searchBegan) < statusDelay
-	if isEarly || s.isNotInjected() || errors.Is(s.err, errNotRunning) {
+	if isEarly || s.hasNoCgroup() || errors.Is(s.err, errNotRunning) {
 		return nil
 	}
 	return s.err
@@ -83,17 +83,20 @@ func (s *sidecar) starvation() diagnosis.Problem {
 	return s.meter.problem.For(workloads.SubjectOf(s.pod))
 }
 
-// sidecarID returns the container ID that the kubelet reports for a pod's injected sidecar.
-func sidecarID(pod *corev1.Pod) (string, error) {
-	isSidecar := func(c corev1.Container) bool { return c.Name == wellknown.SidecarContainer }
-	if !slices.ContainsFunc(slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers), isSidecar) {
-		return "", errNotInjected
+// runningSidecar returns the container ID that the kubelet reports for a pod's injected sidecar, and its CPU request in
+// millicores.
+func runningSidecar(pod *corev1.Pod) (id string, request int64, err error) {
+	containers := slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers)
+	i := slices.IndexFunc(containers, func(c corev1.Container) bool { return c.Name == wellknown.SidecarContainer })
+	isSandboxed := pod.Spec.RuntimeClassName != nil && wellknown.SandboxedClass.MatchString(*pod.Spec.RuntimeClassName)
+	if i < 0 || isSandboxed {
+		return "", 0, errNoCgroup
 	}
 	for _, status := range slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses) {
 		if status.Name == wellknown.SidecarContainer && status.State.Running != nil {
-			_, id, _ := strings.Cut(status.ContainerID, "://")
-			return id, nil
+			_, id, _ = strings.Cut(status.ContainerID, "://")
+			return id, containers[i].Resources.Requests.Cpu().MilliValue(), nil
 		}
 	}
-	return "", errNotRunning
+	return "", 0, errNotRunning
 }
