@@ -31,6 +31,7 @@ struct connection {
 	__u64 sent, received;	     // the last data other than HTTP/2 control frames
 	__u64 calls;		     // requests that the client has started
 	__u64 called, answered;	     // the start of the last request, and the first data received since
+	__u64 open_calls, lost;	     // see struct call_count
 };
 
 struct {
@@ -128,7 +129,7 @@ static __always_inline int describe(struct __sk_buff *skb, struct connection *c)
 	c->remote_port = bpf_ntohs(sk->dst_port);
 	c->unsupported = sk->bound_dev_if | ipv6_only;
 	c->began = c->packets = c->http1 = c->http2 = c->sent = c->received = 0;
-	c->calls = c->called = c->answered = 0;
+	c->calls = c->called = c->answered = c->open_calls = c->lost = 0;
 	tcp = bpf_tcp_sock(sk);
 	if (tcp && tcp->bytes_acked <= 1) // the SYN counts as a byte
 		c->began = bpf_ktime_get_ns();
@@ -162,6 +163,17 @@ static __always_inline void record(__u64 *cookie, enum content content, int is_e
 	*(is_egress ? &c->sent : &c->received) = now;
 	if (!is_egress && !c->answered)
 		c->answered = now;
+}
+
+static __always_inline void record_open_calls(struct __sk_buff *skb, struct call_count *count)
+{
+	__u64 cookie = bpf_get_socket_cookie(skb);
+	struct connection *c = bpf_map_lookup_elem(&bypassing, &cookie);
+
+	if (c) {
+		c->open_calls = count->open;
+		c->lost = count->lost;
+	}
 }
 
 SEC("cgroup_skb/egress")

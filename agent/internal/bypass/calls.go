@@ -9,8 +9,6 @@ const (
 	periodGap            = time.Second
 	// longResponse is how long a response must keep arriving to count as a download or an active stream.
 	longResponse = time.Second
-	// A connection is busy for busyFor after the start of a call.
-	busyFor = time.Second
 )
 
 // callStreak follows the calls on a connection since its last long response. Only new calls can be load-balanced, so a
@@ -40,4 +38,10 @@ func (c *Connection) hasLongResponse() bool {
 	return !c.Answered.IsZero() && c.Received.Sub(c.Answered) > longResponse
 }
 
-func (c *Connection) isBusy() bool { return time.Since(c.Called) < busyFor }
+// isQuiet reports whether no call is in flight, and the server sent the last data at least a silence ago.
+func (c *Connection) isQuiet(silence time.Duration) bool {
+	if time.Since(c.CountedSince) < maxWait { // earlier calls may still be in flight
+		silence = longSilence
+	}
+	return c.OpenCalls <= 0 && !c.Sent.After(c.Received) && time.Since(c.Received) >= silence
+}

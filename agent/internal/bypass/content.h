@@ -13,6 +13,7 @@
 
 // HTTP/2 frames (RFC 9113).
 #define FRAME_HEADER 9
+#define DEFAULT_FRAME_SIZE 16384
 #define DATA 0
 #define HEADERS 1
 #define SETTINGS 4
@@ -56,7 +57,10 @@ static __always_inline int is_on_client_stream(struct frame f)
 
 static __always_inline int is_headers(struct frame f)
 {
-	return f.type == HEADERS && (f.flags & ~(END_STREAM | PRIORITY)) == END_HEADERS && is_on_client_stream(f);
+	__u32 flags = f.flags & ~(END_STREAM | PRIORITY);
+	int is_continued = !flags && f.length == DEFAULT_FRAME_SIZE;
+
+	return f.type == HEADERS && (flags == END_HEADERS || is_continued) && is_on_client_stream(f);
 }
 
 // Counts the HEADERS frames among the first frames of a client's payload. Each starts a call, and can follow control
@@ -94,7 +98,7 @@ static __always_inline enum content classify_payload(struct __sk_buff *skb, __u3
 	    ((f.text == TEXT("GET ") || f.text == TEXT("PUT ")) && f.flags == '/'))
 		return HTTP1;
 	if (f.length + FRAME_HEADER > size)
-		return UNKNOWN;
+		return is_headers(f) && f.length == DEFAULT_FRAME_SIZE ? HTTP2 : UNKNOWN;
 	if ((f.type == PING && f.length == 8 && f.flags <= 1 && !f.stream) ||
 	    (f.type == WINDOW_UPDATE && f.length == 4 && !f.flags) ||
 	    (f.type == SETTINGS && !f.length && f.flags == 1 && !f.stream))

@@ -6,6 +6,7 @@
 
 #include "../../../bpf/direct.h"
 #include "content.h"
+#include "open_calls.h"
 
 #define PROXY_PORT 15002  // redirection.Port
 #define TUNNEL_PORT 15003 // redirection.TunnelPort
@@ -14,13 +15,16 @@
 #define MIN_MATCHES 3
 #define MAX_PACKETS_PER_MATCH 256
 
-// What a socket has carried. Both programs can run at once, so each field has only one writer.
+// What a socket has carried. Both programs can run at once, so each counter has only one writer.
 struct evidence {
 	__u64 preface, other; // the client's first bytes were, or were not, the connection preface
 	__u64 settings;	      // the server's first bytes were SETTINGS, which may precede the preface
 	__u64 packets;	      // data packets sent
 	__u64 sent, received; // packets that looked like HTTP/2
+	struct call_count calls;
 };
+
+static __always_inline void record_open_calls(struct __sk_buff *skb, struct call_count *count); // in bypass.c
 
 struct sighting {
 	__u64 network; // network namespace cookie
@@ -95,20 +99,26 @@ static __always_inline int examine(struct __sk_buff *skb, struct bpf_sock *sk, s
 	struct payload payload = {};
 	enum content content = classify(skb, &payload);
 	struct bpf_tcp_sock *tcp;
+	int is_first = 0;
 
 	if (!payload.offset || !(tcp = bpf_tcp_sock(sk)))
 		return 0;
 	if (is_egress) {
 		if (tcp->bytes_acked <= 1 && tcp->snd_una == payload.sequence) {
-			e->preface = is_preface(skb, payload.offset);
-			e->other = !e->preface;
+			is_first = is_preface(skb, payload.offset);
+			e->preface = is_first;
+			e->other = !is_first;
 		}
 		e->packets++;
 		e->sent += content >= HTTP2;
 	} else {
-		if (tcp->bytes_received <= 1 && is_settings(skb, payload.offset))
-			e->settings = 1;
+		is_first = tcp->bytes_received <= 1 && is_settings(skb, payload.offset);
+		e->settings |= is_first;
 		e->received += content >= HTTP2;
+	}
+	if (skb->ifindex != LOOPBACK_IFINDEX) {
+		count_calls(skb, &e->calls, payload, content, is_first, is_egress);
+		record_open_calls(skb, &e->calls);
 	}
 	return 1;
 }

@@ -31,6 +31,8 @@ type programConnection struct {
 	Calls       uint64
 	Called      uint64
 	Answered    uint64
+	OpenCalls   uint64
+	Lost        uint64
 }
 
 type programIp struct {
@@ -58,6 +60,7 @@ const (
 	programMapDirectSockets  = "direct_sockets"
 	programMapFailureShares  = "failure_shares"
 	programMapFailures       = "failures"
+	programMapOpenStreams    = "open_streams"
 	programMapPods           = "pods"
 	programMapRules          = "rules"
 	programMapSightings      = "sightings"
@@ -128,6 +131,7 @@ type programMapSpecs struct {
 	DirectSockets  *ebpf.MapSpec `ebpf:"direct_sockets"`
 	FailureShares  *ebpf.MapSpec `ebpf:"failure_shares"`
 	Failures       *ebpf.MapSpec `ebpf:"failures"`
+	OpenStreams    *ebpf.MapSpec `ebpf:"open_streams"`
 	Pods           *ebpf.MapSpec `ebpf:"pods"`
 	Rules          *ebpf.MapSpec `ebpf:"rules"`
 	Sightings      *ebpf.MapSpec `ebpf:"sightings"`
@@ -168,6 +172,7 @@ type programMaps struct {
 	DirectSockets  *ebpf.Map `ebpf:"direct_sockets"`
 	FailureShares  *ebpf.Map `ebpf:"failure_shares"`
 	Failures       *ebpf.Map `ebpf:"failures"`
+	OpenStreams    *ebpf.Map `ebpf:"open_streams"`
 	Pods           *ebpf.Map `ebpf:"pods"`
 	Rules          *ebpf.Map `ebpf:"rules"`
 	Sightings      *ebpf.Map `ebpf:"sightings"`
@@ -184,6 +189,7 @@ func (m *programMaps) Close() error {
 		m.DirectSockets,
 		m.FailureShares,
 		m.Failures,
+		m.OpenStreams,
 		m.Pods,
 		m.Rules,
 		m.Sightings,

@@ -10,10 +10,11 @@ const (
 	UnsupportedSocket  Reason = "unsupported-socket"
 	CannotReset        Reason = "cannot-reset"
 	Repeated           Reason = "repeated"
+	Busy               Reason = "busy"
 )
 
 // Reasons lists all reasons.
-var Reasons = []Reason{Pending, SidecarUnavailable, UnsupportedSocket, CannotReset, Repeated}
+var Reasons = []Reason{Pending, SidecarUnavailable, UnsupportedSocket, CannotReset, Repeated, Busy}
 
 // Describe returns the cause and its fix.
 func (r Reason) Describe() (cause, fix string) {
@@ -27,6 +28,8 @@ func (r Reason) Describe() (cause, fix string) {
 		return "the agent cannot reset connections, as with ipvlan, macvlan or --reset=false", "restart the pod"
 	case Repeated:
 		return "the application bypassed the sidecar again after a reset", "check the agent's log, and restart the pod"
+	case Busy:
+		return "calls are always in flight, and a reset would fail them", "restart the pod"
 	}
 	return "a reset is pending", "wait up to 20s"
 }

@@ -14,10 +14,9 @@ import (
 )
 
 const (
-	// A connection is quiet if the server sent the last data. For the first patientFor, it must also have been silent
-	// for longSilence, because other calls may be in flight. After that, shortSilence is enough, and after maxWait the
-	// connection is reset even if it is busy. Unless the reset is urgent, that last step requires a call that has just
-	// started, so that it cuts no long call.
+	// A connection is reset while it is quiet. For the first patientFor, it must have been silent for longSilence, which
+	// makes it unlikely that a call starts just then. After that, shortSilence is enough. After maxWait, an urgent reset
+	// cuts the calls in flight, and any other connection is reported as [Busy].
 	longSilence  = 300 * time.Millisecond
 	shortSilence = 2 * time.Millisecond
 	patientFor   = 3 * time.Second
@@ -153,8 +152,10 @@ func (t *Tracker) Scan(callerOf func(Flow) Caller) error {
 		case !isWorthReset:
 			b.Reason = leftAlone
 			b.Since = now
-		case b.Reason != Pending:
+		case !b.awaitsReset():
 			b.Reason, b.pendingSince = Pending, now
+		case !b.IsUrgent && now.Sub(b.pendingSince) > maxWait+patientFor:
+			b.Reason = Busy
 		}
 		t.tracked[id] = b
 	}
@@ -177,11 +178,11 @@ func (t *Tracker) findSockets(all map[uint64]Connection) (map[reset.Connection]r
 	return found, err
 }
 
-// ResetQuiet resets the pending connections that are quiet, or have waited long enough. It returns how many it reset,
+// ResetQuiet resets the pending connections that are quiet, or urgent and overdue. It returns how many it reset,
 // and how many are still pending.
 func (t *Tracker) ResetQuiet() (closed, pending int) {
 	for id, b := range t.tracked {
-		if b.Reason != Pending && !b.mayRetry {
+		if !b.awaitsReset() && !b.mayRetry {
 			continue
 		}
 		switch c, open := t.connections.Get(id); {
@@ -200,6 +201,8 @@ func (t *Tracker) ResetQuiet() (closed, pending int) {
 	return closed, pending
 }
 
+func (b *tracked) awaitsReset() bool { return b.Reason == Pending || b.Reason == Busy }
+
 func (b *tracked) isDue(c *Connection) bool {
 	if !b.IsUrgent && c.hasLongResponse() {
 		return false
@@ -208,9 +211,7 @@ func (b *tracked) isDue(c *Connection) bool {
 	if waited >= patientFor {
 		silence = shortSilence
 	}
-	isQuiet := !c.Sent.After(c.Received) && time.Since(c.Received) >= silence
-	isOverdue := waited >= maxWait && (b.IsUrgent || c.isBusy())
-	return isQuiet || isOverdue
+	return c.isQuiet(silence) || b.IsUrgent && waited >= maxWait
 }
 
 // reset resets a connection, and reports whether it is now closed.

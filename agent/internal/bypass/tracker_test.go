@@ -232,7 +232,6 @@ func TestConnectionThatOnlyMissesBalancingIsResetIfCallsKeepStarting(t *testing.
 		"frequent calls":             {use: repeat(200, 2*step, 5*step), isReset: true},
 		"rare calls":                 {use: repeat(minCalls, time.Minute, step), isReset: true},
 		"slow calls":                 {use: repeat(minCalls, 2*step, 8*time.Second), isReset: true},
-		"calls without a pause":      {use: repeat(300, 0, 5*step), isReset: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -246,6 +245,33 @@ func TestConnectionThatOnlyMissesBalancingIsResetIfCallsKeepStarting(t *testing.
 				if reported := n.Bypasses(); len(reported) > 0 && !c.isReset {
 					t.Errorf("a connection that is left alone is reported: %+v", reported)
 				}
+			})
+		})
+	}
+}
+
+func TestBusyConnectionIsReportedUntilItIsQuiet(t *testing.T) {
+	for name, c := range map[string]struct {
+		inFlight int64
+		pause    time.Duration
+	}{
+		"calls without a pause":       {},
+		"short calls beside a stream": {inFlight: 1, pause: 5 * step},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				n := newNode(t)
+				n.caller.IsUrgent = false
+				n.edit(func(conn *Connection) { conn.OpenCalls = c.inFlight })
+				for range 600 {
+					n.call(5 * step)
+					n.run(c.pause)
+				}
+				if reported := n.Bypasses(); n.aborts > 0 || len(reported) != 1 || reported[0].Reason != Busy {
+					t.Errorf("%d resets and the report %+v, want none and the reason busy", n.aborts, reported)
+				}
+				n.edit(func(conn *Connection) { conn.OpenCalls = 0 })
+				n.check(1, "")
 			})
 		})
 	}

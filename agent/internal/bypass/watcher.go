@@ -52,6 +52,10 @@ type Connection struct {
 	// data received since, or zero.
 	Calls            uint64
 	Called, Answered time.Time
+	// OpenCalls is the number of HTTP/2 calls in flight. It omits those that began before CountedSince, which is zero if
+	// the watcher has followed the whole connection. HTTP/1.1 has one request at a time, and neither value.
+	OpenCalls    int64
+	CountedSince time.Time
 }
 
 // Watcher records bypassing connections when they send data. Nothing is pinned. It is not safe for concurrent use.
@@ -181,7 +185,7 @@ func (w *Watcher) decode(c *programConnection) Connection {
 		}
 		return w.boot.Add(time.Duration(ns))
 	}
-	return Connection{
+	decoded := Connection{
 		Connection:  reset.Connection{Pod: c.Local.withPort(c.LocalPort), Remote: c.Remote.withPort(c.RemotePort)},
 		Dialed:      c.Dialed.withPort(c.DialedPort),
 		Unsupported: c.Unsupported != 0,
@@ -192,6 +196,10 @@ func (w *Watcher) decode(c *programConnection) Connection {
 		Called:      at(c.Called),
 		Answered:    at(c.Answered),
 	}
+	if c.Http2 > c.Http1 {
+		decoded.OpenCalls, decoded.CountedSince = int64(c.OpenCalls), at(c.Lost)
+	}
+	return decoded
 }
 
 func (ip programIp) withPort(port uint64) netip.AddrPort {
