@@ -37,17 +37,27 @@ type Balanced struct {
 	Addrs []netip.AddrPort // one for each ClusterIP
 }
 
-// BalancedFor returns the ports that the client's own detections load-balance on a node, sorted.
+// BalancedFor returns the ports that the detections of a client and its [Client.Lasting] load-balance on a node, sorted. A
+// port needs [HasChoice] only once, so that scaling changes no path.
 func (ps *Ports) BalancedFor(client Client, node string) (all []Balanced) {
+	clients := map[Port]Client{}
 	ps.mu.Lock()
-	ports := slices.Collect(maps.Keys(ps.byClient[client]))
+	for _, c := range []Client{client, client.Lasting()} {
+		for p := range ps.byClient[c] {
+			clients[p] = c
+		}
+	}
 	ps.mu.Unlock()
-	slices.SortFunc(ports, func(p, q Port) int {
+	ports := slices.SortedFunc(maps.Keys(clients), func(p, q Port) int {
 		return cmp.Or(cmp.Compare(p.Namespace, q.Namespace), cmp.Compare(p.Service, q.Service), cmp.Compare(p.Port, q.Port))
 	})
 	for _, p := range ports {
 		s, port := ps.find(p)
-		if s == nil || !HasChoice(s, port, node) || EligibilityOf(ps.dir, s, port) != Balanceable {
+		if s == nil || EligibilityOf(ps.dir, s, port) != Balanceable {
+			continue
+		}
+		hadChoice := ps.noteChoice(key{p, clients[p]}, HasChoice(s, port, node))
+		if !hadChoice {
 			continue
 		}
 		b := Balanced{Port: p}
@@ -57,6 +67,19 @@ func (ps *Ports) BalancedFor(client Client, node string) (all []Balanced) {
 		all = append(all, b)
 	}
 	return all
+}
+
+// noteChoice records a result of [HasChoice], and reports whether any result for the detection was true.
+func (ps *Ports) noteChoice(k key, hasChoice bool) (hadChoice bool) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	e, exists := ps.byClient[k.client][k.port]
+	if exists && hasChoice && !e.hadChoice {
+		e.hadChoice = true
+		ps.byClient[k.client][k.port] = e
+		ps.version++ // for the state file
+	}
+	return e.hadChoice
 }
 
 // HasChoice reports whether the clients on a node can use two or more endpoints of a port. Otherwise there is nothing to

@@ -2,6 +2,8 @@ package detection
 
 import (
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/callstats"
@@ -14,6 +16,8 @@ type Detection struct {
 	Port
 	Client Client    `json:"client,omitzero"`
 	Seen   time.Time `json:"seen,omitzero"` // the last HTTP/2 traffic, to within renewAfter
+	// HadChoice is set once this agent has load-balanced the port for the client. It is not sent to peers.
+	HadChoice bool `json:"hadChoice,omitempty"`
 }
 
 // Port is a port of a Service.
@@ -50,4 +54,24 @@ func ClientOf(pod *nodecache.Pod) Client {
 	return Client{Namespace: party.Namespace, Workload: party.Workload}
 }
 
-func (c Client) String() string { return fmt.Sprintf("%s in namespace %s", c.Workload, c.Namespace) }
+// lastingKinds are the workloads whose new pods keep their client. Pipelines give each Job, Workflow or Pod a new name.
+var lastingKinds = []string{"Deployment", "StatefulSet", "DaemonSet", "CronJob", "Rollout", "ReplicaSet", "ReplicationController"}
+
+// otherPods is the workload that stands for all others in a namespace. Agents know the service account only of mTLS pods.
+const otherPods = "Pod/*"
+
+// Lasting returns the client under which this client's new detections are recorded.
+func (c Client) Lasting() Client {
+	kind, _, _ := strings.Cut(c.Workload, "/")
+	if c != AllClients && !slices.Contains(lastingKinds, kind) {
+		c.Workload = otherPods
+	}
+	return c
+}
+
+func (c Client) String() string {
+	if c.Workload == otherPods {
+		return "Jobs and other pods without a lasting workload in namespace " + c.Namespace
+	}
+	return fmt.Sprintf("%s in namespace %s", c.Workload, c.Namespace)
+}

@@ -57,6 +57,7 @@ func (k key) namespace() string { return cmp.Or(k.client.Namespace, k.port.Names
 type entry struct {
 	version     uint64
 	added, seen time.Time
+	hadChoice   bool
 }
 
 // NewPorts returns an empty set.
@@ -85,7 +86,8 @@ func (ps *Ports) Add(f Detection) bool {
 	k := key{f.Port, f.Client}
 	if e, ok := ps.byClient[k.client][k.port]; ok {
 		if k.client != AllClients && f.Seen.Sub(e.seen) > renewAfter {
-			ps.byClient[k.client][k.port] = entry{version: ps.nextVersion(), added: e.added, seen: f.Seen}
+			e.version, e.seen = ps.nextVersion(), f.Seen
+			ps.byClient[k.client][k.port] = e
 		}
 		return false
 	}
@@ -100,7 +102,7 @@ func (ps *Ports) Add(f Detection) bool {
 		ps.byClient[k.client] = map[Port]entry{}
 	}
 	ps.byService[name][k] = struct{}{}
-	ps.byClient[k.client][k.port] = entry{version: ps.nextVersion(), added: now, seen: f.Seen}
+	ps.byClient[k.client][k.port] = entry{version: ps.nextVersion(), added: now, seen: f.Seen, hadChoice: f.HadChoice}
 	ps.byNamespace[k.namespace()]++
 	ps.count++
 	ps.changes.add(k)
@@ -143,19 +145,20 @@ func (ps *Ports) remove(k key) {
 	ps.changes.add(k)
 }
 
-// Has reports whether there is a detection for exactly this client, which may be [AllClients].
+// Has reports whether there is a detection for this client or its [Client.Lasting]. It may be [AllClients].
 func (ps *Ports) Has(p Port, client Client) bool {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	_, ok := ps.byClient[client][p]
-	return ok
+	_, hasOwn := ps.byClient[client][p]
+	_, hasLasting := ps.byClient[client.Lasting()][p]
+	return hasOwn || hasLasting
 }
 
-// HasClient reports whether a client has a detection of its own.
+// HasClient reports whether a client or its [Client.Lasting] has a detection.
 func (ps *Ports) HasClient(client Client) bool {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	return len(ps.byClient[client]) > 0
+	return len(ps.byClient[client]) > 0 || len(ps.byClient[client.Lasting()]) > 0
 }
 
 // Review removes the detections of ports that changed Services no longer have, or whose protocol they now specify. The
@@ -231,7 +234,7 @@ func (ps *Ports) since(version uint64) (detections []Detection, current uint64) 
 	for client, entries := range ps.byClient {
 		for port, e := range entries {
 			if e.version > version {
-				detections = append(detections, Detection{Port: port, Client: client, Seen: e.seen})
+				detections = append(detections, Detection{Port: port, Client: client, Seen: e.seen, HadChoice: e.hadChoice})
 			}
 		}
 	}

@@ -32,7 +32,7 @@ func newWithClient(t *testing.T, edit func(*shop)) *Ports {
 	return ports
 }
 
-func TestDetectionAppliesToItsClientWhileThereIsAChoice(t *testing.T) {
+func TestDetectionAppliesToItsClientOnceThereIsAChoice(t *testing.T) {
 	local := func(node string) func(*shop) {
 		return func(s *shop) {
 			s.service.Local = true
@@ -130,5 +130,35 @@ func TestClientsDetectionSurvivesARestartAndIsHiddenFromARollback(t *testing.T) 
 	}
 	if !bytes.HasPrefix(saved, []byte(`{"version":1,"ports":null,`)) {
 		t.Errorf("v0.5.0 would not read %s as a file without ports", saved)
+	}
+}
+
+func TestScalingDownChangesNoPathEvenAfterARestart(t *testing.T) {
+	before := newWithClient(t, nil)
+	before.BalancedFor(web, "n2")
+	apply(t, before.dir, func(s *shop) { s.pod.State = nodecache.Absent })
+	after := NewPorts(before.dir)
+	if err := after.Load(statedirtest.DirWith(t, statedir.DetectedPorts, save(t, before))); err != nil {
+		t.Fatal(err)
+	}
+	for name, ports := range map[string]*Ports{"before": before, "after": after} {
+		if got := ports.BalancedFor(web, "n2"); len(got) != 1 {
+			t.Errorf("%s the restart, the balanced ports are %v", name, got)
+		}
+	}
+}
+
+func TestClientsWithoutALastingNameShareADetection(t *testing.T) {
+	ports := newWithClient(t, nil)
+	ports.Add(Detection{Port: cart, Client: Client{Namespace: "shop", Workload: "Job/import-x7k2p"}.Lasting()})
+	for client, want := range map[Client]bool{
+		{Namespace: "shop", Workload: "Job/import-b9qzt"}:   true,
+		{Namespace: "shop", Workload: "Pod/debug"}:          true,
+		{Namespace: "shop", Workload: "CronJob/report"}:     false,
+		{Namespace: "tenant", Workload: "Job/import-b9qzt"}: false,
+	} {
+		if isBalanced := len(ports.BalancedFor(client, "n2")) > 0; isBalanced != want {
+			t.Errorf("balanced for %s: %t, want %t", client, isBalanced, want)
+		}
 	}
 }

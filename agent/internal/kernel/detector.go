@@ -57,10 +57,10 @@ func (b *BypassMonitor) detect(sightings []bypass.Sighting, pods []redirectedPod
 		if port.eligibility == detection.Ignored {
 			continue
 		}
-		detected := detection.Detection{Port: detection.PortOf(port.service, s.Dialed.Port()), Client: pod.client}
+		detected := detection.Detection{Port: detection.PortOf(port.service, s.Dialed.Port()), Client: pod.client.Lasting()}
 		if s.Handshake && !pod.usesTLS && b.o.Detected.Add(detected) {
 			b.log.Info("detected HTTP/2 on an unmarked port",
-				"service", port.service.String(), "port", s.Dialed.Port(), "client", pod.client.String())
+				"service", port.service.String(), "port", s.Dialed.Port(), "client", detected.Client.String())
 		}
 		flows.add(s.Network, flowDestination{clusterIP: s.Dialed}, now)
 	}

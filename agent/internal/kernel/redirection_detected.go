@@ -54,7 +54,9 @@ func (r *Redirection) writeDetected(changed map[detection.Client]struct{}, all b
 	maps.DeleteFunc(r.detected, func(name string, d podDetection) bool { return r.pods[name].network != d.network })
 	for name, pod := range r.pods {
 		_, isWritten := r.detected[name]
-		if _, hasChanged := changed[pod.client]; all || hasChanged || !isWritten {
+		_, hasChanged := changed[pod.client]
+		_, hasLastingChanged := changed[pod.client.Lasting()]
+		if all || hasChanged || hasLastingChanged || !isWritten {
 			stale[name] = pod
 		}
 	}
@@ -95,7 +97,7 @@ func (r *Redirection) setDetected(name string, pod redirectedPod, ports []detect
 	for _, p := range ports {
 		isKnown := slices.ContainsFunc(before.ports, func(q detection.Balanced) bool { return q.Port == p.Port })
 		if !isKnown && r.o.ReportDetected != nil {
-			r.o.ReportDetected(p.Port, pod.client)
+			r.o.ReportDetected(p.Port, pod.client.Lasting())
 		}
 	}
 }

@@ -85,11 +85,13 @@ func (c *client) run(use func(*grpc.ClientConn)) *client {
 	return c
 }
 
-func (c *client) call(conn *grpc.ClientConn) {
+func (c *client) call(conn *grpc.ClientConn) { c.callMethod(conn, say) }
+
+func (c *client) callMethod(conn *grpc.ClientConn, method string) {
 	ctx, cancel := context.WithTimeout(context.Background(), testbed.Timeout)
 	defer cancel()
 	var answer wrapperspb.StringValue
-	err := conn.Invoke(ctx, say, wrapperspb.String(""), &answer)
+	err := conn.Invoke(ctx, method, wrapperspb.String(""), &answer)
 	c.record(answer.Value, err)
 }
 
@@ -97,6 +99,28 @@ func (c *client) keepCalling(pause time.Duration) *client {
 	return c.run(func(conn *grpc.ClientConn) {
 		for c.call(conn); c.w.pause(pause); {
 			c.call(conn)
+		}
+	})
+}
+
+// keepBusy never leaves its channel without a call in flight.
+func (c *client) keepBusy(b busyChannel) *client {
+	return c.run(func(conn *grpc.ClientConn) {
+		var calls sync.WaitGroup
+		defer calls.Wait()
+		if b.workers == 0 {
+			calls.Go(func() { c.record("", c.stream(conn, transfer{method: idleWatch})) })
+			for c.w.pause(100*time.Millisecond + b.pause) {
+				c.call(conn)
+			}
+		}
+		for i := range b.workers {
+			pause := b.pause * time.Duration(min(i, 1)) // the first never pauses
+			calls.Go(func() {
+				for c.w.pause(pause) {
+					c.callMethod(conn, think)
+				}
+			})
 		}
 	})
 }

@@ -15,6 +15,10 @@ type history struct {
 	pauses []time.Duration
 	// transfers each have their own channel, and last until the end.
 	transfers []transfer
+	// busy has channels that always have a call in flight.
+	busy []busyChannel
+	// hasJobs is set if two pods without a controller call the Service, one after the other.
+	hasJobs bool
 	// hasStranger is set if a pod of another namespace makes one call.
 	hasStranger bool
 	// optOutPatch is applied to the Service near the end. It may be empty.
@@ -27,6 +31,12 @@ type transfer struct {
 	earlier int           // short calls before it, such as a login
 	size    int           // of each message
 	gap     time.Duration // between messages
+}
+
+// busyChannel makes slow calls from several workers, or quick ones beside an idle watch.
+type busyChannel struct {
+	workers int // 0 for the watch
+	pause   time.Duration
 }
 
 var optOutPatches = []string{
@@ -50,10 +60,14 @@ func generate(seed uint64) history {
 			gap:     pick(r, 100*time.Millisecond, 700*time.Millisecond, 4*time.Second),
 		})
 	}
+	for range r.IntN(2) {
+		h.busy = append(h.busy, busyChannel{workers: pick(r, 0, 1, 4, 8), pause: pick(r, 0, 20*time.Millisecond)})
+	}
+	h.hasJobs = r.IntN(4) == 0
 	h.hasStranger = r.IntN(3) == 0
 	if h.hasStranger && r.IntN(2) == 0 {
 		h.pauses = nil // only the stranger speaks HTTP/2
-		h.transfers = nil
+		h.transfers, h.busy = nil, nil
 	}
 	return h
 }

@@ -6,7 +6,8 @@
 // Each history has its own Service. A pod with a sidecar and a pod without one, the control, use it in the same way. The
 // agent, the API server, the eBPF programs and Envoy are real, and a NAT rule stands in for kube-proxy.
 //
-// There is one exception: a channel that keeps calling two or more pods is reset once, and can lose the call in flight.
+// There is one exception: a channel that keeps calling two or more pods is reset once during a pause, and can lose a call
+// that begins at that instant.
 package detection_test
 
 import (
@@ -41,10 +42,17 @@ func TestDetectionIsNeverWorseThanTheClusterIP(t *testing.T) {
 	each((*player).waitBalanced)
 	w.outlastResets()
 
-	t.Log("the agent is upgraded, and the workload gets a second pod")
+	t.Log("the agent is upgraded, and the workload gets a second pod, and a second job starts")
 	w.TakeOver(testbed.Program)
 	w.secondWeb.StartSidecar()
+	w.jobs[1].StartSidecar()
 	each((*player).startSecondPod)
+	each((*player).waitBalanced)
+
+	t.Log("Services are scaled to one pod and back")
+	each(func(p *player) { p.scale(1) })
+	each((*player).connectToOnePod)
+	each(func(p *player) { p.scale(p.pods) })
 	each((*player).waitBalanced)
 
 	t.Log("Services opt out")

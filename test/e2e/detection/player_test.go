@@ -29,6 +29,7 @@ type player struct {
 
 	callers  []*client // they keep calling, from the workload's first pod
 	second   *client   // keeps calling, from its second pod
+	later    []*client // connect once the port is load-balanced for them
 	harmless []*client // nothing may change for them
 	controls []*client
 }
@@ -44,7 +45,7 @@ func (p *player) newClient(from *testbed.TLSPod) *client {
 	return &client{w: p.w, from: from, address: p.address}
 }
 
-func (p *player) usesHTTP2() bool  { return len(p.pauses)+len(p.transfers) > 0 }
+func (p *player) usesHTTP2() bool  { return len(p.pauses)+len(p.transfers)+len(p.busy) > 0 }
 func (p *player) isBalanced() bool { return p.usesHTTP2() && p.pods > 1 }
 
 // start connects the clients. Most connect directly, but a finding can overtake the last ones.
@@ -60,6 +61,13 @@ func (p *player) start() {
 		p.callers = append(p.callers, p.newClient(w.web).keepCalling(pause))
 		p.controls = append(p.controls, p.newClient(w.control).keepCalling(pause))
 	}
+	for _, b := range p.busy {
+		p.harmless = append(p.harmless, p.newClient(w.web).keepBusy(b))
+		p.controls = append(p.controls, p.newClient(w.control).keepBusy(b))
+	}
+	if p.hasJobs {
+		p.harmless = append(p.harmless, p.newClient(w.jobs[0]).keepBusy(busyChannel{workers: 4}))
+	}
 	if p.hasStranger {
 		c := p.newClient(w.stranger)
 		p.harmless = append(p.harmless, c.run(func(conn *grpc.ClientConn) { c.call(conn) }))
@@ -74,6 +82,9 @@ func (p *player) waitDetected() {
 		want++
 	}
 	if p.hasStranger {
+		want++
+	}
+	if p.hasJobs {
 		want++
 	}
 	rig.Until(p.w.T, testbed.Timeout, "the agent has logged the findings for "+p.service, func() bool {
@@ -112,6 +123,35 @@ func (p *player) startSecondPod() {
 	if p.usesHTTP2() {
 		p.second = p.newClient(p.w.secondWeb).keepCalling(150 * time.Millisecond)
 	}
+	if p.hasJobs && p.pods > 1 {
+		p.later = append(p.later, p.newClient(p.w.jobs[1]).keepBusy(busyChannel{workers: 4}))
+	}
+}
+
+// scale sets the number of endpoints.
+func (p *player) scale(pods int) {
+	if p.pods == 1 {
+		return
+	}
+	api := p.w.API.Client.DiscoveryV1().EndpointSlices(p.w.API.NS)
+	slice, err := api.Get(p.w.T.Context(), p.service, metav1.GetOptions{})
+	must(p.w.T, err)
+	for i := range slice.Endpoints {
+		slice.Endpoints[i].Conditions.Ready = new(i < pods)
+	}
+	_, err = api.Update(p.w.T.Context(), slice, metav1.UpdateOptions{})
+	must(p.w.T, err)
+}
+
+// connectToOnePod opens a channel once the Service has a single pod. It must be load-balanced when the others return.
+func (p *player) connectToOnePod() {
+	if !p.isBalanced() {
+		return
+	}
+	p.waitForPods("with the only pod", func(pods int) bool { return pods == 1 })
+	c := p.newClient(p.w.web).keepBusy(busyChannel{})
+	rig.Until(p.w.T, testbed.Timeout, "a new channel has made a call", func() bool { return c.recentPods(1) > 0 })
+	p.later = append(p.later, c)
 }
 
 func (p *player) optOut() {
@@ -137,9 +177,14 @@ func (p *player) check(t *testing.T) {
 		}
 	}
 	for _, c := range p.harmless {
-		mayBeRedirected := c.from == p.w.web && p.isBalanced()
+		mayBeRedirected := c.from == p.w.web && p.isBalanced() || c.from == p.w.jobs[0] && p.pods > 1
 		if len(c.errors) > 0 || c.direct+c.redirected != 1 || (c.redirected > 0 && !mayBeRedirected) {
 			t.Errorf("%s was disturbed, unlike its control: %v", c.from.ID, c)
+		}
+	}
+	for _, c := range p.later {
+		if len(c.errors) > 0 || c.direct > 0 || c.redirected != 1 {
+			t.Errorf("a later channel of %s has %v; want one redirected connection", c.from.ID, c)
 		}
 	}
 	resets := 0

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net"
 	"net/http"
 	"strings"
@@ -22,6 +23,7 @@ const (
 	port = 50051
 
 	say       = "/shop.Cart/Say"
+	think     = "/shop.Cart/Think"
 	download  = "/shop.Cart/Download"
 	upload    = "/shop.Cart/Upload"
 	idleWatch = "/shop.Cart/Watch"
@@ -66,6 +68,9 @@ func handle(s grpc.ServerStream, name string, end <-chan struct{}) error {
 	var next <-chan time.Time
 	switch method, _ := grpc.MethodFromServerStream(s); method {
 	case say:
+		return s.SendMsg(wrapperspb.String(name))
+	case think:
+		time.Sleep(300*time.Millisecond + rand.N(400*time.Millisecond))
 		return s.SendMsg(wrapperspb.String(name))
 	case upload:
 		for {

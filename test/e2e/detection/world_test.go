@@ -3,6 +3,7 @@
 package detection_test
 
 import (
+	"fmt"
 	"sync"
 	"testing"
 	"time"
@@ -10,11 +11,12 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 )
 
 // resetWindow exceeds the time that an agent takes to find a connection on a detected port, and to wait for a pause.
-const resetWindow = 15 * time.Second
+const resetWindow = 22 * time.Second
 
 // world is one node, with the pods that all histories share.
 type world struct {
@@ -23,6 +25,7 @@ type world struct {
 	// web and secondWeb are one workload, which uses gRPC. neighbor is another, which uses HTTP/1.1. stranger is in
 	// another namespace, and control has no sidecar.
 	web, secondWeb, neighbor, stranger, control *testbed.TLSPod
+	jobs                                        [2]*testbed.TLSPod // have no controller
 
 	end        chan struct{}
 	finish     func() // ends all clients, and waits for them
@@ -43,6 +46,10 @@ func newWorld(t *testing.T) *world {
 	w.secondWeb = w.NewPod("web-1-b", mtls.Disabled, unnamed)
 	w.neighbor = w.NewPod("neighbor-1-a", mtls.Disabled, unnamed).StartSidecar()
 	w.control = w.NewPod("control-1-a", mtls.Disabled, unnamed)
+	for i := range w.jobs {
+		w.jobs[i] = w.NewPod(fmt.Sprint("export-1-", i), mtls.Disabled, unnamed, func(p *corev1.Pod) { p.OwnerReferences = nil })
+	}
+	w.jobs[0].StartSidecar()
 
 	// The stranger's workload has the neighbor's name. This must be the last pod, because the copy numbers its pods too.
 	other := *w.TLSNode
@@ -67,6 +74,6 @@ func (w *world) pause(d time.Duration) bool {
 	case <-w.end:
 		return false
 	case <-time.After(d):
-		return true
+		return !notify.IsClosed(w.end)
 	}
 }
