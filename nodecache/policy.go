@@ -51,6 +51,9 @@ type Policy struct {
 
 	// HTTPIdleTimeout is how long a sidecar keeps an idle connection to an HTTP/1.1 server.
 	HTTPIdleTimeout time.Duration `format:"http-idle-timeout=%v" json:",omitempty"`
+
+	// StreamsPerConnection is the number of calls in flight at which a sidecar opens another connection to a pod.
+	StreamsPerConnection uint8 `format:"streams-per-connection=%v" json:",omitempty"`
 }
 
 // IsAdaptive reports whether the agent may adjust the pods' weights. p may be nil.

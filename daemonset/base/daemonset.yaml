@@ -26,7 +26,7 @@ spec:
       labels:
         app.kubernetes.io/name: fingerpost
       annotations:
-        fingerpost.dev/bootstrap-version: "5"
+        fingerpost.dev/bootstrap-version: "6"
     spec:
       serviceAccountName: fingerpost
       priorityClassName: "system-node-critical"

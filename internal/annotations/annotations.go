@@ -58,6 +58,8 @@ const (
 	LoadShedding = prefix + "load-shedding"
 	// HTTPIdleTimeout is how long the callers' sidecars keep idle HTTP/1.1 connections.
 	HTTPIdleTimeout = prefix + "http-idle-timeout"
+	// StreamsPerConnection is the number of calls in flight at which a sidecar opens another connection to the pod.
+	StreamsPerConnection = prefix + "streams-per-connection"
 
 	// PlaintextPorts is a comma-separated list of pod ports that accept plaintext in strict mode.
 	PlaintextPorts = prefix + "plaintext-ports"
@@ -151,6 +153,11 @@ var table = [...]annotation{
 	22: {name: RateLimits},
 	23: {HTTPIdleTimeout, func(p *nodecache.Policy, text string) (err error) {
 		p.HTTPIdleTimeout, err = parseDuration(text, 1500*time.Millisecond, 5*time.Minute)
+		return err
+	}},
+	24: {StreamsPerConnection, func(p *nodecache.Policy, text string) error {
+		streams, err := parseCount(text, 1, 100)
+		p.StreamsPerConnection = uint8(streams)
 		return err
 	}},
 }

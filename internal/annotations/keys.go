@@ -71,6 +71,7 @@ var Keys = []Key{
 	{Name: MaxRequests, Form: Annotation, On: OnPod | OnService},
 	{Name: ConnectTimeout, Form: Annotation, On: OnPod | OnService},
 	{Name: HTTPIdleTimeout, Form: Annotation, On: OnPod | OnService},
+	{Name: StreamsPerConnection, Form: Annotation, On: OnPod | OnService},
 	{Name: Keepalive, Form: Annotation, On: OnPod | OnService},
 	{Name: OutlierDetection, Form: Annotation, On: OnPod | OnService},
 	{Name: WaitForReady, Form: Annotation, On: OnPod | OnService},

@@ -9,7 +9,7 @@ import (
 
 const (
 	// Latest is the version of new bootstraps.
-	Latest = 5
+	Latest = 6
 	// Default is the version of a bootstrap that specifies none.
 	Default = 2
 	// LastWithoutRawTunnels is the latest version whose tunnels all use HTTP/2 CONNECT.
@@ -84,6 +84,11 @@ type Features struct {
 	RawTunnels bool
 	// RateLimits is set if the inbound route table can limit the rate of calls.
 	RateLimits bool
+
+	// IsPatient is set if outbound listeners let an application ignore pings for a long time.
+	IsPatient bool
+	// QuietTimers is set if failed and slow calls are reported without a timer.
+	QuietTimers bool
 }
 
 // Of returns the features of a version. Zero means [Default].
@@ -125,6 +130,9 @@ func Of(version int) Features {
 		ShedsCalls:       since(5),
 		RawTunnels:       since(5),
 		RateLimits:       since(5),
+
+		IsPatient:   since(6),
+		QuietTimers: since(6),
 	}
 }
 

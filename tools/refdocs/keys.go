@@ -129,6 +129,11 @@ var keys = map[string][]key{
 		Values: "`1.5s` to `5m`", Default: "`1.5s`",
 		Description: "Time for which callers without mTLS keep an idle HTTP/1.1 connection. It must be shorter than the server's own timeout.",
 	}, {
+		Name: "streams-per-connection", On: onPodOrService, Guide: "guides/load-balancing-options.md",
+		Values: "1 to 100", Default: "100",
+		Description: "Number of calls in flight at which a sidecar opens another connection to the pod. " +
+			"Lower it for a server with several processes on one port.",
+	}, {
 		Name: "keepalive-interval", On: onPodOrService, Guide: retriesGuide,
 		Values: "`1s` to `1h`", Default: "`6m`",
 		Description: "Interval between HTTP/2 keepalive pings. The server must allow pings at this rate.",

@@ -97,7 +97,7 @@ func (o *Options) build() (*bootstrapv3.Bootstrap, error) {
 		},
 	}
 	b.Node.Metadata.Fields[resources.MetaCallStats] = structpb.NewStringValue(resources.CallStatsEnvoys)
-	b.OverloadManager = returnMemory()
+	b.OverloadManager, b.Watchdogs = returnMemory(), quietWatchdogs()
 	if o.PodUID != "" {
 		b.Node.Metadata.Fields[resources.MetaTLS] = structpb.NewStringValue(o.PodUID)
 		o.shedLoad(b)
@@ -125,6 +125,13 @@ func (o *Options) build() (*bootstrapv3.Bootstrap, error) {
 		b.Admin = &bootstrapv3.Admin{Address: pipe(o.AdminSocket)}
 	}
 	return b, nil
+}
+
+// quietWatchdogs returns watchdogs with long timeouts. They only count stalls, but by default wake each thread ten times
+// per second.
+func quietWatchdogs() *bootstrapv3.Watchdogs {
+	w := &bootstrapv3.Watchdog{MissTimeout: durationpb.New(time.Minute), MegamissTimeout: durationpb.New(time.Minute)}
+	return &bootstrapv3.Watchdogs{MainThreadWatchdog: w, WorkerWatchdog: w}
 }
 
 func (o *Options) adsConfigSource() *corev3.ApiConfigSource {

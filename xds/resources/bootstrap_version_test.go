@@ -78,9 +78,9 @@ func TestClientOfVersionThreeHasListenersOfItsOwn(t *testing.T) {
 		{"3", nil, []string{"listeners/3", "table/all/3/prod"}, 0},
 		{"3", []string{resources.MetaIPv6, resources.MetaRedirect}, []string{"listeners/3/on-demand", "table/on-demand/3/prod", "listeners/3/on-demand/ipv6", "listeners/3/capture", "table/redirected/prod"}, 0},
 		{"4", nil, []string{"listeners/4", "table/all/3/prod"}, 0},
-		{"6", nil, []string{"listeners/5", "table/all/3/prod"}, 1},
-		{"0", nil, []string{"listeners/5", "table/all/3/prod"}, 1},
-		{"x", nil, []string{"listeners/5", "table/all/3/prod"}, 1},
+		{"7", nil, []string{"listeners/6", "table/all/3/prod"}, 1},
+		{"0", nil, []string{"listeners/6", "table/all/3/prod"}, 1},
+		{"x", nil, []string{"listeners/6", "table/all/3/prod"}, 1},
 	} {
 		now, before := client(c.shape, c.on...), client("2", c.on...)
 		var own []string

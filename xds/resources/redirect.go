@@ -102,6 +102,7 @@ func (c *Compiler) compileRedirectTable(namespace string, routed []routedHost, v
 		}
 		build := func(hosts []routedHost) *routev3.RouteConfiguration {
 			byAddress := c.redirectHosts(hosts, withRules, f)
+			byAddress.Hashed = slices.Sorted(maps.Keys(c.hashed[namespace]))
 			return c.allowReentry(envoy.RedirectTable(c.redirectSeries, f, byAddress), hosts, len(byAddress.Routed))
 		}
 		if f.SharedClusters {
@@ -113,6 +114,24 @@ func (c *Compiler) compileRedirectTable(namespace string, routed []routedHost, v
 			return envoy.WithDeadlineStatus(build(hosts))
 		})
 	}
+}
+
+// setHashed records whether a cluster for redirected calls is among [envoy.RedirectHosts.Hashed]. c.mu must be held.
+func (c *Compiler) setHashed(id requestID, isHashed bool) {
+	if c.hashed[id.namespace][id.name] == isHashed {
+		return
+	}
+	if c.hashed[id.namespace] == nil {
+		put(&c.hashed, id.namespace, map[string]bool{})
+	}
+	c.hashed[id.namespace][id.name] = true
+	if !isHashed {
+		delete(c.hashed[id.namespace], id.name)
+	}
+	if len(c.hashed[id.namespace]) == 0 {
+		delete(c.hashed, id.namespace)
+	}
+	c.markStale(id.namespace, staleSharedTable)
 }
 
 // consumedAddrs returns the addresses of other namespaces' Services to which a namespace has attached routes, sorted.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"iter"
 	"slices"
+	"time"
 
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 
@@ -63,6 +64,8 @@ type requestedCluster struct {
 	ref     clustername.Ref
 	clients int
 	profile endpoints.Profile // of a shared cluster's pods; see [requestedCluster.keepProfile]
+	// lastReady is for redirected calls.
+	lastReady endpoints.LastReady
 	// needsConnect is [endpoints.Cluster.NeedsConnect].
 	needsConnect bool
 	isGone       bool // its destination does not exist
@@ -225,6 +228,7 @@ func (c *Compiler) releaseCluster(id requestID) {
 		c.setReady(id)
 		c.removeCluster(id.name, xds.DemandScope(id.namespace))
 		c.setRules(q, nil)
+		c.setHashed(id, false)
 		delete(c.requested, id)
 	}
 }
@@ -307,19 +311,28 @@ func (c *Compiler) compileRequested(r *endpoints.Resolver, q *requestedCluster) 
 	if t.Reason != "" || t.Candidates.NoneServes(q.ref.GRPC) {
 		c.setReady(q.requestID)
 		c.removeCluster(q.name, scope)
+		c.setHashed(q.requestID, false)
 		return
 	}
 	q.keepProfile(&t)
 	t.Pinned = c.isNoLongerProxied(q.ref)
+	// Only a redirected connection belongs to a single destination.
+	isRedirected := q.ref.Kind == clustername.Redirected
+	closes := isRedirected && r.RefusesCallers(&t)
+	if isRedirected {
+		lastReady := q.lastReady.Update(&t, time.Now())
+		if closes && len(lastReady) > 0 {
+			t.Candidates, t.IsUnready = lastReady, true
+		}
+	}
 	isNew := !c.hasCluster(q.name, scope)
 	cluster := r.TargetCluster(q.ref, &t, c.policyOf(q.name, scope))
+	c.setHashed(q.requestID, isRedirected && cluster.Policy.IsHashed())
 	c.publishCluster(q.namespace, scope, &cluster, plainSidecar)
 	es, last := cluster.Endpoints, endpoints.Endpoint{}
 	if n := len(es) - 1; n >= 0 && es[n].LastResort {
 		last, es = es[n], es[:n]
 	}
-	// Only a redirected connection belongs to a single destination.
-	closes := q.ref.Kind == clustername.Redirected && r.RefusesCallers(&t)
 	if len(es) > 0 || q.ref.GRPC == "" && !closes {
 		c.setReady(q.requestID)
 	} else {

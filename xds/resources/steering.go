@@ -36,6 +36,8 @@ type Steering struct {
 	// Proxyless replaces the weights of Adjustments for proxyless clients. If it is nil, they avoid the members with at most
 	// [ComparedWeight], or apply all weights if any other is clearly reduced.
 	Proxyless *ProxylessSteering
+	// AvoidLeastRequest gives all proxyless clients the policy of libraries without least request.
+	AvoidLeastRequest bool
 }
 
 // Adjustment changes how a namespace's clients call one member of a pool.
@@ -92,7 +94,7 @@ func (c *Compiler) newSteeredPool(r *endpoints.Resolver, id PoolID, s *Steering)
 		adjustments: slices.Clone(s.Adjustments),
 		picking: endpoints.Picking{
 			Bias: s.Bias, LeastBusy: s.LeastBusy, CompareAll: s.CompareAll, Choices: s.Choices,
-			SpillOver: s.SpillOver, Generation: c.steeringGeneration,
+			SpillOver: s.SpillOver, Generation: c.steeringGeneration, AvoidsLeastRequest: s.AvoidLeastRequest,
 		},
 		keys: map[endpoints.PickingKey]struct{}{},
 	}

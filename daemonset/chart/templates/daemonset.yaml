@@ -61,7 +61,7 @@ Prometheus scrapes from other nodes, so listen on all node addresses. The port s
 {{- $_ := set $annotations "fingerpost.dev/bpf" (.Values.redirect.enabled | ternary "redirect" "observe") }}
 {{- end }}
 {{- /* Without this annotation, other agents assume an older release, and open no tunnels to the pods on this node. */}}
-{{- $podAnnotations := dict "fingerpost.dev/bootstrap-version" "5" }}
+{{- $podAnnotations := dict "fingerpost.dev/bootstrap-version" "6" }}
 {{- if .Values.redirect.enabled }}
 {{- /* Avoids the "Defaulted container" message from kubectl exec and kubectl logs. */}}
 {{- $_ := set $podAnnotations "kubectl.kubernetes.io/default-container" "agent" }}

@@ -1317,10 +1317,11 @@ spec:
       : [''fingerpost.dev/services'', ''fingerpost.dev/export-to'', ''fingerpost.dev/locality'',
       ''fingerpost.dev/retry-on'', ''fingerpost.dev/num-retries'', ''fingerpost.dev/retry-budget'',
       ''fingerpost.dev/max-requests'', ''fingerpost.dev/connect-timeout'', ''fingerpost.dev/http-idle-timeout'',
-      ''fingerpost.dev/keepalive-interval'', ''fingerpost.dev/outlier-detection'',
-      ''fingerpost.dev/wait-for-ready'', ''fingerpost.dev/load-balancer'', ''fingerpost.dev/slow-start'',
-      ''fingerpost.dev/hedge-delay'', ''fingerpost.dev/idempotent-methods'', ''fingerpost.dev/load-shedding''])
-      : [])) && (request.operation == ''CREATE'' || !(k in oldObject.?metadata.annotations.orValue({}))))'
+      ''fingerpost.dev/streams-per-connection'', ''fingerpost.dev/keepalive-interval'',
+      ''fingerpost.dev/outlier-detection'', ''fingerpost.dev/wait-for-ready'', ''fingerpost.dev/load-balancer'',
+      ''fingerpost.dev/slow-start'', ''fingerpost.dev/hedge-delay'', ''fingerpost.dev/idempotent-methods'',
+      ''fingerpost.dev/load-shedding'']) : [])) && (request.operation == ''CREATE''
+      || !(k in oldObject.?metadata.annotations.orValue({}))))'
     name: annotations
   - expression: dyn(dyn(object).?spec.template.or(dyn(object).?spec.jobTemplate.spec.template).orValue({})).?metadata.annotations.orValue({}).filter(k,
       k.matches('^fingerpost([.][a-z]+)?/') && !(k in variables.managed) && !(k in
@@ -1329,13 +1330,14 @@ spec:
       'fingerpost.dev/rate-limits', 'fingerpost.dev/services', 'fingerpost.dev/export-to',
       'fingerpost.dev/locality', 'fingerpost.dev/retry-on', 'fingerpost.dev/num-retries',
       'fingerpost.dev/retry-budget', 'fingerpost.dev/max-requests', 'fingerpost.dev/connect-timeout',
-      'fingerpost.dev/http-idle-timeout', 'fingerpost.dev/keepalive-interval', 'fingerpost.dev/outlier-detection',
-      'fingerpost.dev/wait-for-ready', 'fingerpost.dev/load-balancer', 'fingerpost.dev/slow-start',
-      'fingerpost.dev/hedge-delay', 'fingerpost.dev/idempotent-methods', 'fingerpost.dev/load-shedding',
-      'fingerpost.dev/agent-connection', 'fingerpost.dev/sidecar-image', 'fingerpost.dev/sidecar-concurrency',
-      'fingerpost.dev/sidecar-cpu-request', 'fingerpost.dev/sidecar-memory-request',
-      'fingerpost.dev/sidecar-cpu-limit', 'fingerpost.dev/sidecar-memory-limit'])
-      && (request.operation == 'CREATE' || !(k in dyn(dyn(oldObject).?spec.template.or(dyn(oldObject).?spec.jobTemplate.spec.template).orValue({})).?metadata.annotations.orValue({}))))
+      'fingerpost.dev/http-idle-timeout', 'fingerpost.dev/streams-per-connection',
+      'fingerpost.dev/keepalive-interval', 'fingerpost.dev/outlier-detection', 'fingerpost.dev/wait-for-ready',
+      'fingerpost.dev/load-balancer', 'fingerpost.dev/slow-start', 'fingerpost.dev/hedge-delay',
+      'fingerpost.dev/idempotent-methods', 'fingerpost.dev/load-shedding', 'fingerpost.dev/agent-connection',
+      'fingerpost.dev/sidecar-image', 'fingerpost.dev/sidecar-concurrency', 'fingerpost.dev/sidecar-cpu-request',
+      'fingerpost.dev/sidecar-memory-request', 'fingerpost.dev/sidecar-cpu-limit',
+      'fingerpost.dev/sidecar-memory-limit']) && (request.operation == 'CREATE' ||
+      !(k in dyn(dyn(oldObject).?spec.template.or(dyn(oldObject).?spec.jobTemplate.spec.template).orValue({})).?metadata.annotations.orValue({}))))
     name: annotationsInTemplate
   - expression: |-
       {

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
+	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
 // stoppableConn is the connection of a client that can stop, like a process whose kernel still acknowledges packets.
@@ -29,13 +30,44 @@ func (c stoppableConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-func TestServerNoticesAStoppedClient(t *testing.T) {
-	ended := make(chan struct{}, 2)
+// stoppedClient has a sidecar and an open stream, and does not respond to pings.
+type stoppedClient struct {
+	conn    *grpc.ClientConn
+	stopped atomic.Bool
+	dials   atomic.Int32
+	ended   chan struct{} // receives when the server's handler of a stream returns
+	// checkNeighbor checks that the stream of another connection is still open.
+	checkNeighbor func()
+}
+
+// Some libraries respond to pings on a thread that also computes. Version 5 is the control, and shows how long to wait.
+func TestStoppedClientKeepsItsConnectionFromVersion6(t *testing.T) {
+	current, old := stopClient(t, resources.LatestBootstrapVersion), stopClient(t, 5)
+	select {
+	case <-old.ended:
+	case <-time.After(2 * time.Minute):
+		t.Fatal("with version 5, the server's handler is still running")
+	}
+	old.checkNeighbor()
+	current.stopped.Store(false)
+	if _, err := testbed.Call(t, current.conn, "shop.Cart"); err != nil {
+		t.Error(err)
+	}
+	if dials, ended := current.dials.Load(), len(current.ended); dials != 1 || ended != 0 {
+		t.Errorf("the client connected %d times, and lost %d streams", dials, ended)
+	}
+}
+
+func stopClient(t *testing.T, version int) *stoppedClient {
+	client := &stoppedClient{ended: make(chan struct{}, 2)}
 	n := testbed.NewRouteNode(t)
+	n.EditBootstrap = func(b map[string]any) {
+		b["node"].(map[string]any)["metadata"].(map[string]any)[resources.MetaBootstrapVersion] = fmt.Sprint(version)
+	}
 	pod, _ := n.Serve("cart-1-a", []string{"shop.Cart"}, grpc.StreamInterceptor(
 		func(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 			if strings.HasSuffix(info.FullMethod, "/Chat") {
-				defer func() { ended <- struct{}{} }()
+				defer func() { client.ended <- struct{}{} }()
 			}
 			return next(srv, stream)
 		}))
@@ -43,19 +75,15 @@ func TestServerNoticesAStoppedClient(t *testing.T) {
 	n.Apply()
 	sidecar := n.StartSidecar(t, "delta", "prod/web")
 	testbed.WaitAnsweredBy(t, sidecar.Conn, "shop.Cart", "cart-1-a")
-	var stopped atomic.Bool
-	conn := testbed.Dial(t, fmt.Sprint("127.0.0.1:", n.EgressPort),
+	client.conn = testbed.Dial(t, fmt.Sprint("127.0.0.1:", n.EgressPort),
 		grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
+			client.dials.Add(1)
 			c, err := (&net.Dialer{}).DialContext(ctx, "tcp", addr)
-			return stoppableConn{c, &stopped}, err
+			return stoppableConn{c, &client.stopped}, err
 		}))
 	idle := testbed.OpenStreamTo(t, sidecar.Conn, "shop.Cart", "cart-1-a")
-	testbed.OpenStreamTo(t, conn, "shop.Cart", "cart-1-a")
-	stopped.Store(true)
-	select {
-	case <-ended:
-	case <-time.After(2 * time.Minute):
-		t.Fatal("the server's handler is still running")
-	}
-	testbed.CheckStreamStays(t, idle, "cart-1-a")
+	client.checkNeighbor = func() { testbed.CheckStreamStays(t, idle, "cart-1-a") }
+	testbed.OpenStreamTo(t, client.conn, "shop.Cart", "cart-1-a")
+	client.stopped.Store(true)
+	return client
 }

@@ -60,7 +60,7 @@ node:
   metadata:
     fingerpost.dev/calls: "1.40"
     fingerpost.dev/clusters: on-demand
-    fingerpost.dev/shape: "5"
+    fingerpost.dev/shape: "6"
     fingerpost.dev/stats: calls
     fingerpost.dev/unknown: /run/fingerpost/unknown.sock
 overload_manager:
@@ -190,3 +190,10 @@ stats_sinks:
     histogram_emit_mode: HISTOGRAM
     report_counters_as_deltas: false
     transport_api_version: V3
+watchdogs:
+  main_thread_watchdog:
+    megamiss_timeout: 60s
+    miss_timeout: 60s
+  worker_watchdog:
+    megamiss_timeout: 60s
+    miss_timeout: 60s

@@ -17,7 +17,7 @@ type Cluster struct {
 	// Endpoints ends with the ClusterIP fallback, if there is one.
 	Endpoints []Endpoint
 	// See [Settings].
-	AnyProtocol, MostlyHTTP2, ClosesCallers bool
+	AnyProtocol, MostlyHTTP2, ClosesCallers, IsUnready bool
 
 	// The callers of a passthrough cluster that connect to their own tunnel listener instead.
 	Tunneled redirection.Callers
@@ -39,6 +39,7 @@ func (r *Resolver) TargetCluster(ref clustername.Ref, t *Target, current *nodeca
 		Endpoints:     t.Endpoints(service),
 		AnyProtocol:   service == "",
 		ClosesCallers: ref.Kind == clustername.Redirected && t.IsTerminatingPod(),
+		IsUnready:     t.IsUnready,
 	}
 }
 

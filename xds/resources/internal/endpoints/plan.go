@@ -43,12 +43,16 @@ type Settings struct {
 	// ClosesCallers makes the sidecar send GOAWAY to an application that calls the cluster, as a server does when it
 	// shuts down.
 	ClosesCallers bool
-	// StreamLimit is the lowest [Endpoint.StreamLimit], or 0 if there is none.
+	// IsUnready is set if the pods only keep the calls of open connections. These get GOAWAY if the pods are gone.
+	IsUnready bool
+	// StreamLimit is the lowest [Endpoint.StreamLimit] or that of the policy, or 0 if there is none.
 	StreamLimit uint8
 	// Choices is the number of endpoints that least request compares if they have no weights, or 0 for the default.
 	Choices uint8
 	// Weighing is for proxyless clients.
 	Weighing Weighing
+	// AvoidsLeastRequest is for proxyless clients, whose least request would count idle streams.
+	AvoidsLeastRequest bool
 	// ConnectVia is the sidecar's own tunnel listener if [Cluster.NeedsConnect]. It replaces the endpoints.
 	ConnectVia netip.AddrPort
 }

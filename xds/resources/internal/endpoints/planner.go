@@ -22,6 +22,7 @@ func (pl Planner) Plan(c *Cluster, client Client) Plan {
 		AnyProtocol:   c.AnyProtocol,
 		MostlyHTTP2:   c.MostlyHTTP2,
 		ClosesCallers: c.ClosesCallers,
+		IsUnready:     c.IsUnready,
 		StreamLimit:   c.streamLimit(),
 	}}
 	if c.NeedsConnect() {
@@ -53,6 +54,7 @@ func (pl Planner) Plan(c *Cluster, client Client) Plan {
 	priorities = mergeDemoted(priorities)
 	if client.Proxyless {
 		p.planProxyless(priorities, picking.Weighing)
+		p.AvoidsLeastRequest = picking.AvoidsLeastRequest
 		if picking.NeedsReports { // equal weights make the picks random
 			p.Weighing = max(p.Weighing, RoundRobinLibraries)
 		}

@@ -94,6 +94,9 @@ func (c *Cluster) streamLimit() (lowest uint8) {
 	if c.Ref.IsTCP() {
 		return 0
 	}
+	if c.Policy != nil {
+		lowest = c.Policy.StreamsPerConnection
+	}
 	for i := range c.Endpoints {
 		if limit := c.Endpoints[i].StreamLimit; limit != 0 && (lowest == 0 || limit < lowest) {
 			lowest = limit

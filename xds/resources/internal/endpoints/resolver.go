@@ -68,6 +68,8 @@ type Target struct {
 	Candidates Candidates
 	// Pinned gives a Service's callers session affinity, even if the Service has none.
 	Pinned bool
+	// IsUnready is set if the candidates come from [LastReady.Update].
+	IsUnready bool
 	// ClusterIP is the Service's virtual address, or zero if it has none.
 	ClusterIP netip.AddrPort
 	// Reason is set if the authority does not resolve to anything callable.

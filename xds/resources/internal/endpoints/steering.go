@@ -28,6 +28,8 @@ type Picking struct {
 	Weighing Weighing
 	// NeedsReports rules out [AsSidecars] and round robin.
 	NeedsReports bool
+	// AvoidsLeastRequest is [Settings.AvoidsLeastRequest].
+	AvoidsLeastRequest bool
 	// Generation increases with each decision of the load balancer; see [endpointWeights].
 	Generation uint64
 }
@@ -40,6 +42,7 @@ func (p Picking) merge(q Picking) Picking {
 	p.LeastBusy, p.SpillOver = p.LeastBusy || q.LeastBusy, p.SpillOver || q.SpillOver
 	p.CompareAll, p.Choices = p.CompareAll || q.CompareAll, max(p.Choices, q.Choices)
 	p.Generation, p.Weighing = max(p.Generation, q.Generation), max(p.Weighing, q.Weighing)
+	p.AvoidsLeastRequest = p.AvoidsLeastRequest || q.AvoidsLeastRequest
 	if p.NeedsReports = p.NeedsReports || q.NeedsReports; p.NeedsReports {
 		p.Weighing = min(p.Weighing, AllLibraries)
 	}

@@ -36,8 +36,14 @@ func apiCluster(plan *endpoints.Plan) *clusterv3.Cluster {
 	}
 	c.LrsServer = &corev3.ConfigSource{ConfigSourceSpecifier: &corev3.ConfigSource_Self{Self: &corev3.SelfConfigSource{}}}
 	// Each library uses the first policy that it implements. Only wrr_locality applies the pods' weights.
-	leastRequest, roundRobin := &leastrequestv3.LeastRequest{ChoiceCount: number(2)}, &roundrobinv3.RoundRobin{}
-	weighted := &wrrlocalityv3.WrrLocality{EndpointPickingPolicy: firstSupported(leastRequest, roundRobin)}
+	roundRobin := &roundrobinv3.RoundRobin{}
+	leastRequestOr := func(other proto.Message) *clusterv3.LoadBalancingPolicy {
+		if plan.AvoidsLeastRequest {
+			return firstSupported(other)
+		}
+		return firstSupported(&leastrequestv3.LeastRequest{ChoiceCount: number(2)}, other)
+	}
+	weighted := &wrrlocalityv3.WrrLocality{EndpointPickingPolicy: leastRequestOr(roundRobin)}
 	switch {
 	case p.IsHashed():
 		c.LbPolicy = clusterv3.Cluster_RING_HASH // the route supplies the hash (gRFC A42)
@@ -46,9 +52,9 @@ func apiCluster(plan *endpoints.Plan) *clusterv3.Cluster {
 	case plan.Weighing == endpoints.AllLibraries:
 		c.LoadBalancingPolicy = firstSupported(weighted)
 	case plan.Weighing == endpoints.RoundRobinLibraries:
-		c.LoadBalancingPolicy = firstSupported(leastRequest, weighted)
+		c.LoadBalancingPolicy = leastRequestOr(weighted)
 	default:
-		c.LoadBalancingPolicy = firstSupported(leastRequest, roundRobin)
+		c.LoadBalancingPolicy = leastRequestOr(roundRobin)
 	}
 	if p.OutlierFailures > 0 {
 		c.OutlierDetection = apiOutlierDetection(p.OutlierFailures)

@@ -32,7 +32,7 @@ var responseTag = callstats.ResponseTag{
 // For a successful gRPC call, the filters of the other loggers evaluate only their first condition.
 func reportCallsV4(m *hcmv3.HttpConnectionManager, o ListenerOptions) {
 	if o.Features.ReportsSlowCalls {
-		m.AccessLog = append(m.AccessLog, callLogsV5()...)
+		m.AccessLog = append(m.AccessLog, callLogsV5(o.Features)...)
 	} else {
 		m.AccessLog = append(m.AccessLog, callLogV4())
 	}

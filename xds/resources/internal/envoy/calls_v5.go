@@ -7,6 +7,7 @@ import (
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 
+	"github.com/fingerpost/fingerpost/internal/bootstrapversion"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 )
 
@@ -15,13 +16,16 @@ const urgentFlushInterval = 100 * time.Millisecond
 
 // callLogsV5 replaces [callLogV4] from bootstrap version 5, and also reports slow calls. Samples of successful gRPC calls
 // have their own logger, which sends fewer messages. No call matches both loggers.
-func callLogsV5() []*accesslogv3.AccessLog {
+func callLogsV5(f bootstrapversion.Features) []*accesslogv3.AccessLog {
 	const ok = accesslogv3.GrpcStatusFilter_OK
 	isSlow := durationIs(accesslogv3.ComparisonFilter_GE, callstats.RuntimeSlowFrom, math.MaxUint32)
 	isFast := durationIs(accesslogv3.ComparisonFilter_LE, callstats.RuntimeFastUpTo, math.MaxUint32-1)
 	config := callLogConfigV4()
 	samples := grpcLogger(allOf(isSampledV4(), statusIs(ok), isFast), config)
 	config.CommonConfig.BufferFlushInterval = duration(urgentFlushInterval)
+	if f.QuietTimers {
+		config.CommonConfig.BufferSizeBytes, config.CommonConfig.BufferFlushInterval = number(0), duration(time.Minute)
+	}
 	config.AdditionalResponseHeadersToLog = append(config.AdditionalResponseHeadersToLog, callstats.RejectionHeader)
 	urgent := grpcLogger(anyOf(allOf(statusIsNot(ok), anyOf(hasFailedV4(), isSampledV4())), isSlow), config)
 	return []*accesslogv3.AccessLog{urgent, samples}

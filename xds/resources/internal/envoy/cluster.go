@@ -109,6 +109,9 @@ func sidecarCluster(plan *endpoints.Plan) (*clusterv3.Cluster, *upstreamv3.HttpP
 	if plan.ClosesCallers {
 		closeCallers(options)
 	}
+	if plan.IsUnready {
+		addUpstreamLua(options, closeRetriedCallers)
+	}
 	if plan.AnyProtocol {
 		options = withCallersProtocol(options)
 	}

@@ -1,6 +1,7 @@
 package envoy
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -147,6 +148,7 @@ func InboundCluster(policy *nodecache.Policy, streamLimit uint8) *clusterv3.Clus
 	p := &nodecache.Policy{}
 	if policy != nil {
 		p.Keepalive = policy.Keepalive
+		streamLimit = min(cmp.Or(streamLimit, maxStreams), cmp.Or(policy.StreamsPerConnection, maxStreams))
 	}
 	options := http2Options(p)
 	spreadStreams(options, streamLimit)

@@ -150,6 +150,9 @@ func egressManager(o ListenerOptions) *hcmv3.HttpConnectionManager {
 	if o.Features.PingsCallers {
 		pingCaller(m)
 	}
+	if o.Features.IsPatient {
+		waitForBlockedCaller(m)
+	}
 	if o.Features.IsolatesCalls {
 		isolateInvalidMessages(m.Http2ProtocolOptions, maxHeadersKb)
 	}
@@ -179,6 +182,15 @@ func pingCaller(m *hcmv3.HttpConnectionManager) {
 	m.Http2ProtocolOptions.ConnectionKeepalive = &corev3.KeepaliveSettings{
 		Interval: duration(10 * time.Second),
 		Timeout:  duration(20 * time.Second),
+	}
+}
+
+// waitForBlockedCaller replaces [pingCaller] for the pod's own application. Some libraries answer pings on a thread that
+// also computes, and Envoy pings whether or not a call is open. An application that exits closes its connections.
+func waitForBlockedCaller(m *hcmv3.HttpConnectionManager) {
+	m.Http2ProtocolOptions.ConnectionKeepalive = &corev3.KeepaliveSettings{
+		Interval: duration(time.Minute),
+		Timeout:  duration(30 * time.Minute),
 	}
 }
 

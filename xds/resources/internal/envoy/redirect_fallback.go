@@ -4,6 +4,7 @@ import (
 	_ "embed"
 	"fmt"
 	"slices"
+	"strings"
 
 	xdscorev3 "github.com/cncf/xds/go/xds/core/v3"
 	xdsmatcherv3 "github.com/cncf/xds/go/xds/type/matcher/v3"
@@ -22,7 +23,11 @@ import (
 	"github.com/fingerpost/fingerpost/internal/redirection"
 )
 
-// This file selects the [OriginalClusters] while a sidecar has no lease; see [redirection.LeaseResource].
+// This file selects the [OriginalClusters] while a sidecar has no lease; see [redirection.LeaseResource]. They take the
+// calls of a cluster that is missing, has no connection, or has lost one, because its pods may then have been replaced.
+//
+// Ejection cannot do that job. The address of a deleted pod usually drops packets, and Envoy counts a connect timeout only
+// if a call is still waiting. With short deadlines it never is, and otherwise each pod costs several timeouts.
 
 // RuntimeMatcher is the name of the Envoy extension that selects a filter chain by a runtime key.
 const RuntimeMatcher = "envoy.matching.matchers.runtime_fraction"
@@ -40,8 +45,13 @@ func withoutLease() *corev3.RuntimeFractionalPercent {
 }
 
 // addFallbackRoutes adds the routes for a sidecar without a lease to all virtual hosts but the routed ones, which come
-// first. They differ from the usual routes only if the call's cluster is missing. code is the table's Lua code.
-func addFallbackRoutes(table *routev3.RouteConfiguration, routed int, code string) {
+// first. code is the table's Lua code. For hashed, see [RedirectHosts].
+func addFallbackRoutes(table *routev3.RouteConfiguration, routed int, code string, hashed []string) {
+	entries := make([]string, len(hashed))
+	for i, cluster := range hashed {
+		entries[i] = fmt.Sprintf("[%q] = true", cluster)
+	}
+	code = fmt.Sprintf("local FORGET_AFTER, HASHED = %.0f, {%s}\n%s", idleTimeout.Seconds(), strings.Join(entries, ", "), code)
 	hosts := table.GetVirtualHosts()[routed:]
 	byService, rest := hosts[:len(hosts)-1], hosts[len(hosts)-1]
 	rest.Routes = slices.Concat([]*routev3.Route{fallbackRoute(code, true)}, rest.GetRoutes())

@@ -88,6 +88,9 @@ type RedirectHosts struct {
 	Unloaded []string
 	// Split lists the domains that need a cluster per gRPC service, because their pods serve different services.
 	Split []string
+	// Hashed lists the clusters that select a pod by hashing. They keep their calls without a lease, because the
+	// ClusterIP would move them.
+	Hashed []string
 }
 
 // RedirectTable returns the route table for redirected calls, for bootstrap version 3 or later. The table of version 3
@@ -112,7 +115,7 @@ func RedirectTable(series uint32, f bootstrapversion.Features, hosts RedirectHos
 		return table
 	}
 	rest.Routes = slices.Concat([]*routev3.Route{sharedRoute()}, rest.GetRoutes())
-	addFallbackRoutes(table, len(withRules), code)
+	addFallbackRoutes(table, len(withRules), code, hosts.Hashed)
 	return withElapsedHeader(table)
 }
 

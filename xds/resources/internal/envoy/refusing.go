@@ -21,6 +21,15 @@ function envoy_on_response(call)
   responded = call:timestamp()
 end`
 
+// closeRetriedCallers drains the application's connection at a call's second attempt, as a server that stops would have.
+const closeRetriedCallers = `function envoy_on_request(call)
+  local info = call:streamInfo()
+  if info:dynamicMetadata():get("fingerpost.unready") then
+    info:drainConnectionUponCompletion()
+  end
+  info:dynamicMetadata():set("fingerpost.unready", "attempted", true)
+end`
+
 // closedSocket is an address on which nothing listens.
 const closedSocket = "@fingerpost-no-endpoints"
 

@@ -553,7 +553,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect, v5+redirect]
-digest: "HiAhd6aX_LE"
+digest: "MvTnmOwfk2k"
 like: "capture/000005d9 for v3+redirect in defaults"
 except:
   name: capture/000005d9/4
@@ -572,15 +572,29 @@ except:
                   source_code:
                     inline_string:
                       - local SHARED, ORIGINAL, ORIGINAL_GRPC = true, "original", "original-grpc"
+                      - local FORGET_AFTER, HASHED = 300, {}
                       - local FIRST, LAST = 4, -17
                       - (36 unchanged)
                       - -- Appended to redirect-v3.lua. SHARED is set if gRPC calls use their destination's shared cluster.
                       - local by_service = envoy_on_route
-                      - (3 unchanged)
+                      - (1 unchanged)
+                      - -- The most connections that each cluster has had during this outage.
+                      - local most, last_call = {}, 0
+                      - (1 unchanged)
+                      - local function may_be_stale(name, cluster)
+                      - '  local now, connections = os.time(), cluster:numConnections()'
+                      - '  if now - last_call > FORGET_AFTER then'
+                      - '    most = {}'
+                      - (1 unchanged)
+                      - '  last_call = now'
+                      - '  most[name] = math.max(most[name] or 1, connections)'
+                      - '  return connections < most[name] and not HASHED[name]'
+                      - (4 unchanged)
                       - '  local grpc = is_grpc(headers:get("content-type"))'
                       - '  local name = SHARED and grpc and headers:get("fingerpost-to") or by_service(call)'
                       - '  local original = grpc and ORIGINAL_GRPC or ORIGINAL'
-                      - '  if call:getCluster(name) == nil and call:getCluster(original) ~= nil then'
+                      - '  local cluster = call:getCluster(name)'
+                      - '  if (cluster == nil or may_be_stale(name, cluster)) and call:getCluster(original) ~= nil then'
                       - '    return original'
                       - (1 unchanged)
                       - '  return name'
@@ -597,15 +611,29 @@ except:
                   source_code:
                     inline_string:
                       - local SHARED, ORIGINAL, ORIGINAL_GRPC = true, "original", "original-grpc"
+                      - local FORGET_AFTER, HASHED = 300, {}
                       - local FIRST, LAST = 4, -17
                       - (36 unchanged)
                       - -- Appended to redirect-v3.lua. SHARED is set if gRPC calls use their destination's shared cluster.
                       - local by_service = envoy_on_route
-                      - (3 unchanged)
+                      - (1 unchanged)
+                      - -- The most connections that each cluster has had during this outage.
+                      - local most, last_call = {}, 0
+                      - (1 unchanged)
+                      - local function may_be_stale(name, cluster)
+                      - '  local now, connections = os.time(), cluster:numConnections()'
+                      - '  if now - last_call > FORGET_AFTER then'
+                      - '    most = {}'
+                      - (1 unchanged)
+                      - '  last_call = now'
+                      - '  most[name] = math.max(most[name] or 1, connections)'
+                      - '  return connections < most[name] and not HASHED[name]'
+                      - (4 unchanged)
                       - '  local grpc = is_grpc(headers:get("content-type"))'
                       - '  local name = SHARED and grpc and headers:get("fingerpost-to") or by_service(call)'
                       - '  local original = grpc and ORIGINAL_GRPC or ORIGINAL'
-                      - '  if call:getCluster(name) == nil and call:getCluster(original) ~= nil then'
+                      - '  local cluster = call:getCluster(name)'
+                      - '  if (cluster == nil or may_be_stale(name, cluster)) and call:getCluster(original) ~= nil then'
                       - '    return original'
                       - (1 unchanged)
                       - '  return name'
@@ -631,7 +659,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect+permissive, v5+redirect+permissive]
-digest: "mUa-5w72g3I"
+digest: "CAp9HIxWgKQ"
 like: "capture/000005d9/4 for v4+redirect in defaults"
 except:
   response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]

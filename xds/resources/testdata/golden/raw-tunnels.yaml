@@ -57,7 +57,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [v5+redirect+strict]
-digest: "mUa-5w72g3I"
+digest: "CAp9HIxWgKQ"
 like: "capture/000005d9/4 for v4+redirect+permissive in defaults"
 ---
 rds: "egress"

@@ -203,7 +203,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect]
-digest: "_1aeTnbt5Lw"
+digest: "SR_prHl2sfQ"
 like: "capture/000005d9/4 for v4+redirect in defaults"
 except:
   cluster_specifier_plugins:
@@ -258,6 +258,7 @@ except:
           source_code:
             inline_string: |
               local SHARED, ORIGINAL, ORIGINAL_GRPC = false, "original", "original-grpc"
+              local FORGET_AFTER, HASHED = 300, {}
               local FIRST, LAST = 4, -17
               -- The ends of cluster names, by path. Callers can invent paths, so the cache is bounded.
               local suffixes, size = {}, 0
@@ -298,12 +299,26 @@ except:
               -- Appended to redirect-v3.lua. SHARED is set if gRPC calls use their destination's shared cluster.
               local by_service = envoy_on_route
 
+              -- The most connections that each cluster has had during this outage.
+              local most, last_call = {}, 0
+
+              local function may_be_stale(name, cluster)
+                local now, connections = os.time(), cluster:numConnections()
+                if now - last_call > FORGET_AFTER then
+                  most = {}
+                end
+                last_call = now
+                most[name] = math.max(most[name] or 1, connections)
+                return connections < most[name] and not HASHED[name]
+              end
+
               function envoy_on_route(call)
                 local headers = call:headers()
                 local grpc = is_grpc(headers:get("content-type"))
                 local name = SHARED and grpc and headers:get("fingerpost-to") or by_service(call)
                 local original = grpc and ORIGINAL_GRPC or ORIGINAL
-                if call:getCluster(name) == nil and call:getCluster(original) ~= nil then
+                local cluster = call:getCluster(name)
+                if (cluster == nil or may_be_stale(name, cluster)) and call:getCluster(original) ~= nil then
                   return original
                 end
                 return name

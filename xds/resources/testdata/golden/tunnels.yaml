@@ -147,12 +147,12 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect]
-digest: "HiAhd6aX_LE"
+digest: "MvTnmOwfk2k"
 like: "capture/000005d9/4 for v4+redirect in defaults"
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect+permissive, v4+redirect+uncertified, v4+redirect+strict]
-digest: "mUa-5w72g3I"
+digest: "CAp9HIxWgKQ"
 like: "capture/000005d9/4 for v4+redirect+permissive in defaults"
 ---
 rds: "egress"
