@@ -19,6 +19,8 @@ jobs:
             command: make test-all RACE_AGENTS=1 SEED=new
           - name: kernels
             command: go run ./tools/bring -apt test qemu guest && make test-kernels
+          - name: balancer-simulation
+            command: go test -tags integration ./agent/internal/balance -v -run 'Generated(Scenarios|RealServers)' -scenarios 1000 -first-seed 9600000 -timeout 1h
           - name: peer-simulation
             command: make sim NODES=1000
           - name: node-simulation

@@ -275,7 +275,7 @@ func (b *Balancer) add(p *pool, from *sidecar, call *Call, s *sample, now time.T
 		return
 	}
 	from.sampler.NoteUse(p.demoted > 0, now)
-	p.scheduler.noteStreams(from.limits.Streams(call.Cluster), len(p.members), now)
+	p.scheduler.noteStreams(from.limits.Streams(call.Cluster), now)
 	if isStream {
 		s.setStream(call.FirstResponse, isDescribed)
 	}

@@ -42,7 +42,7 @@ type fixture struct {
 func withFixture(t *testing.T, pods int, test func(*testing.T, *fixture)) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fixture{
-			t: t, metrics: prometheus.NewRegistry(),
+			t: t, metrics: prometheus.NewRegistry(), bias: resources.DefaultBias,
 			weights: map[string]map[int]float64{}, findings: map[string][]Finding{}, percents: map[string]int{},
 		}
 		f.setPods(poolMembers(pods))
@@ -286,7 +286,7 @@ func TestFailingPodIsFoundAmongHundredsOfMethods(t *testing.T) {
 
 func TestPodsWithDifferentMethodsKeepTheirWeightsAndBias(t *testing.T) {
 	withFixture(t, 4, func(t *testing.T, f *fixture) {
-		f.call("shop", 12, 2*unevenTime, func(pod int, c *Call) {
+		f.call("shop", 12, 40*time.Second, func(pod int, c *Call) {
 			if pod >= 4 {
 				c.Addr, c.Method, c.Duration = podAddr(0, 0), "/shop.Canary/Get", 20*ms
 			}

@@ -141,8 +141,11 @@ func TestGeneratedScenarios(t *testing.T) {
 		}
 		return o.own.shortfall(o.best())
 	}}
+	harmless := criterion{"faulty, or at most a point less successful than round robin", 1, func(o outcome) float64 {
+		return (o.own.failed - o.roundRobin.failed) * oneIf(len(o.faults) == 0)
+	}}
 	excused := 0.0
-	for _, runs := range checkGenerated(t, generate, *scenarios, true, roundRobin, best, fairShares) {
+	for _, runs := range checkGenerated(t, generate, *scenarios, true, roundRobin, best, fairShares, harmless) {
 		excused += oneIf(runs[0].own.p99 > p99Margin*runs[0].roundRobin.p99 && roundRobin.isMet(runs[0]))
 	}
 	t.Logf("in %.0f first runs, round robin has a lower p99 but fails more calls", excused)

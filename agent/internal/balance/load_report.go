@@ -56,7 +56,7 @@ func (b *Balancer) receiveLoads(from *client, loads []Load, now time.Time) {
 			p.mustPublish = p.mustPublish || p.isSteered
 		}
 		p.proxyless.load.calls += float64(l.OK) + float64(l.NotOK)
-		if l.IsRoundRobin {
+		if l.IsRoundRobin || p.published.avoidsLeastRequest {
 			p.proxyless.roundRobinInterval = l.Interval
 		}
 		if !l.Addr.IsValid() {
@@ -65,6 +65,10 @@ func (b *Balancer) receiveLoads(from *client, loads []Load, now time.Time) {
 		}
 		p.proxyless.load.addBusy(from, float64(l.InProgress)*l.Interval.Seconds())
 		if m := b.member(p, l.Addr, now); m != nil && len(p.members) > 1 {
+			m.proxyless.streams.add(from, l)
+			if m.proxyless.streams.areOpen() {
+				p.proxyless.streamsAt = now
+			}
 			p.addLoad(m, l, b.method(p, "outcomes "+l.Cluster), b.method(p, "latencies "+l.Cluster), now)
 		}
 	}

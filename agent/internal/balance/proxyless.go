@@ -32,6 +32,7 @@ type proxylessPool struct {
 	newOutcomes, newLatencies float64       // samples since the last review
 
 	isUneven, keepsLeastRequest bool
+	streamsAt                   time.Time // when a client last had [idleStreams]
 	// follows is set while the sidecars have weights that clients should apply without averaging. The reports then name
 	// only some pods, so doubt overrides it.
 	follows, doubt   latch
@@ -41,6 +42,7 @@ type proxylessPool struct {
 // proxylessMember is a member's state for proxyless clients.
 type proxylessMember struct {
 	progress []progress
+	streams  idleStreams
 
 	isAvoided    bool
 	readmittedAt time.Time

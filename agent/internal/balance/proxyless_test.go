@@ -70,6 +70,9 @@ func proxylessScenarios() (all []namedScenario) {
 		add("periodic-errors-and-one-fails", of(fails(1, 1)).with(pods(4), rate(40), repeats(missing, plain, plain, plain)),
 			failedPercent(1+delay))
 		add("streams", of().with(streams), ofControl(1.1), proxylessUpdates(0))
+		add("one-stream", of().with(pods(3), counting(15, 400), func(s *scenario) { s.streams = 1 }), largestShortfall(0.1))
+		add("new-pods-without-streams", of().with(counting(45, 30), func(s *scenario) { s.streams, s.podsWithoutStreams = 40, 5 }),
+			largestShare(1.2))
 		add("new-pod-for-long-calls", of().with(pods(4), rate(40), work(20), func(s *scenario) {
 			s.spread, s.deadline, s.start, s.length, s.added = 0, 100, 60, 90, 1
 		}), demotionCount(0), largestShortfall(0.25))
@@ -82,7 +85,8 @@ func proxylessScenarios() (all []namedScenario) {
 		add("one-hangs", of(hangs(1)).with(func(s *scenario) { s.deadline = 60 }), failedPercent(delay))
 		add("one-10x-concurrent", of(slower(1, 1, 10)).with(work(0.05), rate(1000), counting(0, 20)), firstShareOf(0.15*delay))
 		add("unequal", of().with(unequal), ofControl(1.1))
-		add("unequal-streams", of().with(unequal, streams), ofControl(1.1))
+		add("unequal-streams", of().with(unequal, streams), ofRoundRobin(1.1))
+		add("unequal-streams-later", of().with(unequal, streams, counting(30, 30)), ofControl(1.1))
 		add("unequal-10-nodes", of().with(unequal, nodes(10)), ofControl(1.1))
 		add("unequal-beside-sidecar", of().with(besideSidecar, unequal, counting(0, 90)), ofControl(1.1))
 		add("one-fails-beside-sidecar", of(fails(1, 1)).with(besideSidecar), failedPercent(0.3))
@@ -121,8 +125,7 @@ func TestGeneratedProxylessClients(t *testing.T) {
 	fewFailures := criterion{"as successful as round robin", 0.95, func(o outcome) float64 {
 		return (o.own.failed - o.roundRobin.failed) / failureMargin
 	}}
-	fair := criterion{fairShares.name, 0.95, func(o outcome) float64 {
-		return fairShares.shortfall(o) * oneIf(o.streams == 0 || !o.library.hasLeastRequest) // which counts idle streams
-	}}
+	fair := fairShares
+	fair.share = 0.95
 	checkGenerated(t, generateProxyless, *scenarios/2, true, noWorse, fewFailures, fair)
 }

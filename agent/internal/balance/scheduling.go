@@ -2,6 +2,7 @@ package balance
 
 import (
 	"math"
+	"math/bits"
 	"slices"
 	"time"
 
@@ -9,7 +10,7 @@ import (
 )
 
 // A sidecar divides each weight by (active requests + 1)^bias. That reacts to a queue or a hang before any call is
-// reported, but also to idle streams, so the right bias depends on the pool.
+// reported, but also to idle streams. Envoy cannot tell them apart, so the bias is lowered while streams are open.
 const (
 	// busyBias beats both a lower bias and comparing five pods where calls queue. It applies from a queueing of busyQueueing,
 	// or if the pods differ in speed.
@@ -19,11 +20,10 @@ const (
 	// With choicesPerPod random choices, one pick in twenty misses the best pod, so that retries still find another.
 	busyCalls                 = 0.4
 	choicesPerPod, maxChoices = 3, 96
-	// A bias is kept for biasTime, because each change updates all sidecars of the namespace. Only trying again shows
-	// whether idle streams remain.
+	// A bias is kept for biasTime, because each change updates all sidecars of the namespace.
 	biasTime = 5 * time.Minute
-	// Shares that stay uneven for unevenTime without a bias have another cause, such as pods that serve different methods.
-	unevenTime = 20 * time.Second
+	// Streams count as open until the pool has had calls for streamsTime without them.
+	streamsTime = 20 * time.Second
 	// If all pods are overloaded, a schedule keeps all queues as long as the deadline, and pods waste their time on calls
 	// that expire. Two random choices fail a quarter fewer calls. They apply for overloadTime after three quarters of
 	// the pods missed between minOverload and maxOverload of their deadlines. A pod that misses more hangs.
@@ -37,28 +37,26 @@ type scheduling struct {
 	bias                  float64
 	leastBusy, compareAll bool
 	choices               uint8
+	avoidsLeastRequest    bool
 }
 
 var defaultScheduling = scheduling{bias: resources.DefaultBias}
 
 // scheduler chooses a pool's scheduling.
 type scheduler struct {
-	busyAt, overloadedAt, distortedAt, unevenAt time.Time
-	startingAt                                  time.Time // when a slow start last turned the bias off
-	streamsAt                                   time.Time // when a sidecar last had open streams, or a pod got no calls
-	manyStreamsAt                               time.Time // when a sidecar last had a stream for every other pod
+	busyAt, overloadedAt time.Time
+	streamsAt            time.Time // when a sidecar last had open streams
+	streams              int       // the most that a sidecar had recently
+	starvedAt            time.Time // when a trusted pod last got no calls
 	// stalledAt is when the pool last had pauses or lasting queues, and calmAt when it had no queues.
 	stalledAt, calmAt time.Time
-	// limit is the highest bias that has not distorted the shares. It applies for biasTime after distortedAt.
-	limit float64
 }
 
-func (s *scheduler) noteStreams(streams, pods int, now time.Time) {
-	if streams > 0 {
-		s.streamsAt = now
-	}
-	if 2*streams > pods {
-		s.manyStreamsAt = now
+// noteStreams records the open streams of a sidecar that has just called the pool.
+func (s *scheduler) noteStreams(streams int, now time.Time) {
+	isOutdated := now.Sub(s.streamsAt) > streamsTime/2
+	if streams > 0 && (streams >= s.streams || isOutdated) {
+		s.streams, s.streamsAt = streams, now
 	}
 }
 
@@ -71,26 +69,27 @@ func (s *scheduler) choose(p *pool, now time.Time) scheduling {
 	if g.isOverloaded() {
 		s.overloadedAt = now
 	}
-	s.checkDistortion(g, p.published.bias, now)
 	s.checkOverdue(p, now)
-	hasStreams := p.calledAt.Sub(s.streamsAt) < unevenTime
+	hasStreams := p.calledAt.Sub(s.streamsAt) < streamsTime
 	isStarting := slices.ContainsFunc(g.members, func(m *member) bool { return now.Before(m.slowStartEnd) })
 	next := scheduling{bias: resources.DefaultBias, choices: p.published.choices}
 	switch {
 	case isStarting && (hasStreams || inFlight <= 1):
 		next.bias = 0 // the old pods' streams would outweigh the slow start
-		s.startingAt = now
 	case p.overload.IsLimitedWithStreams():
 		// Two choices or a high bias would leave a pod with many streams idle. Without a bias, queues would drift apart.
 	case now.Sub(s.overloadedAt) < overloadTime:
 		return scheduling{bias: p.published.bias, leastBusy: true}
-	case now.Sub(s.distortedAt) < biasTime:
-		next.bias = s.limit
+	case hasStreams && now.Sub(s.busyAt) < biasTime:
+		// Queues need some bias. With this one, any number of streams has at most the effect that one has by default.
+		next.bias = resources.DefaultBias / float64(bits.Len(uint(s.streams)))
+	case hasStreams:
+		next.bias = 0
 	default:
-		if now.Sub(s.busyAt) < biasTime && p.calledAt.Sub(s.manyStreamsAt) > unevenTime {
+		if now.Sub(s.busyAt) < biasTime {
 			next.bias = busyBias
 		}
-		next.compareAll = s.shouldCompareAll(p, inFlight, now) && !hasStreams && !isStarting
+		next.compareAll = s.shouldCompareAll(p, inFlight, now) && p.calledAt.Sub(s.starvedAt) > streamsTime && !isStarting
 	}
 	// Sidecars reconnect when the number of choices changes, so it is kept while it roughly fits.
 	wanted, have := min(choicesPerPod*len(g.members), maxChoices), int(next.choices)
@@ -120,7 +119,7 @@ func (s *scheduler) shouldCompareAll(p *pool, inFlight float64, now time.Time) b
 }
 
 // checkOverdue looks after trusted pods that get no calls. Envoy sets a pod's next turn when it picks the pod, so after a
-// burst a high bias postpones that turn for long. An update restarts the schedule. If that does not help, the pod has streams.
+// burst a high bias postpones that turn for long. An update restarts the schedule. Comparing all pods would not.
 func (s *scheduler) checkOverdue(p *pool, now time.Time) {
 	for _, m := range p.groups[0].members {
 		if m.published < 1 || m.picks.overdue < math.Ldexp(overdueSamples, m.picks.restarts) {
@@ -129,27 +128,8 @@ func (s *scheduler) checkOverdue(p *pool, now time.Time) {
 		p.mustPublish = p.mustPublish || p.published.bias > 1
 		m.picks.restarts++
 		if m.picks.restarts > 1 {
-			s.streamsAt = now
+			s.starvedAt = now
 		}
-	}
-}
-
-// checkDistortion lowers the limit while the present bias distorts the shares.
-func (s *scheduler) checkDistortion(g *group, bias float64, now time.Time) {
-	isStarved, isCrowded := g.distortion()
-	switch {
-	case !isStarved && !isCrowded || now.Sub(s.unevenAt) < biasTime || g.members[0].isAlone:
-	case bias > 0:
-		s.distortedAt = now
-		s.limit = 0
-		if bias > resources.DefaultBias && !isCrowded {
-			s.limit = resources.DefaultBias
-		}
-		for _, m := range g.members {
-			m.picks = picks{}
-		}
-	case now.Sub(s.distortedAt) > unevenTime && now.Sub(s.startingAt) > unevenTime:
-		s.distortedAt, s.unevenAt = time.Time{}, now
 	}
 }
 

@@ -70,9 +70,10 @@ type grpcModel struct {
 	turn   int
 	loads  []Load // by pod
 
-	isGrouped bool      // the pods with a full weight share a locality
-	pods      []int     // of the first priority
-	weights   []float64 // by pod; nil if the library ignores them
+	picksLeast bool      // by least request
+	isGrouped  bool      // the pods with a full weight share a locality
+	pods       []int     // of the first priority
+	weights    []float64 // by pod; nil if the library ignores them
 }
 
 func newGRPCModel(n *simAgent, index int) *grpcModel {
@@ -137,7 +138,8 @@ func (g *grpcModel) update(steering *resources.ProxylessSteering, control []floa
 		}
 	}
 	ignoresWeights := isEven && !steering.NeedsReports
-	if a.sim.library.hasLeastRequest {
+	g.picksLeast = a.sim.library.hasLeastRequest && (g.agent.steering == nil || !g.agent.steering.AvoidLeastRequest)
+	if g.picksLeast {
 		ignoresWeights = isEven || steering.KeepLeastRequest
 	}
 	if !g.isGrouped && ignoresWeights {
@@ -162,7 +164,7 @@ func (g *grpcModel) choose() int {
 			return pod
 		}
 	}
-	if g.turn++; !s.library.hasLeastRequest {
+	if g.turn++; !g.picksLeast {
 		return g.pods[g.turn%len(g.pods)]
 	}
 	first, second := g.pods[s.random.IntN(len(g.pods))], g.pods[s.random.IntN(len(g.pods))]
@@ -187,7 +189,7 @@ func (g *grpcModel) done(a *attempt) {
 // steerProxyless updates a node's proxyless clients, unless their resources stay the same.
 func (n *simAgent) steerProxyless(steering *resources.ProxylessSteering, control []float64) {
 	next := *cmp.Or(steering, &resources.ProxylessSteering{})
-	keepsPolicy := next.NeedsReports == n.proxylessSteering.NeedsReports || n.all.sim.library.hasLeastRequest
+	keepsPolicy := next.NeedsReports == n.proxylessSteering.NeedsReports || len(n.grpc) == 0 || n.grpc[0].picksLeast
 	isSame := keepsPolicy && maps.Equal(next.Weights, n.proxylessSteering.Weights)
 	if !isSame {
 		n.all.count(&n.all.proxylessUpdates)

@@ -58,6 +58,7 @@ func (p *pool) steer(now time.Time) (_ *resources.Steering, ok bool) {
 	s, active := defaultScheduling, 0.0
 	if len(p.members) > 1 {
 		s, active = p.scheduler.choose(p, now), p.activePerPod()
+		s.avoidsLeastRequest = p.proxyless.avoidsLeastRequest(now)
 	}
 	isStale := p.mustPublish || s != p.published
 	for _, m := range p.members {
@@ -71,7 +72,7 @@ func (p *pool) steer(now time.Time) (_ *resources.Steering, ok bool) {
 	p.published, p.mustPublish, p.updatesPaidAt = s, false, now.Add(backlog+updateInterval)
 	steering := &resources.Steering{
 		Bias: s.bias, LeastBusy: s.leastBusy, CompareAll: s.compareAll, Choices: s.choices, SpillOver: p.spillOver.isMerged,
-		Proxyless: p.proxyless.steering(p.members),
+		Proxyless: p.proxyless.steering(p.members), AvoidLeastRequest: s.avoidsLeastRequest,
 	}
 	for _, m := range p.members {
 		if m.published, m.configured = m.target(s, active); m.published < 1 {
