@@ -12,6 +12,7 @@ import (
 type attempt struct {
 	pod          *pod
 	viaKubeProxy bool
+	from         string // the connection's address
 }
 
 func (a attempt) String() string {
@@ -36,10 +37,10 @@ func (l *attemptLog) newCall() uint64 {
 }
 
 // add records an attempt that arrived at a local address, and returns its number, starting at 1.
-func (l *attemptLog) add(id uint64, p *pod, local net.Addr) int {
+func (l *attemptLog) add(id uint64, p *pod, local, remote net.Addr) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.byCall[id] = append(l.byCall[id], attempt{p, local.(*net.TCPAddr).Port == kubeProxyPort})
+	l.byCall[id] = append(l.byCall[id], attempt{p, local.(*net.TCPAddr).Port == kubeProxyPort, remote.String()})
 	return len(l.byCall[id])
 }
 

@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/fingerpost/fingerpost/internal/annotations"
 )
@@ -70,6 +71,10 @@ func TestDefaultSeedsReachTheRareSituations(t *testing.T) {
 			empty = r.change == scaleToZero || empty && r.change != scaleUp
 			healthy, waits := events[i].isHealthy(), plain && h.options.has(waitForReady)
 			note("a rollout without an agent", r.change == rollout && events[i].agentIsDown())
+			isSilent := r.change == rollout && events[i].agentIsDown() && h.survivesSilentPods()
+			note("silent pods and a short deadline", isSilent && h.deadline < time.Second)
+			note("silent pods and a long deadline", isSilent && h.deadline > time.Second)
+			note("unready pods", r.failsReadiness && h.keepsUnreadyPods())
 			note("a failover", r.change == scaleToZero && healthy && h.hasStandby && plain && !waits)
 			note("a call that waits for a pod", r.change == scaleUp && healthy && waits)
 			for _, c := range r.calls {

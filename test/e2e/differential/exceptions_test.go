@@ -30,7 +30,24 @@ const addedHeadersRow = "Requests gain `x-forwarded-proto`, and responses `date`
 // identityHeader is not compared with mTLS.
 const identityHeader = "x-forwarded-client-cert"
 
-const unloadedRow = "the default three attempts"
+// The rows for [history.survivesSilentPods], [situation.mayUseClusterIP] and [history.keepsUnreadyPods].
+const (
+	silentRow    = "If all known pods are gone"
+	clusterIPRow = "without the server's annotations"
+	unreadyRow   = "While no pod is ready"
+)
+
+// survivesSilentPods reports whether calls get past silent addresses without an agent. Otherwise pods that are replaced
+// during an outage refuse connections.
+func (h history) survivesSilentPods() bool { return h.route == "" && !h.options.has(hashing, affinity) }
+
+// mayUseClusterIP reports whether the sidecar may bypass a cluster that has no connection, or has lost one.
+func (s situation) mayUseClusterIP() bool {
+	return (s.event.agentIsDown() || s.during.agentIsDown() || s.during == sidecarHangs) && s.survivesSilentPods()
+}
+
+// keepsUnreadyPods reports whether open connections keep calling pods that have all become unready.
+func (h history) keepsUnreadyPods() bool { return h.route == "" && !h.options.has(waitForReady) }
 
 // exception is a difference that the oracle accepts: a window around an event, or a row of differences.md.
 type exception struct {
@@ -46,6 +63,10 @@ var placementExceptions = []exception{
 	{
 		name:    "A client that is silent for 1 second",
 		applies: func(c comparison) bool { return c.wasSilent },
+	},
+	{
+		name:    clusterIPRow,
+		applies: func(c comparison) bool { return c.mayUseClusterIP() },
 	},
 	{
 		name: "can eject a healthy pod",
@@ -64,7 +85,9 @@ var outcomeExceptions = []exception{
 	{
 		name:     "a restarted sidecar takes back each connection with one reset",
 		isWindow: true,
-		applies:  func(c comparison) bool { return c.during == sidecarRestarts && c.lostCalls == 0 && c.wasCut() },
+		applies: func(c comparison) bool { // without a route, it can only meet a call that has just begun
+			return c.during == sidecarRestarts && c.lostCalls == 0 && c.wasCut() && (c.route != "" || c.call.Kind == unary)
+		},
 	},
 	{
 		name: "A stream that reaches its deadline can end with `INTERNAL`",
@@ -77,12 +100,12 @@ var outcomeExceptions = []exception{
 		applies: func(c comparison) bool { return c.call.RequestHeader != "" || c.call.ResponseHeader != "" },
 	},
 	{
-		name: "If all known pods refuse connections",
+		name: silentRow,
 		applies: func(c comparison) bool {
 			isRoutedGet := c.route != "" && (c.call.Kind == webSocket || c.call.Kind == http1 && c.call.Idempotent)
 			isLarge := c.call.RequestSize > 1<<20
 			lostPriority := c.proxied.message == "no healthy upstream" // its last pod was ejected between two attempts
-			return c.stale && c.reachedNoPod() &&
+			return c.stale && !c.survivesSilentPods() && c.reachedNoPod() &&
 				(c.options.limitsFallback() || isLarge || (isRoutedGet || lostPriority) && c.options.has(locality))
 		},
 	},
@@ -141,7 +164,7 @@ func (o options) limitsFallback() bool {
 
 // keepsDeadPods reports whether calls need an ejection that never comes.
 func (s situation) keepsDeadPods() bool {
-	return s.stale && s.options[outliers] == "off" && (s.options.limitsFallback() || s.options.has(waitForReady))
+	return s.stale && !s.survivesSilentPods() && s.options[outliers] == "off" && (s.options.limitsFallback() || s.options.has(waitForReady))
 }
 
 // needsAgent reports whether calls may wait until the agent is back.
@@ -177,7 +200,7 @@ func TestExceptionsAreDocumented(t *testing.T) {
 		t.Fatal(err)
 	}
 	lines := strings.Split(string(page), "\n")
-	others := []exception{{name: addedHeadersRow}, {name: identityHeader}, {name: unloadedRow}, silentTunnel, undetectedClose, lostClose}
+	others := []exception{{name: addedHeadersRow}, {name: identityHeader}, {name: unreadyRow}, silentTunnel, undetectedClose, lostClose}
 	for _, e := range append(others, exceptions...) {
 		isRow := func(line string) bool { return strings.HasPrefix(line, "|") && strings.Contains(line, e.name) }
 		if !e.isWindow && !slices.ContainsFunc(lines, isRow) {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"time"
 
 	"google.golang.org/grpc/codes"
 )
@@ -80,8 +81,10 @@ type history struct {
 	route       string // the kind of a catch-all route, or ""
 	hasStandby  bool   // the clients also have the address of a second Service
 	startsEmpty bool
-	maxStreams  uint32 // per connection to a server; 0 means no limit
-	firstRound  int    // the Service is not used before
+	maxStreams  uint32        // per connection to a server; 0 means no limit
+	firstRound  int           // the Service is not used before
+	deadline    time.Duration // of the sequential calls that follow a rollout
+	channels    int           // over which they are spread
 	rounds      []round
 }
 
@@ -89,11 +92,13 @@ type round struct {
 	change change
 	calls  []call
 	probes bool // whether to probe the promises of the options
+	// failsReadiness makes all pods unready for a while after the calls, although they keep serving.
+	failsReadiness bool
 }
 
 func (h history) String() string {
-	return fmt.Sprintf("Service: %s, route %q, standby %t, empty %t, stream limit %d, options %v",
-		h.family, h.route, h.hasStandby, h.startsEmpty, h.maxStreams, h.options)
+	return fmt.Sprintf("Service: %s, route %q, standby %t, empty %t, stream limit %d, options %v; %d channels with a deadline of %v",
+		h.family, h.route, h.hasStandby, h.startsEmpty, h.maxStreams, h.options, h.channels, h.deadline)
 }
 
 func generate(seed uint64) history {
@@ -132,7 +137,22 @@ func generate(seed uint64) history {
 		}
 		next.probes = isLast || isCalm(events, i)
 	}
+	h.addHardships(rand.New(rand.NewPCG(seed, 2)), events)
 	return h
+}
+
+// addHardships draws the impatient client, its rollouts without an agent, and the failures of readiness probes.
+func (h *history) addHardships(r *rand.Rand, events []event) {
+	h.deadline, h.channels = pick(r, 300*time.Millisecond, time.Second, 2*time.Second, 10*time.Second), pick(r, 1, 1, 4)
+	empty := h.startsEmpty
+	for i := h.firstRound; i < len(events); i++ {
+		next := &h.rounds[i]
+		empty = next.change == scaleToZero || empty && next.change != scaleUp
+		if next.change == "" && !empty && i > h.firstRound && events[i].agentIsDown() && oneIn(r, 4) {
+			next.change = rollout
+		}
+		next.failsReadiness = events[i] == agentRestarts && !empty && oneIn(r, 2)
+	}
 }
 
 func generateCall(r *rand.Rand, h history) call {

@@ -29,7 +29,7 @@ func (p *pod) serveGRPC(_ any, stream grpc.ServerStream) error {
 		return status.Error(codes.Unimplemented, "not a generated call")
 	}
 	from, _ := peer.FromContext(ctx)
-	attempt := p.service.attempts.add(c.ID, p, from.LocalAddr)
+	attempt := p.service.attempts.add(c.ID, p, from.LocalAddr, from.Addr)
 	time.Sleep(time.Duration(c.DelayMS) * time.Millisecond)
 
 	header, trailer := echoed(md), echoed(md)
@@ -100,7 +100,7 @@ func (p *pod) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	conn := r.Context().Value(connKey{}).(*serverConn)
 	conn.requests++
-	attempt := p.service.attempts.add(c.ID, p, conn.LocalAddr())
+	attempt := p.service.attempts.add(c.ID, p, conn.LocalAddr(), conn.RemoteAddr())
 	switch {
 	case c.ClosesIdle && attempt == 1 && conn.requests > 1:
 		conn.Close()
@@ -122,7 +122,7 @@ func (p *pod) serveTCP(conn *serverConn) {
 	defer conn.Close()
 	var c call
 	if line, err := conn.reader.ReadBytes('\n'); err == nil && json.Unmarshal(line[len(tcpPreface):], &c) == nil {
-		p.service.attempts.add(c.ID, p, conn.LocalAddr())
+		p.service.attempts.add(c.ID, p, conn.LocalAddr(), conn.RemoteAddr())
 		respond(conn, conn, c)
 	}
 }

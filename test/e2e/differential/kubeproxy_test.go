@@ -17,16 +17,22 @@ const kubeProxyPort = targetPort + 1
 
 // syncKubeProxy writes NAT rules like kube-proxy's into the node's network namespace. Each new connection to a
 // ClusterIP goes to a random ready pod of the same IP family, and stays there. Without a ready pod the node refuses
-// the connection, because nothing listens on a ClusterIP.
+// the connection, because nothing listens on a ClusterIP. It also drops new connections to the silent pods.
 func syncKubeProxy(t *testing.T, node *harness.Network, services []*service) {
 	t.Helper()
 	for program, is6 := range map[string]bool{"iptables-restore": false, "ip6tables-restore": true} {
-		var rules strings.Builder
+		var rules, drops strings.Builder
 		// The kernel tracks open connections only while some rule needs that.
 		rules.WriteString("*nat\n-A PREROUTING -m conntrack --ctstate INVALID -j RETURN\n")
 		for _, s := range services {
 			for i, ip := range s.clusterIPs() {
 				if ip.Is6() != is6 {
+					continue
+				}
+				for _, p := range s.silent {
+					fmt.Fprintf(&drops, "-A INPUT -d %s -p tcp --syn -j DROP\n", p.addrs[i])
+				}
+				if s.failsReadiness {
 					continue
 				}
 				for n, p := range s.ready {
@@ -38,7 +44,7 @@ func syncKubeProxy(t *testing.T, node *harness.Network, services []*service) {
 		}
 		var out strings.Builder
 		cmd := exec.Command(harness.Program(t, program), "--wait")
-		cmd.Stdin, cmd.Stderr = strings.NewReader(rules.String()+"COMMIT\n"), &out
+		cmd.Stdin, cmd.Stderr = strings.NewReader(rules.String()+"COMMIT\n*filter\n"+drops.String()+"COMMIT\n"), &out
 		if err := node.Do(cmd.Run); err != nil {
 			t.Fatalf("%s: %v\n%s", program, err, &out)
 		}

@@ -31,12 +31,14 @@ const (
 	waitForReady   option = "wait-for-ready"
 	upstreams      option = "upstreams"
 	idleTimeout    option = "http-idle-timeout"
+	fewStreams     option = "streams-per-connection"
 )
 
 const (
-	hashKey      = "x-user"
-	hedgeDelay   = 100 * time.Millisecond
-	requestLimit = 50
+	hashKey              = "x-user"
+	hedgeDelay           = 100 * time.Millisecond
+	requestLimit         = 50
+	streamsPerConnection = 2
 )
 
 type optionRow struct {
@@ -62,6 +64,7 @@ var optionTable = []optionRow{
 	{waitForReady, annotations.WaitForReady, []string{"2m"}},
 	{upstreams, annotations.Upstreams, []string{"declared"}},
 	{idleTimeout, annotations.HTTPIdleTimeout, []string{"1m"}},
+	{fewStreams, annotations.StreamsPerConnection, []string{strconv.Itoa(streamsPerConnection)}},
 }
 
 // options holds the values of the options that are set.

@@ -23,6 +23,7 @@ type player struct {
 	hadResets atomic.Bool // a call may have been reset or hedged, which Envoy counts as a connection failure
 	ejected   atomic.Bool // a pod was ejected for that reason
 
+	pools   []pool        // of the direct and the proxied client, during a rollout
 	traffic []func()      // each ends calls that are in flight, and checks them
 	waiting chan struct{} // closed when the calls that may wait for the agent have ended; nil without such calls
 }
@@ -205,6 +206,7 @@ func (p *player) beforeChange(c change) {
 	switch {
 	case c == rollout:
 		p.startTraffic("")
+		p.pools = p.openPools()
 	case c == scaleUp && p.waitsForPod() && p.route == "" && p.event.isHealthy() && !p.hasStandby:
 		p.startWaitingCall()
 	}
@@ -221,6 +223,7 @@ func (p *player) afterChange(c change) {
 	}
 	p.primary.stopTerminatingPods()
 	p.stopTraffic()
+	p.compareStalls()
 	p.mayWaitForAgent(func() {
 		if c == scaleUp && p.hasStandby {
 			p.leaveStandby()

@@ -34,7 +34,7 @@ func (c comparison) isHedged() bool {
 // checkAttempts checks how often a call was delivered.
 func (c comparison) checkAttempts() error {
 	attempts, limit := c.proxied.attempts, 1
-	isHedgedFallback := c.isHedged() && c.event.agentIsDown() && !c.balanced // see unloadedRow
+	isHedgedFallback := c.isHedged() && (c.mayUseClusterIP() || c.event.agentIsDown() && !c.balanced)
 	switch {
 	case c.call.ClosesIdle:
 		limit = 2
@@ -91,6 +91,9 @@ func (p *player) probePromises() {
 	if p.options.has(roundRobin) && !p.options.has(affinity) {
 		p.await("equal shares", p.probeShares) // slow start ends
 	}
+	if p.options.has(fewStreams) {
+		p.await("more connections", p.probeConnections)
+	}
 	if p.options.has(maxRequests) {
 		p.await("the request limit", p.probeRequestLimit) // canceled calls end
 	}
@@ -123,6 +126,24 @@ func (p *player) probeShares() error {
 	inTurn := slices.Equal(slices.Collect(maps.Values(shares)), []int{5, 5, 5}) && slices.Equal(order[3:], order[:12])
 	if !inTurn && !p.wasEjected() {
 		return fmt.Errorf("calls reached %v", order)
+	}
+	return nil
+}
+
+// probeConnections checks that concurrent streams could reach several processes of each pod.
+func (p *player) probeConnections() error {
+	var streams []func() outcome
+	for range 8 * streamsPerConnection {
+		streams = append(streams, p.proxied.hold(p.ctx, call{Kind: bidiStream}))
+	}
+	connections := map[string]int{}
+	for _, finish := range streams {
+		for _, a := range finish().attempts {
+			connections[a.from+" "+a.pod.name]++
+		}
+	}
+	if len(connections) < 8 {
+		return fmt.Errorf("the streams used the connections %v", connections)
 	}
 	return nil
 }

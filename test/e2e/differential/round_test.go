@@ -22,6 +22,7 @@ func (w *world) playRound(events []event, i int) {
 	w.playFirstCalls(i, e)
 	w.playChanges(i, e)
 	w.each(i, func(p *player) { p.mayWaitForAgent(func() { p.playCalls(p.rounds[i]) }) })
+	w.playReadinessFailures(i, e)
 	if !e.sidecarIsDown() {
 		w.injected.Envoy.WaitReady(w.t, testbed.Timeout) // fails if it has crashed
 		w.checkEjections()
@@ -57,6 +58,9 @@ func (w *world) playEvent(i int, e event) {
 		if e.sidecarIsDown() && p.hasStandby && !p.empty {
 			p.stopTraffic()
 			p.leaveStandby() // the exiting sidecar may have reset a connection attempt
+		}
+		if e == sidecarRestarts && p.route == "" {
+			p.stopTraffic() // a connection returns to the sidecar only once its stream has ended
 		}
 		if p.firstRound < i {
 			if e == sidecarRestarts && p.hasServers() && !p.isServed() {
@@ -99,6 +103,9 @@ func (w *world) playChanges(i int, e event) {
 		c, s := p.rounds[i].change, p.primary
 		if c == rollout || c == scaleToZero {
 			s.terminating, s.ready = s.ready, nil
+		}
+		if p.survivesSilentPods() || e.isHealthy() {
+			s.silent = append(s.silent, s.terminating...)
 		}
 		if c == scaleToZero {
 			s.stopTerminatingPods()

@@ -37,9 +37,11 @@ type service struct {
 	maxStreams uint32
 	attempts   *attemptLog
 
-	revision    int
-	ready       []*pod
-	terminating []*pod
+	failsReadiness bool   // all pods do, but keep serving
+	silent         []*pod // former pods, whose addresses drop new connections
+	revision       int
+	ready          []*pod
+	terminating    []*pod
 }
 
 func (s *service) authority() string { return fmt.Sprintf("%s.prod:%d", s.name, servicePort) }
@@ -154,6 +156,9 @@ func (s *service) podObject(p *pod) *corev1.Pod {
 	}
 	if slices.Contains(s.terminating, p) {
 		testbed.Terminate(o)
+	}
+	if s.failsReadiness {
+		o.Status.Conditions[0].Status = corev1.ConditionFalse
 	}
 	return o
 }

@@ -6,10 +6,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -18,21 +16,6 @@ import (
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
-
-// blackhole returns an address that drops SYNs, because its accept queue is full.
-func blackhole(t *testing.T) *net.TCPAddr {
-	l, err := net.Listen("tcp", testbed.NextAddr()+":0")
-	must(t, err)
-	t.Cleanup(func() { l.Close() })
-	raw, err := l.(*net.TCPListener).SyscallConn()
-	must(t, err)
-	must(t, raw.Control(func(fd uintptr) { err = syscall.Listen(int(fd), 0) }))
-	must(t, err)
-	conn, err := net.Dial("tcp", l.Addr().String())
-	must(t, err)
-	t.Cleanup(func() { conn.Close() })
-	return l.Addr().(*net.TCPAddr)
-}
 
 // The calls expire before the connect timeout, so none of them fails with its connection.
 func TestBlackholedPodIsEjectedWithoutWaitingForStatistics(t *testing.T) {
@@ -43,7 +26,7 @@ func TestBlackholedPodIsEjectedWithoutWaitingForStatistics(t *testing.T) {
 		}
 		delete(b, "stats_sinks")
 	}
-	addr := blackhole(t)
+	addr := testbed.Blackhole(t, testbed.NextAddr()+":0")
 	lost := n.Add(testbed.NewPod("cart-1-lost", addr.IP.String(), addr.Port))
 	lost.Annotations = map[string]string{annotations.Services: fmt.Sprint(addr.Port, "=", cart)}
 	good, _ := n.Serve("cart-2-good", []string{cart})

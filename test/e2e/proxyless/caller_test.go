@@ -5,7 +5,6 @@ package proxyless_test
 import (
 	"context"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
@@ -27,7 +26,8 @@ type result struct {
 	step     int // in which a call began, or a stream ended; 0 is before the first
 	user     int
 	kind     callKind // empty for a stream
-	streamTo string   // the pod of a stream that had reached one
+	took     time.Duration
+	streamTo string // the pod of a stream that had reached one
 }
 
 // isExpected reports whether a pod responded as it was asked to. The text then is its name.
@@ -49,7 +49,6 @@ type caller struct {
 	step       int
 	calls      []result
 	streamEnds []result
-	streams    []string // the pods with open streams
 }
 
 func (c *caller) locked(f func()) {
@@ -105,11 +104,12 @@ func (c *caller) startCall(kind callKind, user int) (wait func()) {
 	}
 	call := result{user: user, kind: kind}
 	c.locked(func() { call.step = c.step })
+	began := time.Now()
 	responses := c.worker.start("unary", c.currentTarget(), "/"+grpcService+"/Say",
 		"x-kind="+string(kind), fmt.Sprint("x-user=", user))
 	return func() {
 		if r, ok := c.worker.next(responses); ok {
-			call.response = r
+			call.response, call.took = r, time.Since(began)
 			c.locked(func() { c.calls = append(c.calls, call) })
 		}
 	}
@@ -130,13 +130,9 @@ func (c *caller) keepStream(ctx context.Context) {
 			}
 			if end.code == codes.OK {
 				end.streamTo = end.text
-				c.locked(func() { c.streams = append(c.streams, end.streamTo) })
 			}
 		}
 		c.locked(func() {
-			if i := slices.Index(c.streams, end.streamTo); i >= 0 {
-				c.streams = slices.Delete(c.streams, i, i+1)
-			}
 			end.step = c.step
 			c.streamEnds = append(c.streamEnds, end)
 		})

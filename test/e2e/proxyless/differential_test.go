@@ -255,6 +255,7 @@ func (r *round) check() {
 		r.t.Run(fmt.Sprint("seed-", s.seed), func(t *testing.T) {
 			t.Log(s.history)
 			checkCalls(t, r.callers[i])
+			checkStalls(t, r.callers[i])
 			checkPlacement(t, r.callers[i])
 		})
 	}

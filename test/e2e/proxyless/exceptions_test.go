@@ -34,14 +34,6 @@ func (h *history) addsRing(step int) bool {
 	return !before.balancer.usesRing() || before.route != h.settings[step].route
 }
 
-// podsWithoutEvenShare returns the pods that may get fewer calls: least request counts an idle stream as a request.
-func (c *caller) podsWithoutEvenShare() []string {
-	if s := c.service; s.library.hasLeastRequest && (s.current.balancer == adaptive || s.mayIgnoreRing()) {
-		return c.streams
-	}
-	return nil
-}
-
 // mayIgnoreRing reports whether calls may still be even although the Service now has a ring. grpc-java 1.68 keeps its
 // previous policy until the new one is connected, and a ring connects only when it gets calls.
 func (h *history) mayIgnoreRing() bool {
@@ -53,4 +45,10 @@ func (h *history) mayIgnoreRing() bool {
 // the client's pods, so grpc-js starts a timer of 15 minutes, which keeps the process running.
 func (h *history) needsOverlappingRevisions(o outage) bool {
 	return strings.HasPrefix(h.library.name, "grpc-js") && (o == agentKilled || o == agentStopped)
+}
+
+// waitsForSilentPods reports whether a pod must keep serving until the clients know that it terminates. A ring waits for
+// the connection to the pod that it has picked.
+func (h *history) waitsForSilentPods(before, after settings) bool {
+	return before.balancer.usesRing() || after.balancer.usesRing()
 }

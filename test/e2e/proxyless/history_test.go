@@ -66,6 +66,7 @@ type history struct {
 	sequence      []callKind // which the client repeats
 	isBatch       bool       // the calls of the sequence are concurrent
 	streams       int
+	stopsAtOnce   bool // a pod that is scaled away has no preStop delay
 	settings      [1 + len(steps)]settings
 }
 
@@ -113,10 +114,11 @@ func generate(seed uint64) *history {
 		}
 		h.settings[step+1] = s
 	}
+	h.stopsAtOnce = random.IntN(2) == 0
 	return h
 }
 
 func (h *history) String() string {
-	return fmt.Sprintf("%s repeats %v (batch: %t) beside %d streams; reflection: %t, gRPC name: %t; settings: %v",
-		h.library.name, h.sequence, h.isBatch, h.streams, h.hasReflection, h.dialsGRPCName, h.settings)
+	return fmt.Sprintf("%s repeats %v (batch: %t) beside %d streams; reflection: %t, gRPC name: %t, stops at once: %t; settings: %v",
+		h.library.name, h.sequence, h.isBatch, h.streams, h.hasReflection, h.dialsGRPCName, h.stopsAtOnce, h.settings)
 }

@@ -8,10 +8,14 @@ import (
 	"math"
 	"slices"
 	"testing"
+	"time"
 )
 
 // sigmas is by how many standard deviations random picks may miss a share.
 const sigmas = 4.5
+
+// Calls that exceed shortDeadline stall their client. A proxyless client may be stalled for extraStall longer than its control.
+const shortDeadline, extraStall = 300 * time.Millisecond, 3 * time.Second
 
 // failures returns the calls that failed, and the streams that ended although their pod was still there.
 func (c *caller) failures() []result {
@@ -43,6 +47,26 @@ func checkCalls(t *testing.T, callers pair[*caller]) {
 	}
 }
 
+// stalled returns the total time of the calls that would have missed a short deadline, after the client's start.
+func (c *caller) stalled() (total time.Duration) {
+	for _, r := range c.calls {
+		isExcused := exceptionFor(c.service.history, r) != ""
+		if r.step > 0 && r.took > shortDeadline && !isExcused {
+			total += r.took
+		}
+	}
+	if c.service.isBatch {
+		total /= time.Duration(len(c.service.sequence))
+	}
+	return total
+}
+
+func checkStalls(t *testing.T, callers pair[*caller]) {
+	if stalled, control := callers.proxyless.stalled(), callers.control.stalled(); stalled > control+extraStall {
+		t.Errorf("the proxyless client was stalled for %v, and the control for %v", stalled, control)
+	}
+}
+
 // finalCalls returns the last calls that reached a pod.
 func (c *caller) finalCalls() []result {
 	last := slices.Clone(c.calls[len(c.calls)-finalCalls:])
@@ -61,15 +85,15 @@ func checkPlacement(t *testing.T, callers pair[*caller]) {
 	case affinity:
 		err = checkSticky(calls, func(result) int { return 0 })
 	default:
-		err = s.checkShares(calls, callers.proxyless.podsWithoutEvenShare())
-		if control := s.checkShares(callers.control.finalCalls(), nil); control != nil {
+		err = s.checkShares(calls)
+		if control := s.checkShares(callers.control.finalCalls()); control != nil {
 			t.Logf("the control is uneven: %v; the proxyless client: %v", control, err)
 			return
 		}
 	}
 	if err != nil && s.mayIgnoreRing() {
 		t.Logf("exception (grpc-java 1.68 ignores a new ring): %v", err)
-		err = s.checkShares(calls, callers.proxyless.podsWithoutEvenShare())
+		err = s.checkShares(calls)
 	}
 	if err != nil {
 		t.Error(err)
@@ -99,18 +123,17 @@ func expect(n int, share float64) (mean, margin float64) {
 	return float64(n) * share, sigmas * math.Sqrt(float64(n)*share*(1-share))
 }
 
-// checkShares checks that the ready pods, apart from the ignored ones, have even shares of their calls.
-func (s *service) checkShares(calls []result, ignored []string) (err error) {
+// checkShares checks that the ready pods have even shares of their calls.
+func (s *service) checkShares(calls []result) (err error) {
 	counts, total := map[string]int{}, 0
 	for _, r := range calls {
 		counts[r.text]++
 	}
-	compared := slices.DeleteFunc(slices.Clone(s.ready), func(p *server) bool { return slices.Contains(ignored, p.Name) })
-	for _, p := range compared {
+	for _, p := range s.ready {
 		total += counts[p.Name]
 	}
-	for _, p := range compared {
-		if mean, margin := expect(total, 1/float64(len(compared))); math.Abs(float64(counts[p.Name])-mean) > margin {
+	for _, p := range s.ready {
+		if mean, margin := expect(total, 1/float64(len(s.ready))); math.Abs(float64(counts[p.Name])-mean) > margin {
 			err = errors.Join(err, fmt.Errorf("%s has no even share of %v", p.Name, counts))
 		}
 	}

@@ -52,7 +52,8 @@ type service struct {
 
 type server struct {
 	*demo.Sample
-	pod *corev1.Pod
+	pod      *corev1.Pod
+	isSilent bool
 }
 
 func newService(t *testing.T, h *history, index int) *service {
@@ -83,7 +84,7 @@ func (s *service) startServer(replicaSet string) *server {
 		options = append(options, testbed.RefuseReflection(codes.Unimplemented))
 	}
 	sample := testbed.StartServer(s.t, name, podPort, s.grpcServices(), options...)
-	return &server{sample, testbed.NewPod(name, sample.IP(), podPort)}
+	return &server{Sample: sample, pod: testbed.NewPod(name, sample.IP(), podPort)}
 }
 
 // change starts the new pods, and lets the others terminate. Those keep serving until stopTerminating.
@@ -93,6 +94,12 @@ func (s *service) change(to settings, during outage) {
 		kept = 0
 	}
 	s.outgoing = slices.Clone(s.ready[kept:])
+	if s.stopsAtOnce && kept > 0 && !s.waitsForSilentPods(s.current, to) {
+		for _, old := range s.outgoing {
+			go old.GracefulStop() // until stopTerminating
+			s.silence(old)
+		}
+	}
 	if kept > 0 || !s.needsOverlappingRevisions(during) {
 		s.terminateOutgoing()
 	}
@@ -114,9 +121,18 @@ func (s *service) terminateOutgoing() {
 func (s *service) stopTerminating(step int) {
 	for _, old := range s.terminating {
 		old.Stop()
+		s.silence(old)
 		s.stoppedIn[old.Name] = step
 	}
 	s.terminating = nil
+}
+
+// silence makes the address of a server that has closed its listener drop packets, like that of a deleted pod.
+func (s *service) silence(old *server) {
+	if !old.isSilent {
+		old.isSilent = true
+		testbed.Blackhole(s.t, old.Addr())
+	}
 }
 
 // addTo adds the objects of the Service to a manifest.
