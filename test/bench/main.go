@@ -122,8 +122,8 @@ type benchmark struct {
 // benchmarks lists the benchmarks in execution order.
 var benchmarks = []benchmark{
 	oneChange, propagation, flatness, start, watches, relist, sidecars, cost, tunnel, idle, redirected, greedy,
-	busyNode, lease, releaseCalls, releaseStreams, releaseTunnel, balance, proxylessLatency, jvm, overload, rateLimit,
-	scale, sizing,
+	busyNode, lease, releaseCalls, releaseIdle, releaseStreams, releaseTunnel, balance, proxylessLatency, jvm, overload,
+	rateLimit, scale, sizing,
 }
 
 // runner runs the benchmarks selected on the command line.

@@ -8,20 +8,35 @@ import (
 	"github.com/fingerpost/fingerpost/tools"
 )
 
-// releaseCalls and releaseStreams compare redirected calls with the latest release. They need root; see TestReleaseCost
-// in test/e2e/costs.
+// These benchmarks compare redirected sidecars with the latest release. They need root; see TestReleaseCost in
+// test/e2e/costs.
 var (
-	releaseCalls   = benchmark{names: []string{"release/call/cpu"}, run: runReleaseCalls}
+	releaseCalls   = benchmark{names: []string{"release/call/cpu", "release/call/failing-cpu"}, run: runReleaseCalls}
+	releaseIdle    = benchmark{names: []string{"release/idle/cpu"}, run: runReleaseIdle}
 	releaseStreams = benchmark{names: []string{"release/stream/download", "release/stream/upload"}, run: runReleaseStreams}
 )
 
-func runReleaseCalls(ctx context.Context, r *runner) ([]result, error) {
+func runReleaseCalls(ctx context.Context, r *runner) (results []result, err error) {
 	figures, err := r.measureRelease(ctx, "TestReleaseCost", "12", "35")
 	if err != nil {
 		return nil, err
 	}
-	cpu := compareWithRelease("release/call/", figure{"cpu", "us"}, figures)
-	cpu.requireAtMost(1.03)
+	for _, name := range []string{"cpu", "failing-cpu"} {
+		cpu := compareWithRelease("release/call/", figure{name, "us"}, figures)
+		cpu.requireAtMost(1.03)
+		results = append(results, cpu)
+	}
+	return results, nil
+}
+
+func runReleaseIdle(ctx context.Context, r *runner) ([]result, error) {
+	// Each measurement covers one of the sidecar's reports of its counters.
+	figures, err := r.measureRelease(ctx, "TestReleaseCost", "3", "3", "-cost-idle", "-idle-time", "10s")
+	if err != nil {
+		return nil, err
+	}
+	cpu := compareWithRelease("release/idle/", figure{"cpu", "millicores"}, figures)
+	cpu.requireAtMost(1.1)
 	return []result{cpu}, nil
 }
 

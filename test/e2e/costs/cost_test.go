@@ -153,14 +153,16 @@ func (w *way) download(t *testing.T) float64 { return mtlsfixture.Throughput(t, 
 func (w *way) upload(t *testing.T) float64   { return mtlsfixture.Throughput(t, w.conn, true) }
 
 // cpuPerCall makes concurrent calls, and returns the CPU time of the Envoys in microseconds per call.
-func (w *way) cpuPerCall(t *testing.T) float64 {
+func (w *way) cpuPerCall(t *testing.T) float64 { return w.cpuPer(t, func() { w.call(t) }) }
+
+func (w *way) cpuPer(t *testing.T, call func()) float64 {
 	const callers, each = 16, 20
 	before := envoyCPU(t, w.envoys...)
 	var all sync.WaitGroup
 	for range callers {
 		all.Go(func() {
 			for range each {
-				w.call(t)
+				call()
 			}
 		})
 	}

@@ -16,7 +16,7 @@ import (
 
 var (
 	idlePods = flag.Int("idle-pods", 1, "strict pods of TestIdleCost; every tenth has a running sidecar")
-	idleTime = flag.Duration("idle-time", time.Millisecond, "how long TestIdleCost and TestLeaseCost measure each agent")
+	idleTime = flag.Duration("idle-time", time.Millisecond, "how long each measurement without calls takes")
 )
 
 // TestIdleCost measures an idle agent's CPU use in millicores, without pods and with strict pods. The current agent and

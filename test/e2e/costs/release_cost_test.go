@@ -3,6 +3,7 @@
 package costs_test
 
 import (
+	"context"
 	"flag"
 	"fmt"
 	"math"
@@ -11,7 +12,13 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+
 	"github.com/fingerpost/fingerpost/daemonset/injection"
+	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/mtlsfixture"
@@ -23,7 +30,11 @@ import (
 var (
 	costSidecars = flag.Int("cost-sidecars", 1, "callers per agent in the comparisons with a release")
 	costStreams  = flag.Bool("cost-streams", false, "TestReleaseCost measures streams instead of unary calls")
+	costIdle     = flag.Bool("cost-idle", false, "TestReleaseCost measures sidecars without calls")
 )
+
+// failHeader makes the server of [startSide] fail a call.
+const failHeader = "fail"
 
 // TestReleaseCost compares redirected calls with the latest release. Each side has its own node, agent and bootstrap.
 // A process's memory layout biases its results, so each side has several sidecars, which are measured in pairs. FIGURE's
@@ -34,7 +45,10 @@ func TestReleaseCost(t *testing.T) {
 		startSide(t, "release", harness.Release(t, tools.LatestRelease)),
 		startSide(t, "current", testbed.Program),
 	}
-	measures := map[string]func(*way, *testing.T) float64{"cpu": (*way).cpuPerCall}
+	measures := map[string]func(*way, *testing.T) float64{"cpu": (*way).cpuPerCall, "failing-cpu": (*way).cpuPerFailure}
+	if *costIdle {
+		measures = map[string]func(*way, *testing.T) float64{"cpu": (*way).idleCPU}
+	}
 	if *costStreams {
 		measures = map[string]func(*way, *testing.T) float64{"download": (*way).download, "upload": (*way).upload}
 	}
@@ -45,6 +59,31 @@ func TestReleaseCost(t *testing.T) {
 		})
 	}
 	writeFigures(t, samples)
+}
+
+// cpuPerFailure is [way.cpuPerCall] while all calls fail.
+func (w *way) cpuPerFailure(t *testing.T) float64 {
+	ctx, cancel := context.WithTimeout(metadata.AppendToOutgoingContext(t.Context(), failHeader, "true"), testbed.Timeout)
+	defer cancel()
+	return w.cpuPer(t, func() {
+		if _, err := demo.Say(ctx, w.conn, w.service); status.Code(err) != codes.Internal {
+			t.Errorf("%s: got %v, want INTERNAL", w.name, err)
+		}
+	})
+}
+
+func failOnRequest(ctx context.Context, request any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+	if len(metadata.ValueFromIncomingContext(ctx, failHeader)) > 0 {
+		return nil, status.Error(codes.Internal, "as requested")
+	}
+	return next(ctx, request)
+}
+
+// idleCPU returns the CPU use of the Envoys without calls, in millicores.
+func (w *way) idleCPU(t *testing.T) float64 {
+	before, began := envoyCPU(t, w.envoys...), time.Now()
+	time.Sleep(*idleTime)
+	return 1000 * (envoyCPU(t, w.envoys...) - before).Seconds() / time.Since(began).Seconds()
 }
 
 // comparePairs measures both sides of each pair in random order, and adds the figures. Side 0 is the release.
@@ -91,7 +130,8 @@ func startSide(t *testing.T, name, program string) (ways []*way) {
 	n := testbed.NewTLSNode(t, nil)
 	n.AgentProgram = program
 	n.RestartAgent()
-	address := n.AddService("cart", n.NewPod("cart-1-a", mtls.Disabled).Serve(cartService, mtlsfixture.BulkStreams))
+	server := n.NewPod("cart-1-a", mtls.Disabled).Serve(cartService, mtlsfixture.BulkStreams, grpc.UnaryInterceptor(failOnRequest))
+	address := n.AddService("cart", server)
 	for i := range *costSidecars {
 		p := n.NewPod(fmt.Sprint("web-1-", i), mtls.Disabled)
 		e := startBootstrapped(n, p)
