@@ -179,8 +179,8 @@ type Compiler struct {
 	// split holds the addresses of the Service ports whose pods serve different gRPC services; see shared.go.
 	split   map[nodecache.Name][]netip.AddrPort
 	unsplit map[nodecache.Name]struct{} // those for which split has no room
-	// hashed has the clusters of each namespace for [Compiler.setHashed].
-	hashed map[string]map[string]bool
+	// kept has the clusters of each namespace for [Compiler.setKept].
+	kept map[string]map[string]bool
 	// routed holds the Services that affect route tables. parents indexes them by the namespaces of their routes, and
 	// hedged by their own.
 	routed          map[nodecache.Name]*routedService

@@ -102,7 +102,7 @@ func (c *Compiler) compileRedirectTable(namespace string, routed []routedHost, v
 		}
 		build := func(hosts []routedHost) *routev3.RouteConfiguration {
 			byAddress := c.redirectHosts(hosts, withRules, f)
-			byAddress.Hashed = slices.Sorted(maps.Keys(c.hashed[namespace]))
+			byAddress.Kept = slices.Sorted(maps.Keys(c.kept[namespace]))
 			return c.allowReentry(envoy.RedirectTable(c.redirectSeries, f, byAddress), hosts, len(byAddress.Routed))
 		}
 		if f.SharedClusters {
@@ -116,20 +116,20 @@ func (c *Compiler) compileRedirectTable(namespace string, routed []routedHost, v
 	}
 }
 
-// setHashed records whether a cluster for redirected calls is among [envoy.RedirectHosts.Hashed]. c.mu must be held.
-func (c *Compiler) setHashed(id requestID, isHashed bool) {
-	if c.hashed[id.namespace][id.name] == isHashed {
+// setKept records whether a cluster for redirected calls is among [envoy.RedirectHosts.Kept]. c.mu must be held.
+func (c *Compiler) setKept(id requestID, isKept bool) {
+	if c.kept[id.namespace][id.name] == isKept {
 		return
 	}
-	if c.hashed[id.namespace] == nil {
-		put(&c.hashed, id.namespace, map[string]bool{})
+	if c.kept[id.namespace] == nil {
+		put(&c.kept, id.namespace, map[string]bool{})
 	}
-	c.hashed[id.namespace][id.name] = true
-	if !isHashed {
-		delete(c.hashed[id.namespace], id.name)
+	c.kept[id.namespace][id.name] = true
+	if !isKept {
+		delete(c.kept[id.namespace], id.name)
 	}
-	if len(c.hashed[id.namespace]) == 0 {
-		delete(c.hashed, id.namespace)
+	if len(c.kept[id.namespace]) == 0 {
+		delete(c.kept, id.namespace)
 	}
 	c.markStale(id.namespace, staleSharedTable)
 }

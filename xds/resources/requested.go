@@ -228,7 +228,7 @@ func (c *Compiler) releaseCluster(id requestID) {
 		c.setReady(id)
 		c.removeCluster(id.name, xds.DemandScope(id.namespace))
 		c.setRules(q, nil)
-		c.setHashed(id, false)
+		c.setKept(id, false)
 		delete(c.requested, id)
 	}
 }
@@ -311,7 +311,7 @@ func (c *Compiler) compileRequested(r *endpoints.Resolver, q *requestedCluster) 
 	if t.Reason != "" || t.Candidates.NoneServes(q.ref.GRPC) {
 		c.setReady(q.requestID)
 		c.removeCluster(q.name, scope)
-		c.setHashed(q.requestID, false)
+		c.setKept(q.requestID, false)
 		return
 	}
 	q.keepProfile(&t)
@@ -327,7 +327,7 @@ func (c *Compiler) compileRequested(r *endpoints.Resolver, q *requestedCluster) 
 	}
 	isNew := !c.hasCluster(q.name, scope)
 	cluster := r.TargetCluster(q.ref, &t, c.policyOf(q.name, scope))
-	c.setHashed(q.requestID, isRedirected && cluster.Policy.IsHashed())
+	c.setKept(q.requestID, isRedirected && cluster.NeedsOwnEndpoints())
 	c.publishCluster(q.namespace, scope, &cluster, plainSidecar)
 	es, last := cluster.Endpoints, endpoints.Endpoint{}
 	if n := len(es) - 1; n >= 0 && es[n].LastResort {

@@ -39,7 +39,10 @@ const (
 
 // survivesSilentPods reports whether calls get past silent addresses without an agent. Otherwise pods that are replaced
 // during an outage refuse connections.
-func (h history) survivesSilentPods() bool { return h.route == "" && !h.options.has(hashing, affinity) }
+func (h history) survivesSilentPods() bool {
+	isDualStack := h.family == dualStack || h.family == ipv4Server // the clients dial IPv6 first
+	return h.route == "" && !h.options.has(hashing, affinity) && !isDualStack
+}
 
 // mayUseClusterIP reports whether the sidecar may bypass a cluster that has no connection, or has lost one.
 func (s situation) mayUseClusterIP() bool {
@@ -105,6 +108,9 @@ var outcomeExceptions = []exception{
 			isRoutedGet := c.route != "" && (c.call.Kind == webSocket || c.call.Kind == http1 && c.call.Idempotent)
 			isLarge := c.call.RequestSize > 1<<20
 			lostPriority := c.proxied.message == "no healthy upstream" // its last pod was ejected between two attempts
+			if c.call.ClosesIdle && len(c.proxied.attempts) == 1 {     // dead pods used up the attempts before this one
+				c.proxied.attempts = nil
+			}
 			return c.stale && !c.survivesSilentPods() && c.reachedNoPod() &&
 				(c.options.limitsFallback() || isLarge || (isRoutedGet || lostPriority) && c.options.has(locality))
 		},

@@ -67,3 +67,10 @@ func (c *Cluster) NeedsConnect() bool {
 		return !e.Pod.AcceptsRawTunnels && (e.IsServing() || !anyServing)
 	})
 }
+
+// NeedsOwnEndpoints reports whether the dialed address cannot stand in for the endpoints. It would move hashed calls, and
+// the IPv6 address of a dual-stack Service fails if the servers listen on IPv4.
+func (c *Cluster) NeedsOwnEndpoints() bool {
+	triesIPv4 := func(e Endpoint) bool { return e.OtherAddr.Is4() }
+	return c.Policy.IsHashed() || slices.ContainsFunc(c.Endpoints, triesIPv4)
+}

@@ -12,7 +12,7 @@ local function may_be_stale(name, cluster)
   end
   last_call = now
   most[name] = math.max(most[name] or 1, connections)
-  return connections < most[name] and not HASHED[name]
+  return connections < most[name] and not KEPT[name]
 end
 
 function envoy_on_route(call)

@@ -45,13 +45,13 @@ func withoutLease() *corev3.RuntimeFractionalPercent {
 }
 
 // addFallbackRoutes adds the routes for a sidecar without a lease to all virtual hosts but the routed ones, which come
-// first. code is the table's Lua code. For hashed, see [RedirectHosts].
-func addFallbackRoutes(table *routev3.RouteConfiguration, routed int, code string, hashed []string) {
-	entries := make([]string, len(hashed))
-	for i, cluster := range hashed {
+// first. code is the table's Lua code. For kept, see [RedirectHosts].
+func addFallbackRoutes(table *routev3.RouteConfiguration, routed int, code string, kept []string) {
+	entries := make([]string, len(kept))
+	for i, cluster := range kept {
 		entries[i] = fmt.Sprintf("[%q] = true", cluster)
 	}
-	code = fmt.Sprintf("local FORGET_AFTER, HASHED = %.0f, {%s}\n%s", idleTimeout.Seconds(), strings.Join(entries, ", "), code)
+	code = fmt.Sprintf("local FORGET_AFTER, KEPT = %.0f, {%s}\n%s", idleTimeout.Seconds(), strings.Join(entries, ", "), code)
 	hosts := table.GetVirtualHosts()[routed:]
 	byService, rest := hosts[:len(hosts)-1], hosts[len(hosts)-1]
 	rest.Routes = slices.Concat([]*routev3.Route{fallbackRoute(code, true)}, rest.GetRoutes())

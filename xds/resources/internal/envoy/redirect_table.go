@@ -88,9 +88,8 @@ type RedirectHosts struct {
 	Unloaded []string
 	// Split lists the domains that need a cluster per gRPC service, because their pods serve different services.
 	Split []string
-	// Hashed lists the clusters that select a pod by hashing. They keep their calls without a lease, because the
-	// ClusterIP would move them.
-	Hashed []string
+	// Kept lists the clusters that keep their calls without a lease; see [endpoints.Cluster.NeedsOwnEndpoints].
+	Kept []string
 }
 
 // RedirectTable returns the route table for redirected calls, for bootstrap version 3 or later. The table of version 3
@@ -115,7 +114,7 @@ func RedirectTable(series uint32, f bootstrapversion.Features, hosts RedirectHos
 		return table
 	}
 	rest.Routes = slices.Concat([]*routev3.Route{sharedRoute()}, rest.GetRoutes())
-	addFallbackRoutes(table, len(withRules), code, hosts.Hashed)
+	addFallbackRoutes(table, len(withRules), code, hosts.Kept)
 	return withElapsedHeader(table)
 }
 

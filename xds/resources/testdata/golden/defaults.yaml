@@ -553,7 +553,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect, v5+redirect]
-digest: "MvTnmOwfk2k"
+digest: "7ld7iPrXFCM"
 like: "capture/000005d9 for v3+redirect in defaults"
 except:
   name: capture/000005d9/4
@@ -572,7 +572,7 @@ except:
                   source_code:
                     inline_string:
                       - local SHARED, ORIGINAL, ORIGINAL_GRPC = true, "original", "original-grpc"
-                      - local FORGET_AFTER, HASHED = 300, {}
+                      - local FORGET_AFTER, KEPT = 300, {}
                       - local FIRST, LAST = 4, -17
                       - (36 unchanged)
                       - -- Appended to redirect-v3.lua. SHARED is set if gRPC calls use their destination's shared cluster.
@@ -588,7 +588,7 @@ except:
                       - (1 unchanged)
                       - '  last_call = now'
                       - '  most[name] = math.max(most[name] or 1, connections)'
-                      - '  return connections < most[name] and not HASHED[name]'
+                      - '  return connections < most[name] and not KEPT[name]'
                       - (4 unchanged)
                       - '  local grpc = is_grpc(headers:get("content-type"))'
                       - '  local name = SHARED and grpc and headers:get("fingerpost-to") or by_service(call)'
@@ -611,7 +611,7 @@ except:
                   source_code:
                     inline_string:
                       - local SHARED, ORIGINAL, ORIGINAL_GRPC = true, "original", "original-grpc"
-                      - local FORGET_AFTER, HASHED = 300, {}
+                      - local FORGET_AFTER, KEPT = 300, {}
                       - local FIRST, LAST = 4, -17
                       - (36 unchanged)
                       - -- Appended to redirect-v3.lua. SHARED is set if gRPC calls use their destination's shared cluster.
@@ -627,7 +627,7 @@ except:
                       - (1 unchanged)
                       - '  last_call = now'
                       - '  most[name] = math.max(most[name] or 1, connections)'
-                      - '  return connections < most[name] and not HASHED[name]'
+                      - '  return connections < most[name] and not KEPT[name]'
                       - (4 unchanged)
                       - '  local grpc = is_grpc(headers:get("content-type"))'
                       - '  local name = SHARED and grpc and headers:get("fingerpost-to") or by_service(call)'
@@ -659,7 +659,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect+permissive, v5+redirect+permissive]
-digest: "CAp9HIxWgKQ"
+digest: "VMMNxvoOS0k"
 like: "capture/000005d9/4 for v4+redirect in defaults"
 except:
   response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]

@@ -253,7 +253,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect]
-digest: "Vi2nHtHyxA8"
+digest: "gcm-9G7Kji0"
 like: "capture/000005d9/4 for v4+redirect in defaults"
 except:
   cluster_specifier_plugins:
@@ -308,7 +308,7 @@ except:
           source_code:
             inline_string: |
               local SHARED, ORIGINAL, ORIGINAL_GRPC = false, "original", "original-grpc"
-              local FORGET_AFTER, HASHED = 300, {}
+              local FORGET_AFTER, KEPT = 300, {}
               local FIRST, LAST = 4, -17
               -- The ends of cluster names, by path. Callers can invent paths, so the cache is bounded.
               local suffixes, size = {}, 0
@@ -359,7 +359,7 @@ except:
                 end
                 last_call = now
                 most[name] = math.max(most[name] or 1, connections)
-                return connections < most[name] and not HASHED[name]
+                return connections < most[name] and not KEPT[name]
               end
 
               function envoy_on_route(call)
@@ -545,7 +545,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect+permissive]
-digest: "OIULA04PCcg"
+digest: "D5T9-YCjtww"
 like: "capture/000005d9/4 for v4+redirect in hedging"
 except:
   response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]

@@ -203,7 +203,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect]
-digest: "SR_prHl2sfQ"
+digest: "z5i5nXLxuo8"
 like: "capture/000005d9/4 for v4+redirect in defaults"
 except:
   cluster_specifier_plugins:
@@ -258,7 +258,7 @@ except:
           source_code:
             inline_string: |
               local SHARED, ORIGINAL, ORIGINAL_GRPC = false, "original", "original-grpc"
-              local FORGET_AFTER, HASHED = 300, {}
+              local FORGET_AFTER, KEPT = 300, {}
               local FIRST, LAST = 4, -17
               -- The ends of cluster names, by path. Callers can invent paths, so the cache is bounded.
               local suffixes, size = {}, 0
@@ -309,7 +309,7 @@ except:
                 end
                 last_call = now
                 most[name] = math.max(most[name] or 1, connections)
-                return connections < most[name] and not HASHED[name]
+                return connections < most[name] and not KEPT[name]
               end
 
               function envoy_on_route(call)

@@ -371,7 +371,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect]
-digest: "obb1IpAphfg"
+digest: "JFHDNx13vOc"
 like: "capture/000005d9 for v3+redirect in weighted-routes"
 except:
   name: capture/000005d9/4
@@ -391,7 +391,7 @@ except:
                   source_code:
                     inline_string:
                       - local SHARED, ORIGINAL, ORIGINAL_GRPC = true, "original", "original-grpc"
-                      - local FORGET_AFTER, HASHED = 300, {}
+                      - local FORGET_AFTER, KEPT = 300, {}
                       - local FIRST, LAST = 4, -17
                       - (36 unchanged)
                       - -- Appended to redirect-v3.lua. SHARED is set if gRPC calls use their destination's shared cluster.
@@ -407,7 +407,7 @@ except:
                       - (1 unchanged)
                       - '  last_call = now'
                       - '  most[name] = math.max(most[name] or 1, connections)'
-                      - '  return connections < most[name] and not HASHED[name]'
+                      - '  return connections < most[name] and not KEPT[name]'
                       - (4 unchanged)
                       - '  local grpc = is_grpc(headers:get("content-type"))'
                       - '  local name = SHARED and grpc and headers:get("fingerpost-to") or by_service(call)'
@@ -430,7 +430,7 @@ except:
                   source_code:
                     inline_string:
                       - local SHARED, ORIGINAL, ORIGINAL_GRPC = true, "original", "original-grpc"
-                      - local FORGET_AFTER, HASHED = 300, {}
+                      - local FORGET_AFTER, KEPT = 300, {}
                       - local FIRST, LAST = 4, -17
                       - (36 unchanged)
                       - -- Appended to redirect-v3.lua. SHARED is set if gRPC calls use their destination's shared cluster.
@@ -446,7 +446,7 @@ except:
                       - (1 unchanged)
                       - '  last_call = now'
                       - '  most[name] = math.max(most[name] or 1, connections)'
-                      - '  return connections < most[name] and not HASHED[name]'
+                      - '  return connections < most[name] and not KEPT[name]'
                       - (4 unchanged)
                       - '  local grpc = is_grpc(headers:get("content-type"))'
                       - '  local name = SHARED and grpc and headers:get("fingerpost-to") or by_service(call)'
@@ -478,7 +478,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect+permissive]
-digest: "4KGpNPdR7QY"
+digest: "i5K9IolzSwA"
 like: "capture/000005d9/4 for v4+redirect in weighted-routes"
 except:
   response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]
