@@ -103,7 +103,14 @@ func (w *world) playReadinessFailures(i int, e event) {
 	clients.Wait()
 	w.publish(e)
 	for _, p := range affected {
-		clients.Go(p.settle)
+		clients.Go(func() {
+			p.await("new connections to be accepted", func() error {
+				cl := p.proxied.fresh()
+				defer cl.close()
+				return p.follows(cl, true)
+			})
+			p.settle()
+		})
 	}
 	clients.Wait()
 }

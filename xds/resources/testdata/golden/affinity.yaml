@@ -204,7 +204,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect+permissive]
-digest: "VMMNxvoOS0k"
+digest: "x8H4mt6vvYE"
 like: "capture/000005d9/4 for v4+redirect+permissive in defaults"
 ---
 rds: "egress"

@@ -553,7 +553,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect, v5+redirect]
-digest: "7ld7iPrXFCM"
+digest: "Al3c5_Grzao"
 like: "capture/000005d9 for v3+redirect in defaults"
 except:
   name: capture/000005d9/4
@@ -581,20 +581,22 @@ except:
                       - -- The most connections that each cluster has had during this outage.
                       - local most, last_call = {}, 0
                       - (1 unchanged)
-                      - local function may_be_stale(name, cluster)
+                      - local function may_be_stale(name, cluster, fallback)
                       - '  local now, connections = os.time(), cluster:numConnections()'
                       - '  if now - last_call > FORGET_AFTER then'
                       - '    most = {}'
                       - (1 unchanged)
                       - '  last_call = now'
-                      - '  most[name] = math.max(most[name] or 1, connections)'
+                      - '  -- Each worker has its own table. If the other has fallen back, two connections may both lead to the ClusterIP.'
+                      - '  local least = fallback:numConnections() > 0 and 3 or 1'
+                      - '  most[name] = math.max(most[name] or least, connections)'
                       - '  return connections < most[name] and not KEPT[name]'
                       - (4 unchanged)
                       - '  local grpc = is_grpc(headers:get("content-type"))'
                       - '  local name = SHARED and grpc and headers:get("fingerpost-to") or by_service(call)'
                       - '  local original = grpc and ORIGINAL_GRPC or ORIGINAL'
-                      - '  local cluster = call:getCluster(name)'
-                      - '  if (cluster == nil or may_be_stale(name, cluster)) and call:getCluster(original) ~= nil then'
+                      - '  local cluster, fallback = call:getCluster(name), call:getCluster(original)'
+                      - '  if fallback ~= nil and (cluster == nil or may_be_stale(name, cluster, fallback)) then'
                       - '    return original'
                       - (1 unchanged)
                       - '  return name'
@@ -620,20 +622,22 @@ except:
                       - -- The most connections that each cluster has had during this outage.
                       - local most, last_call = {}, 0
                       - (1 unchanged)
-                      - local function may_be_stale(name, cluster)
+                      - local function may_be_stale(name, cluster, fallback)
                       - '  local now, connections = os.time(), cluster:numConnections()'
                       - '  if now - last_call > FORGET_AFTER then'
                       - '    most = {}'
                       - (1 unchanged)
                       - '  last_call = now'
-                      - '  most[name] = math.max(most[name] or 1, connections)'
+                      - '  -- Each worker has its own table. If the other has fallen back, two connections may both lead to the ClusterIP.'
+                      - '  local least = fallback:numConnections() > 0 and 3 or 1'
+                      - '  most[name] = math.max(most[name] or least, connections)'
                       - '  return connections < most[name] and not KEPT[name]'
                       - (4 unchanged)
                       - '  local grpc = is_grpc(headers:get("content-type"))'
                       - '  local name = SHARED and grpc and headers:get("fingerpost-to") or by_service(call)'
                       - '  local original = grpc and ORIGINAL_GRPC or ORIGINAL'
-                      - '  local cluster = call:getCluster(name)'
-                      - '  if (cluster == nil or may_be_stale(name, cluster)) and call:getCluster(original) ~= nil then'
+                      - '  local cluster, fallback = call:getCluster(name), call:getCluster(original)'
+                      - '  if fallback ~= nil and (cluster == nil or may_be_stale(name, cluster, fallback)) then'
                       - '    return original'
                       - (1 unchanged)
                       - '  return name'
@@ -659,7 +663,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect+permissive, v5+redirect+permissive]
-digest: "VMMNxvoOS0k"
+digest: "x8H4mt6vvYE"
 like: "capture/000005d9/4 for v4+redirect in defaults"
 except:
   response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]

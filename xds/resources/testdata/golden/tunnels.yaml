@@ -147,12 +147,12 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect]
-digest: "7ld7iPrXFCM"
+digest: "Al3c5_Grzao"
 like: "capture/000005d9/4 for v4+redirect in defaults"
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect+permissive, v4+redirect+uncertified, v4+redirect+strict]
-digest: "VMMNxvoOS0k"
+digest: "x8H4mt6vvYE"
 like: "capture/000005d9/4 for v4+redirect+permissive in defaults"
 ---
 rds: "egress"
