@@ -25,6 +25,8 @@ type client struct {
 	w       *world
 	from    *testbed.TLSPod
 	address string
+	// mayPause is set if the channel is idle between two calls whenever the machine is slow.
+	mayPause bool
 
 	// mu guards the fields below.
 	mu                 sync.Mutex
@@ -103,8 +105,9 @@ func (c *client) keepCalling(pause time.Duration) *client {
 	})
 }
 
-// keepBusy never leaves its channel without a call in flight.
+// keepBusy starts each call as soon as it can, or keeps a stream open.
 func (c *client) keepBusy(b busyChannel) *client {
+	c.mayPause = b.workers > 0
 	return c.run(func(conn *grpc.ClientConn) {
 		var calls sync.WaitGroup
 		defer calls.Wait()

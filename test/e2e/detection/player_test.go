@@ -178,7 +178,9 @@ func (p *player) check(t *testing.T) {
 	}
 	for _, c := range p.harmless {
 		mayBeRedirected := c.from == p.w.web && p.isBalanced() || c.from == p.w.jobs[0] && p.pods > 1
-		if len(c.errors) > 0 || c.direct+c.redirected != 1 || (c.redirected > 0 && !mayBeRedirected) {
+		wasResetInAPause := c.mayPause && c.direct == 1 && c.redirected == 1
+		hasReconnected := c.direct+c.redirected != 1 && !wasResetInAPause
+		if len(c.errors) > 0 || hasReconnected || (c.redirected > 0 && !mayBeRedirected) {
 			t.Errorf("%s was disturbed, unlike its control: %v", c.from.ID, c)
 		}
 	}

@@ -108,11 +108,13 @@ var outcomeExceptions = []exception{
 			isRoutedGet := c.route != "" && (c.call.Kind == webSocket || c.call.Kind == http1 && c.call.Idempotent)
 			isLarge := c.call.RequestSize > 1<<20
 			lostPriority := c.proxied.message == "no healthy upstream" // its last pod was ejected between two attempts
-			if c.call.ClosesIdle && len(c.proxied.attempts) == 1 {     // dead pods used up the attempts before this one
+			// Dead pods used up the other attempts.
+			metIdleClose := c.call.ClosesIdle && len(c.proxied.attempts) == 1
+			if metIdleClose {
 				c.proxied.attempts = nil
 			}
 			return c.stale && !c.survivesSilentPods() && c.reachedNoPod() &&
-				(c.options.limitsFallback() || isLarge || (isRoutedGet || lostPriority) && c.options.has(locality))
+				(c.options.limitsFallback() || isLarge || metIdleClose || (isRoutedGet || lostPriority) && c.options.has(locality))
 		},
 	},
 	{
