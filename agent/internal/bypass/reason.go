@@ -29,7 +29,7 @@ func (r Reason) Describe() (cause, fix string) {
 	case Repeated:
 		return "the application bypassed the sidecar again after a reset", "check the agent's log, and restart the pod"
 	case Busy:
-		return "calls are always in flight, and a reset would fail them", "restart the pod"
+		return "a reset could fail calls in flight", "restart the pod"
 	}
 	return "a reset is pending", "wait up to 20s"
 }

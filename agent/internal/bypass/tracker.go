@@ -18,7 +18,7 @@ const (
 	// makes it unlikely that a call starts just then. After that, shortSilence is enough. After maxWait, an urgent reset
 	// cuts the calls in flight, and any other connection is reported as [Busy].
 	longSilence  = 300 * time.Millisecond
-	shortSilence = 2 * time.Millisecond
+	shortSilence = 10 * time.Millisecond
 	patientFor   = 3 * time.Second
 	maxWait      = 10 * time.Second
 
@@ -63,6 +63,8 @@ type Caller struct {
 	// IsUrgent is set if the flow escapes a route or mTLS. Other flows only miss load balancing, and their connections are
 	// reset only if calls keep starting.
 	IsUrgent bool
+	// IsDetected is set if nobody has asked to proxy the port. A connection is then reset only if all its calls are counted.
+	IsDetected bool
 }
 
 // Bypass is a connection that bypasses its sidecar.
@@ -192,6 +194,8 @@ func (t *Tracker) ResetQuiet() (closed, pending int) {
 			pending++
 		case !t.sockets.Listens(b.socket, redirection.Port):
 			b.Reason = SidecarUnavailable
+		case !t.isStillDue(id, b):
+			pending++
 		case t.reset(b):
 			closed++
 			t.connections.Forget(id)
@@ -201,10 +205,17 @@ func (t *Tracker) ResetQuiet() (closed, pending int) {
 	return closed, pending
 }
 
+// isStillDue reads a connection again, because a call may have started during the system calls since the last reading.
+func (t *Tracker) isStillDue(id uint64, b *tracked) bool {
+	c, open := t.connections.Get(id)
+	return open && b.isDue(&c)
+}
+
 func (b *tracked) awaitsReset() bool { return b.Reason == Pending || b.Reason == Busy }
 
 func (b *tracked) isDue(c *Connection) bool {
-	if !b.IsUrgent && c.hasLongResponse() {
+	mayHaveOlderCalls := !c.CountedSince.IsZero()
+	if !b.IsUrgent && c.hasLongResponse() || b.IsDetected && mayHaveOlderCalls {
 		return false
 	}
 	waited, silence := time.Since(b.pendingSince), longSilence

@@ -276,3 +276,21 @@ func TestBusyConnectionIsReportedUntilItIsQuiet(t *testing.T) {
 		})
 	}
 }
+
+// A restarted agent does not know the streams that were opened before.
+func TestConnectionWithUncountedCallsIsResetUnlessItsPortWasDetected(t *testing.T) {
+	for isDetected, resets := range map[bool]int{false: 1, true: 0} {
+		synctest.Test(t, func(t *testing.T) {
+			n := newNode(t)
+			n.caller.IsUrgent, n.caller.IsDetected = false, isDetected
+			n.edit(func(c *Connection) { c.CountedSince = time.Now() })
+			for range 60 {
+				n.call(step)
+				n.run(time.Second)
+			}
+			if n.aborts != resets {
+				t.Errorf("detected: %t; %d resets, want %d", isDetected, n.aborts, resets)
+			}
+		})
+	}
+}

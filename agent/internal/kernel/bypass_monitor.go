@@ -208,7 +208,9 @@ func (b *BypassMonitor) callers(pods map[netip.Addr]*nodecache.Pod) func(bypass.
 			return bypass.Caller{}
 		}
 		escapesTLS := pod.TLS == nodecache.TLSStrict || (pod.TLS != nodecache.TLSDisabled && to.hasTLS)
-		return bypass.Caller{Pod: pod, Connected: connected()[pod.String()], IsUrgent: to.isRouted || escapesTLS}
+		return bypass.Caller{
+			Pod: pod, Connected: connected()[pod.String()], IsUrgent: to.isRouted || escapesTLS, IsDetected: to.isDetected,
+		}
 	}
 }
 
@@ -229,6 +231,7 @@ type bypassedPort struct {
 	// longer ready is then the better path. It is also not set for a detected port with nothing to balance.
 	isWorthProxying bool
 	isRouted        bool
+	isDetected      bool
 	hasTLS          bool // any of its pods has mTLS
 }
 
@@ -239,7 +242,7 @@ func (b *BypassMonitor) describePort(to netip.AddrPort) bypassedPort {
 	}
 	rule := b.redirection.rule(to)
 	if rule.Proxy == redirection.NoCallers {
-		return bypassedPort{isWorthProxying: detection.HasChoice(service, port, b.o.Node)}
+		return bypassedPort{isWorthProxying: detection.HasChoice(service, port, b.o.Node), isDetected: true}
 	}
 	isServing := func(e nodecache.ServiceEndpoint) bool { return e.State == nodecache.Serving }
 	hasTLS := func(e nodecache.ServiceEndpoint) bool { return e.Pod.Pod != nil && e.Pod.TLS != nodecache.TLSDisabled }
