@@ -2,28 +2,33 @@ package balance
 
 import "time"
 
-// A report at the floor scores a point, and one above it loses missPenalty. A pod has streams from floorScore.
-const floorScore, missPenalty = 15.0, 0.25
+// A report at the floor scores a point, and one above it loses missPenalty. A pod has streams from floorScore. A pod
+// that hangs stays at a floor too, so up to maxUnconfirmed reports without a success count only with the next success.
+const floorScore, missPenalty, maxUnconfirmed = 15.0, 0.25, 3.0
 
 // idleStreams finds a proxyless client's idle streams at a pod, which its reports only count as in progress. Streams are
 // a floor to which that number keeps returning, whereas concurrent calls rarely reach their minimum. It follows one client
 // at a time.
 type idleStreams struct {
-	of    *client
-	floor uint32
-	score float64
+	of                 *client
+	floor              uint32
+	score, unconfirmed float64
 }
 
 func (s *idleStreams) add(from *client, l *Load) {
 	switch {
-	case l.OK == 0 || l.IsRoundRobin:
+	case l.IsRoundRobin:
+	case l.OK == 0:
+		if s.of == from && l.InProgress == s.floor {
+			s.unconfirmed = min(s.unconfirmed+1, maxUnconfirmed)
+		}
 	case s.score <= 0 || s.floor == 0 || from.seenAt.Sub(s.of.seenAt) > streamsTime:
 		*s = idleStreams{of: from, floor: l.InProgress, score: 1}
 	case s.of != from:
 	case l.InProgress < s.floor:
-		s.floor, s.score = l.InProgress, 1
+		*s = idleStreams{of: from, floor: l.InProgress, score: 1}
 	case l.InProgress == s.floor:
-		s.score = min(s.score+1, floorScore)
+		s.score, s.unconfirmed = min(s.score+1+s.unconfirmed, floorScore), 0
 	default:
 		s.score -= missPenalty
 	}

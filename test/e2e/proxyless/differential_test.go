@@ -24,6 +24,8 @@ const (
 	historiesPerRound = 40
 	// Each client makes stepCalls calls between two events, and finalCalls whose pods are checked.
 	stepCalls, finalCalls = 15, 400
+	// The agent finds idle streams within streamCalls, which take about 20 load reports.
+	streamCalls = 200
 )
 
 var (
@@ -143,7 +145,7 @@ func (r *round) play() {
 	for step := range steps {
 		r.playStep(step)
 	}
-	r.waitCalls(stepCalls + finalCalls)
+	r.waitCalls(streamCalls + finalCalls)
 }
 
 func (r *round) playStep(step int) {

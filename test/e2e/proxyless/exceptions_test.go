@@ -19,10 +19,14 @@ var longPick = regexp.MustCompile(`Waiting for LB pick|LB pick: \d\d+\.\d+s`)
 // exceptionFor returns the name of the exception that allows a failed call, or "".
 func exceptionFor(h *history, f result) string {
 	waitedInVain := f.code == codes.DeadlineExceeded && longPick.MatchString(f.text)
-	if h.library.name == "grpc-js-oldest" && waitedInVain && (h.addsRing(f.step) || h.addsRing(f.step-1)) {
+	if waitedInVain && h.mayWaitForRing(f.step) {
 		return "a new ring of grpc-js 1.13 leaves its first call to a connected pod waiting"
 	}
 	return ""
+}
+
+func (h *history) mayWaitForRing(step int) bool {
+	return h.library.name == "grpc-js-oldest" && (h.addsRing(step) || h.addsRing(step-1))
 }
 
 // addsRing reports whether a step turns on a ring, or changes the route to clusters that have their own rings.
@@ -51,4 +55,10 @@ func (h *history) needsOverlappingRevisions(o outage) bool {
 // the connection to the pod that it has picked.
 func (h *history) waitsForSilentPods(before, after settings) bool {
 	return before.balancer.usesRing() || after.balancer.usesRing()
+}
+
+// mustKeepRing reports whether a step must not remove a ring. grpc-js builds a ring asynchronously, and crashes if it is
+// removed in between, as by the burst of updates after an outage.
+func (h *history) mustKeepRing(step int) bool {
+	return strings.HasPrefix(h.library.name, "grpc-js") && h.settings[step].balancer.usesRing() && steps[step] != noOutage
 }

@@ -112,6 +112,9 @@ func generate(seed uint64) *history {
 				s.route = pick(random, routes...)
 			}
 		}
+		if h.mustKeepRing(step) {
+			s.balancer = h.settings[step].balancer
+		}
 		h.settings[step+1] = s
 	}
 	h.stopsAtOnce = random.IntN(2) == 0

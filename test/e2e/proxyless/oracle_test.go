@@ -47,23 +47,25 @@ func checkCalls(t *testing.T, callers pair[*caller]) {
 	}
 }
 
-// stalled returns the total time of the calls that would have missed a short deadline, after the client's start.
-func (c *caller) stalled() (total time.Duration) {
+// stalled describes the calls that would have missed a short deadline, after the client's start, and adds up their time.
+func (c *caller) stalled() (total time.Duration, calls []string) {
 	for _, r := range c.calls {
-		isExcused := exceptionFor(c.service.history, r) != ""
-		if r.step > 0 && r.took > shortDeadline && !isExcused {
+		if r.step > 0 && r.took > shortDeadline && !c.service.mayWaitForRing(r.step) {
 			total += r.took
+			calls = append(calls, fmt.Sprintf("%v in step %d", r.took.Round(time.Millisecond), r.step))
 		}
 	}
 	if c.service.isBatch {
 		total /= time.Duration(len(c.service.sequence))
 	}
-	return total
+	return total, calls
 }
 
 func checkStalls(t *testing.T, callers pair[*caller]) {
-	if stalled, control := callers.proxyless.stalled(), callers.control.stalled(); stalled > control+extraStall {
-		t.Errorf("the proxyless client was stalled for %v, and the control for %v", stalled, control)
+	stalled, calls := callers.proxyless.stalled()
+	control, _ := callers.control.stalled()
+	if stalled > control+extraStall {
+		t.Errorf("the proxyless client was stalled for %v, and the control for %v: %q", stalled, control, calls)
 	}
 }
 
@@ -94,6 +96,9 @@ func checkPlacement(t *testing.T, callers pair[*caller]) {
 	if err != nil && s.mayIgnoreRing() {
 		t.Logf("exception (grpc-java 1.68 ignores a new ring): %v", err)
 		err = s.checkShares(calls)
+		if s.streams > 0 { // the previous policy can be least request
+			err = nil
+		}
 	}
 	if err != nil {
 		t.Error(err)
