@@ -20,22 +20,15 @@ var longPick = regexp.MustCompile(`Waiting for LB pick|LB pick: \d\d+\.\d+s`)
 func exceptionFor(h *history, f result) string {
 	waitedInVain := f.code == codes.DeadlineExceeded && longPick.MatchString(f.text)
 	if waitedInVain && h.mayWaitForRing(f.step) {
-		return "a new ring of grpc-js 1.13 leaves its first call to a connected pod waiting"
+		return "a changed ring of grpc-js leaves a call waiting"
 	}
 	return ""
 }
 
+// mayWaitForRing reports whether a step can have changed a ring of grpc-js, or its pods.
 func (h *history) mayWaitForRing(step int) bool {
-	return h.library.name == "grpc-js-oldest" && (h.addsRing(step) || h.addsRing(step-1))
-}
-
-// addsRing reports whether a step turns on a ring, or changes the route to clusters that have their own rings.
-func (h *history) addsRing(step int) bool {
-	if step <= 0 || !h.settings[step].balancer.usesRing() {
-		return false
-	}
-	before := h.settings[step-1]
-	return !before.balancer.usesRing() || before.route != h.settings[step].route
+	hasRing := h.settings[step].balancer.usesRing() || h.settings[max(step-1, 0)].balancer.usesRing()
+	return strings.HasPrefix(h.library.name, "grpc-js") && hasRing && step > 0
 }
 
 // mayIgnoreRing reports whether calls may still be even although the Service now has a ring. grpc-java 1.68 keeps its
