@@ -227,7 +227,7 @@ func (f *File) apply(state *fileState) {
 
 // podsByState returns the serving pods and the others. They are sorted, so that the pods of an owner form batches.
 func (s *fileState) podsByState() (serving, others []*podrecord.Pod) {
-	byName := func(a, b *podrecord.Pod) int { return a.Pod.Compare(&b.Pod) }
+	byName := func(a, b *podrecord.Pod) int { return a.Compare(&b.Pod) }
 	for _, r := range slices.SortedFunc(maps.Values(s.pods), byName) {
 		if r.State == nodecache.Serving {
 			serving = append(serving, r)

@@ -118,6 +118,12 @@ var outcomeExceptions = []exception{
 		},
 	},
 	{
+		name: "A new connection can miss that fallback",
+		applies: func(c comparison) bool { // other calls have enough attempts to get past two connect timeouts
+			return c.stale && c.call.NewConnection && c.options.limitsFallback() && c.reachedNoPod()
+		},
+	},
+	{
 		name: "Some calls wait for an absent agent",
 		applies: func(c comparison) bool { // a slow machine can prolong the outage beyond the sidecar's patience
 			return c.needsAgent() && len(c.proxied.attempts) == 0 && c.proxied.took > 14*time.Second

@@ -354,7 +354,8 @@ func TestUpgradeKeepsThePathsOfPortsThatWereDetectedForAllCallers(t *testing.T) 
 	cart := startUnmarked(n, "cart", mtls.Disabled, "cart-1-a", "cart-1-b")
 	stock := startUnmarked(n, "stock", mtls.Disabled, "stock-1-a")
 	later := startUnmarked(n, "later", mtls.Disabled, "later-1-a", "later-1-b")
-	web, ads := n.NewPod("web-1-a", mtls.Disabled).StartSidecar(), n.NewPod("ads-1-a", mtls.Disabled).StartSidecar()
+	asReleased := testbed.WithBootstrapVersion("5")
+	web, ads := n.NewPod("web-1-a", mtls.Disabled, asReleased).StartSidecar(), n.NewPod("ads-1-a", mtls.Disabled, asReleased).StartSidecar()
 	// detect repeats web's handshake until a pod is redirected. An agent misses those in the moment of its takeover.
 	detect := func(address, server string, redirected *testbed.TLSPod) {
 		t.Helper()

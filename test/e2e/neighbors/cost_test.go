@@ -17,8 +17,8 @@ import (
 
 // shapes are routes in which one term of the estimate dominates.
 var shapes = map[string]func(service string) object{
-	"hosts":  func(s string) object { return route(s, object{"backendRefs": backends("api")}) },
-	"usual":  func(s string) object { // with shared backends, which the cost excludes
+	"hosts": func(s string) object { return route(s, object{"backendRefs": backends("api")}) },
+	"usual": func(s string) object { // with shared backends, which the cost excludes
 		return route(s, usualRoute("api", "api")["spec"].(object)["rules"].([]any)...)
 	},
 	"routes": func(s string) object { return route(s, rule(32, nil)) },

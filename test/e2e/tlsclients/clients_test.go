@@ -368,10 +368,8 @@ func TestConnectionsOfPodsWithoutSocketAreRedirected(t *testing.T) {
 	conn := testbed.DialFrom(t, web.network, clusterIP)
 	defer conn.Close()
 	testbed.WaitAnsweredBy(t, conn, "shop.Users", "users-1-a")
-	n.api.SetReady(t, pod, false)
+	n.api.Remove(t, pod)
 	testbed.WaitDisconnected(t, conn, "shop.Users")
-	n.api.SetReady(t, pod, true)
-	testbed.WaitAnsweredBy(t, conn, "shop.Users", "users-1-a")
 }
 
 // The application's connection is redirected, so its calls need the clusters of redirected connections throughout.

@@ -553,7 +553,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect, v5+redirect]
-digest: "Al3c5_Grzao"
+digest: "HFe-w5a8E6w"
 like: "capture/000005d9 for v3+redirect in defaults"
 except:
   name: capture/000005d9/4
@@ -578,25 +578,23 @@ except:
                       - -- Appended to redirect-v3.lua. SHARED is set if gRPC calls use their destination's shared cluster.
                       - local by_service = envoy_on_route
                       - (1 unchanged)
-                      - -- The most connections that each cluster has had during this outage.
+                      - -- The most connections that each cluster has had during this outage, as seen by this worker.
                       - local most, last_call = {}, 0
                       - (1 unchanged)
-                      - local function may_be_stale(name, cluster, fallback)
+                      - local function may_be_stale(name, cluster)
                       - '  local now, connections = os.time(), cluster:numConnections()'
                       - '  if now - last_call > FORGET_AFTER then'
                       - '    most = {}'
                       - (1 unchanged)
                       - '  last_call = now'
-                      - '  -- Each worker has its own table. If the other has fallen back, two connections may both lead to the ClusterIP.'
-                      - '  local least = fallback:numConnections() > 0 and 3 or 1'
-                      - '  most[name] = math.max(most[name] or least, connections)'
+                      - '  most[name] = math.max(most[name] or 1, connections)'
                       - '  return connections < most[name] and not KEPT[name]'
                       - (4 unchanged)
                       - '  local grpc = is_grpc(headers:get("content-type"))'
                       - '  local name = SHARED and grpc and headers:get("fingerpost-to") or by_service(call)'
                       - '  local original = grpc and ORIGINAL_GRPC or ORIGINAL'
-                      - '  local cluster, fallback = call:getCluster(name), call:getCluster(original)'
-                      - '  if fallback ~= nil and (cluster == nil or may_be_stale(name, cluster, fallback)) then'
+                      - '  local cluster = call:getCluster(name)'
+                      - '  if (cluster == nil or may_be_stale(name, cluster)) and call:getCluster(original) ~= nil then'
                       - '    return original'
                       - (1 unchanged)
                       - '  return name'
@@ -619,25 +617,23 @@ except:
                       - -- Appended to redirect-v3.lua. SHARED is set if gRPC calls use their destination's shared cluster.
                       - local by_service = envoy_on_route
                       - (1 unchanged)
-                      - -- The most connections that each cluster has had during this outage.
+                      - -- The most connections that each cluster has had during this outage, as seen by this worker.
                       - local most, last_call = {}, 0
                       - (1 unchanged)
-                      - local function may_be_stale(name, cluster, fallback)
+                      - local function may_be_stale(name, cluster)
                       - '  local now, connections = os.time(), cluster:numConnections()'
                       - '  if now - last_call > FORGET_AFTER then'
                       - '    most = {}'
                       - (1 unchanged)
                       - '  last_call = now'
-                      - '  -- Each worker has its own table. If the other has fallen back, two connections may both lead to the ClusterIP.'
-                      - '  local least = fallback:numConnections() > 0 and 3 or 1'
-                      - '  most[name] = math.max(most[name] or least, connections)'
+                      - '  most[name] = math.max(most[name] or 1, connections)'
                       - '  return connections < most[name] and not KEPT[name]'
                       - (4 unchanged)
                       - '  local grpc = is_grpc(headers:get("content-type"))'
                       - '  local name = SHARED and grpc and headers:get("fingerpost-to") or by_service(call)'
                       - '  local original = grpc and ORIGINAL_GRPC or ORIGINAL'
-                      - '  local cluster, fallback = call:getCluster(name), call:getCluster(original)'
-                      - '  if fallback ~= nil and (cluster == nil or may_be_stale(name, cluster, fallback)) then'
+                      - '  local cluster = call:getCluster(name)'
+                      - '  if (cluster == nil or may_be_stale(name, cluster)) and call:getCluster(original) ~= nil then'
                       - '    return original'
                       - (1 unchanged)
                       - '  return name'
@@ -663,7 +659,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect+permissive, v5+redirect+permissive]
-digest: "x8H4mt6vvYE"
+digest: "9055rn4e8lc"
 like: "capture/000005d9/4 for v4+redirect in defaults"
 except:
   response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]

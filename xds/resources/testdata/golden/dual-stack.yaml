@@ -89,7 +89,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect]
-digest: "gkTVN6RYPP4"
+digest: "zHuUW_aECBs"
 like: "capture/000005d9/4 for v4+redirect in defaults"
 except:
   virtual_hosts:
@@ -101,14 +101,14 @@ except:
               extension:
                 typed_config:
                   source_code:
-                    inline_string: [(1 unchanged), 'local FORGET_AFTER, KEPT = 300, {["to/127.1.0.2/shop.Cart"] = true}', (67 unchanged)]
+                    inline_string: [(1 unchanged), 'local FORGET_AFTER, KEPT = 300, {["to/127.1.0.2/shop.Cart"] = true}', (65 unchanged)]
         - name: by-address
           route:
             inline_cluster_specifier_plugin:
               extension:
                 typed_config:
                   source_code:
-                    inline_string: [(1 unchanged), 'local FORGET_AFTER, KEPT = 300, {["to/127.1.0.2/shop.Cart"] = true}', (67 unchanged)]
+                    inline_string: [(1 unchanged), 'local FORGET_AFTER, KEPT = 300, {["to/127.1.0.2/shop.Cart"] = true}', (65 unchanged)]
         - (3 unchanged)
 ---
 rds: "egress"

@@ -208,12 +208,12 @@ like: "capture/000005d9 for v3+redirect in defaults"
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect]
-digest: "Al3c5_Grzao"
+digest: "HFe-w5a8E6w"
 like: "capture/000005d9/4 for v4+redirect in defaults"
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect+permissive]
-digest: "x8H4mt6vvYE"
+digest: "9055rn4e8lc"
 like: "capture/000005d9/4 for v4+redirect+permissive in defaults"
 ---
 rds: "egress"
