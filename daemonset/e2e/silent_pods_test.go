@@ -9,6 +9,10 @@ import (
 	"time"
 )
 
+// addPreStop prepares the servers for the uninstallation, after which clients reconnect directly. Without a delay, kube-proxy
+// can send any such client to a deleted pod, where gRPC waits for 20 seconds.
+const addPreStop = `{"spec":{"template":{"spec":{"containers":[{"name":"cart","lifecycle":{"preStop":{"sleep":{"seconds":3}}}}]}}}}`
+
 // The addresses of deleted pods drop packets on kind, and no agent tells the sidecars that the pods are gone. The
 // tutorial's client is sequential, and the other client's deadline is no longer than the connect timeout.
 func TestClientsSettleAfterARolloutWithoutAgents(t *testing.T) {
@@ -31,13 +35,13 @@ func TestClientsSettleAfterARolloutWithoutAgents(t *testing.T) {
 		waitTutorialBalanced(t)
 		scheduleAgents(t, `"true"`)
 		kubectl(t, "-n", agents, "wait", "--for=delete", "pods", "-l", agentLabel, "--timeout", waitTimeout.String())
-		checkSettledAfterRollout(t)
+		checkSettledAfterRollout(t, "patch", "deployment/cart", "-p", addPreStop)
 	})
 	scheduleAgents(t, "null")
 	t.Run("Uninstalled", func(t *testing.T) {
 		waitTutorialBalanced(t)
 		uninstallCluster(t)
-		checkSettledAfterRollout(t)
+		checkSettledAfterRollout(t, "rollout", "restart", "deployment/cart")
 	})
 }
 
@@ -61,11 +65,11 @@ func waitTutorialBalanced(t *testing.T) {
 	})
 }
 
-// checkSettledAfterRollout replaces all servers, and checks that no call fails from 15 seconds later.
-func checkSettledAfterRollout(t *testing.T) {
+// checkSettledAfterRollout replaces all servers with a kubectl command, and checks that no call fails from 15 seconds later.
+func checkSettledAfterRollout(t *testing.T, command ...string) {
 	const settleTime, watchTime = 15 * time.Second, 70 * time.Second // longer than an ejection
-	began := time.Now()
-	kubectl(t, "-n", shop, "rollout", "restart", "deployment/cart")
+	began, gone := time.Now(), names(t, "app=cart")
+	kubectl(t, append([]string{"-n", shop}, command...)...)
 	rolledOut(t, shop, "deployment/cart")
 	wait(t, settleTime)
 	hasty := watch(t, "app=hasty")
@@ -74,7 +78,7 @@ func checkSettledAfterRollout(t *testing.T) {
 	if err != nil || strings.Contains(log, "failed") || strings.Count(log, "\n") < 10 {
 		t.Errorf("the tutorial's client has not settled: %v\n%s", err, log)
 	}
-	checkLossless(t, t.Name(), hasty.end(t), nil)
+	checkLossless(t, t.Name(), hasty.end(t), gone)
 	whole, _ := tutorialLog(t, time.Since(began).Round(time.Second))
 	t.Logf("the tutorial's client since the rollout began:\n%s", whole)
 }
