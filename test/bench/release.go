@@ -31,7 +31,7 @@ func runReleaseCalls(ctx context.Context, r *runner) (results []result, err erro
 
 func runReleaseIdle(ctx context.Context, r *runner) ([]result, error) {
 	// Each measurement covers one of the sidecar's reports of its counters.
-	figures, err := r.measureRelease(ctx, "TestReleaseCost", "3", "3", "-cost-idle", "-idle-time", "10s")
+	figures, err := r.measureRelease(ctx, "TestReleaseCost", "3", "3", "-cost-idle", "-idle-time", "5s")
 	if err != nil {
 		return nil, err
 	}
