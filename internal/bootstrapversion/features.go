@@ -87,7 +87,7 @@ type Features struct {
 
 	// IsPatient is set if outbound listeners let an application ignore pings for a long time.
 	IsPatient bool
-	// QuietTimers is set if failed and slow calls are reported without a timer.
+	// QuietTimers is set if failed and slow calls are reported with a slower timer.
 	QuietTimers bool
 }
 
