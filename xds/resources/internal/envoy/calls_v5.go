@@ -14,9 +14,9 @@ import (
 // urgentFlushInterval is how long a failed or slow call waits before it is sent to the agent.
 const urgentFlushInterval = 100 * time.Millisecond
 
-// That timer takes half of an idle sidecar's CPU time. From version 6 it is slower, and about ten reports are sent without
-// waiting for it. Sending each at once would cost 7% more while all calls fail.
-const quietFlushInterval, quietBufferSize = 300 * time.Millisecond, 4 << 10
+// quietFlushInterval replaces it from version 6, because that timer takes almost half of an idle sidecar's CPU time.
+// A smaller buffer instead of a timer would cost 7% more while all calls fail.
+const quietFlushInterval = 300 * time.Millisecond
 
 // callLogsV5 replaces [callLogV4] from bootstrap version 5, and also reports slow calls. Samples of successful gRPC calls
 // have their own logger, which sends fewer messages. No call matches both loggers.
@@ -28,7 +28,7 @@ func callLogsV5(f bootstrapversion.Features) []*accesslogv3.AccessLog {
 	samples := grpcLogger(allOf(isSampledV4(), statusIs(ok), isFast), config)
 	config.CommonConfig.BufferFlushInterval = duration(urgentFlushInterval)
 	if f.QuietTimers {
-		config.CommonConfig.BufferSizeBytes, config.CommonConfig.BufferFlushInterval = number(quietBufferSize), duration(quietFlushInterval)
+		config.CommonConfig.BufferFlushInterval = duration(quietFlushInterval)
 	}
 	config.AdditionalResponseHeadersToLog = append(config.AdditionalResponseHeadersToLog, callstats.RejectionHeader)
 	urgent := grpcLogger(anyOf(allOf(statusIsNot(ok), anyOf(hasFailedV4(), isSampledV4())), isSlow), config)
