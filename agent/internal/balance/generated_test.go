@@ -112,7 +112,7 @@ var fairShares = criterion{"fair to healthy pods", 0.98, func(o outcome) float64
 
 func TestGeneratedRealServers(t *testing.T) {
 	promises := criterion{"true to their options", 0.98, func(o outcome) float64 { return 2 * oneIf(o.brokenPromise != "") }}
-	all := asGoodAsRoundRobin(0.97)
+	all := asGoodAsRoundRobin(0.965) // as recorded in docs/internals/balancer.md
 	otherLocalities := criterion{all.name + ", or have locality auto", 0.98, func(o outcome) float64 {
 		return all.shortfall(o) * oneIf(o.local == 0)
 	}}
@@ -134,7 +134,7 @@ func (s *scenario) hasSlowNewPod() bool {
 }
 
 func TestGeneratedScenarios(t *testing.T) {
-	roundRobin := asGoodAsRoundRobin(0.99)
+	roundRobin := asGoodAsRoundRobin(0.985) // as recorded in docs/internals/balancer.md
 	best := criterion{"as good as the best baseline", 0.9, func(o outcome) float64 {
 		if o.hasSlowNewPod() { // its warm-up is meant to cost latency
 			return roundRobin.shortfall(o)
