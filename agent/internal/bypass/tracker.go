@@ -181,7 +181,7 @@ func (t *Tracker) findSockets(all map[uint64]Connection) (map[reset.Connection]r
 }
 
 // ResetQuiet resets the pending connections that are quiet, or urgent and overdue. It returns how many it reset,
-// and how many are still pending.
+// and how many are still [Pending]. A [Busy] connection is not counted, because it can stay busy for hours.
 func (t *Tracker) ResetQuiet() (closed, pending int) {
 	for id, b := range t.tracked {
 		if !b.awaitsReset() && !b.mayRetry {
@@ -190,6 +190,7 @@ func (t *Tracker) ResetQuiet() (closed, pending int) {
 		switch c, open := t.connections.Get(id); {
 		case !open:
 			delete(t.tracked, id)
+		case !b.isDue(&c) && b.Reason == Busy:
 		case !b.isDue(&c):
 			pending++
 		case !t.sockets.Listens(b.socket, redirection.Port):

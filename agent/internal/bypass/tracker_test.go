@@ -270,6 +270,10 @@ func TestBusyConnectionIsReportedUntilItIsQuiet(t *testing.T) {
 				if reported := n.Bypasses(); n.aborts > 0 || len(reported) != 1 || reported[0].Reason != Busy {
 					t.Errorf("%d resets and the report %+v, want none and the reason busy", n.aborts, reported)
 				}
+				n.edit(func(conn *Connection) { conn.Received = time.Now() })
+				if _, pending := n.ResetQuiet(); pending > 0 {
+					t.Error("a busy connection is polled between scans")
+				}
 				n.edit(func(conn *Connection) { conn.OpenCalls = 0 })
 				n.check(1, "")
 			})
