@@ -124,8 +124,9 @@ func (c *Compiler) setKept(id requestID, isKept bool) {
 	if c.kept[id.namespace] == nil {
 		put(&c.kept, id.namespace, map[string]bool{})
 	}
-	c.kept[id.namespace][id.name] = true
-	if !isKept {
+	if isKept {
+		c.kept[id.namespace][id.name] = true
+	} else {
 		delete(c.kept[id.namespace], id.name)
 	}
 	if len(c.kept[id.namespace]) == 0 {

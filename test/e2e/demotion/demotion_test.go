@@ -44,7 +44,7 @@ func TestFaultyPodLosesItsCalls(t *testing.T) {
 			n, pod := newCart(t)
 			annotate(n, c.annotations)
 			if c.version != 0 {
-				setBootstrapVersion(n, c.version)
+				n.SetBootstrapVersion(c.version)
 			}
 			if c.route != "" {
 				n.SetRoute(c.route, "prod", "cart", "cart", "  - backendRefs: [{name: cart, port: 80}]")

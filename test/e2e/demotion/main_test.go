@@ -24,7 +24,6 @@ import (
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
-	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
 func TestMain(m *testing.M) { testbed.Main(m) }
@@ -164,14 +163,5 @@ func newCart(t *testing.T, others ...grpc.ServerOption) (*testbed.RouteNode, *fa
 func annotate(n *testbed.RouteNode, annotations map[string]string) {
 	for _, pod := range n.Pods[:3] {
 		pod.Annotations = annotations
-	}
-}
-
-func setBootstrapVersion(n *testbed.RouteNode, version int) {
-	n.EditBootstrap = func(b map[string]any) {
-		b["node"].(map[string]any)["metadata"].(map[string]any)[resources.MetaBootstrapVersion] = fmt.Sprint(version)
-		if version < 3 {
-			delete(b, "layered_runtime")
-		}
 	}
 }

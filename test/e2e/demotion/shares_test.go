@@ -26,7 +26,7 @@ func TestIdleStreamDoesNotStarveItsPod(t *testing.T) {
 	n.Apply()
 	for version := 1; version <= bootstrapversion.Latest; version++ {
 		t.Run(fmt.Sprint("version ", version), func(t *testing.T) {
-			setBootstrapVersion(n, version)
+			n.SetBootstrapVersion(version)
 			conn := n.StartSidecar(t, "all", unknownCaller).Conn
 			testbed.WaitAnsweredBy(t, conn, cart, "cart-1-a", "cart-1-b")
 			testbed.OpenStreamTo(t, conn, cart, "cart-1-a")

@@ -27,8 +27,12 @@ func exceptionFor(h *history, f result) string {
 
 // mayWaitForRing reports whether a step can have changed a ring of grpc-js, or its pods.
 func (h *history) mayWaitForRing(step int) bool {
-	hasRing := h.settings[step].balancer.usesRing() || h.settings[max(step-1, 0)].balancer.usesRing()
-	return strings.HasPrefix(h.library.name, "grpc-js") && hasRing && step > 0
+	if step == 0 || !strings.HasPrefix(h.library.name, "grpc-js") {
+		return false
+	}
+	before, after := h.settings[step-1], h.settings[step]
+	isUpdated := before != after || steps[step-1] != noOutage
+	return isUpdated && (before.balancer.usesRing() || after.balancer.usesRing())
 }
 
 // mayIgnoreRing reports whether calls may still be even although the Service now has a ring. grpc-java 1.68 keeps its

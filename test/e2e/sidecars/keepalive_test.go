@@ -61,9 +61,7 @@ func TestStoppedClientKeepsItsConnectionFromVersion6(t *testing.T) {
 func stopClient(t *testing.T, version int) *stoppedClient {
 	client := &stoppedClient{ended: make(chan struct{}, 2)}
 	n := testbed.NewRouteNode(t)
-	n.EditBootstrap = func(b map[string]any) {
-		b["node"].(map[string]any)["metadata"].(map[string]any)[resources.MetaBootstrapVersion] = fmt.Sprint(version)
-	}
+	n.SetBootstrapVersion(version)
 	pod, _ := n.Serve("cart-1-a", []string{"shop.Cart"}, grpc.StreamInterceptor(
 		func(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 			if strings.HasSuffix(info.FullMethod, "/Chat") {
