@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/fingerpost/fingerpost/internal/notify"
+	"github.com/fingerpost/fingerpost/test/e2e/internal/grpcworker"
 )
 
 const (
@@ -22,7 +23,7 @@ const (
 
 // result is a unary call, or the end of a stream.
 type result struct {
-	response
+	grpcworker.Response
 	step     int // in which a call began, or a stream ended; 0 is before the first
 	user     int
 	kind     callKind // empty for a stream
@@ -33,15 +34,15 @@ type result struct {
 // isExpected reports whether a pod responded as it was asked to. The text then is its name.
 func (r result) isExpected() bool {
 	if r.kind == missingCall {
-		return r.code == codes.NotFound
+		return r.Code == codes.NotFound
 	}
-	return r.code == codes.OK
+	return r.Code == codes.OK
 }
 
 // caller plays the client of a history on a worker.
 type caller struct {
 	service *service
-	worker  *worker
+	worker  *grpcworker.Worker
 
 	// mu guards the fields below.
 	mu         sync.Mutex
@@ -77,7 +78,7 @@ func (c *caller) repeatSequence(ctx context.Context) {
 	}
 	var calling sync.WaitGroup
 	defer calling.Wait()
-	for made := 0; ctx.Err() == nil && !notify.IsClosed(c.worker.exited); made += together {
+	for made := 0; ctx.Err() == nil && !notify.IsClosed(c.worker.Exited); made += together {
 		ended := make(chan struct{}, together)
 		for n := made; n < made+together; n++ {
 			wait := c.startCall(sequence[n%len(sequence)], n%users)
@@ -105,11 +106,11 @@ func (c *caller) startCall(kind callKind, user int) (wait func()) {
 	call := result{user: user, kind: kind}
 	c.locked(func() { call.step = c.step })
 	began := time.Now()
-	responses := c.worker.start("unary", c.currentTarget(), "/"+grpcService+"/Say",
+	responses := c.worker.Send("unary", c.currentTarget(), "/"+grpcService+"/Say",
 		"x-kind="+string(kind), fmt.Sprint("x-user=", user))
 	return func() {
-		if r, ok := c.worker.next(responses); ok {
-			call.response, call.took = r, time.Since(began)
+		if r, ok := c.worker.Next(responses); ok {
+			call.Response, call.took = r, time.Since(began)
 			c.locked(func() { c.calls = append(c.calls, call) })
 		}
 	}
@@ -118,18 +119,18 @@ func (c *caller) startCall(kind callKind, user int) (wait func()) {
 // keepStream keeps one stream open until ctx ends or the worker exits.
 func (c *caller) keepStream(ctx context.Context) {
 	for notify.Sleep(ctx, callPace) {
-		responses := c.worker.start("watch", c.currentTarget(), "/"+c.service.grpcServices()[0]+"/Watch")
+		responses := c.worker.Send("watch", c.currentTarget(), "/"+c.service.grpcServices()[0]+"/Watch")
 		var end result
-		for end.code == codes.OK {
+		for end.Code == codes.OK {
 			select {
-			case end.response = <-responses:
-			case <-c.worker.exited:
+			case end.Response = <-responses:
+			case <-c.worker.Exited:
 				return
 			case <-ctx.Done():
 				return
 			}
-			if end.code == codes.OK {
-				end.streamTo = end.text
+			if end.Code == codes.OK {
+				end.streamTo = end.Text
 			}
 		}
 		c.locked(func() {

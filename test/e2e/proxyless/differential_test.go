@@ -16,6 +16,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/internal/testseed"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
+	"github.com/fingerpost/fingerpost/test/e2e/internal/grpcworker"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -54,7 +55,7 @@ type round struct {
 	manifest *testbed.Manifest
 	agent    *testbed.Agent
 
-	workers    map[*library]pair[*worker]
+	workers    map[*library]pair[*grpcworker.Worker]
 	workerPods []*corev1.Pod
 	services   []*service
 	callers    []pair[*caller] // by service
@@ -65,7 +66,7 @@ type pair[T any] struct{ proxyless, control T }
 func (p pair[T]) both() []T { return []T{p.proxyless, p.control} }
 
 func newRound(t *testing.T, first, end uint64) *round {
-	r := &round{t: t, node: testbed.NewNode(t), manifest: testbed.NewManifest(t), workers: map[*library]pair[*worker]{}}
+	r := &round{t: t, node: testbed.NewNode(t), manifest: testbed.NewManifest(t), workers: map[*library]pair[*grpcworker.Worker]{}}
 	for seed := first; seed < end; seed++ {
 		s := newService(t, generate(seed), len(r.services))
 		workers := r.workersOf(s.library)
@@ -89,8 +90,8 @@ func (r *round) loadJavaClasses() {
 			continue
 		}
 		select {
-		case <-workers.proxyless.start("watch", "xds:///unserved.prod:80", "/unserved.v1.Service/Watch"):
-		case <-workers.proxyless.exited:
+		case <-workers.proxyless.Send("watch", "xds:///unserved.prod:80", "/unserved.v1.Service/Watch"):
+		case <-workers.proxyless.Exited:
 			r.failOnExit()
 		case <-time.After(8 * testbed.Timeout):
 			r.t.Fatalf("the first call of %s did not end", l.name)
@@ -98,7 +99,7 @@ func (r *round) loadJavaClasses() {
 	}
 }
 
-func (r *round) workersOf(l *library) pair[*worker] {
+func (r *round) workersOf(l *library) pair[*grpcworker.Worker] {
 	if _, ok := r.workers[l]; !ok {
 		pod, _ := r.manifest.Serve(l.name+"-1-a", nil) // the agent uses only the reports of its node's pods
 		bootstrap, errs, exit := testbed.RunCommand(r.t, "bootstrap", "--format", "grpc",
@@ -107,10 +108,11 @@ func (r *round) workersOf(l *library) pair[*worker] {
 			r.t.Fatalf("fingerpost bootstrap: %s", errs)
 		}
 		command := l.command(r.t)
+		withBootstrap := func(b string) []string { return append([]string{"GRPC_XDS_BOOTSTRAP_CONFIG=" + b}, command...) }
 		r.workerPods = append(r.workerPods, pod)
-		r.workers[l] = pair[*worker]{
-			proxyless: startWorker(r.t, l.name, command, bootstrap),
-			control:   startWorker(r.t, l.name+" (control)", command, "{}"),
+		r.workers[l] = pair[*grpcworker.Worker]{
+			proxyless: grpcworker.Start(r.t, l.name, withBootstrap(bootstrap), nil),
+			control:   grpcworker.Start(r.t, l.name+" (control)", withBootstrap("{}"), nil),
 		}
 	}
 	return r.workers[l]
@@ -217,7 +219,7 @@ func (r *round) waitCalls(n int) {
 		r.failOnExit()
 		for c, want := range wanted {
 			if got := c.callCount(); got < want {
-				return fmt.Errorf("seed %d: %s has made %d of %d calls", c.service.seed, c.worker.name, got, want)
+				return fmt.Errorf("seed %d: %s has made %d of %d calls", c.service.seed, c.worker.Name, got, want)
 			}
 		}
 		return nil
@@ -228,7 +230,7 @@ func (r *round) waitCalls(n int) {
 func (r *round) failOnExit() {
 	for l, workers := range r.workers {
 		for _, w := range workers.both() {
-			if !notify.IsClosed(w.exited) {
+			if !notify.IsClosed(w.Exited) {
 				continue
 			}
 			var histories []string
@@ -237,7 +239,7 @@ func (r *round) failOnExit() {
 					c.locked(func() { histories = append(histories, fmt.Sprintf("seed %d, step %d: %s", s.seed, c.step, s.history)) })
 				}
 			}
-			r.t.Fatalf("%s exited: %v\n%s", w.name, w.err, strings.Join(histories, "\n"))
+			r.t.Fatalf("%s exited: %v\n%s", w.Name, w.Err, strings.Join(histories, "\n"))
 		}
 	}
 }
@@ -247,8 +249,8 @@ func (r *round) check() {
 	var finishing sync.WaitGroup
 	for _, workers := range r.workers {
 		finishing.Go(func() {
-			if err, control := workers.proxyless.finish(), workers.control.finish(); err != nil && control == nil {
-				r.t.Errorf("%s did not exit normally: %v", workers.proxyless.name, err)
+			if err, control := workers.proxyless.Finish(), workers.control.Finish(); err != nil && control == nil {
+				r.t.Errorf("%s did not exit normally: %v", workers.proxyless.Name, err)
 			}
 		})
 	}

@@ -18,7 +18,7 @@ var longPick = regexp.MustCompile(`Waiting for LB pick|LB pick: \d\d+\.\d+s`)
 
 // exceptionFor returns the name of the exception that allows a failed call, or "".
 func exceptionFor(h *history, f result) string {
-	waitedInVain := f.code == codes.DeadlineExceeded && longPick.MatchString(f.text)
+	waitedInVain := f.Code == codes.DeadlineExceeded && longPick.MatchString(f.Text)
 	if waitedInVain && h.mayWaitForRing(f.step) {
 		return "a changed ring of grpc-js leaves a call waiting"
 	}

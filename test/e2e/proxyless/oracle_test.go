@@ -31,8 +31,8 @@ func (c *caller) failures() []result {
 func checkCalls(t *testing.T, callers pair[*caller]) {
 	controlFailures, reported := callers.control.failures(), 0
 	for _, f := range callers.proxyless.failures() {
-		isSame := func(other result) bool { return other.step == f.step && other.code == f.code }
-		text := fmt.Sprintf("step %d: %q call: %s %s", f.step, f.kind, f.code, f.text)
+		isSame := func(other result) bool { return other.step == f.step && other.Code == f.Code }
+		text := fmt.Sprintf("step %d: %q call: %s %s", f.step, f.kind, f.Code, f.Text)
 		if i := slices.IndexFunc(controlFailures, isSame); i >= 0 {
 			controlFailures = slices.Delete(controlFailures, i, i+1)
 			t.Logf("the control failed too: %s", text)
@@ -43,7 +43,7 @@ func checkCalls(t *testing.T, callers pair[*caller]) {
 		}
 	}
 	for _, f := range controlFailures[:min(len(controlFailures), 5)] {
-		t.Logf("only the control failed: step %d: %s %s", f.step, f.code, f.text)
+		t.Logf("only the control failed: step %d: %s %s", f.step, f.Code, f.Text)
 	}
 }
 
@@ -108,13 +108,13 @@ func checkPlacement(t *testing.T, callers pair[*caller]) {
 // withoutCanary removes the calls that reached the canary. It returns an error if the route promises others.
 func (s *service) withoutCanary(calls []result) (others []result, err error) {
 	for _, r := range calls {
-		isCanary := s.canary != nil && r.text == s.canary.Name
+		isCanary := s.canary != nil && r.Text == s.canary.Name
 		if !isCanary {
 			others = append(others, r)
 		}
 		wantsCanary := s.current.route == headerRoute && r.user == 0
 		if s.current.route != splitRoute && isCanary != wantsCanary {
-			err = fmt.Errorf("with %s, user %d reached %s", s.current.route, r.user, r.text)
+			err = fmt.Errorf("with %s, user %d reached %s", s.current.route, r.user, r.Text)
 		}
 	}
 	if mean, margin := expect(len(calls), 0.75); s.current.route == splitRoute && math.Abs(float64(len(others))-mean) > margin {
@@ -132,7 +132,7 @@ func expect(n int, share float64) (mean, margin float64) {
 func (s *service) checkShares(calls []result) (err error) {
 	counts, total := map[string]int{}, 0
 	for _, r := range calls {
-		counts[r.text]++
+		counts[r.Text]++
 	}
 	for _, p := range s.ready {
 		total += counts[p.Name]
@@ -150,10 +150,10 @@ func checkSticky(calls []result, keyOf func(result) int) error {
 	pods := map[int]string{}
 	var moves []string
 	for i, r := range calls {
-		if pod, ok := pods[keyOf(r)]; ok && pod != r.text {
-			moves = append(moves, fmt.Sprintf("call %d of user %d from %s to %s", i, r.user, pod, r.text))
+		if pod, ok := pods[keyOf(r)]; ok && pod != r.Text {
+			moves = append(moves, fmt.Sprintf("call %d of user %d from %s to %s", i, r.user, pod, r.Text))
 		}
-		pods[keyOf(r)] = r.text
+		pods[keyOf(r)] = r.Text
 	}
 	if len(moves) > 0 {
 		return fmt.Errorf("%d calls moved to another pod: %q", len(moves), moves[:min(len(moves), 5)])

@@ -3,79 +3,17 @@
 package redirect_test
 
 import (
-	"fmt"
 	"maps"
-	"net"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
-	"golang.org/x/net/dns/dnsmessage"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/fingerpost/fingerpost/test/e2e/internal/clusterdns"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 )
-
-// serveDNS starts a DNS server at an address of the node, with the addresses of these names. It
-// returns the path of a resolv.conf like that of pods of the namespace prod.
-func serveDNS(n *testbed.RedirectNode, addr string, names map[string][]string) (resolvConf string) {
-	n.T.Helper()
-	n.Network.Claim(n.T, addr)
-	var conn net.PacketConn
-	if err := n.Network.Do(func() (err error) { conn, err = net.ListenPacket("udp4", addr+":53"); return err }); err != nil {
-		n.T.Fatal(err)
-	}
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		for b := make([]byte, 1500); ; {
-			k, from, err := conn.ReadFrom(b)
-			if err != nil {
-				return
-			}
-			answer, err := resolve(b[:k], names)
-			if err == nil {
-				_, err = conn.WriteTo(answer, from)
-			}
-			if err != nil {
-				n.T.Errorf("a query of %s: %v", from, err)
-			}
-		}
-	}()
-	n.T.Cleanup(func() { conn.Close(); <-done })
-	resolvConf = filepath.Join(n.T.TempDir(), "resolv.conf")
-	text := "nameserver " + addr + "\nsearch prod.svc.cluster.local svc.cluster.local cluster.local\noptions ndots:5\n"
-	if err := os.WriteFile(resolvConf, []byte(text), 0o644); err != nil {
-		n.T.Fatal(err)
-	}
-	return resolvConf
-}
-
-func resolve(query []byte, names map[string][]string) ([]byte, error) {
-	var m dnsmessage.Message
-	if err := m.Unpack(query); err != nil || len(m.Questions) != 1 {
-		return nil, fmt.Errorf("%d questions: %w", len(m.Questions), err)
-	}
-	q := m.Questions[0]
-	m = dnsmessage.Message{Header: dnsmessage.Header{ID: m.ID, Response: true, Authoritative: true, RecursionDesired: m.RecursionDesired}, Questions: m.Questions}
-	addrs, ok := names[q.Name.String()]
-	if !ok {
-		m.RCode = dnsmessage.RCodeNameError
-	}
-	for _, text := range addrs {
-		h := dnsmessage.ResourceHeader{Name: q.Name, Type: q.Type, Class: q.Class, TTL: 5}
-		switch addr := netip.MustParseAddr(text); {
-		case q.Type == dnsmessage.TypeA && addr.Is4():
-			m.Answers = append(m.Answers, dnsmessage.Resource{Header: h, Body: &dnsmessage.AResource{A: addr.As4()}})
-		case q.Type == dnsmessage.TypeAAAA && addr.Is6():
-			m.Answers = append(m.Answers, dnsmessage.Resource{Header: h, Body: &dnsmessage.AAAAResource{AAAA: addr.As16()}})
-		}
-	}
-	return m.Pack()
-}
 
 // An application dials Services by their DNS names, with the resolv.conf of a pod. Its calls
 // reach the pods of the Service that serve the gRPC service.
@@ -89,7 +27,8 @@ func TestConnectionsDialledByDNSNameAreRedirected(t *testing.T) {
 	n.StartHostServer("directly", "10.96.0.10:50051", "shop.Users")
 	n.StartHostServer("directly", "10.96.0.11:50051", "shop.Users")
 	users, canary := []string{"10.96.0.10", "fd00:96::10"}, []string{"10.96.0.11"}
-	conf := serveDNS(n, "10.96.0.53", map[string][]string{"users.prod.svc.cluster.local.": users, "users-canary.prod.svc.cluster.local.": canary})
+	names := map[string][]string{"users.prod.svc.cluster.local.": users, "users-canary.prod.svc.cluster.local.": canary}
+	conf := clusterdns.Serve(t, n.Network, "10.96.0.53", "prod", func(name string) []string { return names[name] })
 	a := n.StartRedirectingAgent()
 	for _, c := range []*testbed.Caller{one, two} {
 		c.StartSidecar()

@@ -1,4 +1,4 @@
-// Command oldest is the grpc-go worker of the proxyless differential test; test/e2e/proxyless/worker_test.go describes
+// Command oldest is the grpc-go worker of the differential tests; test/e2e/internal/grpcworker/worker.go describes
 // its commands. This module pins the oldest supported grpc-go. The test also builds this file with the main module's.
 package main
 
@@ -41,9 +41,13 @@ func main() {
 }
 
 func dial(target string) *grpc.ClientConn {
+	target, policy, hasPolicy := strings.Cut(target, "#")
+	if !hasPolicy {
+		policy = "round_robin"
+	}
 	options := []grpc.DialOption{
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithDefaultServiceConfig(`{"loadBalancingConfig": [{"round_robin": {}}]}`),
+		grpc.WithDefaultServiceConfig(fmt.Sprintf(`{"loadBalancingConfig": [{%q: {}}]}`, policy)),
 	}
 	if addresses, ok := strings.CutPrefix(target, "ipv4:///"); ok {
 		var state resolver.State
@@ -62,14 +66,18 @@ func dial(target string) *grpc.ClientConn {
 }
 
 func unary(id string, conn *grpc.ClientConn, path string, headers []string) {
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+	deadline, err := time.ParseDuration(os.Getenv("DEADLINE_MS") + "ms")
+	if err != nil {
+		deadline = 20 * time.Second
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), deadline)
 	defer cancel()
 	for _, header := range headers {
 		name, value, _ := strings.Cut(header, "=")
 		ctx = metadata.AppendToOutgoingContext(ctx, name, value)
 	}
 	var pod wrapperspb.StringValue
-	err := conn.Invoke(ctx, path, wrapperspb.String(""), &pod)
+	err = conn.Invoke(ctx, path, wrapperspb.String(""), &pod)
 	respond(id, pod.GetValue(), err)
 }
 

@@ -22,9 +22,10 @@ import java.util.HashMap;
 import java.util.Map;
 import java.util.concurrent.TimeUnit;
 
-/** The grpc-java worker of the differential test; worker_test.go describes its commands. */
+/** The grpc-java worker of the differential tests; ../worker.go describes its commands. */
 public class Worker {
   static final StringValue EMPTY = StringValue.getDefaultInstance();
+  static final long DEADLINE = Long.parseLong(System.getenv().getOrDefault("DEADLINE_MS", "20000"));
   static final Map<String, ManagedChannel> channels = new HashMap<>();
 
   /** Resolves ipv4:///ADDRESS:PORT,... */
@@ -60,8 +61,8 @@ public class Worker {
     String id = args[0];
     boolean isWatch = args[1].equals("watch");
     ManagedChannel channel = channels.computeIfAbsent(args[2], target ->
-        Grpc.newChannelBuilder(target, InsecureChannelCredentials.create())
-            .defaultLoadBalancingPolicy("round_robin")
+        Grpc.newChannelBuilder(target.split("#")[0], InsecureChannelCredentials.create())
+            .defaultLoadBalancingPolicy(target.contains("#") ? target.split("#")[1] : "round_robin")
             .build());
     var marshaller = ProtoUtils.marshaller(EMPTY);
     var method = MethodDescriptor.newBuilder(marshaller, marshaller)
@@ -74,7 +75,7 @@ public class Worker {
       headers.put(Metadata.Key.of(header[0], Metadata.ASCII_STRING_MARSHALLER), header[1]);
     }
     var call = channel.newCall(
-        method, isWatch ? CallOptions.DEFAULT : CallOptions.DEFAULT.withDeadlineAfter(20, TimeUnit.SECONDS));
+        method, isWatch ? CallOptions.DEFAULT : CallOptions.DEFAULT.withDeadlineAfter(DEADLINE, TimeUnit.MILLISECONDS));
     call.start(new ClientCall.Listener<>() {
       String pod;
 

@@ -1,9 +1,9 @@
-// The grpc-js worker of the differential test; worker_test.go describes its commands.
+// The grpc-js worker of the differential tests; ../worker.go describes its commands.
 const readline = require('readline');
 const grpc = require('@grpc/grpc-js');
 require('@grpc/grpc-js-xds').register();
 
-const options = { 'grpc.service_config': '{"loadBalancingConfig": [{"round_robin": {}}]}' };
+const deadline = Number(process.env.DEADLINE_MS ?? 20000);
 const clients = new Map();
 const streams = [];
 const same = (bytes) => bytes;
@@ -14,7 +14,9 @@ const respond = (id, code, text) => console.log(id, code, String(text).replace(/
 function run(line) {
   const [id, verb, target, path, ...headers] = line.split(' ');
   if (!clients.has(target)) {
-    clients.set(target, new grpc.Client(target, grpc.credentials.createInsecure(), options));
+    const [name, policy = 'round_robin'] = target.split('#');
+    const options = { 'grpc.service_config': JSON.stringify({ loadBalancingConfig: [{ [policy]: {} }] }) };
+    clients.set(target, new grpc.Client(name, grpc.credentials.createInsecure(), options));
   }
   const client = clients.get(target);
   if (verb === 'watch') {
@@ -26,7 +28,7 @@ function run(line) {
   }
   const metadata = new grpc.Metadata();
   headers.forEach((header) => metadata.set(...header.split('=')));
-  client.makeUnaryRequest(path, same, same, empty, metadata, { deadline: Date.now() + 20000 }, (error, message) =>
+  client.makeUnaryRequest(path, same, same, empty, metadata, { deadline: Date.now() + deadline }, (error, message) =>
     error ? respond(id, error.code, error.details) : respond(id, 0, message.subarray(2)),
   );
 }

@@ -1,11 +1,13 @@
-"""The grpcio worker of the differential test; worker_test.go describes its commands."""
+"""The grpcio worker of the differential tests; ../worker.go describes its commands."""
 
 import functools
+import os
 import sys
 import threading
 
 import grpc
 
+DEADLINE = int(os.environ.get("DEADLINE_MS", "20000")) / 1000
 channels = {}
 printing = threading.Lock()
 
@@ -32,12 +34,13 @@ def watch(call_id, stream):
 
 def run(call_id, verb, target, path, *headers):
     if target not in channels:
-        channels[target] = grpc.insecure_channel(target, [("grpc.lb_policy_name", "round_robin")])
+        name, _, policy = target.partition("#")
+        channels[target] = grpc.insecure_channel(name, [("grpc.lb_policy_name", policy or "round_robin")])
     if verb == "watch":
         threading.Thread(target=watch, args=(call_id, channels[target].unary_stream(path)(b""))).start()
         return
     metadata = [tuple(header.split("=")) for header in headers]
-    call = channels[target].unary_unary(path).future(b"", timeout=20, metadata=metadata)
+    call = channels[target].unary_unary(path).future(b"", timeout=DEADLINE, metadata=metadata)
     call.add_done_callback(functools.partial(respond_unary, call_id))
 
 
