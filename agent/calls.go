@@ -54,6 +54,7 @@ func (a *Agent) newCalls() *calls.Receiver {
 	o.OpenTunnels, o.Unrecorded = a.features.Tunnels.Report, a.unrecordedClients
 	o.OpenStreams, o.Unserved = a.balancer.SetStreams, a.publisher.KeepClusters
 	o.Waiting = a.publisher.WakeClusters
+	o.CalledByName = func(namespace, service string) { a.watcher.NoteCallByName(namespace, service) } // it is created later
 	o.ObserveLoads, o.LoadReports = a.balancer.ObserveLoads, a.balancer.LoadReports()
 	o.ConnectionFailed = a.server.ReportConnectionFailure
 	if a.redirection != nil {

@@ -39,7 +39,7 @@ func (a *Agent) collectProblems(s *Status, clients []ProxyView, failures []kerne
 		}
 	}
 	ofWorkloads := slices.Concat(a.features.Bypasses.Problems(), a.explainer.ProblemsOf(clients),
-		a.tlsStatus().Problems(), a.outages.Problems(), a.sizing.Problems(), a.limits.Problems())
+		a.tlsStatus().Problems(), a.outages.Problems(), a.sizing.Problems(), a.limits.Problems(), a.watcher.Problems())
 	ofWorkloads = append(ofWorkloads, a.explainer.UnusedSidecars(clients, slices.Concat(ofAgent, ofWorkloads))...)
 	if a.priority != nil {
 		ofWorkloads = append(ofWorkloads, a.priority.Problems()...)

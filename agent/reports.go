@@ -52,7 +52,8 @@ func (a *Agent) newWriter(config *rest.Config) (err error) {
 func (a *Agent) newWatcher() *report.Watcher {
 	o := report.Options{
 		Directory: a.directory, Logger: a.log, Metrics: a.registry,
-		History: a.history, Say: func(report.Event) {},
+		WaitsForCallsByName: true,
+		History:             a.history, Say: func(report.Event) {},
 		Claimants: func(namespace, service string) (string, []*nodecache.Owner) {
 			a.publisher.PublishChanges()
 			return a.compiler.ConflictingProviders(namespace, service)

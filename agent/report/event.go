@@ -14,13 +14,16 @@ import (
 
 // Event reasons. Tools match on these values, so they must not change.
 const (
-	// ReasonClaimed means that the workload serves a service that another workload already provides.
+	// ReasonClaimed means that the workload serves a service that another workload already provides, and that a client
+	// calls by its name.
 	ReasonClaimed = "ServiceClaimed"
 	// ReasonDropped and ReasonAdded mean that a revision removed or added services compared with the previous revision.
 	ReasonDropped = "ServicesDropped"
 	ReasonAdded   = "ServicesAdded"
 	// ReasonCalledMethodsDropped means that a revision removed methods that other workloads still call.
 	ReasonCalledMethodsDropped = "CalledMethodsDropped"
+	// ReasonWireIncompatible means that a revision changed the encoding of methods that other workloads still call.
+	ReasonWireIncompatible = "WireIncompatible"
 	// ReasonIgnored means that a label or annotation of an owner's pods, a Service, a namespace or a route has no effect.
 	ReasonIgnored = "AnnotationIgnored"
 	// ReasonRejected means that a pod's sidecar or proxyless gRPC client rejected an xDS response.

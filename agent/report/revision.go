@@ -23,15 +23,16 @@ type Change struct {
 // revision is a [Watcher]'s state for one owner. Its slices are shared and immutable.
 type revision struct {
 	age
-	workload   nodecache.Workload
-	name       string
-	services   []string
-	origin     nodecache.Origin
-	hasPods    bool
-	known      bool // its services were discovered or declared
-	complete   bool // it serves no other services
-	unanswered bool // it was queried, but did not report its services
-	*history        // nil until the first comparison; most owners are never compared
+	workload    nodecache.Workload
+	name        string
+	services    []string
+	origin      nodecache.Origin
+	hasPods     bool
+	known       bool // its services were discovered or declared
+	complete    bool // it serves no other services
+	unanswered  bool // it was queried, but did not report its services
+	isSuccessor bool // its workload has had an older revision
+	*history         // nil until the first comparison; most owners are never compared
 }
 
 // age orders the revisions of a workload.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -11,11 +12,15 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/fingerpost/fingerpost/agent/internal/callhistory"
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
 // gatherInterval is how long directory changes are batched. A rollout changes the same owners many times.
 const gatherInterval = 300 * time.Millisecond
+
+// recheckInterval is how often incompatible revisions and conflicting providers are matched with the recent calls.
+const recheckInterval = 3 * time.Second
 
 // Options configures a [Watcher].
 type Options struct {
@@ -24,9 +29,11 @@ type Options struct {
 	// workloads that also serve it. Its result must reflect every change that the directory has seen.
 	Claimants func(namespace, service string) (provider string, conflicting []*nodecache.Owner)
 	History   *callhistory.History // optional; used to find the callers of dropped methods
-	Say       func(Event)          // receives Events; must not block
-	Logger    *slog.Logger
-	Metrics   prometheus.Registerer // optional
+	// WaitsForCallsByName reports conflicting providers only after [Watcher.NoteCallByName].
+	WaitsForCallsByName bool
+	Say                 func(Event) // receives Events; must not block
+	Logger              *slog.Logger
+	Metrics             prometheus.Registerer // optional
 }
 
 // Watcher compares each owner's services with the previous revision of its workload and with other workloads.
@@ -35,13 +42,18 @@ type Watcher struct {
 	changes *prometheus.CounterVec
 
 	// Run owns the fields below.
-	conflicts map[service]map[nodecache.OwnerKey]struct{} // the conflicting providers of each service
+	conflicts map[service]map[nodecache.OwnerKey]struct{} // the conflicting providers that were reported, by service
 	ignored   map[nodecache.OwnerKey][]string             // annotation errors already reported
+	contracts map[nodecache.Workload][]*contract          // oldest first
+	// incompatible has the workloads with incompatible contracts, and the size of their former ones.
+	incompatible map[nodecache.Workload]int
 
-	// mu guards the fields below. Only Run writes them, and it reads the directory while holding mu.
-	mu        sync.Mutex
-	byOwner   map[nodecache.OwnerKey]*revision
-	revisions map[nodecache.Workload][]*revision
+	// mu guards the fields below. Only Run writes them, except for calledByName, and it reads the directory while holding mu.
+	mu           sync.Mutex
+	problems     map[nodecache.Workload][]diagnosis.Problem
+	calledByName map[service]struct{} // since the last check of the conflicts
+	byOwner      map[nodecache.OwnerKey]*revision
+	revisions    map[nodecache.Workload][]*revision
 }
 
 // service is a gRPC service of one namespace.
@@ -55,10 +67,14 @@ func NewWatcher(o Options) *Watcher {
 			Name: "fingerpost_contract_changes_total",
 			Help: "gRPC services added or dropped between consecutive revisions of a workload, by kind.",
 		}, []string{"kind"}),
-		conflicts: map[service]map[nodecache.OwnerKey]struct{}{},
-		ignored:   map[nodecache.OwnerKey][]string{},
-		byOwner:   map[nodecache.OwnerKey]*revision{},
-		revisions: map[nodecache.Workload][]*revision{},
+		conflicts:    map[service]map[nodecache.OwnerKey]struct{}{},
+		ignored:      map[nodecache.OwnerKey][]string{},
+		contracts:    map[nodecache.Workload][]*contract{},
+		incompatible: map[nodecache.Workload]int{},
+		problems:     map[nodecache.Workload][]diagnosis.Problem{},
+		calledByName: map[service]struct{}{},
+		byOwner:      map[nodecache.OwnerKey]*revision{},
+		revisions:    map[nodecache.Workload][]*revision{},
 	}
 	for _, kind := range []string{"added", "dropped"} {
 		w.changes.WithLabelValues(kind)
@@ -77,8 +93,11 @@ func (w *Watcher) Run(ctx context.Context) {
 	w.handle(sub.Poll(), true)
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	for {
+	for tick := time.Tick(recheckInterval); ; {
 		select {
+		case <-tick:
+			w.recheck()
+			continue
 		case <-sub.Changed():
 		case <-ctx.Done():
 			return
@@ -119,6 +138,8 @@ func (w *Watcher) handle(keys []nodecache.OwnerKey, atStart bool) {
 	}
 	for workload := range workloads {
 		for _, r := range w.revisions[workload] {
+			isOlder := func(other *revision) bool { return other.compare(r.age) < 0 }
+			r.isSuccessor = r.isSuccessor || slices.ContainsFunc(w.revisions[workload], isOlder)
 			previous := w.previousLocked(r)
 			d, ok := r.compareWith(previous, atStart)
 			if ok {
@@ -137,7 +158,32 @@ func (w *Watcher) handle(keys []nodecache.OwnerKey, atStart bool) {
 		events = append(events, w.reportCallers(d)...)
 	}
 	for s := range services {
+		if !w.o.WaitsForCallsByName {
+			events = append(events, w.reportConflicts(s)...)
+		} else if w.conflicts[s] != nil {
+			w.forgetEndedConflicts(s)
+		}
+	}
+	for workload := range workloads {
+		events = append(events, w.checkWire(workload)...)
+	}
+	for _, e := range events {
+		w.o.Say(e)
+	}
+}
+
+// recheck reports what depends on the calls.
+func (w *Watcher) recheck() {
+	w.mu.Lock()
+	called := w.calledByName
+	w.calledByName = map[service]struct{}{}
+	w.mu.Unlock()
+	var events []Event
+	for s := range called {
 		events = append(events, w.reportConflicts(s)...)
+	}
+	for _, workload := range slices.Collect(maps.Keys(w.incompatible)) {
+		events = append(events, w.checkWire(workload)...)
 	}
 	for _, e := range events {
 		w.o.Say(e)
@@ -158,6 +204,8 @@ func (w *Watcher) updateLocked(key nodecache.OwnerKey, o *nodecache.Owner, servi
 	}
 	if o == nil || o.Name == "" { // an owner that is only referenced by a route has no name
 		if r != nil {
+			w.updateContracts(r, nil)
+			workloads[r.workload] = struct{}{}
 			delete(w.byOwner, key)
 			others := slices.DeleteFunc(w.revisions[r.workload], func(o *revision) bool { return o == r })
 			if w.revisions[r.workload] = others; len(others) == 0 {
@@ -173,6 +221,7 @@ func (w *Watcher) updateLocked(key nodecache.OwnerKey, o *nodecache.Owner, servi
 	}
 	workloads[r.workload] = struct{}{}
 	r.update(o)
+	w.updateContracts(r, o)
 	if o.Refused == "" { // otherwise it provides none of its services
 		addServices()
 	}
@@ -233,30 +282,6 @@ func (w *Watcher) reportDifference(d difference) []Event {
 			Object: objectOf(o), Reason: ReasonAdded,
 			Message: fmt.Sprintf("gRPC services added %s: %s", baseline, list(added)),
 		})
-	}
-	return events
-}
-
-// reportConflicts returns an Event for each new conflicting provider of a service.
-func (w *Watcher) reportConflicts(s service) []Event {
-	provider, conflicting := w.o.Claimants(s.namespace, s.name)
-	reported := w.conflicts[s]
-	delete(w.conflicts, s)
-	if len(conflicting) == 0 {
-		return nil
-	}
-	now := map[nodecache.OwnerKey]struct{}{}
-	w.conflicts[s] = now
-	var events []Event
-	for _, o := range conflicting {
-		now[o.Key] = struct{}{}
-		if _, ok := reported[o.Key]; !ok {
-			events = append(events, Event{
-				Object: objectOf(o), Warning: true, Reason: ReasonClaimed,
-				Message: fmt.Sprintf("gRPC service %s already has a provider in this namespace (%s); "+
-					"calls addressed only by service name are routed there", s.name, provider),
-			})
-		}
 	}
 	return events
 }

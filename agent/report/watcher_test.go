@@ -21,12 +21,13 @@ import (
 
 // watcherTest is a directory with a watcher, in a synctest bubble.
 type watcherTest struct {
-	t        *testing.T
-	dir      *nodecache.Directory
-	watcher  *report.Watcher
-	registry *prometheus.Registry
-	history  *callhistory.History // nil: nothing is known
-	events   []string             // "REASON KIND/NAME MESSAGE", since the last checkEvents
+	t             *testing.T
+	dir           *nodecache.Directory
+	watcher       *report.Watcher
+	registry      *prometheus.Registry
+	history       *callhistory.History // nil: nothing is known
+	waitsForCalls bool                 // see [report.Options.WaitsForCallsByName]
+	events        []string             // "REASON KIND/NAME MESSAGE", since the last checkEvents
 }
 
 func newWatcherTest(t *testing.T) *watcherTest {
@@ -42,6 +43,7 @@ func (w *watcherTest) startWatcher() *watcherTest {
 	sub := w.dir.Subscribe()
 	w.watcher = report.NewWatcher(report.Options{
 		Directory: w.dir, History: w.history, Logger: slog.New(slog.DiscardHandler), Metrics: w.registry,
+		WaitsForCallsByName: w.waitsForCalls,
 		Claimants: func(namespace, service string) (string, []*nodecache.Owner) {
 			c.Apply(w.dir, sub.Poll())
 			return c.ConflictingProviders(namespace, service)
@@ -398,6 +400,30 @@ func TestConflictingProviderIsReportedOnce(t *testing.T) {
 		next.Created = next.Created.Add(time.Minute)
 		w.dir.UpsertPod(next)
 		w.checkEvents("ServiceClaimed ReplicaSet/zoo-y shop.Cart")
+	})
+}
+
+func TestConflictingProviderWaitsForACallByName(t *testing.T) {
+	runInBubble(t, func(w *watcherTest) {
+		other := pod("x", "1", "shop.Cart", "shop.Stock")
+		other.OwnerName, other.Workload.Name = "ReplicaSet/zoo-x", "zoo"
+		w.dir.UpsertPod(pod("a", "1", "shop.Cart", "shop.Stock"))
+		w.waitsForCalls = true
+		w.startWatcher()
+		call := func() {
+			w.watcher.NoteCallByName("prod", "shop.Cart")
+			time.Sleep(5 * time.Second)
+		}
+		for range 2 {
+			w.dir.UpsertPod(other)
+			time.Sleep(time.Minute)
+			w.checkEvents()
+			call()
+			w.checkEvents("ServiceClaimed ReplicaSet/zoo-x shop.Cart")
+			call()
+			w.dir.RemovePod(other.UID)
+			w.checkEvents()
+		}
 	})
 }
 

@@ -273,11 +273,17 @@ var (
 		Remedy:   "make sure that the pods listen on their gRPC ports; see fingerpost diagnostics owners -A",
 		Docs:     troubleshooting + "#service-discovery",
 	})
+	WireIncompatible = define(Kind{
+		Code: "wire-incompatible", Severity: Warning, Scope: OfWorkload,
+		Headline: "A revision is incompatible with its callers",
+		Remedy:   "roll it back, or roll out callers that are built for it",
+		Docs:     troubleshooting + "#incompatible-revisions",
+	})
 	HeadlessService = define(Kind{
 		Code: "headless-service", Severity: Note, Scope: OfWorkload,
 		Headline: "Connections to a headless Service are not load-balanced",
-		Remedy: "dial a Service with a ClusterIP instead, unless clients must choose their pod, as with etcd or shards; " +
-			"docs/guides/headless-services.md has the steps",
+		Remedy: "for per-call load balancing and metrics, annotate the Service with fingerpost.dev/balance-headless=true; " +
+			"docs/guides/headless-services.md says when not to",
 		Docs: "guides/headless-services.md",
 	})
 	SingleEndpoint = define(Kind{

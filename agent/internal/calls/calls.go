@@ -127,6 +127,8 @@ type Options struct {
 	Unserved func(namespace string, clusters ...string)
 	// Waiting is called with the gRPC services whose calls from a namespace have waited a second or more for a cluster.
 	Waiting func(namespace string, services []string)
+	// CalledByName is called for each report with calls that name only a gRPC service. It must not block.
+	CalledByName func(namespace, service string)
 	// Used is called when an authenticated pod calls a known method (pkg.Service/Method) of a workload: at least once
 	// per day of use, but not for every report. It must not block.
 	Used func(caller, callee callstats.Party, method string, at time.Time)

@@ -1,6 +1,7 @@
 package calls
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -8,6 +9,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/counterlog"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/decode"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/ledger"
+	"github.com/fingerpost/fingerpost/internal/clustername"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -69,10 +71,20 @@ func (r *Receiver) publish(c *attribution.Caller, u *ledger.Update, result ledge
 	}
 	r.reportWaiting(c, result.Waiting)
 	r.reportServed(result.Served)
+	for cluster, namespace := range result.Called {
+		r.reportCallByName(cluster, namespace)
+	}
 	if r.o.Used != nil {
 		for key := range result.Used {
 			r.o.Used(key.Caller, key.Callee, key.Method, now)
 		}
+	}
+}
+
+// reportCallByName calls [Options.CalledByName] if a cluster is a gRPC service's. namespace is that of the called pod.
+func (r *Receiver) reportCallByName(cluster, namespace string) {
+	if ref := clustername.Parse(cluster); ref.Kind == clustername.ByName && r.o.CalledByName != nil {
+		r.o.CalledByName(cmp.Or(namespace, ref.Namespace), ref.GRPC)
 	}
 }
 

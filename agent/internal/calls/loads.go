@@ -59,6 +59,7 @@ func (r *Receiver) addLoads(st *stream, m *lrs.LoadStatsRequest, interval time.D
 				}
 				calls := callstats.ProxylessCalls{Calls: float64(ended), NotOK: float64(load.NotOK)}
 				r.loads.Add(key, calls, float64(load.InProgress), period, now)
+				r.reportCallByName(name, key.Callee.Namespace)
 			}
 			if isCurrent {
 				loads = append(loads, load)

@@ -77,6 +77,7 @@ var table = []row{
 	{kind: diagnosis.PortUnmarked, views: ofClient, start: unmarkedPort(2), runsAlone: true},
 	{kind: diagnosis.LimitExceeded, views: ofWorkload, start: workloadThatExportsTooMuch},
 	{kind: diagnosis.DiscoveryFailed, views: ofWorkload, start: podThatDoesNotListen},
+	{kind: diagnosis.WireIncompatible, views: ofWorkload, start: incompatibleRevision, runsAlone: true},
 	{kind: diagnosis.HeadlessService, views: ofClient, start: headlessServices, runsAlone: true, isCommon: true},
 	{kind: diagnosis.HeadlessService, variant: "with mTLS", views: ofClient, start: headlessWithMTLS, runsAlone: true},
 	{kind: diagnosis.SingleEndpoint, views: ofClient, start: unmarkedPort(1), runsAlone: true},

@@ -72,16 +72,31 @@ func WaitEvents(c *testbed.Cluster, want ...string) {
 	})
 }
 
+func TestServiceIsClaimedOnceItIsCalledByName(t *testing.T) {
+	c := testbed.NewCluster(t)
+	c.Serve("cart-1-a", []string{"shop.v1.Cart"})
+	c.Serve("zoo-1-a", []string{"shop.v1.Cart"})
+	CreateDeclared(c, "web-1-a", "50051=shop.v1.Web")
+	node := testbed.NewNode(t)
+	cmd := exec.Command(testbed.Program, node.AgentArgs(c.SourceArgs()...)...)
+	cmd.Env = append(os.Environ(), "POD_NAMESPACE=fingerpost")
+	WaitReports(node.StartAgentCommand(t, cmd).WaitReady(), "on: ")
+	sidecar := node.StartSidecar(t, "delta", c.NS+"/web-1-a")
+	WaitEvents(c)
+	testbed.WaitAnsweredBy(t, sidecar.Conn, "shop.v1.Cart", "cart-1-a")
+	WaitEvents(c, "Warning ServiceClaimed ReplicaSet/zoo-1 x1: gRPC service shop.v1.Cart already has a provider in this "+
+		"namespace (ReplicaSet/cart, without a Service); calls addressed only by service name are routed there")
+}
+
 func TestOneAgentWritesTheEventsOfARollout(t *testing.T) {
 	c := testbed.NewCluster(t)
 	old := CreateDeclared(c, "web-1-a", "50051=shop.v1.Cart,shop.v1.Old")
-	CreateDeclared(c, "zoo-1-a", "50051=shop.v1.Cart")
+	zoo := testbed.NewPod("zoo-1-a", "", 50051) // it claims a service, but nothing calls that by name
+	zoo.Annotations = map[string]string{"fingerpost.dev/services": "50051=shop.v1.Cart", "fingerpost.dev/colour": "red"}
+	c.Create(zoo, testbed.NextAddr())
 	agents := []*testbed.Agent{StartReporter(c, "n1"), StartReporter(c, "n2")}
 	WaitReports(agents[0], "on: writer")
 	WaitReports(agents[1], "on: follower of n1-")
-	claimed := "Warning ServiceClaimed ReplicaSet/zoo-1 x1: gRPC service shop.v1.Cart already has a provider in this " +
-		"namespace (ReplicaSet/web, without a Service); calls addressed only by service name are routed there"
-	WaitEvents(c, claimed)
 
 	// The agent orders revisions by creationTimestamp, which has whole seconds.
 	harness.Eventually(t, testbed.Timeout, func() error {
@@ -100,7 +115,7 @@ func TestOneAgentWritesTheEventsOfARollout(t *testing.T) {
 	before := "uid-web-1/1"
 	said := []string{
 		"Normal ServicesAdded ReplicaSet/web-2 x1: gRPC services added since the previous revision " + before + ": shop.v1.New",
-		claimed,
+		"Warning AnnotationIgnored ReplicaSet/zoo-1 x1: unknown annotation fingerpost.dev/colour has no effect",
 		"Warning ServicesDropped ReplicaSet/web-2 x1: gRPC services removed since the previous revision " + before + ": shop.v1.Old",
 	}
 	WaitEvents(c, said...)
@@ -127,7 +142,7 @@ func TestOneAgentWritesTheEventsOfARollout(t *testing.T) {
 	}
 	again := StartReporter(c, "n2")
 	WaitReports(again, "on: writer")
-	again.WaitMetric(`fingerpost_events_total{result="known"}`, "1") // the conflicting provider, which still exists
+	again.WaitMetric(`fingerpost_events_total{result="known"}`, "1") // the unknown annotation, which still exists
 	again.WaitMetric(`fingerpost_events_total{result="written"}`, "0")
 	WaitEvents(c, said...)
 	if strings.Contains(again.Log.String(), "new revision") {

@@ -36,7 +36,7 @@ func (l *Ledger) addCalls(sc *sidecar, u *Update, now time.Time) (result Result)
 		result.OpenStreams = sc.openStreams(u, added, span)
 	}
 	result.Used = map[totals.RowKey]bool{}
-	result.Served = map[string]bool{}
+	result.Served, result.Called = map[string]bool{}, map[string]string{}
 	if len(u.Counters) >= callstats.MaxSeries && u.logged == nil {
 		sc.markUndercounted(seriesLimitReason, now)
 	}
@@ -90,6 +90,9 @@ func (l *Ledger) addCalls(sc *sidecar, u *Update, now time.Time) (result Result)
 			l.countFallbacks(sc, callstats.Fallbacks{Calls: n, Last: now})
 		}
 		result.Outbound += n
+		if r.Owner != "" {
+			result.Called[r.Cluster], _, _ = strings.Cut(r.OwnerName(), "/")
+		}
 		if c.series.Status == callstats.StatusOK && r.Owner != "" {
 			result.Served[r.OwnerName()] = true
 		}

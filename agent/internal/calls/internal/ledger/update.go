@@ -38,6 +38,7 @@ type Result struct {
 	Untimed     uint64                 // the calls of the previous flush that turned out to have no histogram
 	Used        map[totals.RowKey]bool // the methods that an authenticated sidecar called for the first time today
 	Served      map[string]bool        // the revisions (NAMESPACE/NAME) that completed new calls with OK
+	Called      map[string]string      // the namespaces that new calls have reached, by cluster
 	OpenStreams map[string]uint32      // by cluster
 	Waiting     []string               // the paths of calls that were open without a cluster
 }
