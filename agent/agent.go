@@ -222,7 +222,7 @@ func newAgent(c Config) (_ *Agent, err error) {
 	onNode := kernel.Options{Node: c.nodeName(), Directory: a.directory, Store: a.store, Cgroup: c.RedirectCgroup, Health: a.health, Logger: a.log}
 	a.detected = detection.NewPorts(a.directory)
 	onNode.Detected, onNode.BalanceDetected = a.detected, c.BalanceDetectedPorts
-	onNode.ReportDetected = a.reportDetected
+	onNode.ReportDetected, onNode.StateDir = a.reportDetected, c.StateDir
 	a.authenticator = kernel.NewAuthenticator(onNode, c.NoIdentity, c.RequireIdentity)
 	a.paths = kernel.NewPaths(onNode)
 	a.resetter = kernel.NewResetter(onNode, a.paths, c.NoReset)

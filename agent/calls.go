@@ -70,6 +70,7 @@ func (a *Agent) viewCalls(*http.Request) ([]callstats.Report, error) {
 	a.outages.MarkFailing(report.Connections)
 	workloads.NewLookup(a.store).UpdateReport(&report)
 	report.Unbalanced = a.features.Bypasses.Unbalanced()
+	report.Headless = a.features.Bypasses.Headless()
 	report.Problems = a.problems(a.explainer.Proxies())
 	return []callstats.Report{report}, nil
 }

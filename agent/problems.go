@@ -5,6 +5,7 @@ package agent
 import (
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/fingerpost/fingerpost/agent/internal/kernel"
@@ -39,7 +40,7 @@ func (a *Agent) collectProblems(s *Status, clients []ProxyView, failures []kerne
 		}
 	}
 	ofWorkloads := slices.Concat(a.features.Bypasses.Problems(), a.explainer.ProblemsOf(clients),
-		a.tlsStatus().Problems(), a.outages.Problems(), a.sizing.Problems(), a.limits.Problems(), a.watcher.Problems())
+		a.tlsStatus().Problems(), a.outages.Problems(), a.sizing.Problems(), a.limits.Problems(), a.watcher.Problems(), a.headlessProblems())
 	ofWorkloads = append(ofWorkloads, a.explainer.UnusedSidecars(clients, slices.Concat(ofAgent, ofWorkloads))...)
 	if a.priority != nil {
 		ofWorkloads = append(ofWorkloads, a.priority.Problems()...)
@@ -48,6 +49,24 @@ func (a *Agent) collectProblems(s *Status, clients []ProxyView, failures []kerne
 		ofWorkloads = append(ofWorkloads, a.discoveryProblems()...)
 	}
 	return diagnosis.Merge(slices.Concat(ofAgent, limitPerNamespace(ofWorkloads)))
+}
+
+// headlessProblems returns a note for each pod whose calls to a headless Service that has opted in do not name it.
+func (a *Agent) headlessProblems() (problems []Problem) {
+	for id, services := range a.publisher.UnnamedHeadless() {
+		namespace, name, _ := strings.Cut(id, "/")
+		r := a.store.Pod(namespace, name)
+		if r == nil {
+			continue
+		}
+		for _, service := range services {
+			p := diagnosis.HeadlessService.Raise("calls to the pods of headless Service %s do not name it in their authority, "+
+				"so they stay with the dialed pod", service)
+			p = p.Advising("nothing, if the client chooses its pods on purpose; otherwise dial the Service by its name")
+			problems = append(problems, p.To(service.String()).For(workloads.SubjectOf(&r.Pod)))
+		}
+	}
+	return problems
 }
 
 // limitPerNamespace keeps the most serious problems of each namespace. The subjects of a problem must share a

@@ -19,6 +19,8 @@ type KubeService struct {
 	Type string
 	// Headless is set if the Service has no ClusterIP.
 	Headless bool
+	// BalancesPods is set if the Service is headless, and has opted in to the redirection of its pods' addresses.
+	BalancesPods bool
 	// Selects is set if the Service has a selector. Otherwise its EndpointSlices, if any, are managed manually.
 	Selects bool
 	// NotReady is spec.publishNotReadyAddresses.

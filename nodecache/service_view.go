@@ -45,6 +45,14 @@ func (d *Directory) HasService(name Name) bool {
 	return rec != nil && rec.service != nil
 }
 
+// BalancesPods reports whether a Service has [KubeService.BalancesPods], without building its view.
+func (d *Directory) BalancesPods(name Name) bool {
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	rec := d.services.byName[name]
+	return rec != nil && rec.service != nil && rec.service.BalancesPods
+}
+
 // Service returns a view of a Kubernetes Service, or nil if it does not exist.
 func (d *Directory) Service(name Name) *ServiceView {
 	d.mu.RLock()

@@ -160,9 +160,9 @@ func acceptedCondition(r *nodecache.Route, p nodecache.RouteParent, services Ser
 	case len(lost) > 0:
 		message += fmt.Sprintf(", except on port %s, where GRPCRoute %s takes precedence", strings.Join(lost, ", "), to.Key())
 	}
-	if v.Headless {
+	if v.Headless && !v.BalancesPods {
 		message += fmt.Sprintf("; Service %s is headless, so the route does not apply to connections to its pods' "+
-			"IP addresses, only to proxyless clients and calls to the sidecar's own address", p.Name)
+			"IP addresses, unless it has the annotation fingerpost.dev/balance-headless", p.Name)
 	}
 	if r.Ignored != "" {
 		message += "; " + r.Ignored

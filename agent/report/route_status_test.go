@@ -138,7 +138,7 @@ func TestParentStatuses(t *testing.T) {
 
 		{name: "a headless Service", spec: parentRefs("peers") + "\n" + toAPI, want: lines(
 			"peers", good+"; Service prod/peers is headless, so the route does not apply to connections to its pods' IP addresses, "+
-				"only to proxyless clients and calls to the sidecar's own address", resolved)},
+				"unless it has the annotation fingerpost.dev/balance-headless", resolved)},
 		{name: "an HTTPRoute conflicts with GRPCRoutes", spec: parentRefs("web", "web:80") + "\n" + toAPI, others: map[string]string{"prod/g": grpc, "prod/h": grpc}, want: lines(
 			"web", no("Conflicted", "GRPCRoute prod/g is attached to port 80, 81 of Service prod/web"+conflict), resolved,
 			"web:80", no("Conflicted", "GRPCRoute prod/g is attached to port 80 of Service prod/web"+conflict), resolved)},

@@ -9,6 +9,7 @@
 #include "../attempts.h"
 #include "../detected.h"
 #include "../direct.h"
+#include "../headless.h"
 #include "../words.h"
 
 #ifndef IPPROTO_MPTCP
@@ -185,6 +186,34 @@ struct { // when the refusals expire, in ns of the monotonic clock; not pinned
 	__type(value, __u64);
 } refusal_expiry SEC(".maps");
 
+struct { // netns cookie and number -> when the sidecar gave up on it, in ns of the monotonic clock; not pinned
+	__uint(type, BPF_MAP_TYPE_LRU_HASH);
+	__uint(max_entries, 4096);
+	__uint(key_size, 16);
+	__uint(value_size, 8);
+} failed_pods SEC(".maps");
+
+struct { // netns cookie and address of a headless Service's pod -> like failed_pods, or 0; not pinned
+	__uint(type, BPF_MAP_TYPE_LRU_HASH);
+	__uint(max_entries, 16384);
+	__uint(key_size, 32);
+	__uint(value_size, 8);
+} dialed_members SEC(".maps");
+
+struct { // number -> 1 if a proxied connection has carried data; the agent creates the entries; not pinned
+	__uint(type, BPF_MAP_TYPE_HASH);
+	__uint(max_entries, 65536);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__type(key, __u32);
+	__type(value, __u64);
+} watched_numbers SEC(".maps");
+
+// How long a failed pod is refused if it can only be reached through the sidecar. This is gRPC's first backoff.
+#define REFUSE_FAILED_NS 1000000000ULL
+
+// How long a failed pod is refused once it has left its headless Service.
+#define REFUSE_DEPARTED_NS (10 * 1000000000ULL)
+
 // Maximum age of the heartbeat.
 #define HEARTBEAT_TIMEOUT_NS (180 * 1000000000ULL)
 
@@ -262,16 +291,46 @@ static __always_inline int agent_is_running(void)
 	return agent_is_alive();
 }
 
+// Reports whether the agent is running, and has renewed the refusals within the last seconds.
+static __always_inline int agent_responds(void)
+{
+	__u64 *expiry = array_element(&refusal_expiry, 0);
+
+	return expiry && *expiry >= bpf_ktime_get_ns() && agent_is_running();
+}
+
 // Reports whether a running agent has recently confirmed that the destination has no endpoints.
 static __always_inline int is_refused(struct ip to, __u16 port)
 {
 	__u64 destination[] = {to.first, to.second, port};
-	__u64 *expiry;
 
-	if (!bpf_map_lookup_elem(&refusals, destination))
-		return 0;
-	expiry = array_element(&refusal_expiry, 0);
-	return expiry && *expiry >= bpf_ktime_get_ns() && agent_is_running();
+	return bpf_map_lookup_elem(&refusals, destination) && agent_responds();
+}
+
+// Returns when a pod's sidecar last gave up on a number, or 0.
+static __always_inline __u64 find_failure(__u64 cookie, __u32 address)
+{
+	__u64 key[] = {cookie, address};
+	__u64 *at = bpf_map_lookup_elem(&failed_pods, key);
+
+	return at ? *at : 0;
+}
+
+// Reports whether a pod's sidecar has just given up on a former member of a headless Service. A direct client would have been
+// refused then, after which gRPC fails its calls at once. By now the address may be silent, and they would wait instead.
+static __always_inline int has_just_failed(__u64 cookie, struct ip to, __u16 port)
+{
+	__u64 key[] = {cookie, to.first, to.second, port};
+	__u64 *at = bpf_map_lookup_elem(&dialed_members, key);
+
+	return at && *at && *at + REFUSE_DEPARTED_NS > bpf_ktime_get_ns();
+}
+
+static __always_inline void record_member(__u64 cookie, struct ip to, __u16 port, __u64 failed_at, __u64 flags)
+{
+	__u64 key[] = {cookie, to.first, to.second, port};
+
+	bpf_map_update_elem(&dialed_members, key, &failed_at, flags);
 }
 
 // Reports whether the socket is bound to a device, and therefore cannot reach loopback.
@@ -341,22 +400,24 @@ static __always_inline struct target find_target(struct bpf_sock_addr *ctx, stru
 {
 	__u64 cookie = bpf_get_netns_cookie(ctx);
 	__u32 *uid = bpf_map_lookup_elem(&pods, &cookie);
-	__u32 exempt_uid, caller, tunneled, proxied;
+	__u32 exempt_uid, caller, tunneled, proxied, refused;
 	struct target t = {};
 	struct sidecar sidecar;
 	struct rule rule;
+	__u64 failed_at;
 
 	if (!uid)
 		return t;
 	exempt_uid = *uid;
-	if (is_refused(to, ctx->user_port) && (__u32)bpf_get_current_uid_gid() != exempt_uid && !is_bound_to_device(ctx)) {
+	rule = find_rule(to, ctx->user_port);
+	refused = is_refused(to, ctx->user_port) || (!(rule.routed & HEADLESS) && has_just_failed(cookie, to, ctx->user_port));
+	if (refused && (__u32)bpf_get_current_uid_gid() != exempt_uid && !is_bound_to_device(ctx)) {
 		t.address = bpf_htonl(INADDR_LOOPBACK);
 		t.port = CLOSED_PORT;
 		t.refusal = NO_READY_POD;
 		t.strict = classify_caller(cookie, find_sidecar(cookie)) == STRICT_CALLERS;
 		return t;
 	}
-	rule = find_rule(to, ctx->user_port);
 	if (!rule.address || is_own_address(cookie, to))
 		return t;
 	sidecar = find_sidecar(cookie);
@@ -365,6 +426,15 @@ static __always_inline struct target find_target(struct bpf_sock_addr *ctx, stru
 	proxied = caller <= rule.proxy && (sidecar.detects || !rule.needs_detection);
 	t.detected = (sidecar.detects & FALLS_BACK) && is_detected(rule.needs_detection, cookie, to, ctx->user_port);
 	proxied |= t.detected;
+	failed_at = find_failure(cookie, rule.address);
+	if ((rule.routed & HEADLESS) && sidecar.detects && !failed_at && (tunneled || agent_responds())) {
+		record_member(cookie, to, ctx->user_port, 0, BPF_ANY);
+		tunneled = 0;
+		proxied = 1;
+	} else if (caller != ALL_CALLERS && proxied && failed_at && failed_at + REFUSE_FAILED_NS > bpf_ktime_get_ns()) {
+		proxied = 0;
+		rule.refuse = TLS_CALLERS;
+	}
 	if (!tunneled && !proxied && caller > rule.refuse)
 		return t;
 	if (caller == ALL_CALLERS && !(sidecar.detects & FALLS_BACK) && !agent_is_alive())
@@ -381,7 +451,7 @@ static __always_inline struct target find_target(struct bpf_sock_addr *ctx, stru
 	// A sidecar briefly lacks its other listeners if it comes from an older agent.
 	if (tunneled && is_listening(ctx, TUNNEL_PORT)) {
 		t.port = TUNNEL_PORT;
-	} else if (proxied && rule.routed && sidecar.detects && is_listening(ctx, ROUTED_PORT)) {
+	} else if (proxied && (rule.routed & ROUTED) && sidecar.detects && is_listening(ctx, ROUTED_PORT)) {
 		t.port = ROUTED_PORT;
 	} else if (proxied && is_listening(ctx, capture_port)) {
 		t.port = capture_port;
@@ -448,15 +518,29 @@ static __always_inline void record_attempt(struct bpf_sock_addr *ctx, struct ip 
 		*a = (struct attempt){flow, refusal};
 }
 
-// Reports whether a sidecar without mTLS is connecting to the original destination of a number.
+// Reports whether a sidecar is connecting to the original destination of a number, as it does once it has given up on the
+// number's endpoints.
 static __always_inline int is_fallback(struct bpf_sock_addr *ctx)
 {
-	__u64 cookie;
+	return ctx->user_port == bpf_htons(ORIGINAL_PORT) && is_sidecar(bpf_get_netns_cookie(ctx));
+}
 
-	if (ctx->user_port != bpf_htons(ORIGINAL_PORT))
-		return 0;
-	cookie = bpf_get_netns_cookie(ctx);
-	return is_sidecar(cookie) && !bpf_map_lookup_elem(&tls_pods, &cookie);
+// Records a fallback, and reports whether it may proceed. It would be plaintext, so it is refused for a sidecar with mTLS.
+static __always_inline int allow_fallback(struct bpf_sock_addr *ctx, __u32 address)
+{
+	__u64 key[] = {bpf_get_netns_cookie(ctx), address};
+	__u64 now = bpf_ktime_get_ns();
+	struct number *n = find_number(address);
+
+	bpf_map_update_elem(&failed_pods, key, &now, BPF_ANY);
+	if (n) {
+		struct ip to;
+
+		__builtin_memcpy(&to, n->destination.addr, sizeof(to));
+		record_member(key[0], to, n->destination.port, now, BPF_EXIST);
+	}
+	store_direct(ctx, 0, (struct ip){}, 0);
+	return !bpf_map_lookup_elem(&tls_pods, &key[0]);
 }
 
 // Reports whether a sidecar with mTLS is connecting to its own application. All callers of the pod share the ephemeral
@@ -511,8 +595,8 @@ int connect4(struct bpf_sock_addr *ctx)
 	if (!is_tcp(ctx))
 		return ALLOW;
 	if (is_fallback(ctx)) {
-		store_direct(ctx, 0, (struct ip){}, 0);
-		restore4(ctx, ctx->user_ip4);
+		if (allow_fallback(ctx, ctx->user_ip4))
+			restore4(ctx, ctx->user_ip4);
 		return ALLOW;
 	}
 	if (is_inbound_hop(ctx, ip_from4(ctx->user_ip4))) {
@@ -574,8 +658,8 @@ int connect6(struct bpf_sock_addr *ctx)
 	if (!is_tcp(ctx))
 		return ALLOW;
 	if (ip_is4(to) && is_fallback(ctx)) {
-		store_direct(ctx, 0, (struct ip){}, 0);
-		restore6(ctx, ip_to4(to));
+		if (allow_fallback(ctx, ip_to4(to)))
+			restore6(ctx, ip_to4(to));
 		return ALLOW;
 	}
 	if (is_inbound_hop(ctx, to)) {
@@ -707,6 +791,16 @@ static __always_inline void follow_attempt(struct bpf_sock_ops *ctx)
 		record_failure(&flow, segments ? REJECTED : UNANSWERED, 0, op == BPF_SOCK_OPS_STATE_CB);
 }
 
+// Tells the agent that a connection to a number is still open, if the agent has asked.
+static __always_inline void mark_used(__u32 address)
+{
+	__u64 key = address;
+	__u64 *used = bpf_map_lookup_elem(&watched_numbers, &key);
+
+	if (used)
+		*used = 1;
+}
+
 // Resets proxied connections whose destination was deleted. Otherwise the sidecar would keep them open and the
 // application would keep calling a dead address. The sidecar's socket is made to stop receiving packets, so the kernel
 // responds to the application's next packet with an RST. The check runs on each RTT sample, that is, whenever the
@@ -726,6 +820,7 @@ int reset(struct bpf_sock_ops *ctx)
 		bpf_sock_ops_cb_flags_set(ctx, ctx->bpf_sock_ops_cb_flags | BPF_SOCK_OPS_RTT_CB_FLAG);
 		return ALLOW;
 	}
+	mark_used(address);
 	n = find_number(address);
 	if (!n || !n->gone)
 		return ALLOW;

@@ -118,6 +118,7 @@ type Redirector struct {
 	setting     sync.Mutex
 	refused     map[netip.AddrPort]bool // the keys of the refusals map; guarded by setting
 	lastRefused []netip.AddrPort        // the list that refused was written for
+	watched     []netip.Addr            // the keys of the watched_numbers map
 
 	// detectedMu guards detected, and the updates of its eBPF map.
 	detectedMu sync.Mutex

@@ -110,33 +110,36 @@ type redirectTlsPod struct {
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
-	redirectMapAttempts      = "attempts"
-	redirectMapConnections   = "connections"
-	redirectMapCounters      = "counters"
-	redirectMapCursor        = "cursor"
-	redirectMapDestinations  = "destinations"
-	redirectMapDetectedPorts = "detected_ports"
-	redirectMapDirectSockets = "direct_sockets"
-	redirectMapFailureShares = "failure_shares"
-	redirectMapFailures      = "failures"
-	redirectMapHeartbeat     = "heartbeat"
-	redirectMapNumbers       = "numbers"
-	redirectMapOwnAddresses  = "own_addresses"
-	redirectMapPods          = "pods"
-	redirectMapPresence      = "presence"
-	redirectMapRefusalExpiry = "refusal_expiry"
-	redirectMapRefusals      = "refusals"
-	redirectMapRules         = "rules"
-	redirectMapSidecars      = "sidecars"
-	redirectMapTlsPods       = "tls_pods"
-	redirectProgConnect4     = "connect4"
-	redirectProgConnect6     = "connect6"
-	redirectProgGetpeername4 = "getpeername4"
-	redirectProgGetpeername6 = "getpeername6"
-	redirectProgHopPeer4     = "hop_peer4"
-	redirectProgHopPeer6     = "hop_peer6"
-	redirectProgReset        = "reset"
-	redirectVarCapturePort   = "capture_port"
+	redirectMapAttempts       = "attempts"
+	redirectMapConnections    = "connections"
+	redirectMapCounters       = "counters"
+	redirectMapCursor         = "cursor"
+	redirectMapDestinations   = "destinations"
+	redirectMapDetectedPorts  = "detected_ports"
+	redirectMapDialedMembers  = "dialed_members"
+	redirectMapDirectSockets  = "direct_sockets"
+	redirectMapFailedPods     = "failed_pods"
+	redirectMapFailureShares  = "failure_shares"
+	redirectMapFailures       = "failures"
+	redirectMapHeartbeat      = "heartbeat"
+	redirectMapNumbers        = "numbers"
+	redirectMapOwnAddresses   = "own_addresses"
+	redirectMapPods           = "pods"
+	redirectMapPresence       = "presence"
+	redirectMapRefusalExpiry  = "refusal_expiry"
+	redirectMapRefusals       = "refusals"
+	redirectMapRules          = "rules"
+	redirectMapSidecars       = "sidecars"
+	redirectMapTlsPods        = "tls_pods"
+	redirectMapWatchedNumbers = "watched_numbers"
+	redirectProgConnect4      = "connect4"
+	redirectProgConnect6      = "connect6"
+	redirectProgGetpeername4  = "getpeername4"
+	redirectProgGetpeername6  = "getpeername6"
+	redirectProgHopPeer4      = "hop_peer4"
+	redirectProgHopPeer6      = "hop_peer6"
+	redirectProgReset         = "reset"
+	redirectVarCapturePort    = "capture_port"
 )
 
 // loadRedirect returns the embedded CollectionSpec for redirect.
@@ -194,25 +197,28 @@ type redirectProgramSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type redirectMapSpecs struct {
-	Attempts      *ebpf.MapSpec `ebpf:"attempts"`
-	Connections   *ebpf.MapSpec `ebpf:"connections"`
-	Counters      *ebpf.MapSpec `ebpf:"counters"`
-	Cursor        *ebpf.MapSpec `ebpf:"cursor"`
-	Destinations  *ebpf.MapSpec `ebpf:"destinations"`
-	DetectedPorts *ebpf.MapSpec `ebpf:"detected_ports"`
-	DirectSockets *ebpf.MapSpec `ebpf:"direct_sockets"`
-	FailureShares *ebpf.MapSpec `ebpf:"failure_shares"`
-	Failures      *ebpf.MapSpec `ebpf:"failures"`
-	Heartbeat     *ebpf.MapSpec `ebpf:"heartbeat"`
-	Numbers       *ebpf.MapSpec `ebpf:"numbers"`
-	OwnAddresses  *ebpf.MapSpec `ebpf:"own_addresses"`
-	Pods          *ebpf.MapSpec `ebpf:"pods"`
-	Presence      *ebpf.MapSpec `ebpf:"presence"`
-	RefusalExpiry *ebpf.MapSpec `ebpf:"refusal_expiry"`
-	Refusals      *ebpf.MapSpec `ebpf:"refusals"`
-	Rules         *ebpf.MapSpec `ebpf:"rules"`
-	Sidecars      *ebpf.MapSpec `ebpf:"sidecars"`
-	TlsPods       *ebpf.MapSpec `ebpf:"tls_pods"`
+	Attempts       *ebpf.MapSpec `ebpf:"attempts"`
+	Connections    *ebpf.MapSpec `ebpf:"connections"`
+	Counters       *ebpf.MapSpec `ebpf:"counters"`
+	Cursor         *ebpf.MapSpec `ebpf:"cursor"`
+	Destinations   *ebpf.MapSpec `ebpf:"destinations"`
+	DetectedPorts  *ebpf.MapSpec `ebpf:"detected_ports"`
+	DialedMembers  *ebpf.MapSpec `ebpf:"dialed_members"`
+	DirectSockets  *ebpf.MapSpec `ebpf:"direct_sockets"`
+	FailedPods     *ebpf.MapSpec `ebpf:"failed_pods"`
+	FailureShares  *ebpf.MapSpec `ebpf:"failure_shares"`
+	Failures       *ebpf.MapSpec `ebpf:"failures"`
+	Heartbeat      *ebpf.MapSpec `ebpf:"heartbeat"`
+	Numbers        *ebpf.MapSpec `ebpf:"numbers"`
+	OwnAddresses   *ebpf.MapSpec `ebpf:"own_addresses"`
+	Pods           *ebpf.MapSpec `ebpf:"pods"`
+	Presence       *ebpf.MapSpec `ebpf:"presence"`
+	RefusalExpiry  *ebpf.MapSpec `ebpf:"refusal_expiry"`
+	Refusals       *ebpf.MapSpec `ebpf:"refusals"`
+	Rules          *ebpf.MapSpec `ebpf:"rules"`
+	Sidecars       *ebpf.MapSpec `ebpf:"sidecars"`
+	TlsPods        *ebpf.MapSpec `ebpf:"tls_pods"`
+	WatchedNumbers *ebpf.MapSpec `ebpf:"watched_numbers"`
 }
 
 // redirectVariableSpecs contains global variables before they are loaded into the kernel.
@@ -242,25 +248,28 @@ func (o *redirectObjects) Close() error {
 //
 // It can be passed to loadRedirectObjects or ebpf.CollectionSpec.LoadAndAssign.
 type redirectMaps struct {
-	Attempts      *ebpf.Map `ebpf:"attempts"`
-	Connections   *ebpf.Map `ebpf:"connections"`
-	Counters      *ebpf.Map `ebpf:"counters"`
-	Cursor        *ebpf.Map `ebpf:"cursor"`
-	Destinations  *ebpf.Map `ebpf:"destinations"`
-	DetectedPorts *ebpf.Map `ebpf:"detected_ports"`
-	DirectSockets *ebpf.Map `ebpf:"direct_sockets"`
-	FailureShares *ebpf.Map `ebpf:"failure_shares"`
-	Failures      *ebpf.Map `ebpf:"failures"`
-	Heartbeat     *ebpf.Map `ebpf:"heartbeat"`
-	Numbers       *ebpf.Map `ebpf:"numbers"`
-	OwnAddresses  *ebpf.Map `ebpf:"own_addresses"`
-	Pods          *ebpf.Map `ebpf:"pods"`
-	Presence      *ebpf.Map `ebpf:"presence"`
-	RefusalExpiry *ebpf.Map `ebpf:"refusal_expiry"`
-	Refusals      *ebpf.Map `ebpf:"refusals"`
-	Rules         *ebpf.Map `ebpf:"rules"`
-	Sidecars      *ebpf.Map `ebpf:"sidecars"`
-	TlsPods       *ebpf.Map `ebpf:"tls_pods"`
+	Attempts       *ebpf.Map `ebpf:"attempts"`
+	Connections    *ebpf.Map `ebpf:"connections"`
+	Counters       *ebpf.Map `ebpf:"counters"`
+	Cursor         *ebpf.Map `ebpf:"cursor"`
+	Destinations   *ebpf.Map `ebpf:"destinations"`
+	DetectedPorts  *ebpf.Map `ebpf:"detected_ports"`
+	DialedMembers  *ebpf.Map `ebpf:"dialed_members"`
+	DirectSockets  *ebpf.Map `ebpf:"direct_sockets"`
+	FailedPods     *ebpf.Map `ebpf:"failed_pods"`
+	FailureShares  *ebpf.Map `ebpf:"failure_shares"`
+	Failures       *ebpf.Map `ebpf:"failures"`
+	Heartbeat      *ebpf.Map `ebpf:"heartbeat"`
+	Numbers        *ebpf.Map `ebpf:"numbers"`
+	OwnAddresses   *ebpf.Map `ebpf:"own_addresses"`
+	Pods           *ebpf.Map `ebpf:"pods"`
+	Presence       *ebpf.Map `ebpf:"presence"`
+	RefusalExpiry  *ebpf.Map `ebpf:"refusal_expiry"`
+	Refusals       *ebpf.Map `ebpf:"refusals"`
+	Rules          *ebpf.Map `ebpf:"rules"`
+	Sidecars       *ebpf.Map `ebpf:"sidecars"`
+	TlsPods        *ebpf.Map `ebpf:"tls_pods"`
+	WatchedNumbers *ebpf.Map `ebpf:"watched_numbers"`
 }
 
 func (m *redirectMaps) Close() error {
@@ -271,7 +280,9 @@ func (m *redirectMaps) Close() error {
 		m.Cursor,
 		m.Destinations,
 		m.DetectedPorts,
+		m.DialedMembers,
 		m.DirectSockets,
+		m.FailedPods,
 		m.FailureShares,
 		m.Failures,
 		m.Heartbeat,
@@ -284,6 +295,7 @@ func (m *redirectMaps) Close() error {
 		m.Rules,
 		m.Sidecars,
 		m.TlsPods,
+		m.WatchedNumbers,
 	)
 }
 

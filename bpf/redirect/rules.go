@@ -14,6 +14,7 @@ import (
 
 const (
 	detectedBit, detectedForSomeBit = 2, 4 // see detected.h
+	headlessBit                     = 2    // see headless.h
 	fallsBackBit                    = 2    // FALLS_BACK in redirect.c
 )
 
@@ -95,7 +96,7 @@ func encodeRule(address uint32, rule redirection.Rule) redirectRule {
 		Proxy:          uint32(rule.Proxy),
 		Refuse:         uint32(rule.Refuse),
 		NeedsDetection: flag(rule.NeedsDetection) | flag(rule.Detected)*detectedBit | flag(rule.DetectedForSome)*detectedForSomeBit,
-		Routed:         flag(rule.Routed),
+		Routed:         flag(rule.Routed) | flag(rule.Headless)*headlessBit,
 	}
 }
 
@@ -107,7 +108,8 @@ func (r redirectRule) decode() redirection.Rule {
 		NeedsDetection:  r.NeedsDetection&^(detectedBit|detectedForSomeBit) != 0,
 		DetectedForSome: r.NeedsDetection&detectedForSomeBit != 0,
 		Detected:        r.NeedsDetection&detectedBit != 0,
-		Routed:          r.Routed != 0,
+		Routed:          r.Routed&^headlessBit != 0,
+		Headless:        r.Routed&headlessBit != 0,
 	}
 }
 
@@ -185,9 +187,9 @@ func setOptional[V comparable](m *ebpf.Map, cookie uint64, value V) error {
 }
 
 // getOptional returns what [setOptional] wrote.
-func getOptional[V any](m *ebpf.Map, cookie uint64) (value V) {
+func getOptional[V any](m *ebpf.Map, key any) (value V) {
 	if m != nil {
-		_ = m.Lookup(cookie, &value) // a missing entry stands for the zero value
+		_ = m.Lookup(key, &value) // a missing entry stands for the zero value
 	}
 	return value
 }
@@ -206,6 +208,9 @@ func (r *Redirector) Path(cookie uint64, to netip.AddrPort) redirection.Path {
 	}
 	if rule.DetectedForSome && r.isDetected(cookie, to) {
 		rule.Detected = true
+	}
+	if rule.Headless && r.hasFailed(cookie, to) {
+		rule.Headless = false
 	}
 	s := getOptional[redirectSidecar](r.maps[redirectMapSidecars], cookie)
 	caller := redirection.CapableCallers

@@ -24,7 +24,7 @@ func TestComponentsAreWhatTheCodeWrites(t *testing.T) {
 	}
 	check := func(dir, name string, want []byte) {
 		if got, err := os.ReadFile(filepath.Join("..", "components", dir, name)); err != nil || !bytes.Equal(got, want) {
-			t.Errorf("%s/%s is not up to date, run go generate ./daemonset/injection (%v)", dir, name, err)
+			t.Errorf("%s/%s is not up to date, run go generate ./daemonset/injection/... (%v)", dir, name, err)
 		}
 	}
 	check("injection/policies", "policy.yaml", policies)

@@ -35,7 +35,7 @@ func settingsWarnings(defaults Resources) []any {
 		onService := valid(annotations.OnService)
 		if form == annotations.Annotation {
 			onService = `(dyn(object).spec.?selector.orValue({}).size() > 0 && !has(dyn(object).spec.externalName) ? ` +
-				celList([]string{annotations.WaitForReady}) + ` : ` + onService + `)`
+				celList([]string{annotations.WaitForReady, annotations.BalanceHeadless}) + ` : ` + onService + `)`
 		} else { // copies of the pods' labels
 			onService = `dyn(object).spec.?selector.orValue({}).map(name, name)`
 		}

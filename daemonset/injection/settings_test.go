@@ -51,6 +51,7 @@ func TestAdmissionWarnsAboutUnknownAndMisplacedKeys(t *testing.T) {
 		{strings.Replace(service("fingerpost.dev/tls: strict", "fingerpost.dev/tls: strict"), "annotations", "labels", 1), ""},
 		{service(retry+", fingerpost.dev/services: a.B", ""), ""},
 		{service("fingerpost.dev/wait-for-ready: 1s", "a: b"), ""},
+		{service("fingerpost.dev/balance-headless: 'true'", "a: b"), ""},
 	} {
 		object := objects(t, []byte("---\n"+c.object))[0]
 		w.expectWarning(c.want, func() error { return dryRunObject(t, w.all, ns, object) })

@@ -44,7 +44,12 @@ func restrictReports(reports []callstats.Report, namespace string) []callstats.R
 				rows = append(rows, r)
 			}
 		}
-		reports[i].Connections, reports[i].Proxyless = nil, nil
+		reports[i].Connections, reports[i].Proxyless, reports[i].Headless = nil, nil, nil
+		for _, f := range report.Headless {
+			if restrictRow(&f.Caller, &f.Callee, &f.Service, namespace) {
+				reports[i].Headless = append(reports[i].Headless, f)
+			}
+		}
 		for _, r := range report.Proxyless {
 			if restrictRow(&r.Caller, &r.Callee, &r.Service, namespace) {
 				reports[i].Proxyless = append(reports[i].Proxyless, r)

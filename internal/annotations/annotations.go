@@ -44,6 +44,8 @@ const (
 	// WaitForReady is how long a call waits for the first ready pod. It also applies to every Service, because a
 	// workload that is scaled to zero has no pod to annotate.
 	WaitForReady = prefix + "wait-for-ready"
+	// BalanceHeadless makes sidecars proxy the connections to the pods of a headless Service if "true".
+	BalanceHeadless = prefix + "balance-headless"
 
 	// LoadBalancer selects the load balancing algorithm: "adaptive", "round-robin" or "hash:METADATA-KEY".
 	LoadBalancer = prefix + "load-balancer"

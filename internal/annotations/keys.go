@@ -48,7 +48,7 @@ type Key struct {
 	resource *Resource // set if the value is a quantity
 }
 
-// Keys lists every label and annotation that users set. All of them are valid on pods. It must not be modified.
+// Keys lists every label and annotation that users set. It must not be modified.
 var Keys = []Key{
 	{Name: prefix + "inject", Form: Label, On: OnPod | OnWorkload | OnNamespace, values: []string{"envoy", "grpc", "false"}},
 	{Name: prefix + "tls", Form: Label, On: OnPod | OnWorkload | OnNamespace, values: []string{"permissive", "strict", "disabled"}},
@@ -60,6 +60,8 @@ var Keys = []Key{
 	{Name: ExcludePorts, Form: Annotation, On: OnPod},
 	{Name: IdentityPorts, Form: Annotation, On: OnPod},
 	{Name: RateLimits, Form: Annotation, On: OnPod},
+
+	{Name: BalanceHeadless, Form: Annotation, On: OnService, values: []string{"true", "false"}},
 
 	// Most Services cannot use these; see [ReadService].
 	{Name: Services, Form: Annotation, On: OnPod | OnService},
@@ -131,7 +133,7 @@ func WhyIgnored(on Place, form Form, name, value string) string {
 		text += "the " + string(meant.Form) + " "
 	}
 	if text += meant.Name; meant.On&on == 0 {
-		text += " on the pod template"
+		text += " on " + meant.usualPlace()
 	}
 	return text + "?"
 }
@@ -139,17 +141,24 @@ func WhyIgnored(on Place, form Form, name, value string) string {
 // isCallTimeout matches likely names for a call timeout. No annotation sets one, and [ConnectTimeout] is no substitute.
 var isCallTimeout = regexp.MustCompile(`(?i)^((call|grpc|request|response|route|rpc)[-_]?)?(timeout|deadline)s?$`).MatchString
 
+func (k *Key) usualPlace() string {
+	if k.On == OnService {
+		return "the Service"
+	}
+	return "the pod template"
+}
+
 func (k *Key) whyIgnored(on Place, form Form, value string) string {
 	switch {
 	case form != k.Form:
 		article := map[Form]string{Label: "a label", Annotation: "an annotation"}
 		text := fmt.Sprintf("%s has no effect as %s: set it as %s", k.Name, article[form], article[k.Form])
 		if k.On&on == 0 {
-			text += " on the pod template"
+			text += " on " + k.usualPlace()
 		}
 		return text
 	case k.On&on == 0:
-		return fmt.Sprintf("%s %s has no effect on the %s: move it to the pod template", form, k.Name, placeNames[on])
+		return fmt.Sprintf("%s %s has no effect on the %s: move it to %s", form, k.Name, placeNames[on], k.usualPlace())
 	case on == OnPod && k.Name == Collect: // [Values.ReadPod] reports its errors
 	case k.values != nil && !slices.Contains(k.values, value) && (value != "" || form != Label): // an empty label counts as absent
 		return fmt.Sprintf("%s %s has the invalid value %.70q: must be one of %s%s",

@@ -9,6 +9,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/fingerpost/fingerpost/nodecache"
 )
 
 func TestMessagesNameTheFix(t *testing.T) {
@@ -39,6 +41,8 @@ func TestMessagesNameTheFix(t *testing.T) {
 		{OnWorkload, Annotation, "fingerpost.dev/inject", "envoy", "as an annotation: set it as a label"},
 		{OnNamespace, Label, "fingerpost.dev/collect", "false", "as a label: set it as an annotation"},
 		{OnService, Label, "fingerpost.dev/tls", "strict", "on the Service: move it to the pod template"},
+		{OnPod, Annotation, BalanceHeadless, "true", "on the pod: move it to the Service"},
+		{OnService, Annotation, BalanceHeadless, "yes", "must be one of true, false"},
 		{OnNamespace, Label, "fingerpost.dev/tls", "Strict", "did you mean strict?"},
 		{OnNamespace, Annotation, "fingerpost.dev/collect", "no", "must be one of true, false"},
 		{OnNamespace, Annotation, Concurrency, "0", "must be an integer between 1 and 64"},
@@ -62,10 +66,14 @@ func TestMessagesNameTheFix(t *testing.T) {
 
 func TestEveryTypoOfEveryKeyIsCorrected(t *testing.T) {
 	for _, k := range Keys {
+		on := OnPod
+		if k.On == OnService {
+			on = OnService
+		}
 		for i := range len(k.Name) - 1 {
 			n := k.Name
 			for _, typo := range []string{n[:i] + n[i+1:], n[:i] + "q" + n[i:], n[:i] + n[i+1:i+2] + n[i:i+1] + n[i+2:]} {
-				if got := WhyIgnored(OnPod, k.Form, typo, ""); typo != n && !strings.HasSuffix(got, "did you mean "+n+"?") {
+				if got := WhyIgnored(on, k.Form, typo, ""); typo != n && !strings.HasSuffix(got, "did you mean "+n+"?") {
 					t.Errorf("%s: got %q", typo, got)
 				}
 			}
@@ -90,6 +98,28 @@ func TestEveryAnnotationOfAServiceAppliesOrIsReported(t *testing.T) {
 			if got := CheckService(s); len(got) != want || want == 1 && !strings.Contains(got[0], k.Name) {
 				t.Errorf("%s with selector %v: got %q", k.Name, selector, got)
 			}
+		}
+	}
+}
+
+func TestOnlyAHeadlessServiceWithPodsAndAGRPCPortOptsIn(t *testing.T) {
+	for want, change := range map[string]func(*corev1.ServiceSpec){
+		"":                  func(*corev1.ServiceSpec) {},
+		"only to headless":  func(s *corev1.ServiceSpec) { s.ClusterIP = "10.96.0.1" },
+		"(clusterIP: None)": func(s *corev1.ServiceSpec) { s.ClusterIP, s.Type = "", corev1.ServiceTypeExternalName },
+		"no selector":       func(s *corev1.ServiceSpec) { s.Selector = nil },
+		"marked as gRPC":    func(s *corev1.ServiceSpec) { s.Ports[0].Name = "api" },
+		"no port":           func(s *corev1.ServiceSpec) { s.Ports = nil },
+	} {
+		in := &corev1.Service{Spec: corev1.ServiceSpec{
+			ClusterIP: corev1.ClusterIPNone, Selector: map[string]string{"app": "cart"}, Ports: []corev1.ServicePort{{Name: "grpc"}},
+		}}
+		in.Annotations = map[string]string{BalanceHeadless: "true"}
+		change(&in.Spec)
+		var s nodecache.KubeService
+		got := strings.Join(ReadService(&s, in), "; ")
+		if !strings.Contains(got, want) || s.BalancesPods != (want == "") || s.BalancesPods != (got == "") {
+			t.Errorf("opted in: %t, with the warning %q; want %q", s.BalancesPods, got, want)
 		}
 	}
 }

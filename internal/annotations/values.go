@@ -1,12 +1,14 @@
 package annotations
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/fingerpost/fingerpost/nodecache"
 )
@@ -101,14 +103,20 @@ func (v *Values) ports(name string, bad *ignored) []uint16 {
 	return slices.Compact(slices.Sorted(slices.Values(parsePorts(name, text, bad))))
 }
 
-// ReadService sets the fields of s that depend on Service annotations. Except for [WaitForReady], they apply only if
-// the Service's endpoints are not pods. It returns a message for each label and annotation that has no effect.
+// ReadService sets the fields of s that depend on Service annotations. Except for [WaitForReady] and
+// [BalanceHeadless], they apply only if the Service's endpoints are not pods. It returns a message for each label and
+// annotation that has no effect.
 func ReadService(s *nodecache.KubeService, in *corev1.Service) []string {
 	// A label that is also in the selector is a copy of the pods' label, as kustomize and kubectl expose write it.
 	bad := ignored(checkKeys(OnService, &in.ObjectMeta, &metav1.ObjectMeta{Labels: in.Spec.Selector}))
 	if n := tcpPortCount(in); n > MaxServicePorts {
 		bad = append(bad, fmt.Sprintf("only %d of the Service's %d TCP ports are load-balanced, first those marked as gRPC: "+
 			"move the others to another Service", MaxServicePorts, n))
+	}
+	if in.Annotations[BalanceHeadless] == "true" {
+		err := checkHeadless(in)
+		s.BalancesPods = err == nil
+		bad.add(BalanceHeadless, "true", err)
 	}
 	v := valuesOf(in.Annotations)
 	v.Shorten()
@@ -130,7 +138,7 @@ func ReadService(s *nodecache.KubeService, in *corev1.Service) []string {
 			why = errServicesOfPods
 		}
 		for _, k := range Keys {
-			if i := indexOf(k.Name); k.On&OnService != 0 && v[i].Set {
+			if i := indexOf(k.Name); k.On == OnPod|OnService && v[i].Set {
 				bad.add(k.Name, v[i].Text, why)
 			}
 		}
@@ -146,6 +154,23 @@ func ReadService(s *nodecache.KubeService, in *corev1.Service) []string {
 	}
 	s.Policy = v.policy(&bad)
 	return bad
+}
+
+// checkHeadless returns why a Service cannot have [BalanceHeadless].
+func checkHeadless(s *corev1.Service) error {
+	isGRPC := func(p corev1.ServicePort) bool {
+		port := nodecache.ServicePort{Name: p.Name, AppProtocol: ptr.Deref(p.AppProtocol, "")}
+		return (p.Protocol == "" || p.Protocol == corev1.ProtocolTCP) && port.IsGRPC() && !port.DeclaresOtherProtocol()
+	}
+	switch {
+	case s.Spec.ClusterIP != corev1.ClusterIPNone && !slices.Contains(s.Spec.ClusterIPs, corev1.ClusterIPNone):
+		return errors.New("it applies only to headless Services (clusterIP: None), so remove it")
+	case len(s.Spec.Selector) == 0:
+		return errors.New("the Service has no selector")
+	case !slices.ContainsFunc(s.Spec.Ports, isGRPC):
+		return errors.New(`no port is marked as gRPC: name it "grpc" or "grpc-*", or set its appProtocol to "grpc"`)
+	}
+	return nil
 }
 
 func tcpPortCount(s *corev1.Service) (n int) {

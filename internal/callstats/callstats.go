@@ -101,6 +101,9 @@ type Report struct {
 	Untimed []Silent `json:"untimed,omitempty"`
 	// Unbalanced lists the unmarked ports whose calls are missing from Rows. Agents of v0.4.0 and earlier omit it.
 	Unbalanced []UnbalancedPort `json:"unbalanced_ports,omitempty"`
+	// Headless lists the connections to headless Services whose calls are missing from Rows. Agents of v0.6.0 and earlier
+	// omit it.
+	Headless []HeadlessFlow `json:"headless_flows,omitempty"`
 	// Problems are those of the agent and its node's workloads. Agents of v0.5.0 and earlier omit it.
 	Problems []diagnosis.Problem `json:"problems,omitempty"`
 	// At is the time of the response, on the same clock as the other timestamps.

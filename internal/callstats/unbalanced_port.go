@@ -94,3 +94,11 @@ func DiagnoseUnbalanced(ports []UnbalancedPort) (problems []diagnosis.Problem) {
 	}
 	return problems
 }
+
+// HeadlessFlow is HTTP/2 traffic to the pods of a headless Service that no sidecar parses.
+type HeadlessFlow struct {
+	Caller Party `json:"caller"`
+	Callee Party `json:"callee"`
+	// Service is NAMESPACE/NAME.
+	Service string `json:"service"`
+}

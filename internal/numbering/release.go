@@ -51,6 +51,18 @@ func (t *Table) MarkGone(exists func(netip.Addr) bool) error {
 	return nil
 }
 
+// Release removes a destination and releases its number, without a grace period.
+func (t *Table) Release(to netip.AddrPort) error {
+	to = Key(to)
+	if _, isNumbered := t.byDestination[to]; !isNumbered {
+		return nil
+	}
+	if err := t.setRule(to, redirection.Rule{}); err != nil {
+		return fmt.Errorf("failed to remove destination %s: %w", to, err)
+	}
+	return t.release(to)
+}
+
 func (t *Table) release(to netip.AddrPort) error {
 	e := t.byDestination[to]
 	if err := t.maps.DeleteNumber(e.Number); err != nil {

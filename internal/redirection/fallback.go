@@ -19,7 +19,8 @@ const (
 // bpf/redirect/redirect.c has the same values.
 const (
 	// OriginalPort is the port of a redirect address at which the kernel connects a sidecar to the original destination.
-	// Nothing can listen on it, so the connection is refused if the kernel does not.
+	// Nothing can listen on it, so the connection is refused if the kernel does not. Either way, the kernel concludes that
+	// the sidecar cannot reach the destination's endpoints; see [Rule.Headless].
 	OriginalPort = 0
 	// IPv6Source is the source address of the redirected connections whose original destination is an IPv6 address.
 	IPv6Source = "127.0.6.6"

@@ -59,10 +59,16 @@ type Rule struct {
 	Detected bool
 	// DetectedForSome is like Detected, but only for the pods that list the destination among their detected ports.
 	DetectedForSome bool
+	// Headless proxies all callers whose sidecars detect protocols, because the destination is a [Member]. The rest of the
+	// rule applies instead after a caller's sidecar has failed to reach the pod, and while the agent does not respond,
+	// unless the connection would need the agent for a tunnel.
+	Headless bool
 }
 
 // ProxiesAny reports whether the rule proxies any caller.
-func (r Rule) ProxiesAny() bool { return r.Proxy != NoCallers || r.Detected || r.DetectedForSome }
+func (r Rule) ProxiesAny() bool {
+	return r.Proxy != NoCallers || r.Detected || r.DetectedForSome || r.Headless
+}
 
 // IsHTTP reports whether the rule proxies connections that any sidecar can handle.
 func (r Rule) IsHTTP() bool { return r.Proxy != NoCallers && !r.NeedsDetection }
@@ -82,6 +88,8 @@ const (
 // pod. It treats the destination as not detected for the pod.
 func (r Rule) Path(caller Callers, s Sidecar) Path {
 	switch {
+	case r.Headless && s.Detects:
+		return Proxied
 	case caller <= r.Tunnel && s.Tunnels:
 		return Tunneled
 	case caller <= r.Proxy && (s.Detects || !r.NeedsDetection), r.Detected && s.FallsBack:

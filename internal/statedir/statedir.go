@@ -28,6 +28,7 @@ const (
 	ClientTokens      Name = "client-tokens.json"
 	ControllerOutage  Name = "controller-outage.json"
 	DetectedPorts     Name = "detected-ports.json"
+	HeadlessMembers   Name = "headless-services.json"
 	RefusedObjects    Name = "refused-objects.json"
 )
 
@@ -45,6 +46,7 @@ var files = map[Name]struct {
 	ClientTokens:      {title: "the file of accepted tokens"},
 	ControllerOutage:  {title: "the record of the controller outage"},
 	DetectedPorts:     {title: "the file of detected ports"},
+	HeadlessMembers:   {title: "the file of headless Services"},
 	RefusedObjects:    {title: "the file of refused objects"},
 }
 

@@ -147,6 +147,11 @@ var keys = map[string][]key{
 		Values: "`100ms` to `5m`", Default: "calls fail immediately",
 		Description: "How long a call waits for the first ready pod. The Service's value overrides the pod's.",
 	}, {
+		Name: "balance-headless", On: "Headless Service", Guide: "guides/headless-services.md",
+		Values: "`\"true\"` or `\"false\"`", Default: "`\"false\"`",
+		Description: "Load-balances the calls that name the Service, and measures the other calls to its pods. " +
+			"It applies to the ports that the Service marks as gRPC.",
+	}, {
 		Name: "plaintext-ports", On: onPod, Guide: mtlsGuide,
 		Values: "Comma-separated ports, such as `\"9090,8081\"`", Default: "none",
 		Description: "Ports that accept plaintext in strict mode, and are never tunneled. Only the lowest 100 ports are used.",

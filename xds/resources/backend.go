@@ -111,6 +111,7 @@ func (c *Compiler) compileBackends(r *endpoints.Resolver, s *routedService, uses
 			use:      use,
 		}
 		compiled.cluster.AnyProtocol, compiled.cluster.MostlyHTTP2 = t.Candidates.BackendProtocol(b, port, use.transcodes)
+		compiled.cluster.IsHeadless = view.BalancesPods && b.Mirror == ""
 		if use.retries {
 			compiled.cluster.Policy = envoy.WithoutRetries(policy)
 		}

@@ -68,6 +68,8 @@ type Client struct {
 	Shape int
 	// OnlyConnect makes an mTLS sidecar open its tunnels as in bootstrap version 4. It is not part of the node.
 	OnlyConnect bool
+	// CallsHeadless selects the route table that lists the pods of headless Services; see [Compiler.CallsHeadless].
+	CallsHeadless bool
 	// OnDemandBackends adds the scope of the backends that only clients with all clusters need; see
 	// [Options.MaxPreloadedBackends]. It is not part of the node.
 	OnDemandBackends bool
@@ -288,6 +290,9 @@ func (c Client) scopes(mode ClusterMode) []xds.Scope {
 		}
 		if c.Redirection().FallsBack {
 			scopes = append(scopes, scopeOriginal)
+		}
+		if c.CallsHeadless && f.SharedClusters {
+			scopes = append(scopes, headlessTableScope(c.Namespace))
 		}
 		if c.noCEL {
 			scopes = append(scopes, noCELRedirectTableScope(c.Namespace))

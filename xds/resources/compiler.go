@@ -177,8 +177,9 @@ type Compiler struct {
 	// redirectSeries identifies the current series of redirect addresses, or is 0 without redirection.
 	redirectSeries uint32
 	// split holds the addresses of the Service ports whose pods serve different gRPC services; see shared.go.
-	split   map[nodecache.Name][]netip.AddrPort
-	unsplit map[nodecache.Name]struct{} // those for which split has no room
+	split    map[nodecache.Name][]netip.AddrPort
+	unsplit  map[nodecache.Name]struct{} // those for which split has no room
+	headless headlessIndex
 	// kept has the clusters of each namespace for [Compiler.setKept].
 	kept map[string]map[string]bool
 	// routed holds the Services that affect route tables. parents indexes them by the namespaces of their routes, and

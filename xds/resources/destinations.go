@@ -23,9 +23,11 @@ type Destinations struct {
 
 	balancesDetected, balancesDetectedClients func(*nodecache.ServiceView, nodecache.ServicePort) bool
 
-	omitsPods          bool
-	ofServices, ofPods destinationIndex
-	changed            map[netip.AddrPort]struct{} // nil before the first call of All
+	members, changedMembers map[nodecache.Name]*redirection.Headless // of all headless Services
+
+	omitsPods                     bool
+	ofServices, ofPods, ofMembers destinationIndex
+	changed                       map[netip.AddrPort]struct{} // nil before the first call of All
 }
 
 type ownerDestinations struct {
@@ -42,6 +44,8 @@ func NewDestinations(dir Services) *Destinations {
 		refusals:   map[nodecache.Name][]*refusal{},
 		ofServices: destinationIndex{},
 		ofPods:     destinationIndex{},
+		ofMembers:  destinationIndex{},
+		members:    map[nodecache.Name]*redirection.Headless{},
 	}
 }
 
@@ -111,6 +115,7 @@ func (d *Destinations) Apply(keys []nodecache.OwnerKey, names []nodecache.Name) 
 		}
 		all := r.ServiceDestinations(d.security, v, d.dir.RoutesOf(name), d.services[name], detected)
 		d.setRefusals(r, name, all)
+		changed = d.reloadHeadless(r, name) || changed
 		changed = d.replace(d.ofServices, d.services[name], all) || changed
 		if d.services[name] = all; len(all) == 0 {
 			delete(d.services, name)
@@ -170,7 +175,7 @@ func (d *Destinations) replace(x destinationIndex, old, current []redirection.De
 // All returns all destinations as a complete update, and starts to record changes for [Destinations.TakeChanges].
 func (d *Destinations) All() redirection.Changes {
 	d.changed = map[netip.AddrPort]struct{}{}
-	return redirection.Changes{Services: d.ofServices.sorted(), Pods: d.ofPods.sorted(), IsComplete: true}
+	return redirection.Changes{Services: d.ofServices.sorted(), Pods: d.sortedPods(), IsComplete: true}
 }
 
 // TakeChanges returns the destinations that have changed since its last call, or since [Destinations.All].
@@ -179,7 +184,7 @@ func (d *Destinations) TakeChanges() (changes redirection.Changes) {
 		if d.ofServices[addr] != nil {
 			changes.Services = append(changes.Services, d.ofServices.at(addr))
 		} else {
-			changes.Pods = append(changes.Pods, d.ofPods.at(addr))
+			changes.Pods = append(changes.Pods, d.podAt(addr))
 		}
 	}
 	if len(d.changed) > 0 {
@@ -190,7 +195,7 @@ func (d *Destinations) TakeChanges() (changes redirection.Changes) {
 
 // Rules returns the destinations, sorted by address, with Service addresses first.
 func (d *Destinations) Rules() []redirection.Destination {
-	return append(d.ofServices.sorted(), d.ofPods.sorted()...)
+	return append(d.ofServices.sorted(), d.sortedPods()...)
 }
 
 // List returns the addresses from [Destinations.Rules] that every sidecar can proxy: the plaintext gRPC ports of

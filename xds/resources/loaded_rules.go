@@ -106,20 +106,20 @@ func (c *Compiler) setRules(q *requestedCluster, s *routedService) {
 		c.remove(xds.Cluster, q.name, reentryScope(q.namespace, q.ref.Kind))
 		return
 	}
-	q.rules = c.load(q.namespace, s)
+	q.rules = c.load(q.namespace, s.name)
 	q.rules.requests[q] = struct{}{}
 	c.publishReentry(q, s.name)
 }
 
-// load adds a Service's rules to a namespace's tables, as soon as the [TablePacer] allows. c.mu must be held.
-func (c *Compiler) load(namespace string, s *routedService) *loadedRules {
-	l := c.loaded[namespace][s.name]
+// load adds a Service's rules and members to a namespace's tables, as soon as the [TablePacer] allows. c.mu must be held.
+func (c *Compiler) load(namespace string, service nodecache.Name) *loadedRules {
+	l := c.loaded[namespace][service]
 	if l == nil {
 		l = &loadedRules{requests: map[*requestedCluster]struct{}{}}
 		if c.loaded[namespace] == nil {
 			c.loaded[namespace] = map[nodecache.Name]*loadedRules{}
 		}
-		c.loaded[namespace][s.name] = l
+		c.loaded[namespace][service] = l
 		c.markStale(namespace, staleTables)
 	}
 	l.idleSince = time.Time{}
@@ -173,7 +173,7 @@ func (c *Compiler) loadParentsOf(namespace string, names []string) {
 		}
 		for parent := range c.routed[ref.Service].usedBy {
 			if s := c.routed[parent]; !c.isPreloaded(namespace, s) {
-				c.load(namespace, s)
+				c.load(namespace, parent)
 			}
 		}
 	}
@@ -183,7 +183,8 @@ func (c *Compiler) loadParentsOf(namespace string, names []string) {
 func (c *Compiler) expireRules(now time.Time) {
 	for namespace, loaded := range c.loaded {
 		for name, l := range loaded {
-			if len(l.requests) == 0 && hasElapsed(&l.idleSince, now, keepRules) {
+			hasMembers := c.headless.byName[name] != nil && c.modes[namespace] != nil // their open connections request nothing
+			if len(l.requests) == 0 && !hasMembers && hasElapsed(&l.idleSince, now, keepRules) {
 				delete(loaded, name)
 				c.markStale(namespace, staleTables)
 			}

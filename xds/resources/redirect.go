@@ -11,6 +11,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/clustername"
 	"github.com/fingerpost/fingerpost/internal/numbering"
 	"github.com/fingerpost/fingerpost/internal/redirection"
+	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
 	"github.com/fingerpost/fingerpost/xds/resources/internal/envoy"
@@ -59,6 +60,7 @@ func (c *Compiler) removeRedirectTables(namespace string) {
 	c.remove(xds.Route, envoy.RedirectTableName(c.redirectSeries, perServiceTable), noCELRedirectTableScope(namespace))
 	c.remove(xds.Route, envoy.RedirectTableName(c.redirectSeries, perServiceTable), redirectTableScope(namespace))
 	c.remove(xds.Route, envoy.RedirectTableName(c.redirectSeries, sharedTable), redirectTableScope(namespace))
+	c.remove(xds.Route, envoy.RedirectTableName(c.redirectSeries, sharedTable), headlessTableScope(namespace))
 	delete(c.tableAddrs, namespace)
 }
 
@@ -100,15 +102,25 @@ func (c *Compiler) compileRedirectTable(namespace string, routed []routedHost, v
 		if f.SharedClusters && !c.preloadsAll() { // older tables have no fallback
 			withRules = slices.Concat(c.routedAddrs.all(), consumed)
 		}
-		build := func(hosts []routedHost) *routev3.RouteConfiguration {
-			byAddress := c.redirectHosts(hosts, withRules, f)
-			byAddress.Kept = slices.Sorted(maps.Keys(c.kept[namespace]))
-			return c.allowReentry(envoy.RedirectTable(c.redirectSeries, f, byAddress), hosts, len(byAddress.Routed))
+		listing := func(headless []nodecache.Name) func([]routedHost) *routev3.RouteConfiguration {
+			return func(hosts []routedHost) *routev3.RouteConfiguration {
+				byAddress := c.redirectHosts(hosts, withRules, f)
+				byAddress.Kept = slices.Sorted(maps.Keys(c.kept[namespace]))
+				byAddress.Headless = c.headlessHosts(namespace, headless, hosts)
+				return c.allowReentry(envoy.RedirectTable(c.redirectSeries, f, byAddress), hosts, len(byAddress.Routed))
+			}
 		}
 		if f.SharedClusters {
-			c.publishTable(redirectTableScope(namespace), routed, build)
+			forAll, forCallers := c.listedHeadless(namespace)
+			c.publishTable(redirectTableScope(namespace), routed, listing(forAll))
+			if len(forCallers) > len(forAll) {
+				c.publishTable(headlessTableScope(namespace), routed, listing(forCallers))
+			} else {
+				c.remove(xds.Route, envoy.RedirectTableName(c.redirectSeries, f), headlessTableScope(namespace))
+			}
 			continue
 		}
+		build := listing(nil)
 		c.publishTable(noCELRedirectTableScope(namespace), routed, build)
 		c.publishTable(redirectTableScope(namespace), routed, func(hosts []routedHost) *routev3.RouteConfiguration {
 			return envoy.WithDeadlineStatus(build(hosts))

@@ -70,16 +70,17 @@ func TestRedirectedCallGoesToTheDialledAddress(t *testing.T) {
 	}
 	const health = "to/127.1.0.0/grpc.health.v1.Health=10.0.0.1:1000,10.0.0.2:1001 "
 	const users = health + "to/127.1.0.0=10.0.0.1:1000 to/127.1.0.0=10.0.0.1:1000,10.0.0.2:1001 "
-	wanted("as it is", users+"to/127.1.0.1=10.0.0.3:1000 to/127.1.0.2=10.0.0.1:1000 to/127.1.0.3/pkg.B=10.0.0.2:1001")
+	const pod = " to/127.1.0.3/pkg.B=10.0.0.2:1001,127.1.0.3:0" // port 0 tells the kernel that the pod has failed
+	wanted("as it is", users+"to/127.1.0.1=10.0.0.3:1000 to/127.1.0.2=10.0.0.1:1000"+pod)
 	// The cluster follows the Service.
 	m.slices("prod", "users-canary", port, "c", "a")
 	m.compile()
-	wanted("another pod", users+"to/127.1.0.1=10.0.0.1:1001,10.0.0.3:1000 to/127.1.0.2=10.0.0.1:1000 to/127.1.0.3/pkg.B=10.0.0.2:1001")
+	wanted("another pod", users+"to/127.1.0.1=10.0.0.1:1001,10.0.0.3:1000 to/127.1.0.2=10.0.0.1:1000"+pod)
 	// The cluster also follows the redirect address, which may be reassigned to another destination.
 	of["127.1.0.6"], of["127.1.0.1"] = "10.96.0.11:80", "10.96.0.10:80"
 	m.compile()
 	m.publish(m.c.RefreshRedirectedClusters(m.dir))
-	wanted("numbers", users+"to/127.1.0.1=10.0.0.1:1000 to/127.1.0.2=10.0.0.1:1000 to/127.1.0.3/pkg.B=10.0.0.2:1001 to/127.1.0.6=10.0.0.1:1001,10.0.0.3:1000")
+	wanted("numbers", users+"to/127.1.0.1=10.0.0.1:1000 to/127.1.0.2=10.0.0.1:1000"+pod+" to/127.1.0.6=10.0.0.1:1001,10.0.0.3:1000")
 	if u := m.c.RefreshRedirectedClusters(m.dir); !u.Empty() {
 		t.Errorf("nothing changed, and %d resources", len(u.Set)+len(u.Remove))
 	}

@@ -69,6 +69,7 @@ type requestedCluster struct {
 	// needsConnect is [endpoints.Cluster.NeedsConnect].
 	needsConnect bool
 	isGone       bool // its destination does not exist
+	isHeadless   bool // it belongs to a headless Service with members
 	// rules is set if it is a re-entry cluster. isWaiting is set while the tables lack them.
 	rules     *loadedRules
 	isWaiting bool
@@ -287,6 +288,7 @@ func (c *Compiler) resolveRequested(r *endpoints.Resolver, q *requestedCluster) 
 		t.Subjects = append(t.Subjects, endpoints.Subject{Addr: q.ref.Number})
 	}
 	if !q.ref.IsTCP() {
+		c.resolveHeadless(q, &t)
 		c.setRules(q, c.findRules(q.namespace, q.ref, &t))
 	}
 	c.dependents.set(&q.dependent, t.Subjects)
@@ -309,7 +311,12 @@ func (c *Compiler) compileRequested(r *endpoints.Resolver, q *requestedCluster) 
 	t := c.resolveRequested(r, q)
 	scope := xds.DemandScope(q.namespace)
 	if t.Reason != "" || t.Candidates.NoneServes(q.ref.GRPC) {
-		c.setReady(q.requestID)
+		if t.Reason != "" && q.isHeadless && q.ref.Number.IsValid() {
+			// A reconnecting sidecar would keep the cluster for a while, although another pod may have its address.
+			c.setUnready(q.requestID, envoy.Unready{ClosesCallers: true}, nil, true)
+		} else {
+			c.setReady(q.requestID)
+		}
 		c.removeCluster(q.name, scope)
 		c.setKept(q.requestID, false)
 		return
@@ -327,6 +334,10 @@ func (c *Compiler) compileRequested(r *endpoints.Resolver, q *requestedCluster) 
 	}
 	isNew := !c.hasCluster(q.name, scope)
 	cluster := r.TargetCluster(q.ref, &t, c.policyOf(q.name, scope))
+	if isRedirected && t.OnePod && q.ref.GRPC != "" {
+		cluster.DialPod(q.isHeadless)
+	}
+	cluster.IsHeadless = q.isHeadless && !isRedirected
 	c.setKept(q.requestID, isRedirected && cluster.NeedsOwnEndpoints())
 	c.publishCluster(q.namespace, scope, &cluster, plainSidecar)
 	es, last := cluster.Endpoints, endpoints.Endpoint{}

@@ -66,7 +66,7 @@ func (c *Compiler) spendOwnRebuild(namespace string) bool {
 	if pacer.MustWait(account) {
 		return false
 	}
-	cost := c.tables[namespace].cost
+	cost := c.tables[namespace].cost + c.headlessCost(namespace)
 	if !c.needsAllRules(namespace) {
 		cost /= loadDiscount
 	}

@@ -33,7 +33,7 @@ func (c *Compiler) AddTLS(dir Services, namespace, socket string, plain []xds.Sc
 	varied := []xds.Scope{
 		xds.UnreadyScope(namespace, socket), xds.DemandScope(namespace), xds.NamespaceScope(namespace), xds.BackendScope(namespace),
 		OnDemand.scopes(namespace)[1], OnDemandLimited.scopes(namespace)[1], redirectTableScope(namespace),
-		onDemandBackendScope(namespace),
+		onDemandBackendScope(namespace), headlessTableScope(namespace),
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()

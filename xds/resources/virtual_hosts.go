@@ -27,7 +27,11 @@ type routedPort struct {
 }
 
 // virtualHost returns the name of the port's virtual host.
-func (p *routedPort) virtualHost() string { return fmt.Sprintf("%s/%d", p.service.Key(), p.port.Port) }
+func (p *routedPort) virtualHost() string { return routedHostName(p.service.Key(), p.port.Port) }
+
+func routedHostName(service nodecache.Name, port uint16) string {
+	return fmt.Sprintf("%s/%d", service, port)
+}
 
 // addrs returns the port's ClusterIP addresses.
 func (p *routedPort) addrs() []netip.AddrPort {

@@ -5,6 +5,7 @@
 
 #include "../../../bpf/detected.h"
 #include "../../../bpf/direct.h"
+#include "../../../bpf/headless.h"
 #include "../../../bpf/socket.h"
 #include "content.h"
 #include "detect.h"
@@ -79,9 +80,10 @@ static __always_inline int is_balanced(struct ip to, __u16 port, __u64 network, 
 	__u32 *address;
 
 	if (rule) {
-		__u32 proxy = rule->proxy, bits = rule->needs_detection; // before any branch; see words.h
+		__u32 proxy = rule->proxy, bits = rule->needs_detection, routed = rule->routed; // before any branch; see words.h
 
-		return proxy == ALL_CALLERS || (falls_back && is_detected(bits, network, to, bpf_htons(port)));
+		return proxy == ALL_CALLERS || (routed & HEADLESS) ||
+		       (falls_back && is_detected(bits, network, to, bpf_htons(port)));
 	}
 	address = bpf_map_lookup_elem(&destinations, destination);
 	return address && *address;

@@ -239,6 +239,10 @@ func (c *call) passesSidecar() (connection, bool) {
 		return connection{}, true
 	}
 	conn := c.resolveConnection()
+	if conn.redirectNumber.IsValid() && c.namesHeadless(&conn.to) {
+		c.useHeadless(&conn.to)
+		return conn, true
+	}
 	if conn.redirectNumber.IsValid() {
 		c.redirectNumber = conn.redirectNumber
 		return conn, true
@@ -310,7 +314,8 @@ func (c *call) dialedAddresses(to *resources.Resolution) []netip.AddrPort {
 		return all
 	}
 	for _, ep := range to.Members {
-		if addr, err := netip.ParseAddrPort(ep.Address); err == nil {
+		isLeaving := ep.Absent != "" || ep.State == nodecache.Draining.String() // DNS omits it
+		if addr, err := netip.ParseAddrPort(ep.Address); err == nil && (!isLeaving || !c.namesHeadless(to)) {
 			all = append(all, addr)
 		}
 	}

@@ -97,6 +97,8 @@ type call struct {
 	name           resources.NameRoute // from authority and path only, ignoring Gateway API routes
 	redirectNumber netip.Addr          // see resources.RedirectedCluster; invalid if not redirected
 	service        nodecache.Name      // zero unless the authority names a Service
+	// headlessAuthority selects the rules of a redirected call that names a headless Service. It is empty for other calls.
+	headlessAuthority string
 	// backends has the Services (NAMESPACE/NAME) between which the matching rule divides the calls.
 	backends []string
 	// dialed is the authority that the application connects to, including the port. It is empty if the application
@@ -212,6 +214,8 @@ func (c *call) explain(form url.Values) {
 	switch {
 	case c.proxyless:
 		table = xds.ID{Type: xds.Listener, Name: c.Authority}
+	case c.headlessAuthority != "":
+		authority, table.Name = c.headlessAuthority, c.Compiler.RedirectTableOf(c.bootstrapVersion())
 	case c.redirectNumber.IsValid(): // the original destination address selects the route
 		to, _ := c.Redirection.Destination(c.redirectNumber)
 		authority, table.Name = to.String(), c.Compiler.RedirectTableOf(c.bootstrapVersion())

@@ -28,6 +28,9 @@ func (c *call) tracePaths(conn *connection, addresses []netip.AddrPort) {
 		switch path {
 		case redirection.Proxied:
 			first = cmp.Or(first, number)
+			if c.namesHeadless(&conn.to) {
+				continue
+			}
 			cluster, _ := c.redirectedCluster(number)
 			c.add(aboutRedirect, "connections to %s are redirected to the sidecar via %s: cluster %s",
 				addr, number, clusterName(cluster))
@@ -152,8 +155,9 @@ func (c *call) explainDirectPath(addr netip.AddrPort, to *resources.Resolution) 
 		return problem{phrasef("%s is a pod's address, and cannot be tunneled: %s", addr, why), doNothing}
 	case isPod:
 		return problem{
-			phrasef("%s is a pod's address, which is redirected only for mTLS", addr),
-			doNothing.offering("for per-call load balancing and metrics, dial a Service with a ClusterIP"),
+			phrasef("%s is a pod's address, which is redirected only for mTLS or a headless Service that opts in", addr),
+			doNothing.offering("for per-call load balancing and metrics, dial a Service with a ClusterIP, or annotate the " +
+				"headless Service with " + annotations.BalanceHeadless + "=true"),
 		}
 	}
 	protocol := c.describeProtocol(to)

@@ -237,10 +237,10 @@ type bypassedPort struct {
 
 func (b *BypassMonitor) describePort(to netip.AddrPort) bypassedPort {
 	service, port := servicePortAt(b.o.Directory, to)
-	if service == nil {
-		return bypassedPort{}
-	}
 	rule := b.redirection.rule(to)
+	if service == nil { // the calls to a member may be meant for its pod, so they are never urgent
+		return bypassedPort{isWorthProxying: rule.Headless}
+	}
 	if rule.Proxy == redirection.NoCallers {
 		return bypassedPort{isWorthProxying: detection.HasChoice(service, port, b.o.Node), isDetected: true}
 	}

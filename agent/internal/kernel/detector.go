@@ -6,6 +6,8 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/internal/bypass"
 	"github.com/fingerpost/fingerpost/agent/internal/detection"
+	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/format"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -13,16 +15,19 @@ const (
 	// reportFlowsFor is how long an unbalanced port is reported after a pod has last used it.
 	reportFlowsFor = 10 * time.Minute
 	maxFlowsPerPod = 32
+	// reportLeftoversFor replaces reportFlowsFor for a headless Service that has opted in, whose connections are being reset.
+	reportLeftoversFor = 20 * time.Second
 )
 
 // http2Flows has the time of each pod's last HTTP/2 traffic to unmarked Service ports and headless Services, by network
 // namespace cookie and destination. It is immutable.
 type http2Flows map[uint64]map[flowDestination]time.Time
 
-// flowDestination has one of its fields set.
+// flowDestination has a ClusterIP, or a headless Service with the workload of the dialed pods.
 type flowDestination struct {
 	clusterIP netip.AddrPort
-	headless  nodecache.Name // stands for all of the Service's pods
+	headless  nodecache.Name
+	callee    callstats.Party
 }
 
 func (f http2Flows) add(network uint64, to flowDestination, now time.Time) {
@@ -40,7 +45,7 @@ func (b *BypassMonitor) detect(sightings []bypass.Sighting, pods []redirectedPod
 		byNetwork[pod.network] = pod
 		flows[pod.network] = map[flowDestination]time.Time{}
 		for to, last := range before[pod.network] {
-			if now.Sub(last) < reportFlowsFor {
+			if now.Sub(last) < reportLeftoversFor || now.Sub(last) < reportFlowsFor && !b.o.Directory.BalancesPods(to.headless) {
 				flows[pod.network][to] = last
 			}
 		}
@@ -51,7 +56,10 @@ func (b *BypassMonitor) detect(sightings []bypass.Sighting, pods []redirectedPod
 			continue
 		}
 		if service, isHeadless := detection.HeadlessServiceAt(b.o.Directory, s.Dialed); isHeadless {
-			flows.add(s.Network, flowDestination{headless: service}, now)
+			flows.add(s.Network, flowDestination{headless: service, callee: b.workloadAt(s.Dialed.Addr())}, now)
+			if s.Handshake {
+				b.redirection.noteHandshake(s)
+			}
 		}
 		port := ports.at(b.o.Directory, s.Dialed)
 		if port.eligibility == detection.Ignored {
@@ -65,6 +73,17 @@ func (b *BypassMonitor) detect(sightings []bypass.Sighting, pods []redirectedPod
 		flows.add(s.Network, flowDestination{clusterIP: s.Dialed}, now)
 	}
 	return flows
+}
+
+func (b *BypassMonitor) workloadAt(addr netip.Addr) callstats.Party {
+	if r := b.o.Store.At(addr); r != nil {
+		return partyOf(&r.Pod)
+	}
+	return callstats.Party{}
+}
+
+func partyOf(pod *nodecache.Pod) callstats.Party {
+	return callstats.Party{Namespace: pod.Namespace, Workload: format.Manager(pod.Common).String()}.Stable()
 }
 
 // dialedPorts caches the Service ports at addresses, for one scan or request.

@@ -1,7 +1,9 @@
 package kernel
 
 import (
+	"cmp"
 	"net/netip"
+	"slices"
 
 	"github.com/fingerpost/fingerpost/agent/internal/detection"
 	"github.com/fingerpost/fingerpost/agent/internal/workloads"
@@ -9,6 +11,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/internal/redirection"
+	"github.com/fingerpost/fingerpost/nodecache"
 )
 
 // Unbalanced returns the unmarked Service ports to which this node's pods send HTTP/2 without load balancing, sorted.
@@ -31,11 +34,35 @@ func (b *BypassMonitor) Problems() (all []diagnosis.Problem) {
 			all = append(all, port.Problem().For(subject))
 		}
 		if service := b.o.Directory.Service(to.headless); service != nil && service.Headless {
-			all = append(all, diagnosis.HeadlessService.Raise("HTTP/2 connections go to the pods of headless Service %s, "+
-				"and the sidecar does not load-balance connections to pod IPs", service).To(service.String()).For(subject))
+			all = append(all, headlessProblem(service).To(service.String()).For(subject))
 		}
 	})
 	return all
+}
+
+func headlessProblem(service *nodecache.ServiceView) diagnosis.Problem {
+	if !service.BalancesPods {
+		return diagnosis.HeadlessService.Raise("HTTP/2 connections go to the pods of headless Service %s, "+
+			"and the sidecar does not parse their calls", service)
+	}
+	p := diagnosis.HeadlessService.Raise("the sidecar does not parse some HTTP/2 connections to headless Service %s, "+
+		"although it has opted in", service)
+	return p.Advising("check that the Service marks their port as gRPC; " +
+		"restart the client if they predate the annotation, or were opened while a pod or the agent was down")
+}
+
+// Headless returns the HTTP/2 traffic to headless Services that this node's sidecars do not parse, sorted.
+func (b *BypassMonitor) Headless() (all []callstats.HeadlessFlow) {
+	b.eachFlow(func(_ redirectedPod, record *kube.Record, to flowDestination) {
+		if to.callee.Workload != "" {
+			all = append(all, callstats.HeadlessFlow{Caller: partyOf(&record.Pod), Callee: to.callee, Service: to.headless.String()})
+		}
+	})
+	slices.SortFunc(all, func(a, b callstats.HeadlessFlow) int {
+		return cmp.Or(cmp.Compare(a.Caller.String(), b.Caller.String()), cmp.Compare(a.Callee.String(), b.Callee.String()),
+			cmp.Compare(a.Service, b.Service))
+	})
+	return slices.Compact(all)
 }
 
 // eachFlow visits the recent HTTP/2 traffic of the running pods.

@@ -45,6 +45,7 @@ type Options struct {
 	Directory *nodecache.Directory
 	Store     *kube.Store
 	Cgroup    string // where programs are attached; defaults to the cgroup that contains all pods
+	StateDir  string // may be empty
 	Health    *health.Registry
 	Logger    *slog.Logger
 	Programs  Programs // nil: the real kernel

@@ -33,11 +33,13 @@ type Redirector interface {
 	Counters() (map[string]uint64, error)
 	Destination(loopback netip.Addr) (netip.AddrPort, bool)
 	Forget(cookie uint64) error
+	ForgetFailure(cookie uint64, to netip.AddrPort) error
 	IsDeletedService(to netip.AddrPort) bool
 	Number(to netip.AddrPort) (netip.Addr, bool)
 	Path(cookie uint64, to netip.AddrPort) redirection.Path
 	Recreated() int
 	Refuses(to netip.AddrPort) bool
+	Release(to netip.AddrPort) error
 	RemoveTLS(cookie uint64) error
 	Renew() error
 	Renumbered() bool
@@ -49,6 +51,7 @@ type Redirector interface {
 	SetRefused(list []netip.AddrPort, ttl time.Duration) error
 	SetSidecar(cookie uint64, s redirection.Sidecar) error
 	SetTLS(cookie uint64, pod redirect.TLSPod) error
+	TakeUsed(numbers []netip.Addr) (map[netip.Addr]bool, error)
 	TLSPods() (map[uint64]redirect.TLSPod, error)
 	UpdateRules(redirection.Changes) (numbering.Result, error)
 }

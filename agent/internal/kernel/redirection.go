@@ -12,6 +12,7 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 
 	"github.com/fingerpost/fingerpost/agent/internal/detection"
+	"github.com/fingerpost/fingerpost/agent/internal/headless"
 	"github.com/fingerpost/fingerpost/bpf/redirect"
 	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/internal/notify"
@@ -59,6 +60,8 @@ type Redirection struct {
 
 	stopped atomic.Bool   // Run has returned
 	changed notify.Signal // signals changes to stopped, redirector and offReason, and additions to pods
+
+	headless headless.Members
 
 	// mu guards the fields below. The compiler acquires it to look up a destination. Only Run writes redirector,
 	// offReason and err, so Run reads them without mu.

@@ -2,6 +2,7 @@ package kernel
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"github.com/fingerpost/fingerpost/agent/internal/publish"
@@ -64,6 +65,9 @@ func (r *Redirection) Run(ctx context.Context, p *publish.Publisher, holding *no
 	defer r.changed.Notify()
 	defer r.close()
 	defer r.stopped.Store(true)
+	var saving sync.WaitGroup
+	defer saving.Wait()
+	saving.Go(func() { r.headless.Keep(ctx, r.o.StateDir, r.log) })
 	known := resources.NewDestinations(r.o.Directory)
 	known.IncludePods(false)
 	r.followDetected(known)
@@ -97,6 +101,7 @@ func (l *redirectionLoop) step() {
 	}
 	if l.holdsSince.IsZero() {
 		l.holdsSince = time.Now()
+		l.loadHeadless()
 	}
 	if l.isAttachDue() {
 		l.attach()
@@ -123,6 +128,7 @@ func (l *redirectionLoop) readInputs() {
 	l.known.Apply(l.directory.Poll(), l.detected.update(l.r.o.Detected, l.directory.PollServices()))
 	if !l.isAttached() {
 		l.known.TakeChanges() // the next redirector gets all destinations
+		l.known.TakeHeadless()
 	}
 	l.addresses.update(l.r) // before the kernel gets rules for a new address
 	if notify.IsClosed(l.callersChanged) {
@@ -149,8 +155,10 @@ func (l *redirectionLoop) attach() {
 func (l *redirectionLoop) write() {
 	isSweepDue := time.Since(l.sweptAt) > sweepInterval
 	wasWritten := l.isWritten
+	l.updateHeadless()
 	l.isWritten = l.r.writeDestinations(l.known, wasWritten, l.publisher)
 	if l.isWritten {
+		l.publishHeadless()
 		isFresh := l.pauses.hasCaughtUp(time.Now()) && l.publisher.IsFresh()
 		l.r.renewRefusals(l.known, isFresh)
 		l.r.drainOldNumbers(l.publisher)

@@ -69,9 +69,14 @@ func (r *Redirection) forgetDeletedPods() error {
 
 // closeConnectionsToDeletedPods closes proxied connections to pods and Services that no longer exist. Otherwise the sidecar
 // would fail every call on them with UNAVAILABLE, and a client with an open connection does not re-resolve. Terminating
-// pods are skipped so that they can finish their in-flight calls.
+// pods are skipped so that they can finish their in-flight calls, and so are the connections that still lead to a headless
+// Service.
 func (r *Redirection) closeConnectionsToDeletedPods() error {
+	leadsToService := r.expireHeadless()
 	exists := func(addr netip.Addr) bool {
+		if leadsToService[addr] {
+			return true
+		}
 		if _, service := r.o.Directory.ServiceAt(addr); service {
 			return true
 		}

@@ -247,6 +247,10 @@ func (r redirector) TLSPods() (map[uint64]redirect.TLSPod, error) {
 
 func (redirector) SetRefused([]netip.AddrPort, time.Duration) error { return nil }
 
+func (redirector) ForgetFailure(uint64, netip.AddrPort) error         { return nil }
+func (redirector) TakeUsed([]netip.Addr) (map[netip.Addr]bool, error) { return nil, nil }
+func (r redirector) Release(to netip.AddrPort) error                  { return r.k.numbers.Release(to) }
+
 func (r redirector) UpdateRules(changes redirection.Changes) (numbering.Result, error) {
 	return r.k.numbers.Update(changes, time.Since(time.Unix(0, 0)))
 }

@@ -41,6 +41,7 @@ type clusterRequests struct {
 	needsUpstreams bool            // see preloadUpstreams
 	names          map[string]bool // true if the client requested the cluster for a call, false if it was preloaded
 	limitedMode    bool            // the client has the limited route table
+	callsHeadless  bool            // see [resources.Client.CallsHeadless]
 	closed         bool
 	tls            *tlsStream // nil without mTLS
 }
@@ -75,7 +76,7 @@ func (r *clusterRequests) Ask(names []string, byClient bool) (scopes []xds.Scope
 		if byClient {
 			r.markCalledLocked(batch)
 		}
-		if changed := r.updateModeLocked(); changed != nil {
+		if changed := r.updateScopesLocked(batch); changed != nil {
 			scopes = changed
 		}
 		return true
@@ -106,7 +107,7 @@ func (r *clusterRequests) resume(requested []string, held map[string]string) []x
 	}
 	r.markCalledLocked(requested)
 	_ = r.use.setPart(r.use.part) // a refusal ends the stream
-	return r.updateModeLocked()
+	return r.updateScopesLocked(r.allNamesLocked())
 }
 
 // selectNewLocked returns the names that the client does not have yet, without duplicates, and as far as there is room.
@@ -172,9 +173,25 @@ func (r *clusterRequests) countUnknownLocked() int {
 	return len(r.unknown)
 }
 
-// updateModeLocked switches the client to or from the limited route table. It returns the new scopes of a client without
-// mTLS, or nil.
-func (r *clusterRequests) updateModeLocked() []xds.Scope {
+// updateScopesLocked selects the route tables of a client that has the given names, among others. It returns the new scopes
+// of a client without mTLS, or nil.
+func (r *clusterRequests) updateScopesLocked(names []string) []xds.Scope {
+	changed := r.updateModeLocked()
+	if !r.callsHeadless && r.publisher.compiler.CallsHeadless(r.client.Namespace, names) {
+		r.callsHeadless, changed = true, true
+	}
+	if !changed {
+		return nil
+	}
+	notify.Wake(r.changed)
+	if r.tls != nil {
+		return nil
+	}
+	return r.plainScopesLocked()
+}
+
+// updateModeLocked switches the client to or from the limited route table, and reports whether it did.
+func (r *clusterRequests) updateModeLocked() (changed bool) {
 	p := r.publisher
 	switch unknown := r.countUnknownLocked(); {
 	case r.limitedMode && unknown <= unservedThreshold/2:
@@ -183,12 +200,9 @@ func (r *clusterRequests) updateModeLocked() []xds.Scope {
 		r.limitedMode = true
 		p.routeExchanges.Inc()
 	default:
-		return nil
+		return false
 	}
-	if notify.Wake(r.changed); r.tls != nil {
-		return nil
-	}
-	return r.plainScopesLocked()
+	return true
 }
 
 // plainScopes implements [ads.View.Current] for a client without mTLS.
@@ -202,6 +216,7 @@ func (r *clusterRequests) plainScopes() ([]xds.Scope, error) {
 func (r *clusterRequests) plainScopesLocked() []xds.Scope {
 	client := r.client
 	client.OnlyConnect = r.tls != nil && r.tls.onlyConnect
+	client.CallsHeadless = r.callsHeadless
 	if r.limitedMode {
 		return r.withPlaceholders(client.LimitedScopes())
 	}

@@ -22,7 +22,6 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
-	"sigs.k8s.io/yaml"
 
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/mtls"
@@ -152,33 +151,26 @@ func requestInBackground(t *testing.T, from, to *testbed.TLSPod) {
 	testbed.WaitMoreCalls(t, answered)
 }
 
-// serviceOfGuide returns the Service that the guide tells users to create.
-func serviceOfGuide(t *testing.T) *corev1.Service {
+// followGuide runs the guide's command for the Service cart. It then replaces a client, and checks that all servers get
+// the calls of one connection.
+func (n *serviceNode) followGuide(cart *corev1.Service, old *testbed.TLSPod, mode string, servers []string) *testbed.TLSPod {
 	page, err := os.ReadFile("../../../docs/guides/headless-services.md")
-	must(t, err)
-	block := regexp.MustCompile("(?s)```yaml\n(.*?) *```").FindSubmatch(page)
-	if block == nil {
-		t.Fatal("the guide has no manifest")
-	}
-	s := &corev1.Service{}
-	must(t, yaml.UnmarshalStrict(block[1], s))
-	return s
-}
-
-// followGuide replaces a client with a pod that dials the guide's Service, and checks that all servers get its calls.
-func (n *serviceNode) followGuide(old *testbed.TLSPod, mode string, servers []string) *testbed.TLSPod {
-	address := addressOf(n.create(serviceOfGuide(n.T)))
+	must(n.T, err)
+	command := regexp.MustCompile(`kubectl annotate .*`).FindString(string(page))
+	runShell(n.T, n.API.APIServer, strings.Replace(command, "-n shop", "-n "+n.API.NS, 1))
 	client := n.NewPod("web-2-a", mode).StartSidecar()
-	client.WaitRedirected(address)
+	for _, server := range n.selected(cart) {
+		client.WaitRedirected(fmt.Sprintf("%s:%d", server.IP, serverPort))
+	}
 	old.Sidecar.Stop()
 	n.API.Remove(n.T, old.Pod)
-	conn := client.Dial(address)
+	conn := n.dialPods(client, cart, "pick_first")
 	testbed.WaitAnsweredBy(n.T, conn, cartService, servers...)
 	callInBackground(n.T, conn)
 	return client
 }
 
-// markingAdvice is wrong for a headless Service, because the sidecar balances no port of it.
+// markingAdvice is wrong for a headless Service, because marking a port alone changes nothing.
 var markingAdvice = []string{"appProtocol", "mark the port", "unmarked"}
 
 // In the healthy scene, the pod steady sends HTTP/1.1 to a headless Service, and gRPC to a ClusterIP.
@@ -216,7 +208,7 @@ func headlessServices(t *testing.T) *scene {
 		for _, stop := range stops {
 			stop()
 		}
-		s.explained = "pod " + n.followGuide(client, mtls.Disabled, carts).ID
+		s.explained = "pod " + n.followGuide(marked, client, mtls.Disabled, carts).ID
 	}
 	return s
 }
@@ -224,7 +216,7 @@ func headlessServices(t *testing.T) *scene {
 func headlessWithMTLS(t *testing.T) *scene {
 	n := newServiceNode(t)
 	carts := n.serve("cart", mtls.Permissive, 2)
-	headless := n.create(newService("cart", "api", corev1.ClusterIPNone))
+	headless := n.create(newService("cart", "grpc", corev1.ClusterIPNone))
 	client := n.NewPod("web-1-a", mtls.Permissive).StartSidecar()
 	for _, server := range n.servers {
 		client.WaitRedirected(fmt.Sprintf("%s:%d", server.IP, serverPort))
@@ -235,7 +227,7 @@ func headlessWithMTLS(t *testing.T) *scene {
 	s.cause = func() { stop = callInBackground(t, n.dialPods(client, headless, "round_robin")) }
 	s.remedy = func() {
 		stop()
-		s.explained = "pod " + n.followGuide(client, mtls.Permissive, carts).ID
+		s.explained = "pod " + n.followGuide(headless, client, mtls.Permissive, carts).ID
 	}
 	return s
 }

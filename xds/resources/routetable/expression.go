@@ -147,7 +147,7 @@ func size(re *syntax.Regexp) int {
 	switch re.Op {
 	case syntax.OpLiteral:
 		if re.Flags&syntax.FoldCase != 0 {
-			return 4 * len(re.Rune) // k also matches the Kelvin sign
+			return foldedSize(re.Rune)
 		}
 		return len(string(re.Rune))
 	case syntax.OpCharClass:
@@ -165,4 +165,16 @@ func size(re *syntax.Regexp) int {
 		return (n+1)*max(re.Min, re.Max, 1) + 1
 	}
 	return n + 2
+}
+
+// foldedSize is size for a literal that ignores case. Two letters also match other characters, such as the Kelvin sign.
+func foldedSize(literal []rune) (n int) {
+	for _, r := range literal {
+		if r >= utf8.RuneSelf || strings.ContainsRune("KkSs", r) {
+			n += 4
+		} else {
+			n++
+		}
+	}
+	return n
 }

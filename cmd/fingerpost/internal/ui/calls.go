@@ -40,6 +40,8 @@ type edge struct {
 
 	Connections []connections           `json:"connections,omitempty"`
 	Proxyless   callstats.ProxylessRate `json:"proxyless,omitzero"`
+	// Headless is a headless Service whose connections no sidecar parses, or empty.
+	Headless string `json:"headless,omitempty"`
 }
 
 // failure describes an edge's latest failed call.
@@ -188,6 +190,7 @@ func edges(last *snapshot) []edge {
 	}
 	addConnections(byEnds, reports)
 	addProxyless(byEnds, reports)
+	addHeadless(byEnds, reports)
 	all := make([]edge, 0, len(byEnds))
 	for _, e := range byEnds {
 		slices.Sort(e.Methods)

@@ -47,3 +47,17 @@ func addConnections(byEnds map[ends]*edge, reports []callstats.Report) {
 		})
 	}
 }
+
+// addHeadless marks the edges to headless Services that have no metrics, and creates them if necessary.
+func addHeadless(byEnds map[ends]*edge, reports []callstats.Report) {
+	for i := range reports {
+		for _, f := range reports[i].Headless {
+			from, to := nodeOf(f.Caller), nodeOf(f.Callee)
+			k := ends{from.ID, to.ID}
+			if byEnds[k] == nil {
+				byEnds[k] = &edge{From: from, To: to, Methods: []string{}, sum: newSum(&callstats.Sum{})}
+			}
+			byEnds[k].Headless = f.Service
+		}
+	}
+}

@@ -47,3 +47,12 @@ func TestPageShowsTunneledConnections(t *testing.T) {
 		t.Errorf("the details are %q, want %q", got, want)
 	}
 }
+
+func TestPageDrawsTheEdgesToHeadlessServices(t *testing.T) {
+	flow := callstats.HeadlessFlow{Caller: workload("shop", "web"), Callee: workload("shop", "cart"), Service: "shop/cart"}
+	p := openTab(t, &agents{reports: []callstats.Report{{Headless: []callstats.HeadlessFlow{flow}}}}, ui.Options{})
+	p.wait(loaded)
+	p.wait(`document.querySelector('#map .label').textContent === 'headless'`)
+	p.do(chromedp.Click(chromedp.CSS("#map .label rect")))
+	p.wait(`document.querySelector('#details').innerText.includes('headless Service shop/cart: calls are not measured')`)
+}

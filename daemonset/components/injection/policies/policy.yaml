@@ -2303,8 +2303,9 @@ spec:
       ''fingerpost.dev/sidecar-cpu-request'', ''fingerpost.dev/sidecar-memory-request'',
       ''fingerpost.dev/sidecar-cpu-limit'', ''fingerpost.dev/sidecar-memory-limit'']
       : request.resource.resource == ''services'' ? (dyn(object).spec.?selector.orValue({}).size()
-      > 0 && !has(dyn(object).spec.externalName) ? [''fingerpost.dev/wait-for-ready'']
-      : [''fingerpost.dev/services'', ''fingerpost.dev/export-to'', ''fingerpost.dev/locality'',
+      > 0 && !has(dyn(object).spec.externalName) ? [''fingerpost.dev/wait-for-ready'',
+      ''fingerpost.dev/balance-headless''] : [''fingerpost.dev/balance-headless'',
+      ''fingerpost.dev/services'', ''fingerpost.dev/export-to'', ''fingerpost.dev/locality'',
       ''fingerpost.dev/retry-on'', ''fingerpost.dev/num-retries'', ''fingerpost.dev/retry-budget'',
       ''fingerpost.dev/max-requests'', ''fingerpost.dev/connect-timeout'', ''fingerpost.dev/http-idle-timeout'',
       ''fingerpost.dev/streams-per-connection'', ''fingerpost.dev/keepalive-interval'',

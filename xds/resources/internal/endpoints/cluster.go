@@ -17,7 +17,7 @@ type Cluster struct {
 	// Endpoints ends with the ClusterIP fallback, if there is one.
 	Endpoints []Endpoint
 	// See [Settings].
-	AnyProtocol, MostlyHTTP2, ClosesCallers, IsUnready bool
+	AnyProtocol, MostlyHTTP2, ClosesCallers, IsUnready, IsDialedPod, IsHeadless bool
 
 	// The callers of a passthrough cluster that connect to their own tunnel listener instead.
 	Tunneled redirection.Callers
@@ -38,7 +38,7 @@ func (r *Resolver) TargetCluster(ref clustername.Ref, t *Target, current *nodeca
 		Policy:        r.Policy(t, current),
 		Endpoints:     t.Endpoints(service),
 		AnyProtocol:   service == "",
-		ClosesCallers: ref.Kind == clustername.Redirected && t.IsTerminatingPod(),
+		ClosesCallers: ref.Kind == clustername.Redirected && (t.IsTerminatingPod() || t.OnePod && t.Pinned),
 		IsUnready:     t.IsUnready,
 	}
 }

@@ -45,6 +45,12 @@ type Settings struct {
 	ClosesCallers bool
 	// IsUnready is set if the pods only keep the calls of open connections. These get GOAWAY if the pods are gone.
 	IsUnready bool
+	// IsDialedPod is set for the redirected gRPC calls to a pod's address. If the pod cannot be reached, they fail at once
+	// and end their connection, and the next connection is not proxied.
+	IsDialedPod bool
+	// IsHeadless is set if the calls may come through the addresses of a headless Service's pods. They end their connection
+	// if they reach no pod, so that the client resolves the name again.
+	IsHeadless bool
 	// StreamLimit is the lowest [Endpoint.StreamLimit] or that of the policy, or 0 if there is none.
 	StreamLimit uint8
 	// Choices is the number of endpoints that least request compares if they have no weights, or 0 for the default.

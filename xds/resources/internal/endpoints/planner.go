@@ -23,6 +23,8 @@ func (pl Planner) Plan(c *Cluster, client Client) Plan {
 		MostlyHTTP2:   c.MostlyHTTP2,
 		ClosesCallers: c.ClosesCallers,
 		IsUnready:     c.IsUnready,
+		IsDialedPod:   c.IsDialedPod,
+		IsHeadless:    c.IsHeadless,
 		StreamLimit:   c.streamLimit(),
 	}}
 	if c.NeedsConnect() {

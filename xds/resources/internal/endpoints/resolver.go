@@ -66,7 +66,7 @@ type Target struct {
 	// OnePod is set if the authority refers to a single pod.
 	OnePod     bool
 	Candidates Candidates
-	// Pinned gives a Service's callers session affinity, even if the Service has none.
+	// Pinned gives a Service's callers session affinity, even if the Service has none. It makes a pod's callers reconnect.
 	Pinned bool
 	// IsUnready is set if the candidates come from [LastReady.Update].
 	IsUnready bool

@@ -22,7 +22,7 @@ func Assignment(plan *endpoints.Plan) *endpointv3.ClusterLoadAssignment {
 	if plan.Sticky {
 		cla.Policy = &endpointv3.ClusterLoadAssignment_Policy{OverprovisioningFactor: number(10_000)}
 	}
-	encoded := map[*nodecache.Common]*corev3.Metadata{}
+	encoded := ownerMetadataCache{}
 	for _, g := range plan.Groups {
 		lbs := make([]*endpointv3.LbEndpoint, len(g.Endpoints))
 		for i, e := range g.Endpoints {
@@ -45,11 +45,16 @@ func Assignment(plan *endpoints.Plan) *endpointv3.ClusterLoadAssignment {
 			LbEndpoints:         lbs,
 		})
 	}
+	if plan.IsDialedPod && len(plan.Groups) > 0 {
+		cla.Endpoints = append(cla.Endpoints, failureSignal(plan))
+	}
 	return cla
 }
 
+type ownerMetadataCache map[*nodecache.Common]*corev3.Metadata
+
 // lbEndpoint returns a healthy endpoint. encoded caches the metadata of owners.
-func lbEndpoint(e endpoints.Endpoint, encoded map[*nodecache.Common]*corev3.Metadata) *endpointv3.LbEndpoint {
+func lbEndpoint(e endpoints.Endpoint, encoded ownerMetadataCache) *endpointv3.LbEndpoint {
 	lb := &endpointv3.LbEndpoint{
 		HealthStatus:   corev3.HealthStatus_HEALTHY,
 		HostIdentifier: &endpointv3.LbEndpoint_Endpoint{Endpoint: &endpointv3.Endpoint{Address: endpointAddress(e)}},

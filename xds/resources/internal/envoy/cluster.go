@@ -106,8 +106,14 @@ func sidecarCluster(plan *endpoints.Plan) (*clusterv3.Cluster, *upstreamv3.HttpP
 			listAttempts(options)
 		}
 	}
+	if plan.IsDialedPod {
+		c.OutlierDetection, options.RetryPolicy = nil, dialedPodRetryPolicy()
+	}
+	if plan.IsDialedPod || plan.IsHeadless {
+		addClosingFilter(options)
+	}
 	if plan.ClosesCallers {
-		closeCallers(options)
+		addUpstreamFilter(options, closeCallersFilter())
 	}
 	if plan.IsUnready {
 		addUpstreamLua(options, closeRetriedCallers)
@@ -153,15 +159,18 @@ func setDiscovery(c *clusterv3.Cluster, plan *endpoints.Plan) {
 	}
 }
 
-// closeCallers adds an upstream filter that drains the application's connection. Unlike a route, it can be specific to
+// closeCallersFilter returns an upstream filter that drains the application's connection. Unlike a route, it can be specific to
 // one destination without changing a table that all sidecars share.
-func closeCallers(options *upstreamv3.HttpProtocolOptions) {
-	const code = "function envoy_on_request(call) call:streamInfo():drainConnectionUponCompletion() end"
-	addUpstreamLua(options, code)
+func closeCallersFilter() *hcmv3.HttpFilter {
+	return upstreamLua("function envoy_on_request(call) call:streamInfo():drainConnectionUponCompletion() end")
 }
 
 func addUpstreamLua(options *upstreamv3.HttpProtocolOptions, code string) {
-	addUpstreamFilter(options, httpFilter("envoy.filters.http.lua", &luav3.Lua{DefaultSourceCode: inline(code)}))
+	addUpstreamFilter(options, upstreamLua(code))
+}
+
+func upstreamLua(code string) *hcmv3.HttpFilter {
+	return httpFilter("envoy.filters.http.lua", &luav3.Lua{DefaultSourceCode: inline(code)})
 }
 
 func addUpstreamFilter(options *upstreamv3.HttpProtocolOptions, filter *hcmv3.HttpFilter) {

@@ -171,7 +171,12 @@ func InboundTable(rules authz.Rules, tunnels []authz.Call) *routev3.RouteConfigu
 			Timeout:          duration(0),
 			IdleTimeout:      duration(0),
 			// A server that is shutting down refuses the streams after its GOAWAY, and then the new connection.
-			RetryPolicy: &routev3.RetryPolicy{RetryOn: "refused-stream,reset-before-request", NumRetries: number(2)},
+			RetryPolicy: &routev3.RetryPolicy{
+				RetryOn:    "refused-stream,reset-before-request",
+				NumRetries: number(2),
+				// A caller learns only after these retries that the application is down.
+				RetryBackOff: &routev3.RetryPolicy_RetryBackOff{BaseInterval: duration(2 * time.Millisecond)},
+			},
 		}},
 		// The application has processed the call. Envoy applies [signalRetry] and [markRejection] after this.
 		ResponseHeadersToRemove: []string{RetryHeader, callstats.RejectionHeader},

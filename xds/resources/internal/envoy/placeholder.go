@@ -1,6 +1,7 @@
 package envoy
 
 import (
+	"slices"
 	"strings"
 	"time"
 
@@ -33,7 +34,11 @@ func PlaceholderCluster(ref clustername.Ref, node, socket string) *clusterv3.Clu
 	if ref.Kind == clustername.Redirected {
 		node = withCluster(node, ref.Name)
 	}
-	return placeholder(ref.Name, node, socket, NodeHeaderFilters(node))
+	filters := NodeHeaderFilters(node)
+	if ref.IsShared() { // its destination is gone, and a client that keeps its connection would not notice
+		filters = slices.Insert(filters, 0, closeCallersFilter())
+	}
+	return placeholder(ref.Name, node, socket, filters)
 }
 
 // withCluster returns a value of [NodeHeader] that also passes the cluster name to the server, because the authority of

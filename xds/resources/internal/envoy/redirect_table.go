@@ -90,6 +90,8 @@ type RedirectHosts struct {
 	Split []string
 	// Kept lists the clusters that keep their calls without a lease; see [endpoints.Cluster.NeedsOwnEndpoints].
 	Kept []string
+	// Headless is ignored for bootstrap version 3.
+	Headless []HeadlessHost
 }
 
 // RedirectTable returns the route table for redirected calls, for bootstrap version 3 or later. The table of version 3
@@ -115,6 +117,8 @@ func RedirectTable(series uint32, f bootstrapversion.Features, hosts RedirectHos
 	}
 	rest.Routes = slices.Concat([]*routev3.Route{sharedRoute()}, rest.GetRoutes())
 	addFallbackRoutes(table, len(withRules), code, hosts.Kept)
+	addHeadlessHosts(table, hosts.Headless, code)
+	addClosingCode(table)
 	return withElapsedHeader(table)
 }
 

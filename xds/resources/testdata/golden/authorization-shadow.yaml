@@ -255,7 +255,7 @@ like: "egress for v4+redirect+permissive in defaults"
 ---
 rds: "inbound"
 clients: [v4+strict]
-digest: "zurT0W4Vncg"
+digest: "vz2SW2IQ94A"
 resource:
   name: inbound
   response_headers_to_add:
@@ -280,7 +280,7 @@ resource:
           route:
             cluster: inbound
             idle_timeout: 0s
-            retry_policy: {num_retries: 2, retry_on: 'refused-stream,reset-before-request'}
+            retry_policy: {num_retries: 2, retry_back_off: {base_interval: 0.002s}, retry_on: 'refused-stream,reset-before-request'}
             timeout: 0s
           typed_per_filter_config:
             envoy.filters.http.rbac:
@@ -297,7 +297,7 @@ resource:
           route:
             cluster: inbound
             idle_timeout: 0s
-            retry_policy: {num_retries: 2, retry_on: 'refused-stream,reset-before-request'}
+            retry_policy: {num_retries: 2, retry_back_off: {base_interval: 0.002s}, retry_on: 'refused-stream,reset-before-request'}
             timeout: 0s
           typed_per_filter_config:
             envoy.filters.http.rbac:

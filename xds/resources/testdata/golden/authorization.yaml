@@ -255,7 +255,7 @@ like: "egress for v4+redirect+permissive in defaults"
 ---
 rds: "inbound"
 clients: [v3+strict]
-digest: "VffJLFeytzk"
+digest: "xhNFah8zJHc"
 resource:
   name: inbound
   response_headers_to_add:
@@ -281,7 +281,7 @@ resource:
           route:
             cluster: inbound
             idle_timeout: 0s
-            retry_policy: {num_retries: 2, retry_on: 'refused-stream,reset-before-request'}
+            retry_policy: {num_retries: 2, retry_back_off: {base_interval: 0.002s}, retry_on: 'refused-stream,reset-before-request'}
             timeout: 0s
           typed_per_filter_config:
             envoy.filters.http.rbac:
@@ -308,7 +308,7 @@ resource:
           route:
             cluster: inbound
             idle_timeout: 0s
-            retry_policy: {num_retries: 2, retry_on: 'refused-stream,reset-before-request'}
+            retry_policy: {num_retries: 2, retry_back_off: {base_interval: 0.002s}, retry_on: 'refused-stream,reset-before-request'}
             timeout: 0s
           typed_per_filter_config:
             envoy.filters.http.rbac:
@@ -331,7 +331,7 @@ resource:
 ---
 rds: "inbound"
 clients: [v4+strict]
-digest: "FeOglaOgcZc"
+digest: "9-hESKwKTxw"
 like: "inbound for v3+strict in authorization"
 except:
   virtual_hosts:

@@ -1677,7 +1677,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+ipv6+redirect+strict, v4+redirect+strict+envoy-1.39]
-digest: "9055rn4e8lc"
+digest: "U3CICjzIflo"
 like: "capture/000005d9/4 for v4+redirect+permissive in defaults"
 ---
 rds: "egress"
@@ -1707,7 +1707,7 @@ like: "egress for v4 in defaults"
 ---
 rds: "inbound"
 clients: [v3+redirect+strict]
-digest: "HBJXp17g5I8"
+digest: "GfTTOqj656s"
 like: "egress for v4+on-demand in defaults"
 except:
   name: inbound
@@ -1728,19 +1728,19 @@ except:
           route:
             cluster: inbound
             idle_timeout: 0s
-            retry_policy: {num_retries: 2, retry_on: 'refused-stream,reset-before-request'}
+            retry_policy: {num_retries: 2, retry_back_off: {base_interval: 0.002s}, retry_on: 'refused-stream,reset-before-request'}
             timeout: 0s
         - match: {prefix: /}
           response_headers_to_remove: [fingerpost-retry, fingerpost-rejected]
           route:
             cluster: inbound
             idle_timeout: 0s
-            retry_policy: {num_retries: 2, retry_on: 'refused-stream,reset-before-request'}
+            retry_policy: {num_retries: 2, retry_back_off: {base_interval: 0.002s}, retry_on: 'refused-stream,reset-before-request'}
             timeout: 0s
 ---
 rds: "inbound"
 clients: [v4+ipv6+redirect+strict, v4+redirect+strict+envoy-1.39]
-digest: "xsKurJXLWqc"
+digest: "PV_G_ku3ji8"
 like: "inbound for v3+redirect+strict in listeners"
 except:
   virtual_hosts:

@@ -52,7 +52,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect]
-digest: "HFe-w5a8E6w"
+digest: "T3C5zTo8Wyo"
 like: "capture/000005d9/4 for v4+redirect in defaults"
 ---
 rds: "egress"

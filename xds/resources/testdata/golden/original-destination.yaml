@@ -1073,7 +1073,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [v5+redirect]
-digest: "HFe-w5a8E6w"
+digest: "T3C5zTo8Wyo"
 like: "capture/000005d9/4 for v4+redirect in defaults"
 ---
 rds: "egress"

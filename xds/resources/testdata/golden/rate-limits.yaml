@@ -309,7 +309,7 @@ like: "egress for v4+redirect+permissive in defaults"
 ---
 rds: "inbound"
 clients: [v5+strict]
-digest: "k4L1_OJgpYk"
+digest: "PSQw_dMx7XU"
 resource:
   name: inbound
   response_headers_to_add:
@@ -333,14 +333,14 @@ resource:
           route:
             cluster: inbound
             idle_timeout: 0s
-            retry_policy: {num_retries: 2, retry_on: 'refused-stream,reset-before-request'}
+            retry_policy: {num_retries: 2, retry_back_off: {base_interval: 0.002s}, retry_on: 'refused-stream,reset-before-request'}
             timeout: 0s
         - match: {prefix: /}
           response_headers_to_remove: [fingerpost-retry, fingerpost-rejected]
           route:
             cluster: inbound
             idle_timeout: 0s
-            retry_policy: {num_retries: 2, retry_on: 'refused-stream,reset-before-request'}
+            retry_policy: {num_retries: 2, retry_back_off: {base_interval: 0.002s}, retry_on: 'refused-stream,reset-before-request'}
             timeout: 0s
         - name: "9000"
           match:

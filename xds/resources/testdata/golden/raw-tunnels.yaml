@@ -57,7 +57,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [v5+redirect+strict]
-digest: "9055rn4e8lc"
+digest: "U3CICjzIflo"
 like: "capture/000005d9/4 for v4+redirect+permissive in defaults"
 ---
 rds: "egress"

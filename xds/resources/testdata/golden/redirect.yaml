@@ -60,26 +60,59 @@ except:
 ---
 cds: "to/127.1.0.2/shop.Cart"
 clients: [v2+redirect, v3+redirect, v4+redirect]
-digest: "EV8M9oA0vDo"
+digest: "hn9ymkCB5qo"
 like: "to/127.1.0.1/grpc.health.any for v2+redirect in redirect"
 except:
   name: to/127.1.0.2/shop.Cart
   alt_stat_name: to/127_1_0_2/shop_Cart
   least_request_lb_config: {active_request_bias: {runtime_key: fingerpost.bias.to/127.1.0.2/shop.Cart}}
+  outlier_detection: (removed)
+  typed_extension_protocol_options:
+    envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
+      http_filters:
+        - {name: fingerpost.close, typed_config: {'@type': envoy.extensions.filters.http.lua.v3.Lua}}
+        - name: envoy.filters.http.upstream_codec
+          typed_config: {'@type': envoy.extensions.filters.http.upstream_codec.v3.UpstreamCodec}
+      retry_policy:
+        num_retries: 4
+        retry_back_off: {base_interval: 0.001s, max_interval: 0.001s}
+        retry_on: connect-failure,refused-stream,reset-before-request
+        retry_priority:
+          name: envoy.retry_priorities.previous_priorities
+          typed_config:
+            '@type': envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig
+            update_frequency: 2
 ---
 cds: "to/127.1.0.2/shop.Cart"
 clients: [v4+redirect+permissive]
-digest: "dYtL0ZvCThk"
+digest: "NJUZtgtqY0k"
 like: "to/127.1.0.1/grpc.health.any for v4+redirect+permissive in redirect"
 except:
   name: to/127.1.0.2/shop.Cart
   alt_stat_name: to/127_1_0_2/shop_Cart
   least_request_lb_config: {active_request_bias: {runtime_key: fingerpost.tls_bias.to/127.1.0.2/shop.Cart}}
+  outlier_detection: (removed)
+  typed_extension_protocol_options:
+    envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
+      http_filters:
+        - {name: fingerpost.close, typed_config: {'@type': envoy.extensions.filters.http.lua.v3.Lua}}
+        - name: envoy.filters.http.upstream_codec
+          typed_config: {'@type': envoy.extensions.filters.http.upstream_codec.v3.UpstreamCodec}
+      retry_policy:
+        num_retries: 4
+        retriable_headers: [{name: fingerpost-retry, present_match: true}]
+        retry_back_off: {base_interval: 0.001s, max_interval: 0.001s}
+        retry_on: connect-failure,refused-stream,reset-before-request,retriable-headers
+        retry_priority:
+          name: envoy.retry_priorities.previous_priorities
+          typed_config:
+            '@type': envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig
+            update_frequency: 2
 ---
 cds: "to/127.1.0.3/shop.Cart"
 clients: [v2+redirect, v3+redirect, v4+redirect]
-digest: "xoh21OTi6H4"
-like: "to/127.1.0.1/grpc.health.any for v2+redirect in redirect"
+digest: "89TSPtDvoTE"
+like: "to/127.1.0.2/shop.Cart for v2+redirect in redirect"
 except:
   name: to/127.1.0.3/shop.Cart
   alt_stat_name: to/127_1_0_3/shop_Cart
@@ -91,13 +124,12 @@ except:
           typed_config:
             '@type': envoy.extensions.filters.http.lua.v3.Lua
             default_source_code: {inline_string: 'function envoy_on_request(call) call:streamInfo():drainConnectionUponCompletion() end'}
-        - name: envoy.filters.http.upstream_codec
-          typed_config: {'@type': envoy.extensions.filters.http.upstream_codec.v3.UpstreamCodec}
+        - (2 unchanged)
 ---
 cds: "to/127.1.0.3/shop.Cart"
 clients: [v4+redirect+permissive]
-digest: "HAcQMSbsvVE"
-like: "to/127.1.0.1/grpc.health.any for v4+redirect+permissive in redirect"
+digest: "7fITbbvuXe4"
+like: "to/127.1.0.2/shop.Cart for v4+redirect+permissive in redirect"
 except:
   name: to/127.1.0.3/shop.Cart
   alt_stat_name: to/127_1_0_3/shop_Cart
@@ -109,8 +141,7 @@ except:
           typed_config:
             '@type': envoy.extensions.filters.http.lua.v3.Lua
             default_source_code: {inline_string: 'function envoy_on_request(call) call:streamInfo():drainConnectionUponCompletion() end'}
-        - name: envoy.filters.http.upstream_codec
-          typed_config: {'@type': envoy.extensions.filters.http.upstream_codec.v3.UpstreamCodec}
+        - (2 unchanged)
 ---
 cds: "to/127.1.0.9/shop.Cart"
 clients: [v2+redirect, v3+redirect, v4+redirect, v4+redirect+permissive]
@@ -177,7 +208,7 @@ except: {cluster_name: to/127.1.0.1/shop.Cart}
 ---
 eds: "to/127.1.0.2/shop.Cart"
 clients: [v2+redirect, v3+redirect, v4+redirect, v4+redirect+permissive]
-digest: "UkXGPaaaDzo"
+digest: "IHyZqfL1Uq0"
 resource:
   cluster_name: to/127.1.0.2/shop.Cart
   endpoints:
@@ -187,10 +218,17 @@ resource:
           metadata: {filter_metadata: {fingerpost: {owner: shop/cart-v1}}}
       load_balancing_weight: 1
       locality: {}
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 127.1.0.2, port_value: 0}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: shop/cart-v1}}}
+      load_balancing_weight: 1
+      locality: {sub_zone: fallback/cluster-ip}
+      priority: 1
 ---
 eds: "to/127.1.0.3/shop.Cart"
 clients: [v2+redirect, v3+redirect, v4+redirect, v4+redirect+permissive]
-digest: "BAJKsJ-8buo"
+digest: "Zv9OKAqVZCs"
 resource:
   cluster_name: to/127.1.0.3/shop.Cart
   endpoints:
@@ -200,6 +238,13 @@ resource:
           metadata: {filter_metadata: {fingerpost: {owner: shop/cart-v1}}}
       load_balancing_weight: 1
       locality: {}
+    - lb_endpoints:
+        - endpoint: {address: {socket_address: {address: 127.1.0.3, port_value: 0}}}
+          health_status: HEALTHY
+          metadata: {filter_metadata: {fingerpost: {owner: shop/cart-v1}}}
+      load_balancing_weight: 1
+      locality: {sub_zone: fallback/cluster-ip}
+      priority: 1
 ---
 rds: "capture/000005d9"
 clients: [v3+redirect]
@@ -208,12 +253,12 @@ like: "capture/000005d9 for v3+redirect in defaults"
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect]
-digest: "HFe-w5a8E6w"
+digest: "T3C5zTo8Wyo"
 like: "capture/000005d9/4 for v4+redirect in defaults"
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect+permissive]
-digest: "9055rn4e8lc"
+digest: "U3CICjzIflo"
 like: "capture/000005d9/4 for v4+redirect+permissive in defaults"
 ---
 rds: "egress"

@@ -371,114 +371,126 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect]
-digest: "HAmO4E2am7o"
-like: "capture/000005d9 for v3+redirect in weighted-routes"
+digest: "7PhjBYygqQQ"
+like: "capture/000005d9/4 for v4+redirect in defaults"
 except:
-  name: capture/000005d9/4
-  response_headers_to_add: (removed)
   virtual_hosts:
-    - {name: shop/cart/80, domains: [to/127.1.0.1/grpc.health.any]}
-    - name: capture
+    - name: shop/cart/80
+      domains: [to/127.1.0.1/grpc.health.any]
+      request_body_buffer_limit: "1048576"
+      response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: proxy-connection, value: '%DURATION%'}}]
       routes:
-        - name: by-address
+        - name: GRPCRoute/shop/cart/1/0
           match:
-            filter_state: [{key: envoy.network.transport_socket.original_dst_address, string_match: {contains: ':'}}]
-            runtime_fraction: {default_value: {}, runtime_key: fingerpost.fallback}
+            headers:
+              - {name: ':method', invert_match: true, string_match: {exact: POST}}
+              - {name: ':method', string_match: {safe_regex: {regex: GET|HEAD|OPTIONS}}}
+            prefix: /shop.Cart/
+          request_headers_to_add: [{header: {key: x-envoy-retry-on, value: reset}}]
           route:
-            inline_cluster_specifier_plugin:
-              extension:
+            idle_timeout: 0s
+            retry_policy:
+              host_selection_retry_max_attempts: "1000"
+              num_retries: 3
+              retry_back_off: {base_interval: 0.025s, max_interval: 0.250s}
+              retry_host_predicate:
+                - name: envoy.retry_host_predicates.previous_hosts
+                  typed_config: {'@type': envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate}
+              retry_on: connect-failure,refused-stream,reset-before-request
+              retry_priority:
+                name: envoy.retry_priorities.previous_priorities
                 typed_config:
-                  source_code:
-                    inline_string:
-                      - local SHARED, ORIGINAL, ORIGINAL_GRPC = true, "original", "original-grpc"
-                      - local FORGET_AFTER, KEPT = 300, {}
-                      - local FIRST, LAST = 4, -17
-                      - (36 unchanged)
-                      - -- Appended to redirect-v3.lua. SHARED is set if gRPC calls use their destination's shared cluster.
-                      - local by_service = envoy_on_route
-                      - (1 unchanged)
-                      - -- The most connections that each cluster has had during this outage, as seen by this worker.
-                      - local most, last_call = {}, 0
-                      - (1 unchanged)
-                      - local function may_be_stale(name, cluster)
-                      - '  local now, connections = os.time(), cluster:numConnections()'
-                      - '  if now - last_call > FORGET_AFTER then'
-                      - '    most = {}'
-                      - (1 unchanged)
-                      - '  last_call = now'
-                      - '  most[name] = math.max(most[name] or 1, connections)'
-                      - '  return connections < most[name] and not KEPT[name]'
-                      - (4 unchanged)
-                      - '  local grpc = is_grpc(headers:get("content-type"))'
-                      - '  local name = SHARED and grpc and headers:get("fingerpost-to") or by_service(call)'
-                      - '  local original = grpc and ORIGINAL_GRPC or ORIGINAL'
-                      - '  local cluster = call:getCluster(name)'
-                      - '  if (cluster == nil or may_be_stale(name, cluster)) and call:getCluster(original) ~= nil then'
-                      - '    return original'
-                      - (1 unchanged)
-                      - '  return name'
-                      - (2 unchanged)
-            retry_policy: {num_retries: 7, retry_priority: {typed_config: {update_frequency: 2}}}
-        - name: by-address
+                  '@type': envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig
+                  update_frequency: 3
+            timeout: 0s
+            weighted_clusters:
+              clusters:
+                - {name: backend/shop/cart/80/shop.Cart, weight: 90}
+                - {name: backend/shop/canary/80/shop.Cart, weight: 9}
+                - name: unresolved
+                  response_headers_to_add:
+                    - header:
+                        key: grpc-message
+                        value: rule 1 of GRPCRoute shop/cart selected port 80 of Service shop/missing, which cannot be called
+                  weight: 1
+        - name: GRPCRoute/shop/cart/1/0
+          match: {prefix: /shop.Cart/}
+          route:
+            idle_timeout: 0s
+            retry_policy:
+              host_selection_retry_max_attempts: "1000"
+              num_retries: 7
+              retry_back_off: {base_interval: 0.025s, max_interval: 0.250s}
+              retry_host_predicate:
+                - name: envoy.retry_host_predicates.previous_hosts
+                  typed_config: {'@type': envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate}
+              retry_on: connect-failure,refused-stream,reset-before-request
+              retry_priority:
+                name: envoy.retry_priorities.previous_priorities
+                typed_config:
+                  '@type': envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig
+                  update_frequency: 2
+            timeout: 0s
+            weighted_clusters:
+              clusters:
+                - {name: backend/shop/cart/80/shop.Cart, weight: 90}
+                - {name: backend/shop/canary/80/shop.Cart, weight: 9}
+                - name: unresolved
+                  response_headers_to_add:
+                    - header:
+                        key: grpc-message
+                        value: rule 1 of GRPCRoute shop/cart selected port 80 of Service shop/missing, which cannot be called
+                  weight: 1
+        - name: GRPCRoute/shop/cart/0/0
           match:
-            filter_state: [{key: envoy.network.transport_socket.original_dst_address, string_match: {contains: ':'}}]
-            runtime_fraction: {default_value: {}, runtime_key: fingerpost.fallback}
+            headers:
+              - {name: ':method', invert_match: true, string_match: {exact: POST}}
+              - {name: ':method', string_match: {safe_regex: {regex: GET|HEAD|OPTIONS}}}
+              - {name: x-canary, string_match: {exact: "true"}}
+            prefix: /
+          request_headers_to_add: [{header: {key: x-envoy-retry-on, value: reset}}]
           route:
-            inline_cluster_specifier_plugin:
-              extension:
+            cluster: backend/shop/canary/80
+            idle_timeout: 0s
+            retry_policy:
+              host_selection_retry_max_attempts: "1000"
+              num_retries: 3
+              retry_back_off: {base_interval: 0.025s, max_interval: 0.250s}
+              retry_host_predicate:
+                - name: envoy.retry_host_predicates.previous_hosts
+                  typed_config: {'@type': envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate}
+              retry_on: connect-failure,refused-stream,reset-before-request
+              retry_priority:
+                name: envoy.retry_priorities.previous_priorities
                 typed_config:
-                  source_code:
-                    inline_string:
-                      - local SHARED, ORIGINAL, ORIGINAL_GRPC = true, "original", "original-grpc"
-                      - local FORGET_AFTER, KEPT = 300, {}
-                      - local FIRST, LAST = 4, -17
-                      - (36 unchanged)
-                      - -- Appended to redirect-v3.lua. SHARED is set if gRPC calls use their destination's shared cluster.
-                      - local by_service = envoy_on_route
-                      - (1 unchanged)
-                      - -- The most connections that each cluster has had during this outage, as seen by this worker.
-                      - local most, last_call = {}, 0
-                      - (1 unchanged)
-                      - local function may_be_stale(name, cluster)
-                      - '  local now, connections = os.time(), cluster:numConnections()'
-                      - '  if now - last_call > FORGET_AFTER then'
-                      - '    most = {}'
-                      - (1 unchanged)
-                      - '  last_call = now'
-                      - '  most[name] = math.max(most[name] or 1, connections)'
-                      - '  return connections < most[name] and not KEPT[name]'
-                      - (4 unchanged)
-                      - '  local grpc = is_grpc(headers:get("content-type"))'
-                      - '  local name = SHARED and grpc and headers:get("fingerpost-to") or by_service(call)'
-                      - '  local original = grpc and ORIGINAL_GRPC or ORIGINAL'
-                      - '  local cluster = call:getCluster(name)'
-                      - '  if (cluster == nil or may_be_stale(name, cluster)) and call:getCluster(original) ~= nil then'
-                      - '    return original'
-                      - (1 unchanged)
-                      - '  return name'
-                      - (2 unchanged)
-        - name: by-address
-          match: {grpc: {}, headers: (removed)}
-          request_headers_to_add: (removed)
+                  '@type': envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig
+                  update_frequency: 3
+            timeout: 0s
+        - name: GRPCRoute/shop/cart/0/0
+          match: {headers: [{name: x-canary, string_match: {exact: "true"}}], prefix: /}
           route:
-            cluster_header: fingerpost-to
-            inline_cluster_specifier_plugin: (removed)
-            retry_policy: {num_retries: 7, retry_priority: {typed_config: {update_frequency: 2}}}
-        - name: by-address
-          route:
-            inline_cluster_specifier_plugin:
-              extension: {typed_config: {source_code: {inline_string: ['local FIRST, LAST = 4, -17', (36 unchanged)]}}}
-        - name: by-address
-          match: {headers: (removed)}
-          request_headers_to_add: (removed)
-          route:
-            inline_cluster_specifier_plugin:
-              extension: {typed_config: {source_code: {inline_string: ['local FIRST, LAST = 4, -17', (36 unchanged)]}}}
-            retry_policy: {num_retries: 7, retry_priority: {typed_config: {update_frequency: 2}}}
+            cluster: backend/shop/canary/80
+            idle_timeout: 0s
+            retry_policy:
+              host_selection_retry_max_attempts: "1000"
+              num_retries: 7
+              retry_back_off: {base_interval: 0.025s, max_interval: 0.250s}
+              retry_host_predicate:
+                - name: envoy.retry_host_predicates.previous_hosts
+                  typed_config: {'@type': envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate}
+              retry_on: connect-failure,refused-stream,reset-before-request
+              retry_priority:
+                name: envoy.retry_priorities.previous_priorities
+                typed_config:
+                  '@type': envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig
+                  update_frequency: 2
+            timeout: 0s
+      typed_per_filter_config: {envoy.filters.http.on_demand: {'@type': envoy.config.route.v3.FilterConfig, disabled: true}}
+    - (1 unchanged)
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect+permissive]
-digest: "c1v0NDv5MbU"
+digest: "CuPHAd3H3uM"
 like: "capture/000005d9/4 for v4+redirect in weighted-routes"
 except:
   response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]
@@ -537,10 +549,11 @@ except:
 rds: "egress"
 clients: [v1]
 digest: "SQcs2VHs2nQ"
-like: "capture/000005d9/4 for v4+redirect in weighted-routes"
+like: "capture/000005d9 for v3+redirect in weighted-routes"
 except:
   name: egress
   request_headers_to_remove: (removed)
+  response_headers_to_add: (removed)
   vhost_header: (removed)
   virtual_hosts:
     - name: shop/cart/80

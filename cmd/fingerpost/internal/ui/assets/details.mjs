@@ -1,7 +1,7 @@
 // The details panel for one edge: its methods, pods and connections, its recent failed calls and their explanations.
 
 import { byID, html, setText } from './dom.mjs';
-import { connectionHealth, describeProxyless, duration, failures, health, outcome, portOf, rate } from './format.mjs';
+import { connectionHealth, describeHeadless, describeProxyless, duration, failures, health, outcome, portOf, rate } from './format.mjs';
 import { podBars } from './pods.mjs';
 
 /** @typedef {import('./types').Call} Call */
@@ -47,6 +47,8 @@ export class Details {
     byID('connections').replaceChildren(...(edge.connections ?? []).flatMap(connectionRows));
     byID('proxyless').hidden = !edge.proxyless;
     setText(byID('proxyless'), edge.proxyless ? `${describeProxyless(edge.proxyless)}; methods, statuses and latencies are unknown` : '');
+    byID('headless').hidden = !edge.headless;
+    setText(byID('headless'), edge.headless ? describeHeadless(edge.headless) : '');
     byID('call-details').hidden = byID('failure-details').hidden = edge.methods.length === 0;
     /** @type {DetailsResponse} */
     let response;

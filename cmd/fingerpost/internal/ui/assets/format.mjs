@@ -80,6 +80,9 @@ export const proxylessRate = ({ proxyless }) => 60 * (proxyless?.calls_per_secon
 export const describeProxyless = ({ calls_per_second: calls, not_ok_per_second: failed }) =>
   `proxyless: ${rate(60 * calls)}, ${failures({ calls, failed })} not OK`;
 
+/** @param {string} service */
+export const describeHeadless = (service) => `headless Service ${service}: calls are not measured`;
+
 /** @param {Connections} c */
 export const portOf = (c) => String(c.port || 'other');
 

@@ -1,7 +1,7 @@
 // The table of all edges beside the map.
 
 import { byID, html, setChildren, setText } from './dom.mjs';
-import { byHealth, describeConnections, describeProxyless, duration, failures, health, portOf, proxylessRate, rate } from './format.mjs';
+import { byHealth, describeConnections, describeHeadless, describeProxyless, duration, failures, health, portOf, proxylessRate, rate } from './format.mjs';
 import { keyOf } from './graph.mjs';
 
 /** @typedef {import('./types').Edge} Edge */
@@ -68,7 +68,8 @@ export class List {
     const [name, calls, fails, p95] = row.children;
     const ports = [...new Set(e.connections?.map(portOf))].join(', ');
     const tcp = e.connections && `TCP ${ports}: ${describeConnections(e.connections).filter(Boolean).join(', ')}`;
-    setText(/** @type {Element} */ (name.lastElementChild), [tcp, e.proxyless && describeProxyless(e.proxyless)].filter(Boolean).join('; '));
+    const notes = [tcp, e.proxyless && describeProxyless(e.proxyless), e.headless && describeHeadless(e.headless)];
+    setText(/** @type {Element} */ (name.lastElementChild), notes.filter(Boolean).join('; '));
     const hasCalls = e.methods.length > 0;
     setText(calls, hasCalls || e.proxyless ? rate(e.per_minute + proxylessRate(e)) : '–');
     setText(fails, e.failed > 0 ? failures(e) : hasCalls ? '0' : '–');

@@ -239,6 +239,7 @@ function fitText(element, content, width) {
  */
 function describeEdge(e) {
   const connections = e.edges.flatMap((one) => one.connections ?? []);
+  if (e.per_minute === 0 && connections.length === 0 && e.edges.some((one) => one.headless)) return ['headless', ''];
   if (e.per_minute === 0) return describeConnections(connections);
   const failing = describeFailures(e) || (connections.some((c) => c.failed > 0) ? 'TCP fails' : '');
   return [rate(e.per_minute), failing];

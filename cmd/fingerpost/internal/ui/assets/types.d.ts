@@ -62,6 +62,8 @@ export interface Edge extends Sum {
   last?: { ago: number; status: string; reason: string };
   connections?: Connections[];
   proxyless?: Proxyless;
+  /** A headless Service whose connections no sidecar parses. */
+  headless?: string;
 }
 
 export interface Overview {

@@ -1,0 +1,146 @@
+//go:build integration
+
+package headless_test
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc/codes"
+
+	"github.com/fingerpost/fingerpost/test/e2e/internal/grpcworker"
+	"github.com/fingerpost/fingerpost/test/e2e/testbed"
+	"github.com/fingerpost/fingerpost/test/harness"
+)
+
+const deadline = 2 * time.Second
+
+// client calls one target at a steady rate, without waiting for the responses.
+type client struct {
+	w      *world
+	worker *grpcworker.Worker
+	target string
+
+	mu       sync.Mutex // guards the fields below
+	calls    []*call
+	isPaused bool
+}
+
+type call struct {
+	grpcworker.Response // its text is the name of a pod, unless the call has failed
+	began               time.Time
+	isDone              bool
+}
+
+// startClient returns once a call has succeeded. Earlier calls are not recorded.
+func (w *world) startClient(l library, p path, target string, every time.Duration) *client {
+	c := &client{w: w, worker: w.worker(l, p), target: target}
+	harness.Eventually(w.t, testbed.Timeout, func() error {
+		if r := c.call(); r.Code != codes.OK {
+			return fmt.Errorf("%s: %s: %s", c, r.Code, r.Text)
+		}
+		return nil
+	})
+	var running sync.WaitGroup
+	running.Go(func() { c.repeat(w.t.Context(), every, &running) })
+	w.t.Cleanup(running.Wait)
+	return c
+}
+
+func (c *client) String() string { return c.worker.Name + " to " + c.target }
+
+func (c *client) call() grpcworker.Response {
+	r, ok := c.worker.Next(c.worker.Send("unary", c.target, method))
+	if !ok {
+		return grpcworker.Response{Code: codes.Aborted, Text: "the client has exited"}
+	}
+	return r
+}
+
+func (c *client) repeat(ctx context.Context, every time.Duration, running *sync.WaitGroup) {
+	for ; ctx.Err() == nil; time.Sleep(every) {
+		c.mu.Lock()
+		if !c.isPaused {
+			next := &call{began: time.Now()}
+			c.calls = append(c.calls, next)
+			running.Go(func() {
+				r := c.call()
+				c.mu.Lock()
+				defer c.mu.Unlock()
+				next.Response, next.isDone = r, true
+			})
+		}
+		c.mu.Unlock()
+	}
+}
+
+func (c *client) pause(isPaused bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.isPaused = isPaused
+}
+
+// between waits for the calls that began in a period, and returns their outcome.
+func (c *client) between(from, to time.Time) (o outcome) {
+	harness.Eventually(c.w.t, testbed.Timeout, func() error {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		o = outcome{byPod: map[string]int{}}
+		for _, call := range c.calls {
+			switch {
+			case call.began.Before(from) || !call.began.Before(to):
+				continue
+			case !call.isDone:
+				return fmt.Errorf("a call of %s has not ended", c)
+			case call.Code == codes.OK:
+				o.byPod[call.Text]++
+			default:
+				o.failed = append(o.failed, fmt.Sprintf("%.1fs %s: %.80s", call.began.Sub(from).Seconds(), call.Code, call.Text))
+			}
+			o.calls++
+		}
+		return nil
+	})
+	return o
+}
+
+func (c *client) since(from time.Time) outcome { return c.between(from, time.Now()) }
+
+// next returns the outcome of at least n further calls.
+func (c *client) next(n int) outcome {
+	from := time.Now()
+	harness.Eventually(c.w.t, testbed.Timeout, func() error {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if len(c.calls) < n || c.calls[len(c.calls)-n].began.Before(from) {
+			return fmt.Errorf("%s has not made %d calls", c, n)
+		}
+		return nil
+	})
+	return c.since(from)
+}
+
+// waitAnsweredBy waits until a run of calls reaches exactly these pods, without a failure.
+func (c *client) waitAnsweredBy(pods ...string) {
+	c.w.t.Helper()
+	harness.Eventually(c.w.t, testbed.Timeout, func() error {
+		o := c.next(10 * len(pods))
+		if len(o.failed) > 0 || len(o.byPod) != len(pods) || slices.ContainsFunc(pods, func(pod string) bool { return o.byPod[pod] == 0 }) {
+			return fmt.Errorf("%s: %s, want %v", c, o, pods)
+		}
+		return nil
+	})
+}
+
+type outcome struct {
+	calls  int
+	byPod  map[string]int
+	failed []string
+}
+
+func (o outcome) String() string {
+	return fmt.Sprintf("%d of %d calls failed %q, and the others reached %v", len(o.failed), o.calls, o.failed[:min(len(o.failed), 2)], o.byPod)
+}

@@ -1,0 +1,34 @@
+//go:build integration
+
+package headless_test
+
+// allowance returns how many more calls than the control a client may lose in a step. The guide to headless Services
+// describes each reason, apart from chance.
+func (h *history) allowance(o outage, c change, got, control outcome) (calls int) {
+	// With mTLS, a first connection to a pod waits for the agent, whether or not the Service has opted in.
+	if h.path == encrypted && o != running && c.stops > 0 {
+		return got.calls
+	}
+
+	// Opting in or out ends connections, after which gRPC resolves the name, and then not again for 30 seconds.
+	if h.stepsUntilLookup > 0 && c.stops > 0 {
+		return got.calls
+	}
+
+	// Calls that the sidecar saved earlier can be lost later, if the client has kept the addresses of deleted pods meanwhile.
+	calls += h.saved
+
+	// The call that finds a dialed pod dead is lost, because Envoy cannot make gRPC repeat it.
+	calls += c.stops
+
+	// The clients call at different moments, and their timers for reconnecting and resolving have random delays.
+	if len(control.failed) > 0 {
+		calls += 3 + len(control.failed)/3
+	}
+
+	// The control may be connected to other pods by chance. Over all such choices, it loses a stalled pod's share too.
+	if c.stalls && (h.dialing == pickFirst || h.dialing == roundRobin || h.dialing == viaSubset) {
+		calls += int(phaseTime / callInterval)
+	}
+	return calls
+}

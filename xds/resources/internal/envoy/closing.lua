@@ -1,0 +1,44 @@
+-- Sends GOAWAY to the application at attempt LAST of a call, or if the route's metadata under KEY asks for it.
+
+-- By headless Service, while the sidecar has no lease: whether a pod may be gone, and when the unanswered calls began.
+local outages, last_id = {}, 0
+local FORGET_AFTER_MS, UNANSWERED_MS = 300000, 500
+
+-- A pod that refuses connections causes a retry. A silent one may only outlast the call's deadline.
+local function may_be_stale(service, attempt, now, metadata)
+  local outage = outages[service]
+  if outage == nil or now - outage.last_call > FORGET_AFTER_MS then
+    outage = { unanswered = {} }
+    outages[service] = outage
+  end
+  outage.last_call = now
+  for _, began in pairs(outage.unanswered) do
+    outage.is_stale = outage.is_stale or now - began > UNANSWERED_MS
+  end
+  if outage.is_stale or attempt > 1 then
+    outage.is_stale, outage.unanswered = true, {}
+    return true
+  end
+  last_id = last_id + 1
+  outage.unanswered[last_id] = now
+  metadata:set(KEY, "id", last_id)
+  return false
+end
+
+function envoy_on_request(call)
+  local info, route = call:streamInfo(), call:metadata()
+  local metadata = info:dynamicMetadata()
+  local attempt = ((metadata:get(KEY) or {}).attempt or 0) + 1
+  metadata:set(KEY, "attempt", attempt)
+  local service = route:get("outage")
+  if service ~= nil and may_be_stale(service, attempt, call:timestamp(), metadata) or attempt >= LAST or route:get("always") then
+    info:drainConnectionUponCompletion()
+  end
+end
+
+function envoy_on_response(call)
+  local outage = outages[call:metadata():get("outage") or ""]
+  if outage ~= nil then
+    outage.unanswered[call:streamInfo():dynamicMetadata():get(KEY).id or 0] = nil
+  end
+end
