@@ -185,7 +185,11 @@ type headlessPort struct {
 func (c *Compiler) headlessHosts(namespace string, services []nodecache.Name, routed []routedHost) []envoy.HeadlessHost {
 	portsOf := map[netip.Addr][]headlessPort{}
 	for _, name := range services {
-		for _, m := range c.headless.byName[name].Members {
+		h := c.headless.byName[name]
+		for _, m := range h.Members {
+			if !h.IsBalanced && c.options.IsProxied != nil && c.options.IsProxied(m.Addr) {
+				continue // GOAWAY would only bring the client back here
+			}
 			portsOf[m.Number] = append(portsOf[m.Number], headlessPort{name, m.Port, m.Addr.Port()})
 		}
 	}

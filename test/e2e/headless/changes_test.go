@@ -48,7 +48,7 @@ func (h *history) scaleUp(*pod) change {
 }
 
 func (h *history) toggle(*pod) change {
-	h.optsIn, h.stepsUntilLookup = !h.optsIn, stepsPerLookup
+	h.optsIn, h.hasToggled, h.stepsUntilLookup = !h.optsIn, true, stepsPerLookup
 	return change{name: "the annotation changes", phases: [phases]func(){func() { h.service.optIn(h.optsIn) }}}
 }
 
@@ -75,6 +75,7 @@ func (h *history) hang(p *pod) change {
 
 func (h *history) goSilent(p *pod) change {
 	s := h.service
+	h.hasSilencedAPod = true
 	return change{name: p.Pod.Name + " goes silent", stops: 1, stalls: true, phases: [phases]func(){
 		func() { s.w.silence(p) },
 		func() { s.setReady(p, false) },

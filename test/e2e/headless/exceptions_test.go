@@ -10,8 +10,15 @@ func (h *history) allowance(o outage, c change, got, control outcome) (calls int
 		return got.calls
 	}
 
-	// Opting in or out ends connections, after which gRPC resolves the name, and then not again for 30 seconds.
-	if h.stepsUntilLookup > 0 && c.stops > 0 {
+	// Opting in or out ends connections, after which gRPC resolves the name, and then not again for 30 seconds. Later on, the
+	// two clients still wait for their lookups at different times.
+	bothWaitForDNS := h.hasToggled && !h.optsIn && len(control.failed) > 0
+	if c.stops > 0 && (h.stepsUntilLookup > 0 || bothWaitForDNS) {
+		return got.calls
+	}
+
+	// A client that has reconnected directly can be on another pod than the control. If that goes silent, it waits for TCP.
+	if h.hasToggled && !h.optsIn && h.dialing == pickFirst && h.hasSilencedAPod {
 		return got.calls
 	}
 

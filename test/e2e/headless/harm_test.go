@@ -125,12 +125,13 @@ type history struct {
 
 	client, control *client
 	// meant has the pods that calls may reach, and dialed the addresses that the client can have dialed.
-	meant, dialed      map[string]bool
-	lost, lostDirectly int
-	saved              int // in the previous step
-	stepsUntilLookup   int // after the annotation has changed
-	log                []string
-	hasFailed          bool
+	meant, dialed               map[string]bool
+	lost, lostDirectly          int
+	saved                       int // in the previous step
+	stepsUntilLookup            int // after the annotation has changed
+	hasToggled, hasSilencedAPod bool
+	log                         []string
+	hasFailed                   bool
 }
 
 func pick[T any](random *rand.Rand, values ...T) T { return values[random.IntN(len(values))] }

@@ -113,6 +113,19 @@ func TestOnlyAMemberAndTheServicesNameSelectTheService(t *testing.T) {
 	}
 }
 
+func TestOptingOutEndsLoadBalancingIfThePodIsInAnotherService(t *testing.T) {
+	w := newWorld(t)
+	s, web := w.newService("cart", mtls.Disabled, 2, true), w.clientPod(plaintext)
+	s.addSubset(true)
+	first := s.pods[0]
+	web.WaitRedirected(first.address())
+	conn := dial(t, web, first, "cart")
+	testbed.WaitAnsweredBy(t, conn, grpcService, s.readyNames()...)
+	s.optIn(false)
+	testbed.WaitAnsweredBy(t, conn, grpcService, first.Pod.Name)
+	checkReaches(t, "a new connection", dialOnce(t, web, first, "cart"), first.Pod.Name)
+}
+
 func TestCallsToOnePodHaveMetrics(t *testing.T) {
 	w := newWorld(t)
 	s, web, a := w.newService("cart", mtls.Disabled, 2, false), w.clientPod(plaintext), w.node.Agent
