@@ -31,7 +31,7 @@ type client struct {
 
 type call struct {
 	grpcworker.Response // its text is the name of a pod, unless the call has failed
-	began               time.Time
+	began, ended        time.Time
 	isDone              bool
 }
 
@@ -70,7 +70,7 @@ func (c *client) repeat(ctx context.Context, every time.Duration, running *sync.
 				r := c.call()
 				c.mu.Lock()
 				defer c.mu.Unlock()
-				next.Response, next.isDone = r, true
+				next.Response, next.isDone, next.ended = r, true, time.Now()
 			})
 		}
 		c.mu.Unlock()
@@ -89,6 +89,7 @@ func (c *client) between(from, to time.Time) (o outcome) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		o = outcome{byPod: map[string]int{}}
+		var firstFailure *call
 		for _, call := range c.calls {
 			switch {
 			case call.began.Before(from) || !call.began.Before(to):
@@ -98,6 +99,11 @@ func (c *client) between(from, to time.Time) (o outcome) {
 			case call.Code == codes.OK:
 				o.byPod[call.Text]++
 			default:
+				if firstFailure == nil {
+					firstFailure = call
+				} else if call.began.Before(firstFailure.ended) {
+					o.failedTogether++
+				}
 				o.failed = append(o.failed, fmt.Sprintf("%.1fs %s: %.80s", call.began.Sub(from).Seconds(), call.Code, call.Text))
 			}
 			o.calls++
@@ -139,6 +145,8 @@ type outcome struct {
 	calls  int
 	byPod  map[string]int
 	failed []string
+	// failedTogether counts the failed calls that began while the first one was in flight.
+	failedTogether int
 }
 
 func (o outcome) String() string {

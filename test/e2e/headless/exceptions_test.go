@@ -22,11 +22,29 @@ func (h *history) allowance(o outage, c change, got, control outcome) (calls int
 		return got.calls
 	}
 
+	// Without an agent, a call that waits sends the client back to its own choice, which can be the stalled pod.
+	if o != running && h.optsIn && h.dialing == pickFirst && c.stalls {
+		return got.calls
+	}
+
+	// If both clients were waiting for a silent address, their connection attempts time out at different moments.
+	if h.wereBothStalled {
+		return got.calls
+	}
+
+	// A call can begin just as the agent resets a direct connection.
+	if h.optsIn && h.stepsUntilLookup == stepsPerLookup {
+		calls++
+	}
+
 	// Calls that the sidecar saved earlier can be lost later, if the client has kept the addresses of deleted pods meanwhile.
 	calls += h.saved
 
 	// The call that finds a dialed pod dead is lost, because Envoy cannot make gRPC repeat it.
 	calls += c.stops
+	if c.stops > 0 && !c.stalls {
+		calls += got.failedTogether
+	}
 
 	// The clients call at different moments, and their timers for reconnecting and resolving have random delays.
 	if len(control.failed) > 0 {

@@ -128,9 +128,10 @@ type history struct {
 	meant, dialed               map[string]bool
 	lost, lostDirectly          int
 	saved                       int // in the previous step
-	stepsUntilLookup            int // after the annotation has changed
+	stepsUntilLookup            int // after the sidecar or the agent has ended a connection
 	hasToggled, hasSilencedAPod bool
 	log                         []string
+	wereBothStalled             bool // in the previous step
 	hasFailed                   bool
 }
 
@@ -196,7 +197,11 @@ func (h *history) judge(o outage, c change, got, control outcome) {
 		verdict += "WORSE "
 	}
 	h.saved = max(len(control.failed)-len(got.failed), 0)
+	if o != running && h.optsIn && c.stalls { // the sidecar has sent GOAWAY, although the pod may still exist
+		h.stepsUntilLookup = stepsPerLookup
+	}
 	h.stepsUntilLookup = max(h.stepsUntilLookup-1, 0)
+	h.wereBothStalled = h.hasSilencedAPod && len(got.byPod) == 0 && len(control.failed) > 0
 	h.hasFailed = h.hasFailed || verdict != ""
 	h.log = append(h.log, fmt.Sprintf("%sagent %s, opted in: %t, %s: %s\n\tcontrol: %s", verdict, o, h.optsIn, c.name, got, control))
 }
