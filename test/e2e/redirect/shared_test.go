@@ -4,6 +4,7 @@ package redirect_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -115,6 +116,9 @@ func TestRolloutThatChangesServicesLosesNoCall(t *testing.T) {
 	harness.Eventually(t, testbed.Timeout, func() error {
 		if got := redirectedClusters(idle); !strings.Contains(got, "/shop.Kept") {
 			return fmt.Errorf("the idle sidecar has the clusters %q", got)
+		}
+		if tables := idle.Envoy.Admin(t, "/config_dump?resource=dynamic_route_configs"); !strings.Contains(tables, `/shop.Kept\"] = true`) {
+			return errors.New("the idle sidecar would send the calls to the ClusterIP")
 		}
 		return nil
 	})

@@ -68,9 +68,12 @@ func (c *Cluster) NeedsConnect() bool {
 	})
 }
 
-// NeedsOwnEndpoints reports whether the dialed address cannot stand in for the endpoints. It would move hashed calls, and
-// the IPv6 address of a dual-stack Service fails if the servers listen on IPv4.
+// NeedsOwnEndpoints reports whether the dialed address cannot stand in for the endpoints. It would move hashed calls, it
+// could lead to a pod that lacks the gRPC service, and the IPv6 address of a dual-stack Service fails if the servers listen on IPv4.
 func (c *Cluster) NeedsOwnEndpoints() bool {
 	triesIPv4 := func(e Endpoint) bool { return e.OtherAddr.Is4() }
-	return c.Policy.IsHashed() || slices.ContainsFunc(c.Endpoints, triesIPv4)
+	isLastResort := func(e Endpoint) bool { return e.LastResort }
+	isServedBySome := c.Ref.GRPC != "" && !c.Ref.IsShared() && !c.IsDialedPod && len(c.Endpoints) > 0 &&
+		!slices.ContainsFunc(c.Endpoints, isLastResort)
+	return c.Policy.IsHashed() || isServedBySome || slices.ContainsFunc(c.Endpoints, triesIPv4)
 }

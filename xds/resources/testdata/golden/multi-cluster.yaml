@@ -52,8 +52,33 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect]
-digest: "T3C5zTo8Wyo"
+digest: "WhpE4aCfjK4"
 like: "capture/000005d9/4 for v4+redirect in defaults"
+except:
+  virtual_hosts:
+    - name: capture
+      routes:
+        - name: by-address
+          route:
+            inline_cluster_specifier_plugin:
+              extension:
+                typed_config:
+                  source_code:
+                    inline_string:
+                      - (1 unchanged)
+                      - local FORGET_AFTER, KEPT = 300, {["to/127.1.0.2/shop.Stock"] = true}
+                      - (65 unchanged)
+        - name: by-address
+          route:
+            inline_cluster_specifier_plugin:
+              extension:
+                typed_config:
+                  source_code:
+                    inline_string:
+                      - (1 unchanged)
+                      - local FORGET_AFTER, KEPT = 300, {["to/127.1.0.2/shop.Stock"] = true}
+                      - (65 unchanged)
+        - (3 unchanged)
 ---
 rds: "egress"
 clients: [v4+redirect]

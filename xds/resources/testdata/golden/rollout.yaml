@@ -203,7 +203,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect]
-digest: "R8LmjVCXt84"
+digest: "wRTBW5lWaPI"
 like: "capture/000005d9/4 for v4+redirect in defaults"
 except:
   cluster_specifier_plugins:
@@ -258,7 +258,7 @@ except:
           source_code:
             inline_string: |
               local SHARED, ORIGINAL, ORIGINAL_GRPC = false, "original", "original-grpc"
-              local FORGET_AFTER, KEPT = 300, {}
+              local FORGET_AFTER, KEPT = 300, {["to/127.1.0.1/shop.Wishlist"] = true}
               local FIRST, LAST = 4, -17
               -- The ends of cluster names, by path. Callers can invent paths, so the cache is bounded.
               local suffixes, size = {}, 0
@@ -422,7 +422,27 @@ except:
             timeout: 0s
     - name: capture
       routes:
-        - (3 unchanged)
+        - name: by-address
+          route:
+            inline_cluster_specifier_plugin:
+              extension:
+                typed_config:
+                  source_code:
+                    inline_string:
+                      - (1 unchanged)
+                      - local FORGET_AFTER, KEPT = 300, {["to/127.1.0.1/shop.Wishlist"] = true}
+                      - (65 unchanged)
+        - name: by-address
+          route:
+            inline_cluster_specifier_plugin:
+              extension:
+                typed_config:
+                  source_code:
+                    inline_string:
+                      - (1 unchanged)
+                      - local FORGET_AFTER, KEPT = 300, {["to/127.1.0.1/shop.Wishlist"] = true}
+                      - (65 unchanged)
+        - (1 unchanged)
         - name: by-address
           route:
             cluster_specifier_plugin: envoy.router.cluster_specifier_plugin.lua
