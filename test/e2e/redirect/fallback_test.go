@@ -289,14 +289,14 @@ func TestServiceThatGetsPodsWhileTheAgentHangsIsReached(t *testing.T) {
 	addr := o.addService("users", o.listenGRPC, o.users)[0]
 	a := o.StartRedirectingAgent()
 	o.StartSidecar()
-	setReady := func(ready corev1.ConditionStatus) {
-		o.Objects, o.users.Status.Conditions[0].Status = nil, ready
-		o.AddService("users", []string{strings.TrimSuffix(addr, ":80")}, o.users)
+	setPods := func(pods ...*corev1.Pod) {
+		o.Objects = nil
+		o.AddService("users", []string{strings.TrimSuffix(addr, ":80")}, pods...)
 		o.Write()
 		harness.Eventually(t, testbed.Timeout, func() error {
 			clusters := o.Envoy.Admin(t, "/config_dump?resource=dynamic_active_clusters")
-			if isPlaceholder := strings.Contains(clusters, `"STATIC"`); isPlaceholder != (ready == corev1.ConditionFalse) {
-				return fmt.Errorf("pod ready: %s, cluster is a placeholder: %t", ready, isPlaceholder)
+			if isPlaceholder := strings.Contains(clusters, `"STATIC"`); isPlaceholder != (len(pods) == 0) {
+				return fmt.Errorf("%d pods, cluster is a placeholder: %t", len(pods), isPlaceholder)
 			}
 			return nil
 		})
@@ -304,12 +304,12 @@ func TestServiceThatGetsPodsWhileTheAgentHangsIsReached(t *testing.T) {
 	WaitAnsweredBy(o.Caller, addr, "shop.Users", "users-1-a")
 	conn := o.Dial(addr, "users")
 	o.checkAnsweredBy(conn, "users-1-a")
-	setReady(corev1.ConditionFalse)
+	setPods()
 	resume := a.Pause()
 	o.waitLease(false)
 	o.checkAnsweredBy(conn, kubeProxy)
 	resume()
-	setReady(corev1.ConditionTrue)
+	setPods(o.users)
 	testbed.WaitAnsweredBy(t, conn, "shop.Users", "users-1-a")
 }
 
@@ -338,7 +338,8 @@ func TestFallbackEndsWithARollbackAndWorksAgainAfterIt(t *testing.T) {
 	o.checkAnsweredBy(o.Dial(last[0], "users"), kubeProxy)
 }
 
-func TestDeclaredUpstreamsAreBalancedWithoutAnAgent(t *testing.T) {
+// A cluster without connections may be stale, so only the upstreams that are in use stay load-balanced.
+func TestDeclaredUpstreamsAreReachedWithoutAnAgent(t *testing.T) {
 	o := newOutage(t)
 	o.Pods[len(o.Pods)-1].Annotations["fingerpost.dev/upstreams"] = "users.prod:80, later:80/shop.Users, shop.Other"
 	server := o.StartHostServer("other-1-a", "10.77.5.2:50051", "shop.Users", "shop.Other")
@@ -356,12 +357,14 @@ func TestDeclaredUpstreamsAreBalancedWithoutAnAgent(t *testing.T) {
 		}
 		return nil
 	})
+	used := o.Dial(other[0], "other")
+	o.checkAnsweredBy(used, "other-1-a")
 	a.Stop()
-	for _, addr := range addrs {
-		o.checkAnsweredBy(o.Dial(addr, "users"), "users-1-a")
+	o.waitLease(false)
+	for _, addr := range append(addrs, undeclared[0]) {
+		o.checkAnsweredBy(o.Dial(addr, "users"), kubeProxy)
 	}
-	o.checkAnsweredBy(o.Dial(undeclared[0], "users"), kubeProxy)
-	o.checkAnsweredBy(o.Dial(other[0], "other"), "other-1-a")
+	o.checkAnsweredBy(used, "other-1-a")
 
 	server.Stop() // the sidecar's endpoints are now stale
 	for _, addr := range other {

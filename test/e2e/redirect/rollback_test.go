@@ -5,6 +5,7 @@ package redirect_test
 import (
 	"fmt"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 
@@ -20,11 +21,15 @@ func TestRedirectionGoesOnAfterARollback(t *testing.T) {
 	for _, commit := range tools.Releases() {
 		release := harness.Release(t, commit)
 		detectsProtocols := commit != tools.FirstRelease && commit != tools.SecondRelease
-		t.Run(commit[:8], func(t *testing.T) { rollBackAndForward(t, release, detectsProtocols) })
+		steps := []string{release, testbed.Program}
+		if !detectsProtocols || commit == tools.ThirdRelease { // they grant no lease, and cannot serve today's fallback
+			steps = slices.Insert(steps, 0, harness.Release(t, tools.SixthRelease))
+		}
+		t.Run(commit[:8], func(t *testing.T) { rollBackAndForward(t, steps, release, detectsProtocols) })
 	}
 }
 
-func rollBackAndForward(t *testing.T, release string, detectsProtocols bool) {
+func rollBackAndForward(t *testing.T, steps []string, release string, detectsProtocols bool) {
 	n, one, _ := redirectedShop(t)
 	old := n.StartRedirectingAgent()
 	one.StartSidecar()
@@ -42,7 +47,7 @@ func rollBackAndForward(t *testing.T, release string, detectsProtocols bool) {
 			testbed.WaitMoreCalls(t, answered)
 		}
 	}
-	for _, program := range []string{release, testbed.Program} {
+	for _, program := range steps {
 		waitMoreCalls()
 		stream, err := demo.Chat(t.Context(), one.Dial("10.96.0.11:80", "users-canary.prod.svc:80"), "shop.Users")
 		if err == nil {
@@ -61,7 +66,7 @@ func rollBackAndForward(t *testing.T, release string, detectsProtocols bool) {
 		// Agents before v0.3.0 do not serve the listener that detects protocols.
 		harness.Eventually(t, testbed.Timeout, func() error {
 			listeners := one.Envoy.Admin(t, "/listeners")
-			if strings.Contains(listeners, "capture-routed") != (detectsProtocols || program == testbed.Program) {
+			if strings.Contains(listeners, "capture-routed") != (detectsProtocols || program != release) {
 				return fmt.Errorf("the sidecar has the previous agent's listeners: %s", listeners)
 			}
 			return nil

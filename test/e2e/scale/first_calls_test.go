@@ -217,6 +217,7 @@ func TestUpgradeAndRollbackWithManyRoutesFailNoCall(t *testing.T) {
 	n.addUnrelated(manyRoutes, 1, manyRoutes)
 	previous := harness.Release(t, tools.SixthRelease)
 	n.program = previous
+	n.SetBootstrapVersion(5) // as v0.6.0 injects
 	n.start()
 	c := n.addWeb()
 	var callers []func() int64

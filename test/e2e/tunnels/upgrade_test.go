@@ -154,6 +154,7 @@ func TestSidecarsOfBothVersionsCallEachOtherDuringAnUpgradeAndRollback(t *testin
 
 				t.Log("rollback")
 				oldAgent = addOldAgentPod(n)
+				start(harness.Release(t, tools.SixthRelease)) // v0.2.0 cannot serve today's fallback
 				start(release)
 				n.API.Remove(t, newAgent)
 				check()

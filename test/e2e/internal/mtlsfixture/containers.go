@@ -47,6 +47,12 @@ func NewContainers(n *testbed.TLSNode, kubepods *rig.CPUGroup, id, mode string) 
 	c.Bootstrap.ReadyPort = resources.DefaultRedirectPort
 	c.Group = kubepods.Child("pod" + string(c.Pod.UID)).Request(AppRequest)
 	c.App = c.Group.Child(newContainerID()).Request(AppRequest)
+	app, err := rig.Start(n.T.TempDir(), "app", "sleep", "3600") // the agent ignores cgroups without processes
+	if err != nil {
+		n.T.Fatal(err)
+	}
+	n.T.Cleanup(func() { app.Stop() })
+	c.App.Add(app.Pid())
 	return c
 }
 
