@@ -37,6 +37,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"time"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -195,7 +196,7 @@ func newAgent(c Config) (_ *Agent, err error) {
 	a.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 
 	a.directory = nodecache.New(nodecache.Options{BudgetFactor: c.BudgetFactor})
-	if err := limits.Load(a.directory.Budget(), c.StateDir); err != nil {
+	if err := limits.Load(a.directory.Budget(), c.StateDir); err != nil && !errors.Is(err, syscall.ENOTDIR) { // the checkpoint reports that
 		a.log.Warn("failed to load which objects exceeded a budget; the oldest ones apply", "error", err)
 	}
 	a.refusals = newRefusalLog(a.log)

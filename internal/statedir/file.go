@@ -187,7 +187,7 @@ func (f *File[T]) replace(write func(io.Writer) error) error {
 // read decodes a file. It returns the zero T if there is no file or an error.
 func read[T any](path string, decode func([]byte) (T, error)) (zero T, err error) {
 	file, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // a FIFO must not block
-	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
+	if errors.Is(err, fs.ErrNotExist) {
 		return zero, nil
 	} else if err != nil {
 		return zero, err
