@@ -65,12 +65,13 @@ func (r *Redirection) expireHeadless() (inUse map[netip.Addr]bool) {
 
 // noteHandshake proxies a pod's connections to a member again, because one that was not proxied has reached its server.
 func (r *Redirection) noteHandshake(s bypass.Sighting) {
+	var err error
 	r.mu.RLock()
-	defer r.mu.RUnlock()
-	if r.redirector == nil {
-		return
+	if r.redirector != nil {
+		err = r.redirector.ForgetFailure(s.Network, s.Dialed)
 	}
-	if err := r.redirector.ForgetFailure(s.Network, s.Dialed); err != nil {
+	r.mu.RUnlock()
+	if err != nil {
 		r.log.Warn("failed to resume the redirection to a pod", "address", s.Dialed, "error", err)
 	}
 }
