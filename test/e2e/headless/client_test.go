@@ -24,9 +24,8 @@ type client struct {
 	worker *grpcworker.Worker
 	target string
 
-	mu       sync.Mutex // guards the fields below
-	calls    []*call
-	isPaused bool
+	mu    sync.Mutex // guards calls
+	calls []*call
 }
 
 type call struct {
@@ -63,24 +62,16 @@ func (c *client) call() grpcworker.Response {
 func (c *client) repeat(ctx context.Context, every time.Duration, running *sync.WaitGroup) {
 	for ; ctx.Err() == nil; time.Sleep(every) {
 		c.mu.Lock()
-		if !c.isPaused {
-			next := &call{began: time.Now()}
-			c.calls = append(c.calls, next)
-			running.Go(func() {
-				r := c.call()
-				c.mu.Lock()
-				defer c.mu.Unlock()
-				next.Response, next.isDone, next.ended = r, true, time.Now()
-			})
-		}
+		next := &call{began: time.Now()}
+		c.calls = append(c.calls, next)
+		running.Go(func() {
+			r := c.call()
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			next.Response, next.isDone, next.ended = r, true, time.Now()
+		})
 		c.mu.Unlock()
 	}
-}
-
-func (c *client) pause(isPaused bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.isPaused = isPaused
 }
 
 // between waits for the calls that began in a period, and returns their outcome.
