@@ -3,6 +3,7 @@ package ads
 import (
 	"context"
 	"maps"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -30,6 +31,10 @@ const (
 	revocationDelay = 100 * time.Millisecond
 	// runtimeProbeLimit is the runtime key that limits the connections to the bootstrap's readiness listener.
 	runtimeProbeLimit = "envoy.resource_limits.listener.ready.connection_limit"
+	// runtimeRequestsPerCycle is the runtime key that makes Envoy defer the rest of a burst of requests. The lease lifts
+	// this limit, which mTLS sidecars of bootstrap version 5 have. If a cluster arrives while several requests for it
+	// are deferred, Envoy's on-demand filter resumes only one of them (verified with 1.40).
+	runtimeRequestsPerCycle = "http.max_requests_per_io_cycle"
 )
 
 // leaseGrants has the encoded lease for each level. Renewals repeat the body, because an Envoy that has stalled until
@@ -41,7 +46,10 @@ var leaseGrants = [...]mem.Buffer{
 }
 
 func encodeGrant(level ejection.Level, additional map[string]float64) mem.Buffer {
-	values := map[string]*structpb.Value{redirection.RuntimeFallback: structpb.NewNumberValue(0)}
+	values := map[string]*structpb.Value{
+		redirection.RuntimeFallback: structpb.NewNumberValue(0),
+		runtimeRequestsPerCycle:     structpb.NewNumberValue(math.MaxUint32),
+	}
 	for key, value := range level.Runtime() {
 		values[key] = structpb.NewNumberValue(value)
 	}

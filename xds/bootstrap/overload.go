@@ -16,9 +16,6 @@ const (
 	maxHeap = 2 << 30
 	// runtimeMemoryLimit is the runtime key that holds [Options.MemoryLimit].
 	runtimeMemoryLimit = "fingerpost.memory_limit"
-	// requestsPerCycle is how many requests of one connection Envoy starts before it serves the others. Requests that
-	// are reset while they wait cost little.
-	requestsPerCycle = 128
 	// heapInterval is how often Envoy measures its heap. A worker frees reset requests only after it has read from all
 	// its connections, so a burst of resets adds more than 1 GiB per second until a measurement stops it.
 	heapInterval = 25 * time.Millisecond
@@ -38,9 +35,8 @@ const (
 // shedLoad keeps other pods from exhausting an mTLS sidecar's memory.
 func (o *Options) shedLoad(b *bootstrapv3.Bootstrap) {
 	b.OverloadManager = overloadManager()
-	runtime := b.GetLayeredRuntime().GetLayers()[0].GetStaticLayer().GetFields()
-	runtime["http.max_requests_per_io_cycle"] = structpb.NewNumberValue(requestsPerCycle)
 	if o.MemoryLimit != "" {
+		runtime := b.GetLayeredRuntime().GetLayers()[0].GetStaticLayer().GetFields()
 		runtime[runtimeMemoryLimit] = structpb.NewStringValue(o.MemoryLimit)
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
+// The burst lasts until the cluster arrives. If Envoy deferred a part of it, those calls would hang.
 func TestFirstCallsThatLoadTheirRulesAreEncrypted(t *testing.T) {
 	n := testbed.NewTLSNode(t, nil)
 	n.API.InstallCRDs(t, harness.GatewayCRDs(t)...)
@@ -39,7 +40,7 @@ func TestFirstCallsThatLoadTheirRulesAreEncrypted(t *testing.T) {
 		web.WaitRedirected(address)
 		conn := web.Dial(address)
 		var calls sync.WaitGroup
-		for range 200 {
+		for range 1000 {
 			calls.Go(func() {
 				if pod, account, err := callAs(t, conn, cartService); pod != "canary-1-a" || account != mode {
 					t.Errorf("%s: got pod %q, which saw %q: %v", mode, pod, account, err)
