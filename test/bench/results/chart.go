@@ -20,32 +20,18 @@ func (s scenario) result(f figure) string { return "balance/faults/" + s.name + 
 type figure struct{ name, label string }
 
 var (
-	p99       = figure{"p99", "p99"}
-	failed    = figure{"failed", "failed calls"}
-	crossZone = figure{"cross-zone", "cross-zone calls"}
+	p99    = figure{"p99", "p99"}
+	failed = figure{"failed", "failed calls"}
 )
 
+// scenarios is a selection that includes losses. The benchmarks page has all scenarios.
 var scenarios = []scenario{
-	{"healthy", "Healthy", p99},
-	{"healthy-long-tail", "Healthy, long tail", p99},
 	{"one-10x", "One pod 10× slower", p99},
-	{"one-3x", "One pod 3× slower", p99},
-	{"one-throttled", "One pod throttled", p99},
-	{"moving", "Another slow pod every 5 s", p99},
-	{"half-5x", "Half 5× slower", p99},
-	{"half-5x-from-start", "Half slower from the start", p99},
-	{"wide-10x", "4 of 40 slow, 10 nodes", p99},
+	{"half-5x", "Half of the pods 5× slower", p99},
+	{"wide-10x", "4 of 40 pods slow, 10 nodes", p99},
+	{"unequal", "Unequal pods, 1 node", p99},
+	{"unequal-10-nodes", "Unequal pods, 10 nodes", p99},
 	{"one-fails", "One pod fails", failed},
-	{"one-fails-8%", "One pod fails 8%", failed},
-	{"half-fail", "Half fail", failed},
-	{"wide-fail", "4 of 40 fail, 10 nodes", failed},
-	{"unequal", "Unequal pods, 70% load", p99},
-	{"unequal-from-start", "Unequal from the start", p99},
-	{"unequal-10-nodes", "Unequal, 10 nodes", p99},
-	{"unequal-10-nodes-from-start", "Unequal from start, 10 nodes", p99},
-	{"zone-overloaded", "Overloaded zone", p99},
-	{"zone-idle", "Idle zone", p99},
-	{"zone-idle", "Idle zone", crossZone},
 }
 
 var ways = []struct{ name, label, color string }{
@@ -134,14 +120,4 @@ func (c *canvas) legend(y float64) {
 		c.text(x+16, y, "", w.label)
 		x += 44 + letterWidth*float64(len(w.label))
 	}
-}
-
-// behind describes the scenarios of the chart in which Fingerpost is behind a way.
-func (f *figures) behind(way string) (lines []string) {
-	for _, s := range scenarios {
-		if name := s.result(s.figure); f.value(name) > tie*f.value(name, way) {
-			lines = append(lines, fmt.Sprintf("%s: %s %s against %s", s.title, s.figure.label, f.show(name, way), f.show(name)))
-		}
-	}
-	return lines
 }

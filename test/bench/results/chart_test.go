@@ -3,20 +3,20 @@ package main
 import (
 	"encoding/xml"
 	"slices"
+	"strings"
 	"testing"
 )
 
-// sampleFigures has a tie with peak EWMA in every scenario but one-3x.
+// sampleFigures has a tie with peak EWMA in every scenario but one-10x.
 func sampleFigures() *figures {
 	results := map[string]result{}
 	others := map[string]float64{"virtual-peak-ewma": 17, "virtual-least-request": 131, "virtual-round-robin": 1001}
 	for _, s := range scenarios {
 		results[s.result(p99)] = result{Unit: "ms", Value: 17.4, Others: others}
 		results[s.result(failed)] = result{Unit: "%", Others: others}
-		results[s.result(crossZone)] = result{Unit: "%", Others: others}
 	}
-	results["balance/faults/one-3x/p99"] = result{Unit: "ms", Value: 18, Others: others}
-	results["balance/faults/one-3x/failed"] = result{Unit: "%", Value: 0.12, Others: others}
+	results["balance/faults/one-10x/p99"] = result{Unit: "ms", Value: 18, Others: others}
+	results["balance/faults/one-10x/failed"] = result{Unit: "%", Value: 0.12, Others: others}
 	return &figures{results: results}
 }
 
@@ -38,8 +38,15 @@ func TestChartShowsEveryValueAndLabelsModelsAndLosses(t *testing.T) {
 }
 
 func TestLossesAreListedWithoutTies(t *testing.T) {
-	want := []string{"One pod 3× slower: p99 17 ms against 18 ms"}
-	if got := sampleFigures().behind("virtual-peak-ewma"); !slices.Equal(got, want) {
+	f := sampleFigures()
+	want := []string{"balance/faults/one-10x"}
+	if got := f.behind("virtual-peak-ewma", f.matching(".")); !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestChartIncludesLosses(t *testing.T) {
+	if losses := strings.Count(generated(t)[chartPath], "(behind)"); losses < 2 {
+		t.Errorf("the chart shows %d losses; select at least 2 scenarios in which Fingerpost is behind", losses)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -64,6 +65,17 @@ func (f *figures) show(name string, way ...string) string {
 func (f *figures) matching(pattern string) []string {
 	re := regexp.MustCompile(pattern)
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(f.results)), func(name string) bool { return !re.MatchString(name) })
+}
+
+// behind returns the scenarios in which Fingerpost is behind a way in any of the named results.
+func (f *figures) behind(way string, names []string) []string {
+	var lost []string
+	for _, name := range names {
+		if f.value(name) > tie*f.value(name, way) {
+			lost = append(lost, path.Dir(name))
+		}
+	}
+	return distinct(lost)
 }
 
 func (f *figures) highest(names []string) (value float64) {

@@ -7,13 +7,19 @@ import (
 	"text/template"
 )
 
-func TestGeneratedFilesAreCurrent(t *testing.T) {
+// generated changes to the root of the repository, and returns the generated files by path.
+func generated(t *testing.T) map[string]string {
+	t.Helper()
 	t.Chdir("../../..")
 	files, err := generate()
 	if err != nil {
 		t.Fatal(err)
 	}
-	for path, want := range files {
+	return files
+}
+
+func TestGeneratedFilesAreCurrent(t *testing.T) {
+	for path, want := range generated(t) {
 		if got, err := os.ReadFile(path); err != nil || string(got) != want {
 			t.Errorf("%s is stale; make any edits in %s, and run go run ./test/bench/results", path, templateDir)
 		}
