@@ -18,21 +18,23 @@ const fingerpost, baseline = "fingerpost", "baseline"
 type figures struct {
 	results map[string]result
 	used    []result // since the last call of source
+	machine string   // the machine that source does not name
 	missing []string
 }
 
 func (f *figures) funcs() template.FuncMap {
 	return template.FuncMap{
-		"value":    f.value,
-		"show":     f.show,
-		"both":     func(name string) string { return f.show(name) + " | " + f.show(name, baseline) },
-		"matching": f.matching,
-		"highest":  f.highest,
-		"behind":   f.behind,
-		"source":   f.source,
-		"quantity": quantity,
-		"fields":   strings.Fields,
-		"minus":    func(a, b float64) float64 { return a - b },
+		"value":          f.value,
+		"show":           f.show,
+		"both":           func(name string) string { return f.show(name) + " | " + f.show(name, baseline) },
+		"matching":       f.matching,
+		"highest":        f.highest,
+		"behind":         f.behind,
+		"source":         f.source,
+		"defaultMachine": f.defaultMachine,
+		"quantity":       quantity,
+		"fields":         strings.Fields,
+		"minus":          func(a, b float64) float64 { return a - b },
 	}
 }
 
@@ -85,6 +87,20 @@ func (f *figures) highest(names []string) (value float64) {
 	return value
 }
 
+// defaultMachine returns the machine with the most results. Later calls of source name only other machines.
+func (f *figures) defaultMachine() string {
+	counts := map[string]int{}
+	for _, r := range f.results {
+		counts[r.Machine]++
+	}
+	for _, machine := range slices.Sorted(maps.Keys(counts)) {
+		if counts[machine] > counts[f.machine] {
+			f.machine = machine
+		}
+	}
+	return f.machine
+}
+
 // source describes the origin of the values that were read since its last call.
 func (f *figures) source() string {
 	commits := map[string][]string{} // by machine
@@ -96,7 +112,11 @@ func (f *figures) source() string {
 	f.used = nil
 	var origins []string
 	for machine, list := range commits {
-		origins = append(origins, fmt.Sprintf("commit %s (%s)", strings.Join(distinct(list), " or "), machine))
+		origin := "commit " + strings.Join(distinct(list), " or ")
+		if machine != f.machine {
+			origin += " (" + machine + ")"
+		}
+		origins = append(origins, origin)
 	}
 	runs := "One run"
 	if fewest < most {

@@ -62,6 +62,7 @@ func TestTemplatesShowValuesWithTheirSource(t *testing.T) {
 		{`{{both "a"}} {{source}}`, "1234 µs | 2.5 µs *One run at commit c (m).*"},
 		{`{{$_ := show "a"}}{{$_ = source}}{{show "b" "x"}} {{source}}`, "0.0041% *Medians of 3 runs at commit d (n).*"},
 		{`{{highest (matching ".")}} {{source}}`, "1234.4 *Medians of 1 to 3 runs at commit c (m) and commit d (n).*"},
+		{`{{defaultMachine}} {{highest (matching ".")}} {{source}}`, "m 1234.4 *Medians of 1 to 3 runs at commit c and commit d (n).*"},
 		{`{{both "z"}}{{show "b" "y"}}`, "results are missing; record the output of make bench ONLY=b,z"},
 	} {
 		f := &figures{results: results}
