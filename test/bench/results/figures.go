@@ -28,6 +28,8 @@ func (f *figures) funcs() template.FuncMap {
 		"show":           f.show,
 		"both":           func(name string) string { return f.show(name) + " | " + f.show(name, baseline) },
 		"matching":       f.matching,
+		"missed":         f.missed,
+		"result":         f.result,
 		"highest":        f.highest,
 		"behind":         f.behind,
 		"source":         f.source,
@@ -58,6 +60,15 @@ func (f *figures) value(name string, way ...string) float64 {
 	return value
 }
 
+// result returns a whole result. [figures.err] reports it if it is missing.
+func (f *figures) result(name string) result {
+	r, ok := f.results[name]
+	if !ok {
+		f.missing = append(f.missing, name)
+	}
+	return r
+}
+
 // show returns a value with its unit.
 func (f *figures) show(name string, way ...string) string {
 	return quantity(f.results[name].Unit, f.value(name, way...))
@@ -67,6 +78,11 @@ func (f *figures) show(name string, way ...string) string {
 func (f *figures) matching(pattern string) []string {
 	re := regexp.MustCompile(pattern)
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(f.results)), func(name string) bool { return !re.MatchString(name) })
+}
+
+// missed returns the sorted names of the results that match a regular expression and miss their target.
+func (f *figures) missed(pattern string) []string {
+	return slices.DeleteFunc(f.matching(pattern), func(name string) bool { return !f.results[name].missesTarget() })
 }
 
 // behind returns the scenarios in which Fingerpost is behind a way in any of the named results.

@@ -19,12 +19,16 @@ type result struct {
 	Name, Unit      string
 	Value, Baseline float64
 	Others          map[string]float64
+	Target          string
+	Met             *bool // nil without a target
 	Runs            int
 	Short           bool
 	Commit, Machine string
 
 	line []byte // all fields, as the benchmark wrote them
 }
+
+func (r result) missesTarget() bool { return r.Met != nil && !*r.Met }
 
 // load returns the recorded results by name. Results in the further files replace them.
 func load(further ...string) (map[string]result, error) {
