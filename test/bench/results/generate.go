@@ -22,7 +22,7 @@ func generate() (map[string]string, error) {
 		return nil, err
 	}
 	f := &figures{results: results}
-	templates, err := template.New("").Funcs(f.funcs()).ParseGlob(templateDir + "/*.tmpl")
+	templates, err := parseTemplates(f)
 	if err != nil {
 		return nil, err
 	}
@@ -46,6 +46,10 @@ func generate() (map[string]string, error) {
 		}
 	}
 	return files, errors.Join(append(errs, f.err())...)
+}
+
+func parseTemplates(f *figures) (*template.Template, error) {
+	return template.New("").Funcs(f.funcs()).ParseGlob(templateDir + "/*.tmpl")
 }
 
 // replaceRegion replaces the text between the comments that mark a template's output.
