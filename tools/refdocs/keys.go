@@ -46,7 +46,7 @@ var keys = map[string][]key{
 			"They get no load balancing and no mTLS, so a strict pod must also list them in `plaintext-ports`.",
 	}, {
 		Name: "grpc-port", On: onPod, Guide: discoveryGuide,
-		Values: "Comma-separated ports, such as `\"9090\"`", Default: "[detected](#port-detection)",
+		Values: "Comma-separated ports, such as `\"9090\"`", Default: "[other markers](#marked-ports)",
 		Description: "Marks ports as gRPC. If several ports serve the same gRPC service, calls go to this port.",
 	}, {
 		Name: "services", On: onPodOrService, Guide: discoveryGuide,
