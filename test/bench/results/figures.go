@@ -34,6 +34,7 @@ func (f *figures) funcs() template.FuncMap {
 		"behind":         f.behind,
 		"source":         f.source,
 		"defaultMachine": f.defaultMachine,
+		"number":         number,
 		"quantity":       quantity,
 		"fields":         strings.Fields,
 		"minus":          func(a, b float64) float64 { return a - b },
@@ -60,7 +61,7 @@ func (f *figures) value(name string, way ...string) float64 {
 	return value
 }
 
-// result returns a whole result. [figures.err] reports it if it is missing.
+// result returns a whole result, which source does not count as read. [figures.err] reports it if it is missing.
 func (f *figures) result(name string) result {
 	r, ok := f.results[name]
 	if !ok {
@@ -152,17 +153,21 @@ func (f *figures) err() error {
 
 func distinct(all []string) []string { return slices.Compact(slices.Sorted(slices.Values(all))) }
 
-// quantity formats a value with two significant digits, or as an integer if it has more.
-func quantity(unit string, value float64) string {
-	number := fmt.Sprintf("%.2g", value)
+// number formats a value with two significant digits, or as an integer if it has more.
+func number(value float64) string {
 	if math.Abs(value) >= 10 {
-		number = fmt.Sprintf("%.0f", value)
+		return fmt.Sprintf("%.0f", value)
 	}
+	return fmt.Sprintf("%.2g", value)
+}
+
+// quantity formats a number with its unit.
+func quantity(unit string, value float64) string {
 	if rest, ok := strings.CutPrefix(unit, "us"); ok {
 		unit = "µs" + rest
 	}
 	if strings.HasPrefix(unit, "%") {
-		return number + unit
+		return number(value) + unit
 	}
-	return number + " " + unit
+	return number(value) + " " + unit
 }
