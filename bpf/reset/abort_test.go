@@ -58,6 +58,35 @@ func TestAbortReachesAnIdleClient(t *testing.T) {
 	}
 }
 
+func TestAbortIfIdleSparesAConnectionThatSendsAfterTheCheck(t *testing.T) {
+	h := newHost(t)
+	client := h.pod("client0", false, "10.9.0.1")
+	h.echo(h.pod("server0", false, "10.9.1.1"), "10.9.1.1:80")
+	c := h.dial(client, "10.9.1.1:80")
+	sockets, err := h.resetter.Sockets([]reset.Connection{{
+		Pod:    c.LocalAddr().(*net.TCPAddr).AddrPort(),
+		Remote: c.RemoteAddr().(*net.TCPAddr).AddrPort(),
+	}})
+	if err != nil || len(sockets) != 1 {
+		t.Fatalf("found %d sockets: %v", len(sockets), err)
+	}
+	for name, isIdle := range map[string]func() bool{
+		"busy at the check":    func() bool { return false },
+		"busy after the check": func() bool { h.answers(c); return true },
+	} {
+		if closed, err := h.resetter.AbortIfIdle(sockets[0], isIdle); closed || !errors.Is(err, reset.ErrInUse) {
+			t.Fatalf("%s: got %v, %v; want %v", name, closed, err, reset.ErrInUse)
+		}
+		h.answers(c)
+	}
+	if closed, err := h.resetter.AbortIfIdle(sockets[0], func() bool { return true }); !closed {
+		t.Fatalf("the idle connection stays open: %v", err)
+	}
+	if err := <-read(c); !errors.Is(err, syscall.ECONNRESET) {
+		t.Errorf("the idle client gets %v, want %v", err, syscall.ECONNRESET)
+	}
+}
+
 func TestAbortEndsABusyConnection(t *testing.T) {
 	h := newHost(t)
 	client := h.pod("client0", false, "10.9.0.1")

@@ -21,14 +21,20 @@
 // The programs' arguments, in __sk_buff.cb.
 #define NETWORK 0 // ID of the pod's network namespace, as seen from the host
 #define LINK 1	  // index of the host's link to the pod; 0 sends nothing
-#define SEGMENTS 2 // in: segments received at the last check; out: the current count
-#define ABORT 3 // not 0: ignore SEGMENTS, and make the pod reset the peer too
+#define EXPECTED 2 // the counter that ACTION compares, at the last lookup
+#define ACTION 3
 #define PORT 2 // search: the local port to try next
 #define FOUND 3 // search: not 0 if PORT has a connection
+
+// Actions, as in reset.go. The last two make the pod reset the peer too.
+#define RESET_IF_SILENT 1 // unless the socket has received a segment
+#define ABORT 2
+#define ABORT_IF_IDLE 3 // unless the socket has sent data
 
 // Further results of a lookup, in __sk_buff.cb.
 #define SND_UNA 0
 #define SND_NXT 1
+#define SEGMENTS 2
 #define RCV_NXT 3
 
 // Offsets in the packet. Its IP header has no options.
@@ -47,9 +53,9 @@
 SEC("tc")
 int reset(struct __sk_buff *skb)
 {
-	__u32 network = skb->cb[NETWORK], link = skb->cb[LINK], last_segments = skb->cb[SEGMENTS], abort = skb->cb[ABORT];
+	__u32 network = skb->cb[NETWORK], link = skb->cb[LINK], expected = skb->cb[EXPECTED], action = skb->cb[ACTION];
 	__u32 ip4 = skb->protocol == bpf_htons(ETH_P_IP);
-	__u32 tcp = ip4 ? TCP4 : TCP6, state, segments;
+	__u32 tcp = ip4 ? TCP4 : TCP6, state, segments, sent;
 	__u64 seq_ack, flags = ONLY_ACK;
 	STACK_BUFFER(struct bpf_sock_tuple, tuple);
 	struct bpf_tcp_sock *t;
@@ -76,21 +82,24 @@ int reset(struct __sk_buff *skb)
 	// The acknowledgment number is needed for a socket that is still connecting.
 	seq_ack = word(bpf_htonl(t->rcv_nxt), bpf_htonl(t->snd_nxt));
 	segments = t->segs_in;
+	sent = t->snd_nxt;
 	skb->cb[SND_UNA] = t->snd_una;
-	skb->cb[SND_NXT] = t->snd_nxt;
+	skb->cb[SND_NXT] = sent;
 	skb->cb[RCV_NXT] = t->rcv_nxt;
 	bpf_sk_release(sk);
 
 	skb->cb[SEGMENTS] = segments;
-	if (!link || (!abort && segments != last_segments))
+	if (!link || (action == RESET_IF_SILENT && segments != expected) || (action == ABORT_IF_IDLE && sent != expected))
 		return OPEN;
 	if (bpf_skb_store_bytes(skb, tcp + SEQUENCE, &seq_ack, sizeof(seq_ack), 0) ||
 	    bpf_l4_csum_replace(skb, tcp + CHECKSUM, 0, (__u32)seq_ack, 4) ||
 	    bpf_l4_csum_replace(skb, tcp + CHECKSUM, 0, seq_ack >> 32, 4) || bpf_clone_redirect(skb, link, 0))
 		return NOT_SENT;
+	if (action == RESET_IF_SILENT)
+		return SENT;
 	// The pod now has no socket, so its kernel responds to an ACK with an RST, which takes the usual path to the peer.
-	if (abort && (bpf_skb_store_bytes(skb, tcp + FLAGS, &flags, 2, 0) ||
-		      bpf_l4_csum_replace(skb, tcp + CHECKSUM, RST_ACK, ONLY_ACK, 2) || bpf_clone_redirect(skb, link, 0)))
+	if (bpf_skb_store_bytes(skb, tcp + FLAGS, &flags, 2, 0) ||
+	    bpf_l4_csum_replace(skb, tcp + CHECKSUM, RST_ACK, ONLY_ACK, 2) || bpf_clone_redirect(skb, link, 0))
 		return NOT_SENT;
 	return SENT;
 }

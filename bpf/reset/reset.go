@@ -38,13 +38,17 @@ const (
 )
 
 // action is what the program does with a socket.
-type action int
+type action uint32
 
 const (
 	onlyLookUp action = iota
 	resetIfSilent
 	resetBothEnds
+	resetBothEndsIfIdle
 )
+
+// ErrInUse is returned by [Resetter.AbortIfIdle] for a connection that is not idle.
+var ErrInUse = errors.New("the connection is in use")
 
 // Resetter resets pod connections. It is not safe for concurrent use.
 type Resetter struct {
@@ -163,12 +167,32 @@ func (r *Resetter) Reset(s Socket) (bool, error) {
 }
 
 // Abort resets both ends of a socket's connection, even if it is in use. It returns false if the socket is still open.
-func (r *Resetter) Abort(s Socket) (bool, error) {
+func (r *Resetter) Abort(s Socket) (bool, error) { return r.abort(s, resetBothEnds) }
+
+// AbortIfIdle is like [Resetter.Abort], but returns [ErrInUse] if isIdle returns false, or if the socket has sent data
+// since isIdle was called. The kernel checks the latter, so it does not matter if this process stalls in between.
+func (r *Resetter) AbortIfIdle(s Socket, isIdle func() bool) (bool, error) {
+	open, err := r.lookUp(&s)
+	if err != nil || !open {
+		return err == nil, err
+	}
+	if !isIdle() {
+		return false, ErrInUse
+	}
+	return r.abort(s, resetBothEndsIfIdle)
+}
+
+func (r *Resetter) abort(s Socket, a action) (bool, error) {
 	// A reset is ignored if a segment from the peer overtakes it.
 	const attempts, pause = 20, time.Millisecond
 	for i := range attempts {
-		if result, err := r.send(&s, resetBothEnds); err != nil || result != isSent {
-			return err == nil, err
+		switch result, err := r.send(&s, a); {
+		case err != nil:
+			return false, err
+		case result == isOpen:
+			return false, ErrInUse
+		case result != isSent:
+			return true, nil
 		}
 		if i > 0 {
 			time.Sleep(pause)
@@ -190,14 +214,15 @@ func (r *Resetter) send(s *Socket, a action) (result uint32, err error) {
 
 // run runs the program for a socket.
 func (r *Resetter) run(s *Socket, a action) (result uint32, err error) {
-	var link, abort uint32
+	var link uint32
 	if a != onlyLookUp {
 		link = uint32(s.link.index)
 	}
-	if a == resetBothEnds {
-		abort = 1
+	expected := s.Segments
+	if a == resetBothEndsIfIdle {
+		expected = s.sndNxt
 	}
-	in := arguments{uint32(s.link.network), link, s.Segments, abort}
+	in := arguments{uint32(s.link.network), link, expected, uint32(a)}
 	result, out, err := runProgram(r.objects.Reset, newReset(&s.Connection, s.link.hardwareAddr), in, 1)
 	if err == nil && a == onlyLookUp {
 		s.sndUna, s.sndNxt, s.Segments, s.rcvNxt = out[0], out[1], out[2], out[3]

@@ -47,6 +47,7 @@ type Sockets interface {
 	Sockets([]reset.Connection) ([]reset.Socket, error)
 	Listens(s reset.Socket, port uint16) bool
 	Abort(reset.Socket) (closed bool, err error)
+	AbortIfIdle(s reset.Socket, isIdle func() bool) (closed bool, err error)
 }
 
 // Flow identifies the connections from a pod's address to a dialed destination.
@@ -195,21 +196,16 @@ func (t *Tracker) ResetQuiet() (closed, pending int) {
 			pending++
 		case !t.sockets.Listens(b.socket, redirection.Port):
 			b.Reason = SidecarUnavailable
-		case !t.isStillDue(id, b):
-			pending++
-		case t.reset(b):
-			closed++
-			t.connections.Forget(id)
-			delete(t.tracked, id)
+		default:
+			switch err := t.reset(id, b); {
+			case err == nil:
+				closed++
+			case errors.Is(err, reset.ErrInUse):
+				pending++
+			}
 		}
 	}
 	return closed, pending
-}
-
-// isStillDue reads a connection again, because a call may have started during the system calls since the last reading.
-func (t *Tracker) isStillDue(id uint64, b *tracked) bool {
-	c, open := t.connections.Get(id)
-	return open && b.isDue(&c)
 }
 
 func (b *tracked) awaitsReset() bool { return b.Reason == Pending || b.Reason == Busy }
@@ -219,32 +215,53 @@ func (b *tracked) isDue(c *Connection) bool {
 	if !b.IsUrgent && c.hasLongResponse() || b.IsDetected && mayHaveOlderCalls {
 		return false
 	}
-	waited, silence := time.Since(b.pendingSince), longSilence
-	if waited >= patientFor {
+	silence := longSilence
+	if time.Since(b.pendingSince) >= patientFor {
 		silence = shortSilence
 	}
-	return c.isQuiet(silence) || b.IsUrgent && waited >= maxWait
+	return c.isQuiet(silence) || b.isOverdue()
 }
 
-// reset resets a connection, and reports whether it is now closed.
-func (t *Tracker) reset(b *tracked) bool {
+// isOverdue reports whether a reset may cut the calls in flight.
+func (b *tracked) isOverdue() bool { return b.IsUrgent && time.Since(b.pendingSince) >= maxWait }
+
+// abort resets a connection's socket, unless a call has started since it was found to be quiet.
+func (t *Tracker) abort(id uint64, b *tracked) (closed bool, err error) {
+	if b.isOverdue() {
+		return t.sockets.Abort(b.socket)
+	}
+	return t.sockets.AbortIfIdle(b.socket, func() bool {
+		c, open := t.connections.Get(id)
+		return open && b.isDue(&c)
+	})
+}
+
+// reset resets a connection, and records the result.
+func (t *Tracker) reset(id uint64, b *tracked) error {
 	now := time.Now()
-	if closed, err := t.sockets.Abort(b.socket); !closed {
+	closed, err := t.abort(id, b)
+	if errors.Is(err, reset.ErrInUse) {
+		return err
+	}
+	if !closed {
+		err = cmp.Or(err, errStillOpen)
 		if b.failedAt.IsZero() {
 			t.log.Warn("failed to reset a connection that bypasses the sidecar; will retry",
-				"pod", b.Pod.String(), "to", b.To, "error", cmp.Or(err, errStillOpen))
+				"pod", b.Pod.String(), "to", b.To, "error", err)
 		}
 		b.Reason = CannotReset
 		b.failedAt = now
 		b.mayRetry = false
 		b.pendingSince = now.Add(retryAfter)
-		return false
+		return err
 	}
+	t.connections.Forget(id)
+	delete(t.tracked, id)
 	if t.resets[b.Flow] == nil {
 		t.resets[b.Flow] = &pastReset{connected: b.Connected, at: now, expires: now.Add(rememberFor)}
 		t.log.Info("resetting connections that bypass the sidecar", "pod", b.Pod.String(), "to", b.To)
 	}
-	return true
+	return nil
 }
 
 // Bypasses returns the connections that still bypass their sidecars, except those that are left alone, in no particular

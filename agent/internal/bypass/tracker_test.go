@@ -54,6 +54,13 @@ func (n *node) Abort(reset.Socket) (bool, error) {
 	return !n.ignoresResets, nil
 }
 
+func (n *node) AbortIfIdle(s reset.Socket, isIdle func() bool) (bool, error) {
+	if !isIdle() {
+		return false, reset.ErrInUse
+	}
+	return n.Abort(s)
+}
+
 // connect opens a connection, and completes a call on it.
 func (n *node) connect() {
 	n.id++
