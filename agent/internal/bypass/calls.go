@@ -9,6 +9,8 @@ const (
 	periodGap            = time.Second
 	// longResponse is how long a response must keep arriving to count as a download or an active stream.
 	longResponse = time.Second
+	// A client pauses regularly once it has made minPauses pauses, at most maxCallsPerPause calls apart.
+	minPauses, maxCallsPerPause = 3, 16
 )
 
 // callStreak follows the calls on a connection since its last long response. Only new calls can be load-balanced, so a
@@ -32,6 +34,30 @@ func (s *callStreak) observe(c *Connection) bool {
 	isInLongCall := c.Sent.After(c.Received) && time.Since(c.Called) > maxWait
 	return s.periods >= minPeriods && c.Calls >= s.before+minCalls && !isInLongCall
 }
+
+// pauseStreak follows the short pauses on a connection. A busy client is also quiet while it is throttled or collects
+// garbage, but then calls again before it notices a reset, and loses those calls.
+type pauseStreak struct {
+	pauses int
+	calls  uint64    // [Connection.Calls] at the last pause
+	seen   time.Time // when that was
+}
+
+// observe updates the streak.
+func (s *pauseStreak) observe(c *Connection) {
+	if c.Calls > s.calls+maxCallsPerPause {
+		s.pauses = 0
+	}
+	isNewPause := c.Calls != s.calls && c.isQuiet(shortSilence)
+	if isNewPause {
+		*s = pauseStreak{pauses: s.pauses + 1, calls: c.Calls, seen: time.Now()}
+	}
+}
+
+func (s *pauseStreak) isRegular() bool { return s.pauses >= minPauses }
+
+// expectsPause reports whether another pause may follow soon.
+func (s *pauseStreak) expectsPause() bool { return s.pauses > 0 && time.Since(s.seen) < maxWait }
 
 // hasLongResponse reports whether data has kept arriving since the last call started.
 func (c *Connection) hasLongResponse() bool {

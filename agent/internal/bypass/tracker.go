@@ -15,8 +15,9 @@ import (
 
 const (
 	// A connection is reset while it is quiet. For the first patientFor, it must have been silent for longSilence, which
-	// makes it unlikely that a call starts just then. After that, shortSilence is enough. After maxWait, an urgent reset
-	// cuts the calls in flight, and any other connection is reported as [Busy].
+	// makes it unlikely that a call starts just then. After that, shortSilence is enough if the reset is urgent or the
+	// client pauses regularly. After maxWait, an urgent reset cuts the calls in flight, and any other connection is
+	// reported as [Busy].
 	longSilence  = 300 * time.Millisecond
 	shortSilence = 10 * time.Millisecond
 	patientFor   = 3 * time.Second
@@ -91,6 +92,7 @@ type tracked struct {
 	socket       reset.Socket
 	pendingSince time.Time
 	streak       callStreak
+	pauses       pauseStreak
 	failedAt     time.Time // of the last reset that had no effect
 	mayRetry     bool      // that reset is due again
 }
@@ -182,16 +184,20 @@ func (t *Tracker) findSockets(all map[uint64]Connection) (map[reset.Connection]r
 }
 
 // ResetQuiet resets the pending connections that are quiet, or urgent and overdue. It returns how many it reset,
-// and how many are still [Pending]. A [Busy] connection is not counted, because it can stay busy for hours.
+// and how many are still [Pending]. A [Busy] connection counts only after a pause, because it can stay busy for hours.
 func (t *Tracker) ResetQuiet() (closed, pending int) {
 	for id, b := range t.tracked {
 		if !b.awaitsReset() && !b.mayRetry {
 			continue
 		}
-		switch c, open := t.connections.Get(id); {
-		case !open:
+		c, open := t.connections.Get(id)
+		if !open {
 			delete(t.tracked, id)
-		case !b.isDue(&c) && b.Reason == Busy:
+			continue
+		}
+		b.pauses.observe(&c)
+		switch {
+		case !b.isDue(&c) && b.Reason == Busy && !b.pauses.expectsPause():
 		case !b.isDue(&c):
 			pending++
 		case !t.sockets.Listens(b.socket, redirection.Port):
@@ -216,7 +222,7 @@ func (b *tracked) isDue(c *Connection) bool {
 		return false
 	}
 	silence := longSilence
-	if time.Since(b.pendingSince) >= patientFor {
+	if time.Since(b.pendingSince) >= patientFor && (b.IsUrgent || b.pauses.isRegular()) {
 		silence = shortSilence
 	}
 	return c.isQuiet(silence) || b.isOverdue()

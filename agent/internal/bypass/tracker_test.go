@@ -238,7 +238,7 @@ func TestConnectionThatOnlyMissesBalancingIsResetIfCallsKeepStarting(t *testing.
 		"one download after another": {use: repeat(2*minCalls, time.Second, download...)},
 		"frequent calls":             {use: repeat(200, 2*step, 5*step), isReset: true},
 		"rare calls":                 {use: repeat(minCalls, time.Minute, step), isReset: true},
-		"slow calls":                 {use: repeat(minCalls, 2*step, 8*time.Second), isReset: true},
+		"slow calls":                 {use: repeat(minCalls+minPauses, 2*step, 8*time.Second), isReset: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -286,6 +286,29 @@ func TestBusyConnectionIsReportedUntilItIsQuiet(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestStallsOfABusyClientAreNoPauses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNode(t)
+		n.caller.IsUrgent = false
+		for range 100 {
+			for range 2 * maxCallsPerPause {
+				n.call(step)
+			}
+			n.run(9 * step)
+		}
+		if n.aborts > 0 {
+			t.Fatal("the connection was reset during a stall")
+		}
+		for range minPauses {
+			n.call(step)
+			n.run(2 * step)
+		}
+		if n.aborts != 1 {
+			t.Errorf("%d resets after regular pauses, want 1", n.aborts)
+		}
+	})
 }
 
 // A restarted agent does not know the streams that were opened before.
