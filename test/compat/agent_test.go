@@ -31,13 +31,14 @@ func needsAgent(t *testing.T) {
 }
 
 // startAgent starts an agent, and waits until it is ready.
-func startAgent(t *testing.T, program, stateDir string) *agent {
+func startAgent(t *testing.T, program, stateDir string, flags ...string) *agent {
 	dir, err := os.MkdirTemp("", "fp-") // t.TempDir can be too long for a socket
 	must(t, err)
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	a := &agent{t, program, dir}
-	a.start("agent", "--node-name=n1", "--source=file:testdata/cluster.yaml", "--state-dir", stateDir,
-		"--http-address=", "--peer-address=", a.socketFlag("ads"), a.socketFlag("admin"))
+	args := []string{"agent", "--node-name=n1", "--source=file:testdata/cluster.yaml", "--state-dir", stateDir,
+		"--http-address=", "--peer-address=", a.socketFlag("ads"), a.socketFlag("admin")}
+	a.start(append(args, flags...)...)
 	harness.Eventually(t, timeout, func() error {
 		_, err := a.query("status --ready")
 		return err

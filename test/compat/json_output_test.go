@@ -41,7 +41,8 @@ func TestCommandsPrintTheReleasedJSONKeys(t *testing.T) {
 		command, _, _ := strings.Cut(line, ": ")
 		keysOf[command] = append(keysOf[command], line)
 	}
-	a := startAgentWithClient(t, harness.Fingerpost(t))
+	// Some keys appear only while a component has a problem. Redirection fails for a directory that is no cgroup.
+	a := startAgentWithClient(t, harness.Fingerpost(t), "--redirect", "--redirect-cgroup", t.TempDir(), "--redirect-dir", t.TempDir())
 	for command, want := range keysOf {
 		harness.Eventually(t, timeout, func() error {
 			got, err := printedKeys(a, command)
@@ -54,8 +55,8 @@ func TestCommandsPrintTheReleasedJSONKeys(t *testing.T) {
 }
 
 // startAgentWithClient starts an agent that has services, calls and an xDS client to report.
-func startAgentWithClient(t *testing.T, program string) *agent {
-	a := startAgent(t, program, stateOf(t, tools.SecondRelease))
+func startAgentWithClient(t *testing.T, program string, flags ...string) *agent {
+	a := startAgent(t, program, stateOf(t, tools.SecondRelease), flags...)
 	a.start("xds", "watch", "--type=clusters", "--node-id=shop/me", a.socketFlag("ads"))
 	harness.Eventually(t, timeout, func() error {
 		out, err := a.query("proxies")
