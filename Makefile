@@ -106,7 +106,7 @@ sim: ## simulate the peer protocol on 5,000 nodes (30 minutes, 11 GB) for docs/i
 	NODES="$(NODES)" OWNERS="$(OWNERS)" GOMEMLIMIT=10GiB $(GO) test -tags integration,sim -cpu 1 -count 1 -timeout 4h -run TestSimulation ./agent/peer -v
 
 sim-nodes: ## simulate node failure detection with 5,000 agents for docs/internals/scalability.md; NODES=1000 for a smaller run, ONLY=PREFIX selects scenarios
-	@NODES="$(NODES)" ONLY="$(ONLY)" GOGC=50 $(GO) test -tags integration,sim -count 1 -timeout 4h -run TestSimulation ./agent/internal/liveness -v
+	@NODES="$(NODES)" ONLY="$(ONLY)" GOGC=50 $(GO) test -tags integration,sim -count 1 -timeout 4h -run TestSimulation ./agent/internal/cluster/liveness -v
 
 bench: ## run the benchmarks and write bench.json (about 4 hours, needs root); GROUP=NAME selects a group of test/bench/groups.go, ONLY=PREFIX,... selects benchmarks
 bench-short: ## run the benchmarks with small counts (a few minutes)

@@ -5,7 +5,7 @@ package agent
 import (
 	"testing"
 
-	"github.com/fingerpost/fingerpost/agent/internal/syncstate"
+	"github.com/fingerpost/fingerpost/agent/internal/cluster/syncstate"
 )
 
 func TestStartingAgentHoldsRedirectedCalls(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/agent"
-	"github.com/fingerpost/fingerpost/internal/rig"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 )
 
 // Every client that reaches the node can connect to the HTTP address, so its connections are

@@ -3,7 +3,7 @@
 package agent
 
 import (
-	"github.com/fingerpost/fingerpost/agent/internal/outages"
+	"github.com/fingerpost/fingerpost/agent/internal/problems/outages"
 	"github.com/fingerpost/fingerpost/agent/report"
 	"github.com/fingerpost/fingerpost/nodecache"
 )

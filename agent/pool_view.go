@@ -6,7 +6,7 @@ import (
 	"net/http"
 	"slices"
 
-	"github.com/fingerpost/fingerpost/agent/internal/workloads"
+	"github.com/fingerpost/fingerpost/agent/internal/calls/workloads"
 	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 )

@@ -7,9 +7,9 @@ import (
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 
-	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
-	"github.com/fingerpost/fingerpost/agent/internal/priority"
-	"github.com/fingerpost/fingerpost/internal/grpclibrary"
+	"github.com/fingerpost/fingerpost/agent/internal/cluster/podrecord"
+	"github.com/fingerpost/fingerpost/agent/internal/sidecars/priority"
+	"github.com/fingerpost/fingerpost/internal/dataplane/grpclibrary"
 	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/ads"

@@ -8,7 +8,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/report"
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
-	"github.com/fingerpost/fingerpost/internal/wellknown"
+	"github.com/fingerpost/fingerpost/internal/dataplane/wellknown"
 )
 
 func TestOneNamespaceCannotDisplaceTheProblemsOfAnother(t *testing.T) {

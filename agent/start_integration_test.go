@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/fingerpost/fingerpost/agent"
-	"github.com/fingerpost/fingerpost/internal/rig"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 )
 
 // While the API server slowly sends 20,000 pods, the agent is live but not ready, and reports why. The kubelet must not

@@ -18,7 +18,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/fingerpost/fingerpost/agent"
-	"github.com/fingerpost/fingerpost/internal/rig"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads/socket"
 	"github.com/fingerpost/fingerpost/xds/client"

@@ -5,8 +5,8 @@ package agent
 import (
 	"context"
 
-	"github.com/fingerpost/fingerpost/agent/internal/uninstallguard"
-	"github.com/fingerpost/fingerpost/internal/kubeclient"
+	"github.com/fingerpost/fingerpost/agent/internal/lifecycle/uninstallguard"
+	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
 )
 
 // guardUninstall makes helm uninstall fail while pods depend on the agents.

@@ -70,7 +70,7 @@ func forEachProgram(t *testing.T, test func(*testing.T, *ebpf.CollectionSpec, *e
 	if err != nil || len(objects) == 0 {
 		t.Fatalf("found no eBPF objects: %v", err)
 	}
-	for _, object := range append(objects, "../agent/internal/bypass/program_bpfel.o") {
+	for _, object := range append(objects, "../agent/internal/kernel/bypass/program_bpfel.o") {
 		spec, err := ebpf.LoadCollectionSpec(object)
 		if err != nil {
 			t.Fatal(err)

@@ -17,8 +17,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/internal/mtls"
-	"github.com/fingerpost/fingerpost/internal/rig"
-	"github.com/fingerpost/fingerpost/internal/startuptaint"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
+	"github.com/fingerpost/fingerpost/internal/cluster/startuptaint"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/tools"
 )

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
-	"github.com/fingerpost/fingerpost/internal/releasetest"
+	"github.com/fingerpost/fingerpost/internal/testing/releasetest"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/tools"
 )

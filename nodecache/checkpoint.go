@@ -14,7 +14,7 @@ import (
 	"unique"
 
 	"github.com/fingerpost/fingerpost/internal/budget"
-	"github.com/fingerpost/fingerpost/internal/statedir"
+	"github.com/fingerpost/fingerpost/internal/host/statedir"
 	"github.com/fingerpost/fingerpost/nodecache/internal/checkpointfile"
 )
 

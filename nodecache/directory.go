@@ -39,7 +39,7 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/budget"
-	"github.com/fingerpost/fingerpost/internal/fairshare"
+	"github.com/fingerpost/fingerpost/internal/budget/fairshare"
 	"github.com/fingerpost/fingerpost/nodecache/internal/filebudget"
 )
 

@@ -167,7 +167,7 @@ var all = []Tool{
 	{GrpcJSXDS, jsXDSVersion, TestAll, "grpc-js-xds", ""},
 	{GrpcJava, javaVersion, TestAll, "grpc-java", ""},
 	{GrpcJavaXDS, javaVersion, TestAll, "grpc-java-xds", ""},
-	// The oldest supported gRPC libraries; see internal/grpclibrary.
+	// The oldest supported gRPC libraries; see internal/dataplane/grpclibrary.
 	{"grpc-go-oldest", "v1.68.2", TestAll, "grpc-go/oldest", "."},
 	{"grpcio-oldest", "1.68.1", TestAll, "grpcio/oldest", ""},
 	{"grpc-js-xds-oldest", "1.13.0", TestAll, "grpc-js-xds/oldest", ""},

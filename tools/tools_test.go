@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/fingerpost/fingerpost/internal/grpclibrary"
+	"github.com/fingerpost/fingerpost/internal/dataplane/grpclibrary"
 	"github.com/fingerpost/fingerpost/tools"
 )
 

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/fingerpost/fingerpost/agent/collect"
-	"github.com/fingerpost/fingerpost/internal/testseed"
+	"github.com/fingerpost/fingerpost/internal/testing/testseed"
 )
 
 // Servers that send the same files in a different order, in different batches or twice must yield equal results,

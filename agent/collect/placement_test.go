@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/fingerpost/fingerpost/agent/collect"
-	"github.com/fingerpost/fingerpost/internal/bubble"
+	"github.com/fingerpost/fingerpost/internal/testing/bubble"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 

@@ -15,8 +15,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/rest"
 
-	"github.com/fingerpost/fingerpost/internal/kubeclient"
-	"github.com/fingerpost/fingerpost/internal/manifest"
+	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/cluster/manifest"
 	"github.com/fingerpost/fingerpost/internal/notify"
 )
 

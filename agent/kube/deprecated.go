@@ -5,7 +5,7 @@ import (
 
 	"k8s.io/client-go/rest"
 
-	"github.com/fingerpost/fingerpost/internal/startuptaint"
+	"github.com/fingerpost/fingerpost/internal/cluster/startuptaint"
 )
 
 // LiftStartupTaint removes the [StartupTaint] from a node.

@@ -18,10 +18,10 @@ import (
 	kjson "k8s.io/apimachinery/pkg/util/json"
 
 	"github.com/fingerpost/fingerpost/agent/gateway"
-	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
+	"github.com/fingerpost/fingerpost/agent/internal/cluster/podrecord"
 	"github.com/fingerpost/fingerpost/agent/kube/internal/filewatch"
 	"github.com/fingerpost/fingerpost/internal/health"
-	"github.com/fingerpost/fingerpost/internal/manifest"
+	"github.com/fingerpost/fingerpost/internal/cluster/manifest"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 

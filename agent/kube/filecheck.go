@@ -18,8 +18,8 @@ import (
 	"github.com/fingerpost/fingerpost/agent/gateway"
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/authz"
-	"github.com/fingerpost/fingerpost/internal/manifest"
-	"github.com/fingerpost/fingerpost/internal/suggest"
+	"github.com/fingerpost/fingerpost/internal/cluster/manifest"
+	"github.com/fingerpost/fingerpost/internal/text/suggest"
 )
 
 // No API server validates the objects in files, so the source finds the mistakes that kubectl would report.

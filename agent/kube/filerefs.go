@@ -10,8 +10,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/fingerpost/fingerpost/agent/gateway"
-	"github.com/fingerpost/fingerpost/internal/manifest"
-	"github.com/fingerpost/fingerpost/internal/suggest"
+	"github.com/fingerpost/fingerpost/internal/cluster/manifest"
+	"github.com/fingerpost/fingerpost/internal/text/suggest"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
-	"github.com/fingerpost/fingerpost/internal/fairshare"
+	"github.com/fingerpost/fingerpost/agent/internal/cluster/podrecord"
+	"github.com/fingerpost/fingerpost/internal/budget/fairshare"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 

@@ -14,7 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/agent/kube"
-	"github.com/fingerpost/fingerpost/internal/bubble"
+	"github.com/fingerpost/fingerpost/internal/testing/bubble"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 

@@ -22,7 +22,7 @@ import (
 	"k8s.io/klog/v2"
 
 	"github.com/fingerpost/fingerpost/agent/kube/internal/outage"
-	"github.com/fingerpost/fingerpost/internal/manifest"
+	"github.com/fingerpost/fingerpost/internal/cluster/manifest"
 )
 
 // lostConnectionRetry is how long a watch keeps reconnecting after repeated connection losses before it relists.

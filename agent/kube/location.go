@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
+	"github.com/fingerpost/fingerpost/agent/internal/cluster/podrecord"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 

@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/fingerpost/fingerpost/internal/fairshare"
+	"github.com/fingerpost/fingerpost/internal/budget/fairshare"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/nodecache"
 )

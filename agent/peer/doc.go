@@ -44,7 +44,7 @@
 //
 // # Heartbeats
 //
-// Observe streams carry heartbeats and liveness reports. Package agent/internal/liveness runs them over the connections
+// Observe streams carry heartbeats and liveness reports. Package agent/internal/cluster/liveness runs them over the connections
 // of [Transport].
 //
 // # Pods
@@ -54,7 +54,7 @@
 //
 // # Findings
 //
-// Share requests carry findings about slow and failing pods. Package agent/internal/findings sends them over the same
+// Share requests carry findings about slow and failing pods. Package agent/internal/balance/findings sends them over the same
 // connections.
 //
 // # Trust

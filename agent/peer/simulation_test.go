@@ -10,7 +10,7 @@ import (
 	"time"
 	"unique"
 
-	"github.com/fingerpost/fingerpost/internal/bubble"
+	"github.com/fingerpost/fingerpost/internal/testing/bubble"
 )
 
 // simRow is the cost of one phase of the simulation.

@@ -11,7 +11,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/collect"
 	"github.com/fingerpost/fingerpost/agent/peer"
 	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
-	"github.com/fingerpost/fingerpost/internal/bubble"
+	"github.com/fingerpost/fingerpost/internal/testing/bubble"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 

@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/agent/internal/callhistory"
-	"github.com/fingerpost/fingerpost/agent/internal/wirediff"
+	"github.com/fingerpost/fingerpost/agent/internal/problems/wirediff"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
-	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/text/format"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 

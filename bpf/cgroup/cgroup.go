@@ -25,7 +25,7 @@ import (
 	"github.com/cilium/ebpf/link"
 	"golang.org/x/sys/unix"
 
-	"github.com/fingerpost/fingerpost/internal/cgroupfs"
+	"github.com/fingerpost/fingerpost/internal/host/cgroupfs"
 )
 
 // ErrNone indicates that no cgroup2 file system is visible to this process.

@@ -11,7 +11,7 @@ import (
 	"github.com/cilium/ebpf/rlimit"
 	"golang.org/x/sys/unix"
 
-	"github.com/fingerpost/fingerpost/internal/shell"
+	"github.com/fingerpost/fingerpost/internal/text/shell"
 )
 
 // Capable returns an error naming any capability that this process lacks for loading and attaching cgroup programs:

@@ -20,7 +20,7 @@ import (
 	"github.com/cilium/ebpf/link"
 
 	"github.com/fingerpost/fingerpost/bpf/redirect"
-	"github.com/fingerpost/fingerpost/internal/rig"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 )
 
 // attached checks that each program is attached n times to the cgroup.

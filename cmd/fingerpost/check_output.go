@@ -11,7 +11,7 @@ import (
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
-	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/text/format"
 )
 
 func printCheck(out io.Writer, output *cli.Output, r *preflight.Report) error {

@@ -9,7 +9,7 @@ import (
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
-	"github.com/fingerpost/fingerpost/internal/golden"
+	"github.com/fingerpost/fingerpost/internal/testing/golden"
 )
 
 func TestCheckOutput(t *testing.T) {

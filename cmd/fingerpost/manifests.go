@@ -18,7 +18,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/daemonset/injection"
-	"github.com/fingerpost/fingerpost/internal/manifest"
+	"github.com/fingerpost/fingerpost/internal/cluster/manifest"
 	"github.com/fingerpost/fingerpost/internal/notify"
 )
 

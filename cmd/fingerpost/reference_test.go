@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
-	"github.com/fingerpost/fingerpost/internal/golden"
+	"github.com/fingerpost/fingerpost/internal/testing/golden"
 )
 
 // sharedFlags are documented once, instead of under each command that has all the flags of a set.

@@ -14,7 +14,7 @@ import (
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/connectivity"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/podexec"
-	"github.com/fingerpost/fingerpost/internal/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
 )
 
 func newTest() *cobra.Command {

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/daemonset/e2e/internal/traffic"
-	"github.com/fingerpost/fingerpost/internal/wellknown"
+	"github.com/fingerpost/fingerpost/internal/dataplane/wellknown"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 

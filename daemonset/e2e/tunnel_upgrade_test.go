@@ -13,7 +13,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/daemonset/e2e/internal/traffic"
 	"github.com/fingerpost/fingerpost/internal/annotations"
-	"github.com/fingerpost/fingerpost/internal/bootstrapversion"
+	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/tools"
 )

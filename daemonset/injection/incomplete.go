@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/fingerpost/fingerpost/internal/suggest"
+	"github.com/fingerpost/fingerpost/internal/text/suggest"
 )
 
 // checkType returns an error if a missing or wrong apiVersion or kind hides a workload or Namespace from injection.

@@ -9,7 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
-	"github.com/fingerpost/fingerpost/internal/rig"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(rig.Main{M: m}) }

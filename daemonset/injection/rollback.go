@@ -9,7 +9,7 @@ import (
 	admissionv1 "k8s.io/api/admissionregistration/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/fingerpost/fingerpost/internal/shell"
+	"github.com/fingerpost/fingerpost/internal/text/shell"
 )
 
 // kubectl rollout undo restores an earlier pod template, but not the workload's labels, so a label is copied to the

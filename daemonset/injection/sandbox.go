@@ -2,7 +2,7 @@ package injection
 
 import (
 	"github.com/fingerpost/fingerpost/internal/mtls"
-	"github.com/fingerpost/fingerpost/internal/wellknown"
+	"github.com/fingerpost/fingerpost/internal/dataplane/wellknown"
 )
 
 // IsSandboxed reports whether injection treats a RuntimeClass as a sandboxed runtime, such as gVisor or Kata

@@ -4,7 +4,7 @@ import (
 	"cmp"
 
 	"github.com/fingerpost/fingerpost/internal/annotations"
-	"github.com/fingerpost/fingerpost/internal/unmatched"
+	"github.com/fingerpost/fingerpost/internal/annotations/unmatched"
 )
 
 // noteUnmatched gives each workload a warning for the callers and methods in its annotations that are likely mistakes.

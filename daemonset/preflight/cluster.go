@@ -16,8 +16,8 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
-	"github.com/fingerpost/fingerpost/internal/format"
-	"github.com/fingerpost/fingerpost/internal/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/text/format"
+	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
 )
 
 // cluster runs the checks that use the API server.

@@ -17,11 +17,11 @@ import (
 	"github.com/fingerpost/fingerpost/internal/agents"
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
-	"github.com/fingerpost/fingerpost/internal/format"
-	"github.com/fingerpost/fingerpost/internal/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/text/format"
+	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
 	"github.com/fingerpost/fingerpost/internal/mtls"
-	"github.com/fingerpost/fingerpost/internal/namecheck"
-	"github.com/fingerpost/fingerpost/internal/suggest"
+	"github.com/fingerpost/fingerpost/internal/cluster/namecheck"
+	"github.com/fingerpost/fingerpost/internal/text/suggest"
 )
 
 // checkPolicyTargets reports the AuthorizationPolicies that are invalid, and the targets that a policy does not protect.

@@ -6,8 +6,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/fingerpost/fingerpost/internal/helmrelease"
-	"github.com/fingerpost/fingerpost/internal/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/cluster/helmrelease"
+	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
 )
 
 // sourceVersion is the version of the chart at [SourceChart].

@@ -8,8 +8,8 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/fingerpost/fingerpost/internal/helmrelease"
-	"github.com/fingerpost/fingerpost/internal/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/cluster/helmrelease"
+	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
 )
 
 // checkReleaseState reports a Helm release that cannot be upgraded, because an uninstall failed or was interrupted.

@@ -10,9 +10,9 @@ import (
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
-	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/text/format"
 	"github.com/fingerpost/fingerpost/internal/mtls"
-	"github.com/fingerpost/fingerpost/internal/namecheck"
+	"github.com/fingerpost/fingerpost/internal/cluster/namecheck"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/fingerpost/fingerpost/internal/podstatus"
+	"github.com/fingerpost/fingerpost/internal/cluster/podstatus"
 )
 
 // Agent is an agent of the cluster.

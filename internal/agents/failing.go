@@ -15,8 +15,8 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
-	"github.com/fingerpost/fingerpost/internal/kubeclient"
-	"github.com/fingerpost/fingerpost/internal/podstatus"
+	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/cluster/podstatus"
 )
 
 // maxLogs is the maximum number of failing pods whose logs are read. Usually all pods fail for the same reason.

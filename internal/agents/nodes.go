@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/adminapi"
-	"github.com/fingerpost/fingerpost/internal/nodestatus"
+	"github.com/fingerpost/fingerpost/internal/cluster/nodestatus"
 )
 
 const (

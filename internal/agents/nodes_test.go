@@ -12,7 +12,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/agents"
-	"github.com/fingerpost/fingerpost/internal/nodestatus"
+	"github.com/fingerpost/fingerpost/internal/cluster/nodestatus"
 )
 
 // cutOff is a cluster whose agents say this of the nodes that do not answer them. An agent that says nothing is dead, and

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/fingerpost/fingerpost/internal/suggest"
+	"github.com/fingerpost/fingerpost/internal/text/suggest"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 

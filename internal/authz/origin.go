@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/fingerpost/fingerpost/internal/mtls"
-	"github.com/fingerpost/fingerpost/internal/namecheck"
+	"github.com/fingerpost/fingerpost/internal/cluster/namecheck"
 )
 
 const (

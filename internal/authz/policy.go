@@ -22,8 +22,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/internal/budget"
-	"github.com/fingerpost/fingerpost/internal/manifest"
-	"github.com/fingerpost/fingerpost/internal/suggest"
+	"github.com/fingerpost/fingerpost/internal/cluster/manifest"
+	"github.com/fingerpost/fingerpost/internal/text/suggest"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
-	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/text/format"
 )
 
 // ReportedProblems returns the problems that the agents have sent with their reports. Of the agents' own problems, it

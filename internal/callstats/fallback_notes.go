@@ -3,7 +3,7 @@ package callstats
 import (
 	"fmt"
 
-	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/text/format"
 )
 
 // Notes returns a line for each way in which the pod has used the ClusterIP instead of its agent's configuration.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/text/format"
 )
 
 // Destination returns what the callers dial: a Service port such as shop/cart:80, or a gRPC service. It is empty if the

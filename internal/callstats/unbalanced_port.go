@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
-	"github.com/fingerpost/fingerpost/internal/shell"
+	"github.com/fingerpost/fingerpost/internal/text/shell"
 )
 
 // UnbalancedPort is an unmarked Service port to which a workload sends HTTP/2 that its sidecars do not load-balance.

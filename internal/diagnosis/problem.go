@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/text/format"
 )
 
 // Problem is an occurrence of a [Kind]. It repeats the kind's fields, so that a CLI can print the problems of a newer

@@ -5,7 +5,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
-	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/text/format"
 )
 
 // Diagnose returns the agent's problems, the most serious first.

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/fingerpost/fingerpost/internal/fairshare"
+	"github.com/fingerpost/fingerpost/internal/budget/fairshare"
 	"github.com/fingerpost/fingerpost/internal/redirection"
 )
 

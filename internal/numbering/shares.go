@@ -1,6 +1,6 @@
 package numbering
 
-import "github.com/fingerpost/fingerpost/internal/fairshare"
+import "github.com/fingerpost/fingerpost/internal/budget/fairshare"
 
 // privilegedShare is the fraction of a table in which a namespace's Services take precedence over the pods of other
 // namespaces. Without it, a cluster with very many pods would lose Services of its larger namespaces.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/numbering"
 	"github.com/fingerpost/fingerpost/internal/redirection"
-	"github.com/fingerpost/fingerpost/internal/testseed"
+	"github.com/fingerpost/fingerpost/internal/testing/testseed"
 )
 
 // kernel has the limits of the eBPF maps, and fails some writes.

@@ -3,7 +3,7 @@ package numbering
 import (
 	"net/netip"
 
-	"github.com/fingerpost/fingerpost/internal/fairshare"
+	"github.com/fingerpost/fingerpost/internal/budget/fairshare"
 	"github.com/fingerpost/fingerpost/internal/redirection"
 )
 

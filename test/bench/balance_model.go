@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/fingerpost/fingerpost/internal/lbmodel"
+	"github.com/fingerpost/fingerpost/internal/testing/lbmodel"
 )
 
 // These ways run a model in real time, in the caller and without a proxy.

@@ -6,7 +6,7 @@ import (
 	"sort"
 	"time"
 
-	"github.com/fingerpost/fingerpost/internal/lbmodel"
+	"github.com/fingerpost/fingerpost/internal/testing/lbmodel"
 )
 
 // virtualWay is a model of a load balancer that replays a trial's calls in virtual time.

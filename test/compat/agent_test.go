@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/fingerpost/fingerpost/internal/statedir"
+	"github.com/fingerpost/fingerpost/internal/host/statedir"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -76,7 +76,7 @@ func (a *agent) query(command string) ([]byte, error) {
 
 // stateOf returns a copy of a release's sample state directory. Calls expire, so their times are set to now.
 func stateOf(t *testing.T, commit string) string {
-	pattern := root + "/internal/statedir/statedirtest/testdata/" + commit[:7] + "*"
+	pattern := root + "/internal/testing/statedirtest/testdata/" + commit[:7] + "*"
 	samples, err := filepath.Glob(pattern)
 	if err != nil || len(samples) != 1 {
 		t.Fatalf("no sample state directory %s; test/compat/README.md describes how to add one", pattern)

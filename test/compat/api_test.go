@@ -11,7 +11,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/fingerpost/fingerpost/internal/releasetest"
+	"github.com/fingerpost/fingerpost/internal/testing/releasetest"
 )
 
 var update = flag.Bool("update", false, "rewrite "+nextAPI)

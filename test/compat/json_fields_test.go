@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/tools/go/packages"
 
-	"github.com/fingerpost/fingerpost/internal/releasetest"
+	"github.com/fingerpost/fingerpost/internal/testing/releasetest"
 )
 
 // outputTypes maps the output of a command or of the admin API to its Go type. Update a type here when it moves.
@@ -26,7 +26,7 @@ var outputTypes = map[string]string{
 	"/decisions":     "agent/journal.Decision",
 	"/explain/call":  "agent.CallExplanation",
 	"/explain/pod":   "agent.Explanation",
-	"/nodes":         "internal/nodestatus.View",
+	"/nodes":         "internal/cluster/nodestatus.View",
 	"/owners":        "agent.OwnerView",
 	"/paths":         "agent.PathView",
 	"/peers":         "agent.PeerView",

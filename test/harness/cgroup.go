@@ -13,8 +13,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/fingerpost/fingerpost/internal/cgroupfs"
-	"github.com/fingerpost/fingerpost/internal/rig"
+	"github.com/fingerpost/fingerpost/internal/host/cgroupfs"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 )
 
 // Cgroup is a cgroup v2 owned by a test.

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/fingerpost/fingerpost/internal/rig"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 )
 
 // These names are implemented in package rig, which first-tier tests import because it needs no Kubernetes clientset.

@@ -16,7 +16,7 @@ import (
 func TestProgramsLoad(t *testing.T) {
 	f := newFiles(t)
 	f.addTests("bpf")
-	const bypass = "agent/internal/bypass/program_bpfel.o"
+	const bypass = "agent/internal/kernel/bypass/program_bpfel.o"
 	copyFile(t, filepath.Join(repository, bypass), filepath.Join(f.dir, "src", bypass))
 	for _, r := range []release{bullseye, bookworm, trixie} {
 		t.Run(r.linux, func(t *testing.T) { f.boot(t, r, virtualTime, "", "bpf") })
@@ -33,7 +33,7 @@ func TestSuites(t *testing.T) {
 				packages = append(packages, "bpf/"+name)
 			}
 		}
-		packages = append(packages, "agent/internal/priority", "test/e2e/platforms")
+		packages = append(packages, "agent/internal/sidecars/priority", "test/e2e/platforms")
 	}
 	f := newFiles(t)
 	f.addTests(packages...)

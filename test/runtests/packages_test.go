@@ -42,7 +42,7 @@ func TestFirstTierImportsNoLargeTestDependency(t *testing.T) {
 		name, imports, isTest := strings.Cut(line, ".test ")
 		for _, large := range []string{"k8s.io/client-go/kubernetes", "github.com/chromedp/chromedp"} {
 			if isTest && slices.Contains(strings.Fields(imports), large) {
-				t.Errorf("the tests of %s import %s: use internal/rig, or add the build tag integration", name, large)
+				t.Errorf("the tests of %s import %s: use internal/testing/rig, or add the build tag integration", name, large)
 			}
 		}
 	}

@@ -16,14 +16,14 @@ var withoutRace = []string{
 // raceTests selects the tests that use the race detector, in the packages where the others would take minutes with it.
 // Those run in one goroutine, or repeat a smaller test at a larger size.
 var raceTests = map[string]func(test string) bool{
-	"agent/internal/nodemodel": allExcept("TestOldNodeHoldsWhatANewNodeWould", "TestWorkDoesNotGrowWithUnrelatedObjects",
+	"agent/internal/publish/nodemodel": allExcept("TestOldNodeHoldsWhatANewNodeWould", "TestWorkDoesNotGrowWithUnrelatedObjects",
 		"TestSidecarRequestsClustersAgainOnceItsUnknownNamesExpire"),
 	"agent/kube":    allExcept("TestHeapOfManyPods", "TestListsOfManySourcesAreSpread", "TestAgentListsEachResourceOnceAndThenWatches"),
 	"agent/peer":    allExcept("TestClusterOf300NodesCollectsEachOwnerOnce"),
 	"nodecache":     allExcept("TestRandomHistoriesAgreeWithTheModel"),
 	"xds/resources": func(test string) bool { return test == "TestReadersRunBesideChanges" },
 	// This test measures allocations, and the race detector pads each short string to 16 bytes.
-	"internal/intake": allExcept("TestEstimateCoversWhatDecodingAllocates"),
+	"internal/budget/intake": allExcept("TestEstimateCoversWhatDecodingAllocates"),
 }
 
 func allExcept(tests ...string) func(string) bool {

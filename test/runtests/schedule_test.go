@@ -23,7 +23,7 @@ var scheduledRuns = []scheduledRun{
 	{"make test-kernels", []string{"kernels"}, "test/kernels", "TestSuites"},
 	{"make test-kernels", []string{"integration", "guest"}, "test/e2e/platforms", ""},
 	{"make sim NODES=1000", []string{"integration", "sim"}, "agent/peer", "TestSimulation"},
-	{"make sim-nodes NODES=1000", []string{"integration", "sim"}, "agent/internal/liveness", "TestSimulation"},
+	{"make sim-nodes NODES=1000", []string{"integration", "sim"}, "agent/internal/cluster/liveness", "TestSimulation"},
 }
 
 func (r scheduledRun) includes(t *testing.T, d declaredTest) bool {

@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/fingerpost/fingerpost/internal/testseed"
+	"github.com/fingerpost/fingerpost/internal/testing/testseed"
 	"github.com/fingerpost/fingerpost/tools"
 )
 

@@ -17,7 +17,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/fingerpost/fingerpost/internal/wellknown"
+	"github.com/fingerpost/fingerpost/internal/dataplane/wellknown"
 )
 
 func main() {

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/fingerpost/fingerpost/internal/annotations"
-	"github.com/fingerpost/fingerpost/internal/golden"
+	"github.com/fingerpost/fingerpost/internal/testing/golden"
 )
 
 const root = "../.."

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/encoding/proto"
 	"google.golang.org/grpc/keepalive"
 
-	"github.com/fingerpost/fingerpost/internal/intake"
+	"github.com/fingerpost/fingerpost/internal/budget/intake"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads/internal/table"
 	"github.com/fingerpost/fingerpost/xds/internal/served"

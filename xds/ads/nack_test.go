@@ -13,7 +13,7 @@ import (
 	discovery "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/fingerpost/fingerpost/internal/bubble"
+	"github.com/fingerpost/fingerpost/internal/testing/bubble"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads"
 	"github.com/fingerpost/fingerpost/xds/client"

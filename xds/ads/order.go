@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/fingerpost/fingerpost/internal/grpclibrary"
+	"github.com/fingerpost/fingerpost/internal/dataplane/grpclibrary"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads/internal/table"
 )

@@ -3,7 +3,7 @@ package resources
 import (
 	"net/netip"
 
-	"github.com/fingerpost/fingerpost/internal/clustername"
+	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
 	"github.com/fingerpost/fingerpost/xds/resources/internal/envoy"

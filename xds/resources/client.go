@@ -11,9 +11,9 @@ import (
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 
-	"github.com/fingerpost/fingerpost/internal/bootstrapversion"
-	"github.com/fingerpost/fingerpost/internal/clustername"
-	"github.com/fingerpost/fingerpost/internal/grpclibrary"
+	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
+	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
+	"github.com/fingerpost/fingerpost/internal/dataplane/grpclibrary"
 	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/internal/agenttls"

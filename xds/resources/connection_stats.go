@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"strings"
 
-	"github.com/fingerpost/fingerpost/internal/clustername"
+	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
 )
 
 // TCPClusterPattern is a regular expression for the names that the clusters of [ParseTCPCluster] have in statistics.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/fingerpost/fingerpost/internal/golden"
+	"github.com/fingerpost/fingerpost/internal/testing/golden"
 )
 
 // baseScenario has the resources that the output of every other scenario can refer to.

@@ -2,7 +2,7 @@ package resources
 
 import (
 	"github.com/fingerpost/fingerpost/internal/budget"
-	"github.com/fingerpost/fingerpost/internal/fairshare"
+	"github.com/fingerpost/fingerpost/internal/budget/fairshare"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 

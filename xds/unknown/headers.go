@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/encoding/proto"
 
-	"github.com/fingerpost/fingerpost/internal/intake"
+	"github.com/fingerpost/fingerpost/internal/budget/intake"
 )
 
 // The calls that arrive here are meant for other servers, which may accept headers that grpc-go rejects before it calls

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/descriptorpb"
 
-	"github.com/fingerpost/fingerpost/internal/intake"
+	"github.com/fingerpost/fingerpost/internal/budget/intake"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/fingerpost/fingerpost/agent/internal/shedding"
+	"github.com/fingerpost/fingerpost/agent/internal/balance/shedding"
 )
 
 // Outcome is how a call ended.

@@ -4,8 +4,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/fingerpost/fingerpost/agent/internal/sampling"
-	"github.com/fingerpost/fingerpost/agent/internal/shedding"
+	"github.com/fingerpost/fingerpost/agent/internal/balance/sampling"
+	"github.com/fingerpost/fingerpost/agent/internal/balance/shedding"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 

@@ -4,7 +4,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/fingerpost/fingerpost/agent/internal/fading"
+	"github.com/fingerpost/fingerpost/agent/internal/balance/fading"
 )
 
 // Scores are natural logarithms of likelihood ratios.

@@ -3,8 +3,8 @@ package balance
 import (
 	"slices"
 
-	"github.com/fingerpost/fingerpost/agent/internal/fading"
-	"github.com/fingerpost/fingerpost/agent/internal/sampling"
+	"github.com/fingerpost/fingerpost/agent/internal/balance/fading"
+	"github.com/fingerpost/fingerpost/agent/internal/balance/sampling"
 )
 
 // load measures the calls of this node's sidecars, or of its proxyless clients, to a pool, over the last few seconds.

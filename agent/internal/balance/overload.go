@@ -3,7 +3,7 @@ package balance
 import (
 	"time"
 
-	"github.com/fingerpost/fingerpost/agent/internal/shedding"
+	"github.com/fingerpost/fingerpost/agent/internal/balance/shedding"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 )
 

@@ -3,7 +3,7 @@ package balance
 import (
 	"time"
 
-	"github.com/fingerpost/fingerpost/agent/internal/fading"
+	"github.com/fingerpost/fingerpost/agent/internal/balance/fading"
 )
 
 // A pool has pauses once minPauses were seen within about pauseSeconds, and they explain pauseShare of its slow calls.

@@ -3,7 +3,7 @@ package balance
 import (
 	"math"
 
-	"github.com/fingerpost/fingerpost/agent/internal/fading"
+	"github.com/fingerpost/fingerpost/agent/internal/balance/fading"
 )
 
 // In a pool with spare capacity, taking calls from a suspect costs nothing. In a busy pool it moves the queue to the

@@ -3,7 +3,7 @@ package balance
 import (
 	"math"
 
-	"github.com/fingerpost/fingerpost/agent/internal/fading"
+	"github.com/fingerpost/fingerpost/agent/internal/balance/fading"
 )
 
 // A rate-limited call cuts a share limit by the log ratio shareCut. The limit recovers by shareGrowth per second.

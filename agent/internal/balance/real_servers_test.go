@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/fingerpost/fingerpost/internal/lbmodel"
+	"github.com/fingerpost/fingerpost/internal/testing/lbmodel"
 )
 
 var (

@@ -3,7 +3,7 @@ package balance
 import (
 	"time"
 
-	"github.com/fingerpost/fingerpost/agent/internal/sampling"
+	"github.com/fingerpost/fingerpost/agent/internal/balance/sampling"
 )
 
 // sample is a reported call to a member.

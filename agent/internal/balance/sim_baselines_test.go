@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"sync"
 
-	"github.com/fingerpost/fingerpost/internal/lbmodel"
+	"github.com/fingerpost/fingerpost/internal/testing/lbmodel"
 )
 
 // baselines are the results of the other algorithms for the same requests. Those that few tests need run on first use.

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"math"
 
-	"github.com/fingerpost/fingerpost/agent/internal/fading"
+	"github.com/fingerpost/fingerpost/agent/internal/balance/fading"
 )
 
 // recoveryTime is how long after its fault or its cold start a pod must have its share, in seconds.

@@ -8,7 +8,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/fingerpost/fingerpost/agent/internal/sampling"
+	"github.com/fingerpost/fingerpost/agent/internal/balance/sampling"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 

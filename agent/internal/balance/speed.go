@@ -4,7 +4,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/fingerpost/fingerpost/agent/internal/fading"
+	"github.com/fingerpost/fingerpost/agent/internal/balance/fading"
 )
 
 // Evidence finds pods whose calls stand out. It misses pods that are merely slower on average, as on older nodes,

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/fingerpost/fingerpost/agent/internal/sampling"
+	"github.com/fingerpost/fingerpost/agent/internal/balance/sampling"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/fingerpost/fingerpost/agent/internal/fading"
+	"github.com/fingerpost/fingerpost/agent/internal/balance/fading"
 )
 
 // Many servers are slow because they get few calls: their code is not compiled yet, their cache is cold, or their batches

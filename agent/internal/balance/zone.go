@@ -3,7 +3,7 @@ package balance
 import (
 	"math"
 
-	"github.com/fingerpost/fingerpost/agent/internal/fading"
+	"github.com/fingerpost/fingerpost/agent/internal/balance/fading"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
-	"github.com/fingerpost/fingerpost/internal/statedir"
+	"github.com/fingerpost/fingerpost/internal/host/statedir"
 )
 
 const (

@@ -6,8 +6,8 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/fingerpost/fingerpost/internal/statedir"
-	"github.com/fingerpost/fingerpost/internal/statedir/statedirtest"
+	"github.com/fingerpost/fingerpost/internal/host/statedir"
+	"github.com/fingerpost/fingerpost/internal/testing/statedirtest"
 )
 
 func TestUnreadableHistoryIsNeverOverwritten(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/fingerpost/fingerpost/internal/fairshare"
+	"github.com/fingerpost/fingerpost/internal/budget/fairshare"
 )
 
 // table is a bounded set of uses, with the checksums that agents compare. It is not safe for concurrent use.

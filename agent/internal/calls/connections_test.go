@@ -12,7 +12,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/internal/calls"
 	"github.com/fingerpost/fingerpost/internal/callstats"
-	"github.com/fingerpost/fingerpost/internal/rig"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 )
 
 // newTunnelNode returns a node on which the number 127.0.0.N stands for port N of the cart pod.

@@ -9,7 +9,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/counterlog"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/decode"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/ledger"
-	"github.com/fingerpost/fingerpost/internal/clustername"
+	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/ledger"
-	"github.com/fingerpost/fingerpost/internal/statedir"
+	"github.com/fingerpost/fingerpost/internal/host/statedir"
 )
 
 // stateFile is the state file. It is not safe for concurrent use: see Receiver.file.

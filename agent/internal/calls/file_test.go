@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/fingerpost/fingerpost/internal/statedir"
-	"github.com/fingerpost/fingerpost/internal/statedir/statedirtest"
+	"github.com/fingerpost/fingerpost/internal/host/statedir"
+	"github.com/fingerpost/fingerpost/internal/testing/statedirtest"
 )
 
 func TestUnreadableTotalsAreNeverOverwritten(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/attribution"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/authzreport"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/ledger"
-	"github.com/fingerpost/fingerpost/agent/internal/inbound"
+	"github.com/fingerpost/fingerpost/agent/internal/calls/inbound"
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/nodecache"

@@ -20,8 +20,8 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/internal/balance"
 	"github.com/fingerpost/fingerpost/agent/internal/calls"
-	"github.com/fingerpost/fingerpost/agent/internal/sampling"
-	"github.com/fingerpost/fingerpost/internal/rig"
+	"github.com/fingerpost/fingerpost/agent/internal/balance/sampling"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 )
 
 // startForLoads starts an agent that requires authentication. The channel describes what its load balancer receives.

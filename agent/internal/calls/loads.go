@@ -14,7 +14,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/loadtotals"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/totals"
 	"github.com/fingerpost/fingerpost/internal/callstats"
-	"github.com/fingerpost/fingerpost/internal/clustername"
+	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
 )
 
 var descProxyless = prometheus.NewDesc("fingerpost_proxyless_calls_total",

@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/fingerpost/fingerpost/agent/internal/sampling"
-	"github.com/fingerpost/fingerpost/internal/intake"
+	"github.com/fingerpost/fingerpost/agent/internal/balance/sampling"
+	"github.com/fingerpost/fingerpost/internal/budget/intake"
 	"github.com/fingerpost/fingerpost/internal/notify"
 )
 

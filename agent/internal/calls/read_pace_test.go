@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/fingerpost/fingerpost/agent/internal/sampling"
+	"github.com/fingerpost/fingerpost/agent/internal/balance/sampling"
 )
 
 const pacedInterval = 100 * time.Millisecond

@@ -9,10 +9,10 @@ import (
 	dto "github.com/prometheus/client_model/go"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/fingerpost/fingerpost/agent/internal/syncstate"
+	"github.com/fingerpost/fingerpost/agent/internal/cluster/syncstate"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/callstats"
-	"github.com/fingerpost/fingerpost/internal/podtest"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 )
 
 // lingeringMetrics is a stream that stays open for a while after its messages.

@@ -8,7 +8,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/callhistory"
 	"github.com/fingerpost/fingerpost/agent/internal/calls"
 	"github.com/fingerpost/fingerpost/internal/callstats"
-	"github.com/fingerpost/fingerpost/internal/rig"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 )
 
 // The history records only calls from authenticated pods. An impostor can neither add nor hide entries.

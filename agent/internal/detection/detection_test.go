@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/redirection"
-	"github.com/fingerpost/fingerpost/internal/statedir"
-	"github.com/fingerpost/fingerpost/internal/statedir/statedirtest"
+	"github.com/fingerpost/fingerpost/internal/host/statedir"
+	"github.com/fingerpost/fingerpost/internal/testing/statedirtest"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
-	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/text/format"
 )
 
 // bypassPending is the [Bypassing.Reason] of connections that are about to be reset.

@@ -9,10 +9,10 @@ import (
 	"strings"
 
 	"github.com/fingerpost/fingerpost/agent/kube"
-	"github.com/fingerpost/fingerpost/internal/clustername"
-	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
+	"github.com/fingerpost/fingerpost/internal/text/format"
 	"github.com/fingerpost/fingerpost/internal/health"
-	"github.com/fingerpost/fingerpost/internal/shell"
+	"github.com/fingerpost/fingerpost/internal/text/shell"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads"

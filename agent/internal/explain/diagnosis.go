@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/fingerpost/fingerpost/agent/internal/workloads"
+	"github.com/fingerpost/fingerpost/agent/internal/calls/workloads"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
 )

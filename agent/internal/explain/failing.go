@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/fingerpost/fingerpost/internal/callstats"
-	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/text/format"
 )
 
 // leadWithFailures moves failures to the front of the verdict, so that it never opens with "OK" while calls fail. It

@@ -7,7 +7,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/fingerpost/fingerpost/internal/unmatched"
+	"github.com/fingerpost/fingerpost/internal/annotations/unmatched"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 

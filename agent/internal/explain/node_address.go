@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/fingerpost/fingerpost/agent/internal/tlsstatus"
+	"github.com/fingerpost/fingerpost/agent/internal/mtls/tlsstatus"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/nodecache"

@@ -3,7 +3,7 @@
 package explain
 
 import (
-	"github.com/fingerpost/fingerpost/internal/nodestatus"
+	"github.com/fingerpost/fingerpost/internal/cluster/nodestatus"
 )
 
 // nodeStates is a snapshot of node states, by node name.

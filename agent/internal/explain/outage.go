@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/fingerpost/fingerpost/agent/internal/attempts"
+	"github.com/fingerpost/fingerpost/agent/internal/kernel/attempts"
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/resources"

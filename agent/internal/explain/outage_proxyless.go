@@ -14,11 +14,11 @@ import (
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 
-	"github.com/fingerpost/fingerpost/agent/internal/workloads"
+	"github.com/fingerpost/fingerpost/agent/internal/calls/workloads"
 	"github.com/fingerpost/fingerpost/bpf/observe"
-	"github.com/fingerpost/fingerpost/internal/clustername"
+	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
-	"github.com/fingerpost/fingerpost/internal/grpclibrary"
+	"github.com/fingerpost/fingerpost/internal/dataplane/grpclibrary"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/resources"

@@ -10,11 +10,11 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/fingerpost/fingerpost/agent/internal/tlsstatus"
+	"github.com/fingerpost/fingerpost/agent/internal/mtls/tlsstatus"
 	"github.com/fingerpost/fingerpost/agent/journal"
 	"github.com/fingerpost/fingerpost/agent/kube"
-	"github.com/fingerpost/fingerpost/internal/format"
-	"github.com/fingerpost/fingerpost/internal/unmatched"
+	"github.com/fingerpost/fingerpost/internal/text/format"
+	"github.com/fingerpost/fingerpost/internal/annotations/unmatched"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 

@@ -12,7 +12,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/annotations"
-	"github.com/fingerpost/fingerpost/internal/podstatus"
+	"github.com/fingerpost/fingerpost/internal/cluster/podstatus"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 

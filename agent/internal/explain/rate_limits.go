@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/fingerpost/fingerpost/agent/internal/tlsstatus"
+	"github.com/fingerpost/fingerpost/agent/internal/mtls/tlsstatus"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/authz"

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/text/format"
 )
 
 func plural(n int, noun string) phrase { return plain(format.Plural(n, noun)) }

@@ -10,12 +10,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/fingerpost/fingerpost/agent/internal/tlsstatus"
-	"github.com/fingerpost/fingerpost/agent/internal/workloads"
+	"github.com/fingerpost/fingerpost/agent/internal/mtls/tlsstatus"
+	"github.com/fingerpost/fingerpost/agent/internal/calls/workloads"
 	"github.com/fingerpost/fingerpost/agent/journal"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/agent/report"
-	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/text/format"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 

@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/fingerpost/fingerpost/agent/internal/bypass"
+	"github.com/fingerpost/fingerpost/agent/internal/kernel/bypass"
 	"github.com/fingerpost/fingerpost/agent/internal/detection"
 	"github.com/fingerpost/fingerpost/bpf/reset"
 	"github.com/fingerpost/fingerpost/internal/health"

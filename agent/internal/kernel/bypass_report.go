@@ -7,7 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/fingerpost/fingerpost/agent/internal/bypass"
+	"github.com/fingerpost/fingerpost/agent/internal/kernel/bypass"
 	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/nodecache"
 )

@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/fingerpost/fingerpost/agent/internal/bypass"
+	"github.com/fingerpost/fingerpost/agent/internal/kernel/bypass"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 

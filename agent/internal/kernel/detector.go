@@ -4,10 +4,10 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/fingerpost/fingerpost/agent/internal/bypass"
+	"github.com/fingerpost/fingerpost/agent/internal/kernel/bypass"
 	"github.com/fingerpost/fingerpost/agent/internal/detection"
 	"github.com/fingerpost/fingerpost/internal/callstats"
-	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/text/format"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/fingerpost/fingerpost/agent/internal/syncstate"
+	"github.com/fingerpost/fingerpost/agent/internal/cluster/syncstate"
 	"github.com/fingerpost/fingerpost/bpf/observe"
 	"github.com/fingerpost/fingerpost/bpf/path"
 	"github.com/fingerpost/fingerpost/internal/health"

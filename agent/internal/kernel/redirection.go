@@ -12,7 +12,7 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 
 	"github.com/fingerpost/fingerpost/agent/internal/detection"
-	"github.com/fingerpost/fingerpost/agent/internal/headless"
+	"github.com/fingerpost/fingerpost/agent/internal/kernel/headless"
 	"github.com/fingerpost/fingerpost/bpf/redirect"
 	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/internal/notify"

@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/fingerpost/fingerpost/agent/internal/attempts"
+	"github.com/fingerpost/fingerpost/agent/internal/kernel/attempts"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/nodecache"
 )

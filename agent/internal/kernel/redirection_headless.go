@@ -3,7 +3,7 @@ package kernel
 import (
 	"net/netip"
 
-	"github.com/fingerpost/fingerpost/agent/internal/bypass"
+	"github.com/fingerpost/fingerpost/agent/internal/kernel/bypass"
 )
 
 // loadHeadless publishes the members that the previous agent knew. It must precede the listeners, so that no sidecar gets a

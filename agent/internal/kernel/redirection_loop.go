@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/agent/internal/publish"
-	"github.com/fingerpost/fingerpost/agent/internal/syncstate"
+	"github.com/fingerpost/fingerpost/agent/internal/cluster/syncstate"
 	"github.com/fingerpost/fingerpost/bpf/redirect"
 	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/nodecache"

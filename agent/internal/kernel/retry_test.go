@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/peer"
 
-	"github.com/fingerpost/fingerpost/agent/internal/syncstate"
+	"github.com/fingerpost/fingerpost/agent/internal/cluster/syncstate"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/bpf/identity"
 	"github.com/fingerpost/fingerpost/bpf/origin"

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
+	"github.com/fingerpost/fingerpost/agent/internal/cluster/podrecord"
 )
 
 // bucketCount is the number of buckets in a pod list. A relay sends only the buckets that differ from the caller's, so

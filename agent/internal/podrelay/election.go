@@ -8,7 +8,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
+	"github.com/fingerpost/fingerpost/agent/internal/cluster/podrecord"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 

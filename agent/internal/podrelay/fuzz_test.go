@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
+	"github.com/fingerpost/fingerpost/agent/internal/cluster/podrecord"
 	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
-	"github.com/fingerpost/fingerpost/internal/podtest"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 )
 
 // scriptedRelay is a stream that ends after its responses.

@@ -3,7 +3,7 @@ package podrelay
 import (
 	"cmp"
 
-	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
+	"github.com/fingerpost/fingerpost/agent/internal/cluster/podrecord"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 

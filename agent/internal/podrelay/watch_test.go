@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
-	"github.com/fingerpost/fingerpost/internal/testseed"
+	"github.com/fingerpost/fingerpost/agent/internal/cluster/podrecord"
+	"github.com/fingerpost/fingerpost/internal/testing/testseed"
 )
 
 func TestOnlyRelaysListAllPodsWhenAClusterStarts(t *testing.T) {

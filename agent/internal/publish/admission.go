@@ -3,7 +3,7 @@ package publish
 import (
 	"maps"
 
-	"github.com/fingerpost/fingerpost/agent/internal/certificates"
+	"github.com/fingerpost/fingerpost/agent/internal/mtls/certificates"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 

@@ -22,8 +22,8 @@ import (
 	grpcxds "google.golang.org/grpc/xds"
 
 	"github.com/fingerpost/fingerpost/agent/gateway"
-	"github.com/fingerpost/fingerpost/internal/rig"
-	"github.com/fingerpost/fingerpost/internal/testseed"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
+	"github.com/fingerpost/fingerpost/internal/testing/testseed"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/tools"

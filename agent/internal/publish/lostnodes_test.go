@@ -13,7 +13,7 @@ import (
 	grpcxds "google.golang.org/grpc/xds"
 
 	"github.com/fingerpost/fingerpost/demo"
-	"github.com/fingerpost/fingerpost/internal/rig"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/xds/bootstrap"

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/fingerpost/fingerpost/agent/internal/certificates"
-	"github.com/fingerpost/fingerpost/internal/intake"
+	"github.com/fingerpost/fingerpost/agent/internal/mtls/certificates"
+	"github.com/fingerpost/fingerpost/internal/budget/intake"
 	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"

@@ -18,7 +18,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 	"github.com/fingerpost/fingerpost/internal/notify"
-	"github.com/fingerpost/fingerpost/internal/statedir"
+	"github.com/fingerpost/fingerpost/internal/host/statedir"
 )
 
 // The retry delay after a failed signing request doubles from minPause to maxPause.

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
-	"github.com/fingerpost/fingerpost/internal/statedir"
-	"github.com/fingerpost/fingerpost/internal/statedir/statedirtest"
+	"github.com/fingerpost/fingerpost/internal/host/statedir"
+	"github.com/fingerpost/fingerpost/internal/testing/statedirtest"
 )
 
 // releasedCertificate returns a file in the format of release 94d13260. It is generated, so that the repository

@@ -16,7 +16,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/fingerpost/fingerpost/internal/controller/webhook"
-	"github.com/fingerpost/fingerpost/internal/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
 )
 
 func newAPI(t *testing.T, handler http.HandlerFunc) *kubeclient.Client {

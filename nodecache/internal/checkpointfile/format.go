@@ -31,7 +31,7 @@ import (
 	"math/bits"
 	"slices"
 
-	"github.com/fingerpost/fingerpost/internal/statedir"
+	"github.com/fingerpost/fingerpost/internal/host/statedir"
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 )
 
 // With the default lifetime, a stream's token is too old for a renewal, so the agent makes the sidecar reconnect. The
-// agent of this test is built with a shorter token age; see agent/internal/certificates/fault_inject.go.
+// agent of this test is built with a shorter token age; see agent/internal/mtls/certificates/fault_inject.go.
 func TestRenewalByANewStream(t *testing.T) {
 	program := testbed.BuildWithFaults(t)
 	t.Setenv("FINGERPOST_TEST_TOKEN_AGE", "5s")

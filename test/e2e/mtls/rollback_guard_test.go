@@ -19,7 +19,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/controller/controllertest"
-	"github.com/fingerpost/fingerpost/internal/releasetest"
+	"github.com/fingerpost/fingerpost/internal/testing/releasetest"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )

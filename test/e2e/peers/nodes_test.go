@@ -12,7 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/agent/report"
-	"github.com/fingerpost/fingerpost/internal/nodestatus"
+	"github.com/fingerpost/fingerpost/internal/cluster/nodestatus"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )

@@ -24,7 +24,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/fingerpost/fingerpost/internal/flock"
+	"github.com/fingerpost/fingerpost/internal/host/flock"
 )
 
 // MaxPath is the maximum length of a Unix socket path in bytes. sun_path holds 108 bytes, including the terminating NUL

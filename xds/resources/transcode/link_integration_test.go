@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/fingerpost/fingerpost/internal/rig"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 )
 
 // Envoy accepts every rule that was kept, with the dropped rules removed.

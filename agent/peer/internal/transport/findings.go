@@ -4,7 +4,7 @@ import (
 	"context"
 	"net/netip"
 
-	findingsv1 "github.com/fingerpost/fingerpost/agent/internal/findings/fingerpost/findings/v1"
+	findingsv1 "github.com/fingerpost/fingerpost/agent/internal/balance/findings/fingerpost/findings/v1"
 )
 
 // Share sends findings to a node's agent.

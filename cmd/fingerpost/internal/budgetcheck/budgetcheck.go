@@ -23,8 +23,8 @@ import (
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/budget"
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
-	"github.com/fingerpost/fingerpost/internal/format"
-	"github.com/fingerpost/fingerpost/internal/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/text/format"
+	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 

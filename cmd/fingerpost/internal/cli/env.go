@@ -11,7 +11,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent"
 	"github.com/fingerpost/fingerpost/agent/kube"
-	"github.com/fingerpost/fingerpost/internal/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
 )
 
 // Env is the environment of a command: how the binary was invoked, and which cluster it talks to. Commands can share

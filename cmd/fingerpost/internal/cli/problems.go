@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
-	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/text/format"
 )
 
 // maxProblemsPerCode is the number of problems with one code that are printed below a table.

@@ -8,7 +8,7 @@ import (
 	"net/http"
 	"sync"
 
-	"github.com/fingerpost/fingerpost/internal/fairshare"
+	"github.com/fingerpost/fingerpost/internal/budget/fairshare"
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/controller/tokens"
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
-	"github.com/fingerpost/fingerpost/internal/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 )
 

@@ -21,8 +21,8 @@ import (
 	"github.com/fingerpost/fingerpost/daemonset/injection"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 	"github.com/fingerpost/fingerpost/internal/controller/webhook"
-	"github.com/fingerpost/fingerpost/internal/fairshare"
-	"github.com/fingerpost/fingerpost/internal/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/budget/fairshare"
+	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/internal/adminapi"
-	"github.com/fingerpost/fingerpost/internal/suggest"
+	"github.com/fingerpost/fingerpost/internal/text/suggest"
 )
 
 // list describes a command that prints the rows of one admin API endpoint.

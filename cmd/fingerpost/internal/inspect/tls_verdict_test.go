@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/fingerpost/fingerpost/internal/mtls"
-	"github.com/fingerpost/fingerpost/internal/plaintextports"
+	"github.com/fingerpost/fingerpost/internal/mtls/plaintextports"
 )
 
 func TestOneCommandOpensThePortsThatAllNodesFound(t *testing.T) {

@@ -21,8 +21,8 @@ import (
 	"k8s.io/client-go/util/exec"
 
 	"github.com/fingerpost/fingerpost/internal/agents"
-	"github.com/fingerpost/fingerpost/internal/kubeclient"
-	"github.com/fingerpost/fingerpost/internal/shell"
+	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/text/shell"
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/internal/authz"
-	"github.com/fingerpost/fingerpost/internal/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
 )
 
 // transitionName is the name of the temporary policy that exists while a workload's policies are being enforced.

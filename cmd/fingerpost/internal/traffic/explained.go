@@ -14,7 +14,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
-	"github.com/fingerpost/fingerpost/internal/format"
+	"github.com/fingerpost/fingerpost/internal/text/format"
 )
 
 // AddReports adds call metrics to the explanation of a pod, workload or service. An agent knows only its own sidecars,

@@ -11,8 +11,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
-	"github.com/fingerpost/fingerpost/internal/helmrelease"
-	"github.com/fingerpost/fingerpost/internal/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/cluster/helmrelease"
+	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
 )
 
 // prepareNamespace recreates the namespace and service account for the cleanup pods, in case a partial uninstall

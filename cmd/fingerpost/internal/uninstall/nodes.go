@@ -15,11 +15,11 @@ import (
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
-	"github.com/fingerpost/fingerpost/internal/dependents"
-	"github.com/fingerpost/fingerpost/internal/format"
-	"github.com/fingerpost/fingerpost/internal/kubeclient"
-	"github.com/fingerpost/fingerpost/internal/shell"
-	"github.com/fingerpost/fingerpost/internal/startuptaint"
+	"github.com/fingerpost/fingerpost/internal/cluster/dependents"
+	"github.com/fingerpost/fingerpost/internal/text/format"
+	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/text/shell"
+	"github.com/fingerpost/fingerpost/internal/cluster/startuptaint"
 )
 
 var nodeKind = kind{Kind: "Node", version: "v1", resource: "nodes", clusterWide: true}

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
-	"github.com/fingerpost/fingerpost/internal/format"
-	"github.com/fingerpost/fingerpost/internal/shell"
+	"github.com/fingerpost/fingerpost/internal/text/format"
+	"github.com/fingerpost/fingerpost/internal/text/shell"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 

@@ -18,7 +18,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/uninstall"
 	"github.com/fingerpost/fingerpost/daemonset/injection"
-	"github.com/fingerpost/fingerpost/internal/startuptaint"
+	"github.com/fingerpost/fingerpost/internal/cluster/startuptaint"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 

@@ -16,7 +16,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/uninstall"
 	"github.com/fingerpost/fingerpost/internal/authz"
-	"github.com/fingerpost/fingerpost/internal/releasetest"
+	"github.com/fingerpost/fingerpost/internal/testing/releasetest"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 

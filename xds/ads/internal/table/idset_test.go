@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/fingerpost/fingerpost/internal/testseed"
+	"github.com/fingerpost/fingerpost/internal/testing/testseed"
 )
 
 func TestIDSetBehavesLikeAMap(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/fingerpost/fingerpost/internal/redirection"
-	"github.com/fingerpost/fingerpost/internal/testseed"
+	"github.com/fingerpost/fingerpost/internal/testing/testseed"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
 )

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/fingerpost/fingerpost/internal/clustername"
+	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
 )
 
 // Planner plans the clusters of one namespace's clients on one node.

@@ -3,7 +3,7 @@ package endpoints
 import (
 	"slices"
 
-	"github.com/fingerpost/fingerpost/internal/clustername"
+	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
 )
 
 // Weighing says which gRPC libraries apply the weights of a plan's groups. They then pick a pod at random, which makes

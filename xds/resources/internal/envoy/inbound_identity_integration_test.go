@@ -17,7 +17,7 @@ import (
 	"golang.org/x/net/http2/hpack"
 
 	"github.com/fingerpost/fingerpost/internal/mtls"
-	"github.com/fingerpost/fingerpost/internal/testseed"
+	"github.com/fingerpost/fingerpost/internal/testing/testseed"
 )
 
 var (

@@ -12,7 +12,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/callstats"
-	"github.com/fingerpost/fingerpost/internal/testseed"
+	"github.com/fingerpost/fingerpost/internal/testing/testseed"
 )
 
 func TestEnvoyDecidesOnRawTunnelsAsTheAgentPredicts(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/authz"
-	"github.com/fingerpost/fingerpost/internal/testseed"
+	"github.com/fingerpost/fingerpost/internal/testing/testseed"
 )
 
 func TestEnvoyDecidesOnTunnelsAsTheAgentPredicts(t *testing.T) {

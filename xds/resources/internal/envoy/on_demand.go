@@ -8,7 +8,7 @@ import (
 	ondemandv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/on_demand/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 
-	"github.com/fingerpost/fingerpost/internal/bootstrapversion"
+	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
 )
 
 // agentTimeout is how long a call or connection waits for its cluster. It covers the restart of an agent. Envoy

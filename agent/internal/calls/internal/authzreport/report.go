@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/totals"
-	"github.com/fingerpost/fingerpost/agent/internal/podrecord"
+	"github.com/fingerpost/fingerpost/agent/internal/cluster/podrecord"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/callstats"

@@ -7,7 +7,7 @@ import (
 	metricsservice "github.com/envoyproxy/go-control-plane/envoy/service/metrics/v3"
 	dto "github.com/prometheus/client_model/go"
 
-	"github.com/fingerpost/fingerpost/agent/internal/inbound"
+	"github.com/fingerpost/fingerpost/agent/internal/calls/inbound"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 )
 

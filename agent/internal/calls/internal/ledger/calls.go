@@ -6,7 +6,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/totals"
 	"github.com/fingerpost/fingerpost/internal/callstats"
-	"github.com/fingerpost/fingerpost/internal/fairshare"
+	"github.com/fingerpost/fingerpost/internal/budget/fairshare"
 )
 
 // addCalls counts the calls of an update.

@@ -3,7 +3,7 @@ package ledger
 import (
 	"slices"
 
-	"github.com/fingerpost/fingerpost/agent/internal/inbound"
+	"github.com/fingerpost/fingerpost/agent/internal/calls/inbound"
 )
 
 // AddInbound counts the received calls and failed handshakes of an update, and returns its counters with their increases.

@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/totals"
-	"github.com/fingerpost/fingerpost/agent/internal/inbound"
+	"github.com/fingerpost/fingerpost/agent/internal/calls/inbound"
 	"github.com/fingerpost/fingerpost/internal/callstats"
-	"github.com/fingerpost/fingerpost/internal/fairshare"
+	"github.com/fingerpost/fingerpost/internal/budget/fairshare"
 )
 
 // Ledger is the data that the counting agent maintains and saves. It is not safe for concurrent use.

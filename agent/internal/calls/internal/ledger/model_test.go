@@ -11,7 +11,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/decode"
 	"github.com/fingerpost/fingerpost/internal/callstats"
-	"github.com/fingerpost/fingerpost/internal/testseed"
+	"github.com/fingerpost/fingerpost/internal/testing/testseed"
 )
 
 var seeds = flag.Uint64("seeds", 100, "number of generated scenarios per model test")

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/callstats"
-	"github.com/fingerpost/fingerpost/internal/fairshare"
+	"github.com/fingerpost/fingerpost/internal/budget/fairshare"
 )
 
 // A client whose calls are missing from the call history may be gone by the time that someone lists unused methods, as

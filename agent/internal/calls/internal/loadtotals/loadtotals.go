@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/callstats"
-	"github.com/fingerpost/fingerpost/internal/fairshare"
+	"github.com/fingerpost/fingerpost/internal/budget/fairshare"
 )
 
 const (

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/callstats"
-	"github.com/fingerpost/fingerpost/internal/fairshare"
+	"github.com/fingerpost/fingerpost/internal/budget/fairshare"
 )
 
 // The callers of a namespace share the limit as if they were alone on the node. If the table is full, the namespace with

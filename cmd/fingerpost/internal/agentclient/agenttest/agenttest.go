@@ -15,7 +15,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/fingerpost/fingerpost/internal/golden"
+	"github.com/fingerpost/fingerpost/internal/testing/golden"
 )
 
 // Serve serves an admin API until the test ends, and returns the path of its socket.

@@ -23,7 +23,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/controller/ca"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
-	"github.com/fingerpost/fingerpost/internal/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
 	"github.com/fingerpost/fingerpost/internal/notify"
 )
 

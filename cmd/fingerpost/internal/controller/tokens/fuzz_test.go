@@ -16,7 +16,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/controller/tokens"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
-	"github.com/fingerpost/fingerpost/internal/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
 )
 
 // withSignature returns the token with the given claims that the API server of FuzzIdentify accepts.

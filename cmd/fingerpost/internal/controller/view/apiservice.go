@@ -4,7 +4,7 @@ import (
 	"context"
 	"net/http"
 
-	"github.com/fingerpost/fingerpost/internal/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
 )
 
 const (

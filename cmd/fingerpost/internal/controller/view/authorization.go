@@ -10,8 +10,8 @@ import (
 
 	authorizationv1 "k8s.io/api/authorization/v1"
 
-	"github.com/fingerpost/fingerpost/internal/fairshare"
-	"github.com/fingerpost/fingerpost/internal/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/budget/fairshare"
+	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
 )
 
 const (

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/adminapi"
-	"github.com/fingerpost/fingerpost/internal/kubeclient"
-	"github.com/fingerpost/fingerpost/internal/shell"
+	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/text/shell"
 )
 
 // Client queries the read-only API through the API server, with the user's RBAC permissions. It is safe for concurrent

@@ -22,9 +22,9 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/agents"
-	"github.com/fingerpost/fingerpost/internal/fairshare"
-	"github.com/fingerpost/fingerpost/internal/kubeclient"
-	"github.com/fingerpost/fingerpost/internal/shell"
+	"github.com/fingerpost/fingerpost/internal/budget/fairshare"
+	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/text/shell"
 )
 
 // Options configures [Handler]. All fields are required.
