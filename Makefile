@@ -65,8 +65,8 @@ test-gate: ## run the second-tier tests that CI requires of every change (test/r
 
 test-all: ## run both test tiers with the race detector, and verify-bpf; needs root and installs missing Debian packages; PKG=./bpf/... selects packages, SEED=new varies generated tests, RACE_AGENTS=1 checks agents for races
 	@$(BRING) -apt test test-all $(if $(filter ./...,$(PKG)),kernel qemu)
-	@BOTH_TIERS=1 RACE=1 tools/steps.sh test
-	@$(if $(filter ./...,$(PKG)),tools/steps.sh verify-bpf)
+	@BOTH_TIERS=1 RACE=1 tools/scripts/steps.sh test
+	@$(if $(filter ./...,$(PKG)),tools/scripts/steps.sh verify-bpf)
 
 ci: ## run what CI requires of every change: generate-check, test, verify-bpf, test-gate and lint, and allow no skipped tests; needs root
 	@.ci/run
@@ -79,7 +79,7 @@ test-short: ## run only in-process tests (about a minute)
 
 fuzz: TAGS := $(TAGS),integration
 fuzz: ## run each fuzz target for FUZZTIME=1m; PKG=./agent/... selects packages
-	@$(GOENV) tools/fuzz.sh $(FUZZTIME) $(PKG)
+	@$(GOENV) tools/scripts/fuzz.sh $(FUZZTIME) $(PKG)
 
 verify-bpf: ## load every eBPF program on Linux 5.10, 6.1 and 6.12 in QEMU, with the agent's capabilities
 	@$(BRING) qemu
@@ -127,7 +127,7 @@ profile-sidecar: ## count the instructions per call of each sidecar feature (3 m
 
 lint: ## lint all Go, Python, JavaScript and shell code, and the GitHub workflows
 	@$(BRING) lint
-	@$(GOENV) tools/lint.sh
+	@$(GOENV) tools/scripts/lint.sh
 
 vulncheck: ## check for known vulnerabilities in reachable code; needs https://vuln.go.dev
 	$(RELEASE) govulncheck -tags $(TAGS) ./...
@@ -140,14 +140,14 @@ notices: ## write the licenses of the binary's third-party code to bin/THIRD_PAR
 	@$(HOSTENV) CGO_ENABLED=0 $(GO) run -trimpath ./tools/notices $$($(GO) env GOOS GOARCH) -tags $(TAGS) $(MAIN) >$(dir $(PROGRAM))THIRD_PARTY_NOTICES
 
 release: ## build the CLI for all platforms, the image, the chart and the other release files in bin/release; VERSION=v1.2.3 IMAGE=REGISTRY/fingerpost
-	@VERSION="$(call given,VERSION)" IMAGE="$(call given,IMAGE)" tools/release.sh
+	@VERSION="$(call given,VERSION)" IMAGE="$(call given,IMAGE)" tools/release/build.sh
 
 publish: ## push and sign bin/release, and create the GitHub release; needs VERSION, IMAGE, REPOSITORY and CHARTS
 	@VERSION="$(call given,VERSION)" IMAGE="$(call given,IMAGE)" tools/release/publish.sh
 
 generate-check: ## check that generated code, formatting and go.mod are up to date
 	@$(BRING) generate helm
-	@$(GOENV) tools/generate-check.sh
+	@$(GOENV) tools/scripts/generate-check.sh
 
 # Helm requires a semantic version, but git describe prints a bare commit hash if there is no tag.
 CHART_VERSION = $(shell echo '$(VERSION)' | sed -E 's/^v//; /^[0-9]+\.[0-9]+\.[0-9]+(-|$$)/!s/^/0.0.0-g/')

@@ -1,4 +1,4 @@
-// Which pods are proxied at a detected port. redirect/redirect.c and internal/bypass/bypass.c read it.
+// Which pods are proxied at a detected port. redirect/redirect.c and bypass/bypass.c read it.
 
 #pragma once
 

@@ -1,5 +1,5 @@
 // What only the connect hook knows about a direct, tunneled or detected connection. redirect/redirect.c writes it, and
-// strict/strict.c and internal/bypass/bypass.c read it. The map is pinned, so it also covers connections opened while no
+// strict/strict.c and bypass/bypass.c read it. The map is pinned, so it also covers connections opened while no
 // agent runs.
 
 #pragma once

@@ -1,4 +1,4 @@
-// The bits of rule.routed. redirect/redirect.c and internal/bypass/bypass.c read them.
+// The bits of rule.routed. redirect/redirect.c and bypass/bypass.c read them.
 
 #pragma once
 

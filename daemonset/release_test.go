@@ -170,7 +170,7 @@ func TestReleaseRejectsInvalidVariables(t *testing.T) {
 		"VERSION=v1.2":                 "VERSION is v1.2",
 		"VERSION=v1.2.3 IMAGE=some:v1": "omit the tag",
 	} {
-		cmd := exec.Command("../tools/release.sh")
+		cmd := exec.Command("../tools/release/build.sh")
 		// GIT_DIR hides this commit's tag, which would be the default version.
 		cmd.Env = slices.Concat(os.Environ(), strings.Fields(variables), []string{"GIT_DIR=" + t.TempDir()})
 		if out, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(out), want) {

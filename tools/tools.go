@@ -1,7 +1,7 @@
 // Package tools lists the programs that building and testing Fingerpost need besides the Go toolchain, with their
 // versions and their paths in the cache. The program tools/bring installs them there.
 //
-// The version of a Go program is pinned by the go.mod and go.sum of its own module below tools/, so that
+// The version of a Go program is pinned by the go.mod and go.sum of its own module below tools/pins, so that
 // Fingerpost's module does not depend on it. Programs of other languages are pinned by the lock files of
 // those languages, and Python's wheels by a requirements.txt with checksums.
 //
@@ -68,7 +68,7 @@ type Tool struct {
 // Deprecated: make test starts no API server. Use "kube-apiserver".
 const FirstTierAPIServer = "first-tier-apiserver"
 
-// KubeProxyEndpoints is the program of tools/kube/endpoints, which prints the endpoints that kube-proxy chooses.
+// KubeProxyEndpoints is the program of tools/pins/kube/endpoints, which prints the endpoints that kube-proxy chooses.
 const KubeProxyEndpoints = "kube-proxy-endpoints"
 
 // The programs that the pods of the Gateway API's conformance tests for meshes run.
@@ -142,68 +142,68 @@ var EnvoySHA256 = map[string]string{
 }
 
 var all = []Tool{
-	{"etcd", etcdVersion, TestAll, "etcd", "go.etcd.io/etcd/server/v3"},
-	{"kube-apiserver", kubeVersion, TestAll, "kube", "k8s.io/kubernetes/cmd/kube-apiserver"},
-	{"kube-apiserver-1.34", kube134Version, TestAll, "kube/1.34", "k8s.io/kubernetes/cmd/kube-apiserver"},
-	{KubeProxyEndpoints, kubeVersion, TestAll, "kube", "github.com/fingerpost/fingerpost/tools/kube/endpoints"},
-	{"envoy", envoyVersion, Test, "envoy", ""},
-	{Envoy137, "1.37.0", TestAll, "envoy/1.37", ""},
-	{Envoy138, "1.38.3", TestAll, "envoy/1.38", ""},
-	{Envoy139, "1.39.3", TestAll, "envoy/1.39", ""},
-	{"kustomize", kustomizeVersion, TestAll, "kustomize", "sigs.k8s.io/kustomize/kustomize/v5"},
-	{"helm", helmVersion, TestAll, "helm", "helm.sh/helm/v4/cmd/helm"},
-	{"helm-sdk", helmVersion, TestAll, "helm", "github.com/fingerpost/fingerpost/tools/helm/sdk"},
-	{"helm3", helm3Version, TestAll, "helm3", "helm.sh/helm/v3/cmd/helm"},
-	{"echo-basic", echoVersion, TestAll, "echo", "sigs.k8s.io/gateway-api/conformance/echo-basic"},
-	{EchoClient, istioVersion, TestAll, "echo-advanced", "istio.io/istio/pkg/test/echo/cmd/client"},
-	{EchoServer, istioVersion, TestAll, "echo-advanced", "istio.io/istio/pkg/test/echo/cmd/server"},
-	{"grpcurl", curlVersion, TestAll, "grpcurl", "github.com/fullstorydev/grpcurl/cmd/grpcurl"},
-	{"prometheus", promVersion, TestAll, "prometheus", "github.com/prometheus/prometheus/cmd/prometheus"},
-	{"promtool", promVersion, TestAll, "prometheus", "github.com/prometheus/prometheus/cmd/promtool"},
-	{"grpc-otel", otelVersion, TestAll, "grpc-otel", "."},
-	{OpenAPI, kubeVersion, TestAll, "openapi", ""},
-	{Grpcio, grpcioVersion, TestAll, "grpcio", ""},
-	{GrpcJS, jsVersion, TestAll, "grpc-js", ""},
-	{GrpcJSXDS, jsXDSVersion, TestAll, "grpc-js-xds", ""},
-	{GrpcJava, javaVersion, TestAll, "grpc-java", ""},
-	{GrpcJavaXDS, javaVersion, TestAll, "grpc-java-xds", ""},
+	{"etcd", etcdVersion, TestAll, "pins/etcd", "go.etcd.io/etcd/server/v3"},
+	{"kube-apiserver", kubeVersion, TestAll, "pins/kube", "k8s.io/kubernetes/cmd/kube-apiserver"},
+	{"kube-apiserver-1.34", kube134Version, TestAll, "pins/kube/1.34", "k8s.io/kubernetes/cmd/kube-apiserver"},
+	{KubeProxyEndpoints, kubeVersion, TestAll, "pins/kube", "github.com/fingerpost/fingerpost/tools/kube/endpoints"},
+	{"envoy", envoyVersion, Test, "pins/envoy", ""},
+	{Envoy137, "1.37.0", TestAll, "pins/envoy/1.37", ""},
+	{Envoy138, "1.38.3", TestAll, "pins/envoy/1.38", ""},
+	{Envoy139, "1.39.3", TestAll, "pins/envoy/1.39", ""},
+	{"kustomize", kustomizeVersion, TestAll, "pins/kustomize", "sigs.k8s.io/kustomize/kustomize/v5"},
+	{"helm", helmVersion, TestAll, "pins/helm", "helm.sh/helm/v4/cmd/helm"},
+	{"helm-sdk", helmVersion, TestAll, "pins/helm", "github.com/fingerpost/fingerpost/tools/helm/sdk"},
+	{"helm3", helm3Version, TestAll, "pins/helm3", "helm.sh/helm/v3/cmd/helm"},
+	{"echo-basic", echoVersion, TestAll, "pins/echo", "sigs.k8s.io/gateway-api/conformance/echo-basic"},
+	{EchoClient, istioVersion, TestAll, "pins/echo-advanced", "istio.io/istio/pkg/test/echo/cmd/client"},
+	{EchoServer, istioVersion, TestAll, "pins/echo-advanced", "istio.io/istio/pkg/test/echo/cmd/server"},
+	{"grpcurl", curlVersion, TestAll, "pins/grpcurl", "github.com/fullstorydev/grpcurl/cmd/grpcurl"},
+	{"prometheus", promVersion, TestAll, "pins/prometheus", "github.com/prometheus/prometheus/cmd/prometheus"},
+	{"promtool", promVersion, TestAll, "pins/prometheus", "github.com/prometheus/prometheus/cmd/promtool"},
+	{"grpc-otel", otelVersion, TestAll, "pins/grpc-otel", "."},
+	{OpenAPI, kubeVersion, TestAll, "pins/openapi", ""},
+	{Grpcio, grpcioVersion, TestAll, "pins/grpcio", ""},
+	{GrpcJS, jsVersion, TestAll, "pins/grpc-js", ""},
+	{GrpcJSXDS, jsXDSVersion, TestAll, "pins/grpc-js-xds", ""},
+	{GrpcJava, javaVersion, TestAll, "pins/grpc-java", ""},
+	{GrpcJavaXDS, javaVersion, TestAll, "pins/grpc-java-xds", ""},
 	// The oldest supported gRPC libraries; see internal/dataplane/grpclibrary.
-	{"grpc-go-oldest", "v1.68.2", TestAll, "grpc-go/oldest", "."},
-	{"grpcio-oldest", "1.68.1", TestAll, "grpcio/oldest", ""},
-	{"grpc-js-xds-oldest", "1.13.0", TestAll, "grpc-js-xds/oldest", ""},
-	{"grpc-java-xds-oldest", "1.68.1", TestAll, "grpc-java-xds/oldest", ""},
-	{Tonic, tonicVersion, TestAll, "tonic", ""},
+	{"grpc-go-oldest", "v1.68.2", TestAll, "pins/grpc-go/oldest", "."},
+	{"grpcio-oldest", "1.68.1", TestAll, "pins/grpcio/oldest", ""},
+	{"grpc-js-xds-oldest", "1.13.0", TestAll, "pins/grpc-js-xds/oldest", ""},
+	{"grpc-java-xds-oldest", "1.68.1", TestAll, "pins/grpc-java-xds/oldest", ""},
+	{Tonic, tonicVersion, TestAll, "pins/tonic", ""},
 	{Servers, "2", TestAll, "", ""}, // not pinned: Debian's current packages
-	{"golangci-lint", lintVersion, Lint, "lint", "github.com/golangci/golangci-lint/v2/cmd/golangci-lint"},
-	{"actionlint", actionlintVersion, Lint, "actionlint", "github.com/rhysd/actionlint/cmd/actionlint"},
-	{"ruff", ruffVersion, Lint, "ruff", ""},
-	{"shellcheck", shellCheckVersion, Lint, "shellcheck", ""},
-	{"eslint", eslintVersion, Lint, "eslint", ""},             // a directory with node_modules
-	{"typescript", typescriptVersion, Lint, "typescript", ""}, // the same
-	{Dagre, dagreVersion, Generate, "dagre", ""},
-	{"kubectl", kubeVersion, TestAll, "kube", "k8s.io/kubernetes/cmd/kubectl"},
-	{"kind", kindVersion, Cluster, "kind", "sigs.k8s.io/kind"},
-	{"kube-controller-manager", kubeVersion, kubernetes, "kube", "k8s.io/kubernetes/cmd/kube-controller-manager"},
-	{"kube-scheduler", kubeVersion, kubernetes, "kube", "k8s.io/kubernetes/cmd/kube-scheduler"},
-	{"kube-proxy", kubeVersion, kubernetes, "kube", "k8s.io/kubernetes/cmd/kube-proxy"},
-	{"kubelet", kubeVersion, kubernetes, "kube", "k8s.io/kubernetes/cmd/kubelet"},
-	{"kubeadm", kubeVersion, kubernetes, "kube", "k8s.io/kubernetes/cmd/kubeadm"},
-	{"kubectl-1.34", kube134Version, kubernetes, "kube/1.34", "k8s.io/kubernetes/cmd/kubectl"},
-	{"kube-controller-manager-1.34", kube134Version, kubernetes, "kube/1.34", "k8s.io/kubernetes/cmd/kube-controller-manager"},
-	{"kube-scheduler-1.34", kube134Version, kubernetes, "kube/1.34", "k8s.io/kubernetes/cmd/kube-scheduler"},
-	{"kube-proxy-1.34", kube134Version, kubernetes, "kube/1.34", "k8s.io/kubernetes/cmd/kube-proxy"},
-	{"kubelet-1.34", kube134Version, kubernetes, "kube/1.34", "k8s.io/kubernetes/cmd/kubelet"},
-	{"kubeadm-1.34", kube134Version, kubernetes, "kube/1.34", "k8s.io/kubernetes/cmd/kubeadm"},
-	{"containerd", containerdVersion, Node, "containerd", "github.com/containerd/containerd/v2/cmd/containerd"},
-	{"ctr", containerdVersion, Node, "containerd", "github.com/containerd/containerd/v2/cmd/ctr"},
-	{"containerd-shim-runc-v2", containerdVersion, Node, "containerd", "github.com/containerd/containerd/v2/cmd/containerd-shim-runc-v2"},
-	{"runc", runcVersion, Node, "runc", "github.com/opencontainers/runc"},
-	{"host-local", cniVersion, Node, "cni", "github.com/containernetworking/plugins/plugins/ipam/host-local"},
-	{"loopback", cniVersion, Node, "cni", "github.com/containernetworking/plugins/plugins/main/loopback"},
-	{"ptp", cniVersion, Node, "cni", "github.com/containernetworking/plugins/plugins/main/ptp"},
-	{"portmap", cniVersion, Node, "cni", "github.com/containernetworking/plugins/plugins/meta/portmap"},
-	{"crictl", crictlVersion, Node, "crictl", "sigs.k8s.io/cri-tools/cmd/crictl"},
-	{"coredns", corednsVersion, Node, "coredns", "."},
+	{"golangci-lint", lintVersion, Lint, "pins/lint", "github.com/golangci/golangci-lint/v2/cmd/golangci-lint"},
+	{"actionlint", actionlintVersion, Lint, "pins/actionlint", "github.com/rhysd/actionlint/cmd/actionlint"},
+	{"ruff", ruffVersion, Lint, "pins/ruff", ""},
+	{"shellcheck", shellCheckVersion, Lint, "pins/shellcheck", ""},
+	{"eslint", eslintVersion, Lint, "pins/eslint", ""},             // a directory with node_modules
+	{"typescript", typescriptVersion, Lint, "pins/typescript", ""}, // the same
+	{Dagre, dagreVersion, Generate, "pins/dagre", ""},
+	{"kubectl", kubeVersion, TestAll, "pins/kube", "k8s.io/kubernetes/cmd/kubectl"},
+	{"kind", kindVersion, Cluster, "pins/kind", "sigs.k8s.io/kind"},
+	{"kube-controller-manager", kubeVersion, kubernetes, "pins/kube", "k8s.io/kubernetes/cmd/kube-controller-manager"},
+	{"kube-scheduler", kubeVersion, kubernetes, "pins/kube", "k8s.io/kubernetes/cmd/kube-scheduler"},
+	{"kube-proxy", kubeVersion, kubernetes, "pins/kube", "k8s.io/kubernetes/cmd/kube-proxy"},
+	{"kubelet", kubeVersion, kubernetes, "pins/kube", "k8s.io/kubernetes/cmd/kubelet"},
+	{"kubeadm", kubeVersion, kubernetes, "pins/kube", "k8s.io/kubernetes/cmd/kubeadm"},
+	{"kubectl-1.34", kube134Version, kubernetes, "pins/kube/1.34", "k8s.io/kubernetes/cmd/kubectl"},
+	{"kube-controller-manager-1.34", kube134Version, kubernetes, "pins/kube/1.34", "k8s.io/kubernetes/cmd/kube-controller-manager"},
+	{"kube-scheduler-1.34", kube134Version, kubernetes, "pins/kube/1.34", "k8s.io/kubernetes/cmd/kube-scheduler"},
+	{"kube-proxy-1.34", kube134Version, kubernetes, "pins/kube/1.34", "k8s.io/kubernetes/cmd/kube-proxy"},
+	{"kubelet-1.34", kube134Version, kubernetes, "pins/kube/1.34", "k8s.io/kubernetes/cmd/kubelet"},
+	{"kubeadm-1.34", kube134Version, kubernetes, "pins/kube/1.34", "k8s.io/kubernetes/cmd/kubeadm"},
+	{"containerd", containerdVersion, Node, "pins/containerd", "github.com/containerd/containerd/v2/cmd/containerd"},
+	{"ctr", containerdVersion, Node, "pins/containerd", "github.com/containerd/containerd/v2/cmd/ctr"},
+	{"containerd-shim-runc-v2", containerdVersion, Node, "pins/containerd", "github.com/containerd/containerd/v2/cmd/containerd-shim-runc-v2"},
+	{"runc", runcVersion, Node, "pins/runc", "github.com/opencontainers/runc"},
+	{"host-local", cniVersion, Node, "pins/cni", "github.com/containernetworking/plugins/plugins/ipam/host-local"},
+	{"loopback", cniVersion, Node, "pins/cni", "github.com/containernetworking/plugins/plugins/main/loopback"},
+	{"ptp", cniVersion, Node, "pins/cni", "github.com/containernetworking/plugins/plugins/main/ptp"},
+	{"portmap", cniVersion, Node, "pins/cni", "github.com/containernetworking/plugins/plugins/meta/portmap"},
+	{"crictl", crictlVersion, Node, "pins/crictl", "sigs.k8s.io/cri-tools/cmd/crictl"},
+	{"coredns", corednsVersion, Node, "pins/coredns", "."},
 }
 
 // All returns every pinned tool, in the order in which they are installed.

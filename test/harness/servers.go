@@ -122,7 +122,7 @@ func listening(log string) (netip.AddrPort, error) {
 	return netip.AddrPort{}, fmt.Errorf("no listen address in the log:\n%s", log)
 }
 
-// source returns the path of a file below tools/ of the repository.
+// source returns the path of a file below tools/pins of the repository.
 func source(t testing.TB, module, file string) string {
 	t.Helper()
 	dir, err := os.Getwd()
@@ -130,11 +130,11 @@ func source(t testing.TB, module, file string) string {
 		t.Fatal(err)
 	}
 	for ; dir != "/"; dir = filepath.Dir(dir) {
-		path := filepath.Join(dir, "tools", module, file)
+		path := filepath.Join(dir, "tools", "pins", module, file)
 		if _, err := os.Stat(path); err == nil {
 			return path
 		}
 	}
-	t.Fatalf("tools/%s/%s not found in any parent directory", module, file)
+	t.Fatalf("tools/pins/%s/%s not found in any parent directory", module, file)
 	return ""
 }

@@ -29,7 +29,7 @@ import (
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
-// view is a Service with its EndpointSlices, as a node sees it. It is the input of tools/kube/endpoints.
+// view is a Service with its EndpointSlices, as a node sees it. It is the input of tools/pins/kube/endpoints.
 type view struct {
 	Node, Zone, Port string
 	Service          corev1.Service

@@ -54,11 +54,11 @@ var tags = map[string]string{
 func ldflags(t tools.Tool) string {
 	flags := "-s -w"
 	switch t.Module {
-	case "containerd":
+	case "pins/containerd":
 		return flags + " -X github.com/containerd/containerd/v2/version.Version=" + t.Version
-	case "crictl":
+	case "pins/crictl":
 		return flags + " -X sigs.k8s.io/cri-tools/pkg/version.Version=" + t.Version
-	case "kube", "kube/1.34":
+	case "pins/kube", "pins/kube/1.34":
 	default:
 		return flags
 	}

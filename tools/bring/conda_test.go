@@ -31,13 +31,13 @@ func TestToolIsBuiltFromSourceIfTheDownloadIsUnusable(t *testing.T) {
 			dir := t.TempDir()
 			t.Chdir(dir)
 			t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
-			if err := os.MkdirAll("tools/grpcurl/cmd/grpcurl", 0o755); err != nil {
+			if err := os.MkdirAll("tools/pins/grpcurl/cmd/grpcurl", 0o755); err != nil {
 				t.Fatal(err)
 			}
 			for file, text := range map[string]string{
 				"micromamba":                        "#!/bin/sh\n" + micromamba,
-				"tools/grpcurl/go.mod":              "module github.com/fullstorydev/grpcurl\ngo 1.26\n",
-				"tools/grpcurl/cmd/grpcurl/main.go": `package main; func main() { print("built") }`,
+				"tools/pins/grpcurl/go.mod":              "module github.com/fullstorydev/grpcurl\ngo 1.26\n",
+				"tools/pins/grpcurl/cmd/grpcurl/main.go": `package main; func main() { print("built") }`,
 			} {
 				if err := os.WriteFile(file, []byte(text), 0o755); err != nil {
 					t.Fatal(err)

@@ -74,7 +74,7 @@ func run(ctx context.Context) error {
 	if err := explain(lacks); err != nil || len(absent) == 0 {
 		return err
 	}
-	if _, err := os.Stat("tools/kube/go.mod"); err != nil {
+	if _, err := os.Stat("tools/pins/kube/go.mod"); err != nil {
 		return errors.New("must be run from the repository root")
 	}
 	// Downloads come first, so that an unreachable registry is reported before minutes of compiling.

@@ -54,8 +54,8 @@ say "images of the control plane"
 kubernetes=$("$(tool kubeadm)" version -o short)
 list=$("$(tool kubeadm)" config images list --kubernetes-version "$kubernetes" 2>/dev/null)
 named() { grep -E "/$1:" <<<"$list"; }
-go -C "$repository/tools/kind" mod download sigs.k8s.io/kind # go list prints no directory otherwise
-kind_source=$(go -C "$repository/tools/kind" list -m -f '{{.Dir}}' sigs.k8s.io/kind)/images/base/files
+go -C "$repository/tools/pins/kind" mod download sigs.k8s.io/kind # go list prints no directory otherwise
+kind_source=$(go -C "$repository/tools/pins/kind" list -m -f '{{.Dir}}' sigs.k8s.io/kind)/images/base/files
 
 for program in kube-apiserver kube-controller-manager kube-scheduler etcd; do
 	place "$(tool $program)" "$work/one" "usr/local/bin/$program"

@@ -23,7 +23,7 @@ import (
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
-var kubeRouter = flag.String("kube-router", "", "absolute `path` of the binary of tools/kube-router, which then enforces policies")
+var kubeRouter = flag.String("kube-router", "", "absolute `path` of the binary of tools/pins/kube-router, which then enforces policies")
 
 func TestBlockedPortIsDiagnosedAndPatched(t *testing.T) {
 	const adminPort = 9000

@@ -30,21 +30,21 @@ import (
 )
 
 // programs lists one proxyless client per gRPC implementation. They read commands from standard input; see
-// tools/grpcio/client.py.
+// tools/pins/grpcio/client.py.
 var programs = []struct {
 	name    string
 	command func(t *testing.T) []string
 }{
 	{"grpc-go", func(*testing.T) []string { return []string{goProgramEnv + "=1", os.Args[0]} }},
 	{"grpcio", func(t *testing.T) []string {
-		return []string{harness.Tool(t, "grpcio"), "../../../tools/grpcio/client.py"}
+		return []string{harness.Tool(t, "grpcio"), "../../../tools/pins/grpcio/client.py"}
 	}},
 	{"grpc-js", func(t *testing.T) []string {
-		return []string{"NODE_PATH=" + filepath.Join(harness.Tool(t, "grpc-js-xds"), "node_modules"), "node", "../../../tools/grpc-js-xds/client.js"}
+		return []string{"NODE_PATH=" + filepath.Join(harness.Tool(t, "grpc-js-xds"), "node_modules"), "node", "../../../tools/pins/grpc-js-xds/client.js"}
 	}},
 	{"grpc-java", func(t *testing.T) []string {
 		jars := filepath.Join(harness.Tool(t, "grpc-java-xds"), "*")
-		return []string{"java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", jars, "../../../tools/grpc-java-xds/Client.java"}
+		return []string{"java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", jars, "../../../tools/pins/grpc-java-xds/Client.java"}
 	}},
 }
 

@@ -49,7 +49,7 @@ func TestPodsWithoutSocketCallByNameOfTheService(t *testing.T) {
 	testbed.WaitAnsweredBy(t, conn, "shop.Users", "users-1-a")
 	for name, a := range map[string]*application{
 		"grpc-go": job.startApplication(os.Args[0]),
-		"grpcio":  script.startApplication(harness.Tool(t, "grpcio"), "../../../tools/grpcio/client.py"),
+		"grpcio":  script.startApplication(harness.Tool(t, "grpcio"), "../../../tools/pins/grpcio/client.py"),
 	} {
 		if who := a.call("shop.Users"); who != "ok users-1-a" {
 			t.Errorf("the call of %s without a sidecar is answered by %s", name, who)

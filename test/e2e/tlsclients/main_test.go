@@ -25,7 +25,7 @@ const applicationEnv = "E2E_TLS_APPLICATION"
 func TestMain(m *testing.M) { testbed.Main(m, testbed.Role{Env: applicationEnv, Run: runApplication}) }
 
 // runApplication makes a call for each input line "probe xds:///SERVICE PATH" and prints the responding pod. The client
-// in tools/grpcio has the same commands.
+// in tools/pins/grpcio has the same commands.
 func runApplication(string) {
 	for in := bufio.NewScanner(os.Stdin); in.Scan(); {
 		target := strings.Fields(in.Text())[1]

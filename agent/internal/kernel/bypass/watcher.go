@@ -22,7 +22,7 @@ import (
 	"github.com/fingerpost/fingerpost/bpf/reset"
 )
 
-//go:generate go -C ../../../../tools/bpf run . ../../agent/internal/kernel/bypass program bypass.c -no-global-types -type ip -type connection -type sighting
+//go:generate go -C ../../../../tools/bpf run . ../../agent/internal/kernel/bypass program ../../../../bpf/bypass/bypass.c -no-global-types -type ip -type connection -type sighting
 
 // minKernel is the oldest kernel that supports redirection.
 const minKernel = "Linux 5.14"

@@ -24,7 +24,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/callstats"
 )
 
-//go:generate ../../../../tools/dagre/copy.sh assets/dagre.mjs
+//go:generate ../../../../tools/pins/dagre/copy.sh assets/dagre.mjs
 
 //go:embed assets/*.html assets/*.css assets/*.mjs assets/*.svg
 var assets embed.FS

@@ -16,7 +16,7 @@ const sources = "../internal/grpcworker/testdata/"
 func Go(t *testing.T) []string {
 	binary := filepath.Join(t.TempDir(), "worker")
 	build := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-tags", "grpcnotrace", "-ldflags", "-s -w",
-		"-o", binary, "../../../tools/grpc-go/oldest/main.go")
+		"-o", binary, "../../../tools/pins/grpc-go/oldest/main.go")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("go build: %v\n%s", err, out)

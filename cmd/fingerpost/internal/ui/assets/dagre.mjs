@@ -1,4 +1,4 @@
-/*! @dagrejs/dagre 3.1.3, copied by tools/dagre/copy.sh
+/*! @dagrejs/dagre 3.1.3, copied by tools/pins/dagre/copy.sh
 
 Copyright (c) 2012-2014 Chris Pettitt
 

@@ -1,9 +1,9 @@
 #!/bin/bash
 # Runs each fuzz target of the packages, because go test fuzzes only one at a time. Fails after all have run.
 #
-#	tools/fuzz.sh TIME-PER-TARGET PACKAGE...
+#	tools/scripts/fuzz.sh TIME-PER-TARGET PACKAGE...
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 die() { echo "fuzz: $*" >&2; exit 1; }
 
 files=$(go list -f '{{range .TestGoFiles}}{{$.Dir}}/{{println .}}{{end}}{{range .XTestGoFiles}}{{$.Dir}}/{{println .}}{{end}}' "${@:2}")

@@ -7,7 +7,7 @@
 #
 # The output is reproducible for a given commit, Go version and these variables.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 version=${VERSION:-$(git describe --tags --exact-match 2>/dev/null || true)}
 image=${IMAGE:-fingerpost} repository=${REPOSITORY:-https://$(go list -m)}

@@ -2,7 +2,7 @@
 # Runs the usual linter of each language on all code that git does not ignore.
 # Fails if one of them finds something, after all of them have run.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 fail=0
 
 path() { go run ./tools/bring -path "$1"; }
@@ -30,7 +30,7 @@ lint '*.py' -- "$(path ruff)" check --no-cache --quiet
 
 eslint=$(path eslint)/node_modules
 export NODE_PATH=$eslint
-lint '*.js' '*.cjs' '*.mjs' -- "$eslint/.bin/eslint" --config tools/eslint/eslint.config.js --no-warn-ignored --max-warnings 0
+lint '*.js' '*.cjs' '*.mjs' -- "$eslint/.bin/eslint" --config tools/pins/eslint/eslint.config.js --no-warn-ignored --max-warnings 0
 
 tsc=$(path typescript)/node_modules/.bin/tsc
 lint '*tsconfig.json' -- "$tsc" --project

@@ -3,7 +3,7 @@
 
 #pragma once
 
-#include "../../../bpf/attempts.h"
+#include "../attempts.h"
 #include "detect.h"
 
 enum opening { NOT_SEEN, OPENS_OTHER, OPENS_HTTP2, OPENS_TLS, OPENS_WITH_CLOSE };

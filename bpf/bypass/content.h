@@ -6,7 +6,7 @@
 #include <linux/in.h>
 #include <linux/tcp.h>
 
-#include "../../../bpf/words.h"
+#include "../words.h"
 
 #define PASS 1
 #define LOOPBACK_IFINDEX 1

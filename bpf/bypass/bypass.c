@@ -3,10 +3,10 @@
 // Records the direct connections from redirected pods to destinations that sidecars proxy. The programs read packets,
 // so it does not matter when a connection was opened. They never drop a packet. UAPI only.
 
-#include "../../../bpf/detected.h"
-#include "../../../bpf/direct.h"
-#include "../../../bpf/headless.h"
-#include "../../../bpf/socket.h"
+#include "../detected.h"
+#include "../direct.h"
+#include "../headless.h"
+#include "../socket.h"
 #include "content.h"
 #include "detect.h"
 #include "handshake.h"

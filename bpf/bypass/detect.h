@@ -4,7 +4,7 @@
 
 #pragma once
 
-#include "../../../bpf/direct.h"
+#include "../direct.h"
 #include "content.h"
 #include "open_calls.h"
 

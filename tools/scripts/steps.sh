@@ -1,12 +1,12 @@
 #!/bin/bash
 # Runs make targets, and prints the wall and CPU time of each. Fails if one of them fails, after all have run.
 #
-#	tools/steps.sh TARGET [BACKGROUND-TARGET...]
+#	tools/scripts/steps.sh TARGET [BACKGROUND-TARGET...]
 #
 # The background targets run one after the other at a low priority, on the cores that the first leaves idle. Their
 # output follows at the end.
 set -uo pipefail
-cd "$(dirname "$0")/.." || exit
+cd "$(dirname "$0")/../.." || exit
 
 # step NICENESS TARGET
 step() {

@@ -1,5 +1,5 @@
 // A client of @grpc/grpc-js with its xDS support, that does as it is told by
-// lines, one at a time; tools/grpcio/client.py says which.
+// lines, one at a time; tools/pins/grpcio/client.py says which.
 const readline = require('readline');
 const grpc = require('@grpc/grpc-js');
 require('@grpc/grpc-js-xds').register();

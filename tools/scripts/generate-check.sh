@@ -1,7 +1,7 @@
 #!/bin/bash
 # Fails if formatting, go.mod or generated code would change.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 fail=0
 
 unformatted=$(git ls-files -z --cached --others --exclude-standard '*.go' | xargs -0r ls -d 2>/dev/null | xargs -r gofmt -l)

@@ -1,4 +1,4 @@
-// The rules for all JavaScript of the repository; tools/lint.sh says where the
+// The rules for all JavaScript of the repository; tools/scripts/lint.sh says where the
 // packages are.
 const js = require('@eslint/js');
 const globals = require('globals');

@@ -23,7 +23,7 @@ import java.util.concurrent.TimeUnit;
 
 /**
  * A proxyless grpc-java client that reads commands from standard input; see
- * tools/grpcio/client.py.
+ * tools/pins/grpcio/client.py.
  */
 public class Client {
   static final int SECONDS = 10;
