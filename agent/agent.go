@@ -158,6 +158,7 @@ type Agent struct {
 	decisionLog   *journal.Journal
 	explainer     *explain.Explainer
 	outages       *outages.Monitor
+	api           *admin.API
 }
 
 // Run runs an agent until ctx is canceled, and then returns nil. An invalid configuration yields a one-line error
@@ -354,6 +355,7 @@ func newAgent(c Config) (_ *Agent, err error) {
 	a.watcher = a.newWatcher()
 	a.explainer = a.newExplainer()
 	a.outages = a.newOutages()
+	a.api = a.newAdminAPI()
 	a.registry.MustRegister(&gauges{a}, a.nodes, kernel.Metrics{Authenticator: a.authenticator, Paths: a.paths, Redirection: a.redirection, Resetter: a.resetter, Strict: a.strict, Bypasses: a.features.Bypasses})
 	return a, nil
 }

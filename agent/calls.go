@@ -4,33 +4,20 @@ package agent
 
 import (
 	"context"
-	"fmt"
-	"net/http"
+	"net/netip"
 	"slices"
-	"strconv"
 	"strings"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 
 	"github.com/fingerpost/fingerpost/agent/internal/balance"
 	"github.com/fingerpost/fingerpost/agent/internal/calls"
-	"github.com/fingerpost/fingerpost/agent/internal/calls/workloads"
-	"github.com/fingerpost/fingerpost/internal/adminapi"
-	"github.com/fingerpost/fingerpost/internal/authz"
-	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
 	"github.com/fingerpost/fingerpost/internal/callstats"
-	"github.com/fingerpost/fingerpost/nodecache"
+	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
+	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/xds/ads"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
-
-func init() {
-	handle(adminapi.Calls, (*Agent).viewCalls)
-	handle(adminapi.CallHistory, func(a *Agent, r *http.Request) (any, error) { return a.history.All(r.FormValue("only")), nil })
-	handle(adminapi.RecentCalls, (*Agent).recentCalls)
-	handle(adminapi.UnusedMethods, (*Agent).viewUnused)
-	handle(adminapi.InboundCalls, (*Agent).inboundCalls)
-}
 
 // newCalls creates the receiver of call metrics. The components that it uses must already exist.
 func (a *Agent) newCalls() *calls.Receiver {
@@ -63,18 +50,6 @@ func (a *Agent) newCalls() *calls.Receiver {
 	return calls.New(o)
 }
 
-// viewCalls serves [adminapi.Calls].
-func (a *Agent) viewCalls(*http.Request) ([]callstats.Report, error) {
-	report := a.calls.Report()
-	a.zones.SetShares(report.Rows)
-	a.outages.MarkFailing(report.Connections)
-	workloads.NewLookup(a.store).UpdateReport(&report)
-	report.Unbalanced = a.features.Bypasses.Unbalanced()
-	report.Headless = a.features.Bypasses.Headless()
-	report.Problems = a.problems(a.explainer.Proxies())
-	return []callstats.Report{report}, nil
-}
-
 // countZones implements [balance.Options.Count]. As in the call metrics, a call counts only for its last attempt.
 func (a *Agent) countZones(pod string, c *balance.Call, n float64) {
 	if !c.Hidden {
@@ -93,52 +68,6 @@ func (a *Agent) silentClients() []callstats.Silent {
 		}
 	}
 	return sortClients(silent)
-}
-
-// recentCalls serves /calls/recent.
-func (a *Agent) recentCalls(r *http.Request) (any, error) {
-	q, err := callstats.ParseRecentQuery(r.URL.Query())
-	if err != nil {
-		return nil, err
-	}
-	for _, pod := range q.Tap {
-		a.calls.Tap(pod)
-	}
-	recent, _ := a.calls.Recent(q.Since)
-	selected, lookup := []callstats.Call{}, workloads.NewLookup(a.store)
-	for _, c := range recent {
-		c.Caller, c.Callee = lookup.Display(c.Caller), lookup.Display(c.Callee)
-		if q.Matches(&c) {
-			selected = append(selected, c)
-		}
-	}
-	return callstats.LastRecent(selected), nil
-}
-
-// defaultUnusedDays is the default number of days without calls after which a method counts as unused.
-const defaultUnusedDays = 30
-
-// viewUnused serves /calls/unused. With methods=false it returns only what reveals uncounted calls: that
-// differs per node, whereas all agents return the same methods.
-func (a *Agent) viewUnused(r *http.Request) (callstats.Unused, error) {
-	days := defaultUnusedDays
-	if text := r.FormValue("days"); text != "" {
-		var err error
-		if days, err = strconv.Atoi(text); err != nil || days < 1 {
-			return callstats.Unused{}, fmt.Errorf("invalid days=%q: must be a positive integer", text)
-		}
-	}
-	var owners []*nodecache.Owner
-	only := r.FormValue("only")
-	if r.FormValue("methods") != "false" {
-		owners = slices.DeleteFunc(a.directory.Owners(), func(o *nodecache.Owner) bool { return only != "" && o.Workload.Namespace != only })
-	}
-	unused := a.history.Unused(owners, days)
-	unused.Silent = append(unused.Silent, a.calls.Unrecorded(days)...)
-	unused.Silent = append(unused.Silent, a.withoutOpenCalls()...)
-	unused.Tunneled, unused.ServingHTTP = a.calls.TunneledGRPC(only, days), a.calls.ServingHTTP(only, days)
-	workloads.NewLookup(a.store).UpdateUnused(&unused)
-	return unused, nil
 }
 
 // unrecordedClients returns the connected clients whose calls are missing from the call history.
@@ -190,12 +119,24 @@ func sortClients(clients []callstats.Silent) []callstats.Silent {
 	return slices.Compact(clients)
 }
 
-// inboundCalls serves [adminapi.InboundCalls].
-func (a *Agent) inboundCalls(r *http.Request) (any, error) {
-	days, err := strconv.Atoi(r.FormValue("days"))
-	if err != nil || days < 0 || days > authz.MaxDays || r.FormValue("namespace") == "" {
-		return nil, fmt.Errorf("invalid query: requires namespace=NAME and days=N, with N between 0 and %d", authz.MaxDays)
+// verifyUnimplemented triggers rediscovery of a pod that returned UNIMPLEMENTED for a service that it is known to
+// serve. Client reports are untrusted, so they have no other effect.
+func (a *Agent) verifyUnimplemented(c *calls.Failure) {
+	to, err := netip.ParseAddrPort(c.Address)
+	if err != nil || c.Status != "UNIMPLEMENTED" || c.ReasonCode != "" { // a reason means that the sidecar responded, not the server
+		return
 	}
-	namespace := r.FormValue("namespace")
-	return a.calls.Inbound(namespace, days, a.history.All(namespace).Uses)
+	service, _, _ := strings.Cut(c.Method, "/")
+	r := a.store.Pod(c.Callee.Namespace, c.Callee.Pod)
+	if r == nil {
+		return
+	}
+	if o := a.directory.Owner(r.Owner); o != nil && to.Port() == mtls.Port { // the sidecar's port, not the server's
+		for _, t := range o.Targets(service) {
+			if t.Pod.UID == r.UID {
+				to = t.Addr
+			}
+		}
+	}
+	a.collector.ReportUnimplemented(&r.Pod, to.Port(), service)
 }

@@ -3,23 +3,14 @@
 package agent
 
 import (
-	"net/http"
+	"context"
 	"slices"
 	"time"
 
+	"github.com/fingerpost/fingerpost/agent/internal/admin"
 	"github.com/fingerpost/fingerpost/agent/internal/explain"
-	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
-
-func init() {
-	for _, e := range adminapi.ExplainResource.Endpoints() {
-		handle(e, func(a *Agent, r *http.Request) (any, error) {
-			return a.explainer.Answer(r.Context(), e.Object, r.URL.Query())
-		})
-	}
-	handle(adminapi.Wait, func(a *Agent, r *http.Request) (Waited, error) { return a.wait(r.FormValue("service")), nil })
-}
 
 // newExplainer wires up the explainer. All other components must already exist.
 func (a *Agent) newExplainer() *explain.Explainer {
@@ -49,12 +40,32 @@ func (a *Agent) newExplainer() *explain.Explainer {
 	}
 }
 
-// wait serves /wait.
-func (a *Agent) wait(service string) Waited {
-	if s := a.Status(); !s.Source.Synced || s.Gate != gateOpen || s.Source.Error != "" {
-		return Waited{Reason: s.Trouble(), Failed: s.Source.Synced && s.Gate == gateOpen}
+// newAdminAPI wires up the admin API. The explainer and the monitor of outages must already exist.
+func (a *Agent) newAdminAPI() *admin.API {
+	return &admin.API{
+		Node: a.config.nodeName(), Source: a.source, Stages: a.stages, Store: a.store, Directory: a.directory,
+		Collector: a.collector, Peering: a.peering, Nodes: a.nodes, Server: a.server, Handover: a.handover,
+		Calls: a.calls, History: a.history, Balancer: a.balancer, Zones: a.zones,
+		Paths: a.paths, Bypasses: a.features.Bypasses, TLS: a.tlsStatus(),
+		Explainer: a.explainer, Decisions: a.decisionLog, Watcher: a.watcher, Outages: a.outages, Metrics: a.registry,
+		Wait: a.wait, Problems: a.problems, WithoutOpenCalls: a.withoutOpenCalls,
+
+		Status: func() any { return a.Status() },
+		Readiness: func(ctx context.Context) Readiness {
+			if err := a.Ready(ctx); err != nil {
+				return Readiness{Reason: err.Error()}
+			}
+			return Readiness{Ready: true, Reason: a.missingOwners()}
+		},
 	}
-	return Waited(a.explainer.Wait(service))
+}
+
+// wait serves /wait.
+func (a *Agent) wait(service string) explain.Waited {
+	if s := a.Status(); !s.Source.Synced || s.Gate != gateOpen || s.Source.Error != "" {
+		return explain.Waited{Reason: s.Trouble(), Failed: s.Source.Synced && s.Gate == gateOpen}
+	}
+	return a.explainer.Wait(service)
 }
 
 // exportIsIgnored reports whether --export-from blocks an owner's export to a namespace. An empty namespace matches

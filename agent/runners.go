@@ -83,7 +83,7 @@ func (a *Agent) runners(stopOthers func()) []runner {
 			return a.handover.Run(ctx, a.servers(stopOthers))
 		}},
 		{name: "own-admin-socket", runOrFail: func(ctx context.Context) error {
-			return admin.Serve(ctx, a.ownAdminSocket, admin.NewServer(a.adminHandler()))
+			return admin.Serve(ctx, a.ownAdminSocket, admin.NewServer(a.api.Handler()))
 		}},
 		{name: "own-admin-socket-restore", run: func(ctx context.Context) {
 			handover.Restore(ctx, a.ownAdminSocket, a.log)
@@ -96,7 +96,7 @@ func (a *Agent) runners(stopOthers func()) []runner {
 		}},
 		{name: "tls-clients", disabled: a.tlsClients == nil, run: a.serveTLSClients},
 		{name: "http", disabled: c.HTTPAddress == "", runOrFail: func(ctx context.Context) error {
-			return admin.ListenAndServe(ctx, c.HTTPAddress, a.healthHandler(), a.health, a.log)
+			return admin.ListenAndServe(ctx, c.HTTPAddress, a.api.PublicHandler(), a.health, a.log)
 		}},
 
 		// Reporting. What the agent learns before it is ready is the initial state, not a change.

@@ -70,7 +70,7 @@ func (a *Agent) servers(stopAgent func()) handover.Servers {
 			a.calls.Register(server)
 			return server, a.newUnknownServer(unknown.Options{Credentials: credentials, Caller: a.server.Caller})
 		},
-		Admin: func() *http.Server { return admin.NewServer(a.adminHandler()) },
+		Admin: func() *http.Server { return admin.NewServer(a.api.Handler()) },
 	}
 }
 
@@ -133,7 +133,7 @@ func (a *Agent) newTLSClients(controller *client.Client) *tlsclients.Clients {
 }
 
 func (a *Agent) serveTLSClients(ctx context.Context) {
-	a.tlsClients.Run(ctx, a.handover.Holding(), tlsclients.Servers{ADS: a.server, Calls: a.calls, Unknown: a.newUnknownServer, Admin: a.adminHandler()})
+	a.tlsClients.Run(ctx, a.handover.Holding(), tlsclients.Servers{ADS: a.server, Calls: a.calls, Unknown: a.newUnknownServer, Admin: a.api.Handler()})
 }
 
 func (a *Agent) resolver() publish.Resolver {

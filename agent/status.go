@@ -117,13 +117,6 @@ func (s *Status) countIdle(clients []ProxyView) {
 	}
 }
 
-// Readiness is the response of /ready.
-type Readiness struct {
-	Ready bool `json:"ready"`
-	// Reason explains why the agent is not ready, or lists the owners with pending discovery.
-	Reason string `json:"reason"`
-}
-
 // Failure is a feature that is enabled on the node but does not work, such as redirection or strict mode.
 type Failure = health.Failure
 

@@ -3,13 +3,24 @@ package agent
 import (
 	"strings"
 
+	"github.com/fingerpost/fingerpost/agent/internal/admin"
 	"github.com/fingerpost/fingerpost/agent/internal/explain"
 	"github.com/fingerpost/fingerpost/agent/journal"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
-// Responses of the admin API. See also [Status], [OwnerView], [ServiceRow], [PeerView] and [PathView].
+// Responses of the admin API. See also [Status].
 type (
+	OwnerView    = admin.OwnerView // a row of /owners
+	PresumedView = admin.PresumedView
+	VariantView  = admin.VariantView
+	Recollected  = admin.Recollected // a row of /recollect
+	ServiceRow   = admin.ServiceRow  // a row of /services
+	PeerView     = admin.PeerView    // a row of /peers
+	PathView     = admin.PathView    // a row of /paths
+	ObservedView = admin.ObservedView
+	Readiness    = admin.Readiness // the response of /ready
+
 	// Explanation is the response of /explain/pod, /explain/service and /explain/workload.
 	Explanation struct {
 		Verdict string `json:"verdict"` // one line; starts with "FAILING" if Failing is set

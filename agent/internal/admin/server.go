@@ -4,7 +4,6 @@ package admin
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"log/slog"
 	"net"
@@ -24,13 +23,6 @@ const listenInterval = 2 * time.Second
 // MaxConnections limits concurrent connections to the HTTP address, which is open to anything that can reach the node.
 // Additional connections wait.
 const MaxConnections = 256
-
-// WriteJSON writes v as a JSON response.
-func WriteJSON(w http.ResponseWriter, code int, v any) {
-	w.Header().Set("Content-Type", "application/json")
-	w.WriteHeader(code)
-	_ = json.NewEncoder(w).Encode(v) // fails only if the client has disconnected
-}
 
 // NewServer returns a server for HTTP/1 and, for gRPC, HTTP/2 without TLS.
 func NewServer(h http.Handler) *http.Server {

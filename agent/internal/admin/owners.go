@@ -1,32 +1,37 @@
-package agent
+//go:build linux
+
+package admin
 
 import (
+	"context"
+	"errors"
+	"fmt"
 	"net/http"
 	"slices"
+	"sync"
 	"time"
 
+	"github.com/fingerpost/fingerpost/agent/collect"
 	"github.com/fingerpost/fingerpost/agent/report"
 	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/text/format"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
-func init() { handle(adminapi.Owners, (*Agent).viewOwners) }
-
 // viewOwners returns the owners of the namespace in the parameter "only", or of all namespaces. With
 // "unready=true", it includes the pods that receive no calls.
-func (a *Agent) viewOwners(r *http.Request) ([]OwnerView, error) {
+func (a *API) viewOwners(r *http.Request) ([]OwnerView, error) {
 	namespace := r.FormValue("only")
 	rows := []OwnerView{}
-	for _, o := range a.directory.Owners() {
+	for _, o := range a.Directory.Owners() {
 		if namespace != "" && o.Workload.Namespace != namespace {
 			continue
 		}
-		row := newOwnerView(o, a.peering.OnlyNode())
-		if x := a.peering.Exchange(); x != nil {
+		row := newOwnerView(o, a.Peering.OnlyNode())
+		if x := a.Peering.Exchange(); x != nil {
 			row.setPeer(o, x.Author(o.Key))
 		}
-		row.setChange(a.watcher.Change(o.Key))
+		row.setChange(a.Watcher.Change(o.Key))
 		rows = append(rows, row)
 	}
 	if r.FormValue(adminapi.UnreadyParam) == "true" {
@@ -37,12 +42,12 @@ func (a *Agent) viewOwners(r *http.Request) ([]OwnerView, error) {
 
 // addAbsentPods appends the pods that are absent from the directory to their owners' rows, and appends a row for each
 // owner that has only such pods.
-func (a *Agent) addAbsentPods(rows []OwnerView, namespace string) []OwnerView {
+func (a *API) addAbsentPods(rows []OwnerView, namespace string) []OwnerView {
 	index := map[string]int{}
 	for i := range rows {
 		index[rows[i].Key] = i
 	}
-	for _, p := range a.store.AbsentPods() {
+	for _, p := range a.Store.AbsentPods() {
 		if namespace != "" && p.Namespace != namespace {
 			continue
 		}
@@ -128,4 +133,43 @@ func utc(t time.Time) *time.Time {
 	}
 	t = t.UTC()
 	return &t
+}
+
+// recollectTimeout is how long a request waits for rediscovery.
+const recollectTimeout = 30 * time.Second
+
+// serveRecollect immediately rediscovers the owners that match the form value "owner".
+func (a *API) serveRecollect(r *http.Request) ([]Recollected, error) {
+	ctx, cancel := context.WithTimeout(r.Context(), recollectTimeout)
+	defer cancel()
+	owners, err := a.Explainer.FindOwners(r.FormValue("owner"))
+	if err != nil {
+		return nil, err
+	}
+	rows := make([]Recollected, len(owners))
+	var running sync.WaitGroup
+	for i, o := range owners {
+		running.Go(func() { rows[i] = a.recollect(ctx, o) })
+	}
+	running.Wait()
+	return rows, nil
+}
+
+func (a *API) recollect(ctx context.Context, o *nodecache.Owner) Recollected {
+	report, err := a.Collector.Recollect(ctx, o.Key)
+	if now := a.Directory.Owner(o.Key); now != nil {
+		o = now
+	}
+	switch {
+	case errors.Is(err, collect.ErrNotAsked):
+		report = collect.Report{Result: "failed", Detail: "this agent cannot query any of its pods"}
+		if o.Reason != "" {
+			report.Detail += ": " + o.Reason
+		}
+	case errors.Is(err, context.DeadlineExceeded):
+		report = collect.Report{Result: "failed", Detail: fmt.Sprintf("no response within %s; discovery continues in the background", recollectTimeout)}
+	case err != nil:
+		report = collect.Report{Result: "failed", Detail: err.Error()}
+	}
+	return Recollected{Owner: newOwnerView(o, a.Peering.OnlyNode()), Report: report}
 }

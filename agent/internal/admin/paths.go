@@ -1,4 +1,6 @@
-package agent
+//go:build linux
+
+package admin
 
 import (
 	"cmp"
@@ -9,21 +11,18 @@ import (
 
 	"github.com/fingerpost/fingerpost/bpf/observe"
 	"github.com/fingerpost/fingerpost/bpf/path"
-	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
-func init() { handle(adminapi.Paths, (*Agent).viewPaths) }
-
 // viewPaths lists the paths to all gRPC endpoints and to all other observed destinations. Pods are listed first.
-func (a *Agent) viewPaths(*http.Request) ([]PathView, error) {
-	observer := a.paths.Observer()
+func (a *API) viewPaths(*http.Request) ([]PathView, error) {
+	observer := a.Paths.Observer()
 	_ = observer.Read() // on error, use the previous snapshot
 	observed := map[netip.AddrPort]observe.Stat{}
 	observer.All(func(s observe.Stat) { observed[s.Destination] = s })
 	// The kubelet also probes unready pods, which are not in the directory.
 	local := map[netip.Addr]*nodecache.Pod{}
-	for _, r := range a.store.OnNode(a.config.nodeName()) {
+	for _, r := range a.Store.OnNode(a.Node) {
 		for _, addr := range append([]netip.Addr{r.Addr}, r.More...) {
 			if !r.HostNetwork {
 				local[addr] = &r.Pod
@@ -37,7 +36,7 @@ func (a *Agent) viewPaths(*http.Request) ([]PathView, error) {
 			views = append(views, a.viewPath(to, pod, node, observed))
 		}
 	}
-	for _, s := range a.explainer.Services() {
+	for _, s := range a.Explainer.Services() {
 		for _, e := range s.Endpoints {
 			if to, err := netip.ParseAddrPort(e.Address); err == nil { // skip host names
 				add(to, e.Pod, e.Node)
@@ -45,7 +44,7 @@ func (a *Agent) viewPaths(*http.Request) ([]PathView, error) {
 		}
 	}
 	for to := range observed {
-		if pod := cmp.Or(a.directory.PodAt(to.Addr()), local[to.Addr()]); pod != nil {
+		if pod := cmp.Or(a.Directory.PodAt(to.Addr()), local[to.Addr()]); pod != nil {
 			add(to, pod.String(), pod.Node)
 		} else {
 			add(to, "", "")
@@ -60,8 +59,8 @@ func (a *Agent) viewPaths(*http.Request) ([]PathView, error) {
 	return views, nil
 }
 
-func (a *Agent) viewPath(to netip.AddrPort, pod, node string, observed map[netip.AddrPort]observe.Stat) PathView {
-	route := a.paths.PathTo(to.Addr(), node)
+func (a *API) viewPath(to netip.AddrPort, pod, node string, observed map[netip.AddrPort]observe.Stat) PathView {
+	route := a.Paths.PathTo(to.Addr(), node)
 	v := PathView{Address: to.String(), Pod: pod, Node: node, Class: strings.ToLower(route.Class.String()), Link: route.Link, Reason: route.Reason}
 	if route.Class == path.Local || route.Class == path.Host {
 		v.Wired = &route.Wired
@@ -69,7 +68,7 @@ func (a *Agent) viewPath(to netip.AddrPort, pod, node string, observed map[netip
 	if route.Via.IsValid() {
 		v.Via = route.Via.String()
 	}
-	if cost, reachable := a.paths.Cost(to.Addr(), node); reachable {
+	if cost, reachable := a.Paths.Cost(to.Addr(), node); reachable {
 		v.CostUS = new(cost.Microseconds())
 	}
 	if s, ok := observed[to]; ok {

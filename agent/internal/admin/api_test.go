@@ -1,4 +1,6 @@
-package agent
+//go:build linux
+
+package admin
 
 import (
 	"net/http"
@@ -9,10 +11,10 @@ import (
 )
 
 func TestEveryEndpointOfTheTableIsServed(t *testing.T) {
-	mux := new(Agent).adminHandler().(*http.ServeMux)
+	mux := new(API).Handler().(*http.ServeMux)
 	for _, e := range adminapi.All() {
-		if handlers[e] == nil {
-			t.Errorf("%s has no handler: register one with handle", e.Path)
+		if new(API).handlers()[e] == nil {
+			t.Errorf("%s has no handler", e.Path)
 		}
 		if _, pattern := mux.Handler(httptest.NewRequest(e.Method, e.Path, nil)); pattern != e.Method+" "+e.Path {
 			t.Errorf("%s %s is routed to %q", e.Method, e.Path, pattern)
@@ -21,7 +23,7 @@ func TestEveryEndpointOfTheTableIsServed(t *testing.T) {
 }
 
 func TestHTTPAddressServesOnlyProbesAndMetrics(t *testing.T) {
-	mux := new(Agent).healthHandler().(*http.ServeMux)
+	mux := new(API).PublicHandler().(*http.ServeMux)
 	for _, e := range adminapi.All() {
 		_, pattern := mux.Handler(httptest.NewRequest(e.Method, e.Path, nil))
 		if want := e.Path == "/live" || e.Path == "/ready" || e.Path == "/metrics"; (pattern != "") != want {
