@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/fingerpost/fingerpost/agent/collect"
+	"github.com/fingerpost/fingerpost/agent/internal/admin"
 	"github.com/fingerpost/fingerpost/agent/internal/calls"
 	"github.com/fingerpost/fingerpost/agent/schedule"
 	"github.com/fingerpost/fingerpost/internal/budget"
@@ -343,3 +344,13 @@ func (c *Config) restConfig() (*rest.Config, error) {
 	config.UserAgent = "fingerpost/" + c.Version
 	return config, nil
 }
+
+// UnknownSocket returns the path of the socket that handles calls to unknown names. It is next to the ADS socket.
+func UnknownSocket(adsSocket string) string {
+	return filepath.Join(filepath.Dir(adsSocket), bootstrap.UnknownSocket)
+}
+
+// OwnAdminSocket returns the socket that a command should use for the admin socket at path. In a container whose PID 1
+// is an agent, this is that agent's private socket, so two containers that share the directory each reach their own
+// agent. Elsewhere, or if path is already a private socket, it returns path.
+func OwnAdminSocket(path string) string { return admin.ResolveSocket(path) }

@@ -8,11 +8,14 @@ import (
 	"strings"
 	"time"
 
-	"github.com/fingerpost/fingerpost/agent/internal/kernel"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/workloads"
+	"github.com/fingerpost/fingerpost/agent/internal/kernel"
+	"github.com/fingerpost/fingerpost/agent/internal/problems/outages"
 	"github.com/fingerpost/fingerpost/agent/report"
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/internal/health"
+	"github.com/fingerpost/fingerpost/internal/text/format"
+	"github.com/fingerpost/fingerpost/internal/text/shell"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -139,4 +142,37 @@ func (a *Agent) reportRejections() {
 // warnPod records a problem and its cause as an Event of a pod.
 func (a *Agent) warnPod(pod *nodecache.Pod, p Problem, cause string) {
 	a.writer.Say(report.PodWarning(pod, p.Kind().Event, p.Headline+": "+cause+". Fix: "+p.Advice()))
+}
+
+// discoveryProblems returns a problem for each revision whose last discovery failed. The next attempt can be hours away,
+// so the remedy has the command that starts one.
+func (a *Agent) discoveryProblems() (problems []Problem) {
+	for _, o := range a.directory.Owners() {
+		if o.Knowledge != nodecache.Failed {
+			continue
+		}
+		workload := format.ManagerOf(o.Workload, o.Key, o.Name)
+		p := diagnosis.DiscoveryFailed.Raise("discovery failed at its last attempt").Quoting(o.Reason).
+			Advising("make sure that the pods listen on their gRPC ports; then wait for the next attempt, or run " +
+				shell.Command("fingerpost diagnostics rediscover %s", workload.Namespace+"/"+workload.Name))
+		problems = append(problems, p.For(diagnosis.Subject{Namespace: workload.Namespace, Workload: workload.String()}))
+	}
+	return problems
+}
+
+// newOutages wires up the monitor of the failures that no sidecar reports. The explainer must already exist.
+func (a *Agent) newOutages() *outages.Monitor {
+	m := outages.New(outages.Options{
+		Explainer:   a.explainer,
+		Calls:       a.calls,
+		Redirection: a.redirection,
+		Clients:     a.server.Clients,
+		Warn: func(pod *nodecache.Pod, p Problem) {
+			if a.writer != nil {
+				a.writer.Say(report.PodWarning(pod, p.Kind().Event, p.Headline+": "+p.Cause()+". Fix: "+p.Advice()))
+			}
+		},
+	})
+	a.registry.MustRegister(m)
+	return m
 }

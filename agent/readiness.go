@@ -13,6 +13,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/text/format"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
+	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
 // firstCollectTimeout limits how long the agent waits, after the source has synced, for the first discovery attempt on
@@ -123,4 +124,31 @@ func (a *Agent) missingOwners() string {
 		names = append(names[:shown], "…")
 	}
 	return fmt.Sprintf("discovery pending for %s: %s", format.Plural(n, "revision"), strings.Join(names, ", "))
+}
+
+// startupWait is how long a call at the previous agent's placeholder waits for this agent to become ready.
+const startupWait = 10 * time.Second
+
+// clusterReadiness reports whether a cluster has endpoints. A starting agent does not know the redirect addresses yet,
+// and must not take them for those of deleted Services.
+func (a *Agent) clusterReadiness(namespace, cluster string) resources.Readiness {
+	ready := a.stages.Ready()
+	if resources.IsRedirected(cluster) && !ready.IsReached() {
+		return resources.Readiness{Reason: "the agent on this node is starting", Wait: startupWait, Ready: ready}
+	}
+	return a.compiler.Readiness(a.directory, namespace, cluster)
+}
+
+// canLease reports whether the agent may renew the sidecars' leases, because it can resolve any redirect address to
+// current endpoints. If not, it also returns the channel to wait for.
+func (a *Agent) canLease() (bool, <-chan struct{}) {
+	switch {
+	case !a.stages.Ready().IsReached():
+		return false, a.stages.Ready()
+	case !a.stages.CaughtUp().IsReached():
+		return false, a.stages.CaughtUp()
+	case a.redirection == nil:
+		return true, nil
+	}
+	return a.redirection.KnowsNumbers()
 }

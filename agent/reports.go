@@ -4,17 +4,20 @@ package agent
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/util/flowcontrol"
 
+	"github.com/fingerpost/fingerpost/agent/internal/detection"
 	"github.com/fingerpost/fingerpost/agent/report"
-	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
-	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/internal/cluster/startuptaint"
+	"github.com/fingerpost/fingerpost/internal/health"
+	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/ads"
 	"github.com/fingerpost/fingerpost/xds/resources"
@@ -131,4 +134,21 @@ func (a *Agent) newNodeClient() (rest.Interface, error) {
 		return nil, err
 	}
 	return kubeclient.NewREST(config, nil, corev1.SchemeGroupVersion, kubeclient.Codecs())
+}
+
+// reportDetected tells a Service's owner that one of its ports is load-balanced for a client on this node. The agents of
+// all the client's nodes write the same Event, which exists only once.
+func (a *Agent) reportDetected(p detection.Port, client detection.Client) {
+	if a.writer == nil {
+		return
+	}
+	a.writer.Say(report.Event{
+		Object: corev1.ObjectReference{
+			APIVersion: "v1", Kind: "Service", Namespace: p.Namespace, Name: p.Service, UID: types.UID(p.UID),
+		},
+		Own:    true,
+		Reason: report.ReasonHTTP2Detected,
+		Message: fmt.Sprintf("Detected HTTP/2 from %s to port %d, and load-balancing its requests. "+
+			"If the server keeps sessions in memory, opt out: %s", client, p.Port, p.OptOutCommand()),
+	})
 }

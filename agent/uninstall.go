@@ -3,6 +3,7 @@
 package agent
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -11,7 +12,9 @@ import (
 	"strings"
 
 	"github.com/fingerpost/fingerpost/agent/internal/admin"
+	"github.com/fingerpost/fingerpost/agent/internal/lifecycle/uninstallguard"
 	"github.com/fingerpost/fingerpost/bpf/redirect"
+	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
 	"github.com/fingerpost/fingerpost/internal/host/statedir"
 	"github.com/fingerpost/fingerpost/xds/ads/socket"
 )
@@ -153,4 +156,27 @@ func removeEmptyDir(dir string) ([]string, error) {
 		return nil, nil // a mount point
 	}
 	return []string{dir}, nil
+}
+
+// guardUninstall makes helm uninstall fail while pods depend on the agents.
+func (a *Agent) guardUninstall(ctx context.Context) {
+	if a.config.PodName == "" { // the chart did not start this agent
+		return
+	}
+	guard := uninstallguard.Guard{
+		Namespace: a.config.LeaseNamespace,
+		IsElected: a.writer.IsElected,
+		Pod:       a.store.WithUID,
+		Logger:    a.log,
+	}
+	config, err := a.config.restConfig()
+	if err == nil {
+		guard.API, err = kubeclient.New(config)
+	}
+	if err != nil {
+		a.log.Warn("failed to start the uninstall check", "error", err)
+		return
+	}
+	defer guard.API.Close()
+	guard.Run(ctx)
 }

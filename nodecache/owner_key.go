@@ -28,3 +28,9 @@ func ParseOwnerKey(s string) (OwnerKey, error) {
 	}
 	return OwnerKey{UID: uid, Revision: rev}, nil
 }
+
+// Name is the namespace and name of an object of a known kind.
+type Name struct{ Namespace, Name string }
+
+// String returns "namespace/name".
+func (n Name) String() string { return n.Namespace + "/" + n.Name }

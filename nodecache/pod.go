@@ -258,3 +258,42 @@ func (p *Pod) ownAddresses() iter.Seq[netip.Addr] {
 		}
 	}
 }
+
+// Dependency is a call target that a pod declares.
+type Dependency struct {
+	// Authority is the calls' authority, in lower case, without a trailing dot and with an optional port. It is empty
+	// if calls are addressed by gRPC service name only.
+	Authority string
+	// Service is the gRPC service, or empty for all services known at the authority.
+	Service string
+}
+
+// String returns the dependency in annotation syntax.
+func (d Dependency) String() string {
+	if d.Service == "" {
+		return d.Authority
+	}
+	return d.Authority + "/" + d.Service
+}
+
+// TLSMode is a pod's mTLS mode.
+type TLSMode uint8
+
+const (
+	// TLSDisabled pods have no mTLS sidecar. It is the zero value.
+	TLSDisabled TLSMode = iota
+	// TLSPermissive pods use mTLS with pods that support it, and plaintext with others.
+	TLSPermissive
+	// TLSStrict pods neither make nor accept plaintext calls.
+	TLSStrict
+)
+
+// String returns "disabled", "permissive" or "strict".
+func (m TLSMode) String() string {
+	return [...]string{TLSDisabled: "disabled", TLSPermissive: "permissive", TLSStrict: "strict"}[m]
+}
+
+// RefusesPlaintext reports whether other pods can reach the port only over mTLS.
+func (p *Pod) RefusesPlaintext(port uint16) bool {
+	return p.TLS == TLSStrict && !slices.Contains(p.PlaintextPorts, port)
+}

@@ -117,3 +117,26 @@ func (p *Policy) String() string {
 	}
 	return strings.Join(settings, ", ")
 }
+
+// ClusterAffinity selects the clusters whose endpoints a global Service prefers. The zero value prefers none.
+type ClusterAffinity uint8
+
+// The values of Cilium's service.cilium.io/affinity annotation.
+const (
+	AffinityLocal ClusterAffinity = iota + 1
+	AffinityRemote
+)
+
+// StreamLimit returns the lowest [PortInfo.StreamLimit] of one of the owner's pods, or 0 if it has none. The receiver
+// may be nil.
+func (o *Owner) StreamLimit(p *Pod) (lowest uint8) {
+	if o == nil || o.Info == nil {
+		return 0
+	}
+	for _, port := range o.Info.For(p) {
+		if port.StreamLimit != 0 && (lowest == 0 || port.StreamLimit < lowest) {
+			lowest = port.StreamLimit
+		}
+	}
+	return lowest
+}

@@ -2,6 +2,7 @@ package nodecache
 
 import (
 	"cmp"
+	"encoding/binary"
 	"slices"
 )
 
@@ -96,4 +97,46 @@ func mergeServicePorts(all []*ServicePorts) []*ServicePorts {
 	}
 	slices.SortFunc(out, func(a, b *ServicePorts) int { return a.Compare(b.Front) })
 	return out
+}
+
+// GRPCPort is a port that is marked as gRPC. The agent sends reflection queries only to such ports, and to
+// [PodView.TentativePorts].
+type GRPCPort struct {
+	Port uint16
+	// Why describes how the port was marked, such as [WhyAnnotation], "port name", "grpc probe" or "appProtocol of
+	// Service web".
+	Why string
+	// Plaintext is set if the marker rules out TLS. This is true of the annotation, a gRPC probe (the kubelet does not
+	// use TLS) and the appProtocol kubernetes.io/h2c.
+	Plaintext bool
+}
+
+// WhyAnnotation is the [GRPCPort.Why] of a port listed in the pod's annotation. Such a port is preferred if several
+// serve the same service.
+const WhyAnnotation = "annotation"
+
+// WhyPortName starts the [GRPCPort.Why] of a port that is marked only by its name. An appProtocol overrides such a
+// marker.
+const WhyPortName = "port name"
+
+// PortSet is an immutable set of ports. Unlike a slice, it can be compared with ==. The zero value is empty.
+type PortSet struct {
+	ports string // sorted, two bytes each
+}
+
+// NewPortSet returns the set of the given ports.
+func NewPortSet(ports ...uint16) PortSet {
+	var b []byte
+	for _, port := range slices.Compact(slices.Sorted(slices.Values(ports))) {
+		b = binary.BigEndian.AppendUint16(b, port)
+	}
+	return PortSet{string(b)}
+}
+
+// List returns the ports, sorted.
+func (s PortSet) List() (ports []uint16) {
+	for pair := range slices.Chunk([]byte(s.ports), 2) {
+		ports = append(ports, binary.BigEndian.Uint16(pair))
+	}
+	return ports
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"container/list"
 	"context"
+	"errors"
 	"slices"
 	"sync"
 
@@ -303,3 +304,14 @@ func (g gauges) Collect(ch chan<- prometheus.Metric) {
 		ch <- prometheus.MustNewConstMetric(runningDesc, prometheus.GaugeValue, float64(st.Running), string(st.Group))
 	}
 }
+
+var (
+	// ErrStopped indicates that the scheduler stopped before the job ran.
+	ErrStopped = errors.New("scheduler has stopped")
+
+	// ErrOverflow indicates that the queue was full, and the job was dropped; see [Options.Queue].
+	ErrOverflow = errors.New("scheduler queue is full")
+
+	// ErrCancelled indicates that Cancel removed the job from the queue.
+	ErrCancelled = errors.New("job was cancelled before it ran")
+)

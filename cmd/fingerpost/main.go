@@ -10,6 +10,8 @@ import (
 	"os/signal"
 	"path/filepath"
 	"regexp"
+	"runtime/debug"
+	"strconv"
 	"strings"
 	"syscall"
 
@@ -155,5 +157,14 @@ func rejectUnknownShells(root *cobra.Command) {
 		if completion.Name() == "completion" {
 			completion.RunE = func(cmd *cobra.Command, _ []string) error { return cmd.Help() }
 		}
+	}
+}
+
+// applyMemoryLimit makes Go collect garbage more aggressively before the container reaches its MEMORY_LIMIT. The
+// remaining 10% is for memory that the Go runtime does not manage.
+func applyMemoryLimit() {
+	limit, err := strconv.ParseInt(os.Getenv("MEMORY_LIMIT"), 10, 64)
+	if err == nil && limit > 0 && os.Getenv("GOMEMLIMIT") == "" {
+		debug.SetMemoryLimit(limit / 10 * 9)
 	}
 }

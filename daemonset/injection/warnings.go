@@ -1,6 +1,7 @@
 package injection
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/internal/annotations"
+	"github.com/fingerpost/fingerpost/internal/annotations/unmatched"
 )
 
 // The names of the policies, and of their bindings, that only warn.
@@ -206,4 +208,19 @@ func budgetPolicy(name, kind string, defaults Resources, validations []admission
 	b := validatingBinding(name, admissionv1.Warn)
 	b.Spec.ParamRef = &admissionv1.ParamRef{Selector: &metav1.LabelSelector{}, ParameterNotFoundAction: new(admissionv1.AllowAction)}
 	return []any{p, b}
+}
+
+// noteUnmatched gives each workload a warning for the callers and methods in its annotations that are likely mistakes.
+func noteUnmatched(workloads []*workload) {
+	accounts := unmatched.NewAccounts(unmatched.Manifests)
+	for _, w := range workloads {
+		if spec := &w.template.Spec; w.skipped == "" {
+			accounts.Add(w.namespace, cmp.Or(spec.ServiceAccountName, spec.DeprecatedServiceAccount, "default"), w.name)
+		}
+	}
+	for _, w := range workloads {
+		pod := annotations.ParsePod(w.namespace, w.template.Annotations)
+		w.ignored = append(w.ignored, accounts.Callers(w.namespace, pod.RateLimits...)...)
+		w.ignored = append(w.ignored, unmatched.Methods(pod, nil)...)
+	}
 }

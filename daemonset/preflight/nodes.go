@@ -12,11 +12,12 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/version"
 
-	"github.com/fingerpost/fingerpost/internal/text/format"
 	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
 	"github.com/fingerpost/fingerpost/internal/cluster/podstatus"
 	"github.com/fingerpost/fingerpost/internal/cluster/startuptaint"
+	"github.com/fingerpost/fingerpost/internal/text/format"
 )
 
 // nodes summarizes the cluster's nodes.
@@ -221,4 +222,19 @@ func (c *cluster) checkVersions(images map[string][]string) {
 	}
 	c.add(about, Note, strings.Join(all, "; "),
 		"adjacent minor versions are compatible; unless an upgrade is in progress, check for a stalled rollout").Inspect = c.inspectAgents(showRollout)
+}
+
+// skipsRestarts reports whether a kubelet of this version, after its own restart, no longer restarts the containers of
+// pods whose native sidecar has a startup probe (kubernetes/kubernetes#137146).
+func skipsRestarts(kubeletVersion string) bool {
+	v, err := version.ParseGeneric(kubeletVersion)
+	return err == nil && v.Major() == 1 && v.Minor() == 35 && v.Patch() < 4
+}
+
+func (c *cluster) checkKubelets() {
+	if len(c.nodes.skipRestarts) > 0 {
+		c.add("kubelet", Note, "version 1.35.0 to 1.35.3 on "+describeNodes(c.nodes.skipRestarts),
+			"after a kubelet restart, crashed containers of pods with a sidecar may not restart: "+
+				"upgrade these nodes to 1.35.4 or later")
+	}
 }

@@ -1,5 +1,7 @@
 package adminapi
 
+import "encoding/json"
+
 // Merge is a strategy for a cluster-wide response. Package agents implements the strategies.
 type Merge int
 
@@ -32,3 +34,19 @@ const (
 	// MergeUnusedMethods returns one agent's methods, with the silent clients of all nodes.
 	MergeUnusedMethods
 )
+
+// Raw is a decoded value together with its original JSON, which may have fields of a newer agent. It is encoded as the
+// original JSON: use [Override] to apply changes.
+type Raw[T any] struct {
+	Value T
+	JSON  json.RawMessage
+}
+
+// UnmarshalJSON implements [json.Unmarshaler].
+func (r *Raw[T]) UnmarshalJSON(data []byte) error {
+	r.JSON = append(json.RawMessage(nil), data...)
+	return json.Unmarshal(data, &r.Value)
+}
+
+// MarshalJSON implements [json.Marshaler].
+func (r Raw[T]) MarshalJSON() ([]byte, error) { return r.JSON.MarshalJSON() }

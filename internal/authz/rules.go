@@ -5,8 +5,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/fingerpost/fingerpost/internal/text/format"
+	"k8s.io/apimachinery/pkg/util/validation"
+
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/text/format"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -236,4 +238,29 @@ func ParseCaller(text string) (mtls.Identity, bool) {
 	caller, ok := mtls.ParseIdentity(uri, nil)
 	caller.Workload = workload
 	return caller, ok && nameSyntax.MatchString(workload) && namespaceSyntax.MatchString(caller.Namespace) && nameSyntax.MatchString(caller.ServiceAccount)
+}
+
+// IdentityOf returns the identity for the certificate of a pod that runs with a service account.
+func IdentityOf(pod *nodecache.Pod, serviceAccount string) mtls.Identity {
+	name := TargetOf(WorkloadOf(pod)).Name
+	// An owner name can have characters that a DNS name in a certificate cannot.
+	if len(validation.IsDNS1123Subdomain(name)) > 0 {
+		name = pod.Name
+	}
+	return mtls.Identity{Namespace: pod.Namespace, ServiceAccount: serviceAccount, Workload: name, UID: pod.UID}
+}
+
+// AllowsAllByOmission reports whether the rule allows all calls, or all methods of a service, without a wildcard. That
+// may be an accident, because kubectl and the API server drop a field without a value. The chart's
+// authorization-warnings.yaml has the same conditions.
+func (r Rule) AllowsAllByOmission() bool {
+	return r.GRPC == nil && r.Ports == nil && r.AllCalls == nil ||
+		slices.ContainsFunc(r.GRPC, func(s GRPCService) bool { return s.Methods == nil })
+}
+
+// HasWildcard reports whether the rule has AllCalls or the method [Any]. For agents of v0.3.0 and earlier, a policy with
+// such a rule is invalid and allows nothing.
+func (r Rule) HasWildcard() bool {
+	return r.AllCalls != nil ||
+		slices.ContainsFunc(r.GRPC, func(s GRPCService) bool { return slices.Contains(s.Methods, Any) })
 }

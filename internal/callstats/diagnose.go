@@ -155,3 +155,61 @@ func DiagnosePods(pods []PodSum) (problems []diagnosis.Problem) {
 	}
 	return problems
 }
+
+// IsFailing reports whether an agent has found that the connections keep failing, or else applies [AreFailing] to those
+// that sidecars have counted in the last minute.
+func (c *ConnectionSum) IsFailing() bool {
+	if c.Diagnosed {
+		return true
+	}
+	var failed uint64
+	for _, reason := range []string{ConnectionDenied, ConnectionRefused, ConnectionNoEndpoint, ConnectionUnreachable} {
+		failed += c.Failed[reason].Minute
+	}
+	return AreFailing(failed, c.Opened.Minute+failed)
+}
+
+// DiagnoseConnections returns the problems of tunneled and passed-through connections that no agent has raised.
+func DiagnoseConnections(sums []ConnectionSum) (problems []diagnosis.Problem) {
+	for _, c := range sums {
+		if c.IsFailing() && !c.Diagnosed {
+			to := &Row{Caller: c.Caller, Callee: c.Callee, Service: c.Service}
+			problems = append(problems, diagnosis.ConnectionsFailing.Raise("connections from %s to port %d of %s failed in the last minute: %s",
+				c.Caller, c.Port, to.QualifiedCalleeName(), c.DescribeFailures()))
+		}
+	}
+	return problems
+}
+
+const (
+	// A rollout or one lost connection can fail a few calls of a healthy destination.
+	minFailingCalls = 5
+	// minFailingShare is about the share at which the chart's FingerpostCallsFail alerts fire.
+	minFailingShare = 0.01
+)
+
+// AreFailing reports whether so many of the last minute's calls or connections failed that a view should lead with
+// them. Fewer failures are a plain fact. total may be less than failed, because counters lag behind individual calls.
+func AreFailing(failed, total uint64) bool {
+	share := float64(failed) / float64(max(total, failed, 1))
+	if failed < minFailingCalls {
+		return failed > 1 && share > 0.5 // a rarely called destination can be down, too
+	}
+	return IsFailingShare(share)
+}
+
+// IsFailingShare is the part of [AreFailing] that applies to a predicted fraction of calls, which has no count.
+func IsFailingShare(share float64) bool { return share >= minFailingShare }
+
+// IsFailing applies [AreFailing] to the sum.
+func (s *Sum) IsFailing() bool { return AreFailing(s.Failed, s.Minute) }
+
+// IsPodFailing applies [AreFailing] to one of the pods whose calls the sum covers. Counters do not name pods, so it
+// compares the pod's individual failed calls with an equal share of all calls. complete is false if more may have failed.
+func (s *Sum) IsPodFailing(failed, pods int, complete bool) bool {
+	n := uint64(failed)
+	if !complete && n >= minFailingCalls {
+		n = max(n, s.Failed)
+	}
+	return AreFailing(n, s.Minute/uint64(max(pods, 1)))
+}

@@ -1,6 +1,11 @@
 package callstats
 
-import "time"
+import (
+	"fmt"
+	"time"
+
+	"github.com/fingerpost/fingerpost/internal/text/format"
+)
 
 // StatListenerTimeout is the counter that Envoy increments when it stops waiting for its first listeners.
 const StatListenerTimeout = "listener_manager.lds.init_fetch_timeout"
@@ -22,4 +27,16 @@ func (f *Fallbacks) Add(other Fallbacks) {
 	if other.Last.After(f.Last) {
 		f.Last = other.Last
 	}
+}
+
+// Notes returns a line for each way in which the pod has used the ClusterIP instead of its agent's configuration.
+func (f Fallbacks) Notes() (notes []string) {
+	if f.StartedWithoutAgent {
+		notes = append(notes, "started without an agent; calls skipped load balancing and routes until the agent returned")
+	}
+	if f.Calls > 0 || f.Connections > 0 {
+		notes = append(notes, fmt.Sprintf("%s and %s fell back to the ClusterIP while the agent was unavailable; last reported at %s",
+			format.Plural(int(f.Calls), "call"), format.Plural(int(f.Connections), "TCP connection"), format.Age(f.Last)))
+	}
+	return notes
 }

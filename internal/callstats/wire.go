@@ -149,3 +149,35 @@ func ParseResponseTag(path string) (ResponseTag, bool) {
 	}
 	return ResponseTag{m[1], m[2], m[3], m[4], m[5]}, true
 }
+
+const (
+	// CounterLogName is the access log that replaces the counters under [StatScope] if a sidecar cannot use Envoy's stats
+	// logger. Each entry is one increment. Its only custom tag has the counter's name as the key, and the counter's
+	// [TagCall] as the value.
+	CounterLogName = "fingerpost-counters"
+	// StatLogsDropped counts the access log entries that Envoy dropped because the agent read too slowly.
+	StatLogsDropped = "access_logs.grpc_access_log.logs_dropped"
+)
+
+// The access log in which a sidecar lists its open inbound tunnels, so that the agent can close those that are no longer
+// allowed.
+const (
+	TunnelLogName = "fingerpost-tunnels"
+	// RuntimeTunnelLog is the runtime key that turns the log on (100) or off (0, the default).
+	RuntimeTunnelLog = "fingerpost.tunnels"
+	// TunnelLogInterval is the interval between the entries for one tunnel. From bootstrap version 4, it also replaces
+	// [OpenStreamInterval], because a listener has only one interval.
+	TunnelLogInterval = 5 * time.Second
+	// TunnelCallerNames is the filter state with the comma-separated DNS names in the caller's certificate.
+	TunnelCallerNames = "fingerpost.names"
+)
+
+// The log [AccessLogName] has further evidence for the load balancer.
+const (
+	// RuntimeSlowFrom is the runtime key for the duration, in milliseconds, from which a sidecar logs every call.
+	// RuntimeFastUpTo must be one less, because Envoy cannot negate a filter. They require bootstrap version 5.
+	RuntimeSlowFrom, RuntimeFastUpTo = "fingerpost.slow_from_ms", "fingerpost.fast_up_to_ms"
+	// AttemptsMetadata is the dynamic metadata namespace of AttemptsKey, which lists the IP:PORT of a call's attempts, in
+	// order and separated by commas. Only clusters that hedge, or retry calls that a server has started, set it.
+	AttemptsMetadata, AttemptsKey = "fingerpost.attempts", "endpoints"
+)

@@ -117,3 +117,38 @@ type Sidecar struct {
 	// PodAddrs has the pod's address in each IP family, or zero values. No rule applies to the pod's connections to them.
 	PodAddrs [2]netip.Addr
 }
+
+// Changes is an update of the redirected destinations. A destination with the zero rule is removed.
+type Changes struct {
+	// Services take precedence over Pods if the eBPF maps are full, within the share of their namespace.
+	Services, Pods []Destination
+	// NamespaceOf returns the namespace of the Service or pod with an address. If it is nil, all share one namespace.
+	NamespaceOf func(netip.Addr) string
+	// IsComplete also removes the destinations that are not listed.
+	IsComplete bool
+}
+
+// Numbered is a destination with the loopback address that stands for it.
+type Numbered struct {
+	Addr   netip.AddrPort
+	Number netip.Addr
+}
+
+// Headless describes a headless Service that has opted in to load balancing. A call is load-balanced if it arrives at a
+// member and its authority names the Service. Any other call to a member goes to the member's pod.
+type Headless struct {
+	// IsBalanced is false after the Service has opted out, while connections to its former members may be open.
+	IsBalanced bool
+	Members    []Member
+}
+
+// Member is a gRPC port of a pod of a headless Service, in one IP family.
+type Member struct {
+	Addr netip.AddrPort `json:"address"`
+	// Port is the port of the Service.
+	Port uint16 `json:"port"`
+	// Pod is the UID of the pod.
+	Pod string `json:"pod"`
+	// Number is the redirect address, once it is known. It stays valid for open connections after the pod is gone.
+	Number netip.Addr `json:"number"`
+}

@@ -77,3 +77,41 @@ func (r *runner) measureInPackage(ctx context.Context, dir, test string, flags .
 	}
 	return figures, nil
 }
+
+// idle compares the CPU time of an idle agent with v0.2.0's, without pods and for 100 strict pods. It needs root.
+var idle = benchmark{names: []string{"idle/no-pods", "idle/100-strict-pods"}, run: runIdle}
+
+func runIdle(ctx context.Context, r *runner) ([]result, error) {
+	rounds := "3"
+	if r.short {
+		rounds = "1"
+	}
+	r.progress("idle: %s rounds of 80 s", rounds)
+	f, err := r.measureInTest(ctx, "TestIdleCost", "-cost-rounds", rounds, "-idle-pods", "100", "-idle-time", "15s")
+	if err != nil {
+		return nil, err
+	}
+	return []result{
+		newResult("idle/no-pods", "millicores", f["current/empty"], f["v0.2.0/empty"]),
+		newResult("idle/100-strict-pods", "millicores", f["current/pods"]-f["current/empty"], f["v0.2.0/pods"]-f["v0.2.0/empty"]),
+	}, nil
+}
+
+// lease compares the CPU use of an agent with 110 idle sidecars, and of each sidecar, with v0.3.0's agent, which renews
+// no leases. It needs root; see TestLeaseCost in test/e2e/costs.
+var lease = benchmark{names: []string{"lease/agent", "lease/sidecar"}, run: runLease}
+
+func runLease(ctx context.Context, r *runner) ([]result, error) {
+	sidecars, each := "110", "20s"
+	if r.short {
+		sidecars, each = "5", "5s"
+	}
+	r.progress("lease: %s sidecars, %s per agent", sidecars, each)
+	f, err := r.measureInTest(ctx, "TestLeaseCost", "-cost-sidecars", sidecars, "-idle-time", each)
+	if err != nil {
+		return nil, err
+	}
+	agent := newResult("lease/agent", "millicores", f["current/agent"], f["v0.3.0/agent"])
+	agent.Target, agent.Met = "at most 20 millicores above the baseline", new(agent.Value <= agent.Baseline+20)
+	return []result{agent, newResult("lease/sidecar", "millicores", f["current/sidecar"], f["v0.3.0/sidecar"])}, nil
+}

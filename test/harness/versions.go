@@ -1,6 +1,7 @@
 package harness
 
 import (
+	"fmt"
 	"net"
 	"path/filepath"
 	"slices"
@@ -8,6 +9,9 @@ import (
 	"testing"
 
 	"k8s.io/client-go/rest"
+
+	"github.com/fingerpost/fingerpost/bpf/cgroup"
+	"github.com/fingerpost/fingerpost/tools"
 )
 
 // StartReplica starts another API server with the same etcd, credentials and flags, as in a highly available control
@@ -45,4 +49,34 @@ func (s *APIServer) Upgrade(t testing.TB, tool string, args ...string) {
 	s.bin = Tool(t, tool)
 	s.args = append(s.args, args...)
 	s.Restart(t)
+}
+
+// HelmWithoutHooks is a prefix for shell scripts that makes Helm skip hooks, whose pods never finish without a kubelet.
+const HelmWithoutHooks = `helm() { case $1 in upgrade | uninstall) set -- "$@" --no-hooks ;; esac; command helm "$@"; }` + "\n"
+
+// KernelAtLeast reports whether the running kernel has the given version or a later one.
+func KernelAtLeast(major, minor int) bool {
+	var hasMajor, hasMinor int
+	_, _ = fmt.Sscanf(cgroup.Kernel(), "%d.%d", &hasMajor, &hasMinor)
+	return hasMajor > major || hasMajor == major && hasMinor >= minor
+}
+
+// The commits of the releases v0.1.0 and v0.2.0.
+const (
+	FirstRelease  = tools.FirstRelease
+	SecondRelease = tools.SecondRelease
+)
+
+// Release returns the path of a fingerpost binary built from a commit of this repository. The binary is built once and
+// kept in the tools cache. The test is skipped under -short, and fails if the clone lacks the commit.
+func Release(t testing.TB, commit string) string {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("-short: skipping a test that builds a release")
+	}
+	path, err := tools.Release(t.Context(), commit)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return path
 }

@@ -5,12 +5,16 @@
 package refdocs
 
 import (
+	"cmp"
 	"embed"
 	"fmt"
 	"io/fs"
 	"path"
 	"strings"
 	"text/template"
+
+	"github.com/fingerpost/fingerpost/internal/budget"
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
 )
 
 //go:embed templates
@@ -82,4 +86,40 @@ func walkSources(repo fs.FS, ext string, visit func(name string, text []byte) er
 		}
 		return visit(name, text)
 	})
+}
+
+const limitsPage = "docs/reference/limits.md"
+
+// withLimits returns the limits page with its first table generated from [budget.Limits].
+func withLimits(repo fs.FS) (string, error) {
+	lines := []string{row("Limit", "For", "Size", "Scales with", "When exceeded"), "|---|---|---|---|---|"}
+	for _, l := range budget.Limits {
+		size := l.FormatSize(l.Size) + " per " + cmp.Or(l.Per, "namespace")
+		if l.Room != "" {
+			size += ": " + l.Room
+		}
+		var scales []string
+		if l.FollowsMemory {
+			scales = append(scales, "memory")
+		}
+		if l.IsBudget {
+			scales = append(scales, "factor")
+		}
+		lines = append(lines, row(code(l.Name), l.Subject, size, strings.Join(scales, ", "), l.Effect))
+	}
+	return withTable(repo, limitsPage, lines)
+}
+
+const troubleshootingPage = "docs/operations/troubleshooting.md"
+
+// withProblems returns the troubleshooting page with the table of problems generated from the catalog.
+func withProblems(repo fs.FS) (string, error) {
+	lines := []string{row("Code", "Severity", "Problem", "Remedy"), "|---|---|---|---|"}
+	for _, k := range diagnosis.Catalog() {
+		link := strings.TrimPrefix(path.Join("..", k.Docs), "../operations/")
+		link = strings.TrimPrefix(link, path.Base(troubleshootingPage))
+		remedy := strings.ToUpper(k.Remedy[:1]) + k.Remedy[1:]
+		lines = append(lines, row(code(k.Code), string(k.Severity), "["+k.Headline+"]("+link+")", remedy))
+	}
+	return withTable(repo, troubleshootingPage, lines)
 }

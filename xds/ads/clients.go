@@ -2,6 +2,7 @@ package ads
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"slices"
 	"time"
@@ -193,4 +194,18 @@ func (s *Server) countSlow() (n int) {
 		st.mu.Unlock()
 	}
 	return n
+}
+
+// ClientInfo describes a client at the start of its stream.
+type ClientInfo struct {
+	// Node is never nil. Its id is the authenticated pod, or the value that the client sent if it is not authenticated.
+	Node   *corev3.Node
+	Delta  bool
+	Proved bool // whether the client is authenticated
+	// Token is the stream's unverified bearer token, if any.
+	Token string
+	// Network is the network namespace cookie; see [Caller].
+	Network uint64
+	// Context is the context of the stream's gRPC call.
+	Context context.Context
 }

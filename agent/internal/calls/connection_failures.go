@@ -1,14 +1,19 @@
 package calls
 
 import (
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
 
 	dto "github.com/prometheus/client_model/go"
 
+	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/attribution"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/decode"
+	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/ledger"
+	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/ejection"
+	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
@@ -84,4 +89,20 @@ func (r *Receiver) notifyFailure(st *stream, level ejection.Level) {
 		f.level, f.notified = level, time.Now()
 		r.o.ConnectionFailed(st.ctx, st.nodeID, level)
 	}
+}
+
+// CallerOf returns the caller that a pod's calls and connections are counted under.
+func CallerOf(pod *nodecache.Pod) callstats.Party {
+	return attribution.PartyOf(pod.Workload, pod.OwnerName).Stable()
+}
+
+// ConnectionKey returns the key of a pod's unencrypted connections to an address.
+func (r *Receiver) ConnectionKey(from *nodecache.Pod, to netip.AddrPort) callstats.ConnectionKey {
+	return r.resolver.ResolveConnection(CallerOf(from), to)
+}
+
+// CountFailedConnections counts connections that the kernel has just seen fail. reason is a key of
+// [callstats.ConnectionCounts.Failed].
+func (r *Receiver) CountFailedConnections(key callstats.ConnectionKey, reason string, n uint64) {
+	r.withLedger(func(l *ledger.Ledger) { l.CountFailedConnections(key, reason, n, time.Now()) })
 }

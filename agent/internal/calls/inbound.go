@@ -4,13 +4,14 @@ import (
 	"fmt"
 	"time"
 
+	accesslog "github.com/envoyproxy/go-control-plane/envoy/data/accesslog/v3"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
+	"github.com/fingerpost/fingerpost/agent/internal/calls/inbound"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/attribution"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/authzreport"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/ledger"
-	"github.com/fingerpost/fingerpost/agent/internal/calls/inbound"
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/nodecache"
@@ -98,4 +99,13 @@ func (r *Receiver) TunneledGRPC(namespace string, days int) (workloads []callsta
 	var tunneled map[inbound.Server][]uint16
 	r.withLedger(func(l *ledger.Ledger) { tunneled = l.Inbound.TunneledPorts(days, time.Now()) })
 	return r.authz.ServingGRPC(namespace, tunneled)
+}
+
+// addOpenTunnels passes the entries of an authenticated sidecar's tunnel log to Options.OpenTunnels. Entries that arrive
+// before the authentication are dropped, because the sidecar repeats them.
+func (r *Receiver) addOpenTunnels(st *stream, entries []*accesslog.HTTPAccessLogEntry) {
+	r.updateCaller(st, false)
+	if c := st.caller; c != nil && c.Authenticated && c.TLSPod != nil && r.o.OpenTunnels != nil {
+		r.o.OpenTunnels(c.TLSPod.UID, entries)
+	}
 }

@@ -8,8 +8,8 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/ledger"
 	"github.com/fingerpost/fingerpost/internal/callstats"
-	"github.com/fingerpost/fingerpost/internal/text/format"
 	"github.com/fingerpost/fingerpost/internal/health"
+	"github.com/fingerpost/fingerpost/internal/text/format"
 )
 
 // Report returns the response of /calls.
@@ -63,4 +63,11 @@ func (r *Receiver) Silent() []callstats.Silent {
 		return []callstats.Silent{}
 	}
 	return append([]callstats.Silent{}, r.o.Silent()...)
+}
+
+// IsStalled reports whether the sidecar of a pod ("namespace/name") is connected, but has stopped reporting, as when it
+// is frozen.
+func (r *Receiver) IsStalled(pod string) (isStalled bool) {
+	r.withLedger(func(l *ledger.Ledger) { isStalled = l.IsStalled(pod, time.Now()) })
+	return isStalled
 }

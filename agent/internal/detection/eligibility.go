@@ -1,9 +1,11 @@
 package detection
 
 import (
+	"net/netip"
 	"slices"
 	"strings"
 
+	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
@@ -83,4 +85,54 @@ func IsUnmarked(dir *nodecache.Directory, pod nodecache.PodView, port uint16) bo
 	}
 	info := dir.CollectResult(pod.Owner).Info
 	return info == nil || !slices.ContainsFunc(info.For(pod.Pod), func(p nodecache.PortInfo) bool { return p.Port == port })
+}
+
+// MarkingOf returns how to mark a port of a Service as gRPC.
+func MarkingOf(s *nodecache.ServiceView) callstats.Marking {
+	protocol, hasTLS := "grpc", len(s.Endpoints) > 0
+	for i := range s.Endpoints {
+		pod := s.Endpoints[i].Pod
+		hasTLS = hasTLS && pod.Pod != nil && pod.TLS != nodecache.TLSDisabled
+		if pod.Pod != nil && !pod.AllowsQueries() {
+			protocol = "kubernetes.io/h2c" // the marker must also rule out TLS
+		}
+	}
+	return callstats.Marking{AppProtocol: protocol, Warning: MarkingWarning(hasTLS)}
+}
+
+// MarkingWarning returns which calls can fail once a port is marked, depending on whether all its servers have mTLS.
+func MarkingWarning(hasTLS bool) string {
+	if hasTLS {
+		return "AuthorizationPolicies then treat the port as gRPC, so check their rules first"
+	}
+	return "calls from strict pods then fail, unless you enable mTLS on the server first"
+}
+
+// OptOutCommand returns the shell command that ends the detection of a port.
+func (p Port) OptOutCommand() string {
+	return callstats.Marking{AppProtocol: "tcp"}.Command(p.ServiceName().String(), p.Port)
+}
+
+// HeadlessServiceAt returns the headless Service that leads clients to a pod's address and port. If there are several,
+// it returns the first by name.
+func HeadlessServiceAt(dir *nodecache.Directory, to netip.AddrPort) (_ nodecache.Name, found bool) {
+	pod, _ := dir.PodViewAt(to.Addr())
+	var listing, others []nodecache.Name
+	for _, e := range pod.Endpoints {
+		switch {
+		case !e.Service.Headless:
+		case e.Service.HasPort(to.Port()):
+			listing = append(listing, e.Service.Key())
+		default: // DNS returns the pod's address for any port
+			others = append(others, e.Service.Key())
+		}
+	}
+	byName := func(a, b nodecache.Name) int { return strings.Compare(a.String(), b.String()) }
+	switch {
+	case len(listing) > 0:
+		return slices.MinFunc(listing, byName), true
+	case len(others) > 0:
+		return slices.MinFunc(others, byName), true
+	}
+	return nodecache.Name{}, false
 }

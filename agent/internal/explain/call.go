@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	"google.golang.org/genproto/googleapis/rpc/code"
 	"google.golang.org/grpc/codes"
@@ -19,8 +20,8 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/publish"
 	"github.com/fingerpost/fingerpost/agent/journal"
 	"github.com/fingerpost/fingerpost/agent/kube"
-	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/internal/text/suggest"
@@ -476,4 +477,36 @@ func (c *Call) conclude() {
 	}
 	c.addAdvice(c.Do)
 	c.addDecisions(c.Decisions)
+}
+
+// bootstrapVersion returns the version of the calling pod's newest client, or the current version if it has none.
+func (c *call) bootstrapVersion() int {
+	if len(c.clients) == 0 {
+		return resources.LatestBootstrapVersion
+	}
+	client, _ := resources.ParseClient(c.clients[len(c.clients)-1].Node)
+	return client.Shape
+}
+
+// redirectedCluster returns the call's cluster if it is redirected via number and no route applies. isShared reports
+// whether the cluster receives calls to any gRPC service, so that the pods reject unknown services themselves.
+func (c *call) redirectedCluster(number netip.Addr) (name string, isShared bool) {
+	if c.isHTTP {
+		return resources.RedirectedCluster(number, ""), false
+	}
+	if name, ok := c.Compiler.SharedCluster(c.bootstrapVersion(), number); ok {
+		return name, true
+	}
+	return resources.RedirectedCluster(number, c.name.Service), false
+}
+
+// ackTime is how long a sidecar on a busy node may take to acknowledge a resource.
+const ackTime = 2 * time.Second
+
+// isBackendInFlight reports whether a route's backend is queued for a sidecar that requests its clusters on demand, or
+// has just been sent. Its calls wait for the backend, and do not fail.
+func (c *call) isBackendInFlight(id xds.ID, h *ads.Holding) bool {
+	isOverdue := !h.Since.IsZero() && time.Since(h.Since) >= ackTime
+	isInFlight := (h.State == ads.Sent || h.State == ads.Waiting) && !isOverdue
+	return isInFlight && c.mode.OnDemand() && resources.IsRouteBackend(id.Name)
 }

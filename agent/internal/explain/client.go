@@ -9,9 +9,10 @@ import (
 	"strings"
 
 	"github.com/fingerpost/fingerpost/agent/kube"
+	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
-	"github.com/fingerpost/fingerpost/internal/text/format"
 	"github.com/fingerpost/fingerpost/internal/health"
+	"github.com/fingerpost/fingerpost/internal/text/format"
 	"github.com/fingerpost/fingerpost/internal/text/shell"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
@@ -369,4 +370,19 @@ func (e *Explainer) explainNotRedirected(c *ads.Client, node *resources.Client) 
 		return problem{"the kernel is not redirecting the pod's connections", do("check the agent's log")}
 	}
 	return problem{}
+}
+
+// addProxyless adds the calls of proxyless clients that match keep, and reports whether there are any.
+func (e *Explainer) addProxyless(out *Explanation, report *callstats.Report, keep func(*callstats.Row) bool) bool {
+	var sum callstats.ProxylessRate
+	for _, r := range report.Proxyless {
+		if keep(r.Ends()) {
+			sum.Add(r.ProxylessRate)
+		}
+	}
+	if sum.PerSecond > 0 {
+		out.add(aboutReported, "proxyless calls from node %q in the last minute: %s; methods, statuses and latencies are unknown",
+			plain(e.Node), plain(sum.Describe()))
+	}
+	return sum.PerSecond > 0
 }

@@ -13,8 +13,9 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/mtls/tlsstatus"
 	"github.com/fingerpost/fingerpost/agent/journal"
 	"github.com/fingerpost/fingerpost/agent/kube"
-	"github.com/fingerpost/fingerpost/internal/text/format"
 	"github.com/fingerpost/fingerpost/internal/annotations/unmatched"
+	"github.com/fingerpost/fingerpost/internal/health"
+	"github.com/fingerpost/fingerpost/internal/text/format"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -184,4 +185,17 @@ func (e *Explainer) addOwner(out *Explanation, o *nodecache.Owner, pod *nodecach
 	for _, p := range o.Info.For(pod) {
 		out.add(topic{label: fmt.Sprintf("port %d", p.Port)}, "%s", describePort(&p)).as(detail)
 	}
+}
+
+// explainHandover returns why the agent cannot trace the connections of the calling pod while it stops or hands
+// over, or "" otherwise. The eBPF programs that it has released keep redirecting.
+func (c *call) explainHandover() phrase {
+	if c.From == "" || c.proxyless || c.Redirection == nil {
+		return ""
+	}
+	hasReleased := c.Redirection.DisabledReason() != "" && c.Health.Get(health.Redirect).State == health.StateOn
+	if !hasReleased {
+		return ""
+	}
+	return "the agent is being replaced, and no longer controls the redirection of the pod's connections"
 }

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	authorizationv1 "k8s.io/api/authorization/v1"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -210,4 +211,25 @@ func (c *Client) EachAgentPod(ctx context.Context, namespace string, f func(*cor
 		path = "/api/v1/namespaces/" + url.PathEscape(namespace) + "/pods"
 	}
 	return Each(ctx, c, path, "app.kubernetes.io/name=fingerpost", f)
+}
+
+// CanI reports whether the client's own user may perform an action, like kubectl auth can-i.
+func (c *Client) CanI(ctx context.Context, action authorizationv1.ResourceAttributes) (bool, error) {
+	spec := authorizationv1.SelfSubjectAccessReviewSpec{ResourceAttributes: &action}
+	return c.review(ctx, "SelfSubjectAccessReview", spec)
+}
+
+// CanUser reports whether another user may perform an action. It needs permission to create SubjectAccessReviews.
+func (c *Client) CanUser(ctx context.Context, spec authorizationv1.SubjectAccessReviewSpec) (bool, error) {
+	return c.review(ctx, "SubjectAccessReview", spec)
+}
+
+func (c *Client) review(ctx context.Context, kind string, spec any) (bool, error) {
+	version := authorizationv1.SchemeGroupVersion.String()
+	request := map[string]any{"apiVersion": version, "kind": kind, "spec": spec}
+	var response struct {
+		Status authorizationv1.SubjectAccessReviewStatus
+	}
+	err := c.Send(ctx, http.MethodPost, "/apis/"+version+"/"+strings.ToLower(kind)+"s", nil, request, &response)
+	return response.Status.Allowed && !response.Status.Denied, err
 }

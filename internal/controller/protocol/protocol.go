@@ -6,7 +6,10 @@
 // is published in a ConfigMap in every namespace.
 package protocol
 
-import "time"
+import (
+	"encoding/json"
+	"time"
+)
 
 const (
 	// Audience is the audience of the projected tokens that authenticate pods and agents.
@@ -115,3 +118,26 @@ type Trust struct {
 
 // TrustInterval is the interval at which an agent polls the CA bundle.
 const TrustInterval = 5 * time.Second
+
+const (
+	// SDSKey is the second key of the [CAName] ConfigMaps, and its file name in pods. It contains the CAKey bundle as a
+	// secret discovery service (SDS) response. Envoy reloads SDS files when they change, but reads PEM files only at
+	// startup.
+	SDSKey = "sds.json"
+	// SDSSecret is the name of the secret in that response.
+	SDSSecret = "ca"
+)
+
+// BundleData returns the data of a [CAName] ConfigMap for a PEM bundle.
+func BundleData(bundle []byte) map[string]string {
+	type object = map[string]any
+	text, err := json.Marshal(object{"resources": []object{{
+		"@type":              "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.Secret",
+		"name":               SDSSecret,
+		"validation_context": object{"trusted_ca": object{"inline_string": string(bundle)}},
+	}}})
+	if err != nil {
+		panic(err) // maps of strings can always be encoded
+	}
+	return map[string]string{CAKey: string(bundle), SDSKey: string(text)}
+}

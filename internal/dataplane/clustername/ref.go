@@ -112,3 +112,37 @@ func (r Ref) IsShared() bool { return r.Kind == Redirected && r.GRPC == SharedSe
 func (r Ref) IsRequestable(namespace string) bool {
 	return r.Kind == ByName && r.Namespace == namespace || r.Kind == Authority || r.Number.IsValid()
 }
+
+// The clusters that connect to the original destination of a redirected connection. Their kind is [Other].
+const (
+	Original     = "original" // for plain HTTP and TCP
+	OriginalGRPC = "original-grpc"
+)
+
+// IsOriginal reports whether a cluster is [Original] or [OriginalGRPC].
+func IsOriginal(name string) bool { return name == Original || name == OriginalGRPC }
+
+const podLocality, weightedLocality = "pod/", "weighted/"
+
+// FallbackLocality is the sub-zone of the ClusterIP fallback, by which load reports identify it.
+const FallbackLocality = "fallback/cluster-ip"
+
+// PodLocality returns the sub-zone of the locality that holds only this endpoint. Proxyless clients report their calls
+// by locality, and grpc-go keeps the name that a connection had when it opened, so the name depends on nothing else.
+func PodLocality(endpoint netip.AddrPort) string { return podLocality + endpoint.String() }
+
+// WeightedLocality is like [PodLocality], for an endpoint whose peers share a locality. The names differ so that grpc-go
+// opens new connections when the peers get their own localities again.
+func WeightedLocality(endpoint netip.AddrPort) string { return weightedLocality + endpoint.String() }
+
+// ParsePodLocality returns the IP address of either kind of locality, or the zero value for any other sub-zone.
+func ParsePodLocality(subZone string) netip.Addr {
+	text, ok := strings.CutPrefix(subZone, podLocality)
+	if !ok {
+		text, ok = strings.CutPrefix(subZone, weightedLocality)
+	}
+	if endpoint, err := netip.ParseAddrPort(text); ok && err == nil {
+		return endpoint.Addr().WithZone("")
+	}
+	return netip.Addr{}
+}

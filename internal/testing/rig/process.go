@@ -8,6 +8,7 @@ import (
 	"runtime"
 	"strings"
 	"syscall"
+	"testing"
 	"time"
 )
 
@@ -124,4 +125,37 @@ func (p *Process) Tail() string {
 	}
 	lines := strings.Split(strings.TrimSpace(string(text)), "\n")
 	return strings.Join(lines[max(0, len(lines)-40):], "\n")
+}
+
+// CPUTime returns the CPU time that the running threads of a process have used.
+func CPUTime(t testing.TB, pid int) (sum time.Duration) {
+	t.Helper()
+	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", pid))
+	for _, file := range threads {
+		var used time.Duration
+		text, _ := os.ReadFile(file) // the thread may have exited
+		if _, err := fmt.Sscan(string(text), &used); err == nil {
+			sum += used
+		}
+	}
+	if sum == 0 {
+		t.Fatalf("cannot read the CPU time of process %d", pid)
+	}
+	return sum
+}
+
+// StartDaemon starts a server in the namespace, and stops it when the test ends. If the test fails, the tail of the
+// server's output is logged under name.
+func (n *Network) StartDaemon(t testing.TB, name, dir string, command ...string) {
+	t.Helper()
+	p, err := StartAt(Location{network: n}, dir, name, command[0], command[1:]...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Logf("tail of %s's log:\n%s", name, p.Tail())
+		}
+		p.Stop()
+	})
 }

@@ -63,3 +63,12 @@ func Abbreviate(items []string) string {
 	}
 	return fmt.Sprintf("%s and %d more", strings.Join(items[:shown-1], ", "), len(items)-shown+1)
 }
+
+// Resource returns a workload (KIND/NAME) as an argument of kubectl.
+func Resource(workload string) string {
+	kind, name, _ := strings.Cut(workload, "/")
+	if kind == "Rollout" {
+		kind += ".argoproj.io"
+	}
+	return strings.ToLower(kind) + "/" + name
+}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"syscall"
 	"testing"
 
@@ -151,4 +152,17 @@ func becomeIsolated(string) {
 	}
 	fmt.Fprintln(os.Stderr, "failed to set up the black hole network:", err)
 	os.Exit(1)
+}
+
+// BuildWithFaults builds fingerpost with fault injection and returns its path. The agent's fault_inject.go files list
+// the faults.
+func BuildWithFaults(t *testing.T) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "fingerpost")
+	build := exec.CommandContext(t.Context(), "go", "build", "-tags", "faults,grpcnotrace", "-o", path,
+		"github.com/fingerpost/fingerpost/cmd/fingerpost")
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	return path
 }

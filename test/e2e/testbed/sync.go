@@ -1,8 +1,12 @@
 package testbed
 
 import (
+	"fmt"
 	"slices"
+	"testing"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/connectivity"
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -11,6 +15,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
+	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
@@ -66,4 +71,15 @@ func (n *TLSNode) sync() {
 	must(nil, services.Delete(t.Context(), meta.Name, metav1.DeleteOptions{}))
 	waitServices(0)
 	fixture.Sync(a)
+}
+
+// WaitDisconnected makes calls until the channel has lost its connection, and has failed to reconnect.
+func WaitDisconnected(t *testing.T, conn *grpc.ClientConn, service string) {
+	t.Helper()
+	harness.Eventually(t, Timeout, func() error {
+		if _, err := Call(t, conn, service); conn.GetState() != connectivity.TransientFailure {
+			return fmt.Errorf("the channel is %s after a call that ended with %v", conn.GetState(), err)
+		}
+		return nil
+	})
 }

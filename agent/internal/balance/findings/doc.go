@@ -7,7 +7,7 @@
 // # Propagation
 //
 // An agent signs each of its findings, and sends it to four of the nodes that run a pod of the callers' namespace
-// (targets.go). An agent that accepts a finding forwards it in the same way. No other node is involved, and without
+// (gossip.go). An agent that accepts a finding forwards it in the same way. No other node is involved, and without
 // findings there is no message, connection or timer.
 //
 // An agent holds the findings of only four nodes per pod and pool, and neither signs nor forwards more. Its traffic

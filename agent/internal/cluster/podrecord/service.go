@@ -1,6 +1,7 @@
 package podrecord
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -158,3 +159,24 @@ func topologyHints(h *discoveryv1.EndpointHints, known map[string]*nodecache.Top
 
 // intern returns a copy of s that all equal strings share, for as long as one is in use.
 func intern(s string) string { return unique.Make(s).Value() }
+
+// readGlobal applies the annotations of Cilium's Cluster Mesh, under their current or deprecated names.
+func readGlobal(s *nodecache.KubeService, annotations map[string]string) {
+	get := func(name, deprecated string) string {
+		return strings.ToLower(cmp.Or(annotations[name], annotations[deprecated]))
+	}
+	if s.Global = get("service.cilium.io/global", "io.cilium/global-service") == "true"; !s.Global {
+		return
+	}
+	switch get("service.cilium.io/affinity", "io.cilium/service-affinity") {
+	case "local":
+		s.ClusterAffinity = nodecache.AffinityLocal
+	case "remote":
+		s.ClusterAffinity = nodecache.AffinityRemote
+	}
+}
+
+// isImported reports whether a slice has a label of the Multi-Cluster Services API (KEP-1645).
+func isImported(s *discoveryv1.EndpointSlice) bool {
+	return s.Labels["multicluster.kubernetes.io/source-cluster"] != "" || s.Labels["multicluster.kubernetes.io/service-name"] != ""
+}

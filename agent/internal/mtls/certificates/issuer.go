@@ -9,6 +9,7 @@ package certificates
 import (
 	"bytes"
 	"context"
+	"crypto/subtle"
 	"errors"
 	"log/slog"
 	"maps"
@@ -20,10 +21,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 	"golang.org/x/time/rate"
 
-	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 	"github.com/fingerpost/fingerpost/internal/budget/fairshare"
-	"github.com/fingerpost/fingerpost/internal/notify"
+	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 	"github.com/fingerpost/fingerpost/internal/host/statedir"
+	"github.com/fingerpost/fingerpost/internal/notify"
 )
 
 const (
@@ -208,3 +209,16 @@ func (i *Issuer) leastRemaining() float64 {
 
 // margin returns how long before its expiry a certificate is treated as expired, to allow for clock skew.
 func margin(life time.Duration) time.Duration { return min(life/10, time.Minute) }
+
+// IsTokenOf reports whether the controller accepted the token for a connected sidecar of the pod (NAMESPACE/NAME). This
+// authenticates the sidecar's other streams when the kernel cannot.
+func (i *Issuer) IsTokenOf(pod, token string) bool {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	for r := range i.rotators {
+		if r.pod == pod && r.state.Certificate != nil && subtle.ConstantTimeCompare([]byte(r.token), []byte(token)) == 1 {
+			return true
+		}
+	}
+	return false
+}

@@ -5,10 +5,12 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"os"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/term"
 	"sigs.k8s.io/yaml"
 
 	"github.com/fingerpost/fingerpost/internal/adminapi"
@@ -81,4 +83,20 @@ func Present[T any](out io.Writer, o *Output, body []byte, rows func(*Table, T))
 	w := NewTable(out)
 	rows(w, v)
 	return v, w.Flush()
+}
+
+// ScreenSize is the size of a terminal in characters. Zero means unknown.
+type ScreenSize struct{ Width, Height int }
+
+// TerminalSize returns the size of the terminal behind out, or nil if out is not a terminal.
+func TerminalSize(out io.Writer) *ScreenSize {
+	f, ok := out.(*os.File)
+	if !ok {
+		return nil
+	}
+	width, height, err := term.GetSize(int(f.Fd()))
+	if err != nil {
+		return nil
+	}
+	return &ScreenSize{width, height}
 }

@@ -15,9 +15,9 @@ import (
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
 	"github.com/fingerpost/fingerpost/internal/cluster/dependents"
-	"github.com/fingerpost/fingerpost/internal/text/format"
 	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/text/format"
 	"github.com/fingerpost/fingerpost/internal/text/shell"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
@@ -290,4 +290,20 @@ func (w *workloads) printPending(out io.Writer) {
 	for _, namespace := range slices.Sorted(maps.Keys(w.pending)) {
 		fmt.Fprintln(out, "    "+shell.Command("kubectl -n %s delete pod %s", namespace, w.pending[namespace]))
 	}
+}
+
+const argoApplication = "the Argo CD Application "
+
+// managerOf describes the GitOps object that applies the installed objects, or returns "".
+func managerOf(installed []object) string {
+	for _, o := range installed {
+		if id := o.Metadata.Annotations["argocd.argoproj.io/tracking-id"]; id != "" {
+			name, _, _ := strings.Cut(id, ":")
+			return argoApplication + name
+		}
+		if name := o.Metadata.Labels["helm.toolkit.fluxcd.io/name"]; name != "" {
+			return "the HelmRelease " + o.Metadata.Labels["helm.toolkit.fluxcd.io/namespace"] + "/" + name
+		}
+	}
+	return ""
 }

@@ -280,3 +280,9 @@ func (r *Resolver) ServicePolicy(service nodecache.Name, current *nodecache.Poli
 	v := r.Service(service)
 	return p.WithAffinity(v != nil && v.HasAffinity())
 }
+
+// Client is a kind of xDS client. The zero value is a sidecar without mTLS.
+type Client struct {
+	Proxyless bool
+	TLS       TLSCaller // the mode of an mTLS sidecar; empty for all other clients
+}

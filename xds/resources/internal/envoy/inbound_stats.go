@@ -4,11 +4,12 @@ import (
 	"net/http"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	logdatav3 "github.com/envoyproxy/go-control-plane/envoy/data/accesslog/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 
-	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
 )
 
 // established is the type of the log entry for a tunnel or a WebSocket that has just been accepted.
@@ -85,4 +86,15 @@ func logTypeIsNot(t logdatav3.AccessLogType) *accesslogv3.AccessLogFilter {
 	return &accesslogv3.AccessLogFilter{FilterSpecifier: &accesslogv3.AccessLogFilter_LogTypeFilter{
 		LogTypeFilter: &accesslogv3.LogTypeFilter{Types: []logdatav3.AccessLogType{t}, Exclude: true},
 	}}
+}
+
+// rejectionTag ends the query in the tag of a call that may have been rejected.
+const rejectionTag = callstats.RejectionMark + "%RESP(" + callstats.RejectionHeader + "):16%"
+
+// markRejection returns the headers that mark a local reply as the [callstats.Rejection] with the name.
+func markRejection(name string, f bootstrapversion.Features) []*corev3.HeaderValueOption {
+	if !f.MarksRejections {
+		return nil
+	}
+	return []*corev3.HeaderValueOption{{Header: &corev3.HeaderValue{Key: callstats.RejectionHeader, Value: name}}}
 }

@@ -8,10 +8,13 @@ import (
 	"time"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	mutationv3 "github.com/envoyproxy/go-control-plane/envoy/config/common/mutation_rules/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+	headermutationv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/header_mutation/v3"
 	previousv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/retry/host/previous_hosts/v3"
 	prioritiesv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/retry/priority/previous_priorities/v3"
+	upstreamv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/upstreams/http/v3"
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
@@ -220,4 +223,16 @@ func circuitBreakers(p *nodecache.Policy) *clusterv3.CircuitBreakers {
 		MaxRetries:         number(math.MaxUint32),
 		RetryBudget:        retryBudget(p),
 	}}}
+}
+
+// noRetryHeader is the only response header that stops Envoy's retries. [WithRetryRoutes] removes it.
+const noRetryHeader = "x-envoy-ratelimited"
+
+// honorPushback leaves a response to the client if the server forbids or delays its retry (gRFC A6). Envoy cannot wait
+// for a time in milliseconds. It adds no header whose value is empty.
+func honorPushback(options *upstreamv3.HttpProtocolOptions) {
+	mark := overwriteHeader(noRetryHeader, "%RESP(grpc-retry-pushback-ms)%")
+	addUpstreamFilter(options, httpFilter("envoy.filters.http.header_mutation", &headermutationv3.HeaderMutation{
+		Mutations: &headermutationv3.Mutations{ResponseMutations: []*mutationv3.HeaderMutation{mark}},
+	}))
 }

@@ -76,3 +76,17 @@ func (s *server) getResponse(r *http.Request, resource *adminapi.Resource) (any,
 	}
 	return adminapi.Override(body, newHeader(resource.Kind, nil))
 }
+
+// objectHeader has the fields that turn a row or response of the admin API into a Kubernetes object.
+type objectHeader struct {
+	metav1.TypeMeta
+	Metadata *metav1.ObjectMeta `json:"metadata,omitempty"`
+}
+
+func newHeader(kind string, metadata *metav1.ObjectMeta) objectHeader {
+	return objectHeader{metav1.TypeMeta{APIVersion: groupVersion, Kind: kind}, metadata}
+}
+
+func withoutHeader(object json.RawMessage) (json.RawMessage, error) {
+	return adminapi.Omit(object, "apiVersion", "kind", "metadata")
+}

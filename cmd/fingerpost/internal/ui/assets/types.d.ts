@@ -1,4 +1,4 @@
-// Types of the server's responses (keep in sync with calls.go, connections.go, demotions.go, pods.go and problems.go) and of the map.
+// Types of the server's responses (keep in sync with calls.go, connections.go, pods.go and problems.go) and of the map.
 
 export interface Outcome {
   status: string;

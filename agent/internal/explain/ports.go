@@ -5,6 +5,18 @@ import (
 	"fmt"
 )
 
+// DetectedPort is an unmarked Service port that is load-balanced because HTTP/2 was detected.
+type DetectedPort struct {
+	Namespace string `json:"namespace"`
+	Service   string `json:"service"`
+	Port      uint16 `json:"port"`
+	OptOut    string `json:"opt_out"` // the shell command that ends the detection
+}
+
+func (p DetectedPort) String() string {
+	return fmt.Sprintf("port %d of Service %s/%s", p.Port, p.Namespace, p.Service)
+}
+
 // UnmarkedPort is a port that is not marked as gRPC, but may serve it.
 type UnmarkedPort struct {
 	Namespace string `json:"namespace"`
