@@ -187,7 +187,7 @@ func (c *Compiler) headlessHosts(namespace string, services []nodecache.Name, ro
 	for _, name := range services {
 		h := c.headless.byName[name]
 		for _, m := range h.Members {
-			if !h.IsBalanced && c.options.IsProxied != nil && c.options.IsProxied(m.Addr) {
+			if !h.IsBalanced && c.getsNewConnections(m) {
 				continue // GOAWAY would only bring the client back here
 			}
 			portsOf[m.Number] = append(portsOf[m.Number], headlessPort{name, m.Port, m.Addr.Port()})
@@ -204,6 +204,13 @@ func (c *Compiler) headlessHosts(namespace string, services []nodecache.Name, ro
 		hosts[i].Domains = append(hosts[i].Domains, envoy.RedirectDomain(number.String(), sharedTable))
 	}
 	return hosts
+}
+
+// getsNewConnections reports whether the kernel still redirects to a member's number. If another pod has the member's
+// address, new connections get another number.
+func (c *Compiler) getsNewConnections(m redirection.Member) bool {
+	number, _ := c.options.Number(m.Addr)
+	return number == m.Number && c.options.IsProxied != nil && c.options.IsProxied(m.Addr)
 }
 
 // headlessHost returns a virtual host without its domains. c.mu must be held for reading or writing.

@@ -37,7 +37,8 @@ func (h *history) allowance(o outage, c change, got, control outcome) (calls int
 		calls++
 	}
 
-	// Calls that the sidecar saved earlier can be lost later, if the client has kept the addresses of deleted pods meanwhile.
+	// Once the sidecar has saved calls, the two clients have other connections and DNS results, and meet a fault in different
+	// steps. The client may then lose as many calls as it has saved.
 	calls += h.saved
 
 	// The call that finds a dialed pod dead is lost, because Envoy cannot make gRPC repeat it.

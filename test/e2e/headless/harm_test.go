@@ -127,7 +127,7 @@ type history struct {
 	// meant has the pods that calls may reach, and dialed the addresses that the client can have dialed.
 	meant, dialed               map[string]bool
 	lost, lostDirectly          int
-	saved                       int // in the previous step
+	saved                       int // calls that only the control has lost, less those that only the client has lost since
 	stepsUntilLookup            int // after the sidecar or the agent has ended a connection
 	hasToggled, hasSilencedAPod bool
 	log                         []string
@@ -186,7 +186,6 @@ func (h *history) notePod(p *pod, isDialed bool) {
 }
 
 func (h *history) judge(o outage, c change, got, control outcome) {
-	h.lost, h.lostDirectly = h.lost+len(got.failed), h.lostDirectly+len(control.failed)
 	verdict := ""
 	for pod := range got.byPod {
 		if !h.meant[pod] {
@@ -196,7 +195,8 @@ func (h *history) judge(o outage, c change, got, control outcome) {
 	if len(got.failed) > len(control.failed)+h.allowance(o, c, got, control) {
 		verdict += "WORSE "
 	}
-	h.saved = max(len(control.failed)-len(got.failed), 0)
+	h.lost, h.lostDirectly = h.lost+len(got.failed), h.lostDirectly+len(control.failed)
+	h.saved = max(h.saved+len(control.failed)-len(got.failed), 0)
 	if o != running && h.optsIn && c.stalls { // the sidecar has sent GOAWAY, although the pod may still exist
 		h.stepsUntilLookup = stepsPerLookup
 	}

@@ -126,6 +126,35 @@ func TestOptingOutEndsLoadBalancingIfThePodIsInAnotherService(t *testing.T) {
 	checkReaches(t, "a new connection", dialOnce(t, web, first, "cart"), first.Pod.Name)
 }
 
+func TestOptingOutLosesNoCallOfAConnectionThatOutlivedItsPod(t *testing.T) {
+	for _, p := range []path{plaintext, encrypted} {
+		t.Run(string(p), func(t *testing.T) {
+			w := newWorld(t)
+			s, web := w.newService("cart", modeOf(p), 3, true), w.clientPod(p)
+			deleted, replaced, kept := s.pods[0], s.pods[1], s.pods[2]
+			web.WaitRedirected(kept.address())
+			toDeleted, toReplaced, toKept := dial(t, web, deleted, "cart"), dial(t, web, replaced, "cart"), dial(t, web, kept, "cart")
+			for _, conn := range []*grpc.ClientConn{toDeleted, toReplaced, toKept} {
+				testbed.WaitAnsweredBy(t, conn, grpcService, s.readyNames()...)
+			}
+			for _, old := range []*pod{deleted, replaced} {
+				old.Server.Stop()
+				s.remove(old)
+			}
+			s.start("p3", replaced.IP)
+			testbed.WaitAnsweredBy(t, toKept, grpcService, s.readyNames()...)
+
+			s.optIn(false)
+			testbed.WaitAnsweredBy(t, toKept, grpcService, kept.Pod.Name)
+			for name, conn := range map[string]*grpc.ClientConn{"is unused": toDeleted, "has another pod": toReplaced} {
+				if _, err := testbed.Call(t, conn, grpcService); err != nil {
+					t.Errorf("the connection whose address %s: %v", name, err)
+				}
+			}
+		})
+	}
+}
+
 func TestCallsToOnePodHaveMetrics(t *testing.T) {
 	w := newWorld(t)
 	s, web, a := w.newService("cart", mtls.Disabled, 2, false), w.clientPod(plaintext), w.node.Agent
