@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/fingerpost/fingerpost/agent/report"
-	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/internal/dataplane/wellknown"
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
 )
 
 func TestOneNamespaceCannotDisplaceTheProblemsOfAnother(t *testing.T) {

@@ -6,10 +6,10 @@ import (
 	"context"
 
 	"github.com/fingerpost/fingerpost/agent/internal/admin"
-	"github.com/fingerpost/fingerpost/agent/internal/lifecycle/handover"
 	"github.com/fingerpost/fingerpost/agent/internal/kernel"
-	"github.com/fingerpost/fingerpost/agent/internal/problems/limits"
+	"github.com/fingerpost/fingerpost/agent/internal/lifecycle/handover"
 	"github.com/fingerpost/fingerpost/agent/internal/lifecycle/process"
+	"github.com/fingerpost/fingerpost/agent/internal/problems/limits"
 )
 
 // runners lists the agent's goroutines in the direction of the data flow. They start concurrently, so the position in

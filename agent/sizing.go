@@ -12,10 +12,10 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/internal/sidecars/sizing"
 	"github.com/fingerpost/fingerpost/agent/report"
-	"github.com/fingerpost/fingerpost/internal/text/format"
-	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
 	"github.com/fingerpost/fingerpost/internal/dataplane/wellknown"
+	"github.com/fingerpost/fingerpost/internal/health"
+	"github.com/fingerpost/fingerpost/internal/text/format"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 

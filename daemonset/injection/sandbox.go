@@ -1,8 +1,8 @@
 package injection
 
 import (
-	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/dataplane/wellknown"
+	"github.com/fingerpost/fingerpost/internal/mtls"
 )
 
 // IsSandboxed reports whether injection treats a RuntimeClass as a sandboxed runtime, such as gVisor or Kata

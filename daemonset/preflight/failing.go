@@ -9,10 +9,10 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/fingerpost/fingerpost/internal/agents"
+	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/internal/text/format"
-	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
 )
 
 // checkFailing reports agent and controller pods that fail to start. During an upgrade this can happen even though

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/cluster/namecheck"
+	"github.com/fingerpost/fingerpost/internal/mtls"
 )
 
 const (

@@ -35,7 +35,7 @@ func TestToolIsBuiltFromSourceIfTheDownloadIsUnusable(t *testing.T) {
 				t.Fatal(err)
 			}
 			for file, text := range map[string]string{
-				"micromamba":                        "#!/bin/sh\n" + micromamba,
+				"micromamba":                             "#!/bin/sh\n" + micromamba,
 				"tools/pins/grpcurl/go.mod":              "module github.com/fullstorydev/grpcurl\ngo 1.26\n",
 				"tools/pins/grpcurl/cmd/grpcurl/main.go": `package main; func main() { print("built") }`,
 			} {

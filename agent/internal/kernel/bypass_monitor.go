@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/fingerpost/fingerpost/agent/internal/kernel/bypass"
 	"github.com/fingerpost/fingerpost/agent/internal/detection"
+	"github.com/fingerpost/fingerpost/agent/internal/kernel/bypass"
 	"github.com/fingerpost/fingerpost/bpf/reset"
 	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/internal/notify"

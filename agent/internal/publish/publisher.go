@@ -19,8 +19,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/fingerpost/fingerpost/agent/internal/mtls/certificates"
 	"github.com/fingerpost/fingerpost/agent/internal/cluster/syncstate"
+	"github.com/fingerpost/fingerpost/agent/internal/mtls/certificates"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/agent/learn"
 	"github.com/fingerpost/fingerpost/agent/schedule"

@@ -19,8 +19,8 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 	"google.golang.org/protobuf/types/known/structpb"
 
-	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/budget/intake"
+	"github.com/fingerpost/fingerpost/internal/callstats"
 )
 
 func field(n protowire.Number, parts ...[]byte) []byte {

@@ -15,8 +15,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/rest"
 
-	"github.com/fingerpost/fingerpost/internal/controller/webhook"
 	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/controller/webhook"
 )
 
 func newAPI(t *testing.T, handler http.HandlerFunc) *kubeclient.Client {

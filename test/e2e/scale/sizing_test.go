@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/dataplane/sidecarcost"
 	"github.com/fingerpost/fingerpost/internal/testing/fakecluster"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
-	"github.com/fingerpost/fingerpost/internal/dataplane/sidecarcost"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 )
 

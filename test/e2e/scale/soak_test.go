@@ -17,8 +17,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/internal/controller"
-	"github.com/fingerpost/fingerpost/internal/testing/fakecluster"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/fakecluster"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 )
 

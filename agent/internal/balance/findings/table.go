@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/agent/internal/balance"
-	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/budget/fairshare"
+	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 

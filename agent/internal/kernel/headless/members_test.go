@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/agent/internal/kernel/headless"
-	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/internal/host/statedir"
+	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/internal/testing/statedirtest"
 	"github.com/fingerpost/fingerpost/nodecache"
 )

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/fingerpost/fingerpost/agent/internal/mtls/certificates"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/inbound"
+	"github.com/fingerpost/fingerpost/agent/internal/mtls/certificates"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 )
 

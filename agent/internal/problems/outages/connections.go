@@ -8,10 +8,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/fingerpost/fingerpost/agent/internal/kernel/attempts"
+	"github.com/fingerpost/fingerpost/agent/internal/calls/workloads"
 	"github.com/fingerpost/fingerpost/agent/internal/explain"
 	"github.com/fingerpost/fingerpost/agent/internal/kernel"
-	"github.com/fingerpost/fingerpost/agent/internal/calls/workloads"
+	"github.com/fingerpost/fingerpost/agent/internal/kernel/attempts"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/nodecache"

@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/fingerpost/fingerpost/agent/internal/kernel/attempts"
 	"github.com/fingerpost/fingerpost/agent/internal/calls"
 	"github.com/fingerpost/fingerpost/agent/internal/explain"
+	"github.com/fingerpost/fingerpost/agent/internal/kernel/attempts"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/nodecache"

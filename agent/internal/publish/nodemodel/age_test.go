@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/callstats"
-	"github.com/fingerpost/fingerpost/internal/testing/fakecluster"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/numbering"
+	"github.com/fingerpost/fingerpost/internal/testing/fakecluster"
 )
 
 var (

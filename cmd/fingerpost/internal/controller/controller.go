@@ -29,10 +29,10 @@ import (
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/controller/ca"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/controller/tokens"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/controller/view"
+	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
 	shared "github.com/fingerpost/fingerpost/internal/controller"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 	"github.com/fingerpost/fingerpost/internal/controller/webhook"
-	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
 	"github.com/fingerpost/fingerpost/internal/notify"
 )
 

@@ -13,8 +13,8 @@ import (
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/controller/ca"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/controller/tokens"
 	"github.com/fingerpost/fingerpost/internal/authz"
-	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 )
 

@@ -19,10 +19,10 @@ import (
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/controller/tokens"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/controller/view"
 	"github.com/fingerpost/fingerpost/daemonset/injection"
-	"github.com/fingerpost/fingerpost/internal/controller/protocol"
-	"github.com/fingerpost/fingerpost/internal/controller/webhook"
 	"github.com/fingerpost/fingerpost/internal/budget/fairshare"
 	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/controller/protocol"
+	"github.com/fingerpost/fingerpost/internal/controller/webhook"
 )
 
 const (

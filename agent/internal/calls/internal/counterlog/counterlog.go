@@ -9,8 +9,8 @@ import (
 	accesslog "github.com/envoyproxy/go-control-plane/envoy/data/accesslog/v3"
 
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/decode"
-	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/budget/fairshare"
+	"github.com/fingerpost/fingerpost/internal/callstats"
 )
 
 const (

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/budget/fairshare"
+	"github.com/fingerpost/fingerpost/internal/callstats"
 )
 
 // A client whose calls are missing from the call history may be gone by the time that someone lists unused methods, as

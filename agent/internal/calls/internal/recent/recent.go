@@ -4,8 +4,8 @@ package recent
 import (
 	"time"
 
-	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/budget/fairshare"
+	"github.com/fingerpost/fingerpost/internal/callstats"
 )
 
 // maxCalls limits the recorded calls in total, and maxPodCalls per pod.

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/budget/fairshare"
+	"github.com/fingerpost/fingerpost/internal/callstats"
 )
 
 // The callers of a namespace share the limit as if they were alone on the node. If the table is full, the namespace with

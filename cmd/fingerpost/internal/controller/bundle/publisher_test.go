@@ -18,8 +18,8 @@ import (
 
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/controller/bundle"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/controller/ca"
-	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 

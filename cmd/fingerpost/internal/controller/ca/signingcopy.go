@@ -8,8 +8,8 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 )
 
 // syncSigningCopy backs up the signing CA in a second Secret and returns the previously stored CA, or nil. Replacing
