@@ -16,9 +16,10 @@ import (
 const (
 	// A connection is reset while it is quiet. For the first patientFor, it must have been silent for longSilence, which
 	// makes it unlikely that a call starts just then. After that, shortSilence is enough if the reset is urgent or the
-	// client pauses regularly. After maxWait, an urgent reset cuts the calls in flight, and any other connection is
-	// reported as [Busy].
+	// client pauses regularly. Otherwise, the silence must exceed longestStall, a little more than the period of a CPU
+	// limit. After maxWait, an urgent reset cuts the calls in flight, and any other connection is reported as [Busy].
 	longSilence  = 300 * time.Millisecond
+	longestStall = 120 * time.Millisecond
 	shortSilence = 10 * time.Millisecond
 	patientFor   = 3 * time.Second
 	maxWait      = 10 * time.Second
@@ -222,8 +223,12 @@ func (b *tracked) isDue(c *Connection) bool {
 		return false
 	}
 	silence := longSilence
-	if time.Since(b.pendingSince) >= patientFor && (b.IsUrgent || b.pauses.isRegular()) {
+	switch {
+	case time.Since(b.pendingSince) < patientFor:
+	case b.IsUrgent || b.pauses.isRegular():
 		silence = shortSilence
+	default:
+		silence = longestStall
 	}
 	return c.isQuiet(silence) || b.isOverdue()
 }

@@ -237,8 +237,14 @@ func TestConnectionThatOnlyMissesBalancingIsResetIfCallsKeepStarting(t *testing.
 		}},
 		"one download after another": {use: repeat(2*minCalls, time.Second, download...)},
 		"frequent calls":             {use: repeat(200, 2*step, 5*step), isReset: true},
-		"rare calls":                 {use: repeat(minCalls, time.Minute, step), isReset: true},
-		"slow calls":                 {use: repeat(minCalls+minPauses, 2*step, 8*time.Second), isReset: true},
+		"bursts of calls": {isReset: true, use: func(n *node) {
+			for range 20 {
+				repeat(2*maxCallsPerPause, 0, step)(n)
+				n.run(15 * step)
+			}
+		}},
+		"rare calls": {use: repeat(minCalls, time.Minute, step), isReset: true},
+		"slow calls": {use: repeat(minCalls+minPauses, 2*step, 8*time.Second), isReset: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
