@@ -1,4 +1,3 @@
-// Package podtest provides pod fixtures for tests.
 package podtest
 
 import (
