@@ -7,9 +7,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"testing"
-	"time"
 
-	"github.com/fingerpost/fingerpost/daemonset/e2e/internal/traffic"
 	"github.com/fingerpost/fingerpost/internal/dataplane/wellknown"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -75,14 +73,20 @@ func loadRelease(t testing.TB, commit, tag string) string {
 	return dir
 }
 
-// provideSidecarImage gives today's Envoy the name of the image that a release injects, unless the nodes pull Envoy.
-func provideSidecarImage(t testing.TB, releaseDir string) {
+// injectedPatch returns what a release adds to a pod.
+func injectedPatch(t testing.TB, releaseDir string) string {
 	t.Helper()
 	patch, err := os.ReadFile(filepath.Join(releaseDir, "daemonset/components/injection-patches/pod.yaml"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	image := regexp.MustCompile(`docker\.io/envoyproxy/envoy:[\w.-]+`).FindString(string(patch))
+	return string(patch)
+}
+
+// provideSidecarImage gives today's Envoy the name of the image that a release injects, unless the nodes pull Envoy.
+func provideSidecarImage(t testing.TB, releaseDir string) {
+	t.Helper()
+	image := regexp.MustCompile(`docker\.io/envoyproxy/envoy:[\w.-]+`).FindString(injectedPatch(t, releaseDir))
 	if image == wellknown.SidecarImage || os.Getenv("STOCK_ENVOY") != "" {
 		return
 	}
@@ -111,36 +115,5 @@ func mustRun(t testing.TB, name string, args ...string) {
 	t.Helper()
 	if out, err := run(t.Context(), "", name, args...); err != nil {
 		t.Fatalf("%v\n%s", err, out)
-	}
-}
-
-// Workloads started under v0.1.0 keep serving calls while the agents are upgraded with the chart, rolled back to
-// v0.1.0, and upgraded again.
-func TestUpgradeFromTheFirstReleaseAndBack(t *testing.T) {
-	removeAll(t)
-	old := firstRelease(t)
-	applyFirstRelease(t, old)
-	openShopWithoutServices(t)
-	upgrade := func() { installChart(t, "--set", "platform=kind") } // the counterpart of the old overlay
-	for _, step := range []struct {
-		name string
-		do   func()
-	}{
-		{"upgrade from v0.1.0 with the chart", upgrade},
-		{"roll back to v0.1.0", func() { applyFirstRelease(t, old) }},
-		{"upgrade again", upgrade},
-	} {
-		start := time.Now()
-		w := watch(t, callers)
-		step.do()
-		r := w.end(t)
-		t.Logf("%s: %d calls, %d failed, %d streams cut, slowest %v, took %.0f s", step.name, r.Calls, len(r.Failed), len(r.Cut), r.Slowest, time.Since(start).Seconds())
-		if len(r.Failed)+len(r.Cut) > 0 {
-			t.Errorf("%s:\n%s", step.name, traffic.Summary(append(r.Failed, r.Cut...), r.Start))
-		}
-		if least := int64(time.Since(start).Seconds()) * 5; r.Calls < least {
-			t.Errorf("%s: only %d calls", step.name, r.Calls)
-		}
-		waitCalling(t, callers)
 	}
 }

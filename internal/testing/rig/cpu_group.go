@@ -9,7 +9,6 @@ import (
 	"runtime"
 	"slices"
 	"strconv"
-	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -38,6 +37,9 @@ func NewKubepods(t testing.TB, podsDir string) *CPUGroup {
 	if i := slices.IndexFunc(mounts, func(m cgroupfs.Mount) bool { return m.HasCPU }); i >= 0 {
 		root.cpu = mounts[i].Point
 	}
+	if root.isV2() {
+		vacateNamespaceRoot(t, root.cpu)
+	}
 	pods := root.Child(filepath.Base(parent)).Child(filepath.Base(podsDir))
 	if pods.isV2() {
 		pods.vacate()
@@ -53,16 +55,10 @@ func (g *CPUGroup) isV2() bool { return g.cpu == g.unified }
 func (g *CPUGroup) vacate() {
 	leaf := filepath.Join(g.cpu, "test")
 	g.mkdir(leaf)
-	move := func(from, to string) {
-		pids, _ := os.ReadFile(filepath.Join(from, "cgroup.procs"))
-		for pid := range strings.FieldsSeq(string(pids)) {
-			_ = os.WriteFile(filepath.Join(to, "cgroup.procs"), []byte(pid), 0) // it may have exited
-		}
-	}
-	move(g.cpu, leaf)
+	moveProcesses(g.cpu, leaf)
 	g.t.Cleanup(func() {
 		g.write(g.cpu, "cgroup.subtree_control", "-cpu")
-		move(leaf, g.cpu)
+		moveProcesses(leaf, g.cpu)
 	})
 }
 
