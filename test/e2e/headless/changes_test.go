@@ -11,8 +11,6 @@ import (
 const (
 	phases    = 3
 	phaseTime = 1500 * time.Millisecond
-	// stepsPerLookup is the number of steps that begin within gRPC's minimum interval between DNS lookups.
-	stepsPerLookup = 4
 )
 
 // change is what happens to a Service in one step.
@@ -48,7 +46,10 @@ func (h *history) scaleUp(*pod) change {
 }
 
 func (h *history) toggle(*pod) change {
-	h.optsIn, h.hasToggled, h.stepsUntilLookup = !h.optsIn, true, stepsPerLookup
+	h.optsIn, h.hasToggled = !h.optsIn, true
+	if h.optsIn {
+		h.saved += lostByAReset
+	}
 	return change{name: "the annotation changes", phases: [phases]func(){func() { h.service.optIn(h.optsIn) }}}
 }
 

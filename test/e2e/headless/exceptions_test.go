@@ -2,6 +2,10 @@
 
 package headless_test
 
+// lostByAReset is added to [history.saved] when the agent is going to reset direct connections. A call can begin after the
+// reset, but before the client has noticed it.
+const lostByAReset = 1
+
 // allowance returns how many more calls than the control a client may lose in a step. The guide to headless Services
 // describes each reason, apart from chance.
 func (h *history) allowance(o outage, c change, got, control outcome) (calls int) {
@@ -10,15 +14,8 @@ func (h *history) allowance(o outage, c change, got, control outcome) (calls int
 		return got.calls
 	}
 
-	// Opting in or out ends connections, after which gRPC resolves the name, and then not again for 30 seconds. Later on, the
-	// two clients still wait for their lookups at different times.
-	bothWaitForDNS := h.hasToggled && !h.optsIn && len(control.failed) > 0
-	if c.stops > 0 && (h.stepsUntilLookup > 0 || bothWaitForDNS) {
-		return got.calls
-	}
-
-	// A client that has reconnected directly can be on another pod than the control. If that goes silent, it waits for TCP.
-	if h.hasToggled && !h.optsIn && h.dialing == pickFirst && h.hasSilencedAPod {
+	// A client that has reconnected directly can be on another pod than the control. That pod can stall alone.
+	if h.hasToggled && !h.optsIn && h.dialing == pickFirst && (h.hasSilencedAPod || c.stalls) {
 		return got.calls
 	}
 
@@ -32,12 +29,7 @@ func (h *history) allowance(o outage, c change, got, control outcome) (calls int
 		return got.calls
 	}
 
-	// A call can begin just as the agent resets a direct connection.
-	if h.optsIn && h.stepsUntilLookup == stepsPerLookup {
-		calls++
-	}
-
-	// Once the sidecar has saved calls, the two clients have other connections and DNS results, and meet a fault in different
+	// Once the sidecar has saved calls, the two clients have other connections, and meet a fault in different
 	// steps. The client may then lose as many calls as it has saved.
 	calls += h.saved
 
@@ -54,7 +46,7 @@ func (h *history) allowance(o outage, c change, got, control outcome) (calls int
 
 	// The control may be connected to other pods by chance. Over all such choices, it loses a stalled pod's share too.
 	if c.stalls && (h.dialing == pickFirst || h.dialing == roundRobin || h.dialing == viaSubset) {
-		calls += int(phaseTime / callInterval)
+		calls += got.calls / (phases + 1) // those of one phase
 	}
 	return calls
 }

@@ -27,7 +27,8 @@ import (
 //
 // It prints "ID CODE TEXT" for each message and each error. At the end of its input, it closes its channels and returns.
 // A target is xds:///NAME, dns:///NAME:PORT or ipv4:///ADDRESS:PORT,... The last two use round robin, unless they end with
-// #pick_first. The environment variable DEADLINE_MS replaces the deadline of 20 seconds.
+// #pick_first. The environment variable DEADLINE_MS replaces the deadline of 20 seconds, and RESOLVE_FREELY lifts the
+// limit of one DNS lookup in 30 seconds.
 type Worker struct {
 	Name   string
 	input  io.WriteCloser

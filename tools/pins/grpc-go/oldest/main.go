@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/resolver"
+	"google.golang.org/grpc/resolver/dns"
 	"google.golang.org/grpc/resolver/manual"
 	"google.golang.org/grpc/status"
 	_ "google.golang.org/grpc/xds"
@@ -22,6 +23,9 @@ import (
 )
 
 func main() {
+	if os.Getenv("RESOLVE_FREELY") != "" {
+		dns.SetMinResolutionInterval(100 * time.Millisecond)
+	}
 	conns := map[string]*grpc.ClientConn{}
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
 		args := strings.Fields(lines.Text())

@@ -28,6 +28,14 @@ public class Worker {
   static final long DEADLINE = Long.parseLong(System.getenv().getOrDefault("DEADLINE_MS", "20000"));
   static final Map<String, ManagedChannel> channels = new HashMap<>();
 
+  static {
+    if (!System.getenv().getOrDefault("RESOLVE_FREELY", "").isEmpty()) {
+      System.setProperty("networkaddress.cache.ttl", "0"); // gRPC's cache
+      java.security.Security.setProperty("networkaddress.cache.ttl", "0");
+      java.security.Security.setProperty("networkaddress.cache.negative.ttl", "0");
+    }
+  }
+
   /** Resolves ipv4:///ADDRESS:PORT,... */
   static class AddressList extends NameResolverProvider {
     @Override protected boolean isAvailable() { return true; }

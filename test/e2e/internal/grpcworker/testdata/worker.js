@@ -16,6 +16,7 @@ function run(line) {
   if (!clients.has(target)) {
     const [name, policy = 'round_robin'] = target.split('#');
     const options = { 'grpc.service_config': JSON.stringify({ loadBalancingConfig: [{ [policy]: {} }] }) };
+    if (process.env.RESOLVE_FREELY) options['grpc.dns_min_time_between_resolutions_ms'] = 100;
     clients.set(target, new grpc.Client(name, grpc.credentials.createInsecure(), options));
   }
   const client = clients.get(target);

@@ -8,6 +8,7 @@ import threading
 import grpc
 
 DEADLINE = int(os.environ.get("DEADLINE_MS", "20000")) / 1000
+LOOKUP_INTERVAL_MS = 100 if os.environ.get("RESOLVE_FREELY") else 30000
 channels = {}
 printing = threading.Lock()
 
@@ -35,7 +36,11 @@ def watch(call_id, stream):
 def run(call_id, verb, target, path, *headers):
     if target not in channels:
         name, _, policy = target.partition("#")
-        channels[target] = grpc.insecure_channel(name, [("grpc.lb_policy_name", policy or "round_robin")])
+        options = [
+            ("grpc.lb_policy_name", policy or "round_robin"),
+            ("grpc.dns_min_time_between_resolutions_ms", LOOKUP_INTERVAL_MS),
+        ]
+        channels[target] = grpc.insecure_channel(name, options)
     if verb == "watch":
         threading.Thread(target=watch, args=(call_id, channels[target].unary_stream(path)(b""))).start()
         return
