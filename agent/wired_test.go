@@ -22,6 +22,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/fingerpost/fingerpost/agent/collect"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/client"
@@ -150,19 +151,10 @@ func (w *wiredAgent) waitPods(key nodecache.OwnerKey, pods int) error {
 
 // pod returns pod i of a race. Its owner, address and gRPC service are derived from the race's number.
 func (w *wiredAgent) pod(race, i int) *corev1.Pod {
-	yes, ip, owner := true, podIP(race, i), fmt.Sprintf("race%d-1", race)
-	return &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{
-			Namespace: "prod", Name: fmt.Sprintf("%s-%d", owner, i), UID: types.UID(fmt.Sprintf("%s-%d", owner, i)),
-			Labels:          map[string]string{"pod-template-hash": "1"},
-			OwnerReferences: []metav1.OwnerReference{{APIVersion: "apps/v1", Kind: "ReplicaSet", Name: owner, UID: types.UID(owner), Controller: &yes}},
-		},
-		Spec: corev1.PodSpec{NodeName: "n1", Containers: []corev1.Container{{Name: "c", Ports: []corev1.ContainerPort{{Name: "grpc", ContainerPort: 50051}}}}},
-		Status: corev1.PodStatus{
-			Phase: corev1.PodRunning, PodIP: ip, PodIPs: []corev1.PodIP{{IP: ip}},
-			Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}},
-		},
-	}
+	owner := fmt.Sprintf("race%d-1", race)
+	name := fmt.Sprintf("%s-%d", owner, i)
+	return podtest.New("prod", name, podtest.UID(name), podtest.Revision(owner, owner),
+		podtest.OnNode("n1"), podtest.Container("c", 50051), podtest.Ready(podIP(race, i)))
 }
 
 func podIP(race, i int) string {

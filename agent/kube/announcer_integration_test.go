@@ -18,6 +18,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/fingerpost/fingerpost/agent/kube"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -61,10 +62,8 @@ func newAnnouncerFixture(t *testing.T, config func(api *harness.APIServer, ns st
 
 func (x *announcerFixture) pod(node string) *corev1.Pod {
 	x.Helper()
-	pod := x.api.CreatePod(x.T, &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: x.ns, Name: "agent", Labels: map[string]string{"app": "fingerpost"}, Annotations: map[string]string{"other": "stays"}},
-		Spec:       corev1.PodSpec{NodeName: node},
-	})
+	pod := x.api.CreatePod(x.T, podtest.New(x.ns, "agent", podtest.OnNode(node),
+		podtest.Label("app", "fingerpost"), podtest.Annotation("other", "stays")))
 	return x.api.SetReady(x.T, pod, true, "192.0.2.1")
 }
 

@@ -5,18 +5,14 @@ import (
 	"net/netip"
 	"testing"
 
-	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
-
 	"github.com/fingerpost/fingerpost/agent/internal/cluster/podrecord"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 )
 
 func TestChurnOfOneNamespaceEvictsOnlyItsOwnDeletedPods(t *testing.T) {
 	var s Store
 	addAndDelete := func(namespace, name string) {
-		meta := metav1.ObjectMeta{Namespace: namespace, Name: name, UID: types.UID(name)}
-		p := (*podrecord.Pod)(Convert(&corev1.Pod{ObjectMeta: meta}))
+		p := (*podrecord.Pod)(Convert(podtest.New(namespace, name, podtest.UID(name))))
 		p.Addr = netip.MustParseAddr("192.0.2.1")
 		s.revisions.add(p, 1)
 		s.revisions.add(p, -1)

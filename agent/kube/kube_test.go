@@ -13,12 +13,11 @@ import (
 
 	"go.uber.org/goleak"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
 
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/testing/bubble"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
@@ -46,23 +45,8 @@ func eventually(t *testing.T, cond func() string) {
 
 // readyPod returns a Ready pod of ReplicaSet a-5d9.
 func readyPod(name, uid, ip string) *corev1.Pod {
-	yes := true
-	return &corev1.Pod{
-		TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Pod"},
-		ObjectMeta: metav1.ObjectMeta{
-			Namespace: "prod", Name: name, UID: types.UID(uid),
-			Labels:          map[string]string{"pod-template-hash": "5d9"},
-			OwnerReferences: []metav1.OwnerReference{{APIVersion: "apps/v1", Kind: "ReplicaSet", Name: "a-5d9", UID: "rs", Controller: &yes}},
-		},
-		Spec: corev1.PodSpec{
-			NodeName:   "n1",
-			Containers: []corev1.Container{{Name: "c", Ports: []corev1.ContainerPort{{Name: "grpc", ContainerPort: 50051}}}},
-		},
-		Status: corev1.PodStatus{
-			Phase: corev1.PodRunning, PodIP: ip, PodIPs: []corev1.PodIP{{IP: ip}},
-			Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}},
-		},
-	}
+	return podtest.New("prod", name, podtest.UID(uid), podtest.Revision("a-5d9", "rs"),
+		podtest.OnNode("n1"), podtest.Container("c", 50051), podtest.Ready(ip))
 }
 
 // served returns the pods of the directory as namespace/name=address state.

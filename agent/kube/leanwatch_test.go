@@ -11,12 +11,11 @@ import (
 	"sync/atomic"
 	"testing"
 
-	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/rest"
 
 	"github.com/fingerpost/fingerpost/agent/internal/podrelay"
 	"github.com/fingerpost/fingerpost/agent/kube"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -39,10 +38,8 @@ func TestNumberOfAgentsChoosesTheWatch(t *testing.T) {
 	api := harness.StartAPIServer(t)
 	ns := api.Namespace(t)
 	addAgent := func(i int) {
-		api.CreatePod(t, &corev1.Pod{
-			ObjectMeta: metav1.ObjectMeta{Namespace: ns, Name: fmt.Sprint("agent-", i), OwnerReferences: []metav1.OwnerReference{harness.OwnedBy("DaemonSet", "agent", "agents")}},
-			Spec:       corev1.PodSpec{NodeName: fmt.Sprint("node-", i)},
-		})
+		api.CreatePod(t, podtest.New(ns, fmt.Sprint("agent-", i),
+			podtest.OwnedBy("DaemonSet", "agent", "agents"), podtest.OnNode(fmt.Sprint("node-", i))))
 	}
 	newSource := func() (*kube.Cluster, *listCounter) {
 		config, counter := rest.CopyConfig(api.Config), &listCounter{}

@@ -10,9 +10,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/fingerpost/fingerpost/agent/internal/cluster/podrecord"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/internal/testing/testseed"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
@@ -55,13 +55,7 @@ func (b *queueFixture) uids() []string {
 }
 
 func readyPod(pod, uid, ip string) *podrecord.Decoded {
-	return decoded(&corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: "prod", Name: pod, UID: types.UID(uid)},
-		Status: corev1.PodStatus{
-			PodIP:      ip,
-			Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}},
-		},
-	})
+	return decoded(podtest.New("prod", pod, podtest.UID(uid), podtest.Ready(ip)))
 }
 
 // decoded returns the pod as the client decodes it.

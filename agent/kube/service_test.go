@@ -15,6 +15,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/testing/bubble"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -335,12 +336,11 @@ func TestPublishedPodServesWithoutBeingReady(t *testing.T) {
 		return kube.ConvertSlice(endpointSlice(service+"-1", service, pods...))
 	}
 	pod := func(ready bool) *kube.Record {
-		p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "prod", Name: "a", UID: "a"}}
-		p.Status.PodIP = "192.0.2.1"
+		status := podtest.Running
 		if ready {
-			p.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
+			status = podtest.Ready
 		}
-		return kube.Convert(p)
+		return kube.Convert(podtest.New("prod", "a", podtest.UID("a"), status("192.0.2.1")))
 	}
 	is := func(when, want string) {
 		t.Helper()
@@ -392,8 +392,7 @@ func TestExportAnnotation(t *testing.T) {
 		"No Such/One": `- 1 notes`,
 		"a,B":         `a 1 notes`,
 	} {
-		p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Annotations: map[string]string{kube.ExportAnnotation: value}}}
-		r := kube.Convert(p)
+		r := kube.Convert(podtest.New("prod", "a", podtest.Annotation(kube.ExportAnnotation, value)))
 		if got := fmt.Sprintf("%s %d notes", r.Export, len(r.Notes())); got != want {
 			t.Errorf("%q: %s, want %s", value, got, want)
 		}

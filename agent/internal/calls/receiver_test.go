@@ -22,14 +22,13 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/fingerpost/fingerpost/agent/internal/calls"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/internal/notify"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/ads"
@@ -58,18 +57,9 @@ func newNode(t *testing.T) *node {
 
 // pod returns a pod of the named Deployment.
 func pod(node, name string, number int) *corev1.Pod {
-	yes, ip, owner := true, fmt.Sprintf("10.0.0.%d", number), name+"-5f6b8"
-	return &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{
-			Namespace: "shop", Name: owner + "-1", UID: types.UID(owner + "-1"), Labels: map[string]string{"pod-template-hash": "5f6b8"},
-			OwnerReferences: []metav1.OwnerReference{{APIVersion: "apps/v1", Kind: "ReplicaSet", Name: owner, UID: types.UID(owner), Controller: &yes}},
-		},
-		Spec: corev1.PodSpec{NodeName: node, Containers: []corev1.Container{{Name: "c", Ports: []corev1.ContainerPort{{Name: "grpc", ContainerPort: 50051}}}}},
-		Status: corev1.PodStatus{
-			Phase: corev1.PodRunning, PodIP: ip, PodIPs: []corev1.PodIP{{IP: ip}},
-			Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}},
-		},
-	}
+	owner := name + "-5f6b8"
+	return podtest.New("shop", owner+"-1", podtest.UID(owner+"-1"), podtest.Revision(owner, owner),
+		podtest.OnNode(node), podtest.Container("c", 50051), podtest.Ready(fmt.Sprintf("10.0.0.%d", number)))
 }
 
 // agent is a receiver behind a gRPC server, as in a real agent.

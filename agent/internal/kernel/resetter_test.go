@@ -15,13 +15,12 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/fingerpost/fingerpost/agent/internal/kernel"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/bpf/reset"
 	"github.com/fingerpost/fingerpost/internal/health"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -131,11 +130,9 @@ func onNode(t *testing.T, f func(n *node)) {
 		store := kube.NewStore(directory, log)
 		store.SetLocalNode("n1")
 		for name, pod := range map[string][2]string{"web": {"n1", "10.0.1.1"}, "cart": {"n2", "10.0.2.1"}, "dns": {"n2", "192.0.2.2"}, "users": {"n3", "10.0.3.1"}} {
-			store.Upsert(kube.Convert(&corev1.Pod{
-				ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: name, UID: types.UID(name)},
-				Spec:       corev1.PodSpec{NodeName: pod[0], HostNetwork: name == "dns"},
-				Status:     corev1.PodStatus{Phase: corev1.PodRunning, PodIP: pod[1], PodIPs: []corev1.PodIP{{IP: pod[1]}}},
-			}))
+			p := podtest.New("shop", name, podtest.UID(name), podtest.OnNode(pod[0]), podtest.Running(pod[1]))
+			p.Spec.HostNetwork = name == "dns"
+			store.Upsert(kube.Convert(p))
 		}
 		n := &node{sockets: &sockets{segments: map[string]uint32{}}, health: &health.Registry{}, t: t}
 		n.directory = directory

@@ -16,6 +16,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/controller"
 	"github.com/fingerpost/fingerpost/internal/controller/client"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -79,10 +80,7 @@ func (c *Cluster) Pod(namespace, name, account, node string, hostIPs ...string) 
 	if err != nil && !apierrors.IsAlreadyExists(err) {
 		c.t.Fatal(err)
 	}
-	pod := c.CreatePod(c.t, &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name},
-		Spec:       corev1.PodSpec{NodeName: node, ServiceAccountName: account},
-	})
+	pod := c.CreatePod(c.t, podtest.New(namespace, name, podtest.OnNode(node), podtest.Account(account)))
 	if len(hostIPs) == 0 {
 		return pod
 	}

@@ -9,12 +9,11 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/fingerpost/fingerpost/agent/internal/balance/zones"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -38,24 +37,9 @@ func newNode(t *testing.T) *node {
 
 func (n *node) addPod(namespace, workload, zone string) netip.Addr {
 	name, ip := fmt.Sprint(workload, "-", n.store.Len()+1), fmt.Sprint("192.0.2.", n.store.Len()+1)
-	n.store.Upsert(kube.Convert(&corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{
-			Namespace: namespace,
-			Name:      name,
-			UID:       types.UID(name),
-			Labels:    map[string]string{corev1.LabelTopologyZone: zone},
-			OwnerReferences: []metav1.OwnerReference{{
-				APIVersion: "apps/v1", Kind: "ReplicaSet", Name: workload, UID: types.UID(namespace + workload), Controller: new(true),
-			}},
-		},
-		Spec: corev1.PodSpec{NodeName: "node-" + zone},
-		Status: corev1.PodStatus{
-			Phase:      corev1.PodRunning,
-			PodIP:      ip,
-			PodIPs:     []corev1.PodIP{{IP: ip}},
-			Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}},
-		},
-	}))
+	n.store.Upsert(kube.Convert(podtest.New(namespace, name, podtest.UID(name), podtest.Ready(ip),
+		podtest.OwnedBy("ReplicaSet", workload, namespace+workload),
+		podtest.OnNode("node-"+zone), podtest.Label(corev1.LabelTopologyZone, zone))))
 	return netip.MustParseAddr(ip)
 }
 

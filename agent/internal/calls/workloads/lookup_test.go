@@ -3,13 +3,10 @@ package workloads_test
 import (
 	"testing"
 
-	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
-
 	"github.com/fingerpost/fingerpost/agent/internal/calls/workloads"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -21,10 +18,8 @@ func TestReportShowsTheKindAndExistenceOfWorkloads(t *testing.T) {
 		{"ReplicaSet", "bare", "app"},
 		{"StatefulSet", "db", "controller-revision-hash"},
 	} {
-		store.Upsert(kube.Convert(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{
-			Namespace: "shop", Name: p.owner + "-0", UID: types.UID(p.owner + "-0"), Labels: map[string]string{p.label: "5f"},
-			OwnerReferences: []metav1.OwnerReference{{Kind: p.kind, Name: p.owner, UID: types.UID(p.owner), Controller: new(true)}},
-		}}))
+		store.Upsert(kube.Convert(podtest.New("shop", p.owner+"-0", podtest.UID(p.owner+"-0"),
+			podtest.Label(p.label, "5f"), podtest.OwnedBy(p.kind, p.owner, p.owner))))
 	}
 	for _, test := range []struct {
 		stored, shown string

@@ -6,11 +6,9 @@ import (
 	"strings"
 	"testing"
 
-	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
 	"github.com/fingerpost/fingerpost/agent/internal/cluster/podrecord"
 	"github.com/fingerpost/fingerpost/internal/annotations"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -48,7 +46,7 @@ func TestUpstreamsAnnotation(t *testing.T) {
 		strings.Join(many, ",") + ",$":    {want: "/" + strings.Join(many[:64], " /"), bad: "only the first 64 are used"},
 		strings.Repeat("a", 300) + ",a.B": {want: "/a.B", bad: "invalid Service name"},
 	} {
-		pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "a", Namespace: "prod", UID: "u", Annotations: map[string]string{annotations.Upstreams: value}}}
+		pod := podtest.New("prod", "a", podtest.UID("u"), podtest.Annotation(annotations.Upstreams, value))
 		r := podrecord.Convert(pod)
 		var got []string
 		for _, u := range r.Upstreams {
@@ -80,7 +78,7 @@ func TestIgnoredLinesOfAPodAreLimited(t *testing.T) {
 	for i := range 600 {
 		bad += fmt.Sprintf("!%d,", i)
 	}
-	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "a", Namespace: "prod", UID: "u", Annotations: map[string]string{annotations.Collect: "perhaps"}}}
+	pod := podtest.New("prod", "a", podtest.UID("u"), podtest.Annotation(annotations.Collect, "perhaps"))
 	for _, a := range []string{annotations.Upstreams, annotations.GRPCPort, annotations.Export, annotations.Services, annotations.RetryOn, annotations.NumRetries} {
 		pod.Annotations[a] = bad
 	}
@@ -112,7 +110,7 @@ func TestIgnoredLinesOfAPodAreLimited(t *testing.T) {
 // Records with other dependencies differ, and a checkpoint keeps them.
 func TestDependenciesAreSaved(t *testing.T) {
 	make := func(value string) *podrecord.Pod {
-		return podrecord.Convert(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "a", Namespace: "prod", UID: "u", Annotations: map[string]string{annotations.Upstreams: value}}})
+		return podrecord.Convert(podtest.New("prod", "a", podtest.UID("u"), podtest.Annotation(annotations.Upstreams, value)))
 	}
 	a, b := make("a.B"), make("a.C")
 	if a.IsEqual(b) || !a.IsEqual(make("a.B")) {

@@ -18,13 +18,11 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
-	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/controller/client"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/ads"
 )
@@ -73,10 +71,7 @@ func newFixture() *fixture {
 }
 
 func (f *fixture) addPod(name, node string) {
-	f.store.Upsert(kube.Convert(&corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: name, UID: types.UID("uid-" + name)},
-		Spec:       corev1.PodSpec{NodeName: node},
-	}))
+	f.store.Upsert(kube.Convert(podtest.New("shop", name, podtest.UID("uid-"+name), podtest.OnNode(node))))
 }
 
 // token returns an unsigned ServiceAccount token of a pod.

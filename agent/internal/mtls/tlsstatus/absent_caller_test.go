@@ -10,26 +10,22 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/fingerpost/fingerpost/agent/internal/kernel"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
 func TestNoPortIsAdvisedForACallerThatIsGone(t *testing.T) {
 	const address, other = "192.0.2.1", "192.0.2.2"
 	pod := func(kind, name, ip string, phase corev1.PodPhase) *kube.Record {
-		owner := metav1.OwnerReference{Kind: kind, Name: "web", UID: types.UID(kind), Controller: new(true)}
-		return kube.Convert(&corev1.Pod{
-			ObjectMeta: metav1.ObjectMeta{
-				Namespace: "shop", Name: name, UID: types.UID(name + ip),
-				CreationTimestamp: metav1.Now(), OwnerReferences: []metav1.OwnerReference{owner},
-			},
-			Status: corev1.PodStatus{Phase: phase, PodIP: ip, PodIPs: []corev1.PodIP{{IP: ip}}},
-		})
+		p := podtest.New("shop", name, podtest.UID(name+ip), podtest.OwnedBy(kind, "web", kind), podtest.Running(ip))
+		p.CreationTimestamp = metav1.Now()
+		p.Status.Phase = phase
+		return kube.Convert(p)
 	}
 	newStore := func() *kube.Store { return kube.NewStore(nodecache.New(nodecache.Options{}), nil) }
 	const set, running = "StatefulSet", corev1.PodRunning

@@ -8,27 +8,21 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/bpf/strict"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
 func TestTerminatingPodsAreNoPlaintextCallees(t *testing.T) {
 	pod := func(workload, ip string, deleted *metav1.Time, ready corev1.ConditionStatus) *kube.Record {
-		owner := metav1.OwnerReference{APIVersion: "apps/v1", Kind: "StatefulSet", Name: workload, UID: types.UID(workload), Controller: new(true)}
-		return kube.Convert(&corev1.Pod{
-			ObjectMeta: metav1.ObjectMeta{
-				Namespace: "shop", Name: ip, UID: types.UID(ip), DeletionTimestamp: deleted, OwnerReferences: []metav1.OwnerReference{owner},
-			},
-			Status: corev1.PodStatus{
-				Phase: corev1.PodRunning, PodIP: ip, PodIPs: []corev1.PodIP{{IP: ip}},
-				Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: ready}},
-			},
-		})
+		p := podtest.New("shop", ip, podtest.UID(ip), podtest.OwnedBy("StatefulSet", workload, workload), podtest.Ready(ip))
+		p.DeletionTimestamp = deleted
+		p.Status.Conditions[0].Status = ready
+		return kube.Convert(p)
 	}
 	web, running := pod("web", "192.0.2.1", nil, corev1.ConditionTrue), pod("cart", "192.0.2.2", nil, corev1.ConditionTrue)
 	draining := pod("cart", "192.0.2.3", new(metav1.Now()), corev1.ConditionTrue)
@@ -61,18 +55,10 @@ func TestTerminatingPodsAreNoPlaintextCallees(t *testing.T) {
 
 // serverAt returns a ready pod of a StatefulSet with the gRPC port 80.
 func serverAt(workload, ip string, hostNetwork bool) *kube.Record {
-	owner := metav1.OwnerReference{APIVersion: "apps/v1", Kind: "StatefulSet", Name: workload, UID: types.UID(workload), Controller: new(true)}
-	return kube.Convert(&corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: ip, UID: types.UID(ip), OwnerReferences: []metav1.OwnerReference{owner}},
-		Spec: corev1.PodSpec{
-			HostNetwork: hostNetwork,
-			Containers:  []corev1.Container{{Ports: []corev1.ContainerPort{{Name: "grpc", ContainerPort: 80}}}},
-		},
-		Status: corev1.PodStatus{
-			Phase: corev1.PodRunning, PodIP: ip, PodIPs: []corev1.PodIP{{IP: ip}},
-			Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}},
-		},
-	})
+	pod := podtest.New("shop", ip, podtest.UID(ip), podtest.OwnedBy("StatefulSet", workload, workload),
+		podtest.Container("app", 80), podtest.Ready(ip))
+	pod.Spec.HostNetwork = hostNetwork
+	return kube.Convert(pod)
 }
 
 func TestCalleesThatMayBePodsAreListedAndKept(t *testing.T) {

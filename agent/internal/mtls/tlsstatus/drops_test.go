@@ -10,13 +10,13 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/fingerpost/fingerpost/agent/internal/kernel"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/redirection"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -37,14 +37,9 @@ func newDropScene() *dropScene {
 
 func (s *dropScene) addPod(namespace, name, ip, mode string) *nodecache.Pod {
 	workload, _, _ := strings.Cut(name, "-")
-	pod := &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{
-			Namespace: namespace, Name: name, UID: types.UID(name), CreationTimestamp: metav1.Now(),
-			Labels:          map[string]string{mtls.Label: mode},
-			OwnerReferences: []metav1.OwnerReference{{Kind: "StatefulSet", Name: workload, UID: types.UID(workload), Controller: new(true)}},
-		},
-		Status: corev1.PodStatus{Phase: corev1.PodRunning, PodIP: ip},
-	}
+	pod := podtest.New(namespace, name, podtest.UID(name), podtest.Label(mtls.Label, mode),
+		podtest.OwnedBy("StatefulSet", workload, workload), podtest.Running(ip))
+	pod.CreationTimestamp = metav1.Now()
 	if mode != "" {
 		pod.Spec.Containers = []corev1.Container{{Ports: []corev1.ContainerPort{
 			{ContainerPort: 50051},

@@ -14,6 +14,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/redirection"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 )
 
 const revision = "7d4b9c6f58"
@@ -59,12 +60,7 @@ func podObject(p *pod) *corev1.Pod {
 		}}
 	}
 	if p.reported.IsValid() {
-		o.Status = corev1.PodStatus{
-			Phase:      corev1.PodRunning,
-			PodIP:      p.reported.String(),
-			PodIPs:     []corev1.PodIP{{IP: p.reported.String()}},
-			Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}},
-		}
+		podtest.Ready(p.reported.String())(o)
 	}
 	return o
 }
