@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -18,14 +19,9 @@ func ownerKey(uid string) nodecache.OwnerKey { return nodecache.OwnerKey{UID: ui
 
 // pod returns a Serving pod of key with one gRPC port, changed by the edits.
 func pod(uid, addr string, edits ...func(*nodecache.Pod)) *nodecache.Pod {
-	p := &nodecache.Pod{
-		UID: uid, Name: "name-" + uid, Node: "n1", State: nodecache.Serving, Addr: netip.MustParseAddr(addr),
-		Common: &nodecache.Common{
-			Namespace: "prod", Owner: key, OwnerName: "ReplicaSet/a-1",
-			Workload: nodecache.Workload{Namespace: "prod", Kind: "ReplicaSet", Name: "a"},
-			Hints:    []nodecache.GRPCPort{{Port: 50051, Why: "port name"}},
-		},
-	}
+	p := podtest.Cached(uid, "a", key, netip.MustParseAddr(addr), 50051)
+	p.Name = "name-" + uid
+	p.OwnerName = "ReplicaSet/a-1"
 	for _, edit := range edits {
 		edit(p)
 	}

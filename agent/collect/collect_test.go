@@ -19,6 +19,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/collect"
 	"github.com/fingerpost/fingerpost/agent/schedule"
 	"github.com/fingerpost/fingerpost/internal/testing/bubble"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -59,17 +60,7 @@ func key(owner string) nodecache.OwnerKey { return nodecache.OwnerKey{UID: owner
 
 // pod returns a serving pod of an owner. All its ports are marked as gRPC.
 func pod(uid, owner string, addr netip.Addr, ports ...uint16) *nodecache.Pod {
-	p := &nodecache.Pod{
-		UID: uid, Name: uid, Node: "n1", State: nodecache.Serving, Addr: addr,
-		Common: &nodecache.Common{
-			Namespace: "prod", Owner: key(owner), OwnerName: "ReplicaSet/" + owner,
-			Workload: nodecache.Workload{Namespace: "prod", Kind: "ReplicaSet", Name: owner},
-		},
-	}
-	for _, port := range ports {
-		p.Hints = append(p.Hints, nodecache.GRPCPort{Port: port, Why: "port name"})
-	}
-	return p
+	return podtest.Cached(uid, owner, key(owner), addr, ports...)
 }
 
 func podAt(uid, owner string, l *countingListener) *nodecache.Pod {
@@ -79,19 +70,11 @@ func podAt(uid, owner string, l *countingListener) *nodecache.Pod {
 // await returns the owner as soon as ok accepts it.
 func (a *agent) await(t *testing.T, owner string, ok func(*nodecache.Owner) bool) *nodecache.Owner {
 	t.Helper()
-	sub := a.dir.Subscribe()
-	defer sub.Close()
-	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
-	defer cancel()
-	for {
-		o := a.dir.Owner(key(owner))
-		if o != nil && ok(o) {
-			return o
-		}
-		if _, err := sub.Next(ctx); err != nil {
-			t.Fatalf("owner %s is %+v", owner, o)
-		}
+	o, err := podtest.AwaitOwner(a.dir, key(owner), testTimeout, ok)
+	if err != nil {
+		t.Fatal(err)
 	}
+	return o
 }
 
 func hasKnowledge(k nodecache.Knowledge) func(*nodecache.Owner) bool {

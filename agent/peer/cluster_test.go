@@ -21,6 +21,7 @@ import (
 	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
 	"github.com/fingerpost/fingerpost/agent/schedule"
 	"github.com/fingerpost/fingerpost/internal/testing/bubble"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
@@ -190,15 +191,11 @@ func key(owner string) nodecache.OwnerKey { return nodecache.OwnerKey{UID: owner
 // pod returns a serving pod of an owner on a node. It uses the host's network, since all pods
 // of these tests have loopback addresses.
 func pod(owner, node string, w *workload) *nodecache.Pod {
-	return &nodecache.Pod{
-		UID: owner + "-" + node, Name: owner + "-" + node, Node: node, State: nodecache.Serving, Addr: w.addr.Addr(),
-		HostNetwork: true, CollectOn: true,
-		Common: &nodecache.Common{
-			Namespace: "prod", Owner: key(owner), OwnerName: "ReplicaSet/" + owner,
-			Workload: nodecache.Workload{Namespace: "prod", Kind: "ReplicaSet", Name: owner},
-			Hints:    []nodecache.GRPCPort{{Port: w.addr.Port(), Why: "port name"}},
-		},
-	}
+	p := podtest.Cached(owner+"-"+node, owner, key(owner), w.addr.Addr(), w.addr.Port())
+	p.Node = node
+	p.HostNetwork = true
+	p.CollectOn = true
+	return p
 }
 
 // applyPods adds the pods to the directory of each agent.
@@ -211,19 +208,11 @@ func applyPods(as []*agent, pods ...*nodecache.Pod) {
 // await returns the owner as soon as ok accepts it.
 func (a *agent) await(t *testing.T, owner string, ok func(*nodecache.Owner) bool) *nodecache.Owner {
 	t.Helper()
-	sub := a.dir.Subscribe()
-	defer sub.Close()
-	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
-	defer cancel()
-	for {
-		o := a.dir.Owner(key(owner))
-		if o != nil && ok(o) {
-			return o
-		}
-		if _, err := sub.Next(ctx); err != nil {
-			t.Fatalf("agent of %s: owner %s is %+v", a.node, owner, o)
-		}
+	o, err := podtest.AwaitOwner(a.dir, key(owner), testTimeout, ok)
+	if err != nil {
+		t.Fatalf("agent of %s: %v", a.node, err)
 	}
+	return o
 }
 
 func hasKnowledge(k nodecache.Knowledge) func(*nodecache.Owner) bool {

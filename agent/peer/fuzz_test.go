@@ -23,6 +23,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/collect"
 	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -56,13 +57,9 @@ func signedBy(signer byte, statement []byte) *peerv1.Record {
 // newReceivingExchange returns the exchange of n0, which does not run.
 func newReceivingExchange(id *Identity) (*Exchange, *nodecache.Directory) {
 	dir := nodecache.New(nodecache.Options{})
-	dir.UpsertPod(&nodecache.Pod{
-		UID: "a-1", Name: "a-1", Node: "n1", State: nodecache.Serving, Addr: netip.MustParseAddr("192.0.2.1"), CollectOn: true,
-		Common: &nodecache.Common{
-			Namespace: "prod", Owner: owner(1), OwnerName: "ReplicaSet/a", Hints: []nodecache.GRPCPort{{Port: 50051}},
-			Workload: nodecache.Workload{Namespace: "prod", Kind: "ReplicaSet", Name: "a"},
-		},
-	})
+	pod := podtest.Cached("a-1", "a", owner(1), netip.MustParseAddr("192.0.2.1"), 50051)
+	pod.CollectOn = true
+	dir.UpsertPod(pod)
 	x := New(Options{Node: "n0", Directory: WrapDirectory(dir), Identity: id, Network: NewTransport(id, nil)})
 	host, _ := fixedKey(hostKey)
 	member, _ := fixedKey(memberKey)

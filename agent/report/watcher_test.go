@@ -15,6 +15,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/internal/callhistory"
 	"github.com/fingerpost/fingerpost/agent/report"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
@@ -63,16 +64,11 @@ func (w *watcherTest) startWatcher() *watcherTest {
 // pod returns a pod of a revision of the Deployment web. Revisions are letters in the order of
 // their age: a is the oldest.
 func pod(revision, pod string, declared ...string) *nodecache.Pod {
-	p := &nodecache.Pod{
-		UID: revision + pod, Name: "web-" + revision + "-" + pod, Node: "n1",
-		State: nodecache.Serving, Addr: netip.AddrFrom4([4]byte{10, 0, revision[0], pod[0]}),
-		Created: time.Date(2026, 5, 1, 12, int(revision[0]), 0, 0, time.UTC),
-		Common: &nodecache.Common{
-			Namespace: "prod", Owner: ownerKey(revision), OwnerName: "ReplicaSet/web-" + revision,
-			Workload: nodecache.Workload{Namespace: "prod", Kind: "ReplicaSet", Name: "web"},
-			Hints:    []nodecache.GRPCPort{{Port: 50051, Why: "port name"}},
-		},
-	}
+	addr := netip.AddrFrom4([4]byte{10, 0, revision[0], pod[0]})
+	p := podtest.Cached(revision+pod, "web", ownerKey(revision), addr, 50051)
+	p.Name = "web-" + revision + "-" + pod
+	p.OwnerName = "ReplicaSet/web-" + revision
+	p.Created = time.Date(2026, 5, 1, 12, int(revision[0]), 0, 0, time.UTC)
 	if declared != nil {
 		p.Declared = []nodecache.Declared{{Port: 50051, Services: declared}}
 	}

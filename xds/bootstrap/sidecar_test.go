@@ -34,6 +34,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 	"sigs.k8s.io/yaml"
 
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
@@ -116,14 +117,11 @@ func answering(name string) grpc.StreamHandler {
 
 // pod adds a pod that declares the services.
 func (w *sidecar) pod(workload string, at netip.AddrPort, state nodecache.PodState, services ...string) {
-	w.cache.UpsertPod(&nodecache.Pod{
-		UID: workload + at.String(), Name: workload + "-1", Node: "n1", State: state, Addr: at.Addr(),
-		Common: &nodecache.Common{
-			Namespace: "prod", Owner: nodecache.OwnerKey{UID: workload}, OwnerName: "ReplicaSet/" + workload,
-			Workload: nodecache.Workload{Namespace: "prod", Kind: "ReplicaSet", Name: workload},
-			Declared: []nodecache.Declared{{Port: at.Port(), Services: services}},
-		},
-	})
+	p := podtest.Cached(workload+"-1", workload, nodecache.OwnerKey{UID: workload}, at.Addr())
+	p.UID = workload + at.String()
+	p.State = state
+	p.Declared = []nodecache.Declared{{Port: at.Port(), Services: services}}
+	w.cache.UpsertPod(p)
 }
 
 // service adds a Service with port 80 for the pods of a workload.

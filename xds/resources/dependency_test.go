@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
 )
@@ -63,14 +64,9 @@ func TestDependencyClustersHaveTheNamesByWhichTheyAreCalled(t *testing.T) {
 // foreignPod adds a pod to namespace far, behind a Service of its name.
 func (m *mesh) foreignPod(name, addr string) nodecache.OwnerKey {
 	key := nodecache.OwnerKey{UID: "rs-" + name}
-	m.dir.UpsertPod(&nodecache.Pod{
-		UID: name, Name: name, Node: "n1", State: nodecache.Serving, Addr: netip.MustParseAddr(addr),
-		Common: &nodecache.Common{
-			Namespace: "far", Owner: key, OwnerName: "ReplicaSet/" + name,
-			Workload: nodecache.Workload{Namespace: "far", Kind: "ReplicaSet", Name: name},
-			Hints:    []nodecache.GRPCPort{{Port: 1000, Why: "port name"}},
-		},
-	})
+	p := podtest.Cached(name, name, key, netip.MustParseAddr(addr), 1000)
+	p.Namespace, p.Workload.Namespace = "far", "far"
+	m.dir.UpsertPod(p)
 	m.service("far", name, nodecache.ServicePort{Name: "grpc", Port: 80}, name)
 	return key
 }

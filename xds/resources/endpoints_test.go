@@ -10,6 +10,7 @@ import (
 	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/resources"
@@ -29,14 +30,9 @@ func terminating(e *nodecache.Endpoint) { e.Ready, e.Terminating = false, true }
 
 // declared adds a pod of workload w that declares pkg.S on port 1000.
 func (m *mesh) declared(uid, addr string, edits ...func(*nodecache.Pod)) {
-	p := &nodecache.Pod{
-		UID: uid, Name: uid, Node: "n1", State: nodecache.Serving, Addr: netip.MustParseAddr(addr),
-		Common: &nodecache.Common{
-			Namespace: "prod", Owner: nodecache.OwnerKey{UID: "rs"}, OwnerName: "ReplicaSet/w-1",
-			Workload: nodecache.Workload{Namespace: "prod", Kind: "ReplicaSet", Name: "w"},
-			Declared: []nodecache.Declared{{Port: 1000, Services: []string{"pkg.S"}}},
-		},
-	}
+	p := podtest.Cached(uid, "w", nodecache.OwnerKey{UID: "rs"}, netip.MustParseAddr(addr))
+	p.OwnerName = "ReplicaSet/w-1"
+	p.Declared = []nodecache.Declared{{Port: 1000, Services: []string{"pkg.S"}}}
 	for _, edit := range edits {
 		edit(p)
 	}

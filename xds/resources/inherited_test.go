@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/resources"
@@ -69,16 +70,11 @@ func (h *history) startRevision() *rev {
 // addPod adds a pod to a revision.
 func (h *history) addPod(r *rev) *nodecache.Pod {
 	h.pods++
-	p := &nodecache.Pod{
-		UID: fmt.Sprint("p", h.pods), Name: fmt.Sprint("a-", r.key.Revision, "-", h.pods), Node: "n1",
-		State: nodecache.Serving, Addr: netip.AddrFrom4([4]byte{10, 0, byte(h.pods >> 8), byte(h.pods)}),
-		Created: time.Unix(int64(slices.Index(h.revisions, r)+1)*1000, 0),
-		Common: &nodecache.Common{
-			Namespace: "prod", Owner: r.key, OwnerName: "ReplicaSet/a-" + r.key.Revision,
-			Workload: nodecache.Workload{Namespace: "prod", Kind: "ReplicaSet", Name: "a"},
-			Hints:    []nodecache.GRPCPort{{Port: 50051, Why: "port name"}},
-		},
-	}
+	addr := netip.AddrFrom4([4]byte{10, 0, byte(h.pods >> 8), byte(h.pods)})
+	p := podtest.Cached(fmt.Sprint("p", h.pods), "a", r.key, addr, 50051)
+	p.Name = fmt.Sprint("a-", r.key.Revision, "-", h.pods)
+	p.OwnerName = "ReplicaSet/a-" + r.key.Revision
+	p.Created = time.Unix(int64(slices.Index(h.revisions, r)+1)*1000, 0)
 	h.record("pod %s", p)
 	r.r = h.dir.UpsertPod(p)
 	r.pods = append(r.pods, p)

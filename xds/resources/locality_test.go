@@ -13,6 +13,7 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
 
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/internal/testing/testseed"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
@@ -39,15 +40,11 @@ func podOn(i int, says string) *nodecache.Pod {
 	l, _ := nodecache.ParseLocality(asks)
 	zone := where[node]
 	node = strings.TrimSuffix(node, "?")
-	p := &nodecache.Pod{
-		UID: fmt.Sprint(says, i), Name: fmt.Sprint(says, i), Node: node, Zone: zone, State: nodecache.Serving,
-		Addr: netip.AddrFrom4([4]byte{10, 0, 0, byte(i + 1)}),
-		Common: &nodecache.Common{
-			Namespace: "prod", Owner: nodecache.OwnerKey{UID: "rs"}, OwnerName: "ReplicaSet/rs",
-			Workload: nodecache.Workload{Namespace: "prod", Kind: "ReplicaSet", Name: "rs"},
-			Declared: []nodecache.Declared{{Port: 1000, Services: []string{"pkg.A"}}}, Locality: l,
-		},
-	}
+	addr := netip.AddrFrom4([4]byte{10, 0, 0, byte(i + 1)})
+	p := podtest.Cached(fmt.Sprint(says, i), "rs", nodecache.OwnerKey{UID: "rs"}, addr)
+	p.Node, p.Zone = node, zone
+	p.Declared = []nodecache.Declared{{Port: 1000, Services: []string{"pkg.A"}}}
+	p.Locality = l
 	if state == "draining" {
 		p.State = nodecache.Draining
 	}

@@ -12,6 +12,7 @@ import (
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	upstreamv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/upstreams/http/v3"
 
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/resources"
@@ -74,14 +75,9 @@ func (m *mesh) slices(ns, name string, port nodecache.ServicePort, pods ...strin
 // pod adds a pod with its own owner.
 func (m *mesh) pod(uid, addr string, state nodecache.PodState) nodecache.OwnerKey {
 	key := nodecache.OwnerKey{UID: "rs-" + uid}
-	m.dir.UpsertPod(&nodecache.Pod{
-		UID: uid, Name: uid, Node: "n1", State: state, Addr: netip.MustParseAddr(addr),
-		Common: &nodecache.Common{
-			Namespace: "prod", Owner: key, OwnerName: "ReplicaSet/" + uid,
-			Workload: nodecache.Workload{Namespace: "prod", Kind: "ReplicaSet", Name: uid},
-			Hints:    []nodecache.GRPCPort{{Port: 1000, Why: "port name"}},
-		},
-	})
+	p := podtest.Cached(uid, uid, key, netip.MustParseAddr(addr), 1000)
+	p.State = state
+	m.dir.UpsertPod(p)
 	return key
 }
 

@@ -12,6 +12,7 @@ import (
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	upstreamv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/upstreams/http/v3"
 
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/internal/testing/testseed"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
@@ -21,15 +22,11 @@ import (
 // revision adds a pod of workload web with the given revision and creation minute.
 func (m *mesh) revision(uid string, n, minute int, policy *nodecache.Policy) nodecache.OwnerKey {
 	key := nodecache.OwnerKey{UID: fmt.Sprint("rs-", n)}
-	m.dir.UpsertPod(&nodecache.Pod{
-		UID: uid, Name: uid, Node: "n1", State: nodecache.Serving, Addr: netip.MustParseAddr("10.0.0." + uid),
-		Created: time.Date(2026, 5, 1, 12, minute, 0, 0, time.UTC),
-		Common: &nodecache.Common{
-			Namespace: "prod", Owner: key, OwnerName: fmt.Sprint("ReplicaSet/web-", n), Policy: policy,
-			Workload: nodecache.Workload{Namespace: "prod", Kind: "ReplicaSet", Name: "web"},
-			Hints:    []nodecache.GRPCPort{{Port: 1000, Why: "port name"}},
-		},
-	})
+	p := podtest.Cached(uid, "web", key, netip.MustParseAddr("10.0.0."+uid), 1000)
+	p.OwnerName = fmt.Sprint("ReplicaSet/web-", n)
+	p.Created = time.Date(2026, 5, 1, 12, minute, 0, 0, time.UTC)
+	p.Policy = policy
+	m.dir.UpsertPod(p)
 	return key
 }
 

@@ -10,6 +10,7 @@ import (
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -17,14 +18,8 @@ import (
 func (m *mesh) anyPod(uid, addr string, edits ...func(*nodecache.Pod)) {
 	m.t.Helper()
 	key := nodecache.OwnerKey{UID: "rs-" + uid}
-	p := &nodecache.Pod{
-		UID: uid, Name: uid, State: nodecache.Serving, Addr: netip.MustParseAddr(addr),
-		Common: &nodecache.Common{
-			Namespace: "prod", Owner: key, OwnerName: "ReplicaSet/" + uid,
-			Workload: nodecache.Workload{Namespace: "prod", Kind: "ReplicaSet", Name: uid},
-			Hints:    []nodecache.GRPCPort{{Port: 1000, Why: "port name"}, {Port: 2000, Why: "port name"}, {Port: 3000, Why: "port name"}},
-		},
-	}
+	p := podtest.Cached(uid, uid, key, netip.MustParseAddr(addr), 1000, 2000, 3000)
+	p.Node = ""
 	for _, edit := range edits {
 		edit(p)
 	}

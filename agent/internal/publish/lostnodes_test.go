@@ -13,6 +13,7 @@ import (
 	grpcxds "google.golang.org/grpc/xds"
 
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
@@ -67,13 +68,9 @@ func TestServersOnLostNodesGetNoCalls(t *testing.T) {
 		server := testbed.StartServer(t, fmt.Sprint(i), port, names)
 		port = server.Port()
 		servers = append(servers, server)
-		pod := &nodecache.Pod{
-			UID: server.Name, Name: server.Name, Node: "n" + server.Name, State: nodecache.Serving, Addr: netip.MustParseAddr(server.IP()),
-			Common: &nodecache.Common{
-				Namespace: "prod", Owner: nodecache.OwnerKey{UID: "rs"}, OwnerName: "ReplicaSet/rs", Workload: nodecache.Workload{Namespace: "prod", Kind: "ReplicaSet", Name: "rs"},
-				Declared: []nodecache.Declared{{Port: uint16(port), Services: names}},
-			},
-		}
+		pod := podtest.Cached(server.Name, "rs", nodecache.OwnerKey{UID: "rs"}, netip.MustParseAddr(server.IP()))
+		pod.Node = "n" + server.Name
+		pod.Declared = []nodecache.Declared{{Port: uint16(port), Services: names}}
 		s.directory.UpsertPod(pod)
 		for _, name := range names {
 			service := strings.ToLower(strings.TrimPrefix(name, "shop."))

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
 )
@@ -33,14 +34,7 @@ func (c *cluster) resolver() *endpoints.Resolver {
 // pod adds a serving pod on the node n1 with the gRPC port 50051. The name is WORKLOAD-SUFFIX, and is also the UID.
 func (c *cluster) pod(name, addr string, edits ...func(*nodecache.Pod)) {
 	workload, _, _ := strings.Cut(name, "-")
-	p := &nodecache.Pod{
-		UID: name, Name: name, Node: "n1", State: nodecache.Serving, Addr: ip(addr),
-		Common: &nodecache.Common{
-			Namespace: "prod", Owner: ownerKey(workload), OwnerName: "ReplicaSet/" + workload,
-			Workload: nodecache.Workload{Namespace: "prod", Kind: "ReplicaSet", Name: workload},
-			Hints:    []nodecache.GRPCPort{{Port: 50051, Why: "port name"}},
-		},
-	}
+	p := podtest.Cached(name, workload, ownerKey(workload), ip(addr), 50051)
 	for _, edit := range edits {
 		edit(p)
 	}
