@@ -23,6 +23,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/collect"
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/client"
@@ -131,14 +132,12 @@ func (w *wiredAgent) waitEndpoints(service string, want ...string) error {
 
 // waitDirectory waits until the condition on the directory is true.
 func (w *wiredAgent) waitDirectory(cond func() bool) error {
-	tick := time.NewTicker(2 * time.Millisecond)
-	defer tick.Stop()
-	for deadline := time.Now().Add(soon); !cond(); <-tick.C {
-		if time.Now().After(deadline) {
+	return rig.Poll(soon, func() error {
+		if !cond() {
 			return errors.New("the condition on the directory is not true in time")
 		}
-	}
-	return nil
+		return nil
+	})
 }
 
 // waitPods waits until the directory has the given number of pods for the owner.

@@ -20,6 +20,7 @@ import (
 	serverv3 "github.com/envoyproxy/go-control-plane/pkg/server/v3"
 	"google.golang.org/grpc"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/internal/testing/testseed"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads"
@@ -148,9 +149,8 @@ func runHistory(t *testing.T, rnd *rand.Rand) {
 	for _, f := range clients {
 		for typ := range xds.Type(removableTypes) {
 			want := m.visible(typ, scopes)
-			var got map[string]string
-			equal := func() bool {
-				got = map[string]string{}
+			rig.Eventually(t, 30*time.Second, func() error {
+				got := map[string]string{}
 				for n, r := range f.conn.Resources(typ) {
 					got[n] = r.Version
 					if !f.delta || f.of == reference {
@@ -160,16 +160,12 @@ func runHistory(t *testing.T, rnd *rand.Rand) {
 				if !f.delta && !typ.HasWildcard() {
 					maps.DeleteFunc(got, func(n, _ string) bool { _, ok := want[n]; return !ok })
 				}
-				return maps.Equal(got, want)
-			}
-			deadline := time.After(30 * time.Second)
-			for !equal() {
-				select {
-				case <-deadline:
-					t.Fatalf("%s, delta %v, of go-control-plane %v: got %v, want %v", typ, f.delta, f.of == reference, got, want)
-				case <-time.After(time.Millisecond):
+				if !maps.Equal(got, want) {
+					return fmt.Errorf("%s, delta %v, of go-control-plane %v: got %v, want %v",
+						typ, f.delta, f.of == reference, got, want)
 				}
-			}
+				return nil
+			})
 		}
 		f.conn.Close()
 		<-f.drained

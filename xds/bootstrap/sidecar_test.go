@@ -72,23 +72,13 @@ func (b *lockedBuffer) String() string {
 
 func newSidecar(t *testing.T, o resources.Options) *sidecar {
 	t.Helper()
-	w := &sidecar{t: t, dir: t.TempDir(), cache: nodecache.New(nodecache.Options{}), port: freePort(t)}
+	w := &sidecar{t: t, dir: t.TempDir(), cache: nodecache.New(nodecache.Options{}), port: uint16(rig.FreePort(t))}
 	o.EgressPort = w.port
 	var err error
 	if w.compiler, err = resources.New(o); err != nil {
 		t.Fatal(err)
 	}
 	return w
-}
-
-func freePort(t *testing.T) uint16 {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().(*net.TCPAddr).AddrPort().Port()
 }
 
 // backend starts a server that handles every method until the test ends.

@@ -3,7 +3,6 @@ package csds_test
 import (
 	"slices"
 	"testing"
-	"time"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
@@ -12,6 +11,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/client"
 )
@@ -37,22 +37,13 @@ func TestNodeMatchersChooseClients(t *testing.T) {
 		w.subscribe(w.connect(client.Options{Delta: true, Node: n}), xds.Cluster)
 	}
 	all := []string{"prod/web-1", "prod/web-2", "test/cart"}
-	tick := time.NewTicker(time.Millisecond)
-	defer tick.Stop()
-	for {
+	rig.Until(t, patience, "all clients are there", func() bool {
 		resp, err := w.fetch()
 		if err != nil {
 			t.Fatal(err)
 		}
-		if len(resp.GetConfig()) == len(all) {
-			break
-		}
-		select {
-		case <-tick.C:
-		case <-w.ctx.Done():
-			t.Fatal("not all clients are there")
-		}
-	}
+		return len(resp.GetConfig()) == len(all)
+	})
 	metadata := func(value, key string) string {
 		return `{"nodeMetadatas":[{"path":[{"key":"` + key + `"}],"value":` + value + `}]}`
 	}

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads"
 	"github.com/fingerpost/fingerpost/xds/client"
@@ -26,6 +27,9 @@ import (
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+// patience limits every wait of a test.
+const patience = 20 * time.Second
 
 // testServer serves ADS and CSDS on one socket.
 type testServer struct {
@@ -49,7 +53,7 @@ func newTestServer(t *testing.T) *testServer {
 	if w.conn, err = client.Dial(path); err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), 2*patience) // outlasts a wait, which reports more
 	w.ctx = ctx
 	t.Cleanup(func() { cancel(); _ = w.conn.Close(); g.Stop(); <-served })
 	w.server.SetReady()
@@ -109,14 +113,14 @@ func (w *testServer) fetch(matchers ...*matcherv3.NodeMatcher) (*statusv3.Client
 // them.
 func (w *testServer) waitFor(want map[string]string) map[string]*statusv3.ClientConfig_GenericXdsConfig {
 	w.t.Helper()
-	tick := time.NewTicker(time.Millisecond)
-	defer tick.Stop()
-	for {
+	var configs map[string]*statusv3.ClientConfig_GenericXdsConfig
+	rig.Eventually(w.t, patience, func() error {
 		resp, err := w.fetch()
 		if err != nil {
 			w.t.Fatal(err)
 		}
-		got, configs := map[string]string{}, map[string]*statusv3.ClientConfig_GenericXdsConfig{}
+		got := map[string]string{}
+		configs = map[string]*statusv3.ClientConfig_GenericXdsConfig{}
 		for _, c := range resp.GetConfig() {
 			for _, x := range c.GetGenericXdsConfigs() {
 				if x.GetTypeUrl() != xds.Cluster.URL() {
@@ -126,15 +130,12 @@ func (w *testServer) waitFor(want map[string]string) map[string]*statusv3.Client
 				configs[x.GetName()] = x
 			}
 		}
-		if len(resp.GetConfig()) == 1 && maps.Equal(got, want) {
-			return configs
+		if len(resp.GetConfig()) != 1 || !maps.Equal(got, want) {
+			return fmt.Errorf("clients have %v, want %v", got, want)
 		}
-		select {
-		case <-tick.C:
-		case <-w.ctx.Done():
-			w.t.Fatalf("clients have %v, want %v", got, want)
-		}
-	}
+		return nil
+	})
+	return configs
 }
 
 func TestStatusOfARejectedResource(t *testing.T) {
@@ -215,9 +216,7 @@ func TestEachStreamIsAClientAndStreamOfRequestsIsAnswered(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	tick := time.NewTicker(time.Millisecond)
-	defer tick.Stop()
-	for {
+	rig.Eventually(t, patience, func() error {
 		if err := g.Send(&statusv3.ClientStatusRequest{}); err != nil {
 			t.Fatal(err)
 		}
@@ -229,15 +228,11 @@ func TestEachStreamIsAClientAndStreamOfRequestsIsAnswered(t *testing.T) {
 		for _, c := range resp.GetConfig() {
 			got += fmt.Sprintf("%s %s %d, ", c.GetNode().GetId(), c.GetNode().GetCluster(), len(c.GetGenericXdsConfigs()))
 		}
-		if got == "prod/a x 1, prod/b x 1, prod/b x 1, " {
-			break
+		if got != "prod/a x 1, prod/b x 1, prod/b x 1, " {
+			return fmt.Errorf("clients: %s", got)
 		}
-		select {
-		case <-tick.C:
-		case <-w.ctx.Done():
-			t.Fatalf("clients: %s", got)
-		}
-	}
+		return nil
+	})
 	if err := g.CloseSend(); err != nil {
 		t.Fatal(err)
 	}
@@ -257,22 +252,16 @@ func TestResponseIsBounded(t *testing.T) {
 	for _, id := range []string{"prod/a", "prod/b"} {
 		w.subscribe(w.connect(client.Options{Delta: true, Node: &corev3.Node{Id: id}}), xds.Cluster)
 	}
-	tick := time.NewTicker(time.Millisecond)
-	defer tick.Stop()
-	for {
+	rig.Eventually(t, patience, func() error {
 		resp, err := w.fetch()
 		if status.Code(err) == codes.ResourceExhausted {
-			break
+			return nil
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
-		select {
-		case <-tick.C:
-		case <-w.ctx.Done():
-			t.Fatalf("%d clients are answered in one", len(resp.GetConfig()))
-		}
-	}
+		return fmt.Errorf("%d clients are answered in one", len(resp.GetConfig()))
+	})
 	resp, err := w.fetch(byID("prod/a"))
 	if err != nil || len(resp.GetConfig()) != 1 || len(resp.GetConfig()[0].GetGenericXdsConfigs()) != each {
 		t.Fatalf("%d clients, %v", len(resp.GetConfig()), err)

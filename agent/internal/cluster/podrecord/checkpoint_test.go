@@ -15,6 +15,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -87,11 +88,13 @@ func TestUnusedTemplatesAreRemoved(t *testing.T) {
 		}
 		runtime.KeepAlive(records)
 	}()
-	for deadline := time.Now().Add(10 * time.Second); held() > before; runtime.GC() {
-		if time.Now().After(deadline) {
-			t.Fatalf("%d are held, there were %d", held(), before)
+	rig.Eventually(t, 10*time.Second, func() error {
+		runtime.GC()
+		if n := held(); n > before {
+			return fmt.Errorf("%d are held, there were %d", n, before)
 		}
-	}
+		return nil
+	})
 }
 
 func TestDamagedPodsSectionIsAnError(t *testing.T) {
