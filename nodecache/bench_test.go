@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/fingerpost/fingerpost/internal/testing/measure"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -89,14 +90,11 @@ func BenchmarkRead50k(b *testing.B) {
 
 // heapOf returns the heap size of build's result, in bytes.
 func heapOf(build func() any) uint64 {
-	var before, after runtime.MemStats
-	runtime.GC()
-	runtime.ReadMemStats(&before)
+	before := measure.Heap()
 	v := build()
-	runtime.GC()
-	runtime.ReadMemStats(&after)
+	after := measure.Heap()
 	runtime.KeepAlive(v)
-	return after.HeapAlloc - before.HeapAlloc
+	return after - before
 }
 
 // withOwnStrings copies the strings of the pods, as if they came from the network.

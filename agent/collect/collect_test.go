@@ -19,6 +19,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/collect"
 	"github.com/fingerpost/fingerpost/agent/schedule"
 	"github.com/fingerpost/fingerpost/internal/testing/bubble"
+	"github.com/fingerpost/fingerpost/internal/testing/measure"
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
@@ -83,18 +84,7 @@ func hasKnowledge(k nodecache.Knowledge) func(*nodecache.Owner) bool {
 
 func (a *agent) metric(t *testing.T, name, label string) float64 {
 	t.Helper()
-	mfs, err := a.metrics.Gather()
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, mf := range mfs {
-		for _, m := range mf.GetMetric() {
-			if mf.GetName() == name && (label == "" || m.GetLabel()[0].GetValue() == label) {
-				return m.GetCounter().GetValue() + m.GetGauge().GetValue()
-			}
-		}
-	}
-	return 0
+	return measure.Metric(t, a.metrics, name, label)
 }
 
 // blockedServer is a reflection handler that reports its calls and responds once open is closed.

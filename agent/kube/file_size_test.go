@@ -3,9 +3,10 @@ package kube_test
 import (
 	"fmt"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"testing"
+
+	"github.com/fingerpost/fingerpost/internal/testing/measure"
 )
 
 // largeService returns one Service whose pods have one owner, in small EndpointSlices.
@@ -37,16 +38,15 @@ func TestWorkToLoadAServiceIsProportionalToItsPods(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "world.json")
 		write(t, path, largeService(pods))
 		x := newFile(path)
-		var before, after runtime.MemStats
-		runtime.ReadMemStats(&before)
+		before := measure.Allocated()
 		stop := run(t, x.src)
 		waitSynced(t, x.src)
-		runtime.ReadMemStats(&after)
+		after := measure.Allocated()
 		stop()
 		if got := len(served(x.dir)); got != pods {
 			t.Fatalf("%d of %d pods are served", got, pods)
 		}
-		return float64(after.TotalAlloc - before.TotalAlloc)
+		return float64(after - before)
 	}
 	if ratio := allocated(2000) / allocated(200); ratio > 15 {
 		t.Errorf("ten times the pods allocate %.1f times the bytes", ratio)

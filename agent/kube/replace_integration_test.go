@@ -2,14 +2,18 @@
 
 package kube
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/fingerpost/fingerpost/internal/testing/measure"
+)
 
 // 50,000 pods of 5,000 owners take about 24 MiB, including all indexes.
 func TestHeapOfManyPods(t *testing.T) {
 	const n, most = 50_000, 36 << 20 // bytes
-	before := heapInUse()
+	before := measure.Heap()
 	store := fill(t, n)
-	took := heapInUse() - before
+	took := measure.Heap() - before
 	if took > most {
 		t.Errorf("%d pods take %.1f MiB", n, float64(took)/(1<<20))
 	}

@@ -15,6 +15,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/fingerpost/fingerpost/agent/internal/cluster/podrecord"
+	"github.com/fingerpost/fingerpost/internal/testing/measure"
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
@@ -199,14 +200,6 @@ func longestRead(b *testing.B, prepare, write, read func()) {
 	b.ReportMetric(float64(waits[len(waits)*9999/10000].Microseconds())/1000, "ms-p99.99-read")
 }
 
-func heapInUse() uint64 {
-	var m runtime.MemStats
-	runtime.GC()
-	runtime.GC()
-	runtime.ReadMemStats(&m)
-	return m.HeapAlloc
-}
-
 // fill returns a store with n typical pods.
 func fill(tb testing.TB, n int) *Store {
 	tb.Helper()
@@ -222,14 +215,14 @@ func fill(tb testing.TB, n int) *Store {
 func BenchmarkMemory50k(b *testing.B) {
 	const n = 50_000
 	for b.Loop() {
-		before := heapInUse()
+		before := measure.Heap()
 		store := fill(b, n)
-		after := heapInUse()
+		after := measure.Heap()
 		b.ReportMetric(float64(after-before)/(1<<20), "MiB")
 		b.ReportMetric(float64(after-before)/n, "B/pod")
 		runtime.KeepAlive(store)
 
-		before = heapInUse()
+		before = measure.Heap()
 		full := map[string]*corev1.Pod{}
 		for i := range n / 10 {
 			raw, err := podtest.TypicalPod(i).Marshal()
@@ -242,7 +235,7 @@ func BenchmarkMemory50k(b *testing.B) {
 			}
 			full[fmt.Sprintf("prod/%s", p.Name)] = p
 		}
-		b.ReportMetric(float64(heapInUse()-before)/(n/10), "informer-B/pod")
+		b.ReportMetric(float64(measure.Heap()-before)/(n/10), "informer-B/pod")
 		runtime.KeepAlive(full)
 	}
 	b.ReportMetric(0, "ns/op")

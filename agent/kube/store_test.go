@@ -18,6 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/fingerpost/fingerpost/agent/kube"
+	"github.com/fingerpost/fingerpost/internal/testing/measure"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -267,14 +268,7 @@ func TestBadAnnotationIsLoggedOnce(t *testing.T) {
 func TestFiftyThousandPodsAreSmall(t *testing.T) {
 	const pods = 50_000
 	const most = 56 << 20 // bytes, for the store and the directory together
-	heap := func() uint64 {
-		runtime.GC()
-		runtime.GC()
-		var m runtime.MemStats
-		runtime.ReadMemStats(&m)
-		return m.HeapAlloc
-	}
-	before := heap()
+	before := measure.Heap()
 	dir, store := newStore()
 	var freed atomic.Int64
 	for i := range pods {
@@ -282,7 +276,7 @@ func TestFiftyThousandPodsAreSmall(t *testing.T) {
 		runtime.AddCleanup(pod, func(int) { freed.Add(1) }, 0)
 		store.Upsert(kube.Convert(pod))
 	}
-	after := heap()
+	after := measure.Heap()
 	eventually(t, func() string {
 		runtime.GC()
 		if n := freed.Load(); n != pods {

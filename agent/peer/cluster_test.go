@@ -21,6 +21,7 @@ import (
 	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
 	"github.com/fingerpost/fingerpost/agent/schedule"
 	"github.com/fingerpost/fingerpost/internal/testing/bubble"
+	"github.com/fingerpost/fingerpost/internal/testing/measure"
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
@@ -114,24 +115,7 @@ func cluster(t *testing.T, n int) []*agent {
 // rejected returns how often the agent rejected something for the reason.
 func (a *agent) rejected(t *testing.T, reason string) float64 {
 	t.Helper()
-	return a.metric(t, "fingerpost_peer_rejected_total", reason)
-}
-
-// metric is the sum over the series that have the label value, or all.
-func (a *agent) metric(t *testing.T, name, label string) (sum float64) {
-	t.Helper()
-	mfs, err := a.metrics.Gather()
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, mf := range mfs {
-		for _, m := range mf.GetMetric() {
-			if mf.GetName() == name && (label == "" || m.GetLabel()[0].GetValue() == label) {
-				sum += m.GetCounter().GetValue() + m.GetGauge().GetValue()
-			}
-		}
-	}
-	return sum
+	return measure.Metric(t, a.metrics, "fingerpost_peer_rejected_total", reason)
 }
 
 // workload is a gRPC server that counts its reflection requests.

@@ -12,6 +12,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/peer"
 	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
 	"github.com/fingerpost/fingerpost/internal/testing/bubble"
+	"github.com/fingerpost/fingerpost/internal/testing/measure"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -75,7 +76,7 @@ func TestAllAgentsLearnFromAFew(t *testing.T) {
 			}
 		}
 		for _, a := range w.agents {
-			requests := counter(t, a, "fingerpost_peer_requests_total") + float64(w.fetchesOf(a.node))
+			requests := measure.Metric(t, a.metrics, "fingerpost_peer_requests_total", "") + float64(w.fetchesOf(a.node))
 			if perMinute := requests / time.Since(begun).Minutes(); perMinute > 50 {
 				t.Errorf("the agent of %s made %.0f requests in a minute", a.node, perMinute)
 			}
@@ -88,11 +89,6 @@ func (w *memoryCluster) stop() {
 	for _, a := range w.agents {
 		a.stop()
 	}
-}
-
-func counter(t *testing.T, a *memoryAgent, name string) float64 {
-	t.Helper()
-	return (&agent{metrics: a.metrics}).metric(t, name, "")
 }
 
 // An unresponsive peer delays a caller by one second, and is then put into backoff.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/internal/callhistory"
 	"github.com/fingerpost/fingerpost/agent/report"
+	"github.com/fingerpost/fingerpost/internal/testing/measure"
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/resources"
@@ -133,20 +134,9 @@ func (w *watcherTest) checkChange(revision, previous string, added, dropped []st
 	}
 }
 
-func (w *watcherTest) countChanges(kind string) (n float64) {
+func (w *watcherTest) countChanges(kind string) float64 {
 	w.t.Helper()
-	families, err := w.registry.Gather()
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	for _, f := range families {
-		for _, m := range f.GetMetric() {
-			if f.GetName() == "fingerpost_contract_changes_total" && m.GetLabel()[0].GetValue() == kind {
-				n += m.GetCounter().GetValue()
-			}
-		}
-	}
-	return n
+	return measure.Metric(w.t, w.registry, "fingerpost_contract_changes_total", kind)
 }
 
 func runInBubble(t *testing.T, run func(w *watcherTest)) {

@@ -18,6 +18,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/fingerpost/fingerpost/agent/schedule"
+	"github.com/fingerpost/fingerpost/internal/testing/measure"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -295,23 +296,9 @@ func TestFullQueueDropsTheOldestOfTheLowestPriority(t *testing.T) {
 	if want := []string{"4", "0", "3"}; !slices.Equal(r.order, want) {
 		t.Errorf("ran %v, want %v", r.order, want)
 	}
-	if got := metric(t, reg, "fingerpost_work_dropped_total"); got != 2 {
+	if got := measure.Metric(t, reg, "fingerpost_work_dropped_total", string(schedule.Collect)); got != 2 {
 		t.Errorf("dropped counter %v, want 2", got)
 	}
-}
-
-func metric(t *testing.T, reg *prometheus.Registry, name string) float64 {
-	t.Helper()
-	mfs, err := reg.Gather()
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, mf := range mfs {
-		if mf.GetName() == name {
-			return mf.GetMetric()[0].GetCounter().GetValue()
-		}
-	}
-	return 0
 }
 
 // A job that calls runtime.Goexit must release its slot.

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"runtime"
 	"sync/atomic"
 	"testing"
 
@@ -15,6 +14,7 @@ import (
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/fingerpost/fingerpost/internal/testing/measure"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads"
 	"github.com/fingerpost/fingerpost/xds/client"
@@ -92,14 +92,13 @@ func TestOneChangeIsOneResourceForEachSubscriber(t *testing.T) {
 	}
 	round(2)
 	const rounds = 5
-	var before, after runtime.MemStats
-	runtime.ReadMemStats(&before)
+	before := measure.Allocated()
 	for rev := 3; rev < 3+rounds; rev++ {
 		round(rev)
 	}
-	runtime.ReadMemStats(&after)
+	after := measure.Allocated()
 	// This is an upper bound, because it includes the clients. The race detector empties pools at random.
-	if per := (after.TotalAlloc - before.TotalAlloc) / rounds; per > 2<<20 && !raceEnabled {
+	if per := (after - before) / rounds; per > 2<<20 && !raceEnabled {
 		t.Fatalf("%d bytes allocated for one change", per)
 	}
 	for _, f := range clients {
@@ -192,19 +191,12 @@ func TestIdleStreamStateIsSmall(t *testing.T) {
 		w.set(cluster(n, 1), cla(n, 1))
 	}
 	w.connectRaw(names)
-	heap := func() uint64 {
-		var m runtime.MemStats
-		runtime.GC()
-		runtime.GC()
-		runtime.ReadMemStats(&m)
-		return m.HeapAlloc
-	}
-	before := heap()
+	before := measure.Heap()
 	const n = 5
 	for range n {
 		w.connectRaw(names)
 	}
-	after := heap()
+	after := measure.Heap()
 	// This includes the client and the connection.
 	if per := (int64(after) - int64(before)) / n; per > 300<<10 {
 		t.Fatalf("%d bytes for each stream", per)
@@ -241,8 +233,7 @@ func TestFiveHundredClientsAtOnceAreAnsweredInBoundedMemory(t *testing.T) {
 		size += len(c.Delta) + len(e.Delta)
 		w.set(c, e)
 	}
-	var before, after runtime.MemStats
-	runtime.ReadMemStats(&before)
+	before := measure.Allocated()
 	answered := make(chan error, clients)
 	for i := range clients {
 		conn, err := client.Dial(w.path, grpc.WithDefaultCallOptions(grpc.ForceCodecV2(lengthCodec{})),
@@ -258,12 +249,12 @@ func TestFiveHundredClientsAtOnceAreAnsweredInBoundedMemory(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	runtime.ReadMemStats(&after)
+	after := measure.Allocated()
 	if got := len(w.server.Clients()); got != clients {
 		t.Errorf("%d clients are connected, want %d", got, clients)
 	}
 	// With the race detector, pools are emptied at random.
-	if per := (after.TotalAlloc - before.TotalAlloc) / uint64(clients); per > uint64(size)+each && !raceEnabled {
+	if per := (after - before) / uint64(clients); per > uint64(size)+each && !raceEnabled {
 		t.Errorf("%d bytes allocated for each client, which was sent %d", per, size)
 	}
 }

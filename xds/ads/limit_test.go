@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/fingerpost/fingerpost/internal/testing/bubble"
+	"github.com/fingerpost/fingerpost/internal/testing/measure"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads"
 	"github.com/fingerpost/fingerpost/xds/client"
@@ -170,14 +171,6 @@ func (w *testServer) expectUpdates(f *rawClient, name string, from int) {
 	}
 }
 
-func heap() uint64 {
-	var m runtime.MemStats
-	runtime.GC()
-	runtime.GC()
-	runtime.ReadMemStats(&m)
-	return m.HeapAlloc
-}
-
 func TestClientWithTooManyNamesIsEndedWithAReason(t *testing.T) {
 	w := newReadyServer(t, cluster("A", 1), cla("A", 1))
 	f := w.connectRaw([]string{"A"})
@@ -215,7 +208,7 @@ func TestClientWithTooManyNamesIsEndedWithAReason(t *testing.T) {
 func TestHundredThousandNamesCostBoundedMemory(t *testing.T) {
 	w := newReadyServer(t, cluster("A", 1), cla("A", 1))
 	f := w.connectRaw([]string{"A"})
-	before := heap()
+	before := measure.Heap()
 	s := w.rawDelta()
 	names := longNames(100_000, 20)
 	if err := s.Send(&discovery.DeltaDiscoveryRequest{TypeUrl: eds.URL(), Node: &corev3.Node{Id: "prod/greedy"}, ResourceNamesSubscribe: names}); err != nil {
@@ -233,7 +226,7 @@ func TestHundredThousandNamesCostBoundedMemory(t *testing.T) {
 		w.expectUpdates(f, "A", 2+left%1000)
 	}
 	// The number includes the client's copy of the names.
-	if grown := int64(heap()) - int64(before); grown > 48<<20 {
+	if grown := int64(measure.Heap()) - int64(before); grown > 48<<20 {
 		t.Fatalf("%d MiB for one client", grown>>20)
 	}
 	runtime.KeepAlive(names)
@@ -242,14 +235,14 @@ func TestHundredThousandNamesCostBoundedMemory(t *testing.T) {
 func TestLargeRequestIsRefusedByItsLength(t *testing.T) {
 	w := newReadyServer(t, cluster("A", 1), cla("A", 1))
 	f := w.connectRaw([]string{"A"})
-	before := heap()
+	before := measure.Heap()
 	for range 5 {
 		s := w.rawDelta()
 		_ = s.Send(&discovery.DeltaDiscoveryRequest{TypeUrl: eds.URL(), ResponseNonce: strings.Repeat("x", 16<<20)})
 		expectStatus(t, s, codes.ResourceExhausted, "larger than max")
 	}
 	w.expectUpdates(f, "A", 2)
-	if grown := int64(heap()) - int64(before); grown > 32<<20 {
+	if grown := int64(measure.Heap()) - int64(before); grown > 32<<20 {
 		t.Fatalf("%d MiB are kept", grown>>20)
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"log/slog"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -14,6 +13,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/fingerpost/fingerpost/internal/testing/bubble"
+	"github.com/fingerpost/fingerpost/internal/testing/measure"
+	"github.com/fingerpost/fingerpost/internal/testing/syncbuffer"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads"
 	"github.com/fingerpost/fingerpost/xds/client"
@@ -80,7 +81,7 @@ func TestRefusalStandsWhileOtherResourcesMove(t *testing.T) {
 
 func TestRefusalIsCountedAndLoggedOnceForEachMessage(t *testing.T) {
 	bubble.Run(t, func(t *testing.T) {
-		var log lockedBuffer
+		var log syncbuffer.Buffer
 		reg := prometheus.NewRegistry()
 		w := newTestServer(t, ads.Options{Registerer: reg, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 		w.server.SetReady()
@@ -274,37 +275,11 @@ func TestRequestWithoutTypeEndsTheStream(t *testing.T) {
 // metric without labels.
 func metric(t *testing.T, reg *prometheus.Registry, name, label string) float64 {
 	t.Helper()
-	families, err := reg.Gather()
-	if err != nil {
-		t.Fatal(err)
+	value, found := measure.LookupMetric(t, reg, name, label)
+	if !found {
+		t.Fatalf("no metric %s{%s}", name, label)
 	}
-	for _, f := range families {
-		for _, m := range f.GetMetric() {
-			if f.GetName() == name && (label == "" || m.GetLabel()[0].GetValue() == label) {
-				return m.GetCounter().GetValue() + m.GetGauge().GetValue()
-			}
-		}
-	}
-	t.Fatalf("no metric %s{%s}", name, label)
-	return 0
-}
-
-// lockedBuffer is a buffer that several goroutines may use.
-type lockedBuffer struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (l *lockedBuffer) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.Write(p)
-}
-
-func (l *lockedBuffer) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.String()
+	return value
 }
 
 // A client that rejected the new routes still uses the old ones.

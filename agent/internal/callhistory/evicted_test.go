@@ -2,12 +2,12 @@ package callhistory
 
 import (
 	"fmt"
-	"runtime"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
+	"github.com/fingerpost/fingerpost/internal/testing/measure"
 )
 
 // gatewayHistory returns a history in which one workload has called 600 methods today.
@@ -93,13 +93,12 @@ func TestNewMethodsAtTheLimitShareEvictions(t *testing.T) {
 	for range limit {
 		use()
 	}
-	var before, after runtime.MemStats
-	runtime.ReadMemStats(&before)
+	before := measure.Allocated()
 	for range runs + 1 {
 		use()
 	}
-	runtime.ReadMemStats(&after)
-	if perUse := (after.TotalAlloc - before.TotalAlloc) / runs; perUse > 32<<10 {
+	after := measure.Allocated()
+	if perUse := (after - before) / runs; perUse > 32<<10 {
 		t.Errorf("a new method allocates %d bytes", perUse)
 	}
 	if held := h.uses.count + h.evicted.count; held > limit+maxUntrimmed {

@@ -3,7 +3,6 @@ package publish
 import (
 	"fmt"
 	"log/slog"
-	"runtime"
 	"testing"
 	"time"
 
@@ -15,6 +14,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/agent/learn"
+	"github.com/fingerpost/fingerpost/internal/testing/measure"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads"
@@ -48,13 +48,6 @@ func sidecar(id, socket string, isAuthenticated bool) ads.ClientInfo {
 	return ads.ClientInfo{Node: &corev3.Node{Id: id, UserAgentName: "envoy", Metadata: metadata}, Delta: true, Proved: isAuthenticated}
 }
 
-func heapBytes() int {
-	var m runtime.MemStats
-	runtime.GC()
-	runtime.ReadMemStats(&m)
-	return int(m.HeapAlloc)
-}
-
 func TestStreamIsChargedForWhatItsNamesTake(t *testing.T) {
 	proxyless := ads.ClientInfo{Node: &corev3.Node{Id: "shop/a", UserAgentName: "gRPC Go"}, Proved: true}
 	for _, tt := range []struct {
@@ -73,13 +66,13 @@ func TestStreamIsChargedForWhatItsNamesTake(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			before := heapBytes()
+			before := int(measure.Heap())
 			var names []string
 			for i := range 1000 {
 				names = append(names, fmt.Sprintf(tt.format, i))
 			}
 			tt.ask(v, names)
-			grown := heapBytes() - before
+			grown := int(measure.Heap()) - before
 			for use := range p.uses {
 				charged := use.part + referenceBytes*use.peakNames + use.nameBytes
 				t.Logf("%d bytes are charged for %d", charged, grown)

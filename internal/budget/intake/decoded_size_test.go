@@ -2,7 +2,6 @@ package intake_test
 
 import (
 	"bytes"
-	"runtime"
 	"slices"
 	"testing"
 
@@ -21,6 +20,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/budget/intake"
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/testing/measure"
 )
 
 func field(n protowire.Number, parts ...[]byte) []byte {
@@ -28,11 +28,9 @@ func field(n protowire.Number, parts ...[]byte) []byte {
 }
 
 func allocatedBy(f func()) int {
-	var before, after runtime.MemStats
-	runtime.ReadMemStats(&before)
+	before := measure.Allocated()
 	f()
-	runtime.ReadMemStats(&after)
-	return int(after.TotalAlloc - before.TotalAlloc)
+	return int(measure.Allocated() - before)
 }
 
 // smallest returns the shortest encoding of a field. i makes the keys of a map distinct.

@@ -22,6 +22,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/peer"
 	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
 	"github.com/fingerpost/fingerpost/agent/schedule"
+	"github.com/fingerpost/fingerpost/internal/testing/measure"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
@@ -43,18 +44,7 @@ type testAgent struct {
 // rejections returns how often something was rejected for the reason.
 func (a *testAgent) rejections(t *testing.T, reason string) float64 {
 	t.Helper()
-	families, err := a.metrics.Gather()
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, f := range families {
-		for _, m := range f.GetMetric() {
-			if f.GetName() == "fingerpost_peer_rejected_total" && m.GetLabel()[0].GetValue() == reason {
-				return m.GetCounter().GetValue()
-			}
-		}
-	}
-	return 0
+	return measure.Metric(t, a.metrics, "fingerpost_peer_rejected_total", reason)
 }
 
 // startAgents starts the agents of a cluster, which know one another.

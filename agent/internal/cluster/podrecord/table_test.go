@@ -10,6 +10,7 @@ import (
 
 	"k8s.io/client-go/tools/cache"
 
+	"github.com/fingerpost/fingerpost/internal/testing/measure"
 	"github.com/fingerpost/fingerpost/internal/testing/testseed"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
@@ -103,12 +104,6 @@ func BenchmarkTableMemory(b *testing.B) {
 	by := func(field func(*Pod) string) cache.IndexFunc {
 		return func(o any) ([]string, error) { return []string{field(o.(*Pod))}, nil }
 	}
-	heap := func() uint64 {
-		runtime.GC()
-		var m runtime.MemStats
-		runtime.ReadMemStats(&m)
-		return m.HeapAlloc
-	}
 	for kind, fill := range map[string]func() any{
 		"table": func() any {
 			t := NewTable(pods)
@@ -136,9 +131,9 @@ func BenchmarkTableMemory(b *testing.B) {
 	} {
 		b.Run(kind, func(b *testing.B) {
 			for b.Loop() {
-				before := heap()
+				before := measure.Heap()
 				filled := fill()
-				b.ReportMetric(float64(heap()-before)/1e6, "MB")
+				b.ReportMetric(float64(measure.Heap()-before)/1e6, "MB")
 				runtime.KeepAlive(filled)
 			}
 		})
