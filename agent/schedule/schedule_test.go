@@ -18,6 +18,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/fingerpost/fingerpost/agent/schedule"
+	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/internal/testing/measure"
 )
 
@@ -321,5 +322,19 @@ func TestSlowJobsOfOneNamespaceLeaveRoomForOthers(t *testing.T) {
 	wait(t, s.Submit(schedule.Collect, schedule.Normal, "shop", func(context.Context) {}))
 	if running := s.Stats()[0].Running; running != 6 {
 		t.Errorf("%d jobs of one namespace run, want 6", running)
+	}
+}
+
+func TestOverflowOfOneNamespaceDropsOnlyItsOwnJobs(t *testing.T) {
+	s := schedule.New(schedule.Options{Queue: 4})
+	submit := func(namespace string) *schedule.Job {
+		return s.Submit(schedule.Collect, schedule.Normal, namespace, func(context.Context) {})
+	}
+	modest, first := submit("shop"), submit("ads")
+	for range 10 {
+		submit("ads")
+	}
+	if notify.IsClosed(modest.Done()) || !notify.IsClosed(first.Done()) {
+		t.Error("the overflow dropped the wrong job")
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"sync"
 	"testing"
 	"time"
+	"unsafe"
 
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
@@ -301,3 +302,8 @@ func (w *network) becomes(addr string, want observe.Counts) {
 func openAsAgent(cgroup string) (*observe.Observer, error) {
 	return harness.AsAgent(func() (*observe.Observer, error) { return observe.Open(observe.Options{Cgroup: cgroup}) })
 }
+
+// unspecified is an address with AF_UNSPEC, which disconnects a socket.
+var unspecified = unix.RawSockaddrInet6{Family: unix.AF_UNSPEC}
+
+func nowhere() unsafe.Pointer { return unsafe.Pointer(&unspecified) }

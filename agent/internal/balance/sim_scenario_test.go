@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
+	"slices"
 	"strings"
 )
 
@@ -227,4 +228,26 @@ func (s scenario) String() string {
 	add(s.sheds, "sheds at a deadline of %.1f s", s.deadline)
 	add(s.start == 0, "from the start")
 	return strings.Join(parts, ", ")
+}
+
+// bursts are additional requests of the first client that end with an error at any pod. The zero value adds none.
+type bursts struct {
+	size        int
+	period, gap float64 // between two bursts, and between two requests of a burst
+	outcome     Outcome
+}
+
+// addBursts returns the requests with the scenario's bursts, in the order of their times.
+func (s *scenario) addBursts(requests []request) []request {
+	b := s.bursts
+	if b.size == 0 {
+		return requests
+	}
+	for at := s.start; at < s.end(); at += b.period {
+		for i := range b.size {
+			requests = append(requests, request{at: at + float64(i)*b.gap, luck: 1, outcome: b.outcome})
+		}
+	}
+	slices.SortStableFunc(requests, func(a, b request) int { return cmp.Compare(a.at, b.at) })
+	return requests
 }

@@ -24,6 +24,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/fingerpost/fingerpost/agent/internal/callhistory"
 	"github.com/fingerpost/fingerpost/agent/internal/calls"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/host/statedir"
@@ -333,5 +334,63 @@ func TestCountingFollowsTheSockets(t *testing.T) {
 				t.Errorf("%s: locking returned %v, want locked=%t", step.name, err, step.locked)
 			}
 		}
+	})
+}
+
+func TestOnlyTaggedCallsAreClusterIPFallbacks(t *testing.T) {
+	n := newNode(t)
+	a, e := n.start(), n.envoy("web")
+	e.service = "cart"
+	e.connect(a)
+	e.flush(5*time.Second, series{"/" + get, "0", "", 8, 8}) // to a pod that the agent has not seen
+	e.serviceOwner = callstats.FallbackOwner
+	e.flush(10*time.Second,
+		series{"/" + get, "0", "", 1, 1},
+		series{"/" + get, "5", "", 2, 2},
+		series{"/" + get, "14", "UF", 4, 4}) // not served
+	check := func(when string) {
+		const method = "shop.v1.Cart/" + callstats.MethodOther
+		a.waitTotal(method, "OK", 9)
+		if rows := a.Report().Rows; len(rows) != 1 || rows[0].ClusterIPFallbacks != 3 {
+			t.Errorf("%s: got %+v, want one row with 3 fallbacks", when, rows)
+		}
+	}
+	check("at first")
+	a.stop()
+	a = n.start()
+	check("after a restart")
+}
+
+func TestUsageHasTheNewCallsOfEachReport(t *testing.T) {
+	n, usage := newNode(t), make(chan uint64, 4)
+	n.tune = func(o *calls.Options) { o.Usage = func(_ string, count, _ uint64) { usage <- count } }
+	a, e := n.start(), n.envoy("web")
+	e.connect(a)
+	e.flush(5*time.Second, series{"/" + get, "0", "", 3, 3})
+	e.flush(10*time.Second, series{"/" + get, "0", "", 10, 7}, series{"/" + get, "14", "UF", 1, 1})
+	if first, second := <-usage, <-usage; first != 3 || second != 8 {
+		t.Errorf("got %d and %d calls, want 3 and 8", first, second)
+	}
+}
+
+// The history records only calls from authenticated pods. An impostor can neither add nor hide entries.
+func TestHistoryHasTheCallsOfAuthenticatedPods(t *testing.T) {
+	n, history := newNode(t), callhistory.New()
+	n.tune = func(o *calls.Options) { o.Used = history.Use }
+	a := n.start()
+	claims := n.envoy("web")
+	claims.pod = ""
+	claims.connect(a)
+	claims.flush(5*time.Second, series{"/" + get, "0", "", 3, 3}, series{"/shop.v1.Cart/Put", "0", "", 3, 3})
+	a.waitTotal(get, "OK", 3)
+	e := n.envoy("web")
+	e.connect(a)
+	e.flush(5*time.Second, series{"/" + get, "0", "", 1, 1}, series{"/shop.v1.Cart/Invented", "12", "", 2, 2})
+	rig.Eventually(t, soon, func() error {
+		if uses := history.All("").Uses; len(uses) != 1 || uses[0].Method != get || uses[0].Caller.String() != "shop/Deployment/web" ||
+			uses[0].Callee != (callstats.Party{Namespace: "shop", Workload: "Deployment/cart"}) {
+			return fmt.Errorf("%+v", uses)
+		}
+		return nil
 	})
 }

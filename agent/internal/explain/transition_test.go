@@ -3,12 +3,18 @@
 package explain
 
 import (
+	"log/slog"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/fingerpost/fingerpost/agent/internal/kernel"
 	"github.com/fingerpost/fingerpost/agent/kube"
+	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/nodecache"
+	"github.com/fingerpost/fingerpost/xds"
+	"github.com/fingerpost/fingerpost/xds/ads"
+	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
 func TestOnlyALastingExclusionIsAWarning(t *testing.T) {
@@ -64,5 +70,51 @@ func TestCallIsNotPredictedUntilARestartIsComplete(t *testing.T) {
 				t.Errorf("%s: got the cause %q, want one: %t", test.name, cause, test.want)
 			}
 		})
+	}
+}
+
+func TestBackendIsInFlightOnlyBriefly(t *testing.T) {
+	backend := xds.ID{Type: xds.Cluster, Name: "backend/shop/cart/80"}
+	for _, test := range []struct {
+		name  string
+		state ads.HoldingState
+		age   time.Duration
+		want  bool
+	}{
+		{"queued", ads.Waiting, 0, true},
+		{"queued behind an unanswered response", ads.Waiting, ackTime, false},
+		{"just sent", ads.Sent, ackTime - 1, true},
+		{"never acknowledged", ads.Sent, ackTime, false},
+		{"just rejected", ads.Rejected, 0, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := &call{mode: resources.OnDemand}
+			h := &ads.Holding{State: test.state, Since: time.Now().Add(-test.age)}
+			if got := c.isBackendInFlight(backend, h); got != test.want {
+				t.Errorf("%s: got %t, want %t", test.name, got, test.want)
+			}
+		})
+	}
+}
+
+func TestCallIsNotPredictedByAnAgentThatHasReleasedRedirection(t *testing.T) {
+	for _, test := range []struct {
+		name  string
+		state health.State
+		from  string
+		want  bool
+	}{
+		{"closing the programs", health.OK, "shop/web", true},
+		{"released", health.ByOtherAgent, "shop/web", true},
+		{"no caller", health.ByOtherAgent, "", false},
+		{"failed", health.Off(health.Error, "not permitted"), "shop/web", false},
+	} {
+		e := &Explainer{Health: &health.Registry{}}
+		e.Redirection = kernel.NewRedirection(kernel.Options{Health: e.Health, Logger: slog.New(slog.DiscardHandler)}, "")
+		e.Health.Set(health.Redirect, test.state)
+		c := &call{query: &query{Explainer: e}, Call: &Call{From: test.from}}
+		if cause := c.explainHandover(); (cause != "") != test.want {
+			t.Errorf("%s: got the cause %q, want one: %t", test.name, cause, test.want)
+		}
 	}
 }
