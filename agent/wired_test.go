@@ -22,6 +22,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/fingerpost/fingerpost/agent/collect"
+	"github.com/fingerpost/fingerpost/internal/testing/bubble"
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
@@ -194,8 +195,7 @@ func (w *wiredAgent) service(race int, pods ...*corev1.Pod) (*corev1.Service, *d
 
 // podNet is a fake pod network. Each address of a race has a reflection server that lists the race's service.
 type podNet struct {
-	conns  chan net.Conn
-	closed chan struct{}
+	listener *bubble.PipeListener
 
 	mu    sync.Mutex
 	calls map[int]*podCalls
@@ -211,11 +211,11 @@ type podCalls struct {
 }
 
 func newPodNet(t *testing.T) *podNet {
-	n := &podNet{conns: make(chan net.Conn), closed: make(chan struct{}), calls: map[int]*podCalls{}}
+	n := &podNet{listener: bubble.NewPipeListener(&net.TCPAddr{}), calls: map[int]*podCalls{}}
 	s := grpc.NewServer()
 	reflectionpb.RegisterServerReflectionServer(s, n)
 	served := make(chan struct{})
-	go func() { defer close(served); _ = s.Serve(n) }()
+	go func() { defer close(served); _ = s.Serve(n.listener) }()
 	t.Cleanup(func() { s.Stop(); <-served })
 	return n
 }
@@ -280,13 +280,10 @@ func (n *podNet) dial(ctx context.Context, addr netip.AddrPort) (net.Conn, error
 		return nil, errors.New("connection refused")
 	}
 	here, there := net.Pipe()
-	select {
-	case n.conns <- podConn{there, addr}:
-		return here, nil
-	case <-n.closed:
-	case <-ctx.Done():
+	if err := n.listener.Offer(ctx, podConn{there, addr}); err != nil {
+		return nil, errors.Join(here.Close(), there.Close(), net.ErrClosed)
 	}
-	return nil, errors.Join(here.Close(), there.Close(), net.ErrClosed)
+	return here, nil
 }
 
 // podConn is the pod's end of a connection.
@@ -328,18 +325,6 @@ func (n *podNet) heldRaces() (races []int) {
 	}
 	return races
 }
-
-func (n *podNet) Accept() (net.Conn, error) {
-	select {
-	case c := <-n.conns:
-		return c, nil
-	case <-n.closed:
-		return nil, net.ErrClosed
-	}
-}
-
-func (n *podNet) Close() error   { close(n.closed); return nil }
-func (n *podNet) Addr() net.Addr { return &net.TCPAddr{} }
 
 // ServerReflectionInfo lists the service of the race, and has no descriptors.
 func (n *podNet) ServerReflectionInfo(st reflectionpb.ServerReflection_ServerReflectionInfoServer) error {

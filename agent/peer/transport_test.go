@@ -137,7 +137,7 @@ func TestForgedAnswersToAFetchChangeNothing(t *testing.T) {
 
 // freezableNetwork is a network of pipes that can be cut without either side noticing.
 type freezableNetwork struct {
-	l *pipeListener
+	l *bubble.PipeListener
 
 	// mu guards the field below.
 	mu  sync.Mutex
@@ -155,12 +155,10 @@ func (w *freezableNetwork) dial(ctx context.Context, _ string) (net.Conn, error)
 	default:
 	}
 	a, b := net.Pipe()
-	select {
-	case w.l.conns <- &freezableConn{Conn: b, cut: cut, closed: make(chan struct{})}:
-		return &freezableConn{Conn: a, cut: cut, closed: make(chan struct{})}, nil
-	case <-ctx.Done():
-		return nil, ctx.Err()
+	if err := w.l.Offer(ctx, &freezableConn{Conn: b, cut: cut, closed: make(chan struct{})}); err != nil {
+		return nil, err
 	}
+	return &freezableConn{Conn: a, cut: cut, closed: make(chan struct{})}, nil
 }
 
 // freezableConn discards writes once it is cut, and blocks reads, even if the other side is
@@ -197,29 +195,12 @@ func (h *freezableConn) Read(b []byte) (int, error) {
 	}
 }
 
-type pipeListener struct {
-	conns  chan net.Conn
-	closed chan struct{}
-	once   sync.Once
-}
-
-func (l *pipeListener) Accept() (net.Conn, error) {
-	select {
-	case c := <-l.conns:
-		return c, nil
-	case <-l.closed:
-		return nil, net.ErrClosed
-	}
-}
-
-func (l *pipeListener) Close() error   { l.once.Do(func() { close(l.closed) }); return nil }
-func (l *pipeListener) Addr() net.Addr { return &net.UnixAddr{Name: "pipe"} }
-
 // istio#57064, gateway#1746: half-open connections stayed for days. Here both sides close them
 // in less than a minute.
 func TestHalfOpenConnectionIsClosedWithinAMinute(t *testing.T) {
 	bubble.Run(t, func(t *testing.T) {
-		w := &freezableNetwork{l: &pipeListener{conns: make(chan net.Conn), closed: make(chan struct{})}, cut: make(chan struct{})}
+		addr := &net.UnixAddr{Name: "pipe"}
+		w := &freezableNetwork{l: bubble.NewPipeListener(addr), cut: make(chan struct{})}
 		ctx, cancel := context.WithCancel(context.Background())
 		var running sync.WaitGroup
 		var xs []*peer.Exchange
@@ -244,7 +225,7 @@ func TestHalfOpenConnectionIsClosedWithinAMinute(t *testing.T) {
 				running.Go(func() { _ = tr.Serve(ctx, w.l, x) })
 			} else {
 				running.Go(func() { x.Run(ctx) }) // only this side opens a stream
-				defer func() { _ = tr.Serve(ctx, &pipeListener{closed: make(chan struct{})}, x) }()
+				defer func() { _ = tr.Serve(ctx, bubble.NewPipeListener(addr), x) }()
 			}
 		}
 		for _, x := range xs {

@@ -223,41 +223,19 @@ type peerConn struct {
 
 // socket is the node's ADS socket, in memory.
 type socket struct {
-	listener atomic.Pointer[socketListener] // of the latest agent
+	listener atomic.Pointer[bubble.PipeListener] // of the latest agent
 }
 
 func (s *socket) listen() net.Listener {
-	l := &socketListener{accepted: make(chan net.Conn), closed: make(chan struct{})}
-	l.close = sync.OnceFunc(func() { close(l.closed) })
+	l := bubble.NewPipeListener(&net.UnixAddr{Net: "unix", Name: "ads.sock"})
 	s.listener.Store(l)
 	return l
 }
 
 func (s *socket) dial(from peer) (net.Conn, error) {
-	l := s.listener.Load()
 	client, server := net.Pipe()
-	select {
-	case l.accepted <- peerConn{server, from}:
-		return client, nil
-	case <-l.closed:
-		return nil, net.ErrClosed
+	if err := s.listener.Load().Offer(context.Background(), peerConn{server, from}); err != nil {
+		return nil, err
 	}
+	return client, nil
 }
-
-type socketListener struct {
-	accepted chan net.Conn
-	closed   chan struct{}
-	close    func()
-}
-
-func (l *socketListener) Accept() (net.Conn, error) {
-	select {
-	case conn := <-l.accepted:
-		return conn, nil
-	case <-l.closed:
-		return nil, net.ErrClosed
-	}
-}
-
-func (l *socketListener) Close() error   { l.close(); return nil }
-func (l *socketListener) Addr() net.Addr { return &net.UnixAddr{Net: "unix", Name: "ads.sock"} }
