@@ -265,10 +265,15 @@ type clusterFixture struct {
 
 func newCluster(t *testing.T, url string) *clusterFixture {
 	t.Helper()
+	return newClusterAt(t, &rest.Config{Host: url, Dial: bubble.Dial})
+}
+
+func newClusterAt(t *testing.T, config *rest.Config) *clusterFixture {
+	t.Helper()
 	x := &clusterFixture{dir: nodecache.New(nodecache.Options{}), log: &lines{}}
 	log := slog.New(x.log)
 	x.store = kube.NewStore(x.dir, log)
-	src, err := kube.NewCluster(&rest.Config{Host: url, Dial: bubble.Dial}, "v1", x.store, log)
+	src, err := kube.NewCluster(config, "v1", x.store, log)
 	if err != nil {
 		t.Fatal(err)
 	}

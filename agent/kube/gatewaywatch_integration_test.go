@@ -5,7 +5,6 @@ package kube_test
 import (
 	"encoding/json"
 	"fmt"
-	"log/slog"
 	"os"
 	"strings"
 	"testing"
@@ -18,7 +17,6 @@ import (
 	"k8s.io/client-go/rest"
 	"sigs.k8s.io/yaml"
 
-	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -79,7 +77,7 @@ func servedIn(crd *unstructured.Unstructured, names ...string) *unstructured.Uns
 func TestRoutesFollowTheirCRDs(t *testing.T) {
 	api := harness.StartAPIServer(t)
 	crds := harness.GatewayCRDs(t)
-	x := newClusterAt(t, api)
+	x := newClusterAt(t, api.Config)
 	x.src.SetDiscoverInterval(50 * time.Millisecond)
 	run(t, x.src)
 	waitSynced(t, x.src)
@@ -148,7 +146,7 @@ func TestRoutesFollowTheirCRDs(t *testing.T) {
 func TestNewCRDsAreNoticedWithoutPolling(t *testing.T) {
 	api := harness.StartAPIServer(t)
 	crds := harness.GatewayCRDs(t)
-	x := newClusterAt(t, withAgentRole(t, api))
+	x := newClusterAt(t, withAgentRole(t, api).Config)
 	x.src.SetDiscoverInterval(time.Hour)
 	run(t, x.src)
 	waitSynced(t, x.src)
@@ -193,26 +191,13 @@ func withAgentRole(t *testing.T, api *harness.APIServer) *harness.APIServer {
 	return agent
 }
 
-func newClusterAt(t *testing.T, api *harness.APIServer) *clusterFixture {
-	t.Helper()
-	x := &clusterFixture{dir: nodecache.New(nodecache.Options{}), log: &lines{}}
-	log := slog.New(x.log)
-	x.store = kube.NewStore(x.dir, log)
-	src, err := kube.NewCluster(api.Config, "v1", x.store, log)
-	if err != nil {
-		t.Fatal(err)
-	}
-	x.src = src
-	return x
-}
-
 // A restarting API server must never appear to have no routes.
 func TestRestartOfTheAPIServerKeepsRoutes(t *testing.T) {
 	api := harness.StartAPIServer(t)
 	api.InstallCRDs(t, harness.GatewayCRDs(t)...)
 	w := &gatewayFixture{t: t, client: api.Dynamic(t), ns: api.Namespace(t)}
 	w.put("HTTPRoute", "v1", "a", toWeb)
-	x := newClusterAt(t, api)
+	x := newClusterAt(t, api.Config)
 	x.src.SetDiscoverInterval(5 * time.Millisecond)
 	run(t, x.src)
 	waitSynced(t, x.src)

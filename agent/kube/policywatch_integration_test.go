@@ -31,7 +31,7 @@ func TestPoliciesFollowTheirCRD(t *testing.T) {
 		t.Fatal(err)
 	}
 	api, crd := harness.StartAPIServer(t), parse(string(manifest))
-	x := newClusterAt(t, api)
+	x := newClusterAt(t, api.Config)
 	x.src.SetDiscoverInterval(50 * time.Millisecond)
 	run(t, x.src)
 	waitPolicies(t, x.src, "off: CRD not installed: AuthorizationPolicy")
@@ -58,7 +58,7 @@ func TestPoliciesFollowTheirCRD(t *testing.T) {
 	t.Run("a forbidden list is no empty list", func(t *testing.T) {
 		config := rest.CopyConfig(api.Config)
 		config.Impersonate.UserName = "without-rights"
-		y := newClusterAt(t, &harness.APIServer{Config: config})
+		y := newClusterAt(t, config)
 		run(t, y.src)
 		if waitPolicies(t, y.src, "forbidden"); y.store.Policies().IsKnown() {
 			t.Error("the policies count as known")
