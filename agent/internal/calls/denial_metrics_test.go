@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/ledger"
 	"github.com/fingerpost/fingerpost/agent/kube"
@@ -24,7 +23,7 @@ func TestDenialSeriesEndWithTheLastPodOfTheirWorkload(t *testing.T) {
 	for _, name := range []string{"a", "b"} {
 		pod := podtest.ServingPod(name, name, "192.0.2.1")
 		pod.Spec.NodeName = "n1"
-		pod.OwnerReferences = []metav1.OwnerReference{{Kind: "Job", Name: "sync", UID: "sync", Controller: new(true)}}
+		podtest.OwnedBy("Job", "sync", "sync")(pod)
 		pods = append(pods, kube.Convert(pod))
 	}
 	store.UpsertAll(pods)

@@ -11,7 +11,6 @@ import (
 	dto "github.com/prometheus/client_model/go"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/agent/internal/cluster/syncstate"
 	"github.com/fingerpost/fingerpost/agent/kube"
@@ -57,9 +56,7 @@ func TestReportsWaitForTheAgentToStart(t *testing.T) {
 				time.Sleep(startTimeout / 2)
 				callee := podtest.ServingPod("cart-0", "uid-cart", "10.0.0.9")
 				callee.Namespace = "shop"
-				callee.OwnerReferences = []metav1.OwnerReference{
-					{APIVersion: "apps/v1", Kind: "StatefulSet", Name: "cart", UID: "cart", Controller: new(true)},
-				}
+				podtest.OwnedBy("StatefulSet", "cart", "cart")(callee)
 				r.o.Store.Upsert(kube.Convert(callee))
 				if c.starts {
 					r.o.Stages.MarkReady()

@@ -13,7 +13,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/agent/internal/cluster/podrecord"
 	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
@@ -28,7 +27,7 @@ type podMap = map[nodecache.Name]*podrecord.Pod
 func newPod(namespace, name, owner, revision, node, ip string) *podrecord.Pod {
 	p := podtest.ServingPod(name, name+"@"+node, ip)
 	p.Namespace, p.Spec.NodeName, p.Labels = namespace, node, map[string]string{"controller-revision-hash": revision}
-	p.OwnerReferences = []metav1.OwnerReference{{Kind: "DaemonSet", Name: owner, UID: "uid", Controller: new(true)}}
+	podtest.OwnedBy("DaemonSet", owner, "uid")(p)
 	if ip == "" {
 		p.Status = corev1.PodStatus{Phase: corev1.PodPending}
 	}

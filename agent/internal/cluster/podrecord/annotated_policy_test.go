@@ -100,8 +100,7 @@ func TestPodsOfAnOwnerShareTheirPolicy(t *testing.T) {
 	var rs []*podrecord.Pod
 	for i := range 2 {
 		pod := podtest.ServingPod(fmt.Sprint("a-", i), fmt.Sprint("u-", i), "192.0.2.1")
-		yes := true
-		pod.OwnerReferences = []metav1.OwnerReference{{Kind: "ReplicaSet", Name: "a", UID: "rs", Controller: &yes}}
+		podtest.OwnedBy("ReplicaSet", "a", "rs")(pod)
 		pod.Annotations = map[string]string{annotations.MaxRequests: "7"}
 		rs = append(rs, podrecord.Convert(pod))
 	}

@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/mtls"
@@ -25,7 +24,7 @@ func (p originPod) record(t *testing.T) *Pod {
 	pod := podtest.ServingPod(p.name, "uid", "192.0.2.1")
 	pod.GenerateName, pod.Labels, pod.OwnerReferences = p.generateName, p.labels, nil
 	if kind, name, ok := strings.Cut(p.owner, "/"); ok {
-		pod.OwnerReferences = []metav1.OwnerReference{{Kind: kind, Name: name, UID: "owner", Controller: new(true)}}
+		podtest.OwnedBy(kind, name, "owner")(pod)
 	}
 	pod.Spec.Containers = []corev1.Container{{Ports: []corev1.ContainerPort{{Name: mtls.PortName, ContainerPort: mtls.Port}}}}
 	records, err := Decode(Encode([]*Pod{Convert(pod)}))
