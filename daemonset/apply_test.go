@@ -24,6 +24,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/restmapper"
 
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -140,10 +141,8 @@ func TestAgentCanOnlyChangeThePeerAnnotationOfItsOwnPod(t *testing.T) {
 	own, agent := agentOn(t, s, "node-1")
 	other, _ := agentOn(t, s, "node-2")
 	unbound := clientOf(t, s, token(t, s, nil))
-	elsewhere, err := s.Client.CoreV1().Pods("default").Create(t.Context(), &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Name: own.Name},
-		Spec:       corev1.PodSpec{Containers: []corev1.Container{{Name: "c", Image: "i"}}},
-	}, metav1.CreateOptions{})
+	namesake := podtest.New("default", own.Name, podtest.Container("app"))
+	elsewhere, err := s.Client.CoreV1().Pods("default").Create(t.Context(), namesake, metav1.CreateOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}

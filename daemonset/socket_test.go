@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -43,8 +44,7 @@ func (w *warnings) take() []string {
 
 // userPod returns a pod with one container, and a hostPath volume for each path.
 func userPod(paths ...string) *corev1.Pod {
-	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{GenerateName: "user-"}}
-	pod.Spec.Containers = []corev1.Container{{Name: "app", Image: "app"}}
+	pod := podtest.New("", "user-", podtest.Container("app"))
 	for i, p := range paths {
 		pod.Spec.Volumes = append(pod.Spec.Volumes, corev1.Volume{
 			Name: fmt.Sprint("v", i), VolumeSource: corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: p}},

@@ -16,6 +16,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -38,12 +39,8 @@ func TestCrashingAgentIsReported(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = s.Client.CoreV1().Nodes().Delete(context.Background(), node.Name, metav1.DeleteOptions{}) })
-	labels := map[string]string{"app.kubernetes.io/name": "fingerpost"}
 	create := func(name string) *corev1.Pod {
-		return s.CreatePod(t, &corev1.Pod{
-			ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: ns, Labels: labels},
-			Spec:       corev1.PodSpec{NodeName: node.Name, Containers: []corev1.Container{{Name: "agent"}}},
-		})
+		return s.CreatePod(t, podtest.NewAgent(ns, name, node.Name))
 	}
 	s.SetReady(t, create("old"), true)
 	create("new") // its container has not started yet

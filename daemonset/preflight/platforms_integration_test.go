@@ -20,6 +20,7 @@ import (
 	"github.com/fingerpost/fingerpost/daemonset/injection"
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
 	"github.com/fingerpost/fingerpost/internal/cluster/startuptaint"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -166,10 +167,7 @@ func TestNodesThatTheAgentsAvoidAreNoFailure(t *testing.T) {
 	create(t, s, `{apiVersion: v1, kind: Node, metadata: {name: selected}}`)
 	create(t, s, `{apiVersion: v1, kind: Node, metadata: {name: other}}`)
 	createAgents(t, s, ns, "", "", "")
-	s.SetReady(t, s.CreatePod(t, &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Name: "agent", Namespace: ns, Labels: map[string]string{"app.kubernetes.io/name": "fingerpost"}},
-		Spec:       corev1.PodSpec{NodeName: "selected"},
-	}), true)
+	s.SetReady(t, s.CreatePod(t, podtest.NewAgent(ns, "agent", "selected")), true)
 	for desired, state := range map[int32]preflight.State{1: preflight.Note, 2: preflight.Missing} {
 		d, err := s.Client.AppsV1().DaemonSets(ns).Get(t.Context(), "fingerpost", metav1.GetOptions{})
 		if err == nil {

@@ -22,6 +22,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -154,8 +155,8 @@ func TestReportFollowsTheCluster(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.SetReady(t, s.CreatePod(t, &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "agent-1", Namespace: ns, Labels: labels}, Spec: corev1.PodSpec{NodeName: "n1"}}), true)
-	s.SetReady(t, s.CreatePod(t, &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "agent-2", Namespace: ns, Labels: labels}, Spec: corev1.PodSpec{NodeName: "n2"}}), false)
+	s.SetReady(t, s.CreatePod(t, podtest.NewAgent(ns, "agent-1", "n1")), true)
+	s.SetReady(t, s.CreatePod(t, podtest.NewAgent(ns, "agent-2", "n2")), false)
 	r = check(t, s.Config, ns)
 	checkFinding(t, r, "agents", preflight.Missing, "2 of 3 nodes", "n2, n3", "cannot start")
 	checkFinding(t, r, "Windows nodes", preflight.Note, "w1")
@@ -199,12 +200,9 @@ func TestReportFollowsTheCluster(t *testing.T) {
 	checkFinding(t, r, "namespace "+strict, preflight.Missing, "enforces Pod Security restricted", "hostPath")
 	checkFinding(t, r, "namespace "+istio, preflight.Missing, "mesh of Istio")
 	// The API server denies pods that mount the socket, as the report predicts.
-	_, err = s.Client.CoreV1().Pods(strict).Create(t.Context(), &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{
-			Name: "p", Labels: map[string]string{injection.Label: injection.Envoy}, Annotations: map[string]string{injection.ConnectionAnnotation: injection.Socket},
-		},
-		Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "app", Image: "app"}}},
-	}, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
+	pod := podtest.New(strict, "p", podtest.Container("app"),
+		podtest.Label(injection.Label, injection.Envoy), podtest.Annotation(injection.ConnectionAnnotation, injection.Socket))
+	_, err = s.Client.CoreV1().Pods(strict).Create(t.Context(), pod, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
 	if err == nil || !strings.Contains(err.Error(), "hostPath") {
 		t.Errorf("Pod Security returned %v", err)
 	}

@@ -20,6 +20,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -36,13 +37,11 @@ func amounts(cpu, memory string) corev1.ResourceList {
 // createInjected dry-runs an injected pod in a namespace and returns the API server's error.
 func createInjected(t *testing.T, s *harness.APIServer, namespace string, annotations map[string]string) error {
 	t.Helper()
-	plain, err := yaml.Marshal(&corev1.Pod{
-		TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "Pod"},
-		ObjectMeta: metav1.ObjectMeta{Name: "web", Namespace: namespace, Annotations: annotations},
-		Spec: corev1.PodSpec{Containers: []corev1.Container{{
-			Name: "app", Image: "app", Resources: corev1.ResourceRequirements{Requests: amounts("200m", "128Mi"), Limits: amounts("200m", "128Mi")},
-		}}},
-	})
+	pod := podtest.New(namespace, "web", podtest.Container("app"))
+	pod.Annotations = annotations
+	pod.Spec.Containers[0].Resources.Requests = amounts("200m", "128Mi")
+	pod.Spec.Containers[0].Resources.Limits = amounts("200m", "128Mi")
+	plain, err := yaml.Marshal(pod)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,11 +14,11 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
 	"github.com/fingerpost/fingerpost/internal/agents"
 	"github.com/fingerpost/fingerpost/internal/controller/controllertest"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -146,10 +146,9 @@ func inspectPods(u *user) {
 	u.expect("agents", missing, "n1")
 	u.expect("injection", missing, "no controller replica is ready")
 	for _, name := range []string{"old", "new"} {
-		u.SetReady(u.t, u.CreatePod(u.t, &corev1.Pod{
-			ObjectMeta: metav1.ObjectMeta{Namespace: "fingerpost", Name: name, Labels: map[string]string{"app.kubernetes.io/name": "fingerpost"}},
-			Spec:       corev1.PodSpec{NodeName: "n1", Containers: []corev1.Container{{Name: "agent", Image: "fingerpost:" + name}}},
-		}), name == "old")
+		pod := podtest.NewAgent("fingerpost", name, "n1")
+		pod.Spec.Containers[0].Image = "fingerpost:" + name
+		u.SetReady(u.t, u.CreatePod(u.t, pod), name == "old")
 	}
 	crashing := u.SetStatus(u.t, "fingerpost", "new", func(s *corev1.PodStatus) {
 		s.ContainerStatuses = []corev1.ContainerStatus{{Name: "agent", State: corev1.ContainerState{

@@ -9,11 +9,9 @@ import (
 	"strings"
 	"testing"
 
-	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
 	"github.com/fingerpost/fingerpost/internal/controller/controllertest"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -106,18 +104,9 @@ func TestHealthyInstallationPrintsOneLine(t *testing.T) {
 			u.do(`kubectl label node n1 cloud.google.com/gke-nodepool- &&
 				kubectl patch node n1 --subresource=status -p '{"status": {"nodeInfo": {"kernelVersion": "6.12.0"}}}' &&
 				kubectl -n kube-system patch configmap coredns -p '{"data": {"Corefile": "kubernetes cluster.local {}"}}'`)
-			u.SetReady(t, u.CreatePod(t, &corev1.Pod{
-				ObjectMeta: metav1.ObjectMeta{
-					Namespace:   "fingerpost",
-					Name:        "agent",
-					Labels:      map[string]string{"app.kubernetes.io/name": "fingerpost"},
-					Annotations: map[string]string{"fingerpost.dev/bootstrap-version": "5"},
-				},
-				Spec: corev1.PodSpec{NodeName: "n1", Containers: []corev1.Container{{
-					Name:  "agent",
-					Image: u.do("kubectl -n fingerpost get daemonset fingerpost -o jsonpath={..containers[0].image}"),
-				}}},
-			}), true, "127.0.0.1")
+			pod := podtest.NewAgent("fingerpost", "agent", "n1", podtest.Annotation("fingerpost.dev/bootstrap-version", "5"))
+			pod.Spec.Containers[0].Image = u.do("kubectl -n fingerpost get daemonset fingerpost -o jsonpath={..containers[0].image}")
+			u.SetReady(t, u.CreatePod(t, pod), true, "127.0.0.1")
 			if name == "1.37" { // on 1.34, the default chart has the controller
 				u.expectOneLine("")
 				u.setValues("controller.enabled=true")

@@ -24,6 +24,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -351,10 +352,8 @@ func TestCommandsNameWhatIsWrongWithTheKubeconfig(t *testing.T) {
 func TestCheckExits1WhenTheClusterForbidsInjectedPods(t *testing.T) {
 	s := harness.SharedAPIServer(t)
 	ns := s.Namespace(t)
-	_, err := s.Client.CoreV1().Pods(ns).Create(t.Context(), &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Name: "asks", Labels: map[string]string{"fingerpost.dev/inject": "envoy"}},
-		Spec:       corev1.PodSpec{Containers: []corev1.Container{{Name: "app", Image: "app"}}},
-	}, metav1.CreateOptions{})
+	asks := podtest.New(ns, "asks", podtest.Label("fingerpost.dev/inject", "envoy"), podtest.Container("app"))
+	_, err := s.Client.CoreV1().Pods(ns).Create(t.Context(), asks, metav1.CreateOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}

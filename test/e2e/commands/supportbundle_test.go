@@ -12,9 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -32,7 +30,7 @@ func TestSupportBundleHasWhatTheAPIServerReaches(t *testing.T) {
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprintln(w, "requested", r.URL.Path) })}
 	go func() { _ = server.Serve(l) }()
 	t.Cleanup(func() { server.Close() })
-	s.SetReady(t, s.CreatePod(t, &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "c-1", Namespace: ns}, Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "controller"}}}}), true, ip)
+	s.SetReady(t, s.CreatePod(t, podtest.New(ns, "c-1", podtest.Container("controller"))), true, ip)
 
 	file := filepath.Join(t.TempDir(), "bundle.tar.gz")
 	out, errs, code := testbed.RunCommand(t, "support-bundle", "--kubeconfig", s.Kubeconfig, "-n", ns, "-f", file)

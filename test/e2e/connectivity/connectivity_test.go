@@ -26,6 +26,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -81,10 +82,8 @@ func (c *cluster) injectByLabel() {
 		c.t.Cleanup(func() { _ = objects.Delete(context.Background(), u.GetName(), metav1.DeleteOptions{}) })
 	}
 	harness.Eventually(c.t, testbed.Timeout, func() error {
-		p, err := c.Client.CoreV1().Pods("default").Create(c.t.Context(), &corev1.Pod{
-			ObjectMeta: metav1.ObjectMeta{Name: "p", Labels: map[string]string{injection.Label: injection.Envoy}},
-			Spec:       corev1.PodSpec{Containers: []corev1.Container{{Name: "app", Image: "app"}}},
-		}, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
+		probe := podtest.New("default", "p", podtest.Label(injection.Label, injection.Envoy), podtest.Container("app"))
+		p, err := c.Client.CoreV1().Pods("default").Create(c.t.Context(), probe, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
 		if err == nil && !injection.Injected(p) {
 			err = errors.New("the pod is not injected")
 		}

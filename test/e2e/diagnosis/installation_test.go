@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -43,18 +44,10 @@ func install(t *testing.T) *installation {
 			cmd.Env = append(os.Environ(), "FINGERPOST_ADMIN_SOCKET="+node.AdminSocket)
 			return cmd
 		})
-		c.SetReady(t, c.createAgentPod("agent-"+name, name), true, "127.0.0.1")
+		c.SetReady(t, c.CreatePod(t, podtest.NewAgent(agentsNamespace, "agent-"+name, name)), true, "127.0.0.1")
 	}
 	c.waitInjected(newWebPod(injectLabel), true)
 	return c
-}
-
-func (c *installation) createAgentPod(name, node string) *corev1.Pod {
-	labels := map[string]string{"app.kubernetes.io/name": "fingerpost"}
-	return c.CreatePod(c.t, &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: agentsNamespace, Name: name, Labels: labels},
-		Spec:       corev1.PodSpec{NodeName: node, Containers: []corev1.Container{{Name: "agent"}}},
-	})
 }
 
 func (c *installation) target() target {
@@ -66,10 +59,9 @@ func (c *installation) target() target {
 }
 
 func newWebPod(labels map[string]string) *corev1.Pod {
-	return &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web", Labels: labels},
-		Spec:       corev1.PodSpec{NodeName: "n1", Containers: []corev1.Container{{Name: "app", Image: "app"}}},
-	}
+	pod := podtest.New("shop", "web", podtest.OnNode("n1"), podtest.Container("app"))
+	pod.Labels = labels
+	return pod
 }
 
 var injectLabel = map[string]string{injection.Label: injection.Envoy}
@@ -104,7 +96,7 @@ func crashingAgent(t *testing.T) *scene {
 	return &scene{
 		target: c.target(),
 		cause: func() {
-			pod = c.createAgentPod("agent-new", "n1")
+			pod = c.CreatePod(c.t, podtest.NewAgent(agentsNamespace, "agent-new", "n1"))
 			c.SetStatus(t, pod.Namespace, pod.Name, func(s *corev1.PodStatus) {
 				state := corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "CrashLoopBackOff"}}
 				s.ContainerStatuses = []corev1.ContainerStatus{{Name: "agent", State: state}}

@@ -13,11 +13,11 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/internal/controller/controllertest"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -116,15 +116,8 @@ func startReadOnlyAPI(t *testing.T) (*controllertest.Cluster, *controllertest.Co
 // startAgentOf starts a redirecting agent with a file source, which the controller can query.
 func startAgentOf(n *testbed.RedirectNode, c *controllertest.Cluster, to *controllertest.Controller) *testbed.Agent {
 	t, address := n.T, testbed.NextAddr()
-	pod := c.CreatePod(t, &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{
-			Name:            "fingerpost-a",
-			Namespace:       c.Namespace,
-			Labels:          map[string]string{"app.kubernetes.io/name": "fingerpost"},
-			OwnerReferences: []metav1.OwnerReference{harness.OwnedBy("DaemonSet", "fingerpost", "uid-1")},
-		},
-		Spec: corev1.PodSpec{NodeName: "n1", HostNetwork: true, ServiceAccountName: controllertest.AgentAccount},
-	})
+	pod := c.CreatePod(t, podtest.NewAgent(c.Namespace, "fingerpost-a", "n1",
+		podtest.OwnedBy("DaemonSet", "fingerpost", "uid-1"), podtest.HostNetwork, podtest.Account(controllertest.AgentAccount)))
 	c.SetStatus(t, pod.Namespace, pod.Name, func(s *corev1.PodStatus) {
 		s.HostIP = address
 		s.HostIPs = []corev1.HostIP{{IP: address}}

@@ -10,8 +10,6 @@ import (
 	"strings"
 	"testing"
 
-	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 
@@ -19,6 +17,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/controller/controllertest"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/internal/testing/releasetest"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
@@ -90,9 +89,8 @@ func (c *guardedCluster) checkFinding(about string, state preflight.State, text 
 }
 
 func (c *guardedCluster) addAgentPod(node string, with map[string]string) {
-	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: node, Namespace: c.Namespace, Annotations: with}}
-	pod.Labels = map[string]string{"app.kubernetes.io/name": "fingerpost"}
-	pod.Spec.NodeName, pod.Spec.Containers = node, []corev1.Container{{Name: "agent"}}
+	pod := podtest.NewAgent(c.Namespace, node, node)
+	pod.Annotations = with
 	c.SetReady(c.t, c.CreatePod(c.t, pod), true, "127.0.0.1")
 }
 

@@ -12,11 +12,10 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/mtlsfixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
@@ -42,9 +41,7 @@ func kubectl(n *testbed.TLSNode, stdin string, args ...string) string {
 // serveAgentPod creates a pod through which kubectl exec reaches the agent, and returns its namespace.
 func serveAgentPod(n *testbed.TLSNode) string {
 	t, namespace := n.T, n.API.Namespace(n.T)
-	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "agent", Namespace: namespace, Labels: map[string]string{"app.kubernetes.io/name": "fingerpost"}}}
-	pod.Spec.NodeName, pod.Spec.Containers = namespace, []corev1.Container{{Name: "agent"}}
-	n.API.SetReady(t, n.API.CreatePod(t, pod), true, "127.0.0.1")
+	n.API.SetReady(t, n.API.CreatePod(t, podtest.NewAgent(namespace, "agent", namespace)), true, "127.0.0.1")
 	n.API.ServeExec(t, namespace, func(_ string, args []string) *exec.Cmd {
 		return exec.Command(testbed.Program, append(args[1:], "--admin-socket", n.AdminSocket)...)
 	})

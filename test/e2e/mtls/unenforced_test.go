@@ -12,12 +12,12 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
-	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/agent/report"
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -125,10 +125,7 @@ func checkClusterChecksFail(n *testbed.TLSNode, row, cause string) {
 	t, api := n.T, n.API
 	t.Helper()
 	namespace := api.Namespace(t)
-	pod := api.CreatePod(t, &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Name: "agent", Namespace: namespace, Labels: map[string]string{"app.kubernetes.io/name": "fingerpost"}},
-		Spec:       corev1.PodSpec{NodeName: "n1", Containers: []corev1.Container{{Name: "agent"}}},
-	})
+	pod := api.CreatePod(t, podtest.NewAgent(namespace, "agent", "n1"))
 	t.Cleanup(func() { api.Remove(t, pod) })
 	api.SetReady(t, pod, true, "127.0.0.1")
 	api.ServeExec(t, "n1", func(_ string, args []string) *exec.Cmd {

@@ -8,12 +8,12 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/dataplane/wellknown"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -56,8 +56,7 @@ func (c *guardedCluster) checkBroadRules() {
 func (c *guardedCluster) checkSidecarMemory() {
 	c.t.Log("check reports an mTLS sidecar with too little memory to shed a flood")
 	for name, limit := range map[string]string{"enough": "512Mi", "low": "256Mi"} {
-		pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: c.Namespace}}
-		pod.Labels = map[string]string{mtls.Label: mtls.Permissive}
+		pod := podtest.New(c.Namespace, name, podtest.Label(mtls.Label, mtls.Permissive))
 		pod.Spec.Containers = []corev1.Container{{
 			Name:      wellknown.SidecarContainer,
 			Ports:     []corev1.ContainerPort{{Name: mtls.PortName, ContainerPort: mtls.Port}},

@@ -23,6 +23,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/agent/peer"
 	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -70,11 +71,9 @@ func (f *fleet) startAgentProgram(program, node string, args ...string) *nodeAge
 // createAgentPod creates a Ready pod in the namespace of the agents.
 func (f *fleet) createAgentPod(node string, owners ...metav1.OwnerReference) *corev1.Pod {
 	f.T.Helper()
-	pod := f.CreatePod(f.T, &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: "fingerpost", GenerateName: "fingerpost-", OwnerReferences: owners},
-		Spec:       corev1.PodSpec{NodeName: node, HostNetwork: true},
-	})
-	return f.SetReady(f.T, pod, true, testbed.NextAddr())
+	pod := podtest.New("fingerpost", "fingerpost-", podtest.OnNode(node), podtest.HostNetwork)
+	pod.OwnerReferences = owners
+	return f.SetReady(f.T, f.CreatePod(f.T, pod), true, testbed.NextAddr())
 }
 
 // startAgentIn starts the agent of a pod.

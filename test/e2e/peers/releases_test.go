@@ -18,11 +18,11 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/protobuf/proto"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/agent/peer"
 	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
@@ -96,13 +96,8 @@ func (f *fleet) startLaterAgent(node string, plain, new nodecache.OwnerKey, port
 	f.T.Cleanup(func() { s.Stop(); serving.Wait() })
 
 	at := l.Addr().(*net.TCPAddr)
-	pod := f.CreatePod(f.T, &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{
-			Namespace: "fingerpost", GenerateName: "fingerpost-",
-			Annotations: map[string]string{kube.PeerAnnotation: kube.FormatPeer(uint16(at.Port), "sha256:"+id.Fingerprint().String())},
-		},
-		Spec: corev1.PodSpec{NodeName: node, HostNetwork: true},
-	})
+	pod := f.CreatePod(f.T, podtest.New("fingerpost", "fingerpost-", podtest.OnNode(node), podtest.HostNetwork,
+		podtest.Annotation(kube.PeerAnnotation, kube.FormatPeer(uint16(at.Port), "sha256:"+id.Fingerprint().String()))))
 	f.SetReady(f.T, pod, true, at.IP.String())
 }
 

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -20,9 +20,7 @@ func TestStatusNamesAgentsThatDoNotStart(t *testing.T) {
 	p := newPlugin(t, harness.SharedAPIServer(t).Namespace(t))
 	p.check(t, 0, []string{p.nodes[0]}, "status", "-o", "wide", "--check")
 	crash := func(name, node string) {
-		pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: p.agentsNamespace, Labels: map[string]string{"app.kubernetes.io/name": "fingerpost"}}}
-		pod.Spec.NodeName, pod.Spec.Containers = node, []corev1.Container{{Name: "agent"}}
-		pod = p.CreatePod(t, pod)
+		pod := p.CreatePod(t, podtest.NewAgent(p.agentsNamespace, name, node))
 		t.Cleanup(func() { p.Remove(t, pod) })
 		p.SetStatus(t, pod.Namespace, pod.Name, func(s *corev1.PodStatus) {
 			s.Phase = corev1.PodRunning
@@ -50,20 +48,14 @@ func TestStatusNamesAgentsThatDoNotStart(t *testing.T) {
 }
 
 func (p *plugin) testMissingImage(t *testing.T) {
-	node, labels := p.NS+"-typo", map[string]string{"app.kubernetes.io/name": "fingerpost"}
-	pod := p.CreatePod(t, &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Name: "agent-typo", Namespace: p.agentsNamespace, Labels: labels},
-		Spec:       corev1.PodSpec{NodeName: node, Containers: []corev1.Container{{Name: "agent"}}},
-	})
+	node := p.NS + "-typo"
+	pod := p.CreatePod(t, podtest.NewAgent(p.agentsNamespace, "agent-typo", node))
 	t.Cleanup(func() { p.Remove(t, pod) })
 	p.SetStatus(t, pod.Namespace, pod.Name, func(s *corev1.PodStatus) {
 		waiting := &corev1.ContainerStateWaiting{Reason: "ImagePullBackOff"}
 		s.ContainerStatuses = []corev1.ContainerStatus{{Name: "agent", State: corev1.ContainerState{Waiting: waiting}}}
 	})
-	p.CreatePod(t, &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Name: "stranded", Namespace: p.NS},
-		Spec:       corev1.PodSpec{NodeName: node},
-	})
+	p.CreatePod(t, podtest.New(p.NS, "stranded", podtest.OnNode(node)))
 	cause := "node " + node + " has no ready agent: pod agent-typo is not running: "
 	p.check(t, 0, []string{cause, "ImagePullBackOff"}, "top")
 	harness.Eventually(t, testbed.Timeout, func() error {

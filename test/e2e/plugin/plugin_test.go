@@ -19,6 +19,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
@@ -47,9 +48,7 @@ func newPlugin(t *testing.T, agentsNamespace string) *plugin {
 		p.nodes = append(p.nodes, node)
 		s := testbed.NewNode(t)
 		p.agents[node] = s.StartAgent(t, append(c.SourceArgs(), "--node-name", node, "--collect-scope", "cluster")...)
-		pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "agent-" + node, Namespace: p.agentsNamespace, Labels: map[string]string{"app.kubernetes.io/name": "fingerpost"}}}
-		pod.Spec.NodeName, pod.Spec.Containers = node, []corev1.Container{{Name: "agent"}}
-		pod = c.CreatePod(t, pod)
+		pod := c.CreatePod(t, podtest.NewAgent(p.agentsNamespace, "agent-"+node, node))
 		t.Cleanup(func() { c.Remove(t, pod) })
 		c.SetReady(t, pod, true, "127.0.0.1")
 		c.ServeExec(t, node, func(name string, args []string) *exec.Cmd {

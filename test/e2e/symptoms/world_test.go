@@ -17,6 +17,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
 	"github.com/fingerpost/fingerpost/internal/controller/controllertest"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -107,10 +108,7 @@ func (w *world) setControllerReplicas(ready int32) {
 }
 
 func (w *world) waitForInjection() {
-	probe := &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Name: "probe", Labels: map[string]string{injection.Label: injection.Envoy}},
-		Spec:       corev1.PodSpec{Containers: []corev1.Container{{Name: "app", Image: "app"}}},
-	}
+	probe := podtest.New("", "probe", podtest.Label(injection.Label, injection.Envoy), podtest.Container("app"))
 	harness.Eventually(w.T, testbed.Timeout, func() error {
 		dryRun := metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}}
 		admitted, err := w.API.Client.CoreV1().Pods(namespace).Create(w.T.Context(), probe, dryRun)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -36,7 +37,7 @@ var firstBytes = map[string]string{
 func TestOtherProtocolsPassThroughAGRPCPort(t *testing.T) {
 	n := testbed.NewTLSNode(t, nil)
 	start := func(id, mode string) string {
-		p := n.NewPod(id, mode, annotate(annotations.Services, "50051="+cartService))
+		p := n.NewPod(id, mode, podtest.Annotation(annotations.Services, "50051="+cartService))
 		if mode != mtls.Disabled {
 			p.StartSidecar()
 		}

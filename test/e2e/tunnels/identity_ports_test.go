@@ -28,6 +28,7 @@ import (
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -129,7 +130,7 @@ func TestCallersCannotForgeTheirIdentityOnIdentityPorts(t *testing.T) {
 	for _, version := range []string{"4", "5"} {
 		t.Run("version "+version, func(t *testing.T) {
 			n, versioned := testbed.NewTLSNode(t, nil), testbed.WithBootstrapVersion(version)
-			cart := n.NewPod("cart-1-a", mtls.Strict, versioned, annotate(annotations.IdentityPorts, "8080,50051"))
+			cart := n.NewPod("cart-1-a", mtls.Strict, versioned, podtest.Annotation(annotations.IdentityPorts, "8080,50051"))
 			serveIdentity(t, cart.StartSidecar())
 			web := n.NewPod("web-1-a", mtls.Permissive, versioned).StartSidecar()
 			waitPrinted(t, n, "tls status", "  guaranteed: 8080,50051")
@@ -184,7 +185,7 @@ func TestAnnotatingAnIdentityPortClosesItsTunnels(t *testing.T) {
 		t.Run("version "+version, func(t *testing.T) {
 			n := testbed.NewTLSNode(t, nil)
 			db := n.NewPod("db-1-a", mtls.Strict, declare(5432, 8080), testbed.WithBootstrapVersion(version),
-				annotate(annotations.PlaintextPorts, "9090"))
+				podtest.Annotation(annotations.PlaintextPorts, "9090"))
 			serveEcho(t, db.StartSidecar(), 5432, 8080).SetReady()
 			web := n.NewPod("web-1-a", mtls.Strict).StartSidecar()
 			service := n.Expose("api", servicePort("api", 8080), db) + ":8080"

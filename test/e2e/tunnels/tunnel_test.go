@@ -17,6 +17,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/controller"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/redirection"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -33,7 +34,7 @@ func startDatabase(n *testbed.TLSNode, id, mode string) *testbed.TLSPod {
 func TestDeclaredPortsAreTunneledWhateverThePodsReadiness(t *testing.T) {
 	n := testbed.NewTLSNode(t, nil)
 	db := n.NewPod("db-1-a", mtls.Permissive, declare(5432, 9090, 9091),
-		annotate(annotations.PlaintextPorts, "9090"), annotate(annotations.ExcludePorts, "9091"))
+		podtest.Annotation(annotations.PlaintextPorts, "9090"), podtest.Annotation(annotations.ExcludePorts, "9091"))
 	serveEcho(t, db.StartSidecar(), 5432, 6379, 7000, 9090, 9091)
 	web, legacy := n.NewPod("web-1-a", mtls.Strict).StartSidecar(), n.NewPod("legacy-1-a", mtls.Disabled).StartSidecar()
 

@@ -15,11 +15,11 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/peer"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/tools"
@@ -33,13 +33,9 @@ func addNewAgentPod(n *testbed.TLSNode) *corev1.Pod {
 }
 
 func addAgentPod(n *testbed.TLSNode, annotated map[string]string) *corev1.Pod {
-	return n.API.SetReady(n.T, n.API.CreatePod(n.T, &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{
-			GenerateName: "fingerpost-", Namespace: n.Control.Namespace, Annotations: annotated,
-			Labels: map[string]string{"app.kubernetes.io/name": "fingerpost"},
-		},
-		Spec: corev1.PodSpec{NodeName: "n1"},
-	}), true, "192.0.2.1")
+	pod := podtest.NewAgent(n.Control.Namespace, "fingerpost-", "n1")
+	pod.Annotations = annotated
+	return n.API.SetReady(n.T, n.API.CreatePod(n.T, pod), true, "192.0.2.1")
 }
 
 // callEachOther makes constant calls from each pod to each other pod: by ClusterIP, by pod IP and through port 15001.

@@ -16,13 +16,13 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/internal/controller"
 	"github.com/fingerpost/fingerpost/internal/controller/client"
 	"github.com/fingerpost/fingerpost/internal/controller/controllertest"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -150,10 +150,10 @@ func TestCertificateOfAPodNamesItsWorkload(t *testing.T) {
 		{"Job", "nightly-29970000", "nightly"},
 		{"Job", "migrate-20270131", "migrate-20270131"},
 	} {
-		pod := c.CreatePod(t, &corev1.Pod{Spec: spec, ObjectMeta: metav1.ObjectMeta{
-			Namespace: c.Namespace, Name: fmt.Sprint("pod-", i), Labels: map[string]string{"pod-template-hash": "7d9c5f6b8"},
-			OwnerReferences: []metav1.OwnerReference{harness.OwnedBy(test.kind, test.owner, "1")},
-		}})
+		pod := podtest.New(c.Namespace, fmt.Sprint("pod-", i),
+			podtest.Label("pod-template-hash", "7d9c5f6b8"), podtest.OwnedBy(test.kind, test.owner, "1"))
+		pod.Spec = spec
+		pod = c.CreatePod(t, pod)
 		leaf := signPod(t, c, agent, pod)
 		got, _ := mtls.ParseIdentity(leaf.URIs[0].String(), leaf.DNSNames)
 		if want := (mtls.Identity{Namespace: c.Namespace, ServiceAccount: "shop", Workload: test.want, UID: string(pod.UID)}); got != want {

@@ -19,6 +19,7 @@ import (
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/uninstall"
 	"github.com/fingerpost/fingerpost/daemonset/injection"
 	"github.com/fingerpost/fingerpost/internal/cluster/startuptaint"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -68,17 +69,12 @@ func TestPrintedCommandsRestartEveryKindOfOwner(t *testing.T) {
 		{"clone", "CloneSet", "clone", "controller-revision-hash"},
 		{"job", "Job", "job", "other"},
 	} {
-		app := corev1.Container{Name: "app", Image: "app"}
+		pod := podtest.New(ns, p.name, podtest.OnNode("one"), podtest.Container("app"), injected,
+			podtest.Label(p.hashLabel, "7d4f"), podtest.OwnedBy(p.kind, p.owner, "u"))
 		if p.name == "worker" {
-			app.Ports = []corev1.ContainerPort{{ContainerPort: 50051}}
+			pod.Spec.Containers[0].Ports = []corev1.ContainerPort{{ContainerPort: 50051}}
 		}
-		c.SetReady(t, c.CreatePod(t, &corev1.Pod{
-			ObjectMeta: metav1.ObjectMeta{
-				Namespace: ns, Name: p.name, Labels: map[string]string{p.hashLabel: "7d4f"},
-				OwnerReferences: []metav1.OwnerReference{harness.OwnedBy(p.kind, p.owner, "u")},
-			},
-			Spec: corev1.PodSpec{NodeName: "one", Containers: []corev1.Container{app}, Volumes: []corev1.Volume{{Name: injection.Volume}}},
-		}), true)
+		c.SetReady(t, c.CreatePod(t, pod), true)
 	}
 	for _, key := range startuptaint.Keys {
 		c.shell("kubectl taint node one " + key + ":NoSchedule")
@@ -121,14 +117,7 @@ func TestPrintedCommandsRestartEveryKindOfOwner(t *testing.T) {
 
 func TestTerminatingPodsNeedNoRestart(t *testing.T) {
 	c := newCluster(t, "one")
-	pod := c.CreatePod(t, &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Name: "leaving", Namespace: c.Namespace(t)},
-		Spec: corev1.PodSpec{
-			NodeName:   deadNode,
-			Containers: []corev1.Container{{Name: "app", Image: "app"}},
-			Volumes:    []corev1.Volume{{Name: injection.Volume}},
-		},
-	})
+	pod := c.CreatePod(t, podtest.New(c.Namespace(t), "leaving", podtest.OnNode(deadNode), podtest.Container("app"), injected))
 	defer c.Remove(t, pod)
 	c.Terminate(t, pod)
 	out, err := c.run(t.Context(), c.Config, func(o *uninstall.Options) { o.Image, o.DryRun = "mine:1", true })
@@ -136,3 +125,6 @@ func TestTerminatingPodsNeedNoRestart(t *testing.T) {
 		t.Errorf("%v\n%s", err, out)
 	}
 }
+
+// injected adds the volume by which uninstall recognizes an injected pod.
+func injected(p *corev1.Pod) { p.Spec.Volumes = []corev1.Volume{{Name: injection.Volume}} }

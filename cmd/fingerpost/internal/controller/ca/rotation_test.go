@@ -10,10 +10,8 @@ import (
 	"testing"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 )
 
 const year = 365 * 24 * time.Hour
@@ -23,10 +21,8 @@ var web = mtls.Identity{Namespace: "shop", ServiceAccount: "web", Workload: "web
 // addAgent returns the UID of a new agent's pod.
 func (w *world) addAgent(node string) string {
 	w.t.Helper()
-	return string(w.CreatePod(w.t, &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: "agent-" + node},
-		Spec:       corev1.PodSpec{NodeName: node, ServiceAccountName: "default"},
-	}).UID)
+	pod := podtest.New(w.namespace, "agent-"+node, podtest.OnNode(node), podtest.Account("default"))
+	return string(w.CreatePod(w.t, pod).UID)
 }
 
 // signAfter advances the clock and checks which CA signs.

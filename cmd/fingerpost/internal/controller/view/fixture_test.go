@@ -26,6 +26,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
 	"github.com/fingerpost/fingerpost/internal/controller/controllertest"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
@@ -112,13 +113,8 @@ func (w *world) createAgentPod(address string) string {
 	t := w.t
 	_, err := w.cluster.Client.CoreV1().ServiceAccounts(w.cluster.Namespace).Create(t.Context(), &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: controllertest.AgentAccount}}, metav1.CreateOptions{})
 	must(t, err)
-	pod := w.cluster.CreatePod(t, &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{
-			Name: "fingerpost-a", Namespace: w.cluster.Namespace, Labels: map[string]string{"app.kubernetes.io/name": "fingerpost"},
-			OwnerReferences: []metav1.OwnerReference{harness.OwnedBy("DaemonSet", "fingerpost", "uid-1")},
-		},
-		Spec: corev1.PodSpec{NodeName: "n1", HostNetwork: true, ServiceAccountName: controllertest.AgentAccount},
-	})
+	pod := w.cluster.CreatePod(t, podtest.NewAgent(w.cluster.Namespace, "fingerpost-a", "n1",
+		podtest.OwnedBy("DaemonSet", "fingerpost", "uid-1"), podtest.HostNetwork, podtest.Account(controllertest.AgentAccount)))
 	w.cluster.SetStatus(t, pod.Namespace, pod.Name, func(s *corev1.PodStatus) {
 		s.HostIP, s.HostIPs = address, []corev1.HostIP{{IP: address}}
 		s.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
