@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
@@ -87,7 +88,7 @@ func (k *hookKubelet) checkUninstall(t *testing.T) {
 
 	t.Log("a refusal does not block upgrades, and an upgrade that stops all agents does not lift it")
 	k.accepted(t, changeValues+"image.tag=typo --no-hooks")
-	agent.Stop()
+	agent.Stop(10 * time.Second)
 	k.refused(t, removeChart, second.Namespace+"/pod/"+second.Name)
 	for _, controller := range []string{"generic-garbage-collector", "namespace-controller"} {
 		k.run(t, "kubectl delete lease "+uninstallCheck+" --dry-run=server -n fingerpost --as system:serviceaccount:kube-system:"+controller)
@@ -97,7 +98,7 @@ func (k *hookKubelet) checkUninstall(t *testing.T) {
 	k.SetStatus(t, second.Namespace, second.Name, func(s *corev1.PodStatus) { s.Phase = corev1.PodSucceeded })
 	k.waitForNoDependents(t)
 	k.accepted(t, removeChart)
-	agent.Stop()
+	agent.Stop(10 * time.Second)
 }
 
 // checkFailedUpgrades leaves the released agents ready, and the last revision failed.
@@ -140,7 +141,7 @@ func (k *hookKubelet) checkLeaseRefusesUninstall(t *testing.T, remove, override 
 
 	k.SetStatus(t, pod.Namespace, pod.Name, func(s *corev1.PodStatus) { s.Phase = corev1.PodSucceeded })
 	k.waitForNoDependents(t)
-	agent.Stop()
+	agent.Stop(10 * time.Second)
 }
 
 func (k *hookKubelet) checkNodesWithMTLSPods(t *testing.T) {
@@ -231,22 +232,12 @@ func (c *cluster) createAgentPod(t *testing.T, node string) *corev1.Pod {
 }
 
 // startAgent runs an agent with the permissions that the chart gives it. It wins the election immediately.
-func (c *cluster) startAgent(t *testing.T, program string) *rig.Process {
+func (c *cluster) startAgent(t *testing.T, program string) *rig.Command {
 	c.run(t, "kubectl delete lease --ignore-not-found -n fingerpost "+reports)
-	dir, err := os.MkdirTemp("", "agent-") // t.TempDir may be too long for a socket
-	must(t, err)
-	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	agent, err := rig.Start(dir, "agent", "env", "POD_NAMESPACE="+agents, "POD_NAME=agent-node", program, "agent",
-		"--kubeconfig="+c.kubeconfigOf(t, "fingerpost"), "--node-name=node", "--identity=false", "--observe=false",
-		"--ads-socket="+dir+"/ads/ads.sock", "--admin-socket="+dir+"/admin/admin.sock",
-		"--http-address=", "--peer-address=", "--state-dir=")
-	must(t, err)
-	t.Cleanup(func() {
-		if agent.Kill(); t.Failed() {
-			t.Log(agent.Tail())
-		}
-	})
-	return agent
+	cmd := exec.Command(program, rig.TempSockets(t).TestAgentArgs(
+		"--kubeconfig="+c.kubeconfigOf(t, "fingerpost"), "--node-name=node", "--identity=false", "--observe=false")...)
+	cmd.Env = append(os.Environ(), "POD_NAMESPACE="+agents, "POD_NAME=agent-node")
+	return rig.LaunchForTest(t, "agent", cmd, nil)
 }
 
 // waitForDependent waits until the Lease cannot be deleted because of only that pod.

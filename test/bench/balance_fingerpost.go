@@ -16,6 +16,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/xds/bootstrap"
 )
 
@@ -33,7 +34,7 @@ func startFingerpost(ctx context.Context, u *setup) error {
 	}
 	for node, agent := range u.agents {
 		for i := range u.scenario.sidecars {
-			if err := u.addSidecar(ctx, adsSocket(agent.dir), node, i); err != nil {
+			if err := u.addSidecar(ctx, rig.SocketsIn(agent.dir).ADS, node, i); err != nil {
 				return err
 			}
 		}
@@ -195,7 +196,7 @@ func (a *nodeAgent) get(ctx context.Context, path string) ([]byte, error) {
 	client := http.Client{Transport: &http.Transport{
 		DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return (&net.Dialer{}).DialContext(ctx, "unix", adminSocket(a.dir))
+			return (&net.Dialer{}).DialContext(ctx, "unix", rig.SocketsIn(a.dir).Admin)
 		},
 	}}
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://agent"+path, nil)

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/xds"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/tools"
 	"github.com/fingerpost/fingerpost/xds/bootstrap"
 )
@@ -112,7 +113,7 @@ func startProxyless(ctx context.Context, u *setup) error {
 }
 
 func (u *setup) dialProxyless(pod string) (grpc.ClientConnInterface, error) {
-	conf, err := bootstrap.GRPC(bootstrap.Options{ADSSocket: adsSocket(u.agents[0].dir), NodeID: "shop/" + pod})
+	conf, err := bootstrap.GRPC(bootstrap.Options{ADSSocket: rig.SocketsIn(u.agents[0].dir).ADS, NodeID: "shop/" + pod})
 	if err != nil {
 		return nil, err
 	}

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/client"
 )
@@ -38,7 +39,7 @@ const (
 // simulateSidecars starts one real sidecar and records it. It then starts the simulated sidecars one after another, as
 // pods would start.
 func (u *setup) simulateSidecars(ctx context.Context) error {
-	socket := adsSocket(u.agents[0].dir)
+	socket := rig.SocketsIn(u.agents[0].dir).ADS
 	recorderSocket := filepath.Join(filepath.Dir(socket), "recorder.sock")
 	r, err := u.startRecorder(recorderSocket, socket)
 	if err != nil {

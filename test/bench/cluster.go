@@ -23,6 +23,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -115,7 +116,7 @@ func (c *testCluster) startAgentOf(ctx context.Context, r *runner, name string) 
 	}
 	p, err := r.startAgent(ctx, dir, "--node-name", "node-1", "--kubeconfig", c.api.Kubeconfig,
 		"--state-dir", filepath.Join(dir, "state"), "--http-address", "", "--peer-address", "")
-	return &controlPlane{process: p, name: name, path: adsSocket(dir)}, err
+	return &controlPlane{process: p, name: name, path: rig.SocketsIn(dir).ADS}, err
 }
 
 func (c *testCluster) startLinearServer(ctx context.Context) (*controlPlane, error) {

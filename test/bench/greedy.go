@@ -13,6 +13,7 @@ import (
 	discovery "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	"google.golang.org/grpc"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/client"
 )
@@ -45,7 +46,7 @@ func measureGreedy(ctx context.Context, r *runner, services, rounds int) ([]resu
 		return nil, err
 	}
 	defer a.stop()
-	conn, err := client.Dial(adsSocket(g.dir))
+	conn, err := client.Dial(rig.SocketsIn(g.dir).ADS)
 	if err != nil {
 		return nil, err
 	}
@@ -160,7 +161,7 @@ func (g *greedyNode) openStreams(ctx context.Context) (opened int, closeAll func
 		}
 	}
 	for {
-		conn, err := client.Dial(adsSocket(g.dir))
+		conn, err := client.Dial(rig.SocketsIn(g.dir).ADS)
 		if err != nil {
 			closeAll()
 			return 0, nil, err

@@ -24,6 +24,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -114,9 +115,10 @@ func (c *largeCluster) startAgent(ctx context.Context, node int, podWatch, kubec
 	}
 	_ = l.Close()
 	dir := filepath.Join(c.r.dir, fmt.Sprint("node-", node))
-	return startUntil(ctx, agentReady, dir, "env", fmt.Sprint("POD_NAME=agent-", node), "POD_NAMESPACE="+agentsNamespace,
-		c.r.bin, "agent", "--ads-socket", adsSocket(dir), "--admin-socket", filepath.Join(dir, "admin", "admin.sock"), "--state-dir", "",
-		"--node-name", fmt.Sprint("node-", node), "--kubeconfig", kubeconfig, "--pod-watch", podWatch, "--http-address", "", "--peer-address", l.Addr().String())
+	command := []string{fmt.Sprint("POD_NAME=agent-", node), "POD_NAMESPACE=" + agentsNamespace, c.r.bin}
+	args := rig.SocketsIn(dir).TestAgentArgs("--node-name", fmt.Sprint("node-", node),
+		"--kubeconfig", kubeconfig, "--pod-watch", podWatch, "--peer-address", l.Addr().String())
+	return startUntil(ctx, agentReady, dir, "env", append(command, args...)...)
 }
 
 // recordedAgent is an agent with the watches that it has opened.
@@ -160,7 +162,7 @@ func (c *largeCluster) startRecordedAgent(ctx context.Context, node int, podWatc
 		server.Close()
 		return nil, err
 	}
-	go func() { <-a.done; server.Close() }()
+	go func() { <-a.Done; server.Close() }()
 	for len(opened) > 0 {
 		a.watches = append(a.watches, <-opened)
 	}

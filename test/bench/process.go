@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"os"
@@ -10,37 +9,21 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
-	"sync"
-	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/tools"
 )
 
 // process is a subprocess under measurement.
 type process struct {
-	cmd        *exec.Cmd
-	done       chan struct{} // closed when the process exits
+	*rig.Command
 	readyAfter time.Duration // from its start; set by startUntil
-
-	// mu protects the process's output.
-	mu  sync.Mutex
-	out bytes.Buffer
 }
 
-func (p *process) Write(b []byte) (int, error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.out.Write(b)
-}
-
-func (p *process) printed() string {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.out.String()
-}
+func (p *process) printed() string { return p.Log.String() }
 
 // buildAgent builds the agent on first use, unless -agent is set.
 func (r *runner) buildAgent(ctx context.Context) error {
@@ -58,12 +41,6 @@ func (r *runner) buildAgent(ctx context.Context) error {
 	return nil
 }
 
-// adsSocket returns the path of the ADS socket of an agent that [runner.startAgent] starts.
-func adsSocket(dir string) string { return filepath.Join(dir, "run", "ads.sock") }
-
-// adminSocket returns the path of the admin socket of an agent that [runner.startAgent] starts.
-func adminSocket(dir string) string { return filepath.Join(dir, "admin", "admin.sock") }
-
 // agentReady matches the log line that an agent writes when it starts serving clients, including in earlier releases.
 var agentReady = regexp.MustCompile(`"?msg"?[=:]"?(ready|gate open)`)
 
@@ -76,8 +53,7 @@ func (r *runner) startAgent(ctx context.Context, dir string, args ...string) (*p
 	if err := r.buildAgent(ctx); err != nil {
 		return nil, err
 	}
-	args = append([]string{"agent", "--ads-socket", adsSocket(dir), "--admin-socket", adminSocket(dir)}, args...)
-	return startUntil(ctx, agentReady, dir, r.bin, args...)
+	return startUntil(ctx, agentReady, dir, r.bin, rig.SocketsIn(dir).AgentArgs(args...)...)
 }
 
 // startChild re-executes this binary as [runChild] and returns when the child has synced all pods.
@@ -108,15 +84,15 @@ func startProcess(ctx context.Context, dir, bin string, args ...string) (*proces
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, err
 	}
-	p := &process{cmd: exec.CommandContext(ctx, bin, args...), done: make(chan struct{})}
-	p.cmd.Dir = dir
-	p.cmd.Stdout, p.cmd.Stderr = p, p
-	p.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} // do not outlive a killed benchmark
-	if err := p.cmd.Start(); err != nil {
+	cmd, log := exec.CommandContext(ctx, bin, args...), &rig.Output{}
+	cmd.Dir = dir
+	cmd.Stdout, cmd.Stderr = log, log
+	running, err := rig.Launch(cmd, nil)
+	if err != nil {
 		return nil, err
 	}
-	go func() { _ = p.cmd.Wait(); close(p.done) }()
-	return p, nil
+	running.Log = log
+	return &process{Command: running}, nil
 }
 
 // startEnvoy starts an Envoy with one worker. It writes the configuration to a file in dir that is named after name.
@@ -132,15 +108,7 @@ func startEnvoy(ctx context.Context, dir, name string, conf []byte) (*process, e
 	return startProcess(ctx, dir, bin, "-c", path, "--disable-hot-restart", "--concurrency", "1", "--log-level", "error")
 }
 
-func (p *process) stop() {
-	_ = p.cmd.Process.Signal(syscall.SIGTERM)
-	select {
-	case <-p.done:
-	case <-time.After(10 * time.Second):
-		_ = p.cmd.Process.Kill()
-		<-p.done
-	}
-}
+func (p *process) stop() { p.Stop(10 * time.Second) }
 
 // waitFor polls until condition is true. It returns an error if the process exits.
 func (p *process) waitFor(ctx context.Context, condition func() bool) error {
@@ -159,7 +127,7 @@ func (p *process) pause(ctx context.Context, d time.Duration) error {
 	select {
 	case <-time.After(d):
 		return nil
-	case <-p.done:
+	case <-p.Done:
 		return fmt.Errorf("the process exited: %s", p.printed())
 	case <-ctx.Done():
 		return ctx.Err()
@@ -190,7 +158,7 @@ func (p *process) memoryAfter(ctx context.Context, d time.Duration) (footprint, 
 }
 
 func (p *process) proc(file string) string {
-	return fmt.Sprintf("/proc/%d/%s", p.cmd.Process.Pid, file)
+	return fmt.Sprintf("/proc/%d/%s", p.Cmd.Process.Pid, file)
 }
 
 func (p *process) memory() (footprint, error) {
@@ -211,7 +179,7 @@ func (p *process) memory() (footprint, error) {
 func (p *process) resetPeak() error { return os.WriteFile(p.proc("clear_refs"), []byte("5"), 0) }
 
 // cpu returns the CPU time that the process has used.
-func (p *process) cpu() (time.Duration, error) { return processorTime(p.cmd.Process.Pid) }
+func (p *process) cpu() (time.Duration, error) { return processorTime(p.Cmd.Process.Pid) }
 
 // processorTime reads the CPU clock of a process (clock_getcpuclockid(3)), which counts nanoseconds.
 func processorTime(pid int) (time.Duration, error) {

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/xds/bootstrap"
 )
 
@@ -139,7 +140,7 @@ func podManifest(node, workload, name, addr string, port int, services string) s
 // startSidecar starts an Envoy that the agent configures. It returns the memory of the Envoy before
 // its first call.
 func (s *sidecarNode) startSidecar(ctx context.Context, clusters string) (*sidecar, float64, error) {
-	conf, err := bootstrap.Envoy(bootstrap.Options{ADSSocket: adsSocket(s.dir), NodeID: "prod/bench", Clusters: clusters})
+	conf, err := bootstrap.Envoy(bootstrap.Options{ADSSocket: rig.SocketsIn(s.dir).ADS, NodeID: "prod/bench", Clusters: clusters})
 	if err != nil {
 		return nil, 0, err
 	}

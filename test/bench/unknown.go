@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/bootstrap"
 	"github.com/fingerpost/fingerpost/xds/client"
@@ -90,7 +91,7 @@ func (c *unknownCaller) call(ctx context.Context, answered chan<- struct{}) erro
 // measureFlooded measures calls through a sidecar to which the agent responds. It alternates between an otherwise idle
 // agent and one that another client floods with calls to unknown services.
 func (s *sidecarNode) measureFlooded(ctx context.Context, e *sidecar, rounds int) (alone, flooded []time.Duration, err error) {
-	c, err := newUnknownCaller(ctx, adsSocket(s.dir))
+	c, err := newUnknownCaller(ctx, rig.SocketsIn(s.dir).ADS)
 	if err != nil {
 		return nil, nil, err
 	}

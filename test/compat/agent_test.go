@@ -8,19 +8,20 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/host/statedir"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // agent is an agent that serves testdata/cluster.yaml. It has no network, so all that it knows about the pods' gRPC
 // services comes from its state directory.
 type agent struct {
-	t            *testing.T
-	program, dir string
+	t       *testing.T
+	program string
+	sockets rig.Sockets
 }
 
 // needsAgent skips the test under -short.
@@ -32,13 +33,8 @@ func needsAgent(t *testing.T) {
 
 // startAgent starts an agent, and waits until it is ready.
 func startAgent(t *testing.T, program, stateDir string, flags ...string) *agent {
-	dir, err := os.MkdirTemp("", "fp-") // t.TempDir can be too long for a socket
-	must(t, err)
-	t.Cleanup(func() { os.RemoveAll(dir) })
-	a := &agent{t, program, dir}
-	args := []string{"agent", "--node-name=n1", "--source=file:testdata/cluster.yaml", "--state-dir", stateDir,
-		"--http-address=", "--peer-address=", a.socketFlag("ads"), a.socketFlag("admin")}
-	a.start(append(args, flags...)...)
+	a := &agent{t, program, rig.TempSockets(t)}
+	a.start(append(a.sockets.TestAgentArgs("--source=file:testdata/cluster.yaml", "--state-dir", stateDir), flags...)...)
 	harness.Eventually(t, timeout, func() error {
 		_, err := a.query("status --ready")
 		return err
@@ -46,31 +42,20 @@ func startAgent(t *testing.T, program, stateDir string, flags ...string) *agent 
 	return a
 }
 
-func (a *agent) socketFlag(name string) string {
-	return "--" + name + "-socket=" + filepath.Join(a.dir, name, name+".sock")
-}
-
 // start runs a command in an empty network namespace until the test ends.
 func (a *agent) start(args ...string) {
-	var log strings.Builder
-	cmd := exec.CommandContext(a.t.Context(), a.program, args...)
-	cmd.Stderr, cmd.SysProcAttr = &log, harness.OwnNetwork()
-	cmd.SysProcAttr.Pdeathsig = syscall.SIGKILL
-	must(a.t, cmd.Start())
-	a.t.Cleanup(func() {
-		if err := cmd.Wait(); a.t.Failed() {
-			a.t.Logf("%s: %v\n%s", args[0], err, log.String())
-		}
-	})
+	cmd := exec.Command(a.program, args...)
+	cmd.SysProcAttr = rig.OwnNetwork()
+	rig.LaunchForTest(a.t, args[0], cmd, nil)
 }
 
 // query returns the JSON output of a command.
 func (a *agent) query(command string) ([]byte, error) {
-	args, socket := strings.Fields(command), "admin"
+	args, socket := strings.Fields(command), "--admin-socket="+a.sockets.Admin
 	if args[0] == "xds" {
-		socket = "ads"
+		socket = "--ads-socket=" + a.sockets.ADS
 	}
-	out, err := output(a.t, a.program, append(args, "-o", "json", a.socketFlag(socket))...)
+	out, err := output(a.t, a.program, append(args, "-o", "json", socket)...)
 	return []byte(out), err
 }
 

@@ -57,7 +57,7 @@ func TestCommandsPrintTheReleasedJSONKeys(t *testing.T) {
 // startAgentWithClient starts an agent that has services, calls and an xDS client to report.
 func startAgentWithClient(t *testing.T, program string, flags ...string) *agent {
 	a := startAgent(t, program, stateOf(t, tools.SecondRelease), flags...)
-	a.start("xds", "watch", "--type=clusters", "--node-id=shop/me", a.socketFlag("ads"))
+	a.start("xds", "watch", "--type=clusters", "--node-id=shop/me", "--ads-socket="+a.sockets.ADS)
 	harness.Eventually(t, timeout, func() error {
 		out, err := a.query("proxies")
 		if err == nil && !bytes.Contains(out, []byte(`"cds"`)) {

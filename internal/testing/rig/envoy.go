@@ -256,9 +256,9 @@ func (e *Envoy) Pid() int { return e.p.Pid() }
 func (e *Envoy) Ended(t testing.TB, timeout time.Duration) {
 	t.Helper()
 	select {
-	case <-e.p.done:
-		if e.p.err != nil {
-			t.Errorf("Envoy ended: %v\n%s", e.p.err, e.p.Tail())
+	case <-e.p.run.Done:
+		if e.p.run.Err != nil {
+			t.Errorf("Envoy ended: %v\n%s", e.p.run.Err, e.p.Tail())
 		}
 	case <-time.After(timeout):
 		t.Fatalf("Envoy is still running after %v", timeout)

@@ -16,9 +16,7 @@ import (
 type Process struct {
 	name string
 	log  string
-	cmd  *exec.Cmd
-	done chan struct{} // closed when the process exits
-	err  error         // exit error; read only after done is closed
+	run  *Command
 }
 
 // Start runs a program with its output in dir/<name>.log.
@@ -36,19 +34,19 @@ type Location struct {
 
 // StartAt is like [Start], at a location.
 func StartAt(at Location, dir, name, path string, args ...string) (*Process, error) {
-	p := &Process{name: name, log: filepath.Join(dir, name+".log"), done: make(chan struct{})}
+	p := &Process{name: name, log: filepath.Join(dir, name+".log")}
 	log, err := os.OpenFile(p.log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
 		return nil, err
 	}
 	defer log.Close()
-	p.cmd = exec.Command(path, args...)
-	p.cmd.Dir = dir
-	p.cmd.Env = append(p.cmd.Environ(), at.Env...)
-	p.cmd.Stdout, p.cmd.Stderr = log, log
-	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
+	cmd := exec.Command(path, args...)
+	cmd.Dir = dir
+	cmd.Env = append(cmd.Environ(), at.Env...)
+	cmd.Stdout, cmd.Stderr = log, log
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	if at.user != 0 {
-		p.cmd.SysProcAttr.Credential = &syscall.Credential{Uid: at.user, Gid: at.user}
+		cmd.SysProcAttr.Credential = &syscall.Credential{Uid: at.user, Gid: at.user}
 	}
 	if at.cgroup != "" {
 		cgroup, err := os.Open(at.cgroup)
@@ -56,8 +54,9 @@ func StartAt(at Location, dir, name, path string, args ...string) (*Process, err
 			return nil, err
 		}
 		defer cgroup.Close()
-		p.cmd.SysProcAttr.UseCgroupFD, p.cmd.SysProcAttr.CgroupFD = true, int(cgroup.Fd())
+		cmd.SysProcAttr.UseCgroupFD, cmd.SysProcAttr.CgroupFD = true, int(cgroup.Fd())
 	}
+	p.run = &Command{Cmd: cmd, Done: make(chan struct{})}
 	started := make(chan error)
 	go func() {
 		// The kernel sends Pdeathsig when the parent thread exits, so this goroutine holds its thread until the process
@@ -66,17 +65,16 @@ func StartAt(at Location, dir, name, path string, args ...string) (*Process, err
 		var err error
 		restored := true
 		if at.network == nil {
-			err = p.cmd.Start() // restoring a namespace requires root
+			err = cmd.Start() // restoring a namespace requires root
 		} else {
-			restored, err = restoring(at.network.in(p.cmd.Start))
+			restored, err = restoring(at.network.in(cmd.Start))
 		}
 		if restored {
 			defer runtime.UnlockOSThread()
 		}
 		started <- err
 		if err == nil {
-			p.err = p.cmd.Wait()
-			close(p.done)
+			p.run.wait()
 		}
 	}()
 	if err := <-started; err != nil {
@@ -86,13 +84,13 @@ func StartAt(at Location, dir, name, path string, args ...string) (*Process, err
 }
 
 // Pid returns the process ID.
-func (p *Process) Pid() int { return p.cmd.Process.Pid }
+func (p *Process) Pid() int { return p.run.Cmd.Process.Pid }
 
 // Exited returns an error with the tail of the log if the process has exited.
 func (p *Process) Exited() error {
 	select {
-	case <-p.done:
-		return fmt.Errorf("%s ended: %v\n%s", p.name, p.err, p.Tail())
+	case <-p.run.Done:
+		return fmt.Errorf("%s ended: %v\n%s", p.name, p.run.Err, p.Tail())
 	default:
 		return nil
 	}
@@ -100,22 +98,13 @@ func (p *Process) Exited() error {
 
 // Stop sends SIGTERM, then SIGKILL after 10 s, and waits for the process to exit. It is idempotent.
 func (p *Process) Stop() {
-	if p == nil {
-		return
-	}
-	_ = p.cmd.Process.Signal(syscall.SIGTERM)
-	select {
-	case <-p.done:
-	case <-time.After(10 * time.Second):
-		p.Kill()
+	if p != nil {
+		p.run.Stop(10 * time.Second)
 	}
 }
 
 // Kill sends SIGKILL and waits for the process to exit.
-func (p *Process) Kill() {
-	_ = p.cmd.Process.Kill()
-	<-p.done
-}
+func (p *Process) Kill() { p.run.Kill() }
 
 // Tail returns the end of the log.
 func (p *Process) Tail() string {

@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 )
 
@@ -24,7 +25,7 @@ type Node = fixture.Node
 type Agent = fixture.Agent
 
 // Output collects what a process writes. It is safe for concurrent use.
-type Output = fixture.Output
+type Output = rig.Output
 
 // Sidecar is an Envoy configured by "fingerpost bootstrap", together with its application's connection.
 type Sidecar = fixture.Sidecar
