@@ -175,6 +175,19 @@ func (n *Network) Dial(ctx context.Context, network, address string) (c net.Conn
 	return c, err
 }
 
+// Listen listens on a TCP address in a namespace. The caller closes the listener.
+func Listen(t testing.TB, in *Network, address string) (l net.Listener) {
+	t.Helper()
+	err := in.Do(func() (err error) {
+		l, err = net.Listen("tcp", address)
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return l
+}
+
 func (n *Network) up(name string) error {
 	link, err := n.LinkByName(name)
 	if err != nil {

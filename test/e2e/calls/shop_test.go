@@ -24,6 +24,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -119,10 +120,7 @@ func (s *shop) serve(id, addr string, services ...string) *corev1.Pod {
 func (s *shop) servePages(id, addr string) *corev1.Pod {
 	s.T.Helper()
 	s.Network.Claim(s.T, addr)
-	var lis net.Listener
-	if err := s.Network.Do(func() (err error) { lis, err = net.Listen("tcp", addr+":8080"); return err }); err != nil {
-		s.T.Fatal(err)
-	}
+	lis := rig.Listen(s.T, s.Network, addr+":8080")
 	server := &http.Server{Protocols: &http.Protocols{}, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var code int
 		if _, err := fmt.Sscanf(r.URL.Path, "/%d", &code); err != nil {

@@ -34,6 +34,7 @@ import (
 	"sigs.k8s.io/gateway-api/conformance/utils/suite"
 	"sigs.k8s.io/yaml"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/tools"
@@ -171,10 +172,7 @@ func (m *mesh) addService(name, ip string, pods ...*corev1.Pod) {
 
 // forward forwards each connection to addr to one of the pods.
 func (m *mesh) forward(addr string, target int32, pods []*corev1.Pod) {
-	var l net.Listener
-	if err := m.Network.Do(func() (err error) { l, err = net.Listen("tcp", addr); return err }); err != nil {
-		m.T.Fatal(err)
-	}
+	l := rig.Listen(m.T, m.Network, addr)
 	m.T.Cleanup(func() { l.Close() })
 	go func() {
 		for {

@@ -18,6 +18,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -114,8 +115,7 @@ func startTransferServer(n *testbed.TLSNode, name, mode string) *testbed.TLSPod 
 }
 
 func listenForTransfers(t *testing.T, p *testbed.TLSPod) {
-	var l net.Listener
-	must(t, p.Network.Do(func() (err error) { l, err = net.Listen("tcp", fmt.Sprint(":", transferPort)); return err }))
+	l := rig.Listen(t, p.Network, fmt.Sprint(":", transferPort))
 	var running sync.WaitGroup
 	t.Cleanup(running.Wait) // after the Envoys have stopped
 	t.Cleanup(func() { l.Close() })

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
-	"net"
 	"net/http"
 	"strings"
 	"testing"
@@ -16,6 +15,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 )
 
@@ -45,11 +45,7 @@ func serve(t *testing.T, p *testbed.TLSPod, end <-chan struct{}) {
 			fmt.Fprint(w, name)
 		}
 	})
-	var listener net.Listener
-	must(t, p.Network.Do(func() (err error) {
-		listener, err = net.Listen("tcp", fmt.Sprint(p.IP, ":", port))
-		return err
-	}))
+	listener := rig.Listen(t, p.Network, fmt.Sprint(p.IP, ":", port))
 	go func() { _ = server.Serve(listener) }()
 	t.Cleanup(func() {
 		server.Close()

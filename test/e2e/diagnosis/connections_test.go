@@ -26,6 +26,7 @@ import (
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -121,10 +122,7 @@ func TestFailedConnectionsAreNamedWithTheirCause(t *testing.T) {
 		pod := n.NewPod(name+"-1-a", mtls.Disabled)
 		server := &httptest.Server{Config: &http.Server{Handler: http.NotFoundHandler()}, EnableHTTP2: true}
 		server.Config.ErrorLog = log.New(io.Discard, "", 0)
-		must(t, pod.Network.Do(func() (err error) {
-			server.Listener, err = net.Listen("tcp", fmt.Sprintf("%s:%d", pod.IP, serverPort))
-			return err
-		}))
+		server.Listener = rig.Listen(t, pod.Network, fmt.Sprintf("%s:%d", pod.IP, serverPort))
 		start(server)
 		t.Cleanup(server.Close)
 		return pod.SetReady()

@@ -5,7 +5,6 @@ package diagnosis_test
 import (
 	"context"
 	"fmt"
-	"net"
 	"strings"
 	"testing"
 	"time"
@@ -23,6 +22,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/report"
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -65,11 +65,7 @@ func (n *serviceNode) serveAPI(id string, api cartAPI) *testbed.TLSPod {
 	server := grpc.NewServer()
 	server.RegisterService(&grpc.ServiceDesc{ServiceName: cartService, Methods: []grpc.MethodDesc{{MethodName: "Say", Handler: say}}}, nil)
 	reflectionv1.RegisterServerReflectionServer(server, reflection.NewServerV1(reflection.ServerOptions{Services: server, DescriptorResolver: files}))
-	var listener net.Listener
-	must(t, pod.Network.Do(func() (err error) {
-		listener, err = net.Listen("tcp", fmt.Sprint(":", serverPort))
-		return err
-	}))
+	listener := rig.Listen(t, pod.Network, fmt.Sprint(":", serverPort))
 	go func() { _ = server.Serve(listener) }()
 	t.Cleanup(server.Stop)
 	n.servers = append(n.servers, pod.SetReady())

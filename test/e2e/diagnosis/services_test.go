@@ -131,11 +131,7 @@ func (n *serviceNode) dialPods(from *testbed.TLSPod, s *corev1.Service, policy s
 // requestInBackground sends HTTP/1.1 requests to a new server in a pod, until the test ends.
 func requestInBackground(t *testing.T, from, to *testbed.TLSPod) {
 	address := to.IP + ":8080"
-	var listener net.Listener
-	must(t, to.Network.Do(func() (err error) {
-		listener, err = net.Listen("tcp", address)
-		return err
-	}))
+	listener := rig.Listen(t, to.Network, address)
 	server := &http.Server{Handler: testbed.EchoHandler(to.Pod.Name)}
 	go func() { _ = server.Serve(listener) }()
 	t.Cleanup(func() { server.Close() })

@@ -20,17 +20,14 @@ import (
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // serveEcho starts an echo server in a pod.
 func serveEcho(t *testing.T, p *testbed.TLSPod, port int) {
-	var l net.Listener
-	must(t, p.Network.Do(func() (err error) {
-		l, err = net.Listen("tcp", fmt.Sprint(p.IP, ":", port))
-		return err
-	}))
+	l := rig.Listen(t, p.Network, fmt.Sprint(p.IP, ":", port))
 	var running sync.WaitGroup
 	t.Cleanup(running.Wait)
 	context.AfterFunc(t.Context(), func() { l.Close() })

@@ -5,7 +5,6 @@ package mtls_test
 import (
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"os"
 	"strings"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -81,8 +81,7 @@ func TestServerNoticesACallerWhoseNodeDied(t *testing.T) {
 // startLongPoll sends an HTTP/1.1 request through the sidecars to a handler that runs until the request is canceled.
 func startLongPoll(n *testbed.TLSNode, from, to *testbed.TLSPod, track func() (done func())) {
 	t, address := n.T, to.IP+":8080"
-	var l net.Listener
-	must(t, to.Network.Do(func() (err error) { l, err = net.Listen("tcp", address); return err }))
+	l := rig.Listen(t, to.Network, address)
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		defer track()()
 		w.(http.Flusher).Flush()

@@ -149,7 +149,7 @@ func useOtherProtocols(n *testbed.TLSNode, from *testbed.TLSPod) func() []string
 	t, pod := n.T, n.NewPod("other-1-a", mtls.Disabled, withUnnamedPort).SetReady()
 	var addresses []string
 	listen := func(name string, port int32) (l net.Listener) {
-		must(t, pod.Network.Do(func() (err error) { l, err = net.Listen("tcp", fmt.Sprint(pod.IP, ":", port)); return err }))
+		l = rig.Listen(t, pod.Network, fmt.Sprint(pod.IP, ":", port))
 		t.Cleanup(func() { l.Close() })
 		addresses = append(addresses, exposeUnnamed(n, name, port, pod))
 		return l

@@ -17,6 +17,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -24,11 +25,7 @@ import (
 // startEchoPort serves a TCP port of a pod that echoes its input, and returns its address.
 func startEchoPort(t *testing.T, p *testbed.TLSPod, port int) string {
 	addr := fmt.Sprint(p.IP, ":", port)
-	var l net.Listener
-	must(t, p.Network.Do(func() (err error) {
-		l, err = net.Listen("tcp", addr)
-		return err
-	}))
+	l := rig.Listen(t, p.Network, addr)
 	t.Cleanup(func() { l.Close() })
 	go func() {
 		for c, err := l.Accept(); err == nil; c, err = l.Accept() {

@@ -20,6 +20,7 @@ import (
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -135,11 +136,7 @@ func serveHTTP(t *testing.T, p *testbed.TLSPod, port string) {
 	s := &http.Server{ReadHeaderTimeout: testbed.Timeout, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprint(w, r.Proto, " ", r.Header.Get("X-Forwarded-Proto"), " ", r.Header.Get(clientCert))
 	})}
-	var l net.Listener
-	must(t, p.Network.Do(func() (err error) {
-		l, err = net.Listen("tcp", p.IP+":"+port)
-		return err
-	}))
+	l := rig.Listen(t, p.Network, p.IP+":"+port)
 	go func() { _ = s.Serve(l) }()
 	t.Cleanup(func() { s.Close() })
 }

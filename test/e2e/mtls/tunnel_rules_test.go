@@ -9,7 +9,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"net/url"
 	"strings"
@@ -23,6 +22,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/mtlsfixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
@@ -36,11 +36,7 @@ func withSQLPort(p *corev1.Pod) {
 
 // serveGreeting starts a server that speaks first, and returns its number of accepted connections.
 func serveGreeting(t *testing.T, p *testbed.TLSPod, port int) *atomic.Int64 {
-	var l net.Listener
-	must(t, p.Network.Do(func() (err error) {
-		l, err = net.Listen("tcp", fmt.Sprint(p.IP, ":", port))
-		return err
-	}))
+	l := rig.Listen(t, p.Network, fmt.Sprint(p.IP, ":", port))
 	t.Cleanup(func() { l.Close() })
 	accepted := &atomic.Int64{}
 	go func() {

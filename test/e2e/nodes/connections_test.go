@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -61,13 +62,7 @@ func (c *hosts) wirePod(node, name, addr string) *harness.Network {
 func (c *hosts) addPod(node, name, addr string) *harness.Network {
 	c.t.Helper()
 	pod := c.wirePod(node, name, addr)
-	var l net.Listener
-	if err := pod.Do(func() (err error) {
-		l, err = net.Listen("tcp", addr+":80")
-		return err
-	}); err != nil {
-		c.t.Fatal(err)
-	}
+	l := rig.Listen(c.t, pod, addr+":80")
 	c.t.Cleanup(func() { l.Close() })
 	go func() {
 		for {

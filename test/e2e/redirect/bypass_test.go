@@ -192,10 +192,7 @@ func TestNewDestinationResetsOnlyConnectionsWithRequests(t *testing.T) {
 	a := n.StartRedirectingAgent()
 	one.StartSidecar()
 	n.Network.Claim(t, "10.96.0.12")
-	var l net.Listener
-	if err := n.Network.Do(func() (err error) { l, err = net.Listen("tcp", "10.96.0.12:80"); return err }); err != nil {
-		t.Fatal(err)
-	}
+	l := rig.Listen(t, n.Network, "10.96.0.12:80")
 	defer l.Close()
 	connect := func() (echo func(line string) error) {
 		client, err := one.Network.Dial(t.Context(), "tcp", l.Addr().String())

@@ -17,6 +17,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 )
 
@@ -110,10 +111,7 @@ func TestPlainHTTPIsTheSameThroughTheSidecar(t *testing.T) {
 	n, one, _ := redirectedShop(t)
 	add := func(name, addr, ip string, serve func(net.Listener)) {
 		n.Network.Claim(t, addr)
-		var l net.Listener
-		if err := n.Network.Do(func() (err error) { l, err = net.Listen("tcp", addr+":8080"); return err }); err != nil {
-			t.Fatal(err)
-		}
+		l := rig.Listen(t, n.Network, addr+":8080")
 		t.Cleanup(func() { l.Close() })
 		go serve(l)
 		p := testbed.NewPod(name+"-1-a", addr, 8080)

@@ -20,6 +20,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent"
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -65,10 +66,7 @@ func (n *portsNode) addGRPCPort(name string, number int, portName, appProtocol s
 func (n *portsNode) listen(addr string, serve func(net.Conn)) {
 	host, _, _ := net.SplitHostPort(addr)
 	n.Network.Claim(n.T, host)
-	var l net.Listener
-	if err := n.Network.Do(func() (err error) { l, err = net.Listen("tcp", addr); return err }); err != nil {
-		n.T.Fatal(err)
-	}
+	l := rig.Listen(n.T, n.Network, addr)
 	n.T.Cleanup(func() { l.Close() })
 	go func() {
 		for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {

@@ -13,6 +13,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
@@ -62,10 +63,7 @@ func TestRoutesApplyToRedirectedCalls(t *testing.T) {
 	n, one, _ := redirectedShop(t)
 	serve := func(name, addr string) *corev1.Pod {
 		n.Network.Claim(t, addr)
-		var l net.Listener
-		if err := n.Network.Do(func() (err error) { l, err = net.Listen("tcp", addr+":8080"); return err }); err != nil {
-			t.Fatal(err)
-		}
+		l := rig.Listen(t, n.Network, addr+":8080")
 		s := &http.Server{Handler: testbed.EchoHandler(name, "Fingerpost-To")}
 		go func() { _ = s.Serve(l) }()
 		t.Cleanup(func() { s.Close() })

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds/resources"
@@ -170,10 +171,7 @@ func TestContentTypeDecidesWhatIsGRPC(t *testing.T) {
 	protocols.SetUnencryptedHTTP2(true)
 	serve := func(id, ip, service string) *corev1.Pod {
 		r.Network.Claim(t, ip)
-		var l net.Listener
-		if err := r.Network.Do(func() (err error) { l, err = net.Listen("tcp", ip+":50051"); return err }); err != nil {
-			t.Fatal(err)
-		}
+		l := rig.Listen(t, r.Network, ip+":50051")
 		server := &http.Server{Protocols: &protocols, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			fmt.Fprint(w, r.Proto, " ", r.URL.Path, r.Header.Values(resources.RedirectHeader))
 		})}

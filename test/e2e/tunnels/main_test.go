@@ -16,6 +16,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -50,13 +51,9 @@ func servicePort(name string, port int32) corev1.ServiceSpec {
 	return corev1.ServiceSpec{Ports: []corev1.ServicePort{{Name: name, Port: port}}}
 }
 
-func listen(t *testing.T, p *testbed.TLSPod, port int) (l net.Listener) {
+func listen(t *testing.T, p *testbed.TLSPod, port int) net.Listener {
 	t.Helper()
-	must(t, p.Network.Do(func() (err error) {
-		l, err = net.Listen("tcp", fmt.Sprint(p.IP, ":", port))
-		return err
-	}))
-	return l
+	return rig.Listen(t, p.Network, fmt.Sprint(p.IP, ":", port))
 }
 
 // serveEcho starts servers that speak first, with the pod's name and how the connection arrived. They then echo, and
