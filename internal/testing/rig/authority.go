@@ -7,12 +7,16 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
+	"encoding/base64"
+	"encoding/json"
 	"encoding/pem"
+	"errors"
 	"math/big"
 	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 )
@@ -152,4 +156,21 @@ func ProjectVolume(t testing.TB, dir string, files map[string][]byte) {
 	if old != "" {
 		check(os.RemoveAll(filepath.Join(dir, old)))
 	}
+}
+
+// ChangeClaims returns a token with other claims and the old signature.
+func ChangeClaims(t *testing.T, token string, change func(map[string]any)) string {
+	t.Helper()
+	parts := strings.Split(token, ".")
+	text, err := base64.RawURLEncoding.DecodeString(parts[1])
+	claims := map[string]any{}
+	if err = errors.Join(err, json.Unmarshal(text, &claims)); err != nil {
+		t.Fatal(err)
+	}
+	change(claims)
+	if text, err = json.Marshal(claims); err != nil {
+		t.Fatal(err)
+	}
+	parts[1] = base64.RawURLEncoding.EncodeToString(text)
+	return strings.Join(parts, ".")
 }

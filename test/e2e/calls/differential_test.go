@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
-	"net"
 	"net/http"
 	"strconv"
 	"strings"
@@ -26,6 +25,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/testing/testseed"
+	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -259,23 +259,6 @@ func statusOverHTTP(protocol string, resp *http.Response, err error) string {
 	return fmt.Sprint("HTTP ", resp.StatusCode)
 }
 
-// serveScripts starts a workload with one pod and a Service.
-func serveScripts(t *testing.T, n *testbed.RouteNode, name string, scripts scriptedServer) {
-	lis, err := net.Listen("tcp", testbed.NextAddr()+":0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	server := &http.Server{Protocols: &http.Protocols{}, Handler: scripts}
-	server.Protocols.SetHTTP1(true)
-	server.Protocols.SetUnencryptedHTTP2(true)
-	go func() { _ = server.Serve(lis) }()
-	t.Cleanup(func() { _ = server.Close() })
-	at := lis.Addr().(*net.TCPAddr)
-	pod := testbed.NewPod(name+"-1-a", at.IP.String(), at.Port)
-	pod.Annotations = map[string]string{"fingerpost.dev/services": fmt.Sprint(at.Port, "=shop.v1.Cart")}
-	n.AddService(name, n.Add(pod))
-}
-
 // Generated calls of all protocols go through a real Envoy, and the agent's counts must equal the client's own.
 func TestMetricsMatchWhatTheCallerSaw(t *testing.T) {
 	const generated, workers = 2400, 32
@@ -296,8 +279,8 @@ func TestMetricsMatchWhatTheCallerSaw(t *testing.T) {
 	n := testbed.NewRouteNode(t)
 	n.EditBootstrap = func(b map[string]any) { b["stats_flush_interval"] = "1s" }
 	n.Add(testbed.NewPod("web-1-a", testbed.NextAddr(), 1))
-	serveScripts(t, n, "cart", scripts)
-	serveScripts(t, n, "basket", scripts)
+	fixture.AddHTTPServer(t, n, "cart", "shop.v1.Cart", scripts)
+	fixture.AddHTTPServer(t, n, "basket", "shop.v1.Cart", scripts)
 	n.AddService("books", n.StartLibrary("books-1-a", "Books", "title"))
 	n.SetRoute("HTTPRoute", "prod", "books", "books", "  - backendRefs: [{name: books, port: 80}]")
 	n.Apply()

@@ -6,16 +6,11 @@ import (
 	"fmt"
 	"reflect"
 	"testing"
-	"time"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
-	entryv3 "github.com/envoyproxy/go-control-plane/envoy/data/accesslog/v3"
-	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/service/accesslog/v3"
-	"google.golang.org/protobuf/types/known/durationpb"
-	"google.golang.org/protobuf/types/known/timestamppb"
-	"google.golang.org/protobuf/types/known/wrapperspb"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds/client"
@@ -24,46 +19,19 @@ import (
 // forge sends reports for the node id, in which the first pod fails all calls to each cluster and the others none.
 func forge(t *testing.T, socket, id string, pods []*corev1.Pod, clusters ...string) {
 	t.Helper()
-	var entries []*entryv3.HTTPAccessLogEntry
+	var entries []fixture.LoggedCall
 	for i := range 20 * len(pods) {
 		code := "0"
 		if i%len(pods) == 0 {
 			code = "14"
 		}
 		for _, cluster := range clusters {
-			entries = append(entries, &entryv3.HTTPAccessLogEntry{
-				CommonProperties: &entryv3.AccessLogCommon{
-					StartTime: timestamppb.Now(), Duration: durationpb.New(time.Millisecond), UpstreamCluster: cluster,
-					UpstreamRemoteAddress: &corev3.Address{Address: &corev3.Address_SocketAddress{
-						SocketAddress: &corev3.SocketAddress{Address: pods[i%len(pods)].Status.PodIP},
-					}},
-				},
-				Request: &entryv3.HTTPRequestProperties{
-					Path: "/" + cart + "/Say", RequestHeaders: map[string]string{"content-type": "application/grpc"},
-				},
-				Response: &entryv3.HTTPResponseProperties{
-					ResponseCode: wrapperspb.UInt32(200), ResponseTrailers: map[string]string{"grpc-status": code},
-				},
-			})
+			entries = append(entries, fixture.NewLoggedCall(cluster, cart, pods[i%len(pods)], code))
 		}
 	}
 	conn := testbed.Dial(t, "unix://"+socket)
 	defer conn.Close()
-	stream, err := accesslogv3.NewAccessLogServiceClient(conn).StreamAccessLogs(testbed.WithTimeout(t))
-	if err == nil {
-		err = stream.Send(&accesslogv3.StreamAccessLogsMessage{
-			Identifier: &accesslogv3.StreamAccessLogsMessage_Identifier{Node: &corev3.Node{Id: id}},
-			LogEntries: &accesslogv3.StreamAccessLogsMessage_HttpLogs{
-				HttpLogs: &accesslogv3.StreamAccessLogsMessage_HTTPAccessLogEntries{LogEntry: entries},
-			},
-		})
-	}
-	if err == nil {
-		_, err = stream.CloseAndRecv()
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	fixture.ReportCalls(t, conn, id, entries)
 }
 
 var forgedClusters = []string{"at/cart.prod/" + cart, "prod/" + cart, "backend/prod/cart/80"}

@@ -5,7 +5,6 @@ package demotion_test
 import (
 	"context"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -21,6 +20,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -33,18 +33,6 @@ func waitUnavailable(t *testing.T, conn *grpc.ClientConn, text string) {
 		defer cancel()
 		if _, err := demo.Say(ctx, conn, cart); status.Code(err) != codes.Unavailable || !strings.Contains(err.Error(), text) {
 			return fmt.Errorf("got %w, want UNAVAILABLE with %q", err, text)
-		}
-		return nil
-	})
-}
-
-func waitOutput(t *testing.T, a *testbed.Agent, command, pattern string) {
-	t.Helper()
-	harness.Eventually(t, timeout, func() error {
-		out, errs, _ := testbed.RunCommand(t, append(strings.Fields(command), "--admin-socket", a.AdminSocket)...)
-		if !regexp.MustCompile(pattern).MatchString(out) {
-			time.Sleep(time.Second) // each attempt starts a process
-			return fmt.Errorf("no match for %s in\n%s%s", pattern, out, errs)
 		}
 		return nil
 	})
@@ -68,15 +56,15 @@ func TestOverloadedServiceShedsCallsUntilTheAgentDies(t *testing.T) {
 	pods.fault.Store(new(fault(hanging)))
 	calls := keepCalling(t, toCart)
 	const explain = "explain call -o wide /" + cart + "/Say --from prod/web-1-a --authority cart"
-	waitOutput(t, n.Agent, explain, `set\s+the\s+annotation\s+`+annotations.LoadShedding)
+	fixture.WaitOutput(t, n.Agent, timeout, explain, `set\s+the\s+annotation\s+`+annotations.LoadShedding)
 
 	for _, pod := range carts {
 		pod.Annotations = map[string]string{annotations.LoadShedding: "true"}
 	}
 	n.Apply()
 	waitUnavailable(t, toCart, "load shedding rejected this call; retry with backoff (the following hint does not apply),")
-	waitOutput(t, n.Agent, explain, `load shedding limits each sidecar`)
-	waitOutput(t, n.Agent, "top -o wide", `Deployment/cart .*UNAVAILABLE \(.*load shedding`)
+	fixture.WaitOutput(t, n.Agent, timeout, explain, `load shedding limits each sidecar`)
+	fixture.WaitOutput(t, n.Agent, timeout, "top -o wide", `Deployment/cart .*UNAVAILABLE \(.*load shedding`)
 	harness.Eventually(t, timeout, func() error { // while shedding is suspended, expired calls evict the shed calls
 		if _, recent, err := n.Agent.Get(adminapi.RecentCalls.Path); !strings.Contains(recent, `"load shedding"`) {
 			time.Sleep(time.Second) // the response is large

@@ -16,13 +16,13 @@ import (
 	pb "google.golang.org/protobuf/types/descriptorpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 	corev1 "k8s.io/api/core/v1"
-	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/agent/report"
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
+	"github.com/fingerpost/fingerpost/test/e2e/internal/mtlsfixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -106,7 +106,8 @@ func incompatibleRevision(t *testing.T) *scene {
 
 func TestIncompatibleRevisionsRaiseOneEvent(t *testing.T) {
 	n := newServiceNode(t)
-	n.allowLease()
+	mtlsfixture.AllowLease(n.TLSNode)
+	n.RestartAgent()
 	client := n.NewPod("web-1-a", mtls.Disabled).StartSidecar().SetReady()
 	changes := []struct {
 		app, want string
@@ -171,21 +172,4 @@ func TestIncompatibleRevisionsRaiseOneEvent(t *testing.T) {
 	if all := warnings(); len(all) != 3 {
 		t.Errorf("%d warnings, want 3: %+v", len(all), all)
 	}
-}
-
-// allowLease lets the agent write Events, for which it must hold a Lease in the controller's namespace.
-func (n *serviceNode) allowLease() {
-	t, rbac := n.T, n.API.Client.RbacV1()
-	meta := metav1.ObjectMeta{Name: "leases"}
-	_, err := rbac.Roles(n.Control.Namespace).Create(t.Context(), &rbacv1.Role{ObjectMeta: meta, Rules: []rbacv1.PolicyRule{
-		{APIGroups: []string{"coordination.k8s.io"}, Resources: []string{"leases"}, Verbs: []string{"*"}},
-	}}, metav1.CreateOptions{})
-	must(t, err)
-	_, err = rbac.RoleBindings(n.Control.Namespace).Create(t.Context(), &rbacv1.RoleBinding{
-		ObjectMeta: meta,
-		RoleRef:    rbacv1.RoleRef{Kind: "Role", Name: meta.Name},
-		Subjects:   []rbacv1.Subject{{Kind: "ServiceAccount", Namespace: "fingerpost", Name: "fingerpost"}},
-	}, metav1.CreateOptions{})
-	must(t, err)
-	n.RestartAgent()
 }

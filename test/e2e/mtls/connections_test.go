@@ -25,8 +25,8 @@ import (
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
-// serveEcho starts an echo server in a pod.
-func serveEcho(t *testing.T, p *testbed.TLSPod, port int) {
+// serveEcho starts an echo server in a pod, and returns its address.
+func serveEcho(t *testing.T, p *testbed.TLSPod, port int) string {
 	l := rig.Listen(t, p.Network, fmt.Sprint(p.IP, ":", port))
 	var running sync.WaitGroup
 	t.Cleanup(running.Wait)
@@ -37,6 +37,7 @@ func serveEcho(t *testing.T, p *testbed.TLSPod, port int) {
 			running.Go(func() { _, _ = io.Copy(c, c); c.Close() })
 		}
 	})
+	return l.Addr().String()
 }
 
 // exchange connects, sends size bytes that are not HTTP, and reads as many. It closes the connection only if that fails.

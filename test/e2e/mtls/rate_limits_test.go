@@ -88,7 +88,7 @@ func TestRateLimitsHoldOnEveryPathToAPod(t *testing.T) {
 		}
 	}
 	cart := n.NewPod("cart-1-a", mtls.Strict, withSQLPort, retrying).StartSidecar().Serve(cartService, echoCaller)
-	sql, address := startEchoPort(t, cart, sqlPort), fmt.Sprint(cart.IP, ":", grpcPort)
+	sql, address := serveEcho(t, cart, sqlPort), fmt.Sprint(cart.IP, ":", grpcPort)
 	web := n.NewPod("web-1-a", mtls.Strict).StartSidecar()
 	ads := n.NewPod("ads-1-a", mtls.Strict, testbed.WithBootstrapVersion("4")).StartSidecar() // tunnels with CONNECT
 	database, ended := connectToEcho(t, web, sql), make(chan error, 2)

@@ -5,7 +5,6 @@ package mtls_test
 import (
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"net"
 	"os"
@@ -17,26 +16,9 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/mtls"
-	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
-
-// startEchoPort serves a TCP port of a pod that echoes its input, and returns its address.
-func startEchoPort(t *testing.T, p *testbed.TLSPod, port int) string {
-	addr := fmt.Sprint(p.IP, ":", port)
-	l := rig.Listen(t, p.Network, addr)
-	t.Cleanup(func() { l.Close() })
-	go func() {
-		for c, err := l.Accept(); err == nil; c, err = l.Accept() {
-			go func() {
-				defer c.Close()
-				_, _ = io.Copy(c, c)
-			}()
-		}
-	}()
-	return addr
-}
 
 func pingEcho(c net.Conn) error {
 	_ = c.SetDeadline(time.Now().Add(testbed.Timeout))
@@ -47,7 +29,7 @@ func pingEcho(c net.Conn) error {
 	return err
 }
 
-// connectToEcho returns a working connection to a port of startEchoPort.
+// connectToEcho returns a working connection to a port of serveEcho.
 func connectToEcho(t *testing.T, from *testbed.TLSPod, addr string) (c net.Conn) {
 	t.Helper()
 	harness.Eventually(t, testbed.Timeout, func() (err error) {
@@ -80,7 +62,7 @@ func TestTunnelsCloseWhenRulesNoLongerAllowThem(t *testing.T) {
 		c := &p.Spec.Containers[0]
 		c.Ports = append(c.Ports, corev1.ContainerPort{ContainerPort: 5432}, corev1.ContainerPort{ContainerPort: 6379})
 	}).StartSidecar()
-	sql, cache := startEchoPort(t, cart, 5432), startEchoPort(t, cart, 6379)
+	sql, cache := serveEcho(t, cart, 5432), serveEcho(t, cart, 6379)
 	cart.Serve(cartService, echoCaller)
 	web, ads := n.NewPod("web-1-a", mtls.Strict).StartSidecar(), n.NewPod("ads-1-a", mtls.Strict).StartSidecar()
 	allowWeb := func(ports ...int32) {

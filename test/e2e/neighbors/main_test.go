@@ -28,6 +28,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
+	"github.com/fingerpost/fingerpost/test/e2e/internal/mtlsfixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -97,25 +98,10 @@ func startNode(t *testing.T, memoryLimit int) *testbed.TLSNode {
 	t.Setenv("MEMORY_LIMIT", fmt.Sprint(memoryLimit))
 	t.Setenv("FINGERPOST_COLLECT_SCOPE", "node") // the other nodes do not exist
 	n := testbed.NewTLSNode(t, nil)
-	allowLease(t, n)
+	mtlsfixture.AllowLease(n)
 	n.RestartAgent()
 	limitMemory(t, n.Agent, memoryLimit)
 	return n
-}
-
-// allowLease lets the agent become the writer of Events and route statuses in the test's controller namespace.
-func allowLease(t *testing.T, n *testbed.TLSNode) {
-	rbac, meta := n.API.Client.RbacV1(), metav1.ObjectMeta{Name: "lease"}
-	_, err := rbac.Roles(n.Control.Namespace).Create(t.Context(), &rbacv1.Role{ObjectMeta: meta, Rules: []rbacv1.PolicyRule{
-		{APIGroups: []string{"coordination.k8s.io"}, Resources: []string{"leases"}, Verbs: []string{"*"}},
-	}}, metav1.CreateOptions{})
-	must(t, err)
-	_, err = rbac.RoleBindings(n.Control.Namespace).Create(t.Context(), &rbacv1.RoleBinding{
-		ObjectMeta: meta,
-		RoleRef:    rbacv1.RoleRef{Kind: "Role", Name: meta.Name},
-		Subjects:   []rbacv1.Subject{{Kind: "ServiceAccount", Namespace: "fingerpost", Name: "fingerpost"}},
-	}, metav1.CreateOptions{})
-	must(t, err)
 }
 
 // limitMemory moves the agent into a cgroup with a memory limit.

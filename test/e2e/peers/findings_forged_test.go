@@ -8,18 +8,13 @@ import (
 	"fmt"
 	"slices"
 	"testing"
-	"time"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
-	entryv3 "github.com/envoyproxy/go-control-plane/envoy/data/accesslog/v3"
-	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/service/accesslog/v3"
 	"google.golang.org/grpc"
-	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/structpb"
-	"google.golang.org/protobuf/types/known/timestamppb"
-	"google.golang.org/protobuf/types/known/wrapperspb"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
@@ -37,46 +32,17 @@ func (n *shopNode) dial(namespace string) *grpc.ClientConn {
 // report makes the caller of a namespace report calls to the pods, with any node ID. Only the calls to bad fail.
 func (n *shopNode) report(namespace, id string, pods []*corev1.Pod, bad *corev1.Pod) {
 	n.T.Helper()
-	var entries []*entryv3.HTTPAccessLogEntry
+	var entries []fixture.LoggedCall
 	for i := range 10 * len(pods) {
 		pod, code := pods[i%len(pods)], "0"
 		if pod == bad {
 			code = "14"
 		}
-		entries = append(entries, &entryv3.HTTPAccessLogEntry{
-			CommonProperties: &entryv3.AccessLogCommon{
-				StartTime:       timestamppb.Now(),
-				Duration:        durationpb.New(time.Millisecond),
-				UpstreamCluster: cartCluster,
-				UpstreamRemoteAddress: &corev3.Address{Address: &corev3.Address_SocketAddress{
-					SocketAddress: &corev3.SocketAddress{Address: pod.Status.PodIP},
-				}},
-			},
-			Request: &entryv3.HTTPRequestProperties{
-				Path: "/" + cartService + "/Say", RequestHeaders: map[string]string{"content-type": "application/grpc"},
-			},
-			Response: &entryv3.HTTPResponseProperties{
-				ResponseCode: wrapperspb.UInt32(200), ResponseTrailers: map[string]string{"grpc-status": code},
-			},
-		})
+		entries = append(entries, fixture.NewLoggedCall(cartCluster, cartService, pod, code))
 	}
 	conn := n.dial(namespace)
 	defer conn.Close()
-	stream, err := accesslogv3.NewAccessLogServiceClient(conn).StreamAccessLogs(testbed.WithTimeout(n.T))
-	if err == nil {
-		err = stream.Send(&accesslogv3.StreamAccessLogsMessage{
-			Identifier: &accesslogv3.StreamAccessLogsMessage_Identifier{Node: &corev3.Node{Id: id}},
-			LogEntries: &accesslogv3.StreamAccessLogsMessage_HttpLogs{
-				HttpLogs: &accesslogv3.StreamAccessLogsMessage_HTTPAccessLogEntries{LogEntry: entries},
-			},
-		})
-	}
-	if err == nil {
-		_, err = stream.CloseAndRecv()
-	}
-	if err != nil {
-		n.T.Fatal(err)
-	}
+	fixture.ReportCalls(n.T, conn, id, entries)
 }
 
 // endpointsVersion returns the version of the endpoints of cart that the caller of a namespace gets now.

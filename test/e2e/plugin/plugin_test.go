@@ -3,7 +3,6 @@
 package plugin_test
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"os"
@@ -20,6 +19,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
+	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
@@ -92,19 +92,7 @@ func (p *plugin) runWith(kubeconfig string, args ...string) (stdout, stderr stri
 	}
 	cmd := exec.CommandContext(testbed.WithTimeout(p.T), link, args...)
 	cmd.Env = append(os.Environ(), "KUBECONFIG="+kubeconfig, "FINGERPOST_AGENTS_NAMESPACE="+p.agentsNamespace)
-	return run(p.T, cmd)
-}
-
-func run(t *testing.T, cmd *exec.Cmd) (stdout, stderr string, code int) {
-	t.Helper()
-	var out, errs bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &errs
-	err := cmd.Run()
-	var exit *exec.ExitError
-	if err != nil && !errors.As(err, &exit) {
-		t.Fatal(err)
-	}
-	return out.String(), errs.String(), cmd.ProcessState.ExitCode()
+	return fixture.Run(p.T, cmd)
 }
 
 // kubeconfig returns a kubeconfig for a user, with the pods' namespace as its default.
@@ -312,7 +300,7 @@ func (p *plugin) testKubectl(t *testing.T) {
 	} {
 		cmd := exec.CommandContext(testbed.WithTimeout(t), kubectl, args...)
 		cmd.Env = append(os.Environ(), "KUBECONFIG="+p.kubeconfig("admin"), "PATH="+dir, "FINGERPOST_AGENTS_NAMESPACE="+p.agentsNamespace)
-		if out, errs, code := run(t, cmd); code != 0 || out != want {
+		if out, errs, code := fixture.Run(t, cmd); code != 0 || out != want {
 			t.Errorf("kubectl %v: exit %d, %q, %q; want %q", args, code, out, errs, want)
 		}
 	}
@@ -335,7 +323,7 @@ func (p *plugin) testWithoutAgent(t *testing.T) {
 	fingerpost := func(env string, args ...string) (string, string, int) {
 		cmd := exec.CommandContext(testbed.WithTimeout(t), testbed.Program, args...)
 		cmd.Env = append(os.Environ(), "KUBECONFIG="+kubeconfig, env)
-		return run(t, cmd)
+		return fixture.Run(t, cmd)
 	}
 	// The agents are found by their label.
 	if out, errs, code := fingerpost("", "services"); code != 0 || !strings.Contains(out, "shop.v1.Cart") {

@@ -6,7 +6,6 @@ import (
 	"context"
 	"fmt"
 	"os/exec"
-	"regexp"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -16,6 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -72,12 +72,16 @@ func TestProxylessClientsAvoidAFailingPodBetweenUpgradeAndRollback(t *testing.T)
 
 		agent.Stop()
 		agent = s.StartAgent(t, "--source", w.Source()).WaitReady()
-		waitPrinted(t, agent, "top --by pod", `(?s)(cart-1-.[^\n]*/s, 0% not OK.*){6}`)
+		fixture.WaitOutput(t, agent, 4*testbed.Timeout, "top --by pod",
+			`(?s)(cart-1-.[^\n]*/s, 0% not OK.*){6}`)
 		isBroken.Store(true)
 		waitAvoided(true)
-		waitPrinted(t, agent, "top", `cart +[0-9.]+ +- .*/s, [0-9.]*[1-9]0?% not OK\n(?s:.*)PROXYLESS has the calls of .*web`)
-		waitPrinted(t, agent, "top --by pod -o wide", `cart-1-a .*/s, [0-9.]*[1-9]0*% not OK +[0-9.]+%`)
-		waitPrinted(t, agent, "explain call --from prod/web --authority cart.prod:80 /shop.v1.Cart/Say", `proxyless calls .* not OK`)
+		fixture.WaitOutput(t, agent, 4*testbed.Timeout, "top",
+			`cart +[0-9.]+ +- .*/s, [0-9.]*[1-9]0?% not OK\n(?s:.*)PROXYLESS has the calls of .*web`)
+		fixture.WaitOutput(t, agent, 4*testbed.Timeout, "top --by pod -o wide",
+			`cart-1-a .*/s, [0-9.]*[1-9]0*% not OK +[0-9.]+%`)
+		fixture.WaitOutput(t, agent, 4*testbed.Timeout, "explain call --from prod/web --authority cart.prod:80 /shop.v1.Cart/Say",
+			`proxyless calls .* not OK`)
 		isBroken.Store(false)
 		waitAvoided(false)
 		CheckNothingRejected(agent)
@@ -89,18 +93,5 @@ func TestProxylessClientsAvoidAFailingPodBetweenUpgradeAndRollback(t *testing.T)
 		stop()
 		p.waitAnsweredBy(t, targets, cart[0], cartPods...)
 		CheckNothingRejected(agent)
-	})
-}
-
-// waitPrinted waits until a command's output matches the pattern.
-func waitPrinted(t *testing.T, agent *testbed.Agent, command, pattern string) {
-	t.Helper()
-	harness.Eventually(t, 4*testbed.Timeout, func() error {
-		out, errs, _ := testbed.RunCommand(t, append(strings.Fields(command), "--admin-socket", agent.AdminSocket)...)
-		if !regexp.MustCompile(pattern).MatchString(out) {
-			time.Sleep(500 * time.Millisecond)
-			return fmt.Errorf("%s does not print %s:\n%s%s", command, pattern, out, errs)
-		}
-		return nil
 	})
 }

@@ -4,7 +4,6 @@ package sidecars_test
 
 import (
 	"fmt"
-	"net"
 	"net/http"
 	"strings"
 	"testing"
@@ -12,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/emptypb"
 
+	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -19,22 +19,9 @@ import (
 // startWebServer starts a server for HTTP/1.1 and HTTP/2 that responds with the protocol and path of a request, and adds
 // a pod for it that declares the gRPC service shop.Web. It returns the server's address.
 func startWebServer(t *testing.T, n *testbed.RouteNode) string {
-	l, err := net.Listen("tcp", testbed.NextAddr()+":0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	server := &http.Server{Protocols: &http.Protocols{}, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	return fixture.AddHTTPServer(t, n, "web", "shop.Web", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprint(w, r.Proto, " ", r.RequestURI)
-	})}
-	server.Protocols.SetHTTP1(true)
-	server.Protocols.SetUnencryptedHTTP2(true)
-	go func() { _ = server.Serve(l) }()
-	t.Cleanup(func() { _ = server.Close() })
-	addr := l.Addr().(*net.TCPAddr)
-	pod := testbed.NewPod("web-1-a", addr.IP.String(), addr.Port)
-	pod.Annotations = map[string]string{"fingerpost.dev/services": fmt.Sprint(addr.Port, "=shop.Web")}
-	n.AddService("web", n.Add(pod))
-	return addr.String()
+	}))
 }
 
 func TestContentTypeDecidesWhetherARequestIsGRPC(t *testing.T) {

@@ -6,7 +6,6 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -34,6 +33,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
@@ -145,8 +145,8 @@ func TestClientsAreRefusedWithTheReason(t *testing.T) {
 		{"of another node's pod", n.api.NS + "/elsewhere", n.control.Token(elsewhere), codes.Unauthenticated, "the pod is on node n2, but this agent serves node n1"},
 		{"for another audience", web.id, n.control.Token(web.pod, "vault"), codes.Unauthenticated, "audience"},
 		{"without a pod", web.id, n.control.TokenFor(n.api.NS, "shop", nil), codes.Unauthenticated, "not bound to a pod"},
-		{"expired", web.id, changeClaims(t, token, func(claims map[string]any) { claims["exp"] = 1 }), codes.Unauthenticated, "the token expired at 1970-01-01T00:00:01Z"},
-		{"forged", web.id, changeClaims(t, token, func(claims map[string]any) { claims["exp"] = 4e9 }), codes.Unauthenticated, "the API server rejected the token"},
+		{"expired", web.id, rig.ChangeClaims(t, token, func(claims map[string]any) { claims["exp"] = 1 }), codes.Unauthenticated, "the token expired at 1970-01-01T00:00:01Z"},
+		{"forged", web.id, rig.ChangeClaims(t, token, func(claims map[string]any) { claims["exp"] = 4e9 }), codes.Unauthenticated, "the API server rejected the token"},
 	} {
 		err := n.openStream(c.id, c.token)
 		if status.Code(err) != c.code || err != nil && !strings.Contains(err.Error(), c.reason) {
@@ -161,23 +161,6 @@ func TestClientsAreRefusedWithTheReason(t *testing.T) {
 			})
 		}
 	}
-}
-
-// changeClaims returns a token with other claims and the old signature.
-func changeClaims(t *testing.T, token string, change func(map[string]any)) string {
-	t.Helper()
-	parts := strings.Split(token, ".")
-	text, err := base64.RawURLEncoding.DecodeString(parts[1])
-	claims := map[string]any{}
-	if err = errors.Join(err, json.Unmarshal(text, &claims)); err != nil {
-		t.Fatal(err)
-	}
-	change(claims)
-	if text, err = json.Marshal(claims); err != nil {
-		t.Fatal(err)
-	}
-	parts[1] = base64.RawURLEncoding.EncodeToString(text)
-	return strings.Join(parts, ".")
 }
 
 // The agent keeps its certificate and the accepted tokens, even across a restart.

@@ -7,8 +7,6 @@ import (
 	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/x509"
-	"encoding/base64"
-	"encoding/json"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -19,13 +17,13 @@ import (
 	"strings"
 	"testing"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
 	"go.uber.org/goleak"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/internal/controller/client"
 	"github.com/fingerpost/fingerpost/internal/controller/controllertest"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -108,21 +106,7 @@ func TestPodIsIdentifiedByItsToken(t *testing.T) {
 // minutes.
 func expired(t *testing.T, token string) string {
 	t.Helper()
-	parts := strings.Split(token, ".")
-	text, err := base64.RawURLEncoding.DecodeString(parts[1])
-	if err != nil {
-		t.Fatal(err)
-	}
-	claims := map[string]any{}
-	if err := json.Unmarshal(text, &claims); err != nil {
-		t.Fatal(err)
-	}
-	claims["exp"] = 1577836800
-	if text, err = json.Marshal(claims); err != nil {
-		t.Fatal(err)
-	}
-	parts[1] = base64.RawURLEncoding.EncodeToString(text)
-	return strings.Join(parts, ".")
+	return rig.ChangeClaims(t, token, func(claims map[string]any) { claims["exp"] = 1577836800 })
 }
 
 func TestInvalidTokensAreRefusedWithTheReason(t *testing.T) {
