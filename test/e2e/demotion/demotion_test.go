@@ -9,6 +9,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -44,7 +45,7 @@ func TestFaultyPodLosesItsCalls(t *testing.T) {
 			n, pod := newCart(t)
 			annotate(n, c.annotations)
 			if c.version != 0 {
-				n.SetBootstrapVersion(c.version)
+				fixture.SetBootstrapVersion(n.Node, c.version)
 			}
 			if c.route != "" {
 				n.SetRoute(c.route, "prod", "cart", "cart", "  - backendRefs: [{name: cart, port: 80}]")

@@ -12,6 +12,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
+	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -26,7 +27,7 @@ func TestIdleStreamDoesNotStarveItsPod(t *testing.T) {
 	n.Apply()
 	for version := 1; version <= bootstrapversion.Latest; version++ {
 		t.Run(fmt.Sprint("version ", version), func(t *testing.T) {
-			n.SetBootstrapVersion(version)
+			fixture.SetBootstrapVersion(n.Node, version)
 			conn := n.StartSidecar(t, "all", unknownCaller).Conn
 			testbed.WaitAnsweredBy(t, conn, cart, "cart-1-a", "cart-1-b")
 			testbed.OpenStreamTo(t, conn, cart, "cart-1-a")

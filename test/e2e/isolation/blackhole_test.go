@@ -13,6 +13,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/annotations"
+	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -26,7 +27,7 @@ func TestBlackholedPodIsEjectedWithoutWaitingForStatistics(t *testing.T) {
 		}
 		delete(b, "stats_sinks")
 	}
-	addr := testbed.Blackhole(t, testbed.NextAddr()+":0")
+	addr := fixture.Blackhole(t, testbed.NextAddr()+":0")
 	lost := n.Add(testbed.NewPod("cart-1-lost", addr.IP.String(), addr.Port))
 	lost.Annotations = map[string]string{annotations.Services: fmt.Sprint(addr.Port, "=", cart)}
 	good, _ := n.Serve("cart-2-good", []string{cart})

@@ -17,6 +17,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 )
 
@@ -131,7 +132,7 @@ func (s *service) stopTerminating(step int) {
 func (s *service) silence(old *server) {
 	if !old.isSilent {
 		old.isSilent = true
-		testbed.Blackhole(s.t, old.Addr())
+		fixture.Blackhole(s.t, old.Addr())
 	}
 }
 

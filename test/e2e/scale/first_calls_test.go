@@ -21,6 +21,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/testing/fakecluster"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
+	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/tools"
@@ -100,7 +101,7 @@ func TestConcurrentFirstCallsObeyTheirRulesAndCountOnce(t *testing.T) {
 		for way, dial := range ways {
 			t.Run(envoy+"/"+way, func(t *testing.T) {
 				n := newNode(t)
-				n.Envoy = envoy
+				fixture.SetEnvoy(n.Node, envoy)
 				n.serve("")
 				n.addUnrelated(manyRoutes, 1, manyRoutes)
 				backend, parents := n.cluster.AddService("other", "backend", 1), map[string]*fakecluster.Service{}
@@ -217,7 +218,7 @@ func TestUpgradeAndRollbackWithManyRoutesFailNoCall(t *testing.T) {
 	n.addUnrelated(manyRoutes, 1, manyRoutes)
 	previous := harness.Release(t, tools.SixthRelease)
 	n.program = previous
-	n.SetBootstrapVersion(5) // as v0.6.0 injects
+	fixture.SetBootstrapVersion(n.Node, 5) // as v0.6.0 injects
 	n.start()
 	c := n.addWeb()
 	var callers []func() int64

@@ -13,6 +13,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
@@ -61,7 +62,7 @@ func TestStoppedClientKeepsItsConnectionFromVersion6(t *testing.T) {
 func stopClient(t *testing.T, version int) *stoppedClient {
 	client := &stoppedClient{ended: make(chan struct{}, 2)}
 	n := testbed.NewRouteNode(t)
-	n.SetBootstrapVersion(version)
+	fixture.SetBootstrapVersion(n.Node, version)
 	pod, _ := n.Serve("cart-1-a", []string{"shop.Cart"}, grpc.StreamInterceptor(
 		func(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 			if strings.HasSuffix(info.FullMethod, "/Chat") {

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/testing/testseed"
+	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 )
 
@@ -164,7 +165,7 @@ func runTrials(t *testing.T, trials []trial) (outcomes []outcome) {
 
 func runInOwnProcess(t *testing.T, tr trial) (o outcome) {
 	file := filepath.Join(t.TempDir(), "outcome")
-	cmd := testbed.SelfInNetwork("-test.run=^TestTrial$", "-test.v", "-test.timeout=10m", "-trial", tr.String(), "-outcome", file)
+	cmd := fixture.TestsInNetwork("-test.run=^TestTrial$", "-test.v", "-test.timeout=10m", "-trial", tr.String(), "-outcome", file)
 	output, err := cmd.CombinedOutput()
 	// The prefix keeps the test runner from reading the results of that process as its own.
 	t.Log("|", strings.ReplaceAll(string(output), "\n", "\n| "))

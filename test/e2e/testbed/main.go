@@ -13,7 +13,6 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"go.uber.org/goleak"
-	"golang.org/x/sys/unix"
 
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
@@ -25,11 +24,6 @@ import (
 var Program string
 
 func init() { fixture.Program = &Program }
-
-// networkEnv passes the path of the binary to the process that runs the tests. That process has its own network
-// namespace with only a loopback interface, so tests cannot reach the cluster addresses in their manifests and no
-// traffic leaves the machine.
-const networkEnv = "FINGERPOST_E2E_HOST"
 
 // A Role is an alternative entry point of the test binary. It runs instead of the tests if its environment variable is
 // set, and receives the variable's value.
@@ -49,7 +43,7 @@ func MainOnLoopback(m *testing.M, roles ...Role) { runMain(m, true, roles) }
 // RequireOwnNetwork skips a test if this process is in the host's network namespace.
 func RequireOwnNetwork(t *testing.T) {
 	t.Helper()
-	if os.Getenv(networkEnv) == "" {
+	if os.Getenv(fixture.NetworkEnv) == "" {
 		t.Skip("this user cannot create a network namespace")
 	}
 }
@@ -61,7 +55,7 @@ func runMain(m *testing.M, onLoopback bool, roles []Role) {
 			return
 		}
 	}
-	if Program = os.Getenv(networkEnv); Program == "" {
+	if Program = os.Getenv(fixture.NetworkEnv); Program == "" {
 		if err := buildAndRun(m, onLoopback); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
@@ -81,7 +75,7 @@ var knownLeak = goleak.IgnoreTopFunction("github.com/moby/spdystream.(*Connectio
 // buildAndRun builds the binary unless make test already has, and runs the tests, in a network namespace if possible.
 func buildAndRun(m *testing.M, onLoopback bool) error {
 	var denied error
-	if out, err := selfInNetwork(probeEnv+"=1", nil).CombinedOutput(); err != nil {
+	if out, err := fixture.SelfInNetwork(probeEnv+"=1", nil).CombinedOutput(); err != nil {
 		denied = fmt.Errorf("cannot create a network namespace: %w %s", err, out)
 	}
 	if denied != nil && !onLoopback {
@@ -104,21 +98,9 @@ func buildAndRun(m *testing.M, onLoopback bool) error {
 		}
 		return goleak.Find(knownLeak)
 	}
-	tests := SelfInNetwork(os.Args[1:]...)
+	tests := fixture.TestsInNetwork(os.Args[1:]...)
 	tests.Stdin, tests.Stdout, tests.Stderr = os.Stdin, os.Stdout, os.Stderr
 	return tests.Run()
-}
-
-// SelfInNetwork returns a command that runs the tests in a new network namespace. args are flags of the test binary.
-func SelfInNetwork(args ...string) *exec.Cmd { return selfInNetwork(networkEnv+"="+Program, args) }
-
-// selfInNetwork returns a command that runs the test binary in a new network namespace, with one more variable.
-func selfInNetwork(variable string, args []string) *exec.Cmd {
-	cmd := exec.Command(os.Args[0], args...)
-	cmd.Env = append(os.Environ(), variable)
-	cmd.SysProcAttr = harness.OwnNetwork()
-	cmd.SysProcAttr.Pdeathsig = unix.SIGKILL
-	return cmd
 }
 
 // probeEnv makes the test binary only check that it can configure its network namespace. AppArmor on Ubuntu 24.04 lets

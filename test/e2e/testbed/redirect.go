@@ -202,7 +202,7 @@ func (c *Caller) LaunchSidecar() {
 		conf = string(text)
 	}
 	c.Envoy = harness.StartEnvoy(c.T, fixture.EditBootstrap(c.T, c.Node, conf), harness.EnvoyOptions{
-		Tool:    c.Node.Envoy,
+		Tool:    fixture.EnvoyOf(c.Node),
 		Network: c.Network, Cgroup: c.Cgroup, User: sidecarUser, Concurrency: 2, Args: []string{"--drain-strategy", "immediate"}, // as injected
 	})
 }
