@@ -1,6 +1,7 @@
 //go:build integration
 
-// Package diagnosis_test causes each problem of the catalog, and checks that all views agree on it.
+// Package diagnosis_test checks that the views agree on each problem of the catalog. It causes most problems, and feeds
+// the rest to the commands as prepared data; those rows of the table say why in fedBecause.
 package diagnosis_test
 
 import (
