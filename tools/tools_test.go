@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -11,6 +12,7 @@ import (
 	"golang.org/x/mod/modfile"
 
 	"github.com/fingerpost/fingerpost/internal/dataplane/grpclibrary"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/tools"
 )
 
@@ -111,6 +113,22 @@ func TestLargeToolsShareTheMainModulesDependencies(t *testing.T) {
 			if version, ok := got[module]; ok && version != want[module] {
 				t.Errorf("tools/pins/%s/go.mod requires %s %s, want %s", dir, module, version, want[module])
 			}
+		}
+	}
+}
+
+func TestLinuxTargetsStopImmediatelyOnMacOS(t *testing.T) {
+	program, bin := rig.Program(t, "make"), t.TempDir()
+	if err := os.WriteFile(filepath.Join(bin, "uname"), []byte("#!/bin/sh\necho Darwin"), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	for target, stops := range map[string]bool{"demo": true, "test": true, "test-short": true, "build": false} {
+		cmd := exec.Command(program, "--dry-run", "-C", "..", target, "VERSION=v1", "GO=compiler")
+		cmd.Env = []string{"PATH=" + bin + ":" + os.Getenv("PATH")}
+		out, err := cmd.CombinedOutput()
+		if (err != nil) != stops || strings.Contains(string(out), "development container") != stops ||
+			strings.Contains(string(out), "compiler ") == stops {
+			t.Errorf("make %s: %v\n%s", target, err, out)
 		}
 	}
 }

@@ -216,3 +216,9 @@ func TestDeprecatedPolicyCommandRequiresANamespace(t *testing.T) {
 		t.Errorf("got %v, want a usage error", err)
 	}
 }
+
+func TestPluginNameOnWindows(t *testing.T) {
+	if got := newRoot("kubectl-fingerpost.exe").CommandPath(); got != "kubectl fingerpost" {
+		t.Errorf("the command is %q, want kubectl fingerpost", got)
+	}
+}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"io"
 	"os"
 	"strings"
 	"testing"
@@ -89,6 +90,49 @@ func TestRegionNeedsBothComments(t *testing.T) {
 	} {
 		if got, err := replaceRegion(c.page, "a", "new"); got != c.want || (err != nil) != (c.want == "") {
 			t.Errorf("%q: got %q, %v; want %q", c.page, got, err, c.want)
+		}
+	}
+}
+
+func TestPageListsEveryMissedTarget(t *testing.T) {
+	t.Chdir("../../..")
+	results, err := load()
+	if err != nil {
+		t.Fatal(err)
+	}
+	page, err := os.ReadFile(pagePath)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, r := range results {
+		// The recorded text decides, so that the test also fails if the generator does not decode the field.
+		isMissed := strings.Contains(string(r.line), `"met":false`)
+		row := "| `" + name + "` | " + r.Target + " | " + quantity(r.Unit, r.Value) + " |"
+		if isListed := strings.Contains(string(page), row); isListed != isMissed {
+			t.Errorf("%s: missed is %v, but listed in %s is %v", name, isMissed, pagePath, isListed)
+		}
+	}
+}
+
+func TestReadmeCostsComeFromOneMachine(t *testing.T) {
+	t.Chdir("../../..")
+	results, err := load()
+	if err != nil {
+		t.Fatal(err)
+	}
+	f := &figures{results: results}
+	templates, err := parseTemplates(f)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := templates.ExecuteTemplate(io.Discard, "readme-costs", nil); err != nil {
+		t.Fatal(err)
+	}
+	first := f.used[0]
+	for _, r := range f.used {
+		if r.Machine != first.Machine {
+			t.Errorf("%s is from %q, but %s is from %q; record both on one machine",
+				r.Name, r.Machine, first.Name, first.Machine)
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
+	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 const (
@@ -181,4 +182,63 @@ func TestEachRunbookNamesCommandsThatExist(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestAlertFiresWhileTheKernelRejectsAProgram(t *testing.T) {
+	n := testbed.NewRedirectNode(t)
+	n.Network = nil // the agent shares the network of Prometheus
+	address := fmt.Sprint("127.0.0.1:", harness.FreePort(t))
+	args := n.AgentArgs("--source", n.Write().Source(), "--http-address", address,
+		"--redirect", "--redirect-cgroup", n.PodsCgroup, "--redirect-dir", n.PinDir)
+	a := n.StartAgentCommand(t, exec.Command(testbed.ProgramWithInvalidBPF(t, "redirect"), args...)).WaitReady()
+	p := startPrometheus(t, fmt.Sprintf("- {job_name: fingerpost, static_configs: [{targets: [%q]}]}\n", address))
+	const alert = `ALERTS{alertname="FingerpostFeatureFailed",alertstate="firing"`
+	p.waitData(alert + `,feature="redirect"}`)
+	p.waitNoData(alert + `,feature!="redirect"}`)
+
+	a.Stop()
+	n.StartAgentCommand(t, exec.Command(testbed.Program, args...)).WaitReady()
+	p.waitData(`fingerpost_feature_failed{feature="redirect"} == 0`)
+	p.waitNoData(alert + "}")
+}
+
+func TestSheddingBurnsTheErrorBudgetButRateLimitsDoNot(t *testing.T) {
+	const requestsWith = `http_client_requests_total{destination_workload_namespace="shop",destination_workload="cart",` +
+		`http_response_status_code=`
+	const few, many, flood = "0+30x10", "0+600x10", "0+60000x10"
+	limited := series{callsWith + `"RESOURCE_EXHAUSTED",response_flags="RATE_LIMITED"}`, flood}
+	fires := []sample{{`{alertname="FingerpostCallsFail"}`, 1}}
+	var tests []ruleTest
+	for _, c := range []struct {
+		name   string
+		series []series
+		want   []sample
+	}{
+		{"rate limits", []series{limited, {requestsWith + `"429",response_flags="RATE_LIMITED"}`, flood}}, nil},
+		{"the server's own failures during a flood", []series{limited, {callsWith + `"RESOURCE_EXHAUSTED"}`, few}}, fires},
+		{"shed gRPC calls", []series{{callsWith + `"UNAVAILABLE",response_flags="SHED"}`, few}}, fires},
+		{"shed HTTP requests", []series{{requestsWith + `"503",response_flags="SHED"}`, few}}, fires},
+	} {
+		tests = append(tests, ruleTest{
+			Name:        c.name,
+			InputSeries: append(c.series, series{callsWith + `"OK"}`, many}),
+			Queries:     []expression{{`count by (alertname) (ALERTS{alertstate="firing"})`, "10m", c.want}},
+		})
+	}
+	testRules(t, tests)
+}
+
+func TestStreamsThatRunUntilTheirDeadlineFireNoAlert(t *testing.T) {
+	var tests []ruleTest
+	for flags, want := range map[string][]sample{
+		"STREAM_DEADLINE": nil,
+		"DR":              {{`{alertname="FingerpostCallsFail"}`, 1}, {`{alertname="FingerpostMTLSUnreachable"}`, 1}},
+	} {
+		tests = append(tests, ruleTest{
+			Name:        flags,
+			InputSeries: []series{{callsWith + `"DEADLINE_EXCEEDED",tls="true",response_flags="` + flags + `"}`, "0+30x10"}},
+			Queries:     []expression{{`count by (alertname) (ALERTS{alertstate="firing"})`, "10m", want}},
+		})
+	}
+	testRules(t, tests)
 }

@@ -25,6 +25,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/test/e2e/internal/grpcworker"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -186,4 +187,22 @@ func (p *grpcProgram) do(format string, args ...any) (string, error) {
 		return "", fmt.Errorf("%s %s (%s of %s)", verdict, text, line, p.name)
 	}
 	return text, nil
+}
+
+// library is a version of a gRPC library.
+type library struct {
+	name            string
+	hasLeastRequest bool
+	command         func(t *testing.T) []string // of its worker, for env(1)
+}
+
+var libraries = []library{
+	{"grpc-go", true, grpcworker.Go},
+	{"grpc-go-oldest", false, func(t *testing.T) []string { return []string{harness.Tool(t, "grpc-go-oldest")} }},
+	{"grpc-java", true, grpcworker.Java("grpc-java-xds")},
+	{"grpc-java-oldest", true, grpcworker.Java("grpc-java-xds-oldest")},
+	{"grpcio", false, grpcworker.Python("grpcio")},
+	{"grpcio-oldest", false, grpcworker.Python("grpcio-oldest")},
+	{"grpc-js", false, grpcworker.Node("grpc-js-xds")},
+	{"grpc-js-oldest", false, grpcworker.Node("grpc-js-xds-oldest")},
 }

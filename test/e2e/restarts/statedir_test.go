@@ -18,6 +18,8 @@ import (
 	"time"
 	"unique"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
@@ -247,4 +249,24 @@ func TestProviderScaledToZeroIsKeptAfterARestart(t *testing.T) {
 	w.Objects = slices.Concat(testbed.NewService("zulu", 1, "api", zulu), testbed.NewService("alpha", 2, "api", alpha))
 	w.Write()
 	a.WaitProvider("model.Predict", "zulu-1-a, 1 conflicting")
+}
+
+// An agent starts although /run is full. The only data that it writes there is its process ID,
+// which only error messages need.
+func TestAgentStartsOnAFullFileSystem(t *testing.T) {
+	run := t.TempDir()
+	if err := unix.Mount("tmpfs", run, "tmpfs", 0, "size=16k"); err != nil {
+		t.Skip("no file system can be mounted here:", err)
+	}
+	t.Cleanup(func() {
+		if err := unix.Unmount(run, 0); err != nil {
+			t.Error(err)
+		}
+	})
+	s := testbed.NewNode(t)
+	s.ADSSocket, s.AdminSocket = filepath.Join(run, "a", "ads.sock"), filepath.Join(run, "b", "admin.sock")
+	if err := os.WriteFile(filepath.Join(run, "full"), make([]byte, 1<<20), 0o600); err == nil {
+		t.Fatal("the file system is not full")
+	}
+	s.StartAgent(t, "--source", testbed.NewManifest(t).Write().Source()).WaitReady()
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/agentclient/agenttest"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/internal/callstats"
@@ -378,5 +379,75 @@ func TestFrameFitsTheTerminal(t *testing.T) {
 	want := []string{"title", "", "HEAD", "a long row …", "a long row …", "… and 48 mo…", "", "first note", `second\x1b[…`, ""}
 	if !slices.Equal(lines, want) {
 		t.Errorf("%q, want %q", lines, want)
+	}
+}
+
+func TestNoteNamesTheNamespaceThatDemotedAPod(t *testing.T) {
+	demoted := func(pod, caller string) callstats.PodSum {
+		callee := callstats.Party{Namespace: "shop", Pod: pod}
+		return callstats.PodSum{Callee: callee, Demotions: []callstats.PoolDemotion{{Namespace: caller}}}
+	}
+	got := callstats.DiagnosePods([]callstats.PodSum{demoted("a", "ads"), demoted("b", "shop")})
+	if len(got) != 2 || !strings.Contains(got[0].Text(), "from namespace ads") || strings.Contains(got[1].Text(), "namespace") {
+		t.Errorf("got %q", got)
+	}
+}
+
+func TestNoteNamesSidecarsWithoutLatencies(t *testing.T) {
+	reports := []callstats.Report{{Untimed: []callstats.Silent{{Client: "ads/a"}, {Client: "shop/web", Reason: "limit"}}}}
+	got := DescribeMissing(reports, "shop", time.Now())
+	if !slices.Equal(got, []string{"some calls of shop/web have no latency: limit"}) {
+		t.Errorf("got %q", got)
+	}
+}
+
+func TestProxylessCallsAreWholeBesideFailures(t *testing.T) {
+	row := topRow{Name: strings.Repeat("long", 15), Proxyless: callstats.ProxylessRate{PerSecond: 146, NotOKPerSecond: 73}}
+	row.Outcomes = []callstats.Outcome{{Status: callstats.StatusDeadlineExceeded, Minute: 5}}
+	var out strings.Builder
+	err := (&top{by: "workload"}).printTable(&out, &agentclient.Source{}, []topRow{row})
+	if want := "146/s, 50% not OK  5 DEADLINE_EXCEEDED"; err != nil || !strings.Contains(out.String(), want) {
+		t.Errorf("want %q in:\n%s%v", want, &out, err)
+	}
+}
+
+func TestReasonsAreTruncatedOnlyOnATerminal(t *testing.T) {
+	row := topRow{Name: "Deployment/cart"}
+	for _, status := range []string{"UNAVAILABLE", "DEADLINE_EXCEEDED", "PERMISSION_DENIED"} {
+		o := callstats.Outcome{Status: status, Minute: 100}
+		o.SetReason(callstats.Reason{Code: callstats.ReasonOf(callstats.Denied)})
+		row.Outcomes = append(row.Outcomes, o)
+	}
+	for width, want := range map[int]string{
+		0:  "PERMISSION_DENIED (denied by policy)\n",
+		80: "  100 UNAVAILABLE (denied by policy)…\n", // the first reason stays whole
+	} {
+		var out strings.Builder
+		err := (&top{by: "workload", width: width}).printTable(&out, &agentclient.Source{}, []topRow{row})
+		if err != nil || !strings.HasSuffix(out.String(), want) {
+			t.Errorf("with the width %d: %v\n%s", width, err, &out)
+		}
+	}
+}
+
+func TestLiveTableKeepsTheWeightOnANarrowTerminal(t *testing.T) {
+	rows := []topRow{{
+		Namespace:  "shop",
+		Name:       "cart-bf5f7f56f-pvbz2",
+		figures:    figures{CallsPerSecond: 30, SuccessRate: 1, P50: 0.05, P95: 0.09, P99: 0.0995},
+		podFigures: &podFigures{Destination: "shop.v1.Cart", Share: 0.1, weight: "25%", reason: "slow"},
+	}}
+	for width, want := range map[int]string{
+		80:  "NAMESPACE POD SHARE CALLS/S SUCCESS P99 WEIGHT REASON",
+		120: "NAMESPACE POD DESTINATION SHARE CALLS/S SUCCESS P50 P95 P99 WEIGHT REASON",
+	} {
+		var out strings.Builder
+		if err := (&top{by: byPod, width: width}).printTable(&out, &agentclient.Source{}, rows); err != nil {
+			t.Fatal(err)
+		}
+		header, _, _ := strings.Cut(out.String(), "\n")
+		if len(header) > width || strings.Join(strings.Fields(header), " ") != want {
+			t.Errorf("with %d columns, got\n%swant %s", width, &out, want)
+		}
 	}
 }
