@@ -91,7 +91,6 @@ func startProcess(ctx context.Context, dir, bin string, args ...string) (*proces
 	if err != nil {
 		return nil, err
 	}
-	running.Log = log
 	return &process{Command: running}, nil
 }
 

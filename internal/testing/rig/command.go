@@ -12,7 +12,7 @@ import (
 // Command is a running subprocess.
 type Command struct {
 	Cmd  *exec.Cmd
-	Log  *Output       // the standard error, unless the caller has redirected it
+	Log  *Output       // the standard error, unless it goes to another kind of writer
 	Done chan struct{} // closed when the process exits
 	Err  error         // set before Done is closed
 }
@@ -23,6 +23,8 @@ func Launch(cmd *exec.Cmd, network *Network) (*Command, error) {
 	c := &Command{Cmd: cmd, Log: &Output{}, Done: make(chan struct{})}
 	if cmd.Stderr == nil {
 		cmd.Stderr = c.Log
+	} else if log, ok := cmd.Stderr.(*Output); ok {
+		c.Log = log
 	}
 	if cmd.SysProcAttr == nil {
 		cmd.SysProcAttr = &syscall.SysProcAttr{}

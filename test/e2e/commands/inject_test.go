@@ -25,6 +25,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -135,18 +136,7 @@ func TestInjectedSidecarWaitsForTheAgentAndSaysSo(t *testing.T) {
 	log := &testbed.Output{}
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.Env = append(env, "PATH="+os.Getenv("PATH"))
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	ended := make(chan error, 1)
-	go func() { ended <- cmd.Wait() }()
-	t.Cleanup(func() {
-		_ = cmd.Process.Kill()
-		err := <-ended
-		if t.Failed() {
-			t.Logf("Envoy ended with %v; its log:\n%s", err, log)
-		}
-	})
+	sidecar := rig.LaunchForTest(t, "Envoy", cmd, nil)
 
 	get := func(c http.Client, url string) error {
 		resp, err := c.Get(url)
@@ -171,9 +161,8 @@ func TestInjectedSidecarWaitsForTheAgentAndSaysSo(t *testing.T) {
 		t.Helper()
 		harness.Eventually(t, testbed.Timeout, func() error {
 			select {
-			case err := <-ended:
-				ended <- err
-				t.Fatalf("Envoy ended: %v", err)
+			case <-sidecar.Done:
+				t.Fatalf("Envoy ended: %v", sidecar.Err)
 			default:
 			}
 			return f()

@@ -11,7 +11,6 @@ import (
 	"os"
 	"os/exec"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -27,6 +26,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -83,7 +83,8 @@ func (c *cluster) injectByLabel() {
 	}
 	harness.Eventually(c.t, testbed.Timeout, func() error {
 		probe := podtest.New("default", "p", podtest.Label(injection.Label, injection.Envoy), podtest.Container("app"))
-		p, err := c.Client.CoreV1().Pods("default").Create(c.t.Context(), probe, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
+		dryRun := metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}}
+		p, err := c.Client.CoreV1().Pods("default").Create(c.t.Context(), probe, dryRun)
 		if err == nil && !injection.Injected(p) {
 			err = errors.New("the pod is not injected")
 		}
@@ -93,22 +94,16 @@ func (c *cluster) injectByLabel() {
 
 // command is a running fingerpost test.
 type command struct {
-	cmd   *exec.Cmd
-	out   bytes.Buffer
-	errs  testbed.Output
-	ended chan struct{}
+	*rig.Command
+	out bytes.Buffer
 }
 
 func (c *cluster) startTest(args ...string) *command {
 	c.t.Helper()
-	r := &command{cmd: exec.Command(testbed.Program, append([]string{"test", "-o", "json", "--kubeconfig", c.Kubeconfig}, args...)...), ended: make(chan struct{})}
-	r.cmd.Stdout, r.cmd.Stderr = &r.out, &r.errs
-	r.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if err := r.cmd.Start(); err != nil {
-		c.t.Fatal(err)
-	}
-	go func() { _ = r.cmd.Wait(); close(r.ended) }()
-	c.t.Cleanup(func() { _ = r.cmd.Process.Kill(); <-r.ended })
+	r := &command{}
+	cmd := exec.Command(testbed.Program, append([]string{"test", "-o", "json", "--kubeconfig", c.Kubeconfig}, args...)...)
+	cmd.Stdout = &r.out
+	r.Command = rig.LaunchForTest(c.t, "fingerpost test", cmd, nil)
 	return r
 }
 
@@ -118,13 +113,13 @@ func (c *cluster) rows(r *command, code int) map[string]pathRow {
 	harness.Eventually(c.t, runTimeout, func() error {
 		c.step()
 		select {
-		case <-r.ended:
+		case <-r.Done:
 			return nil
 		default:
 			return errors.New("fingerpost test is running")
 		}
 	})
-	c.t.Logf("exit %d\n%s%s", r.cmd.ProcessState.ExitCode(), r.out.String(), r.errs.String())
+	c.t.Logf("exit %d\n%s%s", r.Cmd.ProcessState.ExitCode(), r.out.String(), r.Log.String())
 	var list []pathRow
 	if err := json.Unmarshal(r.out.Bytes(), &list); err != nil && r.out.Len() > 0 {
 		c.t.Fatal(err)
@@ -133,7 +128,7 @@ func (c *cluster) rows(r *command, code int) map[string]pathRow {
 	for _, row := range list {
 		rows[row.Path] = row
 	}
-	if got := r.cmd.ProcessState.ExitCode(); got != code {
+	if got := r.Cmd.ProcessState.ExitCode(); got != code {
 		c.t.Errorf("exit %d, want %d", got, code)
 	}
 	left, err := c.Client.CoreV1().Namespaces().List(c.t.Context(), metav1.ListOptions{LabelSelector: ownNamespaces})
@@ -231,24 +226,24 @@ func TestNothingStaysAfterAnInterruptionOrAKill(t *testing.T) {
 		_, err := c.Client.CoreV1().Pods("fingerpost-test").Get(t.Context(), "server-2", metav1.GetOptions{})
 		return err
 	})
-	if err := killed.cmd.Process.Kill(); err != nil {
+	if err := killed.Cmd.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}
-	<-killed.ended
+	<-killed.Done
 
 	interrupted := c.startTest()
 	harness.Eventually(t, testbed.Timeout, func() error { // it first removes the leftovers
 		c.step()
-		if !strings.Contains(interrupted.errs.String(), "ImagePullBackOff") {
+		if !strings.Contains(interrupted.Log.String(), "ImagePullBackOff") {
 			return errors.New("the servers are not there yet")
 		}
 		return nil
 	})
-	if err := interrupted.cmd.Process.Signal(os.Interrupt); err != nil {
+	if err := interrupted.Cmd.Process.Signal(os.Interrupt); err != nil {
 		t.Fatal(err)
 	}
 	c.rows(interrupted, 1)
-	if text := interrupted.errs.String(); !strings.Contains(text, "removing leftovers from an earlier run") || !strings.HasSuffix(text, "fingerpost: test: interrupted\n") {
+	if text := interrupted.Log.String(); !strings.Contains(text, "removing leftovers from an earlier run") || !strings.HasSuffix(text, "fingerpost: test: interrupted\n") {
 		t.Errorf("%s", text)
 	}
 }

@@ -10,13 +10,13 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"syscall"
 	"testing"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"sigs.k8s.io/yaml"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -178,17 +178,8 @@ func startProcess(t *testing.T, cmd *exec.Cmd) {
 	t.Helper()
 	log := &testbed.Output{}
 	cmd.Stdout, cmd.Stderr = log, log
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		_ = cmd.Process.Signal(syscall.SIGTERM)
-		_ = cmd.Wait()
-		if t.Failed() {
-			t.Logf("log of %s:\n%s", filepath.Base(cmd.Path), log)
-		}
-	})
+	running := rig.LaunchForTest(t, filepath.Base(cmd.Path), cmd, nil)
+	t.Cleanup(func() { running.Stop(testbed.Timeout) })
 }
 
 func TestAlertFiresWhileTheAgentIsDown(t *testing.T) {
