@@ -140,7 +140,8 @@ func podManifest(node, workload, name, addr string, port int, services string) s
 // startSidecar starts an Envoy that the agent configures. It returns the memory of the Envoy before
 // its first call.
 func (s *sidecarNode) startSidecar(ctx context.Context, clusters string) (*sidecar, float64, error) {
-	conf, err := bootstrap.Envoy(bootstrap.Options{ADSSocket: rig.SocketsIn(s.dir).ADS, NodeID: "prod/bench", Clusters: clusters})
+	socket := rig.SocketsIn(s.dir).ADS
+	conf, err := bootstrap.Envoy(bootstrap.Options{ADSSocket: socket, NodeID: "prod/bench", Clusters: clusters})
 	if err != nil {
 		return nil, 0, err
 	}

@@ -105,7 +105,8 @@ func TestHealthyInstallationPrintsOneLine(t *testing.T) {
 				kubectl patch node n1 --subresource=status -p '{"status": {"nodeInfo": {"kernelVersion": "6.12.0"}}}' &&
 				kubectl -n kube-system patch configmap coredns -p '{"data": {"Corefile": "kubernetes cluster.local {}"}}'`)
 			pod := podtest.NewAgent("fingerpost", "agent", "n1", podtest.Annotation("fingerpost.dev/bootstrap-version", "5"))
-			pod.Spec.Containers[0].Image = u.do("kubectl -n fingerpost get daemonset fingerpost -o jsonpath={..containers[0].image}")
+			image := u.do("kubectl -n fingerpost get daemonset fingerpost -o jsonpath={..containers[0].image}")
+			pod.Spec.Containers[0].Image = image
 			u.SetReady(t, u.CreatePod(t, pod), true, "127.0.0.1")
 			if name == "1.37" { // on 1.34, the default chart has the controller
 				u.expectOneLine("")

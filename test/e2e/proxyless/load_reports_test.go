@@ -80,8 +80,8 @@ func TestProxylessClientsAvoidAFailingPodBetweenUpgradeAndRollback(t *testing.T)
 			`cart +[0-9.]+ +- .*/s, [0-9.]*[1-9]0?% not OK\n(?s:.*)PROXYLESS has the calls of .*web`)
 		fixture.WaitOutput(t, agent, 4*testbed.Timeout, "top --by pod -o wide",
 			`cart-1-a .*/s, [0-9.]*[1-9]0*% not OK +[0-9.]+%`)
-		fixture.WaitOutput(t, agent, 4*testbed.Timeout, "explain call --from prod/web --authority cart.prod:80 /shop.v1.Cart/Say",
-			`proxyless calls .* not OK`)
+		fixture.WaitOutput(t, agent, 4*testbed.Timeout,
+			"explain call --from prod/web --authority cart.prod:80 /shop.v1.Cart/Say", `proxyless calls .* not OK`)
 		isBroken.Store(false)
 		waitAvoided(false)
 		CheckNothingRejected(agent)

@@ -165,7 +165,8 @@ func runTrials(t *testing.T, trials []trial) (outcomes []outcome) {
 
 func runInOwnProcess(t *testing.T, tr trial) (o outcome) {
 	file := filepath.Join(t.TempDir(), "outcome")
-	cmd := fixture.TestsInNetwork("-test.run=^TestTrial$", "-test.v", "-test.timeout=10m", "-trial", tr.String(), "-outcome", file)
+	cmd := fixture.TestsInNetwork("-test.run=^TestTrial$", "-test.v", "-test.timeout=10m",
+		"-trial", tr.String(), "-outcome", file)
 	output, err := cmd.CombinedOutput()
 	// The prefix keeps the test runner from reading the results of that process as its own.
 	t.Log("|", strings.ReplaceAll(string(output), "\n", "\n| "))

@@ -145,8 +145,14 @@ func TestClientsAreRefusedWithTheReason(t *testing.T) {
 		{"of another node's pod", n.api.NS + "/elsewhere", n.control.Token(elsewhere), codes.Unauthenticated, "the pod is on node n2, but this agent serves node n1"},
 		{"for another audience", web.id, n.control.Token(web.pod, "vault"), codes.Unauthenticated, "audience"},
 		{"without a pod", web.id, n.control.TokenFor(n.api.NS, "shop", nil), codes.Unauthenticated, "not bound to a pod"},
-		{"expired", web.id, rig.ChangeClaims(t, token, func(claims map[string]any) { claims["exp"] = 1 }), codes.Unauthenticated, "the token expired at 1970-01-01T00:00:01Z"},
-		{"forged", web.id, rig.ChangeClaims(t, token, func(claims map[string]any) { claims["exp"] = 4e9 }), codes.Unauthenticated, "the API server rejected the token"},
+		{
+			"expired", web.id, rig.ChangeClaims(t, token, func(claims map[string]any) { claims["exp"] = 1 }),
+			codes.Unauthenticated, "the token expired at 1970-01-01T00:00:01Z",
+		},
+		{
+			"forged", web.id, rig.ChangeClaims(t, token, func(claims map[string]any) { claims["exp"] = 4e9 }),
+			codes.Unauthenticated, "the API server rejected the token",
+		},
 	} {
 		err := n.openStream(c.id, c.token)
 		if status.Code(err) != c.code || err != nil && !strings.Contains(err.Error(), c.reason) {
