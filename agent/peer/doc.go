@@ -54,7 +54,7 @@
 //
 // # Findings
 //
-// Share requests carry findings about slow and failing pods. Package agent/internal/balance/findings sends them over the same
+// Share requests carry findings about slow and failing pods. Package agent/internal/findings sends them over the same
 // connections.
 //
 // # Trust

@@ -29,7 +29,6 @@ var commandBuilders = []string{"shell.Command", "commandf"}
 // notSuggestions are the directories and files whose texts only look like suggested commands.
 var notSuggestions = []string{
 	"demo", // echoes its own commands
-	"cmd/fingerpost/internal/agentclient/agenttest",
 	"cmd/fingerpost/internal/supportbundle/collect.go", // prints the version
 	"cmd/fingerpost/version.go",
 }

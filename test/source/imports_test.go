@@ -29,7 +29,8 @@ var mayImport = map[string][]string{
 
 // notProduct are the packages in those directories that only tests and generators use.
 var notProduct = []string{
-	"internal/testing", "internal/controller/controllertest", "daemonset/e2e", "daemonset/injection/generate",
+	"internal/testing", "internal/controller/controllertest", "cmd/fingerpost/internal/agentclient/agenttest",
+	"daemonset/e2e", "daemonset/injection/generate",
 }
 
 func isTestSupport(pkg string) bool {

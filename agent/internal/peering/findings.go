@@ -2,7 +2,7 @@ package peering
 
 import (
 	"github.com/fingerpost/fingerpost/agent/internal/balance"
-	"github.com/fingerpost/fingerpost/agent/internal/balance/findings"
+	"github.com/fingerpost/fingerpost/agent/internal/findings"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 

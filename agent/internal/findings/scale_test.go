@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	findingsv1 "github.com/fingerpost/fingerpost/agent/internal/balance/findings/fingerpost/findings/v1"
+	findingsv1 "github.com/fingerpost/fingerpost/agent/internal/findings/fingerpost/findings/v1"
 )
 
 // hop delivers all queued requests simultaneously, without goroutines. It reports whether there were any.

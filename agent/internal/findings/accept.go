@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/time/rate"
 
-	findingsv1 "github.com/fingerpost/fingerpost/agent/internal/balance/findings/fingerpost/findings/v1"
+	findingsv1 "github.com/fingerpost/fingerpost/agent/internal/findings/fingerpost/findings/v1"
 	"github.com/fingerpost/fingerpost/agent/peer"
 )
 

@@ -4,7 +4,7 @@
 // - protoc             (unknown)
 // source: fingerpost/findings/v1/findings.proto
 
-// The protocol by which agents warn each other of slow and failing pods. The Go package agent/internal/balance/findings
+// The protocol by which agents warn each other of slow and failing pods. The Go package agent/internal/findings
 // documents its rules.
 
 package findingsv1

@@ -4,7 +4,7 @@
 // 	protoc        (unknown)
 // source: fingerpost/findings/v1/findings.proto
 
-// The protocol by which agents warn each other of slow and failing pods. The Go package agent/internal/balance/findings
+// The protocol by which agents warn each other of slow and failing pods. The Go package agent/internal/findings
 // documents its rules.
 
 package findingsv1
@@ -317,7 +317,7 @@ const file_fingerpost_findings_v1_findings_proto_rawDesc = "" +
 	"\x06member\x18\b \x01(\tR\x06member\x12\x16\n" +
 	"\x06reason\x18\t \x01(\tR\x06reason2f\n" +
 	"\x0eFindingService\x12T\n" +
-	"\x05Share\x12$.fingerpost.findings.v1.ShareRequest\x1a%.fingerpost.findings.v1.ShareResponseBdZbgithub.com/fingerpost/fingerpost/agent/internal/balance/findings/fingerpost/findings/v1;findingsv1b\x06proto3"
+	"\x05Share\x12$.fingerpost.findings.v1.ShareRequest\x1a%.fingerpost.findings.v1.ShareResponseB\\ZZgithub.com/fingerpost/fingerpost/agent/internal/findings/fingerpost/findings/v1;findingsv1b\x06proto3"
 
 var (
 	file_fingerpost_findings_v1_findings_proto_rawDescOnce sync.Once

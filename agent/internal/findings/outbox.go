@@ -1,6 +1,6 @@
 package findings
 
-import findingsv1 "github.com/fingerpost/fingerpost/agent/internal/balance/findings/fingerpost/findings/v1"
+import findingsv1 "github.com/fingerpost/fingerpost/agent/internal/findings/fingerpost/findings/v1"
 
 // outbox holds the findings for one peer, which gets one request at a time.
 type outbox struct {

@@ -21,4 +21,4 @@
 // its own share of the table and its own rate limit. The balancer limits what accepted findings can do.
 package findings
 
-//go:generate go -C ../../../../tools/proto run . ../../agent/internal/balance/findings fingerpost/findings/v1/findings.proto
+//go:generate go -C ../../../tools/proto run . ../../agent/internal/findings fingerpost/findings/v1/findings.proto
