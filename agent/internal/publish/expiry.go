@@ -104,7 +104,7 @@ func (p *Publisher) expireClusters(now time.Time) {
 	defer p.unlock()
 	p.publishLocked(p.compiler.ExpireClusters(now))
 	for r := range p.requests {
-		r.updateModeLocked()
+		r.updateScopesLocked(nil)
 	}
 }
 
