@@ -88,16 +88,7 @@ type node struct {
 func newNode(t testing.TB) *node {
 	t.Helper()
 	root := cgroup2(t)
-	own, err := os.ReadFile("/proc/self/cgroup")
-	if err != nil {
-		t.Fatal(err)
-	}
-	home := root
-	for line := range strings.Lines(string(own)) {
-		if path, ok := strings.CutPrefix(strings.TrimSpace(line), "0::"); ok {
-			home = filepath.Join(root, path)
-		}
-	}
+	home := rig.OwnCgroup(t, root)
 	cgroup, err := os.MkdirTemp(root, "fingerpost-test-")
 	if err != nil {
 		t.Fatalf("these tests need a cgroup of their own: %v", err)

@@ -20,6 +20,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/bpf/redirect"
 	"github.com/fingerpost/fingerpost/bpf/strict"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -52,16 +53,15 @@ func inBothFamilies(t *testing.T, test func(*testing.T, *node)) {
 
 func newNode(t *testing.T, f family) *node {
 	n := &node{family: f, t: t, cgroup: harness.NewCgroup(t).Dir, host: harness.NewNetwork(t)}
-	own, err := os.ReadFile("/proc/self/cgroup")
-	n.must(err)
-	_, home, _ := strings.Cut(string(own), "0::")
+	home := rig.OwnCgroup(t, filepath.Dir(n.cgroup))
 	enter := func(dir string) { n.must(os.WriteFile(filepath.Join(dir, "cgroup.procs"), []byte("0"), 0)) }
 	enter(n.cgroup)
-	t.Cleanup(func() { enter(filepath.Join(filepath.Dir(n.cgroup), strings.TrimSpace(home))) })
+	t.Cleanup(func() { enter(home) })
 	bpffs := t.TempDir()
 	n.must(unix.Mount("bpf", bpffs, "bpf", 0, ""))
 	t.Cleanup(func() { n.must(unix.Unmount(bpffs, unix.MNT_DETACH)) })
 	n.pins = filepath.Join(bpffs, "fingerpost")
+	var err error
 	n.redirector, err = harness.AsAgent(func() (*redirect.Redirector, error) {
 		return redirect.Open(redirect.Options{Cgroup: n.cgroup, Dir: n.pins})
 	})

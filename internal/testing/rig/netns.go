@@ -169,9 +169,10 @@ func (n *Network) Dial(ctx context.Context, network, address string) (c net.Conn
 		return err
 	}
 	if n == nil {
-		return c, dial()
+		err = dial()
+	} else {
+		err = n.Do(dial)
 	}
-	err = n.Do(dial)
 	return c, err
 }
 

@@ -117,6 +117,9 @@ func limitMemory(t *testing.T, a *testbed.Agent, memoryLimit int) {
 	if _, err := os.Stat(parent); err != nil {
 		parent = "/sys/fs/cgroup/memory" // a container sees its own cgroup as the root
 	}
+	if file == "memory.max" {
+		_ = rig.EnableController(t, parent, "memory") // otherwise the limit cannot be written
+	}
 	dir, err := os.MkdirTemp(parent, "fingerpost-test-")
 	if err == nil {
 		t.Cleanup(func() {

@@ -19,6 +19,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/host/cgroupfs"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds/bootstrap"
@@ -57,7 +58,7 @@ func NewRedirectNode(t *testing.T) *RedirectNode {
 	}
 	enter := func(dir string) error { return os.WriteFile(filepath.Join(dir, "cgroup.procs"), []byte("0"), 0) }
 	t.Cleanup(func() {
-		if err := errors.Join(enter(filepath.Join(root, own)), os.Remove(n.PodsCgroup), os.Remove(n.RootCgroup)); err != nil {
+		if err := errors.Join(enter(own), os.Remove(n.PodsCgroup), os.Remove(n.RootCgroup)); err != nil {
 			t.Error(err)
 		}
 	})
@@ -259,7 +260,7 @@ func DialFrom(t *testing.T, network *harness.Network, addr string, opts ...grpc.
 	return conn
 }
 
-// ownCgroup returns the mount point of cgroup2, and this process's cgroup below it.
+// ownCgroup returns the mount point of cgroup2, and the directory of this process's cgroup.
 func ownCgroup(t *testing.T) (root, own string) {
 	t.Helper()
 	mounts, err := cgroupfs.Mounts()
@@ -274,14 +275,5 @@ func ownCgroup(t *testing.T) (root, own string) {
 	if root == "" {
 		t.Fatal("redirection tests require a cgroup2 mount")
 	}
-	memberships, err := os.ReadFile("/proc/self/cgroup")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for line := range strings.Lines(string(memberships)) {
-		if path, ok := strings.CutPrefix(strings.TrimSpace(line), "0::"); ok {
-			own = path
-		}
-	}
-	return root, own
+	return root, rig.OwnCgroup(t, root)
 }

@@ -3,9 +3,11 @@
 package priority
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"runtime"
 	"strings"
 	"syscall"
@@ -169,5 +171,42 @@ func actAsAgent(t *testing.T, mode string) {
 	}
 	if err != nil {
 		t.Fatal(err)
+	}
+}
+
+// containerEnv makes TestCPUGroupsInAContainer act as the container.
+const containerEnv = "PRIORITY_TEST_CONTAINER"
+
+// A development container has its own cgroup namespace, whose root has processes.
+func TestCPUGroupsInAContainer(t *testing.T) {
+	if os.Getenv(containerEnv) != "" {
+		remountCgroups(t)
+		if p := newKernelPod(t, harness.Systemd); p.sidecar.Weight() >= p.app.Weight() {
+			t.Errorf("the sidecar has the weight %d, and the application %d", p.sidecar.Weight(), p.app.Weight())
+		}
+		return
+	}
+	root := harness.NewCgroup(t).Below(t, "containers")
+	rig.NewKubepods(t, root.Dir).Child("dev") // delegates the controller
+	container := filepath.Join(root.Dir, "dev")
+	t.Cleanup(func() { _ = os.Remove(filepath.Join(container, "init")) })
+	const enter = `echo 0 >"$0/cgroup.procs" && exec unshare --cgroup --mount "$@"`
+	cmd := exec.CommandContext(t.Context(), "sh", "-c", enter, container, os.Args[0], "-test.run", "^"+t.Name()+"$")
+	cmd.Env = append(os.Environ(), containerEnv+"=1")
+	if output, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, output)
+	}
+}
+
+// remountCgroups makes the root of this process's cgroup namespace the root of the cgroup v2 mount.
+func remountCgroups(t *testing.T) {
+	mounts, _ := cgroupfs.Mounts()
+	for _, m := range mounts {
+		if !m.IsV2 {
+			continue
+		}
+		if err := errors.Join(unix.Unmount(m.Point, unix.MNT_DETACH), unix.Mount("none", m.Point, "cgroup2", 0, "")); err != nil {
+			t.Fatal(err)
+		}
 	}
 }
