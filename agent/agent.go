@@ -37,7 +37,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"time"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -197,9 +196,7 @@ func newAgent(c Config) (_ *Agent, err error) {
 	a.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 
 	a.directory = nodecache.New(nodecache.Options{BudgetFactor: c.BudgetFactor})
-	if err := limits.Load(a.directory.Budget(), c.StateDir); err != nil && !errors.Is(err, syscall.ENOTDIR) { // the checkpoint reports that
-		a.log.Warn("failed to load which objects exceeded a budget; the oldest ones apply", "error", err)
-	}
+	limitsErr := limits.Load(a.directory.Budget(), c.StateDir) // before the source adds objects
 	a.refusals = newRefusalLog(a.log)
 	a.directory.OnRefused(a.refusals.add)
 	a.store = kube.NewStore(a.directory, a.log)
@@ -271,8 +268,12 @@ func newAgent(c Config) (_ *Agent, err error) {
 		a.restoreGC = process.RaiseGCPercent()
 	}
 
-	if a.stateLog = a.log; a.health.Get(health.Checkpoint).IsOff() {
+	a.stateLog = a.log
+	if a.health.Get(health.Checkpoint).IsOff() {
 		a.stateLog = slog.New(slog.DiscardHandler)
+	}
+	if limitsErr != nil {
+		a.stateLog.Warn("failed to load which objects exceeded a budget; the oldest ones apply", "error", limitsErr)
 	}
 	a.history = callhistory.New()
 	if err := a.history.Load(c.StateDir); err != nil {
