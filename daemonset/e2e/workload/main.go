@@ -28,6 +28,8 @@ import (
 	"time"
 
 	"google.golang.org/grpc/resolver/dns"
+	"google.golang.org/protobuf/types/known/emptypb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	storev1 "github.com/fingerpost/fingerpost/daemonset/e2e/application/store/v1"
 	"github.com/fingerpost/fingerpost/daemonset/e2e/internal/traffic"
@@ -109,4 +111,22 @@ func run(ctx context.Context, args []string) error {
 		return forge(ctx, *target)
 	}
 	return fmt.Errorf("unknown command %q: must be serve, call, put, once, order or forge", args[0])
+}
+
+// put writes a key to etcd at a constant rate, without retries, until ctx is canceled.
+func (c *caller) put(ctx context.Context, target string) error {
+	conn, err := dial(target)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	c.atConstantRate(ctx, 0, func() {
+		ctx, cancel := context.WithTimeout(context.Background(), c.timeout)
+		defer cancel()
+		end := c.BeginCall(target)
+		// On the wire, a StringValue is a PutRequest with only a key.
+		err := conn.Invoke(ctx, "/etcdserverpb.KV/Put", wrapperspb.String("written-key"), &emptypb.Empty{})
+		end(err)
+	})
+	return nil
 }
