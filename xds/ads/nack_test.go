@@ -14,7 +14,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/testing/bubble"
 	"github.com/fingerpost/fingerpost/internal/testing/measure"
-	"github.com/fingerpost/fingerpost/internal/testing/syncbuffer"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads"
 	"github.com/fingerpost/fingerpost/xds/client"
@@ -81,7 +81,7 @@ func TestRefusalStandsWhileOtherResourcesMove(t *testing.T) {
 
 func TestRefusalIsCountedAndLoggedOnceForEachMessage(t *testing.T) {
 	bubble.Run(t, func(t *testing.T) {
-		var log syncbuffer.Buffer
+		var log rig.Output
 		reg := prometheus.NewRegistry()
 		w := newTestServer(t, ads.Options{Registerer: reg, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 		w.server.SetReady()

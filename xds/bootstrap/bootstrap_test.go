@@ -9,7 +9,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/fingerpost/fingerpost/xds/bootstrap"
 	fp "github.com/fingerpost/fingerpost/xds/bootstrap"
 )
 
@@ -125,9 +124,9 @@ func TestGRPCServerOfEachAddressFamily(t *testing.T) {
 	for address, want := range map[string][]string{
 		"10.0.0.1":            {`"dns:///10.0.0.1:9643"`},
 		"fd00::1":             {`"dns:///[fd00::1]:9643"`},
-		bootstrap.NodeAddress: {`"dns:///$(FINGERPOST_NODE_IP):9643"`, `"dns:///[$(FINGERPOST_NODE_IP)]:9643"`},
+		fp.NodeAddress: {`"dns:///$(FINGERPOST_NODE_IP):9643"`, `"dns:///[$(FINGERPOST_NODE_IP)]:9643"`},
 	} {
-		text, err := bootstrap.GRPC(bootstrap.Options{NodeID: "prod/a", AgentAddress: address})
+		text, err := fp.GRPC(fp.Options{NodeID: "prod/a", AgentAddress: address})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -34,7 +34,6 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
-	"github.com/fingerpost/fingerpost/internal/testing/syncbuffer"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/bootstrap"
@@ -49,7 +48,7 @@ type sidecar struct {
 	cache    *nodecache.Directory
 	compiler *resources.Compiler
 	port     uint16
-	out      syncbuffer.Buffer
+	out      rig.Output
 }
 
 func newSidecar(t *testing.T, o resources.Options) *sidecar {
