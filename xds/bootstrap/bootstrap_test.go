@@ -122,8 +122,8 @@ func TestGRPCBootstrapNamesSocketAndNode(t *testing.T) {
 
 func TestGRPCServerOfEachAddressFamily(t *testing.T) {
 	for address, want := range map[string][]string{
-		"10.0.0.1":            {`"dns:///10.0.0.1:9643"`},
-		"fd00::1":             {`"dns:///[fd00::1]:9643"`},
+		"10.0.0.1":     {`"dns:///10.0.0.1:9643"`},
+		"fd00::1":      {`"dns:///[fd00::1]:9643"`},
 		fp.NodeAddress: {`"dns:///$(FINGERPOST_NODE_IP):9643"`, `"dns:///[$(FINGERPOST_NODE_IP)]:9643"`},
 	} {
 		text, err := fp.GRPC(fp.Options{NodeID: "prod/a", AgentAddress: address})
