@@ -187,11 +187,15 @@ func TestCPUGroupsInAContainer(t *testing.T) {
 		return
 	}
 	root := harness.NewCgroup(t).Below(t, "containers")
+	container := root.Below(t, "dev")
 	rig.NewKubepods(t, root.Dir).Child("dev") // delegates the controller
-	container := filepath.Join(root.Dir, "dev")
-	t.Cleanup(func() { _ = os.Remove(filepath.Join(container, "init")) })
-	const enter = `echo 0 >"$0/cgroup.procs" && exec unshare --cgroup --mount "$@"`
-	cmd := exec.CommandContext(t.Context(), "sh", "-c", enter, container, os.Args[0], "-test.run", "^"+t.Name()+"$")
+	t.Cleanup(func() {
+		_ = os.Remove(filepath.Join(container.Dir, "init"))
+		_ = os.WriteFile(filepath.Join(container.Dir, "cgroup.subtree_control"), []byte("-cpu"), 0) // with cgroup v2
+	})
+	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run", "^"+t.Name()+"$")
+	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: unix.CLONE_NEWNS | unix.CLONE_NEWCGROUP}
+	container.Hold(cmd.SysProcAttr)
 	cmd.Env = append(os.Environ(), containerEnv+"=1")
 	if output, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, output)
