@@ -315,7 +315,7 @@ func TestUpgradeOnlyReportsUnmarkedPorts(t *testing.T) {
 	n := testbed.NewTLSNode(t, nil)
 	n.TakeOver(released)
 	cart := startUnmarked(n, "cart", mtls.Disabled, "cart-1-a", "cart-1-b")
-	web := n.NewPod("web-1-a", mtls.Disabled).StartSidecar()
+	web := n.NewPod("web-1-a", mtls.Disabled, testbed.WithBootstrapVersion("5")).StartSidecar()
 	open := dialCounted(t, web, cart).reach("cart-1-a")
 	call := func() { open.reach("cart-1-a") }
 
