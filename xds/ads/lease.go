@@ -230,7 +230,8 @@ func (s *Server) SetLeaseValues(pod string, values map[string]float64) {
 	if s.leaseValues == nil {
 		s.leaseValues = map[string]map[string]float64{}
 	}
-	if s.leaseValues[pod] = values; len(values) == 0 {
+	s.leaseValues[pod] = values
+	if len(values) == 0 {
 		delete(s.leaseValues, pod)
 	}
 	for st := range s.streams {
@@ -256,7 +257,8 @@ func (s *Server) ReportConnectionFailure(ctx context.Context, nodeID string, lev
 	for st := range s.streams {
 		st.mu.Lock()
 		if l := &st.lease; l.subscribed && st.nodeID == nodeID && mayReportFor(&reporter, &st.caller) {
-			if l.failures.Add(level, now); s.leasing && level > l.level {
+			l.failures.Add(level, now)
+			if s.leasing && level > l.level {
 				l.due = true
 				st.wake()
 			}

@@ -113,7 +113,8 @@ func (b *outbox) take(t *table) (batch []*findingsv1.SignedFinding) {
 			for k = range keys {
 				break
 			}
-			if delete(keys, k); len(keys) == 0 {
+			delete(keys, k)
+			if len(keys) == 0 {
 				delete(b.queued, namespace)
 			}
 			if f := t.get(k); f != nil {

@@ -55,7 +55,8 @@ func runMain(m *testing.M, onLoopback bool, roles []Role) {
 			return
 		}
 	}
-	if Program = os.Getenv(fixture.NetworkEnv); Program == "" {
+	Program = os.Getenv(fixture.NetworkEnv)
+	if Program == "" {
 		if err := buildAndRun(m, onLoopback); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)

@@ -165,7 +165,8 @@ func readGlobal(s *nodecache.KubeService, annotations map[string]string) {
 	get := func(name, deprecated string) string {
 		return strings.ToLower(cmp.Or(annotations[name], annotations[deprecated]))
 	}
-	if s.Global = get("service.cilium.io/global", "io.cilium/global-service") == "true"; !s.Global {
+	s.Global = get("service.cilium.io/global", "io.cilium/global-service") == "true"
+	if !s.Global {
 		return
 	}
 	switch get("service.cilium.io/affinity", "io.cilium/service-affinity") {
