@@ -16,29 +16,44 @@ const steeringRetention = time.Hour
 
 // steering is the published state of the load balancer. Publisher.mu guards it.
 type steering struct {
-	// pools has the time at which each pool's steering was withdrawn, or zero.
-	pools   map[resources.PoolID]time.Time
+	pools   map[resources.PoolID]steeredPool
 	runtime map[string]map[string]float64 // by the namespaces of pools
 	stopped bool
 }
 
+type steeredPool struct {
+	withdrawnAt time.Time // zero while the pool is steered
+	choices     uint8     // see [resources.Steering.Choices]
+}
+
+// afterStop returns the steering that a stopping agent leaves behind, which is nil if possible. It keeps the number of
+// choices, because a change makes sidecars close their connections to the pool. Without an agent, they would then fall
+// back to the ClusterIP.
+func (p steeredPool) afterStop() *resources.Steering {
+	if p.choices == 0 {
+		return nil
+	}
+	return &resources.Steering{Bias: resources.DefaultBias, Choices: p.choices}
+}
+
 func newSteering() steering {
-	return steering{pools: map[resources.PoolID]time.Time{}, runtime: map[string]map[string]float64{}}
+	return steering{pools: map[resources.PoolID]steeredPool{}, runtime: map[string]map[string]float64{}}
 }
 
 // Steer publishes the steering of a pool, or withdraws it if s is nil.
 func (p *Publisher) Steer(id resources.PoolID, s *resources.Steering) {
 	p.mu.Lock()
 	defer p.unlock()
-	switch withdrawn, isKnown := p.steering.pools[id]; {
+	switch pool, isKnown := p.steering.pools[id]; {
 	case p.steering.stopped:
 		return
 	case s != nil:
-		p.steering.pools[id] = time.Time{}
-	case !isKnown || !withdrawn.IsZero():
+		p.steering.pools[id] = steeredPool{choices: s.Choices}
+	case !isKnown || !pool.withdrawnAt.IsZero():
 		return
 	default:
-		p.steering.pools[id], s = time.Now(), &resources.Steering{Bias: resources.DefaultBias}
+		p.steering.pools[id] = steeredPool{withdrawnAt: time.Now()}
+		s = &resources.Steering{Bias: resources.DefaultBias}
 	}
 	if p.steering.runtime[id.Namespace] == nil {
 		p.steering.runtime[id.Namespace] = map[string]float64{}
@@ -55,9 +70,9 @@ func (p *Publisher) StopSteering() (changed bool) {
 	held := p.pacer.stop()
 	p.o.Server.Publish(held)
 	changed = !held.Empty()
-	for id, withdrawn := range p.steering.pools {
-		if withdrawn.IsZero() {
-			p.publishLocked(p.compiler.SetSteering(p.o.Directory, id, nil))
+	for id, pool := range p.steering.pools {
+		if pool.withdrawnAt.IsZero() {
+			p.publishLocked(p.compiler.SetSteering(p.o.Directory, id, pool.afterStop()))
 			changed = true
 		}
 	}
@@ -69,8 +84,8 @@ func (p *Publisher) expireSteering(now time.Time) {
 	p.mu.Lock()
 	defer p.unlock()
 	isSteered := map[string]bool{}
-	for id, withdrawn := range p.steering.pools {
-		if withdrawn.IsZero() || now.Sub(withdrawn) < steeringRetention {
+	for id, pool := range p.steering.pools {
+		if pool.withdrawnAt.IsZero() || now.Sub(pool.withdrawnAt) < steeringRetention {
 			isSteered[id.Namespace] = true
 			continue
 		}

@@ -4,16 +4,20 @@ import (
 	"net/netip"
 	"testing"
 
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/fingerpost/fingerpost/agent/internal/publish"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
+	"github.com/fingerpost/fingerpost/xds/client"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
-func TestSteeringIsPublishedAndWithdrawn(t *testing.T) {
+// publishCart publishes two pods that serve pkg.Cart.
+func publishCart(t *testing.T) (_ *publish.Publisher, open func(pod string) *client.Stream) {
 	directory := nodecache.New(nodecache.Options{})
 	publisher, open := startPublisher(t, directory, "3")
 	owner := &nodecache.Common{
@@ -26,6 +30,11 @@ func TestSteeringIsPublishedAndWithdrawn(t *testing.T) {
 		directory.UpsertPod(&nodecache.Pod{UID: ip, Name: ip, State: nodecache.Serving, Addr: netip.MustParseAddr(ip), Common: owner})
 	}
 	publisher.PublishChanges()
+	return publisher, open
+}
+
+func TestSteeringIsPublishedAndWithdrawn(t *testing.T) {
+	publisher, open := publishCart(t)
 	web := open("web-1")
 	if err := web.Subscribe(xds.Endpoint, "shop/pkg.Cart"); err != nil {
 		t.Fatal(err)
@@ -53,4 +62,29 @@ func TestSteeringIsPublishedAndWithdrawn(t *testing.T) {
 	}
 	publisher.Steer(pool, &resources.Steering{Bias: 2})
 	expectRuntime(t, open("web-2"), usual)
+}
+
+// Envoy closes the connections of a cluster that changes, and without an agent would then fall back to the ClusterIP.
+func TestStoppingReplacesNoCluster(t *testing.T) {
+	publisher, open := publishCart(t)
+	pool := resources.PoolID{Namespace: "shop", GRPCService: "pkg.Cart"}
+	cluster := func(pod string) *clusterv3.Cluster {
+		t.Helper()
+		stream := open(pod)
+		expectRuntime(t, stream, map[string]any{callstats.RuntimeTap: 0.0})
+		if err := stream.Subscribe(xds.Cluster, "shop/pkg.Cart"); err != nil {
+			t.Fatal(err)
+		}
+		return receive(t, stream, &clusterv3.Cluster{})
+	}
+	unsteered := cluster("web-1")
+	publisher.Steer(pool, &resources.Steering{Bias: resources.DefaultBias, CompareAll: true, Choices: 6})
+	steered := cluster("web-2")
+	if proto.Equal(steered, unsteered) {
+		t.Fatal("control: the steering did not change the cluster")
+	}
+	publisher.StopSteering()
+	if stopped := cluster("web-3"); !proto.Equal(stopped, steered) {
+		t.Errorf("stopping changed the load balancer from %v to %v", steered.GetLbConfig(), stopped.GetLbConfig())
+	}
 }
