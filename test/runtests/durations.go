@@ -22,6 +22,10 @@ const (
 	maxShardSeconds = 1300
 )
 
+// runsAlone is a package that keeps all CPUs busy by itself, with up to 16 clusters. Beside it, the agents and sidecars of
+// other tests would stall for seconds, because they have no CPU requests.
+const runsAlone = "test/e2e/symptoms"
+
 // schedule puts the slowest packages first, and divides the very slow ones, so that none runs alone at the end.
 func schedule(packages []testPackage, durations string) {
 	seconds := map[string]int{}
@@ -32,6 +36,12 @@ func schedule(packages []testPackage, durations string) {
 	slices.SortStableFunc(packages, func(a, b testPackage) int { return seconds[b.path] - seconds[a.path] })
 	for i, p := range packages {
 		packages[i].shards = 1 + seconds[p.path]/maxShardSeconds
+	}
+	if i := slices.IndexFunc(packages, func(p testPackage) bool { return p.matches(runsAlone) }); i >= 0 {
+		alone := packages[i]
+		alone.shards, alone.isAlone = 1, true
+		copy(packages[1:], packages[:i]) // it goes first, because later it would wait for the slowest package
+		packages[0] = alone
 	}
 }
 

@@ -84,6 +84,9 @@ func (r *runner) run(ctx context.Context, packages []testPackage) error {
 				return ctx.Err()
 			})
 		}
+		if binary.isAlone {
+			_ = running.Wait() // the next Wait returns the same error
+		}
 	}
 	return cmp.Or(running.Wait(), ctx.Err())
 }
