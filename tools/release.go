@@ -17,15 +17,15 @@ const (
 	ThirdRelease  = "29518cdb64fcf4cf124d2a00d621a1f6563a52d2"
 	FourthRelease = "f31da9342cf7c1bf363764371725af9f918fcd04"
 	FifthRelease  = "0c21f0caf482b3ebaa70acc8db655bdda936d538"
-	SixthRelease  = "fd72242c327ea7fd2f6121ecad386b6253af3ed3"
+	sixthRelease  = "fd72242c327ea7fd2f6121ecad386b6253af3ed3"
 )
 
 // LatestRelease is the commit of the most recent release. Its value changes with each release.
-const LatestRelease = SixthRelease
+const LatestRelease = sixthRelease
 
 // Releases returns the commits of all releases, oldest first.
 func Releases() []string {
-	return []string{FirstRelease, SecondRelease, ThirdRelease, FourthRelease, FifthRelease, SixthRelease}
+	return []string{FirstRelease, SecondRelease, ThirdRelease, FourthRelease, FifthRelease, sixthRelease}
 }
 
 // ErrNotInHistory indicates that the clone lacks a commit.

@@ -25,9 +25,9 @@ import (
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/releasetest"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
-	"github.com/fingerpost/fingerpost/tools"
 )
 
 // dial opens one connection to a pod's address.
@@ -289,7 +289,7 @@ func TestConnectionsOutliveTheirPodAndTheAgent(t *testing.T) {
 }
 
 func TestUpgradeChangesNoPathAndRollbackNeedsNoPreparation(t *testing.T) {
-	released := harness.Release(t, tools.SixthRelease)
+	released := harness.Release(t, releasetest.SixthRelease)
 	w := newWorld(t)
 	w.node.TakeOver(released)
 	s := w.newService("cart", mtls.Disabled, 2, false)

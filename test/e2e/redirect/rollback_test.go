@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/internal/testing/releasetest"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/tools"
@@ -23,7 +24,7 @@ func TestRedirectionGoesOnAfterARollback(t *testing.T) {
 		detectsProtocols := commit != tools.FirstRelease && commit != tools.SecondRelease
 		steps := []string{release, testbed.Program}
 		if !detectsProtocols || commit == tools.ThirdRelease { // they grant no lease, and cannot serve today's fallback
-			steps = slices.Insert(steps, 0, harness.Release(t, tools.SixthRelease))
+			steps = slices.Insert(steps, 0, harness.Release(t, releasetest.SixthRelease))
 		}
 		t.Run(commit[:8], func(t *testing.T) { rollBackAndForward(t, steps, release, detectsProtocols) })
 	}

@@ -20,6 +20,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/fingerpost/fingerpost/internal/testing/fakecluster"
+	"github.com/fingerpost/fingerpost/internal/testing/releasetest"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
@@ -216,7 +217,7 @@ func TestUpgradeAndRollbackWithManyRoutesFailNoCall(t *testing.T) {
 	foreignBackend := n.cluster.AddService("other", "backend", 1)
 	foreign := n.cluster.AddService("other", "cart", 1).Route(object{"backendRefs": []object{foreignBackend.Ref()}})
 	n.addUnrelated(manyRoutes, 1, manyRoutes)
-	previous := harness.Release(t, tools.SixthRelease)
+	previous := harness.Release(t, releasetest.SixthRelease)
 	n.program = previous
 	fixture.SetBootstrapVersion(n.Node, 5) // as v0.6.0 injects
 	n.start()

@@ -16,7 +16,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
-	"github.com/fingerpost/fingerpost/internal/controller/controllertest"
+	"github.com/fingerpost/fingerpost/internal/controller"
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
@@ -56,12 +56,11 @@ func newWorld(t *testing.T) *world {
 	runTool(t, api, baseObjects, "kubectl", "create", "-f", "-")
 
 	t.Setenv("FINGERPOST_BALANCE_DETECTED_PORTS", "true") // as the chart does
-	control := controllertest.NewCluster(t, api)
-	control.Namespace = agentsNamespace
 	w := &world{
-		TLSNode: testbed.NewTLSNodeIn(t, &testbed.Cluster{APIServer: api, T: t, NS: namespace}, control, nil),
+		TLSNode: testbed.NewTLSNode(t, func(o *controller.Options) { o.Namespace = agentsNamespace }),
 		applied: &spec{},
 	}
+	w.API.NS = namespace
 	w.publishAgent()
 	w.setControllerReplicas(2)
 	w.dropUnknownClusterIPs()

@@ -53,16 +53,12 @@ type TLSNode struct {
 
 var tlsNodes int
 
-// NewTLSNode starts a controller and an agent. options, if not nil, modifies the controller's options.
+// NewTLSNode starts a controller and an agent. options, if not nil, modifies the controller's options. The agent's pod
+// is in the controller's namespace.
 func NewTLSNode(t *testing.T, options func(*controller.Options)) *TLSNode {
 	t.Helper()
 	api := harness.SharedAPIServer(t) // before this process enters the cgroup of the pods
-	return NewTLSNodeIn(t, NewClusterIn(t, api), controllertest.NewCluster(t, api), options)
-}
-
-// NewTLSNodeIn is like [NewTLSNode], with existing namespaces for the pods and the controller.
-func NewTLSNodeIn(t *testing.T, pods *Cluster, control *controllertest.Cluster, options func(*controller.Options)) *TLSNode {
-	t.Helper()
+	pods, control := NewClusterIn(t, api), controllertest.NewCluster(t, api)
 	kernel := NewRedirectNode(t)
 	tlsNodes++
 	n := &TLSNode{
@@ -84,9 +80,11 @@ func NewTLSNodeIn(t *testing.T, pods *Cluster, control *controllertest.Cluster, 
 func (n *TLSNode) StartController() {
 	n.T.Helper()
 	_, n.StopController = n.Control.StartControllerWith(func(o *controller.Options) {
-		if o.Address = n.controllerAddress; n.options != nil {
+		o.Address = n.controllerAddress
+		if n.options != nil {
 			n.options(o)
 		}
+		n.Control.Namespace = o.Namespace
 	})
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
+	"github.com/fingerpost/fingerpost/internal/testing/releasetest"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/tools"
@@ -150,7 +151,7 @@ func TestSidecarsOfBothVersionsCallEachOtherDuringAnUpgradeAndRollback(t *testin
 
 				t.Log("rollback")
 				oldAgent = addOldAgentPod(n)
-				start(harness.Release(t, tools.SixthRelease)) // v0.2.0 cannot serve today's fallback
+				start(harness.Release(t, releasetest.SixthRelease)) // v0.2.0 cannot serve today's fallback
 				start(release)
 				n.API.Remove(t, newAgent)
 				check()
