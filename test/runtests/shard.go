@@ -17,13 +17,19 @@ import (
 	"github.com/fingerpost/fingerpost/tools"
 )
 
-const shardTimeout = 30 * time.Minute
-
 // shard is the tests that run in one process.
 type shard struct {
 	testBinary
 	name  string   // the import path, with the shard's number if there are several
 	tests []string // nil for all
+}
+
+// timeout is how long the shard may take.
+func (s shard) timeout() time.Duration {
+	if s.isAlone {
+		return time.Hour // it takes up to 40 minutes on two cores
+	}
+	return 30 * time.Minute
 }
 
 var listedTest = regexp.MustCompile(`(?m)^(Test|Example|Fuzz)\S*$`)
@@ -62,10 +68,10 @@ func (r *runner) shardsOf(ctx context.Context, b testBinary) []shard {
 
 // runShard runs a shard as go test -json would.
 func (r *runner) runShard(ctx context.Context, s shard) {
-	limited, cancel := context.WithTimeout(ctx, shardTimeout+time.Minute)
+	limited, cancel := context.WithTimeout(ctx, s.timeout()+time.Minute)
 	defer cancel()
 	cmd := r.testCommand(limited, s.testBinary, r.test2json(), "-t", "-p", s.name,
-		s.file, "-test.v=test2json", "-test.paniconexit0", "-test.timeout="+shardTimeout.String())
+		s.file, "-test.v=test2json", "-test.paniconexit0", "-test.timeout="+s.timeout().String())
 	cmd.Args = append(cmd.Args, r.gate[s.path].flags...)
 	if s.tests != nil {
 		cmd.Args = append(cmd.Args, "-test.run=^("+strings.Join(s.tests, "|")+")$")
