@@ -56,6 +56,9 @@ type stream struct {
 
 	usedScopes table.IDSet // all scopes that the stream has had; guarded by Server.mu
 
+	// scopesMu orders the calls of [View.Current] with their results. It is acquired before all other locks.
+	scopesMu sync.Mutex
+
 	// mu guards all fields below. It is acquired after Server.mu.
 	mu     sync.Mutex
 	node   *corev3.Node // nil before the first request; its id is the authenticated pod, if any
@@ -216,11 +219,9 @@ func (st *stream) run(g grpc.ServerStream) error {
 		select {
 		case <-st.notify:
 		case <-st.viewChanged():
-			scopes, err := st.view.Current()
-			if err != nil {
+			if err := st.setCurrentScopes(); err != nil {
 				return err
 			}
-			st.setScopes(scopes)
 		case <-identify:
 			// The view is chosen when a stream starts, so the client must reconnect to use its identity.
 			if CallerOf(st.ctx).Pod != "" {

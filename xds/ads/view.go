@@ -231,7 +231,7 @@ func (st *stream) demandClusters(subscribe []string, held map[string]string) {
 		st.requestClusters(subscribe, true)
 		st.requestClusters(slices.Collect(maps.Keys(held)), false)
 	} else if scopes := st.view.Resume(withoutWildcard(subscribe), held); scopes != nil {
-		st.setScopes(scopes)
+		st.setDemandedScopes(scopes)
 	}
 }
 
@@ -241,7 +241,7 @@ func (st *stream) requestClusters(names []string, byClient bool) {
 		return
 	}
 	if scopes := st.view.Demand.Ask(names, byClient); scopes != nil {
-		st.setScopes(scopes)
+		st.setDemandedScopes(scopes)
 	}
 }
 
@@ -264,6 +264,30 @@ func (st *stream) viewChanged() <-chan struct{} {
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	return st.view.Changed
+}
+
+// setDemandedScopes applies the scopes that a request has led to, before that request gets a response. It prefers those of
+// [View.Current], because the sending goroutine may have applied newer ones meanwhile.
+func (st *stream) setDemandedScopes(scopes []xds.Scope) {
+	if st.view.Current == nil {
+		st.setScopes(scopes)
+		return
+	}
+	if err := st.setCurrentScopes(); err != nil {
+		st.end(err)
+	}
+}
+
+// setCurrentScopes applies [View.Current].
+func (st *stream) setCurrentScopes() error {
+	st.scopesMu.Lock()
+	defer st.scopesMu.Unlock()
+	scopes, err := st.view.Current()
+	if err != nil {
+		return err
+	}
+	st.setScopes(scopes)
+	return nil
 }
 
 // setScopes replaces the client's scopes and queues the resources that differ.

@@ -173,8 +173,8 @@ func (r *clusterRequests) countUnknownLocked() int {
 	return len(r.unknown)
 }
 
-// updateScopesLocked selects the route tables of a client that has the given names, among others. It returns the new scopes
-// of a client without mTLS, or nil.
+// updateScopesLocked selects the route tables of a client that has the given names, among others. It returns the new
+// scopes, or nil.
 func (r *clusterRequests) updateScopesLocked(names []string) []xds.Scope {
 	changed := r.updateModeLocked()
 	if !r.callsHeadless && r.publisher.compiler.CallsHeadless(r.client.Namespace, names) {
@@ -185,7 +185,7 @@ func (r *clusterRequests) updateScopesLocked(names []string) []xds.Scope {
 	}
 	notify.Wake(r.changed)
 	if r.tls != nil {
-		return nil
+		return r.tls.scopesLocked()
 	}
 	return r.plainScopesLocked()
 }
