@@ -311,7 +311,9 @@ func (c *Compiler) compileRequested(r *endpoints.Resolver, q *requestedCluster) 
 	t := c.resolveRequested(r, q)
 	scope := xds.DemandScope(q.namespace)
 	if t.Reason != "" || t.Candidates.NoneServes(q.ref.GRPC) {
-		if t.Reason != "" && q.isHeadless && q.ref.Number.IsValid() {
+		// An agent without the kernel's numbers knows no authority, and cannot tell whether the pod is gone.
+		hasLostMember := t.Reason != "" && q.isHeadless && q.ref.Number.IsValid() && c.authorityOf(q.ref) != ""
+		if hasLostMember {
 			// A reconnecting sidecar would keep the cluster for a while, although another pod may have its address.
 			c.setUnready(q.requestID, envoy.Unready{ClosesCallers: true}, nil, true)
 		} else {

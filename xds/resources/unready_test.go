@@ -1,12 +1,14 @@
 package resources_test
 
 import (
+	"net/netip"
 	"strings"
 	"testing"
 	"time"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 
+	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/resources"
@@ -76,5 +78,32 @@ func TestClusterWithoutEndpointsGetsAPlaceholderAfterTheGrace(t *testing.T) {
 	m.publish(m.c.ReleaseClusters("prod", unknownSocket, []string{cluster}))
 	if got := m.unready(cluster); got != "" {
 		t.Errorf("no client requests it, and its placeholder leads to %q", got)
+	}
+}
+
+// An agent that is taking over, or has failed to, knows the members from their file, but not the kernel's numbers.
+func TestMemberIsRefusedOnlyIfItIsKnownToBeGone(t *testing.T) {
+	const cluster = "to/127.1.0.0/pkg.A"
+	kernel := numbers{}
+	m := newMesh(t)
+	c, err := resources.New(resources.Options{Destination: kernel.destination})
+	if err != nil {
+		t.Fatal(err)
+	}
+	m.c = c
+	m.client("prod")
+	m.publish(m.c.PublishUnready(time.Now(), true))
+	member := redirection.Member{Number: netip.MustParseAddr("127.1.0.0"), Addr: netip.MustParseAddrPort("10.0.0.1:80"), Port: 80, Pod: "a"}
+	m.publish(m.c.SetHeadless(m.dir, map[nodecache.Name]*redirection.Headless{
+		{Namespace: "prod", Name: "web"}: {IsBalanced: true, Members: []redirection.Member{member}},
+	}))
+	m.requestClusters(1, cluster)
+	if got := m.unready(cluster); got != "" {
+		t.Errorf("without the numbers, the sidecar's cluster is replaced by one that leads to %q", got)
+	}
+	kernel["127.1.0.0"] = member.Addr.String()
+	m.publish(m.c.RefreshRedirectedClusters(m.dir))
+	if m.unready(cluster) == "" {
+		t.Error("the calls to a deleted member are not refused")
 	}
 }

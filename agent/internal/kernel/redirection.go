@@ -112,7 +112,11 @@ func (r *Redirection) Started() <-chan struct{} { return r.started }
 // connections. It is called for each new stream.
 func (r *Redirection) AllowClient(node *corev3.Node, caller ads.Caller) {
 	client, err := resources.ParseClient(node)
-	if err != nil || !client.Redirect || caller.Pod == "" || caller.Network == 0 {
+	if err != nil || !client.Redirect {
+		return
+	}
+	r.waitForHandover() // the sidecar's clusters and routes depend on the numbers
+	if caller.Pod == "" || caller.Network == 0 {
 		return
 	}
 	record := r.o.Store.Pod(client.Namespace, client.Pod)
