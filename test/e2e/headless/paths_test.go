@@ -274,9 +274,15 @@ func TestConnectionsOutliveTheirPodAndTheAgent(t *testing.T) {
 			answered, stop := testbed.CallConstantly(t, conn, grpcService)
 			defer stop()
 			s.rollOut()
+			member := s.pods[0]
+			web.WaitRedirected(member.address())
+			_, stopDialing := testbed.CallConstantly(t, dial(t, web, member, member.address()), grpcService)
+			defer stopDialing()
+			testbed.WaitMoreCalls(t, answered)
+			takeOver := func() { w.node.TakeOver(w.node.AgentProgram) }
 			for _, restart := range []func(){
 				func() { w.node.RestartAgent() },
-				func() { w.node.TakeOver(w.node.AgentProgram) },
+				takeOver, takeOver, takeOver, takeOver, // a sidecar may reconnect before the agent has the kernel's numbers
 				func() { time.Sleep(11 * time.Second) }, // the agent resets other connections to deleted pods
 			} {
 				restart()
@@ -285,6 +291,36 @@ func TestConnectionsOutliveTheirPodAndTheAgent(t *testing.T) {
 			s.scaleUp()
 			testbed.WaitAnsweredBy(t, conn, grpcService, s.readyNames()...)
 		})
+	}
+}
+
+// No pod refuses a connection or responds, so each call would wait until the client cancels it.
+func TestClientLeavesTheSidecarIfAllPodsGoSilentWithoutAnAgent(t *testing.T) {
+	t.Setenv("RESOLVE_FREELY", "1")
+	w := newWorld(t)
+	s := w.newService("cart", mtls.Disabled, 2, true)
+	w.clientPod(plaintext).WaitRedirected(s.pods[1].address())
+	proxied := &client{w: w, worker: w.worker(libraries[0], plaintext), target: s.byName() + "#pick_first"}
+	control := &client{w: w, worker: w.worker(libraries[0], direct), target: proxied.target}
+	reached := map[string]bool{}
+	harness.Eventually(t, testbed.Timeout, func() error {
+		reached[proxied.call().Text] = true
+		if !reached[s.pods[0].Pod.Name] || !reached[s.pods[1].Pod.Name] || control.call().Code != codes.OK {
+			return fmt.Errorf("the calls reached %v", reached)
+		}
+		return nil
+	})
+
+	w.node.Agent.Kill()
+	time.Sleep(4 * time.Second) // the lease expires
+	s.rollOut()
+	// The first call waits for its deadline, and the second gets GOAWAY. The third can race with that.
+	for c, allowed := range map[*client]int{proxied: 3, control: 1} {
+		for lost := 0; c.call().Code != codes.OK; lost++ {
+			if lost == allowed {
+				t.Fatalf("%s has lost more than %d calls", c, allowed)
+			}
+		}
 	}
 }
 

@@ -1,6 +1,7 @@
 -- Sends GOAWAY to the application at attempt LAST of a call, or if the route's metadata under KEY asks for it.
 
--- By headless Service, while the sidecar has no lease: whether a pod may be gone, and when the unanswered calls began.
+-- By headless Service, while the sidecar has no lease: whether a pod may be gone, when the unanswered calls began, and
+-- since when GOAWAY has been waiting for a response.
 local outages, last_id = {}, 0
 local FORGET_AFTER_MS, UNANSWERED_MS = 300000, 500
 
@@ -25,14 +26,28 @@ local function may_be_stale(service, attempt, now, metadata)
   return false
 end
 
+-- Envoy sends GOAWAY only with a response. If all pods are silent, the application cancels each call before it gets one.
+-- This reports whether a call that has failed to connect must fail now, because an earlier call has had no response either.
+local function must_fail(outage, attempt, now, metadata)
+  if attempt == 1 then
+    metadata:set(KEY, "is_later", outage.closing_since ~= nil)
+  end
+  outage.closing_since = outage.closing_since or now
+  return attempt > 1 and metadata:get(KEY).is_later == true and now - outage.closing_since > UNANSWERED_MS
+end
+
 function envoy_on_request(call)
   local info, route = call:streamInfo(), call:metadata()
   local metadata = info:dynamicMetadata()
   local attempt = ((metadata:get(KEY) or {}).attempt or 0) + 1
   metadata:set(KEY, "attempt", attempt)
-  local service = route:get("outage")
-  if service ~= nil and may_be_stale(service, attempt, call:timestamp(), metadata) or attempt >= LAST or route:get("always") then
+  local service, now = route:get("outage"), call:timestamp()
+  local is_stale = service ~= nil and may_be_stale(service, attempt, now, metadata)
+  if is_stale or attempt >= LAST or route:get("always") then
     info:drainConnectionUponCompletion()
+  end
+  if is_stale and must_fail(outages[service], attempt, now, metadata) then
+    call:respond({ [":status"] = "503" }, "fingerpost: the agent is down, and no known pod of this Service responds")
   end
 end
 
@@ -40,5 +55,6 @@ function envoy_on_response(call)
   local outage = outages[call:metadata():get("outage") or ""]
   if outage ~= nil then
     outage.unanswered[call:streamInfo():dynamicMetadata():get(KEY).id or 0] = nil
+    outage.closing_since = nil
   end
 end

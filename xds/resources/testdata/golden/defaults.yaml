@@ -553,7 +553,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect, v5+redirect]
-digest: "T3C5zTo8Wyo"
+digest: "oJrU0UHyx_k"
 like: "capture/000005d9 for v3+redirect in defaults"
 except:
   name: capture/000005d9/4
@@ -566,7 +566,8 @@ except:
           local KEY, LAST = "fingerpost.close", 5
           -- Sends GOAWAY to the application at attempt LAST of a call, or if the route's metadata under KEY asks for it.
 
-          -- By headless Service, while the sidecar has no lease: whether a pod may be gone, and when the unanswered calls began.
+          -- By headless Service, while the sidecar has no lease: whether a pod may be gone, when the unanswered calls began, and
+          -- since when GOAWAY has been waiting for a response.
           local outages, last_id = {}, 0
           local FORGET_AFTER_MS, UNANSWERED_MS = 300000, 500
 
@@ -591,14 +592,28 @@ except:
             return false
           end
 
+          -- Envoy sends GOAWAY only with a response. If all pods are silent, the application cancels each call before it gets one.
+          -- This reports whether a call that has failed to connect must fail now, because an earlier call has had no response either.
+          local function must_fail(outage, attempt, now, metadata)
+            if attempt == 1 then
+              metadata:set(KEY, "is_later", outage.closing_since ~= nil)
+            end
+            outage.closing_since = outage.closing_since or now
+            return attempt > 1 and metadata:get(KEY).is_later == true and now - outage.closing_since > UNANSWERED_MS
+          end
+
           function envoy_on_request(call)
             local info, route = call:streamInfo(), call:metadata()
             local metadata = info:dynamicMetadata()
             local attempt = ((metadata:get(KEY) or {}).attempt or 0) + 1
             metadata:set(KEY, "attempt", attempt)
-            local service = route:get("outage")
-            if service ~= nil and may_be_stale(service, attempt, call:timestamp(), metadata) or attempt >= LAST or route:get("always") then
+            local service, now = route:get("outage"), call:timestamp()
+            local is_stale = service ~= nil and may_be_stale(service, attempt, now, metadata)
+            if is_stale or attempt >= LAST or route:get("always") then
               info:drainConnectionUponCompletion()
+            end
+            if is_stale and must_fail(outages[service], attempt, now, metadata) then
+              call:respond({ [":status"] = "503" }, "fingerpost: the agent is down, and no known pod of this Service responds")
             end
           end
 
@@ -606,6 +621,7 @@ except:
             local outage = outages[call:metadata():get("outage") or ""]
             if outage ~= nil then
               outage.unanswered[call:streamInfo():dynamicMetadata():get(KEY).id or 0] = nil
+              outage.closing_since = nil
             end
           end
   virtual_hosts:
@@ -709,7 +725,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect+permissive, v5+redirect+permissive]
-digest: "U3CICjzIflo"
+digest: "UekE6gKRTDg"
 like: "capture/000005d9/4 for v4+redirect in defaults"
 except:
   response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]

@@ -89,7 +89,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect]
-digest: "bglb8-_K768"
+digest: "XyVIhC_Xm4U"
 like: "capture/000005d9/4 for v4+redirect in defaults"
 except:
   virtual_hosts:

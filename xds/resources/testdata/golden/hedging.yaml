@@ -253,7 +253,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect]
-digest: "KgacQsU_UYc"
+digest: "EPsxVfZpUyE"
 like: "capture/000005d9/4 for v4+redirect in defaults"
 except:
   cluster_specifier_plugins:
@@ -545,7 +545,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect+permissive]
-digest: "bCoT3DDs1wM"
+digest: "zbQiv2NjS10"
 like: "capture/000005d9/4 for v4+redirect in hedging"
 except:
   response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]

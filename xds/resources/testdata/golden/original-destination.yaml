@@ -1073,7 +1073,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [v5+redirect]
-digest: "T3C5zTo8Wyo"
+digest: "oJrU0UHyx_k"
 like: "capture/000005d9/4 for v4+redirect in defaults"
 ---
 rds: "egress"

@@ -57,7 +57,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [v5+redirect+strict]
-digest: "U3CICjzIflo"
+digest: "UekE6gKRTDg"
 like: "capture/000005d9/4 for v4+redirect+permissive in defaults"
 ---
 rds: "egress"

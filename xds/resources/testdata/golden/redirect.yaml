@@ -253,12 +253,12 @@ like: "capture/000005d9 for v3+redirect in defaults"
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect]
-digest: "T3C5zTo8Wyo"
+digest: "oJrU0UHyx_k"
 like: "capture/000005d9/4 for v4+redirect in defaults"
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect+permissive]
-digest: "U3CICjzIflo"
+digest: "UekE6gKRTDg"
 like: "capture/000005d9/4 for v4+redirect+permissive in defaults"
 ---
 rds: "egress"

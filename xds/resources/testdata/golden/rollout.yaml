@@ -203,7 +203,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect]
-digest: "wRTBW5lWaPI"
+digest: "XB9pMDUKCr0"
 like: "capture/000005d9/4 for v4+redirect in defaults"
 except:
   cluster_specifier_plugins:

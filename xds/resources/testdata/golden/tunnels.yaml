@@ -147,12 +147,12 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect]
-digest: "T3C5zTo8Wyo"
+digest: "oJrU0UHyx_k"
 like: "capture/000005d9/4 for v4+redirect in defaults"
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect+permissive, v4+redirect+uncertified, v4+redirect+strict]
-digest: "U3CICjzIflo"
+digest: "UekE6gKRTDg"
 like: "capture/000005d9/4 for v4+redirect+permissive in defaults"
 ---
 rds: "egress"
