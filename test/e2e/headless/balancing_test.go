@@ -105,14 +105,21 @@ func TestClientThatDialsAddressesLeavesADeadPod(t *testing.T) {
 			s := w.newService("cart", modeOf(p), 3, true)
 			clients, controls := w.startClients(p, 40*time.Millisecond, s.byAddress())
 			all := s.readyNames()
-			check := func(event string, from time.Time, allowed int) {
+			// A pod that is back gets direct connections at first, which the agent resets at some later time.
+			resets := make([]int, len(clients))
+			check := func(event string, from time.Time, deaths int) {
 				t.Helper()
 				for i, c := range clients {
 					got, control := c.since(from), controls[i].since(from)
 					t.Logf("%s, %s: %d of %d calls failed, and %d of the control", event, c.worker.Name, len(got.failed), got.calls, len(control.failed))
-					if len(got.failed) > len(control.failed)+allowed {
+					if p == plaintext {
+						resets[i] += deaths * lostByAReset
+					}
+					excess := max(len(got.failed)-len(control.failed)-deaths, 0)
+					if excess > resets[i] {
 						t.Errorf("%s, %s: %s", event, c, got)
 					}
+					resets[i] = max(resets[i]-excess, 0)
 				}
 			}
 			for i, event := range []string{"killed", "stopped"} {

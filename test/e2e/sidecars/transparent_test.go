@@ -106,6 +106,21 @@ func besideIdleStream(name string, do func(ctx context.Context, conn *grpc.Clien
 	}}
 }
 
+// openDuplexStreams opens several streams at a time, because on a busy machine each round trip waits for the scheduler.
+func openDuplexStreams(ctx context.Context, conn *grpc.ClientConn, n int) error {
+	var opening errgroup.Group
+	opening.SetLimit(50)
+	for i := range n {
+		opening.Go(func() error {
+			if _, err := openDuplexStream(ctx, conn); err != nil {
+				return fmt.Errorf("stream %d: %w", i, err)
+			}
+			return nil
+		})
+	}
+	return opening.Wait()
+}
+
 // slowRequest gets its response after 1,000 seconds, longer than any test waits.
 var slowRequest = &testpb.StreamingOutputCallRequest{ResponseParameters: []*testpb.ResponseParameters{{Size: 1, IntervalUs: 1e9}}}
 
@@ -205,17 +220,7 @@ var behaviours = []behaviour{
 		return status.Code(conn.Invoke(ctx, "/grpc.testing.TestService/UnimplementedCall", &testpb.Empty{}, &testpb.Empty{})).String()
 	}},
 	besideIdleStream("5,000 streams at a time", func(ctx context.Context, conn *grpc.ClientConn) error {
-		var opening errgroup.Group
-		opening.SetLimit(50)
-		for i := range 5000 {
-			opening.Go(func() error {
-				if _, err := openDuplexStream(ctx, conn); err != nil {
-					return fmt.Errorf("stream %d: %w", i, err)
-				}
-				return nil
-			})
-		}
-		return opening.Wait()
+		return openDuplexStreams(ctx, conn, 5000)
 	}),
 	besideIdleStream("10,000 cancelled calls", func(ctx context.Context, conn *grpc.ClientConn) error {
 		for range 10000 {
@@ -234,12 +239,7 @@ var behaviours = []behaviour{
 	besideIdleStream("3,000 calls cancelled at once", func(ctx context.Context, conn *grpc.ClientConn) error {
 		short, cancel := context.WithCancel(ctx)
 		defer cancel()
-		for range 3000 {
-			if _, err := openDuplexStream(short, conn); err != nil {
-				return err
-			}
-		}
-		return nil
+		return openDuplexStreams(short, conn, 3000)
 	}),
 	besideIdleStream("100 uploads that the server does not read", func(ctx context.Context, conn *grpc.ClientConn) error {
 		for range 100 {
