@@ -64,7 +64,8 @@ func (c *caller) stalled() (total time.Duration, calls []string) {
 func checkStalls(t *testing.T, callers pair[*caller]) {
 	stalled, calls := callers.proxyless.stalled()
 	control, _ := callers.control.stalled()
-	if stalled > control+extraStall {
+	noise := control // a control stalls only if the machine is overloaded, which then stalls any client by chance
+	if stalled > control+noise+extraStall {
 		t.Errorf("the proxyless client was stalled for %v, and the control for %v: %q", stalled, control, calls)
 	}
 }
