@@ -22,10 +22,15 @@ func CalledService(dir Services, clusterDomain, namespace, cluster string, desti
 			return service
 		}
 	case clustername.Authority, clustername.Undiscovered:
-		return endpoints.NewResolver(dir, clusterDomain, "").Resolve(namespace, ref.Authority, ref.GRPC).Service
+		return endpoints.NewResolver(withoutOwners{dir}, clusterDomain, "").Resolve(namespace, ref.Authority, ref.GRPC).Service
 	}
 	return nodecache.Name{}
 }
+
+// withoutOwners saves the time for the views of owners, which grows with their pods and routes.
+type withoutOwners struct{ Services }
+
+func (withoutOwners) Owner(nodecache.OwnerKey) *nodecache.Owner { return nil }
 
 // HasAddress reports whether a cluster is for the calls to an authority or a dialed address.
 func HasAddress(cluster string) bool {

@@ -114,7 +114,7 @@ func (r *Resolver) attributeRouteFailure(c *Caller, call *decode.Call, out *Call
 	out.Callee = r.Behind(out.Service).workload
 	target := ledger.RouteTarget{Service: out.Service, Workload: out.Callee.Workload}
 	service, method := resources.ParseCallPath(call.Path)
-	if call.Protocol != decode.PlainHTTP && service != "" && r.isKnownMethod(c, service, method, out.Service, nil) {
+	if call.Protocol != decode.PlainHTTP && service != "" && r.isKnownMethod(c, service, method, out.Service, nil, r.newLookups()) {
 		target.Method = service + "/" + method
 	}
 	return ledger.RouteFailureNote(call, target)

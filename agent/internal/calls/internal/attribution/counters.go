@@ -13,17 +13,17 @@ import (
 
 // ResolveUpdate completes the lookups of an update.
 func (r *Resolver) ResolveUpdate(c *Caller, u *ledger.Update) {
-	others := evidenceIn(&u.Flush, u.Missing)
+	others, known := evidenceIn(&u.Flush, u.Missing), r.newLookups()
 	u.Found = make(map[uint64]*totals.Attribution, len(u.Missing))
 	for _, i := range u.Missing {
 		counter := &u.Counters[i]
-		a := r.seriesOf(c, &counter.Tags, others)
+		a := r.seriesOf(c, &counter.Tags, others, known)
 		u.Found[counter.ID] = &a
 		if counter.Owner == "" && a.Row.Service != "" {
 			u.Unready[a.Row.Service] = true
 		}
 	}
-	u.Described, u.Denied = r.describedStreams(&u.Flush), r.deniedClusters(c, &u.Flush)
+	u.Described, u.Denied = r.describedStreams(&u.Flush, known), r.deniedClusters(c, &u.Flush)
 	for service := range u.Unready {
 		u.Unready[service] = r.Behind(service).Unready
 	}
@@ -58,9 +58,9 @@ func evidenceIn(f *decode.Flush, missing []int) evidence {
 }
 
 // seriesOf attributes a counter to a workload and method.
-func (r *Resolver) seriesOf(c *Caller, t *decode.Tags, others evidence) totals.Attribution {
+func (r *Resolver) seriesOf(c *Caller, t *decode.Tags, others evidence, known *lookups) totals.Attribution {
 	a := totals.Attribution{Row: totals.RowKey{Caller: c.Party.Stable()}, Outcome: t.Outcome()}
-	a.Row.Service = r.CalledService(c.Namespace, t.Cluster)
+	a.Row.Service = known.calledService(c.Namespace, t.Cluster)
 	ownerName, encrypted := strings.CutSuffix(t.Owner, callstats.EncryptedSuffix)
 	a.Row.Encrypted = encrypted
 	owner := r.findOwner(ownerName)
@@ -90,7 +90,7 @@ func (r *Resolver) seriesOf(c *Caller, t *decode.Tags, others evidence) totals.A
 		return a
 	}
 	name := service + "/" + method
-	if others.answered[path] || r.isKnownMethod(c, service, method, a.Row.Service, owner) {
+	if others.answered[path] || r.isKnownMethod(c, service, method, a.Row.Service, owner, known) {
 		a.Row.Method = name
 		return a
 	}

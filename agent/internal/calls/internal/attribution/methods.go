@@ -12,12 +12,12 @@ import (
 
 // isKnownMethod reports whether a method exists: either this caller has reported a response for it, or reflection lists
 // it for the callee, the Service's pods or a provider. Reports from other callers are ignored.
-func (r *Resolver) isKnownMethod(c *Caller, service, method, called string, owner *kube.Revision) bool {
+func (r *Resolver) isKnownMethod(c *Caller, service, method, called string, owner *kube.Revision, known *lookups) bool {
 	if r.HasCalled(c.Party.Stable(), service+"/"+method) {
 		return true
 	}
 	if owner != nil {
-		return HasMethod(r.Directory.Owner(owner.Key), service, method)
+		return HasMethod(known.owner(owner.Key), service, method)
 	}
 	if ns, name, ok := strings.Cut(called, "/"); ok {
 		if v := r.Directory.Service(nodecache.Name{Namespace: ns, Name: name}); v != nil {
@@ -28,7 +28,7 @@ func (r *Resolver) isKnownMethod(c *Caller, service, method, called string, owne
 					continue
 				}
 				checked[pod.Owner] = true
-				if HasMethod(r.Directory.Owner(pod.Owner), service, method) {
+				if HasMethod(known.owner(pod.Owner), service, method) {
 					return true
 				}
 			}
@@ -54,7 +54,7 @@ func HasMethod(o *nodecache.Owner, service, method string) bool {
 
 // describedStreams returns whether the counters of a flush are for streaming methods, by id. It covers those with a
 // latency or a possible deadline, and omits the methods without a descriptor.
-func (r *Resolver) describedStreams(f *decode.Flush) map[uint64]bool {
+func (r *Resolver) describedStreams(f *decode.Flush, known *lookups) map[uint64]bool {
 	timed, described := f.CountTimed(), map[uint64]bool{}
 	for i := range f.Counters {
 		c := &f.Counters[i]
@@ -65,7 +65,7 @@ func (r *Resolver) describedStreams(f *decode.Flush) map[uint64]bool {
 		if owner == nil {
 			continue
 		}
-		if isStream, isDescribed := r.describesStream(owner.Key, decode.WithoutQuery(c.Path)); isDescribed {
+		if isStream, isDescribed := r.describesStream(owner.Key, decode.WithoutQuery(c.Path), known); isDescribed {
 			described[c.ID] = isStream
 		}
 	}
@@ -73,17 +73,17 @@ func (r *Resolver) describedStreams(f *decode.Flush) map[uint64]bool {
 }
 
 // describesStream reports whether an owner's descriptor says that a method streams, and whether there is a descriptor.
-func (r *Resolver) describesStream(owner nodecache.OwnerKey, path string) (isStream, isDescribed bool) {
+func (r *Resolver) describesStream(owner nodecache.OwnerKey, path string, known *lookups) (isStream, isDescribed bool) {
 	if r.Directory.IsStreaming(owner, path) {
 		return true, true
 	}
 	service, method := resources.ParseCallPath(path)
-	return false, HasMethod(r.Directory.Owner(owner), service, method)
+	return false, HasMethod(known.owner(owner), service, method)
 }
 
 // isStream reports whether a call to an owner's pod was a stream.
 func (r *Resolver) isStream(call *decode.Call, owner nodecache.OwnerKey) bool {
-	if isStream, isDescribed := r.describesStream(owner, call.Path); isDescribed {
+	if isStream, isDescribed := r.describesStream(owner, call.Path, r.newLookups()); isDescribed {
 		return isStream
 	}
 	return call.HasOpenResponse()
