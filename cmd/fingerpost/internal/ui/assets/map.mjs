@@ -114,7 +114,8 @@ export class CallMap {
     line.setAttribute('marker-end', `url(#arrow-${state})`);
     line.setAttribute('stroke-width', (1.25 + Math.min(Math.log10(1 + e.per_minute) / 2, 2.5)).toFixed(2));
     hit.setAttribute('d', path);
-    describeEdge(e).forEach((text, i) => fitText(texts[i], state === 'idle' ? '' : text, labelWidth));
+    const isBlank = state === 'idle' && !isOnlyHeadless(e);
+    describeEdge(e).forEach((text, i) => fitText(texts[i], isBlank ? '' : text, labelWidth));
     setText(title, `${e.edges[0].from.id} → ${e.edges[0].to.id}${e.edges.length > 1 ? ` and ${e.edges.length - 1} more` : ''}`);
     return keys;
   }
@@ -233,13 +234,21 @@ function fitText(element, content, width) {
 }
 
 /**
+ * Reports whether an edge has only connections to a headless Service, whose calls are not measured.
+ * @param {MapEdge} e
+ */
+function isOnlyHeadless(e) {
+  return e.per_minute === 0 && e.edges.every((one) => !one.connections?.length) && e.edges.some((one) => one.headless);
+}
+
+/**
  * Returns the texts above and below an edge: its rate and its failures. They mention tunneled connections only if those
  * fail, or if there are no calls.
  * @param {MapEdge} e
  */
 function describeEdge(e) {
   const connections = e.edges.flatMap((one) => one.connections ?? []);
-  if (e.per_minute === 0 && connections.length === 0 && e.edges.some((one) => one.headless)) return ['headless', ''];
+  if (isOnlyHeadless(e)) return ['headless', ''];
   if (e.per_minute === 0) return describeConnections(connections);
   const failing = describeFailures(e) || (connections.some((c) => c.failed > 0) ? 'TCP fails' : '');
   return [rate(e.per_minute), failing];
