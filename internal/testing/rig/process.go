@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -106,14 +107,18 @@ func (p *Process) Stop() {
 // Kill sends SIGKILL and waits for the process to exit.
 func (p *Process) Kill() { p.run.Kill() }
 
-// Tail returns the end of the log.
+// Tail returns the end of the log. After a crash of Envoy, that includes its whole report.
 func (p *Process) Tail() string {
 	text, err := os.ReadFile(p.log)
 	if err != nil {
 		return err.Error()
 	}
 	lines := strings.Split(strings.TrimSpace(string(text)), "\n")
-	return strings.Join(lines[max(0, len(lines)-40):], "\n")
+	first := max(0, len(lines)-40)
+	if crash := slices.IndexFunc(lines, func(line string) bool { return strings.Contains(line, "[critical]") }); crash >= 0 {
+		first = min(first, crash)
+	}
+	return strings.Join(lines[first:], "\n")
 }
 
 // CPUTime returns the CPU time that the running threads of a process have used.

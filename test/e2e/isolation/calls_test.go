@@ -8,10 +8,12 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
@@ -37,6 +39,26 @@ func TestInvalidHeaderEndsNoOtherCall(t *testing.T) {
 			t.Fatalf("a call with %.40q ended with %v, and another stream with %v", pair, callErr, err)
 		}
 	}
+}
+
+// The calls that wait for a new connection take the room that an invalid response makes on a full one.
+func TestInvalidResponsesOnFullConnectionsEndNoOtherCall(t *testing.T) {
+	_, _, services := start(t, map[string]options{"cart": hashed.with(annotations.StreamsPerConnection, "2")},
+		grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionAge: 20 * time.Millisecond}))
+	s := services["cart"]
+	calls, ctx := errgroup.WithContext(testbed.WithTimeout(t))
+	calls.SetLimit(24)
+	for i := range 1000 {
+		calls.Go(func() error {
+			if i%4 == 0 {
+				_, _ = s.say(ctx, "trouble", "header")
+				return nil
+			}
+			_, err := s.say(ctx, "large", strings.Repeat("x", (i%50/49)*200<<10))
+			return err
+		})
+	}
+	must(t, calls.Wait())
 }
 
 func TestBurstAboveTheStreamLimitStaysOnItsPod(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 	mutationv3 "github.com/envoyproxy/go-control-plane/envoy/config/common/mutation_rules/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	upstreamv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/upstreams/http/v3"
+	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/fingerpost/fingerpost/nodecache"
 )
@@ -47,9 +48,16 @@ const maxStreams = 100
 // spreadStreams makes [http2Options] open another connection at a server's stream limit, which is 0 if unknown. Envoy
 // does not wait for the server's SETTINGS, so the server would refuse part of a burst on a new connection, and the
 // retries would go to other pods.
+//
+// With its default codec, Envoy 1.40 crashes if an invalid response makes room on a full connection while another call is
+// waiting; see [isolateInvalidMessages]. Connections with a low limit are often full, so they use oghttp2. That takes
+// about a fifth more CPU time, which is too much for the others.
 func spreadStreams(o *upstreamv3.HttpProtocolOptions, limit uint8) {
-	streams := min(cmp.Or(limit, maxStreams), maxStreams)
-	o.GetExplicitHttpConfig().GetHttp2ProtocolOptions().MaxConcurrentStreams = number(uint32(streams))
+	http2, streams := o.GetExplicitHttpConfig().GetHttp2ProtocolOptions(), min(cmp.Or(limit, maxStreams), maxStreams)
+	http2.MaxConcurrentStreams = number(uint32(streams))
+	if streams < maxStreams {
+		http2.UseOghttp2Codec = wrapperspb.Bool(true)
+	}
 }
 
 // An upstream connection is closed once its peer has acknowledged nothing for stallTimeout. Otherwise it would take
