@@ -180,7 +180,11 @@ func (p *player) check(t *testing.T) {
 		mayBeRedirected := c.from == p.w.web && p.isBalanced() || c.from == p.w.jobs[0] && p.pods > 1
 		wasResetInAPause := c.mayPause && c.direct == 1 && c.redirected == 1
 		hasReconnected := c.direct+c.redirected != 1 && !wasResetInAPause
-		if len(c.errors) > 0 || hasReconnected || (c.redirected > 0 && !mayBeRedirected) {
+		mayLose := 0
+		if wasResetInAPause && p.w.wasStalled {
+			mayLose = 1 // a client that resumes starts its next call before it notices the reset
+		}
+		if len(c.errors) > mayLose || hasReconnected || (c.redirected > 0 && !mayBeRedirected) {
 			t.Errorf("%s was disturbed, unlike its control: %v", c.from.ID, c)
 		}
 	}

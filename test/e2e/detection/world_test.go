@@ -31,6 +31,8 @@ type world struct {
 	finish     func() // ends all clients, and waits for them
 	clients    sync.WaitGroup
 	detectedAt time.Time // the last port
+	// wasStalled is set if this process has stopped for as long as the agent takes for a pause. Read it after finish.
+	wasStalled bool
 }
 
 func newWorld(t *testing.T) *world {
@@ -61,7 +63,15 @@ func newWorld(t *testing.T) *world {
 		w.clients.Wait()
 	})
 	t.Cleanup(w.finish)
+	w.clients.Go(w.watchStalls)
 	return w
+}
+
+func (w *world) watchStalls() {
+	const tick, stall = 10 * time.Millisecond, 100 * time.Millisecond
+	for last := time.Now(); w.pause(tick); last = time.Now() {
+		w.wasStalled = w.wasStalled || time.Since(last) > stall
+	}
 }
 
 // outlastResets waits until the agent would have reset any connection that it is going to reset. No event marks a reset
