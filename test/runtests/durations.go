@@ -22,10 +22,6 @@ const (
 	maxShardSeconds = 1300
 )
 
-// runsAlone is a package that keeps all CPUs busy by itself, with up to 16 clusters. Beside it, the agents and sidecars of
-// other tests would stall for seconds, because they have no CPU requests.
-const runsAlone = "test/e2e/symptoms"
-
 // schedule puts the slowest packages first, and divides the very slow ones, so that none runs alone at the end.
 func schedule(packages []testPackage, durations string) {
 	seconds := map[string]int{}
@@ -37,12 +33,24 @@ func schedule(packages []testPackage, durations string) {
 	for i, p := range packages {
 		packages[i].shards = 1 + seconds[p.path]/maxShardSeconds
 	}
-	if i := slices.IndexFunc(packages, func(p testPackage) bool { return p.matches(runsAlone) }); i >= 0 {
-		alone := packages[i]
-		alone.shards, alone.isAlone = 1, true
-		copy(packages[1:], packages[:i]) // it goes first, because later it would wait for the slowest package
-		packages[0] = alone
+}
+
+// runAlone are the packages that keep two CPUs busy by themselves, with up to 16 clusters or clients in four languages.
+// Together with others, agents and sidecars would stall for seconds, because in tests they have no CPU requests.
+var runAlone = []string{"test/e2e/symptoms", "test/e2e/headless", "test/e2e/proxyless"}
+
+// isolate marks the packages that run alone, and puts them first. Later they would wait for the slowest package.
+func isolate(packages []testPackage) []testPackage {
+	var alone, others []testPackage
+	for _, p := range packages {
+		if slices.ContainsFunc(runAlone, p.matches) {
+			p.shards, p.isAlone = 1, true
+			alone = append(alone, p)
+		} else {
+			others = append(others, p)
+		}
 	}
+	return append(alone, others...)
 }
 
 // durations returns the wall times of the packages, in the format of [recordedDurations].

@@ -60,6 +60,9 @@ func run(ctx context.Context, r *runner, patterns []string) error {
 	if r.all {
 		schedule(packages, recordedDurations)
 	}
+	if r.all && r.gate == nil { // the gate has only a few of their tests
+		packages = isolate(packages)
+	}
 	if r.race {
 		packages = withRace(packages)
 	} else if !r.all {

@@ -14,7 +14,7 @@ type testPackage struct {
 	shards    int // zero means one
 	race      bool
 	isSplit   bool // see [raceTests]
-	isAlone   bool // see [runsAlone]
+	isAlone   bool // see [runAlone]
 }
 
 // matches reports whether the package is a directory of the module, or below it if the pattern ends with "/...".

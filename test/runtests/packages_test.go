@@ -23,10 +23,11 @@ func TestRecordedDurationsOrderAndDivideThePackages(t *testing.T) {
 	r := results{used: map[string]usage{
 		module + "b": {wall: time.Minute}, module + "c [1/2]": {wall: half}, module + "c [2/2]": {wall: half},
 	}}
-	got := []testPackage{{path: module + "a"}, {path: module + "b"}, {path: module + runsAlone}, {path: module + "c"}}
+	got := []testPackage{{path: module + "a"}, {path: module + "b"}, {path: module + runAlone[0]}, {path: module + "c"}}
 	schedule(got, string(r.durations()))
+	got = isolate(got)
 	want := []testPackage{
-		{path: module + runsAlone, shards: 1, isAlone: true},
+		{path: module + runAlone[0], shards: 1, isAlone: true},
 		{path: module + "c", shards: 2}, {path: module + "b", shards: 1}, {path: module + "a", shards: 1},
 	}
 	if !slices.Equal(got, want) {

@@ -27,7 +27,7 @@ type shard struct {
 // timeout is how long the shard may take.
 func (s shard) timeout() time.Duration {
 	if s.isAlone {
-		return time.Hour // it takes up to 40 minutes on two cores
+		return time.Hour // the symptom trials take up to 40 minutes on two cores
 	}
 	return 30 * time.Minute
 }
