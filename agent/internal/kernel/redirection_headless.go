@@ -44,7 +44,7 @@ func (l *redirectionLoop) publishHeadless() {
 	l.publisher.PublishHeadless(l.r.headless.TakeChanges())
 }
 
-// expireHeadless forgets the departed members without connections, and returns the addresses of the others.
+// expireHeadless forgets the departed members without connections, and returns the addresses of all others.
 func (r *Redirection) expireHeadless() (inUse map[netip.Addr]bool) {
 	var numbers []netip.Addr
 	for _, m := range r.headless.Departed() {
@@ -56,11 +56,7 @@ func (r *Redirection) expireHeadless() (inUse map[netip.Addr]bool) {
 	} else {
 		r.headless.Expire(used)
 	}
-	inUse = map[netip.Addr]bool{}
-	for _, m := range r.headless.Departed() {
-		inUse[m.Addr.Addr()] = true
-	}
-	return inUse
+	return r.headless.Addrs()
 }
 
 // noteHandshake proxies a pod's connections to a member again, because one that was not proxied has reached its server.

@@ -160,6 +160,22 @@ func (ms *Members) Departed() (all []redirection.Member) {
 	return all
 }
 
+// Addrs returns the addresses of all members. A current member's pod may already be deleted, because updates lag.
+func (ms *Members) Addrs() map[netip.Addr]bool {
+	ms.mu.Lock()
+	defer ms.mu.Unlock()
+	addrs := map[netip.Addr]bool{}
+	for _, s := range ms.services {
+		for _, m := range s.current {
+			addrs[m.Addr.Addr()] = true
+		}
+		for _, d := range s.departed {
+			addrs[d.Addr.Addr()] = true
+		}
+	}
+	return addrs
+}
+
 // Expire records which numbers have carried data since its last call, and forgets the departed members that are no longer
 // used.
 func (ms *Members) Expire(used map[netip.Addr]bool) {

@@ -128,3 +128,12 @@ func TestStateFile(t *testing.T) {
 		},
 	}.Run(t)
 }
+
+func TestAddrsHasCurrentAndDepartedMembers(t *testing.T) {
+	var ms headless.Members
+	update(&ms, true, 1)
+	update(&ms, true, 2)
+	if got := ms.Addrs(); len(got) != 2 || !got[member(1).Addr.Addr()] || !got[member(2).Addr.Addr()] {
+		t.Errorf("got %v, want the addresses of pods 1 and 2", got)
+	}
+}
