@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -56,8 +57,9 @@ type stream struct {
 
 	usedScopes table.IDSet // all scopes that the stream has had; guarded by Server.mu
 
-	// scopesMu orders the calls of [View.Current] with their results. It is acquired before all other locks.
-	scopesMu sync.Mutex
+	// Both goroutines can ask for the current scopes. Each question gets a number, and only the latest answer counts.
+	scopesAsked   atomic.Uint64
+	scopesApplied uint64 // guarded by mu
 
 	// mu guards all fields below. It is acquired after Server.mu.
 	mu     sync.Mutex

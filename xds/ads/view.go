@@ -270,7 +270,7 @@ func (st *stream) viewChanged() <-chan struct{} {
 // [View.Current], because the sending goroutine may have applied newer ones meanwhile.
 func (st *stream) setDemandedScopes(scopes []xds.Scope) {
 	if st.view.Current == nil {
-		st.setScopes(scopes)
+		st.setScopes(scopes, st.scopesAsked.Add(1))
 		return
 	}
 	if err := st.setCurrentScopes(); err != nil {
@@ -280,25 +280,27 @@ func (st *stream) setDemandedScopes(scopes []xds.Scope) {
 
 // setCurrentScopes applies [View.Current].
 func (st *stream) setCurrentScopes() error {
-	st.scopesMu.Lock()
-	defer st.scopesMu.Unlock()
+	question := st.scopesAsked.Add(1)
 	scopes, err := st.view.Current()
 	if err != nil {
 		return err
 	}
-	st.setScopes(scopes)
+	st.setScopes(scopes, question)
 	return nil
 }
 
-// setScopes replaces the client's scopes and queues the resources that differ.
-func (st *stream) setScopes(list []xds.Scope) {
+// setScopes replaces the client's scopes and queues the resources that differ, unless a later question was answered first.
+func (st *stream) setScopes(list []xds.Scope, question uint64) {
 	scopes := st.scopesOf(&View{Scopes: list, Demand: st.view.Demand, Fallback: st.view.Fallback})
 	st.server.mu.RLock()
 	defer st.server.mu.RUnlock()
 	st.mu.Lock()
 	defer st.mu.Unlock()
+	if question < st.scopesApplied {
+		return
+	}
 	before := st.scopes
-	st.scopes = scopes
+	st.scopes, st.scopesApplied = scopes, question
 	for t := range xds.Types() {
 		tb, ts := &st.server.table, &st.types[t]
 		var ids table.IDSet
