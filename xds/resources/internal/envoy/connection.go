@@ -51,7 +51,7 @@ const maxStreams = 100
 //
 // With its default codec, Envoy 1.40 crashes if an invalid response makes room on a full connection while another call is
 // waiting; see [isolateInvalidMessages]. Connections with a low limit are often full, so they use oghttp2. That takes
-// about a fifth more CPU time, which is too much for the others.
+// more CPU time, so the others keep the default.
 func spreadStreams(o *upstreamv3.HttpProtocolOptions, limit uint8) {
 	http2, streams := o.GetExplicitHttpConfig().GetHttp2ProtocolOptions(), min(cmp.Or(limit, maxStreams), maxStreams)
 	http2.MaxConcurrentStreams = number(uint32(streams))
