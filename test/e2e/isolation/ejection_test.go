@@ -4,6 +4,7 @@ package isolation_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"strings"
@@ -13,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
@@ -107,6 +109,56 @@ func TestConnectionFailuresLeadToTheClusterIP(t *testing.T) {
 				}
 				return err
 			})
+		})
+	}
+}
+
+// kube-proxy refuses connections while a Service has no pods, which says nothing about the time after.
+func TestClusterIPIsUsableSoonAfterAServiceHadNoPods(t *testing.T) {
+	for name, o := range map[string]options{"plain": {}, "routed": {rule: "name: all"}} {
+		t.Run(name, func(t *testing.T) {
+			n, e, services := start(t, map[string]options{"cart": o})
+			s := services["cart"]
+			clusterIP := n.ServiceObjects["cart"][0].(*corev1.Service).Spec.ClusterIP
+			setPods := func(pods ...*corev1.Pod) {
+				n.AddService("cart", pods...)
+				n.ServiceObjects["cart"][0].(*corev1.Service).Spec.ClusterIP = clusterIP
+				n.Pods = pods
+				n.Apply()
+			}
+			say := func() error {
+				_, err := s.say(testbed.WithTimeout(t))
+				return err
+			}
+			must(t, say())
+
+			for _, server := range append(s.pods, s.kubeProxy) {
+				server.Stop()
+			}
+			harness.Eventually(t, testbed.Timeout, func() error {
+				if say() == nil || !strings.Contains(e.Admin(t, "/clusters"), clusterIP+":80::health_flags::/failed_outlier_check") {
+					return errors.New("the ClusterIP is not ejected")
+				}
+				return nil
+			})
+			setPods()
+			pods := make([]*corev1.Pod, len(s.pods))
+			for i := range pods {
+				pods[i], s.pods[i] = n.Serve(fmt.Sprint("cart-2-", i), []string{cart})
+			}
+			setPods(pods...)
+			harness.Eventually(t, testbed.Timeout, say)
+
+			kubeProxy, err := demo.StartSample("kube-proxy", clusterIP+":80", []string{cart})
+			must(t, err)
+			t.Cleanup(kubeProxy.Stop)
+			n.Agent.Stop()
+			for _, pod := range s.pods {
+				pod.Stop()
+			}
+			for range 10 {
+				must(t, say())
+			}
 		})
 	}
 }

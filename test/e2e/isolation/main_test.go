@@ -47,9 +47,10 @@ var hashed = options{}.with(annotations.LoadBalancer, "hash:x-user")
 
 // service is a Service with three pods. A fourth server at its ClusterIP stands in for kube-proxy.
 type service struct {
-	conn     *grpc.ClientConn
-	pods     []*demo.Sample
-	attempts atomic.Int64 // at pods
+	conn      *grpc.ClientConn
+	pods      []*demo.Sample
+	kubeProxy *demo.Sample
+	attempts  atomic.Int64 // at pods
 }
 
 // start runs an agent and a sidecar, with a Service for each set of options.
@@ -64,7 +65,8 @@ func start(t *testing.T, all map[string]options, more ...grpc.ServerOption) (*te
 			pods, s.pods = append(pods, pod), append(s.pods, server)
 		}
 		n.AddService(name, pods...)
-		clusterIP, _, _ := strings.Cut(testbed.StartServer(t, "kube-proxy", 80, []string{cart}).Addr(), ":")
+		s.kubeProxy = testbed.StartServer(t, "kube-proxy", 80, []string{cart})
+		clusterIP, _, _ := strings.Cut(s.kubeProxy.Addr(), ":")
 		n.ServiceObjects[name][0].(*corev1.Service).Spec.ClusterIP = clusterIP
 		if o.rule != "" {
 			n.SetRoute("HTTPRoute", "prod", name, name, fmt.Sprintf("  - {%s, backendRefs: [{name: %s, port: 80}]}", o.rule, name))

@@ -76,7 +76,8 @@ type Group struct {
 	// Weight is the group's share of the priority's calls, relative to the other groups.
 	Weight uint32
 	// Region, Zone and SubZone are unique in a plan, because grpc-java would keep only the last of two equal localities.
-	// They do not depend on other groups, because Envoy reconnects to an endpoint whose locality changes.
+	// They do not depend on other groups, because Envoy reconnects to an endpoint whose locality changes. The
+	// exception is [zoneWithoutPods].
 	Region, Zone, SubZone string
 	Endpoints             []Endpoint
 	// EndpointWeights has the weight of each endpoint within the group. It is nil if they have none.

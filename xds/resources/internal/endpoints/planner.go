@@ -7,6 +7,10 @@ import (
 	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
 )
 
+// zoneWithoutPods is the zone of the ClusterIP fallback while no pod is serving, and kube-proxy refuses connections.
+// Envoy forgets an endpoint's ejection when its locality changes, so the fallback is usable again with the first pod.
+const zoneWithoutPods = "no-pods"
+
 // Planner plans the clusters of one namespace's clients on one node.
 type Planner struct {
 	Locality *Locality
@@ -65,6 +69,9 @@ func (pl Planner) Plan(c *Cluster, client Client) Plan {
 	p.Sticky = len(priorities) > 1 && priorities[1].IsLast()
 	byEndpoint := p.IsWeighted() && !picking.LeastBusy
 	for _, g := range groupsOf(priorities) {
+		if g.SubZone == clustername.FallbackLocality && g.CallsDraining {
+			g.Zone = zoneWithoutPods
+		}
 		if byEndpoint {
 			p.Groups = append(p.Groups, pl.Locality.weighEndpoints(g, picking.Generation, HasRetryBudget(p.Policy))...)
 		} else {

@@ -135,7 +135,7 @@ except:
 ---
 eds: "at/cart.shop:80/"
 clients: [v4]
-digest: "Pb9XSeRcLBk"
+digest: "CE6LAZUwAhg"
 resource:
   cluster_name: at/cart.shop:80/
   endpoints:
@@ -144,11 +144,11 @@ resource:
           health_status: HEALTHY
           metadata: {filter_metadata: {fingerpost: {owner: +fallback}}}
       load_balancing_weight: 1
-      locality: {sub_zone: fallback/cluster-ip}
+      locality: {sub_zone: fallback/cluster-ip, zone: no-pods}
 ---
 eds: "at/cart:80/"
 clients: [v4+on-demand, v4+permissive]
-digest: "Y9DNbkYtcfk"
+digest: "8vxzy6dYSQY"
 like: "at/cart.shop:80/ for v4 in fallback"
 except: {cluster_name: 'at/cart:80/'}
 ---
@@ -159,7 +159,7 @@ resource: {cluster_name: 'at/cart:80/'}
 ---
 eds: "at/cart:80/shop.Cart"
 clients: [v4+on-demand, v4+permissive]
-digest: "AL4l6QwMv9Q"
+digest: "Ttjzb1WK7WU"
 like: "at/cart.shop:80/ for v4 in fallback"
 except: {cluster_name: 'at/cart:80/shop.Cart'}
 ---
@@ -170,7 +170,7 @@ resource: {cluster_name: 'at/cart:80/shop.Cart'}
 ---
 eds: "at/stock.shop:80/"
 clients: [v4]
-digest: "SDf4-FZmMN8"
+digest: "O4LKOwjVZDk"
 resource:
   cluster_name: at/stock.shop:80/
   endpoints:
@@ -185,19 +185,19 @@ resource:
           health_status: HEALTHY
           metadata: {filter_metadata: {fingerpost: {owner: +fallback}}}
       load_balancing_weight: 1
-      locality: {sub_zone: fallback/cluster-ip}
+      locality: {sub_zone: fallback/cluster-ip, zone: no-pods}
       priority: 1
   policy: {overprovisioning_factor: 10000}
 ---
 eds: "at/stock.shop:80/shop.Stock"
 clients: [v4]
-digest: "6a65uMh23cM"
+digest: "5VALznwOv5s"
 like: "at/stock.shop:80/ for v4 in fallback"
 except: {cluster_name: 'at/stock.shop:80/shop.Stock'}
 ---
 eds: "at/stock:80/shop.Stock"
 clients: [v4+on-demand, v4+permissive]
-digest: "bz4yvuExq2M"
+digest: "k8Kp5YYrVLA"
 like: "at/stock.shop:80/ for v4 in fallback"
 except: {cluster_name: 'at/stock:80/shop.Stock'}
 ---

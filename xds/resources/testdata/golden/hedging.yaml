@@ -221,7 +221,7 @@ except: {cluster_name: 'at/cart:80/shop.Cart'}
 ---
 eds: "at/front.shop:80/"
 clients: [v2]
-digest: "dBoUKOY7ShU"
+digest: "1ays0w9jvr4"
 resource:
   cluster_name: at/front.shop:80/
   endpoints:
@@ -230,7 +230,7 @@ resource:
           health_status: HEALTHY
           metadata: {filter_metadata: {fingerpost: {owner: +fallback}}}
       load_balancing_weight: 1
-      locality: {sub_zone: fallback/cluster-ip}
+      locality: {sub_zone: fallback/cluster-ip, zone: no-pods}
 ---
 eds: "backend/shop/cart/80"
 clients: [v2, v4+redirect, v4+redirect+permissive]
