@@ -97,7 +97,8 @@ func TestCallsThatNameTheServiceAreBalanced(t *testing.T) {
 	}
 }
 
-// Envoy cannot refuse a call in a way that makes gRPC repeat it, so the call that finds the pod dead is lost.
+// Envoy cannot refuse a call in a way that makes gRPC repeat it, so the call that finds the pod dead is lost. So are the
+// calls that begin before its response brings the GOAWAY.
 func TestClientThatDialsAddressesLeavesADeadPod(t *testing.T) {
 	for _, p := range []path{plaintext, encrypted} {
 		t.Run(string(p), func(t *testing.T) {
@@ -111,11 +112,12 @@ func TestClientThatDialsAddressesLeavesADeadPod(t *testing.T) {
 				t.Helper()
 				for i, c := range clients {
 					got, control := c.since(from), controls[i].since(from)
-					t.Logf("%s, %s: %d of %d calls failed, and %d of the control", event, c.worker.Name, len(got.failed), got.calls, len(control.failed))
+					t.Logf("%s, %s: %d of %d calls failed (%d with the first), and %d of the control",
+						event, c.worker.Name, len(got.failed), got.calls, got.failedTogether, len(control.failed))
 					if p == plaintext {
 						resets[i] += deaths * lostByAReset
 					}
-					excess := max(len(got.failed)-len(control.failed)-deaths, 0)
+					excess := max(len(got.failed)-len(control.failed)-deaths*(1+got.failedTogether), 0)
 					if excess > resets[i] {
 						t.Errorf("%s, %s: %s", event, c, got)
 					}
