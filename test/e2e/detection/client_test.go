@@ -30,8 +30,9 @@ type client struct {
 
 	// mu guards the fields below.
 	mu                 sync.Mutex
-	direct, redirected int      // connections
-	answers            []string // the pod of each successful call
+	direct, redirected int       // connections
+	redirectedAt       time.Time // the last connection
+	answers            []string  // the pod of each successful call
 	errors             []error
 }
 
@@ -51,6 +52,7 @@ func (c *client) dial(ctx context.Context, _ string) (net.Conn, error) {
 	defer c.mu.Unlock()
 	if conn.LocalAddr().(*net.TCPAddr).IP.IsLoopback() {
 		c.redirected++
+		c.redirectedAt = time.Now()
 	} else {
 		c.direct++
 	}

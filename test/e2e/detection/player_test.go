@@ -181,7 +181,7 @@ func (p *player) check(t *testing.T) {
 		wasResetInAPause := c.mayPause && c.direct == 1 && c.redirected == 1
 		hasReconnected := c.direct+c.redirected != 1 && !wasResetInAPause
 		mayLose := 0
-		if wasResetInAPause && p.w.wasStalled {
+		if wasResetInAPause && p.w.stalledAround(c.redirectedAt) {
 			mayLose = 1 // a client that resumes starts its next call before it notices the reset
 		}
 		if len(c.errors) > mayLose || hasReconnected || (c.redirected > 0 && !mayBeRedirected) {

@@ -4,6 +4,7 @@ package detection_test
 
 import (
 	"fmt"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -31,8 +32,9 @@ type world struct {
 	finish     func() // ends all clients, and waits for them
 	clients    sync.WaitGroup
 	detectedAt time.Time // the last port
-	// wasStalled is set if this process has stopped for as long as the agent takes for a pause. Read it after finish.
-	wasStalled bool
+	// stalls has the times at which this process resumed, after it had stopped for as long as the agent takes for a pause.
+	// Read it after finish.
+	stalls []time.Time
 }
 
 func newWorld(t *testing.T) *world {
@@ -70,8 +72,15 @@ func newWorld(t *testing.T) *world {
 func (w *world) watchStalls() {
 	const tick, stall = 10 * time.Millisecond, 100 * time.Millisecond
 	for last := time.Now(); w.pause(tick); last = time.Now() {
-		w.wasStalled = w.wasStalled || time.Since(last) > stall
+		if time.Since(last) > stall {
+			w.stalls = append(w.stalls, time.Now())
+		}
 	}
+}
+
+// stalledAround reports whether a stall ended within a second of at.
+func (w *world) stalledAround(at time.Time) bool {
+	return slices.ContainsFunc(w.stalls, func(end time.Time) bool { return end.Sub(at).Abs() < time.Second })
 }
 
 // outlastResets waits until the agent would have reset any connection that it is going to reset. No event marks a reset
