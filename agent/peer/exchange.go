@@ -91,8 +91,9 @@ type Exchange struct {
 	members        *memberSet // nil before SetMembers
 	membersSince   time.Time
 	nodesChangedAt time.Time
-	synced         bool // the initial sync is complete, or no peer responds
-	ready          bool // this agent may collect: it is synced and membership is stable
+	keyPublishedAt time.Time // zero until this agent's key is visible to peers
+	synced         bool      // the initial sync is complete, or there is no peer
+	ready          bool      // this agent may collect: it is synced and membership is stable
 
 	// The owners' records. Each record in recent is sent to each peer once.
 	records      map[ownerKey]*Record
@@ -285,8 +286,12 @@ func (x *Exchange) updateReady(now time.Time) {
 	if x.ready || x.members == nil {
 		return
 	}
+	if x.keyPublishedAt.IsZero() && x.isKeyPublishedLocked() {
+		x.keyPublishedAt = now
+	}
 	waited := now.Sub(x.membersSince)
-	synced := x.synced || waited >= firstSyncTimeout && x.isKeyPublishedLocked()
+	hasTimedOut := !x.keyPublishedAt.IsZero() && now.Sub(x.keyPublishedAt) >= firstSyncTimeout
+	synced := x.synced || hasTimedOut
 	if (!synced || now.Sub(x.nodesChangedAt) < stableTime) && waited < maxStableWait {
 		return
 	}

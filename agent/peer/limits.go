@@ -31,6 +31,7 @@ const (
 // Delays before this agent may collect. It waits for the initial sync and for stable membership, because agents that
 // see different members disagree on who is responsible.
 const (
+	// firstSyncTimeout begins when this agent sees its key. Peers may see it later, so it outlasts their first backoff.
 	firstSyncTimeout = 3 * time.Second
 	stableTime       = 2 * time.Second
 	maxStableWait    = 10 * time.Second // overall limit for both

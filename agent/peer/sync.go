@@ -89,9 +89,6 @@ func (x *Exchange) updateSyncs(ctx context.Context, running *sync.WaitGroup) {
 			x.nextSyncUpdate = p.backoffUntil
 		}
 	}
-	if len(sources) == 0 && len(members.ring) > 1 {
-		x.synced = true // no peer is responding
-	}
 	for node, s := range x.syncs {
 		if !slices.ContainsFunc(sources, func(m Member) bool { return m.Node == node }) {
 			s.cancel()

@@ -1,12 +1,17 @@
 package peer_test
 
 import (
+	"context"
 	"fmt"
 	"net/netip"
 	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/fingerpost/fingerpost/agent/collect"
 	"github.com/fingerpost/fingerpost/agent/peer"
@@ -252,6 +257,52 @@ func TestNewAgentLearnsWhatARemovedNodeCollected(t *testing.T) {
 		}
 		if got := w.collectsOf("a"); len(got) != 1 {
 			t.Errorf("collected by %v", got)
+		}
+		w.stop()
+	})
+}
+
+// slowToTrust is the network of an agent whose key its peers see only at a later time.
+type slowToTrust struct {
+	memoryNetwork
+	from time.Time
+}
+
+func (n slowToTrust) Sync(ctx context.Context, to peer.Member) (peer.ClientStream, error) {
+	if time.Now().Before(n.from) {
+		return nil, status.Error(codes.Unavailable, "unknown key")
+	}
+	return n.memoryNetwork.Sync(ctx, to)
+}
+
+// An agent may see its own new key a moment before its peers do, so that they all refuse its first stream.
+func TestAgentThatIsRefusedAtFirstCollectsNothingAgain(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
+		const owners, publishing = 20, 1900 * time.Millisecond
+		w := newMemoryCluster()
+		first, second := w.add(t, "n0"), w.add(t, "n1")
+		var pods []*nodecache.Pod
+		for i := range owners {
+			pods = append(pods, memPod(fmt.Sprint("o", i), "n0"), memPod(fmt.Sprint("o", i), "n2"))
+		}
+		w.applyPods(pods...)
+		w.setMembers()
+		time.Sleep(7 * time.Second)
+
+		late := w.add(t, "n2")
+		late.stop()
+		late.metrics = prometheus.NewRegistry()
+		late.start(t, peer.Options{Network: slowToTrust{memoryNetwork{w, "n2"}, time.Now().Add(publishing + 100*time.Millisecond)}})
+		late.dir.UpsertPods(pods)
+		late.exchange.SetMembers([]peer.Member{first.asMember(), second.asMember(), {Node: "n2"}})
+		time.Sleep(publishing)
+		w.setMembers()
+		time.Sleep(8 * time.Second)
+		for i := range owners {
+			owner := fmt.Sprint("o", i)
+			if by, err := w.collectsOf(owner), checkKnown(w.agents, owner); len(by) != 1 || err != nil {
+				t.Errorf("%s was collected by %v: %v", owner, by, err)
+			}
 		}
 		w.stop()
 	})
