@@ -1,5 +1,5 @@
 apiVersion: gateway.networking.k8s.io/v1
-date: "2027-01-04T10:38:46Z"
+date: "2027-01-06T07:00:31Z"
 gatewayAPIChannel: standard
 gatewayAPIVersion: v1.6.3
 implementation:
@@ -8,7 +8,7 @@ implementation:
   organization: fingerpost
   project: fingerpost
   url: https://github.com/fingerpost/fingerpost
-  version: c6c6f063
+  version: aaa42e6d
 kind: ConformanceReport
 mode: default
 profiles:
