@@ -20,6 +20,7 @@ const maxOverhead = 0.10
 func compareCosts(figures map[string]float64) (results []result) {
 	for _, c := range []struct{ name, way, baseline string }{
 		{"tls", "tls", "pair"}, {"tls-to-plaintext", "tls", "plaintext"}, {"plaintext", "plaintext", "minimal"},
+		{"low-stream-limit", "limited", "plaintext"},
 		{"tls-noise", "pair-again", "pair"}, {"plaintext-noise", "minimal-again", "minimal"},
 	} {
 		for _, f := range []struct{ name, unit string }{{"/p50", "us"}, {"/p99", "us"}, {"/cpu", "us"}, {"/memory", "MB"}} {

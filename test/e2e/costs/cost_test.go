@@ -21,7 +21,10 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/mtlsfixture"
@@ -48,6 +51,7 @@ type way struct {
 //
 //	tls                      two sidecars in strict mode, with call metrics on both sides
 //	plaintext                one sidecar
+//	limited                  the same, with the HTTP/2 codec for servers that have a low stream limit
 //	pair, pair-again         two minimal Envoys with mTLS: a listener, a route and a static cluster each
 //	minimal, minimal-again   one such Envoy, in plaintext
 //	direct                   no proxy, in plaintext
@@ -55,6 +59,7 @@ func TestCost(t *testing.T) {
 	compareWays(t, func(n *testbed.TLSNode) []measurer {
 		ways := []*way{
 			sidecarWay(n, "tls", mtls.Strict), sidecarWay(n, "plaintext", mtls.Disabled),
+			sidecarWay(n, "limited", mtls.Disabled, limitStreams),
 			staticWay(n, "pair", true), staticWay(n, "pair-again", true),
 			staticWay(n, "minimal", false), staticWay(n, "minimal-again", false),
 			directWay(n),
@@ -64,13 +69,21 @@ func TestCost(t *testing.T) {
 			testbed.WaitAnsweredBy(n.T, w.conn, w.service, w.name+"-1-server")
 			all = append(all, w)
 		}
-		for _, w := range ways[:2] {
+		for _, w := range ways[:3] {
 			if clusters := w.envoys[len(w.envoys)-1].Admin(n.T, "/clusters"); !strings.Contains(clusters, sharedSuffix+"::") {
 				n.T.Fatalf("%s: the calls do not use a shared cluster:\n%s", w.name, clusters)
 			}
 		}
+		if !strings.Contains(ways[2].envoys[0].Admin(n.T, "/config_dump"), `"use_oghttp2_codec": true`) {
+			n.T.Fatal("limited: the sidecar uses the default codec")
+		}
 		return all
 	})
+}
+
+// limitStreams sets the highest limit that changes the codec, so that all calls still share a connection.
+func limitStreams(p *corev1.Pod) {
+	metav1.SetMetaDataAnnotation(&p.ObjectMeta, annotations.StreamsPerConnection, "99")
 }
 
 // sharedSuffix ends the name of the cluster for all gRPC calls to a redirected destination.
@@ -177,8 +190,8 @@ func envoyCPU(t *testing.T, envoys ...*harness.Envoy) (sum time.Duration) {
 	return sum
 }
 
-func sidecarWay(n *testbed.TLSNode, name, mode string) *way {
-	server := n.NewPod(name+"-1-server", mode)
+func sidecarWay(n *testbed.TLSNode, name, mode string, serverEdits ...func(*corev1.Pod)) *way {
+	server := n.NewPod(name+"-1-server", mode, serverEdits...)
 	w := &way{name: name, service: "shop.v1." + name, server: server}
 	if mode != mtls.Disabled {
 		w.envoys = append(w.envoys, server.StartSidecar().Sidecar.Envoy)
