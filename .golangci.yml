@@ -11,8 +11,8 @@ linters:
     - staticcheck
     - unused
   exclusions:
-    # errcheck ignores errors from Close, Flush and printing to a terminal. There are no other exclusions, here or in
-    # comments.
+    # errcheck ignores errors from Close, Flush and printing to a terminal. Any other exclusion is a nolint
+    # comment with a reason.
     presets:
       - std-error-handling
 formatters:

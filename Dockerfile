@@ -1,6 +1,6 @@
 # make image ARCHS=host builds the same image without Docker. The binary is reproducible for the same sources, VERSION
 # and Go version. So is the image, when built by BuildKit with the timestamps that make image-docker sets.
-ARG BUILDER=golang:1.26.8
+ARG BUILDER=golang:1.27.5
 FROM ${BUILDER} AS build
 WORKDIR /src
 COPY go.mod go.sum ./

@@ -144,4 +144,5 @@ type RouteSession struct {
 	// Header is set if the session is identified by a header, in both requests and responses, instead of a cookie.
 	Header bool
 	TTL    time.Duration // cookie lifetime; 0 means a session cookie
+	Path   string        // the cookie's Path attribute; empty means "/"
 }

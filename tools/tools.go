@@ -5,8 +5,8 @@
 // Fingerpost's module does not depend on it. Programs of other languages are pinned by the lock files of
 // those languages, and Python's wheels by a requirements.txt with checksums.
 //
-// The larger tools use the main module's versions of client-go, gRPC and their dependencies, so that each package is
-// compiled once. Their go.mod files exclude newer versions where necessary.
+// The larger tools use the main module's version of gRPC and the API server's version of client-go, so that they share
+// their compiled packages.
 package tools
 
 import (
@@ -98,27 +98,27 @@ const (
 )
 
 const (
-	kubeVersion   = "v1.37.2" // also in openapi/modules.sum
-	etcdVersion   = "v3.7.3"
+	kubeVersion   = "v1.37.3" // also in openapi/modules.sum
+	etcdVersion   = "v3.7.5"
 	envoyVersion  = "1.40.2"
-	lintVersion   = "v2.12.2"
-	echoVersion   = "v1.6.3"
-	istioVersion  = "v0.0.0-20260827124520-eed52ebb66ad" // of the module; it has no releases
+	lintVersion   = "v2.16.0"
+	echoVersion   = "v0.2.0"
+	istioVersion  = "v0.0.0-20261107013529-19cc19624069" // of the module; it has no releases
 	curlVersion   = "v1.9.3"
 	grpcioVersion = "1.86.1"
 	jsVersion     = "1.14.7"
 	jsXDSVersion  = "1.14.1"
-	javaVersion   = "1.85.1"
-	tonicVersion  = "0.14.9+2" // of the library, and a number for main.rs
-	promVersion   = "v0.316.0" // of the module; the release is v3.16.0
-	otelVersion   = "v1.85.0"  // of gRPC
+	javaVersion   = "1.86.0"
+	tonicVersion  = "0.14.11+2" // of the library, and a number for main.rs
+	promVersion   = "v0.316.0"  // of the module; the release is v3.16.0
+	otelVersion   = "v1.86.0"   // of gRPC
 
 	actionlintVersion = "v1.7.12"
 	ruffVersion       = "0.17.8"
-	shellCheckVersion = "0.11.0.1"
-	eslintVersion     = "9.39.5" // the last major version that Debian 12's Node.js runs
+	shellCheckVersion = "0.12.0.1"
+	eslintVersion     = "10.17.0"
 	typescriptVersion = "7.1.2"
-	dagreVersion      = "3.1.3"
+	dagreVersion      = "3.1.5"
 
 	// Before 1.36, pods are injected by the webhook instead of the admission policy.
 	kube134Version = "v1.34.3"
@@ -131,7 +131,7 @@ const (
 	corednsVersion    = "v1.14.6"
 	// The version in the pinned kubectl, so that tests read the same objects as kubectl apply -k applies.
 	kustomizeVersion = "v5.8.1"
-	helmVersion      = "v4.3.2"
+	helmVersion      = "v4.3.3"
 	helm3Version     = "v3.19.0"
 )
 
@@ -154,7 +154,7 @@ var all = []Tool{
 	{"helm", helmVersion, TestAll, "pins/helm", "helm.sh/helm/v4/cmd/helm"},
 	{"helm-sdk", helmVersion, TestAll, "pins/helm", "github.com/fingerpost/fingerpost/tools/helm/sdk"},
 	{"helm3", helm3Version, TestAll, "pins/helm3", "helm.sh/helm/v3/cmd/helm"},
-	{"echo-basic", echoVersion, TestAll, "pins/echo", "sigs.k8s.io/gateway-api/conformance/echo-basic"},
+	{"echo-basic", echoVersion, TestAll, "pins/echo", "sigs.k8s.io/gateway-api-conformance-images/echo-basic"},
 	{EchoClient, istioVersion, TestAll, "pins/echo-advanced", "istio.io/istio/pkg/test/echo/cmd/client"},
 	{EchoServer, istioVersion, TestAll, "pins/echo-advanced", "istio.io/istio/pkg/test/echo/cmd/server"},
 	{"grpcurl", curlVersion, TestAll, "pins/grpcurl", "github.com/fullstorydev/grpcurl/cmd/grpcurl"},

@@ -104,6 +104,7 @@ func TestLargeToolsShareTheMainModulesDependencies(t *testing.T) {
 		return required
 	}
 	want := versions("..")
+	want["k8s.io/client-go"] = versions("pins/kube")["k8s.io/client-go"] // the API server needs its own version
 	for _, dir := range []string{"kube", "etcd", "helm", "echo", "echo-advanced", "grpcurl"} {
 		got := versions("pins/" + dir)
 		for _, module := range []string{

@@ -23,8 +23,11 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6 # caches modules and compiled packages
         with:
-          go-version: 1.26.x
+          go-version: 1.27.x
           check-latest: true
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
       - run: make test
 
   gate:

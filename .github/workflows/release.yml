@@ -31,7 +31,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: 1.26.x
+          go-version: 1.27.x
           check-latest: true
           cache: false # signed binaries must not come from another workflow's cache
       - uses: sigstore/cosign-installer@v4.1.2

@@ -59,8 +59,11 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: 1.26.x
+          go-version: 1.27.x
           check-latest: true
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
       - name: Prepare the runner
         run: |
           sudo rm -rf /usr/local/lib/android /usr/share/dotnet
@@ -80,7 +83,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: 1.26.x
+          go-version: 1.27.x
           check-latest: true
       - run: make fuzz FUZZTIME=3m
       - if: failure()
@@ -98,7 +101,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: 1.26.x
+          go-version: 1.27.x
           check-latest: true
       - run: make vulncheck
 
@@ -111,6 +114,6 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: 1.26.x
+          go-version: 1.27.x
           check-latest: true
       - run: go run ./tools/envoycheck

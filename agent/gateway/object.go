@@ -10,7 +10,6 @@
 package gateway
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/json"
 	"fmt"
@@ -138,33 +137,17 @@ func Decode(kind string, data []byte) (*Object, error) {
 	default:
 		o.Err = fmt.Errorf("unsupported kind %q", kind)
 	}
+	if o.Route != nil {
+		o.Err = readSessions(data, o.Route)
+	}
 	if o.Err != nil {
+		o.Route = nil
 		o.Err = fmt.Errorf("invalid spec: %s", format.OneLine(o.Err))
 	} else if o.Route != nil {
-		noteIdleTimeouts(data, o.Route)
 		o.Route.Ignored = annotations.Join(annotations.CheckRoute(&metav1.ObjectMeta{Labels: m.Labels, Annotations: m.Annotations}))
 		o.Said = agentStatusDigest(m.Namespace, head.Status)
 	}
 	return o, nil
-}
-
-// noteIdleTimeouts reports sessionPersistence.idleTimeout, which only the CRDs before Gateway API 1.6 have.
-func noteIdleTimeouts(data []byte, r *nodecache.Route) {
-	var spec struct {
-		Rules []struct {
-			Session struct {
-				IdleTimeout any `json:"idleTimeout"`
-			} `json:"sessionPersistence"`
-		} `json:"rules"`
-	}
-	if !bytes.Contains(data, []byte(`"idleTimeout"`)) || decodeSpec(data, &spec) != nil {
-		return
-	}
-	for i := range min(len(spec.Rules), len(r.Rules)) {
-		if spec.Rules[i].Session.IdleTimeout != nil {
-			ignore(&r.Rules[i], "sessionPersistence.idleTimeout", "idle timeouts are not supported")
-		}
-	}
 }
 
 func decodeSpec[T any](data []byte, spec *T) error {

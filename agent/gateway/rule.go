@@ -72,7 +72,6 @@ func httpRule(namespace string, in *gatewayv1.HTTPRouteRule) nodecache.RouteRule
 		readBackendFilters(&rule, &b, ref.Filters, httpFilter)
 		rule.Backends = append(rule.Backends, b)
 	}
-	readSession(&rule, in.SessionPersistence)
 	if t := in.Timeouts; t != nil {
 		rule.Timeout = duration(&rule, "timeouts.request", t.Request, -1)
 		rule.BackendTimeout = duration(&rule, "timeouts.backendRequest", t.BackendRequest, -1)
@@ -99,53 +98,7 @@ func grpcRule(namespace string, in *gatewayv1.GRPCRouteRule) nodecache.RouteRule
 		readBackendFilters(&rule, &b, ref.Filters, grpcFilter)
 		rule.Backends = append(rule.Backends, b)
 	}
-	readSession(&rule, in.SessionPersistence)
 	return rule
-}
-
-// readSession converts a rule's session persistence. The rule's backends must already be set.
-func readSession(rule *nodecache.RouteRule, in *gatewayv1.SessionPersistence) {
-	if in == nil {
-		return
-	}
-	const part = "sessionPersistence"
-	s := &nodecache.RouteSession{
-		Name: ptr.Deref(in.SessionName, ""),
-		TTL:  duration(rule, part+".absoluteTimeout", in.AbsoluteTimeout, 0),
-	}
-	lifetime := gatewayv1.SessionCookieLifetimeType
-	if in.CookieConfig != nil {
-		lifetime = ptr.Deref(in.CookieConfig.LifetimeType, lifetime)
-	}
-	isPermanent := lifetime == gatewayv1.PermanentCookieLifetimeType
-	switch t := ptr.Deref(in.Type, gatewayv1.CookieBasedSessionPersistence); t {
-	case gatewayv1.CookieBasedSessionPersistence:
-	case gatewayv1.HeaderBasedSessionPersistence:
-		s.Header, isPermanent = true, false
-	default:
-		ignore(rule, part, "unsupported type %q", t)
-		return
-	}
-	var backends int
-	for _, b := range rule.Backends {
-		if b.Weight > 0 {
-			backends++
-		}
-	}
-	switch {
-	case s.Name != "" && !isToken(s.Name):
-		ignore(rule, part, "invalid sessionName %q", s.Name)
-		return
-	case backends > 1:
-		ignore(rule, part, "it supports only one backend, found %d", backends)
-		return
-	case isPermanent && s.TTL == 0:
-		ignore(rule, part+".cookieConfig", "a permanent cookie requires absoluteTimeout")
-	case !isPermanent && s.TTL > 0:
-		ignore(rule, part+".absoluteTimeout", "it requires a permanent cookie")
-		s.TTL = 0
-	}
-	rule.Session = s
 }
 
 // duration parses a GEP-2257 duration, which is a non-negative Go duration.

@@ -215,7 +215,8 @@ func noteUnmatched(workloads []*workload) {
 	accounts := unmatched.NewAccounts(unmatched.Manifests)
 	for _, w := range workloads {
 		if spec := &w.template.Spec; w.skipped == "" {
-			accounts.Add(w.namespace, cmp.Or(spec.ServiceAccountName, spec.DeprecatedServiceAccount, "default"), w.name)
+			alias := spec.DeprecatedServiceAccount //nolint:staticcheck // the API server still accepts it in manifests
+			accounts.Add(w.namespace, cmp.Or(spec.ServiceAccountName, alias, "default"), w.name)
 		}
 	}
 	for _, w := range workloads {

@@ -56,7 +56,7 @@ func TestUnreadablePolicyPermitsNothing(t *testing.T) {
 		{"grpc:", "ports: [], grpc:", "ports is empty", authz.Allowed},
 		{"grpc:", "ports: [0], grpc:", "invalid port 0: must be between 1 and 65535", authz.Allowed},
 		{"grpc:", "ports: [80, 65536], grpc:", "invalid port 65536", authz.Allowed},
-		{"grpc:", "ports: [sql], grpc:", "rules.ports", authz.Allowed},
+		{"grpc:", "ports: [sql], grpc:", "rules.0.ports.0", authz.Allowed},
 		{"ALLOW", "DENY", "must be ALLOW", authz.Allowed},
 		{"Enforce", "shadow", "must be Enforce or Shadow", authz.Allowed},
 		{"type: Workload", "type: ServiceAccount", "a source must have either", authz.Allowed},

@@ -18,17 +18,13 @@ type condaPackage struct {
 	sha256 string // of the binary
 }
 
-// condaPackages are keyed by tool. conda-forge lacks the pinned etcd, Helm 4, Prometheus and newest Kubernetes.
+// condaPackages are keyed by tool. conda-forge lacks the pinned etcd, Helm 4, Prometheus, golangci-lint and
+// newest Kubernetes.
 var condaPackages = map[string]condaPackage{
 	"actionlint": {
 		spec:   "actionlint=1.7.12=h8bc977c_0",
 		binary: "actionlint",
 		sha256: "0aab8d3b74827d79766c1516a1d1d21b590565ee2a4f74ef902c7caec4daaeba",
-	},
-	"golangci-lint": {
-		spec:   "golangci-lint=2.12.2=hfc2019e_0",
-		binary: "golangci-lint",
-		sha256: "3463f23919b438a56e9d25d9ee8e32c01a301036111a4786128a50e5ca402247",
 	},
 	"grpcurl": {
 		spec:   "grpcurl=1.9.3=ha8f183a_1",

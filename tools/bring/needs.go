@@ -53,19 +53,27 @@ var needs = []need{
 		always: []string{testAll}, check: runs("sh", "-c", "${CC:-gcc} -E -include stdlib.h -x c /dev/null"),
 	},
 	{
-		name: "Python 3.10 to 3.14 with pip", debian: "python3 python3-pip",
+		name: "Python 3.15 or newer with pip", remedy: "install Python: https://www.python.org/downloads",
 		toInstall: []string{"envoy", tools.Envoy137, tools.Envoy138, tools.Envoy139, tools.Grpcio, oldestGrpcio, "ruff", "shellcheck"},
-		check: version("3.10", "3.14", "python3", "-c", `import sys
+		check: version("3.15", "", "python3", "-c", `import sys
 try: import pip, venv
 except ImportError as e: sys.exit(e)
 print(sys.version)`),
 	},
 	{
-		name: "Node.js 18 or newer", debian: "nodejs",
-		always: []string{testAll, lint}, check: version("18", "", "node", "--version"),
+		name: "a second Python, 3.10 to 3.13 (for the oldest supported grpcio)", debian: "python3",
+		toInstall: []string{oldestGrpcio},
+		check: func(ctx context.Context) error {
+			_, err := findOlderPython(ctx)
+			return err
+		},
 	},
 	{
-		name: "npm", debian: "npm",
+		name: "Node.js 26 or newer", remedy: "install Node.js: https://nodejs.org",
+		always: []string{testAll, lint}, check: version("26", "", "node", "--version"),
+	},
+	{
+		name: "npm", remedy: "install Node.js, which includes npm: https://nodejs.org",
 		toInstall: []string{tools.GrpcJS, tools.GrpcJSXDS, oldestGrpcJSXDS, "eslint", "typescript", tools.Dagre},
 		check:     programs("npm"),
 	},
@@ -74,16 +82,17 @@ print(sys.version)`),
 		always: []string{testAll}, check: programs("chromium"),
 	},
 	{
-		name: "JDK 17 or newer", debian: "default-jdk-headless",
-		always: []string{testAll}, check: version("17", "", "java", "--describe-module", "jdk.compiler"),
+		name: "JDK 25 or newer", remedy: "install a JDK: https://adoptium.net",
+		always: []string{testAll}, check: version("25", "", "java", "--describe-module", "jdk.compiler"),
 	},
 	{
-		name: "Maven", debian: "maven",
-		toInstall: []string{tools.GrpcJava, tools.GrpcJavaXDS, oldestGrpcJavaXDS}, check: programs("mvn"),
+		name: "Maven 3.10 or newer", remedy: "install Maven: https://maven.apache.org",
+		toInstall: []string{tools.GrpcJava, tools.GrpcJavaXDS, oldestGrpcJavaXDS},
+		check:     version("3.10", "", "mvn", "--batch-mode", "--version"),
 	},
 	{
-		name: "cargo 1.88 or newer", remedy: "install Rust with rustup: https://rustup.rs",
-		toInstall: []string{tools.Tonic}, check: version("1.88", "", "cargo", "--version"),
+		name: "cargo 1.100 or newer", remedy: "install Rust with rustup: https://rustup.rs",
+		toInstall: []string{tools.Tonic}, check: version("1.100", "", "cargo", "--version"),
 	},
 	{
 		name: "APT (to unpack Debian's PostgreSQL, Redis and nginx)", debian: "apt",
@@ -135,12 +144,12 @@ print(sys.version)`),
 		always: []string{guest}, check: programs("secilc"),
 	},
 	{
-		name: "clang 14", debian: "clang-14",
-		always: []string{generate}, check: version("14", "14", "sh", "-c", "clang-14 --version || clang --version"),
+		name: "clang 22", debian: "clang-22",
+		always: []string{generate}, check: version("22", "22", "sh", "-c", "clang-22 --version || clang --version"),
 	},
 	{
-		name: "llvm-strip 14", debian: "llvm-14",
-		always: []string{generate}, check: version("14", "14", "sh", "-c", "llvm-strip-14 --version || llvm-strip --version"),
+		name: "llvm-strip 22", debian: "llvm-22",
+		always: []string{generate}, check: version("22", "22", "sh", "-c", "llvm-strip-22 --version || llvm-strip --version"),
 	},
 	{
 		name: "headers of libbpf", debian: "libbpf-dev",

@@ -53,24 +53,24 @@ func TestOneMessageNamesAllThatIsMissing(t *testing.T) {
 }
 
 func TestVersionsOutsideTheRangeAreMissing(t *testing.T) {
-	all := map[string]string{"make": "", "git": "", "ip": "", "ss": "", "npm": "", "mvn": "", "sh": "", "chromium": "",
+	all := map[string]string{"make": "", "git": "", "ip": "", "ss": "", "npm": "", "sh": "", "chromium": "",
 		"apt-get": "", "apt-cache": "", "dpkg-deb": ""}
 	for _, row := range []struct {
 		program, output string
 		lacks           string // empty: nothing
 	}{
-		{"cargo", "cargo 1.88.0 (873a06493 2025-05-10)", ""},
-		{"cargo", "cargo 1.100.0", ""},
-		{"cargo", "cargo 1.87.0", "cargo 1.88 or newer"},
-		{"node", "v18.20.4", ""},
-		{"node", "v12.22.9", "Node.js 18 or newer"},
-		{"java", "jdk.compiler@21", ""},
-		{"java", "jdk.compiler@11.0.25", "JDK 17 or newer"},
-		{"python3", "3.14.2 (main)", ""},
-		{"python3", "3.9.2 (default)", "Python 3.10 to 3.14 with pip"},
-		{"python3", "3.15.0", "Python 3.10 to 3.14 with pip"},
+		{"cargo", "cargo 1.100.1 (3acc79c0c 2026-11-05)", ""},
+		{"cargo", "cargo 1.99.0", "cargo 1.100 or newer"},
+		{"node", "v26.15.1", ""},
+		{"node", "v18.20.4", "Node.js 26 or newer"},
+		{"java", "jdk.compiler@26", ""},
+		{"java", "jdk.compiler@17.0.15", "JDK 25 or newer"},
+		{"mvn", "Apache Maven 3.8.7", "Maven 3.10 or newer"},
+		{"python3", "3.16.0 (main)", ""},
+		{"python3", "3.9.2 (default)", "Python 3.15 or newer with pip"},
 	} {
-		outputs := map[string]string{"cargo": "1.90", "node": "v22", "java": "jdk.compiler@17.0.15", "python3": "3.11.2"}
+		outputs := map[string]string{"cargo": "1.100", "node": "v26", "java": "jdk.compiler@25.0.3", "python3": "3.15.1",
+			"python3.11": "", "mvn": "Apache Maven 3.10.3"}
 		for name, line := range all {
 			outputs[name] = line
 		}
@@ -89,7 +89,7 @@ func TestVersionsOutsideTheRangeAreMissing(t *testing.T) {
 }
 
 func TestFirstTierNeedsOnlyMakeAndPython(t *testing.T) {
-	stubs(t, map[string]string{"make": "", "python3": "3.11.2"})
+	stubs(t, map[string]string{"make": "", "python3": "3.15.1"})
 	absent, err := findTools([]string{test})
 	if err != nil {
 		t.Fatal(err)

@@ -58,12 +58,20 @@ func fetchFromWheel(ctx context.Context, t tools.Tool, name, want, dst string) e
 // fetchPython creates a virtual environment with the wheels of the tool's requirements.txt. dst is the interpreter in
 // the environment.
 func fetchPython(ctx context.Context, t tools.Tool, dst string) error {
+	python := "python3"
+	var err error
+	if t.Name == oldestGrpcio {
+		python, err = findOlderPython(ctx)
+		if err != nil {
+			return fmt.Errorf("find Python 3.10 to 3.13: %w", err)
+		}
+	}
 	// The environment works only with one version of Python, so it links to the interpreter with the version in
 	// its name. After an upgrade of Python the link is broken, and the tool is installed again.
 	const resolve = "import os, sys; print(os.path.realpath(sys.executable))"
-	out, err := exec.CommandContext(ctx, "python3", "-c", resolve).Output()
+	out, err := exec.CommandContext(ctx, python, "-c", resolve).Output()
 	if err != nil {
-		return fmt.Errorf("python3: %w", err)
+		return fmt.Errorf("%s: %w", python, err)
 	}
 	return replaceDir(filepath.Dir(filepath.Dir(dst)), func(dir string) error {
 		// The environment has no pip, since Debian has the files for that in a separate package.
@@ -72,6 +80,20 @@ func fetchPython(ctx context.Context, t tools.Tool, dst string) error {
 		}
 		return pip(ctx, t, "--python", filepath.Join(dir, "bin", "python3"), "install")
 	})
+}
+
+// findOlderPython returns an interpreter for which the oldest supported grpcio has wheels, or exec.ErrNotFound.
+func findOlderPython(ctx context.Context) (string, error) {
+	for _, name := range []string{"python3.13", "python3.12", "python3.11", "python3.10"} {
+		for _, dir := range filepath.SplitList(os.Getenv("PATH")) {
+			// Version managers put shims in PATH that fail unless their version is selected.
+			python := filepath.Join(dir, name)
+			if exec.CommandContext(ctx, python, "-c", "import venv").Run() == nil {
+				return python, nil
+			}
+		}
+	}
+	return "", exec.ErrNotFound
 }
 
 // pip runs pip with the tool's requirements.txt, which has checksums.

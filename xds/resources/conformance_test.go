@@ -114,7 +114,6 @@ func TestConformanceGrantThatGoesRevokes(t *testing.T) {
 func conformanceModule(t *testing.T) string {
 	t.Helper()
 	cmd := exec.Command("go", "mod", "download", "-json", "sigs.k8s.io/gateway-api/conformance")
-	cmd.Dir = filepath.Join("..", "..", "tools", "pins", "echo")
 	out, err := cmd.Output()
 	var module struct{ Dir, Error string }
 	if err == nil {

@@ -216,6 +216,8 @@ func (g *routeGenerator) oddRule(kind string) object {
 		"sessionPersistence": g.some(object{
 			"type": "Header", "sessionName": g.headerName(), "absoluteTimeout": g.duration(),
 			"cookieConfig": object{"lifetimeType": "Permanent"},
+			"cookie":       g.some(object{"name": g.headerName(), "path": g.text("/shop"), "lifetimeType": "Permanent"}),
+			"header":       object{"name": g.headerName()},
 		}),
 	})
 	match := g.match()

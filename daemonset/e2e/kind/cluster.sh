@@ -190,7 +190,7 @@ check_version() {
 
 up() {
 	prepare
-	if kind get clusters 2>/dev/null | grep -qx "$KIND_NAME"; then
+	if grep -qx "$KIND_NAME" <<<"$(kind get clusters 2>/dev/null)"; then
 		say "cluster $KIND_NAME already exists"
 		[ -n "${KIND_NODE_IMAGE:-}" ] || check_version
 		return

@@ -131,5 +131,8 @@ func readFields(t reflect.Type) map[string]reflect.Type {
 			fields[cmp.Or(name, f.Name)] = f.Type
 		}
 	}
+	if former := formerFields[t]; former != nil {
+		maps.Copy(fields, readFields(former))
+	}
 	return fields
 }

@@ -22,12 +22,12 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 	"k8s.io/cri-streaming/pkg/streaming/remotecommand"
 	"sigs.k8s.io/controller-runtime/pkg/client"
-	"sigs.k8s.io/controller-runtime/pkg/client/fake"
 	"sigs.k8s.io/gateway-api/conformance"
 	meshtests "sigs.k8s.io/gateway-api/conformance/tests/mesh"
 	"sigs.k8s.io/gateway-api/conformance/utils/config"
@@ -64,12 +64,12 @@ func runMeshTests(t *testing.T, flags ...string) {
 	m.addService("echo", "10.96.0.1", one, two)
 	m.addService("echo-v1", "10.96.0.2", one)
 	m.addService("echo-v2", "10.96.0.3", two)
-	var pods []client.Object
+	var pods []corev1.Pod
 	for i, namespace := range []string{suite.MeshNamespace, suite.MeshConsumerNamespace} {
 		c := m.NewCallerIn(namespace, fmt.Sprintf("caller-%d-a", i+1), fmt.Sprintf("10.77.6.%d", i+1))
 		m.callers[namespace] = c
 		for _, version := range []string{"v1", "v2"} {
-			pods = append(pods, &corev1.Pod{ObjectMeta: metav1.ObjectMeta{
+			pods = append(pods, corev1.Pod{ObjectMeta: metav1.ObjectMeta{
 				Namespace: namespace, Name: "echo-" + version, Labels: map[string]string{"app": "echo", "version": version},
 			}, Status: corev1.PodStatus{PodIP: map[string]string{"v1": one.Status.PodIP, "v2": two.Status.PodIP}[version]}})
 		}
@@ -88,7 +88,7 @@ func runMeshTests(t *testing.T, flags ...string) {
 	t.Cleanup(func() { server.Close() })
 	api := &rest.Config{Host: "http://" + l.Addr().String()}
 	s := &suite.ConformanceTestSuite{
-		Client: fake.NewClientBuilder().WithObjects(pods...).Build(), Clientset: kubernetes.NewForConfigOrDie(api), RestConfig: api,
+		Client: podLister{pods: pods}, Clientset: kubernetes.NewForConfigOrDie(api), RestConfig: api,
 		TimeoutConfig: config.DefaultTimeoutConfig(),
 	}
 	// With two pods, the expected one may serve several calls in a row by chance.
@@ -110,6 +110,22 @@ func runMeshTests(t *testing.T, flags ...string) {
 			test.Test(t, s)
 		})
 	}
+}
+
+// podLister is the suite's client, with which the mesh tests only list pods.
+type podLister struct {
+	client.Client
+	pods []corev1.Pod
+}
+
+func (l podLister) List(_ context.Context, into client.ObjectList, options ...client.ListOption) error {
+	list, want := into.(*corev1.PodList), new(client.ListOptions).ApplyOptions(options)
+	for _, p := range l.pods {
+		if p.Namespace == want.Namespace && want.LabelSelector.Matches(labels.Set(p.Labels)) {
+			list.Items = append(list.Items, p)
+		}
+	}
+	return nil
 }
 
 // startPod starts the suite's server on a node address and adds its pod.

@@ -51,7 +51,7 @@ func (p *pod) start(ctx context.Context) error {
 	p.grpcConns, p.httpConns = newConnQueue(), newConnQueue()
 	go func() { _ = p.grpc.Serve(p.grpcConns) }()
 	go func() { _ = p.http.Serve(p.httpConns) }()
-	defer context.AfterFunc(ctx, p.stop)
+	defer func() { context.AfterFunc(ctx, p.stop) }() // after the listeners are recorded
 	for _, addr := range p.addrs {
 		if addr.Is6() && p.service.family == ipv4Server {
 			continue

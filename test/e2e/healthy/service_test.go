@@ -37,7 +37,7 @@ func (v *service) create() {
 		ObjectMeta: metav1.ObjectMeta{Name: v.name},
 		Spec: corev1.ServiceSpec{
 			Selector: map[string]string{"app": l.name},
-			Ports:    []corev1.ServicePort{{Name: l.portName(), Port: servicePort, TargetPort: intstr.FromInt(targetPort)}},
+			Ports:    []corev1.ServicePort{{Name: l.portName(), Port: servicePort, TargetPort: intstr.FromInt32(targetPort)}},
 		},
 	}, metav1.CreateOptions{})
 	must(w.T, err)

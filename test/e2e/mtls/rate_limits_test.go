@@ -104,7 +104,10 @@ func TestRateLimitsHoldOnEveryPathToAPod(t *testing.T) {
 	mtlsfixture.SetLimits(n, cart, "1/m, * shop.v1.Cart/Chat unlimited")
 	for range byPodIP {
 		select {
-		case <-ended:
+		case err := <-ended:
+			if err == nil {
+				t.Error("a tunneled stream received a message instead of ending")
+			}
 		case <-time.After(testbed.Timeout):
 			t.Fatal("a tunneled stream bypasses the limit")
 		}

@@ -127,6 +127,12 @@ func TestCallsOfASessionGoToOneEndpoint(t *testing.T) {
   - matches: [{path: {value: /header}}]
     backendRefs: [{name: web, port: 80}]
     sessionPersistence: {type: Header, sessionName: x-session}
+  - matches: [{path: {value: /v1.7/cookie}}]
+    backendRefs: [{name: web, port: 80}]
+    sessionPersistence: {absoluteTimeout: 2h, cookie: {name: basket, path: /v1.7, lifetimeType: Permanent}}
+  - matches: [{path: {value: /v1.7/header}}]
+    backendRefs: [{name: web, port: 80}]
+    sessionPersistence: {type: Header, header: {name: x-session}}
   - backendRefs: [{name: web, port: 80}]
 `)
 	m.Apply()
@@ -137,6 +143,7 @@ func TestCallsOfASessionGoToOneEndpoint(t *testing.T) {
 		}
 		return nil
 	})
+	wantCookie := map[string]string{"/cookie": "session-prod-sessions-0 3600 /", "/v1.7/cookie": "basket 7200 /v1.7"}
 	// call returns who answers, and the headers of the next call of the session.
 	call := func(path string, session map[string]string) (string, map[string]string) {
 		t.Helper()
@@ -147,8 +154,8 @@ func TestCallsOfASessionGoToOneEndpoint(t *testing.T) {
 		who, _, _ := strings.Cut(body, " ")
 		if cookies := resp.Cookies(); len(cookies) > 0 {
 			c := cookies[0]
-			if c.Name != "session-prod-sessions-0" || c.MaxAge != 3600 || c.Path != "/" {
-				t.Errorf("cookie %v", c)
+			if got := fmt.Sprintf("%s %d %s", c.Name, c.MaxAge, c.Path); got != wantCookie[path] {
+				t.Errorf("%s: cookie is %q, want %q", path, got, wantCookie[path])
 			}
 			return who, map[string]string{"Cookie": c.Name + "=" + c.Value}
 		}
@@ -170,9 +177,9 @@ func TestCallsOfASessionGoToOneEndpoint(t *testing.T) {
 	}
 	sessions := map[string]map[string]string{}
 	first := ""
-	for _, path := range []string{"/cookie", "/header"} {
+	for _, path := range []string{"/cookie", "/header", "/v1.7/cookie", "/v1.7/header"} {
 		who, session := call(path, nil)
-		for first != "" && who != first { // both sessions are with the same pod
+		for first != "" && who != first { // all sessions are with the same pod
 			who, session = call(path, nil)
 		}
 		if session == nil {

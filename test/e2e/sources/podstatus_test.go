@@ -38,7 +38,7 @@ func TestEndpointsFollowPodStatus(t *testing.T) {
 			c.Remove(c.T, p)
 		}, []string{"first", "second"}},
 		{"is on a node that does not report", func(c *testbed.Cluster, p *corev1.Pod) {
-			c.SetStatus(c.T, p.Namespace, p.Name, func(s *corev1.PodStatus) { s.Phase = corev1.PodUnknown })
+			c.SetStatus(c.T, p.Namespace, p.Name, func(s *corev1.PodStatus) { s.Phase = "Unknown" })
 		}, []string{"first", "second"}},
 		{"is deleted without a grace period", func(c *testbed.Cluster, p *corev1.Pod) { c.Remove(c.T, p) }, []string{"first"}},
 	} {

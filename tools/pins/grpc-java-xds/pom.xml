@@ -4,7 +4,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>dev.fingerpost.test</groupId>
   <artifactId>grpc-java-xds-client</artifactId>
-  <version>1.85.1</version>
+  <version>1.86.0</version>
   <packaging>pom</packaging>
   <dependencies>
     <dependency>
@@ -23,7 +23,7 @@
       <plugin>
         <groupId>org.apache.maven.plugins</groupId>
         <artifactId>maven-dependency-plugin</artifactId>
-        <version>3.8.1</version>
+        <version>3.11.0</version>
       </plugin>
     </plugins>
   </build>

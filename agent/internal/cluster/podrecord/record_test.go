@@ -82,7 +82,7 @@ func TestStateOfAPod(t *testing.T) {
 		{"succeeded and ready", []func(*corev1.Pod){phase(corev1.PodSucceeded)}, nodecache.Absent, podrecord.ReasonSucceeded},
 		{"failed and ready", []func(*corev1.Pod){phase(corev1.PodFailed)}, nodecache.Absent, podrecord.ReasonFailed},
 		{"failed, deleted, no address", []func(*corev1.Pod){phase(corev1.PodFailed), deleted, noIP}, nodecache.Absent, podrecord.ReasonFailed},
-		{"unknown phase", []func(*corev1.Pod){phase(corev1.PodUnknown)}, nodecache.Serving, ""},
+		{"unknown phase", []func(*corev1.Pod){phase("Unknown")}, nodecache.Serving, ""},
 		{"no phase", []func(*corev1.Pod){phase("")}, nodecache.Serving, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -28,7 +28,7 @@ func sessionFilter() *hcmv3.HttpFilter {
 func sessionConfig(e routetable.Entry) (*anypb.Any, error) {
 	s := e.RouteRule().Session
 	name := cmp.Or(s.Name, fmt.Sprintf("session-%s-%s-%d", e.Route.Namespace, e.Route.Name, e.Rule))
-	cookie := &httpv3.Cookie{Name: name, Path: "/"}
+	cookie := &httpv3.Cookie{Name: name, Path: cmp.Or(s.Path, "/")}
 	if s.TTL > 0 {
 		cookie.Ttl = duration(s.TTL)
 	}
