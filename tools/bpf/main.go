@@ -18,7 +18,7 @@ import (
 
 // major is the required clang version. Other versions generate different code, which has not been tested against the
 // verifiers of the supported kernels.
-const major = "14"
+const major = "22"
 
 func main() {
 	if len(os.Args) < 4 {
@@ -41,7 +41,7 @@ func generate(dir, ident, file string, flags []string) error {
 		return err
 	}
 	args := []string{"tool", "bpf2go", "-cc", clang, "-strip", strip, "-target", "bpfel", "-output-dir", dir}
-	args = append(append(args, flags...), ident, filepath.Join(dir, file), "--", "-O2", "-Wall", "-Werror")
+	args = append(append(args, flags...), ident, filepath.Join(dir, file), "--", "-std=gnu23", "-O2", "-Wall", "-Werror")
 	// Debian keeps <asm/types.h> below the machine's triplet.
 	if includes, _ := filepath.Glob("/usr/include/*-linux-gnu/asm"); len(includes) > 0 {
 		args = append(args, "-idirafter", filepath.Dir(includes[0]))
