@@ -78,8 +78,8 @@ struct totals {
 
 struct mark {
 	__u64 opened; // CLOCK_MONOTONIC, nanoseconds; 0 if the socket is inbound or older than the programs
-	__u64 older[5]; // the key in fp_open of an outbound socket that is older than the programs
-	__u8 is_older;
+	__u64 key[5]; // in fp_open
+	__u8 listed; // fp_open has the key
 	__u8 open; // neither established nor failed
 	__u8 closed;
 	__u8 expired;
@@ -121,16 +121,28 @@ struct {
 	__type(value, struct mark);
 } fp_sockets SEC(".maps");
 
-// Adds a connecting socket to fp_open, or removes a closed one.
-static __always_inline void track_connection(struct ip from, __u16 from_port, struct ip to, __u16 to_port, int closed)
+// Removes a socket from fp_open. It does so only once, because another socket may then get the same key.
+static __always_inline void unlist_connection(struct mark *m)
 {
-	__u64 connection[] = {from.first, from.second, to.first, to.second, half_word(from_port, to_port)};
+	if (!m->listed)
+		return;
+	m->listed = 0;
+	bpf_map_delete_elem(&fp_open, m->key);
+}
+
+// Adds a socket to fp_open, in place of its previous connection.
+static __always_inline void list_connection(struct mark *m, struct ip from, __u16 from_port, struct ip to, __u16 to_port)
+{
 	__u64 zero = 0;
 
-	if (closed)
-		bpf_map_delete_elem(&fp_open, connection);
-	else
-		bpf_map_update_elem(&fp_open, connection, &zero, BPF_ANY);
+	unlist_connection(m);
+	m->key[0] = from.first;
+	m->key[1] = from.second;
+	m->key[2] = to.first;
+	m->key[3] = to.second;
+	m->key[4] = half_word(from_port, to_port);
+	m->listed = 1;
+	bpf_map_update_elem(&fp_open, m->key, &zero, BPF_ANY);
 }
 
 static __always_inline void record_dialed(struct ip from, struct ip to, __u16 to_port, __u64 opened)
@@ -252,8 +264,10 @@ int fp_sockops(struct bpf_sock_ops *ctx)
 			m->expired = 1;
 		return 1;
 	}
-	if (op == BPF_SOCK_OPS_TCP_CONNECT_CB || (op == BPF_SOCK_OPS_STATE_CB && arg1 == BPF_TCP_CLOSE))
-		track_connection(from, from_port, to, port, op == BPF_SOCK_OPS_STATE_CB);
+	if (op == BPF_SOCK_OPS_TCP_CONNECT_CB)
+		list_connection(m, from, from_port, to, port);
+	if (op == BPF_SOCK_OPS_STATE_CB && arg1 == BPF_TCP_CLOSE)
+		unlist_connection(m);
 	if (op == BPF_SOCK_OPS_STATE_CB && (!m->open || arg1 != BPF_TCP_CLOSE))
 		return 1;
 
@@ -304,8 +318,8 @@ int fp_release(struct bpf_sock *ctx)
 		return 1;
 	if (m->open)
 		m->closed = 1;
-	if (m->is_older) // the sockops program may get no callbacks for this socket
-		bpf_map_delete_elem(&fp_open, m->older);
+	// The kernel may keep the socket for minutes, and reports no state changes of one that is older than the programs.
+	unlist_connection(m);
 	return 1;
 }
 
@@ -363,13 +377,7 @@ int fp_egress(struct __sk_buff *skb)
 	m = bpf_sk_storage_get(&fp_sockets, sk, 0, BPF_SK_STORAGE_GET_F_CREATE);
 	if (!m)
 		return 1;
-	m->older[0] = local.first;
-	m->older[1] = local.second;
-	m->older[2] = remote.first;
-	m->older[3] = remote.second;
-	m->older[4] = half_word(local_port, remote_port);
-	m->is_older = 1;
-	track_connection(local, local_port, remote, remote_port, 0);
+	list_connection(m, local, local_port, remote, remote_port);
 	return 1;
 }
 

@@ -317,7 +317,7 @@ func TestManyConnectionsAtOnce(t *testing.T) {
 	q.End()
 }
 
-// A connection is open from its first SYN until either end closes it.
+// A connection is open from its first SYN until the pod closes it or it is reset.
 func TestOpenConnections(t *testing.T) {
 	w := newNetwork(t).observe()
 	to, to6 := otherIP+":50051", "["+otherIP6+"]:50051"
@@ -355,6 +355,14 @@ func TestOpenConnections(t *testing.T) {
 	want(to, to6)
 	p.do("ok", "many 10 1 %s", to)
 	want(to, to6)
+	p.End()
+	want()
+
+	// Without an acknowledgment of its FIN, the kernel keeps a closed socket for longer than this test waits.
+	p = w.start(w.pod, w.cgroup)
+	p.do("ok", "dial a %s", to)
+	want(to)
+	w.mute()
 	p.End()
 	want()
 }
