@@ -84,6 +84,7 @@ func NewCluster(config *rest.Config, version string, store *Store, log *slog.Log
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
 	}
+	kubeclient.DisableReadAhead()
 	config = rest.CopyConfig(config)
 	config.NegotiatedSerializer = podrecord.Codecs{NegotiatedSerializer: kubeclient.Codecs(corev1.AddToScheme, discoveryv1.AddToScheme)}
 	config.ContentType = runtime.ContentTypeProtobuf

@@ -3,7 +3,6 @@ package podrecord
 import (
 	"bytes"
 	"encoding/json"
-	"errors"
 	"slices"
 	"strings"
 
@@ -77,11 +76,6 @@ func (c Codecs) SupportedMediaTypes() []runtime.SerializerInfo {
 			continue
 		}
 		info.Serializer = protobufSerializer{info.Serializer}
-		if info.StreamSerializer != nil {
-			stream := *info.StreamSerializer
-			stream.Serializer = eventSerializer{stream.Serializer}
-			info.StreamSerializer = &stream
-		}
 	}
 	return infos
 }
@@ -201,38 +195,4 @@ func decodePodList(b []byte) (*DecodedList, error) {
 		}
 	}
 	return l, err
-}
-
-// eventSerializer decodes watch events without copying the object. This is safe because client-go decodes the object
-// before it reuses the buffer.
-type eventSerializer struct{ runtime.Serializer }
-
-var errNoObject = errors.New("watch event without an object")
-
-func (s eventSerializer) Decode(data []byte, defaults *schema.GroupVersionKind, into runtime.Object) (runtime.Object, *schema.GroupVersionKind, error) {
-	event, ok := into.(*metav1.WatchEvent)
-	if !ok {
-		return s.Serializer.Decode(data, defaults, into)
-	}
-	*event = metav1.WatchEvent{}
-	var err error
-	for m := (message{rest: data, err: &err}); m.next(); {
-		switch m.field {
-		case 1<<3 | delimited:
-			event.Type = string(m.value)
-		case 2<<3 | delimited:
-			for object := m.message(); object.next(); {
-				if object.field == 1<<3|delimited {
-					event.Object.Raw = object.value
-				}
-			}
-		}
-	}
-	if err == nil && len(event.Object.Raw) == 0 {
-		err = errNoObject
-	}
-	if err != nil {
-		return nil, nil, err
-	}
-	return event, defaults, nil
 }

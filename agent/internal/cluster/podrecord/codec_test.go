@@ -246,14 +246,12 @@ func watched(t *testing.T, mediaType string, gv schema.GroupVersion, o runtime.O
 	if _, _, err := events.Decode(frame.Bytes(), nil, &got); err != nil || got.Type != "ADDED" {
 		t.Fatalf("event %q, %v", got.Type, err)
 	}
+	clear(frame.Bytes()) // client-go may read the next event before it decodes this one's object
 	out, _, err := objects.Decode(got.Object.Raw, nil, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The buffer of events is used again.
-	for i := range frame.Bytes() {
-		frame.Bytes()[i] = 0xff
-	}
+	clear(got.Object.Raw) // the result must not keep the event in memory
 	return out
 }
 
@@ -391,9 +389,14 @@ func TestRouteWithAnUnreadableSpecIsAnObject(t *testing.T) {
 }
 
 func TestEventWithoutObjectIsAnError(t *testing.T) {
-	_, events, _ := decoders(t, runtime.ContentTypeProtobuf, corev1.SchemeGroupVersion)
+	objects, events, _ := decoders(t, runtime.ContentTypeProtobuf, corev1.SchemeGroupVersion)
 	for _, raw := range []string{"", "\x0a\x05ADDED", "\x0a\xff"} {
-		if _, _, err := events.Decode([]byte(raw), nil, &metav1.WatchEvent{}); err == nil {
+		var event metav1.WatchEvent
+		_, _, err := events.Decode([]byte(raw), nil, &event)
+		if err == nil {
+			_, _, err = objects.Decode(event.Object.Raw, nil, nil)
+		}
+		if err == nil {
 			t.Errorf("%q: no error", raw)
 		}
 	}
@@ -419,7 +422,6 @@ func FuzzDecodePod(f *testing.F) {
 	f.Fuzz(func(t *testing.T, raw []byte) {
 		_, _, _ = decodePods(raw)
 		_, _ = decodePodList(raw)
-		_, _, _ = eventSerializer{}.Decode(raw, nil, &metav1.WatchEvent{})
 		_, _, _ = decodePods(append([]byte("k8s\x00\x0a\x09\x0a\x02v1\x12\x03Pod"), raw...))
 		got, err := decodePod(raw)
 		want := &corev1.Pod{}
