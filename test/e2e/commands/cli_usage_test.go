@@ -153,7 +153,7 @@ func TestEveryFlagOfTheAgentParsesAndIsListed(t *testing.T) {
 	}
 	for _, f := range flags {
 		name, _, _ := strings.Cut(f, "=")
-		if !strings.Contains(help, name+" ") {
+		if !strings.Contains(help, name+" ") && !strings.Contains(help, name+"[=") {
 			t.Errorf("agent --help does not list %s", name)
 		}
 	}

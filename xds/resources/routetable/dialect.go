@@ -79,7 +79,14 @@ func repeatsAtMost(re *syntax.Regexp, limit int) bool {
 // isRE2Class reports whether RE2 has a Unicode class. Go also accepts aliases, and ignores case.
 func isRE2Class(name string) bool {
 	isCategory := unicode.Categories[name] != nil && name != "LC" && name != "Cn"
-	return isCategory || unicode.Scripts[name] != nil || name == "Any"
+	isScript := unicode.Scripts[name] != nil && !scriptsUnknownToRE2[name]
+	return isCategory || isScript || name == "Any"
+}
+
+// scriptsUnknownToRE2 has the scripts of Unicode 16 and 17, which Go knows and Envoy rejects.
+var scriptsUnknownToRE2 = map[string]bool{
+	"Beria_Erfe": true, "Garay": true, "Gurung_Khema": true, "Kirat_Rai": true, "Ol_Onal": true, "Sidetic": true,
+	"Sunuwar": true, "Tai_Yo": true, "Todhri": true, "Tolong_Siki": true, "Tulu_Tigalari": true,
 }
 
 // hasUnportableSyntax reports whether an expression may have Unicode, a named group or a literal {.
