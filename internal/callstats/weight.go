@@ -33,6 +33,9 @@ type Weight struct {
 	// Since is when evidence began to lower the weight. Recovering is set while that evidence is fading.
 	Since      time.Time `json:"since,omitzero"`
 	Recovering bool      `json:"recovering,omitempty"`
+	// LastSeen is when the last bad call ended. It is not set for a demoted pod, whose fault is confirmed, or by agents of
+	// v0.6.0 and earlier.
+	LastSeen time.Time `json:"lastSeen,omitzero"`
 	// Pod and Peers are the evidence: calls to this pod, and calls to the other pods on the same methods.
 	Pod   Evidence `json:"pod,omitzero"`
 	Peers Evidence `json:"peers,omitzero"`
@@ -59,14 +62,15 @@ func (w Weight) IsFault() bool {
 // IsImpaired reports whether latency or errors determine the weight, as opposed to the configuration.
 func (w Weight) IsImpaired() bool { return w.IsFault() || w.Reason == WeightCapacity }
 
-// minImpairedTime is how long evidence must lower a weight before it is more than chance.
+// minImpairedTime is how long a fault must be observed before it is more than chance.
 const minImpairedTime = 10 * time.Second
 
 // NeedsAttention reports whether the weight is impaired by more than chance. The load balancer reacts to a single
 // failed or slow call, and restores the weight within seconds. A run of NOT_FOUND can be a normal response, and leaves
 // the pod too few calls to refute it quickly, so it must be long and include most calls.
 func (w Weight) NeedsAttention() bool {
-	isBrief := time.Since(w.Since) < minImpairedTime
+	// One stall can keep a weight low for much longer than it lasted, because the pod then gets few calls.
+	isBrief := cmp.Or(w.LastSeen, time.Now()).Sub(w.Since) < minImpairedTime
 	hasFewFailures := w.Reason == WeightFailing && w.Pod.Calls > 0 && w.Pod.Failed < minFailingCalls
 	hasFewSlowCalls := w.Reason == WeightSlow && w.Pod.Calls > 0 && w.Pod.Slow < minFailingCalls
 	isShortRun := w.Pod.Calls > 0 && w.Pod.Failed < 2*minFailingCalls

@@ -112,6 +112,9 @@ func (p *pool) explain(m *member) (callstats.Weight, *callstats.Demotion) {
 		e := &m.evidence[s]
 		w.Reason, w.Since, w.Recovering = s.reason(), e.since, e.lastRatio < 1 && own < demotedPenalty
 		w.Pod, w.Peers = p.evidenceFor(m, s, e.since)
+		if !m.isDemoted() {
+			w.LastSeen = e.lastBad
+		}
 	case !m.Remote || m.penalties.speed > m.penalties.zone:
 		w.Reason = callstats.WeightCapacity
 		w.Pod, w.Peers = p.evidenceFor(m, slow, time.Time{})

@@ -103,3 +103,31 @@ func TestPodThatLeftIsReportedWhileItHasCalls(t *testing.T) {
 		}
 	})
 }
+
+// A pod with a low weight gets few calls, so the evidence of one stall can last long.
+func TestOneStallNeedsNoAttention(t *testing.T) {
+	withFixture(t, 3, func(t *testing.T, f *fixture) {
+		f.call("shop", 3, 20*time.Second, nil)
+		f.call("shop", 3, 600*ms, first(func(c *Call) { c.Duration = 60 * ms }))
+		f.call("shop", 3, 15*time.Second, first(func(c *Call) { c.Addr = podAddr(1, 0) }))
+		if w := f.pod(0).Weight; w.Reason != callstats.WeightSlow || w.NeedsAttention() {
+			t.Errorf("the weight is %s, and needs attention: %v", w.Describe(), w.NeedsAttention())
+		}
+	})
+}
+
+func TestLastingFaultNeedsAttentionWithoutADemotion(t *testing.T) {
+	withFixture(t, 3, func(t *testing.T, f *fixture) {
+		f.call("shop", 3, 20*time.Second, nil)
+		calls := 0
+		f.call("shop", 3, 15*time.Second, first(func(c *Call) {
+			calls++
+			if calls%3 == 0 {
+				c.Duration = 19 * ms
+			}
+		}))
+		if pod := f.pod(0); pod.Demotion != nil || pod.Weight.Reason != callstats.WeightSlow || !pod.Weight.NeedsAttention() {
+			t.Errorf("the weight is %s, and needs attention: %v; demotion: %v", pod.Weight.Describe(), pod.Weight.NeedsAttention(), pod.Demotion)
+		}
+	})
+}
