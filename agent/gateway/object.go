@@ -112,6 +112,7 @@ func Decode(kind string, data []byte) (*Object, error) {
 	if end, ok := m.Annotations[metav1.InitialEventsAnnotationKey]; ok {
 		o.Annotations = map[string]string{metav1.InitialEventsAnnotationKey: end}
 	}
+	hasSessions := false
 	switch kind {
 	case HTTPRoute:
 		var spec gatewayv1.HTTPRouteSpec
@@ -119,6 +120,7 @@ func Decode(kind string, data []byte) (*Object, error) {
 			o.Route = m.route(nodecache.HTTPRoute, &spec.CommonRouteSpec, spec.Hostnames)
 			for i := range spec.Rules {
 				o.Route.Rules = append(o.Route.Rules, httpRule(m.Namespace, &spec.Rules[i]))
+				hasSessions = hasSessions || spec.Rules[i].SessionPersistence != nil
 			}
 		}
 	case GRPCRoute:
@@ -127,6 +129,7 @@ func Decode(kind string, data []byte) (*Object, error) {
 			o.Route = m.route(nodecache.GRPCRoute, &spec.CommonRouteSpec, spec.Hostnames)
 			for i := range spec.Rules {
 				o.Route.Rules = append(o.Route.Rules, grpcRule(m.Namespace, &spec.Rules[i]))
+				hasSessions = hasSessions || spec.Rules[i].SessionPersistence != nil
 			}
 		}
 	case ReferenceGrant:
@@ -137,7 +140,7 @@ func Decode(kind string, data []byte) (*Object, error) {
 	default:
 		o.Err = fmt.Errorf("unsupported kind %q", kind)
 	}
-	if o.Route != nil {
+	if hasSessions {
 		o.Err = readSessions(data, o.Route)
 	}
 	if o.Err != nil {

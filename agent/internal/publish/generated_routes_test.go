@@ -213,12 +213,15 @@ func (g *routeGenerator) oddRule(kind string) object {
 		"retry": g.some(object{
 			"attempts": g.number(2), "backoff": g.duration(), "codes": list(g, 2, func() int { return g.number(503) }),
 		}),
-		"sessionPersistence": g.some(object{
-			"type": "Header", "sessionName": g.headerName(), "absoluteTimeout": g.duration(),
-			"cookieConfig": object{"lifetimeType": "Permanent"},
-			"cookie":       g.some(object{"name": g.headerName(), "path": g.text("/shop"), "lifetimeType": "Permanent"}),
-			"header":       object{"name": g.headerName()},
-		}),
+		"sessionPersistence": g.some(oneOf(g,
+			object{
+				"type": "Header", "absoluteTimeout": g.duration(), "sessionName": g.headerName(),
+				"cookieConfig": object{"lifetimeType": "Permanent"},
+			},
+			object{ // Gateway API 1.7
+				"type": "Header", "absoluteTimeout": g.duration(), "header": object{"name": g.headerName()},
+				"cookie": g.some(object{"name": g.headerName(), "path": g.text("/shop"), "lifetimeType": "Permanent"}),
+			})),
 	})
 	match := g.match()
 	if kind == gateway.GRPCRoute {

@@ -84,6 +84,7 @@ func isRE2Class(name string) bool {
 }
 
 // scriptsUnknownToRE2 has the scripts of Unicode 16 and 17, which Go knows and Envoy rejects.
+// TestEnvoyAcceptsGeneratedRoutes tries every script, so it finds those that a later Go adds.
 var scriptsUnknownToRE2 = map[string]bool{
 	"Beria_Erfe": true, "Garay": true, "Gurung_Khema": true, "Kirat_Rai": true, "Ol_Onal": true, "Sidetic": true,
 	"Sunuwar": true, "Tai_Yo": true, "Todhri": true, "Tolong_Siki": true, "Tulu_Tigalari": true,
