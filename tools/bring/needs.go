@@ -61,6 +61,10 @@ except ImportError as e: sys.exit(e)
 print(sys.version)`),
 	},
 	{
+		name: "Python no newer than 3.15 (for the pinned wheels of grpcio)", remedy: "put Python 3.15 first in PATH",
+		toInstall: []string{tools.Grpcio}, check: version("3", "3.15", "python3", "--version"),
+	},
+	{
 		name: "a second Python, 3.10 to 3.13 (for the oldest supported grpcio)", debian: "python3",
 		toInstall: []string{oldestGrpcio},
 		check: func(ctx context.Context) error {

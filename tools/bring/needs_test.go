@@ -66,7 +66,7 @@ func TestVersionsOutsideTheRangeAreMissing(t *testing.T) {
 		{"java", "jdk.compiler@26", ""},
 		{"java", "jdk.compiler@17.0.15", "JDK 25 or newer"},
 		{"mvn", "Apache Maven 3.8.7", "Maven 3.10 or newer"},
-		{"python3", "3.16.0 (main)", ""},
+		{"python3", "3.16.0 (main)", "Python no newer than 3.15 (for the pinned wheels of grpcio)"},
 		{"python3", "3.9.2 (default)", "Python 3.15 or newer with pip"},
 	} {
 		outputs := map[string]string{"cargo": "1.100", "node": "v26", "java": "jdk.compiler@25.0.3", "python3": "3.15.1",
@@ -89,7 +89,7 @@ func TestVersionsOutsideTheRangeAreMissing(t *testing.T) {
 }
 
 func TestFirstTierNeedsOnlyMakeAndPython(t *testing.T) {
-	stubs(t, map[string]string{"make": "", "python3": "3.15.1"})
+	stubs(t, map[string]string{"make": "", "python3": "3.16.0"})
 	absent, err := findTools([]string{test})
 	if err != nil {
 		t.Fatal(err)
