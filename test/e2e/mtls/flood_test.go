@@ -110,7 +110,7 @@ func (f flood) run(t *testing.T, s *floodScene) int64 {
 			return nil, err
 		}
 		t.Cleanup(func() { conn.Close() })
-		_ = conn.SetDeadline(time.Now().Add(testbed.Timeout))
+		_ = conn.SetDeadline(time.Now().Add(s.floodTimeout))
 		return newRawCaller(tls.Client(conn, s.deniedTLS))
 	}
 	// The first connections start sending together.
@@ -161,12 +161,13 @@ type floodScene struct {
 	node                    *testbed.TLSNode
 	server, allowed, denied *testbed.TLSPod
 	deniedTLS               *tls.Config
-	limit                   int // in bytes
+	limit                   int           // in bytes
+	floodTimeout            time.Duration // for the sidecar to process or close a connection of a flood
 }
 
 func newFloodScene(t *testing.T, limit int) *floodScene {
 	n := testbed.NewTLSNode(t, nil)
-	s := &floodScene{node: n, server: n.NewPod("cart-1-a", mtls.Strict), limit: limit}
+	s := &floodScene{node: n, server: n.NewPod("cart-1-a", mtls.Strict), limit: limit, floodTimeout: testbed.Timeout}
 	s.server.Bootstrap.MemoryLimit = fmt.Sprint(limit)
 	s.server.Envoy.Concurrency = 2 // as injected
 	s.server.StartSidecar().Serve(cartService, echoCaller)
@@ -229,6 +230,7 @@ func TestFloodFromADeniedPodLeavesTheSidecarWithinItsMemoryLimit(t *testing.T) {
 // calls succeed only if they can be retried, so the test does not call during the burst.
 func TestBurstOfResetsIsShedWithinTheMemoryLimit(t *testing.T) {
 	s := newFloodScene(t, 1<<30)
+	s.floodTimeout = 10 * testbed.Timeout // two million requests take minutes on a busy machine
 	burst := flood{connections: 100, parallel: 100, requests: 20_000, request: floodRequest{contentType: grpcType, reset: true}}
 	accepted := burst.run(t, s)
 	mtlsfixture.WaitCode(t, s.allowed, codes.OK)
