@@ -87,7 +87,7 @@ verify-bpf: ## load every eBPF program on Linux 5.10, 6.1 and 6.12 in QEMU, with
 
 test-kernels: ## run the eBPF and platform tests on Linux 6.1 and 6.12 in QEMU; select with KERNEL=6.1, PKG=./bpf/strict or ONLY=TestName
 	@$(BRING) qemu guest envoy
-	PKG="$(filter-out ./...,$(PKG))" ONLY="$(ONLY)" $(GO) test -tags kernels,$(TAGS) -count 1 -timeout 90m -v -run '^TestSuites$$/^$(KERNEL)' ./test/kernels
+	PKG="$(filter-out ./...,$(PKG))" ONLY="$(ONLY)" $(GO) test -tags kernels,$(TAGS) -count 1 -timeout 90m -v -run '^TestSuites$$/^$(if $(KERNEL),$(KERNEL)$$)' ./test/kernels
 
 test-kind: ## test rollouts, drains and node failures on kind (three hours); GROUP=NAME selects a group of daemonset/e2e/groups.txt, ONLY=TestName selects tests, MODE=on-demand or lean selects an agent configuration, KIND_KUBERNETES=1.34 selects that version, KEEP=1 keeps the cluster
 	@KEEP="$(KEEP)" GROUP="$(GROUP)" ONLY="$(ONLY)" MODE="$(MODE)" daemonset/e2e/run.sh
