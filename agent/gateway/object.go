@@ -120,7 +120,7 @@ func Decode(kind string, data []byte) (*Object, error) {
 			o.Route = m.route(nodecache.HTTPRoute, &spec.CommonRouteSpec, spec.Hostnames)
 			for i := range spec.Rules {
 				o.Route.Rules = append(o.Route.Rules, httpRule(m.Namespace, &spec.Rules[i]))
-				hasSessions = hasSessions || spec.Rules[i].SessionPersistence != nil
+				hasSessions = hasSessions || spec.Rules[i].SessionPersistence != nil //nolint:staticcheck // existing routes still set it
 			}
 		}
 	case GRPCRoute:
@@ -129,7 +129,7 @@ func Decode(kind string, data []byte) (*Object, error) {
 			o.Route = m.route(nodecache.GRPCRoute, &spec.CommonRouteSpec, spec.Hostnames)
 			for i := range spec.Rules {
 				o.Route.Rules = append(o.Route.Rules, grpcRule(m.Namespace, &spec.Rules[i]))
-				hasSessions = hasSessions || spec.Rules[i].SessionPersistence != nil
+				hasSessions = hasSessions || spec.Rules[i].SessionPersistence != nil //nolint:staticcheck // existing routes still set it
 			}
 		}
 	case ReferenceGrant:
