@@ -1,14 +1,14 @@
 apiVersion: gateway.networking.k8s.io/v1
-date: "2027-01-06T07:00:31Z"
+date: "2027-01-08T10:32:26Z"
 gatewayAPIChannel: standard
-gatewayAPIVersion: v1.6.3
+gatewayAPIVersion: v1.7.1
 implementation:
   contact:
   - https://github.com/fingerpost/fingerpost/issues
   organization: fingerpost
   project: fingerpost
   url: https://github.com/fingerpost/fingerpost
-  version: aaa42e6d
+  version: b35dc83c
 kind: ConformanceReport
 mode: default
 profiles:
@@ -16,7 +16,7 @@ profiles:
     result: success
     statistics:
       Failed: 0
-      Passed: 2
+      Passed: 3
       Skipped: 0
   name: MESH-GRPC
   summary: Core tests succeeded.
