@@ -76,7 +76,15 @@ func TestInstallationRecoversFromAWrongTag(t *testing.T) {
 		})
 	}
 	installWrongTag()
-	helm(t, "uninstall", "fingerpost", "--wait", "--cascade=foreground")
+	// --cascade=foreground would wait for the pods, but it raises the generation of the admission policies. Kubernetes
+	// can then write that generation to the status of their replacements, which Helm never considers ready.
+	helm(t, "uninstall", "fingerpost", "--wait")
+	eventually(t, waitTimeout, func() error {
+		if left := pods(t, agents, agentLabel); len(left) > 0 {
+			return fmt.Errorf("%d agents still exist", len(left))
+		}
+		return nil
+	})
 	installWrongTag()
 	helm(t, strings.Fields("upgrade --"+install+"v1")...)
 	agentsReady(t)
