@@ -79,12 +79,7 @@ func TestInstallationRecoversFromAWrongTag(t *testing.T) {
 	// --cascade=foreground would wait for the pods, but it raises the generation of the admission policies. Kubernetes
 	// can then write that generation to the status of their replacements, which Helm never considers ready.
 	helm(t, "uninstall", "fingerpost", "--wait")
-	eventually(t, waitTimeout, func() error {
-		if left := pods(t, agents, agentLabel); len(left) > 0 {
-			return fmt.Errorf("%d agents still exist", len(left))
-		}
-		return nil
-	})
+	kubectl(t, "-n", agents, "wait", "--for=delete", "pods", "-l", agentLabel, "--timeout", waitTimeout.String())
 	installWrongTag()
 	helm(t, strings.Fields("upgrade --"+install+"v1")...)
 	agentsReady(t)
