@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"os"
+	"slices"
 
 	"github.com/spf13/cobra"
 	"k8s.io/client-go/rest"
@@ -51,12 +52,16 @@ func (e *Env) QueriesCluster(cmd *cobra.Command, adminSocket string) bool {
 	changed := cmd.Flags().Changed
 	_, err := os.Stat(adminSocket)
 	hasAgent, inPod := err == nil, os.Getenv("KUBERNETES_SERVICE_HOST") != ""
+	onCommandLine := func(flag string) bool { return OnCommandLine(cmd, flag) }
 	switch {
+	case onCommandLine("admin-socket"):
+		return false
+	case slices.ContainsFunc([]string{"kubeconfig", "context", "as", "as-group", "agents-namespace"}, onCommandLine):
+		return true
+	// Only environment variables can have set the flags below.
 	case changed("admin-socket"):
 		return false
-	case e.Plugin, changed("kubeconfig"), changed("as"), changed("as-group"), changed("agents-namespace"):
-		return true
-	case OnCommandLine(cmd, "context"):
+	case e.Plugin, changed("as"), changed("as-group"), changed("agents-namespace"):
 		return true
 	case changed("context"):
 		// In an agent's container, FINGERPOST_CONTEXT configures the agent and must not redirect its probes.

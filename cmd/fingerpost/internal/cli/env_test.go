@@ -12,6 +12,7 @@ import (
 
 func TestQueriesCluster(t *testing.T) {
 	const agentVariables = "FINGERPOST_KUBECONFIG FINGERPOST_CONTEXT"
+	const socketVariable = "FINGERPOST_ADMIN_SOCKET"
 	for _, tc := range []struct {
 		name, flags, variables           string
 		plugin, agent, inPod, kubeconfig bool
@@ -26,6 +27,11 @@ func TestQueriesCluster(t *testing.T) {
 		{name: "--kubeconfig", flags: "--kubeconfig=x", agent: true, want: true},
 		{name: "--as", flags: "--as=x", agent: true, want: true},
 		{name: "--context in an agent's container", flags: "--context=x", agent: true, inPod: true, want: true},
+		{name: "socket variable", variables: socketVariable, plugin: true, kubeconfig: true},
+		{name: "socket variable and other variables", variables: socketVariable + " FINGERPOST_AS " + agentVariables},
+		{name: "socket variable and --kubeconfig", variables: socketVariable, flags: "--kubeconfig=x", agent: true, want: true},
+		{name: "socket variable and --context", variables: socketVariable, flags: "--context=x", agent: true, want: true},
+		{name: "socket variable and --as", variables: socketVariable, flags: "--as=x", agent: true, want: true},
 		{name: "variables on a node", variables: agentVariables, agent: true, want: true},
 		{name: "variables in another pod", variables: agentVariables, inPod: true, want: true},
 		{name: "variables in an agent's container", variables: agentVariables, agent: true, inPod: true},
