@@ -37,7 +37,7 @@ func (d *demo) keep(ctx context.Context, sidecar *grpc.ClientConn) error {
 	for _, command := range commands {
 		d.printDetail("%s %s --admin-socket %s", os.Args[0], command, d.config.AdminSocket)
 	}
-	d.printDetail("$EDITOR %s  # for example, set a cart pod's Ready condition to False", d.cluster.file)
+	d.printDetail(`$EDITOR %s  # for example, set a cart pod's Ready condition to "False"`, d.cluster.file)
 	if sidecar != nil {
 		d.printDetail("Calls to %s fail on purpose, so that you can diagnose them.", paymentsService)
 		d.printDetail("The figures of top cover the last minute, including the steps above.")

@@ -75,8 +75,10 @@ in the API server; --policies prints them. To undo injection, use
 				}
 				_, err = cmd.OutOrStdout().Write(text)
 				return err
-			case o.Image == "" || o.EgressPort == 0:
-				return cli.UsageError("--envoy-image must not be empty, and --egress-port must not be 0")
+			case o.Image == "":
+				return cli.UsageError("--envoy-image must not be empty")
+			case o.EgressPort == 0:
+				return cli.UsageError("--egress-port must not be 0")
 			}
 			if err := o.Validate(); err != nil {
 				return cli.UsageError("%w", err)

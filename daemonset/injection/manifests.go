@@ -154,6 +154,10 @@ func (w *workload) inject(o Options, ns *corev1.Namespace) (Outcome, error) {
 	if why := p.tlsRefusal(); why != "" {
 		return Outcome{}, errors.New(why)
 	}
+	if mode == Never && p.isInjected() {
+		warnings = append(warnings, fmt.Sprintf("%s: label %s=%s has no effect because the manifest is already injected: "+
+			"run fingerpost uninject", w, Label, Never))
+	}
 	warnings = append(warnings, w.warnings(p.whyNotLimited())...)
 	warnings = append(warnings, w.warnings(p.undeclaredIdentityPorts())...)
 	if p.mode != Never {
@@ -163,6 +167,7 @@ func (w *workload) inject(o Options, ns *corev1.Namespace) (Outcome, error) {
 		return Outcome{Reason: unchanged, Warnings: strings.Join(warnings, "\n")}, nil
 	}
 	warnings = append(warnings, w.warnings(p.whyBurstable(o, ns))...)
+	warnings = append(warnings, w.warnings(p.whyOutOfMemory(o, ns))...)
 	additions, err := p.additions(o, ns)
 	if err != nil {
 		return Outcome{}, err

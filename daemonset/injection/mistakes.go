@@ -35,13 +35,23 @@ func checkMetadata(object any) error {
 			switch v := values[key].(type) {
 			case string, nil:
 			case bool, int64, float64:
-				return fmt.Errorf("%s %s must be a string: quote the value as \"%v\"", strings.TrimSuffix(field, "s"), key, v)
+				return fmt.Errorf("%s %s must be a string: %s", strings.TrimSuffix(field, "s"), key, unquotedAdvice(key, fmt.Sprint(v)))
 			default:
 				return fmt.Errorf("%s %s must be a string", strings.TrimSuffix(field, "s"), key)
 			}
 		}
 	}
 	return nil
+}
+
+// unquotedAdvice returns the fix for an unquoted label or annotation value.
+func unquotedAdvice(key, value string) string {
+	for _, l := range workloadLabels {
+		if l.key == key && !l.isValid(value) {
+			return fmt.Sprintf("use one of %s, %q", strings.Join(l.on, ", "), l.off)
+		}
+	}
+	return fmt.Sprintf("quote the value as %q", value)
 }
 
 // explainType rewrites a JSON type error to name the field, the expected type and the fix.

@@ -17,6 +17,12 @@ func TestTypingErrorsAreNamed(t *testing.T) {
 		{in: strings.Replace(pod("Deploymnet", "", ""), "v1", "apps/v1", 1), err: `unknown kind "Deploymnet"; did you mean Deployment?`},
 		{in: pod("pod", "", ""), err: `unknown kind "pod"; did you mean Pod?`},
 		{in: pod("Pod", "fingerpost.dev/inject: false", ""), err: `Pod shop/p: label fingerpost.dev/inject must be a string: quote the value as "false"`},
+		{in: pod("Pod", "fingerpost.dev/inject: true", ""), err: `must be a string: use one of envoy, grpc, "false"`},
+		{in: pod("Pod", "fingerpost.dev/tls: on", ""), err: `must be a string: use one of permissive, strict, "disabled"`},
+		{in: pod("Pod", "", `fingerpost.dev/sidecar-memory-limit: "64"`), warning: "memory limit 64 is below the 18Mi"},
+		{in: pod("Pod", "", "fingerpost.dev/sidecar-memory-limit: 1Mi"), warning: "memory limit 1Mi is below the 18Mi"},
+		{in: pod("Pod", "", "fingerpost.dev/sidecar-memory-limit: 64Mi")},
+		{in: pod("Pod", "fingerpost.dev/inject: grpc", "fingerpost.dev/sidecar-memory-limit: 1Mi")},
 		{in: pod("Pod", "", "fingerpost.dev/grpc-port: 50051"), err: `annotation fingerpost.dev/grpc-port must be a string: quote the value as "50051"`},
 		{
 			in:  strings.Replace(pod("Pod", "", ""), "image: app", `image: app, ports: [{containerPort: "80"}]`, 1),
@@ -80,6 +86,28 @@ func TestTypingErrorsAreNamed(t *testing.T) {
 		}
 		if err != nil || !strings.Contains(outcomes[0].Warnings, c.warning) || c.warning == "" && outcomes[0].Warnings != "" {
 			t.Errorf("%+v, %v, want %s", outcomes, err, c.warning)
+		}
+	}
+}
+
+func TestOptOutOfAnInjectedManifestIsNamed(t *testing.T) {
+	const label = injection.Label + ": "
+	for _, mode := range []string{injection.Envoy, injection.GRPC} {
+		original := "apiVersion: v1\nkind: Pod\nmetadata:\n  name: p\n  labels:\n    " + label + mode + "\n" +
+			"spec: {containers: [{name: app, image: app}]}\n"
+		injected, _, err := injection.Manifests([]byte(original), injection.Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		optOut := strings.NewReplacer(label+mode, label+`"false"`).Replace
+		for in, want := range map[string]bool{optOut(string(injected)): true, optOut(original): false, string(injected): false} {
+			_, outcomes, err := injection.Manifests([]byte(in), injection.Options{})
+			if err != nil {
+				t.Fatal(err)
+			}
+			if got := strings.Contains(outcomes[0].Warnings, "run fingerpost uninject"); got != want {
+				t.Errorf("got warnings %q for:\n%s", outcomes[0].Warnings, in)
+			}
 		}
 	}
 }

@@ -20,6 +20,9 @@ const (
 	DefaultMemoryRequest = "64Mi"
 )
 
+// idleMemory is what a sidecar needs before its first call; see docs/reference/sizing.md.
+const idleMemory = "18Mi"
+
 // Resources are the sidecar's requests and limits for pods that have no annotation for them, on the pod or its
 // namespace. Each is a Kubernetes quantity, such as 100m or 64Mi. An empty request means [DefaultCPURequest] or
 // [DefaultMemoryRequest], and an empty limit means no limit.
@@ -88,6 +91,18 @@ func (p *pod) resources(ns *corev1.Namespace, defaults Resources) corev1.Resourc
 // For returns the requests and limits that injection gives the sidecar of a pod. ns is nil if unknown.
 func (r Resources) For(template *corev1.PodTemplateSpec, ns *corev1.Namespace) corev1.ResourceRequirements {
 	return (&pod{PodTemplateSpec: *template}).resources(ns, r)
+}
+
+// whyOutOfMemory returns a message if the sidecar cannot run within its memory limit, and otherwise nil. The usual cause
+// is a missing unit. ns is nil if unknown.
+func (p *pod) whyOutOfMemory(o Options, ns *corev1.Namespace) []string {
+	limit := p.resources(ns, o.Resources).Limits[corev1.ResourceMemory]
+	isTooLow := !limit.IsZero() && limit.Cmp(resource.MustParse(idleMemory)) < 0 // zero means no limit
+	if p.mode != Envoy || !isTooLow {
+		return nil
+	}
+	return []string{fmt.Sprintf("the sidecar's memory limit %s is below the %s that an idle sidecar needs: "+
+		"use a value such as 128Mi", limit.String(), idleMemory)}
 }
 
 // resolveResources takes each amount from the first set of annotations that has a valid value. If a request then
