@@ -25,6 +25,7 @@ import (
 	"k8s.io/client-go/restmapper"
 
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -71,7 +72,7 @@ func apply(t *testing.T, s *harness.APIServer, list []*unstructured.Unstructured
 	}
 }
 
-// refusedBy returns a condition for [harness.Eventually] that succeeds once the policy denies the request.
+// refusedBy returns a condition for [rig.Eventually] that succeeds once the policy denies the request.
 func refusedBy(policy string, request func() error) func() error {
 	return func() error {
 		err := request()
@@ -154,7 +155,7 @@ func TestAgentCanOnlyChangeThePeerAnnotationOfItsOwnPod(t *testing.T) {
 		_, err := c.CoreV1().Pods(pod.Namespace).Patch(t.Context(), pod.Name, types.MergePatchType, []byte(text), o, sub...)
 		return err
 	}
-	harness.Eventually(t, 30*time.Second, refusedBy("fingerpost-agent-pods", func() error {
+	rig.Eventually(t, 30*time.Second, refusedBy("fingerpost-agent-pods", func() error {
 		return patch(agent, own, `{"metadata":{"labels":{"x":"y"}}}`, true)
 	}))
 
@@ -275,7 +276,7 @@ func TestAgentRequestsUseTheirOwnPriorityLevel(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer client.CloseIdleConnections()
-	harness.Eventually(t, 30*time.Second, func() error {
+	rig.Eventually(t, 30*time.Second, func() error {
 		r, err := client.Get(config.Host + "/api/v1/pods?limit=1")
 		if err != nil {
 			return err

@@ -18,6 +18,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/internal/controller/controllertest"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -134,7 +135,7 @@ func (c *cluster) run(t *testing.T, line string) string {
 // eventually repeats a command until it succeeds with output that contains want.
 func (c *cluster) eventually(t *testing.T, line, want string) {
 	t.Helper()
-	harness.Eventually(t, timeout, func() error {
+	rig.Eventually(t, timeout, func() error {
 		out, err := c.try(t, line)
 		if err == nil && !strings.Contains(out, want) {
 			err = fmt.Errorf("%s: no %q in\n%s", line, want, out)

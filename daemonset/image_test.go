@@ -26,6 +26,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -300,7 +301,7 @@ func runsReadOnly(t *testing.T, root string) {
 			t.Logf("the agent:\n%s", log.String())
 		}
 	}()
-	harness.Eventually(t, 30*time.Second, func() error {
+	rig.Eventually(t, 30*time.Second, func() error {
 		status := func(flags ...string) ([]byte, error) {
 			return exec.Command(filepath.Join(root, "fingerpost"), append(flags, "--admin-socket", filepath.Join(host, "run/fingerpost-admin/admin.sock"))...).CombinedOutput()
 		}

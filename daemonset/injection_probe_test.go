@@ -17,6 +17,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -75,7 +76,7 @@ func (p *injectionProbe) check(t *testing.T) {
 	p.mu.Lock()
 	want := p.rounds + 5
 	p.mu.Unlock()
-	harness.Eventually(t, 2*timeout, func() error {
+	rig.Eventually(t, 2*timeout, func() error {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		if p.rounds < want {

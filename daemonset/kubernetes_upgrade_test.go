@@ -10,7 +10,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
 	"github.com/fingerpost/fingerpost/internal/testing/releasetest"
-	"github.com/fingerpost/fingerpost/test/harness"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/tools"
 )
 
@@ -28,7 +28,7 @@ func TestKubernetesUpgradeAdmitsNoPodWithoutASidecar(t *testing.T) {
 	c.startController(t)
 	c.run(t, "kubectl create namespace "+labeledNamespace)
 	c.run(t, "kubectl label namespace "+labeledNamespace+" fingerpost.dev/inject=envoy")
-	harness.Eventually(t, timeout, func() error {
+	rig.Eventually(t, timeout, func() error {
 		faults, err := probeInjection(t.Context(), c.Client)
 		if len(faults) > 0 {
 			return fmt.Errorf("the webhook is not active: %q", faults)

@@ -17,7 +17,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/testing/releasetest"
-	"github.com/fingerpost/fingerpost/test/harness"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/tools"
 )
 
@@ -180,7 +180,7 @@ func (c *cluster) inject(t *testing.T, namespace, labels string) *corev1.Pod {
 	t.Helper()
 	c.run(t, "kubectl create deployment web --image=web -n "+namespace)
 	var pod *corev1.Pod
-	harness.Eventually(t, timeout, func() error { // admission becomes active asynchronously
+	rig.Eventually(t, timeout, func() error { // admission becomes active asynchronously
 		c.run(t, "kubectl label deployment web fingerpost.dev/inject- -n "+namespace)
 		c.run(t, "kubectl label deployment web --overwrite fingerpost.dev/inject=envoy -n "+namespace+" "+labels)
 		web, err := c.Client.AppsV1().Deployments(namespace).Get(t.Context(), "web", metav1.GetOptions{})

@@ -15,6 +15,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/fingerpost/fingerpost/agent/gateway"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -70,7 +71,7 @@ func TestAgentCanOnlyChangeItsOwnRouteStatusEntries(t *testing.T) {
 		if err := patch(s.Config, parents(others), "status"); err != nil {
 			t.Fatal(err)
 		}
-		harness.Eventually(t, 30*time.Second, refusedBy("fingerpost-route-status", func() error { return patch(agent, parents(), "status") }))
+		rig.Eventually(t, 30*time.Second, refusedBy("fingerpost-route-status", func() error { return patch(agent, parents(), "status") }))
 		const only = "an agent may only change status.parents entries whose controllerName is fingerpost.dev/agent"
 		for _, c := range []struct {
 			name, want string

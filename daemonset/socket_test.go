@@ -18,6 +18,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -99,8 +100,8 @@ func TestPodsMountTheSocketDirectoryReadOnlyAndTheAgentsOthersNotAtAll(t *testin
 		pod.Spec.Containers[0].VolumeMounts = []corev1.VolumeMount{mount(change...)}
 		return pod
 	}
-	harness.Eventually(t, 30*time.Second, refusedBy("fingerpost-socket-directory", func() error { return try(ns, app("/run/fingerpost")) }))
-	harness.Eventually(t, 30*time.Second, func() error {
+	rig.Eventually(t, 30*time.Second, refusedBy("fingerpost-socket-directory", func() error { return try(ns, app("/run/fingerpost")) }))
+	rig.Eventually(t, 30*time.Second, func() error {
 		heard.take()
 		if err := try(ns, app("/run")); err != nil {
 			return err
@@ -228,7 +229,7 @@ func TestAnEphemeralContainerMountsTheSocketDirectoryReadOnlyToo(t *testing.T) {
 			metav1.PatchOptions{DryRun: dry}, "ephemeralcontainers")
 		return err
 	}
-	harness.Eventually(t, 30*time.Second, refusedBy("fingerpost-socket-directory", func() error {
+	rig.Eventually(t, 30*time.Second, refusedBy("fingerpost-socket-directory", func() error {
 		return debug("probe", mount(), metav1.DryRunAll)
 	}))
 	checkRefused(t, "writable", debug("bad", mount()), "container bad mounts /run/fingerpost/ "+writable)
@@ -255,7 +256,7 @@ func TestLargePodsStayWithinThePolicyCostLimit(t *testing.T) {
 	bad := userPod("/run/fingerpost")
 	bad.Spec.Containers[0].VolumeMounts = []corev1.VolumeMount{mount()}
 	dry := metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}}
-	harness.Eventually(t, 30*time.Second, refusedBy("fingerpost-socket-directory", func() error {
+	rig.Eventually(t, 30*time.Second, refusedBy("fingerpost-socket-directory", func() error {
 		_, err := s.Client.CoreV1().Pods(ns).Create(t.Context(), bad, dry)
 		return err
 	}))

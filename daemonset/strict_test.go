@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/fingerpost/fingerpost/test/harness"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 )
 
 // checkStrictFailsClosed runs no controller, so nothing injects pods.
@@ -22,7 +22,7 @@ func checkStrictFailsClosed(t *testing.T, c *cluster) {
 	c.run(t, "kubectl create deployment web --image=web -n "+onlyStrict)
 	expect := func(namespace, command, want string) {
 		t.Helper()
-		harness.Eventually(t, timeout, func() error {
+		rig.Eventually(t, timeout, func() error {
 			out, _ := c.try(t, "kubectl "+command+" --dry-run=server -n "+namespace)
 			if !strings.Contains(out, want) {
 				return fmt.Errorf("%s: no %q in\n%s", command, want, out)

@@ -32,6 +32,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/cluster/startuptaint"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -102,7 +103,7 @@ func TestAgentCanOnlyRemoveTheStartupTaintFromItsOwnNode(t *testing.T) {
 		}
 		return string(text)
 	}
-	harness.Eventually(t, 30*time.Second, refusedBy("fingerpost-startup-taint", func() error {
+	rig.Eventually(t, 30*time.Second, refusedBy("fingerpost-startup-taint", func() error {
 		return patch(agent, "taint-1", `{"metadata":{"labels":{"x":"y"}}}`, metav1.DryRunAll)
 	}))
 	const only = "an agent may not change its node except to remove Fingerpost's startup taint"
@@ -232,12 +233,12 @@ func TestAnAgentLiftsTheStartupTaintOnceItIsReady(t *testing.T) {
 			return nil
 		}
 	}
-	harness.Eventually(t, 30*time.Second, part("off: waiting for the agent to become ready"))
+	rig.Eventually(t, 30*time.Second, part("off: waiting for the agent to become ready"))
 	if got := h.requests("/nodes/"); len(got) != 0 {
 		t.Errorf("an agent that is not ready asks for %v", got)
 	}
 	close(h.release)
-	harness.Eventually(t, 30*time.Second, part("on"))
+	rig.Eventually(t, 30*time.Second, part("on"))
 	if got, want := taints(t, s, "taint-3"), []string{others.ToString()}; !slices.Equal(got, want) {
 		t.Errorf("taints are %v, want %v", got, want)
 	}

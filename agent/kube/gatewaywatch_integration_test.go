@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/rest"
 	"sigs.k8s.io/yaml"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -184,7 +185,7 @@ func withAgentRole(t *testing.T, api *harness.APIServer) *harness.APIServer {
 	agent := &harness.APIServer{Config: rest.CopyConfig(api.Config)}
 	agent.Config.Impersonate.UserName = "system:serviceaccount:fingerpost:fingerpost"
 	pods := agent.Dynamic(t).Resource(schema.GroupVersionResource{Version: "v1", Resource: "pods"})
-	harness.Eventually(t, time.Minute, func() error {
+	rig.Eventually(t, time.Minute, func() error {
 		_, err := pods.List(t.Context(), metav1.ListOptions{})
 		return err
 	})

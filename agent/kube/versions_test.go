@@ -15,6 +15,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/fingerpost/fingerpost/agent/kube"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -213,7 +214,7 @@ func (x *serverAgent) waitHas(t *testing.T, step, ns string, want ...string) {
 
 func (x *serverAgent) checkpoint(t *testing.T) (saved nodecache.SavedPods) {
 	t.Helper()
-	harness.Eventually(t, waitTimeout, func() (err error) {
+	rig.Eventually(t, waitTimeout, func() (err error) {
 		saved, err = x.src.Checkpoint(t.Context())
 		return err
 	})

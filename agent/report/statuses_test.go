@@ -23,6 +23,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/agent/report"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -186,7 +187,7 @@ func conditions(o *unstructured.Unstructured) []string {
 func (w *routeTest) waitConditions(kind, name string, want ...string) *unstructured.Unstructured {
 	w.t.Helper()
 	var o *unstructured.Unstructured
-	harness.Eventually(w.t, waitTimeout, func() error {
+	rig.Eventually(w.t, waitTimeout, func() error {
 		o = w.get(kind, name)
 		if got := conditions(o); !slices.Equal(got, want) {
 			return fmt.Errorf("%s %s has the conditions\n%s\nwant\n%s", kind, name, strings.Join(got, "\n"), strings.Join(want, "\n"))
@@ -260,7 +261,7 @@ func TestRouteStatusFollowsServicesAndRoutes(t *testing.T) {
 
 	// A new generation with the same conditions keeps their lastTransitionTime, which has whole
 	// seconds.
-	harness.Eventually(t, waitTimeout, func() error {
+	rig.Eventually(t, waitTimeout, func() error {
 		for _, at := range since {
 			if s, err := time.Parse(time.RFC3339, at); err != nil || time.Since(s) < 2*time.Second {
 				return fmt.Errorf("transition at %s, %v", at, err)
@@ -299,7 +300,7 @@ func TestRouteStatusFollowsServicesAndRoutes(t *testing.T) {
 	w.waitConditions("HTTPRoute", "r")
 	w.checkNotWrittenAgain("HTTPRoute", "r")
 
-	harness.Eventually(t, waitTimeout, func() error {
+	rig.Eventually(t, waitTimeout, func() error {
 		ns := w.ns
 		want := []string{
 			"RefsNotResolved GRPCRoute/g: BackendNotFound: rule 0, backend 0: Service " + ns + "/web has no TCP port 80 (available: 81 p81); fix backendRefs or the Service. Calls routed to these backends fail",
@@ -345,7 +346,7 @@ func TestStatusesOfOtherControllersStay(t *testing.T) {
 	special := map[string]any{"type": "example.org/Special", "status": "True", "reason": "R", "message": "m", "lastTransitionTime": at, "observedGeneration": int64(9)}
 	set := func(entries ...any) {
 		t.Helper()
-		harness.Eventually(t, waitTimeout, func() error {
+		rig.Eventually(t, waitTimeout, func() error {
 			o := w.get("HTTPRoute", "r")
 			if err := unstructured.SetNestedSlice(o.Object, entries, "status", "parents"); err != nil {
 				t.Fatal(err)
@@ -406,7 +407,7 @@ func TestElectionRewritesNoStatus(t *testing.T) {
 		versions[name] = w.waitConditions("HTTPRoute", name, own...).GetResourceVersion()
 	}
 	// The API server shows a status before the agent has its answer.
-	harness.Eventually(t, waitTimeout, func() error {
+	rig.Eventually(t, waitTimeout, func() error {
 		if n := w.patches.Load(); n != 3 {
 			return fmt.Errorf("%d statuses written, want 3", n)
 		}
@@ -465,7 +466,7 @@ func TestStatusIsWrittenInAnOlderAPIVersion(t *testing.T) {
 		w.apply(kind, "r", toMissingService)
 		w.waitConditions(kind, "r", "missing Accepted=False/NoMatchingParent@1", "missing ResolvedRefs=True/ResolvedRefs@1")
 	}
-	harness.Eventually(t, waitTimeout, func() error {
+	rig.Eventually(t, waitTimeout, func() error {
 		if got := w.routeEvents(); len(got) != 2 {
 			return fmt.Errorf("events %q", got)
 		}
@@ -483,7 +484,7 @@ func TestNoStatusIsWrittenFromAnIncompleteDirectory(t *testing.T) {
 	for _, refuses := range []string{"v1/services", "v1/grpcroutes"} {
 		a := w.startAgentWithout("n1", refuses)
 		a.waitState("on: writer")
-		harness.Eventually(t, waitTimeout, func() error {
+		rig.Eventually(t, waitTimeout, func() error {
 			if n := a.network.refused.Load(); n < 3 {
 				return fmt.Errorf("requests for %s were refused only %d times", refuses, n)
 			}

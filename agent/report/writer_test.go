@@ -23,6 +23,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/fingerpost/fingerpost/agent/report"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -111,7 +112,7 @@ func startWriter(t *testing.T, api *harness.APIServer, namespace, node string) *
 
 func (w *writer) waitState(prefix string) *writer {
 	w.t.Helper()
-	harness.Eventually(w.t, waitTimeout, func() error {
+	rig.Eventually(w.t, waitTimeout, func() error {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		if !strings.HasPrefix(w.state, prefix) {
@@ -126,7 +127,7 @@ func (w *writer) waitState(prefix string) *writer {
 // before the writer gets its response.
 func (w *writer) waitWritten(n int32) {
 	w.t.Helper()
-	harness.Eventually(w.t, waitTimeout, func() error {
+	rig.Eventually(w.t, waitTimeout, func() error {
 		if got := w.network.posts.Load(); got != n {
 			return fmt.Errorf("wrote %d Events, want %d", got, n)
 		}
@@ -145,7 +146,7 @@ func newEvent(namespace, message string) report.Event {
 func waitEvents(t *testing.T, api *harness.APIServer, namespace string, want ...string) {
 	t.Helper()
 	slices.Sort(want)
-	harness.Eventually(t, waitTimeout, func() error {
+	rig.Eventually(t, waitTimeout, func() error {
 		l, err := api.Client.CoreV1().Events(namespace).List(t.Context(), metav1.ListOptions{FieldSelector: "source=fingerpost"})
 		if err != nil {
 			return err

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/fingerpost/fingerpost/bpf/identity"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -43,7 +44,7 @@ func TestPodIsFoundBehindABridge(t *testing.T) {
 	for network, want := range map[*harness.Network]string{a: "prod/a", b: "prod/b"} {
 		conn := n.from(network)
 		// A port forwards nothing before it has a carrier. A later call succeeds.
-		harness.Eventually(t, soon, func() error {
+		rig.Eventually(t, soon, func() error {
 			if p := n.Authenticate(conn); p.Pending {
 				return errors.New(p.Reason)
 			}
@@ -248,7 +249,7 @@ func enter(t *testing.T, uid string, pid int) {
 	t.Cleanup(func() {
 		// The process may have exited already.
 		_ = procs(root)
-		harness.Eventually(t, soon, func() error { return os.Remove(dir) })
+		rig.Eventually(t, soon, func() error { return os.Remove(dir) })
 		if err := os.Remove(top); err != nil {
 			t.Error(err)
 		}

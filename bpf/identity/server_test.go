@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/fingerpost/fingerpost/bpf/identity"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -101,7 +102,7 @@ func (n *node) server(change func(*child)) *server {
 
 func (s *server) dial(from *harness.Network) {
 	s.t.Helper()
-	harness.Eventually(s.t, soon, func() error {
+	rig.Eventually(s.t, soon, func() error {
 		return from.Do(func() error {
 			c, err := net.Dial("unix", s.path)
 			if err == nil {

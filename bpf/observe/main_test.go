@@ -21,6 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/fingerpost/fingerpost/bpf/observe"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -291,7 +292,7 @@ func (w *network) at(addr string) observe.Stat {
 // becomes waits until a destination has these counts.
 func (w *network) becomes(addr string, want observe.Counts) {
 	w.t.Helper()
-	harness.Eventually(w.t, soon, func() error {
+	rig.Eventually(w.t, soon, func() error {
 		if got := w.at(addr).Counts; got != want {
 			return fmt.Errorf("%s: %+v, want %+v", addr, got, want)
 		}

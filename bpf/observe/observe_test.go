@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/bpf/observe"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -59,7 +60,7 @@ func TestFailuresAreCountedByKind(t *testing.T) {
 	w.becomes("10.9.1.7:50051", counts{Connects: 1, Unreachable: 1, Retransmits: 1})
 	// No host has this address. The SYN is retransmitted before neighbor resolution fails.
 	p.do("no route to host", "dial f 10.9.0.77:50051")
-	harness.Eventually(t, soon, func() error {
+	rig.Eventually(t, soon, func() error {
 		if s := w.at("10.9.0.77:50051"); s.Unreachable != 1 || s.TimedOut+s.GivenUp+s.Refused != 0 || s.Connects != 1 {
 			return fmt.Errorf("%+v", s)
 		}
@@ -114,7 +115,7 @@ func TestEndOfTheLatestConnection(t *testing.T) {
 	w.listen(to)
 	w.mute()
 	p.Tell("dial b %s", to) // responds after the SYN was retransmitted
-	harness.Eventually(t, soon, func() error {
+	rig.Eventually(t, soon, func() error {
 		if s := w.at(to); s.Connects != 2 {
 			return fmt.Errorf("%+v", s.Counts)
 		}
@@ -210,14 +211,14 @@ func TestCountsAgreeWithSS(t *testing.T) {
 	to = otherIP + ":50051"
 	w.mute()
 	p.do("ok", "write c0 3000")
-	harness.Eventually(t, soon, func() error {
+	rig.Eventually(t, soon, func() error {
 		if n := w.at(to).Retransmits; n < 3 {
 			return fmt.Errorf("sent again: %d", n)
 		}
 		return nil
 	})
 	w.unmute()
-	harness.Eventually(t, soon, func() error {
+	rig.Eventually(t, soon, func() error {
 		_, before := w.ss(to)
 		seen := w.at(to).Retransmits
 		if _, after := w.ss(to); seen < before || seen > after || before != after {
@@ -326,7 +327,7 @@ func TestOpenConnections(t *testing.T) {
 	p := w.start(w.pod, w.cgroup)
 	want := func(remotes ...string) {
 		t.Helper()
-		harness.Eventually(t, soon, func() error {
+		rig.Eventually(t, soon, func() error {
 			open, err := w.Open()
 			if err != nil {
 				return err
@@ -404,7 +405,7 @@ func TestOlderConnectionIsOpenOnceItSends(t *testing.T) {
 	p.do("ok", "listen inbound :8080")
 	other.do("ok", "dial c %s:8080", podIP)
 	// The process closes a listener after its first connection.
-	harness.Eventually(t, soon, func() error {
+	rig.Eventually(t, soon, func() error {
 		p.Tell("listen next :8080")
 		if answer := p.Answer(); answer != "ok" {
 			return fmt.Errorf("listen: %s", answer)
@@ -414,7 +415,7 @@ func TestOlderConnectionIsOpenOnceItSends(t *testing.T) {
 	w.observe()
 	want := func(remotes ...string) {
 		t.Helper()
-		harness.Eventually(t, soon, func() error {
+		rig.Eventually(t, soon, func() error {
 			open, err := w.Open()
 			var got []string
 			for _, c := range open {

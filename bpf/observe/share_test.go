@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/fingerpost/fingerpost/bpf/observe"
-	"github.com/fingerpost/fingerpost/test/harness"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 )
 
 // Offsets in struct bpf_sock_ops, and constants of linux/bpf.h.
@@ -95,7 +95,7 @@ func TestSeveralProgramsShareTheFlags(t *testing.T) {
 			server.do("ok", "listen s %s", to)
 			p.do("ok", "dial a %s", to)
 			p.do("ok", "write a 1000")
-			harness.Eventually(t, soon, func() error {
+			rig.Eventually(t, soon, func() error {
 				if roundTrips() < 2 {
 					return fmt.Errorf("the other program heard of %d round trips", roundTrips())
 				}
@@ -103,7 +103,7 @@ func TestSeveralProgramsShareTheFlags(t *testing.T) {
 			})
 			// Both ends retransmit.
 			w.ip(w.pod, "route replace blackhole "+otherIP+"\n")
-			harness.Eventually(t, soon, func() error {
+			rig.Eventually(t, soon, func() error {
 				server.Tell("write s 1000")
 				if got := server.Answer(); got != "ok" {
 					return fmt.Errorf("the server: %s", got)
@@ -111,7 +111,7 @@ func TestSeveralProgramsShareTheFlags(t *testing.T) {
 				return nil
 			})
 			out := func() string { return w.run(w.other, nil, "ss", "-tinH", "src", to) }
-			harness.Eventually(t, soon, func() error {
+			rig.Eventually(t, soon, func() error {
 				if s := out(); ssRetrans.FindString(s) == "" {
 					return fmt.Errorf("the server has not sent again: %s", s)
 				}
@@ -120,7 +120,7 @@ func TestSeveralProgramsShareTheFlags(t *testing.T) {
 			w.ip(w.pod, "route del blackhole "+otherIP+"\n")
 			w.mute()
 			p.do("ok", "write a 1000")
-			harness.Eventually(t, soon, func() error {
+			rig.Eventually(t, soon, func() error {
 				if s := w.at(to); s.Retransmits == 0 || s.Connects != 1 || s.OK != 1 {
 					return fmt.Errorf("%+v", s)
 				}

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/fingerpost/fingerpost/bpf/path"
-	"github.com/fingerpost/fingerpost/test/harness"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 )
 
 // uplink is a node's eth0, with a router behind it. As on a kind node, it is a veth, so the link kind is inconclusive.
@@ -207,7 +207,7 @@ func TestRoutesOfNetworkPlugins(t *testing.T) {
 			h.ip(test.setup)
 			ways := h.open(path.Options{})
 			// The kernel reports a lost carrier with a delay.
-			harness.Eventually(t, soon, func() error {
+			rig.Eventually(t, soon, func() error {
 				ways.Discard()
 				got, want := ways.Of(netip.MustParseAddr(test.to), test.local), test.want
 				if !strings.Contains(got.Reason, want.Reason) || (got.Reason == "") != (want.Reason == "") {

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/fingerpost/fingerpost/bpf/path"
-	"github.com/fingerpost/fingerpost/test/harness"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 )
 
 // After each network change, the map must converge on the new path.
@@ -22,7 +22,7 @@ func TestMapFollowsChanges(t *testing.T) {
 	run(t, ways)
 	is := func(to string, local bool, want path.Class, wired bool) {
 		t.Helper()
-		harness.Eventually(t, soon, func() error {
+		rig.Eventually(t, soon, func() error {
 			if p := ways.Of(netip.MustParseAddr(to), local); p.Class != want || p.Wired != wired {
 				return fmt.Errorf("%s: %v, want %s, wired %t", to, p, want, wired)
 			}
@@ -62,7 +62,7 @@ func TestBurstOfChangesUnderASmallReceiveBuffer(t *testing.T) {
 	addr := func(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 2, byte(i >> 8), byte(i)}) }
 	all := func(want path.Class) {
 		t.Helper()
-		harness.Eventually(t, soon, func() error {
+		rig.Eventually(t, soon, func() error {
 			for i := range routes {
 				if p := ways.Of(addr(i), false); p.Class != want {
 					return fmt.Errorf("%s: %v, want %s", addr(i), p, want)
@@ -85,7 +85,7 @@ func TestBurstOfChangesUnderASmallReceiveBuffer(t *testing.T) {
 	h.ip(remove.String())
 	all(path.Gateway)
 	h.ip("route add unreachable 10.2.0.7/32\n")
-	harness.Eventually(t, soon, func() error {
+	rig.Eventually(t, soon, func() error {
 		if p := ways.Of(addr(7), false); p.Class != path.Unreachable {
 			return fmt.Errorf("after the bursts: %v", p)
 		}

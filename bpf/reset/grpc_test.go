@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/resolver/manual"
 	"google.golang.org/grpc/status"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -145,7 +146,7 @@ func TestCallsToLostNode(t *testing.T) {
 				}
 			}
 			h.silence("10.9.1.1", "lost0")
-			harness.Eventually(t, soon, func() error {
+			rig.Eventually(t, soon, func() error {
 				if !h.reset(h.findOne("10.9.1.1")) {
 					return errors.New("segments of the server were still on their way")
 				}

@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/fingerpost/fingerpost/bpf/reset"
-	"github.com/fingerpost/fingerpost/test/harness"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 )
 
 // read drains a connection and delivers the final error.
@@ -150,7 +150,7 @@ func TestConnectingClientIsRefused(t *testing.T) {
 		}
 		dialled <- err
 	}()
-	harness.Eventually(t, soon, func() error {
+	rig.Eventually(t, soon, func() error {
 		if n := len(h.find("10.9.1.1")); n != 1 {
 			return fmt.Errorf("there are %d sockets, want one", n)
 		}

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/fingerpost/fingerpost/bpf/reset"
-	"github.com/fingerpost/fingerpost/test/harness"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 )
 
 var families = map[string]struct{ client, server string }{
@@ -96,7 +96,7 @@ func TestLivePeerRespondsToAProbe(t *testing.T) {
 			if !h.probe(before) {
 				t.Fatal("no probe was sent")
 			}
-			harness.Eventually(t, soon, func() error {
+			rig.Eventually(t, soon, func() error {
 				if h.findOne(f.server).Segments == before.Segments {
 					return errors.New("the peer has not responded")
 				}

@@ -183,7 +183,7 @@ func (n *node) isDropped(from *harness.Network, host, port string) {
 		_, err := from.Dial(ctx, "tcp", net.JoinHostPort(host, port))
 		done <- err
 	}()
-	harness.Eventually(n.t, timeout, func() error {
+	rig.Eventually(n.t, timeout, func() error {
 		if len(done) == 0 && n.dropped() == before {
 			return errors.New("no packet was dropped")
 		}

@@ -18,6 +18,7 @@ import (
 	"github.com/fingerpost/fingerpost/bpf/redirect"
 	"github.com/fingerpost/fingerpost/bpf/reset"
 	"github.com/fingerpost/fingerpost/bpf/strict"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -64,7 +65,7 @@ func (n *node) isReset(c net.Conn) {
 	defer resetter.Close()
 	done := make(chan error, 1)
 	go func() { done <- echo(c) }()
-	harness.Eventually(n.t, timeout, func() error {
+	rig.Eventually(n.t, timeout, func() error {
 		blocked, err := n.filter.TakeBlocked()
 		n.must(err)
 		n.must(n.host.Do(func() error {
@@ -136,7 +137,7 @@ func TestExtensionHeadersDoNotHideData(t *testing.T) {
 	n.set(n.pod(true))
 	_, err = c.Write([]byte{1})
 	n.must(err)
-	harness.Eventually(t, timeout, func() error {
+	rig.Eventually(t, timeout, func() error {
 		if callers, err := n.filter.Callers(); len(callers) != 1 || !callers[0].Refused {
 			return fmt.Errorf("the callers are %+v, %v", callers, err)
 		}
@@ -213,7 +214,7 @@ func TestProgramsStayUntilUninstall(t *testing.T) {
 	defer dir.Close()
 	attached := func(want int) {
 		t.Helper()
-		harness.Eventually(t, timeout, func() error {
+		rig.Eventually(t, timeout, func() error {
 			got, err := link.QueryPrograms(link.QueryOptions{Target: int(dir.Fd()), Attach: ebpf.AttachCGroupInetIngress})
 			if err != nil || len(got.Programs) != want {
 				return fmt.Errorf("attached are %+v, %v; want %d", got, err, want)
@@ -263,7 +264,7 @@ func TestCalleesAreRemovedAndALateStartIsMarked(t *testing.T) {
 		}
 		n.listen(n.clientPod, "80")
 		n.passes(n.serverPod, n.client, "80")
-		harness.Eventually(t, timeout, func() error { // a retransmission is recorded again
+		rig.Eventually(t, timeout, func() error { // a retransmission is recorded again
 			all, err := n.filter.Callees()
 			n.must(errors.Join(err, n.filter.RemoveCallees(all)))
 			if len(all) > 0 {

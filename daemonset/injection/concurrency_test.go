@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -39,7 +40,7 @@ func checkConcurrency(t *testing.T, s *harness.APIServer, ns string) {
 		if got := workers(injectWith(t, p, namespace)); got != c.want {
 			t.Errorf("%+v: inject set %s", c, got)
 		}
-		harness.Eventually(t, time.Minute, func() error {
+		rig.Eventually(t, time.Minute, func() error {
 			admitted, err := dryRun(s, ns, p)
 			if err == nil && workers(admitted) != c.want {
 				err = fmt.Errorf("%+v: admission set %s", c, workers(admitted))

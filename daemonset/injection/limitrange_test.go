@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -27,7 +28,7 @@ func checkLowLimitRange(t *testing.T, s *harness.APIServer, ns string) {
 	}
 	check := func(what string, p *corev1.Pod) {
 		t.Helper()
-		harness.Eventually(t, time.Minute, func() error {
+		rig.Eventually(t, time.Minute, func() error {
 			admitted, err := dryRun(s, ns, p)
 			if err != nil {
 				return fmt.Errorf("%s: %w", what, err)

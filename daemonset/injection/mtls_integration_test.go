@@ -17,6 +17,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/daemonset/injection"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds/bootstrap"
@@ -32,7 +33,7 @@ func TestPoliciesFollowTheLabelForTLSAsInjectDoes(t *testing.T) {
 		_, err := s.Client.CoreV1().Namespaces().Patch(t.Context(), ns, types.MergePatchType, patch, metav1.PatchOptions{DryRun: dryRun})
 		return err
 	}
-	harness.Eventually(t, time.Minute, func() error {
+	rig.Eventually(t, time.Minute, func() error {
 		if err := errors.Join(label(`"strict"`), label(`"strcit"`, metav1.DryRunAll)); err == nil || !strings.Contains(err.Error(), "would disable strict mode") {
 			return fmt.Errorf("a misspelt label on a strict namespace: %v", err)
 		}
@@ -95,7 +96,7 @@ func checkTLS(t *testing.T, s *harness.APIServer, ns string) {
 				if _, _, err := injection.Manifests(manifestsOf(t, before, namespace), injection.Options{}); err == nil || !strings.Contains(err.Error(), c.refusal) {
 					t.Errorf("inject returned %v", err)
 				}
-				harness.Eventually(t, time.Minute, func() error {
+				rig.Eventually(t, time.Minute, func() error {
 					if _, err := dryRun(s, ns, before); err == nil || !strings.Contains(err.Error(), c.refusal) {
 						return fmt.Errorf("the API server returned %v", err)
 					}
@@ -109,7 +110,7 @@ func checkTLS(t *testing.T, s *harness.APIServer, ns string) {
 				t.Errorf("the pod has the labels %v", after.Labels)
 			}
 			// The API server reads the namespace from a watch cache, which can lag.
-			harness.Eventually(t, time.Minute, func() error {
+			rig.Eventually(t, time.Minute, func() error {
 				got, err := dryRun(s, ns, before)
 				if err != nil {
 					return err
@@ -154,7 +155,7 @@ func checkTLSLabelOfWorkloads(t *testing.T, s *harness.APIServer, ns string) {
 		manifest := w.manifest("secure", "", "")
 		manifest.SetLabels(labelsFor("envoy", "strcit"))
 		// New policies become active after a moment.
-		harness.Eventually(t, time.Minute, func() error {
+		rig.Eventually(t, time.Minute, func() error {
 			o, err := w.client.Create(t.Context(), manifest, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
 			if warned := w.warnings.take(); err == nil && (podOf(t, o.Object).Labels[mtls.Label] != "strcit" || !strings.Contains(warned, "must be one of permissive")) {
 				return fmt.Errorf("got warnings %q with\n%s", warned, spec(t, o))

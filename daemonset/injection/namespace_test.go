@@ -16,6 +16,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -100,7 +101,7 @@ func checkNamespaces(t *testing.T, s *harness.APIServer, ns string) {
 			}
 			after := injectWith(t, before, namespace)
 			// The API server reads the namespace from a watch cache, which can lag.
-			harness.Eventually(t, time.Minute, func() error {
+			rig.Eventually(t, time.Minute, func() error {
 				got, err := dryRun(s, ns, before)
 				if err != nil {
 					return err
@@ -138,7 +139,7 @@ func checkNamespaces(t *testing.T, s *harness.APIServer, ns string) {
 			if err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("inject returned %v, want %q", err, want)
 			}
-			harness.Eventually(t, time.Minute, func() error {
+			rig.Eventually(t, time.Minute, func() error {
 				if _, err := dryRun(s, ns, p); err == nil || !strings.Contains(err.Error(), want) {
 					return fmt.Errorf("admission returned %v, want %q", err, want)
 				}

@@ -25,6 +25,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -32,7 +33,7 @@ import (
 func install(t *testing.T, s *harness.APIServer) string {
 	t.Helper()
 	ns := create(t, s, func(string) bool { return true })
-	harness.Eventually(t, time.Minute, func() error {
+	rig.Eventually(t, time.Minute, func() error {
 		_, err := dryRun(s, ns, pod("unknown", nil))
 		if err == nil {
 			return context.DeadlineExceeded
@@ -195,7 +196,7 @@ func createRuntimeClasses(t *testing.T, s *harness.APIServer, names ...string) {
 		if _, err := s.Client.NodeV1().RuntimeClasses().Create(t.Context(), class, metav1.CreateOptions{}); err != nil && !apierrors.IsAlreadyExists(err) {
 			t.Fatal(err)
 		}
-		harness.Eventually(t, time.Minute, func() error {
+		rig.Eventually(t, time.Minute, func() error {
 			_, err := dryRun(s, metav1.NamespaceDefault, pod(injection.Never, func(p *corev1.Pod) { p.Spec.RuntimeClassName = &name }))
 			return err
 		})
@@ -257,7 +258,7 @@ func checkMeshNamespaces(t *testing.T, s *harness.APIServer, ns string) {
 			n.Labels[corev1.LabelMetadataName] = ns
 		})
 		// The policies read the namespace from a watch cache, which can lag.
-		harness.Eventually(t, time.Minute, func() error {
+		rig.Eventually(t, time.Minute, func() error {
 			if _, err := dryRun(s, ns, pod(injection.Envoy, nil)); err == nil || !strings.Contains(err.Error(), c.words) {
 				return fmt.Errorf("%v, want %q", err, c.words)
 			}
@@ -313,7 +314,7 @@ func TestLabeledPodThatWasNotInjectedIsDenied(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, mode := range []string{injection.Envoy, injection.GRPC} {
-		harness.Eventually(t, time.Minute, func() error {
+		rig.Eventually(t, time.Minute, func() error {
 			if _, err := dryRun(s, ns, pod(mode, nil)); err == nil || !strings.Contains(err.Error(), "is missing or not active yet") {
 				return fmt.Errorf("mode %s: %v", mode, err)
 			}

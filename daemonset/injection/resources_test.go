@@ -15,6 +15,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -89,7 +90,7 @@ func checkResources(t *testing.T, s *harness.APIServer, ns string) {
 				t.Errorf("inject: got %s, want %s", got, c.want)
 			}
 			// The API server reads the namespace from a watch cache, which can lag.
-			harness.Eventually(t, time.Minute, func() error {
+			rig.Eventually(t, time.Minute, func() error {
 				admitted, err := dryRun(s, ns, p)
 				if err == nil && sidecarAmounts(admitted) != c.want {
 					err = fmt.Errorf("admission: got %s, want %s", sidecarAmounts(admitted), c.want)
@@ -118,7 +119,7 @@ func TestOptionsSetTheDefaultResources(t *testing.T) {
 	}
 	s := harness.SharedAPIServer(t)
 	ns := createFrom(t, s, policies, func(string) bool { return true })
-	harness.Eventually(t, time.Minute, func() error {
+	rig.Eventually(t, time.Minute, func() error {
 		admitted, err := dryRun(s, ns, p)
 		if err == nil && sidecarAmounts(admitted) != want {
 			err = fmt.Errorf("admission: got %s, want %s", sidecarAmounts(admitted), want)

@@ -27,6 +27,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -57,7 +58,7 @@ func (w *workloads) labelNamespace(ns string, labels map[string]string) error {
 // expectWarning repeats a request until its warnings contain want, or until it has none if want is empty.
 func (w *workloads) expectWarning(want string, request func() error) {
 	w.t.Helper()
-	harness.Eventually(w.t, time.Minute, func() error {
+	rig.Eventually(w.t, time.Minute, func() error {
 		w.warnings.take()
 		err := request()
 		if got := w.warnings.take(); err == nil && (!strings.Contains(got, want) || want == "" && got != "") {
@@ -208,7 +209,7 @@ func TestLabelCausesAWarningIfTheNamespaceRejectsSidecars(t *testing.T) {
 			w.expectWarning(step.warning, func() error { return w.labelNamespace(ns, map[string]string{injection.Label: injection.Envoy}) })
 			w.expectWarning(step.warning, func() error { return dryRunObject(t, w.all, ns, w.manifest("web", injection.Envoy, "").Object) })
 			w.expectWarning("", func() error { return dryRunObject(t, w.all, ns, w.manifest("web", injection.GRPC, "").Object) })
-			harness.Eventually(t, time.Minute, func() error {
+			rig.Eventually(t, time.Minute, func() error {
 				if _, err := dryRun(s, ns, p); (err == nil) != (step.warning == "") {
 					return fmt.Errorf("%s with annotations %q: creating a pod returned %v", c.spec, step.annotations, err)
 				}

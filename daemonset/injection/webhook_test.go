@@ -21,6 +21,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 	"github.com/fingerpost/fingerpost/internal/controller/webhook"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -68,7 +69,7 @@ func serveWebhook(t *testing.T, s *harness.APIServer, failure admissionv1.Failur
 // waitForWebhook waits until the API server calls the webhook.
 func waitForWebhook(t *testing.T, s *harness.APIServer, ns string) {
 	t.Helper()
-	harness.Eventually(t, time.Minute, func() error {
+	rig.Eventually(t, time.Minute, func() error {
 		p, err := dryRun(s, ns, pod(injection.Envoy, nil))
 		if err == nil && !injection.Injected(p) {
 			return fmt.Errorf("the pod is not injected")
@@ -146,7 +147,7 @@ func TestWebhookInjectsOnOlderClusters(t *testing.T) {
 		if _, err := client.Update(t.Context(), c, metav1.UpdateOptions{}); err != nil {
 			t.Fatal(err)
 		}
-		harness.Eventually(t, time.Minute, func() error {
+		rig.Eventually(t, time.Minute, func() error {
 			if _, err := dryRun(s, ns, pod(injection.Envoy, nil)); err == nil || !strings.Contains(err.Error(), "failed calling webhook") {
 				return fmt.Errorf("with Fail: %v", err)
 			}
@@ -166,7 +167,7 @@ func TestPodsAreInjectedOnceByPolicyAndWebhook(t *testing.T) {
 	waitForWebhook(t, s, s.Namespace(t))
 	ns := install(t, s)
 	// Until the policy is active, the webhook injects the pods.
-	harness.Eventually(t, time.Minute, func() error {
+	rig.Eventually(t, time.Minute, func() error {
 		before := requests.Load()
 		p, err := dryRun(s, ns, pod(injection.Envoy, nil))
 		if err != nil {

@@ -25,6 +25,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -85,7 +86,7 @@ func workloadsOf(t *testing.T, s *harness.APIServer, namespace, kind string) *wo
 	try := func(label string) (*unstructured.Unstructured, error) {
 		return w.client.Create(t.Context(), w.manifest("probe", label, ""), metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
 	}
-	harness.Eventually(t, time.Minute, func() error {
+	rig.Eventually(t, time.Minute, func() error {
 		o, err := try(injection.Envoy)
 		if err == nil && w.label(o) != injection.Envoy {
 			return errors.New("the label is not carried over")
@@ -411,7 +412,7 @@ func TestOlderClustersRefuseNoPod(t *testing.T) {
 	}
 	w.client = client.Resource(kinds[w.kind].resource).Namespace(ns)
 	// All policies become active at the same time.
-	harness.Eventually(t, time.Minute, func() error {
+	rig.Eventually(t, time.Minute, func() error {
 		_, err := w.client.Create(t.Context(), w.manifest("cart", injection.Envoy, ""), metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
 		if got := w.warnings.take(); err == nil && !strings.Contains(got, "requires Kubernetes 1.36") {
 			err = fmt.Errorf("got warnings %q", got)

@@ -21,6 +21,7 @@ import (
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
 	"github.com/fingerpost/fingerpost/internal/cluster/startuptaint"
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -138,7 +139,7 @@ func TestEachAutoscalerGetsItsOwnAdvice(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			create(t, s, "%s", c.object)
-			harness.Eventually(t, soon, func() error {
+			rig.Eventually(t, soon, func() error {
 				return finding(check(t, s.Config, "fingerpost"), "autoscaler", preflight.Good, name, c.want, startuptaint.AutoscalerKey)
 			})
 		})
@@ -191,7 +192,7 @@ func TestUnreadableControllerIsNotTakenForAbsent(t *testing.T) {
 	config.Impersonate.UserName = "system:serviceaccount:" + ns + ":reader"
 	defer harness.CloseIdleConnections(config)
 	var r *preflight.Report
-	harness.Eventually(t, soon, func() error {
+	rig.Eventually(t, soon, func() error {
 		r = check(t, config, ns)
 		return finding(r, "namespace "+ns+"-tls", preflight.Good)
 	})
@@ -252,7 +253,7 @@ func TestMTLSPodsAreFoundAfterTheirControllerAndLabelAreGone(t *testing.T) {
 	}
 	p.Namespace, p.Labels = ns, nil
 	defer s.Remove(t, s.CreatePod(t, &p))
-	harness.Eventually(t, soon, func() error {
+	rig.Eventually(t, soon, func() error {
 		return finding(check(t, s.Config, ns), "TLS between pods", preflight.Missing, ns, "the controller is not installed")
 	})
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/fingerpost/fingerpost/daemonset/injection"
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -68,7 +69,7 @@ func TestReportFollowsTheCluster(t *testing.T) {
 
 	// If the mutating policy has no binding, the API server denies every labeled pod.
 	install(t, s, "ValidatingAdmissionPolicy", "ValidatingAdmissionPolicyBinding", "MutatingAdmissionPolicy")
-	harness.Eventually(t, time.Minute, func() error {
+	rig.Eventually(t, time.Minute, func() error {
 		r := check(t, s.Config, "fingerpost")
 		if err := finding(r, "refusals", preflight.Good, "is active"); err != nil {
 			return err
@@ -76,7 +77,7 @@ func TestReportFollowsTheCluster(t *testing.T) {
 		return finding(r, "injection", preflight.Missing, "both policies")
 	})
 	install(t, s, "MutatingAdmissionPolicyBinding")
-	harness.Eventually(t, time.Minute, func() error {
+	rig.Eventually(t, time.Minute, func() error {
 		return finding(check(t, s.Config, "fingerpost"), "injection", preflight.Good, "active")
 	})
 
@@ -168,7 +169,7 @@ func TestReportFollowsTheCluster(t *testing.T) {
 		{APIGroups: []string{"discovery.k8s.io"}, Resources: []string{"endpointslices"}, Verbs: []string{"watch"}},
 	}
 	bind(t, s, ns, "fingerpost", rules)
-	harness.Eventually(t, time.Minute, func() error {
+	rig.Eventually(t, time.Minute, func() error {
 		return finding(check(t, s.Config, ns), "rights of the agents", preflight.Note, "watch httproutes.gateway.networking.k8s.io", "create events")
 	})
 

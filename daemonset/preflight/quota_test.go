@@ -21,6 +21,7 @@ import (
 	"github.com/fingerpost/fingerpost/daemonset/injection"
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -107,7 +108,7 @@ func TestQuotasThatRefuseSidecarsAreFoundAndTheAdviceHelps(t *testing.T) {
 			r, about := check(t, s.Config, "fingerpost"), "quotas of "+ns.Name
 			// The API server learns about the quota asynchronously.
 			var refusal error
-			harness.Eventually(t, soon, func() error {
+			rig.Eventually(t, soon, func() error {
 				refusal = createInjected(t, s, ns.Name, nil)
 				if (refusal != nil) != (c.want != "") {
 					return fmt.Errorf("the API server returned %v", refusal)
@@ -172,7 +173,7 @@ func TestQuotaVerdictUsesTheResourcesThatTheSidecarGets(t *testing.T) {
 			p := &corev1.Pod{ObjectMeta: d.Spec.Template.ObjectMeta, Spec: d.Spec.Template.Spec}
 			p.APIVersion, p.Kind, p.Namespace, p.Name = "v1", "Pod", ns, "web"
 			// The API server learns about the quota asynchronously.
-			harness.Eventually(t, soon, func() error {
+			rig.Eventually(t, soon, func() error {
 				_, err := s.Client.CoreV1().Pods(ns).Create(t.Context(), p, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
 				if (err != nil) != (c.want != "") {
 					return fmt.Errorf("the API server returned %v", err)
@@ -262,7 +263,7 @@ plugins:
 			{ScopeName: corev1.ResourceQuotaScopePriorityClass, Operator: corev1.ScopeSelectorOpIn, Values: []string{"system-node-critical"}},
 		}},
 	}})
-	harness.Eventually(t, soon, func() error { return finding(check(t, s.Config, ns), "priority class", preflight.Good, "are admitted") })
+	rig.Eventually(t, soon, func() error { return finding(check(t, s.Config, ns), "priority class", preflight.Good, "are admitted") })
 }
 
 func TestLimitRangeBelowTheDefaultCPURequestIsNoFinding(t *testing.T) {

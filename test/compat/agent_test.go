@@ -13,7 +13,6 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/host/statedir"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // agent is an agent that serves testdata/cluster.yaml. It has no network, so all that it knows about the pods' gRPC
@@ -35,7 +34,7 @@ func needsAgent(t *testing.T) {
 func startAgent(t *testing.T, program, stateDir string, flags ...string) *agent {
 	a := &agent{t, program, rig.TempSockets(t)}
 	a.start(append(a.sockets.TestAgentArgs("--source=file:testdata/cluster.yaml", "--state-dir", stateDir), flags...)...)
-	harness.Eventually(t, timeout, func() error {
+	rig.Eventually(t, timeout, func() error {
 		_, err := a.query("status --ready")
 		return err
 	})

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/tools"
 )
@@ -44,7 +45,7 @@ func TestCommandsPrintTheReleasedJSONKeys(t *testing.T) {
 	// Some keys appear only while a component has a problem. Redirection fails for a directory that is no cgroup.
 	a := startAgentWithClient(t, harness.Fingerpost(t), "--redirect", "--redirect-cgroup", t.TempDir(), "--redirect-dir", t.TempDir())
 	for command, want := range keysOf {
-		harness.Eventually(t, timeout, func() error {
+		rig.Eventually(t, timeout, func() error {
 			got, err := printedKeys(a, command)
 			if missing := without(want, got); err == nil && len(missing) > 0 {
 				err = fmt.Errorf("released JSON keys are missing:\n%s", strings.Join(missing, "\n"))
@@ -58,7 +59,7 @@ func TestCommandsPrintTheReleasedJSONKeys(t *testing.T) {
 func startAgentWithClient(t *testing.T, program string, flags ...string) *agent {
 	a := startAgent(t, program, stateOf(t, tools.SecondRelease), flags...)
 	a.start("xds", "watch", "--type=clusters", "--node-id=shop/me", "--ads-socket="+a.sockets.ADS)
-	harness.Eventually(t, timeout, func() error {
+	rig.Eventually(t, timeout, func() error {
 		out, err := a.query("proxies")
 		if err == nil && !bytes.Contains(out, []byte(`"cds"`)) {
 			err = fmt.Errorf("the client has not subscribed: %s", out)

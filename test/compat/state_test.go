@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/tools"
 )
@@ -25,7 +26,7 @@ func TestAgentStartsWithTheStateOfEachRelease(t *testing.T) {
 			dir := stateOf(t, commit)
 			a := startAgent(t, program, dir)
 			for command, texts := range want {
-				harness.Eventually(t, timeout, func() error {
+				rig.Eventually(t, timeout, func() error {
 					out, err := a.query(command)
 					for _, text := range texts {
 						if err == nil && !bytes.Contains(out, []byte(text)) {

@@ -84,7 +84,7 @@ func makeCgroup(t testing.TB, dir string) (*Cgroup, error) {
 	}
 	t.Cleanup(func() {
 		// The kernel may still count a process that has just exited.
-		Eventually(t, 10*time.Second, func() error {
+		rig.Eventually(t, 10*time.Second, func() error {
 			if err := os.Remove(dir); !errors.Is(err, os.ErrNotExist) {
 				return err
 			}

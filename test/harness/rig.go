@@ -5,7 +5,6 @@ import (
 	"os/exec"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 )
@@ -38,13 +37,6 @@ func Tool(t testing.TB, name string) string {
 func Program(t testing.TB, name string) string {
 	t.Helper()
 	return rig.Program(t, name)
-}
-
-// Eventually calls f until it returns nil, and fails the test with f's last
-// error if that does not happen within the timeout.
-func Eventually(t testing.TB, timeout time.Duration, f func() error) {
-	t.Helper()
-	rig.Eventually(t, timeout, f)
 }
 
 // StartEnvoy starts Envoy with a YAML or JSON bootstrap and returns when its admin interface responds. Envoy may not

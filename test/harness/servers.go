@@ -95,7 +95,7 @@ func StartServer(t testing.TB, kind Server, ip string, reflection bool) netip.Ad
 	}
 	t.Cleanup(p.Kill)
 	var at netip.AddrPort
-	Eventually(t, startTimeout, func() error {
+	rig.Eventually(t, startTimeout, func() error {
 		if err := p.Exited(); err != nil {
 			return fmt.Errorf("%w: %w", rig.ErrGiveUp, err)
 		}

@@ -17,6 +17,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/controller/client"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -127,7 +128,7 @@ func (c *Cluster) AgentDir(token string) string {
 // WriteCA writes the current CA ConfigMap to a directory, as the kubelet does periodically.
 func (c *Cluster) WriteCA(dir string) {
 	c.t.Helper()
-	harness.Eventually(c.t, Timeout, func() error {
+	rig.Eventually(c.t, Timeout, func() error {
 		m, err := c.Client.CoreV1().ConfigMaps(c.Namespace).Get(c.t.Context(), protocol.CAName, metav1.GetOptions{})
 		if err != nil {
 			return err

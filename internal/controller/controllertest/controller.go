@@ -19,6 +19,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/controller"
 	"github.com/fingerpost/fingerpost/internal/controller/client"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -52,7 +53,7 @@ func (c *Controller) Ready() error {
 // WaitReady waits until a controller is ready.
 func (c *Cluster) WaitReady(running *Controller) {
 	c.t.Helper()
-	harness.Eventually(c.t, Timeout, running.Ready)
+	rig.Eventually(c.t, Timeout, running.Ready)
 }
 
 func (c *Cluster) start(change func(*controller.Options)) (_ *Controller, stop func()) {

@@ -14,9 +14,9 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // onlyPod returns the pod that serves all calls to the gRPC services on the connections.
@@ -80,7 +80,7 @@ func TestAffinityFollowsTheServiceAndOverridesTheAnnotation(t *testing.T) {
 	s.affinity = corev1.ServiceAffinityClientIP
 	s.apply()
 	var pod string
-	harness.Eventually(t, testbed.Timeout, func() (err error) {
+	rig.Eventually(t, testbed.Timeout, func() (err error) {
 		pod, err = onlyPod(t, []string{cart}, conns...)
 		return err
 	})

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/annotations"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // One of three pods has a call in flight. That divides its weight by 2^0.8, which leaves it 22% of the calls.
@@ -30,7 +30,7 @@ func TestLeastRequestIsTheDefaultAndRoundRobinIsOptional(t *testing.T) {
 		pod.Annotations = map[string]string{annotations.LoadBalancer: "round-robin"}
 	}
 	s.apply()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		var last [3]string
 		for i := range 60 {
 			pod, err := testbed.Call(t, conn, cart)
@@ -64,7 +64,7 @@ func TestSlowStartRampsUpANewPod(t *testing.T) {
 			added := time.Now()
 			s.serve("cart-1-new")
 			s.apply()
-			harness.Eventually(t, testbed.Timeout, func() error {
+			rig.Eventually(t, testbed.Timeout, func() error {
 				if got := fixture.CountCalls(t, e.Conn, cart, 1); got["cart-1-new"] == 0 {
 					return fmt.Errorf("the new pod got no call: %v", got)
 				}
@@ -75,7 +75,7 @@ func TestSlowStartRampsUpANewPod(t *testing.T) {
 			if most := 100*weight/(1+weight) + 5; float64(got["cart-1-new"]) > most {
 				t.Errorf("shares at the start: %v, want at most %.0f for the new pod", got, most)
 			}
-			harness.Eventually(t, testbed.Timeout, func() error {
+			rig.Eventually(t, testbed.Timeout, func() error {
 				if got := fixture.CountCalls(t, e.Conn, cart, 100); got["cart-1-new"] < 48 {
 					return fmt.Errorf("shares at the end: %v", got)
 				}

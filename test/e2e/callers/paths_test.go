@@ -17,6 +17,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/fingerpost/fingerpost/agent"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
@@ -78,7 +79,7 @@ func TestPathsAndConnectionsAreShown(t *testing.T) {
 	// Discovery may have run before observation started. Rediscovery opens a new connection.
 	a.Run("recollect", "prod/ReplicaSet/good-1")
 	rows := map[string]agent.PathView{}
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		clear(rows)
 		for _, p := range paths(a) {
 			rows[p.Address] = p

@@ -9,8 +9,8 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // The agent first stops reading metrics, then hangs, then exits. All calls succeed meanwhile, and the sidecar buffers
@@ -80,7 +80,7 @@ func TestCallsNeedNoAgentThatReadsReports(t *testing.T) {
 // waitTotal waits until the agent has counted the given number of calls.
 func waitTotal(t *testing.T, a *testbed.Agent, want uint64) {
 	t.Helper()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		got, _, err := reportedCalls(a)
 		if err == nil && got != want {
 			err = fmt.Errorf("%d calls are reported, %d were made", got, want)

@@ -24,10 +24,10 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/internal/testing/testseed"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 var seed = flag.Uint64("seed", testseed.Offset()+1, "seed of the generated calls")
@@ -323,7 +323,7 @@ func TestMetricsMatchWhatTheCallerSaw(t *testing.T) {
 			})
 		}
 		running.Wait()
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			report, err := readReport(n.Agent)
 			if err == nil {
 				err = saw.differences(countReported(report))

@@ -9,8 +9,8 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // A sidecar evicts idle counters, and restarts them from 0 when they are used again.
@@ -33,7 +33,7 @@ func TestCallsCountOnAfterEnvoyForgotThem(t *testing.T) {
 			return err
 		})
 	}
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		r, err := readReport(a)
 		if err != nil {
 			return err

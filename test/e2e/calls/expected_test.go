@@ -12,8 +12,8 @@ import (
 	"testing"
 
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // kind is the key that calls are counted under.
@@ -150,7 +150,7 @@ func (x *expected) waitReported(t *testing.T, a *testbed.Agent, last func()) cal
 	var r callstats.Report
 	wait := func() {
 		t.Helper()
-		harness.Eventually(t, testbed.Timeout, func() (err error) {
+		rig.Eventually(t, testbed.Timeout, func() (err error) {
 			if r, err = readReport(a); err != nil {
 				return err
 			}

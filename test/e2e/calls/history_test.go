@@ -13,15 +13,15 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds/client"
 )
 
 // waitUnused waits until these methods of the workloads are listed as unused, and no others.
 func waitUnused(a *testbed.Agent, want ...string) {
 	a.T.Helper()
-	harness.Eventually(a.T, testbed.Timeout, func() error {
+	rig.Eventually(a.T, testbed.Timeout, func() error {
 		var unused callstats.Unused
 		if err := json.Unmarshal([]byte(a.Run("calls", "--unused", "-o", "json")), &unused); err != nil {
 			return err
@@ -54,7 +54,7 @@ func TestMethodsThatSidecarsCallAreNotUnused(t *testing.T) {
 
 	s.serve("stock-2-a", "10.77.5.6", "shop.v1.Store")
 	s.Write()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		const want = "prod/Deployment/web calls shop.v1.Stock/Say (last on "
 		if out := a.Run("explain", "workload", "-o", "wide", "prod/stock"); !strings.Contains(out, want) || !strings.Contains(out, "which ReplicaSet/stock-2 no longer serves") {
 			return fmt.Errorf("%q is not in\n%s", want, out)
@@ -70,7 +70,7 @@ func TestUnusedListsEveryConnectedClientWithoutReports(t *testing.T) {
 	a := s.startAgent()
 	node := &corev3.Node{Id: "prod/web-1-a", UserAgentName: "other"}
 	testbed.OpenADS(t, testbed.DialUnixFrom(t, web.Network, s.ADSSocket, "localhost"), client.Options{Node: node}).SubscribeAll("prod/shop.v1.Cart")
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		var unused callstats.Unused
 		if err := json.Unmarshal([]byte(a.Run("calls", "--unused", "-o", "json")), &unused); err != nil {
 			return err

@@ -15,9 +15,9 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/emptypb"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // addServices adds a pod that declares n services. Their only method is Do; all others end UNIMPLEMENTED.
@@ -109,7 +109,7 @@ func TestInventedMethodsFillNoMemory(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			now, _, err := reportedCalls(a)
 			if err == nil && now < before+100 {
 				err = fmt.Errorf("%d calls are reported, %d before the last 100", now, before)

@@ -26,7 +26,6 @@ import (
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // The headers that the callers and servers in these tests exchange.
@@ -158,7 +157,7 @@ func (c *caller) startSidecar() {
 	c.T.Helper()
 	c.StartSidecar()
 	for _, addr := range []string{fmt.Sprintf("127.0.0.1:%d", c.EgressPort), "10.96.0.10:80"} {
-		harness.Eventually(c.T, testbed.Timeout, func() error {
+		rig.Eventually(c.T, testbed.Timeout, func() error {
 			conn, err := c.Network.Dial(c.T.Context(), "tcp", addr)
 			if err == nil {
 				err = conn.Close()

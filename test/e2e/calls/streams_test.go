@@ -12,8 +12,8 @@ import (
 
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 func TestOpenStreamsAreInUseAndTheirDurationIsNotLatency(t *testing.T) {
@@ -37,7 +37,7 @@ func TestOpenStreamsAreInUseAndTheirDurationIsNotLatency(t *testing.T) {
 	}
 
 	cancel()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if _, text, err := a.Get("/metrics"); !strings.Contains(text, "grpc_client_stream_duration_seconds_count") {
 			return fmt.Errorf("the stream's duration is not exported: %v", err)
 		}

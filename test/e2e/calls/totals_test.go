@@ -13,8 +13,8 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // startAgent starts an agent that keeps its state in the directory of the node, and waits until it is ready.
@@ -33,7 +33,7 @@ func (s *shop) callDuring(callers []*caller, n int, f func()) {
 	for _, c := range callers {
 		running.Go(func() { c.callEach(func() bool { return ended.Load() && s.expected.made() >= before+n }) })
 	}
-	harness.Eventually(s.T, testbed.Timeout, func() error {
+	rig.Eventually(s.T, testbed.Timeout, func() error {
 		if made := s.expected.made(); made < before+n/4 {
 			return fmt.Errorf("%d calls were made", made-before)
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
 	"github.com/fingerpost/fingerpost/internal/controller/controllertest"
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -133,7 +134,7 @@ func TestHealthyInstallationPrintsOneLine(t *testing.T) {
 
 func (u *user) expectOneLine(flags string) {
 	u.t.Helper()
-	harness.Eventually(u.t, testbed.Timeout, func() error {
+	rig.Eventually(u.t, testbed.Timeout, func() error {
 		out, err := u.shell(u.checkCommand() + flags)
 		if err != nil || !strings.HasPrefix(out, "OK: ") || strings.Count(out, "\n") != 1 || strings.Contains(out, "note") {
 			return fmt.Errorf("check%s: %w\n%s", flags, cmp.Or(err, errors.New("want one line")), out)

@@ -20,6 +20,7 @@ import (
 	"testing"
 
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -79,7 +80,7 @@ func (u *user) do(command string) string {
 // waitFor repeats a command until it succeeds.
 func (u *user) waitFor(command string) {
 	u.t.Helper()
-	harness.Eventually(u.t, testbed.Timeout, func() error {
+	rig.Eventually(u.t, testbed.Timeout, func() error {
 		_, err := u.shell(command, "KUBECONFIG="+u.Kubeconfig)
 		return err
 	})
@@ -114,7 +115,7 @@ func (u *user) checkCommand() string {
 func (u *user) expect(about string, state preflight.State, words ...string) (found preflight.Finding) {
 	u.t.Helper()
 	var r preflight.Report
-	harness.Eventually(u.t, testbed.Timeout, func() error {
+	rig.Eventually(u.t, testbed.Timeout, func() error {
 		out, err := u.shell(u.checkCommand() + " -o json")
 		r = preflight.Report{}
 		if json.Unmarshal([]byte(out), &r) != nil || (err != nil) != (r.Missing() > 0) {

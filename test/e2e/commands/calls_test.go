@@ -13,8 +13,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 func TestCommandsShowTheCallsOfASidecar(t *testing.T) {
@@ -32,14 +32,14 @@ func TestCommandsShowTheCallsOfASidecar(t *testing.T) {
 		t.Fatal(err)
 	}
 	// Calls appear once the sidecar has received the tap configuration.
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if _, err := testbed.Call(t, envoy.Conn, "shop.v1.Cart"); err != nil {
 			return err
 		}
 		return checkLine(out.String(), "prod/web-1-a → prod/cart-1-a shop.v1.Cart/Say OK ")
 	})
 	server.Stop()
-	harness.Eventually(t, testbed.Timeout, func() error { // the first call may still find an open connection
+	rig.Eventually(t, testbed.Timeout, func() error { // the first call may still find an open connection
 		if _, err := testbed.Call(t, envoy.Conn, "shop.v1.Cart"); status.Code(err) != codes.Unavailable {
 			return fmt.Errorf("a server that has stopped answers %w", err)
 		}
@@ -67,7 +67,7 @@ func TestCommandsShowTheCallsOfASidecar(t *testing.T) {
 		{"tap --failed --since 5m --watch=false", []string{"prod/web-1-a → prod/cart-1-a shop.v1.Cart/Say UNAVAILABLE "}},
 	} {
 		var text string
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			text, _, _ = testbed.RunCommand(t, append(strings.Fields(c.args), "--admin-socket", s.AdminSocket)...)
 			return checkLine(text, c.says...)
 		})
@@ -93,13 +93,13 @@ func TestTopShowsTheWorkloadOfCallsThatARouteFails(t *testing.T) {
 	m.StartSidecar(t, "delta", "prod/web-1-a")
 	m.WaitCallFails("cart.prod", "shop.Cart", codes.Unavailable, "no backend that can be called")
 	m.WaitCallFails("cart.prod", "shop.Unmatched", codes.Unimplemented, "")
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if code, _, err := m.Request(testbed.HTTPRequest{Host: "rest.prod", Path: "/split"}); code != 500 {
 			return fmt.Errorf("got %d, %v, want 500", code, err)
 		}
 		return nil
 	})
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if _, body, err := m.Agent.Get("/calls"); !strings.Contains(body, "HTTP 500") { // cheaper to poll than top
 			return fmt.Errorf("the last request is not counted: %s, %v", body, err)
 		}

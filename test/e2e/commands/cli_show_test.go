@@ -17,8 +17,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"sigs.k8s.io/yaml"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/client"
 )
@@ -158,7 +158,7 @@ func checkOwners(t *testing.T, a *testbed.Agent) {
 // checkProxies checks fingerpost proxies.
 func checkProxies(t *testing.T, a *testbed.Agent) {
 	var p map[string]any
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		p = testbed.CheckKeys(t, "proxy", testbed.CheckList(t, "proxies", testbed.QueryJSON(t, a, "proxies"), 1)[0], "id", "pod", "connected", "delta", "clusters", "identity", "types", "calls")
 		types, _ := p["types"].(map[string]any)
 		if cds, _ := types["cds"].(map[string]any); cds["acked"] == "" {
@@ -265,7 +265,7 @@ func TestStatusCheckFailsForAnUnreadyAgentABrokenSourceAndARejection(t *testing.
 	a := s.StartAgent(t, "--source", w.Write().Source()).WaitLive()
 	waitCheck := func(text string) {
 		t.Helper()
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			out, errs, code := testbed.RunCommand(t, "status", "--check", "--admin-socket", s.AdminSocket)
 			want, verdict := 0, "OK: "
 			if text != "" {
@@ -318,7 +318,7 @@ func TestRejectionByXDSWatchIsShownByProxies(t *testing.T) {
 		}
 		ended := make(chan error, 1)
 		go func() { ended <- cmd.Wait() }()
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			if ps := a.Proxies(); len(ps) != 1 || ps[0].ID != "prod/x" || ps[0].Types["cds"].Nack == nil || ps[0].Types["cds"].Nack.Error != "no such thing" {
 				return fmt.Errorf("proxies: %+v", ps)
 			}
@@ -345,7 +345,7 @@ func TestRejectionByXDSWatchIsShownByProxies(t *testing.T) {
 		if err := <-ended; err != nil || errs.String() != "" {
 			t.Errorf("watch ended with %v, %q", err, errs.String())
 		}
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			if n := len(a.Proxies()); n != 0 {
 				return fmt.Errorf("%d proxies are left", n)
 			}

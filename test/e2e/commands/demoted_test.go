@@ -11,8 +11,8 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 func TestCommandsNameADemotedPod(t *testing.T) {
@@ -57,7 +57,7 @@ func TestCommandsNameADemotedPod(t *testing.T) {
 		{"explain service -o wide prod/cart", []string{"demoted prod/cart-1-c is demoted", evidence}},
 	} {
 		var text string
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			text, _, _ = testbed.RunCommand(t, append(strings.Fields(c.args), "--admin-socket", s.AdminSocket)...)
 			return checkLine(text, c.says...)
 		})
@@ -65,7 +65,7 @@ func TestCommandsNameADemotedPod(t *testing.T) {
 	}
 
 	page := testbed.StartUI(t, nil, "--admin-socket", s.AdminSocket)
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		var overview struct{ Demoted []struct{ To, Text string } }
 		if err := page.Get(t, "calls", &overview); err != nil {
 			return err

@@ -15,8 +15,8 @@ import (
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/client"
 )
@@ -104,7 +104,7 @@ func TestDumpsOfARealClusterAreServedWhileNoPodIsReachable(t *testing.T) {
 			put("steady")
 			a := s.StartAgentCommand(t, testbed.IsolatedCommand(t, hole, testbed.Program, s.AgentArgs("--source", w.Source(), "--node-name", "fp-worker")...)).WaitLive()
 			// The agent becomes ready after at most 10 s, even if no pod answers.
-			harness.Eventually(t, 20*time.Second, func() error {
+			rig.Eventually(t, 20*time.Second, func() error {
 				code, body, err := a.Get("/ready")
 				if err == nil && code != 200 {
 					err = fmt.Errorf("/ready: %s", body)
@@ -118,7 +118,7 @@ func TestDumpsOfARealClusterAreServedWhileNoPodIsReachable(t *testing.T) {
 			for _, dump := range []string{"steady", "rollout", "steady", "drain", "rollout", "drain", "steady"} {
 				put(dump)
 				f := facts[dump]
-				harness.Eventually(t, testbed.Timeout, func() error {
+				rig.Eventually(t, testbed.Timeout, func() error {
 					if err := f.check(a); err != nil {
 						return fmt.Errorf("%s: %w", dump, err)
 					}

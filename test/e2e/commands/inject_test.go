@@ -159,7 +159,7 @@ func TestInjectedSidecarWaitsForTheAgentAndSaysSo(t *testing.T) {
 	admin := client("unix", "@fingerpost-envoy")
 	waitWhileEnvoyRuns := func(f func() error) {
 		t.Helper()
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			select {
 			case <-sidecar.Done:
 				t.Fatalf("Envoy ended: %v", sidecar.Err)

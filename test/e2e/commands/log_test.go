@@ -11,8 +11,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
@@ -38,7 +38,7 @@ func TestAgentWorksWhileItsLogIsNotRead(t *testing.T) {
 	a := s.StartAgentCommand(t, cmd).WaitReady()
 	w.Serve("cart-1-a", []string{"shop.Cart"})
 	w.Write()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		services := a.Services()
 		if !slices.ContainsFunc(services, func(v resources.ServiceView) bool { return v.Name == "shop.Cart" }) {
 			return fmt.Errorf("services are %v", services)

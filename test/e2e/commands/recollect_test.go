@@ -11,8 +11,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // If an image tag moves during a rollout, pods of one owner run different images.
@@ -37,7 +37,7 @@ func TestPodsOfOneOwnerWithDifferentImagesGetOnlyCallsThatTheyServe(t *testing.T
 		}
 		return pods
 	}
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		for service, want := range map[string][]string{
 			"shop.Both": {"prod/web-1-a", "prod/web-1-b"}, "shop.Old": {"prod/web-1-a"}, "shop.New": {"prod/web-1-b"},
 		} {

@@ -13,8 +13,8 @@ import (
 	"github.com/fingerpost/fingerpost/agent"
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 func TestUIShowsTheCallsOfASidecar(t *testing.T) {
@@ -23,7 +23,7 @@ func TestUIShowsTheCallsOfASidecar(t *testing.T) {
 	w.Add(testbed.NewPod("web-1-a", testbed.NextAddr(), 1))
 	a := s.StartAgent(t, "--source", w.Write().Source()).WaitReady()
 	conn := s.StartSidecar(t, "delta", "prod/web-1-a").Conn
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		_, err := demo.Say(t.Context(), conn, "shop.v1.Cart")
 		return err
 	})
@@ -38,7 +38,7 @@ func TestUIShowsTheCallsOfASidecar(t *testing.T) {
 			Failed   uint64 `json:"total_failed"`
 		}
 	}
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if err := p.Get(t, "calls", &overview); err != nil {
 			return err
 		}

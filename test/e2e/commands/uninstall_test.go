@@ -14,8 +14,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // filesIn returns all files below the directories.
@@ -62,7 +62,7 @@ func TestUninstallRemovesWhatAgentsLeave(t *testing.T) {
 	if out, errs, code := uninstall(); code != 1 || out != "" || !strings.Contains(errs, "served by another agent") || !strings.Contains(errs, "--force") || strings.Count(errs, "\n") != 1 {
 		t.Errorf("while an agent runs: exit %d, %q, %q", code, out, errs)
 	}
-	harness.Eventually(t, testbed.Timeout, func() error { _, err := os.Stat(filepath.Join(state, "checkpoint")); return err })
+	rig.Eventually(t, testbed.Timeout, func() error { _, err := os.Stat(filepath.Join(state, "checkpoint")); return err })
 	// While an agent runs, uninstall also fails with another ADS socket, or with none.
 	for ads, want := range map[string]int{filepath.Join(t.TempDir(), "other.sock"): 1, "": 2} {
 		files := filesIn(t, filepath.Dir(s.ADSSocket), filepath.Dir(s.AdminSocket), state)

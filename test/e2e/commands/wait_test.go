@@ -8,8 +8,8 @@ import (
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/client"
 )
@@ -75,7 +75,7 @@ func TestWaitFailsWithAnUnreadyAgentOrAStaleSource(t *testing.T) {
 	waits.CheckEnd(0, "")
 	a.WaitReady()
 	w.WriteText("kind: [")
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if a.Status().Source.Error == "" {
 			return errors.New("the status has no source error")
 		}
@@ -83,7 +83,7 @@ func TestWaitFailsWithAnUnreadyAgentOrAStaleSource(t *testing.T) {
 	})
 	s.StartWait(t, "--service", "shop.Web", "--timeout", "30s").CheckEnd(1, "the source is stale")
 	w.Write()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if a.Status().Source.Error != "" {
 			return errors.New("the status still has a source error")
 		}

@@ -11,8 +11,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/fingerpost/fingerpost/internal/annotations"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 func TestTopShowsTheCrossZoneShareWithAnyLoadBalancing(t *testing.T) {
@@ -46,7 +46,7 @@ func TestTopShowsTheCrossZoneShareWithAnyLoadBalancing(t *testing.T) {
 	defer stop()
 
 	for _, want := range workloads {
-		harness.Eventually(t, 2*time.Minute, func() error {
+		rig.Eventually(t, 2*time.Minute, func() error {
 			out, errs, _ := testbed.RunCommand(t, "top", want.name, "-o", "json", "--admin-socket", s.AdminSocket)
 			var rows []struct {
 				Share *float64 `json:"cross_zone"`

@@ -142,7 +142,7 @@ func (m *mesh) startPod(version, addr string) *corev1.Pod {
 		m.T.Fatal(err)
 	}
 	m.T.Cleanup(func() { _ = cmd.Process.Kill(); _ = cmd.Wait() })
-	harness.Eventually(m.T, testbed.Timeout, func() error {
+	rig.Eventually(m.T, testbed.Timeout, func() error {
 		c, err := m.Network.Dial(m.T.Context(), "tcp", addr+":8080")
 		if err == nil {
 			c.Close()

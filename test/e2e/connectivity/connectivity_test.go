@@ -81,7 +81,7 @@ func (c *cluster) injectByLabel() {
 		}
 		c.t.Cleanup(func() { _ = objects.Delete(context.Background(), u.GetName(), metav1.DeleteOptions{}) })
 	}
-	harness.Eventually(c.t, testbed.Timeout, func() error {
+	rig.Eventually(c.t, testbed.Timeout, func() error {
 		probe := podtest.New("default", "p", podtest.Label(injection.Label, injection.Envoy), podtest.Container("app"))
 		dryRun := metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}}
 		p, err := c.Client.CoreV1().Pods("default").Create(c.t.Context(), probe, dryRun)
@@ -110,7 +110,7 @@ func (c *cluster) startTest(args ...string) *command {
 // rows simulates the cluster until the command exits, and returns its rows by path.
 func (c *cluster) rows(r *command, code int) map[string]pathRow {
 	c.t.Helper()
-	harness.Eventually(c.t, runTimeout, func() error {
+	rig.Eventually(c.t, runTimeout, func() error {
 		c.step()
 		select {
 		case <-r.Done:
@@ -145,7 +145,7 @@ func TestEveryPathIsCalled(t *testing.T) {
 	c.loseAgents()
 	// Instead of kube-proxy, a server listens on the ClusterIP and handles the calls that are not redirected.
 	r := c.startTest()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		s, err := c.Client.CoreV1().Services("fingerpost-test").Get(t.Context(), "server", metav1.GetOptions{})
 		if err == nil {
 			c.StartHostServer("by-kube-proxy", s.Spec.ClusterIP+":50051", echoService)
@@ -222,7 +222,7 @@ func TestNothingStaysAfterAnInterruptionOrAKill(t *testing.T) {
 	c := newCluster(t)
 	c.pull = false
 	killed := c.startTest()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		_, err := c.Client.CoreV1().Pods("fingerpost-test").Get(t.Context(), "server-2", metav1.GetOptions{})
 		return err
 	})
@@ -232,7 +232,7 @@ func TestNothingStaysAfterAnInterruptionOrAKill(t *testing.T) {
 	<-killed.Done
 
 	interrupted := c.startTest()
-	harness.Eventually(t, testbed.Timeout, func() error { // it first removes the leftovers
+	rig.Eventually(t, testbed.Timeout, func() error { // it first removes the leftovers
 		c.step()
 		if !strings.Contains(interrupted.Log.String(), "ImagePullBackOff") {
 			return errors.New("the servers are not there yet")

@@ -10,9 +10,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/mtlsfixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // TestPacketProgramsCost measures gRPC transfers on a direct connection to a detected port, which all four packet
@@ -52,7 +52,7 @@ func TestPacketProgramsCost(t *testing.T) {
 		without := measure()
 		n.RestartAgent(flags...)
 		// The connection is reported once the programs are attached.
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			_, err := testbed.Call(t, conn, cartService)
 			if count := n.Agent.Metric(`fingerpost_bypassing_connections{reason="cannot-reset"}`); err == nil && count != "1" {
 				err = fmt.Errorf("%s connections are watched, want 1", count)

@@ -172,7 +172,7 @@ func TestLeaseCost(t *testing.T) {
 		for _, program := range programs {
 			n.AgentProgram = program[1]
 			n.RestartAgent()
-			harness.Eventually(t, testbed.Timeout, func() error {
+			rig.Eventually(t, testbed.Timeout, func() error {
 				connected, redirected := n.Agent.Status().Proxies, n.Agent.Metric("fingerpost_redirect_pods")
 				if connected != len(envoys) || redirected != fmt.Sprint(len(envoys)) {
 					return fmt.Errorf("%d sidecars are connected, and %s redirected", connected, redirected)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/mtlsfixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
@@ -63,7 +64,7 @@ func startTunnelSide(t *testing.T, program string) (pairs []*tunnelPair) {
 
 		p.address = fmt.Sprint(server.IP, ":", transferPort)
 		p.caller.WaitRedirected(p.address)
-		harness.Eventually(t, testbed.Timeout, func() (err error) {
+		rig.Eventually(t, testbed.Timeout, func() (err error) {
 			p.tcp, err = p.connect(t)
 			return err
 		})

@@ -141,7 +141,7 @@ func serveTransfers(conn net.Conn) {
 
 // connect opens the way's connection. It retries until the tunnel is configured.
 func (w *tunnelWay) connect(t *testing.T, caller *testbed.TLSPod, addr string) {
-	harness.Eventually(t, testbed.Timeout, func() (err error) {
+	rig.Eventually(t, testbed.Timeout, func() (err error) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second) // a strict pod drops plaintext
 		defer cancel()
 		if w.conn, err = caller.Network.Dial(ctx, "tcp", addr); err != nil {

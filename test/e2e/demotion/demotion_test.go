@@ -9,9 +9,9 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 func TestFaultyPodLosesItsCalls(t *testing.T) {
@@ -89,7 +89,7 @@ func TestFailingPodLosesItsCallsInStrictMode(t *testing.T) {
 	address := n.AddService("cart", first, second)
 	web := n.NewPod("web-1-a", mtls.Strict).StartSidecar()
 	var conn *grpc.ClientConn
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		conn = web.Dial(address) // until the connection is redirected
 		_, err := testbed.Call(t, conn, cart)
 		return err

@@ -10,9 +10,9 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds/client"
 )
 
@@ -52,7 +52,7 @@ func TestForgedReportsChangeNothingForAnotherNamespace(t *testing.T) {
 		})
 	}
 	before := victim.Versions()
-	harness.Eventually(t, timeout, func() error {
+	rig.Eventually(t, timeout, func() error {
 		forge(t, n.ADSSocket, "other/shop-1-b", n.Pods[:3], forgedClusters...)
 		if got, want := demotions(t, n.Agent), []string{"other: cart-1-a failing"}; !reflect.DeepEqual(got, want) {
 			return fmt.Errorf("demotions are %q, want %q", got, want)
@@ -77,7 +77,7 @@ func TestUnauthenticatedReportsAreIgnoredWithIdentity(t *testing.T) {
 	strict := testbed.NewNode(t)
 	agent := strict.StartAgent(t, "--source", n.Source(), "--identity").WaitReady()
 	rounds := 0
-	harness.Eventually(t, timeout, func() error {
+	rig.Eventually(t, timeout, func() error {
 		for _, socket := range []string{strict.ADSSocket, n.ADSSocket} {
 			forge(t, socket, "prod/web-1-a", n.Pods[:3], forgedClusters[0])
 		}

@@ -22,8 +22,8 @@ import (
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 func TestMain(m *testing.M) { testbed.Main(m) }
@@ -103,7 +103,7 @@ func waitShare(t *testing.T, pod *faultyPod, calls *atomic.Int64, least, most fl
 func waitRatio(t *testing.T, part, calls *atomic.Int64, least, most float64) {
 	t.Helper()
 	own, all, last := part.Load(), calls.Load(), -1.0
-	harness.Eventually(t, timeout, func() error {
+	rig.Eventually(t, timeout, func() error {
 		if n := calls.Load() - all; n >= 300 {
 			last, own, all = float64(part.Load()-own)/float64(n), part.Load(), calls.Load()
 		}
@@ -137,7 +137,7 @@ func demotions(t *testing.T, a *testbed.Agent) (all []string) {
 
 func waitDemotions(t *testing.T, a *testbed.Agent, want ...string) {
 	t.Helper()
-	harness.Eventually(t, timeout, func() error {
+	rig.Eventually(t, timeout, func() error {
 		if got := demotions(t, a); !slices.Equal(got, want) {
 			return fmt.Errorf("demotions are %q, want %q", got, want)
 		}

@@ -12,9 +12,9 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // unknownCaller is not a pod of the node, so the agent ignores its reports.
@@ -87,7 +87,7 @@ func TestStalledPodIsAvoidedWithoutEvidence(t *testing.T) {
 			}
 		})
 	}
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if got := answered.Load(); got < 120 {
 			return fmt.Errorf("the other pods served %d calls, want at least 120", got)
 		}

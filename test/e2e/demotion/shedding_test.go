@@ -20,15 +20,15 @@ import (
 	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // waitUnavailable waits until a call fails with UNAVAILABLE and a message that contains text.
 func waitUnavailable(t *testing.T, conn *grpc.ClientConn, text string) {
 	t.Helper()
-	harness.Eventually(t, timeout, func() error {
+	rig.Eventually(t, timeout, func() error {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, err := demo.Say(ctx, conn, cart); status.Code(err) != codes.Unavailable || !strings.Contains(err.Error(), text) {
@@ -65,7 +65,7 @@ func TestOverloadedServiceShedsCallsUntilTheAgentDies(t *testing.T) {
 	waitUnavailable(t, toCart, "load shedding rejected this call; retry with backoff (the following hint does not apply),")
 	fixture.WaitOutput(t, n.Agent, timeout, explain, `load shedding limits each sidecar`)
 	fixture.WaitOutput(t, n.Agent, timeout, "top -o wide", `Deployment/cart .*UNAVAILABLE \(.*load shedding`)
-	harness.Eventually(t, timeout, func() error { // while shedding is suspended, expired calls evict the shed calls
+	rig.Eventually(t, timeout, func() error { // while shedding is suspended, expired calls evict the shed calls
 		if _, recent, err := n.Agent.Get(adminapi.RecentCalls.Path); !strings.Contains(recent, `"load shedding"`) {
 			time.Sleep(time.Second) // the response is large
 			return fmt.Errorf("tap gets no shed calls: %v", err)
@@ -90,7 +90,7 @@ func TestRedirectedCallsAreShedInStrictMode(t *testing.T) {
 	address := n.AddService("cart", n.NewPod("cart-1-a", mtls.Strict, sheds).StartSidecar().Serve(cart, pod.option()))
 	web := n.NewPod("web-1-a", mtls.Strict).StartSidecar()
 	var conn *grpc.ClientConn
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		conn = web.Dial(address) // until the connection is redirected
 		_, err := testbed.Call(t, conn, cart)
 		return err

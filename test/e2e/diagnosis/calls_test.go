@@ -13,14 +13,14 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // waitCounted waits until the agent has counted all calls, so that a control cannot pass for lack of data.
 func (s *shop) waitCounted(want uint64) {
 	s.t.Helper()
-	harness.Eventually(s.t, testbed.Timeout, func() error {
+	rig.Eventually(s.t, testbed.Timeout, func() error {
 		_, body, err := s.agent.Get("/calls")
 		must(s.t, err)
 		var reports []callstats.Report
@@ -88,7 +88,7 @@ func TestCheckNamesTheCauseOfFailingCalls(t *testing.T) {
 		}
 	}
 	target := localTarget(s.Node, explainCart)
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		seen := lookAtCheck(t, &target, diagnosis.CallsFailing)
 		if !strings.Contains(seen.description, "unknown service shop.v0.Removed") ||
 			strings.Contains(seen.description, diagnosis.CallsFailing.Remedy) {

@@ -17,9 +17,9 @@ import (
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // In the healthy scene, half of the calls get NOT_FOUND.
@@ -128,7 +128,7 @@ func TestCheckNamesTheSettingThatFailsCalls(t *testing.T) {
 				sidecar.Stop()
 			}
 			target := localTarget(s.Node, explainCart)
-			harness.Eventually(t, testbed.Timeout, func() error {
+			rig.Eventually(t, testbed.Timeout, func() error {
 				seen := lookAtCheck(t, &target, diagnosis.CallsFailing)
 				for _, want := range test.says {
 					if !strings.Contains(seen.description, want) {

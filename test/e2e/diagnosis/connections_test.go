@@ -28,7 +28,6 @@ import (
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // repeat calls f ten times per second, until the test ends.
@@ -57,7 +56,7 @@ func waitForWarnings(t *testing.T, g *target, wanted ...[]string) {
 	t.Helper()
 	codes := []string{"connections-failing", "target-unknown", "calls-failing"}
 	var output string
-	harness.Eventually(t, 2*testbed.Timeout, func() error {
+	rig.Eventually(t, 2*testbed.Timeout, func() error {
 		raw, _ := g.run(t, "check -o json", g.checkFlags...)
 		var report preflight.Report
 		must(t, json.NewDecoder(strings.NewReader(raw)).Decode(&report))

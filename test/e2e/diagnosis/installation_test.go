@@ -14,6 +14,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -71,7 +72,7 @@ func (c *installation) waitInjected(pod *corev1.Pod, want bool) {
 	c.t.Helper()
 	pod = pod.DeepCopy()
 	pod.Name = "probe"
-	harness.Eventually(c.t, testbed.Timeout, func() error {
+	rig.Eventually(c.t, testbed.Timeout, func() error {
 		dryRun := metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}}
 		admitted, err := c.Client.CoreV1().Pods(pod.Namespace).Create(c.t.Context(), pod, dryRun)
 		if err == nil && injection.Injected(admitted) != want {

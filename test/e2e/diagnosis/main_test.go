@@ -16,8 +16,8 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 func TestMain(m *testing.M) { testbed.Main(m) }
@@ -115,7 +115,7 @@ func (r row) run(t *testing.T, idle func(time.Duration)) {
 	s.startMap(t)
 	for _, v := range r.views {
 		var seen sighting
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			seen = v.look(t, &s.target, r.kind)
 			return seen.annotate(v, "after the cause", r.checkNamed(s, v, seen))
 		})
@@ -175,7 +175,7 @@ func (r row) checkNamed(s *scene, v *view, seen sighting) error {
 // waitSilent waits until a view does not name the problem, and passes if it judges.
 func (r row) waitSilent(t *testing.T, s *scene, v *view, when string) {
 	t.Helper()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		seen := v.look(t, &s.target, r.kind)
 		err := seen.err
 		if len(seen.severities) > 0 {

@@ -24,7 +24,6 @@ import (
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/mtlsfixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // cartAPI is the descriptor of a cart service. Clients call Say, and never Clear.
@@ -78,7 +77,7 @@ func (n *serviceNode) startCalledAPI(app string, client *testbed.TLSPod) {
 	address := addressOf(n.create(newService(app, "grpc", "")))
 	client.WaitRedirected(address)
 	callTimes(n.T, client.Dial(address), 1)
-	harness.Eventually(n.T, testbed.Timeout, func() error {
+	rig.Eventually(n.T, testbed.Timeout, func() error {
 		_, history, err := n.Agent.Get("/calls/history")
 		if err == nil && !strings.Contains(history, `"Deployment/`+app+`"`) {
 			err = fmt.Errorf("the history lacks %s: %s", app, history)
@@ -137,7 +136,7 @@ func TestIncompatibleRevisionsRaiseOneEvent(t *testing.T) {
 			continue
 		}
 		began := time.Now()
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			for _, e := range warnings() {
 				namesAll := strings.Contains(e.Message, cartService+"/Say") && strings.Contains(e.Message, c.want) &&
 					strings.Contains(e.Message, "called by "+n.API.NS+"/Deployment/web")
@@ -150,7 +149,7 @@ func TestIncompatibleRevisionsRaiseOneEvent(t *testing.T) {
 		})
 	}
 	waitProblems := func(want int) {
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			got := 0
 			for _, p := range n.Agent.Status().Problems {
 				if p.Is(diagnosis.WireIncompatible) {

@@ -18,6 +18,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -42,7 +43,7 @@ func TestTenantSeesItsOwnHeadlessServiceAndNothingOfOthers(t *testing.T) {
 	headless := row{kind: diagnosis.HeadlessService}
 	waitNamed := func(s *scene, v *view) {
 		t.Helper()
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			seen := v.look(t, &s.target, headless.kind)
 			return seen.annotate(v, fmt.Sprint(s.flags), headless.checkNamed(s, v, seen))
 		})

@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // All ready pods are healthy. Envoy may still eject one for reset calls, but only after the sidecar has lost a
@@ -18,7 +18,7 @@ import (
 
 // forbidEjections makes every ejection a violation, unless an overloaded machine lets the lease expire before stop.
 func (w *world) forbidEjections() (stop func()) {
-	harness.Eventually(w.t, testbed.Timeout, w.checkLease)
+	rig.Eventually(w.t, testbed.Timeout, w.checkLease)
 	w.mayEject.Store(false)
 	ctx, cancel := context.WithCancel(w.t.Context())
 	var watch sync.WaitGroup

@@ -16,8 +16,8 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // podPair is a caller and a server with a Service. Both have sidecars with the same mTLS mode, or neither has a sidecar.
@@ -74,7 +74,7 @@ func (p *podPair) waitEncrypted(t *testing.T) {
 	for _, byClusterIP := range []bool{false, true} {
 		p.caller.WaitRedirected(p.address(byClusterIP, targetPort))
 		for _, k := range []kind{unary, http1, webSocket, rawTCP} {
-			harness.Eventually(t, testbed.Timeout, func() error {
+			rig.Eventually(t, testbed.Timeout, func() error {
 				cl := p.newClient(byClusterIP)
 				defer cl.close()
 				if o := cl.do(t.Context(), call{Kind: k}); o.status != succeeded {
@@ -86,7 +86,7 @@ func (p *podPair) waitEncrypted(t *testing.T) {
 	}
 	hello := conversation{Client: party{Opens: true, Size: 100, Ending: closes}, Server: party{Size: 1, Ending: follows}}
 	for _, l := range lanes {
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second) // a strict pod drops plaintext
 			defer cancel()
 			tr := p.converse(ctx, l, hello)

@@ -19,6 +19,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/fingerpost/fingerpost/internal/annotations"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -75,7 +76,7 @@ func (w *world) addClientPod(name string, n int) (*testbed.Caller, *corev1.Pod) 
 	assign(w.node.Network, "v"+name, gateway)
 	assign(c.Network, "eth0", ip)
 	w.must(c.Network.RouteAdd(&netlink.Route{Gw: gateway}))
-	harness.Eventually(w.t, testbed.Timeout, func() error { // IPv6 needs a moment on a new link
+	rig.Eventually(w.t, testbed.Timeout, func() error { // IPv6 needs a moment on a new link
 		_, err := c.Network.Dial(w.t.Context(), "tcp", fmt.Sprintf("[fd%02x::ffff]:%d", serviceRange, servicePort))
 		if !errors.Is(err, syscall.ECONNREFUSED) {
 			return fmt.Errorf("an unused ClusterIP did not refuse a connection: %w", err)
@@ -141,15 +142,15 @@ func (w *world) apply(e event) {
 		w.waitSidecarTime(w.t.Context(), leaseWindow)
 	case agentRestarts:
 		w.startAgent()
-		harness.Eventually(w.t, testbed.Timeout, w.checkLease)
+		rig.Eventually(w.t, testbed.Timeout, w.checkLease)
 	case agentResumes:
 		w.must(w.agent.Process.Process.Signal(syscall.SIGCONT))
-		harness.Eventually(w.t, testbed.Timeout, w.checkLease)
+		rig.Eventually(w.t, testbed.Timeout, w.checkLease)
 	case sidecarStops:
 		w.injected.Envoy.Stop()
 	case sidecarIsKilled:
 		w.must(syscall.Kill(w.injected.Envoy.Pid(), syscall.SIGKILL))
-		harness.Eventually(w.t, testbed.Timeout, func() error {
+		rig.Eventually(w.t, testbed.Timeout, func() error {
 			if syscall.Kill(w.injected.Envoy.Pid(), 0) == nil {
 				return errors.New("the sidecar is still running")
 			}

@@ -9,9 +9,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 func TestDrainingPodKeepsItsStreamsAndGetsNoCalls(t *testing.T) {
@@ -91,7 +91,7 @@ func TestScaleToZeroAndBackCostsNoSecondCollect(t *testing.T) {
 		w.Remove(a)
 		w.Write()
 		f.Has(map[string]string{})
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			_, err := testbed.Call(t, f.Conn, "shop.v1.Cart")
 			if status.Code(err) == codes.Unavailable {
 				return nil

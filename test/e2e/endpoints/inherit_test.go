@@ -24,7 +24,6 @@ import (
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
@@ -108,7 +107,7 @@ func (y *callCounter) countNext(t *testing.T, calls int) map[string]int {
 	y.by, y.n = map[string]int{}, 0
 	y.mu.Unlock()
 	var by map[string]int
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		y.mu.Lock()
 		defer y.mu.Unlock()
 		if y.err != nil {
@@ -237,7 +236,7 @@ func podNames(rs []replica) []string {
 // reports it.
 func checkInherited(t *testing.T, a *testbed.Agent, service string, pods []replica, knowledge string) {
 	t.Helper()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		i := slices.IndexFunc(a.Services(), func(v resources.ServiceView) bool { return v.Name == service })
 		if i < 0 {
 			return errors.New("the service is not listed")

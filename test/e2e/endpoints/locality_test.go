@@ -15,9 +15,9 @@ import (
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/annotations"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // zonedNodes returns four Nodes. The client runs on n1. n2 is in the same zone, n3 in another
@@ -124,7 +124,7 @@ func TestSharesOfCallsByLocality(t *testing.T) {
 // waitOnlyAnsweredBy waits until the pod serves 40 consecutive calls, enough to rule out other idle pods.
 func waitOnlyAnsweredBy(t *testing.T, conn *grpc.ClientConn, service, pod string) {
 	t.Helper()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if by := fixture.CountCalls(t, conn, service, 40); by[pod] != 40 {
 			return fmt.Errorf("calls of %s are answered by %v, want only %s", service, by, pod)
 		}
@@ -291,7 +291,7 @@ func TestLocalityIsExplained(t *testing.T) {
 			{"explain", "call", "-o", "wide", "--from", "prod/me", "--authority", "users.prod:80", "/shop.Users/Say"},
 			{"explain", "service", "-o", "wide", "shop.Users"},
 		} {
-			harness.Eventually(t, testbed.Timeout, func() error {
+			rig.Eventually(t, testbed.Timeout, func() error {
 				if out := a.Run(args...); !strings.Contains(out, want) {
 					return fmt.Errorf("%v does not say %q:\n%s", args, want, out)
 				}
@@ -372,7 +372,7 @@ func TestDeadPodsNearbySendAShareOfTheCallsElsewhere(t *testing.T) {
 	testbed.WaitAnsweredBy(t, e.Conn, "shop.v1.Cart", "cart-1-near0", "cart-1-near1", "cart-1-near2", "cart-1-near3")
 	waitEjected := func(dead uint64) {
 		t.Helper()
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			_, _ = testbed.Call(t, e.Conn, "shop.v1.Cart")
 			if n, _ := e.Stat("cluster.prod/shop_v1_Cart.outlier_detection.ejections_active"); n != dead {
 				return fmt.Errorf("%d endpoints are ejected, want %d", n, dead)
@@ -397,7 +397,7 @@ func TestDeadPodsNearbySendAShareOfTheCallsElsewhere(t *testing.T) {
 	// The share is initially smaller.
 	near[1].Stop()
 	waitEjected(2)
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if n := callsElsewhere(); n < 28 || n > 92 {
 			return fmt.Errorf("with 2 of 4 healthy %d of 200 calls go elsewhere, want 30 %%", n)
 		}

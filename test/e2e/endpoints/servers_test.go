@@ -20,6 +20,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/fingerpost/fingerpost/agent/collect"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
@@ -104,7 +105,7 @@ func TestServersOfEveryLanguageAreCollectedAlike(t *testing.T) {
 	}
 
 	a := s.StartAgent(t, "--source", w.Write().Source()).WaitReady()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		for _, o := range a.Owners() {
 			if o.Knowledge == "failed" {
 				return fmt.Errorf("%s failed: %s", o.Name, o.Reason)
@@ -146,7 +147,7 @@ func TestServersWithoutReflectionAreServedByDeclaration(t *testing.T) {
 			for _, service := range []string{"golden.v1.Cart", "golden.v1.Stock"} {
 				method := map[string]string{"golden.v1.Cart": "Get", "golden.v1.Stock": "Count"}[service]
 				conn := s.DialProxyless(t, "prod/web", service)
-				harness.Eventually(t, testbed.Timeout, func() error {
+				rig.Eventually(t, testbed.Timeout, func() error {
 					return callAnsweredBy(testbed.WithTimeout(t), conn, "/"+service+"/"+method, string(kind))
 				})
 			}

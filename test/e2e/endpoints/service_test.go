@@ -12,8 +12,8 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/client"
 )
@@ -194,7 +194,7 @@ func TestServicesOfTheAPIServerDecideTheProvider(t *testing.T) {
 	}
 	// The second Service may be created within the same second. Ties are broken by name, which favors the first.
 	create(testbed.NewService("zulu-of-alpha", 0, "api", alpha))
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if got := a.Run("explain", "pod", "-o", "wide", c.NS+"/alpha-1-a"); !strings.Contains(got, "endpoint of "+c.NS+"/zulu-of-alpha, which targets port 50051") {
 			return fmt.Errorf("explain pod:\n%s", got)
 		}

@@ -21,8 +21,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // refusedWithin is the time limit for a call to a Service without a ready pod. Such a call takes a few hundred
@@ -75,7 +75,7 @@ func (n *unreadyNode) addPod(id string) (*corev1.Pod, *demo.Sample) {
 // waitRefused waits until calls fail immediately with UNAVAILABLE and the given reason.
 func (n *unreadyNode) waitRefused(t *testing.T, conn *grpc.ClientConn, want string) {
 	t.Helper()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		begin := time.Now()
 		_, err := testbed.Call(t, conn, "shop.Cart")
 		took := time.Since(begin)
@@ -90,7 +90,7 @@ func (n *unreadyNode) waitRefused(t *testing.T, conn *grpc.ClientConn, want stri
 func (n *unreadyNode) waitCallsWaiting(t *testing.T, number int, least time.Duration) {
 	t.Helper()
 	begin := time.Now()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if got := n.agent.Metric("fingerpost_waiting_calls"); got != fmt.Sprint(number) {
 			return fmt.Errorf("%s calls wait, want %d", got, number)
 		}
@@ -206,7 +206,7 @@ func TestCallByTheServiceAloneWaitsForAWorkloadThatStarts(t *testing.T) {
 		result <- err
 	}
 	go call()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		select {
 		case err := <-result: // the agent does not know the pod yet
 			go call()

@@ -25,8 +25,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/agent"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/client"
 	"github.com/fingerpost/fingerpost/xds/unknown"
@@ -83,7 +83,7 @@ func CodeName(c codes.Code) string { return code.Code(c).String() }
 func (w *faultSetup) checkFault(t *testing.T, f explainedFault) {
 	t.Helper()
 	prefix := fmt.Sprintf("%s calling %s: %s: ", f.from, f.path, CodeName(f.code))
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		line, e, err := explainCall(w.agent, f)
 		if err != nil {
 			return err
@@ -244,7 +244,7 @@ func TestExplainCallNamesEachFaultInOneLine(t *testing.T) {
 		next.Annotations = map[string]string{"fingerpost.dev/services": "50051=shop.More"}
 		next.CreationTimestamp = metav1.NewTime(time.Now())
 		w.Write()
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			out := w.agent.Run("explain", "workload", "-o", "wide", "prod/rival")
 			if want := "ReplicaSet/rival-2 adds shop.More and drops shop.Model, compared with uid-rival-1/1"; !strings.Contains(out, want) {
 				return fmt.Errorf("explain workload does not say %q:\n%s", want, out)

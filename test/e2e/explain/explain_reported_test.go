@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // The configuration routes the call to a pod, but the sidecar reports failures. Every explanation leads with them.
@@ -44,7 +44,7 @@ func TestExplainSaysHowCallsReallyEnded(t *testing.T) {
 		{"explain workload -o wide prod/cart", []string{fmt.Sprintf(failed, "to this workload") + `on node "n1"\n`}},
 		{"explain service -o wide shop.Cart", []string{fmt.Sprintf(failed, "to this service") + `on node "n1"\n`}},
 	}
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if _, err := testbed.Call(t, envoy.Conn, "shop.Cart"); status.Code(err) != codes.Unavailable {
 			return fmt.Errorf("a server that has stopped answers %v", err)
 		}
@@ -71,7 +71,7 @@ func TestExplainTellsCallsOfOneServiceFromThoseOfAnother(t *testing.T) {
 	a := s.StartAgent(t, "--source", w.Write().Source()).WaitReady()
 	s.StartSidecar(t, "delta", "prod/web-1-a")
 	server.GracefulStop()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		for service, want := range map[string]struct {
 			code codes.Code
 			says string

@@ -16,8 +16,8 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/fingerpost/fingerpost/agent"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/client"
 )
@@ -68,7 +68,7 @@ func checkRouteExplained(m *testbed.RouteNode, t *testing.T, from string, c rout
 	for name, value := range c.headers {
 		args = append(args, "--header", name+"="+value)
 	}
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		out := m.Agent.Run(args...)
 		line, rest, _ := strings.Cut(out, "\n")
 		if prefix := fmt.Sprintf("%s calling %s: %s: ", from, c.path, c.code); !strings.HasPrefix(configVerdict(line), prefix) || !strings.Contains(line, c.says) {

@@ -22,6 +22,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent"
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
@@ -48,7 +49,7 @@ func callByMistake(c *testbed.Caller, m mistake) error {
 // names the same code and the mistake.
 func checkExplained(c *testbed.Caller, a *testbed.Agent, m mistake) {
 	c.T.Helper()
-	harness.Eventually(c.T, testbed.Timeout, func() error {
+	rig.Eventually(c.T, testbed.Timeout, func() error {
 		if m.to != "" {
 			if err := callByMistake(c, m); status.Code(err) != m.code {
 				return fmt.Errorf("the call gets %w, want %s", err, m.code)
@@ -166,7 +167,7 @@ func TestExplainCallNamesCommonMistakes(t *testing.T) {
 		if err := callByMistake(with, mistake{authority: "fine:80", path: "/shop.Fine/Say", to: "10.96.0.1:80"}); err != nil {
 			t.Error(err)
 		}
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			for _, p := range testbed.Query[[]agent.ProxyView](t, a, "proxies") {
 				if p.ID == "prod/with-1-a" && p.Calls.State == agent.CallsRedirected {
 					return nil
@@ -223,7 +224,7 @@ func TestSidecarWithoutCallsIsShown(t *testing.T) {
 	const off = "redirection is off: switched off (--redirect is not set)"
 	waitCallStates := func(want map[string]string) {
 		t.Helper()
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			got := map[string]string{}
 			for _, p := range testbed.Query[[]agent.ProxyView](t, a, "proxies") {
 				got[p.ID] = p.Calls.State + ": " + p.Calls.Reason
@@ -248,7 +249,7 @@ func TestSidecarWithoutCallsIsShown(t *testing.T) {
 	}
 	waitExplained := func(want string) {
 		t.Helper()
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			line, _, err := explainCall(a, explainedFault{from: "prod/web-1-a", authority: "cart:80", path: "/shop.Cart/Say"})
 			if err != nil || !strings.Contains(line, want) {
 				return fmt.Errorf("explain call says %s, %v; want %q", line, err, want)

@@ -14,8 +14,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // The output of explain call depends on the calling pod. Only the agent on the pod's node knows its sidecar.
@@ -89,7 +89,7 @@ func TestExplainCallDependsOnTheCaller(t *testing.T) {
 	t.Run("gRPC program that dials a Service", func(t *testing.T) {
 		conn := s.DialProxyless(t, "prod/program", "cart.prod:80")
 		for service, want := range map[string]codes.Code{"shop.Cart": codes.OK, "shop.Nothing": codes.Unimplemented} {
-			harness.Eventually(t, testbed.Timeout, func() error {
+			rig.Eventually(t, testbed.Timeout, func() error {
 				if _, err := testbed.Call(t, conn, service); status.Code(err) != want {
 					return fmt.Errorf("a call of %s gets %w", service, err)
 				}

@@ -16,8 +16,8 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/client"
 )
@@ -86,7 +86,7 @@ func checkUnrelatedNamespaces(t *testing.T, m *testbed.Manifest, a *testbed.Agen
 			}
 		}
 		m.Write()
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			for word := range words {
 				_, body, err := a.Get("/explain/service?name=" + word + "/unrelated")
 				if strings.Contains(body, "is a Kubernetes Service") != exist {
@@ -97,7 +97,7 @@ func checkUnrelatedNamespaces(t *testing.T, m *testbed.Manifest, a *testbed.Agen
 		})
 	}
 	// Responses also change with time, since they count recent calls. Queries that differ repeat both measurements.
-	harness.Eventually(t, 2*testbed.Timeout, func() (err error) {
+	rig.Eventually(t, 2*testbed.Timeout, func() (err error) {
 		before := map[restrictedQuery][]string{}
 		for _, q := range queries {
 			before[q] = q.hidden(a)
@@ -151,7 +151,7 @@ func TestRestrictionHidesOnlyOtherNamespaces(t *testing.T) {
 		for _, from := range []string{"prod/own", "prod/canary-1-a", "prod/unconnected"} {
 			q := callQuery(from, call.authority, call.path, call.method)
 			queries = append(queries, q)
-			harness.Eventually(t, testbed.Timeout, func() error {
+			rig.Eventually(t, testbed.Timeout, func() error {
 				if hidden := q.hidden(m.Agent); len(hidden) > 0 {
 					return fmt.Errorf("%s stays in its namespace, but lacks %s", q.path, hidden)
 				}

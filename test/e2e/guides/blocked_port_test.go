@@ -19,6 +19,7 @@ import (
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -76,7 +77,7 @@ func TestBlockedPortIsDiagnosedAndPatched(t *testing.T) {
 func (n *node) waitDiagnosis(from *testbed.TLSPod, address, how, fix string) {
 	n.t.Helper()
 	for _, command := range []string{"tls status", "explain call -o wide /" + cartService + "/Say --authority cart:50051 --from " + from.ID} {
-		harness.Eventually(n.t, testbed.Timeout, func() error {
+		rig.Eventually(n.t, testbed.Timeout, func() error {
 			ctx, cancel := context.WithTimeout(n.t.Context(), testbed.Timeout/10)
 			defer cancel()
 			if _, err := demo.Say(ctx, from.Dial(address), cartService); err == nil {
@@ -123,7 +124,7 @@ func (n *node) startKubeRouter() {
 		n.api.SetStatus(t, n.API.NS, p.Pod.Name, func(s *corev1.PodStatus) { s.HostIP = n.Address })
 	}
 	n.Network.StartDaemon(t, "kube-router", t.TempDir(), *kubeRouter, n.api.Kubeconfig, host.Name)
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		rules, err := exec.Command(harness.Program(t, "iptables-save"), "-t", "filter").Output()
 		if !strings.Contains(string(rules), "KUBE-POD-FW") {
 			return fmt.Errorf("kube-router has no rules for pods: %v\n%s", err, rules)

@@ -185,7 +185,7 @@ func requestFailures(t *testing.T, conn *grpc.ClientConn) {
 // waitShare waits until a pod answers a percentage of the calls.
 func waitShare(t *testing.T, conn *grpc.ClientConn, pod string, percent int) {
 	t.Helper()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		return rig.CheckShares(fixture.CountCalls(t, conn, cartService, 1300), map[string]float64{pod: float64(percent) / 100})
 	})
 }
@@ -211,7 +211,7 @@ func (n *node) startPrometheus() prometheus {
 func (p prometheus) waitFor(query string, isAcceptable func(float64) bool, action func()) {
 	p.t.Helper()
 	client := http.Client{Timeout: testbed.Timeout, Transport: &http.Transport{DisableKeepAlives: true}}
-	harness.Eventually(p.t, 2*testbed.Timeout, func() error {
+	rig.Eventually(p.t, 2*testbed.Timeout, func() error {
 		action()
 		response, err := client.PostForm("http://"+p.address+"/api/v1/query", url.Values{"query": {query}})
 		if err != nil {

@@ -19,6 +19,7 @@ import (
 	"k8s.io/client-go/util/csaupgrade"
 
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -164,7 +165,7 @@ func testHPA(g *guide) {
 	web, err := g.api.Client.AppsV1().Deployments("shop").Get(t.Context(), field[string](g, "HorizontalPodAutoscaler", "spec.scaleTargetRef.name"), metav1.GetOptions{})
 	must(t, err)
 	measured := field[[]struct{ ContainerResource struct{ Container string } }](g, "HorizontalPodAutoscaler", "spec.metrics")[0].ContainerResource.Container
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		pod := waitMTLSSidecar(g, web.Spec.Template)
 		const safeToEvict = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes"
 		if cpu := pod.Spec.InitContainers[0].Resources.Requests.Cpu(); cpu.String() != "250m" || pod.Spec.Containers[0].Name != measured || pod.Annotations[safeToEvict] == "" {
@@ -194,7 +195,7 @@ func testStartupTaints(g *guide) {
 		_, err := nodes.Create(t.Context(), node, metav1.CreateOptions{})
 		must(t, err)
 		agent := testbed.NewNode(t).StartAgent(t, "--source", "kube", "--kubeconfig", g.api.Kubeconfig, "--lift-taint")
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			node, err := nodes.Get(t.Context(), "n1", metav1.GetOptions{})
 			if err == nil && slices.Contains(node.Spec.Taints, taint) {
 				return fmt.Errorf("the node still has the taint %s", taint.ToString())
@@ -215,7 +216,7 @@ func waitMTLSSidecar(g *guide, template corev1.PodTemplateSpec) *corev1.Pod {
 func waitMTLSSidecarIn(g *guide, namespace string, template corev1.PodTemplateSpec) (pod *corev1.Pod) {
 	g.t.Helper()
 	template.Name, template.Spec.ServiceAccountName = "pod", "default" // the ServiceAccount admission plugin is off
-	harness.Eventually(g.t, testbed.Timeout, func() (err error) {
+	rig.Eventually(g.t, testbed.Timeout, func() (err error) {
 		pod, err = g.api.Client.CoreV1().Pods(namespace).Create(g.t.Context(), &corev1.Pod{ObjectMeta: template.ObjectMeta, Spec: template.Spec},
 			metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
 		if err == nil && !strings.Contains(toJSON(g.t, pod.Spec.InitContainers), mtls.PortName) {

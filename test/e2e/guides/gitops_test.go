@@ -20,9 +20,9 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // Users copy the page's labeled client together with any of its namespaces, or with none.
@@ -89,10 +89,10 @@ func TestCallsFollowEachRouteOfTheGuide(t *testing.T) {
 			continue
 		}
 		name := fmt.Sprint("example-", i)
-		harness.Eventually(t, testbed.Timeout, func() error { // until the CRD has its new schema
+		rig.Eventually(t, testbed.Timeout, func() error { // until the CRD has its new schema
 			return n.shell("kubectl create -f -", fmt.Sprintf(route, name, n.API.NS, block)).Run()
 		})
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			out := n.Agent.Run("explain", "call", "-o", "wide", "--from", n.API.NS+"/web-1-a", "--authority", "cart:50051", "/"+cartService+"/Say")
 			if !strings.Contains(out, name) {
 				return fmt.Errorf("the agent lacks the route %s:\n%s", name, out)
@@ -100,7 +100,7 @@ func TestCallsFollowEachRouteOfTheGuide(t *testing.T) {
 			return nil
 		})
 		fixture.Sync(n.Agent)
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			waitShare(t, conn, "cart-1-a", 100)
 			if strings.Contains(block, "RequestMirror") && mirrored.Load() == 0 {
 				return errors.New("the mirror got no call")

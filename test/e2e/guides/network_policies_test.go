@@ -16,6 +16,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -138,7 +139,7 @@ func (n *node) filter(rules []string) {
 // waitRejected repeats a call until the current rules have rejected a connection between pods.
 func (n *node) waitRejected(call func()) {
 	n.t.Helper()
-	harness.Eventually(n.t, testbed.Timeout, func() error {
+	rig.Eventually(n.t, testbed.Timeout, func() error {
 		call()
 		out, err := exec.Command(harness.Program(n.t, "iptables-save"), "-c", "-t", "filter").Output()
 		for line := range strings.Lines(string(out)) {

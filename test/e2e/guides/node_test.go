@@ -19,6 +19,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/authz"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -35,7 +36,7 @@ func newNode(t *testing.T, page string) *node {
 	api.InstallCRDs(t, harness.GatewayCRDs(t)...)
 	setup := readGuide(t, api, page, "shop")
 	setup.run("kubectl apply -f daemonset/components/controller/authorization.yaml", "")
-	harness.Eventually(t, testbed.Timeout, func() error { return setup.shell("kubectl get "+authz.CRDName, "").Run() })
+	rig.Eventually(t, testbed.Timeout, func() error { return setup.shell("kubectl get "+authz.CRDName, "").Run() })
 	n := testbed.NewTLSNode(t, nil)
 	return &node{TLSNode: n, guide: readGuide(t, api, page, n.API.NS)}
 }
@@ -97,7 +98,7 @@ var grpcPort = corev1.ServicePort{Name: "grpc", Port: 50051}
 // so only redirected connections reach a ClusterIP.
 func (n *node) waitCode(from *testbed.TLSPod, address string, want codes.Code) (conn *grpc.ClientConn) {
 	n.t.Helper()
-	harness.Eventually(n.t, testbed.Timeout, func() error {
+	rig.Eventually(n.t, testbed.Timeout, func() error {
 		ctx, cancel := context.WithTimeout(n.t.Context(), testbed.Timeout/10)
 		defer cancel()
 		conn = from.Dial(address)

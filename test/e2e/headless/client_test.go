@@ -11,9 +11,9 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/grpcworker"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 const deadline = 2 * time.Second
@@ -37,7 +37,7 @@ type call struct {
 // startClient returns once a call has succeeded. Earlier calls are not recorded.
 func (w *world) startClient(l library, p path, target string, every time.Duration) *client {
 	c := &client{w: w, worker: w.worker(l, p), target: target}
-	harness.Eventually(w.t, testbed.Timeout, func() error {
+	rig.Eventually(w.t, testbed.Timeout, func() error {
 		if r := c.call(); r.Code != codes.OK {
 			return fmt.Errorf("%s: %s: %s", c, r.Code, r.Text)
 		}
@@ -76,7 +76,7 @@ func (c *client) repeat(ctx context.Context, every time.Duration, running *sync.
 
 // between waits for the calls that began in a period, and returns their outcome.
 func (c *client) between(from, to time.Time) (o outcome) {
-	harness.Eventually(c.w.t, testbed.Timeout, func() error {
+	rig.Eventually(c.w.t, testbed.Timeout, func() error {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		o = outcome{byPod: map[string]int{}}
@@ -109,7 +109,7 @@ func (c *client) since(from time.Time) outcome { return c.between(from, time.Now
 // next returns the outcome of at least n further calls.
 func (c *client) next(n int) outcome {
 	from := time.Now()
-	harness.Eventually(c.w.t, testbed.Timeout, func() error {
+	rig.Eventually(c.w.t, testbed.Timeout, func() error {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if len(c.calls) < n || c.calls[len(c.calls)-n].began.Before(from) {
@@ -123,7 +123,7 @@ func (c *client) next(n int) outcome {
 // waitAnsweredBy waits until a run of calls reaches exactly these pods, without a failure.
 func (c *client) waitAnsweredBy(pods ...string) {
 	c.w.t.Helper()
-	harness.Eventually(c.w.t, testbed.Timeout, func() error {
+	rig.Eventually(c.w.t, testbed.Timeout, func() error {
 		o := c.next(10 * len(pods))
 		if len(o.failed) > 0 || len(o.byPod) != len(pods) || slices.ContainsFunc(pods, func(pod string) bool { return o.byPod[pod] == 0 }) {
 			return fmt.Errorf("%s: %s, want %v", c, o, pods)

@@ -26,6 +26,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/testing/releasetest"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -71,7 +72,7 @@ func checkReaches(t *testing.T, what string, conn *grpc.ClientConn, pods ...stri
 
 func waitOutput(t *testing.T, a *testbed.Agent, command string, texts ...string) {
 	t.Helper()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		out, errs, _ := testbed.RunCommand(t, append(strings.Fields(command), "--admin-socket", a.AdminSocket)...)
 		out = strings.Join(strings.Fields(out+errs), " ")
 		for _, text := range texts {
@@ -186,7 +187,7 @@ func TestCallsToOnePodHaveMetrics(t *testing.T) {
 		_ = tap.Process.Kill()
 		_ = tap.Wait()
 	}()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if want := "→ " + s.pods[0].ID; !strings.Contains(tapped.String(), want) {
 			return fmt.Errorf("tap lacks %q: %s", want, tapped.String())
 		}
@@ -303,7 +304,7 @@ func TestClientLeavesTheSidecarIfAllPodsGoSilentWithoutAnAgent(t *testing.T) {
 	proxied := &client{w: w, worker: w.worker(libraries[0], plaintext), target: s.byName() + "#pick_first"}
 	control := &client{w: w, worker: w.worker(libraries[0], direct), target: proxied.target}
 	reached := map[string]bool{}
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		reached[proxied.call().Text] = true
 		if !reached[s.pods[0].Pod.Name] || !reached[s.pods[1].Pod.Name] || control.call().Code != codes.OK {
 			return fmt.Errorf("the calls reached %v", reached)

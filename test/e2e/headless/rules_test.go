@@ -20,7 +20,6 @@ import (
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // addHeadless adds a Service that opts in, and whose port differs from that of its pods.
@@ -148,7 +147,7 @@ func TestPodChangesReachOnlyCallers(t *testing.T) {
 
 // waitForEndpoints calls until a sidecar has the cluster of the Service cart. Most of its pods have no server.
 func waitForEndpoints(t *testing.T, c *testbed.Caller, conn *grpc.ClientConn) {
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 		defer cancel()
 		_, _ = demo.Say(ctx, conn, grpcService)

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 func TestExplainCallShowsTheHedgeDelay(t *testing.T) {
@@ -20,7 +20,7 @@ func TestExplainCallShowsTheHedgeDelay(t *testing.T) {
 	s.waitHedged(t, "cart", m.DialAuthority("cart"))
 	s.checkSentOnce(t, "plain", m.DialAuthority("plain"), say)
 	for authority, want := range map[string]bool{"cart:80": true, "localhost": true, "plain:80": false} {
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			text, errs, _ := testbed.RunCommand(t,
 				"explain", "call", "-o", "wide", "--from", "prod/web", "--authority", authority, say, "--admin-socket", m.AdminSocket)
 			if !strings.Contains(text, ": OK: ") || strings.Contains(text, "a second attempt starts after 10ms") != want {
@@ -37,7 +37,7 @@ func TestExplainCallShowsAnIgnoredAnnotationOnce(t *testing.T) {
 	m.Apply()
 	m.StartSidecar(t, "delta", "prod/web")
 	for _, authority := range []string{"cart:80", "localhost"} {
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			text, errs, _ := testbed.RunCommand(t,
 				"explain", "call", "-o", "wide", "--from", "prod/web", "--authority", authority, say, "--admin-socket", m.AdminSocket)
 			if strings.Count(text, `"soon"`) != 1 {

@@ -18,8 +18,8 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 func TestOnlyIdempotentMethodsOfHedgedWorkloadsAreSentTwice(t *testing.T) {
@@ -103,7 +103,7 @@ func TestResetCallIsRetried(t *testing.T) {
 // waitStarted waits until n calls have reached a server, and returns the addresses of their attempts.
 func (s *servers) waitStarted(t *testing.T, n int) (all []string) {
 	t.Helper()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if len(s.attempts) < n || slices.ContainsFunc(s.attempts, func(at []string) bool { return len(at) == 0 }) {
@@ -138,7 +138,7 @@ func TestCallsBeyondTheBudgetContinueAndCountOnce(t *testing.T) {
 			}
 		})
 	}
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		hedges, denied := sumOfStats(e, "upstream_rq_retry"), sumOfStats(e, "upstream_rq_retry_overflow")
 		if hedges == 0 || denied == 0 || hedges+denied < calls {
 			return fmt.Errorf("%d hedges, %d denied by the budget", hedges, denied)
@@ -150,7 +150,7 @@ func TestCallsBeyondTheBudgetContinueAndCountOnce(t *testing.T) {
 	if n := sumOfStats(e, "ejections_enforced_total"); n > 0 {
 		t.Errorf("hedges ejected %d pods", n)
 	}
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		totals := map[string]uint64{}
 		var reports []callstats.Report
 		if _, text, err := m.Agent.Get("/calls"); err != nil || json.Unmarshal([]byte(text), &reports) != nil || len(reports) != 1 {

@@ -20,8 +20,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/fingerpost/fingerpost/internal/annotations"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 const (
@@ -118,7 +118,7 @@ const shortTimeout = 300 * time.Millisecond
 // waitHedged waits until a call whose first attempt hangs is answered by another pod.
 func (s *servers) waitHedged(t *testing.T, what string, conn *grpc.ClientConn) {
 	t.Helper()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if at, err := s.call(t, conn, say, 3*shortTimeout, hang); err != nil || len(at) < 2 || at[0] == at[1] {
 			return fmt.Errorf("%s: attempts at %v: %v", what, at, err)
 		}

@@ -13,9 +13,9 @@ import (
 
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/annotations"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // The calls expire before the connect timeout, so none of them fails with its connection.
@@ -38,7 +38,7 @@ func TestBlackholedPodIsEjectedWithoutWaitingForStatistics(t *testing.T) {
 	e, conn := n.StartSidecar(t, "delta", "prod/web"), n.DialAuthority("cart:80")
 	var calls sync.WaitGroup
 	defer calls.Wait()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		for range 10 {
 			calls.Go(func() {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Second/2)

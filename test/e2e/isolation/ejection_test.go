@@ -16,8 +16,8 @@ import (
 
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/annotations"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 var routeRetries = options{rule: "timeouts: {backendRequest: 20ms}, retry: {attempts: 3}"}
@@ -58,7 +58,7 @@ func TestResetsAndTimeoutsEjectNoPodAndAvoidTheClusterIP(t *testing.T) {
 	n.AddService("empty")
 	n.ServiceObjects["empty"][0].(*corev1.Service).Spec.ClusterIP = testbed.NextAddr()
 	n.Apply()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if code, _, err := n.Request(testbed.HTTPRequest{Host: "empty", Path: "/"}); code != http.StatusServiceUnavailable {
 			return fmt.Errorf("status %d from a Service without endpoints: %v", code, err)
 		}
@@ -66,7 +66,7 @@ func TestResetsAndTimeoutsEjectNoPodAndAvoidTheClusterIP(t *testing.T) {
 	})
 	for name, s := range services {
 		// The lease can expire on an overloaded machine. Without a lease, every round fails.
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			if _, err := s.say(testbed.WithTimeout(t)); err != nil {
 				return err
 			}
@@ -102,7 +102,7 @@ func TestConnectionFailuresLeadToTheClusterIP(t *testing.T) {
 			for _, pod := range s.pods {
 				pod.Stop()
 			}
-			harness.Eventually(t, testbed.Timeout, func() error {
+			rig.Eventually(t, testbed.Timeout, func() error {
 				_, err := s.say(testbed.WithTimeout(t))
 				if c.stopAgent && err != nil {
 					t.Errorf("a call failed although the sidecar has no lease: %v", err)
@@ -135,7 +135,7 @@ func TestClusterIPIsUsableSoonAfterAServiceHadNoPods(t *testing.T) {
 			for _, server := range append(s.pods, s.kubeProxy) {
 				server.Stop()
 			}
-			harness.Eventually(t, testbed.Timeout, func() error {
+			rig.Eventually(t, testbed.Timeout, func() error {
 				if say() == nil || !strings.Contains(e.Admin(t, "/clusters"), clusterIP+":80::health_flags::/failed_outlier_check") {
 					return errors.New("the ClusterIP is not ejected")
 				}
@@ -147,7 +147,7 @@ func TestClusterIPIsUsableSoonAfterAServiceHadNoPods(t *testing.T) {
 				pods[i], s.pods[i] = n.Serve(fmt.Sprint("cart-2-", i), []string{cart})
 			}
 			setPods(pods...)
-			harness.Eventually(t, testbed.Timeout, say)
+			rig.Eventually(t, testbed.Timeout, say)
 
 			kubeProxy, err := demo.StartSample("kube-proxy", clusterIP+":80", []string{cart})
 			must(t, err)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
@@ -57,7 +58,7 @@ func callTimes(t *testing.T, conn *grpc.ClientConn, times int) map[string]int {
 // waitCounted waits until an agent has counted successful calls, and checks how many of them fell back.
 func waitCounted(t *testing.T, a *testbed.Agent, wantCalls, wantFallbacks uint64) {
 	t.Helper()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		_, body, err := a.Get("/calls")
 		if err != nil {
 			return err
@@ -121,7 +122,7 @@ func TestViewsReportProxylessCallsToTheClusterIP(t *testing.T) {
 	n, s := startWithCaller(t)
 	conn := n.DialProxyless(t, "prod/web", "cart.prod:80")
 	callUntilTopShows := func(want string) {
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			_, _ = demo.Say(testbed.WithTimeout(t), conn, cart)
 			if out := view(t, n.Agent, "top"); !strings.Contains(out, want) {
 				return fmt.Errorf("top does not show %q:\n%s", want, out)
@@ -164,7 +165,7 @@ func TestFallbacksAreCountedOnceAcrossRollbackAndUpgrade(t *testing.T) {
 	checkNote(t, n.Agent, false) // that agent cannot tell
 
 	restart(harness.Fingerpost(t), func() {})
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if len(n.Agent.Proxies()) == 0 {
 			return errors.New("the sidecar has not reconnected")
 		}

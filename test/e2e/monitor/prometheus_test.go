@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -45,7 +46,7 @@ func startPrometheus(t *testing.T, scrapes string) *prometheus {
 	p := &prometheus{t, fmt.Sprintf("127.0.0.1:%d", harness.FreePort(t))}
 	startProcess(t, exec.Command(program, "--config.file="+filepath.Join(dir, "prometheus.yaml"),
 		"--storage.tsdb.path="+filepath.Join(dir, "data"), "--web.listen-address="+p.address))
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		var ready []any
 		return p.get("/api/v1/label/job/values", nil, &ready)
 	})
@@ -100,7 +101,7 @@ func (p *prometheus) query(expr string) (map[string]string, error) {
 // waitData waits until an expression has a value.
 func (p *prometheus) waitData(expr string) {
 	p.t.Helper()
-	harness.Eventually(p.t, testbed.Timeout, func() error {
+	rig.Eventually(p.t, testbed.Timeout, func() error {
 		values, err := p.query(expr)
 		if err == nil && len(values) == 0 {
 			err = fmt.Errorf("no data for %s", expr)
@@ -112,7 +113,7 @@ func (p *prometheus) waitData(expr string) {
 // waitNoData waits until an expression has no value.
 func (p *prometheus) waitNoData(expr string) {
 	p.t.Helper()
-	harness.Eventually(p.t, testbed.Timeout, func() error {
+	rig.Eventually(p.t, testbed.Timeout, func() error {
 		values, err := p.query(expr)
 		if err == nil && len(values) > 0 {
 			err = fmt.Errorf("%s is %v", expr, values)

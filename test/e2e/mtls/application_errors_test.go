@@ -16,8 +16,8 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // Without an agent, nothing keeps a sidecar from ejecting pods for their application's errors.
@@ -45,7 +45,7 @@ func TestApplicationErrorsNeverLeadToPlaintext(t *testing.T) {
 
 	n.Agent.Stop()
 	fails.Store(true)
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if _, err := testbed.Call(t, conn, cartService); !hasEjected(t, web) {
 			return err
 		}

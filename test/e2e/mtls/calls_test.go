@@ -14,8 +14,8 @@ import (
 
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
@@ -104,7 +104,7 @@ func TestPodAtTheAddressOfADeletedOneIsNotCalledByTheOldName(t *testing.T) {
 		t.Errorf("the caller has counted no wrong name: %v", web.Sidecar.Stats("ssl"))
 	}
 
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if services := n.Agent.Run("services", "-o", "json"); !strings.Contains(services, successor.ID) {
 			return fmt.Errorf("the new pod is no endpoint: %s", services)
 		}

@@ -11,8 +11,8 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/controller"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 func shortLifetimes(o *controller.Options) {
@@ -42,7 +42,7 @@ func certificateOf(t *testing.T, p *testbed.TLSPod) (latest certificate) {
 
 func waitExpired(t *testing.T, pods ...*testbed.TLSPod) {
 	t.Helper()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		for _, p := range pods {
 			if time.Since(certificateOf(t, p).Expires) < time.Second {
 				return errors.New("the certificate is valid")
@@ -67,7 +67,7 @@ func TestCallsStayEncryptedOverANewCAAndRestartsOfTheAgent(t *testing.T) {
 	n.Control.ReplaceCA()
 	for renewed := false; !renewed && handshakes < 20; handshakes++ {
 		was := certificateOf(t, cart)
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			if certificateOf(t, cart) == was {
 				return errors.New("the certificate is not renewed")
 			}

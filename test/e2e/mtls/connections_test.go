@@ -22,7 +22,6 @@ import (
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // serveEcho starts an echo server in a pod, and returns its address.
@@ -100,7 +99,7 @@ func TestTunnelsAreShownAndExplained(t *testing.T) {
 	_, _ = exchange(t, web, stockIP, 100) // is passed through
 	waitConnections := func(want ...string) {
 		t.Helper()
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			var got []string
 			var reports []callstats.Report
 			_, body, err := n.Agent.Get("/calls")
@@ -156,7 +155,7 @@ func TestTunnelsAreShownAndExplained(t *testing.T) {
 	policy, err := json.Marshal(authz.New(n.API.NS, "db", authz.ModeEnforce, authz.TargetOf("Deployment/db")))
 	must(t, err)
 	kubectl(n, string(policy), "apply", "-f", "-")
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if c, err := exchange(t, web, db.IP+":5432", 1); err == nil {
 			return fmt.Errorf("the connection from %s was allowed", c.LocalAddr())
 		}

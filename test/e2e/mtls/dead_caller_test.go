@@ -70,7 +70,7 @@ func TestServerNoticesACallerWhoseNodeDied(t *testing.T) {
 	must(t, n.Network.LinkSetDown(link))
 	resume := harness.Pause(t, frozen.Sidecar.Pid())
 	defer resume()
-	harness.Eventually(t, 3*testbed.Timeout, func() error {
+	rig.Eventually(t, 3*testbed.Timeout, func() error {
 		if got := running(); len(got) > 0 {
 			return fmt.Errorf("running handlers: %q", got)
 		}
@@ -103,7 +103,7 @@ func startLongPoll(n *testbed.TLSNode, from, to *testbed.TLSPod, track func() (d
 
 // waitAcknowledged waits until a pod's sockets have no data in flight. TCP sends no keepalive probes before that.
 func waitAcknowledged(t *testing.T, p *testbed.TLSPod) {
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		table, err := os.ReadFile(fmt.Sprintf("/proc/%d/net/tcp", p.Sidecar.Pid()))
 		for line := range strings.Lines(string(table)) {
 			const established = "01"

@@ -91,7 +91,7 @@ func dialCounted(t *testing.T, from *testbed.TLSPod, address string) *countedCha
 // reach makes one call at a time, until a pod responds.
 func (c *countedChannel) reach(pod string) *countedChannel {
 	c.t.Helper()
-	harness.Eventually(c.t, testbed.Timeout, func() error {
+	rig.Eventually(c.t, testbed.Timeout, func() error {
 		who, err := testbed.Call(c.t, c.conn, cartService)
 		if err != nil {
 			c.failed++
@@ -129,7 +129,7 @@ func (c *countedChannel) check(direct, redirected int32, maxFailed int) {
 // waitUnbalanced repeats call until the agent reports exactly these ports, each as "CALLER SERVICE REASON".
 func waitUnbalanced(n *testbed.TLSNode, call func(), want ...string) {
 	n.T.Helper()
-	harness.Eventually(n.T, testbed.Timeout, func() error {
+	rig.Eventually(n.T, testbed.Timeout, func() error {
 		call()
 		var got []string
 		for _, p := range n.Agent.Status().Unbalanced {
@@ -223,7 +223,7 @@ func TestDetectedPortIsBalancedOnEveryNodeAfterOneReset(t *testing.T) {
 	t.Log("the decision leaves a trace")
 	waitOutput(n1, "proxies", `load-balances port 50051 of Service \S+/cart, on which HTTP/2 was detected`)
 	waitOutput(n1, "explain call /shop.v1.Cart/Say --from "+web.ID+" --authority "+cart, `HTTP/2\s+was\s+detected`, `"appProtocol":"tcp"`)
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		events := kubectl(n1, "", "get", "events", "--field-selector", "reason=HTTP2Detected,involvedObject.name=cart", "--no-headers")
 		if strings.Count(events, "Deployment/web") != 1 || !strings.Contains(events, `"appProtocol":"tcp"`) {
 			return fmt.Errorf("want one Event with the client and the opt-out, got %s", events)
@@ -249,7 +249,7 @@ func TestDetectedPortIsBalancedOnEveryNodeAfterOneReset(t *testing.T) {
 	state := t.TempDir()
 	n2.RestartAgent("--state-dir", state)
 	waitDirect()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		_, err := os.Stat(filepath.Join(state, "detected-ports.json"))
 		return err
 	})
@@ -292,7 +292,7 @@ func TestDetectionChangesNothingForCallersWithMTLS(t *testing.T) {
 	t.Log("a strict server denies the detected port, until it is marked")
 	waitVerdict := func(from *testbed.TLSPod, want codes.Code) {
 		t.Helper()
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			conn := from.Dial(stock)
 			defer conn.Close()
 			if _, err := testbed.Call(t, conn, cartService); status.Code(err) != want {

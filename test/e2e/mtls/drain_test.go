@@ -19,8 +19,8 @@ import (
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds/bootstrap"
 )
 
@@ -135,7 +135,7 @@ func openSilentTunnel(t *testing.T, from, to *testbed.TLSPod) (client, server ne
 		return err
 	}))
 	defer l.Close()
-	harness.Eventually(t, testbed.Timeout, func() (err error) { // until the sidecars accept tunnels
+	rig.Eventually(t, testbed.Timeout, func() (err error) { // until the sidecars accept tunnels
 		_, err = exchange(t, from, to.IP+":50051", 1)
 		return err
 	})

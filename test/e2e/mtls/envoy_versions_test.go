@@ -16,6 +16,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/mtlsfixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
@@ -35,7 +36,7 @@ func startWith(p *testbed.TLSPod, envoy harness.EnvoyOptions) *testbed.TLSPod {
 // waitTotals waits until the node has counted exactly these calls and connections to a workload.
 func waitTotals(n *testbed.TLSNode, callee string, want map[string]uint64) {
 	n.T.Helper()
-	harness.Eventually(n.T, testbed.Timeout, func() error {
+	rig.Eventually(n.T, testbed.Timeout, func() error {
 		var reports []callstats.Report
 		_, body, err := n.Agent.Get("/calls")
 		must(n.T, err)
@@ -119,7 +120,7 @@ func TestTLSWorksWithoutTheStatsLogger(t *testing.T) {
 	waitOutput(n, "proxies -A", `call metrics fall back to the access log`)
 
 	t.Log("calls and tunnels are counted on both sides")
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		_, err := exchange(t, web, fmt.Sprint(db.IP, ":", sqlPort), 100)
 		return err
 	})
@@ -138,7 +139,7 @@ func TestTLSWorksWithoutTheStatsLogger(t *testing.T) {
 	kubectl(n, policyFor(n, authz.ModeEnforce), "apply", "-f", "-")
 	mtlsfixture.WaitCode(t, web, codes.PermissionDenied)
 	denials := regexp.MustCompile(`authorization_refused_total\{destination_workload="cart".*mode="enforce"\} [1-9]`)
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if _, metrics, err := n.Agent.Get("/metrics"); !denials.MatchString(metrics) {
 			return fmt.Errorf("no metric matches %s; error: %v", denials, err)
 		}

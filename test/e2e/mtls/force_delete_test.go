@@ -15,8 +15,8 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 func TestForceDeletedPodStaysStrict(t *testing.T) {
@@ -28,7 +28,7 @@ func TestForceDeletedPodStaysStrict(t *testing.T) {
 	stock, legacy := startServer(n, "stock-1-a", mtls.Strict, stockService), n.NewPod("legacy-1-a", mtls.Disabled)
 	checkStrict := func() {
 		t.Helper()
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			_, err := get(t, legacy, cart.IP+":9090")
 			return err
 		})
@@ -45,7 +45,7 @@ func TestForceDeletedPodStaysStrict(t *testing.T) {
 
 	n.API.Remove(t, cart.Pod)
 	n.API.Remove(t, stock.Pod)
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if out := n.Agent.Run("tls", "status"); strings.Contains(out, "-1-a") {
 			return fmt.Errorf("the agent still has the pods:\n%s", out)
 		}

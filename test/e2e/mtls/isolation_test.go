@@ -18,9 +18,9 @@ import (
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/mtlsfixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 func TestTroubleOfOneCallStaysWithThatCall(t *testing.T) {
@@ -43,7 +43,7 @@ func TestTroubleOfOneCallStaysWithThatCall(t *testing.T) {
 	stream := testbed.OpenStreamTo(t, conn, cartService, "cart-1-a")
 
 	// The lease can expire on an overloaded machine. Without a lease, every round ejects the pod.
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		for _, key := range []string{"keep-alive", "invalid-response", "unavailable"} {
 			for range 5 {
 				if _, err := demo.Say(metadata.AppendToOutgoingContext(testbed.WithTimeout(t), key, "1"), conn, cartService); err == nil {

@@ -14,9 +14,9 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/mtlsfixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 func TestMain(m *testing.M) { testbed.Main(m) }
@@ -59,7 +59,7 @@ func callAs(t *testing.T, conn *grpc.ClientConn, service string) (pod, account s
 // waitSeenAs waits until exactly the given pods respond, each seeing the given service account as its caller.
 func waitSeenAs(t *testing.T, conn *grpc.ClientConn, service string, want map[string]string) {
 	t.Helper()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		got := map[string]string{}
 		for range 20 * len(want) {
 			pod, account, err := callAs(t, conn, service)
@@ -95,7 +95,7 @@ func must(t *testing.T, err error) {
 // waitOutput waits until the output of a command matches the regular expressions.
 func waitOutput(n *testbed.TLSNode, command string, patterns ...string) {
 	n.T.Helper()
-	harness.Eventually(n.T, testbed.Timeout, func() error {
+	rig.Eventually(n.T, testbed.Timeout, func() error {
 		out, errs, _ := testbed.RunCommand(n.T, append(strings.Fields(command), "--admin-socket", n.AdminSocket)...)
 		for _, pattern := range patterns {
 			if !regexp.MustCompile(pattern).MatchString(out + errs) {

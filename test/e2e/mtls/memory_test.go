@@ -16,9 +16,9 @@ import (
 	"github.com/fingerpost/fingerpost/daemonset/injection"
 	"github.com/fingerpost/fingerpost/internal/dataplane/wellknown"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/mtlsfixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 var memoryWait = flag.Duration("memory-wait", 0, "how long to wait for a sidecar to return memory, which takes about 6m")
@@ -60,7 +60,7 @@ func TestMemoryOfStalledStreamsIsBoundedReportedAndReturned(t *testing.T) {
 	}
 
 	cancel()
-	harness.Eventually(t, testbed.Timeout+*memoryWait, func() error {
+	rig.Eventually(t, testbed.Timeout+*memoryWait, func() error {
 		resident := testbed.ProcStatus(t, web.Sidecar.Pid(), "RssAnon") >> 10
 		if *memoryWait > 0 && resident >= 36 {
 			return fmt.Errorf("%d MiB are still resident", resident)

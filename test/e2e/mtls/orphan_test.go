@@ -14,8 +14,8 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 func TestOrphanedPodKeepsItsRulesAndIdentity(t *testing.T) {
@@ -39,7 +39,7 @@ func TestOrphanedPodKeepsItsRulesAndIdentity(t *testing.T) {
 		text, err := json.Marshal(policy)
 		must(t, err)
 		kubectl(n, string(text), "apply", "-f", "-")
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			_, err := testbed.Call(t, ads, cartService)
 			if status.Code(err) != codes.PermissionDenied || !strings.Contains(err.Error(), name) {
 				return fmt.Errorf("a caller without a rule gets %v, want a denial that names %s", err, name)

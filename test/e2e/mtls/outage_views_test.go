@@ -22,6 +22,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -79,7 +80,7 @@ func TestViewsShowDenialsAndABlockedPort(t *testing.T) {
 
 	waitMatches := func(get func() (string, error), patterns ...string) {
 		t.Helper()
-		harness.Eventually(t, 2*time.Minute, func() error {
+		rig.Eventually(t, 2*time.Minute, func() error {
 			time.Sleep(500 * time.Millisecond) // scrapes are expensive
 			text, err := get()
 			for _, pattern := range patterns {

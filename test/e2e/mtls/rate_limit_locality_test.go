@@ -14,8 +14,8 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // The test bed has one agent, so the pods of the other zone have no sidecars. They stay below the limit anyway.
@@ -40,7 +40,7 @@ func TestRateLimitedCallsSpillOverToOtherZones(t *testing.T) {
 
 	const calls, interval = 400, time.Second / 40
 	callAtInterval(t, conn, calls, interval) // the agent learns the load
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		got := callAtInterval(t, conn, calls, interval)
 		if near := got["cart-1-a"]; near < calls/10 || near+got["cart-2-b"]+got["cart-2-c"] < calls*9/10 {
 			return fmt.Errorf("40 calls per second should fit three pods with 20 each, but ended as %v", got)

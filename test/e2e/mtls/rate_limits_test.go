@@ -25,15 +25,15 @@ import (
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/mtlsfixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // waitLimited calls until the caller gets the rejection by a rate limit.
 func waitLimited(t *testing.T, conn *grpc.ClientConn, account string) {
 	t.Helper()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		var trailer metadata.MD
 		_, err := testbed.Call(t, conn, cartService, grpc.Trailer(&trailer))
 		if status.Code(err) != codes.ResourceExhausted || len(trailer["grpc-retry-pushback-ms"]) != 1 ||
@@ -60,7 +60,7 @@ func checkMessagesAgree(t *testing.T, caller *testbed.TLSPod, address string) {
 	transport := &http.Transport{DialContext: caller.Network.Dial, Protocols: new(http.Protocols)}
 	transport.Protocols.SetUnencryptedHTTP2(true)
 	defer transport.CloseIdleConnections()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		request, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+address+"/"+cartService+"/Say", nil)
 		must(t, err)
 		request.Header.Set("content-type", "application/grpc")
@@ -117,7 +117,7 @@ func TestRateLimitsHoldOnEveryPathToAPod(t *testing.T) {
 		waitLimited(t, conn, account)
 	}
 	waitLimited(t, web.Sidecar.Conn, "web")
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+address, nil)
 		must(t, err)
 		response, err := (&http.Transport{DialContext: web.Network.Dial, DisableKeepAlives: true}).RoundTrip(request)
@@ -144,7 +144,7 @@ func TestRateLimitsHoldOnEveryPathToAPod(t *testing.T) {
 
 	t.Log("the caller's sidecar does not retry on a pod without limits")
 	n.NewPod("cart-1-b", mtls.Strict, withSQLPort, retrying).StartSidecar().Serve(cartService)
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if pod, err := testbed.Call(t, web.Sidecar.Conn, cartService); pod != "cart-1-b" {
 			return fmt.Errorf("the call reached %q: %v", pod, err)
 		}
@@ -159,7 +159,7 @@ func TestRateLimitsHoldOnEveryPathToAPod(t *testing.T) {
 
 // waitRejectionsAgree waits until the servers have counted as many rejections as their callers. A retry would add one.
 func waitRejectionsAgree(n *testbed.TLSNode) {
-	harness.Eventually(n.T, testbed.Timeout, func() error {
+	rig.Eventually(n.T, testbed.Timeout, func() error {
 		time.Sleep(500 * time.Millisecond) // scrapes are expensive
 		_, text, err := n.Agent.Get("/metrics")
 		sum := func(series string) (total int) {
@@ -185,7 +185,7 @@ func checkViewsOfLimits(n *testbed.TLSNode, cart, web *testbed.TLSPod) {
 		return nil
 	})
 	defer stop()
-	harness.Eventually(n.T, testbed.Timeout, func() error {
+	rig.Eventually(n.T, testbed.Timeout, func() error {
 		time.Sleep(500 * time.Millisecond) // scrapes are expensive
 		_, text, err := n.Agent.Get("/metrics")
 		for _, pattern := range []string{

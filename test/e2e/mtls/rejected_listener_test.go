@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // runStartupProbe probes a pod's sidecar with the kubelet's default timeout.
@@ -59,5 +59,5 @@ func TestPodWhoseInboundListenerIsRejectedStaysUnready(t *testing.T) {
 	t.Log("the pod starts once its sidecar accepts the listener")
 	must(t, other.Close())
 	n.RestartAgent()
-	harness.Eventually(t, testbed.Timeout, func() error { return runStartupProbe(t, taken) })
+	rig.Eventually(t, testbed.Timeout, func() error { return runStartupProbe(t, taken) })
 }

@@ -9,8 +9,8 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/controller"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // With the default lifetime, a stream's token is too old for a renewal, so the agent makes the sidecar reconnect. The
@@ -33,7 +33,7 @@ func TestRenewalByANewStream(t *testing.T) {
 	const streamsByToken = `fingerpost_ads_callers_total{method="token"}`
 	streams := n.Agent.Metric(streamsByToken)
 	cartBefore, webBefore := certificateOf(t, cart), certificateOf(t, web)
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		switch {
 		case n.Agent.Metric(streamsByToken) == streams:
 			return errors.New("the sidecar has not opened a new stream")

@@ -21,9 +21,9 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/mtlsfixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
@@ -71,7 +71,7 @@ func testBusyCaller(t *testing.T, algorithm string) {
 			testbed.WaitAnsweredBy(t, conn, cartService, "cart-1-a", "cart-1-b")
 			a.Server.GracefulStop() // otherwise the next call can reach the sidecar before the connection's end does
 			call := func() error { _, err := testbed.Call(t, conn, cartService); return err }
-			harness.Eventually(t, testbed.Timeout, func() error {
+			rig.Eventually(t, testbed.Timeout, func() error {
 				// The pod can lose its weight before it has failed often enough to be ejected.
 				if must(t, call()); !hasEjected(t, web) && (algorithm != "adaptive" || !hasLostWeight(t, web, a)) {
 					return errors.New("the pod is not ejected, and keeps its weight")

@@ -16,8 +16,8 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 func pingEcho(c net.Conn) error {
@@ -32,7 +32,7 @@ func pingEcho(c net.Conn) error {
 // connectToEcho returns a working connection to a port of serveEcho.
 func connectToEcho(t *testing.T, from *testbed.TLSPod, addr string) (c net.Conn) {
 	t.Helper()
-	harness.Eventually(t, testbed.Timeout, func() (err error) {
+	rig.Eventually(t, testbed.Timeout, func() (err error) {
 		if c, err = from.Network.Dial(t.Context(), "tcp", addr); err == nil {
 			if err = pingEcho(c); err != nil {
 				c.Close()

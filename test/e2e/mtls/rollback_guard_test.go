@@ -19,6 +19,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/controller/controllertest"
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/internal/testing/releasetest"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -63,7 +64,7 @@ func (c *guardedCluster) apply(manifest string) error {
 // waitDenied waits until a dry run of applying the previous CRD is denied with the text, or is allowed if text is empty.
 func (c *guardedCluster) waitDenied(text string) {
 	c.t.Helper()
-	harness.Eventually(c.t, testbed.Timeout, func() error {
+	rig.Eventually(c.t, testbed.Timeout, func() error {
 		manifest := c.previous + "/components/controller/authorization.yaml"
 		err := c.run("", "kubectl", "apply", "--dry-run=server", "-f", manifest)
 		switch {
@@ -145,7 +146,7 @@ func TestRollbackWidensNoRule(t *testing.T) {
 	node := testbed.NewNode(t)
 	args := node.AgentArgs("--source", "kube", "--kubeconfig", c.Kubeconfig)
 	agent := node.StartAgentCommand(t, exec.Command(previousAgent, args...)).WaitReady()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if state := agent.Part("authorization"); !strings.Contains(state, `unknown field "ports"`) {
 			return fmt.Errorf("the previous agent reports %q", state)
 		}
@@ -164,7 +165,7 @@ func TestRollbackWidensNoRule(t *testing.T) {
 
 	t.Log("check reports a policy that the controller has missed, and the guard does not block an uninstall")
 	must(t, c.helm("upgrade", "fingerpost", chart, "--set", values))
-	harness.Eventually(t, testbed.Timeout, func() error { return c.apply(portsPolicy) })
+	rig.Eventually(t, testbed.Timeout, func() error { return c.apply(portsPolicy) })
 	must(t, c.run("", "kubectl", "delete", "pod", "old", "-n", c.Namespace, "--force"))
 	c.checkFinding("rules with ports", preflight.Note, "has not recorded")
 	must(t, c.run("", "kubectl", "annotate", "--overwrite", "crd", authz.CRDName, authz.PortsAnnotation+"=default/db"))

@@ -16,6 +16,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/mtlsfixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
@@ -65,7 +66,7 @@ func askCluster(n *testbed.TLSNode) func(args ...string) (stdout, stderr string)
 // reported.
 func waitCounted(n *testbed.TLSNode, series string) {
 	n.T.Helper()
-	harness.Eventually(n.T, testbed.Timeout, func() error {
+	rig.Eventually(n.T, testbed.Timeout, func() error {
 		_, text, err := n.Agent.Get("/metrics")
 		if err == nil && (!strings.Contains(text, "\n"+series+" ") || strings.Contains(text, "\n"+series+" 0\n")) {
 			return fmt.Errorf("%s is missing or 0:\n%s", series, text)

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -28,7 +29,7 @@ func TestPodWithANewSandboxStartsStrict(t *testing.T) {
 	}
 
 	stock.Sidecar.WaitReady(t, 3*testbed.Timeout)
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if _, err := cart.Sidecar.Get("/ready"); err == nil {
 			t.Fatal("the strict pod's sidecar is ready before it is identified")
 		}

@@ -16,15 +16,15 @@ import (
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/mtlsfixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // waitCallerRow waits until the agent has evaluated a caller's own report.
 func waitCallerRow(n *testbed.TLSNode, caller, method string, permitted bool) {
 	n.T.Helper()
-	harness.Eventually(n.T, testbed.Timeout, func() error {
+	rig.Eventually(n.T, testbed.Timeout, func() error {
 		var report authz.Report
 		_, text, err := n.Agent.Get("/calls/inbound?days=1&namespace=" + n.API.NS)
 		if err != nil || json.Unmarshal([]byte(text), &report) != nil || !slices.ContainsFunc(report.CallerRows, func(r authz.Row) bool {
@@ -39,7 +39,7 @@ func waitCallerRow(n *testbed.TLSNode, caller, method string, permitted bool) {
 // waitChat waits until a stream of a pod is answered by cart-2-a, or ends with the given error code.
 func waitChat(t *testing.T, from *testbed.TLSPod, want codes.Code) {
 	t.Helper()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		ctx, cancel := context.WithTimeout(t.Context(), testbed.Timeout)
 		defer cancel()
 		stream, err := demo.Chat(ctx, from.Sidecar.Conn, cartService)
@@ -75,7 +75,7 @@ func TestStartupCallSurvivesEnforcementAndARestart(t *testing.T) {
 	waitOutput(n, "tls status", `would reject \S+/web-0-a`)
 	must(t, conn.Close())
 	n.API.Remove(t, old.Pod)
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		out, errs, code := testbed.RunCommand(t, "tls", "status", "--admin-socket", n.AdminSocket)
 		if out += errs; code != 0 || strings.Contains(out, "web-0-a") || strings.Contains(out, old.IP) {
 			return fmt.Errorf("tls status lists the deleted caller:\n%s", out)

@@ -22,13 +22,12 @@ import (
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // waitRefused waits until a call fails, and returns its status.
 func waitRefused(t *testing.T, conn *grpc.ClientConn, service string) (s *status.Status) {
 	t.Helper()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
 		pod, err := demo.Say(ctx, conn, service)
@@ -122,7 +121,7 @@ func TestHTTP1StaysHTTP1OverTLS(t *testing.T) {
 	serveHTTP(t, site, "50051")
 	address := n.AddService("site", site.SetReady())
 	web := n.NewPod("web-1-a", mtls.Strict).StartSidecar()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		seen, err := get(t, web, address)
 		if err == nil && (!strings.HasPrefix(seen, "HTTP/1.1 http ") || !strings.HasSuffix(seen, "/sa/web")) {
 			err = fmt.Errorf("the server sees %q", seen)

@@ -8,8 +8,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 func TestTracingOfRedirectedAndEncryptedCalls(t *testing.T) {
@@ -20,7 +20,7 @@ func TestTracingOfRedirectedAndEncryptedCalls(t *testing.T) {
 	clusterIP := n.AddService("cart", server)
 	web := n.NewPod("web-1-a", mtls.Permissive).StartSidecar()
 	for i, conn := range []*grpc.ClientConn{n.DialSidecar(t, web.Network, "cart:80"), web.Dial(clusterIP)} {
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			_, err := testbed.Call(t, conn, cartService)
 			return err
 		})

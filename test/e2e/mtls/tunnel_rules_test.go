@@ -25,7 +25,6 @@ import (
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/mtlsfixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 const sqlPort, cachePort, grpcPort, greeting = 5432, 6379, 50051, "hello\n"
@@ -93,7 +92,7 @@ func tunneler(n *testbed.TLSNode, workload string) func(to *testbed.TLSPod, port
 func waitTunnel(n *testbed.TLSNode, workload string, to *testbed.TLSPod, port uint16, want int) {
 	n.T.Helper()
 	open := tunneler(n, workload)
-	harness.Eventually(n.T, testbed.Timeout, func() error {
+	rig.Eventually(n.T, testbed.Timeout, func() error {
 		if got, err := open(to, port); got != want {
 			return fmt.Errorf("%s to port %d of %s gets %d, want %d: %v", workload, port, to.ID, got, want, err)
 		}
@@ -104,7 +103,7 @@ func waitTunnel(n *testbed.TLSNode, workload string, to *testbed.TLSPod, port ui
 func installPolicies(n *testbed.TLSNode) {
 	kubectl(n, "", "apply", "-f", authorizationManifest)
 	// kubectl wait fails on a CRD that has no conditions yet, and discovery lags behind them.
-	harness.Eventually(n.T, testbed.Timeout, func() error { return kubectlCommand(n, "", "get", authz.CRDName).Run() })
+	rig.Eventually(n.T, testbed.Timeout, func() error { return kubectlCommand(n, "", "get", authz.CRDName).Run() })
 }
 
 // policyFor returns a manifest whose rules have the workload web as their source.
@@ -162,7 +161,7 @@ func TestObservedTunnelsBecomeEnforcedRules(t *testing.T) {
 	db := n.NewPod("db-1-a", mtls.Strict, withSQLPort).StartSidecar()
 	accepted := serveGreeting(t, db, sqlPort)
 	web, ads := n.NewPod("web-1-a", mtls.Strict).StartSidecar(), n.NewPod("ads-1-a", mtls.Strict).StartSidecar()
-	harness.Eventually(t, testbed.Timeout, func() error { return greet(t, web, db) })
+	rig.Eventually(t, testbed.Timeout, func() error { return greet(t, web, db) })
 
 	t.Log("propose, while the connection is open")
 	waitOutput(n, "authz propose "+ns, `name: tcp-from-web\s+ports:\s+- 5432\s`)
@@ -231,7 +230,7 @@ func TestMethodRulesRevealTunneledGRPCAndCannotBeBypassed(t *testing.T) {
 	// waitCall waits until a call on a new connection ends with the code, and the server sees the account.
 	waitCall := func(code codes.Code, account string) {
 		t.Helper()
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			conn := web.Dial(address)
 			defer conn.Close()
 			if _, got, err := callAs(t, conn, cartService); status.Code(err) != code || got != account {
@@ -254,7 +253,7 @@ func TestMethodRulesRevealTunneledGRPCAndCannotBeBypassed(t *testing.T) {
 
 	kubectl(n, policyFor(n, authz.ModeShadow, methods("Other")), "apply", "-f", "-")
 	// The server's sidecar can allow the tunnel again before the kernel sends new connections to the proxy.
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		waitCall(codes.OK, "web")
 		out, errs, _ := testbed.RunCommand(t, "authz", "propose", ns, "--admin-socket", n.AdminSocket)
 		if !strings.Contains(out, "name: from-web") || !strings.Contains(out, "- Say") {

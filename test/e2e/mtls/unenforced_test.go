@@ -19,8 +19,8 @@ import (
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 func TestNewStrictPodStaysUnreadyWhereStrictModeIsNotEnforced(t *testing.T) {
@@ -66,7 +66,7 @@ func TestNewStrictPodStaysUnreadyWhereStrictModeIsNotEnforced(t *testing.T) {
 			n.AgentProgram = testbed.Program
 			n.RestartAgent()
 			held.Sidecar.WaitReady(t, testbed.Timeout)
-			harness.Eventually(t, testbed.Timeout, func() error {
+			rig.Eventually(t, testbed.Timeout, func() error {
 				if failures := n.Agent.Status().Failures; len(failures) > 0 {
 					return fmt.Errorf("%v", failures)
 				}
@@ -105,7 +105,7 @@ func TestPodsOfANodeWithoutRedirectionGetAnEvent(t *testing.T) {
 // waitEvent waits until the pod has a warning with the reason, whose message contains the texts.
 func waitEvent(n *testbed.TLSNode, pod *testbed.TLSPod, reason string, texts ...string) {
 	n.T.Helper()
-	harness.Eventually(n.T, testbed.Timeout, func() error {
+	rig.Eventually(n.T, testbed.Timeout, func() error {
 		selector := "type=Warning,reason=" + reason + ",involvedObject.uid=" + string(pod.Pod.UID)
 		events, err := n.API.Client.CoreV1().Events(n.API.NS).List(n.T.Context(), metav1.ListOptions{FieldSelector: selector})
 		if err != nil {

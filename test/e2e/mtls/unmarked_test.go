@@ -16,6 +16,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -41,7 +42,7 @@ func TestTunneledUnmarkedPortIsListedUntilItsCommandHasRun(t *testing.T) {
 		}
 		return ports
 	}
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if _, err := testbed.Call(t, client.Dial(server.IP+":50051"), "shop.Cart"); err != nil {
 			return err
 		}
@@ -57,7 +58,7 @@ func TestTunneledUnmarkedPortIsListedUntilItsCommandHasRun(t *testing.T) {
 	if out, err := shell.CombinedOutput(); err != nil {
 		t.Fatalf("%s: %v\n%s", shell, err, out)
 	}
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if len(unmarked()) > 0 || n.Agent.ProviderIn(n.API.NS, "shop.Cart") == "" {
 			return errors.New("the port is still unmarked, or its service was not discovered")
 		}

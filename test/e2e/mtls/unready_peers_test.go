@@ -12,8 +12,8 @@ import (
 
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // The members of a quorum become ready only after they have talked. They find one another by DNS or by listing pods.
@@ -44,7 +44,7 @@ func TestPeersThatAreNotReadyReachOneAnother(t *testing.T) {
 		n.API.SetReady(t, peer.Pod, false, peer.IP)
 		// The agent handles pods in order, so it knows the peer's state before it configures an mTLS sidecar.
 		caller := n.NewPod(c.name+"a", c.from).StartSidecar()
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			captured := n.Network.Capture(t, caller.Link, c.name) // each response contains the name of its pod
 			ctx, cancel := context.WithTimeout(t.Context(), testbed.Timeout/6)
 			defer cancel()

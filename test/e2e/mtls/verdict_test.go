@@ -17,6 +17,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/dataplane/wellknown"
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -28,7 +29,7 @@ func unlabeled(p *corev1.Pod) { delete(p.Labels, mtls.Label) }
 func waitSteps(n *testbed.TLSNode, flags []string, want ...string) (steps []mtls.Step) {
 	n.T.Helper()
 	args := append([]string{"tls", "status", "--check"}, flags...)
-	harness.Eventually(n.T, testbed.Timeout, func() error {
+	rig.Eventually(n.T, testbed.Timeout, func() error {
 		out, errs, code := testbed.RunCommand(n.T, append(args, "-o", "json")...)
 		var verdict struct{ Steps []mtls.Step }
 		err := json.Unmarshal([]byte(out), &verdict)
@@ -115,7 +116,7 @@ func TestCheckRemembersACronJob(t *testing.T) {
 	t.Log("the server is replaced")
 	startServer(n, "cart-2-a", mtls.Permissive, cartService)
 	n.API.Remove(t, cart.Pod)
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if out := n.Agent.Run("tls", "status"); strings.Contains(out, "cart-1-a") {
 			return fmt.Errorf("the old server is listed:\n%s", out)
 		}
@@ -213,7 +214,7 @@ func TestOnlyCallersThatKeepFailingAreReported(t *testing.T) {
 
 	t.Log("a caller's problem ends with its pod")
 	n.API.Terminate(t, web.Pod)
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if out := n.Agent.Run("status"); strings.Contains(out, "Deployment/web") || !strings.Contains(out, "Deployment/lean") {
 			return fmt.Errorf("status prints:\n%s", out)
 		}

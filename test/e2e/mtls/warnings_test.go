@@ -14,8 +14,8 @@ import (
 	"github.com/fingerpost/fingerpost/internal/dataplane/wellknown"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // checkBroadRules checks the warnings about rules that allow everything. It leaves the policy default/db.
@@ -26,7 +26,7 @@ func (c *guardedCluster) checkBroadRules() {
 	apply := func(rule, warning string) {
 		t.Helper()
 		manifest := strings.Replace(portsPolicy, "ports: [5432]", rule, 1)
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			err := c.run(manifest, "kubectl", "apply", "--dry-run=server", "--warnings-as-errors", "-f", "-")
 			if (err == nil) != (warning == "") || !strings.Contains(fmt.Sprint(err), warning) {
 				return fmt.Errorf("%q: got %v, want the warning %q", rule, err, warning)

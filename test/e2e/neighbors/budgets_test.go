@@ -18,14 +18,14 @@ import (
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/budget"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // waitFor waits until a text matches a pattern.
 func waitFor(t *testing.T, pattern string, text func() string) {
 	t.Helper()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if got := text(); !regexp.MustCompile(pattern).MatchString(got) {
 			return fmt.Errorf("want %s, got %.2000s", pattern, got)
 		}

@@ -26,7 +26,6 @@ import (
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/internal/testing/testseed"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 var (
@@ -247,7 +246,7 @@ func (s *shop) routeCanary() {
 	rig.Until(s.T, testbed.Timeout, "web follows the new route", func() bool {
 		return callAll(s.T, s.conn, 1, "x-canary", "true") == "canary-1-a"
 	})
-	harness.Eventually(s.T, testbed.Timeout, func() error {
+	rig.Eventually(s.T, testbed.Timeout, func() error {
 		r, err := s.client(gateway.GRPCRoute).Get(s.T.Context(), "cart", metav1.GetOptions{})
 		if err == nil && !strings.Contains(fmt.Sprint(r.Object["status"]), "reason:Accepted") {
 			return fmt.Errorf("the route's status is %v", r.Object["status"])
@@ -288,7 +287,7 @@ func (s *shop) observeNewPod(workload string) []string {
 	observed := s.observe(workload, p.Dial(s.address))
 	observed = append(observed, workload+" by service name reaches "+callAll(s.T, p.Sidecar.Conn, callsPerKind))
 	counts := map[string]int{}
-	harness.Eventually(s.T, testbed.Timeout, func() error {
+	rig.Eventually(s.T, testbed.Timeout, func() error {
 		clear(counts)
 		_, metrics, err := s.node.Agent.Get("/metrics")
 		total := 0

@@ -124,7 +124,7 @@ func limitMemory(t *testing.T, a *testbed.Agent, memoryLimit int) {
 	if err == nil {
 		t.Cleanup(func() {
 			a.Stop()
-			harness.Eventually(t, testbed.Timeout, func() error { return os.Remove(dir) })
+			rig.Eventually(t, testbed.Timeout, func() error { return os.Remove(dir) })
 		})
 		err = os.WriteFile(filepath.Join(dir, file), fmt.Append(nil, memoryLimit), 0)
 	}

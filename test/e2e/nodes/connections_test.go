@@ -118,7 +118,7 @@ func TestConnectionsOfPodsToLostNodeAreReset(t *testing.T) {
 		t.Errorf("a pod that waits for a pod of the lost node gets %v, want %v", err, syscall.ECONNRESET)
 	}
 	checkAnswers(t, toOther)
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if n := n1.agent.Metric("fingerpost_reset_connections_total"); n != "1" {
 			return fmt.Errorf("%s connections count as reset, want one", n)
 		}

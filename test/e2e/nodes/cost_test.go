@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // Measures an agent's heartbeat traffic. It is independent of the number of nodes, since each agent observes four nodes
@@ -34,7 +34,7 @@ func TestCostOfObserving(t *testing.T) {
 	begun := time.Now()
 	packetsBefore, bytesBefore := count()
 	var bytes uint64
-	harness.Eventually(t, 2*testbed.Timeout, func() error {
+	rig.Eventually(t, 2*testbed.Timeout, func() error {
 		n, all := count()
 		if bytes = all - bytesBefore; n-packetsBefore < packets {
 			return fmt.Errorf("%d packets, want %d", n-packetsBefore, packets)

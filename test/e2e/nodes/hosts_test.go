@@ -18,6 +18,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent"
 	"github.com/fingerpost/fingerpost/agent/kube"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -165,7 +166,7 @@ func (h *host) state() (string, error) {
 func (c *hosts) wait(want string, except ...string) {
 	c.t.Helper()
 	begun := time.Now()
-	harness.Eventually(c.t, testbed.Timeout, func() error {
+	rig.Eventually(c.t, testbed.Timeout, func() error {
 		for name, h := range c.byName {
 			if slices.Contains(except, name) {
 				continue
@@ -185,7 +186,7 @@ func noticed(node string) string { return `but its node is reachable" node=` + n
 // waitNoticed waits until two observers have found that a node is reachable although its agent sends no heartbeats.
 func (c *hosts) waitNoticed(node string) {
 	c.t.Helper()
-	harness.Eventually(c.t, testbed.Timeout, func() error {
+	rig.Eventually(c.t, testbed.Timeout, func() error {
 		n := 0
 		for _, h := range c.byName {
 			if strings.Contains(h.agent.Log.String(), noticed(node)) {

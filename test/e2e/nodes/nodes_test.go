@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/tools"
@@ -114,7 +115,7 @@ func TestHalvesOfAClusterDistrustThemselves(t *testing.T) {
 	for _, node := range []string{"n4", "n5", "n6"} {
 		c.connect(node, otherSwitchName)
 	}
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		for name, h := range c.byName {
 			if s := h.agent.Part("nodes"); !strings.Contains(s, "probably partitioned") {
 				return fmt.Errorf("the part nodes of the agent of %s is %q", name, s)

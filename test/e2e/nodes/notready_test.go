@@ -10,8 +10,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // kubernetes#127065: the control plane loses contact with its nodes, marks all of them NotReady and removes every
@@ -67,7 +67,7 @@ func TestEndpointsOfNotReadyNodesStayWhileTheNodesAnswer(t *testing.T) {
 // eachAgent waits until f returns nil for all agents, apart from those in except.
 func (c *hosts) eachAgent(f func(*testbed.Agent) error, except ...string) {
 	c.t.Helper()
-	harness.Eventually(c.t, testbed.Timeout, func() error {
+	rig.Eventually(c.t, testbed.Timeout, func() error {
 		for name, h := range c.byName {
 			if slices.Contains(except, name) {
 				continue

@@ -19,9 +19,9 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/descriptorpb"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds/unknown"
 )
 
@@ -131,7 +131,7 @@ func TestLargeDescriptorsDoNotFillTheAgent(t *testing.T) {
 			state := t.TempDir()
 			for _, start := range []string{"first", "from its checkpoint"} {
 				a := s.StartAgent(t, "--source", w.Source(), "--state-dir", state, "--http-address", "127.0.0.1:0").WaitReady()
-				harness.Eventually(t, testbed.Timeout, func() error {
+				rig.Eventually(t, testbed.Timeout, func() error {
 					var got []string
 					for _, v := range a.Services() {
 						got = append(got, v.Name)

@@ -14,9 +14,9 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/client"
 	"github.com/fingerpost/fingerpost/xds/resources"
@@ -94,11 +94,11 @@ func TestForgedReportsChangeNothingForAnotherNamespaceOnAnyNode(t *testing.T) {
 		}
 		bystander.report("other", bystander.caller("other"), s.carts[1:], nil)
 	}
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		forge(trusting)
 		return errors.Join(trusting[0].checkWeights("prod: cart-1-0"), trusting[1].checkWeights("prod: cart-1-0"))
 	})
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		forge(trusting)
 		forge(forging)
 		return errors.Join(forging[0].checkWeights("other: cart-1-0"), forging[1].checkWeights("other: cart-1-0"),

@@ -21,6 +21,7 @@ import (
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/tools"
@@ -163,7 +164,7 @@ func TestFindingsReachOtherNodesAndAnOlderReleaseIgnoresThem(t *testing.T) {
 		n.StartSidecarIn(t, n.networks["prod"], "delta", n.caller("prod"))
 		conns = append(conns, n.DialSidecar(t, n.networks["prod"], "cart.prod:80"))
 	}
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		for i := range 12 {
 			_, _ = testbed.Call(t, conns[i%len(conns)], cartService) // some fail
 		}

@@ -15,8 +15,8 @@ import (
 
 	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // One node loads the call history from its state directory. The others sync it, and pass it to that node's next agent,
@@ -40,7 +40,7 @@ func TestReplacedNodeLosesNoHistoryOfCalls(t *testing.T) {
 		t.Helper()
 		for node, a := range f.agents {
 			a.WaitLive()
-			harness.Eventually(t, testbed.Timeout, func() error {
+			rig.Eventually(t, testbed.Timeout, func() error {
 				status, body, err := a.Get("/calls/history")
 				var h callstats.History
 				if err != nil || status != http.StatusOK || json.Unmarshal([]byte(body), &h) != nil {

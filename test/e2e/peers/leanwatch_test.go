@@ -11,6 +11,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -19,7 +20,7 @@ import (
 // each role.
 func (f *fleet) waitRoles(count int) (relays, lean []string) {
 	f.T.Helper()
-	harness.Eventually(f.T, testbed.Timeout, func() error {
+	rig.Eventually(f.T, testbed.Timeout, func() error {
 		relays, lean = nil, nil
 		for node, a := range f.agents {
 			switch s := a.Status(); {
@@ -115,7 +116,7 @@ func TestLeanAgentsKnowAllPodsWhileRelaysAndTheAPIServerFail(t *testing.T) {
 	}
 
 	f.Stop()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if s := a.Status(); s.Source.Error == "" || !strings.Contains(s.Parts["scale"], "fewer than two of the relays") {
 			return fmt.Errorf("the API server is down, but the agent reports %+v, %q", s.Source, s.Parts["scale"])
 		}
@@ -134,7 +135,7 @@ func TestLeanAgentsKnowAllPodsWhileRelaysAndTheAPIServerFail(t *testing.T) {
 		delete(f.agents, node)
 	}
 	remove("node-5")
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if s := a.Status(); !strings.Contains(s.Trouble(), "port 9642") {
 			return fmt.Errorf("without relays the agent says %q, %+v", s.Trouble(), s.Source)
 		}

@@ -13,14 +13,14 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/report"
 	"github.com/fingerpost/fingerpost/internal/cluster/nodestatus"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // waitNode waits until the agent reports the given states for a node.
 func (a *nodeAgent) waitNode(node, kubernetes, agents string) (found nodestatus.Node) {
 	a.T.Helper()
-	harness.Eventually(a.T, testbed.Timeout, func() error {
+	rig.Eventually(a.T, testbed.Timeout, func() error {
 		rows := testbed.Query[[]nodestatus.Node](a.T, a.Agent, "nodes")
 		for _, row := range rows {
 			if found = row; row.Name == node && row.Kubernetes == kubernetes && row.Agents == agents {
@@ -100,7 +100,7 @@ func TestSuspendedNodeIsShownAsLost(t *testing.T) {
 	check([]string{"warning[node-not-ready] ", "node-2 is NotReady but reachable"}, "status", "-o", "wide")
 	one.WaitMetric("fingerpost_nodes_not_ready_answering", "1")
 	// One agent writes an Event once that has lasted for 30 s.
-	harness.Eventually(t, 4*testbed.Timeout, func() error {
+	rig.Eventually(t, 4*testbed.Timeout, func() error {
 		events, err := f.Client.CoreV1().Events(metav1.NamespaceDefault).List(t.Context(), metav1.ListOptions{FieldSelector: "involvedObject.name=node-2,reason=" + report.ReasonEndpointsKept})
 		if err != nil {
 			return err

@@ -15,6 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -106,7 +107,7 @@ func TestUpdateRightAfterAnOutageLosesNoCall(t *testing.T) {
 	kubeconfig, cut := testbed.RelayKubeconfig(t, f.config, "127.0.0.1")
 	behind := f.startAgent("node-4", "--kubeconfig", kubeconfig)
 	behind.WaitReady()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if peers := behind.peers(); len(peers) != 4 {
 			return fmt.Errorf("peers %+v", peers)
 		}
@@ -123,7 +124,7 @@ func TestUpdateRightAfterAnOutageLosesNoCall(t *testing.T) {
 	cut()
 	f.Stop()
 	for _, node := range fleetNodes[:2] {
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			if s := f.agents[node].Status().Source; s.StaleSeconds < 5 {
 				return fmt.Errorf("the API server is away, but %s says %+v", node, s)
 			}
@@ -138,7 +139,7 @@ func TestUpdateRightAfterAnOutageLosesNoCall(t *testing.T) {
 		testbed.WaitAnsweredBy(t, conns[node], "shop.Cart", names...)
 		t.Logf("%s is current %v after the API server was ready; the pods were replaced after %v", node, time.Since(began), replaced)
 	}
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if !strings.Contains(behind.Log.String(), "another agent reached the API server") {
 			return errors.New("an agent has not heard of the end of the outage")
 		}

@@ -24,6 +24,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/peer"
 	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -152,7 +153,7 @@ func (f *fleet) waitAgreed() {
 	slices.Sort(want)
 	for node, a := range f.agents {
 		a.WaitLive()
-		harness.Eventually(f.T, testbed.Timeout, func() error {
+		rig.Eventually(f.T, testbed.Timeout, func() error {
 			var got []string
 			for _, s := range a.Services() {
 				var at []string
@@ -252,7 +253,7 @@ func TestOwnerIsCollectedAgainWhenTheCollectingAgentDies(t *testing.T) {
 	}
 	for _, a := range f.agents {
 		a.WaitReady()
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			if peers := a.peers(); len(peers) != 3 {
 				return fmt.Errorf("peers %+v", peers)
 			}
@@ -262,7 +263,7 @@ func TestOwnerIsCollectedAgainWhenTheCollectingAgentDies(t *testing.T) {
 	o := f.serve("web", "shop.Held", true, fleetNodes...)
 	waitCollects := func(n int32) {
 		t.Helper()
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			if got := o.collects.Load(); got != n {
 				return fmt.Errorf("%d collects, want %d", got, n)
 			}

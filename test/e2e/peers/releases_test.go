@@ -23,6 +23,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/peer"
 	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
@@ -106,7 +107,7 @@ func (f *fleet) startLaterAgent(node string, plain, new nodecache.OwnerKey, port
 func (a *nodeAgent) waitOwner(pod *corev1.Pod, knowledge, origin string) nodecache.OwnerKey {
 	a.T.Helper()
 	var key nodecache.OwnerKey
-	harness.Eventually(a.T, testbed.Timeout, func() error {
+	rig.Eventually(a.T, testbed.Timeout, func() error {
 		for _, o := range a.Owners() {
 			if slices.Contains(o.Pods, pod.Namespace+"/"+pod.Name) && o.Knowledge == knowledge && o.Origin == origin {
 				var err error
@@ -180,7 +181,7 @@ func TestCheckpointGoesFromOneReleaseToTheOtherAndBack(t *testing.T) {
 	for n, program := range programs {
 		args := s.AgentArgs("--source", w.Source(), "--state-dir", state)
 		a := s.StartAgentCommand(t, exec.Command(program, args...)).WaitReady()
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			owners := a.Owners()
 			for _, o := range owners {
 				if want := map[string]int{"prod": 1, "large": 10}[o.Namespace]; len(o.Services) != want || n > 0 && o.Origin != "checkpoint" {

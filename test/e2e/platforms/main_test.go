@@ -16,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/uuid"
 
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -104,7 +105,7 @@ func (n *node) startAgent(command ...string) *testbed.Agent {
 // waitBalanced waits until the calls on one new connection to the ClusterIP reach both server pods.
 func (n *node) waitBalanced() {
 	n.T.Helper()
-	harness.Eventually(n.T, testbed.Timeout, n.checkBalanced)
+	rig.Eventually(n.T, testbed.Timeout, n.checkBalanced)
 }
 
 func (n *node) checkBalanced() error {

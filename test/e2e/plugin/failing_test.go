@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -58,7 +59,7 @@ func (p *plugin) testMissingImage(t *testing.T) {
 	p.CreatePod(t, podtest.New(p.NS, "stranded", podtest.OnNode(node)))
 	cause := "node " + node + " has no ready agent: pod agent-typo is not running: "
 	p.check(t, 0, []string{cause, "ImagePullBackOff"}, "top")
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if out, errs, _ := p.run("explain", "call", "-o", "wide", "--from", "stranded", "shop.v1.Cart/Get"); !strings.Contains(out, cause) {
 			return errors.New(out + errs)
 		}

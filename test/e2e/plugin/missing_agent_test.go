@@ -15,6 +15,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/cluster/dependents"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -25,7 +26,7 @@ var allClear = regexp.MustCompile(`(?m)^OK\b|: OK: |^the policies deny none|woul
 // fingerpost test needs running pods, so TestEveryPathIsCalled in package connectivity covers it.
 func TestNoVerdictIsUnqualifiedWithAnAgentMissing(t *testing.T) {
 	apply := func(file, stdin string) {
-		harness.Eventually(t, testbed.Timeout, func() error { // discovery lags behind a new CRD
+		rig.Eventually(t, testbed.Timeout, func() error { // discovery lags behind a new CRD
 			cmd := exec.Command(harness.Tool(t, "kubectl"), "apply", "--server-side", "--force-conflicts", "--validate=false", "-f", file)
 			cmd.Env = []string{"KUBECONFIG=" + harness.SharedAPIServer(t).Kubeconfig, "HOME=" + t.TempDir()}
 			cmd.Stdin = strings.NewReader(stdin)
@@ -50,7 +51,7 @@ func TestNoVerdictIsUnqualifiedWithAnAgentMissing(t *testing.T) {
 			"spec: {mode: Shadow, targetRefs: [{kind: Rollout, name: %[3]s}]}", authz.APIVersion, authz.Kind, name, p.NS))
 	}
 	waitPrinted := func(command, want string) {
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			if out, errs, _ := p.run(strings.Fields(command)...); !strings.Contains(out+errs, want) {
 				return fmt.Errorf("%s does not print %q:\n%s%s", command, want, out, errs)
 			}
@@ -59,7 +60,7 @@ func TestNoVerdictIsUnqualifiedWithAnAgentMissing(t *testing.T) {
 	}
 	shadow("db")
 	waitPrinted("authz enforce --dry-run", "/db enforced")
-	harness.Eventually(t, testbed.Timeout, func() error { // the API server may refuse an agent's first watch of a new CRD
+	rig.Eventually(t, testbed.Timeout, func() error { // the API server may refuse an agent's first watch of a new CRD
 		if _, errs, _ := p.run("authz", "denials"); strings.Contains(errs, "has not synced AuthorizationPolicies") {
 			return fmt.Errorf("an agent lacks the policies:\n%s", errs)
 		}

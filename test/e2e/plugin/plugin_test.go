@@ -19,6 +19,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
@@ -69,7 +70,7 @@ func newPlugin(t *testing.T, agentsNamespace string) *plugin {
 	conn := testbed.ConnectADS(t, p.agents[p.nodes[1]].ADSSocket, client.Options{Delta: true, Node: &corev3.Node{Id: c.NS + "/" + web.Name}})
 	conn.MustSubscribe(xds.Cluster)
 	conn.WaitCluster(c.NS + "/shop.v1.Web")
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if out, _, _ := p.run("services"); !strings.Contains(out, "shop.v1.Cart") {
 			return errors.New(out)
 		}
@@ -194,7 +195,7 @@ func (p *plugin) testUnready(t *testing.T) {
 	conn.MustSubscribe(xds.Cluster)
 	conn.WaitCluster(p.NS + "/shop.v1.Web")
 	for _, args := range []string{"proxies deploy/slow", "explain call -o wide --from deploy/slow shop.v1.Cart/Get"} {
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			if out, errs, _ := p.run(strings.Fields(args)...); !strings.Contains(out, "slow-1-a") {
 				return fmt.Errorf("%s: %s%s", args, out, errs)
 			}
@@ -251,7 +252,7 @@ func (p *plugin) testCalls(t *testing.T) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if _, err := testbed.Call(t, envoy.Conn, "shop.v1.Web"); err != nil {
 			return err
 		}
@@ -263,7 +264,7 @@ func (p *plugin) testCalls(t *testing.T) {
 	if err := errors.Join(cmd.Process.Signal(os.Interrupt), cmd.Wait()); err != nil {
 		t.Errorf("tap ends with %v, %s", err, errs.String())
 	}
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if out, errs, _ := p.run("top"); !strings.Contains(out, "Deployment/web ") {
 			return errors.New(out + errs)
 		}

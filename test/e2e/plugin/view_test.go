@@ -19,8 +19,8 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/adminapi"
 	"github.com/fingerpost/fingerpost/internal/agents"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/client"
 )
@@ -231,7 +231,7 @@ func TestViewFallsBackToTheNextAgent(t *testing.T) {
 	stopped.Kill()
 	var warnings []string
 	v := &agents.View{Client: nodes{"n0": stopped, "n1": a}, Warn: func(text string) { warnings = append(warnings, text) }}
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if rows := getRows(t, v, "/services", nil); len(rows) != 1 {
 			return fmt.Errorf("services are %v", rows)
 		}

@@ -9,8 +9,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 func TestWatchPrintsRowsThatChange(t *testing.T) {
@@ -19,7 +19,7 @@ func TestWatchPrintsRowsThatChange(t *testing.T) {
 	web, first := w.Serve("web-1-a", []string{"shop.Web"})
 	_, cart := w.Serve("cart-1-a", []string{"shop.Cart"})
 	a := s.StartAgent(t, "--source", w.Write().Source()).WaitReady()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if out := a.Run("services"); strings.Count(out, "\n") != 3 {
 			return errors.New(out)
 		}
@@ -34,7 +34,7 @@ func TestWatchPrintsRowsThatChange(t *testing.T) {
 	}
 	waitLines := func(want ...string) {
 		t.Helper()
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			lines := strings.Split(strings.TrimSpace(out.String()), "\n")
 			if len(lines) != len(want) {
 				return errors.New(out.String())

@@ -16,8 +16,8 @@ import (
 	"google.golang.org/grpc/status"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // kindsOfTarget reach the pods of [startCart] by gRPC service name, by Service name and through a route.
@@ -68,7 +68,7 @@ func (p *grpcProgram) count(n int, target, headers string) map[string]int {
 // waitOnePod waits until one pod serves all calls with the headers, and returns it.
 func (p *grpcProgram) waitOnePod(t *testing.T, target, headers string) (pod string) {
 	t.Helper()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		counts := p.count(20, target, headers)
 		if pod = slices.Collect(maps.Keys(counts))[0]; len(counts) > 1 || !slices.Contains(cartPods, pod) {
 			return fmt.Errorf("calls to %s with %q: %v, want one pod", target, headers, counts)
@@ -115,7 +115,7 @@ func TestProxylessClientsHashByMetadata(t *testing.T) {
 		for _, target := range kindsOfTarget {
 			first := p.waitOnePod(t, target, "x-user=0")
 			user := 0
-			harness.Eventually(t, testbed.Timeout, func() error {
+			rig.Eventually(t, testbed.Timeout, func() error {
 				if user++; p.waitOnePod(t, target, fmt.Sprint("x-user=", user)) == first {
 					return fmt.Errorf("%s serves all %d users of %s", first, user+1, target)
 				}
@@ -183,7 +183,7 @@ func TestProxylessClientsEjectAFailingPodIfAskedTo(t *testing.T) {
 		p.waitAnsweredBy(t, kindsOfTarget, "shop.v1.Cart", cartPods...)
 		failing.Store(true)
 		for _, target := range kindsOfTarget[:2] {
-			harness.Eventually(t, testbed.Timeout, func() error {
+			rig.Eventually(t, testbed.Timeout, func() error {
 				if counts := p.count(60, target, ""); counts["cart-1-b"]+counts["cart-1-c"] < 60 {
 					return fmt.Errorf("calls to %s: %v", target, counts)
 				}
@@ -215,7 +215,7 @@ func TestProxylessClientsFollowTheDemotionsOfTheirNamespace(t *testing.T) {
 		t.Run(program.name, func(t *testing.T) {
 			p := StartProgram(s, t, program.name, program.command(t), "prod/web")
 			for _, target := range kindsOfTarget {
-				harness.Eventually(t, 4*testbed.Timeout, func() error {
+				rig.Eventually(t, 4*testbed.Timeout, func() error {
 					// Without the demotion, about 50 calls would fail.
 					if counts := p.count(150, target, ""); counts["cart-1-b"]+counts["cart-1-c"] < 135 {
 						return fmt.Errorf("calls to %s: %v", target, counts)

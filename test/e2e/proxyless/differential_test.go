@@ -14,11 +14,11 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/fingerpost/fingerpost/internal/notify"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/internal/testing/testseed"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/grpcworker"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 const (
@@ -167,7 +167,7 @@ func (r *round) playStep(step int) {
 		endOutage()
 	}
 	// Terminating pods keep serving until the clients know, as with a preStop hook.
-	harness.Eventually(r.t, 4*testbed.Timeout, func() error {
+	rig.Eventually(r.t, 4*testbed.Timeout, func() error {
 		r.failOnExit()
 		if len(r.agent.Proxies()) < clients {
 			return fmt.Errorf("not all of %d clients have reconnected", clients)
@@ -215,7 +215,7 @@ func (r *round) waitCalls(n int) {
 			wanted[c] = c.callCount() + n
 		}
 	}
-	harness.Eventually(r.t, 8*testbed.Timeout, func() error {
+	rig.Eventually(r.t, 8*testbed.Timeout, func() error {
 		r.failOnExit()
 		for c, want := range wanted {
 			if got := c.callCount(); got < want {

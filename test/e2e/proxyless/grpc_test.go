@@ -11,9 +11,9 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 func TestProxylessCallsFollowThePods(t *testing.T) {
@@ -60,7 +60,7 @@ func TestProxylessChannelOfServiceThatAppearsLater(t *testing.T) {
 	a.WaitAccepted("prod/web")
 	w.Serve("late-1-a", []string{"shop.v1.Late"})
 	w.Write()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		who, err := testbed.Call(t, conn, "shop.v1.Late", grpc.WaitForReady(true))
 		if err == nil && who != "late-1-a" {
 			err = fmt.Errorf("answered by %s", who)

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
@@ -62,7 +63,7 @@ func TestProxylessClientsAvoidAFailingPodBetweenUpgradeAndRollback(t *testing.T)
 		})
 		waitAvoided := func(want bool) {
 			t.Helper()
-			harness.Eventually(t, 2*time.Minute, func() error {
+			rig.Eventually(t, 2*time.Minute, func() error {
 				if n := elsewhere.Load(); n >= 50 != want {
 					return fmt.Errorf("%d calls in a row avoided the pod", n)
 				}

@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -47,7 +48,7 @@ func (p *grpcProgram) unary(target, service string) (string, error) {
 func (p *grpcProgram) waitAnsweredBy(t *testing.T, targets []string, service string, pods ...string) {
 	t.Helper()
 	for _, target := range targets {
-		harness.Eventually(t, 4*testbed.Timeout, func() error { // on a busy machine, Java is slow to load its xDS classes
+		rig.Eventually(t, 4*testbed.Timeout, func() error { // on a busy machine, Java is slow to load its xDS classes
 			by := map[string]bool{}
 			for range 10 * len(pods) {
 				who, err := p.unary(target, service)
@@ -143,7 +144,7 @@ func TestProxylessClientsFollowPodsByEveryTarget(t *testing.T) {
 		SetCartPods(w, a, b, c)
 		testbed.WaitNoCallsTo(t, server, "shop.v1.Cart", answered)
 		// Least request sends the pod with the stream only one in nine calls to that target.
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			if counts := p.count(150, "cart.prod:80", ""); counts[stays.Name]+counts[c.Name] < 150 {
 				return fmt.Errorf("calls while %s drains: %v", leaves.Name, counts)
 			}
@@ -187,7 +188,7 @@ func TestProxylessClientsCallTonic(t *testing.T) {
 		p := start()
 		for _, target := range []string{"golden.v1.Cart", "golden.prod:80", "far.shop:80", "far.shop.svc.cluster.local"} {
 			for _, call := range []string{"unary xds:///%s /golden.v1.Cart/Get", "watch xds:///%s /golden.v1.Cart/Watch"} {
-				harness.Eventually(t, testbed.Timeout, func() error {
+				rig.Eventually(t, testbed.Timeout, func() error {
 					who, err := p.do(call, target)
 					if err == nil && who != "tonic" {
 						err = fmt.Errorf("%s is answered by %q", fmt.Sprintf(call, target), who)
@@ -218,7 +219,7 @@ func TestProxylessClientsFailAtOnceForTargetsThatNothingServes(t *testing.T) {
 		// Without a resource, gRPC would wait 15s, which exceeds the client's deadline.
 		waitUnavailable := func(target, service string) {
 			t.Helper()
-			harness.Eventually(t, testbed.Timeout, func() error {
+			rig.Eventually(t, testbed.Timeout, func() error {
 				who, err := p.unary(target, service)
 				if err == nil {
 					return fmt.Errorf("%s answers calls to %s", who, target)

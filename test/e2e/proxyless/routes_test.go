@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // waitRouted waits until the calls, written without xds:///, return the given results. An uppercase result is an error
@@ -16,7 +16,7 @@ import (
 func (p *grpcProgram) waitRouted(t *testing.T, want map[string]string) {
 	t.Helper()
 	for call, answer := range want {
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			verb, rest, _ := strings.Cut(call, " ")
 			got, err := p.do("%s xds:///%s", verb, rest)
 			if err != nil {

@@ -99,7 +99,7 @@ func (c *channel) reaches(server string) error {
 // waitCalling makes calls on the channels until a condition holds.
 func waitCalling(t *testing.T, condition func() error, channels ...*channel) {
 	t.Helper()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		for _, c := range channels {
 			_, _ = testbed.Call(t, c.ClientConn, "shop.Users")
 		}

@@ -32,7 +32,7 @@ func TestRedirectionWorksWithASocketLoadBalancer(t *testing.T) {
 	}
 	n.Remove(n.Pods[0]) // users-1-a
 	n.Write()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if by := answers(); by["users-1-b"] < 200 {
 			return fmt.Errorf("after a pod was deleted calls are answered by %v", by)
 		}

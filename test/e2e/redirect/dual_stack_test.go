@@ -14,6 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -96,7 +97,7 @@ func TestFirstCallsOverIPv6LoadTheirRules(t *testing.T) {
 	}
 	a := n.StartRedirectingAgent("--preload-no-routes")
 	c.StartSidecar()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		conn, err := c.Network.Dial(t.Context(), "tcp", "[fd00:96::11]:80") // fails until it is redirected
 		if err == nil {
 			err = conn.Close()
@@ -108,7 +109,7 @@ func TestFirstCallsOverIPv6LoadTheirRules(t *testing.T) {
 			t.Errorf("the first call to %s reached %q: %v", address, who, err)
 		}
 	}
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		_, text, err := a.Get("/metrics")
 		if series := regexp.MustCompile(`(?m)^grpc_client_calls_total.*`).FindAllString(text, -1); len(series) != 1 || !strings.HasSuffix(series[0], " 2") {
 			return fmt.Errorf("the calls are counted as %q: %w", series, err)

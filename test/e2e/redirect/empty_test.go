@@ -22,14 +22,14 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"github.com/fingerpost/fingerpost/internal/annotations"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // waitDial waits until a new connection from the pod has the given result.
 func waitDial(c *testbed.Caller, addr string, want error) {
 	c.T.Helper()
-	harness.Eventually(c.T, testbed.Timeout, func() error {
+	rig.Eventually(c.T, testbed.Timeout, func() error {
 		conn, err := c.Network.Dial(testbed.WithTimeout(c.T), "tcp", addr)
 		if err == nil {
 			conn.Close()
@@ -94,7 +94,7 @@ func TestServiceWithoutEndpointsRefusesItsClients(t *testing.T) {
 	n.StartHostServer("directly", addr, "shop.Users")
 	conn = c.Dial(addr, "users:80")
 	testbed.WaitAnsweredBy(t, conn, "shop.Users", "directly")
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		var peers [20]peer.Peer
 		for i := range peers {
 			if _, err := testbed.Call(t, conn, "shop.Users", grpc.Peer(&peers[i])); err != nil {
@@ -136,7 +136,7 @@ func TestServiceWithoutEndpointsClosesHTTPConnections(t *testing.T) {
 	}
 	slice.Endpoints = nil
 	n.Write()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if err := request(); !errors.Is(err, syscall.ECONNREFUSED) {
 			return fmt.Errorf("the request was not refused: %v", err)
 		}

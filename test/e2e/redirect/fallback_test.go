@@ -24,6 +24,7 @@ import (
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/redirection"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/tools"
@@ -80,7 +81,7 @@ func (o *outage) listenWith(serve func(net.Listener)) func(string) error {
 
 func (o *outage) waitLease(held bool) {
 	o.T.Helper()
-	harness.Eventually(o.T, testbed.Timeout, func() error {
+	rig.Eventually(o.T, testbed.Timeout, func() error {
 		var runtime struct {
 			Entries map[string]struct {
 				Value string `json:"final_value"`
@@ -191,7 +192,7 @@ func TestAllProtocolsFallBackAndAreCounted(t *testing.T) {
 	}
 
 	a = o.StartRedirectingAgent("--state-dir", state)
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		const metric = "fingerpost_sidecar_fallbacks_total"
 		if calls, conns := a.Metric(metric+`{kind="call"}`), a.Metric(metric+`{kind="connection"}`); calls != "6" || conns != "2" {
 			return fmt.Errorf("%s calls and %s connections fell back, want 6 and 2", calls, conns)
@@ -293,7 +294,7 @@ func TestServiceThatGetsPodsWhileTheAgentHangsIsReached(t *testing.T) {
 		o.Objects = nil
 		o.AddService("users", []string{strings.TrimSuffix(addr, ":80")}, pods...)
 		o.Write()
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			clusters := o.Envoy.Admin(t, "/config_dump?resource=dynamic_active_clusters")
 			if isPlaceholder := strings.Contains(clusters, `"STATIC"`); isPlaceholder != (len(pods) == 0) {
 				return fmt.Errorf("%d pods, cluster is a placeholder: %t", len(pods), isPlaceholder)
@@ -350,7 +351,7 @@ func TestDeclaredUpstreamsAreReachedWithoutAnAgent(t *testing.T) {
 	o.StartSidecar()
 	addrs = append(addrs, o.addService("later", o.listenGRPC, o.users)...)
 	o.Write()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		passthrough := strings.Count(o.Envoy.Admin(t, "/clusters"), "::observability_name::tcp/")
 		if got := redirectedClusters(o.Caller); strings.Count(got, sharedSuffix) != 6 || passthrough != 2 {
 			return fmt.Errorf("the sidecar has the clusters %q, and %d for TCP", got, passthrough)
@@ -392,7 +393,7 @@ func TestSidecarStartsWithoutAnAgent(t *testing.T) {
 	a := o.StartRedirectingAgent()
 	WaitAnsweredBy(o.Caller, addr, "shop.Users", "users-1-a")
 	waitCalling(t, func() error { return early.reaches("users-1-a") })
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if out := a.Run("proxies"); !strings.Contains(out, "started without an agent") {
 			return fmt.Errorf("the start is not reported:\n%s", out)
 		}

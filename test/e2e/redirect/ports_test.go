@@ -98,7 +98,7 @@ func silentServer(name string) func(net.Conn) {
 
 func waitPingAnsweredBy(c *testbed.Caller, addr, ping, want string) {
 	c.T.Helper()
-	harness.Eventually(c.T, testbed.Timeout, func() error {
+	rig.Eventually(c.T, testbed.Timeout, func() error {
 		conn, err := c.Network.Dial(c.T.Context(), "tcp", addr)
 		if err != nil {
 			return err
@@ -121,7 +121,7 @@ func waitPingAnsweredBy(c *testbed.Caller, addr, ping, want string) {
 // waitOwner waits until a revision has the given discovery state, with a reason that contains the text.
 func (n *portsNode) waitOwner(name, knowledge, text string) {
 	n.T.Helper()
-	harness.Eventually(n.T, testbed.Timeout, func() error {
+	rig.Eventually(n.T, testbed.Timeout, func() error {
 		owners := n.agent.Owners()
 		if !slices.ContainsFunc(owners, func(o agent.OwnerView) bool {
 			return o.Name == "ReplicaSet/"+name && o.Knowledge == knowledge && strings.Contains(o.Reason, text)

@@ -22,9 +22,9 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
@@ -46,7 +46,7 @@ func CallOnNewConnections(c *testbed.Caller, addr, service string) (string, erro
 // WaitAnsweredBy waits until calls on new connections are served by exactly the pods in want.
 func WaitAnsweredBy(c *testbed.Caller, addr, service, want string) {
 	c.T.Helper()
-	harness.Eventually(c.T, testbed.Timeout, func() error {
+	rig.Eventually(c.T, testbed.Timeout, func() error {
 		got, err := CallOnNewConnections(c, addr, service)
 		if err != nil || got != want {
 			return fmt.Errorf("calls of %s to %s from %s are answered by %q, want %q: %w", service, addr, c.ID, got, want, errors.Join(err))
@@ -297,7 +297,7 @@ func TestStatusSaysWhyRedirectionIsOff(t *testing.T) {
 		{[]string{"--redirect", "--redirect-cgroup", t.TempDir(), "--redirect-dir", n.PinDir}, "off: no-cgroup2: "},
 	} {
 		a := n.StartAgent(t, append([]string{"--source", n.Write().Source()}, c.args...)...).WaitReady()
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			if state := a.Status().Parts["redirect"]; !strings.HasPrefix(state, c.want) {
 				return fmt.Errorf("redirect is %q, want %q", state, c.want)
 			}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/testing/releasetest"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/tools"
@@ -65,7 +66,7 @@ func rollBackAndForward(t *testing.T, steps []string, release string, detectsPro
 		old = next
 		n.WaitRedirecting(old)
 		// Agents before v0.3.0 do not serve the listener that detects protocols.
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			listeners := one.Envoy.Admin(t, "/listeners")
 			if strings.Contains(listeners, "capture-routed") != (detectsProtocols || program != release) {
 				return fmt.Errorf("the sidecar has the previous agent's listeners: %s", listeners)

@@ -16,7 +16,6 @@ import (
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // get sends a request on a new connection from the caller's pod, and returns the status code with
@@ -49,7 +48,7 @@ func get(c *testbed.Caller, addr, host, path string) string {
 
 func waitGet(c *testbed.Caller, addr, host, path, want string) {
 	c.T.Helper()
-	harness.Eventually(c.T, testbed.Timeout, func() error {
+	rig.Eventually(c.T, testbed.Timeout, func() error {
 		if got := get(c, addr, host, path); got != want {
 			return fmt.Errorf("%s%s at %s: %q, want %q", host, path, addr, got, want)
 		}
@@ -118,7 +117,7 @@ func TestRoutesApplyToRedirectedCalls(t *testing.T) {
 	// A pod's own address has no routes.
 	WaitAnsweredBy(one, "10.77.5.1:50051", "shop.Users", "users-1-a")
 
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		out, errs, _ := testbed.RunCommand(t, "tap", "prod/web", "--failed", "--since=5m", "--watch=false", "-o=json",
 			"--admin-socket", a.AdminSocket)
 		if !strings.Contains(out, `"authority":"anything.example","service":"prod/web"`) {

@@ -18,7 +18,6 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
@@ -114,7 +113,7 @@ func TestRolloutThatChangesServicesLosesNoCall(t *testing.T) {
 	}
 
 	// A sidecar that made no call since the change does not need the agent.
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if got := redirectedClusters(idle); !strings.Contains(got, "/shop.Kept") {
 			return fmt.Errorf("the idle sidecar has the clusters %q", got)
 		}
@@ -136,7 +135,7 @@ func TestRolloutThatChangesServicesLosesNoCall(t *testing.T) {
 	r.setEndpoints(second, other, third)
 	waitAmong(t, conn, "shop.Moved", "users-3-a")
 	r.setEndpoints(third)
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if dump := busy.Envoy.Admin(t, "/config_dump?resource=dynamic_route_configs"); strings.Contains(dump, `"by-service"`) {
 			return fmt.Errorf("the destination is still split:\n%s", dump)
 		}
@@ -151,7 +150,7 @@ func TestRolloutThatChangesServicesLosesNoCall(t *testing.T) {
 // waitAmong waits until the pod answers a call. No call may fail meanwhile.
 func waitAmong(t *testing.T, conn *grpc.ClientConn, service, pod string) {
 	t.Helper()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		who, err := testbed.Call(t, conn, service)
 		if err != nil {
 			t.Fatalf("%s: %v", service, err)

@@ -16,8 +16,8 @@ import (
 
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // Enforcement depends only on the cached pod, so this test's sidecar needs no certificate.
@@ -55,7 +55,7 @@ func TestStrictModeHoldsWithAndWithoutAnAgent(t *testing.T) {
 
 	waitEnforced := func() {
 		t.Helper()
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			if pods := a.Metric(`fingerpost_strict_pods{enforced="true"}`); pods != "1" {
 				return fmt.Errorf("%s pods are strict; the part is %s", pods, a.Status().Parts["strict"])
 			}

@@ -17,8 +17,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // uninstall runs "fingerpost uninstall" on the node.
@@ -76,7 +76,7 @@ func TestFallbackConnectionsReconnectAfterUninstall(t *testing.T) {
 	o.waitLease(true)
 	conn := o.Dial(addr, "users")
 	conn.Connect()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if state := conn.GetState(); state != connectivity.Ready {
 			return fmt.Errorf("the connection is %v", state)
 		}
@@ -107,7 +107,7 @@ func TestApplicationsReconnectAfterUninstall(t *testing.T) {
 		t.Fatalf("exit %d, %s%s", code, out, errs)
 	}
 	n.StartRedirectingAgent()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		who, err := testbed.Call(t, conn, "shop.Users")
 		if err == nil && !strings.HasPrefix(who, "users-1-") || err != nil && status.Code(err) != codes.Unavailable {
 			t.Fatalf("answered by %q, %v", who, err)

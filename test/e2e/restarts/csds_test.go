@@ -14,8 +14,8 @@ import (
 	reflectionv1 "google.golang.org/grpc/reflection/grpc_reflection_v1"
 	"google.golang.org/grpc/status"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/client"
 )
@@ -24,7 +24,7 @@ import (
 // this node.id, which has accepted the cluster.
 func waitClientStatus(t *testing.T, conn *grpc.ClientConn, id, cluster string) {
 	t.Helper()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		resp, err := statusv3.NewClientStatusDiscoveryServiceClient(conn).FetchClientStatus(testbed.WithTimeout(t), &statusv3.ClientStatusRequest{})
 		if err != nil {
 			return err

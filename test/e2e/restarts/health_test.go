@@ -12,8 +12,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // fetch requests a page over TCP, and returns status code and body.
@@ -43,7 +43,7 @@ func TestHTTPAddressInUseIsBoundOnceItIsFree(t *testing.T) {
 	defer holder.Close()
 	addr := holder.Addr().String()
 	a := s.StartAgent(t, "--source", w.Write().Source(), "--http-address", addr).WaitReady()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if part := a.Status().Parts["http"]; !strings.HasPrefix(part, "off: ") || !strings.Contains(part, addr) {
 			return fmt.Errorf("status of http is %q", part)
 		}
@@ -53,7 +53,7 @@ func TestHTTPAddressInUseIsBoundOnceItIsFree(t *testing.T) {
 		t.Errorf("%d services", n)
 	}
 	holder.Close()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		code, body, err := fetch(t, "http://"+addr+"/live")
 		if err == nil && code != http.StatusOK {
 			err = fmt.Errorf("/live: %d %s", code, body)
@@ -93,9 +93,9 @@ func TestReadyPageGivesTheReason(t *testing.T) {
 		}
 		return nil
 	}
-	harness.Eventually(t, testbed.Timeout, func() error { return pages(false, "prod/ReplicaSet/web-1") })
+	rig.Eventually(t, testbed.Timeout, func() error { return pages(false, "prod/ReplicaSet/web-1") })
 	r.Release()
-	harness.Eventually(t, testbed.Timeout, func() error { return pages(true, "") })
+	rig.Eventually(t, testbed.Timeout, func() error { return pages(true, "") })
 }
 
 func TestMetricsHaveNoSeriesForEachOwner(t *testing.T) {
@@ -106,7 +106,7 @@ func TestMetricsHaveNoSeriesForEachOwner(t *testing.T) {
 		w.Serve(fmt.Sprintf("x%d-1-a", i), []string{fmt.Sprintf("shop.X%d", i)})
 	}
 	a := s.StartAgent(t, "--source", w.Write().Source()).WaitReady()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if n := a.Status().Owners["known"]; n != 31 {
 			return fmt.Errorf("%d owners are known", n)
 		}

@@ -12,8 +12,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds/client"
 )
 
@@ -89,7 +89,7 @@ func TestKillsDuringPodChangesRemoveNoResources(t *testing.T) {
 		want[fmt.Sprintf("%s:%d", p.Status.PodIP, p.Spec.Containers[0].Ports[0].ContainerPort)] = true
 	}
 	for _, f := range []*PersistentClient{delta, sotw} {
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			f.mu.Lock()
 			defer f.mu.Unlock()
 			got, err := testbed.EndpointsIn(f.memory, "prod/shop.Cart")

@@ -12,8 +12,8 @@ import (
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/client"
 )
@@ -113,7 +113,7 @@ func (f *PersistentClient) serveStream(ctx context.Context) bool {
 // WaitEndpoints waits until the client has the endpoints of each of its clusters.
 func (f *PersistentClient) WaitEndpoints() {
 	f.t.Helper()
-	harness.Eventually(f.t, testbed.Timeout, func() error {
+	rig.Eventually(f.t, testbed.Timeout, func() error {
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		for _, c := range f.clusters {

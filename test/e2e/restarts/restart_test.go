@@ -20,7 +20,6 @@ import (
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/client"
 )
@@ -28,7 +27,7 @@ import (
 // WaitClientsServed waits until the agent serves clients. Some owners may not be collected yet.
 func WaitClientsServed(a *testbed.Agent) {
 	a.T.Helper()
-	harness.Eventually(a.T, testbed.Timeout, func() error {
+	rig.Eventually(a.T, testbed.Timeout, func() error {
 		if s := a.Status(); s.Gate != "open" {
 			return fmt.Errorf("the agent does not answer clients: %s", s.Reason)
 		}
@@ -167,7 +166,7 @@ func TestRestartRemovesServicesThatAreGone(t *testing.T) {
 	s.StartAgent(t, "--source", w.Source()).WaitLive()
 	after := testbed.ConnectADS(t, s.ADSSocket, client.Options{Delta: true, Memory: before.Memory()})
 	after.SubscribeAll("prod/shop.Old", "prod/shop.Web")
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if r.Streams() < 2 {
 			return errors.New("the owner is not queried yet")
 		}
@@ -313,7 +312,7 @@ func TestServerThatRecoversIsCollectedAgain(t *testing.T) {
 	sotwEarly := testbed.ConnectADS(t, s.ADSSocket, client.Options{Memory: sotw.Memory()})
 	sotwEarly.SubscribeAll(clusters...)
 	WaitClientsServed(a)
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if n := a.Status().Owners["failed"]; n != 1 {
 			return fmt.Errorf("%d owners have failed", n)
 		}
@@ -342,7 +341,7 @@ func TestServerThatRecoversIsCollectedAgain(t *testing.T) {
 	all := append(slices.Clone(clusters), "prod/shop.New")
 	held.WaitResources(xds.Cluster, all...)
 	again.WaitResources(xds.Cluster, all...)
-	harness.Eventually(t, testbed.Timeout, func() error { // the client has a resource before the response is recorded
+	rig.Eventually(t, testbed.Timeout, func() error { // the client has a resource before the response is recorded
 		if got := held.Changes(); !slices.Equal(got, []string{"cds prod/shop.New"}) {
 			return fmt.Errorf("the delta client was sent %v, want only the new cluster", got)
 		}
@@ -368,7 +367,7 @@ func TestPodsAreListedWhileTheirOwnerIsCollected(t *testing.T) {
 	}
 	w.Write()
 	a := s.StartAgent(t, "--source", w.Source()).WaitLive()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if r.Streams() == 0 {
 			return errors.New("the owner is not queried yet")
 		}

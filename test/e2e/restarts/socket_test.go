@@ -14,8 +14,8 @@ import (
 	"testing"
 
 	"github.com/fingerpost/fingerpost/agent"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // Pods of any user may connect to the ADS socket. Only the agent's user may connect to the admin
@@ -52,7 +52,7 @@ func TestStatusReportsARemovedSocket(t *testing.T) {
 				return errs, code
 			}
 			waitExitCode := func(want int, flags ...string) {
-				harness.Eventually(t, testbed.Timeout, func() error {
+				rig.Eventually(t, testbed.Timeout, func() error {
 					if errs, code := status(flags...); code != want {
 						return fmt.Errorf("status %s: exit %d, %q", flags, code, errs)
 					}

@@ -12,9 +12,9 @@ import (
 	"testing"
 
 	"github.com/fingerpost/fingerpost/internal/host/statedir"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/internal/testing/statedirtest"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // Two manifests may use the same UIDs for different workloads. A checkpoint from one would be wrong for the other, so a
@@ -44,7 +44,7 @@ func TestCallTotalsOfALaterReleaseAreSetAside(t *testing.T) {
 	dir := statedirtest.DirWith(t, statedir.Calls, newer)
 	source := testbed.NewManifest(t).Write().Source()
 	a := testbed.NewNode(t).StartAgent(t, "--source", source, "--state-dir", dir).WaitReady()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if state := a.Part("calls"); !strings.Contains(state, "calls.json.version-2") {
 			return fmt.Errorf("the status of calls is %q", state)
 		}

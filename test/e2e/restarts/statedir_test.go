@@ -21,9 +21,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/fingerpost/fingerpost/internal/notify"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // The agent limits how often it connects to a server that closes the connection. The checkpoint
@@ -57,7 +57,7 @@ func TestRestartsDoNotResetTheConnectionLimit(t *testing.T) {
 	limited := false
 	for n := range 8 {
 		a := s.StartAgent(t, "--source", w.Source(), "--state-dir", k.Dir).WaitLive()
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			o := a.Owners()
 			if len(o) != 1 || o[0].Knowledge != "failed" {
 				return fmt.Errorf("owners %+v", o)
@@ -124,7 +124,7 @@ func TestOverlappingAgentsMergeTheirCheckpoints(t *testing.T) {
 	}
 	// An agent that stops writes the checkpoint once more. One that is killed does not.
 	serve(old, "e-1-a")
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		known := 0
 		for _, o := range first.Owners() {
 			if o.Knowledge == "known" {

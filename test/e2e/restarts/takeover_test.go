@@ -19,7 +19,6 @@ import (
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds/client"
 )
 
@@ -98,7 +97,7 @@ func TestHandOverRemovesAndRepeatsNoResources(t *testing.T) {
 	w.Add(testbed.NewPod("cart-1-b", testbed.NextAddr(), int(port)))
 	w.Write()
 	for _, f := range []*PersistentClient{delta, sotw} {
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			f.mu.Lock()
 			defer f.mu.Unlock()
 			if got, err := testbed.EndpointsIn(f.memory, "prod/shop.Cart"); err != nil || len(got) != 2 {
@@ -188,7 +187,7 @@ func TestRemainingAgentServesAfterOthersEnd(t *testing.T) {
 		}
 		agents = append(agents[:serving], agents[serving+1:]...)
 		// Any of the remaining agents may take over.
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			for i, a := range agents {
 				if _, body, err := a.Get("/ready"); err == nil && strings.Contains(body, "true") {
 					serving = i
@@ -257,7 +256,7 @@ func TestReconnectingClientsAreSentNothingAgain(t *testing.T) {
 	}
 	waitAllClients := func(a *testbed.Agent) {
 		t.Helper()
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			if got := a.Status().Proxies; got != n {
 				return fmt.Errorf("%d clients, want %d", got, n)
 			}
@@ -293,7 +292,7 @@ func TestReconnectingClientsAreSentNothingAgain(t *testing.T) {
 		w.Serve(strings.ReplaceAll(how, " ", "-")+"-1-a", []string{"shop.New" + strconv.Itoa(b.Process.Process.Pid)})
 		w.Write()
 		for _, f := range all {
-			harness.Eventually(t, testbed.Timeout, func() error {
+			rig.Eventually(t, testbed.Timeout, func() error {
 				if got := f.Received(); len(got) == 0 {
 					return fmt.Errorf("%s was not sent the new service", f.id)
 				}
@@ -347,7 +346,7 @@ func TestCommandsInAContainerReachItsOwnAgent(t *testing.T) {
 	}
 	waitStatus := func(a *testbed.Agent, node, takeover string) {
 		t.Helper()
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			out, err := run(a, "status", "-o", "wide")
 			if err == nil && (!strings.Contains(out, node) || !strings.Contains(out, takeover)) {
 				err = fmt.Errorf("status in the container of %s, want %s:\n%s", node, takeover, out)
@@ -357,7 +356,7 @@ func TestCommandsInAContainerReachItsOwnAgent(t *testing.T) {
 	}
 	waitReady := func(a *testbed.Agent) {
 		t.Helper()
-		harness.Eventually(t, testbed.Timeout, func() error { _, err := run(a, "status", "--ready"); return err })
+		rig.Eventually(t, testbed.Timeout, func() error { _, err := run(a, "status", "--ready"); return err })
 	}
 	a := container("old")
 	waitStatus(a, "old", "on")

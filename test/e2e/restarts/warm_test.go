@@ -23,6 +23,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
@@ -34,7 +35,7 @@ import (
 // WaitSaved waits until f returns no error for the checkpoint.
 func WaitSaved(k *testbed.Checkpoint, f func(s *nodecache.Saved) error) {
 	k.T.Helper()
-	harness.Eventually(k.T, 2*testbed.Timeout, func() error {
+	rig.Eventually(k.T, 2*testbed.Timeout, func() error {
 		s, err := k.Load()
 		if err == nil {
 			err = f(s)

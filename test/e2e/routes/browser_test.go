@@ -14,8 +14,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // Send sends a request to Service prod/web, and returns the response and its body.
@@ -137,7 +137,7 @@ func TestCallsOfASessionGoToOneEndpoint(t *testing.T) {
 `)
 	m.Apply()
 	e := m.StartSidecar(t, "delta", "prod/me")
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if code, body, err := m.Request(testbed.HTTPRequest{Host: "web.prod", Path: "/"}); code != 200 {
 			return fmt.Errorf("%d %s, %w", code, body, err)
 		}
@@ -200,7 +200,7 @@ func TestCallsOfASessionGoToOneEndpoint(t *testing.T) {
 	m.ServiceObjects["web"] = append(m.ServiceObjects["web"][:1:1], left...)
 	m.Apply()
 	for path, session := range sessions {
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			who, next := call(path, session)
 			if who == first {
 				return fmt.Errorf("%s: still answered by %s", path, who)

@@ -11,8 +11,8 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // copies counts the calls that a mirror got, by their path.
@@ -39,7 +39,7 @@ func (c *copies) of(path string) int {
 // wait waits until the mirror got at least n calls of the path.
 func (c *copies) wait(t *testing.T, path string, n int) {
 	t.Helper()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if got := c.of(path); got < n {
 			return fmt.Errorf("%d copies of %s, want %d", got, path, n)
 		}
@@ -126,7 +126,7 @@ func TestMirrorsGetCopiesOfRequests(t *testing.T) {
 
 	m.RouteObjects = nil
 	m.Apply()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		for key := range e.ConfigDump() {
 			if strings.Contains(key, "mirror/") {
 				return errors.New(key + " still exists")
@@ -160,7 +160,7 @@ func TestMirrorsGetCopiesOfGRPCCalls(t *testing.T) {
 					t.Fatalf("%s: answered by %q, %v", service, who, err)
 				}
 			}
-			harness.Eventually(t, testbed.Timeout, func() error {
+			rig.Eventually(t, testbed.Timeout, func() error {
 				if got := copies.Calls(service) - before; got < n {
 					return fmt.Errorf("%d copies of %d calls of %s", got, n, service)
 				}

@@ -12,9 +12,9 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // An ExternalName Service and pods provide the same gRPC service. Calls go to the older Service,
@@ -137,7 +137,7 @@ func TestRoutesReachEndpointsOfUnusualServices(t *testing.T) {
 	}
 	m.WaitResponse(testbed.HTTPRequest{Host: "web.prod", Path: "/outside"}, "500 rule 4 of HTTPRoute prod/odd has no backend that can be called")
 	seen := map[string]bool{}
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		code, body, err := m.Request(testbed.HTTPRequest{Host: "web.prod", Path: "/headless"})
 		seen[fmt.Sprint(code, " ", body)] = true
 		if len(seen) < 2 {

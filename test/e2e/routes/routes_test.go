@@ -15,7 +15,6 @@ import (
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // CheckNothingDrained checks that Envoy has rejected and drained nothing, and that its egress
@@ -78,7 +77,7 @@ func TestGRPCRouteSelectsBackends(t *testing.T) {
 		m.RouteObjects = nil
 		m.Apply()
 		m.WaitCallFails("web.prod", "shop.New", codes.Unimplemented, "port 80 of Service prod/web does not serve it")
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			for key := range e.ConfigDump() {
 				if strings.Contains(key, "backend/") {
 					return errors.New(key + " still exists")

@@ -31,6 +31,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -115,7 +116,7 @@ func (p *deadlinePath) connect(t *testing.T) *http.Client {
 	transport.Protocols.SetUnencryptedHTTP2(true)
 	t.Cleanup(transport.CloseIdleConnections)
 	client := &http.Client{Transport: transport}
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if code, message := p.call(t, client, false, "1H"); code != "0" {
 			return fmt.Errorf("status %s: %s", code, message)
 		}
@@ -229,7 +230,7 @@ func TestCallsPastTheirDeadlineEndDeadlineExceeded(t *testing.T) {
 // waitCountedAsDeadlines waits until the call metrics have at least that many calls that exceeded their deadline. It
 // does not require all of them, because a call that a busy client sent late looks canceled.
 func waitCountedAsDeadlines(t *testing.T, a *testbed.Agent, atLeast int) {
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		var reports []callstats.Report
 		if _, text, err := a.Get("/calls"); err != nil || json.Unmarshal([]byte(text), &reports) != nil || len(reports) != 1 {
 			return fmt.Errorf("/calls: %q, %v", text, err)
@@ -308,7 +309,7 @@ spec:
 	if _, err := routes.Namespace(n.API.NS).Create(t.Context(), route, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		for name, config := range caller.Sidecar.ConfigDump() {
 			if strings.HasPrefix(name, "dynamic_route_configs capture") && strings.Contains(config, `"77s"`) {
 				return nil

@@ -19,6 +19,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
@@ -367,7 +368,7 @@ func TestLearnedDependenciesWorkAfterAHotRestartWithoutAnAgent(t *testing.T) {
 		testbed.WaitMoreCalls(t, unary)
 		testbed.WaitMoreCalls(t, fresh)
 		before := streams()
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			if streams() == before {
 				return errors.New("no stream has ended without an error")
 			}

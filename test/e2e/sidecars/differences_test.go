@@ -19,8 +19,8 @@ import (
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/notify"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // The tests in this file show rows of docs/reference/differences.md. If one fails, Envoy may have improved.
@@ -69,7 +69,7 @@ func TestCallIsLostIfTheServerStopsBeforeItsHandshake(t *testing.T) {
 			dropped := dropFirstCall(t, server.Addr())
 			sidecar := n.StartSidecar(t, "delta", "prod/web")
 			var err error
-			harness.Eventually(t, testbed.Timeout, func() error {
+			rig.Eventually(t, testbed.Timeout, func() error {
 				if _, err = testbed.Call(t, sidecar.Conn, "shop.Cart"); !notify.IsClosed(dropped) {
 					return errors.New("no call has reached the stopping server")
 				}

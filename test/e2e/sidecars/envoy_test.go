@@ -22,6 +22,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds/resources"
@@ -199,7 +200,7 @@ func TestCallErrorSaysWhyACollectFailed(t *testing.T) {
 		s := testbed.NewNode(t)
 		s.StartAgent(t, "--source", w.Source()).WaitReady()
 		e := s.StartSidecar(t, api, "prod/web")
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			_, err := testbed.Call(t, e.Conn, "shop.v1.Nobody")
 			st := status.Convert(err)
 			if st.Code() != codes.Unavailable || !strings.Contains(st.Message(), "discovery of ReplicaSet/broken-1 failed: port") ||

@@ -21,6 +21,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
@@ -196,7 +197,7 @@ func TestHotRestartOfEnvoyLosesNoCall(t *testing.T) {
 			before := streams()
 			testbed.WaitMoreCalls(t, unary)
 			testbed.WaitMoreCalls(t, fresh)
-			harness.Eventually(t, testbed.Timeout, func() error {
+			rig.Eventually(t, testbed.Timeout, func() error {
 				if streams() == before {
 					return errors.New("no stream has ended without an error")
 				}
@@ -206,7 +207,7 @@ func TestHotRestartOfEnvoyLosesNoCall(t *testing.T) {
 				t.Errorf("%s: the child has %d resources", c.name, len(got))
 			}
 			// Only the child is connected, and it has accepted all resources.
-			harness.Eventually(t, testbed.Timeout, func() error {
+			rig.Eventually(t, testbed.Timeout, func() error {
 				if n := len(a.Proxies()); n != 1 {
 					return fmt.Errorf("%s: %d clients", c.name, n)
 				}

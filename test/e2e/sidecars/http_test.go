@@ -11,9 +11,9 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/emptypb"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // startWebServer starts a server for HTTP/1.1 and HTTP/2 that responds with the protocol and path of a request, and adds
@@ -53,7 +53,7 @@ func TestContentTypeDecidesWhetherARequestIsGRPC(t *testing.T) {
 		}
 		conn := n.DialAuthority("odd:80")
 		for _, path := range []string{"/shop.Odd/with-dash", "/prefix/shop.Odd/Say", "/" + strings.Repeat("x", 300) + "/Say"} {
-			harness.Eventually(t, testbed.Timeout, func() error {
+			rig.Eventually(t, testbed.Timeout, func() error {
 				return conn.Invoke(testbed.WithTimeout(t), path, &emptypb.Empty{}, &emptypb.Empty{})
 			})
 		}

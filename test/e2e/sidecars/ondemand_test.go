@@ -22,6 +22,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -182,7 +183,7 @@ func TestServiceCreatedWhileItIsCalled(t *testing.T) {
 	}
 	waitLastCode := func(w watched, want codes.Code) {
 		t.Helper()
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			if got := w.seen(); len(got) == 0 || got[len(got)-1] != want {
 				return fmt.Errorf("calls get %v, want %v as the last code", got, want)
 			}
@@ -333,7 +334,7 @@ func TestCallsToInventedServicesAffectNoOtherSidecar(t *testing.T) {
 		// The neighbor calls a newly created service, and receives a new endpoint for an existing one.
 		name := fmt.Sprintf("calm.New%d", i)
 		seen, done := recordStatusCodes(t, neighbour.Conn, name)
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			if got := seen(); len(got) == 0 {
 				return errors.New("no call has ended")
 			}

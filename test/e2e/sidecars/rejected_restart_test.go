@@ -13,6 +13,7 @@ import (
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
@@ -60,7 +61,7 @@ func TestRejectedClusterIsShownAfterAgentRestarts(t *testing.T) {
 
 		waitRejectionShown := func() {
 			t.Helper()
-			harness.Eventually(t, testbed.Timeout, func() error {
+			rig.Eventually(t, testbed.Timeout, func() error {
 				s := cds()
 				if s.Nack == nil || !strings.Contains(s.Nack.Error, rejectedCluster) || len(s.Withheld) != 1 || s.Withheld[0].Name != rejectedCluster {
 					return fmt.Errorf("the rejection is not shown: %+v", s)
@@ -83,7 +84,7 @@ func TestRejectedClusterIsShownAfterAgentRestarts(t *testing.T) {
 			w.Serve(fmt.Sprintf("cart-1-more%d", news), []string{"shop.v1.Cart"}) // a new endpoint of the rejected cluster
 			w.Write()
 			testbed.WaitAnsweredBy(t, e.Conn, name, fmt.Sprintf("new%d-1-a", news))
-			harness.Eventually(t, testbed.Timeout, func() error {
+			rig.Eventually(t, testbed.Timeout, func() error {
 				if hosts, err := e.Endpoints(rejectedCluster); err != nil || len(hosts) != 2+news {
 					return fmt.Errorf("endpoints %v, %v", hosts, err)
 				}
@@ -102,7 +103,7 @@ func TestRejectedClusterIsShownAfterAgentRestarts(t *testing.T) {
 		checkOtherUpdates()
 		other := testbed.ConnectADS(t, s.ADSSocket, client.Options{Delta: api == "delta", Node: &corev3.Node{Id: "prod/other"}})
 		other.MustSubscribe(xds.Cluster)
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			text := other.Memory().Resources[xds.Cluster][rejectedCluster]
 			if text.Body == nil || strings.Contains(string(text.Body.GetValue()), "eds_config") {
 				return errors.New("a client that accepts the cluster does not have it")
@@ -131,7 +132,7 @@ func TestRejectedClusterIsShownAfterAgentRestarts(t *testing.T) {
 		if err := os.Remove(faults); err != nil {
 			t.Fatal(err)
 		}
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			if s := cds(); s.Nack != nil || s.Withheld != nil || s.Acked == "" || s.Acked != s.Sent {
 				return fmt.Errorf("the rejection is still shown: %+v", s)
 			}

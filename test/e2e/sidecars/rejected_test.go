@@ -16,6 +16,7 @@ import (
 	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
 	"google.golang.org/grpc"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
@@ -143,7 +144,7 @@ func TestRejectedClusterDelaysNoOtherUpdate(t *testing.T) {
 			e := harness.StartEnvoy(t, string(config), harness.EnvoyOptions{Refuses: true})
 			waitRevisions(t, e, "A_revision_1", "B_revision_1")
 			var good string
-			harness.Eventually(t, testbed.Timeout, func() error {
+			rig.Eventually(t, testbed.Timeout, func() error {
 				s, err := f.cds("prod/web")
 				if good = s.Acked; err == nil && (good == "" || good != s.Sent) {
 					err = errors.New("not accepted yet")
@@ -159,7 +160,7 @@ func TestRejectedClusterDelaysNoOtherUpdate(t *testing.T) {
 			}
 
 			f.set(a2)
-			harness.Eventually(t, testbed.Timeout, rejectionShown)
+			rig.Eventually(t, testbed.Timeout, rejectionShown)
 			if s, _ := f.cds("prod/web"); s.Acked != good {
 				t.Errorf("shown as accepted: %q, last accepted: %q", s.Acked, good)
 			}
@@ -173,7 +174,7 @@ func TestRejectedClusterDelaysNoOtherUpdate(t *testing.T) {
 			if err := other.Subscribe(xds.Cluster); err != nil {
 				t.Fatal(err)
 			}
-			harness.Eventually(t, testbed.Timeout, func() error {
+			rig.Eventually(t, testbed.Timeout, func() error {
 				if r := other.Memory().Resources[xds.Cluster]["A"]; string(r.Body.GetValue()) != string(a2.Body.GetValue()) {
 					return errors.New("a client that accepts the cluster does not have it")
 				}
@@ -183,10 +184,10 @@ func TestRejectedClusterDelaysNoOtherUpdate(t *testing.T) {
 			f.stop()
 			f.start(append(assignments, a2, b3, c1)...)
 			waitRevisions(t, e, "A_revision_1", "B_revision_3", "C_revision_1")
-			harness.Eventually(t, testbed.Timeout, rejectionShown)
+			rig.Eventually(t, testbed.Timeout, rejectionShown)
 			f.set(a3)
 			waitRevisions(t, e, "A_revision_3", "B_revision_3", "C_revision_1")
-			harness.Eventually(t, testbed.Timeout, func() error {
+			rig.Eventually(t, testbed.Timeout, func() error {
 				s, err := f.cds("prod/web")
 				if err == nil && (s.Nack != nil || s.Withheld != nil || s.Acked != s.Sent) {
 					err = fmt.Errorf("the rejection is still shown: %+v", s)

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // A sidecar reports each failed call, and all calls while it is tapped.
@@ -42,7 +42,7 @@ func TestSidecarReportsSingleCalls(t *testing.T) {
 	if _, err := testbed.Call(t, e.Conn, "shop.Gone"); status.Code(err) != codes.Unavailable {
 		t.Fatal(err)
 	}
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		calls, err := recent("")
 		if err != nil || len(calls) == 0 {
 			return fmt.Errorf("no call is reported, %w", err)
@@ -54,7 +54,7 @@ func TestSidecarReportsSingleCalls(t *testing.T) {
 		}
 		return nil
 	})
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		calls, err := recent("?tap=prod/me-1-a&tap=prod/nobody&service=shop.Web")
 		if err != nil {
 			return err

@@ -21,8 +21,8 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/annotations"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // deadAddr returns an address on which nothing is listening.
@@ -163,7 +163,7 @@ func TestRetriesByAnnotation(t *testing.T) {
 	// An invalid value is reported, and the valid ones still apply.
 	Annotate(w.Pods[0], kube.NumRetriesAnnotation, "many", kube.MaxRequestsAnnotation, "7")
 	w.Write()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		out := a.Run("explain", "workload", "-o", "wide", "prod/cart")
 		for _, want := range []string{`fingerpost.dev/num-retries: "many" is ignored: must be an integer between 0 and 10`, "retry-on=unavailable, retry-budget=50%, max-requests=7"} {
 			if !strings.Contains(out, want) {
@@ -173,7 +173,7 @@ func TestRetriesByAnnotation(t *testing.T) {
 		return nil
 	})
 	executed.Store(0)
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		executed.Store(0)
 		if _, err := testbed.Call(t, e.Conn, cart); status.Code(err) != codes.Unavailable {
 			return err

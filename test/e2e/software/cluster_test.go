@@ -14,8 +14,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/fingerpost/fingerpost/internal/annotations"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // cluster is one run of a scenario.
@@ -122,7 +122,7 @@ func (c *cluster) deploy(name string, port corev1.ServicePort, script string, en
 func (c *cluster) expose(name string, port corev1.ServicePort, p *testbed.TLSPod) server {
 	c.T.Helper()
 	byPodIP := target{name: name + " by pod IP", ip: p.IP, port: port.Port}
-	harness.Eventually(c.T, testbed.Timeout, func() error {
+	rig.Eventually(c.T, testbed.Timeout, func() error {
 		conn, err := c.Network.Dial(c.T.Context(), "tcp", byPodIP.address()) // as the kubelet
 		if err != nil {
 			return err
@@ -139,7 +139,7 @@ func (c *cluster) waitRedirected(from *testbed.TLSPod, to target) {
 	if c.mode == direct || c.mode == labeled && !to.grpc {
 		return
 	}
-	harness.Eventually(c.T, testbed.Timeout, func() error {
+	rig.Eventually(c.T, testbed.Timeout, func() error {
 		ctx, cancel := context.WithTimeout(c.T.Context(), testbed.Timeout/10)
 		defer cancel()
 		conn, err := from.Network.Dial(ctx, "tcp", to.address())

@@ -9,6 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -71,7 +72,7 @@ func (c *cluster) startEtcd(ids ...string) []*testbed.TLSPod {
 	}
 	// No member is ready before all have joined the quorum.
 	for _, p := range members {
-		harness.Eventually(c.T, testbed.Timeout, func() error {
+		rig.Eventually(c.T, testbed.Timeout, func() error {
 			if out := c.run(c.Network, "curl -sS -m 5 http://"+p.IP+":2379/health"); !strings.Contains(out, `"true"`) {
 				return fmt.Errorf("%s is not healthy: %s", p.Pod.Name, out)
 			}

@@ -9,8 +9,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // PostgreSQL refuses to run as root. In a user namespace it has another UID, and can still read the tool cache.
@@ -62,7 +62,7 @@ func TestPostgreSQL(t *testing.T) {
 
 // waitForQueries waits for PostgreSQL, which listens before it accepts queries.
 func (c *cluster) waitForQueries(s server) {
-	harness.Eventually(c.T, testbed.Timeout, func() error {
+	rig.Eventually(c.T, testbed.Timeout, func() error {
 		out := c.run(s.Network, fmt.Sprintf("pg_isready -h %s -p %d", s.IP, s.byPodIP.port))
 		if !strings.Contains(out, "accepting") {
 			return fmt.Errorf("pg_isready: %s", out)

@@ -19,6 +19,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/fingerpost/fingerpost/agent"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
@@ -245,7 +246,7 @@ func TestAgentServesWithoutTheAPIServer(t *testing.T) {
 	answered, stop := testbed.CallConstantly(t, e.Conn, "shop.v1.Cart")
 
 	c.Stop()
-	harness.Eventually(t, 2*testbed.Timeout, func() error {
+	rig.Eventually(t, 2*testbed.Timeout, func() error {
 		if st := a.Status(); !st.Source.Synced || st.Source.Error == "" || st.Source.StaleSeconds == 0 {
 			return fmt.Errorf("source %+v, want it stale", st.Source)
 		}
@@ -266,7 +267,7 @@ func TestAgentServesWithoutTheAPIServer(t *testing.T) {
 	// An agent that starts without an API server knows no pods, and answers no client.
 	s2 := testbed.NewNode(t)
 	a2 := s2.StartAgent(t, args...)
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		code, body, err := a2.Get("/ready")
 		if err == nil && (code != 503 || !strings.Contains(body, "cache not synced: ")) {
 			err = fmt.Errorf("/ready: %d %s", code, body)
@@ -276,7 +277,7 @@ func TestAgentServesWithoutTheAPIServer(t *testing.T) {
 	if code, body, err := a2.Get("/live"); err != nil || code != 200 {
 		t.Errorf("/live: %d %s %v", code, body, err)
 	}
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if st := a2.Status(); st.Gate != "closed" || !strings.Contains(st.Reason, "refused") {
 			return fmt.Errorf("the status has the gate %s and the reason %q", st.Gate, st.Reason)
 		}
@@ -293,7 +294,7 @@ func TestAgentServesWithoutTheAPIServer(t *testing.T) {
 	c.Restart(t)
 	c.Remove(t, gone)
 	c.Serve("cart-1-c", []string{"shop.v1.Cart"})
-	harness.Eventually(t, 2*testbed.Timeout, func() error {
+	rig.Eventually(t, 2*testbed.Timeout, func() error {
 		if st := a.Status(); st.Source.Error != "" || st.Source.StaleSeconds != 0 {
 			return fmt.Errorf("source %+v", st.Source)
 		}
@@ -309,7 +310,7 @@ func TestAgentServesWithoutTheAPIServer(t *testing.T) {
 		}
 	}
 	a.Run("status", "--check")
-	harness.Eventually(t, 2*testbed.Timeout, func() error {
+	rig.Eventually(t, 2*testbed.Timeout, func() error {
 		code, body, err := a2.Get("/ready")
 		if err == nil && code != 200 {
 			err = fmt.Errorf("/ready: %s", body)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -31,7 +32,7 @@ func TestAgentIsCurrentSoonAfterItsNodeWasCutOff(t *testing.T) {
 	a := s.StartAgent(t, "--source", "kube", "--kubeconfig", kubeconfig).WaitReady()
 	waitPods := func(want ...string) {
 		t.Helper()
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			var got []string
 			for _, o := range a.Owners() {
 				if o.Namespace == c.NS {
@@ -70,7 +71,7 @@ func TestAgentIsCurrentSoonAfterItsNodeWasCutOff(t *testing.T) {
 	set(netlink.NUD_PERMANENT, func(n *harness.Network, neighbour *netlink.Neigh) error { return n.NeighSet(neighbour) })
 	c.Remove(t, first)
 	c.Create(testbed.NewPod("cart-1-b", "", 50051), "192.0.2.2")
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if a.Status().Source.Error == "" {
 			return errors.New("the agent has not noticed that its node is cut off")
 		}

@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -31,7 +32,7 @@ func grpcRoute(ns, name string) *unstructured.Unstructured {
 // WaitRoutes waits until the routes component has the wanted state, and the agent has the given number of GRPCRoutes.
 func WaitRoutes(a *testbed.Agent, want, objects string) {
 	a.T.Helper()
-	harness.Eventually(a.T, testbed.Timeout, func() error {
+	rig.Eventually(a.T, testbed.Timeout, func() error {
 		got, n := a.Part("routes"), a.Metric(`fingerpost_gateway_objects{kind="GRPCRoute"}`)
 		if got != want || n != objects {
 			return fmt.Errorf("routes are %q, %s GRPCRoutes; want %q, %s", got, n, want, objects)

@@ -17,8 +17,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/fingerpost/fingerpost/agent"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/client"
 	"github.com/fingerpost/fingerpost/xds/resources"
@@ -44,7 +44,7 @@ func CreateDeclared(c *testbed.Cluster, id, services string) *corev1.Pod {
 // WaitReports waits until the state of the reports component starts with prefix.
 func WaitReports(a *testbed.Agent, prefix string) {
 	a.T.Helper()
-	harness.Eventually(a.T, testbed.Timeout, func() error {
+	rig.Eventually(a.T, testbed.Timeout, func() error {
 		if state := a.Part("reports"); !strings.HasPrefix(state, prefix) {
 			return fmt.Errorf("reports: %q, want %q", state, prefix)
 		}
@@ -56,7 +56,7 @@ func WaitReports(a *testbed.Agent, prefix string) {
 // xCOUNT: MESSAGE".
 func WaitEvents(c *testbed.Cluster, want ...string) {
 	c.T.Helper()
-	harness.Eventually(c.T, testbed.Timeout, func() error {
+	rig.Eventually(c.T, testbed.Timeout, func() error {
 		l, err := c.Client.CoreV1().Events(c.NS).List(c.T.Context(), metav1.ListOptions{FieldSelector: "source=fingerpost"})
 		if err != nil {
 			return err
@@ -99,7 +99,7 @@ func TestOneAgentWritesTheEventsOfARollout(t *testing.T) {
 	WaitReports(agents[1], "on: follower of n1-")
 
 	// The agent orders revisions by creationTimestamp, which has whole seconds.
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if time.Since(old.CreationTimestamp.Time) < 2*time.Second {
 			return fmt.Errorf("pod %s is too young", old.Name)
 		}
@@ -168,7 +168,7 @@ func TestRejectedConfigurationIsAnEventOfThePod(t *testing.T) {
 				Reply: func(client.Response) client.Reply { return client.Reply{Nack: "no such thing"} },
 			})
 			raw.MustSubscribe(xds.Cluster)
-			harness.Eventually(t, testbed.Timeout, func() error {
+			rig.Eventually(t, testbed.Timeout, func() error {
 				for _, p := range follower.Proxies() {
 					if p.ID == id && p.Types["cds"].Nack != nil {
 						return nil

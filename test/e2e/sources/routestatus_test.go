@@ -19,6 +19,7 @@ import (
 	"k8s.io/client-go/dynamic"
 
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -28,7 +29,7 @@ import (
 func WaitConditions(c *testbed.Cluster, routes dynamic.ResourceInterface, name string, want ...string) *unstructured.Unstructured {
 	c.T.Helper()
 	var o *unstructured.Unstructured
-	harness.Eventually(c.T, testbed.Timeout, func() (err error) {
+	rig.Eventually(c.T, testbed.Timeout, func() (err error) {
 		if o, err = routes.Get(c.T.Context(), name, metav1.GetOptions{}); err != nil {
 			return err
 		}
@@ -56,7 +57,7 @@ func checkAnnotationIsReported(c *testbed.Cluster, a *testbed.Agent, routes dyna
 	if _, err := routes.Patch(ctx, name, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
 		c.T.Fatal(err)
 	}
-	harness.Eventually(c.T, testbed.Timeout, func() error {
+	rig.Eventually(c.T, testbed.Timeout, func() error {
 		o, err := routes.Get(ctx, name, metav1.GetOptions{})
 		if err == nil && !strings.Contains(fmt.Sprint(o.Object["status"]), "Route is accepted; "+want) {
 			err = fmt.Errorf("status is %v", o.Object["status"])
@@ -133,7 +134,7 @@ func TestOneAgentWritesRouteStatuses(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	harness.Eventually(t, testbed.Timeout, func() error { // the authorizer learns of the change by a watch
+	rig.Eventually(t, testbed.Timeout, func() error { // the authorizer learns of the change by a watch
 		review, err := c.Client.AuthorizationV1().SubjectAccessReviews().Create(t.Context(), &authorizationv1.SubjectAccessReview{
 			Spec: authorizationv1.SubjectAccessReviewSpec{User: "system:serviceaccount:fingerpost:fingerpost", ResourceAttributes: &authorizationv1.ResourceAttributes{
 				Namespace: c.NS, Verb: "patch", Group: "gateway.networking.k8s.io", Resource: "grpcroutes", Subresource: "status", Name: "s",

@@ -12,8 +12,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/client"
 )
@@ -30,7 +30,7 @@ func TestBrokenEditKeepsTheLastGoodState(t *testing.T) {
 
 	for _, broken := range []string{"", "kind: [", "{", "- a\n", testbed.PodWithoutUID} {
 		w.WriteText(broken)
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			st := a.Status()
 			if !strings.Contains(st.Source.Error, w.Path) || !st.Source.Synced {
 				return fmt.Errorf("after the edit %q the status has the source %+v", broken, st.Source)
@@ -43,7 +43,7 @@ func TestBrokenEditKeepsTheLastGoodState(t *testing.T) {
 	}
 	// StaleSeconds counts from the first broken edit.
 	first := a.Status().Source.StaleSeconds
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if now := a.Status().Source.StaleSeconds; now <= first {
 			return fmt.Errorf("stale for %d s, was %d s", now, first)
 		}
@@ -52,7 +52,7 @@ func TestBrokenEditKeepsTheLastGoodState(t *testing.T) {
 	if err := os.Remove(w.Path); err != nil {
 		t.Fatal(err)
 	}
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if e := a.Status().Source.Error; !strings.Contains(e, "no such file") {
 			return fmt.Errorf("without the file the status has the error %q", e)
 		}
@@ -126,7 +126,7 @@ func TestFilesOfADirectoryAreMerged(t *testing.T) {
 	c.WaitEndpoints("prod/shop.Third")
 
 	other.WriteText("{")
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if e := a.Status().Source.Error; !strings.Contains(e, other.Path) {
 			return fmt.Errorf("the status has the error %q, want one that names %s", e, other.Path)
 		}

@@ -18,6 +18,7 @@ import (
 	"github.com/fingerpost/fingerpost/daemonset/injection"
 	"github.com/fingerpost/fingerpost/internal/controller"
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -108,7 +109,7 @@ func (w *world) setControllerReplicas(ready int32) {
 
 func (w *world) waitForInjection() {
 	probe := podtest.New("", "probe", podtest.Label(injection.Label, injection.Envoy), podtest.Container("app"))
-	harness.Eventually(w.T, testbed.Timeout, func() error {
+	rig.Eventually(w.T, testbed.Timeout, func() error {
 		dryRun := metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}}
 		admitted, err := w.API.Client.CoreV1().Pods(namespace).Create(w.T.Context(), probe, dryRun)
 		if err == nil && !injection.Injected(admitted) {

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/client"
@@ -41,7 +42,7 @@ func DialUnixFrom(t *testing.T, from *harness.Network, path, authority string) *
 // WaitCluster waits until the client has received the cluster.
 func (c *ADSClient) WaitCluster(cluster string) {
 	c.T.Helper()
-	harness.Eventually(c.T, Timeout, func() error {
+	rig.Eventually(c.T, Timeout, func() error {
 		if names := c.ResourceNames(xds.Cluster); !slices.Contains(names, cluster) {
 			return fmt.Errorf("clusters %q; stream: %v", names, c.Err())
 		}
@@ -167,7 +168,7 @@ func (c *ADSClient) Versions() map[string]string {
 // WaitUntil waits until f returns no error.
 func (c *ADSClient) WaitUntil(f func() error) {
 	c.T.Helper()
-	harness.Eventually(c.T, Timeout, f)
+	rig.Eventually(c.T, Timeout, f)
 }
 
 // WaitResources waits until the client has exactly these resources of a type.
@@ -221,7 +222,7 @@ func EndpointsIn(m client.Memory, cluster string) ([]string, error) {
 // WaitEnd waits for the end of the stream and returns its error.
 func (c *ADSClient) WaitEnd() error {
 	c.T.Helper()
-	harness.Eventually(c.T, Timeout, func() error {
+	rig.Eventually(c.T, Timeout, func() error {
 		select {
 		case <-c.Ended:
 			return nil

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/emptypb"
 
-	"github.com/fingerpost/fingerpost/test/harness"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 )
 
 // Span is a span that a [Collector] has received. IDs are hexadecimal.
@@ -81,7 +81,7 @@ func (c *Collector) Spans() []Span {
 // WaitSpan returns a span of the trace. Until one arrives, it repeats call, because Envoy exports spans in batches.
 func (c *Collector) WaitSpan(t *testing.T, trace string, call func()) (span Span) {
 	t.Helper()
-	harness.Eventually(t, Timeout, func() error {
+	rig.Eventually(t, Timeout, func() error {
 		call()
 		spans := c.Spans()
 		i := slices.IndexFunc(spans, func(s Span) bool { return s.Trace == trace })

@@ -89,7 +89,7 @@ func (n *RedirectNode) StartRedirectingAgent(more ...string) *Agent {
 // WaitRedirecting waits until the agent redirects connections.
 func (n *RedirectNode) WaitRedirecting(a *Agent) {
 	n.T.Helper()
-	harness.Eventually(n.T, Timeout, func() error {
+	rig.Eventually(n.T, Timeout, func() error {
 		if state := a.Status().Parts["redirect"]; state != "on" {
 			return fmt.Errorf("redirect is %s", state)
 		}
@@ -229,7 +229,7 @@ func (c *Caller) CheckDropped(addr string) {
 		_, err := c.Network.Dial(ctx, "tcp", addr)
 		done <- err
 	}()
-	harness.Eventually(c.T, Timeout, func() error {
+	rig.Eventually(c.T, Timeout, func() error {
 		if len(done) == 0 && dropped() == before {
 			return errors.New("no packet was dropped")
 		}

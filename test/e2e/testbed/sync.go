@@ -15,7 +15,6 @@ import (
 	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
-	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
@@ -76,7 +75,7 @@ func (n *TLSNode) sync() {
 // WaitDisconnected makes calls until the channel has lost its connection, and has failed to reconnect.
 func WaitDisconnected(t *testing.T, conn *grpc.ClientConn, service string) {
 	t.Helper()
-	harness.Eventually(t, Timeout, func() error {
+	rig.Eventually(t, Timeout, func() error {
 		if _, err := Call(t, conn, service); conn.GetState() != connectivity.TransientFailure {
 			return fmt.Errorf("the channel is %s after a call that ended with %v", conn.GetState(), err)
 		}

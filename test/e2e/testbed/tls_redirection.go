@@ -10,7 +10,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/bpf/redirect"
 	"github.com/fingerpost/fingerpost/internal/controller/controllertest"
-	"github.com/fingerpost/fingerpost/test/harness"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 )
 
 // DisableRedirection restarts the agent without redirection, and removes the eBPF programs. The agent removes them
@@ -36,7 +36,7 @@ func (n *TLSNode) Enter() {
 func (p *TLSPod) WaitRedirected(address string) {
 	t := p.node.T
 	t.Helper()
-	harness.Eventually(t, Timeout, func() error {
+	rig.Eventually(t, Timeout, func() error {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second) // a strict pod drops plaintext
 		defer cancel()
 		conn, err := p.Network.Dial(ctx, "tcp", address)

@@ -61,7 +61,7 @@ func TestPodsWithoutSocketCallByNameOfTheService(t *testing.T) {
 		}
 	}
 	// The sidecar reports call metrics on the same port, and the other clients their load.
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		_, text, err := a.Get("/calls")
 		var reports []callstats.Report
 		if err == nil {
@@ -159,7 +159,7 @@ func TestClientsAreRefusedWithTheReason(t *testing.T) {
 			t.Errorf("token %s: %v; want %v, %q", c.name, err, c.code, c.reason)
 		}
 		if c.code == codes.Unauthenticated {
-			harness.Eventually(t, testbed.Timeout, func() error { // the agent logs asynchronously
+			rig.Eventually(t, testbed.Timeout, func() error { // the agent logs asynchronously
 				if !strings.Contains(a.Log.String(), c.reason) {
 					return fmt.Errorf("token %s: the log does not say %q", c.name, c.reason)
 				}
@@ -197,7 +197,7 @@ func TestClientsReconnectWhileTheControllerIsAway(t *testing.T) {
 	if err != nil || info.Mode() != 0o600 {
 		t.Errorf("the file of the certificate: %v, %v", info, err)
 	}
-	harness.Eventually(t, testbed.Timeout, func() error { _, err := a.IdentityOf(web.id); return err })
+	rig.Eventually(t, testbed.Timeout, func() error { _, err := a.IdentityOf(web.id); return err })
 	testbed.WaitMoreCalls(t, answered)
 	stop()
 
@@ -224,7 +224,7 @@ func TestUpdateOfTheAgentMovesClientsToItsSuccessor(t *testing.T) {
 	second := n.start("--takeover")
 	n.UseOwnSocket(t, second)
 	second.WaitLive()
-	harness.Eventually(t, testbed.Timeout, func() error { _, err := second.IdentityOf(web.id); return err })
+	rig.Eventually(t, testbed.Timeout, func() error { _, err := second.IdentityOf(web.id); return err })
 	first.WaitPart("tls-clients", "on: by another agent")
 	if got := second.Metric(`fingerpost_client_tokens_total{result="accepted"}`); got != "1" {
 		t.Errorf("the successor accepted %s tokens, want 1", got)
@@ -338,7 +338,7 @@ func TestConnectionsOfPodsWithoutSocketAreRedirected(t *testing.T) {
 	redirecting.WaitRedirecting(a)
 	web := n.newCaller("web")
 	web.startRedirectedSidecar(redirecting.PodsCgroup)
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		conn := testbed.DialFrom(t, web.network, clusterIP, grpc.WithAuthority("users"))
 		defer conn.Close()
 		who, err := testbed.Call(t, conn, "shop.Users")
@@ -373,7 +373,7 @@ func TestUpdateOfTheAgentFailsNoRedirectedCall(t *testing.T) {
 	web := n.newCaller("web")
 	web.startRedirectedSidecar(redirecting.PodsCgroup)
 	var conn *grpc.ClientConn
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if conn != nil {
 			_ = conn.Close()
 		}
@@ -394,7 +394,7 @@ func TestUpdateOfTheAgentFailsNoRedirectedCall(t *testing.T) {
 	n.UseOwnSocket(t, second)
 	second.WaitLive()
 	redirecting.WaitRedirecting(second)
-	harness.Eventually(t, testbed.Timeout, func() error { _, err := second.IdentityOf(web.id); return err })
+	rig.Eventually(t, testbed.Timeout, func() error { _, err := second.IdentityOf(web.id); return err })
 	first.WaitPart("tls-clients", "on: by another agent")
 	first.Stop()
 	stop()

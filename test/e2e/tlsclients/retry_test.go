@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/fingerpost/fingerpost/agent"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // The sidecar connects while the agent cannot attach any program, so the origin of its connection is unknown.
@@ -34,7 +34,7 @@ func TestConnectedPodIsRedirectedAfterTheKernelComponentsRecover(t *testing.T) {
 		}
 		return agent.ProxyView{}, fmt.Errorf("%s is not connected", web.id)
 	}
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		_, err := findSidecar()
 		return err
 	})
@@ -42,13 +42,13 @@ func TestConnectedPodIsRedirectedAfterTheKernelComponentsRecover(t *testing.T) {
 	if err := os.Symlink(redirecting.PodsCgroup, missing); err != nil {
 		t.Fatal(err)
 	}
-	harness.Eventually(t, retryInterval+testbed.Timeout, func() error {
+	rig.Eventually(t, retryInterval+testbed.Timeout, func() error {
 		if state := a.Status().Parts["redirect"]; state != "on" {
 			return fmt.Errorf("redirect is %s", state)
 		}
 		return nil
 	})
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		conn := testbed.DialFrom(t, web.network, clusterIP, grpc.WithAuthority("users"))
 		defer conn.Close()
 		if _, err := testbed.Call(t, conn, "shop.Users"); err != nil {

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 func TestTunnelsUseConnectWhileAServiceHasAnOlderSidecar(t *testing.T) {
@@ -25,7 +25,7 @@ func TestTunnelsUseConnectWhileAServiceHasAnOlderSidecar(t *testing.T) {
 	waitEndpoint := func(suffix, endpoint string) {
 		t.Helper()
 		pattern := regexp.MustCompile(`tunnel/[0-9.]+` + suffix + `::` + endpoint)
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			if !pattern.MatchString(web.Sidecar.Admin(t, "/clusters")) {
 				return fmt.Errorf("no endpoint matches %s", pattern)
 			}
@@ -33,7 +33,7 @@ func TestTunnelsUseConnectWhileAServiceHasAnOlderSidecar(t *testing.T) {
 		})
 	}
 	reachOld := func() (c *connection) {
-		harness.Eventually(t, testbed.Timeout, func() (err error) {
+		rig.Eventually(t, testbed.Timeout, func() (err error) {
 			if c, err = connect(t, web, address, ""); err == nil && c.pod != old.Pod.Name {
 				err = errors.New("the connection did not reach the older sidecar")
 			}

@@ -13,6 +13,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -92,7 +93,7 @@ func TestIdleConnectionDoesNotBypassARoute(t *testing.T) {
 		}
 		return err
 	}
-	harness.Eventually(t, testbed.Timeout, func() error { return get(0, "1.1") })
+	rig.Eventually(t, testbed.Timeout, func() error { return get(0, "1.1") })
 	must(t, get(0, "1.0"))
 	must(t, get(2*time.Second, "1.1"))
 	c, err := connect(t, web, address, firstBytes["Redis"])

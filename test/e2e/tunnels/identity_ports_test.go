@@ -29,8 +29,8 @@ import (
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 const (
@@ -115,7 +115,7 @@ func dialTCP(t *testing.T, from *testbed.TLSPod, address string) (net.Conn, erro
 
 func waitPrinted(t *testing.T, n *testbed.TLSNode, command string, texts ...string) {
 	t.Helper()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		out, errs, _ := testbed.RunCommand(t, append(strings.Fields(command), "--admin-socket", n.AdminSocket)...)
 		for _, text := range texts {
 			if !strings.Contains(out+errs, text) {
@@ -157,7 +157,7 @@ func TestCallersCannotForgeTheirIdentityOnIdentityPorts(t *testing.T) {
 			}
 			for _, address := range addresses {
 				for _, silence := range []time.Duration{0, 1200 * time.Millisecond} { // protocol detection waits 1 s
-					harness.Eventually(t, testbed.Timeout, func() error { return forge(address, silence) })
+					rig.Eventually(t, testbed.Timeout, func() error { return forge(address, silence) })
 				}
 			}
 

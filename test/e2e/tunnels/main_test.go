@@ -18,7 +18,6 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 func TestMain(m *testing.M) { testbed.Main(m) }
@@ -116,7 +115,7 @@ func connect(t *testing.T, from *testbed.TLSPod, address, first string) (*connec
 // waitConnected waits until a new connection arrives in the given way, and returns it.
 func waitConnected(t *testing.T, from *testbed.TLSPod, address, way string) (c *connection) {
 	t.Helper()
-	harness.Eventually(t, testbed.Timeout, func() (err error) {
+	rig.Eventually(t, testbed.Timeout, func() (err error) {
 		if c, err = connect(t, from, address, ""); err == nil && c.way != way {
 			err = fmt.Errorf("the connection from %s to %s is %q, want %s", from.Pod.Name, address, c.way, way)
 			c.Close()

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // Exec probes and exporters dial the pod's IP. In a tunnel, the pod's own policies would deny them.
@@ -44,7 +44,7 @@ func TestPodReachesItsOwnAddressesWithoutItsSidecar(t *testing.T) {
 	}
 	checkDirect()
 
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		out, errs, code := testbed.RunCommand(t, "explain", "call", "-o", "wide", "/"+cartService+"/Say", "--from", cart.ID,
 			"--authority", addresses[0], "--admin-socket", n.AdminSocket)
 		out = strings.Join(strings.Fields(out+errs), " ")

@@ -18,8 +18,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // dialRoundRobin connects like a client of a headless Service.
@@ -44,7 +44,7 @@ func dialRoundRobin(t *testing.T, from *testbed.TLSPod, pods ...*testbed.TLSPod)
 // waitCluster waits until connections to a pod's gRPC port make the caller's sidecar use a cluster with the prefix.
 func waitCluster(t *testing.T, from, to *testbed.TLSPod, prefix string) {
 	t.Helper()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		conn := from.Dial(to.IP + ":50051")
 		defer conn.Close()
 		if _, err := testbed.Call(t, conn, cartService); err != nil {
@@ -121,7 +121,7 @@ func TestProxiedConnectionEndsWhenItsPodTerminates(t *testing.T) {
 
 	n.API.Terminate(t, a.Pod)
 	for i, conn := range conns {
-		harness.Eventually(t, testbed.Timeout, func() error {
+		rig.Eventually(t, testbed.Timeout, func() error {
 			c, err := callers[i].Network.Dial(t.Context(), "tcp", a.IP+":50051")
 			if err == nil {
 				return errors.Join(errors.New("a connection to the terminating pod is accepted"), c.Close())
@@ -145,7 +145,7 @@ func TestStatusWarnsOfCallsToPodIPsThatStrictModeWouldReject(t *testing.T) {
 	cart := n.NewPod("cart-1-a", mtls.Disabled).Serve(cartService)
 	web := n.NewPod("web-1-a", "").StartSidecar()
 	testbed.WaitAnsweredBy(t, web.Dial(cart.IP+":50051"), cartService, "cart-1-a")
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		out, _, _ := testbed.RunCommand(t, "tls", "status", "--admin-socket", n.AdminSocket)
 		if !strings.Contains(out, "would reject its calls to "+n.API.NS+"/Deployment/cart") {
 			return fmt.Errorf("no warning in:\n%s", out)
@@ -153,7 +153,7 @@ func TestStatusWarnsOfCallsToPodIPsThatStrictModeWouldReject(t *testing.T) {
 		return nil
 	})
 	n.LabelNamespace(mtls.Strict)
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if _, err := testbed.Call(t, web.Dial(cart.IP+":50051"), cartService); !strings.Contains(fmt.Sprint(err), "strict mode") {
 			return fmt.Errorf("the call of a strict pod ends with %w", err)
 		}

@@ -18,8 +18,8 @@ import (
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // startDatabase starts a ready pod with an echo server on port 5432.
@@ -57,7 +57,7 @@ func TestDeclaredPortsAreTunneledWhateverThePodsReadiness(t *testing.T) {
 	t.Log("terminating and not ready")
 	n.API.Terminate(t, db.Pod)
 	n.API.SetReady(t, db.Pod, false)
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		if _, err := connect(t, web, cache, ""); !errors.Is(err, syscall.ECONNREFUSED) {
 			return fmt.Errorf("a Service without ready endpoints does not refuse the connection: %w", err)
 		}

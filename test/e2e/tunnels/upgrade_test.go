@@ -21,6 +21,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/internal/testing/releasetest"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/tools"
@@ -55,7 +56,7 @@ func callEachOther(t *testing.T, n *testbed.TLSNode, pods ...*testbed.TLSPod) (c
 				func() *grpc.ClientConn { return n.DialSidecar(t, from.Network, service) },
 			} {
 				var conn *grpc.ClientConn
-				harness.Eventually(t, testbed.Timeout, func() error {
+				rig.Eventually(t, testbed.Timeout, func() error {
 					conn = dial()
 					var used peer.Peer
 					_, err := testbed.Call(t, conn, cartService, grpc.Peer(&used))
@@ -82,7 +83,7 @@ func callEachOther(t *testing.T, n *testbed.TLSNode, pods ...*testbed.TLSPod) (c
 					if _, err := testbed.Call(t, fresh, cartService); err != nil {
 						t.Errorf("a new connection from %s to %s: %v", from.ID, conn.Target(), err)
 					}
-					harness.Eventually(t, testbed.Timeout, func() error {
+					rig.Eventually(t, testbed.Timeout, func() error {
 						if answered() < before+2 {
 							return fmt.Errorf("calls from %s to %s have stopped", from.ID, conn.Target())
 						}
@@ -166,7 +167,7 @@ func TestSidecarsOfBothVersionsCallEachOtherDuringAnUpgradeAndRollback(t *testin
 // half-close.
 func waitTunnelKind(t *testing.T, from, to *testbed.TLSPod, wantRaw bool) {
 	t.Helper()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		l := listen(t, to, 6000).(*net.TCPListener)
 		defer l.Close()
 		client, err := dialTCP(t, from, l.Addr().String())

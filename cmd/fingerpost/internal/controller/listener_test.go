@@ -16,6 +16,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/controller/client"
 	"github.com/fingerpost/fingerpost/internal/controller/controllertest"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -58,7 +59,7 @@ func startLimited(t *testing.T) *limited {
 			t.Error(err)
 		}
 	})
-	harness.Eventually(t, controllertest.Timeout, l.Ready)
+	rig.Eventually(t, controllertest.Timeout, l.Ready)
 	l.agentDir = c.AgentDir(c.Token(c.Pod(c.Namespace, "agent", controllertest.AgentAccount, "n1")))
 	return l
 }
@@ -72,7 +73,7 @@ func (l *limited) newAgent(t *testing.T) *client.Client {
 
 func (l *limited) waitConnections(t *testing.T, wantAgents, wantIdle int) {
 	t.Helper()
-	harness.Eventually(t, controllertest.Timeout, func() error {
+	rig.Eventually(t, controllertest.Timeout, func() error {
 		l.https.mu.Lock()
 		defer l.https.mu.Unlock()
 		// Accept takes a slot before it waits for the next connection.
@@ -105,7 +106,7 @@ func TestIdleAgentConnectionsMakeRoomForOtherAgents(t *testing.T) {
 	}
 	for range 2 { // in the second round, the agents find their connections closed
 		for _, agent := range agents {
-			harness.Eventually(t, controllertest.Timeout, func() error { return poll(t.Context(), agent) })
+			rig.Eventually(t, controllertest.Timeout, func() error { return poll(t.Context(), agent) })
 		}
 		l.callWebhook(t)
 		l.waitConnections(t, agentLimit, agentLimit)
@@ -126,7 +127,7 @@ func TestBusyAgentsDoNotStarveTheWebhook(t *testing.T) {
 		agent := l.newAgent(t)
 		busy.Go(func() { _ = poll(t.Context(), agent) }) // times out if the test is slow
 	}
-	harness.Eventually(t, controllertest.Timeout, func() error {
+	rig.Eventually(t, controllertest.Timeout, func() error {
 		if n := l.reviews.Load(); n < agentLimit {
 			return fmt.Errorf("%d requests wait for the API server", n)
 		}
@@ -143,5 +144,5 @@ func TestBusyAgentsDoNotStarveTheWebhook(t *testing.T) {
 	l.waitConnections(t, agentLimit, 0)
 
 	resume()
-	harness.Eventually(t, controllertest.Timeout, func() error { return poll(t.Context(), l.newAgent(t)) })
+	rig.Eventually(t, controllertest.Timeout, func() error { return poll(t.Context(), l.newAgent(t)) })
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -79,7 +80,7 @@ func TestNewCASignsOnlyAfterEveryAgentHasIt(t *testing.T) {
 	}
 	awaited := func(want ...string) {
 		t.Helper()
-		harness.Eventually(t, controllertest.Timeout, func() error {
+		rig.Eventually(t, controllertest.Timeout, func() error {
 			for _, running := range []*controllertest.Controller{first, second} {
 				if got := samples(t, running, "fingerpost_controller_ca_awaited_agents"); !slices.Equal(got, want) {
 					return fmt.Errorf("the CA waits for %v, want %v", got, want)

@@ -17,6 +17,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/controller"
 	"github.com/fingerpost/fingerpost/internal/controller/controllertest"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -36,11 +37,11 @@ func TestControllerNeedsOnlyTheRightsOfTheChart(t *testing.T) {
 		t.Error(err)
 	}
 	signPod(t, c, agent, c.Pod(other, "web-2", "web", "n1"))
-	harness.Eventually(t, controllertest.Timeout, func() error {
+	rig.Eventually(t, controllertest.Timeout, func() error {
 		_, err := c.Client.CoreV1().ConfigMaps(other).Get(t.Context(), protocol.CAName, metav1.GetOptions{})
 		return err
 	})
-	harness.Eventually(t, controllertest.Timeout, func() error {
+	rig.Eventually(t, controllertest.Timeout, func() error {
 		configuration, err := c.Client.AdmissionregistrationV1().MutatingWebhookConfigurations().Get(t.Context(), injection.WebhookName, metav1.GetOptions{})
 		if err != nil {
 			return err
@@ -59,7 +60,7 @@ func TestControllerNeedsOnlyTheRightsOfTheChart(t *testing.T) {
 		t.Fatal(err)
 	}
 	// The admission policy takes a moment to become active.
-	harness.Eventually(t, controllertest.Timeout, func() error {
+	rig.Eventually(t, controllertest.Timeout, func() error {
 		for _, create := range []func(metav1.ObjectMeta) error{
 			func(m metav1.ObjectMeta) error {
 				_, err := stranger.CoreV1().ConfigMaps(other).Create(t.Context(), &corev1.ConfigMap{ObjectMeta: m}, metav1.CreateOptions{})

@@ -13,7 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/fingerpost/fingerpost/test/harness"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 )
 
 // atRunTime holds the objects that agents, the controller and Helm create at run time.
@@ -111,7 +111,7 @@ func (c *cluster) installForeign() {
 		if err := c.Client.CoreV1().Namespaces().Delete(ctx, "shop", metav1.DeleteOptions{}); err != nil {
 			c.t.Error(err)
 		}
-		harness.Eventually(c.t, time.Minute, func() error {
+		rig.Eventually(c.t, time.Minute, func() error {
 			_, err := c.Client.CoreV1().Namespaces().Get(ctx, "shop", metav1.GetOptions{})
 			if err == nil {
 				return context.DeadlineExceeded

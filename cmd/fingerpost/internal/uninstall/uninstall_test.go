@@ -17,6 +17,7 @@ import (
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/uninstall"
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/testing/releasetest"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -368,7 +369,7 @@ func TestNothingIsChangedWithoutAllRights(t *testing.T) {
 		"ann": {"delete daemonsets.apps in fingerpost", "delete flowschemas.flowcontrol.apiserver.k8s.io"},
 		"bob": {"list pods", "list mutatingadmissionpolicies.admissionregistration.k8s.io"},
 	} {
-		harness.Eventually(t, time.Minute, func() error { // until the role takes effect
+		rig.Eventually(t, time.Minute, func() error { // until the role takes effect
 			out, err := c.run(t.Context(), w.record(c.configOf(user)), nil)
 			if err == nil || len(w.all) > 0 {
 				t.Fatalf("%s: %v, wrote %q\n%s", user, err, w.all, out)

@@ -13,8 +13,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/fingerpost/fingerpost/internal/annotations"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 // CartService is the gRPC service that the helpers call.
@@ -23,7 +23,7 @@ const CartService = "shop.v1.Cart"
 // WaitCode waits until a pod's call to [CartService] ends with the code, and returns the message.
 func WaitCode(t *testing.T, from *testbed.TLSPod, want codes.Code) (message string) {
 	t.Helper()
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		_, err := testbed.Call(t, from.Sidecar.Conn, CartService)
 		message = status.Convert(err).Message()
 		if status.Code(err) != want {

@@ -20,6 +20,7 @@ import (
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/controller/ca"
 	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
@@ -73,7 +74,7 @@ func (w *world) setBundle(text string) {
 // wait blocks until a namespace's ConfigMap contains the text.
 func (w *world) wait(namespace, text string) {
 	w.t.Helper()
-	harness.Eventually(w.t, timeout, func() error {
+	rig.Eventually(w.t, timeout, func() error {
 		m, err := w.Client.CoreV1().ConfigMaps(namespace).Get(w.t.Context(), protocol.CAName, metav1.GetOptions{})
 		if err != nil {
 			return err
@@ -107,7 +108,7 @@ func TestEveryNamespaceHasThePresentCAs(t *testing.T) {
 	}
 	w.wait(b, "two")
 	for _, p := range w.publishers {
-		harness.Eventually(t, timeout, func() error {
+		rig.Eventually(t, timeout, func() error {
 			if current, outdated := p.Counts(); current < 2 || outdated != 0 {
 				return fmt.Errorf("%d namespaces have the CAs and %d have not", current, outdated)
 			}

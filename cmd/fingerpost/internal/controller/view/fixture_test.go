@@ -27,6 +27,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/controller/controllertest"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
@@ -159,7 +160,7 @@ func (w *world) connectAPIService() {
 	name := view.Version + "." + view.Group
 	_, err = apis.Patch(ctx, name, types.MergePatchType, fmt.Appendf(nil, `{"spec": {"service": {"port": %s}}}`, port), metav1.PatchOptions{})
 	must(t, err)
-	harness.Eventually(t, testbed.Timeout, func() error {
+	rig.Eventually(t, testbed.Timeout, func() error {
 		s, err := apis.Get(ctx, name, metav1.GetOptions{})
 		if err != nil {
 			return err
