@@ -3,12 +3,10 @@
 package e2e_test
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -69,8 +67,8 @@ func (s *smoke) install(t *testing.T) {
 	installChart(t)
 	checkInjectionMethod(t)
 	waitConsistent(t)
-	for caller, answers := range sampleCart(t, callers, s.scenario.start) {
-		if len(answers) != 1 {
+	for caller := range names(t, callers) {
+		if answers := sampleCart(t, caller, s.scenario.start); len(answers) != 1 {
 			t.Errorf("%s has no sidecar, but its calls reached %v, want one pod", caller, answers)
 		}
 	}
@@ -158,64 +156,4 @@ func checkInjectionMethod(t *testing.T) {
 	if hasWebhook == hasPolicies {
 		t.Errorf("the webhook is installed: %v; the cluster has mutating admission policies: %v", hasWebhook, hasPolicies)
 	}
-}
-
-// checkBalanced checks that the agents converge, and that each caller gives each pod of cart at least half of an even
-// share of its calls.
-func checkBalanced(t *testing.T) {
-	t.Helper()
-	since := time.Now()
-	waitConsistent(t)
-	checkBalancedSince(t, callers, since)
-}
-
-// checkBalancedSince checks the shares of the calls that the pods with a label have made since a time.
-func checkBalancedSince(t *testing.T, label string, since time.Time) {
-	t.Helper()
-	servers := names(t, "app=cart")
-	for caller, answers := range sampleCart(t, label, since) {
-		t.Logf("%s: %v", caller, answers)
-		for server := range servers {
-			if answers[server] < sum(answers)/int64(len(servers))/2 {
-				weights, _ := hostProgram(t, "explain", "pod", "-n", shop, server)
-				t.Errorf("%s sent only %d of %d calls to %s:\n%s", caller, answers[server], sum(answers), server, weights)
-			}
-		}
-	}
-}
-
-// sampleCart waits until each caller has made enough calls to cart since a time, and counts them by caller and server.
-func sampleCart(t *testing.T, label string, since time.Time) map[string]map[string]int64 {
-	t.Helper()
-	const enough = 200 // half of an even share is then five standard deviations from the mean
-	byCaller := map[string]map[string]int64{}
-	for caller := range names(t, label) {
-		eventually(t, waitTimeout, func() error {
-			list, err := tallies(t, caller, since)
-			if len(list) == 0 {
-				return fmt.Errorf("%s has not reported: %v", caller, err)
-			}
-			answers := map[string]int64{}
-			for target, servers := range list[len(list)-1].Tally.Answers {
-				for server, n := range servers {
-					if n -= list[0].Tally.Answers[target][server]; n > 0 && strings.Contains(target, cartHost) {
-						answers[server] += n
-					}
-				}
-			}
-			if sum(answers) < enough {
-				return fmt.Errorf("%s has made only %d calls", caller, sum(answers))
-			}
-			byCaller[caller] = answers
-			return nil
-		})
-	}
-	return byCaller
-}
-
-func sum(counts map[string]int64) (total int64) {
-	for _, n := range counts {
-		total += n
-	}
-	return total
 }

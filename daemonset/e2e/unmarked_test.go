@@ -4,7 +4,6 @@ package e2e_test
 
 import (
 	"fmt"
-	"strings"
 	"testing"
 	"time"
 )
@@ -25,36 +24,20 @@ func TestUnnamedPortIsBalanced(t *testing.T) {
 	waitCalling(t, callers)
 	since := time.Now()
 	took := eventually(t, waitTimeout, func() error {
-		for caller, answers := range sampleCart(t, callers, since) {
-			if len(answers) < 3 {
+		for caller := range names(t, callers) {
+			if answers := sampleCart(t, caller, since); len(answers) < 3 {
 				return fmt.Errorf("%s has reached only %v", caller, answers)
 			}
 		}
 		return nil
 	})
 	t.Logf("every caller had reached all pods %v after the rollout", took)
-	waitFullWeights(t)
 	checkBalancedSince(t, callers, time.Now())
 
 	// New pods need no reset.
 	s := watch(t, callers)
 	restartCallers(t, s)
-	waitFullWeights(t)
 	checkBalancedSince(t, callers, time.Now())
 	checkLossless(t, "new callers", s.end(t), nil)
 	removeAll(t)
-}
-
-// waitFullWeights waits until no cart pod has a reduced weight. All nodes share the machine, so a rollout can starve a
-// server of CPU time, and callers then rightly avoid it.
-func waitFullWeights(t *testing.T) {
-	t.Helper()
-	took := eventually(t, waitTimeout, func() error {
-		out, err := hostProgram(t, "top", "-n", shop, "--by", "pod", "--watch=false")
-		if err != nil || strings.Count(out, " healthy") != 3 {
-			return fmt.Errorf("want three healthy pods: %v\n%s", err, out)
-		}
-		return nil
-	})
-	t.Logf("all pods had their full weight after %v", took)
 }
