@@ -50,3 +50,6 @@ func (r *Redirector) RenewedBefore(ago time.Duration) error { return r.renewAt(-
 
 // Exit makes the programs behave as if this process had exited.
 func (r *Redirector) Exit() error { return r.maps[redirectMapPresence].Delete(uint32(0)) }
+
+// KeepPlaintextSidecars is the step of [Uninstall] that selects the sidecars that keep the programs.
+var KeepPlaintextSidecars = keepPlaintextSidecars

@@ -58,6 +58,20 @@ func TestOnlyTheHopToTheApplicationHasALoopbackSource(t *testing.T) {
 	}
 }
 
+// An uninstallation leaves the connect programs on sidecars, but removes the programs that hide the loopback source.
+func TestHopHasNoLoopbackSourceAfterAnUninstall(t *testing.T) {
+	n := newNode(t)
+	p := n.podWithTLS(n.open())
+	app := netip.AddrPortFrom(podAddrs[0], 5432)
+	p.listen(app.String(), "application")
+	if source := p.sourceOf(15001, app); !source.IsLoopback() {
+		t.Fatalf("before the uninstallation, the sidecar connects from %s", source)
+	}
+	_, err := redirect.KeepPlaintextSidecars(n.options.Dir)
+	must(t, err)
+	same(t, p.sourceOf(15001, app).String(), podAddrs[0].String())
+}
+
 func TestApplicationSeesThePodsAddressAsItsPeerEvenAfterARollback(t *testing.T) {
 	n := newNode(t)
 	r := n.open()

@@ -307,6 +307,9 @@ func Pinned(dir string) bool {
 // Uninstall detaches the programs pinned in dir ([DefaultDir] if empty), removes the directory with its contents, and
 // returns the removed paths. If another process is using the directory, it returns an [Unavailable] with the reason
 // [Busy], unless force is set. It is safe to retry after an error.
+//
+// Running sidecars keep their fallback to the original destination until they exit, if the caller has CAP_SYS_ADMIN and
+// sees their processes.
 func Uninstall(dir string, force bool) (removed []string, err error) {
 	if dir == "" {
 		dir = DefaultDir
@@ -328,6 +331,8 @@ func Uninstall(dir string, force bool) (removed []string, err error) {
 		}
 		defer lock.Close()
 	}
+	// This must not prevent the removal. A sidecar whose fallback fails makes its application reconnect directly.
+	_ = keepFallback(dir)
 	// Detach in reverse order, so that no connection is redirected without the getpeername programs.
 	for _, h := range slices.Backward(hooks) {
 		path := filepath.Join(dir, h.name)

@@ -194,8 +194,9 @@ the same path flags as to the agent. The command is idempotent.
 
 Removing eBPF programs and maps requires CAP_BPF and CAP_NET_ADMIN. Connections
 that are already redirected keep using their sidecar; new connections go directly
-to their destination. The directory of the ADS socket is kept, because running
-pods mount it and would find a future agent's socket there.
+to their destination. With CAP_SYS_ADMIN, running sidecars keep the programs of
+their ClusterIP fallback until they exit. The directory of the ADS socket is kept,
+because running pods mount it and would find a future agent's socket there.
 
 Nothing is removed while an agent is running, unless you pass --force. Delete the
 DaemonSet first.`,

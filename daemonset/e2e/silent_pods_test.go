@@ -9,10 +9,6 @@ import (
 	"time"
 )
 
-// addPreStop prepares the servers for the uninstallation, after which clients reconnect directly. Without a delay, kube-proxy
-// can send any such client to a deleted pod, where gRPC waits for 20 seconds.
-const addPreStop = `{"spec":{"template":{"spec":{"containers":[{"name":"cart","lifecycle":{"preStop":{"sleep":{"seconds":3}}}}]}}}}`
-
 // The addresses of deleted pods drop packets on kind, and no agent tells the sidecars that the pods are gone. The
 // tutorial's client is sequential, and the other client's deadline is no longer than the connect timeout.
 func TestClientsSettleAfterARolloutWithoutAgents(t *testing.T) {
@@ -35,13 +31,13 @@ func TestClientsSettleAfterARolloutWithoutAgents(t *testing.T) {
 		waitTutorialBalanced(t)
 		scheduleAgents(t, `"true"`)
 		kubectl(t, "-n", agents, "wait", "--for=delete", "pods", "-l", agentLabel, "--timeout", waitTimeout.String())
-		checkSettledAfterRollout(t, "patch", "deployment/cart", "-p", addPreStop)
+		checkSettledAfterRollout(t)
 	})
 	scheduleAgents(t, "null")
 	t.Run("Uninstalled", func(t *testing.T) {
 		waitTutorialBalanced(t)
 		uninstallCluster(t)
-		checkSettledAfterRollout(t, "rollout", "restart", "deployment/cart")
+		checkSettledAfterRollout(t)
 	})
 }
 
@@ -65,11 +61,11 @@ func waitTutorialBalanced(t *testing.T) {
 	})
 }
 
-// checkSettledAfterRollout replaces all servers with a kubectl command, and checks that no call fails from 15 seconds later.
-func checkSettledAfterRollout(t *testing.T, command ...string) {
+// checkSettledAfterRollout replaces all servers, and checks that no call fails from 15 seconds later.
+func checkSettledAfterRollout(t *testing.T) {
 	const settleTime, watchTime = 15 * time.Second, 70 * time.Second // longer than an ejection
 	began, gone := time.Now(), names(t, "app=cart")
-	kubectl(t, append([]string{"-n", shop}, command...)...)
+	kubectl(t, "-n", shop, "rollout", "restart", "deployment/cart")
 	rolledOut(t, shop, "deployment/cart")
 	wait(t, settleTime)
 	hasty := watch(t, "app=hasty")

@@ -18,9 +18,9 @@ type Mount struct {
 	HasCPU bool
 }
 
-// Mounts returns the cgroup mounts of this process.
+// Mounts returns the cgroup mounts of this thread, which may have entered another mount namespace.
 func Mounts() ([]Mount, error) {
-	f, err := os.Open("/proc/self/mountinfo")
+	f, err := os.Open("/proc/thread-self/mountinfo")
 	if err != nil {
 		return nil, err
 	}

@@ -6,12 +6,15 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/link"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/status"
@@ -21,10 +24,38 @@ import (
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 )
 
+func uninstallArgs(n *testbed.RedirectNode) []string {
+	return []string{"uninstall", "--ads-socket", n.ADSSocket, "--admin-socket", n.AdminSocket, "--state-dir", "", "--redirect-dir", n.PinDir}
+}
+
 // uninstall runs "fingerpost uninstall" on the node.
 func uninstall(n *testbed.RedirectNode) (stdout, stderr string, code int) {
 	n.T.Helper()
-	return testbed.RunCommand(n.T, "uninstall", "--ads-socket", n.ADSSocket, "--admin-socket", n.AdminSocket, "--state-dir", "", "--redirect-dir", n.PinDir)
+	return testbed.RunCommand(n.T, uninstallArgs(n)...)
+}
+
+// uninstallUnshared runs "fingerpost uninstall" in the new namespaces that the flags of unshare select.
+func uninstallUnshared(n *testbed.RedirectNode, flags ...string) {
+	n.T.Helper()
+	args := slices.Concat(flags, []string{testbed.Program}, uninstallArgs(n))
+	if out, err := exec.CommandContext(n.T.Context(), rig.Program(n.T, "unshare"), args...).CombinedOutput(); err != nil {
+		n.T.Fatalf("%v: %s", err, out)
+	}
+}
+
+// attachedPrograms returns the programs of one type that are attached directly to a cgroup.
+func attachedPrograms(t *testing.T, cgroup string, at ebpf.AttachType) []link.AttachedProgram {
+	t.Helper()
+	dir, err := os.Open(cgroup)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer dir.Close()
+	result, err := link.QueryPrograms(link.QueryOptions{Target: int(dir.Fd()), Attach: at})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return result.Programs
 }
 
 // "fingerpost uninstall" refuses to run while an agent does. After that it removes all pins and
@@ -53,21 +84,73 @@ func TestUninstallRemovesRedirection(t *testing.T) {
 	if _, err := os.Stat(n.PinDir); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the pins still exist: %v", err)
 	}
-	dir, err := os.Open(n.PodsCgroup)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer dir.Close()
 	for _, at := range []ebpf.AttachType{ebpf.AttachCGroupInet4Connect, ebpf.AttachCGroupInet6Connect, ebpf.AttachCgroupInet4GetPeername, ebpf.AttachCgroupInet6GetPeername} {
-		if res, err := link.QueryPrograms(link.QueryOptions{Target: int(dir.Fd()), Attach: at}); err != nil || len(res.Programs) != 0 {
-			t.Errorf("%s: %+v, %v", at, res, err)
+		if programs := attachedPrograms(t, n.PodsCgroup, at); len(programs) != 0 {
+			t.Errorf("%s: %+v", at, programs)
 		}
 	}
 	testbed.CheckStreamStays(t, stream, "canary-1-a")
 	WaitAnsweredBy(one, "10.96.0.10:80", "shop.Users", "directly")
 }
 
-// Without the eBPF programs, a sidecar cannot reach the original destination of an open connection.
+// A sidecar without an agent uses the ClusterIP as soon as it loses a connection to a pod.
+func TestOpenConnectionsLoseNoCallAfterUninstall(t *testing.T) {
+	for name, flags := range map[string][]string{"host": nil, "cgroup namespace": {"--cgroup"}} {
+		t.Run(name, func(t *testing.T) {
+			o := newOutage(t)
+			stopping := o.StartHostServer("users-1-b", "10.77.5.2:50051", "shop.Users")
+			addrs := o.addService("users", o.listenGRPC, o.users, o.Add(testbed.NewPod("users-1-b", "10.77.5.2", 50051)))
+			a := o.StartRedirectingAgent()
+			o.StartSidecar()
+			var conns []*grpc.ClientConn
+			for _, addr := range addrs {
+				conn := o.Dial(addr, "users")
+				testbed.WaitAnsweredBy(t, conn, "shop.Users", "users-1-a", "users-1-b")
+				conns = append(conns, conn)
+			}
+			a.Stop()
+			uninstallUnshared(o.RedirectNode, flags...)
+			for _, conn := range conns {
+				testbed.WaitAnsweredBy(t, conn, "shop.Users", "users-1-a", "users-1-b")
+			}
+			stopping.GracefulStop()
+			for _, conn := range conns {
+				rig.Until(t, testbed.Timeout, "a call to the ClusterIP", func() bool {
+					server, err := testbed.Call(t, conn, "shop.Users")
+					if err != nil {
+						t.Fatalf("a call to %s failed: %v", conn.Target(), err)
+					}
+					return server == kubeProxy
+				})
+			}
+			checkProgramsEndWithSidecar(t, o.Caller)
+		})
+	}
+}
+
+// checkProgramsEndWithSidecar replaces a sidecar's cgroup, and checks that the kernel frees the connect program in it.
+func checkProgramsEndWithSidecar(t *testing.T, c *testbed.Caller) {
+	t.Helper()
+	programs := attachedPrograms(t, c.Cgroup, ebpf.AttachCGroupInet4Connect)
+	if len(programs) != 1 {
+		t.Fatalf("the sidecar's cgroup has the programs %v", programs)
+	}
+	c.Envoy.Stop()
+	rig.Eventually(t, testbed.Timeout, func() error { return os.Remove(c.Cgroup) })
+	if err := os.Mkdir(c.Cgroup, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	rig.Until(t, 3*testbed.Timeout, "the program is freed", func() bool { // the kernel may keep closed sockets for a minute
+		program, err := ebpf.NewProgramFromID(programs[0].ID)
+		if err == nil {
+			program.Close()
+		}
+		return errors.Is(err, os.ErrNotExist)
+	})
+}
+
+// An uninstallation that sees no sidecar leaves it no eBPF program, without which it cannot reach the original destination
+// of an open connection.
 func TestFallbackConnectionsReconnectAfterUninstall(t *testing.T) {
 	o := newOutage(t)
 	addr := o.addService("users", o.listenGRPC, o.users)[0]
@@ -83,8 +166,9 @@ func TestFallbackConnectionsReconnectAfterUninstall(t *testing.T) {
 		return nil
 	})
 	a.Stop()
-	if out, errs, code := uninstall(o.RedirectNode); code != 0 {
-		t.Fatalf("exit %d, %s%s", code, out, errs)
+	uninstallUnshared(o.RedirectNode, "--pid", "--fork", "--mount-proc")
+	if programs := attachedPrograms(t, o.Cgroup, ebpf.AttachCGroupInet4Connect); len(programs) != 0 {
+		t.Fatalf("the sidecar has the programs %v", programs)
 	}
 	testbed.WaitAnsweredBy(t, conn, "shop.Users", kubeProxy)
 }

@@ -20,7 +20,7 @@ import (
 // for the call metrics.
 //
 // A call's third attempt drains the application's connection, so that the kernel decides again where it goes. The
-// original destination stays unreachable if the eBPF programs were removed, as by an uninstallation.
+// original destination stays unreachable if the sidecar has lost the eBPF programs.
 const (
 	originalTag  = "%DYNAMIC_METADATA(fingerpost:original)%"
 	originalCode = `function envoy_on_request(call)
