@@ -169,8 +169,11 @@ func addUpstreamLua(options *upstreamv3.HttpProtocolOptions, code string) {
 	addUpstreamFilter(options, upstreamLua(code))
 }
 
+// upstreamLuaFilter is the name of an [upstreamLua] filter, and of the route metadata that its code can read.
+const upstreamLuaFilter = "envoy.filters.http.lua"
+
 func upstreamLua(code string) *hcmv3.HttpFilter {
-	return httpFilter("envoy.filters.http.lua", &luav3.Lua{DefaultSourceCode: inline(code)})
+	return httpFilter(upstreamLuaFilter, &luav3.Lua{DefaultSourceCode: inline(code)})
 }
 
 func addUpstreamFilter(options *upstreamv3.HttpProtocolOptions, filter *hcmv3.HttpFilter) {

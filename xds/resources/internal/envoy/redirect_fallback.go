@@ -67,7 +67,7 @@ func addFallbackRoutes(table *routev3.RouteConfiguration, routed int, code strin
 		for _, usual := range host.GetRoutes() {
 			r := proto.CloneOf(usual)
 			r.GetRoute().ClusterSpecifier = specifier
-			routes = append(routes, onlyForFallback(r), usual)
+			routes = append(routes, withLastAttempt(onlyForFallback(r)), usual)
 		}
 		host.Routes = routes
 	}
@@ -76,7 +76,7 @@ func addFallbackRoutes(table *routev3.RouteConfiguration, routed int, code strin
 func fallbackRoute(code string, shared bool) *routev3.Route {
 	r := luaRoute(redirectRoute, fmt.Sprintf("local SHARED, ORIGINAL, ORIGINAL_GRPC = %t, %q, %q\n%s%s",
 		shared, clustername.Original, clustername.OriginalGRPC, code, fallbackCode))
-	return onlyForFallback(r)
+	return withLastAttempt(onlyForFallback(r))
 }
 
 // onlyForFallback restricts a route to sidecars without a lease, and to connections with an original address. After a

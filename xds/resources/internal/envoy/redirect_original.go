@@ -5,10 +5,13 @@ import (
 	"time"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	statev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/common/set_filter_state/v3"
 	setstatev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/set_filter_state/v3"
 	upstreamv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/upstreams/http/v3"
+	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
@@ -19,8 +22,9 @@ import (
 // The name of an original cluster does not identify a call's destination, so the cluster records the redirect address
 // for the call metrics.
 //
-// A call's third attempt drains the application's connection, so that the kernel decides again where it goes. The
-// original destination stays unreachable if the sidecar has lost the eBPF programs.
+// A call's last attempt drains the application's connection, so that the kernel decides again where it goes. The
+// original destination stays unreachable if the sidecar has lost the eBPF programs. Without [withLastAttempt], the third
+// attempt does so.
 const (
 	originalTag  = "%DYNAMIC_METADATA(fingerpost:original)%"
 	originalCode = `function envoy_on_request(call)
@@ -29,11 +33,20 @@ const (
   local attempt = ((metadata:get("fingerpost") or {}).attempt or 0) + 1
   metadata:set("fingerpost", "attempt", attempt)
   metadata:set("fingerpost", "original", "` + callstats.OriginalMark + `" .. info:downstreamLocalAddress())
-  if attempt >= 3 then
+  if attempt >= (call:metadata():get("last_attempt") or 3) then
     info:drainConnectionUponCompletion()
   end
 end`
 )
+
+// withLastAttempt tells [originalCode] how many attempts a route's calls have. Earlier attempts can fail because kube-proxy
+// still connects to a stopped pod. After an uninstallation, the application would reconnect to that pod without a sidecar.
+func withLastAttempt(r *routev3.Route) *routev3.Route {
+	attempts := r.GetRoute().GetRetryPolicy().GetNumRetries().GetValue() + 1
+	fields := &structpb.Struct{Fields: map[string]*structpb.Value{"last_attempt": structpb.NewNumberValue(float64(attempts))}}
+	r.Metadata = &corev3.Metadata{FilterMetadata: map[string]*structpb.Struct{upstreamLuaFilter: fields}}
+	return r
+}
 
 // OriginalClusters returns the clusters that connect to the original destination of a redirected connection, in
 // plaintext. The sidecar does not know that address, so the kernel restores it; see [redirection.OriginalPort].

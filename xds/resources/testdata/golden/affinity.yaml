@@ -204,7 +204,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect+permissive]
-digest: "UekE6gKRTDg"
+digest: "PgJJvsvduM8"
 like: "capture/000005d9/4 for v4+redirect+permissive in defaults"
 ---
 rds: "egress"

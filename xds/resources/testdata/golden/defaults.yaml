@@ -175,7 +175,7 @@ except: {name: backend/shop/cart/80/shop.Cart}
 ---
 cds: "original"
 clients: [v5+redirect]
-digest: "NCVLKYHTMkI"
+digest: "C5QdGTJG8tI"
 like: "at/cart:80/ for v4+redirect+permissive in defaults"
 except:
   name: original
@@ -203,7 +203,7 @@ except:
                   local attempt = ((metadata:get("fingerpost") or {}).attempt or 0) + 1
                   metadata:set("fingerpost", "attempt", attempt)
                   metadata:set("fingerpost", "original", ",@" .. info:downstreamLocalAddress())
-                  if attempt >= 3 then
+                  if attempt >= (call:metadata():get("last_attempt") or 3) then
                     info:drainConnectionUponCompletion()
                   end
                 end
@@ -212,7 +212,7 @@ except:
 ---
 cds: "original-grpc"
 clients: [v5+redirect]
-digest: "XWK4OWMj4xs"
+digest: "ZTNORmEMItI"
 like: "original for v5+redirect in defaults"
 except:
   name: original-grpc
@@ -553,7 +553,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect, v5+redirect]
-digest: "oJrU0UHyx_k"
+digest: "362bnr-V5nY"
 like: "capture/000005d9 for v3+redirect in defaults"
 except:
   name: capture/000005d9/4
@@ -631,6 +631,7 @@ except:
           match:
             filter_state: [{key: envoy.network.transport_socket.original_dst_address, string_match: {contains: ':'}}]
             runtime_fraction: {default_value: {}, runtime_key: fingerpost.fallback}
+          metadata: {filter_metadata: {envoy.filters.http.lua: {last_attempt: 8}}}
           route:
             inline_cluster_specifier_plugin:
               extension:
@@ -670,6 +671,7 @@ except:
           match:
             filter_state: [{key: envoy.network.transport_socket.original_dst_address, string_match: {contains: ':'}}]
             runtime_fraction: {default_value: {}, runtime_key: fingerpost.fallback}
+          metadata: {filter_metadata: {envoy.filters.http.lua: {last_attempt: 8}}}
           route:
             inline_cluster_specifier_plugin:
               extension:
@@ -725,7 +727,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect+permissive, v5+redirect+permissive]
-digest: "UekE6gKRTDg"
+digest: "PgJJvsvduM8"
 like: "capture/000005d9/4 for v4+redirect in defaults"
 except:
   response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]

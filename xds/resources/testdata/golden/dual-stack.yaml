@@ -89,7 +89,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect]
-digest: "XyVIhC_Xm4U"
+digest: "2H8RGULVAck"
 like: "capture/000005d9/4 for v4+redirect in defaults"
 except:
   virtual_hosts:

@@ -253,7 +253,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect]
-digest: "EPsxVfZpUyE"
+digest: "Yc6Uvf9foIc"
 like: "capture/000005d9/4 for v4+redirect in defaults"
 except:
   cluster_specifier_plugins:
@@ -384,6 +384,7 @@ except:
             filter_state: [{key: envoy.network.transport_socket.original_dst_address, string_match: {contains: ':'}}]
             path: /shop.Cart/Get
             runtime_fraction: {default_value: {}, runtime_key: fingerpost.fallback}
+          metadata: {filter_metadata: {envoy.filters.http.lua: {last_attempt: 3}}}
           route:
             cluster_specifier_plugin: fallback
             hedge_policy: {hedge_on_per_try_timeout: true}
@@ -448,6 +449,7 @@ except:
               - {name: ':method', string_match: {safe_regex: {regex: GET|HEAD|OPTIONS}}}
             prefix: /
             runtime_fraction: {default_value: {}, runtime_key: fingerpost.fallback}
+          metadata: {filter_metadata: {envoy.filters.http.lua: {last_attempt: 8}}}
           request_headers_to_add: [{header: {key: x-envoy-retry-on, value: reset}}]
           route:
             cluster_specifier_plugin: fallback
@@ -471,6 +473,7 @@ except:
             filter_state: [{key: envoy.network.transport_socket.original_dst_address, string_match: {contains: ':'}}]
             prefix: /
             runtime_fraction: {default_value: {}, runtime_key: fingerpost.fallback}
+          metadata: {filter_metadata: {envoy.filters.http.lua: {last_attempt: 8}}}
           route:
             cluster_specifier_plugin: fallback
             idle_timeout: 0s
@@ -545,7 +548,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect+permissive]
-digest: "zbQiv2NjS10"
+digest: "H9v2L61Kfgs"
 like: "capture/000005d9/4 for v4+redirect in hedging"
 except:
   response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]

@@ -1677,7 +1677,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+ipv6+redirect+strict, v4+redirect+strict+envoy-1.39]
-digest: "UekE6gKRTDg"
+digest: "PgJJvsvduM8"
 like: "capture/000005d9/4 for v4+redirect+permissive in defaults"
 ---
 rds: "egress"

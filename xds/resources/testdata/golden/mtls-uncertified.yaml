@@ -124,7 +124,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect+permissive, v4+redirect+strict]
-digest: "9AXoMdLBDd4"
+digest: "E_6rbLhn3io"
 like: "capture/000005d9/4 for v4+redirect+permissive in defaults"
 except:
   virtual_hosts:

@@ -52,7 +52,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect]
-digest: "FCMYMXFJKFk"
+digest: "V-W6irll-aA"
 like: "capture/000005d9/4 for v4+redirect in defaults"
 except:
   virtual_hosts:

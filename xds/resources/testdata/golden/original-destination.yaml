@@ -2,12 +2,12 @@
 ---
 cds: "original"
 clients: [v5+redirect]
-digest: "NCVLKYHTMkI"
+digest: "C5QdGTJG8tI"
 like: "original for v5+redirect in defaults"
 ---
 cds: "original-grpc"
 clients: [v5+redirect]
-digest: "XWK4OWMj4xs"
+digest: "ZTNORmEMItI"
 like: "original-grpc for v5+redirect in defaults"
 ---
 lds: "capture"
@@ -1073,7 +1073,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [v5+redirect]
-digest: "oJrU0UHyx_k"
+digest: "362bnr-V5nY"
 like: "capture/000005d9/4 for v4+redirect in defaults"
 ---
 rds: "egress"

@@ -57,7 +57,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [v5+redirect+strict]
-digest: "UekE6gKRTDg"
+digest: "PgJJvsvduM8"
 like: "capture/000005d9/4 for v4+redirect+permissive in defaults"
 ---
 rds: "egress"

@@ -203,7 +203,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect]
-digest: "XB9pMDUKCr0"
+digest: "dUiW2F2Ub4E"
 like: "capture/000005d9/4 for v4+redirect in defaults"
 except:
   cluster_specifier_plugins:
@@ -337,6 +337,7 @@ except:
               - {name: ':method', string_match: {safe_regex: {regex: GET|HEAD|OPTIONS}}}
             prefix: /
             runtime_fraction: {default_value: {}, runtime_key: fingerpost.fallback}
+          metadata: {filter_metadata: {envoy.filters.http.lua: {last_attempt: 8}}}
           request_headers_to_add: [{header: {key: x-envoy-retry-on, value: reset}}]
           route:
             cluster_specifier_plugin: fallback
@@ -360,6 +361,7 @@ except:
             filter_state: [{key: envoy.network.transport_socket.original_dst_address, string_match: {contains: ':'}}]
             prefix: /
             runtime_fraction: {default_value: {}, runtime_key: fingerpost.fallback}
+          metadata: {filter_metadata: {envoy.filters.http.lua: {last_attempt: 8}}}
           route:
             cluster_specifier_plugin: fallback
             idle_timeout: 0s

@@ -147,12 +147,12 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect]
-digest: "oJrU0UHyx_k"
+digest: "362bnr-V5nY"
 like: "capture/000005d9/4 for v4+redirect in defaults"
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect+permissive, v4+redirect+uncertified, v4+redirect+strict]
-digest: "UekE6gKRTDg"
+digest: "PgJJvsvduM8"
 like: "capture/000005d9/4 for v4+redirect+permissive in defaults"
 ---
 rds: "egress"

@@ -371,7 +371,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect]
-digest: "hRtA2494qiM"
+digest: "GiW_SnmfGN4"
 like: "capture/000005d9/4 for v4+redirect in defaults"
 except:
   virtual_hosts:
@@ -490,7 +490,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [v4+redirect+permissive]
-digest: "y4sFDhyeHHU"
+digest: "C0H9dKzAAW4"
 like: "capture/000005d9/4 for v4+redirect in weighted-routes"
 except:
   response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]
