@@ -7,6 +7,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+
+	"github.com/fingerpost/fingerpost/tools"
 )
 
 // cost compares sidecars, with and without mTLS, to minimal Envoys and a direct call. It requires root, a controller
@@ -55,7 +57,22 @@ func (r *runner) measureInTest(ctx context.Context, test string, flags ...string
 	return r.measureInPackage(ctx, "test/e2e/costs", test, flags...)
 }
 
+// baselineReleases has the release that each test runs. The tests have their own network namespace, in which they cannot
+// download its modules.
+var baselineReleases = map[string]string{
+	"TestIdleCost":          tools.SecondRelease,
+	"TestLeaseCost":         tools.ThirdRelease,
+	"TestRolloutCost":       tools.FourthRelease,
+	"TestReleaseCost":       tools.LatestRelease,
+	"TestReleaseTunnelCost": tools.LatestRelease,
+}
+
 func (r *runner) measureInPackage(ctx context.Context, dir, test string, flags ...string) (map[string]float64, error) {
+	if commit, ok := baselineReleases[test]; ok {
+		if _, err := tools.Release(ctx, commit); err != nil {
+			return nil, err
+		}
+	}
 	file := filepath.Join(r.dir, test+".json")
 	args := []string{
 		"test", "-tags", "grpcnotrace,integration", "-count", "1", "-run", "^" + test + "$",

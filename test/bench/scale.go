@@ -8,8 +8,6 @@ import (
 	"slices"
 
 	"golang.org/x/sync/errgroup"
-
-	"github.com/fingerpost/fingerpost/tools"
 )
 
 // scale measures an agent with redirection, routes and call metrics in large and old clusters, against small and new ones.
@@ -111,9 +109,6 @@ func (r *runner) runScaleTests(ctx context.Context, prefix string, tests []scale
 }
 
 func runScale(ctx context.Context, r *runner) ([]result, error) {
-	if _, err := tools.Release(ctx, tools.FourthRelease); err != nil { // the tests cannot download its modules
-		return nil, err
-	}
 	timed, timedErr := r.runScaleTests(ctx, "scale/", timedTests, 1)
 	counted, err := r.runScaleTests(ctx, "scale/", countingTests, len(countingTests))
 	return append(timed, counted...), errors.Join(timedErr, err)
