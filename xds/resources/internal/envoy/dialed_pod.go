@@ -48,8 +48,13 @@ func addClosingCode(table *routev3.RouteConfiguration) {
 
 // setClosing sets a route's metadata for [closingCode].
 func setClosing(r *routev3.Route, key, value string) *routev3.Route {
-	fields := &structpb.Struct{Fields: map[string]*structpb.Value{key: structpb.NewStringValue(value)}}
-	r.Metadata = &corev3.Metadata{FilterMetadata: map[string]*structpb.Struct{closingFilter: fields}}
+	return setLuaMetadata(r, closingFilter, key, structpb.NewStringValue(value))
+}
+
+// setLuaMetadata replaces a route's metadata with one value for the code of a Lua filter.
+func setLuaMetadata(r *routev3.Route, filter, key string, value *structpb.Value) *routev3.Route {
+	fields := &structpb.Struct{Fields: map[string]*structpb.Value{key: value}}
+	r.Metadata = &corev3.Metadata{FilterMetadata: map[string]*structpb.Struct{filter: fields}}
 	return r
 }
 

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
-	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	statev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/common/set_filter_state/v3"
@@ -43,9 +42,7 @@ end`
 // still connects to a stopped pod. After an uninstallation, the application would reconnect to that pod without a sidecar.
 func withLastAttempt(r *routev3.Route) *routev3.Route {
 	attempts := r.GetRoute().GetRetryPolicy().GetNumRetries().GetValue() + 1
-	fields := &structpb.Struct{Fields: map[string]*structpb.Value{"last_attempt": structpb.NewNumberValue(float64(attempts))}}
-	r.Metadata = &corev3.Metadata{FilterMetadata: map[string]*structpb.Struct{upstreamLuaFilter: fields}}
-	return r
+	return setLuaMetadata(r, upstreamLuaFilter, "last_attempt", structpb.NewNumberValue(float64(attempts)))
 }
 
 // OriginalClusters returns the clusters that connect to the original destination of a redirected connection, in

@@ -74,7 +74,7 @@ end`
 // of all clusters, and UPSTREAM_HOSTS_ATTEMPTED has only the last attempt of an HTTP request (verified with Envoy 1.40).
 func listAttempts(options *upstreamv3.HttpProtocolOptions) {
 	lua := &luav3.Lua{DefaultSourceCode: inline(appendAttempt), ClearRouteCache: no()}
-	addUpstreamFilter(options, httpFilter("envoy.filters.http.lua", lua))
+	addUpstreamFilter(options, httpFilter(upstreamLuaFilter, lua))
 	addUpstreamFilter(options, upstreamFilters(overwriteHeader(attemptHeader, "%UPSTREAM_HOST%"))[0])
 }
 
