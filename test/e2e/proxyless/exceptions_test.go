@@ -16,13 +16,29 @@ import (
 // longPick matches grpc-js's error for a call that got no pod, or got one only when a later update had come.
 var longPick = regexp.MustCompile(`Waiting for LB pick|LB pick: \d\d+\.\d+s`)
 
+// refusedWrite is grpc-js's error for a call that it had not sent yet when its connection got a GOAWAY.
+const refusedWrite = "Write error: Stream closed with error code NGHTTP2_REFUSED_STREAM"
+
 // exceptionFor returns the name of the exception that allows a failed call, or "".
 func exceptionFor(h *history, f result) string {
 	waitedInVain := f.Code == codes.DeadlineExceeded && longPick.MatchString(f.Text)
 	if waitedInVain && h.mayWaitForRing(f.step) {
 		return "a changed ring of grpc-js leaves a call waiting"
 	}
+	wasRefused := f.Code == codes.Unavailable && f.Text == refusedWrite
+	if wasRefused && h.library.name == "grpc-js-oldest" && h.mayMeetGoAway(f.step) {
+		return "grpc-js before 1.14.7 does not repeat a call that a GOAWAY refused"
+	}
 	return ""
+}
+
+// mayMeetGoAway reports whether a pod can stop without a delay while a call of a step begins. A step stops its pods just
+// before its first call. The control has a new target by then, so it rarely fails, although plain round robin would.
+func (h *history) mayMeetGoAway(step int) bool {
+	scalesDown := func(step int) bool {
+		return step > 0 && step < len(h.settings) && h.settings[step].pods < h.settings[step-1].pods
+	}
+	return h.stopsAtOnce && (scalesDown(step) || scalesDown(step+1))
 }
 
 // mayWaitForRing reports whether a step can have changed a ring of grpc-js, or its pods.
