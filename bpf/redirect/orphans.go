@@ -31,13 +31,21 @@ func keepFallback(dir string) error {
 	if err != nil {
 		return err
 	}
-	sidecars := findSidecarCgroups(uids)
-	if len(sidecars) == 0 {
+	suffixes := findSidecarCgroups(uids)
+	if len(suffixes) == 0 {
 		return nil
 	}
+	connect4, connect6 := filepath.Join(dir, redirectProgConnect4), filepath.Join(dir, redirectProgConnect6)
+	cgroups, err := cgroupsBelow(connect4)
+	if err != nil {
+		return err
+	}
+	sidecars := slices.DeleteFunc(cgroups, func(path string) bool {
+		return !slices.ContainsFunc(suffixes, func(suffix string) bool { return strings.HasSuffix(path, suffix) })
+	})
 	return errors.Join(
-		attachToSidecars(filepath.Join(dir, redirectProgConnect4), ebpf.AttachCGroupInet4Connect, sidecars),
-		attachToSidecars(filepath.Join(dir, redirectProgConnect6), ebpf.AttachCGroupInet6Connect, sidecars),
+		attachToCgroups(connect4, ebpf.AttachCGroupInet4Connect, sidecars),
+		attachToCgroups(connect6, ebpf.AttachCGroupInet6Connect, sidecars),
 	)
 }
 
@@ -103,8 +111,8 @@ func readField(path, prefix string) string {
 	return ""
 }
 
-// attachToSidecars attaches the program of a pinned link to each cgroup below the link's whose path has one of the suffixes.
-func attachToSidecars(pin string, at ebpf.AttachType, suffixes []string) error {
+// attachToCgroups attaches the program of a pinned link to each of the cgroups.
+func attachToCgroups(pin string, at ebpf.AttachType, dirs []string) error {
 	l, err := link.LoadPinnedLink(pin, nil)
 	if err != nil {
 		return err
@@ -119,18 +127,19 @@ func attachToSidecars(pin string, at ebpf.AttachType, suffixes []string) error {
 		return err
 	}
 	defer program.Close()
-	dirs, err := cgroupsBelow(l)
 	for _, dir := range dirs {
-		isSidecar := slices.ContainsFunc(suffixes, func(suffix string) bool { return strings.HasSuffix(dir, suffix) })
-		if isSidecar {
-			err = errors.Join(err, attachWithoutLink(program, at, dir))
-		}
+		err = errors.Join(err, attachWithoutLink(program, at, dir))
 	}
 	return err
 }
 
-// cgroupsBelow returns the directories of all descendants of a link's cgroup.
-func cgroupsBelow(l link.Link) (dirs []string, err error) {
+// cgroupsBelow returns the directories of all descendants of a pinned link's cgroup.
+func cgroupsBelow(pin string) (dirs []string, err error) {
+	l, err := link.LoadPinnedLink(pin, nil)
+	if err != nil {
+		return nil, err
+	}
+	defer l.Close()
 	mounts, err := cgroupfs.Mounts()
 	if err != nil {
 		return nil, err
