@@ -23,7 +23,7 @@ import (
 //
 // A call's last attempt drains the application's connection, so that the kernel decides again where it goes. The
 // original destination stays unreachable if the sidecar has lost the eBPF programs. Without [withLastAttempt], the third
-// attempt does so.
+// attempt does so. That suits a headless Service, where each attempt reaches the same pod.
 const (
 	originalTag  = "%DYNAMIC_METADATA(fingerpost:original)%"
 	originalCode = `function envoy_on_request(call)
