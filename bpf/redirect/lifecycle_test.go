@@ -33,16 +33,7 @@ func (n *node) attached(times int) {
 	for name, at := range redirect.Programs() {
 		// The kernel detaches closed links with a delay.
 		rig.Until(n.t, soon, fmt.Sprintf("%s is attached %d times", name, times), func() bool {
-			dir, err := os.Open(n.options.Cgroup)
-			if err != nil {
-				n.t.Fatal(err)
-			}
-			defer dir.Close()
-			res, err := link.QueryPrograms(link.QueryOptions{Target: int(dir.Fd()), Attach: at})
-			if err != nil {
-				n.t.Fatal(err)
-			}
-			return len(res.Programs) == times*programs[at]
+			return len(rig.AttachedPrograms(n.t, n.options.Cgroup, at)) == times*programs[at]
 		})
 	}
 }

@@ -12,7 +12,6 @@ import (
 	"testing"
 
 	"github.com/cilium/ebpf"
-	"github.com/cilium/ebpf/link"
 	"golang.org/x/sys/unix"
 
 	"github.com/fingerpost/fingerpost/bpf/redirect"
@@ -209,15 +208,11 @@ func TestNextPodAtTheAddressIsNotHarmed(t *testing.T) {
 
 func TestProgramsStayUntilUninstall(t *testing.T) {
 	n := newNode(t, ipv4)
-	dir, err := os.Open(n.cgroup)
-	n.must(err)
-	defer dir.Close()
 	attached := func(want int) {
 		t.Helper()
 		rig.Eventually(t, timeout, func() error {
-			got, err := link.QueryPrograms(link.QueryOptions{Target: int(dir.Fd()), Attach: ebpf.AttachCGroupInetIngress})
-			if err != nil || len(got.Programs) != want {
-				return fmt.Errorf("attached are %+v, %v; want %d", got, err, want)
+			if got := rig.AttachedPrograms(t, n.cgroup, ebpf.AttachCGroupInetIngress); len(got) != want {
+				return fmt.Errorf("attached are %+v; want %d", got, want)
 			}
 			return nil
 		})
@@ -233,7 +228,7 @@ func TestProgramsStayUntilUninstall(t *testing.T) {
 	if !n.filter.IsStrict(n.pod(true)) {
 		t.Error("the pod of the earlier process is not known")
 	}
-	_, err = redirect.Uninstall(n.pins, true)
+	_, err := redirect.Uninstall(n.pins, true)
 	n.must(err)
 	attached(0)
 	n.passes(n.clientPod, n.server, "80")

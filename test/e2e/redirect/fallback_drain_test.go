@@ -3,57 +3,25 @@
 package redirect_test
 
 import (
-	"io"
 	"net"
 	"sync/atomic"
 	"testing"
 
-	"golang.org/x/net/http2"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/emptypb"
-)
 
-// serveRefusing refuses streams while refusals is positive, and counts it down. Other streams get HTTP status 404.
-func serveRefusing(conn net.Conn, refusals *atomic.Int32) {
-	const status404 = 0x8d // in HPACK's static table
-	defer conn.Close()
-	frames := http2.NewFramer(conn, conn)
-	_, _ = io.CopyN(io.Discard, conn, int64(len(http2.ClientPreface)))
-	_ = frames.WriteSettings()
-	_ = frames.WriteSettingsAck()
-	for {
-		frame, err := frames.ReadFrame()
-		if err != nil {
-			return
-		}
-		id := frame.Header().StreamID
-		switch {
-		case frame.Header().Type != http2.FrameHeaders:
-		case refusals.Add(-1) >= 0:
-			_ = frames.WriteRSTStream(id, http2.ErrCodeRefusedStream)
-		default:
-			_ = frames.WriteHeaders(http2.HeadersFrameParam{
-				StreamID: id, BlockFragment: []byte{status404}, EndHeaders: true, EndStream: true,
-			})
-		}
-	}
-}
+	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
+)
 
 // During a rollout, several attempts can fail before kube-proxy has removed a pod.
 func TestFallbackEndsAConnectionOnlyAtTheLastAttempt(t *testing.T) {
 	o := newOutage(t)
 	var refusals atomic.Int32
 	addr := o.addService("users", o.listenWith(func(l net.Listener) {
-		for {
-			conn, err := l.Accept()
-			if err != nil {
-				return
-			}
-			go serveRefusing(conn, &refusals)
-		}
+		fixture.ServeRefusing(l, func() bool { return refusals.Add(-1) >= 0 })
 	}), o.users)[0]
 	a := o.StartRedirectingAgent()
 	o.StartSidecar()

@@ -13,7 +13,6 @@ import (
 	"testing"
 
 	"github.com/cilium/ebpf"
-	"github.com/cilium/ebpf/link"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/connectivity"
@@ -43,21 +42,6 @@ func uninstallUnshared(n *testbed.RedirectNode, flags ...string) {
 	}
 }
 
-// attachedPrograms returns the programs of one type that are attached directly to a cgroup.
-func attachedPrograms(t *testing.T, cgroup string, at ebpf.AttachType) []link.AttachedProgram {
-	t.Helper()
-	dir, err := os.Open(cgroup)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer dir.Close()
-	result, err := link.QueryPrograms(link.QueryOptions{Target: int(dir.Fd()), Attach: at})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return result.Programs
-}
-
 // "fingerpost uninstall" refuses to run while an agent does. After that it removes all pins and
 // BPF programs. New connections are not redirected then, and open streams continue.
 func TestUninstallRemovesRedirection(t *testing.T) {
@@ -85,7 +69,7 @@ func TestUninstallRemovesRedirection(t *testing.T) {
 		t.Errorf("the pins still exist: %v", err)
 	}
 	for _, at := range []ebpf.AttachType{ebpf.AttachCGroupInet4Connect, ebpf.AttachCGroupInet6Connect, ebpf.AttachCgroupInet4GetPeername, ebpf.AttachCgroupInet6GetPeername} {
-		if programs := attachedPrograms(t, n.PodsCgroup, at); len(programs) != 0 {
+		if programs := rig.AttachedPrograms(t, n.PodsCgroup, at); len(programs) != 0 {
 			t.Errorf("%s: %+v", at, programs)
 		}
 	}
@@ -131,7 +115,7 @@ func TestOpenConnectionsLoseNoCallAfterUninstall(t *testing.T) {
 // checkProgramsEndWithSidecar replaces a sidecar's cgroup, and checks that the kernel frees the connect program in it.
 func checkProgramsEndWithSidecar(t *testing.T, c *testbed.Caller) {
 	t.Helper()
-	programs := attachedPrograms(t, c.Cgroup, ebpf.AttachCGroupInet4Connect)
+	programs := rig.AttachedPrograms(t, c.Cgroup, ebpf.AttachCGroupInet4Connect)
 	if len(programs) != 1 {
 		t.Fatalf("the sidecar's cgroup has the programs %v", programs)
 	}
@@ -167,7 +151,7 @@ func TestFallbackConnectionsReconnectAfterUninstall(t *testing.T) {
 	})
 	a.Stop()
 	uninstallUnshared(o.RedirectNode, "--pid", "--fork", "--mount-proc")
-	if programs := attachedPrograms(t, o.Cgroup, ebpf.AttachCGroupInet4Connect); len(programs) != 0 {
+	if programs := rig.AttachedPrograms(t, o.Cgroup, ebpf.AttachCGroupInet4Connect); len(programs) != 0 {
 		t.Fatalf("the sidecar has the programs %v", programs)
 	}
 	testbed.WaitAnsweredBy(t, conn, "shop.Users", kubeProxy)

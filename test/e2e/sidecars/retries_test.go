@@ -3,17 +3,13 @@
 package sidecars_test
 
 import (
-	"context"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 
-	"golang.org/x/net/http2"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -22,6 +18,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
+	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 )
 
@@ -49,46 +46,12 @@ func startRefuser(t *testing.T) *refuser {
 		t.Fatal(err)
 	}
 	r := &refuser{Listener: lis}
-	var done sync.WaitGroup
-	ctx, cancel := context.WithCancel(context.Background())
-	t.Cleanup(func() { cancel(); lis.Close(); done.Wait() })
-	done.Go(func() {
-		for {
-			conn, err := lis.Accept()
-			if err != nil {
-				return
-			}
-			stop := context.AfterFunc(ctx, func() { conn.Close() })
-			done.Go(func() { defer stop(); defer conn.Close(); r.serve(conn) })
-		}
+	t.Cleanup(func() { lis.Close() })
+	go fixture.ServeRefusing(lis, func() bool {
+		r.refused.Add(1)
+		return true
 	})
 	return r
-}
-
-func (r *refuser) serve(conn net.Conn) {
-	if _, err := io.ReadFull(conn, make([]byte, len(http2.ClientPreface))); err != nil {
-		return
-	}
-	f := http2.NewFramer(conn, conn)
-	for err := f.WriteSettings(); err == nil; {
-		var frame http2.Frame
-		if frame, err = f.ReadFrame(); err != nil {
-			return
-		}
-		switch frame := frame.(type) {
-		case *http2.SettingsFrame:
-			if !frame.IsAck() {
-				err = f.WriteSettingsAck()
-			}
-		case *http2.PingFrame:
-			if !frame.IsAck() {
-				err = f.WritePing(true, frame.Data)
-			}
-		case *http2.HeadersFrame:
-			r.refused.Add(1)
-			err = f.WriteRSTStream(frame.StreamID, http2.ErrCodeRefusedStream)
-		}
-	}
 }
 
 // failing makes Say fail with UNAVAILABLE after it has executed, and counts the executions.
