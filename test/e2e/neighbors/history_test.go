@@ -17,10 +17,12 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/agent/gateway"
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/budget"
 	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
@@ -201,10 +203,13 @@ type shop struct {
 
 func newShop(t *testing.T, n *testbed.TLSNode) *shop {
 	s := &shop{namespace: newNamespace(t, n)}
-	s.pods = []*testbed.TLSPod{s.serve("cart-1-a", cart), s.serve("cart-1-b", cart)}
+	// The neighbor's floods take the machine's CPUs, so some calls are slow, and adaptive weights could leave a pod without
+	// calls. Package demotion tests that a neighbor's reports cannot change weights.
+	roundRobin := func(p *corev1.Pod) { metav1.SetMetaDataAnnotation(&p.ObjectMeta, annotations.LoadBalancer, "round-robin") }
+	s.pods = []*testbed.TLSPod{s.serve("cart-1-a", roundRobin), s.serve("cart-1-b", roundRobin)}
 	s.address = s.CreateService("cart", s.pods[0].Pod, s.pods[1].Pod)
 	// The oldest Service selects the provider of a gRPC service. Within one second, the name decides.
-	s.CreateService("cart-canary", s.serve("canary-1-a", cart).Pod)
+	s.CreateService("cart-canary", s.serve("canary-1-a").Pod)
 	s.web = s.localPod("web-1-a").StartSidecar()
 	s.web.WaitRedirected(s.address)
 	s.conn = s.web.Dial(s.address)

@@ -191,10 +191,10 @@ func (ns *namespace) localPod(id string, edits ...func(*corev1.Pod)) *testbed.TL
 	return ns.node.NewPod(id, mtls.Disabled, edits...)
 }
 
-// serve starts a server in a local pod, and makes the pod ready.
-func (ns *namespace) serve(id string, services ...string) *testbed.TLSPod {
-	p := ns.localPod(id)
-	serveAt(ns.T, p, 50051, services)
+// serve starts the cart service in a local pod, and makes the pod ready.
+func (ns *namespace) serve(id string, edits ...func(*corev1.Pod)) *testbed.TLSPod {
+	p := ns.localPod(id, edits...)
+	serveAt(ns.T, p, 50051, []string{cart})
 	p.Pod = ns.SetReady(ns.T, p.Pod, true, p.IP)
 	return p
 }
