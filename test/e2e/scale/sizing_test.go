@@ -65,7 +65,7 @@ func TestUpstreamsCost(t *testing.T) {
 		"10-pods":      {Services: 1, Pods: 10},
 		"1000-pods":    {Services: 1, Pods: 1000},
 		"100-services": {Services: 100, Pods: 1000},
-		"500-routes":   {Services: 1, Pods: 10, Rules: 500},
+		"500-routes":   {Services: 1, Pods: 10, Rules: 500, Backends: 500},
 	} {
 		u = sized(u, sidecarcost.Usage{Services: min(u.Services, 2), Pods: 4, Rules: min(u.Rules, 1)})
 		t.Run(name, func(t *testing.T) {
