@@ -13,11 +13,11 @@ import (
 	"flag"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/fingerpost/fingerpost/internal/testing/testseed"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
@@ -39,8 +39,10 @@ const (
 	minHarmfulFaults = 60
 	// minNamedShare is the share of the harmful faults whose true cause must be on the first screen.
 	minNamedShare = 0.9
-	// startInterval spreads the starts of the API servers, which take most of the CPU time.
-	startInterval = 4 * time.Second
+	// startsPerCPU limits the clusters that start at a time. Starts take most of the CPU time, and too many time out.
+	startsPerCPU = 2
+	// clusterStarted is what a trial logs at the end of its start.
+	clusterStarted = "the cluster has started"
 )
 
 func TestMain(m *testing.M) { testbed.Main(m, testbed.Role{Env: clientEnv, Run: runClient}) }
@@ -141,8 +143,7 @@ func findTrial(t *testing.T, name string) trial {
 // runTrials runs each trial in its own process. Trials mostly wait, so it runs more than [testing.T.Parallel] would.
 func runTrials(t *testing.T, trials []trial) (outcomes []outcome) {
 	slots := make(chan struct{}, *clusters)
-	starts := time.NewTicker(startInterval)
-	defer starts.Stop()
+	starts := make(chan struct{}, startsPerCPU*runtime.GOMAXPROCS(0))
 	results := make(chan outcome, len(trials))
 	var running sync.WaitGroup
 	for _, tr := range trials {
@@ -150,8 +151,10 @@ func runTrials(t *testing.T, trials []trial) (outcomes []outcome) {
 			t.Run(tr.String(), func(t *testing.T) {
 				slots <- struct{}{}
 				defer func() { <-slots }()
-				<-starts.C
-				results <- runInOwnProcess(t, tr)
+				starts <- struct{}{}
+				endStart := sync.OnceFunc(func() { <-starts })
+				defer endStart()
+				results <- runInOwnProcess(t, tr, endStart)
 			})
 		})
 	}
@@ -163,13 +166,29 @@ func runTrials(t *testing.T, trials []trial) (outcomes []outcome) {
 	return outcomes
 }
 
-func runInOwnProcess(t *testing.T, tr trial) (o outcome) {
+// trialOutput collects the output of a trial's process, and calls onStarted at each write from [clusterStarted] on.
+type trialOutput struct {
+	text      strings.Builder
+	onStarted func()
+}
+
+func (o *trialOutput) Write(p []byte) (int, error) {
+	o.text.Write(p)
+	if strings.Contains(o.text.String(), clusterStarted) {
+		o.onStarted()
+	}
+	return len(p), nil
+}
+
+func runInOwnProcess(t *testing.T, tr trial, onStarted func()) (o outcome) {
 	file := filepath.Join(t.TempDir(), "outcome")
 	cmd := fixture.TestsInNetwork("-test.run=^TestTrial$", "-test.v", "-test.timeout=10m",
 		"-trial", tr.String(), "-outcome", file)
-	output, err := cmd.CombinedOutput()
+	output := &trialOutput{onStarted: onStarted}
+	cmd.Stdout, cmd.Stderr = output, output
+	err := cmd.Run()
 	// The prefix keeps the test runner from reading the results of that process as its own.
-	t.Log("|", strings.ReplaceAll(string(output), "\n", "\n| "))
+	t.Log("|", strings.ReplaceAll(output.text.String(), "\n", "\n| "))
 	if err != nil {
 		t.Errorf("%v; repeat with -run TestTrial -trial %s", err, tr)
 	}

@@ -67,6 +67,7 @@ func newWorld(t *testing.T) *world {
 	w.dropUnknownClusterIPs()
 	w.waitForInjection()
 	t.Cleanup(w.resumeAll)
+	t.Log(clusterStarted)
 	return w
 }
 
