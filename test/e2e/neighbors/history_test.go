@@ -205,7 +205,9 @@ func newShop(t *testing.T, n *testbed.TLSNode) *shop {
 	s := &shop{namespace: newNamespace(t, n)}
 	// The neighbor's floods take the machine's CPUs, so some calls are slow, and adaptive weights could leave a pod without
 	// calls. Package demotion tests that a neighbor's reports cannot change weights.
-	roundRobin := func(p *corev1.Pod) { metav1.SetMetaDataAnnotation(&p.ObjectMeta, annotations.LoadBalancer, "round-robin") }
+	roundRobin := func(p *corev1.Pod) {
+		metav1.SetMetaDataAnnotation(&p.ObjectMeta, annotations.LoadBalancer, "round-robin")
+	}
 	s.pods = []*testbed.TLSPod{s.serve("cart-1-a", roundRobin), s.serve("cart-1-b", roundRobin)}
 	s.address = s.CreateService("cart", s.pods[0].Pod, s.pods[1].Pod)
 	// The oldest Service selects the provider of a gRPC service. Within one second, the name decides.
