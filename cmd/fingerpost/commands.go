@@ -58,7 +58,6 @@ func addCommands(root *cobra.Command, env *cli.Env) {
 	}
 
 	// The spellings of v0.2.0, in which the diagnostics commands were at the top level.
-	root.AddCommand(policy.DeprecatedCommand(env))
 	for _, cmd := range diagnosticsCommands(env) {
 		name := cmd.Name()
 		root.AddCommand(cli.DeprecatedCommand(cmd, strings.Replace(name, "rediscover", "recollect", 1), "diagnostics "+name))

@@ -102,15 +102,12 @@ func TestDeprecatedCommandsMatchTheirReplacements(t *testing.T) {
 		return names
 	}
 	for old, current := range map[string]string{
-		"owners":         "diagnostics owners",
-		"paths":          "diagnostics paths",
-		"peers":          "diagnostics peers",
-		"recollect":      "diagnostics rediscover",
-		"xds get":        "diagnostics xds get",
-		"xds watch":      "diagnostics xds watch",
-		"policy propose": "authz propose",
-		"policy shadow":  "authz denials",
-		"policy enforce": "authz enforce",
+		"owners":    "diagnostics owners",
+		"paths":     "diagnostics paths",
+		"peers":     "diagnostics peers",
+		"recollect": "diagnostics rediscover",
+		"xds get":   "diagnostics xds get",
+		"xds watch": "diagnostics xds watch",
 	} {
 		root := newRoot("fingerpost")
 		oldCmd, _, _ := root.Find(strings.Fields(old))
@@ -136,7 +133,6 @@ func TestDeprecatedFlagsSetTheirReplacements(t *testing.T) {
 		{"", "check --namespace a", "agents-namespace", "a"},
 		{"", "check --node", "local", "true"},
 		{"", "controller -n a", "namespace", "a"},
-		{"", "explain call --method GET /", "http-method", "GET"},
 		{"", "inject --image a", "envoy-image", "a"},
 		{"", "support-bundle -n a", "agents-namespace", "a"},
 		{"", "support-bundle -f a", "output-file", "a"},
@@ -144,8 +140,6 @@ func TestDeprecatedFlagsSetTheirReplacements(t *testing.T) {
 		{"", "test -n a", "test-namespace", "a"},
 		{"", "test --image a", "test-image", "a"},
 		{"", "top", "watch", "true"},
-		{"", "top --once", "watch", "false"},
-		{"", "top --once=false", "watch", "true"},
 		{"", "uninstall --cluster", "agents-namespace", "fingerpost"},
 		{"", "uninstall --cluster -n a", "agents-namespace", "a"},
 		{"", "uninstall --cluster --image a", "cleanup-image", "a"},
@@ -156,10 +150,8 @@ func TestDeprecatedFlagsSetTheirReplacements(t *testing.T) {
 		{"NAMESPACE=a", "test", "test-namespace", "a"},
 		{"NAMESPACE=a", "uninstall --cluster", "agents-namespace", "a"},
 		{"NODE=true", "check", "local", "true"},
-		{"METHOD=GET", "explain call /", "http-method", "GET"},
 		{"IMAGE=a", "inject", "envoy-image", "a"},
 		{"FILE=a", "support-bundle", "output-file", "a"},
-		{"ONCE=1", "top", "watch", "false"},
 
 		// New flags and commands ignore variables that mean something else.
 		{"WATCH=false", "top", "watch", "true"},
@@ -172,15 +164,12 @@ func TestDeprecatedFlagsSetTheirReplacements(t *testing.T) {
 		{"NAMESPACE=a", "check --agents-namespace b", "agents-namespace", "b"},
 		{"AGENTS_NAMESPACE=a", "check -n b", "agents-namespace", "b"},
 		{"NAMESPACE=a", "controller -n b", "namespace", "b"},
-		{"ONCE=true", "top -w", "watch", "true"},
 
 		// Both spellings in the same place must agree.
 		{"", "check -n a --agents-namespace a", "agents-namespace", "a"},
-		{"", "top --once --watch=false", "watch", "false"},
 		{"", "check -n a --agents-namespace b", "", conflict},
 		{"", "check --node --local=false", "", conflict},
 		{"", "test -n a --image b --test-image c", "", conflict},
-		{"", "top --once -w", "", conflict},
 		{"IMAGE=a ENVOY_IMAGE=b", "inject", "", conflict},
 	} {
 		t.Run(test.env+" "+test.line, func(t *testing.T) {
@@ -207,13 +196,6 @@ func TestMisspelledDeprecatedCommandSuggestsItsReplacement(t *testing.T) {
 	_, err := runCommand(t.Context(), "owner")
 	if !isUsageError(err) || !strings.Contains(err.Error(), "did you mean diagnostics owners?") {
 		t.Errorf("got %v", err)
-	}
-}
-
-func TestDeprecatedPolicyCommandRequiresANamespace(t *testing.T) {
-	t.Setenv("FINGERPOST_NAMESPACE", "shop")
-	if _, err := parse(t, "policy", "enforce"); !isUsageError(err) {
-		t.Errorf("got %v, want a usage error", err)
 	}
 }
 

@@ -110,12 +110,15 @@ func (e *Explainer) agentOf(node string) *kube.Record {
 	return nil
 }
 
-// commandLine returns the equivalent command. It runs in an agent that may be of an older release, so it uses the old
-// spelling --method.
+// commandLine returns the equivalent command.
 func commandLine(form url.Values) string {
 	command := "fingerpost explain call"
-	for _, flag := range []string{"from", "authority", "method", "header"} {
-		for _, value := range form[flag] {
+	for _, field := range []string{"from", "authority", "method", "header"} {
+		flag := field
+		if field == "method" {
+			flag = "http-method"
+		}
+		for _, value := range form[field] {
 			if value != "" {
 				command += shell.Command(" --%s %s", flag, value)
 			}

@@ -10,6 +10,8 @@ import (
 const (
 	// Latest is the version of new bootstraps.
 	Latest = 6
+	// Oldest is the oldest version that the agent supports.
+	Oldest = 5
 	// Default is the version of a bootstrap that specifies none.
 	Default = 2
 	// LastWithoutRawTunnels is the latest version whose tunnels all use HTTP/2 CONNECT.

@@ -63,7 +63,7 @@ func checkRouteExplained(m *testbed.RouteNode, t *testing.T, from string, c rout
 	t.Helper()
 	args := []string{"explain", "call", "-o", "wide", "--from", from, "--authority", c.authority, c.path}
 	if c.method != "" {
-		args = append(args, "--method", c.method)
+		args = append(args, "--http-method", c.method)
 	}
 	for name, value := range c.headers {
 		args = append(args, "--header", name+"="+value)
@@ -275,14 +275,14 @@ func TestExplainCallFollowsRoutes(t *testing.T) {
 		if err != nil || code != 503 || !strings.Contains(body, "no healthy upstream") {
 			t.Errorf("%d %s, %v", code, body, err)
 		}
-		e := testbed.QueryJSON(t, m.Agent, "explain", "call", "--from", "shop/me", "--authority", "rest.prod", "--method", "GET", "--header", "x-mixed=yes", "/v1/Books/7").(map[string]any)
+		e := testbed.QueryJSON(t, m.Agent, "explain", "call", "--from", "shop/me", "--authority", "rest.prod", "--http-method", "GET", "--header", "x-mixed=yes", "/v1/Books/7").(map[string]any)
 		s := testbed.CheckList(t, "shares", e["shares"], 2)[1].(map[string]any)
 		if s["cluster"] != "backend/prod/late/80/lib.v1.Books" || s["code"] != "503" {
 			t.Errorf("share %v", s)
 		}
 	})
 	t.Run("JSON", func(t *testing.T) {
-		e := testbed.CheckKeys(t, "call", testbed.QueryJSON(t, m.Agent, "explain", "call", "--from", "shop/me", "--authority", "rest.prod", "--method", "GET", "/half"),
+		e := testbed.CheckKeys(t, "call", testbed.QueryJSON(t, m.Agent, "explain", "call", "--from", "shop/me", "--authority", "rest.prod", "--http-method", "GET", "/half"),
 			"verdict", "facts", "from", "authority", "path", "code", "message", "cause", "do", "route", "shares", "cluster", "endpoints", "absent", "decisions", "reported")
 		if want := "0.0001% of calls get "; !strings.Contains(e["verdict"].(string), want) { // too few for a headline
 			t.Errorf("verdict %q, want %q", e["verdict"], want)
@@ -318,7 +318,7 @@ func TestExplainCallFollowsRoutes(t *testing.T) {
 		}
 	})
 	t.Run("usage", func(t *testing.T) {
-		testbed.CheckRefused(t, 2, "--http-method", nil, "explain", "call", "--from", "shop/me", "--method", "G T", "/a", "--admin-socket", m.AdminSocket)
+		testbed.CheckRefused(t, 2, "--http-method", nil, "explain", "call", "--from", "shop/me", "--http-method", "G T", "/a", "--admin-socket", m.AdminSocket)
 		testbed.CheckRefused(t, 2, "NAME=VALUE", nil, "explain", "call", "--from", "shop/me", "--header", "x", "/a", "--admin-socket", m.AdminSocket)
 		testbed.CheckRefused(t, 2, "pass the target to --authority", nil, "explain", "call", "--from", "shop/me", "xds:///cart:80")
 	})

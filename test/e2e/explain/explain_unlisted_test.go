@@ -45,7 +45,7 @@ func TestApplicationWithoutReflectionIsExplained(t *testing.T) {
 		{"explain call -o wide -n prod --authority dns:///orders:80 /shop.Orders/Say", direct + "OK: "},
 		{"explain call -o wide -n prod --authority orders /shop.Orders/Say", direct + "UNAVAILABLE: the call is sent directly: no calling pod was specified; orders has no port, so a gRPC client dials port 443: Service prod/orders has no TCP port 443 (available ports: 80)"},
 		{"explain call -o wide -n prod --authority orders /shop.Orders/Say", "dial orders:80\n"},
-		{"explain call -o wide -n prod --authority orders --method GET /", "calling /: OK: "}, // an HTTP client dials port 80
+		{"explain call -o wide -n prod --authority orders --http-method GET /", "calling /: OK: "}, // an HTTP client dials port 80
 		{"explain call -o wide -n prod --authority https://orders:80 /shop.Orders/Say", "grpc-go rejects URLs such as https://orders:80"},
 		{"explain call -o wide -n prod --authority example.com:443 /shop.Orders/Say", "sent to example.com:443, which is outside the cluster"},
 		{"explain call -o wide -n prod --authority 192.0.2.7 /shop.Orders/Say", "sent to 192.0.2.7:443, which is outside the cluster"},

@@ -178,7 +178,7 @@ func TestCallsToOnePodHaveMetrics(t *testing.T) {
 
 	s.optIn(true) // the open connections are reset between two calls
 	waitOutput(t, a, "calls", "Deployment/plaintext", "Deployment/cart", grpcService+"/Say")
-	waitOutput(t, a, "top --once", "Deployment/cart")
+	waitOutput(t, a, "top --watch=false", "Deployment/cart")
 	var tapped testbed.Output
 	tap := exec.CommandContext(testbed.WithTimeout(t), testbed.Program, "tap", grpcService, "--admin-socket", a.AdminSocket)
 	tap.Stdout = &tapped

@@ -91,8 +91,8 @@ func TestObservedCallsBecomeEnforcedRules(t *testing.T) {
 
 	t.Log("propose; the CRD comes while the agent runs")
 	installPolicies(n)
-	waitOutput(n, "policy propose "+ns, `name: from-web`, `- Say`, `observed for less than 7 days`)
-	proposed, _ := fingerpost("policy", "propose", ns)
+	waitOutput(n, "authz propose "+ns, `name: from-web`, `- Say`, `observed for less than 7 days`)
+	proposed, _ := fingerpost("authz", "propose", ns)
 	// This policy is enforced first, and by itself would deny all calls.
 	all, err := json.Marshal(authz.New(ns, "a-default", authz.ModeShadow, authz.Target{Kind: authz.KindNamespace}, authz.TargetOf("Deployment/crat")))
 	must(t, err)
@@ -107,13 +107,13 @@ func TestObservedCallsBecomeEnforcedRules(t *testing.T) {
 	})
 	mtlsfixture.WaitCode(t, ads, codes.OK)
 	waitOutput(n, explain+ads.ID, `OK`, `would be denied`)
-	waitOutput(n, "policy shadow "+ns, `Deployment/cart +\S+/ads +shop.v1.Cart/Say +1 +1 +0 +\S+ +denied`)
+	waitOutput(n, "authz denials "+ns, `Deployment/cart +\S+/ads +shop.v1.Cart/Say +1 +1 +0 +\S+ +denied`)
 	waitCounted(n, refusals("shadow"))
 
 	t.Log("enforce")
-	waitOutput(n, "policy enforce --dry-run "+ns, `plaintext callers bypass the policies.*Deployment/cart`, `Deployment/crat; did you mean`, `deny these observed calls.*/ads to`)
-	waitOutput(n, "policy enforce "+ns, `nothing was changed.*--force`)
-	fingerpost("policy", "enforce", ns, "--force")
+	waitOutput(n, "authz enforce --dry-run "+ns, `plaintext callers bypass the policies.*Deployment/cart`, `Deployment/crat; did you mean`, `deny these observed calls.*/ads to`)
+	waitOutput(n, "authz enforce "+ns, `nothing was changed.*--force`)
+	fingerpost("authz", "enforce", ns, "--force")
 	if list := kubectl(n, "", "get", "fpauthz"); strings.Contains(list, "Shadow") || strings.Contains(list, "transition") {
 		t.Errorf("after enforce:\n%s", list)
 	}
@@ -152,13 +152,13 @@ func TestObservedCallsBecomeEnforcedRules(t *testing.T) {
 
 	t.Log("each refusal counts once, and is kept without the policies and the pod")
 	counted := fmt.Sprintf(`/ads +shop.v1.Cart/Say +\d+ +\d+ +%d `, refused()+1)
-	waitOutput(n, "policy shadow "+ns, counted)
+	waitOutput(n, "authz denials "+ns, counted)
 	kubectl(n, "", "delete", "fpauthz", "a-default", "cart")
 	mtlsfixture.WaitCode(t, ads, codes.OK)
 	cart.Sidecar.Stop()
 	n.API.Remove(t, cart.Pod)
 	n.RestartAgent()
-	waitOutput(n, "policy shadow "+ns, `/ads +shop.v1.Cart/Say .* allowed`)
+	waitOutput(n, "authz denials "+ns, `/ads +shop.v1.Cart/Say .* allowed`)
 }
 
 func TestFailedHandshakesAreCounted(t *testing.T) {

@@ -176,7 +176,7 @@ func (p *plugin) testLists(t *testing.T) {
 	}
 
 	// The client is not a sidecar.
-	p.check(t, 0, []string{"no calls reported in namespace " + p.NS + "; see the notes below", p.NS + "/web-1-a does not report calls: "}, "top", "--once")
+	p.check(t, 0, []string{"no calls reported in namespace " + p.NS + "; see the notes below", p.NS + "/web-1-a does not report calls: "}, "top", "--watch=false")
 	p.check(t, 1, []string{"pod, workload or service crat not found in namespace " + p.NS + "; did you mean cart?"}, "tap", "crat")
 
 	// Clients and agents of all nodes are listed.

@@ -54,14 +54,6 @@ func DeprecatedShorthand(cmd *cobra.Command, shorthand, flag string) {
 	_ = cmd.Flags().SetAnnotation(shorthand, OwnEnvironment, []string{""})
 }
 
-// DeprecatedNegation is like [DeprecatedFlag] for a bool flag that means the opposite of its replacement.
-func DeprecatedNegation(cmd *cobra.Command, name, replacement string) {
-	cmd.Flags().Bool(name, false, "")
-	forward(cmd, name, replacement, "--"+replacement+"=false", func(value string) string {
-		return strconv.FormatBool(value != "true")
-	})
-}
-
 // forward hides a flag and copies its converted value to the replacement before cmd runs. This happens in PreRunE,
 // after the root command has applied the environment. The replacement is not marked as changed.
 func forward(cmd *cobra.Command, name, replacement, spelling string, convert func(string) string) {

@@ -150,7 +150,6 @@ query a cluster, the command selects that agent automatically.`,
 		"address that the application dials, or its :authority; "+
 			"127.0.0.1, localhost and [::1] route by gRPC service name only")
 	cmd.Flags().StringVar(&c.method, "http-method", "", "HTTP `METHOD` of a non-gRPC request, such as GET")
-	cli.DeprecatedFlag(cmd, "method", "", "http-method")
 	cmd.Flags().StringArrayVar(&c.headers, "header", nil,
 		"request header as `NAME=VALUE`, for routes that match on headers; can be repeated")
 	_ = cmd.RegisterFlagCompletionFunc("from", agentclient.CompleteObjects(&c.flags, adminapi.Proxies, func(p ads.Client) []string { return []string{p.ID} }))

@@ -10,7 +10,7 @@ import (
 )
 
 func commands() []*cobra.Command {
-	return []*cobra.Command{Command(&cli.Env{}), DeprecatedCommand(&cli.Env{})}
+	return []*cobra.Command{Command(&cli.Env{})}
 }
 
 func TestOutput(t *testing.T) {
@@ -20,6 +20,5 @@ func TestOutput(t *testing.T) {
 		"authz denials -n shop", "authz denials shop -o yaml", "authz denials shop --days 99",
 		"authz denials", "authz denials shop -n bank",
 		"authz enforce shop", "authz enforce -n shop --dry-run", "authz enforce shop --dry-run -o json",
-		"policy shadow shop", "policy shadow -n shop",
 	)
 }

@@ -5,7 +5,6 @@ package policy
 import (
 	"encoding/json"
 	"fmt"
-	"strings"
 
 	"github.com/spf13/cobra"
 	"k8s.io/apimachinery/pkg/util/validation"
@@ -36,24 +35,6 @@ Specify the namespace with -n or as an argument.`,
 	}
 	cmd.AddCommand(newPropose(env), newDenials(env), newEnforce(env))
 	return cmd
-}
-
-// DeprecatedCommand returns "policy", the v0.2.0 spelling of [Command].
-func DeprecatedCommand(env *cli.Env) *cobra.Command {
-	cmd := Command(env)
-	for _, sub := range cmd.Commands() {
-		name := sub.Name()
-		cli.DeprecatedCommand(sub, strings.Replace(name, "denials", "shadow", 1), "authz "+name)
-		sub.Hidden = false // listed by "policy --help"
-		// In v0.2.0 a missing namespace was a usage error, so do not fall back to a default.
-		sub.Args = cobra.MatchAll(sub.Args, func(cmd *cobra.Command, args []string) error {
-			if len(args) == 0 && !cli.OnCommandLine(cmd, "namespace") {
-				return errNamespace(cmd)
-			}
-			return nil
-		})
-	}
-	return cli.DeprecatedCommand(cmd, "policy", "authz")
 }
 
 func errNamespace(cmd *cobra.Command) error {

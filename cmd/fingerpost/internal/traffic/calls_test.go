@@ -252,7 +252,7 @@ func TestTimeOfTheNumbersIsTold(t *testing.T) {
 	reports[0].At, reports[0].MinuteSeconds, reports[0].Silent = now, 30, nil
 	reports[0].Rows[1].LastFailure = now.Add(-26 * time.Second)
 	a := startFakeAgent(t, map[string]any{"/calls": reports})
-	out, _, err := a.run(t, "top", "--once", "--by", "service")
+	out, _, err := a.run(t, "top", "--watch=false", "--by", "service")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -272,8 +272,8 @@ func TestReasonsAreWholeInAPipe(t *testing.T) {
 		callstats.Outcome{Status: "DEADLINE_EXCEEDED", Reason: "deadline passed", Minute: 3}, callstats.Outcome{Status: "UNAVAILABLE", Reason: "Service shop/cart has no ready endpoint", Minute: 7})
 	a := startFakeAgent(t, map[string]any{"/calls": reports})
 	for args, want := range map[string]string{
-		"top --once --by method":         "  7 UNAVAILABLE (Service shop/cart has no ready endpoint), 3 DEADLINE_EXCEEDED (deadline exceeded)\n",
-		"top --once --by method -o wide": "  7 UNAVAILABLE (Service shop/cart has no ready endpoint), 3 DEADLINE_EXCEEDED (deadline exceeded)\n",
+		"top --watch=false --by method":         "  7 UNAVAILABLE (Service shop/cart has no ready endpoint), 3 DEADLINE_EXCEEDED (deadline exceeded)\n",
+		"top --watch=false --by method -o wide": "  7 UNAVAILABLE (Service shop/cart has no ready endpoint), 3 DEADLINE_EXCEEDED (deadline exceeded)\n",
 	} {
 		if out, _, err := a.run(t, strings.Fields(args)...); err != nil || !strings.Contains(out, want) {
 			t.Errorf("%s: %v\n%s", args, err, out)

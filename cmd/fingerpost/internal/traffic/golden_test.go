@@ -63,7 +63,7 @@ func TestTopNeedsANewAgentOnlyForPods(t *testing.T) {
 
 func TestTopRepeatsWithoutATerminalOnlyIfWatchIsExplicit(t *testing.T) {
 	socket := serveOldAgent(t)
-	for flags, want := range map[string]int{"": 1, "--once": 1, "--once=false": 1, "--watch=false": 1, "-w": 3} {
+	for flags, want := range map[string]int{"": 1, "--watch=false": 1, "-w": 3} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 2*topInterval+time.Second)
 			defer cancel()

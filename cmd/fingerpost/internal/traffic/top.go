@@ -136,7 +136,6 @@ minor columns that do not fit. Other output is printed once, unless you pass --w
 	cmd.Flags().BoolVarP(&t.watch, "watch", "w", true, "refresh until interrupted; the default applies only to tables on a terminal")
 	// FINGERPOST_WATCH is for the list commands, where the default is false.
 	_ = cmd.Flags().SetAnnotation("watch", cli.OwnEnvironment, []string{""})
-	cli.DeprecatedNegation(cmd, "once", "watch")
 	cli.Complete(cmd, "by", groups...)
 	cli.Complete(cmd, "sort", orders...)
 	return cmd

@@ -57,7 +57,7 @@ func TestUnusedMethodsAreListedWithWhatIsNotKnown(t *testing.T) {
 func TestRevisionThatFailsMoreIsNamed(t *testing.T) {
 	a := startFakeAgent(t, map[string]any{"/calls": sampleReports()})
 	const says = "shop/Deployment/cart: revision cart-2 failed 100% of its calls in the last minute; other revisions failed 0% of comparable calls"
-	if out, _, err := a.run(t, "top", "--once"); err != nil || !strings.Contains(out, says) {
+	if out, _, err := a.run(t, "top", "--watch=false"); err != nil || !strings.Contains(out, says) {
 		t.Errorf("top: %v\n%s", err, out)
 	}
 	for workload, want := range map[string]bool{"shop/cart": true, "shop/Deployment/cart": true, "shop/web": false} {

@@ -160,7 +160,7 @@ func testCommands(t *testing.T, w *world) {
 		{"explain call -o wide --from shop/web-1-a /bank.v1.Pay/Get", "shop/web-1-a calling /bank.v1.Pay/Get: OK: the destination is in another namespace that you cannot access"},
 		{"explain call -o wide -n shop --authority example.com:443 /shop.v1.Cart/Get", "sent to example.com:443, which is outside the cluster"},
 		{"calls -n shop", "no calls"},
-		{"top -n shop --once -o json", "[]"},
+		{"top -n shop --watch=false -o json", "[]"},
 		{"calls -n billing", `may not list pods in namespace "billing"`},
 		{"tap -n shop cart-1-b", "pod, workload or service cart-1-b not found in namespace shop; did you mean cart-1-a?"},
 		{"explain call --from shop/web-1-a /shop.v1.Cart/Get", "across 1 endpoint\nUse -o wide"},
