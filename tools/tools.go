@@ -98,23 +98,23 @@ const (
 )
 
 const (
-	kubeVersion   = "v1.37.3" // also in openapi/modules.sum
+	kubeVersion   = "v1.37.4" // also in openapi/modules.sum
 	etcdVersion   = "v3.7.5"
 	envoyVersion  = "1.40.2"
 	lintVersion   = "v2.16.0"
 	echoVersion   = "v0.2.0"
 	istioVersion  = "v0.0.0-20261107013529-19cc19624069" // of the module; it has no releases
-	curlVersion   = "v1.9.3"
+	curlVersion   = "v1.9.4"
 	grpcioVersion = "1.86.1"
 	jsVersion     = "1.14.7"
 	jsXDSVersion  = "1.14.1"
 	javaVersion   = "1.86.0"
-	tonicVersion  = "0.14.11+2" // of the library, and a number for main.rs
+	tonicVersion  = "0.14.12+2" // of the library, and a number for main.rs
 	promVersion   = "v0.316.0"  // of the module; the release is v3.16.0
 	otelVersion   = "v1.86.0"   // of gRPC
 
 	actionlintVersion = "v1.7.12"
-	ruffVersion       = "0.17.8"
+	ruffVersion       = "0.17.9"
 	shellCheckVersion = "0.12.0.1"
 	eslintVersion     = "10.17.0"
 	typescriptVersion = "7.1.2"
@@ -123,12 +123,12 @@ const (
 	// Before 1.36, pods are injected by the webhook instead of the admission policy.
 	kube134Version = "v1.34.3"
 
-	kindVersion       = "v0.33.0"
-	containerdVersion = "v2.3.7"
-	runcVersion       = "v1.4.3"
-	cniVersion        = "v1.9.1"
+	kindVersion       = "v0.34.0"
+	containerdVersion = "v2.4.4"
+	runcVersion       = "v1.6.1"
+	cniVersion        = "v1.10.0"
 	crictlVersion     = "v1.37.0"
-	corednsVersion    = "v1.14.6"
+	corednsVersion    = "v1.15.0"
 	// The version in the pinned kubectl, so that tests read the same objects as kubectl apply -k applies.
 	kustomizeVersion = "v5.8.1"
 	helmVersion      = "v4.3.3"

@@ -18,18 +18,13 @@ type condaPackage struct {
 	sha256 string // of the binary
 }
 
-// condaPackages are keyed by tool. conda-forge lacks the pinned etcd, Helm 4, Prometheus, golangci-lint and
-// newest Kubernetes.
+// condaPackages are keyed by tool. conda-forge lacks the pinned etcd, Helm 4, Prometheus, golangci-lint,
+// grpcurl and newest Kubernetes.
 var condaPackages = map[string]condaPackage{
 	"actionlint": {
 		spec:   "actionlint=1.7.12=h8bc977c_0",
 		binary: "actionlint",
 		sha256: "0aab8d3b74827d79766c1516a1d1d21b590565ee2a4f74ef902c7caec4daaeba",
-	},
-	"grpcurl": {
-		spec:   "grpcurl=1.9.3=ha8f183a_1",
-		binary: "grpcurl",
-		sha256: "0d214b00941cba3bdbf9d376bbcfe716968daf4b493a779c85147b92fc9bb940",
 	},
 	"helm3": {
 		spec:   "kubernetes-helm=3.19.0=h519d9b9_0",

@@ -19,25 +19,25 @@ func TestCondaPackagesHaveThePinnedVersions(t *testing.T) {
 }
 
 func TestToolIsBuiltFromSourceIfTheDownloadIsUnusable(t *testing.T) {
-	tool, err := tools.Find("grpcurl")
+	tool, err := tools.Find("actionlint")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for name, micromamba := range map[string]string{
 		"unreachable":    "exit 1",
-		"wrong checksum": `mkdir -p "$3/bin" && printf '#!/bin/sh\necho downloaded' >"$3/bin/grpcurl"`,
+		"wrong checksum": `mkdir -p "$3/bin" && printf '#!/bin/sh\necho downloaded' >"$3/bin/actionlint"`,
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			t.Chdir(dir)
 			t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
-			if err := os.MkdirAll("tools/pins/grpcurl/cmd/grpcurl", 0o755); err != nil {
+			if err := os.MkdirAll("tools/pins/actionlint/cmd/actionlint", 0o755); err != nil {
 				t.Fatal(err)
 			}
 			for file, text := range map[string]string{
-				"micromamba":                             "#!/bin/sh\n" + micromamba,
-				"tools/pins/grpcurl/go.mod":              "module github.com/fullstorydev/grpcurl\ngo 1.26\n",
-				"tools/pins/grpcurl/cmd/grpcurl/main.go": `package main; func main() { print("built") }`,
+				"micromamba":                                   "#!/bin/sh\n" + micromamba,
+				"tools/pins/actionlint/go.mod":                 "module github.com/rhysd/actionlint\ngo 1.26\n",
+				"tools/pins/actionlint/cmd/actionlint/main.go": `package main; func main() { print("built") }`,
 			} {
 				if err := os.WriteFile(file, []byte(text), 0o755); err != nil {
 					t.Fatal(err)
