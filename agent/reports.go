@@ -14,6 +14,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/internal/detection"
 	"github.com/fingerpost/fingerpost/agent/report"
+	"github.com/fingerpost/fingerpost/internal/backoff"
 	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
 	"github.com/fingerpost/fingerpost/internal/cluster/startuptaint"
 	"github.com/fingerpost/fingerpost/internal/health"
@@ -106,6 +107,7 @@ func (a *Agent) removeStartupTaint(ctx context.Context) {
 	case <-a.stages.Ready():
 	case <-ctx.Done():
 	}
+	retry := backoff.Doubling(2*taintPollInterval, maxTaintRetry)
 	for wait := taintPollInterval; ctx.Err() == nil; {
 		if a.Ready(ctx) == nil {
 			attempt, cancel := context.WithTimeout(ctx, 10*time.Second)
@@ -122,7 +124,7 @@ func (a *Agent) removeStartupTaint(ctx context.Context) {
 				a.log.Warn("failed to remove startup taint; will retry", "error", err)
 			}
 			a.health.Set(component, health.Failed(err))
-			wait = min(2*wait, maxTaintRetry)
+			wait = retry.Step()
 		}
 		notify.Sleep(ctx, wait)
 	}

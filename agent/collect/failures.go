@@ -3,10 +3,12 @@ package collect
 import (
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"time"
 
+	"k8s.io/apimachinery/pkg/util/wait"
+
+	"github.com/fingerpost/fingerpost/internal/backoff"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -27,7 +29,7 @@ const (
 )
 
 // jitter adds up to 20%, so that agents do not retry simultaneously.
-func jitter(d time.Duration) time.Duration { return d + rand.N(d/5) }
+func jitter(d time.Duration) time.Duration { return wait.Jitter(d, 0.2) }
 
 // failures tracks an owner's failed collections since its last success. Collector.mu protects it. Only the owner's job
 // modifies it, so that job may read it without the lock.
@@ -94,7 +96,7 @@ func (c *Collector) recordFailure(o *nodecache.Owner, pods []nodecache.PodView, 
 	f.reason, f.unanswered = fmt.Sprintf("port %d: %s", a.failure.Port, a.failure), a.hung
 	f.latest = FailedAttempt{Failure: *a.failure, At: now, Pods: a.queried}
 	if a.failure.isOverload() {
-		f.next = now.Add(jitter(min(minOverloadDelay<<min(f.overloads, 10), maxOverloadDelay)))
+		f.next = now.Add(jitter(backoff.After(f.overloads, minOverloadDelay, maxOverloadDelay)))
 		f.overloads++
 	} else {
 		delay := retryDelays[min(f.retries, len(retryDelays)-1)]

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/agent/schedule"
+	"github.com/fingerpost/fingerpost/internal/backoff"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -43,7 +44,7 @@ func (c *Collector) ReportUnimplemented(p *nodecache.Pod, port uint16, service s
 	if isDue {
 		state := c.ownerLocked(p.Owner)
 		state.forced, state.suspect = true, p.UID
-		state.nextUnimplemented = now.Add(min(minUnimplementedDelay<<min(state.unimplemented, 10), maxUnimplementedDelay))
+		state.nextUnimplemented = now.Add(backoff.After(state.unimplemented, minUnimplementedDelay, maxUnimplementedDelay))
 		state.unimplemented++
 	}
 	c.mu.Unlock()

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
@@ -15,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/rest"
 
+	"github.com/fingerpost/fingerpost/internal/backoff"
 	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
 	"github.com/fingerpost/fingerpost/internal/cluster/manifest"
 	"github.com/fingerpost/fingerpost/internal/notify"
@@ -70,14 +70,14 @@ func NewAnnouncer(config *rest.Config, o AnnouncerOptions) (*Announcer, error) {
 
 // Run maintains the annotation until ctx is done.
 func (a *Announcer) Run(ctx context.Context) {
-	for pause := firstPause; a.wait(ctx, pause); {
+	retry := backoff.Doubling(minPause, maxPause)
+	for pause := firstPause; a.wait(ctx, pause); pause = retry.Step() {
 		started := time.Now()
 		err := a.writeAnnotation(ctx)
 		if ctx.Err() != nil {
 			return
 		}
 		a.o.State(err)
-		pause = min(max(2*pause, minPause), maxPause)
 		if err != nil {
 			continue
 		}
@@ -87,7 +87,7 @@ func (a *Announcer) Run(ctx context.Context) {
 			return
 		}
 		if time.Since(started) > maxPause {
-			pause = minPause
+			retry = backoff.Doubling(minPause, maxPause)
 		}
 	}
 }
@@ -104,7 +104,7 @@ func (a *Announcer) SetMaxAgents(n int) {
 
 // wait sleeps for a jittered pause. It returns false if ctx is done first.
 func (a *Announcer) wait(ctx context.Context, pause time.Duration) bool {
-	delay := pause/2 + rand.N(pause)
+	delay := backoff.Jitter(pause)
 	whole := time.After(delay)
 	var share <-chan time.Time
 	for {

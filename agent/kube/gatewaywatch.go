@@ -3,7 +3,6 @@ package kube
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
@@ -16,6 +15,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/fingerpost/fingerpost/agent/gateway"
+	"github.com/fingerpost/fingerpost/internal/backoff"
 	"github.com/fingerpost/fingerpost/internal/cluster/manifest"
 	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/internal/notify"
@@ -97,22 +97,22 @@ func (w *gatewayWatches) run(ctx context.Context) {
 			k.stopWatch()
 		}
 	}()
-	retry, logged := discoverRetry, ""
-	afterCRD := w.interval
+	retry := backoff.Doubling(discoverRetry, w.interval)
+	poll := backoff.Doubling(w.interval, w.interval)
+	logged := ""
 	for {
 		found, err := w.discover(ctx)
 		if err == nil {
 			err = w.addStillServed(ctx, found)
 		}
-		pause := min(afterCRD, w.interval)
-		afterCRD = 2 * pause
+		pause := poll.Step()
 		switch {
 		case ctx.Err() != nil:
 			return
 		case err != nil:
-			pause, retry = min(retry, w.interval), min(retry*2, w.interval)
+			pause = retry.Step()
 		default:
-			retry = discoverRetry
+			retry = backoff.Doubling(discoverRetry, w.interval)
 			if w.updateWatches(ctx, found) {
 				pause = min(discoverRetry, pause)
 			}
@@ -130,10 +130,10 @@ func (w *gatewayWatches) run(ctx context.Context) {
 			w.cluster.log.Info("Gateway API availability changed", "state", w.state().String())
 		}
 		select {
-		case <-time.After(pause/2 + rand.N(pause)):
+		case <-time.After(backoff.Jitter(pause)):
 		case <-w.discoverNow:
 		case <-w.crdChanged:
-			afterCRD = discoverAfterCRD
+			poll = backoff.Doubling(discoverAfterCRD, w.interval)
 		case <-ctx.Done():
 		}
 	}

@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"errors"
 	"io"
-	"math/rand/v2"
 	"slices"
 	"time"
 
 	"golang.org/x/time/rate"
 
 	"github.com/fingerpost/fingerpost/agent/peer/internal/transport"
+	"github.com/fingerpost/fingerpost/internal/backoff"
 )
 
 // peerState tracks this agent's interactions with one peer.
@@ -57,13 +57,13 @@ func (x *Exchange) recordFailure(node string, unreachable bool, err error) {
 	wasReachable := x.isReachableLocked(node)
 	p.unreachable = p.unreachable || unreachable
 	p.reason = singleLine(err.Error())
-	backoff := min(minBackoff<<min(p.failures, 16), maxBackoff)
+	delay := backoff.After(p.failures, minBackoff, maxBackoff)
 	if errors.Is(err, errMalformed) || errors.Is(err, transport.ErrTooMuch) {
-		backoff = max(backoff, minMisbehaviourBackoff)
+		delay = max(delay, minMisbehaviourBackoff)
 	}
 	p.failures++
 	reason, failures := p.reason, p.failures
-	p.backoffUntil = time.Now().Add(backoff/2 + rand.N(backoff))
+	p.backoffUntil = time.Now().Add(backoff.Jitter(delay))
 	x.nextSyncUpdate = time.Time{}
 	if wasReachable && !x.isReachableLocked(node) {
 		x.reviewHostedLocked()

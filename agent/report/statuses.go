@@ -18,6 +18,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/fingerpost/fingerpost/agent/gateway"
+	"github.com/fingerpost/fingerpost/internal/backoff"
 	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
 	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/internal/text/format"
@@ -280,7 +281,7 @@ func (q *statusQueue) add(uids map[string]struct{}, at time.Time) {
 }
 
 func (q *statusQueue) retry(uid string, limit time.Duration) {
-	pause := min(statusRetryDelay<<min(q.failed[uid], 10), limit)
+	pause := backoff.After(q.failed[uid], statusRetryDelay, limit)
 	q.failed[uid]++
 	q.at[uid] = time.Now().Add(jittered(pause))
 }

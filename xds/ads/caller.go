@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/fingerpost/fingerpost/internal/backoff"
 	"github.com/fingerpost/fingerpost/internal/budget/intake"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads/internal/limit"
@@ -98,7 +99,8 @@ func (s *Server) refuseUnauthenticated(caller *Caller) error {
 // is ready, because no client gets a response before then anyway.
 func (st *stream) authenticate() (Caller, error) {
 	o := &st.server.opts
-	begin, pause := time.Now(), 10*time.Millisecond
+	begin := time.Now()
+	retry := backoff.Doubling(10*time.Millisecond, 200*time.Millisecond)
 	for {
 		caller := CallerOf(st.ctx)
 		waited, ready := time.Since(begin), st.server.isReady()
@@ -114,8 +116,7 @@ func (st *stream) authenticate() (Caller, error) {
 		}
 		intake.Yield(st.ctx)
 		select {
-		case <-time.After(pause):
-			pause = min(2*pause, 200*time.Millisecond)
+		case <-time.After(retry.Step()):
 		case <-st.ctx.Done():
 			return caller, status.FromContextError(st.ctx.Err()).Err()
 		}

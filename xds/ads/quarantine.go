@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/fingerpost/fingerpost/internal/backoff"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads/internal/table"
 )
@@ -120,7 +121,7 @@ func (st *stream) handleNack(t xds.Type, text string) (withheld []string) {
 	wait := st.server.opts.Trial
 	if q.trying {
 		// Back off: a tenth of Trial after the first rejected trial, doubling each time.
-		wait = min(wait/10<<min(q.failures, 20), maxTrial)
+		wait = backoff.After(q.failures, wait/10, maxTrial)
 		q.failures++
 	}
 	q.trying, q.notBefore = false, now.Add(wait)

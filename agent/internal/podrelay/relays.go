@@ -3,13 +3,13 @@ package podrelay
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
 	"slices"
 	"time"
 
 	"google.golang.org/grpc/status"
 
 	"github.com/fingerpost/fingerpost/agent/internal/cluster/podrecord"
+	"github.com/fingerpost/fingerpost/internal/backoff"
 )
 
 const (
@@ -182,15 +182,17 @@ func (w *Watch) removeStream(r *relay, err error) {
 		w.voters[i] = nil
 		w.majority.removeVoter(i)
 	}
-	backoff := min(minBackoff<<min(r.failures, 8), maxBackoff)
+	delay := backoff.After(r.failures, minBackoff, maxBackoff)
 	switch {
 	case errors.Is(err, errOutvoted):
-		backoff = maxBackoff
+		delay = maxBackoff
 	case errors.Is(err, context.Canceled), r.heard.Sub(r.opened) > stableTime:
 		r.failures, r.backoff = 0, 0
 		return
 	}
-	r.failures, r.failed, r.backoff = r.failures+1, time.Now(), backoff/2+rand.N(backoff)
+	r.failures++
+	r.failed = time.Now()
+	r.backoff = backoff.Jitter(delay)
 	w.lastFailure = relayFailure{r.node, status.Convert(err).Message()}
 	w.o.Logger.Debug("relay stream ended", "node", r.node, "error", err)
 }

@@ -11,11 +11,13 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	mathrand "math/rand/v2"
 	"slices"
 	"sync/atomic"
 	"time"
 
+	"k8s.io/apimachinery/pkg/util/wait"
+
+	"github.com/fingerpost/fingerpost/internal/backoff"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 	"github.com/fingerpost/fingerpost/internal/host/statedir"
 	"github.com/fingerpost/fingerpost/internal/notify"
@@ -41,30 +43,30 @@ func NewCertificate(c *Client, log *slog.Logger) *Certificate {
 // Run requests a certificate from the controller, and renews it at half of its lifetime until ctx is canceled. It calls
 // changed after each attempt. While the controller is unavailable, the previous certificate stays in use.
 func (c *Certificate) Run(ctx context.Context, changed func()) {
-	pause := minPause
+	retry := backoff.Doubling(minPause, maxPause)
 	for {
 		next, err := c.renew(ctx)
 		if ctx.Err() != nil {
 			return
 		}
-		wait := pause/2 + mathrand.N(pause)/2
+		pause := minPause
 		if err == nil {
 			c.current.Store(next)
 			c.store(next)
 			c.err.Store(nil)
 			c.log.Info("obtained a serving certificate for xDS over TLS", "addresses", next.Leaf.IPAddresses, "expires", next.Leaf.NotAfter)
-			pause, wait = minPause, minPause
+			retry = backoff.Doubling(minPause, maxPause)
 		} else {
 			if old := c.err.Swap(&err); old == nil || (*old).Error() != err.Error() {
 				c.log.Warn("failed to obtain a serving certificate for xDS over TLS", "error", err)
 			}
-			pause = min(2*pause, maxPause)
+			pause = wait.Jitter(retry.Step()/2, 1) // 50% to 100% of the step
 		}
 		changed()
 		if err == nil {
 			c.waitUntilRemaining(ctx, time.Until(next.Leaf.NotAfter)/2)
 		}
-		if !notify.Sleep(ctx, wait) {
+		if !notify.Sleep(ctx, pause) {
 			return
 		}
 	}
@@ -73,8 +75,8 @@ func (c *Certificate) Run(ctx context.Context, changed func()) {
 // waitUntilRemaining waits until the current certificate expires within d, or ctx is canceled.
 func (c *Certificate) waitUntilRemaining(ctx context.Context, d time.Duration) {
 	for {
-		wait := notify.UntilCheck(c.current.Load().Leaf.NotAfter.Add(-d))
-		if wait <= 0 || !notify.Sleep(ctx, wait) {
+		pause := notify.UntilCheck(c.current.Load().Leaf.NotAfter.Add(-d))
+		if pause <= 0 || !notify.Sleep(ctx, pause) {
 			return
 		}
 	}

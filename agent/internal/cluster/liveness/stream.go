@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/peer"
 	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
+	"github.com/fingerpost/fingerpost/internal/backoff"
 	"github.com/fingerpost/fingerpost/internal/notify"
 )
 
@@ -107,7 +107,8 @@ func (m *Monitor) remove(s *stream) {
 
 // observe receives heartbeats from a node's agent, reconnecting as needed, until ctx is done.
 func (m *Monitor) observe(ctx context.Context, of peer.Member) {
-	retry, logged := minRetry, ""
+	retry := backoff.Doubling(minRetry, maxRetry)
+	logged := ""
 	for {
 		begun := time.Now()
 		err := m.receiveBeats(ctx, of)
@@ -116,10 +117,9 @@ func (m *Monitor) observe(ctx context.Context, of peer.Member) {
 			return
 		}
 		if time.Since(begun) > 2*maxRetry { // occasional disconnects are normal
-			retry = minRetry
+			retry = backoff.Doubling(minRetry, maxRetry)
 		}
-		delay := retry/2 + rand.N(retry)
-		retry = min(2*retry, maxRetry)
+		delay := backoff.Jitter(retry.Step())
 		switch {
 		case status.Code(err) == codes.Unimplemented:
 			delay = olderReleaseRetry

@@ -2,8 +2,11 @@ package outage
 
 import (
 	"context"
-	"math/rand/v2"
 	"time"
+
+	"k8s.io/apimachinery/pkg/util/wait"
+
+	"github.com/fingerpost/fingerpost/internal/backoff"
 )
 
 const (
@@ -18,23 +21,24 @@ const (
 // Pause is the backoff state for requests that fail in quick succession. The zero value starts with no delay. It is not
 // safe for concurrent use.
 type Pause struct {
-	next time.Duration // the mean of the next pause
-	last time.Time     // when the last pause ended
+	next wait.Backoff // yields the mean of the next pause
+	last time.Time    // when the last pause ended
 }
 
 // Pause backs off before a request. It returns ctx.Err() if ctx is done first.
 func (o *Outage) Pause(ctx context.Context, p *Pause) error {
-	d := min(p.next, maxPause)
-	if o.HasJustEnded() {
-		d = min(d, maxPauseAfterOutage)
-	}
+	var d time.Duration
 	if time.Since(p.last) > resetAfter {
-		d = 0
+		p.next = backoff.Doubling(firstPause, maxPause)
+	} else {
+		if o.HasJustEnded() {
+			p.next = backoff.Doubling(min(p.next.Duration, maxPauseAfterOutage), maxPause)
+		}
+		d = p.next.Step()
 	}
-	p.next = max(2*d, firstPause)
 	err := ctx.Err()
 	if d > 0 {
-		err = Sleep(ctx, d/2+rand.N(d))
+		err = Sleep(ctx, backoff.Jitter(d))
 	}
 	p.last = time.Now()
 	return err
