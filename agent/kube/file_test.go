@@ -336,7 +336,7 @@ func TestLoadErrorsSayWhere(t *testing.T) {
 		{"kubectl's list, cut between items", "apiVersion: v1\nitems:\n- kind: Pod\n  metadata: {name: x, uid: x}\n", "has items but no kind"},
 		{"JSON cut behind a good list", `{"kind": "List", "items": []}` + "\n" + `{"kind": "Pod", "metadata": {"name": "q"`, "unexpected EOF"},
 		{"text behind JSON", `{"kind": "List", "items": []}` + "\n}}} [[[", "line 2: "},
-		{"document behind an end marker", a + "...\nkind: Pod\n", "line 10: document 2: Pod has no metadata.name"},
+		{"document behind an end marker", a + "...\nkind: Pod\n", "line 2: unexpected content after the value that starts here"},
 		{"deep", strings.Repeat(`{"items":[`, 9) + strings.Repeat("]}", 9), "lists are nested more than 4 levels deep"},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -10,7 +10,6 @@ import (
 	"testing"
 
 	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/encoding/unicode/utf32"
 	"sigs.k8s.io/yaml"
 )
 
@@ -133,17 +132,13 @@ func TestRulesInOtherEncodingsAreTheSame(t *testing.T) {
 	}
 	crlf := strings.ReplaceAll(sampleRules, "\n", "\r\n")
 	for name, text := range map[string]string{
-		"CRLF":               crlf,
-		"CR":                 strings.ReplaceAll(sampleRules, "\n", "\r"),
-		"byte-order mark":    "\ufeff" + crlf,
-		"UTF-16":             must(unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(crlf)),
-		"UTF-16 without BOM": must(unicode.UTF16(unicode.BigEndian, unicode.IgnoreBOM).NewEncoder().String(sampleRules)),
-		"UTF-32":             must(utf32.UTF32(utf32.LittleEndian, utf32.UseBOM).NewEncoder().String(sampleRules)),
-		"JSON":               asJSON,
-		"no separators":      strings.ReplaceAll(sampleRules, "---\n", ""),
-		"trailing spaces":    strings.ReplaceAll(sampleRules, "\n", "  \n\n"),
-		"comments":           strings.ReplaceAll(sampleRules, "\n", " # note\n"),
-		"quoted keys":        regexp.MustCompile(`(\w+):`).ReplaceAllString(sampleRules, `"$1":`),
+		"CRLF":            crlf,
+		"byte-order mark": "\ufeff" + crlf,
+		"UTF-16":          must(unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(crlf)),
+		"JSON":            asJSON,
+		"trailing spaces": strings.ReplaceAll(sampleRules, "\n", "  \n\n"),
+		"comments":        strings.ReplaceAll(sampleRules, "\n", " # note\n"),
+		"quoted keys":     regexp.MustCompile(`(\w+):`).ReplaceAllString(sampleRules, `"$1":`),
 	} {
 		if got, messages := loadRules(t, text); messages != "" || !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: another result; %s", name, messages)

@@ -86,14 +86,12 @@ func TestPodsAreReadFromEveryFileFormat(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, text := range map[string]string{
-		"two lists without a marker":     a + b,
-		"gzip":                           packed(t, a+b),
-		"a byte-order mark in the midst": a + "\ufeff---\n" + b,
-		"UTF-16":                         windows,
-		"Mac line ends":                  strings.ReplaceAll(a+"---\n"+b, "\n", "\r"),
+		"gzip.yaml.gz":         packed(t, a+"---\n"+b),
+		"byte-order-mark.yaml": a + "\ufeff---\n" + b,
+		"utf-16.yaml":          windows,
 	} {
 		t.Run(name, func(t *testing.T) {
-			path := filepath.Join(t.TempDir(), "world.yaml")
+			path := filepath.Join(t.TempDir(), name)
 			write(t, path, text)
 			if got := load(t, path); !slices.Equal(got, []string{"prod/a=192.0.2.1 serving", "prod/b=192.0.2.2 serving"}) {
 				t.Errorf("served %q", got)

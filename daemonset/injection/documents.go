@@ -41,18 +41,26 @@ func (d *document) String() string {
 func documentsOf(files []File) ([]*document, error) {
 	var all []*document
 	for i := range files {
-		text, err := manifest.Text(files[i].Data)
+		documents, err := files[i].split()
 		if err != nil {
 			if files[i].Name != "" {
 				err = fmt.Errorf("%s: %w", files[i].Name, err)
 			}
 			return nil, err
 		}
-		for _, d := range manifest.Split(text) {
+		for _, d := range documents {
 			all = append(all, &document{Document: d, file: &files[i]})
 		}
 	}
 	return all, nil
+}
+
+func (f *File) split() ([]*manifest.Document, error) {
+	text, err := manifest.Text(f.Name, f.Data)
+	if err != nil {
+		return nil, err
+	}
+	return manifest.Split(text)
 }
 
 // join concatenates the documents into one stream and adds separators where kubectl needs them. A stream that contains
@@ -76,7 +84,7 @@ func join(documents []*document) []byte {
 			endLine()
 		}
 		out.Write(d.Marker)
-		open = open && !bytes.HasPrefix(d.Marker, []byte("---"))
+		open = open && len(d.Marker) == 0
 		if open && !values && !d.Empty() {
 			endLine()
 			out.WriteString("---\n")
@@ -100,6 +108,9 @@ func (d *document) read(namespaces map[string]*corev1.Namespace, aliases *manife
 		d.source, err = d.YAML(aliases)
 		if err == nil {
 			text, err = yaml.YAMLToJSON(d.source)
+		}
+		if err == nil {
+			err = manifest.CheckSingleObject(d.source)
 		}
 		if err != nil {
 			if action := templateAction.FindSubmatch(d.Text); action != nil {
@@ -139,6 +150,9 @@ func (d *document) read(namespaces map[string]*corev1.Namespace, aliases *manife
 	return nil
 }
 
+// documentEnd matches YAML's optional end marker and the comments after it, which the node tree does not keep.
+var documentEnd = regexp.MustCompile(`(?ms)^\.\.\.(\s.*)?\z`)
+
 // parse parses the document into an editable node tree.
 func (d *document) parse() (*goyaml.Node, error) {
 	if d.JSON {
@@ -149,8 +163,10 @@ func (d *document) parse() (*goyaml.Node, error) {
 		d.root = *root
 		return &d.root, nil
 	}
+	source := documentEnd.ReplaceAll(d.source, nil)
 	// After a comment, the parser treats a Windows line ending as an empty line.
-	if err := goyaml.Unmarshal(bytes.ReplaceAll(d.source, []byte("\r\n"), []byte("\n")), &d.root); err != nil {
+	source = bytes.ReplaceAll(source, []byte("\r\n"), []byte("\n"))
+	if err := goyaml.Unmarshal(source, &d.root); err != nil {
 		return nil, err
 	}
 	if d.root.Kind != goyaml.DocumentNode || len(d.root.Content) != 1 {
@@ -185,10 +201,7 @@ func (d *document) write() error {
 	if err != nil {
 		return err
 	}
-	if len(d.Marker) > 0 && !bytes.HasSuffix(d.Marker, []byte("\n")) {
-		text = append([]byte("\n"), text...)
-	}
-	d.Text = text
+	d.Text = append(text, documentEnd.Find(d.Text)...)
 	return nil
 }
 

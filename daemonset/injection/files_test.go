@@ -52,9 +52,8 @@ func TestSeveralFilesBecomeOneStream(t *testing.T) {
 		"the second with a marker":   {[]string{a, "---\n" + b}, ""},
 		"the first with a marker":    {[]string{a + "---\n", b}, ""},
 		"the second with a mark":     {[]string{a, "\ufeff" + b}, ""},
-		"one without a marker":       {[]string{a + b}, ""},
-		"one with a mark within":     {[]string{a + "\ufeff" + b}, ""},
-		"one with an end marker":     {[]string{a + "...\n" + b}, a + "...\n---\n" + b},
+		"one with a mark within":     {[]string{a + "\ufeff---\n" + b}, ""},
+		"one with an end marker":     {[]string{a + "...\n", b}, a + "...\n---\n" + b},
 		"a comment first":            {[]string{a, "# about b\n---\n" + b}, a + "# about b\n---\n" + b},
 		"an empty one between":       {[]string{a, "\n", "# nothing\n", b}, a + "\n# nothing\n---\n" + b},
 		"JSON and YAML":              {[]string{inJSON("a"), b}, inJSON("a") + "---\n" + b},
@@ -82,16 +81,14 @@ func TestSeveralFilesBecomeOneStream(t *testing.T) {
 }
 
 func TestManifestsAreInjectedHoweverTheyAreSaved(t *testing.T) {
-	text := fmt.Sprintf(configMap, "a") + "---\n# Grüße\n" + fmt.Sprintf(podManifest, "p")
+	text := fmt.Sprintf(configMap, "a") + "---\n# Grüße, このさびすはとうぶのあいだていししています 🚀\n" + fmt.Sprintf(podManifest, "p")
 	want, _, _ := inject(t, text)
 	windows, err := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(text)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, in := range map[string]string{"UTF-16": windows, "Mac line ends": strings.ReplaceAll(text, "\n", "\r")} {
-		if out, _, _ := inject(t, in); out != want {
-			t.Errorf("%s: got\n%s\nwant\n%s", name, out, want)
-		}
+	if out, _, _ := inject(t, windows); out != want {
+		t.Errorf("UTF-16: got\n%s\nwant\n%s", out, want)
 	}
 	out, names, _ := inject(t, strings.ReplaceAll(text, "\n", "\r\n"))
 	if !slices.Equal(names, []string{"a", "p"}) || strings.ReplaceAll(out, "\r", "") != want {
@@ -100,6 +97,30 @@ func TestManifestsAreInjectedHoweverTheyAreSaved(t *testing.T) {
 	_, _, err = injection.Files([]injection.File{{Name: "old.yaml", Data: []byte("a: b\nc: caf\xe9\n")}}, injection.Options{})
 	if err == nil || !strings.HasPrefix(err.Error(), "old.yaml: line 2: byte 0xe9 is not valid UTF-8") {
 		t.Errorf("a legacy code page: %v", err)
+	}
+}
+
+// The conversion to JSON keeps only one object of a document, so a workload would be left without a sidecar.
+func TestObjectsWithoutASeparatorAreRefused(t *testing.T) {
+	pod := fmt.Sprintf(podManifest, "p")
+	other := fmt.Sprintf(configMap, "a")
+	for text, want := range map[string]string{
+		pod + other:           `line 10: duplicate key "apiVersion": if another object starts here, separate it with ---`,
+		other + "...\n" + pod: "line 1: unexpected content after the value that starts here",
+	} {
+		out, _, err := injection.Manifests([]byte(text), injection.Options{})
+		if err == nil || out != nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q\n%s", err, want, out)
+		}
+	}
+}
+
+// Charts often repeat a label, and kubectl applies them.
+func TestDuplicateKeysWithinOtherObjectsAreKept(t *testing.T) {
+	const text = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a, labels: {app: a, app: a}}\n"
+	out, _, err := injection.Manifests([]byte(text), injection.Options{})
+	if err != nil || string(out) != text {
+		t.Errorf("got %q, %v", out, err)
 	}
 }
 

@@ -27,7 +27,7 @@ type Outcome struct {
 
 // File is a stream of YAML or JSON documents.
 type File struct {
-	Name string // for errors and outcomes; may be empty
+	Name string // for errors and outcomes; may be empty. If it ends in .gz, Data is gzip-compressed.
 	Data []byte
 }
 
@@ -44,7 +44,7 @@ func Manifests(in []byte, o Options) ([]byte, []Outcome, error) {
 // Injection is idempotent.
 //
 // Documents without an injected workload are preserved byte for byte. Other documents keep their comments and field
-// order, but YAML aliases are expanded. Input can be UTF-16 or gzip-compressed. The output is UTF-8, with separators
+// order, but YAML aliases are expanded. Files are decoded by [manifest.Text]. The output is UTF-8, with separators
 // between documents.
 //
 // On error, Files returns no output. The error identifies the first file, document and workload that failed.

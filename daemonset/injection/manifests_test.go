@@ -213,17 +213,6 @@ func TestDocumentsWithoutWorkloadComeOutByteForByte(t *testing.T) {
 	}
 }
 
-func TestADocumentMayBeginOnTheLineOfItsMarker(t *testing.T) {
-	in := "--- # one\na: b\n--- {apiVersion: v1, kind: Pod, metadata: {name: p}, spec: {containers: [{name: app, image: app}]}}\n--- {c: d}\n"
-	out, outcomes, err := injection.Manifests([]byte(in), injection.Options{})
-	if err != nil || len(outcomes) != 1 || outcomes[0].Document != 2 {
-		t.Fatalf("%+v, %v", outcomes, err)
-	}
-	if s := string(out); !strings.HasPrefix(s, "--- # one\na: b\n--- \n{") || !strings.HasSuffix(s, "}\n--- {c: d}\n") {
-		t.Errorf("%s", s)
-	}
-}
-
 func TestAnAliasIsNotChangedWithItsAnchor(t *testing.T) {
 	in := "apiVersion: apps/v1\nkind: Deployment\nmetadata: {name: d}\nspec:\n  template:\n    metadata:\n      labels: &l {app: d}\n" +
 		"    spec: {containers: [{name: app, image: app}]}\n  selector: {matchLabels: *l}\n"
@@ -380,11 +369,15 @@ func checkInvariants(t *testing.T, in []byte) {
 // texts returns the non-empty documents, with surrounding whitespace trimmed.
 func texts(t testing.TB, stream []byte) (all []string) {
 	t.Helper()
-	text, err := manifest.Text(bytes.Clone(stream))
+	text, err := manifest.Text("", stream)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, d := range manifest.Split(text) {
+	documents, err := manifest.Split(text)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, d := range documents {
 		if !d.Empty() {
 			all = append(all, string(bytes.TrimSpace(d.Text)))
 		}

@@ -89,47 +89,37 @@ func read(t *testing.T, files ...string) []string {
 	return found
 }
 
+const bom = "\ufeff"
+
+var (
+	littleEndian = unicode.UTF16(unicode.LittleEndian, unicode.IgnoreBOM)
+	bigEndian    = unicode.UTF16(unicode.BigEndian, unicode.IgnoreBOM)
+)
+
+func crlf(text string) string { return strings.ReplaceAll(text, "\n", "\r\n") }
+
 func TestFilesOfEveryFormatAreRead(t *testing.T) {
-	const bom = "\ufeff"
-	windows := unicode.UTF16(unicode.LittleEndian, unicode.IgnoreBOM)
-	big := unicode.UTF16(unicode.BigEndian, unicode.IgnoreBOM)
-	a, b := list("a"), list("b")
-	crlf := func(s string) string { return strings.ReplaceAll(s, "\n", "\r\n") }
+	a := list("a")
+	b := list("b")
+	both := a + "---\n" + b
 	for name, text := range map[string]string{
-		"a marker between":                 a + "---\n" + b,
-		"no marker between":                a + b,
-		"no marker, a comment":             a + "# the second list\n" + b,
-		"an end marker between":            a + "...\n" + b,
-		"Windows line ends":                crlf(a + b),
-		"Mac line ends":                    strings.ReplaceAll(a+"---\n"+b, "\n", "\r"),
-		"line ends doubled by Windows":     strings.ReplaceAll(a+b, "\n", "\r\r\n"),
-		"a byte-order mark":                bom + a + b,
-		"joined, the second with a mark":   a + bom + b,
+		"a marker between":                 both,
+		"markers around":                   "---\n--- # empty\n" + both + "...\n---",
+		"a directive":                      "%YAML 1.1\n---\n" + both,
+		"Windows line ends":                crlf(both),
+		"no final newline":                 strings.TrimSuffix(crlf(both), "\n"),
+		"a byte-order mark":                bom + both,
 		"joined, the mark before a marker": bom + a + bom + "---\n" + b,
-		"joined without a last line end":   strings.TrimSuffix(a, "\n") + bom + b,
-		"gzip":                             gzipped(t, a+b),
-		"gzip of several members":          gzipped(t, a, b),
-		"PowerShell's >":                   encoded(t, bom+crlf(a+b), windows),
-		"PowerShell's >> to UTF-8":         a + encoded(t, crlf(b), windows),
-		"copy /b of two from PowerShell":   encoded(t, bom+crlf(a), windows) + encoded(t, bom+crlf(b), windows),
-		"copy /b of UTF-8 and UTF-16":      a + encoded(t, bom+b, windows),
-		"cat of UTF-16 and UTF-8":          encoded(t, bom+a, windows) + b,
-		"cat of UTF-16 and marked UTF-8":   encoded(t, bom+a, windows) + bom + b,
-		"cat of big-endian UTF-16 and not": encoded(t, bom+a, big) + b,
-		"big-endian UTF-16":                encoded(t, bom+a+b, big),
-		"UTF-16 without a mark":            encoded(t, a+b, windows),
-		"big-endian without a mark":        encoded(t, a+b, big),
-		"UTF-32":                           encoded(t, bom+a+b, utf32.UTF32(utf32.LittleEndian, utf32.IgnoreBOM)),
-		"big-endian UTF-32":                encoded(t, bom+a+b, utf32.UTF32(utf32.BigEndian, utf32.IgnoreBOM)),
-		"UTF-16 in gzip":                   gzipped(t, encoded(t, bom+a+b, windows)),
+		"joined, the mark after a marker":  a + "---\n" + bom + b,
+		"copy /b of two from PowerShell":   encoded(t, bom+crlf(a)+bom+crlf("---\n"+b), littleEndian),
 		"JSON":                             pod("a", "1", "") + pod("b", "2", ""),
-		"JSON on one line each":            strings.ReplaceAll(pod("a", "1", ""), "\n", "") + "\n" + strings.ReplaceAll(pod("b", "2", ""), "\n", ""),
+		"JSON on one line":                 strings.ReplaceAll(pod("a", "1", "")+pod("b", "2", ""), "\n", ""),
 		"JSON, then YAML":                  pod("a", "1", "") + b,
-		"YAML, then JSON":                  a + pod("b", "2", ""),
 		"JSON with markers":                "---\n" + pod("a", "1", "") + "---\n" + pod("b", "2", ""),
 		"kubectl get -o kyaml":             "---\n{\n  apiVersion: \"v1\",\n  items: [{\n    kind: \"Pod\",\n    metadata: {name: \"a\"},\n  }, {\n    kind: \"Pod\",\n    metadata: {name: \"b\"},\n  }],\n  kind: \"List\",\n}\n",
 		"jq .items":                        "[" + pod("a", "1", "") + "," + pod("b", "2", "") + "]",
 		"the raw answer of the API server": `{"kind":"PodList","apiVersion":"v1","metadata":{},"items":[{"metadata":{"name":"a"}},{"metadata":{"name":"b"}}]}`,
+		"a field overrides a merged one":   "kind: List\nitems:\n- &a {kind: Pod, metadata: {name: a}}\n- {<<: *a, metadata: {name: b}}\n",
 	} {
 		t.Run(name, func(t *testing.T) {
 			if got := read(t, text); !slices.Equal(got, []string{"Pod a", "Pod b"}) {
@@ -139,25 +129,48 @@ func TestFilesOfEveryFormatAreRead(t *testing.T) {
 	}
 }
 
-// Objects that kubectl printed one by one into one file. An EndpointSlice begins
-// with addressType.
-func TestSingleObjectsWithoutMarkers(t *testing.T) {
-	slice := func(name string) string {
-		return "addressType: IPv4\napiVersion: discovery.k8s.io/v1\nendpoints: []\nkind: EndpointSlice\nmetadata:\n  name: " + name + "\nports: []\n"
+func TestUTF16GivesTheSameTextAsUTF8(t *testing.T) {
+	for _, value := range []string{
+		"このさびすはとうぶのあいだていししています", // both bytes of each character are in the range of ASCII
+		"บริการนี้หยุดให้บริการชั่วคราวขออภัยในความไม่สะดวก",
+		"上不与丐ਅਊ", // 0x0a and 0x0d as one of the bytes
+		"🚀👩‍👩‍👧",
+		"replaced \ufffd earlier",
+		"a" + bom + "b",
+	} {
+		for _, want := range []string{"note: " + value, crlf("note: |\n  " + value + "\nkind: Pod\n")} {
+			for _, order := range []encoding.Encoding{littleEndian, bigEndian} {
+				got, err := manifest.Text("f.yaml", []byte(encoded(t, bom+want, order)))
+				if err != nil || string(got) != want {
+					t.Errorf("%v: got %q, %v, want %q", order, got, err, want)
+				}
+			}
+		}
 	}
-	service := "apiVersion: v1\nkind: Service\nmetadata:\n  name: s\nspec: {}\nstatus: {}\n"
-	byHand := "kind: Service\napiVersion: v1\nmetadata: {name: h}\n"
-	var s manifest.Snapshot
-	if err := s.Add("f", []byte(service+slice("e1")+slice("e2")+byHand+strings.Replace(service, "name: s", "name: t", 1)+slice("e3"))); err != nil {
-		t.Fatal(err)
+}
+
+func TestGzipIsChosenByFileName(t *testing.T) {
+	text := list("a") + "---\n" + list("b")
+	whole := gzipped(t, text)
+	for name, data := range map[string]string{
+		"plain.yaml.gz":   whole,
+		"MEMBERS.YAML.GZ": gzipped(t, text[:50], text[50:]),
+		"utf16.yaml.gz":   gzipped(t, encoded(t, bom+text, littleEndian)),
+	} {
+		if got, err := manifest.Text(name, []byte(data)); err != nil || string(got) != text {
+			t.Errorf("%s: got %q, %v", name, got, err)
+		}
 	}
-	var got []string
-	for _, o := range s.Objects() {
-		got = append(got, fmt.Sprintf("%s %s %t %d", o.Kind, o.Name, bytes.Contains(o.JSON, []byte("addressType")), o.Line()))
-	}
-	want := []string{"Service s false 1", "EndpointSlice e1 true 7", "EndpointSlice e2 true 14", "Service h false 21", "Service t false 24", "EndpointSlice e3 true 30"}
-	if !slices.Equal(got, want) {
-		t.Errorf("got  %q\nwant %q", got, want)
+	for _, c := range []struct{ name, data, want string }{
+		{"f.yaml", whole, "the input is gzip-compressed"},
+		{"f.yaml.gz", text, "the file is not gzip-compressed"},
+		{"f.yaml.gz", whole[:len(whole)-9], "the gzip file is truncated"},
+		{"f.yaml.gz", whole[:len(whole)-8] + "xxxx" + whole[len(whole)-4:], "the gzip file is corrupt"},
+		{"f.tar.gz", gzipped(t, "pods.yaml"+strings.Repeat("\x00", 248)+"ustar  "), "as in an archive"},
+	} {
+		if _, err := manifest.Text(c.name, []byte(c.data)); err == nil || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%s: got %v, want %q", c.name, err, c.want)
+		}
 	}
 }
 
@@ -202,60 +215,54 @@ func TestLastWatchEventOfAnObjectCounts(t *testing.T) {
 	}
 }
 
-// dump is what kubectl cluster-info dump prints, in both formats.
-func TestClusterInfoDump(t *testing.T) {
-	logs := func(pod, text string) string {
-		return fmt.Sprintf("==== START logs for container app of pod shop/%s ====\n%s==== END logs for container app of pod shop/%[1]s ====\n", pod, text)
-	}
-	odd := "---\n{\"kind\": \"Pod\"}\napiVersion: v1\n\xff\xfe\x00 \x1b[31m caf\xe9\n{\nlast line without end"
-	items := func(kind, items string) string {
-		return fmt.Sprintf("{\n    \"kind\": %q,\n    \"apiVersion\": \"v1\",\n    \"items\": [%s]\n}\n", kind, items)
-	}
-	inJSON := items("NodeList", `{"metadata": {"name": "n1"}}`) + items("PodList", `{"metadata": {"name": "a"}}`) + logs("a", odd) + logs("b", "") +
-		items("EventList", "") + items("PodList", `{"metadata": {"name": "b"}}`) + logs("c", odd)
-	inYAML := "apiVersion: v1\nitems:\n- metadata:\n    name: n1\nkind: NodeList\nmetadata: {}\n---\napiVersion: v1\nitems:\n- metadata:\n    name: a\nkind: PodList\n" +
-		logs("a", odd) + logs("b", "") + "---\napiVersion: v1\nitems:\n- metadata:\n    name: b\nkind: PodList\n"
-	for name, text := range map[string]string{
-		"JSON": inJSON, "YAML": inYAML,
-		"from PowerShell": encoded(t, "\ufeff"+strings.ReplaceAll(strings.ToValidUTF8(strings.ReplaceAll(inJSON, "\x00", ""), "?"), "\n", "\r\n"), unicode.UTF16(unicode.LittleEndian, unicode.IgnoreBOM)),
-	} {
-		if got := read(t, text); !slices.Equal(got, []string{"Node n1", "Pod a", "Pod b"}) {
-			t.Errorf("%s: read %q", name, got)
-		}
-	}
-	var s manifest.Snapshot
-	err := s.Add("f", []byte(strings.TrimSuffix(inJSON, "of pod shop/c ====\n")))
-	if err == nil || !strings.Contains(err.Error(), "the log of container app of pod shop/c has no end marker: the file is truncated") {
-		t.Errorf("cut off within a log: %v", err)
-	}
-}
-
 func TestErrorsNameTheLineAndTheCause(t *testing.T) {
 	latin := encoded(t, "kind: Pod\nmetadata:\n  name: café\n", charmap.Windows1252)
-	windows := unicode.UTF16(unicode.LittleEndian, unicode.IgnoreBOM)
-	whole := gzipped(t, strings.Repeat(list("a"), 9))
+	a := list("a")
+	b := list("b")
+	wide := func(text string) string { return encoded(t, bom+text, littleEndian) }
+	const logs = "==== START logs for container app of pod shop/a ====\n\xff\x00\n"
+	const mixed = "the file starts in UTF-16 and continues in another encoding"
 	for name, c := range map[string]struct{ text, want string }{
-		"legacy code page":           {latin, "line 3: byte 0xe9 is not valid UTF-8; the file probably uses a legacy code page such as Windows-1252: save it as UTF-8"},
-		"gzip, cut off":              {whole[:len(whole)-9], "the gzip file is truncated"},
-		"gzip, damaged":              {whole[:20] + "xxxxxxxx" + whole[28:], "the gzip file is corrupt"},
-		"UTF-16, cut off":            {"\xff\xfe" + encoded(t, "kind: Pod", windows)[:17], "the file is truncated"},
-		"a program":                  {"\x7fELF\x02\x01\x01" + strings.Repeat("\x00", 30), "not a text file"},
-		"zip":                        {"PK\x03\x04xxxx", "zip archives are not supported: extract the file first"},
-		"a tar archive in gzip":      {gzipped(t, "pods.yaml"+strings.Repeat("\x00", 248)+"ustar  "), "tar archives are not supported: extract the file first"},
-		"a web page":                 {"\n<!DOCTYPE html>\n<html>", "found an HTML page"},
-		"colours":                    {"kind: Pod\n\x1b[36mmetadata\x1b[0m: {}\n", "line 2: found terminal color codes: save the output without colors"},
-		"a control character":        {"kind: Pod\nmetadata: {name: \"\x02\"}\n", "line 2: found a control character"},
-		"Markdown":                   {"```yaml\nkind: Pod\n```\n", "line 1: found a Markdown code fence: remove the line"},
-		"a no-break space":           {"kind: Pod\nmetadata:\n  name:\u00a0a\n  uid: a\n", "line 3: found a non-breaking space"},
-		"no object":                  {"of today\n{\"kind\": \"Pod\"}\n", `line 1: document 1: not a Kubernetes object: "of today"`},
-		"comment in JSON":            {"// of today\n{\"kind\": \"Pod\"}\n", "line 1: found a comment that neither JSON nor YAML allows"},
-		"a field twice":              {"kind: Pod\nmetadata: {name: a}\nmetadata: {name: b}\n", `line 3: key "metadata" already set in map`},
-		"a second list, with damage": {list("a") + list("b") + "  - x\n", "line 3"},
-		"an item":                    {list("a") + "---\n" + "kind: List\nitems:\n- kind: Pod\n- metadata:\n    name: x\n", "line 20: document 2, item 2: kind is missing"},
-		"an item in JSON":            {"{\"kind\": \"List\", \"items\": [\n{\"kind\": \"Pod\"},\n{\"metadata\": {}}]}", "line 3: document 1, item 2: kind is missing"},
-		"an unknown event":           {"\n\ntype: GONE\nobject: {}\n", "line 3: document 1: unknown watch event type GONE"},
-		"behind the end":             {"---\n{a: b}\nkind: Pod\n", "line 2: unexpected content after the value that starts here: separate documents with ---"},
-		"nothing":                    {"# x\n---\n", "is empty"},
+		"legacy code page":             {latin, "line 3: byte 0xe9 is not valid UTF-8; the file probably uses a legacy code page such as Windows-1252: save it as UTF-8"},
+		"UTF-16, cut off":              {wide("a: b\nkind: Pod")[:19], "line 2: invalid UTF-16: the file is truncated"},
+		"UTF-16, cut off in an emoji":  {wide("a: 🚀")[:10], "line 1: invalid UTF-16: the file is truncated"},
+		"UTF-16 without a mark":        {encoded(t, a, littleEndian), "UTF-16 without a byte-order mark"},
+		"big-endian without a mark":    {encoded(t, a, bigEndian), "UTF-16 without a byte-order mark"},
+		"UTF-32":                       {encoded(t, a, utf32.UTF32(utf32.LittleEndian, utf32.UseBOM)), "UTF-32 is not supported"},
+		"big-endian UTF-32":            {encoded(t, a, utf32.UTF32(utf32.BigEndian, utf32.UseBOM)), "UTF-32 is not supported"},
+		"UTF-16 after UTF-8":           {a + wide("---\n"+b), "line 16: found a zero byte, as in an archive, in UTF-16 without a byte-order mark, or in UTF-16 appended to UTF-8"},
+		"UTF-8 after UTF-16":           {wide(a+"---\n") + b, mixed},
+		"UTF-8 after a UTF-16 comment": {wide(a+"# end") + b, mixed},
+		"a UTF-8 line after UTF-16":    {wide(a+"---\n") + "kind: Pod\n", mixed},
+		"both byte orders":             {wide(a) + encoded(t, bom+"---\n"+b, bigEndian), mixed},
+		"Mac line ends":                {strings.ReplaceAll(a+"---\n"+b, "\n", "\r"), "line 1: found a carriage return without a line feed"},
+		"a mark within a line":         {strings.TrimSuffix(a, "\n") + bom + "---\n" + b, "line 15: found a byte-order mark within a line"},
+		"a mark between JSON":          {strings.TrimSpace(pod("a", "1", "")) + bom + pod("b", "2", "") + pod("c", "3", ""), "line 6: unexpected content after the value"},
+		"no marker between":            {a + b, `line 16: duplicate key "apiVersion": if another object starts here, separate it with ---`},
+		"no marker, and a merge key":   {"kind: Pod\n<<: {a: b}\nkind: Service\n", `line 3: duplicate key "kind"`},
+		"only an end marker between":   {a + "...\n" + b, "line 1: unexpected content after the value that starts here"},
+		"less indentation":             {"  kind: Pod\nmetadata: {name: a}\n", "line 1: unexpected content after the value that starts here"},
+		"a value after a marker":       {a + "--- {kind: Pod}\n", "line 16: only a comment can follow the document separator"},
+		"JSON, cut off":                {pod("a", "1", "") + pod("b", "2", "")[:40], "line 9: unexpected EOF"},
+		"a field twice in JSON":        {"{\"kind\": \"Pod\", \"metadata\": {\n\"name\": \"a\",\n\"name\": \"b\"}}", `line 3: duplicate key "name"`},
+		"cluster-info dump":            {a + logs, "line 16: found container logs: run kubectl cluster-info dump with --output-directory"},
+		"bzip2":                        {"BZh91AY&SY\x03\xe9\x11", "not a text file: if it is an archive, extract it first"},
+		"zip":                          {"PK\x03\x04xxxx", "zip archives are not supported: extract the file first"},
+		"a web page":                   {"\n<!DOCTYPE html>\n<html>", "found an HTML page"},
+		"colours":                      {"kind: Pod\n\x1b[36mmetadata\x1b[0m: {}\n", "line 2: found terminal color codes: save the output without colors"},
+		"a control character":          {"kind: Pod\nmetadata: {name: \"\x02\"}\n", "line 2: found a control character"},
+		"Markdown":                     {"```yaml\nkind: Pod\n```\n", "line 1: found a Markdown code fence: remove the line"},
+		"a no-break space":             {"kind: Pod\nmetadata:\n  name:\u00a0a\n  uid: a\n", "line 3: found a non-breaking space"},
+		"no object":                    {"of today\n", `line 1: document 1: not a Kubernetes object: "of today"`},
+		"JSON after YAML":              {a + pod("b", "2", ""), "line 16: found JSON after YAML: separate documents with ---"},
+		"comment in JSON":              {"// of today\n{\"kind\": \"Pod\"}\n", "line 1: found a comment that neither JSON nor YAML allows"},
+		"a field twice":                {"kind: Pod\nmetadata: {name: a}\nmetadata: {name: b}\n", `line 3: duplicate key "metadata"`},
+		"a second list, with damage":   {a + "---\n" + b + "  - x\n", "line 32"},
+		"an item":                      {list("a") + "---\n" + "kind: List\nitems:\n- kind: Pod\n- metadata:\n    name: x\n", "line 20: document 2, item 2: kind is missing"},
+		"an item in JSON":              {"{\"kind\": \"List\", \"items\": [\n{\"kind\": \"Pod\"},\n{\"metadata\": {}}]}", "line 3: document 1, item 2: kind is missing"},
+		"an unknown event":             {"\n\ntype: GONE\nobject: {}\n", "line 3: document 1: unknown watch event type GONE"},
+		"behind the end":               {"---\n{a: b}\nkind: Pod\n", "line 2: unexpected content after the value that starts here"},
+		"nothing":                      {"# x\n---\n", "is empty"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var s manifest.Snapshot
@@ -273,7 +280,7 @@ func TestTextIsKept(t *testing.T) {
 	if err != nil || len(paths) == 0 {
 		t.Fatal(paths, err)
 	}
-	texts := []string{"", "\n", "---", "a: b\r\n---\r\nc: d", "--- {a: b}\n--- # x\n...\n", `{"a":1} {"b":2}` + "\n\n", "{a: b}: c\n", list("a") + list("b"), "kind: x\u2028kind: y\nkind: z\n"}
+	texts := []string{"", "\n", "---", "a: b\r\n---\r\nc: d", "---\n---\n--- # x\n...\n---\n---\n", `{"a":1} {"b":2}` + "\n\n", "{a: b}: c\n", list("a") + list("b"), "kind: x\u2028kind: y\nkind: z\n"}
 	for _, p := range paths {
 		text, err := os.ReadFile(p)
 		if err != nil {
@@ -282,26 +289,30 @@ func TestTextIsKept(t *testing.T) {
 		texts = append(texts, string(text))
 	}
 	for _, text := range texts {
-		got, err := manifest.Text([]byte(text))
+		got, err := manifest.Text("f", []byte(text))
 		if err != nil || string(got) != text {
 			t.Errorf("%q comes out as %q, %v", text, got, err)
 		}
-		checkDocuments(t, got)
+		documents, err := manifest.Split(got)
+		if err != nil {
+			t.Fatalf("%q: %v", text, err)
+		}
+		checkDocuments(t, got, documents)
 	}
 }
 
 // checkDocuments checks what holds of the documents of any text.
-func checkDocuments(t *testing.T, text []byte) {
+func checkDocuments(t *testing.T, text []byte, documents []*manifest.Document) {
 	t.Helper()
 	var all []byte
-	for _, d := range manifest.Split(text) {
+	for _, d := range documents {
 		all = append(all, d.Marker...)
 		if line := 1 + bytes.Count(all, []byte("\n")); d.Line != line {
 			t.Errorf("document %d of %q is said to begin at line %d, not %d", d.Number, text, d.Line, line)
 		}
 		all = append(all, d.Text...)
 	}
-	if !bytes.Contains(text, []byte("\ufeff")) && !bytes.Equal(all, text) {
+	if !bytes.Equal(all, text) {
 		t.Errorf("%q was taken apart as %q", text, all)
 	}
 }
@@ -314,9 +325,11 @@ func FuzzSnapshot(f *testing.F) {
 		f.Add([]byte(seed))
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		text, err := manifest.Text(bytes.Clone(data))
+		text, err := manifest.Text("f", data)
 		if err == nil {
-			checkDocuments(t, text)
+			if documents, err := manifest.Split(text); err == nil {
+				checkDocuments(t, text, documents)
+			}
 		}
 		var s manifest.Snapshot
 		if err := s.Add("f", data); err != nil && strings.ContainsAny(err.Error(), "\n\r") {

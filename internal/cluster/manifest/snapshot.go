@@ -1,9 +1,9 @@
-// Package manifest reads Kubernetes objects from files written by kubectl, editors, PowerShell, gzip or cat.
+// Package manifest reads Kubernetes objects from files written by kubectl, editors or PowerShell.
 //
 //	bytes ─Text─▶ UTF-8 text ─Split─▶ documents ─Snapshot─▶ objects
 //
-// [Text] decompresses and decodes. [Split] finds the documents, with or without separators. [Snapshot] extracts objects
-// from lists and watch events. Errors are single lines with the line number and the cause.
+// [Text] decompresses and decodes. [Split] finds the documents. [Snapshot] extracts objects from lists and watch
+// events. Errors are single lines with the line number and the cause.
 package manifest
 
 import (
@@ -122,12 +122,16 @@ type identity struct{ group, kind, namespace, name string }
 // Add adds the objects of a file. Errors contain the line and the cause, but not the file name. Add returns [ErrEmpty]
 // if the file has no document.
 func (s *Snapshot) Add(file string, data []byte) error {
-	text, err := Text(data)
+	text, err := Text(file, data)
+	if err != nil {
+		return err
+	}
+	documents, err := Split(text)
 	if err != nil {
 		return err
 	}
 	any := false
-	for _, d := range Split(text) {
+	for _, d := range documents {
 		value, err := d.Value(&s.aliases)
 		if err != nil {
 			return err

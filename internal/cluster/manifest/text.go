@@ -6,68 +6,134 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
+	"net/http"
+	"path"
+	"strings"
 	"unicode/utf8"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
 // MaxSize limits the size of a decompressed file, in bytes.
 const MaxSize = 256 << 20
 
-// Text returns the content of a file as UTF-8. It decompresses gzip, decodes UTF-16 and UTF-32, and replaces lone
-// carriage returns with newlines. Logs in the output of kubectl cluster-info dump become empty lines. UTF-8 text with
-// Unix or Windows line endings is returned unchanged.
-func Text(data []byte) ([]byte, error) {
-	data, err := unpack(data)
-	if err != nil {
-		return nil, err
-	}
-	// Logs can contain arbitrary bytes, so they are removed before decoding. Logs in UTF-16 are removed afterwards.
-	for _, step := range []func([]byte) ([]byte, error){blankLogs, decode, blankLogs} {
-		if data, err = step(data); err != nil {
+const byteOrderMark = "\ufeff"
+
+// Text returns the content of a file as UTF-8. The file must be in UTF-8, or in UTF-16 with a byte-order mark, and is
+// decompressed if its name ends in .gz. Text removes byte-order marks at the start of a line, and keeps line endings.
+func Text(name string, data []byte) ([]byte, error) {
+	if strings.EqualFold(path.Ext(name), ".gz") {
+		var err error
+		data, err = gunzip(data)
+		if err != nil {
 			return nil, err
-		}
-	}
-	if !utf8.Valid(data) {
-		return nil, notUTF8(data)
-	}
-	if webPage.Match(data) {
-		return nil, errors.New("found an HTML page: use the URL of the raw file")
-	}
-	return lineFeeds(data), nil
-}
-
-var webPage = regexp.MustCompile(`(?i)\A\s*<(!doctype )?html`)
-
-// archives lists unsupported archive formats, so that errors can name them.
-var archives = []struct {
-	offset      int
-	magic, name string
-}{
-	{0, "\x28\xb5\x2f\xfd", "zstd"}, {0, "\xfd7zXZ\x00", "xz"}, {4, "1AY&SY", "bzip2"}, {0, "PK\x03\x04", "zip"}, {257, "ustar", "tar"},
-}
-
-func unpack(data []byte) ([]byte, error) {
-	if bytes.HasPrefix(data, []byte("\x1f\x8b")) {
-		r, err := gzip.NewReader(bytes.NewReader(data)) // reads all members
-		if err == nil {
-			data, err = io.ReadAll(io.LimitReader(r, MaxSize+1))
-		}
-		switch {
-		case errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, io.EOF):
-			return nil, errors.New("the gzip file is truncated")
-		case err != nil:
-			return nil, fmt.Errorf("the gzip file is corrupt: %w", err)
 		}
 	}
 	if len(data) > MaxSize {
 		return nil, fmt.Errorf("file is larger than %d MiB", MaxSize>>20)
 	}
-	for _, a := range archives {
-		if len(data) > a.offset && bytes.HasPrefix(data[a.offset:], []byte(a.magic)) {
-			return nil, fmt.Errorf("%s archives are not supported: extract the file first", a.name)
-		}
+	text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), data)
+	if err != nil {
+		return nil, err
+	}
+	if err := checkUTF16(data, text); err != nil {
+		return nil, err
+	}
+	if err := checkText(text); err != nil {
+		return nil, err
+	}
+	// Each document can start with a byte-order mark (YAML 1.2, section 9.1.1), but the parsers allow only the first.
+	return bytes.ReplaceAll(text, []byte("\n"+byteOrderMark), []byte("\n")), nil
+}
+
+func gunzip(data []byte) ([]byte, error) {
+	r, err := gzip.NewReader(bytes.NewReader(data))
+	if errors.Is(err, gzip.ErrHeader) {
+		return nil, errors.New("the file is not gzip-compressed: remove .gz from its name")
+	}
+	if err == nil {
+		data, err = io.ReadAll(io.LimitReader(r, MaxSize+1))
+	}
+	switch {
+	case errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, io.EOF):
+		return nil, errors.New("the gzip file is truncated")
+	case err != nil:
+		return nil, fmt.Errorf("the gzip file is corrupt: %w", err)
 	}
 	return data, nil
+}
+
+// checkUTF16 returns an error if data starts like UTF-16, but text is not what its author wrote. The decoder never
+// fails: it replaces invalid input with U+FFFD, and reads any pair of ASCII bytes as a character.
+func checkUTF16(data, text []byte) error {
+	var order unicode.Endianness
+	switch {
+	case bytes.HasPrefix(data, []byte("\xff\xfe\x00\x00")), bytes.HasPrefix(data, []byte("\x00\x00\xfe\xff")):
+		return errors.New("UTF-32 is not supported: save the file as UTF-8")
+	case bytes.HasPrefix(data, []byte("\xff\xfe")):
+		order = unicode.LittleEndian
+	case bytes.HasPrefix(data, []byte("\xfe\xff")):
+		order = unicode.BigEndian
+	default:
+		return nil
+	}
+	// In UTF-16, these field names would have zero bytes between their letters.
+	hasUTF8 := bytes.Contains(data, []byte("apiVersion")) || bytes.Contains(data, []byte("metadata"))
+	// Every line of a manifest has indentation or punctuation.
+	lastLine := text[bytes.LastIndexByte(text, '\n')+1:]
+	isGarbled := utf8.RuneCount(lastLine) > 1 && !bytes.ContainsFunc(lastLine, isASCII)
+	if hasUTF8 || isGarbled {
+		return errors.New("the file starts in UTF-16 and continues in another encoding: " +
+			"convert each part to UTF-8 before joining them")
+	}
+	encoded, err := unicode.UTF16(order, unicode.IgnoreBOM).NewEncoder().Bytes(text)
+	if err != nil || !bytes.Equal(encoded, data[2:]) {
+		return fmt.Errorf("line %d: invalid UTF-16: the file is truncated or corrupt",
+			lineAt(text, max(0, bytes.IndexRune(text, utf8.RuneError))))
+	}
+	return nil
+}
+
+func isASCII(r rune) bool { return r < utf8.RuneSelf }
+
+// checkText returns the reason why text is not plain UTF-8 text, or nil.
+func checkText(text []byte) error {
+	mediaType, _, _ := strings.Cut(http.DetectContentType(text), ";")
+	switch mediaType {
+	case "application/x-gzip":
+		return errors.New("the input is gzip-compressed: decompress it, or pass a file whose name ends in .gz")
+	case "application/zip":
+		return errors.New("zip archives are not supported: extract the file first")
+	case "text/html":
+		return errors.New("found an HTML page: use the URL of the raw file")
+	}
+	if at := bytes.Index(text, []byte("\n==== START logs for container ")); at >= 0 {
+		return fmt.Errorf("line %d: found container logs: run kubectl cluster-info dump with --output-directory",
+			lineAt(text, at+1))
+	}
+	if at := bytes.IndexByte(text, 0); at >= 0 {
+		return fmt.Errorf("line %d: found a zero byte, as in an archive, in UTF-16 without a byte-order mark, "+
+			"or in UTF-16 appended to UTF-8: extract the file, or save it as UTF-8", lineAt(text, at))
+	}
+	if !utf8.Valid(text) {
+		if mediaType == "application/octet-stream" {
+			return errors.New("not a text file: if it is an archive, extract it first")
+		}
+		return notUTF8(text)
+	}
+	// For the YAML parsers a carriage return ends a line, but kubectl does not find a document separator after it.
+	number := 0
+	for line := range bytes.Lines(text) {
+		number++
+		line = bytes.TrimSuffix(line, []byte("\n"))
+		line = bytes.TrimSuffix(line, []byte("\r"))
+		if bytes.ContainsRune(line, '\r') {
+			return fmt.Errorf("line %d: found a carriage return without a line feed: "+
+				"save the file with LF or CRLF line endings", number)
+		}
+	}
+	return nil
 }
 
 func notUTF8(text []byte) error {
@@ -84,51 +150,3 @@ func notUTF8(text []byte) error {
 
 // lineAt returns the 1-based line number of an offset.
 func lineAt(text []byte, offset int) int { return 1 + bytes.Count(text[:offset], []byte("\n")) }
-
-// logStart is the line that kubectl cluster-info dump writes before the log of a
-// container.
-var logStart = regexp.MustCompile(`(?m)^==== START logs for container (\S+ of pod \S+) ====\r?$`)
-
-// blankLogs replaces each log by the same number of empty lines.
-func blankLogs(text []byte) ([]byte, error) {
-	if !bytes.Contains(text, []byte("==== START logs for container ")) {
-		return text, nil
-	}
-	var out []byte
-	at := 0
-	for {
-		m := logStart.FindSubmatchIndex(text[at:])
-		if m == nil {
-			return append(out, text[at:]...), nil
-		}
-		start, of := at+m[0], text[at+m[2]:at+m[3]]
-		// The last line of a log may lack its newline.
-		last := fmt.Appendf(nil, "==== END logs for container %s ====", of)
-		n := bytes.Index(text[start:], last)
-		if n < 0 {
-			return nil, fmt.Errorf("line %d: the log of container %s has no end marker: the file is truncated", lineAt(text, start), of)
-		}
-		end := start + n + len(last)
-		out = append(out, text[at:start]...)
-		out = append(out, bytes.Repeat([]byte("\n"), bytes.Count(text[start:end], []byte("\n")))...)
-		at = end
-	}
-}
-
-// doubledLineEnd matches a Windows line ending that was converted twice.
-var doubledLineEnd = regexp.MustCompile(`\r+\r\n`)
-
-// lineFeeds replaces single carriage returns by line feeds. For YAML both are line ends (YAML 1.2,
-// section 5.4), but not for kubectl.
-func lineFeeds(text []byte) []byte {
-	if bytes.Count(text, []byte("\r")) == bytes.Count(text, []byte("\r\n")) {
-		return text
-	}
-	text = doubledLineEnd.ReplaceAll(text, []byte("\r\n"))
-	for i, c := range text {
-		if c == '\r' && (i+1 == len(text) || text[i+1] != '\n') {
-			text[i] = '\n'
-		}
-	}
-	return text
-}

@@ -6,13 +6,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
-	goyaml "go.yaml.in/yaml/v3"
 	"sigs.k8s.io/yaml"
 )
 
@@ -46,13 +44,7 @@ func (d *Document) Value(aliases *AliasBudget) (json.RawMessage, error) {
 	if err != nil {
 		return nil, d.Locate(err)
 	}
-	value, err := yaml.YAMLToJSONStrict(text)
-	if err != nil && bytes.Contains(d.Text, []byte("<<")) {
-		value, err = yaml.YAMLToJSON(text) // the strict variant rejects a field that overrides a merged field
-	}
-	if err == nil && flowValue.Match(d.Text) {
-		err = checkSingleValue(d.Text)
-	}
+	value, err := toJSONStrict(text)
 	if err != nil {
 		if jsonErr := d.checkJSON(); likeJSON.Match(d.Text) && jsonErr != nil {
 			return nil, jsonErr
@@ -68,19 +60,18 @@ func (d *Document) Value(aliases *AliasBudget) (json.RawMessage, error) {
 // likeJSON matches text that was probably meant to be JSON.
 var likeJSON = regexp.MustCompile(`\A\s*\{\s*("|\z)`)
 
-// flowValue is a text whose first value is in brackets.
-var flowValue = regexp.MustCompile(`\A(?:[ \t]*(?:#.*)?\r?\n)*[ \t]*[{\[]`)
-
-// checkSingleValue returns an error if text has content after its first value. The conversion to JSON would silently
-// drop that content.
-func checkSingleValue(text []byte) error {
-	d := goyaml.NewDecoder(bytes.NewReader(text))
-	var n goyaml.Node
-	err := d.Decode(&n)
-	if err == nil && !errors.Is(d.Decode(&n), io.EOF) {
-		err = errors.New("line 1: unexpected content after the value that starts here: separate documents with ---")
+// toJSONStrict converts one object without duplicate keys. yaml.YAMLToJSONStrict would reject a field that overrides a
+// merged field.
+func toJSONStrict(text []byte) ([]byte, error) {
+	value, err := yaml.YAMLToJSON(text)
+	if err != nil {
+		return nil, err
 	}
-	return err
+	root, err := parseSingleObject(text)
+	if err != nil {
+		return nil, err
+	}
+	return value, checkKeys(root)
 }
 
 func (d *Document) checkJSON() error {
@@ -105,6 +96,8 @@ var unlocatedErrors = []struct {
 }{
 	{regexp.MustCompile(`\x1b\[`), "found terminal color codes: save the output without colors"},
 	{regexp.MustCompile(`[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x{84}\x{86}-\x{9f}]`), "found a control character"},
+	{regexp.MustCompile(`\S\x{feff}`), "found a byte-order mark within a line: end each file with a newline and --- before joining files"},
+	{regexp.MustCompile(`(?ms)^\w+:.*?^\{`), "found JSON after YAML: separate documents with ---"},
 	{regexp.MustCompile(`(?m)^\t+[\w-]`), "found a tab in the indentation: YAML allows only spaces"},
 	{regexp.MustCompile("(?m)^```"), "found a Markdown code fence: remove the line"},
 	{regexp.MustCompile(`(?m)^[ -]*(["']?[\w./-]+["']?:)?[\x{a0}\x{2007}\x{202f}\x{3000}]`), "found a non-breaking space, as in text copied from a web page: replace it with a space"},
