@@ -3,9 +3,9 @@ package injection
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
-	"io"
 	"regexp"
 	"slices"
 	"strings"
@@ -218,62 +218,49 @@ func nodeOf(v any) *goyaml.Node {
 	panic(fmt.Sprintf("encode %T: %v", v, err)) // all injected objects can be encoded
 }
 
-// parseJSON parses JSON into a tree that preserves member order and number formatting.
+// parseJSON parses one JSON value into a tree that preserves member order and number formatting.
 func parseJSON(text []byte) (*goyaml.Node, error) {
-	d := json.NewDecoder(bytes.NewReader(text))
-	d.UseNumber()
-	n, err := parseValue(d)
+	return decodeNode(jsontext.NewDecoder(bytes.NewReader(text)))
+}
+
+func decodeNode(d *jsontext.Decoder) (*goyaml.Node, error) {
+	token, err := d.ReadToken()
 	if err != nil {
 		return nil, err
 	}
-	if _, err := d.Token(); !errors.Is(err, io.EOF) {
-		return nil, errors.New("more than one JSON value")
+	n := &goyaml.Node{Kind: goyaml.ScalarNode, Value: token.String()}
+	switch token.Kind() {
+	case '{':
+		return decodeContent(d, &goyaml.Node{Kind: goyaml.MappingNode, Tag: "!!map"}, '}')
+	case '[':
+		return decodeContent(d, &goyaml.Node{Kind: goyaml.SequenceNode, Tag: "!!seq"}, ']')
+	case '"':
+		n.Tag = "!!str"
+		n.Style = plainStyle(n.Value)
+	case '0':
+		n.Tag = "!!int"
+		if strings.ContainsAny(n.Value, ".eE") {
+			n.Tag = "!!float"
+		}
+	case 't', 'f':
+		n.Tag = "!!bool"
+	default:
+		n.Tag = "!!null"
 	}
 	return n, nil
 }
 
-func parseValue(d *json.Decoder) (*goyaml.Node, error) {
-	token, err := d.Token()
-	if err != nil {
-		return nil, err
+// decodeContent adds the names and values of an object, or the elements of an array, to n.
+func decodeContent(d *jsontext.Decoder, n *goyaml.Node, end jsontext.Kind) (*goyaml.Node, error) {
+	for d.PeekKind() != end {
+		child, err := decodeNode(d)
+		if err != nil {
+			return nil, err
+		}
+		n.Content = append(n.Content, child)
 	}
-	switch v := token.(type) {
-	case json.Delim:
-		n := &goyaml.Node{Kind: goyaml.MappingNode, Tag: "!!map"}
-		if v == '[' {
-			n = &goyaml.Node{Kind: goyaml.SequenceNode, Tag: "!!seq"}
-		}
-		for d.More() {
-			if v == '{' {
-				key, err := d.Token()
-				if err != nil {
-					return nil, err
-				}
-				if get(n, key.(string)) != nil {
-					return nil, fmt.Errorf("duplicate key %q", key)
-				}
-				n.Content = append(n.Content, &goyaml.Node{Kind: goyaml.ScalarNode, Tag: "!!str", Value: key.(string), Style: plainStyle(key.(string))})
-			}
-			value, err := parseValue(d)
-			if err != nil {
-				return nil, err
-			}
-			n.Content = append(n.Content, value)
-		}
-		_, err := d.Token()
-		return n, err
-	case string:
-		return &goyaml.Node{Kind: goyaml.ScalarNode, Tag: "!!str", Value: v, Style: plainStyle(v)}, nil
-	case json.Number:
-		tag := "!!int"
-		if strings.ContainsAny(v.String(), ".eE") {
-			tag = "!!float"
-		}
-		return &goyaml.Node{Kind: goyaml.ScalarNode, Tag: tag, Value: v.String()}, nil
-	case bool:
-		return &goyaml.Node{Kind: goyaml.ScalarNode, Tag: "!!bool", Value: fmt.Sprint(v)}, nil
-	}
-	return &goyaml.Node{Kind: goyaml.ScalarNode, Tag: "!!null", Value: "null"}, nil
+	_, err := d.ReadToken()
+	return n, err
 }
 
 // plain matches strings that need no quotes even in YAML 1.1, which parses "on" as true and "1e3" as a number.
@@ -296,47 +283,32 @@ func plainStyle(s string) goyaml.Style {
 // writeJSON serializes a tree from [parseJSON] on one line.
 func writeJSON(n *goyaml.Node) ([]byte, error) {
 	var out bytes.Buffer
-	if err := appendJSON(&out, n); err != nil {
+	if err := encodeNode(jsontext.NewEncoder(&out, jsontext.EscapeForJS(true)), n); err != nil {
 		return nil, err
 	}
-	return out.Bytes(), nil
+	return bytes.TrimSpace(out.Bytes()), nil
 }
 
-func appendJSON(out *bytes.Buffer, n *goyaml.Node) error {
-	switch n.Kind {
-	case goyaml.MappingNode, goyaml.SequenceNode:
-		marks, step := "{}", 2
-		if n.Kind == goyaml.SequenceNode {
-			marks, step = "[]", 1
-		}
-		out.WriteByte(marks[0])
-		for i := 0; i < len(n.Content); i += step {
-			if i > 0 {
-				out.WriteByte(',')
-			}
-			for j := range step {
-				if j > 0 {
-					out.WriteByte(':')
-				}
-				if err := appendJSON(out, n.Content[i+j]); err != nil {
-					return err
-				}
-			}
-		}
-		out.WriteByte(marks[1])
-		return nil
-	case goyaml.ScalarNode:
-		if n.Tag != "!!str" {
-			out.WriteString(n.Value)
-			return nil
-		}
-		e := json.NewEncoder(out)
-		e.SetEscapeHTML(false)
-		if err := e.Encode(n.Value); err != nil {
+func encodeNode(e *jsontext.Encoder, n *goyaml.Node) error {
+	switch {
+	case n.Kind == goyaml.MappingNode:
+		return encodeContent(e, n, jsontext.BeginObject, jsontext.EndObject)
+	case n.Kind == goyaml.SequenceNode:
+		return encodeContent(e, n, jsontext.BeginArray, jsontext.EndArray)
+	case n.Tag == "!!str":
+		return e.WriteToken(jsontext.String(n.Value))
+	}
+	return e.WriteValue(jsontext.Value(n.Value))
+}
+
+func encodeContent(e *jsontext.Encoder, n *goyaml.Node, begin, end jsontext.Token) error {
+	if err := e.WriteToken(begin); err != nil {
+		return err
+	}
+	for _, child := range n.Content {
+		if err := encodeNode(e, child); err != nil {
 			return err
 		}
-		out.Truncate(out.Len() - 1) // remove the encoder's trailing newline
-		return nil
 	}
-	return fmt.Errorf("cannot encode node kind %d as JSON", n.Kind)
+	return e.WriteToken(end)
 }

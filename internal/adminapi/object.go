@@ -3,7 +3,10 @@ package adminapi
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
+	"errors"
 	"fmt"
+	"io"
 	"slices"
 )
 
@@ -14,68 +17,66 @@ func Override(original json.RawMessage, fields any) (json.RawMessage, error) {
 	if err != nil || original == nil {
 		return encoded, err
 	}
-	first, err := Decode[object](encoded)
-	if err != nil {
-		return nil, err
-	}
-	rest, err := Decode[object](original)
-	if err != nil {
-		return nil, err
-	}
-	for _, f := range first {
-		rest = rest.without(f.name)
-	}
-	return json.Marshal(append(first, rest...))
+	return merge(nil, encoded, original)
 }
 
 // Omit returns a JSON object without the named fields. The other fields keep their order.
 func Omit(original json.RawMessage, names ...string) (json.RawMessage, error) {
-	o, err := Decode[object](original)
-	if err != nil {
+	return merge(names, original)
+}
+
+// merge returns the fields of several objects in their order, which -o json shows. It skips the omitted fields, and
+// fields that an earlier object has.
+func merge(omitted []string, objects ...json.RawMessage) (json.RawMessage, error) {
+	var out bytes.Buffer
+	encoder := jsontext.NewEncoder(&out, json.DefaultOptionsV1())
+	if err := encoder.WriteToken(jsontext.BeginObject); err != nil {
 		return nil, err
 	}
-	return json.Marshal(o.without(names...))
-}
-
-// object is a JSON object that keeps the order of its fields, which -o json shows.
-type object []field
-
-type field struct {
-	name  string
-	value json.RawMessage
-}
-
-func (o object) without(names ...string) object {
-	return slices.DeleteFunc(o, func(f field) bool { return slices.Contains(names, f.name) })
-}
-
-func (o *object) UnmarshalJSON(data []byte) error {
-	d := json.NewDecoder(bytes.NewReader(data))
-	if start, err := d.Token(); err != nil || start != json.Delim('{') {
-		return fmt.Errorf("%.20q is not an object", data)
-	}
-	for d.More() {
-		name, err := d.Token()
+	for _, object := range objects {
+		copied, err := copyFields(encoder, object, omitted)
 		if err != nil {
-			return err
+			return nil, fmt.Errorf("failed to decode the agent's response (version mismatch?): %w", err)
 		}
-		f := field{name: fmt.Sprint(name)}
-		if err := d.Decode(&f.value); err != nil {
-			return err
-		}
-		*o = append(*o, f)
+		omitted = slices.Concat(omitted, copied)
 	}
-	return nil
+	if err := encoder.WriteToken(jsontext.EndObject); err != nil {
+		return nil, err
+	}
+	return bytes.TrimSpace(out.Bytes()), nil
 }
 
-func (o object) MarshalJSON() ([]byte, error) {
-	fields := make([][]byte, len(o))
-	for i, f := range o {
-		name, err := json.Marshal(f.name)
+// copyFields writes the fields of an object that are not omitted, and returns their names.
+func copyFields(encoder *jsontext.Encoder, object json.RawMessage, omitted []string) ([]string, error) {
+	decoder := jsontext.NewDecoder(bytes.NewReader(object), json.DefaultOptionsV1())
+	start, err := decoder.ReadToken()
+	if err != nil || start.Kind() != '{' {
+		return nil, fmt.Errorf("%.20q is not an object", []byte(object))
+	}
+	var copied []string
+	for {
+		token, err := decoder.ReadToken()
 		if err != nil {
 			return nil, err
 		}
-		fields[i] = fmt.Appendf(nil, "%s:%s", name, f.value)
+		if token.Kind() == '}' {
+			break
+		}
+		name := token.String()
+		value, err := decoder.ReadValue()
+		if err != nil {
+			return nil, err
+		}
+		if slices.Contains(omitted, name) {
+			continue
+		}
+		if err := errors.Join(encoder.WriteToken(jsontext.String(name)), encoder.WriteValue(value)); err != nil {
+			return nil, err
+		}
+		copied = append(copied, name)
 	}
-	return fmt.Appendf(nil, "{%s}", bytes.Join(fields, []byte(","))), nil
+	if _, err := decoder.ReadToken(); !errors.Is(err, io.EOF) {
+		return nil, errors.New("unexpected content after the object")
+	}
+	return copied, nil
 }

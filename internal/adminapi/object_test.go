@@ -11,6 +11,8 @@ func TestOverrideKeepsOtherFieldsAndTheirOrder(t *testing.T) {
 		{`{}`, `{"agent":"n1"}`},
 		{` { "z" : 1e3, "a\"b": {"y":[],"x":null} } `, `{"agent":"n1","z":1e3,"a\"b":{"y":[],"x":null}}`},
 		{`{"z":18446744073709551615,"agent":"n2"}`, `{"agent":"n1","z":18446744073709551615}`},
+		{`{"<":"a&\u00e9é","z":1,"z":2}`, `{"agent":"n1","\u003c":"a\u0026\u00e9é","z":1,"z":2}`},
+		{`{}{}`, ""},
 		{`[]`, ""},
 		{`null`, ""},
 		{`{"z":`, ""},
