@@ -9,12 +9,13 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
+	"strconv"
 
 	"github.com/fingerpost/fingerpost/agent/internal/admin"
 	"github.com/fingerpost/fingerpost/agent/internal/lifecycle/uninstallguard"
 	"github.com/fingerpost/fingerpost/bpf/redirect"
 	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/host/mountinfo"
 	"github.com/fingerpost/fingerpost/internal/host/statedir"
 	"github.com/fingerpost/fingerpost/xds/ads/socket"
 )
@@ -120,21 +121,29 @@ func countMounts(proc, dir string) (n int, err error) {
 		}
 	}
 	for _, p := range processes {
+		pid, err := strconv.Atoi(p.Name())
+		if err != nil {
+			continue // not a process
+		}
 		process := filepath.Join(proc, p.Name())
 		namespace, err := os.Readlink(filepath.Join(process, "ns/mnt"))
 		if err != nil || seen[namespace] {
-			continue // not a process, or it has exited
+			continue // it has exited, or its namespace was counted
 		}
 		seen[namespace] = true
-		mounts, _ := os.ReadFile(filepath.Join(process, "mountinfo")) // empty if the process has exited
-		for line := range strings.Lines(string(mounts)) {
-			// In proc_pid_mountinfo(5), the fourth field is the mount's root and the fifth is its mount point. Only
-			// stat directories with a matching name, because others may be on an unresponsive network file system.
-			fields := strings.Fields(line)
-			if len(fields) < 5 || filepath.Base(fields[3]) != filepath.Base(dir) {
+		mounts, err := mountinfo.OfProcess(proc, pid)
+		if _, hasExited := errors.AsType[*fs.PathError](err); hasExited {
+			continue
+		}
+		if err != nil {
+			return 0, fmt.Errorf("failed to read the mounts of process %d: %w", pid, err)
+		}
+		for _, m := range mounts {
+			// Only stat directories with a matching name, because others may be on an unresponsive network file system.
+			if filepath.Base(m.Root) != filepath.Base(dir) {
 				continue
 			}
-			if got, err := os.Stat(filepath.Join(process, "root", fields[4])); err == nil && os.SameFile(want, got) {
+			if got, err := os.Stat(filepath.Join(process, "root", m.MountPoint)); err == nil && os.SameFile(want, got) {
 				n++
 				break
 			}

@@ -4,22 +4,24 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"github.com/prometheus/procfs"
 )
 
 // checkBPF checks the prerequisites of the redirect and observe components, other than the kernel version.
 func (r *Report) checkBPF(root string) {
-	mounts, err := os.ReadFile(filepath.Join(root, "proc/self/mountinfo"))
+	mounts, err := mountedTypes(root)
 	switch {
 	case err != nil:
 		r.add("node: cgroup2", Unknown, err.Error(), "")
-	case !strings.Contains(string(mounts), " - cgroup2 "):
+	case !mounts["cgroup2"]:
 		r.add("node: cgroup2", Note, "not mounted or not visible", "the redirect and observe components will be off; nothing else is affected")
 	default:
 		r.add("node: cgroup2", Good, "mounted", "")
 	}
 	switch {
 	case err != nil:
-	case !strings.Contains(string(mounts), " - bpf "):
+	case !mounts["bpf"]:
 		r.add("node: bpf file system", Note, "not mounted or not visible",
 			"required for redirection; the agent's init container mount-bpffs mounts it")
 	default:
@@ -32,6 +34,23 @@ func (r *Report) checkBPF(root string) {
 		r.add("node: BPF", Good, "eBPF programs can be loaded", "")
 	}
 	r.checkAppArmor(root)
+}
+
+// mountedTypes returns the types of the file systems that this process sees.
+func mountedTypes(root string) (map[string]bool, error) {
+	proc, err := procfs.NewFS(filepath.Join(root, "proc"))
+	if err != nil {
+		return nil, err
+	}
+	mounts, err := proc.GetMounts()
+	if err != nil {
+		return nil, err
+	}
+	types := map[string]bool{}
+	for _, m := range mounts {
+		types[m.FSType] = true
+	}
+	return types, nil
 }
 
 // checkAppArmor checks the AppArmor profile of this process, which in an agent pod is also the agent's profile.

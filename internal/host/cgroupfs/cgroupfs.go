@@ -2,12 +2,13 @@
 package cgroupfs
 
 import (
-	"bufio"
-	"io"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
+
+	"github.com/prometheus/procfs"
+
+	"github.com/fingerpost/fingerpost/internal/host/mountinfo"
 )
 
 // Mount is a mounted cgroup hierarchy.
@@ -20,39 +21,25 @@ type Mount struct {
 
 // Mounts returns the cgroup mounts of this thread, which may have entered another mount namespace.
 func Mounts() ([]Mount, error) {
-	f, err := os.Open("/proc/thread-self/mountinfo")
+	all, err := mountinfo.OfThread()
 	if err != nil {
 		return nil, err
 	}
-	defer f.Close()
-	return parseMounts(f)
+	return cgroupMounts(all), nil
 }
 
-// unescape reverses the octal escapes in a mount point.
-var unescape = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
-
-// parseMounts reads the format of mountinfo (proc(5)):
-//
-//	36 35 0:29 / /sys/fs/cgroup/cpu rw,relatime shared:9 - cgroup cgroup rw,cpu,cpuacct
-func parseMounts(r io.Reader) ([]Mount, error) {
+func cgroupMounts(all []*procfs.MountInfo) []Mount {
 	var mounts []Mount
-	lines := bufio.NewScanner(r)
-	for lines.Scan() {
-		before, after, _ := strings.Cut(lines.Text(), " - ")
-		mount := strings.Fields(before)
-		fs := strings.Fields(after)
-		if len(mount) < 5 || len(fs) < 3 {
-			continue
-		}
-		point := unescape.Replace(mount[4])
-		switch fs[0] {
+	for _, m := range all {
+		switch m.FSType {
 		case "cgroup2":
-			mounts = append(mounts, Mount{Point: point, IsV2: true})
+			mounts = append(mounts, Mount{Point: m.MountPoint, IsV2: true})
 		case "cgroup":
-			mounts = append(mounts, Mount{Point: point, HasCPU: slices.Contains(strings.Split(fs[2], ","), "cpu")})
+			_, hasCPU := m.SuperOptions["cpu"]
+			mounts = append(mounts, Mount{Point: m.MountPoint, HasCPU: hasCPU})
 		}
 	}
-	return mounts, lines.Err()
+	return mounts
 }
 
 // podsDepth is the maximum search depth below a mount point. With --cgroup-root=/a/b, the pods cgroup is /a/b/kubepods.

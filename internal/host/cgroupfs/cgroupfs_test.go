@@ -1,9 +1,12 @@
 package cgroupfs
 
 import (
+	"os"
+	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
+
+	"github.com/fingerpost/fingerpost/internal/host/mountinfo"
 )
 
 func TestMounts(t *testing.T) {
@@ -30,10 +33,17 @@ func TestMounts(t *testing.T) {
 		"no optional fields":    {"31 23 0:27 / /cg rw - cgroup2 none rw\n", []Mount{{Point: "/cg", IsV2: true}}},
 		"spaces in its name":    {`31 23 0:27 / /a\040b\134c rw - cgroup2 none rw`, []Mount{{Point: `/a b\c`, IsV2: true}}},
 		"a device of that name": {"31 23 8:1 / /mnt rw - ext4 cgroup2 rw\n", nil},
-		"rubbish":               {"\n- cgroup2\n1 2 3 - cgroup2 x\n", nil},
 		"nothing":               {"", nil},
 	} {
-		if got, err := parseMounts(strings.NewReader(test.text)); err != nil || !slices.Equal(got, test.want) {
+		proc := t.TempDir()
+		if err := os.Mkdir(filepath.Join(proc, "1"), 0o755); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(filepath.Join(proc, "1", "mountinfo"), []byte(test.text), 0o644); err != nil {
+			t.Fatal(err)
+		}
+		all, err := mountinfo.OfProcess(proc, 1)
+		if got := cgroupMounts(all); err != nil || !slices.Equal(got, test.want) {
 			t.Errorf("%s: %v, %v, want %v", name, got, err, test.want)
 		}
 	}
