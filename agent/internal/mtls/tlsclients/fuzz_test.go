@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"google.golang.org/grpc/metadata"
+
+	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 )
 
 // FuzzToken checks that a token authenticates only a pod of this node, and only if the controller accepts it. A refused
@@ -39,7 +41,7 @@ func FuzzToken(f *testing.F) {
 		begun := time.Now().Unix()
 		caller, err := agent.authenticate(ctx)
 		if err == nil {
-			c, _ := parseClaims(strings.TrimSpace(token))
+			c, _ := protocol.UnverifiedClaims(strings.TrimSpace(token))
 			if !isSigned || agent.controller.requests.Load() != 1 || len(strings.TrimSpace(token)) > 16<<10 ||
 				caller.Pod != "shop/web" || c.Kubernetes.Pod.UID != "uid-web" || c.Expires < float64(begun) {
 				t.Errorf("authenticated %+v with the claims %+v", caller, c)

@@ -3,15 +3,12 @@ package tlsclients
 import (
 	"context"
 	"crypto/sha256"
-	"encoding/base64"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
 	"net"
 	"net/netip"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -45,8 +42,6 @@ const (
 	refusalLife = time.Minute
 	// maxLogged limits the set that deduplicates log lines.
 	maxLogged = 1024
-	// maxToken is the maximum token length in bytes, as in the controller.
-	maxToken = 16 << 10
 )
 
 // Identifier resolves a token to the pod that it is bound to. It returns a [*client.RefusedError] if there is none.
@@ -93,30 +88,6 @@ func newTokens(controller Identifier, node string, store *kube.Store, log *slog.
 	}
 }
 
-// claims are a token's unverified claims. The controller verifies them.
-type claims struct {
-	Expires    float64 `json:"exp"`
-	Kubernetes struct {
-		Namespace string
-		Pod       struct{ Name, UID string }
-		Node      struct{ Name string }
-	} `json:"kubernetes.io"`
-}
-
-func (c *claims) pod() string { return c.Kubernetes.Namespace + "/" + c.Kubernetes.Pod.Name }
-
-func parseClaims(token string) (c claims, ok bool) {
-	if len(token) > maxToken {
-		return c, false
-	}
-	parts := strings.Split(token, ".")
-	if len(parts) != 3 {
-		return c, false
-	}
-	text, err := base64.RawURLEncoding.DecodeString(parts[1])
-	return c, err == nil && json.Unmarshal(text, &c) == nil && c.Kubernetes.Pod.UID != ""
-}
-
 // authenticate returns the caller of a gRPC call. An error is the status to return to the caller.
 func (t *tokens) authenticate(ctx context.Context) (ads.Caller, error) {
 	pod, err := t.findPod(ctx)
@@ -132,37 +103,37 @@ func (t *tokens) findPod(ctx context.Context) (string, error) {
 	if token == "" {
 		return "", t.refuse(ctx, "", "no token was sent; proxyless gRPC clients need the environment variable GRPC_EXPERIMENTAL_XDS_BOOTSTRAP_CALL_CREDS=true")
 	}
-	c, ok := parseClaims(token)
+	c, ok := protocol.UnverifiedClaims(token)
 	switch {
-	case !ok:
+	case !ok || c.Kubernetes.Pod.UID == "":
 		return "", t.refuse(ctx, "", "the token is not bound to a pod; mount a token with a projected volume")
 	case c.Expires < float64(time.Now().Unix()):
-		return "", t.refuse(ctx, c.pod(), "the token expired at "+time.Unix(int64(c.Expires), 0).UTC().Format(time.RFC3339)+"; the client must reread the token file, which the kubelet renews")
+		return "", t.refuse(ctx, c.Pod(), "the token expired at "+time.Unix(int64(c.Expires), 0).UTC().Format(time.RFC3339)+"; the client must reread the token file, which the kubelet renews")
 	case c.Kubernetes.Node.Name != "" && c.Kubernetes.Node.Name != t.node:
-		return "", t.refuse(ctx, c.pod(), "the pod is on node "+c.Kubernetes.Node.Name+", but this agent serves node "+t.node)
+		return "", t.refuse(ctx, c.Pod(), "the pod is on node "+c.Kubernetes.Node.Name+", but this agent serves node "+t.node)
 	}
 	record, err := t.waitPod(ctx, &c)
 	if err != nil {
 		return "", err
 	}
 	if record.Node != t.node {
-		return "", t.refuse(ctx, c.pod(), "the pod is on node "+record.Node+", but this agent serves node "+t.node)
+		return "", t.refuse(ctx, c.Pod(), "the pod is on node "+record.Node+", but this agent serves node "+t.node)
 	}
 	result, err := t.check(ctx, token, &c)
 	switch {
 	case err != nil:
 		return "", err
 	case result.uid == "":
-		return "", t.refuse(ctx, c.pod(), result.reason)
+		return "", t.refuse(ctx, c.Pod(), result.reason)
 	case result.uid != record.UID:
-		return "", t.refuse(ctx, c.pod(), "the token belongs to another pod")
+		return "", t.refuse(ctx, c.Pod(), "the token belongs to another pod")
 	}
 	return record.String(), nil
 }
 
 // waitPod waits until the pod named in a token is in the store, and returns it.
-func (t *tokens) waitPod(ctx context.Context, c *claims) (*kube.Record, error) {
-	unknown := status.Errorf(codes.Unavailable, "pod %.300s (UID %.100s) is not known to the agent; reconnect", c.pod(), c.Kubernetes.Pod.UID)
+func (t *tokens) waitPod(ctx context.Context, c *protocol.Claims) (*kube.Record, error) {
+	unknown := status.Errorf(codes.Unavailable, "pod %.300s (UID %.100s) is not known to the agent; reconnect", c.Pod(), c.Kubernetes.Pod.UID)
 	if r := t.store.WithUID(c.Kubernetes.Pod.UID); r != nil {
 		return r, nil
 	}
@@ -218,7 +189,7 @@ func (t *tokens) tenantOf(ctx context.Context) intake.Tenant {
 
 // check returns the controller's verdict on a token, from the cache if possible. Only one token per pod is verified at
 // a time.
-func (t *tokens) check(ctx context.Context, token string, c *claims) (checked, error) {
+func (t *tokens) check(ctx context.Context, token string, c *protocol.Claims) (checked, error) {
 	key, turn := sha256.Sum256([]byte(token)), addressOf(ctx)+" "+c.Kubernetes.Pod.UID
 	for {
 		t.mu.Lock()

@@ -45,7 +45,7 @@ type fakeController struct {
 func (c *fakeController) Identify(_ context.Context, token string) (protocol.PodIdentity, error) {
 	c.requests.Add(1)
 	time.Sleep(c.latency)
-	claims, _ := parseClaims(token)
+	claims, _ := protocol.UnverifiedClaims(token)
 	identity := protocol.PodIdentity{UID: claims.Kubernetes.Pod.UID, Expires: time.Unix(int64(claims.Expires), 0)}
 	if c.uid != "" {
 		identity.UID = c.uid
@@ -89,8 +89,8 @@ func (f *fixture) expect(t *testing.T, token string, code codes.Code, message st
 		t.Errorf("got %v, want %v with %q", err, code, message)
 	}
 	var want ads.Identity
-	if claims, _ := parseClaims(token); code == codes.OK {
-		want = ads.Identity{Pod: claims.pod(), Method: ads.MethodToken}
+	if claims, _ := protocol.UnverifiedClaims(token); code == codes.OK {
+		want = ads.Identity{Pod: claims.Pod(), Method: ads.MethodToken}
 	}
 	if caller.Identity != want {
 		t.Errorf("the caller is %+v, want %+v", caller.Identity, want)

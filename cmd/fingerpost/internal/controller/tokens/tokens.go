@@ -4,8 +4,6 @@ package tokens
 import (
 	"context"
 	"crypto/sha256"
-	"encoding/base64"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -24,8 +22,6 @@ import (
 )
 
 const (
-	// MaxLength is the maximum accepted token length, in bytes.
-	MaxLength = 16 << 10
 	// maxReviews limits concurrent TokenReviews. Additional requests wait, and their clients take turns.
 	maxReviews = 32
 	// maxCached has room for the current and the previous token of 5,000 agents.
@@ -144,19 +140,11 @@ func only(values authenticationv1.ExtraValue) string {
 // checkClaims returns the token's expiry. It rejects obviously invalid tokens to save a TokenReview, but does not
 // verify the signature.
 func checkClaims(token string, now time.Time) (expires time.Time, err error) {
-	var claims struct {
-		Expires float64  `json:"exp"`
-		Aud     audience `json:"aud"`
-	}
-	parts := strings.Split(token, ".")
 	if token == "" {
 		return time.Time{}, refused("missing token")
 	}
-	if len(token) > MaxLength || len(parts) != 3 {
-		return time.Time{}, refused("not a service account token")
-	}
-	text, err := base64.RawURLEncoding.DecodeString(parts[1])
-	if err != nil || json.Unmarshal(text, &claims) != nil {
+	claims, ok := protocol.UnverifiedClaims(token)
+	if !ok {
 		return time.Time{}, refused("not a service account token")
 	}
 	expires = time.Unix(int64(claims.Expires), 0)
@@ -165,23 +153,10 @@ func checkClaims(token string, now time.Time) (expires time.Time, err error) {
 		return time.Time{}, refused("the token never expires, so it is not bound to a pod; use a projected volume")
 	case now.After(expires):
 		return time.Time{}, refused("the token expired at %s; reread the token file on each use, because the kubelet rotates it", expires.UTC().Format(time.RFC3339))
-	case !slices.Contains(claims.Aud, protocol.Audience):
-		return time.Time{}, refused("the token is for the audience %.100q; set the projected volume's audience to %q", strings.Join(claims.Aud, ", "), protocol.Audience)
+	case !slices.Contains(claims.Audiences, protocol.Audience):
+		return time.Time{}, refused("the token is for the audience %.100q; set the projected volume's audience to %q", strings.Join(claims.Audiences, ", "), protocol.Audience)
 	}
 	return expires, nil
-}
-
-// audience is a string or a list of strings (RFC 7519, section 4.1.3).
-type audience []string
-
-// UnmarshalJSON implements [json.Unmarshaler].
-func (a *audience) UnmarshalJSON(text []byte) error {
-	var one string
-	if json.Unmarshal(text, &one) == nil {
-		*a = audience{one}
-		return nil
-	}
-	return json.Unmarshal(text, (*[]string)(a))
 }
 
 func (r *Reviewer) lookUp(key [sha256.Size]byte, now time.Time) (protocol.PodIdentity, bool) {

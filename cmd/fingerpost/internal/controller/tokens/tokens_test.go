@@ -84,7 +84,7 @@ func TestInvalidClaimsAreRefusedWithoutARequest(t *testing.T) {
 		"empty":          "",
 		"not a JWT":      "secret",
 		"invalid claims": "a.!.c",
-		"too long":       validToken + strings.Repeat("x", tokens.MaxLength),
+		"too long":       validToken + strings.Repeat("x", protocol.MaxTokenLength),
 		"no expiry":      token(0, ownAudience),
 		"expired":        token(1, ownAudience),
 		"other audience": token(expiry.Unix(), `["api"]`),
