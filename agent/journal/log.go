@@ -4,11 +4,11 @@ package journal
 import (
 	"cmp"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/budget/fairshare"
+	"github.com/fingerpost/fingerpost/internal/text/format"
 )
 
 const (
@@ -45,8 +45,8 @@ func New(size int) *Journal {
 // Add adds a decision with the current time.
 func (j *Journal) Add(e Entry) {
 	e.At = time.Now()
-	e.Text = truncate(e.Text, maxText)
-	e.Resource = truncate(e.Resource, maxResource)
+	e.Text = format.Truncate(e.Text, maxText)
+	e.Resource = format.Truncate(e.Resource, maxResource)
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if e.Kind == Pods && j.mergeLocked(&e) {
@@ -54,13 +54,6 @@ func (j *Journal) Add(e Entry) {
 	}
 	// An exported service appears in other namespaces, but its provider causes the entries.
 	j.entries.Add(cmp.Or(e.Workload.Namespace, e.Namespace), e, j.size)
-}
-
-func truncate(s string, limit int) string {
-	if len(s) <= limit {
-		return s
-	}
-	return strings.ToValidUTF8(s[:limit], "") + "…"
 }
 
 // mergeLocked adds the counts of e to a recent entry of the same owner, if there is one.

@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/fingerpost/fingerpost/internal/text/format"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -90,21 +91,21 @@ func objectOf(o *nodecache.Owner) corev1.ObjectReference {
 
 // Ignored returns the Event for an object with labels or annotations that have no effect.
 func Ignored(object corev1.ObjectReference, message string) Event {
-	return Event{Object: object, Warning: true, Reason: ReasonIgnored, Message: truncate(message, maxEventMessage)}
+	return Event{Object: object, Warning: true, Reason: ReasonIgnored, Message: format.Truncate(message, maxEventMessage)}
 }
 
 // Rejected returns the Event for a pod whose xDS client rejected resources of the given kind.
 func Rejected(pod *nodecache.Pod, kind, text string) Event {
 	return PodWarning(pod, ReasonRejected,
 		fmt.Sprintf("The pod's xDS client rejected a response of type %s and kept its previous configuration: %s",
-			kind, truncate(text, maxEventText)))
+			kind, format.Truncate(text, maxEventText)))
 }
 
 // PodWarning returns a warning Event for a pod. Only the agent on the pod's node knows about it.
 func PodWarning(pod *nodecache.Pod, reason, message string) Event {
 	return Event{
 		Object:  corev1.ObjectReference{APIVersion: "v1", Kind: "Pod", Namespace: pod.Namespace, Name: pod.Name, UID: types.UID(pod.UID)},
-		Warning: true, Own: true, Reason: reason, Message: truncate(message, maxEventMessage),
+		Warning: true, Own: true, Reason: reason, Message: format.Truncate(message, maxEventMessage),
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"github.com/fingerpost/fingerpost/agent/gateway"
+	"github.com/fingerpost/fingerpost/internal/text/format"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -129,10 +130,10 @@ func eventsOf(r *nodecache.Route, version string, changes []conditionChange) []E
 			continue
 		}
 		// Set Own because only the agent that wrote the status knows about the change.
-		e := Event{Object: object, Warning: true, Own: true, Reason: ReasonUnresolved, Message: truncate(c.Reason+": "+c.Message, maxEventText)}
+		e := Event{Object: object, Warning: true, Own: true, Reason: ReasonUnresolved, Message: format.Truncate(c.Reason+": "+c.Message, maxEventText)}
 		if c.Type == string(gatewayv1.RouteConditionAccepted) {
 			e.Reason = ReasonNotAccepted
-			e.Message = truncate(fmt.Sprintf("Not accepted by Service %s%s: %s: %s", c.parent.Name, parentPort(c.parent), c.Reason, c.Message), maxEventText)
+			e.Message = format.Truncate(fmt.Sprintf("Not accepted by Service %s%s: %s: %s", c.parent.Name, parentPort(c.parent), c.Reason, c.Message), maxEventText)
 		}
 		if !slices.Contains(out, e) {
 			out = append(out, e)

@@ -62,7 +62,7 @@ func ParentStatuses(r *nodecache.Route, services ServiceLookup) []gateway.Parent
 }
 
 func condition(t gatewayv1.RouteConditionType, holds bool, reason gatewayv1.RouteConditionReason, message string) metav1.Condition {
-	c := metav1.Condition{Type: string(t), Status: metav1.ConditionFalse, Reason: string(reason), Message: truncate(message, maxCondition)}
+	c := metav1.Condition{Type: string(t), Status: metav1.ConditionFalse, Reason: string(reason), Message: format.Truncate(message, maxCondition)}
 	if holds {
 		c.Status = metav1.ConditionTrue
 	}
@@ -287,12 +287,4 @@ func portsOf(f *nodecache.KubeService) string {
 		return "none"
 	}
 	return strings.Join(ports, ", ")
-}
-
-// truncate cuts text to at most limit bytes, and appends an ellipsis if it removed anything.
-func truncate(text string, limit int) string {
-	if len(text) <= limit {
-		return text
-	}
-	return strings.ToValidUTF8(text[:limit], "") + "…"
 }

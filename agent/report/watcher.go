@@ -13,6 +13,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/internal/callhistory"
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
+	"github.com/fingerpost/fingerpost/internal/text/format"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -250,7 +251,7 @@ func (w *Watcher) reportAnnotations(key nodecache.OwnerKey, o *nodecache.Owner) 
 	var events []Event
 	for _, text := range o.Ignored {
 		if !slices.Contains(reported, text) {
-			events = append(events, Ignored(objectOf(o), truncate(text, maxEventText)))
+			events = append(events, Ignored(objectOf(o), format.Truncate(text, maxEventText)))
 		}
 	}
 	return events

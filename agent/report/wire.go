@@ -225,7 +225,7 @@ func sizeOf(info *nodecache.Info) (bytes int) {
 // listClauses is like [list], but keeps the beginning of a long first clause.
 func listClauses(clauses []string) string {
 	clauses = slices.Clone(clauses)
-	clauses[0] = truncate(clauses[0], maxEventText-len("…"))
+	clauses[0] = format.Truncate(clauses[0], maxEventText-len("…"))
 	return list(clauses)
 }
 

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/fingerpost/fingerpost/internal/text/format"
 )
 
 // maxIgnored limits the number of messages per annotation. Anyone who can create a pod controls how many invalid
@@ -29,7 +31,7 @@ func (l *ignored) add(name, text string, errs ...error) {
 		case text == tooLong:
 			l.addMessage(name, "the value is ignored", errTooLong)
 		default:
-			l.addMessage(name, fmt.Sprintf("%q is ignored", truncate(text, maxQuoted)), err)
+			l.addMessage(name, fmt.Sprintf("%q is ignored", format.Truncate(text, maxQuoted)), err)
 		}
 	}
 }
@@ -48,15 +50,8 @@ func (l *ignored) addMessage(name, effect string, err error) {
 	}
 	switch isFull := lines >= maxIgnored || lines > 0 && bytes > maxMessageBytes; {
 	case !isFull:
-		*l = append(*l, start+effect+": "+truncate(err.Error(), 1000))
+		*l = append(*l, start+effect+": "+format.Truncate(err.Error(), 1000))
 	case !slices.Contains(*l, start+furtherEntries):
 		*l = append(*l, start+furtherEntries)
 	}
-}
-
-func truncate(text string, size int) string {
-	if len(text) > size {
-		return strings.ToValidUTF8(text[:size], "") + "..."
-	}
-	return text
 }

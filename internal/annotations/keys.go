@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/fingerpost/fingerpost/internal/text/format"
 	"github.com/fingerpost/fingerpost/internal/text/suggest"
 )
 
@@ -121,7 +122,7 @@ func WhyIgnored(on Place, form Form, name, value string) string {
 	if meant == nil && !isOurs {
 		return ""
 	}
-	text := fmt.Sprintf("unknown %s %s has no effect", form, truncate(name, 320))
+	text := fmt.Sprintf("unknown %s %s has no effect", form, format.Truncate(name, 320))
 	if isCallTimeout(short) {
 		return text + ": to limit the duration of calls, set a deadline in the client or timeouts.request in an HTTPRoute"
 	}
@@ -162,7 +163,7 @@ func (k *Key) whyIgnored(on Place, form Form, value string) string {
 	case on == OnPod && k.Name == Collect: // [Values.ReadPod] reports its errors
 	case k.values != nil && !slices.Contains(k.values, value) && (value != "" || form != Label): // an empty label counts as absent
 		return fmt.Sprintf("%s %s has the invalid value %.70q: must be one of %s%s",
-			form, k.Name, value, strings.Join(k.values, ", "), suggest.DidYouMean(truncate(value, 70), k.values))
+			form, k.Name, value, strings.Join(k.values, ", "), suggest.DidYouMean(format.Truncate(value, 70), k.values))
 	case k.Name == Concurrency && !ConcurrencyForm.MatchString(value):
 		return IgnoredConcurrency
 	case k.resource != nil && !k.resource.Accepts(value):
@@ -192,7 +193,7 @@ func afterMisspeltPrefix(name string) string {
 
 // closestKey returns the key that was most likely meant by a name without its prefix, or nil.
 func closestKey(name string) *Key {
-	name = strings.ToLower(truncate(name, 70))
+	name = strings.ToLower(format.Truncate(name, 70))
 	names := make([]string, len(Keys))
 	for i, k := range Keys {
 		names[i] = strings.TrimPrefix(k.Name, prefix)

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/fingerpost/fingerpost/internal/text/format"
 	"github.com/fingerpost/fingerpost/internal/text/suggest"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
@@ -52,7 +53,7 @@ func parseRetryOn(text string) (string, error) {
 		word = strings.TrimSpace(word)
 		if !slices.Contains(retryConditions, word) {
 			return "", fmt.Errorf("unknown condition %q: must be one of %s%s",
-				word, strings.Join(retryConditions, ", "), suggest.DidYouMean(truncate(word, 70), retryConditions))
+				word, strings.Join(retryConditions, ", "), suggest.DidYouMean(format.Truncate(word, 70), retryConditions))
 		}
 		conditions = append(conditions, word)
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/text/format"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -71,7 +72,7 @@ func parseRateLimits(text, namespace string, bad *ignored) (limits []nodecache.R
 		}
 		if err != nil {
 			isValid = false
-			bad.addMessage(RateLimits, fmt.Sprintf("no limits apply until %q is fixed", truncate(entry, maxQuoted)), err)
+			bad.addMessage(RateLimits, fmt.Sprintf("no limits apply until %q is fixed", format.Truncate(entry, maxQuoted)), err)
 		}
 	}
 	if !isValid || !slices.ContainsFunc(limits, func(l nodecache.RateLimit) bool { return l.Calls > 0 }) {

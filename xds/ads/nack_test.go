@@ -354,7 +354,7 @@ func TestErrorTextIsKeptAsItIs(t *testing.T) {
 		s.subscribe(cds)
 		s.expect(cds, "A")
 		w.waitFor("kept", func() bool { st := w.types(cds); return st.Nack != nil && st.Nack.Error == text })
-		if strings.Contains(w.types(cds).Withheld[0].Error, "(truncated)") {
+		if strings.HasSuffix(w.types(cds).Withheld[0].Error, "…") {
 			t.Fatal("cut")
 		}
 	})

@@ -315,11 +315,3 @@ func isNameByte(c byte) bool {
 	return c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' ||
 		c == '-' || c == '_' || c == '.' || c == '/' || c >= 0x80
 }
-
-// truncate shortens an error message to maxErrorText bytes.
-func truncate(text string) string {
-	if len(text) <= maxErrorText {
-		return text
-	}
-	return strings.ToValidUTF8(text[:maxErrorText], "") + " (truncated)"
-}

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/fingerpost/fingerpost/internal/text/format"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads/internal/containment"
 	"github.com/fingerpost/fingerpost/xds/ads/internal/table"
@@ -79,7 +80,7 @@ func (st *stream) reportPartialTable(s *routeSearch) func() {
 		return nil
 	}
 	ts.rejected.Set(s.id)
-	ts.nack = &Nack{Version: ts.sentVersion, Error: truncate(s.Faults()), At: time.Now()}
+	ts.nack = &Nack{Version: ts.sentVersion, Error: format.Truncate(s.Faults(), maxErrorText), At: time.Now()}
 	r := Refusal{Node: st.node, Type: xds.Route, Nack: *ts.nack, Accepted: ts.ackedVersion}
 	return func() { st.server.reportRejection(r, 0) }
 }

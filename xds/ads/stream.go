@@ -18,6 +18,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/budget/intake"
 	"github.com/fingerpost/fingerpost/internal/notify"
+	"github.com/fingerpost/fingerpost/internal/text/format"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads/internal/limit"
 	"github.com/fingerpost/fingerpost/xds/ads/internal/table"
@@ -262,7 +263,8 @@ func (st *stream) handleReply(t xds.Type, nonce string, detail *rpcstatus.Status
 	if t == xds.Cluster {
 		st.awaitedCLAsUntil = earliest(st.awaitedCLAsUntil, time.Now().Add(st.server.opts.requestWait()))
 	}
-	text, search := truncate(detail.GetMessage()), ts.searchInFlight
+	text := format.Truncate(detail.GetMessage(), maxErrorText)
+	search := ts.searchInFlight
 	ts.searchInFlight = nil
 	if search != nil {
 		if !search.IsDone() {

@@ -20,6 +20,14 @@ func Plural(n int, noun string) string {
 // OneLine returns the text of an error without line breaks.
 func OneLine(err error) string { return strings.Join(strings.Fields(err.Error()), " ") }
 
+// Truncate cuts text to at most limit bytes of whole characters, and appends "…" if it removed anything.
+func Truncate(text string, limit int) string {
+	if len(text) <= limit {
+		return text
+	}
+	return strings.ToValidUTF8(text[:limit], "") + "…"
+}
+
 // Age formats a timestamp together with the time since then.
 func Age(t time.Time) string {
 	return fmt.Sprintf("%s (%s ago)", t.UTC().Format(time.RFC3339), max(0, time.Since(t)).Round(time.Second))

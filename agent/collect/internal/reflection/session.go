@@ -19,6 +19,7 @@ import (
 	reflectionpb "google.golang.org/grpc/reflection/grpc_reflection_v1"
 	"google.golang.org/grpc/status"
 
+	"github.com/fingerpost/fingerpost/internal/text/format"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -203,10 +204,7 @@ func statusFailure(class, what string, st *status.Status) error {
 // statusDetail returns the status as one line of limited length.
 func statusDetail(what string, st *status.Status) string {
 	msg := strings.Join(strings.Fields(st.Message()), " ")
-	if len(msg) > 200 {
-		msg = strings.ToValidUTF8(msg[:200], "") + "..."
-	}
-	return fmt.Sprintf("%s: %s: %s", what, st.Code(), msg)
+	return fmt.Sprintf("%s: %s: %s", what, st.Code(), format.Truncate(msg, 200))
 }
 
 // requestDescriptors requests the file of every service that no received file describes.
