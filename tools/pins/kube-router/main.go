@@ -12,6 +12,7 @@ import (
 	"github.com/cloudnativelabs/kube-router/v2/pkg/controllers/netpol"
 	"github.com/cloudnativelabs/kube-router/v2/pkg/healthcheck"
 	"github.com/cloudnativelabs/kube-router/v2/pkg/options"
+	"github.com/cloudnativelabs/kube-router/v2/pkg/svcip"
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/apimachinery/pkg/fields"
@@ -26,21 +27,21 @@ func main() {
 		log.Fatal("usage: kube-router KUBECONFIG NODE")
 	}
 	client := must(kubernetes.NewForConfig(must(clientcmd.BuildConfigFromFlags("", os.Args[1]))))
-	pods := watch(client.CoreV1().RESTClient(), "pods", &corev1.Pod{})
-	namespaces := watch(client.CoreV1().RESTClient(), "namespaces", &corev1.Namespace{})
-	policies := watch(client.NetworkingV1().RESTClient(), "networkpolicies", &networkingv1.NetworkPolicy{})
+	watched := informers{
+		pods:       watch(client.CoreV1().RESTClient(), "pods", &corev1.Pod{}),
+		namespaces: watch(client.CoreV1().RESTClient(), "namespaces", &corev1.Namespace{}),
+		policies:   watch(client.NetworkingV1().RESTClient(), "networkpolicies", &networkingv1.NetworkPolicy{}),
+	}
 
 	config := options.NewKubeRouterConfig()
 	config.EnableIPv4, config.HostnameOverride = true, os.Args[2]
-	config.ClusterIPCIDRs = []string{"192.0.2.0/24"} // the default would exempt the addresses of test nodes
+	// The default range would exempt the addresses of test nodes.
+	ranges := must(svcip.NewValidator(svcip.Config{ClusterIPCIDRs: []string{"192.0.2.0/24"}, EnableIPv4: true}))
 	tables, sets, err := netpol.NewIPTablesHandlers(config)
 	if err != nil {
 		log.Fatal(err)
 	}
-	c := must(netpol.NewNetworkPolicyController(client, config, pods, policies, namespaces, &sync.Mutex{}, tables, sets))
-	must(pods.AddEventHandler(c.PodEventHandler))
-	must(namespaces.AddEventHandler(c.NamespaceEventHandler))
-	must(policies.AddEventHandler(c.NetworkPolicyEventHandler))
+	c := must(netpol.NewNetworkPolicyController(client, config, watched, &sync.Mutex{}, nil, tables, sets, ranges, nil))
 
 	heartbeats := make(chan *healthcheck.ControllerHeartbeat)
 	var running sync.WaitGroup
@@ -50,6 +51,13 @@ func main() {
 		log.Print("syncing")
 	}
 }
+
+// informers implements [netpol.Informers].
+type informers struct{ pods, namespaces, policies cache.SharedIndexInformer }
+
+func (i informers) Pods() cache.SharedIndexInformer            { return i.pods }
+func (i informers) Namespaces() cache.SharedIndexInformer      { return i.namespaces }
+func (i informers) NetworkPolicies() cache.SharedIndexInformer { return i.policies }
 
 // watch returns a synced informer.
 func watch(client cache.Getter, resource string, kind runtime.Object) cache.SharedIndexInformer {
