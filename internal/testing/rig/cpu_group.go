@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/host/cgroupfs"
+	"github.com/fingerpost/fingerpost/internal/testing/testcgroup"
 )
 
 // CPUGroup is a cgroup with the CPU controller, as a kubelet or a container runtime creates it. With cgroup v1, it has
@@ -38,7 +39,9 @@ func NewKubepods(t testing.TB, podsDir string) *CPUGroup {
 		root.cpu = mounts[i].Point
 	}
 	if root.isV2() {
-		vacateNamespaceRoot(t, root.cpu)
+		if err := testcgroup.VacateNamespaceRoot(root.cpu); err != nil {
+			t.Fatal(err)
+		}
 	}
 	pods := root.Child(filepath.Base(parent)).Child(filepath.Base(podsDir))
 	if pods.isV2() {
@@ -55,10 +58,10 @@ func (g *CPUGroup) isV2() bool { return g.cpu == g.unified }
 func (g *CPUGroup) vacate() {
 	leaf := filepath.Join(g.cpu, "test")
 	g.mkdir(leaf)
-	moveProcesses(g.cpu, leaf)
+	testcgroup.MoveProcesses(g.cpu, leaf)
 	g.t.Cleanup(func() {
 		g.write(g.cpu, "cgroup.subtree_control", "-cpu")
-		moveProcesses(leaf, g.cpu)
+		testcgroup.MoveProcesses(leaf, g.cpu)
 	})
 }
 

@@ -59,8 +59,8 @@ type Envoy struct {
 
 // StartEnvoy starts Envoy with a YAML or JSON bootstrap and returns when its admin interface responds. Envoy may not
 // have xDS resources yet; see [Envoy.WaitReady]. If the bootstrap has no admin interface, one is added on a free
-// loopback port. Each Envoy needs its own ports: two Envoys on one port would silently share its connections. Envoy is
-// stopped when the test ends.
+// loopback port. Each Envoy needs its own ports: two Envoys on one port would silently share its connections. Envoy has
+// the CPU priority of a sidecar, and is stopped when the test ends.
 func StartEnvoy(t testing.TB, bootstrap string, opts EnvoyOptions) *Envoy {
 	t.Helper()
 	bin := Tool(t, cmp.Or(opts.Tool, "envoy"))
@@ -102,6 +102,7 @@ func StartEnvoy(t testing.TB, bootstrap string, opts EnvoyOptions) *Envoy {
 	if len(opts.Wrapper) > 0 {
 		timeout *= 10
 	}
+	group := newDataPlaneGroup(t)
 	at := Location{network: opts.Network, cgroup: opts.Cgroup, user: opts.User}
 	p, err := StartAt(at, dir, "envoy", command[0], command[1:]...)
 	if err != nil {
@@ -136,6 +137,9 @@ func StartEnvoy(t testing.TB, bootstrap string, opts EnvoyOptions) *Envoy {
 			t.Logf("tail of Envoy's log:\n%s", p.Tail())
 		}
 	})
+	if err := group.Add(p.Pid()); err != nil {
+		t.Fatal(err)
+	}
 	Eventually(t, timeout, func() error {
 		if err := p.Exited(); err != nil {
 			return errors.Join(ErrGiveUp, err)

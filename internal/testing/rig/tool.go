@@ -3,6 +3,8 @@ package rig
 import (
 	"os"
 	"os/exec"
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/fingerpost/fingerpost/tools"
@@ -20,6 +22,9 @@ func Tool(t testing.TB, name string) string {
 	}
 	if tool, _ := tools.Find(name); tool.Group != tools.Test && os.Getenv("TEST_FIRST_TIER") == "true" {
 		t.Fatalf("make test does not install %s: add the build tag integration to this test", name)
+	}
+	if allowed := os.Getenv("TEST_GATE_TOOLS"); allowed != "" && !slices.Contains(strings.Fields(allowed), name) {
+		t.Fatalf("make test-gate does not install %s: add it to test/runtests/gate-tools.txt", name)
 	}
 	path, err := tools.Path(name)
 	if err == nil {

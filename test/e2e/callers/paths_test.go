@@ -160,6 +160,7 @@ func TestPathAndObserveSayWhyTheyAreOff(t *testing.T) {
 			change: func(cmd *exec.Cmd) {
 				cmd.Args = append([]string{"sh", "-c", noCgroups, "sh", cmd.Path}, cmd.Args[1:]...)
 				cmd.Path = "/bin/sh"
+				cmd.Env = append(os.Environ(), rig.PodsCgroupEnv+"=")
 				cmd.SysProcAttr = &unix.SysProcAttr{Unshareflags: unix.CLONE_NEWNS}
 			},
 			path: "on", observe: "off: no cgroup2 file system is mounted",

@@ -27,6 +27,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
+	"github.com/fingerpost/fingerpost/internal/testing/testcgroup"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/mtlsfixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
@@ -118,7 +119,7 @@ func limitMemory(t *testing.T, a *testbed.Agent, memoryLimit int) {
 		parent = "/sys/fs/cgroup/memory" // a container sees its own cgroup as the root
 	}
 	if file == "memory.max" {
-		_ = rig.EnableController(t, parent, "memory") // otherwise the limit cannot be written
+		_ = testcgroup.EnableController(parent, "memory") // otherwise the limit cannot be written
 	}
 	dir, err := os.MkdirTemp(parent, "fingerpost-test-")
 	if err == nil {
