@@ -46,6 +46,7 @@ type APIServer struct {
 	token    string
 	etcd     *rig.Process
 	api      *rig.Process
+	release  func() // of the slot in [running]
 }
 
 // StartAPIServer starts a dedicated server that is stopped when the test ends. Use it in tests that stop or restart the
@@ -103,22 +104,29 @@ func SharedAPIServer(t testing.TB) *APIServer {
 // goleak.VerifyTestMain(harness.Main{M: m}) and os.Exit(harness.Main{M: m}.Run()).
 type Main = rig.Main
 
-// startAPIServer retries a few times, because another process may take a free port before the servers listen on it.
+// startAPIServer retries a few times if a server exits, because another process may take a free port before the servers
+// listen on it.
 func startAPIServer(etcd, api string, args ...string) (s *APIServer, err error) {
 	for range 3 {
-		if s, err = tryAPIServer(etcd, api, args...); err == nil {
-			return s, nil
+		s, err = tryAPIServer(etcd, api, args...)
+		if !errors.Is(err, rig.ErrGiveUp) {
+			break
 		}
 	}
-	return nil, err
+	return s, err
 }
 
 func tryAPIServer(etcdBin, apiBin string, args ...string) (_ *APIServer, err error) {
-	dir, err := os.MkdirTemp("", "apiserver-")
+	release, err := running.acquire()
 	if err != nil {
 		return nil, err
 	}
-	s := &APIServer{dir: dir, bin: apiBin, etcdBin: etcdBin}
+	dir, err := os.MkdirTemp("", "apiserver-")
+	if err != nil {
+		release()
+		return nil, err
+	}
+	s := &APIServer{dir: dir, bin: apiBin, etcdBin: etcdBin, release: release}
 	defer func() {
 		if err != nil {
 			s.close()
@@ -145,7 +153,10 @@ func tryAPIServer(etcdBin, apiBin string, args ...string) (_ *APIServer, err err
 		return nil, err
 	}
 	s.args = append(s.args, args...)
-	return s, s.startAPI()
+	if err := s.startAPI(); err != nil {
+		return nil, err
+	}
+	return s, nil
 }
 
 // configure writes the files of the API server and sets its arguments.
@@ -192,8 +203,13 @@ func (s *APIServer) configure(etcd string, port int) error {
 	return nil
 }
 
-// startAPI starts kube-apiserver and returns when it is ready.
-func (s *APIServer) startAPI() (err error) {
+// startAPI starts kube-apiserver once few enough others are starting, and returns when it is ready.
+func (s *APIServer) startAPI() error {
+	release, err := starting.acquire()
+	if err != nil {
+		return err
+	}
+	defer release()
 	var at rig.Location
 	if testing.Testing() { // the benchmarks measure the server with its defaults
 		at.Env = []string{"GOGC=300"} // trades memory for CPU time
@@ -201,7 +217,7 @@ func (s *APIServer) startAPI() (err error) {
 	if s.api, err = rig.StartAt(at, s.dir, "kube-apiserver", s.bin, s.args...); err != nil {
 		return err
 	}
-	return rig.Poll(60*time.Second, func() error {
+	return rig.Poll(3*time.Minute, func() error {
 		for _, p := range []*rig.Process{s.etcd, s.api} {
 			if err := p.Exited(); err != nil {
 				return errors.Join(rig.ErrGiveUp, err)
@@ -272,6 +288,7 @@ func (s *APIServer) close() {
 		CloseIdleConnections(s.Config)
 	}
 	_ = os.RemoveAll(s.dir)
+	s.release()
 }
 
 // CloseIdleConnections closes the idle connections of the transport shared by all clients of c. Call it before checking

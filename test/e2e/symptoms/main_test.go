@@ -13,7 +13,6 @@ import (
 	"flag"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -22,12 +21,12 @@ import (
 	"github.com/fingerpost/fingerpost/internal/testing/testseed"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
+	"github.com/fingerpost/fingerpost/test/harness"
 )
 
 var (
 	seed     = flag.Uint64("seed", testseed.Offset(), "selects the path on which each fault is tried")
 	allPaths = flag.Bool("all-paths", false, "try each fault on all of its paths")
-	clusters = flag.Int("clusters", 16, "maximum number of concurrent trials; each needs about 500 MB")
 
 	// The flags of a trial's own process.
 	trialName   = flag.String("trial", "", "run only this `FAULT/PATH`, in this process")
@@ -39,10 +38,6 @@ const (
 	minHarmfulFaults = 60
 	// minNamedShare is the share of the harmful faults whose true cause must be on the first screen.
 	minNamedShare = 0.9
-	// startsPerCPU limits the clusters that start at a time. Starts take most of the CPU time, and too many time out.
-	startsPerCPU = 2
-	// clusterStarted is what a trial logs at the end of its start.
-	clusterStarted = "the cluster has started"
 )
 
 func TestMain(m *testing.M) { testbed.Main(m, testbed.Role{Env: clientEnv, Run: runClient}) }
@@ -142,8 +137,7 @@ func findTrial(t *testing.T, name string) trial {
 
 // runTrials runs each trial in its own process. Trials mostly wait, so it runs more than [testing.T.Parallel] would.
 func runTrials(t *testing.T, trials []trial) (outcomes []outcome) {
-	slots := make(chan struct{}, *clusters)
-	starts := make(chan struct{}, startsPerCPU*runtime.GOMAXPROCS(0))
+	slots := make(chan struct{}, harness.MaxClusters) // a further trial would spend its timeout waiting for an API server
 	results := make(chan outcome, len(trials))
 	var running sync.WaitGroup
 	for _, tr := range trials {
@@ -151,10 +145,7 @@ func runTrials(t *testing.T, trials []trial) (outcomes []outcome) {
 			t.Run(tr.String(), func(t *testing.T) {
 				slots <- struct{}{}
 				defer func() { <-slots }()
-				starts <- struct{}{}
-				endStart := sync.OnceFunc(func() { <-starts })
-				defer endStart()
-				results <- runInOwnProcess(t, tr, endStart)
+				results <- runInOwnProcess(t, tr)
 			})
 		})
 	}
@@ -166,29 +157,13 @@ func runTrials(t *testing.T, trials []trial) (outcomes []outcome) {
 	return outcomes
 }
 
-// trialOutput collects the output of a trial's process, and calls onStarted at each write from [clusterStarted] on.
-type trialOutput struct {
-	text      strings.Builder
-	onStarted func()
-}
-
-func (o *trialOutput) Write(p []byte) (int, error) {
-	o.text.Write(p)
-	if strings.Contains(o.text.String(), clusterStarted) {
-		o.onStarted()
-	}
-	return len(p), nil
-}
-
-func runInOwnProcess(t *testing.T, tr trial, onStarted func()) (o outcome) {
+func runInOwnProcess(t *testing.T, tr trial) (o outcome) {
 	file := filepath.Join(t.TempDir(), "outcome")
 	cmd := fixture.TestsInNetwork("-test.run=^TestTrial$", "-test.v", "-test.timeout=10m",
 		"-trial", tr.String(), "-outcome", file)
-	output := &trialOutput{onStarted: onStarted}
-	cmd.Stdout, cmd.Stderr = output, output
-	err := cmd.Run()
+	output, err := cmd.CombinedOutput()
 	// The prefix keeps the test runner from reading the results of that process as its own.
-	t.Log("|", strings.ReplaceAll(output.text.String(), "\n", "\n| "))
+	t.Log("|", strings.ReplaceAll(string(output), "\n", "\n| "))
 	if err != nil {
 		t.Errorf("%v; repeat with -run TestTrial -trial %s", err, tr)
 	}

@@ -67,7 +67,6 @@ func newWorld(t *testing.T) *world {
 	w.dropUnknownClusterIPs()
 	w.waitForInjection()
 	t.Cleanup(w.resumeAll)
-	t.Log(clusterStarted)
 	return w
 }
 
