@@ -18,6 +18,7 @@ HOSTENV  = GOOS= GOARCH=
 BRING    = $(HOSTENV) CGO_ENABLED=0 $(GO) run -trimpath ./tools/bring
 RUNTESTS = $(GOENV) $(GO) run ./test/runtests $(if $(RACE),-race) $(if $(RACE_AGENTS),-race-agents) $(if $(SEED),-seed $(SEED))
 RELEASE  = $(HOSTENV) $(GO) tool -modfile=tools/release/go.mod
+GATE_TOOLS = $(shell grep -v '^[^a-z]' test/runtests/gate-tools.txt)
 PKG     ?= ./...
 ONLY    ?=
 KEEP    ?=
@@ -60,7 +61,7 @@ test: ## run the first test tier (unit tests, and smoke tests with the agent and
 	@$(RUNTESTS) $(if $(BOTH_TIERS),-all) $(PKG)
 
 test-gate: ## run the second-tier tests that CI requires of every change (test/runtests/gate.txt); needs root and installs missing Debian packages
-	@$(BRING) -apt test test-all kernel
+	@$(BRING) -apt $(GATE_TOOLS) kernel
 	@$(RUNTESTS) -gate
 
 test-all: ## run both test tiers with the race detector, and verify-bpf; needs root and installs missing Debian packages; PKG=./bpf/... selects packages, SEED=new varies generated tests, RACE_AGENTS=1 checks agents for races
@@ -71,8 +72,8 @@ test-all: ## run both test tiers with the race detector, and verify-bpf; needs r
 ci: ## run what CI requires of every change: generate-check, test, verify-bpf, test-gate and lint, and allow no skipped tests; needs root
 	@.ci/run
 
-ci-tools: ## install everything that .ci/run needs; needs root
-	@$(BRING) -apt test test-all kernel qemu lint generate
+ci-tools: ## install what the tests of .ci/run need; needs root
+	@$(BRING) -apt test $(GATE_TOOLS) kernel qemu generate
 
 test-short: ## run only in-process tests (about a minute)
 	@$(GOENV) $(GO) test -short $(PKG)

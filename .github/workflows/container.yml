@@ -27,14 +27,14 @@ jobs:
     steps:
       - uses: actions/checkout@v6
         with:
-          fetch-depth: 0 # the compatibility tests build earlier releases
+          fetch-depth: 0 # the compatibility tests build the latest release
           persist-credentials: false
       - name: Free disk space for the build cache
         run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet
       - uses: actions/cache@v5 # modules, compiled packages and the pinned tools
         with:
           path: ${{ runner.temp }}/cache
-          key: ${{ inputs.name }}-${{ hashFiles('go.sum', 'tools/**', '.devcontainer/Dockerfile') }}
+          key: ${{ inputs.name }}-${{ hashFiles('go.sum', 'tools/**', 'test/runtests/gate-tools.txt', '.devcontainer/Dockerfile') }}
           restore-keys: ${{ inputs.name }}-
       - run: docker build -t fingerpost-dev .devcontainer
       - name: Run the checks

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/fingerpost/fingerpost/internal/testing/testcgroup"
 	"github.com/fingerpost/fingerpost/tools"
 )
 
@@ -28,8 +29,22 @@ type testBinary struct {
 	file string
 }
 
-// build sends a binary for each package, or records a failure.
+// startBuild returns a channel with the binaries of the packages. Those of the gate are few enough to be built before the
+// first test starts. All others are built beside the tests.
+func (r *runner) startBuild(ctx context.Context, packages []testPackage) <-chan testBinary {
+	if r.gate != nil {
+		built := make(chan testBinary, len(packages))
+		r.build(ctx, packages, built)
+		return built
+	}
+	built := make(chan testBinary, maxWaitingBinaries)
+	go r.build(ctx, packages, built)
+	return built
+}
+
+// build sends a binary for each package, or records a failure. It closes the channel at the end.
 func (r *runner) build(ctx context.Context, packages []testPackage, built chan<- testBinary) {
+	defer close(built)
 	for len(packages) > 0 {
 		var batch []testPackage
 		batch, packages = r.nextBatch(packages)
@@ -50,15 +65,20 @@ func (r *runner) build(ctx context.Context, packages []testPackage, built chan<-
 	}
 }
 
-// compile writes the binaries of a batch, unless they are up to date. With both tiers it runs at a low priority, so that
-// it uses the time in which tests wait. The first tier hardly waits, and other load would starve its builds.
+// compile writes the binaries of a batch, unless they are up to date. Beside the second tier it uses only the time in which
+// tests wait. The first tier hardly waits, and other load would starve its builds.
 func (r *runner) compile(ctx context.Context, dir string, batch []testPackage) error {
-	niceness := "0"
-	if r.all {
-		niceness = "19"
-	}
 	// The linters run go vet.
-	cmd := compiler(ctx, "nice", "-n", niceness, "go", "test", "-c", r.tags(), "-vet=off", "-ldflags=-s -w", "-o", dir+"/")
+	command := []string{"go", "test", "-c", r.tags(), "-vet=off", "-ldflags=-s -w", "-o", dir + "/"}
+	if r.all && r.gate == nil {
+		group, err := testcgroup.New(testcgroup.Idle)
+		if err != nil {
+			return err
+		}
+		defer func() { warn(group.Remove()) }()
+		command = group.Wrap(command...)
+	}
+	cmd := compiler(ctx, command[0], command[1:]...)
 	if batch[0].race {
 		cmd.Args, cmd.Env = append(cmd.Args, "-race"), append(cmd.Env, "CGO_ENABLED=1")
 	}

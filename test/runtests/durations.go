@@ -35,8 +35,8 @@ func schedule(packages []testPackage, durations string) {
 	}
 }
 
-// runAlone are the packages that keep two CPUs busy by themselves, with up to 16 clusters or clients in four languages.
-// Together with others, agents and sidecars would stall for seconds, because in tests they have no CPU requests.
+// runAlone are the packages that keep two CPUs busy by themselves, with many clusters or with clients in four
+// languages. Beside other packages, their clients and servers would stall for seconds.
 var runAlone = []string{"test/e2e/symptoms", "test/e2e/headless", "test/e2e/proxyless"}
 
 // isolate marks the packages that run alone, and puts them first. Later they would wait for the slowest package.

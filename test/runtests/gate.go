@@ -12,6 +12,19 @@ const gateFile = "test/runtests/gate.txt"
 //go:embed gate.txt
 var gateText string
 
+//go:embed gate-tools.txt
+var gateToolsText string
+
+// gateTools returns the names of the tools that make test-gate installs.
+func gateTools() (names []string) {
+	for line := range strings.Lines(gateToolsText) {
+		if !strings.HasPrefix(line, "#") {
+			names = append(names, strings.Fields(line)...)
+		}
+	}
+	return names
+}
+
 // gate has the second-tier tests that every change must pass, by import path.
 type gate map[string]selection
 

@@ -4,6 +4,8 @@ import (
 	"reflect"
 	"slices"
 	"testing"
+
+	"github.com/fingerpost/fingerpost/tools"
 )
 
 func TestGateMergesTheLinesOfAPackage(t *testing.T) {
@@ -35,6 +37,17 @@ func TestGateNamesOnlySecondTierTestsThatExist(t *testing.T) {
 			if slices.Contains(s.tests[:i], test) {
 				t.Errorf("%s names %s of %s twice", gateFile, test, path)
 			}
+		}
+	}
+}
+
+func TestGateNamesOnlyToolsThatExist(t *testing.T) {
+	if len(gateTools()) == 0 {
+		t.Error("the gate has no tools")
+	}
+	for _, name := range gateTools() {
+		if _, err := tools.Find(name); err != nil {
+			t.Error(err)
 		}
 	}
 }

@@ -18,6 +18,8 @@ import (
 	"path/filepath"
 	"syscall"
 	"time"
+
+	"github.com/fingerpost/fingerpost/internal/testing/testcgroup"
 )
 
 const (
@@ -59,8 +61,6 @@ func run(ctx context.Context, r *runner, patterns []string) error {
 	}
 	if r.all {
 		schedule(packages, recordedDurations)
-	}
-	if r.all && r.gate == nil { // the gate has only a few of their tests
 		packages = isolate(packages)
 	}
 	if r.race {
@@ -83,6 +83,7 @@ func run(ctx context.Context, r *runner, patterns []string) error {
 		return err
 	}
 	defer func() { _ = os.RemoveAll(r.dir) }()
+	defer func() { warn(testcgroup.RemoveAbandoned()) }() // of tests that were killed
 	if err := r.prepare(ctx); err != nil {
 		return err
 	}
@@ -109,4 +110,11 @@ func run(ctx context.Context, r *runner, patterns []string) error {
 	}
 	return errors.Join(err, os.WriteFile(summaryFile, fmt.Appendln(nil, total), 0o644),
 		os.WriteFile(durationsFile, r.results.durations(), 0o644))
+}
+
+// warn prints an error that does not affect the results.
+func warn(err error) {
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "runtests: warning:", err)
+	}
 }

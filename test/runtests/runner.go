@@ -15,7 +15,7 @@ import (
 	"github.com/fingerpost/fingerpost/tools"
 )
 
-// runner builds test binaries in the background, and runs them as one queue of shards.
+// runner builds test binaries, and runs them as one queue of shards.
 type runner struct {
 	race, all  bool
 	raceAgents bool
@@ -47,10 +47,8 @@ func (r *runner) prepare(ctx context.Context) error {
 		}
 	}
 	if r.all {
-		for _, commit := range tools.Releases() {
-			if _, err := tools.Release(ctx, commit); err != nil {
-				return err
-			}
+		if _, err := tools.Release(ctx, tools.LatestRelease); err != nil {
+			return err
 		}
 	}
 	return nil
@@ -62,11 +60,7 @@ func (r *runner) run(ctx context.Context, packages []testPackage) error {
 	if err := compiler(ctx, "go", "build", "-o", r.test2json(), "cmd/test2json").Run(); err != nil {
 		return fmt.Errorf("build test2json: %w", err)
 	}
-	built := make(chan testBinary, maxWaitingBinaries)
-	go func() {
-		defer close(built)
-		r.build(ctx, packages, built)
-	}()
+	built := r.startBuild(ctx, packages)
 
 	// Tests mostly wait for other processes, so more shards run than there are CPUs. With many more, the tests that
 	// generate load miss their deadlines.

@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/fingerpost/fingerpost/internal/testing/testcgroup"
 	"github.com/fingerpost/fingerpost/internal/testing/testseed"
 	"github.com/fingerpost/fingerpost/tools"
 )
@@ -66,12 +67,19 @@ func (r *runner) shardsOf(ctx context.Context, b testBinary) []shard {
 	return shards
 }
 
-// runShard runs a shard as go test -json would.
+// runShard runs a shard as go test -json would. All shards have the same CPU weight, however many processes they start.
 func (r *runner) runShard(ctx context.Context, s shard) {
+	group, err := testcgroup.New(testcgroup.Application)
+	if err != nil {
+		r.results.endShard(s, usage{}, err)
+		return
+	}
+	defer func() { warn(group.Remove()) }()
 	limited, cancel := context.WithTimeout(ctx, s.timeout()+time.Minute)
 	defer cancel()
-	cmd := r.testCommand(limited, s.testBinary, r.test2json(), "-t", "-p", s.name,
+	command := group.Wrap(r.test2json(), "-t", "-p", s.name,
 		s.file, "-test.v=test2json", "-test.paniconexit0", "-test.timeout="+s.timeout().String())
+	cmd := r.testCommand(limited, s.testBinary, command[0], command[1:]...)
 	cmd.Args = append(cmd.Args, r.gate[s.path].flags...)
 	if s.tests != nil {
 		cmd.Args = append(cmd.Args, "-test.run=^("+strings.Join(s.tests, "|")+")$")
@@ -103,6 +111,9 @@ func (r *runner) testCommand(ctx context.Context, b testBinary, name string, arg
 		"KUBECONFIG="+filepath.Join(r.dir, "no-kubeconfig"), // no test may reach the user's cluster
 		fmt.Sprint(testseed.Env, "=", r.seed),
 	)
+	if r.gate != nil {
+		cmd.Env = append(cmd.Env, "TEST_GATE_TOOLS="+strings.Join(gateTools(), " ")) // rig.Tool rejects all others
+	}
 	if r.raceAgents {
 		cmd.Env = append(cmd.Env, "TEST_RACE_AGENT="+r.raceAgent()) // read by the end-to-end fixture
 	}
