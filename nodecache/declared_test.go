@@ -208,7 +208,7 @@ func TestNameOfADeclaringExternalNameServiceIsAnOwner(t *testing.T) {
 
 		moved := externalNameService("b.example.com", declared)
 		d.UpsertService(moved)
-		if got := at(d.Owner(bank)); got != "b.example.com:443 serving" || d.Owner(bank).Behind[0].Front != moved {
+		if got := at(d.Owner(bank)); got != "b.example.com:443 serving" || d.Owner(bank).Behind[0].KubeService != moved {
 			t.Errorf("%v: moved: at %s", order, got)
 		}
 		// The Service switches from ExternalName to addresses and back.

@@ -16,10 +16,6 @@ type PodView struct {
 	NodeState NodeState
 	// Endpoints are the pod's endpoints in the EndpointSlices of known Services.
 	Endpoints []PodEndpoint
-	// Behind has the Service of each endpoint.
-	//
-	// Deprecated: use Endpoints.
-	Behind []*ServicePorts
 }
 
 // PodEndpoint is an endpoint of a pod, with its Service.
@@ -85,11 +81,7 @@ func (d *Directory) podView(p *Pod) PodView {
 // notServingView returns the view of a pod that has no address in the directory. d.mu must be
 // held, at least for reading.
 func (d *Directory) notServingView(p *Pod) PodView {
-	v := PodView{Pod: p, NodeState: d.nodeStates[p.Node], Endpoints: d.services.ofPod[p.UID]}
-	for _, e := range v.Endpoints {
-		v.Behind = append(v.Behind, e.Service)
-	}
-	return v
+	return PodView{Pod: p, NodeState: d.nodeStates[p.Node], Endpoints: d.services.ofPod[p.UID]}
 }
 
 // podViews returns the views of the owner's pods. d.mu must be held, at least for reading.

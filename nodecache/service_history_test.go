@@ -122,7 +122,7 @@ func endpointsOf(d *nodecache.Directory, uid string) string {
 	m, _ := d.PodView(uid)
 	var out []string
 	for _, e := range m.Endpoints {
-		out = append(out, fmt.Sprint(e.Service.Front, e.Service.Created.Minute(), e.Service.Ports, e.Service.Hints))
+		out = append(out, fmt.Sprint(e.Service.KubeService, e.Service.Created.Minute(), e.Service.Ports, e.Service.Hints))
 	}
 	slices.Sort(out)
 	return strings.Join(out, " ")
@@ -133,7 +133,7 @@ func endpointsOf(d *nodecache.Directory, uid string) string {
 func serviceState(d *nodecache.Directory, name nodecache.Name) string {
 	var out []string
 	if v := d.Service(name); v != nil {
-		out = append(out, fmt.Sprint(v.Front, v.Created.Minute()))
+		out = append(out, fmt.Sprint(v.KubeService, v.Created.Minute()))
 		for _, e := range v.Endpoints {
 			out = append(out, e.Endpoint.Pod, fmt.Sprint(e.Addr, e.Slice.Ports, e.State, e.Reason))
 			if p := d.Pod(e.Endpoint.Pod); p != nil {

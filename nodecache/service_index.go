@@ -175,7 +175,7 @@ func (d *Directory) setSlice(rec *sliceRecord, s *EndpointSlice, svc *KubeServic
 	}
 	for _, e := range after {
 		if e.Pod == "" {
-			d.upsertPod(newEndpointPod(ports.Front, s, e.Endpoint))
+			d.upsertPod(newEndpointPod(ports.KubeService, s, e.Endpoint))
 		}
 	}
 	for uid, e := range before {
@@ -197,7 +197,7 @@ func (r *sliceRecord) endpoints() map[string]PodEndpoint {
 	for i := range r.slice.Endpoints {
 		e := &r.slice.Endpoints[i]
 		uid := e.Pod
-		if p := newEndpointPod(r.ports.Front, r.slice, e); p != nil {
+		if p := newEndpointPod(r.ports.KubeService, r.slice, e); p != nil {
 			uid = p.UID
 		}
 		if uid != "" {
@@ -273,7 +273,7 @@ func (d *Directory) setHostPod(rec *serviceRecord, changes *endpointChanges) {
 	rec.host = PodEndpoint{}
 	declares := svc != nil && svc.External != "" && len(svc.Declared) > 0
 	if old.Service != nil && (!declares || svc.UID != old.Service.UID) {
-		uid := hostPodUID(old.Service.Front)
+		uid := hostPodUID(old.Service.KubeService)
 		d.removePod(uid, nil)
 		d.services.replaceEndpoint(uid, old, PodEndpoint{}, changes)
 		old = PodEndpoint{}
@@ -283,7 +283,7 @@ func (d *Directory) setHostPod(rec *serviceRecord, changes *endpointChanges) {
 	}
 	p := newServicePod(svc, hostPodUID(svc), svc.External)
 	p.Host, p.State, p.Declared = svc.External, Serving, svc.Declared
-	ports := &ServicePorts{Front: svc}
+	ports := &ServicePorts{KubeService: svc}
 	for _, declared := range svc.Declared {
 		ports.Ports = append(ports.Ports, declared.Port)
 	}
@@ -416,9 +416,9 @@ func (s *services) currentServices(all []*ServicePorts) []*ServicePorts {
 		if rec == nil || rec.service == nil || rec.service.External != "" {
 			continue
 		}
-		if rec.service != p.Front {
+		if rec.service != p.KubeService {
 			p = &ServicePorts{
-				Front: rec.service, Ports: p.Ports, AnyPort: p.AnyPort,
+				KubeService: rec.service, Ports: p.Ports, AnyPort: p.AnyPort,
 				Hints: p.Hints, Suggested: p.Suggested, Other: p.Other,
 			}
 		}

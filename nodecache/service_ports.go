@@ -8,7 +8,7 @@ import (
 
 // ServicePorts holds a Service and its resolved target ports. It is immutable, and shared by the endpoints of a slice.
 type ServicePorts struct {
-	*Front // the Service
+	*KubeService
 	// Zone is the endpoints' zone, or empty if it is unknown or they span several zones.
 	Zone string
 	// Ports is sorted. If AnyPort is set, the Service exposes every port.
@@ -26,7 +26,7 @@ func (p *ServicePorts) HasPort(port uint16) bool { return p.AnyPort || slices.Co
 
 // equal ignores the zone.
 func (p *ServicePorts) equal(q *ServicePorts) bool {
-	return p == q || p != nil && q != nil && p.Front == q.Front && p.AnyPort == q.AnyPort &&
+	return p == q || p != nil && q != nil && p.KubeService == q.KubeService && p.AnyPort == q.AnyPort &&
 		slices.Equal(p.Ports, q.Ports) && slices.Equal(p.Hints, q.Hints) &&
 		slices.Equal(p.Suggested, q.Suggested) && slices.Equal(p.Other, q.Other)
 }
@@ -34,7 +34,7 @@ func (p *ServicePorts) equal(q *ServicePorts) bool {
 // newServicePorts resolves a Service's target ports from one of its slices. routed lists the Service ports that a
 // GRPCRoute marks as gRPC.
 func newServicePorts(svc *KubeService, s *EndpointSlice, routed []uint16) *ServicePorts {
-	out := &ServicePorts{Front: svc, AnyPort: s.hasAnyPort(svc)}
+	out := &ServicePorts{KubeService: svc, AnyPort: s.hasAnyPort(svc)}
 	for _, p := range s.Ports {
 		out.Ports = append(out.Ports, p.Port)
 		protocol, isRouted := p.AppProtocol, false
@@ -81,12 +81,12 @@ func unionOf(lists ...[]uint16) []uint16 {
 func mergeServicePorts(all []*ServicePorts) []*ServicePorts {
 	var out []*ServicePorts
 	for _, p := range all {
-		i := slices.IndexFunc(out, func(o *ServicePorts) bool { return o.Front == p.Front })
+		i := slices.IndexFunc(out, func(o *ServicePorts) bool { return o.KubeService == p.KubeService })
 		switch {
 		case i < 0:
 			out = append(out, p)
 		case !out[i].equal(p):
-			m := &ServicePorts{Front: p.Front, AnyPort: p.AnyPort || out[i].AnyPort}
+			m := &ServicePorts{KubeService: p.KubeService, AnyPort: p.AnyPort || out[i].AnyPort}
 			m.Ports = unionOf(out[i].Ports, p.Ports)
 			m.Suggested, m.Other = unionOf(out[i].Suggested, p.Suggested), unionOf(out[i].Other, p.Other)
 			m.Hints = slices.Concat(out[i].Hints, p.Hints)
@@ -95,7 +95,7 @@ func mergeServicePorts(all []*ServicePorts) []*ServicePorts {
 			out[i] = m
 		}
 	}
-	slices.SortFunc(out, func(a, b *ServicePorts) int { return a.Compare(b.Front) })
+	slices.SortFunc(out, func(a, b *ServicePorts) int { return a.Compare(b.KubeService) })
 	return out
 }
 

@@ -9,7 +9,7 @@ import (
 
 // ServiceView is an immutable view of a Service.
 type ServiceView struct {
-	*Front // the Service
+	*KubeService
 	// Slices is sorted by name.
 	Slices []*EndpointSlice
 	// Endpoints holds the endpoints of all slices, sorted by address. An endpoint appears once for each slice that
@@ -61,7 +61,7 @@ func (d *Directory) Service(name Name) *ServiceView {
 	if rec == nil || rec.service == nil {
 		return nil
 	}
-	v := &ServiceView{Front: rec.service}
+	v := &ServiceView{KubeService: rec.service}
 	n := 0
 	for _, s := range rec.slices {
 		v.Slices = append(v.Slices, s.slice)
@@ -74,7 +74,7 @@ func (d *Directory) Service(name Name) *ServiceView {
 	v.Endpoints = make([]ServiceEndpoint, 0, n)
 	for _, s := range v.Slices {
 		for i := range s.Endpoints {
-			v.Endpoints = append(v.Endpoints, d.serviceEndpoint(v.Front, s, &s.Endpoints[i]))
+			v.Endpoints = append(v.Endpoints, d.serviceEndpoint(v.KubeService, s, &s.Endpoints[i]))
 		}
 	}
 	slices.SortStableFunc(v.Endpoints, func(a, b ServiceEndpoint) int {

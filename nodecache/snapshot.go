@@ -123,7 +123,7 @@ func (d *Directory) restoreOwner(s *SavedInfo, now time.Time) *ownerRecord {
 	var endpoints []PodEndpoint
 	for _, p := range s.Behind {
 		service := &KubeService{Namespace: p.Service.Namespace, Name: p.Service.Name}
-		endpoints = append(endpoints, PodEndpoint{Service: &ServicePorts{Front: service, Ports: p.Ports, AnyPort: p.AnyPort}})
+		endpoints = append(endpoints, PodEndpoint{Service: &ServicePorts{KubeService: service, Ports: p.Ports, AnyPort: p.AnyPort}})
 	}
 	d.setServices(rec, endpoints) // before setting last, so that this does not count as a change to save
 	rec.last = &Common{OwnerName: s.Name, Export: s.Export, Declared: s.Declared, Policy: s.Policy}

@@ -20,12 +20,15 @@ const (
 	sixthRelease  = "fd72242c327ea7fd2f6121ecad386b6253af3ed3"
 )
 
-// LatestRelease is the commit of the most recent release. Its value changes with each release.
-const LatestRelease = sixthRelease
+// The commit and the version of the most recent release, which is the only one that tests build.
+const (
+	LatestRelease = "66709c967909cc2d5d069242b2326ddb9316ced8"
+	LatestVersion = "v0.7.0"
+)
 
 // Releases returns the commits of all releases, oldest first.
 func Releases() []string {
-	return []string{FirstRelease, SecondRelease, ThirdRelease, FourthRelease, FifthRelease, sixthRelease}
+	return []string{FirstRelease, SecondRelease, ThirdRelease, FourthRelease, FifthRelease, sixthRelease, LatestRelease}
 }
 
 // ErrNotInHistory indicates that the clone lacks a commit.

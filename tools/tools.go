@@ -63,11 +63,6 @@ type Tool struct {
 	Package string
 }
 
-// FirstTierAPIServer is another name for the tool "kube-apiserver".
-//
-// Deprecated: make test starts no API server. Use "kube-apiserver".
-const FirstTierAPIServer = "first-tier-apiserver"
-
 // KubeProxyEndpoints is the program of tools/pins/kube/endpoints, which prints the endpoints that kube-proxy chooses.
 const KubeProxyEndpoints = "kube-proxy-endpoints"
 
@@ -211,9 +206,6 @@ func All() []Tool { return slices.Clone(all) }
 
 // Find returns the tool with the given name, or ErrUnknown.
 func Find(name string) (Tool, error) {
-	if name == FirstTierAPIServer {
-		name = "kube-apiserver"
-	}
 	i := slices.IndexFunc(all, func(t Tool) bool { return t.Name == name })
 	if i < 0 {
 		return Tool{}, fmt.Errorf("%w: %q", ErrUnknown, name)

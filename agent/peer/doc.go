@@ -1,9 +1,9 @@
 // Package peer shares discovery results between a cluster's agents, so that each owner is collected by only one agent.
 // A record is a discovery result signed by the agent that produced it.
 //
-//	            which pods may I query?          Hosts, Learned
+//	            which pods may I query?          CollectableNodes, CollectResult
 //	agent/collect ─────────────────▶ Exchange ◀──────────────── nodecache
-//	      ▲                           │  ▲  │  Learn, LearnFailure   ▲
+//	      ▲                           │  ▲  │  CommitFromPeer        ▲
 //	      └───────── Consider ────────┘  │  └────────────────────────┘
 //	                                     │ signed records
 //	                                     ▼

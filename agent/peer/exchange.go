@@ -298,7 +298,7 @@ func (x *Exchange) updateReady(now time.Time) {
 	x.ready = true
 	for key, p := range x.pending {
 		p.nextFetch += waited // no agent was collecting during the wait
-		hosts, _ := x.dir.Hosts(key.Value())
+		hosts, _ := x.dir.CollectableNodes(key.Value())
 		p.exhausted = !slices.ContainsFunc(hosts, x.isReachableLocked) // the members may have been unknown before
 	}
 	x.reviewHostedLocked()
@@ -363,10 +363,10 @@ type Directory interface {
 	// Changes returns a subscription that first yields every current owner.
 	Changes() Subscription
 	// The remaining methods match nodecache.Directory.
-	Hosts(key nodecache.OwnerKey) (nodes []string, there bool)
-	Learned(key nodecache.OwnerKey) nodecache.CollectResult
-	Learn(key nodecache.OwnerKey, node string, info *nodecache.Info) error
-	LearnFailure(key nodecache.OwnerKey, node string, f nodecache.Failure) error
+	CollectableNodes(key nodecache.OwnerKey) (nodes []string, there bool)
+	CollectResult(key nodecache.OwnerKey) nodecache.CollectResult
+	CommitFromPeer(key nodecache.OwnerKey, node string, info *nodecache.Info) error
+	FailFromPeer(key nodecache.OwnerKey, node string, f nodecache.Failure) error
 }
 
 // Subscription yields changed owners, as [nodecache.Subscription] does.

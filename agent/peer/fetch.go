@@ -112,8 +112,8 @@ func (x *Exchange) Wait(ctx context.Context, owner nodecache.OwnerKey) error {
 	key := unique.Make(owner)
 	for {
 		x.mu.Lock()
-		hosts, _ := x.dir.Hosts(key.Value())
-		knowledge, p := x.dir.Learned(key.Value()).Knowledge, x.pending[key]
+		hosts, _ := x.dir.CollectableNodes(key.Value())
+		knowledge, p := x.dir.CollectResult(key.Value()).Knowledge, x.pending[key]
 		done := len(hosts) == 0 || knowledge != nodecache.Unknown && knowledge != nodecache.Collecting
 		if x.ready && x.members != nil {
 			done = done || firstNode(key.Value(), hosts, x.isReachableLocked) == x.node || p != nil && p.exhausted
@@ -152,7 +152,7 @@ func (x *Exchange) startFetches() {
 		if p.fetching || now < p.nextFetch {
 			continue
 		}
-		hosts, _ := x.dir.Hosts(key.Value())
+		hosts, _ := x.dir.CollectableNodes(key.Value())
 		switch node := x.agentToAskLocked(key, hosts, int(p.notInCharge)); node {
 		case x.node:
 			p.nextFetch = now + fetchRetry
@@ -409,7 +409,7 @@ func (x *Exchange) answerLocked(req *peerv1.FetchRequest) (resp *peerv1.FetchRes
 	for _, k := range req.GetOwners()[:min(len(req.GetOwners()), maxFetch)] {
 		key := unique.Make(ownerKeyFromProto(k))
 		result := &peerv1.FetchResult{Owner: k, Verdict: peerv1.Verdict_VERDICT_NOT_MINE}
-		hosts, _ := x.dir.Hosts(key.Value())
+		hosts, _ := x.dir.CollectableNodes(key.Value())
 		switch r := x.records[key]; {
 		case r != nil && x.isValidLocked(r, hosts):
 			if !r.isReadableBy(req.GetVersion()) || !x.hasFilesForLocked(r, req.GetVersion()) {

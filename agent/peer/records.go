@@ -116,7 +116,7 @@ func (x *Exchange) receiveRecord(r *Record, from string) rejection {
 // acceptLocked applies a record if it is valid. If awaitFiles is set and files are missing, it holds the record until
 // they arrive.
 func (x *Exchange) acceptLocked(r *Record, from string, awaitFiles bool) rejection {
-	hosts, exists := x.dir.Hosts(r.key.Value())
+	hosts, exists := x.dir.CollectableNodes(r.key.Value())
 	switch {
 	case !exists:
 		return unknownOwner
@@ -155,9 +155,9 @@ func (x *Exchange) acceptLocked(r *Record, from string, awaitFiles bool) rejecti
 func (x *Exchange) applyLocked(r *Record, from string) rejection {
 	var err error
 	if r.failure != nil {
-		err = x.dir.LearnFailure(r.key.Value(), r.node, *r.failure)
+		err = x.dir.FailFromPeer(r.key.Value(), r.node, *r.failure)
 	} else {
-		err = x.dir.Learn(r.key.Value(), r.node, r.replaceUnknownPorts(r.infoWithFiles(x.files), x.dir.Learned(r.key.Value()).Info))
+		err = x.dir.CommitFromPeer(r.key.Value(), r.node, r.replaceUnknownPorts(r.infoWithFiles(x.files), x.dir.CollectResult(r.key.Value()).Info))
 	}
 	switch {
 	case err == nil:
@@ -168,7 +168,7 @@ func (x *Exchange) applyLocked(r *Record, from string) rejection {
 	case errors.Is(err, nodecache.ErrBusy):
 		return stale // this agent is currently collecting the owner
 	default: // ErrOlder
-		known := x.dir.Learned(r.key.Value()).Info
+		known := x.dir.CollectResult(r.key.Value()).Info
 		if r.failure != nil || known == nil || known.Latest().UnixMilli() > r.collected {
 			if own := x.hosted[r.key]; own != nil && r.failure == nil {
 				own.contested = true
@@ -300,7 +300,7 @@ func (x *Exchange) logSignError(key ownerKey, err error) {
 
 // reviewLocked implements review. Pass the error to logSignError after releasing the lock.
 func (x *Exchange) reviewLocked(key ownerKey) (err error) {
-	hosts, exists := x.dir.Hosts(key.Value())
+	hosts, exists := x.dir.CollectableNodes(key.Value())
 	if p, ok := x.notYetValid[key]; ok {
 		delete(x.notYetValid, key)
 		// A record that is still invalid keeps its original expiry.
@@ -315,7 +315,7 @@ func (x *Exchange) reviewLocked(key ownerKey) (err error) {
 		x.removePendingLocked(key)
 		return nil
 	}
-	result := x.dir.Learned(key.Value())
+	result := x.dir.CollectResult(key.Value())
 	if !slices.Contains(hosts, x.node) {
 		delete(x.hosted, key)
 	} else {
@@ -331,7 +331,7 @@ func (x *Exchange) reviewLocked(key ownerKey) (err error) {
 // storeRecordLocked replaces the record of an owner, and forwards the new one.
 func (x *Exchange) storeRecordLocked(r *Record, from string) {
 	var buffer [8]fileHash
-	files := x.files.hashesOf(x.dir.Learned(r.key.Value()).Info, buffer[:]) // the files that the directory keeps
+	files := x.files.hashesOf(x.dir.CollectResult(r.key.Value()).Info, buffer[:]) // the files that the directory keeps
 	x.files.retain(files)
 	x.removeRecordLocked(r.key)
 	x.records[r.key] = r

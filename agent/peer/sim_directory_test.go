@@ -66,8 +66,8 @@ func (a *simAgent) seen(key nodecache.OwnerKey) (*simOwner, *simHosts) {
 	return o, h
 }
 
-// Hosts implements [Directory].
-func (a *simAgent) Hosts(key nodecache.OwnerKey) ([]string, bool) {
+// CollectableNodes implements [Directory].
+func (a *simAgent) CollectableNodes(key nodecache.OwnerKey) ([]string, bool) {
 	o, h := a.seen(key)
 	if o == nil {
 		return nil, false
@@ -75,8 +75,8 @@ func (a *simAgent) Hosts(key nodecache.OwnerKey) ([]string, bool) {
 	return h.nodes, true
 }
 
-// Learned implements [Directory].
-func (a *simAgent) Learned(key nodecache.OwnerKey) nodecache.CollectResult {
+// CollectResult implements [Directory].
+func (a *simAgent) CollectResult(key nodecache.OwnerKey) nodecache.CollectResult {
 	o, _ := a.seen(key)
 	if o == nil {
 		return nodecache.CollectResult{}
@@ -116,8 +116,8 @@ func (a *simAgent) learn(o *simOwner, info *nodecache.Info) {
 	a.change(o)
 }
 
-// Learn implements [Directory], as nodecache does.
-func (a *simAgent) Learn(key nodecache.OwnerKey, node string, info *nodecache.Info) error {
+// CommitFromPeer implements [Directory], as nodecache does.
+func (a *simAgent) CommitFromPeer(key nodecache.OwnerKey, node string, info *nodecache.Info) error {
 	o, h := a.seen(key)
 	if o == nil {
 		return nodecache.ErrStale
@@ -142,8 +142,8 @@ func (a *simAgent) Learn(key nodecache.OwnerKey, node string, info *nodecache.In
 	return nil
 }
 
-// LearnFailure implements [Directory]. No collect fails here.
-func (a *simAgent) LearnFailure(nodecache.OwnerKey, string, nodecache.Failure) error {
+// FailFromPeer implements [Directory]. No collect fails here.
+func (a *simAgent) FailFromPeer(nodecache.OwnerKey, string, nodecache.Failure) error {
 	panic("a collect failed")
 }
 

@@ -118,7 +118,7 @@ func (c *simCluster) describe(t *testing.T) {
 			}
 		}
 		o := lacks[0]
-		hosts, _ := a.Hosts(o.key)
+		hosts, _ := a.CollectableNodes(o.key)
 		t.Logf("  owner %d on %v: pending %+v", o.n, hosts, a.x.pending[unique.Make(o.key)])
 		a.x.mu.Unlock()
 		for _, b := range agents {

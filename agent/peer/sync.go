@@ -366,7 +366,7 @@ func (x *Exchange) differingRecordsLocked(sums []uint64, version uint32) []*Reco
 		if sums[r.bucket] == x.sums[r.bucket] {
 			continue
 		}
-		if hosts, _ := x.dir.Hosts(key.Value()); x.isValidLocked(r, hosts) && x.hasFilesForLocked(r, version) {
+		if hosts, _ := x.dir.CollectableNodes(key.Value()); x.isValidLocked(r, hosts) && x.hasFilesForLocked(r, version) {
 			records = append(records, r)
 		}
 	}
@@ -382,7 +382,7 @@ func (x *Exchange) newRecordsLocked(to string, index int, version uint32) []*Rec
 		if e.from == to || r.node == to || x.records[r.key] != r {
 			continue
 		}
-		if hosts, _ := x.dir.Hosts(r.key.Value()); x.isValidLocked(r, hosts) && x.hasFilesForLocked(r, version) {
+		if hosts, _ := x.dir.CollectableNodes(r.key.Value()); x.isValidLocked(r, hosts) && x.hasFilesForLocked(r, version) {
 			records = append(records, r)
 		}
 	}

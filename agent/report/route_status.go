@@ -27,8 +27,8 @@ const maxCondition = 4096
 
 // ServiceLookup provides the Services and routes that a route's status depends on. [nodecache.Directory] implements it.
 type ServiceLookup interface {
-	// Front returns the named Service, or nil if it does not exist.
-	Front(nodecache.Name) *nodecache.ServiceView
+	// Service returns the named Service, or nil if it does not exist.
+	Service(nodecache.Name) *nodecache.ServiceView
 	// RoutesOf returns the routes that have the Service as a parent.
 	RoutesOf(parent nodecache.Name) []*nodecache.Route
 }
@@ -123,7 +123,7 @@ func acceptedCondition(r *nodecache.Route, p nodecache.RouteParent, services Ser
 	no := func(reason gatewayv1.RouteConditionReason, format string, args ...any) metav1.Condition {
 		return condition(gatewayv1.RouteConditionAccepted, false, reason, fmt.Sprintf(format, args...))
 	}
-	v := services.Front(p.Name)
+	v := services.Service(p.Name)
 	if v == nil {
 		return no(gatewayv1.RouteReasonNoMatchingParent, "Service %s not found; create it or fix parentRefs", p.Name)
 	}
@@ -138,7 +138,7 @@ func acceptedCondition(r *nodecache.Route, p nodecache.RouteParent, services Ser
 	case len(ports) == 0:
 		return no(gatewayv1.RouteReasonNoMatchingParent,
 			"Service %s has no TCP port%s (available: %s); fix parentRefs or the Service",
-			p.Name, parentPort(p), portsOf(v.Front))
+			p.Name, parentPort(p), portsOf(v.KubeService))
 	case r.Refused != "":
 		return no(reasonOverBudget, "Route is ignored: %s", r.Refused)
 	case len(r.Rules) == 0:
@@ -239,18 +239,18 @@ func backendProblem(b *nodecache.RouteBackend, services ServiceLookup) (gatewayv
 	case reason != "":
 		return reason, fmt.Sprintf("Service %s cannot be called", b.Service)
 	}
-	v := services.Front(b.Service)
+	v := services.Service(b.Service)
 	if v == nil {
 		return gatewayv1.RouteReasonBackendNotFound, fmt.Sprintf("Service %s not found; create it or fix backendRefs", b.Service)
 	}
-	if !resources.Callable(v.Front, b.Port) {
+	if !resources.Callable(v.KubeService, b.Port) {
 		if v.External != "" {
 			return gatewayv1.RouteReasonInvalidKind,
 				fmt.Sprintf("Service %s has unsupported type ExternalName; reference a Service with pods", b.Service)
 		}
 		return gatewayv1.RouteReasonBackendNotFound,
 			fmt.Sprintf("Service %s has no TCP port %d (available: %s); fix backendRefs or the Service",
-				b.Service, b.Port, portsOf(v.Front))
+				b.Service, b.Port, portsOf(v.KubeService))
 	}
 	for _, p := range v.Ports {
 		if p.Port == b.Port && slices.Contains(tlsAppProtocols, strings.ToLower(p.AppProtocol)) {

@@ -2,8 +2,6 @@ package main
 
 import (
 	"context"
-	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/fingerpost/fingerpost/tools"
@@ -67,17 +65,8 @@ func compareWithRelease(prefix string, f figure, figures map[string]float64) res
 	baseline, change := figures["release/"+f.name], figures["change/"+f.name]
 	r := newResult(prefix+f.name, f.unit, baseline*(1+change/100), baseline)
 	r.Others = map[string]float64{"change in %": change, "standard error": figures["error/"+f.name]}
-	r.Release = releaseName(tools.LatestRelease)
+	r.Release = tools.LatestVersion
 	return r
-}
-
-// releaseName returns the version of a release, or its commit if the version is not listed here.
-func releaseName(commit string) string {
-	versions := []string{"v0.1.0", "v0.2.0", "v0.3.0", "v0.4.0", "v0.5.0", "v0.6.0"} // in the order of tools.Releases
-	if i := slices.Index(tools.Releases(), commit); i >= 0 && i < len(versions) {
-		return versions[i]
-	}
-	return fmt.Sprintf("commit %.8s", commit)
 }
 
 // releaseTunnel compares tunnels with the latest release. It needs root; see TestReleaseTunnelCost in test/e2e/costs.

@@ -113,3 +113,24 @@ func fieldPaths(path string, t types.Type, parents []*types.Struct) (paths []str
 	}
 	return paths
 }
+
+// loadPackages returns the packages that match the patterns in dir.
+func loadPackages(t *testing.T, dir string, mode packages.LoadMode, patterns ...string) []*packages.Package {
+	if testing.Short() {
+		t.Skip("-short: skipping a test that compiles the module")
+	}
+	loaded, err := packages.Load(&packages.Config{Context: t.Context(), Dir: dir, Mode: mode | packages.NeedName}, patterns...)
+	must(t, err)
+	return loaded
+}
+
+func isOwn(object types.Object) bool {
+	return object.Pkg() != nil && strings.HasPrefix(object.Pkg().Path(), module+"/")
+}
+
+func nameOf(object types.Object) string {
+	if object.Pkg() == nil {
+		return object.Name()
+	}
+	return strings.TrimPrefix(object.Pkg().Path(), module+"/") + "." + object.Name()
+}

@@ -33,7 +33,7 @@ func (c *Compiler) AuthorityClusters(dir Services, namespace string) xds.Update 
 	defer c.mu.Unlock()
 	scope := xds.AuthorityScope(namespace)
 	if c.authorityClusters[scope] == nil {
-		c.addAuthoritySet(dir, &authoritySet{scope: scope, namespace: namespace}, dir.FrontNames())
+		c.addAuthoritySet(dir, &authoritySet{scope: scope, namespace: namespace}, dir.ServiceNames())
 	}
 	return c.takeUpdate()
 }

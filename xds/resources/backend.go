@@ -102,7 +102,7 @@ func (c *Compiler) compileBackends(r *endpoints.Resolver, s *routedService, uses
 		if !isUsed { // the tables that still reference it are about to change
 			use = old.use
 		}
-		view := cmp.Or(r.Service(s.name), &nodecache.ServiceView{Front: s.service}) // its deletion may be postponed
+		view := cmp.Or(r.Service(s.name), &nodecache.ServiceView{KubeService: s.service}) // its deletion may be postponed
 		policy, t := r.ServicePolicy(s.name, old.policy).WithWaitForReady(0), r.ResolveBackend(view, b.Port)
 		compiled := &backend{
 			cluster:  endpoints.Cluster{Ref: b.Ref(), Policy: policy, Endpoints: t.Endpoints(b.GRPC)},

@@ -18,7 +18,7 @@ func CalledService(dir Services, clusterDomain, namespace, cluster string, desti
 		return ref.Service
 	case clustername.Redirected:
 		if to, known := destination(ref.Number); known {
-			service, _ := dir.FrontAt(to.Addr())
+			service, _ := dir.ServiceAt(to.Addr())
 			return service
 		}
 	case clustername.Authority, clustername.Undiscovered:

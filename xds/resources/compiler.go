@@ -127,16 +127,16 @@ type Directory interface {
 // compatibility with v0.1.0.
 type Services interface {
 	Directory
-	// Front returns a Service's current view, or nil.
-	Front(nodecache.Name) *nodecache.ServiceView
-	// FrontAt returns the Service with the given ClusterIP, if any.
-	FrontAt(netip.Addr) (nodecache.Name, bool)
-	// FrontNames returns the names of all Services, in no particular order.
-	FrontNames() []nodecache.Name
-	// Member returns the pod with the given UID, if any.
-	Member(uid string) (nodecache.PodView, bool)
-	// MemberAt returns the pod with the given IP address, if any.
-	MemberAt(netip.Addr) (nodecache.PodView, bool)
+	// Service returns a Service's current view, or nil.
+	Service(nodecache.Name) *nodecache.ServiceView
+	// ServiceAt returns the Service with the given ClusterIP, if any.
+	ServiceAt(netip.Addr) (nodecache.Name, bool)
+	// ServiceNames returns the names of all Services, in no particular order.
+	ServiceNames() []nodecache.Name
+	// PodView returns the pod with the given UID, if any.
+	PodView(uid string) (nodecache.PodView, bool)
+	// PodViewAt returns the pod with the given IP address, if any.
+	PodViewAt(netip.Addr) (nodecache.PodView, bool)
 	// RoutesOf returns the routes that have the Service as a parent, sorted by UID.
 	RoutesOf(parent nodecache.Name) []*nodecache.Route
 	// PolicyBehind returns the traffic policy of the workloads behind a Service, which may be nil, and whether it is

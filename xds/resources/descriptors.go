@@ -92,7 +92,7 @@ func (r *routeUpdate) descriptorsOf(b clustername.Backend) string {
 	if v == nil {
 		return ""
 	}
-	port, ok := endpoints.PortOf(v.Front, b.Port)
+	port, ok := endpoints.PortOf(v.KubeService, b.Port)
 	if !ok {
 		return ""
 	}
@@ -100,7 +100,7 @@ func (r *routeUpdate) descriptorsOf(b clustername.Backend) string {
 	var hash string
 	var omitted nodecache.Omission
 	for _, e := range v.Endpoints {
-		target, ok := e.Slice.Target(v.Front, port)
+		target, ok := e.Slice.Target(v.KubeService, port)
 		pod := e.Pod
 		if !ok || pod.Pod == nil || pod.State == nodecache.Absent {
 			continue

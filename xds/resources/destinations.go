@@ -140,7 +140,7 @@ func selectPorts(v *nodecache.ServiceView, selects func(*nodecache.ServiceView, 
 // ofPod returns a pod's destinations, unless it is terminating and another pod has taken over its address.
 func (d *Destinations) ofPod(o *nodecache.Owner, pod nodecache.PodView) []redirection.Destination {
 	if pod.State != nodecache.Serving {
-		if at, ok := d.dir.MemberAt(pod.Addr); ok && at.UID != pod.UID {
+		if at, ok := d.dir.PodViewAt(pod.Addr); ok && at.UID != pod.UID {
 			return nil
 		}
 	}

@@ -216,7 +216,7 @@ func (c *Compiler) previewHosts(namespace string, choice *Choice) ([]routedHost,
 // Endpoints returns the endpoints of the share's backend, including those that receive no calls. It reads only dir. A
 // share without a cluster has no endpoints.
 func (s *Share) Endpoints(dir Services) []TargetEndpointView {
-	v := dir.Front(s.target.Service)
+	v := dir.Service(s.target.Service)
 	if s.Cluster == "" || v == nil {
 		return nil
 	}
@@ -297,7 +297,7 @@ func (c *Compiler) Resolve(dir Services, namespace, authority, service string) R
 		n.Pod = n.Members[0].Pod
 	}
 	if v := r.Service(n.Service); v != nil && !t.OnePod && n.Service.Namespace == namespace && !nodecache.IsInfrastructure(service) {
-		if port, ok := endpoints.PortOf(v.Front, n.Port); ok && len(v.Ports) > 0 {
+		if port, ok := endpoints.PortOf(v.KubeService, n.Port); ok && len(v.Ports) > 0 {
 			c.resolveCanonical(&n, &t, port, service)
 		}
 	}

@@ -56,7 +56,7 @@ func (r *routeUpdate) reloadHedging(name nodecache.Name) {
 		}
 		r.invalidate(s)
 		r.stale |= staleTables
-		for _, other := range r.dir.FrontNames() {
+		for _, other := range r.dir.ServiceNames() {
 			if other.Name == name.Namespace {
 				r.touch(other)
 			}

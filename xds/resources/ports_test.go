@@ -151,7 +151,7 @@ func TestPublishedPodsAreBackends(t *testing.T) {
 	m.anyPod("a", "10.0.0.1")
 	m.pod("b", "10.0.0.2", nodecache.Serving)
 	m.headless("canary", []nodecache.ServicePort{api}, &nodecache.EndpointSlice{Ports: []nodecache.EndpointPort{{Name: "api", Port: 2000}}, Endpoints: endpointsOf("a", "b")})
-	publishing := *m.dir.Service(canary).Front
+	publishing := *m.dir.Service(canary).KubeService
 	publishing.NotReady = true
 	m.dir.UpsertService(&publishing)
 	a := *m.dir.Pod("a")
@@ -244,7 +244,7 @@ func TestExternalNameIsADNSClusterWhileItProvides(t *testing.T) {
 	m.expect("another host", m.followedName("prod"), "localhost ALL")
 
 	// Now the Service of the pods is the older one.
-	old := *m.dir.Service(web).Front
+	old := *m.dir.Service(web).KubeService
 	old.Created = time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
 	m.dir.UpsertService(&old)
 	m.compile()

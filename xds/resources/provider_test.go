@@ -21,7 +21,7 @@ func behindServices(o *nodecache.Owner, fronts ...*nodecache.KubeService) *nodec
 
 func behindPort(o *nodecache.Owner, port uint16, fronts ...*nodecache.KubeService) *nodecache.Owner {
 	for _, f := range fronts {
-		o.Behind = append(o.Behind, &nodecache.ServicePorts{Front: f, Ports: []uint16{port}})
+		o.Behind = append(o.Behind, &nodecache.ServicePorts{KubeService: f, Ports: []uint16{port}})
 	}
 	return o
 }

@@ -213,7 +213,7 @@ func (c *Compiler) attachedRoutes(r *endpoints.Resolver, namespace string, t *en
 			t.Subjects = append(t.Subjects, subject)
 		}
 		v := r.Service(name)
-		return clustername.IsDNSLabel(name.Namespace) && clustername.IsDNSLabel(name.Name) && port > 0 && (v == nil || Callable(v.Front, port))
+		return clustername.IsDNSLabel(name.Namespace) && clustername.IsDNSLabel(name.Name) && port > 0 && (v == nil || Callable(v.KubeService, port))
 	}
 	policyOf := func(cluster string) *nodecache.Policy {
 		return c.proxylessPolicy(r, namespace, clustername.Parse(cluster))

@@ -38,7 +38,7 @@ func dependencyTargets(dir Services, r *endpoints.Resolver, namespace string, d 
 	if d.Authority != "" {
 		return []endpoints.Target{r.Resolve(namespace, d.Authority, d.Service)}
 	}
-	for _, name := range dir.FrontNames() {
+	for _, name := range dir.ServiceNames() {
 		if name.Namespace != namespace || r.Service(name) == nil {
 			continue
 		}

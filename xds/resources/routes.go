@@ -111,7 +111,7 @@ func (r *routeUpdate) touch(name nodecache.Name) *routedService {
 	r.touched[name] = struct{}{}
 	var service *nodecache.KubeService
 	if v := r.Service(name); v != nil {
-		service = v.Front
+		service = v.KubeService
 	}
 	if s.service != service {
 		s.service = service

@@ -48,8 +48,6 @@ type Adjustment struct {
 	Weight float64
 	// Demoted is set if the member is slow or failing. A priority with only such members joins the next priority.
 	Demoted bool
-	// Deprecated: TwoChoices has no effect; use [Steering.Bias].
-	TwoChoices bool
 }
 
 // namespaceSteering is the steering for the clients of one namespace.

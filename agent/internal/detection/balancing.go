@@ -88,7 +88,7 @@ func HasChoice(s *nodecache.ServiceView, port nodecache.ServicePort, node string
 	var first *nodecache.ServiceEndpoint
 	for i := range s.Endpoints {
 		e := &s.Endpoints[i]
-		_, hasPort := e.Slice.Target(s.Front, port)
+		_, hasPort := e.Slice.Target(s.KubeService, port)
 		if !hasPort || e.State != nodecache.Serving || (s.Local && nodeOf(e) != node) {
 			continue
 		}

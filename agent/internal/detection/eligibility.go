@@ -37,7 +37,7 @@ func EligibilityOf(dir *nodecache.Directory, s *nodecache.ServiceView, port node
 		if e.Endpoint.Pod == "" {
 			pod, _ = dir.PodViewAt(e.Addr)
 		}
-		switch target, ok := e.Slice.Target(s.Front, port); {
+		switch target, ok := e.Slice.Target(s.KubeService, port); {
 		case !ok || pod.Pod == nil:
 		case pod.Excludes(target) || pod.DeclaresOtherProtocol(target):
 			return Ignored

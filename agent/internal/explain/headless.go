@@ -31,7 +31,7 @@ func servicePortFor(v *nodecache.ServiceView, podPort uint16) uint16 {
 	}
 	for _, port := range v.Ports {
 		for _, slice := range v.Slices {
-			if target, ok := slice.Target(v.Front, port); ok && target == podPort {
+			if target, ok := slice.Target(v.KubeService, port); ok && target == podPort {
 				return port.Port
 			}
 		}

@@ -66,7 +66,7 @@ func (e *Explainer) Pod(ctx context.Context, id string) (*Explanation, error) {
 	e.addProblems(out, id, func(string) bool { return true })
 	for _, ep := range pod.Endpoints {
 		ready := map[nodecache.PodState]phrase{nodecache.Serving: "ready", nodecache.Draining: "terminating", nodecache.Absent: "not ready"}[ep.State()]
-		out.add(aboutService, "endpoint of %s, %s; %s according to its EndpointSlice", ep.Service.Front, describeTargetPorts(ep.Service), ready)
+		out.add(aboutService, "endpoint of %s, %s; %s according to its EndpointSlice", ep.Service.KubeService, describeTargetPorts(ep.Service), ready)
 	}
 	for _, d := range r.Declared {
 		out.add(aboutDeclared, "port %d serves %s", d.Port, list(d.Services))

@@ -105,7 +105,7 @@ func (c *call) explainRoutes(choice *resources.Choice, table xds.ID) {
 // addMirrors adds the backends that the call is mirrored to.
 func (c *call) addMirrors(rule *nodecache.RouteRule) {
 	for _, b := range rule.Mirrors {
-		if v := c.Directory.Service(b.Service); b.Refused == "" && v != nil && resources.Callable(v.Front, b.Port) {
+		if v := c.Directory.Service(b.Service); b.Refused == "" && v != nil && resources.Callable(v.KubeService, b.Port) {
 			c.add(aboutMirror, "%.4g%% of calls are mirrored to %s", float64(b.Weight)/10_000, describeBackend(b))
 		} else {
 			c.add(aboutMirror, "no calls are mirrored: %s", c.explainBackend(b).cause).as(warning)

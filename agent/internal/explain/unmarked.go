@@ -50,7 +50,7 @@ func unmarkedServicePort(
 	for _, port := range s.Ports {
 		for i := range s.Endpoints {
 			e := &s.Endpoints[i]
-			target, ok := e.Slice.Target(s.Front, port)
+			target, ok := e.Slice.Target(s.KubeService, port)
 			if !ok || e.Pod.Pod == nil || !matches(e, port.Port, target) {
 				continue
 			}

@@ -132,7 +132,7 @@ func (e *Explainer) addRevision(out *Explanation, o *nodecache.Owner) {
 			as(warning).suggest("restore the dropped methods, or update their callers")
 	}
 	for _, s := range o.Behind {
-		out.add(aboutService, "%s is behind %s, %s", ownerName(o), s.Front, describeTargetPorts(s))
+		out.add(aboutService, "%s is behind %s, %s", ownerName(o), s.KubeService, describeTargetPorts(s))
 	}
 	if o.Info != nil {
 		for p := range o.Info.All() {

@@ -43,7 +43,7 @@ func newConnectionSearch(o Options, node string, isOld func(*nodecache.Pod) bool
 		first = appendDestinations(first, addrs, grpcPorts...)
 		rest = appendDestinations(rest, addrs, otherPorts...)
 		for _, service := range services {
-			for _, port := range service.Front.Ports {
+			for _, port := range service.KubeService.Ports {
 				rest = appendDestinations(rest, service.ClusterIPs, port.Port)
 			}
 		}

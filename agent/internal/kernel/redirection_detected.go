@@ -148,7 +148,7 @@ func (r *Redirection) BalancesDetected(pod string, to netip.AddrPort) bool {
 
 func hasTarget(s *nodecache.ServiceView, port nodecache.ServicePort, target uint16) bool {
 	return slices.ContainsFunc(s.Slices, func(slice *nodecache.EndpointSlice) bool {
-		found, ok := slice.Target(s.Front, port)
+		found, ok := slice.Target(s.KubeService, port)
 		return ok && found == target
 	})
 }

@@ -115,7 +115,7 @@ func (s Sources) targetsOf(c strict.Callee) (targets []target) {
 			return nil
 		}
 		for _, e := range service.Endpoints {
-			if port, ok := e.Slice.Target(service.Front, service.Ports[i]); ok {
+			if port, ok := e.Slice.Target(service.KubeService, service.Ports[i]); ok {
 				add(cmp.Or(s.Store.WithUID(e.Endpoint.Pod), s.Store.At(e.Addr)), port, false)
 			}
 		}

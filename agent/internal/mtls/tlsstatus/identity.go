@@ -64,7 +64,7 @@ func whyNotGuaranteed(pod *nodecache.Pod, port uint16, e enforcement) (reason, m
 func (s Sources) serviceOnlyPorts(uid string) (ports []uint16) {
 	pod, _ := s.Directory.AnyPodView(uid)
 	for _, e := range pod.Endpoints {
-		for _, p := range e.Service.Front.Ports {
+		for _, p := range e.Service.KubeService.Ports {
 			isTarget := func(e nodecache.PodEndpoint) bool { return e.Service.HasPort(p.Port) }
 			if !slices.Contains(pod.Ports, p.Port) && !slices.ContainsFunc(pod.Endpoints, isTarget) {
 				ports = append(ports, p.Port)

@@ -75,7 +75,7 @@ func TestAuthoritiesOfAPortResolveToIt(t *testing.T) {
 		{"test", 1, 16, "cart.prod.svc.cluster.local.", "cart"},
 	} {
 		port := service.Ports[tc.port]
-		all := endpoints.Authorities(clusterDomain, tc.namespace, service.Front, port)
+		all := endpoints.Authorities(clusterDomain, tc.namespace, service.KubeService, port)
 		if len(all) != tc.count || !slices.Contains(all, tc.has) || slices.Contains(all, tc.lacks) {
 			t.Errorf("%+v: authorities %q", tc, all)
 		}

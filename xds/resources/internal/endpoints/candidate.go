@@ -36,7 +36,7 @@ type Candidates []Candidate
 // one IP family. If podPorts is set, the number may also be a pod port, because a headless Service's name resolves
 // directly to its pods.
 func (r *Resolver) candidates(v *nodecache.ServiceView, number uint16, podPorts, ipv6 bool) Candidates {
-	port, listed := PortOf(v.Front, number)
+	port, listed := PortOf(v.KubeService, number)
 	// An endpoint without addresses uses its pod's address, in either family.
 	ofFamily := func(e nodecache.ServiceEndpoint) bool { return len(e.Addrs) == 0 || e.Addr.Is6() == ipv6 }
 	if len(v.ClusterIPs) == 0 && !slices.ContainsFunc(v.Endpoints, ofFamily) {
@@ -60,7 +60,7 @@ func (r *Resolver) candidates(v *nodecache.ServiceView, number uint16, podPorts,
 			hasNumber := func(p nodecache.EndpointPort) bool { return p.Port == number }
 			isPodPort := podPorts && slices.ContainsFunc(e.Slice.Ports, hasNumber)
 			if listed && !isPodPort {
-				target.number, target.found = e.Slice.Target(v.Front, port)
+				target.number, target.found = e.Slice.Target(v.KubeService, port)
 			}
 			targets[e.Slice] = target
 		}
@@ -114,7 +114,7 @@ func (r *Resolver) findTLSPod(e *nodecache.ServiceEndpoint) (nodecache.PodView, 
 	if e.Endpoint.Pod != "" || !e.Addr.IsValid() {
 		return nodecache.PodView{}, false
 	}
-	pod, ok := r.dir.MemberAt(e.Addr)
+	pod, ok := r.dir.PodViewAt(e.Addr)
 	return pod, ok && pod.TLS != nodecache.TLSDisabled
 }
 

@@ -45,7 +45,7 @@ func (r *Resolver) Condense(v *nodecache.ServiceView) (*Resolver, *nodecache.Ser
 }
 
 func (r *Resolver) hasPodAt(e *nodecache.ServiceEndpoint) bool {
-	_, ok := r.dir.MemberAt(e.Addr)
+	_, ok := r.dir.PodViewAt(e.Addr)
 	return ok
 }
 

@@ -12,7 +12,7 @@ import (
 // with or without a targetRef.
 func (r *Resolver) locate(c *Candidate, v *nodecache.ServiceView, e *nodecache.ServiceEndpoint) {
 	if e.Slice.Imported && c.podView.Pod == nil {
-		if pod, ok := r.dir.MemberAt(e.Addr); !ok || e.Endpoint.Pod != "" {
+		if pod, ok := r.dir.PodViewAt(e.Addr); !ok || e.Endpoint.Pod != "" {
 			// The names of pods and nodes in another cluster mean nothing here.
 			c.Remote, c.Pod.UID, c.Node, c.NodeLost = true, "", "", false
 		} else if pod.Locality != nodecache.LocalityDefault {

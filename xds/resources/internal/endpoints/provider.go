@@ -55,9 +55,9 @@ func servicesOf(service string, owners []*nodecache.Owner) []*nodecache.KubeServ
 	for _, o := range owners {
 		ports := o.Ports(service)
 		for _, p := range o.Behind {
-			all = append(all, p.Front)
+			all = append(all, p.KubeService)
 			if slices.ContainsFunc(ports, p.HasPort) {
-				serving = append(serving, p.Front)
+				serving = append(serving, p.KubeService)
 			}
 		}
 	}

@@ -15,9 +15,9 @@ import (
 // compatibility with v0.1.0.
 type Directory interface {
 	Owner(nodecache.OwnerKey) *nodecache.Owner
-	Front(nodecache.Name) *nodecache.ServiceView
-	FrontAt(netip.Addr) (nodecache.Name, bool)
-	MemberAt(netip.Addr) (nodecache.PodView, bool)
+	Service(nodecache.Name) *nodecache.ServiceView
+	ServiceAt(netip.Addr) (nodecache.Name, bool)
+	PodViewAt(netip.Addr) (nodecache.PodView, bool)
 	PolicyBehind(nodecache.Name) (*nodecache.Policy, bool)
 }
 
@@ -53,7 +53,7 @@ func (r *Resolver) Owner(key nodecache.OwnerKey) *nodecache.Owner {
 func (r *Resolver) Service(name nodecache.Name) *nodecache.ServiceView {
 	v, ok := r.services[name]
 	if !ok {
-		v = r.dir.Front(name)
+		v = r.dir.Service(name)
 		r.services[name] = v
 	}
 	return v
@@ -141,7 +141,7 @@ func (r *Resolver) ResolveBackend(v *nodecache.ServiceView, port uint16) Target 
 // resolveAddr resolves the IP address of a Service or pod.
 func (r *Resolver) resolveAddr(t *Target, addr netip.Addr, service string) {
 	t.Subjects = []Subject{{Addr: addr}}
-	if name, ok := r.dir.FrontAt(addr); ok {
+	if name, ok := r.dir.ServiceAt(addr); ok {
 		t.Subjects = append(t.Subjects, Subject{Service: name})
 		if v := r.Service(name); v != nil {
 			r.resolveService(t, v, addr.Is6())
@@ -151,7 +151,7 @@ func (r *Resolver) resolveAddr(t *Target, addr netip.Addr, service string) {
 			return
 		}
 	}
-	pod, ok := r.dir.MemberAt(addr)
+	pod, ok := r.dir.PodViewAt(addr)
 	if !ok {
 		t.Reason = "no Service or pod has this IP address"
 		return
@@ -194,9 +194,9 @@ func (r *Resolver) resolveService(t *Target, v *nodecache.ServiceView, ipv6 bool
 		return
 	}
 	if t.Port == 0 {
-		t.Port = DefaultPort(v.Front)
+		t.Port = DefaultPort(v.KubeService)
 	}
-	if _, ok := PortOf(v.Front, t.Port); !ok && !v.Headless {
+	if _, ok := PortOf(v.KubeService, t.Port); !ok && !v.Headless {
 		var ports []string
 		for _, p := range v.Ports {
 			ports = append(ports, strconv.Itoa(int(p.Port)))
@@ -214,7 +214,7 @@ func (r *Resolver) resolveService(t *Target, v *nodecache.ServiceView, ipv6 bool
 func (r *Resolver) resolveHostname(t *Target, v *nodecache.ServiceView, label string) bool {
 	port := t.Port
 	if port == 0 {
-		port = DefaultPort(v.Front)
+		port = DefaultPort(v.KubeService)
 	}
 	dashes := strings.NewReplacer(".", "-", ":", "-")
 	named := map[netip.Addr]bool{}

@@ -1,4 +1,0 @@
-package journal
-
-// Deprecated: use [Entry.String].
-func (e *Entry) Says() string { return e.String() }

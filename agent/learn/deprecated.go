@@ -1,7 +1,0 @@
-package learn
-
-// Deprecated: use [Dependency].
-type Name = Dependency
-
-// Deprecated: use [Dependencies].
-type Upstreams = Dependencies

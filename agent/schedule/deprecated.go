@@ -1,4 +1,0 @@
-package schedule
-
-// Deprecated: use [High].
-const Wanted = High
