@@ -12,8 +12,7 @@ import (
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
-// A record is accepted even if its descriptors exceed this agent's budget, as those from v0.1.0 agents can, or never
-// arrive.
+// A record is accepted even if its descriptors exceed this agent's budget, or never arrive.
 func TestRecordCountsWithoutDescriptorsThatAreNotKeptOrDoNotCome(t *testing.T) {
 	bubble.Run(t, func(t *testing.T) {
 		files := map[string][][]byte{}

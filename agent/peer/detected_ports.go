@@ -28,11 +28,7 @@ func sendDetected(stream ServerStream, feed *detection.Feed) error {
 				ClientWorkload:  f.Client.Workload,
 				Seen:            f.Seen.Unix(),
 			}
-			if f.Client == detection.AllClients {
-				resp.DetectedPorts = append(resp.DetectedPorts, p)
-			} else {
-				resp.DetectedClientPorts = append(resp.DetectedClientPorts, p)
-			}
+			resp.DetectedPorts = append(resp.DetectedPorts, p)
 		}
 		if err := stream.Send(&resp); err != nil {
 			return err
@@ -56,9 +52,7 @@ func (x *Exchange) receiveDetected(resp *peerv1.SyncResponse) (size int) {
 				Port:      uint16(p.GetPort()),
 			},
 			Client: detection.Client{Namespace: p.GetClientNamespace(), Workload: p.GetClientWorkload()},
-		}
-		if p.GetSeen() != 0 {
-			f.Seen = time.Unix(p.GetSeen(), 0)
+			Seen:   time.Unix(p.GetSeen(), 0),
 		}
 		x.detected.Add(f)
 	}

@@ -19,8 +19,7 @@ func (s *sentResponses) Send(r *peerv1.SyncResponse) error {
 	return nil
 }
 
-// An agent of v0.5.0 applies everything in detected_ports to all callers.
-func TestDetectionsWithAClientReachOnlyAgentsThatKnowClients(t *testing.T) {
+func TestDetectionsReachOtherAgentsWithTheirClients(t *testing.T) {
 	dir := nodecache.New(nodecache.Options{})
 	dir.UpsertService(&nodecache.KubeService{
 		UID: "s", Namespace: "shop", Name: "cart", Ports: []nodecache.ServicePort{{Port: 80}, {Port: 81}},
@@ -36,12 +35,16 @@ func TestDetectionsWithAClientReachOnlyAgentsThatKnowClients(t *testing.T) {
 	if err := sendDetected(&stream, sender.Feed()); err != nil || len(stream.all) != 1 {
 		t.Fatalf("sent %v: %v", stream.all, err)
 	}
-	if old := stream.all[0].GetDetectedPorts(); len(old) != 1 || old[0].GetPort() != 80 {
-		t.Errorf("an agent of v0.5.0 receives %v", old)
-	}
-	x := &Exchange{detected: detection.NewPorts(dir)}
-	x.receiveDetected(stream.all[0])
-	if !x.detected.Has(forAll, detection.AllClients) || !x.detected.Has(forWeb, web) || x.detected.Has(forWeb, detection.AllClients) {
-		t.Errorf("received %v", x.detected.Feed().Take())
+	sent := stream.all[0]
+	for field, resp := range map[string]*peerv1.SyncResponse{
+		"detected_ports":        sent,
+		"detected_client_ports": {DetectedClientPorts: sent.GetDetectedPorts()}, // as v0.7.0 sends them
+	} {
+		x := &Exchange{detected: detection.NewPorts(dir)}
+		x.receiveDetected(resp)
+		hasBoth := x.detected.Has(forAll, detection.AllClients) && x.detected.Has(forWeb, web)
+		if !hasBoth || x.detected.Has(forWeb, detection.AllClients) {
+			t.Errorf("received %v in %s", x.detected.Feed().Take(), field)
+		}
 	}
 }

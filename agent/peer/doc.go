@@ -72,16 +72,13 @@
 // follow these rules:
 //
 //   - Put new information in a new protobuf field. The record must remain correct without that
-//     field, because older releases ignore it.
+//     field, because the previous release ignores it.
 //   - A statement that is not about an owner's services must have no Owner. A statement with an
 //     owner and no ports means that the owner serves nothing.
-//   - Older releases treat a port with a new state, or with a name that they do not accept, as a
+//   - An agent treats a port with an unknown state, or with a name that it does not accept, as a
 //     port without reflection.
 //   - Each request carries the sender's protocol version (limits.go). Increment the version if
 //     the response must differ.
-//   - v0.1.0 agents use protocol version 0, and reject a whole message for one unknown value.
-//     They are never sent such a record (version0.go), so they cannot learn about its owner from
-//     peers. They do accept records with new fields.
 package peer
 
 //go:generate go -C ../../tools/proto run . ../../agent/peer fingerpost/peer/v1/peer.proto

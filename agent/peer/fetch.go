@@ -412,9 +412,6 @@ func (x *Exchange) answerLocked(req *peerv1.FetchRequest) (resp *peerv1.FetchRes
 		hosts, _ := x.dir.CollectableNodes(key.Value())
 		switch r := x.records[key]; {
 		case r != nil && x.isValidLocked(r, hosts):
-			if !r.isReadableBy(req.GetVersion()) || !x.hasFilesForLocked(r, req.GetVersion()) {
-				break
-			}
 			if size += r.size; size > maxMessage/2 {
 				return resp, false
 			}

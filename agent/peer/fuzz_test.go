@@ -128,7 +128,6 @@ func FuzzRecord(f *testing.F) {
 		if size := proto.Size(raw); size > r.size || size > len(raw.GetStatement())+17<<10 {
 			t.Errorf("a record of %d bytes with a statement of %d counts as %d", size, len(raw.GetStatement()), r.size)
 		}
-		r.isReadableByVersion0()
 		if result.Info != nil {
 			checkPeerInfo(t, result.Info, r.allFiles)
 		}

@@ -58,24 +58,24 @@ func TestReplacedNodeKnowsAgainWhoCalledWhat(t *testing.T) {
 	})
 }
 
-func TestAgentOfTheFirstReleaseIsNotAvoidedSinceItHasNoHistory(t *testing.T) {
+func TestAgentThatSharesNoHistoryIsNotAvoided(t *testing.T) {
 	bubble.Run(t, func(t *testing.T) {
 		a, h := startWithHistory(t, "n0")
 		b, other := startWithHistory(t, "n1")
 		call(other, "web")
-		old := newMaliciousPeer(t, "n2")
-		old.sync = sendMessages(&peerv1.SyncResponse{Complete: true})
+		silent := newMaliciousPeer(t, "n2")
+		silent.sync = sendMessages(&peerv1.SyncResponse{Complete: true})
 		var asked atomic.Int32
-		old.fetch = func(context.Context, *peerv1.FetchRequest) (*peerv1.FetchResponse, error) { // it ignores fields that it does not know
+		silent.fetch = func(context.Context, *peerv1.FetchRequest) (*peerv1.FetchResponse, error) {
 			asked.Add(1)
 			return &peerv1.FetchResponse{}, nil
 		}
-		old.listen(t)
+		silent.listen(t)
 		for _, x := range []*agent{a, b} {
-			x.exchange.SetMembers([]peer.Member{a.member(), b.member(), old.member()})
+			x.exchange.SetMembers([]peer.Member{a.member(), b.member(), silent.member()})
 		}
 		rig.Until(t, testTimeout, "n0 knows what n1 knows", knows(h, 1))
-		rig.Until(t, testTimeout, "the old agent was asked", func() bool { return asked.Load() > 0 })
+		rig.Until(t, testTimeout, "n2 was asked", func() bool { return asked.Load() > 0 })
 		for _, p := range a.exchange.Status() {
 			if p.State == peer.StateBackoff || p.Reason != "" {
 				t.Errorf("the peer is %+v", p)

@@ -7,7 +7,8 @@ import (
 )
 
 const (
-	// version is the protocol version; see the package comment.
+	// version is the protocol version; see the package comment. v0.7.0 withholds records from an agent
+	// that sends none.
 	version = 1
 	// bucketCount is the number of sums in a SyncRequest.
 	bucketCount = 1024

@@ -114,13 +114,12 @@ func TestPortStateOfALaterReleaseTakesNoKnownServiceAway(t *testing.T) {
 	})
 }
 
-// v0.1.0 agents reject a message with an unknown value. They receive all other records, by Fetch and Sync. Agents with
-// a later protocol version receive all records.
-func TestAgentsOfTheFirstReleaseGetRecordsTheyCanRead(t *testing.T) {
+// An agent passes on the records of later releases that it holds, by Fetch and by Sync.
+func TestRecordsOfLaterReleasesAreForwarded(t *testing.T) {
 	a, l := start(t, "n0"), newMaliciousPeer(t, "n1")
-	owners := map[string]bool{"plain": true} // whether v0.1.0 accepts it
-	for name := range later {
-		owners[name] = name == "a field"
+	owners := map[string]bool{"plain": true} // whether the agent holds the record
+	for name, tc := range later {
+		owners[name] = tc.reason == ""
 	}
 	l.sync = func(st syncStream) error {
 		msg := records(l.sign(forgedStatement(key("plain"), "n1")))
@@ -156,43 +155,38 @@ func TestAgentsOfTheFirstReleaseGetRecordsTheyCanRead(t *testing.T) {
 	}
 	defer c.Close()
 	client := peerv1.NewPeerServiceClient(c)
-	for version, all := range []bool{false, true} {
-		want := map[string]bool{}
-		for name, first := range owners {
-			want[name] = later[name].reason == "" && (first || all)
+	want := maps.Clone(owners)
+	maps.DeleteFunc(want, func(_ string, isHeld bool) bool { return !isHeld })
+	st, err := client.Sync(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := st.Send(&peerv1.SyncRequest{Version: 1}); err != nil {
+		t.Fatal(err)
+	}
+	resp, err := st.Recv()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if n := len(resp.GetRecords()); n != len(want) {
+		t.Errorf("a stream brings %d records, want %d", n, len(want))
+	}
+	req := &peerv1.FetchRequest{Version: 1}
+	for name := range owners {
+		req.Owners = append(req.Owners, &peerv1.OwnerKey{Uid: name, Revision: "1"})
+	}
+	fetched, err := client.Fetch(t.Context(), req)
+	if err != nil {
+		t.Fatal(err)
+	}
+	got := map[string]bool{}
+	for _, r := range fetched.GetResults() {
+		if r.GetRecord() != nil {
+			got[r.GetOwner().GetUid()] = true
 		}
-		maps.DeleteFunc(want, func(_ string, in bool) bool { return !in })
-		st, err := client.Sync(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := st.Send(&peerv1.SyncRequest{Version: uint32(version)}); err != nil {
-			t.Fatal(err)
-		}
-		resp, err := st.Recv()
-		if err != nil {
-			t.Fatal(err)
-		}
-		if n := len(resp.GetRecords()); n != len(want) {
-			t.Errorf("version %d: a stream brings %d records, want %d", version, n, len(want))
-		}
-		req := &peerv1.FetchRequest{Version: uint32(version)}
-		for name := range owners {
-			req.Owners = append(req.Owners, &peerv1.OwnerKey{Uid: name, Revision: "1"})
-		}
-		fetched, err := client.Fetch(t.Context(), req)
-		if err != nil {
-			t.Fatal(err)
-		}
-		got := map[string]bool{}
-		for _, r := range fetched.GetResults() {
-			if r.GetRecord() != nil {
-				got[r.GetOwner().GetUid()] = true
-			}
-		}
-		if !maps.Equal(got, want) {
-			t.Errorf("version %d: a fetch brings %v, want %v", version, got, want)
-		}
+	}
+	if !maps.Equal(got, want) {
+		t.Errorf("a fetch brings %v, want %v", got, want)
 	}
 }
 

@@ -281,10 +281,10 @@ func (x *Exchange) serveSync(from string, stream ServerStream) error {
 		return err
 	}
 	x.mu.Lock()
-	records := x.differingRecordsLocked(first.GetSums(), first.GetVersion())
+	records := x.differingRecordsLocked(first.GetSums())
 	next := x.recentOffset + len(x.recent) // the number of the next record to send
 	x.mu.Unlock()
-	if err := sendRecords(stream, readableBy(first.GetVersion(), records), true); err != nil {
+	if err := sendRecords(stream, records, true); err != nil {
 		return err
 	}
 	push := time.NewTimer(pushDelay)
@@ -299,11 +299,11 @@ func (x *Exchange) serveSync(from string, stream ServerStream) error {
 		}
 		var records []*Record
 		if isDue {
-			records = x.newRecordsLocked(from, next-x.recentOffset, first.GetVersion())
+			records = x.newRecordsLocked(from, next-x.recentOffset)
 			next, isDue, behind = x.recentOffset+len(x.recent), false, 0
 		}
 		x.mu.Unlock()
-		if err := sendRecords(stream, readableBy(first.GetVersion(), records), false); err != nil {
+		if err := sendRecords(stream, records, false); err != nil {
 			return err
 		}
 		if behind > 0 { // batch with further records
@@ -352,9 +352,9 @@ func (x *Exchange) removeStream(from string) {
 	x.peerLocked(from).streams--
 }
 
-// differingRecordsLocked returns the records in buckets whose checksums differ, for a peer with the given protocol
-// version. A peer that uses a different bucket count gets every record.
-func (x *Exchange) differingRecordsLocked(sums []uint64, version uint32) []*Record {
+// differingRecordsLocked returns the records in buckets whose checksums differ. A peer that uses a different bucket
+// count gets every record.
+func (x *Exchange) differingRecordsLocked(sums []uint64) []*Record {
 	if len(sums) != bucketCount {
 		sums = make([]uint64, bucketCount)
 	}
@@ -366,23 +366,22 @@ func (x *Exchange) differingRecordsLocked(sums []uint64, version uint32) []*Reco
 		if sums[r.bucket] == x.sums[r.bucket] {
 			continue
 		}
-		if hosts, _ := x.dir.CollectableNodes(key.Value()); x.isValidLocked(r, hosts) && x.hasFilesForLocked(r, version) {
+		if hosts, _ := x.dir.CollectableNodes(key.Value()); x.isValidLocked(r, hosts) {
 			records = append(records, r)
 		}
 	}
 	return records
 }
 
-// newRecordsLocked returns the records in recent[index:] for a peer with the given protocol version, except those that
-// the peer signed or sent.
-func (x *Exchange) newRecordsLocked(to string, index int, version uint32) []*Record {
+// newRecordsLocked returns the records in recent[index:], except those that the peer signed or sent.
+func (x *Exchange) newRecordsLocked(to string, index int) []*Record {
 	records := make([]*Record, 0, len(x.recent)-index)
 	for _, e := range x.recent[index:] {
 		r := e.record
 		if e.from == to || r.node == to || x.records[r.key] != r {
 			continue
 		}
-		if hosts, _ := x.dir.CollectableNodes(r.key.Value()); x.isValidLocked(r, hosts) && x.hasFilesForLocked(r, version) {
+		if hosts, _ := x.dir.CollectableNodes(r.key.Value()); x.isValidLocked(r, hosts) {
 			records = append(records, r)
 		}
 	}

@@ -103,7 +103,7 @@ func (h *History) Unused(owners []*nodecache.Owner, days int) callstats.Unused {
 func (h *History) mayHaveLost(since day) bool {
 	h.lock()
 	defer h.mu.Unlock()
-	// Agents of v0.2.0 keep nothing of what they evict, so the evicted calls must reach back to the start of the period.
+	// A stored history can lack its evicted calls, so they must reach back to the start of the period.
 	isCovered := slices.ContainsFunc(h.evicted.list(), func(u use) bool { return u.first <= max(since, h.since) })
 	return h.evicted.mayHaveEvicted(since) || !isCovered && h.uses.mayHaveEvicted(since)
 }

@@ -53,7 +53,7 @@ func TestAgentsWithoutEvictedCallsStayInSync(t *testing.T) {
 	h, old := gatewayHistory(), New()
 	err := old.Fetch(func(req *peerv1.HistoryRequest) (*peerv1.HistoryResponse, error) {
 		resp := h.Answer(req)
-		resp.EvictedSum, resp.Evicted = 0, nil // unknown to v0.2.0
+		resp.EvictedSum, resp.Evicted = 0, nil // as if loaded from a file without that table
 		return resp, nil
 	})
 	if err != nil || old.sum() != h.sum() {

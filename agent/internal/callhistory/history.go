@@ -11,8 +11,7 @@
 // Callers must be authenticated, so a pod that forges reports can only add entries for its own workload. The history
 // holds at most [maxUsesOfCaller] entries per caller and [maxUses] in total; beyond that, the least recently used
 // entries are evicted, first from a namespace that has more than half of them. A second table keeps the method and the
-// last day of each evicted entry, so that the method does not count as unused. It has its own checksums, because agents
-// of v0.2.0 compare only the first table.
+// last day of each evicted entry, so that the method does not count as unused. It has its own checksums.
 package callhistory
 
 import (
