@@ -15,16 +15,13 @@ import (
 	"github.com/fingerpost/fingerpost/xds/bootstrap"
 )
 
-// withoutLoadReports is v0.4.0, whose proxyless clients only follow the weights of sidecars.
-const withoutLoadReports = "f31da9342cf7c1bf363764371725af9f918fcd04"
-
 var (
 	cartTarget = fmt.Sprintf("xds:///cart:%d", cartPort)
 
-	proxyless = way{fingerpost.name, startProxyless}
-	noReports = way{"no-reports", func(ctx context.Context, u *setup) (err error) {
+	proxyless        = way{fingerpost.name, startProxyless}
+	proxylessRelease = way{tools.LatestVersion, func(ctx context.Context, u *setup) (err error) {
 		release := *u.r
-		if release.bin, err = tools.Release(ctx, withoutLoadReports); err != nil {
+		if release.bin, err = tools.Release(ctx, tools.LatestRelease); err != nil {
 			return err
 		}
 		u.r = &release
@@ -49,10 +46,10 @@ func proxylessScenarios() (all []*scenario) {
 			all = append(all, newScenario("proxyless/"+language+"/"+name, []way{proxyless}, checks, options...))
 		}
 		var (
-			compared = func(s *scenario) { s.ways = append(s.ways, noReports) }
+			compared = func(s *scenario) { s.ways = append(s.ways, proxylessRelease) }
 			streams  = func(s *scenario) { s.proxyless.streams = 3 }
 			noWorse  = func(factor float64) []check {
-				return []check{relative(p99All, factor, noReports.name, 0), {figure: smallestShare}}
+				return []check{relative(p99All, factor, proxylessRelease.name, 0), {figure: smallestShare}}
 			}
 		)
 		if language == "go" {

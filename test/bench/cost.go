@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 
 	"github.com/fingerpost/fingerpost/tools"
 )
@@ -57,19 +58,13 @@ func (r *runner) measureInTest(ctx context.Context, test string, flags ...string
 	return r.measureInPackage(ctx, "test/e2e/costs", test, flags...)
 }
 
-// baselineReleases has the release that each test runs. The tests have their own network namespace, in which they cannot
-// download its modules.
-var baselineReleases = map[string]string{
-	"TestIdleCost":          tools.SecondRelease,
-	"TestLeaseCost":         tools.ThirdRelease,
-	"TestRolloutCost":       tools.FourthRelease,
-	"TestReleaseCost":       tools.LatestRelease,
-	"TestReleaseTunnelCost": tools.LatestRelease,
-}
+// testsWithRelease run the latest release. They have their own network namespace, in which they cannot download its
+// modules.
+var testsWithRelease = []string{"TestIdleCost", "TestLeaseCost", "TestRolloutCost", "TestReleaseCost", "TestReleaseTunnelCost"}
 
 func (r *runner) measureInPackage(ctx context.Context, dir, test string, flags ...string) (map[string]float64, error) {
-	if commit, ok := baselineReleases[test]; ok {
-		if _, err := tools.Release(ctx, commit); err != nil {
+	if slices.Contains(testsWithRelease, test) {
+		if _, err := tools.Release(ctx, tools.LatestRelease); err != nil {
 			return nil, err
 		}
 	}
@@ -96,7 +91,8 @@ func (r *runner) measureInPackage(ctx context.Context, dir, test string, flags .
 	return figures, nil
 }
 
-// idle compares the CPU time of an idle agent with v0.2.0's, without pods and for 100 strict pods. It needs root.
+// idle compares the CPU time of an idle agent with the latest release, without pods and for 100 strict pods. It needs
+// root.
 var idle = benchmark{names: []string{"idle/no-pods", "idle/100-strict-pods"}, run: runIdle}
 
 func runIdle(ctx context.Context, r *runner) ([]result, error) {
@@ -110,13 +106,13 @@ func runIdle(ctx context.Context, r *runner) ([]result, error) {
 		return nil, err
 	}
 	return []result{
-		newResult("idle/no-pods", "millicores", f["current/empty"], f["v0.2.0/empty"]),
-		newResult("idle/100-strict-pods", "millicores", f["current/pods"]-f["current/empty"], f["v0.2.0/pods"]-f["v0.2.0/empty"]),
+		newReleaseResult("idle/no-pods", "millicores", f["current/empty"], f["release/empty"]),
+		newReleaseResult("idle/100-strict-pods", "millicores", f["current/pods"]-f["current/empty"], f["release/pods"]-f["release/empty"]),
 	}, nil
 }
 
-// lease compares the CPU use of an agent with 110 idle sidecars, and of each sidecar, with v0.3.0's agent, which renews
-// no leases. It needs root; see TestLeaseCost in test/e2e/costs.
+// lease compares the CPU use of an agent with 110 idle sidecars, and of each sidecar, with the latest release.
+// It needs root; see TestLeaseCost in test/e2e/costs.
 var lease = benchmark{names: []string{"lease/agent", "lease/sidecar"}, run: runLease}
 
 func runLease(ctx context.Context, r *runner) ([]result, error) {
@@ -129,7 +125,7 @@ func runLease(ctx context.Context, r *runner) ([]result, error) {
 	if err != nil {
 		return nil, err
 	}
-	agent := newResult("lease/agent", "millicores", f["current/agent"], f["v0.3.0/agent"])
-	agent.Target, agent.Met = "at most 20 millicores above the baseline", new(agent.Value <= agent.Baseline+20)
-	return []result{agent, newResult("lease/sidecar", "millicores", f["current/sidecar"], f["v0.3.0/sidecar"])}, nil
+	agent := newReleaseResult("lease/agent", "millicores", f["current/agent"], f["release/agent"])
+	agent.Target, agent.Met = "at most 10 millicores above the baseline", new(agent.Value <= agent.Baseline+10)
+	return []result{agent, newReleaseResult("lease/sidecar", "millicores", f["current/sidecar"], f["release/sidecar"])}, nil
 }

@@ -130,8 +130,8 @@ type recordedAgent struct {
 
 var loggedRole = regexp.MustCompile(`role=(\w+)`)
 
-// loggedFallback matches the log line of an agent without relays, including in v0.2.0.
-var loggedFallback = regexp.MustCompile(`watch(es|ing) all pods (itself|directly)`)
+// loggedFallback matches the log line of an agent without relays.
+var loggedFallback = regexp.MustCompile(`watching all pods directly`)
 
 // startRecordedAgent starts an agent behind a recording proxy, which stops with the agent.
 func (c *largeCluster) startRecordedAgent(ctx context.Context, node int, podWatch string) (*recordedAgent, error) {

@@ -41,8 +41,8 @@ func (r *runner) buildAgent(ctx context.Context) error {
 	return nil
 }
 
-// agentReady matches the log line that an agent writes when it starts serving clients, including in earlier releases.
-var agentReady = regexp.MustCompile(`"?msg"?[=:]"?(ready|gate open)`)
+// agentReady matches the log line that an agent writes when it starts serving clients.
+var agentReady = regexp.MustCompile(`"?msg"?[=:]"?ready`)
 
 // childReady matches the line that a child prints when it has all pods.
 var childReady = regexp.MustCompile(`(?m)^synced$`)

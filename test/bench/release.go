@@ -63,8 +63,14 @@ func (r *runner) measureRelease(ctx context.Context, test, pairs, rounds string,
 // compareWithRelease derives the value from the change within pairs, which a drift of the machine does not affect.
 func compareWithRelease(prefix string, f figure, figures map[string]float64) result {
 	baseline, change := figures["release/"+f.name], figures["change/"+f.name]
-	r := newResult(prefix+f.name, f.unit, baseline*(1+change/100), baseline)
+	r := newReleaseResult(prefix+f.name, f.unit, baseline*(1+change/100), baseline)
 	r.Others = map[string]float64{"change in %": change, "standard error": figures["error/"+f.name]}
+	return r
+}
+
+// newReleaseResult returns a result whose baseline is the latest release.
+func newReleaseResult(name, unit string, value, baseline float64) result {
+	r := newResult(name, unit, value, baseline)
 	r.Release = tools.LatestVersion
 	return r
 }

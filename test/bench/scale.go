@@ -8,6 +8,8 @@ import (
 	"slices"
 
 	"golang.org/x/sync/errgroup"
+
+	"github.com/fingerpost/fingerpost/tools"
 )
 
 // scale measures an agent with redirection, routes and call metrics in large and old clusters, against small and new ones.
@@ -44,7 +46,7 @@ var (
 		{"TestFirstCallCost", []scaleFigure{{"first-routed-call", "ms", 3}}},
 		{"TestLargeServiceStartupCost", []scaleFigure{{"large-service-startup", "ms", 12}}},
 		{"TestDeletedNamespacesCost", []scaleFigure{{"deleted-namespaces", "ms", 1.2}}},
-		{"TestRolloutCost", []scaleFigure{{"rollout", "MB", 0.25}}},
+		{"TestRolloutCost", []scaleFigure{{"rollout", "MB", 1.1}}},
 	}
 	// countingTests run together, because they mostly wait.
 	countingTests = []scaleTest{
@@ -96,6 +98,9 @@ func (r *runner) runScaleTests(ctx context.Context, prefix string, tests []scale
 			}
 			for _, f := range test.figures {
 				res := newResult(prefix+f.name, f.unit, got[f.name], got[f.name+"/control"])
+				if slices.Contains(testsWithRelease, test.pattern) {
+					res.Release = tools.LatestVersion
+				}
 				if f.atMost != noTarget && !r.short {
 					res.requireAtMost(f.atMost)
 				}

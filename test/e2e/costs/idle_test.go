@@ -12,6 +12,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
+	"github.com/fingerpost/fingerpost/tools"
 )
 
 var (
@@ -20,9 +21,9 @@ var (
 )
 
 // TestIdleCost measures an idle agent's CPU use in millicores, without pods and with strict pods. The current agent and
-// v0.2.0 alternate on the same node. Without flags, it only checks that both serve the pods.
+// the latest release alternate on the same node. Without flags, it only checks that both serve the pods.
 func TestIdleCost(t *testing.T) {
-	programs := [][2]string{{"v0.2.0", harness.Release(t, harness.SecondRelease)}, {"current", testbed.Program}}
+	programs := [][2]string{{"release", harness.Release(t, tools.LatestRelease)}, {"current", testbed.Program}}
 	n := testbed.NewTLSNode(t, nil)
 	samples := map[string][]float64{}
 	measure := func(figure, sidecars string) {

@@ -157,9 +157,9 @@ func startBootstrapped(n *testbed.TLSNode, p *testbed.TLSPod, flags ...string) *
 }
 
 // TestLeaseCost measures the CPU use of an agent and of its idle redirected sidecars, in millicores. The current agent
-// alternates with v0.3.0, which renews no leases. Without flags, the test only checks that both serve the sidecars.
+// alternates with the latest release. Without flags, the test only checks that both serve the sidecars.
 func TestLeaseCost(t *testing.T) {
-	programs := [][2]string{{"v0.3.0", harness.Release(t, tools.ThirdRelease)}, {"current", testbed.Program}}
+	programs := [][2]string{{"release", harness.Release(t, tools.LatestRelease)}, {"current", testbed.Program}}
 	n := testbed.NewTLSNode(t, nil)
 	var envoys []*harness.Envoy
 	for i := range *costSidecars {

@@ -73,25 +73,6 @@ func TestAgentThatReplacesAnotherKnowsLostNodes(t *testing.T) {
 	c.wait("on: unreachable: n3", "n3")
 }
 
-// v0.1.0 agents send no heartbeats, so their nodes are monitored only by connection probes.
-func TestNodesWithAgentsOfTheFirstReleaseAreObserved(t *testing.T) {
-	first := harness.Release(t, harness.FirstRelease)
-	c := startHosts(t, 5, func(node string) string {
-		if node == "n1" || node == "n2" {
-			return first
-		}
-		return testbed.Program
-	})
-	c.waitNoticed("n1")
-	c.waitNoticed("n2")
-	c.wait("on", "n1", "n2")
-	c.checkNoneLost()
-	c.unplug("n2")
-	c.wait("on: unreachable: n2", "n1", "n2")
-	c.plug("n2")
-	c.wait("on", "n1", "n2")
-}
-
 // Neither version has a majority of n5's observers, so each must accept the other's heartbeats and reports.
 func TestAgentsOfTheLatestReleaseAndOfThisOneAgreeOnALostNode(t *testing.T) {
 	latest := harness.Release(t, tools.LatestRelease)

@@ -37,14 +37,17 @@ type caller struct {
 }
 
 // startInstead starts an agent with the sockets of the node's stopped one.
-func (h *host) startInstead(t *testing.T, program, cgroup string) {
+func (h *host) startInstead(t *testing.T, program, cgroup string, resets bool) {
 	t.Helper()
 	site := h.agent.Node
 	// The proxyless client runs in this process, so the agent would wait for its pod.
-	args := site.AgentArgs(slices.Concat(h.args, []string{"--redirect-cgroup", cgroup, "--identity=false"})...)
+	flags := []string{"--redirect-cgroup", cgroup, "--identity=false", fmt.Sprint("--reset=", resets)}
+	args := site.AgentArgs(slices.Concat(h.args, flags)...)
 	h.agent = site.StartAgentCommand(t, exec.Command(program, args...)).WaitReady()
 	h.agent.WaitPart("observe", "on")
-	h.agent.WaitPart("reset", "on")
+	if resets {
+		h.agent.WaitPart("reset", "on")
+	}
 }
 
 // from dials from the pod without TCP keepalive, so that an idle connection sends nothing. Port 0 means any port.
@@ -82,10 +85,10 @@ func (c *caller) watchStreams() <-chan ending {
 	return ended
 }
 
-// Both callers begin with agents of v0.5.0. One is upgraded, and the control's agent only restarts.
+// Both callers begin with agents of the latest release, and are upgraded. The control's new agent resets nothing.
 func TestCallsThatPredateTheAgentFailWithoutConntrack(t *testing.T) {
-	const throughSidecar, knownToControl = "through a sidecar", "to a pod IP, opened after the restart"
-	previous := harness.Release(t, tools.FifthRelease)
+	const throughSidecar = "through a sidecar"
+	previous := harness.Release(t, tools.LatestRelease)
 	cgroup := testbed.NewRedirectNode(t).PodsCgroup // of this process, and so of all sockets
 	c := startHosts(t, 5, ofThisRelease)
 	lost, live := c.wirePod("n2", lostPod, lowBackend), c.wirePod("n3", livePod, highBackend)
@@ -97,7 +100,7 @@ func TestCallsThatPredateTheAgentFailWithoutConntrack(t *testing.T) {
 	objects[0].(*corev1.Service).Spec.ClusterIP = clusterIP
 	c.pods.Objects = append(c.pods.Objects, objects...)
 
-	newCaller := func(node, id, addr, nextProgram string) *caller {
+	newCaller := func(node, id, addr string, resets bool) *caller {
 		p := &caller{host: c.byName[node], t: t, id: "prod/" + id, streams: map[string]*demo.Stream{}}
 		p.pod = c.wirePod(node, id, addr)
 		p.pod.Sysctl(t, "ipv4/ip_local_port_range", fmt.Sprint("32768 ", lowPort-1))
@@ -105,7 +108,7 @@ func TestCallsThatPredateTheAgentFailWithoutConntrack(t *testing.T) {
 		p.agent.Stop()
 		p.streams["to a pod IP, opened before the installation"] = p.open(lowBackend+":80", 0, lostPod)
 
-		p.startInstead(t, previous, cgroup)
+		p.startInstead(t, previous, cgroup, true)
 		site := p.agent.Node
 		sidecar := site.StartSidecarIn(t, p.pod, "delta", p.id)
 		p.streams[throughSidecar] = fixture.OpenStreamTo(t, sidecar.Conn, cartService, lostPod)
@@ -119,17 +122,17 @@ func TestCallsThatPredateTheAgentFailWithoutConntrack(t *testing.T) {
 		p.agent.Stop()
 		p.streams["to a pod IP, opened without an agent"] = p.open(lowBackend+":80", 0, lostPod)
 
-		p.startInstead(t, nextProgram, cgroup)
+		p.startInstead(t, testbed.Program, cgroup, resets)
 		fixture.CheckStreamStays(t, used, lostPod)
-		p.streams[knownToControl] = p.open(lowBackend+":80", 0, lostPod)
+		p.streams["to a pod IP, opened after the restart"] = p.open(lowBackend+":80", 0, lostPod)
 		p.streams["to a ClusterIP, opened after the restart"] = p.open(clusterIP+":80", lowPort+1, lostPod)
 		if flows, err := p.network.ConntrackTableList(netlink.ConntrackTable, netlink.FAMILY_V4); err != nil || len(flows) > 0 {
 			t.Fatalf("conntrack has %v, %v; want nothing", flows, err)
 		}
 		return p
 	}
-	control := newCaller("n4", "control-1-a", "10.78.4.1", previous)
-	upgraded := newCaller("n1", "web-1-a", "10.78.1.1", testbed.Program)
+	control := newCaller("n4", "control-1-a", "10.78.4.1", false)
+	upgraded := newCaller("n1", "web-1-a", "10.78.1.1", true)
 	c.wait("on")
 	ended, endedInControl := upgraded.watchStreams(), control.watchStreams()
 
@@ -158,9 +161,6 @@ func TestCallsThatPredateTheAgentFailWithoutConntrack(t *testing.T) {
 		t.Logf("%v: %s", e.at.Sub(died).Round(10*time.Millisecond), e.name)
 	}
 	fixture.CheckStreamStays(t, upgraded.stays, livePod)
-	if e := next(endedInControl); e.name != knownToControl {
-		t.Errorf("the control's call %s ended, so the test does not show the agent's effect", e.name)
-	}
 	if len(endedInControl) > 0 {
 		t.Errorf("the control's call %s ended, so the test does not show the agent's effect", (<-endedInControl).name)
 	}

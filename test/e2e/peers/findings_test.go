@@ -149,40 +149,36 @@ func (n *shopNode) hasMetric(text string) bool {
 	return strings.Contains(metrics, text)
 }
 
-// Real sidecars on two nodes find a failing pod, and warn a third node that has never called it.
-func TestFindingsReachOtherNodesAndAnOlderReleaseIgnoresThem(t *testing.T) {
-	release := harness.Release(t, tools.ThirdRelease) // the last release without findings
+// Real sidecars on two nodes find a failing pod, and warn two nodes that have never called it. One node of each pair
+// runs the latest release.
+func TestFindingsReachOtherNodesDuringARollout(t *testing.T) {
+	release := harness.Release(t, tools.LatestRelease)
 	s := newShop(t, 4, grpc.UnaryInterceptor(func(context.Context, any, *grpc.UnaryServerInfo, grpc.UnaryHandler) (any, error) {
 		return nil, status.Error(codes.Internal, "no database")
 	}))
-	finders, warned, old := s.nodes[:2], s.nodes[2], s.nodes[3]
-	s.start(s.nodes[:3], testbed.Program, "--identity")
-	s.start(s.nodes[3:], release, "--identity")
+	finders := s.nodes[1:3]
+	s.start(s.nodes[:2], testbed.Program, "--identity")
+	s.start(s.nodes[2:], release, "--identity")
 	s.waitReady()
 	var conns []*grpc.ClientConn
 	for _, n := range finders {
 		n.StartSidecarIn(t, n.networks["prod"], "delta", n.caller("prod"))
 		conns = append(conns, n.DialSidecar(t, n.networks["prod"], "cart.prod:80"))
 	}
-	rig.Eventually(t, testbed.Timeout, func() error {
-		for i := range 12 {
-			_, _ = testbed.Call(t, conns[i%len(conns)], cartService) // some fail
-		}
-		warned.report("prod", warned.caller("prod"), s.carts[1:], nil)
-		if !finders[0].hasMetric(`fingerpost_peer_finding_requests_total{code="Unimplemented"}`) {
-			return fmt.Errorf("%s has not sent a finding to the older release", finders[0].name)
-		}
-		return warned.checkWeights("prod: cart-1-0 (reported)")
-	})
-
-	// The older release still exchanges discovery results.
-	server := s.Add(testbed.NewPod("late-1-a", finders[0].address, 50051))
-	testbed.ServeInNetwork(t, s.host, server.Name, testbed.AddressOf(server), "shop.Late")
-	s.Write()
-	(&nodeAgent{Agent: old.Agent}).waitOwner(server, "known", "peer")
-	for _, reason := range []string{"malformed", "not-understood", "too-much"} {
-		if old.hasMetric(fmt.Sprintf("fingerpost_peer_rejected_total{reason=%q}", reason)) {
-			t.Errorf("the older release rejected a message as %s", reason)
+	for _, warned := range []*shopNode{s.nodes[0], s.nodes[3]} {
+		rig.Eventually(t, testbed.Timeout, func() error {
+			for i := range 12 {
+				_, _ = testbed.Call(t, conns[i%len(conns)], cartService) // some fail
+			}
+			warned.report("prod", warned.caller("prod"), s.carts[1:], nil)
+			return warned.checkWeights("prod: cart-1-0 (reported)")
+		})
+	}
+	for _, n := range s.nodes {
+		for _, reason := range []string{"malformed", "not-understood", "too-much"} {
+			if n.hasMetric(fmt.Sprintf("fingerpost_peer_rejected_total{reason=%q}", reason)) {
+				t.Errorf("the agent of %s rejected a message as %s", n.name, reason)
+			}
 		}
 	}
 }

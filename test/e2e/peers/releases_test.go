@@ -30,22 +30,17 @@ import (
 	"github.com/fingerpost/fingerpost/tools"
 )
 
-// laterAgent simulates an agent of a later release. It sends a port state that neither this release nor v0.1.0 knows.
-// As the protocol requires, it does not send that state to v0.1.0.
+// laterAgent simulates an agent of a later release. It sends a port state that this release does not know.
 type laterAgent struct {
 	peerv1.UnimplementedPeerServiceServer
 	plain, new *peerv1.Record
 }
 
 func (l *laterAgent) Sync(st grpc.BidiStreamingServer[peerv1.SyncRequest, peerv1.SyncResponse]) error {
-	req, err := st.Recv()
-	if err != nil {
+	if _, err := st.Recv(); err != nil {
 		return err
 	}
-	resp := &peerv1.SyncResponse{Records: []*peerv1.Record{l.plain}, Complete: true}
-	if req.GetVersion() > 0 {
-		resp.Records = []*peerv1.Record{l.new, l.plain}
-	}
+	resp := &peerv1.SyncResponse{Records: []*peerv1.Record{l.new, l.plain}, Complete: true}
 	if err := st.Send(resp); err != nil {
 		return err
 	}
@@ -120,15 +115,14 @@ func (a *nodeAgent) waitOwner(pod *corev1.Pod, knowledge, origin string) nodecac
 	return key
 }
 
-// During a rollout, v0.1.0 agents and agents of this release share their results. An agent of a later release with an
-// unknown port state does not disrupt them.
-func TestAgentsOfTheFirstReleaseAndOfThisOneShareAllResults(t *testing.T) {
-	first := harness.Release(t, harness.FirstRelease)
+// An agent of a later release with an unknown port state disrupts neither this release nor the latest one.
+func TestUnknownPortStateDisruptsNoAgentDuringARollout(t *testing.T) {
+	latest := harness.Release(t, tools.LatestRelease)
 	f := newFleet(t)
 	f.serve("old", "shop.Old", false, "node-1")
 	f.serve("new", "shop.New", false, "node-2")
 	f.serve("both", "shop.Both", false, "node-1", "node-2")
-	old, now := f.startAgentProgram(first, "node-1"), f.startAgent("node-2")
+	old, now := f.startAgentProgram(latest, "node-1"), f.startAgent("node-2")
 	f.waitAgreed()
 	f.checkCollects(1)
 
@@ -143,7 +137,7 @@ func TestAgentsOfTheFirstReleaseAndOfThisOneShareAllResults(t *testing.T) {
 	f.serve("late-old", "shop.LateOld", false, "node-1")
 	f.serve("late-new", "shop.LateNew", false, "node-2")
 	f.waitAgreed()
-	old.waitOwner(pod, "unknown", "")
+	old.waitOwner(pod, "none", "peer")
 	for _, a := range []*nodeAgent{old, now} {
 		for _, p := range a.peers() {
 			if p.State == "backoff" || p.LastError != "" {
@@ -168,11 +162,8 @@ func TestAgentsOfTheLatestReleaseAndOfThisOneShareAllResults(t *testing.T) {
 // An upgrade and a downgrade keep what was collected: each release reads the checkpoint of the
 // other.
 func TestCheckpointGoesFromOneReleaseToTheOtherAndBack(t *testing.T) {
-	var programs []string
-	for _, commit := range tools.Releases() {
-		release := harness.Release(t, commit)
-		programs = append(programs, testbed.Program, release, testbed.Program, release)
-	}
+	release := harness.Release(t, tools.LatestRelease)
+	programs := []string{release, testbed.Program, release, testbed.Program}
 	w, s := testbed.NewManifest(t), testbed.NewNode(t)
 	w.Serve("web-1-a", []string{"shop.Web"})
 	ServeLargeDescriptors(w, "large", 10, 1e6)

@@ -20,7 +20,6 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/fingerpost/fingerpost/internal/testing/fakecluster"
-	"github.com/fingerpost/fingerpost/internal/testing/releasetest"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
@@ -211,15 +210,14 @@ func TestUpgradeAndRollbackWithManyRoutesFailNoCall(t *testing.T) {
 	n.serve("")
 	backend := n.cluster.AddService("shop", "backend", 1)
 	var own *fakecluster.Service
-	for i := range routes - 1 { // v0.6.0 preloads their backends, and loads those of other namespaces on demand
+	for i := range routes - 1 {
 		own = n.cluster.AddService("shop", fmt.Sprint("app-", i), 1).Route(object{"backendRefs": []object{backend.Ref()}})
 	}
 	foreignBackend := n.cluster.AddService("other", "backend", 1)
 	foreign := n.cluster.AddService("other", "cart", 1).Route(object{"backendRefs": []object{foreignBackend.Ref()}})
 	n.addUnrelated(manyRoutes, 1, manyRoutes)
-	previous := harness.Release(t, releasetest.SixthRelease)
+	previous := harness.Release(t, tools.LatestRelease)
 	n.program = previous
-	fixture.SetBootstrapVersion(n.Node, 5) // as v0.6.0 injects
 	n.start()
 	c := n.addWeb()
 	var callers []func() int64
@@ -239,11 +237,8 @@ func TestUpgradeAndRollbackWithManyRoutesFailNoCall(t *testing.T) {
 	for _, program := range []string{testbed.Program, testbed.Program, previous} {
 		n.program = program
 		n.start()
-		rig.Until(t, testbed.Timeout, "the sidecar has the new agent's table", func() bool {
-			hosts := strings.Count(c.Envoy.Admin(t, "/config_dump?resource=dynamic_route_configs&mask=route_config.virtual_hosts"), `"domains"`)
-			return (hosts > routes) == (program == previous)
-		})
-		time.Sleep(time.Second) // for the removal of the backends
+		rig.Until(t, testbed.Timeout, "the sidecar is connected", func() bool { return n.agent.Status().Proxies > 0 })
+		time.Sleep(time.Second) // for the updates that follow
 		for _, answered := range callers {
 			testbed.WaitMoreCalls(t, answered)
 		}

@@ -163,11 +163,11 @@ func TestLargeServiceStartupCost(t *testing.T) {
 	})
 }
 
-// Each pod has its own server, which stops as soon as the pod terminates.
+// Each pod has its own server, which stops as soon as the pod terminates. The control is the latest release.
 func TestRolloutCost(t *testing.T) {
 	const perSecond = 2
 	pods, replaced := sized(1000, 200), sized(60, 4)
-	withControl(t, "rollout", testbed.Program, harness.Release(t, tools.FourthRelease), func(t *testing.T, program string) float64 {
+	withControl(t, "rollout", testbed.Program, harness.Release(t, tools.LatestRelease), func(t *testing.T, program string) float64 {
 		n, servers := newNode(t), map[string]*grpc.Server{}
 		for i := 1; i <= pods+1+replaced; i++ {
 			servers[fakecluster.Address(64, i)] = n.serve(fakecluster.Address(64, i))
