@@ -24,8 +24,7 @@ type (
 	// Explanation is the response of /explain/pod, /explain/service and /explain/workload.
 	Explanation struct {
 		Verdict string `json:"verdict"` // one line; starts with "FAILING" if Failing is set
-		// Failing summarizes the calls that are failing. It is empty if few or none fail, and for agents of
-		// v0.2.0 and earlier.
+		// Failing summarizes the calls that are failing. It is empty if few or none fail.
 		Failing string `json:"failing,omitempty"`
 		Facts   []Fact `json:"facts"`
 	}

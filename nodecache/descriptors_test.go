@@ -104,7 +104,7 @@ func TestDescriptorsOfAnOwnerThatIsCollectedAgainCountOnce(t *testing.T) {
 	}
 }
 
-// Earlier releases saved more descriptors than an agent keeps now.
+// A stored checkpoint can have more descriptors than an agent keeps now.
 func TestCheckpointWithTooManyDescriptorsOpensWithAllNames(t *testing.T) {
 	large := nodecache.DescriptorBudget{Port: 1 << 30, Namespace: 1 << 30, Total: 1 << 30}
 	before := nodecache.New(nodecache.Options{Descriptors: large})

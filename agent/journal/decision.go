@@ -22,8 +22,8 @@ type Decision struct {
 	Owner     string `json:"owner,omitempty"`    // uid/revision
 	Workload  string `json:"workload,omitempty"` // Kind/name
 	Client    string `json:"client,omitempty"`
-	// CrossNamespace is set if the decision mentions a workload outside Namespace. The key is always present, which
-	// distinguishes these rows from those of v0.2.0 and earlier.
+	// CrossNamespace is set if the decision mentions a workload outside Namespace. The key is always present, because
+	// a request for one namespace omits rows without it.
 	CrossNamespace bool `json:"cross_namespace"`
 }
 

@@ -124,8 +124,7 @@ func newOwnerEntry(k Kind, o *nodecache.Owner, text string) Entry {
 	return Entry{Kind: k, Namespace: o.Workload.Namespace, Owner: o.Key, OwnerName: o.Name, Workload: o.Workload, Text: text}
 }
 
-// WorkloadName returns a workload's name, qualified with its namespace if that differs from the given one. Clients of
-// v0.2.0 parse the words "of namespace".
+// WorkloadName returns a workload's name, qualified with its namespace if that differs from the given one.
 func WorkloadName(w nodecache.Workload, namespace string) string {
 	if w.Namespace == namespace {
 		return w.String()

@@ -33,7 +33,7 @@ type Endpoint struct {
 
 	// Restrict removes other namespaces from an agent's response. If it is nil, requests for one namespace are denied.
 	Restrict Filter
-	// NamespaceParam is the query parameter that limits the agent's response to a namespace. Older agents ignore it.
+	// NamespaceParam is the query parameter that limits the agent's response to a namespace.
 	NamespaceParam string
 	// Subject returns the pod or workload that a query is about, as NAMESPACE/NAME. A request for one namespace must
 	// have its subject there. It is nil if queries have no subject.
@@ -87,6 +87,6 @@ func Decode[T any](body []byte) (v T, err error) {
 	return v, nil
 }
 
-// UnknownPath is the body with which an older agent responds to a path that it does not serve. The status does not
+// UnknownPath is the body with which an agent responds to a path that it does not serve. The status does not
 // identify this case: agents respond with 404 to all failed requests.
 const UnknownPath = "404 page not found"

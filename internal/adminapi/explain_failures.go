@@ -26,7 +26,7 @@ func QueryForCall(from, authority, method string) url.Values {
 }
 
 // ObservedParam is a [callstats.Call] in JSON. With it, [ExplainCall] assumes that the call passes the caller's sidecar,
-// and adds the key "observed" with the cause of that call. Agents of v0.6.0 and earlier ignore it.
+// and adds the key "observed" with the cause of that call.
 const ObservedParam = "observed"
 
 // An explainer queries the agents for minExplained problems, and for more until explainTime has passed. The other problems
@@ -119,17 +119,9 @@ func (x *failureExplainer) askAgent(ctx context.Context, call *callstats.Call) o
 	}
 	query := QueryForCall(call.Caller.Namespace+"/"+call.Caller.Pod, call.Authority, call.Method)
 	query.Set(ObservedParam, string(encoded))
-	response, err := Get[struct {
-		observedCause
-		Code     string
-		Observed *observedCause
-	}](ctx, x.client, ExplainCall, query)
-	switch {
-	case err != nil:
-	case response.Observed != nil:
-		return *response.Observed
-	case response.Code == call.Status: // the prediction of an older agent
-		return response.observedCause
+	response, err := Get[struct{ Observed observedCause }](ctx, x.client, ExplainCall, query)
+	if err != nil {
+		return observedCause{}
 	}
-	return observedCause{}
+	return response.Observed
 }

@@ -35,10 +35,9 @@ func TestEveryFailingEdgeGetsAWholeCause(t *testing.T) {
 	const edges, own = 12, "192.0.2.1:80 returned INTERNAL: disk full"
 	long := strings.Repeat("a long cause, ", 30)
 	for name, test := range map[string]struct{ explanation, want string }{
-		"the agent knows the cause":            {`{"code":"OK","observed":{"cause":"` + long + `"}}`, long},
-		"the request fails":                    {"", own},
-		"an older agent predicts the status":   {`{"code":"INTERNAL","cause":"predicted"}`, "predicted"},
-		"an older agent predicts another code": {`{"code":"UNAVAILABLE","cause":"predicted"}`, own},
+		"the agent knows the cause": {`{"code":"OK","observed":{"cause":"` + long + `"}}`, long},
+		"the request fails":         {"", own},
+		"the agent only predicts":   {`{"code":"INTERNAL","cause":"predicted"}`, own},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			agent := slowAgent{explanation: test.explanation}

@@ -2,7 +2,6 @@ package adminapi
 
 import (
 	"encoding/json"
-	"regexp"
 	"slices"
 	"strings"
 )
@@ -78,17 +77,10 @@ func restrictService(row json.RawMessage, namespace string) (json.RawMessage, er
 // decisionKey has the fields that assign a decision to namespaces.
 type decisionKey struct {
 	Namespace      string
-	CrossNamespace *bool `json:"cross_namespace"` // nil for agents of v0.2.0 and earlier
-	Says           string
+	CrossNamespace *bool `json:"cross_namespace"`
 }
 
-// legacyNamespace finds other namespaces in the text of a decision without the field cross_namespace.
-var legacyNamespace = regexp.MustCompile(`of namespace (\S+)`)
-
+// isOwnDecision hides a decision that does not say whether it mentions another namespace.
 func isOwnDecision(d decisionKey, namespace string) bool {
-	if d.CrossNamespace != nil {
-		return d.Namespace == namespace && !*d.CrossNamespace
-	}
-	isForeign := func(match []string) bool { return match[1] != namespace }
-	return d.Namespace == namespace && !slices.ContainsFunc(legacyNamespace.FindAllStringSubmatch(d.Says, -1), isForeign)
+	return d.Namespace == namespace && d.CrossNamespace != nil && !*d.CrossNamespace
 }

@@ -41,9 +41,9 @@ func TestRestrictKeepsTheNamespacesRowsWithUnknownFields(t *testing.T) {
 			`[{"namespace":"shop","says":"of namespace x","cross_namespace":false}]`,
 		},
 		{
-			"decisions of older agents have only the text", adminapi.Decisions,
+			"decisions without cross_namespace are hidden", adminapi.Decisions,
 			`[{"namespace":"shop","says":"provided by Job/a of namespace bank"},{"namespace":"shop","says":"provided by Job/b"}]`,
-			`[{"namespace":"shop","says":"provided by Job/b"}]`,
+			`[]`,
 		},
 		{"no rows", adminapi.Owners, `null`, `[]`},
 	} {

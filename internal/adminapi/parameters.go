@@ -9,20 +9,20 @@ import (
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
 )
 
-// UnreadyParam is the parameter that makes [Owners] include the pods that receive no calls. Older agents ignore it.
+// UnreadyParam is the parameter that makes [Owners] include the pods that receive no calls.
 const UnreadyParam = "unready"
 
 // WithUnready returns the query to [Owners] for looking up the workload of a pod, or the pods of a workload.
 func WithUnready() url.Values { return url.Values{UnreadyParam: {"true"}} }
 
 // GetDemoted returns the demoted pods. Their figures cover only the pools with a demoted pod. Demotions supplement other
-// output and older agents do not serve them, so GetDemoted returns no pods if the request fails.
+// output, so GetDemoted returns no pods if the request fails.
 func GetDemoted(ctx context.Context, c Client) []callstats.PodSum {
 	pools, _ := Get[[]callstats.Pool](ctx, c, Pools, url.Values{"demoted": {"true"}})
 	return slices.DeleteFunc(callstats.SumPods(pools), func(s callstats.PodSum) bool { return len(s.Demotions) == 0 })
 }
 
-// HighlightsParam set to "true" adds the key "highlights" to an explanation. Agents of v0.3.0 and earlier ignore it.
+// HighlightsParam set to "true" adds the key "highlights" to an explanation.
 const HighlightsParam = "highlights"
 
 // Highlight is a fact that belongs in the short form of an explanation.

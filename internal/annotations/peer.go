@@ -44,5 +44,5 @@ func FormatPeer(port uint16, key string) string {
 }
 
 // BootstrapVersion is the annotation in the agents' pod template that has the latest bootstrap version they serve.
-// Agents of v0.2.0 and earlier lack it, and do not let their sidecars accept tunnels.
+// Only agents of v0.7.0 read it: they open no tunnels to a node whose agent lacks it.
 const BootstrapVersion = prefix + "bootstrap-version"

@@ -17,7 +17,7 @@ const (
 )
 
 // tooLong replaces a value that exceeds maxValueBytes. It is invalid for every annotation, so the annotation fails as
-// it would with a typo, also in agents of earlier releases that receive the pod from a relay.
+// it would with a typo, also in agents that receive the pod from a relay.
 const tooLong = "(too long)"
 
 var (

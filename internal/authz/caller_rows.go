@@ -20,7 +20,8 @@ func (r *Report) MayUseTLS(workload string) bool {
 }
 
 // IncludeCallers moves the calls that no server reported from CallerRows to Rows. Call it once, on the merged report of
-// all agents. It adds the calls in history that no agent evaluated, as happens with agents of v0.3.0.
+// all agents. It adds the calls in history that no agent evaluated, because only some agents were queried or
+// responded.
 func (r *Report) IncludeCallers(history []Row) {
 	type call struct {
 		workload, method string
@@ -54,10 +55,10 @@ func (r *Report) IncludeCallers(history []Row) {
 		row.Unevaluated = r.IsEnforced(row.Workload) || r.PoliciesOf(row.Workload, ModeShadow) != nil
 		row.Permitted = !row.Unevaluated
 	}
-	// Agents that read wildcards evaluate the history of their own servers, and give orphaned callers the right names.
+	// Agents evaluate the history of their own servers, and give orphaned callers the right names.
 	evaluated := map[string]bool{}
 	for _, w := range r.Workloads {
-		evaluated[w.Name] = r.Wildcards && len(r.Unanswered) == 0 && !w.Since.IsZero()
+		evaluated[w.Name] = len(r.Unanswered) == 0 && !w.Since.IsZero()
 	}
 	include(history, func(row *Row) bool { return !evaluated[row.Workload] && r.MayUseTLS(row.Workload) })
 	r.CallerRows = nil

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/callstats"
@@ -23,10 +24,10 @@ func TestCallersReportsAreProposedAndBlockEnforcement(t *testing.T) {
 	hidden, noAccount := reported(mtls.Identity{}, get.Method), start
 	noAccount.Caller.ServiceAccount = ""
 	for name, c := range map[string]struct {
-		servers, callers, history     rows
-		enforced, byService, oldAgent bool
-		rules                         string
-		breaks                        bool
+		servers, callers, history rows
+		enforced, byService       bool
+		rules                     string
+		breaks                    bool
 	}{
 		"confirmed": {servers: rows{served(get)}, callers: rows{get}, history: rows{get}, rules: "from-web[{a.A [Get]}]"},
 		"startup call": {
@@ -41,11 +42,9 @@ func TestCallersReportsAreProposedAndBlockEnforcement(t *testing.T) {
 		"not a method":                {callers: rows{reported(web, "a.A/*"), reported(web, "TCP:5432"), http}, breaks: true},
 		"two hidden callers":          {servers: rows{served(hidden)}, callers: rows{hidden}, breaks: true},
 		"HTTP":                        {servers: rows{served(http)}, rules: "from-web[] allCalls"},
-		"HTTP, old agent":             {servers: rows{served(http)}, oldAgent: true, rules: "from-web[]"},
 		"by service": {
 			servers: rows{served(get)}, callers: rows{permitted(start)}, byService: true, rules: "from-web[{a.A [*]}]",
 		},
-		"by service, old agent": {servers: rows{served(get)}, byService: true, oldAgent: true, rules: "from-web[{a.A []}]"},
 		"by service, with a denial": {
 			servers: rows{served(get), refused(start)}, enforced: true, byService: true, rules: "from-web[{a.A [Get]}]",
 		},
@@ -59,9 +58,8 @@ func TestCallersReportsAreProposedAndBlockEnforcement(t *testing.T) {
 			Policies:  []authz.PolicyView{policy},
 			Workloads: []authz.Workload{{Name: cart, Pods: 1, TLS: 1, Reporting: 1}},
 			Rows:      c.servers,
-			Wildcards: true,
 		}
-		r.Add(&authz.Report{CallerRows: c.callers, Wildcards: !c.oldAgent})
+		r.Add(&authz.Report{CallerRows: c.callers})
 		r.Compact()
 		r.IncludeCallers(c.history)
 		var rules []string
@@ -73,6 +71,31 @@ func TestCallersReportsAreProposedAndBlockEnforcement(t *testing.T) {
 		breaks := slices.ContainsFunc(r.Rows, func(row authz.Row) bool { return r.WouldBreak(&row) })
 		if got := strings.Join(rules, " "); got != c.rules || breaks != c.breaks {
 			t.Errorf("%s: rules %q, want %q; enforcement breaks calls: %t", name, got, c.rules, breaks)
+		}
+	}
+}
+
+// Only the nodes of a call's server and caller evaluate it. If one is missing, the history of any other node has the call.
+func TestHistoryStandsInForAgentsThatWereNotHeard(t *testing.T) {
+	observed := time.Unix(1e9, 0)
+	for name, c := range map[string]struct {
+		since      time.Time // zero if the server's agent was not queried
+		unanswered []string
+		wantRows   int
+	}{
+		"all agents responded":     {since: observed},
+		"an agent did not respond": {since: observed, unanswered: []string{"n2"}, wantRows: 1},
+		"only another node":        {wantRows: 1},
+	} {
+		r := authz.Report{
+			Namespace:  "shop",
+			Policies:   []authz.PolicyView{authz.New("shop", "p", authz.ModeShadow, authz.TargetOf(cart)).View()},
+			Workloads:  []authz.Workload{{Name: cart, Pods: 1, TLS: 1, Since: c.since}},
+			Unanswered: c.unanswered,
+		}
+		r.IncludeCallers([]authz.Row{{Workload: cart, Caller: web, Method: "a.A/Get", Exists: true}})
+		if len(r.Rows) != c.wantRows || c.wantRows > 0 && !r.WouldBreak(&r.Rows[0]) {
+			t.Errorf("%s: got %+v, want %d calls that block enforcement", name, r.Rows, c.wantRows)
 		}
 	}
 }

@@ -85,8 +85,7 @@ type Rule struct {
 	Ports []int32 `json:"ports,omitempty"`
 	// GRPC is nil to allow all calls, including non-gRPC requests and tunnels.
 	GRPC []GRPCService `json:"grpc,omitempty"`
-	// AllCalls confirms that GRPC is omitted on purpose. It is nil or true, and affects no decision, so the rule keeps
-	// its meaning if an earlier CRD prunes the field.
+	// AllCalls confirms that GRPC is omitted on purpose. It is nil or true, and affects no decision.
 	AllCalls *bool `json:"allCalls,omitempty"`
 }
 

@@ -124,20 +124,15 @@ func (r *Report) proposeRules(workload string, byService bool) (rules []Rule) {
 	return rules
 }
 
-// ruleFor returns a rule that allows the methods, and all methods of the services that isWhole selects. Unless every
-// agent is known to read wildcards, it omits fields instead.
+// ruleFor returns a rule that allows the methods, and all methods of the services that isWhole selects.
 func (r *Report) ruleFor(methods []string, isWhole func(service string) bool) Rule {
 	rule := Rule{GRPC: groupByService(methods)}
-	var all []string
-	if r.Wildcards && len(r.Unanswered) == 0 {
-		all = []string{Any}
-		if rule.GRPC == nil {
-			rule.AllCalls = new(true)
-		}
+	if rule.GRPC == nil {
+		rule.AllCalls = new(true)
 	}
 	for i, s := range rule.GRPC {
 		if isWhole(s.Service) {
-			rule.GRPC[i].Methods = all
+			rule.GRPC[i].Methods = []string{Any}
 		}
 	}
 	return rule

@@ -25,13 +25,12 @@ type Report struct {
 	Policies  []PolicyView `json:"policies"`
 	Workloads []Workload   `json:"workloads"`
 	Rows      []Row        `json:"rows"`
-	// CallerRows has the calls that callers reported; see [Report.IncludeCallers]. They are apart from Rows, because
-	// clients of v0.3.0 would take them for denied calls.
+	// CallerRows has the calls that callers reported; see [Report.IncludeCallers].
 	CallerRows []Row `json:"caller_rows,omitempty"`
-	// Wildcards is set if all agents that responded can read rules with wildcards.
+	// Agents always set Wildcards and Rollouts. Only the CLI of v0.7.0 reads them: without Wildcards it proposes rules
+	// that allow all calls by omission, and without Rollouts it warns about targets of the kind [KindRollout].
 	Wildcards bool `json:"wildcards,omitempty"`
-	// Rollouts is set if all agents that responded apply targets of the kind [KindRollout].
-	Rollouts bool `json:"rollouts,omitempty"`
+	Rollouts  bool `json:"rollouts,omitempty"`
 	// Unanswered lists the nodes whose agents did not respond.
 	Unanswered []string `json:"unanswered"`
 }
@@ -114,8 +113,7 @@ func (c *Counts) Add(o Counts) {
 // Passed reports whether any call reached the server.
 func (c *Counts) Passed() bool { return c.Allowed+c.ShadowRefused > 0 || c.Open }
 
-// SetTunnel makes the row count the tunnels to a port. Clients that predate tunnels show the row as a method that is not
-// known to exist, and so propose no rule for it.
+// SetTunnel makes the row count the tunnels to a port.
 func (r *Row) SetTunnel(port uint16) {
 	r.Port, r.Method, r.Exists = port, fmt.Sprint("TCP:", port), false
 }
@@ -156,9 +154,7 @@ func (r *Report) Add(o *Report) {
 	r.Workloads = append(r.Workloads, o.Workloads...)
 	r.Rows = append(r.Rows, o.Rows...)
 	r.CallerRows = append(r.CallerRows, o.CallerRows...)
-	r.Wildcards = r.Wildcards && o.Wildcards
-	r.Rollouts = r.Rollouts && o.Rollouts
-	for _, other := range o.Policies { // a policy can be invalid only for agents of an earlier release
+	for _, other := range o.Policies { // during an upgrade, a policy can be invalid for only some agents
 		if other.Error == "" {
 			continue
 		}

@@ -17,7 +17,6 @@ type Pool struct {
 	// Pods lists all pods that can receive calls, including those that received none.
 	Pods []PoolPod `json:"pods"`
 	// Departed lists the pods that had calls in the period, but no longer belong to the pool. They have no weight.
-	// Agents of v0.5.0 and earlier omit it.
 	Departed []PoolPod `json:"departed,omitempty"`
 	// Overload is set while the pods are overloaded.
 	Overload *Overload `json:"overload,omitempty"`

@@ -64,7 +64,7 @@ func (p Party) Stable() Party {
 	return Party{Namespace: p.Namespace, Workload: p.Workload}
 }
 
-// Stored returns the party as policies and older agents name it, for comparisons: a Rollout becomes a Deployment.
+// Stored returns the party as policies and stored data name it, for comparisons: a Rollout becomes a Deployment.
 func (p Party) Stored() Party {
 	p.Workload = format.StoredWorkload(p.Workload)
 	return p
@@ -89,9 +89,9 @@ type Report struct {
 	// if the totals started within that minute, or if the agent has just returned from an outage of more than a minute.
 	MinuteSeconds int   `json:"minute_seconds,omitempty"`
 	Rows          []Row `json:"rows"`
-	// Connections counts what sidecars tunnel or pass through. Agents of v0.2.0 and earlier omit it.
+	// Connections counts what sidecars tunnel or pass through.
 	Connections []ConnectionRow `json:"connections,omitempty"`
-	// Proxyless has the calls of proxyless gRPC clients. Agents of v0.4.0 and earlier omit it.
+	// Proxyless has the calls of proxyless gRPC clients.
 	Proxyless []ProxylessRow `json:"proxyless,omitempty"`
 	// Silent lists the connected clients that do not report call metrics.
 	Silent []Silent `json:"silent"`
@@ -99,12 +99,11 @@ type Report struct {
 	Undercounted []Silent `json:"undercounted,omitempty"`
 	// Untimed lists the sidecars whose recent calls lack latencies because of [MaxHistograms].
 	Untimed []Silent `json:"untimed,omitempty"`
-	// Unbalanced lists the unmarked ports whose calls are missing from Rows. Agents of v0.4.0 and earlier omit it.
+	// Unbalanced lists the unmarked ports whose calls are missing from Rows.
 	Unbalanced []UnbalancedPort `json:"unbalanced_ports,omitempty"`
-	// Headless lists the connections to headless Services whose calls are missing from Rows. Agents of v0.6.0 and earlier
-	// omit it.
+	// Headless lists the connections to headless Services whose calls are missing from Rows.
 	Headless []HeadlessFlow `json:"headless_flows,omitempty"`
-	// Problems are those of the agent and its node's workloads. Agents of v0.5.0 and earlier omit it.
+	// Problems are those of the agent and its node's workloads.
 	Problems []diagnosis.Problem `json:"problems,omitempty"`
 	// At is the time of the response, on the same clock as the other timestamps.
 	At time.Time `json:"at,omitzero"`
@@ -141,8 +140,7 @@ type Row struct {
 	// Encrypted is set if the calls used mTLS.
 	Encrypted bool      `json:"encrypted,omitempty"`
 	Outcomes  []Outcome `json:"outcomes"`
-	// ClusterIPFallbacks is the number of calls in the last minute that the ClusterIP fallback served. Agents of v0.5.0
-	// and earlier omit it.
+	// ClusterIPFallbacks is the number of calls in the last minute that the ClusterIP fallback served.
 	ClusterIPFallbacks uint64 `json:"cluster_ip_fallbacks,omitempty"`
 	// PlaintextFallbacks is like ClusterIPFallbacks, but is 0 unless the caller and all pods of the Service have mTLS.
 	PlaintextFallbacks uint64 `json:"plaintext_fallbacks,omitempty"`
@@ -156,7 +154,7 @@ type Row struct {
 	StatusInBody bool `json:"status_in_body,omitempty"`
 	// LastFailure is the approximate time of the last failure within the last minute, or zero if there was none.
 	LastFailure time.Time `json:"last_failure,omitzero"`
-	// LastSuccess is the same for the other calls. Agents of v0.6.0 and earlier omit it.
+	// LastSuccess is the same for the other calls.
 	LastSuccess time.Time `json:"last_success,omitzero"`
 }
 

@@ -116,10 +116,10 @@ type ConnectionCounts struct {
 	Open   uint64           `json:"open"` // as of the sidecars' last reports
 	Opened Count            `json:"opened"`
 	Failed map[string]Count `json:"failed,omitempty"` // by reason, such as [ConnectionDenied]
-	// Sent is from the caller to the callee. In bootstrap version 4, both include the HTTP/2 framing of tunnels.
+	// Sent is from the caller to the callee.
 	Sent     Count `json:"sent_bytes"`
 	Received Count `json:"received_bytes"`
-	// Diagnosed is set if [Report.Problems] says that the connections are failing. Agents of v0.6.0 and earlier omit it.
+	// Diagnosed is set if [Report.Problems] says that the connections are failing.
 	Diagnosed bool `json:"diagnosed,omitempty"`
 }
 

@@ -118,7 +118,7 @@ func diagnoseFallbacks(reports []Report) (problems []diagnosis.Problem) {
 	for i := range reports {
 		balanced := lastBalancedCalls(&reports[i])
 		for _, r := range reports[i].Rows {
-			hasRecovered := !r.LastSuccess.IsZero() && balanced[flowOf(&r)].Sub(r.LastSuccess) >= fallbackRecovery
+			hasRecovered := balanced[flowOf(&r)].Sub(r.LastSuccess) >= fallbackRecovery
 			switch {
 			case hasRecovered:
 			case r.PlaintextFallbacks > 0:

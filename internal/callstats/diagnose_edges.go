@@ -123,10 +123,10 @@ func edgesWithCanceledUnaryCalls(reports []Report) map[Edge]bool {
 	return edges
 }
 
-// outage returns for how long calls have failed since the last success. It is 0 if that is unknown, or if no call has
-// succeeded in the last minute.
+// outage returns for how long calls have failed since the last success. It is 0 if no call has succeeded
+// in the last minute.
 func (s *Sum) outage() time.Duration {
-	if s.lastSuccess.IsZero() || s.hasUndatedSuccess {
+	if s.lastSuccess.IsZero() {
 		return 0
 	}
 	return max(s.LastFailure.Sub(s.lastSuccess), 0)

@@ -31,7 +31,6 @@ func TestProblemOfAnEdge(t *testing.T) {
 			callstats.Row{Outcomes: outage, LastFailure: now, LastSuccess: now.Add(-35 * time.Second)},
 			failing + "with UNAVAILABLE, and none has succeeded for 35s",
 		},
-		"an older agent": {callstats.Row{Outcomes: outage, LastFailure: now}, failing + "with UNAVAILABLE"},
 		"several statuses": {
 			callstats.Row{Outcomes: outcomes{calls(20, "UNKNOWN", ""), calls(40, "INTERNAL", ""), calls(500, "OK", "")}},
 			failing + "40 of them with INTERNAL",

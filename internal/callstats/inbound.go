@@ -16,7 +16,7 @@ const (
 	// path, so it never reaches the limit.
 	StatRefused = StatInbound + "refused"
 	// StatInboundTunnels counts each tunnel when it is accepted or rejected, and then while it is open. Its name does not
-	// begin with StatInbound, because agents that predate tunnels would take those counters for HTTP requests.
+	// begin with StatInbound, which is the prefix of the counters of requests.
 	StatInboundTunnels = StatScope + ".inbound_tunnels"
 
 	MaxInboundSeries = 2000

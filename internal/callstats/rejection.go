@@ -5,12 +5,11 @@ import (
 	"strings"
 )
 
-// RejectionHeader marks a response with which a sidecar rejects a call on purpose, from bootstrap version 5. Its value is
+// RejectionHeader marks a response with which a sidecar rejects a call on purpose. Its value is
 // the name of one of the [Rejections]. The status is not enough, because applications return the same statuses.
 const RejectionHeader = "fingerpost-rejected"
 
-// RejectionMark precedes the value of [RejectionHeader] at the end of the query in a [CallTag.Path], where v0.3.0
-// ignores it.
+// RejectionMark precedes the value of [RejectionHeader] at the end of the query in a [CallTag.Path].
 const RejectionMark = ",!"
 
 // Names of the [Rejections].

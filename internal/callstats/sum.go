@@ -46,9 +46,8 @@ type Sum struct {
 	LastFailure time.Time // as in [Row]
 	Outcomes    []Outcome // by status and reason, sorted by descending count in the last minute
 	Latency     Latency
-	// lastSuccess is the latest [Row.LastSuccess]. hasUndatedSuccess is set if a row of an older agent lacks it.
-	lastSuccess       time.Time
-	hasUndatedSuccess bool
+	// lastSuccess is the latest [Row.LastSuccess].
+	lastSuccess time.Time
 }
 
 // SuccessRate returns the fraction of calls in the last minute that succeeded, or 1 if there were no calls.
@@ -108,8 +107,6 @@ func (s *Sum) add(r *Row, seconds int) {
 		if o.IsFailure() {
 			s.Failed += o.Minute
 			s.TotalFailed += o.Total
-		} else if o.Minute > 0 && r.LastSuccess.IsZero() {
-			s.hasUndatedSuccess = true
 		}
 		i := slices.IndexFunc(s.Outcomes, func(p Outcome) bool { return p.Status == o.Status && p.Why() == o.Why() })
 		if i < 0 {

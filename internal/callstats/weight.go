@@ -33,8 +33,7 @@ type Weight struct {
 	// Since is when evidence began to lower the weight. Recovering is set while that evidence is fading.
 	Since      time.Time `json:"since,omitzero"`
 	Recovering bool      `json:"recovering,omitempty"`
-	// LastSeen is when the last bad call ended. It is not set for a demoted pod, whose fault is confirmed, or by agents of
-	// v0.6.0 and earlier.
+	// LastSeen is when the last bad call ended. It is not set for a demoted pod, whose fault is confirmed.
 	LastSeen time.Time `json:"lastSeen,omitzero"`
 	// Pod and Peers are the evidence: calls to this pod, and calls to the other pods on the same methods.
 	Pod   Evidence `json:"pod,omitzero"`

@@ -48,7 +48,7 @@ const (
 	// EncryptedSuffix is appended to the owner of an endpoint that is called with mTLS. A separate tag would cost CPU
 	// time on every call.
 	EncryptedSuffix = "+tls"
-	// FallbackOwner is the owner of the ClusterIP fallback. Agents of v0.5.0 and earlier count it as an unknown owner.
+	// FallbackOwner is the owner of the ClusterIP fallback.
 	FallbackOwner = "+fallback"
 	// ReentryOwner is the owner of a sidecar's own listener. A call that was sent there is counted on its second pass.
 	ReentryOwner = "+reentry"
@@ -104,7 +104,7 @@ type CallTag struct {
 	Original string
 }
 
-// OriginalMark precedes [CallTag.Original] in the flags, where v0.3.0 ignores it.
+// OriginalMark precedes [CallTag.Original] in the flags.
 const OriginalMark = ",@"
 
 // String returns CODE|FLAGS[,@ORIGINAL]|OWNER|CLUSTER|PATH. The path is last, because callers control its content.

@@ -22,7 +22,7 @@ type PodStatus struct {
 	// PlaintextConnections has the details for the entries of PlaintextTo that strict mode may not reject.
 	PlaintextConnections []PlaintextConnection `json:"plaintext_connections,omitempty"`
 	// PlaintextComplete is set if the node records the pod's plaintext in both directions. Otherwise PlaintextFrom and
-	// PlaintextTo may lack entries, as they do with agents of v0.4.0 and earlier.
+	// PlaintextTo may lack entries.
 	PlaintextComplete bool `json:"plaintext_complete"`
 	// PlaintextPorts lists the ports that accept plaintext in strict mode.
 	PlaintextPorts []uint16 `json:"plaintext_ports,omitempty"`
@@ -39,7 +39,7 @@ type PodStatus struct {
 	UnmatchedMethods []string `json:"unmatched_methods,omitempty"`
 	// Problems has one message for each problem.
 	Problems []string `json:"problems"`
-	// Steps lists the changes that strict mode needs for this pod. It is nil with agents of v0.6.0 and earlier.
+	// Steps lists the changes that strict mode needs for this pod.
 	Steps []Step `json:"steps"`
 }
 
@@ -58,7 +58,7 @@ type Plaintext struct {
 	Port    uint16    `json:"port"`
 	Last    time.Time `json:"last"`
 	Refused bool      `json:"refused"`
-	// Cause is why the caller did not use mTLS, and Fix is the remedy. Agents of v0.2.0 and earlier omit both.
+	// Cause is why the caller did not use mTLS, and Fix is the remedy.
 	Cause string `json:"cause,omitempty"`
 	Fix   string `json:"fix,omitempty"`
 }

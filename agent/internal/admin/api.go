@@ -113,7 +113,7 @@ func (a *API) handlers() map[*adminapi.Endpoint]http.HandlerFunc {
 	return handlers
 }
 
-// asJSON returns a handler that responds in JSON. All errors get status 404, which released clients expect.
+// asJSON returns a handler that responds in JSON. All errors get status 404, as the admin API documents.
 func asJSON[T any](respond func(*http.Request) (T, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		response, err := respond(r)

@@ -8,7 +8,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 )
 
-// sidecarBlock is the PEM type of keyPair.forSidecars. Agents of v0.2.0 skip it.
+// sidecarBlock is the PEM type of keyPair.forSidecars.
 const sidecarBlock = "CERTIFICATE FOR SIDECARS"
 
 // keyPair is an agent's key with its certificates. It is immutable.

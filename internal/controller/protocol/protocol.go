@@ -27,7 +27,6 @@ const (
 	// of its certificate is ControllerName.NAMESPACE.svc.
 	ControllerName = "fingerpost-controller"
 	// ControllerAltName identifies the controller to agents if the CA's name constraints do not permit ControllerName.
-	// Agents of v0.2.0 do not recognize it.
 	ControllerAltName = "controller.fingerpost"
 	// WebhookName is the name of the MutatingWebhookConfiguration.
 	WebhookName = "fingerpost-inject"

@@ -14,9 +14,9 @@ type Obstacle struct{ Cause, Fix string }
 
 const (
 	enableTLS    = "give it a sidecar and the label " + mtls.Label
-	outdated     = " has a sidecar older than bootstrap version 4, or an agent of v0.2.0 or earlier runs on its node"
+	outdated     = " has an outdated sidecar"
 	correctPorts = "set it to comma-separated port numbers"
-	upgradePod   = "upgrade the agents, then restart the pod"
+	restartPod   = "restart the pod"
 )
 
 // CallerObstacle returns what keeps a pod from opening tunnels.
@@ -27,7 +27,7 @@ func CallerObstacle(caller *nodecache.Pod) Obstacle {
 	case caller.TLS == nodecache.TLSDisabled:
 		return Obstacle{"the caller has no sidecar with mTLS", enableTLS}
 	case !caller.AcceptsTunnels:
-		return Obstacle{"the caller" + outdated, upgradePod}
+		return Obstacle{"the caller" + outdated, restartPod}
 	}
 	return Obstacle{}
 }
@@ -54,7 +54,7 @@ func PortObstacle(pod nodecache.PodView, port uint16) Obstacle {
 	case pod.RefusesTunnels(port):
 		return Obstacle{listedIn(annotations.IdentityPorts).Cause, "call it with plaintext gRPC or HTTP"}
 	case !pod.AcceptsTunnels:
-		return Obstacle{"pod " + pod.String() + outdated, upgradePod}
+		return Obstacle{"pod " + pod.String() + outdated, restartPod}
 	case !slices.Contains(pod.TunnelPorts(), port):
 		return Obstacle{
 			fmt.Sprintf("port %d is not among the declared ports of pod %s", port, pod.Pod),

@@ -28,8 +28,8 @@ func TestPlaintextIsExplainedByItsCause(t *testing.T) {
 	}{
 		"tunneled":            {port: 5432},
 		"caller without mTLS": {caller: plain, port: 7000, proxied: true, want: "the caller has no sidecar with mTLS"},
-		"old caller":          {caller: old, port: 5432, want: "the caller has a sidecar older than bootstrap version 4"},
-		"old server":          {server: old, port: 5432, want: "pod shop/db has a sidecar older than bootstrap version 4"},
+		"old caller":          {caller: old, port: 5432, want: "the caller has an outdated sidecar"},
+		"old server":          {server: old, port: 5432, want: "pod shop/db has an outdated sidecar"},
 		"old sidecars, gRPC":  {caller: old, server: old, port: 5432, proxied: true},
 		"undeclared":          {port: 7000, want: "port 7000 is not among the declared ports of pod shop/db"},
 		"plaintext port":      {port: 9090, want: "port 9090 is in the annotation fingerpost.dev/plaintext-ports"},

@@ -63,7 +63,7 @@ func (f *Flags) connect(cmd *cobra.Command) (*cluster, error) {
 }
 
 // FailingPods returns the agent and controller pods that fail to start on the given nodes, or on all nodes
-// if none are given. During an upgrade, an older agent may still respond for such a node. It returns nothing if the
+// if none are given. During an upgrade, the previous agent may still respond for such a node. It returns nothing if the
 // user cannot list these pods.
 func (s *Source) FailingPods(ctx context.Context, nodes []string) []agents.Failing {
 	c := s.cluster

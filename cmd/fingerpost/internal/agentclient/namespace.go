@@ -38,6 +38,6 @@ func (s *Source) lacksNamespace(ctx context.Context, name string) (isMissing boo
 			return false, nil
 		}
 	}
-	others, err := adminapi.Get[[]string](ctx, s.WithWarnings(nil), adminapi.Namespaces, nil) // older agents fail
+	others, err := adminapi.Get[[]string](ctx, s.WithWarnings(nil), adminapi.Namespaces, nil)
 	return err == nil && !slices.Contains(others, name), others
 }

@@ -95,7 +95,7 @@ func (n node) send(ctx context.Context, method string, u *url.URL, timeout time.
 	return resp.StatusCode, body, nil
 }
 
-// errNoAgent means that no agent listens on the socket. v0.2.0 plugins match the text "no agent at ".
+// errNoAgent means that no agent listens on the socket.
 var errNoAgent = errors.New("no agent")
 
 func unreachable(socket string, err error) error {

@@ -9,7 +9,7 @@ import (
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/podexec"
 )
 
-func TestRequestWithoutAgentIsRecognizedByNewAndOldPlugins(t *testing.T) {
+func TestRequestWithoutAgentIsRecognizedByThePlugin(t *testing.T) {
 	cmd := NewRequest()
 	cmd.SilenceErrors, cmd.SilenceUsage = true, true
 	cmd.SetArgs([]string{"GET", "/status", "--admin-socket", filepath.Join(t.TempDir(), "s")})

@@ -66,7 +66,7 @@ func (s *Source) Qualify(name string) string {
 func WithoutKind(name string) string { return name[strings.IndexByte(name, '/')+1:] }
 
 // IsNamed reports whether arg, with or without a kind, matches one of the names. It ignores case. deploy/NAME also
-// matches a Rollout, which earlier releases showed as a Deployment.
+// matches a Rollout, which stored data and policies name as a Deployment.
 func IsNamed(names []string, arg string) bool {
 	normalized := NormalizeKind(arg)
 	return slices.ContainsFunc(names, func(name string) bool {

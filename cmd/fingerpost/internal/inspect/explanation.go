@@ -19,7 +19,7 @@ import (
 // explanation is an agent's response to a query with [adminapi.HighlightsParam].
 type explanation struct {
 	agent.Explanation
-	Highlights []adminapi.Highlight `json:"highlights"` // nil for agents of v0.3.0 and earlier
+	Highlights []adminapi.Highlight `json:"highlights"`
 }
 
 func printExplanation(
@@ -57,9 +57,6 @@ func printExplanation(
 
 // replaceHighlights adds highlights, and removes the agent's highlights with the same labels.
 func (e *explanation) replaceHighlights(newer []adminapi.Highlight) {
-	if e.Highlights == nil {
-		return
-	}
 	e.Highlights = append(slices.DeleteFunc(e.Highlights, func(h adminapi.Highlight) bool {
 		return slices.ContainsFunc(newer, func(n adminapi.Highlight) bool { return n.What == h.What })
 	}), newer...)
@@ -71,11 +68,6 @@ func (e *explanation) summarize() *cli.Summary {
 		configured := e.Explanation
 		configured.SetFailing("")
 		s.Verdict = []string{"FAILING: " + e.Failing, "Configuration: " + configured.Verdict}
-	}
-	if e.Highlights == nil { // any fact may be a problem
-		for _, f := range e.Facts {
-			s.Add(f.What, f.Says)
-		}
 	}
 	for _, h := range e.Highlights {
 		switch {
@@ -97,7 +89,7 @@ func (e *explanation) advice() string {
 // stepsForWarnings returns the next steps for a verdict without advice, or "" if nothing is wrong.
 func (e *explanation) stepsForWarnings() string {
 	steps := e.joinSteps(func(h adminapi.Highlight) bool { return h.IsWarning })
-	if steps == "" && e.Failing != "" && e.Highlights != nil {
+	if steps == "" && e.Failing != "" {
 		return "run fingerpost tap --failed to see the failed calls"
 	}
 	return steps

@@ -10,7 +10,6 @@ import (
 )
 
 // The responses in testdata/agent have a field "future", as if from a newer agent. JSON and YAML output must keep it.
-// The explanation of a workload has no highlights, as if from an older agent.
 func TestOutput(t *testing.T) {
 	agenttest.CheckGolden(t, func() []*cobra.Command { return append(Commands(&cli.Env{}), DiagnosticsCommands(&cli.Env{})...) },
 		"owners", "owners -o wide", "owners -n shop", "owners -n shop cart -o json", "owners -n bank -o yaml",

@@ -1,7 +1,6 @@
 package inspect
 
 import (
-	"cmp"
 	"fmt"
 	"strings"
 
@@ -36,17 +35,12 @@ var servicesList = &list[agent.ServiceRow]{
 	columns: []cli.Column[row[agent.ServiceRow]]{
 		{Head: "SERVICE", Kind: cli.Name, Text: func(r *row[agent.ServiceRow]) string { return r.Value.Name }},
 		{Head: "ENDPOINTS", Text: func(r *row[agent.ServiceRow]) string { return countEndpoints(r.Value.Endpoints) }},
-		{Head: "REVISIONS", Kind: cli.Cut, Text: func(r *row[agent.ServiceRow]) string { return shortNames(r.Value.OwnerNames, r.Value.Owners) }},
+		{Head: "REVISIONS", Kind: cli.Cut, Text: func(r *row[agent.ServiceRow]) string { return shortNames(r.Value.OwnerNames) }},
 		{Head: "CONFLICTING", Kind: cli.IfAny, Text: func(r *row[agent.ServiceRow]) string {
-			return shortNames(r.Value.ClaimantNames, r.Value.Claimants)
+			return shortNames(r.Value.ClaimantNames)
 		}},
 		{Head: "POLICY", Kind: cli.WideIfAny, Text: func(r *row[agent.ServiceRow]) string { return r.Value.Policy }},
 		{Head: "ADDRESSES", Kind: cli.Wide, Text: func(r *row[agent.ServiceRow]) string { return strings.Join(describeEndpoints(r.Value.Endpoints), ", ") }},
-	},
-	onNode: map[string]cli.Column[row[agent.ServiceRow]]{
-		"ENDPOINTS": {Head: "ENDPOINTS", Text: func(r *row[agent.ServiceRow]) string {
-			return cmp.Or(format.Abbreviate(describeEndpoints(r.Value.Endpoints)), "none")
-		}},
 	},
 }
 
@@ -91,11 +85,8 @@ func countEndpoints(eps []resources.EndpointView) string {
 	return text
 }
 
-// shortNames joins owner names without their kinds. It falls back to keys, which are all that older agents send.
-func shortNames(names, keys []string) string {
-	if len(names) == 0 {
-		return format.Abbreviate(keys)
-	}
+// shortNames joins owner names without their kinds.
+func shortNames(names []string) string {
 	short := make([]string, len(names))
 	for i, name := range names {
 		short[i] = agentclient.WithoutKind(name)

@@ -180,16 +180,14 @@ func concludeTLS(rows []tlsRow, isPartial bool) (lines []string) {
 	case isPartial:
 		lines = append(lines, "INCOMPLETE: some agents did not respond, so their pods and plaintext traffic are missing")
 	case slices.ContainsFunc(rows, isUnknown):
-		lines = append(lines, "INCOMPLETE: some pods may have more plaintext traffic; "+
-			"resolve their problems, or wait a day after upgrading agents of v0.4.0 or earlier")
+		lines = append(lines, "INCOMPLETE: some pods may have more plaintext traffic; resolve their problems")
 	case slices.ContainsFunc(rows, func(r tlsRow) bool { return len(r.Value.Steps) > 0 }):
 		lines = append(lines, "use --check to list the steps that strict mode needs")
 	case len(describeTLS(rows)) == 0 && slices.ContainsFunc(rows, isPermissive):
 		lines = append(lines, "strict mode would not reject any observed traffic")
 	}
 	if slices.ContainsFunc(rows, func(r tlsRow) bool { return r.Value.AcceptsTunnels && len(r.Value.PlaintextPorts) > 0 }) {
-		lines = append(lines, "OPEN PORTS are never tunneled; a declared port needs to be open only for callers "+
-			"without mTLS, or with a sidecar older than bootstrap version 4")
+		lines = append(lines, "OPEN PORTS are never tunneled; a declared port needs to be open only for callers without mTLS")
 	}
 	return lines
 }

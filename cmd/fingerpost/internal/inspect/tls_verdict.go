@@ -6,7 +6,6 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/daemonset/injection"
@@ -31,7 +30,6 @@ type tlsVerdict struct {
 
 func (v *tlsVerdict) addRows(rows []tlsRow) {
 	var steps []mtls.Step
-	hasOldAgent := false
 	for i := range rows {
 		s := &rows[i].Value
 		switch s.Mode {
@@ -42,14 +40,6 @@ func (v *tlsVerdict) addRows(rows []tlsRow) {
 			v.Pods++
 		}
 		steps = append(steps, s.Steps...)
-		if s.Steps == nil {
-			hasOldAgent = true
-			steps = append(steps, stepsOfOldAgent(s)...)
-		}
-	}
-	if hasOldAgent {
-		v.Notes = append(v.Notes, "agents of v0.6.0 and earlier report neither host ports, nor pods that predate the label "+
-			mtls.Label+", unless they have had plaintext traffic")
 	}
 	if v.Pods == 0 && len(steps) == 0 && len(v.Unread) == 0 {
 		step := mtls.Step{Action: mtls.Enable, Cause: "no pod has mTLS", Fix: "label the namespace, then restart its workloads"}
@@ -60,38 +50,6 @@ func (v *tlsVerdict) addRows(rows []tlsRow) {
 		steps = append(steps, step)
 	}
 	v.Steps = mergeSteps(steps)
-}
-
-// stepsOfOldAgent derives the steps from a row of v0.6.0 or earlier.
-func stepsOfOldAgent(s *mtls.PodStatus) (steps []mtls.Step) {
-	if s.Mode == mtls.Disabled {
-		return nil
-	}
-	add := func(cause, fix string, rejected ...string) {
-		namespace, name, _ := strings.Cut(s.Pod, "/")
-		steps = append(steps, mtls.Step{
-			Action: mtls.Repair, Namespace: namespace, Workload: "Pod/" + name, Cause: cause, Fix: fix, Rejected: rejected,
-		})
-	}
-	const seeProblems = "resolve the problems that fingerpost tls status lists for the pod"
-	switch {
-	case !s.Expires.After(time.Now()):
-		add("it has no valid certificate", seeProblems)
-	case s.Unenforced:
-		add("its node does not enforce strict mode", seeProblems)
-	case !s.PlaintextComplete:
-		add("its node has not recorded all of its plaintext traffic", seeProblems+", or upgrade the agents and restart it")
-	}
-	for _, p := range s.PlaintextFrom {
-		add(cmp.Or(p.Cause, "the caller does not use mTLS"), cmp.Or(p.Fix, "enable mTLS for the caller"),
-			fmt.Sprintf("connections from %s to port %d", p.Caller, p.Port))
-	}
-	for _, callee := range s.PlaintextTo {
-		if !slices.ContainsFunc(s.PlaintextConnections, func(c mtls.PlaintextConnection) bool { return c.Callee == callee }) {
-			add("the server does not use mTLS", "enable mTLS for the server", "calls to "+callee)
-		}
-	}
-	return steps
 }
 
 // mergeSteps combines the steps that make the same change, and sorts them.

@@ -206,7 +206,7 @@ func newTransition(r *authz.Report) *authz.Policy {
 	}
 	p := authz.New(r.Namespace, transitionName, authz.ModeEnforce, targets...)
 	all := authz.Source{Type: authz.TypeServiceAccount, ServiceAccount: &authz.Reference{Namespace: authz.Any, Name: authz.Any}}
-	p.Spec.Rules = []authz.Rule{{Name: "all", Sources: []authz.Source{all}}} // older agents cannot read AllCalls
+	p.Spec.Rules = []authz.Rule{{Name: "all", Sources: []authz.Source{all}, AllCalls: new(true)}}
 	// A rule without ports does not allow tunnels to ports that are not gRPC.
 	var ports []int32
 	for _, other := range r.Policies {

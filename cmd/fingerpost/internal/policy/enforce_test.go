@@ -15,7 +15,7 @@ func TestTransitionAllowsTheTunnelsThatAnyPolicyAllows(t *testing.T) {
 	}
 	r := &authz.Report{Workloads: []authz.Workload{{Name: db, Pods: 1}}, Policies: []authz.PolicyView{shadow(), shadow()}}
 	if ports := newTransition(r).View().Ports; ports != nil {
-		t.Errorf("older agents cannot read the transition, which has the ports %v", ports)
+		t.Errorf("no policy has ports, but the transition has %v", ports)
 	}
 	r.Policies = append(r.Policies, shadow(5432), shadow(6379))
 	for _, port := range []uint16{5432, 6379} {

@@ -82,7 +82,7 @@ func (r *run) warnIncomplete(workloads []authz.Workload) {
 // warnUnevaluated warns about the calls whose decision is unknown.
 func (r *run) warnUnevaluated() {
 	r.warnRows("the policies may deny these calls, which no agent evaluated; "+
-		"query all agents with kubectl fingerpost, and upgrade agents and controllers of v0.3.0 or earlier",
+		"query all agents with kubectl fingerpost",
 		func(row *authz.Row) bool { return row.Unevaluated })
 }
 
@@ -94,9 +94,6 @@ func (r *run) warnInvalid() {
 			r.warn("policy "+p.Name+" is invalid and allows nothing", p.Error)
 		}
 		for _, t := range p.Targets {
-			if t.Kind == authz.KindRollout && !r.report.Rollouts {
-				r.warn("agents of v0.4.0 or earlier ignore a target of policy "+p.Name, t.Kind+"/"+t.Name)
-			}
 			if name := t.Kind + "/" + t.Name; t.Kind != authz.KindNamespace && !slices.ContainsFunc(names, t.Matches) {
 				r.warn("a target of policy "+p.Name+" matches no workload with pods", name+suggest.DidYouMean(name, names))
 			}

@@ -44,7 +44,7 @@ func AddReports(
 			e.SetFailing(summary)
 		}
 	}
-	// Weights are a supplement, and older agents serve no pools.
+	// Weights are a supplement, so a failed request omits them.
 	pools, _ := adminapi.Get[[]callstats.Pool](ctx, src.WithWarnings(nil), adminapi.Pools, nil)
 	pods := slices.DeleteFunc(callstats.SumPods(pools), func(p callstats.PodSum) bool { return !s.hasPod(&p) })
 	for _, p := range s.problems(reports, pods) {

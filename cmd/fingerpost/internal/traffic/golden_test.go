@@ -33,8 +33,8 @@ func TestOutput(t *testing.T) {
 	)
 }
 
-// serveOldAgent returns the socket of an agent that serves only /calls.
-func serveOldAgent(t *testing.T) string {
+// serveOnlyCalls returns the socket of an agent that serves only /calls.
+func serveOnlyCalls(t *testing.T) string {
 	mux := http.NewServeMux()
 	mux.HandleFunc("/calls", func(w http.ResponseWriter, r *http.Request) {
 		http.ServeFile(w, r, "testdata/agent/calls.json")
@@ -42,8 +42,8 @@ func serveOldAgent(t *testing.T) string {
 	return agenttest.Serve(t, mux)
 }
 
-func TestTopNeedsANewAgentOnlyForPods(t *testing.T) {
-	socket := serveOldAgent(t)
+func TestTopNeedsPoolsOnlyForPods(t *testing.T) {
+	socket := serveOnlyCalls(t)
 	run := func(by string) (stdout, stderr string, err error) {
 		var out, errOut strings.Builder
 		cmd := newTop(&cli.Env{})
@@ -62,7 +62,7 @@ func TestTopNeedsANewAgentOnlyForPods(t *testing.T) {
 }
 
 func TestTopRepeatsWithoutATerminalOnlyIfWatchIsExplicit(t *testing.T) {
-	socket := serveOldAgent(t)
+	socket := serveOnlyCalls(t)
 	for flags, want := range map[string]int{"": 1, "--watch=false": 1, "-w": 3} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 2*topInterval+time.Second)

@@ -177,7 +177,7 @@ func (f *follower) warnUnknownMethod(ctx context.Context) {
 	f.warn("no call metrics for method " + query.Method + " yet" + suggest.DidYouMean(query.Method, known))
 }
 
-// workloadOf returns an owner's workload in the form that agents of all releases match: NAMESPACE/KIND/NAME.
+// workloadOf returns an owner's workload in the form that agents match: NAMESPACE/KIND/NAME.
 func workloadOf(o *agent.OwnerView) string {
 	return o.Namespace + "/" + format.Workload(o.Workload, o.Name)
 }
