@@ -34,6 +34,7 @@ func TestReleasedCheckpointsLoadCompletely(t *testing.T) {
 		"f31da934": {"shop.v1.Cart"},
 		"0c21f0ca": {"shop.v1.Cart"},
 		"fd72242c": {"shop.v1.Cart"},
+		"66709c96": {"shop.v1.Cart"},
 	} {
 		t.Run(release, func(t *testing.T) {
 			data := statedirtest.Sample(t, release, statedir.Checkpoint)

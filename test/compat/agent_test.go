@@ -58,15 +58,13 @@ func (a *agent) query(command string) ([]byte, error) {
 	return []byte(out), err
 }
 
-// stateOf returns a copy of a release's sample state directory. Calls expire, so their times are set to now.
-func stateOf(t *testing.T, commit string) string {
-	pattern := root + "/internal/testing/statedirtest/testdata/" + commit[:7] + "*"
-	samples, err := filepath.Glob(pattern)
-	if err != nil || len(samples) != 1 {
-		t.Fatalf("no sample state directory %s; test/compat/README.md describes how to add one", pattern)
-	}
+// samples has a state directory for each release, named after its commit.
+const samples = root + "/internal/testing/statedirtest/testdata"
+
+// stateOf returns a copy of a sample state directory. Calls expire, so their times are set to now.
+func stateOf(t *testing.T, sample string) string {
 	dir := t.TempDir()
-	must(t, os.CopyFS(dir, os.DirFS(samples[0])))
+	must(t, os.CopyFS(dir, os.DirFS(filepath.Join(samples, sample))))
 	file := filepath.Join(dir, string(statedir.Calls))
 	if calls, err := os.ReadFile(file); err == nil {
 		now := time.Now().UTC()

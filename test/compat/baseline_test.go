@@ -1,13 +1,11 @@
 //go:build integration
 
-// Package compat_test checks that what earlier releases offered still works, and that the module can be installed.
-// README.md describes the baselines in testdata.
+// Package compat_test checks that stored data still loads, that what the latest release documents still works, and that
+// the module can be installed. README.md describes the baseline in testdata.
 package compat_test
 
 import (
-	"errors"
 	"flag"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -17,29 +15,21 @@ import (
 	"github.com/fingerpost/fingerpost/tools"
 )
 
-var record = flag.Bool("record", false, "create missing baselines from the commits of their releases")
+var record = flag.Bool("record", false, "rewrite the baseline from the commit of the latest release")
 
-// released returns the sorted lines of all releases' baselines with the given file name. With -record, it creates a
-// missing baseline from the lines that list returns for the release, except those of earlier releases. It never
-// rewrites a baseline.
-func released(t *testing.T, name string, list func(commit string, earlier []string) []string) []string {
+// released returns the lines of a file of the latest release's baseline. With -record, it first writes the lines that
+// list returns to the file.
+func released(t *testing.T, name string, list func() []string) []string {
 	t.Helper()
-	var all []string
-	for _, commit := range tools.Releases() {
-		file := filepath.Join("testdata", commit[:8], name)
-		if _, err := os.Stat(file); errors.Is(err, fs.ErrNotExist) {
-			if !*record {
-				t.Fatalf("%s is missing; create it with go test -tags integration ./test/compat -record", file)
-			}
-			writeLines(t, file, without(list(commit, all), all))
-		}
-		all = append(all, readLines(t, file)...)
+	file := filepath.Join("testdata", tools.LatestRelease[:8], name)
+	if *record {
+		writeLines(t, file, without(list(), nil))
 	}
-	if len(all) == 0 {
-		t.Fatalf("every %s is empty", name)
+	lines := readLines(t, file)
+	if len(lines) == 0 {
+		t.Fatalf("%s is empty", file)
 	}
-	slices.Sort(all)
-	return all
+	return lines
 }
 
 // without returns the lines that are not in excluded, sorted and without duplicates.

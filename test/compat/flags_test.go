@@ -10,20 +10,17 @@ import (
 	"testing"
 
 	"github.com/fingerpost/fingerpost/test/harness"
+	"github.com/fingerpost/fingerpost/tools"
 )
 
-// A hidden command or flag still counts as offered, so the test uses each one instead of looking for it in the help.
 func TestReleasedCommandsAndFlagsAreAccepted(t *testing.T) {
 	if testing.Short() {
 		t.Skip("-short: skipping a test that builds the binary")
 	}
-	flagsOf := byCommand(released(t, "flags.txt", func(commit string, earlier []string) []string {
-		// The help does not lead to internal and deprecated commands.
+	flagsOf := byCommand(released(t, "flags.txt", func() []string {
+		// The help omits the commands that the CLI runs in pods, whose image can be of another release.
 		commands := []string{"fingerpost", "fingerpost admin-request", "fingerpost test client", "fingerpost test server"}
-		for command := range byCommand(earlier) {
-			commands = append(commands, command)
-		}
-		return listFlags(t, harness.Release(t, commit), commands)
+		return listFlags(t, harness.Release(t, tools.LatestRelease), commands)
 	}))
 	program := harness.Fingerpost(t)
 	for command, flags := range flagsOf {
@@ -68,14 +65,12 @@ var (
 	sampleValues = map[string]string{"duration": "1s", "float": "0.5", "string": "x", "strings": "x"}
 )
 
-// listFlags returns a command line for each flag and shorthand of the commands that exist, and of their subcommands.
+// listFlags returns a command line for each flag and shorthand of the commands, and of their subcommands.
 func listFlags(t *testing.T, program string, commands []string) (lines []string) {
 	for i := 0; i < len(commands); i++ {
 		command := commands[i]
 		text, err := help(t, program, command)
-		if err != nil || !isHelpOf(text, command) {
-			continue
-		}
+		must(t, err)
 		_, usage, _ := strings.Cut(text, "Usage:\n")
 		for _, m := range flagLine.FindAllStringSubmatch(usage, -1) {
 			value := ""

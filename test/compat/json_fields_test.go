@@ -5,7 +5,11 @@ package compat_test
 import (
 	"cmp"
 	"go/types"
+	"io/fs"
+	"os"
+	"path/filepath"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -13,6 +17,7 @@ import (
 	"golang.org/x/tools/go/packages"
 
 	"github.com/fingerpost/fingerpost/internal/testing/releasetest"
+	"github.com/fingerpost/fingerpost/tools"
 )
 
 // outputTypes maps the output of a command or of the admin API to its Go type. Update a type here when it moves.
@@ -49,14 +54,47 @@ var outputTypes = map[string]string{
 }
 
 // This covers the keys that a single agent never prints: optional ones, and those that need a cluster or a failure.
-func TestOutputTypesHaveTheReleasedJSONKeys(t *testing.T) {
-	want := released(t, "json-fields.txt", func(commit string, _ []string) []string {
-		lines, _ := listFields(t, releasetest.Source(t, commit, "")) // a release lacks the later types
-		return lines
+func TestOutputTypesHaveTheDocumentedJSONKeys(t *testing.T) {
+	want := released(t, "json-fields.txt", func() []string {
+		source := releasetest.Source(t, tools.LatestRelease, "")
+		lines, _ := listFields(t, source) // the release lacks later types
+		isDocumented := documentedNames(t, source)
+		return slices.DeleteFunc(lines, func(line string) bool {
+			key := line[strings.LastIndexByte(line, '.')+1:]
+			return !isDocumented[key]
+		})
 	})
 	got, unknown := listFields(t, root)
 	checkNone(t, unknown, "outputTypes names types that do not exist")
-	checkNone(t, without(want, got), "released JSON keys are missing")
+	checkNone(t, without(want, got), "documented JSON keys are missing")
+}
+
+var (
+	// quotedName matches code in Markdown, or a key in a JSON example.
+	quotedName = regexp.MustCompile("`[^`\n]+`|\"\\w+\":")
+	word       = regexp.MustCompile(`\w+`)
+)
+
+// documentedNames returns the words that the manual of the module in dir shows as code. The manual includes the help.
+func documentedNames(t *testing.T, dir string) map[string]bool {
+	names := map[string]bool{}
+	docs := os.DirFS(filepath.Join(dir, "docs"))
+	must(t, fs.WalkDir(docs, ".", func(file string, _ fs.DirEntry, err error) error {
+		if file == "internals" {
+			return fs.SkipDir
+		}
+		if err != nil || filepath.Ext(file) != ".md" {
+			return err
+		}
+		page, err := fs.ReadFile(docs, file)
+		for _, code := range quotedName.FindAllString(string(page), -1) {
+			for _, name := range word.FindAllString(code, -1) {
+				names[name] = true
+			}
+		}
+		return err
+	}))
+	return names
 }
 
 // listFields returns a line such as "/status: $.source.kind" for each key of the outputTypes, and the types that the

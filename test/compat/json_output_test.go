@@ -18,32 +18,46 @@ import (
 
 // queries are the commands that -record runs. The check runs the commands in the baselines.
 var queries = []string{
-	"status", "owners", "services", "peers", "paths", "proxies", "nodes", "tls status",
-	"top --once", "top --once --by pod", "calls", "calls --unused --days 3650",
+	"status", "services", "proxies", "nodes", "tls status", "tls status --check",
+	"diagnostics owners", "diagnostics peers", "diagnostics paths",
+	"top --watch=false", "top --watch=false --by pod", "calls", "calls --unused --days 3650",
 	"explain pod test-5t4mm/cart-1-a", "explain service shop.v1.Cart", "explain workload test-5t4mm/cart",
 	"explain call --from test-5t4mm/web-1-a /shop.v1.Cart/Say",
 	"xds get --type clusters --node-id test-5t4mm/me",
 }
 
+// During an upgrade and a rollback, the CLI and the agent can be of different releases.
 func TestCommandsPrintTheReleasedJSONKeys(t *testing.T) {
 	needsAgent(t)
-	keysOf := map[string][]string{}
-	for _, line := range released(t, "json-output.txt", func(commit string, _ []string) (lines []string) {
-		a := startAgentWithClient(t, harness.Release(t, commit))
+	current, release := harness.Fingerpost(t), harness.Release(t, tools.LatestRelease)
+	baseline := released(t, "json-output.txt", func() (lines []string) {
+		a := startAgentWithClient(t, release)
 		for _, command := range queries {
 			keys, err := printedKeys(a, command)
-			if err != nil {
-				t.Logf("not recorded: %v", err)
-			}
+			must(t, err)
 			lines = append(lines, keys...)
 		}
 		return lines
-	}) {
+	})
+	for name, c := range map[string]struct{ cli, agent string }{
+		"current":        {cli: current, agent: current},
+		"released CLI":   {cli: release, agent: current},
+		"released agent": {cli: current, agent: release},
+	} {
+		t.Run(name, func(t *testing.T) {
+			a := startAgentWithClient(t, c.agent)
+			a.program = c.cli
+			checkPrintedKeys(t, a, baseline)
+		})
+	}
+}
+
+func checkPrintedKeys(t *testing.T, a *agent, baseline []string) {
+	keysOf := map[string][]string{}
+	for _, line := range baseline {
 		command, _, _ := strings.Cut(line, ": ")
 		keysOf[command] = append(keysOf[command], line)
 	}
-	// Some keys appear only while a component has a problem. Redirection fails for a directory that is no cgroup.
-	a := startAgentWithClient(t, harness.Fingerpost(t), "--redirect", "--redirect-cgroup", t.TempDir(), "--redirect-dir", t.TempDir())
 	for command, want := range keysOf {
 		rig.Eventually(t, timeout, func() error {
 			got, err := printedKeys(a, command)
@@ -56,8 +70,10 @@ func TestCommandsPrintTheReleasedJSONKeys(t *testing.T) {
 }
 
 // startAgentWithClient starts an agent that has services, calls and an xDS client to report.
-func startAgentWithClient(t *testing.T, program string, flags ...string) *agent {
-	a := startAgent(t, program, stateOf(t, tools.SecondRelease), flags...)
+func startAgentWithClient(t *testing.T, program string) *agent {
+	// Some keys appear only while a component has a problem. Redirection fails for a directory that is no cgroup.
+	a := startAgent(t, program, stateOf(t, tools.LatestRelease[:8]),
+		"--redirect", "--redirect-cgroup", t.TempDir(), "--redirect-dir", t.TempDir())
 	a.start("xds", "watch", "--type=clusters", "--node-id=shop/me", "--ads-socket="+a.sockets.ADS)
 	rig.Eventually(t, timeout, func() error {
 		out, err := a.query("proxies")

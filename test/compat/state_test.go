@@ -5,7 +5,9 @@ package compat_test
 import (
 	"bytes"
 	"fmt"
+	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
@@ -17,13 +19,20 @@ import (
 func TestAgentStartsWithTheStateOfEachRelease(t *testing.T) {
 	needsAgent(t)
 	program := harness.Fingerpost(t)
-	for _, commit := range tools.Releases() {
-		t.Run(commit[:8], func(t *testing.T) {
+	entries, err := os.ReadDir(samples)
+	must(t, err)
+	isLatest := func(e os.DirEntry) bool { return e.Name() == tools.LatestRelease[:8] }
+	if !slices.ContainsFunc(entries, isLatest) {
+		t.Errorf("%s has no sample state directory; README.md describes how to add one", tools.LatestVersion)
+	}
+	for _, entry := range entries {
+		sample := entry.Name()
+		t.Run(sample, func(t *testing.T) {
 			want := map[string][]string{"services": {`"shop.v1.Cart"`}, "calls": {`"shop.v1.Cart/Say"`, `"total": 10`}}
-			if commit == tools.FirstRelease {
+			if sample == "cb03df2" { // it has only a checkpoint
 				want = map[string][]string{"services": {`"shop.v1.Cart"`, `"shop.v1.Stock"`}}
 			}
-			dir := stateOf(t, commit)
+			dir := stateOf(t, sample)
 			a := startAgent(t, program, dir)
 			for command, texts := range want {
 				rig.Eventually(t, timeout, func() error {
