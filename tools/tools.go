@@ -108,6 +108,7 @@ const (
 	promVersion   = "v0.316.0"  // of the module; the release is v3.16.0
 	otelVersion   = "v1.86.0"   // of gRPC
 
+	deadcodeVersion   = "v0.54.0"
 	actionlintVersion = "v1.7.12"
 	ruffVersion       = "0.17.9"
 	shellCheckVersion = "0.12.0.1"
@@ -156,6 +157,7 @@ var all = []Tool{
 	{"prometheus", promVersion, TestAll, "pins/prometheus", "github.com/prometheus/prometheus/cmd/prometheus"},
 	{"promtool", promVersion, TestAll, "pins/prometheus", "github.com/prometheus/prometheus/cmd/promtool"},
 	{"grpc-otel", otelVersion, TestAll, "pins/grpc-otel", "."},
+	{"deadcode", deadcodeVersion, TestAll, "pins/deadcode", "golang.org/x/tools/cmd/deadcode"},
 	{OpenAPI, kubeVersion, TestAll, "pins/openapi", ""},
 	{Grpcio, grpcioVersion, TestAll, "pins/grpcio", ""},
 	{GrpcJS, jsVersion, TestAll, "pins/grpc-js", ""},

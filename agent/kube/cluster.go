@@ -418,12 +418,6 @@ func readJSON(ctx context.Context, r *rest.Request, accept string, into any) err
 	return json.Unmarshal(body, into)
 }
 
-// Config returns the API server configuration. It uses the kubeconfig file if one is given, then the in-cluster
-// configuration, then kubectl's defaults (KUBECONFIG, ~/.kube/config). The error is a single line that suggests a fix.
-func Config(kubeconfig string) (*rest.Config, error) {
-	return (&kubeclient.Kubeconfig{Path: kubeconfig}).LoadInClusterFirst()
-}
-
 // BridgeKlog redirects client-go's logging to log: errors at warning level and everything else at debug level. Call it
 // once, before any source runs. It is not safe for concurrent use.
 func BridgeKlog(log *slog.Logger) {

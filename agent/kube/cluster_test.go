@@ -21,6 +21,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/fingerpost/fingerpost/agent/kube"
+	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
 	"github.com/fingerpost/fingerpost/internal/testing/bubble"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
@@ -465,22 +466,25 @@ func TestNamespaceDisablesReflectionForItsPods(t *testing.T) {
 }
 
 func TestConfigSaysWhatToDo(t *testing.T) {
+	load := func(path string) (*rest.Config, error) {
+		return (&kubeclient.Kubeconfig{Path: path}).LoadInClusterFirst()
+	}
 	t.Setenv("KUBERNETES_SERVICE_HOST", "")
 	t.Setenv("KUBECONFIG", filepath.Join(t.TempDir(), "none"))
 	t.Setenv("HOME", t.TempDir())
-	if _, err := kube.Config(""); err == nil || !strings.Contains(err.Error(), "--kubeconfig") {
+	if _, err := load(""); err == nil || !strings.Contains(err.Error(), "--kubeconfig") {
 		t.Errorf("got %v", err)
 	}
 	path := filepath.Join(t.TempDir(), "config")
-	if _, err := kube.Config(path); err == nil || !strings.Contains(err.Error(), path) || strings.Contains(err.Error(), "\n") {
+	if _, err := load(path); err == nil || !strings.Contains(err.Error(), path) || strings.Contains(err.Error(), "\n") {
 		t.Errorf("got %v", err)
 	}
 	write(t, path, `{apiVersion: v1, kind: Config, current-context: c, contexts: [{name: c, context: {cluster: k}}], clusters: [{name: k, cluster: {server: "http://127.0.0.1:1"}}]}`)
-	if c, err := kube.Config(path); err != nil || c.Host != "http://127.0.0.1:1" {
+	if c, err := load(path); err != nil || c.Host != "http://127.0.0.1:1" {
 		t.Errorf("got %+v, %v", c, err)
 	}
 	t.Setenv("KUBECONFIG", path)
-	if c, err := kube.Config(""); err != nil || c.Host != "http://127.0.0.1:1" {
+	if c, err := load(""); err != nil || c.Host != "http://127.0.0.1:1" {
 		t.Errorf("got %+v, %v", c, err)
 	}
 }

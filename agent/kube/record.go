@@ -62,10 +62,7 @@ func ConvertSlice(s *discoveryv1.EndpointSlice) *nodecache.EndpointSlice {
 	return podrecord.ConvertEndpointSlice(s)
 }
 
-// ParsePeer parses a [PeerAnnotation] value: a port, optionally followed by the agent's key fingerprint.
-func ParsePeer(text string) (port uint16, key string, err error) { return annotations.ParsePeer(text) }
-
-// FormatPeer is the inverse of [ParsePeer]. The key may be empty.
+// FormatPeer returns a [PeerAnnotation] value. The key may be empty.
 func FormatPeer(port uint16, key string) string { return annotations.FormatPeer(port, key) }
 
 // StartupTaint is the key of an optional taint for new nodes, which keeps pods off a node until its agent is ready.

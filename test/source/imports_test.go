@@ -1,4 +1,5 @@
-// Package source_test enforces rules for the source code: the direction of imports, and quoting in suggested commands.
+// Package source_test enforces rules for the source code: the direction of imports, quoting in suggested commands, and
+// the absence of deprecated and unreachable code.
 package source_test
 
 import (

@@ -123,7 +123,7 @@ func (s *stream) subscribe(t xds.Type, names ...string) {
 
 func (s *stream) unsubscribe(t xds.Type, names ...string) {
 	s.w.t.Helper()
-	if err := s.Unsubscribe(t, names...); err != nil {
+	if err := s.ChangeSubscription(t, nil, names); err != nil {
 		s.w.t.Fatal(err)
 	}
 }

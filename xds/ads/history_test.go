@@ -326,7 +326,7 @@ func runClient(w *testServer, id string, conn *grpc.ClientConn, rnd *rand.Rand, 
 		typ := xds.Type(rnd.IntN(removableTypes))
 		some := names[rnd.IntN(100):][:rnd.IntN(100)]
 		if rnd.IntN(3) == 0 {
-			err = s.Unsubscribe(typ, some...)
+			err = s.ChangeSubscription(typ, nil, some)
 		} else {
 			err = s.Subscribe(typ, some...)
 		}

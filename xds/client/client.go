@@ -102,6 +102,8 @@ type Stream struct {
 	delta discovery.AggregatedDiscoveryService_DeltaAggregatedResourcesClient
 	sotw  discovery.AggregatedDiscoveryService_StreamAggregatedResourcesClient
 
+	// order makes each change of a subscription, and each response with its reply, one step. It is taken before mu.
+	order sync.Mutex
 	// mu guards the fields below and serializes requests.
 	mu       sync.Mutex
 	nodeSent bool
@@ -148,7 +150,7 @@ func Open(ctx context.Context, cc grpc.ClientConnInterface, opts Options) (*Stre
 // Close ends the stream and discards any unread responses.
 func (s *Stream) Close() {
 	s.cancel()
-	for range s.responses {
+	for range s.Responses() {
 	}
 }
 
@@ -159,7 +161,7 @@ func (s *Stream) Responses() <-chan Response { return s.responses }
 // Next returns the next response, or the error that ended the stream.
 func (s *Stream) Next(ctx context.Context) (Response, error) {
 	select {
-	case r, ok := <-s.responses:
+	case r, ok := <-s.Responses():
 		if !ok {
 			return Response{}, s.Err()
 		}
@@ -178,11 +180,12 @@ func (s *Stream) Err() error {
 
 // Memory returns the client's current resources and versions.
 func (s *Stream) Memory() Memory {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.order.Lock()
+	defer s.order.Unlock()
 	var m Memory
 	for t := range m.Resources {
-		m.Resources[t], m.Versions[t] = maps.Clone(s.types[t].resources), s.types[t].version
+		m.Resources[t] = s.Resources(xds.Type(t))
+		m.Versions[t] = s.types[t].version // changes only under order
 	}
 	return m
 }
@@ -197,15 +200,26 @@ func (s *Stream) Resources(t xds.Type) map[string]Resource {
 // Subscribe subscribes to the names in a single request. "*", or a first request without names, subscribes to all
 // resources.
 func (s *Stream) Subscribe(t xds.Type, names ...string) error {
-	return s.changeSubscription(t, names, nil)
+	return s.ChangeSubscription(t, names, nil)
 }
 
-// Unsubscribe unsubscribes from the names in a single request.
-func (s *Stream) Unsubscribe(t xds.Type, names ...string) error {
-	return s.changeSubscription(t, nil, names)
+// ChangeSubscription adds and removes names in a single request.
+func (s *Stream) ChangeSubscription(t xds.Type, add, remove []string) error {
+	s.order.Lock()
+	defer s.order.Unlock()
+	initialVersions := s.changeNames(t, add, remove)
+	if s.delta == nil {
+		return s.Ack(t, "") // a SotW request always has all names
+	}
+	return s.Send(t, &discovery.DeltaDiscoveryRequest{
+		ResourceNamesSubscribe:   add,
+		ResourceNamesUnsubscribe: remove,
+		InitialResourceVersions:  initialVersions,
+	})
 }
 
-func (s *Stream) changeSubscription(t xds.Type, add, remove []string) error {
+// changeNames updates the subscribed names. Before the type's first request, it returns the resources' versions.
+func (s *Stream) changeNames(t xds.Type, add, remove []string) map[string]string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	ts := &s.types[t]
@@ -216,53 +230,38 @@ func (s *Stream) changeSubscription(t xds.Type, add, remove []string) error {
 		delete(ts.names, n)
 		delete(ts.resources, n)
 	}
-	if s.delta == nil {
-		return s.sendReply(t, "")
+	if ts.requested {
+		return nil
 	}
-	req := &discovery.DeltaDiscoveryRequest{ResourceNamesSubscribe: add, ResourceNamesUnsubscribe: remove}
-	if !ts.requested {
-		req.InitialResourceVersions = map[string]string{}
-		for name, r := range ts.resources {
-			req.InitialResourceVersions[name] = r.Version
-		}
+	versions := map[string]string{}
+	for name, r := range ts.resources {
+		versions[name] = r.Version
 	}
-	return s.sendDelta(t, req)
+	return versions
 }
 
-// Send sends a raw delta request. It sets only the type and node.
-func (s *Stream) Send(t xds.Type, req *discovery.DeltaDiscoveryRequest) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.sendDelta(t, req)
-}
-
-// SendSotW sends a raw SotW request. It sets only the type and node.
-func (s *Stream) SendSotW(t xds.Type, req *discovery.DiscoveryRequest) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.sendSotW(t, req)
-}
-
-// Ack replies to the last response of a type after a silent [Reply]. It sends an ACK if nack is empty, and a NACK
-// otherwise.
+// Ack replies to the last response of a type. It sends an ACK if nack is empty, and a NACK otherwise. The stream calls
+// it for each response, unless the [Reply] is silent.
 func (s *Stream) Ack(t xds.Type, nack string) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.sendReply(t, nack)
-}
-
-func (s *Stream) sendReply(t xds.Type, nack string) error {
-	ts := &s.types[t]
 	var detail *rpcstatus.Status
 	if nack != "" {
 		detail = &rpcstatus.Status{Code: int32(codes.InvalidArgument), Message: nack}
 	}
 	if s.delta != nil {
-		return s.sendDelta(t, &discovery.DeltaDiscoveryRequest{ResponseNonce: ts.nonce, ErrorDetail: detail})
+		s.mu.Lock()
+		nonce := s.types[t].nonce
+		s.mu.Unlock()
+		return s.Send(t, &discovery.DeltaDiscoveryRequest{ResponseNonce: nonce, ErrorDetail: detail})
 	}
-	return s.sendSotW(t, &discovery.DiscoveryRequest{
-		VersionInfo: ts.version, ResponseNonce: ts.nonce, ErrorDetail: detail, ResourceNames: slices.Sorted(maps.Keys(ts.names)),
-	})
+	s.mu.Lock()
+	req := &discovery.DiscoveryRequest{
+		VersionInfo:   s.types[t].version,
+		ResponseNonce: s.types[t].nonce,
+		ResourceNames: slices.Sorted(maps.Keys(s.types[t].names)),
+		ErrorDetail:   detail,
+	}
+	s.mu.Unlock()
+	return s.SendSotW(t, req)
 }
 
 // firstNode returns the node for the first request, then nil.
@@ -274,13 +273,19 @@ func (s *Stream) firstNode() *corev3.Node {
 	return s.opts.Node
 }
 
-func (s *Stream) sendDelta(t xds.Type, req *discovery.DeltaDiscoveryRequest) error {
+// Send sends a delta request. It sets only the type and node.
+func (s *Stream) Send(t xds.Type, req *discovery.DeltaDiscoveryRequest) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	req.TypeUrl, req.Node = t.URL(), s.firstNode()
 	s.types[t].requested = true
 	return s.delta.Send(req)
 }
 
-func (s *Stream) sendSotW(t xds.Type, req *discovery.DiscoveryRequest) error {
+// SendSotW sends a SotW request. It sets only the type and node.
+func (s *Stream) SendSotW(t xds.Type, req *discovery.DiscoveryRequest) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	req.TypeUrl, req.Node = t.URL(), s.firstNode()
 	s.types[t].requested = true
 	return s.sotw.Send(req)
@@ -313,25 +318,32 @@ func (s *Stream) handleResponse(r Response) {
 	if s.opts.Reply != nil {
 		reply = s.opts.Reply(r)
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.types[r.Type].nonce = r.Nonce
-	if reply.Nack == "" {
-		s.types[r.Type].version = r.Version
-		resources := s.types[r.Type].resources
-		if s.delta == nil && r.Type.HasWildcard() {
-			clear(resources)
-		}
-		for _, res := range r.Resources {
-			resources[res.Name] = res
-		}
-		for _, name := range r.Removed {
-			delete(resources, name)
-		}
-	}
+	s.order.Lock()
+	defer s.order.Unlock()
+	s.store(r, reply.Nack == "")
 	if !reply.Silent {
 		// If the stream has ended, the next receive returns the reason.
-		_ = s.sendReply(r.Type, reply.Nack)
+		_ = s.Ack(r.Type, reply.Nack)
+	}
+}
+
+func (s *Stream) store(r Response, isAccepted bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	ts := &s.types[r.Type]
+	ts.nonce = r.Nonce
+	if !isAccepted {
+		return
+	}
+	ts.version = r.Version
+	if s.delta == nil && r.Type.HasWildcard() {
+		clear(ts.resources)
+	}
+	for _, res := range r.Resources {
+		ts.resources[res.Name] = res
+	}
+	for _, name := range r.Removed {
+		delete(ts.resources, name)
 	}
 }
 

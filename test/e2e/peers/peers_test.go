@@ -23,6 +23,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/agent/peer"
 	peerv1 "github.com/fingerpost/fingerpost/agent/peer/fingerpost/peer/v1"
+	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
@@ -326,7 +327,7 @@ func TestForgedPeerIsRefused(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, key, err := kube.ParsePeer(pod.Annotations[kube.PeerAnnotation])
+		_, key, err := annotations.ParsePeer(pod.Annotations[kube.PeerAnnotation])
 		if err != nil {
 			t.Fatal(err)
 		}
