@@ -104,8 +104,6 @@ The exit code is 1 if a requirement is not met, or if a problem has the severity
 	f.StringVar(&shell.Image, "install-image", "", "Fingerpost `image`, with a tag or digest, for the printed install command")
 	f.StringVar(&shell.Chart, "chart", "", "`path` or reference of the Helm chart for printed commands (default: "+
 		preflight.SourceChart+", if it exists)")
-	cli.DeprecatedFlag(cmd, "namespace", "n", "agents-namespace")
-	cli.DeprecatedFlag(cmd, "node", "", "local")
 	return cmd
 }
 

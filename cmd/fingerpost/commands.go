@@ -2,7 +2,6 @@ package main
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -57,10 +56,12 @@ func addCommands(root *cobra.Command, env *cli.Env) {
 		}
 	}
 
-	// The spellings of v0.2.0, in which the diagnostics commands were at the top level.
-	for _, cmd := range diagnosticsCommands(env) {
-		name := cmd.Name()
-		root.AddCommand(cli.DeprecatedCommand(cmd, strings.Replace(name, "rediscover", "recollect", 1), "diagnostics "+name))
+	// test/e2e/peers still runs "diagnostics peers" without its parent.
+	for _, cmd := range inspect.DiagnosticsCommands(env) {
+		if cmd.Name() == "peers" {
+			cmd.Hidden = true
+			root.AddCommand(cmd)
+		}
 	}
 }
 
@@ -74,10 +75,7 @@ func newDiagnostics(env *cli.Env) *cobra.Command {
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	cmd.AddCommand(diagnosticsCommands(env)...)
+	cmd.AddCommand(inspect.DiagnosticsCommands(env)...)
+	cmd.AddCommand(newXDS())
 	return cmd
-}
-
-func diagnosticsCommands(env *cli.Env) []*cobra.Command {
-	return append(inspect.DiagnosticsCommands(env), newXDS())
 }

@@ -23,7 +23,7 @@ import (
 // localCommands never talk to a cluster. Every other command must accept --kubeconfig and --context.
 var localCommands = []string{
 	"admin-request", "bootstrap", "completion", "demo", "help", "inject", "mount-bpffs", "test client", "test server",
-	"diagnostics xds", "uninject", "uninstall node", "version", "xds",
+	"diagnostics xds", "uninject", "uninstall node", "version",
 }
 
 // clusterCommandArgs returns the arguments that a command needs to get as far as its first request. They keep it
@@ -47,11 +47,9 @@ func clusterCommandArgs(name, dir string) []string {
 		"authz propose":          {"shop"},
 		"diagnostics rediscover": {"shop/web"},
 		"uninstall cluster":      {"--yes"},
-		"recollect":              {"shop/web"},
 		"support-bundle":         {"--output-file", dir + "/bundle.tar.gz"},
 		"tap":                    {"shop/web"},
 		"ui":                     {"--no-open"},
-		"uninstall":              {"--cluster", "--yes"},
 		"wait":                   {"shop/web"},
 	}[name]...)
 }
@@ -132,7 +130,7 @@ func (c *twoClusters) wantOnlyOther(t *testing.T, err error) {
 
 func TestContextSelectsTheClusterOfEveryCommand(t *testing.T) {
 	commands := clusterCommands()
-	for _, name := range []string{"agent", "check", "controller", "status", "support-bundle", "test", "uninstall"} {
+	for _, name := range []string{"agent", "check", "controller", "status", "support-bundle", "test", "uninstall cluster"} {
 		if commands[name] == nil {
 			t.Errorf("command %s was not found", name)
 		}
@@ -156,22 +154,5 @@ func TestContextSelectsTheClusterOfEveryCommand(t *testing.T) {
 func TestContextFromEnvironmentSelectsTheCluster(t *testing.T) {
 	c := newTwoClusters(t)
 	t.Setenv("FINGERPOST_CONTEXT", "other")
-	c.wantOnlyOther(t, c.run("uninstall"))
-}
-
-func TestUninstallWithContextDoesNotCleanThisNode(t *testing.T) {
-	c := newTwoClusters(t)
-	node := []string{
-		"--ads-socket", c.dir + "/ads/s", "--admin-socket", c.dir + "/admin/s",
-		"--state-dir", c.dir + "/state", "--redirect-dir", c.dir + "/pins",
-	}
-	_, err := runCommand(t.Context(), append([]string{"uninstall", "--context", "other"}, node...)...)
-	if _, isUsage := errors.AsType[*agent.UsageError](err); !isUsage || !strings.Contains(err.Error(), "--cluster") {
-		t.Errorf("got %v, want a usage error that names --cluster", err)
-	}
-	// A variable that is set for other commands is no mistake.
-	t.Setenv("FINGERPOST_CONTEXT", "other")
-	if out, err := runCommand(t.Context(), append([]string{"uninstall"}, node...)...); err != nil {
-		t.Errorf("with FINGERPOST_CONTEXT: got %v, %s", err, out)
-	}
+	c.wantOnlyOther(t, c.run("uninstall cluster"))
 }

@@ -86,7 +86,6 @@ over TLS. See docs/operations/controller.md.`,
 	env.AddFlags(cmd)
 	addDryRunFlag(cmd, &dryRun)
 	f.StringVar(&o.Namespace, "namespace", "", "`namespace` of the controller and the agents (default: $POD_NAMESPACE)")
-	cli.DeprecatedShorthand(cmd, "n", "namespace")
 	f.StringVar(&o.AgentAccount, "agent-account", "fingerpost",
 		"service `account` of the agents; only this account may request certificates")
 	f.StringVar(&o.Address, "address", ":"+strconv.Itoa(protocol.ControllerPort),

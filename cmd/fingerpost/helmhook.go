@@ -1,7 +1,6 @@
 package main
 
 import (
-	"fmt"
 	"os"
 
 	"github.com/spf13/cobra"
@@ -10,15 +9,7 @@ import (
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/uninstall"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/upgradecheck"
 	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
-	"github.com/fingerpost/fingerpost/internal/text/format"
-	"github.com/fingerpost/fingerpost/internal/text/shell"
 )
-
-// uninstallRefusal is for the chart of v0.5.0, which can run the check in a pod under Helm. It is one line, because Helm 4
-// escapes line breaks. Helm marks the last revision as uninstalling before it runs the hook, and does not undo that.
-const uninstallRefusal = "nothing was removed: pods of %s depend on the agents. " +
-	"Use `%s`, or skip this check with --no-hooks. " +
-	"If helm upgrade now reports no deployed releases, run `%s`.\n"
 
 // selectUpgradeHook replaces the command line with a pre-upgrade hook if the environment requests one. Charts run these
 // hooks from images of any release. An image without the hook ignores the variable, whereas an unknown argument would
@@ -35,8 +26,7 @@ func selectUpgradeHook(root *cobra.Command) {
 // newHelmHook returns the command that the chart's hooks run.
 func newHelmHook() *cobra.Command {
 	var env cli.Env
-	var namespace, release string
-	var revision int
+	var namespace string
 	cmd := &cobra.Command{
 		Use:       "helm-hook pre-upgrade|check-nodes|pre-delete",
 		Short:     "Run a hook of the Helm chart",
@@ -59,24 +49,12 @@ func newHelmHook() *cobra.Command {
 			case "check-nodes":
 				return upgradecheck.Nodes(cmd.Context(), api, namespace, os.Getenv("POD_NAME"), cmd.OutOrStdout())
 			}
-			if pod := os.Getenv("FINGERPOST_UNINSTALL_CHECK_POD"); pod != "" {
-				return uninstall.WaitForDependents(cmd.Context(), api, namespace, pod, cmd.OutOrStdout())
-			}
-			names, err := uninstall.Dependents(cmd.Context(), api, namespace)
-			if err != nil || len(names) == 0 {
-				return err
-			}
-			fmt.Fprintf(cmd.OutOrStdout(), uninstallRefusal, format.Abbreviate(names),
-				shell.Command("kubectl fingerpost uninstall cluster --agents-namespace %s", namespace),
-				shell.Command("helm rollback %s %s -n %s", release, revision, namespace))
-			return errSilent
+			pod := os.Getenv("FINGERPOST_UNINSTALL_CHECK_POD")
+			return uninstall.WaitForDependents(cmd.Context(), api, namespace, pod, cmd.OutOrStdout())
 		},
 	}
 	env.AddFlags(cmd)
-	f := cmd.Flags()
-	f.StringVar(&namespace, "agents-namespace", uninstall.DefaultNamespace, "`namespace` of the agents")
-	f.StringVar(&release, "release", "fingerpost", "`name` of the Helm release")
-	f.IntVar(&revision, "revision", 1, "revision of the Helm release")
+	cmd.Flags().StringVar(&namespace, "agents-namespace", uninstall.DefaultNamespace, "`namespace` of the agents")
 	return cmd
 }
 

@@ -92,7 +92,6 @@ in the API server; --policies prints them. To undo injection, use
 	addFileFlags(cmd, &files, &recursive)
 	f.StringVar(&o.Mode, "mode", injection.Envoy, "injection mode for pods without the label: envoy or grpc")
 	f.StringVar(&o.Image, "envoy-image", injection.DefaultImage, "sidecar `image`; must contain /usr/local/bin/envoy")
-	cli.DeprecatedFlag(cmd, "image", "", "envoy-image")
 	f.StringVar(&o.Connection, "connection", injection.Socket,
 		"how pods connect to their agent unless an annotation or the Namespace decides: socket or tls")
 	f.Uint16Var(&o.EgressPort, "egress-port", injection.DefaultEgressPort,

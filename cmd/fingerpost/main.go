@@ -33,6 +33,7 @@ func main() {
 	defer stop()
 	root := newRoot(filepath.Base(os.Args[0]))
 	selectUpgradeHook(root)
+	selectNodeCleanup(root, os.Args[1:])
 	err := root.ExecuteContext(ctx)
 	if err == nil {
 		return
@@ -84,7 +85,10 @@ Exit codes: 0 success, 1 failure, 2 usage error.`,
 		SilenceUsage:  true,
 		Args:          cobra.NoArgs,
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
-			return cli.SetFromEnvironment(cmd.Flags())
+			if err := cli.SetFromEnvironment(cmd.Flags()); err != nil {
+				return err
+			}
+			return rejectRemovedVariables(cmd)
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if showVersion {

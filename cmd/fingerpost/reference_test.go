@@ -11,7 +11,6 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/internal/testing/golden"
 )
 
@@ -40,7 +39,6 @@ func TestReferenceIsUpToDate(t *testing.T) {
 	replacements := []string{
 		"{{index}}", commandIndex(root),
 		"{{commands}}", commandSections(root),
-		"{{deprecated}}", deprecatedRows(root),
 	}
 	for _, set := range sharedFlags {
 		table := flagTable(services, func(name string) bool { return slices.Contains(set.names, name) })
@@ -151,35 +149,6 @@ func flagTable(cmd *cobra.Command, include func(name string) bool) string {
 		return ""
 	}
 	return "| Flag | Default | Description |\n|---|---|---|" + rows.String()
-}
-
-func deprecatedRows(parent *cobra.Command) string {
-	var rows []string
-	for _, cmd := range parent.Commands() {
-		if replacement := cli.Replacement(cmd); replacement != "" {
-			rows = append(rows, fmt.Sprintf("| `%s` | `%s` |", shortPath(cmd), replacement))
-		}
-		cmd.Flags().VisitAll(func(f *pflag.Flag) {
-			if cli.FlagReplacement(f) == "" {
-				return
-			}
-			old, current := shortPath(cmd), shortPath(cmd)
-			if old == "uninstall" {
-				old, current = "uninstall --cluster", "uninstall cluster"
-			}
-			spellings := fmt.Sprintf("`%s --%s`", old, f.Name)
-			if f.Shorthand == f.Name {
-				spellings = fmt.Sprintf("`%s -%s`", old, f.Shorthand)
-			} else if f.Shorthand != "" {
-				spellings += ", `-" + f.Shorthand + "`"
-			}
-			rows = append(rows, fmt.Sprintf("| %s | `%s %s` |", spellings, current, cli.FlagReplacement(f)))
-		})
-		if below := deprecatedRows(cmd); below != "" {
-			rows = append(rows, below)
-		}
-	}
-	return strings.Join(rows, "\n")
 }
 
 func unindent(text string) string {

@@ -73,8 +73,6 @@ archive before you share it: it names your workloads, nodes and gRPC services.`,
 	f.StringVar(&o.Namespace, "agents-namespace", "", agentclient.AgentsNamespaceUsage)
 	f.StringArrayVar(&o.Nodes, "node", nil, "collect only from the agent on this `node`; can be repeated (default: all)")
 	f.Int64Var(&megabytes, "max-size", 200, "maximum total size before compression, in `MB`")
-	cli.DeprecatedFlag(cmd, "file", "f", "output-file")
-	cli.DeprecatedFlag(cmd, "namespace", "n", "agents-namespace")
 	return cmd
 }
 

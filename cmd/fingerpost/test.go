@@ -87,8 +87,6 @@ skipped, with the reason.`,
 	f.StringVar(&o.Image, "test-image", "", "Fingerpost `image` for the test pods (default: the agents' image)")
 	f.DurationVar(&o.Timeout, "timeout", time.Minute, "time to wait for the servers to start, and again for the clients to finish")
 	f.BoolVar(&o.Keep, "keep", false, "keep the test pods and namespaces; the next run deletes them")
-	cli.DeprecatedFlag(cmd, "namespace", "n", "test-namespace")
-	cli.DeprecatedFlag(cmd, "image", "", "test-image")
 	cmd.AddCommand(newTestServer(), newTestClient())
 	return cmd
 }

@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"github.com/fingerpost/fingerpost/agent"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
@@ -20,58 +20,30 @@ import (
 	"github.com/fingerpost/fingerpost/xds/ads/socket"
 )
 
-// newUninstall returns the uninstall command. Without a subcommand it behaves as in v0.2.0: it cleans the local node,
-// or the cluster with --cluster. Cleanup pods use that form, because their image may be of an older release.
 func newUninstall() *cobra.Command {
-	var cluster clusterUninstall
-	var node nodeUninstall
-	var isCluster bool
 	cmd := &cobra.Command{
 		Use:   "uninstall",
 		Short: "Remove Fingerpost from the cluster or from one node",
-		Long: `Remove Fingerpost from the cluster or from one node.
-
-For compatibility, uninstall without a subcommand runs "uninstall node".`,
 		Example: `  # Preview the removal, then remove Fingerpost from the cluster
   fingerpost uninstall cluster --dry-run
   fingerpost uninstall cluster`,
 		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if isCluster {
-				cluster.Force = node.force
-				return cluster.run(cmd, args)
-			}
-			if name := clusterOnlyFlag(cmd); name != "" {
-				return cli.UsageError("--%s does not apply to cleaning this node; use \"uninstall cluster\" (or --cluster)", name)
-			}
-			return node.run(cmd, args)
+		// Printing the help would exit with 0, which a script takes for a removal.
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return cli.UsageError("nothing was removed: specify %[1]s cluster or %[1]s node", cmd.CommandPath())
 		},
 	}
-	f := cmd.Flags()
-	f.BoolVar(&isCluster, "cluster", false, "remove Fingerpost from the cluster")
-	cluster.addFlags(cmd)
-	node.addFlags(cmd)
-	cli.DeprecatedFlag(cmd, "namespace", "n", "agents-namespace")
-	cli.DeprecatedFlag(cmd, "image", "", "cleanup-image")
-	f.VisitAll(func(flag *pflag.Flag) { flag.Hidden = true })
 	cmd.AddCommand(newUninstallCluster(), newUninstallNode())
 	return cmd
 }
 
-// clusterOnlyFlag returns the name of a flag that shows that the user meant to uninstall from the cluster, or "".
-func clusterOnlyFlag(cmd *cobra.Command) string {
-	for _, name := range []string{"dry-run", "yes", "image", "skip-nodes"} {
-		if cmd.Flags().Changed(name) {
-			return name
-		}
+// selectNodeCleanup runs "uninstall node" in the cleanup pods that the CLI of v0.7.0 creates from the agents' image.
+// These pods omit the subcommand, and start only after the agents are deleted, so they must not fail.
+func selectNodeCleanup(root *cobra.Command, args []string) {
+	hasPodVariables := os.Getenv("FINGERPOST_HOST_PROC") != "" && os.Getenv("FINGERPOST_REPORT") != ""
+	if hasPodVariables && slices.Equal(args, []string{"uninstall"}) {
+		root.SetArgs([]string{"uninstall", "node"})
 	}
-	// The environment variables of these flags may be set for other commands.
-	for _, name := range []string{"context", "agents-namespace", "cleanup-image"} {
-		if cli.OnCommandLine(cmd, name) {
-			return name
-		}
-	}
-	return ""
 }
 
 // clusterUninstall holds the flags of "uninstall cluster".
@@ -108,13 +80,6 @@ object was not deleted in time. The error lists what remains.`,
 		Args: cobra.NoArgs,
 		RunE: c.run,
 	}
-	c.addFlags(cmd)
-	cmd.Flags().BoolVar(&c.Force, "force", false,
-		"continue even if pods use mTLS or workloads have a sidecar in their own manifests")
-	return cmd
-}
-
-func (c *clusterUninstall) addFlags(cmd *cobra.Command) {
 	c.env.AddFlags(cmd)
 	f := cmd.Flags()
 	f.StringVar(&c.Namespace, "agents-namespace", uninstall.DefaultNamespace, "`namespace` of the agents")
@@ -123,6 +88,8 @@ func (c *clusterUninstall) addFlags(cmd *cobra.Command) {
 	f.StringVar(&c.Image, "cleanup-image", "", "Fingerpost `image` for the cleanup pods (default: the agents' image)")
 	f.BoolVar(&c.SkipNodes, "skip-nodes", false, "do not clean the nodes")
 	f.DurationVar(&c.Timeout, "timeout", 2*time.Minute, "time that each step waits for nodes and objects")
+	f.BoolVar(&c.Force, "force", false, "continue even if pods use mTLS or workloads have a sidecar in their own manifests")
+	return cmd
 }
 
 func (c *clusterUninstall) run(cmd *cobra.Command, _ []string) error {
@@ -208,11 +175,6 @@ DaemonSet first.`,
 		Args: cobra.NoArgs,
 		RunE: n.run,
 	}
-	n.addFlags(cmd)
-	return cmd
-}
-
-func (n *nodeUninstall) addFlags(cmd *cobra.Command) {
 	n.Config = agent.Defaults()
 	f := cmd.Flags()
 	f.BoolVar(&n.force, "force", false, "clean up even if an agent is running; that agent then recreates its sockets")
@@ -223,6 +185,7 @@ func (n *nodeUninstall) addFlags(cmd *cobra.Command) {
 	f.StringVar(&n.hostProc, "host-proc", "", "`directory` where the host's /proc is mounted; cleans the host, "+
 		"including the directory of the ADS socket if no container mounts it")
 	f.StringVar(&n.report, "report", "", "`file` to write the number of removed paths to, as JSON")
+	return cmd
 }
 
 func (n *nodeUninstall) run(cmd *cobra.Command, _ []string) error {

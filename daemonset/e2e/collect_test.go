@@ -29,7 +29,7 @@ func countCollects(t *testing.T, label string) int {
 	return n
 }
 
-// owner has some fields of a row of `fingerpost owners -o json`.
+// owner has some fields of a row of `fingerpost diagnostics owners -o json`.
 type owner struct {
 	Name      string   `json:"name"`
 	Namespace string   `json:"namespace"`
@@ -42,7 +42,7 @@ type owner struct {
 func recordSources(t *testing.T, pod string) (map[string]string, error) {
 	by := map[string]string{}
 	for node := range nodes(t) {
-		text, err := fingerpost(t, node, "owners", "-o", "json")
+		text, err := fingerpost(t, node, "diagnostics", "owners", "-o", "json")
 		if err != nil {
 			return nil, err
 		}

@@ -64,7 +64,7 @@ func TestCheckFindsNothingMissing(t *testing.T) {
 func TestSupportBundleHasAllAgents(t *testing.T) {
 	install(t)
 	file := filepath.Join(t.TempDir(), "bundle.tar.gz")
-	if out, err := hostProgram(t, "support-bundle", "-f", file); err != nil {
+	if out, err := hostProgram(t, "support-bundle", "--output-file", file); err != nil {
 		t.Fatal(out, err)
 	}
 	list, err := run(t.Context(), "", "tar", "-tzf", file)

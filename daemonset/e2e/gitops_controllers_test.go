@@ -89,7 +89,7 @@ func testGitOpsTool(t *testing.T, group string, tool gitOpsTool) {
 		}},
 		{"Remove", func(t *testing.T) {
 			kubectl(t, "-n", tool.namespace, "delete", tool.kind, agents)
-			t.Log(uninstallCluster(t, "--image", "fingerpost:kind"))
+			t.Log(uninstallCluster(t, "--cleanup-image", "fingerpost:kind"))
 			kubectl(t, "-n", agents, "wait", "daemonset/"+agents, "--for=delete", "--timeout", waitTimeout.String())
 		}},
 	})

@@ -101,7 +101,7 @@ func finishRemoval(t *testing.T, out string) {
 		}
 		return nil
 	})
-	t.Log(uninstallCluster(t, "--image", "fingerpost:kind"))
+	t.Log(uninstallCluster(t, "--cleanup-image", "fingerpost:kind"))
 	checkRemoved(t, "")
 }
 
@@ -118,13 +118,13 @@ func checkRemoved(t *testing.T, want string) {
 	}
 }
 
-// uninstallCluster runs "fingerpost uninstall --cluster" with more arguments.
+// uninstallCluster runs "fingerpost uninstall cluster" with more arguments.
 func uninstallCluster(t *testing.T, more ...string) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
 	defer cancel()
 	start := time.Now()
-	out, err := run(ctx, "", "../../bin/fingerpost", append([]string{"uninstall", "--cluster", "--yes"}, more...)...)
+	out, err := run(ctx, "", "../../bin/fingerpost", append([]string{"uninstall", "cluster", "--yes"}, more...)...)
 	if err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}

@@ -118,7 +118,7 @@ func TestRequireIdentityRefusesUnauthenticatedClients(t *testing.T) {
 		t.Errorf("%v, want UNAUTHENTICATED", err)
 	}
 	// A command that an operator runs in the network of the host is not authenticated.
-	cmd := exec.Command(testbed.Program, "xds", "get", "--type", "clusters", "--node-id", "prod/web-1-a", "--ads-socket", s.ADSSocket)
+	cmd := exec.Command(testbed.Program, "diagnostics", "xds", "get", "--type", "clusters", "--node-id", "prod/web-1-a", "--ads-socket", s.ADSSocket)
 	var errs testbed.Output
 	cmd.Stderr = &errs
 	if err := errors.Join(s.Network.Start(cmd), cmd.Wait()); err == nil || !strings.Contains(errs.String(), "--require-identity") {

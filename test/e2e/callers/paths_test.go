@@ -3,6 +3,7 @@
 package callers_test
 
 import (
+	"encoding/json"
 	"fmt"
 	"net"
 	"net/netip"
@@ -24,7 +25,11 @@ import (
 )
 
 func paths(a *testbed.Agent) []agent.PathView {
-	return testbed.Query[[]agent.PathView](a.T, a, "paths")
+	var paths []agent.PathView
+	if err := json.Unmarshal([]byte(a.Run("diagnostics", "paths", "-o", "json")), &paths); err != nil {
+		a.T.Fatal(err)
+	}
+	return paths
 }
 
 // The paths and explain commands and the metrics show the network routes to pods, and the results of connections to
@@ -77,7 +82,7 @@ func TestPathsAndConnectionsAreShown(t *testing.T) {
 	a.WaitPart("observe", "on")
 
 	// Discovery may have run before observation started. Rediscovery opens a new connection.
-	a.Run("recollect", "prod/ReplicaSet/good-1")
+	a.Run("diagnostics", "rediscover", "prod/ReplicaSet/good-1")
 	rows := map[string]agent.PathView{}
 	rig.Eventually(t, testbed.Timeout, func() error {
 		clear(rows)
@@ -101,7 +106,7 @@ func TestPathsAndConnectionsAreShown(t *testing.T) {
 	if away.Class != "gateway" || away.Via != "10.77.9.2" || away.Wired != nil || away.Node != "n2" || away.Observed != nil || away.CostUS == nil {
 		t.Errorf("far: %+v", away)
 	}
-	if out := a.Run("paths", "-o", "wide"); !strings.Contains(out, "10.77.9.3:50051") || !strings.Contains(out, " refused") || !strings.Contains(out, "gateway") {
+	if out := a.Run("diagnostics", "paths", "-o", "wide"); !strings.Contains(out, "10.77.9.3:50051") || !strings.Contains(out, " refused") || !strings.Contains(out, "gateway") {
 		t.Errorf("paths: %s", out)
 	}
 	for pod, want := range map[string][]string{

@@ -27,14 +27,14 @@ func TestCommandsOfAnAgentWithoutPods(t *testing.T) {
 	t.Parallel()
 	w, s := testbed.NewManifest(t), testbed.NewNode(t)
 	a := s.StartAgent(t, "--source", w.Write().Source()).WaitReady()
-	for _, command := range []string{"services", "owners", "proxies", "nodes"} {
-		if out := strings.TrimSpace(a.Run(command, "-o", "json")); out != "[]" {
+	for _, command := range []string{"services", "diagnostics owners", "proxies", "nodes"} {
+		if out := strings.TrimSpace(a.Run(strings.Fields(command + " -o json")...)); out != "[]" {
 			t.Errorf("%s -o json says %q, want []", command, out)
 		}
-		if out := strings.TrimSpace(a.Run(command, "-o", "yaml")); out != "[]" {
+		if out := strings.TrimSpace(a.Run(strings.Fields(command + " -o yaml")...)); out != "[]" {
 			t.Errorf("%s -o yaml says %q, want []", command, out)
 		}
-		if out := a.Run(command); strings.Count(out, "\n") != 1 {
+		if out := a.Run(strings.Fields(command)...); strings.Count(out, "\n") != 1 {
 			t.Errorf("%s says %q, want a heading", command, out)
 		}
 	}
@@ -56,7 +56,7 @@ func TestCommandsOfAnAgentWithoutPods(t *testing.T) {
 	a.Run("status", "--check")
 	for _, typ := range []string{"clusters", "endpoints"} {
 		for _, delta := range []string{"--delta", "--delta=false"} {
-			out, errs, code := testbed.RunCommand(t, "xds", "get", "--type", typ, delta, "--ads-socket", s.ADSSocket, "-o", "json")
+			out, errs, code := testbed.RunCommand(t, "diagnostics", "xds", "get", "--type", typ, delta, "--ads-socket", s.ADSSocket, "-o", "json")
 			if code != 0 || errs != "" || strings.TrimSpace(out) != "[]" {
 				t.Errorf("xds get --type %s %s: exit %d, %q, %q", typ, delta, code, out, errs)
 			}
@@ -135,7 +135,7 @@ func checkNodes(t *testing.T, a *testbed.Agent) {
 // checkOwners checks fingerpost owners.
 func checkOwners(t *testing.T, a *testbed.Agent) {
 	// Owners do not list the pod that is not Ready.
-	owners := testbed.CheckList(t, "owners", testbed.QueryJSON(t, a, "owners"), 3)
+	owners := testbed.CheckList(t, "owners", testbed.QueryJSON(t, a, "diagnostics", "owners"), 3)
 	by := map[any]map[string]any{}
 	for _, v := range owners {
 		o := testbed.CheckKeys(t, "owner", v, "key", "namespace", "name", "workload", "knowledge", "origin", "services", "pods", "reason", "added", "dropped", "previous")
@@ -179,12 +179,12 @@ func checkProxies(t *testing.T, a *testbed.Agent) {
 
 // checkTablesAndYAML checks the other output formats of the commands.
 func checkTablesAndYAML(t *testing.T, a *testbed.Agent) {
-	for command, want := range map[string]string{"status": "node", "services": "shop.Web", "owners": "web-1", "proxies": "web-1-a"} {
-		if out := a.Run(command); !strings.Contains(out, want) {
+	for command, want := range map[string]string{"status": "node", "services": "shop.Web", "diagnostics owners": "web-1", "proxies": "web-1-a"} {
+		if out := a.Run(strings.Fields(command)...); !strings.Contains(out, want) {
 			t.Errorf("%s does not show %s: %s", command, want, out)
 		}
 		var fromYAML any
-		if err := yaml.Unmarshal([]byte(a.Run(command, "-o", "yaml")), &fromYAML); err != nil {
+		if err := yaml.Unmarshal([]byte(a.Run(strings.Fields(command+" -o yaml")...)), &fromYAML); err != nil {
 			t.Errorf("%s -o yaml: %v", command, err)
 		}
 		if command == "services" {
@@ -227,7 +227,7 @@ func checkXDSGet(t *testing.T, s *testbed.Node) {
 	clusters := []string{"prod/shop.Twice", "prod/shop.Web"}
 	for typ, names := range map[string][]string{"clusters": clusters, "endpoints": clusters, "listeners": {"egress"}, "routes": {"egress"}} {
 		for _, delta := range []string{"--delta", "--delta=false"} {
-			args := []string{"xds", "get", "--type", typ, delta, "--ads-socket", s.ADSSocket, "--node-id", "prod/web-1-a"}
+			args := []string{"diagnostics", "xds", "get", "--type", typ, delta, "--ads-socket", s.ADSSocket, "--node-id", "prod/web-1-a"}
 			out, errs, code := testbed.RunCommand(t, append(args, "-o", "json")...)
 			var v any
 			if err := json.Unmarshal([]byte(out), &v); err != nil || code != 0 || errs != "" {
@@ -249,11 +249,11 @@ func checkXDSGet(t *testing.T, s *testbed.Node) {
 			}
 		}
 	}
-	out, errs, code := testbed.RunCommand(t, "xds", "get", "--type", "endpoints", "--names", "prod/shop.Web", "--ads-socket", s.ADSSocket, "--node-id", "prod/web-1-a", "-o", "json")
+	out, errs, code := testbed.RunCommand(t, "diagnostics", "xds", "get", "--type", "endpoints", "--names", "prod/shop.Web", "--ads-socket", s.ADSSocket, "--node-id", "prod/web-1-a", "-o", "json")
 	if code != 0 || errs != "" || strings.Count(out, `"clusterName"`) != 1 {
 		t.Errorf("xds get --names: exit %d, %q, %q", code, out, errs)
 	}
-	testbed.CheckRefused(t, 1, "node id", nil, "xds", "get", "--type", "clusters", "--node-id", "Prod/web", "--ads-socket", s.ADSSocket)
+	testbed.CheckRefused(t, 1, "node id", nil, "diagnostics", "xds", "get", "--type", "clusters", "--node-id", "Prod/web", "--ads-socket", s.ADSSocket)
 }
 
 func TestStatusCheckFailsForAnUnreadyAgentABrokenSourceAndARejection(t *testing.T) {
@@ -309,7 +309,7 @@ func TestRejectionByXDSWatchIsShownByProxies(t *testing.T) {
 	w.Serve("web-1-a", []string{"shop.Web"})
 	a := s.StartAgent(t, "--source", w.Write().Source()).WaitReady()
 	for _, delta := range []string{"--delta", "--delta=false"} {
-		cmd := exec.Command(testbed.Program, "xds", "watch", "--type", "clusters", "--nack", "no such thing", delta, "--node-id", "prod/x", "--ads-socket", s.ADSSocket)
+		cmd := exec.Command(testbed.Program, "diagnostics", "xds", "watch", "--type", "clusters", "--nack", "no such thing", delta, "--node-id", "prod/x", "--ads-socket", s.ADSSocket)
 		var out, errs testbed.Output
 		cmd.Stdout, cmd.Stderr = &out, &errs
 		cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
@@ -361,7 +361,7 @@ func TestXDSGetPrintsResourcesThatItRejects(t *testing.T) {
 	s.StartAgent(t, "--source", w.Write().Source()).WaitReady()
 	for _, kind := range []string{"clusters", "endpoints"} {
 		for _, delta := range []string{"--delta", "--delta=false"} {
-			out, errs, code := testbed.RunCommand(t, "xds", "get", "--type", kind, "--nack", "no such thing", delta, "--node-id", "prod/"+kind+strings.ReplaceAll(delta, "=", ""), "--ads-socket", s.ADSSocket)
+			out, errs, code := testbed.RunCommand(t, "diagnostics", "xds", "get", "--type", kind, "--nack", "no such thing", delta, "--node-id", "prod/"+kind+strings.ReplaceAll(delta, "=", ""), "--ads-socket", s.ADSSocket)
 			if code != 0 || errs != "" || !strings.Contains(out, "prod/shop.Web") {
 				t.Errorf("%s %s: exit %d, %q, %q", kind, delta, code, out, errs)
 			}
@@ -372,15 +372,15 @@ func TestXDSGetPrintsResourcesThatItRejects(t *testing.T) {
 func TestCommandsWithoutAnAgentSaySoInOneLine(t *testing.T) {
 	t.Parallel()
 	s := testbed.NewNode(t)
-	commands := [][]string{{"status"}, {"status", "--check"}, {"services"}, {"owners"}, {"proxies"}, {"wait", "--service", "shop.Web"}, {"explain", "pod", "prod/a"}, {"explain", "service", "shop.Web"}}
+	commands := [][]string{{"status"}, {"status", "--check"}, {"services"}, {"diagnostics", "owners"}, {"proxies"}, {"wait", "--service", "shop.Web"}, {"explain", "pod", "prod/a"}, {"explain", "service", "shop.Web"}}
 	waitCheck := func(text string) {
 		t.Helper()
 		for _, args := range commands {
 			testbed.CheckRefused(t, 1, text, nil, append(slices.Clone(args), "--admin-socket", s.AdminSocket)...)
 		}
 		for _, delta := range []string{"--delta", "--delta=false"} {
-			testbed.CheckRefused(t, 1, s.ADSSocket, nil, "xds", "get", "--type", "clusters", delta, "--ads-socket", s.ADSSocket)
-			testbed.CheckRefused(t, 1, s.ADSSocket, nil, "xds", "watch", "--type", "clusters", delta, "--ads-socket", s.ADSSocket)
+			testbed.CheckRefused(t, 1, s.ADSSocket, nil, "diagnostics", "xds", "get", "--type", "clusters", delta, "--ads-socket", s.ADSSocket)
+			testbed.CheckRefused(t, 1, s.ADSSocket, nil, "diagnostics", "xds", "watch", "--type", "clusters", delta, "--ads-socket", s.ADSSocket)
 		}
 	}
 	waitCheck("socket does not exist")

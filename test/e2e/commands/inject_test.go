@@ -258,7 +258,7 @@ func TestInjectReadsFilesAndStandardInput(t *testing.T) {
 	if out, _, code = testbed.RunCommandWith(t, []string{"FINGERPOST_MODE=grpc"}, "inject", "-f", file); code != 0 || !strings.Contains(out, "GRPC_XDS_BOOTSTRAP_CONFIG") {
 		t.Errorf("exit %d\n%s", code, out)
 	}
-	if out, _, code = testbed.RunCommand(t, "inject", "--policies", "--image", "mine:1"); code != 0 || !strings.Contains(out, "mine:1") || !strings.Contains(out, "kind: ValidatingAdmissionPolicyBinding") {
+	if out, _, code = testbed.RunCommand(t, "inject", "--policies", "--envoy-image", "mine:1"); code != 0 || !strings.Contains(out, "mine:1") || !strings.Contains(out, "kind: ValidatingAdmissionPolicyBinding") {
 		t.Errorf("exit %d\n%.500s", code, out)
 	}
 }
@@ -295,7 +295,7 @@ func TestCheckWithoutAClusterChecksTheNode(t *testing.T) {
 	if r.Cluster != "" || last.About != "cluster" || last.State != preflight.Unknown || !strings.Contains(last.Means, "only the local machine") {
 		t.Errorf("%+v", r)
 	}
-	out, _, code = testbed.RunCommandWith(t, none, "check", "--node", "-o", "wide")
+	out, _, code = testbed.RunCommandWith(t, none, "check", "--local", "-o", "wide")
 	if code != 0 || !strings.Contains(out, "node: kernel") || strings.Contains(out, "cluster ") {
 		t.Errorf("exit %d\n%s", code, out)
 	}

@@ -47,7 +47,7 @@ func TestPodsOfOneOwnerWithDifferentImagesGetOnlyCallsThatTheyServe(t *testing.T
 		}
 		return nil
 	})
-	owner := testbed.CheckKeys(t, "owner", testbed.CheckList(t, "owners", testbed.QueryJSON(t, a, "owners"), 1)[0],
+	owner := testbed.CheckKeys(t, "owner", testbed.CheckList(t, "owners", testbed.QueryJSON(t, a, "diagnostics", "owners"), 1)[0],
 		"key", "namespace", "name", "workload", "knowledge", "origin", "services", "pods", "reason", "variants", "added", "dropped", "previous")
 	variant := testbed.CheckKeys(t, "variant", testbed.CheckList(t, "variants", owner["variants"], 1)[0], "images", "pods", "services")
 	if owner["knowledge"] != "known" || variant["images"] == "" {
@@ -88,14 +88,14 @@ func TestRecollectPrintsItsResult(t *testing.T) {
 	a := s.StartAgent(t, "--source", w.Write().Source()).WaitReady()
 
 	for _, name := range []string{"uid-web-1/1", "prod/web-1", "prod/web", "prod/ReplicaSet/web"} {
-		out := a.Run("recollect", name)
+		out := a.Run("diagnostics", "rediscover", name)
 		if !strings.Contains(out, "known") || !strings.Contains(out, "prod/web-1-a") || !strings.Contains(out, "shop.Web") {
 			t.Errorf("recollect %s says\n%s", name, out)
 		}
 	}
 	checkFails := func(name, why string) {
 		t.Helper()
-		_, errs, code := testbed.RunCommand(t, "recollect", name, "--admin-socket", s.AdminSocket)
+		_, errs, code := testbed.RunCommand(t, "diagnostics", "rediscover", name, "--admin-socket", s.AdminSocket)
 		if code != 1 || strings.Count(errs, "\n") != 1 || !strings.Contains(errs, why) {
 			t.Errorf("recollect %s: exit %d, %q; want 1 and %q", name, code, errs, why)
 		}
@@ -105,8 +105,8 @@ func TestRecollectPrintsItsResult(t *testing.T) {
 	checkFails("prod/quiet", "no port is marked as gRPC")
 	checkFails("prod/none", "revision prod/none not found")
 	checkFails("other/web", "revision other/web not found")
-	testbed.CheckRefused(t, 2, "NAMESPACE/NAME", nil, "recollect", "web")
-	testbed.CheckRefused(t, 2, "", nil, "recollect")
-	testbed.CheckRefused(t, 2, "--output", nil, "recollect", "prod/web", "-o", "xml")
-	testbed.CheckRefused(t, 1, "no agent at", nil, "recollect", "prod/web", "--admin-socket", s.AdminSocket+".none")
+	testbed.CheckRefused(t, 2, "NAMESPACE/NAME", nil, "diagnostics", "rediscover", "web")
+	testbed.CheckRefused(t, 2, "", nil, "diagnostics", "rediscover")
+	testbed.CheckRefused(t, 2, "--output", nil, "diagnostics", "rediscover", "prod/web", "-o", "xml")
+	testbed.CheckRefused(t, 1, "no agent at", nil, "diagnostics", "rediscover", "prod/web", "--admin-socket", s.AdminSocket+".none")
 }

@@ -33,7 +33,7 @@ func TestSupportBundleHasWhatTheAPIServerReaches(t *testing.T) {
 	s.SetReady(t, s.CreatePod(t, podtest.New(ns, "c-1", podtest.Container("controller"))), true, ip)
 
 	file := filepath.Join(t.TempDir(), "bundle.tar.gz")
-	out, errs, code := testbed.RunCommand(t, "support-bundle", "--kubeconfig", s.Kubeconfig, "-n", ns, "-f", file)
+	out, errs, code := testbed.RunCommand(t, "support-bundle", "--kubeconfig", s.Kubeconfig, "--agents-namespace", ns, "--output-file", file)
 	if code != 0 || !strings.Contains(out, file+": ") || !strings.Contains(errs, "1 of 1 pod") {
 		t.Errorf("exit %d, %s, %s", code, out, errs)
 	}

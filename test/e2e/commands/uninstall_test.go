@@ -45,7 +45,7 @@ func TestUninstallRemovesWhatAgentsLeave(t *testing.T) {
 	w.Serve("web-1-a", []string{"shop.Web"})
 	state := filepath.Join(t.TempDir(), "state")
 	uninstall := func(more ...string) (out, errs string, code int) {
-		return testbed.RunCommand(t, append([]string{"uninstall", "--ads-socket", s.ADSSocket, "--admin-socket", s.AdminSocket, "--state-dir", state,
+		return testbed.RunCommand(t, append([]string{"uninstall", "node", "--ads-socket", s.ADSSocket, "--admin-socket", s.AdminSocket, "--state-dir", state,
 			"--redirect-dir", filepath.Join(t.TempDir(), "none")}, more...)...)
 	}
 	start := func() *testbed.Agent {

@@ -251,7 +251,7 @@ func TestNothingStaysAfterAnInterruptionOrAKill(t *testing.T) {
 func TestNamespacesOfOthersAreLeftAlone(t *testing.T) {
 	c := newCluster(t)
 	foreign := c.Namespace(t)
-	testbed.CheckRefused(t, 1, "was not created by this test", nil, "test", "--kubeconfig", c.Kubeconfig, "-n", foreign)
+	testbed.CheckRefused(t, 1, "was not created by this test", nil, "test", "--kubeconfig", c.Kubeconfig, "--test-namespace", foreign)
 	if n, err := c.Client.CoreV1().Namespaces().Get(t.Context(), foreign, metav1.GetOptions{}); err != nil || n.DeletionTimestamp != nil {
 		t.Errorf("%v, %v", n, err)
 	}

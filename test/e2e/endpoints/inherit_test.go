@@ -265,7 +265,7 @@ func checkInherited(t *testing.T, a *testbed.Agent, service string, pods []repli
 	if want := fmt.Sprintf("%s on port %d, %s", service, pods[0].Port(), why); !strings.Contains(out, want) || !strings.Contains(out, " serves "+service) {
 		t.Errorf("explain pod says\n%s\nwithout %q", out, want)
 	}
-	if out := a.Run("owners"); !strings.Contains(out, service+" (inherited)") {
+	if out := a.Run("diagnostics", "owners"); !strings.Contains(out, service+" (inherited)") {
 		t.Errorf("owners says\n%s", out)
 	}
 }

@@ -36,7 +36,7 @@ func TestApplicationWithoutReflectionIsExplained(t *testing.T) {
 		{"explain service -o wide -n prod orders", "prod/orders is a Kubernetes Service with no known gRPC services; calls to it are routed to its 1 pod\n"},
 		{"explain service -o wide svc/orders -n prod", "prod/orders is a Kubernetes Service"},
 		{"explain service -o wide shop.Orders", "ReplicaSet/orders-1 might serve it: "},
-		{"owners -n prod -o wide deployment/orders", "Deployment/orders"},
+		{"diagnostics owners -n prod -o wide deployment/orders", "Deployment/orders"},
 		{"proxies -n prod deploy/web", "web-1-a"},
 		{"services -n prod", "no gRPC service found in namespace prod: servers without reflection are not listed"},
 		{"services", "no gRPC service found: servers without reflection"},

@@ -135,7 +135,7 @@ func checkClusterChecksFail(n *testbed.TLSNode, row, cause string) {
 		return cmd
 	})
 
-	out, errs, code := testbed.RunCommand(t, "check", "--kubeconfig", api.Kubeconfig, "--namespace", namespace, "-o", "json")
+	out, errs, code := testbed.RunCommand(t, "check", "--kubeconfig", api.Kubeconfig, "--agents-namespace", namespace, "-o", "json")
 	var r preflight.Report
 	must(t, json.Unmarshal([]byte(out), &r))
 	if code != 1 || !slices.ContainsFunc(r.Findings, func(f preflight.Finding) bool {

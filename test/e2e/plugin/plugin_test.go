@@ -170,7 +170,7 @@ func (p *plugin) testLists(t *testing.T) {
 		t.Errorf("services cart shows more:\n%s", out)
 	}
 	p.check(t, 1, []string{"gRPC service crat not found in namespace " + p.NS + "; did you mean Cart?"}, "services", "crat")
-	p.check(t, 0, []string{"cart-1"}, "owners", p.NS+"/cart", "-n", "default")
+	p.check(t, 0, []string{"cart-1"}, "diagnostics", "owners", p.NS+"/cart", "-n", "default")
 	if out := p.check(t, 0, nil, "__complete", "services", ""); !strings.HasPrefix(out, "shop.v1.Cart\nshop.v1.Web\n") {
 		t.Errorf("services completes to\n%s", out)
 	}

@@ -24,16 +24,16 @@ import (
 )
 
 func uninstallArgs(n *testbed.RedirectNode) []string {
-	return []string{"uninstall", "--ads-socket", n.ADSSocket, "--admin-socket", n.AdminSocket, "--state-dir", "", "--redirect-dir", n.PinDir}
+	return []string{"uninstall", "node", "--ads-socket", n.ADSSocket, "--admin-socket", n.AdminSocket, "--state-dir", "", "--redirect-dir", n.PinDir}
 }
 
-// uninstall runs "fingerpost uninstall" on the node.
+// uninstall runs "fingerpost uninstall node" on the node.
 func uninstall(n *testbed.RedirectNode) (stdout, stderr string, code int) {
 	n.T.Helper()
 	return testbed.RunCommand(n.T, uninstallArgs(n)...)
 }
 
-// uninstallUnshared runs "fingerpost uninstall" in the new namespaces that the flags of unshare select.
+// uninstallUnshared runs "fingerpost uninstall node" in the new namespaces that the flags of unshare select.
 func uninstallUnshared(n *testbed.RedirectNode, flags ...string) {
 	n.T.Helper()
 	args := slices.Concat(flags, []string{testbed.Program}, uninstallArgs(n))
@@ -42,7 +42,7 @@ func uninstallUnshared(n *testbed.RedirectNode, flags ...string) {
 	}
 }
 
-// "fingerpost uninstall" refuses to run while an agent does. After that it removes all pins and
+// "fingerpost uninstall node" refuses to run while an agent does. After that it removes all pins and
 // BPF programs. New connections are not redirected then, and open streams continue.
 func TestUninstallRemovesRedirection(t *testing.T) {
 	n, one, _ := redirectedShop(t)
@@ -157,7 +157,7 @@ func TestFallbackConnectionsReconnectAfterUninstall(t *testing.T) {
 	testbed.WaitAnsweredBy(t, conn, "shop.Users", kubeProxy)
 }
 
-// Each redirected destination has a number in the agent's BPF maps. "fingerpost uninstall"
+// Each redirected destination has a number in the agent's BPF maps. "fingerpost uninstall node"
 // removes the maps while a redirected connection is open, and the next agent assigns new
 // numbers. The open connection must not reach another destination. It is reset, and the
 // application reconnects.

@@ -127,7 +127,7 @@ func TestOneAgentWritesTheEventsOfARollout(t *testing.T) {
 		if i < 0 || !slices.Equal(owners[i].Added, []string{"shop.v1.New"}) || !slices.Equal(owners[i].Dropped, []string{"shop.v1.Old"}) || owners[i].Previous != before {
 			t.Errorf("owners: %+v", owners)
 		}
-		if table := a.Run("owners"); !strings.Contains(table, "+shop.v1.New, -shop.v1.Old") {
+		if table := a.Run("diagnostics", "owners"); !strings.Contains(table, "+shop.v1.New, -shop.v1.Old") {
 			t.Errorf("owners:\n%s", table)
 		}
 		a.WaitLoggedOnce("new revision serves different gRPC services")

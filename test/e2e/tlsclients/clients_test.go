@@ -202,7 +202,7 @@ func TestClientsReconnectWhileTheControllerIsAway(t *testing.T) {
 	stop()
 
 	a.Stop()
-	if out, errs, code := testbed.RunCommand(t, "uninstall", "--ads-socket", n.ADSSocket, "--admin-socket", n.AdminSocket, "--state-dir", n.stateDir, "--redirect-dir", filepath.Join(t.TempDir(), "none")); code != 0 {
+	if out, errs, code := testbed.RunCommand(t, "uninstall", "node", "--ads-socket", n.ADSSocket, "--admin-socket", n.AdminSocket, "--state-dir", n.stateDir, "--redirect-dir", filepath.Join(t.TempDir(), "none")); code != 0 {
 		t.Errorf("uninstall: exit %d, %s%s", code, out, errs)
 	}
 	if _, err := os.Stat(n.stateDir); !errors.Is(err, os.ErrNotExist) {

@@ -1,5 +1,5 @@
-// Package cli contains helpers shared by the fingerpost commands: cluster flags, environment variables, deprecated
-// spellings, usage errors and output formatting.
+// Package cli contains helpers shared by the fingerpost commands: cluster flags, environment variables, usage
+// errors and output formatting.
 package cli
 
 import (

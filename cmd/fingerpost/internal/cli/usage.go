@@ -119,22 +119,27 @@ func CheckArgs(cmd *cobra.Command) {
 	}
 }
 
-// SuggestCommand returns "; did you mean COMMAND?" for a misspelled subcommand of parent, or "". If the closest match is
-// deprecated, it suggests the replacement.
+// SuggestCommand returns "; did you mean COMMAND?" for a misspelled subcommand of parent, or "". If no subcommand is
+// similar, it looks for the exact name one level further down.
 func SuggestCommand(parent *cobra.Command, name string) string {
 	var names []string
-	replacements := map[string]string{}
 	for _, sub := range parent.Commands() {
-		replacements[sub.Name()] = Replacement(sub)
 		isOpposite := sub.Name() == "un"+name
-		if !isOpposite && (sub.IsAvailableCommand() || Replacement(sub) != "") {
+		if !isOpposite && sub.IsAvailableCommand() {
 			names = append(names, sub.Name())
 		}
 	}
-	if replacement := replacements[suggest.Closest(name, names)]; replacement != "" {
-		return "; did you mean " + replacement + "?"
+	if suggestion := suggest.DidYouMean(name, names); suggestion != "" {
+		return suggestion
 	}
-	return suggest.DidYouMean(name, names)
+	for _, sub := range parent.Commands() {
+		for _, below := range sub.Commands() {
+			if below.IsAvailableCommand() && below.Name() == name {
+				return "; did you mean " + sub.Name() + " " + name + "?"
+			}
+		}
+	}
+	return ""
 }
 
 // Complete registers fixed shell completions for a flag.

@@ -165,12 +165,9 @@ func (c *Client) explain(ctx context.Context, err error, a agents.Agent, stderr 
 		return fmt.Errorf("%w: %w", ErrForbidden, errors.Unwrap(err))
 	case a.Ending:
 		return fmt.Errorf("pod %s is being replaced", a.Pod)
-	case exit.Code == ExitNoAgent, exit.Code == 1 && strings.Contains(stderr, "no agent at "): // v0.2.0 exits with 1
+	case exit.Code == ExitNoAgent:
 		return fmt.Errorf("pod %s is starting or being replaced; see %s",
 			a.Pod, shell.Command("kubectl -n %s get pod %s", c.namespace, a.Pod))
-	case hasExited && strings.Contains(stderr, "unknown command"): // older releases lack RequestCommand
-		return fmt.Errorf("the agent runs an older release that does not support cluster queries; "+
-			"upgrade it, or use %s", shell.Command("kubectl -n %s exec %s -- %s", c.namespace, a.Pod, program))
 	case !hasExited && c.isStopped(ctx, a):
 		return fmt.Errorf("the agent's container is not running; see %s",
 			shell.Command("kubectl -n %s logs %s --previous", c.namespace, a.Pod))

@@ -16,7 +16,7 @@ import (
 
 func TestAgentWhosePodIsReplacedIsNamedAsSuch(t *testing.T) {
 	const (
-		legacy   = "fingerpost: no agent at /run/fingerpost-admin/admin.sock: there is no such socket"
+		noAgent  = "fingerpost: no agent at /run/fingerpost-admin/admin.sock: there is no such socket"
 		starting = "pod fingerpost-a is starting or being replaced; see kubectl -n fingerpost get pod fingerpost-a"
 	)
 	c := &Client{namespace: "fingerpost"}
@@ -27,9 +27,8 @@ func TestAgentWhosePodIsReplacedIsNamedAsSuch(t *testing.T) {
 		stderr string
 		want   string
 	}{
-		{"pod is terminating", true, 1, legacy, "pod fingerpost-a is being replaced"},
+		{"pod is terminating", true, 1, noAgent, "pod fingerpost-a is being replaced"},
 		{"exit code with any text", false, ExitNoAgent, "fingerpost: reworded", starting},
-		{"text of an older agent", false, 1, legacy, starting},
 		{"other failure", false, 1, "fingerpost: permission denied", "permission denied"},
 	} {
 		err := exec.CodeExitError{Err: errors.New("command terminated"), Code: test.code}

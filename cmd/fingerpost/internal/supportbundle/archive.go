@@ -10,8 +10,9 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"text/tabwriter"
 	"time"
+
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 )
 
 const (
@@ -108,18 +109,18 @@ func (a *archive) indexLocked(head string) []byte {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "%s\nwritten %s\n%d suspected keys or tokens were replaced with %s\n\n",
 		head, a.now.UTC().Format(time.RFC3339), a.redacted, redacted)
-	w := tabwriter.NewWriter(&b, 0, 8, 2, ' ', 0)
-	fmt.Fprintln(w, "FILE\tBYTES\tNOTE")
+	table := cli.NewTable(&b)
+	table.Row("FILE", "BYTES", "NOTE")
 	for _, f := range a.files {
-		fmt.Fprintf(w, "%s\t%d\t%s\n", f.name, f.bytes, f.note)
+		table.Row(f.name, f.bytes, f.note)
 	}
-	_ = w.Flush() // cannot fail for a bytes.Buffer
 	if len(a.missing) > 0 {
-		fmt.Fprintln(w, "\nMISSING\tREASON")
+		table.Row("") // ends column alignment
+		table.Row("MISSING", "REASON")
 		for _, f := range a.missing {
-			fmt.Fprintf(w, "%s\t%s\n", f.name, f.note)
+			table.Row(f.name, f.note)
 		}
-		_ = w.Flush()
 	}
+	_ = table.Flush() // cannot fail for a bytes.Buffer
 	return b.Bytes()
 }

@@ -28,7 +28,7 @@ const searchInterval = 10 * time.Second
 func WaitForDependents(ctx context.Context, api *kubeclient.Client, agents, ownPod string, out io.Writer) error {
 	var reported string
 	return wait.PollUntilContextCancel(ctx, searchInterval, true, func(ctx context.Context) (bool, error) {
-		names, err := Dependents(ctx, api, agents)
+		names, err := findDependents(ctx, api, agents)
 		if err != nil || len(names) == 0 {
 			return true, err
 		}
@@ -67,9 +67,9 @@ func writeBlockedEvent(ctx context.Context, api *kubeclient.Client, namespace, p
 	}, nil)
 }
 
-// Dependents returns the sorted names of the workloads whose pods are clients of the agents in a namespace. It needs only
-// the permission to list pods.
-func Dependents(ctx context.Context, api *kubeclient.Client, agents string) ([]string, error) {
+// findDependents returns the sorted names of the workloads whose pods are clients of the agents in a namespace. It needs
+// only the permission to list pods.
+func findDependents(ctx context.Context, api *kubeclient.Client, agents string) ([]string, error) {
 	names := map[string]bool{}
 	err := kubeclient.Each(ctx, api, "/api/v1/pods", "", func(p *corev1.Pod) {
 		if dependents.Is(p, agents) {

@@ -49,25 +49,16 @@ func agentContainer(pod *corev1.PodSpec) corev1.Container {
 	return pod.Containers[max(0, i)]
 }
 
-// cleanupPod derives, from the agents' pod spec, a pod that runs "fingerpost uninstall" on its node. The image may be
-// of an older release, so the pod uses the command without a subcommand, and passes options as environment variables
-// because v0.1.0 would reject the flags. It also keeps the agents' host mounts, which v0.1.0 needs to reach the node.
+// cleanupPod derives, from the agents' pod spec, a pod that runs "fingerpost uninstall node" on its node.
 func cleanupPod(agent *corev1.PodSpec, image string) *corev1.PodSpec {
 	const hostProc = "/host/proc"
-	from := agentContainer(agent)
-	isHostPath := func(name string) bool {
-		return slices.ContainsFunc(agent.Volumes, func(v corev1.Volume) bool { return v.Name == name && v.HostPath != nil })
-	}
 	const processes = "host-processes"
+	from := agentContainer(agent)
 	c := corev1.Container{
 		Name:            component,
 		Image:           cmp.Or(image, from.Image),
 		ImagePullPolicy: from.ImagePullPolicy,
-		Args:            []string{"uninstall"},
-		Env: []corev1.EnvVar{
-			{Name: "FINGERPOST_HOST_PROC", Value: hostProc},
-			{Name: "FINGERPOST_REPORT", Value: corev1.TerminationMessagePathDefault},
-		},
+		Args:            []string{"uninstall", "node", "--host-proc=" + hostProc, "--report=" + corev1.TerminationMessagePathDefault},
 		Resources: corev1.ResourceRequirements{Requests: corev1.ResourceList{
 			corev1.ResourceCPU: resource.MustParse("10m"), corev1.ResourceMemory: resource.MustParse("32Mi"),
 		}},
@@ -75,12 +66,7 @@ func cleanupPod(agent *corev1.PodSpec, image string) *corev1.PodSpec {
 		TerminationMessagePolicy: corev1.TerminationMessageFallbackToLogsOnError,
 		VolumeMounts:             []corev1.VolumeMount{{Name: processes, MountPath: hostProc, ReadOnly: true}},
 	}
-	for _, m := range from.VolumeMounts {
-		if isHostPath(m.Name) {
-			c.VolumeMounts = append(c.VolumeMounts, m)
-		}
-	}
-	spec := &corev1.PodSpec{
+	return &corev1.PodSpec{
 		ServiceAccountName:            account,
 		AutomountServiceAccountToken:  new(false),
 		EnableServiceLinks:            new(false),
@@ -95,12 +81,6 @@ func cleanupPod(agent *corev1.PodSpec, image string) *corev1.PodSpec {
 			HostPath: &corev1.HostPathVolumeSource{Path: "/proc", Type: new(corev1.HostPathDirectory)},
 		}}},
 	}
-	for _, v := range agent.Volumes {
-		if slices.ContainsFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool { return m.Name == v.Name }) {
-			spec.Volumes = append(spec.Volumes, v)
-		}
-	}
-	return spec
 }
 
 // hasAgents reports whether agents can run on a node.
@@ -237,7 +217,7 @@ func describeReport(p *corev1.Pod) (r NodeReport, text string) {
 		}
 	}
 	if err := json.Unmarshal([]byte(message), &r); err != nil {
-		return r, "clean, except for empty directories, which older releases do not remove"
+		return r, "clean, but the cleanup pod wrote no report"
 	}
 	text = "clean, " + format.Plural(r.Removed, "path") + " removed"
 	if r.Mounted > 0 {

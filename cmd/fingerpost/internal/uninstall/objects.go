@@ -29,8 +29,8 @@ type kind struct {
 	version, older        string // older is an optional fallback for API servers that lack version
 	clusterWide           bool
 	selector              string // overrides the default selector
-	// names lists objects that belong to Fingerpost even without the label, because agents, the controller or v0.1.0
-	// created them.
+	// names lists objects that belong to Fingerpost even without the label, such as those that agents or the
+	// controller create.
 	names []string
 	// everywhere makes names apply in all namespaces, not only in the agents' namespace.
 	everywhere bool

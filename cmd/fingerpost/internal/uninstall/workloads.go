@@ -8,11 +8,11 @@ import (
 	"net/http"
 	"slices"
 	"strings"
-	"text/tabwriter"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/daemonset/injection"
 	"github.com/fingerpost/fingerpost/internal/cluster/dependents"
 	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
@@ -256,8 +256,8 @@ func (w *workloads) printSidecars(out io.Writer) {
 	}
 	all := slices.SortedFunc(maps.Keys(w.injected), nodecache.Workload.Compare)
 	sidecars, proxyless := 0, 0
-	table := tabwriter.NewWriter(out, 0, 8, 2, ' ', 0)
-	fmt.Fprintln(table, "  NAMESPACE\tWORKLOAD\tPODS\tCLIENT")
+	table := cli.NewTable(out)
+	table.Row("  NAMESPACE", "WORKLOAD", "PODS", "CLIENT")
 	for _, id := range all {
 		of, has := w.injected[id], "sidecar"
 		if of.proxyless {
@@ -266,7 +266,7 @@ func (w *workloads) printSidecars(out io.Writer) {
 		} else {
 			sidecars += len(of.names)
 		}
-		fmt.Fprintf(table, "  %s\t%s\t%d\t%s\n", id.Namespace, strings.ToLower(id.String()), len(of.names), has)
+		table.Row("  "+id.Namespace, strings.ToLower(id.String()), len(of.names), has)
 	}
 	_ = table.Flush() // write errors are ignored, like those of other progress output
 	if sidecars > 0 {

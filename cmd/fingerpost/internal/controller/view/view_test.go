@@ -154,7 +154,7 @@ func testCommands(t *testing.T, w *world) {
 	_, kubeconfig := w.config("dev")
 	for _, row := range []struct{ args, want string }{
 		{"services -n shop", "shop.v1.Cart"},
-		{"owners -n shop", "web-1"},
+		{"diagnostics owners -n shop", "web-1"},
 		{"proxies -n shop", "web-1-a"},
 		{"explain call -o wide --from shop/web-1-a /shop.v1.Cart/Get", "shop/web-1-a calling /shop.v1.Cart/Get: OK: routed to 1 endpoint"},
 		{"explain call -o wide --from shop/web-1-a /bank.v1.Pay/Get", "shop/web-1-a calling /bank.v1.Pay/Get: OK: the destination is in another namespace that you cannot access"},
