@@ -22,7 +22,7 @@ import (
 	"github.com/fingerpost/fingerpost/tools"
 )
 
-// These tests imitate Flux and Argo CD. Their control is the chart of v0.5.0, which has each fault with the real tool.
+// These tests imitate Flux and Argo CD.
 
 // guideValues returns a file with the values of the GitOps guide's HelmRelease or Application, and an image tag.
 func (c *cluster) guideValues(t *testing.T, kind, tag string) string {
@@ -38,21 +38,17 @@ func (c *cluster) guideValues(t *testing.T, kind, tag string) string {
 
 func TestLifeWithFlux(t *testing.T) {
 	t.Parallel()
-	released := releasetest.Source(t, tools.FifthRelease, "daemonset/chart")
-	k := newHookKubelet(t, startCluster(t, "1.37"), tools.FifthRelease)
+	released := releasetest.Source(t, tools.LatestRelease, "daemonset/chart")
+	k := newHookKubelet(t, startCluster(t, "1.37"))
 	k.helm = "helm-sdk"
 	apply := func(chart, tag string) string {
 		return "apply fingerpost " + chart + " " + k.guideValues(t, "HelmRelease", tag)
 	}
 	const remove = "delete fingerpost"
 
-	t.Log("an upgrade with the control's chart crashes")
+	t.Log("an upgrade, a wrong tag and its correction")
 	k.accepted(t, apply(released, "released"))
 	k.setAgentsReady(t)
-	k.refused(t, apply(released, "kind"), "panic: runtime error: invalid memory address")
-	k.run(t, "kubectl delete secret -n fingerpost -l owner=helm,status=pending-upgrade") // Flux unlocks the release
-
-	t.Log("an upgrade, a wrong tag and its correction")
 	k.accepted(t, apply("chart", "kind"))
 	k.setAgentsReady(t)
 	k.refused(t, apply("chart", "typo"), "pre-upgrade hooks failed")
@@ -72,8 +68,8 @@ func TestLifeWithFlux(t *testing.T) {
 
 func TestLifeWithArgoCD(t *testing.T) {
 	t.Parallel()
-	released := releasetest.Source(t, tools.FifthRelease, "daemonset/chart")
-	k := newHookKubelet(t, startCluster(t, "1.37"), tools.FifthRelease)
+	released := releasetest.Source(t, tools.LatestRelease, "daemonset/chart")
+	k := newHookKubelet(t, startCluster(t, "1.37"))
 	k.run(t, "kubectl create namespace "+agents)
 	render := func(chart, tag, flags string) application {
 		values := k.guideValues(t, "Application", tag)
@@ -90,7 +86,6 @@ func TestLifeWithArgoCD(t *testing.T) {
 	t.Log("deletion after a failed first sync")
 	mustFail(render("chart", "typo", "").sync(t), "hook failed")
 	k.checkShows(t, "image fingerpost:typo does not start")
-	mustFail(render(released, "typo", "").runHooks(t, "pre-delete"), `serviceaccounts "fingerpost" not found`)
 	must(t, render("chart", "typo", "").runHooks(t, "pre-delete"))
 
 	t.Log("an upgrade, a wrong tag and its correction")
@@ -115,7 +110,6 @@ func TestLifeWithArgoCD(t *testing.T) {
 		"--timeout=1s", "--kubeconfig", k.Kubeconfig).CombinedOutput()
 	t.Logf("%v\n%s", err, out) // without Kubernetes' controllers, some deletions never finish
 	mustContain(t, string(out), []string{"Remove the Argo CD Application fingerpost first"})
-	mustFail(render(released, "released", "").runHooks(t, "pre-delete"), "hook cannot start")
 	must(t, render("chart", "next", "").runHooks(t, "pre-delete"))
 }
 

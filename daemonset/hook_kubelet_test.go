@@ -21,6 +21,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/fingerpost/fingerpost/test/harness"
+	"github.com/fingerpost/fingerpost/tools"
 )
 
 // hookKubelet runs the containers of hooks as processes, with the permissions of their pods.
@@ -33,12 +34,12 @@ type hookKubelet struct {
 	logs   sync.Map // of the last pod, by container name
 }
 
-// newHookKubelet returns a kubelet whose image fingerpost:released has the release with the given commit.
-func newHookKubelet(t *testing.T, c *cluster, release string) *hookKubelet {
+// newHookKubelet returns a kubelet whose image fingerpost:released has the latest release.
+func newHookKubelet(t *testing.T, c *cluster) *hookKubelet {
 	k := &hookKubelet{cluster: c, programs: map[string]string{
 		"fingerpost:kind":     harness.Fingerpost(t),
 		"fingerpost:next":     harness.Fingerpost(t),
-		"fingerpost:released": harness.Release(t, release),
+		"fingerpost:released": harness.Release(t, tools.LatestRelease),
 	}}
 	c.ServeKubelet(t, "node", k.serveLog)
 	return k

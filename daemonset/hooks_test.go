@@ -21,7 +21,6 @@ import (
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
-	"github.com/fingerpost/fingerpost/tools"
 )
 
 // Arguments for [hookKubelet.tryHelm].
@@ -35,7 +34,7 @@ const (
 
 // checkHooks runs Helm with hooks. latest is the chart of the latest release.
 func checkHooks(t *testing.T, c *cluster, latest string) {
-	k := newHookKubelet(t, c, tools.LatestRelease)
+	k := newHookKubelet(t, c)
 	c.run(t, "kubectl delete pods -A -l fingerpost.dev/inject=envoy --wait=false")
 	for _, k.helm = range []string{"helm3", "helm"} {
 		t.Run(k.helm, func(t *testing.T) {

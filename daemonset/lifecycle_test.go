@@ -30,20 +30,17 @@ const (
 
 // The steps of each version share an API server, and each leaves it without a release.
 func TestReleaseLifecycle(t *testing.T) {
-	previous := releasetest.Source(t, tools.SecondRelease, "daemonset/chart")
-	fourth := releasetest.Source(t, tools.FourthRelease, "daemonset/chart")
 	latest := releasetest.Source(t, tools.LatestRelease, "daemonset/chart")
 	for version, hasMutatingPolicy := range map[string]bool{"1.34": false, "1.37": true} {
 		t.Run(version, func(t *testing.T) {
 			t.Parallel()
 			c := startCluster(t, version)
 			t.Run("first installation", func(t *testing.T) { checkFirstInstallation(t, c, hasMutatingPolicy) })
-			t.Run("v0.2.0 without the controller", func(t *testing.T) {
-				checkUpgradeWithoutController(t, c, previous, hasMutatingPolicy)
+			t.Run("without the controller", func(t *testing.T) {
+				checkUpgradeWithoutController(t, c, latest, hasMutatingPolicy)
 			})
-			t.Run("v0.2.0 with the controller", func(t *testing.T) { checkUpgradeWithController(t, c, previous) })
-			t.Run("v0.4.0", func(t *testing.T) { checkUpgradeFromRelease(t, c, fourth, false) })
-			t.Run("latest release", func(t *testing.T) { checkUpgradeFromRelease(t, c, latest, true) })
+			t.Run("with the controller", func(t *testing.T) { checkUpgradeWithController(t, c, latest) })
+			t.Run("all values", func(t *testing.T) { checkUpgradeFromRelease(t, c, latest) })
 			if hasMutatingPolicy {
 				t.Run("hooks", func(t *testing.T) { checkHooks(t, c, latest) })
 			} else {
@@ -54,13 +51,13 @@ func TestReleaseLifecycle(t *testing.T) {
 }
 
 // checkUpgradeFromRelease upgrades with every value that the release's values.yaml sets, and rolls back. Neither step
-// changes whether detected ports are balanced, which a first installation enables in v0.5.0 or later.
-func checkUpgradeFromRelease(t *testing.T, c *cluster, chart string, balancesDetectedPorts bool) {
+// changes whether detected ports are balanced, which a first installation enables.
+func checkUpgradeFromRelease(t *testing.T, c *cluster, chart string) {
 	values := " -f " + filepath.Join(chart, "values.yaml") + " --set controller.enabled=true"
 	for _, line := range []string{upgrade + chart + values, upgrade + "chart --reuse-values" + values, rollback + "1"} {
 		c.run(t, line)
 		c.checkControllerService(t)
-		c.checkBalancesDetectedPorts(t, balancesDetectedPorts)
+		c.checkBalancesDetectedPorts(t, true)
 	}
 	c.run(t, uninstall)
 }
@@ -88,20 +85,8 @@ func checkFirstInstallation(t *testing.T, c *cluster, hasMutatingPolicy bool) {
 }
 
 func checkUpgradeWithoutController(t *testing.T, c *cluster, previous string, hasMutatingPolicy bool) {
-	c.run(t, upgrade+previous)
-	// --reuse-values ignores the defaults of the new chart.
-	const preview = " --dry-run=server --hide-notes -o json"
-	manifest := func(flags string) string {
-		var release struct{ Manifest string }
-		must(t, json.Unmarshal([]byte(c.run(t, upgrade+"chart "+flags+preview)), &release))
-		return release.Manifest
-	}
-	const all = "--set controller.enabled=true "
-	if got, want := manifest(all+"--reuse-values"), manifest(all); got != want || got == "" {
-		t.Errorf("--reuse-values renders\n%s\nwant\n%s", got, want)
-	}
-
-	c.run(t, upgrade+"chart")
+	c.run(t, upgrade+previous+" --set controller.enabled=false,redirect.balanceDetectedPorts=false")
+	c.run(t, upgrade+"chart") // with the defaults of both values
 	if c.hasController(t, agents) {
 		t.Error("the upgrade enabled the controller")
 	}
@@ -117,7 +102,7 @@ func checkUpgradeWithoutController(t *testing.T, c *cluster, previous string, ha
 }
 
 func checkUpgradeWithController(t *testing.T, c *cluster, previous string) {
-	values := " -f " + filepath.Join(previous, "values.yaml") // has controller.enabled: false
+	values := " -f " + filepath.Join(previous, "values.yaml") + " --set controller.enabled=false"
 	c.run(t, upgrade+previous+values)
 	c.run(t, upgrade+previous+values+" --set controller.enabled=true")
 	const withoutController, withController = "1", "2"
@@ -145,10 +130,8 @@ spec: {targetRefs: [{kind: Namespace}]}
 		}
 	}
 
-	t.Log("an upgrade that disables the controller keeps the CRD, to which v0.2.0 gave no resource policy")
+	t.Log("an upgrade that disables the controller keeps the CRD")
 	step(upgrade+"chart"+values, false)
-	// The rollback guard asks for this if no new controller has run.
-	c.run(t, "kubectl annotate crd "+authz.CRDName+" "+authz.PortsAnnotation+"=none")
 	step(rollback+withController, true)
 
 	t.Log("an upgrade that omits controller.enabled keeps the controller")

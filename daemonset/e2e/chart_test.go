@@ -41,24 +41,6 @@ func applyChart(t testing.TB, chart string, args ...string) {
 		"--server-side=false", "--timeout", waitTimeout.String()}, args...)...)
 }
 
-// applyFirstRelease installs v0.1.0 agents from that release's manifests.
-func applyFirstRelease(t testing.TB, manifests string) {
-	t.Helper()
-	kubectl(t, "apply", "-k", manifests)
-	agentsReady(t)
-}
-
-// firstRelease loads the v0.1.0 image into the nodes and returns a kustomization that installs it.
-func firstRelease(t testing.TB) string {
-	t.Helper()
-	dir := loadRelease(t, harness.FirstRelease, "first")
-	overlay := "resources: [daemonset/overlays/kind]\nimages: [{name: fingerpost, newTag: first}]\n"
-	if err := os.WriteFile(filepath.Join(dir, "kustomization.yaml"), []byte(overlay), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return dir
-}
-
 // loadRelease loads a release's image into the nodes as fingerpost:TAG, and returns a directory that contains the
 // release's daemonset directory.
 func loadRelease(t testing.TB, commit, tag string) string {

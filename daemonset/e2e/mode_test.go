@@ -13,21 +13,18 @@ import (
 )
 
 // isDefaultMode reports whether the agents have the chart's defaults. Callers then dial Services, and are redirected to
-// their sidecars. With MODE or RELEASE, they dial their sidecars.
-func isDefaultMode() bool { return os.Getenv("MODE") == "" && os.Getenv("RELEASE") == "" }
+// their sidecars. With MODE, they dial their sidecars.
+func isDefaultMode() bool { return os.Getenv("MODE") == "" }
 
-// installAgents installs the agents that MODE and RELEASE select. It is idempotent.
+// installAgents installs the agents that MODE selects. It is idempotent.
 func installAgents(t *testing.T) {
 	t.Helper()
-	switch {
-	case isDefaultMode():
+	if isDefaultMode() {
 		installChart(t)
-	case os.Getenv("RELEASE") == "first":
-		applyFirstRelease(t, firstRelease(t))
-	default:
-		kubectl(t, "apply", "-k", overlay())
-		agentsReady(t)
+		return
 	}
+	kubectl(t, "apply", "-k", overlay())
+	agentsReady(t)
 }
 
 // overlay returns the kustomization for MODE, or the overlay for kind.
@@ -52,9 +49,6 @@ type proxy struct {
 // checkProxies returns an error for a sidecar of a caller that its agent has not authenticated or redirected as MODE
 // requires.
 func checkProxies(t testing.TB) error {
-	if os.Getenv("RELEASE") != "" {
-		return nil
-	}
 	ready := nodes(t)
 	for _, p := range pods(t, shop, callers) {
 		// Only the callers of callers.yaml are known to dial as the mode says.

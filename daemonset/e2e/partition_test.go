@@ -14,7 +14,7 @@ import (
 )
 
 // In these scenarios, agents could mistake healthy nodes for unreachable ones. Each test fails if a call fails that
-// would succeed with v0.1.0 agents, which do not monitor nodes. RELEASE=first runs the scenarios with v0.1.0.
+// would succeed if agents did not monitor nodes.
 
 // cutBetween drops all packets between a node and the other nodes, and their pods. The host still reaches the node.
 func cutBetween(t *testing.T, node string) fault {

@@ -17,7 +17,7 @@ import (
 // sidecar, also during rollouts and restarts of the agents. Calls also work after redirection is removed.
 func TestRedirectedCallsReachThePodsThatWereDialled(t *testing.T) {
 	if !isDefaultMode() {
-		t.Skip("callers dial Services only without MODE and RELEASE")
+		t.Skip("callers dial Services only without MODE")
 	}
 	install(t)
 	if err := apply(t, read(t, "canary.yaml")); err != nil {

@@ -2,12 +2,11 @@
 # Creates a kind cluster, loads the images, runs the cluster tests and deletes the cluster.
 #
 #	run.sh          all tests (make test-kind)
-#	run.sh smoke    only TestSmoke and its images (make test-kind-smoke); ignores GROUP, MODE, RELEASE and ONLY
+#	run.sh smoke    only TestSmoke and its images (make test-kind-smoke); ignores GROUP, MODE and ONLY
 #
-#  GROUP          a group of tests in groups.txt. It cannot be combined with MODE, RELEASE or ONLY.
+#  GROUP          a group of tests in groups.txt. It cannot be combined with MODE or ONLY.
 #  MODE           a directory under modes/ with which to install the agents, instead of the default chart. Unless ONLY
 #                 is set, only the drain, rollout, agent replacement and uninstall scenarios run.
-#  RELEASE=first  runs those scenarios with v0.1.0 agents, for comparison.
 #  KEEP=1         keeps the cluster for another run or for debugging. Delete it with kind/cluster.sh down.
 #  ONLY           a go test -run pattern.
 #  STOCK_ENVOY=1  pulls the upstream Envoy image instead of building one. Requires KIND_NODE_IMAGE.
@@ -24,7 +23,7 @@ suite=${*:-all}
 case $suite in
 all) timeout=4h ;;
 smoke)
-	unset GROUP MODE RELEASE
+	unset GROUP MODE
 	ONLY='^TestSmoke$' timeout=20m
 	;;
 *)
@@ -40,8 +39,8 @@ if [ -n "${GROUP:-}" ]; then
 		echo "invalid GROUP=$GROUP: must be one of $names" >&2
 		exit 2
 	fi
-	if [ -n "${MODE:-}${RELEASE:-}${ONLY:-}" ]; then
-		echo "GROUP cannot be combined with MODE, RELEASE or ONLY: unset them, or select tests with ONLY instead" >&2
+	if [ -n "${MODE:-}${ONLY:-}" ]; then
+		echo "GROUP cannot be combined with MODE or ONLY: unset them, or select tests with ONLY instead" >&2
 		exit 2
 	fi
 	ONLY="^($tests)\$"

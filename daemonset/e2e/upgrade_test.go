@@ -22,7 +22,7 @@ import (
 var tlsModes = []string{mtls.Disabled, mtls.Permissive, mtls.Strict}
 
 // Sidecars of the latest release and new ones call each other in every TLS mode, by gRPC and through TCP tunnels, while
-// the chart is upgraded and rolled back. The tests in test/e2e cover the sidecars of earlier releases.
+// the chart is upgraded and rolled back.
 func TestUpgradeFromTheLatestReleaseAndRollback(t *testing.T) {
 	t.Run("in place", func(t *testing.T) {
 		u := installLatestRelease(t, "")
@@ -62,8 +62,6 @@ func TestUpgradeFromTheLatestReleaseAndRollback(t *testing.T) {
 type upgrade struct {
 	t      *testing.T
 	values string // they end with the key of the image's tag
-	// newPodsMayReconnect is set once agents have replaced the listeners of new sidecars.
-	newPodsMayReconnect bool
 }
 
 // installLatestRelease installs that release's chart with additional values, and starts the generation "old".
@@ -93,7 +91,6 @@ func (u *upgrade) upgrade(tag string) {
 }
 
 func (u *upgrade) rollBack() {
-	u.newPodsMayReconnect = true
 	u.step("rollback", func() {
 		helm(u.t, "rollback", "fingerpost", "1", "--server-side=false")
 		u.waitRolledOut()
@@ -110,9 +107,8 @@ func (u *upgrade) step(name string, change func()) {
 	r.CountUnansweredStreams()
 	t.Logf("%s: %d calls, %d failed, %d streams cut, slowest %v, took %.0f s",
 		name, r.Calls, len(r.Failed), len(r.Cut), r.Slowest, time.Since(r.Start).Seconds())
-	cut := slices.DeleteFunc(r.Cut, func(l traffic.Line) bool { return u.newPodsMayReconnect && strings.Contains(l.Pod, "-new-") })
-	if len(r.Failed)+len(cut) > 0 {
-		t.Errorf("%s: failed calls: %v\n%s", name, r.FailedByCaller(), traffic.Summary(slices.Concat(r.Failed, cut), r.Start))
+	if len(r.Failed)+len(r.Cut) > 0 {
+		t.Errorf("%s: failed calls: %v\n%s", name, r.FailedByCaller(), traffic.Summary(slices.Concat(r.Failed, r.Cut), r.Start))
 	}
 }
 

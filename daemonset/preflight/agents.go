@@ -78,7 +78,6 @@ func Agents(ctx context.Context, r *Report, client agents.Client) {
 		r.addProblem(aboutAgents, diagnosis.AgentUnreachable.Raise("failed to query %s: %s", describeNodes(unreachable[text]), text))
 	}
 	r.addStatuses(responded)
-	r.addRolloutTargets(ctx, client)
 	r.addUnmatchedMethods(ctx, client, list)
 }
 

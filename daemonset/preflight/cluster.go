@@ -89,7 +89,6 @@ func Cluster(ctx context.Context, r *Report, config *rest.Config, namespace stri
 	c.checkAPIService(ctx)
 	c.checkBroadRules(ctx)
 	c.checkPolicyTargets(ctx)
-	c.checkTunnels(ctx)
 	c.checkNamespaces(ctx)
 	c.checkSettings(ctx)
 	c.checkTargetPorts(ctx)

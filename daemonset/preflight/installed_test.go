@@ -33,7 +33,7 @@ func (s statuses) Get(_ context.Context, a agents.Agent, path string, _ url.Valu
 }
 
 func TestAgentsReportDisabledAndFailedComponents(t *testing.T) {
-	on := map[string]any{"version": "v0.2.0", "parts": map[string]string{"redirect": "on"}}
+	on := map[string]any{"version": "v1.1.0", "parts": map[string]string{"redirect": "on"}}
 	r := &preflight.Report{}
 	preflight.Agents(t.Context(), r, statuses{"n1": on, "n2": on})
 	checkFinding(t, r, "redirection", preflight.Good, "on: 2 nodes (n1, n2)")
@@ -43,9 +43,9 @@ func TestAgentsReportDisabledAndFailedComponents(t *testing.T) {
 	r = &preflight.Report{}
 	preflight.Agents(t.Context(), r, statuses{
 		"n1": on,
-		"n2": {"version": "v0.1.0", "parts": map[string]string{"redirect": "off: no-bpffs: not mounted"}, "source": map[string]any{"synced": true, "error": "no route to host"}},
+		"n2": {"version": "v1.0.0", "parts": map[string]string{"redirect": "off: no-bpffs: not mounted"}, "source": map[string]any{"synced": true, "error": "no route to host"}},
 	})
-	checkFinding(t, r, "versions of the agents", preflight.Note, "v0.1.0, v0.2.0")
+	checkFinding(t, r, "versions of the agents", preflight.Note, "v1.0.0, v1.1.0")
 	checkFinding(t, r, "state of the agents", preflight.Missing, "n2: ", "no route to host")
 	if !slices.ContainsFunc(r.Findings, func(f preflight.Finding) bool {
 		return f.About == "redirection" && f.State == preflight.Missing && f.Found == "n2: redirection does not work: no-bpffs: not mounted"

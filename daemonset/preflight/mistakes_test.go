@@ -87,12 +87,6 @@ func TestPolicyTargetsThatProtectNothingAreReported(t *testing.T) {
   {kind: Rollout, name: cart}, {kind: StatefulSet, name: idle}, {kind: Deployment, name: crat}]}}`, authz.APIVersion, authz.Kind, ns)
 	r := check(t, s.Config, ns)
 	checkFound(t, r, "policy targets", "AuthorizationPolicy "+ns+"/p: no workload matches Deployment/crat; did you mean Deployment/cart?")
-
-	const about = "policies for Rollouts"
-	preflight.Agents(t.Context(), r, statuses{"new": {"rollouts": true}})
-	checkFound(t, r, about)
-	preflight.Agents(t.Context(), r, statuses{"new": {"rollouts": true}, "old": {}})
-	checkFinding(t, r, about, preflight.Note, ns+"/p", "before you upgrade")
 }
 
 func TestNetworkPolicyFindingsDependOnThePlugin(t *testing.T) {

@@ -13,7 +13,6 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/util/version"
 
 	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
 )
@@ -49,12 +48,11 @@ func (c *cluster) checkPlugins(ctx context.Context) {
 				continue
 			}
 			found = true
-			v := versionOf(d)
-			text := strings.TrimSpace(p.name+" "+v) + " (DaemonSet " + d.Namespace + "/" + d.Name + ")"
+			text := strings.TrimSpace(p.name+" "+versionOf(d)) + " (DaemonSet " + d.Namespace + "/" + d.Name + ")"
 			state, means := Good, ""
 			if p.name == cilium {
 				c.hasCilium = true
-				state, means = c.checkCilium(ctx, d.Namespace, v)
+				state, means = c.checkCilium(ctx, d.Namespace)
 			}
 			c.add(about, state, text, means)
 		}
@@ -78,44 +76,18 @@ func versionOf(d *appsv1.DaemonSet) string {
 	return tag
 }
 
-// checkCilium reports known issues with a Cilium version and its configuration.
-func (c *cluster) checkCilium(ctx context.Context, namespace, tag string) (State, string) {
-	var means []string
-	if failsAtForeignLinks(tag) && isFirstRelease(c.daemonSet) {
-		means = append(means, "this version fails to restart on nodes with a BPF link on the root cgroup (fixed in 1.18.14 and 1.19.8): the installed Fingerpost v0.1.0 creates such links; upgrade it, which removes them")
-	}
-	var config corev1.ConfigMap
-	if c.nodes.withKernel(cgroupKernel.major, cgroupKernel.minor) < len(c.nodes.linux) &&
-		c.Get(ctx, "/api/v1/namespaces/"+url.PathEscape(namespace)+"/configmaps/cilium-config", &config) == nil &&
-		config.Data["enable-endpoint-routes"] != "true" {
-		means = append(means, "on kernels older than 5.15, pods are not identified without endpoint routes, so their connections are not redirected: set endpointRoutes.enabled=true in Cilium's Helm values")
-	}
-	if len(means) == 0 {
+// checkCilium reports a known issue with Cilium's configuration.
+func (c *cluster) checkCilium(ctx context.Context, namespace string) (State, string) {
+	if c.nodes.withKernel(cgroupKernel.major, cgroupKernel.minor) == len(c.nodes.linux) {
 		return Good, ""
 	}
-	return Note, strings.Join(means, "; ")
-}
-
-// isFirstRelease reports whether the agents' DaemonSet, which may be nil, is from v0.1.0. Image tags are chosen by the
-// user, but all later manifests have a part-of label and pass the memory limit to the agent.
-func isFirstRelease(d *appsv1.DaemonSet) bool {
-	if d == nil || d.Labels["app.kubernetes.io/part-of"] != "" {
-		return false
+	var config corev1.ConfigMap
+	err := c.Get(ctx, "/api/v1/namespaces/"+url.PathEscape(namespace)+"/configmaps/cilium-config", &config)
+	if err != nil || config.Data["enable-endpoint-routes"] == "true" {
+		return Good, ""
 	}
-	return !slices.ContainsFunc(d.Spec.Template.Spec.Containers, func(c corev1.Container) bool {
-		return slices.ContainsFunc(c.Env, func(v corev1.EnvVar) bool { return v.Name == "MEMORY_LIMIT" })
-	})
-}
-
-// failsAtForeignLinks reports whether this Cilium version fails to start when it cannot detach every program from the
-// root cgroup (cilium/cilium#43877).
-func failsAtForeignLinks(tag string) bool {
-	v, err := version.ParseGeneric(tag)
-	if err != nil {
-		return false
-	}
-	return v.LessThan(version.MajorMinor(1, 19)) && v.LessThan(version.MustParseGeneric("1.18.14")) ||
-		v.AtLeast(version.MajorMinor(1, 19)) && v.LessThan(version.MustParseGeneric("1.19.8"))
+	return Note, "on kernels older than 5.15, pods are not identified without endpoint routes, " +
+		"so their connections are not redirected: set endpointRoutes.enabled=true in Cilium's Helm values"
 }
 
 // checkPlugin reports the CNI plugin of the local machine.

@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
-	"net/url"
 	"slices"
 	"strings"
 
@@ -13,8 +12,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
-	"github.com/fingerpost/fingerpost/internal/adminapi"
-	"github.com/fingerpost/fingerpost/internal/agents"
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
 	"github.com/fingerpost/fingerpost/internal/cluster/namecheck"
@@ -49,9 +46,6 @@ func (c *cluster) checkPolicyTargets(ctx context.Context) {
 			c.add("invalid policies", Note, name+" is invalid: "+format.OneLine(p.Err),
 				"an invalid policy allows no calls: correct it").Severity = diagnosis.Warning
 			continue
-		}
-		if slices.ContainsFunc(p.Spec.TargetRefs, func(t authz.Target) bool { return t.Kind == authz.KindRollout }) {
-			c.rolloutPolicies = append(c.rolloutPolicies, p.Key().String())
 		}
 		if err == nil {
 			c.addUnprotectedTargets(about, p, workloads)
@@ -143,19 +137,4 @@ func (c *cluster) listWorkloads(ctx context.Context) (*policyTargets, error) {
 		}
 	})
 	return workloads, err
-}
-
-// addRolloutTargets reports the policies that target a Rollout, unless the agents confirm that they apply them.
-func (r *Report) addRolloutTargets(ctx context.Context, client agents.Client) {
-	if len(r.rolloutPolicies) == 0 {
-		return
-	}
-	namespace, _, _ := strings.Cut(r.rolloutPolicies[0], "/")
-	view, query := &agents.View{Client: client, Timeout: r.AgentTimeout}, url.Values{"namespace": {namespace}, "days": {"0"}}
-	report, err := adminapi.Get[authz.Report](ctx, view, adminapi.InboundCalls, query)
-	if err != nil || !report.Rollouts || len(report.Unanswered) > 0 {
-		r.add("policies for Rollouts", Note, "agents of v0.4.0 or earlier ignore the kind Rollout in "+abbreviate(r.rolloutPolicies),
-			"later agents apply these policies, and deny the calls that they do not allow: "+
-				"set their mode to Shadow before you upgrade, and review the denials afterward")
-	}
 }

@@ -82,8 +82,6 @@ type Report struct {
 	namespace string // of the agents; set by Cluster
 	// limitedNodes run pods whose rate limits name methods. [Cluster] finds the nodes, and [Agents] queries them.
 	limitedNodes []string
-	// rolloutPolicies, as NAMESPACE/NAME, target a Rollout. [Cluster] finds them, and [Agents] checks for support.
-	rolloutPolicies []string
 }
 
 // Missing returns the number of findings with the state [Missing].

@@ -117,27 +117,12 @@ func TestReportFollowsTheCluster(t *testing.T) {
 	if err := s.Client.AppsV1().DaemonSets("kube-system").Delete(t.Context(), "kindnet", metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	first, later := s.Namespace(t), s.Namespace(t)
-	createAgents(t, s, first, "", "", "")
-	createAgents(t, s, later, "", "", "env: [{name: MEMORY_LIMIT, value: a}]")
-	for image, words := range map[string][]string{
-		"localhost:5000/cilium/cilium:v1.17.4@sha256:" + strings.Repeat("a", 64): {"Cilium v1.17.4", "fails to restart"},
-		"quay.io/cilium/cilium:v1.18.13":                                         {"fails to restart"},
-		"quay.io/cilium/cilium:v1.19.7":                                          {"fails to restart"},
-		"quay.io/cilium/cilium:v1.18.14":                                         nil,
-		"quay.io/cilium/cilium:v1.19.8":                                          nil,
-		"quay.io/cilium/cilium":                                                  {"Cilium (DaemonSet kube-system/cilium)"},
+	for _, test := range []struct{ image, want string }{
+		{"localhost:5000/cilium/cilium:v1.17.4@sha256:" + strings.Repeat("a", 64), "Cilium v1.17.4"},
+		{"quay.io/cilium/cilium", "Cilium (DaemonSet kube-system/cilium)"},
 	} {
-		daemons("cilium", image)
-		state := preflight.Good
-		if len(words) > 0 && strings.Contains(image, ":v") {
-			state = preflight.Note
-		}
-		checkFinding(t, check(t, s.Config, first), "network plugin", state, words...)
-	}
-	daemons("cilium", "quay.io/cilium/cilium:v1.17.9")
-	for _, ns := range []string{later, "fingerpost"} {
-		checkFinding(t, check(t, s.Config, ns), "network plugin", preflight.Good, "Cilium v1.17.9")
+		daemons("cilium", test.image)
+		checkFinding(t, check(t, s.Config, "fingerpost"), "network plugin", preflight.Good, test.want)
 	}
 	if _, err := s.Client.CoreV1().ConfigMaps("kube-system").Create(t.Context(), &corev1.ConfigMap{
 		ObjectMeta: metav1.ObjectMeta{Name: "cilium-config"}, Data: map[string]string{"enable-endpoint-routes": "false"},

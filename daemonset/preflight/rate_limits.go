@@ -2,14 +2,11 @@ package preflight
 
 import (
 	"cmp"
-	"slices"
-	"strconv"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
 	"github.com/fingerpost/fingerpost/internal/annotations"
-	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 )
 
@@ -23,17 +20,8 @@ func (c *cluster) whyNotLimited(p *corev1.Pod) []string {
 	case isTerminated(p) || !annotations.HasRateLimits(p.Annotations):
 	case !injection.HasTLS(&p.Spec):
 		return []string{annotations.RateLimitsNeedTLS}
-	case !slices.ContainsFunc(slices.Concat(p.Spec.InitContainers, p.Spec.Containers), enforcesRateLimits):
-		return []string{annotations.RateLimitsNeedRestart}
 	case mode != mtls.Strict:
 		return []string{annotations.RateLimitsNeedStrict}
 	}
 	return nil
-}
-
-func enforcesRateLimits(c corev1.Container) bool {
-	return slices.ContainsFunc(c.Args, func(arg string) bool {
-		version, err := strconv.Atoi(bootstrapversion.InArgument(arg))
-		return err == nil && bootstrapversion.Of(version).RateLimits
-	})
 }

@@ -219,11 +219,8 @@ var keys = map[string][]key{
 		Description: "The agent's peer port and the SHA-256 fingerprint of its key.",
 	}, {
 		Name: "bootstrap-version", On: "Agent pod",
-		Description: "The latest bootstrap version that the agent serves. The pods on a node accept no tunnels while an agent without it runs there. " +
-			"Set it to `4` before a [rollback to v0.3.0](../../CHANGELOG.md#rolling-back-to-v030).",
-	}, {
-		Name: "ports-used-by", On: "AuthorizationPolicy CRD",
-		Description: "The policies that use `ports`, for the [rollback guard](../operations/controller.md#rollback-guard).",
+		Description: "The latest bootstrap version that the agent serves. " +
+			"Agents of v0.7.0 open no tunnels to a node whose agent lacks it.",
 	}, {
 		Name: "dependents", On: "Lease `fingerpost-uninstall-check`",
 		Description: "Some workloads that depend on the agents, for the [uninstall check](../operations/uninstall.md#uninstall-check).",

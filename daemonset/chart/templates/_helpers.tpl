@@ -137,7 +137,7 @@ template) the Kubernetes version.
 
 {{/*
 Non-empty if the release contains the AuthorizationPolicy CRD. A release keeps the CRD after the controller is disabled,
-because Helm would delete one that v0.2.0 installed, which has no resource policy.
+so that later upgrades and rollbacks still update it.
 */}}
 {{- define "fingerpost.hasCRD" -}}
 {{- if .Values.controller.enabled }}true{{ else }}

@@ -3,13 +3,12 @@
 {{- if lookup "v1" "Namespace" "" "kube-system" }}true{{ end }}
 {{- end }}
 
-{{/* The running agents' image, if it is known to work. Its hook commands were added together with bootstrap version 5. */}}
+{{/* The running agents' image, if it is known to work. */}}
 {{- define "fingerpost.runningImage" }}
 {{- with lookup "apps/v1" "DaemonSet" .Release.Namespace "fingerpost" }}
 {{- $isObserved := eq (int .status.observedGeneration) (int .metadata.generation) }}
 {{- $isUpdated := eq (int .status.updatedNumberScheduled) (int .status.desiredNumberScheduled) }}
-{{- $hasCommand := ge (dig "metadata" "annotations" "fingerpost.dev/bootstrap-version" "0" .spec.template | atoi) 5 }}
-{{- if and $isObserved $isUpdated .status.numberReady $hasCommand }}
+{{- if and $isObserved $isUpdated .status.numberReady }}
 {{- range .spec.template.spec.containers }}
 {{- if eq .name "agent" }}{{ .image }}{{ end }}
 {{- end }}

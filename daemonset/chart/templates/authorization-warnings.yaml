@@ -40,11 +40,11 @@ spec:
     - expression: size(variables.allCalls) == 0
       messageExpression: >-
         "these rules allow all calls, because grpc is omitted or empty: " + variables.allCalls.join(", ") +
-        ". List services, or set allCalls: true (requires agents later than v0.3.0)"
+        ". List services, or set allCalls: true"
     - expression: size(variables.allMethods) == 0
       messageExpression: >-
         "these rules allow all methods of a service, because methods is omitted or empty: " +
-        variables.allMethods.join(", ") + ". List methods, or set methods: ['*'] (requires agents later than v0.3.0)"
+        variables.allMethods.join(", ") + ". List methods, or set methods: ['*']"
     - expression: size(variables.allPorts) == 0
       messageExpression: >-
         "these rules now allow calls on all ports, because ports is omitted or empty: " + variables.allPorts.join(", ")

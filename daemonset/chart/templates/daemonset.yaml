@@ -60,7 +60,7 @@ Prometheus scrapes from other nodes, so listen on all node addresses. The port s
 {{- if $bpf }}
 {{- $_ := set $annotations "fingerpost.dev/bpf" (.Values.redirect.enabled | ternary "redirect" "observe") }}
 {{- end }}
-{{- /* Without this annotation, other agents assume an older release, and open no tunnels to the pods on this node. */}}
+{{- /* Without this annotation, agents of v0.7.0 open no tunnels to the pods on this node. */}}
 {{- $podAnnotations := dict "fingerpost.dev/bootstrap-version" "6" }}
 {{- if .Values.redirect.enabled }}
 {{- /* Avoids the "Defaulted container" message from kubectl exec and kubectl logs. */}}

@@ -11,7 +11,6 @@ resources:
   - authorization.yaml
   - authorization-warnings.yaml
   - controller.yaml
-  - rollback-guard.yaml
   - view.yaml
 patches:
   - path: daemonset.yaml

@@ -224,10 +224,9 @@ func waitTapped(n *testbed.TLSNode, pattern string) {
 func checkUnenforcedLimits(n *testbed.TLSNode) {
 	limited := mtlsfixture.WithLimits("5/s")
 	pods := map[string]*testbed.TLSPod{
-		annotations.RateLimitsNeedTLS:     n.NewPod("plain-1-a", mtls.Disabled, limited),
-		annotations.RateLimitsNeedRestart: n.NewPod("old-1-a", mtls.Strict, limited, testbed.WithBootstrapVersion("4")),
-		annotations.RateLimitsNeedStrict:  n.NewPod("open-1-a", mtls.Permissive, limited),
-		`until "web 5" is fixed`:          n.NewPod("typo-1-a", mtls.Strict, mtlsfixture.WithLimits("web 5")),
+		annotations.RateLimitsNeedTLS:    n.NewPod("plain-1-a", mtls.Disabled, limited),
+		annotations.RateLimitsNeedStrict: n.NewPod("open-1-a", mtls.Permissive, limited),
+		`until "web 5" is fixed`:         n.NewPod("typo-1-a", mtls.Strict, mtlsfixture.WithLimits("web 5")),
 	}
 	n.NewPod("http-1-a", mtls.Strict, limited, func(p *corev1.Pod) { p.Annotations[annotations.PlaintextPorts] = "50051" })
 	var report preflight.Report

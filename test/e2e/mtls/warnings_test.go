@@ -4,22 +4,80 @@ package mtls_test
 
 import (
 	"fmt"
+	"os"
+	"os/exec"
+	"slices"
 	"strings"
+	"testing"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
-	"github.com/fingerpost/fingerpost/internal/annotations"
+	"github.com/fingerpost/fingerpost/internal/controller/controllertest"
 	"github.com/fingerpost/fingerpost/internal/dataplane/wellknown"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
+	"github.com/fingerpost/fingerpost/test/harness"
 )
 
-// checkBroadRules checks the warnings about rules that allow everything. It leaves the policy default/db.
-func (c *guardedCluster) checkBroadRules() {
+const portsPolicy = `
+apiVersion: policy.fingerpost.dev/v1alpha1
+kind: AuthorizationPolicy
+metadata: {name: db, namespace: default}
+spec:
+  targetRefs: [{kind: Namespace}]
+  rules:
+    - name: sql
+      sources: [{type: Workload, workload: {name: web}}]
+      ports: [5432]
+`
+
+// chartCluster is an API server of its own, in which the chart is installed.
+type chartCluster struct {
+	*controllertest.Cluster
+	t    *testing.T
+	home string // of kubectl and helm
+}
+
+func TestRiskySettingsGetWarnings(t *testing.T) {
+	c := &chartCluster{controllertest.NewCluster(t, harness.StartAPIServer(t)), t, t.TempDir()}
+	must(t, c.run("", "helm", "install", "fingerpost", "../../../daemonset/chart", "-n", c.Namespace, "--take-ownership",
+		"--set", "platform=kind,controller.enabled=true,injection.method=none"))
+	c.checkBroadRules()
+	c.checkSidecarMemory()
+}
+
+// run runs kubectl or helm. It returns an error with the output if the command fails.
+func (c *chartCluster) run(stdin, tool string, args ...string) error {
+	cmd := exec.Command(harness.Tool(c.t, tool), append(args, "--kubeconfig", c.Kubeconfig)...)
+	cmd.Stdin = strings.NewReader(stdin)
+	cmd.Env = append(os.Environ(), "HOME="+c.home)
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("%s %s: %w\n%s", tool, args, err, out)
+	}
+	return nil
+}
+
+func (c *chartCluster) apply(manifest string) error {
+	return c.run(manifest, "kubectl", "apply", "-f", "-")
+}
+
+// checkFinding checks that fingerpost check reports the text.
+func (c *chartCluster) checkFinding(about string, state preflight.State, text string) {
+	c.t.Helper()
+	var report preflight.Report
+	must(c.t, preflight.Cluster(c.t.Context(), &report, c.Config, c.Namespace))
+	if !slices.ContainsFunc(report.Findings, func(f preflight.Finding) bool {
+		return f.About == about && f.State == state && strings.Contains(f.Found+f.Means, text)
+	}) {
+		c.t.Errorf("check does not report %q about %s: %+v", text, about, report.Findings)
+	}
+}
+
+func (c *chartCluster) checkBroadRules() {
 	t := c.t
 	t.Log("a rule that allows everything by omission gets a warning")
 	// apply applies the rule, after a dry run has printed the warning, or no warning if that is empty.
@@ -48,12 +106,9 @@ func (c *guardedCluster) checkBroadRules() {
 			t.Errorf("%q: %v", rule, err)
 		}
 	}
-	c.addAgentPod("current", map[string]string{annotations.BootstrapVersion: "5"})
-	c.addAgentPod("third", map[string]string{annotations.BootstrapVersion: "4"})
-	c.checkFinding("rules with wildcards", preflight.Missing, "default/db, but agents of v0.3.0 or earlier run on 1 node (third)")
 }
 
-func (c *guardedCluster) checkSidecarMemory() {
+func (c *chartCluster) checkSidecarMemory() {
 	c.t.Log("check reports an mTLS sidecar with too little memory to shed a flood")
 	for name, limit := range map[string]string{"enough": "512Mi", "low": "256Mi"} {
 		pod := podtest.New(c.Namespace, name, podtest.Label(mtls.Label, mtls.Permissive))

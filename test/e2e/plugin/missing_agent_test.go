@@ -66,7 +66,7 @@ func TestNoVerdictIsUnqualifiedWithAnAgentMissing(t *testing.T) {
 		}
 		return nil
 	})
-	if out, errs, _ := p.run("authz", "denials"); !allClear.MatchString(out) || strings.Contains(errs, "v0.4.0") {
+	if out, errs, _ := p.run("authz", "denials"); !allClear.MatchString(out) || strings.Contains(errs, "ignore a target") {
 		t.Errorf("with all agents, authz denials prints:\n%s%s", out, errs)
 	}
 

@@ -34,8 +34,8 @@ type plugin struct {
 	agentsNamespace string
 	nodes           []string
 	agents          map[string]*testbed.Agent // by node
-	// older makes the node's agent behave like a release that lacks the admin-request command.
-	older string
+	// broken is a node on which the command in the agent's container fails.
+	broken string
 }
 
 func newPlugin(t *testing.T, agentsNamespace string) *plugin {
@@ -56,8 +56,8 @@ func newPlugin(t *testing.T, agentsNamespace string) *plugin {
 			if name != p.agentsNamespace+"/agent-"+node || args[0] != "/fingerpost" {
 				return nil
 			}
-			if p.older == node {
-				args[1] = "a-command-of-later"
+			if p.broken == node {
+				args[1] = "no-such-command"
 			}
 			cmd := exec.Command(testbed.Program, args[1:]...)
 			cmd.Env = append(os.Environ(), "FINGERPOST_ADMIN_SOCKET="+s.AdminSocket)
@@ -129,9 +129,9 @@ func TestPlugin(t *testing.T) {
 	t.Run("is found by kubectl", p.testKubectl)
 	t.Run("explains missing RBAC permissions", p.testPermissions)
 	t.Run("queries the cluster without the plugin name", p.testWithoutAgent)
-	t.Run("reports agents of an older release", func(t *testing.T) {
-		p.older = p.nodes[0]
-		const why = " did not respond: the agent runs an older release"
+	t.Run("reports an agent that does not respond", func(t *testing.T) {
+		p.broken = p.nodes[0]
+		const why = " did not respond: unknown command"
 		p.check(t, 0, []string{"the agent on node " + p.nodes[0] + why, p.nodes[1] + " "}, "status", "-o", "wide")
 		p.check(t, 1, []string{"1 agent did not respond", "! agent-unreachable ", p.nodes[0]}, "status", "--check")
 		ui := testbed.StartUI(t, []string{"FINGERPOST_AGENTS_NAMESPACE=" + p.agentsNamespace}, "--kubeconfig", p.kubeconfig("admin"))

@@ -140,7 +140,6 @@ func (c *Controller) Run(ctx context.Context) error {
 	run(c.syncAuthorities)
 	run(c.publisher.Run)
 	run(c.namespaces.Run)
-	run(newRollbackGuard(c.api, c.log).run)
 	g.Go(func() error { return serve(ctx, c.https, c.newServer()) })
 	if c.http != nil {
 		g.Go(func() error {

@@ -275,7 +275,7 @@ func (s *Server) serveEdge(r *http.Request) (any, error) {
 	if len(rows) == 0 {
 		return d, nil
 	}
-	pools, _ := adminapi.Get[[]callstats.Pool](r.Context(), s.Agents(nil), adminapi.Pools, nil) // older agents have none
+	pools, _ := adminapi.Get[[]callstats.Pool](r.Context(), s.Agents(nil), adminapi.Pools, nil) // the other details need no pools
 	d.Pods = podShares(pools, rows, nodes)
 	var recent callstats.RecentQuery
 	if callee, caller := rows[0].Callee, rows[0].Caller; callee.Workload != "" {

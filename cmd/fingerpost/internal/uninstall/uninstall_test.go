@@ -4,6 +4,7 @@ package uninstall_test
 
 import (
 	"context"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -19,6 +20,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/testing/releasetest"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
+	"github.com/fingerpost/fingerpost/tools"
 )
 
 // The command is interrupted after its first write of each kind, and then run again.
@@ -157,14 +159,22 @@ func TestReportSaysWhatHappens(t *testing.T) {
 	}
 }
 
-// v0.1.0 has unlabeled injection policies, and its image writes no report.
-func TestFirstReleaseIsRemoved(t *testing.T) {
-	dir := releasetest.Source(t, harness.FirstRelease, "daemonset")
+// Kustomize does not prune, so an installation can have objects that only the latest release installs.
+func TestLatestReleaseIsRemoved(t *testing.T) {
+	dir := releasetest.Source(t, tools.LatestRelease, "daemonset")
+	const overlay = "resources: [overlays/kind]\ncomponents: [components/controller]\n"
+	if err := os.WriteFile(filepath.Join(dir, "kustomization.yaml"), []byte(overlay), 0o600); err != nil {
+		t.Fatal(err)
+	}
 	c := newCluster(t, "one")
-	c.apply(kustomize(t, filepath.Join(dir, "overlays/kind")))
+	c.apply(kustomize(t, dir))
 	c.startAgents("one")
+	c.report("one", `{"removed":5}`)
+	if !slices.Contains(c.left(), "ClusterRole /fingerpost-controller") {
+		t.Fatalf("the installation has no controller: %q", c.left())
+	}
 	out, err := c.run(t.Context(), c.Config, nil)
-	if err != nil || !strings.Contains(out, "one: clean, except for empty directories") {
+	if err != nil || !strings.Contains(out, "one: clean, 5 paths removed") {
 		t.Errorf("%v\n%s", err, out)
 	}
 	if left := c.left(); len(left) > 0 {

@@ -18,8 +18,7 @@ const (
 	maxAuthorities = 8
 	// timesAnnotation maps CA fingerprints to their times. It is set on the ConfigMap in the controller's namespace.
 	timesAnnotation = "fingerpost.dev/ca-times"
-	// progressAnnotation maps CA fingerprints to their rotation progress. It is separate because older controllers drop
-	// unknown fields from timesAnnotation.
+	// progressAnnotation maps CA fingerprints to their rotation progress. It is set next to timesAnnotation.
 	progressAnnotation = "fingerpost.dev/ca-progress"
 )
 
