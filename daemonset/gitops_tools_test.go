@@ -88,11 +88,21 @@ func TestLifeWithArgoCD(t *testing.T) {
 	k.checkShows(t, "image fingerpost:typo does not start")
 	must(t, render("chart", "typo", "").runHooks(t, "pre-delete"))
 
-	t.Log("an upgrade, a wrong tag and its correction")
+	t.Log("an unsupported sidecar does not fail the first sync, but an upgrade")
+	k.run(t, "kubectl create namespace shop")
+	old := k.createSidecarPod(t, "old", tooOld, "")
+	must(t, render("chart", "kind", "").runHooks(t, "pre-upgrade"))
 	must(t, render(released, "released", "").sync(t))
+	agent := k.createAgentPod(t, "node")
+	mustFail(render("chart", "kind", "").sync(t), "hook failed")
+	k.checkShows(t, "kubectl -n shop delete pod old")
+	k.Remove(t, old)
+
+	t.Log("an upgrade, a wrong tag and its correction")
 	must(t, render("chart", "kind", "").sync(t))
 	mustFail(render("chart", "typo", "").sync(t), "hook failed")
 	must(t, render("chart", "next", "").sync(t))
+	k.Remove(t, agent)
 
 	t.Log("a deletion with the uninstall check waits for a sidecar, and names it")
 	pod := k.inject(t, k.Namespace(t), "")

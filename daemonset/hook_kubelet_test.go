@@ -107,7 +107,7 @@ func (k *hookKubelet) runPod(t *testing.T, pod *corev1.Pod) {
 	kubeconfig := k.kubeconfigOf(t, cmp.Or(pod.Spec.ServiceAccountName, "default"))
 	fields := map[string]string{"spec.nodeName": "node", "metadata.namespace": agents, "metadata.name": pod.Name}
 	for _, c := range runnable {
-		if c.Name == "report" || c.Name == "mtls-nodes" {
+		if c.Name == "report" || c.Name == "sidecars" || c.Name == "mtls-nodes" {
 			if strings.Join(c.Args, " ") != "version" {
 				t.Fatalf("an earlier release's image would reject %v", c.Args)
 			}

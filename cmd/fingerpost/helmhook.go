@@ -18,6 +18,9 @@ func selectUpgradeHook(root *cobra.Command) {
 	if namespace := os.Getenv("FINGERPOST_UPGRADE_CHECK_NAMESPACE"); namespace != "" {
 		root.SetArgs([]string{"helm-hook", "pre-upgrade", "--agents-namespace", namespace})
 	}
+	if namespace := os.Getenv("FINGERPOST_SIDECAR_CHECK_NAMESPACE"); namespace != "" {
+		root.SetArgs([]string{"helm-hook", "check-sidecars", "--agents-namespace", namespace})
+	}
 	if namespace := os.Getenv("FINGERPOST_NODE_CHECK_NAMESPACE"); namespace != "" {
 		root.SetArgs([]string{"helm-hook", "check-nodes", "--agents-namespace", namespace})
 	}
@@ -28,10 +31,10 @@ func newHelmHook() *cobra.Command {
 	var env cli.Env
 	var namespace string
 	cmd := &cobra.Command{
-		Use:       "helm-hook pre-upgrade|check-nodes|pre-delete",
+		Use:       "helm-hook pre-upgrade|check-sidecars|check-nodes|pre-delete",
 		Short:     "Run a hook of the Helm chart",
 		Hidden:    true,
-		ValidArgs: []string{"pre-upgrade", "check-nodes", "pre-delete"},
+		ValidArgs: []string{"pre-upgrade", "check-sidecars", "check-nodes", "pre-delete"},
 		Args:      cobra.MatchAll(cobra.ExactArgs(1), cobra.OnlyValidArgs),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			config, err := env.RESTConfig()
@@ -46,6 +49,8 @@ func newHelmHook() *cobra.Command {
 			switch args[0] {
 			case "pre-upgrade":
 				return upgradecheck.Watch(cmd.Context(), api, namespace, cmd.OutOrStdout())
+			case "check-sidecars":
+				return upgradecheck.Sidecars(cmd.Context(), api, namespace, os.Getenv("POD_NAME"), cmd.OutOrStdout())
 			case "check-nodes":
 				return upgradecheck.Nodes(cmd.Context(), api, namespace, os.Getenv("POD_NAME"), cmd.OutOrStdout())
 			}

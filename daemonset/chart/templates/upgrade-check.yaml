@@ -4,10 +4,9 @@
 {{- $reporter := include "fingerpost.runningImage" . }}
 {{- $hasTLS := include "fingerpost.clientsTLS" . }}
 {{- $annotations := dict "helm.sh/hook" "pre-upgrade" }}
-# Runs the new image with the new settings before any agent stops.
+# Runs the new image with the new settings, and checks the running sidecars, before any agent stops.
 {{ include "fingerpost.hook" (list . $name $annotations (include "fingerpost.upgradeCheckPod" (list . $reporter))) }}
-{{- if or $reporter $hasTLS }}
-{{- $annotations := dict "helm.sh/hook" "pre-upgrade" "helm.sh/hook-weight" "-1" }}
+{{- $annotations = dict "helm.sh/hook" "pre-upgrade" "helm.sh/hook-weight" "-1" }}
 {{- $_ := set $annotations "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
 {{- $metadata := include "fingerpost.metadata" (list . nil $annotations) }}
 ---
@@ -51,7 +50,6 @@ subjects:
   - kind: ServiceAccount
     name: {{ $name }}
     namespace: {{ .Release.Namespace }}
-{{- if $hasTLS }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -60,8 +58,15 @@ metadata:
   {{- $metadata | nindent 2 }}
 rules:
   - apiGroups: [""]
-    resources: [pods, nodes]
+    resources: [pods{{ if $hasTLS }}, nodes{{ end }}]
     verbs: [list]
+  # The remedy for an unsupported sidecar depends on whether the workload's template contains it.
+  - apiGroups: [apps]
+    resources: [daemonsets, deployments, replicasets, statefulsets]
+    verbs: [get]
+  - apiGroups: [batch]
+    resources: [jobs]
+    verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -76,8 +81,6 @@ subjects:
   - kind: ServiceAccount
     name: {{ $name }}
     namespace: {{ .Release.Namespace }}
-{{- end }}
-{{- end }}
 {{- end }}
 
 {{- /* Takes (list ROOT REPORTER-IMAGE). */}}
@@ -95,11 +98,7 @@ subjects:
 {{- $account := lookup "v1" "ServiceAccount" $root.Release.Namespace "fingerpost" -}}
 # The pod needs no free pod IP and no NetworkPolicy. OpenShift allows this only to the agents' account.
 hostNetwork: {{ not $root.Values.agent.openshiftSCC }}
-{{- if or $reporter $hasTLS }}
 serviceAccountName: fingerpost-upgrade-check
-{{- else }}
-automountServiceAccountToken: false
-{{- end }}
 {{- with $agent.imagePullSecrets | default $account.imagePullSecrets }}
 imagePullSecrets: {{ toJson . }}
 {{- end }}
@@ -124,14 +123,18 @@ containers:
       {{- toYaml .env | nindent 6 }}
     {{- include "fingerpost.hookContainer" .resources | nindent 4 }}
   {{- end }}
+  {{- $checks := dict "sidecars" "FINGERPOST_SIDECAR_CHECK_NAMESPACE" }}
   {{- if $hasTLS }}
-  - name: mtls-nodes
+  {{- $_ := set $checks "mtls-nodes" "FINGERPOST_NODE_CHECK_NAMESPACE" }}
+  {{- end }}
+  {{- range $name, $variable := $checks }}
+  - name: {{ $name }}
     image: {{ include "fingerpost.image" $root }}
     imagePullPolicy: {{ $root.Values.image.pullPolicy }}
     # An image that is older than the chart only prints its version.
     args: [version]
     env:
-      - {name: FINGERPOST_NODE_CHECK_NAMESPACE, value: {{ quote $root.Release.Namespace }}}
+      - {name: {{ $variable }}, value: {{ quote $root.Release.Namespace }}}
       - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
     {{- include "fingerpost.hookContainer" (first $containers).resources | nindent 4 }}
   {{- end }}

@@ -57,11 +57,7 @@ func Nodes(ctx context.Context, api *kubeclient.Client, namespace, hook string, 
 }
 
 func (c *nodeCheck) run(ctx context.Context, hook string) error {
-	err := c.findNodes(ctx, hook)
-	for start := time.Now(); err != nil && ctx.Err() == nil && time.Since(start) < readTimeout; {
-		notify.Sleep(ctx, time.Second)
-		err = c.findNodes(ctx, hook)
-	}
+	err := retryRead(ctx, func() error { return c.findNodes(ctx, hook) })
 	if err != nil || len(c.nodes(pending)) == 0 {
 		return err
 	}

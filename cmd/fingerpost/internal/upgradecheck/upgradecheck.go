@@ -1,5 +1,5 @@
 // Package upgradecheck implements the chart's pre-upgrade hook. In the hook's pod, [Watch] runs from the image of the
-// running agents, and [Nodes] from the new image.
+// running agents, and [Sidecars] and [Nodes] from the new image.
 package upgradecheck
 
 import (
@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/wait"
 
 	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/notify"
 )
 
 const (
@@ -57,6 +58,16 @@ func Watch(ctx context.Context, api *kubeclient.Client, namespace string, out io
 		}
 		return started == len(pod.Spec.Containers), nil
 	})
+}
+
+// retryRead calls read until it succeeds, for up to [readTimeout].
+func retryRead(ctx context.Context, read func() error) error {
+	err := read()
+	for start := time.Now(); err != nil && ctx.Err() == nil && time.Since(start) < readTimeout; {
+		notify.Sleep(ctx, time.Second)
+		err = read()
+	}
+	return err
 }
 
 // expire moves the pod's deadline into the past.
