@@ -453,7 +453,7 @@ type FetchRequest struct {
 	Owners []*OwnerKey `protobuf:"bytes,1,rep,name=owners,proto3" json:"owners,omitempty"`
 	// The SHA-256 of each requested file.
 	Files [][]byte `protobuf:"bytes,2,rep,name=files,proto3" json:"files,omitempty"`
-	// The caller's protocol version; 0 for v0.1.0.
+	// The caller's protocol version.
 	Version uint32 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
 	// Set to request the call history. Agents without call history ignore it.
 	History       *HistoryRequest `protobuf:"bytes,4,opt,name=history,proto3" json:"history,omitempty"`
@@ -654,7 +654,7 @@ type HistoryResponse struct {
 	Workloads []*CallingWorkload `protobuf:"bytes,3,rep,name=workloads,proto3" json:"workloads,omitempty"`
 	// The hash of the last workload, if the response is truncated.
 	Next uint64 `protobuf:"fixed64,4,opt,name=next,proto3" json:"next,omitempty"`
-	// In response to a total: the total of the evicted calls; 0 if there are none, and for v0.2.0.
+	// In response to a total: the total of the evicted calls; 0 if there are none.
 	EvictedSum uint64 `protobuf:"fixed64,5,opt,name=evicted_sum,json=evictedSum,proto3" json:"evicted_sum,omitempty"`
 	// Like workloads, for the evicted calls. They have no callers, and are grouped by the callee's namespace instead.
 	Evicted       []*CallingWorkload `protobuf:"bytes,6,rep,name=evicted,proto3" json:"evicted,omitempty"`
@@ -927,7 +927,7 @@ type SyncRequest struct {
 	Sums []uint64 `protobuf:"fixed64,1,rep,packed,name=sums,proto3" json:"sums,omitempty"`
 	// In later requests: the SHA-256 of each requested file.
 	Files [][]byte `protobuf:"bytes,2,rep,name=files,proto3" json:"files,omitempty"`
-	// In the first request: the caller's protocol version; 0 for v0.1.0.
+	// In the first request: the caller's protocol version.
 	Version       uint32 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -990,11 +990,9 @@ type SyncResponse struct {
 	Files   []*File                `protobuf:"bytes,2,rep,name=files,proto3" json:"files,omitempty"`
 	// Set in the last message of the initial synchronization.
 	Complete bool `protobuf:"varint,3,opt,name=complete,proto3" json:"complete,omitempty"`
-	// All findings that name no client at the start of the stream, and then the new ones. Agents of v0.4.0 and earlier
-	// ignore them.
+	// All detections at the start of the stream, and then the new and renewed ones.
 	DetectedPorts []*DetectedPort `protobuf:"bytes,4,rep,name=detected_ports,json=detectedPorts,proto3" json:"detected_ports,omitempty"`
-	// The same for the findings with a client, including renewals. Agents of v0.5.0 ignore them; in detected_ports, those
-	// agents would apply them to all callers.
+	// Read like detected_ports. Only v0.7.0 sets it, for the detections that have a client.
 	DetectedClientPorts []*DetectedPort `protobuf:"bytes,5,rep,name=detected_client_ports,json=detectedClientPorts,proto3" json:"detected_client_ports,omitempty"`
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
@@ -1072,10 +1070,10 @@ type DetectedPort struct {
 	Service    string                 `protobuf:"bytes,2,opt,name=service,proto3" json:"service,omitempty"`
 	ServiceUid string                 `protobuf:"bytes,3,opt,name=service_uid,json=serviceUid,proto3" json:"service_uid,omitempty"`
 	Port       uint32                 `protobuf:"varint,4,opt,name=port,proto3" json:"port,omitempty"`
-	// The workload that spoke HTTP/2. It is empty if an agent of v0.5.0 detected the port.
+	// The workload that spoke HTTP/2. It is empty if the detection applies to all clients.
 	ClientNamespace string `protobuf:"bytes,5,opt,name=client_namespace,json=clientNamespace,proto3" json:"client_namespace,omitempty"`
 	ClientWorkload  string `protobuf:"bytes,6,opt,name=client_workload,json=clientWorkload,proto3" json:"client_workload,omitempty"`
-	// The last HTTP/2 traffic, in Unix seconds. Agents of v0.5.0 omit it.
+	// The last HTTP/2 traffic, in Unix seconds.
 	Seen          int64 `protobuf:"varint,7,opt,name=seen,proto3" json:"seen,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1294,8 +1292,7 @@ type Statement struct {
 	Variants []*Variant `protobuf:"bytes,8,rep,name=variants,proto3" json:"variants,omitempty"`
 	// Set if the collection failed, in which case there are no ports.
 	Failure *Failure `protobuf:"bytes,9,opt,name=failure,proto3" json:"failure,omitempty"`
-	// The ports that accepted connections without responding. They are not in ports, where v0.2.0 would treat an unknown
-	// state as gRPC.
+	// The ports that accepted connections without responding. They are not in ports.
 	SilentPorts   []uint32 `protobuf:"varint,10,rep,packed,name=silent_ports,json=silentPorts,proto3" json:"silent_ports,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

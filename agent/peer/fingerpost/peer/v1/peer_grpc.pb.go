@@ -180,7 +180,7 @@ const (
 // NodeService detects unreachable nodes. It is served like PeerService.
 type NodeServiceClient interface {
 	// Observe streams heartbeats from the called agent, at least every 200 ms. Messages in both directions also carry
-	// liveness reports. Agents without this method return UNIMPLEMENTED.
+	// liveness reports. An agent that sends no heartbeats returns UNIMPLEMENTED.
 	Observe(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ObserveMessage, ObserveMessage], error)
 }
 
@@ -212,7 +212,7 @@ type NodeService_ObserveClient = grpc.BidiStreamingClient[ObserveMessage, Observ
 // NodeService detects unreachable nodes. It is served like PeerService.
 type NodeServiceServer interface {
 	// Observe streams heartbeats from the called agent, at least every 200 ms. Messages in both directions also carry
-	// liveness reports. Agents without this method return UNIMPLEMENTED.
+	// liveness reports. An agent that sends no heartbeats returns UNIMPLEMENTED.
 	Observe(grpc.BidiStreamingServer[ObserveMessage, ObserveMessage]) error
 	mustEmbedUnimplementedNodeServiceServer()
 }
