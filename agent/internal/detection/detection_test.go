@@ -202,6 +202,7 @@ func TestReleasedPortsAreLoadedAndSavedWhole(t *testing.T) {
 			Seen:   time.Date(2027, 1, 4, 15, 51, 40, 9194436, time.UTC),
 		},
 	}
+	wantByRelease["66709c96"] = wantByRelease["fd72242c"]
 	statedirtest.EachSample(t, statedir.DetectedPorts, func(t *testing.T, sample []byte) {
 		want := wantByRelease[path.Base(t.Name())]
 		time.Sleep(time.Until(now))
