@@ -6,7 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"path/filepath"
-	"strings"
+	"regexp"
 	"testing"
 	"time"
 
@@ -39,7 +39,7 @@ func TestSlowJavaClientIsBalancedFromItsFirstConnection(t *testing.T) {
 		}
 		return nil
 	})
-	log := strings.TrimSpace(kubectl(t, "-n", shop, "logs", name, "-c", "client"))
+	log := kubectl(t, "-n", shop, "logs", name, "-c", "client")
 	if pod.Status.Phase != corev1.PodSucceeded || !injected(&pod) {
 		t.Fatalf("the client has the phase %s, and a sidecar: %v\n%s", pod.Status.Phase, injected(&pod), log)
 	}
@@ -48,8 +48,8 @@ func TestSlowJavaClientIsBalancedFromItsFirstConnection(t *testing.T) {
 		Connections int
 		Answers     map[string]int // by pod
 	}
-	lastLine := log[strings.LastIndexByte(log, '\n')+1:] // the JVM can print warnings first
-	if err := json.Unmarshal([]byte(lastLine), &result); err != nil {
+	summary := regexp.MustCompile(`(?m)^\{.*`).FindString(log) // the other lines are the JVM's warnings
+	if err := json.Unmarshal([]byte(summary), &result); err != nil {
 		t.Fatalf("%v in\n%s", err, log)
 	}
 	t.Logf("%+v", result)
