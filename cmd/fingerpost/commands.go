@@ -56,9 +56,9 @@ func addCommands(root *cobra.Command, env *cli.Env) {
 		}
 	}
 
-	// test/e2e/peers still runs "diagnostics peers" without its parent.
-	for _, cmd := range inspect.DiagnosticsCommands(env) {
-		if cmd.Name() == "peers" {
+	// test/e2e/peers and test/compat still run these diagnostics commands without their parent.
+	for _, cmd := range append(inspect.DiagnosticsCommands(env), newXDS()) {
+		if cmd.Name() == "peers" || cmd.Name() == "xds" {
 			cmd.Hidden = true
 			root.AddCommand(cmd)
 		}
