@@ -20,8 +20,8 @@ func TestStoredValuesOfEveryReleaseRenderTheCurrentDefaults(t *testing.T) {
 	}
 	want := renderWithDefaults(t, "chart/values.yaml")
 	for _, sample := range samples {
-		if got := renderWithDefaults(t, sample); got != want {
-			t.Errorf("%s renders other objects: add the new defaults to chart/files/added-values.yaml\n%s", sample, got)
+		if renderWithDefaults(t, sample) != want {
+			t.Errorf("%s renders other objects: add the new defaults to chart/files/added-values.yaml", sample)
 		}
 	}
 }
@@ -34,8 +34,10 @@ func renderWithDefaults(t *testing.T, file string) string {
 	values, err := os.ReadFile(file)
 	must(t, err)
 	must(t, os.WriteFile(filepath.Join(chart, "values.yaml"), values, 0o600))
+	// Some releases have other defaults for the last two values, and stored values keep them.
+	const settings = "platform=kind,controller.enabled=true,hooks.uninstallCheck=true"
 	out, err := exec.CommandContext(t.Context(), harness.Tool(t, "helm"), "template", "fingerpost", chart,
-		"--kube-version=1.37", "--set=platform=kind,controller.enabled=true").CombinedOutput()
+		"--kube-version=1.37", "--set="+settings).CombinedOutput()
 	if err != nil {
 		t.Fatalf("%s: %v\n%s", file, err, out)
 	}
