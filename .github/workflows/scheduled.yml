@@ -47,7 +47,6 @@ jobs:
           - {group: smoke, kubernetes: "1.37", cilium: packet}
     env:
       KIND_KUBERNETES: ${{ matrix.kubernetes }}
-      # v1.37.0 is the default of the kind version in tools/pins/kind.
       KIND_NODE_IMAGE: kindest/node:${{ matrix.kubernetes == '1.34' && 'v1.34.3' || 'v1.37.0' }}
       KIND_CILIUM: ${{ matrix.cilium }}
       STOCK_ENVOY: "1"
