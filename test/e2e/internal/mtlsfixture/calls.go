@@ -1,5 +1,4 @@
-// Package mtlsfixture provides the helpers that the packages mtls and costs share. They build on [testbed.TLSNode], and
-// are not in testbed because that package is public API.
+// Package mtlsfixture provides the helpers that the packages mtls and costs share. They build on [testbed.TLSNode].
 package mtlsfixture
 
 import (
