@@ -257,10 +257,3 @@ func (r Rule) AllowsAllByOmission() bool {
 	return r.GRPC == nil && r.Ports == nil && r.AllCalls == nil ||
 		slices.ContainsFunc(r.GRPC, func(s GRPCService) bool { return s.Methods == nil })
 }
-
-// HasWildcard reports whether the rule has AllCalls or the method [Any]. For agents of v0.3.0 and earlier, a policy with
-// such a rule is invalid and allows nothing.
-func (r Rule) HasWildcard() bool {
-	return r.AllCalls != nil ||
-		slices.ContainsFunc(r.GRPC, func(s GRPCService) bool { return slices.Contains(s.Methods, Any) })
-}

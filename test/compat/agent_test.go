@@ -51,7 +51,7 @@ func (a *agent) start(args ...string) {
 // query returns the JSON output of a command.
 func (a *agent) query(command string) ([]byte, error) {
 	args, socket := strings.Fields(command), "--admin-socket="+a.sockets.Admin
-	if args[0] == "xds" {
+	if strings.HasPrefix(command, "diagnostics xds ") {
 		socket = "--ads-socket=" + a.sockets.ADS
 	}
 	out, err := output(a.t, a.program, append(args, "-o", "json", socket)...)

@@ -72,6 +72,7 @@ func listFlags(t *testing.T, program string, commands []string) (lines []string)
 		text, err := help(t, program, command)
 		must(t, err)
 		_, usage, _ := strings.Cut(text, "Usage:\n")
+		lines = append(lines, command+" --help") // some commands have no other flag
 		for _, m := range flagLine.FindAllStringSubmatch(usage, -1) {
 			value := ""
 			if m[3] != "" {

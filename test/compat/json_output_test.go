@@ -23,7 +23,7 @@ var queries = []string{
 	"top --watch=false", "top --watch=false --by pod", "calls", "calls --unused --days 3650",
 	"explain pod test-5t4mm/cart-1-a", "explain service shop.v1.Cart", "explain workload test-5t4mm/cart",
 	"explain call --from test-5t4mm/web-1-a /shop.v1.Cart/Say",
-	"xds get --type clusters --node-id test-5t4mm/me",
+	"diagnostics xds get --type clusters --node-id test-5t4mm/me",
 }
 
 // During an upgrade and a rollback, the CLI and the agent can be of different releases.
@@ -74,7 +74,7 @@ func startAgentWithClient(t *testing.T, program string) *agent {
 	// Some keys appear only while a component has a problem. Redirection fails for a directory that is no cgroup.
 	a := startAgent(t, program, stateOf(t, tools.LatestRelease[:8]),
 		"--redirect", "--redirect-cgroup", t.TempDir(), "--redirect-dir", t.TempDir())
-	a.start("xds", "watch", "--type=clusters", "--node-id=shop/me", "--ads-socket="+a.sockets.ADS)
+	a.start("diagnostics", "xds", "watch", "--type=clusters", "--node-id=shop/me", "--ads-socket="+a.sockets.ADS)
 	rig.Eventually(t, timeout, func() error {
 		out, err := a.query("proxies")
 		if err == nil && !bytes.Contains(out, []byte(`"cds"`)) {

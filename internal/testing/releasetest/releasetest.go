@@ -1,4 +1,4 @@
-// Package releasetest gives tests the source files of earlier releases.
+// Package releasetest gives tests the source files of a release.
 package releasetest
 
 import (

@@ -168,7 +168,7 @@ func (f *fleet) waitAgreed() {
 			}
 			slices.Sort(got)
 			if !slices.Equal(got, want) {
-				return fmt.Errorf("the agent of %s serves\n%s\nwant\n%s\nstatus %v\npeers %s", node, strings.Join(got, "\n"), strings.Join(want, "\n"), a.Status().Parts, a.Run("peers"))
+				return fmt.Errorf("the agent of %s serves\n%s\nwant\n%s\nstatus %v\npeers %s", node, strings.Join(got, "\n"), strings.Join(want, "\n"), a.Status().Parts, a.Run("diagnostics", "peers"))
 			}
 			return nil
 		})
@@ -186,7 +186,12 @@ func (f *fleet) checkCollects(want int32) {
 }
 
 func (a *nodeAgent) peers() []agent.PeerView {
-	return testbed.Query[[]agent.PeerView](a.T, a.Agent, "peers")
+	var peers []agent.PeerView
+	out := a.Run("diagnostics", "peers", "-o", "json")
+	if err := json.Unmarshal([]byte(out), &peers); err != nil {
+		a.T.Fatalf("fingerpost diagnostics peers: %v in %s", err, out)
+	}
+	return peers
 }
 
 var fleetNodes = []string{"node-1", "node-2", "node-3"}
