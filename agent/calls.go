@@ -13,7 +13,6 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/balance"
 	"github.com/fingerpost/fingerpost/agent/internal/calls"
 	"github.com/fingerpost/fingerpost/internal/callstats"
-	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/xds/ads"
 	"github.com/fingerpost/fingerpost/xds/resources"
@@ -99,18 +98,6 @@ func whyUnrecorded(node *corev3.Node, identity *ads.Identity) (callstats.Silent,
 func isTool(node *corev3.Node) bool {
 	client, _ := resources.ParseClient(node)
 	return !client.Proxyless && node.GetUserAgentName() != "envoy"
-}
-
-// withoutOpenCalls returns the connected sidecars that report a call only when it ends.
-func (a *Agent) withoutOpenCalls() (clients []callstats.Silent) {
-	const reason = "open streams are missing because the sidecar's bootstrap is from an older release; restart the pod"
-	for _, c := range a.server.Clients() {
-		client, err := resources.ParseClient(c.Node)
-		if reports, _ := client.ReportsCalls(); err == nil && reports && !bootstrapversion.Of(client.Shape).ReportsOpenCalls {
-			clients = append(clients, callstats.Silent{Client: client.Namespace + "/" + client.Pod, Reason: reason})
-		}
-	}
-	return sortClients(clients)
 }
 
 // sortClients sorts clients by name, and removes duplicates.

@@ -48,7 +48,7 @@ func (a *Agent) newAdminAPI() *admin.API {
 		Calls: a.calls, History: a.history, Balancer: a.balancer, Zones: a.zones,
 		Paths: a.paths, Bypasses: a.features.Bypasses, TLS: a.tlsStatus(),
 		Explainer: a.explainer, Decisions: a.decisionLog, Watcher: a.watcher, Outages: a.outages, Metrics: a.registry,
-		Wait: a.wait, Problems: a.problems, WithoutOpenCalls: a.withoutOpenCalls,
+		Wait: a.wait, Problems: a.problems,
 
 		Status: func() any { return a.Status() },
 		Readiness: func(ctx context.Context) Readiness {

@@ -119,6 +119,7 @@ func (a *Agent) reportFailures(ctx context.Context) {
 		}
 		before = now
 		a.reportRejections()
+		a.reportUnsupportedSidecars()
 		select {
 		case <-tick:
 		case <-ctx.Done():
@@ -136,6 +137,13 @@ func (a *Agent) reportRejections() {
 				a.warnPod(&r.Pod, p, p.Detail)
 			}
 		}
+	}
+}
+
+// reportUnsupportedSidecars writes an Event for each pod whose sidecar has a bootstrap that is too old.
+func (a *Agent) reportUnsupportedSidecars() {
+	for pod, p := range a.explainer.UnsupportedSidecars() {
+		a.warnPod(pod, p, p.Detail)
 	}
 }
 

@@ -4,7 +4,7 @@
 
 #include "words.h"
 
-// Bits in rule.needs_detection. They are set only if rule.proxy is NO_CALLERS, so earlier programs ignore them.
+// Bits in rule.needs_detection. They are set only if rule.proxy is NO_CALLERS.
 #define DETECTED_FOR_ALL 2
 #define DETECTED_FOR_SOME 4
 

@@ -6,11 +6,18 @@
 
 #include "words.h"
 
+// redirection.PassthroughPriority.
+#define PASSTHROUGH_PRIORITY 4
+
+// The bits of direct_socket.flags.
+#define CANNOT_USE_IPV4 1 // the socket would have been redirected otherwise
+#define PASSED_THROUGH 2  // the socket is the sidecar's, and forwards a connection of the application unchanged
+
 struct direct_socket {
 	struct ip address; // as dialed: a socket-level load balancer replaces it afterward
-	__u64 network;	   // network namespace cookie; 0 for a sidecar's own socket
+	__u64 network;	   // network namespace cookie; 0 for a sidecar's socket, unless it is PASSED_THROUGH
 	__u32 port;	   // as dialed, in network byte order
-	__u32 ipv6_only;   // 1 if the socket would have been redirected, but cannot use IPv4
+	__u32 flags;
 };
 
 struct {
@@ -20,7 +27,7 @@ struct {
 	__type(value, struct direct_socket);
 } direct_sockets SEC(".maps");
 
-static __always_inline void store_direct(struct bpf_sock_addr *ctx, __u64 network, struct ip to, __u32 ipv6_only)
+static __always_inline void store_direct(struct bpf_sock_addr *ctx, __u64 network, struct ip to, __u32 port, __u32 flags)
 {
 	struct bpf_sock *sk = ctx->sk;
 	struct direct_socket *s;
@@ -29,5 +36,5 @@ static __always_inline void store_direct(struct bpf_sock_addr *ctx, __u64 networ
 		return;
 	s = bpf_sk_storage_get(&direct_sockets, sk, 0, BPF_SK_STORAGE_GET_F_CREATE);
 	if (s)
-		*s = (struct direct_socket){to, network, ctx->user_port, ipv6_only};
+		*s = (struct direct_socket){to, network, port, flags};
 }

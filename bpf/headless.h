@@ -3,5 +3,7 @@
 #pragma once
 
 #define ROUTED 1
-// See redirection.Rule.Headless. Earlier programs only compare the field with 0, and apply the rest of the rule.
+// See redirection.Rule.Headless.
 #define HEADLESS 2
+// See redirection.Rule.KnownGRPC.
+#define KNOWN_GRPC 4

@@ -150,10 +150,8 @@ type Pod struct {
 	NodeNotReady bool
 	// TLS is the mTLS mode, derived from the pod's sidecar and the labels of the pod and its namespace.
 	TLS TLSMode
-	// AcceptsTunnels is set if the pod's sidecar and its node's agent both support tunnels; see [PodView.TunnelPorts].
+	// AcceptsTunnels is set if the pod's sidecar supports tunnels; see [PodView.TunnelPorts].
 	AcceptsTunnels bool
-	// AcceptsRawTunnels is set if both also support tunnels with their own TLS connection, instead of HTTP/2 CONNECT.
-	AcceptsRawTunnels bool
 }
 
 // String returns "namespace/name".
@@ -176,7 +174,6 @@ func (p *Pod) Equal(q *Pod) bool {
 			p.NodeNotReady == q.NodeNotReady &&
 			p.TLS == q.TLS &&
 			p.AcceptsTunnels == q.AcceptsTunnels &&
-			p.AcceptsRawTunnels == q.AcceptsRawTunnels &&
 			p.Created.Equal(q.Created) &&
 			slices.Equal(p.More, q.More) &&
 			p.equalCommon(q.Common)

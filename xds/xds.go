@@ -144,6 +144,8 @@ type Resource struct {
 	Delta, SotW []byte
 	// Delivery applies only to clusters without EDS. It must not change unless Version does.
 	Delivery Delivery
+	// Keep is set by [Resource.KeptWhile], and nil otherwise.
+	Keep *KeepRule
 }
 
 // Delivery says when a client may receive a resource.

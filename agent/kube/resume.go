@@ -95,9 +95,6 @@ func (c *Cluster) scheduleSynced(current bool) {
 // cluster and release, and the API server can still resume a watch from their version. Otherwise the source lists all
 // pods. Resume reports whether the checkpoint is from this release.
 func (c *Cluster) Resume(saved nodecache.SavedPods) bool {
-	if tunnels, ok := podrecord.WriterTunnels(saved.Data); ok {
-		c.store.setPredecessor(tunnels)
-	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.checkpoint = saved
@@ -105,11 +102,8 @@ func (c *Cluster) Resume(saved nodecache.SavedPods) bool {
 }
 
 func (c *Cluster) isReadable(saved nodecache.SavedPods) bool {
-	// Older formats lack settings, and builds without a version all have the same name.
-	if tunnels, ok := podrecord.WriterTunnels(saved.Data); ok && tunnels < podrecord.RawTunnels {
-		return false
-	}
-	return saved.Version != 0 && strings.HasPrefix(saved.Line, c.checkpointLine(""))
+	// Builds without a version all have the same name, whatever their format.
+	return podrecord.HasCurrentFormat(saved.Data) && saved.Version != 0 && strings.HasPrefix(saved.Line, c.checkpointLine(""))
 }
 
 // readCheckpoint decodes the checkpoint. It returns nil if there is no usable checkpoint.

@@ -1,7 +1,6 @@
 package kube
 
 import (
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -99,11 +98,10 @@ func (s *Store) Revision(namespace, name string) (found *Revision) {
 	return found
 }
 
-// Expire forgets the owners that have had no pods for some minutes, and what it knows about nodes without pods.
+// Expire forgets the owners that have had no pods for some minutes.
 func (s *Store) Expire(now time.Time) {
 	s.updateMu.Lock()
 	defer s.updateMu.Unlock()
-	maps.DeleteFunc(s.oldNodes, func(name string, _ *oldNode) bool { return len(s.OnNode(name)) == 0 })
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.revisions.expire(now)

@@ -37,10 +37,8 @@ type Store struct {
 	// the directory's lock may be acquired under it, but never both.
 	updateMu        sync.Mutex
 	loggedWarnings  map[string]struct{}
-	pendingWarnings []warning                // to be logged when updateMu is released
-	agents          *Agents                  // nil if the agents are not tracked
-	oldNodes        map[string]*oldNode      // see old_agents.go
-	predecessor     *podrecord.TunnelSupport // of the previous agent on this node; nil if unknown
+	pendingWarnings []warning // to be logged when updateMu is released
+	agents          *Agents   // nil if the agents are not tracked
 
 	// mu protects the fields below.
 	mu            sync.RWMutex
@@ -64,7 +62,6 @@ func NewStore(dir *nodecache.Directory, log *slog.Logger) *Store {
 		routes:         gateway.NewTable(dir, log),
 		started:        time.Now(),
 		loggedWarnings: map[string]struct{}{},
-		oldNodes:       map[string]*oldNode{},
 		pods:           podrecord.NewTable(0),
 		regions:        regionCounts{},
 		namespaces:     map[string]podrecord.Namespace{},
@@ -148,18 +145,15 @@ func (s *Store) upsertChunk(records []*podrecord.Pod) {
 		s.agents.update(nil, r)
 	}
 	s.dir.UpsertPods(pods)
-	for _, r := range added {
-		s.updateOldAgentsLocked(nil, r)
-	}
 	for _, r := range known {
 		s.upsertLocked(r)
 	}
 }
 
-// putLocked applies the settings of the record's namespace and node, and adds it to the table. updateMu and mu must be
+// putLocked applies the settings of the record's namespace, and adds it to the table. updateMu and mu must be
 // held.
 func (s *Store) putLocked(r *podrecord.Pod) *podrecord.Pod {
-	r = r.InNamespace(s.namespaces[r.Namespace]).WithAgent(s.nodeTunnelsLocked(r.Node))
+	r = r.InNamespace(s.namespaces[r.Namespace])
 	old := s.pods.Get(r.Key())
 	if old != nil {
 		if old.IsEqual(r) {
@@ -214,7 +208,6 @@ func (s *Store) upsertLocked(r *podrecord.Pod) {
 	} else {
 		s.dir.UpsertPod(&r.Pod)
 	}
-	s.updateOldAgentsLocked(old, r)
 }
 
 // Remove removes the named pod if its UID is one of uids, or if uids is empty.
@@ -239,7 +232,6 @@ func (s *Store) Remove(namespace, pod string, uids ...string) {
 	if s.ownsUIDLocked(old) {
 		s.dir.RemovePod(old.UID)
 	}
-	s.updateOldAgentsLocked(old, nil)
 }
 
 // ownsUIDLocked reports whether a removed record's UID is unused by any pod with a different name. In a file source, a

@@ -21,6 +21,15 @@ func (s *Store) NodesOf(namespace string) []string {
 	return slices.Sorted(maps.Keys(nodes))
 }
 
+// SetAgentNamespace sets the namespace of the agents' pods. It must be called before the store is used.
+func (s *Store) SetAgentNamespace(namespace string) { s.agentNamespace = namespace }
+
+// isAgent reports whether a pod is an agent that has not finished.
+func (s *Store) isAgent(r *podrecord.Pod) bool {
+	return r.IsAgent() && r.Namespace == s.agentNamespace && r.Node != "" &&
+		r.Reason != ReasonSucceeded && r.Reason != ReasonFailed
+}
+
 // AgentCoverage returns the sorted nodes that have a Ready agent, and those that lack one although they have an agent
 // pod or a pod with mTLS. The local node counts as covered. NotReady nodes are omitted, and so is everything if no agent
 // pod is known.

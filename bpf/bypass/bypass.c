@@ -1,7 +1,8 @@
 //go:build ignore
 
-// Records the direct connections from redirected pods to destinations that sidecars proxy. The programs read packets,
-// so it does not matter when a connection was opened. They never drop a packet. UAPI only.
+// Records the direct connections from redirected pods to destinations that sidecars proxy, and the HTTP/2 connections
+// that sidecars pass through because their first bytes came late. The programs read packets, so it does not matter when
+// a connection was opened. They never drop a packet. UAPI only.
 
 #include "../detected.h"
 #include "../direct.h"
@@ -27,6 +28,7 @@ struct connection {
 	struct ip local, remote, dialed;
 	__u64 local_port, remote_port, dialed_port;
 	__u64 unsupported; // the socket is bound to a device, or cannot use IPv4
+	__u64 passed_through; // the socket is the sidecar's; see PASSED_THROUGH
 	__u64 began;	   // when the first byte was sent; 0 if the programs missed that
 	__u64 packets, http1, http2; // data packets sent, and those that looked like each protocol
 	__u64 sent, received;	     // the last data other than HTTP/2 control frames
@@ -71,6 +73,37 @@ struct {
 	__uint(value_size, 4);
 } destinations SEC(".maps");
 
+struct pod_addresses {
+	struct ip primary, secondary;
+};
+
+struct {
+	__uint(type, BPF_MAP_TYPE_HASH);
+	__uint(max_entries, 16384);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__uint(key_size, 8);
+	__uint(value_size, sizeof(struct pod_addresses));
+} own_addresses SEC(".maps");
+
+// Returns the address of the pod whose sidecar passes a connection to its own tunnel listener, or zero for any other
+// socket on loopback.
+static __always_inline struct ip find_tunneling_pod(struct bpf_sock *sk)
+{
+	volatile struct direct_socket *direct = bpf_sk_storage_get(&direct_sockets, sk, 0, 0);
+	struct pod_addresses *addresses;
+	__u64 network;
+	__u32 flags;
+
+	if (!direct)
+		return (struct ip){};
+	network = direct->network;
+	flags = direct->flags;
+	if (!(flags & PASSED_THROUGH))
+		return (struct ip){};
+	addresses = bpf_map_lookup_elem(&own_addresses, &network);
+	return addresses ? addresses->primary : (struct ip){};
+}
+
 // Destinations that are redirected only for mTLS do not count: permissive pods reach them directly during every agent
 // upgrade, and a tunnel balances nothing.
 static __always_inline int is_balanced(struct ip to, __u16 port, __u64 network, __u64 falls_back)
@@ -96,7 +129,7 @@ static __always_inline int describe(struct __sk_buff *skb, struct connection *c)
 	struct bpf_sock *sk = skb->sk;
 	struct direct_socket *direct;
 	struct bpf_tcp_sock *tcp;
-	__u64 network, sidecar_uid, falls_back, ipv6_only = 0;
+	__u64 network, sidecar_uid, falls_back, flags = 0;
 	struct pod *pod;
 
 	if (!sk)
@@ -104,14 +137,14 @@ static __always_inline int describe(struct __sk_buff *skb, struct connection *c)
 	sk = bpf_sk_fullsock(sk);
 	if (!sk || sk->type != SOCK_STREAM || sk->protocol != IPPROTO_TCP)
 		return 0;
-	c->local = local_address(sk);
+	c->local = skb->ifindex == LOOPBACK_IFINDEX ? find_tunneling_pod(sk) : local_address(sk);
 	pod = bpf_map_lookup_elem(&watched_pods, &c->local);
 	if (!pod)
 		return 0;
 	network = pod->network;
 	sidecar_uid = pod->sidecar_uid;
 	falls_back = pod->falls_back;
-	if (bpf_get_socket_uid(skb) == sidecar_uid)
+	if (bpf_get_socket_uid(skb) == sidecar_uid && skb->priority != PASSTHROUGH_PRIORITY)
 		return 0;
 	direct = bpf_sk_storage_get(&direct_sockets, sk, 0, 0);
 	if (direct) {
@@ -119,7 +152,7 @@ static __always_inline int describe(struct __sk_buff *skb, struct connection *c)
 			return 0;
 		c->dialed = direct->address;
 		c->dialed_port = bpf_ntohs(direct->port);
-		ipv6_only = direct->ipv6_only;
+		flags = direct->flags;
 	} else {
 		c->dialed = remote_address(sk);
 		c->dialed_port = bpf_ntohs(sk->dst_port);
@@ -129,7 +162,8 @@ static __always_inline int describe(struct __sk_buff *skb, struct connection *c)
 	c->remote = remote_address(sk);
 	c->local_port = sk->src_port;
 	c->remote_port = bpf_ntohs(sk->dst_port);
-	c->unsupported = sk->bound_dev_if | ipv6_only;
+	c->unsupported = sk->bound_dev_if | (flags & CANNOT_USE_IPV4);
+	c->passed_through = flags & PASSED_THROUGH;
 	c->began = c->packets = c->http1 = c->http2 = c->sent = c->received = 0;
 	c->calls = c->called = c->answered = c->open_calls = c->lost = 0;
 	tcp = bpf_tcp_sock(sk);
@@ -185,13 +219,17 @@ int bypass_egress(struct __sk_buff *skb)
 	enum content content;
 	struct connection c;
 	__u64 cookie;
-	int state;
+	int state, is_of_interest;
 
-	if (skb->ifindex == LOOPBACK_IFINDEX || !(state = describe(skb, &c)))
+	if (skb->ifindex == LOOPBACK_IFINDEX && skb->priority != PASSTHROUGH_PRIORITY)
+		return PASS;
+	state = describe(skb, &c);
+	if (!state || (c.passed_through && began_without_preface(skb)))
 		return PASS;
 	content = classify(skb, &payload);
 	cookie = bpf_get_socket_cookie(skb);
-	if (state == BPF_TCP_ESTABLISHED && content > CLOSE && !bpf_map_lookup_elem(&bypassing, &cookie))
+	is_of_interest = c.passed_through ? content >= HTTP2 : content > CLOSE;
+	if (state == BPF_TCP_ESTABLISHED && is_of_interest && !bpf_map_lookup_elem(&bypassing, &cookie))
 		bpf_map_update_elem(&bypassing, &cookie, &c, BPF_NOEXIST);
 	record(&cookie, content, 1, content >= HTTP2 ? count_headers(skb, payload.offset) : content == HTTP1);
 	return PASS;

@@ -56,24 +56,37 @@ struct { // belongs to redirect.c: netns cookie -> the sidecar's UID
 	__uint(value_size, 4);
 } pods SEC(".maps");
 
-// Reports whether a socket belongs to the application of a redirected pod, and fills s.
+// Reports whether a socket carries the bytes of a redirected pod's application, and fills s.
 static __always_inline int is_from_application(struct __sk_buff *skb, struct bpf_sock *sk, struct sighting *s)
 {
 	struct direct_socket *direct = bpf_sk_storage_get(&direct_sockets, sk, 0, 0);
-	__u32 *uid, sidecar_uid;
+	__u32 *uid, sidecar_uid, flags;
 
 	if (!direct)
 		return 0;
 	s->network = direct->network;
+	flags = direct->flags;
 	uid = bpf_map_lookup_elem(&pods, &s->network);
 	if (!uid)
 		return 0;
 	sidecar_uid = *uid;
-	if (bpf_get_socket_uid(skb) == sidecar_uid)
+	if (bpf_get_socket_uid(skb) == sidecar_uid && !(flags & PASSED_THROUGH))
 		return 0;
 	s->dialed = direct->address;
 	s->dialed_port = bpf_ntohs(direct->port);
 	return 1;
+}
+
+// Reports whether a packet's connection is known to have begun with anything but the HTTP/2 preface.
+static __always_inline int began_without_preface(struct __sk_buff *skb)
+{
+	struct bpf_sock *sk = skb->sk;
+	struct evidence *e;
+
+	if (!sk || !(sk = bpf_sk_fullsock(sk)))
+		return 0;
+	e = bpf_sk_storage_get(&socket_evidence, sk, 0, 0);
+	return e && e->other;
 }
 
 static __always_inline int is_preface(struct __sk_buff *skb, __u32 offset)

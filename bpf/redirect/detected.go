@@ -17,12 +17,9 @@ type detectedKey struct {
 }
 
 // SetDetected replaces the destinations at which a network namespace is proxied if their rule applies only to detected
-// clients. It has no effect on adopted programs of v0.5.0 or earlier.
+// clients.
 func (r *Redirector) SetDetected(cookie uint64, destinations []netip.AddrPort) error {
 	m := r.maps[redirectMapDetectedPorts]
-	if m == nil {
-		return nil
-	}
 	r.detectedMu.Lock()
 	defer r.detectedMu.Unlock()
 	var kept []netip.AddrPort
@@ -62,18 +59,13 @@ func detectedKeyOf(cookie uint64, to netip.AddrPort) detectedKey {
 // isDetected reports whether [Redirector.SetDetected] has listed a destination for a network namespace.
 func (r *Redirector) isDetected(cookie uint64, to netip.AddrPort) bool {
 	var unused uint32
-	m := r.maps[redirectMapDetectedPorts]
-	return m != nil && m.Lookup(detectedKeyOf(cookie, to), &unused) == nil
+	return r.maps[redirectMapDetectedPorts].Lookup(detectedKeyOf(cookie, to), &unused) == nil
 }
 
-// readDetected loads what an earlier process has set. It deletes the entries of network namespaces that are no longer
-// redirected, which an older agent leaves behind.
+// readDetected loads what an earlier process has set.
 func (r *Redirector) readDetected() error {
 	r.detected = map[uint64][]netip.AddrPort{}
 	m := r.maps[redirectMapDetectedPorts]
-	if m == nil {
-		return nil
-	}
 	var key detectedKey
 	var unused uint32
 	it := m.Iterate()
@@ -83,14 +75,5 @@ func (r *Redirector) readDetected() error {
 	if err := it.Err(); err != nil {
 		return fmt.Errorf("failed to list the detected ports: %w", err)
 	}
-	allowed, err := r.Allowed()
-	if err != nil {
-		return err
-	}
-	for cookie := range r.detected {
-		if _, ok := allowed[cookie]; !ok {
-			err = errors.Join(err, r.SetDetected(cookie, nil))
-		}
-	}
-	return err
+	return nil
 }

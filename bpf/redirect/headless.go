@@ -18,7 +18,7 @@ type failedPodKey struct {
 // hasFailed reports whether the sidecar in a network namespace has given up on a destination.
 func (r *Redirector) hasFailed(cookie uint64, to netip.AddrPort) bool {
 	number, ok := r.numbers.Number(to)
-	return ok && getOptional[uint64](r.maps[redirectMapFailedPods], failedPodKey{Network: cookie, Number: number.As4()}) != 0
+	return ok && lookUp[uint64](r.maps[redirectMapFailedPods], failedPodKey{Network: cookie, Number: number.As4()}) != 0
 }
 
 // ForgetFailure proxies the connections from a network namespace to the pod of a headless Service again, after its sidecar

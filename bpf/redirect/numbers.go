@@ -86,36 +86,11 @@ func (r *Redirector) Series() uint32 {
 	return r.series
 }
 
-// Destinations is the result of [Redirector.SetDestinations].
-type Destinations struct {
-	// Redirected is the number of destinations to which connections are redirected.
-	Redirected int
-	// Left is the number of destinations that did not fit in the eBPF maps. Connections to them are not redirected.
-	Left int
-}
-
-// SetDestinations is [Redirector.SetRules] for destinations to which all connections are redirected.
-func (r *Redirector) SetDestinations(list []netip.AddrPort) (Destinations, error) {
-	all := make([]redirection.Destination, len(list))
-	for i, to := range list {
-		all[i] = redirection.Destination{Addr: to, Rule: proxyAll}
-	}
-	return r.SetRules(all)
-}
-
-// SetRules replaces the set of redirected destinations. Of several rules for one address, the first applies. IPv4
-// addresses may be plain or IPv4-mapped. New destinations are assigned a number. Removed destinations are no longer
-// redirected, but keep their number for [Options.Grace]. After an error, the next call completes the update.
-func (r *Redirector) SetRules(list []redirection.Destination) (Destinations, error) {
-	result, err := r.UpdateRules(redirection.Changes{Services: list, IsComplete: true})
-	if err != nil {
-		return Destinations{}, err
-	}
-	return Destinations{Redirected: result.InUse, Left: result.Waiting}, nil
-}
-
-// UpdateRules is like [Redirector.SetRules], but takes time in proportion to the changes. Call it regularly, even without
-// changes, to release expired numbers. After an error, the next changes must be complete.
+// UpdateRules changes the set of redirected destinations, in time proportional to the changes. Of several rules for one
+// address, the first applies. IPv4 addresses may be plain or IPv4-mapped. New destinations are assigned a number. Removed
+// destinations are no longer redirected, but keep their number for [Options.Grace].
+//
+// Call it regularly, even without changes, to release expired numbers. After an error, the next changes must be complete.
 func (r *Redirector) UpdateRules(changes redirection.Changes) (numbering.Result, error) {
 	r.setting.Lock()
 	defer r.setting.Unlock()

@@ -2,8 +2,6 @@ package redirect
 
 import (
 	"errors"
-	"io/fs"
-	"slices"
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/link"
@@ -63,11 +61,6 @@ func open(o Options, load func() (*ebpf.CollectionSpec, error)) (_ *Redirector, 
 	if err = r.readNumbers(coll.Maps); err != nil {
 		return nil, unavailable(Kernel, "failed to read destination numbers: %w", err)
 	}
-	for _, name := range []string{redirectMapConnections, redirectMapSidecars, redirectMapOwnAddresses} {
-		if err := r.prune(name); err != nil {
-			return nil, unavailable(Kernel, "%w", err)
-		}
-	}
 	if err := r.readDetected(); err != nil {
 		return nil, unavailable(Kernel, "%w", err)
 	}
@@ -94,8 +87,7 @@ func open(o Options, load func() (*ebpf.CollectionSpec, error)) (_ *Redirector, 
 // process's own programs fail to load. Errors are of type [Unavailable].
 //
 // [Redirector.Renew] cannot reach the old programs. Three minutes after the earlier process has exited, they redirect
-// new connections only for a [TLSPod]. Open connections are unaffected. The programs of v0.2.0 apply no rules, and
-// redirect all connections to the destinations that every sidecar can proxy.
+// new connections only for a [TLSPod]. Open connections are unaffected.
 func Adopt(o Options) (_ *Redirector, err error) {
 	r, err := lock(o)
 	if err != nil {
@@ -115,17 +107,13 @@ func Adopt(o Options) (_ *Redirector, err error) {
 		return nil, err
 	}
 	for _, name := range pinnedMaps {
-		isOptional := r.maps[name] == nil && slices.Contains(optionalMaps, name)
-		if compatible[name] == nil && !isOptional {
+		if compatible[name] == nil {
 			return nil, unavailable(Garbage, "maps in %s are missing or have an incompatible layout", r.options.Dir)
 		}
 	}
 	r.links = map[string]link.Link{}
 	for _, h := range hooks {
 		l, err := link.LoadPinnedLink(r.pins.path(h.name), nil)
-		if errors.Is(err, fs.ErrNotExist) && slices.Contains(optionalHooks, h.name) {
-			continue
-		}
 		if err != nil {
 			return nil, r.pins.garbageError(h.name, err)
 		}

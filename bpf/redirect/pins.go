@@ -16,25 +16,19 @@ import (
 	"github.com/fingerpost/fingerpost/bpf/cgroup"
 )
 
-// pinnedMaps are the maps that outlive the process. Older agents ignore unknown pins. Map layouts must not change, so
+// pinnedMaps are the maps that outlive the process. Map layouts must not change, so
 // that agents of different releases can replace each other.
 var pinnedMaps = []string{
-	redirectMapPods, redirectMapNumbers, redirectMapCursor, redirectMapDestinations, redirectMapCounters, // since v0.1.0
-	redirectMapConnections, redirectMapTlsPods, // since v0.2.0
-	redirectMapRules, redirectMapSidecars, // since v0.3.0
+	redirectMapPods, redirectMapNumbers, redirectMapCursor, redirectMapDestinations, redirectMapCounters,
+	redirectMapConnections, redirectMapTlsPods,
+	redirectMapRules, redirectMapSidecars,
 	redirectMapDirectSockets, redirectMapOwnAddresses,
 	redirectMapDetectedPorts,
 	redirectMapAttempts, redirectMapFailures, redirectMapFailureShares,
 }
 
-// optionalMaps are the pinned maps that adopted programs may lack.
-var optionalMaps = []string{
-	redirectMapRules, redirectMapSidecars, redirectMapDirectSockets, redirectMapOwnAddresses, redirectMapDetectedPorts,
-	redirectMapAttempts, redirectMapFailures, redirectMapFailureShares,
-}
-
 // hooks lists the programs in attach order. The getpeername and reset programs must be in place before any connection
-// is redirected. Older agents ignore the pins of programs that they lack.
+// is redirected.
 var hooks = []struct {
 	name   string
 	kind   ebpf.ProgramType
@@ -48,9 +42,6 @@ var hooks = []struct {
 	{redirectProgConnect4, ebpf.CGroupSockAddr, ebpf.AttachCGroupInet4Connect},
 	{redirectProgConnect6, ebpf.CGroupSockAddr, ebpf.AttachCGroupInet6Connect},
 }
-
-// optionalHooks are the programs that [Adopt] does not require, because v0.3.0 lacks them.
-var optionalHooks = []string{redirectProgHopPeer4, redirectProgHopPeer6}
 
 // nextSuffix marks a temporary pin that is about to be renamed. The bpf file system does not allow dots in names.
 const nextSuffix = "_next"

@@ -63,10 +63,10 @@ struct sidecar {
 	__u32 detects, tunnels, uncertified;
 };
 
-// A bit in sidecar.detects, which the programs of v0.3.0 only compare with 0.
+// A bit in sidecar.detects. Its first bit is always set, for the programs of v0.7.0.
 #define FALLS_BACK 2
 
-struct { // destination -> rule; overrides destinations, which is all that the programs of v0.2.0 know
+struct { // destination -> rule; overrides destinations
 	__uint(type, BPF_MAP_TYPE_HASH);
 	__uint(max_entries, 65536);
 	__uint(map_flags, BPF_F_NO_PREALLOC);
@@ -74,7 +74,7 @@ struct { // destination -> rule; overrides destinations, which is all that the p
 	__type(value, struct rule);
 } rules SEC(".maps");
 
-struct { // netns cookie -> sidecar with bootstrap version 4 or later
+struct { // netns cookie -> sidecar
 	__uint(type, BPF_MAP_TYPE_HASH);
 	__uint(max_entries, 16384);
 	__uint(map_flags, BPF_F_NO_PREALLOC);
@@ -94,7 +94,7 @@ struct { // netns cookie -> the pod's own addresses
 	__type(value, struct pod_addresses);
 } own_addresses SEC(".maps");
 
-struct { // destination that every sidecar can proxy -> loopback address
+struct { // proxied destination that speaks HTTP -> loopback address
 	__uint(type, BPF_MAP_TYPE_HASH);
 	__uint(max_entries, 65536);
 	__uint(map_flags, BPF_F_NO_PREALLOC);
@@ -387,6 +387,14 @@ static __always_inline __u32 classify_caller(__u64 cookie, struct sidecar sideca
 	return !sidecar.uncertified && agent_is_running() ? CAPABLE_CALLERS : TLS_CALLERS;
 }
 
+// Reports whether a proxied connection goes to the listener that waits for its first bytes; see redirection.Rule.
+static __always_inline int waits_for_client(struct rule rule, struct sidecar sidecar)
+{
+	if (rule.routed & ROUTED)
+		return 1;
+	return (rule.routed & KNOWN_GRPC) && (!(sidecar.detects & FALLS_BACK) || agent_responds());
+}
+
 // Where a connection goes.
 struct target {
 	__u32 address; // a loopback address, or 0 to leave the connection unchanged
@@ -423,11 +431,11 @@ static __always_inline struct target find_target(struct bpf_sock_addr *ctx, stru
 	sidecar = find_sidecar(cookie);
 	caller = classify_caller(cookie, sidecar);
 	tunneled = caller <= rule.tunnel && sidecar.tunnels;
-	proxied = caller <= rule.proxy && (sidecar.detects || !rule.needs_detection);
+	proxied = caller <= rule.proxy;
 	t.detected = (sidecar.detects & FALLS_BACK) && is_detected(rule.needs_detection, cookie, to, ctx->user_port);
 	proxied |= t.detected;
 	failed_at = find_failure(cookie, rule.address);
-	if ((rule.routed & HEADLESS) && sidecar.detects && !failed_at && (tunneled || agent_responds())) {
+	if ((rule.routed & HEADLESS) && !failed_at && (tunneled || agent_responds())) {
 		record_member(cookie, to, ctx->user_port, 0, BPF_ANY);
 		tunneled = 0;
 		proxied = 1;
@@ -448,10 +456,10 @@ static __always_inline struct target find_target(struct bpf_sock_addr *ctx, stru
 		count(BOUND_DEVICE);
 		return t;
 	}
-	// A sidecar briefly lacks its other listeners if it comes from an older agent.
+	// A starting sidecar opens its listeners one by one.
 	if (tunneled && is_listening(ctx, TUNNEL_PORT)) {
 		t.port = TUNNEL_PORT;
-	} else if (proxied && (rule.routed & ROUTED) && sidecar.detects && is_listening(ctx, ROUTED_PORT)) {
+	} else if (proxied && waits_for_client(rule, sidecar) && is_listening(ctx, ROUTED_PORT)) {
 		t.port = ROUTED_PORT;
 	} else if (proxied && is_listening(ctx, capture_port)) {
 		t.port = capture_port;
@@ -484,13 +492,36 @@ static __always_inline int is_sidecar(__u64 cookie)
 	return exempt_uid == (__u32)bpf_get_current_uid_gid();
 }
 
-// Records a connection that the packet programs inspect: it is direct, tunneled, or goes to a detected port. They see
-// UIDs as the pod's user namespace maps them, so only this hook can recognize the sidecar.
-static __always_inline void record_direct(struct bpf_sock_addr *ctx, struct ip to, __u32 ipv6_only)
+static __always_inline int has_passthrough_mark(struct bpf_sock_addr *ctx)
+{
+	struct bpf_sock *sk = ctx->sk;
+
+	return sk && sk->priority == PASSTHROUGH_PRIORITY;
+}
+
+// Records a connection that the packet programs inspect: it is direct, tunneled, passed through, or goes to a detected
+// port. They see UIDs as the pod's user namespace maps them, so only this hook can recognize the sidecar.
+static __always_inline void record_direct(struct bpf_sock_addr *ctx, struct ip to, __u32 flags)
 {
 	__u64 cookie = bpf_get_netns_cookie(ctx);
+	__u32 port = ctx->user_port;
+	struct number *n;
 
-	store_direct(ctx, is_sidecar(cookie) ? 0 : cookie, to, ipv6_only);
+	if (!is_sidecar(cookie)) {
+		store_direct(ctx, cookie, to, port, flags);
+		return;
+	}
+	if (!has_passthrough_mark(ctx)) {
+		store_direct(ctx, 0, to, port, flags);
+		return;
+	}
+	// For a fallback or a tunnel, the sidecar connects to the number of the dialed address.
+	n = find_number(ip_is4(to) ? ip_to4(to) : 0);
+	if (n) {
+		__builtin_memcpy(&to, n->destination.addr, sizeof(to));
+		port = n->destination.port;
+	}
+	store_direct(ctx, cookie, to, port, PASSED_THROUGH);
 }
 
 // Counts a connection of a redirected application if this hook refuses it, and marks it for the programs that see the
@@ -539,7 +570,7 @@ static __always_inline int allow_fallback(struct bpf_sock_addr *ctx, __u32 addre
 		__builtin_memcpy(&to, n->destination.addr, sizeof(to));
 		record_member(key[0], to, n->destination.port, now, BPF_EXIST);
 	}
-	store_direct(ctx, 0, (struct ip){}, 0);
+	record_direct(ctx, ip_from4(address), 0);
 	return !bpf_map_lookup_elem(&tls_pods, &key[0]);
 }
 
@@ -652,7 +683,7 @@ SEC("cgroup/connect6")
 int connect6(struct bpf_sock_addr *ctx)
 {
 	struct ip to = ip_from6(ctx->user_ip6[0], ctx->user_ip6[1], ctx->user_ip6[2], ctx->user_ip6[3]);
-	__u32 ipv6_only = 0;
+	__u32 flags = 0;
 	struct target t;
 
 	if (!is_tcp(ctx))
@@ -669,7 +700,7 @@ int connect6(struct bpf_sock_addr *ctx)
 	t = find_target(ctx, to);
 	if (t.address && !ip_is4(to) && !can_use_ipv4(ctx)) {
 		count(IPV6_ONLY);
-		ipv6_only = 1;
+		flags = CANNOT_USE_IPV4;
 		t.address = 0;
 		t.refusal = NO_FAILURE;
 	}
@@ -677,7 +708,7 @@ int connect6(struct bpf_sock_addr *ctx)
 	if (!t.address) {
 		if (!ip_is4(to) || !is_loopback4(ip_to4(to)))
 			unbind6(ctx);
-		record_direct(ctx, to, ipv6_only);
+		record_direct(ctx, to, flags);
 		return t.strict ? DENY : ALLOW;
 	}
 	if (t.port == TUNNEL_PORT || t.detected)
@@ -720,8 +751,7 @@ int getpeername6(struct bpf_sock_addr *ctx)
 }
 
 // Servers trust loopback peers, so accept and getpeername report the pod's address as the source of an inbound hop.
-// That must last as long as the connection: these programs use no map, and have their own pins, which a rollback leaves
-// attached.
+// That must last as long as the connection, so these programs use no map.
 SEC("cgroup/getpeername4")
 int hop_peer4(struct bpf_sock_addr *ctx)
 {
@@ -812,7 +842,7 @@ int reset(struct bpf_sock_ops *ctx)
 	__u64 ifname = half_word('e' | 't' << 8, 'h' | '0' << 8); // "eth0"
 	struct number *n;
 
-	follow_attempt(ctx); // a program of its own would stay attached after a rollback
+	follow_attempt(ctx);
 	if ((op != BPF_SOCK_OPS_PASSIVE_ESTABLISHED_CB && op != BPF_SOCK_OPS_RTT_CB) ||
 	    ctx->family != AF_INET || (port != capture_port && port != ROUTED_PORT) || !is_loopback4(address))
 		return ALLOW;

@@ -9,7 +9,7 @@
 // All of 127.0.0.0/8 is local in every network namespace. Each destination is assigned a 24-bit number, b.c.d, and
 // connections to it are sent to the loopback address with that number. The sidecar's listener recovers the number from
 // the connection's local address, so no per-connection state is needed. A destination's rule selects the callers that
-// are redirected, and the sidecar's port; see [Redirector.SetRules].
+// are redirected, and the sidecar's port; see [Redirector.UpdateRules].
 //
 // A pod is selected by its network namespace cookie (SO_NETNS_COOKIE of a connection that it opened). The following are
 // not redirected: connections from the sidecar's UID, UDP, sockets bound to a device, connections to the pod's own
@@ -114,7 +114,7 @@ type Redirector struct {
 	replaced   bool
 	renumbered bool
 
-	// setting serializes SetDestinations and Reset, which update the eBPF maps based on numbers.
+	// setting serializes UpdateRules and Reset, which update the eBPF maps based on numbers.
 	setting     sync.Mutex
 	refused     map[netip.AddrPort]bool // the keys of the refusals map; guarded by setting
 	lastRefused []netip.AddrPort        // the list that refused was written for
@@ -169,8 +169,6 @@ func (r *Redirector) Allow(cookie uint64, exempt uint32) error {
 	}
 	var before uint32
 	if err := r.maps[redirectMapPods].Lookup(cookie, &before); errors.Is(err, ebpf.ErrKeyNotExist) {
-		// Start a counter only for a new namespace. One that a v0.1.0 agent added has uncounted connections, so it gets
-		// none.
 		if err := r.maps[redirectMapConnections].Put(cookie, uint64(0)); err != nil {
 			return fmt.Errorf("failed to create the connection counter of a network namespace: %w", err)
 		}
@@ -189,7 +187,11 @@ func (r *Redirector) Forget(cookie uint64) error {
 	if err := deleteKey(r.maps[redirectMapConnections], cookie); err != nil {
 		return fmt.Errorf("failed to delete the connection counter of a network namespace: %w", err)
 	}
-	return errors.Join(r.SetSidecar(cookie, redirection.Sidecar{}), r.SetDetected(cookie, nil))
+	return errors.Join(
+		deleteKey(r.maps[redirectMapSidecars], cookie),
+		deleteKey(r.maps[redirectMapOwnAddresses], cookie),
+		r.SetDetected(cookie, nil),
+	)
 }
 
 // Renew updates the agent's heartbeat. The programs keep redirecting for three minutes after the last call.
@@ -211,36 +213,10 @@ func (r *Redirector) renewAt(fromNow time.Duration) error {
 }
 
 // Connections returns how many connections from a network namespace were redirected since [Redirector.Allow]. It
-// returns false if the namespace is not redirected, or was added by v0.1.0, which kept no count.
+// returns false if the namespace is not redirected.
 func (r *Redirector) Connections(cookie uint64) (n uint64, ok bool) {
 	err := r.maps[redirectMapConnections].Lookup(cookie, &n)
 	return n, err == nil
-}
-
-// prune deletes a map's entries for network namespaces that are no longer redirected. An older agent that does not know
-// the map leaves them behind.
-func (r *Redirector) prune(name string) error {
-	allowed, err := r.Allowed()
-	if err != nil {
-		return err
-	}
-	var unused []uint64
-	var cookie uint64
-	var value []byte
-	it := r.maps[name].Iterate()
-	for it.Next(&cookie, &value) {
-		if _, ok := allowed[cookie]; !ok {
-			unused = append(unused, cookie)
-		}
-	}
-	err = it.Err()
-	for _, cookie := range unused {
-		err = errors.Join(err, r.maps[name].Delete(cookie))
-	}
-	if err != nil {
-		return fmt.Errorf("failed to prune map %s: %w", name, err)
-	}
-	return nil
 }
 
 // Allowed returns the exempt UID of each redirected network namespace, by cookie. It includes namespaces added by an

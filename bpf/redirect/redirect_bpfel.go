@@ -35,9 +35,9 @@ type redirectDirectSocket struct {
 		First  uint64
 		Second uint64
 	}
-	Network  uint64
-	Port     uint32
-	Ipv6Only uint32
+	Network uint64
+	Port    uint32
+	Flags   uint32
 }
 
 type redirectFailure struct {

@@ -13,16 +13,16 @@ import (
 )
 
 const (
-	detectedBit, detectedForSomeBit = 2, 4 // see detected.h
-	headlessBit                     = 2    // see headless.h
-	fallsBackBit                    = 2    // FALLS_BACK in redirect.c
+	detectedBit, detectedForSomeBit      = 2, 4    // see detected.h
+	routedBit, headlessBit, knownGRPCBit = 1, 2, 4 // see headless.h
+	detectsBit, fallsBackBit             = 1, 2    // see FALLS_BACK in redirect.c
 )
 
 // proxyAll is the rule of a destination that is only in the destinations map.
 var proxyAll = redirection.Rule{Proxy: redirection.AllCallers}
 
-// entries are a destination's entries in the eBPF maps. After a rollback, the programs of v0.2.0 redirect everything in
-// the destinations map to a listener that expects HTTP. All other destinations are therefore only in the rules map.
+// entries are a destination's entries in the eBPF maps. The destinations map lists those that speak HTTP, to which
+// bpf/strict allows no direct connection.
 type entries struct {
 	listed bool             // in the destinations map
 	rule   redirection.Rule // in the rules map, unless it is zero
@@ -40,7 +40,7 @@ func (m numberMaps) PutRule(to netip.AddrPort, number uint32, rule redirection.R
 	key, rules, destinations := destinationOf(to), m.r.maps[redirectMapRules], m.r.maps[redirectMapDestinations]
 	want := entriesOf(rule)
 	hasRule := want.rule != redirection.Rule{}
-	if rules != nil && hasRule {
+	if hasRule {
 		if err := rules.Put(key, encodeRule(number, want.rule)); err != nil {
 			return err
 		}
@@ -51,7 +51,7 @@ func (m numberMaps) PutRule(to netip.AddrPort, number uint32, rule redirection.R
 	} else {
 		err = deleteKey(destinations, key)
 	}
-	if err != nil || rules == nil || hasRule {
+	if err != nil || hasRule {
 		return err
 	}
 	return deleteKey(rules, key)
@@ -96,7 +96,7 @@ func encodeRule(address uint32, rule redirection.Rule) redirectRule {
 		Proxy:          uint32(rule.Proxy),
 		Refuse:         uint32(rule.Refuse),
 		NeedsDetection: flag(rule.NeedsDetection) | flag(rule.Detected)*detectedBit | flag(rule.DetectedForSome)*detectedForSomeBit,
-		Routed:         flag(rule.Routed) | flag(rule.Headless)*headlessBit,
+		Routed:         flag(rule.Routed)*routedBit | flag(rule.Headless)*headlessBit | flag(rule.KnownGRPC)*knownGRPCBit,
 	}
 }
 
@@ -108,7 +108,8 @@ func (r redirectRule) decode() redirection.Rule {
 		NeedsDetection:  r.NeedsDetection&^(detectedBit|detectedForSomeBit) != 0,
 		DetectedForSome: r.NeedsDetection&detectedForSomeBit != 0,
 		Detected:        r.NeedsDetection&detectedBit != 0,
-		Routed:          r.Routed&^headlessBit != 0,
+		Routed:          r.Routed&routedBit != 0,
+		KnownGRPC:       r.Routed&knownGRPCBit != 0,
 		Headless:        r.Routed&headlessBit != 0,
 	}
 }
@@ -120,15 +121,12 @@ func flag(b bool) uint32 {
 	return 0
 }
 
-// readEntries loads a map of destinations, which may be nil, and deletes the entries whose number is not in use. read
+// readEntries loads a map of destinations, and deletes the entries whose number is not in use. read
 // returns a value's loopback address, and adds the value to the destination's entries.
 func readEntries[V any](
 	m *ebpf.Map, stored map[netip.AddrPort]numbering.Entry, found map[netip.AddrPort]entries,
 	read func(V, *entries) (address uint32),
 ) error {
-	if m == nil {
-		return nil
-	}
 	var key redirectDestination
 	var value V
 	var wrong []redirectDestination
@@ -157,15 +155,15 @@ func readEntries[V any](
 // SetSidecar records what the sidecar in a network namespace supports, and the addresses of its pod.
 func (r *Redirector) SetSidecar(cookie uint64, s redirection.Sidecar) error {
 	features := redirectSidecar{
-		Detects:     flag(s.Detects) | flag(s.FallsBack)*fallsBackBit,
+		Detects:     detectsBit | flag(s.FallsBack)*fallsBackBit,
 		Tunnels:     flag(s.Tunnels),
 		Uncertified: flag(s.Uncertified),
 	}
-	if err := setOptional(r.maps[redirectMapSidecars], cookie, features); err != nil {
+	if err := r.maps[redirectMapSidecars].Put(cookie, features); err != nil {
 		return fmt.Errorf("failed to record the features of a sidecar: %w", err)
 	}
 	own := podAddresses{s.PodAddrs[0].As16(), s.PodAddrs[1].As16()}
-	if err := setOptional(r.maps[redirectMapOwnAddresses], cookie, own); err != nil {
+	if err := r.maps[redirectMapOwnAddresses].Put(cookie, own); err != nil {
 		return fmt.Errorf("failed to record the addresses of a pod: %w", err)
 	}
 	return nil
@@ -174,23 +172,9 @@ func (r *Redirector) SetSidecar(cookie uint64, s redirection.Sidecar) error {
 // podAddresses is struct pod_addresses in redirect.c.
 type podAddresses [2][16]byte
 
-// setOptional writes a pod's entry in one of the [optionalMaps], which may be nil. The zero value deletes the entry.
-func setOptional[V comparable](m *ebpf.Map, cookie uint64, value V) error {
-	var zero V
-	switch {
-	case m == nil:
-		return nil
-	case value == zero:
-		return deleteKey(m, cookie)
-	}
-	return m.Put(cookie, value)
-}
-
-// getOptional returns what [setOptional] wrote.
-func getOptional[V any](m *ebpf.Map, key any) (value V) {
-	if m != nil {
-		_ = m.Lookup(key, &value) // a missing entry stands for the zero value
-	}
+// lookUp returns a map's entry, or the zero value if it has none.
+func lookUp[V any](m *ebpf.Map, key any) (value V) {
+	_ = m.Lookup(key, &value)
 	return value
 }
 
@@ -200,10 +184,7 @@ func (r *Redirector) Rule(to netip.AddrPort) redirection.Rule { return r.numbers
 // Path returns the way that a new connection from a redirected network namespace takes, if its sidecar is listening.
 func (r *Redirector) Path(cookie uint64, to netip.AddrPort) redirection.Path {
 	rule := r.numbers.Rule(to)
-	if r.maps[redirectMapRules] == nil { // adopted programs of v0.2.0
-		rule = entries{listed: rule.IsHTTP()}.effectiveRule()
-	}
-	if own := getOptional[podAddresses](r.maps[redirectMapOwnAddresses], cookie); slices.Contains(own[:], to.Addr().As16()) {
+	if own := lookUp[podAddresses](r.maps[redirectMapOwnAddresses], cookie); slices.Contains(own[:], to.Addr().As16()) {
 		return redirection.Direct
 	}
 	if rule.DetectedForSome && r.isDetected(cookie, to) {
@@ -212,7 +193,7 @@ func (r *Redirector) Path(cookie uint64, to netip.AddrPort) redirection.Path {
 	if rule.Headless && r.hasFailed(cookie, to) {
 		rule.Headless = false
 	}
-	s := getOptional[redirectSidecar](r.maps[redirectMapSidecars], cookie)
+	s := lookUp[redirectSidecar](r.maps[redirectMapSidecars], cookie)
 	caller := redirection.CapableCallers
 	var tls redirectTlsPod
 	switch err := r.maps[redirectMapTlsPods].Lookup(cookie, &tls); {
@@ -224,7 +205,6 @@ func (r *Redirector) Path(cookie uint64, to netip.AddrPort) redirection.Path {
 		caller = redirection.TLSCallers
 	}
 	return rule.Path(caller, redirection.Sidecar{
-		Detects:   s.Detects != 0,
 		Tunnels:   s.Tunnels != 0,
 		FallsBack: s.Detects&fallsBackBit != 0,
 	})

@@ -42,7 +42,7 @@ func (f *Filter) attachedEgress() uint64 {
 }
 
 // markUnrecorded adds a [Callee] with port 0 for each pod, unless the attached programs record into this filter's map.
-// Those of v0.4.0 do not, and a rollback attaches them again.
+// They do not before the first start on a node, or after the map was replaced.
 func (f *Filter) markUnrecorded() error {
 	var recorder uint64
 	if f.objects.Maps[coverageMap].Lookup(recorderKey, &recorder) == nil && recorder != 0 && recorder == f.attachedEgress() {

@@ -270,7 +270,9 @@ static __always_inline int is_known_as_sidecars(struct bpf_sock *sk)
 {
 	struct direct_socket *direct = bpf_sk_storage_get(&direct_sockets, sk, 0, 0);
 
-	return direct && !direct->network;
+	if (!direct)
+		return 0;
+	return !direct->network | !!(direct->flags & PASSED_THROUGH); // no branch between the reads; see words.h
 }
 
 static __always_inline void record_caller(void *caller, __u32 refused)

@@ -125,11 +125,14 @@ func sidecar(image, concurrency string, resources corev1.ResourceRequirements, c
 			"--config-yaml", string(config),
 			// Hot restart uses shared memory, which would conflict between sidecars on a node.
 			"--disable-hot-restart",
-			// When a listener changes, make its clients reconnect immediately instead of at a random time within ten
-			// minutes.
+			// When a listener changes, make its clients reconnect immediately instead of at a random time within the
+			// drain time.
 			"--drain-strategy", "immediate",
 			"--concurrency", concurrency,
 			"--log-level", "warning",
+			// A replaced listener keeps its open streams and connections for ten years, instead of ten minutes. Users'
+			// patches refer to the earlier arguments by index.
+			"--drain-time-s", "315360000",
 		},
 		Env: slices.Concat(podNameEnv(),
 			[]corev1.EnvVar{{Name: bootstrap.EnvPodAddress, ValueFrom: fieldRef("status.podIP")}},

@@ -253,6 +253,14 @@ var (
 		Docs:     "guides/sidecar-injection.md#sidecar-resources",
 		Check:    "sidecar resources", Event: "SidecarUndersized",
 	})
+	SidecarUnsupported = define(Kind{
+		Code: "sidecar-unsupported", Severity: Failure, Scope: OfWorkload,
+		Headline: "A sidecar's bootstrap is too old for the agent, so calls can fail",
+		Remedy: "recreate the pod; if its manifest contains the sidecar or its bootstrap, " +
+			"first run fingerpost inject or fingerpost bootstrap again",
+		Docs:  "reference/sidecar.md#upgrades",
+		Event: "SidecarUnsupported",
+	})
 	SidecarBypassed = define(Kind{
 		Code: "sidecar-bypassed", Severity: Warning, Scope: OfWorkload,
 		Headline: "Open connections bypass a sidecar",

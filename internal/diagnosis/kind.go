@@ -55,7 +55,7 @@ type Kind struct {
 	// Docs is the manual's page and anchor, relative to the docs directory.
 	Docs string
 
-	// The names that earlier releases gave the problem. Each may be empty.
+	// The names that other views give the problem. Each may be empty.
 	Check string // "about" of the finding in "fingerpost check"
 	Fact  string // "what" of the fact in "fingerpost explain"
 	Event string // reason of the Event on each affected pod

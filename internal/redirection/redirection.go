@@ -2,7 +2,7 @@
 // bpf/redirect applies the result.
 //
 //	                 ┌─▶ 15002  detects the protocol: HTTP is load-balanced, anything else passes through
-//	application ─────┼─▶ 15004  the same, for destinations with a route, and identity ports
+//	application ─────┼─▶ 15004  the same, without a timeout: for routes, identity ports and known gRPC ports
 //	                 └─▶ 15003  tunnels the connection over mTLS, without detection
 package redirection
 
@@ -11,20 +11,24 @@ import "net/netip"
 // PinDir is the default directory for pinned eBPF links and maps.
 const PinDir = "/sys/fs/bpf/fingerpost"
 
-// The ports of a sidecar's listeners for redirected connections. Sidecars before bootstrap version 4 have only Port,
-// and treat every connection as HTTP.
+// The ports of a sidecar's listeners for redirected connections.
 const (
 	Port = 15002
 	// TunnelOffset and RoutedOffset are added to the first port, which programs can configure.
 	TunnelOffset, RoutedOffset = 1, 2
 	// TunnelPort exists only in sidecars with mTLS.
 	TunnelPort = Port + TunnelOffset
-	// RoutedPort waits for a client's first bytes indefinitely, so that an idle connection cannot bypass a route.
+	// RoutedPort waits for a client's first bytes indefinitely, so that an idle or slow client is not passed through.
 	RoutedPort = Port + RoutedOffset
 
 	// TunnelPortName is the name of the sidecar's container port for TunnelPort. It shows that a pod accepts tunnels.
 	TunnelPortName = "fingerpost-tcp"
 )
+
+// PassthroughPriority is the SO_PRIORITY of the sockets on which a sidecar forwards an application's bytes unchanged.
+// It is the only mark that needs no privileges, and selects the same queueing band as the default priority.
+// bpf/direct.h has the same value.
+const PassthroughPriority = 4
 
 // Callers is a set of calling pods. Each set contains the previous one. bpf/redirect/redirect.c has the same values.
 type Callers uint8
@@ -50,16 +54,20 @@ type Rule struct {
 	// Refuse makes connections fail with ECONNREFUSED.
 	Refuse Callers
 
-	// NeedsDetection restricts Proxy to sidecars that detect protocols, because the destination may not speak HTTP.
+	// NeedsDetection is set if the destination may not speak HTTP, so that its connections may be passed through.
 	NeedsDetection bool
 	// Routed selects [RoutedPort] instead of [Port].
 	Routed bool
+	// KnownGRPC is set if the destination is known to speak gRPC, so its clients send the first bytes. It also selects
+	// [RoutedPort], except for a sidecar that must fall back while the agent does not respond. Only [Port] can do that for
+	// other protocols.
+	KnownGRPC bool
 	// Detected also proxies the callers whose sidecars have [Sidecar.FallsBack], because HTTP/2 was detected on an
 	// unmarked port. They have no mTLS, so no connection leaves a tunnel, and no strict caller loses a plaintext server.
 	Detected bool
 	// DetectedForSome is like Detected, but only for the pods that list the destination among their detected ports.
 	DetectedForSome bool
-	// Headless proxies all callers whose sidecars detect protocols, because the destination is a [Member]. The rest of the
+	// Headless proxies all callers, because the destination is a [Member]. The rest of the
 	// rule applies instead after a caller's sidecar has failed to reach the pod, and while the agent does not respond,
 	// unless the connection would need the agent for a tunnel.
 	Headless bool
@@ -70,7 +78,7 @@ func (r Rule) ProxiesAny() bool {
 	return r.Proxy != NoCallers || r.Detected || r.DetectedForSome || r.Headless
 }
 
-// IsHTTP reports whether the rule proxies connections that any sidecar can handle.
+// IsHTTP reports whether the rule proxies a destination that is expected to speak HTTP.
 func (r Rule) IsHTTP() bool { return r.Proxy != NoCallers && !r.NeedsDetection }
 
 // Path is the way that a connection takes.
@@ -88,11 +96,11 @@ const (
 // pod. It treats the destination as not detected for the pod.
 func (r Rule) Path(caller Callers, s Sidecar) Path {
 	switch {
-	case r.Headless && s.Detects:
+	case r.Headless:
 		return Proxied
 	case caller <= r.Tunnel && s.Tunnels:
 		return Tunneled
-	case caller <= r.Proxy && (s.Detects || !r.NeedsDetection), r.Detected && s.FallsBack:
+	case caller <= r.Proxy, r.Detected && s.FallsBack:
 		return Proxied
 	case caller <= r.Refuse:
 		return Refused
@@ -106,11 +114,10 @@ type Destination struct {
 	Rule
 }
 
-// Sidecar describes what a pod's sidecar supports. The zero value is a sidecar before bootstrap version 4.
+// Sidecar describes what a pod's sidecar supports.
 type Sidecar struct {
-	Detects bool // it detects protocols, and listens on [RoutedPort]
 	Tunnels bool // it listens on [TunnelPort]
-	// FallsBack is set if it uses [OriginalPort] while the agent is down. It requires Detects, and no mTLS.
+	// FallsBack is set if it uses [OriginalPort] while the agent is down. A sidecar with mTLS never does.
 	FallsBack bool
 	// Uncertified is set while the sidecar has no valid certificate.
 	Uncertified bool

@@ -29,6 +29,8 @@ type Client struct {
 	State string `json:"state,omitempty"`
 	// Warnings are copied from the client's [View].
 	Warnings []string `json:"warnings,omitempty"`
+	// KeptListeners names the listeners that the client keeps from another agent, although they differ, sorted.
+	KeptListeners []string `json:"-"`
 	// Node holds the node fields that the server retains. It must not be modified.
 	Node *corev3.Node `json:"-"`
 	// Types holds the status of each type that the client has requested, keyed by short name.
@@ -123,6 +125,7 @@ func (st *stream) describeClient() (Client, bool) {
 		status.Withheld, status.Suspects = st.listWithheld(t)
 		c.Types[t.String()] = status
 	}
+	c.KeptListeners = st.keptListeners()
 	c.State = st.slowReason(time.Now())
 	return c, true
 }

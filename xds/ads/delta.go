@@ -77,7 +77,6 @@ func (st *stream) applyDelta(t xds.Type, req *discovery.DeltaDiscoveryRequest) f
 	ts.requested = true
 	// Prevent a response from being built while yieldLocks has released the locks.
 	ts.applying = true
-	defer func() { ts.applying = false }()
 	// A request with a stale nonce is not an ACK, but its subscription changes still apply (xDS protocol, incremental).
 	report := st.handleReply(t, req.GetResponseNonce(), req.GetErrorDetail())
 	for i, name := range req.GetResourceNamesUnsubscribe() {
@@ -116,6 +115,10 @@ func (st *stream) applyDelta(t xds.Type, req *discovery.DeltaDiscoveryRequest) f
 		st.restoreRejections(t)
 	}
 	ts.toSend.Subtract(ts.withheld)
+	ts.applying = false
+	if first && t == xds.Route {
+		st.replaceUnusableListeners()
+	}
 	return report
 }
 
@@ -225,6 +228,9 @@ func (st *stream) addInitialVersion(t xds.Type, name, version string) {
 				// Send the fallback only once the cluster is known not to exist.
 				ts.toSend.Clear(id)
 				put(&ts.unconfirmed, name, version)
+			case st.mayKeep(e.Resource, version):
+				ts.setClientVersion(id, version)
+				ts.toSend.Clear(id)
 			case e.Resource.Version != version:
 				ts.setClientVersion(id, version)
 				ts.toSend.Set(id) // the request does not subscribe to a cluster that was pushed

@@ -190,7 +190,7 @@ func (st *stream) appendItems(items []Item, t xds.Type, names []string) []Item {
 		if e != nil {
 			i.Version = e.Resource.Version
 			id, _ := st.server.table.ID(name)
-			if h.State == Acked {
+			if h.State == Acked && !ts.isKept(id) {
 				i.Accepted = i.Version
 			} else if p := ts.previous[id]; p != nil {
 				i.Accepted = p.Resource.Version

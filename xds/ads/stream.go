@@ -104,7 +104,7 @@ type typeState struct {
 	missing     map[string]struct{} // subscribed names without an ID
 	notFound    map[string]struct{} // delta: names to report as removed
 	unconfirmed map[string]string   // delta: versions held from an earlier stream but missing from the table, by name
-	// clientVersions (delta) holds the versions from an earlier stream for resources in toSend.
+	// clientVersions (delta) holds the versions from an earlier stream for resources in toSend, and for kept listeners.
 	clientVersions map[uint32]string
 	// acceptedVersions (delta) holds the last accepted versions of resources that have since changed. It is only used
 	// for display.
@@ -336,6 +336,10 @@ func (st *stream) markChange(c *table.Change) bool {
 			ts.held.Set(c.ID)
 			ts.acked.ids.Set(c.ID)
 			ts.setClientVersion(c.ID, version)
+		}
+		if version, ok := ts.clientVersions[c.ID]; ok && st.mayKeep(e.Resource, version) {
+			ts.toSend.Clear(c.ID)
+			return false
 		}
 		// During agent startup, a resource may change several times before it converges on the version that the client
 		// already holds.

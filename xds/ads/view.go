@@ -39,6 +39,8 @@ type View struct {
 	// RequiredListeners names the listeners that a delta client must accept before it gets its first route table. Envoy
 	// finishes its initialization despite a rejected listener, but waits for routes. Nonexistent names are ignored.
 	RequiredListeners []string
+	// KeepsListeners lets a reconnecting delta client keep listeners that differ; see [xds.KeepRule].
+	KeepsListeners bool
 	// RewriteListener, if set, returns the client's own copy of a listener. It is called without locks held, whenever the
 	// listener is sent. The copy keeps the listener's version, so a reconnecting delta client keeps the copy that it has.
 	// An error ends the stream.

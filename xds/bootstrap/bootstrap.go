@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
+	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
 	"github.com/fingerpost/fingerpost/xds/internal/agenttls"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
@@ -189,7 +190,7 @@ func (o *Options) agent() *agenttls.Agent {
 func (o *Options) node(namespace string) *corev3.Node {
 	meta := map[string]*structpb.Value{
 		resources.MetaClusters:         structpb.NewStringValue(o.Clusters),
-		resources.MetaBootstrapVersion: structpb.NewStringValue(strconv.Itoa(resources.LatestBootstrapVersion)),
+		resources.MetaBootstrapVersion: structpb.NewStringValue(strconv.Itoa(bootstrapversion.Latest)),
 	}
 	if o.Clusters == "on-demand" {
 		unknown := o.unknownSocket()

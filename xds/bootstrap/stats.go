@@ -125,7 +125,7 @@ func (o *Options) runtimeLayers() []*bootstrapv3.RuntimeLayer {
 
 func rtdsLayer(name, resource string) *bootstrapv3.RuntimeLayer {
 	source := adsConfig()
-	// Older agents do not support RTDS and never respond.
+	// Every runtime value has a default, so a sidecar need not wait for an agent that is down.
 	source.InitialFetchTimeout = durationpb.New(time.Second)
 	return &bootstrapv3.RuntimeLayer{
 		Name: name,

@@ -20,19 +20,6 @@ import (
 	"github.com/fingerpost/fingerpost/xds/resources/internal/envoy"
 )
 
-// LatestBootstrapVersion is the newest version of the bootstrap and the listeners, routes and clusters that go with it.
-// Any change to the bytes of a listener requires a new version. A running client keeps the version named in its
-// bootstrap, and all versions are served side by side from separate scopes.
-//
-//   - 1: the route table uses authorities verbatim and has no clusters for them.
-//   - 2: the route table resolves authorities like cluster DNS.
-//   - 3: listeners have no limits that an application could reach, and report call metrics. Routes report a
-//     reset after the deadline as DEADLINE_EXCEEDED. Gateway API routes also apply to redirected calls.
-//   - 4: redirected connections that are not HTTP pass through, and mTLS sidecars tunnel any TCP.
-//   - 5: without an agent, sidecars without mTLS fall back to the original destination. A tunnel has its own TLS
-//     connection.
-const LatestBootstrapVersion = bootstrapversion.Latest
-
 // Node metadata keys. All values are strings.
 const (
 	MetaBootstrapVersion = bootstrapversion.MetadataKey // bootstrap version number
@@ -47,7 +34,7 @@ const (
 
 // CallStatsEnvoys is a space-separated list of the Envoy minor versions on which envoy.access_loggers.stats is tested.
 // The extension is a work in progress; other versions use [Client.CounterLog]. The list is embedded in the bootstrap, so
-// that a newer agent with a longer list does not change the listeners of running sidecars.
+// that a sidecar keeps its way of counting calls when a newer agent has a longer list.
 const CallStatsEnvoys = "1.40"
 
 // Listener scopes. The ::1 listener is opt-in, because a client without IPv6 would reject it indefinitely.
@@ -55,19 +42,16 @@ const (
 	scopeIPv6         xds.Scope = "ipv6"
 	scopeOnDemand     xds.Scope = "on-demand"
 	scopeOnDemandIPv6 xds.Scope = "on-demand/ipv6"
-	// ScopeRedirect contains the redirect listener for version 2 clients.
-	ScopeRedirect xds.Scope = "capture"
-	scopeTunnel   xds.Scope = "capture/tunnel"
+	scopeRedirect     xds.Scope = "capture"
+	scopeTunnel       xds.Scope = "capture/tunnel"
 )
 
 // Client is the configuration parsed from a client's xDS node.
 type Client struct {
 	Namespace string
 	Pod       string
-	// Shape is the bootstrap version served to the client.
-	Shape int
-	// OnlyConnect makes an mTLS sidecar open its tunnels as in bootstrap version 4. It is not part of the node.
-	OnlyConnect bool
+	// BootstrapVersion is the version of the client's bootstrap, or 0 if it specifies none.
+	BootstrapVersion int
 	// CallsHeadless selects the route table that lists the pods of headless Services; see [Compiler.CallsHeadless].
 	CallsHeadless bool
 	// OnDemandBackends adds the scope of the backends that only clients with all clusters need; see
@@ -86,7 +70,7 @@ type Client struct {
 	// FewStats is set if the client's bootstrap discards most of Envoy's own statistics.
 	FewStats bool
 	// CounterLog is set if the sidecar sends the agent an access log entry for each call, instead of counting calls with
-	// envoy.access_loggers.stats. Before bootstrap version 4, this applies only to inbound calls.
+	// envoy.access_loggers.stats.
 	CounterLog bool
 	// Proxyless is set if the client is a gRPC library, which it declares in its user agent name (gRFC A27).
 	Proxyless bool
@@ -94,7 +78,6 @@ type Client struct {
 	Warnings []string
 
 	isEnvoy   bool
-	noCEL     bool   // Envoy would reject route tables that use the CEL formatter
 	noMetrics string // why the client reports no call metrics; empty if it does
 }
 
@@ -113,9 +96,6 @@ func ParseNodeID(id string) (namespace, pod string, err error) {
 }
 
 // ParseClient parses a client's node. It returns an error if the node id is invalid.
-//
-// If the bootstrap version is unknown to this agent, for example after a rollback, the client is served the current
-// version with a warning.
 func ParseClient(node *corev3.Node) (Client, error) {
 	namespace, pod, err := ParseNodeID(node.GetId())
 	if err != nil {
@@ -124,10 +104,13 @@ func ParseClient(node *corev3.Node) (Client, error) {
 	return parseClient(node, namespace, pod), nil
 }
 
+// UsesCounterLog returns a node's [Client.CounterLog]. It ignores the node id, as the agent does for an authenticated pod.
+func UsesCounterLog(node *corev3.Node) bool { return parseClient(node, "", "").CounterLog }
+
 func parseClient(node *corev3.Node, namespace, pod string) Client {
 	meta := func(key string) string { return node.GetMetadata().GetFields()[key].GetStringValue() }
 	c := Client{
-		Namespace: namespace, Pod: pod, Shape: LatestBootstrapVersion, PodUID: meta(MetaTLS), FewStats: meta(MetaStats) == "calls",
+		Namespace: namespace, Pod: pod, PodUID: meta(MetaTLS), FewStats: meta(MetaStats) == "calls",
 		IPv6: meta(MetaIPv6) == "true", OnDemand: meta(MetaClusters) == "on-demand", Redirect: meta(MetaRedirect) == "true",
 	}
 	if socket := meta(MetaUnknown); socket != "" && c.OnDemand {
@@ -142,25 +125,17 @@ func parseClient(node *corev3.Node, namespace, pod string) Client {
 		c.Redirect = false
 		c.warn("%s requires on-demand clusters (%s): clusters for all possible destinations cannot be preloaded", MetaRedirect, MetaClusters)
 	}
-	if text := meta(MetaBootstrapVersion); text == "" {
-		c.Shape = bootstrapversion.Default
-	} else if n, err := strconv.Atoi(text); err == nil && bootstrapversion.IsServed(n) {
-		c.Shape = n
-	} else {
-		c.warn("bootstrap version %.20q is not supported by this agent; serving version %d instead", text, LatestBootstrapVersion)
-	}
+	c.BootstrapVersion, _ = strconv.Atoi(meta(MetaBootstrapVersion))
 	c.checkEnvoy(node)
 	c.Proxyless = grpclibrary.IsProxyless(node)
 	if warning := grpclibrary.Warning(node); warning != "" {
 		c.Warnings = append(c.Warnings, warning)
 	}
-	c.isEnvoy, c.noMetrics = node.GetUserAgentName() == "envoy", whyNoMetrics(node, c.features())
+	c.isEnvoy = node.GetUserAgentName() == "envoy"
+	c.noMetrics = whyNoMetrics(node)
 	c.chooseCounterLog(node)
 	return c
 }
-
-// UsesCounterLog returns a node's [Client.CounterLog]. It ignores the node id, as the agent does for an authenticated pod.
-func UsesCounterLog(node *corev3.Node) bool { return parseClient(node, "", "").CounterLog }
 
 // chooseCounterLog sets CounterLog if a sidecar cannot use the stats logger.
 func (c *Client) chooseCounterLog(node *corev3.Node) {
@@ -169,26 +144,21 @@ func (c *Client) chooseCounterLog(node *corev3.Node) {
 	case !c.isEnvoy || c.noMetrics == "":
 	case cmp.Or(cmp.Compare(v.GetMajorNumber(), MinEnvoyMajor), cmp.Compare(v.GetMinorNumber(), MinEnvoyMinor)) < 0:
 		// The log needs format strings in custom tags.
-	case c.features().CounterLog:
+	default:
 		c.CounterLog, c.noMetrics = true, ""
 		c.warn("call metrics fall back to the access log, which costs more CPU time and misses calls while the agent is "+
 			"down; use Envoy %s with %s", strings.ReplaceAll(CallStatsEnvoys, " ", " or "), statsAccessLog.name)
-	case c.PodUID != "":
-		// An Envoy that has the extension may have accepted the inbound listener, which then must not change.
-		c.CounterLog = !hasExtension(node, statsAccessLog)
 	}
 }
 
 // whyNoMetrics returns why a client cannot count calls with the stats logger and how to fix it, or "" if it can.
-func whyNoMetrics(node *corev3.Node, f bootstrapversion.Features) string {
+func whyNoMetrics(node *corev3.Node) string {
 	v := node.GetUserAgentBuildVersion().GetVersion()
 	minor := fmt.Sprintf("%d.%d", v.GetMajorNumber(), v.GetMinorNumber())
 	tested := strings.Fields(node.GetMetadata().GetFields()[MetaCallStats].GetStringValue())
 	switch {
 	case node.GetUserAgentName() != "envoy":
 		return "the client is not a sidecar; use its own gRPC metrics instead"
-	case !f.ReportsCalls:
-		return "the sidecar's bootstrap is from an older release; restart the pod"
 	case !slices.Contains(tested, minor):
 		return fmt.Sprintf("the sidecar's bootstrap does not support call metrics on Envoy %s; use Envoy %s", minor, strings.ReplaceAll(CallStatsEnvoys, " ", " or "))
 	case !hasExtension(node, statsAccessLog):
@@ -201,20 +171,21 @@ func whyNoMetrics(node *corev3.Node, f bootstrapversion.Features) string {
 // one-line reason and fix.
 func (c Client) ReportsCalls() (bool, string) { return c.noMetrics == "", c.noMetrics }
 
-// HasRuntime reports whether the client subscribes to runtime values (RTDS); see [SamplingRuntime].
-func (c *Client) HasRuntime() bool { return c.features().Runtime && c.isEnvoy }
+// HasRuntime reports whether the client subscribes to runtime values (RTDS); see [RuntimeID].
+func (c *Client) HasRuntime() bool { return c.isEnvoy }
+
+// IsUnsupported reports whether the client is an Envoy whose bootstrap is older than [bootstrapversion.Oldest].
+func (c *Client) IsUnsupported() bool {
+	return c.isEnvoy && c.BootstrapVersion < bootstrapversion.Oldest
+}
 
 // Redirection returns which listeners for redirected connections the client has.
 func (c *Client) Redirection() redirection.Sidecar {
-	detects := c.Redirect && c.features().DetectsProtocols
 	return redirection.Sidecar{
-		Detects:   detects,
-		Tunnels:   detects && c.features().Tunnels && c.PodUID != "",
-		FallsBack: detects && c.features().FallsBack && c.PodUID == "",
+		Tunnels:   c.Redirect && c.PodUID != "",
+		FallsBack: c.Redirect && c.PodUID == "",
 	}
 }
-
-func (c *Client) features() bootstrapversion.Features { return bootstrapversion.Of(c.Shape) }
 
 func (c *Client) warn(format string, args ...any) {
 	c.Warnings = append(c.Warnings, fmt.Sprintf(format, args...))
@@ -222,10 +193,7 @@ func (c *Client) warn(format string, args ...any) {
 
 // ClusterMode returns the mode of the client's route table.
 func (c Client) ClusterMode() ClusterMode {
-	switch {
-	case !c.features().ResolvesAuthorities:
-		return AllClustersV1
-	case c.OnDemand:
+	if c.OnDemand {
 		return OnDemand
 	}
 	return AllClusters
@@ -245,9 +213,7 @@ func (c Client) scopes(mode ClusterMode) []xds.Scope {
 			variantScope(listeners, proxylessClient), listeners, xds.Shared,
 		}
 	}
-	var scopes []xds.Scope
-	f := c.features()
-	set := listenerSet{features: f, callStats: c.noMetrics == "", fewStats: c.noMetrics == "" && c.FewStats}
+	set := listenerSet{callStats: c.noMetrics == "", fewStats: c.noMetrics == "" && c.FewStats}
 	if set.callStats && c.CounterLog {
 		set.counterLog, set.fewStats = true, false
 	}
@@ -255,18 +221,12 @@ func (c Client) scopes(mode ClusterMode) []xds.Scope {
 	if mode.OnDemand() {
 		listeners, listenersIPv6 = scopeOnDemand, scopeOnDemandIPv6
 	}
-	if f.OwnListeners {
-		scopes = append(scopes, set.scope(listeners))
-	}
-	if f.DeadlineStatus && !c.noCEL { // otherwise the route table of version 2 applies
-		scopes = append(scopes, mode.scopes(c.Namespace)[1])
-	}
-	// The mode's route table must precede the version 1 table, which is in the namespace scope.
+	scopes := []xds.Scope{set.scope(listeners), mode.scope(c.Namespace)}
 	switch {
 	case mode.OnDemand():
-		scopes = append(scopes, mode.scope(c.Namespace), scopeOnDemand, xds.DemandScope(c.Namespace))
+		scopes = append(scopes, xds.DemandScope(c.Namespace))
 	case mode == AllClusters:
-		scopes = append(scopes, mode.scope(c.Namespace), xds.AuthorityScope(c.Namespace))
+		scopes = append(scopes, xds.AuthorityScope(c.Namespace))
 	}
 	scopes = append(scopes, xds.NamespaceScope(c.Namespace), xds.BackendScope(c.Namespace))
 	if c.OnDemandBackends {
@@ -280,36 +240,19 @@ func (c Client) scopes(mode ClusterMode) []xds.Scope {
 		scopes = append(scopes, set.scope(listenersIPv6))
 	}
 	if c.Redirect && mode.OnDemand() {
-		scopes = append(scopes, set.scope(ScopeRedirect))
+		scopes = append(scopes, set.scope(scopeRedirect))
 		if c.Redirection().Tunnels {
-			tunnels := set
-			if c.OnlyConnect {
-				tunnels.features = bootstrapversion.Of(bootstrapversion.LastWithoutRawTunnels)
-			}
-			scopes = append(scopes, tunnels.scope(scopeTunnel))
+			scopes = append(scopes, set.scope(scopeTunnel))
 		}
 		if c.Redirection().FallsBack {
 			scopes = append(scopes, scopeOriginal)
 		}
-		if c.CallsHeadless && f.SharedClusters {
+		if c.CallsHeadless {
 			scopes = append(scopes, headlessTableScope(c.Namespace))
 		}
-		if c.noCEL {
-			scopes = append(scopes, noCELRedirectTableScope(c.Namespace))
-		} else if f.RoutesRedirected {
-			scopes = append(scopes, redirectTableScope(c.Namespace))
-		}
+		scopes = append(scopes, redirectTableScope(c.Namespace))
 	}
 	return scopes
-}
-
-// Scopes returns the scopes of a node, or the error of [ParseClient].
-func Scopes(node *corev3.Node) ([]xds.Scope, error) {
-	c, err := ParseClient(node)
-	if err != nil {
-		return nil, err
-	}
-	return c.Scopes(), nil
 }
 
 // The oldest tested Envoy version. The preceding version ignores cluster-level retry policies.
@@ -336,11 +279,14 @@ var neededExtensions = []neededExtension{
 	{extension{"envoy.router.cluster_specifier_plugin", envoy.LuaClusterSpecifier}, "routes"},
 	{extension{"envoy.retry_host_predicates", envoy.PreviousHosts}, "routes"},
 	{extension{"envoy.retry_priorities", envoy.PreviousPriorities}, "routes"},
+	{extension{"envoy.formatter", envoy.CELFormatter}, "routes"},
 	{extension{"envoy.filters.network", envoy.ConnectionManager}, "listeners"},
 	{extension{"envoy.filters.http", envoy.TranscoderFilter}, "listeners"},
 	{extension{"envoy.filters.http", envoy.StatsFilter}, "listeners"},
 	{extension{"envoy.filters.http", envoy.RouterFilter}, "listeners"},
 	{extension{"envoy.access_loggers", envoy.StdoutAccessLog}, "listeners"},
+	{extension{"envoy.access_loggers", envoy.GRPCAccessLog}, "listeners"},
+	{extension{"envoy.http.stateful_header_formatters", envoy.CaseFormatter}, "listeners"},
 	{extension{"envoy.upstream_options", envoy.HTTPProtocolOptions}, "clusters"},
 }
 
@@ -368,19 +314,11 @@ func (c *Client) checkEnvoy(node *corev3.Node) {
 		}
 	}
 	needed := slices.Clip(neededExtensions)
-	if c.features().ReportsCalls {
-		needed = append(needed, neededExtension{extension{"envoy.access_loggers", envoy.GRPCAccessLog}, "listeners"})
-	}
-	if c.features().Transparent {
-		needed = append(needed, neededExtension{extension{"envoy.http.stateful_header_formatters", envoy.CaseFormatter}, "listeners"})
-	}
-	if c.Redirection().Detects {
+	if c.Redirect {
 		needed = append(needed, neededExtension{extension{"envoy.filters.listener", envoy.HTTPInspector}, "listeners"},
 			neededExtension{extension{"envoy.filters.network", envoy.SetFilterState}, "listeners"},
-			neededExtension{extension{"envoy.filters.network", envoy.TCPProxy}, "listeners"})
-	}
-	if c.Redirect && c.features().FallsBack {
-		needed = append(needed, neededExtension{extension{"envoy.matching.input_matchers", envoy.RuntimeMatcher}, "listeners"})
+			neededExtension{extension{"envoy.filters.network", envoy.TCPProxy}, "listeners"},
+			neededExtension{extension{"envoy.matching.input_matchers", envoy.RuntimeMatcher}, "listeners"})
 	}
 	var missing []string
 	for _, e := range needed {
@@ -390,14 +328,6 @@ func (c *Client) checkEnvoy(node *corev3.Node) {
 	}
 	if len(missing) > 0 {
 		c.warn("Envoy was built without %s: it will reject those resources and calls will fail; use a build that includes these extensions", strings.Join(missing, ", "))
-	}
-	if c.features().DeadlineStatus && !hasExtension(node, extension{"envoy.formatter", envoy.CELFormatter}) {
-		c.noCEL = true
-		c.warn("Envoy was built without %s: calls that exceed their deadline may fail with UNAVAILABLE", envoy.CELFormatter)
-		if c.Redirection().Detects {
-			c.Shape = 3 // later listeners for redirected connections use the formatter
-			c.warn("protocol detection requires %s; serving bootstrap version 3 instead", envoy.CELFormatter)
-		}
 	}
 	if c.OnDemand && !hasExtension(node, extension{"envoy.filters.http", envoy.OnDemandFilter}) {
 		c.OnDemand = false

@@ -93,7 +93,7 @@ func (c *Compiler) recordSettings(id xds.ID, settings endpoints.Settings) {
 
 // publishEndpoints renders and publishes a plan's endpoints. c.mu must be held.
 func (c *Compiler) publishEndpoints(scope xds.Scope, plan *endpoints.Plan) {
-	if plan.Host != "" || plan.ConnectVia.IsValid() {
+	if plan.Host != "" {
 		c.remove(xds.Endpoint, plan.Ref.Name, scope) // clients keep the old endpoints until the new cluster is ready
 		return
 	}

@@ -22,7 +22,7 @@
 // changes and drains connections when a Listener changes. The default route computes the cluster name from the call, so
 // a new service does not change the routes either.
 //
-// The encoded listeners are tied to a bootstrap version.
+// Each listener has one definition. A running sidecar keeps the listener that it has; see [xds.Resource.KeptWhile].
 package resources
 
 import (
@@ -84,7 +84,7 @@ type Options struct {
 	// tracing.
 	Tracing string
 	// TracingSampleRate is the share of calls without a trace for which sidecars start one, as a fraction (0.01) or a
-	// percentage (1%). Empty means all. It applies from bootstrap version 4.
+	// percentage (1%). Empty means all.
 	TracingSampleRate string
 	// Locality is the topology-aware routing policy for pods that do not set one: even (the default), zone or node.
 	Locality string
@@ -281,11 +281,6 @@ func New(o Options) (*Compiler, error) {
 
 // compileInitial compiles the resources that depend only on the options.
 func (c *Compiler) compileInitial() error {
-	add := func(t xds.Type, name string, scope xds.Scope, m proto.Message) error {
-		r, err := xds.NewResource(xds.ID{Type: t, Name: name, Scope: scope}, m)
-		c.initial = append(c.initial, r)
-		return err
-	}
 	for _, set := range listenerSets {
 		for _, l := range []struct {
 			scope      xds.Scope
@@ -298,16 +293,20 @@ func (c *Compiler) compileInitial() error {
 			{scopeOnDemandIPv6, envoy.Egress6, "::1", true},
 		} {
 			o := set.options(l.onDemand, c.tracing)
-			listener := c.sharePort(envoy.EgressListener(l.name, l.host, c.options.EgressPort, o), set)
-			if err := add(xds.Listener, l.name, set.scope(l.scope), listener); err != nil {
+			listener := c.sharePort(envoy.EgressListener(l.name, l.host, c.options.EgressPort, o))
+			r, err := xds.NewResource(xds.ID{Type: xds.Listener, Name: l.name, Scope: set.scope(l.scope)}, listener)
+			if err != nil {
 				return err
 			}
+			c.initial = append(c.initial, r.KeptWhile(xds.KeepRule{Settings: c.listenerSettings(c.options.EgressPort, 0)}))
 		}
 	}
 	if c.tracing == nil {
 		return nil
 	}
-	return add(xds.Cluster, envoy.TracingCluster, xds.Shared, c.tracing.Cluster())
+	r, err := xds.NewResource(xds.ID{Type: xds.Cluster, Name: envoy.TracingCluster}, c.tracing.Cluster())
+	c.initial = append(c.initial, r)
+	return err
 }
 
 // Initial returns the resources that depend only on the options. Publish them before serving the first client.
@@ -327,15 +326,10 @@ func (c *Compiler) AddNamespace(name string, mode ClusterMode) (xds.Update, erro
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	var tables []*xds.Resource
-	for _, scope := range mode.scopes(name) {
-		if table := c.published[xds.ID{Type: xds.Route, Name: RouteName, Scope: scope}]; table != nil {
-			tables = append(tables, table)
-		}
-	}
+	table := c.published[xds.ID{Type: xds.Route, Name: RouteName, Scope: mode.scope(name)}]
 	switch modes := c.modes[name]; {
-	case tables != nil:
-		return xds.Update{Set: tables}, nil
+	case table != nil:
+		return xds.Update{Set: []*xds.Resource{table}}, nil
 	case modes != nil:
 		if _, has := modes[mode]; !has {
 			modes[mode] = struct{}{}

@@ -24,6 +24,7 @@ type Destinations struct {
 	balancesDetected, balancesDetectedClients func(*nodecache.ServiceView, nodecache.ServicePort) bool
 
 	members, changedMembers map[nodecache.Name]*redirection.Headless // of all headless Services
+	memberRules             map[nodecache.Name][]redirection.Destination
 
 	omitsPods                     bool
 	ofServices, ofPods, ofMembers destinationIndex
@@ -38,14 +39,15 @@ type ownerDestinations struct {
 // NewDestinations returns an empty set of destinations.
 func NewDestinations(dir Services) *Destinations {
 	return &Destinations{
-		dir:        dir,
-		services:   map[nodecache.Name][]redirection.Destination{},
-		owners:     map[nodecache.OwnerKey]ownerDestinations{},
-		refusals:   map[nodecache.Name][]*refusal{},
-		ofServices: destinationIndex{},
-		ofPods:     destinationIndex{},
-		ofMembers:  destinationIndex{},
-		members:    map[nodecache.Name]*redirection.Headless{},
+		dir:         dir,
+		services:    map[nodecache.Name][]redirection.Destination{},
+		owners:      map[nodecache.OwnerKey]ownerDestinations{},
+		refusals:    map[nodecache.Name][]*refusal{},
+		ofServices:  destinationIndex{},
+		ofPods:      destinationIndex{},
+		ofMembers:   destinationIndex{},
+		memberRules: map[nodecache.Name][]redirection.Destination{},
+		members:     map[nodecache.Name]*redirection.Headless{},
 	}
 }
 
@@ -149,7 +151,7 @@ func (d *Destinations) ofPod(o *nodecache.Owner, pod nodecache.PodView) []redire
 
 // podsOf returns an owner's pods that have an address, ready or not. o may be nil.
 func podsOf(dir Directory, key nodecache.OwnerKey, o *nodecache.Owner) (pods []nodecache.PodView) {
-	if dir, ok := dir.(*nodecache.Directory); ok { // the released interface lacks this method
+	if dir, ok := dir.(*nodecache.Directory); ok { // the interface lacks this method
 		pods = dir.UnreadyPods(key)
 	}
 	if o == nil {

@@ -13,11 +13,12 @@ import (
 func (d *Destinations) reloadHeadless(r *endpoints.Resolver, name nodecache.Name) (changed bool) {
 	v, old := r.Service(name), d.members[name]
 	var current []redirection.Member
+	var rules []redirection.Destination
 	switch {
 	case v == nil || !v.Headless:
 		delete(d.members, name)
 	case v.BalancesPods:
-		current = r.Members(v)
+		current, rules = r.Members(v)
 		d.members[name] = &redirection.Headless{IsBalanced: true, Members: current}
 	default:
 		d.members[name] = &redirection.Headless{}
@@ -33,21 +34,22 @@ func (d *Destinations) reloadHeadless(r *endpoints.Resolver, name nodecache.Name
 	if !isSame && d.changed != nil {
 		put(&d.changedMembers, name, d.members[name])
 	}
-	return d.replace(d.ofMembers, memberDestinations(before), memberDestinations(current))
-}
-
-func memberDestinations(members []redirection.Member) []redirection.Destination {
-	all := make([]redirection.Destination, len(members))
-	for i, m := range members {
-		all[i] = redirection.Destination{Addr: m.Addr, Rule: redirection.Rule{Headless: true}}
+	changed = d.replace(d.ofMembers, d.memberRules[name], rules)
+	if len(rules) > 0 {
+		d.memberRules[name] = rules
+	} else {
+		delete(d.memberRules, name)
 	}
-	return all
+	return changed
 }
 
 // podAt returns the address of a pod with its rule, which is zero if there is none.
 func (d *Destinations) podAt(addr netip.AddrPort) redirection.Destination {
 	to := d.ofPods.at(addr)
-	to.Headless = d.ofMembers[addr] != nil
+	if d.ofMembers[addr] != nil {
+		to.Headless = true
+		to.KnownGRPC = d.ofMembers.at(addr).KnownGRPC
+	}
 	return to
 }
 

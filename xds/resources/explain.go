@@ -59,16 +59,16 @@ func RouteByName(call Call) NameRoute {
 	r := NameRoute{VirtualHost: envoy.Egress, Route: envoy.DefaultRoute, Why: "no other route matches the call"}
 	r.Service, r.Method = envoy.ParseCallPath(call.Path)
 	host, port := endpoints.SplitAuthority(call.Authority)
-	isLoopback, isV1 := endpoints.IsLoopback(host), call.Form == AllClustersV1
-	if !isV1 && !isLoopback && (call.IsHTTP || len(r.Service) > clustername.MaxServiceName) {
+	isLoopback := endpoints.IsLoopback(host)
+	if !isLoopback && (call.IsHTTP || len(r.Service) > clustername.MaxServiceName) {
 		r.Service, r.Method = "", ""
 	}
-	if r.Service == "" && (isV1 || isLoopback) {
+	if r.Service == "" && isLoopback {
 		return r
 	}
 	r.ByPath = isLoopback
-	if !isV1 && (len(r.Service) > clustername.MaxServiceName || len(call.Authority) > clustername.MaxAuthority ||
-		r.ByPath && nodecache.IsInfrastructure(r.Service)) {
+	if len(r.Service) > clustername.MaxServiceName || len(call.Authority) > clustername.MaxAuthority ||
+		(r.ByPath && nodecache.IsInfrastructure(r.Service)) {
 		return r
 	}
 	switch {

@@ -201,7 +201,7 @@ func (c *Compiler) headlessHosts(namespace string, services []nodecache.Name, ro
 			i, combinations = len(hosts), append(combinations, portsOf[number])
 			hosts = append(hosts, c.headlessHost(namespace, portsOf[number], routed))
 		}
-		hosts[i].Domains = append(hosts[i].Domains, envoy.RedirectDomain(number.String(), sharedTable))
+		hosts[i].Domains = append(hosts[i].Domains, envoy.RedirectDomain(number.String()))
 	}
 	return hosts
 }

@@ -30,23 +30,13 @@ type loadedRules struct {
 	idleSince time.Time // when [Compiler.ExpireClusters] first saw no requests, or zero
 }
 
-// reentryScope returns the scope of a namespace's re-entry clusters of one kind. The redirected calls of bootstrap
-// version 2 have no routes, and so need the real clusters.
-func reentryScope(namespace string, kind clustername.Kind) xds.Scope {
-	if kind == clustername.Redirected {
-		return xds.DemandScope(namespace + "#reentry-to")
-	}
-	return xds.DemandScope(namespace + "#reentry-at")
-}
+// reentryScope returns the scope of a namespace's re-entry clusters.
+func reentryScope(namespace string) xds.Scope { return xds.DemandScope(namespace + "#reentry") }
 
 // ReentryScopes returns the scopes that must precede all others of an on-demand client, unless
 // [Options.MaxPreloadedBackends] is zero.
 func (c Client) ReentryScopes() []xds.Scope {
-	scopes := []xds.Scope{reentryScope(c.Namespace, clustername.Authority)}
-	if c.features().RoutesRedirected {
-		scopes = append(scopes, reentryScope(c.Namespace, clustername.Redirected))
-	}
-	return scopes
+	return []xds.Scope{reentryScope(c.Namespace)}
 }
 
 // isLoaded reports whether a namespace's on-demand tables must hold a Service's rules. c.mu must be held for reading or
@@ -103,7 +93,7 @@ func (c *Compiler) setRules(q *requestedCluster, s *routedService) {
 		q.rules = nil
 	}
 	if s == nil {
-		c.remove(xds.Cluster, q.name, reentryScope(q.namespace, q.ref.Kind))
+		c.remove(xds.Cluster, q.name, reentryScope(q.namespace))
 		return
 	}
 	q.rules = c.load(q.namespace, s.name)
@@ -133,7 +123,7 @@ func (c *Compiler) publishReentry(q *requestedCluster, service nodecache.Name) {
 	if q.ref.Number.IsValid() {
 		listener = netip.AddrPortFrom(q.ref.Number, c.options.CapturePort)
 	}
-	id := xds.ID{Type: xds.Cluster, Name: q.name, Scope: reentryScope(q.namespace, q.ref.Kind)}
+	id := xds.ID{Type: xds.Cluster, Name: q.name, Scope: reentryScope(q.namespace)}
 	r := c.newResource(id, envoy.ReentryCluster(q.name, listener, c.hidesTrace(c.routed[service])))
 	if r == nil {
 		return
@@ -163,21 +153,6 @@ func (c *Compiler) releaseWaiting(namespace string) {
 	}
 }
 
-// loadParentsOf loads the rules that lead to the backends among the names. The sidecars of v0.5.0 and v0.6.0 request
-// backends, and a call may be waiting for one. c.mu must be held.
-func (c *Compiler) loadParentsOf(namespace string, names []string) {
-	for _, name := range names {
-		ref := clustername.Parse(name)
-		if ref.Kind != clustername.RouteBackend || c.routed[ref.Service] == nil {
-			continue
-		}
-		for parent := range c.routed[ref.Service].usedBy {
-			if s := c.routed[parent]; !c.isPreloaded(namespace, s) {
-				c.load(namespace, parent)
-			}
-		}
-	}
-}
 
 // expireRules unloads the rules that no cluster has needed for keepRules. c.mu must be held.
 func (c *Compiler) expireRules(now time.Time) {

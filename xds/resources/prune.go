@@ -20,9 +20,7 @@ func (c *Compiler) PruneNamespace(namespace string, modes []ClusterMode, callers
 			continue
 		}
 		delete(c.modes[namespace], mode)
-		for _, scope := range mode.scopes(namespace) {
-			c.remove(xds.Route, RouteName, scope)
-		}
+		c.remove(xds.Route, RouteName, mode.scope(namespace))
 	}
 	if !slices.Contains(modes, AllClusters) {
 		c.removeAuthoritySet(xds.AuthorityScope(namespace))

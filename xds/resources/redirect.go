@@ -7,7 +7,6 @@ import (
 
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 
-	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
 	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
 	"github.com/fingerpost/fingerpost/internal/numbering"
 	"github.com/fingerpost/fingerpost/internal/redirection"
@@ -32,9 +31,6 @@ func IsRedirected(cluster string) bool {
 	return clustername.Parse(cluster).Kind == clustername.Redirected
 }
 
-// The bootstrap versions that introduced the two route tables for redirected calls.
-var perServiceTable, sharedTable = bootstrapversion.Of(3), bootstrapversion.Of(4)
-
 // scopeOriginal contains the clusters to which sidecars fall back while the agent is down.
 const scopeOriginal xds.Scope = "capture/original"
 
@@ -57,34 +53,24 @@ func (c *Compiler) setRedirectSeries(series uint32) {
 
 // removeRedirectTables removes a namespace's route tables for redirected calls. c.mu must be held.
 func (c *Compiler) removeRedirectTables(namespace string) {
-	c.remove(xds.Route, envoy.RedirectTableName(c.redirectSeries, perServiceTable), noCELRedirectTableScope(namespace))
-	c.remove(xds.Route, envoy.RedirectTableName(c.redirectSeries, perServiceTable), redirectTableScope(namespace))
-	c.remove(xds.Route, envoy.RedirectTableName(c.redirectSeries, sharedTable), redirectTableScope(namespace))
-	c.remove(xds.Route, envoy.RedirectTableName(c.redirectSeries, sharedTable), headlessTableScope(namespace))
+	c.remove(xds.Route, envoy.RedirectTableName(c.redirectSeries), redirectTableScope(namespace))
+	c.remove(xds.Route, envoy.RedirectTableName(c.redirectSeries), headlessTableScope(namespace))
 	delete(c.tableAddrs, namespace)
 }
 
-// RedirectTable returns the name of the route table for redirected calls in bootstrap version 3.
-func (c *Compiler) RedirectTable() string { return c.RedirectTableOf(3) }
-
-// RedirectTableOf returns the name of the route table for redirected calls in a bootstrap version.
-func (c *Compiler) RedirectTableOf(version int) string {
+// RedirectTable returns the name of the route table for redirected calls.
+func (c *Compiler) RedirectTable() string {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	return envoy.RedirectTableName(c.redirectSeries, bootstrapversion.Of(version))
+	return envoy.RedirectTableName(c.redirectSeries)
 }
 
 // redirectTableScope returns the scope of a namespace's route table for redirected calls.
 func redirectTableScope(namespace string) xds.Scope { return xds.TableScope(namespace, "redirected") }
 
-// noCELRedirectTableScope replaces redirectTableScope for an Envoy that was built without the CEL formatter.
-func noCELRedirectTableScope(namespace string) xds.Scope {
-	return xds.TableScope(namespace, "redirected/no-cel")
-}
-
 // compileRedirectTable publishes a namespace's route tables for redirected calls. Routes are selected by the dialed
 // address, not by the authority. c.mu must be held.
-func (c *Compiler) compileRedirectTable(namespace string, routed []routedHost, versions ...bootstrapversion.Features) {
+func (c *Compiler) compileRedirectTable(namespace string, routed []routedHost) {
 	if c.redirectSeries == 0 {
 		return
 	}
@@ -97,34 +83,24 @@ func (c *Compiler) compileRedirectTable(namespace string, routed []routedHost, v
 		}
 	}
 	c.tableAddrs[namespace] = addrs
-	for _, f := range versions {
-		var withRules []netip.AddrPort
-		if f.SharedClusters && !c.preloadsAll() { // older tables have no fallback
-			withRules = slices.Concat(c.routedAddrs.all(), consumed)
+	var withRules []netip.AddrPort
+	if !c.preloadsAll() {
+		withRules = slices.Concat(c.routedAddrs.all(), consumed)
+	}
+	listing := func(headless []nodecache.Name) func([]routedHost) *routev3.RouteConfiguration {
+		return func(hosts []routedHost) *routev3.RouteConfiguration {
+			byAddress := c.redirectHosts(hosts, withRules)
+			byAddress.Kept = slices.Sorted(maps.Keys(c.kept[namespace]))
+			byAddress.Headless = c.headlessHosts(namespace, headless, hosts)
+			return c.allowReentry(envoy.RedirectTable(c.redirectSeries, byAddress), hosts, len(byAddress.Routed))
 		}
-		listing := func(headless []nodecache.Name) func([]routedHost) *routev3.RouteConfiguration {
-			return func(hosts []routedHost) *routev3.RouteConfiguration {
-				byAddress := c.redirectHosts(hosts, withRules, f)
-				byAddress.Kept = slices.Sorted(maps.Keys(c.kept[namespace]))
-				byAddress.Headless = c.headlessHosts(namespace, headless, hosts)
-				return c.allowReentry(envoy.RedirectTable(c.redirectSeries, f, byAddress), hosts, len(byAddress.Routed))
-			}
-		}
-		if f.SharedClusters {
-			forAll, forCallers := c.listedHeadless(namespace)
-			c.publishTable(redirectTableScope(namespace), routed, listing(forAll))
-			if len(forCallers) > len(forAll) {
-				c.publishTable(headlessTableScope(namespace), routed, listing(forCallers))
-			} else {
-				c.remove(xds.Route, envoy.RedirectTableName(c.redirectSeries, f), headlessTableScope(namespace))
-			}
-			continue
-		}
-		build := listing(nil)
-		c.publishTable(noCELRedirectTableScope(namespace), routed, build)
-		c.publishTable(redirectTableScope(namespace), routed, func(hosts []routedHost) *routev3.RouteConfiguration {
-			return envoy.WithDeadlineStatus(build(hosts))
-		})
+	}
+	forAll, forCallers := c.listedHeadless(namespace)
+	c.publishTable(redirectTableScope(namespace), routed, listing(forAll))
+	if len(forCallers) > len(forAll) {
+		c.publishTable(headlessTableScope(namespace), routed, listing(forCallers))
+	} else {
+		c.remove(xds.Route, envoy.RedirectTableName(c.redirectSeries), headlessTableScope(namespace))
 	}
 }
 
@@ -195,13 +171,13 @@ func (c *Compiler) RefreshNumbers(dir Services, changed []redirection.Numbered) 
 
 // redirectHosts addresses the routed hosts, the other destinations withRules and the split destinations by their redirect
 // addresses. c.mu must be held.
-func (c *Compiler) redirectHosts(routed []routedHost, withRules []netip.AddrPort, f bootstrapversion.Features) envoy.RedirectHosts {
+func (c *Compiler) redirectHosts(routed []routedHost, withRules []netip.AddrPort) envoy.RedirectHosts {
 	taken := make(map[netip.Addr]bool, len(withRules)) // two Services can share an address while one is being deleted
 	takeDomains := func(addrs []netip.AddrPort) (domains []string) {
 		for _, addr := range addrs {
 			if number, ok := c.options.Number(addr); ok && !taken[number] {
 				taken[number] = true
-				domains = append(domains, envoy.RedirectDomain(number.String(), f))
+				domains = append(domains, envoy.RedirectDomain(number.String()))
 			}
 		}
 		return domains

@@ -6,7 +6,6 @@ import (
 
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 
-	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
 	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/resources/internal/envoy"
@@ -16,26 +15,22 @@ import (
 type redirectListener struct {
 	name       string
 	scope      xds.Scope
-	isIn       func(bootstrapversion.Features) bool
 	portOffset uint16
 	build      func(port uint16, series uint32, o envoy.ListenerOptions) *listenerv3.Listener
 }
 
 var redirectListeners = []redirectListener{{
 	name:  envoy.Redirect,
-	scope: ScopeRedirect,
-	isIn:  func(bootstrapversion.Features) bool { return true },
+	scope: scopeRedirect,
 	build: envoy.RedirectListener,
 }, {
 	name:       envoy.Routed,
-	scope:      ScopeRedirect,
-	isIn:       func(f bootstrapversion.Features) bool { return f.DetectsProtocols },
+	scope:      scopeRedirect,
 	portOffset: redirection.RoutedOffset,
 	build:      envoy.RoutedListener,
 }, {
 	name:       envoy.Tunnel,
 	scope:      scopeTunnel,
-	isIn:       func(f bootstrapversion.Features) bool { return f.Tunnels },
 	portOffset: redirection.TunnelOffset,
 	build:      envoy.TunnelListener,
 }}
@@ -45,7 +40,7 @@ func redirectListenerVariants() iter.Seq2[redirectListener, listenerSet] {
 	return func(yield func(redirectListener, listenerSet) bool) {
 		for _, l := range redirectListeners {
 			for _, set := range listenerSets {
-				if l.isIn(set.features) && !yield(l, set) {
+				if !yield(l, set) {
 					return
 				}
 			}
@@ -82,28 +77,32 @@ func RedirectListenerIDs() []xds.ID {
 // redirect addresses are known; without a listener, connections go to their original destination. A new series yields
 // different listeners, so Envoy sends GOAWAY on the old connections, whose redirect addresses are no longer valid.
 //
-// Listeners of version 3 or later fetch their routes over RDS. Call [Compiler.RefreshRedirectedClusters] afterwards to
+// The listeners fetch their routes over RDS. Call [Compiler.RefreshRedirectedClusters] afterwards to
 // obtain those routes.
 func (c *Compiler) RedirectListeners(series uint32) ([]*xds.Resource, error) {
 	c.setRedirectSeries(series)
 	var listeners []*xds.Resource
 	for l, set := range redirectListenerVariants() {
 		o := set.options(true, c.tracing)
-		r, err := xds.NewResource(l.id(set), c.sharePort(l.build(c.options.CapturePort+l.portOffset, series, o), set))
+		port := c.options.CapturePort + l.portOffset
+		r, err := xds.NewResource(l.id(set), c.sharePort(l.build(port, series, o)))
 		if err != nil {
 			return nil, err
 		}
-		listeners = append(listeners, r)
+		listeners = append(listeners, r.KeptWhile(xds.KeepRule{
+			Settings: c.listenerSettings(port, series),
+			Route:    envoy.RedirectTableName(series),
+		}))
 	}
 	return listeners, nil
 }
 
-// sharePort lets the egress listener share its port with a listener that bootstrap version 4 added, if it was
+// sharePort lets the egress listener share its port with the tunnel or routed listener, if it was
 // configured to use that port. The egress listener's more specific address takes precedence.
-func (c *Compiler) sharePort(l *listenerv3.Listener, set listenerSet) *listenerv3.Listener {
+func (c *Compiler) sharePort(l *listenerv3.Listener) *listenerv3.Listener {
 	port := c.options.EgressPort
-	isShared := set.features.Tunnels && port == c.options.CapturePort+redirection.TunnelOffset ||
-		set.features.DetectsProtocols && port == c.options.CapturePort+redirection.RoutedOffset
+	isShared := port == c.options.CapturePort+redirection.TunnelOffset ||
+		port == c.options.CapturePort+redirection.RoutedOffset
 	if isShared && l.GetAddress().GetSocketAddress().GetPortValue() == uint32(port) {
 		l.EnableReusePort = nil
 	}

@@ -62,31 +62,28 @@ func (c *Compiler) destinationClusters(client *Client, to redirection.Destinatio
 	if client.PodUID != "" {
 		caller = redirection.StrictCallers // the pod can become strict at any time
 	}
-	tunnels := []string{clustername.TunnelPrefix + number.String()}
-	if client.features().RawTunnels {
-		tunnels = append(tunnels, tunnels[0]+clustername.RawSuffix)
-	}
+	tunnel := clustername.TunnelPrefix + number.String() + clustername.RawSuffix
 	switch to.Path(caller, sidecar) {
 	case redirection.Tunneled:
-		return tunnels
+		return []string{tunnel}
 	case redirection.Direct, redirection.Refused:
 		return nil
 	}
-	for _, s := range c.clusterServices(client, to.Addr, cs, service) {
+	for _, s := range c.clusterServices(to.Addr, cs, service) {
 		names = append(names, RedirectedCluster(number, s))
 	}
-	if service == "" && sidecar.Detects {
+	if service == "" {
 		names = append(names, clustername.PassthroughPrefix+number.String())
 	}
 	if service == "" && sidecar.Tunnels && len(cs.TunnelEndpoints()) > 0 {
-		names = append(names, tunnels...)
+		names = append(names, tunnel)
 	}
 	return names
 }
 
 // clusterServices returns the arguments of [RedirectedCluster] for destinationClusters.
-func (c *Compiler) clusterServices(client *Client, to netip.AddrPort, cs endpoints.Candidates, service string) []string {
-	switch isShared := client.features().SharedClusters && c.isShared(to); {
+func (c *Compiler) clusterServices(to netip.AddrPort, cs endpoints.Candidates, service string) []string {
+	switch isShared := c.isShared(to); {
 	case isShared && service != "":
 		return []string{clustername.SharedService}
 	case isShared:

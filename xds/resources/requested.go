@@ -65,11 +65,9 @@ type requestedCluster struct {
 	clients int
 	profile endpoints.Profile // of a shared cluster's pods; see [requestedCluster.keepProfile]
 	// lastReady is for redirected calls.
-	lastReady endpoints.LastReady
-	// needsConnect is [endpoints.Cluster.NeedsConnect].
-	needsConnect bool
-	isGone       bool // its destination does not exist
-	isHeadless   bool // it belongs to a headless Service with members
+	lastReady  endpoints.LastReady
+	isGone     bool // its destination does not exist
+	isHeadless bool // it belongs to a headless Service with members
 	// rules is set if it is a re-entry cluster. isWaiting is set while the tables lack them.
 	rules     *loadedRules
 	isWaiting bool
@@ -112,9 +110,6 @@ func (c *Compiler) ResumeClusters(dir Services, namespace, socket string, names 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	ids := slices.Collect(c.reference(dir, namespace, names))
-	if !areHeld {
-		c.loadParentsOf(namespace, names)
-	}
 	if c.stale[namespace] != 0 {
 		c.markStale(namespace, isUrgent) // the client may already have the re-entry clusters
 	}

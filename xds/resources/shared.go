@@ -6,15 +6,14 @@ import (
 	"slices"
 
 	"github.com/fingerpost/fingerpost/internal/budget"
-	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
 	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
 )
 
-// From bootstrap version 4, all redirected gRPC calls to a destination use one shared cluster, which Envoy selects
+// All redirected gRPC calls to a destination use one shared cluster, which Envoy selects
 // without Lua. A destination is split while its pods serve different gRPC services. The route table then lists it, and
-// its calls use a cluster per service, as in earlier versions.
+// its calls use a cluster per service.
 
 // reloadSplit recomputes which ports of a Service are split. It runs for every Service, whether or not it has callers,
 // because the route table must be right before a sidecar's first call.
@@ -63,18 +62,12 @@ func (c *Compiler) SplitDestinations() []netip.AddrPort {
 }
 
 // SuccessorClusters returns the clusters that a client needs in place of those that it has requested, because their
-// destination has become split, is no longer split, or is among the [Compiler.ConnectDestinations].
+// destination has become split or is no longer split.
 func (c *Compiler) SuccessorClusters(dir Services, client Client, requested []string) (successors []string) {
-	if !client.features().SharedClusters {
-		return nil
-	}
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	for _, name := range requested {
 		ref := clustername.Parse(name)
-		if q := c.requested[requestID{client.Namespace, name}]; q != nil && q.needsConnect {
-			successors = append(successors, clustername.TunnelPrefix+ref.Number.String())
-		}
 		if ref.Kind != clustername.Redirected || ref.GRPC == "" {
 			continue
 		}
@@ -106,12 +99,12 @@ func (q *requestedCluster) keepProfile(t *endpoints.Target) {
 }
 
 // SharedCluster returns the cluster of all gRPC calls to a redirect address that no route matches. It returns false if
-// sidecars with the bootstrap version use a [RedirectedCluster] per service instead.
-func (c *Compiler) SharedCluster(version int, number netip.Addr) (string, bool) {
+// sidecars use a [RedirectedCluster] per service instead.
+func (c *Compiler) SharedCluster(number netip.Addr) (string, bool) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	to, _ := c.options.Destination(number)
-	return RedirectedCluster(number, clustername.SharedService), bootstrapversion.Of(version).SharedClusters && c.isShared(to)
+	return RedirectedCluster(number, clustername.SharedService), c.isShared(to)
 }
 
 // isShared reports whether a destination is neither split nor hedged. c.mu must be held for reading or writing.

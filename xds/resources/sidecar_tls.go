@@ -1,7 +1,6 @@
 package resources
 
 import (
-	"cmp"
 	"net/netip"
 	"slices"
 
@@ -9,7 +8,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/fingerpost/fingerpost/internal/authz"
-	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
@@ -20,9 +18,7 @@ import (
 type SidecarTLS struct {
 	Pod   *nodecache.Pod
 	Rules authz.Rules // the authorization policies that target the pod
-	// BootstrapVersion is the sidecar's [Client.Shape]. Zero means 3.
-	BootstrapVersion int
-	// TunnelPorts is the result of [TunnelPorts]. They accept no tunnels before bootstrap version 4.
+	// TunnelPorts is the result of [TunnelPorts].
 	TunnelPorts []TunnelPort
 	// LimitedPorts is the result of [LimitedPorts].
 	LimitedPorts []uint16
@@ -46,42 +42,40 @@ func (s *SidecarTLS) Resources(scope xds.Scope) (all []*xds.Resource, err error)
 		switch {
 		case invalid != nil:
 			err = invalid
+		case t == xds.Listener:
+			all = append(all, r.KeptWhile(xds.KeepRule{}))
 		case name == envoy.CertificateSecret:
 			all = append(all, r.WithVersion(s.Version))
 		default:
 			all = append(all, r)
 		}
 	}
-	clusters := []*clusterv3.Cluster{envoy.InboundCluster(s.Pod.Policy, s.StreamLimit)}
-	noTLS := envoy.NoTLSListener()
-	f := bootstrapversion.Of(cmp.Or(s.BootstrapVersion, 3))
-	if f.WaitsForInbound {
-		// A sidecar that rejects all other listeners must still have a route table to wait for; see [InboundListeners].
-		add(xds.Route, envoy.NoTLS, envoy.ExtractRoutes(noTLS))
+	clusters := []*clusterv3.Cluster{
+		envoy.InboundCluster(s.Pod.Policy, s.StreamLimit),
+		envoy.InboundTunnelCluster(),
+		envoy.IdentityCluster(),
 	}
+	noTLS := envoy.NoTLSListener()
+	// A sidecar that rejects all other listeners must still have a route table to wait for; see [InboundListeners].
+	add(xds.Route, envoy.NoTLS, envoy.ExtractRoutes(noTLS))
 	add(xds.Listener, envoy.NoTLS, noTLS)
-	o := envoy.ListenerOptions{Features: f, FewStats: s.FewStats, CounterLog: s.CounterLog}
+	o := envoy.ListenerOptions{FewStats: s.FewStats, CounterLog: s.CounterLog}
 	addrs := append([]netip.Addr{s.Pod.Addr}, s.Pod.More...)
 	for _, addr := range addrs {
 		l := envoy.InboundListener(addr.Is6(), o)
 		add(xds.Listener, l.GetName(), l)
 	}
 	var tunnels []authz.Call
-	if f.Tunnels {
-		clusters = append(clusters, envoy.InboundTunnelCluster(), envoy.IdentityCluster())
-		for _, port := range s.TunnelPorts {
-			tunnels = append(tunnels, TunnelTo(s.Pod, port))
-		}
+	for _, port := range s.TunnelPorts {
+		tunnels = append(tunnels, TunnelTo(s.Pod, port))
 	}
-	if f.RawTunnels {
-		add(xds.Extension, envoy.InboundRules, envoy.TunnelRules(s.Rules, tunnels, addrs))
-		listeners, hops := envoy.IdentityHops()
-		for _, l := range listeners {
-			add(xds.Listener, l.GetName(), l)
-		}
-		for _, c := range hops {
-			add(xds.Cluster, c.GetName(), c)
-		}
+	add(xds.Extension, envoy.InboundRules, envoy.TunnelRules(s.Rules, tunnels, addrs))
+	listeners, hops := envoy.IdentityHops()
+	for _, l := range listeners {
+		add(xds.Listener, l.GetName(), l)
+	}
+	for _, c := range hops {
+		add(xds.Cluster, c.GetName(), c)
 	}
 	ports := append(identityPorts(s.Pod), s.LimitedPorts...)
 	for _, port := range s.TunnelPorts {
@@ -89,9 +83,7 @@ func (s *SidecarTLS) Resources(scope xds.Scope) (all []*xds.Resource, err error)
 	}
 	ports = slices.Compact(slices.Sorted(slices.Values(ports)))
 	table := envoy.InboundTable(s.Rules, tunnels)
-	if f.RateLimits {
-		envoy.SetRateLimits(table, s.Pod.RateLimits)
-	}
+	envoy.SetRateLimits(table, s.Pod.RateLimits)
 	for _, c := range append(clusters, envoy.AddDualStackRoutes(table, clusters, addrs, ports)...) {
 		add(xds.Cluster, c.GetName(), c)
 	}

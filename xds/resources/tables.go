@@ -27,7 +27,7 @@ type tableContents struct {
 type staleness uint8
 
 const (
-	staleSharedTable staleness = 1 << iota // only the table for the redirected calls of bootstrap version 4 and later
+	staleSharedTable staleness = 1 << iota // only the table for redirected calls
 	staleTables
 	// Without isUrgent, the tables wait for the namespace's own account in the [TablePacer].
 	isUrgent
@@ -62,7 +62,7 @@ func (c *Compiler) compileStaleTables() {
 		}
 		delete(c.stale, namespace)
 		hosts, _ := c.virtualHosts(namespace)
-		c.compileRedirectTable(namespace, hosts, sharedTable)
+		c.compileRedirectTable(namespace, hosts)
 	}
 }
 
@@ -80,8 +80,7 @@ func (c *Compiler) hasTables(namespace string) bool {
 // writing.
 func (c *Compiler) needsAllRules(namespace string) bool {
 	_, has := c.modes[namespace][AllClusters]
-	_, hasV1 := c.modes[namespace][AllClustersV1]
-	return has || hasV1
+	return has
 }
 
 // compileRouteTables publishes the route tables of a namespace that has clients, and adds or removes the clusters that
@@ -97,32 +96,25 @@ func (c *Compiler) compileRouteTables(namespace string) {
 	for mode := range c.modes[namespace] {
 		c.compileRouteTable(namespace, mode, hosts)
 	}
-	c.compileRedirectTable(namespace, hosts, perServiceTable, sharedTable)
+	c.compileRedirectTable(namespace, hosts)
 	c.setContents(namespace, contents)
 	c.releaseWaiting(namespace)
 }
 
-// compileRouteTable publishes the route tables of a namespace for one cluster mode. c.mu must be held.
+// compileRouteTable publishes the route table of a namespace for one cluster mode. c.mu must be held.
 func (c *Compiler) compileRouteTable(namespace string, mode ClusterMode, routed []routedHost) {
-	for i, scope := range mode.scopes(namespace) {
-		c.publishTable(scope, routed, func(routed []routedHost) *routev3.RouteConfiguration {
-			hosts, hedged := splitHosts(routed, mode.OnDemand())
-			with := func(defaultRoute *routev3.Route) *routev3.RouteConfiguration {
-				table := envoy.AddHedgedHosts(envoy.RouteTable(hosts, defaultRoute), hedged)
-				if mode.OnDemand() {
-					table = c.allowReentry(table, routed, len(hosts))
-				}
-				return table
-			}
-			switch {
-			case mode == AllClustersV1:
-				return with(envoy.DefaultRouteV1(namespace))
-			case i == 0:
-				return with(envoy.DefaultRouteV2(c.options.ClusterDomain, namespace, mode.String()))
-			}
-			return envoy.WithDeadlineStatus(with(envoy.DefaultRouteV3(c.options.ClusterDomain, namespace, mode.String())))
-		})
+	if mode == NoTables {
+		return
 	}
+	c.publishTable(mode.scope(namespace), routed, func(routed []routedHost) *routev3.RouteConfiguration {
+		hosts, hedged := splitHosts(routed, mode.OnDemand())
+		byName := envoy.RouteByName(c.options.ClusterDomain, namespace, mode.String())
+		table := envoy.AddHedgedHosts(envoy.RouteTable(hosts, byName), hedged)
+		if mode.OnDemand() {
+			table = c.allowReentry(table, routed, len(hosts))
+		}
+		return envoy.WithDeadlineStatus(table)
+	})
 }
 
 // allowReentry is [envoy.AllowReentry] if sidecars can have re-entry clusters. c.mu must be held.

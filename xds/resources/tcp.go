@@ -3,7 +3,6 @@ package resources
 import (
 	"iter"
 	"net/netip"
-	"slices"
 	"strings"
 
 	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
@@ -21,7 +20,6 @@ func (c *Compiler) compileTCP(r *endpoints.Resolver, q *requestedCluster) {
 	destination, ok := c.options.Destination(q.ref.Number)
 	t := c.resolveRequested(r, q)
 	if !ok || c.unserved.dormant[q.requestID] {
-		q.needsConnect = false
 		c.removeCluster(q.name, scope)
 		return
 	}
@@ -36,24 +34,7 @@ func (c *Compiler) compileTCP(r *endpoints.Resolver, q *requestedCluster) {
 		cluster.Tunneled = endpoints.Security{UncertifiedSince: c.uncertifiedSince}.TunnelCallers(t.Candidates)
 	}
 	cluster.TunnelListener = netip.AddrPortFrom(q.ref.Number, c.options.CapturePort+redirection.TunnelOffset)
-	q.needsConnect = cluster.NeedsConnect()
 	c.publishCluster(q.namespace, scope, &cluster, plainSidecar)
-}
-
-// ConnectDestinations returns the destinations to which sidecars with raw tunnels use HTTP/2 CONNECT instead, sorted.
-func (c *Compiler) ConnectDestinations() (all []netip.AddrPort) {
-	c.mu.RLock()
-	defer c.mu.RUnlock()
-	for _, q := range c.requested {
-		if !q.needsConnect {
-			continue
-		}
-		if to, known := c.options.Destination(q.ref.Number); known {
-			all = append(all, to)
-		}
-	}
-	slices.SortFunc(all, netip.AddrPort.Compare)
-	return slices.Compact(all)
 }
 
 // TunnelTargets yields the known pods that a namespace's tunnels to an address can reach, with their ports.

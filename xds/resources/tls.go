@@ -32,7 +32,7 @@ const CertificateSecret = envoy.CertificateSecret
 func (c *Compiler) AddTLS(dir Services, namespace, socket string, plain []xds.Scope, caller TLSCaller) ([]xds.Scope, xds.Update) {
 	varied := []xds.Scope{
 		xds.UnreadyScope(namespace, socket), xds.DemandScope(namespace), xds.NamespaceScope(namespace), xds.BackendScope(namespace),
-		OnDemand.scopes(namespace)[1], OnDemandLimited.scopes(namespace)[1], redirectTableScope(namespace),
+		OnDemand.scope(namespace), OnDemandLimited.scope(namespace), redirectTableScope(namespace),
 		onDemandBackendScope(namespace), headlessTableScope(namespace),
 	}
 	c.mu.Lock()

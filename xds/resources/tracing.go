@@ -15,7 +15,7 @@ func CheckSampleRate(text string) error {
 
 // NamesSpans reports whether a client's listeners must pass through [Client.NameSpans].
 func (c *Compiler) NamesSpans(client *Client) bool {
-	return c.tracing != nil && client.isEnvoy && client.features().FollowsTraces
+	return c.tracing != nil && client.isEnvoy
 }
 
 // NameSpans returns a copy of a listener whose spans have the given OpenTelemetry service name, and the client's

@@ -123,8 +123,6 @@ func decideAuthority(n *resources.Resolution, route *resources.NameRoute, c Call
 		return fail(codes.Unavailable, "%s", n.Reason)
 	case n.Refused:
 		return fail(codes.Unimplemented, "unknown service %s: %s does not serve it", route.Service, n)
-	case c.Form == resources.AllClustersV1:
-		return fail(codes.Unavailable, "the sidecar's bootstrap is too old to route to %s; regenerate the bootstrap", n)
 	case c.Form.OnDemand():
 		return decideKnown(fmt.Sprintf("authority %.300q: %s", c.Authority, n), route, c)
 	case n.Exceeded != "":

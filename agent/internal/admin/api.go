@@ -71,11 +71,10 @@ type API struct {
 	Metrics   prometheus.Gatherer
 
 	// These depend on the agent as a whole.
-	Status           func() any
-	Readiness        func(context.Context) Readiness
-	Wait             func(service string) explain.Waited
-	Problems         func([]explain.Proxy) []diagnosis.Problem
-	WithoutOpenCalls func() []callstats.Silent
+	Status    func() any
+	Readiness func(context.Context) Readiness
+	Wait      func(service string) explain.Waited
+	Problems  func([]explain.Proxy) []diagnosis.Problem
 }
 
 // handlers returns the handler of each endpoint.

@@ -66,7 +66,6 @@ func (a *API) viewUnused(r *http.Request) (callstats.Unused, error) {
 	}
 	unused := a.History.Unused(owners, days)
 	unused.Silent = append(unused.Silent, a.Calls.Unrecorded(days)...)
-	unused.Silent = append(unused.Silent, a.WithoutOpenCalls()...)
 	unused.Tunneled, unused.ServingHTTP = a.Calls.TunneledGRPC(only, days), a.Calls.ServingHTTP(only, days)
 	workloads.NewLookup(a.Store).UpdateUnused(&unused)
 	return unused, nil

@@ -27,7 +27,7 @@ func (r *Receiver) addSingleCalls(st *stream, calls []*decode.Call) {
 	_, tapped := r.taps[c.Pod]
 	r.mu.Unlock()
 	balanced, mayBalance := make([]balance.Call, 0, len(calls)), r.mayBalance(c)
-	convert := samples.Converter{Store: r.o.Store, TLSPod: c.TLSPod, Tapped: tapped}
+	convert := samples.Converter{Store: r.o.Store, Tapped: tapped}
 	for _, call := range calls {
 		isFallback := r.resolver.ResolveFallback(call)
 		if tapped || !call.IsSample {

@@ -9,8 +9,8 @@ import (
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
-// BalancesForAll reports whether a port is [Balanceable], and has a detection for [AllClients]. As in v0.5.0, the number of
-// endpoints does not matter, so that an upgrade changes no path.
+// BalancesForAll reports whether a port is [Balanceable], and has a detection for [AllClients]. The number of endpoints does
+// not matter.
 func (ps *Ports) BalancesForAll(s *nodecache.ServiceView, port nodecache.ServicePort) bool {
 	return ps.Has(PortOf(s, port.Port), AllClients) && EligibilityOf(ps.dir, s, port) == Balanceable
 }

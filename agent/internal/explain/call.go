@@ -21,7 +21,6 @@ import (
 	"github.com/fingerpost/fingerpost/agent/journal"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/callstats"
-	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/internal/text/suggest"
@@ -216,13 +215,13 @@ func (c *call) explain(form url.Values) {
 	case c.proxyless:
 		table = xds.ID{Type: xds.Listener, Name: c.Authority}
 	case c.headlessAuthority != "":
-		authority, table.Name = c.headlessAuthority, c.Compiler.RedirectTableOf(c.bootstrapVersion())
+		authority, table.Name = c.headlessAuthority, c.Compiler.RedirectTable()
 	case c.redirectNumber.IsValid(): // the original destination address selects the route
 		to, _ := c.Redirection.Destination(c.redirectNumber)
-		authority, table.Name = to.String(), c.Compiler.RedirectTableOf(c.bootstrapVersion())
+		authority, table.Name = to.String(), c.Compiler.RedirectTable()
 	}
 	choice, routed := c.Compiler.Choose(c.namespace, authority, c.newRouteCall(form, isGRPC), isGRPC)
-	if routed && c.hasRoutes() {
+	if routed {
 		c.explainRoutes(&choice, table)
 		c.addHedging(authority, &choice)
 	} else {
@@ -250,12 +249,6 @@ func (c *call) explain(form url.Values) {
 	if c.Cause = c.condition.cause + c.Cause; c.condition.advice.phrase != "" && c.Code == codeOK {
 		c.Do = c.condition.advice
 	}
-}
-
-// hasRoutes reports whether Gateway API routes apply to the call. They do, except to redirected calls of sidecars with
-// a bootstrap version below 3.
-func (c *call) hasRoutes() bool {
-	return c.proxyless || !c.redirectNumber.IsValid() || bootstrapversion.Of(c.bootstrapVersion()).RoutesRedirected
 }
 
 // newRouteCall returns the attributes of the call that routes match on.
@@ -479,22 +472,13 @@ func (c *Call) conclude() {
 	c.addDecisions(c.Decisions)
 }
 
-// bootstrapVersion returns the version of the calling pod's newest client, or the current version if it has none.
-func (c *call) bootstrapVersion() int {
-	if len(c.clients) == 0 {
-		return resources.LatestBootstrapVersion
-	}
-	client, _ := resources.ParseClient(c.clients[len(c.clients)-1].Node)
-	return client.Shape
-}
-
 // redirectedCluster returns the call's cluster if it is redirected via number and no route applies. isShared reports
 // whether the cluster receives calls to any gRPC service, so that the pods reject unknown services themselves.
 func (c *call) redirectedCluster(number netip.Addr) (name string, isShared bool) {
 	if c.isHTTP {
 		return resources.RedirectedCluster(number, ""), false
 	}
-	if name, ok := c.Compiler.SharedCluster(c.bootstrapVersion(), number); ok {
+	if name, ok := c.Compiler.SharedCluster(number); ok {
 		return name, true
 	}
 	return resources.RedirectedCluster(number, c.name.Service), false

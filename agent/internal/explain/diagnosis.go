@@ -23,6 +23,9 @@ func (e *Explainer) ProblemsOf(rows []Proxy) (all []diagnosis.Problem) {
 		for _, p := range rows[i].Diagnose() {
 			all = append(all, p.For(subject))
 		}
+		if p, ok := unsupportedProblem(&rows[i]); ok {
+			all = append(all, p.For(subject))
+		}
 		if rows[i].State == "" && e.Reports != nil && e.Reports.IsStalled(subject.String()) {
 			all = append(all, diagnosis.ClientSlow.Raise("the sidecar has stopped sending its periodic reports").For(subject))
 		}

@@ -4,6 +4,7 @@ package explain
 
 import (
 	"fmt"
+	"iter"
 	"regexp"
 	"strconv"
 	"strings"
@@ -11,7 +12,9 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 
 	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/internal/text/format"
+	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/ads"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
@@ -36,8 +39,11 @@ func (e *Explainer) describeOutdated(c *ads.Client) (outdated []string, restart 
 			}
 		}
 	}
-	if client, err := resources.ParseClient(c.Node); err == nil && bootstrapversion.Of(client.Shape).IsOutdated() {
-		outdated = append(outdated, fmt.Sprintf("bootstrap version %d, new pods get %d", client.Shape, resources.LatestBootstrapVersion))
+	if client, err := resources.ParseClient(c.Node); err == nil && client.BootstrapVersion < bootstrapversion.Latest {
+		outdated = append(outdated, fmt.Sprintf("%s, new pods get %d", describeVersion(&client), bootstrapversion.Latest))
+	}
+	if len(c.KeptListeners) > 0 {
+		outdated = append(outdated, "keeps its listeners until it restarts: "+strings.Join(c.KeptListeners, ", "))
 	}
 	if len(outdated) == 0 {
 		return nil, ""
@@ -47,6 +53,47 @@ func (e *Explainer) describeOutdated(c *ads.Client) (outdated []string, restart 
 		restart = format.RestartCommand(format.Manager(r.Common), r.Name)
 	}
 	return outdated, restart
+}
+
+func describeVersion(client *resources.Client) string {
+	if client.BootstrapVersion == 0 {
+		return "a bootstrap without a version"
+	}
+	return fmt.Sprintf("bootstrap version %d", client.BootstrapVersion)
+}
+
+// unsupportedProblem returns the problem of a sidecar whose bootstrap is too old, without a subject. It returns false for
+// any other client.
+func unsupportedProblem(row *Proxy) (diagnosis.Problem, bool) {
+	client, err := resources.ParseClient(row.Node)
+	if err != nil || !client.IsUnsupported() {
+		return diagnosis.Problem{}, false
+	}
+	p := diagnosis.SidecarUnsupported.Raise("the sidecar has %s, but the oldest supported version is %d",
+		describeVersion(&client), bootstrapversion.Oldest)
+	if row.Restart != "" {
+		p = p.Advising("run " + row.Restart + "; if the workload's manifest contains the sidecar or its bootstrap, " +
+			"first run fingerpost inject or fingerpost bootstrap again")
+	}
+	return p, true
+}
+
+// UnsupportedSidecars yields the pods of this node whose sidecars have a bootstrap that is too old, with their problems.
+func (e *Explainer) UnsupportedSidecars() iter.Seq2[*nodecache.Pod, diagnosis.Problem] {
+	return func(yield func(*nodecache.Pod, diagnosis.Problem) bool) {
+		var rows []Proxy
+		for _, c := range e.Server.Clients() {
+			rows = append(rows, Proxy{Client: c})
+		}
+		for i, subject := range subjectsOf(rows) {
+			_, rows[i].Restart = e.describeOutdated(&rows[i].Client)
+			p, isUnsupported := unsupportedProblem(&rows[i])
+			pod := e.Store.Pod(subject.Namespace, subject.Pod)
+			if isUnsupported && pod != nil && pod.Node == e.Node && !yield(&pod.Pod, p) {
+				return
+			}
+		}
+	}
 }
 
 // envoyVersion returns the version that an Envoy reports, nil if it reports none.

@@ -29,7 +29,7 @@ type Proxy struct {
 	Bypassing []Bypassing `json:"bypassing,omitempty"`
 	// Fallbacks is what the pod sent to ClusterIPs while it had no agent.
 	Fallbacks callstats.Fallbacks `json:"fallbacks,omitzero"`
-	// Problems are those of the client's pod, without their subjects. Agents of v0.5.0 and earlier omit it.
+	// Problems are those of the client's pod, without their subjects.
 	Problems []diagnosis.Problem `json:"problems,omitempty"`
 }
 

@@ -76,9 +76,6 @@ func (e *Explainer) rateLimitGaps(pod *nodecache.Pod) (gaps []phrase) {
 	if len(pod.RateLimits) == 0 {
 		return nil
 	}
-	if !pod.AcceptsRawTunnels { // its sidecar does, or the pod would have no limits
-		gaps = append(gaps, about(pod.Namespace, "not enforced on nodes with an agent of v0.3.0 or earlier: complete the upgrade"))
-	}
 	if view, ok := e.Directory.AnyPodView(pod.UID); ok {
 		for _, gap := range tlsstatus.RateLimitGaps(e.Directory, view) {
 			gaps = append(gaps, about(pod.Namespace, gap))

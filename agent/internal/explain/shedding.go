@@ -9,7 +9,6 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/callstats"
-	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
@@ -63,11 +62,7 @@ func (c *call) whyNotShedding() phrase {
 		return "no sidecar parses its calls"
 	}
 	for i := range c.clients {
-		switch client, err := resources.ParseClient(c.clients[i].Node); {
-		case err != nil || c.clients[i].Node.GetUserAgentName() != "envoy":
-		case !bootstrapversion.Of(client.Shape).ShedsCalls:
-			return "its sidecar's bootstrap is from an older release; restart the pod"
-		case !c.clients[i].Delta:
+		if c.clients[i].Node.GetUserAgentName() == "envoy" && !c.clients[i].Delta {
 			return "its sidecar uses state-of-the-world xDS; use delta xDS"
 		}
 	}

@@ -110,8 +110,6 @@ func (b *BypassMonitor) whyUnbalanced(pod redirectedPod, port dialedPort) callst
 		return callstats.UnbalancedService
 	case !b.o.BalanceDetected:
 		return callstats.UnbalancedDisabled
-	case !pod.sidecar.FallsBack:
-		return callstats.UnbalancedOldSidecar
 	case !detection.HasChoice(port.service, port.port, b.o.Node):
 		return callstats.UnbalancedOneEndpoint
 	case !b.o.Detected.Has(detection.PortOf(port.service, port.port.Port), pod.client):

@@ -60,7 +60,7 @@ func (all podNetworks) stopKeeping(owner, network uint64) {
 }
 
 // markID returns the ID under which a pod's namespace is pinned. Earlier namespaces get the pod's ID plus one, so that
-// the next agent knows which is the latest. After a rollback, v0.3.0 would otherwise keep an arbitrary one.
+// the next agent knows which is the latest.
 func (all podNetworks) markID(id, network uint64) uint64 {
 	if all[id].latest == network {
 		return id

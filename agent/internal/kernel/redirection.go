@@ -35,8 +35,9 @@ const (
 	// reconnectPeriod is how long the previous agent's sidecars have to reconnect after this agent starts. Their pods
 	// stay redirected until then.
 	reconnectPeriod = 2 * time.Minute
-	// drainPeriod is how long Envoy keeps the connections of a listener that was replaced (--drain-time-s).
-	drainPeriod = 10 * time.Minute
+	// drainPeriod is how long calls can start on the connections of a listener that was replaced: Envoy closes a
+	// connection after an hour without calls. Calls and connections that are open by then outlive their clusters.
+	drainPeriod = time.Hour + time.Minute
 
 	// reasonStarting is the off reason until the first attempt to attach the programs has finished.
 	reasonStarting = "starting"
@@ -73,7 +74,7 @@ type Redirection struct {
 	setErr        error                    // result of the last destination update
 	pods          map[string]redirectedPod // pods with a listening sidecar, by "namespace/name"
 	detected      map[string]podDetection  // what the kernel has for each of these pods
-	destinations  redirect.Destinations
+	destinations  destinationCount
 	lacksPodRules bool // see needsPodRules
 
 	// The fields below are owned by Run.
@@ -83,6 +84,9 @@ type Redirection struct {
 	needsListeners bool
 	drainingSince  time.Time
 }
+
+// destinationCount is how many destinations are redirected, and how many did not fit in the eBPF maps.
+type destinationCount struct{ Redirected, Left int }
 
 type redirectedPod struct {
 	uid     string
@@ -214,8 +218,7 @@ func (r *Redirection) failure() error {
 }
 
 // Connections returns how many connections of a pod ("namespace/name") were redirected to its sidecar since the pod
-// started. ok is false if this agent does not redirect the pod, or if redirection was first enabled by a v0.1.0 agent,
-// which kept no count.
+// started. ok is false if this agent does not redirect the pod.
 func (r *Redirection) Connections(pod string) (n uint64, ok bool) {
 	if r == nil {
 		return 0, false

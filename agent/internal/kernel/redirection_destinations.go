@@ -7,7 +7,6 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/internal/publish"
 	"github.com/fingerpost/fingerpost/agent/kube"
-	"github.com/fingerpost/fingerpost/bpf/redirect"
 	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/nodecache"
@@ -36,7 +35,7 @@ func (r *Redirection) updateDestinations(changes redirection.Changes, p *publish
 	r.occupants.record(r.o.Directory, changes)
 	changes.NamespaceOf = r.namespaceAt
 	result, err := r.redirector.UpdateRules(changes)
-	set := redirect.Destinations{Redirected: result.InUse, Left: result.Waiting}
+	set := destinationCount{Redirected: result.InUse, Left: result.Waiting}
 	r.mu.Lock()
 	before := r.destinations
 	if r.setErr = err; err == nil {

@@ -84,7 +84,7 @@ func (r *Redirection) check(p *publish.Publisher) {
 }
 
 // disable stops redirection by this agent. Conflicting programs are detached: those that block an exclusive program,
-// and those that an older agent attached to the root cgroup.
+// and those at the wrong cgroup.
 //
 // While the predecessor's programs are pinned, sidecars keep their listeners and clusters, as they do without an agent.
 // Withdrawing them would close open connections, and a strict pod could not open new ones.

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// sweep renews the heartbeat and removes the state of deleted pods. Without a heartbeat, the kernel stops redirecting
-// the pods of older sidecars without mTLS after three minutes.
+// sweep renews the heartbeat and removes the state of deleted pods. After three minutes without a heartbeat, the
+// kernel treats the agent as down.
 func (r *Redirection) sweep() {
 	if err := r.redirector.Renew(); err != nil {
 		r.log.Warn("failed to renew the heartbeat; redirection will stop soon", "error", err)

@@ -114,7 +114,7 @@ func (r *receiver) receive() (m *peerv1.WatchPodsResponse, c Changes, err error)
 	m, err = r.stream.Recv()
 	r.silent.Stop()
 	if len(m.GetPods()) > 0 {
-		c.Pods, err = podrecord.DecodeRelayed(m.GetPods(), &r.budget)
+		c.Pods, err = podrecord.Decode(m.GetPods())
 	}
 	for _, text := range m.GetDeleted() {
 		namespace, name, _ := strings.Cut(text, "/")

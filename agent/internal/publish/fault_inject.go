@@ -10,6 +10,8 @@ import (
 	"time"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/fingerpost/fingerpost/xds"
 )
@@ -18,7 +20,13 @@ import (
 // that cluster that passes its own validation but that Envoy rejects.
 const faultsEnv = "FINGERPOST_TEST_FAULTS"
 
+// otherListenersEnv, if set, makes every listener differ from its definition, as it may in another release.
+const otherListenersEnv = "FINGERPOST_TEST_OTHER_LISTENERS"
+
 func faultFromEnvironment() fault {
+	if os.Getenv(otherListenersEnv) != "" {
+		return changeListeners
+	}
 	path := os.Getenv(faultsEnv)
 	if path == "" {
 		return nil
@@ -29,6 +37,26 @@ func faultFromEnvironment() fault {
 		f.once.Do(func() { go f.watchFile(p) })
 		return f.inject(u)
 	}
+}
+
+// changeListeners changes a field that Envoy cannot update in place.
+func changeListeners(_ *Publisher, u xds.Update) xds.Update {
+	for i, r := range u.Set {
+		if r.Type != xds.Listener || r.Keep == nil {
+			continue
+		}
+		var l listenerv3.Listener
+		if err := r.Body.UnmarshalTo(&l); err != nil {
+			panic(err)
+		}
+		l.PerConnectionBufferLimitBytes = wrapperspb.UInt32(123_456)
+		changed, err := xds.NewResource(r.ID, &l)
+		if err != nil {
+			panic(err)
+		}
+		u.Set[i] = changed.KeptWhile(*r.Keep)
+	}
+	return u
 }
 
 // faultInjector is guarded by Publisher.mu.

@@ -91,7 +91,6 @@ type Publisher struct {
 	sidecars       map[string]int                // number of open streams that use runtime values, by pod
 	taps           map[string]bool               // pods whose sidecars report every call
 	sampling       map[string]sampling           // by pod
-	reportsSlow    map[string]bool               // pods in sidecars that can report slow calls
 	steering       steering
 	tlsStreams     map[xds.Scope]*tlsStream
 	admitted       map[string]uint64 // network namespaces, by pod UID; see admitLocked
@@ -108,7 +107,7 @@ func New(o Options, c resources.Options) (*Publisher, error) {
 	p := &Publisher{
 		o: o, node: c.Here, unknownSockets: map[string]map[string]int{}, requests: map[*clusterRequests]struct{}{},
 		sidecars: map[string]int{}, taps: map[string]bool{}, tlsStreams: map[xds.Scope]*tlsStream{},
-		admitted: map[string]uint64{}, sampling: map[string]sampling{}, reportsSlow: map[string]bool{},
+		admitted: map[string]uint64{}, sampling: map[string]sampling{},
 		steering: newSteering(), uses: map[*namespaceUse]struct{}{}, released: map[string]time.Time{},
 		destination: c.Destination, references: map[string]int{}, claimed: map[string]int{},
 		requestedLimit: scale.Of(budget.Requested), claimedLimit: scale.Of(budget.Claimed),

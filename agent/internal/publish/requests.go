@@ -215,7 +215,6 @@ func (r *clusterRequests) plainScopes() ([]xds.Scope, error) {
 // plainScopesLocked returns the client's current scopes, excluding those for mTLS.
 func (r *clusterRequests) plainScopesLocked() []xds.Scope {
 	client := r.client
-	client.OnlyConnect = r.tls != nil && r.tls.onlyConnect
 	client.CallsHeadless = r.callsHeadless
 	if r.limitedMode {
 		return r.withPlaceholders(client.LimitedScopes())

@@ -8,7 +8,6 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/fingerpost/fingerpost/internal/callstats"
-	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
@@ -38,9 +37,8 @@ type sampling struct {
 }
 
 // SetSampling makes the sidecar of a pod (NAMESPACE/NAME) report a percentage of its successful calls, and all calls that
-// take at least slow, in whole milliseconds. The defaults are 0, which selects no calls. It returns whether the sidecar
-// is connected and can report slow calls.
-func (p *Publisher) SetSampling(pod string, percent int, slow time.Duration) (reportsSlow bool) {
+// take at least slow, in whole milliseconds. The defaults are 0, which selects no calls.
+func (p *Publisher) SetSampling(pod string, percent int, slow time.Duration) {
 	p.mu.Lock()
 	defer p.unlock()
 	if p.sampling[pod] = (sampling{percent, slow}); percent == 0 && slow == 0 {
@@ -49,7 +47,6 @@ func (p *Publisher) SetSampling(pod string, percent int, slow time.Duration) (re
 	if p.sidecars[pod] > 0 {
 		p.publishRuntimeLocked(pod)
 	}
-	return p.reportsSlow[pod]
 }
 
 // addRuntime publishes a client's runtime values, so that a starting Envoy does not wait for them. The returned
@@ -58,7 +55,6 @@ func (p *Publisher) addRuntime(client *resources.Client) (remove func()) {
 	pod := client.Namespace + "/" + client.Pod
 	p.mu.Lock()
 	defer p.unlock()
-	p.reportsSlow[pod] = bootstrapversion.Of(client.Shape).ReportsSlowCalls
 	if p.sidecars[pod]++; p.sidecars[pod] == 1 {
 		p.publishRuntimeLocked(pod)
 	}
@@ -67,7 +63,6 @@ func (p *Publisher) addRuntime(client *resources.Client) (remove func()) {
 		defer p.unlock()
 		if p.sidecars[pod]--; p.sidecars[pod] == 0 {
 			delete(p.sidecars, pod)
-			delete(p.reportsSlow, pod)
 			p.publishLocked(xds.Update{Remove: []xds.ID{resources.RuntimeID(client.Namespace, client.Pod)}})
 		}
 	}
@@ -81,7 +76,7 @@ func (p *Publisher) publishRuntimeLocked(pod string) {
 	if p.taps[pod] {
 		set(callstats.RuntimeTap, 100)
 	}
-	if slow := float64(p.sampling[pod].slow.Milliseconds()); slow > 0 && p.reportsSlow[pod] {
+	if slow := float64(p.sampling[pod].slow.Milliseconds()); slow > 0 {
 		set(callstats.RuntimeSlowFrom, slow)
 		set(callstats.RuntimeFastUpTo, slow-1)
 	}

@@ -44,8 +44,6 @@ type tlsStream struct {
 	held      bool // see mayStart
 	verified  bool // see verifySandbox
 	tunnelLog tunnelLog
-	// onlyConnect is set before a rollback, because v0.3.0 would fail the connections that wait for a raw tunnel cluster.
-	onlyConnect bool
 }
 
 // findTLSPod returns the pod and authorization rules of a sidecar with mTLS. The sidecar is not served until both are
@@ -69,7 +67,7 @@ func (p *Publisher) findTLSPod(c *resources.Client) (own resources.SidecarTLS, e
 		return own, unavailable("AuthorizationPolicies are not synced yet")
 	}
 	own = resources.SidecarTLS{
-		Pod: &pod.Pod, Rules: rules, BootstrapVersion: c.Shape, FewStats: c.FewStats, CounterLog: c.CounterLog,
+		Pod: &pod.Pod, Rules: rules, FewStats: c.FewStats, CounterLog: c.CounterLog,
 	}
 	own.TunnelPorts = resources.TunnelPorts(p.o.Directory, pod.UID)
 	own.LimitedPorts = resources.LimitedPorts(p.o.Directory, pod.UID)
@@ -91,7 +89,7 @@ func (p *Publisher) addTLS(v *ads.View, r *clusterRequests, own resources.Sideca
 	s := &tlsStream{
 		requests: r, rotator: p.o.Certificates.NewRotator(own.Pod.String(), own.Pod.UID, in.Token, in.Network),
 		wake: make(chan struct{}, 1), published: map[xds.ID]struct{}{}, holding: intake.NewHolding(in.Context),
-		sandbox: sandbox{network: in.Network, identified: in.Proved}, onlyConnect: p.o.Store.ExpectsRollback(),
+		sandbox: sandbox{network: in.Network, identified: in.Proved},
 	}
 	p.mu.Lock()
 	for i := 0; s.scope == "" || p.tlsStreams[s.scope] != nil; i++ {
@@ -162,13 +160,8 @@ func (s *tlsStream) update(own resources.SidecarTLS, state certificates.State) (
 		s.verifySandbox(own.Pod)
 	}
 	held = !s.mayStart(own.Pod, state)
-	onlyConnect := p.o.Store.ExpectsRollback()
 	p.mu.Lock()
 	defer p.unlock()
-	if onlyConnect != s.onlyConnect {
-		s.onlyConnect = onlyConnect
-		notify.Wake(s.requests.changed)
-	}
 	if s.held = held; held {
 		state.Certificate = nil
 	} else if state.Certificate != nil {

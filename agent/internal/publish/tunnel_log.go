@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/callstats"
-	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
 	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/resources"
@@ -25,8 +24,7 @@ type tunnelLog struct {
 // which covers the changes that happened while no agent was running.
 func (s *tlsStream) noteRoutesLocked(own []*xds.Resource) {
 	for _, r := range own {
-		isInbound := r.Type == xds.Route && r.Name == resources.InboundRoutes
-		if !isInbound || !bootstrapversion.Of(s.own.BootstrapVersion).Tunnels {
+		if r.Type != xds.Route || r.Name != resources.InboundRoutes {
 			continue
 		}
 		// A port that is no longer declared has no route, but can have tunnels when it becomes an identity port.

@@ -56,7 +56,7 @@ func (p *Publisher) preloadUpstreams() {
 // preloadSuccessors returns the destinations that need several clusters. If they differ from previous, it sends sidecars
 // the clusters that their next calls need, so that these calls also succeed if the agent is down by then.
 func (p *Publisher) preloadSuccessors(previous []netip.AddrPort) []netip.AddrPort {
-	current := slices.Concat(p.compiler.SplitDestinations(), p.compiler.ConnectDestinations())
+	current := p.compiler.SplitDestinations()
 	if slices.Equal(current, previous) {
 		return current
 	}

@@ -6,7 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
@@ -30,8 +29,8 @@ func (p *Publisher) View(in ads.ClientInfo) (ads.View, error) {
 	}
 	var tls resources.SidecarTLS
 	if client.PodUID != "" {
-		if !client.OnDemand || !bootstrapversion.Of(client.Shape).MTLS {
-			return ads.View{}, errors.New("mTLS requires on-demand clusters and bootstrap version 3; generate the bootstrap with fingerpost bootstrap")
+		if !client.OnDemand {
+			return ads.View{}, errors.New("mTLS requires on-demand clusters; generate the bootstrap with fingerpost bootstrap")
 		}
 		if tls, err = p.findTLSPod(&client); err != nil {
 			return ads.View{}, err
@@ -55,7 +54,9 @@ func (p *Publisher) View(in ads.ClientInfo) (ads.View, error) {
 	v := ads.View{
 		Scopes: client.Scopes(), Warnings: client.Warnings,
 		Dialer: p.newDialer(client, use),
-		Closed: func() { p.releaseNamespace(use) },
+		// The listeners of an unsupported sidecar request route tables that do not exist.
+		KeepsListeners: !client.IsUnsupported(),
+		Closed:         func() { p.releaseNamespace(use) },
 	}
 	if p.compiler.NamesSpans(&client) {
 		// The pod is looked up when the first listener is sent, because the store may not have synced yet.

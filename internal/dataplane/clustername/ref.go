@@ -54,8 +54,7 @@ const (
 const RawSuffix = "/raw"
 
 // SharedService takes the place of the gRPC service in the [Redirected] cluster for all gRPC calls. It looks like a
-// health service because v0.2.0 serves such a name with all endpoints, so calls on draining connections survive a
-// rollback.
+// health service, which all endpoints serve. The listeners that running sidecars keep have this name.
 const SharedService = "grpc.health.any"
 
 // Ref is a cluster's name with its parts. The parts that its kind lacks are zero.

@@ -3,262 +3,241 @@
 package tunnels_test
 
 import (
-	"errors"
+	"encoding/json"
 	"fmt"
-	"io"
 	"net"
-	"os"
 	"strings"
 	"testing"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/peer"
-	corev1 "k8s.io/api/core/v1"
 
+	"github.com/fingerpost/fingerpost/agent"
+	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
-	"github.com/fingerpost/fingerpost/internal/testing/releasetest"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/tools"
 )
 
-// addOldAgentPod adds the pod that represents a v0.2.0 agent on the node.
-func addOldAgentPod(n *testbed.TLSNode) *corev1.Pod { return addAgentPod(n, nil) }
+// listenerChanges selects the counters of the listeners that a sidecar has replaced, updated, removed or rejected.
+const listenerChanges = "listener_manager.(listener_(modified|in_place_updated|removed)|lds.update_rejected)"
 
-func addNewAgentPod(n *testbed.TLSNode) *corev1.Pod {
-	return addAgentPod(n, map[string]string{annotations.BootstrapVersion: fmt.Sprint(bootstrapversion.Latest)})
-}
-
-func addAgentPod(n *testbed.TLSNode, annotated map[string]string) *corev1.Pod {
-	pod := podtest.NewAgent(n.Control.Namespace, "fingerpost-", "n1")
-	pod.Annotations = annotated
-	return n.API.SetReady(n.T, n.API.CreatePod(n.T, pod), true, "192.0.2.1")
-}
-
-// callEachOther makes constant calls from each pod to each other pod: by ClusterIP, by pod IP and through port 15001.
-// check waits for more calls on those connections, and makes one on a new connection.
-func callEachOther(t *testing.T, n *testbed.TLSNode, pods ...*testbed.TLSPod) (check, stop func()) {
-	var checks, stops []func()
-	for _, to := range pods {
-		service := n.Expose(to.Pod.Name, servicePort("grpc", 50051), to) + ":50051"
-		for _, from := range pods {
-			if from == to {
-				continue
-			}
-			for _, dial := range []func() *grpc.ClientConn{
-				func() *grpc.ClientConn { return from.Dial(service) },
-				func() *grpc.ClientConn { return from.Dial(to.IP + ":50051") },
-				func() *grpc.ClientConn { return n.DialSidecar(t, from.Network, service) },
-			} {
-				var conn *grpc.ClientConn
-				rig.Eventually(t, testbed.Timeout, func() error {
-					conn = dial()
-					var used peer.Peer
-					_, err := testbed.Call(t, conn, cartService, grpc.Peer(&used))
-					// Until the agent knows the new Service, connections bypass the sidecar, and are later reset.
-					if err == nil && strings.HasSuffix(conn.Target(), service) && !used.LocalAddr.(*net.TCPAddr).IP.IsLoopback() {
-						err = fmt.Errorf("the connection from %s to %s is not redirected", from.ID, service)
-					}
-					if err != nil {
-						conn.Close()
-					}
-					return err
-				})
-				answered, stop := testbed.RepeatCall(t, func(int64) error {
-					time.Sleep(20 * time.Millisecond) // leaves CPU time for the agents
-					if _, err := testbed.Call(t, conn, cartService); err != nil {
-						return fmt.Errorf("from %s to %s: %w", from.ID, conn.Target(), err)
-					}
-					return nil
-				})
-				stops = append(stops, stop)
-				checks = append(checks, func() {
-					before, fresh := answered(), dial()
-					defer fresh.Close()
-					if _, err := testbed.Call(t, fresh, cartService); err != nil {
-						t.Errorf("a new connection from %s to %s: %v", from.ID, conn.Target(), err)
-					}
-					rig.Eventually(t, testbed.Timeout, func() error {
-						if answered() < before+2 {
-							return fmt.Errorf("calls from %s to %s have stopped", from.ID, conn.Target())
-						}
-						return nil
-					})
-				})
-			}
-		}
-	}
-	all := func(fs []func()) func() {
-		return func() {
-			for _, f := range fs {
-				f()
-			}
-		}
-	}
-	return all(checks), all(stops)
-}
-
-func TestSidecarsOfBothVersionsCallEachOtherDuringAnUpgradeAndRollback(t *testing.T) {
-	release := harness.Release(t, harness.SecondRelease)
-	for _, mode := range []string{mtls.Disabled, mtls.Permissive, mtls.Strict} {
+func TestUpgradeAndRollbackWithOtherListenersCutNothing(t *testing.T) {
+	release, changed := harness.Release(t, tools.LatestRelease), testbed.BuildWithFaults(t)
+	t.Setenv("FINGERPOST_TEST_OTHER_LISTENERS", "true")
+	for _, mode := range []string{mtls.Disabled, mtls.Strict} {
 		t.Run(mode, func(t *testing.T) {
-			n := testbed.NewTLSNode(t, nil)
-			var pods []*testbed.TLSPod
-			start := func(program string) {
-				n.TakeOver(program)
-				for _, p := range pods {
-					n.Agent.WaitAccepted(p.ID, "lds", "cds", "rds")
-				}
-			}
-			oldAgent := addOldAgentPod(n)
-			start(release)
-			// The injection policy is upgraded first, so new pods can start under the old agent.
-			old := n.NewPod("old-1-a", mode, testbed.WithOldSidecar, declare(5432))
-			a, b := n.NewPod("new-1-a", mode, declare(5432)), n.NewPod("new-1-b", mode)
-			for _, p := range []*testbed.TLSPod{old, a, b} {
-				pods = append(pods, serveEcho(t, p.StartSidecar().Serve(cartService), 5432))
-			}
-			check, stop := callEachOther(t, n, pods...)
-			defer stop()
-			listeners := old.Sidecar.Stats("listener_manager.listener_(added|modified)")
-			checkTCP := func(way string) {
-				t.Helper()
-				switch {
-				case mode == mtls.Disabled:
-					checkConnected(t, b, a.IP+":5432", plaintext)
-				case way == tunneled || mode == mtls.Permissive:
-					waitConnected(t, b, a.IP+":5432", way)
-				}
-				if mode != mtls.Strict {
-					checkConnected(t, b, old.IP+":5432", plaintext)
-					checkConnected(t, old, a.IP+":5432", plaintext)
-				}
-			}
+			u := newUpgrade(t, mode, release)
+			defer u.stop()
+			a, b := u.startReleasedPod("old-1-a", bootstrapversion.Latest), u.startReleasedPod("old-1-b", bootstrapversion.Oldest)
+			u.connect(a, b)
+			before := u.listenerChanges(a, b)
 
-			for _, step := range []string{"upgrade", "upgrade after a rollback"} {
-				t.Log(step)
-				newAgent := addNewAgentPod(n)
-				start(testbed.Program)
-				check()
-				checkTCP(plaintext) // the old agent may take the node back
-				n.API.Remove(t, oldAgent)
-				checkTCP(tunneled)
-				check()
+			t.Log("running sidecars keep their listeners")
+			u.takeOver(changed)
+			u.check()
+			u.checkKept(a, true)
+			u.checkKept(b, true)
 
-				t.Log("rollback")
-				oldAgent = addOldAgentPod(n)
-				start(harness.Release(t, releasetest.SixthRelease)) // v0.2.0 cannot serve today's fallback
-				start(release)
-				n.API.Remove(t, newAgent)
-				check()
-				checkTCP(plaintext)
-			}
-			testbed.CheckSame(t, fmt.Sprint("listeners of ", old.ID), listeners, old.Sidecar.Stats("listener_manager.listener_(added|modified)"))
+			t.Log("a new pod gets the changed listeners, and running sidecars learn of it")
+			c := u.startPod(u.node.NewPod("new-1-c", mode, declare(echoPort)))
+			u.connect(a, c)
+			u.check()
+			u.checkKept(c, false)
+
+			t.Log("the next agent keeps them too")
+			u.takeOver(changed)
+			u.check()
+			u.checkKept(a, true)
+
+			t.Log("the rollback replaces only the new pod's listeners, which keep their connections")
+			u.takeOver(release)
+			rig.Eventually(t, testbed.Timeout, func() error {
+				const draining = "listener_manager.total_listeners_draining"
+				if c.Sidecar.Stats(draining)[draining] == "0" {
+					return fmt.Errorf("the listeners of %s did not differ from the release's", c.ID)
+				}
+				return nil
+			})
+			u.check()
+			testbed.CheckSame(t, "listener changes in the running sidecars", before, u.listenerChanges(a, b))
 		})
 	}
 }
 
-// waitTunnelKind waits until new tunnels to port 6000 are raw, or use CONNECT. Only a raw tunnel outlives the server's
-// half-close.
-func waitTunnelKind(t *testing.T, from, to *testbed.TLSPod, wantRaw bool) {
-	t.Helper()
-	rig.Eventually(t, testbed.Timeout, func() error {
-		l := listen(t, to, 6000).(*net.TCPListener)
-		defer l.Close()
-		client, err := dialTCP(t, from, l.Addr().String())
-		if err != nil {
-			return err
+// Without other listeners, even a sidecar with the release's short drain time can start under either agent.
+func TestSidecarsOfTheReleaseStartUnderEitherAgent(t *testing.T) {
+	release := harness.Release(t, tools.LatestRelease)
+	u := newUpgrade(t, mtls.Strict, release)
+	defer u.stop()
+	a := u.startReleasedPod("old-1-a", bootstrapversion.Latest)
+	u.takeOver(testbed.Program)
+	b := u.startReleasedPod("old-1-b", bootstrapversion.Latest)
+	u.connect(a, b)
+	u.check()
+	u.takeOver(release)
+	u.check()
+	for name, n := range u.listenerChanges(a, b) {
+		if n != "0" {
+			t.Errorf("%s is %s", name, n)
 		}
-		defer client.Close()
-		deadline := time.Now().Add(5 * time.Second)
-		must(t, l.SetDeadline(deadline))
-		server, err := l.AcceptTCP()
-		if err != nil {
-			return err
-		}
-		defer server.Close()
-		if !strings.HasPrefix(server.RemoteAddr().String(), to.IP+":") {
-			return fmt.Errorf("the connection from %s to %s is not tunneled", from.ID, to.ID)
-		}
-		if err := errors.Join(client.SetDeadline(deadline), server.SetDeadline(deadline), server.CloseWrite()); err != nil {
-			return err
-		}
-		_, _ = io.ReadAll(client) // these fail with CONNECT
-		_, _ = io.WriteString(client, "x")
-		if _, err = server.Read(make([]byte, 1)); errors.Is(err, os.ErrDeadlineExceeded) || (err == nil) != wantRaw {
-			return fmt.Errorf("from %s to %s: want a raw tunnel: %t; read after the half-close: %v", from.ID, to.ID, wantRaw, err)
-		}
-		return nil
-	})
-}
-
-func TestPodsCallEachOtherDuringAnUpgradeFromTheThirdReleaseAndRollback(t *testing.T) {
-	release := harness.Release(t, tools.ThirdRelease)
-	for _, mode := range []string{mtls.Permissive, mtls.Strict} {
-		t.Run(mode, func(t *testing.T) { upgradeToRawTunnelsAndBack(t, release, mode) })
 	}
 }
 
-func upgradeToRawTunnelsAndBack(t *testing.T, release, mode string) {
+// echoPort has a server that speaks first.
+const echoPort = 5432
+
+// upgrade is a node whose pods have calls, streams and other connections in flight while agents take over.
+type upgrade struct {
+	t      *testing.T
+	node   *testbed.TLSNode
+	mode   string
+	pods   []*testbed.TLSPod
+	checks []func()
+	stops  []func()
+}
+
+func newUpgrade(t *testing.T, mode, program string) *upgrade {
 	n := testbed.NewTLSNode(t, nil)
-	oldAgent := addAgentPod(n, map[string]string{annotations.BootstrapVersion: "4"})
-	n.TakeOver(release)
-	// Injection is upgraded before the agents, so a and b already have the new bootstrap.
-	ports := declare(5432, 6000)
-	old := n.NewPod("old-1-a", mode, ports, testbed.WithBootstrapVersion("4"))
-	a, b := n.NewPod("new-1-a", mode, ports), n.NewPod("new-1-b", mode, ports)
-	pods := []*testbed.TLSPod{old, a, b}
-	for _, p := range pods {
-		serveEcho(t, p.StartSidecar().Serve(cartService), 5432)
-	}
-	checkCalls, stop := callEachOther(t, n, pods...)
-	defer stop()
-	start := func(program string) {
-		n.TakeOver(program)
-		for _, p := range pods {
-			n.Agent.WaitAccepted(p.ID, "lds", "cds", "rds")
-		}
-	}
-	var open []*connection
-	check := func(step string, isRaw bool) {
-		t.Log(step)
-		for _, pair := range [][2]*testbed.TLSPod{{a, b}, {a, old}, {old, a}} {
-			from, to := pair[0], pair[1]
-			waitTunnelKind(t, from, to, isRaw && to == b)
-			open = append(open, waitConnected(t, from, to.IP+":5432", tunneled))
-		}
-		checkCalls()
-		for _, c := range open {
-			c.checkEchoes(t)
-		}
-	}
-	check("before the upgrade", false)
-	const listenerChanges = "listener_manager.listener_(added|modified)"
-	listeners := old.Sidecar.Stats(listenerChanges)
+	pod := podtest.NewAgent(n.Control.Namespace, "fingerpost-", "n1")
+	pod.Annotations = map[string]string{annotations.BootstrapVersion: fmt.Sprint(bootstrapversion.Latest)}
+	n.API.SetReady(t, n.API.CreatePod(t, pod), true, "192.0.2.1")
+	n.TakeOver(program)
+	return &upgrade{t: t, node: n, mode: mode}
+}
 
-	newAgent := addNewAgentPod(n)
-	start(testbed.Program)
-	check("the old agent may take the node back", false)
-	n.API.Remove(t, oldAgent)
-	check("upgraded", true)
+// startReleasedPod starts a pod whose drain time is a second instead of the release's ten minutes, so that a replaced
+// listener would cut its connections during the test.
+func (u *upgrade) startReleasedPod(name string, version int) *testbed.TLSPod {
+	p := u.node.NewPod(name, u.mode, declare(echoPort), testbed.WithBootstrapVersion(fmt.Sprint(version)))
+	p.Envoy.Args = []string{"--drain-time-s", "1"}
+	return u.startPod(p)
+}
 
-	setAnnotation(t, n, newAgent, annotations.BootstrapVersion, "4")
-	open = nil // a rollback may end open tunnels
-	a.Sidecar.WaitFor(t, testbed.Timeout, func() error {
-		const active = "/config_dump?resource=dynamic_listeners&mask=active_state&name_regex=capture-tunnel"
-		if l := a.Sidecar.Admin(t, active); !strings.Contains(l, "tunnel/") || strings.Contains(l, "/raw") {
-			return fmt.Errorf("the listener requests clusters that the release does not serve: %s", l)
+func (u *upgrade) startPod(p *testbed.TLSPod) *testbed.TLSPod {
+	u.pods = append(u.pods, serveEcho(u.t, p.StartSidecar().Serve(cartService), echoPort))
+	return p
+}
+
+func (u *upgrade) takeOver(program string) {
+	u.node.TakeOver(program)
+	for _, p := range u.pods {
+		u.node.Agent.WaitAccepted(p.ID, "lds", "cds", "rds")
+	}
+}
+
+// connect opens traffic of each kind between two pods, in both directions.
+func (u *upgrade) connect(a, b *testbed.TLSPod) {
+	t := u.t
+	way := tunneled
+	if u.mode == mtls.Disabled {
+		way = plaintext
+	}
+	for _, pair := range [][2]*testbed.TLSPod{{a, b}, {b, a}} {
+		from, to := pair[0], pair[1]
+		name := from.Pod.Name + "-to-" + to.Pod.Name
+		service := u.node.Expose(name, servicePort("grpc", 50051), to) + ":50051"
+		for _, dial := range []func() *grpc.ClientConn{
+			func() *grpc.ClientConn { return from.Dial(service) },
+			func() *grpc.ClientConn { return from.Dial(to.IP + ":50051") },
+			func() *grpc.ClientConn { return u.node.DialSidecar(t, from.Network, service) },
+		} {
+			u.call(name, service, dial)
+		}
+		address := fmt.Sprint(to.IP, ":", echoPort)
+		open := waitConnected(t, from, address, way)
+		u.checks = append(u.checks, func() {
+			open.checkEchoes(t)
+			checkConnected(t, from, address, way)
+		})
+	}
+}
+
+// call makes constant calls and keeps a stream open on one connection. Its check also makes a call on a new one.
+func (u *upgrade) call(name, service string, dial func() *grpc.ClientConn) {
+	t := u.t
+	var conn *grpc.ClientConn
+	rig.Eventually(t, testbed.Timeout, func() error {
+		conn = dial()
+		var used peer.Peer
+		_, err := testbed.Call(t, conn, cartService, grpc.Peer(&used))
+		// Until the agent knows the new Service, connections bypass the sidecar, and are later reset.
+		if err == nil && strings.HasSuffix(conn.Target(), service) && !used.LocalAddr.(*net.TCPAddr).IP.IsLoopback() {
+			err = fmt.Errorf("%s: the connection is not redirected", name)
+		}
+		if err != nil {
+			conn.Close()
+		}
+		return err
+	})
+	stream, err := demo.Chat(t.Context(), conn, cartService)
+	must(t, err)
+	answered, stop := testbed.RepeatCall(t, func(int64) error {
+		time.Sleep(20 * time.Millisecond) // leaves CPU time for the agents
+		if _, err := testbed.Call(t, conn, cartService); err != nil {
+			return fmt.Errorf("%s at %s: %w", name, conn.Target(), err)
 		}
 		return nil
 	})
-	check("prepared for the rollback", false)
-	open = nil
-	start(release)
-	check("rolled back", false)
-	testbed.CheckSame(t, "listeners of "+old.ID, listeners, old.Sidecar.Stats(listenerChanges))
+	u.stops = append(u.stops, stop)
+	u.checks = append(u.checks, func() {
+		before, fresh := answered(), dial()
+		defer fresh.Close()
+		if _, err := testbed.Call(t, fresh, cartService); err != nil {
+			t.Errorf("%s: a new connection to %s: %v", name, conn.Target(), err)
+		}
+		rig.Eventually(t, testbed.Timeout, func() error {
+			if answered() < before+2 {
+				return fmt.Errorf("%s: calls to %s have stopped", name, conn.Target())
+			}
+			return nil
+		})
+		if _, err := stream.Ask("hello"); err != nil {
+			t.Errorf("%s: the stream to %s was cut: %v", name, conn.Target(), err)
+		}
+	})
+}
+
+func (u *upgrade) check() {
+	for _, check := range u.checks {
+		check()
+	}
+}
+
+// stop ends the constant calls.
+func (u *upgrade) stop() {
+	for _, stop := range u.stops {
+		stop()
+	}
+}
+
+// checkKept checks whether "proxies" shows that a pod's sidecar keeps other listeners.
+func (u *upgrade) checkKept(p *testbed.TLSPod, want bool) {
+	u.t.Helper()
+	out := u.node.Agent.Run("proxies", "-o", "json")
+	var rows []agent.ProxyView
+	must(u.t, json.Unmarshal([]byte(out), &rows))
+	for _, row := range rows {
+		isKept := strings.Contains(strings.Join(row.Outdated, "; "), "keeps its listeners")
+		if row.ID == p.ID && isKept == want {
+			return
+		}
+	}
+	u.t.Errorf("want kept listeners in %s: %t\n%s", p.ID, want, out)
+}
+
+func (u *upgrade) listenerChanges(pods ...*testbed.TLSPod) map[string]string {
+	all := map[string]string{}
+	for _, p := range pods {
+		for name, n := range p.Sidecar.Stats(listenerChanges) {
+			all[name+" of "+p.ID] = n
+		}
+	}
+	return all
 }

@@ -18,8 +18,8 @@ const (
 )
 
 // SetFilter sets which successful calls the sidecar of a pod ("namespace/name") reports: a percentage, and all that take
-// at least slow, unless that is 0. It returns whether the sidecar supports the latter.
-type SetFilter func(pod string, percent int, slow time.Duration) (reportsSlow bool)
+// at least slow, unless that is 0.
+type SetFilter func(pod string, percent int, slow time.Duration)
 
 // Budget divides a node's samples between its sidecars and proxyless clients.
 type Budget struct {
@@ -80,7 +80,7 @@ func (b *Budget) Divide(now time.Time) time.Duration {
 		left -= costOf(min(d.needed, share))
 		s := b.samplers[d.pod]
 		if s.adjust(min(d.wanted, share), now) {
-			s.reportsSlow = b.set(d.pod, s.percent, s.slow)
+			b.set(d.pod, s.percent, s.slow)
 		}
 		if s.resumeAt.After(now) {
 			next = min(next, max(s.resumeAt.Sub(now), divideInterval))

@@ -37,9 +37,8 @@ type filter struct {
 // percentages, so sampling is paused part of the time if 1% is too much.
 type Sampler struct {
 	filter
-	previous    filter
-	reportsSlow bool // whether the sidecar applies filter.slow
-	changedAt   time.Time
+	previous  filter
+	changedAt time.Time
 	// duty is the fraction of the last cycle in which sampling was not paused.
 	duty     float64
 	ranFor   time.Duration // before the last pause
@@ -90,7 +89,7 @@ func (s *Sampler) Count(c Report, scale float64) (out Weight, ok bool) {
 		return out, false
 	}
 	calls, stride := scale, scale*100/float64(f.percent)
-	out.IsCertain = !c.Sampled || f.percent == 100 || s.reportsSlow && f.slow > 0 && c.Total >= f.slow
+	out.IsCertain = !c.Sampled || f.percent == 100 || (f.slow > 0 && c.Total >= f.slow)
 	if !out.IsCertain {
 		calls = stride
 	}
@@ -162,7 +161,7 @@ func (s *Sampler) adjust(allowance float64, now time.Time) bool {
 	next := filter{percent, s.slow}
 	if percent == 0 {
 		next.slow = 0
-	} else if s.isMeasured && s.reportsSlow {
+	} else if s.isMeasured {
 		next.slow = s.durations.threshold(s.slow, s.rate.perSecond, allowance)
 	}
 	if next == s.filter {

@@ -1,7 +1,7 @@
 // Package workloads adds the current state of workloads to call metrics, for display.
 //
-// Call metrics outlive their workloads. They also store an Argo Rollout as a Deployment, like the call history,
-// authorization policies and older agents.
+// Call metrics outlive their workloads. They also store an Argo Rollout as a Deployment, like the call history and
+// authorization policies.
 package workloads
 
 import (

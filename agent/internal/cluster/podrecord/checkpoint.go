@@ -8,27 +8,16 @@ import (
 	"strings"
 	"time"
 	"unique"
-	"unsafe"
 
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
 // podsFormat is the header of a checkpoint's pods section. It is followed by the templates, the locations, and the
-// pods, which reference both by index. The format of v0.3.0 is a subset, without raw tunnels and identity ports.
+// pods, which reference both by index. The previous format is a subset, without raw tunnels and identity ports.
 const podsFormat, previousPodsFormat = "pods 9\n", "pods 8\n"
 
-// WriterTunnels returns the support of the agent that wrote the pods section of a checkpoint, or false if it is unknown.
-func WriterTunnels(data []byte) (TunnelSupport, bool) {
-	switch string(data[:bytes.IndexByte(data, '\n')+1]) {
-	case "pods 2\n", "pods 4\n": // v0.1.0 and v0.2.0
-		return NoTunnels, true
-	case previousPodsFormat:
-		return ConnectTunnels, true
-	case podsFormat:
-		return RawTunnels, true
-	}
-	return NoTunnels, false
-}
+// HasCurrentFormat reports whether a pods section has the format that [Encode] writes. Earlier formats lack settings.
+func HasCurrentFormat(data []byte) bool { return bytes.HasPrefix(data, []byte(podsFormat)) }
 
 // Encode returns the pods section of a checkpoint. It holds only the pods' own fields, not settings from their
 // namespaces or Services.
@@ -90,17 +79,9 @@ func GroupByOwner(records []*Pod) []*Pod {
 // errSection is returned for any data that [Encode] did not produce.
 var errSection = errors.New("invalid pod list")
 
-// Decode returns the records of the pods section of a checkpoint. It fails if an earlier release has stored an invalid
-// controller, because only the pod itself shows which policies apply without that controller.
-func Decode(data []byte) ([]*Pod, error) { return decode(data, nil) }
-
-// DecodeRelayed is [Decode] for pods of other nodes, whose relay may run an earlier release. A pod with an invalid
-// controller becomes its own workload. That takes a template per pod, so DecodeRelayed subtracts their sizes from
-// budget, in bytes, and fails if it is exhausted.
-func DecodeRelayed(data []byte, budget *int) ([]*Pod, error) { return decode(data, budget) }
-
-// decode accepts invalid controllers if budget is not nil.
-func decode(data []byte, budget *int) ([]*Pod, error) {
+// Decode returns the records of a pods section. It fails if a pod has an invalid controller, because only the pod itself
+// shows which policies apply without that controller.
+func Decode(data []byte) ([]*Pod, error) {
 	rest, ok := strings.CutPrefix(stringOf(data), podsFormat)
 	if !ok {
 		rest, ok = strings.CutPrefix(rest, previousPodsFormat)
@@ -131,11 +112,7 @@ func decode(data []byte, budget *int) ([]*Pod, error) {
 		}
 		t := owners[owner]
 		if isInvalid[owner] && !t.isOwnedBy(name, uid) {
-			if budget == nil || *budget < 0 {
-				return nil, fmt.Errorf("%w: pod %d has an invalid controller", errSection, i)
-			}
-			t = templates.get(t.keyWithoutOwner(name, uid))
-			*budget -= len(t.key) + int(unsafe.Sizeof(*t))
+			return nil, fmt.Errorf("%w: pod %d has an invalid controller", errSection, i)
 		}
 		p := newPod(t, locations[at], uid, name)
 		p.Created = time.Unix(r.varint(), 0).UTC()

@@ -76,12 +76,23 @@ func (r *reader) bool() bool {
 	return b == 1
 }
 
-func (r *reader) tunnelSupport() TunnelSupport {
-	s := TunnelSupport(r.byte())
-	if s > RawTunnels {
+// The codes in a template key for the tunnels that a sidecar or an agent supports. This agent only distinguishes
+// noTunnels. Agents of v0.7.0 read the same keys from relays, and use HTTP/2 CONNECT unless they find rawTunnels.
+const noTunnels, rawTunnels = 0, 2
+
+func appendTunnels(b []byte, hasTunnels bool) []byte {
+	if hasTunnels {
+		return append(b, rawTunnels)
+	}
+	return append(b, noTunnels)
+}
+
+func (r *reader) tunnels() bool {
+	code := r.byte()
+	if code > rawTunnels {
 		r.fail()
 	}
-	return s
+	return code != noTunnels
 }
 
 func (r *reader) ports() (ports []int32) {

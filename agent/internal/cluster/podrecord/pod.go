@@ -80,7 +80,7 @@ func newPod(t *template, at unique.Handle[location], uid, name string) *Pod {
 	r.Common = &t.Common
 	r.Node, r.Zone = at.Value().node, at.Value().Zone
 	r.CollectOff, r.CollectOn, r.TLS = t.collectOff, t.collectOn, t.tlsMode(Namespace{})
-	r.AcceptsTunnels, r.AcceptsRawTunnels = t.sidecarTunnels >= ConnectTunnels, t.sidecarTunnels >= RawTunnels
+	r.AcceptsTunnels = t.hasTunnels
 	return r
 }
 
@@ -119,21 +119,6 @@ func (r *Pod) InNamespace(ns Namespace) *Pod {
 
 // IsAgent reports whether the pod is labeled as an agent.
 func (r *Pod) IsAgent() bool { return r.template.isAgent }
-
-// AgentTunnels returns the tunnels that an agent's pod can configure in sidecars.
-func (r *Pod) AgentTunnels() TunnelSupport { return r.template.agentTunnels }
-
-// WithAgent returns the record for a node whose sidecars are configured by an agent with the given support.
-func (r *Pod) WithAgent(agent TunnelSupport) *Pod {
-	both := min(r.template.sidecarTunnels, agent)
-	accepts, acceptsRaw := both >= ConnectTunnels, both >= RawTunnels
-	if accepts == r.AcceptsTunnels && acceptsRaw == r.AcceptsRawTunnels {
-		return r
-	}
-	out := *r
-	out.AcceptsTunnels, out.AcceptsRawTunnels = accepts, acceptsRaw
-	return &out
-}
 
 // IsEqual reports whether two records are equal in every field, and remain equal under any namespace settings.
 func (r *Pod) IsEqual(o *Pod) bool {

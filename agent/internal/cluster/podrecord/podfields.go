@@ -74,12 +74,10 @@ type podFields struct {
 	tcpPortCount int
 
 	hasAgentLabel bool
-	agentTunnels  TunnelSupport
 
 	tlsLabel       string
 	hasTLSPort     bool
 	hasTunnelPort  bool
-	sidecarTunnels TunnelSupport
 	serviceAccount string
 }
 
@@ -110,8 +108,6 @@ func (f *podFields) setAnnotation(key, value string) {
 	switch key {
 	case annotations.Peer:
 		f.peer = value[:min(len(value), annotations.MaxPeer)]
-	case annotations.BootstrapVersion:
-		f.agentTunnels = supportOf(value)
 	case metav1.InitialEventsAnnotationKey:
 		f.initialEventsEnd = value
 	default:

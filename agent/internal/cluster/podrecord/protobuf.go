@@ -7,8 +7,6 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 	corev1 "k8s.io/api/core/v1"
-
-	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
 )
 
 // A pod is several kilobytes, but few of its fields are needed. This file reads those directly from the wire format and
@@ -177,7 +175,6 @@ func (f *podFields) readSpec(m message) {
 func (f *podFields) readContainer(m message, init bool) {
 	named, suggested, tcp, alwaysRestarts := len(f.namedPorts), len(f.suggestedPorts), f.tcpPortCount, false
 	var probes [3]int32
-	container := m
 	for m.next() {
 		switch m.field {
 		case 6<<3 | delimited:
@@ -192,9 +189,6 @@ func (f *podFields) readContainer(m message, init bool) {
 			alwaysRestarts = m.text() == string(corev1.ContainerRestartPolicyAlways)
 		}
 	}
-	if f.hasTunnelPort && f.sidecarTunnels == NoTunnels { // this container is the sidecar
-		f.sidecarTunnels = supportOf(container.readBootstrapVersion())
-	}
 	if init && !alwaysRestarts {
 		f.namedPorts, f.suggestedPorts, f.tcpPortCount = f.namedPorts[:named], f.suggestedPorts[:suggested], tcp
 		return
@@ -204,16 +198,6 @@ func (f *podFields) readContainer(m message, init bool) {
 			f.probedPorts = append(f.probedPorts, port)
 		}
 	}
-}
-
-// readBootstrapVersion reads the bootstrap version from a container's arguments. It returns "" if there is none.
-func (m message) readBootstrapVersion() (version string) {
-	for version == "" && m.next() {
-		if m.field == 4<<3|delimited {
-			version = bootstrapversion.InArgument(m.text())
-		}
-	}
-	return version
 }
 
 func (f *podFields) readPort(m message) {

@@ -21,12 +21,10 @@ type template struct {
 	collectOff, collectOn bool
 	hasTLS                bool   // the sidecar accepts mTLS
 	tlsLabel              string // empty without hasTLS
+	hasTunnels            bool   // the sidecar accepts tunnels
 	isAgent               bool
-	sidecarTunnels        TunnelSupport
-	agentTunnels          TunnelSupport
 	// key encodes all inputs of the template; see podFields.templateKey.
-	key          string
-	originOffset int // where the origin starts in key; 0 without hasTLS
+	key string
 }
 
 // templates are the templates in use.
@@ -122,14 +120,15 @@ func (f *podFields) templateKey(b []byte) []byte {
 		for _, workload := range possible {
 			text(workload)
 		}
-		if b = append(b, byte(f.sidecarTunnels)); f.sidecarTunnels != NoTunnels {
+		b = appendTunnels(b, f.hasTunnelPort)
+		if f.hasTunnelPort {
 			b = binary.AppendUvarint(b, uint64(f.tcpPortCount))
 			for _, port := range f.tcpPorts[:f.tcpPortCount] {
 				b = binary.AppendVarint(b, int64(port))
 			}
 		}
 	}
-	b = append(appendBool(b, f.hasAgentLabel), f.agentCode())
+	b = appendTunnels(appendBool(b, f.hasAgentLabel), f.hasAgentLabel)
 	b = binary.AppendUvarint(b, uint64(len(f.keyErrors)))
 	for _, message := range f.keyErrors {
 		text(message)
@@ -173,12 +172,12 @@ func newTemplate(key string) *template {
 	if t.hasTLS = r.bool(); t.hasTLS {
 		t.tlsLabel = r.text()
 		t.ServiceAccount = cmp.Or(r.text(), "default")
-		t.originOffset = len(key) - len(r.rest)
 		t.Origin, t.Adopter = r.text(), r.text()
 		for range r.count() {
 			t.PossibleOrigins = append(t.PossibleOrigins, r.text())
 		}
-		if t.sidecarTunnels = r.tunnelSupport(); t.sidecarTunnels != NoTunnels {
+		t.hasTunnels = r.tunnels()
+		if t.hasTunnels {
 			for _, port := range r.ports() {
 				t.Ports = append(t.Ports, uint16(port))
 			}
@@ -186,7 +185,8 @@ func newTemplate(key string) *template {
 			t.Ports = slices.Compact(t.Ports)
 		}
 	}
-	t.isAgent, t.agentTunnels = r.bool(), agentCodes[r.tunnelSupport()]
+	t.isAgent = r.bool()
+	r.tunnels() // of the agent
 	var keyErrors, images []string
 	for range r.count() {
 		keyErrors = append(keyErrors, r.text())
@@ -215,12 +215,9 @@ func newTemplate(key string) *template {
 
 // dropUnenforcedLimits replaces the rate limits with a note if the sidecar cannot enforce them.
 func (t *template) dropUnenforcedLimits() {
-	switch {
-	case t.RateLimits == nil:
-	case !t.hasTLS:
-		t.RateLimits, t.Ignored = nil, append(t.Ignored, annotations.RateLimitsNeedTLS)
-	case t.sidecarTunnels < RawTunnels: // both came with the same bootstrap version
-		t.RateLimits, t.Ignored = nil, append(t.Ignored, annotations.RateLimitsNeedRestart)
+	if t.RateLimits != nil && !t.hasTLS {
+		t.RateLimits = nil
+		t.Ignored = append(t.Ignored, annotations.RateLimitsNeedTLS)
 	}
 }
 

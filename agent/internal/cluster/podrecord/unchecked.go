@@ -1,13 +1,10 @@
 package podrecord
 
 import (
-	"cmp"
 	"crypto/sha256"
-	"encoding/binary"
 	"fmt"
 	"strings"
 
-	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/cluster/namecheck"
 )
 
@@ -45,8 +42,7 @@ func validOrEmpty(s string, isValid func(string) bool) string {
 	return s
 }
 
-// hasInvalidOwner reports whether the template comes from v0.5.0 or earlier, and has a controller that this release
-// would have dropped.
+// hasInvalidOwner reports whether the template has a controller that dropInvalidText would have removed.
 func (t *template) hasInvalidOwner() bool {
 	kind := t.Workload.Kind
 	return !namecheck.IsOwner(kind, t.OwnerName[len(kind)+1:], t.Owner.UID)
@@ -55,34 +51,4 @@ func (t *template) hasInvalidOwner() bool {
 // isOwnedBy reports whether the pod with the name and UID is the template's owner.
 func (t *template) isOwnedBy(name, uid string) bool {
 	return t.Workload.Kind == "Pod" && t.Workload.Name == name && t.Owner.UID == uid
-}
-
-// keyWithoutOwner returns the key of the template for a pod that is its own workload. A key lacks generateName and the
-// job name, so the origin can be less specific than on the pod's own node, where policies are enforced.
-func (t *template) keyWithoutOwner(name, uid string) []byte {
-	r := reader{rest: t.key}
-	r.text() // the namespace
-	templateHash, revisionHash, rolloutsHash := r.text(), r.text(), r.text()
-	key := []byte(t.key[:len(t.key)-len(r.rest)])
-	for _, replacement := range [...]string{"Pod", name, uid} {
-		r.text()
-		key = appendText(key, replacement)
-	}
-	if !t.hasTLS {
-		return append(key, r.rest...)
-	}
-	key = append(key, t.key[len(t.key)-len(r.rest):t.originOffset]...)
-	r.rest = t.key[t.originOffset:]
-	r.text() // the origin
-	r.text() // the adopter
-	for range r.count() {
-		r.text()
-	}
-	m := authz.PodMetadata{Name: name, TemplateHash: cmp.Or(templateHash, rolloutsHash), RevisionHash: revisionHash}
-	origin, possible, adopter := m.Origin()
-	key = binary.AppendUvarint(appendText(appendText(key, origin), adopter), uint64(len(possible)))
-	for _, workload := range possible {
-		key = appendText(key, workload)
-	}
-	return append(key, r.rest...)
 }

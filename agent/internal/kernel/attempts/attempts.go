@@ -7,7 +7,6 @@ package attempts
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"net/netip"
 	"path/filepath"
 	"time"
@@ -67,9 +66,6 @@ type (
 // Sweep returns the records that keep accepts, and deletes the others. dir has the pins of the redirection programs.
 func Sweep(dir string, keep func(*Failure) bool) ([]Failure, error) {
 	failures, err := ebpf.LoadPinnedMap(filepath.Join(dir, "failures"), nil)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil // adopted programs of an earlier release
-	}
 	if err != nil {
 		return nil, fmt.Errorf("failed to open the map of failed connections: %w", err)
 	}

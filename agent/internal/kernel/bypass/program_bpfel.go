@@ -14,25 +14,26 @@ import (
 )
 
 type programConnection struct {
-	_           structs.HostLayout
-	Local       programIp
-	Remote      programIp
-	Dialed      programIp
-	LocalPort   uint64
-	RemotePort  uint64
-	DialedPort  uint64
-	Unsupported uint64
-	Began       uint64
-	Packets     uint64
-	Http1       uint64
-	Http2       uint64
-	Sent        uint64
-	Received    uint64
-	Calls       uint64
-	Called      uint64
-	Answered    uint64
-	OpenCalls   uint64
-	Lost        uint64
+	_             structs.HostLayout
+	Local         programIp
+	Remote        programIp
+	Dialed        programIp
+	LocalPort     uint64
+	RemotePort    uint64
+	DialedPort    uint64
+	Unsupported   uint64
+	PassedThrough uint64
+	Began         uint64
+	Packets       uint64
+	Http1         uint64
+	Http2         uint64
+	Sent          uint64
+	Received      uint64
+	Calls         uint64
+	Called        uint64
+	Answered      uint64
+	OpenCalls     uint64
+	Lost          uint64
 }
 
 type programIp struct {
@@ -61,6 +62,7 @@ const (
 	programMapFailureShares  = "failure_shares"
 	programMapFailures       = "failures"
 	programMapOpenStreams    = "open_streams"
+	programMapOwnAddresses   = "own_addresses"
 	programMapPods           = "pods"
 	programMapRules          = "rules"
 	programMapSightings      = "sightings"
@@ -132,6 +134,7 @@ type programMapSpecs struct {
 	FailureShares  *ebpf.MapSpec `ebpf:"failure_shares"`
 	Failures       *ebpf.MapSpec `ebpf:"failures"`
 	OpenStreams    *ebpf.MapSpec `ebpf:"open_streams"`
+	OwnAddresses   *ebpf.MapSpec `ebpf:"own_addresses"`
 	Pods           *ebpf.MapSpec `ebpf:"pods"`
 	Rules          *ebpf.MapSpec `ebpf:"rules"`
 	Sightings      *ebpf.MapSpec `ebpf:"sightings"`
@@ -173,6 +176,7 @@ type programMaps struct {
 	FailureShares  *ebpf.Map `ebpf:"failure_shares"`
 	Failures       *ebpf.Map `ebpf:"failures"`
 	OpenStreams    *ebpf.Map `ebpf:"open_streams"`
+	OwnAddresses   *ebpf.Map `ebpf:"own_addresses"`
 	Pods           *ebpf.Map `ebpf:"pods"`
 	Rules          *ebpf.Map `ebpf:"rules"`
 	Sightings      *ebpf.Map `ebpf:"sightings"`
@@ -190,6 +194,7 @@ func (m *programMaps) Close() error {
 		m.FailureShares,
 		m.Failures,
 		m.OpenStreams,
+		m.OwnAddresses,
 		m.Pods,
 		m.Rules,
 		m.Sightings,

@@ -56,6 +56,9 @@ type Sockets interface {
 type Flow struct {
 	From netip.Addr
 	To   netip.AddrPort
+	// PassedThrough is [Connection.PassedThrough]. A client whose direct connection was reset can still be slow to speak
+	// on its next one, which is no repetition.
+	PassedThrough bool
 }
 
 // Caller is the pod of a [Flow]. The zero value means that the flow's new connections would not be proxied.
@@ -134,7 +137,7 @@ func (t *Tracker) Scan(callerOf func(Flow) Caller) error {
 		}
 		b := before[id]
 		if b == nil {
-			b = &tracked{Bypass: Bypass{Flow: Flow{c.Pod.Addr(), c.Dialed}, Since: now}}
+			b = &tracked{Bypass: Bypass{Flow: Flow{From: c.Pod.Addr(), To: c.Dialed, PassedThrough: c.PassedThrough}, Since: now}}
 		}
 		if b.socket, b.Caller = socket, callerOf(b.Flow); b.Pod == nil {
 			continue
@@ -148,13 +151,19 @@ func (t *Tracker) Scan(callerOf func(Flow) Caller) error {
 		case b.Connected.IsZero() || found && !t.sockets.Listens(socket, redirection.Port):
 			b.Reason = SidecarUnavailable
 			delete(t.resets, b.Flow)
+		case c.PassedThrough && c.Remote.Addr().IsLoopback(): // no reset reaches a socket on loopback
+			b.Reason = SlowClient
 		case !found:
 			b.Reason = CannotReset
 		case !b.failedAt.IsZero():
 			b.Reason = CannotReset
 			b.mayRetry = isWorthReset && now.Sub(b.failedAt) > retryAfter
 		case past != nil && c.Began.After(past.at):
-			b.Reason, past.expires = Repeated, now.Add(rememberFor)
+			past.expires = now.Add(rememberFor)
+			b.Reason = Repeated
+			if c.PassedThrough {
+				b.Reason = SlowClient
+			}
 		case !isWorthReset:
 			b.Reason = leftAlone
 			b.Since = now
@@ -284,38 +293,4 @@ func (t *Tracker) Bypasses() (all []Bypass) {
 		}
 	}
 	return all
-}
-
-// Reason is why a connection still bypasses the sidecar. The values are metric labels and appear in the admin API.
-type Reason string
-
-// The values of [Reason].
-const (
-	Pending            Reason = "pending"
-	SidecarUnavailable Reason = "sidecar-unavailable"
-	UnsupportedSocket  Reason = "unsupported-socket"
-	CannotReset        Reason = "cannot-reset"
-	Repeated           Reason = "repeated"
-	Busy               Reason = "busy"
-)
-
-// Reasons lists all reasons.
-var Reasons = []Reason{Pending, SidecarUnavailable, UnsupportedSocket, CannotReset, Repeated, Busy}
-
-// Describe returns the cause and its fix.
-func (r Reason) Describe() (cause, fix string) {
-	switch r {
-	case SidecarUnavailable:
-		return "the sidecar is not listening, or not connected to the agent", "check the sidecar's status and log"
-	case UnsupportedSocket:
-		return "the socket is bound to a device or an IPv6 address, or sets IPV6_V6ONLY",
-			"remove that socket option from the application"
-	case CannotReset:
-		return "the agent cannot reset connections, as with ipvlan, macvlan or --reset=false", "restart the pod"
-	case Repeated:
-		return "the application bypassed the sidecar again after a reset", "check the agent's log, and restart the pod"
-	case Busy:
-		return "a reset could fail calls in flight", "restart the pod"
-	}
-	return "a reset is pending", "wait up to 20s"
 }

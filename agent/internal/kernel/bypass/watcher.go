@@ -8,10 +8,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"io/fs"
 	"net/netip"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"github.com/cilium/ebpf"
@@ -38,13 +36,16 @@ type Pod struct {
 	_          [7]byte
 }
 
-// Connection is a direct HTTP connection from a redirected pod to a destination that sidecars proxy.
+// Connection is a direct or passed-through HTTP connection from a redirected pod to a destination that sidecars proxy.
 type Connection struct {
 	reset.Connection
 	// Dialed differs from Remote if a socket-level load balancer has translated it.
 	Dialed netip.AddrPort
 	// Unsupported is set if the socket's options rule out redirection.
 	Unsupported bool
+	// PassedThrough is set if the socket is the sidecar's, which forwards the application's bytes unchanged because they
+	// came late. Remote is a loopback address if it forwards them to its own tunnel listener.
+	PassedThrough bool
 	// Began is when the first byte was sent. Sent and Received are the times of the last data, without HTTP/2 control
 	// frames. Each is zero if the watcher has not seen it.
 	Began, Sent, Received time.Time
@@ -70,13 +71,11 @@ type Watcher struct {
 // OpenWatcher attaches the programs to a cgroup. The caller must have opened a redirector for redirectDir.
 func OpenWatcher(cgroupDir, redirectDir string) (_ *Watcher, err error) {
 	shared := map[string]*ebpf.Map{}
-	required := []string{programMapRules, programMapDestinations, programMapDirectSockets, programMapPods}
-	optional := []string{programMapDetectedPorts, programMapAttempts, programMapFailures, programMapFailureShares}
-	for _, name := range slices.Concat(required, optional) {
+	for _, name := range []string{
+		programMapRules, programMapDestinations, programMapDirectSockets, programMapPods, programMapOwnAddresses,
+		programMapDetectedPorts, programMapAttempts, programMapFailures, programMapFailureShares,
+	} {
 		m, err := ebpf.LoadPinnedMap(filepath.Join(redirectDir, name), nil)
-		if slices.Contains(optional, name) && errors.Is(err, fs.ErrNotExist) {
-			continue // adopted programs of an earlier release
-		}
 		if err != nil {
 			return nil, fmt.Errorf("failed to open redirection map %s: %w", name, err)
 		}
@@ -186,15 +185,16 @@ func (w *Watcher) decode(c *programConnection) Connection {
 		return w.boot.Add(time.Duration(ns))
 	}
 	decoded := Connection{
-		Connection:  reset.Connection{Pod: c.Local.withPort(c.LocalPort), Remote: c.Remote.withPort(c.RemotePort)},
-		Dialed:      c.Dialed.withPort(c.DialedPort),
-		Unsupported: c.Unsupported != 0,
-		Began:       at(c.Began),
-		Sent:        at(c.Sent),
-		Received:    at(c.Received),
-		Calls:       c.Calls,
-		Called:      at(c.Called),
-		Answered:    at(c.Answered),
+		Connection:    reset.Connection{Pod: c.Local.withPort(c.LocalPort), Remote: c.Remote.withPort(c.RemotePort)},
+		Dialed:        c.Dialed.withPort(c.DialedPort),
+		Unsupported:   c.Unsupported != 0,
+		PassedThrough: c.PassedThrough != 0,
+		Began:         at(c.Began),
+		Sent:          at(c.Sent),
+		Received:      at(c.Received),
+		Calls:         c.Calls,
+		Called:        at(c.Called),
+		Answered:      at(c.Answered),
 	}
 	if c.Http2 > c.Http1 {
 		decoded.OpenCalls, decoded.CountedSince = int64(c.OpenCalls), at(c.Lost)

@@ -99,7 +99,7 @@ func (s Sources) pods() []mtls.PodStatus {
 			faults := slices.Clone(row.Problems) // strict mode does not make the following problems worse
 			pod := s.view(&r.Pod)
 			if row.AcceptsTunnels = pod.AcceptsTunnels; pod.AcceptsTunnels {
-				row.TunnelPorts, row.AcceptsRawTunnels = TunnelPorts(s.Directory, pod), pod.AcceptsRawTunnels
+				row.TunnelPorts, row.AcceptsRawTunnels = TunnelPorts(s.Directory, pod), true
 			}
 			row.Problems = append(row.Problems, RateLimitGaps(s.Directory, pod)...)
 			s.addUnmatched(&row, &r.Pod, limitedCallers)

@@ -21,7 +21,7 @@ type Cluster struct {
 
 	// The callers of a passthrough cluster that connect to their own tunnel listener instead.
 	Tunneled redirection.Callers
-	// TunnelListener is the address of that listener. It is set for all TCP clusters.
+	// TunnelListener is the address of that listener.
 	TunnelListener netip.AddrPort
 }
 
@@ -54,18 +54,6 @@ func CalledService(ref clustername.Ref) string {
 // HasOwnEndpoints reports whether the client's endpoints can differ from those of a sidecar without mTLS.
 func (c *Cluster) HasOwnEndpoints(client Client) bool {
 	return client.TLS != "" && !c.Ref.IsTunnel()
-}
-
-// NeedsConnect reports whether a cluster for raw tunnels has an endpoint that may not accept them. Draining endpoints
-// matter only if no endpoint on a reachable node is serving.
-func (c *Cluster) NeedsConnect() bool {
-	if c.Ref.Kind != clustername.RawTunnel {
-		return false
-	}
-	anyServing := slices.ContainsFunc(c.Endpoints, func(e Endpoint) bool { return e.IsServing() && !e.NodeLost })
-	return slices.ContainsFunc(c.Endpoints, func(e Endpoint) bool {
-		return !e.Pod.AcceptsRawTunnels && (e.IsServing() || !anyServing)
-	})
 }
 
 // NeedsOwnEndpoints reports whether the dialed address cannot stand in for the endpoints. It would move hashed calls, it

@@ -2,15 +2,17 @@ package endpoints
 
 import (
 	"cmp"
+	"net/netip"
 	"slices"
 
 	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
-// Members returns the members of a Service with [nodecache.KubeService.BalancesPods], sorted and without numbers. Pods that
-// are not ready count, so that the kernel knows an address before DNS returns it.
-func (r *Resolver) Members(v *nodecache.ServiceView) (all []redirection.Member) {
+// Members returns the members of a Service with [nodecache.KubeService.BalancesPods], sorted and without numbers, and
+// their rules. Pods that are not ready count, so that the kernel knows an address before DNS returns it.
+func (r *Resolver) Members(v *nodecache.ServiceView) (all []redirection.Member, rules []redirection.Destination) {
+	isKnownGRPC := map[netip.AddrPort]bool{}
 	r, v = r.Condense(v)
 	for _, port := range v.Ports {
 		if !isGRPC(port) {
@@ -20,12 +22,18 @@ func (r *Resolver) Members(v *nodecache.ServiceView) (all []redirection.Member) 
 			for _, c := range r.candidates(v, port.Port, false, ipv6) {
 				if c.isMemberOf(v) {
 					all = append(all, redirection.Member{Addr: c.Addr, Port: port.Port, Pod: c.Pod.UID})
+					isKnownGRPC[c.Addr] = c.isKnownGRPC()
 				}
 			}
 		}
 	}
 	slices.SortFunc(all, func(a, b redirection.Member) int { return cmp.Or(a.Addr.Compare(b.Addr), cmp.Compare(a.Port, b.Port)) })
-	return slices.CompactFunc(all, func(a, b redirection.Member) bool { return a.Addr == b.Addr })
+	all = slices.CompactFunc(all, func(a, b redirection.Member) bool { return a.Addr == b.Addr })
+	for _, m := range all {
+		rule := redirection.Rule{Headless: true, KnownGRPC: isKnownGRPC[m.Addr]}
+		rules = append(rules, redirection.Destination{Addr: m.Addr, Rule: rule})
+	}
+	return all, rules
 }
 
 // isMemberOf reports whether the candidate's address is redirected for a headless Service. An EndpointSlice can list any

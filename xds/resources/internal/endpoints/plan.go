@@ -1,7 +1,6 @@
 package endpoints
 
 import (
-	"net/netip"
 
 	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
 	"github.com/fingerpost/fingerpost/nodecache"
@@ -59,8 +58,6 @@ type Settings struct {
 	Weighing Weighing
 	// AvoidsLeastRequest is for proxyless clients, whose least request would count idle streams.
 	AvoidsLeastRequest bool
-	// ConnectVia is the sidecar's own tunnel listener if [Cluster.NeedsConnect]. It replaces the endpoints.
-	ConnectVia netip.AddrPort
 }
 
 // Equal reports whether the settings have the same values.

@@ -31,10 +31,6 @@ func (pl Planner) Plan(c *Cluster, client Client) Plan {
 		IsHeadless:    c.IsHeadless,
 		StreamLimit:   c.streamLimit(),
 	}}
-	if c.NeedsConnect() {
-		p.ConnectVia = c.TunnelListener
-		return p
-	}
 	es, picking := pl.Steering.apply(c, client)
 	p.Bias = picking.Bias
 	if len(es) > 0 && es[0].Host != "" {

@@ -13,7 +13,7 @@ type protocol uint8
 
 const (
 	unknownProtocol protocol = iota
-	// likelyGRPC is too uncertain for sidecars that treat every connection as HTTP.
+	// likelyGRPC is proxied, but is too uncertain for anything that depends on the protocol.
 	likelyGRPC
 	plaintextGRPC
 	tlsProtocol
@@ -24,7 +24,7 @@ const (
 // decides: declared services, the response to a query, the response of the previous revision, and the port's markers.
 // Any gRPC response counts, even if reflection is missing, denied or empty.
 func protocolOf(o *nodecache.Owner, pod nodecache.PodView, port uint16) protocol {
-	if slices.ContainsFunc(pod.Declared, func(d nodecache.Declared) bool { return d.Port == port }) {
+	if isDeclared(pod, port) {
 		return plaintextGRPC
 	}
 	state := o.PortState(pod.Pod, port)
@@ -52,6 +52,20 @@ func protocolOf(o *nodecache.Owner, pod nodecache.PodView, port uint16) protocol
 		return unknownProtocol
 	}
 	return likelyGRPC
+}
+
+func isDeclared(pod nodecache.PodView, port uint16) bool {
+	return slices.ContainsFunc(pod.Declared, func(d nodecache.Declared) bool { return d.Port == port })
+}
+
+// isKnownGRPC reports whether a pod's port has declared services, or has responded as gRPC in this revision or the
+// previous one. A marker is not enough: if it is wrong and the server speaks first, both sides would wait forever.
+// o may be nil.
+func isKnownGRPC(o *nodecache.Owner, pod nodecache.PodView, port uint16) bool {
+	if protocolOf(o, pod, port) != plaintextGRPC {
+		return false
+	}
+	return isDeclared(pod, port) || o.PortState(pod.Pod, port).IsGRPC() || o.EarlierPortState(port).IsGRPC()
 }
 
 // BackendProtocol returns [Settings.AnyProtocol] and [Settings.MostlyHTTP2] for a route's backend on a Service port with

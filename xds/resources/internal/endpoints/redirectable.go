@@ -29,6 +29,7 @@ func (s Security) PodDestinations(o *nodecache.Owner, pod nodecache.PodView) (al
 	tunnels := acceptedTunnelPorts(o, pod)
 	for _, port := range knownPorts(o, pod) {
 		rule := s.podRule(pod, port, protocolOf(o, pod, port), slices.Contains(tunnels, port))
+		rule.KnownGRPC = rule.Proxy != redirection.NoCallers && isKnownGRPC(o, pod, port)
 		if rule == (redirection.Rule{}) || pod.Excludes(port) {
 			continue
 		}
@@ -117,6 +118,7 @@ func (r *Resolver) ServiceDestinations(
 			}
 			d.Rule = s.serviceRule(cs, routed, isGRPC(port), v.WaitForReady > 0, d.Rule)
 			d.Rule = forOtherClusters(d.Rule, v, port, cs)
+			d.KnownGRPC = d.Proxy != redirection.NoCallers && cs.areKnownGRPC()
 			if d.Proxy == redirection.NoCallers {
 				d.Detected = slices.Contains(detected.ForAll, port.Port)
 				d.DetectedForSome = !d.Detected && slices.Contains(detected.ForSome, port.Port)
@@ -202,6 +204,26 @@ func (cs Candidates) hasReadyWithoutPod() bool {
 func (c Candidate) speaksGRPC() bool {
 	p := c.protocol()
 	return p == plaintextGRPC || p == likelyGRPC
+}
+
+// areKnownGRPC reports whether there are ready pods, and all of them are known to speak gRPC. Ready endpoints whose pod
+// the agent has not seen yet do not count.
+func (cs Candidates) areKnownGRPC() (known bool) {
+	for i := range cs {
+		c := &cs[i]
+		if !c.isReady() || c.IsPodUnknown() {
+			continue
+		}
+		if !c.isKnownGRPC() {
+			return false
+		}
+		known = true
+	}
+	return known
+}
+
+func (c *Candidate) isKnownGRPC() bool {
+	return c.podView.Pod != nil && c.NotCalled != NoSuchPort && isKnownGRPC(c.owner, c.podView, c.Addr.Port())
 }
 
 func (c *Candidate) protocol() protocol {

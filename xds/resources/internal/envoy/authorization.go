@@ -18,7 +18,6 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/callstats"
-	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 )
 
@@ -44,7 +43,7 @@ func nameCaller() *listenerv3.Filter {
 }
 
 // addAuthorization makes the connection manager enforce its routes' authorization rules.
-func addAuthorization(m *hcmv3.HttpConnectionManager, f bootstrapversion.Features) {
+func addAuthorization(m *hcmv3.HttpConnectionManager) {
 	filter := httpFilter(rbacFilter, &httprbacv3.RBAC{})
 	filter.Disabled = true // enabled per route
 	m.HttpFilters = append([]*hcmv3.HttpFilter{filter}, m.HttpFilters...)
@@ -52,7 +51,7 @@ func addAuthorization(m *hcmv3.HttpConnectionManager, f bootstrapversion.Feature
 	m.LocalReplyConfig = &hcmv3.LocalReplyConfig{Mappers: append(m.GetLocalReplyConfig().GetMappers(), &hcmv3.ResponseMapper{
 		Filter:             isForbidden(),
 		BodyFormatOverride: textFormat(denial),
-		HeadersToAdd:       markRejection(callstats.Denied, f),
+		HeadersToAdd:       markRejection(callstats.Denied),
 	})}
 }
 

@@ -3,12 +3,9 @@ package envoy
 import (
 	"fmt"
 	"strings"
-	"time"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
-	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
-	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
-	grpclogv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/grpc/v3"
+	logdatav3 "github.com/envoyproxy/go-control-plane/envoy/data/accesslog/v3"
 	statsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/stats/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
@@ -16,9 +13,6 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/callstats"
 )
-
-// agentCluster is the name of the agent's cluster in the bootstrap.
-const agentCluster = "fingerpost"
 
 // callTag holds the Envoy format strings for a [callstats.CallTag].
 var callTag = callstats.CallTag{
@@ -29,36 +23,65 @@ var callTag = callstats.CallTag{
 	Path:    "%REQ(:PATH):320%", // longer paths are not methods and could exhaust the sidecar's memory
 }
 
-// reportCalls adds the access loggers that report an outbound connection manager's calls to the agent; see package
-// callstats. It requires bootstrap version 3.
-func reportCalls(m *hcmv3.HttpConnectionManager, o ListenerOptions) {
-	if o.Features.ReportsOpenCalls {
-		reportCallsV4(m, o)
-		return
-	}
-	m.AccessLog = append(m.AccessLog, callLog())
-	if o.CallStats {
-		m.AccessLog = append(m.AccessLog, callStats()...)
-	}
+// methodPath is the path of a call without its query, in which Connect sends the message of a GET request.
+const methodPath = "%PATH(NQ:PATH):320%"
+
+// responseTag holds the Envoy format strings for a [callstats.ResponseTag].
+var responseTag = callstats.ResponseTag{
+	Code:          "%RESPONSE_CODE%",
+	TrailerStatus: "%TRAILER(grpc-status):3%",
+	HeaderStatus:  "%RESP(grpc-status):3%",
+	OriginalPath:  "%REQ(" + originalPathHeader + "):1%",
+	ContentType:   "%RESP(content-type):17%",
 }
 
-// callStats returns the access loggers that produce the call metrics of bootstrap version 3. Non-gRPC requests are not
-// tagged with their path, whose cardinality is unbounded.
-func callStats() []*accesslogv3.AccessLog {
-	const cut = statsv3.Config_Histogram_Milliseconds
-	http, json := callTag, callTag
-	http.Code, http.Path = "%RESPONSE_CODE%", ""
-	json.Code = "HTTP %RESPONSE_CODE%"
-	ok := accesslogv3.GrpcStatusFilter_OK
-	// Only gRPC calls can be OK: Envoy infers a gRPC status from the HTTP status, and no HTTP status maps to OK. For
-	// most calls, each filter therefore evaluates only its first condition.
-	return []*accesslogv3.AccessLog{
-		statsLogger(statusIs(ok), timedCounter(callTag, statsv3.Config_Histogram_Microseconds)),
-		statsLogger(allOf(statusIsNot(ok), contentIsGRPC(true), callerSentJSON(false)), timedCounter(callTag, cut)),
-		// The response to a transcoded call no longer has a gRPC status.
-		statsLogger(allOf(statusIsNot(ok), contentIsGRPC(true), callerSentJSON(true)), timedCounter(json, cut)),
-		statsLogger(allOf(statusIsNot(ok), contentIsGRPC(false)), statsConfig(statistic(callstats.StatHTTP, http))),
+// reportCalls adds the access loggers that report an outbound connection manager's calls to the agent; see package
+// callstats. The filters only separate the requests that name a method from those that do not. The agent decides how a
+// call ended, from its response.
+//
+// For a successful gRPC call, the filters of the other loggers evaluate only their first condition.
+func reportCalls(m *hcmv3.HttpConnectionManager, o ListenerOptions) {
+	m.AccessLog = append(m.AccessLog, callLogs()...)
+	if !o.CallStats {
+		return
 	}
+	const ok = accesslogv3.GrpcStatusFilter_OK
+	tag := callTag
+	if o.isRedirected {
+		tag.Flags += originalTag // empty for other calls, so that all listeners share their counters
+	}
+	succeeded, failed, connect, plain, open := tag, tag, tag, tag, tag
+	succeeded.Code = "0" // GRPC_STATUS_NUMBER is empty for gRPC-Web
+	failed.Path = responseTag.AppendTo(methodPath) + rejectionTag
+	connect.Code, connect.Path = "HTTP %RESPONSE_CODE%", failed.Path
+	plain.Code, plain.Path = "%RESPONSE_CODE%", "?"+rejectionTag
+	open.Code, open.Flags, open.Path = "%RESPONSE_CODE%", "", methodPath
+	m.AccessLog = append(m.AccessLog,
+		// A server that transcodes JSON itself may add grpc-status to its responses, whose paths are unbounded.
+		statsLogger(allOf(statusIs(ok), contentIsGRPC(true)), timedCounter(succeeded, statsv3.Config_Histogram_Microseconds)),
+		statsLogger(allOf(statusIsNot(ok), contentIsGRPC(true)), timedCounter(failed, statsv3.Config_Histogram_Milliseconds)),
+		statsLogger(allOf(contentIsGRPC(false), isConnectCall(true)), timedCounter(connect, statsv3.Config_Histogram_Milliseconds)),
+		statsLogger(allOf(contentIsGRPC(false), isConnectCall(false)), statsConfig(statistic(callstats.StatHTTP, plain))),
+	)
+	const periodic = logdatav3.AccessLogType_DownstreamPeriodic
+	for _, l := range m.AccessLog {
+		if and := l.Filter.GetAndFilter(); and != nil {
+			and.Filters = append(and.Filters, logTypeIsNot(periodic))
+		} else {
+			l.Filter = allOf(l.Filter, logTypeIsNot(periodic))
+		}
+	}
+	isOpen := logTypeIsNot(periodic)
+	isOpen.GetLogTypeFilter().Exclude = false
+	m.AccessLog = append(m.AccessLog, statsLogger(allOf(isOpen, anyOf(contentIsGRPC(true), isConnectCall(true))),
+		statsConfig(statistic(callstats.StatOpenCalls, open))))
+
+	interval := callstats.OpenCallInterval
+	if o.CounterLog {
+		interval = callstats.FlushInterval // each open call costs a log entry
+	}
+	m.AccessLogOptions = &hcmv3.HttpConnectionManager_HcmAccessLogOptions{AccessLogFlushInterval: duration(interval)}
+	replaceStatsLoggers(m.AccessLog, o)
 }
 
 func statsLogger(filter *accesslogv3.AccessLogFilter, config *statsv3.Config) *accesslogv3.AccessLog {
@@ -99,91 +122,4 @@ func statistic(name string, tag fmt.Stringer) *statsv3.Config_Stat {
 		Name: strings.TrimPrefix(name, callstats.StatScope+"."),
 		Tags: []*statsv3.Config_Tag{{Name: callstats.TagCall, ValueFormat: tag.String()}},
 	}
-}
-
-// callLog returns the access log that sends failed calls to the agent, and the percentage [callstats.RuntimeTap] of the
-// other calls.
-func callLog() *accesslogv3.AccessLog {
-	return &accesslogv3.AccessLog{
-		Name:   GRPCAccessLog,
-		Filter: anyOf(allOf(statusIsNot(accesslogv3.GrpcStatusFilter_OK), anyOf(contentIsGRPC(true), codeIsAtLeast(500), hasFlag())), isSampled()),
-		ConfigType: &accesslogv3.AccessLog_TypedConfig{TypedConfig: pack(&grpclogv3.HttpGrpcAccessLogConfig{
-			CommonConfig:                  agentLog(callstats.AccessLogName),
-			AdditionalRequestHeadersToLog: []string{"grpc-timeout", "content-type"},
-			// A trailers-only response carries its status in the headers.
-			AdditionalResponseHeadersToLog:  []string{"grpc-status", "grpc-message"},
-			AdditionalResponseTrailersToLog: []string{"grpc-status", "grpc-message"},
-		})},
-	}
-}
-
-// isSampled matches the percentage [callstats.RuntimeTap] of all calls.
-func isSampled() *accesslogv3.AccessLogFilter {
-	return &accesslogv3.AccessLogFilter{FilterSpecifier: &accesslogv3.AccessLogFilter_RuntimeFilter{RuntimeFilter: &accesslogv3.RuntimeFilter{
-		RuntimeKey: callstats.RuntimeTap, PercentSampled: &typev3.FractionalPercent{},
-	}}}
-}
-
-// agentLog returns the configuration of an access log that is sent to the agent.
-func agentLog(name string) *grpclogv3.CommonGrpcAccessLogConfig {
-	return &grpclogv3.CommonGrpcAccessLogConfig{
-		LogName:             name,
-		TransportApiVersion: corev3.ApiVersion_V3,
-		BufferFlushInterval: duration(500 * time.Millisecond),
-		GrpcService: &corev3.GrpcService{TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{
-			EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{ClusterName: agentCluster},
-		}},
-	}
-}
-
-// contentIsGRPC matches calls with a gRPC content type, or all other calls if yes is false.
-func contentIsGRPC(yes bool) *accesslogv3.AccessLogFilter {
-	return headerIs("content-type", matchPrefix("application/grpc"), yes)
-}
-
-// callerSentJSON matches calls transcoded from JSON to gRPC, or all other calls if yes is false.
-func callerSentJSON(yes bool) *accesslogv3.AccessLogFilter {
-	return &accesslogv3.AccessLogFilter{FilterSpecifier: &accesslogv3.AccessLogFilter_HeaderFilter{HeaderFilter: &accesslogv3.HeaderFilter{
-		Header: &routev3.HeaderMatcher{Name: originalPathHeader, HeaderMatchSpecifier: &routev3.HeaderMatcher_PresentMatch{PresentMatch: yes}},
-	}}}
-}
-
-func statusIs(statuses ...accesslogv3.GrpcStatusFilter_Status) *accesslogv3.AccessLogFilter {
-	return filterStatus(statuses, false)
-}
-
-func statusIsNot(statuses ...accesslogv3.GrpcStatusFilter_Status) *accesslogv3.AccessLogFilter {
-	return filterStatus(statuses, true)
-}
-
-func filterStatus(statuses []accesslogv3.GrpcStatusFilter_Status, exclude bool) *accesslogv3.AccessLogFilter {
-	return &accesslogv3.AccessLogFilter{FilterSpecifier: &accesslogv3.AccessLogFilter_GrpcStatusFilter{GrpcStatusFilter: &accesslogv3.GrpcStatusFilter{
-		Statuses: statuses, Exclude: exclude,
-	}}}
-}
-
-// codeIsAtLeast matches calls whose HTTP status is at least code.
-func codeIsAtLeast(code uint32) *accesslogv3.AccessLogFilter {
-	return &accesslogv3.AccessLogFilter{FilterSpecifier: &accesslogv3.AccessLogFilter_StatusCodeFilter{StatusCodeFilter: &accesslogv3.StatusCodeFilter{
-		Comparison: &accesslogv3.ComparisonFilter{
-			Op: accesslogv3.ComparisonFilter_GE,
-			// Envoy requires a runtime key. The agent never sets it.
-			Value: &corev3.RuntimeUInt32{DefaultValue: code, RuntimeKey: "fingerpost.failed_code"},
-		},
-	}}}
-}
-
-// hasFlag matches calls that have one of the response flags, or any flag if none is given.
-func hasFlag(flags ...string) *accesslogv3.AccessLogFilter {
-	return &accesslogv3.AccessLogFilter{FilterSpecifier: &accesslogv3.AccessLogFilter_ResponseFlagFilter{
-		ResponseFlagFilter: &accesslogv3.ResponseFlagFilter{Flags: flags},
-	}}
-}
-
-func anyOf(filters ...*accesslogv3.AccessLogFilter) *accesslogv3.AccessLogFilter {
-	return &accesslogv3.AccessLogFilter{FilterSpecifier: &accesslogv3.AccessLogFilter_OrFilter{OrFilter: &accesslogv3.OrFilter{Filters: filters}}}
-}
-
-func allOf(filters ...*accesslogv3.AccessLogFilter) *accesslogv3.AccessLogFilter {
-	return &accesslogv3.AccessLogFilter{FilterSpecifier: &accesslogv3.AccessLogFilter_AndFilter{AndFilter: &accesslogv3.AndFilter{Filters: filters}}}
 }

@@ -54,9 +54,6 @@ func Cluster(plan *endpoints.Plan, client endpoints.Client) *clusterv3.Cluster {
 	if client.Proxyless {
 		return apiCluster(plan)
 	}
-	if plan.ConnectVia.IsValid() {
-		return legacyCluster(plan)
-	}
 	if plan.Ref.Kind == clustername.RawTunnel && client.TLS != "" {
 		return rawTunnelCluster(plan)
 	}
@@ -99,6 +96,7 @@ func sidecarCluster(plan *endpoints.Plan) (*clusterv3.Cluster, *upstreamv3.HttpP
 		http2.InitialStreamWindowSize = number(tunnelWindow)
 	case clustername.Passthrough:
 		c.OutlierDetection, c.PerConnectionBufferLimitBytes = nil, number(tcpBuffer)
+		markPassthrough(c)
 	}
 	if endpoints.HasRetryBudget(p) && plan.Ref.Kind != clustername.Mirror {
 		honorPushback(options)

@@ -10,6 +10,7 @@ import (
 	upstreamv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/upstreams/http/v3"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -76,6 +77,8 @@ const (
 const (
 	ipprotoTCP     = 6
 	tcpUserTimeout = 18
+	solSocket      = 1
+	soPriority     = 12
 )
 
 // closeStalledConnections applies [stallTimeout] to an HTTP/2 cluster. It does not suit HTTP/1.1, where a slow reader
@@ -89,6 +92,16 @@ func closeStalledConnections(c *clusterv3.Cluster) {
 		Value: &corev3.SocketOption_IntValue{IntValue: timeout.Milliseconds()},
 	}}}
 	probeConnections(c)
+}
+
+// markPassthrough lets the kernel programs tell a cluster's connections from those that carry the sidecar's own
+// requests; see [redirection.PassthroughPriority].
+func markPassthrough(c *clusterv3.Cluster) {
+	c.UpstreamBindConfig = &corev3.BindConfig{SocketOptions: []*corev3.SocketOption{{
+		Level: solSocket,
+		Name:  soPriority,
+		Value: &corev3.SocketOption_IntValue{IntValue: redirection.PassthroughPriority},
+	}}}
 }
 
 // probeConnections enables TCP keepalive, because the application's own probes end at the sidecar. It suits every

@@ -34,7 +34,7 @@ func counterLog(name, tagFormat string) *grpclogv3.HttpGrpcAccessLogConfig {
 	}
 	return &grpclogv3.HttpGrpcAccessLogConfig{
 		CommonConfig: common,
-		// After a rollback, v0.2.0 takes these entries for individual calls, and for failures if they have no status.
+		// The agent does not read this. A rollback to v0.7.0 would replace a listener that lacks it.
 		AdditionalResponseTrailersToLog: []string{"grpc-status"},
 	}
 }

@@ -10,10 +10,9 @@ import (
 // CELFormatter is the name of the Envoy extension that [WithDeadlineStatus] requires.
 const CELFormatter = "envoy.formatter.cel"
 
-// callersDeadline limits a call only by the deadline in its grpc-timeout header. It is for proxyless clients and for the
-// redirect listener of bootstrap version 2, which must not change.
+// callersDeadline limits a call only by the deadline in its grpc-timeout header. It is for proxyless clients.
 //
-// Other routes of sidecars have no timer, and leave it to the caller to end its call. Envoy's timer often fires before
+// The routes of sidecars have no timer, and leave it to the caller to end its call. Envoy's timer often fires before
 // the caller's, and after the response headers Envoy can only reset a stream, which the caller reports as INTERNAL.
 func callersDeadline() *routev3.RouteAction_MaxStreamDuration {
 	return &routev3.RouteAction_MaxStreamDuration{

@@ -16,7 +16,6 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/callstats"
-	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
@@ -30,7 +29,7 @@ const (
 // serverNameState is the per-connection filter state that holds the SNI.
 const serverNameState = "fingerpost.server_name"
 
-// inboundWindow is the stream window from bootstrap version 4. With 1 MiB, uploads through a tunnel are an eighth slower
+// inboundWindow is the stream window of the inbound listener. With 1 MiB, uploads through a tunnel are an eighth slower
 // than with Envoy's default. It is no larger, because it is also how much the sidecar buffers for a slow caller, and
 // loses if the server then closes the connection; see [tunnelWindow].
 const inboundWindow = 4 << 20
@@ -40,17 +39,15 @@ const handshakeTimeout = 10 * time.Second
 
 // InboundListener returns the listener on which a sidecar accepts mTLS connections from other sidecars. It is identical
 // for all pods and never changes, because the SNI selects the destination port. Calls are forwarded to the pod's own IP
-// address, so ports bound only to loopback stay unreachable. Of o, Features, CounterLog and FewStats apply.
+// address, so ports bound only to loopback stay unreachable. Of o, CounterLog and FewStats apply.
 func InboundListener(ipv6 bool, o ListenerOptions) *listenerv3.Listener {
 	name, host, local := Inbound, "0.0.0.0", "%DOWNSTREAM_LOCAL_ADDRESS_WITHOUT_PORT%"
 	if ipv6 {
 		name, host, local = Inbound6, "::", "["+local+"]"
 	}
-	m := inboundManager(o.Features)
+	m := inboundManager()
 	replaceStatsLoggers(m.AccessLog, o)
-	if o.Features.Tunnels {
-		addTunnelLog(m)
-	}
+	addTunnelLog(m)
 	if o.FewStats {
 		dropRouterStats(m)
 	}
@@ -64,16 +61,12 @@ func InboundListener(ipv6 bool, o ListenerOptions) *listenerv3.Listener {
 	chain := l.FilterChains[0]
 	chain.TransportSocket, chain.TransportSocketConnectTimeout = serverTLS("h2", "http/1.1"), duration(handshakeTimeout)
 	chain.Filters = append([]*listenerv3.Filter{setDestination(local), nameCaller()}, chain.Filters...)
-	if o.Features.RawTunnels {
-		addRawTunnels(l, local, o)
-	}
-	if o.Features.LimitsInbound {
-		limitConnections(l)
-	}
+	addRawTunnels(l, local, o)
+	limitConnections(l)
 	return l
 }
 
-func inboundManager(f bootstrapversion.Features) *hcmv3.HttpConnectionManager {
+func inboundManager() *hcmv3.HttpConnectionManager {
 	m := &hcmv3.HttpConnectionManager{
 		CodecType:                   hcmv3.HttpConnectionManager_AUTO,
 		StatPrefix:                  Inbound,
@@ -87,27 +80,15 @@ func inboundManager(f bootstrapversion.Features) *hcmv3.HttpConnectionManager {
 		LocalReplyConfig:            &hcmv3.LocalReplyConfig{Mappers: []*hcmv3.ResponseMapper{signalRetry()}},
 	}
 	pinLimits(m)
-	if f.LimitsInbound {
-		limitStreams(m)
-		omitErrorBodies(m, f)
-	}
-	if f.PingsCallers {
-		pingCaller(m)
-	}
-	if f.IsolatesCalls {
-		isolateInvalidMessages(m.Http2ProtocolOptions, maxInboundHeadersKb)
-	}
-	if f.ForwardsUpgrades {
-		allowUpgrades(m)
-	}
-	if f.Tunnels {
-		m.Http2ProtocolOptions.InitialStreamWindowSize = number(inboundWindow)
-	}
-	addAuthorization(m, f)
-	if f.RateLimits {
-		addRateLimits(m, f)
-	}
-	countInbound(m, f)
+	limitStreams(m)
+	omitErrorBodies(m)
+	pingCaller(m)
+	isolateInvalidMessages(m.Http2ProtocolOptions, maxInboundHeadersKb)
+	allowUpgrades(m)
+	m.Http2ProtocolOptions.InitialStreamWindowSize = number(inboundWindow)
+	addAuthorization(m)
+	addRateLimits(m)
+	countInbound(m)
 	return m
 }
 

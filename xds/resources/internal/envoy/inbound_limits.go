@@ -13,10 +13,9 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/fingerpost/fingerpost/internal/callstats"
-	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
 )
 
-// Limits of the inbound listener from bootstrap version 4. Any pod with a certificate can connect, even if the rules
+// Limits of the inbound listener. Any pod with a certificate can connect, even if the rules
 // deny all its calls. The bootstrap's overload manager bounds the memory of all connections together.
 const (
 	// maxInboundConnections is more than one IP address can open. An HTTP/1.1 caller needs a connection per request.
@@ -60,9 +59,9 @@ const errorHeader = "fingerpost-error"
 
 // omitErrorBodies removes the body from the sidecar's own 4xx responses over HTTP/2. A caller that grants no flow
 // control window could otherwise keep its rejected requests in memory. A gRPC status needs no body.
-func omitErrorBodies(m *hcmv3.HttpConnectionManager, f bootstrapversion.Features) {
+func omitErrorBodies(m *hcmv3.HttpConnectionManager) {
 	m.LocalReplyConfig.Mappers = append(m.LocalReplyConfig.Mappers,
-		omitBody(allOf(isForbidden(), hasErrorBody()), denial, markRejection(callstats.Denied, f)...),
+		omitBody(allOf(isForbidden(), hasErrorBody()), denial, markRejection(callstats.Denied)...),
 		omitBody(hasErrorBody(), "%RESPONSE_CODE_DETAILS%"))
 }
 

@@ -14,7 +14,7 @@ import (
 
 // addRawTunnels makes an inbound listener accept tunnels that have their own TLS connection. Their rules are a separate
 // resource, because changing a filter chain would close its connections; see [TunnelRules]. bpf/strict enables TCP
-// keepalive, because Envoy rejects other socket options for a listener that an older agent has created.
+// keepalive, because Envoy rejects an update that changes the socket options of a listener.
 func addRawTunnels(l *listenerv3.Listener, host string, o ListenerOptions) {
 	rules := &listenerv3.Filter{
 		Name: InboundRules,

@@ -9,7 +9,6 @@ import (
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 
 	"github.com/fingerpost/fingerpost/internal/callstats"
-	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
 )
 
 // established is the type of the log entry for a tunnel or a WebSocket that has just been accepted.
@@ -17,15 +16,12 @@ const established = logdatav3.AccessLogType_DownstreamTunnelSuccessfullyEstablis
 
 // countInbound makes a connection manager count calls and tunnels by caller and decision; see [callstats.StatInbound].
 // For a successful call, each filter evaluates only its first condition.
-func countInbound(m *hcmv3.HttpConnectionManager, f bootstrapversion.Features) {
+func countInbound(m *hcmv3.HttpConnectionManager) {
 	m.AccessLogOptions = &hcmv3.HttpConnectionManager_HcmAccessLogOptions{
 		AccessLogFlushInterval:                  duration(callstats.OpenStreamInterval),
-		FlushLogOnTunnelSuccessfullyEstablished: f.Tunnels,
+		FlushLogOnTunnelSuccessfullyEstablished: true,
 	}
 	requests := func(status *accesslogv3.AccessLogFilter, isGRPC bool) *accesslogv3.AccessLogFilter {
-		if !f.Tunnels {
-			return allOf(status, contentIsGRPC(isGRPC))
-		}
 		return allOf(status, contentIsGRPC(isGRPC), isTunnel(false), logTypeIsNot(established))
 	}
 	result := func(engine string) string {
@@ -42,25 +38,20 @@ func countInbound(m *hcmv3.HttpConnectionManager, f bootstrapversion.Features) {
 		denied        = accesslogv3.GrpcStatusFilter_PERMISSION_DENIED
 		unimplemented = accesslogv3.GrpcStatusFilter_UNIMPLEMENTED
 	)
-	refused, isRefused := callstats.InboundTag{Enforced: other.Enforced}, statusIs(denied)
-	if f.MarksRejections {
-		refused.Flags, isRefused = callTag.Flags, anyOf(isRefused, hasFlag("RL"))
-	}
+	refused := callstats.InboundTag{Enforced: other.Enforced, Flags: callTag.Flags}
 	m.AccessLog = append(m.AccessLog,
 		inboundCounter(callstats.StatServed, served, statusIs(ok)),
 		inboundCounter(callstats.StatServed, other, requests(statusIsNot(ok), false)),
 		inboundCounter(callstats.StatRejected, failed, requests(statusIs(denied, unimplemented), true)),
 		inboundCounter(callstats.StatFailed, failed, requests(statusIsNot(ok, denied, unimplemented), true)),
-		inboundCounter(callstats.StatRefused, refused, isRefused),
+		inboundCounter(callstats.StatRefused, refused, anyOf(statusIs(denied), hasFlag("RL"))),
 	)
-	if f.Tunnels {
-		// Unlike the server name, the route's name has only as many values as the pod has ports.
-		tunnel := other
-		tunnel.Path = "%ROUTE_NAME%"
-		notCounted := anyOf(logTypeIsNot(logdatav3.AccessLogType_DownstreamEnd), codeIsAtLeast(http.StatusBadRequest))
-		m.AccessLog = append(m.AccessLog,
-			inboundCounter(callstats.StatInboundTunnels, tunnel, allOf(isTunnel(true), notCounted)))
-	}
+	// Unlike the server name, the route's name has only as many values as the pod has ports.
+	tunnel := other
+	tunnel.Path = "%ROUTE_NAME%"
+	notCounted := anyOf(logTypeIsNot(logdatav3.AccessLogType_DownstreamEnd), codeIsAtLeast(http.StatusBadRequest))
+	m.AccessLog = append(m.AccessLog,
+		inboundCounter(callstats.StatInboundTunnels, tunnel, allOf(isTunnel(true), notCounted)))
 }
 
 func inboundCounter(name string, tag callstats.InboundTag, filter *accesslogv3.AccessLogFilter) *accesslogv3.AccessLog {
@@ -92,9 +83,6 @@ func logTypeIsNot(t logdatav3.AccessLogType) *accesslogv3.AccessLogFilter {
 const rejectionTag = callstats.RejectionMark + "%RESP(" + callstats.RejectionHeader + "):16%"
 
 // markRejection returns the headers that mark a local reply as the [callstats.Rejection] with the name.
-func markRejection(name string, f bootstrapversion.Features) []*corev3.HeaderValueOption {
-	if !f.MarksRejections {
-		return nil
-	}
+func markRejection(name string) []*corev3.HeaderValueOption {
 	return []*corev3.HeaderValueOption{{Header: &corev3.HeaderValue{Key: callstats.RejectionHeader, Value: name}}}
 }

@@ -20,8 +20,6 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
-
-	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
 )
 
 // Names of Envoy filters and related extensions.
@@ -48,10 +46,8 @@ const (
 	maxHeadersKb = 8192 // Envoy's maximum
 )
 
-// ListenerOptions selects the variant of a sidecar's listener. Any change to a listener makes Envoy drain it: it sends
-// GOAWAY immediately and resets the remaining streams after the drain time.
+// ListenerOptions selects the variant of a sidecar's listener.
 type ListenerOptions struct {
-	Features bootstrapversion.Features
 	OnDemand bool     // the client fetches its clusters on demand
 	Tracing  *Tracing // nil disables tracing
 	// CallStats is set if Envoy supports per-method call metrics. Otherwise calls are counted per cluster.
@@ -67,13 +63,13 @@ type ListenerOptions struct {
 
 // EgressListener returns the listener to which an application sends its calls.
 func EgressListener(name, host string, port uint16, o ListenerOptions) *listenerv3.Listener {
-	return outboundListener(name, host, port, egressManager(o), o)
+	return outboundListener(name, host, port, egressManager(o))
 }
 
 // outboundListener returns a listener for the pod's own application, which never sheds load.
-func outboundListener(name, host string, port uint16, m *hcmv3.HttpConnectionManager, o ListenerOptions) *listenerv3.Listener {
+func outboundListener(name, host string, port uint16, m *hcmv3.HttpConnectionManager) *listenerv3.Listener {
 	l := listener(name, host, port, m)
-	l.BypassOverloadManager = o.Features.LimitsInbound
+	l.BypassOverloadManager = true
 	return l
 }
 
@@ -106,73 +102,43 @@ func egressManager(o ListenerOptions) *hcmv3.HttpConnectionManager {
 	})
 	transcoder.Disabled = true
 	m := &hcmv3.HttpConnectionManager{
-		CodecType:  hcmv3.HttpConnectionManager_AUTO,
-		StatPrefix: Egress,
-		RouteSpecifier: &hcmv3.HttpConnectionManager_Rds{Rds: &hcmv3.Rds{
-			RouteConfigName: Egress,
-			ConfigSource:    overADS(15 * time.Second),
-		}},
-		HttpFilters:                []*hcmv3.HttpFilter{transcoder, router(o.Features.Transparent)},
+		CodecType:                  hcmv3.HttpConnectionManager_AUTO,
+		StatPrefix:                 Egress,
+		RouteSpecifier:             &hcmv3.HttpConnectionManager_Rds{Rds: &hcmv3.Rds{RouteConfigName: Egress}},
+		HttpFilters:                []*hcmv3.HttpFilter{transcoder, router(true)},
 		StreamIdleTimeout:          duration(0),
 		AccessLog:                  []*accesslogv3.AccessLog{accessLog()},
 		ServerHeaderTransformation: hcmv3.HttpConnectionManager_PASS_THROUGH,
 		SkipXffAppend:              true,
 	}
-	o.Tracing.addTo(m, o.Features)
+	o.Tracing.addTo(m)
 	addFilter := func(f *hcmv3.HttpFilter) { m.HttpFilters = slices.Insert(m.HttpFilters, len(m.HttpFilters)-1, f) }
-	clusterStats := httpFilter(StatsFilter, &grpcstatsv3.FilterConfig{
-		// With per-method statistics, a caller could exhaust the sidecar's memory by inventing names.
-		PerMethodStatSpecifier: &grpcstatsv3.FilterConfig_StatsForAllMethods{StatsForAllMethods: no()},
-	})
-	if !o.Features.ReportsCalls {
-		addFilter(clusterStats)
-	}
 	if o.OnDemand {
-		addFilter(onDemandFilter(o.Features))
-		explainAgentTimeout(m, o.Features)
+		addFilter(onDemandFilter())
+		explainAgentTimeout(m)
 	}
-	if o.Features.Sessions {
-		addFilter(sessionFilter())
+	addFilter(sessionFilter())
+	if !o.CallStats {
+		// This must follow the on-demand filter, or the first call to each cluster would not be counted.
+		addFilter(httpFilter(StatsFilter, &grpcstatsv3.FilterConfig{
+			// With per-method statistics, a caller could exhaust the sidecar's memory by inventing names.
+			PerMethodStatSpecifier: &grpcstatsv3.FilterConfig_StatsForAllMethods{StatsForAllMethods: no()},
+		}))
 	}
-	if o.Features.Transparent {
-		pinLimits(m)
-	}
-	if o.Features.SmallWindows {
-		m.Http2ProtocolOptions.InitialStreamWindowSize = number(loopbackWindow)
-	}
-	if o.Features.ReportsCalls {
-		reportCalls(m, o)
-		if !o.CallStats {
-			// This must follow the on-demand filter, or the first call to each cluster would not be counted.
-			addFilter(clusterStats)
-		}
-	}
-	if o.Features.PingsCallers {
-		pingCaller(m)
-	}
-	if o.Features.IsPatient {
-		waitForBlockedCaller(m)
-	}
-	if o.Features.IsolatesCalls {
-		isolateInvalidMessages(m.Http2ProtocolOptions, maxHeadersKb)
-	}
-	if o.Features.ForwardsUpgrades {
-		allowUpgrades(m)
-	}
-	if o.Features.ForwardsClientCert {
-		// A gateway passes its client's certificate in this header. A server's mTLS sidecar replaces it.
-		m.ForwardClientCertDetails = hcmv3.HttpConnectionManager_ALWAYS_FORWARD_ONLY
-	}
+	pinLimits(m)
+	m.Http2ProtocolOptions.InitialStreamWindowSize = number(loopbackWindow)
+	reportCalls(m, o)
+	waitForBlockedCaller(m)
+	isolateInvalidMessages(m.Http2ProtocolOptions, maxHeadersKb)
+	allowUpgrades(m)
+	// A gateway passes its client's certificate in this header. A server's mTLS sidecar replaces it.
+	m.ForwardClientCertDetails = hcmv3.HttpConnectionManager_ALWAYS_FORWARD_ONLY
 	if o.FewStats {
 		dropRouterStats(m)
 	}
-	if o.Features.IsolatesCalls {
-		m.AccessLog = append(m.AccessLog, connectionFailureLog())
-		reportAbandonedRetries(m)
-	}
-	if o.Features.ShedsCalls {
-		explainShedding(m, o)
-	}
+	m.AccessLog = append(m.AccessLog, connectionFailureLog())
+	reportAbandonedRetries(m)
+	explainShedding(m, o)
 	return m
 }
 
@@ -227,10 +193,7 @@ func pinLimits(m *hcmv3.HttpConnectionManager) {
 	m.HttpProtocolOptions.AcceptHttp_10 = true
 	m.Proxy_100Continue = true
 	m.UpgradeConfigs = []*hcmv3.HttpConnectionManager_UpgradeConfig{{UpgradeType: "websocket"}}
-	// Do not add a request ID, unless tracing requires one.
-	if m.Tracing == nil {
-		m.GenerateRequestId = no()
-	}
+	m.GenerateRequestId = no()
 	// Wait for routes indefinitely while the agent is down.
 	m.GetRds().ConfigSource = overADS(0)
 }
@@ -342,7 +305,7 @@ func isolateInvalidMessages(o *corev3.Http2ProtocolOptions, maxKb uint32) {
 // The HTTP/2 stream windows. Envoy also uses a side's window as the limit of its send buffer, so a stalled stream holds
 // the windows of both sides, whichever way it flows. Thirty such streams fit the sidecar's default memory request.
 const (
-	// streamWindow limits a stream's throughput to that many bytes per round trip. It is part of released listeners.
+	// streamWindow limits a stream's throughput to that many bytes per round trip.
 	streamWindow = 1 << 20
 	// loopbackWindow replaces it toward the pod's own application, where round trips are short. It is as large as the
 	// request allows, because a client that is further behind loses the end of a stream if the server disconnects.

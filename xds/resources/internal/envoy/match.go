@@ -67,7 +67,7 @@ const defaultProgramSize = 100
 var hasUnicode = regexp.MustCompile(`[^[:ascii:]]|\\[pPx23]`).MatchString
 
 // regex returns a matcher for an expression of any size. It lifts the limit by a deprecated field, because the runtime
-// key that replaces the field would not reach sidecars of bootstrap versions 1 and 2.
+// key that replaces the field would have to reach a sidecar before its route tables.
 func regex(re string) *matcherv3.RegexMatcher {
 	m := &matcherv3.RegexMatcher{Regex: re}
 	if routetable.ExpressionSize(re) > defaultProgramSize || hasUnicode(re) {

@@ -7,8 +7,6 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	ondemandv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/on_demand/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
-
-	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
 )
 
 // agentTimeout is how long a call or connection waits for its cluster. It covers the restart of an agent. Envoy
@@ -20,22 +18,15 @@ const agentTimeoutMessage = "fingerpost: the agent on this node did not send the
 
 // onDemandFilter returns the filter that holds a call until its cluster arrives. A running agent responds to every name
 // immediately.
-func onDemandFilter(f bootstrapversion.Features) *hcmv3.HttpFilter {
-	timeout := 5 * time.Second
-	if f.WaitsForAgent {
-		timeout = agentTimeout
-	}
+func onDemandFilter() *hcmv3.HttpFilter {
 	return httpFilter(OnDemandFilter, &ondemandv3.OnDemand{
-		Odcds: &ondemandv3.OnDemandCds{Source: overADS(15 * time.Second), Timeout: duration(timeout)},
+		Odcds: &ondemandv3.OnDemandCds{Source: overADS(15 * time.Second), Timeout: duration(agentTimeout)},
 	})
 }
 
 // explainAgentTimeout gives a message to the calls whose cluster did not arrive. A route with an invalid backend has
 // already set its own.
-func explainAgentTimeout(m *hcmv3.HttpConnectionManager, f bootstrapversion.Features) {
-	if !f.WaitsForAgent {
-		return
-	}
+func explainAgentTimeout(m *hcmv3.HttpConnectionManager) {
 	noCluster := hasFlag("NC")
 	message := []*corev3.HeaderValueOption{{
 		Header:       &corev3.HeaderValue{Key: "grpc-message", Value: agentTimeoutMessage},

@@ -19,7 +19,6 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/callstats"
-	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
@@ -36,14 +35,14 @@ const (
 
 // addRateLimits makes the connection manager enforce the limits of [SetRateLimits], as its last filter before the
 // router. A denied call therefore takes no token.
-func addRateLimits(m *hcmv3.HttpConnectionManager, f bootstrapversion.Features) {
+func addRateLimits(m *hcmv3.HttpConnectionManager) {
 	filter := httpFilter(rateLimitFilter, &ratelimitv3.LocalRateLimit{StatPrefix: Inbound})
 	filter.Disabled = true // enabled by the route table
 	m.HttpFilters = slices.Insert(m.HttpFilters, len(m.HttpFilters)-1, filter)
 
 	message := callerFormat + " exceeded its rate limit for " + callTag.Path +
 		": see the server's annotation " + annotations.RateLimits
-	headers := append(markRejection(callstats.RateLimited, f),
+	headers := append(markRejection(callstats.RateLimited),
 		&corev3.HeaderValueOption{Header: &corev3.HeaderValue{Key: noRetryHeader, Value: "true"}},
 		&corev3.HeaderValueOption{Header: &corev3.HeaderValue{Key: "grpc-retry-pushback-ms", Value: "%RESP(retry-after)%000"}})
 	isLimited := codeIs(http.StatusTooManyRequests) // Envoy sets the flag RL only after it has sent the reply

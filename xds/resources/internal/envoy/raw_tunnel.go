@@ -14,11 +14,8 @@ import (
 	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
 )
 
-// A TCP proxy either always or never sends CONNECT. For pods that need it, a raw tunnel cluster therefore leads back to
-// the same listener, where its source address selects the [legacyChain]. Replacing the cluster ends no connection.
-//
-// The PROXY protocol would need a listener filter, which drops clients that have already half-closed. An internal
-// listener would hide the reset that tells a client that its download was truncated.
+// legacySource selects the [legacyChain]. Agents of v0.7.0 can replace a raw tunnel cluster with one that leads back
+// to the tunnel listener from this address. Without that chain, such a cluster would loop during a rollback.
 const legacySource = "127.0.6.8"
 
 // rawTunnelFilters returns the filters that send a connection through its own TLS connection.
@@ -48,20 +45,6 @@ func legacyChain(o ListenerOptions) *listenerv3.FilterChain {
 	match := toLoopback()
 	match.SourcePrefixRanges = []*corev3.CidrRange{{AddressPrefix: legacySource, PrefixLen: number(32)}}
 	return &listenerv3.FilterChain{FilterChainMatch: match, Filters: connectFilters("capture-connect", o)}
-}
-
-// legacyCluster replaces a [rawTunnelCluster]. It is static, so that its endpoint and source address change together.
-func legacyCluster(plan *endpoints.Plan) *clusterv3.Cluster {
-	const ipBindAddressNoPort = 24 // lets Linux reuse ports in TIME_WAIT
-	c := emptyCluster(plan.Ref.Name)
-	c.ConnectTimeout, c.CircuitBreakers = duration(tcpConnectTimeout), circuitBreakers(plan.Policy)
-	c.PerConnectionBufferLimitBytes = number(tcpBuffer)
-	c.LoadAssignment = staticAssignment(c.Name, tcpAddress(plan.ConnectVia.Addr().String(), plan.ConnectVia.Port()))
-	c.UpstreamBindConfig = &corev3.BindConfig{
-		SourceAddress: tcpAddress(legacySource, 0).GetSocketAddress(),
-		SocketOptions: []*corev3.SocketOption{{Name: ipBindAddressNoPort, Value: &corev3.SocketOption_IntValue{IntValue: 1}}},
-	}
-	return c
 }
 
 // rawTunnelCluster renders an mTLS sidecar's cluster for raw tunnels.

@@ -36,7 +36,7 @@ const RuntimeMatcher = "envoy.matching.matchers.runtime_fraction"
 var fallbackCode string
 
 // withoutLease matches while the sidecar has no lease. It never matches unless the bootstrap enables the fallback, so
-// older sidecars and those with mTLS can share the configuration.
+// sidecars with mTLS can share the configuration.
 func withoutLease() *corev3.RuntimeFractionalPercent {
 	return &corev3.RuntimeFractionalPercent{
 		RuntimeKey:   redirection.RuntimeFallback,
@@ -79,8 +79,7 @@ func fallbackRoute(code string, shared bool) *routev3.Route {
 	return withLastAttempt(onlyForFallback(r))
 }
 
-// onlyForFallback restricts a route to sidecars without a lease, and to connections with an original address. After a
-// rollback, the listeners of version 4 arrive before their route table.
+// onlyForFallback restricts a route to sidecars without a lease, and to connections with an original address.
 func onlyForFallback(r *routev3.Route) *routev3.Route {
 	r.Match.RuntimeFraction = withoutLease()
 	r.Match.FilterState = []*matcherv3.FilterStateMatcher{{

@@ -28,17 +28,13 @@ func RedirectListener(port uint16, series uint32, o ListenerOptions) *listenerv3
 	// An injected sidecar's bootstrap has a second listener on this port, on the pod IP, for kubelet probes. Both need
 	// SO_REUSEPORT.
 	l.EnableReusePort = nil
-	if o.Features.DetectsProtocols {
-		detectProtocol(l, detectionTimeout, o)
-	}
-	if o.Features.FallsBack {
-		addFallbackChain(l, o)
-	}
+	detectProtocol(l, detectionTimeout, o)
+	addFallbackChain(l, o)
 	return l
 }
 
-// RoutedListener is like [RedirectListener], for destinations with a route. Detection has no timeout, because HTTP
-// clients open connections before they need them, and those must not bypass the route.
+// RoutedListener is like [RedirectListener], for destinations that have a route or are known to speak gRPC. Detection
+// has no timeout, because clients open connections before they need them, or are slow to send their first bytes.
 func RoutedListener(port uint16, series uint32, o ListenerOptions) *listenerv3.Listener {
 	l := httpRedirectListener(Routed, port, series, o)
 	detectProtocol(l, 0, o)
@@ -48,13 +44,10 @@ func RoutedListener(port uint16, series uint32, o ListenerOptions) *listenerv3.L
 // TunnelListener returns the listener that tunnels redirected connections over mTLS. It does not detect protocols, so
 // the server may speak first.
 func TunnelListener(port uint16, series uint32, o ListenerOptions) *listenerv3.Listener {
-	l := outboundListener(Tunnel, "0.0.0.0", port, nil, o)
-	if o.Features.RawTunnels {
-		l.FilterChains[0].Filters, l.PerConnectionBufferLimitBytes = rawTunnelFilters(o), number(tcpBuffer)
-		l.FilterChains = append(l.FilterChains, legacyChain(o))
-	} else {
-		l.FilterChains[0].Filters = connectFilters(Tunnel, o)
-	}
+	l := outboundListener(Tunnel, "0.0.0.0", port, nil)
+	l.PerConnectionBufferLimitBytes = number(tcpBuffer)
+	l.FilterChains[0].Filters = rawTunnelFilters(o)
+	l.FilterChains = append(l.FilterChains, legacyChain(o))
 	return forRedirection(l, series)
 }
 
@@ -62,15 +55,12 @@ func httpRedirectListener(name string, port uint16, series uint32, o ListenerOpt
 	o.isRedirected = true
 	m := egressManager(o)
 	m.StatPrefix = Redirect
-	if o.Features.DetectsProtocols {
-		// Otherwise Envoy rejects HTTP/1.0 requests without a Host header, which health checkers send.
-		m.HttpProtocolOptions.DefaultHostForHttp_10 = "unknown.invalid"
-	}
-	setRedirectRoutes(m, series, o.Features)
-	l := outboundListener(name, "0.0.0.0", port, m, o)
-	if chain := l.FilterChains[0]; o.Features.FallsBack {
-		chain.Filters = slices.Insert(chain.Filters, 0, originalAddressFilter())
-	}
+	// Otherwise Envoy rejects HTTP/1.0 requests without a Host header, which health checkers send.
+	m.HttpProtocolOptions.DefaultHostForHttp_10 = "unknown.invalid"
+	setRedirectRoutes(m, series)
+	l := outboundListener(name, "0.0.0.0", port, m)
+	chain := l.FilterChains[0]
+	chain.Filters = slices.Insert(chain.Filters, 0, originalAddressFilter())
 	return forRedirection(l, series)
 }
 

@@ -52,6 +52,7 @@ func OriginalClusters() []*clusterv3.Cluster {
 	closeStalledConnections(grpc)
 	other := originalCluster(clustername.Original, tcpConnectTimeout, withCallersProtocol(http2Options(&nodecache.Policy{})))
 	probeConnections(other)
+	markPassthrough(other)
 	return []*clusterv3.Cluster{grpc, other}
 }
 

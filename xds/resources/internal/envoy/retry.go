@@ -34,10 +34,22 @@ const maxPicks = 1000
 func defaultRetryPolicy() *routev3.RetryPolicy {
 	// Attempts alternate in pairs: two endpoints, the ClusterIP fallback twice, then the same again. kube-proxy keeps
 	// connecting to a terminated pod for up to a second.
-	r := redirectV2RetryPolicy()
-	r.NumRetries, r.HostSelectionRetryMaxAttempts = number(7), maxPicks
-	r.RetryPriority = nextPriorityAfter(2)
-	return r
+	return &routev3.RetryPolicy{
+		RetryOn:       unstartedConditions,
+		NumRetries:    number(7),
+		RetryPriority: nextPriorityAfter(2),
+		RetryHostPredicate: []*routev3.RetryPolicy_RetryHostPredicate{{
+			Name: PreviousHosts,
+			ConfigType: &routev3.RetryPolicy_RetryHostPredicate_TypedConfig{
+				TypedConfig: pack(&previousv3.PreviousHostsPredicate{}),
+			},
+		}},
+		HostSelectionRetryMaxAttempts: maxPicks,
+		RetryBackOff: &routev3.RetryPolicy_RetryBackOff{
+			BaseInterval: duration(25 * time.Millisecond),
+			MaxInterval:  duration(250 * time.Millisecond),
+		},
+	}
 }
 
 func nextPriorityAfter(attempts int32) *routev3.RetryPolicy_RetryPriority {
@@ -57,25 +69,6 @@ func ignoreRetryPriority(c *clusterv3.Cluster) {
 	c.LbPolicy, c.CommonLbConfig = clusterv3.Cluster_MAGLEV, nil
 	c.LbConfig = &clusterv3.Cluster_MaglevLbConfig_{
 		MaglevLbConfig: &clusterv3.Cluster_MaglevLbConfig{TableSize: wrapperspb.UInt64(smallPrime)},
-	}
-}
-
-// redirectV2RetryPolicy is part of the redirect listener of bootstrap version 2, so it must never change.
-func redirectV2RetryPolicy() *routev3.RetryPolicy {
-	return &routev3.RetryPolicy{
-		RetryOn:    unstartedConditions,
-		NumRetries: number(2),
-		RetryHostPredicate: []*routev3.RetryPolicy_RetryHostPredicate{{
-			Name: PreviousHosts,
-			ConfigType: &routev3.RetryPolicy_RetryHostPredicate_TypedConfig{
-				TypedConfig: pack(&previousv3.PreviousHostsPredicate{}),
-			},
-		}},
-		HostSelectionRetryMaxAttempts: 3,
-		RetryBackOff: &routev3.RetryPolicy_RetryBackOff{
-			BaseInterval: duration(25 * time.Millisecond),
-			MaxInterval:  duration(250 * time.Millisecond),
-		},
 	}
 }
 

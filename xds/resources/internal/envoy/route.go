@@ -25,32 +25,19 @@ const DefaultRoute = "by-name"
 // DefaultClusterDomain is the default cluster DNS domain.
 const DefaultClusterDomain = "cluster.local"
 
-// Lua code that computes a call's cluster, for bootstrap version 1 and for later versions.
-var (
-	//go:embed routes-v1.lua
-	routesV1 string
-	//go:embed routes-v2.lua
-	routesV2 string
-)
+// routesCode is the Lua code that computes a call's cluster.
+//
+//go:embed routes.lua
+var routesCode string
 
-// cacheCode is appended to routesV2 and caches its results.
+// cacheCode is appended to routesCode and caches its results.
 //
 //go:embed cache.lua
 var cacheCode string
 
-// DefaultRouteV1 returns the default route of bootstrap version 1 for clients in the namespace.
-func DefaultRouteV1(namespace string) *routev3.Route {
-	return luaRoute(DefaultRoute, "NAMESPACE = "+strconv.Quote(namespace)+"\n"+routesV1)
-}
-
-// DefaultRouteV2 returns the default route of bootstrap version 2. mode is all, on-demand or asking.
-func DefaultRouteV2(clusterDomain, namespace, mode string) *routev3.Route {
-	return luaRoute(DefaultRoute, routeCode(clusterDomain, namespace, mode))
-}
-
-// DefaultRouteV3 is like [DefaultRouteV2] but caches results in on-demand mode. In the other modes, the result depends
-// on which clusters exist and cannot be cached.
-func DefaultRouteV3(clusterDomain, namespace, mode string) *routev3.Route {
+// RouteByName returns the [DefaultRoute] for clients in the namespace. mode is all, on-demand or asking. Results are
+// cached only in on-demand mode, because in the others they depend on which clusters exist.
+func RouteByName(clusterDomain, namespace, mode string) *routev3.Route {
 	code := routeCode(clusterDomain, namespace, mode)
 	if mode == "on-demand" {
 		code += cacheCode
@@ -62,7 +49,7 @@ func routeCode(clusterDomain, namespace, mode string) string {
 	luaPattern := strings.NewReplacer(".", "%.", "-", "%-")
 	// Lua and Go quote a DNS label in the same way.
 	return "NAMESPACE = " + strconv.Quote(namespace) + "\n" + "MODE = " + strconv.Quote(mode) + "\n" +
-		strings.ReplaceAll(routesV2, luaPattern.Replace(DefaultClusterDomain), luaPattern.Replace(clusterDomain))
+		strings.ReplaceAll(routesCode, luaPattern.Replace(DefaultClusterDomain), luaPattern.Replace(clusterDomain))
 }
 
 // RouteTable returns a sidecar's route table: virtual hosts for Services with routes, and the default route for all

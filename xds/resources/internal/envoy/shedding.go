@@ -14,8 +14,8 @@ const RuntimeShedding = "fingerpost.shedding"
 
 const (
 	sheddingMetadata = "fingerpost.shedding"
-	// Envoy evaluates all of a mapper's ADD_IF_ABSENT headers before it adds one, so the listeners of bootstrap version
-	// 5 append a comma and overflowMessage to sheddingMessage.
+	// Envoy evaluates all of a mapper's ADD_IF_ABSENT headers before it adds one, so the listeners
+	// append a comma and overflowMessage to sheddingMessage.
 	sheddingMessage = "fingerpost: the service is overloaded, and load shedding rejected this call; retry with backoff " +
 		"(the following hint does not apply)"
 	overflowMessage = "fingerpost: overflow: too many calls in flight; see fingerpost.dev/max-requests"
@@ -46,7 +46,7 @@ func explainShedding(m *hcmv3.HttpConnectionManager, o ListenerOptions) {
 			AppendAction: corev3.HeaderValueOption_ADD_IF_ABSENT,
 		}
 	}
-	isShedding := isSampledV4()
+	isShedding := isSampled()
 	isShedding.GetRuntimeFilter().RuntimeKey = RuntimeShedding
 	overflow := allOf(hasFlag("UO"), isShedding)
 
@@ -57,7 +57,7 @@ func explainShedding(m *hcmv3.HttpConnectionManager, o ListenerOptions) {
 	}
 	shed := &hcmv3.ResponseMapper{
 		Filter:             overflow,
-		HeadersToAdd:       append(markRejection(text("name"), o.Features), message(text("message")), message(overflowMessage)),
+		HeadersToAdd:       append(markRejection(text("name")), message(text("message")), message(overflowMessage)),
 		BodyFormatOverride: textFormat("%RESP(grpc-message)%"), // Envoy replaces that header with the body
 	}
 	m.LocalReplyConfig = &hcmv3.LocalReplyConfig{Mappers: append(m.GetLocalReplyConfig().GetMappers(), failed, shed)}

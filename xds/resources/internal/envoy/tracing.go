@@ -20,7 +20,6 @@ import (
 	samplersv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/tracers/opentelemetry/samplers/v3"
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 
-	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -72,13 +71,17 @@ func ParseSampleRate(text string) (uint32, error) {
 	return uint32(parts), nil
 }
 
+// Rate returns how many calls per million start a trace.
+func (t *Tracing) Rate() uint32 { return t.rate }
+
 // addTo enables tracing in a connection manager.
-func (t *Tracing) addTo(m *hcmv3.HttpConnectionManager, f bootstrapversion.Features) {
+func (t *Tracing) addTo(m *hcmv3.HttpConnectionManager) {
 	if t == nil {
 		return
 	}
 	config := &tracev3.OpenTelemetryConfig{
 		ServiceName: "fingerpost-egress",
+		Sampler:     t.sampler(),
 		GrpcService: &corev3.GrpcService{
 			Timeout: duration(time.Second),
 			TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{
@@ -86,23 +89,20 @@ func (t *Tracing) addTo(m *hcmv3.HttpConnectionManager, f bootstrapversion.Featu
 			}},
 		},
 	}
-	m.Tracing = &hcmv3.HttpConnectionManager_Tracing{}
-	if f.FollowsTraces {
-		config.Sampler = t.sampler()
+	m.Tracing = &hcmv3.HttpConnectionManager_Tracing{
 		// Otherwise Envoy rewrites traceparent, and adds one to calls without a trace. Servers would follow its decision
 		// not to sample them.
-		m.Tracing.NoContextPropagation = true
-		// By default, Envoy samples by the request ID and stores its decision there.
-		m.GenerateRequestId = no()
-		m.RequestIdExtension = &hcmv3.RequestIDExtension{TypedConfig: pack(&uuidv3.UuidRequestIdConfig{
-			PackTraceReason:              no(),
-			UseRequestIdForTraceSampling: no(),
-		})}
+		NoContextPropagation: true,
+		Provider: &tracev3.Tracing_Http{
+			Name:       "envoy.tracers.opentelemetry",
+			ConfigType: &tracev3.Tracing_Http_TypedConfig{TypedConfig: pack(config)},
+		},
 	}
-	m.Tracing.Provider = &tracev3.Tracing_Http{
-		Name:       "envoy.tracers.opentelemetry",
-		ConfigType: &tracev3.Tracing_Http_TypedConfig{TypedConfig: pack(config)},
-	}
+	// By default, Envoy samples by the request ID and stores its decision there.
+	m.RequestIdExtension = &hcmv3.RequestIDExtension{TypedConfig: pack(&uuidv3.UuidRequestIdConfig{
+		PackTraceReason:              no(),
+		UseRequestIdForTraceSampling: no(),
+	})}
 }
 
 // sampler follows the application's decision, and applies the rate to calls without a trace.

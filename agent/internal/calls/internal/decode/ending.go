@@ -83,12 +83,7 @@ func (t *Tags) ending() ending {
 	case hasResponse && code != "0":
 		e.grpcStatus, e.httpStatus = cmp.Or(response.TrailerStatus, response.HeaderStatus), parseHTTPStatus(response.Code)
 		e.mayBeTranscoded = response.OriginalPath == "/" && resources.IsRouteBackend(t.Cluster)
-	// Bootstrap version 3 has only the status that Envoy infers, which is UNKNOWN after the HTTP status 200.
-	case code == unknownCode && (callerCanceled(t.Flags) || responseWasCut(t.Flags)):
-		e.httpStatus = http.StatusOK
-	case code == "" && t.Flags == "" && t.Owner != "": // Envoy infers none for gRPC-Web
-		e.httpStatus, e.contentType = http.StatusOK, "application/grpc-web"
-	case code != "" || !callerCanceled(t.Flags):
+	default:
 		e.grpcStatus = cmp.Or(code, unknownCode)
 	}
 	e.setRejection(callstats.RejectionIn(t.Path))
@@ -126,12 +121,7 @@ func endingOf(entry *accesslog.HTTPAccessLogEntry, p Protocol) ending {
 	if e.Protocol == GRPC {
 		e.grpcStatus = grpcCode(response)
 	}
-	// Bootstrap version 3 does not log the response's content type.
-	expected := request.GetRequestHeaders()["content-type"]
-	if e.mayBeTranscoded {
-		expected = "application/json"
-	}
-	e.contentType = cmp.Or(response.GetResponseHeaders()["content-type"], expected)
+	e.contentType = response.GetResponseHeaders()["content-type"]
 	e.setRejection(response.GetResponseHeaders()[callstats.RejectionHeader])
 	return e
 }
@@ -150,8 +140,6 @@ func hasAnyFlag(flags string, names ...string) bool {
 
 // isSample reports whether an access log entry is for a call that the sidecar sends only because of sampling, a tap or
 // its duration. It mirrors the filter of the sidecar's access log.
-//
-// Bootstrap version 3 sends all gRPC-Web calls, which count as samples too.
 func (e *ending) isSample() bool {
 	switch {
 	case e.grpcStatus != "":

@@ -56,7 +56,7 @@ func (t *Tags) CounterID() uint64 {
 	}
 	owner := t.Owner
 	if t.isFallbackEndpoint {
-		owner = callstats.FallbackOwner // as v0.5.0 does, or a rollback would count the calls again
+		owner = callstats.FallbackOwner // the ID is stored, so another value would count the calls again
 	}
 	return Hash(kind+t.Original, t.Cluster, t.Path, t.Code, owner, t.Flags)
 }
@@ -83,8 +83,7 @@ func (t *Tags) IsAnswered() bool {
 	if status := e.status(); e.grpcStatus != "" {
 		return status != callstats.StatusUnimplemented && status != callstats.StatusDeadlineExceeded
 	}
-	// In bootstrap version 3, only transcoded calls have an HTTP status and a path, which the transcoder has verified.
-	return e.httpStatus == http.StatusOK || !strings.Contains(t.Path, "?")
+	return e.httpStatus == http.StatusOK
 }
 
 // FallbackCluster returns the cluster to which the fallback calls for a redirect address are attributed.

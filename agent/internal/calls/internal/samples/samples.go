@@ -4,20 +4,17 @@ package samples
 import (
 	"net/http"
 
-	"google.golang.org/grpc/codes"
 
 	"github.com/fingerpost/fingerpost/agent/internal/balance"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/decode"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/internal/callstats"
-	"github.com/fingerpost/fingerpost/nodecache"
 )
 
 // Converter converts the calls of one sidecar.
 type Converter struct {
 	Store  *kube.Store
-	TLSPod *nodecache.Pod // the caller; nil if it does not use mTLS
-	Tapped bool           // see [balance.Call.Tapped]
+	Tapped bool // see [balance.Call.Tapped]
 }
 
 // Append appends a call and its hidden attempts. It skips a call that no pod got, unless the call was shed.
@@ -48,9 +45,6 @@ func (v Converter) Append(calls []balance.Call, c *decode.Call) []balance.Call {
 	if c.Protocol == decode.PlainHTTP || len(c.RequestURI) > decode.MaxText {
 		last.Method = c.HTTPMethod
 	}
-	if v.mayBeRateLimited(c) {
-		last.Outcome, last.Sampled = balance.RateLimited, false
-	}
 	if last.Outcome == balance.Rejected {
 		last.Status = c.Code
 	}
@@ -79,15 +73,4 @@ func classify(c *decode.Call) balance.Outcome {
 		return balance.Rejected
 	}
 	return balance.Neutral
-}
-
-// mayBeRateLimited reports whether a call without the mark of a rejection may have exceeded a rate limit. Sidecars that
-// predate raw tunnels do not report that mark either, so only the status is known.
-func (v Converter) mayBeRateLimited(c *decode.Call) bool {
-	isExhausted := c.Code == uint16(codes.ResourceExhausted) || c.Code == http.StatusTooManyRequests
-	if !isExhausted || v.TLSPod == nil || v.TLSPod.AcceptsRawTunnels {
-		return false
-	}
-	pod := v.Store.At(c.Endpoint.Addr())
-	return pod != nil && len(pod.RateLimits) > 0
 }

@@ -1,7 +1,6 @@
 package totals
 
 import (
-	"math"
 	"time"
 
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/decode"
@@ -49,15 +48,6 @@ type savedTally struct {
 
 func (t *tally) saved(now time.Time) savedTally { return savedTally{t.total, t.recent.list(now)} }
 
-// savedCalls is like saved, for a tally of calls. Agents of v0.2.0 and earlier read its recent counts as 32 bits.
-func (t *tally) savedCalls(now time.Time) savedTally {
-	s := t.saved(now)
-	for i, n := range s.Recent {
-		s.Recent[i] = min(n, math.MaxUint32)
-	}
-	return s
-}
-
 // addSaved adds a tally that was saved at the given time.
 func (t *tally) addSaved(s *savedTally, at time.Time) {
 	t.total += s.Total
@@ -72,13 +62,13 @@ func (t *Table) Store(now time.Time) (out Stored) {
 	for _, r := range t.rows {
 		row := savedRow{Caller: r.Caller, Callee: r.Callee, Service: r.Service, Method: r.Method, Encrypted: r.Encrypted}
 		for _, o := range r.outcomes {
-			one := savedOutcome{Status: o.Status, Flags: o.Flags, savedTally: o.savedCalls(now)}
+			one := savedOutcome{Status: o.Status, Flags: o.Flags, savedTally: o.saved(now)}
 			if o.noEndpoint != nil {
-				part := o.noEndpoint.savedCalls(now)
+				part := o.noEndpoint.saved(now)
 				one.NoEndpoint = &part
 			}
 			if o.fallbacks != nil {
-				part := o.fallbacks.savedCalls(now)
+				part := o.fallbacks.saved(now)
 				one.Fallbacks = &part
 			}
 			row.Outcomes = append(row.Outcomes, one)
