@@ -25,8 +25,6 @@ const (
 const (
 	RateLimitsNeedTLS = "annotation " + RateLimits + " has no effect without mTLS: " +
 		"give the pod a sidecar and the label " + mtls.Label + "=" + mtls.Strict
-	RateLimitsNeedRestart = "annotation " + RateLimits + " has no effect on a sidecar older than bootstrap version 5: " +
-		"restart the pod with a newly injected sidecar"
 	RateLimitsNeedStrict = "plaintext callers bypass the rate limits, because the pod is permissive: " +
 		"set the label " + mtls.Label + "=" + mtls.Strict
 )

@@ -28,7 +28,6 @@ const (
 	UnbalancedDisabled    UnbalancedReason = "disabled"
 	UnbalancedTLS         UnbalancedReason = "mtls"
 	UnbalancedService     UnbalancedReason = "service"
-	UnbalancedOldSidecar  UnbalancedReason = "old-sidecar"
 	UnbalancedUnconfirmed UnbalancedReason = "unconfirmed"
 	UnbalancedOneEndpoint UnbalancedReason = "one-endpoint"
 )
@@ -38,7 +37,6 @@ var unbalancedTexts = map[UnbalancedReason]struct{ cause, alternative string }{
 	UnbalancedDisabled:    {"", "set the Helm value redirect.balanceDetectedPorts=true"},
 	UnbalancedTLS:         {"the caller has mTLS", ""},
 	UnbalancedService:     {"the Service is global, or has a route, a strict pod or an identity port", ""},
-	UnbalancedOldSidecar:  {"the sidecar is outdated", "restart the caller"},
 	UnbalancedUnconfirmed: {"the connection predates the agent", "restart the caller"},
 	UnbalancedOneEndpoint: {"the caller can use only one endpoint", ""},
 }

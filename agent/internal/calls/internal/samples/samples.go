@@ -4,7 +4,6 @@ package samples
 import (
 	"net/http"
 
-
 	"github.com/fingerpost/fingerpost/agent/internal/balance"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/decode"
 	"github.com/fingerpost/fingerpost/agent/kube"
