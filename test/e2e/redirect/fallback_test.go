@@ -314,9 +314,8 @@ func TestServiceThatGetsPodsWhileTheAgentHangsIsReached(t *testing.T) {
 	testbed.WaitAnsweredBy(t, conn, "shop.Users", "users-1-a")
 }
 
-// v0.3.0 grants no lease, and its programs do not restore original destinations.
-func TestFallbackEndsWithARollbackAndWorksAgainAfterIt(t *testing.T) {
-	release, o := harness.Release(t, tools.ThirdRelease), newOutage(t)
+func TestFallbackEndsWithTheAgentOfEitherRelease(t *testing.T) {
+	release, o := harness.Release(t, tools.LatestRelease), newOutage(t)
 	rounds := [][]string{o.addService("back", o.listenGRPC, o.users), o.addService("forward", o.listenGRPC, o.users)}
 	used, last := o.addService("used", o.listenGRPC, o.users), o.addService("last", o.listenGRPC, o.users)
 	a := o.StartRedirectingAgent()

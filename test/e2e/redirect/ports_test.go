@@ -25,18 +25,17 @@ import (
 	"github.com/fingerpost/fingerpost/test/harness"
 )
 
-// portsNode has a caller with protocol detection, and one without.
+// portsNode is a node with one caller.
 type portsNode struct {
 	*testbed.RedirectNode
-	agent        *testbed.Agent
-	current, old *testbed.Caller
+	agent  *testbed.Agent
+	caller *testbed.Caller
 }
 
 func (n *portsNode) start(args ...string) {
-	n.current, n.old = n.NewCaller("current-1-a", "10.77.6.1"), n.NewCaller("old-1-a", "10.77.6.2")
+	n.caller = n.NewCaller("caller-1-a", "10.77.6.1")
 	n.agent = n.StartRedirectingAgent(args...)
-	n.current.StartSidecar()
-	startSidecarOfVersion(n.old, 3)
+	n.caller.StartSidecar()
 }
 
 // addPort adds the pod NAME-1-a at 10.77.5.NUMBER, and its Service. Both ports have the given name. It returns the
@@ -145,18 +144,14 @@ func TestResponseOverridesAppProtocolWhichOverridesThePortName(t *testing.T) {
 	marked, tentative := addSilentPort("marked", 4, "grpc", ""), addSilentPort("tentative", 5, "raft-grpc", "")
 	n.start()
 
-	for _, c := range []*testbed.Caller{n.current, n.old} {
-		WaitAnsweredBy(c, suffix, "shop.Users", "master")
-		WaitAnsweredBy(c, tcp, "shop.Users", "frontend")
-		waitPingAnsweredBy(c, ring, httpPing, "directly")
-		for _, addr := range []string{ring, marked, tentative} {
-			waitPingAnsweredBy(c, addr, otherPing, "directly")
-		}
+	WaitAnsweredBy(n.caller, suffix, "shop.Users", "master")
+	WaitAnsweredBy(n.caller, tcp, "shop.Users", "frontend")
+	waitPingAnsweredBy(n.caller, ring, httpPing, "directly")
+	for _, addr := range []string{ring, marked, tentative} {
+		waitPingAnsweredBy(n.caller, addr, otherPing, "directly")
 	}
-	waitPingAnsweredBy(n.old, marked, httpPing, "directly")
-	waitPingAnsweredBy(n.old, tentative, httpPing, "directly")
-	waitPingAnsweredBy(n.current, marked, httpPing, "marked")
-	waitPingAnsweredBy(n.current, tentative, httpPing, "tentative")
+	waitPingAnsweredBy(n.caller, marked, httpPing, "marked")
+	waitPingAnsweredBy(n.caller, tentative, httpPing, "tentative")
 	n.waitOwner("marked-1", "failed", "silent")
 	n.waitOwner("ring-1", "none", "silent")
 	n.waitOwner("tentative-1", "none", "silent")
@@ -190,19 +185,17 @@ func TestNewRevisionOfATLSServerIsNotRedirectedBeforeItIsQueried(t *testing.T) {
 	n.waitOwner("secure-2", "failed", "refused")
 	later := n.addGRPCPort("later", 3, "grpc", "")
 	n.Write()
-	WaitAnsweredBy(n.old, later, "shop.Users", "later") // the kernel has the rules for the new revision too
+	WaitAnsweredBy(n.caller, later, "shop.Users", "later") // the kernel has the rules for the new revision too
 
-	for _, c := range []*testbed.Caller{n.current, n.old} {
-		conn, err := c.Network.Dial(t.Context(), "tcp", service)
-		if err != nil {
-			t.Fatal(err)
-		}
-		client := tls.Client(conn, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h2"}})
-		if err := client.HandshakeContext(testbed.WithTimeout(t)); err != nil {
-			t.Errorf("the handshake of %s failed: %v", c.ID, err)
-		}
-		conn.Close()
+	conn, err := n.caller.Network.Dial(t.Context(), "tcp", service)
+	if err != nil {
+		t.Fatal(err)
 	}
+	client := tls.Client(conn, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h2"}})
+	if err := client.HandshakeContext(testbed.WithTimeout(t)); err != nil {
+		t.Errorf("the handshake failed: %v", err)
+	}
+	conn.Close()
 }
 
 func TestUnmarkedPortsAreListedForThePodsThatConnect(t *testing.T) {
@@ -210,11 +203,13 @@ func TestUnmarkedPortsAreListedForThePodsThatConnect(t *testing.T) {
 	n := &portsNode{RedirectNode: testbed.NewRedirectNode(t)}
 	cart, cache := n.addGRPCPort("cart", 1, "tcp-service", ""), n.addGRPCPort("cache", 2, "redis", "")
 	users := n.addGRPCPort("users", 3, "grpc", "")
+	idle := n.NewCaller("idle-1-a", "10.77.6.2")
 	n.start()
+	idle.StartSidecar()
 	n.agent.WaitPart("observe", "on")
-	WaitAnsweredBy(n.current, users, "shop.Users", "users")
-	WaitAnsweredBy(n.current, cart, "shop.Users", "directly")
-	WaitAnsweredBy(n.current, cache, "shop.Users", "directly")
+	WaitAnsweredBy(n.caller, users, "shop.Users", "users")
+	WaitAnsweredBy(n.caller, cart, "shop.Users", "directly")
+	WaitAnsweredBy(n.caller, cache, "shop.Users", "directly")
 
 	var listed []string
 	for _, p := range testbed.Query[[]agent.ProxyView](t, n.agent, "proxies") {
@@ -222,7 +217,7 @@ func TestUnmarkedPortsAreListedForThePodsThatConnect(t *testing.T) {
 			listed = append(listed, p.ID+": "+port.Command)
 		}
 	}
-	if want := []string{"prod/current-1-a: " + command}; !slices.Equal(listed, want) {
+	if want := []string{"prod/caller-1-a: " + command}; !slices.Equal(listed, want) {
 		t.Errorf("listed %q, want %q", listed, want)
 	}
 	check := func(want string, args ...string) {
@@ -233,12 +228,12 @@ func TestUnmarkedPortsAreListedForThePodsThatConnect(t *testing.T) {
 		}
 	}
 	check(command, "proxies")
-	check(command, "explain", "pod", "-o", "wide", "prod/current-1-a")
-	check(command, "explain", "call", "-o", "wide", "--from", "prod/old-1-a", "--authority", "cart:80", "/shop.Users/Say")
+	check(command, "explain", "pod", "-o", "wide", "prod/caller-1-a")
+	check(command, "explain", "call", "-o", "wide", "--from", "prod/idle-1-a", "--authority", "cart:80", "/shop.Users/Say")
 
 	n.agent.Stop()
 	n.agent = n.StartRedirectingAgent("--observe=false")
-	n.agent.WaitAccepted("prod/current-1-a", "lds")
+	n.agent.WaitAccepted("prod/caller-1-a", "lds")
 	check("connection observation is off: switched off", "proxies")
-	check("connection observation is off: switched off", "explain", "pod", "-o", "wide", "prod/current-1-a")
+	check("connection observation is off: switched off", "explain", "pod", "-o", "wide", "prod/caller-1-a")
 }

@@ -3,35 +3,19 @@
 package redirect_test
 
 import (
-	"fmt"
 	"os/exec"
-	"slices"
-	"strings"
 	"testing"
 
 	"github.com/fingerpost/fingerpost/demo"
-	"github.com/fingerpost/fingerpost/internal/testing/releasetest"
-	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/tools"
 )
 
-// An earlier release treats a current sidecar as the latest version it knows, and keeps redirecting with the existing
-// maps. Connections that are draining keep their route table, so the release must serve the clusters that it names.
+// The release keeps redirecting with the existing maps. Open connections keep their route table, so the release must
+// serve the clusters that it names.
 func TestRedirectionGoesOnAfterARollback(t *testing.T) {
-	for _, commit := range tools.Releases() {
-		release := harness.Release(t, commit)
-		detectsProtocols := commit != tools.FirstRelease && commit != tools.SecondRelease
-		steps := []string{release, testbed.Program}
-		if !detectsProtocols || commit == tools.ThirdRelease { // they grant no lease, and cannot serve today's fallback
-			steps = slices.Insert(steps, 0, harness.Release(t, releasetest.SixthRelease))
-		}
-		t.Run(commit[:8], func(t *testing.T) { rollBackAndForward(t, steps, release, detectsProtocols) })
-	}
-}
-
-func rollBackAndForward(t *testing.T, steps []string, release string, detectsProtocols bool) {
+	release := harness.Release(t, tools.LatestRelease)
 	n, one, _ := redirectedShop(t)
 	old := n.StartRedirectingAgent()
 	one.StartSidecar()
@@ -49,7 +33,7 @@ func rollBackAndForward(t *testing.T, steps []string, release string, detectsPro
 			testbed.WaitMoreCalls(t, answered)
 		}
 	}
-	for _, program := range steps {
+	for _, program := range []string{release, testbed.Program} {
 		waitMoreCalls()
 		stream, err := demo.Chat(t.Context(), one.Dial("10.96.0.11:80", "users-canary.prod.svc:80"), "shop.Users")
 		if err == nil {
@@ -65,14 +49,7 @@ func rollBackAndForward(t *testing.T, steps []string, release string, detectsPro
 		old.Stop()
 		old = next
 		n.WaitRedirecting(old)
-		// Agents before v0.3.0 do not serve the listener that detects protocols.
-		rig.Eventually(t, testbed.Timeout, func() error {
-			listeners := one.Envoy.Admin(t, "/listeners")
-			if strings.Contains(listeners, "capture-routed") != (detectsProtocols || program != release) {
-				return fmt.Errorf("the sidecar has the previous agent's listeners: %s", listeners)
-			}
-			return nil
-		})
+		old.WaitAccepted("prod/"+one.ID, "cds", "lds", "rds")
 		waitMoreCalls()
 		for addr, want := range pods {
 			WaitAnsweredBy(one, addr, "shop.Users", want)

@@ -28,15 +28,6 @@ const (
 	sharedSuffix = "/grpc.health.any"
 )
 
-// startSidecarOfVersion starts a sidecar that reports the given bootstrap version.
-func startSidecarOfVersion(c *testbed.Caller, version int) {
-	c.EditBootstrap = func(b map[string]any) {
-		b["node"].(map[string]any)["metadata"].(map[string]any)[resources.MetaBootstrapVersion] = fmt.Sprint(version)
-	}
-	c.StartSidecar()
-	c.EditBootstrap = nil
-}
-
 // redirectedClusters returns the part after the redirect address of each cluster for redirected calls, sorted.
 func redirectedClusters(c *testbed.Caller) string {
 	var names []string
@@ -183,37 +174,35 @@ func TestContentTypeDecidesWhatIsGRPC(t *testing.T) {
 	a, b := serve("users-1-a", "10.77.5.1", "shop.Users"), serve("other-1-a", "10.77.5.2", "shop.Other")
 	r.AddService("users", []string{usersIP}, a)
 	r.AddService("split", []string{"10.96.0.11"}, a, b)
-	callers := map[int]*testbed.Caller{3: r.NewCaller("three-1-a", "10.77.6.1"), 4: r.NewCaller("four-1-a", "10.77.6.2")}
+	c := r.NewCaller("one-1-a", "10.77.6.1")
 	agent := r.StartRedirectingAgent()
-	for version, c := range callers {
-		startSidecarOfVersion(c, version)
-		for _, addr := range []string{usersAddress, "10.96.0.11:80"} {
-			waitGet(c, addr, "users", "/health", "200 HTTP/1.1 /health[]")
-			for _, row := range []struct {
-				http2                     bool
-				contentType, path, arrive string
-			}{
-				{false, "", "/debug/vars", "HTTP/1.1"},
-				{false, "application/json", "/v3/watch", "HTTP/1.1"},
-				{true, "application/json", "/v3/watch", "HTTP/2.0"},
-				{false, "application/grpc-web", "/shop.Users/Say", "HTTP/1.1"},
-				{false, "application/grpc-web+proto", "/shop.Users/Say", "HTTP/1.1"},
-				{true, "application/grpc", "/un-usual/path/of/three", "HTTP/2.0"},
-				// Only a cluster for gRPC turns HTTP/1.1 into HTTP/2.
-				{false, "application/grpc", "/shop.Users/Say", "HTTP/2.0"},
-				{false, "application/grpc+proto", "/shop.Users/Say", "HTTP/2.0"},
-				{false, "application/grpc;charset=utf-8", "/shop.Users/Say", "HTTP/2.0"},
-			} {
-				got := post(c, row.http2, "http://"+addr+row.path, row.contentType)
-				if want := row.arrive + " " + row.path + "[]"; got != want {
-					t.Errorf("version %d, %s, %+v: %q, want %q", version, addr, row, got, want)
-				}
+	c.StartSidecar()
+	for _, addr := range []string{usersAddress, "10.96.0.11:80"} {
+		waitGet(c, addr, "users", "/health", "200 HTTP/1.1 /health[]")
+		for _, row := range []struct {
+			http2                     bool
+			contentType, path, arrive string
+		}{
+			{false, "", "/debug/vars", "HTTP/1.1"},
+			{false, "application/json", "/v3/watch", "HTTP/1.1"},
+			{true, "application/json", "/v3/watch", "HTTP/2.0"},
+			{false, "application/grpc-web", "/shop.Users/Say", "HTTP/1.1"},
+			{false, "application/grpc-web+proto", "/shop.Users/Say", "HTTP/1.1"},
+			{true, "application/grpc", "/un-usual/path/of/three", "HTTP/2.0"},
+			// Only a cluster for gRPC turns HTTP/1.1 into HTTP/2.
+			{false, "application/grpc", "/shop.Users/Say", "HTTP/2.0"},
+			{false, "application/grpc+proto", "/shop.Users/Say", "HTTP/2.0"},
+			{false, "application/grpc;charset=utf-8", "/shop.Users/Say", "HTTP/2.0"},
+		} {
+			got := post(c, row.http2, "http://"+addr+row.path, row.contentType)
+			if want := row.arrive + " " + row.path + "[]"; got != want {
+				t.Errorf("%s, %+v: %q, want %q", addr, row, got, want)
 			}
-			for _, request := range []string{"--http-method GET /debug/vars", "/un-usual/path/of/three", "/shop.Users/Say"} {
-				out := agent.Run(strings.Fields("explain call -o wide --from prod/" + c.ID + " --authority " + addr + " " + request)...)
-				if !strings.Contains(out, ": OK: routed to ") || strings.Contains(out, sharedSuffix) {
-					t.Errorf("version %d, %s: explain call %s prints\n%s", version, addr, request, out)
-				}
+		}
+		for _, request := range []string{"--http-method GET /debug/vars", "/un-usual/path/of/three", "/shop.Users/Say"} {
+			out := agent.Run(strings.Fields("explain call -o wide --from prod/" + c.ID + " --authority " + addr + " " + request)...)
+			if !strings.Contains(out, ": OK: routed to ") || strings.Contains(out, sharedSuffix) {
+				t.Errorf("%s: explain call %s prints\n%s", addr, request, out)
 			}
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -204,8 +205,17 @@ func (c *Caller) LaunchSidecar() {
 	}
 	c.Envoy = harness.StartEnvoy(c.T, fixture.EditBootstrap(c.T, c.Node, conf), harness.EnvoyOptions{
 		Tool:    fixture.EnvoyOf(c.Node),
-		Network: c.Network, Cgroup: c.Cgroup, User: sidecarUser, Concurrency: 2, Args: []string{"--drain-strategy", "immediate"}, // as injected
+		Network: c.Network, Cgroup: c.Cgroup, User: sidecarUser, Concurrency: 2, Args: injectedArgs(nil),
 	})
+}
+
+// injectedArgs adds the drain flags of an injected sidecar to a test's Envoy arguments, which may set another drain time.
+func injectedArgs(own []string) []string {
+	args := append([]string{"--drain-strategy", "immediate"}, own...)
+	if !slices.Contains(own, "--drain-time-s") {
+		args = append(args, "--drain-time-s", "315360000")
+	}
+	return args
 }
 
 // CheckDropped checks that the kernel drops a connection from the pod to addr. It does not require a running agent.

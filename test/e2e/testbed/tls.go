@@ -1,13 +1,11 @@
 package testbed
 
 import (
-	"cmp"
 	"fmt"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
@@ -21,11 +19,11 @@ import (
 	"github.com/fingerpost/fingerpost/internal/controller"
 	"github.com/fingerpost/fingerpost/internal/controller/controllertest"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
+	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds/bootstrap"
-	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
 // TLSNode is node n1 of a cluster with an API server and a controller, for mTLS tests. This process's network namespace
@@ -202,7 +200,6 @@ func (n *TLSNode) NewPodAt(id, mode, ip string, edits ...func(*corev1.Pod)) *TLS
 	for _, edit := range edits {
 		edit(pod)
 	}
-	declareBootstrapVersion(pod)
 	account := &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: pod.Spec.ServiceAccountName}}
 	if _, err := n.API.Client.CoreV1().ServiceAccounts(n.API.NS).Create(t.Context(), account, metav1.CreateOptions{}); err != nil && !apierrors.IsAlreadyExists(err) {
 		t.Fatal(err)
@@ -249,19 +246,10 @@ func (p *TLSPod) StartSidecarEarly() *TLSPod {
 	}
 	options := *p.Envoy
 	options.Network, options.User = p.Network, sidecarUser
-	options.Args = append([]string{"--drain-strategy", "immediate"}, options.Args...) // as injected
+	options.Args = injectedArgs(options.Args)
 	e := harness.StartEnvoy(t, p.versioned(string(conf)), options)
 	p.Sidecar = &Sidecar{Envoy: e, T: t, Conn: n.DialSidecar(t, p.Network, "")}
 	return p
-}
-
-// WithOldSidecar is an edit for [TLSNode.NewPod] that injects a pod as v0.2.0 did, with bootstrap version 3.
-func WithOldSidecar(p *corev1.Pod) {
-	metav1.SetMetaDataLabel(&p.ObjectMeta, oldSidecarLabel, "3")
-	for i := range p.Spec.Containers {
-		c := &p.Spec.Containers[i]
-		c.Ports = slices.DeleteFunc(c.Ports, func(p corev1.ContainerPort) bool { return p.Name == redirection.TunnelPortName })
-	}
 }
 
 // WithBootstrapVersion gives a pod's sidecar an earlier bootstrap version.
@@ -271,29 +259,13 @@ func WithBootstrapVersion(version string) func(*corev1.Pod) {
 
 const oldSidecarLabel = "old-sidecar"
 
-// declareBootstrapVersion adds the part of an injected sidecar's arguments that agents read.
-func declareBootstrapVersion(p *corev1.Pod) {
-	version := cmp.Or(p.Labels[oldSidecarLabel], fmt.Sprint(resources.LatestBootstrapVersion))
-	config := fmt.Sprintf(`{"node":{"metadata":{%q:%q}}}`, resources.MetaBootstrapVersion, version)
-	for i := range p.Spec.Containers {
-		if c := &p.Spec.Containers[i]; c.Name == "sidecar" {
-			c.Args = []string{"--config-yaml", config}
-		}
-	}
-}
-
-// OldBootstrap is a [Node.EditBootstrap] that selects bootstrap version 3, as in pods that v0.2.0 injected.
-func OldBootstrap(b map[string]any) {
-	b["node"].(map[string]any)["metadata"].(map[string]any)[resources.MetaBootstrapVersion] = "3"
-}
-
-// versioned applies [WithOldSidecar] or [WithBootstrapVersion] to a bootstrap.
+// versioned applies [WithBootstrapVersion] to a bootstrap.
 func (p *TLSPod) versioned(conf string) string {
 	if p.Pod.Labels[oldSidecarLabel] == "" {
 		return conf
 	}
-	version := func(v any) string { return fmt.Sprintf(`%s: "%v"`, resources.MetaBootstrapVersion, v) }
-	return strings.Replace(conf, version(resources.LatestBootstrapVersion), version(p.Pod.Labels[oldSidecarLabel]), 1)
+	version := func(v any) string { return fmt.Sprintf(`%s: "%v"`, bootstrapversion.MetadataKey, v) }
+	return strings.Replace(conf, version(bootstrapversion.Latest), version(p.Pod.Labels[oldSidecarLabel]), 1)
 }
 
 // Serve starts a gRPC server at port 50051, and makes the pod ready.

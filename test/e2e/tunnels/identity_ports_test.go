@@ -127,93 +127,84 @@ func waitPrinted(t *testing.T, n *testbed.TLSNode, command string, texts ...stri
 }
 
 func TestCallersCannotForgeTheirIdentityOnIdentityPorts(t *testing.T) {
-	for _, version := range []string{"4", "5"} {
-		t.Run("version "+version, func(t *testing.T) {
-			n, versioned := testbed.NewTLSNode(t, nil), testbed.WithBootstrapVersion(version)
-			cart := n.NewPod("cart-1-a", mtls.Strict, versioned, podtest.Annotation(annotations.IdentityPorts, "8080,50051"))
-			serveIdentity(t, cart.StartSidecar())
-			web := n.NewPod("web-1-a", mtls.Permissive, versioned).StartSidecar()
-			waitPrinted(t, n, "tls status", "  guaranteed: 8080,50051")
-			addresses := []string{
-				cart.IP + ":8080", n.Expose("api", servicePort("api", 8080), cart) + ":8080",
-				cart.IP + ":50051", n.Expose("cart", servicePort("grpc", 50051), cart) + ":50051",
-			}
-			forge := func(address string, silence time.Duration) error {
-				c, err := dialTCP(t, web, address)
-				if err != nil {
-					return err
-				}
-				time.Sleep(silence)
-				var caller string
-				if strings.HasSuffix(address, ":8080") {
-					caller, err = forgeHTTP(c, forgedRequest)
-				} else {
-					caller, err = forgeGRPC(t, c)
-				}
-				if err == nil && !strings.HasSuffix(caller, "/sa/web") {
-					err = fmt.Errorf("the server at %s sees the caller %q", address, caller)
-				}
-				return err
-			}
-			for _, address := range addresses {
-				for _, silence := range []time.Duration{0, 1200 * time.Millisecond} { // protocol detection waits 1 s
-					rig.Eventually(t, testbed.Timeout, func() error { return forge(address, silence) })
-				}
-			}
+	n := testbed.NewTLSNode(t, nil)
+	cart := n.NewPod("cart-1-a", mtls.Strict, podtest.Annotation(annotations.IdentityPorts, "8080,50051"))
+	serveIdentity(t, cart.StartSidecar())
+	web := n.NewPod("web-1-a", mtls.Permissive).StartSidecar()
+	waitPrinted(t, n, "tls status", "  guaranteed: 8080,50051")
+	addresses := []string{
+		cart.IP + ":8080", n.Expose("api", servicePort("api", 8080), cart) + ":8080",
+		cart.IP + ":50051", n.Expose("cart", servicePort("grpc", 50051), cart) + ":50051",
+	}
+	forge := func(address string, silence time.Duration) error {
+		c, err := dialTCP(t, web, address)
+		if err != nil {
+			return err
+		}
+		time.Sleep(silence)
+		var caller string
+		if strings.HasSuffix(address, ":8080") {
+			caller, err = forgeHTTP(c, forgedRequest)
+		} else {
+			caller, err = forgeGRPC(t, c)
+		}
+		if err == nil && !strings.HasSuffix(caller, "/sa/web") {
+			err = fmt.Errorf("the server at %s sees the caller %q", address, caller)
+		}
+		return err
+	}
+	for _, address := range addresses {
+		for _, silence := range []time.Duration{0, 1200 * time.Millisecond} { // protocol detection waits 1 s
+			rig.Eventually(t, testbed.Timeout, func() error { return forge(address, silence) })
+		}
+	}
 
-			t.Log("a request behind an upgrade that the server ignores")
-			for _, protocol := range []string{"websocket", "tcp", "spdy/3.1", "h2c"} {
-				c, err := dialTCP(t, web, addresses[0])
-				must(t, err)
-				upgrade := "GET / HTTP/1.1\r\nHost: cart\r\nConnection: Upgrade\r\nUpgrade: " + protocol + "\r\n\r\n"
-				caller, err := forgeHTTP(c, upgrade+forgedRequest)
-				t.Logf("%s: caller %q, error %v", protocol, caller, err) // it may be rejected
-			}
+	t.Log("a request behind an upgrade that the server ignores")
+	for _, protocol := range []string{"websocket", "tcp", "spdy/3.1", "h2c"} {
+		c, err := dialTCP(t, web, addresses[0])
+		must(t, err)
+		upgrade := "GET / HTTP/1.1\r\nHost: cart\r\nConnection: Upgrade\r\nUpgrade: " + protocol + "\r\n\r\n"
+		caller, err := forgeHTTP(c, upgrade+forgedRequest)
+		t.Logf("%s: caller %q, error %v", protocol, caller, err) // it may be rejected
+	}
 
-			explain := "explain call -o wide /shop.v1.Cart/Say --from " + web.ID + " --authority "
-			waitPrinted(t, n, explain+addresses[2], "Say: OK", "port 50051 is in the annotation "+annotations.IdentityPorts)
-			waitPrinted(t, n, "explain pod -o wide "+cart.ID, "refused on port 8080, 50051")
-			for _, address := range addresses[:2] {
-				waitPrinted(t, n, "explain call -o wide / --http-method GET --from "+web.ID+" --authority "+address, "redirected to the sidecar", "mTLS to 1 of 1")
-			}
-		})
+	explain := "explain call -o wide /shop.v1.Cart/Say --from " + web.ID + " --authority "
+	waitPrinted(t, n, explain+addresses[2], "Say: OK", "port 50051 is in the annotation "+annotations.IdentityPorts)
+	waitPrinted(t, n, "explain pod -o wide "+cart.ID, "refused on port 8080, 50051")
+	for _, address := range addresses[:2] {
+		waitPrinted(t, n, "explain call -o wide / --http-method GET --from "+web.ID+" --authority "+address, "redirected to the sidecar", "mTLS to 1 of 1")
 	}
 }
 
 func TestAnnotatingAnIdentityPortClosesItsTunnels(t *testing.T) {
-	for _, version := range []string{"4", "5"} {
-		t.Run("version "+version, func(t *testing.T) {
-			n := testbed.NewTLSNode(t, nil)
-			db := n.NewPod("db-1-a", mtls.Strict, declare(5432, 8080), testbed.WithBootstrapVersion(version),
-				podtest.Annotation(annotations.PlaintextPorts, "9090"))
-			serveEcho(t, db.StartSidecar(), 5432, 8080).SetReady()
-			web := n.NewPod("web-1-a", mtls.Strict).StartSidecar()
-			service := n.Expose("api", servicePort("api", 8080), db) + ":8080"
-			listed, other := waitConnected(t, web, service, tunneled), waitConnected(t, web, db.IP+":5432", tunneled)
-			waitClosed := func(c *connection) {
-				t.Helper()
-				must(t, c.SetDeadline(time.Now().Add(testbed.Timeout)))
-				if _, err := io.ReadAll(c.reader); errors.Is(err, os.ErrDeadlineExceeded) {
-					t.Fatalf("the tunnel to %s stays open", c.RemoteAddr())
-				}
-			}
-
-			setAnnotation(t, n, db.Pod, annotations.IdentityPorts, "8080,9090")
-			waitClosed(listed)
-			other.checkEchoes(t)
-			waitPrinted(t, n, "explain call -o wide / --http-method GET --from "+web.ID+" --authority "+service, "redirected to the sidecar")
-			waitPrinted(t, n, "tls status", "NOT guaranteed: 9090", "also in "+annotations.PlaintextPorts)
-			var rows []mtls.PodStatus
-			must(t, json.Unmarshal([]byte(n.Agent.Run("tls", "status", "-o", "json")), &rows))
-			want := []mtls.IdentityPort{{Port: 8080, Guaranteed: true}, {Port: 9090, Reason: "plaintext-port"}}
-			i := slices.IndexFunc(rows, func(r mtls.PodStatus) bool { return r.Pod == db.ID })
-			if i < 0 || !slices.Equal(rows[i].IdentityPorts, want) || slices.Contains(rows[i].TunnelPorts, 8080) {
-				t.Errorf("tls status returns %+v, want the identity ports %+v", rows, want)
-			}
-
-			setAnnotation(t, n, db.Pod, annotations.IdentityPorts, "http")
-			waitClosed(other)
-			waitPrinted(t, n, "tls status", "it accepts no tunnels")
-		})
+	n := testbed.NewTLSNode(t, nil)
+	db := n.NewPod("db-1-a", mtls.Strict, declare(5432, 8080), podtest.Annotation(annotations.PlaintextPorts, "9090"))
+	serveEcho(t, db.StartSidecar(), 5432, 8080).SetReady()
+	web := n.NewPod("web-1-a", mtls.Strict).StartSidecar()
+	service := n.Expose("api", servicePort("api", 8080), db) + ":8080"
+	listed, other := waitConnected(t, web, service, tunneled), waitConnected(t, web, db.IP+":5432", tunneled)
+	waitClosed := func(c *connection) {
+		t.Helper()
+		must(t, c.SetDeadline(time.Now().Add(testbed.Timeout)))
+		if _, err := io.ReadAll(c.reader); errors.Is(err, os.ErrDeadlineExceeded) {
+			t.Fatalf("the tunnel to %s stays open", c.RemoteAddr())
+		}
 	}
+
+	setAnnotation(t, n, db.Pod, annotations.IdentityPorts, "8080,9090")
+	waitClosed(listed)
+	other.checkEchoes(t)
+	waitPrinted(t, n, "explain call -o wide / --http-method GET --from "+web.ID+" --authority "+service, "redirected to the sidecar")
+	waitPrinted(t, n, "tls status", "NOT guaranteed: 9090", "also in "+annotations.PlaintextPorts)
+	var rows []mtls.PodStatus
+	must(t, json.Unmarshal([]byte(n.Agent.Run("tls", "status", "-o", "json")), &rows))
+	want := []mtls.IdentityPort{{Port: 8080, Guaranteed: true}, {Port: 9090, Reason: "plaintext-port"}}
+	i := slices.IndexFunc(rows, func(r mtls.PodStatus) bool { return r.Pod == db.ID })
+	if i < 0 || !slices.Equal(rows[i].IdentityPorts, want) || slices.Contains(rows[i].TunnelPorts, 8080) {
+		t.Errorf("tls status returns %+v, want the identity ports %+v", rows, want)
+	}
+
+	setAnnotation(t, n, db.Pod, annotations.IdentityPorts, "http")
+	waitClosed(other)
+	waitPrinted(t, n, "tls status", "it accepts no tunnels")
 }

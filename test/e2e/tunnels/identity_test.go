@@ -16,8 +16,8 @@ func TestStrictGRPCServerSeesTheRealCallerWithoutAnAnnotation(t *testing.T) {
 	start := func(name, version string) *testbed.TLSPod {
 		return n.NewPod(name+version+"-1-a", mtls.Strict, testbed.WithBootstrapVersion(version)).StartSidecar()
 	}
-	callers := map[string]*testbed.TLSPod{"web4": start("web", "4"), "web5": start("web", "5")}
-	for _, version := range []string{"4", "5"} {
+	callers := map[string]*testbed.TLSPod{"web5": start("web", "5"), "web6": start("web", "6")}
+	for _, version := range []string{"5", "6"} {
 		cart := start("cart", version)
 		serveIdentity(t, cart)
 		service := n.Expose("cart"+version, servicePort("grpc", 50051), cart) + ":50051"

@@ -15,9 +15,10 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/resolver/manual"
-	corev1 "k8s.io/api/core/v1"
 
+	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 )
@@ -95,48 +96,39 @@ func TestRoundRobinClientLosesNoCallWhenAPodStops(t *testing.T) {
 	}
 }
 
-// A connection to a pod with an older sidecar cannot be tunneled, so it does not see the server's GOAWAY.
+// A connection to an identity port cannot be tunneled, so it does not see the server's GOAWAY.
 func TestProxiedConnectionEndsWhenItsPodTerminates(t *testing.T) {
 	n := testbed.NewTLSNode(t, nil)
 	start := func(id string) *testbed.TLSPod {
-		return n.NewPod(id, mtls.Strict, testbed.WithOldSidecar).StartSidecar().Serve(cartService)
+		p := n.NewPod(id, mtls.Strict, podtest.Annotation(annotations.IdentityPorts, "50051"))
+		return p.StartSidecar().Serve(cartService)
 	}
 	a, b := start("cart-1-a"), start("cart-1-b")
-	var conns []*grpc.ClientConn
-	var callers []*testbed.TLSPod
-	for id, edit := range map[string]func(*corev1.Pod){"new-1-a": func(*corev1.Pod) {}, "old-1-a": testbed.WithOldSidecar} {
-		p := n.NewPod(id, mtls.Strict, edit).StartSidecar()
-		waitCluster(t, p, a, "to/")
-		waitCluster(t, p, b, "to/")
-		callers, conns = append(callers, p), append(conns, dialRoundRobin(t, p, a, b))
-	}
+	web := n.NewPod("web-1-a", mtls.Strict).StartSidecar()
+	waitCluster(t, web, a, "to/")
+	waitCluster(t, web, b, "to/")
+	conn := dialRoundRobin(t, web, a, b)
 	n.API.SetReady(t, b.Pod, false)
 	n.Agent.WaitProviderIn(n.API.NS, cartService, "cart-1-a, 0 conflicting")
-	stream := testbed.OpenStreamTo(t, callers[0].Dial(a.IP+":50051"), cartService, "cart-1-a")
-	for _, conn := range conns {
-		testbed.WaitAnsweredBy(t, conn, cartService, "cart-1-a", "cart-1-b")
-		_, stop := testbed.CallConstantly(t, conn, cartService)
-		defer stop()
-	}
+	stream := testbed.OpenStreamTo(t, web.Dial(a.IP+":50051"), cartService, "cart-1-a")
+	testbed.WaitAnsweredBy(t, conn, cartService, "cart-1-a", "cart-1-b")
+	_, stop := testbed.CallConstantly(t, conn, cartService)
+	defer stop()
 
 	n.API.Terminate(t, a.Pod)
-	for i, conn := range conns {
-		rig.Eventually(t, testbed.Timeout, func() error {
-			c, err := callers[i].Network.Dial(t.Context(), "tcp", a.IP+":50051")
-			if err == nil {
-				return errors.Join(errors.New("a connection to the terminating pod is accepted"), c.Close())
-			} else if !errors.Is(err, syscall.ECONNREFUSED) {
-				return err
-			}
-			return nil
-		})
-		testbed.WaitAnsweredBy(t, conn, cartService, "cart-1-b")
-	}
+	rig.Eventually(t, testbed.Timeout, func() error {
+		c, err := web.Network.Dial(t.Context(), "tcp", a.IP+":50051")
+		if err == nil {
+			return errors.Join(errors.New("a connection to the terminating pod is accepted"), c.Close())
+		} else if !errors.Is(err, syscall.ECONNREFUSED) {
+			return err
+		}
+		return nil
+	})
+	testbed.WaitAnsweredBy(t, conn, cartService, "cart-1-b")
 	testbed.CheckStreamStays(t, stream, "cart-1-a")
 	a.Server.Stop()
-	for _, conn := range conns {
-		testbed.WaitAnsweredBy(t, conn, cartService, "cart-1-b")
-	}
+	testbed.WaitAnsweredBy(t, conn, cartService, "cart-1-b")
 }
 
 // The connection bypasses the permissive sidecar, so it is in no call metrics.

@@ -69,20 +69,18 @@ func TestClientThatHalfClosesImmediatelyGetsItsResponse(t *testing.T) {
 	web := n.NewPod("web-1-a", mtls.Strict)
 	web.Envoy.Concurrency = 2 // as injected
 	web.StartSidecar()
-	for _, version := range []string{"4", "5"} {
-		db := n.NewPod("db"+version+"-1-a", mtls.Strict, declare(5432), testbed.WithBootstrapVersion(version))
-		address := serveEcho(t, db.StartSidecar(), 5432).IP + ":5432"
-		waitConnected(t, web, address, tunneled)
-		for i := range 100 {
-			c, err := dialTCP(t, web, address)
-			must(t, err)
-			request := strings.Repeat("x", i%2)
-			_, err = io.WriteString(c, request)
-			must(t, err)
-			must(t, c.(*net.TCPConn).CloseWrite())
-			if got, err := io.ReadAll(c); !strings.HasSuffix(string(got), "\n"+request+"bye") {
-				t.Fatalf("connection %d to %s received %q: %v", i, db.ID, got, err)
-			}
+	db := n.NewPod("db-1-a", mtls.Strict, declare(5432))
+	address := serveEcho(t, db.StartSidecar(), 5432).IP + ":5432"
+	waitConnected(t, web, address, tunneled)
+	for i := range 100 {
+		c, err := dialTCP(t, web, address)
+		must(t, err)
+		request := strings.Repeat("x", i%2)
+		_, err = io.WriteString(c, request)
+		must(t, err)
+		must(t, c.(*net.TCPConn).CloseWrite())
+		if got, err := io.ReadAll(c); !strings.HasSuffix(string(got), "\n"+request+"bye") {
+			t.Fatalf("connection %d to %s received %q: %v", i, db.ID, got, err)
 		}
 	}
 }

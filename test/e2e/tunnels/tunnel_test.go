@@ -130,7 +130,6 @@ func TestServiceTunnelsReachTheEndpointsThatAcceptThem(t *testing.T) {
 	}
 }
 
-// v0.2.0 allowed an egress port that the tunnel listener now uses.
 func TestEgressPortCanBeTheTunnelPort(t *testing.T) {
 	n := testbed.NewTLSNode(t, nil)
 	n.RestartAgent("--egress-port", fmt.Sprint(redirection.TunnelPort))
