@@ -94,22 +94,19 @@ func TestRedirectionSeesTheServiceBesideALoadBalancerAtSockets(t *testing.T) {
 	}
 }
 
-// Older agents attached their programs to the root of all cgroups. While both are attached, a
+// The previous agent was configured with the root of all cgroups. While the programs of both agents are attached, a
 // connection must be redirected only once.
-func TestProgramsOfAnOlderAgentAtTheRootAreReplaced(t *testing.T) {
+func TestProgramsAtAnotherCgroupAreReplaced(t *testing.T) {
 	n := newNode(t)
 	root := n.pods()
 	pods := n.options.Cgroup
 	n.options.Cgroup = root
-	maps := n.firstRelease()
+	old := n.open()
 	if err := harness.DetachAll(root); !errors.Is(err, unix.ENOENT) {
-		t.Errorf("Cilium starts beside the programs of an older agent: %v", err)
+		t.Errorf("Cilium starts beside the programs at the root: %v", err)
 	}
 	p := n.services()
-	if err := maps["pods"].Put(p.cookie, uint32(15001)); err != nil {
-		t.Fatal(err)
-	}
-	old := n.open()
+	p.allow(old)
 	set(t, old, users)
 	want := by(t, old, users)
 	old.Close()

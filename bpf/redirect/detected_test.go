@@ -13,7 +13,7 @@ func TestDetectedPortIsProxiedOnlyForItsPods(t *testing.T) {
 	n := newNode(t)
 	r := n.open()
 	listed, other := n.podWithAllListeners(r), n.podWithAllListeners(r)
-	fallsBack := redirection.Sidecar{Detects: true, FallsBack: true}
+	fallsBack := redirection.Sidecar{FallsBack: true}
 	must(t, r.SetSidecar(listed.cookie, fallsBack))
 	must(t, r.SetSidecar(other.cookie, fallsBack))
 	both := []netip.AddrPort{netip.MustParseAddrPort(users), netip.MustParseAddrPort(users6)}

@@ -53,6 +53,6 @@ func TestSidecarThatFallsBackStaysRedirectedWithoutAnAgent(t *testing.T) {
 	set(t, r, users)
 	must(t, errors.Join(r.Exit(), r.RenewedBefore(181*time.Second)))
 	same(t, p.reaches(users), "direct")
-	must(t, r.SetSidecar(p.cookie, redirection.Sidecar{Detects: true, FallsBack: true}))
+	must(t, r.SetSidecar(p.cookie, redirection.Sidecar{FallsBack: true}))
 	same(t, p.reaches(users), "sidecar")
 }

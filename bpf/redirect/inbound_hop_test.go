@@ -5,8 +5,6 @@ package redirect_test
 import (
 	"net"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -20,7 +18,7 @@ var podAddrs = [2]netip.Addr{netip.MustParseAddr("10.244.0.7"), netip.MustParseA
 func (n *node) podWithTLS(r *redirect.Redirector) *pod {
 	p := n.pod(podAddrs[0].String(), podAddrs[1].String())
 	p.allow(r)
-	must(n.t, r.SetSidecar(p.cookie, redirection.Sidecar{Detects: true, Tunnels: true, PodAddrs: podAddrs}))
+	must(n.t, r.SetSidecar(p.cookie, redirection.Sidecar{Tunnels: true, PodAddrs: podAddrs}))
 	must(n.t, r.SetTLS(p.cookie, redirect.TLSPod{}))
 	return p
 }
@@ -72,7 +70,7 @@ func TestHopHasNoLoopbackSourceAfterAnUninstall(t *testing.T) {
 	same(t, p.sourceOf(15001, app).String(), podAddrs[0].String())
 }
 
-func TestApplicationSeesThePodsAddressAsItsPeerEvenAfterARollback(t *testing.T) {
+func TestApplicationSeesThePodsAddressAsItsPeerEvenAfterARestart(t *testing.T) {
 	n := newNode(t)
 	r := n.open()
 	p := n.podWithTLS(r)
@@ -102,21 +100,8 @@ func TestApplicationSeesThePodsAddressAsItsPeerEvenAfterARollback(t *testing.T) 
 	}
 	must(t, r.Forget(p.cookie))
 	r.Close()
-	n.firstRelease()
+	n.open()
 	for _, check := range checks {
 		check()
 	}
-}
-
-func TestAdoptedProgramsMayLackThePodsAddresses(t *testing.T) {
-	n := newNode(t)
-	n.open().Close()
-	for _, name := range []string{"hop_peer4", "hop_peer6", "own_addresses"} {
-		must(t, os.Remove(filepath.Join(n.options.Dir, name)))
-	}
-	r, err := redirect.Adopt(n.options)
-	must(t, err)
-	defer r.Close()
-	n.podWithTLS(r)
-	must(t, r.Check())
 }

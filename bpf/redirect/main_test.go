@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/fingerpost/fingerpost/bpf/redirect"
+	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -134,6 +135,20 @@ func openAsAgent(o redirect.Options) (*redirect.Redirector, error) {
 	return harness.AsAgent(func() (*redirect.Redirector, error) { return redirect.Open(o) })
 }
 
+// room is how many destinations are redirected, and how many did not fit in the maps.
+type room struct{ Redirected, Left int }
+
+// setDestinations replaces all rules with ones that proxy every connection to the destinations.
+func setDestinations(r *redirect.Redirector, list []netip.AddrPort) (room, error) {
+	changes := redirection.Changes{IsComplete: true}
+	rule := redirection.Rule{Proxy: redirection.AllCallers}
+	for _, to := range list {
+		changes.Services = append(changes.Services, redirection.Destination{Addr: to, Rule: rule})
+	}
+	result, err := r.UpdateRules(changes)
+	return room{Redirected: result.InUse, Left: result.Waiting}, err
+}
+
 // set sets the destinations.
 func set(t testing.TB, r *redirect.Redirector, to ...string) {
 	t.Helper()
@@ -141,7 +156,7 @@ func set(t testing.TB, r *redirect.Redirector, to ...string) {
 	for _, a := range to {
 		list = append(list, netip.MustParseAddrPort(a))
 	}
-	done, err := r.SetDestinations(list)
+	done, err := setDestinations(r, list)
 	if err != nil || done.Redirected != len(to) || done.Left != 0 {
 		t.Fatalf("%d destinations: %+v, %v", len(to), done, err)
 	}

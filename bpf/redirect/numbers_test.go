@@ -42,7 +42,7 @@ func TestRemovedDestinationKeepsItsNumber(t *testing.T) {
 	list := destinations(0, 10)
 	give := func(list []netip.AddrPort) {
 		t.Helper()
-		if done, err := r.SetDestinations(list); err != nil || done.Redirected != len(list) || done.Left != 0 {
+		if done, err := setDestinations(r, list); err != nil || done.Redirected != len(list) || done.Left != 0 {
 			t.Fatalf("%+v, %v", done, err)
 		}
 	}
@@ -93,12 +93,12 @@ func TestNumberIsReusedAfterTheGrace(t *testing.T) {
 	r := n.open()
 	a, b := destinations(0, 1), destinations(1, 2)
 	for range 2 {
-		if _, err := r.SetDestinations(a); err != nil {
+		if _, err := setDestinations(r, a); err != nil {
 			t.Fatal(err)
 		}
 		was := number(t, r, a[0])
 		for range 2 {
-			if _, err := r.SetDestinations(b); err != nil {
+			if _, err := setDestinations(r, b); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -107,7 +107,7 @@ func TestNumberIsReusedAfterTheGrace(t *testing.T) {
 		}
 		r.Close()
 		r = n.open()
-		if _, err := r.SetDestinations(append(a, b...)); err != nil {
+		if _, err := setDestinations(r, append(a, b...)); err != nil {
 			t.Fatal(err)
 		}
 		if got := number(t, r, a[0]); got == was {
@@ -116,7 +116,7 @@ func TestNumberIsReusedAfterTheGrace(t *testing.T) {
 	}
 	// After the last number, allocation wraps around to the first free one.
 	r.SetNext(redirect.Last)
-	if _, err := r.SetDestinations(destinations(5, 8)); err != nil {
+	if _, err := setDestinations(r, destinations(5, 8)); err != nil {
 		t.Fatal(err)
 	}
 	for i, want := range []string{"127.254.255.255", "127.1.0.0", "127.1.0.1"} {
@@ -125,7 +125,7 @@ func TestNumberIsReusedAfterTheGrace(t *testing.T) {
 		}
 	}
 	r.SetNext(redirect.Last)
-	if _, err := r.SetDestinations(destinations(5, 9)); err != nil {
+	if _, err := setDestinations(r, destinations(5, 9)); err != nil {
 		t.Fatal(err)
 	}
 	if got := number(t, r, destinations(8, 9)[0]); got != netip.MustParseAddr("127.1.0.2") {
@@ -144,21 +144,21 @@ func TestNoRoom(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(r.Close)
-	if done, err := r.SetDestinations(destinations(5, 15)); err != nil || done != (redirect.Destinations{Redirected: 10}) {
+	if done, err := setDestinations(r, destinations(5, 15)); err != nil || done != (room{Redirected: 10}) {
 		t.Fatal(done, err)
 	}
 	was := number(t, r, destinations(5, 6)[0])
-	if done, err := r.SetDestinations(destinations(0, 20)); err != nil || done != (redirect.Destinations{Redirected: 10, Left: 10}) {
+	if done, err := setDestinations(r, destinations(0, 20)); err != nil || done != (room{Redirected: 10, Left: 10}) {
 		t.Error(done, err)
 	}
 	if got := number(t, r, destinations(5, 6)[0]); got != was {
 		t.Errorf("%s, and was %s", got, was)
 	}
 	// Retired numbers also count toward the limit of 16.
-	if done, err := r.SetDestinations(destinations(20, 30)); err != nil || done != (redirect.Destinations{Redirected: 6, Left: 4}) {
+	if done, err := setDestinations(r, destinations(20, 30)); err != nil || done != (room{Redirected: 6, Left: 4}) {
 		t.Error(done, err)
 	}
-	if done, err := r.SetDestinations(destinations(5, 15)); err != nil || done != (redirect.Destinations{Redirected: 10}) {
+	if done, err := setDestinations(r, destinations(5, 15)); err != nil || done != (room{Redirected: 10}) {
 		t.Error(done, err)
 	}
 }
@@ -168,12 +168,12 @@ func TestAllNumbers(t *testing.T) {
 	n := newNode(t)
 	r := n.open()
 	list := destinations(0, 65536+100)
-	if done, err := r.SetDestinations(list); err != nil || done != (redirect.Destinations{Redirected: 65536, Left: 100}) {
+	if done, err := setDestinations(r, list); err != nil || done != (room{Redirected: 65536, Left: 100}) {
 		t.Fatal(done, err)
 	}
 	r.Close()
 	r = n.open()
-	if done, err := r.SetDestinations(list[:1000]); err != nil || done != (redirect.Destinations{Redirected: 1000}) {
+	if done, err := setDestinations(r, list[:1000]); err != nil || done != (room{Redirected: 1000}) {
 		t.Fatal(done, err)
 	}
 	for _, to := range list[:1000] {

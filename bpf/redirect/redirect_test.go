@@ -313,7 +313,7 @@ func TestManyConcurrentConnections(t *testing.T) {
 		}
 		list = append(list, a)
 	}
-	if done, err := r.SetDestinations(list); err != nil || done.Redirected != len(list) {
+	if done, err := setDestinations(r, list); err != nil || done.Redirected != len(list) {
 		t.Fatal(done, err)
 	}
 	for _, a := range list {

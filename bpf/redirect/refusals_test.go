@@ -43,7 +43,7 @@ func TestRefusalsLastOnlyWhileTheAgentRenewsThem(t *testing.T) {
 func TestRedirectedDestinationsAreRefusedFirst(t *testing.T) {
 	r := newNode(t).open()
 	list := destinations(0, 65536+100)
-	if _, err := r.SetDestinations(list[:10]); err != nil {
+	if _, err := setDestinations(r, list[:10]); err != nil {
 		t.Fatal(err)
 	}
 	must(t, r.SetRefused(list, time.Hour))

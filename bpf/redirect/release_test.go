@@ -4,119 +4,58 @@ package redirect_test
 
 import (
 	"errors"
-	"io/fs"
+	"fmt"
 	"net/netip"
-	"os"
 	"path/filepath"
 	"testing"
 	"time"
 
 	"github.com/cilium/ebpf"
-	"github.com/cilium/ebpf/link"
 	"golang.org/x/sys/unix"
 
 	"github.com/fingerpost/fingerpost/bpf/redirect"
+	"github.com/fingerpost/fingerpost/internal/redirection"
+	"github.com/fingerpost/fingerpost/internal/testing/releasetest"
+	"github.com/fingerpost/fingerpost/tools"
 )
 
-// firstRelease attaches the v0.1.0 programs (testdata/first-release.o) the way that agent did: it reuses compatible
-// pinned maps and replaces the program of each pinned link. It returns the maps.
-func (n *node) firstRelease() map[string]*ebpf.Map {
-	n.t.Helper()
-	fatal := func(err error) {
-		n.t.Helper()
-		if err != nil {
-			n.t.Fatal(err)
-		}
-	}
-	spec, err := ebpf.LoadCollectionSpec("testdata/first-release.o")
-	fatal(err)
-	if err := os.Mkdir(n.options.Dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
-		n.t.Fatal(err)
-	}
-	kept := map[string]*ebpf.Map{}
-	pins := []string{"pods", "destinations", "numbers", "cursor", "counters"}
-	for _, name := range pins {
-		m, err := ebpf.LoadPinnedMap(filepath.Join(n.options.Dir, name), nil)
-		if errors.Is(err, fs.ErrNotExist) {
-			continue
-		}
-		fatal(err)
-		defer m.Close()
-		if err := spec.Maps[name].Compatible(m); err != nil {
-			n.t.Errorf("v0.1.0 replaces the map %s: %v", name, err)
-		}
-		kept[name] = m
-	}
-	// As full root: with the agent's capabilities, Linux 6.1 rejects these programs.
-	coll, err := ebpf.NewCollectionWithOptions(spec, ebpf.CollectionOptions{MapReplacements: kept})
-	fatal(err)
-	n.t.Cleanup(coll.Close)
-	for name, at := range redirect.Programs() {
-		if coll.Programs[name] == nil {
-			continue // v0.1.0 has no such program, and ignores the pin
-		}
-		path := filepath.Join(n.options.Dir, name)
-		l, err := link.LoadPinnedLink(path, nil)
-		if errors.Is(err, fs.ErrNotExist) {
-			l, err = link.AttachCgroup(link.CgroupOptions{Path: n.options.Cgroup, Attach: at, Program: coll.Programs[name]})
-			fatal(err)
-			fatal(l.Pin(path))
-		} else {
-			fatal(err)
-			fatal(l.Update(coll.Programs[name]))
-		}
-		fatal(l.Close())
-	}
-	for _, name := range pins {
-		if kept[name] == nil {
-			fatal(coll.Maps[name].Pin(filepath.Join(n.options.Dir, name)))
-		}
-	}
-	return coll.Maps
-}
-
-// Agents of either release can replace each other, preserving numbers, redirected pods and open connections.
-func TestUpgradeFromTheFirstReleaseAndBack(t *testing.T) {
+// The programs of either release can replace each other, preserving numbers, rules, pods and open connections.
+func TestProgramsOfTheLatestReleaseShareTheMaps(t *testing.T) {
+	source := releasetest.Source(t, tools.LatestRelease, "bpf/redirect")
+	released, err := ebpf.LoadCollectionSpec(filepath.Join(source, "redirect_bpfel.o"))
+	must(t, err)
 	n := newNode(t)
-	p := n.services()
-	maps := n.firstRelease()
-	if err := maps["pods"].Put(p.cookie, uint32(15001)); err != nil {
-		t.Fatal(err)
+	openReleased := func() *redirect.Redirector {
+		r, err := redirect.OpenWith(n.options, func(spec *ebpf.CollectionSpec) { *spec = *released.Copy() })
+		must(t, err)
+		t.Cleanup(r.Close)
+		return r
 	}
-	r := n.open()
-	if r.Replaced() || r.Recreated() != 0 {
-		t.Errorf("maps replaced: %t, programs made anew: %d", r.Replaced(), r.Recreated())
-	}
-	set(t, r, users)
-	want := by(t, r, users)
-	s := p.stream(users)
-	if count, ok := r.Connections(p.cookie); ok {
-		t.Errorf("%d connections of a pod whose first ones were not counted", count)
-	}
-	another := n.services()
-	another.allow(r)
-	same(t, another.dial(users), want)
-	r.Close()
+	r := openReleased()
+	plain, strict := n.podWithAllListeners(r), n.podWithAllListeners(r)
+	must(t, r.SetTLS(strict.cookie, redirect.TLSPod{Strict: true}))
+	setRule(t, r, redirection.Rule{Proxy: redirection.AllCallers, Tunnel: redirection.StrictCallers, KnownGRPC: true})
+	number, _ := r.Number(netip.MustParseAddrPort(users))
+	s := plain.stream(users)
 
-	n.firstRelease()
-	n.attached(1)
-	same(t, p.dial(users), want)
-	same(t, another.dial(users), want)
-	s.lives()
-	if err := maps["pods"].Delete(another.cookie); err != nil { // the pod was deleted
-		t.Fatal(err)
+	for _, step := range []struct {
+		open     func() *redirect.Redirector
+		listener string
+	}{
+		{n.open, "routed %s:15004"},
+		{openReleased, "sidecar %s:15002"}, // its programs ignore KnownGRPC
+		{n.open, "routed %s:15004"},
+	} {
+		r.Close()
+		r = step.open()
+		if r.Replaced() || r.Recreated() != 0 {
+			t.Errorf("maps replaced: %t, programs attached again: %d", r.Replaced(), r.Recreated())
+		}
+		same(t, plain.dial(users), fmt.Sprintf(step.listener, number))
+		same(t, strict.reaches(users), "tunnel")
+		s.lives()
+		n.attached(1)
 	}
-
-	r = n.open()
-	if r.Replaced() || r.Recreated() != 0 {
-		t.Errorf("the second time maps replaced: %t, programs made anew: %d", r.Replaced(), r.Recreated())
-	}
-	same(t, p.dial(users), want)
-	s.lives()
-	if _, ok := r.Connections(another.cookie); ok {
-		t.Error("the count of a pod that ended stays")
-	}
-	n.attached(1)
 	n.pinned()
 }
 
@@ -204,9 +143,8 @@ func TestPodsWithTLSStayRedirected(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// The marks survive a rollback.
+	// The marks survive a restart.
 	r.Close()
-	n.firstRelease()
 	r = n.open()
 	if err := r.RenewedBefore(3*time.Minute + time.Second); err != nil {
 		t.Fatal(err)

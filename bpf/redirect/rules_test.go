@@ -4,11 +4,11 @@ package redirect_test
 
 import (
 	"errors"
-	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -16,7 +16,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/redirection"
 )
 
-var current = redirection.Sidecar{Detects: true, Tunnels: true}
+var current = redirection.Sidecar{Tunnels: true}
 
 func must(t testing.TB, err error) {
 	t.Helper()
@@ -25,7 +25,7 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// podWithAllListeners returns a redirected pod whose sidecar has bootstrap version 4.
+// podWithAllListeners returns a redirected pod whose sidecar listens on all three ports.
 func (n *node) podWithAllListeners(r *redirect.Redirector) *pod {
 	p := n.services()
 	p.listen("0.0.0.0:15003", "tunnel")
@@ -37,9 +37,9 @@ func (n *node) podWithAllListeners(r *redirect.Redirector) *pod {
 
 func setRule(t testing.TB, r *redirect.Redirector, rule redirection.Rule) {
 	t.Helper()
-	_, err := r.SetRules([]redirection.Destination{
+	_, err := r.UpdateRules(redirection.Changes{IsComplete: true, Services: []redirection.Destination{
 		{Addr: netip.MustParseAddrPort(users), Rule: rule}, {Addr: netip.MustParseAddrPort(users6), Rule: rule},
-	})
+	}})
 	must(t, err)
 }
 
@@ -74,7 +74,9 @@ func TestKernelAppliesRulesLikeTheirGoModel(t *testing.T) {
 			rules = append(rules,
 				redirection.Rule{Tunnel: tunnel, Proxy: other}, redirection.Rule{Tunnel: tunnel, Refuse: other},
 				redirection.Rule{Tunnel: tunnel, Proxy: other, NeedsDetection: true},
-				redirection.Rule{Tunnel: tunnel, Proxy: other, Routed: true})
+				redirection.Rule{Tunnel: tunnel, Proxy: other, Routed: true},
+				redirection.Rule{Tunnel: tunnel, Proxy: other, KnownGRPC: true},
+				redirection.Rule{Tunnel: tunnel, Proxy: other, KnownGRPC: true, Routed: true})
 		}
 	}
 	for caller := redirection.StrictCallers; caller <= redirection.AllCallers; caller++ {
@@ -82,25 +84,48 @@ func TestKernelAppliesRulesLikeTheirGoModel(t *testing.T) {
 		if caller == redirection.AllCallers {
 			must(t, r.RemoveTLS(p.cookie))
 		}
-		for _, sidecar := range []redirection.Sidecar{{}, {Detects: true}, current} {
+		for _, sidecar := range []redirection.Sidecar{{}, {FallsBack: true}, current} {
 			sidecar.Uncertified = caller == redirection.TLSCallers
 			must(t, r.SetSidecar(p.cookie, sidecar))
 			for _, rule := range rules {
 				setRule(t, r, rule)
 				path := rule.Path(caller, sidecar)
-				want := listeners[path]
-				if path == redirection.Proxied && rule.Routed && sidecar.Detects {
-					want = "routed"
-				}
-				for _, to := range []string{users, users6} {
-					if got, told := p.reaches(to), r.Path(p.cookie, netip.MustParseAddrPort(to)); got != want || told != path {
-						t.Errorf("caller %d with %+v, %+v, to %s: reaches %s and is reported as %s, want %s",
-							caller, sidecar, rule, to, got, told, want)
+				for responds, lifetime := range map[bool]time.Duration{true: time.Hour, false: -time.Second} {
+					must(t, r.SetRefused(nil, lifetime))
+					want := listeners[path]
+					mustFallBack := sidecar.FallsBack && !responds
+					if path == redirection.Proxied && (rule.Routed || rule.KnownGRPC && !mustFallBack) {
+						want = "routed"
+					}
+					for _, to := range []string{users, users6} {
+						if got, told := p.reaches(to), r.Path(p.cookie, netip.MustParseAddrPort(to)); got != want || told != path {
+							t.Errorf("caller %d with %+v, %+v, agent responds: %t, to %s: reaches %s and is reported as %s, want %s",
+								caller, sidecar, rule, responds, to, got, told, want)
+						}
 					}
 				}
 			}
 		}
 	}
+}
+
+func TestKnownGRPCPortOutlivesTheAgentAndFallsBackWhenItExits(t *testing.T) {
+	n := newNode(t)
+	r := n.open()
+	fallsBack, waits := n.podWithAllListeners(r), n.podWithAllListeners(r)
+	must(t, r.SetSidecar(fallsBack.cookie, redirection.Sidecar{FallsBack: true}))
+	rule := redirection.Rule{Proxy: redirection.AllCallers, KnownGRPC: true}
+	setRule(t, r, rule)
+	r.Close()
+	r = n.open()
+	if got := r.Rule(netip.MustParseAddrPort(users)); got != rule {
+		t.Errorf("the next agent reads %+v, want %+v", got, rule)
+	}
+	must(t, r.SetRefused(nil, time.Hour))
+	same(t, fallsBack.reaches(users), "routed")
+	must(t, r.Exit())
+	same(t, fallsBack.reaches(users), "sidecar")
+	same(t, waits.reaches(users), "routed")
 }
 
 func TestNoRuleAppliesToAPodsOwnAddresses(t *testing.T) {
@@ -113,7 +138,7 @@ func TestNoRuleAppliesToAPodsOwnAddresses(t *testing.T) {
 	for _, own := range [][2]netip.Addr{
 		{v4.Addr(), v6.Addr()}, {v6.Addr(), v4.Addr()}, {v4.Addr().Next(), v6.Addr().Next()}, {v4.Addr()}, {v6.Addr()}, {},
 	} {
-		must(t, r.SetSidecar(p.cookie, redirection.Sidecar{Detects: true, Tunnels: true, PodAddrs: own}))
+		must(t, r.SetSidecar(p.cookie, redirection.Sidecar{Tunnels: true, PodAddrs: own}))
 		r.Close()
 		r = n.open() // the addresses outlive the agent
 		for _, to := range []netip.AddrPort{v4, v6} {
@@ -144,7 +169,7 @@ func TestPermissivePodsBypassTunnelsAsSoonAsTheAgentExits(t *testing.T) {
 	same(t, p.reaches(users), "tunnel")
 }
 
-func TestSidecarWithoutItsNewListenersIsProxiedOrFailsClosed(t *testing.T) {
+func TestSidecarWithOnlyItsFirstListenerIsProxiedOrFailsClosed(t *testing.T) {
 	n := newNode(t)
 	r := n.open()
 	p := n.services()
@@ -156,30 +181,5 @@ func TestSidecarWithoutItsNewListenersIsProxiedOrFailsClosed(t *testing.T) {
 		same(t, p.reaches(users), "sidecar")
 		setRule(t, r, redirection.Rule{Tunnel: redirection.TLSCallers})
 		same(t, p.reaches(users), map[bool]string{false: "direct", true: "refused"}[strict])
-	}
-}
-
-// Older programs send everything that they redirect to a listener that expects HTTP.
-func TestOlderProgramsSeeOnlyHTTPDestinations(t *testing.T) {
-	for i, tc := range []struct {
-		rule        redirection.Rule
-		now, before string
-	}{
-		{redirection.Rule{Tunnel: redirection.TLSCallers}, "tunnel", "direct"},
-		{redirection.Rule{Proxy: redirection.AllCallers, NeedsDetection: true}, "sidecar", "direct"},
-		{redirection.Rule{Tunnel: redirection.TLSCallers, Proxy: redirection.TLSCallers}, "tunnel", "sidecar"},
-	} {
-		t.Run(fmt.Sprint(i), func(t *testing.T) {
-			n := newNode(t)
-			r := n.open()
-			p := n.podWithAllListeners(r)
-			must(t, r.SetTLS(p.cookie, redirect.TLSPod{}))
-			setRule(t, r, tc.rule)
-			r.Close()
-			n.firstRelease()
-			same(t, p.reaches(users), tc.before)
-			n.open()
-			same(t, p.reaches(users), tc.now)
-		})
 	}
 }

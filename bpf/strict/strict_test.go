@@ -17,6 +17,7 @@ import (
 	"github.com/fingerpost/fingerpost/bpf/redirect"
 	"github.com/fingerpost/fingerpost/bpf/reset"
 	"github.com/fingerpost/fingerpost/bpf/strict"
+	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -144,6 +145,13 @@ func TestExtensionHeadersDoNotHideData(t *testing.T) {
 	})
 }
 
+// proxy makes an address the only redirected destination.
+func (n *node) proxy(to netip.AddrPort) {
+	destination := redirection.Destination{Addr: to, Rule: redirection.Rule{Proxy: redirection.AllCallers}}
+	_, err := n.redirector.UpdateRules(redirection.Changes{Services: []redirection.Destination{destination}, IsComplete: true})
+	n.must(err)
+}
+
 func TestConnectionsThatBypassTheSidecarEnd(t *testing.T) {
 	inBothFamilies(t, func(t *testing.T, n *node) {
 		n.listen(n.clientPod, "80")
@@ -153,8 +161,7 @@ func TestConnectionsThatBypassTheSidecarEnd(t *testing.T) {
 		newer, database := n.passes(n.serverPod, n.client, "80"), n.passes(n.serverPod, n.client, "5432")
 		pod := n.pod(true)
 		n.set(pod)
-		_, err := n.redirector.SetDestinations([]netip.AddrPort{netip.AddrPortFrom(netip.MustParseAddr(n.client), 80)})
-		n.must(err)
+		n.proxy(netip.AddrPortFrom(netip.MustParseAddr(n.client), 80))
 		n.must(n.redirector.Allow(pod.Network, uint32(os.Getuid()))) // this process is the sidecar
 		n.must(errors.Join(echo(older), echo(newer)))
 		n.must(n.redirector.Allow(pod.Network, 15001))
@@ -188,8 +195,7 @@ func TestOlderConnectionOfASidecarInAUserNamespaceStays(t *testing.T) {
 		}))
 		defer ofSidecar.Close()
 		ofApplication := n.passes(n.serverPod, n.client, "80")
-		_, err := n.redirector.SetDestinations([]netip.AddrPort{to})
-		n.must(err)
+		n.proxy(to)
 		n.open()
 		n.set(pod)
 		n.must(echo(ofSidecar))
@@ -252,7 +258,7 @@ func TestCalleesAreRemovedAndALateStartIsMarked(t *testing.T) {
 		n.open()
 		callees(0)
 
-		n.must(os.Remove(n.pins + "/strict/coverage")) // v0.4.0 has no such map
+		n.must(os.Remove(n.pins + "/strict/coverage"))
 		n.open()
 		if c := callees(1)[0]; c.Pod != 7 || c.To.Port() != 0 {
 			t.Errorf("got %+v, want port 0 for pod 7", c)

@@ -49,9 +49,6 @@ func TestSuites(t *testing.T) {
 	must(t, err)
 	for _, tool := range []string{
 		harness.Tool(t, "envoy"),
-		harness.Release(t, tools.SecondRelease),
-		harness.Release(t, tools.FourthRelease),
-		harness.Release(t, tools.FifthRelease),
 		harness.Release(t, tools.LatestRelease),
 	} {
 		name, ok := strings.CutPrefix(tool, cache)
@@ -60,7 +57,9 @@ func TestSuites(t *testing.T) {
 		}
 		f.addProgram(tool, "tools"+name)
 	}
+	const needsGit = "TestProgramsOfTheLatestReleaseShareTheMaps"
+	flags := "-test.run '" + os.Getenv("ONLY") + "' -test.skip " + needsGit
 	for _, r := range []release{bookworm, trixie} {
-		t.Run(r.linux, func(t *testing.T) { f.boot(t, r, realTime, "-test.run '"+os.Getenv("ONLY")+"'", packages...) })
+		t.Run(r.linux, func(t *testing.T) { f.boot(t, r, realTime, flags, packages...) })
 	}
 }
