@@ -32,7 +32,7 @@ func TestProxiesMarksOutdatedSidecars(t *testing.T) {
 		{"current", 40, 2, "6", nil, ""},
 		{"newer", 41, 0, "6", nil, ""},
 		{"old Envoy", 40, 1, "6", []string{"Envoy 1.40.1, new pods get 1.40.2"}, "kubectl -n prod rollout restart deployment/web"},
-		{"all old", 39, 9, "2", []string{"Envoy 1.39.9, new pods get 1.40.2", "bootstrap version 2, new pods get 6"}, "kubectl -n prod rollout restart deployment/web"},
+		{"all old", 39, 9, "5", []string{"Envoy 1.39.9, new pods get 1.40.2", "bootstrap version 5, new pods get 6"}, "kubectl -n prod rollout restart deployment/web"},
 	} {
 		client := testbed.ConnectADS(t, s.ADSSocket, client.Options{Node: &corev3.Node{
 			Id: "prod/web-1-a", UserAgentName: "envoy",

@@ -10,7 +10,6 @@ import (
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
-	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 )
 
@@ -19,21 +18,19 @@ func TestFaultyPodLosesItsCalls(t *testing.T) {
 		api, authority, route string
 		fault                 fault
 		reason                string
-		version               int
 		annotations           map[string]string
 	}{
 		"slow, by Service":             {api: "delta", authority: "cart", fault: slow, reason: "slow"},
 		"hanging, by gRPC service":     {api: "delta", fault: hanging, reason: "failing"},
 		"failing, preloaded clusters":  {api: "sotw", authority: "cart.prod:80", fault: failing, reason: "failing"},
 		"failing, behind a GRPC route": {api: "delta", authority: "cart", route: "GRPCRoute", fault: failing, reason: "failing"},
-		"rejecting, version 3":         {api: "delta", authority: "cart", version: 3, fault: rejecting, reason: "failing"},
-		"slow, version 4":              {api: "delta", authority: "cart", version: 4, fault: slow, reason: "slow"},
+		"rejecting":                    {api: "delta", authority: "cart", fault: rejecting, reason: "failing"},
 		"failing, with slow start": {
 			api: "delta", authority: "cart", fault: failing, reason: "failing",
 			annotations: map[string]string{annotations.SlowStart: "10m"},
 		},
-		"failing, hidden by retries, version 4": {
-			api: "delta", version: 4, authority: "cart", fault: failing, reason: "failing",
+		"failing, hidden by retries": {
+			api: "delta", authority: "cart", fault: failing, reason: "failing",
 			annotations: map[string]string{annotations.RetryOn: "unavailable"},
 		},
 		"hanging, hidden by hedges": {
@@ -44,9 +41,6 @@ func TestFaultyPodLosesItsCalls(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			n, pod := newCart(t)
 			annotate(n, c.annotations)
-			if c.version != 0 {
-				fixture.SetBootstrapVersion(n.Node, c.version)
-			}
 			if c.route != "" {
 				n.SetRoute(c.route, "prod", "cart", "cart", "  - backendRefs: [{name: cart, port: 80}]")
 			}

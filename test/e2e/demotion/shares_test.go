@@ -11,9 +11,7 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/annotations"
-	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
-	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 )
 
@@ -25,22 +23,17 @@ func TestIdleStreamDoesNotStarveItsPod(t *testing.T) {
 	n.Remove(n.Pods[2])
 	n.AddService("cart", n.Pods[:2]...)
 	n.Apply()
-	for version := 1; version <= bootstrapversion.Latest; version++ {
-		t.Run(fmt.Sprint("version ", version), func(t *testing.T) {
-			fixture.SetBootstrapVersion(n.Node, version)
-			conn := n.StartSidecar(t, "all", unknownCaller).Conn
-			testbed.WaitAnsweredBy(t, conn, cart, "cart-1-a", "cart-1-b")
-			testbed.OpenStreamTo(t, conn, cart, "cart-1-a")
-			pod.calls.Store(0)
-			for range 300 {
-				if _, err := testbed.Call(t, conn, cart); err != nil {
-					t.Fatal(err)
-				}
-			}
-			if got := pod.calls.Load(); got < 100 || got > 150 {
-				t.Errorf("the pod with the stream got %d of 300 calls, want 100 to 150", got)
-			}
-		})
+	conn := n.StartSidecar(t, "all", unknownCaller).Conn
+	testbed.WaitAnsweredBy(t, conn, cart, "cart-1-a", "cart-1-b")
+	testbed.OpenStreamTo(t, conn, cart, "cart-1-a")
+	pod.calls.Store(0)
+	for range 300 {
+		if _, err := testbed.Call(t, conn, cart); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got := pod.calls.Load(); got < 100 || got > 150 {
+		t.Errorf("the pod with the stream got %d of 300 calls, want 100 to 150", got)
 	}
 }
 

@@ -15,6 +15,8 @@ import (
 
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/annotations"
+	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
+	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
@@ -101,7 +103,7 @@ func frozenSidecar(t *testing.T) *scene {
 	}
 }
 
-func unsupportedBootstrap(t *testing.T) *scene {
+func untestedEnvoy(t *testing.T) *scene {
 	s := startShop(t)
 	sidecar, _ := s.connectWeb()
 	restartWith := func(edit func(map[string]any)) {
@@ -113,12 +115,41 @@ func unsupportedBootstrap(t *testing.T) *scene {
 		target: localTarget(s.Node, explainWeb),
 		cause: func() {
 			restartWith(func(bootstrap map[string]any) {
-				bootstrap["node"].(map[string]any)["metadata"].(map[string]any)[resources.MetaBootstrapVersion] = "99"
+				bootstrap["node"].(map[string]any)["metadata"].(map[string]any)[resources.MetaCallStats] = "1.0"
 			})
 		},
-		says:   []string{`bootstrap version "99"`},
+		says:   []string{"call metrics fall back to the access log"},
 		remedy: func() { restartWith(nil) },
 	}
+}
+
+func unsupportedBootstrap(t *testing.T) *scene {
+	cluster, node := testbed.NewCluster(t), testbed.NewNode(t)
+	cluster.Serve("web-1-a", []string{"shop.v1.Web"})
+	node.StartAgent(t, cluster.SourceArgs()...).WaitReady()
+	pod := cluster.NS + "/web-1-a"
+	sidecar := node.StartSidecar(t, "delta", pod)
+	listeners := func() string {
+		return sidecar.Admin(t, "/config_dump?resource=dynamic_listeners&mask=active_state.listener")
+	}
+	current := listeners()
+	restartWith := func(version int) {
+		sidecar.Stop()
+		fixture.SetBootstrapVersion(node, version)
+		sidecar = node.StartSidecar(t, "delta", pod)
+		testbed.WaitAnsweredBy(t, sidecar.Conn, "shop.v1.Web", "web-1-a")
+		if got := listeners(); got != current || !strings.Contains(got, "filter_chains") {
+			t.Errorf("bootstrap version %d has the listeners\n%s\nwant\n%s", version, got, current)
+		}
+	}
+	s := &scene{
+		target: localTarget(node, "pod "+pod),
+		cause:  func() { restartWith(bootstrapversion.Oldest - 1) },
+		says:   []string{"bootstrap version 4", "kubectl -n " + cluster.NS + " rollout restart deployment/web"},
+		remedy: func() { restartWith(bootstrapversion.Oldest) },
+	}
+	s.cluster = cluster
+	return s
 }
 
 func workloadThatExportsTooMuch(t *testing.T) *scene {

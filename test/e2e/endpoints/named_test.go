@@ -9,7 +9,6 @@ import (
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/xds"
@@ -83,29 +82,19 @@ func TestPodKnownNotToImplementTheServiceGetsNoneOfItsCalls(t *testing.T) {
 	}
 }
 
-// A client that is not a sidecar receives clusters for the Service names in its namespace. A client with bootstrap
-// version 1 receives the same clusters as in the release that introduced that version.
+// A client that is not a sidecar receives clusters for the Service names in its namespace.
 func TestRawClientsGetClustersByServiceName(t *testing.T) {
 	t.Parallel()
 	m := testbed.NewRouteNode(t)
 	users, _ := m.Serve("users-1-a", []string{"shop.Users"})
 	m.AddService("users", users)
 	m.Apply()
-	names := func(meta map[string]any) []string {
-		md, err := structpb.NewStruct(meta)
-		if err != nil {
-			t.Fatal(err)
-		}
-		c := testbed.ConnectADS(t, m.ADSSocket, client.Options{Delta: true, Node: &corev3.Node{Id: "prod/client", Metadata: md}})
-		c.MustSubscribe(xds.Cluster)
-		c.MustSubscribe(xds.Endpoint, "prod/shop.Users")
-		c.WaitEndpoints("prod/shop.Users", testbed.AddressOf(users))
-		return c.ResourceNames(xds.Cluster)
-	}
-	if got, want := names(nil), []string{"at/users.prod:80/", "at/users.prod:80/shop.Users", "prod/shop.Users"}; !slices.Equal(got, want) {
+	c := testbed.ConnectADS(t, m.ADSSocket, client.Options{Delta: true, Node: &corev3.Node{Id: "prod/client"}})
+	c.MustSubscribe(xds.Cluster)
+	c.MustSubscribe(xds.Endpoint, "prod/shop.Users")
+	c.WaitEndpoints("prod/shop.Users", testbed.AddressOf(users))
+	want := []string{"at/users.prod:80/", "at/users.prod:80/shop.Users", "prod/shop.Users"}
+	if got := c.ResourceNames(xds.Cluster); !slices.Equal(got, want) {
 		t.Errorf("clusters are %v, want %v", got, want)
-	}
-	if got, want := names(map[string]any{"fingerpost.dev/shape": "1"}), []string{"prod/shop.Users"}; !slices.Equal(got, want) {
-		t.Errorf("with bootstrap version 1 clusters are %v, want %v", got, want)
 	}
 }

@@ -25,10 +25,10 @@ import (
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/mtls"
-	"github.com/fingerpost/fingerpost/internal/testing/releasetest"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
+	"github.com/fingerpost/fingerpost/tools"
 )
 
 // dial opens one connection to a pod's address.
@@ -325,12 +325,12 @@ func TestClientLeavesTheSidecarIfAllPodsGoSilentWithoutAnAgent(t *testing.T) {
 	}
 }
 
-func TestUpgradeChangesNoPathAndRollbackNeedsNoPreparation(t *testing.T) {
-	released := harness.Release(t, releasetest.SixthRelease)
+func TestUpgradeAndRollbackChangeNoPath(t *testing.T) {
+	released := harness.Release(t, tools.LatestRelease)
 	w := newWorld(t)
 	w.node.TakeOver(released)
 	s := w.newService("cart", mtls.Disabled, 2, false)
-	web := w.node.NewPod("web-1-a", mtls.Disabled, testbed.WithBootstrapVersion("5")).StartSidecar()
+	web := w.node.NewPod("web-1-a", mtls.Disabled).StartSidecar()
 	first := s.pods[0]
 	conn := dial(t, web, first, "cart")
 	stream := testbed.OpenStreamTo(t, conn, grpcService, first.Pod.Name)
@@ -348,8 +348,9 @@ func TestUpgradeChangesNoPathAndRollbackNeedsNoPreparation(t *testing.T) {
 
 	w.node.TakeOver(released)
 	testbed.WaitMoreCalls(t, answered)
-	testbed.WaitAnsweredBy(t, balanced, grpcService, first.Pod.Name)
-	checkReaches(t, "a new connection after the rollback", dial(t, web, first, "cart"), first.Pod.Name)
+	testbed.WaitAnsweredBy(t, balanced, grpcService, s.readyNames()...)
+	web.WaitRedirected(first.address())
+	testbed.WaitAnsweredBy(t, dial(t, web, first, "cart"), grpcService, s.readyNames()...)
 
 	w.node.TakeOver(testbed.Program)
 	testbed.WaitAnsweredBy(t, balanced, grpcService, s.readyNames()...)

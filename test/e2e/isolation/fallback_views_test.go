@@ -141,7 +141,7 @@ func TestViewsReportProxylessCallsToTheClusterIP(t *testing.T) {
 
 // The sidecar keeps its tagged endpoints and counters while the agents change.
 func TestFallbacksAreCountedOnceAcrossRollbackAndUpgrade(t *testing.T) {
-	released := harness.Release(t, tools.FifthRelease)
+	released := harness.Release(t, tools.LatestRelease)
 	n, s := startWithCaller(t)
 	args := n.AgentArgs("--source", n.Source(), "--state-dir", t.TempDir())
 	restart := func(program string, whileDown func()) {
@@ -157,12 +157,11 @@ func TestFallbacksAreCountedOnceAcrossRollbackAndUpgrade(t *testing.T) {
 	waitCounted(t, n.Agent, 5, 4)
 	out, err := exec.Command(released, "top", "--admin-socket", n.AdminSocket).CombinedOutput()
 	if !strings.Contains(string(out), fallbackNote) {
-		t.Errorf("the CLI of v0.5.0 shows no note: %v\n%s", err, out)
+		t.Errorf("the release's CLI shows no note: %v\n%s", err, out)
 	}
 
 	restart(released, func() { callTimes(t, s.conn, 2) })
-	waitCounted(t, n.Agent, 7, 0)
-	checkNote(t, n.Agent, false) // that agent cannot tell
+	waitCounted(t, n.Agent, 7, 6)
 
 	restart(harness.Fingerpost(t), func() {})
 	rig.Eventually(t, testbed.Timeout, func() error {
@@ -173,5 +172,5 @@ func TestFallbacksAreCountedOnceAcrossRollbackAndUpgrade(t *testing.T) {
 	})
 	fixture.Sync(n.Agent)
 	callTimes(t, s.conn, 3)
-	waitCounted(t, n.Agent, 10, 3)
+	waitCounted(t, n.Agent, 10, 9)
 }

@@ -15,7 +15,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
@@ -44,7 +46,8 @@ func TestServerNoticesACallerWhoseNodeDied(t *testing.T) {
 		must(t, err)
 	}
 	dead, frozen := n.NewPod("web-1-a", mtls.Strict).StartSidecar(), n.NewPod("web-1-b", mtls.Strict).StartSidecar()
-	for name, edits := range map[string][]func(*corev1.Pod){"cart": nil, "old": {testbed.WithOldSidecar}} {
+	proxiedOnly := podtest.Annotation(annotations.IdentityPorts, "50051") // connections to its IP are not tunneled
+	for name, edits := range map[string][]func(*corev1.Pod){"cart": nil, "stock": {proxiedOnly}} {
 		p := n.NewPod(name+"-1-a", mtls.Strict, edits...).StartSidecar().Serve(cartService, grpc.StreamInterceptor(
 			func(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 				if strings.HasSuffix(info.FullMethod, "/Chat") {

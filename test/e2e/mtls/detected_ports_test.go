@@ -24,6 +24,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/mtls"
@@ -310,16 +311,15 @@ func TestDetectionChangesNothingForCallersWithMTLS(t *testing.T) {
 }
 
 // TestReleaseLifecycle in package daemonset shows that an upgrade does not add the flag.
-func TestUpgradeOnlyReportsUnmarkedPorts(t *testing.T) {
-	released := harness.Release(t, "f31da9342cf7c1bf363764371725af9f918fcd04") // the last without detection
+func TestUnmarkedPortsAreOnlyReportedWithoutTheFlag(t *testing.T) {
 	n := testbed.NewTLSNode(t, nil)
-	n.TakeOver(released)
 	cart := startUnmarked(n, "cart", mtls.Disabled, "cart-1-a", "cart-1-b")
-	web := n.NewPod("web-1-a", mtls.Disabled, testbed.WithBootstrapVersion("5")).StartSidecar()
+	web := n.NewPod("web-1-a", mtls.Disabled).StartSidecar()
+	n.Agent.Stop() // so that no agent sees the handshake
 	open := dialCounted(t, web, cart).reach("cart-1-a")
 	call := func() { open.reach("cart-1-a") }
 
-	n.TakeOver(testbed.Program)
+	n.RestartAgent()
 	waitUnbalanced(n, call, "web cart disabled")
 	waitOutput(n, "top", `redirect.balanceDetectedPorts=true`)
 
@@ -337,70 +337,64 @@ func TestUpgradeOnlyReportsUnmarkedPorts(t *testing.T) {
 	dialCounted(t, web, cart).reach("cart-1-a").check(1, 0, 0)
 	open.reach("cart-1-a").check(1, 0, 0)
 
-	t.Log("a balanced connection survives a rollback")
+	t.Log("with the flag, the recorded handshake counts")
 	n.RestartAgent(balanceDetected)
 	web.WaitRedirected(cart)
-	balanced := dialCounted(t, web, cart).reach("cart-1-b")
-	n.TakeOver(released)
-	dialCounted(t, web, cart).reach("cart-1-a").check(1, 0, 0)
-	balanced.reach("cart-1-b").check(0, 1, 0)
+	dialCounted(t, web, cart).reach("cart-1-b").check(0, 1, 0)
 }
 
-func TestUpgradeKeepsThePathsOfPortsThatWereDetectedForAllCallers(t *testing.T) {
-	released := harness.Release(t, tools.FifthRelease)
+// sampleForAllCallers is a state file of v0.5.0, which recorded no clients.
+const sampleForAllCallers = "../../../internal/testing/statedirtest/testdata/0c21f0ca/detected-ports.json"
+
+func TestStoredPortsForAllCallersKeepTheirPathsThroughARollback(t *testing.T) {
+	released := harness.Release(t, tools.LatestRelease)
 	t.Setenv("FINGERPOST_BALANCE_DETECTED_PORTS", "true")
 	n := testbed.NewTLSNode(t, nil)
-	n.TakeOver(released)
 	cart := startUnmarked(n, "cart", mtls.Disabled, "cart-1-a", "cart-1-b")
-	stock := startUnmarked(n, "stock", mtls.Disabled, "stock-1-a")
 	later := startUnmarked(n, "later", mtls.Disabled, "later-1-a", "later-1-b")
-	asReleased := testbed.WithBootstrapVersion("5")
-	web, ads := n.NewPod("web-1-a", mtls.Disabled, asReleased).StartSidecar(), n.NewPod("ads-1-a", mtls.Disabled, asReleased).StartSidecar()
-	// detect repeats web's handshake until a pod is redirected. An agent misses those in the moment of its takeover.
-	detect := func(address, server string, redirected *testbed.TLSPod) {
-		t.Helper()
-		rig.Until(t, testbed.Timeout, address+" is redirected for "+redirected.ID, func() bool {
-			dialCounted(t, web, address).reach(server).conn.Close()
-			return isRedirected(t, redirected, address)
-		})
-	}
-	detect(cart, "cart-1-a", ads)
-	detect(stock, "stock-1-a", ads)
+	web, ads := n.NewPod("web-1-a", mtls.Disabled).StartSidecar(), n.NewPod("ads-1-a", mtls.Disabled).StartSidecar()
+
+	service, err := n.API.Client.CoreV1().Services(n.API.NS).Get(t.Context(), "cart", metav1.GetOptions{})
+	must(t, err)
+	sample, err := os.ReadFile(sampleForAllCallers)
+	must(t, err)
+	stored := strings.NewReplacer(
+		"test-5t4mm", n.API.NS, "service-ledger", string(service.UID), "ledger", "cart", "9000", fmt.Sprint(grpcPort),
+	).Replace(string(sample))
+	args := n.Agent.Process.Args
+	file := filepath.Join(args[slices.Index(args, "--client-address")-1], "detected-ports.json")
+	n.Agent.Stop()
+	must(t, os.WriteFile(file, []byte(stored), 0o600))
+	n.RestartAgent()
+	web.WaitRedirected(cart)
+	ads.WaitRedirected(cart)
 	open := dialCounted(t, web, cart).reach("cart-1-b")
-	// waitSaved waits until the state file has the ports in the form that v0.5.0 reads.
-	waitSaved := func(clients int) {
-		args := n.Agent.Process.Args
-		state := args[slices.Index(args, "--client-address")-1]
-		rig.Until(t, testbed.Timeout, "the ports are saved", func() bool {
-			var saved struct{ Ports, Clients []any }
-			data, _ := os.ReadFile(filepath.Join(state, "detected-ports.json"))
-			return json.Unmarshal(data, &saved) == nil && len(saved.Ports) == 2 && len(saved.Clients) == clients
-		})
-	}
 
-	waitSaved(0)
-	n.TakeOver(testbed.Program)
-	detect(later, "later-1-a", web) // the kernel has all earlier rules too
-	open.reach("cart-1-a").reach("cart-1-b").check(0, 1, 0)
-	for _, address := range []string{cart, stock} {
-		if !isRedirected(t, web, address) || !isRedirected(t, ads, address) {
-			t.Errorf("%s is no longer redirected for all callers", address)
-		}
-	}
+	rig.Until(t, testbed.Timeout, "web's handshake is detected", func() bool {
+		dialCounted(t, web, later).reach("later-1-a").conn.Close()
+		return isRedirected(t, web, later)
+	})
 	balanced := dialCounted(t, web, later).reach("later-1-b")
-	if isRedirected(t, ads, later) {
-		t.Error("a new finding applies to another workload")
+	checkPaths := func() {
+		t.Helper()
+		web.WaitRedirected(later)
+		ads.WaitRedirected(cart)
+		if isRedirected(t, ads, later) {
+			t.Error("a new finding applies to another workload")
+		}
+		open.reach("cart-1-a").reach("cart-1-b").check(0, 1, 0)
+		balanced.reach("later-1-a").reach("later-1-b").check(0, 1, 0)
 	}
+	checkPaths()
 
-	// Whenever v0.5.0 starts, it forgets the ports whose EndpointSlice arrives before their Service.
-	t.Log("after a rollback, open connections stay balanced, and the release detects what it lacks")
-	waitSaved(1)
-	n.TakeOver(released)
-	if strings.Contains(n.Agent.Log.String(), "detected ports") {
-		t.Errorf("the release cannot read the state file:\n%s", n.Agent.Log)
+	rig.Until(t, testbed.Timeout, "both kinds of detection are saved", func() bool {
+		var saved struct{ Ports, Clients []struct{ Service string } }
+		data, _ := os.ReadFile(file)
+		return json.Unmarshal(data, &saved) == nil && len(saved.Ports) == 1 &&
+			slices.Contains(saved.Clients, struct{ Service string }{"later"})
+	})
+	for _, program := range []string{released, testbed.Program} {
+		n.TakeOver(program)
+		checkPaths()
 	}
-	open.reach("cart-1-a").reach("cart-1-b").check(0, 1, 0)
-	balanced.reach("later-1-a").reach("later-1-b").check(0, 1, 0)
-	detect(cart, "cart-1-a", ads)
-	detect(later, "later-1-a", ads)
 }

@@ -153,7 +153,7 @@ func TestIdleTunnelsDoNotDelayTermination(t *testing.T) {
 	db, web := startDrainable(n, "db-1-a"), startDrainable(n, "web-1-a")
 	serveEcho(t, db, 50051)
 	openSilentTunnel(t, web, db)
-	openSilentTunnel(t, n.NewPod("old-1-a", mtls.Strict, testbed.WithBootstrapVersion("4")).StartSidecar(), db)
+	must(t, pingEcho(requestTunnel(n, "ads", db, grpcPort, http.StatusOK)))
 	runHook(t, n, db)
 	runHook(t, n, web)
 }

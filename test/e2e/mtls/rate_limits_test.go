@@ -90,8 +90,8 @@ func TestRateLimitsHoldOnEveryPathToAPod(t *testing.T) {
 	cart := n.NewPod("cart-1-a", mtls.Strict, withSQLPort, retrying).StartSidecar().Serve(cartService, echoCaller)
 	sql, address := serveEcho(t, cart, sqlPort), fmt.Sprint(cart.IP, ":", grpcPort)
 	web := n.NewPod("web-1-a", mtls.Strict).StartSidecar()
-	ads := n.NewPod("ads-1-a", mtls.Strict, testbed.WithBootstrapVersion("4")).StartSidecar() // tunnels with CONNECT
-	database, ended := connectToEcho(t, web, sql), make(chan error, 2)
+	ads := n.NewPod("ads-1-a", mtls.Strict).StartSidecar()
+	database, ended := connectToEcho(t, web, sql), make(chan error, 3)
 	byPodIP := map[string]*grpc.ClientConn{"web": web.Dial(address), "ads": ads.Dial(address)}
 	for account, caller := range map[string]*testbed.TLSPod{"web": web, "ads": ads} {
 		waitOutput(n, "explain call -o wide /shop.v1.Cart/Say --from "+caller.ID+" --authority "+address, "are tunneled")
@@ -99,10 +99,12 @@ func TestRateLimitsHoldOnEveryPathToAPod(t *testing.T) {
 		tunneled := testbed.OpenStreamTo(t, byPodIP[account], cartService, "cart-1-a")
 		go func() { ended <- tunneled.RecvMsg(&wrapperspb.StringValue{}) }()
 	}
+	inConnect := testbed.OpenStreamTo(t, dialByConnect(n, "ads", cart), cartService, "cart-1-a")
+	go func() { ended <- inConnect.RecvMsg(&wrapperspb.StringValue{}) }()
 
 	t.Log("the gRPC port closes its tunnels, and refuses new ones")
 	mtlsfixture.SetLimits(n, cart, "1/m, * shop.v1.Cart/Chat unlimited")
-	for range byPodIP {
+	for range cap(ended) {
 		select {
 		case err := <-ended:
 			if err == nil {

@@ -5,12 +5,9 @@ package mtls_test
 import (
 	"bufio"
 	"context"
-	"crypto/tls"
 	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
-	"net/url"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -23,7 +20,6 @@ import (
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
-	"github.com/fingerpost/fingerpost/test/e2e/internal/mtlsfixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 )
 
@@ -62,44 +58,6 @@ func greet(t *testing.T, from, to *testbed.TLSPod) error {
 	return err
 }
 
-// tunneler returns a function that asks a pod's sidecar for a tunnel as the workload, and returns the HTTP status.
-// Unlike a sidecar, it also asks for tunnels that the pod does not offer.
-func tunneler(n *testbed.TLSNode, workload string) func(to *testbed.TLSPod, port uint16) (int, error) {
-	id := mtls.Identity{Namespace: n.API.NS, ServiceAccount: workload, Workload: workload}
-	certificates := mtlsfixture.SignCertificate(n.T, mtlsfixture.ClusterCA(n), time.Hour, id.WorkloadName(), id.URI())
-	return func(to *testbed.TLSPod, port uint16) (int, error) {
-		transport := &http.Transport{ForceAttemptHTTP2: true, TLSClientConfig: &tls.Config{
-			InsecureSkipVerify: true, Certificates: certificates, ServerName: mtls.ServerName(string(to.Pod.UID), port),
-		}}
-		defer transport.CloseIdleConnections()
-		body, w := io.Pipe()
-		defer w.Close()
-		request := &http.Request{
-			Method: http.MethodConnect,
-			URL:    &url.URL{Scheme: "https", Host: fmt.Sprint(to.IP, ":", mtls.Port)},
-			Header: http.Header{"Content-Type": {"application/grpc"}},
-			Body:   body,
-		}
-		response, err := transport.RoundTrip(request.WithContext(n.T.Context()))
-		if err != nil {
-			return 0, err
-		}
-		return response.StatusCode, response.Body.Close()
-	}
-}
-
-// waitTunnel waits until a workload's request for a tunnel gets the HTTP status.
-func waitTunnel(n *testbed.TLSNode, workload string, to *testbed.TLSPod, port uint16, want int) {
-	n.T.Helper()
-	open := tunneler(n, workload)
-	rig.Eventually(n.T, testbed.Timeout, func() error {
-		if got, err := open(to, port); got != want {
-			return fmt.Errorf("%s to port %d of %s gets %d, want %d: %v", workload, port, to.ID, got, want, err)
-		}
-		return nil
-	})
-}
-
 func installPolicies(n *testbed.TLSNode) {
 	kubectl(n, "", "apply", "-f", authorizationManifest)
 	// kubectl wait fails on a CRD that has no conditions yet, and discovery lags behind them.
@@ -119,18 +77,16 @@ func policyFor(n *testbed.TLSNode, mode string, rules ...authz.Rule) string {
 	return string(text)
 }
 
-func TestOnlyNewSidecarsAcceptTunnelsAndOnlyToDeclaredPorts(t *testing.T) {
+func TestSidecarsAcceptTunnelsOnlyToDeclaredPorts(t *testing.T) {
 	n := testbed.NewTLSNode(t, nil)
 	db := n.NewPod("db-1-a", mtls.Permissive, withSQLPort).StartSidecar()
-	old := n.NewPod("old-1-a", mtls.Permissive, withSQLPort, testbed.WithOldSidecar).StartSidecar()
 	serveGreeting(t, db, sqlPort)
-	toCache, toOld := serveGreeting(t, db, cachePort), serveGreeting(t, old, sqlPort)
+	toCache := serveGreeting(t, db, cachePort)
 	waitTunnel(n, "web", db, sqlPort, http.StatusOK)
-	waitTunnel(n, "web", old, sqlPort, http.StatusNotFound)
 	for _, port := range []uint16{cachePort, mtls.Port, 15001, 15003} {
 		waitTunnel(n, "web", db, port, http.StatusNotFound)
 	}
-	if reached := toCache.Load() + toOld.Load(); reached > 0 {
+	if reached := toCache.Load(); reached > 0 {
 		t.Errorf("%d refused tunnels reached a server", reached)
 	}
 

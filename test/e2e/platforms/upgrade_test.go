@@ -5,7 +5,6 @@ package platforms_test
 import (
 	"maps"
 	"os"
-	"strings"
 	"testing"
 
 	"google.golang.org/grpc"
@@ -13,7 +12,6 @@ import (
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/tools"
-	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
 // traffic is a loop of calls from the client pod to the ClusterIP. A failed call fails the test.
@@ -103,47 +101,10 @@ func (n *node) startHealthy(command ...string) *testbed.Agent {
 	return a
 }
 
-func TestUpgradeFromV020AndRollbackLoseNoCall(t *testing.T) {
-	previous := harness.Release(t, harness.SecondRelease)
-	n := newNode(t, routePerPod)
-	n.EditBootstrap = testbed.OldBootstrap
-	a := n.startAgent(previous)
-	if strings.HasPrefix(a.Part("redirect"), "off: kernel: ") {
-		// Linux 6.1 rejects the programs of v0.2.0. The upgrade must repair the pods that already run.
-		n.client.LaunchSidecar()
-		n.client.Envoy.WaitReady(t, testbed.Timeout)
-		a.WaitChecksFail("redirection", "upgrade the agent")
-		n.waitHealthy(n.startAgent(testbed.Program))
-		return
-	}
-	checkUpgradeAndRollback(t, n, a, previous)
-}
-
-// v0.4.0 lacks some of the eBPF maps of later releases.
-func TestUpgradeFromV040AndRollbackLoseNoCall(t *testing.T) {
-	checkUpgradeWithBootstrap(t, harness.Release(t, tools.FourthRelease), "5")
-}
-
-// v0.5.0 lacks the eBPF map of each client's detected ports.
-func TestUpgradeFromV050AndRollbackLoseNoCall(t *testing.T) {
-	checkUpgradeWithBootstrap(t, harness.Release(t, tools.FifthRelease), "5")
-}
-
 func TestUpgradeFromTheLatestReleaseAndRollbackLoseNoCall(t *testing.T) {
-	checkUpgradeWithBootstrap(t, harness.Release(t, tools.LatestRelease), "5")
-}
-
-// checkUpgradeWithBootstrap runs [checkUpgradeAndRollback] with the bootstrap version that the release injects.
-func checkUpgradeWithBootstrap(t *testing.T, release, bootstrapVersion string) {
+	previous := harness.Release(t, tools.LatestRelease)
 	n := newNode(t, routePerPod)
-	n.EditBootstrap = func(b map[string]any) {
-		b["node"].(map[string]any)["metadata"].(map[string]any)[resources.MetaBootstrapVersion] = bootstrapVersion
-	}
-	checkUpgradeAndRollback(t, n, n.startAgent(release), release)
-}
-
-// checkUpgradeAndRollback upgrades an agent that runs the binary previous, rolls it back, and upgrades it again.
-func checkUpgradeAndRollback(t *testing.T, n *node, a *testbed.Agent, previous string) {
+	a := n.startAgent(previous)
 	n.client.StartSidecar()
 	n.waitBalanced()
 	calls, checkListeners := n.callOnOpenConnection().andOnNewConnections(), n.watchListeners()

@@ -19,15 +19,13 @@ import (
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
+	"github.com/fingerpost/fingerpost/tools"
 )
 
-// releaseWithoutLoadReports is v0.4.0.
-const releaseWithoutLoadReports = "f31da9342cf7c1bf363764371725af9f918fcd04"
-
 // One client keeps calling while its agent is upgraded, a pod fails and recovers, and the agent is rolled back. Only the
-// calls to that pod fail. The connections predate the upgrade, and gRPC reports them under their first locality.
+// calls to that pod fail.
 func TestProxylessClientsAvoidAFailingPodBetweenUpgradeAndRollback(t *testing.T) {
-	release := harness.Release(t, releaseWithoutLoadReports)
+	release := harness.Release(t, tools.LatestRelease)
 	forEachProgram(t, func(t *testing.T, s *testbed.Node, start func() *grpcProgram) {
 		var isBroken atomic.Bool
 		breakable := func(ctx context.Context, in any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {

@@ -11,19 +11,11 @@ import (
 	"github.com/fingerpost/fingerpost/tools"
 )
 
-// v0.1.0 does not know this release's bootstrap version, and serves its own latest version.
-func TestSidecarsOfThisReleaseWorkAfterARollbackToTheFirst(t *testing.T) {
-	rollBackAndForward(t, harness.Release(t, tools.FirstRelease))
-}
-
 func TestSidecarsOfThisReleaseWorkAfterARollbackToTheLatest(t *testing.T) {
-	rollBackAndForward(t, harness.Release(t, tools.LatestRelease))
-}
-
-func rollBackAndForward(t *testing.T, release string) {
+	release := harness.Release(t, tools.LatestRelease)
 	s, w := testbed.NewNode(t), testbed.NewManifest(t)
 	pod, _ := w.Serve("web-1-a", []string{"shop.Web"})
-	pod.Annotations = map[string]string{"fingerpost.dev/locality": "auto"} // unknown to v0.3.0
+	pod.Annotations = map[string]string{"fingerpost.dev/locality": "auto"}
 	w.Write()
 	old := s.StartAgent(t, "--source", w.Source()).WaitReady()
 	sidecar := s.StartSidecar(t, "delta", "prod/caller-1-a")

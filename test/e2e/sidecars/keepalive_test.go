@@ -13,9 +13,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
 // stoppableConn is the connection of a client that can stop, like a process whose kernel still acknowledges packets.
@@ -41,28 +39,23 @@ type stoppedClient struct {
 	checkNeighbor func()
 }
 
-// Some libraries respond to pings on a thread that also computes. Version 5 is the control, and shows how long to wait.
-func TestStoppedClientKeepsItsConnectionFromVersion6(t *testing.T) {
-	current, old := stopClient(t, resources.LatestBootstrapVersion), stopClient(t, 5)
-	select {
-	case <-old.ended:
-	case <-time.After(2 * time.Minute):
-		t.Fatal("with version 5, the server's handler is still running")
-	}
-	old.checkNeighbor()
-	current.stopped.Store(false)
-	if _, err := testbed.Call(t, current.conn, "shop.Cart"); err != nil {
+// Some libraries respond to pings on a thread that also computes.
+func TestStoppedClientKeepsItsConnection(t *testing.T) {
+	client := stopClient(t)
+	time.Sleep(35 * time.Second) // longer than a sidecar waits for a caller in another pod
+	client.checkNeighbor()
+	client.stopped.Store(false)
+	if _, err := testbed.Call(t, client.conn, "shop.Cart"); err != nil {
 		t.Error(err)
 	}
-	if dials, ended := current.dials.Load(), len(current.ended); dials != 1 || ended != 0 {
+	if dials, ended := client.dials.Load(), len(client.ended); dials != 1 || ended != 0 {
 		t.Errorf("the client connected %d times, and lost %d streams", dials, ended)
 	}
 }
 
-func stopClient(t *testing.T, version int) *stoppedClient {
+func stopClient(t *testing.T) *stoppedClient {
 	client := &stoppedClient{ended: make(chan struct{}, 2)}
 	n := testbed.NewRouteNode(t)
-	fixture.SetBootstrapVersion(n.Node, version)
 	pod, _ := n.Serve("cart-1-a", []string{"shop.Cart"}, grpc.StreamInterceptor(
 		func(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 			if strings.HasSuffix(info.FullMethod, "/Chat") {
