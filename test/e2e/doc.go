@@ -16,7 +16,7 @@
 //	costs      CPU time, latency and memory, for test/bench and make profile-sidecar
 //	callers    caller identity and the kernel's network path statistics
 //	calls      call metrics
-//	peers      sharing of discovery results between agents, including v0.1.0
+//	peers      sharing of discovery results between agents, including the latest release
 //	restarts   agent restarts, upgrades and health
 //	differential generated histories, with a sidecar and with kube-proxy
 //	healthy    generated healthy histories, in which no view may report a problem

@@ -63,7 +63,7 @@ func TestMethodsThatSidecarsCallAreNotUnused(t *testing.T) {
 	})
 }
 
-// As in v0.2.0, an xDS client counts as a possible caller even if it is neither Envoy nor a gRPC library.
+// An xDS client counts as a possible caller even if it is neither Envoy nor a gRPC library.
 func TestUnusedListsEveryConnectedClientWithoutReports(t *testing.T) {
 	s := newShop(t)
 	web := s.addCaller("web-1-a", "10.77.6.1")
