@@ -17,8 +17,13 @@ import (
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 )
 
-// markWithoutDiscovery leaves the Services' ports only with a marker, so that no pod has responded as gRPC.
-func markWithoutDiscovery(n *testbed.RedirectNode) {
+// markedShop is like redirectedShop, but the Services' ports only have a marker: no pod has responded as gRPC.
+func markedShop(t *testing.T) (n *testbed.RedirectNode, one, two *testbed.Caller) {
+	n = testbed.NewRedirectNode(t)
+	n.AddService("users", []string{"10.96.0.10"},
+		n.ServeAt("users-1-a", "10.77.5.1", "shop.Users"), n.ServeAt("users-1-b", "10.77.5.2", "shop.Users"))
+	n.AddService("users-canary", []string{"10.96.0.11"}, n.ServeAt("canary-1-a", "10.77.5.4", "shop.Users"))
+	n.StartHostServer("directly", users4, "shop.Users")
 	for _, pod := range n.Pods {
 		pod.Annotations = map[string]string{annotations.Collect: "false"}
 	}
@@ -27,6 +32,7 @@ func markWithoutDiscovery(n *testbed.RedirectNode) {
 			service.Spec.Ports[0].AppProtocol = new("kubernetes.io/h2c")
 		}
 	}
+	return n, n.NewCaller("one-1-a", "10.77.6.1"), n.NewCaller("two-1-a", "10.77.6.2")
 }
 
 // callUntil makes a call every half second until a server responds. No call may fail.
@@ -62,7 +68,7 @@ func TestSlowClientOfAKnownGRPCPortIsBalancedOnItsFirstConnection(t *testing.T) 
 	n, one, _ := redirectedShop(t)
 	a := n.StartRedirectingAgent()
 	one.StartSidecar()
-	a.WaitProvider("shop.Other", "odd-1")
+	a.WaitProvider("shop.Other", "odd-1-a, 1 conflicting")
 	WaitAnsweredBy(one, users4, "shop.Users", "users-1-a users-1-b")
 	for _, addr := range []string{users4, users6} {
 		c := testbed.DialSlowly(t, one.Network, addr, math.MaxInt32)
@@ -73,8 +79,7 @@ func TestSlowClientOfAKnownGRPCPortIsBalancedOnItsFirstConnection(t *testing.T) 
 }
 
 func TestSlowClientThatIsPassedThroughIsResetBetweenCalls(t *testing.T) {
-	n, one, two := redirectedShop(t)
-	markWithoutDiscovery(n)
+	n, one, two := markedShop(t)
 	a := n.StartRedirectingAgent()
 	one.StartSidecar()
 	two.StartSidecar()
@@ -111,8 +116,7 @@ func TestSlowClientThatStartedWithoutAnAgentReturnsToTheSidecar(t *testing.T) {
 }
 
 func TestServerSpeaksFirstOnAPortThatIsOnlyMarked(t *testing.T) {
-	n, one, _ := redirectedShop(t)
-	markWithoutDiscovery(n)
+	n, one, _ := markedShop(t)
 	const addr = "10.96.0.11:80"
 	n.Network.Claim(t, "10.96.0.11")
 	l := rig.Listen(t, n.Network, addr)

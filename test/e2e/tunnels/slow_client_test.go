@@ -30,7 +30,7 @@ func TestSlowStrictClientIsBalancedOrReported(t *testing.T) {
 	}
 
 	address := expose("cart")
-	n.Agent.WaitProviderIn(n.API.NS, cartService, "cart-1")
+	n.Agent.WaitProviderIn(n.API.NS, cartService, "cart-1-a cart-1-b, 0 conflicting")
 	known := testbed.DialSlowly(t, web.Network, address, math.MaxInt32)
 	testbed.WaitAnsweredBy(t, known.ClientConn, cartService, "cart-1-a", "cart-1-b")
 	if known.Dials() != 1 {
