@@ -144,11 +144,17 @@ func unsupportedBootstrap(t *testing.T) *scene {
 	}
 	s := &scene{
 		target: localTarget(node, "pod "+pod),
-		cause:  func() { restartWith(bootstrapversion.Oldest - 1) },
-		says:   []string{"bootstrap version 4", "kubectl -n " + cluster.NS + " rollout restart deployment/web"},
+		says:   []string{"bootstrap version 4"},
 		remedy: func() { restartWith(bootstrapversion.Oldest) },
 	}
 	s.cluster = cluster
+	s.cause = func() {
+		restartWith(bootstrapversion.Oldest - 1)
+		restart := "kubectl -n " + cluster.NS + " rollout restart deployment/web"
+		if out, failed := s.run(t, "check", s.checkFlags...); !failed || !strings.Contains(unwrap(out), restart) {
+			t.Errorf("check must fail and show %q:\n%s", restart, out)
+		}
+	}
 	return s
 }
 
