@@ -31,11 +31,6 @@ type File struct {
 	Data []byte
 }
 
-// Manifests is [Files] for one file without a name.
-func Manifests(in []byte, o Options) ([]byte, []Outcome, error) {
-	return Files([]File{{Data: in}}, o)
-}
-
 // Files injects the workloads in all files and returns the documents as one stream.
 //
 // It supports Pods, Deployments, StatefulSets, DaemonSets, ReplicaSets, ReplicationControllers, Jobs, CronJobs,

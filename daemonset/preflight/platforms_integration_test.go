@@ -245,8 +245,8 @@ func TestMTLSPodsAreFoundAfterTheirControllerAndLabelAreGone(t *testing.T) {
   metadata: {name: authorizationpolicies.policy.fingerpost.dev}, spec: {
   group: policy.fingerpost.dev, scope: Namespaced, names: {kind: AuthorizationPolicy, plural: authorizationpolicies},
   versions: [{name: v1alpha1, served: true, storage: true, schema: {openAPIV3Schema: {type: object}}}]}}`)
-	text, _, err := injection.Manifests([]byte(`{apiVersion: v1, kind: Pod, metadata: {name: web, labels: {fingerpost.dev/tls: strict}},
-  spec: {serviceAccountName: default, containers: [{name: web, image: web}]}}`), injection.Options{})
+	text, _, err := injection.Files([]injection.File{{Data: []byte(`{apiVersion: v1, kind: Pod, metadata: {name: web, labels: {fingerpost.dev/tls: strict}},
+  spec: {serviceAccountName: default, containers: [{name: web, image: web}]}}`)}}, injection.Options{})
 	var p corev1.Pod
 	if err := errors.Join(err, yaml.Unmarshal(text, &p)); err != nil {
 		t.Fatal(err)

@@ -46,7 +46,7 @@ func createInjected(t *testing.T, s *harness.APIServer, namespace string, annota
 	if err != nil {
 		t.Fatal(err)
 	}
-	text, _, err := injection.Manifests(plain, injection.Options{})
+	text, _, err := injection.Files([]injection.File{{Data: plain}}, injection.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -165,7 +165,8 @@ func TestQuotaVerdictUsesTheResourcesThatTheSidecarGets(t *testing.T) {
 			manifest := fmt.Appendf(nil, `{apiVersion: apps/v1, kind: Deployment, metadata: {name: web, namespace: %s}, spec: {
   selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b, fingerpost.dev/inject: envoy}, annotations: {%s}},
   spec: {%s containers: [{name: web, image: web, resources: {limits: {memory: 128Mi}}}]}}}}`, ns, c.annotations, c.podLevel)
-			injected, _, err := injection.Manifests(manifest, injection.Options{Resources: *cmp.Or(c.inManifest, &injection.Resources{})})
+			injected, _, err := injection.Files([]injection.File{{Data: manifest}},
+				injection.Options{Resources: *cmp.Or(c.inManifest, &injection.Resources{})})
 			var d appsv1.Deployment
 			if err := errors.Join(err, yaml.Unmarshal(injected, &d)); err != nil {
 				t.Fatal(err)

@@ -33,10 +33,24 @@ func recordCPU(t *testing.T, sidecars map[string]*rig.Envoy, call func() error) 
 	}
 }
 
-func recordMemory(t *testing.T, name string, e *rig.Envoy, usage sidecarcost.Usage) {
+// memoryUsage is what a sidecar needs memory for, apart from buffers.
+type memoryUsage struct {
+	Services, Pods     int // that it calls; a pod counts once per worker that calls it
+	Rules, Backends    int // that the sidecar has loaded
+	Connections        int // inbound mTLS connections, and tunnels other than InboundGRPCTunnels
+	InboundGRPCTunnels int
+}
+
+// mebibytes is the memory formula of docs/reference/sizing.md.
+func (u memoryUsage) mebibytes() float64 {
+	return 18 + 0.15*float64(u.Services) + 0.03*float64(u.Pods) + 0.035*float64(u.Rules) + 0.1*float64(u.Backends) +
+		0.035*float64(u.Connections) + 0.11*float64(u.InboundGRPCTunnels)
+}
+
+func recordMemory(t *testing.T, name string, e *rig.Envoy, usage memoryUsage) {
 	time.Sleep(sized(callstats.FlushInterval+time.Second, 0))
 	record(t, "memory/"+name, mebibytes(t, e.Pid()))
-	record(t, "memory/"+name+"/control", usage.Mebibytes())
+	record(t, "memory/"+name+"/control", usage.mebibytes())
 }
 
 func TestCallRateCost(t *testing.T) {
@@ -61,13 +75,13 @@ func TestCallRateCost(t *testing.T) {
 }
 
 func TestUpstreamsCost(t *testing.T) {
-	for name, u := range map[string]sidecarcost.Usage{
+	for name, u := range map[string]memoryUsage{
 		"10-pods":      {Services: 1, Pods: 10},
 		"1000-pods":    {Services: 1, Pods: 1000},
 		"100-services": {Services: 100, Pods: 1000},
 		"500-routes":   {Services: 1, Pods: 10, Rules: 500, Backends: 500},
 	} {
-		u = sized(u, sidecarcost.Usage{Services: min(u.Services, 2), Pods: 4, Rules: min(u.Rules, 1)})
+		u = sized(u, memoryUsage{Services: min(u.Services, 2), Pods: 4, Rules: min(u.Rules, 1)})
 		t.Run(name, func(t *testing.T) {
 			n := newNode(t)
 			n.serve("")
@@ -99,6 +113,6 @@ func TestIdleTunnelsCost(t *testing.T) {
 		_, err := testbed.Call(t, web.Dial(address), fakecluster.GRPCService)
 		must(t, err)
 	}
-	recordMemory(t, "1000-tunnels", web.Sidecar.Envoy, sidecarcost.Usage{Connections: tunnels})
-	recordMemory(t, "1000-inbound-grpc-tunnels", cart.Sidecar.Envoy, sidecarcost.Usage{InboundGRPCTunnels: tunnels})
+	recordMemory(t, "1000-tunnels", web.Sidecar.Envoy, memoryUsage{Connections: tunnels})
+	recordMemory(t, "1000-inbound-grpc-tunnels", cart.Sidecar.Envoy, memoryUsage{InboundGRPCTunnels: tunnels})
 }

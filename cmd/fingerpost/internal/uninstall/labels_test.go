@@ -108,12 +108,12 @@ func TestPrintedCommandsRemoveLabelsWithTheirCopies(t *testing.T) {
 func TestNothingIsRemovedWhilePodsHaveTLS(t *testing.T) {
 	c := newCluster(t, "one")
 	ns := c.Namespace(t)
-	pod, _, err := injection.Manifests([]byte(`
+	pod, _, err := injection.Files([]injection.File{{Data: []byte(`
 apiVersion: v1
 kind: Pod
-metadata: {name: web, namespace: `+ns+`, labels: {fingerpost.dev/tls: permissive}}
+metadata: {name: web, namespace: ` + ns + `, labels: {fingerpost.dev/tls: permissive}}
 spec: {serviceAccountName: default, containers: [{name: web, image: web}]}
-`), injection.Options{})
+`)}}, injection.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
