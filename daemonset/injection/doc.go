@@ -7,7 +7,7 @@
 //   - [Files] rewrites manifests before they are applied. It implements fingerpost inject. [Uninject] is its inverse.
 //   - [Policies] returns admission policies that inject pods based on a pod or namespace label. A
 //     MutatingAdmissionPolicy modifies the pod, and a ValidatingAdmissionPolicy denies pods that cannot be injected.
-//   - On clusters without MutatingAdmissionPolicies, the API server calls the controller's [Webhook], which responds
+//   - On clusters without MutatingAdmissionPolicies, the API server calls the controller's webhook, which responds
 //     with the result of [Patch].
 //
 // additions.go defines what is injected, and rules.go defines which pods are denied. The admission policies implement

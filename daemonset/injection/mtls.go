@@ -156,6 +156,3 @@ func tlsNamespacePolicy() *admissionv1.ValidatingAdmissionPolicy {
 		},
 	}
 }
-
-// notWithTLS excludes pods that enable mTLS and are already configured for it.
-var notWithTLS = admissionv1.MatchCondition{Name: "not-with-tls", Expression: `!(` + tlsLabel.celIsOn(celOwnTLS) + ` && ` + celHasTLS + `)`}

@@ -21,6 +21,17 @@ import (
 // PolicyName is the name of the mutating and validating injection policies, and of their bindings.
 const PolicyName = "fingerpost-inject"
 
+const (
+	// StrictPolicyName names the policy that denies strict pods without an mTLS sidecar, and its binding for pods with
+	// their own label. It is installed regardless of the injection method.
+	StrictPolicyName = "fingerpost-strict"
+	// StrictNamespaceBindingName names that policy's binding for strict namespaces.
+	StrictNamespaceBindingName = StrictPolicyName + "-namespaces"
+	// StrictWorkloadPolicyName names the policy, and its binding, that denies strict workloads whose labels the webhook
+	// did not copy to the pod template.
+	StrictWorkloadPolicyName = StrictPolicyName + "-workloads"
+)
+
 // namespaceBindingName names the binding for pods that inherit the mode from their namespace.
 const namespaceBindingName = PolicyName + "-namespaces"
 

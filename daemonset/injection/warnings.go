@@ -16,7 +16,6 @@ import (
 
 // The names of the policies, and of their bindings, that only warn.
 const (
-	disabledPolicyName   = PolicyName + "-disabled"
 	quotaPolicyName      = PolicyName + "-quotas"
 	limitRangePolicyName = PolicyName + "-limitranges"
 )
@@ -116,22 +115,6 @@ func namespaceValidations() (list []admissionv1.Validation) {
 			celIsNamespace, `variables.isNew`, celIn(injectLabel.celValue("object"), modes), `(`+anyOf(m.namespace, "object")+`)`))
 	}
 	return list
-}
-
-// DisabledPolicy returns, as YAML, an admission policy and its binding for clusters in which nothing injects pods. The
-// policy warns when a pod, workload or namespace gets a label that requests injection.
-func DisabledPolicy() ([]byte, error) {
-	p := warningPolicy(disabledPolicyName)
-	p.Spec.MatchConstraints.ResourceRules = append(p.Spec.MatchConstraints.ResourceRules, newPods().ResourceRules...)
-	p.Spec.MatchConditions = []admissionv1.MatchCondition{notOwned, templateNotInjected}
-	const why = " has no effect because automatic injection is disabled: set the Helm value injection.method=auto " +
-		"(and controller.enabled=true before Kubernetes 1.36), or use fingerpost inject"
-	p.Spec.Validations = []admissionv1.Validation{
-		warnIf("label "+Label+why, injectLabel.celEnables()),
-		// A namespace's mTLS label also applies to pods that were injected into manifests.
-		warnIf("label "+tlsLabel.key+why, `!(`+celIsNamespace+`)`, tlsLabel.celEnables()),
-	}
-	return marshal(p, validatingBinding(disabledPolicyName, admissionv1.Warn))
 }
 
 // templateNotInjected excludes pods and workloads that were injected into their manifest.

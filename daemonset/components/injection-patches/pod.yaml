@@ -16,6 +16,8 @@ spec:
     - "2"
     - --log-level
     - warning
+    - --drain-time-s
+    - "315360000"
     command:
     - /usr/local/bin/envoy
     env:

@@ -1,10 +1,11 @@
-// Command generate regenerates the derived files in daemonset. It first writes the chart's admission policies and the
-// injection patches from package injection, then renders the kustomize manifests from the chart.
+// Command generate renders the kustomize manifests from the chart. Before it, go generate has a test of package
+// injection write the chart's admission objects and the injection patches.
 //
 // The kustomization.yaml files are not generated. A component consists of the patch between two renderings of the
 // DaemonSet, plus the objects that only the second rendering contains.
 package main
 
+//go:generate go test .. -run ^TestGeneratedFiles -update
 //go:generate go run .
 
 import (
@@ -12,8 +13,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-
-	"github.com/fingerpost/fingerpost/daemonset/injection"
 )
 
 const chart = "../../chart"
@@ -55,31 +54,6 @@ func main() {
 }
 
 func run() error {
-	chartFiles, err := injection.ChartFiles()
-	if err != nil {
-		return err
-	}
-	for name, text := range chartFiles {
-		if err := os.WriteFile(filepath.Join(chart, name), text, 0o644); err != nil {
-			return err
-		}
-	}
-	policies, err := injection.Policies(injection.Options{})
-	if err != nil {
-		return err
-	}
-	if err := os.WriteFile("../../components/injection/policies/policy.yaml", policies, 0o644); err != nil {
-		return err
-	}
-	patches, err := injection.Patches(injection.Options{})
-	if err != nil {
-		return err
-	}
-	for name, text := range patches {
-		if err := os.WriteFile(filepath.Join("../../components/injection-patches", name), text, 0o644); err != nil {
-			return err
-		}
-	}
 	for _, k := range kustomizations {
 		objects, err := render(k.values)
 		if err != nil {

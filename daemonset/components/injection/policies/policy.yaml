@@ -116,7 +116,9 @@ spec:
               dyn('--concurrency'),
               dyn(variables.concurrency),
               dyn('--log-level'),
-              dyn('warning')
+              dyn('warning'),
+              dyn('--drain-time-s'),
+              dyn('315360000')
             ]),
             'command': dyn([
               dyn('/usr/local/bin/envoy')
@@ -309,7 +311,9 @@ spec:
               dyn('--concurrency'),
               dyn(variables.concurrency),
               dyn('--log-level'),
-              dyn('warning')
+              dyn('warning'),
+              dyn('--drain-time-s'),
+              dyn('315360000')
             ]),
             'command': dyn([
               dyn('/usr/local/bin/envoy')

@@ -25,8 +25,8 @@ const generatedFile = "# Generated from daemonset/injection by go generate.\n"
 
 const generatedTemplate = "{{- /* Generated from daemonset/injection by go generate. */}}\n"
 
-// ChartFiles returns the generated files of the Helm chart, by their path in the chart.
-func ChartFiles() (map[string][]byte, error) {
+// chartFiles returns the generated files of the Helm chart, by their path in the chart.
+func chartFiles() (map[string][]byte, error) {
 	injection, err := policies(chartOptions)
 	if err != nil {
 		return nil, err
@@ -35,7 +35,7 @@ func ChartFiles() (map[string][]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	webhook, err := WebhookTemplate()
+	webhook, err := webhookFile()
 	if err != nil {
 		return nil, err
 	}
@@ -105,9 +105,9 @@ subjects:
     namespace: {{ .Release.Namespace }}
 `
 
-// WebhookTemplate returns the Helm template that contains the webhook configuration and the policies that warn about
+// webhookFile returns the Helm template that contains the webhook configuration and the policies that warn about
 // ineffective labels.
-func WebhookTemplate() ([]byte, error) {
+func webhookFile() ([]byte, error) {
 	const namespace = "{{ .Release.Namespace }}"
 	service := &admissionv1.ServiceReference{
 		Namespace: namespace, Name: protocol.ControllerName, Path: new(protocol.InjectPath), Port: new(int32(443)),
@@ -143,3 +143,21 @@ const webhookTemplate = generatedTemplate + `{{- define "fingerpost.webhook" -}}
 {{ include "fingerpost.withCommonMetadata" (list . $objects) }}
 {{- end }}
 `
+
+const disabledPolicyName = PolicyName + "-disabled"
+
+// DisabledPolicy returns, as YAML, an admission policy and its binding for clusters in which nothing injects pods. The
+// policy warns when a pod, workload or namespace gets a label that requests injection.
+func DisabledPolicy() ([]byte, error) {
+	p := warningPolicy(disabledPolicyName)
+	p.Spec.MatchConstraints.ResourceRules = append(p.Spec.MatchConstraints.ResourceRules, newPods().ResourceRules...)
+	p.Spec.MatchConditions = []admissionv1.MatchCondition{notOwned, templateNotInjected}
+	const why = " has no effect because automatic injection is disabled: set the Helm value injection.method=auto " +
+		"(and controller.enabled=true before Kubernetes 1.36), or use fingerpost inject"
+	p.Spec.Validations = []admissionv1.Validation{
+		warnIf("label "+Label+why, injectLabel.celEnables()),
+		// A namespace's mTLS label also applies to pods that were injected into manifests.
+		warnIf("label "+tlsLabel.key+why, `!(`+celIsNamespace+`)`, tlsLabel.celEnables()),
+	}
+	return marshal(p, validatingBinding(disabledPolicyName, admissionv1.Warn))
+}

@@ -9,17 +9,6 @@ import (
 	"github.com/fingerpost/fingerpost/internal/mtls"
 )
 
-const (
-	// StrictPolicyName names the policy that denies strict pods without an mTLS sidecar, and its binding for pods with
-	// their own label. It is installed regardless of the injection method.
-	StrictPolicyName = "fingerpost-strict"
-	// StrictNamespaceBindingName names that policy's binding for strict namespaces.
-	StrictNamespaceBindingName = StrictPolicyName + "-namespaces"
-	// StrictWorkloadPolicyName names the policy, and its binding, that denies strict workloads whose labels the webhook
-	// did not copy to the pod template.
-	StrictWorkloadPolicyName = StrictPolicyName + "-workloads"
-)
-
 // strictPolicy returns the policy [StrictPolicyName] and its bindings. It repeats the injection rules for their
 // messages, because the API server reports only one of the policies that deny a pod.
 func strictPolicy() []any {

@@ -8,10 +8,11 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// Patches returns the files, by name, of a kustomize component that adds the sidecar to workloads labeled envoy. It is
-// intended for clusters without MutatingAdmissionPolicies. Unlike [Files], it does not validate pods and ignores
-// annotations, namespaces and pod-level resources. It does not support grpc mode, because a patch would have to name each container.
-func Patches(o Options) (map[string][]byte, error) {
+// componentPatches returns the files, by name, of a kustomize component that adds the sidecar to workloads labeled envoy.
+// It is intended for clusters without MutatingAdmissionPolicies. Unlike [Files], it does not validate pods and ignores
+// annotations, namespaces and pod-level resources. It does not support grpc mode, because a patch would have to name
+// each container.
+func componentPatches(o Options) (map[string][]byte, error) {
 	if err := o.check(); err != nil {
 		return nil, err
 	}
