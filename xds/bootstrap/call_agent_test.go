@@ -12,9 +12,11 @@ import (
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/data/accesslog/v3"
 	accesslogservice "github.com/envoyproxy/go-control-plane/envoy/service/accesslog/v3"
 	metricsservice "github.com/envoyproxy/go-control-plane/envoy/service/metrics/v3"
+	runtimev3 "github.com/envoyproxy/go-control-plane/envoy/service/runtime/v3"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
@@ -125,7 +127,9 @@ func (a *callAgent) waitLogged(t *testing.T, path string) (paths []string, entry
 
 func (a *callAgent) sample(t *testing.T, percent int) {
 	t.Helper()
-	r, err := resources.SamplingRuntime("prod", "caller", percent)
+	id := resources.RuntimeID("prod", "caller")
+	values := map[string]*structpb.Value{callstats.RuntimeTap: structpb.NewNumberValue(float64(percent))}
+	r, err := xds.NewResource(id, &runtimev3.Runtime{Name: id.Name, Layer: &structpb.Struct{Fields: values}})
 	if err != nil {
 		t.Fatal(err)
 	}

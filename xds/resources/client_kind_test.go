@@ -12,26 +12,24 @@ import (
 
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/resources"
-	"github.com/fingerpost/fingerpost/xds/resources/internal/envoy"
 )
 
-// clientKind describes a client in golden files. It is "proxyless", or a bootstrap version followed by traits, such as
-// v4+on-demand+strict. Without traits, it is an Envoy 1.40 that preloads all clusters.
+// clientKind describes a client in golden files. It is "proxyless", or the traits of a sidecar, such as
+// redirect+strict. Unless a trait says otherwise, the sidecar is an Envoy 1.40 that preloads all clusters.
 type clientKind string
 
 // parse returns the client, and its mTLS mode if it has one.
 func (k clientKind) parse(t testing.TB, namespace string) (client resources.Client, mode resources.TLSCaller) {
 	t.Helper()
-	traits := strings.Split(string(k), "+")
 	meta := map[string]string{
-		resources.MetaBootstrapVersion: strings.TrimPrefix(traits[0], "v"),
-		resources.MetaClusters:         "all",
-		resources.MetaCallStats:        "1.40", // as in released bootstraps
-		resources.MetaStats:            "calls",
+		resources.MetaClusters:  "all",
+		resources.MetaCallStats: "1.40",
+		resources.MetaStats:     "calls",
 	}
-	minor, without := uint32(40), []string(nil)
-	for _, trait := range traits[1:] {
+	minor := uint32(40)
+	for trait := range strings.SplitSeq(string(k), "+") {
 		switch trait {
+		case "all", "proxyless":
 		case "on-demand", "limited":
 			meta[resources.MetaClusters] = "on-demand"
 		case "redirect":
@@ -42,17 +40,13 @@ func (k clientKind) parse(t testing.TB, namespace string) (client resources.Clie
 			meta[resources.MetaIPv6] = "true"
 		case "all-stats":
 			delete(meta, resources.MetaStats)
-		case "no-cel":
-			without = append(without, envoy.CELFormatter)
-		case "no-stats-logger":
-			without = append(without, envoy.StatsAccessLog)
 		default:
 			if _, err := fmt.Sscanf(trait, "envoy-1.%d", &minor); err != nil {
 				t.Fatalf("client %s has the unknown trait %q", k, trait)
 			}
 		}
 	}
-	node := envoyNode(minor, without...)
+	node := envoyNode(minor)
 	for key, value := range meta {
 		node.Metadata.Fields[key] = structpb.NewStringValue(value)
 	}
@@ -70,7 +64,8 @@ func (k clientKind) parse(t testing.TB, namespace string) (client resources.Clie
 // privateResources returns the resources that only one mTLS sidecar receives.
 func privateResources(t testing.TB, client resources.Client, own resources.SidecarTLS) []*xds.Resource {
 	t.Helper()
-	own.BootstrapVersion, own.FewStats, own.CounterLog = client.Shape, client.FewStats, client.CounterLog
+	own.FewStats = client.FewStats
+	own.CounterLog = client.CounterLog
 	all, err := own.Resources("sidecar")
 	if err != nil {
 		t.Fatal(err)

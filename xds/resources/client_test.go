@@ -2,6 +2,7 @@ package resources_test
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -9,15 +10,29 @@ import (
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
+	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
+
+// nodeMetadata returns the metadata with the alternating keys and values.
+func nodeMetadata(pairs ...string) *structpb.Struct {
+	s := &structpb.Struct{Fields: map[string]*structpb.Value{}}
+	for pair := range slices.Chunk(pairs, 2) {
+		s.Fields[pair[0]] = structpb.NewStringValue(pair[1])
+	}
+	return s
+}
 
 // envoyNode returns the node of an Envoy that has all extensions except the named ones.
 func envoyNode(minor uint32, without ...string) *corev3.Node {
 	n := &corev3.Node{
 		Id: "prod/a-1", UserAgentName: "envoy",
 		UserAgentVersionType: &corev3.Node_UserAgentBuildVersion{UserAgentBuildVersion: &corev3.BuildVersion{Version: &typev3.SemanticVersion{MajorNumber: 1, MinorNumber: minor}}},
-		Metadata:             &structpb.Struct{Fields: map[string]*structpb.Value{resources.MetaClusters: structpb.NewStringValue("on-demand")}},
+		Metadata: nodeMetadata(
+			resources.MetaClusters, "on-demand",
+			resources.MetaBootstrapVersion, strconv.Itoa(bootstrapversion.Latest),
+		),
 	}
 	for _, name := range []string{
 		"envoy.router.cluster_specifier_plugin/envoy.router.cluster_specifier_plugin.lua",
@@ -34,6 +49,7 @@ func envoyNode(minor uint32, without ...string) *corev3.Node {
 		"envoy.upstream_options/envoy.extensions.upstreams.http.v3.HttpProtocolOptions",
 		"envoy.filters.http/envoy.filters.http.lua",
 		"envoy.formatter/envoy.formatter.cel",
+		"envoy.http.stateful_header_formatters/envoy.http.stateful_header_formatters.preserve_case",
 	} {
 		category, name, _ := strings.Cut(name, "/")
 		e := &corev3.Extension{Category: category, Name: name}
@@ -66,9 +82,13 @@ func TestClientWithoutNeededExtensionsIsWarned(t *testing.T) {
 		{envoyNode(40, "envoy.filters.http.on_demand"), false, []string{"without envoy.filters.http.on_demand, which on-demand clusters require; sending all clusters instead"}},
 		{envoyNode(40, "envoy.router.cluster_specifier_plugin.lua", "envoy.filters.http.grpc_stats"), true,
 			[]string{"without envoy.router.cluster_specifier_plugin.lua (routes), envoy.filters.http.grpc_stats (listeners): it will reject those resources"}},
+		{envoyNode(40, "envoy.formatter.cel"), true, []string{"without envoy.formatter.cel (routes): it will reject those resources"}},
 		{envoyNode(20, "envoy.access_loggers.stdout", "envoy.filters.http.on_demand"), false,
 			[]string{"1.20.0", "envoy.access_loggers.stdout (listeners)", "sending all clusters instead"}},
 	} {
+		if c.node != grpc {
+			c.node.Metadata.Fields[resources.MetaCallStats] = structpb.NewStringValue("1.37 1.39 1.40")
+		}
 		got, err := resources.ParseClient(c.node)
 		if err != nil {
 			t.Fatal(err)
@@ -85,19 +105,19 @@ func TestClientWithoutNeededExtensionsIsWarned(t *testing.T) {
 
 func TestClientSaysWhetherItReportsItsCalls(t *testing.T) {
 	for _, c := range []struct {
-		minor            uint32 // Envoy minor version; 0 for a proxyless gRPC client
-		version, without string
-		why              string // empty if the client reports call metrics
+		minor      uint32 // Envoy minor version; 0 for a proxyless gRPC client
+		without    string
+		why        string // empty if the client reports call metrics
+		counterLog bool
 	}{
-		{40, "3", "", ""},
-		{39, "3", "", "the sidecar's bootstrap does not support call metrics on Envoy 1.39; use Envoy 1.40"},
-		{41, "3", "", "use Envoy 1.40"},
-		{40, "3", "envoy.access_loggers.stats", "Envoy was built without envoy.access_loggers.stats; use a build that includes it"},
-		{40, "2", "", "the sidecar's bootstrap is from an older release; restart the pod"},
-		{0, "3", "", "the client is not a sidecar"},
+		{40, "", "", false},
+		{39, "", "", true},
+		{41, "", "", true},
+		{40, "envoy.access_loggers.stats", "", true},
+		{36, "", "the sidecar's bootstrap does not support call metrics on Envoy 1.36; use Envoy 1.40", false},
+		{0, "", "the client is not a sidecar", false},
 	} {
 		node := envoyNode(c.minor, c.without)
-		node.Metadata.Fields[resources.MetaBootstrapVersion] = structpb.NewStringValue(c.version)
 		node.Metadata.Fields[resources.MetaCallStats] = structpb.NewStringValue(resources.CallStatsEnvoys)
 		if c.minor == 0 {
 			node.UserAgentName, node.UserAgentVersionType = "gRPC Go", nil
@@ -107,7 +127,65 @@ func TestClientSaysWhetherItReportsItsCalls(t *testing.T) {
 			t.Fatal(err)
 		}
 		if ok, why := client.ReportsCalls(); ok != (c.why == "") || !strings.Contains(why, c.why) || !ok && why == "" {
-			t.Errorf("Envoy 1.%d, version %s, without %q: %t, %q; want %q", c.minor, c.version, c.without, ok, why, c.why)
+			t.Errorf("Envoy 1.%d without %q: %t, %q; want %q", c.minor, c.without, ok, why, c.why)
 		}
+		if client.CounterLog != c.counterLog {
+			t.Errorf("Envoy 1.%d without %q uses the counter log: %t", c.minor, c.without, client.CounterLog)
+		}
+	}
+}
+
+func TestInvalidNodeIDsAreRefused(t *testing.T) {
+	for _, id := range []string{"", "a", "/a", "prod/", "prod/a/b", "Prod/a", "pr\"od/a", "prod/a b", "sidecar~10.0.0.1~a.prod~x"} {
+		if _, err := resources.ParseClient(&corev3.Node{Id: id}); err == nil {
+			t.Errorf("node id %q is accepted", id)
+		}
+	}
+}
+
+func TestClientSeesTheScopesOfItsNamespace(t *testing.T) {
+	all := []xds.Scope{
+		"listeners", xds.TableScope("prod", "all"), xds.AuthorityScope("prod"), xds.NamespaceScope("prod"),
+		xds.BackendScope("prod"), xds.ProxylessScope("prod"), xds.APIScope("prod"), xds.Shared,
+	}
+	for _, c := range []struct {
+		meta *structpb.Struct
+		want []xds.Scope
+	}{
+		{nil, all},
+		{nodeMetadata(resources.MetaClusters, "all", resources.MetaUnknown, "ignored"), all},
+		{nodeMetadata(resources.MetaIPv6, "true"), append(slices.Clip(all), "listeners/ipv6")},
+	} {
+		got, err := resources.ParseClient(&corev3.Node{Id: "prod/a-1", Metadata: c.meta})
+		if err != nil || got.Namespace != "prod" || got.Pod != "a-1" || len(got.Warnings) > 0 {
+			t.Errorf("%v: %+v, %v", c.meta, got, err)
+		}
+		if !slices.Equal(got.Scopes(), c.want) {
+			t.Errorf("%v: the scopes are %q, want %q", c.meta, got.Scopes(), c.want)
+		}
+	}
+}
+
+func TestBootstrapVersionOnlyDecidesWhetherASidecarIsSupported(t *testing.T) {
+	current, _ := resources.ParseClient(envoyNode(40))
+	for version, isUnsupported := range map[string]bool{
+		"":  true,
+		"x": true,
+		strconv.Itoa(bootstrapversion.Oldest - 1): true,
+		strconv.Itoa(bootstrapversion.Oldest):     false,
+		strconv.Itoa(bootstrapversion.Latest + 1): false,
+	} {
+		node := envoyNode(40)
+		node.Metadata.Fields[resources.MetaBootstrapVersion] = structpb.NewStringValue(version)
+		got, err := resources.ParseClient(node)
+		if err != nil || got.IsUnsupported() != isUnsupported {
+			t.Errorf("version %q is unsupported: %t, %v", version, got.IsUnsupported(), err)
+		}
+		if !slices.Equal(got.Scopes(), current.Scopes()) || !slices.Equal(got.Warnings, current.Warnings) {
+			t.Errorf("version %q has the scopes %q and the warnings %q", version, got.Scopes(), got.Warnings)
+		}
+	}
+	if proxyless, _ := resources.ParseClient(&corev3.Node{Id: "prod/a-1", UserAgentName: "gRPC Go"}); proxyless.IsUnsupported() {
+		t.Error("a proxyless client without a bootstrap version is unsupported")
 	}
 }

@@ -353,3 +353,19 @@ func TestInvalidOptionsAreRefused(t *testing.T) {
 		}
 	}
 }
+
+func TestNamespaceHasItsTableWithoutOwners(t *testing.T) {
+	w := newWorld(t)
+	a, err := w.c.AddNamespace("empty", resources.AllClusters)
+	if err != nil || len(a.Set) != 1 || a.Set[0].Scope != xds.TableScope("empty", "all") || a.Set[0].Name != resources.RouteName {
+		t.Fatalf("%+v, %v", a, err)
+	}
+	b, _ := w.c.AddNamespace("empty", resources.AllClusters)
+	other, _ := w.c.AddNamespace("other", resources.AllClusters)
+	if a.Set[0] != b.Set[0] || a.Set[0].Version == other.Set[0].Version {
+		t.Error("a namespace's table is not its own")
+	}
+	if _, err := w.c.AddNamespace(`x" .. os.exit() .. "`, resources.AllClusters); err == nil {
+		t.Error("a namespace that is code is taken")
+	}
+}

@@ -34,7 +34,7 @@ func TestReadersRunBesideChanges(t *testing.T) {
 				for _, name := range c.Names("prod") {
 					c.Providers("prod", name)
 				}
-				if _, err := c.AddNamespace("prod", resources.AllClustersV1); err != nil {
+				if _, err := c.AddNamespace("prod", resources.AllClusters); err != nil {
 					t.Error(err)
 				}
 			}

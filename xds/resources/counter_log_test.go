@@ -13,7 +13,7 @@ import (
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
-func TestListenersUseTheStatsLoggerOnlyWhereItIsTestedOrFrozen(t *testing.T) {
+func TestListenersUseTheStatsLoggerOnlyWhereItIsTested(t *testing.T) {
 	const stats, log = "envoy.access_loggers.stats", callstats.CounterLogName
 	compiler := newWorld(t).c
 	redirected, err := compiler.RedirectListeners(1)
@@ -23,24 +23,20 @@ func TestListenersUseTheStatsLoggerOnlyWhereItIsTestedOrFrozen(t *testing.T) {
 	shared := slices.Concat(compiler.Initial().Set, redirected)
 	for _, c := range []struct {
 		minor             uint32
-		version, without  string
+		without           string
 		outbound, inbound string // the logger; inbound is empty for a sidecar without mTLS
 	}{
-		{40, "4", "", stats, stats},
-		{40, "4", stats, log, log},
-		{41, "4", "", log, log},
-		{37, "4", "", log, ""},
-		{36, "4", "", "", ""},
-		{40, "3", "", stats, stats},
-		{41, "3", "", "", stats},
-		{40, "3", stats, "", log},
+		{40, "", stats, stats},
+		{40, stats, log, log},
+		{41, "", log, log},
+		{37, "", log, ""},
+		{36, "", "", ""},
 	} {
 		node := envoyNode(c.minor, c.without)
 		for key, value := range map[string]string{
-			resources.MetaBootstrapVersion: c.version,
-			resources.MetaCallStats:        resources.CallStatsEnvoys,
-			resources.MetaRedirect:         "true",
-			resources.MetaStats:            "calls",
+			resources.MetaCallStats: resources.CallStatsEnvoys,
+			resources.MetaRedirect:  "true",
+			resources.MetaStats:     "calls",
 		} {
 			node.Metadata.Fields[key] = structpb.NewStringValue(value)
 		}
@@ -69,7 +65,7 @@ func TestListenersUseTheStatsLoggerOnlyWhereItIsTestedOrFrozen(t *testing.T) {
 			continue
 		}
 		sidecar := resources.SidecarTLS{
-			Pod: pod("10.0.0.1", nodecache.Serving), BootstrapVersion: client.Shape, CounterLog: client.CounterLog,
+			Pod: pod("10.0.0.1", nodecache.Serving), CounterLog: client.CounterLog,
 		}
 		own, err := sidecar.Resources(xds.Shared)
 		if err != nil {

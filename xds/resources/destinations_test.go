@@ -111,3 +111,31 @@ func TestPodWithoutCollectIsRedirectedIfItsPortRulesOutTLS(t *testing.T) {
 		}
 	}
 }
+
+func TestRulesBecomeKnownGRPCWhenThePodResponds(t *testing.T) {
+	for _, includesPods := range []bool{true, false} {
+		m := newMesh(t)
+		d := resources.NewDestinations(m.dir)
+		d.IncludePods(includesPods)
+		port := nodecache.ServicePort{Name: "grpc", Port: 80}
+		m.serviceWithIP("prod/users", "10.96.0.10", port)
+		m.slices("prod", "users", port, "a")
+		m.dir.UpsertService(&nodecache.KubeService{
+			UID: "peers", Namespace: "prod", Name: "peers", Selects: true, Headless: true, BalancesPods: true,
+			Ports: []nodecache.ServicePort{port},
+		})
+		m.slices("prod", "peers", port, "a")
+		owner := m.pod("a", "10.0.0.1", nodecache.Serving)
+		check := func(want bool) {
+			t.Helper()
+			changed := d.Apply(m.sub.Poll(), m.sub.PollServices())
+			rules := d.Rules()
+			if !changed || len(rules) != 2 || !rules[1].Headless || rules[0].KnownGRPC != want || rules[1].KnownGRPC != want {
+				t.Errorf("with pods: %t, changed: %t, rules: %+v; want KnownGRPC %t", includesPods, changed, rules, want)
+			}
+		}
+		check(false)
+		m.collect(owner, serves(1000, "pkg.A"))
+		check(true)
+	}
+}

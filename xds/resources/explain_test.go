@@ -7,8 +7,8 @@ import (
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
-// The rows are what an Envoy computes with routes-v1.lua.
-func TestRouteByNameComputesWhatTheRouteTableOfVersion1Does(t *testing.T) {
+// The rows are what an Envoy computes with routes.lua.
+func TestRouteByNameUsesOnlyThePathOfLoopbackCalls(t *testing.T) {
 	for _, row := range []struct {
 		authority, path  string
 		service, cluster string
@@ -32,7 +32,7 @@ func TestRouteByNameComputesWhatTheRouteTableOfVersion1Does(t *testing.T) {
 		{"127.0.0.1", "/pkg.S/M.N", "", "", false},
 		{"127.0.0.1", "/pkg.S/", "", "", false},
 	} {
-		r := resources.RouteByName(resources.Call{Namespace: "prod", Authority: row.authority, Path: row.path, Form: resources.AllClustersV1})
+		r := resources.RouteByName(resources.Call{Namespace: "prod", Authority: row.authority, Path: row.path, Form: resources.OnDemand})
 		if r.Service != row.service || r.Cluster != row.cluster || r.ByPath != row.byPath {
 			t.Errorf("authority %q, path %q: %+v, want service %q, cluster %q, by path %v", row.authority, row.path, r, row.service, row.cluster, row.byPath)
 		}
@@ -42,7 +42,7 @@ func TestRouteByNameComputesWhatTheRouteTableOfVersion1Does(t *testing.T) {
 	}
 }
 
-// The rows are what an Envoy computes with routes-v2.lua.
+// The rows are what an Envoy computes with routes.lua.
 func TestRouteByNameWritesCanonicalAuthorities(t *testing.T) {
 	for _, row := range []struct{ authority, path, cluster, rest string }{
 		{"127.0.0.1:15001", "/pkg.S/M", "prod/pkg.S", ""},

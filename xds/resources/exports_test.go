@@ -19,7 +19,7 @@ func of(namespace string, o *nodecache.Owner, export ...string) *nodecache.Owner
 // client adds a client of the namespace.
 func (w *world) client(namespace string) {
 	w.t.Helper()
-	u, err := w.c.AddNamespace(namespace, resources.AllClustersV1)
+	u, err := w.c.AddNamespace(namespace, resources.AllClusters)
 	if err != nil {
 		w.t.Fatal(err)
 	}

@@ -73,7 +73,7 @@ func (m *mesh) hedged(namespace, authority string) string {
 
 func (m *mesh) tableOf(namespace string) *xds.Resource {
 	m.compile()
-	return m.published[xds.ID{Type: xds.Route, Name: resources.RouteName, Scope: xds.NamespaceScope(namespace)}]
+	return m.published[xds.ID{Type: xds.Route, Name: resources.RouteName, Scope: xds.TableScope(namespace, "all")}]
 }
 
 func TestHedgedMethodsAreThoseThatAllRevisionsAllow(t *testing.T) {

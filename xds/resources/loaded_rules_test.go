@@ -176,13 +176,3 @@ func TestOnlyFewRulesArePreloaded(t *testing.T) {
 	m.expect("with a large backend", m.rules("shop"), "prod/web shop/cart")
 	m.expect("the owner of a large backend", m.rules("prod"), "prod/web")
 }
-
-func TestBackendThatAnOlderSidecarHasRequestedKeepsItsRules(t *testing.T) {
-	m := newCallingMesh(t, resources.Options{MaxPreloadedBackends: -1})
-	m.addRouted("prod", "web")
-	m.addRouted("prod", "canary")
-	m.compile()
-	u, _ := m.c.ResumeClusters(m.dir, "shop", "/sock", []string{"backend/prod/web/80"}, false)
-	m.publish(u)
-	m.expect("after an upgrade", m.backends("shop"), "prod/web/80 []")
-}

@@ -221,13 +221,7 @@ func localityHistory(t *testing.T, rng *rand.Rand) {
 	m, even := newLocalityMesh(t, policy), newWorldOf(t, resources.Options{})
 	names := []string{"at/web/pkg.A", "at/other.prod:80/pkg.A"}
 	begin := func(w *world) {
-		for _, form := range []resources.ClusterMode{resources.AllClustersV1, resources.AllClusters} {
-			u, err := w.c.AddNamespace("prod", form)
-			if err != nil {
-				t.Fatal(err)
-			}
-			w.publish(u)
-		}
+		w.client("prod")
 		w.publish(w.c.AuthorityClusters(m.dir, "prod"))
 		u, _ := w.c.RequestClusters(m.dir, "prod", "/unknown.sock", names, 2)
 		w.publish(u)

@@ -39,7 +39,7 @@ func newMesh(t *testing.T, namespaces ...string) *mesh {
 // client adds a client of the namespace.
 func (m *mesh) client(ns string) {
 	m.t.Helper()
-	u, err := m.c.AddNamespace(ns, resources.AllClustersV1)
+	u, err := m.c.AddNamespace(ns, resources.AllClusters)
 	if err != nil {
 		m.t.Fatal(err)
 	}
@@ -121,7 +121,7 @@ func to(name nodecache.Name, port uint16) nodecache.RouteRule {
 // hosts returns the virtual hosts of a namespace before the default one.
 func (m *mesh) hosts(ns string) []*routev3.VirtualHost {
 	m.t.Helper()
-	r := m.published[xds.ID{Type: xds.Route, Name: resources.RouteName, Scope: xds.NamespaceScope(ns)}]
+	r := m.published[xds.ID{Type: xds.Route, Name: resources.RouteName, Scope: xds.TableScope(ns, "all")}]
 	hosts := decode(m.t, r, &routev3.RouteConfiguration{}).GetVirtualHosts()
 	if last := hosts[len(hosts)-1]; last.GetName() != "egress" {
 		m.t.Fatalf("the last virtual host is %s", last.GetName())
@@ -175,7 +175,7 @@ var (
 
 func TestRouteAddsAndRemovesVirtualHostAndClusters(t *testing.T) {
 	m := newMesh(t, "prod", "shop", "third")
-	plain := m.published[xds.ID{Type: xds.Route, Name: resources.RouteName, Scope: "ns/third"}].Version
+	plain := m.published[xds.ID{Type: xds.Route, Name: resources.RouteName, Scope: xds.TableScope("third", "all")}].Version
 	m.pod("a", "10.0.0.1", nodecache.Serving)
 	m.service("prod", "web", api, "a")
 	if u := m.compile(); !u.Empty() {
@@ -185,7 +185,7 @@ func TestRouteAddsAndRemovesVirtualHostAndClusters(t *testing.T) {
 	m.compile()
 	m.expect("backends of the consumer", m.backends("shop"), "prod/web/80 [10.0.0.1:1000 HEALTHY]")
 	m.expect("backends of others", m.backends("prod")+m.backends("third"), "")
-	if v := m.published[xds.ID{Type: xds.Route, Name: resources.RouteName, Scope: "ns/third"}].Version; v != plain {
+	if v := m.published[xds.ID{Type: xds.Route, Name: resources.RouteName, Scope: xds.TableScope("third", "all")}].Version; v != plain {
 		t.Error("the table of a namespace without routes has changed")
 	}
 	m.route(httpRoute("prod", "producer", web, to(canary, 80)))
@@ -208,7 +208,7 @@ func TestRouteAddsAndRemovesVirtualHostAndClusters(t *testing.T) {
 	for _, ns := range []string{"prod", "shop", "third", "late"} {
 		m.expect("backends without routes", m.backends(ns), "")
 	}
-	if v := m.published[xds.ID{Type: xds.Route, Name: resources.RouteName, Scope: "ns/third"}].Version; v != plain {
+	if v := m.published[xds.ID{Type: xds.Route, Name: resources.RouteName, Scope: xds.TableScope("third", "all")}].Version; v != plain {
 		t.Error("the table is not what it was before the routes")
 	}
 }

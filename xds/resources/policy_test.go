@@ -116,7 +116,7 @@ func TestPolicyIsInEveryClusterOfItsWorkload(t *testing.T) {
 	}
 }
 
-// A cluster without a policy has the bytes of its bootstrap version, even after a policy is removed. A policy affects
+// A cluster without a policy has the default bytes, even after a policy is removed. A policy affects
 // only clusters.
 func TestPolicyChangesClustersAlone(t *testing.T) {
 	m := everyCluster(t, nil)

@@ -22,11 +22,11 @@ import (
 // seenBy returns the resource that a client in prod with the user agent gets, or nil.
 func (m *mesh) seenBy(userAgent string, t xds.Type, name string) *xds.Resource {
 	m.t.Helper()
-	scopes, err := resources.Scopes(&corev3.Node{Id: "prod/a-1", UserAgentName: userAgent})
+	client, err := resources.ParseClient(&corev3.Node{Id: "prod/a-1", UserAgentName: userAgent})
 	if err != nil {
 		m.t.Fatal(err)
 	}
-	for _, scope := range scopes {
+	for _, scope := range client.Scopes() {
 		if r := m.published[xds.ID{Type: t, Name: name, Scope: scope}]; r != nil {
 			return r
 		}

@@ -104,13 +104,13 @@ func TestRedirectedCallGoesToTheDialledAddress(t *testing.T) {
 // Only clients with on-demand clusters receive redirected connections.
 func TestClientWithRedirectListener(t *testing.T) {
 	for _, c := range []struct {
-		clusters, shape string
-		scope           bool
-		warnings        int
-	}{{"on-demand", "2", true, 0}, {"all", "2", false, 1}, {"", "", false, 1}, {"on-demand", "1", false, 0}, {"on-demand", "3", true, 0}, {"all", "3", false, 1}} {
+		clusters string
+		scope    bool
+		warnings int
+	}{{"on-demand", true, 0}, {"all", false, 1}, {"", false, 1}} {
 		got, err := resources.ParseClient(&corev3.Node{Id: "prod/a-1", Metadata: &structpb.Struct{Fields: map[string]*structpb.Value{
 			resources.MetaRedirect: structpb.NewStringValue("true"), resources.MetaClusters: structpb.NewStringValue(c.clusters),
-			resources.MetaBootstrapVersion: structpb.NewStringValue(c.shape)}}})
+		}}})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -178,7 +178,7 @@ func (r *scenarioRun) connect() {
 	for _, kind := range r.Clients {
 		client, tlsMode := kind.parse(r.t, ns)
 		mode, scopes := client.ClusterMode(), client.Scopes()
-		if strings.Contains(string(kind), "+limited") {
+		if strings.Contains(string(kind), "limited") {
 			mode, scopes = resources.OnDemandLimited, client.LimitedScopes()
 		}
 		u, err := r.c.AddNamespace(ns, mode)
@@ -244,11 +244,8 @@ func (r *scenarioRun) received(kind clientKind) []*xds.Resource {
 		all = append(all, privateResources(r.t, client, own)...)
 	}
 	return slices.DeleteFunc(all, func(resource *xds.Resource) bool {
-		switch {
-		case client.Proxyless, client.OnDemand && resource.Scope.OnDemand():
+		if client.Proxyless || client.OnDemand && resource.Scope.OnDemand() {
 			return !slices.Contains(subscribed, resource.Name)
-		case resource.Type == xds.Route && strings.HasPrefix(resource.Name, envoy.Redirect):
-			return resource.Name != r.c.RedirectTableOf(client.Shape)
 		}
 		return resource.Type == xds.Listener && !r.Listeners
 	})

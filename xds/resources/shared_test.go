@@ -40,9 +40,9 @@ func newSharedMesh(t *testing.T) sharedMesh {
 	return m
 }
 
-// isSplit reports whether the published route table of version 4 gives the destination its own virtual host.
+// isSplit reports whether the published route table gives the destination its own virtual host.
 func (m sharedMesh) isSplit() bool {
-	id := xds.ID{Type: xds.Route, Name: m.c.RedirectTableOf(4), Scope: xds.TableScope("prod", "redirected")}
+	id := xds.ID{Type: xds.Route, Name: m.c.RedirectTable(), Scope: xds.TableScope("prod", "redirected")}
 	hosts := decode(m.t, m.published[id], &routev3.RouteConfiguration{}).GetVirtualHosts()
 	return slices.Contains(hosts[0].GetDomains(), sharedCluster)
 }
@@ -77,11 +77,11 @@ func TestDestinationIsSplitWhileItsPodsServeDifferentServices(t *testing.T) {
 				t.Errorf("split: %t, want %t", m.isSplit(), c.split)
 			}
 			for _, r := range u.Set {
-				if r.Type == xds.Route && (!c.split || r.Name != m.c.RedirectTableOf(4)) {
+				if r.Type == xds.Route && (!c.split || r.Name != m.c.RedirectTable()) {
 					t.Errorf("route table %s was republished", r.Name)
 				}
 			}
-			if _, shared := m.c.SharedCluster(4, netip.MustParseAddr("127.1.0.0")); shared == c.split {
+			if _, shared := m.c.SharedCluster(netip.MustParseAddr("127.1.0.0")); shared == c.split {
 				t.Errorf("shared: %t", shared)
 			}
 			m.dir.RemoveSlice(nodecache.Name{Namespace: "prod", Name: "users-a"})
@@ -96,7 +96,7 @@ func TestSharedClusterOmitsPodsThatLackItsServices(t *testing.T) {
 	m := newSharedMesh(t)
 	m.requestClusters(10, sharedCluster)
 	successors := func(requested string) string {
-		return fmt.Sprint(m.c.SuccessorClusters(m.dir, resources.Client{Namespace: "prod", Shape: 4}, []string{requested}))
+		return fmt.Sprint(m.c.SuccessorClusters(m.dir, resources.Client{Namespace: "prod"}, []string{requested}))
 	}
 	m.expect("successors", successors(sharedCluster), "[]")
 

@@ -17,7 +17,7 @@ import (
 
 // tlsSidecar adds an mTLS sidecar and returns a function that lists the addresses in one of its clusters.
 func (m *mesh) tlsSidecar(caller resources.TLSCaller) func(cluster string) string {
-	plain := append([]xds.Scope{xds.UnreadyScope("prod", unknownSocket)}, resources.Client{Namespace: "prod", Shape: 3, OnDemand: true}.Scopes()...)
+	plain := append([]xds.Scope{xds.UnreadyScope("prod", unknownSocket)}, resources.Client{Namespace: "prod", OnDemand: true}.Scopes()...)
 	scopes, u := m.c.AddTLS(m.dir, "prod", unknownSocket, plain, caller)
 	m.publish(u)
 	seen := func(t xds.Type, name string) *xds.Resource {

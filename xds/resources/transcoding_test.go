@@ -122,7 +122,7 @@ func TestDescriptorsThatDoNotLinkChangeNothing(t *testing.T) {
 	key := m.pod("a", "10.0.0.1", nodecache.Serving)
 	m.collect(key, withHTTPRules("A", "lib.Books"))
 	m.compile()
-	before := m.published[xds.ID{Type: xds.Route, Name: "egress", Scope: "ns/prod"}]
+	before := m.published[xds.ID{Type: xds.Route, Name: "egress", Scope: xds.TableScope("prod", "all")}]
 	m.linkDescriptors(func(*nodecache.PortInfo) (*transcode.Set, error) { return nil, errors.New("a missing import") })
 	m.pod("a", "10.0.0.9", nodecache.Serving)
 	m.compile()

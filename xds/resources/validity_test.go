@@ -121,7 +121,7 @@ func TestEnvoyAcceptsTheRouteTables(t *testing.T) {
 		}
 	}
 
-	rds := decode(t, m.published[xds.ID{Type: xds.Route, Name: resources.RouteName, Scope: "ns/prod"}], &routev3.RouteConfiguration{})
+	rds := decode(t, m.published[xds.ID{Type: xds.Route, Name: resources.RouteName, Scope: xds.TableScope("prod", "all")}], &routev3.RouteConfiguration{})
 	var l *listenerv3.Listener
 	for _, r := range m.c.Initial().Set {
 		if r.Name == "egress" {

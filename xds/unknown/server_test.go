@@ -138,7 +138,6 @@ func TestAnswerFollowsWhatIsKnown(t *testing.T) {
 		know      *fake
 		unsynced  bool
 		anonymous bool
-		old       bool
 		want      codes.Code
 		text      string
 	}{
@@ -158,7 +157,6 @@ func TestAnswerFollowsWhatIsKnown(t *testing.T) {
 		{name: "Service without endpoints", authority: "users", know: named(resources.Resolution{Service: users, Port: 80, Alias: "users.prod:80"}), want: codes.Unavailable, text: "no endpoint of port 80 of Service prod/users is ready"},
 		{name: "Service by now", authority: "users", know: named(resources.Resolution{Service: users, Port: 80, Alias: "users.prod:80", Known: true}), want: codes.Unavailable, text: "port 80 of Service prod/users was found, but the sidecar has not received its configuration yet"},
 		{name: "pods of the Service are asked", authority: "users", know: named(resources.Resolution{Service: users, Port: 80, Alias: "users.prod:80", Pending: []nodecache.OwnerKey{{UID: "u"}}}), want: codes.Unavailable, text: "discovery is in progress"},
-		{name: "old sidecar", authority: "users", old: true, know: named(resources.Resolution{Service: users, Port: 80, Alias: "users.prod:80", Known: true}), want: codes.Unavailable, text: "the sidecar's bootstrap is too old to route to"},
 		{name: "loopback in other words", authority: "LOCALHOST.:1", know: newFake(), want: codes.Unimplemented, text: "unknown service pkg.S"},
 		{name: "path too long", path: "/a/pkg.S/Do", know: newFake(), want: codes.Unimplemented, text: "malformed"},
 		{name: "path with odd letters", path: "/pkg.S/D-o", know: newFake(), want: codes.Unimplemented, text: "malformed"},
@@ -173,12 +171,7 @@ func TestAnswerFollowsWhatIsKnown(t *testing.T) {
 			}
 			conn := serve(t, c.know, unknown.Options{
 				Synced: func() bool { return !c.unsynced }, Patience: 30 * time.Millisecond,
-				Form: func(string, string) resources.ClusterMode {
-					if c.old {
-						return resources.AllClustersV1
-					}
-					return resources.AllClusters
-				},
+				Form: func(string, string) resources.ClusterMode { return resources.AllClusters },
 			}, c.authority)
 			ctx := caller(t)
 			if c.anonymous {

@@ -78,11 +78,11 @@ func TestConnectionsToOtherClusters(t *testing.T) {
 	for _, tc := range []struct {
 		appProtocol string
 		previous    rule
-		want        [3]redirection.Path // from permissive pods, strict pods, and strict pods with old sidecars
+		want        [2]redirection.Path // from permissive and strict pods
 	}{
-		{"grpc", rule{}, [...]redirection.Path{proxied, proxied, refused}},
-		{"mysql", rule{Tunnel: tlsCallers}, [...]redirection.Path{direct, refused, refused}},
-		{"tls", rule{Proxy: allCallers}, [...]redirection.Path{direct, direct, direct}},
+		{"grpc", rule{}, [...]redirection.Path{proxied, proxied}},
+		{"mysql", rule{Tunnel: tlsCallers}, [...]redirection.Path{direct, refused}},
+		{"tls", rule{Proxy: allCallers}, [...]redirection.Path{direct, direct}},
 	} {
 		for _, global := range []bool{false, true} {
 			c := newCluster(t)
@@ -90,10 +90,8 @@ func TestConnectionsToOtherClusters(t *testing.T) {
 			if !global {
 				c.imported(ready("far-1", "10.1.0.1"))
 			}
-			r, current := c.serviceRule(nil, tc.previous), redirection.Sidecar{Detects: true, Tunnels: true}
-			got := [...]redirection.Path{
-				r.Path(capableCallers, current), r.Path(strictCallers, current), r.Path(strictCallers, redirection.Sidecar{}),
-			}
+			r, current := c.serviceRule(nil, tc.previous), redirection.Sidecar{Tunnels: true}
+			got := [...]redirection.Path{r.Path(capableCallers, current), r.Path(strictCallers, current)}
 			if got != tc.want {
 				t.Errorf("%s, global %t: got %v, want %v", tc.appProtocol, global, got, tc.want)
 			}

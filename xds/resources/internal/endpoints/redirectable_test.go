@@ -27,7 +27,7 @@ func permissive(p *nodecache.Pod) { p.TLS, p.AcceptsTunnels = nodecache.TLSPermi
 
 func strict(p *nodecache.Pod) { p.TLS, p.AcceptsTunnels = nodecache.TLSStrict, true }
 
-func oldSidecar(p *nodecache.Pod) { p.AcceptsTunnels = false }
+func noTunnels(p *nodecache.Pod) { p.AcceptsTunnels = false }
 
 func unmarked(p *nodecache.Pod) { p.Hints, p.Ports = nil, []uint16{50051} }
 
@@ -41,6 +41,7 @@ func invalidIdentity(p *nodecache.Pod) { p.InvalidIdentityPorts = true }
 
 func TestConnectionsToPodsAreRedirectedOnlyForMTLS(t *testing.T) {
 	forStrict := rule{Proxy: strictCallers} // which refuses to send plaintext
+	knownGRPC := rule{Proxy: strictCallers, KnownGRPC: true}
 	methodRules := endpoints.Security{HasMethodRules: func(*nodecache.Pod) bool { return true }}
 	for _, tc := range []struct {
 		name     string
@@ -50,8 +51,8 @@ func TestConnectionsToPodsAreRedirectedOnlyForMTLS(t *testing.T) {
 		want     rule
 	}{
 		{name: "marked and not collected yet", want: forStrict},
-		{name: "without reflection", answer: nodecache.PortNoReflection, want: forStrict},
-		{name: "denies reflection", answer: nodecache.PortDenied, want: forStrict},
+		{name: "without reflection", answer: nodecache.PortNoReflection, want: knownGRPC},
+		{name: "denies reflection", answer: nodecache.PortDenied, want: knownGRPC},
 		{name: "speaks TLS", answer: nodecache.PortTLS},
 		{name: "speaks another protocol", answer: nodecache.PortNotGRPC},
 		{name: "not marked", edits: edits{unmarked}},
@@ -62,7 +63,7 @@ func TestConnectionsToPodsAreRedirectedOnlyForMTLS(t *testing.T) {
 			name:  "opted out, marked as plaintext",
 			edits: edits{func(p *nodecache.Pod) { p.CollectOff, p.Hints[0].Plaintext = true, true }}, want: forStrict,
 		},
-		{name: "declared services", want: forStrict, edits: edits{func(p *nodecache.Pod) {
+		{name: "declared services", want: knownGRPC, edits: edits{func(p *nodecache.Pod) {
 			p.Hints, p.Declared = nil, []nodecache.Declared{{Port: 50051, Services: []string{cartService}}}
 		}}},
 
@@ -78,8 +79,8 @@ func TestConnectionsToPodsAreRedirectedOnlyForMTLS(t *testing.T) {
 		{name: "limited, speaks TLS", edits: edits{strict, limited}, answer: nodecache.PortTLS, want: rule{Tunnel: tlsCallers}},
 		{name: "not gRPC", edits: edits{strict, unmarked}, want: rule{Tunnel: tlsCallers}},
 		{name: "own TLS", edits: edits{strict}, answer: nodecache.PortTLS, want: rule{Tunnel: tlsCallers}},
-		{name: "old sidecar", edits: edits{strict, oldSidecar}, want: rule{Proxy: tlsCallers}},
-		{name: "old sidecar, not gRPC", edits: edits{strict, oldSidecar, unmarked}},
+		{name: "no tunnels", edits: edits{strict, noTunnels}, want: rule{Proxy: tlsCallers}},
+		{name: "no tunnels, not gRPC", edits: edits{strict, noTunnels, unmarked}},
 		{name: "method rules", edits: edits{strict}, security: methodRules, want: rule{Proxy: tlsCallers}},
 		{name: "method rules, not gRPC", edits: edits{strict, unmarked}, security: methodRules, want: rule{Tunnel: tlsCallers}},
 		{
@@ -129,7 +130,7 @@ func (c *cluster) serviceRule(routes []*nodecache.Route, previous rule) rule {
 }
 
 func TestServicePortsAreTunneledUnlessAnEndpointWouldBeLost(t *testing.T) {
-	plain, old := edits{}, edits{permissive, oldSidecar}
+	plain, untunneled := edits{}, edits{permissive, noTunnels}
 	for _, tc := range []struct {
 		name           string
 		pods           []edits
@@ -139,8 +140,8 @@ func TestServicePortsAreTunneledUnlessAnEndpointWouldBeLost(t *testing.T) {
 		{name: "permissive", pods: []edits{{permissive}, {permissive}}, want: rule{Tunnel: capableCallers}},
 		{name: "strict", pods: []edits{{strict}}, want: rule{Tunnel: tlsCallers}},
 		{name: "a pod without a sidecar", pods: []edits{{permissive}, plain}, want: rule{Tunnel: strictCallers}},
-		{name: "a pod with an old sidecar", pods: []edits{{permissive}, old}, want: rule{Tunnel: strictCallers}},
-		{name: "only old sidecars", pods: []edits{old}},
+		{name: "a pod without tunnels", pods: []edits{{permissive}, untunneled}, want: rule{Tunnel: strictCallers}},
+		{name: "only pods without tunnels", pods: []edits{untunneled}},
 		{name: "strict next to no sidecar", pods: []edits{{strict}, plain}, want: rule{Tunnel: tlsCallers}},
 		{name: "unready pod without a sidecar", pods: []edits{{permissive}, {notReady}}, want: rule{Tunnel: capableCallers}},
 		{name: "not ready yet", pods: []edits{{permissive, notReady}}, want: rule{Refuse: capableCallers}},
@@ -180,9 +181,10 @@ func TestServicePortsAreRedirectedOnlyIfNoEndpointWouldBreak(t *testing.T) {
 		route    *nodecache.RouteParent
 		before   bool // the port was already redirected
 		want     bool
-		detects  bool // only for sidecars that detect protocols
+		detects  bool // the port may not speak HTTP
+		isKnown  bool // all pods have responded as gRPC
 	}{
-		{name: "gRPC", pods: answers{grpc, grpc}, want: true},
+		{name: "gRPC", pods: answers{grpc, grpc}, want: true, isKnown: true},
 		{name: "gRPC and TLS", pods: answers{grpc, tls}, before: true},
 		{name: "gRPC and another protocol", pods: answers{grpc, other}, before: true},
 		{name: "headless", pods: answers{grpc}, edit: func(s *nodecache.KubeService) { s.Headless = true }},
@@ -237,7 +239,7 @@ func TestServicePortsAreRedirectedOnlyIfNoEndpointWouldBreak(t *testing.T) {
 				before.Proxy = allCallers
 			}
 			if tc.want {
-				want = rule{Proxy: allCallers, Routed: tc.route != nil, NeedsDetection: tc.detects}
+				want = rule{Proxy: allCallers, Routed: tc.route != nil, NeedsDetection: tc.detects, KnownGRPC: tc.isKnown}
 			}
 			if got := c.serviceRule(routes, before); got != want {
 				t.Errorf("got %+v, want %+v", got, want)

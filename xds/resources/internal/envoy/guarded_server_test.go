@@ -26,7 +26,6 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/fingerpost/fingerpost/internal/authz"
-	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/nodecache"
@@ -148,8 +147,7 @@ func (s *guardedServer) start(t *testing.T, all ...guard) {
 		host.ResponseHeadersToAdd = []*corev3.HeaderValueOption{{Header: &corev3.HeaderValue{Key: "shadow", Value: "%DYNAMIC_METADATA(" + rbacFilter + ":shadow_engine_result)%"}}}
 		table.VirtualHosts = append(table.VirtualHosts, host)
 	}
-	features := bootstrapversion.Of(bootstrapversion.Latest)
-	l, m := InboundListener(false, ListenerOptions{Features: features}), inboundManager(features)
+	l, m := InboundListener(false, ListenerOptions{}), inboundManager()
 	m.RouteSpecifier = &hcmv3.HttpConnectionManager_RouteConfig{RouteConfig: table}
 	m.AccessLogOptions.AccessLogFlushInterval = duration(time.Second)
 	l.Address = tcpAddress("127.0.0.1", uint16(port))

@@ -1,5 +1,5 @@
 # Session affinity, for calls and tunnels.
-clients: [v4+on-demand, v4+redirect+permissive, proxyless]
+clients: [on-demand, redirect+permissive, proxyless]
 redirects: {127.1.0.1: "10.96.0.1:80"}
 clusters: [shop/shop.Cart, "at/cart:80/shop.Cart", tunnel/127.1.0.1]
 targets: [shop.Cart, "cart:80"]

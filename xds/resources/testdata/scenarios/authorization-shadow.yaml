@@ -1,7 +1,7 @@
 # A shadow policy denies nothing.
 include: [vault]
 pod: vault-1
-clients: [v4+strict]
+clients: [strict]
 ---
 apiVersion: policy.fingerpost.dev/v1alpha1
 kind: AuthorizationPolicy

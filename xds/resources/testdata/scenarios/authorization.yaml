@@ -1,7 +1,7 @@
 # An enforced policy with method and port rules.
 include: [vault]
 pod: vault-1
-clients: [v3+strict, v4+strict]
+clients: [strict]
 ---
 apiVersion: policy.fingerpost.dev/v1alpha1
 kind: AuthorizationPolicy

@@ -1,5 +1,5 @@
 # Annotations for limits, timeouts and ejection.
-clients: [v4+on-demand, v4+permissive, proxyless]
+clients: [on-demand, permissive, proxyless]
 clusters: [shop/shop.Cart, "at/cart:80/shop.Cart"]
 targets: [shop.Cart, "cart:80"]
 ---

@@ -1,6 +1,6 @@
 # Sidecars get endpoint weights and proxyless clients get locality weights, in every cluster that contains the pods.
 include: [zones, route]
-clients: [v4, v4+on-demand, v4+permissive, proxyless]
+clients: [all, on-demand, permissive, proxyless]
 clusters: [shop/shop.Cart, "at/cart:80/shop.Cart"]
 targets: [shop.Cart, "cart:80"]
 adjustments: {"at/cart:80/shop.Cart": {cart-2: {weight: 0.05}, cart-3: {weight: 0.5}}}

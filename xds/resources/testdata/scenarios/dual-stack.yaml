@@ -1,5 +1,5 @@
 # The dialed address selects the IP family.
-clients: [v4+redirect]
+clients: [redirect]
 redirects: {127.1.0.1: "10.96.0.1:80", 127.1.0.2: "[fd96::1]:80"}
 clusters: [shop/shop.Cart, to/127.1.0.1/shop.Cart, to/127.1.0.2/shop.Cart]
 ---

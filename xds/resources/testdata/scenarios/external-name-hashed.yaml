@@ -1,5 +1,5 @@
 # Hashing has no effect on the only endpoint of an ExternalName Service.
-clients: [v4+on-demand, proxyless]
+clients: [on-demand, proxyless]
 clusters: [shop/bank.Pay]
 targets: [bank.Pay]
 ---

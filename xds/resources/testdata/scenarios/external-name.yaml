@@ -1,5 +1,5 @@
 # Clients resolve an ExternalName Service themselves. A strict sidecar does not call it.
-clients: [v4+on-demand, v4+permissive, proxyless, v4+strict]
+clients: [on-demand, permissive, proxyless, strict]
 clusters: [shop/bank.Pay]
 targets: [bank.Pay]
 ---

@@ -1,5 +1,5 @@
 # Without a ready pod, calls go to unknown.sock and then to the ClusterIP, or to draining pods.
-clients: [v4, v4+on-demand, v4+permissive, proxyless, v4+strict]
+clients: [all, on-demand, permissive, proxyless, strict]
 clusters: ["at/cart:80/shop.Cart", "at/cart:80/", "at/stock:80/shop.Stock"]
 targets: ["cart:80"]
 ---

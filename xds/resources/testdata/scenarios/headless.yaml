@@ -1,5 +1,5 @@
 # A headless Service, and one of its pods by host name.
-clients: [v4+on-demand, proxyless]
+clients: [on-demand, proxyless]
 clusters: ["at/cart:50051/shop.Cart", "at/cart-2.cart:50051/shop.Cart"]
 targets: ["cart:80"]
 ---

@@ -1,5 +1,5 @@
 # A hedged method, with and without a route.
-clients: [v2, v4+redirect, v4+redirect+permissive]
+clients: [all, redirect, redirect+permissive]
 redirects: {127.1.0.1: "10.96.0.1:80"}
 clusters: [shop/shop.Cart, "at/cart:80/shop.Cart"]
 ---

@@ -1,5 +1,5 @@
 # Round robin with slow start, and consistent hashing.
-clients: [v4+on-demand, v4+permissive, proxyless]
+clients: [on-demand, permissive, proxyless]
 clusters: [shop/shop.Cart, "at/stock:80/shop.Stock"]
 targets: [shop.Cart, "stock:80"]
 ---

@@ -1,6 +1,6 @@
 # The only pod of a priority moves to the next priority when it is demoted.
 include: [zones]
-clients: [v4+on-demand, proxyless]
+clients: [on-demand, proxyless]
 clusters: [shop/shop.Cart, "at/cart:80/shop.Cart"]
 targets: [shop.Cart]
 options: {locality: node}

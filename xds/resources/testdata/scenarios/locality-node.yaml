@@ -1,6 +1,6 @@
 # Clients prefer their node.
 include: [zones]
-clients: [v4+on-demand, proxyless]
+clients: [on-demand, proxyless]
 clusters: [shop/shop.Cart, "at/cart:80/shop.Cart"]
 targets: [shop.Cart]
 options: {locality: node}

@@ -1,6 +1,6 @@
 # During an overload, all zones share one priority.
 include: [zones]
-clients: [v4+on-demand]
+clients: [on-demand]
 clusters: [shop/shop.Cart]
 options: {locality: node}
 adjustments: {shop/shop.Cart: {}}

@@ -1,6 +1,6 @@
 # Clients prefer their zone, and then their region.
 include: [zones, route]
-clients: [v4, v4+on-demand, v4+permissive, proxyless]
+clients: [all, on-demand, permissive, proxyless]
 clusters: [shop/shop.Cart, "at/cart:80/shop.Cart"]
 targets: [shop.Cart, "cart:80"]
 options: {locality: zone}

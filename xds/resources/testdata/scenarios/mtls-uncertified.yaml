@@ -1,6 +1,6 @@
 # Permissive sidecars call pods that were created during a controller outage in plaintext.
 include: [route]
-clients: [v4+redirect+permissive, v4+redirect+strict]
+clients: [redirect+permissive, redirect+strict]
 redirects: {127.1.0.1: "10.96.0.1:80"}
 clusters: [shop/shop.Cart, "at/cart:80/shop.Cart", tcp/127.1.0.1]
 uncertifiedSince: "2026-01-02T00:00:00Z"

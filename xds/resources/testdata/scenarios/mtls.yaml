@@ -1,6 +1,6 @@
 # Each mTLS mode calls a mixed, a strict and a plaintext Service.
 include: [vault, route]
-clients: [v4+on-demand, v4+permissive, v4+uncertified, v4+strict, v3+strict]
+clients: [on-demand, permissive, uncertified, strict]
 clusters: [shop/shop.Cart, "at/cart:80/shop.Cart", "at/vault:80/shop.Vault", "at/stock:80/shop.Stock"]
 ---
 apiVersion: v1

@@ -1,5 +1,5 @@
 # cart prefers its local endpoint. The global Service stock has no known endpoints, so calls go to its ClusterIP.
-clients: [v4+redirect]
+clients: [redirect]
 redirects: {127.1.0.1: "10.96.0.1:80", 127.1.0.2: "10.96.0.2:80"}
 clusters: [to/127.1.0.1/shop.Cart, to/127.1.0.2/shop.Stock]
 ---

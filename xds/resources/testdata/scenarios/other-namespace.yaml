@@ -1,6 +1,6 @@
 # An exported gRPC service, and a declared dependency, with a demoted pod.
 pod: web-1
-clients: [v4, v4+on-demand, proxyless]
+clients: [all, on-demand, proxyless]
 clusters: [shop/auth.Users, "at/users.auth:80/auth.Users"]
 targets: [auth.Users, "users.auth:80"]
 adjustments: {"at/users.auth:80/auth.Users": {users-2: {weight: 0.1}}}

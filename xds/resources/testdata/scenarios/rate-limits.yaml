@@ -1,6 +1,6 @@
 # Rate limits are in the inbound route table. The gRPC port accepts neither raw nor CONNECT tunnels.
 pod: vault-1
-clients: [v5+strict]
+clients: [strict]
 ---
 apiVersion: v1
 kind: Pod
@@ -18,6 +18,5 @@ spec:
   initContainers:
     - name: fingerpost-envoy
       restartPolicy: Always
-      args: ['{"fingerpost.dev/shape":"5"}']
       ports: [{name: fingerpost-tls, containerPort: 15008}, {name: fingerpost-tcp, containerPort: 15003}]
 status: {phase: Running, podIP: 10.0.9.1, conditions: [{type: Ready, status: "True"}]}

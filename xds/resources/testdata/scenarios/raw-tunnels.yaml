@@ -1,5 +1,5 @@
-# Raw tunnels to a pod that accepts them, to a Service that also has an older sidecar, and to an unassigned address.
-clients: [v5+redirect+strict]
+# Raw tunnels to a pod, to a Service, and to an unassigned address.
+clients: [redirect+strict]
 redirects: {127.1.0.1: "10.0.2.1:5432", 127.1.0.2: "10.96.0.2:5432"}
 clusters: [tunnel/127.1.0.1/raw, tunnel/127.1.0.2/raw, tunnel/127.1.0.9/raw]
 ---
@@ -34,7 +34,6 @@ spec:
   initContainers:
     - name: fingerpost-envoy
       restartPolicy: Always
-      args: ['{"fingerpost.dev/shape":"5"}']
       ports: [{name: fingerpost-tls, containerPort: 15008}, {name: fingerpost-tcp, containerPort: 15003}]
 status: {phase: Running, podIP: 10.0.2.1, conditions: [{type: Ready, status: "True"}]}
 ---

@@ -1,5 +1,5 @@
 # Redirected calls to a Service, a pod, a terminating pod and an unassigned redirect address.
-clients: [v2+redirect, v3+redirect, v4+redirect, v4+redirect+permissive]
+clients: [redirect, redirect+permissive]
 redirects: {127.1.0.1: "10.96.0.1:80", 127.1.0.2: "10.0.1.1:50051", 127.1.0.3: "10.0.1.2:50051"}
 clusters:
   - to/127.1.0.1/grpc.health.any

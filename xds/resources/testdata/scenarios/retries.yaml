@@ -1,5 +1,5 @@
 # Retry annotations.
-clients: [v4+on-demand, v4+permissive, proxyless]
+clients: [on-demand, permissive, proxyless]
 clusters: [shop/shop.Cart, "at/cart:80/shop.Cart", shop/shop.Stock]
 targets: [shop.Cart, "cart:80", shop.Stock]
 ---

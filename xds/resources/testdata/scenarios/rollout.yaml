@@ -1,5 +1,5 @@
 # A new revision adds a gRPC service, which splits the destination and has no ClusterIP fallback.
-clients: [v4, v4+redirect, proxyless]
+clients: [all, redirect, proxyless]
 redirects: {127.1.0.1: "10.96.0.1:80"}
 clusters: [to/127.1.0.1/grpc.health.any, to/127.1.0.1/shop.Wishlist]
 targets: ["cart:80"]

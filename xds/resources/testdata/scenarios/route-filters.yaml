@@ -1,6 +1,6 @@
 # An HTTPRoute with header changes, a rewrite, a redirect and a mirror.
 include: [canary]
-clients: [v4+on-demand, v4+permissive]
+clients: [on-demand, permissive]
 ---
 apiVersion: v1
 kind: Service

@@ -1,5 +1,5 @@
 # A route's retries and timeouts override the workload's retries.
-clients: [v4+on-demand, v4+permissive, proxyless]
+clients: [on-demand, permissive, proxyless]
 targets: ["cart:80"]
 ---
 apiVersion: v1

@@ -1,6 +1,6 @@
 # EndpointSlice hints, and internalTrafficPolicy: Local.
 include: [zones]
-clients: [v4+on-demand]
+clients: [on-demand]
 clusters: ["at/stock:80/shop.Stock", "at/logs:80/shop.Logs"]
 ---
 apiVersion: v1

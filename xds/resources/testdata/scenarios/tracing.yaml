@@ -2,4 +2,4 @@
 include: [cart]
 options: {tracing: "otlp:collector.obs:4317", tracingSampleRate: 1%}
 listeners: true
-clients: [v2, v4]
+clients: [all]

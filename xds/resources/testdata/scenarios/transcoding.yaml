@@ -1,5 +1,5 @@
 # An HTTPRoute transcodes JSON requests for a method with an HTTP rule.
-clients: [v4+on-demand]
+clients: [on-demand]
 reflection:
   cart-1:
     name: cart.proto

@@ -1,6 +1,6 @@
 # Tunneled and passed-through connections to pods with and without mTLS, and to an unassigned address.
 include: [cart]
-clients: [v4+redirect, v4+redirect+permissive, v4+redirect+uncertified, v4+redirect+strict]
+clients: [redirect, redirect+permissive, redirect+uncertified, redirect+strict]
 redirects: {127.1.0.1: "10.96.0.1:80", 127.1.0.2: "10.96.0.2:5432"}
 clusters: [tcp/127.1.0.1, tcp/127.1.0.2, tcp/127.1.0.9, tunnel/127.1.0.1, tunnel/127.1.0.2]
 ---

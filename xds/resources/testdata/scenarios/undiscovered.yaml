@@ -1,5 +1,5 @@
 # The gRPC services of an endpoint without a known pod are unknown, so it receives all calls.
-clients: [v4, v4+permissive, v4+strict, proxyless]
+clients: [all, permissive, strict, proxyless]
 clusters: ["at/cart:80/shop.Other"]
 targets: ["cart:80"]
 ---

@@ -1,6 +1,6 @@
 # Names that nothing serves get placeholders.
 include: [cart]
-clients: [v4+on-demand, proxyless]
+clients: [on-demand, proxyless]
 clusters:
   - shop/shop.Nobody
   - "at/nobody:80/shop.Cart"

@@ -1,6 +1,6 @@
 # A GRPCRoute with weights, a header match and a missing backend.
 include: [cart, canary]
-clients: [v1, v2, v3+redirect, v4+redirect, v4+redirect+permissive, proxyless]
+clients: [all, redirect, redirect+permissive, proxyless]
 redirects: {127.1.0.1: "10.96.0.1:80"}
 targets: ["cart:80"]
 ---
