@@ -54,9 +54,8 @@ func withFixture(t *testing.T, pods int, test func(*testing.T, *fixture)) {
 			},
 			IsStreaming: func(_ nodecache.OwnerKey, path string) bool { return path == "/shop.Cart/Watch" },
 			Steer:       f.steer,
-			SetSampling: func(pod string, percent int, _ time.Duration) bool {
+			SetSampling: func(pod string, percent int, _ time.Duration) {
 				f.locked(func() { f.percents[pod] = percent })
-				return true
 			},
 			Share:  func(id resources.PoolID, all []Finding) { f.locked(func() { f.findings[id.Namespace] = all }) },
 			Logger: slog.New(slog.DiscardHandler), Metrics: f.metrics,

@@ -122,10 +122,9 @@ func (a *agents) addNode(node int) {
 			a.count(&a.updates)
 			s.after(xdsDelay, func() { n.steer(steering) })
 		},
-		SetSampling: func(pod string, percent int, slow time.Duration) bool {
+		SetSampling: func(pod string, percent int, slow time.Duration) {
 			a.count(&a.filterUpdates)
 			s.after(xdsDelay/2, func() { reporters[pod].filter = filter{percent, slow} })
-			return !s.oldSidecars
 		},
 		Shedding: func(resources.PoolID) resources.SheddingPolicy {
 			return resources.SheddingPolicy{Enabled: s.sheds, MaxRequests: cmp.Or(s.maxRequests, math.MaxUint32)}
@@ -200,7 +199,7 @@ func (a *agents) done(last *attempt) {
 		return
 	}
 	buffer, interval := &r.sample, sampling.FlushInterval.Seconds()
-	if isUrgent && !s.oldSidecars {
+	if isUrgent {
 		buffer, interval = &r.urgent, urgentFlush
 	}
 	if len(*buffer) == 0 {

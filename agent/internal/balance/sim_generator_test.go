@@ -26,17 +26,16 @@ func generate(seed uint64) scenario {
 	const minRate, maxRate, minCalls = 10, 1500, 10_000
 	g := generator{rand.New(rand.NewPCG(seed, 0))}
 	s := scenario{
-		seed:        seed,
-		pods:        int(g.between(2, 201)),
-		nodes:       int(g.between(1, 101)),
-		sidecars:    int(g.between(1, 4)),
-		oldSidecars: g.chance(0.1),
-		spread:      g.sometimes(0.9, 0.15, 1.2),
-		misses:      g.sometimes(0.15, 0.02, 0.2),
-		errors:      g.sometimes(0.2, 0.0005, 0.03),
-		notFound:    g.sometimes(0.15, 0.01, 0.3),
-		methods:     []float64{1},
-		start:       g.sometimes(0.8, 3, 20),
+		seed:     seed,
+		pods:     int(g.between(2, 201)),
+		nodes:    int(g.between(1, 101)),
+		sidecars: int(g.between(1, 4)),
+		spread:   g.sometimes(0.9, 0.15, 1.2),
+		misses:   g.sometimes(0.15, 0.02, 0.2),
+		errors:   g.sometimes(0.2, 0.0005, 0.03),
+		notFound: g.sometimes(0.15, 0.01, 0.3),
+		methods:  []float64{1},
+		start:    g.sometimes(0.8, 3, 20),
 	}
 	s.streams = int(g.sometimes(0.15, 1, 10*float64(s.pods)))
 	for range int(g.sometimes(0.5, 1, 6)) {

@@ -23,7 +23,6 @@ type scenario struct {
 	near    int // pods in a first priority, as with the policies node and zone
 
 	nodes, sidecars int     // sidecars per node
-	oldSidecars     bool    // they report only every 500 ms, and do not report all slow calls
 	retries         bool    // a failed call is retried once
 	rate            float64 // calls per second, from all sidecars together
 	streams         int     // idle streams per sidecar, on the pods that exist at the start
@@ -197,7 +196,6 @@ func (s scenario) String() string {
 	add(s.errors > 0, "%.1f%% errors", 100*s.errors)
 	add(s.notFound > 0, "%.0f%% not found", 100*s.notFound)
 	add(s.streams > 0, "%d streams", s.streams)
-	add(s.oldSidecars, "old sidecars")
 	add(s.replaced > 0, "rollout")
 	add(s.slowStart > 0, "slow start")
 	add(s.added > 0, "%d added", s.added)

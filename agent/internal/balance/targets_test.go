@@ -55,8 +55,6 @@ var (
 	})
 )
 
-func oldSidecars(s *scenario) { s.oldSidecars = true }
-
 // settled counts calls from 5 s after the fault, and has uniformly distributed work.
 func settled(s *scenario) { s.spread, s.settle, s.length = 0, 5, max(20, 4000/s.rate) }
 
@@ -146,7 +144,6 @@ func namedScenarios() (all []namedScenario) {
 	add("settled/unequal-3-pods", usual().with(pods(3), settled, unequal, settled), ofLeastRequest(1.05), noneFails)
 	add("settled/unequal-30-pods", usual().with(pods(30), settled, unequal), ofLeastRequest(1.05), noneFails)
 	add("settled/unequal-50-ms", usual().with(work(0.05), settled, unequal, settled), ofLeastRequest(1.05))
-	add("settled/old-sidecars", usual(oneSlow).with(oldSidecars, settled), ofPeakEWMA(1.2))
 	add("settled/retried", usual(fails(1, 0.5)).with(settled, func(s *scenario) { s.retries = true }), firstShareOf(0.1))
 	add("settled/alone-slow", usual(oneSlow).with(settled, func(s *scenario) { s.near = 1 }), firstShareOf(0.1))
 	add("settled/alone-fails", usual(fails(1, 1)).with(fromTheStart, func(s *scenario) { s.near = 1 }),

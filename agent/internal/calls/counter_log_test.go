@@ -15,11 +15,9 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/types/known/durationpb"
-	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
-	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
 // startUntested starts an agent, and connects a sidecar whose Envoy version is untested.
@@ -39,9 +37,6 @@ func (e *envoy) connectUntested(a *agent) {
 		UserAgentName: "envoy",
 		UserAgentVersionType: &corev3.Node_UserAgentBuildVersion{UserAgentBuildVersion: &corev3.BuildVersion{
 			Version: &typev3.SemanticVersion{MajorNumber: 1, MinorNumber: 99},
-		}},
-		Metadata: &structpb.Struct{Fields: map[string]*structpb.Value{
-			resources.MetaBootstrapVersion: structpb.NewStringValue("4"),
 		}},
 	}
 	first := &metricsservice.StreamMetricsMessage{Identifier: &metricsservice.StreamMetricsMessage_Identifier{Node: node}}

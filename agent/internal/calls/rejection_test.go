@@ -20,7 +20,7 @@ func TestOnlyMarkedDenialsAreFailures(t *testing.T) {
 			series{path + ",!DENIED", "7", "", 1, 1},
 			series{path + ",!-", "7", "", 2, 2},
 			series{path + ",!invented", "7", "", 4, 4},
-			series{path, "7", "", 8, 8}, // bootstrap version 4
+			series{path, "7", "", 8, 8}, // without a mark
 			series{"/" + get + "?,!DENIED", "0", "", 16, 16})
 		method := get
 		if limit == 0 {

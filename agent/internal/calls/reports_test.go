@@ -116,6 +116,12 @@ func TestSingleCallsAreJoined(t *testing.T) {
 	}
 }
 
+// The paths with which a sidecar counts the calls of the method get that end without a gRPC status.
+const (
+	noResponse  = "/" + get + "?0,-,-,-,-,!-"
+	onlyHeaders = "/" + get + "?200,-,-,-,application/grpc,!-"
+)
+
 func TestDeadlinesAreNotCancelledCalls(t *testing.T) {
 	n := newNode(t)
 	a, e := n.start(), n.envoy("web")
@@ -124,8 +130,8 @@ func TestDeadlinesAreNotCancelledCalls(t *testing.T) {
 	a.waitTotal(get, "OK", 1)
 	reset := &accesslog.ResponseFlags{DownstreamRemoteReset: true}
 	n.log(a, e.pod, entry(50*time.Millisecond, "50m", "", reset), entry(40*time.Millisecond, "50m", "", reset), entry(time.Millisecond, "50m", "", reset))
-	e.flush(10*time.Second, series{"/" + get, "0", "", 1, 0}, series{"/" + get, "", "DR", 3, 3})
-	e.flushUntilTotal(a, "DEADLINE_EXCEEDED", 2, series{"/" + get, "0", "", 1, 0}, series{"/" + get, "", "DR", 3, 0})
+	e.flush(10*time.Second, series{"/" + get, "0", "", 1, 0}, series{noResponse, "", "DR", 3, 3})
+	e.flushUntilTotal(a, "DEADLINE_EXCEEDED", 2, series{"/" + get, "0", "", 1, 0}, series{noResponse, "", "DR", 3, 0})
 	a.waitTotal(get, "CANCELLED", 1)
 }
 
@@ -142,8 +148,8 @@ func TestResetStreamsAreDeadlineExceededOrInternal(t *testing.T) {
 		return e
 	}
 	n.log(a, e.pod, reset(50*time.Millisecond), reset(51*time.Millisecond), reset(time.Millisecond))
-	e.flush(10*time.Second, series{"/" + get, "0", "", 1, 0}, series{"/" + get, "2", "UR", 3, 3})
-	e.flushUntilTotal(a, "DEADLINE_EXCEEDED", 2, series{"/" + get, "0", "", 1, 0}, series{"/" + get, "2", "UR", 3, 0})
+	e.flush(10*time.Second, series{"/" + get, "0", "", 1, 0}, series{onlyHeaders, "2", "UR", 3, 3})
+	e.flushUntilTotal(a, "DEADLINE_EXCEEDED", 2, series{"/" + get, "0", "", 1, 0}, series{onlyHeaders, "2", "UR", 3, 0})
 	a.waitTotal(get, "INTERNAL", 1)
 }
 
@@ -290,15 +296,6 @@ func TestPrometheusGetsNoTotalsThatGoBack(t *testing.T) {
 	if got := a.metrics(); strings.Contains(got, "grpc_client") {
 		t.Errorf("sidecars had no time to report:\n%s", got)
 	}
-}
-
-// The sidecar transcoded the calls to gRPC, and the server's status to the HTTP status that the caller got.
-func TestFailedCallsWithJSONHaveTheirHTTPStatus(t *testing.T) {
-	n := newNode(t)
-	a, e := n.start(), n.envoy("web")
-	e.connect(a)
-	e.flush(5*time.Second, series{"/" + get, "HTTP 404", "", 2, 2})
-	a.waitTotal(get, "HTTP 404", 2)
 }
 
 func TestCountingFollowsTheSockets(t *testing.T) {

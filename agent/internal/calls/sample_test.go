@@ -64,7 +64,9 @@ func TestCallsAreClassifiedForTheLoadBalancer(t *testing.T) {
 		"HTTP 503":            {http(503), balance.Call{Method: "POST", Outcome: balance.Failed}},
 		"HTTP 429":            {http(429), balance.Call{Method: "POST", Outcome: balance.Failed}},
 		"gRPC-Web": {edited(func(e *accesslog.HTTPAccessLogEntry) {
-			e.Request.RequestHeaders["content-type"], e.Response.ResponseTrailers = "application/grpc-web+proto", nil
+			e.Request.RequestHeaders["content-type"] = "application/grpc-web+proto"
+			e.Response.ResponseHeaders = map[string]string{"content-type": "application/grpc-web+proto"}
+			e.Response.ResponseTrailers = nil
 		}), balance.Call{Sampled: true}},
 		"retried": {edited(func(e *accesslog.HTTPAccessLogEntry) {
 			e.CommonProperties.TimeToFirstUpstreamTxByte = durationpb.New(took - time.Millisecond)

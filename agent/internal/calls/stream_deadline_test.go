@@ -14,12 +14,12 @@ import (
 
 func TestStreamThatDeliversMessagesUntilItsDeadlineHasNotFailed(t *testing.T) {
 	for name, end := range map[string]struct {
-		status, code, flag string
-		flags              *accesslog.ResponseFlags
+		path, status, code, flag string
+		flags                    *accesslog.ResponseFlags
 	}{
-		"reset by the client": {"", "2", "DR", &accesslog.ResponseFlags{DownstreamRemoteReset: true}},
-		"reset by the server": {"", "2", "UR", &accesslog.ResponseFlags{UpstreamRemoteReset: true}},
-		"status in trailers":  {"4", "4", "", nil},
+		"reset by the client": {onlyHeaders, "", "2", "DR", &accesslog.ResponseFlags{DownstreamRemoteReset: true}},
+		"reset by the server": {onlyHeaders, "", "2", "UR", &accesslog.ResponseFlags{UpstreamRemoteReset: true}},
+		"status in trailers":  {"/" + get + "?200,4,-,-,application/grpc,!-", "4", "4", "", nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -38,8 +38,8 @@ func TestStreamThatDeliversMessagesUntilItsDeadlineHasNotFailed(t *testing.T) {
 			watch, silent := stream(time.Millisecond, 100), stream(time.Millisecond, 0)
 			lateUnary := stream(7999*time.Millisecond, 100)
 			n.log(a, e.pod, watch, watch, watch, silent, lateUnary)
-			e.flush(10*time.Second, series{"/" + get, end.code, end.flag, 5, 5})
-			e.flushUntilTotal(a, "DEADLINE_EXCEEDED", 5, series{"/" + get, end.code, end.flag, 5, 0})
+			e.flush(10*time.Second, series{end.path, end.code, end.flag, 5, 5})
+			e.flushUntilTotal(a, "DEADLINE_EXCEEDED", 5, series{end.path, end.code, end.flag, 5, 0})
 			sum := callstats.Group([]callstats.Report{a.Report()}, func(*callstats.Row) bool { return true })[true]
 			if sum.TotalFailed != 2 {
 				t.Errorf("got %+v, want 2 failures", sum.Outcomes)

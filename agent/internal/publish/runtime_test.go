@@ -13,7 +13,6 @@ import (
 	runtimev3 "github.com/envoyproxy/go-control-plane/envoy/service/runtime/v3"
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/fingerpost/fingerpost/agent/internal/publish"
 	"github.com/fingerpost/fingerpost/agent/kube"
@@ -28,7 +27,7 @@ import (
 )
 
 // startPublisher returns a publisher, and a function that subscribes to the runtime of a pod in namespace shop.
-func startPublisher(t *testing.T, directory *nodecache.Directory, version string) (*publish.Publisher, func(string) *client.Stream) {
+func startPublisher(t *testing.T, directory *nodecache.Directory) (*publish.Publisher, func(string) *client.Stream) {
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	t.Cleanup(cancel)
 	log := slog.New(slog.DiscardHandler)
@@ -57,10 +56,7 @@ func startPublisher(t *testing.T, directory *nodecache.Directory, version string
 	}
 	t.Cleanup(func() { conn.Close() })
 	return publisher, func(pod string) *client.Stream {
-		s, err := client.Open(ctx, conn, client.Options{Delta: true, Node: &corev3.Node{
-			Id: "shop/" + pod, UserAgentName: "envoy",
-			Metadata: &structpb.Struct{Fields: map[string]*structpb.Value{resources.MetaBootstrapVersion: structpb.NewStringValue(version)}},
-		}})
+		s, err := client.Open(ctx, conn, client.Options{Delta: true, Node: &corev3.Node{Id: "shop/" + pod, UserAgentName: "envoy"}})
 		if err == nil {
 			err = s.Subscribe(xds.Runtime, callstats.RuntimeResource(pod))
 		}
@@ -91,25 +87,22 @@ func expectRuntime(t *testing.T, s *client.Stream, want map[string]any) {
 	}
 }
 
-func TestSlowCallsRequireVersion5(t *testing.T) {
-	for version, want := range map[string]map[string]any{
-		"4": {callstats.RuntimeTap: 5.0},
-		"5": {callstats.RuntimeTap: 5.0, callstats.RuntimeSlowFrom: 30.0, callstats.RuntimeFastUpTo: 29.0},
-	} {
-		publisher, open := startPublisher(t, nodecache.New(nodecache.Options{}), version)
-		web := open("web-1")
-		expectRuntime(t, web, map[string]any{callstats.RuntimeTap: 0.0})
-		if got := publisher.SetSampling("shop/web-1", 5, 30*time.Millisecond); got != (version == "5") {
-			t.Errorf("version %s reports slow calls: %v", version, got)
-		}
-		expectRuntime(t, web, want)
-	}
+func TestSamplingSetsThePercentageAndTheSlowCalls(t *testing.T) {
+	publisher, open := startPublisher(t, nodecache.New(nodecache.Options{}))
+	web := open("web-1")
+	expectRuntime(t, web, map[string]any{callstats.RuntimeTap: 0.0})
+	publisher.SetSampling("shop/web-1", 5, 30*time.Millisecond)
+	expectRuntime(t, web, map[string]any{
+		callstats.RuntimeTap:      5.0,
+		callstats.RuntimeSlowFrom: 30.0,
+		callstats.RuntimeFastUpTo: 29.0,
+	})
 }
 
 // A sidecar gets its runtime values immediately, is notified when it is tapped, and stays tapped across a reconnect.
 // Sidecars of other pods are not notified.
 func TestTapReachesOneSidecar(t *testing.T) {
-	publisher, open := startPublisher(t, nodecache.New(nodecache.Options{}), "3")
+	publisher, open := startPublisher(t, nodecache.New(nodecache.Options{}))
 	expect := func(s *client.Stream, percent float64) {
 		t.Helper()
 		expectRuntime(t, s, map[string]any{callstats.RuntimeTap: percent})

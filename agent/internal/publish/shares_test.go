@@ -41,9 +41,8 @@ func newSyncedPublisher(t *testing.T) *Publisher {
 
 func sidecar(id, socket string, isAuthenticated bool) ads.ClientInfo {
 	metadata, _ := structpb.NewStruct(map[string]any{
-		resources.MetaClusters:         "on-demand",
-		resources.MetaBootstrapVersion: "2",
-		resources.MetaUnknown:          socket,
+		resources.MetaClusters: "on-demand",
+		resources.MetaUnknown:  socket,
 	})
 	return ads.ClientInfo{Node: &corev3.Node{Id: id, UserAgentName: "envoy", Metadata: metadata}, Delta: true, Proved: isAuthenticated}
 }

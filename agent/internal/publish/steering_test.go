@@ -19,7 +19,7 @@ import (
 // publishCart publishes two pods that serve pkg.Cart.
 func publishCart(t *testing.T) (_ *publish.Publisher, open func(pod string) *client.Stream) {
 	directory := nodecache.New(nodecache.Options{})
-	publisher, open := startPublisher(t, directory, "3")
+	publisher, open := startPublisher(t, directory)
 	owner := &nodecache.Common{
 		Namespace: "shop",
 		Owner:     nodecache.OwnerKey{UID: "cart"},

@@ -15,7 +15,7 @@ func TestTunnelLogIsOnOnlyAfterAChange(t *testing.T) {
 		pod := &nodecache.Pod{UID: "uid", Name: "cart", Common: &nodecache.Common{}}
 		p := &Publisher{}
 		s := &tlsStream{requests: &clusterRequests{publisher: p}}
-		s.own = resources.SidecarTLS{Pod: pod, BootstrapVersion: 4}
+		s.own = resources.SidecarTLS{Pod: pod}
 		p.tlsStreams = map[xds.Scope]*tlsStream{"sidecar": s}
 		routes := func(version string) func() {
 			id := xds.ID{Type: xds.Route, Name: resources.InboundRoutes}

@@ -65,7 +65,7 @@ func TestPodsSectionKeepsEveryField(t *testing.T) {
 	if want := []string{
 		"Pod", "template", "location",
 		"UID", "Name", "Common", "Node", "Zone", "Created", "Reason", "Addr", "More", "State", "HostNetwork", "CollectOff", "CollectOn", "Unready", "NodeNotReady", "TLS",
-		"AcceptsTunnels", "AcceptsRawTunnels",
+		"AcceptsTunnels",
 	}; !slices.Equal(fields, want) {
 		t.Errorf("a record has %v, saved are %v", fields, want)
 	}

@@ -111,21 +111,6 @@ func TestInvalidControllersOfEarlierReleasesAreNotKept(t *testing.T) {
 		if _, err := Decode(data); err == nil {
 			t.Errorf("owner %d: the checkpoint was accepted", i)
 		}
-		budget := 1 << 20
-		got, err := DecodeRelayed(data, &budget)
-		if err != nil {
-			t.Fatalf("owner %d: %v", i, err)
-		}
-		for j, pod := range []*corev1.Pod{withTLS, plain} {
-			pod.OwnerReferences = nil
-			if got[j].template != Convert(pod).template {
-				t.Errorf("owner %d: relayed pod %d has the key %.200q", i, j, got[j].template.key)
-			}
-		}
-		budget = 1
-		if _, err := DecodeRelayed(data, &budget); err == nil {
-			t.Errorf("owner %d: the templates exceed the budget", i)
-		}
 	}
 }
 

@@ -3,6 +3,7 @@ package bypass
 import (
 	"log/slog"
 	"maps"
+	"net/netip"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -146,6 +147,45 @@ func TestOnlyConnectionsThatWouldReturnAreReset(t *testing.T) {
 			n.check(1, "")
 			n.connect()
 			n.edit(func(c *Connection) { c.Began = time.Time{} })
+			n.check(2, "")
+		},
+	} {
+		t.Run(name, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { test(newNode(t)) }) })
+	}
+}
+
+// connectSlowly is like connect, for a connection that the sidecar passes through.
+func (n *node) connectSlowly() {
+	n.connect()
+	n.edit(func(c *Connection) { c.PassedThrough = true })
+}
+
+func TestPassedThroughConnectionsAreResetOnce(t *testing.T) {
+	for name, test := range map[string]func(*node){
+		"the next connection is proxied": func(n *node) {
+			n.connectSlowly()
+			n.check(1, "")
+		},
+		"the client is slow again": func(n *node) {
+			n.connectSlowly()
+			n.check(1, "")
+			n.connectSlowly()
+			n.check(1, SlowClient)
+		},
+		"tunneled": func(n *node) {
+			n.connectSlowly()
+			n.edit(func(c *Connection) { c.Remote = netip.MustParseAddrPort("127.1.0.1:15003") })
+			n.check(0, SlowClient)
+		},
+		"after the reset of a direct connection": func(n *node) {
+			n.check(1, "")
+			n.connectSlowly()
+			n.check(2, "")
+		},
+		"before a direct connection": func(n *node) {
+			n.connectSlowly()
+			n.check(1, "")
+			n.connect()
 			n.check(2, "")
 		},
 	} {

@@ -62,7 +62,7 @@ func (n *node) connect(p *fakecluster.Pod) *caller {
 	c.subscribed = map[xds.Type]map[string]bool{
 		xds.Cluster:  {"*": true},
 		xds.Endpoint: {},
-		xds.Route:    {resources.RouteName: true, n.agent.publisher.Compiler().RedirectTableOf(resources.LatestBootstrapVersion): true},
+		xds.Route:    {resources.RouteName: true, n.agent.publisher.Compiler().RedirectTable(): true},
 		xds.Secret:   {"certificate": true},
 	}
 	n.kernel.assign(c.peer.addr)

@@ -25,6 +25,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/notify"
 	"github.com/fingerpost/fingerpost/xds"
@@ -87,7 +88,7 @@ func startSidecar(t *testing.T, to *socket, from peer) *sidecar {
 func (s *sidecar) node() *corev3.Node {
 	fields := map[string]*structpb.Value{}
 	for key, value := range map[string]string{
-		resources.MetaBootstrapVersion: strconv.Itoa(resources.LatestBootstrapVersion),
+		resources.MetaBootstrapVersion: strconv.Itoa(bootstrapversion.Latest),
 		resources.MetaClusters:         "on-demand",
 		resources.MetaRedirect:         "true",
 		resources.MetaTLS:              s.peer.uid,

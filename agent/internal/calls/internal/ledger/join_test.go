@@ -8,8 +8,11 @@ import (
 	"github.com/fingerpost/fingerpost/internal/callstats"
 )
 
+// noResponse is the response tag of a call that ended before the response headers.
+const noResponse = "?0,-,-,-,-"
+
 var (
-	canceled = kind{Tags: decode.Tags{Path: "/a.B/C", Flags: "DR", Owner: "shop/b"}}
+	canceled = kind{Tags: decode.Tags{Path: "/a.B/C" + noResponse, Flags: "DR", Owner: "shop/b"}}
 	timedOut = kind{Tags: canceled.Tags, isLate: true}
 )
 

@@ -48,9 +48,9 @@ func (s *scenario) addCall(pod string, end time.Duration) decode.Tags {
 	path, owner := pick(s, "/a.B/Get", "/a.B/Put"), pick(s, "shop/old", "shop/new")
 	k := pick(s,
 		kind{Tags: decode.Tags{Path: path, Owner: owner, Code: "0"}},
-		kind{Tags: decode.Tags{Path: path, Owner: owner, Flags: "DR"}, isLate: s.oneIn(2)},
+		kind{Tags: decode.Tags{Path: path + noResponse, Owner: owner, Flags: "DR"}, isLate: s.oneIn(2)},
 		kind{Tags: decode.Tags{Path: path, Owner: owner, Flags: "UR", Code: "14"}, isLate: s.oneIn(2)},
-		kind{Tags: decode.Tags{Path: path, Cluster: "empty", Flags: "DR"}, isLate: s.oneIn(2)},
+		kind{Tags: decode.Tags{Path: path + noResponse, Cluster: "empty", Flags: "DR"}, isLate: s.oneIn(2)},
 		kind{Tags: decode.Tags{Path: path, Flags: "NR", Code: "12"}, service: pick(s, "", "shop/cart", "shop/pay")})
 	s.made[k.cell(pod)]++
 	if _, hasNote := k.note(); hasNote {
