@@ -167,7 +167,7 @@ func (w *sidecar) render() []byte {
 			assigned[r.Name] = decode(t, r.Body, &endpointv3.ClusterLoadAssignment{})
 		case r.Type == xds.Route:
 			decode(t, r.Body, routes)
-		case r.Name == "egress":
+		case r.Name == "egress" && r.Scope == "listeners/few-stats":
 			decode(t, r.Body, listener)
 		}
 	}
