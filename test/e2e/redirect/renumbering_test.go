@@ -6,14 +6,15 @@ import (
 	"bufio"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"os"
 	"os/exec"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
@@ -37,6 +38,8 @@ func TestDeletedPinsReplaceTheRedirectListenersAndCutNoConnection(t *testing.T) 
 			n, one, _ := redirectedShop(t)
 			ports := &portsNode{RedirectNode: n}
 			pod, service := ports.addPort("marked", 20, "grpc", "")
+			// While a discovery attempt fails, sidecars keep their old clusters.
+			n.Pods[len(n.Pods)-1].Annotations = map[string]string{annotations.Collect: "false"}
 			ports.listen(pod, silentServer("marked"))
 			ports.listen(service, func(conn net.Conn) {
 				_ = conn.SetDeadline(time.Time{})
@@ -54,8 +57,10 @@ func TestDeletedPinsReplaceTheRedirectListenersAndCutNoConnection(t *testing.T) 
 			stream := testbed.OpenStreamTo(t, busy, "shop.Users", "users-1-a")
 			testbed.WaitAnsweredBy(t, idle, "shop.Users", "users-1-a", "users-1-b")
 			checkPassedThrough := passThrough(t, one, service)
-			oldClusters := slices.DeleteFunc(sidecar.ClusterNames(), func(name string) bool {
-				return !strings.Contains(name, "/127.") // only these have a redirect address
+			oldClusters := sidecar.ConfigDump()
+			maps.DeleteFunc(oldClusters, func(key, _ string) bool {
+				hasRedirectAddress := strings.Contains(key, "/127.")
+				return !strings.HasPrefix(key, "dynamic_active_clusters ") || !hasRedirectAddress
 			})
 			if len(oldClusters) < 2 {
 				t.Fatalf("the stream and the other connection use the clusters %q", sidecar.ClusterNames())
@@ -77,9 +82,11 @@ func TestDeletedPinsReplaceTheRedirectListenersAndCutNoConnection(t *testing.T) 
 				if modified, _ := one.Envoy.Stat("listener_manager.listener_modified"); modified != 2 {
 					return fmt.Errorf("%d listeners were replaced, want 2", modified)
 				}
-				for _, name := range sidecar.ClusterNames() {
-					if slices.Contains(oldClusters, name) {
-						return fmt.Errorf("the sidecar still has the cluster %s", name)
+				// A placeholder with the same name replaces each old cluster.
+				now := sidecar.ConfigDump()
+				for key, cluster := range oldClusters {
+					if now[key] == cluster {
+						return fmt.Errorf("%s is unchanged", key)
 					}
 				}
 				return nil
@@ -87,11 +94,9 @@ func TestDeletedPinsReplaceTheRedirectListenersAndCutNoConnection(t *testing.T) 
 			WaitAnsweredBy(one, users4, "shop.Users", "users-1-a users-1-b")
 			testbed.CheckStreamStays(t, stream, "users-1-a")
 			checkPassedThrough()
-			for i := range 4 {
-				start := time.Now()
-				who, err := testbed.Call(t, idle, "shop.Users")
-				t.Log("IDLE", i, who, err, time.Since(start))
-			}
+			// Envoy sends GOAWAY only with a response, so this call still has the old redirect address.
+			who, err := testbed.Call(t, idle, "shop.Users")
+			t.Logf("the next call on an idle connection returns %q: %v", who, err)
 			testbed.WaitAnsweredBy(t, idle, "shop.Users", "users-1-a", "users-1-b")
 			testbed.WaitAnsweredBy(t, busy, "shop.Users", "users-1-a", "users-1-b")
 			testbed.CheckStreamStays(t, stream, "users-1-a")
