@@ -55,14 +55,6 @@ func addCommands(root *cobra.Command, env *cli.Env) {
 			}
 		}
 	}
-
-	// test/e2e/peers and test/compat still run these diagnostics commands without their parent.
-	for _, cmd := range append(inspect.DiagnosticsCommands(env), newXDS()) {
-		if cmd.Name() == "peers" || cmd.Name() == "xds" {
-			cmd.Hidden = true
-			root.AddCommand(cmd)
-		}
-	}
 }
 
 func newDiagnostics(env *cli.Env) *cobra.Command {
