@@ -63,6 +63,11 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version-file: .python-version
+      - uses: actions/setup-java@v5 # for the image of the Java client
+        if: matrix.group == 'application'
+        with:
+          distribution: temurin
+          java-version: "25"
       - name: Prepare the runner
         run: |
           sudo rm -rf /usr/local/lib/android /usr/share/dotnet
@@ -70,7 +75,7 @@ jobs:
           sudo apt-get install -y debian-archive-keyring mmdebstrap
       # mmdebstrap needs root, because Ubuntu restricts user namespaces.
       - run: >-
-          sudo --preserve-env=KIND_KUBERNETES,KIND_NODE_IMAGE,KIND_CILIUM,STOCK_ENVOY,GITOPS_REPOSITORY
+          sudo --preserve-env=KIND_KUBERNETES,KIND_NODE_IMAGE,KIND_CILIUM,STOCK_ENVOY,GITOPS_REPOSITORY,JAVA_HOME
           env "PATH=$PATH" make test-kind GROUP=${{ matrix.group }}
 
   fuzz:

@@ -13,6 +13,8 @@ import (
 	"path/filepath"
 	"sync"
 	"time"
+
+	"github.com/fingerpost/fingerpost/internal/cluster/manifest"
 )
 
 // The files of a Secret of type kubernetes.io/tls.
@@ -106,6 +108,10 @@ func (c *Certificates) load() error {
 		var err error
 		if content[i], err = os.ReadFile(filepath.Join(c.dir, name)); err != nil {
 			return err
+		}
+		// The PEM decoder would silently skip a block that follows a byte-order mark.
+		if content[i], err = manifest.Text(name, content[i]); err != nil {
+			return fmt.Errorf("%s in %s: %w", name, c.dir, err)
 		}
 		fmt.Fprintf(hash, "%d\n%s", len(content[i]), content[i])
 	}

@@ -144,6 +144,24 @@ func TestCertificateSpeaksForTheNodeThatItNames(t *testing.T) {
 	}
 }
 
+func TestCertificateFilesMayBeginWithAByteOrderMark(t *testing.T) {
+	ca, dir, own := newAuthority(t), t.TempDir(), edKey(t)
+	ca.write(dir, own, ca.certificate(own, nil, "fingerpost://node/n1"))
+	for _, name := range []string{certificateFile, keyFile, authorityFile} {
+		path := filepath.Join(dir, name)
+		text, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(path, append([]byte("\uFEFF"), text...), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if _, err := LoadCertificates(dir, "n1"); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestCertificatesThatPeersWouldRejectAreNotUsed(t *testing.T) {
 	ca, other := newAuthority(t), newAuthority(t)
 	key := edKey(t)

@@ -55,6 +55,11 @@ func addCommands(root *cobra.Command, env *cli.Env) {
 			}
 		}
 	}
+
+	// Compatibility scripts for v0.7.0 connect their client with "xds watch".
+	topLevelXDS := newXDS()
+	topLevelXDS.Hidden = true
+	root.AddCommand(topLevelXDS)
 }
 
 func newDiagnostics(env *cli.Env) *cobra.Command {

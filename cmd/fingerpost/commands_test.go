@@ -96,7 +96,7 @@ func TestShorthandNAlwaysSelectsTheNamespaceToShow(t *testing.T) {
 }
 
 func TestCommandWithoutItsParentIsSuggested(t *testing.T) {
-	for _, name := range []string{"owners", "paths", "peers", "rediscover", "xds"} {
+	for _, name := range []string{"owners", "paths", "peers", "rediscover"} {
 		_, err := runCommand(t.Context(), name, "-o", "json")
 		if !isUsageError(err) || !strings.Contains(err.Error(), "did you mean diagnostics "+name+"?") {
 			t.Errorf("%s: got %v", name, err)

@@ -23,7 +23,7 @@ import (
 // localCommands never talk to a cluster. Every other command must accept --kubeconfig and --context.
 var localCommands = []string{
 	"admin-request", "bootstrap", "completion", "demo", "help", "inject", "mount-bpffs", "test client", "test server",
-	"diagnostics xds", "uninject", "uninstall node", "version",
+	"diagnostics xds", "uninject", "uninstall node", "version", "xds",
 }
 
 // clusterCommandArgs returns the arguments that a command needs to get as far as its first request. They keep it

@@ -45,6 +45,10 @@ func startAgent(t *testing.T, program, stateDir string, flags ...string) *agent 
 func (a *agent) start(args ...string) {
 	cmd := exec.Command(a.program, args...)
 	cmd.SysProcAttr = rig.OwnNetwork()
+	if args[0] == "agent" {
+		rig.LaunchAgent(a.t, cmd, nil)
+		return
+	}
 	rig.LaunchForTest(a.t, args[0], cmd, nil)
 }
 

@@ -123,8 +123,7 @@ type Directory interface {
 	Owner(nodecache.OwnerKey) *nodecache.Owner
 }
 
-// Services gives the compiler access to Services. [nodecache.Directory] implements it. The method names are kept for
-// compatibility with v0.1.0.
+// Services gives the compiler access to Services. [nodecache.Directory] implements it.
 type Services interface {
 	Directory
 	// Service returns a Service's current view, or nil.

@@ -90,7 +90,7 @@ func TestFindingsBypassAgentsThatDoNotForward(t *testing.T) {
 		fault func(context.Context) error
 		delay time.Duration
 	}{
-		"older release": {func(context.Context) error { return status.Error(codes.Unimplemented, "") }, 2 * soon},
+		"takes no part": {func(context.Context) error { return status.Error(codes.Unimplemented, "") }, 2 * soon},
 		"down":          {func(context.Context) error { return status.Error(codes.Unavailable, "") }, 2 * soon},
 		"hung":          {func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }, 6 * sendTimeout},
 	} {

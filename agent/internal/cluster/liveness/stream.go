@@ -31,8 +31,7 @@ const (
 
 	// Backoff for reopening a stream. It doubles from minRetry to maxRetry.
 	minRetry, maxRetry = 100 * time.Millisecond, 2 * time.Second
-	olderReleaseRetry  = 30 * time.Second // the peer does not implement Observe
-	misbehaviourTime   = time.Minute      // how long a misbehaving peer is banned
+	misbehaviourTime   = time.Minute // how long a misbehaving peer is banned
 
 	// Rate limit per stream, counting messages plus reports. One report per second is added for each member, which is
 	// the most that a peer forwards.
@@ -120,10 +119,7 @@ func (m *Monitor) observe(ctx context.Context, of peer.Member) {
 			retry = backoff.Doubling(minRetry, maxRetry)
 		}
 		delay := backoff.Jitter(retry.Step())
-		switch {
-		case status.Code(err) == codes.Unimplemented:
-			delay = olderReleaseRetry
-		case errors.Is(err, errMisbehaves):
+		if errors.Is(err, errMisbehaves) {
 			delay = misbehaviourTime
 		}
 		if err != nil && err.Error() != logged {

@@ -11,8 +11,7 @@ import (
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
-// Directory is the data source of a [Resolver]. [nodecache.Directory] implements it. The method names are kept for
-// compatibility with v0.1.0.
+// Directory is the data source of a [Resolver]. [nodecache.Directory] implements it.
 type Directory interface {
 	Owner(nodecache.OwnerKey) *nodecache.Owner
 	Service(nodecache.Name) *nodecache.ServiceView
