@@ -38,15 +38,13 @@ type Status struct {
 	// NotReady but reachable. See fingerpost nodes.
 	NodesLost              []string `json:"nodes_lost,omitempty"`
 	NodesNotReadyAnswering []string `json:"nodes_not_ready_answering,omitempty"`
-	// Components has the state of each component. It is nil for agents of v0.2.0 and earlier; see [Status.Health].
+	// Components has the state of each component.
 	Components map[string]ComponentState `json:"components,omitempty"`
 	// Parts has the same states in human-readable form: "on", "on: detail" or "off: reason".
 	Parts map[string]string `json:"parts"`
-	// Failures are the features that are enabled but do not work. It is nil if there are none, and for agents of
-	// v0.2.0 and earlier.
+	// Failures are the features that are enabled but do not work. It is nil if there are none.
 	Failures []Failure `json:"failures,omitzero"`
-	// Problems lists everything that is wrong with the agent and its node's workloads, the most serious first. Agents of
-	// v0.5.0 and earlier omit it; see [Status.Diagnose].
+	// Problems lists everything that is wrong with the agent and its node's workloads, the most serious first.
 	Problems []Problem `json:"problems,omitempty"`
 	// Limits has the concurrency limits for background jobs, keyed by flag name.
 	Limits map[string]schedule.Setting `json:"limits,omitempty"`
@@ -55,28 +53,24 @@ type Status struct {
 // ComponentState is the health of a component: on or off, a stable reason code, and a human-readable message.
 type ComponentState = health.State
 
-// Health returns the states and failures in a form that also covers agents of v0.2.0 and earlier.
+// Health returns the fields that the agent's own problems are derived from.
 func (s *Status) Health() health.Report {
 	limits := map[string]health.Limit{}
 	for name, limit := range s.Limits {
 		limits[name] = health.Limit{Warning: limit.Warning}
 	}
 	return health.Report{
-		Problems: s.Problems, Components: s.Components, Failures: s.Failures, Parts: s.Parts,
+		Problems: s.Problems, Components: s.Components, Failures: s.Failures,
 		Source: health.Source{
 			Synced: s.Source.Synced, Error: s.Source.Error, Warning: s.Source.Warning, PodWatch: s.Source.PodWatch,
 		},
 		Gate: s.Gate, Reason: s.Reason, Limits: limits,
 		NodesLost: s.NodesLost, NodesNotReadyAnswering: s.NodesNotReadyAnswering,
-		Owners: s.Owners, Nacks: s.Nacks, Slow: s.Slow, Limited: s.Limited, Unbalanced: s.Unbalanced,
 	}
 }
 
 // Problem is something that is wrong: a stable code and a severity, with a human-readable cause and remedy.
 type Problem = diagnosis.Problem
-
-// Diagnose returns [Status.Problems], or derives them from the other fields for an agent of v0.5.0 or earlier.
-func (s *Status) Diagnose() []Problem { return s.Health().Diagnose() }
 
 // Source is the state of the source of pods.
 type Source struct {
@@ -94,7 +88,7 @@ type Source struct {
 
 // Trouble returns the most important failure in one line, or "" if there is none.
 func (s *Status) Trouble() string {
-	failures := diagnosis.Filter(s.Diagnose(), Problem.IsFailure)
+	failures := diagnosis.Filter(s.Problems, Problem.IsFailure)
 	if len(failures) == 0 {
 		return ""
 	}

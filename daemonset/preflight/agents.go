@@ -105,7 +105,7 @@ func (r *Report) addStatuses(statuses []agentStatus) {
 	var problems []diagnosis.Problem
 	versions := map[string]bool{}
 	for _, s := range statuses {
-		problems = append(problems, diagnosis.OnNode(s.Node, s.Diagnose())...)
+		problems = append(problems, diagnosis.OnNode(s.Node, s.Problems)...)
 		versions[s.Version] = true
 	}
 	problems = diagnosis.Merge(problems)

@@ -11,6 +11,8 @@ import (
 
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
 	"github.com/fingerpost/fingerpost/internal/agents"
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
+	"github.com/fingerpost/fingerpost/internal/health"
 )
 
 // statuses fakes agents: it maps node names to /status responses.
@@ -29,11 +31,22 @@ func (s statuses) Get(_ context.Context, a agents.Agent, path string, _ url.Valu
 	}
 	status := map[string]any{"gate": "open", "source": map[string]any{"synced": true}}
 	maps.Copy(status, s[a.Node])
+	body, err := json.Marshal(status)
+	if err != nil {
+		return nil, err
+	}
+	var report health.Report
+	if err := json.Unmarshal(body, &report); err != nil {
+		return nil, err
+	}
+	status["problems"] = diagnosis.Merge(append(report.Problems, report.AgentProblems()...)) // as an agent does
 	return json.Marshal(status)
 }
 
+type components = map[string]health.State
+
 func TestAgentsReportDisabledAndFailedComponents(t *testing.T) {
-	on := map[string]any{"version": "v1.1.0", "parts": map[string]string{"redirect": "on"}}
+	on := map[string]any{"version": "v1.1.0", "components": components{"redirect": health.OK}}
 	r := &preflight.Report{}
 	preflight.Agents(t.Context(), r, statuses{"n1": on, "n2": on})
 	checkFinding(t, r, "redirection", preflight.Good, "on: 2 nodes (n1, n2)")
@@ -43,7 +56,12 @@ func TestAgentsReportDisabledAndFailedComponents(t *testing.T) {
 	r = &preflight.Report{}
 	preflight.Agents(t.Context(), r, statuses{
 		"n1": on,
-		"n2": {"version": "v1.0.0", "parts": map[string]string{"redirect": "off: no-bpffs: not mounted"}, "source": map[string]any{"synced": true, "error": "no route to host"}},
+		"n2": {
+			"version":    "v1.0.0",
+			"components": components{"redirect": health.Off(health.Error, "no-bpffs: not mounted")},
+			"failures":   []health.Failure{{Feature: health.Redirect, Message: "no-bpffs: not mounted"}},
+			"source":     map[string]any{"synced": true, "error": "no route to host"},
+		},
 	})
 	checkFinding(t, r, "versions of the agents", preflight.Note, "v1.0.0, v1.1.0")
 	checkFinding(t, r, "state of the agents", preflight.Missing, "n2: ", "no route to host")
@@ -58,10 +76,16 @@ func TestAgentsReportDisabledAndFailedComponents(t *testing.T) {
 
 	// A node that cannot enforce strict mode is a failure only once it has a strict pod.
 	r = &preflight.Report{}
-	preflight.Agents(t.Context(), r, statuses{"n1": {"failures": []any{}, "parts": map[string]string{"redirect": "on", "strict": "off: too old"}}})
+	preflight.Agents(t.Context(), r, statuses{"n1": {"components": components{
+		"redirect": health.OK,
+		"strict":   health.Off(health.Error, "too old"),
+	}}})
 	checkFinding(t, r, "strict mode", preflight.Note, "n1: strict is off", "too old", "will not become ready")
 	r = &preflight.Report{}
-	preflight.Agents(t.Context(), r, statuses{"n1": {"failures": []any{}, "parts": map[string]string{"redirect": "off: not asked for", "strict": "off: it needs"}}})
+	preflight.Agents(t.Context(), r, statuses{"n1": {"components": components{
+		"redirect": health.Off(health.Disabled, "not asked for"),
+		"strict":   health.Off(health.Dependency, "it needs"),
+	}}})
 	checkFinding(t, r, "strict mode", preflight.Good, "disabled")
 
 	r = &preflight.Report{}
@@ -69,12 +93,13 @@ func TestAgentsReportDisabledAndFailedComponents(t *testing.T) {
 	checkFinding(t, r, "lean watch", preflight.Missing, "n2: ", "no relays")
 
 	r = &preflight.Report{}
-	sizing := map[string]any{"sizing": map[string]string{"state": "on", "reason": "degraded", "message": "1 sidecar"}}
-	preflight.Agents(t.Context(), r, statuses{"n1": on, "n2": {"components": sizing}})
+	undersized := diagnosis.SidecarUndersized.Raise("1 sidecar").In(health.Sizing)
+	preflight.Agents(t.Context(), r, statuses{"n1": on, "n2": {"problems": []diagnosis.Problem{undersized}}})
 	checkFinding(t, r, "sidecar resources", preflight.Note, "n2: 1 sidecar")
 
 	r = &preflight.Report{}
-	preflight.Agents(t.Context(), r, statuses{"n1": on, "n2": {"slow": 1}})
+	slow := diagnosis.ClientSlow.Raise("1 client not acknowledging updates")
+	preflight.Agents(t.Context(), r, statuses{"n1": on, "n2": {"problems": []diagnosis.Problem{slow}}})
 	checkFinding(t, r, "state of the agents", preflight.Note, "not acknowledging")
 
 	r = &preflight.Report{}

@@ -1,20 +1,23 @@
 package preflight
 
 import (
-	"encoding/json"
 	"slices"
 	"testing"
+
+	"github.com/fingerpost/fingerpost/internal/callstats"
 )
 
 func TestUnbalancedPortIsOneFindingForAllNodes(t *testing.T) {
 	statuses := make([]agentStatus, 3)
 	for i, caller := range []string{"web", "ads", "web"} {
-		body := `{"gate":"open","source":{"synced":true},
-			"unbalanced_ports":[{"caller":{"namespace":"shop","workload":"Deployment/` + caller + `"},"service":"shop/cart",
-			"port":80,"reason":"disabled","marking":{"app_protocol":"grpc","warning":"strict pods fail"}}]}`
-		if err := json.Unmarshal([]byte(body), &statuses[i]); err != nil {
-			t.Fatal(err)
+		port := callstats.UnbalancedPort{
+			Caller:  callstats.Party{Namespace: "shop", Workload: "Deployment/" + caller},
+			Service: "shop/cart",
+			Port:    80,
+			Reason:  callstats.UnbalancedDisabled,
+			Marking: callstats.Marking{AppProtocol: "grpc", Warning: "strict pods fail"},
 		}
+		statuses[i].Problems = append(statuses[i].Problems, port.Problem())
 	}
 	var r Report
 	r.addStatuses(statuses)

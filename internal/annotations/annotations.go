@@ -167,12 +167,3 @@ var table = [...]annotation{
 func indexOf(name string) int {
 	return slices.IndexFunc(table[:], func(a annotation) bool { return a.name == name })
 }
-
-// Names returns the annotations that agents read from pods, in the order of [Values].
-func Names() []string {
-	names := make([]string, len(table))
-	for i, a := range table {
-		names[i] = a.name
-	}
-	return names
-}

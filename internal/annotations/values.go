@@ -20,7 +20,7 @@ type Value struct {
 	Set  bool // the object has the annotation
 }
 
-// Values holds the annotations of one object, indexed like [Names]. The zero value is empty.
+// Values holds the annotations of one object, indexed like the table of pod annotations. The zero value is empty.
 type Values [len(table)]Value
 
 // Set stores an annotation. It ignores annotations that this package does not parse.

@@ -51,7 +51,7 @@ type PoolPod struct {
 	Proxyless ProxylessCalls `json:"proxyless,omitzero"`
 	// Latency has the durations of the sampled calls, without streams.
 	Latency Latency `json:"latency"`
-	// Weight is zero for a hidden pod, and from agents of v0.3.0, which report only Demotion.
+	// Weight is zero for a hidden pod.
 	Weight   Weight    `json:"weight,omitzero"`
 	Demotion *Demotion `json:"demotion,omitempty"`
 }

@@ -163,8 +163,8 @@ type Outcome struct {
 	// Status is a gRPC status name such as UNAVAILABLE, or an HTTP status such as "HTTP 503". It is CANCELLED if the
 	// caller canceled the call.
 	Status string `json:"status"`
-	// These fields explain a response that the sidecar generated, and are empty if the server responded. Use
-	// [Outcome.Why] and [Outcome.SetReason], because v0.4.0 and earlier have only Reason.
+	// These fields explain a response that the sidecar generated, and are empty if the server responded. Reason is
+	// for people. Use [Outcome.Why] and [Outcome.SetReason].
 	Reason       string     `json:"reason,omitempty"`
 	ReasonCode   ReasonCode `json:"reason_code,omitempty"`
 	ReasonDetail string     `json:"reason_detail,omitempty"`

@@ -12,7 +12,7 @@ func TestRowsOfAllNodesAreSummed(t *testing.T) {
 	row := func(caller, method string, outcomes ...callstats.Outcome) callstats.Row {
 		return callstats.Row{Caller: callstats.Party{Namespace: "shop", Workload: caller}, Method: method, Outcomes: outcomes}
 	}
-	ok, refused := callstats.Outcome{Status: "OK", Total: 90, Minute: 9}, callstats.Outcome{Status: "UNAVAILABLE", Reason: "connection refused", Total: 10, Minute: 1}
+	ok, refused := callstats.Outcome{Status: "OK", Total: 90, Minute: 9}, callstats.Outcome{Status: "UNAVAILABLE", ReasonCode: "future", Reason: "connection refused", Total: 10, Minute: 1}
 	gaveUp := callstats.Outcome{Status: "CANCELLED", Total: 1, Minute: 1}
 	sums := callstats.Group([]callstats.Report{
 		{Rows: []callstats.Row{row("Deployment/web", "shop.v1.Cart/Get", ok, refused)}},

@@ -16,11 +16,7 @@ import (
 func ReportedProblems(reports []Report) []diagnosis.Problem {
 	var all []diagnosis.Problem
 	for i := range reports {
-		problems := reports[i].Problems
-		if len(problems) == 0 { // as with an agent of v0.5.0
-			problems = DiagnoseUnbalanced(reports[i].Unbalanced)
-		}
-		all = append(all, diagnosis.OnNode(reports[i].Agent, problems)...)
+		all = append(all, diagnosis.OnNode(reports[i].Agent, reports[i].Problems)...)
 	}
 	return diagnosis.Merge(diagnosis.Filter(all, func(p diagnosis.Problem) bool {
 		return p.Scope != diagnosis.OfAgent || p.IsFailure()

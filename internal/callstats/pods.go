@@ -121,7 +121,7 @@ func (s *PodSum) add(pool *Pool, p *PoolPod) {
 	s.addCalls(pool, p)
 	s.Nodes = append(s.Nodes, pool.Node)
 	if !p.Callee.Hidden {
-		s.Weights = append(s.Weights, PoolWeight{pool.Node, pool.Namespace, p.EffectiveWeight()})
+		s.Weights = append(s.Weights, PoolWeight{pool.Node, pool.Namespace, p.Weight})
 	}
 	if p.Demotion != nil {
 		s.Demotions = append(s.Demotions, PoolDemotion{pool.Node, pool.Namespace, *p.Demotion})

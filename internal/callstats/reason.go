@@ -38,8 +38,6 @@ const (
 	ReasonDenied                ReasonCode = "denied"
 	ReasonShed                  ReasonCode = "shed"
 	ReasonRateLimited           ReasonCode = "rate_limited"
-	// ReasonOther stands for a text without a code that no release has sent.
-	ReasonOther ReasonCode = "other"
 )
 
 // reasonTexts has the printed form of the codes. Nothing depends on the wording.
@@ -95,6 +93,34 @@ func (r Reason) String() string {
 		return "Service " + r.Detail + " has no ready endpoint"
 	}
 	return withDetail(reasonTexts[r.Code], r.Detail)
+}
+
+// Why returns the outcome's reason.
+func (o Outcome) Why() Reason { return decodeReason(o.Reason, o.ReasonCode, o.ReasonDetail) }
+
+// Why returns the call's reason.
+func (c *Call) Why() Reason { return decodeReason(c.Reason, c.ReasonCode, c.ReasonDetail) }
+
+// SetReason sets Reason, ReasonCode and ReasonDetail.
+func (o *Outcome) SetReason(r Reason) {
+	o.Reason = r.String()
+	o.ReasonCode = r.Code
+	o.ReasonDetail = r.Detail
+}
+
+// SetReason is like [Outcome.SetReason].
+func (c *Call) SetReason(r Reason) {
+	c.Reason = r.String()
+	c.ReasonCode = r.Code
+	c.ReasonDetail = r.Detail
+}
+
+func decodeReason(text string, code ReasonCode, detail string) Reason {
+	isKnown := code == ReasonNoReadyEndpoint || reasonTexts[code] != ""
+	if isKnown {
+		return Reason{code, detail}
+	}
+	return Reason{code, text} // no reason, or that of a later release
 }
 
 func withDetail(text, detail string) string {

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestReportsWithoutCodesHaveTheSameReasons(t *testing.T) {
+func TestEveryReasonIsReportedWithItsCodeAndText(t *testing.T) {
 	reasons := []Reason{{}, NoEndpoint("shop/cart"), {Code: ReasonConnectionRefused}}
 	for _, f := range Flags {
 		if f.Reason != "" {
@@ -16,29 +16,23 @@ func TestReportsWithoutCodesHaveTheSameReasons(t *testing.T) {
 		reasons = append(reasons, Reason{Code: r.Reason})
 	}
 	for _, want := range reasons {
-		current := Outcome{Total: 1}
-		current.SetReason(want)
-		var sum Sum
-		sum.Add(&Row{Outcomes: []Outcome{{Reason: current.Reason, Total: 1}, current}})
-		if len(sum.Outcomes) != 1 || sum.Outcomes[0].Why() != want || sum.Outcomes[0].ReasonCode != want.Code {
-			t.Errorf("%#v from an old and a new agent: got %+v", want, sum.Outcomes)
+		var o Outcome
+		o.SetReason(want)
+		if o.Why() != want || o.Reason != want.String() || (o.Reason == "") != (want.Code == "") {
+			t.Errorf("%#v: got %+v", want, o)
 		}
 	}
 }
 
-func TestReasonIsDecodedFromAnyRelease(t *testing.T) {
+func TestOnlyAnUnknownCodeUsesTheReportedText(t *testing.T) {
 	for _, c := range []struct {
 		json string
 		code ReasonCode
 		text string
 	}{
 		{`{}`, "", ""},
-		{`{"reason":"the caller gave up"}`, ReasonClientCanceled, "canceled by client"},
-		{`{"reason":"nothing is known to serve it"}`, ReasonNoCluster, "unknown destination"},
-		{`{"reason":"Service a/b has no ready endpoint"}`, ReasonNoReadyEndpoint, "Service a/b has no ready endpoint"},
 		{`{"reason":"ignored","reason_code":"route_timeout","reason_detail":"x"}`, ReasonRouteTimeout, "route timeout: x"},
 		{`{"reason":"new: x","reason_code":"future","reason_detail":"x"}`, "future", "new: x"},
-		{`{"reason":"never released"}`, ReasonOther, "never released"},
 	} {
 		var call Call
 		if err := json.Unmarshal([]byte(c.json), &call); err != nil {

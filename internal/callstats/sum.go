@@ -90,7 +90,6 @@ func (s *Sum) add(r *Row, seconds int) {
 		s.lastSuccess = r.LastSuccess
 	}
 	for _, o := range r.Outcomes {
-		o.SetReason(o.Why()) // older agents send no code
 		rate := float64(o.Minute) / float64(seconds)
 		s.PerSecond += rate
 		if r.CrossZone != nil {

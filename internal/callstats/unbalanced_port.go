@@ -85,14 +85,6 @@ func (p UnbalancedPort) Problem() diagnosis.Problem {
 	return problem
 }
 
-// DiagnoseUnbalanced returns the problems for the ports that an agent of v0.5.0 reports.
-func DiagnoseUnbalanced(ports []UnbalancedPort) (problems []diagnosis.Problem) {
-	for _, p := range ports {
-		problems = append(problems, p.Problem())
-	}
-	return problems
-}
-
 // HeadlessFlow is HTTP/2 traffic to the pods of a headless Service that no sidecar parses.
 type HeadlessFlow struct {
 	Caller Party `json:"caller"`

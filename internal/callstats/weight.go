@@ -42,17 +42,6 @@ type Weight struct {
 	ReportedBy int `json:"reportedBy,omitempty"`
 }
 
-// EffectiveWeight returns the pod's weight. For an agent of v0.3.0, it derives the weight from the demotion.
-func (p *PoolPod) EffectiveWeight() Weight {
-	switch d := p.Demotion; {
-	case p.Weight.Reason != "":
-		return p.Weight
-	case d != nil:
-		return Weight{Value: d.Weight, Reason: d.Reason, Since: d.Since, Recovering: d.Recovering, Pod: d.Pod, Peers: d.Peers}
-	}
-	return Weight{Value: 1, Reason: WeightHealthy}
-}
-
 // IsFault reports whether the reason is a problem with the pod.
 func (w Weight) IsFault() bool {
 	return w.Reason == WeightSlow || w.Reason == WeightFailing || w.Reason == WeightRejecting

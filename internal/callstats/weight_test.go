@@ -18,7 +18,7 @@ func TestWeightsOfAllNodesAreSummarizedInOneLine(t *testing.T) {
 	}
 	healthy, remote := weigh(1, callstats.WeightHealthy), weigh(0.004, callstats.WeightOtherZone)
 	for want, pods := range map[string][]callstats.PoolPod{
-		"100%, healthy": {healthy, {}}, // the second agent runs v0.3.0
+		"100%, healthy": {healthy, healthy},
 		"0.4-100%, other-zone (2/3 nodes): callers prefer their own zone":       {healthy, remote, remote},
 		"0.4-30%, slow (1/2 nodes): median 30ms against 10ms on the other pods": {remote, weigh(0.3, callstats.WeightSlow)},
 		"0-33%, capacity (1/2 nodes): median 30ms against 10ms on the other pods": {
@@ -37,7 +37,7 @@ func TestWeightsOfAllNodesAreSummarizedInOneLine(t *testing.T) {
 			Peers:  callstats.Evidence{Calls: 50, MedianSeconds: 0.01},
 		}}},
 		"15%, slow (1/1 nodes): recovering": {
-			{Demotion: &callstats.Demotion{Weight: 0.15, Reason: callstats.DemotedSlow, Recovering: true}},
+			{Weight: callstats.Weight{Value: 0.15, Reason: callstats.WeightSlow, Recovering: true}},
 		},
 		"50%, future (1/1 nodes)": {weigh(0.5, "future")},
 		"":                        {{Callee: callstats.Party{Hidden: true}}},

@@ -3,18 +3,8 @@ package health
 import (
 	"cmp"
 
-	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
-	"github.com/fingerpost/fingerpost/internal/text/format"
 )
-
-// Diagnose returns the agent's problems, the most serious first.
-func (r Report) Diagnose() []diagnosis.Problem {
-	if len(r.Problems) > 0 {
-		return r.Problems
-	}
-	return diagnosis.Merge(append(r.AgentProblems(), r.countedProblems()...))
-}
 
 // AgentProblems returns the problems of the agent and its node, in no particular order.
 func (r Report) AgentProblems() []diagnosis.Problem {
@@ -35,12 +25,12 @@ func (r Report) AgentProblems() []diagnosis.Problem {
 		raise(diagnosis.SourceSuspect.Raise("%s", r.Source.Warning))
 	}
 	hasFailed := map[string]bool{}
-	for _, f := range r.Failed() {
+	for _, f := range r.Failures {
 		hasFailed[string(f.Feature)] = f.Feature != Authorization // its component describes the policies
 		raise(f.Problem())
 	}
-	for name := range r.componentNames() {
-		p, isProblem := diagnoseComponent(name, r.State(name))
+	for name, state := range r.Components {
+		p, isProblem := diagnoseComponent(name, state)
 		isEffect := name == Strict && r.State(Redirect).IsOff()
 		if isProblem && !hasFailed[name] && !isEffect {
 			raise(p.In(name))
@@ -58,17 +48,6 @@ func (r Report) AgentProblems() []diagnosis.Problem {
 		}
 	}
 	return all
-}
-
-func (r Report) componentNames() map[string]bool {
-	names := map[string]bool{}
-	for name := range r.Parts {
-		names[name] = true
-	}
-	for name := range r.Components {
-		names[name] = true
-	}
-	return names
 }
 
 // Effects describes what happens while a component is off, if that is not obvious.
@@ -119,29 +98,4 @@ var failureKinds = map[Feature]*diagnosis.Kind{
 func (f Failure) Problem() diagnosis.Problem {
 	kind := cmp.Or(failureKinds[f.Feature], diagnosis.RedirectionFailed)
 	return kind.Raise("%s does not work", f.Feature.Title()).Quoting(f.Message).Advising(f.Fix).In(string(f.Feature))
-}
-
-// countedProblems returns the workloads' problems for an agent of v0.5.0 or earlier, which only counts most of them.
-func (r Report) countedProblems() []diagnosis.Problem {
-	const findClients = "run fingerpost proxies -A to find the clients"
-	all := callstats.DiagnoseUnbalanced(r.Unbalanced)
-	if r.Nacks > 0 {
-		all = append(all, diagnosis.ConfigRejected.Raise("%s rejected by clients", format.Plural(r.Nacks, "update")).
-			Advising(findClients))
-	}
-	if r.Slow > 0 {
-		all = append(all, diagnosis.ClientSlow.Raise("%s not acknowledging updates", format.Plural(r.Slow, "client")).
-			Advising(findClients))
-	}
-	if r.Limited > 0 {
-		all = append(all, diagnosis.ClientLimited.Raise("%s with warnings", format.Plural(r.Limited, "client")).
-			Advising(findClients))
-	}
-	if s := r.State(Sizing); s.Reason == Degraded {
-		all = append(all, diagnosis.SidecarUndersized.Raise("%s", s.Message).In(Sizing))
-	}
-	if n := r.Owners["failed"]; n > 0 {
-		all = append(all, diagnosis.DiscoveryFailed.Raise("discovery failed for %s", format.Plural(n, "revision")))
-	}
-	return all
 }

@@ -78,8 +78,8 @@ func TestDocumentedPlacesAreThoseOfTheTable(t *testing.T) {
 func TestEveryKeyIsDocumented(t *testing.T) {
 	const prefix = "fingerpost.dev/"
 	usedIn := map[string]string{}
-	for _, name := range annotations.Names() { // built from a prefix, so the pattern misses them
-		usedIn[strings.TrimPrefix(name, prefix)] = "internal/annotations"
+	for _, key := range annotations.Keys { // built from a prefix, so the pattern misses them
+		usedIn[strings.TrimPrefix(key.Name, prefix)] = "internal/annotations"
 	}
 	// API groups such as policy.fingerpost.dev/v1alpha1 are not keys.
 	pattern := regexp.MustCompile(`[^.]fingerpost\.dev/([\w-]+)`)

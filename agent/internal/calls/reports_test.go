@@ -98,7 +98,7 @@ func TestSingleCallsAreJoined(t *testing.T) {
 		got = append(got, strings.TrimSpace(fmt.Sprintf("%d %s %s", recent[i].ID, recent[i].Status, recent[i].Reason)))
 	}
 	byID := strings.Join(got, "\n")
-	for _, want := range []string{"1 OK", "2 UNIMPLEMENTED", "3 DEADLINE_EXCEEDED deadline passed", "4 CANCELLED the caller gave up", "5 DEADLINE_EXCEEDED deadline passed", "6 UNAVAILABLE connection failed", "7 CANCELLED"} {
+	for _, want := range []string{"1 OK", "2 UNIMPLEMENTED", "3 DEADLINE_EXCEEDED deadline exceeded", "4 CANCELLED canceled by client", "5 DEADLINE_EXCEEDED deadline exceeded", "6 UNAVAILABLE connection failed", "7 CANCELLED"} {
 		if !strings.Contains(byID+"\n", want+"\n") {
 			t.Errorf("no call is %q", want)
 		}

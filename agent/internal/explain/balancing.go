@@ -142,7 +142,6 @@ func lowestWeights(pools []callstats.Pool, namespace string) map[string]callstat
 			continue
 		}
 		for _, p := range pool.Pods {
-			p.Weight = p.EffectiveWeight()
 			other, found := lowest[p.Address]
 			isLower := p.Weight.Value < other.Weight.Value
 			if (p.Demotion == nil) != (other.Demotion == nil) {

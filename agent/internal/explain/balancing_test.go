@@ -35,7 +35,8 @@ func TestBalancerIsNamed(t *testing.T) {
 func TestOnlyDemotionsForTheCallersNamespaceAreShown(t *testing.T) {
 	pool := func(namespace, address, reason string, weight float64) callstats.Pool {
 		demotion := &callstats.Demotion{Reason: reason, Weight: weight, Pod: callstats.Evidence{Calls: 5, Slow: 5}}
-		return callstats.Pool{Namespace: namespace, Pods: []callstats.PoolPod{{Address: address, Demotion: demotion}}}
+		w := callstats.Weight{Value: weight, Reason: reason, Pod: demotion.Pod}
+		return callstats.Pool{Namespace: namespace, Pods: []callstats.PoolPod{{Address: address, Weight: w, Demotion: demotion}}}
 	}
 	e := &Explainer{Pools: func(context.Context) []callstats.Pool {
 		return []callstats.Pool{
@@ -64,9 +65,10 @@ func TestOnlyDemotionsForTheCallersNamespaceAreShown(t *testing.T) {
 
 func TestReducedWeightsComeFirstInABoundedList(t *testing.T) {
 	pool, to := callstats.Pool{Namespace: "shop"}, &target{}
+	healthy := callstats.Weight{Value: 1, Reason: callstats.WeightHealthy}
 	for i := range 2 * maxWeights {
 		address := fmt.Sprint("192.0.2.", i)
-		pool.Pods = append(pool.Pods, callstats.PoolPod{Address: address})
+		pool.Pods = append(pool.Pods, callstats.PoolPod{Address: address, Weight: healthy})
 		to.endpoints = append(to.endpoints, resources.EndpointView{Address: address + ":80", Pod: fmt.Sprint("shop/p", i)})
 	}
 	pool.Pods[15].Weight = callstats.Weight{Value: 0.02, Reason: callstats.WeightOtherZone}

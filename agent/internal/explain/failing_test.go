@@ -108,7 +108,7 @@ func TestCallVerdictLeadsWithFailures(t *testing.T) {
 		},
 		{
 			name:     "rate limited",
-			outcomes: []callstats.Outcome{ok, {Status: "HTTP 429", Reason: "rate limited", Total: 12, Minute: 12}},
+			outcomes: []callstats.Outcome{ok, {Status: "HTTP 429", ReasonCode: callstats.ReasonRateLimited, Total: 12, Minute: 12}},
 			want:     "12 of 40 calls in the last minute failed with HTTP 429 (rate limited)",
 		},
 		{name: "another method is rate limited", calls: rejected("RESOURCE_EXHAUSTED", callstats.RateLimited)},

@@ -52,7 +52,8 @@ func TestHighlightsKeepEveryProblem(t *testing.T) {
 			pool, to := callstats.Pool{Namespace: "shop"}, &target{}
 			for i := range 200 {
 				ip := fmt.Sprint("192.0.2.", i)
-				pool.Pods = append(pool.Pods, callstats.PoolPod{Address: ip})
+				healthy := callstats.Weight{Value: 1, Reason: callstats.WeightHealthy}
+				pool.Pods = append(pool.Pods, callstats.PoolPod{Address: ip, Weight: healthy})
 				to.endpoints = append(to.endpoints, resources.EndpointView{Address: ip + ":80", Pod: fmt.Sprint("shop/p", i)})
 			}
 			e := &Explainer{Pools: func(context.Context) []callstats.Pool { return []callstats.Pool{pool} }}

@@ -42,7 +42,7 @@ var (
 )
 
 func newReports() *fakeReports {
-	refused := callstats.Outcome{Status: "UNAVAILABLE", Reason: "connection refused", Total: 300, Minute: 4}
+	refused := callstats.Outcome{Status: "UNAVAILABLE", ReasonCode: "future", Reason: "connection refused", Total: 300, Minute: 4}
 	r := &fakeReports{report: callstats.Report{
 		Since: time.Now().Add(-time.Hour),
 		Rows: []callstats.Row{
@@ -55,7 +55,7 @@ func newReports() *fakeReports {
 	for i, age := range []time.Duration{30 * time.Minute, 40 * time.Second, 20 * time.Second} {
 		call := callstats.Call{
 			Time: time.Now().Add(-age), Caller: reportedWeb, Callee: reportedCart, Address: "192.0.2.7:50051",
-			Method: "shop.v1.Cart/Get", Status: "UNAVAILABLE", Reason: "connection refused", Message: "upstream connect error",
+			Method: "shop.v1.Cart/Get", Status: "UNAVAILABLE", ReasonCode: "future", Reason: "connection refused", Message: "upstream connect error",
 		}
 		call.Caller.Pod, call.Callee.Pod = []string{"web-a", "web-a", "web-b"}[i], "cart-a"
 		r.calls = append(r.calls, call)

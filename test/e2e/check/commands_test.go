@@ -4,6 +4,7 @@ package check_test
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"net"
 	"net/url"
@@ -18,6 +19,8 @@ import (
 	"github.com/fingerpost/fingerpost/daemonset/preflight"
 	"github.com/fingerpost/fingerpost/internal/agents"
 	"github.com/fingerpost/fingerpost/internal/controller/controllertest"
+	"github.com/fingerpost/fingerpost/internal/diagnosis"
+	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
@@ -162,23 +165,30 @@ func inspectPods(u *user) {
 	u.Remove(u.t, crashing)
 }
 
-// troubledAgent is an agent client that responds with a fixed status.
-type troubledAgent string
+// troubledAgent is an agent client that responds with fixed problems.
+type troubledAgent []diagnosis.Problem
 
 func (troubledAgent) Agents(context.Context) ([]agents.Agent, error) {
 	return []agents.Agent{{Node: "n1", Pod: "old", Ready: true}}, nil
 }
 
 func (a troubledAgent) Get(context.Context, agents.Agent, string, url.Values) ([]byte, error) {
-	return []byte(a), nil
+	return json.Marshal(health.Report{Problems: a})
 }
 
 // inspectAgents runs the commands for imitated problems against the real agent.
 func inspectAgents(u *user) {
 	r := &preflight.Report{Shell: preflight.Shell{Program: "kubectl fingerpost", Kubeconfig: u.Kubeconfig, Context: "test"}}
-	preflight.Agents(u.t.Context(), r, troubledAgent(`{"nacks": 1, "nodes_lost": ["n2"], "source": {"synced": true, "pod_watch": "fallback"}}`))
-	preflight.Agents(u.t.Context(), r, troubledAgent(`{"source": {"error": "timeout"}}`))
-	preflight.Agents(u.t.Context(), r, troubledAgent(`{"components": {"sizing": {"state": "on", "reason": "degraded"}}}`))
+	for _, p := range []diagnosis.Problem{
+		diagnosis.ConfigRejected.Raise("rejected cds"),
+		diagnosis.NodeUnreachable.Raise("node n2 is unreachable"),
+		diagnosis.RelaysUnavailable.Raise("no relays are available"),
+		diagnosis.AgentNotReady.Raise("the agent is not ready"),
+		diagnosis.SourceNotSynced.Raise("cache not synced"),
+		diagnosis.SidecarUndersized.Raise("1 sidecar needs more CPU").In(health.Sizing),
+	} {
+		preflight.Agents(u.t.Context(), r, troubledAgent{p})
+	}
 	u.read(r)
 }
 

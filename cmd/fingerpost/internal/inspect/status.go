@@ -120,7 +120,7 @@ func (s *statusRun) run(cmd *cobra.Command, args []string) error {
 		return fmt.Errorf("status --check: %s", why)
 	}
 	// This command is the liveness probe.
-	if sockets := status.Health().State(health.Sockets); sockets.Reason == health.Error {
+	if sockets := status.Components[health.Sockets]; sockets.Reason == health.Error {
 		return fmt.Errorf("the agent needs a restart: %s", sockets.Message)
 	}
 	if s.ready {
@@ -204,7 +204,7 @@ func (s *statusRun) addFailing(all []statusRow, failing []agents.Failing) []stat
 // problemCodes returns the distinct codes of the agent's problems that need attention.
 func problemCodes(s *agent.Status) string {
 	var codes []string
-	for _, p := range diagnosis.Filter(s.Diagnose(), diagnosis.Problem.NeedsAttention) {
+	for _, p := range diagnosis.Filter(s.Problems, diagnosis.Problem.NeedsAttention) {
 		codes = append(codes, p.Code)
 	}
 	return strings.Join(slices.Compact(codes), ", ")
@@ -231,8 +231,8 @@ func describeIdle(s *agent.Status) string {
 // disabledComponents returns the names of the components that are off.
 func disabledComponents(s *agent.Status) string {
 	var off []string
-	for _, name := range slices.Sorted(maps.Keys(s.Parts)) {
-		if s.Health().State(name).IsOff() {
+	for _, name := range slices.Sorted(maps.Keys(s.Components)) {
+		if s.Components[name].IsOff() {
 			off = append(off, name)
 		}
 	}
@@ -254,7 +254,7 @@ func statusTable(w *cli.Table, s agent.Status) {
 		ready += ": " + s.Reason
 	}
 	w.Row("ready", ready)
-	for _, p := range s.Diagnose() {
+	for _, p := range s.Problems {
 		w.Row(fmt.Sprintf("%s[%s]", p.Severity, p.Code), p.Text())
 		w.Row("", "fix: "+p.Advice())
 	}
@@ -275,8 +275,8 @@ func statusTable(w *cli.Table, s agent.Status) {
 	if s.Idle > 0 {
 		w.Row("idle", describeIdle(&s))
 	}
-	for _, name := range slices.Sorted(maps.Keys(s.Parts)) {
-		w.Row(name, s.Parts[name])
+	for _, name := range slices.Sorted(maps.Keys(s.Components)) {
+		w.Row(name, s.Components[name].String())
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.Limits)) {
 		l := s.Limits[name]

@@ -15,7 +15,7 @@ import (
 func problemsOfAgents(rows []statusRow) []diagnosis.Problem {
 	var all []diagnosis.Problem
 	for i := range rows {
-		all = append(all, diagnosis.OnNode(rows[i].Value.Node, rows[i].Value.Diagnose())...)
+		all = append(all, diagnosis.OnNode(rows[i].Value.Node, rows[i].Value.Problems)...)
 	}
 	return diagnosis.Merge(all)
 }
@@ -87,7 +87,7 @@ func (r *statusReport) problems() []diagnosis.Problem {
 		all = append(all, f.Problem())
 	}
 	if r.isSingle {
-		return diagnosis.Merge(append(all, r.rows[0].Value.Diagnose()...))
+		return diagnosis.Merge(append(all, r.rows[0].Value.Problems...))
 	}
 	return diagnosis.Merge(append(all, problemsOfAgents(r.rows)...))
 }

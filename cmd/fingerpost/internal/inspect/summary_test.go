@@ -12,6 +12,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
 	"github.com/fingerpost/fingerpost/internal/health"
 	"github.com/fingerpost/fingerpost/internal/testing/golden"
+	"github.com/fingerpost/fingerpost/internal/text/format"
 )
 
 func checkSummary(t *testing.T, name string, s *cli.Summary) {
@@ -34,21 +35,23 @@ func TestStatusOfALargeCluster(t *testing.T) {
 			Pods:       3000,
 			Proxies:    2,
 			Components: map[string]health.State{"tls": health.Off(health.Disabled, "no controller")},
-			Parts:      map[string]string{"tls": "off: no controller"},
 		}})
 	}
 	checkSummary(t, "status-healthy", r.summarize())
 
-	degraded := health.On(health.Degraded, "1 sidecar needs more CPU")
-	r.rows[0].Value.Components[health.Sizing], r.rows[0].Value.Parts[health.Sizing] = degraded, degraded.String()
+	undersized := diagnosis.SidecarUndersized.Raise("1 sidecar needs more CPU").In(health.Sizing)
+	r.rows[0].Value.Problems = []agent.Problem{undersized}
 	checkSummary(t, "status-degraded", r.summarize())
 
 	for i := range 50 {
-		r.rows[i+1].Value.Failures = []agent.Failure{{Feature: health.Redirect, Message: "no cgroup v2", Fix: "mount it"}}
-		r.rows[i+100].Value.Nacks = i + 1
+		failure := agent.Failure{Feature: health.Redirect, Message: "no cgroup v2", Fix: "mount it"}
+		r.rows[i+1].Value.Problems = []agent.Problem{failure.Problem()}
+		rejected := diagnosis.ConfigRejected.Raise("%s rejected by clients", format.Plural(i+1, "update"))
+		r.rows[i+100].Value.Problems = []agent.Problem{rejected.Advising("run fingerpost proxies -A to find the clients")}
 		r.unread = append(r.unread, fmt.Sprintf("the agent on node m%d did not respond", i))
 	}
 	r.rows[199].Value.NodesLost = []string{"m0"}
+	r.rows[199].Value.Problems = r.rows[199].Value.Health().AgentProblems()
 	r.failing = []agents.Failing{{Node: "n7", Pod: "fingerpost-x", Reason: "container agent is in CrashLoopBackOff"}}
 	checkSummary(t, "status-unhealthy", r.summarize())
 }

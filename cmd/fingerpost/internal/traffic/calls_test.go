@@ -97,7 +97,7 @@ func sampleReports() []callstats.Report {
 		l.Buckets[bucket] = n
 		return l
 	}
-	refused := callstats.Outcome{Status: "UNAVAILABLE", Reason: "connection refused", Total: 12, Minute: 12}
+	refused := callstats.Outcome{Status: "UNAVAILABLE", ReasonCode: "future", Reason: "connection refused", Total: 12, Minute: 12}
 	return []callstats.Report{
 		{
 			Rows: []callstats.Row{
@@ -229,9 +229,9 @@ func TestGraphHasNamesAsText(t *testing.T) {
 
 func TestOutcomesAreCountedByStatusAndReason(t *testing.T) {
 	outcomes := []callstats.Outcome{
-		{Status: "UNAVAILABLE", Reason: "connection failed", Minute: 3}, {Status: "UNAVAILABLE", Minute: 2},
-		{Status: "UNAVAILABLE", Reason: "no endpoint can be called", Minute: 1}, {Status: "OK", Minute: 50},
-		{Status: "CANCELLED", Reason: "the caller gave up", Minute: 1}, {Status: "NOT_FOUND", Minute: 20}, {Status: "INTERNAL", Total: 5}, {Status: "HTTP 204", Minute: 1},
+		{Status: "UNAVAILABLE", ReasonCode: callstats.ReasonConnectionFailed, Minute: 3}, {Status: "UNAVAILABLE", Minute: 2},
+		{Status: "UNAVAILABLE", ReasonCode: callstats.ReasonNoHealthyEndpoint, Minute: 1}, {Status: "OK", Minute: 50},
+		{Status: "CANCELLED", ReasonCode: callstats.ReasonClientCanceled, Minute: 1}, {Status: "NOT_FOUND", Minute: 20}, {Status: "INTERNAL", Total: 5}, {Status: "HTTP 204", Minute: 1},
 	}
 	const want = "6 UNAVAILABLE (3 connection failed, 1 no healthy endpoint), 1 CANCELLED (canceled by client), 20 NOT_FOUND"
 	got, first := describeOutcomes(outcomes)
@@ -269,7 +269,7 @@ func TestReasonsAreWholeInAPipe(t *testing.T) {
 	row := &reports[0].Rows[0]
 	row.Method = "shop.v1.ACartWithAVeryLongName/AMethodWithAVeryLongName"
 	row.Outcomes = append(row.Outcomes,
-		callstats.Outcome{Status: "DEADLINE_EXCEEDED", Reason: "deadline passed", Minute: 3}, callstats.Outcome{Status: "UNAVAILABLE", Reason: "Service shop/cart has no ready endpoint", Minute: 7})
+		callstats.Outcome{Status: "DEADLINE_EXCEEDED", ReasonCode: callstats.ReasonDeadlineExceeded, Minute: 3}, callstats.Outcome{Status: "UNAVAILABLE", ReasonCode: callstats.ReasonNoReadyEndpoint, ReasonDetail: "shop/cart", Minute: 7})
 	a := startFakeAgent(t, map[string]any{"/calls": reports})
 	for args, want := range map[string]string{
 		"top --watch=false --by method":         "  7 UNAVAILABLE (Service shop/cart has no ready endpoint), 3 DEADLINE_EXCEEDED (deadline exceeded)\n",

@@ -39,6 +39,7 @@ func TestPodThatLeftItsPoolKeepsItsRow(t *testing.T) {
 func TestFailingPodWithFullWeightIsNotCalledHealthy(t *testing.T) {
 	for failures, want := range map[float64]string{0: "healthy", 1: "healthy", 90: "not-demoted"} {
 		pod := callstats.PoolPod{Callee: callstats.Party{Namespace: "shop", Pod: "a"}, Calls: 90, Failures: failures}
+		pod.Weight = callstats.Weight{Value: 1, Reason: callstats.WeightHealthy}
 		pods := callstats.SumPods([]callstats.Pool{{Node: "n1", Seconds: 60, Pods: []callstats.PoolPod{pod}}})
 		if got := newPodRow(&pods[0]).reason; got != want {
 			t.Errorf("with %v failures, the reason is %q, want %q", failures, got, want)

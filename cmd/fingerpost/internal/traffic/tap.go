@@ -295,7 +295,6 @@ func (f *follower) print(calls []callstats.Call) error {
 
 func (f *follower) printCall(c *callstats.Call) error {
 	if f.isJSON {
-		c.SetReason(c.Why()) // older agents send no code
 		return json.NewEncoder(f.out).Encode(c)
 	}
 	texts := []string{

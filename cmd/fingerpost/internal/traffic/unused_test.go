@@ -89,7 +89,7 @@ func TestUnknownMethodsAreNotTakenForUsed(t *testing.T) {
 
 func TestExplanationHasTheReportsOfAllNodes(t *testing.T) {
 	explanation := []byte(`{"verdict":"runs","facts":[{"what":"pod","says":"x"},{"what":"reported","says":"no call"},{"what":"port","says":"y"}]}`)
-	failed := []callstats.Call{{Status: "UNAVAILABLE", Reason: "connection failed: connection refused", Attempts: 8}}
+	failed := []callstats.Call{{Status: "UNAVAILABLE", ReasonCode: callstats.ReasonConnectionRefused, Attempts: 8}}
 	for _, test := range []struct {
 		s      subject
 		failed []callstats.Call

@@ -87,7 +87,7 @@ func row(caller, callee callstats.Party, method string, calls, failed uint64) ca
 	r := callstats.Row{Caller: caller, Callee: callee, Method: method}
 	r.Outcomes = []callstats.Outcome{{Status: "OK", Total: 50 * calls, Minute: calls - failed}}
 	if failed > 0 {
-		r.Outcomes = append(r.Outcomes, callstats.Outcome{Status: "UNAVAILABLE", Reason: "connection failed", Total: 3 * failed, Minute: failed})
+		r.Outcomes = append(r.Outcomes, callstats.Outcome{Status: "UNAVAILABLE", ReasonCode: callstats.ReasonConnectionFailed, Total: 3 * failed, Minute: failed})
 	}
 	buckets := make([]uint64, len(callstats.Bounds)+1)
 	buckets[2], buckets[4], buckets[6] = calls*7/10, calls*2/10, calls-calls*7/10-calls*2/10
@@ -115,10 +115,10 @@ func shop() *agents {
 		row(shipping, mail, "platform.v1.Mail/Send", 0, 0),
 	}
 	unreached := row(shipping, callstats.Party{}, "shop.v1.Carrier/Track", 18, 18)
-	unreached.Service, unreached.Outcomes[1].Reason = "shop/carrier", "no endpoint can be called"
+	unreached.Service, unreached.Outcomes[1].ReasonCode = "shop/carrier", callstats.ReasonNoHealthyEndpoint
 	for i := range rows { // checkout returns this error itself because payment fails
 		if rows[i].Callee == checkout {
-			rows[i].Outcomes[1].Reason = ""
+			rows[i].Outcomes[1].ReasonCode = ""
 		}
 	}
 	at := func(second int) time.Time { return time.Date(2026, 11, 3, 14, 2, second, 0, time.Local) }
@@ -133,7 +133,7 @@ func shop() *agents {
 		a.calls = append(a.calls, callstats.Call{
 			Agent: "node-1", ID: i, Time: at(int(5 + 7*i)), Caller: caller, Callee: callee,
 			Address: "10.1.4.17:8080", Authority: "payment.shop:8080", Service: "shop/payment", Method: "shop.v1.Payment/Charge",
-			Status: "UNAVAILABLE", Reason: "connection failed: connection refused", Attempts: 8, Seconds: 0.41 + float64(i)/100, Deadline: 1,
+			Status: "UNAVAILABLE", ReasonCode: callstats.ReasonConnectionRefused, Attempts: 8, Seconds: 0.41 + float64(i)/100, Deadline: 1,
 		})
 	}
 	for i, caller := range []callstats.Party{web, mobile} {

@@ -66,15 +66,17 @@ func TestCausesComeBeforeWhatFollowsFromThem(t *testing.T) {
 }
 
 func TestAServiceWithoutPodsIsTheCauseOfAllDeadlines(t *testing.T) {
-	late := func(caller, callee, reason string, calls, failed uint64) callstats.Row {
+	deadline := callstats.Reason{Code: callstats.ReasonDeadlineExceeded}
+	late := func(caller, callee string, reason callstats.Reason, calls, failed uint64) callstats.Row {
 		r := row(workload("shop", caller), workload("shop", callee), "shop.v1.Service/Do", calls, failed)
-		r.Outcomes[1].Status, r.Outcomes[1].Reason = callstats.StatusDeadlineExceeded, reason
+		r.Outcomes[1].Status = callstats.StatusDeadlineExceeded
+		r.Outcomes[1].SetReason(reason)
 		return r
 	}
 	p := openTab(t, &agents{reports: []callstats.Report{{Rows: []callstats.Row{
-		late("web", "orders", "deadline passed", 600, 276),
-		late("orders", "payment", "deadline passed", 300, 280),
-		late("payment", "risk", "Service shop/risk has no ready endpoint", 290, 290),
+		late("web", "orders", deadline, 600, 276),
+		late("orders", "payment", deadline, 300, 280),
+		late("payment", "risk", callstats.NoEndpoint("shop/risk"), 290, 290),
 	}}}}, ui.Options{})
 	p.wait(loaded)
 	p.expandProblems()
@@ -117,12 +119,14 @@ func TestPageNamesADemotedPodWithItsEvidence(t *testing.T) {
 		Since: time.Now(), Reason: callstats.DemotedSlow, Weight: 0.02,
 		Pod: callstats.Evidence{Calls: 5, Slow: 5, MedianSeconds: 0.104}, Peers: callstats.Evidence{MedianSeconds: 0.011},
 	}}
+	slow.Weight = callstats.Weight{Value: 0.02, Reason: callstats.WeightSlow, Pod: slow.Demotion.Pod, Peers: slow.Demotion.Peers}
 	slow.Callee.Pod = "cart-7d9-b"
+	healthy := callstats.Weight{Value: 1, Reason: callstats.WeightHealthy}
 	a := &agents{
 		reports: []callstats.Report{{Rows: []callstats.Row{
 			row(web, cart, "shop.v1.Cart/Get", 600, 0), row(web, workload("shop", "stock"), "shop.v1.Stock/Get", 600, 0),
 		}}},
-		pools: []callstats.Pool{{Node: "n1", Namespace: "shop", Service: "shop/cart", Port: 80, Pods: []callstats.PoolPod{slow, {Callee: cart}}}},
+		pools: []callstats.Pool{{Node: "n1", Namespace: "shop", Service: "shop/cart", Port: 80, Pods: []callstats.PoolPod{slow, {Callee: cart, Weight: healthy}}}},
 	}
 	p := openTab(t, a, ui.Options{Pause: 1})
 	p.wait(loaded)
@@ -419,7 +423,9 @@ func TestPageShowsProxylessCallsWithoutAProblem(t *testing.T) {
 	p := openTab(t, &agents{
 		reports: []callstats.Report{{Proxyless: []callstats.ProxylessRow{{Caller: web, Callee: cart, ProxylessRate: calls.Over(60)}}}},
 		pools: []callstats.Pool{{
-			Namespace: "shop", GRPCService: "shop.v1.Cart", Seconds: 60, Pods: []callstats.PoolPod{{Callee: pod, Proxyless: calls}},
+			Namespace: "shop", GRPCService: "shop.v1.Cart", Seconds: 60, Pods: []callstats.PoolPod{
+				{Callee: pod, Proxyless: calls, Weight: callstats.Weight{Value: 1, Reason: callstats.WeightHealthy}},
+			},
 		}},
 	}, ui.Options{})
 	p.wait(loaded)

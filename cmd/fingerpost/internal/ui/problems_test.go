@@ -18,8 +18,9 @@ import (
 func withSlowPod(a *agents, w callstats.Party) *agents {
 	w.Pod = "slow"
 	demotion := &callstats.Demotion{Since: time.Now(), Reason: callstats.DemotedSlow, Weight: 0.02}
+	weight := callstats.Weight{Value: demotion.Weight, Reason: callstats.WeightSlow, Since: demotion.Since}
 	for _, port := range []uint16{80, 81} {
-		pods := []callstats.PoolPod{{Callee: w, Demotion: demotion}}
+		pods := []callstats.PoolPod{{Callee: w, Weight: weight, Demotion: demotion}}
 		a.pools = append(a.pools, callstats.Pool{Service: w.Namespace + "/slow", Port: port, Pods: pods})
 	}
 	return a
