@@ -10,26 +10,11 @@ import (
 	"strings"
 )
 
-// The commits of the releases v0.1.0 to v0.6.0.
-const (
-	FirstRelease  = "cb03df21836f41b5f8e042e185e3ae211e0b11f9"
-	SecondRelease = "94d13260b4a5eb752d7c7dca1a6de9c3084e7852"
-	ThirdRelease  = "29518cdb64fcf4cf124d2a00d621a1f6563a52d2"
-	FourthRelease = "f31da9342cf7c1bf363764371725af9f918fcd04"
-	FifthRelease  = "0c21f0caf482b3ebaa70acc8db655bdda936d538"
-	sixthRelease  = "fd72242c327ea7fd2f6121ecad386b6253af3ed3"
-)
-
 // The commit and the version of the most recent release, which is the only one that tests build.
 const (
 	LatestRelease = "66709c967909cc2d5d069242b2326ddb9316ced8"
 	LatestVersion = "v0.7.0"
 )
-
-// Releases returns the commits of all releases, oldest first.
-func Releases() []string {
-	return []string{FirstRelease, SecondRelease, ThirdRelease, FourthRelease, FifthRelease, sixthRelease, LatestRelease}
-}
 
 // ErrNotInHistory indicates that the clone lacks a commit.
 var ErrNotInHistory = errors.New("not in the history of this clone (git fetch --unshallow fetches it)")

@@ -97,9 +97,8 @@ func newFlow() (*flow, error) {
 	}
 	f.sub = f.dir.Subscribe()
 	f.server = ads.New(ads.Options{View: func(in ads.ClientInfo) (ads.View, error) {
-		n := in.Node
-		scopes, err := resources.Scopes(n)
-		return ads.View{Scopes: scopes}, err
+		client, err := resources.ParseClient(in.Node)
+		return ads.View{Scopes: client.Scopes()}, err
 	}})
 	f.server.Publish(f.compiler.Initial())
 	u, err := f.compiler.AddNamespace(benchNamespace, resources.AllClusters)

@@ -61,12 +61,6 @@ func KernelAtLeast(major, minor int) bool {
 	return hasMajor > major || hasMajor == major && hasMinor >= minor
 }
 
-// The commits of the releases v0.1.0 and v0.2.0.
-const (
-	FirstRelease  = tools.FirstRelease
-	SecondRelease = tools.SecondRelease
-)
-
 // Release returns the path of a fingerpost binary built from a commit of this repository. The binary is built once and
 // kept in the tools cache. The test is skipped under -short, and fails if the clone lacks the commit.
 func Release(t testing.TB, commit string) string {

@@ -6,12 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-
-	"github.com/fingerpost/fingerpost/tools"
 )
-
-// SixthRelease is the commit of v0.6.0. The package tools names the earlier ones, and exports no new names.
-var SixthRelease = tools.Releases()[5]
 
 // Source returns a temporary copy of a directory of this repository as of a commit. An empty dir selects the root.
 // The test is skipped under -short, and fails if the clone lacks the commit.
