@@ -103,7 +103,7 @@ func (c *Cluster) Resume(saved nodecache.SavedPods) bool {
 
 func (c *Cluster) isReadable(saved nodecache.SavedPods) bool {
 	// Builds without a version all have the same name, whatever their format.
-	return podrecord.HasCurrentFormat(saved.Data) && saved.Version != 0 && strings.HasPrefix(saved.Line, c.checkpointLine(""))
+	return !podrecord.HasOtherFormat(saved.Data) && saved.Version != 0 && strings.HasPrefix(saved.Line, c.checkpointLine(""))
 }
 
 // readCheckpoint decodes the checkpoint. It returns nil if there is no usable checkpoint.

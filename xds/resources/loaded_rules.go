@@ -153,7 +153,6 @@ func (c *Compiler) releaseWaiting(namespace string) {
 	}
 }
 
-
 // expireRules unloads the rules that no cluster has needed for keepRules. c.mu must be held.
 func (c *Compiler) expireRules(now time.Time) {
 	for namespace, loaded := range c.loaded {

@@ -16,8 +16,10 @@ import (
 // pods, which reference both by index. The previous format is a subset, without raw tunnels and identity ports.
 const podsFormat, previousPodsFormat = "pods 9\n", "pods 8\n"
 
-// HasCurrentFormat reports whether a pods section has the format that [Encode] writes. Earlier formats lack settings.
-func HasCurrentFormat(data []byte) bool { return bytes.HasPrefix(data, []byte(podsFormat)) }
+// HasOtherFormat reports whether a pods section names another format than [Encode] writes. Earlier formats lack settings.
+func HasOtherFormat(data []byte) bool {
+	return bytes.HasPrefix(data, []byte("pods ")) && !bytes.HasPrefix(data, []byte(podsFormat))
+}
 
 // Encode returns the pods section of a checkpoint. It holds only the pods' own fields, not settings from their
 // namespaces or Services.

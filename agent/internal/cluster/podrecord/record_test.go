@@ -244,7 +244,7 @@ func TestDeclaredServicesOfAPod(t *testing.T) {
 		{"50051=pkg.1A", "", "[]", "is not a fully qualified service name"},
 		{"50051=pkg.Å", "", "[]", "is not a fully qualified service name"},
 		{"50051=grpc.health.v1.Health", "", "[]", "has no routable service"},
-		{"50051=" + strings.Repeat("å", 500), "", "[]", "..."},
+		{"50051=" + strings.Repeat("å", 500), "", "[]", "…"},
 	} {
 		pod := readyPod("a", "ua", "192.0.2.1")
 		pod.Spec.Containers = nil

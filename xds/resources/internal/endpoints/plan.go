@@ -1,7 +1,6 @@
 package endpoints
 
 import (
-
 	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
