@@ -105,7 +105,7 @@ func (l *lostNodes) cancelLost(nodes []nodestatus.Node) {
 }
 
 // remarkableNodes queries an agent for the nodes that are unreachable or lack an agent. It returns nil on failure,
-// because older agents do not serve /nodes.
+// because the nodes only add detail to another answer.
 func remarkableNodes(ctx context.Context, client Client, a Agent) []nodestatus.Node {
 	r := (&View{Client: client}).newRequest(adminapi.Nodes, nil)
 	result, _ := askOne[[]nodestatus.Node](ctx, r.with("answering", "false"), a)

@@ -29,11 +29,11 @@ const (
 	// for example by their deadline.
 	StatDurationCut = "calls.duration_ms"
 	StatHTTP        = "calls.http"
-	// StatOpenCalls counts the calls that have not ended, from bootstrap version 4. The code in its tag is the HTTP
+	// StatOpenCalls counts the calls that have not ended. The code in its tag is the HTTP
 	// status, or 0 before the response has begun.
 	StatOpenCalls = "calls.open"
 	StatUptime    = "server.uptime"               // in seconds
-	StatMemory    = "server.memory_physical_size" // in bytes; from bootstrap version 5
+	StatMemory    = "server.memory_physical_size" // in bytes
 	// TagCall is the only tag of these counters and histograms. Its value is a [CallTag].
 	TagCall       = "call"
 	AccessLogName = "calls"
@@ -123,7 +123,7 @@ func ParseCallTag(text string) (t CallTag) {
 	return t
 }
 
-// ResponseTag describes a response. From bootstrap version 4, it replaces the query in the [CallTag.Path] of each call
+// ResponseTag describes a response. It replaces the query in the [CallTag.Path] of each call
 // that is not OK, because the status that Envoy infers is right only for native gRPC.
 type ResponseTag struct {
 	Code          string // HTTP status, or 0
@@ -165,7 +165,7 @@ const (
 	TunnelLogName = "fingerpost-tunnels"
 	// RuntimeTunnelLog is the runtime key that turns the log on (100) or off (0, the default).
 	RuntimeTunnelLog = "fingerpost.tunnels"
-	// TunnelLogInterval is the interval between the entries for one tunnel. From bootstrap version 4, it also replaces
+	// TunnelLogInterval is the interval between the entries for one tunnel. It also replaces
 	// [OpenStreamInterval], because a listener has only one interval.
 	TunnelLogInterval = 5 * time.Second
 	// TunnelCallerNames is the filter state with the comma-separated DNS names in the caller's certificate.
@@ -175,7 +175,7 @@ const (
 // The log [AccessLogName] has further evidence for the load balancer.
 const (
 	// RuntimeSlowFrom is the runtime key for the duration, in milliseconds, from which a sidecar logs every call.
-	// RuntimeFastUpTo must be one less, because Envoy cannot negate a filter. They require bootstrap version 5.
+	// RuntimeFastUpTo must be one less, because Envoy cannot negate a filter.
 	RuntimeSlowFrom, RuntimeFastUpTo = "fingerpost.slow_from_ms", "fingerpost.fast_up_to_ms"
 	// AttemptsMetadata is the dynamic metadata namespace of AttemptsKey, which lists the IP:PORT of a call's attempts, in
 	// order and separated by commas. Only clusters that hedge, or retry calls that a server has started, set it.

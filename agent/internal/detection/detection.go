@@ -44,7 +44,7 @@ type Client struct {
 	Workload  string `json:"workload"` // KIND/NAME
 }
 
-// AllClients is the client of a detection of v0.5.0, which recorded none. Such a detection is never renewed, but each
+// AllClients is the client of a stored detection that names none. Such a detection is never renewed, but each
 // workload that uses it for HTTP/2 gets its own.
 var AllClients = Client{}
 

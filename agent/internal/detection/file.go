@@ -18,7 +18,7 @@ const (
 
 type savedPorts struct {
 	Version int `json:"version"`
-	// Ports has the detections for [AllClients]. The others have their own key, which v0.5.0 ignores after a rollback.
+	// Ports has the detections for [AllClients]. The others have their own key.
 	Ports   []Detection `json:"ports"`
 	Clients []Detection `json:"clients,omitempty"`
 }

@@ -38,7 +38,7 @@ const (
 	// UnknownServerName is the TLS server name that sidecars use for calls that match no cluster. For any other server
 	// name, AgentPort serves ADS.
 	UnknownServerName = "unknown.fingerpost"
-	// ADSServerName is the TLS server name that sidecars use for ADS, from bootstrap version 4. Other clients send none.
+	// ADSServerName is the TLS server name that sidecars use for ADS. Other clients send none.
 	ADSServerName = "ads.fingerpost"
 	// NodeURIPrefix, followed by an IP address, names a node in [Certificate.ForSidecars]. The host is the trust domain,
 	// so that the CA needs no further name constraint. A DNS name could not contain an IPv6 address.

@@ -16,8 +16,8 @@ import (
 func TestWatchPrintsRowsThatChange(t *testing.T) {
 	t.Parallel()
 	s, w := testbed.NewNode(t), testbed.NewManifest(t)
-	web, _ := w.Serve("web-1-a", []string{"shop.Web"})
-	w.Serve("cart-1-a", []string{"shop.Cart"})
+	web, first := w.Serve("web-1-a", []string{"shop.Web"})
+	_, cart := w.Serve("cart-1-a", []string{"shop.Cart"})
 	a := s.StartAgent(t, "--source", w.Write().Source()).WaitReady()
 	rig.Eventually(t, testbed.Timeout, func() error {
 		if out := a.Run("services"); strings.Count(out, "\n") != 3 {
@@ -47,11 +47,11 @@ func TestWatchPrintsRowsThatChange(t *testing.T) {
 			return nil
 		})
 	}
-	lines := []string{"NAMESPACE SERVICE", "prod shop.Cart 1 ", "prod shop.Web 1 "}
+	lines := []string{"NAMESPACE SERVICE", "prod shop.Cart " + cart.Addr() + " ", "prod shop.Web " + first.Addr() + " "}
 	waitLines(lines...)
-	w.Serve("web-1-b", []string{"shop.Web"})
+	_, second := w.Serve("web-1-b", []string{"shop.Web"})
 	w.Write()
-	lines = append(lines, "prod shop.Web 2 ")
+	lines = append(lines, "prod shop.Web "+first.Addr()+", "+second.Addr()+" ")
 	waitLines(lines...)
 	for _, p := range w.Pods[2:] {
 		w.Remove(p)

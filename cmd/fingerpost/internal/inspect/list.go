@@ -26,7 +26,10 @@ type list[T any] struct {
 	// first.
 	key     func(*T) (namespace string, names []string)
 	columns []cli.Column[row[T]] // excluding NAMESPACE
-	notes   func([]row[T]) []string
+	// onNode overrides columns, by header, when the local agent is queried for all namespaces. Scripts on a node read
+	// the clients' IDs and the endpoints' addresses from these tables.
+	onNode map[string]cli.Column[row[T]]
+	notes  func([]row[T]) []string
 	// conclude, if set, returns the lines after the notes. isPartial is set if the rows of some nodes are missing.
 	conclude func(rows []row[T], isPartial bool) []string
 	// clusterScoped is set if the rows describe nodes and have no namespace.
@@ -186,7 +189,15 @@ func (l *list[T]) visibleColumns(src *agentclient.Source, rows []row[T]) []cli.C
 	if src.Namespace == "" && !l.clusterScoped && (len(rows) == 0 || len(namespacesOf(rows)) > 0) {
 		columns = slices.Insert(columns, 0, cli.Column[row[T]]{Head: "NAMESPACE", Text: func(r *row[T]) string { return r.namespace }})
 	}
-	return columns
+	if src.IsCluster() || src.Namespace != "" {
+		return columns
+	}
+	for i := range columns {
+		if other, ok := l.onNode[columns[i].Head]; ok {
+			columns[i] = other
+		}
+	}
+	return slices.DeleteFunc(columns, func(c cli.Column[row[T]]) bool { return c.Text == nil })
 }
 
 // idsOf returns a unique ID for each row.

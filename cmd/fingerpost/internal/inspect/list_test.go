@@ -15,6 +15,7 @@ import (
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
 // Real clusters have 40-character names and IPv6 addresses.
@@ -154,5 +155,20 @@ func TestArgumentsSelectRowsByNameOrNamespaceAndName(t *testing.T) {
 		if fmt.Sprint(found) != test.found || missing != test.missing {
 			t.Errorf("%q in namespace %q: %v, %q; want %s, %q", test.args, test.namespace, found, missing, test.found, test.missing)
 		}
+	}
+}
+
+// Scripts parse the local agent's tables: a client's ID is the first column, and endpoints are listed by address.
+func TestTablesOfTheAgentOfThisNodeStayAsTheyWere(t *testing.T) {
+	client := agent.ProxyView{}
+	client.ID = "shop/web-1-a"
+	if got := printRow(t, proxiesList, "", "", client); !strings.HasPrefix(got, "ID ") || !strings.Contains(got, "\nshop/web-1-a ") {
+		t.Errorf("proxies prints\n%s", got)
+	}
+	var service agent.ServiceRow
+	service.Namespace, service.Name = "shop", "shop.v1.Cart"
+	service.Endpoints = []resources.EndpointView{{Address: "10.0.0.1:50051", State: "serving"}, {Address: "10.0.0.2:50051", State: "draining"}}
+	if got := printRow(t, servicesList, "", "", service); !strings.Contains(got, "\nshop       shop.v1.Cart  10.0.0.1:50051, 10.0.0.2:50051 (draining)") {
+		t.Errorf("services prints\n%s", got)
 	}
 }

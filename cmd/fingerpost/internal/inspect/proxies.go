@@ -69,6 +69,10 @@ gRPC, each with the command that marks it.`,
 		{Head: "CLUSTERS", Kind: cli.Wide, Text: func(r *proxyRow) string { return describeClusters(&r.Value) }},
 		typeColumn("CDS"), typeColumn("EDS"), typeColumn("LDS"), typeColumn("RDS"),
 	},
+	onNode: map[string]cli.Column[proxyRow]{
+		"NAMESPACE": {}, // omitted
+		"CLIENT":    {Head: "ID", Kind: cli.Name, Text: func(r *proxyRow) string { return r.Value.ID }},
+	},
 	notes: func(rows []proxyRow) []string {
 		return slices.Concat(cli.ProblemLines(problemsOfClients(rows)), describeClients(rows),
 			adviseRestarts(rows), adviseMarking(rows))

@@ -1,6 +1,7 @@
 package inspect
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -41,6 +42,11 @@ var servicesList = &list[agent.ServiceRow]{
 		}},
 		{Head: "POLICY", Kind: cli.WideIfAny, Text: func(r *row[agent.ServiceRow]) string { return r.Value.Policy }},
 		{Head: "ADDRESSES", Kind: cli.Wide, Text: func(r *row[agent.ServiceRow]) string { return strings.Join(describeEndpoints(r.Value.Endpoints), ", ") }},
+	},
+	onNode: map[string]cli.Column[row[agent.ServiceRow]]{
+		"ENDPOINTS": {Head: "ENDPOINTS", Text: func(r *row[agent.ServiceRow]) string {
+			return cmp.Or(format.Abbreviate(describeEndpoints(r.Value.Endpoints)), "none")
+		}},
 	},
 }
 
