@@ -14,7 +14,7 @@ import (
 func TestEveryKindIsComplete(t *testing.T) {
 	severities := []diagnosis.Severity{diagnosis.Note, diagnosis.Warning, diagnosis.Failure}
 	codes, headlines := map[string]bool{}, map[string]bool{}
-	for _, k := range diagnosis.Catalog() {
+	for _, k := range diagnosis.Catalog {
 		if !regexp.MustCompile(`^[a-z]+(-[a-z]+)+$`).MatchString(k.Code) || codes[k.Code] {
 			t.Errorf("invalid or duplicate code %q", k.Code)
 		}

@@ -61,15 +61,13 @@ type Kind struct {
 	Event string // reason of the Event on each affected pod
 }
 
-var catalog []*Kind
+// Catalog has all kinds. Causes come before their effects.
+var Catalog []*Kind
 
 func define(k Kind) *Kind {
-	catalog = append(catalog, &k)
+	Catalog = append(Catalog, &k)
 	return &k
 }
-
-// Catalog returns all kinds. Causes come before their effects.
-func Catalog() []*Kind { return slices.Clone(catalog) }
 
 // Raise returns a problem of the kind. The formatted text becomes [Problem.Detail].
 func (k *Kind) Raise(format string, args ...any) Problem {
@@ -86,9 +84,9 @@ func (k *Kind) Raise(format string, args ...any) Problem {
 
 // position returns the index of a code in the catalog, or the catalog's length for the code of a newer agent.
 func position(code string) int {
-	i := slices.IndexFunc(catalog, func(k *Kind) bool { return k.Code == code })
+	i := slices.IndexFunc(Catalog, func(k *Kind) bool { return k.Code == code })
 	if i < 0 {
-		return len(catalog)
+		return len(Catalog)
 	}
 	return i
 }

@@ -99,8 +99,8 @@ func (p Problem) Advising(remedy string) Problem {
 
 // Kind returns the problem's entry in the catalog, or the zero value for the code of a newer agent.
 func (p Problem) Kind() Kind {
-	if i := position(p.Code); i < len(catalog) {
-		return *catalog[i]
+	if i := position(p.Code); i < len(Catalog) {
+		return *Catalog[i]
 	}
 	return Kind{}
 }

@@ -115,7 +115,7 @@ const troubleshootingPage = "docs/operations/troubleshooting.md"
 // withProblems returns the troubleshooting page with the table of problems generated from the catalog.
 func withProblems(repo fs.FS) (string, error) {
 	lines := []string{row("Code", "Severity", "Problem", "Remedy"), "|---|---|---|---|"}
-	for _, k := range diagnosis.Catalog() {
+	for _, k := range diagnosis.Catalog {
 		link := strings.TrimPrefix(path.Join("..", k.Docs), "../operations/")
 		link = strings.TrimPrefix(link, path.Base(troubleshootingPage))
 		remedy := strings.ToUpper(k.Remedy[:1]) + k.Remedy[1:]

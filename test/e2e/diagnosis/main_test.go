@@ -54,7 +54,7 @@ type scene struct {
 }
 
 func TestEveryKindHasARow(t *testing.T) {
-	for _, kind := range diagnosis.Catalog() {
+	for _, kind := range diagnosis.Catalog {
 		if !slices.ContainsFunc(table, func(r row) bool { return r.kind == kind && len(r.views) > 0 }) {
 			t.Errorf("no row causes %s and expects it in a view", kind.Code)
 		}
