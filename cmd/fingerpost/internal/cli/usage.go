@@ -120,7 +120,7 @@ func CheckArgs(cmd *cobra.Command) {
 }
 
 // SuggestCommand returns "; did you mean COMMAND?" for a misspelled subcommand of parent, or "". If no subcommand is
-// similar, it looks for the exact name one level further down.
+// similar, it looks for the name or its plural one level further down.
 func SuggestCommand(parent *cobra.Command, name string) string {
 	var names []string
 	for _, sub := range parent.Commands() {
@@ -134,8 +134,9 @@ func SuggestCommand(parent *cobra.Command, name string) string {
 	}
 	for _, sub := range parent.Commands() {
 		for _, below := range sub.Commands() {
-			if below.IsAvailableCommand() && below.Name() == name {
-				return "; did you mean " + sub.Name() + " " + name + "?"
+			isMeant := below.Name() == name || below.Name() == name+"s"
+			if isMeant && below.IsAvailableCommand() {
+				return "; did you mean " + sub.Name() + " " + below.Name() + "?"
 			}
 		}
 	}
