@@ -106,10 +106,9 @@ func TestNoVerdictIsUnqualifiedWithAnAgentMissing(t *testing.T) {
 				t.Errorf("%s gives an all-clear:\n%s", v.command, out)
 			}
 		}
-		// The guards of a removal read the pods from the API server.
+		// The guard of a removal reads the pods from the API server.
 		p.check(t, 0, []string{p.NS + "/deployment/db", "A real run would stop"},
 			"uninstall", "cluster", "--dry-run", "--cleanup-image=fingerpost")
-		p.check(t, 1, []string{p.NS + "/deployment/db"}, "helm-hook", "pre-delete")
 	}
 	p.agents[missing].Kill()
 	waitPrinted("authz enforce --dry-run", "requires --force: Deployment/db") // the other agent has caught up

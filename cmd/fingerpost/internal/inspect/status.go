@@ -194,6 +194,8 @@ func (s *statusRun) addFailing(all []statusRow, failing []agents.Failing) []stat
 			continue
 		}
 		r := statusRow{Agent: f.Node, Value: agent.Status{Node: f.Node, Source: agent.Source{Synced: true}, Reason: f.Reason}}
+		notReady := diagnosis.AgentNotReady.Raise("the agent is not ready").Quoting(f.Reason)
+		r.Value.Problems = []diagnosis.Problem{notReady}
 		r.namespace, r.names = s.key(&r.Value)
 		all = append(all, r)
 	}
