@@ -64,7 +64,7 @@ var exceptions = slices.Concat(placementExceptions, outcomeExceptions)
 // placementExceptions allow a call to reach another pod than promised, but not to fail.
 var placementExceptions = []exception{
 	{
-		name:    "A client that is silent for 1 second",
+		name:    "a client that is silent for 1 second",
 		applies: func(c comparison) bool { return c.wasSilent },
 	},
 	{
@@ -141,6 +141,9 @@ var outcomeExceptions = []exception{
 // silentTunnel is the row for the connections that a strict pod's sidecar relays internally with HTTP/2 CONNECT.
 var silentTunnel = exception{name: "half-close closes both directions"}
 
+// awaitedClient is the row for a server that speaks first behind a ClusterIP, on a port that it declares as gRPC.
+var awaitedClient = exception{name: "forever if the port has a route or is known to be gRPC"}
+
 var undetectedClose = exception{name: "half-closes before its protocol is detected"}
 
 // lostClose is rare and random, so the conversation must succeed when it is repeated.
@@ -214,7 +217,10 @@ func TestExceptionsAreDocumented(t *testing.T) {
 		t.Fatal(err)
 	}
 	lines := strings.Split(string(page), "\n")
-	others := []exception{{name: addedHeadersRow}, {name: identityHeader}, {name: unreadyRow}, silentTunnel, undetectedClose, lostClose}
+	others := []exception{
+		{name: addedHeadersRow}, {name: identityHeader}, {name: unreadyRow},
+		silentTunnel, awaitedClient, undetectedClose, lostClose,
+	}
 	for _, e := range append(others, exceptions...) {
 		isRow := func(line string) bool { return strings.HasPrefix(line, "|") && strings.Contains(line, e.name) }
 		if !e.isWindow && !slices.ContainsFunc(lines, isRow) {

@@ -126,6 +126,10 @@ func (w *mtlsWorld) judgeCall(name string, byClusterIP bool, c call, direct, pro
 }
 
 func (w *mtlsWorld) compareConversation(l lane, c conversation) {
+	if l.isGRPC && l.byClusterIP && !c.Client.Opens {
+		w.journal.count(&awaitedClient)
+		return
+	}
 	var direct transcript
 	var other sync.WaitGroup
 	other.Go(func() { direct = w.direct.converse(w.t.Context(), l, c) })
