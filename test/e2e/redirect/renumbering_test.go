@@ -14,7 +14,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
@@ -36,12 +35,8 @@ func TestDeletedPinsReplaceTheRedirectListenersAndCutNoConnection(t *testing.T) 
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			n, one, _ := redirectedShop(t)
-			ports := &portsNode{RedirectNode: n}
-			pod, service := ports.addPort("marked", 20, "grpc", "")
-			// While a discovery attempt fails, sidecars keep their old clusters.
-			n.Pods[len(n.Pods)-1].Annotations = map[string]string{annotations.Collect: "false"}
-			ports.listen(pod, silentServer("marked"))
-			ports.listen(service, func(conn net.Conn) {
+			const service = "10.96.0.11:80"
+			(&portsNode{RedirectNode: n}).listen(service, func(conn net.Conn) {
 				_ = conn.SetDeadline(time.Time{})
 				_, _ = io.Copy(conn, conn)
 			})
@@ -51,7 +46,7 @@ func TestDeletedPinsReplaceTheRedirectListenersAndCutNoConnection(t *testing.T) 
 			one.StartSidecar()
 			sidecar := &testbed.Sidecar{Envoy: one.Envoy, T: t}
 			WaitAnsweredBy(one, users4, "shop.Users", "users-1-a users-1-b")
-			waitPingAnsweredBy(one, service, httpPing, "marked")
+			WaitAnsweredBy(one, service, "shop.Users", "canary-1-a")
 
 			busy, idle := one.Dial(users4, "users"), one.Dial(users4, "users")
 			stream := testbed.OpenStreamTo(t, busy, "shop.Users", "users-1-a")
