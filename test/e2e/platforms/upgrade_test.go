@@ -3,11 +3,14 @@
 package platforms_test
 
 import (
+	"fmt"
 	"maps"
+	"net"
 	"os"
 	"testing"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/peer"
 
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
@@ -29,14 +32,22 @@ func (n *node) callOnOpenConnection() *traffic {
 	return &traffic{n, conn, []func() int64{answered}, []func(){stop}}
 }
 
-// andOnNewConnections adds calls that each open a connection. No server has the ClusterIP, so such a call fails if it
-// is not redirected.
+// andOnNewConnections adds calls that each open a connection. Such a call fails if it is not redirected.
 func (c *traffic) andOnNewConnections() *traffic {
+	// As with kube-proxy, the ClusterIP responds. A sidecar falls back to it during a handover if it has fewer connections
+	// than during the previous one, which depends on the workers that the new connections reach.
+	c.n.StartHostServer("directly", clusterIP, service)
 	answered, stop := testbed.RepeatCall(c.n.T, func(int64) error {
 		conn := testbed.DialFrom(c.n.T, c.n.client.Network, clusterIP)
 		defer conn.Close()
-		_, err := testbed.Call(c.n.T, conn, service)
-		return err
+		var ends peer.Peer
+		if _, err := testbed.Call(c.n.T, conn, service, grpc.Peer(&ends)); err != nil {
+			return err
+		}
+		if !ends.LocalAddr.(*net.TCPAddr).IP.IsLoopback() {
+			return fmt.Errorf("the connection from %s is not redirected", ends.LocalAddr)
+		}
+		return nil
 	})
 	c.answered, c.stops = append(c.answered, answered), append(c.stops, stop)
 	return c
