@@ -19,6 +19,7 @@ type lane struct {
 	name                string
 	port                int32
 	isGRPC, byClusterIP bool
+	isOnlyMarked        bool // the port declares no gRPC service, so its server may speak first
 }
 
 var lanes = []lane{
@@ -26,6 +27,7 @@ var lanes = []lane{
 	{name: "tcp-service", port: 7001, byClusterIP: true},
 	{name: "grpc-pod", port: 7002, isGRPC: true},
 	{name: "grpc-service", port: 7003, isGRPC: true, byClusterIP: true},
+	{name: "marked-service", port: 7004, isGRPC: true, byClusterIP: true, isOnlyMarked: true},
 }
 
 // transcript is the result of a conversation.

@@ -126,7 +126,7 @@ func (w *mtlsWorld) judgeCall(name string, byClusterIP bool, c call, direct, pro
 }
 
 func (w *mtlsWorld) compareConversation(l lane, c conversation) {
-	if l.isGRPC && l.byClusterIP && !c.Client.Opens {
+	if l.isGRPC && !l.isOnlyMarked && l.byClusterIP && !c.Client.Opens {
 		w.journal.count(&awaitedClient)
 		return
 	}

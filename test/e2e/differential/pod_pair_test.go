@@ -32,13 +32,18 @@ func startPodPair(n *testbed.TLSNode, mode string) *podPair {
 	ports := []corev1.ServicePort{{Name: "grpc", Port: targetPort}}
 	declared := []string{fmt.Sprint(targetPort, "=", p.service.grpcName)}
 	for _, l := range lanes {
-		if ports = append(ports, corev1.ServicePort{Name: l.name, Port: l.port}); l.isGRPC {
+		port := corev1.ServicePort{Name: l.name, Port: l.port}
+		if l.isOnlyMarked {
+			port.AppProtocol = new("kubernetes.io/h2c")
+		} else if l.isGRPC {
 			declared = append(declared, fmt.Sprintf("%d=pair.Lane%[1]d", l.port))
 		}
+		ports = append(ports, port)
 	}
 	p.caller = n.NewPod("caller-"+mode+"-1-a", mode)
 	p.server = n.NewPod("server-"+mode+"-1-a", mode, func(o *corev1.Pod) {
 		metav1.SetMetaDataAnnotation(&o.ObjectMeta, annotations.Services, strings.Join(declared, ";"))
+		metav1.SetMetaDataAnnotation(&o.ObjectMeta, annotations.Collect, "false") // a query would correct the marker
 		app := &o.Spec.Containers[0]
 		for _, l := range lanes {
 			app.Ports = append(app.Ports, corev1.ContainerPort{Name: l.name, ContainerPort: l.port})
