@@ -133,7 +133,7 @@ const (
 // RouteRetry is the retry policy of a rule (GEP-1731).
 type RouteRetry struct {
 	Codes    []int // HTTP status codes
-	Attempts int   // 0 if the rule has none
+	Attempts int   // retries after the first attempt; 0 disables all retries
 	Backoff  time.Duration
 }
 

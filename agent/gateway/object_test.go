@@ -219,6 +219,7 @@ func TestUnsupportedValuesAreRefusedOrIgnored(t *testing.T) {
 		{"HTTPRoute", `timeouts: {request: soon}`, ignored, `duration "soon"`},
 		{"HTTPRoute", `timeouts: {request: -1s}`, ignored, `duration "-1s"`},
 		{"HTTPRoute", `retry: {backoff: later}`, ignored, `duration "later"`},
+		{"HTTPRoute", `retry: {attempts: -1}`, ignored, `-1 is negative, so calls are not retried`},
 		{"GRPCRoute", `matches: [{method: {type: Glob, service: a}}]`, unsupported, `match type "Glob"`},
 		{"GRPCRoute", `matches: [{method: {type: RegularExpression, service: "("}}]`, unsupported, "missing closing )"},
 		{"GRPCRoute", `matches: [{method: {service: "a/b"}}]`, ignored, `service "a/b"`},

@@ -76,13 +76,28 @@ func httpRule(namespace string, in *gatewayv1.HTTPRouteRule) nodecache.RouteRule
 		rule.Timeout = duration(&rule, "timeouts.request", t.Request, -1)
 		rule.BackendTimeout = duration(&rule, "timeouts.backendRequest", t.BackendRequest, -1)
 	}
-	if r := in.Retry; r != nil {
-		rule.Retry = &nodecache.RouteRetry{Attempts: max(0, ptr.Deref(r.Attempts, 0)), Backoff: duration(&rule, "retry.backoff", r.Backoff, 0)}
-		for _, code := range r.Codes {
-			rule.Retry.Codes = append(rule.Retry.Codes, int(code))
-		}
+	if in.Retry != nil {
+		rule.Retry = readRetry(&rule, in.Retry)
 	}
 	return rule
+}
+
+// defaultAttempts is the CRD's default. Files and the CRDs before Gateway API 1.7 leave the field unset.
+const defaultAttempts = 1
+
+func readRetry(rule *nodecache.RouteRule, in *gatewayv1.HTTPRouteRetry) *nodecache.RouteRetry {
+	retry := &nodecache.RouteRetry{
+		Attempts: ptr.Deref(in.Attempts, defaultAttempts),
+		Backoff:  duration(rule, "retry.backoff", in.Backoff, 0),
+	}
+	if retry.Attempts < 0 {
+		ignore(rule, "retry.attempts", "%d is negative, so calls are not retried", retry.Attempts)
+		retry.Attempts = 0
+	}
+	for _, code := range in.Codes {
+		retry.Codes = append(retry.Codes, int(code))
+	}
+	return retry
 }
 
 func grpcRule(namespace string, in *gatewayv1.GRPCRouteRule) nodecache.RouteRule {

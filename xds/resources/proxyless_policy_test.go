@@ -72,7 +72,7 @@ func TestTrafficPolicyAppliesToEveryKindOfProxylessTarget(t *testing.T) {
 		"ROUND_ROBIN RoundRobin":         {{RoundRobin: true}, {NoOutliers: true}},
 		"RING_HASH; x-user":              {{HashKey: "x-user"}},
 		byDefault + "; 2 on unavailable": {{RetryOn: "reset,unavailable"}},
-		byDefault + "; 4 on internal":    {{RetryOn: "internal", Retries: 4}},
+		byDefault + "; 4 on internal":    {{RetryOn: "internal", Retries: 4}, {RetryOn: "internal", Retries: 7}},
 		byDefault + "; eject at 5":       {{OutlierFailures: 5}},
 	} {
 		for _, policy := range policies {

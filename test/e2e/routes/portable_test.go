@@ -18,6 +18,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"github.com/fingerpost/fingerpost/demo"
+	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 )
 
@@ -140,6 +141,57 @@ func TestRuleRetriesTimeoutsResetsAndGRPCStatuses(t *testing.T) {
 	}
 	code.Store(uint32(codes.DeadlineExceeded))
 	m.WaitCallFails("late", "shop.Cart", codes.DeadlineExceeded, "upstream request timeout")
+}
+
+func TestRuleLimitsHowOftenACallRuns(t *testing.T) {
+	m := testbed.NewRouteNode(t)
+	var runs atomic.Int32
+	pod, _ := m.Serve("cart-1-a", []string{"shop.Cart"}, grpc.UnaryInterceptor(
+		func(context.Context, any, *grpc.UnaryServerInfo, grpc.UnaryHandler) (any, error) {
+			runs.Add(1)
+			return nil, status.Error(codes.Unavailable, "always")
+		}))
+	pod.Annotations = map[string]string{annotations.RetryOn: "unavailable"} // the rule overrides it
+	m.AddService("web", m.StartHTTPServer("web-1-a", func(_ http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/order" {
+			runs.Add(1)
+			panic(http.ErrAbortHandler)
+		}
+	}))
+	m.SetRoute("HTTPRoute", "prod", "web", "web", "  - {retry: {attempts: 3}, backendRefs: [{name: web, port: 80}]}")
+	cases := []struct {
+		service, retry     string
+		sidecar, proxyless int32
+	}{
+		{"never", "{attempts: 0, codes: [503]}", 1, 1},
+		{"without-codes", "{attempts: 0}", 1, 1},
+		{"default", "{codes: [503]}", 2, 2},
+		{"often", "{attempts: 6, codes: [503], backoff: 1ms}", 7, 5},
+	}
+	for _, c := range cases {
+		m.AddService(c.service, pod)
+		m.SetRoute("HTTPRoute", "prod", c.service, c.service,
+			fmt.Sprintf("  - {retry: %s, backendRefs: [{name: %s, port: 80}]}", c.retry, c.service))
+	}
+	m.Apply()
+	m.StartSidecar(t, "delta", "prod/me")
+
+	for _, c := range cases {
+		m.WaitCallFails(c.service, "shop.Cart", codes.Unavailable, "always")
+		check := func(client string, conn *grpc.ClientConn, want int32) {
+			runs.Store(0)
+			if _, err := testbed.Call(t, conn, "shop.Cart"); runs.Load() != want {
+				t.Errorf("with %s, a %s call ran %d times, want %d: %v", c.retry, client, runs.Load(), want, err)
+			}
+		}
+		check("sidecar", m.DialAuthority(c.service), c.sidecar)
+		check("proxyless", m.DialProxyless(t, "prod/app", c.service), c.proxyless)
+	}
+	runs.Store(0)
+	code, _, err := m.Request(testbed.HTTPRequest{Host: "web", Method: http.MethodPost, Path: "/order"})
+	if runs.Load() != 1 {
+		t.Errorf("a request that the server reset ran %d times: %d, %v", runs.Load(), code, err)
+	}
 }
 
 // A port's name suggests gRPC, but its server speaks only HTTP/1.1.

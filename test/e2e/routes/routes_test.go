@@ -199,7 +199,7 @@ func TestFiltersTimeoutsAndRetriesOfARule(t *testing.T) {
 `+path("Exact", "/backend-timeout")+`backendRefs: [{name: slow, port: 80}]
     timeouts: {backendRequest: 50ms}
 `+path("Exact", "/retry")+`backendRefs: [{name: flaky, port: 80}]
-    retry: {codes: [409], attempts: 3, backoff: 1ms}
+    retry: {codes: [409], attempts: 5, backoff: 1ms}
 `+path("Exact", "/once")+`backendRefs: [{name: flaky, port: 80}]
 `)
 	m.Apply()
@@ -225,7 +225,7 @@ func TestFiltersTimeoutsAndRetriesOfARule(t *testing.T) {
 	if code, _, err := m.Request(testbed.HTTPRequest{Host: "web.prod", Path: "/exact"}); code != 500 {
 		t.Errorf("ReplacePrefixMatch on an Exact match: %d, %v; want 500", code, err)
 	}
-	for path, want := range map[string]int{"/retry": 4, "/once": 1} {
+	for path, want := range map[string]int{"/retry": 6, "/once": 1} {
 		m.WaitResponse(testbed.HTTPRequest{Host: "web.prod", Path: path}, "409")
 		for range want {
 			select {

@@ -2,7 +2,6 @@ package envoy
 
 import (
 	"cmp"
-	"math"
 	"slices"
 	"strings"
 
@@ -14,6 +13,9 @@ import (
 // apiRetryConditions lists the retry conditions that gRPC supports (gRFC A44). It needs none for calls that no server
 // has processed, which it retries transparently (gRFC A6).
 var apiRetryConditions = []string{"cancelled", "deadline-exceeded", "internal", "resource-exhausted", "unavailable"}
+
+// maxAPIRetries is the limit of gRFC A44. grpc-go does not apply it to retries that come from xDS.
+const maxAPIRetries = 4
 
 // channelID is the filter state key of a random number that is constant for a gRPC channel (gRFC A42).
 const channelID = "io.grpc.channel_id"
@@ -32,7 +34,7 @@ func SetAPIPolicies(r *routev3.Route, policyOf func(cluster string) *nodecache.P
 
 // apiRetryPolicy returns the retries that all backends of a route allow, or nil if there are none.
 func apiRetryPolicy(policies []*nodecache.Policy) *routev3.RetryPolicy {
-	conditions, retries := slices.Clone(apiRetryConditions), uint32(math.MaxUint32)
+	conditions, retries := slices.Clone(apiRetryConditions), uint32(maxAPIRetries)
 	for _, p := range policies {
 		allowed := strings.Split(p.RetryOn, ",")
 		conditions = slices.DeleteFunc(conditions, func(c string) bool { return p.NoRetries || !slices.Contains(allowed, c) })
@@ -48,21 +50,19 @@ func apiRetryPolicy(policies []*nodecache.Policy) *routev3.RetryPolicy {
 	}
 }
 
-// apiRuleRetryPolicy returns the retries by gRPC status that a rule specifies, or nil if there are none. retry may be
-// nil.
-func apiRuleRetryPolicy(retry *nodecache.RouteRetry) *routev3.RetryPolicy {
-	if retry == nil || len(grpcConditions(retry.Codes)) == 0 {
-		return nil
+// applyAPIRetries overrides a route's retries with those by gRPC status that its rule specifies. retry may be nil.
+func applyAPIRetries(a *routev3.RouteAction, retry *nodecache.RouteRetry) {
+	switch {
+	case retry == nil:
+	case retry.Attempts == 0:
+		a.RetryPolicy = nil // gRPC rejects a policy without retries
+	case len(grpcConditions(retry.Codes)) > 0:
+		a.RetryPolicy = &routev3.RetryPolicy{
+			RetryOn:      strings.Join(grpcConditions(retry.Codes), ","),
+			NumRetries:   number(uint32(min(retry.Attempts, maxAPIRetries))),
+			RetryBackOff: routeBackOff(retry),
+		}
 	}
-	policy := &routev3.RetryPolicy{
-		RetryOn:      strings.Join(grpcConditions(retry.Codes), ","),
-		NumRetries:   defaultRetryPolicy().GetNumRetries(),
-		RetryBackOff: routeBackOff(retry),
-	}
-	if retry.Attempts > 0 {
-		policy.NumRetries = number(uint32(min(retry.Attempts, math.MaxInt32-1))) // libraries add the first attempt
-	}
-	return policy
 }
 
 // apiHashPolicy returns the hash key of the first backend that uses consistent hashing. A route has only one hash, and

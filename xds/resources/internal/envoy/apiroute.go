@@ -30,9 +30,7 @@ func APIRoutes(e routetable.Entry, shares []Share, policyOf func(cluster string)
 		if match := apiMatch(r.GetMatch()); match != nil {
 			route := &routev3.Route{Name: r.GetName(), Match: match, Action: apiAction(r)}
 			SetAPIPolicies(route, policyOf)
-			if policy := apiRuleRetryPolicy(rule.Retry); policy != nil {
-				route.GetRoute().RetryPolicy = policy
-			}
+			applyAPIRetries(route.GetRoute(), rule.Retry)
 			routes = append(routes, route)
 		}
 	}
@@ -223,7 +221,7 @@ func APIGaps(rule *nodecache.RouteRule) (gaps []string, fails bool) {
 	if rule.Session != nil {
 		add("session persistence")
 	}
-	if rule.Retry != nil {
+	if rule.Retry != nil && rule.Retry.Attempts > 0 {
 		add("retries after a timeout, a reset or a status code without a gRPC equivalent")
 	}
 	return gaps, fails

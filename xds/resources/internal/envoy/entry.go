@@ -309,9 +309,10 @@ func applyTimeoutsAndRetries(a *routev3.RouteAction, rule *nodecache.RouteRule) 
 	if retry == nil {
 		return
 	}
-	a.RetryPolicy.RetryOn += ",reset" // includes an attempt that exceeds backendRequest
-	if retry.Attempts > 0 {
-		a.RetryPolicy.NumRetries = number(uint32(retry.Attempts))
+	a.RetryPolicy.NumRetries = number(uint32(min(retry.Attempts, math.MaxInt32)))
+	if rule.BackendTimeout > 0 {
+		// Envoy has no narrower condition for an attempt that timed out. The server may have processed either.
+		a.RetryPolicy.RetryOn += ",reset"
 	}
 	if len(retry.Codes) > 0 {
 		a.RetryPolicy.RetryPriority = nil // an error response does not mean that the priority is unreachable

@@ -89,6 +89,9 @@ func safeMethodRoute(r *routev3.Route) *routev3.Route {
 		return r // without a lease, the pods of every priority before the ClusterIP may be gone
 	}
 	p := r.GetRoute().GetRetryPolicy()
+	if len(p.GetRetriableStatusCodes()) > 0 {
+		return r // a rule has chosen the number of retries for these codes
+	}
 	p.NumRetries = number(min(p.GetNumRetries().GetValue(), safeRetries))
 	if p.RetryPriority != nil {
 		p.RetryPriority = nextPriorityAfter(safeRetries)
