@@ -72,9 +72,8 @@ func (in *session) convert(rule *nodecache.RouteRule) *nodecache.RouteSession {
 	if in.SessionName != "" && in.SessionName != s.Name {
 		ignore(rule, sessionField+".sessionName", "%s replaces it", nameField)
 	}
-	if backends := weightedBackends(rule); backends > 1 {
-		ignore(rule, sessionField, "it supports only one backend, found %d", backends)
-		return nil
+	if s.Header && weightedBackends(rule) > 1 {
+		ignore(rule, sessionField+" of the backends after the first", "a client echoes only one header; use type: Cookie")
 	}
 
 	lifetime, lifetimeField := in.lifetime()

@@ -214,3 +214,62 @@ func TestCallsOfASessionGoToOneEndpoint(t *testing.T) {
 	e.CheckInSync()
 	m.Agent.WaitAccepted("prod/me", "cds", "eds", "lds", "rds")
 }
+
+func TestSessionKeepsOnePodOfEachBackendDuringACanary(t *testing.T) {
+	m := testbed.NewRouteNode(t)
+	for _, service := range []string{"web", "canary"} {
+		var pods []*corev1.Pod
+		for _, suffix := range []string{"a", "b", "c"} {
+			pods = append(pods, m.StartHTTPServer(service+"-1-"+suffix, testbed.EchoHandler(service+"-"+suffix)))
+		}
+		m.AddService(service, pods...)
+	}
+	setCanaryWeight := func(weight int) {
+		m.SetRoute("HTTPRoute", "prod", "web", "web", fmt.Sprintf(`
+  - backendRefs: [{name: web, port: 80, weight: 1}, {name: canary, port: 80, weight: %d}]
+    sessionPersistence: {cookie: {name: basket}}`, weight))
+		m.Apply()
+	}
+	cookies, answers := map[string]string{}, map[string]int{}
+	call := func() (who string) {
+		var header []string
+		for name, value := range cookies {
+			header = append(header, name+"="+value)
+		}
+		resp, body := Send(m, "GET", "/", map[string]string{"Cookie": strings.Join(header, "; ")})
+		if resp.StatusCode != 200 {
+			t.Fatalf("%d %s", resp.StatusCode, body)
+		}
+		for _, c := range resp.Cookies() {
+			cookies[c.Name] = c.Value
+		}
+		who, _, _ = strings.Cut(body, " ")
+		answers[who]++
+		return who
+	}
+
+	setCanaryWeight(0)
+	sidecar := m.StartSidecar(t, "delta", "prod/me")
+	rig.Eventually(t, testbed.Timeout, func() error {
+		if code, body, err := m.Request(testbed.HTTPRequest{Host: "web.prod", Path: "/"}); code != 200 {
+			return fmt.Errorf("%d %s, %w", code, body, err)
+		}
+		return nil
+	})
+	stable := call()
+	setCanaryWeight(1)
+	rig.Eventually(t, testbed.Timeout, func() error {
+		if who := call(); !strings.HasPrefix(who, "canary-") {
+			return fmt.Errorf("%s answered", who)
+		}
+		return nil
+	})
+	clear(answers)
+	for range 100 {
+		call()
+	}
+	if len(answers) != 2 || answers[stable] == 0 {
+		t.Errorf("the session began with %s, and its calls reached %v", stable, answers)
+	}
+	sidecar.CheckInSync()
+}

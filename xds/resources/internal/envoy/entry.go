@@ -196,11 +196,9 @@ func applyRule(e routetable.Entry, match *routev3.RouteMatch, targets Targets) (
 	action.RequestMirrorPolicies = mirrorPolicies(targets.Mirrors)
 	r.Action = &routev3.Route_Route{Route: action}
 	if rule.Session != nil {
-		config, err := sessionConfig(e)
-		if err != nil {
+		if err := applySession(r, e, targets.Shares); err != nil {
 			return nil, err
 		}
-		r.TypedPerFilterConfig = map[string]*anypb.Any{SessionFilter: config}
 	}
 	if rewrite == nil {
 		return []*routev3.Route{r}, nil

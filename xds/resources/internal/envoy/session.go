@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	sessionv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/stateful_session/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	cookiev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/http/stateful_session/cookie/v3"
@@ -13,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 
+	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/resources/routetable"
 )
 
@@ -23,11 +25,32 @@ func sessionFilter() *hcmv3.HttpFilter {
 	return f
 }
 
-// sessionConfig returns the session filter configuration for an entry's rule. The cookie or header stores the address
-// of the endpoint that served the first call. If that endpoint is removed, Envoy picks another.
-func sessionConfig(e routetable.Entry) (*anypb.Any, error) {
+// applySession adds the session persistence of an entry's rule to the route that forwards to the shares.
+//
+// Weights select the backend of each call, and the session then selects the pod (GEP-1619). With one cookie, a call to a
+// canary would overwrite the stable backend's pod, so each backend after the first has its own.
+func applySession(r *routev3.Route, e routetable.Entry, shares []Share) (err error) {
 	s := e.RouteRule().Session
 	name := cmp.Or(s.Name, fmt.Sprintf("session-%s-%s-%d", e.Route.Namespace, e.Route.Name, e.Rule))
+	if r.TypedPerFilterConfig, err = sessionConfig(s, name); err != nil {
+		return err
+	}
+	for i, cluster := range r.GetRoute().GetWeightedClusters().GetClusters() {
+		backend := shares[i].Backend
+		if backend == shares[0].Backend || !shares[i].HasBackend() {
+			continue
+		}
+		own := fmt.Sprintf("%s-%s-%s-%d", name, backend.Service.Namespace, backend.Service.Name, backend.Port)
+		if cluster.TypedPerFilterConfig, err = sessionConfig(s, own); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// sessionConfig returns the filter configurations for a cookie or header, which stores the address of the endpoint that
+// served the first call. If that endpoint is removed, Envoy picks another.
+func sessionConfig(s *nodecache.RouteSession, name string) (map[string]*anypb.Any, error) {
 	cookie := &httpv3.Cookie{Name: name, Path: cmp.Or(s.Path, "/")}
 	if s.TTL > 0 {
 		cookie.Ttl = duration(s.TTL)
@@ -39,11 +62,12 @@ func sessionConfig(e routetable.Entry) (*anypb.Any, error) {
 	if err := state.ValidateAll(); err != nil {
 		return nil, err
 	}
-	return pack(&sessionv3.StatefulSessionPerRoute{Override: &sessionv3.StatefulSessionPerRoute_StatefulSession{
+	config := pack(&sessionv3.StatefulSessionPerRoute{Override: &sessionv3.StatefulSessionPerRoute_StatefulSession{
 		StatefulSession: &sessionv3.StatefulSession{SessionState: &corev3.TypedExtensionConfig{
 			Name: "envoy.http.stateful_session." + kind, TypedConfig: pack(state),
 		}},
-	}}), nil
+	}})
+	return map[string]*anypb.Any{SessionFilter: config}, nil
 }
 
 // validated is a message with generated validation.
