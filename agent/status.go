@@ -86,9 +86,9 @@ type Source struct {
 	PodWatch string `json:"pod_watch,omitempty"`
 }
 
-// Trouble returns the most important failure in one line, or "" if there is none.
+// Trouble returns the most important failure of Fingerpost itself in one line, or "" if there is none.
 func (s *Status) Trouble() string {
-	failures := diagnosis.Filter(s.Problems, Problem.IsFailure)
+	failures := diagnosis.Filter(s.Problems, func(p Problem) bool { return p.IsFailure() && !p.Kind().IsOfApplication })
 	if len(failures) == 0 {
 		return ""
 	}

@@ -44,11 +44,13 @@ injection, and the problems of clients and calls. Helm commands are printed only
 if the chart is known; see --chart.
 
 The command uses your credentials and changes nothing; it tests admission by
-creating pods in dry-run mode. If no cluster is configured, it checks only the
-local machine and its agent.
+creating pods in dry-run mode. --local checks only the local machine and its
+agent.
 
 The exit code is 1 if a requirement is not met, or if a problem has the severity
-"failure", as for "status --check". Failing calls are only warnings.`,
+"failure", as when nearly all calls between two workloads fail. Otherwise it is
+3 if the cluster, an agent or a permission was missing, so that the result is
+incomplete. Warnings and notes leave it at 0.`,
 		Example: `  # Check the cluster of the current context
   fingerpost check
 
@@ -73,7 +75,7 @@ The exit code is 1 if a requirement is not met, or if a problem has the severity
 			preflight.Machine(cmd.Context(), report, "/", adsSocket)
 			if !nodeOnly {
 				if err := checkCluster(cmd, &env, report, namespace); err != nil {
-					return err
+					return &incompleteError{err}
 				}
 			}
 			local := localAgent{
@@ -87,10 +89,7 @@ The exit code is 1 if a requirement is not met, or if a problem has the severity
 			if err := printCheck(cmd.OutOrStdout(), &output, report); err != nil {
 				return err
 			}
-			if n := report.Missing(); n > 0 {
-				return fmt.Errorf("check failed: unmet requirements: %d", n)
-			}
-			return nil
+			return checkResult(report)
 		},
 	}
 	f := cmd.Flags()

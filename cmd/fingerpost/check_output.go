@@ -22,12 +22,7 @@ func printCheck(out io.Writer, output *cli.Output, r *preflight.Report) error {
 		}
 		return output.PrintBody(out, body)
 	}
-	findings := r.Sorted()
-	if isWorkstation(r) {
-		findings = slices.DeleteFunc(findings, func(f preflight.Finding) bool {
-			return isAboutMachine(f) && f.State != preflight.Missing
-		})
-	}
+	findings := relevantFindings(r)
 	if output.IsShort() {
 		findings = slices.DeleteFunc(findings, needsNoAction(r)) // also from the verdict's counts
 		findings = promoteFailingCalls(findings)

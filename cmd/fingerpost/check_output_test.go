@@ -30,13 +30,17 @@ func TestCheckOutput(t *testing.T) {
 	}
 	optional := preflight.Finding{About: "HTTPRoutes", State: preflight.Note, Found: "not served", IsInformational: true}
 	warning := func(kind *diagnosis.Kind, text string) preflight.Finding {
-		return preflight.Finding{About: kind.Code, State: preflight.Note, Found: text, Code: kind.Code, Severity: kind.Severity}
+		p := kind.Raise("%s", text)
+		if p.IsFailure() {
+			p = p.Partly()
+		}
+		return preflight.Finding{About: kind.Code, State: preflight.Note, Found: text, Code: kind.Code, Severity: p.Severity}
 	}
 	warnings := []preflight.Finding{
 		optional,
 		warning(diagnosis.CallsNotOK, "all calls end with UNAUTHENTICATED"),
 		warning(diagnosis.RouteUnresolved, strings.Repeat("begin ", 70)+"middle"+strings.Repeat(" end", 100)),
-		warning(diagnosis.CallsFailing, "all calls fail"),
+		warning(diagnosis.CallsFailing, "some calls fail"),
 	}
 	var namespaces []preflight.Finding
 	for i := range 200 {

@@ -24,8 +24,9 @@ import (
 
 // Exit codes, documented in docs/reference/cli.md.
 const (
-	exitFailed = 1
-	exitUsage  = 2
+	exitFailed     = 1
+	exitUsage      = 2
+	exitIncomplete = 3
 )
 
 func main() {
@@ -44,6 +45,9 @@ func main() {
 	}
 	if errors.As(err, &u) {
 		os.Exit(exitUsage)
+	}
+	if _, isIncomplete := errors.AsType[*incompleteError](err); isIncomplete {
+		os.Exit(exitIncomplete)
 	}
 	var noAgent *podexec.NoAgentError
 	if errors.As(err, &noAgent) {
@@ -80,7 +84,7 @@ machine that has a kubeconfig and no agent. Otherwise they query the local agent
 Flags can also be set with environment variables, such as FINGERPOST_LOG_LEVEL
 for --log-level. Flags override environment variables.
 
-Exit codes: 0 success, 1 failure, 2 usage error.`,
+Exit codes: 0 success, 1 failure, 2 usage error, 3 incomplete result of "check".`,
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		Args:          cobra.NoArgs,

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	authorizationv1 "k8s.io/api/authorization/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -111,6 +112,10 @@ func (c *cluster) probe(ctx context.Context, w *workload, result *admission) {
 		result.unknown = "failed to create a dry-run pod for " + w.name + ": " + format.OneLine(err)
 		return
 	}
+	if !c.mayCreatePods(ctx, w.namespace) { // authorization and admission both respond with 403
+		result.unknown = "failed to create a dry-run pod: " + reason(err)
+		return
+	}
 	// The dry-run pod is one more than a complete workload needs, so a full quota proves nothing.
 	if strings.Contains(err.Error(), "exceeded quota") && !w.lacksPods {
 		return
@@ -130,6 +135,15 @@ func (c *cluster) probe(ctx context.Context, w *workload, result *admission) {
 	if _, plainErr := c.dryRun(ctx, plain); plainErr == nil {
 		result.denial = &denial{workload: w, message: format.OneLine(err)}
 	}
+}
+
+// mayCreatePods reports whether the API server confirms the user's permission. RBAC has no separate verb for dry runs.
+func (c *cluster) mayCreatePods(ctx context.Context, namespace string) bool {
+	review := authorizationv1.SelfSubjectAccessReview{Spec: authorizationv1.SelfSubjectAccessReviewSpec{
+		ResourceAttributes: &authorizationv1.ResourceAttributes{Namespace: namespace, Verb: "create", Resource: "pods"},
+	}}
+	err := c.Send(ctx, http.MethodPost, "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", nil, &review, &review)
+	return err == nil && review.Status.Allowed
 }
 
 // isDenial reports whether the API server refused a pod, as opposed to failing to decide.

@@ -24,7 +24,7 @@ func (c *cluster) checkDomain(ctx context.Context) {
 	}
 	if len(domains) == 0 {
 		if own != "" && c.daemonSetErr == nil {
-			c.add(about, Unknown, "not found in the configuration of kubeadm, CoreDNS or kube-dns",
+			c.inform(about, "not found in the configuration of kubeadm, CoreDNS or kube-dns",
 				"if it is not "+own+", set clusterDomain in the Helm values")
 		}
 		return

@@ -81,7 +81,7 @@ func (r *Report) checkKernel(about, release string) {
 	for _, p := range kernelRequirements {
 		switch has, known := isAtLeast(release, p.major, p.minor); {
 		case !known:
-			r.add(about, Unknown, release, "")
+			r.inform(about, fmt.Sprintf("cannot parse the version %q", release), "running agents report what they have loaded")
 			return
 		case !has:
 			off = append(off, fmt.Sprintf("%s (requires %d.%d)", p.component, p.major, p.minor))

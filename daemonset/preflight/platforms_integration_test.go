@@ -111,7 +111,7 @@ func TestClusterDomainIsComparedWithTheAgents(t *testing.T) {
 		state         preflight.State
 		want          string
 	}{
-		"no source":   {"", "", preflight.Unknown, "if it is not cluster.local"},
+		"no source":   {"", "", preflight.Note, "if it is not cluster.local"},
 		"kubeadm":     {kubelet, "", preflight.Good, "cluster.local, according to ConfigMap kube-system/kubelet-config"},
 		"CoreDNS":     {coreDNS, "", preflight.Missing, "clusterDomain=corp.example"},
 		"kube-dns":    {kubeDNS, "", preflight.Missing, "clusterDomain=corp.example"},
@@ -194,7 +194,7 @@ func TestUnreadableControllerIsNotTakenForAbsent(t *testing.T) {
 	var r *preflight.Report
 	rig.Eventually(t, soon, func() error {
 		r = check(t, config, ns)
-		return finding(r, "namespace "+ns+"-tls", preflight.Good)
+		return finding(r, "namespace "+ns+"-tls", preflight.Unknown, "missing RBAC permission", "cannot create")
 	})
 	checkFinding(t, r, "controller", preflight.Unknown, "missing RBAC permission")
 	if text := fmt.Sprint(r.Findings); strings.Contains(text, "controller.enabled") {

@@ -155,14 +155,15 @@ func DiagnosePods(pods []PodSum) (problems []diagnosis.Problem) {
 // IsFailing reports whether an agent has found that the connections keep failing, or else applies [AreFailing] to those
 // that sidecars have counted in the last minute.
 func (c *ConnectionSum) IsFailing() bool {
-	if c.Diagnosed {
-		return true
-	}
-	var failed uint64
+	return c.Diagnosed || AreFailing(c.countFailed())
+}
+
+// countFailed returns how many of the last minute's connections failed, and how many there were.
+func (c *ConnectionSum) countFailed() (failed, total uint64) {
 	for _, reason := range []string{ConnectionDenied, ConnectionRefused, ConnectionNoEndpoint, ConnectionUnreachable} {
 		failed += c.Failed[reason].Minute
 	}
-	return AreFailing(failed, c.Opened.Minute+failed)
+	return failed, c.Opened.Minute + failed
 }
 
 // DiagnoseConnections returns the problems of tunneled and passed-through connections that no agent has raised.
@@ -170,8 +171,12 @@ func DiagnoseConnections(sums []ConnectionSum) (problems []diagnosis.Problem) {
 	for _, c := range sums {
 		if c.IsFailing() && !c.Diagnosed {
 			to := &Row{Caller: c.Caller, Callee: c.Callee, Service: c.Service}
-			problems = append(problems, diagnosis.ConnectionsFailing.Raise("connections from %s to port %d of %s failed in the last minute: %s",
-				c.Caller, c.Port, to.QualifiedCalleeName(), c.DescribeFailures()))
+			p := diagnosis.ConnectionsFailing.Raise("connections from %s to port %d of %s failed in the last minute: %s",
+				c.Caller, c.Port, to.QualifiedCalleeName(), c.DescribeFailures())
+			if !areNearlyAll(c.countFailed()) {
+				p = p.Partly()
+			}
+			problems = append(problems, p)
 		}
 	}
 	return problems

@@ -45,8 +45,12 @@ func diagnoseEdges(reports []Report, explain Explainer) (problems []diagnosis.Pr
 	byFailures := func(a, b Edge) int { return cmp.Compare(sums[b].Failed, sums[a].Failed) }
 	for _, e := range slices.SortedFunc(maps.Keys(sums), byFailures) {
 		sum := sums[e]
-		if AreFailing(sum.Failed-sum.Rejected(Shed)-sum.Rejected(RateLimited), sum.Minute) {
+		if failed := sum.Failed - sum.Rejected(Shed) - sum.Rejected(RateLimited); AreFailing(failed, sum.Minute) {
 			p, frequent := describeFailing(e, sum)
+			hasJustStopped := failed >= minFailingCalls && sum.outage() >= minOutage
+			if !areNearlyAll(failed, sum.Minute) && !hasJustStopped {
+				p = p.Partly()
+			}
 			problems = append(problems, explain(p, e, frequent))
 		} else if p, frequent, found := describeNotOK(e, sum, unary[e]); found {
 			problems = append(problems, explain(p, e, frequent))
@@ -79,8 +83,10 @@ func describeFailing(e Edge, sum *Sum) (diagnosis.Problem, Outcome) {
 		sum.Failed, format.Plural(int(sum.Minute), "call"), e.Caller, e.Callee, status), frequent
 }
 
-// nearlyAll is the share of calls from which a status that can be a normal response is worth a note.
-const nearlyAll = 0.95
+// areNearlyAll reports whether some calls or connections are enough to stand for all of them.
+func areNearlyAll(some, total uint64) bool {
+	return some >= minFailingCalls && float64(some) >= 0.95*float64(total)
+}
 
 // describeNotOK returns a note and the most frequent outcome if nearly all calls end with an error that is not a failure.
 // Canceling is the normal way to end a stream, so it counts only if hasCanceledUnary is set.
@@ -102,7 +108,7 @@ func describeNotOK(e Edge, sum *Sum, hasCanceledUnary bool) (p diagnosis.Problem
 			statuses = append(statuses, o.Status)
 		}
 	}
-	if calls < minFailingCalls || float64(calls) < nearlyAll*float64(sum.Minute) {
+	if !areNearlyAll(calls, sum.Minute) {
 		return p, frequent, false
 	}
 	return diagnosis.CallsNotOK.Raise("%d of %s from %s to %s ended with %s in the last minute",

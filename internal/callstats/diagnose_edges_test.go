@@ -25,23 +25,31 @@ func TestProblemOfAnEdge(t *testing.T) {
 	}{
 		"calls still succeed": {
 			callstats.Row{Outcomes: outage, LastFailure: now, LastSuccess: now.Add(-10 * time.Second)},
-			failing + "with UNAVAILABLE",
+			"warning " + failing + "with UNAVAILABLE",
 		},
 		"all current calls fail": {
 			callstats.Row{Outcomes: outage, LastFailure: now, LastSuccess: now.Add(-35 * time.Second)},
-			failing + "with UNAVAILABLE, and none has succeeded for 35s",
+			"failure " + failing + "with UNAVAILABLE, and none has succeeded for 35s",
 		},
 		"several statuses": {
 			callstats.Row{Outcomes: outcomes{calls(20, "UNKNOWN", ""), calls(40, "INTERNAL", ""), calls(500, "OK", "")}},
-			failing + "40 of them with INTERNAL",
+			"warning " + failing + "40 of them with INTERNAL",
+		},
+		"nearly all fail": {
+			callstats.Row{Outcomes: outcomes{calls(95, "INTERNAL", ""), calls(5, "OK", "")}},
+			"failure calls-failing: 95 of 100 calls from shop/web to shop/cart failed in the last minute, with INTERNAL",
+		},
+		"both of two fail": {
+			callstats.Row{Outcomes: outcomes{calls(2, "INTERNAL", "")}},
+			"warning calls-failing: 2 of 2 calls from shop/web to shop/cart failed in the last minute, with INTERNAL",
 		},
 		"nearly all are unauthenticated": {
 			callstats.Row{Outcomes: outcomes{calls(99, "UNAUTHENTICATED", ""), calls(1, "OK", "")}},
-			"calls-not-ok: 99 of 100 calls from shop/web to shop/cart ended with UNAUTHENTICATED in the last minute",
+			"note calls-not-ok: 99 of 100 calls from shop/web to shop/cart ended with UNAUTHENTICATED in the last minute",
 		},
 		"canceled unary calls": {
 			callstats.Row{Outcomes: canceled, Latency: unary},
-			"calls-not-ok: 20 of 20 calls from shop/web to shop/cart ended with CANCELLED in the last minute",
+			"note calls-not-ok: 20 of 20 calls from shop/web to shop/cart ended with CANCELLED in the last minute",
 		},
 		"canceled streams":   {row: callstats.Row{Outcomes: canceled}},
 		"most are not found": {row: callstats.Row{Outcomes: outcomes{calls(80, "NOT_FOUND", ""), calls(20, "OK", "")}}},
@@ -54,7 +62,7 @@ func TestProblemOfAnEdge(t *testing.T) {
 		test.row.Callee = callstats.Party{Namespace: "shop", Workload: "cart"}
 		var got []string
 		for _, p := range callstats.DiagnoseCalls([]callstats.Report{{Rows: []callstats.Row{test.row}}}) {
-			got = append(got, p.Code+": "+p.Text())
+			got = append(got, string(p.Severity)+" "+p.Code+": "+p.Text())
 		}
 		if strings.Join(got, "\n") != test.want {
 			t.Errorf("%s: got %q, want %q", name, got, test.want)

@@ -211,14 +211,14 @@ var (
 		Check:    agentStatus, Event: "ConfigurationRejected",
 	})
 	PlaintextRejected = define(Kind{
-		Code: "plaintext-rejected", Severity: Warning, Scope: OfWorkload,
+		Code: "plaintext-rejected", Severity: Failure, Scope: OfWorkload, IsOfApplication: true,
 		Headline: "Strict mode drops the connections of a caller without mTLS",
 		Remedy:   "run fingerpost tls status --check, and enable mTLS for the caller or make the pod permissive",
 		Docs:     "guides/mtls.md#troubleshooting",
 		Event:    "PlaintextRejected",
 	})
 	TargetUnknown = define(Kind{
-		Code: "target-unknown", Severity: Warning, Scope: OfWorkload,
+		Code: "target-unknown", Severity: Failure, Scope: OfWorkload, IsOfApplication: true,
 		Headline: "A proxyless client's target has no endpoints",
 		Remedy:   "correct the client's target, or create the Service",
 		Docs:     "guides/proxyless-grpc.md",
@@ -282,7 +282,7 @@ var (
 		Docs:     troubleshooting + "#service-discovery",
 	})
 	WireIncompatible = define(Kind{
-		Code: "wire-incompatible", Severity: Warning, Scope: OfWorkload,
+		Code: "wire-incompatible", Severity: Failure, Scope: OfWorkload, IsOfApplication: true,
 		Headline: "A revision is incompatible with its callers",
 		Remedy:   "roll it back, or roll out callers that are built for it",
 		Docs:     troubleshooting + "#incompatible-revisions",
@@ -320,13 +320,13 @@ var (
 // The problems in the call metrics.
 var (
 	CallsFailing = define(Kind{
-		Code: "calls-failing", Severity: Warning, Scope: OfCalls,
+		Code: "calls-failing", Severity: Failure, Scope: OfCalls, IsOfApplication: true,
 		Headline: "Calls are failing",
 		Remedy:   "run fingerpost tap --failed -A, and then fingerpost explain call for one of the calls",
 		Docs:     troubleshooting + "#failed-calls",
 	})
 	ConnectionsFailing = define(Kind{
-		Code: "connections-failing", Severity: Warning, Scope: OfCalls,
+		Code: "connections-failing", Severity: Failure, Scope: OfCalls, IsOfApplication: true,
 		Headline: "Connections are failing",
 		Remedy:   "check that the server is ready and listens; with mTLS, run fingerpost authz denials and fingerpost tls status",
 		Docs:     troubleshooting + "#failed-calls",

@@ -17,7 +17,7 @@ type Severity string
 const (
 	Note    Severity = "note"    // a state that may be intended, or that ends by itself
 	Warning Severity = "warning" // needs attention, but Fingerpost works as configured
-	Failure Severity = "failure" // Fingerpost does not work as configured; check and status --check exit with 1
+	Failure Severity = "failure" // Fingerpost or a workload's calls do not work; check exits with 1
 )
 
 // rank orders severities, most serious first. An unknown severity of a newer agent counts as a warning.
@@ -48,6 +48,8 @@ type Kind struct {
 	Code     string
 	Severity Severity
 	Scope    Scope
+	// IsOfApplication is set if calls can fail in this way while Fingerpost works as configured. The agent is then healthy.
+	IsOfApplication bool
 	// Headline has a few words, and starts with a capital letter.
 	Headline string
 	// Remedy is the next step, unless the problem has a more specific one. It names no object.

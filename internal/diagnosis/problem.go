@@ -97,6 +97,12 @@ func (p Problem) Advising(remedy string) Problem {
 	return p
 }
 
+// Partly returns the problem as a warning, because only some of the calls or connections are known to fail.
+func (p Problem) Partly() Problem {
+	p.Severity = Warning
+	return p
+}
+
 // Kind returns the problem's entry in the catalog, or the zero value for the code of a newer agent.
 func (p Problem) Kind() Kind {
 	if i := position(p.Code); i < len(Catalog) {

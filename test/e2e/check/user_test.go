@@ -118,7 +118,8 @@ func (u *user) expect(about string, state preflight.State, words ...string) (fou
 	rig.Eventually(u.t, testbed.Timeout, func() error {
 		out, err := u.shell(u.checkCommand() + " -o json")
 		r = preflight.Report{}
-		if json.Unmarshal([]byte(out), &r) != nil || (err != nil) != (r.Missing() > 0) {
+		isUnknown := func(f preflight.Finding) bool { return f.State == preflight.Unknown }
+		if json.Unmarshal([]byte(out), &r) != nil || (err != nil) != (r.Missing() > 0 || slices.ContainsFunc(r.Findings, isUnknown)) {
 			u.t.Fatalf("%v\n%s", err, out)
 		}
 		rows := slices.DeleteFunc(slices.Clone(r.Findings), func(f preflight.Finding) bool { return f.About != about })

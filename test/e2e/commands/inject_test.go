@@ -288,7 +288,7 @@ func TestCheckWithoutAClusterChecksTheNode(t *testing.T) {
 	none := []string{"KUBECONFIG=" + filepath.Join(t.TempDir(), "none"), "HOME=" + t.TempDir()}
 	out, errs, code := testbed.RunCommandWith(t, none, "check", "-o", "json")
 	var r preflight.Report
-	if err := json.Unmarshal([]byte(out), &r); err != nil || code != 0 || errs != "" {
+	if err := json.Unmarshal([]byte(out), &r); err != nil || code != 3 || !strings.Contains(errs, "incomplete") {
 		t.Fatalf("exit %d, %v, %s\n%s", code, err, errs, out)
 	}
 	last := r.Findings[len(r.Findings)-1]
@@ -299,13 +299,13 @@ func TestCheckWithoutAClusterChecksTheNode(t *testing.T) {
 	if code != 0 || !strings.Contains(out, "node: kernel") || strings.Contains(out, "cluster ") {
 		t.Errorf("exit %d\n%s", code, out)
 	}
-	testbed.CheckRefused(t, 1, "kubeconfig", nil, "check", "--kubeconfig", filepath.Join(t.TempDir(), "none"))
+	testbed.CheckRefused(t, 3, "kubeconfig", nil, "check", "--kubeconfig", filepath.Join(t.TempDir(), "none"))
 	away := filepath.Join(t.TempDir(), "away")
 	config := fmt.Sprintf("{apiVersion: v1, kind: Config, current-context: x, contexts: [{name: x, context: {cluster: x}}], clusters: [{name: x, cluster: {server: 'https://127.0.0.1:%d'}}]}", harness.FreePort(t))
 	if err := os.WriteFile(away, []byte(config), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	testbed.CheckRefused(t, 1, "connection refused; use --local to check only this machine", []string{"KUBECONFIG=" + away}, "check")
+	testbed.CheckRefused(t, 3, "connection refused; use --local to check only this machine", []string{"KUBECONFIG=" + away}, "check")
 	testbed.CheckRefused(t, 2, "--output", nil, "check", "-o", "xml")
 }
 
@@ -332,7 +332,7 @@ func TestCommandsNameWhatIsWrongWithTheKubeconfig(t *testing.T) {
 			testbed.CheckRefused(t, 1, tc.want, env, "top", "--agents-namespace", "fingerpost")
 			testbed.CheckRefused(t, 1, tc.want, env, "uninstall", "cluster", "--dry-run")
 			if !tc.isAbsent {
-				testbed.CheckRefused(t, 1, tc.want, env, "check")
+				testbed.CheckRefused(t, 3, tc.want, env, "check")
 			}
 		})
 	}

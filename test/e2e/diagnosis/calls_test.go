@@ -69,7 +69,10 @@ func failingServers(t *testing.T) *scene {
 	const explainCall = "call --from " + webPod + " --authority cart.prod:80 /" + cartService + "/Say"
 	return &scene{
 		target: localTarget(s.Node, explainCall),
-		cause:  func() { fail(50) },
+		cause: func() {
+			callTimes(t, conn, 10) // without a recent success, the problem would be a failure
+			fail(50)
+		},
 		says:   []string{"INTERNAL"},
 		remedy: s.faults.Clear,
 	}

@@ -214,6 +214,12 @@ func rateLimitedCalls(r *callstats.Report) {
 	r.Rows = append(r.Rows, calls)
 }
 
+func onlyFailedCalls(r *callstats.Report) {
+	calls := successfulCalls()
+	calls.Outcomes[0].Status = callstats.StatusInternal
+	r.Rows = append(r.Rows, calls)
+}
+
 func plaintextCalls(r *callstats.Report) {
 	calls := successfulCalls()
 	calls.ClusterIPFallbacks = 20

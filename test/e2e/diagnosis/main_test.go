@@ -33,7 +33,8 @@ type row struct {
 	// fedBecause is set if the row feeds a fact to the commands instead of causing it.
 	fedBecause string
 
-	isCommon bool // the row is part of the gate
+	isCommon  bool // the row is part of the gate
+	isPartial bool // only some calls fail, so the problem is a warning
 	// runsAlone is set if start moves this process into a cgroup, where other rows must not start processes.
 	runsAlone bool
 	// agesOut is set if the problem outlasts its remedy, because call metrics cover a minute.
@@ -147,12 +148,16 @@ func (r row) checkNamed(s *scene, v *view, seen sighting) error {
 	if len(seen.severities) == 0 {
 		return fmt.Errorf("%s is not named", r.kind.Code)
 	}
-	if !slices.Contains(seen.severities, r.kind.Severity) {
-		return fmt.Errorf("%s is shown as %s, want %s", r.kind.Code, seen.severities, r.kind.Severity)
+	severity := r.kind.Severity
+	if r.isPartial {
+		severity = diagnosis.Warning
 	}
-	isFailure := r.kind.Severity == diagnosis.Failure
-	if v.judges && seen.failed != isFailure {
-		return fmt.Errorf("the command failed: %t, for a %s", seen.failed, r.kind.Severity)
+	if !slices.Contains(seen.severities, severity) {
+		return fmt.Errorf("%s is shown as %s, want %s", r.kind.Code, seen.severities, severity)
+	}
+	isJudged := v != status || !r.kind.IsOfApplication
+	if v.judges && seen.failed != (isJudged && severity == diagnosis.Failure) {
+		return fmt.Errorf("the command failed: %t, for a %s", seen.failed, severity)
 	}
 	for _, text := range s.says {
 		if !strings.Contains(unwrap(seen.description), text) {

@@ -86,7 +86,11 @@ var table = []row{
 	{kind: diagnosis.ResetPending, views: ofClient, start: fedBypass("pending"), fedBecause: isTransient},
 
 	// Calls
-	{kind: diagnosis.CallsFailing, views: ofCalls, start: failingServers, agesOut: true},
+	{kind: diagnosis.CallsFailing, variant: "in part", views: ofCalls, start: failingServers, isPartial: true, agesOut: true},
+	{
+		kind: diagnosis.CallsFailing, views: []*view{check, top, callMap}, start: fedCalls(onlyFailedCalls),
+		fedBecause: "the other row causes failing calls", isCommon: true,
+	},
 	{
 		kind: diagnosis.ConnectionsFailing, views: []*view{check, top, callMap}, start: fedCalls(refusedConnections),
 		fedBecause: needsMTLS,

@@ -44,11 +44,12 @@ func localTarget(n *testbed.Node, explained string) target {
 // startMap starts a new map, which saves the wait for the old one's next refresh.
 func (g *target) startMap(t *testing.T) { g.page = testbed.StartUI(t, nil, g.flags...) }
 
-// run returns both outputs of a command, and whether it failed.
+// run returns both outputs of a command, and whether it failed. An incomplete check has not failed.
 func (g *target) run(t *testing.T, command string, more ...string) (output string, failed bool) {
 	t.Helper()
 	stdout, stderr, code := testbed.RunCommand(t, slices.Concat(strings.Fields(command), g.flags, more)...)
-	if code > 1 {
+	const incomplete = 3
+	if code > 1 && code != incomplete {
 		t.Fatalf("fingerpost %s exited with %d: %s", command, code, stderr)
 	}
 	return stdout + stderr, code == 1

@@ -171,7 +171,7 @@ func TestHostPortIsListedAndItsRejectionReported(t *testing.T) {
 	n.LabelNamespace(mtls.Strict)
 	waitOutput(n, explain, `UNAVAILABLE: .*is a host port of pod .*rejects plaintext on port 50051`)
 	waitRefused(t, app.Dial(hostPort), cartService)
-	waitOutput(n, "top", `warning\[plaintext-rejected\]: .*app-1-a.*to port 50051 .*host port 4317.*"9090,50051"`)
+	waitOutput(n, "top", `failure\[plaintext-rejected\]: .*app-1-a.*to port 50051 .*host port 4317.*"9090,50051"`)
 	waitEvent(n, collector, diagnosis.PlaintextRejected.Event, "host port 4317")
 
 	runAsPrinted(n, waitSteps(n, local, "open-port Pod/collector-1-a")[0].Command)

@@ -22,7 +22,6 @@ const screenLines = 24
 type screen struct {
 	command    string
 	text       string
-	exitCode   int
 	start, end time.Time
 }
 
@@ -30,9 +29,8 @@ type screen struct {
 func (w *world) run(command string, more ...string) screen {
 	s := screen{command: command, start: time.Now()}
 	args := slices.Concat(strings.Fields(command), more, []string{"--kubeconfig", w.API.Kubeconfig})
-	stdout, stderr, code := testbed.RunCommand(w.T, args...)
+	stdout, stderr, _ := testbed.RunCommand(w.T, args...)
 	s.text = stdout + stderr
-	s.exitCode = code
 	s.end = time.Now()
 	return s
 }
@@ -65,11 +63,22 @@ func (s screen) annotate(check func(screen) error) error {
 // problemLine matches a warning or a failure below a table.
 var problemLine = regexp.MustCompile(`(?m)^(warning|failure)\[`)
 
+// failedRow matches the title of a failure in the output of check.
+var failedRow = regexp.MustCompile(`(?m)^! failed +(\S+)`)
+
+// hasFailureOfObjects reports whether check has found a failure other than in calls and connections.
+func (s screen) hasFailureOfObjects() bool {
+	return slices.ContainsFunc(failedRow.FindAllStringSubmatch(s.text, -1), func(match []string) bool {
+		return !diagnosis.Problem{Code: match[1]}.Is(diagnosis.CallsFailing, diagnosis.ConnectionsFailing,
+			diagnosis.PlaintextRejected, diagnosis.TargetUnknown, diagnosis.WireIncompatible)
+	})
+}
+
 // checkOtherViews compares the other views with check, and the counts of all with the client's.
 func (w *world) checkOtherViews(check screen, isOnlyInCheck bool) {
 	top := w.run("top -n shop")
 	// Only check reads Kubernetes objects, which can show a fault before any call is reported.
-	isInCalls := check.exitCode == 0 && !isOnlyInCheck
+	isInCalls := !check.hasFailureOfObjects() && !isOnlyInCheck
 	for range 4 {
 		if isInCalls && !problemLine.MatchString(top.text) {
 			time.Sleep(checkPause)

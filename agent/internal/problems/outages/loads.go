@@ -73,7 +73,7 @@ func raiseForLoad(l *calls.LoadSummary, isNoWatch bool) diagnosis.Problem {
 			return diagnosis.CallsNotOK.Raise("%s", text).To(l.Service)
 		}
 	}
-	return diagnosis.CallsFailing.Raise("%s", text).To(l.Service).
+	return diagnosis.CallsFailing.Raise("%s", text).To(l.Service).Partly().
 		Advising("find the status in the logs of the client or the server, because proxyless clients do not report it")
 }
 

@@ -60,8 +60,9 @@ is idle if it has seen no outbound calls, which is normal for a server.
 -o wide shows one row per agent. For one NODE or the local agent, it shows the
 state of the source, what the agent has discovered, and every component.
 
-With --check, the exit code is 1 if any problem has the severity "failure", as
-when an agent is not ready or a client has rejected its configuration.
+With --check, the exit code is 1 if Fingerpost itself has a failure, as when an
+agent is not ready or a client has rejected its configuration. The failing calls
+of applications count only for "check".
 
 With --ready, which is meant for readiness probes, the exit code is 1 if the
 agent is not ready or another agent owns the ADS socket. Without a flag, it is 1
