@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/client-go/rest"
 
 	"github.com/fingerpost/fingerpost/agent"
@@ -25,7 +26,7 @@ import (
 func newCheck() *cobra.Command {
 	var env cli.Env
 	var output cli.Output
-	var namespace, adsSocket, adminSocket string
+	var namespace, agentsNamespace, adsSocket, adminSocket string
 	var nodeOnly bool
 	var timeout time.Duration
 	var shell preflight.Shell
@@ -50,9 +51,15 @@ agent.
 The exit code is 1 if a requirement is not met, or if a problem has the severity
 "failure", as when nearly all calls between two workloads fail. Otherwise it is
 3 if the cluster, an agent or a permission was missing, so that the result is
-incomplete. Warnings and notes leave it at 0.`,
+incomplete. Warnings and notes leave it at 0.
+
+-n omits the objects of other namespaces, and the calls between them. The
+installation and the agents are always checked.`,
 		Example: `  # Check the cluster of the current context
   fingerpost check
+
+  # In a team's pipeline, ignore the outages of other teams
+  fingerpost check -n shop
 
   # Before installation, also print the install command
   fingerpost check --install-image registry.example/fingerpost:v1.2.3
@@ -64,6 +71,9 @@ incomplete. Warnings and notes leave it at 0.`,
 			if err := cmp.Or(output.Check(), agentclient.CheckTimeout(timeout)); err != nil {
 				return err
 			}
+			if problems := validation.IsDNS1123Label(namespace); namespace != "" && len(problems) > 0 {
+				return cli.UsageError("invalid --namespace %q: must be the name of one namespace", namespace)
+			}
 			if err := shell.Validate(); err != nil {
 				return cli.UsageError("--install-image: %w", err)
 			}
@@ -71,10 +81,10 @@ incomplete. Warnings and notes leave it at 0.`,
 				shell.Chart = preflight.SourceChart
 			}
 			shell.Program, shell.Kubeconfig, shell.Context = cmd.Root().CommandPath(), env.Kubeconfig.Path, env.Kubeconfig.Context
-			report := &preflight.Report{Shell: shell, AgentTimeout: timeout}
+			report := &preflight.Report{Shell: shell, AgentTimeout: timeout, Namespace: namespace}
 			preflight.Machine(cmd.Context(), report, "/", adsSocket)
 			if !nodeOnly {
-				if err := checkCluster(cmd, &env, report, namespace); err != nil {
+				if err := checkCluster(cmd, &env, report, agentsNamespace); err != nil {
 					return &incompleteError{err}
 				}
 			}
@@ -96,7 +106,10 @@ incomplete. Warnings and notes leave it at 0.`,
 	output.AddForList(cmd)
 	env.AddFlags(cmd)
 	agentclient.AddTimeout(cmd, &timeout)
-	f.StringVar(&namespace, "agents-namespace", "", agentclient.AgentsNamespaceUsage)
+	f.StringVarP(&namespace, "namespace", "n", "", "`namespace` to show the workloads and calls of (default: all)")
+	// The variable is meant for the commands that show one namespace. It must not hide the failures of the others.
+	_ = f.SetAnnotation("namespace", cli.OwnEnvironment, []string{""})
+	f.StringVar(&agentsNamespace, "agents-namespace", "", agentclient.AgentsNamespaceUsage)
 	f.StringVar(&adsSocket, "ads-socket", agent.Defaults().ADSSocket, "`path` of the local agent's ADS socket")
 	f.StringVar(&adminSocket, "admin-socket", agent.Defaults().AdminSocket, "`path` of the local agent's admin socket")
 	f.BoolVar(&nodeOnly, "local", false, "check only the local machine and its agent")

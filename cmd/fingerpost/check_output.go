@@ -147,6 +147,9 @@ func checkVerdict(r *preflight.Report, findings []preflight.Finding) string {
 	if r.Cluster != "" {
 		subject = "cluster " + r.Cluster
 	}
+	if r.Namespace != "" {
+		subject += ", only namespace " + r.Namespace
+	}
 	return fmt.Sprintf("%s: %s (%s)", verdict, strings.Join(parts, ", "), subject)
 }
 

@@ -115,7 +115,7 @@ func TestCheckSpelling(t *testing.T) {
 		"policy shadow shop":          false,
 		"top --once":                  false,
 		"top --no-such-flag":          false,
-		"check -n mesh":               false,
+		"check --node":                false,
 		"explain node":                false,
 		"stats":                       false,
 	} {

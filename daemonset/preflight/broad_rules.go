@@ -15,7 +15,7 @@ func (c *cluster) checkBroadRules(ctx context.Context) {
 	}
 	const about = "rules that allow all"
 	var omitting []string
-	err := kubeclient.Each(ctx, c.Client, authz.PoliciesPath, "", func(p *authz.Policy) {
+	err := kubeclient.Each(ctx, c.Client, c.covered(authz.PoliciesPath), "", func(p *authz.Policy) {
 		for _, rule := range p.Spec.Rules {
 			if rule.AllowsAllByOmission() {
 				omitting = append(omitting, p.Key().String()+" (rule "+rule.Name+")")

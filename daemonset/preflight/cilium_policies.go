@@ -24,6 +24,9 @@ func (c *cluster) checkCiliumPolicies(ctx context.Context) {
 		return
 	}
 	for _, conflict := range conflicts {
+		if !c.coversObject(conflict.Server) {
+			continue
+		}
 		c.addCiliumConflict(conflict)
 		c.hasL7Conflicts = true
 	}

@@ -90,13 +90,13 @@ func (c *cluster) findInjection(ctx context.Context) (usesByNamespace, error) {
 	enabled := usesByNamespace{}
 	selector := injection.Label + " in (envoy,grpc)"
 	for name, n := range c.namespaces {
-		if enablesInjection(n.Labels) {
+		if enablesInjection(n.Labels) && c.covers(name) {
 			enabled.of(name).labeled = []string{"namespace/" + name}
 			enabled.of(name).add(n.Labels[injection.Label], &corev1.PodTemplateSpec{}, n, false)
 			selector = injection.Label + "!=" + injection.Never
 		}
 	}
-	err := kubeclient.Each(ctx, c.Client, "/api/v1/pods", selector, func(p *corev1.Pod) {
+	err := kubeclient.Each(ctx, c.Client, c.covered("/api/v1/pods"), selector, func(p *corev1.Pod) {
 		if !isTerminated(p) {
 			c.addPod(enabled, p)
 		}

@@ -23,7 +23,7 @@ import (
 func (c *cluster) checkTLS(ctx context.Context) {
 	const about = "TLS between pods"
 	enabled := map[string]bool{}
-	for _, name := range slices.Sorted(maps.Keys(c.namespaces)) {
+	for _, name := range c.coveredNamespaces() {
 		switch value := c.namespaces[name].Labels[mtls.Label]; {
 		case enablesTLS(value):
 			enabled[name] = true
@@ -40,7 +40,7 @@ func (c *cluster) checkTLS(ctx context.Context) {
 	}
 	plaintext := map[string][]string{} // pods of strict namespaces
 	var lowLimits []string
-	err := kubeclient.Each(ctx, c.Client, "/api/v1/pods", selector, func(p *corev1.Pod) {
+	err := kubeclient.Each(ctx, c.Client, c.covered("/api/v1/pods"), selector, func(p *corev1.Pod) {
 		mode, isLabeled := p.Labels[mtls.Label]
 		ns := c.namespaces[p.Namespace]
 		switch {
@@ -86,7 +86,7 @@ func isValidTLSLabel(ns *corev1.Namespace) bool {
 func (c *cluster) checkOrphanedPolicies(ctx context.Context) (hasCRD bool) {
 	const about = "authorization policies"
 	var names []string
-	err := kubeclient.Each(ctx, c.Client, authz.PoliciesPath, "", func(p *struct{ Metadata metav1.ObjectMeta }) {
+	err := kubeclient.Each(ctx, c.Client, c.covered(authz.PoliciesPath), "", func(p *struct{ Metadata metav1.ObjectMeta }) {
 		names = append(names, p.Metadata.Namespace+"/"+p.Metadata.Name)
 	})
 	switch {

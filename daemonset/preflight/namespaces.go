@@ -13,6 +13,7 @@ import (
 	"github.com/fingerpost/fingerpost/daemonset/injection"
 	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
+	"github.com/fingerpost/fingerpost/internal/text/suggest"
 )
 
 // readNamespaces loads the metadata of all namespaces.
@@ -24,6 +25,11 @@ func (c *cluster) readNamespaces(ctx context.Context) {
 	if err != nil {
 		c.namespaces = nil
 		c.add("namespaces", Unknown, reason(err), "")
+		return
+	}
+	if c.Namespace != "" && c.namespaces[c.Namespace] == nil {
+		meant := suggest.DidYouMean(c.Namespace, slices.Sorted(maps.Keys(c.namespaces)))
+		c.add("namespace "+c.Namespace, Missing, "the namespace does not exist"+meant, "correct --namespace")
 	}
 }
 
@@ -36,7 +42,7 @@ func (c *cluster) checkNamespaces(ctx context.Context) {
 	if err != nil {
 		c.add("namespaces", Unknown, reason(err), "namespaces with labeled pods or workloads may be missing from this report")
 	} else if len(enabled) == 0 {
-		c.add("namespaces", Good, "injection is not enabled anywhere yet", "")
+		c.add("namespaces", Good, "injection is not enabled in any checked namespace yet", "")
 	}
 	c.checkPodSecurity(ctx, enabled)
 	c.checkTLS(ctx)

@@ -47,7 +47,7 @@ func (c *cluster) checkNetworkPolicies(ctx context.Context) {
 		c.add(about, Unknown, reason(err), "")
 		return
 	}
-	effects := analysis.Effects()
+	effects := slices.DeleteFunc(analysis.Effects(), func(e netpol.Effect) bool { return !c.covers(e.Policy.Namespace) })
 	var opened []string
 	for _, e := range effects {
 		if len(e.Blocking) > 0 {

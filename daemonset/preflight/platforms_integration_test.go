@@ -202,6 +202,36 @@ func TestUnreadableControllerIsNotTakenForAbsent(t *testing.T) {
 	}
 }
 
+func TestCheckOfOneNamespaceOmitsTheFaultsOfOthers(t *testing.T) {
+	s := harness.SharedAPIServer(t)
+	own, other := s.Namespace(t)+"-own", s.Namespace(t)+"-other"
+	for _, ns := range []string{own, other} {
+		create(t, s, `{apiVersion: v1, kind: Namespace, metadata: {name: %s, labels: {
+  fingerpost.dev/inject: envoy, fingerpost.dev/tls: strikt, pod-security.kubernetes.io/enforce: baseline}}}`, ns)
+		create(t, s, `{apiVersion: v1, kind: Service,
+  metadata: {name: cart, namespace: %s, annotations: {fingerpost.dev/retry-onn: unavailable}}, spec: {ports: [{port: 80}]}}`, ns)
+	}
+	checkOnly := func(namespace string) *preflight.Report {
+		r := &preflight.Report{Namespace: namespace}
+		if err := preflight.Cluster(t.Context(), r, s.Config, "fingerpost"); err != nil {
+			t.Fatal(err)
+		}
+		return r
+	}
+	r := checkOnly(own)
+	checkFinding(t, r, "namespace "+own, preflight.Missing)
+	checkFinding(t, r, "TLS in namespace "+own, preflight.Missing, "strikt")
+	if !strings.Contains(fmt.Sprint(r.Findings), own+"/cart") {
+		t.Errorf("no finding names the misspelled annotation: %+v", r.Findings)
+	}
+	for _, f := range r.Findings {
+		if !f.IsInformational && strings.Contains(fmt.Sprint(f), other) {
+			t.Errorf("a finding about another namespace: %+v", f)
+		}
+	}
+	checkFinding(t, checkOnly(own+"s"), "namespace "+own+"s", preflight.Missing, "did you mean "+own)
+}
+
 func TestAmbientNamespacesConflictOnlyWithSidecars(t *testing.T) {
 	s := harness.SharedAPIServer(t)
 	for mode, state := range map[string]preflight.State{"envoy": preflight.Missing, "grpc": preflight.Good} {

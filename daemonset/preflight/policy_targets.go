@@ -25,7 +25,7 @@ import (
 func (c *cluster) checkPolicyTargets(ctx context.Context) {
 	const about = "policy targets"
 	var policies []*authz.Policy
-	err := kubeclient.Each(ctx, c.Client, authz.PoliciesPath, "", func(data *json.RawMessage) {
+	err := kubeclient.Each(ctx, c.Client, c.covered(authz.PoliciesPath), "", func(data *json.RawMessage) {
 		if p, err := authz.Decode(*data); err == nil { // the API server has validated the metadata
 			policies = append(policies, p)
 		}
@@ -101,7 +101,7 @@ func (c *cluster) listWorkloads(ctx context.Context) (*policyTargets, error) {
 	}
 	for _, k := range settingKinds { // they may have no pods at the moment
 		path := "/apis/" + k.apiVersion + "/" + strings.ToLower(k.kind) + "s"
-		err := kubeclient.EachMetadata(ctx, c.Client, path, func(w *metav1.PartialObjectMetadata) {
+		err := kubeclient.EachMetadata(ctx, c.Client, c.covered(path), func(w *metav1.PartialObjectMetadata) {
 			if owner := metav1.GetControllerOf(w); owner == nil || owner.Kind != "CronJob" {
 				add(workloads.all, w.Namespace, format.StoredWorkload(k.kind+"/"+w.Name))
 			}
@@ -110,7 +110,7 @@ func (c *cluster) listWorkloads(ctx context.Context) (*policyTargets, error) {
 			return nil, err
 		}
 	}
-	err := kubeclient.Each(ctx, c.Client, "/api/v1/pods", "", func(p *corev1.Pod) {
+	err := kubeclient.Each(ctx, c.Client, c.covered("/api/v1/pods"), "", func(p *corev1.Pod) {
 		m := authz.PodMetadata{
 			Name:         p.Name,
 			GenerateName: p.GenerateName,

@@ -72,8 +72,10 @@ type Report struct {
 	// Node is the host name of the machine on which the check ran.
 	Node string `json:"node"`
 	// Cluster is the address of the API server; empty if no cluster was checked.
-	Cluster  string    `json:"cluster,omitempty"`
-	Findings []Finding `json:"findings"`
+	Cluster string `json:"cluster,omitempty"`
+	// Namespace limits the findings about workloads and calls to one namespace. Set it before running a check.
+	Namespace string    `json:"namespace,omitempty"`
+	Findings  []Finding `json:"findings"`
 	// Shell configures the commands of the findings. Set it before running a check.
 	Shell Shell `json:"-"`
 	// AgentTimeout bounds each request to an agent. 0 means 10 seconds.
@@ -132,4 +134,9 @@ func (r *Report) inform(about, found, means string) *Finding {
 }
 
 // AddProblem adds a problem that the fingerpost command has found, as a finding of the named check.
-func (r *Report) AddProblem(about string, p diagnosis.Problem) { r.addProblem(about, p) }
+// It ignores a problem of other namespaces than [Report.Namespace].
+func (r *Report) AddProblem(about string, p diagnosis.Problem) {
+	if p, matters := r.narrow(p); matters {
+		r.addProblem(about, p)
+	}
+}

@@ -57,7 +57,7 @@ func TestReportFollowsTheCluster(t *testing.T) {
 	checkFinding(t, r, "IP families", preflight.Good, "IPv4")
 	checkFinding(t, r, "other meshes", preflight.Good)
 	checkFinding(t, r, "agents", preflight.Note, "not installed; 0 nodes", "DaemonSet fingerpost/fingerpost")
-	checkFinding(t, r, "namespaces", preflight.Good, "not enabled anywhere")
+	checkFinding(t, r, "namespaces", preflight.Good, "not enabled in any")
 	checkFinding(t, r, "rights of the agents", preflight.Good, "not installed")
 	if r.Missing() != 0 || r.Cluster == "" {
 		t.Errorf("%+v", r)

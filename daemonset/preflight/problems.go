@@ -29,10 +29,16 @@ func Calls(ctx context.Context, r *Report, client adminapi.Client) {
 	if nodes := nodesWithoutReport(ctx, client, reports); len(nodes) > 0 {
 		r.add(aboutCalls, Unknown, "failed to query the call metrics of "+format.Abbreviate(nodes), means)
 	}
+	for i := range reports {
+		r.narrowCalls(&reports[i])
+	}
+	demoted := slices.DeleteFunc(adminapi.GetDemoted(ctx, client), func(p callstats.PodSum) bool {
+		return !r.covers(p.Callee.Namespace)
+	})
 	r.addProblems(diagnosis.Merge(slices.Concat(
 		callstats.DiagnoseCallsWith(reports, adminapi.NewFailureExplainer(ctx, client)),
 		callstats.DiagnoseConnections(callstats.SumConnections(reports)),
-		callstats.DiagnosePods(adminapi.GetDemoted(ctx, client)))))
+		callstats.DiagnosePods(demoted))))
 }
 
 // nodesWithoutReport returns the nodes whose agents are ready, but have not responded.
@@ -56,7 +62,7 @@ func (r *Report) addProblems(problems []diagnosis.Problem) {
 		if slices.Contains(checkedComponents, p.Component) {
 			about = aboutComponent(p.Component)
 		}
-		r.addProblem(about, p)
+		r.AddProblem(about, p)
 	}
 }
 

@@ -50,6 +50,7 @@ func (c *cluster) checkQuotas(ctx context.Context, enabled map[string]*injection
 		ns, use := c.namespaces[name], enabled[name]
 		switch {
 		case ns == nil: // created since the list
+		case !c.covers(name):
 		case use != nil:
 			for _, s := range use.sidecars {
 				rejections[name] = cmp.Or(rejections[name], c.findRejection(ns, budgets[name], defaults, s))

@@ -42,13 +42,14 @@ func (c *cluster) checkSettings(ctx context.Context) {
 			}
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(c.namespaces)) {
+	for _, name := range c.coveredNamespaces() {
 		m := &c.namespaces[name].ObjectMeta
 		add("Namespace", m, annotations.CheckKeys(annotations.OnNamespace, m))
 	}
 	var errs []error
 	for _, k := range settingKinds {
-		err := kubeclient.Each(ctx, c.Client, "/apis/"+k.apiVersion+"/"+strings.ToLower(k.kind)+"s", "", func(w *annotations.Workload) {
+		path := "/apis/" + k.apiVersion + "/" + strings.ToLower(k.kind) + "s"
+		err := kubeclient.Each(ctx, c.Client, c.covered(path), "", func(w *annotations.Workload) {
 			add(k.kind, &w.Metadata, w.Check())
 		})
 		if code := kubeclient.Code(err); k.kind != "Rollout" || code != http.StatusNotFound && code != http.StatusForbidden {
@@ -57,18 +58,18 @@ func (c *cluster) checkSettings(ctx context.Context) {
 	}
 	limited := map[string]bool{} // namespaces whose pod specs are needed
 	errs = append(errs,
-		kubeclient.EachMetadata(ctx, c.Client, "/api/v1/pods", func(p *metav1.PartialObjectMetadata) {
+		kubeclient.EachMetadata(ctx, c.Client, c.covered("/api/v1/pods"), func(p *metav1.PartialObjectMetadata) {
 			add("Pod", &p.ObjectMeta, annotations.CheckPod(&p.ObjectMeta))
 			if annotations.HasRateLimits(p.Annotations) {
 				limited[p.Namespace] = true
 			}
 		}),
-		kubeclient.Each(ctx, c.Client, "/api/v1/services", "", func(s *corev1.Service) {
+		kubeclient.Each(ctx, c.Client, c.covered("/api/v1/services"), "", func(s *corev1.Service) {
 			add("Service", &s.ObjectMeta, annotations.CheckService(s))
 		}))
 	for _, kind := range []string{"HTTPRoute", "GRPCRoute"} {
 		path := "/apis/gateway.networking.k8s.io/v1/" + strings.ToLower(kind) + "s"
-		err := kubeclient.EachMetadata(ctx, c.Client, path, func(r *metav1.PartialObjectMetadata) {
+		err := kubeclient.EachMetadata(ctx, c.Client, c.covered(path), func(r *metav1.PartialObjectMetadata) {
 			add(kind, &r.ObjectMeta, annotations.CheckRoute(&r.ObjectMeta))
 		})
 		if code := kubeclient.Code(err); code != http.StatusNotFound && code != http.StatusForbidden {

@@ -31,14 +31,14 @@ type selectedPorts struct {
 func (c *cluster) checkTargetPorts(ctx context.Context) {
 	const about = "target ports"
 	services := map[string][]*selectedPorts{} // by namespace
-	err := kubeclient.Each(ctx, c.Client, "/api/v1/services", "", func(s *corev1.Service) {
+	err := kubeclient.Each(ctx, c.Client, c.covered("/api/v1/services"), "", func(s *corev1.Service) {
 		if len(s.Spec.Selector) > 0 {
 			ports := &selectedPorts{Service: s, numbers: map[int32]bool{}, names: map[string]int32{}}
 			services[s.Namespace] = append(services[s.Namespace], ports)
 		}
 	})
 	if err == nil && len(services) > 0 {
-		err = kubeclient.Each(ctx, c.Client, "/api/v1/pods", "", func(p *corev1.Pod) {
+		err = kubeclient.Each(ctx, c.Client, c.covered("/api/v1/pods"), "", func(p *corev1.Pod) {
 			for _, s := range services[p.Namespace] {
 				if !isTerminated(p) && labels.ValidatedSetSelector(s.Spec.Selector).Matches(labels.Set(p.Labels)) {
 					s.add(p)

@@ -82,7 +82,7 @@ func (r *Report) addUnmatchedMethods(ctx context.Context, client agents.Client, 
 	for _, pod := range slices.Concat(pods...) {
 		namespace, _, _ := strings.Cut(pod.Pod, "/")
 		for _, text := range pod.UnmatchedMethods {
-			if key := [2]string{namespace, text}; !seen[key] {
+			if key := [2]string{namespace, text}; r.covers(namespace) && !seen[key] {
 				seen[key] = true
 				r.add(aboutSettings, Note, "Pod "+pod.Pod+": "+text, "")
 			}

@@ -68,7 +68,7 @@ type workloadObject struct {
 // eachWorkload calls f for each workload, except for the Jobs that have finished or belong to another workload.
 func (c *cluster) eachWorkload(ctx context.Context, f func(*workload)) error {
 	for _, k := range workloadKinds {
-		err := kubeclient.Each(ctx, c.Client, "/apis/"+k.apiVersion+"/"+k.kind+"s", "", func(o *workloadObject) {
+		err := kubeclient.Each(ctx, c.Client, c.covered("/apis/"+k.apiVersion+"/"+k.kind+"s"), "", func(o *workloadObject) {
 			if w := o.convert(k.kind); w != nil {
 				f(w)
 			}

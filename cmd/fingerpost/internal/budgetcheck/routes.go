@@ -73,6 +73,9 @@ func (c *checker) reportRoutes(ctx context.Context, r *preflight.Report, isInsta
 		if route == nil || route.Refused != "" { // see reportBudgets
 			continue
 		}
+		if r.Namespace != "" && route.Namespace != r.Namespace {
+			continue
+		}
 		conditions := s.ofAgents(route)
 		var found []diagnosis.Problem
 		if isInstalled && len(conditions) == 0 {
