@@ -77,7 +77,10 @@ func methodsOf(o *nodecache.Owner) map[string][]string {
 func (w *Watcher) reportCallers(d difference) []Event {
 	var names []string
 	for _, u := range CallersOf(w.o.History, d.owner, d.Change) {
-		names = append(names, fmt.Sprintf("%s (called by %s)", u.Method, u.Caller))
+		name := fmt.Sprintf("%s (called by %s)", u.Method, nameForEvent(u.Caller, d.owner))
+		if !slices.Contains(names, name) {
+			names = append(names, name)
+		}
 	}
 	if len(names) == 0 {
 		return nil
@@ -86,4 +89,12 @@ func (w *Watcher) reportCallers(d difference) []Event {
 		Object: objectOf(d.owner), Warning: true, Reason: ReasonCalledMethodsDropped,
 		Message: "This revision removed methods that other workloads still call: " + list(names),
 	}}
+}
+
+// nameForEvent names a caller in an Event about an owner. Everyone in the owner's namespace can read that Event.
+func nameForEvent(caller callstats.Party, o *nodecache.Owner) string {
+	if caller.Namespace != o.Workload.Namespace {
+		return callstats.Party{Hidden: true}.String()
+	}
+	return caller.String()
 }

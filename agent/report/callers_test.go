@@ -18,6 +18,20 @@ func described(services ...nodecache.Service) *nodecache.Info {
 	return i
 }
 
+func TestEventOfDroppedMethodsHidesCallersOfOtherNamespaces(t *testing.T) {
+	runInBubble(t, func(w *watcherTest) {
+		w.history = callhistory.New()
+		for _, namespace := range []string{"ads", "bank"} {
+			w.history.Use(callstats.Party{Namespace: namespace, Workload: "Deployment/secret"},
+				callstats.Party{Namespace: "prod", Workload: "Deployment/web"}, "shop.Cart/Old", time.Now())
+		}
+		w.addCollected(pod("a", "1"), described(nodecache.Service{Name: "shop.Cart", Methods: []string{"Get", "Old"}}))
+		w.startWatcher().checkEvents()
+		w.addCollected(pod("b", "1"), described(nodecache.Service{Name: "shop.Cart", Methods: []string{"Get"}}))
+		w.checkEvents("CalledMethodsDropped ReplicaSet/web-b shop.Cart/Old (called by another namespace)")
+	})
+}
+
 func TestCallersOfDroppedMethodsAreNamed(t *testing.T) {
 	runInBubble(t, func(w *watcherTest) {
 		w.history = callhistory.New()

@@ -85,12 +85,14 @@ func (w *Watcher) checkWire(workload nodecache.Workload) (events []Event) {
 		}
 		manager := format.ManagerOf(workload, s.owner.Key, s.owner.Name)
 		p := diagnosis.WireIncompatible.Raise("%s changes methods that other workloads still call", s.owner.Name)
-		problems = append(problems, p.Quoting(listClauses(broken)).For(diagnosis.Subject{Namespace: manager.Namespace, Workload: manager.String()}))
+		p = p.Quoting(describeBroken(broken, callstats.Party.String))
+		problems = append(problems, p.For(diagnosis.Subject{Namespace: manager.Namespace, Workload: manager.String()}))
 		if !s.isReported {
 			s.isReported = true
+			clauses := describeBroken(broken, func(caller callstats.Party) string { return nameForEvent(caller, s.owner) })
 			events = append(events, Event{
 				Object: objectOf(s.owner), Warning: true, Reason: ReasonWireIncompatible,
-				Message: "This revision is incompatible with callers of an earlier one: " + listClauses(broken),
+				Message: "This revision is incompatible with callers of an earlier one: " + clauses,
 			})
 		}
 	}
@@ -122,15 +124,15 @@ func (w *Watcher) compareContracts(earlier []*contract, s *contract) {
 	}
 }
 
-// findBroken describes the called methods that a contract breaks, sorted.
-func (w *Watcher) findBroken(earlier []*contract, s *contract) (clauses []string) {
+// findBroken returns the callers that a contract breaks, by a description of the method and its change.
+func (w *Watcher) findBroken(earlier []*contract, s *contract) map[string][]callstats.Party {
 	isChanged := func(method string) bool {
 		return slices.ContainsFunc(earlier, func(e *contract) bool { return s.changes[e.info][method] != "" })
 	}
 	if !slices.ContainsFunc(earlier, func(e *contract) bool { return len(s.changes[e.info]) > 0 }) {
 		return nil
 	}
-	callers := map[string][]string{} // by method and change
+	callers := map[string][]callstats.Party{}
 	for _, use := range w.o.History.Callers(callhistory.PartyOf(s.owner), isChanged, callerDays) {
 		for _, started := range w.startsOf(use.Caller) {
 			if !started.Before(s.since) {
@@ -145,15 +147,25 @@ func (w *Watcher) findBroken(earlier []*contract, s *contract) (clauses []string
 			builtFor.neededAt = time.Now()
 			if change := s.changes[builtFor.info][use.Method]; change != "" {
 				clause := use.Method + ": " + change
-				callers[clause] = append(callers[clause], use.Caller.String())
+				callers[clause] = append(callers[clause], use.Caller)
 			}
 		}
 	}
+	return callers
+}
+
+// describeBroken describes the result of [Watcher.findBroken].
+func describeBroken(callers map[string][]callstats.Party, nameOf func(callstats.Party) string) string {
+	var clauses []string
 	for _, clause := range slices.Sorted(maps.Keys(callers)) {
-		slices.Sort(callers[clause])
-		clauses = append(clauses, fmt.Sprintf("%s (called by %s)", clause, strings.Join(slices.Compact(callers[clause]), ", ")))
+		var names []string
+		for _, caller := range callers[clause] {
+			names = append(names, nameOf(caller))
+		}
+		slices.Sort(names)
+		clauses = append(clauses, fmt.Sprintf("%s (called by %s)", clause, strings.Join(slices.Compact(names), ", ")))
 	}
-	return clauses
+	return listClauses(clauses)
 }
 
 // startsOf returns when each of a caller's revisions with pods started.

@@ -96,6 +96,22 @@ func TestIncompatibleRevisions(t *testing.T) {
 			w.dir.RemovePod(broken.UID)
 			w.check(0, 1)
 		},
+		"with a caller that only the problem may name": func(w wireTest, first, _ *nodecache.Pod) {
+			foreign := pod("z", "1")
+			foreign.Namespace, foreign.Created, foreign.OwnerName = "bank", time.Now(), "ReplicaSet/teller-z"
+			foreign.Workload.Namespace, foreign.Workload.Name = "bank", "teller"
+			w.dir.UpsertPod(foreign)
+			time.Sleep(time.Second)
+			w.history.Use(callstats.Party{Namespace: "bank", Workload: "Deployment/teller"},
+				callstats.Party{Namespace: "prod", Workload: "Deployment/web"}, "shop.Cart/Get", time.Now())
+			w.serve(w.start("web", "b"), number)
+			w.dir.RemovePod(first.UID)
+			w.check(1, 1)
+			events := strings.Join(w.events, "\n")
+			if quote := w.watcher.Problems()[0].Quote; !strings.Contains(quote, "bank/Deployment/teller") || strings.Contains(events, "teller") {
+				w.t.Errorf("the problem has %q, and the Events are %q", quote, events)
+			}
+		},
 		"until a rollback": func(w wireTest, first, _ *nodecache.Pod) {
 			w.call()
 			broken := w.serve(w.start("web", "b"), number)
