@@ -72,10 +72,9 @@ func serveUI(cmd *cobra.Command, src *agentclient.Source, namespace string, port
 	if err != nil {
 		return fmt.Errorf("failed to serve the page: %w; try another --port", err)
 	}
-	address := server.Address(l.Addr())
-	fmt.Fprintf(cmd.OutOrStdout(), "%s\n", address)
+	fmt.Fprintln(cmd.OutOrStdout(), server.Address(l.Addr()))
 	if open {
-		if err := openBrowser(address); err != nil {
+		if err := openBrowser(server.AddressForBrowser(l.Addr())); err != nil {
 			fmt.Fprintf(cmd.ErrOrStderr(), "fingerpost: failed to open a browser: %s; open the URL manually\n",
 				cli.OneLine(err))
 		}

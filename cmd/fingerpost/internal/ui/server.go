@@ -18,6 +18,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/adminapi"
@@ -56,6 +57,9 @@ type Server struct {
 	Options
 	token   string
 	handler http.Handler
+	// ticket is exchanged for the token once; see [Server.AddressForBrowser].
+	ticket        string
+	isTicketSpent atomic.Bool
 
 	// querying is a semaphore of size 1. Its holder may query the agents and access last and next.
 	querying chan struct{}
@@ -86,13 +90,14 @@ func (a *snapshot) agentTime() (at time.Time) {
 // New returns a server with a random token.
 func New(opts Options) *Server {
 	opts.Pause = cmp.Or(opts.Pause, 5*time.Second)
-	s := &Server{Options: opts, token: rand.Text(), querying: make(chan struct{}, 1)}
+	s := &Server{Options: opts, token: rand.Text(), ticket: rand.Text(), querying: make(chan struct{}, 1)}
 	files, err := fs.Sub(assets, "assets")
 	if err != nil {
 		panic(err) // the name is a constant
 	}
 	mux := http.NewServeMux()
 	mux.Handle("/", http.FileServerFS(files))
+	mux.HandleFunc("/open/{ticket}", s.exchangeTicket)
 	mux.Handle("/data/calls", s.data(s.serveCalls))
 	mux.Handle("/data/edge", s.data(s.serveEdge))
 	mux.Handle("/data/explain", s.data(s.serveExplanation))
@@ -103,6 +108,21 @@ func New(opts Options) *Server {
 // Address returns the page's URL, including the token, for a listener address.
 func (s *Server) Address(l net.Addr) string {
 	return fmt.Sprintf("http://%s/#token=%s", l, s.token)
+}
+
+// AddressForBrowser returns a URL that leads to the page only once. Other users of the machine can read a browser's command
+// line for as long as it runs, so that must not have the token.
+func (s *Server) AddressForBrowser(l net.Addr) string {
+	return fmt.Sprintf("http://%s/open/%s", l, s.ticket)
+}
+
+func (s *Server) exchangeTicket(w http.ResponseWriter, r *http.Request) {
+	isValid := subtle.ConstantTimeCompare([]byte(r.PathValue("ticket")), []byte(s.ticket)) == 1
+	if !isValid || s.isTicketSpent.Swap(true) {
+		http.Error(w, "this link works only once: open the URL that fingerpost ui printed", http.StatusUnauthorized)
+		return
+	}
+	http.Redirect(w, r, "/#token="+s.token, http.StatusSeeOther)
 }
 
 // ServeHTTP implements [http.Handler]. It accepts only GET requests with a loopback Host header.

@@ -3,7 +3,9 @@ package ui_test
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -106,4 +108,30 @@ func TestDataStayWhenTheAgentDoesNotAnswer(t *testing.T) {
 	if got.Error != "no agent answers" || got.Age <= 0 || len(got.Edges) == 0 {
 		t.Errorf("%+v", got)
 	}
+}
+
+func TestAddressForTheBrowserHasNoTokenAndWorksOnce(t *testing.T) {
+	s := ui.New(ui.Options{})
+	listener := &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 8080}
+	_, token, _ := strings.Cut(s.Address(listener), "#token=")
+	open := func(address string) *httptest.ResponseRecorder {
+		response := httptest.NewRecorder()
+		s.ServeHTTP(response, httptest.NewRequestWithContext(t.Context(), http.MethodGet, address, nil))
+		return response
+	}
+	checkRefused := func(address string) {
+		t.Helper()
+		if got := open(address); got.Code != http.StatusUnauthorized || strings.Contains(fmt.Sprint(got.Header(), got.Body), token) {
+			t.Errorf("%s: %d %v %s", address, got.Code, got.Header(), got.Body)
+		}
+	}
+	address := s.AddressForBrowser(listener)
+	if strings.Contains(address, token) {
+		t.Fatalf("%s has the token", address)
+	}
+	checkRefused(address + "x")
+	if got := open(address).Header().Get("Location"); got != "/#token="+token {
+		t.Errorf("the first request is sent to %q", got)
+	}
+	checkRefused(address)
 }
