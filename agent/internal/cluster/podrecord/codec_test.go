@@ -89,6 +89,7 @@ func anyPod(seed int64) *corev1.Pod {
 			for _, p := range []*corev1.Probe{cs[i].LivenessProbe, cs[i].ReadinessProbe, cs[i].StartupProbe} {
 				if p != nil && p.GRPC != nil {
 					p.GRPC.Port = int32(rnd.Intn(1<<18) - 1<<17)
+					p.GRPC.Mode = new(corev1.GRPCProbeMode(maybe("TLS", "Plaintext", "")))
 				}
 			}
 		}
@@ -146,7 +147,7 @@ func convertFields(pod *corev1.Pod) *Decoded {
 			f.addPort(p.Name, string(p.Protocol), p.ContainerPort)
 		}
 		for _, probe := range []*corev1.Probe{c.LivenessProbe, c.ReadinessProbe, c.StartupProbe} {
-			if probe != nil && probe.GRPC != nil {
+			if probe != nil && probe.GRPC != nil && (probe.GRPC.Mode == nil || *probe.GRPC.Mode != corev1.GRPCProbeModeTLS) {
 				f.probedPorts = append(f.probedPorts, probe.GRPC.Port)
 			}
 		}

@@ -216,7 +216,8 @@ func (f *podFields) readPort(m message) {
 	f.addPort(name, protocol, port)
 }
 
-// readGRPCProbe reads the field handler.grpc.port of a probe.
+// readGRPCProbe reads the field handler.grpc.port of a probe. It ignores a probe that uses TLS, because a probed port
+// counts as plaintext.
 func (m message) readGRPCProbe(port *int32) {
 	for m.next() {
 		if m.field != 1<<3|delimited {
@@ -226,10 +227,17 @@ func (m message) readGRPCProbe(port *int32) {
 			if handler.field != 4<<3|delimited {
 				continue
 			}
+			usesTLS := false
 			for grpc := handler.message(); grpc.next(); {
-				if grpc.field == 1<<3|varint {
+				switch grpc.field {
+				case 1<<3 | varint:
 					*port = int32(grpc.number)
+				case 3<<3 | delimited:
+					usesTLS = grpc.text() == string(corev1.GRPCProbeModeTLS)
 				}
+			}
+			if usesTLS {
+				*port = 0
 			}
 		}
 	}

@@ -189,6 +189,8 @@ func TestGRPCPortsOfAPod(t *testing.T) {
 	grpcProbe := func(p int32) *corev1.Probe {
 		return &corev1.Probe{ProbeHandler: corev1.ProbeHandler{GRPC: &corev1.GRPCAction{Port: p}}}
 	}
+	tlsProbe := grpcProbe(1)
+	tlsProbe.GRPC.Mode = new(corev1.GRPCProbeModeTLS)
 	for _, c := range []struct {
 		name        string
 		annotation  string
@@ -199,6 +201,7 @@ func TestGRPCPortsOfAPod(t *testing.T) {
 		{name: "none", containers: []corev1.Container{{Ports: []corev1.ContainerPort{port("http", 80, ""), port("", 50051, ""), port("grpcx", 81, "")}}}, want: "[]"},
 		{name: "port names", containers: []corev1.Container{{Ports: []corev1.ContainerPort{port("grpc-b", 2, "TCP"), port("grpc", 1, ""), port("grpc", 3, "UDP")}}}, want: "[{1 port name false} {2 port name false}]"},
 		{name: "probes", containers: []corev1.Container{{LivenessProbe: grpcProbe(3), ReadinessProbe: grpcProbe(2), StartupProbe: grpcProbe(1)}, {LivenessProbe: &corev1.Probe{}}}, want: "[{1 grpc probe true} {2 grpc probe true} {3 grpc probe true}]"},
+		{name: "a probe with TLS", containers: []corev1.Container{{Ports: []corev1.ContainerPort{port("grpc", 1, "")}, LivenessProbe: tlsProbe}}, want: "[{1 port name false}]"},
 		{name: "one per port", annotation: "1", containers: []corev1.Container{{Ports: []corev1.ContainerPort{port("grpc", 1, ""), port("grpc-a", 2, "")}, LivenessProbe: grpcProbe(2)}}, want: "[{1 annotation true} {2 grpc probe true}]"},
 		{name: "several ports", annotation: "9091, 9090", want: "[{9090 annotation true} {9091 annotation true}]"},
 		{name: "bad part", annotation: "9090,x,70000,0,", want: "[{9090 annotation true}]", notes: `invalid port "x"`},

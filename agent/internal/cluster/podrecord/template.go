@@ -206,7 +206,7 @@ func newTemplate(key string) *template {
 	if !slices.Contains(images, "") { // an empty ID means that a container has not started
 		t.Images = strings.Join(images, " ")
 	}
-	// A port that is merely named grpc may use TLS, but kubelet gRPC probes are always plaintext.
+	// A port that is merely named grpc may use TLS, but the probed ports are plaintext.
 	t.collectOff, t.collectOn = values.ReadPod(&t.Common, append(grpcPorts(probed, WhyProbe, true), grpcPorts(named, WhyPortName, false)...))
 	t.Ignored = append(keyErrors, t.Ignored...)
 	t.dropUnenforcedLimits()
