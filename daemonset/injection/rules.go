@@ -111,6 +111,13 @@ func rules(port uint16) []rule {
 				"set the %s label to \"false\", or to grpc, which needs no ports", port, ReadyPort, Label)),
 		podRule(
 			func(p *pod) bool {
+				return p.mode == Envoy && p.Spec.PodNetwork != nil && *p.Spec.PodNetwork == corev1.PodNetworkIsolated
+			},
+			// Before Kubernetes 1.38, the schema lacks the field.
+			celEnvoy+`dyn(object.spec).?podNetwork.orValue('') == 'Isolated'`,
+			"the pod's network is isolated, which forbids the sidecar's probes: set the "+Label+` label to "false"`),
+		podRule(
+			func(p *pod) bool {
 				return p.mode == Envoy && p.isInjected() != p.hasContainer(Container) || p.mode == GRPC && p.hasContainer(Container)
 			},
 			celEnvoy+celVolume+` != `+celContainer+` || `+celGRPC+celContainer,

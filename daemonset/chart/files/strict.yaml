@@ -43,6 +43,10 @@ spec:
       15002 on the node: set the fingerpost.dev/inject label to "false", or to grpc,
       which needs no ports'
   - expression: '!(variables.mode == ''envoy'' && (variables.mode == ''envoy'' &&
+      dyn(object.spec).?podNetwork.orValue('''') == ''Isolated''))'
+    message: 'the pod''s network is isolated, which forbids the sidecar''s probes:
+      set the fingerpost.dev/inject label to "false"'
+  - expression: '!(variables.mode == ''envoy'' && (variables.mode == ''envoy'' &&
       (has(object.spec.volumes) && object.spec.volumes.exists(v, v.name == ''fingerpost-sockets''))
       != ((has(object.spec.initContainers) ? object.spec.initContainers : []) + object.spec.containers).exists(c,
       c.name == ''fingerpost-envoy'') || variables.mode == ''grpc'' && ((has(object.spec.initContainers)

@@ -585,6 +585,7 @@ spec:
       (!(variables.mode in ['envoy', 'grpc'])) ||
       (object.spec.?os.name.orValue('') == 'windows' || object.spec.?nodeSelector[?'kubernetes.io/os'].orValue('') == 'windows') ||
       (variables.mode == 'envoy' && has(object.spec.hostNetwork) && object.spec.hostNetwork) ||
+      (variables.mode == 'envoy' && dyn(object.spec).?podNetwork.orValue('') == 'Isolated') ||
       (variables.mode == 'envoy' && (has(object.spec.volumes) && object.spec.volumes.exists(v, v.name == 'fingerpost-sockets')) != ((has(object.spec.initContainers) ? object.spec.initContainers : []) + object.spec.containers).exists(c, c.name == 'fingerpost-envoy') || variables.mode == 'grpc' && ((has(object.spec.initContainers) ? object.spec.initContainers : []) + object.spec.containers).exists(c, c.name == 'fingerpost-envoy')) ||
       (variables.mode == 'envoy' && ((has(object.spec.initContainers) ? object.spec.initContainers : []) + object.spec.containers).filter(c, c.name != 'fingerpost-envoy').exists(c, has(c.ports) && c.ports.exists(p, p.containerPort in [15001, 15002, 15004] && (!has(p.protocol) || p.protocol == 'TCP')))) ||
       (variables.mode == 'envoy' && object.spec.?securityContext.runAsUser.orValue(-1) == 15001) ||
@@ -781,6 +782,10 @@ spec:
     message: 'the pod uses hostNetwork, so its sidecar would bind ports 15001 and
       15002 on the node: set the fingerpost.dev/inject label to "false", or to grpc,
       which needs no ports'
+  - expression: '!(variables.mode == ''envoy'' && dyn(object.spec).?podNetwork.orValue('''')
+      == ''Isolated'')'
+    message: 'the pod''s network is isolated, which forbids the sidecar''s probes:
+      set the fingerpost.dev/inject label to "false"'
   - expression: '!(variables.mode == ''envoy'' && (has(object.spec.volumes) && object.spec.volumes.exists(v,
       v.name == ''fingerpost-sockets'')) != ((has(object.spec.initContainers) ? object.spec.initContainers
       : []) + object.spec.containers).exists(c, c.name == ''fingerpost-envoy'') ||
