@@ -15,6 +15,7 @@ import (
 
 var workloadKinds = []struct{ apiVersion, kind string }{
 	{"apps/v1", "deployment"},
+	{"apps/v1", "replicaset"},
 	{"apps/v1", "statefulset"},
 	{"apps/v1", "daemonset"},
 	{"batch/v1", "cronjob"},
@@ -65,7 +66,7 @@ type workloadObject struct {
 	}
 }
 
-// eachWorkload calls f for each workload, except for the Jobs that have finished or belong to another workload.
+// eachWorkload calls f for each workload, except for finished Jobs, and the Jobs and ReplicaSets of other workloads.
 func (c *cluster) eachWorkload(ctx context.Context, f func(*workload)) error {
 	for _, k := range workloadKinds {
 		err := kubeclient.Each(ctx, c.Client, c.covered("/apis/"+k.apiVersion+"/"+k.kind+"s"), "", func(o *workloadObject) {
@@ -83,7 +84,7 @@ func (c *cluster) eachWorkload(ctx context.Context, f func(*workload)) error {
 	return nil
 }
 
-// convert returns nil for a Job that [cluster.eachWorkload] omits.
+// convert returns nil for a workload that [cluster.eachWorkload] omits.
 func (o *workloadObject) convert(kind string) *workload {
 	template := o.Spec.Template // a copy, so that the workload does not retain the list's page
 	if kind == "cronjob" {
@@ -101,6 +102,13 @@ func (o *workloadObject) convert(kind string) *workload {
 	}
 	if w.isJob && (w.isOwned || o.Spec.Suspend) {
 		return nil
+	}
+	if kind == "replicaset" {
+		if w.isOwned {
+			return nil
+		}
+		w.isManual = true
+		status.UpdatedReplicas = status.Replicas // a ReplicaSet has no revisions
 	}
 	daemonsBehind := status.UpdatedNumberScheduled < status.DesiredNumberScheduled
 	w.isRolling = !w.isManual && (status.UpdatedReplicas < status.Replicas || daemonsBehind)

@@ -84,6 +84,12 @@ func TestDeniedPodsGetARemedyThatWorks(t *testing.T) {
 		kubectl fingerpost inject -f - --sidecar-memory-limit 1Gi | kubectl create -f -`)
 	u.expect("namespace manifest", good)
 
+	// A ReplicaSet of its own has no pod that could be copied.
+	u.do("kubectl create namespace bare")
+	u.denyUnless("bare", noSidecars)
+	u.apply(strings.Replace(deployment("bare", "web", label), "kind: Deployment", "kind: ReplicaSet", 1))
+	u.expect("namespace bare", missing, "replicaset/web", "rule 0 is violated")
+
 	// A denial that also hits pods without a sidecar is not Fingerpost's.
 	u.expect("namespace unrelated", good, "no dry run admitted")
 	u.expect("namespace broken", good, "no dry run admitted")
