@@ -95,7 +95,7 @@ type Config struct {
 	ClusterDomain   string // empty: from ResolvConf, else cluster.local
 	Tracing         string // empty or otlp:HOST:PORT
 	ExportDefault   string // none or all
-	ExportFrom      string // comma-separated namespaces that may export services; * allows all
+	ExportFrom      string // comma-separated namespaces that may export services; * allows all, and "" none
 	RequireIdentity bool
 	LogFormat       string // text or json
 	LogLevel        string // debug, info, warn or error
@@ -130,7 +130,6 @@ func Defaults() Config {
 		PodWatch:      "auto",
 		Locality:      "even",
 		ExportDefault: "none",
-		ExportFrom:    "*",
 		LogFormat:     "text",
 		LogLevel:      "info",
 	}

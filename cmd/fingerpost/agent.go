@@ -76,6 +76,9 @@ docs/guides/mtls.md.`,
 				// Different files may reuse a UID for different services, so a checkpoint could be wrong.
 				c.StateDir = ""
 			}
+			if c.ExportDefault == "all" && !cmd.Flags().Changed("export-from") {
+				c.ExportFrom = nodecache.ExportAll // that flag is the operator's consent
+			}
 			warnUnknownVariables(cmd, c.Logger())
 			if dryRun {
 				return checkAgentConfig(cmd.Context(), &c)
@@ -155,7 +158,7 @@ docs/guides/mtls.md.`,
 	f.StringVar(&c.ExportDefault, "export-default", c.ExportDefault,
 		"namespaces to which a service without the export annotation is visible: none or all")
 	f.StringVar(&c.ExportFrom, "export-from", c.ExportFrom,
-		"comma-separated `namespaces` that may export services with "+kube.ExportAnnotation+", or * for all")
+		"comma-separated `namespaces` that may export services with "+kube.ExportAnnotation+", or * for all (default: none, or all with --export-default=all)")
 	f.BoolVar(&c.RequireIdentity, "require-identity", c.RequireIdentity,
 		"reject clients whose pod the kernel cannot authenticate; "+
 			"requires CAP_NET_ADMIN (see identity in \"fingerpost status\")")

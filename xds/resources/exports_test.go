@@ -90,7 +90,7 @@ func TestExportedServiceReachesNamespacesWithoutTheirOwn(t *testing.T) {
 	}
 }
 
-func TestOfSeveralExportsOneIsTheProvider(t *testing.T) {
+func TestExportsOfSeveralNamespacesDoNotCompete(t *testing.T) {
 	w := newWorld(t)
 	w.client("web")
 	late, early := kubeService("s", 2), kubeService("t", 1)
@@ -100,8 +100,11 @@ func TestOfSeveralExportsOneIsTheProvider(t *testing.T) {
 		of("b", behindServices(known("b1", "b", []string{"pkg.S"}, pod("10.0.0.2", nodecache.Serving)), early), "*"),
 		of("c", known("c1", "c", []string{"pkg.S"}, pod("10.0.0.3", nodecache.Serving)), "*"),
 	)
-	if got := w.addrs("web", "pkg.S"); !slices.Equal(got, []string{"10.0.0.2:50051 HEALTHY"}) {
+	if got := w.addrs("web", "pkg.S"); len(got) > 0 || w.c.Lookup("web", "pkg.S").Served {
 		t.Errorf("endpoints %v", got)
+	}
+	if got := w.c.ExportingNamespaces("web", "pkg.S"); !slices.Equal(got, []string{"a", "b", "c"}) {
+		t.Errorf("exporting namespaces %v", got)
 	}
 	// Each owner is the provider in its own namespace.
 	for ns, addr := range map[string]string{"a": "10.0.0.1", "b": "10.0.0.2", "c": "10.0.0.3"} {
@@ -109,6 +112,14 @@ func TestOfSeveralExportsOneIsTheProvider(t *testing.T) {
 		if got := w.addrs(ns, "pkg.S"); !slices.Equal(got, []string{addr + ":50051 HEALTHY"}) {
 			t.Errorf("%s: endpoints %v", ns, got)
 		}
+	}
+	// The last export gets the calls.
+	w.set(
+		of("b", known("b1", "b", []string{"pkg.S"}, pod("10.0.0.2", nodecache.Serving)), "other"),
+		of("c", known("c1", "c", []string{"pkg.S"}, pod("10.0.0.3", nodecache.Serving))),
+	)
+	if got := w.addrs("web", "pkg.S"); !slices.Equal(got, []string{"10.0.0.1:50051 HEALTHY"}) {
+		t.Errorf("endpoints %v", got)
 	}
 }
 

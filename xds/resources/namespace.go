@@ -200,8 +200,12 @@ func (c *Compiler) mayExport(o *nodecache.Owner) bool {
 	return c.exports.allowed == nil || c.exports.allowed[o.Workload.Namespace]
 }
 
-// exporters returns the owners that export the service to id's namespace. c.mu must be held for reading or writing.
+// exporters returns the owners that export the service to id's namespace. It returns none if they are in several
+// namespaces, because a choice could hand one tenant's calls to another. c.mu must be held for reading or writing.
 func (c *Compiler) exporters(id serviceID) map[nodecache.OwnerKey]*nodecache.Owner {
+	if len(c.exportingNamespaces(id)) > 1 {
+		return nil
+	}
 	owners := map[nodecache.OwnerKey]*nodecache.Owner{}
 	for key, o := range c.exports.byService[id.name] {
 		if c.exportsTo(o, id.namespace) {
@@ -209,6 +213,23 @@ func (c *Compiler) exporters(id serviceID) map[nodecache.OwnerKey]*nodecache.Own
 		}
 	}
 	return owners
+}
+
+// ExportingNamespaces returns the sorted namespaces that export a service to a namespace. Calls fail if there are several.
+func (c *Compiler) ExportingNamespaces(namespace, service string) []string {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	return c.exportingNamespaces(serviceID{namespace, service})
+}
+
+func (c *Compiler) exportingNamespaces(id serviceID) (namespaces []string) {
+	for _, o := range c.exports.byService[id.name] {
+		if c.exportsTo(o, id.namespace) {
+			namespaces = append(namespaces, o.Workload.Namespace)
+		}
+	}
+	slices.Sort(namespaces)
+	return slices.Compact(namespaces)
 }
 
 // ownersOf returns the owners that a service name refers to: the namespace's own, or else those that export the service

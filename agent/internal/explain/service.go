@@ -229,6 +229,13 @@ func (e *Explainer) explainUnknown(namespace, service string) []problem {
 // explainOtherNamespaces returns why a gRPC service in other namespaces is not visible to this one. Namespaces with the
 // same reason share one problem, so that they do not crowd out problems in the caller's namespace.
 func (e *Explainer) explainOtherNamespaces(namespace, service string) (ps []problem) {
+	if competing := e.Compiler.ExportingNamespaces(namespace, service); len(competing) > 1 {
+		return []problem{{
+			phrasef("several namespaces export it to %s, so none of them receives the calls: %s",
+				namespaceName(namespace), abbreviate(each(competing, namespaceName), 3)),
+			do("keep only one of the exports, or call a Kubernetes Service"),
+		}}
+	}
 	var notExported, ignored []phrase
 	for _, s := range e.Compiler.Services() {
 		switch {
@@ -255,7 +262,7 @@ func (e *Explainer) explainOtherNamespaces(namespace, service string) (ps []prob
 		}
 		ps = append(ps, problem{
 			phrasef(text, abbreviate(notExported, 3), namespaceName(namespace)),
-			do("export it by annotating the server pods with %s: %q",
+			do("export it by annotating the server pods with %s: %q, and list their namespace in the agents' --export-from",
 				plain(kube.ExportAnnotation), namespaceName(namespace)),
 		})
 	}

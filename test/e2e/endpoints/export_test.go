@@ -3,11 +3,13 @@
 package endpoints_test
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/client"
@@ -20,7 +22,7 @@ func TestExportedServiceIsCalledFromOtherNamespaces(t *testing.T) {
 		web, _ := w.Serve("web-1-a", []string{"shop.Web"})
 		web.Annotations = map[string]string{"fingerpost.dev/export-to": "front"}
 		w.Serve("cart-1-a", []string{"shop.Cart"})
-		a := s.StartAgent(t, "--source", w.Write().Source()).WaitReady()
+		a := s.StartAgent(t, "--source", w.Write().Source(), "--export-from", "prod,copy").WaitReady()
 		e := s.StartSidecar(t, api, "front/caller")
 		testbed.WaitAnsweredBy(t, e.Conn, "shop.Web", "web-1-a")
 		testbed.WaitAnsweredBy(t, s.DialProxyless(t, "front/caller", "shop.Web"), "shop.Web", "web-1-a")
@@ -29,6 +31,24 @@ func TestExportedServiceIsCalledFromOtherNamespaces(t *testing.T) {
 		}
 		if out := a.Run("explain", "service", "-o", "wide", "shop.Web"); !strings.Contains(out, "exported to front") {
 			t.Errorf("explain service:\n%s", out)
+		}
+		// Two exports of one name fail instead of competing.
+		copied, _ := w.Serve("copy-1-a", []string{"shop.Web"})
+		copied.Namespace, copied.Annotations = "copy", web.Annotations
+		w.Write()
+		rig.Eventually(t, testbed.Timeout, func() error {
+			who, err := testbed.Call(t, e.Conn, "shop.Web")
+			if who == "copy-1-a" {
+				t.Fatal("the second export received a call")
+			}
+			if err == nil {
+				return fmt.Errorf("%s still answers", who)
+			}
+			return nil
+		})
+		out := a.Run("explain", "call", "--from", "front/caller", "/shop.Web/Say")
+		if !strings.Contains(strings.Join(strings.Fields(out), " "), "several namespaces export it to front") {
+			t.Errorf("explain call:\n%s", out)
 		}
 		// A service in the caller's own namespace takes precedence over an exported one.
 		own, _ := w.Serve("own-1-a", []string{"shop.Web"})
@@ -53,7 +73,7 @@ func TestExportDefaultAll(t *testing.T) {
 	}
 }
 
-// Calls may carry tokens, so with --export-from only the listed namespaces can export services.
+// Calls may carry tokens, so only the listed namespaces can export services.
 func TestOnlyListedNamespacesExport(t *testing.T) {
 	t.Parallel()
 	w, s := testbed.NewManifest(t), testbed.NewNode(t)
@@ -65,7 +85,11 @@ func TestOnlyListedNamespacesExport(t *testing.T) {
 		p.Annotations = map[string]string{"fingerpost.dev/export-to": "*"}
 	}
 	for from, served := range map[string][]string{"*": {"front/shop.Auth", "front/shop.Charge"}, "platform, other": {"front/shop.Auth"}, "": nil} {
-		a := s.StartAgent(t, "--source", w.Write().Source(), "--export-from", from).WaitReady()
+		args := []string{"--source", w.Write().Source()}
+		if from != "" {
+			args = append(args, "--export-from", from)
+		}
+		a := s.StartAgent(t, args...).WaitReady()
 		c := testbed.ConnectADS(t, s.ADSSocket, client.Options{Delta: true, Node: &corev3.Node{Id: "front/caller"}})
 		c.MustSubscribe(xds.Cluster)
 		c.WaitResources(xds.Cluster, served...)

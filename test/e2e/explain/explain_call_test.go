@@ -125,7 +125,7 @@ func newFaultSetup(t *testing.T) *faultSetup {
 	w.namedFaults()
 	w.authorities()
 	w.providedFaults()
-	w.agent = w.node.StartAgent(t, "--source", w.Write().Source()).WaitReady()
+	w.agent = w.node.StartAgent(t, "--source", w.Write().Source(), "--export-from", "give").WaitReady()
 	for _, f := range w.faults {
 		if f.by != byUnknown {
 			continue

@@ -98,6 +98,7 @@ func startNode(t *testing.T, memoryLimit int) *testbed.TLSNode {
 	installCRDs(t)
 	t.Setenv("MEMORY_LIMIT", fmt.Sprint(memoryLimit))
 	t.Setenv("FINGERPOST_COLLECT_SCOPE", "node") // the other nodes do not exist
+	t.Setenv("FINGERPOST_EXPORT_FROM", "*")      // so that a neighbor's exports reach the others
 	n := testbed.NewTLSNode(t, nil)
 	mtlsfixture.AllowLease(n)
 	n.RestartAgent()

@@ -77,7 +77,7 @@ func startNodes(t *testing.T) nodes {
 	all := nodes{"n3": nil}
 	for _, node := range []string{"n1", "n2"} {
 		s := testbed.NewNode(t)
-		all[node] = s.StartAgent(t, "--source", w.Source(), "--node-name", node)
+		all[node] = s.StartAgent(t, "--source", w.Source(), "--node-name", node, "--export-from", "prod,vault")
 		all[node].WaitReady()
 		for _, id := range map[string][]string{"n1": {"prod/web-1-a"}, "n2": {"prod/cart-1-a", "vault/keeper-1-a"}}[node] {
 			c := testbed.ConnectADS(t, s.ADSSocket, client.Options{Delta: true, Node: &corev3.Node{Id: id}})
