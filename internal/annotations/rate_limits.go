@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/mtls"
-	"github.com/fingerpost/fingerpost/internal/text/format"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -30,11 +29,13 @@ const (
 )
 
 var (
-	// A comma separates entries, except in a number such as 1,000. No valid entry ends with a digit.
-	rateLimitEntry = regexp.MustCompile(`([0-9](,[0-9]+)+|[^,\n])+`)
+	// A comma separates entries, except in a number such as 1,000 or in a comment, whose parts could be valid entries.
+	// No valid entry ends with a digit.
+	rateLimitEntry = regexp.MustCompile(`(?m)(#.*|(^|[ \t])//.*|[0-9](,[0-9]+)+|[^,\n])+`)
 
 	isCaller  = regexp.MustCompile(`^([a-z0-9][-a-z0-9]*/)?(\*|[a-z0-9][-a-z0-9.]*)$`).MatchString
 	isRate    = regexp.MustCompile(`^([0-9]+/(s|sec|second|m|min|minute)|unlimited);?$`).MatchString
+	hasRate   = regexp.MustCompile(`(^|\s)([0-9]|unlimited)`).MatchString // or an attempt at one
 	isNumber  = regexp.MustCompile(`^[0-9.]+$`).MatchString
 	isAddress = regexp.MustCompile(`^([0-9]+\.){3}[0-9]+(/[0-9]+)?$`).MatchString
 	// A namespace has neither dots nor capitals.
@@ -45,14 +46,13 @@ var (
 	}
 )
 
-// parseRateLimits returns the [nodecache.Common.RateLimits] of a pod in the namespace, or nil if any entry is invalid.
-// The other entries could limit the wrong callers: a default would cover the callers of a mistyped exemption.
+// parseRateLimits returns the [nodecache.Common.RateLimits] of a pod in the namespace. It skips the invalid entries.
 func parseRateLimits(text, namespace string, bad *ignored) (limits []nodecache.RateLimit) {
 	if len(text) > MaxRateLimitsBytes || text == tooLong {
 		bad.add(RateLimits, text, fmt.Errorf("longer than %d bytes: use wildcards", MaxRateLimitsBytes))
 		return nil
 	}
-	isValid := true
+	lacksRate := false // the previous entry
 	for _, entry := range rateLimitEntry.FindAllString(text, -1) {
 		if entry = strings.TrimSpace(entry); entry == "" {
 			continue
@@ -61,6 +61,8 @@ func parseRateLimits(text, namespace string, bad *ignored) (limits []nodecache.R
 		isSame := func(l nodecache.RateLimit) bool { return l.Caller == limit.Caller && l.Method == limit.Method }
 		switch {
 		case err != nil:
+		case lacksRate && isRate(entry): // as a default, it would limit all other callers
+			err = errors.New("it may be the rate of the previous entry: join the two")
 		case slices.ContainsFunc(limits, isSame):
 			err = errors.New("an earlier entry has the same caller and method")
 		case len(limits) == MaxRateLimits:
@@ -69,11 +71,11 @@ func parseRateLimits(text, namespace string, bad *ignored) (limits []nodecache.R
 			limits = append(limits, limit)
 		}
 		if err != nil {
-			isValid = false
-			bad.addMessage(RateLimits, fmt.Sprintf("no limits apply until %q is fixed", format.Truncate(entry, maxQuoted)), err)
+			bad.add(RateLimits, entry, err)
 		}
+		lacksRate = err != nil && isCaller(strings.Fields(entry)[0]) && !hasRate(entry)
 	}
-	if !isValid || !slices.ContainsFunc(limits, func(l nodecache.RateLimit) bool { return l.Calls > 0 }) {
+	if !slices.ContainsFunc(limits, func(l nodecache.RateLimit) bool { return l.Calls > 0 }) {
 		return nil
 	}
 	slices.SortStableFunc(limits, func(a, b nodecache.RateLimit) int {
@@ -148,4 +150,11 @@ func parseRateLimit(words []string, namespace string) (l nodecache.RateLimit, er
 // HasRateLimits reports whether a pod's annotations limit any calls.
 func HasRateLimits(all map[string]string) bool {
 	return parseRateLimits(all[RateLimits], "", new(ignored)) != nil
+}
+
+// HasInvalidRateLimit reports whether a pod's annotations have a rate limit that is ignored.
+func HasInvalidRateLimit(all map[string]string) bool {
+	var bad ignored
+	parseRateLimits(all[RateLimits], "", &bad)
+	return len(bad) > 0
 }

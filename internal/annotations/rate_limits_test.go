@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestRateLimitsAreSortedByPrecedenceAndApplyOnlyIfAllAreValid(t *testing.T) {
+func TestRateLimitsAreSortedByPrecedenceAndSkipInvalidEntries(t *testing.T) {
 	for _, c := range []struct{ text, want, ignored string }{
 		{"100/s", "* 100/s", ""},
 		{" \r\n* * 5/m,\n", "* 5/m", ""},
@@ -18,11 +18,14 @@ func TestRateLimitsAreSortedByPrecedenceAndApplyOnlyIfAllAreValid(t *testing.T) 
 		{"100/sec 10/min", "", `missing separator after "100/sec"`},
 		{"", "", ""},
 		{"unlimited", "", ""},
-		{"9/s, web 5", "", `"web 5" is fixed: invalid rate`},
+		{"9/s, web 5", "* 9/s", `"web 5" is ignored: invalid rate`},
+		{"web 5, 9/s", "* 9/s", `"web 5" is ignored: invalid rate`},
 		{"batch 10,500/m", "", "without commas or spaces"},
 		{"10 500/m", "", "without commas or spaces"},
-		{"batch\n10/s", "", "invalid rate"},
-		{"9/s, ops/* unlimite", "", `no limits apply until "ops/* unlimite" is fixed`},
+		{"batch\n10/s", "", "the rate of the previous entry"},
+		{"batch a.A/Get, 10/s, web 2/s", "shop/web 2/s", "the rate of the previous entry"},
+		{"9/s, ops/* unlimite", "* 9/s", `"ops/* unlimite" is ignored`},
+		{"# defaults\n9/s // was 3/s, 4/s\nweb 2/s", "shop/web 2/s", "comments are not supported"},
 		{"web 1/s,200/s", "shop/web 1/s * 200/s", ""},
 		{"# batch 1/s, web 2/s", "", "comments are not supported"},
 		{"web 2/s # was 3/s, 4/s", "", "comments are not supported"},
@@ -39,7 +42,7 @@ func TestRateLimitsAreSortedByPrecedenceAndApplyOnlyIfAllAreValid(t *testing.T) 
 		{`we"b 5/s`, "", "invalid caller"},
 		{"web Get 5/s", "", "invalid method"},
 		{"web 5/s ads 6/s", "", "between entries"},
-		{"web 5/s, shop/web 6/s", "", "an earlier entry"},
+		{"web 5/s, shop/web 6/s", "shop/web 5/s", "an earlier entry"},
 		{strings.Repeat("a", MaxRateLimitsBytes) + " 5/s", "", "longer than"},
 	} {
 		var bad ignored
@@ -50,13 +53,13 @@ func TestRateLimitsAreSortedByPrecedenceAndApplyOnlyIfAllAreValid(t *testing.T) 
 	}
 }
 
-func TestTooManyRateLimitsAreInvalid(t *testing.T) {
+func TestRateLimitsBeyondTheMaximumAreIgnored(t *testing.T) {
 	var text string
 	for i := range MaxRateLimits + 1 {
 		text += fmt.Sprintf("web-%d 1/s,", i)
 	}
 	var bad ignored
-	if got := parseRateLimits(text, "shop", &bad); got != nil || len(bad) != 1 {
+	if got := parseRateLimits(text, "shop", &bad); len(got) != MaxRateLimits || len(bad) != 1 {
 		t.Errorf("got %d limits and %q", len(got), bad)
 	}
 }
@@ -65,9 +68,9 @@ func TestThousandsSeparatorGetsOneWarningThatStartsWithItsEffect(t *testing.T) {
 	for _, entry := range []string{"1,000/s", "batch 1,000,000/m"} {
 		var bad ignored
 		got := parseRateLimits("web 5/s,"+entry, "shop", &bad)
-		want := fmt.Sprintf("annotation %s: no limits apply until %q is fixed: "+
+		want := fmt.Sprintf("annotation %s: %q is ignored: "+
 			"invalid rate: must be N/s or N/m, without commas or spaces, such as 10500/m", RateLimits, entry)
-		if got != nil || len(bad) != 1 || bad[0] != want {
+		if len(got) != 1 || len(bad) != 1 || bad[0] != want {
 			t.Errorf("got %v and %q, want only %q", got, bad, want)
 		}
 	}

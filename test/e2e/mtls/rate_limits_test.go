@@ -228,7 +228,7 @@ func checkUnenforcedLimits(n *testbed.TLSNode) {
 	pods := map[string]*testbed.TLSPod{
 		annotations.RateLimitsNeedTLS:    n.NewPod("plain-1-a", mtls.Disabled, limited),
 		annotations.RateLimitsNeedStrict: n.NewPod("open-1-a", mtls.Permissive, limited),
-		`until "web 5" is fixed`:         n.NewPod("typo-1-a", mtls.Strict, mtlsfixture.WithLimits("web 5")),
+		`"web 5" is ignored`:             n.NewPod("typo-1-a", mtls.Strict, mtlsfixture.WithLimits("web 5")),
 	}
 	n.NewPod("http-1-a", mtls.Strict, limited, func(p *corev1.Pod) { p.Annotations[annotations.PlaintextPorts] = "50051" })
 	var report preflight.Report
