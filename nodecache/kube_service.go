@@ -70,6 +70,15 @@ type ServicePort struct {
 // [ServicePort.DeclaresOtherProtocol].
 func (p ServicePort) IsGRPC() bool { return isGRPCProtocol(p.AppProtocol) || IsGRPCPortName(p.Name) }
 
+// IsHTTP reports whether the port is marked as plaintext HTTP, using the Kubernetes (KEP-3726) and Istio conventions.
+func (p ServicePort) IsHTTP() bool {
+	if p.AppProtocol != "" {
+		return slices.Contains([]string{"http", "http2", "kubernetes.io/ws"}, p.AppProtocol)
+	}
+	name, _, _ := strings.Cut(p.Name, "-")
+	return name == "http" || name == "http2"
+}
+
 // DeclaresOtherProtocol reports whether the port's appProtocol names something other than plaintext gRPC or HTTP/2,
 // such as tcp or https. That overrides the port's name.
 func (p ServicePort) DeclaresOtherProtocol() bool {

@@ -101,6 +101,7 @@ func TestChangeOfADetectedPort(t *testing.T) {
 		"global":            {edit: func(s *shop) { s.service.Global = true }, want: rule{Refuse: redirection.StrictCallers}},
 		"route for all ports": {
 			edit: func(s *shop) { s.route = &nodecache.RouteParent{Kind: "Service", Name: cart.ServiceName()} },
+			want: rule{Proxy: redirection.AllCallers, Routed: true}, // it is the only port
 		},
 		"marked": {
 			edit: func(s *shop) { s.service.Ports[0].Name = "grpc" },

@@ -3,7 +3,6 @@ package endpoints
 import (
 	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/redirection"
@@ -104,7 +103,7 @@ func (r *Resolver) ServiceDestinations(
 	}
 	r, v = r.Condense(v)
 	for _, port := range v.Ports {
-		cs, routed := r.candidates(v, port.Port, false, v.IPv6), hasRoute(v.Key(), port, routes)
+		cs, routed := r.candidates(v, port.Port, false, v.IPv6), hasRoute(v.KubeService, port, routes)
 		for _, ip := range v.ClusterIPs {
 			d := redirection.Destination{Addr: netip.AddrPortFrom(ip.Unmap(), port.Port)}
 			if i := slices.IndexFunc(previous, func(p redirection.Destination) bool { return p.Addr == d.Addr }); i >= 0 {
@@ -241,29 +240,16 @@ func (c Candidate) isExcluded() bool {
 func (c *Candidate) isReady() bool { return c.NotCalled == "" || c.NotCalled == OtherNode }
 
 // hasRoute reports whether a route applies to the port. A route without a port applies to the ports marked as HTTP or
-// gRPC.
-func hasRoute(service nodecache.Name, port nodecache.ServicePort, routes []*nodecache.Route) bool {
+// gRPC. It also applies to a Service's only port, unless that has another appProtocol.
+func hasRoute(service *nodecache.KubeService, port nodecache.ServicePort, routes []*nodecache.Route) bool {
+	isImplied := isGRPC(port) || port.IsHTTP() || len(service.Ports) == 1 && port.AppProtocol == ""
 	return slices.ContainsFunc(routes, func(r *nodecache.Route) bool {
 		return slices.ContainsFunc(r.Parents, func(p nodecache.RouteParent) bool {
-			if !p.IsService() || p.Name != service {
-				return false
-			}
-			if p.Port != 0 || p.Section != "" {
-				return (p.Port == 0 || p.Port == port.Port) && (p.Section == "" || p.Section == port.Name)
-			}
-			return isGRPC(port) || isHTTP(port)
+			isNamed := p.Port != 0 || p.Section != ""
+			return p.Selects(service.Key(), port) && (isNamed || isImplied)
 		})
 	})
 }
 
 // isGRPC reports whether a port is marked as gRPC, and its appProtocol does not contradict its name.
 func isGRPC(p nodecache.ServicePort) bool { return p.IsGRPC() && !p.DeclaresOtherProtocol() }
-
-// isHTTP reports whether a port is marked as plaintext HTTP, using the Kubernetes (KEP-3726) and Istio conventions.
-func isHTTP(p nodecache.ServicePort) bool {
-	if p.AppProtocol != "" {
-		return slices.Contains([]string{"http", "http2", "kubernetes.io/ws"}, p.AppProtocol)
-	}
-	name, _, _ := strings.Cut(p.Name, "-")
-	return name == "http" || name == "http2"
-}

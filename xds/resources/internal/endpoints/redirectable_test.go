@@ -199,7 +199,11 @@ func TestServicePortsAreRedirectedOnlyIfNoEndpointWouldBreak(t *testing.T) {
 		{name: "route for the port number", pods: answers{other}, route: &nodecache.RouteParent{Port: 80}, want: true},
 		{name: "route for the port name", pods: answers{other}, route: &nodecache.RouteParent{Section: "api"}, want: true},
 		{name: "route for another port", pods: answers{other}, route: &nodecache.RouteParent{Port: 81}},
-		{name: "route for all ports, unmarked port", pods: answers{other}, route: &nodecache.RouteParent{}},
+		{name: "route for all ports, only port", pods: answers{other}, route: &nodecache.RouteParent{}, want: true},
+		{
+			name: "route for all ports, one of two unmarked ports", pods: answers{other}, route: &nodecache.RouteParent{},
+			edit: func(s *nodecache.KubeService) { s.Ports = append(s.Ports, nodecache.ServicePort{Name: "db", Port: 81}) },
+		},
 		{
 			name: "route for all ports, HTTP port",
 			pods: answers{other}, portName: "http-web", route: &nodecache.RouteParent{}, want: true,
