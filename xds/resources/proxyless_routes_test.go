@@ -137,7 +137,7 @@ func TestHTTPRouteIsTranslatedForProxylessClients(t *testing.T) {
 	const want = `=/pkg.A/Get -> backend/prod/web/50051
 /rewritten/ -> nobody:HTTPRoute/prod/r/6/0
 /redirected/ -> nobody:HTTPRoute/prod/r/5/0
-/headers/ -> backend/prod/web/50051
+/headers/ -> nobody:HTTPRoute/prod/r/7/0
 /left-out/ -> backend/prod/web/50051
 /post/ -> backend/prod/web/50051 in 2s
 / -> backend/prod/web/50051`

@@ -96,7 +96,7 @@ func compareCalls(t *testing.T, m *testbed.RouteNode, service string, routes []m
 	throughSidecar, proxyless := m.DialSidecar(t, nil, authority), m.DialProxyless(t, proxylessID, authority)
 	invoke(t, proxyless, calls[0]) // loads the listener
 	for _, c := range calls {
-		want, wantJoined := predict(routes, c), predict(routes, c.joined())
+		want, wantProxyless := predict(routes, c), predict(routes, c.proxyless())
 		compare := func(client string, got outcome, want []string) {
 			e := queryExplanation(t, m.Agent, client, authority, c)
 			explained := explainedOutcomes(e)
@@ -114,9 +114,9 @@ func compareCalls(t *testing.T, m *testbed.RouteNode, service string, routes []m
 		}
 		seen["gRPC calls"]++
 		compare("shop/sidecar", invoke(t, throughSidecar, c), want)
-		compare(proxylessID, invoke(t, proxyless, c), wantJoined)
-		if !slices.Equal(want, wantJoined) {
-			seen["differences by a repeated header"]++
+		compare(proxylessID, invoke(t, proxyless, c), wantProxyless)
+		if !slices.Equal(want, wantProxyless) {
+			seen["differences of the proxyless client"]++
 		}
 	}
 }

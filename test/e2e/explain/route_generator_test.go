@@ -129,6 +129,7 @@ func (g generator) rule(kind string) (modelRule, object) {
 		manifest["filters"] = []object{{"type": "RequestMirror", "requestMirror": mirror}}
 	case 6, 7:
 		manifest["filters"] = []object{{"type": "RequestHeaderModifier", "requestHeaderModifier": object{"remove": headerNames}}}
+		rule.changesRequest = true
 	}
 	return rule, manifest
 }

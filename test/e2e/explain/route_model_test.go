@@ -101,6 +101,8 @@ type modelRule struct {
 	matches  []modelMatch
 	outcomes []string // of the backends with a weight
 	isUnsafe bool     // it has an unsupported filter
+	// changesRequest is set if the rule has a filter that only a sidecar can apply to a request.
+	changesRequest bool
 }
 
 type modelRoute struct {
@@ -113,11 +115,13 @@ type modelRoute struct {
 type modelCall struct {
 	path, verb string
 	headers    map[string][]string
+	// isProxyless is set if a gRPC library routes the call.
+	isProxyless bool
 }
 
-// joined returns the call as a gRPC library matches it. The Gateway API leaves repeated headers to the implementation.
-func (c *modelCall) joined() *modelCall {
-	out := &modelCall{path: c.path, headers: map[string][]string{}}
+// proxyless returns the call as a gRPC library matches it. The Gateway API leaves repeated headers to the implementation.
+func (c *modelCall) proxyless() *modelCall {
+	out := &modelCall{path: c.path, headers: map[string][]string{}, isProxyless: true}
 	for name, values := range c.headers {
 		out.headers[name] = []string{strings.Join(values, ",")}
 	}
@@ -151,7 +155,7 @@ func predict(routes []modelRoute, c *modelCall) []string {
 	switch {
 	case best == nil:
 		return []string{unmatched}
-	case best.isUnsafe, len(best.outcomes) == 0,
+	case best.isUnsafe, best.changesRequest && c.isProxyless, len(best.outcomes) == 0,
 		slices.ContainsFunc(best.matches, func(m modelMatch) bool { return m.isInvalid() }):
 		return []string{failed}
 	}

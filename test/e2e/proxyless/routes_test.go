@@ -100,7 +100,10 @@ func TestProxylessClientsFollowRoutes(t *testing.T) {
 		delete(m.RouteObjects, "GRPCRoute"+"prod"+"split")
 		m.SetRoute("HTTPRoute", "prod", "web", "cart", `
   - matches: [{path: {type: PathPrefix, value: /shop.v1.Extra}}]
-    filters: [{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: a, value: b}]}}]
+    filters: [{type: ResponseHeaderModifier, responseHeaderModifier: {set: [{name: a, value: b}]}}]
+    backendRefs: [{name: canary, port: 80}]
+  - matches: [{path: {type: Exact, value: /shop.v1.Extra/Watch}}]
+    filters: [{type: RequestHeaderModifier, requestHeaderModifier: {remove: [authorization]}}]
     backendRefs: [{name: canary, port: 80}]
   - matches: [{path: {type: PathPrefix, value: /moved.v1.Cart}}]
     filters: [{type: RequestRedirect, requestRedirect: {hostname: elsewhere}}]
@@ -113,14 +116,16 @@ func TestProxylessClientsFollowRoutes(t *testing.T) {
 		m.Apply()
 		p.waitAnsweredBy(t, cartTargets[1:], "shop.v1.Cart", "cart-1-a")
 		p.waitRouted(t, map[string]string{
-			"unary cart.prod:80 /shop.v1.Extra/Say":  "canary-1-a",
-			"unary cart.prod:80 /moved.v1.Cart/Say":  "UNAVAILABLE",
-			"watch cart.prod:80 /shop.v1.Cart/Watch": "UNAVAILABLE", // no rule matches
+			"unary cart.prod:80 /shop.v1.Extra/Say":   "canary-1-a",
+			"unary cart.prod:80 /moved.v1.Cart/Say":   "UNAVAILABLE",
+			"watch cart.prod:80 /shop.v1.Extra/Watch": "UNAVAILABLE",
+			"watch cart.prod:80 /shop.v1.Cart/Watch":  "UNAVAILABLE", // no rule matches
 		})
 		for path, want := range map[string]string{
-			"/shop.v1.Extra/Say":  "header modification: not supported by proxyless gRPC",
-			"/moved.v1.Cart/Say":  "requires a redirect, which proxyless gRPC does not support",
-			"/shop.v1.Cart/Watch": "has routes, but no rule matches the call",
+			"/shop.v1.Extra/Say":   "header modification: not supported by proxyless gRPC",
+			"/shop.v1.Extra/Watch": "requires request header modification, which proxyless gRPC does not support",
+			"/moved.v1.Cart/Say":   "requires a redirect, which proxyless gRPC does not support",
+			"/shop.v1.Cart/Watch":  "has routes, but no rule matches the call",
 		} {
 			if got := m.Agent.Run("explain", "call", "-o", "wide", "--from", "prod/web", "--authority", "cart.prod:80", path); !strings.Contains(got, want) {
 				t.Errorf("explain call %s does not say %q:\n%s", path, want, got)

@@ -186,7 +186,7 @@ func shorter(a, b time.Duration) time.Duration {
 }
 
 // APIGaps lists the features of a rule that proxyless gRPC clients do not support. fails is set if the rule's calls
-// fail as a result.
+// fail as a result: a request must not reach the server unchanged if its rule changes it.
 func APIGaps(rule *nodecache.RouteRule) (gaps []string, fails bool) {
 	filters := rule.Filters
 	for _, b := range rule.Backends {
@@ -209,8 +209,12 @@ func APIGaps(rule *nodecache.RouteRule) (gaps []string, fails bool) {
 			fails = true
 		case f.Type == nodecache.FilterRewrite:
 			add("a hostname rewrite")
-		case f.Type == nodecache.FilterRequestHeaders || f.Type == nodecache.FilterResponseHeaders:
-			add("header modification")
+			fails = true
+		case f.Type == nodecache.FilterRequestHeaders:
+			add("request header modification")
+			fails = true
+		case f.Type == nodecache.FilterResponseHeaders:
+			add("response header modification")
 		case f.Type != nodecache.FilterCORS:
 			add("a filter")
 		}
