@@ -75,6 +75,8 @@ func TestUpgradeCheckWithoutMTLSOnlyReadsPodsAndWorkloads(t *testing.T) {
 	want := []string{
 		"[get patch] [pods] [fingerpost-upgrade-check]",
 		"[list] [pods] []",
+		"[list] [services] []",
+		"[list] [grpcroutes httproutes] []",
 		"[get] [daemonsets deployments replicasets statefulsets] []",
 		"[get] [jobs] []",
 	}

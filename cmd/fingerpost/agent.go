@@ -81,7 +81,10 @@ docs/guides/mtls.md.`,
 			}
 			warnUnknownVariables(cmd, c.Logger())
 			if dryRun {
-				return checkAgentConfig(cmd.Context(), &c)
+				if err := checkAgentConfig(cmd.Context(), &c); err != nil {
+					return err
+				}
+				return checkNewDefaults(cmd, &env, cmd.Flags().Changed("export-from") || c.ExportFrom != "")
 			}
 			return agent.Run(cmd.Context(), c)
 		},

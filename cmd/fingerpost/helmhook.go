@@ -26,6 +26,25 @@ func selectUpgradeHook(root *cobra.Command) {
 	}
 }
 
+// checkNewDefaults is the part of the pre-upgrade hook that depends on the new agents' flags, so the chart requests it from
+// "agent --dry-run". It does nothing otherwise.
+func checkNewDefaults(cmd *cobra.Command, env *cli.Env, listsExporters bool) error {
+	namespace := os.Getenv("DEFAULTS_CHECK_NAMESPACE") // the agent warns about a FINGERPOST_ variable that sets no flag
+	if namespace == "" {
+		return nil
+	}
+	config, err := env.RESTConfig()
+	if err != nil {
+		return err
+	}
+	api, err := kubeclient.New(config)
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+	return upgradecheck.Defaults(cmd.Context(), api, namespace, listsExporters, cmd.OutOrStdout())
+}
+
 // newHelmHook returns the command that the chart's hooks run.
 func newHelmHook() *cobra.Command {
 	var env cli.Env

@@ -27,6 +27,7 @@ spec:
         app.kubernetes.io/name: fingerpost
       annotations:
         fingerpost.dev/bootstrap-version: "6"
+        upgrade.fingerpost.dev/safe-defaults: "true"
     spec:
       serviceAccountName: fingerpost
       priorityClassName: "system-node-critical"

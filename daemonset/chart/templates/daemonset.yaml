@@ -62,6 +62,8 @@ Prometheus scrapes from other nodes, so listen on all node addresses. The port s
 {{- end }}
 {{- /* Without this annotation, agents of v0.7.0 open no tunnels to the pods on this node. */}}
 {{- $podAnnotations := dict "fingerpost.dev/bootstrap-version" "6" }}
+{{- /* The upgrade check looks for the effects of new defaults only if an agent lacks this annotation. */}}
+{{- $_ := set $podAnnotations "upgrade.fingerpost.dev/safe-defaults" "true" }}
 {{- if .Values.redirect.enabled }}
 {{- /* Avoids the "Defaulted container" message from kubectl exec and kubectl logs. */}}
 {{- $_ := set $podAnnotations "kubectl.kubernetes.io/default-container" "agent" }}

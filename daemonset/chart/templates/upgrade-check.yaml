@@ -60,6 +60,13 @@ rules:
   - apiGroups: [""]
     resources: [pods{{ if $hasTLS }}, nodes{{ end }}]
     verbs: [list]
+  # New defaults can affect exports and routes.
+  - apiGroups: [""]
+    resources: [services]
+    verbs: [list]
+  - apiGroups: [gateway.networking.k8s.io]
+    resources: [grpcroutes, httproutes]
+    verbs: [list]
   # The remedy for an unsupported sidecar depends on whether the workload's template contains it.
   - apiGroups: [apps]
     resources: [daemonsets, deployments, replicasets, statefulsets]
@@ -121,6 +128,9 @@ containers:
     args: {{ concat (list (first .args) "--dry-run") (rest .args) | toJson }}
     env:
       {{- toYaml .env | nindent 6 }}
+      {{- if eq .name "agent" }}
+      - {name: DEFAULTS_CHECK_NAMESPACE, value: {{ quote $root.Release.Namespace }}}
+      {{- end }}
     {{- include "fingerpost.hookContainer" .resources | nindent 4 }}
   {{- end }}
   {{- $checks := dict "sidecars" "FINGERPOST_SIDECAR_CHECK_NAMESPACE" }}
