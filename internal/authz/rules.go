@@ -252,7 +252,7 @@ func IdentityOf(pod *nodecache.Pod, serviceAccount string) mtls.Identity {
 
 // AllowsAllByOmission reports whether the rule allows all calls, or all methods of a service, without a wildcard. That
 // may be an accident, because kubectl and the API server drop a field without a value. The chart's
-// authorization-warnings.yaml has the same conditions.
+// authorization-rules.yaml denies such a rule unless it is already stored.
 func (r Rule) AllowsAllByOmission() bool {
 	return r.GRPC == nil && r.Ports == nil && r.AllCalls == nil ||
 		slices.ContainsFunc(r.GRPC, func(s GRPCService) bool { return s.Methods == nil })

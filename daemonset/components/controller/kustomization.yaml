@@ -9,7 +9,7 @@ apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 resources:
   - authorization.yaml
-  - authorization-warnings.yaml
+  - authorization-rules.yaml
   - controller.yaml
   - view.yaml
 patches:

@@ -18,9 +18,11 @@ import (
 	"github.com/fingerpost/fingerpost/internal/dataplane/wellknown"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/testing/podtest"
+	"github.com/fingerpost/fingerpost/internal/testing/releasetest"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
+	"github.com/fingerpost/fingerpost/tools"
 )
 
 const portsPolicy = `
@@ -35,6 +37,11 @@ spec:
       ports: [5432]
 `
 
+const omittedMethods = "grpc: [{service: a.A, methods: null}]"
+
+// withRule returns [portsPolicy] with other fields in its rule.
+func withRule(fields string) string { return strings.Replace(portsPolicy, "ports: [5432]", fields, 1) }
+
 // chartCluster is an API server of its own, in which the chart is installed.
 type chartCluster struct {
 	*controllertest.Cluster
@@ -44,8 +51,10 @@ type chartCluster struct {
 
 func TestRiskySettingsGetWarnings(t *testing.T) {
 	c := &chartCluster{controllertest.NewCluster(t, harness.StartAPIServer(t)), t, t.TempDir()}
-	must(t, c.run("", "helm", "install", "fingerpost", "../../../daemonset/chart", "-n", c.Namespace, "--take-ownership",
-		"--set", "platform=kind,controller.enabled=true,injection.method=none"))
+	must(t, c.run("", "helm", "install", "fingerpost", releasetest.Source(t, tools.LatestRelease, "daemonset/chart"),
+		"-n", c.Namespace, "--take-ownership", "--set", "platform=kind,controller.enabled=true,injection.method=none"))
+	rig.Eventually(t, testbed.Timeout, func() error { return c.apply(withRule(omittedMethods)) })
+	must(t, c.run("", "helm", "upgrade", "fingerpost", "../../../daemonset/chart", "-n", c.Namespace, "--reuse-values", "--no-hooks"))
 	c.checkBroadRules()
 	c.checkSidecarMemory()
 }
@@ -79,30 +88,44 @@ func (c *chartCluster) checkFinding(about string, state preflight.State, text st
 
 func (c *chartCluster) checkBroadRules() {
 	t := c.t
-	t.Log("a rule that allows everything by omission gets a warning")
-	// apply applies the rule, after a dry run has printed the warning, or no warning if that is empty.
-	apply := func(rule, warning string) {
+	// tryRule waits until a dry run of the rule fails or warns with the text, or does neither if that is empty.
+	tryRule := func(fields, text string) {
 		t.Helper()
-		manifest := strings.Replace(portsPolicy, "ports: [5432]", rule, 1)
 		rig.Eventually(t, testbed.Timeout, func() error {
-			err := c.run(manifest, "kubectl", "apply", "--dry-run=server", "--warnings-as-errors", "-f", "-")
-			if (err == nil) != (warning == "") || !strings.Contains(fmt.Sprint(err), warning) {
-				return fmt.Errorf("%q: got %v, want the warning %q", rule, err, warning)
+			err := c.run(withRule(fields), "kubectl", "apply", "--dry-run=server", "--warnings-as-errors", "-f", "-")
+			if (err == nil) != (text == "") || !strings.Contains(fmt.Sprint(err), text) {
+				return fmt.Errorf("%q: got %v, want %q", fields, err, text)
 			}
 			return nil
 		})
-		must(t, c.apply(manifest))
 	}
-	apply("grpc:", "allow all calls, because grpc is omitted or empty: sql")
-	apply("grpc: [{service: a.A, methods: null}]", "because methods is omitted or empty: sql")
+	deny := func(fields, text string) {
+		t.Helper()
+		tryRule(fields, "denied request: "+text)
+	}
+	apply := func(fields, warning string) {
+		t.Helper()
+		tryRule(fields, warning)
+		must(t, c.apply(withRule(fields)))
+	}
+	const allCalls = "these rules would allow all calls, because grpc is omitted or empty: sql"
+
+	t.Log("a stored rule that allows everything by omission stays, also if its policy changes")
+	deny("grpc:", allCalls)
+	must(t, c.run("", "kubectl", "-n", "default", "patch", "authorizationpolicy", "db", "--type=merge", "-p", `{"spec": {"mode": "Shadow"}}`))
 	c.checkFinding("rules that allow all", preflight.Note, "default/db (rule sql)")
-	apply("ports: [80]\n      grpc:", "because grpc is omitted or empty: sql")
+
+	t.Log("a new or changed one is denied")
+	deny("grpc: [{service: b.B, methods: null}]", "these rules would allow all methods of a service")
+	deny("ports: [80]\n      grpc:", allCalls)
+	apply("ports: [80]\n      allCalls: true", "")
 	apply("ports: [81]", "")
 	apply("ports:\n      grpc: [{service: a.A, methods: [Get]}]", "on all ports")
 	apply("allCalls: true", "")
 	apply(`grpc: [{service: a.A, methods: ["*"]}]`, "")
+	deny(omittedMethods, "these rules would allow all methods of a service")
 	for _, rule := range []string{"allCalls: false", "allCalls: true\n      grpc: [{service: a.A}]"} {
-		if err := c.apply(strings.Replace(portsPolicy, "ports: [5432]", rule, 1)); !strings.Contains(fmt.Sprint(err), "is invalid") {
+		if err := c.apply(withRule(rule)); !strings.Contains(fmt.Sprint(err), "is invalid") {
 			t.Errorf("%q: %v", rule, err)
 		}
 	}
