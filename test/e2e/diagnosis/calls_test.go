@@ -117,7 +117,7 @@ func failingRevision(t *testing.T) *scene {
 			for _, name := range canaries {
 				s.faults.Store(name, fault(failCall))
 			}
-			callUntilFailed(t, conn, 20)
+			callUntilFailed(t, conn, 40) // with half of the calls, 20 failures are only just significant
 		},
 		says: []string{"revision cart-2"},
 		remedy: func() {

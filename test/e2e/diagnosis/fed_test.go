@@ -92,8 +92,9 @@ func (f *fakeAgent) edited(path string) any {
 
 func (f *fakeAgent) editedStatus() agent.Status {
 	s := fetch[agent.Status](f, adminapi.Status.Path)
+	s.Problems = nil
 	apply(f.status, &s)
-	problems := s.Health().AgentProblems()
+	problems := append(s.Problems, s.Health().AgentProblems()...)
 	for _, c := range f.editedClients() {
 		for _, p := range c.Problems {
 			problems = append(problems, p.For(diagnosis.Subject{Namespace: "prod", Workload: web.Workload, Pod: "web-1-a"}))
@@ -163,6 +164,7 @@ func startingComponent(s *agent.Status) {
 
 func undersizedSidecar(s *agent.Status) {
 	s.Components[health.Sizing] = health.On(health.Degraded, "1 sidecar uses more CPU than it requests")
+	s.Problems = append(s.Problems, diagnosis.SidecarUndersized.Raise("the sidecar needs more CPU than it requests"))
 }
 
 func fedBypass(reason string) func(*testing.T) *scene {
