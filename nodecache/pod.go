@@ -148,7 +148,7 @@ type Pod struct {
 	Unready bool
 	// NodeNotReady is set if the pod's containers are ready, and it is Absent only because its node is NotReady.
 	NodeNotReady bool
-	// TLS is the mTLS mode, derived from the pod's sidecar and the labels of the pod and its namespace.
+	// TLS is the mTLS mode, derived from the pod's sidecar, the labels of the pod and its namespace, and its policies.
 	TLS TLSMode
 	// AcceptsTunnels is set if the pod's sidecar supports tunnels; see [PodView.TunnelPorts].
 	AcceptsTunnels bool
@@ -283,14 +283,25 @@ const (
 	TLSPermissive
 	// TLSStrict pods neither make nor accept plaintext calls.
 	TLSStrict
+	// TLSProtected pods are labeled permissive, but have an enforced AuthorizationPolicy. They make calls like permissive
+	// pods, and accept connections like strict pods, because plaintext would bypass the policy.
+	TLSProtected
 )
 
-// String returns "disabled", "permissive" or "strict".
+// String returns the label that selects the mode: "disabled", "permissive" or "strict".
 func (m TLSMode) String() string {
-	return [...]string{TLSDisabled: "disabled", TLSPermissive: "permissive", TLSStrict: "strict"}[m]
+	return [...]string{
+		TLSDisabled:   "disabled",
+		TLSPermissive: "permissive",
+		TLSStrict:     "strict",
+		TLSProtected:  "permissive",
+	}[m]
 }
+
+// RequiresTLS reports whether the pod is strict for inbound connections.
+func (p *Pod) RequiresTLS() bool { return p.TLS == TLSStrict || p.TLS == TLSProtected }
 
 // RefusesPlaintext reports whether other pods can reach the port only over mTLS.
 func (p *Pod) RefusesPlaintext(port uint16) bool {
-	return p.TLS == TLSStrict && !slices.Contains(p.PlaintextPorts, port)
+	return p.RequiresTLS() && !slices.Contains(p.PlaintextPorts, port)
 }

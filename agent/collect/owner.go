@@ -58,7 +58,7 @@ func (c *Collector) collectablePods(o *nodecache.Owner, node string) []nodecache
 // isRefusedBy reports whether strict mode blocks this agent from one of the pod's ports. A collection needs all ports,
 // and a strict pod accepts plaintext only from its own node.
 func (c *Collector) isRefusedBy(p nodecache.PodView) bool {
-	return p.TLS == nodecache.TLSStrict && p.Node != c.node && slices.ContainsFunc(p.DialPorts(), p.RefusesPlaintext)
+	return p.RequiresTLS() && p.Node != c.node && slices.ContainsFunc(p.DialPorts(), p.RefusesPlaintext)
 }
 
 // eligiblePods returns the pods that this agent may query. It returns none if another agent collects the owner, unless

@@ -183,7 +183,7 @@ func parseObjects(files []filewatch.File) ([]*manifest.Object, error) {
 // to a new Service before the old Service, its EndpointSlices and its pods are removed.
 func (f *File) apply(state *fileState) {
 	f.store.updatePolicies(f.store.Policies().Names(), state.policies...)
-	f.store.Policies().SetKnown()
+	f.store.setPoliciesKnown()
 	for _, ns := range f.store.namespaceObjects() {
 		if _, ok := state.namespaces[ns.Name]; !ok {
 			f.store.removeNamespace(ns.Name)

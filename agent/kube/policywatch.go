@@ -38,10 +38,10 @@ func (c *Cluster) newPolicyWatch(config *rest.Config) (*policyWatch, error) {
 	w := c.newResourceWatch(authz.Resource, client, set.Names, applyKept(
 		func(p *authz.Policy) { c.store.updatePolicies(nil, p) },
 		func(namespace, name string, _ ...string) {
-			set.Update([]nodecache.Name{{Namespace: namespace, Name: name}})
+			c.store.updatePolicies([]nodecache.Name{{Namespace: namespace, Name: name}})
 		},
 	))
-	w.closeSynced = set.SetKnown
+	w.closeSynced = c.store.setPoliciesKnown
 	c.limitStorage(w, func(*storedObject) rest.Interface { return client })
 	return &policyWatch{w, c}, nil
 }
@@ -153,33 +153,4 @@ func describePolicies(set *authz.Set) health.State {
 	}
 	return health.On(reason,
 		fmt.Sprintf("%d enforced, %d in shadow mode%s", modes[authz.ModeEnforce], modes[authz.ModeShadow], cmp.Or(unreadable, misspelt)))
-}
-
-// Policies returns the AuthorizationPolicies.
-func (s *Store) Policies() *authz.Set { return &s.policies }
-
-// updatePolicies calls [authz.Set.Update], and logs each new policy error and misspelled target.
-func (s *Store) updatePolicies(removed []nodecache.Name, added ...*authz.Policy) {
-	for _, p := range added {
-		message, cause := policyWarning(p)
-		isLogged := func(old *authz.Policy) bool {
-			_, oldCause := policyWarning(old)
-			return old.Name == p.Name && oldCause == cause
-		}
-		if message != "" && !slices.ContainsFunc(s.policies.InNamespace(p.Namespace), isLogged) {
-			s.log.Warn(message, "policy", p.Key().String(), "error", cause)
-		}
-	}
-	s.policies.Update(removed, added...)
-}
-
-// policyWarning returns what is wrong with a policy, or empty strings.
-func policyWarning(p *authz.Policy) (message, cause string) {
-	if p.Err != nil {
-		return "AuthorizationPolicy is invalid and allows no calls", p.Err.Error()
-	}
-	if cause := p.MisspeltTarget(); cause != "" {
-		return "AuthorizationPolicy has a misspelled target", cause
-	}
-	return "", ""
 }

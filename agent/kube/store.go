@@ -30,7 +30,7 @@ type Store struct {
 	agentNamespace string
 	reportIgnored  func(object corev1.ObjectReference, message string) // nil, or set before the first write
 
-	policies     authz.Set     // written by the source
+	policies     authz.Set     // written under updateMu
 	localChanged notify.Signal // see LocalChanged
 
 	// updateMu protects the fields below, and is held across each update of the store and the directory. Either mu or
@@ -150,10 +150,10 @@ func (s *Store) upsertChunk(records []*podrecord.Pod) {
 	}
 }
 
-// putLocked applies the settings of the record's namespace, and adds it to the table. updateMu and mu must be
-// held.
+// putLocked applies the settings and policies of the record's namespace, and adds it to the table. updateMu and mu must
+// be held.
 func (s *Store) putLocked(r *podrecord.Pod) *podrecord.Pod {
-	r = r.InNamespace(s.namespaces[r.Namespace])
+	r = r.InNamespace(s.namespaces[r.Namespace], s.policies.InNamespace(r.Namespace))
 	old := s.pods.Get(r.Key())
 	if old != nil {
 		if old.IsEqual(r) {
@@ -190,7 +190,7 @@ func (s *Store) notifyIfLocalLocked(r *podrecord.Pod) {
 }
 
 // LocalChanged returns a channel that is closed at the next change of [Store.LocalPods], of a pod that shares an
-// address with one of them, or of [Cluster.KnowsNamespaces]. Call it before reading them.
+// address with one of them, or of whether namespaces and policies are known. Call it before reading them.
 func (s *Store) LocalChanged() <-chan struct{} { return s.localChanged.Changed() }
 
 // upsertLocked implements Upsert. updateMu must be held.

@@ -146,7 +146,7 @@ struct { // netns cookie -> number of redirected connections; the agent creates 
 struct tls_pod {
 	__u64 id; // used only by the agent
 	__u32 strict;
-	__u32 zero;
+	__u32 is_protected; // used only by the agent
 };
 
 struct { // netns cookie -> pod whose sidecar uses mTLS

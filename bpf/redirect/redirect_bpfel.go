@@ -100,10 +100,10 @@ type redirectSidecar struct {
 }
 
 type redirectTlsPod struct {
-	_      structs.HostLayout
-	Id     uint64
-	Strict uint32
-	Zero   uint32
+	_           structs.HostLayout
+	Id          uint64
+	Strict      uint32
+	IsProtected uint32
 }
 
 // Names of all BPF objects in the ELF.

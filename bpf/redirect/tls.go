@@ -9,12 +9,15 @@ type TLSPod struct {
 	// Strict makes connections fail instead of bypassing the sidecar: with ECONNREFUSED while the sidecar is not
 	// listening, and with EPERM if the socket cannot reach loopback.
 	Strict bool
+	// Protected does not affect redirection. It tells a later process that the pod refuses inbound plaintext.
+	Protected bool
 }
 
 // SetTLS marks the network namespace with the given cookie as an mTLS pod. The mark takes effect only while
 // [Redirector.Allow] has enabled the namespace.
 func (r *Redirector) SetTLS(cookie uint64, pod TLSPod) error {
-	if err := r.maps[redirectMapTlsPods].Put(cookie, redirectTlsPod{Id: pod.ID, Strict: flag(pod.Strict)}); err != nil {
+	value := redirectTlsPod{Id: pod.ID, Strict: flag(pod.Strict), IsProtected: flag(pod.Protected)}
+	if err := r.maps[redirectMapTlsPods].Put(cookie, value); err != nil {
 		return fmt.Errorf("failed to mark an mTLS pod: %w", err)
 	}
 	return nil
@@ -35,7 +38,7 @@ func (r *Redirector) TLSPods() (map[uint64]TLSPod, error) {
 	var value redirectTlsPod
 	it := r.maps[redirectMapTlsPods].Iterate()
 	for it.Next(&cookie, &value) {
-		pods[cookie] = TLSPod{ID: value.Id, Strict: value.Strict != 0}
+		pods[cookie] = TLSPod{ID: value.Id, Strict: value.Strict != 0, Protected: value.IsProtected != 0}
 	}
 	if err := it.Err(); err != nil {
 		return nil, fmt.Errorf("failed to list mTLS pods: %w", err)

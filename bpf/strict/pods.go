@@ -18,8 +18,9 @@ type Pod struct {
 	Network uint64
 	// Addrs must not overlap with the addresses of any other Pod.
 	Addrs []netip.Addr
-	// Strict enables dropping of plaintext packets. Otherwise callers are only recorded.
-	Strict bool
+	// Strict drops plaintext packets in both directions, and Protected only those of inbound connections. With neither,
+	// callers are only recorded.
+	Strict, Protected bool
 	// OpenPorts accept every connection, and their callers are not recorded.
 	OpenPorts []uint16
 }
@@ -28,6 +29,8 @@ func (p *Pod) entry() programPod {
 	e := programPod{Id: p.ID, Network: p.Network}
 	if p.Strict {
 		e.Strict = 1
+	} else if p.Protected {
+		e.IsProtected = 1
 	}
 	return e
 }
@@ -70,6 +73,17 @@ func (f *Filter) write(pods []Pod, prune bool) error {
 // IsStrict reports whether the kernel currently treats the pod as strict, regardless of p.Strict.
 func (f *Filter) IsStrict(p Pod) bool {
 	p.Strict = true
+	return f.has(p)
+}
+
+// IsProtected reports whether the kernel currently drops only the pod's inbound plaintext, regardless of p's mode.
+func (f *Filter) IsProtected(p Pod) bool {
+	p.Strict = false
+	p.Protected = true
+	return f.has(p)
+}
+
+func (f *Filter) has(p Pod) bool {
 	if p.Network != 0 {
 		return f.networks.entries[p.Network] == p.entry()
 	}

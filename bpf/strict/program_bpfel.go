@@ -33,11 +33,11 @@ type programConnection struct {
 }
 
 type programPod struct {
-	_       structs.HostLayout
-	Id      uint64
-	Network uint64
-	Strict  uint32
-	Zero    uint32
+	_           structs.HostLayout
+	Id          uint64
+	Network     uint64
+	Strict      uint32
+	IsProtected uint32
 }
 
 type programPort struct {

@@ -31,7 +31,7 @@ struct pod {
 	__u64 id;
 	__u64 network; // network namespace cookie; 0 if unknown
 	__u32 strict;
-	__u32 zero;
+	__u32 is_protected; // only inbound plaintext is dropped; never set together with strict
 };
 
 struct port {
@@ -326,6 +326,7 @@ static __always_inline int filter(struct __sk_buff *skb, int ingress)
 	struct packet p;
 	struct pod *pod;
 	int is_listener;
+	__u32 refuses;
 
 	if (skb->ifindex == LOOPBACK_IFINDEX || !sk)
 		return PASS;
@@ -339,7 +340,10 @@ static __always_inline int filter(struct __sk_buff *skb, int ingress)
 	if (stored)
 		s = *stored;
 	pod = find_pod(s.network, p.local);
-	if (!pod || s.from_node || (!ingress && !pod->strict && stored && !s.outbound))
+	if (!pod || s.from_node)
+		return PASS;
+	refuses = pod->strict | pod->is_protected;
+	if (!ingress && !refuses && stored && !s.outbound)
 		return PASS;
 	is_listener = sk->state == BPF_TCP_LISTEN;
 	if (!stored && !is_listener) {
@@ -373,8 +377,8 @@ static __always_inline int filter(struct __sk_buff *skb, int ingress)
 	if (is_listener && !p.is_syn && reaches_listener(skb, &p, p.remote_port))
 		return PASS;
 	if (ingress)
-		record_caller(caller, pod->strict);
-	if (!pod->strict)
+		record_caller(caller, refuses);
+	if (!refuses)
 		return PASS;
 	return is_listener ? drop(0) : block(&p, 0);
 }

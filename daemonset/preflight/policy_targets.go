@@ -53,45 +53,52 @@ func (c *cluster) checkPolicyTargets(ctx context.Context) {
 	}
 }
 
-// addUnprotectedTargets reports the targets that match no workload, or only pods without mTLS. A policy in shadow mode,
-// or one that also names a future workload, gets only a note.
+// addUnprotectedTargets reports the targets that match no workload, or pods without mTLS. That is a failure if the policy
+// is enforced, unless it also names a workload that exists, or also protects other workloads of its namespace.
 func (c *cluster) addUnprotectedTargets(about string, p *authz.Policy, w *policyTargets) {
 	names := w.all[p.Namespace]
-	var unmatched, plaintext []string
+	var unmatched, plaintext, besideProtected []string
 	for _, t := range p.Spec.TargetRefs {
 		name := t.Kind + "/" + cmp.Or(t.Name, p.Namespace)
-		hasPods := slices.ContainsFunc(w.withPods[p.Namespace], t.Matches)
 		switch {
 		case t.Kind != authz.KindNamespace && !slices.ContainsFunc(names, t.Matches):
 			unmatched = append(unmatched, name)
-		case hasPods && !slices.ContainsFunc(w.withTLS[p.Namespace], t.Matches):
+		case !slices.ContainsFunc(w.withoutTLS[p.Namespace], t.Matches):
+		case t.Kind == authz.KindNamespace && slices.ContainsFunc(w.withTLS[p.Namespace], t.Matches):
+			besideProtected = append(besideProtected, name)
+		default:
 			plaintext = append(plaintext, name)
 		}
 	}
-	var severity diagnosis.Severity
-	if p.Spec.Mode == authz.ModeEnforce {
-		severity = diagnosis.Warning
-	}
-	prefix := authz.Kind + " " + p.Key().String() + ": "
-	for _, name := range unmatched {
-		f := c.add(about, Note, prefix+"no workload matches "+name+suggest.DidYouMean(name, names),
-			"this target protects nothing: correct or remove it")
-		if len(unmatched) == len(p.Spec.TargetRefs) {
-			f.Severity = severity
+	isEnforced := p.Spec.Mode == authz.ModeEnforce
+	add := func(about string, fails bool, found, fix string) *Finding {
+		state := Note
+		if fails && isEnforced {
+			state = Missing
 		}
+		return c.add(about, state, authz.Kind+" "+p.Key().String()+": "+found, fix)
 	}
+	for _, name := range unmatched {
+		add(about, len(unmatched) == len(p.Spec.TargetRefs), "no workload matches "+name+suggest.DidYouMean(name, names),
+			"this target protects nothing: correct or remove it")
+	}
+	const aboutTLS = "policies without mTLS"
+	const enableTLS = "such pods accept every caller: give them a sidecar and the label " + mtls.Label + ", and restart them"
 	if len(plaintext) > 0 {
-		f := c.add("policies without mTLS", Note, prefix+"no pod of "+abbreviate(plaintext)+" has mTLS",
-			"policies apply only to mTLS calls: give the pods a sidecar and the label "+mtls.Label+", and restart them")
-		f.Severity = severity
+		add(aboutTLS, true, "pods of "+abbreviate(plaintext)+" have no mTLS", enableTLS)
+	} else if len(besideProtected) > 0 {
+		f := add(aboutTLS, false, "some pods of "+abbreviate(besideProtected)+" have no mTLS", enableTLS)
+		if isEnforced {
+			f.Severity = diagnosis.Warning
+		}
 	}
 }
 
 // policyTargets has the KIND/NAME of everything that a policy can target, by namespace.
-type policyTargets struct{ all, withPods, withTLS map[string][]string }
+type policyTargets struct{ all, withTLS, withoutTLS map[string][]string }
 
 func (c *cluster) listWorkloads(ctx context.Context) (*policyTargets, error) {
-	workloads := &policyTargets{all: map[string][]string{}, withPods: map[string][]string{}, withTLS: map[string][]string{}}
+	workloads := &policyTargets{all: map[string][]string{}, withTLS: map[string][]string{}, withoutTLS: map[string][]string{}}
 	add := func(to map[string][]string, namespace string, names ...string) {
 		for _, name := range names {
 			if name != "" && !slices.Contains(to[namespace], name) {
@@ -128,12 +135,12 @@ func (c *cluster) listWorkloads(ctx context.Context) (*policyTargets, error) {
 		}
 		names = slices.Concat(names, possible, []string{origin, adopter})
 		add(workloads.all, p.Namespace, names...)
-		if isTerminated(p) {
-			return
-		}
-		add(workloads.withPods, p.Namespace, names...)
-		if injection.HasTLS(&p.Spec) {
+		switch {
+		case isTerminated(p), p.DeletionTimestamp != nil:
+		case injection.HasTLS(&p.Spec):
 			add(workloads.withTLS, p.Namespace, names...)
+		default:
+			add(workloads.withoutTLS, p.Namespace, names...)
 		}
 	})
 	return workloads, err

@@ -60,11 +60,13 @@ func (p *Policy) View() PolicyView {
 
 // Workload is a workload that has pods, or that had pods with mTLS.
 type Workload struct {
-	Name           string   `json:"name"` // KIND/NAME
-	Pods           int      `json:"pods"` // in the whole cluster
-	TLS            int      `json:"tls"`  // number of pods with mTLS
-	Strict         int      `json:"strict"`
+	Name           string   `json:"name"`   // KIND/NAME
+	Pods           int      `json:"pods"`   // in the whole cluster
+	TLS            int      `json:"tls"`    // number of pods with mTLS
+	Strict         int      `json:"strict"` // number of pods that refuse plaintext
 	PlaintextPorts []uint16 `json:"plaintext_ports,omitempty"`
+	// CalledInPlaintext has the ports on which permissive pods have plaintext callers, sorted.
+	CalledInPlaintext []uint16 `json:"called_in_plaintext,omitempty"`
 	// Unenforced is the number of strict pods whose agents respond that they do not block plaintext.
 	Unenforced int `json:"unenforced,omitempty"`
 	// Reporting is the number of pods whose authenticated sidecars report to the agents that responded.
@@ -170,6 +172,7 @@ func (r *Report) Compact() {
 	r.Workloads = merge(r.Workloads, func(a, b Workload) int { return cmp.Compare(a.Name, b.Name) }, func(w *Workload, o Workload) {
 		w.Reporting += o.Reporting
 		w.Unenforced += o.Unenforced
+		w.CalledInPlaintext = slices.Compact(slices.Sorted(slices.Values(append(w.CalledInPlaintext, o.CalledInPlaintext...))))
 		w.Incomplete = w.Incomplete || o.Incomplete
 		if w.Since.IsZero() || !o.Since.IsZero() && o.Since.Before(w.Since) {
 			w.Since = o.Since

@@ -27,7 +27,7 @@ type Call struct {
 	// Tunnel is set for a TCP connection whose content the sidecars do not parse. The fields below apply only to tunnels.
 	Tunnel     bool
 	GRPCPort   bool // the port speaks plaintext gRPC
-	Permissive bool // the called pod also accepts plaintext
+	Permissive bool // the called pod also accepts plaintext; this affects no decision
 }
 
 // Result is the authorization decision for a call.
@@ -98,7 +98,7 @@ func (r Rules) OfPod(pod *nodecache.Pod) Rules {
 		return possible
 	}
 	// The adopter's policies must not widen those of the workload that may have created the pod.
-	if _, otherwise := possible.Active(); !isKnown && pod.Workload.Kind != kindPod && otherwise == Refused {
+	if !isKnown && pod.Workload.Kind != kindPod && possible.AreEnforced() {
 		return possible
 	}
 	return r.Of(append(workloads, pod.Adopter)...)
@@ -125,14 +125,9 @@ func (r Rules) Active() (active Rules, otherwise Result) {
 	return r, ShadowRefused
 }
 
-// ActiveFor is like Active, for calls like c from any caller. Tunnels to a permissive pod's non-gRPC ports are never
-// denied: these connections bypassed the sidecar before it had tunnels, and an upgrade must not close a port.
-func (r Rules) ActiveFor(c Call) (active Rules, otherwise Result) {
-	active, otherwise = r.Active()
-	if otherwise == Refused && c.Tunnel && !c.GRPCPort && c.Permissive {
-		otherwise = ShadowRefused
-	}
-	return active, otherwise
+// AreEnforced reports whether any of the policies is enforced.
+func (r Rules) AreEnforced() bool {
+	return slices.ContainsFunc(r, func(p *Policy) bool { return p.Spec.Mode != ModeShadow })
 }
 
 // HasMethodRules reports whether any policy, in any mode, has a rule that lists gRPC services.
@@ -145,7 +140,7 @@ func (r Rules) HasMethodRules() bool {
 // Decide returns the decision that a sidecar makes for a call. If a rule allows the call, it is returned as
 // POLICY/RULE. A tunnel must be to a port that accepts tunnels.
 func (r Rules) Decide(c Call) (result Result, rule string) {
-	active, otherwise := r.ActiveFor(c)
+	active, otherwise := r.Active()
 	if rule = active.Match(c); rule != "" {
 		return Allowed, rule
 	}

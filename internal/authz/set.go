@@ -43,6 +43,16 @@ func (s *Set) For(pod *nodecache.Pod) (rules Rules, known bool) {
 // InNamespace returns the policies of a namespace. The caller must not modify them.
 func (s *Set) InNamespace(namespace string) Rules { return s.load()[namespace] }
 
+// Get returns the policy with the name, or nil.
+func (s *Set) Get(name nodecache.Name) *Policy {
+	for _, p := range s.InNamespace(name.Namespace) {
+		if p.Name == name.Name {
+			return p
+		}
+	}
+	return nil
+}
+
 // All returns all policies, sorted by namespace and name.
 func (s *Set) All() (all []*Policy) {
 	namespaces := s.load()

@@ -3,7 +3,7 @@ package mtls
 import "time"
 
 // CheckParam is the query parameter of /tls with which an agent responds only once it has synced, and adds rows that
-// have only [PodStatus.Pod] and [PodStatus.Steps], for the callers of that pod's predecessors.
+// have only the pod, and the callers of its predecessors with their steps.
 const CheckParam = "check"
 
 // PodStatus is a row of an agent's /tls response. It describes a local pod that has mTLS or identity ports, or whose
@@ -11,7 +11,10 @@ const CheckParam = "check"
 type PodStatus struct {
 	Pod  string `json:"pod"`  // NAMESPACE/NAME
 	Mode string `json:"mode"` // [Permissive], [Strict] or [Disabled]
-	// Unenforced is set if Mode is [Strict], but the node does not block plaintext to the pod. Problems has the cause.
+	// Protected is set if Mode is [Permissive], but an enforced AuthorizationPolicy makes inbound connections strict.
+	Protected bool `json:"protected,omitempty"`
+	// Unenforced is set if the pod is strict or protected, but the node does not block plaintext to it. Problems has the
+	// cause.
 	Unenforced bool `json:"unenforced,omitempty"`
 	// Expires is the expiry time of the sidecar's certificate. It is zero if the sidecar has none or is not connected.
 	Expires time.Time `json:"expires,omitzero"`

@@ -118,7 +118,7 @@ func TunnelPorts(dir *nodecache.Directory, uid string) []TunnelPort {
 
 // TunnelTo describes a tunnel to a pod's port for [authz.Rules.Decide], except for its caller.
 func TunnelTo(pod *nodecache.Pod, port TunnelPort) authz.Call {
-	return authz.Call{Port: port.Port, Tunnel: true, GRPCPort: port.GRPC, Permissive: pod.TLS != nodecache.TLSStrict}
+	return authz.Call{Port: port.Port, Tunnel: true, GRPCPort: port.GRPC, Permissive: !pod.RequiresTLS()}
 }
 
 // InboundPorts is like [TunnelPorts], but includes the ports that accept only requests.

@@ -78,7 +78,12 @@ func (a *API) inboundCalls(r *http.Request) (any, error) {
 		return nil, fmt.Errorf("invalid query: requires namespace=NAME and days=N, with N between 0 and %d", authz.MaxDays)
 	}
 	namespace := r.FormValue("namespace")
-	return a.Calls.Inbound(namespace, days, a.History.All(namespace).Uses)
+	report, err := a.Calls.Inbound(namespace, days, a.History.All(namespace).Uses)
+	if err != nil {
+		return nil, err
+	}
+	a.TLS.AddPlaintext(r.Context(), report)
+	return report, nil
 }
 
 // viewPools serves [adminapi.Pools].

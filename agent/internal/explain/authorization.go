@@ -94,7 +94,7 @@ func (e *Explainer) addTunnelRules(out *Explanation, r *kube.Record) {
 	}
 	for _, port := range resources.TunnelPorts(e.Directory, r.UID) {
 		tunnel := resources.TunnelTo(&r.Pod, port)
-		active, otherwise := rules.ActiveFor(tunnel)
+		active, otherwise := rules.Active()
 		var names []phrase
 		for _, p := range active {
 			for _, rule := range p.Spec.Rules {

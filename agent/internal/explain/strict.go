@@ -20,11 +20,15 @@ func (c *call) explainPlaintext(r *kube.Record, port uint16) result {
 	if r == nil || !r.RefusesPlaintext(port) {
 		return result{}
 	}
+	mode := phrase("is in strict mode")
+	if r.TLS == nodecache.TLSProtected {
+		mode = "has an enforced AuthorizationPolicy"
+	}
 	passes := func(why phrase) result {
-		c.addOnce(aboutTLS, phrasef("pod %s is in strict mode, but plaintext is NOT blocked: %s", r, why)).as(warning)
+		c.addOnce(aboutTLS, phrasef("pod %s %s, but plaintext is NOT blocked: %s", r, mode, why)).as(warning)
 		return result{}
 	}
-	cause := phrasef("pod %s is in strict mode and rejects plaintext on port %d", r, port)
+	cause := phrasef("pod %s %s and rejects plaintext on port %d", r, mode, port)
 	viaKubeProxy := c.isDirect && c.service != (nodecache.Name{})
 	switch {
 	case r.HostNetwork:

@@ -182,15 +182,16 @@ func (s *Strict) failures() (failures []Failure) {
 	case err == nil, errors.Is(err, errStarting), errors.Is(err, errAnotherAgent):
 	case errors.Is(err, errNeedsRedirect):
 		failures = append(failures, newFailure(health.Strict, "needs-redirect", err.Error(),
-			"enable or repair redirection (redirect.enabled=true in the Helm values), or make the pods permissive", pods))
+			"enable or repair redirection (redirect.enabled=true in the Helm values), "+
+				"or make the pods permissive and enforce no AuthorizationPolicy for them", pods))
 	default:
 		failures = append(failures, newFailure(health.Strict, string(redirect.Kernel), err.Error(), fixKernel, pods))
 	}
 	return failures
 }
 
-// isStrict reports whether a pod is in strict mode and has not exited.
-func isStrict(r *kube.Record) bool { return r.TLS == nodecache.TLSStrict && !hasExited(r) }
+// isStrict reports whether a pod is strict, at least for inbound connections, and has not exited.
+func isStrict(r *kube.Record) bool { return r.RequiresTLS() && !hasExited(r) }
 
 func hasExited(r *kube.Record) bool { return podrecord.HasFinished(&r.Pod) }
 

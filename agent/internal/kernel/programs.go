@@ -65,6 +65,7 @@ type Filter interface {
 	Check() error
 	Close()
 	Dropped() (inbound, outbound uint64, err error)
+	IsProtected(strict.Pod) bool
 	IsStrict(strict.Pod) bool
 	RemoveCallees([]strict.Callee) error
 	Set([]strict.Pod) error

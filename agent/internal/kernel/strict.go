@@ -46,12 +46,12 @@ var (
 
 var errNeedsRedirect = errors.New("redirection is required")
 
-// Strict makes the kernel block plaintext traffic to and from local strict pods, and keeps all mTLS pods redirected
-// while no agent is running. It depends on [Redirection], whose pin directory and lock it shares.
+// Strict makes the kernel block plaintext traffic to and from local strict pods, and to protected pods. It keeps all mTLS
+// pods redirected while no agent is running. It depends on [Redirection], whose pin directory and lock it shares.
 //
 //	pod gets an address ─▶ Sync ──────▶ the kernel matches the pod by address
 //	sidecar connects ────▶ AddClient ─▶ and by network namespace, before the application starts
-//	pod is deleted ──────▶ Sync ──────▶ the pod is removed, a strict pod only once its sandbox no longer exists
+//	pod is deleted ──────▶ Sync ──────▶ the pod is removed; one that refuses plaintext, once its sandbox no longer exists
 //
 // After the last pod, the programs are detached.
 //
@@ -227,8 +227,8 @@ func (s *Strict) closeFilterLocked() {
 	s.filter, s.openErr, s.checkedAt = nil, nil, time.Time{}
 }
 
-// Sync writes the local pods to the kernel. No pod leaves strict mode until the source is up to date and has loaded the
-// namespaces, because the agent may know less than its predecessor before then.
+// Sync writes the local pods to the kernel. No pod gets a weaker mode until the source is up to date and has loaded the
+// namespaces and policies, because the agent may know less than its predecessor before then.
 func (s *Strict) Sync() {
 	s.mu.Lock()
 	err := s.syncLocked()
@@ -263,7 +263,11 @@ func (s *Strict) syncLocked() error {
 	// Check the stages first, so that the pods are at least as recent as these flags.
 	listed := s.stages.Listed().IsReached()
 	current := s.stages.KnowsPodsAndNamespaces()
+	knowsPolicies := s.o.Store.Policies().IsKnown()
 	s.pods, s.deleted.held = s.listPods(), nil
+	if len(s.pods) > 0 && !knowsPolicies {
+		current = false
+	}
 
 	r.mu.RLock() // keeps the redirector open, which holds the lock on the pins
 	defer r.mu.RUnlock()
@@ -294,7 +298,7 @@ func (s *Strict) listPods() []strict.Pod {
 	var pods []strict.Pod
 	taken := map[netip.Addr]bool{}
 	for _, r := range records {
-		pod := strict.Pod{ID: podID(r.UID), Strict: r.TLS == nodecache.TLSStrict}
+		pod := strict.Pod{ID: podID(r.UID), Strict: r.TLS == nodecache.TLSStrict, Protected: r.TLS == nodecache.TLSProtected}
 		pod.OpenPorts = append([]uint16{mtls.Port}, r.PlaintextPorts[:min(len(r.PlaintextPorts), maxPlaintextPorts)]...)
 		for _, addr := range append([]netip.Addr{r.Addr}, r.More...) {
 			if !addr.IsValid() || taken[addr] {
@@ -331,7 +335,10 @@ func (s *Strict) setNetworksLocked(current bool) {
 	for i, pod := range s.pods {
 		s.pods[i].Network, exists[pod.ID] = s.networks[pod.ID].latest, true
 		for _, network := range s.networks[pod.ID].earlier() {
-			s.pods = append(s.pods, strict.Pod{ID: pod.ID, Network: network, Strict: pod.Strict, OpenPorts: pod.OpenPorts})
+			earlier := pod
+			earlier.Network = network
+			earlier.Addrs = nil
+			s.pods = append(s.pods, earlier)
 		}
 	}
 	if current {
@@ -351,7 +358,11 @@ func (s *Strict) updateMarksLocked(current bool) error {
 	}
 	for _, pod := range s.pods {
 		before := s.marks[pod.Network]
-		mark := redirect.TLSPod{ID: s.networks.markID(pod.ID, pod.Network), Strict: pod.Strict || before.Strict && !current}
+		mark := redirect.TLSPod{
+			ID:        s.networks.markID(pod.ID, pod.Network),
+			Strict:    pod.Strict || before.Strict && !current,
+			Protected: pod.Protected || before.Protected && !current,
+		}
 		if pod.Network != 0 && mark != before {
 			if err := s.redirector.SetTLS(pod.Network, mark); err != nil {
 				return err
@@ -391,14 +402,19 @@ func (s *Strict) updateFilterLocked(current bool) (err error) {
 	case current:
 		return s.filter.Set(s.pods)
 	}
-	return s.filter.Add(slices.DeleteFunc(slices.Clone(s.pods), s.filter.IsStrict))
+	return s.filter.Add(slices.DeleteFunc(slices.Clone(s.pods), s.isEnforcedLocked))
+}
+
+// isEnforcedLocked reports whether the open filter blocks plaintext to the pod, and also from it if the pod is strict.
+func (s *Strict) isEnforcedLocked(pod strict.Pod) bool {
+	return s.filter.IsStrict(pod) || !pod.Strict && s.filter.IsProtected(pod)
 }
 
 // Enforces returns nil if the kernel currently blocks plaintext traffic to the pod, and the cause otherwise. It does
 // not call [Strict.Sync].
 func (s *Strict) Enforces(pod *nodecache.Pod) error {
 	switch {
-	case pod.TLS != nodecache.TLSStrict:
+	case !pod.RequiresTLS():
 		return fmt.Errorf("the pod's TLS mode is %s", pod.TLS)
 	case pod.Node != s.o.Node:
 		return fmt.Errorf("the pod is on node %q; query that node's agent", pod.Node)
@@ -410,7 +426,7 @@ func (s *Strict) Enforces(pod *nodecache.Pod) error {
 	id := podID(pod.UID)
 	i := slices.IndexFunc(s.pods, func(p strict.Pod) bool { return p.ID == id })
 	switch {
-	case i >= 0 && s.filter != nil && s.filter.IsStrict(s.pods[i]):
+	case i >= 0 && s.filter != nil && s.isEnforcedLocked(s.pods[i]):
 		return s.filter.Check()
 	case s.err != nil:
 		return fmt.Errorf("the strict component is off: %w", s.err)
@@ -429,9 +445,9 @@ func (s *Strict) AddSandbox(pod *nodecache.Pod, network uint64) {
 	s.Sync()
 }
 
-// Protects returns nil if strict mode is enforced in both directions for the pod's sandbox with the given network
-// namespace, and the cause otherwise. If the sidecar expects redirected connections, only redirection keeps outbound
-// connections from bypassing it.
+// Protects returns nil if the mode of a strict or protected pod is enforced for its sandbox with the given network
+// namespace, and the cause otherwise. If a strict pod's sidecar expects redirected connections, only redirection keeps
+// outbound connections from bypassing it.
 func (s *Strict) Protects(pod *nodecache.Pod, network uint64, redirected bool) error {
 	s.mu.Lock()
 	isKnown := network != 0 && slices.ContainsFunc(s.pods, func(p strict.Pod) bool {
@@ -444,7 +460,7 @@ func (s *Strict) Protects(pod *nodecache.Pod, network uint64, redirected bool) e
 	if !isKnown {
 		return errors.New("the sidecar's network namespace is not known to be the pod's")
 	}
-	if redirected && !s.redirection.redirects(pod) {
+	if pod.TLS == nodecache.TLSStrict && redirected && !s.redirection.redirects(pod) {
 		return errors.New("the pod's connections are not redirected")
 	}
 	return nil

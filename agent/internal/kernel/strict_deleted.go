@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/fingerpost/fingerpost/bpf/redirect"
 	"github.com/fingerpost/fingerpost/bpf/strict"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/xds/ads"
@@ -15,7 +16,7 @@ import (
 // The containers of a force-deleted pod run until the kubelet stops them. A deleted strict pod therefore stays strict
 // while its sidecar is connected, or while a network namespace on the node has its address and no later pod claims the
 // address. The pinned maps hold all that a later agent needs. The kernel matches the pod by its namespace cookie, which
-// is never reused, so a new pod with the same address is not affected.
+// is never reused, so a new pod with the same address is not affected. The same holds for a protected pod.
 
 const (
 	// maxDeletedPods leaves room in the eBPF maps for the pods that exist.
@@ -57,15 +58,16 @@ func (s *Strict) listDeletedLocked() (deleted []strict.Pod) {
 			taken[addr] = true
 		}
 	}
-	maps.DeleteFunc(s.deleted.seenAt, func(network uint64, _ time.Time) bool { return !s.marks[network].Strict })
+	maps.DeleteFunc(s.deleted.seenAt, func(network uint64, _ time.Time) bool { return !requiresTLS(s.marks[network]) })
 	var contested []strict.Pod
 	// Cookies tend to increase, so the limit drops the oldest sandboxes.
 	for _, network := range slices.Backward(slices.Sorted(maps.Keys(s.marks))) {
 		mark := s.marks[network]
-		if !mark.Strict || exists[mark.ID] || s.networks[mark.ID].latest != network || len(deleted) == maxDeletedPods {
+		if !requiresTLS(mark) || exists[mark.ID] || s.networks[mark.ID].latest != network || len(deleted) == maxDeletedPods {
 			continue
 		}
-		pod := strict.Pod{ID: mark.ID, Network: network, Strict: true, OpenPorts: []uint16{mtls.Port}}
+		pod := strict.Pod{ID: mark.ID, Network: network, Strict: mark.Strict, Protected: mark.Protected}
+		pod.OpenPorts = []uint16{mtls.Port}
 		if s.openFilterLocked(); s.filter == nil {
 			deleted = append(deleted, pod) // its addresses are unknown, and an earlier agent's programs may still run
 			continue
@@ -88,6 +90,8 @@ func (s *Strict) listDeletedLocked() (deleted []strict.Pod) {
 	// Most contested pods have stopped, so they must not displace the others.
 	return append(deleted, contested[:min(len(contested), maxDeletedPods-len(deleted))]...)
 }
+
+func requiresTLS(mark redirect.TLSPod) bool { return mark.Strict || mark.Protected }
 
 // releaseDeleted forgets the deleted pods whose sandboxes no longer exist. The next Sync removes them from the kernel.
 func (s *Strict) releaseDeleted() {

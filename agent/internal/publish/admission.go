@@ -7,10 +7,10 @@ import (
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
-// A strict pod must not start on a node that cannot enforce strict mode. Its sidecar gets no certificate there, so it
-// does not pass its startup probe, and the kubelet does not start the application. A pod whose application may already
-// run is admitted: withholding its certificate would stop it. Admission is per sandbox, because the kubelet starts all
-// containers again in a new sandbox, whose network namespace the kernel does not know yet.
+// A strict or protected pod must not start on a node that cannot block plaintext. Its sidecar gets no certificate there,
+// so it does not pass its startup probe, and the kubelet does not start the application. A pod whose application may
+// already run is admitted: withholding its certificate would stop it. Admission is per sandbox, because the kubelet starts
+// all containers again in a new sandbox, whose network namespace the kernel does not know yet.
 
 // StrictMode reports for which pods the node enforces strict mode.
 type StrictMode interface {
@@ -45,7 +45,7 @@ func (s *tlsStream) verifySandbox(pod *nodecache.Pod) {
 // mayStart reports whether the stream's sidecar may receive a certificate. Publisher.mu must not be held.
 func (s *tlsStream) mayStart(pod *nodecache.Pod, state certificates.State) bool {
 	p := s.requests.publisher
-	if pod.TLS != nodecache.TLSStrict || state.Running {
+	if !pod.RequiresTLS() || state.Running {
 		return true
 	}
 	p.mu.Lock()

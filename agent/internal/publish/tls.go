@@ -179,8 +179,10 @@ func (s *tlsStream) publishLocked(own resources.SidecarTLS, state certificates.S
 		// A new sidecar without a certificate stays unready, so a rollout stalls and the old pods keep running.
 		caller = resources.StrictCaller
 	case state.Missing:
-		// Callers on other nodes know about a controller outage, but not about a refusal.
-		if caller = resources.UncertifiedCaller; state.Expires.IsZero() && !state.IsRefused() {
+		caller = resources.UncertifiedCaller
+		// The placeholder lets the pod start, which helps only if callers can use plaintext instead. Callers on other
+		// nodes know about a controller outage, but not about a refusal.
+		if state.Expires.IsZero() && !state.IsRefused() && !own.Pod.RequiresTLS() {
 			certificate, bundle = certificates.Placeholder()
 		}
 	}

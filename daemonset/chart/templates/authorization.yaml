@@ -30,8 +30,7 @@ spec:
         openAPIV3Schema:
           description: >-
             AuthorizationPolicy controls which callers can use which gRPC methods and ports of workloads that use mTLS.
-            A workload with enforced policies accepts only calls that a rule allows. Plaintext calls bypass all rules
-            unless the workload is strict.
+            A workload with enforced policies accepts only calls that a rule allows, and rejects plaintext.
           type: object
           required: [spec]
           properties:

@@ -60,7 +60,13 @@ rules:
   - apiGroups: [""]
     resources: [pods{{ if $hasTLS }}, nodes{{ end }}]
     verbs: [list]
-  # New defaults can affect exports and routes.
+  # New defaults can affect policies, exports and routes.
+  - apiGroups: [policy.fingerpost.dev]
+    resources: [authorizationpolicies]
+    verbs: [list]
+  - apiGroups: [""]
+    resources: [namespaces]
+    verbs: [get]
   - apiGroups: [""]
     resources: [services]
     verbs: [list]

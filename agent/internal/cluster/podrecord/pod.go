@@ -15,6 +15,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -106,14 +107,19 @@ func (r *Pod) SetNode(node Topology) {
 	r.location, r.Zone = unique.Make(at), at.Zone
 }
 
-// InNamespace returns the record with the settings of its namespace.
-func (r *Pod) InNamespace(ns Namespace) *Pod {
-	collectOff, tls := ns.CollectOff || r.template.collectOff, r.template.tlsMode(ns)
+// InNamespace returns the record with the settings and the policies of its namespace.
+func (r *Pod) InNamespace(ns Namespace, policies authz.Rules) *Pod {
+	collectOff := ns.CollectOff || r.template.collectOff
+	tls := r.template.tlsMode(ns)
+	if tls == nodecache.TLSPermissive && policies.OfPod(&r.Pod).AreEnforced() {
+		tls = nodecache.TLSProtected
+	}
 	if collectOff == r.CollectOff && tls == r.TLS {
 		return r
 	}
 	out := *r
-	out.CollectOff, out.TLS = collectOff, tls
+	out.CollectOff = collectOff
+	out.TLS = tls
 	return &out
 }
 

@@ -42,7 +42,7 @@ func whyNotGuaranteed(pod *nodecache.Pod, port uint16, e enforcement) (reason, m
 	switch {
 	case pod.TLS == nodecache.TLSDisabled:
 		return "no-mtls", "the pod has no sidecar with mTLS; " + enableTLS + "=" + mtls.Strict
-	case pod.TLS != nodecache.TLSStrict:
+	case !pod.RequiresTLS():
 		return "not-strict", "the pod accepts plaintext; set the label " + mtls.Label + "=" + mtls.Strict
 	case slices.Contains(pod.PlaintextPorts, port):
 		return "plaintext-port", alsoIn(annotations.PlaintextPorts)

@@ -52,6 +52,17 @@ func (c *plaintextCaller) describeDialers() string {
 	return "the host port was dialed by " + format.Abbreviate(names)
 }
 
+func (c *plaintextCaller) describe() mtls.Plaintext {
+	p := mtls.Plaintext{
+		Caller: c.name(), Port: c.Port, Last: c.Last, Refused: c.Refused,
+		Cause: c.step.Cause, Fix: c.step.Advice(),
+	}
+	if len(c.dialers) > 0 {
+		p.Cause += " (" + c.describeDialers() + ")"
+	}
+	return p
+}
+
 // describedStep returns the step with the traffic that needs it.
 func (c *plaintextCaller) describedStep() mtls.Step {
 	step := c.step
@@ -77,14 +88,7 @@ func (s Sources) addCallers(row *mtls.PodStatus, pod nodecache.PodView, callers 
 		if found.step.Cause == "" || isNowEncrypted {
 			continue
 		}
-		p := mtls.Plaintext{
-			Caller: found.name(), Port: c.Port, Last: c.Last, Refused: c.Refused,
-			Cause: found.step.Cause, Fix: found.step.Advice(),
-		}
-		if len(found.dialers) > 0 {
-			p.Cause += " (" + found.describeDialers() + ")"
-		}
-		row.PlaintextFrom = append(row.PlaintextFrom, p)
+		row.PlaintextFrom = append(row.PlaintextFrom, found.describe())
 		addStep(row, found.describedStep())
 	}
 }

@@ -65,9 +65,13 @@ func (s Sources) Problems() (problems []diagnosis.Problem) {
 // prints no other command of an agent.
 func (c *plaintextCaller) problems() []diagnosis.Problem {
 	server := workloads.SubjectOf(c.server.Pod)
+	dropper := "strict mode"
+	if c.server.TLS == nodecache.TLSProtected {
+		dropper = "an enforced AuthorizationPolicy"
+	}
 	raise := func(from string) diagnosis.Problem {
-		return diagnosis.PlaintextRejected.Raise("strict mode drops connections from %s to port %d of %s: %s",
-			from, c.Port, server.Workload, c.step.Cause).Advising(c.step.Advice())
+		return diagnosis.PlaintextRejected.Raise("%s drops connections from %s to port %d of %s: %s",
+			dropper, from, c.Port, server.Workload, c.step.Cause).Advising(c.step.Advice())
 	}
 	if c.from == nil {
 		subjects := []diagnosis.Subject{server}

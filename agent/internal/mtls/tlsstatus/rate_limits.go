@@ -22,7 +22,7 @@ func RateLimitGaps(dir *nodecache.Directory, pod nodecache.PodView) (gaps []stri
 	if len(pod.RateLimits) == 0 {
 		return nil
 	}
-	if pod.TLS != nodecache.TLSStrict {
+	if !pod.RequiresTLS() {
 		gaps = append(gaps, annotations.RateLimitsNeedStrict)
 	}
 	addListed := func(annotation string, ports []uint16) {

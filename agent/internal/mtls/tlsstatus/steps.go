@@ -201,7 +201,11 @@ func (s Sources) predecessors() (rows []mtls.PodStatus) {
 	s.dialers = map[publishedPort][]*nodecache.Pod{}
 	for _, c := range s.Strict.FormerPlaintextCallers() {
 		if found, ok := s.explainForSuccessor(c); ok {
-			rows = append(rows, mtls.PodStatus{Pod: found.server.String(), Steps: []mtls.Step{found.describedStep()}})
+			rows = append(rows, mtls.PodStatus{
+				Pod:           found.server.String(),
+				PlaintextFrom: []mtls.Plaintext{found.describe()},
+				Steps:         []mtls.Step{found.describedStep()},
+			})
 		}
 	}
 	return rows

@@ -81,7 +81,7 @@ func (s Sources) pods() []mtls.PodStatus {
 	rows, held, rejected := []mtls.PodStatus{}, s.HeldPods(), rejections(s.Clients())
 	for _, r := range s.Store.LocalPods(isRunning) {
 		row := mtls.PodStatus{
-			Pod: r.String(), Mode: r.TLS.String(), PlaintextPorts: r.PlaintextPorts,
+			Pod: r.String(), Mode: r.TLS.String(), Protected: r.TLS == nodecache.TLSProtected, PlaintextPorts: r.PlaintextPorts,
 			PlaintextFrom: []mtls.Plaintext{}, PlaintextTo: []string{}, Problems: []string{}, Steps: []mtls.Step{},
 		}
 		s.addOwnSteps(&row, r)
@@ -175,7 +175,7 @@ func addHandshakes(row *mtls.PodStatus, failures map[inbound.Handshake]uint64) {
 
 // addEnforcement adds problems with strict mode and redirection in the kernel.
 func (s Sources) addEnforcement(row *mtls.PodStatus, pod *nodecache.Pod, isConnected bool) {
-	if pod.TLS == nodecache.TLSStrict {
+	if pod.RequiresTLS() {
 		if err := s.Strict.Enforces(pod); err != nil {
 			row.Unenforced = true
 			row.Problems = append(row.Problems, "plaintext is NOT blocked: "+err.Error())

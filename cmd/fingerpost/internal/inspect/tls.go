@@ -91,7 +91,12 @@ func formatCount(r *tlsRow, n int) string {
 }
 
 func describeMode(s *mtls.PodStatus) string {
-	if s.Unenforced {
+	switch {
+	case s.Protected && s.Unenforced:
+		return s.Mode + " (policy not enforced)"
+	case s.Protected:
+		return s.Mode + " (strict inbound)"
+	case s.Unenforced:
 		return s.Mode + " (not enforced)"
 	}
 	return s.Mode
@@ -150,8 +155,12 @@ func describeTLS(rows []tlsRow) (lines []string) {
 		if s.Mode == mtls.Strict && !s.Unenforced {
 			rejects = "strict mode rejects"
 		}
+		rejectsInbound := rejects
+		if s.Protected && !s.Unenforced {
+			rejectsInbound = "its enforced AuthorizationPolicy rejects"
+		}
 		for _, p := range s.PlaintextFrom {
-			line := fmt.Sprintf("%s: %s %s on port %d, last seen %s", s.Pod, rejects, p.Caller, p.Port, format.Age(p.Last))
+			line := fmt.Sprintf("%s: %s %s on port %d, last seen %s", s.Pod, rejectsInbound, p.Caller, p.Port, format.Age(p.Last))
 			if p.Cause != "" {
 				line += ": " + p.Cause + "; " + p.Fix
 			}

@@ -49,6 +49,7 @@ func (r *run) denials() error {
 	r.warnInvalid()
 	r.warnIncomplete(r.targets())
 	r.warnUnevaluated()
+	r.warnPlaintextCallers()
 	if !r.output.IsTable() {
 		return r.print(shown)
 	}

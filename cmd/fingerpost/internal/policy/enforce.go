@@ -26,13 +26,14 @@ func newEnforce(env *cli.Env) *cobra.Command {
 		Use:   "enforce [NAMESPACE]",
 		Short: "Switch authorization policies from shadow mode to enforcement",
 		Long: `Set the mode of all AuthorizationPolicies in a namespace to Enforce, using your
-credentials. Warnings on standard error list observed calls that would be denied,
-targets that match no workload, and pods where plaintext callers bypass the
-policies.
+credentials. Their pods then reject plaintext, even if they are permissive.
+Warnings on standard error list observed calls that would be denied, targets that
+match no workload, and ports that stay open to plaintext.
 
-Without --force, nothing is changed if a reported call would be denied, or if any
-node's agent did not respond. The exit code is 1 in these cases, or if
-the namespace has no policies or a policy cannot be updated.`,
+Without --force, nothing is changed if a reported call would be denied, if a
+target has plaintext callers, or if any node's agent did not respond. The exit
+code is 1 in these cases, or if the namespace has no policies or a policy cannot
+be updated.`,
 		Example: `  # Preview the effect, then enforce
   fingerpost authz enforce -n shop --dry-run
   fingerpost authz enforce -n shop`,
@@ -49,6 +50,7 @@ func (r *run) enforce(dryRun, force bool) error {
 	r.warnInvalid()
 	r.warnIncomplete(r.targets())
 	r.warnPlaintext(r.targets())
+	hasPlaintextCallers := r.warnPlaintextCallers()
 	r.warnUnevaluated()
 	r.warnRows("the policies deny these observed calls (see fingerpost authz denials)",
 		func(row *authz.Row) bool { return r.report.WouldBreak(row) && !row.Unevaluated })
@@ -63,6 +65,9 @@ func (r *run) enforce(dryRun, force bool) error {
 		}
 		if !force && slices.ContainsFunc(r.report.Rows, func(row authz.Row) bool { return r.report.WouldBreak(&row) }) {
 			return errors.New("nothing was changed: add rules for the calls above, or use --force to deny them")
+		}
+		if !force && hasPlaintextCallers {
+			return errors.New("nothing was changed: enable mTLS for the plaintext callers, or use --force to reject them")
 		}
 		if err := r.setEnforced(r.cmd.Context()); err != nil {
 			return err

@@ -9,6 +9,7 @@ import (
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/text/format"
+	"github.com/fingerpost/fingerpost/internal/text/shell"
 	"github.com/fingerpost/fingerpost/internal/text/suggest"
 )
 
@@ -105,17 +106,9 @@ func (r *run) warnInvalid() {
 
 // warnPlaintext warns about pods and ports where plaintext callers bypass the policies.
 func (r *run) warnPlaintext(workloads []authz.Workload) {
-	r.warn("plaintext callers bypass the policies of pods that are not in strict mode; "+
-		"check fingerpost tls status, then label them fingerpost.dev/tls=strict",
-		countPods(workloads, func(w *authz.Workload) int { return w.Pods - w.Strict })...)
-	r.warn("plaintext callers bypass the policies of strict pods whose nodes do not enforce strict mode; "+
+	r.warn("plaintext callers bypass the policies of pods whose nodes do not enforce strict mode; "+
 		"see fingerpost tls status",
 		countPods(workloads, func(w *authz.Workload) int { return w.Unenforced })...)
-	r.warnRows("these connections are only counted, not denied, until the server is in strict mode",
-		func(row *authz.Row) bool {
-			isPermissive := func(w authz.Workload) bool { return w.Name == row.Workload && w.Strict < w.TLS }
-			return row.Port != 0 && !row.GRPCPort && !row.Permitted && slices.ContainsFunc(workloads, isPermissive)
-		})
 	var ports []string
 	for _, w := range workloads {
 		for _, port := range w.PlaintextPorts {
@@ -123,6 +116,20 @@ func (r *run) warnPlaintext(workloads []authz.Workload) {
 		}
 	}
 	r.warn("plaintext callers bypass the policies on ports listed in fingerpost.dev/plaintext-ports", ports...)
+}
+
+// warnPlaintextCallers warns about the plaintext callers that enforcing the policies would reject, and reports whether
+// there are any.
+func (r *run) warnPlaintextCallers() bool {
+	var ports []string
+	for _, w := range r.targets() {
+		for _, port := range w.CalledInPlaintext {
+			ports = append(ports, fmt.Sprintf("%d of %s", port, w.Name))
+		}
+	}
+	r.warn("an enforced policy rejects the plaintext callers of these ports; for the callers and their fixes, run "+
+		shell.Command("fingerpost tls status --check -n %s", r.report.Namespace), ports...)
+	return len(ports) > 0
 }
 
 // uncoveredPrimaries returns the workloads NAME-primary that lack the protection of the workload NAME. Flagger creates

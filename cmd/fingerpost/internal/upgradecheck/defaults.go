@@ -41,9 +41,11 @@ func Defaults(ctx context.Context, api *kubeclient.Client, namespace string, lis
 			return err
 		}
 		u, err := readUsage(ctx, api)
-		if err == nil {
-			steps = u.steps(listsExporters)
+		if err != nil {
+			return err
 		}
+		ofPolicies, err := policySteps(ctx, api)
+		steps = append(u.steps(listsExporters), ofPolicies...)
 		return err
 	})
 	if err != nil {

@@ -69,7 +69,7 @@ func codeIs(code uint32) *accesslogv3.AccessLogFilter {
 // setRules configures a route to make the same decisions as [authz.Rules.Decide]. kind describes the route's calls:
 // requests, or the tunnels to one port.
 func setRules(route *routev3.Route, rules authz.Rules, kind authz.Call) {
-	active, otherwise := rules.ActiveFor(kind)
+	active, otherwise := rules.Active()
 	if otherwise == authz.Allowed {
 		return
 	}

@@ -39,15 +39,13 @@ func TunnelRules(rules authz.Rules, tunnels []authz.Call, addrs []netip.Addr) *c
 	portIs := func(selects func(authz.Call) bool) string {
 		return celState(portState) + " in " + celPorts(tunnels, selects)
 	}
+	active, unmatched := rules.Active()
+	// otherwise tests whether the connection is a tunnel, and would have one of the results if no rule matched.
 	otherwise := func(results ...authz.Result) string {
-		return portIs(func(c authz.Call) bool {
-			_, result := rules.ActiveFor(c)
-			return slices.Contains(results, result)
-		})
+		return portIs(func(authz.Call) bool { return slices.Contains(results, unmatched) })
 	}
 	// Each rule has its own expression, because Envoy limits their size.
 	matches := []string{"n"}
-	active, _ := rules.Active()
 	for _, p := range active {
 		for _, rule := range p.Spec.Rules {
 			if slices.ContainsFunc(tunnels, rule.Covers) {

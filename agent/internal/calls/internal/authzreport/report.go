@@ -64,12 +64,12 @@ func (b *Builder) describeWorkloads(namespace string, reporting map[string]bool)
 		if w.TLS++; reporting[pod.Name] {
 			w.Reporting++
 		}
-		if pod.TLS == nodecache.TLSStrict {
+		if pod.RequiresTLS() {
 			if w.Strict++; pod.Node == b.Node && b.Enforces != nil && b.Enforces(&pod.Pod) != nil {
 				w.Unenforced++
 			}
-			w.PlaintextPorts = slices.Compact(slices.Sorted(slices.Values(append(w.PlaintextPorts, pod.PlaintextPorts...))))
 		}
+		w.PlaintextPorts = slices.Compact(slices.Sorted(slices.Values(append(w.PlaintextPorts, pod.PlaintextPorts...))))
 	}
 	return all
 }
