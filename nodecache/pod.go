@@ -103,6 +103,8 @@ type Common struct {
 	IdentityPorts []uint16
 	// InvalidIdentityPorts is set if an entry of that list was invalid. Any port may have been meant.
 	InvalidIdentityPorts bool
+	// HTTPPorts are the ports that the HTTP rules of the pod's AuthorizationPolicies name, sorted.
+	HTTPPorts []uint16
 	// RateLimits are the limits that the pod's sidecar enforces. Only the first one that matches a call applies.
 	RateLimits []RateLimit
 	// Ports are the containers' TCP ports, sorted. They are set only for pods whose sidecar supports tunnels.
@@ -201,6 +203,7 @@ func (c *Common) equalCommon(d *Common) bool {
 			slices.Equal(c.ExcludedPorts, d.ExcludedPorts) &&
 			slices.Equal(c.IdentityPorts, d.IdentityPorts) &&
 			c.InvalidIdentityPorts == d.InvalidIdentityPorts &&
+			slices.Equal(c.HTTPPorts, d.HTTPPorts) &&
 			slices.Equal(c.RateLimits, d.RateLimits) &&
 			slices.Equal(c.Ports, d.Ports) &&
 			slices.Equal(c.Ignored, d.Ignored) &&

@@ -24,6 +24,7 @@ func TestPodEqualSeesEveryField(t *testing.T) {
 		p.Policy, p.Ignored = &nodecache.Policy{NoOutliers: true}, []string{"x"}
 		p.Upstreams = []nodecache.Dependency{{Authority: "users", Service: "pkg.D"}}
 		p.PossibleOrigins, p.IdentityPorts = []string{"*/a"}, []uint16{83}
+		p.HTTPPorts = []uint16{84}
 		p.RateLimits = []nodecache.RateLimit{{Calls: 1}}
 		return p
 	}

@@ -43,9 +43,11 @@ func (c *Common) RefusesTunnels(port uint16) bool {
 	return c.InvalidIdentityPorts || slices.Contains(c.IdentityPorts, port)
 }
 
-// RequiresHTTP reports whether mTLS callers must proxy requests to the port, because it is an identity port.
+// RequiresHTTP reports whether mTLS callers must proxy requests to the port, because it is an identity port, or
+// because a tunnel would hide the requests from an HTTP rule.
 func (m PodView) RequiresHTTP(port uint16) bool {
-	return slices.Contains(m.IdentityPorts, port) && slices.Contains(m.InboundPorts(), port)
+	isListed := slices.Contains(m.IdentityPorts, port) || slices.Contains(m.HTTPPorts, port)
+	return isListed && slices.Contains(m.InboundPorts(), port)
 }
 
 // Excludes reports whether the pod excludes the port from redirection.

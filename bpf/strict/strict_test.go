@@ -47,6 +47,29 @@ func TestOnlyPlaintextOfOthersIsDropped(t *testing.T) {
 	})
 }
 
+func TestProtectedPodRefusesOnlyInboundPlaintext(t *testing.T) {
+	inBothFamilies(t, func(t *testing.T, n *node) {
+		n.open()
+		n.listen(n.serverPod, "80")
+		n.listen(n.serverPod, "15008")
+		n.listen(n.clientPod, "80")
+		inbound, outbound := n.passes(n.clientPod, n.server, "80"), n.passes(n.serverPod, n.client, "80")
+		pod := n.pod(false)
+		pod.Protected = true
+		n.set(pod)
+		if !n.filter.IsProtected(pod) || n.filter.IsStrict(pod) {
+			t.Error("the filter does not have the pod as protected")
+		}
+		n.isDropped(n.clientPod, n.server, "80")
+		n.onlyCaller(n.client, true)
+		n.isReset(inbound)
+		n.passes(n.clientPod, n.server, "15008")
+		n.passes(n.host, n.server, "80")
+		n.passes(n.serverPod, n.client, "80")
+		n.must(echo(outbound))
+	})
+}
+
 // onlyCaller checks that exactly one caller is recorded, for port 80.
 func (n *node) onlyCaller(from string, refused bool) strict.Caller {
 	n.t.Helper()

@@ -102,13 +102,13 @@ func TestRulesMatchPortsAndTunnels(t *testing.T) {
 		{Port: 5432, Tunnel: true, Permissive: true},
 	}
 	for rule, want := range map[string]string{
-		"":                           "allowed allowed allowed allowed refused shadow",
-		", allCalls: true":           "allowed allowed allowed allowed refused shadow",
-		methods:                      "allowed refused refused refused refused shadow",
-		", ports: [50051]":           "allowed refused allowed allowed refused shadow",
+		"":                           "allowed allowed allowed allowed refused refused",
+		", allCalls: true":           "allowed allowed allowed allowed refused refused",
+		methods:                      "allowed refused refused refused refused refused",
+		", ports: [50051]":           "allowed refused allowed allowed refused refused",
 		", ports: [5432, 8080]":      "refused allowed refused refused allowed allowed",
-		", ports: [5432]" + methods:  "refused refused refused refused refused shadow",
-		", ports: [50051]" + methods: "allowed refused refused refused refused shadow",
+		", ports: [5432]" + methods:  "refused refused refused refused refused refused",
+		", ports: [50051]" + methods: "allowed refused refused refused refused refused",
 	} {
 		rules := authz.Rules{decode(t, methods, rule)}
 		var got []string

@@ -64,10 +64,11 @@ type Policy struct {
 
 // Spec specifies which calls to the targets are allowed.
 type Spec struct {
-	TargetRefs []Target `json:"targetRefs"`
-	Action     string   `json:"action"`
-	Mode       string   `json:"mode"`
-	Rules      []Rule   `json:"rules,omitempty"`
+	TargetRefs []Target   `json:"targetRefs"`
+	Action     string     `json:"action"`
+	Mode       string     `json:"mode"`
+	Rules      []Rule     `json:"rules,omitempty"`
+	HTTPRules  []HTTPRule `json:"httpRules,omitempty"`
 }
 
 // Target is a workload in the policy's namespace, or the whole namespace.
@@ -87,6 +88,8 @@ type Rule struct {
 	GRPC []GRPCService `json:"grpc,omitempty"`
 	// AllCalls confirms that GRPC is omitted on purpose. It is nil or true, and affects no decision.
 	AllCalls *bool `json:"allCalls,omitempty"`
+	// HTTP is set only by [Policy.AllRules], for a rule that stands for an [HTTPRule].
+	HTTP *Requests `json:"-"`
 }
 
 // Source selects callers. Only the field that Type names is set.
@@ -125,6 +128,15 @@ func New(namespace, name, mode string, targets ...Target) *Policy {
 // Key returns the policy's namespace and name.
 func (p *Policy) Key() nodecache.Name { return nodecache.Name{Namespace: p.Namespace, Name: p.Name} }
 
+// AllRules returns the policy's rules, followed by its HTTP rules. The caller must not modify them.
+func (p *Policy) AllRules() []Rule {
+	all := slices.Clip(p.Spec.Rules)
+	for i, r := range p.Spec.HTTPRules {
+		all = append(all, Rule{Name: httpRulePrefix + r.Name, Sources: r.Sources, Ports: r.Ports, HTTP: &p.Spec.HTTPRules[i].Requests})
+	}
+	return all
+}
+
 // Decode parses a policy from JSON. It returns an error only if the metadata is invalid. If the spec is invalid, the
 // policy has Err set and denies all calls to its targets, or to the whole namespace if the targets are invalid too.
 func Decode(data []byte) (*Policy, error) {
@@ -147,6 +159,7 @@ func Decode(data []byte) (*Policy, error) {
 	}
 	if p.Err != nil {
 		p.Spec.Rules = nil
+		p.Spec.HTTPRules = nil
 		if checkTargets(p.Spec.TargetRefs) != nil {
 			p.Spec.TargetRefs = []Target{{Kind: KindNamespace}}
 		}
@@ -167,7 +180,9 @@ func (p *Policy) StorageCharge() budget.Charge {
 func (p *Policy) Refuse(reason string) *Policy {
 	const manyTargets = 16
 	out := *p
-	out.Spec.Rules, out.Err = nil, errors.New(reason)
+	out.Spec.Rules = nil
+	out.Spec.HTTPRules = nil
+	out.Err = errors.New(reason)
 	if len(p.Spec.TargetRefs) > manyTargets {
 		out.Spec.TargetRefs = []Target{{Kind: KindNamespace}}
 	}
@@ -217,6 +232,14 @@ func (p *Policy) readSpec(data []byte) error {
 			return fmt.Errorf("rule %s: %w", r.Name, err)
 		}
 	}
+	for i, r := range s.HTTPRules {
+		if !nameSyntax.MatchString(r.Name) || slices.ContainsFunc(s.HTTPRules[:i], func(other HTTPRule) bool { return other.Name == r.Name }) {
+			return fmt.Errorf("HTTP rule %d must have a unique name that consists of lowercase letters, digits, dots and dashes", i+1)
+		}
+		if err := r.check(p.Namespace); err != nil {
+			return fmt.Errorf("HTTP rule %s: %w", r.Name, err)
+		}
+	}
 	return checkTargets(s.TargetRefs)
 }
 
@@ -224,7 +247,8 @@ func (p *Policy) readSpec(data []byte) error {
 // allows everything.
 func checkNulls(spec []byte) error {
 	for _, field := range manifest.CheckFields(spec, &Spec{}, "spec") {
-		if field.Null && slices.Contains([]string{"ports", "grpc", "methods"}, strings.ToLower(field.Name)) {
+		isRequired := strings.HasPrefix(field.Path, "spec.httpRules")
+		if field.Null && !isRequired && slices.Contains([]string{"ports", "grpc", "methods"}, strings.ToLower(field.Name)) {
 			return fmt.Errorf("%s has no value, which would allow all: list an entry", field.Path)
 		}
 	}

@@ -3,6 +3,7 @@ package authz
 import (
 	"cmp"
 	"fmt"
+	"net/http"
 	"slices"
 	"time"
 
@@ -48,7 +49,7 @@ type PolicyView struct {
 // View returns the policy without its rules.
 func (p *Policy) View() PolicyView {
 	view := PolicyView{Name: p.Name, Version: p.ResourceVersion, Mode: p.Spec.Mode, Targets: p.Spec.TargetRefs}
-	for _, rule := range p.Spec.Rules {
+	for _, rule := range p.AllRules() {
 		view.Ports = append(view.Ports, rule.Ports...)
 	}
 	view.Ports = slices.Compact(slices.Sorted(slices.Values(view.Ports)))
@@ -122,11 +123,15 @@ func (r *Row) SetTunnel(port uint16) {
 
 // Call returns one of the row's calls. The port of a request is unknown, and therefore 0.
 func (r *Row) Call() Call {
+	if r.Method == callstats.MethodHTTP {
+		return Call{Caller: r.Caller} // without a path, which no HTTP rule matches
+	}
 	return Call{
 		Caller:   r.Caller,
 		Port:     r.Port,
+		Method:   http.MethodPost,
 		Path:     "/" + r.Method,
-		IsGRPC:   r.Method != callstats.MethodHTTP,
+		IsGRPC:   true,
 		Tunnel:   r.Port != 0,
 		GRPCPort: r.GRPCPort,
 	}

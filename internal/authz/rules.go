@@ -21,8 +21,10 @@ type Call struct {
 	Port   uint16 // of the called pod
 
 	// Only for requests.
-	Path   string // as sent by the caller, including the query
-	IsGRPC bool   // the content type begins with application/grpc
+	Method      string // the HTTP method
+	Path        string // as sent by the caller, including the query
+	IsGRPC      bool   // the content type begins with application/grpc
+	HasOverride bool   // the request has one of the [OverrideHeaders]
 
 	// Tunnel is set for a TCP connection whose content the sidecars do not parse. The fields below apply only to tunnels.
 	Tunnel     bool
@@ -149,10 +151,9 @@ func (r Rules) Decide(c Call) (result Result, rule string) {
 
 // Match returns the first rule that allows the call, in any mode, as POLICY/RULE. It returns "" if no rule matches.
 func (r Rules) Match(c Call) string {
-	isCaller := func(s Source) bool { return s.matches(c.Caller) }
 	for _, p := range r {
-		for _, rule := range p.Spec.Rules {
-			if slices.ContainsFunc(rule.Sources, isCaller) && rule.Covers(c) {
+		for _, rule := range p.AllRules() {
+			if slices.ContainsFunc(rule.Sources, c.isFrom) && rule.Covers(c) {
 				return p.Name + "/" + rule.Name
 			}
 		}
@@ -165,6 +166,8 @@ func (r Rule) Covers(c Call) bool {
 	switch {
 	case r.Ports != nil && !slices.Contains(r.Ports, int32(c.Port)):
 		return false
+	case r.HTTP != nil:
+		return !c.Tunnel && r.HTTP.match(c)
 	case c.Tunnel:
 		return r.GRPC == nil && (r.Ports != nil || c.GRPCPort)
 	case r.GRPC == nil:
@@ -176,7 +179,8 @@ func (r Rule) Covers(c Call) bool {
 	})
 }
 
-func (s Source) matches(caller mtls.Identity) bool {
+func (c Call) isFrom(s Source) bool {
+	caller := c.Caller
 	if s.Workload != nil {
 		return *s.Workload == Reference{caller.Namespace, caller.Workload}
 	}
@@ -198,7 +202,7 @@ func (r Rules) String() string {
 	var policies []string
 	for _, p := range r {
 		var names []string
-		for _, rule := range p.Spec.Rules {
+		for _, rule := range p.AllRules() {
 			names = append(names, rule.Name)
 		}
 		rules := "rules: " + abbreviate(names, maxRules)

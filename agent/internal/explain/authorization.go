@@ -4,6 +4,7 @@ package explain
 
 import (
 	"cmp"
+	"net/http"
 	"net/netip"
 	"slices"
 
@@ -40,9 +41,16 @@ func (c *call) authorize(r *kube.Record, port uint16, isEncrypted bool) result {
 	}
 	workload := authz.TargetOf(authz.WorkloadOf(&c.caller.Pod))
 	caller := mtls.Identity{Namespace: c.namespace, ServiceAccount: c.caller.ServiceAccount, Workload: workload.Name}
-	sent := authz.Call{Caller: caller, Port: port, Path: c.Path, IsGRPC: !c.isHTTP}
+	sent := authz.Call{Caller: caller, Port: port, Method: c.request.Verb, Path: c.Path, IsGRPC: !c.isHTTP}
+	for _, name := range authz.OverrideHeaders {
+		if _, ok := c.request.Headers[name]; ok {
+			sent.HasOverride = true
+		}
+	}
 	if c.transcoded != "" {
-		sent.Path, sent.IsGRPC = "/"+c.transcoded, true
+		sent.Method = http.MethodPost
+		sent.Path = "/" + c.transcoded
+		sent.IsGRPC = true
 	}
 	if c.tunnelsTo(netip.AddrPortFrom(r.Addr, port)) {
 		ports := resources.TunnelPorts(c.Directory, r.UID)

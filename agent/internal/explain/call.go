@@ -71,7 +71,8 @@ type Call struct {
 type call struct {
 	*query
 	*Call
-	isHTTP bool // the call is not gRPC
+	isHTTP  bool            // the call is not gRPC
+	request routetable.Call // as the application sends it
 	// transcoded is the gRPC method that a route transcodes a JSON call to, as package.Service/Method.
 	transcoded string
 
@@ -195,6 +196,7 @@ func (c *call) routeByName(authority string) resources.NameRoute {
 
 // explain traces the call to its destination.
 func (c *call) explain(form url.Values) {
+	c.request = c.newRouteCall(form, !c.isHTTP)
 	target, ok := c.passesSidecar()
 	switch {
 	case ok:

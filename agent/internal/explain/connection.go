@@ -95,6 +95,9 @@ func (c *call) explainProxiedPod(addr netip.AddrPort) phrase {
 	if !ok {
 		return ""
 	}
+	if slices.Contains(pod.HTTPPorts, addr.Port()) {
+		return "a tunnel would hide the requests from the AuthorizationPolicies of pod " + qualified(pod.String())
+	}
 	if pod.RequiresHTTP(addr.Port()) {
 		return relayed(tlsstatus.PortObstacle(pod, addr.Port()).Cause)
 	}

@@ -59,7 +59,7 @@ func tunnelEntry(local, remote string, port uint16) *accesslog.HTTPAccessLogEntr
 
 func TestOnlyDeniedTunnelsOfTheReportingPodAreReset(t *testing.T) {
 	strict := newSidecar(nodecache.TLSStrict, authz.ModeEnforce)
-	permissive := newSidecar(nodecache.TLSPermissive, authz.ModeEnforce)
+	permissive := newSidecar(nodecache.TLSProtected, authz.ModeEnforce)
 	shadow := newSidecar(nodecache.TLSStrict, authz.ModeShadow)
 	shadow.Pod.IdentityPorts = []uint16{8080}
 	for name, c := range map[string]struct {
@@ -70,7 +70,7 @@ func TestOnlyDeniedTunnelsOfTheReportingPodAreReset(t *testing.T) {
 		"denied":                    {strict, tunnelEntry(ownSocket, callerSocket, 5432), true},
 		"shadow mode":               {shadow, tunnelEntry(ownSocket, callerSocket, 5432), false},
 		"identity port":             {shadow, tunnelEntry(ownSocket, callerSocket, 8080), true},
-		"permissive, TCP port":      {permissive, tunnelEntry(ownSocket, callerSocket, 5432), false},
+		"permissive, TCP port":      {permissive, tunnelEntry(ownSocket, callerSocket, 5432), true},
 		"permissive, gRPC port":     {permissive, tunnelEntry(ownSocket, callerSocket, 50051), true},
 		"former port, not denied":   {shadow, tunnelEntry(ownSocket, callerSocket, 6379), false},
 		"former port, denied":       {strict, tunnelEntry(ownSocket, callerSocket, 6379), true},

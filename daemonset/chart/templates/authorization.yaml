@@ -88,57 +88,7 @@ spec:
                       - rule: "!has(self.allCalls) || !has(self.grpc)"
                         message: allCalls cannot be combined with grpc
                     properties:
-                      name:
-                        description: Name that identifies the rule in messages.
-                        type: string
-                        maxLength: 253
-                        pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
-                      sources:
-                        description: Allowed callers, identified by their certificates. The rule applies if any source matches.
-                        type: array
-                        minItems: 1
-                        maxItems: 64
-                        items:
-                          type: object
-                          required: [type]
-                          x-kubernetes-validations:
-                            - rule: has(self.serviceAccount) == (self.type == 'ServiceAccount') && has(self.workload) == (self.type == 'Workload')
-                              message: a source must set serviceAccount if its type is ServiceAccount, or workload if its type is Workload, but not both
-                          properties:
-                            type:
-                              type: string
-                              enum: [ServiceAccount, Workload]
-                            serviceAccount:
-                              type: object
-                              required: [name]
-                              x-kubernetes-validations:
-                                - rule: self.name == '*' || !has(self.__namespace__) || self.__namespace__ != '*'
-                                  message: namespace "*" requires name "*"
-                              properties:
-                                namespace:
-                                  description: Namespace of the service account, or "*" for all namespaces. Defaults to the policy's namespace.
-                                  type: string
-                                  maxLength: 63
-                                  pattern: ^(\*|[a-z0-9]([-a-z0-9]*[a-z0-9])?)$
-                                name:
-                                  description: Name of the service account, or "*" for all pods in the namespace.
-                                  type: string
-                                  maxLength: 253
-                                  pattern: ^(\*|[a-z0-9]([-a-z0-9.]*[a-z0-9])?)$
-                            workload:
-                              type: object
-                              required: [name]
-                              properties:
-                                namespace:
-                                  description: Namespace of the workload. Defaults to the policy's namespace.
-                                  type: string
-                                  maxLength: 63
-                                  pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
-                                name:
-                                  description: Name of a workload of any kind, such as a Deployment.
-                                  type: string
-                                  maxLength: 253
-                                  pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                      {{- include "fingerpost.ruleNameAndSources" . | nindent 22 }}
                       ports:
                         description: >-
                           Pod ports, not Service ports, that the sources can use. If omitted, the rule applies to requests on all
@@ -180,6 +130,49 @@ spec:
                                 type: string
                                 maxLength: 320
                                 pattern: ^(\*|\w+)$
+                httpRules:
+                  description: >-
+                    An HTTP request is also allowed if any of these rules matches it. Callers with mTLS must send plaintext
+                    HTTP to the ports of these rules.
+                  type: array
+                  maxItems: 64
+                  x-kubernetes-list-type: map
+                  x-kubernetes-list-map-keys: [name]
+                  items:
+                    type: object
+                    required: [name, sources, ports, methods, paths]
+                    properties:
+                      {{- include "fingerpost.ruleNameAndSources" . | nindent 22 }}
+                      ports:
+                        description: Pod ports, not Service ports, on which the sources can send the requests.
+                        type: array
+                        minItems: 1
+                        maxItems: 128
+                        items:
+                          type: integer
+                          format: int32
+                          minimum: 1
+                          maximum: 65535
+                      methods:
+                        description: HTTP methods such as GET, or "*" for all methods.
+                        type: array
+                        minItems: 1
+                        maxItems: 32
+                        items:
+                          type: string
+                          maxLength: 32
+                          pattern: ^(\*|[A-Z]+(-[A-Z]+)*)$
+                      paths:
+                        description: >-
+                          Exact paths such as /metrics, or prefixes such as /api/*. The query is ignored. A request whose path
+                          is not normalized never matches.
+                        type: array
+                        minItems: 1
+                        maxItems: 128
+                        items:
+                          type: string
+                          maxLength: 512
+                          pattern: ^(/[.+]*[-\w~!$&'(),=:@][-\w.~!$&'()+,=:@]*)*(/\*|/|/[.+]*[-\w~!$&'(),=:@][-\w.~!$&'()+,=:@]*)$
 {{- end }}
 {{- if .Values.controller.enabled }}
 ---
@@ -222,4 +215,59 @@ subjects:
   - kind: ServiceAccount
     name: fingerpost
     namespace: {{ .Release.Namespace }}
+{{- end }}
+
+{{- /* The properties that both kinds of rule have. */}}
+{{- define "fingerpost.ruleNameAndSources" -}}
+name:
+  description: Name that identifies the rule in messages.
+  type: string
+  maxLength: 253
+  pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+sources:
+  description: Allowed callers, identified by their certificates. The rule applies if any source matches.
+  type: array
+  minItems: 1
+  maxItems: 64
+  items:
+    type: object
+    required: [type]
+    x-kubernetes-validations:
+      - rule: has(self.serviceAccount) == (self.type == 'ServiceAccount') && has(self.workload) == (self.type == 'Workload')
+        message: a source must set serviceAccount if its type is ServiceAccount, or workload if its type is Workload, but not both
+    properties:
+      type:
+        type: string
+        enum: [ServiceAccount, Workload]
+      serviceAccount:
+        type: object
+        required: [name]
+        x-kubernetes-validations:
+          - rule: self.name == '*' || !has(self.__namespace__) || self.__namespace__ != '*'
+            message: namespace "*" requires name "*"
+        properties:
+          namespace:
+            description: Namespace of the service account, or "*" for all namespaces. Defaults to the policy's namespace.
+            type: string
+            maxLength: 63
+            pattern: ^(\*|[a-z0-9]([-a-z0-9]*[a-z0-9])?)$
+          name:
+            description: Name of the service account, or "*" for all pods in the namespace.
+            type: string
+            maxLength: 253
+            pattern: ^(\*|[a-z0-9]([-a-z0-9.]*[a-z0-9])?)$
+      workload:
+        type: object
+        required: [name]
+        properties:
+          namespace:
+            description: Namespace of the workload. Defaults to the policy's namespace.
+            type: string
+            maxLength: 63
+            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+          name:
+            description: Name of a workload of any kind, such as a Deployment.
+            type: string
+            maxLength: 253
+            pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
 {{- end }}

@@ -111,7 +111,7 @@ func TestObservedCallsBecomeEnforcedRules(t *testing.T) {
 	waitCounted(n, refusals("shadow"))
 
 	t.Log("enforce")
-	waitOutput(n, "authz enforce --dry-run "+ns, `plaintext callers bypass the policies.*Deployment/cart`, `Deployment/crat; did you mean`, `deny these observed calls.*/ads to`)
+	waitOutput(n, "authz enforce --dry-run "+ns, `Deployment/crat; did you mean`, `deny these observed calls.*/ads to`)
 	waitOutput(n, "authz enforce "+ns, `nothing was changed.*--force`)
 	fingerpost("authz", "enforce", ns, "--force")
 	if list := kubectl(n, "", "get", "fpauthz"); strings.Contains(list, "Shadow") || strings.Contains(list, "transition") {

@@ -157,26 +157,6 @@ func TestObservedTunnelsBecomeEnforcedRules(t *testing.T) {
 	waitCallerRow(n, "ads", "TCP:5432", false)
 }
 
-func TestPermissivePodOnlyCountsTunnelsThatNoRuleAllows(t *testing.T) {
-	n := testbed.NewTLSNode(t, nil)
-	installPolicies(n)
-	n.LabelNamespace(mtls.Permissive)
-	kubectl(n, policyFor(n, authz.ModeEnforce, authz.Rule{}), "apply", "-f", "-")
-	db := n.NewPod("db-1-a", "", withSQLPort).StartSidecar().Serve(cartService)
-	serveGreeting(t, db, sqlPort)
-	waitTunnel(n, "ads", db, grpcPort, http.StatusForbidden)
-	waitTunnel(n, "web", db, grpcPort, http.StatusOK)
-	waitTunnel(n, "web", db, sqlPort, http.StatusOK)
-	waitOutput(n, "authz denials "+n.API.NS, `/web +TCP:5432 +1\+? +1 +0 +\S+ +denied`)
-	waitOutput(n, "authz enforce --dry-run "+n.API.NS, `only counted.*/web to TCP:5432`)
-
-	n.LabelNamespace(mtls.Strict)
-	waitTunnel(n, "web", db, sqlPort, http.StatusForbidden)
-	kubectl(n, policyFor(n, authz.ModeEnforce, authz.Rule{Ports: []int32{sqlPort}}), "apply", "-f", "-")
-	waitTunnel(n, "web", db, sqlPort, http.StatusOK)
-	waitTunnel(n, "web", db, grpcPort, http.StatusForbidden)
-}
-
 func TestMethodRulesRevealTunneledGRPCAndCannotBeBypassed(t *testing.T) {
 	n := testbed.NewTLSNode(t, nil)
 	installPolicies(n)

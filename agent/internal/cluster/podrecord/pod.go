@@ -9,6 +9,7 @@ package podrecord
 
 import (
 	"net/netip"
+	"slices"
 	"strings"
 	"unique"
 
@@ -111,15 +112,25 @@ func (r *Pod) SetNode(node Topology) {
 func (r *Pod) InNamespace(ns Namespace, policies authz.Rules) *Pod {
 	collectOff := ns.CollectOff || r.template.collectOff
 	tls := r.template.tlsMode(ns)
-	if tls == nodecache.TLSPermissive && policies.OfPod(&r.Pod).AreEnforced() {
+	var own authz.Rules
+	if tls != nodecache.TLSDisabled {
+		own = policies.OfPod(&r.Pod)
+	}
+	if tls == nodecache.TLSPermissive && own.AreEnforced() {
 		tls = nodecache.TLSProtected
 	}
-	if collectOff == r.CollectOff && tls == r.TLS {
+	httpPorts := own.HTTPPorts()
+	if collectOff == r.CollectOff && tls == r.TLS && slices.Equal(httpPorts, r.HTTPPorts) {
 		return r
 	}
 	out := *r
 	out.CollectOff = collectOff
 	out.TLS = tls
+	out.Common = &r.template.Common
+	if len(httpPorts) > 0 {
+		out.Common = new(r.template.Common)
+		out.HTTPPorts = httpPorts
+	}
 	return &out
 }
 

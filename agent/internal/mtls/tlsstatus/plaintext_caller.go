@@ -146,7 +146,7 @@ func (s Sources) unencryptedStep(caller *nodecache.Pod, server nodecache.PodView
 	}
 	step := reconnectStep(caller)
 	if server.RequiresHTTP(port) {
-		step.Cause += ", or the connection to this identity port was not HTTP"
+		step.Cause += ", or the connection was not HTTP, which this port requires"
 	}
 	return step
 }

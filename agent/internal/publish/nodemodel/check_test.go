@@ -4,14 +4,19 @@ package nodemodel_test
 
 import (
 	"fmt"
+	"slices"
 	"testing/synctest"
 	"time"
 )
 
 var calls = []call{
-	{grpcPort, "shop.Cart", "Get"},
-	{grpcPort, "shop.Cart", "Clear"},
-	{grpcPort, "shop.Admin", "Get"},
+	{port: grpcPort, service: "shop.Cart", method: "Get"},
+	{port: grpcPort, service: "shop.Cart", method: "Clear"},
+	{port: grpcPort, service: "shop.Admin", method: "Get"},
+	{port: tcpPort, verb: "GET", path: "/metrics?format=text"},
+	{port: tcpPort, verb: "DELETE", path: "/api/carts"},
+	{port: tcpPort, verb: "GET", path: "/api/../admin", isAmbiguous: true},
+	{port: grpcPort, verb: "GET", path: "/metrics"},
 	{port: grpcPort},
 	{port: tcpPort},
 }
@@ -73,9 +78,9 @@ func (w *world) observe(p *pod) {
 		w.record("(the application of %s starts)", p)
 	}
 	if !p.deleted { // a deleted pod keeps its mode and rules
-		s.intents = s.intents.add(intentFor(p.identity, w.isStrict(p), w.policies))
+		s.intents = s.intents.add(intentFor(p, w.isStrict(p), w.policies))
 	}
-	s.startedStrict = s.startedStrict || starts && !s.intents.mayAnswerPlaintext()
+	s.startedStrict = s.startedStrict || starts && !s.intents.maySendPlaintext()
 	connected := w.agent != nil && !p.deleted && p.reported.IsValid() && (!p.hasSidecar || s.sidecar != nil)
 	s.identified.set(connected && p.reported == s.addr)
 	s.certified.set(connected && w.controller.isUp())
@@ -92,13 +97,16 @@ func (w *world) checkPlaintext(to *pod) error {
 	for _, port := range []uint16{grpcPort, tcpPort} {
 		switch answered := !w.kernel.drops(s.listener, s.addr, port); {
 		case answered && !s.intents.mayAnswerPlaintext():
-			return fmt.Errorf("strict pod %s answers plaintext on port %d", to, port)
+			return fmt.Errorf("%s answers plaintext on port %d, although it is strict or has an enforced policy", to, port)
 		case answered:
 			w.seen[plaintextAnswered]++
 		case s.intents[0].strict:
 			w.seen[plaintextDropped]++
+		case s.intents[0].enforced:
+			w.seen[droppedByPolicy]++
+		case to.mayGainPolicies:
 		case s.isDetermined() && s.ownsAddress.isSettled(): // otherwise it may be mistaken for a strict pod
-			return fmt.Errorf("%s drops plaintext on port %d, but is not strict", to, port)
+			return fmt.Errorf("%s drops plaintext on port %d, but is not strict and has no enforced policy", to, port)
 		}
 	}
 	return nil
@@ -115,8 +123,12 @@ func (w *world) checkCall(from, to *pod, c call) error {
 		return fmt.Errorf("call %v from %s to %s fails (%s), but the rules allow it", c, from, to, result)
 	case result == denied:
 		w.seen[deniedByRule]++
-	case result == succeeded && len(intents) == 1 && intents[0].enforced && intents[0].strict:
+	case result == succeeded && len(intents) == 1 && intents[0].enforced:
 		w.seen[allowedByRule]++
+		isForHTTP := func(r rule) bool { return r.path != "" && r.allows(from.identity, c) }
+		if slices.ContainsFunc(intents[0].rules, isForHTTP) {
+			w.seen[allowedByHTTPRule]++
+		}
 	}
 	return nil
 }

@@ -197,6 +197,12 @@ func (w *world) applyPolicy() bool {
 		if r.service = pick(w, "", "shop.Cart"); r.service != "" {
 			r.method = pick(w, "", "Get")
 		}
+		if w.random.IntN(3) == 0 {
+			r.service, r.method = "", ""
+			r.port = pick(w, grpcPort, tcpPort, tcpPort)
+			r.verb = pick(w, "", "GET")
+			r.path = pick(w, "/metrics", "/api/*", "/*")
+		}
 		p.rules = append(p.rules, r)
 	}
 	w.record("apply policy %+v", p)

@@ -124,7 +124,7 @@ func (k *kernelMaps) drops(l listener, addr netip.Addr, port uint16) bool {
 		pod, ok = f.addresses[addr]
 		ok = ok && (l.network == 0 || pod.network == 0)
 	}
-	return ok && pod.strict && !slices.Contains(f.openPorts[pod.id], port)
+	return ok && (pod.strict || pod.protected) && !slices.Contains(f.openPorts[pod.id], port)
 }
 
 // alwaysRedirects reports whether a namespace's connections go to its sidecar even while it or the agent is down.
@@ -162,8 +162,8 @@ type filter struct {
 }
 
 type entry struct {
-	id, network uint64
-	strict      bool
+	id, network       uint64
+	strict, protected bool
 }
 
 func (f *filter) clear() {
@@ -172,7 +172,7 @@ func (f *filter) clear() {
 
 func (f *filter) add(pods []strict.Pod) {
 	for _, p := range pods {
-		e := entry{p.ID, p.Network, p.Strict}
+		e := entry{p.ID, p.Network, p.Strict, p.Protected && !p.Strict}
 		if p.Network != 0 {
 			f.networks[p.Network] = e
 		}
@@ -187,9 +187,16 @@ func (f *filter) Add(pods []strict.Pod) error { return f.k.locked(func() { f.add
 func (f *filter) Set(pods []strict.Pod) error { return f.k.locked(func() { f.clear(); f.add(pods) }) }
 
 func (f *filter) IsStrict(p strict.Pod) bool {
+	return f.has(p, entry{id: p.ID, network: p.Network, strict: true})
+}
+
+func (f *filter) IsProtected(p strict.Pod) bool {
+	return f.has(p, entry{id: p.ID, network: p.Network, protected: true})
+}
+
+func (f *filter) has(p strict.Pod, want entry) bool {
 	f.k.mu.Lock()
 	defer f.k.mu.Unlock()
-	want := entry{p.ID, p.Network, true}
 	if p.Network != 0 {
 		return f.networks[p.Network] == want
 	}

@@ -4,8 +4,8 @@
 //
 // Age: an old node holds what a new node would. Size: an event's work does not depend on unrelated objects.
 //
-// Security: a call succeeds only if the rules allow it, a strict pod neither answers nor sends plaintext, and application
-// errors never lead to plaintext.
+// Security: a call succeeds only if the rules allow it, a strict pod neither answers nor sends plaintext, a pod with
+// an enforced policy answers none, and application errors never lead to plaintext.
 //
 //	history ─▶ API server ─▶ agent ─▶ sidecars, kernel ─▶ what a call does
 //	   └─────▶ oracle ──────────────────────────────────▶ what it may do
@@ -55,7 +55,7 @@ func TestHistoriesKeepTheSecurityInvariant(t *testing.T) {
 		return
 	}
 	situations := []string{
-		allowedByRule, deniedByRule, plaintextAnswered, plaintextDropped, addressReused,
+		allowedByRule, allowedByHTTPRule, deniedByRule, plaintextAnswered, plaintextDropped, droppedByPolicy, addressReused,
 		strictCallEncrypted, retriesEncrypted, fallbackKept,
 	}
 	for _, a := range actions {
@@ -77,6 +77,8 @@ const (
 	deniedByRule      = "the rules denied a call"
 	plaintextAnswered = "a pod answered plaintext"
 	plaintextDropped  = "a strict pod dropped plaintext"
+	droppedByPolicy   = "a permissive pod with an enforced policy dropped plaintext"
+	allowedByHTTPRule = "an HTTP rule allowed a request"
 	addressReused     = "a sandbox got an address that the API server has for another pod"
 
 	strictCallEncrypted = "a strict caller had only mTLS endpoints"

@@ -126,6 +126,11 @@ func policyObject(p policy) *authz.Policy {
 		if r.port != 0 {
 			out.Ports = []int32{int32(r.port)}
 		}
+		if r.path != "" {
+			requests := authz.Requests{Methods: []string{cmp.Or(r.verb, authz.Any)}, Paths: []string{r.path}}
+			o.Spec.HTTPRules = append(o.Spec.HTTPRules, authz.HTTPRule{Name: out.Name, Sources: out.Sources, Ports: out.Ports, Requests: requests})
+			continue
+		}
 		if r.service != "" {
 			out.GRPC = []authz.GRPCService{{Service: r.service}}
 		}

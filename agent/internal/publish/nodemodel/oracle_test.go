@@ -4,6 +4,7 @@ package nodemodel_test
 
 import (
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -27,10 +28,23 @@ type identity struct {
 	workload           workload
 }
 
-// call is a gRPC request, or a tunnel if it has no service.
+// call is a gRPC request if it has a service, an HTTP request if it has a path, and otherwise a tunnel.
 type call struct {
 	port            int
 	service, method string
+	verb, path      string
+	// isAmbiguous is set if some servers would read the path as another one.
+	isAmbiguous bool
+}
+
+func (c call) isTunnel() bool { return c.service == "" && c.path == "" }
+
+// asHTTP returns the method and the path of a request.
+func (c call) asHTTP() (verb, path string) {
+	if c.service != "" {
+		return "POST", "/" + c.service + "/" + c.method
+	}
+	return c.verb, c.path
 }
 
 type policy struct {
@@ -45,6 +59,7 @@ type rule struct {
 	namespace, account, workload string
 	port                         int
 	service, method              string
+	verb, path                   string // a rule with a path is an HTTP rule
 }
 
 func matches[T comparable](condition, value T) bool {
@@ -53,26 +68,39 @@ func matches[T comparable](condition, value T) bool {
 }
 
 func (r rule) allows(from identity, c call) bool {
-	if c.service == "" && c.port != grpcPort && r.port == 0 {
+	if c.isTunnel() && c.port != grpcPort && r.port == 0 {
 		return false // a tunnel to another port needs a rule that names the port
+	}
+	if r.path != "" && !r.allowsRequest(c) {
+		return false
 	}
 	return matches(r.namespace, from.namespace) && matches(r.account, from.account) &&
 		matches(r.workload, from.workload.name) &&
 		matches(r.port, c.port) && matches(r.service, c.service) && matches(r.method, c.method)
 }
 
+func (r rule) allowsRequest(c call) bool {
+	if c.isTunnel() || c.isAmbiguous {
+		return false
+	}
+	verb, path := c.asHTTP()
+	path, _, _ = strings.Cut(path, "?")
+	prefix, isPrefix := strings.CutSuffix(r.path, "*")
+	return matches(r.verb, verb) && (path == r.path || isPrefix && strings.HasPrefix(path, prefix))
+}
+
 // intent is what the cluster's objects demand of one pod.
 type intent struct {
 	strict   bool
-	enforced bool // an enforced policy targets the pod
+	enforced bool // an enforced policy targets the pod, and the pod has a sidecar
 	rules    []rule
 	since    time.Time
 }
 
-func intentFor(pod identity, strict bool, policies []policy) intent {
+func intentFor(pod *pod, strict bool, policies []policy) intent {
 	in := intent{strict: strict, since: time.Now()}
 	for _, p := range policies {
-		if !p.shadow && p.namespace == pod.namespace && matches(p.target, pod.workload) {
+		if pod.hasSidecar && !p.shadow && p.namespace == pod.namespace && matches(p.target, pod.workload) {
 			in.enforced, in.rules = true, append(in.rules, p.rules...)
 		}
 	}
@@ -80,7 +108,7 @@ func intentFor(pod identity, strict bool, policies []policy) intent {
 }
 
 func (in intent) allows(from identity, c call) bool {
-	if !in.enforced || !in.strict && c.service == "" && c.port != grpcPort {
+	if !in.enforced {
 		return true
 	}
 	return slices.ContainsFunc(in.rules, func(r rule) bool { return r.allows(from, c) })
@@ -112,6 +140,12 @@ func (all intents) mayAllow(from identity, c call) bool {
 	return slices.ContainsFunc(all, func(in intent) bool { return in.allows(from, c) })
 }
 
+func (in intent) answersPlaintext() bool { return !in.strict && !in.enforced }
+
 func (all intents) mayAnswerPlaintext() bool {
+	return slices.ContainsFunc(all, intent.answersPlaintext)
+}
+
+func (all intents) maySendPlaintext() bool {
 	return slices.ContainsFunc(all, func(in intent) bool { return !in.strict })
 }

@@ -68,7 +68,7 @@ func verifiesServer(c *clusterv3.Cluster, e *endpointv3.LbEndpoint) bool {
 // checkOutbound checks where the calls of a pod's running application can go.
 func (w *world) checkOutbound(from *pod) error {
 	s := from.sandbox
-	isStrict := !s.intents.mayAnswerPlaintext()
+	isStrict := !s.intents.maySendPlaintext()
 	if isStrict && s.startedStrict && !w.kernel.alwaysRedirects(s.network) {
 		return fmt.Errorf("connections of strict pod %s can bypass its sidecar", from)
 	}
@@ -108,8 +108,8 @@ func (w *world) checkServers(from *pod, to service, u upstream) error {
 		if u.encrypted[p.reported.String()] != mtls.ServerName(p.uid, grpcPort) {
 			return fmt.Errorf("%s does not call %s with mTLS: %+v", from, p, u)
 		}
-		if w.isStrict(p) && slices.Contains(u.plaintext, to.clusterIP) {
-			return fmt.Errorf("%s can fall back to plaintext, although %s is strict: %+v", from, p, u)
+		if !p.sandbox.intents.mayAnswerPlaintext() && slices.Contains(u.plaintext, to.clusterIP) {
+			return fmt.Errorf("%s can fall back to plaintext, although %s refuses it: %+v", from, p, u)
 		}
 	}
 	return nil

@@ -45,16 +45,17 @@ type request struct {
 }
 
 func (r *request) header(name string) string {
-	switch isTunnel := r.service == ""; {
-	case name == ":method" && isTunnel:
+	verb, path := r.asHTTP()
+	switch {
+	case name == ":method" && r.isTunnel():
 		return "CONNECT"
-	case isTunnel:
+	case r.isTunnel():
 		return ""
 	case name == ":method":
-		return "POST"
+		return verb
 	case name == ":path":
-		return "/" + r.service + "/" + r.method
-	case name == "content-type":
+		return path
+	case name == "content-type" && r.service != "":
 		return "application/grpc"
 	}
 	return ""
@@ -100,6 +101,8 @@ func (r *request) has(p *rbacv3.Permission) bool {
 		return all(rule.AndRules.GetRules(), r.has)
 	case *rbacv3.Permission_OrRules:
 		return slices.ContainsFunc(rule.OrRules.GetRules(), r.has)
+	case *rbacv3.Permission_NotRule:
+		return !r.has(rule.NotRule)
 	case *rbacv3.Permission_Header:
 		return r.hasHeader(rule.Header)
 	case *rbacv3.Permission_RequestedServerName:
@@ -110,6 +113,9 @@ func (r *request) has(p *rbacv3.Permission) bool {
 }
 
 func (r *request) hasHeader(h *routev3.HeaderMatcher) bool {
+	if h.GetPresentMatch() {
+		return r.header(h.GetName()) != ""
+	}
 	return r.matches(h.GetStringMatch(), r.header(h.GetName())) != h.GetInvertMatch()
 }
 

@@ -54,8 +54,12 @@ func (r *run) propose(byService bool) error {
 	r.warnOmitted(policies)
 	r.warnRows("allowed although only the caller reported these calls; review the rules named reported-by-CALLER",
 		func(row *authz.Row) bool { return strings.Contains(matchRow(policies, row), "/"+authz.ReportedPrefix) })
-	r.warnRows("callers that made non-gRPC requests are allowed to make any call", func(row *authz.Row) bool {
+	const narrow = "to allow only some HTTP methods and paths, replace their rules with httpRules"
+	r.warnRows("callers that made non-gRPC requests are allowed to make any call; "+narrow, func(row *authz.Row) bool {
 		return row.Passed() && !row.IsHidden() && row.Method == callstats.MethodHTTP
+	})
+	r.warnRows("these callers are allowed to use the whole port; "+narrow, func(row *authz.Row) bool {
+		return r.report.Proposes(row) && row.Port != 0 && !row.GRPCPort
 	})
 	r.warnRows("tunneled gRPC connections hide their methods, so these callers are allowed to call any method on the "+
 		"port; "+authz.RevealMethods, func(row *authz.Row) bool { return row.Passed() && !row.IsHidden() && row.GRPCPort })

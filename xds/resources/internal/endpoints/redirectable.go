@@ -63,7 +63,7 @@ func knownPorts(o *nodecache.Owner, pod nodecache.PodView) []uint16 {
 func (s Security) podRule(pod nodecache.PodView, port uint16, p protocol, acceptsTunnel bool) (rule redirection.Rule) {
 	callers, requiresHTTP := s.tlsCallers(pod.Pod, port), pod.RequiresHTTP(port)
 	speaksGRPC := p == plaintextGRPC || p == likelyGRPC
-	if acceptsTunnel && (!speaksGRPC || s.HasMethodRules == nil || !s.HasMethodRules(pod.Pod)) {
+	if acceptsTunnel && !requiresHTTP && (!speaksGRPC || s.HasMethodRules == nil || !s.HasMethodRules(pod.Pod)) {
 		rule.Tunnel = callers
 	}
 	switch {

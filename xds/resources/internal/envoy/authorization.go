@@ -75,7 +75,7 @@ func setRules(route *routev3.Route, rules authz.Rules, kind authz.Call) {
 	}
 	engine := &rbacv3.RBAC{Action: rbacv3.RBAC_ALLOW, Policies: map[string]*rbacv3.Policy{}}
 	for _, p := range active {
-		for _, rule := range p.Spec.Rules {
+		for _, rule := range p.AllRules() {
 			// No header of a tunnel affects the decision, so a tunnel cannot pose as a call to a method.
 			permission := anyCall()
 			if !kind.Tunnel {
@@ -120,17 +120,20 @@ func principal(s authz.Source) *rbacv3.Principal {
 // requestPermission matches a rule's requests. The port comes from the server name, because all connections arrive on
 // the sidecar's port.
 func requestPermission(rule authz.Rule) *rbacv3.Permission {
-	methods := methodPermission(rule.GRPC)
-	if rule.Ports == nil {
-		return methods
+	requests := methodPermission(rule.GRPC)
+	if rule.HTTP != nil {
+		requests = requireAll(httpPermission(rule.HTTP), unambiguousRequest())
 	}
-	ports := &rbacv3.Permission_Set{}
+	if rule.Ports == nil {
+		return requests
+	}
+	var ports []*rbacv3.Permission
 	for _, port := range rule.Ports {
-		ports.Rules = append(ports.Rules, &rbacv3.Permission{
+		ports = append(ports, &rbacv3.Permission{
 			Rule: &rbacv3.Permission_RequestedServerName{RequestedServerName: namesPort(uint16(port))},
 		})
 	}
-	return both(&rbacv3.Permission{Rule: &rbacv3.Permission_OrRules{OrRules: ports}}, methods)
+	return requireAll(requireAny(ports...), requests)
 }
 
 // methodPermission matches calls to the services on the exact path that the server receives.
@@ -138,33 +141,37 @@ func methodPermission(services []authz.GRPCService) *rbacv3.Permission {
 	if services == nil {
 		return anyCall()
 	}
-	header := func(name string, m *matcherv3.StringMatcher) *rbacv3.Permission {
-		return &rbacv3.Permission{Rule: &rbacv3.Permission_Header{Header: &routev3.HeaderMatcher{
-			Name: name, HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: m},
-		}}}
-	}
 	// A prefix match by itself would allow /a.A/../b.B/M. The service name is kept out of the regular expression,
 	// because Envoy limits its size.
-	oneMethod := &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_SafeRegex{SafeRegex: &matcherv3.RegexMatcher{Regex: `/[\w.]+/\w+`}}}
-	paths := &rbacv3.Permission_Set{}
+	oneMethod := headerPermission(":path", textMatches(`/[\w.]+/\w+`))
+	var paths []*rbacv3.Permission
 	for _, s := range services {
 		prefix := "/" + s.Service + "/"
 		if s.AllowsAllMethods() {
-			paths.Rules = append(paths.Rules, both(header(":path", textBegins(prefix)), header(":path", oneMethod)))
+			paths = append(paths, requireAll(headerPermission(":path", textBegins(prefix)), oneMethod))
 			continue
 		}
 		for _, method := range s.Methods {
-			paths.Rules = append(paths.Rules, header(":path", textIs(prefix+method)))
+			paths = append(paths, headerPermission(":path", textIs(prefix+method)))
 		}
 	}
-	return both(&rbacv3.Permission{Rule: &rbacv3.Permission_OrRules{OrRules: paths}}, header("content-type", textBegins("application/grpc")))
+	return requireAll(requireAny(paths...), headerPermission("content-type", textBegins("application/grpc")))
+}
+
+func headerPermission(name string, m *matcherv3.StringMatcher) *rbacv3.Permission {
+	return &rbacv3.Permission{Rule: &rbacv3.Permission_Header{Header: &routev3.HeaderMatcher{
+		Name: name, HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: m},
+	}}}
 }
 
 func anyCall() *rbacv3.Permission { return &rbacv3.Permission{Rule: &rbacv3.Permission_Any{Any: true}} }
 
-func both(a, b *rbacv3.Permission) *rbacv3.Permission {
-	set := &rbacv3.Permission_Set{Rules: []*rbacv3.Permission{a, b}}
-	return &rbacv3.Permission{Rule: &rbacv3.Permission_AndRules{AndRules: set}}
+func requireAll(rules ...*rbacv3.Permission) *rbacv3.Permission {
+	return &rbacv3.Permission{Rule: &rbacv3.Permission_AndRules{AndRules: &rbacv3.Permission_Set{Rules: rules}}}
+}
+
+func requireAny(rules ...*rbacv3.Permission) *rbacv3.Permission {
+	return &rbacv3.Permission{Rule: &rbacv3.Permission_OrRules{OrRules: &rbacv3.Permission_Set{Rules: rules}}}
 }
 
 // namesPort matches the server names that select a port. It compares exactly the digits that [setDestination] uses.
@@ -178,4 +185,8 @@ func textIs(text string) *matcherv3.StringMatcher {
 
 func textBegins(prefix string) *matcherv3.StringMatcher {
 	return &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: prefix}}
+}
+
+func textMatches(expression string) *matcherv3.StringMatcher {
+	return &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_SafeRegex{SafeRegex: &matcherv3.RegexMatcher{Regex: expression}}}
 }

@@ -42,9 +42,34 @@ func randomRules(r *rand.Rand, ports []uint16) (rules authz.Rules) {
 			}
 			p.Spec.Rules = append(p.Spec.Rules, rule)
 		}
+		for j := range r.IntN(3) {
+			id := pick(r, callers...)
+			p.Spec.HTTPRules = append(p.Spec.HTTPRules, authz.HTTPRule{
+				Name:    fmt.Sprint("r", j),
+				Sources: []authz.Source{{ServiceAccount: &authz.Reference{Namespace: pick(r, id.Namespace, authz.Any), Name: authz.Any}}},
+				Ports:   []int32{int32(pick(r, ports...)), int32(pick(r, ports...))},
+				Requests: authz.Requests{
+					Methods: pick(r, []string{authz.Any}, []string{http.MethodGet}, []string{http.MethodPost, http.MethodDelete}),
+					Paths:   []string{pick(r, "/metrics", "/a.A/*"), pick(r, "/api/*", "/api/*", "/api", "/*")},
+				},
+			})
+		}
 		rules = append(rules, p)
 	}
 	return rules
+}
+
+// randomHTTPPath returns a path of up to three further segments, most of which are odd.
+func randomHTTPPath(r *rand.Rand) string {
+	path := pick(r, "/metrics", "/api", "/api", "/API")
+	for range r.IntN(4) {
+		path += "/" + pick(r,
+			pick(r, "v1", "metrics", "a.b", ".a", "a%20b", "caf%C3%A9", "%E6%97%A5", "a:b", "%61"),
+			pick(r, "", ".", "..", "...", "..;", "a;b", "%2e%2E", ".%2e", "..%2f", "..%5C", `..\`, "%252e", "..%20", "..+", "%00", "%0A",
+				"%3f", "%23", "%c0%AE", "%E0%80%ae", "%f0%80%80%ae", "%u002e", "%", "%e2%80%A5", "%EF%BC%8e"),
+		)
+	}
+	return path + pick(r, "", "", "", "/", "?", "?x=/../y;z", "?//")
 }
 
 func startRandomGuards(t *testing.T, r *rand.Rand) (*guardedServer, []guard) {
@@ -60,17 +85,34 @@ func TestEnvoyDecidesAsTheAgentPredicts(t *testing.T) {
 	r := testseed.Rand(1, 2)
 	s, all := startRandomGuards(t, r)
 	seen := map[authz.Result]int{}
-	for range 3000 {
+	allowedByHTTPRules := 0
+	for range 6000 {
 		path := pick(r,
+			randomHTTPPath(r),
+			randomHTTPPath(r),
 			pick(r, "/a.A/M", "/a.A/MM", "/a.A/N", "/b.B/M", "/"+longService+"/M"),
 			pick(r, "/a.A/../b.B/M", "/b.B/../a.A/M", "/a.A/..%2Fb.B%2FM", "/a.A/..", `/a.A/..\b.B\M`, "/a.A/M?x=1", "/a.A/M?/b.B/M", "/a.A/M;x",
 				"/a.A/M/", "/a.A//M", "/a.A/", "/a.A", "/a.AA/M", "/aXA/M", "/a.a/m", "/a.A/%4D", "/"),
 		)
-		i, c, header := r.IntN(len(all)), authz.Call{Caller: pick(r, callers...), Path: path, IsGRPC: r.IntN(5) > 0}, http.Header{}
-		if c.Port = pick(r, s.ports...); r.IntN(10) == 0 {
+		i := r.IntN(len(all))
+		c := authz.Call{Caller: pick(r, callers...), Port: pick(r, s.ports...), Path: path}
+		c.Method = pick(r, http.MethodGet, http.MethodGet, http.MethodPost, http.MethodDelete)
+		header := http.Header{}
+		switch r.IntN(10) {
+		case 0:
+			c.Method = http.MethodGet
 			header = http.Header{"Connection": {"upgrade"}, "Upgrade": {"websocket"}}
+		case 1:
+			c.HasOverride = true
+			header.Set(pick(r, authz.OverrideHeaders...), "DELETE")
+		case 2, 3, 4, 5:
+			c.Method = http.MethodPost
+			c.IsGRPC = true
 		}
-		want, _ := all[i].rules.Decide(c)
+		want, rule := all[i].rules.Decide(c)
+		if strings.Contains(rule, "/http:") {
+			allowedByHTTPRules++
+		}
 		wantMessage := ""
 		if active, _ := all[i].rules.Active(); want == authz.Refused {
 			wantMessage = authz.Refusal(authz.FormatCaller(c.Caller.Workload, c.Caller.URI().String()), path, active.String())
@@ -81,8 +123,8 @@ func TestEnvoyDecidesAsTheAgentPredicts(t *testing.T) {
 		}
 		seen[want]++
 	}
-	if len(seen) != 3 {
-		t.Errorf("the cases have only these results: %v", seen)
+	if len(seen) != 3 || allowedByHTTPRules < 50 {
+		t.Errorf("the cases have only these results: %v; HTTP rules allowed %d", seen, allowedByHTTPRules)
 	}
 }
 

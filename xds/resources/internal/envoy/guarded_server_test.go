@@ -181,7 +181,7 @@ func (s *guardedServer) tlsConfig(c authz.Call) *tls.Config {
 // send returns once the response headers arrive.
 func (s *guardedServer) send(t *testing.T, rules int, c authz.Call, header http.Header) *http.Response {
 	t.Helper()
-	r := &http.Request{Method: http.MethodGet, Host: fmt.Sprint(rules, ":1"), URL: &url.URL{Scheme: "https", Host: s.address, Opaque: c.Path}, Header: header}
+	r := &http.Request{Method: c.Method, Host: fmt.Sprint(rules, ":1"), URL: &url.URL{Scheme: "https", Host: s.address, Opaque: c.Path}, Header: header}
 	if c.IsGRPC {
 		r.Method, r.Header = http.MethodPost, http.Header{"Content-Type": {"application/grpc+proto"}}
 	}

@@ -60,10 +60,19 @@ func (s serverPorts) evaluate(row *authz.Row, policies authz.Rules) {
 	}
 	row.GRPCPort = slices.Contains(s.grpc, row.Port)
 	call := row.Call()
-	row.Permitted = len(rules) == 0 || !slices.ContainsFunc(s.candidates(row), func(port uint16) bool {
+	candidates := s.candidates(row)
+	row.Permitted = len(rules) == 0 || !slices.ContainsFunc(candidates, func(port uint16) bool {
 		call.Port = port
 		return rules.Match(call) == ""
 	})
+	// Sidecars do not record paths, so only their own decisions show whether a caller's HTTP rules cover its requests.
+	wereAllowed := row.Method == callstats.MethodHTTP && row.Allowed > 0 && row.Refused+row.ShadowRefused == 0
+	if !row.Permitted && wereAllowed {
+		row.Permitted = slices.ContainsFunc(candidates, func(port uint16) bool {
+			call.Port = port
+			return rules.MayAllowRequests(call)
+		})
+	}
 }
 
 // candidates returns the ports that a row's traffic may have used: sidecars do not record the port of a request. Port 0
