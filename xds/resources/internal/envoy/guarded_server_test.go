@@ -205,6 +205,7 @@ func (s *guardedServer) call(t *testing.T, rules int, c authz.Call, header http.
 	defer r.Body.Close()
 	body, err := io.ReadAll(r.Body)
 	check(t, err)
+	_, malformed := url.ParseRequestURI(c.Path) // the application rejects such a request before its handler runs
 	switch {
 	case c.IsGRPC && r.Header.Get("grpc-status") == "7":
 		message, err = url.PathUnescape(r.Header.Get("grpc-message"))
@@ -217,7 +218,7 @@ func (s *guardedServer) call(t *testing.T, rules int, c authz.Call, header http.
 		return authz.Refused, r.Header.Get(errorHeader)
 	case !c.IsGRPC && r.StatusCode == http.StatusForbidden:
 		return authz.Refused, string(body)
-	case !strings.HasSuffix(r.Header.Get("caller"), ";URI="+c.Caller.URI().String()):
+	case malformed == nil && !strings.HasSuffix(r.Header.Get("caller"), ";URI="+c.Caller.URI().String()):
 		t.Fatalf("%+v: %s %v %s", c, r.Status, r.Header, body)
 	case r.Header.Get("shadow") == "denied":
 		return authz.ShadowRefused, ""
