@@ -87,6 +87,19 @@ func TestPolicyTargetsThatProtectNothingAreReported(t *testing.T) {
   {kind: Rollout, name: cart}, {kind: StatefulSet, name: idle}, {kind: Deployment, name: crat}]}}`, authz.APIVersion, authz.Kind, ns)
 	r := check(t, s.Config, ns)
 	checkFound(t, r, "policy targets", "AuthorizationPolicy "+ns+"/p: no workload matches Deployment/crat; did you mean Deployment/cart?")
+	checkFinding(t, r, "policy targets", preflight.Note) // the other targets exist
+	checkFinding(t, r, "policies without mTLS", preflight.Missing, "Namespace/"+ns, "Rollout/cart")
+
+	for mode, want := range map[string]preflight.State{authz.ModeEnforce: preflight.Missing, authz.ModeShadow: preflight.Note} {
+		other := s.Namespace(t)
+		create(t, s, `{apiVersion: %s, kind: %s, metadata: {name: p, namespace: %s}, spec: {mode: %s,
+  targetRefs: [{kind: Deployment, name: crat}]}}`, authz.APIVersion, authz.Kind, other, mode)
+		findings := check(t, s.Config, ns).Findings
+		i := slices.IndexFunc(findings, func(f preflight.Finding) bool { return strings.Contains(f.Found, other+"/p") })
+		if i < 0 || findings[i].State != want {
+			t.Errorf("a policy with the mode %s and no target is not %s: %+v", mode, want, findings)
+		}
+	}
 }
 
 func TestNetworkPolicyFindingsDependOnThePlugin(t *testing.T) {
