@@ -63,7 +63,7 @@ func TestFaultyRoutesAreNamed(t *testing.T) {
 	u.expect("routes", missing, "(Odd): as written")
 }
 
-func TestPoliciesWithoutEffectAreWarnings(t *testing.T) {
+func TestPoliciesWithoutEffectAreReported(t *testing.T) {
 	u := installChart(t, harness.StartAPIServer(t), "controller.enabled=true")
 	u.expect("injection", good)
 	u.createReplica("default", "cart", "")
@@ -80,9 +80,9 @@ func TestPoliciesWithoutEffectAreWarnings(t *testing.T) {
 	policy("kart", "mode: Shadow")
 	expectWarning("policy targets", "no workload matches", false)
 	policy("kart", "mode: Enforce")
-	expectWarning("policy targets", "no workload matches", true)
+	u.expect("policy targets", missing, "default/cart", "no workload matches")
 	policy("cart", "mode: Enforce")
-	expectWarning("policies without mTLS", "no pod of Deployment/cart has mTLS", true)
+	u.expect("policies without mTLS", missing, "default/cart", "pods of Deployment/cart have no mTLS")
 	u.do("kubectl delete pod cart-5f-a")
 	u.createReplica("default", "cart", "fingerpost.dev/inject: envoy, fingerpost.dev/tls: permissive")
 	u.waitFor("! " + u.checkCommand() + " | grep AuthorizationPolicy")

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os/exec"
 	"regexp"
+	"strings"
 	"testing"
 	"time"
 
@@ -32,6 +33,8 @@ func TestViewsShowDenialsAndABlockedPort(t *testing.T) {
 	n := testbed.NewTLSNode(t, nil)
 	installPolicies(n)
 	policy := policyFor(n, authz.ModeEnforce, authz.Rule{Ports: []int32{grpcPort}})
+	// A pod with an enforced policy has no plaintext fallback, so the policy must not target stock.
+	policy = strings.Replace(policy, `{"kind":"Namespace"}`, `{"kind":"Deployment","name":"cart"}`, 1)
 	kubectl(n, policy, "apply", "-f", "-")
 	t.Cleanup(func() { kubectl(n, policy, "delete", "-f", "-") })
 
