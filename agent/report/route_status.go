@@ -19,23 +19,18 @@ import (
 // has no constant for it.
 const reasonConflicted gatewayv1.RouteConditionReason = "Conflicted"
 
+// reasonNotRedirected marks a route that applications' connections skip on every port.
+const reasonNotRedirected gatewayv1.RouteConditionReason = "NotRedirected"
+
 // reasonOverBudget marks a route for which its namespace has no room.
 const reasonOverBudget gatewayv1.RouteConditionReason = "BudgetExceeded"
 
 // maxCondition limits a condition's message, in bytes. The API allows 32 KiB.
 const maxCondition = 4096
 
-// ServiceLookup provides the Services and routes that a route's status depends on. [nodecache.Directory] implements it.
-type ServiceLookup interface {
-	// Service returns the named Service, or nil if it does not exist.
-	Service(nodecache.Name) *nodecache.ServiceView
-	// RoutesOf returns the routes that have the Service as a parent.
-	RoutesOf(parent nodecache.Name) []*nodecache.Route
-}
-
 // ParentStatuses returns a route's status for each parent that is a Service, in spec order. Gateway parents are left to
-// their own controllers. The result is deterministic for the same Services and routes.
-func ParentStatuses(r *nodecache.Route, services ServiceLookup) []gateway.ParentStatus {
+// their own controllers. The result is deterministic for the same Services, pods and routes.
+func ParentStatuses(r *nodecache.Route, services resources.Services) []gateway.ParentStatus {
 	var out []gateway.ParentStatus
 	var faults []ruleFault
 	var refs metav1.Condition
@@ -119,7 +114,7 @@ func ruleName(r *nodecache.Route, i int) string {
 	return fmt.Sprint(i)
 }
 
-func acceptedCondition(r *nodecache.Route, p nodecache.RouteParent, services ServiceLookup, faults []ruleFault) metav1.Condition {
+func acceptedCondition(r *nodecache.Route, p nodecache.RouteParent, services resources.Services, faults []ruleFault) metav1.Condition {
 	no := func(reason gatewayv1.RouteConditionReason, format string, args ...any) metav1.Condition {
 		return condition(gatewayv1.RouteConditionAccepted, false, reason, fmt.Sprintf(format, args...))
 	}
@@ -150,47 +145,21 @@ func acceptedCondition(r *nodecache.Route, p nodecache.RouteParent, services Ser
 		}
 		return no(faults[0].reason, "All rules are invalid: %s. Calls that match them fail", strings.Join(texts, "; "))
 	}
-	message := "Route is accepted"
-	switch lost, to := lostPorts(r, p.Name, ports, services); {
-	case len(lost) == len(ports):
-		return no(reasonConflicted,
-			"GRPCRoute %s is attached to port %s of Service %s and takes precedence over HTTPRoutes; "+
-				"attach the routes to different ports, or use only GRPCRoutes",
-			to.Key(), strings.Join(lost, ", "), p.Name)
-	case len(lost) > 0:
-		message += fmt.Sprintf(", except on port %s, where GRPCRoute %s takes precedence", strings.Join(lost, ", "), to.Key())
+	coverage := coverageOf(r, v, ports, services)
+	if !coverage.applies {
+		reason, message := coverage.refusal()
+		return no(reason, "%s", message)
 	}
-	if v.Headless && !v.BalancesPods {
-		message += fmt.Sprintf("; Service %s is headless, so the route does not apply to connections to its pods' "+
-			"IP addresses, unless it has the annotation fingerpost.dev/balance-headless", p.Name)
-	}
+	message := "Route is accepted" + coverage.exceptions()
 	if r.Ignored != "" {
 		message += "; " + r.Ignored
 	}
 	return condition(gatewayv1.RouteConditionAccepted, true, gatewayv1.RouteReasonAccepted, message)
 }
 
-// lostPorts returns the ports that the route lost to routes of another kind, and the first of those routes by name.
-func lostPorts(r *nodecache.Route, service nodecache.Name, of []nodecache.ServicePort, services ServiceLookup) (ports []string, to *nodecache.Route) {
-	routes := services.RoutesOf(service)
-	for _, port := range of {
-		t := routetable.New(r.Namespace, service, port, routes)
-		if !slices.ContainsFunc(t.Conflicted, func(o *nodecache.Route) bool { return o.UID == r.UID }) {
-			continue
-		}
-		ports = append(ports, fmt.Sprint(port.Port))
-		for _, e := range t.Entries {
-			if to == nil || strings.Compare(e.Route.Key().String(), to.Key().String()) < 0 {
-				to = e.Route
-			}
-		}
-	}
-	return ports, to
-}
-
 // resolvedRefsCondition returns the ResolvedRefs condition. It is the same for all parents because backends belong to
 // the route.
-func resolvedRefsCondition(r *nodecache.Route, services ServiceLookup) metav1.Condition {
+func resolvedRefsCondition(r *nodecache.Route, services resources.Services) metav1.Condition {
 	var reason gatewayv1.RouteConditionReason
 	problemsOf := func(what string, backends func(*nodecache.RouteRule) []nodecache.RouteBackend) (texts []string) {
 		for i := range r.Rules {
@@ -225,7 +194,7 @@ func resolvedRefsCondition(r *nodecache.Route, services ServiceLookup) metav1.Co
 var tlsAppProtocols = []string{"https", "tls", "kubernetes.io/wss"}
 
 // backendProblem returns why calls cannot reach a backend. The reason is empty if they can.
-func backendProblem(b *nodecache.RouteBackend, services ServiceLookup) (gatewayv1.RouteConditionReason, string) {
+func backendProblem(b *nodecache.RouteBackend, services resources.Services) (gatewayv1.RouteConditionReason, string) {
 	switch reason := gatewayv1.RouteConditionReason(b.Refused); {
 	case reason == gatewayv1.RouteReasonInvalidKind:
 		return reason, "unsupported backend kind; reference a Service"

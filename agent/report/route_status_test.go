@@ -59,7 +59,10 @@ func addServices(d *nodecache.Directory) {
 		{Name: "api", Ports: []nodecache.ServicePort{{Port: 80}, {Name: "tls", Port: 443, AppProtocol: "https"}}},
 		{Name: "ext", External: "example.org", Ports: []nodecache.ServicePort{{Port: 80}}},
 		{Name: "portless"},
-		{Name: "peers", Headless: true, Ports: []nodecache.ServicePort{{Port: 80}}},
+		{Name: "peers", Headless: true, Ports: []nodecache.ServicePort{{Name: "grpc", Port: 80}}},
+		{Name: "balanced", Headless: true, BalancesPods: true, Ports: []nodecache.ServicePort{{Name: "grpc", Port: 80}, {Name: "http", Port: 81}}},
+		{Name: "unmarked", Ports: []nodecache.ServicePort{{Name: "a", Port: 80}, {Name: "b", Port: 81}}},
+		{Name: "mixed", Ports: []nodecache.ServicePort{{Name: "http", Port: 80}, {Name: "b", Port: 81}}},
 	} {
 		f.Namespace, f.UID, f.Type = "prod", f.Name, "ClusterIP"
 		d.UpsertService(f)
@@ -77,6 +80,11 @@ func TestParentStatuses(t *testing.T) {
 	lines := func(l ...string) []string { return l }
 	no := func(reason, text string) string { return "Accepted=False/" + reason + ": " + text }
 	un := func(reason, text string) string { return "ResolvedRefs=False/" + reason + ": " + text + fails }
+	skips := func(ports, service, text string) string {
+		return no("NotRedirected", "Connections to port "+ports+" of Service prod/"+service+" skip the route, because "+text)
+	}
+	const notMarked = "the protocol is not marked as HTTP or gRPC"
+	const stillUsed = ". Proxyless clients and direct calls to the sidecar still use the route"
 	mirror := func(ref string) string {
 		return "{type: RequestMirror, requestMirror: {backendRef: {name: " + ref + "}}}"
 	}
@@ -137,8 +145,21 @@ func TestParentStatuses(t *testing.T) {
 			"web", good, resolved, "PartiallyInvalid=True/UnsupportedValue: Dropped Rule 0 in part: RequestMirror is ignored: it cannot be combined with RequestRedirect. The rest of the rule applies")},
 
 		{name: "a headless Service", spec: parentRefs("peers") + "\n" + toAPI, want: lines(
-			"peers", good+"; Service prod/peers is headless, so the route does not apply to connections to its pods' IP addresses, "+
-				"unless it has the annotation fingerpost.dev/balance-headless", resolved)},
+			"peers", skips("80", "peers", "the Service is headless, and has not opted in; *"+stillUsed), resolved)},
+		{name: "a headless Service that has opted in", spec: parentRefs("balanced", "balanced:81") + "\n" + toAPI, want: lines(
+			"balanced", good+", except on port 81, where the Service is headless, and the protocol is not gRPC", resolved,
+			"balanced:81", skips("81", "balanced", "the Service is headless, and the protocol is not gRPC; *"), resolved)},
+		{name: "an ExternalName Service", spec: parentRefs("ext") + "\n" + toAPI, want: lines(
+			"ext", skips("80", "ext", "the Service is an ExternalName; attach the route to a Service with a ClusterIP"), resolved)},
+		{name: "a TLS port", spec: parentRefs("api:443") + "\n" + toAPI, want: lines(
+			"api:443", skips("443", "api", "the name or appProtocol implies TLS; *"), resolved)},
+		{name: "only unmarked ports", spec: parentRefs("unmarked") + "\n" + toAPI, want: lines(
+			"unmarked", skips("80, 81", "unmarked", notMarked+"; add the port to parentRefs, or set its appProtocol to http or grpc"+stillUsed), resolved)},
+		{name: "an unmarked port in parentRefs", spec: parentRefs("unmarked:80") + "\n" + toAPI, want: lines("unmarked:80", good, resolved)},
+		{name: "another route names an unmarked port", kind: "GRPCRoute", spec: parentRefs("unmarked") + "\n" + toAPI, others: map[string]string{"prod/g": "{" + parentRefs("unmarked:80") + ", rules: [{}]}"}, want: lines(
+			"unmarked", good+", except on port 81, where "+notMarked, resolved)},
+		{name: "a conflict on the only marked port", spec: parentRefs("mixed") + "\n" + toAPI, others: map[string]string{"prod/g": "{" + parentRefs("mixed:80") + ", rules: [{}]}"}, want: lines(
+			"mixed", no("Conflicted", "GRPCRoute prod/g is attached to port 80 of Service prod/mixed"+conflict+". Connections to port 81 *"), resolved)},
 		{name: "an HTTPRoute conflicts with GRPCRoutes", spec: parentRefs("web", "web:80") + "\n" + toAPI, others: map[string]string{"prod/g": grpc, "prod/h": grpc}, want: lines(
 			"web", no("Conflicted", "GRPCRoute prod/g is attached to port 80, 81 of Service prod/web"+conflict), resolved,
 			"web:80", no("Conflicted", "GRPCRoute prod/g is attached to port 80 of Service prod/web"+conflict), resolved)},

@@ -199,6 +199,12 @@ func Callable(s *nodecache.KubeService, port uint16) bool {
 	return ok
 }
 
+// RouteBypasses returns, by port number, why applications' connections to a Service skip its routes. The result is the
+// same on all nodes that have the same objects and discovery results.
+func RouteBypasses(dir Services, v *nodecache.ServiceView, routes []*nodecache.Route) map[uint16]routetable.Bypass {
+	return endpoints.NewResolver(dir, "", "").RouteBypasses(v, routes)
+}
+
 // UnsupportedRules returns the errors of the rules that Envoy would reject, by rule index. The calls of such a rule
 // fail. Rules that were already refused when the route was parsed are not included.
 func UnsupportedRules(r *nodecache.Route) map[int]error {

@@ -26,6 +26,8 @@ func TestFaultyRoutesAreNamed(t *testing.T) {
 	u := installChart(t, harness.StartAPIServer(t), "controller.enabled=false")
 	u.InstallCRDs(t, harness.GatewayCRDs(t)...)
 	u.do("kubectl create service clusterip cart --tcp=80")
+	u.do("kubectl create service clusterip two-ports --tcp=80,81")
+	u.do("kubectl create service clusterip headless --tcp=80 --clusterip=None")
 	const service = `group: "", kind: Service, `
 	for _, c := range []struct {
 		parent, backend string
@@ -34,6 +36,8 @@ func TestFaultyRoutesAreNamed(t *testing.T) {
 	}{
 		{service + "name: kart", "name: cart", missing, "route-ignored", "Service default/kart not found"},
 		{service + "name: cart, port: 81", "name: cart", missing, "route-ignored", "no TCP port 81"},
+		{service + "name: two-ports", "name: cart", missing, "route-ignored", "add the port to parentRefs"},
+		{service + "name: headless", "name: cart", missing, "route-ignored", "the Service is headless"},
 		{"kind: Service, name: cart", "name: cart", missing, "route-ignored", `set group: ""`},
 		{"name: cart", "name: cart", missing, "route-ignored", "the kind Gateway"},
 		{service + "name: cart", "name: canary", note, "route-unresolved", "Service default/canary not found"},

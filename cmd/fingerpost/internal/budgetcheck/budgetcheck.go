@@ -37,6 +37,8 @@ type checker struct {
 	store  *kube.Store
 	routes []routeStatus
 	err    error // the first failure to read objects
+
+	hasPods map[string]bool // the namespaces whose pods have been read
 }
 
 // Cluster adds a finding for each exceeded budget and faulty route to r.
@@ -51,7 +53,7 @@ func Cluster(ctx context.Context, r *preflight.Report, config *rest.Config, agen
 	var set appsv1.DaemonSet
 	err = api.Get(ctx, "/apis/apps/v1/namespaces/"+agents+"/daemonsets/fingerpost", &set) // other checks report errors
 	isInstalled := kubeclient.Code(err) != http.StatusNotFound
-	c := &checker{api: api}
+	c := &checker{api: api, hasPods: map[string]bool{}}
 	c.dir = nodecache.New(nodecache.Options{BudgetFactor: factorOf(&set), MemoryLimit: memoryOf(&set)})
 	c.store = kube.NewStore(c.dir, nil)
 	c.readServices(ctx)
@@ -119,8 +121,17 @@ func (c *checker) readDeclaringPods(ctx context.Context) {
 		}
 	}))
 	for namespace := range declares {
-		each(ctx, c, "/api/v1/namespaces/"+namespace+"/pods", func(p *corev1.Pod) { c.store.Upsert(kube.Convert(p)) })
+		c.readPods(ctx, namespace)
 	}
+}
+
+// readPods reads the pods of a namespace, once.
+func (c *checker) readPods(ctx context.Context, namespace string) {
+	if c.hasPods[namespace] {
+		return
+	}
+	c.hasPods[namespace] = true
+	each(ctx, c, "/api/v1/namespaces/"+namespace+"/pods", func(p *corev1.Pod) { c.store.Upsert(kube.Convert(p)) })
 }
 
 func (c *checker) readRoutes(ctx context.Context, kind string) {

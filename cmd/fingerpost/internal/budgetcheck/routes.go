@@ -79,7 +79,7 @@ func (c *checker) reportRoutes(ctx context.Context, r *preflight.Report, isInsta
 		conditions := s.ofAgents(route)
 		var found []diagnosis.Problem
 		if isInstalled && len(conditions) == 0 {
-			conditions = c.predictConditions(route)
+			conditions = c.predictConditions(ctx, route)
 			isOverdue := time.Since(s.changed) > statusPatience
 			if isOverdue && slices.ContainsFunc(route.Parents, nodecache.RouteParent.IsService) {
 				unconfirmed = append(unconfirmed, route.Kind.String()+" "+route.Key().String())
@@ -105,7 +105,12 @@ func (c *checker) reportRoutes(ctx context.Context, r *preflight.Report, isInsta
 }
 
 // predictConditions returns the conditions that the agents will write, or nil if an input could not be read.
-func (c *checker) predictConditions(r *nodecache.Route) (conditions []metav1.Condition) {
+func (c *checker) predictConditions(ctx context.Context, r *nodecache.Route) (conditions []metav1.Condition) {
+	for _, p := range r.Parents {
+		if p.IsService() && c.dir.HasService(p.Name) {
+			c.readPods(ctx, p.Name.Namespace) // they can mark or exclude a port
+		}
+	}
 	if c.err != nil {
 		return nil
 	}

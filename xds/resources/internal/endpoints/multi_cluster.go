@@ -68,10 +68,14 @@ func forOtherClusters(rule redirection.Rule, v *nodecache.ServiceView, port node
 
 // hasOwnTLS reports whether the applications encrypt the connections to a Service port.
 func hasOwnTLS(port nodecache.ServicePort, cs Candidates) bool {
+	return isMarkedTLS(port) || slices.ContainsFunc(cs, Candidate.speaksTLS)
+}
+
+// isMarkedTLS reports whether a port's appProtocol, or else its name, implies TLS.
+func isMarkedTLS(port nodecache.ServicePort) bool {
 	name := strings.ToLower(port.AppProtocol)
 	if name == "" {
 		name, _, _ = strings.Cut(port.Name, "-")
 	}
-	return slices.Contains([]string{"https", "tls", "grpcs", "kubernetes.io/wss"}, name) ||
-		slices.ContainsFunc(cs, func(c Candidate) bool { return c.protocol() == tlsProtocol })
+	return slices.Contains([]string{"https", "tls", "grpcs", "kubernetes.io/wss"}, name)
 }

@@ -103,7 +103,7 @@ func (r *Resolver) ServiceDestinations(
 	}
 	r, v = r.Condense(v)
 	for _, port := range v.Ports {
-		cs, routed := r.candidates(v, port.Port, false, v.IPv6), hasRoute(v.KubeService, port, routes)
+		cs := r.candidates(v, port.Port, false, v.IPv6)
 		for _, ip := range v.ClusterIPs {
 			d := redirection.Destination{Addr: netip.AddrPortFrom(ip.Unmap(), port.Port)}
 			if i := slices.IndexFunc(previous, func(p redirection.Destination) bool { return p.Addr == d.Addr }); i >= 0 {
@@ -112,11 +112,7 @@ func (r *Resolver) ServiceDestinations(
 				d.Detected = false
 				d.DetectedForSome = false
 			}
-			if port.DeclaresOtherProtocol() && cs.hasReadyWithoutPod() {
-				d.Proxy = redirection.NoCallers // no query can correct the previous rule
-			}
-			d.Rule = s.serviceRule(cs, routed, isGRPC(port), v.WaitForReady > 0, d.Rule)
-			d.Rule = forOtherClusters(d.Rule, v, port, cs)
+			d.Rule = s.portRule(v, port, cs, routes, d.Rule)
 			d.KnownGRPC = d.Proxy != redirection.NoCallers && cs.areKnownGRPC()
 			if d.Proxy == redirection.NoCallers {
 				d.Detected = slices.Contains(detected.ForAll, port.Port)
@@ -128,6 +124,17 @@ func (r *Resolver) ServiceDestinations(
 		}
 	}
 	return all
+}
+
+// portRule returns the rule for a port of a Service with a ClusterIP. [Resolver.RouteBypasses] reads it too.
+func (s Security) portRule(
+	v *nodecache.ServiceView, port nodecache.ServicePort, cs Candidates, routes []*nodecache.Route, previous redirection.Rule,
+) redirection.Rule {
+	if port.DeclaresOtherProtocol() && cs.hasReadyWithoutPod() {
+		previous.Proxy = redirection.NoCallers // no query can correct the previous rule
+	}
+	rule := s.serviceRule(cs, hasRoute(v.KubeService, port, routes), isGRPC(port), v.WaitForReady > 0, previous)
+	return forOtherClusters(rule, v, port, cs)
 }
 
 // serviceRule returns the rule for a Service port that no endpoint excludes. All callers are proxied if:
