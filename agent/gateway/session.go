@@ -1,7 +1,6 @@
 package gateway
 
 import (
-	"cmp"
 	"net/http"
 	"strings"
 
@@ -81,9 +80,13 @@ func (in *session) convert(rule *nodecache.RouteRule) *nodecache.RouteSession {
 	switch {
 	case isPermanent && s.TTL == 0:
 		ignore(rule, sessionField+"."+lifetimeField, "a permanent cookie requires absoluteTimeout")
-	case !isPermanent && s.TTL > 0:
-		ignore(rule, sessionField+".absoluteTimeout", "it requires a permanent cookie")
+	case s.Header && s.TTL > 0:
+		ignore(rule, sessionField+".absoluteTimeout", "a header cannot expire; use type: Cookie")
 		s.TTL = 0
+	case !isPermanent && s.TTL > 0:
+		// Envoy expires only a cookie that also has Max-Age. The timeout matters more than ending with the browser.
+		ignore(rule, sessionField+"."+lifetimeField+".lifetimeType: Session",
+			"the cookie expires after absoluteTimeout, even if the browser closes earlier; use lifetimeType: Permanent")
 	}
 	if !s.Header && in.Cookie != nil {
 		s.Path = cookiePath(rule, ptr.Deref(in.Cookie.Path, ""))
@@ -107,7 +110,10 @@ func (in *session) lifetime() (lifetime gatewayv1.CookieLifetimeType, field stri
 	if in.Cookie != nil && in.Cookie.LifetimeType != nil {
 		return *in.Cookie.LifetimeType, "cookie"
 	}
-	return cmp.Or(in.CookieConfig.LifetimeType, gatewayv1.SessionCookieLifetimeType), "cookieConfig"
+	if in.CookieConfig.LifetimeType == "" {
+		return gatewayv1.SessionCookieLifetimeType, "cookie"
+	}
+	return in.CookieConfig.LifetimeType, "cookieConfig"
 }
 
 // cookiePath returns the value for [nodecache.RouteSession.Path].

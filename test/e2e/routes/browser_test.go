@@ -4,6 +4,7 @@ package routes_test
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -272,4 +273,28 @@ func TestSessionKeepsOnePodOfEachBackendDuringACanary(t *testing.T) {
 		t.Errorf("the session began with %s, and its calls reached %v", stable, answers)
 	}
 	sidecar.CheckInSync()
+}
+
+// The client ignores Max-Age, so only the sidecar can end the session.
+func TestSessionCookieExpiresAfterItsAbsoluteTimeout(t *testing.T) {
+	m := testbed.NewRouteNode(t)
+	m.AddService("web", m.StartHTTPServer("web-1-a", testbed.EchoHandler("web")))
+	m.SetRoute("HTTPRoute", "prod", "web", "web", `
+  - backendRefs: [{name: web, port: 80}]
+    sessionPersistence: {absoluteTimeout: 1s, cookie: {name: basket, lifetimeType: Session}}`)
+	m.Apply()
+	m.StartSidecar(t, "delta", "prod/me")
+	m.WaitResponse(testbed.HTTPRequest{Host: "web.prod", Path: "/"}, "200 web GET /")
+
+	first, _ := Send(m, "GET", "/", nil)
+	if len(first.Cookies()) != 1 {
+		t.Fatalf("the first response sets the cookies %v", first.Cookies())
+	}
+	session := map[string]string{"Cookie": "basket=" + first.Cookies()[0].Value}
+	rig.Eventually(t, testbed.Timeout, func() error {
+		if resp, _ := Send(m, "GET", "/", session); len(resp.Cookies()) == 0 {
+			return errors.New("the sidecar still continues the session")
+		}
+		return nil
+	})
 }
