@@ -7,6 +7,7 @@ package budget
 
 import (
 	"math"
+	"os"
 	"runtime/debug"
 )
 
@@ -36,12 +37,22 @@ type Scale struct {
 
 // ProcessScale returns the scale of the running agent, whose Go memory limit is 90% of its container's.
 func ProcessScale(factor int) Scale {
-	s := Scale{Factor: factor}
-	if goLimit := debug.SetMemoryLimit(-1); goLimit != math.MaxInt64 {
-		const mib = 1 << 20
-		s.Memory = int64(math.Round(float64(goLimit)/0.9/mib)) * mib
+	// For a container without a limit, Kubernetes reports the node's allocatable memory, which other pods need too.
+	isNodeMemory := os.Getenv("GOMEMLIMIT") == "" && processLacksMemoryLimit()
+	return Scale{Memory: scaledMemory(debug.SetMemoryLimit(-1), isNodeMemory), Factor: factor}
+}
+
+// scaledMemory returns [Scale.Memory] for Go's memory limit.
+func scaledMemory(goLimit int64, isNodeMemory bool) int64 {
+	if goLimit == math.MaxInt64 {
+		return 0
 	}
-	return s
+	const mib = 1 << 20
+	memory := int64(math.Round(float64(goLimit)/0.9/mib)) * mib
+	if isNodeMemory {
+		return min(memory, DefaultMemory)
+	}
+	return memory
 }
 
 // Of returns the size of a limit.
