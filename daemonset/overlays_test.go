@@ -28,6 +28,7 @@ var injects = []string{
 	"ValidatingAdmissionPolicy/fingerpost-inject-quotas", "ValidatingAdmissionPolicyBinding/fingerpost-inject-quotas",
 	"ValidatingAdmissionPolicy/fingerpost-inject-limitranges", "ValidatingAdmissionPolicyBinding/fingerpost-inject-limitranges",
 	"ValidatingAdmissionPolicy/fingerpost-inject-settings", "ValidatingAdmissionPolicyBinding/fingerpost-inject-settings",
+	"ValidatingAdmissionPolicy/fingerpost-inject-rate-limits", "ValidatingAdmissionPolicyBinding/fingerpost-inject-rate-limits",
 	"ValidatingAdmissionPolicy/fingerpost-inject-workloads", "ValidatingAdmissionPolicyBinding/fingerpost-inject-workloads",
 }
 

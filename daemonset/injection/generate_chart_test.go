@@ -123,7 +123,7 @@ func webhookFile() ([]byte, error) {
 		workloadWarnings(injectLabel), validatingBinding(WorkloadPolicyName, admissionv1.Warn),
 		tlsNamespacePolicy(), validatingBinding(TLSNamespacePolicyName, admissionv1.Deny),
 		workloadWarnings(tlsLabel), validatingBinding(TLSWorkloadPolicyName, admissionv1.Warn),
-	}, budgetWarnings(chartOptions.Resources), settingsWarnings(chartOptions.Resources))...)
+	}, budgetWarnings(chartOptions.Resources), settingsWarnings(chartOptions.Resources), rateLimitsPolicy())...)
 	if err != nil {
 		return nil, err
 	}

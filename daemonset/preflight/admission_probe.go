@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
+	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/text/format"
@@ -169,6 +170,7 @@ func (w *workload) newPod() *corev1.Pod {
 	}
 	maps.Copy(p.Labels, w.template.Labels)
 	maps.Copy(p.Annotations, w.template.Annotations)
+	delete(p.Annotations, annotations.RateLimits) // an invalid entry is denied only in a pod without an owner, like this one
 	p.Spec = *w.template.Spec.DeepCopy()
 	p.Spec.ServiceAccountName = cmp.Or(p.Spec.ServiceAccountName, "default") // a projected token needs it
 	return p

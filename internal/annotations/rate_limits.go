@@ -28,10 +28,12 @@ const (
 		"set the label " + mtls.Label + "=" + mtls.Strict
 )
 
+// RateLimitEntryPattern finds the entries of [RateLimits]. A comma separates them, except in a number such as 1,000 or
+// in a comment, whose parts could be valid entries. No valid entry ends with a digit.
+const RateLimitEntryPattern = `(?m)(#.*|(^|[ \t])//.*|[0-9](,[0-9]+)+|[^,\n])+`
+
 var (
-	// A comma separates entries, except in a number such as 1,000 or in a comment, whose parts could be valid entries.
-	// No valid entry ends with a digit.
-	rateLimitEntry = regexp.MustCompile(`(?m)(#.*|(^|[ \t])//.*|[0-9](,[0-9]+)+|[^,\n])+`)
+	rateLimitEntry = regexp.MustCompile(RateLimitEntryPattern)
 
 	isCaller  = regexp.MustCompile(`^([a-z0-9][-a-z0-9]*/)?(\*|[a-z0-9][-a-z0-9.]*)$`).MatchString
 	isRate    = regexp.MustCompile(`^([0-9]+/(s|sec|second|m|min|minute)|unlimited);?$`).MatchString

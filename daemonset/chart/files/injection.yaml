@@ -9,6 +9,7 @@
 # fingerpost-inject-quotas and fingerpost-inject-limitranges warn if a ResourceQuota or
 # LimitRange would reject the sidecar. fingerpost-inject-settings warns about unknown and
 # misplaced labels and annotations, and if the sidecar makes a Guaranteed pod Burstable.
+# fingerpost-inject-rate-limits denies new and changed rate limits with an invalid entry.
 apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingAdmissionPolicy
 metadata:
@@ -2398,3 +2399,139 @@ spec:
   policyName: fingerpost-inject-settings
   validationActions:
   - Warn
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  labels:
+    app.kubernetes.io/name: fingerpost
+    app.kubernetes.io/part-of: fingerpost
+  name: fingerpost-inject-rate-limits
+spec:
+  failurePolicy: Ignore
+  matchConditions:
+  - expression: '(request.resource.resource == ''pods'' ? dyn(object) : dyn(dyn(object).?spec.template.or(dyn(object).?spec.jobTemplate.spec.template).orValue({}))).?metadata.annotations[?''fingerpost.dev/rate-limits''].orValue('''')
+      != '''''
+    name: has-rate-limits
+  - expression: 'request.operation == ''CREATE'' ? size(object.metadata.?ownerReferences.orValue([]).filter(o,
+      o.?controller.orValue(false))) == 0 : (request.resource.resource == ''pods''
+      ? dyn(object) : dyn(dyn(object).?spec.template.or(dyn(object).?spec.jobTemplate.spec.template).orValue({}))).?metadata.annotations[?''fingerpost.dev/rate-limits''].orValue('''')
+      != (request.resource.resource == ''pods'' ? dyn(oldObject) : dyn(dyn(oldObject).?spec.template.or(dyn(oldObject).?spec.jobTemplate.spec.template).orValue({}))).?metadata.annotations[?''fingerpost.dev/rate-limits''].orValue('''')'
+    name: new-or-changed
+  matchConstraints:
+    matchPolicy: Equivalent
+    namespaceSelector: {}
+    objectSelector: {}
+    resourceRules:
+    - apiGroups:
+      - apps
+      apiVersions:
+      - v1
+      operations:
+      - CREATE
+      - UPDATE
+      resources:
+      - deployments
+      - statefulsets
+      - daemonsets
+      - replicasets
+      scope: '*'
+    - apiGroups:
+      - batch
+      apiVersions:
+      - v1
+      operations:
+      - CREATE
+      - UPDATE
+      resources:
+      - cronjobs
+      scope: '*'
+    - apiGroups:
+      - batch
+      apiVersions:
+      - v1
+      operations:
+      - CREATE
+      resources:
+      - jobs
+      scope: '*'
+    - apiGroups:
+      - argoproj.io
+      apiVersions:
+      - v1alpha1
+      operations:
+      - CREATE
+      - UPDATE
+      resources:
+      - rollouts
+      scope: '*'
+    - apiGroups:
+      - ""
+      apiVersions:
+      - v1
+      operations:
+      - CREATE
+      - UPDATE
+      resources:
+      - pods
+      scope: '*'
+  validations:
+  - expression: '!variables.isTooLong'
+    message: 'invalid annotation fingerpost.dev/rate-limits: longer than 8192 bytes:
+      use wildcards'
+  - expression: '!variables.hasTooMany'
+    message: 'invalid annotation fingerpost.dev/rate-limits: more than 64 entries:
+      use wildcards'
+  - expression: size(variables.invalid) == 0
+    message: 'invalid annotation fingerpost.dev/rate-limits: an entry must be [CALLER
+      [METHOD]] RATE, such as web 100/s or ops/* shop.Cart/Get 600/m, with a rate
+      from 1 to 1000000 and no comment'
+    messageExpression: '''invalid annotation fingerpost.dev/rate-limits: entry "''
+      + (size(variables.invalid[0]) > 300 ? variables.invalid[0].substring(0, 300)
+      : variables.invalid[0]) + ''" must be [CALLER [METHOD]] RATE, such as web 100/s
+      or ops/* shop.Cart/Get 600/m, with a rate from 1 to 1000000 and no comment'''
+  - expression: size(variables.repeated) == 0
+    message: 'invalid annotation fingerpost.dev/rate-limits: an entry has the same
+      caller and method as an earlier entry: remove one of them'
+    messageExpression: '''invalid annotation fingerpost.dev/rate-limits: entry "''
+      + (size(variables.repeated[0]) > 300 ? variables.repeated[0].substring(0, 300)
+      : variables.repeated[0]) + ''" has the same caller and method as an earlier
+      entry: remove one of them'''
+  variables:
+  - expression: 'string((request.resource.resource == ''pods'' ? dyn(object) : dyn(dyn(object).?spec.template.or(dyn(object).?spec.jobTemplate.spec.template).orValue({}))).?metadata.annotations[?''fingerpost.dev/rate-limits''].orValue(''''))'
+    name: text
+  - expression: size(bytes(variables.text)) > 8192
+    name: isTooLong
+  - expression: 'variables.isTooLong ? [] : variables.text.findAll(''(?m)(#.*|(^|[
+      \\t])//.*|[0-9](,[0-9]+)+|[^,\\n])+'').map(e, e.findAll(''[^\\s\\v\\x{85}\\p{Z}]+'')).filter(w,
+      size(w) > 0)'
+    name: words
+  - expression: size(variables.words) > 64
+    name: hasTooMany
+  - expression: 'variables.hasTooMany ? [] : variables.words.map(w, w.join('' ''))'
+    name: entries
+  - expression: variables.entries.filter(e, !e.matches('^(([a-z0-9][-a-z0-9]*/)?(\\*|[a-z0-9][-a-z0-9.]*)
+      ((\\*|/?[A-Za-z_]\\w*(\\.[A-Za-z_]\\w*)*/(\\*|[A-Za-z_]\\w*)) )?)?(0*([1-9][0-9]{0,5}|1000000)/(s|sec|second|m|min|minute)|unlimited)$')
+      || e.matches('^([0-9.]+|[0-9]+/(s|sec|second|m|min|minute)|unlimited) |^\\S+
+      /?[^/ ]\\S{255,} '))
+    name: invalid
+  - expression: 'variables.hasTooMany ? [] : variables.words.map(w, (size(w) == 1
+      ? ''*'' : w[0] == ''*'' || w[0].contains(''/'') ? w[0] : request.namespace +
+      ''/'' + w[0]) + '' '' + (size(w) < 3 ? ''*'' : w[1].startsWith(''/'') ? w[1].substring(1)
+      : w[1]))'
+    name: targets
+  - expression: variables.targets.filter(t, variables.targets.indexOf(t) != variables.targets.lastIndexOf(t)).map(t,
+      variables.entries[variables.targets.lastIndexOf(t)])
+    name: repeated
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  labels:
+    app.kubernetes.io/name: fingerpost
+    app.kubernetes.io/part-of: fingerpost
+  name: fingerpost-inject-rate-limits
+spec:
+  policyName: fingerpost-inject-rate-limits
+  validationActions:
+  - Deny
