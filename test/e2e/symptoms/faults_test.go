@@ -391,9 +391,12 @@ var routeFaults = []fault{
 		},
 	},
 	{
-		// It applies to no unmarked port, and ends the load balancing of a detected one.
-		name: "route_without_port", paths: []path{detected}, cause: `port-unmarked`, isAlwaysReported: true,
-		plant: httpRoute(toCart),
+		// It applies to none of several unmarked ports, and ends the load balancing of a detected one.
+		name: "route_without_port", paths: []path{detected}, cause: inRoute(`add the port to parentRefs`), isAlwaysReported: true,
+		plant: func(s *spec) {
+			s.service.Ports = append(s.service.Ports, corev1.ServicePort{Name: "admin", Port: servicePort + 1})
+			httpRoute(toCart)(s)
+		},
 	},
 }
 
