@@ -26,6 +26,7 @@ type socketCgroup struct {
 	// Set by openSocketCgroup, read-only.
 	podsDir string // the cgroup of all pods
 	objects programObjects
+	ownUIDs []string // the UIDs in the name of this process's pod cgroup; empty outside of a pod
 
 	// mu guards the single entry of the Subject map, and the results while the program writes them.
 	mu sync.Mutex
@@ -49,22 +50,27 @@ func openSocketCgroup(podsDir string) (_ *socketCgroup, err error) {
 	if err := loadProgramObjects(&s.objects, nil); err != nil {
 		return nil, cgroup.NotLoaded(err, cgroupKernel)
 	}
-	if err := s.selfTest(); err != nil {
+	own, err := s.ownLineage()
+	if err != nil {
 		s.close()
 		return nil, fmt.Errorf("failed to read the cgroup of a Unix socket (requires %s): %w", cgroupKernel, err)
+	}
+	if s.ownUIDs, err = podUIDsBelow(podsDir, own); err != nil {
+		s.close()
+		return nil, err
 	}
 	return s, nil
 }
 
-func (s *socketCgroup) selfTest() error {
+// ownLineage returns the lineage of a socket of this process, which also shows that the method works.
+func (s *socketCgroup) ownLineage() ([]uint64, error) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer unix.Close(pair[0])
 	defer unix.Close(pair[1])
-	_, err = s.lineage(pair[0])
-	return err
+	return s.lineage(pair[0])
 }
 
 func (s *socketCgroup) close() { _ = s.objects.Close() }
@@ -84,7 +90,10 @@ func (s *socketCgroup) authenticate(c syscall.Conn, pods Pods) (result, error) {
 	if err != nil {
 		return notFound("%v", err), nil
 	}
-	return podOfCgroup(uids, pods), nil
+	r := podOfCgroup(uids, pods)
+	r.outsidePods = len(uids) == 0
+	r.ownPod = len(uids) > 0 && slices.Equal(uids, s.ownUIDs)
+	return r, nil
 }
 
 // lineage returns the IDs of a socket's cgroup and its ancestors.

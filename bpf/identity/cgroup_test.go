@@ -149,3 +149,30 @@ func TestRoutesDecideForCallersWithoutAPodUID(t *testing.T) {
 		n.want(n.from(n.unrouted("10.24.0.2")), "", identity.None, "cgroup: the process is not in a pod's cgroup")
 	})
 }
+
+func TestOnlyRootOutsideOfPodsIsAnOperator(t *testing.T) {
+	withBothDrivers(t, func(t *testing.T, n *cgroupNode) {
+		conn, _ := n.connect(n.container(uidOfA), n.Network)
+		if c := n.Authenticate(conn); !c.Pending || !c.HostNetwork || c.Operator {
+			t.Errorf("a host-network pod that is not known yet: %+v", c)
+		}
+		n.pods.add("a", uidOfA)
+		n.want(conn, "prod/a", identity.Cgroup, "")
+
+		n.pods.add("b", uidOfB, "10.25.0.2")
+		inPod, _ := n.connect(n.container(uidOfB), n.Network)
+		static, _ := n.connect(n.container(strings.Repeat("5", 32)), n.Network)
+		for name, conn := range map[string]*net.UnixConn{
+			"a pod that has its own network": inPod,
+			"a static pod":                   static,
+			"another network":                n.from(n.unrouted("10.25.0.2")),
+		} {
+			if c := n.Authenticate(conn); c.Method != identity.None || c.Operator {
+				t.Errorf("%s: %+v", name, c)
+			}
+		}
+		if c := n.Authenticate(n.from(n.Network)); c.Method != identity.None || !c.Operator {
+			t.Errorf("root on the node: %+v", c)
+		}
+	})
+}

@@ -19,8 +19,8 @@
 // which other processes create sockets in its namespace.
 //
 // The method requires Linux 5.15, CAP_BPF, CAP_NET_ADMIN and the host's cgroup2 hierarchy. If it finds a pod UID, its
-// result is final. The other methods handle the remaining callers: static pods, the host network namespace, and all
-// callers on nodes where this method is unavailable.
+// result is final. The other methods handle the remaining callers: static pods, processes outside of pods, and all
+// callers on nodes where this method is unavailable. A host-network pod has no address of its own, so its cgroup suffices.
 //
 // # By network namespace
 //
@@ -42,6 +42,11 @@
 //
 // If both methods find a pod, they must agree. If only pidfd finds a pod, that pod is accepted unless the network
 // namespace has another pod's address.
+//
+// # Operators
+//
+// Root in the host's network namespace is an operator if it runs outside of every pod, or in the agent's own pod. Without
+// the cgroup method, it must share the agent's PID namespace, because it could otherwise be any host-network pod.
 //
 // Results are only as fresh as [Pods]: a new pod that reuses an address is identified once Pods knows about it.
 package identity
@@ -96,6 +101,10 @@ type Caller struct {
 	Reason string
 	// Pending is set if authentication failed because Pods does not know the pod yet. A retry may succeed.
 	Pending bool
+	// HostNetwork is set if the caller uses the host's network namespace.
+	HostNetwork bool
+	// Operator is set for an unauthenticated caller that already controls the node or the agent.
+	Operator bool
 }
 
 // Authenticator identifies the pods of callers. It is safe for concurrent use, retains no caller file descriptors, and
@@ -180,9 +189,13 @@ func (a *Authenticator) Authenticate(c syscall.Conn) Caller {
 	if a.netns != nil {
 		byNetNS = a.netns.authenticate(c, a.pods)
 	}
+	if byNetNS.hostNetwork {
+		caller := a.authenticateOnHost(c, byNetNS)
+		caller.HostNetwork = true
+		return caller
+	}
 	cgroupReason := a.cgroupOff
-	// Commands in the agent's own pod use the host's network, and act for the pod that they name.
-	if a.cgroup != nil && !byNetNS.hostNetwork {
+	if a.cgroup != nil {
 		byCgroup, err := a.cgroup.authenticate(c, a.pods)
 		switch {
 		case err != nil:
@@ -196,7 +209,7 @@ func (a *Authenticator) Authenticate(c syscall.Conn) Caller {
 		byPIDFD = a.pidfd.authenticate(c, a.pods)
 	}
 	caller := combine(byNetNS, byPIDFD)
-	if caller.Method == None && cgroupReason != "" && !byNetNS.hostNetwork {
+	if caller.Method == None && cgroupReason != "" {
 		caller.Reason += "; cgroup: " + cgroupReason
 	}
 	return caller
@@ -213,6 +226,8 @@ type result struct {
 	claims      []Pod // pods whose addresses the namespace has, but the host does not route there
 	// Set by cgroup and pidfd only: the UID in the cgroup's name, even if that pod is unknown.
 	uid string
+	// Set by cgroup only: the caller's cgroup belongs to no pod, or to the agent's own pod.
+	outsidePods, ownPod bool
 }
 
 func notFound(format string, args ...any) result { return result{reason: fmt.Sprintf(format, args...)} }

@@ -43,6 +43,7 @@ serving if the new agent exits first.
 
 If the agent has CAP_NET_ADMIN and uses the host network, the kernel
 authenticates each client's pod. Otherwise the agent trusts the client's node.id.
+With --redirect or an explicit --identity, it rejects unauthenticated clients.
 "fingerpost proxies -o wide" shows how each client was authenticated.
 
 Calls between pods use plaintext HTTP/2 unless mTLS is enabled for them; see
@@ -72,6 +73,11 @@ docs/guides/mtls.md.`,
 			c.Kubeconfig, c.KubeContext = env.Kubeconfig.Path, env.Kubeconfig.Context
 			c.NoIdentity, c.NoObserve, c.NoReset = !identity, !observe, !reset
 			c.ExpectIdentity = identity && cmd.Flags().Changed("identity")
+			needsIdentity := c.ExpectIdentity || identity && c.Redirect
+			impliesIdentity := needsIdentity && !cmd.Flags().Changed("require-identity")
+			if impliesIdentity {
+				c.RequireIdentity = true
+			}
 			if strings.HasPrefix(c.Source, "file:") && !cmd.Flags().Changed("state-dir") {
 				// Different files may reuse a UID for different services, so a checkpoint could be wrong.
 				c.StateDir = ""
@@ -84,7 +90,7 @@ docs/guides/mtls.md.`,
 				if err := checkAgentConfig(cmd.Context(), &c); err != nil {
 					return err
 				}
-				return checkNewDefaults(cmd, &env, cmd.Flags().Changed("export-from") || c.ExportFrom != "")
+				return checkNewDefaults(cmd, &env, cmd.Flags().Changed("export-from") || c.ExportFrom != "", impliesIdentity)
 			}
 			return agent.Run(cmd.Context(), c)
 		},
@@ -163,8 +169,8 @@ docs/guides/mtls.md.`,
 	f.StringVar(&c.ExportFrom, "export-from", c.ExportFrom,
 		"comma-separated `namespaces` that may export services with "+kube.ExportAnnotation+", or * for all (default: none, or all with --export-default=all)")
 	f.BoolVar(&c.RequireIdentity, "require-identity", c.RequireIdentity,
-		"reject clients whose pod the kernel cannot authenticate; "+
-			"requires CAP_NET_ADMIN (see identity in \"fingerpost status\")")
+		"reject clients whose pod the kernel cannot authenticate, except root's commands on the node; "+
+			"requires CAP_NET_ADMIN (default: true with --redirect or an explicit --identity)")
 	f.BoolVar(&identity, "identity", identity,
 		"authenticate clients by their sockets if the agent has CAP_NET_ADMIN; if false, trust node.id")
 	f.BoolVar(&observe, "observe", observe, "record the outcome of this node's TCP connections if the agent has "+

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"os"
 
 	"github.com/spf13/cobra"
@@ -28,7 +29,7 @@ func selectUpgradeHook(root *cobra.Command) {
 
 // checkNewDefaults is the part of the pre-upgrade hook that depends on the new agents' flags, so the chart requests it from
 // "agent --dry-run". It does nothing otherwise.
-func checkNewDefaults(cmd *cobra.Command, env *cli.Env, listsExporters bool) error {
+func checkNewDefaults(cmd *cobra.Command, env *cli.Env, listsExporters, impliesIdentity bool) error {
 	namespace := os.Getenv("DEFAULTS_CHECK_NAMESPACE") // the agent warns about a FINGERPOST_ variable that sets no flag
 	if namespace == "" {
 		return nil
@@ -42,7 +43,11 @@ func checkNewDefaults(cmd *cobra.Command, env *cli.Env, listsExporters bool) err
 		return err
 	}
 	defer api.Close()
-	return upgradecheck.Defaults(cmd.Context(), api, namespace, listsExporters, cmd.OutOrStdout())
+	err = upgradecheck.Defaults(cmd.Context(), api, namespace, listsExporters, cmd.OutOrStdout())
+	if impliesIdentity {
+		err = errors.Join(err, upgradecheck.Identity(cmd.Context(), api, namespace, cmd.OutOrStdout()))
+	}
+	return err
 }
 
 // newHelmHook returns the command that the chart's hooks run.

@@ -44,6 +44,8 @@ type Caller struct {
 	User    uint32
 	// Pending is set if authentication failed only because the agent has not seen the pod yet.
 	Pending bool
+	// Operator is set for an administrator's command, which has no pod and acts for the pod that it names.
+	Operator bool
 }
 
 // Identity is a client's pod and the method that authenticated it.
@@ -80,7 +82,7 @@ func CallerOf(ctx context.Context) Caller {
 // the server would reject a stream from this caller.
 func (s *Server) Caller(ctx context.Context) (pod string, err error) {
 	caller := CallerOf(ctx)
-	if caller.Pod == "" && s.opts.RequireIdentity {
+	if caller.Pod == "" && !caller.Operator && s.opts.RequireIdentity {
 		return "", s.refuseUnauthenticated(&caller)
 	}
 	return caller.Pod, nil
@@ -92,7 +94,8 @@ func (s *Server) refuseUnauthenticated(caller *Caller) error {
 	if caller.Pending {
 		code = codes.Unavailable
 	}
-	return status.Errorf(code, "failed to authenticate the client's pod, which --require-identity requires: %s", caller.Reason)
+	return status.Errorf(code, "failed to authenticate the client's pod: %s; "+
+		"use xDS over TLS, or start the agent with --require-identity=false", caller.Reason)
 }
 
 // authenticate returns the stream's caller. If the pod is not known yet, it waits for IdentityWait and until the server
@@ -105,7 +108,7 @@ func (st *stream) authenticate() (Caller, error) {
 		caller := CallerOf(st.ctx)
 		waited, ready := time.Since(begin), st.server.isReady()
 		switch {
-		case caller.Pod != "", !caller.Pending && !o.RequireIdentity:
+		case caller.Pod != "", caller.Operator, !caller.Pending && !o.RequireIdentity:
 			return caller, nil
 		case !caller.Pending, waited >= o.IdentityWait && ready && o.RequireIdentity:
 			return caller, st.server.refuseUnauthenticated(&caller)

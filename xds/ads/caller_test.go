@@ -137,10 +137,14 @@ func TestUnauthenticatedClientsAreRefusedWithRequireIdentity(t *testing.T) {
 	if n := metric(t, reg, "fingerpost_ads_identity_refused_total", ""); n != 2 {
 		t.Errorf("%v refused", n)
 	}
-	k.setCaller(authenticatedCaller("prod/a"))
-	s := w.connectAs("prod/a")
-	s.subscribe(cds)
-	s.expect(cds, "c")
+	operator := unauthenticatedCaller("the caller is on the host network", false)
+	operator.Operator = true
+	for _, who := range []ads.Caller{authenticatedCaller("prod/a"), operator} {
+		k.setCaller(who)
+		s := w.connectAs("prod/a")
+		s.subscribe(cds)
+		s.expect(cds, "c")
+	}
 }
 
 // spiffe/spire#462, #3092: a client connected before its pod was known. Without

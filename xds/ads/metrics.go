@@ -60,7 +60,7 @@ func newMetrics(reg prometheus.Registerer, withheld func(xds.Type) int, slow fun
 		held:      counter("fingerpost_ads_held_streams_total", "Total number of streams closed because the agent was not ready to respond in time."),
 		disconnected: counter("fingerpost_ads_disconnected_total",
 			"Total number of connections closed to shed the heaviest client after a server-wide limit was reached."),
-		callers: counters("method", []string{"netns", "pidfd", MethodToken, "none"}, "fingerpost_ads_callers_total",
+		callers: counters("method", []string{"cgroup", "netns", "pidfd", MethodToken, "none"}, "fingerpost_ads_callers_total",
 			"Total number of client streams, by authentication method (netns, pidfd, token or none)."),
 		mismatches:      counter("fingerpost_ads_identity_mismatches_total", "Total number of streams whose node.id did not match the authenticated pod."),
 		unauthenticated: counter("fingerpost_ads_identity_refused_total", "Total number of streams rejected because the client was not authenticated."),

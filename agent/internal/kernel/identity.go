@@ -115,7 +115,7 @@ func (a *Authenticator) setMethods(methods identityMethods) {
 func (a *Authenticator) setOff(state health.State) {
 	a.current.Store(&identityState{offReason: state.Message, ctx: a.current.Load().ctx})
 	if a.required {
-		state = state.With("--require-identity rejects all clients")
+		state = state.With("all clients are rejected; to trust their node.id, set --require-identity=false")
 	}
 	changed := a.o.Health.Set(health.Identity, state)
 	if changed && a.required {
@@ -140,21 +140,25 @@ func (s *identityState) prove(conn net.Conn) ads.Caller {
 	none := func(reason string) ads.Caller {
 		return ads.Caller{Identity: ads.Identity{Method: string(identity.None), Reason: reason}}
 	}
-	if s.methods == nil {
-		return none(s.offReason)
-	}
 	socket, ok := conn.(syscall.Conn)
+	if s.methods == nil {
+		caller := none(s.offReason)
+		caller.Operator = ok && identity.IsLocalRoot(socket)
+		return caller
+	}
 	if !ok {
 		return none("the connection is not a socket")
 	}
 	c := s.methods.Authenticate(socket)
 	caller := ads.Caller{Identity: ads.Identity{Pod: c.Pod.String(), Method: string(c.Method)}}
 	if c.Method == identity.None {
+		caller = none(c.Reason)
+		caller.Pending = c.Pending
+		caller.Operator = c.Operator
 		// Only a pending caller has a pod's network namespace, which strict mode may adopt; see Strict.AddSandbox.
-		if caller = none(c.Reason); !c.Pending {
+		if !c.Pending || c.HostNetwork {
 			return caller
 		}
-		caller.Pending = true
 	}
 	// If this fails, the caller is still authenticated, but its connections are not redirected.
 	if o, err := identity.OriginOf(socket); err == nil {

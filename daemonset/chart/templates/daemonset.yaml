@@ -162,6 +162,11 @@ spec:
             - name: {{ $name }}
               value: {{ $value | quote }}
             {{- end }}
+            {{- if and .Values.identity.enabled (not (hasKey $env "FINGERPOST_IDENTITY")) }}
+            # Set explicitly, this makes the agent reject unauthenticated clients.
+            - name: FINGERPOST_IDENTITY
+              value: "true"
+            {{- end }}
             - name: NODE_NAME
               valueFrom:
                 fieldRef:

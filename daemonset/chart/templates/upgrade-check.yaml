@@ -58,7 +58,7 @@ metadata:
   {{- $metadata | nindent 2 }}
 rules:
   - apiGroups: [""]
-    resources: [pods{{ if $hasTLS }}, nodes{{ end }}]
+    resources: [pods, nodes]
     verbs: [list]
   # New defaults can affect policies, exports and routes.
   - apiGroups: [policy.fingerpost.dev]

@@ -8,7 +8,10 @@ spec:
   template:
     spec:
       containers:
-      - name: agent
+      - env:
+        - name: FINGERPOST_IDENTITY
+          value: "true"
+        name: agent
         securityContext:
           capabilities:
             add:

@@ -1,8 +1,7 @@
 # Authenticates each client through the kernel instead of trusting its node.id. Adds the NET_ADMIN capability. The kind
 # and production overlays include this component.
 #
-# To serve only authenticated clients, set FINGERPOST_REQUIRE_IDENTITY=true on the agent once fingerpost proxies shows
-# no unauthenticated client.
+# Agents then reject unauthenticated clients. To trust their node.id instead, set FINGERPOST_REQUIRE_IDENTITY=false.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 patches:

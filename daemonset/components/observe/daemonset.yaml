@@ -13,6 +13,8 @@ spec:
       - env:
         - name: FINGERPOST_SIDECAR_PRIORITY
           value: "true"
+        - name: FINGERPOST_IDENTITY
+          value: "true"
         name: agent
         securityContext:
           capabilities:

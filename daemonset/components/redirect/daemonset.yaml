@@ -20,6 +20,8 @@ spec:
           value: /run/fingerpost-admin/bpf
         - name: FINGERPOST_SIDECAR_PRIORITY
           value: "true"
+        - name: FINGERPOST_IDENTITY
+          value: "true"
         name: agent
         securityContext:
           appArmorProfile:

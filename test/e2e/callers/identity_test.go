@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/status"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds"
@@ -105,11 +106,12 @@ func TestClientIsAuthenticatedOnceItsPodIsKnown(t *testing.T) {
 	}
 }
 
+// The chart sets --identity, which implies --require-identity.
 func TestRequireIdentityRefusesUnauthenticatedClients(t *testing.T) {
 	s, w := testbed.NewNode(t), testbed.NewManifest(t)
 	s.Network = harness.NewNetwork(t)
 	_, web := s.AddWiredPod(w, "prod", "web-1-a", "10.77.2.2", "shop.Web")
-	a := s.StartAgent(t, "--require-identity", "--source", w.Write().Source()).WaitReady()
+	a := s.StartAgent(t, "--identity", "--source", w.Write().Source()).WaitReady()
 	strayNetwork := harness.NewNetwork(t)
 	strayNetwork.Claim(t, "10.77.2.2")
 	c := ConnectADSFrom(s, t, strayNetwork, "prod/web-1-a")
@@ -117,12 +119,19 @@ func TestRequireIdentityRefusesUnauthenticatedClients(t *testing.T) {
 	if err := c.WaitEnd(); status.Code(err) != codes.Unauthenticated || !strings.Contains(err.Error(), "does not lead to the caller's network namespace") {
 		t.Errorf("%v, want UNAUTHENTICATED", err)
 	}
-	// A command that an operator runs in the network of the host is not authenticated.
-	cmd := exec.Command(testbed.Program, "diagnostics", "xds", "get", "--type", "clusters", "--node-id", "prod/web-1-a", "--ads-socket", s.ADSSocket)
-	var errs testbed.Output
-	cmd.Stderr = &errs
-	if err := errors.Join(s.Network.Start(cmd), cmd.Wait()); err == nil || !strings.Contains(errs.String(), "--require-identity") {
-		t.Errorf("xds get: %v, %s", err, &errs)
+	// In the network of the host, only root may act for a pod.
+	for user, want := range map[uint32]string{0: "prod/shop.Web", 65534: "--require-identity=false"} {
+		cmd := exec.Command(testbed.Program, "diagnostics", "xds", "get", "--type", "clusters", "--node-id", "prod/web-1-a", "--ads-socket", s.ADSSocket)
+		cmd.SysProcAttr = &syscall.SysProcAttr{
+			Credential:  &syscall.Credential{Uid: user, Gid: user},
+			AmbientCaps: []uintptr{unix.CAP_DAC_OVERRIDE}, // to reach the binary and the socket
+		}
+		var out testbed.Output
+		cmd.Stdout, cmd.Stderr = &out, &out
+		err := errors.Join(s.Network.Start(cmd), cmd.Wait())
+		if (err == nil) != (user == 0) || !strings.Contains(out.String(), want) {
+			t.Errorf("xds get as user %d: %v, %s", user, err, &out)
+		}
 	}
 	c = ConnectADSFrom(s, t, web, "prod/web-1-a")
 	c.MustSubscribe(xds.Cluster)
@@ -134,9 +143,7 @@ func TestRequireIdentityRefusesUnauthenticatedClients(t *testing.T) {
 	if err := conn.Invoke(ctx, "/shop.Web/Do", &reflectionv1.ServerReflectionRequest{}, &reflectionv1.ServerReflectionRequest{}); status.Code(err) != codes.Unauthenticated {
 		t.Errorf("unknown.sock: %v, want UNAUTHENTICATED", err)
 	}
-	if n := len(a.Proxies()); n != 1 {
-		t.Errorf("%d proxies", n)
-	}
+	rig.Until(t, testbed.Timeout, "only the authenticated client is connected", func() bool { return len(a.Proxies()) == 1 })
 }
 
 // Without CAP_NET_ADMIN the agent serves clients by node.id, and its status names the missing
