@@ -98,6 +98,8 @@ over TLS. See docs/operations/controller.md.`,
 		"time before a new CA starts signing, so that kubelets can update the trust bundle in pods")
 	f.DurationVar(&o.RotationTimeout, "rotation-timeout", ca.DefaultAgentTimeout,
 		"additional time that a new CA waits for agents that have not confirmed it")
+	f.BoolVar(&o.RemovalGuards, "removal-guards", false,
+		"maintain admission policies that deny deleting AuthorizationPolicies, a needed controller or your own CA by accident")
 	f.StringVar(&o.SidecarImage, "sidecar-image", injection.DefaultImage, "`image` of injected sidecars")
 	addResourceFlags(cmd, (*injection.Resources)(&o.SidecarResources))
 	f.Uint16Var(&o.EgressPort, "egress-port", injection.DefaultEgressPort,

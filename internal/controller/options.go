@@ -19,6 +19,8 @@ type Options struct {
 	Logger       *slog.Logger
 	Version      string
 
+	RemovalGuards bool // maintain the admission policies that deny accidental deletions
+
 	SidecarImage string // image that the admission webhook injects; empty: the default
 	EgressPort   uint16 // egress port of injected sidecars; zero: the default
 	// SidecarResources are the default quantities of injected sidecars; empty: the default requests, and no limits.

@@ -19,6 +19,7 @@ injection:
 controller:
   port: 10250
   hostNetwork: false
+  removalGuards: true
   apiService:
     enabled: true
   priorityClassName: ""

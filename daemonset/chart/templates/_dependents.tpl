@@ -1,6 +1,6 @@
 {{/*
 Fails an upgrade that takes the controller away from pods that use mTLS or xDS over TLS. Pods are listed only for such
-an upgrade.
+an upgrade. Without a cluster, as with Argo CD, and in a rollback, the controller's removal guard denies the change instead.
 */}}
 {{- define "fingerpost.checkDependents" }}
 {{- $namespace := .Release.Namespace }}

@@ -115,6 +115,10 @@ spec:
             {{- end }}
             {{- end }}
           env:
+            {{- if .Values.controller.removalGuards }}
+            - name: FINGERPOST_REMOVAL_GUARDS
+              value: "true"
+            {{- end }}
             - name: POD_NAMESPACE
               valueFrom:
                 fieldRef:
@@ -220,6 +224,19 @@ rules:
   - apiGroups: [""]
     resources: [configmaps]
     verbs: [create]
+  {{- if .Values.controller.removalGuards }}
+  # Maintain the removal guards while policies exist, or pods need the controller.
+  - apiGroups: [admissionregistration.k8s.io]
+    resources: [validatingadmissionpolicies, validatingadmissionpolicybindings]
+    resourceNames: [fingerpost-keep-ca, fingerpost-keep-controller, fingerpost-keep-policies]
+    verbs: [create, patch, delete]
+  - apiGroups: [policy.fingerpost.dev]
+    resources: [authorizationpolicies]
+    verbs: [list, watch]
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [list, watch]
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

@@ -59,6 +59,17 @@ rules:
   - apiGroups: [""]
     resources: [configmaps]
     verbs: [create]
+  # Maintain the removal guards while policies exist, or pods need the controller.
+  - apiGroups: [admissionregistration.k8s.io]
+    resources: [validatingadmissionpolicies, validatingadmissionpolicybindings]
+    resourceNames: [fingerpost-keep-ca, fingerpost-keep-controller, fingerpost-keep-policies]
+    verbs: [create, patch, delete]
+  - apiGroups: [policy.fingerpost.dev]
+    resources: [authorizationpolicies]
+    verbs: [list, watch]
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -231,6 +242,8 @@ spec:
             - --log-format=text
             - --log-level=info
           env:
+            - name: FINGERPOST_REMOVAL_GUARDS
+              value: "true"
             - name: POD_NAMESPACE
               valueFrom:
                 fieldRef:

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/fingerpost/fingerpost/internal/cluster/namecheck"
+	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/text/format"
 	"github.com/fingerpost/fingerpost/nodecache"
@@ -26,15 +27,33 @@ const (
 
 // Is reports whether a pod is a client of the agents in a namespace. Finished and terminating pods are not.
 func Is(p *corev1.Pod, agents string) bool {
-	if p.DeletionTimestamp != nil || p.Status.Phase == corev1.PodSucceeded || p.Status.Phase == corev1.PodFailed {
-		return false
-	}
-	if p.Namespace == agents && p.Spec.ServiceAccountName == agentAccount {
+	if isExempt(p, agents) {
 		return false
 	}
 	return HasTLS(&p.Spec) || slices.ContainsFunc(p.Spec.Volumes, func(v corev1.Volume) bool {
 		return v.Name == Volume || v.HostPath != nil && path.Clean(v.HostPath.Path) == SocketDirectory
 	})
+}
+
+// NeedsController reports whether a pod uses mTLS or xDS over TLS. Both have a token that only the controller can verify.
+func NeedsController(p *corev1.Pod, agents string) bool {
+	if isExempt(p, agents) {
+		return false
+	}
+	isToken := func(s corev1.VolumeProjection) bool {
+		return s.ServiceAccountToken != nil && s.ServiceAccountToken.Audience == protocol.Audience
+	}
+	return HasTLS(&p.Spec) || slices.ContainsFunc(p.Spec.Volumes, func(v corev1.Volume) bool {
+		return v.Projected != nil && slices.ContainsFunc(v.Projected.Sources, isToken)
+	})
+}
+
+// isExempt reports whether a pod has finished, is terminating or is an agent.
+func isExempt(p *corev1.Pod, agents string) bool {
+	if p.DeletionTimestamp != nil || p.Status.Phase == corev1.PodSucceeded || p.Status.Phase == corev1.PodFailed {
+		return true
+	}
+	return p.Namespace == agents && p.Spec.ServiceAccountName == agentAccount
 }
 
 // HasTLS reports whether a pod has a sidecar with mTLS.

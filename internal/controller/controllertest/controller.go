@@ -73,6 +73,9 @@ func (c *Cluster) start(change func(*controller.Options)) (_ *Controller, stop f
 			args = append(args, flag, d.String())
 		}
 	}
+	if o.RemovalGuards {
+		args = append(args, "--removal-guards")
+	}
 	cmd := exec.Command(harness.Fingerpost(c.t), args...) //nolint:noctx // stop ends the process
 	cmd.Stdout = c.t.Output()
 	cmd.Stderr = cmd.Stdout

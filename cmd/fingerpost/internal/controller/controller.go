@@ -27,6 +27,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/controller/bundle"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/controller/ca"
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/controller/guard"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/controller/tokens"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/controller/view"
 	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
@@ -140,6 +141,9 @@ func (c *Controller) Run(ctx context.Context) error {
 	run(c.syncAuthorities)
 	run(c.publisher.Run)
 	run(c.namespaces.Run)
+	if c.options.RemovalGuards {
+		run(func(ctx context.Context) { guard.Run(ctx, c.api, c.options.Namespace, c.log) })
+	}
 	g.Go(func() error { return serve(ctx, c.https, c.newServer()) })
 	if c.http != nil {
 		g.Go(func() error {

@@ -17,6 +17,7 @@ import (
 	"sync"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
@@ -202,7 +203,7 @@ func (s *Authorities) readSecret(ctx context.Context, now time.Time) (_ *Authori
 		return nil, false, fmt.Errorf("failed to read Secret %s/%s: %w", s.namespace, protocol.CAName, err)
 	}
 	certificates := decodePEM(found.Data["tls.crt"])
-	if len(certificates) > 0 && found.Annotations[generatedAnnotation] == fingerprint(certificates[0]) && now.After(certificates[0].NotAfter.Add(-renewBefore)) {
+	if isGenerated(found.Annotations, certificates) && now.After(certificates[0].NotAfter.Add(-renewBefore)) {
 		return nil, true, s.generateAuthority(ctx, http.MethodPut, secrets+"/"+protocol.CAName, found, now)
 	}
 	authority, err := parse(found.Data["tls.crt"], found.Data["tls.key"], now)
@@ -213,6 +214,15 @@ func (s *Authorities) readSecret(ctx context.Context, now time.Time) (_ *Authori
 		return nil, false, fmt.Errorf("invalid CA in Secret %s/%s: %w; correct the Secret, or delete it to generate a new CA", s.namespace, protocol.CAName, err)
 	}
 	return authority, false, nil
+}
+
+func isGenerated(annotations map[string]string, certificates []*x509.Certificate) bool {
+	return len(certificates) > 0 && annotations[generatedAnnotation] == fingerprint(certificates[0])
+}
+
+// IsProvided reports whether the CA's Secret holds anything that a controller did not generate.
+func IsProvided(s *corev1.Secret) bool {
+	return len(s.Data) > 0 && !isGenerated(s.Annotations, decodePEM(s.Data["tls.crt"]))
 }
 
 // generateAuthority generates a CA and writes it to the Secret. Losing a race with another controller is not an error.
