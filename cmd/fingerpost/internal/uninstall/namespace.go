@@ -114,7 +114,11 @@ func (u *uninstaller) removeNamespace(ctx context.Context) error {
 		if err := u.list(ctx, &k, k.version, u.Namespace, nil, &found); err != nil && kubeclient.Code(err) != http.StatusNotFound {
 			return fmt.Errorf("failed to list %s: %w", &k, err)
 		}
-		foreign = append(foreign, slices.DeleteFunc(found, func(o object) bool { return !isForeign(&o) || u.deleted[o.Metadata.UID] })...)
+		for _, o := range found {
+			if u.isKeptCA(&o) || isForeign(&o) && !u.deleted[o.Metadata.UID] {
+				foreign = append(foreign, o)
+			}
+		}
 	}
 	if len(foreign) > 0 {
 		u.print("  kept %s: it still contains %s", &ns, join(foreign))

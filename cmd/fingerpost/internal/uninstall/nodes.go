@@ -221,7 +221,7 @@ func describeReport(p *corev1.Pod) (r NodeReport, text string) {
 	}
 	text = "clean, " + format.Plural(r.Removed, "path") + " removed"
 	if r.Mounted > 0 {
-		text += fmt.Sprintf("; kept the empty directory %s: still mounted by %s",
+		text += fmt.Sprintf("; kept the directory %s: still mounted by %s",
 			dependents.SocketDirectory, format.Plural(r.Mounted, "container"))
 	}
 	return r, text

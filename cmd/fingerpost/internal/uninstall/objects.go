@@ -8,13 +8,16 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/controller/guard"
 	"github.com/fingerpost/fingerpost/daemonset/injection"
 	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
+	"github.com/fingerpost/fingerpost/internal/notify"
 )
 
 // testNamespaces selects the namespaces left by "fingerpost test --keep", which contain only test objects.
@@ -22,6 +25,9 @@ const testNamespaces = "app.kubernetes.io/managed-by=fingerpost-test"
 
 // selector selects all installed objects.
 const selector = protocol.PartOfLabel + "=" + protocol.PartOf
+
+// guardDelay is how long an API server may still enforce a removal guard after its deletion.
+const guardDelay = 10 * time.Second
 
 // kind describes how to find and delete the installed objects of one Kubernetes kind.
 type kind struct {
@@ -74,9 +80,12 @@ var (
 	namespaceKind  = kind{Kind: "Namespace", version: "v1", resource: "namespaces", clusterWide: true, names: []string{DefaultNamespace}} // Helm creates it without the label
 )
 
-// otherKinds are deleted after the agents. The controller comes first, because it would recreate its ConfigMaps. RBAC
-// objects come last, after everything that uses them.
+var guardNames = []string{guard.Policies, guard.Controller, guard.CA}
+
+// otherKinds are deleted after the agents. The removal guards come first, and then the controller, because it would
+// recreate its ConfigMaps. RBAC objects come last, after everything that uses them.
 var otherKinds = []kind{
+	{Kind: "ValidatingAdmissionPolicyBinding", group: admissionGroup, version: "v1", resource: "validatingadmissionpolicybindings", clusterWide: true, names: guardNames, named: true},
 	deploymentKind,
 	{Kind: "HorizontalPodAutoscaler", group: "autoscaling", version: "v2", resource: "horizontalpodautoscalers"},
 	{Kind: "PodDisruptionBudget", group: "policy", version: "v1", resource: "poddisruptionbudgets"},
@@ -173,7 +182,8 @@ func (u *uninstaller) find(ctx context.Context, k *kind) (found []object, err er
 		return nil, fmt.Errorf("failed to list %s: %w", k, err)
 	}
 	return slices.DeleteFunc(found, func(o object) bool {
-		return k.resource == configMapKind.resource && o.Metadata.Namespace == u.Namespace && o.Metadata.Name == stateName
+		isState := k.resource == configMapKind.resource && o.Metadata.Namespace == u.Namespace && o.Metadata.Name == stateName
+		return isState || u.isKeptCA(&o)
 	}), nil
 }
 
@@ -272,7 +282,12 @@ func (u *uninstaller) delete(ctx context.Context, o *object) error {
 	if o.kind.first {
 		policy = "Foreground"
 	}
-	err := u.api.Send(ctx, http.MethodDelete, o.path(), url.Values{"propagationPolicy": {policy}}, nil, nil)
+	query := url.Values{"propagationPolicy": {policy}}
+	err := u.api.Send(ctx, http.MethodDelete, o.path(), query, nil, nil)
+	for deadline := time.Now().Add(guardDelay); kubeclient.Code(err) == http.StatusForbidden && time.Now().Before(deadline); {
+		notify.Sleep(ctx, u.Poll)
+		err = u.api.Send(ctx, http.MethodDelete, o.path(), query, nil, nil)
+	}
 	if err != nil && kubeclient.Code(err) != http.StatusNotFound {
 		return fmt.Errorf("failed to delete %s: %w", o, err)
 	}

@@ -5,6 +5,8 @@ import (
 	"slices"
 
 	authorizationv1 "k8s.io/api/authorization/v1"
+
+	"github.com/fingerpost/fingerpost/internal/authz"
 )
 
 // permission is an RBAC permission.
@@ -33,6 +35,9 @@ func (u *uninstaller) findMissingPermissions(ctx context.Context, installed []ob
 	}
 	for _, o := range installed {
 		need("delete", o.Metadata.Namespace, o.kind)
+		if o.Metadata.Name == authz.CRDName {
+			needed = append(needed, permission{Verb: "list", Group: authz.Group, Resource: authz.Resource})
+		}
 	}
 	need("patch", u.Namespace, &configMapKind)
 	need("delete", u.Namespace, &configMapKind)

@@ -11,7 +11,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -22,11 +21,10 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
-	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
+	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/text/format"
-	"github.com/fingerpost/fingerpost/internal/text/shell"
 )
 
 // DefaultNamespace is the agents' namespace in all manifests.
@@ -62,6 +60,9 @@ type uninstaller struct {
 	deleted map[types.UID]bool
 	// taints is true if the agents were configured to remove the startup taint.
 	taints bool
+	// keepsCA is true if the controller did not generate the CA.
+	keepsCA       bool
+	savedPolicies []byte // the content of the last file that this run wrote
 }
 
 // Cluster removes Fingerpost from a cluster, using the credentials in config. It is safe to call again after an error
@@ -99,6 +100,9 @@ func Cluster(ctx context.Context, config *rest.Config, o Options) error {
 }
 
 func (u *uninstaller) run(ctx context.Context) error {
+	if err := u.findProvidedCA(ctx); err != nil {
+		return err
+	}
 	installed, lacking, err := u.findInstalled(ctx)
 	if err != nil {
 		return err
@@ -168,6 +172,9 @@ func (u *uninstaller) run(ctx context.Context) error {
 		return err
 	}
 
+	if err := u.savePolicies(ctx); err != nil {
+		return err
+	}
 	u.print("\nAgents")
 	if err := u.removeAgents(ctx); err != nil {
 		return err
@@ -176,7 +183,14 @@ func (u *uninstaller) run(ctx context.Context) error {
 	if err := u.cleanNodes(ctx); err != nil {
 		return err
 	}
+	// The policies may have changed while the nodes were cleaned.
+	if err := u.savePolicies(ctx); err != nil {
+		return err
+	}
 	u.print("\nOther objects")
+	if u.keepsCA {
+		u.print("  kept Secret %s/%s: the controller did not generate this CA", u.Namespace, protocol.CAName)
+	}
 	if err := u.removeKinds(ctx, otherKinds); err != nil {
 		return err
 	}
@@ -203,25 +217,6 @@ func (u *uninstaller) run(ctx context.Context) error {
 			u.print(`The pods of %s are still injected. To finish, follow "Sidecars" and then "Nodes" above.`,
 				format.Plural(n, "workload"))
 		}
-	}
-	return nil
-}
-
-// printPolicies lists the AuthorizationPolicies, which are deleted with their CRD.
-func (u *uninstaller) printPolicies(ctx context.Context) error {
-	var policies []object
-	err := kubeclient.Each(ctx, u.api, authz.PoliciesPath, "", func(o *object) {
-		o.kind = &kind{Kind: "AuthorizationPolicy"}
-		policies = append(policies, *o)
-	})
-	if code := kubeclient.Code(err); err != nil && code != http.StatusNotFound && code != http.StatusForbidden {
-		return fmt.Errorf("failed to list AuthorizationPolicies: %w", err)
-	}
-	if len(policies) > 0 {
-		u.print("\nAuthorization policies")
-		u.print("  Deleting the CRD also deletes %s. To save a copy first:", join(policies))
-		u.print("    %s",
-			shell.Command("kubectl get %s --all-namespaces -o yaml > authorization-policies.yaml", authz.CRDName))
 	}
 	return nil
 }

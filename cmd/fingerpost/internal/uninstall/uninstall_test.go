@@ -136,7 +136,7 @@ func TestReportSaysWhatHappens(t *testing.T) {
 	if err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	for _, want := range []string{"one: clean, 7 paths removed; kept the empty directory /run/fingerpost: still mounted by 1 container\n", "two: clean, 5 paths removed\n", "fingerpost uninstall cluster --cleanup-image fingerpost:kind\n", "never start", "kubectl -n shop delete pod cart-7d4f-x\n", "Fingerpost has been removed.\nThe pods of "} {
+	for _, want := range []string{"one: clean, 7 paths removed; kept the directory /run/fingerpost: still mounted by 1 container\n", "two: clean, 5 paths removed\n", "fingerpost uninstall cluster --cleanup-image fingerpost:kind\n", "never start", "kubectl -n shop delete pod cart-7d4f-x\n", "Fingerpost has been removed.\nThe pods of "} {
 		if !strings.Contains(out, want) {
 			t.Errorf("the output has no %q:\n%s", want, out)
 		}
@@ -219,11 +219,11 @@ spec: {targetRefs: [{kind: Namespace}]}
 END`)
 	helm("uninstall", "fingerpost", "--no-hooks")
 	// Helm keeps the CRD. The user is warned before it is deleted with its policies.
+	t.Chdir(t.TempDir())
 	out, err = c.run(t.Context(), c.Config, func(o *uninstall.Options) { o.DryRun, o.SkipNodes = true, true })
-	_, backup, _ := strings.Cut(out, "also deletes AuthorizationPolicy default/cart. To save a copy first:\n")
-	backup, _, _ = strings.Cut(backup, "\n")
-	if err != nil || backup == "" || !strings.Contains(c.shell(backup+" && cat *.yaml"), "name: cart") {
-		t.Errorf("no command saves the policies: %v\n%s", err, out)
+	written, _ := filepath.Glob("*")
+	if err != nil || !strings.Contains(out, "also deletes AuthorizationPolicy default/cart.") || len(written) > 0 {
+		t.Errorf("the dry run wrote %q: %v\n%s", written, err, out)
 	}
 	out, err = c.run(t.Context(), c.Config, func(o *uninstall.Options) { o.Image = "registry.example/fingerpost:v1" })
 	if err != nil || !strings.Contains(out, "one: clean") {
