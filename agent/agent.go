@@ -222,6 +222,7 @@ func newAgent(c Config) (_ *Agent, err error) {
 	a.detected = detection.NewPorts(a.directory)
 	onNode.Detected, onNode.BalanceDetected = a.detected, c.BalanceDetectedPorts
 	onNode.ReportDetected, onNode.StateDir = a.reportDetected, c.StateDir
+	onNode.SocketDir = filepath.Dir(c.ADSSocket)
 	a.authenticator = kernel.NewAuthenticator(onNode, c.NoIdentity, c.RequireIdentity)
 	a.paths = kernel.NewPaths(onNode)
 	a.resetter = kernel.NewResetter(onNode, a.paths, c.NoReset)

@@ -19,6 +19,6 @@ func Uninstall(c Config, pins string, force bool) (removed []string, err error) 
 }
 
 // UninstallHost returns an error, because the agent runs only on Linux.
-func UninstallHost(c Config, pins string, force bool, proc string) (removed []string, mounted int, err error) {
+func UninstallHost(c Config, pins string, force bool, proc string, sidecarUID uint32) (removed []string, mounted int, err error) {
 	return nil, 0, errNotLinux
 }

@@ -27,6 +27,7 @@ const pinsName = "bpf"
 // Uninstall removes everything that agents with this configuration leave on the node: the eBPF programs and maps for
 // redirection and strict mode that are pinned in pins, sockets, locks and state files. It returns the removed paths in
 // order. It keeps the ADS socket's directory, because pods have it mounted and will find a later agent's socket there.
+// The redirection cursor stays in it, so that a later agent does not reuse their sidecars' numbers.
 //
 // Unless force is set, Uninstall removes nothing and returns a [*socket.InUseError] if an agent is running. It returns
 // a [*UsageError] for an invalid path. It is idempotent.
@@ -84,9 +85,9 @@ func Uninstall(c Config, pins string, force bool) (removed []string, err error) 
 }
 
 // UninstallHost runs [Uninstall] on the host from inside a container that has the host's /proc mounted at proc. It also
-// removes the ADS socket's directory, unless containers have it mounted; mounted is their number. It requires the same
-// capabilities as [redirect.MountFS].
-func UninstallHost(c Config, pins string, force bool, proc string) (removed []string, mounted int, err error) {
+// removes the ADS socket's directory, unless a sidecar runs or containers have it mounted; mounted is their number. It
+// requires the same capabilities as [redirect.MountFS].
+func UninstallHost(c Config, pins string, force bool, proc string, sidecarUID uint32) (removed []string, mounted int, err error) {
 	err = redirect.InMountNamespace(filepath.Join(proc, "1/ns/mnt"), func() (err error) {
 		if removed, err = Uninstall(c, pins, force); err != nil {
 			return err
@@ -95,7 +96,12 @@ func UninstallHost(c Config, pins string, force bool, proc string) (removed []st
 		if mounted, err = countMounts("/proc", dir); err != nil || mounted > 0 {
 			return err
 		}
-		gone, err := removeEmptyDir(dir)
+		gone, err := redirect.RemoveCursor(dir, sidecarUID)
+		removed = append(removed, gone...)
+		if err != nil {
+			return err
+		}
+		gone, err = removeEmptyDir(dir)
 		removed = append(removed, gone...)
 		return err
 	})

@@ -39,10 +39,14 @@ func (r *Redirector) readNumbers(maps map[string]*ebpf.Map) error {
 	case cursor != 0:
 		next = cursor
 	case next == 0:
-		// Connections that were redirected before the maps were removed may still be open. A random start makes it
-		// unlikely that their numbers are reused.
-		next = numbering.First + rand.Uint32N(numbering.Last-numbering.First+1)
+		// Sidecars and connections from before the maps were removed may still use their numbers.
+		next = r.cursor.start()
+		// Without this, each restart before the first destination would skip ahead again.
+		if err := maps[redirectMapCursor].Put(uint32(0), next); err != nil {
+			return err
+		}
 	}
+	r.cursor.advance(next)
 	r.numbers = numbering.New(numberMaps{r}, numbering.Limits{
 		InUse:   int(maps[redirectMapDestinations].MaxEntries()),
 		Numbers: int(maps[redirectMapNumbers].MaxEntries()),
@@ -68,6 +72,7 @@ func (m numberMaps) DeleteNumber(number uint32) error {
 }
 
 func (m numberMaps) PutNext(number uint32) error {
+	m.r.cursor.advance(number)
 	return m.r.maps[redirectMapCursor].Put(uint32(0), number)
 }
 

@@ -3,7 +3,10 @@
 package redirect_test
 
 import (
+	"encoding/binary"
 	"net/netip"
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -180,5 +183,51 @@ func TestAllNumbers(t *testing.T) {
 		if got, ok := r.Destination(number(t, r, to)); !ok || got != to {
 			t.Errorf("%s for %s", got, to)
 		}
+	}
+}
+
+func TestReinstallationContinuesAfterTheOldNumbers(t *testing.T) {
+	n := newNode(t)
+	n.options.CursorDir = t.TempDir()
+	// The second start is close to the end of the range, so the numbers wrap around.
+	for _, start := range []string{"127.1.255.250", "127.254.255.250"} {
+		r := n.open()
+		r.SetNext(binary.BigEndian.Uint32(netip.MustParseAddr(start).AsSlice()))
+		list := destinations(0, 10)
+		if _, err := setDestinations(r, list); err != nil {
+			t.Fatal(err)
+		}
+		last := number(t, r, list[len(list)-1])
+		reinstall := func() {
+			r.Close()
+			if _, err := redirect.Uninstall(n.options.Dir, false); err != nil {
+				t.Fatal(err)
+			}
+		}
+		reinstall()
+		r = n.open()
+		if _, err := setDestinations(r, list); err != nil {
+			t.Fatal(err)
+		}
+		if got := number(t, r, list[0]).As4(); got != [4]byte{127, last.As4()[1] + 2, 0, 0} {
+			t.Errorf("the old numbers end at %s, and the new ones start at %v", last, got)
+		}
+		reinstall()
+	}
+
+	const nobody = 65534 // runs no sidecar
+	if _, err := redirect.RemoveCursor(n.options.CursorDir, nobody); err != nil {
+		t.Fatal(err)
+	}
+	if left, err := os.ReadDir(n.options.CursorDir); err != nil || len(left) > 0 {
+		t.Errorf("left: %v, %v", left, err)
+	}
+}
+
+func TestUnwritableCursorDoesNotStopRedirection(t *testing.T) {
+	n := newNode(t)
+	n.options.CursorDir = filepath.Join(t.TempDir(), "missing")
+	if done, err := setDestinations(n.open(), destinations(0, 10)); err != nil || done.Redirected != 10 {
+		t.Error(done, err)
 	}
 }

@@ -145,7 +145,7 @@ func lock(o Options) (_ *Redirector, err error) {
 	if err := checkCgroup2(o.Cgroup); err != nil {
 		return nil, err
 	}
-	r := &Redirector{options: o}
+	r := &Redirector{options: o, cursor: cursorFile{dir: o.CursorDir, log: o.Log}}
 	if r.host, err = ownCookie(); err != nil {
 		return nil, unavailable(Kernel, "failed to get the network namespace cookie (SO_NETNS_COOKIE requires Linux 5.14): %w", err)
 	}

@@ -25,7 +25,7 @@ const sidecarProcess = "envoy"
 // there, because the sidecar's UID is exempt. They have no pins, so the kernel frees them with the last of these containers.
 //
 // It requires CAP_SYS_ADMIN, and finds only the processes in /proc. The programs of a later installation run after
-// these, and get the connections to their own numbers, which have a random start.
+// these, and get the connections to their own numbers, which continue after these; see cursorFile.
 func keepFallback(dir string) error {
 	uids, err := keepPlaintextSidecars(dir)
 	if err != nil {

@@ -78,6 +78,9 @@ type Options struct {
 	// Dir is where links and maps are pinned, [DefaultDir] if empty. It is created if its
 	// parent exists, and must contain nothing else.
 	Dir string
+	// CursorDir is a directory that exists for as long as any sidecar runs. A file in it keeps new maps from reusing the
+	// numbers of removed maps. If it is empty, new maps start at a random number.
+	CursorDir string
 	// Port is where sidecars listen on loopback, [Port] if 0.
 	Port uint16
 	// Grace is the minimum time that a removed destination keeps its number. It defaults to 24 hours.
@@ -119,6 +122,7 @@ type Redirector struct {
 	refused     map[netip.AddrPort]bool // the keys of the refusals map; guarded by setting
 	lastRefused []netip.AddrPort        // the list that refused was written for
 	watched     []netip.Addr            // the keys of the watched_numbers map
+	cursor      cursorFile
 
 	// detectedMu guards detected, and the updates of its eBPF map.
 	detectedMu sync.Mutex

@@ -15,6 +15,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/cli"
 	"github.com/fingerpost/fingerpost/cmd/fingerpost/internal/uninstall"
+	"github.com/fingerpost/fingerpost/daemonset/injection"
 	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/internal/text/format"
 	"github.com/fingerpost/fingerpost/xds/ads/socket"
@@ -63,9 +64,11 @@ installed with Helm, kustomize or kubectl. The command:
 
   1. disables injection, lists the pods that have a sidecar with the commands
      to restart them, and asks for confirmation
-  2. deletes the agents
-  3. runs a cleanup pod on each node
-  4. deletes all remaining objects and the namespace
+  2. saves the AuthorizationPolicies to a file in the current directory
+  3. deletes the agents
+  4. runs a cleanup pod on each node
+  5. deletes all remaining objects and the namespace, but keeps a CA that the
+     controller did not generate
 
 You can interrupt the command and run it again at any point. It changes nothing
 while any pod uses mTLS; disable mTLS first.
@@ -195,7 +198,7 @@ func (n *nodeUninstall) run(cmd *cobra.Command, _ []string) error {
 	if n.hostProc == "" {
 		removed, err = agent.Uninstall(n.Config, n.pins, n.force)
 	} else {
-		removed, mounted, err = agent.UninstallHost(n.Config, n.pins, n.force, n.hostProc)
+		removed, mounted, err = agent.UninstallHost(n.Config, n.pins, n.force, n.hostProc, injection.UID)
 	}
 	for _, path := range removed {
 		fmt.Fprintln(cmd.OutOrStdout(), cli.EscapeControls(path))

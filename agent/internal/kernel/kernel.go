@@ -46,6 +46,7 @@ type Options struct {
 	Store     *kube.Store
 	Cgroup    string // where programs are attached; defaults to the cgroup that contains all pods
 	StateDir  string // may be empty
+	SocketDir string // the directory of the ADS socket; may be empty
 	Health    *health.Registry
 	Logger    *slog.Logger
 	Programs  Programs // nil: the real kernel

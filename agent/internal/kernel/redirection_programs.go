@@ -18,7 +18,7 @@ import (
 // attach attaches the programs, and lets sidecars listen for redirected connections. If the verifier rejects them and
 // the predecessor's programs are pinned, it controls those instead, so that running pods keep their connections.
 func (r *Redirection) attach(p *publish.Publisher) error {
-	options := redirect.Options{Cgroup: r.o.Cgroup, Dir: r.dir, Log: r.log}
+	options := redirect.Options{Cgroup: r.o.Cgroup, Dir: r.dir, CursorDir: r.o.SocketDir, Log: r.log}
 	redirector, rejected := r.o.programs().OpenRedirector(options)
 	if rejected != nil {
 		if cgroup.VerifierLog(rejected) == "" {
