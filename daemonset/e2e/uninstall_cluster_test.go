@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -76,7 +77,7 @@ func beginRemoval(t *testing.T) string {
 	t.Helper()
 	out := uninstallCluster(t)
 	t.Log(out)
-	checkRemoved(t, "/run/fingerpost") // the sidecars have the directory mounted
+	checkRemoved(t, "/run/fingerpost\n/run/fingerpost/redirect-cursor") // the sidecars have the directory mounted
 	return out
 }
 
@@ -105,7 +106,7 @@ func finishRemoval(t *testing.T, out string) {
 	checkRemoved(t, "")
 }
 
-// checkRemoved checks that no object of Fingerpost is left in the cluster, and only the wanted path on each node.
+// checkRemoved checks that no object of Fingerpost is left in the cluster, and only the wanted paths on each node.
 func checkRemoved(t *testing.T, want string) {
 	t.Helper()
 	if left := fingerpostObjects(t); left != "" {
@@ -123,8 +124,13 @@ func uninstallCluster(t *testing.T, more ...string) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
 	defer cancel()
+	program, err := filepath.Abs("../../bin/fingerpost")
+	if err != nil {
+		t.Fatal(err)
+	}
 	start := time.Now()
-	out, err := run(ctx, "", "../../bin/fingerpost", append([]string{"uninstall", "cluster", "--yes"}, more...)...)
+	// The command saves the policies in its working directory.
+	out, err := run(ctx, "", "env", append([]string{"-C", t.TempDir(), program, "uninstall", "cluster", "--yes"}, more...)...)
 	if err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
