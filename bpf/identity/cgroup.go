@@ -158,6 +158,8 @@ func confirm(byNetNS, byCgroup result) Caller {
 	case slices.ContainsFunc(byNetNS.claims, isPod):
 		return Caller{Pod: *pod, Method: Cgroup}
 	}
-	return unauthenticated(true, "the process belongs to pod %s, "+
+	caller := unauthenticated(true, "the process belongs to pod %s, "+
 		"but its network namespace does not have the IP address that the kubelet reported for that pod", pod)
+	caller.ProcessOf = pod
+	return caller
 }

@@ -80,6 +80,9 @@ func TestPodIsFoundByItsCgroupWithoutARoute(t *testing.T) {
 			}
 			n.pods.add("a", uidOfA, "10.20.0.99")
 		}
+		if c := n.Authenticate(conn); c.ProcessOf == nil || c.ProcessOf.Name != "a" {
+			t.Errorf("a pod with an outdated address: %+v", c)
+		}
 		n.pods.add("a", uidOfA, "10.20.0.2")
 		n.want(conn, "prod/a", identity.Cgroup, "")
 

@@ -101,6 +101,8 @@ type Caller struct {
 	Reason string
 	// Pending is set if authentication failed because Pods does not know the pod yet. A retry may succeed.
 	Pending bool
+	// ProcessOf is the pod of a pending caller's cgroup, if only its network namespace could not be confirmed.
+	ProcessOf *Pod
 	// HostNetwork is set if the caller uses the host's network namespace.
 	HostNetwork bool
 	// Operator is set for an unauthenticated caller that already controls the node or the agent.

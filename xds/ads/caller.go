@@ -44,6 +44,9 @@ type Caller struct {
 	User    uint32
 	// Pending is set if authentication failed only because the agent has not seen the pod yet.
 	Pending bool
+	// ProcessOf is the pod that a pending caller's process is known to run in, although the pod's address is missing or
+	// outdated. That can last as long as an API server outage, so the caller may name this pod.
+	ProcessOf string
 	// Operator is set for an administrator's command, which has no pod and acts for the pod that it names.
 	Operator bool
 }
@@ -82,10 +85,13 @@ func CallerOf(ctx context.Context) Caller {
 // the server would reject a stream from this caller.
 func (s *Server) Caller(ctx context.Context) (pod string, err error) {
 	caller := CallerOf(ctx)
-	if caller.Pod == "" && !caller.Operator && s.opts.RequireIdentity {
+	if caller.Pod != "" || caller.Operator || !s.opts.RequireIdentity {
+		return caller.Pod, nil
+	}
+	if caller.ProcessOf == "" {
 		return "", s.refuseUnauthenticated(&caller)
 	}
-	return caller.Pod, nil
+	return caller.ProcessOf, nil
 }
 
 func (s *Server) refuseUnauthenticated(caller *Caller) error {
@@ -100,17 +106,18 @@ func (s *Server) refuseUnauthenticated(caller *Caller) error {
 
 // authenticate returns the stream's caller. If the pod is not known yet, it waits for IdentityWait and until the server
 // is ready, because no client gets a response before then anyway.
-func (st *stream) authenticate() (Caller, error) {
+func (st *stream) authenticate(nodeID string) (Caller, error) {
 	o := &st.server.opts
 	begin := time.Now()
 	retry := backoff.Doubling(10*time.Millisecond, 200*time.Millisecond)
 	for {
 		caller := CallerOf(st.ctx)
 		waited, ready := time.Since(begin), st.server.isReady()
+		namesOwnPod := caller.ProcessOf != "" && caller.ProcessOf == nodeID
 		switch {
 		case caller.Pod != "", caller.Operator, !caller.Pending && !o.RequireIdentity:
 			return caller, nil
-		case !caller.Pending, waited >= o.IdentityWait && ready && o.RequireIdentity:
+		case !caller.Pending, waited >= o.IdentityWait && ready && o.RequireIdentity && !namesOwnPod:
 			return caller, st.server.refuseUnauthenticated(&caller)
 		case waited >= o.HoldLimit && !ready:
 			return caller, st.server.heldError()
@@ -148,7 +155,7 @@ func (st *stream) identifyClient(node *corev3.Node) error {
 		return err
 	}
 	nodeID := node.GetId()
-	caller, err := st.authenticate()
+	caller, err := st.authenticate(nodeID)
 	if err != nil {
 		return err
 	}

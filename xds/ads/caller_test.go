@@ -147,6 +147,22 @@ func TestUnauthenticatedClientsAreRefusedWithRequireIdentity(t *testing.T) {
 	}
 }
 
+// After a reboot during an API server outage, a pod's status has the address of its earlier sandbox.
+func TestPodWithAnOutdatedAddressMayNameOnlyItself(t *testing.T) {
+	w, k, _ := newAuthenticatingServer(t, ads.Options{RequireIdentity: true, IdentityWait: 20 * time.Millisecond}, cluster("c", 1))
+	who := unauthenticatedCaller("another address", true)
+	who.ProcessOf = "prod/a"
+	k.setCaller(who)
+	s := w.connectAs("bank/b")
+	s.subscribe(cds)
+	if err := s.endError(); status.Code(err) != codes.Unavailable {
+		t.Errorf("as another pod: %v", err)
+	}
+	s = w.connectAs("prod/a")
+	s.subscribe(cds)
+	s.expect(cds, "c")
+}
+
 // spiffe/spire#462, #3092: a client connected before its pod was known. Without
 // --require-identity it waits for a limited time.
 func TestClientWaitsUntilItsPodIsKnown(t *testing.T) {

@@ -31,7 +31,7 @@ type Options struct {
 	Identifier string
 	// RequireIdentity rejects unauthenticated clients (see [Credentials]): with UNAVAILABLE if their pod may become
 	// known soon, otherwise with UNAUTHENTICATED. By default, such a client is served the resources of the pod named in
-	// its node.id. A [Caller.Operator] always is.
+	// its node.id. A [Caller.Operator] always is, and so is a client that names its [Caller.ProcessOf].
 	RequireIdentity bool
 	// IdentityWait is how long a client waits for its pod to become known once the server is ready. Zero means
 	// [DefaultIdentityWait].

@@ -155,6 +155,9 @@ func (s *identityState) prove(conn net.Conn) ads.Caller {
 		caller = none(c.Reason)
 		caller.Pending = c.Pending
 		caller.Operator = c.Operator
+		if c.ProcessOf != nil {
+			caller.ProcessOf = c.ProcessOf.String()
+		}
 		// Only a pending caller has a pod's network namespace, which strict mode may adopt; see Strict.AddSandbox.
 		if !c.Pending || c.HostNetwork {
 			return caller
