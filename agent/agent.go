@@ -334,6 +334,7 @@ func newAgent(c Config) (_ *Agent, err error) {
 		a.publisher.KeepRedirectListeners()
 	}
 	a.features.Tunnels = kernel.NewTunnelResetter(a.log, a.publisher)
+	a.features.Rejected = a.server.Unauthenticated
 	a.features.Bypasses = kernel.NewBypassMonitor(a.redirection, a.server.Clients)
 	a.zones = zones.NewMeter(a.store, a.directory, c.CallSeries, a.registry)
 	a.balancer = a.newBalancer()

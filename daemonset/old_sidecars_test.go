@@ -74,7 +74,7 @@ func TestUpgradeCheckWithoutMTLSOnlyReadsPodsAndWorkloads(t *testing.T) {
 	}
 	want := []string{
 		"[get patch] [pods] [fingerpost-upgrade-check]",
-		"[list] [pods] []",
+		"[list] [pods nodes] []",
 		"[list] [services] []",
 		"[list] [grpcroutes httproutes] []",
 		"[get] [daemonsets deployments replicasets statefulsets] []",

@@ -106,18 +106,19 @@ func (s *Server) refuseUnauthenticated(caller *Caller) error {
 
 // authenticate returns the stream's caller. If the pod is not known yet, it waits for IdentityWait and until the server
 // is ready, because no client gets a response before then anyway.
-func (st *stream) authenticate(nodeID string) (Caller, error) {
+func (st *stream) authenticate(node *corev3.Node) (Caller, error) {
 	o := &st.server.opts
 	begin := time.Now()
 	retry := backoff.Doubling(10*time.Millisecond, 200*time.Millisecond)
 	for {
 		caller := CallerOf(st.ctx)
 		waited, ready := time.Since(begin), st.server.isReady()
-		namesOwnPod := caller.ProcessOf != "" && caller.ProcessOf == nodeID
+		namesOwnPod := caller.ProcessOf != "" && caller.ProcessOf == node.GetId()
 		switch {
 		case caller.Pod != "", caller.Operator, !caller.Pending && !o.RequireIdentity:
 			return caller, nil
 		case !caller.Pending, waited >= o.IdentityWait && ready && o.RequireIdentity && !namesOwnPod:
+			st.server.noteUnauthenticated(node, &caller)
 			return caller, st.server.refuseUnauthenticated(&caller)
 		case waited >= o.HoldLimit && !ready:
 			return caller, st.server.heldError()
@@ -155,7 +156,7 @@ func (st *stream) identifyClient(node *corev3.Node) error {
 		return err
 	}
 	nodeID := node.GetId()
-	caller, err := st.authenticate(nodeID)
+	caller, err := st.authenticate(node)
 	if err != nil {
 		return err
 	}
@@ -167,6 +168,7 @@ func (st *stream) identifyClient(node *corev3.Node) error {
 	// pod's quota by claiming its name.
 	client := limit.Client{Key: nodeID, Name: nodeID, Network: caller.Network}
 	if caller.Pod != "" {
+		st.server.noteAuthenticated(caller.Pod)
 		client = limit.Client{Key: "\x00" + caller.Pod, Name: caller.Pod, Namespace: namespaceOf(caller.Pod)}
 		if caller.Pod != nodeID {
 			extensions := node.GetExtensions()

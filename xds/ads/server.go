@@ -41,6 +41,8 @@ type Server struct {
 	sweepAt int  // number of unused names that triggers freeing their IDs
 
 	leaseValues map[string]map[string]float64 // by pod; guarded by mu
+	// unauthenticated has the last rejected attempt for each pod that a client named. It is guarded by mu.
+	unauthenticated map[string]Client
 
 	// loggedMu guards logged, the hashes of messages that were already logged.
 	loggedMu sync.Mutex

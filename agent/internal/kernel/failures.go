@@ -36,6 +36,8 @@ type Features struct {
 	Strict        *Strict
 	Tunnels       *TunnelResetter
 	Bypasses      *BypassMonitor // nil: redirection is disabled
+	// Rejected returns the clients that were recently rejected as unauthenticated. It may be nil.
+	Rejected func() []ads.Client
 	// IdentityEnabled and RedirectEnabled reflect the configuration, not whether the features work.
 	IdentityEnabled, RedirectEnabled bool
 	// Origins is nil if redirection or xDS over TLS is disabled.
@@ -68,8 +70,12 @@ var redirectFixes = map[redirect.Reason]string{
 
 // Failures returns the current failures, causes first. clients are the connected xDS clients.
 func (f *Features) Failures(clients []ads.Client) []Failure {
-	sidecars := f.sidecars(clients)
-	failures := f.identityFailures(sidecars)
+	var rejected []ads.Client
+	if f.Rejected != nil {
+		rejected = f.Rejected()
+	}
+	sidecars := f.sidecars(slices.Concat(clients, rejected))
+	failures := slices.Concat(f.identityFailures(sidecars), f.rejectionFailures(clients, rejected))
 	switch {
 	case f.Redirection != nil:
 		// The cause on the node comes first: without its capabilities, for example, no sidecar is identified either.
@@ -124,8 +130,31 @@ func (f *Features) identityFailures(sidecars []AffectedPod) []Failure {
 	return []Failure{newFailure(health.Identity, "sidecar-not-identified",
 		"sidecars are not identified, so their pods' connections cannot be redirected (methods: "+
 			f.Authenticator.current.Load().methods.Methods()+")",
-		"fingerpost proxies -A -o json shows each sidecar's reason; without a host route per pod, the cgroup method "+
+		"the agent's log or fingerpost proxies -A -o json shows each sidecar's reason; without a host route per pod, the cgroup method "+
 			"must work, or the pods need the annotation fingerpost.dev/agent-connection: tls", unidentified)}
+}
+
+// rejectionFailures reports the rejected clients that identityFailures does not cover.
+func (f *Features) rejectionFailures(connected, rejected []ads.Client) []Failure {
+	var pods []AffectedPod
+	for _, c := range rejected {
+		client, err := resources.ParseClient(c.Node)
+		if err != nil || client.Redirect {
+			continue
+		}
+		pod := f.Store.Pod(client.Namespace, client.Pod)
+		isServed := slices.ContainsFunc(connected, func(other ads.Client) bool { return other.Identity.Pod == c.Pod })
+		if pod != nil && pod.Node == f.Node && !isTerminating(pod) && !isServed {
+			pods = append(pods, AffectedPod{Pod: &pod.Pod, Detail: c.Identity.Reason})
+		}
+	}
+	if len(pods) == 0 || f.Authenticator.OffReason() != "" {
+		return nil
+	}
+	slices.SortFunc(pods, func(a, b AffectedPod) int { return cmp.Compare(a.UID, b.UID) })
+	return []Failure{newFailure(health.Identity, "client-rejected", "the agent rejects clients whose pod it cannot authenticate",
+		"give the pods the annotation fingerpost.dev/agent-connection: tls, or trust their node.id with "+
+			"agent.env.FINGERPOST_REQUIRE_IDENTITY=false in the Helm values", pods)}
 }
 
 // redirectFailures reports a node-wide redirection failure or, if there is none, the identified sidecars whose pods are

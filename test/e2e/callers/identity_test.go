@@ -5,6 +5,7 @@ package callers_test
 import (
 	"context"
 	"errors"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -119,13 +120,16 @@ func TestRequireIdentityRefusesUnauthenticatedClients(t *testing.T) {
 	if err := c.WaitEnd(); status.Code(err) != codes.Unauthenticated || !strings.Contains(err.Error(), "does not lead to the caller's network namespace") {
 		t.Errorf("%v, want UNAUTHENTICATED", err)
 	}
+	a.WaitChecksFail("rejects clients whose pod it cannot authenticate")
 	// In the network of the host, only root may act for a pod.
+	for _, dir := range []string{filepath.Dir(testbed.Program), filepath.Dir(filepath.Dir(s.ADSSocket))} {
+		if err := os.Chmod(dir, 0o755); err != nil {
+			t.Fatal(err)
+		}
+	}
 	for user, want := range map[uint32]string{0: "prod/shop.Web", 65534: "--require-identity=false"} {
 		cmd := exec.Command(testbed.Program, "diagnostics", "xds", "get", "--type", "clusters", "--node-id", "prod/web-1-a", "--ads-socket", s.ADSSocket)
-		cmd.SysProcAttr = &syscall.SysProcAttr{
-			Credential:  &syscall.Credential{Uid: user, Gid: user},
-			AmbientCaps: []uintptr{unix.CAP_DAC_OVERRIDE}, // to reach the binary and the socket
-		}
+		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: user, Gid: user}}
 		var out testbed.Output
 		cmd.Stdout, cmd.Stderr = &out, &out
 		err := errors.Join(s.Network.Start(cmd), cmd.Wait())

@@ -17,6 +17,7 @@ import (
 // The API server keeps the old address for longer than the agent waits to identify a sidecar.
 func TestPodWithANewSandboxStartsStrict(t *testing.T) {
 	n := testbed.NewTLSNode(t, nil)
+	n.RestartAgent("--require-identity=false") // these pods have no cgroup that would identify them
 	cart, legacy := startServer(n, "cart-1-a", mtls.Strict, cartService), n.NewPod("legacy-1-a", mtls.Disabled)
 	stock := startServer(n, "stock-1-a", "", stockService)
 	for i, p := range []*testbed.TLSPod{cart, stock} {

@@ -79,6 +79,7 @@ func TestNewStrictPodStaysUnreadyWhereStrictModeIsNotEnforced(t *testing.T) {
 // Without its own connections redirected, a strict pod would send plaintext.
 func TestNewStrictPodStaysUnreadyUntilItsSidecarIsIdentified(t *testing.T) {
 	n := testbed.NewTLSNode(t, nil)
+	n.RestartAgent("--require-identity=false")
 	pod := n.NewPod("cart-1-a", mtls.Strict)
 	link, err := n.Network.LinkByName(pod.Link)
 	must(t, err)
