@@ -118,7 +118,7 @@ func TestUnidentifiedSidecarFailsTheChecks(t *testing.T) {
 	a.Run("status", "--check") // no sidecar depends on the program yet
 	// Use no pod's cgroup, because the test's agent sees all processes and would identify the sidecar by its pidfd.
 	n.client.Cgroup = n.PodsCgroup
-	n.client.StartSidecar()
+	n.client.LaunchSidecar() // the agent rejects it, so it gets no listeners
 	a.WaitChecksFail("caller identity", "sidecars are not identified", testbed.Rejection, "agent-connection: tls")
 	if got := a.Metric(`fingerpost_feature_failed{feature="identity"}`); got != "1" {
 		t.Errorf("the metric is %s, want 1", got)
