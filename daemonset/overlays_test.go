@@ -122,7 +122,7 @@ func TestComponentStartupTaintAddsItsRoleAndPolicy(t *testing.T) {
 	}
 }
 
-func TestComponentIdentityAddsOneCapabilityAndNothingElse(t *testing.T) {
+func TestComponentIdentityAddsOneCapabilityAndItsFlag(t *testing.T) {
 	const dir = "testdata/identity"
 	if got, want := names(rendered(t, dir)), names(rendered(t, base)); !slices.Equal(got, want) {
 		t.Errorf("objects are\n%v\nwant\n%v", got, want)
@@ -133,9 +133,20 @@ func TestComponentIdentityAddsOneCapabilityAndNothingElse(t *testing.T) {
 		t.Errorf("capabilities added: %v", capabilities.Add)
 	}
 	capabilities.Add = nil
+	removeIdentityFlag(t, &with.Spec.Template.Spec.Containers[0])
 	if !reflect.DeepEqual(with.Spec, without.Spec) {
 		t.Errorf("more differs:\n%v\nfrom\n%v", with.Spec, without.Spec)
 	}
+}
+
+// removeIdentityFlag removes the variable with which an agent rejects unauthenticated clients.
+func removeIdentityFlag(t *testing.T, agent *corev1.Container) {
+	t.Helper()
+	i := slices.Index(agent.Env, corev1.EnvVar{Name: "FINGERPOST_IDENTITY", Value: "true"})
+	if i < 0 {
+		t.Fatalf("the agent has the variables %v", agent.Env)
+	}
+	agent.Env = slices.Delete(agent.Env, i, i+1)
 }
 
 // The documented installation enables all kernel components. The agent container has only the privileges listed in
@@ -221,6 +232,7 @@ func TestComponentObserveAddsTwoCapabilitiesAndACgroupMount(t *testing.T) {
 		t.Errorf("capabilities added: %v", caps.Add)
 	}
 	agent.SecurityContext.Capabilities.Add = nil
+	removeIdentityFlag(t, agent)
 	agent.Env = slices.DeleteFunc(agent.Env, func(v corev1.EnvVar) bool { return v.Name == "FINGERPOST_SIDECAR_PRIORITY" })
 	for _, v := range pod.Volumes {
 		if v.Name == "cgroups" && (v.HostPath == nil || v.HostPath.Path != "/sys/fs/cgroup") {
