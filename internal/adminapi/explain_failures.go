@@ -81,7 +81,7 @@ func (x *failureExplainer) findCall(ctx context.Context, e callstats.Edge, o cal
 	for _, workload := range []string{"", e.Caller.Stored().String()} {
 		query := callstats.RecentQuery{
 			Since:    time.Minute + 2*callstats.FlushInterval, // the counters lag behind
-			Failed:   o.Status != callstats.StatusCancelled,
+			Failed:   o.Status != callstats.StatusCancelled || o.IsFailure(),
 			Workload: workload,
 		}
 		for _, call := range slices.Backward(x.recentCalls(ctx, query.Values())) {

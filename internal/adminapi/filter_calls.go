@@ -142,6 +142,8 @@ func hidePods(pods []callstats.PoolPod, isOwn func(callstats.PoolPod) bool) []ca
 		hidden.Calls += p.Calls
 		hidden.Failures += p.Failures
 		hidden.Rejected += p.Rejected
+		hidden.Canceled += p.Canceled
+		hidden.Unseen += p.Unseen
 		hidden.Proxyless.Add(p.Proxyless)
 		hidden.Latency.Add(p.Latency)
 	}

@@ -47,6 +47,9 @@ type PoolPod struct {
 	Failures float64 `json:"failures"`
 	// Rejected is the number of calls with a status that is normally the caller's fault, such as NOT_FOUND.
 	Rejected float64 `json:"rejected,omitempty"`
+	// Canceled and Unseen are the numbers of calls with [VerdictCanceled] and [VerdictUnseen].
+	Canceled float64 `json:"canceled,omitempty"`
+	Unseen   float64 `json:"unseen,omitempty"`
 	// Proxyless has the calls of proxyless clients, which the other figures omit.
 	Proxyless ProxylessCalls `json:"proxyless,omitzero"`
 	// Latency has the durations of the sampled calls, without streams.

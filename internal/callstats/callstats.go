@@ -149,12 +149,11 @@ type Row struct {
 	CrossZone *float64 `json:"cross_zone,omitempty"`
 	// Latency covers the calls of the last minute, except streams.
 	Latency Latency `json:"latency"`
-	// StatusInBody is set if some of the calls that count as "HTTP 200" are gRPC-Web calls or Connect streams, which
-	// can have failed with a status in the response body.
+	// StatusInBody is set if an outcome has [ReasonStatusInBody].
 	StatusInBody bool `json:"status_in_body,omitempty"`
 	// LastFailure is the approximate time of the last failure within the last minute, or zero if there was none.
 	LastFailure time.Time `json:"last_failure,omitzero"`
-	// LastSuccess is the same for the other calls.
+	// LastSuccess is the same for the other calls, except those with [VerdictCanceled].
 	LastSuccess time.Time `json:"last_success,omitzero"`
 }
 
@@ -204,12 +203,15 @@ type Call struct {
 }
 
 // Failed reports whether the caller received an error. Unlike [IsFailure], it includes statuses such as NOT_FOUND. It
-// is false for calls that the caller canceled, and with [ReasonStreamDeadline].
+// is false with [ReasonStreamDeadline], and for canceled calls except with [ReasonAbandoned].
 func (c *Call) Failed() bool {
 	if code, ok := strings.CutPrefix(c.Status, "HTTP "); ok {
 		return code >= "400"
 	}
-	return c.Status != StatusOK && c.Status != StatusCancelled && c.Why().Code != ReasonStreamDeadline
+	if c.Status == StatusCancelled {
+		return c.Why().Code == ReasonAbandoned
+	}
+	return c.Status != StatusOK && c.Why().Code != ReasonStreamDeadline
 }
 
 // History records which workload called which method, by day. It is replicated to all agents.

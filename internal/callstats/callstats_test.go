@@ -22,10 +22,11 @@ func TestRowsOfAllNodesAreSummed(t *testing.T) {
 	if get.Minute != 20 || get.Failed != 1 || get.Total != 191 || get.TotalFailed != 10 || len(get.Outcomes) != 3 || get.Outcomes[0].Total != 180 {
 		t.Errorf("%+v", get)
 	}
-	if rate := get.SuccessRate(); math.Abs(rate-0.95) > 1e-9 {
+	if rate, _ := get.SuccessRate(); math.Abs(rate-18.0/19) > 1e-9 {
 		t.Errorf("success rate %v", rate)
 	}
-	if put := sums["shop.v1.Cart/Put"]; put.SuccessRate() != 0 {
+	put := sums["shop.v1.Cart/Put"]
+	if rate, _ := put.SuccessRate(); rate != 0 {
 		t.Errorf("%+v", put)
 	}
 }

@@ -50,6 +50,10 @@ var causes = map[ReasonCode]Cause{
 		theService, "%s missed the client's deadline",
 		"raise the deadline if it is too short, or find out why the server is slow",
 	},
+	ReasonAbandoned: {
+		theService, "%s had not responded when the client gave up",
+		"find out why the server is slow or hangs, or raise the client's timeout if it is too short",
+	},
 	ReasonRetriesExhausted:    {theService, "%s failed the last attempt", readServerLogs},
 	ReasonIdleTimeout:         {theService, "%s sent no data within the idle timeout", readServerLogs},
 	ReasonServerProtocolError: endedByServer,
@@ -112,6 +116,8 @@ func (c *Call) DiagnoseAt(where string) Cause {
 	case cause.What == "":
 	case reason.Code == ReasonDeadlineExceeded:
 		cause.What += " of " + FormatSeconds(c.Deadline)
+	case reason.Code == ReasonAbandoned && c.Seconds > 0:
+		cause.What += " after " + FormatSeconds(c.Seconds)
 	case reason.Code == ReasonDenied, reason.Code == ReasonRetriesExhausted: // the message has the details
 		cause.What = withDetail(cause.What, c.Message)
 	default:

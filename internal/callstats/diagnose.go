@@ -203,7 +203,7 @@ func AreFailing(failed, total uint64) bool {
 func IsFailingShare(share float64) bool { return share >= minFailingShare }
 
 // IsFailing applies [AreFailing] to the sum.
-func (s *Sum) IsFailing() bool { return AreFailing(s.Failed, s.Minute) }
+func (s *Sum) IsFailing() bool { return AreFailing(s.Failed, s.Completed()) }
 
 // IsPodFailing applies [AreFailing] to one of the pods whose calls the sum covers. Counters do not name pods, so it
 // compares the pod's individual failed calls with an equal share of all calls. complete is false if more may have failed.

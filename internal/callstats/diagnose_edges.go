@@ -45,10 +45,10 @@ func diagnoseEdges(reports []Report, explain Explainer) (problems []diagnosis.Pr
 	byFailures := func(a, b Edge) int { return cmp.Compare(sums[b].Failed, sums[a].Failed) }
 	for _, e := range slices.SortedFunc(maps.Keys(sums), byFailures) {
 		sum := sums[e]
-		if failed := sum.Failed - sum.Rejected(Shed) - sum.Rejected(RateLimited); AreFailing(failed, sum.Minute) {
+		if failed := sum.Failed - sum.Rejected(Shed) - sum.Rejected(RateLimited); AreFailing(failed, sum.Completed()) {
 			p, frequent := describeFailing(e, sum)
 			hasJustStopped := failed >= minFailingCalls && sum.outage() >= minOutage
-			if !areNearlyAll(failed, sum.Minute) && !hasJustStopped {
+			if !areNearlyAll(failed, sum.Completed()) && !hasJustStopped {
 				p = p.Partly()
 			}
 			problems = append(problems, explain(p, e, frequent))
@@ -80,7 +80,7 @@ func describeFailing(e Edge, sum *Sum) (diagnosis.Problem, Outcome) {
 		status += ", and none has succeeded for " + outage.Round(FlushInterval).String()
 	}
 	return diagnosis.CallsFailing.Raise("%d of %s from %s to %s failed in the last minute, %s",
-		sum.Failed, format.Plural(int(sum.Minute), "call"), e.Caller, e.Callee, status), frequent
+		sum.Failed, format.Plural(int(sum.Completed()), "call"), e.Caller, e.Callee, status), frequent
 }
 
 // areNearlyAll reports whether some calls or connections are enough to stand for all of them.
@@ -96,7 +96,7 @@ func describeNotOK(e Edge, sum *Sum, hasCanceledUnary bool) (p diagnosis.Problem
 	for _, o := range sum.Outcomes {
 		single := Call{Status: o.Status}
 		single.SetReason(o.Why())
-		isError := single.Failed() || o.Status == StatusCancelled && hasCanceledUnary
+		isError := single.Failed() || o.Verdict() == VerdictCanceled && hasCanceledUnary
 		if o.Minute == 0 || !isError || o.IsFailure() {
 			continue
 		}
@@ -118,7 +118,7 @@ func describeNotOK(e Edge, sum *Sum, hasCanceledUnary bool) (p diagnosis.Problem
 // edgesWithCanceledUnaryCalls relies on the latencies, which exclude streams.
 func edgesWithCanceledUnaryCalls(reports []Report) map[Edge]bool {
 	edges := map[Edge]bool{}
-	isCanceled := func(o Outcome) bool { return o.Minute > 0 && o.Status == StatusCancelled }
+	isCanceled := func(o Outcome) bool { return o.Minute > 0 && o.Verdict() == VerdictCanceled }
 	for i := range reports {
 		for j := range reports[i].Rows {
 			if r := &reports[i].Rows[j]; r.Latency.Count() > 0 && slices.ContainsFunc(r.Outcomes, isCanceled) {

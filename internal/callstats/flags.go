@@ -45,20 +45,39 @@ var Flags = []Flag{
 	{"RFCF", "response_from_cache_filter", ""},
 }
 
-// StreamDeadline replaces the response flags of a stream that delivered messages, and ended at its caller's deadline.
-// That is how a client renews a watch, so it is not a failure. The chart's recording rules list the name too.
-const StreamDeadline = "STREAM_DEADLINE"
+// These names replace the response flags of calls whose status alone would give them the wrong [Verdict]. The chart's
+// recording rules list them too.
+const (
+	// StreamDeadline and StreamCanceled are for a stream that delivered messages until its deadline, or until its caller
+	// canceled it. That is how a client renews a watch.
+	StreamDeadline = "STREAM_DEADLINE"
+	StreamCanceled = "STREAM_CANCELED"
+	// Abandoned is for a call that its caller canceled after it had waited for longer than the method normally takes.
+	Abandoned = "ABANDONED"
+	// StatusInBody is for a response of gRPC-Web or of a Connect stream. Sidecars do not parse bodies.
+	StatusInBody = "STATUS_IN_BODY"
+)
 
-// ReasonOf returns the reason for a comma-separated list of response flags, as in %RESPONSE_FLAGS%, for the name of a
-// [Rejection], or for [StreamDeadline].
+var verdictFlags = map[string]ReasonCode{
+	StreamDeadline: ReasonStreamDeadline,
+	StreamCanceled: ReasonStreamCanceled,
+	Abandoned:      ReasonAbandoned,
+	StatusInBody:   ReasonStatusInBody,
+}
+
+// DecidesVerdict reports whether response flags are a name such as [Abandoned], or that of a [Rejection].
+func DecidesVerdict(flags string) bool { return verdictFlags[flags] != "" || IsRejection(flags) }
+
+// ReasonOf returns the reason for a comma-separated list of response flags, as in %RESPONSE_FLAGS%, or for a name
+// that [DecidesVerdict].
 //
 // Envoy adds UO to a failed call if the retry budget denied its retry. The reason is then the failure itself.
 func ReasonOf(flags string) ReasonCode {
 	if flags == "" || flags == "-" {
 		return ""
 	}
-	if flags == StreamDeadline {
-		return ReasonStreamDeadline
+	if reason := verdictFlags[flags]; reason != "" {
+		return reason
 	}
 	for _, r := range Rejections {
 		if r.Name == flags {

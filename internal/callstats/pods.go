@@ -37,7 +37,9 @@ type PodSum struct {
 	// Demotions is sorted by ascending weight.
 	Demotions []PoolDemotion
 
-	calls, failures float64 // the counts behind PerSecond and FailedPerSecond
+	calls, failures    float64 // the counts behind PerSecond and FailedPerSecond
+	completedPerSecond float64 // PerSecond without [PoolPod.Canceled]
+	hasUnseen          bool    // see [PoolPod.Unseen]
 }
 
 // PoolWeight is a weight, with the callers to which it applies.
@@ -107,10 +109,15 @@ func sumPods(pools []Pool, withDeparted bool) []PodSum {
 
 func (s *PodSum) addCalls(pool *Pool, p *PoolPod) {
 	if pool.Seconds > 0 {
-		s.PerSecond += max(p.Calls, p.Failures+p.Rejected) / pool.Seconds // an estimate can be below the exact counts
+		completed := max(p.Calls-p.Canceled, p.Failures+p.Rejected) // an estimate can be below the exact counts
+		s.completedPerSecond += completed / pool.Seconds
+		s.PerSecond += (completed + p.Canceled) / pool.Seconds
 		s.RejectedPerSecond += p.Rejected / pool.Seconds
 		s.Proxyless.Add(p.Proxyless.Over(pool.Seconds))
 		s.FailedPerSecond += p.Failures / pool.Seconds
+	}
+	if p.Unseen > 0 {
+		s.hasUnseen = true
 	}
 	s.calls += p.Calls
 	s.failures += p.Failures
@@ -144,12 +151,12 @@ func (s *PodSum) Name() string {
 	return s.Callee.Namespace + "/" + s.Callee.Pod
 }
 
-// SuccessRate returns the fraction of calls that succeeded, or 1 if there were no calls.
-func (s *PodSum) SuccessRate() float64 {
-	if s.PerSecond == 0 {
-		return 1
+// SuccessRate is like [Sum.SuccessRate].
+func (s *PodSum) SuccessRate() (rate float64, isKnown bool) {
+	if s.completedPerSecond == 0 {
+		return 1, s.PerSecond == 0
 	}
-	return 1 - s.FailedPerSecond/s.PerSecond
+	return 1 - s.FailedPerSecond/s.completedPerSecond, !s.hasUnseen
 }
 
 // WeightRange returns the pod's weight, such as "2%", or "2-100%" if it differs between pools. It is empty for a hidden

@@ -30,8 +30,9 @@ func TestPodsAreSummedByDestination(t *testing.T) {
 		{Node: "n1", GRPCService: "x.Y", Seconds: 1, Pods: pods{pod("shop", "a", 1, 0, 1), pod("shop", "b", 1, 0, 1)}},
 		{Node: "n1", GRPCService: "x.Y", Seconds: 1, Pods: pods{pod("test", "a", 9, 0, 1)}},
 	}) {
+		success, _ := s.SuccessRate()
 		text := fmt.Sprintf("%s %s: %g/s, share %g, success %g, demoted on %d of %d",
-			s.Name(), s.Destination, s.PerSecond, s.Share, s.SuccessRate(), s.DemotingNodes(), len(s.Nodes))
+			s.Name(), s.Destination, s.PerSecond, s.Share, success, s.DemotingNodes(), len(s.Nodes))
 		for _, d := range s.Demotions {
 			text += " " + d.Namespace
 		}

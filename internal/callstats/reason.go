@@ -1,6 +1,7 @@
 package callstats
 
-// ReasonCode identifies why a sidecar ended a call. It is empty if the server responded.
+// ReasonCode identifies why a sidecar or the caller ended a call. It is empty or [ReasonStatusInBody] if the server
+// responded.
 type ReasonCode string
 
 // The codes are stable JSON values.
@@ -15,6 +16,9 @@ const (
 	ReasonConnectionRefused     ReasonCode = "connection_refused"
 	ReasonDeadlineExceeded      ReasonCode = "deadline_exceeded"
 	ReasonStreamDeadline        ReasonCode = "stream_deadline"
+	ReasonStreamCanceled        ReasonCode = "stream_canceled"
+	ReasonAbandoned             ReasonCode = "abandoned"
+	ReasonStatusInBody          ReasonCode = "status_in_body"
 	ReasonRouteTimeout          ReasonCode = "route_timeout"
 	ReasonIdleTimeout           ReasonCode = "idle_timeout"
 	ReasonMaxConnectionAge      ReasonCode = "max_connection_age"
@@ -51,6 +55,9 @@ var reasonTexts = map[ReasonCode]string{
 	ReasonConnectionRefused:     "connection failed: connection refused",
 	ReasonDeadlineExceeded:      "deadline exceeded",
 	ReasonStreamDeadline:        "stream ran until its deadline",
+	ReasonStreamCanceled:        "stream ended by client",
+	ReasonAbandoned:             "client gave up waiting",
+	ReasonStatusInBody:          "status in response body",
 	ReasonRouteTimeout:          "route timeout",
 	ReasonIdleTimeout:           "stream idle timeout",
 	ReasonMaxConnectionAge:      "maximum connection age reached",
@@ -86,6 +93,9 @@ type Reason struct {
 
 // NoEndpoint returns the reason for calls to a Kubernetes Service (NAMESPACE/NAME) without ready endpoints.
 func NoEndpoint(service string) Reason { return Reason{ReasonNoReadyEndpoint, service} }
+
+// IsServersResponse reports whether the server responded, and ended the call.
+func (r Reason) IsServersResponse() bool { return r.Code == "" || r.Code == ReasonStatusInBody }
 
 // String returns the text to print.
 func (r Reason) String() string {

@@ -33,12 +33,13 @@ func (w WorseRevision) String() string {
 
 // WorseRevisions returns the revisions with significantly more failures than the rest of their workload, sorted by
 // workload. It compares only calls with the same caller and method, because a new revision may receive a different mix
-// of calls. Small samples never produce a result, and [Rejections] are ignored.
+// of calls. Small samples never produce a result, and [Rejections] and [VerdictCanceled] are ignored.
 func WorseRevisions(reports []Report) []WorseRevision {
 	type kind struct {
 		caller          Party
 		service, method string
 	}
+	isIgnored := func(o Outcome) bool { return o.IsRejected() || o.Verdict() == VerdictCanceled }
 	calls := map[Party]map[kind]map[string]*Sum{} // by workload, kind and revision
 	for i := range reports {
 		for j := range reports[i].Rows {
@@ -57,7 +58,7 @@ func WorseRevisions(reports []Report) []WorseRevision {
 			if calls[workload][k][r.Callee.Revision] == nil {
 				calls[workload][k][r.Callee.Revision] = &Sum{}
 			}
-			calls[workload][k][r.Callee.Revision].Add(&Row{Outcomes: slices.DeleteFunc(slices.Clone(r.Outcomes), Outcome.IsRejected)})
+			calls[workload][k][r.Callee.Revision].Add(&Row{Outcomes: slices.DeleteFunc(slices.Clone(r.Outcomes), isIgnored)})
 		}
 	}
 	var worse []WorseRevision

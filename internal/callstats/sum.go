@@ -3,38 +3,16 @@ package callstats
 import (
 	"cmp"
 	"slices"
-	"strings"
 	"time"
 )
-
-// serverFailures lists the gRPC statuses that OpenTelemetry classifies as server errors, and the statuses with which a
-// server sheds load.
-var serverFailures = []string{
-	StatusUnknown, StatusDeadlineExceeded, StatusUnimplemented, StatusInternal, StatusUnavailable, "DATA_LOSS",
-	StatusResourceExhausted, "HTTP 429",
-}
-
-// IsFailure reports whether a status is a failure whoever sent it, except with [ReasonStreamDeadline]. Cancellations and
-// client errors such as NOT_FOUND are not.
-func IsFailure(status string) bool {
-	return strings.HasPrefix(status, "HTTP 5") || slices.Contains(serverFailures, status)
-}
-
-// IsFailure reports whether the outcome lowers the success rate. The dashboard uses the same definition.
-func (o Outcome) IsFailure() bool { return isFailure(o.Status, o.Why()) }
-
-// IsFailure is like [Outcome.IsFailure].
-func (c *Call) IsFailure() bool { return isFailure(c.Status, c.Why()) }
-
-func isFailure(status string, why Reason) bool {
-	return why.Code != ReasonStreamDeadline && (IsFailure(status) || why.isRejection())
-}
 
 // Sum is the aggregate of several rows.
 type Sum struct {
 	// Minute and Failed count all calls and failed calls in the last minute. Total and TotalFailed are the cumulative
 	// counts.
 	Minute, Failed, Total, TotalFailed uint64
+	// Canceled and Unseen count the calls in the last minute with [VerdictCanceled] and [VerdictUnseen].
+	Canceled, Unseen uint64
 	// Encrypted is the number of calls in the last minute that used mTLS.
 	Encrypted uint64
 	// unsent is the number of calls in the last minute for which the sidecar had no endpoint.
@@ -50,12 +28,16 @@ type Sum struct {
 	lastSuccess time.Time
 }
 
-// SuccessRate returns the fraction of calls in the last minute that succeeded, or 1 if there were no calls.
-func (s *Sum) SuccessRate() float64 {
-	if s.Minute == 0 {
-		return 1
+// Completed returns the number of calls in the last minute, except those with [VerdictCanceled].
+func (s *Sum) Completed() uint64 { return s.Minute - s.Canceled }
+
+// SuccessRate returns the fraction of the completed calls that did not fail, or 1 if there were no calls. It must not be
+// shown unless isKnown is set.
+func (s *Sum) SuccessRate() (rate float64, isKnown bool) {
+	if s.Completed() == 0 {
+		return 1, s.Minute == 0
 	}
-	return 1 - float64(s.Failed)/float64(s.Minute)
+	return 1 - float64(s.Failed)/float64(s.Completed()), s.Unseen == 0
 }
 
 // EncryptedShare returns the fraction of calls in the last minute that used mTLS. Calls without an endpoint were never
@@ -103,9 +85,15 @@ func (s *Sum) add(r *Row, seconds int) {
 		} else if slices.Contains(unsentReasons, o.ReasonCode) {
 			s.unsent += o.Minute
 		}
-		if o.IsFailure() {
+		switch o.Verdict() {
+		case VerdictFailure:
 			s.Failed += o.Minute
 			s.TotalFailed += o.Total
+		case VerdictCanceled:
+			s.Canceled += o.Minute
+		case VerdictUnseen:
+			s.Unseen += o.Minute
+		case VerdictSuccess:
 		}
 		i := slices.IndexFunc(s.Outcomes, func(p Outcome) bool { return p.Status == o.Status && p.Why() == o.Why() })
 		if i < 0 {

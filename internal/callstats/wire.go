@@ -172,6 +172,10 @@ const (
 	TunnelCallerNames = "fingerpost.names"
 )
 
+// PreviousAttemptsHeader marks the retries and hedges of a gRPC library (gRFC A6). The log [AccessLogName] has all calls
+// with it, because a successful hedge explains why the first attempt was canceled.
+const PreviousAttemptsHeader = "grpc-previous-rpc-attempts"
+
 // The log [AccessLogName] has further evidence for the load balancer.
 const (
 	// RuntimeSlowFrom is the runtime key for the duration, in milliseconds, from which a sidecar logs every call.

@@ -249,6 +249,7 @@ func (b *Balancer) receive(from *sidecar, q *queue, now time.Time) {
 		call := &q.calls[i]
 		weight, ok := from.sampler.Count(sampling.Report{
 			End: call.End, Total: call.Total, Sampled: call.Sampled, Tapped: call.Tapped, Hidden: call.Hidden,
+			IsAlwaysLogged: call.IsAlwaysLogged,
 		}, q.scale())
 		if !ok {
 			continue

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/agent/internal/balance/shedding"
+	"github.com/fingerpost/fingerpost/internal/callstats"
 )
 
 // Outcome is how a call ended.
@@ -36,12 +37,16 @@ type Call struct {
 	// FirstResponse is the time from the start of the last attempt to the response headers, or 0 without a response.
 	FirstResponse time.Duration
 	Outcome       Outcome
-	Status        uint16 // the gRPC code or HTTP status of a rejected call
+	// Verdict is only for the reported figures. Weights depend on the outcome.
+	Verdict callstats.Verdict
+	Status  uint16 // the gRPC code or HTTP status of a rejected call
 	// Hidden is set for an attempt that was retried or lost to a hedge. It has the Total and Sampled of its call.
 	Hidden bool
 	// Sampled is set if the sidecar reports only its sampling percentage of such calls. Tapped is set if it currently
 	// reports all calls regardless.
 	Sampled, Tapped bool
+	// IsAlwaysLogged is set if the sidecar reports this call regardless of sampling, even if it is successful.
+	IsAlwaysLogged bool
 	// LooksLikeStream is set if the request or the response stayed open for most of the call.
 	LooksLikeStream bool
 }

@@ -19,6 +19,7 @@ const halfMinute = 30 * time.Second
 // totals are a member's calls in one period.
 type totals struct {
 	calls, failures, rejected float64
+	canceled, unseen          float64
 	latency                   callstats.Latency
 	proxyless                 callstats.ProxylessCalls
 	// credit thins out the slow calls in latency, which are reported more often than the others.
@@ -35,12 +36,17 @@ func (t *totals) all() float64 { return t.calls + t.proxyless.Calls }
 
 func (t *totals) add(s *sample) {
 	t.calls += s.Calls
-	switch s.outcome {
-	case Failed, TimedOut:
+	if s.verdict == callstats.VerdictUnseen {
+		t.unseen += s.Calls
+	}
+	switch {
+	case s.outcome.isFailure(), s.verdict == callstats.VerdictFailure:
 		t.failures += s.Calls
-	case Rejected:
+	case s.verdict == callstats.VerdictCanceled:
+		t.canceled += s.Calls
+	case s.outcome == Rejected:
 		t.rejected += s.Calls
-	case Succeeded:
+	case s.outcome == Succeeded:
 		if t.credit += s.Samples() * oneIf(!s.isStream); t.credit < 0.5 {
 			return
 		}
@@ -144,6 +150,8 @@ func reportMember(m resources.PoolMember, periods [2]totals) callstats.PoolPod {
 		r.Failures += t.failures
 		r.Proxyless.Add(t.proxyless)
 		r.Rejected += t.rejected
+		r.Canceled += t.canceled
+		r.Unseen += t.unseen
 		r.Latency.Add(t.latency)
 	}
 	return r

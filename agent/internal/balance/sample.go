@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/agent/internal/balance/sampling"
+	"github.com/fingerpost/fingerpost/internal/callstats"
 )
 
 // sample is a reported call to a member.
@@ -11,6 +12,7 @@ type sample struct {
 	end        time.Time
 	duration   time.Duration
 	outcome    Outcome
+	verdict    callstats.Verdict
 	status     uint16
 	isStream   bool
 	isEstimate bool // the mean of many calls; see [progress]
@@ -33,6 +35,7 @@ func newSample(c *Call, weight sampling.Weight, now time.Time) sample {
 		end:      now.Add(-min(max(now.Sub(c.End), 0), sampling.MaxDelay)),
 		duration: max(c.Duration, 0),
 		outcome:  c.Outcome,
+		verdict:  c.Verdict,
 		status:   c.Status,
 		Weight:   weight,
 	}

@@ -3,6 +3,7 @@
 //	metrics, every 5 s ──▶ decode.Flush ──▶ attribution ──▶ ledger ──▶ totals ──▶ /calls, /metrics
 //	                                                          ▲ notes
 //	access log entries ──▶ decode.Call ─┬─▶ attribution ──────┴──────▶ recent ──▶ /calls/recent
+//	                                    ├─▶ cancellation, which attribution consults
 //	                                    └─▶ samples ──▶ Options.Observe
 //
 //	load reports of proxyless clients ─┬─▶ attribution ──▶ loadtotals ──▶ /calls, /metrics
@@ -50,6 +51,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/balance/sampling"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/attribution"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/authzreport"
+	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/cancellation"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/counterlog"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/ledger"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/loadtotals"
@@ -161,6 +163,7 @@ type Receiver struct {
 	streams streams
 	ledger  *ledger.Ledger // nil unless this agent is counting
 	recent  recent.Calls
+	judge   *cancellation.Judge
 	logged  counterlog.Log
 	taps    map[string]time.Time // expiry time, by pod
 	// discovery is by connection, for each of which gRPC has one Peer.
@@ -179,7 +182,7 @@ func New(o Options) *Receiver {
 		authz: authzreport.Builder{Node: o.Node, Directory: o.Directory, Store: o.Store, Enforces: o.Enforces},
 		wake:  make(chan struct{}, 1), file: make(chan *stateFile, 1), streams: newStreams(), taps: map[string]time.Time{},
 		denialSeries: map[nodecache.Name]time.Time{}, logged: counterlog.New(), loads: loadtotals.New(time.Now()),
-		discovery: map[*peer.Peer]*discoveryStreams{},
+		discovery: map[*peer.Peer]*discoveryStreams{}, judge: cancellation.NewJudge(),
 	}
 	r.resolver = attribution.Resolver{
 		Node:          o.Node,

@@ -267,7 +267,7 @@ func TestRecordedMethodDoesNotKeepTheQueryStringInMemory(t *testing.T) {
 	r, _ := newCountingReceiver(false)
 	path := "/a.B/Get?" + strings.Repeat("x", 1<<20)
 	call := decode.ParseCalls(&accesslog.HTTPAccessLogEntry{Request: &accesslog.HTTPRequestProperties{Path: path}})[0]
-	f, _ := r.resolver.ResolveCall(&attribution.Caller{}, call)
+	f, _ := r.resolver.ResolveCall(&attribution.Caller{}, call, nil)
 	if f.Method != "a.B/Get" || unsafe.StringData(f.Method) == unsafe.StringData(path[1:]) {
 		t.Errorf("the method %q is wrong, or shares memory with the path", f.Method)
 	}

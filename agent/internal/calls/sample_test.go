@@ -44,7 +44,6 @@ func TestCallsAreClassifiedForTheLoadBalancer(t *testing.T) {
 		return e
 	}
 	reset := &accesslog.ResponseFlags{DownstreamRemoteReset: true}
-	observe := observing(newNode(t))
 	for name, c := range map[string]struct {
 		entry *accesslog.HTTPAccessLogEntry
 		want  balance.Call
@@ -55,7 +54,7 @@ func TestCallsAreClassifiedForTheLoadBalancer(t *testing.T) {
 		"NOT_FOUND":           {entry(took, "", "5", nil), balance.Call{Outcome: balance.Rejected, Status: 5}},
 		"DEADLINE_EXCEEDED":   {entry(took, "1S", "4", nil), balance.Call{Outcome: balance.TimedOut, Deadline: took}},
 		"reset at deadline":   {entry(took, "1S", "", reset), balance.Call{Outcome: balance.TimedOut, Deadline: took}},
-		"canceled":            {entry(took, "9S", "", reset), balance.Call{Outcome: balance.Canceled, Deadline: 9 * took}},
+		"canceled":            {entry(took, "", "", reset), balance.Call{Outcome: balance.Canceled, Verdict: callstats.VerdictFailure}},
 		"the sidecar's limit": {entry(took, "", "14", &accesslog.ResponseFlags{UpstreamOverflow: true}), balance.Call{Outcome: balance.Neutral}},
 		"rate limited":        {rejected("8", callstats.RateLimited), balance.Call{Outcome: balance.RateLimited}},
 		"denied":              {rejected("7", callstats.Denied), balance.Call{Outcome: balance.Neutral}},
@@ -67,7 +66,10 @@ func TestCallsAreClassifiedForTheLoadBalancer(t *testing.T) {
 			e.Request.RequestHeaders["content-type"] = "application/grpc-web+proto"
 			e.Response.ResponseHeaders = map[string]string{"content-type": "application/grpc-web+proto"}
 			e.Response.ResponseTrailers = nil
-		}), balance.Call{Sampled: true}},
+		}), balance.Call{Sampled: true, Verdict: callstats.VerdictUnseen}},
+		"the client's hedge": {edited(func(e *accesslog.HTTPAccessLogEntry) {
+			e.Request.RequestHeaders[callstats.PreviousAttemptsHeader] = "1"
+		}), balance.Call{Sampled: true, IsAlwaysLogged: true}},
 		"retried": {edited(func(e *accesslog.HTTPAccessLogEntry) {
 			e.CommonProperties.TimeToFirstUpstreamTxByte = durationpb.New(took - time.Millisecond)
 			e.CommonProperties.TimeToFirstUpstreamRxByte = durationpb.New(took - time.Millisecond/4)
@@ -86,12 +88,16 @@ func TestCallsAreClassifiedForTheLoadBalancer(t *testing.T) {
 		want.Cluster, want.Addr = "shop/shop.v1.Cart", netip.MustParseAddr("10.0.0.3")
 		want.End = c.entry.CommonProperties.StartTime.AsTime().Add(took)
 		want.Total = took
+		if want.Outcome == balance.Failed || want.Outcome == balance.TimedOut {
+			want.Verdict = callstats.VerdictFailure
+		}
 		if want.Method == "" {
 			want.Method = "/" + get
 		}
 		if want.Duration == 0 {
 			want.Duration = took
 		}
+		observe := observing(newNode(t)) // an agent remembers how long calls take
 		if got := observe(c.entry); len(got) != 1 || got[0] != want {
 			t.Errorf("%s: %+v, want %+v", name, got, want)
 		}

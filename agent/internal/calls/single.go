@@ -6,6 +6,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/internal/balance"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/attribution"
+	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/cancellation"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/decode"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/ledger"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/samples"
@@ -23,15 +24,20 @@ func (r *Receiver) addSingleCalls(st *stream, calls []*decode.Call) {
 	}
 	c := cmp.Or(st.caller, &attribution.Caller{}) // nil if its pod is not known yet
 	r.reportUnserved(c, calls)
+	st.hedges.Add(calls)
+	from, now := judgedCaller(c), time.Now()
 	r.mu.Lock()
 	_, tapped := r.taps[c.Pod]
+	for _, call := range calls {
+		r.judge.Learn(from, call, now)
+	}
 	r.mu.Unlock()
 	balanced, mayBalance := make([]balance.Call, 0, len(calls)), r.mayBalance(c)
 	convert := samples.Converter{Store: r.o.Store, Tapped: tapped}
 	for _, call := range calls {
 		isFallback := r.resolver.ResolveFallback(call)
 		if tapped || !call.IsSample {
-			r.record(c, call)
+			r.record(st, c, call)
 		}
 		if mayBalance && !isFallback {
 			balanced = convert.Append(balanced, call)
@@ -42,9 +48,20 @@ func (r *Receiver) addSingleCalls(st *stream, calls []*decode.Call) {
 	}
 }
 
+func judgedCaller(c *attribution.Caller) cancellation.Caller {
+	return cancellation.Caller{Workload: c.Party.Stable(), Authenticated: c.Authenticated}
+}
+
 // record adds a call to the recent calls, and passes it to Options.Failed if it failed.
-func (r *Receiver) record(c *attribution.Caller, call *decode.Call) {
-	f, note := r.resolver.ResolveCall(c, call)
+func (r *Receiver) record(st *stream, c *attribution.Caller, call *decode.Call) {
+	f, note := r.resolver.ResolveCall(c, call, func(kind cancellation.Kind) bool {
+		if st.hedges.IsHedge(call) {
+			return false
+		}
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		return r.judge.IsAbandoned(judgedCaller(c), call, kind, time.Now())
+	})
 	r.mu.Lock()
 	f.ID = r.recent.Add(f.Call)
 	if r.ledger != nil && note != (ledger.Note{}) {

@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/attribution"
+	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/cancellation"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/decode"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/ledger"
 	"github.com/fingerpost/fingerpost/internal/budget/intake"
@@ -62,6 +63,7 @@ type stream struct {
 
 	source   ledger.Stream // shared with the ledger
 	failures connectionFailures
+	hedges   cancellation.Hedges
 	holding  *intake.Holding // see chargeKept
 
 	logsCounters bool // the metrics stream of a sidecar with [resources.Client.CounterLog]
@@ -241,7 +243,7 @@ func (st *stream) identify(node *corev3.Node) {
 // chargeKept charges the reports that the stream keeps to its namespace. It returns a gRPC status error if they do not fit.
 func (st *stream) chargeKept() error {
 	const totalBytes = 48
-	bytes := totalBytes*len(st.failures.totals) + st.source.LastFlush.Size()
+	bytes := totalBytes*len(st.failures.totals) + st.hedges.Size() + st.source.LastFlush.Size()
 	for _, f := range st.waiting {
 		bytes += f.Size()
 	}

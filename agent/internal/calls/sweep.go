@@ -60,5 +60,6 @@ func (r *Receiver) sweep(now time.Time) {
 		}, r.newDeadCheck(callstats.Party{}))
 	}
 	r.recent.RemoveOld(now)
+	r.judge.Sweep(now)
 	r.expireLoggedLocked(now)
 }

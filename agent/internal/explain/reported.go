@@ -95,7 +95,7 @@ func (c *call) addReported(at int) {
 	c.Reported.LastFailed = last
 	isCurrent := last.IsFailure() && time.Since(last.End()) < reportWindow
 	// As after a single trial call. An agent that has just started may not have the counters of the successful calls yet.
-	noneSucceeded := sum.Failed == sum.Minute && (sum.Minute > 0 || !c.lacksCounters(&sum))
+	noneSucceeded := sum.Failed == sum.Completed() && (sum.Minute > 0 || !c.lacksCounters(&sum))
 	needsAction := isCurrent && (c.Failing != "" || noneSucceeded)
 	c.add(aboutLastFailed, "%s; reported by the sidecar of %s", describeCall(last), qualified(c.From)).
 		as(info).warnIf(needsAction)
@@ -245,7 +245,7 @@ func (c *call) hasHandledCalls(o *nodecache.Owner) bool {
 	return slices.ContainsFunc(c.reportedRows().Rows, func(r callstats.Row) bool {
 		return r.Method == c.name.Service+"/"+c.name.Method && c.isFromCaller(&r) && r.Callee.Namespace == o.Workload.Namespace && r.Callee.Revision == revision &&
 			slices.ContainsFunc(r.Outcomes, func(o callstats.Outcome) bool {
-				return o.Total > 0 && o.Why().Code == "" && o.Status != callstats.StatusCancelled && !o.IsFailure()
+				return o.Total > 0 && o.Why().IsServersResponse() && o.Status != callstats.StatusCancelled && !o.IsFailure()
 			})
 	})
 }
@@ -370,7 +370,8 @@ func describeSum(s *callstats.Sum, which string) phrase {
 	}
 	// The remaining statuses, such as NOT_FOUND, are application errors rather than failures.
 	others := describeOutcomes(s.Outcomes, func(o callstats.Outcome) bool {
-		return o.Status != callstats.StatusOK && !strings.HasPrefix(o.Status, "HTTP ") && !o.IsFailure()
+		isOtherCode := o.Status != callstats.StatusOK && !strings.HasPrefix(o.Status, "HTTP ") && !o.IsFailure()
+		return isOtherCode || o.Verdict() == callstats.VerdictUnseen
 	})
 	if others != "" {
 		text += "; other statuses: " + others

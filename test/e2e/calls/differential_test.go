@@ -343,7 +343,7 @@ func TestMetricsMatchWhatTheCallerSaw(t *testing.T) {
 	if err != nil {
 		t.Errorf("seed %d: /metrics: %v", *seed, err)
 	}
-	if out := n.Agent.Run("top"); !strings.Contains(out, "errors that gRPC-Web and Connect streams send in the response body") {
+	if out := n.Agent.Run("top"); !strings.Contains(out, "SUCCESS is unknown for gRPC-Web calls and Connect streams") {
 		t.Errorf("top does not show what it cannot see:\n%s", out)
 	}
 	t.Logf("%d calls of %d kinds", saw.made(), len(saw.calls))

@@ -60,6 +60,8 @@ type Report struct {
 	Total time.Duration
 	// Sampled is set for a successful call, Tapped while a tap reports all calls, and Hidden for a call's earlier attempt.
 	Sampled, Tapped, Hidden bool
+	// IsAlwaysLogged is set if the sidecar reports the call regardless of its filter.
+	IsAlwaysLogged bool
 }
 
 // Weight is what a report stands for.
@@ -89,7 +91,7 @@ func (s *Sampler) Count(c Report, scale float64) (out Weight, ok bool) {
 		return out, false
 	}
 	calls, stride := scale, scale*100/float64(f.percent)
-	out.IsCertain = !c.Sampled || f.percent == 100 || (f.slow > 0 && c.Total >= f.slow)
+	out.IsCertain = !c.Sampled || c.IsAlwaysLogged || f.percent == 100 || (f.slow > 0 && c.Total >= f.slow)
 	if !out.IsCertain {
 		calls = stride
 	}

@@ -222,8 +222,11 @@ func printGraph(out io.Writer, rows []callRow) error {
 		labels, attributes := []string{}, ""
 		for _, r := range sums[p] {
 			label := fmt.Sprintf("%s %s/s", r.Method, formatRate(r.CallsPerSecond))
-			if r.CallsPerSecond > 0 && r.SuccessRate < 1 {
-				label, attributes = label+" "+formatShare(r.SuccessRate), ", color=red, fontcolor=red"
+			if r.CallsPerSecond > 0 && r.maxSuccess < 1 {
+				attributes = ", color=red, fontcolor=red"
+				if r.SuccessRate != nil {
+					label += " " + formatShare(*r.SuccessRate)
+				}
 			}
 			labels = append(labels, label)
 		}

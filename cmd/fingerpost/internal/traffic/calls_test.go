@@ -434,7 +434,7 @@ func TestLiveTableKeepsTheWeightOnANarrowTerminal(t *testing.T) {
 	rows := []topRow{{
 		Namespace:  "shop",
 		Name:       "cart-bf5f7f56f-pvbz2",
-		figures:    figures{CallsPerSecond: 30, SuccessRate: 1, P50: 0.05, P95: 0.09, P99: 0.0995},
+		figures:    figures{CallsPerSecond: 30, SuccessRate: new(1.0), P50: 0.05, P95: 0.09, P99: 0.0995},
 		podFigures: &podFigures{Destination: "shop.v1.Cart", Share: 0.1, weight: "25%", reason: "slow"},
 	}}
 	for width, want := range map[int]string{

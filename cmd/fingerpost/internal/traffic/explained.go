@@ -188,7 +188,10 @@ func (s *subject) describe(reports []callstats.Report, failed []callstats.Call) 
 	}
 	text := "no calls to " + what + " in the last minute"
 	if sum.Minute > 0 {
-		text = fmt.Sprintf("%s to %s in the last minute, %s successful", format.Plural(int(sum.Minute), "call"), what, formatShare(sum.SuccessRate()))
+		text = fmt.Sprintf("%s to %s in the last minute", format.Plural(int(sum.Minute), "call"), what)
+		if rate, isKnown := sum.SuccessRate(); isKnown {
+			text += ", " + formatShare(rate) + " successful"
+		}
 		if others, _ := describeOutcomes(sum.Outcomes); others != "" {
 			text += "; not OK: " + others
 		}

@@ -76,8 +76,8 @@ func describeFailingWithoutPods(reports []callstats.Report, pods []callstats.Pod
 	for name, sum := range sums {
 		if sum.IsFailing() {
 			failures, _ := describeOutcomes(sum.Outcomes)
-			notes = append(notes, fmt.Sprintf("%s is failing but has no per-pod metrics: %s success, %s",
-				name, formatShare(sum.SuccessRate()), failures))
+			notes = append(notes, fmt.Sprintf("%s is failing but has no per-pod metrics: %s, %s",
+				name, describeSuccess(sum), failures))
 		}
 	}
 	slices.Sort(notes)
@@ -127,7 +127,7 @@ func newPodRow(p *callstats.PodSum) topRow {
 		Namespace: podSide(p).namespace,
 		Name:      podName(p),
 		Proxyless: p.Proxyless,
-		figures:   figures{CallsPerSecond: p.PerSecond, SuccessRate: p.SuccessRate(), Outcomes: []callstats.Outcome{}},
+		figures:   figures{CallsPerSecond: p.PerSecond, Outcomes: []callstats.Outcome{}},
 		podFigures: &podFigures{
 			Destination: p.Destination,
 			Share:       p.Share,
@@ -137,6 +137,7 @@ func newPodRow(p *callstats.PodSum) topRow {
 			weight:      p.WeightRange(),
 		},
 	}
+	row.setSuccess(p.SuccessRate())
 	row.setLatency(&p.Latency)
 	row.reason, row.details = p.WeightReason()
 	if len(p.Nodes) == 0 && !p.Callee.Hidden {

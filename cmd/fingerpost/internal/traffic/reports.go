@@ -35,7 +35,7 @@ func getReports(ctx context.Context, src *agentclient.Source) ([]callstats.Repor
 // figures holds call metrics for the last minute, in the form of -o json.
 type figures struct {
 	CallsPerSecond float64             `json:"calls_per_second"`
-	SuccessRate    float64             `json:"success_rate"`         // from 0 to 1
+	SuccessRate    *float64            `json:"success_rate"`         // from 0 to 1; nil if unknown
 	Encrypted      float64             `json:"encrypted,omitempty"`  // see [callstats.Sum.EncryptedShare]
 	CrossZone      *float64            `json:"cross_zone,omitempty"` // see [callstats.Sum.CrossZoneShare]
 	P50            float64             `json:"p50_seconds"`
@@ -45,6 +45,8 @@ type figures struct {
 	LastFailure    time.Time           `json:"last_failure,omitzero"`
 
 	sinceFailure time.Duration // time from LastFailure to the newest report
+	// maxSuccess is the share of calls that are not known to have failed. It equals SuccessRate if that is known.
+	maxSuccess float64
 }
 
 // newFigures computes the figures for s, which is a sum over reports.
@@ -55,11 +57,19 @@ func newFigures(s *callstats.Sum, reports []callstats.Report) figures {
 	}
 	f := figures{
 		LastFailure: s.LastFailure, sinceFailure: answered.Sub(s.LastFailure),
-		CallsPerSecond: s.PerSecond, SuccessRate: s.SuccessRate(), Encrypted: s.EncryptedShare(), Outcomes: s.Outcomes,
+		CallsPerSecond: s.PerSecond, Encrypted: s.EncryptedShare(), Outcomes: s.Outcomes,
 		CrossZone: s.CrossZoneShare(),
 	}
+	f.setSuccess(s.SuccessRate())
 	f.setLatency(&s.Latency)
 	return f
+}
+
+func (f *figures) setSuccess(rate float64, isKnown bool) {
+	f.maxSuccess = rate
+	if isKnown {
+		f.SuccessRate = &rate
+	}
 }
 
 func (f *figures) setLatency(l *callstats.Latency) {
@@ -78,10 +88,10 @@ func figureColumns[T any](of func(*T) *figures, latencies cli.ColumnKind) []cli.
 	return []cli.Column[T]{
 		column("CALLS/S", cli.Plain, func(f *figures) string { return formatRate(f.CallsPerSecond) }),
 		column("SUCCESS", cli.Plain, func(f *figures) string {
-			if f.CallsPerSecond == 0 {
+			if f.CallsPerSecond == 0 || f.SuccessRate == nil {
 				return "-"
 			}
-			return formatShare(f.SuccessRate)
+			return formatShare(*f.SuccessRate)
 		}),
 		column("TLS", cli.IfAny, func(f *figures) string {
 			if f.Encrypted == 0 {
@@ -189,6 +199,15 @@ func formatRate(n float64) string {
 func formatShare(share float64) string {
 	percent := math.Floor(share*1e4+1e-6) / 100
 	return fmt.Sprintf("%g%%", percent)
+}
+
+// describeSuccess returns a phrase such as "99.5% success".
+func describeSuccess(s *callstats.Sum) string {
+	rate, isKnown := s.SuccessRate()
+	if !isKnown {
+		return "success rate unknown"
+	}
+	return formatShare(rate) + " success"
 }
 
 // side is the caller or callee of a row, with all the names that select it.
@@ -362,12 +381,13 @@ func summarizeSidecars(sidecars []callstats.Silent, isShown func(client string) 
 	return who, shown[0].Reason
 }
 
-// describeStatusInBody returns a note about the workloads whose success rate may be too high, or nil.
+// describeStatusInBody returns a note about the workloads whose success rate is unknown, or nil.
 func describeStatusInBody(reports []callstats.Report, namespace string) []string {
+	isUnseen := func(o callstats.Outcome) bool { return o.Minute > 0 && o.Verdict() == callstats.VerdictUnseen }
 	var callees []callstats.Party
 	for _, report := range reports {
 		for _, r := range report.Rows {
-			if r.StatusInBody && slices.ContainsFunc(r.Outcomes, func(o callstats.Outcome) bool { return o.Minute > 0 }) {
+			if slices.ContainsFunc(r.Outcomes, isUnseen) {
 				callees = append(callees, callstats.Party{Namespace: r.Callee.Namespace, Workload: r.Callee.Workload, Hidden: r.Callee.Hidden})
 			}
 		}
@@ -375,7 +395,7 @@ func describeStatusInBody(reports []callstats.Report, namespace string) []string
 	if len(callees) == 0 {
 		return nil
 	}
-	return []string{"SUCCESS misses the errors that gRPC-Web and Connect streams send in the response body, for calls to " +
+	return []string{"SUCCESS is unknown for gRPC-Web calls and Connect streams, whose status is in the response body: calls to " +
 		listParties(callstats.SortParties(callees), namespace)}
 }
 

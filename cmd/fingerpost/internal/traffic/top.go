@@ -57,7 +57,7 @@ var topNames = map[string]func(*callstats.Row) string{
 
 // topOrders maps each value of --sort to a comparison. Ties are sorted by name.
 var topOrders = map[string]func(a, b *topRow) int{
-	"success": func(a, b *topRow) int { return cmp.Compare(a.SuccessRate, b.SuccessRate) },
+	"success": func(a, b *topRow) int { return cmp.Compare(a.maxSuccess, b.maxSuccess) },
 	"calls":   func(a, b *topRow) int { return cmp.Compare(b.rate(), a.rate()) },
 	"p50":     func(a, b *topRow) int { return cmp.Compare(b.P50, a.P50) },
 	"p95":     func(a, b *topRow) int { return cmp.Compare(b.P95, a.P95) },
@@ -77,9 +77,12 @@ the callers' sidecars. NAME is a called workload, service, method or revision.
 
 A call counts as failed if its status is UNKNOWN, DEADLINE_EXCEEDED,
 RESOURCE_EXHAUSTED, UNIMPLEMENTED, INTERNAL, UNAVAILABLE, DATA_LOSS, HTTP 429 or
-HTTP 5xx, or if a sidecar denied, shed or rate-limited it. Other statuses, such as
-NOT_FOUND, canceled calls, and streams that delivered messages until their deadline
-appear only in the NOT OK column. On a terminal, only -o wide shows that column in full.
+HTTP 5xx, if a sidecar denied, shed or rate-limited it, or if its caller canceled
+it after waiting for longer than the method normally takes. Statuses such as
+NOT_FOUND count as successful, as do streams that delivered messages until their
+caller ended them. SUCCESS omits other canceled calls, such as hedges. It is empty
+for gRPC-Web and Connect streams, whose status sidecars do not see.
+On a terminal, only -o wide shows the NOT OK column in full.
 LAST FAILURE is the time since the latest failed call. Latencies exclude streams,
 and denied, shed and rate-limited calls.
 CROSS-ZONE is the estimated share of calls that went to a pod in another zone.

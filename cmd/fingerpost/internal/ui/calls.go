@@ -66,6 +66,8 @@ type sum struct {
 	Calls       uint64  `json:"calls"`
 	PerMinute   float64 `json:"per_minute"` // differs from Calls if there is less than a minute of data
 	Failed      uint64  `json:"failed"`
+	Canceled    uint64  `json:"canceled,omitempty"` // see [callstats.VerdictCanceled]
+	Unseen      uint64  `json:"unseen,omitempty"`   // see [callstats.VerdictUnseen]
 	Total       uint64  `json:"total"`
 	TotalFailed uint64  `json:"total_failed"`
 	P50         float64 `json:"p50"`
@@ -91,7 +93,7 @@ func newSum(s *callstats.Sum) sum {
 	return sum{
 		Calls: s.Minute, PerMinute: 60 * s.PerSecond, Failed: s.Failed, Total: s.Total, TotalFailed: s.TotalFailed,
 		P50: s.Latency.Quantile(0.5), P95: s.Latency.Quantile(0.95), P99: s.Latency.Quantile(0.99),
-		Failures: failures, IsFailing: s.IsFailing(),
+		Canceled: s.Canceled, Unseen: s.Unseen, Failures: failures, IsFailing: s.IsFailing(),
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/cancellation"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/decode"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/ledger"
 	"github.com/fingerpost/fingerpost/internal/callstats"
@@ -37,14 +38,22 @@ func (r *Resolver) ResolveFallback(call *decode.Call) bool {
 }
 
 // ResolveCall resolves the caller and callee of a call. note is zero unless the sidecar's counters misrepresent the call.
-func (r *Resolver) ResolveCall(c *Caller, call *decode.Call) (out *Call, note ledger.Note) {
+// It calls isAbandoned once if the caller canceled a call that was no working stream, and updates call.Reason.
+func (r *Resolver) ResolveCall(
+	c *Caller, call *decode.Call, isAbandoned func(cancellation.Kind) bool,
+) (out *Call, note ledger.Note) {
 	out = &Call{Call: printable(call), Authenticated: c.Authenticated}
 	out.Caller, out.Service = c.Party, r.CalledService(c.Namespace, call.Cluster)
 	_, out.Caller.Pod, _ = strings.Cut(c.Pod, "/")
 	r.setCallee(out, call.Endpoint)
-	if call.WasRespondingAtDeadline() && r.isStream(call, out.Owner) {
-		out.SetReason(decode.StreamDeadline.Reason(""))
-		return out, ledger.StreamDeadlineNote(call, out.Callee)
+	if outcome, found := r.outcomeByCaller(call, out.Owner, isAbandoned); found {
+		call.Reason = outcome.Reason("")
+		out.SetReason(call.Reason)
+		note = ledger.OutcomeNote(call, out.Callee, outcome)
+		if out.Callee.Pod == "" && out.Service != "" {
+			out.Callee = r.Behind(out.Service).workload
+		}
+		return out, note
 	}
 	if call.Status != call.Counted.Status {
 		note = ledger.TimeoutNote(call, out.Callee)
@@ -60,6 +69,24 @@ func (r *Resolver) ResolveCall(c *Caller, call *decode.Call) (out *Call, note le
 		note = r.attributeRouteFailure(c, call, out)
 	}
 	return out, note
+}
+
+// outcomeByCaller returns the outcome of a call that its caller ended, if that differs from what the status suggests.
+func (r *Resolver) outcomeByCaller(
+	call *decode.Call, owner nodecache.OwnerKey, isAbandoned func(cancellation.Kind) bool,
+) (_ decode.Outcome, found bool) {
+	if !call.WasRespondingAtDeadline() && !call.WasCanceled() {
+		return decode.Outcome{}, false
+	}
+	kind := r.kindOf(owner, call.Path)
+	isStream := kind == cancellation.Streaming || kind == cancellation.Undescribed && call.HasOpenResponse()
+	switch {
+	case !call.WasCanceled():
+		return decode.StreamDeadline, isStream
+	case isStream && call.HasResponseData:
+		return decode.StreamCanceled, true
+	}
+	return decode.Abandoned, isAbandoned(kind)
 }
 
 // printable returns the fields of a call that need no lookup.

@@ -83,7 +83,6 @@ func (r *Resolver) seriesOf(c *Caller, t *decode.Tags, others evidence, known *l
 		return a
 	}
 	path := decode.WithoutQuery(t.Path)
-	a.StatusInBody = t.HasStatusInBody()
 	service, method := resources.ParseCallPath(path)
 	a.Row.Method = callstats.MethodOther
 	if service == "" || len(path) > decode.MaxText {

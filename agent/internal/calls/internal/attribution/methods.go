@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/cancellation"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/decode"
 	"github.com/fingerpost/fingerpost/agent/kube"
 	"github.com/fingerpost/fingerpost/nodecache"
@@ -81,10 +82,13 @@ func (r *Resolver) describesStream(owner nodecache.OwnerKey, path string, known 
 	return false, HasMethod(known.owner(owner), service, method)
 }
 
-// isStream reports whether a call to an owner's pod was a stream.
-func (r *Resolver) isStream(call *decode.Call, owner nodecache.OwnerKey) bool {
-	if isStream, isDescribed := r.describesStream(owner, call.Path, r.newLookups()); isDescribed {
-		return isStream
+// kindOf returns what an owner's descriptor says about a method.
+func (r *Resolver) kindOf(owner nodecache.OwnerKey, path string) cancellation.Kind {
+	switch isStream, isDescribed := r.describesStream(owner, path, r.newLookups()); {
+	case isStream:
+		return cancellation.Streaming
+	case isDescribed:
+		return cancellation.Unary
 	}
-	return call.HasOpenResponse()
+	return cancellation.Undescribed
 }

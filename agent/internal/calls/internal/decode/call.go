@@ -20,6 +20,10 @@ type Call struct {
 	Authority  string
 	Path       string // without the query string, which may contain secrets
 	RequestURI string // with the query string
+	// IsLaterAttempt is set for a retry or a hedge of the caller's gRPC library. Sidecars log all of these.
+	IsLaterAttempt bool
+	// The caller has sent a part of the request body, and has ended the request.
+	HasRequestData, HasWholeRequest bool
 
 	Local    netip.Addr // the address at which the sidecar accepted the call
 	Cluster  string
@@ -43,6 +47,7 @@ type Call struct {
 	Counted Outcome
 	// Status is what the caller saw. It differs from Counted.Status if a gRPC or Connect call passed its deadline.
 	Status string
+	// Reason is refined by the agent if it depends on more than the entry, as for [Abandoned].
 	Reason callstats.Reason
 	// Code is the gRPC code if HasGRPCStatus is set, or else usually HTTPStatus, which is 0 without a response.
 	Code          uint16
@@ -53,7 +58,7 @@ type Call struct {
 	PassedDeadline  bool // the caller or the server ended the call at its Timeout
 	LostConnection  bool // the endpoint closed the connection
 	WasShed         bool // by this sidecar
-	IsSample        bool // logged only because of sampling, a tap or its duration
+	IsSample        bool // logged only because of sampling, a tap, its duration or IsLaterAttempt
 	LooksLikeStream bool // the request or the response stayed open for most of the call
 }
 
@@ -76,6 +81,8 @@ func (c *Call) setRequest(e *accesslog.HTTPAccessLogEntry) {
 	c.Protocol, c.IsHTTP2 = protocolOf(request), e.GetProtocolVersion() == accesslog.HTTPAccessLogEntry_HTTP2
 	c.HTTPMethod, c.Authority = request.GetRequestMethod().String(), request.GetAuthority()
 	c.RequestURI, c.Path = request.GetPath(), WithoutQuery(request.GetPath())
+	c.IsLaterAttempt = request.GetRequestHeaders()[callstats.PreviousAttemptsHeader] != ""
+	c.HasRequestData = request.GetRequestBodyBytes() > 0
 	if headers := request.GetRequestHeaders(); c.Protocol == Connect {
 		c.Timeout = parseTimeout(headers["connect-timeout-ms"] + "m")
 	} else {
@@ -101,6 +108,7 @@ func (c *Call) setTimes(common *accesslog.AccessLogCommon) {
 	requesting, responding := c.Duration, time.Duration(0)
 	if end := common.GetTimeToLastRxByte(); end != nil {
 		requesting = end.AsDuration()
+		c.HasWholeRequest = true
 	}
 	if c.HasResponse {
 		c.FirstResponse, responding = max(headers.AsDuration()-c.AttemptStart, 0), c.Duration-headers.AsDuration()
@@ -110,7 +118,7 @@ func (c *Call) setTimes(common *accesslog.AccessLogCommon) {
 
 func (c *Call) setOutcome(e *accesslog.HTTPAccessLogEntry) {
 	common, end := e.GetCommonProperties(), endingOf(e, c.Protocol)
-	c.Counted, c.IsSample = Outcome{end.status(), end.flags}, end.isSample()
+	c.Counted, c.IsSample = end.outcome(), end.isSample()
 	c.Code, c.HTTPStatus = statusNumber(e.GetResponse()), end.httpStatus
 	if c.HasGRPCStatus = end.grpcStatus != ""; c.HasGRPCStatus {
 		c.Message = grpcMessage(e.GetResponse())
@@ -145,6 +153,22 @@ func (c *Call) wasDroppedByServer() bool {
 
 // WasRespondingAtDeadline reports whether the call had delivered response data when it ended at its caller's deadline.
 func (c *Call) WasRespondingAtDeadline() bool { return c.PassedDeadline && c.HasResponseData }
+
+// WasCanceled reports whether the caller ended the call before a deadline that the sidecar knew.
+func (c *Call) WasCanceled() bool {
+	return c.Status == callstats.StatusCancelled && !c.HasGRPCStatus && callerCanceled(c.Counted.Flags)
+}
+
+// CountedPath returns the path that the call's counter has.
+func (c *Call) CountedPath() string {
+	if c.Protocol == PlainHTTP {
+		return ""
+	}
+	return c.Path
+}
+
+// Verdict returns how the call counts in a success rate.
+func (c *Call) Verdict() callstats.Verdict { return callstats.VerdictOf(c.Status, c.Reason) }
 
 // HasOpenResponse reports whether the response stayed open for longer than that of a unary call usually does.
 func (c *Call) HasOpenResponse() bool {

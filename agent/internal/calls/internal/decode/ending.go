@@ -35,6 +35,15 @@ type ending struct {
 	mayBeTranscoded bool
 }
 
+// outcome returns the status and the flags.
+func (e *ending) outcome() Outcome {
+	o := Outcome{e.status(), e.flags}
+	if e.hasStatusInBody() && o.Status == httpStatus(http.StatusOK) {
+		o.Flags = callstats.StatusInBody
+	}
+	return o
+}
+
 // status returns the status that the caller saw.
 func (e *ending) status() string {
 	began := e.httpStatus/100 == 2
@@ -60,7 +69,7 @@ func (e *ending) isTranscoded() bool {
 	return e.mayBeTranscoded && strings.HasPrefix(e.contentType, "application/json")
 }
 
-// HasStatusInBody reports whether the response is that of gRPC-Web or of a Connect stream. Sidecars do not parse bodies.
+// hasStatusInBody reports whether the response is that of gRPC-Web or of a Connect stream. Sidecars do not parse bodies.
 func (e *ending) hasStatusInBody() bool {
 	const grpcWeb, connectStream = "application/grpc-", "application/conne" // as truncated in a tag
 	return e.grpcStatus == "" && e.httpStatus == http.StatusOK &&

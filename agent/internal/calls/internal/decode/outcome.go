@@ -9,11 +9,15 @@ import (
 // Outcome identifies how calls ended.
 type Outcome struct {
 	Status string
-	Flags  string // comma-separated Envoy response flags, limited to callstats.Flags; or the name of a rejection
+	Flags  string // comma-separated Envoy response flags, limited to callstats.Flags; or see callstats.DecidesVerdict
 }
 
-// StreamDeadline is the outcome of a stream that delivered messages until its caller's deadline.
-var StreamDeadline = Outcome{callstats.StatusDeadlineExceeded, callstats.StreamDeadline}
+// The outcomes that only an access log entry can show; see [callstats.StreamDeadline].
+var (
+	StreamDeadline = Outcome{callstats.StatusDeadlineExceeded, callstats.StreamDeadline}
+	StreamCanceled = Outcome{callstats.StatusCancelled, callstats.StreamCanceled}
+	Abandoned      = Outcome{callstats.StatusCancelled, callstats.Abandoned}
+)
 
 // Reason returns why the sidecar responded instead of the server. transportError is Envoy's text, and may be empty.
 func (o Outcome) Reason(transportError string) callstats.Reason {

@@ -92,11 +92,5 @@ func FallbackCluster(number netip.Addr) string { return clustername.ForRedirecte
 // Outcome returns the outcome of a counter's calls.
 func (t *Tags) Outcome() Outcome {
 	e := t.ending()
-	return Outcome{e.status(), e.flags}
-}
-
-// HasStatusInBody returns [callstats.Row.StatusInBody] for a counter's calls.
-func (t *Tags) HasStatusInBody() bool {
-	e := t.ending()
-	return e.hasStatusInBody()
+	return e.outcome()
 }

@@ -56,9 +56,6 @@ func (l *Ledger) addCalls(sc *sidecar, u *Update, now time.Time) (result Result)
 				if c.series, isBeyond = l.Totals.SeriesFor(a); isBeyond {
 					result.Beyond += n
 				}
-				if a.StatusInBody {
-					c.series.MarkStatusInBody()
-				}
 				c.note = noteOf(r.Path, r.Cluster, a.Outcome.Status, r.OwnerName())
 				c.isUnrouted = r.Owner == "" && a.Outcome.MayBeRouteFailure(r.Cluster)
 			}

@@ -11,10 +11,11 @@ import (
 	"github.com/fingerpost/fingerpost/internal/callstats"
 )
 
-// The join of counters and access logs. Counters decide how many calls there were, but misrepresent two kinds of calls:
+// The join of counters and access logs. Counters decide how many calls there were, but misrepresent three kinds of calls:
 //
 //   - A call that exceeds its deadline is ended by its caller or its server, so it is counted as canceled or reset.
 //     Its counter does not show either whether it was a stream that had delivered messages.
+//   - The counter of a canceled call does not show whether its caller gave up waiting, or ended a working stream.
 //   - A call that a route fails has no cluster, so its counter does not name the destination.
 //
 // The access log entry of such a call becomes a [Note]. Counters and entries travel on separate streams, and either can
@@ -153,8 +154,10 @@ func (l *Ledger) countNoted(sc *sidecar, c *counter, h *heldCalls, now time.Time
 		countAs(&totals.Attribution{Row: c.series.Key(), Outcome: decode.StreamDeadline}, h.N)
 		return
 	}
-	if n := sc.notes.takeTimeouts(c.note.ofStream(), h.N); n > 0 {
-		countAs(&totals.Attribution{Row: c.series.Key(), Outcome: decode.StreamDeadline}, n)
+	for _, outcome := range notedOutcomes {
+		if n := sc.notes.takeTimeouts(c.note.with(outcome), h.N); n > 0 {
+			countAs(&totals.Attribution{Row: c.series.Key(), Outcome: outcome}, n)
+		}
 	}
 	if n := sc.notes.takeTimeouts(c.note, h.N); n > 0 {
 		late := decode.Outcome{Status: callstats.StatusDeadlineExceeded, Flags: c.series.Flags}

@@ -7,14 +7,17 @@ import (
 	"github.com/fingerpost/fingerpost/internal/callstats"
 )
 
-// Note is what an access log entry adds to its call's counter: that the call exceeded its deadline, or its destination.
+// Note is what an access log entry adds to its call's counter: why the caller ended the call, or its destination.
 type Note struct {
 	call   uint64      // hash of the path, the cluster, and the status that the counter shows
 	owner  uint64      // hash of the owner's NAMESPACE/NAME; 0 if it is unknown, which matches any owner
 	target RouteTarget // set if the call was not late, but a route failed it
-	// isStream is set if the late call was a stream that had delivered messages.
-	isStream bool
+	// outcome is one of notedOutcomes. It is zero for a call that exceeded its deadline, or that a route failed.
+	outcome decode.Outcome
 }
+
+// notedOutcomes are the outcomes that a note can give to a call.
+var notedOutcomes = []decode.Outcome{decode.StreamDeadline, decode.StreamCanceled, decode.Abandoned}
 
 // RouteTarget is the destination of a call that a route failed.
 type RouteTarget struct {
@@ -28,26 +31,22 @@ func TimeoutNote(c *decode.Call, callee callstats.Party) Note {
 	if callee.Revision != "" {
 		owner = callee.Namespace + "/" + callee.Revision
 	}
-	return noteOf(c.Path, c.Cluster, c.Counted.Status, owner)
+	return noteOf(c.CountedPath(), c.Cluster, c.Counted.Status, owner)
 }
 
-// StreamDeadlineNote returns the note for a call with the outcome [decode.StreamDeadline].
-func StreamDeadlineNote(c *decode.Call, callee callstats.Party) Note {
-	return TimeoutNote(c, callee).ofStream()
+// OutcomeNote returns the note for a call with [decode.StreamDeadline], [decode.StreamCanceled] or [decode.Abandoned].
+func OutcomeNote(c *decode.Call, callee callstats.Party, outcome decode.Outcome) Note {
+	return TimeoutNote(c, callee).with(outcome)
 }
 
-func (n Note) ofStream() Note {
-	n.isStream = true
+func (n Note) with(outcome decode.Outcome) Note {
+	n.outcome = outcome
 	return n
 }
 
 // RouteFailureNote returns the note for a call that a route failed.
 func RouteFailureNote(c *decode.Call, target RouteTarget) Note {
-	path := c.Path
-	if c.Protocol == decode.PlainHTTP {
-		path = "" // as in the counter
-	}
-	note := noteOf(path, "", c.Status, "")
+	note := noteOf(c.CountedPath(), "", c.Status, "")
 	note.target = target
 	return note
 }
@@ -60,7 +59,7 @@ func noteOf(path, cluster, status, owner string) Note {
 	return key
 }
 
-// noteCounts counts the calls that exceeded their deadline, or that a route failed.
+// noteCounts counts the calls with each note.
 type noteCounts map[Note]uint64
 
 // with returns l, which may be nil, with n more calls. Callers can invent paths, so the number of keys is limited.
@@ -105,11 +104,11 @@ func (p *pendingNotes) takeTimeouts(key Note, limit uint64) (taken uint64) {
 		}
 		take(key)
 		if key.owner != 0 {
-			take(Note{call: key.call, isStream: key.isStream})
+			take(Note{call: key.call, outcome: key.outcome})
 			continue
 		}
 		for k := range late {
-			if k.call == key.call && k.target == key.target && k.isStream == key.isStream {
+			if k.call == key.call && k.target == key.target && k.outcome == key.outcome {
 				take(k)
 			}
 		}

@@ -116,7 +116,7 @@ func TestStreamsWhoseEntriesWereLostDoNotTakeTheNotesOfLaterStreams(t *testing.T
 	sc.stream = &Stream{}
 	r := decode.Counter{Tags: decode.Tags{Path: "/a.B/Watch", Owner: "shop/b", Code: "4"}}
 	r.ID = r.CounterID()
-	note := noteOf(r.Path, "", callstats.StatusDeadlineExceeded, r.Owner).ofStream()
+	note := noteOf(r.Path, "", callstats.StatusDeadlineExceeded, r.Owner).with(decode.StreamDeadline)
 	const firstUptime, perFlush = 60, 5
 	var now time.Time
 	for uptime := int64(firstUptime); uptime < 100; uptime += 5 {

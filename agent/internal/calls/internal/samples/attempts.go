@@ -7,6 +7,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/internal/balance"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/decode"
+	"github.com/fingerpost/fingerpost/internal/callstats"
 )
 
 // maxHiddenAttempts limits the attempts that one access log entry can add.
@@ -28,8 +29,10 @@ func (v Converter) hiddenAttempts(c *decode.Call, call *balance.Call) (hidden []
 		a := *call
 		a.Addr, a.Hidden, a.Status, a.LooksLikeStream = addr, true, 0, false
 		a.Outcome, a.Duration, a.FirstResponse = balance.Failed, interval, 0
+		a.Verdict = callstats.VerdictFailure
 		if v.isHedgedAfter(addr, interval) {
 			a.Outcome, a.Duration = balance.Canceled, call.Total-time.Duration(i)*interval
+			a.Verdict = callstats.VerdictCanceled
 		}
 		hidden = append(hidden, a)
 	}

@@ -38,11 +38,15 @@ func (v Converter) Append(calls []balance.Call, c *decode.Call) []balance.Call {
 		FirstResponse:   c.FirstResponse,
 		Outcome:         classify(c),
 		Sampled:         c.IsSample,
+		IsAlwaysLogged:  c.IsLaterAttempt,
 		Tapped:          v.Tapped,
 		LooksLikeStream: c.LooksLikeStream,
 	}
 	if c.Protocol == decode.PlainHTTP || len(c.RequestURI) > decode.MaxText {
 		last.Method = c.HTTPMethod
+	}
+	if last.Outcome != balance.Neutral && last.Outcome != balance.RateLimited { // these count against no pod
+		last.Verdict = c.Verdict()
 	}
 	if last.Outcome == balance.Rejected {
 		last.Status = c.Code

@@ -24,7 +24,6 @@ func (t *Table) DescribeRows(now time.Time, filter func(RowKey) bool) (rows []ca
 // describe returns the row as served by /calls, merging flags that have the same reason into one outcome.
 func (r *row) describe(now time.Time) callstats.Row {
 	out := callstats.Row{Caller: r.Caller, Callee: r.Callee, Service: r.Service, Method: r.Method, Encrypted: r.Encrypted, Latency: r.recent.sum(now)}
-	out.StatusInBody = r.statusInBody
 	add := func(one callstats.Outcome) {
 		i := slices.IndexFunc(out.Outcomes, func(p callstats.Outcome) bool { return p.Status == one.Status && p.Why() == one.Why() })
 		switch {
@@ -43,10 +42,13 @@ func (r *row) describe(now time.Time) callstats.Row {
 		if one.IsFailure() {
 			last = &out.LastFailure
 		}
-		if one.Minute > 0 && o.recent.lastTime().After(*last) {
+		if one.Minute > 0 && one.Verdict() != callstats.VerdictCanceled && o.recent.lastTime().After(*last) {
 			*last = o.recent.lastTime()
 		}
-		wasServed := one.ReasonCode == "" && !one.IsFailure()
+		if one.Verdict() == callstats.VerdictUnseen {
+			out.StatusInBody = true
+		}
+		wasServed := one.Why().IsServersResponse() && !one.IsFailure()
 		if o.fallbacks != nil && wasServed && r.Service != "" {
 			out.ClusterIPFallbacks += min(o.fallbacks.recent.sum(now), one.Minute)
 		}

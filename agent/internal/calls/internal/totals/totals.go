@@ -21,8 +21,7 @@ type Attribution struct {
 	Row     RowKey
 	Outcome decode.Outcome
 	// Provisional is set if later calls may be attributed differently once more is known.
-	Provisional  bool
-	StatusInBody bool // see [callstats.Row.StatusInBody]
+	Provisional bool
 }
 
 // Table holds the node's call counts. It is not safe for concurrent use.
@@ -49,12 +48,11 @@ type callerMethod struct {
 // row counts the calls from one workload to one method of one revision.
 type row struct {
 	RowKey
-	outcomes     map[decode.Outcome]*Series
-	durations    map[durationKey]*callstats.Latency // since this agent started counting
-	recent       recentLatency
-	counted      time.Time // when the last call was counted
-	statusInBody bool      // see [callstats.Row.StatusInBody]
-	removed      bool
+	outcomes  map[decode.Outcome]*Series
+	durations map[durationKey]*callstats.Latency // since this agent started counting
+	recent    recentLatency
+	counted   time.Time // when the last call was counted
+	removed   bool
 }
 
 // durationKey identifies a histogram of a row.
@@ -138,7 +136,7 @@ func (t *Table) SeriesFor(a *Attribution) (o *Series, beyond bool) {
 		return t.add(a.Row, a.Outcome), false
 	}
 	key, how := RowKey{Caller: a.Row.Caller, Method: callstats.MethodOther}, decode.Outcome{Status: a.Outcome.Status}
-	if callstats.IsRejection(a.Outcome.Flags) || a.Outcome == decode.StreamDeadline {
+	if callstats.DecidesVerdict(a.Outcome.Flags) {
 		how = a.Outcome // the status alone does not tell whether it is a failure
 	}
 	if r := t.rows[key]; r != nil && r.outcomes[how] != nil {
@@ -197,9 +195,6 @@ func (t *Table) addSeries(caller callstats.Party, n int) {
 
 // Key returns the key of the series' row.
 func (o *Series) Key() RowKey { return o.row.RowKey }
-
-// MarkStatusInBody sets [callstats.Row.StatusInBody].
-func (o *Series) MarkStatusInBody() { o.row.statusInBody = true }
 
 // Count adds calls.
 func (o *Series) Count(b Batch, now time.Time) {

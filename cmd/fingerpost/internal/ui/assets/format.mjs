@@ -1,6 +1,6 @@
 // Number formatting and health classification.
 
-/** @typedef {{calls: number, failed: number, failing?: boolean, last?: {ago: number}}} Counts  for the last minute; last is the latest failure */
+/** @typedef {{calls: number, failed: number, canceled?: number, unseen?: number, failing?: boolean, last?: {ago: number}}} Counts  for the last minute; last is the latest failure */
 
 /** @typedef {import('./types').Connections} Connections */
 /** @typedef {import('./types').Proxyless} Proxyless */
@@ -13,10 +13,14 @@ export function rate(calls) {
   return `${second < 10 ? Number(second.toFixed(1)) : Math.round(second).toLocaleString('en')}/s`;
 }
 
-/** @param {Counts} counts */
-export function failures({ calls, failed }) {
-  if (failed === 0) return '0';
-  const percent = (100 * failed) / calls;
+/**
+ * Returns the share of failed calls, or a dash if none is known to have failed but some may have.
+ * @param {Counts} counts
+ */
+export function failures({ calls, failed, canceled = 0, unseen = 0 }) {
+  const isUnknown = unseen > 0 || (canceled > 0 && canceled === calls);
+  if (failed === 0) return isUnknown ? '–' : '0';
+  const percent = (100 * failed) / (calls - canceled);
   if (percent < 0.1) return '<0.1 %';
   return `${percent < 10 ? Number(percent.toFixed(1)) : Math.min(Math.floor(percent), 100)} %`;
 }
@@ -38,8 +42,8 @@ export const recently = 10;
  * interval between failures.
  * @param {Counts} counts
  */
-function isMended({ calls, failed, last }) {
-  return !!last && last.ago >= recently && calls > failed && last.ago * failed >= 3 * (60 - last.ago);
+function isMended({ calls, failed, canceled = 0, last }) {
+  return !!last && last.ago >= recently && calls - canceled > failed && last.ago * failed >= 3 * (60 - last.ago);
 }
 
 /**

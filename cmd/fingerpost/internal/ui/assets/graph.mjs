@@ -88,10 +88,11 @@ export function makeGraph(edges, demotions, namespace, previous, size) {
     const isActive = health(e) !== 'idle';
     const [from, to] = [add(e.from, isActive), add(e.to, isActive)];
     const id = `${from}\n${to}`;
-    const edge = all.get(id) ?? { id, from, to, calls: 0, per_minute: 0, failed: 0, health: 'idle', edges: [] };
+    const edge = all.get(id) ?? { id, from, to, calls: 0, per_minute: 0, failed: 0, canceled: 0, health: 'idle', edges: [] };
     edge.calls += e.calls;
     edge.per_minute += e.per_minute + proxylessRate(e);
     edge.failed += e.failed;
+    edge.canceled += e.canceled ?? 0;
     if (compareHealth(health(e), edge.health) < 0) edge.health = health(e);
     edge.edges.push(e);
     all.set(id, edge);

@@ -72,7 +72,7 @@ export class List {
     setText(/** @type {Element} */ (name.lastElementChild), notes.filter(Boolean).join('; '));
     const hasCalls = e.methods.length > 0;
     setText(calls, hasCalls || e.proxyless ? rate(e.per_minute + proxylessRate(e)) : '–');
-    setText(fails, e.failed > 0 ? failures(e) : hasCalls ? '0' : '–');
+    setText(fails, e.failed > 0 || hasCalls ? failures(e) : '–');
     setText(p95, duration(e.p95));
     return row;
   }

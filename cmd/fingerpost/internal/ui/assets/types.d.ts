@@ -13,6 +13,10 @@ export interface Sum {
   /** Differs from calls if there is less than a minute of data. */
   per_minute: number;
   failed: number;
+  /** Canceled calls that neither failed nor succeeded, such as hedges. */
+  canceled?: number;
+  /** Calls whose status the sidecar did not see, as in gRPC-Web. */
+  unseen?: number;
   total: number;
   total_failed: number;
   p50: number;
@@ -176,6 +180,7 @@ export interface MapEdge {
   calls: number;
   per_minute: number;
   failed: number;
+  canceled: number;
   /** The worst health among its edges. */
   health: Health;
   edges: Edge[];
