@@ -15,9 +15,11 @@ groups:
       #   destination_revision  revision of the server pod, such as cart-7d9c5f6b8
       #   grpc_method           pkg.Service/Method, or HTTP for non-gRPC requests
       #   grpc_status           for example UNAVAILABLE or "HTTP 503"; DENIED, SHED or RATE_LIMITED if a sidecar
-      #                         rejected the call; STREAM_DEADLINE if a stream delivered messages until its deadline
+      #                         rejected the call; ABANDONED if the caller gave up waiting; STREAM_DEADLINE or
+      #                         STREAM_CANCELED if a stream delivered messages until the caller ended it. Success rates
+      #                         omit CANCELLED, and are unknown with STATUS_IN_BODY, as for gRPC-Web.
       #   failed                "true" for the statuses that OpenTelemetry treats as server errors, for exhausted
-      #                         quotas, and for rejected calls. NOT_FOUND, for example, is not a failure.
+      #                         quotas, and for rejected and abandoned calls. NOT_FOUND, for example, is not a failure.
       #   reporter              sidecar, or program for proxyless gRPC clients
       - record: fingerpost:calls:rate5m
         labels: {reporter: sidecar}
@@ -31,18 +33,19 @@ groups:
                 ) (
                   rate(grpc_client_calls_total[5m])
                   or
-                  label_replace(label_replace(
+                  label_replace(label_replace(label_replace(
                     rate(http_client_requests_total[5m]),
                     "grpc_method", "HTTP", "", ""),
-                    "grpc_status", "HTTP $1", "http_response_status_code", "(.*)")
+                    "grpc_status", "HTTP $1", "http_response_status_code", "(.*)"),
+                    "grpc_status", "CANCELLED", "http_response_status_code", "")
                 ),
                 "source", "/", "source_workload_namespace", "source_workload"),
                 "destination", ";", "destination_workload_namespace", "destination_workload", "destination_service", "grpc_method"),
               "destination", "$1/$2", "destination", "([^;]*);([^;]+);.*"),
               "destination", "$1", "destination", "[^;]*;;([^;]+);.*"),
               "destination", "$1", "destination", "[^;]*;;;([^/]*).*"),
-              "grpc_status", "$1", "response_flags", "(DENIED|SHED|RATE_LIMITED|STREAM_DEADLINE)"),
-              "failed", "true", "grpc_status", "UNKNOWN|DEADLINE_EXCEEDED|RESOURCE_EXHAUSTED|UNIMPLEMENTED|INTERNAL|UNAVAILABLE|DATA_LOSS|HTTP 429|HTTP 5.*|DENIED|SHED|RATE_LIMITED")
+              "grpc_status", "$1", "response_flags", "(DENIED|SHED|RATE_LIMITED|ABANDONED|STREAM_DEADLINE|STREAM_CANCELED|STATUS_IN_BODY)"),
+              "failed", "true", "grpc_status", "UNKNOWN|DEADLINE_EXCEEDED|RESOURCE_EXHAUSTED|UNIMPLEMENTED|INTERNAL|UNAVAILABLE|DATA_LOSS|HTTP 429|HTTP 5.*|DENIED|SHED|RATE_LIMITED|ABANDONED")
           )
 
       # Call metrics of proxyless gRPC clients, from their own OpenTelemetry metrics. The source comes from the
@@ -91,13 +94,16 @@ groups:
             fingerpost:program_call_duration_bucket:rate5m
           )
 
-      # Aggregates per destination, for the alerts. A flood of rate-limited calls must not dilute the failure rate.
+      # Aggregates per destination, for the alerts. Rate-limited calls and hedges must not dilute the failure rate.
       - record: fingerpost:destination_calls:rate5m
-        expr: sum by (destination) (fingerpost:calls:rate5m{grpc_status!="RATE_LIMITED"})
-      # The chart replaces these statuses with prometheusRule.failureStatuses.
+        expr: sum by (destination) (fingerpost:calls:rate5m{grpc_status!~"RATE_LIMITED|CANCELLED"})
+      # The chart replaces the list of statuses with prometheusRule.failureStatuses. Abandoned calls always count.
       - record: fingerpost:destination_failures:rate5m
         expr: |
-          sum by (destination) (fingerpost:calls:rate5m{grpc_status=~"UNKNOWN|DEADLINE_EXCEEDED|RESOURCE_EXHAUSTED|UNIMPLEMENTED|INTERNAL|UNAVAILABLE|DATA_LOSS|HTTP 429|HTTP 5..|SHED"})
+          sum by (destination) (
+            fingerpost:calls:rate5m{grpc_status=~"UNKNOWN|DEADLINE_EXCEEDED|RESOURCE_EXHAUSTED|UNIMPLEMENTED|INTERNAL|UNAVAILABLE|DATA_LOSS|HTTP 429|HTTP 5..|SHED"}
+            or fingerpost:calls:rate5m{grpc_status="ABANDONED"}
+          )
       - record: fingerpost:method_duration:p95_5m
         expr: |
           histogram_quantile(0.95, sum by (le, destination, grpc_method) (fingerpost:call_duration_bucket:rate5m)) > 0
@@ -211,14 +217,14 @@ groups:
         labels: {severity: warning}
         expr: |
           sum by (source_workload_namespace, source_workload, destination_workload_namespace, destination_workload) (
-            increase(grpc_client_calls_total{tls="true",response_flags=~"(.+,)?UF(,.+)?"}[2m])
+            increase(grpc_client_calls_total{tls="true",response_flags=~"(.+,)?UF(,.+)?|ABANDONED"}[2m])
             or increase(grpc_client_calls_total{tls="true",grpc_status="DEADLINE_EXCEEDED",response_flags!="STREAM_DEADLINE"}[2m])
-            or increase(http_client_requests_total{tls="true",response_flags=~"(.+,)?UF(,.+)?"}[2m])
+            or increase(http_client_requests_total{tls="true",response_flags=~"(.+,)?UF(,.+)?|ABANDONED"}[2m])
             or increase(tcp_client_connections_failed_total{tls="true",failure="unreachable"}[2m])
           ) >= 3
           unless on (source_workload_namespace, source_workload, destination_workload_namespace, destination_workload) (
-            irate(grpc_client_calls_total{tls="true",response_flags=~"|RATE_LIMITED|STREAM_DEADLINE"}[5m]) > 0
-            or irate(http_client_requests_total{tls="true",response_flags=~"|RATE_LIMITED"}[5m]) > 0
+            irate(grpc_client_calls_total{tls="true",response_flags=~"|RATE_LIMITED|STREAM_DEADLINE|STREAM_CANCELED"}[5m]) > 0
+            or irate(http_client_requests_total{tls="true",response_flags=~"|RATE_LIMITED|STATUS_IN_BODY"}[5m]) > 0
             or irate(tcp_client_connections_opened_total{tls="true"}[5m]) > 0
           )
         annotations:
@@ -232,8 +238,8 @@ groups:
           sum by (source_workload_namespace, source_workload, destination_service) (
             fingerpost_plaintext_fallback_calls
             unless on (instance, source_workload_namespace, source_workload, destination_service) (
-              irate(grpc_client_calls_total{tls="true",response_flags=~"|RATE_LIMITED|STREAM_DEADLINE"}[5m]) > 0
-              or irate(http_client_requests_total{tls="true",response_flags=~"|RATE_LIMITED"}[5m]) > 0
+              irate(grpc_client_calls_total{tls="true",response_flags=~"|RATE_LIMITED|STREAM_DEADLINE|STREAM_CANCELED"}[5m]) > 0
+              or irate(http_client_requests_total{tls="true",response_flags=~"|RATE_LIMITED|STATUS_IN_BODY"}[5m]) > 0
             )
           ) > 0
         for: 30s

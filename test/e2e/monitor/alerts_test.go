@@ -137,7 +137,7 @@ func TestNoAlertWithoutCause(t *testing.T) {
 	}{
 		{"a few calls, of which half fail", []series{{callsWith + `"OK"}`, "0x30 5x90"}, {callsWith + `"INTERNAL"}`, "0x30 5x90"}}},
 		{"a server that answers NOT_FOUND", []series{{callsWith + `"OK"}`, "0+60x120"}, {callsWith + `"NOT_FOUND"}`, "0+60x120"}}},
-		{"callers that give up", []series{{callsWith + `"OK"}`, "0+60x120"}, {callsWith + `"CANCELLED"}`, "0+60x120"}}},
+		{"callers that hedge or cancel early", []series{{callsWith + `"OK"}`, "0+60x120"}, {callsWith + `"CANCELLED"}`, "0+60x120"}}},
 		{"a short burst of failures", []series{{callsWith + `"OK"}`, "0+600x120"}, {callsWith + `"UNAVAILABLE"}`, "0x60 100x60"}}},
 		{"a stream that always lasts minutes", []series{{callsWithin + `"50"}`, "0x120"}, {callsWithin + `"+Inf"}`, "0+60x120"}}},
 		{"a new method that is slow", []series{{callsWithin + `"1"}`, "0x120"}, {callsWithin + `"2"}`, "0+60x120"}, {callsWithin + `"+Inf"}`, "0+60x120"}}},

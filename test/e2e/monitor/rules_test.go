@@ -162,6 +162,25 @@ func TestSidecarAndProxylessCallsAreRecordedAlike(t *testing.T) {
 			Queries: []expression{{`sum(fingerpost:calls:rate5m{failed="true",grpc_status="` + r.Name + `"})`, "10m", []sample{{"{}", 2}}}},
 		})
 	}
+	const canceled = `grpc_client_calls_total{` + caller + callee + `grpc_status="CANCELLED",response_flags=`
+	const request = `http_client_requests_total{` + caller + callee
+	tests = append(tests, ruleTest{
+		Name: "only abandoned calls fail, and other cancellations do not dilute them",
+		InputSeries: []series{
+			{canceled + `"` + callstats.Abandoned + `"}`, "0+60x10"},
+			{request + `response_flags="` + callstats.Abandoned + `"}`, "0+60x10"},
+			{canceled + `"` + callstats.StreamCanceled + `"}`, "0+60x10"},
+			{request + `http_response_status_code="200",response_flags="` + callstats.StatusInBody + `"}`, "0+60x10"},
+			{canceled + `"DR"}`, "0+600x10"},
+			{request + `response_flags="DC"}`, "0+600x10"},
+		},
+		Queries: []expression{
+			{`sum(fingerpost:calls:rate5m{failed="true"})`, "10m", []sample{{"{}", 2}}},
+			{`sum(fingerpost:calls:rate5m{grpc_status="STATUS_IN_BODY"})`, "10m", []sample{{"{}", 1}}},
+			{"sum(fingerpost:destination_failures:rate5m)", "10m", []sample{{"{}", 2}}},
+			{"sum(fingerpost:destination_calls:rate5m)", "10m", []sample{{"{}", 4}}},
+		},
+	})
 	tests = append(tests, ruleTest{
 		Name: "a program whose workload has sidecars counts once",
 		InputSeries: []series{
