@@ -3,9 +3,13 @@
 package agent
 
 import (
+	"net/netip"
+
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 
 	"github.com/fingerpost/fingerpost/agent/internal/balance"
+	"github.com/fingerpost/fingerpost/agent/kube"
+	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/ads"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
@@ -18,6 +22,7 @@ func (a *Agent) newBalancer() *balance.Balancer {
 			return a.compiler.PoolOf(a.directory, namespace, cluster)
 		},
 		Members:     func(id resources.PoolID) [][]resources.PoolMember { return a.compiler.PoolMembers(a.directory, id) },
+		PodAt:       a.runningPodAt,
 		Share:       a.peering.ShareFindings,
 		Count:       a.countZones,
 		IsStreaming: a.directory.IsStreaming,
@@ -41,4 +46,18 @@ func (a *Agent) startSampling(node *corev3.Node, caller ads.Caller) {
 	if a.localPod(client.Namespace, client.Pod) != nil {
 		a.balancer.Observe(client.Namespace + "/" + client.Pod)
 	}
+}
+
+// runningPodAt returns the pod with an address, which may be terminating, or nil.
+func (a *Agent) runningPodAt(addr netip.Addr) *nodecache.Pod {
+	if pod := a.store.At(addr); pod != nil {
+		return &pod.Pod
+	}
+	for _, pod := range a.store.AllAt(addr) {
+		isTerminating := pod.State == nodecache.Draining || pod.Reason == kube.ReasonTerminating
+		if !pod.HostNetwork && (isTerminating || pod.State == nodecache.OnNotReadyNode) {
+			return &pod.Pod
+		}
+	}
+	return nil
 }

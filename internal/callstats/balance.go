@@ -16,7 +16,7 @@ type Pool struct {
 	Seconds float64 `json:"seconds"`
 	// Pods lists all pods that can receive calls, including those that received none.
 	Pods []PoolPod `json:"pods"`
-	// Departed lists the pods that had calls in the period, but no longer belong to the pool. They have no weight.
+	// Departed lists the pods that had calls in the period, but do not belong to the pool. They have no weight.
 	Departed []PoolPod `json:"departed,omitempty"`
 	// Overload is set while the pods are overloaded.
 	Overload *Overload `json:"overload,omitempty"`
@@ -57,7 +57,20 @@ type PoolPod struct {
 	// Weight is zero for a hidden pod.
 	Weight   Weight    `json:"weight,omitzero"`
 	Demotion *Demotion `json:"demotion,omitempty"`
+	// Absence is set only in [Pool.Departed], and not for a hidden pod.
+	Absence Absence `json:"absence,omitempty"`
 }
+
+// Absence is why a pod with calls does not belong to their [Pool].
+type Absence string
+
+// The absences are stable JSON values.
+const (
+	AbsenceUnready     Absence = "unready"
+	AbsenceTerminating Absence = "terminating"
+	AbsenceUnlisted    Absence = "unlisted" // it gets new calls, although it is not among the destination's endpoints
+	AbsenceRemoved     Absence = "removed"  // it gets no new calls
+)
 
 // Reasons for a [Demotion].
 const (

@@ -32,6 +32,8 @@ type PodSum struct {
 	Latency Latency
 	// Nodes lists the nodes whose sidecars can call the pod, sorted. It is empty for a pod that has left all pools.
 	Nodes []string
+	// Absence is [PoolPod.Absence]. It is [AbsenceRemoved] only if no pool has another.
+	Absence Absence
 	// Weights has one entry per pool, sorted by [Weight.Compare]. It is empty for a hidden pod.
 	Weights []PoolWeight
 	// Demotions is sorted by ascending weight.
@@ -81,7 +83,7 @@ func sumPods(pools []Pool, withDeparted bool) []PodSum {
 		}
 		if withDeparted {
 			for _, p := range pool.Departed {
-				sumOf(&pool, &p).addCalls(&pool, &p)
+				sumOf(&pool, &p).addDeparted(&pool, &p)
 			}
 		}
 	}
@@ -122,6 +124,13 @@ func (s *PodSum) addCalls(pool *Pool, p *PoolPod) {
 	s.calls += p.Calls
 	s.failures += p.Failures
 	s.Latency.Add(p.Latency)
+}
+
+func (s *PodSum) addDeparted(pool *Pool, p *PoolPod) {
+	s.addCalls(pool, p)
+	if s.Absence == "" || s.Absence == AbsenceRemoved {
+		s.Absence = cmp.Or(p.Absence, AbsenceRemoved) // agents of v0.7.0 do not say
+	}
 }
 
 func (s *PodSum) add(pool *Pool, p *PoolPod) {

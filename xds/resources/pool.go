@@ -52,7 +52,7 @@ func (c *Compiler) PoolOf(dir Services, namespace, cluster string) (PoolID, bool
 	return PoolID{Namespace: namespace}, false
 }
 
-// PoolMembers returns a pool's serving endpoints on reachable nodes, by priority. It returns nil if the pool's traffic
+// PoolMembers returns a pool's serving endpoints on reachable nodes, by priority. It returns nil only if the pool's traffic
 // policy does not allow steering.
 func (c *Compiler) PoolMembers(dir Services, id PoolID) [][]PoolMember {
 	c.mu.RLock()
@@ -63,7 +63,7 @@ func (c *Compiler) PoolMembers(dir Services, id PoolID) [][]PoolMember {
 	if !plan.Policy.IsAdaptive() || plan.Host != "" {
 		return nil
 	}
-	var priorities [][]PoolMember
+	priorities := [][]PoolMember{}
 	slowStart := cmp.Or(plan.Policy, &nodecache.Policy{}).SlowStart
 	weighsZones := c.locality.WeighsZones(cluster.Endpoints)
 	for _, g := range plan.Groups {

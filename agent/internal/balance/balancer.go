@@ -52,6 +52,8 @@ type Options struct {
 	// [resources.Compiler.PoolOf] and [resources.Compiler.PoolMembers].
 	PoolOf  func(namespace, cluster string) (resources.PoolID, bool)
 	Members func(resources.PoolID) [][]resources.PoolMember
+	// PodAt returns the running pod with an address, even if it is not ready, or nil. It may be nil.
+	PodAt func(netip.Addr) *nodecache.Pod
 	// IsStreaming reports whether a method of an owner is known to be a streaming method.
 	IsStreaming func(owner nodecache.OwnerKey, path string) bool
 	// Steer publishes a pool's steering. nil restores the default.
@@ -273,6 +275,8 @@ func (b *Balancer) add(p *pool, from *sidecar, call *Call, s *sample, now time.T
 		b.addToOverload(p, from, call, s, now)
 	}
 	if m == nil || len(p.members) < 2 {
+		s.isStream = isStream
+		b.addUncompared(p, m, call.Addr, s, now)
 		return
 	}
 	from.sampler.NoteUse(p.demoted > 0, now)
@@ -281,6 +285,20 @@ func (b *Balancer) add(p *pool, from *sidecar, call *Call, s *sample, now time.T
 		s.setStream(call.FirstResponse, isDescribed)
 	}
 	p.add(from, m, b.method(p, call.Method), s, now)
+}
+
+// addUncompared adds a call that cannot affect weights to the totals. m is the pool's only member, or nil.
+func (b *Balancer) addUncompared(p *pool, m *member, addr netip.Addr, s *sample, now time.Time) {
+	if s.outcome == TimedOut && s.verdict == callstats.VerdictSuccess {
+		s.outcome = untimed // a stream that delivered messages
+	}
+	switch {
+	case m == nil && p.isAdaptive:
+		b.addToDeparted(p, addr, s, now)
+	case m != nil && len(p.departed) > 0: // the report compares it with them
+		p.rotate(now)
+		m.totals[1].add(s)
+	}
 }
 
 // member records a call to a pool, and returns the member at the address or nil.
@@ -311,7 +329,12 @@ func (b *Balancer) hasRoom(namespace string) bool {
 // refresh reloads a pool's members, and frees its unused methods.
 func (b *Balancer) refresh(p *pool, now time.Time) {
 	before := p.size()
-	p.setMembers(p.spillOver.apply(b.o.Members(p.id)), now)
+	priorities := b.o.Members(p.id)
+	p.setMembers(p.spillOver.apply(priorities), now)
+	p.isAdaptive = priorities != nil
+	if !p.isAdaptive {
+		clear(p.departed) // they still get calls, which are no longer measured
+	}
 	maps.DeleteFunc(p.methods, func(_ string, h *method) bool { return now.Sub(h.usedAt) > forgetPoolAfter })
 	p.setPeerFindings(b.peerFindings[p.id], now)
 	b.account(p.id.Namespace, p.size()-before)

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"math"
 	"math/rand/v2"
+	"net/netip"
 	"slices"
 	"sync"
 	"testing"
@@ -32,6 +33,7 @@ type fixture struct {
 	// mu guards the rest.
 	mu       sync.Mutex
 	pods     [][]resources.PoolMember
+	running  map[netip.Addr]*nodecache.Pod
 	weights  map[string]map[int]float64 // by namespace and pod
 	findings map[string][]Finding       // by namespace
 	percents map[string]int
@@ -51,6 +53,10 @@ func withFixture(t *testing.T, pods int, test func(*testing.T, *fixture)) {
 			Members: func(resources.PoolID) (pods [][]resources.PoolMember) {
 				f.locked(func() { pods = f.pods })
 				return pods
+			},
+			PodAt: func(addr netip.Addr) (pod *nodecache.Pod) {
+				f.locked(func() { pod = f.running[addr] })
+				return pod
 			},
 			IsStreaming: func(_ nodecache.OwnerKey, path string) bool { return path == "/shop.Cart/Watch" },
 			Steer:       f.steer,

@@ -26,6 +26,8 @@ type pool struct {
 	groups   []*group
 	byAddr   map[netip.Addr]*member
 	loadedAt time.Time
+	// isAdaptive is set if the traffic policy allows steering. Otherwise there are no members, and no calls are reported.
+	isAdaptive bool
 	// departed has the totals of members that left, by ID. A pod that was briefly not ready gets them back.
 	departed map[string]*departure
 
@@ -120,7 +122,7 @@ func (p *pool) setMembers(priorities [][]resources.PoolMember, now time.Time) {
 			continue
 		}
 		if len(p.departed) < maxDeparted {
-			p.departed[m.ID] = &departure{m.PoolMember, m.totals}
+			p.departed[m.ID] = &departure{member: m.PoolMember, totals: m.totals, leftAt: now}
 		}
 		p.mustPublish = p.mustPublish || m.published < 1 || m.proxyless.applied > 0
 		*m = member{trust: m.trust} // records still refer to it

@@ -2,7 +2,6 @@ package balance
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -24,12 +23,6 @@ type totals struct {
 	proxyless                 callstats.ProxylessCalls
 	// credit thins out the slow calls in latency, which are reported more often than the others.
 	credit float64
-}
-
-// departure is a member that has left its pool.
-type departure struct {
-	member resources.PoolMember
-	totals [2]totals
 }
 
 func (t *totals) all() float64 { return t.calls + t.proxyless.Calls }
@@ -100,7 +93,7 @@ func (b *Balancer) report(now time.Time) []callstats.Pool {
 	for _, p := range b.pools {
 		overload := p.reportOverload(now)
 		p.rotate(now)
-		if p.calls() == 0 && len(p.reportDeparted()) == 0 && p.demoted == 0 && overload == nil {
+		if p.calls() == 0 && len(b.reportDeparted(p, now)) == 0 && p.demoted == 0 && overload == nil {
 			continue
 		}
 		if now.Sub(p.loadedAt) > membersAge {
@@ -108,7 +101,7 @@ func (b *Balancer) report(now time.Time) []callstats.Pool {
 		}
 		r := callstats.Pool{
 			Node: b.o.Node, Namespace: p.id.Namespace, Port: p.id.Port, GRPCService: p.id.GRPCService, Seconds: p.seconds(now),
-			Pods: make([]callstats.PoolPod, 0, len(p.members)), Departed: p.reportDeparted(), Overload: overload,
+			Pods: make([]callstats.PoolPod, 0, len(p.members)), Departed: b.reportDeparted(p, now), Overload: overload,
 		}
 		if p.id.Service != (nodecache.Name{}) {
 			r.Service = p.name()
@@ -125,16 +118,6 @@ func (b *Balancer) report(now time.Time) []callstats.Pool {
 			cmp.Compare(a.Port, b.Port), cmp.Compare(a.GRPCService, b.GRPCService))
 	})
 	return reports
-}
-
-// reportDeparted returns the departed members that have calls, sorted by ID.
-func (p *pool) reportDeparted() (pods []callstats.PoolPod) {
-	for _, id := range slices.Sorted(maps.Keys(p.departed)) {
-		if d := p.departed[id]; d.totals[0].all()+d.totals[1].all() > 0 {
-			pods = append(pods, reportMember(d.member, d.totals))
-		}
-	}
-	return pods
 }
 
 func reportMember(m resources.PoolMember, periods [2]totals) callstats.PoolPod {

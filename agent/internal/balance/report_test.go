@@ -2,10 +2,13 @@ package balance
 
 import (
 	"math"
+	"net/netip"
 	"testing"
 	"time"
 
 	"github.com/fingerpost/fingerpost/internal/callstats"
+	"github.com/fingerpost/fingerpost/nodecache"
+	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
 // simulate runs a scenario, and returns the first node's report.
@@ -100,6 +103,51 @@ func TestPodThatLeftIsReportedWhileItHasCalls(t *testing.T) {
 		f.call("shop", 2, 2*halfMinute, nil)
 		if departed := f.Pools(t.Context())[0].Departed; len(departed) > 0 {
 			t.Errorf("a minute later: %+v", departed)
+		}
+	})
+}
+
+func TestPodsThatServeCallsOutsideTheirPoolAreMeasured(t *testing.T) {
+	for want, state := range map[callstats.Absence]nodecache.PodState{
+		callstats.AbsenceUnready:     nodecache.Absent,
+		callstats.AbsenceTerminating: nodecache.Draining,
+		callstats.AbsenceUnlisted:    nodecache.Serving,
+	} {
+		withFixture(t, 2, func(t *testing.T, f *fixture) {
+			check := func(want callstats.Absence) {
+				t.Helper()
+				pool := f.Pools(t.Context())[0]
+				if len(pool.Departed) != 2 || pool.Departed[0].Absence != want {
+					t.Fatalf("got %+v, want two pods that are %s", pool.Departed, want)
+				}
+				if rate := pool.Departed[0].Calls / pool.Seconds; want != callstats.AbsenceRemoved && math.Abs(rate-10) > 0.5 {
+					t.Errorf("a pod that is %s has %.1f calls per second, want 10", want, rate)
+				}
+			}
+			f.call("shop", 2, 10*time.Second, nil)
+			f.locked(func() {
+				f.pods, f.running = [][]resources.PoolMember{}, map[netip.Addr]*nodecache.Pod{}
+				for _, m := range poolMembers(2) {
+					m.Pod.State = state
+					f.running[m.Addr] = m.Pod
+				}
+			})
+			f.call("shop", 2, 3*halfMinute, nil)
+			check(want)
+			f.locked(func() { clear(f.running) })
+			time.Sleep(2 * servingTime)
+			check(callstats.AbsenceRemoved)
+		})
+	}
+}
+
+func TestPodsAreNotRemovedWhenAdaptiveLoadBalancingEnds(t *testing.T) {
+	withFixture(t, 2, func(t *testing.T, f *fixture) {
+		f.call("shop", 2, 10*time.Second, nil)
+		f.setPods()
+		f.call("shop", 2, 2*membersAge, nil)
+		if pools := f.Pools(t.Context()); len(pools) > 0 {
+			t.Errorf("got %+v, want no pool", pools)
 		}
 	})
 }

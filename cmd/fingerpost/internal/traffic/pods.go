@@ -122,6 +122,13 @@ func podSide(p *callstats.PodSum) side {
 
 func podName(p *callstats.PodSum) string { return cmp.Or(p.Callee.Pod, p.Address, "unknown") }
 
+var absenceDetails = map[callstats.Absence]string{
+	callstats.AbsenceUnready:     "not ready; it gets new calls only if no pod is ready",
+	callstats.AbsenceTerminating: "being deleted; it gets new calls only if no pod is ready",
+	callstats.AbsenceUnlisted:    "not among the destination's reachable endpoints, but it still gets calls",
+	callstats.AbsenceRemoved:     "deleted, unreachable or no longer selected; it had calls in the last minute",
+}
+
 func newPodRow(p *callstats.PodSum) topRow {
 	row := topRow{
 		Namespace: podSide(p).namespace,
@@ -141,8 +148,7 @@ func newPodRow(p *callstats.PodSum) topRow {
 	row.setLatency(&p.Latency)
 	row.reason, row.details = p.WeightReason()
 	if len(p.Nodes) == 0 && !p.Callee.Hidden {
-		row.reason = "removed"
-		row.details = "not ready, deleted or unreachable; it had calls in the last minute"
+		row.reason, row.details = string(p.Absence), absenceDetails[p.Absence]
 	}
 	if p.PerSecond > 0 {
 		row.RejectedRate = p.RejectedPerSecond / p.PerSecond

@@ -36,6 +36,26 @@ func TestPodThatLeftItsPoolKeepsItsRow(t *testing.T) {
 	}
 }
 
+func TestPodThatServesCallsOnAnyNodeIsNotRemoved(t *testing.T) {
+	var pools []callstats.Pool
+	for _, absence := range []callstats.Absence{callstats.AbsenceRemoved, callstats.AbsenceUnlisted, callstats.AbsenceRemoved} {
+		pod := callstats.PoolPod{Callee: callstats.Party{Namespace: "shop", Pod: "a"}, Calls: 30, Absence: absence}
+		pools = append(pools, callstats.Pool{Service: "shop/cart", Seconds: 60, Departed: []callstats.PoolPod{pod}})
+	}
+	if got := newPodRow(&callstats.SumPodsWithDeparted(pools)[0]).reason; got != "unlisted" {
+		t.Errorf("the reason is %q, want unlisted", got)
+	}
+}
+
+func TestPodWithoutKnownResultsHasNoSuccessRate(t *testing.T) {
+	for _, pod := range []callstats.PoolPod{{Calls: 30, Canceled: 30}, {Calls: 30, Unseen: 30}} {
+		pods := callstats.SumPods([]callstats.Pool{{Seconds: 60, Pods: []callstats.PoolPod{pod}}})
+		if row := newPodRow(&pods[0]); row.SuccessRate != nil || row.CallsPerSecond != 0.5 {
+			t.Errorf("%+v has the figures %+v", pod, row.figures)
+		}
+	}
+}
+
 func TestFailingPodWithFullWeightIsNotCalledHealthy(t *testing.T) {
 	for failures, want := range map[float64]string{0: "healthy", 1: "healthy", 90: "not-demoted"} {
 		pod := callstats.PoolPod{Callee: callstats.Party{Namespace: "shop", Pod: "a"}, Calls: 90, Failures: failures}
