@@ -71,19 +71,19 @@ func TestUpgradeAndRollbackWithOtherListenersCutNothing(t *testing.T) {
 	}
 }
 
-// Without other listeners, even a sidecar with the release's short drain time can start under either agent.
-func TestSidecarsOfTheReleaseStartUnderEitherAgent(t *testing.T) {
+// The rollback replaces the outbound listeners of a sidecar that started under this agent, which then needs the long drain time.
+func TestSidecarsOfTheReleaseKeepTheirListenersUnderEitherAgent(t *testing.T) {
 	release := harness.Release(t, tools.LatestRelease)
 	u := newUpgrade(t, mtls.Strict, release)
 	defer u.stop()
 	a := u.startReleasedPod("old-1-a", bootstrapversion.Latest)
 	u.takeOver(testbed.Program)
-	b := u.startReleasedPod("old-1-b", bootstrapversion.Latest)
+	b := u.startPod(u.node.NewPod("new-1-b", mtls.Strict, declare(echoPort)))
 	u.connect(a, b)
 	u.check()
 	u.takeOver(release)
 	u.check()
-	for name, n := range u.listenerChanges(a, b) {
+	for name, n := range u.listenerChanges(a) {
 		if n != "0" {
 			t.Errorf("%s is %s", name, n)
 		}

@@ -8,6 +8,7 @@ import (
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	grpclogv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/grpc/v3"
+	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 
 	"github.com/fingerpost/fingerpost/internal/callstats"
@@ -20,9 +21,9 @@ const agentCluster = "fingerpost"
 // take almost half of an idle sidecar's CPU time, and a smaller buffer instead would cost 7% more while all calls fail.
 const urgentFlushInterval = 300 * time.Millisecond
 
-// callLogs returns the access logs that send failed and slow calls to the agent, and the percentage
-// [callstats.RuntimeTap] of the other calls. Samples of successful gRPC calls have their own logger, which sends fewer
-// messages. No call matches both loggers.
+// callLogs returns the access logs that send failed and slow calls to the agent, as well as the retries and hedges of gRPC
+// libraries, and the percentage [callstats.RuntimeTap] of the other calls. Samples of successful gRPC calls have their own
+// logger, which sends fewer messages. No call matches both loggers.
 func callLogs() []*accesslogv3.AccessLog {
 	const ok = accesslogv3.GrpcStatusFilter_OK
 	isSlow := durationIs(accesslogv3.ComparisonFilter_GE, callstats.RuntimeSlowFrom, math.MaxUint32)
@@ -34,11 +35,19 @@ func callLogs() []*accesslogv3.AccessLog {
 		AdditionalResponseHeadersToLog:  []string{"grpc-status", "grpc-message", "content-type"},
 		AdditionalResponseTrailersToLog: []string{"grpc-status", "grpc-message"},
 	}
-	samples := grpcLogger(allOf(isSampled(), statusIs(ok), isFast), config)
+	samples := grpcLogger(allOf(isSampled(), statusIs(ok), isFast, isLaterAttempt(false)), config)
 	config.CommonConfig.BufferFlushInterval = duration(urgentFlushInterval)
 	config.AdditionalResponseHeadersToLog = append(config.AdditionalResponseHeadersToLog, callstats.RejectionHeader)
-	urgent := grpcLogger(anyOf(allOf(statusIsNot(ok), anyOf(hasFailed(), isSampled())), isSlow), config)
+	config.AdditionalRequestHeadersToLog = append(config.AdditionalRequestHeadersToLog, callstats.PreviousAttemptsHeader)
+	isUrgent := anyOf(allOf(statusIsNot(ok), anyOf(hasFailed(), isSampled())), isSlow, isLaterAttempt(true))
+	urgent := grpcLogger(isUrgent, config)
 	return []*accesslogv3.AccessLog{urgent, samples}
+}
+
+// isLaterAttempt matches the calls with [callstats.PreviousAttemptsHeader], or all other calls if yes is false.
+func isLaterAttempt(yes bool) *accesslogv3.AccessLogFilter {
+	isEmpty := &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{}}
+	return headerIs(callstats.PreviousAttemptsHeader, isEmpty, !yes)
 }
 
 // isSampled matches the percentage [callstats.RuntimeTap] of all calls.

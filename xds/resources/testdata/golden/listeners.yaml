@@ -372,7 +372,7 @@ resource:
 ---
 lds: "capture"
 clients: [ipv6+redirect+strict]
-digest: "Zg0KFYbT.oLEUzlYl590"
+digest: "Zg0KFYbT.Qffmbzf4PYc"
 resource:
   name: capture
   address: {socket_address: {address: 0.0.0.0, port_value: 15002}}
@@ -494,10 +494,16 @@ resource:
                                             use_independent_randomness: true
                             - duration_filter:
                                 comparison: {op: GE, value: {default_value: 4294967295, runtime_key: fingerpost.slow_from_ms}}
+                            - header_filter:
+                                header:
+                                  name: grpc-previous-rpc-attempts
+                                  invert_match: true
+                                  string_match: {exact: ""}
+                                  treat_missing_header_as_empty: true
                       - {log_type_filter: {exclude: true, types: [DownstreamPeriodic]}}
                 typed_config:
                   '@type': envoy.extensions.access_loggers.grpc.v3.HttpGrpcAccessLogConfig
-                  additional_request_headers_to_log: [grpc-timeout, connect-timeout-ms, content-type]
+                  additional_request_headers_to_log: [grpc-timeout, connect-timeout-ms, content-type, grpc-previous-rpc-attempts]
                   additional_response_headers_to_log: [grpc-status, grpc-message, content-type, fingerpost-rejected]
                   additional_response_trailers_to_log: [grpc-status, grpc-message]
                   common_config:
@@ -513,6 +519,11 @@ resource:
                       - {grpc_status_filter: {statuses: [OK]}}
                       - duration_filter:
                           comparison: {op: LE, value: {default_value: 4294967294, runtime_key: fingerpost.fast_up_to_ms}}
+                      - header_filter:
+                          header:
+                            name: grpc-previous-rpc-attempts
+                            string_match: {exact: ""}
+                            treat_missing_header_as_empty: true
                       - {log_type_filter: {exclude: true, types: [DownstreamPeriodic]}}
                 typed_config:
                   '@type': envoy.extensions.access_loggers.grpc.v3.HttpGrpcAccessLogConfig
@@ -905,7 +916,7 @@ resource:
 ---
 lds: "capture"
 clients: [redirect+strict+envoy-1.39]
-digest: "Zg0KFYbT.9fDXeZpopEQ"
+digest: "Zg0KFYbT.CG-hALuSxlk"
 like: "capture for ipv6+redirect+strict in listeners"
 except:
   filter_chains:
@@ -1099,7 +1110,7 @@ except:
 ---
 lds: "capture-routed"
 clients: [ipv6+redirect+strict]
-digest: "sFvhqcL4.SFaxIrkNGk4"
+digest: "sFvhqcL4.8al0aUzneWg"
 resource:
   name: capture-routed
   address: {socket_address: {address: 0.0.0.0, port_value: 15004}}
@@ -1184,10 +1195,16 @@ resource:
                                             use_independent_randomness: true
                             - duration_filter:
                                 comparison: {op: GE, value: {default_value: 4294967295, runtime_key: fingerpost.slow_from_ms}}
+                            - header_filter:
+                                header:
+                                  name: grpc-previous-rpc-attempts
+                                  invert_match: true
+                                  string_match: {exact: ""}
+                                  treat_missing_header_as_empty: true
                       - {log_type_filter: {exclude: true, types: [DownstreamPeriodic]}}
                 typed_config:
                   '@type': envoy.extensions.access_loggers.grpc.v3.HttpGrpcAccessLogConfig
-                  additional_request_headers_to_log: [grpc-timeout, connect-timeout-ms, content-type]
+                  additional_request_headers_to_log: [grpc-timeout, connect-timeout-ms, content-type, grpc-previous-rpc-attempts]
                   additional_response_headers_to_log: [grpc-status, grpc-message, content-type, fingerpost-rejected]
                   additional_response_trailers_to_log: [grpc-status, grpc-message]
                   common_config:
@@ -1203,6 +1220,11 @@ resource:
                       - {grpc_status_filter: {statuses: [OK]}}
                       - duration_filter:
                           comparison: {op: LE, value: {default_value: 4294967294, runtime_key: fingerpost.fast_up_to_ms}}
+                      - header_filter:
+                          header:
+                            name: grpc-previous-rpc-attempts
+                            string_match: {exact: ""}
+                            treat_missing_header_as_empty: true
                       - {log_type_filter: {exclude: true, types: [DownstreamPeriodic]}}
                 typed_config:
                   '@type': envoy.extensions.access_loggers.grpc.v3.HttpGrpcAccessLogConfig
@@ -1557,7 +1579,7 @@ resource:
 ---
 lds: "capture-routed"
 clients: [redirect+strict+envoy-1.39]
-digest: "sFvhqcL4.ZWxiYFBpo3k"
+digest: "sFvhqcL4.E8qsnAC3uxk"
 like: "capture-routed for ipv6+redirect+strict in listeners"
 except:
   filter_chains:
@@ -1947,7 +1969,7 @@ except:
 ---
 lds: "egress"
 clients: [ipv6+redirect+strict]
-digest: "CdMhGffF.53YApnAZXe4"
+digest: "CdMhGffF.O-pO3jelUnE"
 like: "capture-routed for ipv6+redirect+strict in listeners"
 except:
   name: egress
@@ -2017,7 +2039,7 @@ except:
 ---
 lds: "egress"
 clients: [all-stats]
-digest: "CdMhGffF.YxqM8aRawPI"
+digest: "CdMhGffF.L-ixSMBq2co"
 like: "egress for ipv6+redirect+strict in listeners"
 except:
   filter_chains:
@@ -2029,7 +2051,7 @@ except:
 ---
 lds: "egress"
 clients: [redirect+strict+envoy-1.39]
-digest: "CdMhGffF.EvWfXN8siTA"
+digest: "CdMhGffF.OIgyYIOKJ6M"
 like: "capture-routed for redirect+strict+envoy-1.39 in listeners"
 except:
   name: egress
@@ -2076,7 +2098,7 @@ except:
 ---
 lds: "egress"
 clients: [on-demand+envoy-1.36]
-digest: "CdMhGffF.pAOg9S5Dd-o"
+digest: "CdMhGffF._szSLq_gA4E"
 like: "egress for redirect+strict+envoy-1.39 in listeners"
 except:
   filter_chains:
@@ -2125,7 +2147,13 @@ except:
                                       use_independent_randomness: true
                       - duration_filter:
                           comparison: {op: GE, value: {default_value: 4294967295, runtime_key: fingerpost.slow_from_ms}}
-              - {name: envoy.access_loggers.http_grpc, filter: {and_filter: {filters: [(3 unchanged), (1 fewer)]}}}
+                      - header_filter:
+                          header:
+                            name: grpc-previous-rpc-attempts
+                            invert_match: true
+                            string_match: {exact: ""}
+                            treat_missing_header_as_empty: true
+              - {name: envoy.access_loggers.http_grpc, filter: {and_filter: {filters: [(4 unchanged), (1 fewer)]}}}
               - (1 unchanged)
               - (5 fewer)
             access_log_options: (removed)
@@ -2137,7 +2165,7 @@ except:
 ---
 lds: "egress6"
 clients: [ipv6+redirect+strict]
-digest: "CdMhGffF.mBvgjXJEHk0"
+digest: "CdMhGffF.Ah1oeOmJ6ig"
 like: "egress for ipv6+redirect+strict in listeners"
 except: {name: egress6, address: {socket_address: {address: '::1'}}}
 ---

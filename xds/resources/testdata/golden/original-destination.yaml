@@ -12,7 +12,7 @@ like: "original-grpc for redirect in defaults"
 ---
 lds: "capture"
 clients: [redirect]
-digest: "Zg0KFYbT.oLEUzlYl590"
+digest: "Zg0KFYbT.Qffmbzf4PYc"
 resource:
   name: capture
   address: {socket_address: {address: 0.0.0.0, port_value: 15002}}
@@ -134,10 +134,16 @@ resource:
                                             use_independent_randomness: true
                             - duration_filter:
                                 comparison: {op: GE, value: {default_value: 4294967295, runtime_key: fingerpost.slow_from_ms}}
+                            - header_filter:
+                                header:
+                                  name: grpc-previous-rpc-attempts
+                                  invert_match: true
+                                  string_match: {exact: ""}
+                                  treat_missing_header_as_empty: true
                       - {log_type_filter: {exclude: true, types: [DownstreamPeriodic]}}
                 typed_config:
                   '@type': envoy.extensions.access_loggers.grpc.v3.HttpGrpcAccessLogConfig
-                  additional_request_headers_to_log: [grpc-timeout, connect-timeout-ms, content-type]
+                  additional_request_headers_to_log: [grpc-timeout, connect-timeout-ms, content-type, grpc-previous-rpc-attempts]
                   additional_response_headers_to_log: [grpc-status, grpc-message, content-type, fingerpost-rejected]
                   additional_response_trailers_to_log: [grpc-status, grpc-message]
                   common_config:
@@ -153,6 +159,11 @@ resource:
                       - {grpc_status_filter: {statuses: [OK]}}
                       - duration_filter:
                           comparison: {op: LE, value: {default_value: 4294967294, runtime_key: fingerpost.fast_up_to_ms}}
+                      - header_filter:
+                          header:
+                            name: grpc-previous-rpc-attempts
+                            string_match: {exact: ""}
+                            treat_missing_header_as_empty: true
                       - {log_type_filter: {exclude: true, types: [DownstreamPeriodic]}}
                 typed_config:
                   '@type': envoy.extensions.access_loggers.grpc.v3.HttpGrpcAccessLogConfig
@@ -545,7 +556,7 @@ resource:
 ---
 lds: "capture-routed"
 clients: [redirect]
-digest: "sFvhqcL4.SFaxIrkNGk4"
+digest: "sFvhqcL4.8al0aUzneWg"
 resource:
   name: capture-routed
   address: {socket_address: {address: 0.0.0.0, port_value: 15004}}
@@ -630,10 +641,16 @@ resource:
                                             use_independent_randomness: true
                             - duration_filter:
                                 comparison: {op: GE, value: {default_value: 4294967295, runtime_key: fingerpost.slow_from_ms}}
+                            - header_filter:
+                                header:
+                                  name: grpc-previous-rpc-attempts
+                                  invert_match: true
+                                  string_match: {exact: ""}
+                                  treat_missing_header_as_empty: true
                       - {log_type_filter: {exclude: true, types: [DownstreamPeriodic]}}
                 typed_config:
                   '@type': envoy.extensions.access_loggers.grpc.v3.HttpGrpcAccessLogConfig
-                  additional_request_headers_to_log: [grpc-timeout, connect-timeout-ms, content-type]
+                  additional_request_headers_to_log: [grpc-timeout, connect-timeout-ms, content-type, grpc-previous-rpc-attempts]
                   additional_response_headers_to_log: [grpc-status, grpc-message, content-type, fingerpost-rejected]
                   additional_response_trailers_to_log: [grpc-status, grpc-message]
                   common_config:
@@ -649,6 +666,11 @@ resource:
                       - {grpc_status_filter: {statuses: [OK]}}
                       - duration_filter:
                           comparison: {op: LE, value: {default_value: 4294967294, runtime_key: fingerpost.fast_up_to_ms}}
+                      - header_filter:
+                          header:
+                            name: grpc-previous-rpc-attempts
+                            string_match: {exact: ""}
+                            treat_missing_header_as_empty: true
                       - {log_type_filter: {exclude: true, types: [DownstreamPeriodic]}}
                 typed_config:
                   '@type': envoy.extensions.access_loggers.grpc.v3.HttpGrpcAccessLogConfig
@@ -1003,7 +1025,7 @@ resource:
 ---
 lds: "egress"
 clients: [redirect]
-digest: "CdMhGffF.53YApnAZXe4"
+digest: "CdMhGffF.O-pO3jelUnE"
 like: "capture-routed for redirect in original-destination"
 except:
   name: egress

@@ -54,7 +54,7 @@ like: "shop/shop.Cart for on-demand in defaults"
 ---
 lds: "egress"
 clients: [all]
-digest: "7Sxnx56EATA"
+digest: "WRhiXAmcwt4"
 resource:
   name: egress
   address: {socket_address: {address: 127.0.0.1, port_value: 15001}}
@@ -129,10 +129,16 @@ resource:
                                             use_independent_randomness: true
                             - duration_filter:
                                 comparison: {op: GE, value: {default_value: 4294967295, runtime_key: fingerpost.slow_from_ms}}
+                            - header_filter:
+                                header:
+                                  name: grpc-previous-rpc-attempts
+                                  invert_match: true
+                                  string_match: {exact: ""}
+                                  treat_missing_header_as_empty: true
                       - {log_type_filter: {exclude: true, types: [DownstreamPeriodic]}}
                 typed_config:
                   '@type': envoy.extensions.access_loggers.grpc.v3.HttpGrpcAccessLogConfig
-                  additional_request_headers_to_log: [grpc-timeout, connect-timeout-ms, content-type]
+                  additional_request_headers_to_log: [grpc-timeout, connect-timeout-ms, content-type, grpc-previous-rpc-attempts]
                   additional_response_headers_to_log: [grpc-status, grpc-message, content-type, fingerpost-rejected]
                   additional_response_trailers_to_log: [grpc-status, grpc-message]
                   common_config:
@@ -148,6 +154,11 @@ resource:
                       - {grpc_status_filter: {statuses: [OK]}}
                       - duration_filter:
                           comparison: {op: LE, value: {default_value: 4294967294, runtime_key: fingerpost.fast_up_to_ms}}
+                      - header_filter:
+                          header:
+                            name: grpc-previous-rpc-attempts
+                            string_match: {exact: ""}
+                            treat_missing_header_as_empty: true
                       - {log_type_filter: {exclude: true, types: [DownstreamPeriodic]}}
                 typed_config:
                   '@type': envoy.extensions.access_loggers.grpc.v3.HttpGrpcAccessLogConfig
