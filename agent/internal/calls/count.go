@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/attribution"
+	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/cancellation"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/counterlog"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/decode"
 	"github.com/fingerpost/fingerpost/agent/internal/calls/internal/ledger"
@@ -38,6 +39,7 @@ func (r *Receiver) count(st *stream, f *decode.Flush, ends bool) bool {
 		r.metrics.logLosses.Inc()
 	}
 	r.resolver.ResolveUpdate(c, u)
+	waits := cancellation.WaitsIn(f)
 	var owner *nodecache.Owner
 	if c.TLSPod != nil && len(u.Inbound)+len(u.LoggedInbound) > 0 {
 		owner = r.o.Directory.Owner(c.TLSPod.Owner)
@@ -48,6 +50,7 @@ func (r *Receiver) count(st *stream, f *decode.Flush, ends bool) bool {
 		r.mu.Unlock()
 		return false
 	}
+	r.judge.LearnReported(judgedCaller(c), waits, now)
 	r.addInboundLocked(c, owner, u)
 	result := l.Commit(u, r.newDeadCheck(c.Party.Stable()), now)
 	r.mu.Unlock()

@@ -38,8 +38,8 @@ type Caller struct {
 	Authenticated bool
 }
 
-// methodKey identifies a caller's method. It has the dialed authority instead of the callee, so that a canary is compared
-// with the stable revision.
+// methodKey identifies a caller's method. For logged calls, it has the dialed authority instead of the callee, so that
+// a canary is compared with the stable revision.
 type methodKey struct {
 	Caller
 	target uint64
@@ -75,7 +75,21 @@ func (j *Judge) Learn(from Caller, c *decode.Call, now time.Time) {
 	if !hasSucceeded && !isStream {
 		return
 	}
-	key := keyOf(from, c)
+	wait := c.Duration
+	if isStream {
+		wait = c.AttemptStart + c.FirstResponse
+	}
+	j.add(keyOf(from, c), wait, isStream, now)
+}
+
+// LearnReported records the waits of a flush.
+func (j *Judge) LearnReported(from Caller, waits []ReportedWait, now time.Time) {
+	for _, w := range waits {
+		j.add(methodKey{from, w.target}, w.wait, false, now)
+	}
+}
+
+func (j *Judge) add(key methodKey, wait time.Duration, isStream bool, now time.Time) {
 	m := j.methods[key]
 	if m == nil {
 		if !fairshare.MayGrow(j.usage[key.tenant()], len(j.methods), maxMethods) {
@@ -86,11 +100,17 @@ func (j *Judge) Learn(from Caller, c *decode.Call, now time.Time) {
 		j.usage.Add(key.tenant(), 1)
 	}
 	m.usedAt = now
-	if isStream {
-		m.add(c.AttemptStart+c.FirstResponse, true)
-	} else {
-		m.add(c.Duration, false)
+	m.add(wait, isStream)
+}
+
+// use returns a method, which has no waits if it is unknown. It keeps the method, whose waits must outlast an outage.
+func (j *Judge) use(key methodKey, now time.Time) *method {
+	m := j.methods[key]
+	if m == nil {
+		return &method{}
 	}
+	m.usedAt = now
+	return m
 }
 
 // Kind is what a method's descriptor says.
@@ -108,24 +128,21 @@ func (j *Judge) IsAbandoned(from Caller, c *decode.Call, kind Kind, now time.Tim
 	if c.HasResponseData {
 		return false
 	}
-	m := j.methods[keyOf(from, c)]
-	if m == nil {
-		m = &method{}
-	}
-	m.usedAt = now // the durations must outlast an outage
+	logged := j.use(keyOf(from, c), now)
+	reported := j.use(methodKey{from, reportedTarget(c.Cluster, c.Path)}, now)
 	if kind == Undescribed {
-		kind = guessKind(c, m)
+		kind = guessKind(c, logged)
 	}
 	switch {
 	case !callstats.HasReachedDeadline(c.Duration, minTimeout):
 		return false
 	case kind == Streaming:
 		isWaiting := c.HasRequestData && !c.HasResponse
-		return isWaiting && m.count >= minStreams && c.Duration > streamFactor*m.usualWait()
-	case m.count == 0:
+		return isWaiting && logged.count >= minStreams && c.Duration > streamFactor*logged.usualWait()
+	case logged.count == 0 && reported.count == 0:
 		return callstats.HasReachedDeadline(c.Duration, minBlindTimeout) && c.Duration <= maxBlindTimeout
 	}
-	return c.Duration > m.usualWait()
+	return c.Duration > max(logged.usualWait(), reported.usualWait())
 }
 
 // guessKind returns the kind of a method without a descriptor.

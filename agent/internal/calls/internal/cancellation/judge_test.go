@@ -98,6 +98,21 @@ func TestCallIsAbandonedIfItWaitedLongerThanUsual(t *testing.T) {
 	}
 }
 
+func TestMethodWithoutLoggedCallsIsJudgedByItsHistogram(t *testing.T) {
+	var slow callstats.Latency
+	slow.Observe(2100 * ms)
+	j := NewJudge()
+	j.LearnReported(web, WaitsIn(&decode.Flush{
+		Counters:  []decode.Counter{{Tags: decode.Tags{Code: "0", Path: "/shop.Cart/Get"}, ID: 1, Total: 1}},
+		Latencies: []decode.Histogram{{ID: 1, Latency: slow}},
+	}), epoch)
+	for after, want := range map[time.Duration]bool{time.Second: false, 3 * time.Second: true} {
+		if got := j.IsAbandoned(web, canceled(after), Unary, epoch); got != want {
+			t.Errorf("after %s: got %t, want %t", after, got, want)
+		}
+	}
+}
+
 func TestMethodsAreLimitedPerNamespaceAndExpire(t *testing.T) {
 	j := NewJudge()
 	for i := range maxMethods {

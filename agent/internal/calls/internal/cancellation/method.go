@@ -8,8 +8,8 @@ import (
 // maxSamples is the number of calls that a method keeps.
 const maxSamples = 32
 
-// method has a caller's latest successful calls in the access log. It has exact durations, because the buckets of the
-// call metrics cannot separate a slow server's responses from the timeout just above them.
+// method has the waits of a caller's latest successful calls in the access log, or its latest [ReportedWait]s. They are
+// exact, because histogram buckets cannot separate a slow server's responses from the timeout just above them.
 type method struct {
 	// waits and isStream are rings. The wait of a stream ends with its first response.
 	waits       [maxSamples]time.Duration
@@ -25,7 +25,7 @@ func (m *method) add(wait time.Duration, isStream bool) {
 	m.count = min(m.count+1, maxSamples)
 }
 
-// usualWait returns the 90th percentile of the waits, of which there must be one.
+// usualWait returns the 90th percentile of the waits, or 0 if there are none.
 func (m *method) usualWait() time.Duration {
 	waits := m.waits // a copy
 	slices.Sort(waits[:m.count])
