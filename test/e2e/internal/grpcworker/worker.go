@@ -24,8 +24,14 @@ import (
 //
 //	ID unary TARGET PATH [NAME=VALUE...]   one call with these headers
 //	ID watch TARGET PATH                   a stream from the server, which stays open
+//	ID limited TARGET PATH LIMIT MS [NAME=VALUE...]
 //
-// It prints "ID CODE TEXT" for each message and each error. At the end of its input, it closes its channels and returns.
+// A limited call ends after MS milliseconds, by the LIMIT deadline, config (a timeout in the service config) or cancel. The
+// limit hedge is like cancel, with a second attempt after 300 ms; only grpc-js has it, and Java has no limited calls. The
+// call is a stream if PATH ends with /Watch. It prints "ID CODE MESSAGES" once, with the number of messages received.
+//
+// Other calls print "ID CODE TEXT" for each message and each error.
+// At the end of its input, the worker closes its channels and returns.
 // A target is xds:///NAME, dns:///NAME:PORT or ipv4:///ADDRESS:PORT,... The last two use round robin, unless they end with
 // #pick_first. The environment variable DEADLINE_MS replaces the deadline of 20 seconds, and RESOLVE_FREELY lifts the
 // limit of one DNS lookup in 30 seconds.

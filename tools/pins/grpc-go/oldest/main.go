@@ -5,7 +5,9 @@ package main
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"log"
 	"os"
 	"strings"
@@ -30,8 +32,12 @@ func main() {
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
 		args := strings.Fields(lines.Text())
 		id, verb, target, path := args[0], args[1], args[2], args[3]
+		if verb == "limited" {
+			startLimited(id, conns, target, path, args[4], args[5], args[6:])
+			continue
+		}
 		if conns[target] == nil {
-			conns[target] = dial(target)
+			conns[target] = dial(target, "")
 		}
 		if verb == "watch" {
 			go watch(id, conns[target], path)
@@ -44,14 +50,16 @@ func main() {
 	}
 }
 
-func dial(target string) *grpc.ClientConn {
+// dial returns a channel. methodConfig is an entry of the service config's list, or empty.
+func dial(target, methodConfig string) *grpc.ClientConn {
 	target, policy, hasPolicy := strings.Cut(target, "#")
 	if !hasPolicy {
 		policy = "round_robin"
 	}
 	options := []grpc.DialOption{
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithDefaultServiceConfig(fmt.Sprintf(`{"loadBalancingConfig": [{%q: {}}]}`, policy)),
+		grpc.WithDefaultServiceConfig(
+			fmt.Sprintf(`{"loadBalancingConfig": [{%q: {}}], "methodConfig": [%s]}`, policy, methodConfig)),
 	}
 	if addresses, ok := strings.CutPrefix(target, "ipv4:///"); ok {
 		var state resolver.State
@@ -97,6 +105,54 @@ func watch(id string, conn *grpc.ClientConn, path string) {
 		err = stream.RecvMsg(&pod)
 		respond(id, pod.GetValue(), err)
 	}
+}
+
+func startLimited(id string, conns map[string]*grpc.ClientConn, target, path, limit, ms string, headers []string) {
+	timeout, err := time.ParseDuration(ms + "ms")
+	if err != nil {
+		log.Fatal(err)
+	}
+	methodConfig := ""
+	if limit == "config" {
+		methodConfig = fmt.Sprintf(`{"name": [{}], "timeout": "%gs"}`, timeout.Seconds())
+	}
+	key := target + methodConfig
+	if conns[key] == nil {
+		conns[key] = dial(target, methodConfig)
+	}
+	ctx := context.Background()
+	for _, header := range headers {
+		name, value, _ := strings.Cut(header, "=")
+		ctx = metadata.AppendToOutgoingContext(ctx, name, value)
+	}
+	go limited(ctx, id, conns[key], path, limit, timeout)
+}
+
+func limited(ctx context.Context, id string, conn *grpc.ClientConn, path, limit string, timeout time.Duration) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	switch limit {
+	case "deadline":
+		ctx, cancel = context.WithTimeout(ctx, timeout)
+		defer cancel()
+	case "cancel":
+		defer time.AfterFunc(timeout, cancel).Stop()
+	}
+	stream, err := conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: strings.HasSuffix(path, "/Watch")}, path)
+	if err == nil {
+		_ = stream.SendMsg(wrapperspb.String("")) // RecvMsg returns the error
+	}
+	messages := 0
+	for err == nil {
+		err = stream.RecvMsg(&wrapperspb.StringValue{})
+		if err == nil {
+			messages++
+		}
+	}
+	if errors.Is(err, io.EOF) {
+		err = nil
+	}
+	fmt.Println(id, int(status.Code(err)), messages)
 }
 
 func respond(id, text string, err error) {

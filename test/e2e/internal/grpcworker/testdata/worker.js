@@ -11,8 +11,43 @@ const empty = Buffer.alloc(0);
 
 const respond = (id, code, text) => console.log(id, code, String(text).replace(/\s+/g, ' '));
 
+function runLimited(id, target, path, limit, ms, ...headers) {
+  const policy = {
+    config: { timeout: `${ms / 1000}s` },
+    hedge: { hedgingPolicy: { maxAttempts: 2, hedgingDelay: '0.300s' } },
+  }[limit];
+  const config = JSON.stringify({ loadBalancingConfig: [], methodConfig: [{ name: [{}], ...policy }] });
+  const key = target + config;
+  if (!clients.has(key)) {
+    clients.set(key, new grpc.Client(target, grpc.credentials.createInsecure(), { 'grpc.service_config': config }));
+  }
+  const metadata = new grpc.Metadata();
+  headers.forEach((header) => metadata.set(...header.split('=')));
+  const options = limit === 'deadline' ? { deadline: Date.now() + Number(ms) } : {};
+  let messages = 0;
+  let call;
+  if (path.endsWith('/Watch')) {
+    call = clients.get(key).makeServerStreamRequest(path, same, same, empty, metadata, options);
+    call.on('data', () => messages++);
+    call.on('error', () => {}); // the status follows
+  } else {
+    call = clients.get(key).makeUnaryRequest(path, same, same, empty, metadata, options, (error) => {
+      if (!error) messages++;
+    });
+  }
+  const timer = limit === 'cancel' || limit === 'hedge' ? setTimeout(() => call.cancel(), Number(ms)) : undefined;
+  call.on('status', ({ code }) => {
+    clearTimeout(timer);
+    respond(id, code, messages);
+  });
+}
+
 function run(line) {
   const [id, verb, target, path, ...headers] = line.split(' ');
+  if (verb === 'limited') {
+    runLimited(id, target, path, ...headers);
+    return;
+  }
   if (!clients.has(target)) {
     const [name, policy = 'round_robin'] = target.split('#');
     const options = { 'grpc.service_config': JSON.stringify({ loadBalancingConfig: [{ [policy]: {} }] }) };

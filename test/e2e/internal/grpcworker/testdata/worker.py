@@ -1,6 +1,8 @@
 """The grpcio worker of the differential tests; ../worker.go describes its commands."""
 
+import contextlib
 import functools
+import json
 import os
 import sys
 import threading
@@ -33,7 +35,39 @@ def watch(call_id, stream):
         respond(call_id, error.code().value[0], error.details())
 
 
+def call_limited(call_id, channel, path, limit, seconds, metadata):
+    timeout = seconds if limit == "deadline" else None
+    is_stream = path.endswith("/Watch")
+    start = channel.unary_stream(path) if is_stream else channel.unary_unary(path).future
+    call = start(b"", timeout=timeout, metadata=metadata)
+    timer = threading.Timer(seconds, call.cancel)
+    if limit == "cancel":
+        timer.start()
+    messages = 0
+    if is_stream:
+        with contextlib.suppress(grpc.RpcError):
+            for _ in call:
+                messages += 1
+    elif call.code() == grpc.StatusCode.OK:
+        messages = 1
+    timer.cancel()
+    respond(call_id, call.code().value[0], str(messages))
+
+
+def run_limited(call_id, target, path, limit, ms, *headers):
+    seconds = int(ms) / 1000
+    config = {"methodConfig": [{"name": [{}], "timeout": f"{seconds}s"}]} if limit == "config" else {}
+    key = (target, json.dumps(config))
+    if key not in channels:
+        channels[key] = grpc.insecure_channel(target, [("grpc.service_config", key[1])])
+    metadata = [tuple(header.split("=")) for header in headers]
+    threading.Thread(target=call_limited, args=(call_id, channels[key], path, limit, seconds, metadata)).start()
+
+
 def run(call_id, verb, target, path, *headers):
+    if verb == "limited":
+        run_limited(call_id, target, path, *headers)
+        return
     if target not in channels:
         name, _, policy = target.partition("#")
         options = [
