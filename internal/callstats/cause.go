@@ -51,7 +51,7 @@ var causes = map[ReasonCode]Cause{
 		"raise the deadline if it is too short, or find out why the server is slow",
 	},
 	ReasonAbandoned: {
-		theService, "%s had not responded when the client gave up",
+		theService, "%s kept the client waiting until it gave up",
 		"find out why the server is slow or hangs, or raise the client's timeout if it is too short",
 	},
 	ReasonRetriesExhausted:    {theService, "%s failed the last attempt", readServerLogs},
