@@ -12,6 +12,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -27,6 +28,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
+	"github.com/fingerpost/fingerpost/test/e2e/internal/grpcworker"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 )
@@ -79,10 +81,7 @@ func TestArgoRolloutsSteps(t *testing.T) {
 			waitShare(t, conn, "cart-new-a", step.SetWeight)
 		}
 	}
-	metric := field[[]struct {
-		Provider struct{ Prometheus struct{ Query string } }
-	}](n.guide, "AnalysisTemplate", "spec.metrics")[0]
-	query := strings.ReplaceAll(metric.Provider.Prometheus.Query, "{{args.hash}}", "new")
+	query := n.argoQuery("new")
 	prometheus.waitFor(query, func(rate float64) bool { return rate == 100 }, func() {})
 
 	t.Log("promotion")
@@ -154,8 +153,7 @@ func TestFlaggerSteps(t *testing.T) {
 		setWeight(weight)
 		waitShare(t, conn, name+"-2-a", weight)
 	}
-	query := strings.NewReplacer("{{ namespace }}", n.API.NS, "{{ target }}", name, "{{ interval }}", metric.Interval).
-		Replace(field[string](n.guide, "MetricTemplate", "spec.query"))
+	query := n.flaggerQuery(name, metric.Interval)
 	prometheus.waitFor(query, func(rate float64) bool { return rate == 100 }, func() {})
 	stop()
 
@@ -163,6 +161,71 @@ func TestFlaggerSteps(t *testing.T) {
 	prometheus.waitFor(query, func(rate float64) bool { return rate < metric.ThresholdRange.Min }, func() { requestFailures(t, conn) })
 	setWeight(0)
 	waitShare(t, conn, name+"-2-a", 0)
+}
+
+func (n *node) argoQuery(hash string) string {
+	metric := field[[]struct {
+		Provider struct{ Prometheus struct{ Query string } }
+	}](n.guide, "AnalysisTemplate", "spec.metrics")[0]
+	return strings.ReplaceAll(metric.Provider.Prometheus.Query, "{{args.hash}}", hash)
+}
+
+func (n *node) flaggerQuery(target, interval string) string {
+	return strings.NewReplacer("{{ namespace }}", n.API.NS, "{{ target }}", target, "{{ interval }}", interval).
+		Replace(field[string](n.guide, "MetricTemplate", "spec.query"))
+}
+
+// The client is grpc-js, which has hedging. It ends its calls by canceling them, so the sidecar knows no deadline.
+func TestCanaryQueriesRejectOnlyAHungCanary(t *testing.T) {
+	const say, watch = "/" + cartService + "/Say", "/" + cartService + "/Watch"
+	type call struct{ path, limit, ms, header string }
+	hedged := []call{{say, "hedge", "20000", grpcworker.HangFirst}, {say, "hedge", "20000", grpcworker.HangHedge}}
+	watches := []call{{watch, "cancel", "3000", "do=respond"}, {watch, "deadline", "3000", "do=respond"}}
+	hangs := []call{{say, "cancel", "1000", grpcworker.Hang}, {say, "hedge", "1000", grpcworker.Hang}}
+
+	n := newNode(t, canaryGuide)
+	prometheus := n.startPrometheus()
+	web := n.pod("web-1-a", mtls.Strict, nil).StartSidecar()
+	worker := grpcworker.Start(t, "grpc-js", grpcworker.Node("grpc-js-xds")(t), web.Network)
+	canaries := []struct {
+		revision, query string
+		calls           []call
+		want            float64
+		target          string
+	}{
+		{revision: "cart-good", query: n.argoQuery("good"), calls: slices.Concat(hedged, watches), want: 100},
+		{revision: "cart-feed", query: n.argoQuery("feed"), calls: watches, want: 100},
+		{revision: "cart-hung", query: n.argoQuery("hung"), calls: hangs, want: 0},
+		{revision: "good-1", query: n.flaggerQuery("good", "2m"), calls: slices.Concat(hedged, watches), want: 100},
+		{revision: "feed-1", query: n.flaggerQuery("feed", "2m"), calls: watches, want: 100},
+		{revision: "hung-1", query: n.flaggerQuery("hung", "2m"), calls: hangs, want: 0},
+	}
+	for i, c := range canaries {
+		n.pod(c.revision+"-a", mtls.Strict, app(c.revision)).StartSidecar().Serve(cartService, grpcworker.Obeying()...)
+		address := n.setService(c.revision, grpcPort, app(c.revision))
+		n.waitCode(web, address, codes.OK)
+		canaries[i].target = "ipv4:///" + address
+	}
+	callAll := func() {
+		var pending []<-chan grpcworker.Response
+		for _, canary := range canaries {
+			for _, c := range canary.calls {
+				pending = append(pending, worker.Send("limited", canary.target, c.path, c.limit, c.ms, c.header))
+			}
+		}
+		for _, responses := range pending {
+			if _, ok := worker.Next(responses); !ok {
+				t.Fatalf("the client has exited: %v", worker.Err)
+			}
+		}
+	}
+
+	// Each canary has cancellations, which are counted late. rate() needs them in two reports.
+	const canceling = `count(sum by (destination_revision) (rate(grpc_client_calls_total{grpc_status="CANCELLED"}[2m])) > 0)`
+	prometheus.waitFor(canceling, func(revisions float64) bool { return int(revisions) == len(canaries) }, callAll)
+	for _, c := range canaries {
+		prometheus.waitFor(c.query, func(rate float64) bool { return rate == c.want }, func() {})
+	}
 }
 
 // failsOnRequest makes a server fail the calls of requestFailures.
