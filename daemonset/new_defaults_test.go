@@ -37,6 +37,7 @@ func TestUpgradeStopsUntilTheStepsForNewDefaultsAreDone(t *testing.T) {
 	t.Log("it succeeds once they are applied as printed")
 	k.refused(t, changeValues+"image.tag=next "+flag[1], "shared/pod/limited")
 	k.Remove(t, limited)
+	k.refused(t, changeValues+"image.tag=next,agent.resources.limits=null "+flag[1], "without a memory limit")
 	k.accepted(t, changeValues+"image.tag=next "+flag[1])
 	exporters := ""
 	for _, variable := range k.agents(t).Spec.Template.Spec.Containers[0].Env {

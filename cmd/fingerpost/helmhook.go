@@ -43,7 +43,11 @@ func checkNewDefaults(cmd *cobra.Command, env *cli.Env, listsExporters, impliesI
 		return err
 	}
 	defer api.Close()
-	err = upgradecheck.Defaults(cmd.Context(), api, namespace, listsExporters, cmd.OutOrStdout())
+	settings := upgradecheck.Settings{
+		ListsExporters:   listsExporters,
+		LacksMemoryLimit: os.Getenv("DEFAULTS_CHECK_NO_MEMORY_LIMIT") != "" && os.Getenv("GOMEMLIMIT") == "",
+	}
+	err = upgradecheck.Defaults(cmd.Context(), api, namespace, settings, cmd.OutOrStdout())
 	if impliesIdentity {
 		err = errors.Join(err, upgradecheck.Identity(cmd.Context(), api, namespace, cmd.OutOrStdout()))
 	}

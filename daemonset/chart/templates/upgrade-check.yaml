@@ -136,6 +136,9 @@ containers:
       {{- toYaml .env | nindent 6 }}
       {{- if eq .name "agent" }}
       - {name: DEFAULTS_CHECK_NAMESPACE, value: {{ quote $root.Release.Namespace }}}
+      {{- if not ((.resources).limits).memory }}
+      - {name: DEFAULTS_CHECK_NO_MEMORY_LIMIT, value: "true"}
+      {{- end }}
       {{- end }}
     {{- include "fingerpost.hookContainer" .resources | nindent 4 }}
   {{- end }}

@@ -57,6 +57,7 @@ var injectionNames = []string{
 	injection.TLSPolicyName, injection.TLSWorkloadPolicyName, injection.TLSNamespacePolicyName,
 	injection.PolicyName + "-disabled", injection.PolicyName + "-quotas", injection.PolicyName + "-limitranges",
 	injection.PolicyName + "-settings",
+	injection.RateLimitsPolicyName,
 	injection.StrictPolicyName, injection.StrictNamespaceBindingName, injection.StrictWorkloadPolicyName,
 }
 

@@ -28,9 +28,15 @@ import (
 // mark, one tenant's mistake could stop every later upgrade.
 const safeDefaults = "upgrade.fingerpost.dev/safe-defaults"
 
+// Settings describe the new agents.
+type Settings struct {
+	ListsExporters   bool // their flags say which namespaces may export
+	LacksMemoryLimit bool // neither their container nor GOMEMLIMIT limits their memory
+}
+
 // Defaults returns an error if a default that differs from v0.7.0 can stop traffic that works today, after it has
-// printed the step for each. listsExporters is set if the new agents' flags say which namespaces may export.
-func Defaults(ctx context.Context, api *kubeclient.Client, namespace string, listsExporters bool, out io.Writer) error {
+// printed the step for each.
+func Defaults(ctx context.Context, api *kubeclient.Client, namespace string, settings Settings, out io.Writer) error {
 	var steps []string
 	err := retryRead(ctx, func() error {
 		isAffected := false
@@ -45,7 +51,7 @@ func Defaults(ctx context.Context, api *kubeclient.Client, namespace string, lis
 			return err
 		}
 		ofPolicies, err := policySteps(ctx, api)
-		steps = append(u.steps(listsExporters), ofPolicies...)
+		steps = append(u.steps(settings), ofPolicies...)
 		return err
 	})
 	if err != nil {
@@ -116,12 +122,17 @@ func (u *usage) addExport(m *metav1.ObjectMeta) {
 }
 
 // steps returns a line for each change that needs the operator.
-func (u *usage) steps(listsExporters bool) (steps []string) {
-	if len(u.exporters) > 0 && !listsExporters {
+func (u *usage) steps(settings Settings) (steps []string) {
+	if len(u.exporters) > 0 && !settings.ListsExporters {
 		steps = append(steps, fmt.Sprintf("Only listed namespaces can now export services. "+
 			"To keep the current exports, add `--set-literal agent.env.FINGERPOST_EXPORT_FROM=%s`. "+
 			"Omit the namespaces that must not receive other tenants' calls and credentials.",
 			strings.Join(slices.Sorted(maps.Keys(u.exporters)), ",")))
+	}
+	if settings.LacksMemoryLimit {
+		steps = append(steps, "Agents without a memory limit now have the budgets for 1 GiB instead of those for their node's memory, "+
+			"and refuse the routes and policies beyond them. Choose their size, as in `--set agent.resources.limits.memory=4Gi`. "+
+			"To keep the container unlimited, set agent.env.GOMEMLIMIT instead.")
 	}
 	if len(u.partlyLimited) > 0 {
 		steps = append(steps, fmt.Sprintf("Valid rate limits now apply even if another entry is invalid. "+

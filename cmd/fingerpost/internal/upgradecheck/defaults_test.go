@@ -23,12 +23,13 @@ func TestStepsAreOnlyForTrafficThatTheNewDefaultsChange(t *testing.T) {
 	)
 	for name, c := range map[string]struct {
 		pod, service, ports, route string
-		listsExporters             bool
+		settings                   Settings
 		want                       string
 	}{
 		"a pod exports":         {pod: exports, want: "FINGERPOST_EXPORT_FROM=shop`"},
 		"a Service exports":     {service: exports, want: "FINGERPOST_EXPORT_FROM=shop`"},
-		"exporters are listed":  {pod: exports, listsExporters: true},
+		"exporters are listed":  {pod: exports, settings: Settings{ListsExporters: true}},
+		"no memory limit":       {settings: Settings{LacksMemoryLimit: true}, want: "limits.memory=4Gi`"},
 		"an empty export":       {pod: `annotations: {fingerpost.dev/export-to: ""}`},
 		"one invalid limit":     {pod: `annotations: {fingerpost.dev/rate-limits: "9/s, web 5"}`, want: "shop/pod/web"},
 		"only valid limits":     {pod: `annotations: {fingerpost.dev/rate-limits: "9/s"}`},
@@ -68,7 +69,7 @@ func TestStepsAreOnlyForTrafficThatTheNewDefaultsChange(t *testing.T) {
 			}
 			u.addPod(&pod)
 			u.addService(&service)
-			steps := u.steps(c.listsExporters)
+			steps := u.steps(c.settings)
 			if len(steps) != min(len(c.want), 1) || !strings.Contains(strings.Join(steps, ""), c.want) {
 				t.Errorf("got the steps %q, want %q", steps, c.want)
 			}
