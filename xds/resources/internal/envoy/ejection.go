@@ -134,8 +134,6 @@ func lostItsConnection() *accesslogv3.AccessLogFilter {
 func connectionFailureLog() *accesslogv3.AccessLog {
 	enabled := isSampled()
 	enabled.GetRuntimeFilter().RuntimeKey = ejection.RuntimeReachable
-	// The value is 0 or 100, so this has no effect. A rollback to v0.7.0 would replace a listener that differs.
-	enabled.GetRuntimeFilter().UseIndependentRandomness = false
 	config := &grpclogv3.HttpGrpcAccessLogConfig{CommonConfig: agentLog(ejection.LogName)}
 	config.CommonConfig.BufferSizeBytes, config.CommonConfig.BufferFlushInterval = number(0), duration(time.Minute)
 	return &accesslogv3.AccessLog{

@@ -372,7 +372,7 @@ resource:
 ---
 lds: "capture"
 clients: [ipv6+redirect+strict]
-digest: "Zg0KFYbT.Qffmbzf4PYc"
+digest: "Zg0KFYbT.hpTXw56v75g"
 resource:
   name: capture
   address: {socket_address: {address: 0.0.0.0, port_value: 15002}}
@@ -694,7 +694,7 @@ resource:
                                       match_if_key_not_found: false
                                       matcher: {filter: fingerpost, path: [{key: refused}], value: {bool_match: true}}
                             - {log_type_filter: {exclude: true, types: [DownstreamPeriodic]}}
-                      - {runtime_filter: {percent_sampled: {}, runtime_key: fingerpost.reachable}}
+                      - runtime_filter: {percent_sampled: {}, runtime_key: fingerpost.reachable, use_independent_randomness: true}
                 typed_config:
                   '@type': envoy.extensions.access_loggers.grpc.v3.HttpGrpcAccessLogConfig
                   common_config:
@@ -916,7 +916,7 @@ resource:
 ---
 lds: "capture"
 clients: [redirect+strict+envoy-1.39]
-digest: "Zg0KFYbT.CG-hALuSxlk"
+digest: "Zg0KFYbT.SlN9Jsh34Gc"
 like: "capture for ipv6+redirect+strict in listeners"
 except:
   filter_chains:
@@ -1110,7 +1110,7 @@ except:
 ---
 lds: "capture-routed"
 clients: [ipv6+redirect+strict]
-digest: "sFvhqcL4.8al0aUzneWg"
+digest: "sFvhqcL4.WIy9dKDzXX4"
 resource:
   name: capture-routed
   address: {socket_address: {address: 0.0.0.0, port_value: 15004}}
@@ -1395,7 +1395,7 @@ resource:
                                       match_if_key_not_found: false
                                       matcher: {filter: fingerpost, path: [{key: refused}], value: {bool_match: true}}
                             - {log_type_filter: {exclude: true, types: [DownstreamPeriodic]}}
-                      - {runtime_filter: {percent_sampled: {}, runtime_key: fingerpost.reachable}}
+                      - runtime_filter: {percent_sampled: {}, runtime_key: fingerpost.reachable, use_independent_randomness: true}
                 typed_config:
                   '@type': envoy.extensions.access_loggers.grpc.v3.HttpGrpcAccessLogConfig
                   common_config:
@@ -1579,7 +1579,7 @@ resource:
 ---
 lds: "capture-routed"
 clients: [redirect+strict+envoy-1.39]
-digest: "sFvhqcL4.E8qsnAC3uxk"
+digest: "sFvhqcL4.AEshZFtKfb4"
 like: "capture-routed for ipv6+redirect+strict in listeners"
 except:
   filter_chains:
@@ -1969,7 +1969,7 @@ except:
 ---
 lds: "egress"
 clients: [ipv6+redirect+strict]
-digest: "CdMhGffF.O-pO3jelUnE"
+digest: "CdMhGffF.gPceAYznY40"
 like: "capture-routed for ipv6+redirect+strict in listeners"
 except:
   name: egress
@@ -2039,7 +2039,7 @@ except:
 ---
 lds: "egress"
 clients: [all-stats]
-digest: "CdMhGffF.L-ixSMBq2co"
+digest: "CdMhGffF.lp1YrKL5RQ0"
 like: "egress for ipv6+redirect+strict in listeners"
 except:
   filter_chains:
@@ -2051,7 +2051,7 @@ except:
 ---
 lds: "egress"
 clients: [redirect+strict+envoy-1.39]
-digest: "CdMhGffF.OIgyYIOKJ6M"
+digest: "CdMhGffF.jfifzZlErfM"
 like: "capture-routed for redirect+strict+envoy-1.39 in listeners"
 except:
   name: egress
@@ -2098,7 +2098,7 @@ except:
 ---
 lds: "egress"
 clients: [on-demand+envoy-1.36]
-digest: "CdMhGffF._szSLq_gA4E"
+digest: "CdMhGffF.GV0NiArVBe4"
 like: "egress for redirect+strict+envoy-1.39 in listeners"
 except:
   filter_chains:
@@ -2165,7 +2165,7 @@ except:
 ---
 lds: "egress6"
 clients: [ipv6+redirect+strict]
-digest: "CdMhGffF.Ah1oeOmJ6ig"
+digest: "CdMhGffF.kCpZRLa46dg"
 like: "egress for ipv6+redirect+strict in listeners"
 except: {name: egress6, address: {socket_address: {address: '::1'}}}
 ---

@@ -12,7 +12,7 @@ like: "original-grpc for redirect in defaults"
 ---
 lds: "capture"
 clients: [redirect]
-digest: "Zg0KFYbT.Qffmbzf4PYc"
+digest: "Zg0KFYbT.hpTXw56v75g"
 resource:
   name: capture
   address: {socket_address: {address: 0.0.0.0, port_value: 15002}}
@@ -334,7 +334,7 @@ resource:
                                       match_if_key_not_found: false
                                       matcher: {filter: fingerpost, path: [{key: refused}], value: {bool_match: true}}
                             - {log_type_filter: {exclude: true, types: [DownstreamPeriodic]}}
-                      - {runtime_filter: {percent_sampled: {}, runtime_key: fingerpost.reachable}}
+                      - runtime_filter: {percent_sampled: {}, runtime_key: fingerpost.reachable, use_independent_randomness: true}
                 typed_config:
                   '@type': envoy.extensions.access_loggers.grpc.v3.HttpGrpcAccessLogConfig
                   common_config:
@@ -556,7 +556,7 @@ resource:
 ---
 lds: "capture-routed"
 clients: [redirect]
-digest: "sFvhqcL4.8al0aUzneWg"
+digest: "sFvhqcL4.WIy9dKDzXX4"
 resource:
   name: capture-routed
   address: {socket_address: {address: 0.0.0.0, port_value: 15004}}
@@ -841,7 +841,7 @@ resource:
                                       match_if_key_not_found: false
                                       matcher: {filter: fingerpost, path: [{key: refused}], value: {bool_match: true}}
                             - {log_type_filter: {exclude: true, types: [DownstreamPeriodic]}}
-                      - {runtime_filter: {percent_sampled: {}, runtime_key: fingerpost.reachable}}
+                      - runtime_filter: {percent_sampled: {}, runtime_key: fingerpost.reachable, use_independent_randomness: true}
                 typed_config:
                   '@type': envoy.extensions.access_loggers.grpc.v3.HttpGrpcAccessLogConfig
                   common_config:
@@ -1025,7 +1025,7 @@ resource:
 ---
 lds: "egress"
 clients: [redirect]
-digest: "CdMhGffF.O-pO3jelUnE"
+digest: "CdMhGffF.gPceAYznY40"
 like: "capture-routed for redirect in original-destination"
 except:
   name: egress

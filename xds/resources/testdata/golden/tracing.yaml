@@ -54,7 +54,7 @@ like: "shop/shop.Cart for on-demand in defaults"
 ---
 lds: "egress"
 clients: [all]
-digest: "WRhiXAmcwt4"
+digest: "eZoAwSGc-Rg"
 resource:
   name: egress
   address: {socket_address: {address: 127.0.0.1, port_value: 15001}}
@@ -329,7 +329,7 @@ resource:
                                       match_if_key_not_found: false
                                       matcher: {filter: fingerpost, path: [{key: refused}], value: {bool_match: true}}
                             - {log_type_filter: {exclude: true, types: [DownstreamPeriodic]}}
-                      - {runtime_filter: {percent_sampled: {}, runtime_key: fingerpost.reachable}}
+                      - runtime_filter: {percent_sampled: {}, runtime_key: fingerpost.reachable, use_independent_randomness: true}
                 typed_config:
                   '@type': envoy.extensions.access_loggers.grpc.v3.HttpGrpcAccessLogConfig
                   common_config:
