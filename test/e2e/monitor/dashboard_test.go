@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -49,6 +50,34 @@ func readDashboard(t *testing.T) (d dashboard) {
 
 // variable matches a dashboard variable in a query.
 var variable = regexp.MustCompile(`\$[a-z]+`)
+
+func TestSuccessRatesOfTheDashboardHaveOnlyKnownResults(t *testing.T) {
+	const rising = "0+60x10"
+	ok, hedges := series{callsWith + `"OK"}`, rising}, series{callsWith + `"CANCELLED",response_flags="DR"}`, rising}
+	abandoned := series{callsWith + `"CANCELLED",response_flags="ABANDONED"}`, rising}
+	web := series{`http_client_requests_total{http_response_status_code="200",response_flags="STATUS_IN_BODY"}`, rising}
+	tests := []ruleTest{
+		{Name: "half of the calls hang", InputSeries: []series{ok, abandoned, hedges}},
+		{Name: "only early cancellations", InputSeries: []series{hedges}},
+		{Name: "gRPC-Web", InputSeries: []series{web}},
+	}
+	want := [][]sample{{{"{}", 0.5}}, nil, nil}
+	for _, panel := range readDashboard(t).Panels {
+		for _, target := range panel.Targets {
+			if !strings.Contains(target.Expr, `failed="true"`) {
+				continue
+			}
+			query := "sum(" + variable.ReplaceAllString(target.Expr, ".*") + ")"
+			for i := range tests {
+				tests[i].Queries = append(tests[i].Queries, expression{query, "10m", want[i]})
+			}
+		}
+	}
+	if len(tests[0].Queries) == 0 {
+		t.Fatal("the dashboard has no success rate")
+	}
+	testRules(t, tests)
+}
 
 func TestEveryQueryOfTheDashboardHasData(t *testing.T) {
 	t.Setenv("GOMEMLIMIT", "1GiB") // set in a cluster, from the container's limit
