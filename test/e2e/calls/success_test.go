@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
+	"strings"
 	"testing"
 	"time"
 
@@ -84,7 +85,9 @@ func (d *destination) choices() []order {
 // start starts a call. The function that it returns waits for the call, and counts it.
 func (d *destination) start(t *testing.T, o order) (finish func()) {
 	limit := d.limit
-	if o.isOwnChoice {
+	// A sidecar counts each attempt that the server responds to. Only a hanging attempt rules out two responses on a busy machine.
+	hasHangingAttempt := strings.HasPrefix(o.header, grpcworker.Hang)
+	if o.isOwnChoice || limit == "hedge" && !hasHangingAttempt {
 		limit = "cancel"
 	}
 	responses := d.worker.Send("limited", d.target, o.path, limit, fmt.Sprint(o.timeout.Milliseconds()), cmp.Or(o.header, "do=respond"))
