@@ -8,7 +8,6 @@ import (
 	"maps"
 	"net/http"
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -18,6 +17,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/cluster/kubeclient"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/text/format"
+	"github.com/fingerpost/fingerpost/internal/text/shell"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -71,11 +71,14 @@ func (t *permissiveTargets) addPod(p *corev1.Pod) {
 
 func (t *permissiveTargets) step() string {
 	sorted := func(names []string) []string { return slices.Compact(slices.Sorted(slices.Values(names))) }
+	namespace := t.namespace.Name
 	return fmt.Sprintf("A permissive pod with an enforced AuthorizationPolicy now rejects plaintext, and tunnels that no rule allows. "+
-		"In namespace %[1]s, this affects %[2]s. "+
-		"Resolve what `kubectl fingerpost tls status --check -n %[1]s` and `kubectl fingerpost authz denials -n %[1]s` list, "+
-		"and then label these workloads %[3]s. To postpone that, stop enforcing the policies, which allows all callers: "+
-		"`kubectl -n %[1]s patch fpauthz %[4]s --type merge -p '%[5]s'`.",
-		t.namespace.Name, format.Abbreviate(sorted(t.workloads)), mtls.Label+"="+mtls.Strict,
-		strings.Join(sorted(t.policies), " "), `{"spec":{"mode":"Shadow"}}`)
+		"In namespace %s, this affects %s. Resolve what `%s` and `%s` list, and then label these workloads %s. "+
+		"To postpone that, stop enforcing the policies, which allows all callers: `%s`.",
+		namespace,
+		format.Abbreviate(sorted(t.workloads)),
+		shell.Command("kubectl fingerpost tls status --check -n %s", namespace),
+		shell.Command("kubectl fingerpost authz denials -n %s", namespace),
+		mtls.Label+"="+mtls.Strict,
+		shell.Command("kubectl -n %s patch fpauthz %s --type merge -p %s", namespace, sorted(t.policies), `{"spec":{"mode":"Shadow"}}`))
 }

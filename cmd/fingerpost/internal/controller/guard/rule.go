@@ -8,6 +8,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
+	"github.com/fingerpost/fingerpost/internal/text/shell"
 )
 
 // The names of the guards' policies and bindings. The chart's RBAC rules list them.
@@ -86,7 +87,7 @@ func (r rule) metadata() metav1.ObjectMeta {
 }
 
 func (r rule) policy() *admissionv1.ValidatingAdmissionPolicy {
-	override := "kubectl delete validatingadmissionpolicy,validatingadmissionpolicybinding " + r.name
+	override := shell.Command("kubectl delete validatingadmissionpolicy,validatingadmissionpolicybinding %s", r.name)
 	return &admissionv1.ValidatingAdmissionPolicy{
 		TypeMeta:   metav1.TypeMeta{APIVersion: admissionv1.SchemeGroupVersion.String(), Kind: "ValidatingAdmissionPolicy"},
 		ObjectMeta: r.metadata(),
