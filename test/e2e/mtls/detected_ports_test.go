@@ -352,7 +352,10 @@ func TestStoredPortsForAllCallersKeepTheirPathsThroughARollback(t *testing.T) {
 	n := testbed.NewTLSNode(t, nil)
 	cart := startUnmarked(n, "cart", mtls.Disabled, "cart-1-a", "cart-1-b")
 	later := startUnmarked(n, "later", mtls.Disabled, "later-1-a", "later-1-b")
+	// The rollback would replace newer listeners, after which clients reconnect.
+	n.TakeOver(released)
 	web, ads := n.NewPod("web-1-a", mtls.Disabled).StartSidecar(), n.NewPod("ads-1-a", mtls.Disabled).StartSidecar()
+	n.TakeOver(testbed.Program)
 
 	service, err := n.API.Client.CoreV1().Services(n.API.NS).Get(t.Context(), "cart", metav1.GetOptions{})
 	must(t, err)
