@@ -45,6 +45,7 @@ func checkNewDefaults(cmd *cobra.Command, env *cli.Env, listsExporters, impliesI
 	defer api.Close()
 	settings := upgradecheck.Settings{
 		ListsExporters:   listsExporters,
+		EnforcesPolicies: os.Getenv("DEFAULTS_CHECK_POLICIES") != "",
 		LacksMemoryLimit: os.Getenv("DEFAULTS_CHECK_NO_MEMORY_LIMIT") != "" && os.Getenv("GOMEMLIMIT") == "",
 	}
 	err = upgradecheck.Defaults(cmd.Context(), api, namespace, settings, cmd.OutOrStdout())

@@ -61,12 +61,14 @@ rules:
     resources: [pods, nodes]
     verbs: [list]
   # New defaults can affect policies, exports and routes.
+  {{- if $hasTLS }}
   - apiGroups: [policy.fingerpost.dev]
     resources: [authorizationpolicies]
     verbs: [list]
   - apiGroups: [""]
     resources: [namespaces]
     verbs: [get]
+  {{- end }}
   - apiGroups: [""]
     resources: [services]
     verbs: [list]
@@ -136,6 +138,9 @@ containers:
       {{- toYaml .env | nindent 6 }}
       {{- if eq .name "agent" }}
       - {name: DEFAULTS_CHECK_NAMESPACE, value: {{ quote $root.Release.Namespace }}}
+      {{- if $hasTLS }}
+      - {name: DEFAULTS_CHECK_POLICIES, value: "true"}
+      {{- end }}
       {{- if not ((.resources).limits).memory }}
       - {name: DEFAULTS_CHECK_NO_MEMORY_LIMIT, value: "true"}
       {{- end }}

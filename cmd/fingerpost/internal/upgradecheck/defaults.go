@@ -31,6 +31,7 @@ const safeDefaults = "upgrade.fingerpost.dev/safe-defaults"
 // Settings describe the new agents.
 type Settings struct {
 	ListsExporters   bool // their flags say which namespaces may export
+	EnforcesPolicies bool // they support mTLS; otherwise the check may not read policies
 	LacksMemoryLimit bool // neither their container nor GOMEMLIMIT limits their memory
 }
 
@@ -50,8 +51,12 @@ func Defaults(ctx context.Context, api *kubeclient.Client, namespace string, set
 		if err != nil {
 			return err
 		}
+		steps = u.steps(settings)
+		if !settings.EnforcesPolicies {
+			return nil
+		}
 		ofPolicies, err := policySteps(ctx, api)
-		steps = append(u.steps(settings), ofPolicies...)
+		steps = append(steps, ofPolicies...)
 		return err
 	})
 	if err != nil {
