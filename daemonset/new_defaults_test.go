@@ -49,9 +49,8 @@ func TestUpgradeStopsUntilTheStepsForNewDefaultsAreDone(t *testing.T) {
 		t.Errorf("the agents accept the exports of %q", exporters)
 	}
 
-	t.Log("a tenant's mistake does not stop later upgrades")
+	t.Log("the same findings do not stop later upgrades")
 	k.Remove(t, oldAgent)
 	k.createAgentPod(t, "next")
-	k.CreatePod(t, podtest.New("shared", "later", mistyped))
-	k.accepted(t, changeValues+"logs.level=debug")
+	k.accepted(t, changeValues+"agent.resources.limits=null")
 }

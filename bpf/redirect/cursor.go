@@ -55,7 +55,8 @@ func (f *cursorFile) advance(next uint32) {
 		err = os.Rename(path+".tmp", path)
 	}
 	if err != nil {
-		f.log.Warn("failed to store the redirection cursor; restart this node's sidecars before a reinstallation", "error", err)
+		// The caller holds a lock, and writing a log line can block.
+		go f.log.Warn("failed to store the redirection cursor; restart this node's sidecars before a reinstallation", "error", err)
 	}
 }
 

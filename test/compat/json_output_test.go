@@ -72,8 +72,9 @@ func checkPrintedKeys(t *testing.T, a *agent, baseline []string) {
 // startAgentWithClient starts an agent that has services, calls and an xDS client to report.
 func startAgentWithClient(t *testing.T, program string) *agent {
 	// Some keys appear only while a component has a problem. Redirection fails for a directory that is no cgroup.
+	// The client is neither in a pod nor in the agent's network namespace.
 	a := startAgent(t, program, stateOf(t, tools.LatestRelease[:8]),
-		"--redirect", "--redirect-cgroup", t.TempDir(), "--redirect-dir", t.TempDir())
+		"--redirect", "--redirect-cgroup", t.TempDir(), "--redirect-dir", t.TempDir(), "--require-identity=false")
 	a.start("diagnostics", "xds", "watch", "--type=clusters", "--node-id=shop/me", "--ads-socket="+a.sockets.ADS)
 	rig.Eventually(t, timeout, func() error {
 		out, err := a.query("proxies")
