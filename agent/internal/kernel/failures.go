@@ -130,7 +130,7 @@ func (f *Features) identityFailures(sidecars []AffectedPod) []Failure {
 	return []Failure{newFailure(health.Identity, "sidecar-not-identified",
 		"sidecars are not identified, so their pods' connections cannot be redirected (methods: "+
 			f.Authenticator.current.Load().methods.Methods()+")",
-		"the agent's log or fingerpost proxies -A -o json shows each sidecar's reason; without a host route per pod, the cgroup method "+
+		"the agent's log shows each sidecar's reason; without a host route per pod, the cgroup method "+
 			"must work, or the pods need the annotation fingerpost.dev/agent-connection: tls", unidentified)}
 }
 

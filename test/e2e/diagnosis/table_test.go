@@ -37,7 +37,10 @@ var table = []row{
 	{kind: diagnosis.AgentNotReady, views: ofAgentFailure, start: fedStatus(closedGate), fedBecause: isTransient},
 	{kind: diagnosis.SocketsUnavailable, views: ofAgentFailure, start: replacedSocket},
 	{kind: diagnosis.RedirectionFailed, views: allViews, start: missingBPFFileSystem, runsAlone: true},
-	{kind: diagnosis.IdentityFailed, views: allViews, start: podWithoutHostRoute, runsAlone: true},
+	{
+		kind: diagnosis.IdentityFailed, start: podWithoutHostRoute, runsAlone: true,
+		views: []*view{status, check, top, explain, callMap, events}, // proxies has no row for a rejected sidecar
+	},
 	{kind: diagnosis.StrictModeFailed, views: allViews, start: strictPodWithoutRedirection, runsAlone: true},
 	{kind: diagnosis.StrictPodHeld, views: allViews, start: newStrictPodWithoutRedirection, runsAlone: true},
 	{kind: diagnosis.TunnelNotClosed, views: ofAgentFailure, start: fedStatus(openTunnel), fedBecause: needsKernelRace},
