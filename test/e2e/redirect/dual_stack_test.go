@@ -53,13 +53,16 @@ func TestDualStackServersMayListenInOneFamily(t *testing.T) {
 		WaitAnsweredBy(c, addr, "shop.Users", "users-1-ipv4 users-1-ipv6")
 	}
 
-	// A silent client passes through to the ClusterIP, whose IPv4 server starts with its SETTINGS frame.
+	// Another protocol passes through to the ClusterIP, whose IPv4 server starts with its SETTINGS frame.
 	conn, err := c.Network.Dial(testbed.WithTimeout(t), "tcp", "[fd00:96::10]:80")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
 	_ = conn.SetDeadline(time.Now().Add(testbed.Timeout))
+	if _, err := conn.Write([]byte{0}); err != nil {
+		t.Fatal(err)
+	}
 	if _, err := io.ReadFull(conn, make([]byte, 9)); err != nil {
 		t.Errorf("the passed-through connection failed: %v", err)
 	}
