@@ -127,6 +127,12 @@ const (
 	AffinityRemote
 )
 
+// AwaitsStreamLimit reports whether the owner's pods have yet to tell their stream limit, and are being asked. The
+// receiver may be nil.
+func (o *Owner) AwaitsStreamLimit() bool {
+	return o != nil && o.Info == nil && (o.Knowledge == Unknown || o.Knowledge == Collecting || o.Hung)
+}
+
 // StreamLimit returns the lowest [PortInfo.StreamLimit] of one of the owner's pods, or 0 if it has none. The receiver
 // may be nil.
 func (o *Owner) StreamLimit(p *Pod) (lowest uint8) {

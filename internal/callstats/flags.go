@@ -45,6 +45,10 @@ var Flags = []Flag{
 	{"RFCF", "response_from_cache_filter", ""},
 }
 
+// The dynamic metadata of a call that the sidecar module has ended in place of its server, which Envoy cannot flag. The
+// value is a comma, and then UC or UR.
+const CutNamespace, CutKey = "fingerpost", "cut"
+
 // These names replace the response flags of calls whose status alone would give them the wrong [Verdict]. The chart's
 // recording rules list them too.
 const (

@@ -119,7 +119,8 @@ func (t CallTag) String() string {
 func ParseCallTag(text string) (t CallTag) {
 	parseTag(text, &t.Code, &t.Flags, &t.Owner, &t.Cluster, &t.Path)
 	flags, original, _ := strings.Cut(t.Flags, OriginalMark)
-	t.Flags, t.Original = strings.TrimRight(flags, "-"), original
+	t.Flags = strings.ReplaceAll(flags, "-", "") // Envoy writes a dash for each part that is empty
+	t.Original = original
 	return t
 }
 

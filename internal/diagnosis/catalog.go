@@ -261,6 +261,12 @@ var (
 		Docs:  "reference/sidecar.md#upgrades",
 		Event: "SidecarUnsupported",
 	})
+	ModuleMissing = define(Kind{
+		Code: "module-missing", Severity: Warning, Scope: OfWorkload,
+		Headline: "A sidecar lacks its module, so calls and tunnels can lose their last data or their status",
+		Remedy:   "remove the cause in the message, and restart the pod",
+		Docs:     "reference/sidecar.md#the-module",
+	})
 	SidecarBypassed = define(Kind{
 		Code: "sidecar-bypassed", Severity: Warning, Scope: OfWorkload,
 		Headline: "Open connections bypass a sidecar",

@@ -38,6 +38,8 @@ const (
 	PortDigits = 5
 	// TunnelProtocol is the ALPN protocol of a raw tunnel: a TLS connection that carries one TCP connection's bytes.
 	TunnelProtocol = "fingerpost-tcp"
+	// MarkedTunnelProtocol is that of a raw tunnel whose data ends with a mark. Both sidecars need the module.
+	MarkedTunnelProtocol = "fingerpost-tcp-2"
 
 	podSuffix      = ".pod.fingerpost"
 	workloadSuffix = ".workload.fingerpost"

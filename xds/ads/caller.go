@@ -222,6 +222,7 @@ func (st *stream) identifyClient(node *corev3.Node) error {
 	st.mu.Lock()
 	st.node, st.nodeID, st.caller, st.key = trimNode(node), nodeID, caller, client.Key
 	st.view, st.scopes = view, scopes
+	st.module = newModuleState(view.Module, st.delta)
 	ended := st.ended
 	st.mu.Unlock()
 	if ended {

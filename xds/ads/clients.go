@@ -31,6 +31,8 @@ type Client struct {
 	Warnings []string `json:"warnings,omitempty"`
 	// KeptListeners names the listeners that the client keeps from another agent, although they differ, sorted.
 	KeptListeners []string `json:"-"`
+	// MissingModule is why a sidecar lacks the module, or nil.
+	MissingModule error `json:"-"`
 	// Node holds the node fields that the server retains. It must not be modified.
 	Node *corev3.Node `json:"-"`
 	// Types holds the status of each type that the client has requested, keyed by short name.
@@ -126,6 +128,7 @@ func (st *stream) describeClient() (Client, bool) {
 		c.Types[t.String()] = status
 	}
 	c.KeptListeners = st.keptListeners()
+	c.MissingModule = st.module.missing
 	c.State = st.slowReason(time.Now())
 	return c, true
 }

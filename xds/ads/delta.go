@@ -39,6 +39,9 @@ func (st *stream) receiveDelta(req *discovery.DeltaDiscoveryRequest) error {
 	if t == xds.Runtime {
 		st.takeLeaseSubscription(req)
 	}
+	if t == xds.Cluster {
+		st.takeModuleReply(req)
+	}
 	subscribe, unsubscribe, initial := req.GetResourceNamesSubscribe(), req.GetResourceNamesUnsubscribe(), req.GetInitialResourceVersions()
 	if err := checkNumNames(t, max(len(subscribe), len(unsubscribe), len(initial)), maxDeltaNames); err != nil {
 		return err
@@ -367,7 +370,7 @@ func (st *stream) buildDelta(t xds.Type, sel selection) (table.Response, bool) {
 		return table.Response{}, false
 	}
 	r := table.Response{Type: t, Version: version, Nonce: st.startResponse(ts, version), Removed: removed}
-	r.SetEntries(&st.server.bodies, st.node.GetId(), entries, entriesSize, true)
+	st.setEntries(&r, entries, entriesSize)
 	return r, true
 }
 

@@ -83,6 +83,11 @@
 // table, and affects no version, client status or metric. Until a sidecar has accepted its route tables, its lease makes
 // its startup probe fail.
 //
+// # The sidecar module
+//
+// A new sidecar's first cluster response delivers the module; see [Module]. Its other clusters and its listeners wait
+// for the reply. Like the lease, the offer is not in the table, and its rejection is not reported as one.
+//
 // # Versions
 //
 // Versions depend only on content, so equal resources have equal versions in every process. A SotW version is a hash of

@@ -96,7 +96,7 @@ func (s *Server) serve(g grpc.ServerStream, delta bool, only xds.Type) error {
 // send sends responses, blocking while the client is not reading.
 func (st *stream) send(g grpc.ServerStream, responses []table.Response) error {
 	for i := range responses {
-		if err := st.rewriteListeners(&responses[i]); err != nil {
+		if err := responses[i].Rewrite(st.delta); err != nil {
 			return err
 		}
 		if err := intake.Queue(st.ctx, &responses[i]); err != nil {
@@ -110,7 +110,7 @@ func (st *stream) send(g grpc.ServerStream, responses []table.Response) error {
 			return err
 		}
 		st.setSendSince(time.Time{})
-		if isLeaseNonce(r.Nonce) {
+		if isLeaseNonce(r.Nonce) || r.Nonce == moduleNonce {
 			continue
 		}
 		st.server.metrics.responses[r.Type].Inc()

@@ -37,6 +37,9 @@ func (st *stream) nextResponses() (responses []table.Response, deadline, recheck
 	if r, ok := st.nextLeaseResponse(); ok {
 		responses = append(responses, r)
 	}
+	if r, ok := st.nextModuleResponse(); ok {
+		responses = append(responses, r)
+	}
 	if st.needsInitialClustersLocked() {
 		return responses, deadline, time.Now() // the server has only just become ready
 	}
@@ -59,7 +62,7 @@ func (st *stream) nextResponses() (responses []table.Response, deadline, recheck
 	}
 	add := func(t xds.Type, sel selection) {
 		ts := &st.types[t]
-		if ts.isBusy() {
+		if ts.isBusy() || st.waitsForModule(t) {
 			return
 		}
 		sel.complete = complete

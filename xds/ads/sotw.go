@@ -289,6 +289,6 @@ func (st *stream) newSotW(t xds.Type, version string, entries []*table.Entry, si
 	r := table.Response{
 		Type: t, Version: version, Nonce: st.startResponse(&st.types[t], version), Identifier: st.server.opts.Identifier,
 	}
-	r.SetEntries(&st.server.bodies, st.node.GetId(), entries, size, false)
+	st.setEntries(&r, entries, size)
 	return r
 }

@@ -74,6 +74,7 @@ type stream struct {
 	nonce  uint64 // nonce of the last response
 	types  [served.Types]typeState
 	lease  lease
+	module moduleState
 
 	initialClusters  []InitialCluster
 	firstRequest     time.Time   // first request for a supported type

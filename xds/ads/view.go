@@ -45,6 +45,8 @@ type View struct {
 	// listener is sent. The copy keeps the listener's version, so a reconnecting delta client keeps the copy that it has.
 	// An error ends the stream.
 	RewriteListener func(*xds.Resource) (*xds.Resource, error)
+	// Module is nil if the client gets the resources as they are published.
+	Module *Module
 	// Closed, if set, is called when the stream ends.
 	Closed func()
 }
@@ -247,18 +249,36 @@ func (st *stream) requestClusters(names []string, byClient bool) {
 	}
 }
 
-// rewriteListeners applies [View.RewriteListener] to a response.
-func (st *stream) rewriteListeners(r *table.Response) error {
-	if len(r.Listeners) == 0 {
+// rewriteFunc returns the function that makes the client's own copy of a resource, or nil if the client gets the
+// published ones. st.mu must be held.
+func (st *stream) rewriteFunc(t xds.Type) func(*xds.Resource) (*xds.Resource, error) {
+	var steps []func(*xds.Resource) (*xds.Resource, error)
+	if t == xds.Listener && st.view.RewriteListener != nil {
+		steps = append(steps, st.view.RewriteListener)
+	}
+	if (t == xds.Listener || t == xds.Cluster) && st.module.missing != nil {
+		steps = append(steps, st.view.Module.Without)
+	}
+	if len(steps) == 0 {
 		return nil
 	}
-	st.mu.Lock()
-	rewrite := st.view.RewriteListener
-	st.mu.Unlock()
-	if rewrite == nil {
-		return nil
+	return func(r *xds.Resource) (_ *xds.Resource, err error) {
+		for _, step := range steps {
+			if r, err = step(r); err != nil {
+				return nil, err
+			}
+		}
+		return r, nil
 	}
-	return r.Rewrite(rewrite, st.delta)
+}
+
+// setEntries sets the resources of a response. Both locks must be held.
+func (st *stream) setEntries(r *table.Response, entries []*table.Entry, size int) {
+	if rewrite := st.rewriteFunc(r.Type); rewrite != nil {
+		r.SetRewrittenEntries(st.node.GetId(), entries, rewrite)
+		return
+	}
+	r.SetEntries(&st.server.bodies, st.node.GetId(), entries, size, st.delta)
 }
 
 // viewChanged returns [View.Changed], or nil before the first request.

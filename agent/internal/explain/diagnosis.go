@@ -25,6 +25,8 @@ func (e *Explainer) ProblemsOf(rows []Proxy) (all []diagnosis.Problem) {
 		}
 		if p, ok := unsupportedProblem(&rows[i]); ok {
 			all = append(all, p.For(subject))
+		} else if cause := rows[i].MissingModule; cause != nil {
+			all = append(all, diagnosis.ModuleMissing.Raise("the sidecar lacks its module: %s", cause.Error()).For(subject))
 		}
 		if rows[i].State == "" && e.Reports != nil && e.Reports.IsStalled(subject.String()) {
 			all = append(all, diagnosis.ClientSlow.Raise("the sidecar has stopped sending its periodic reports").For(subject))

@@ -6,6 +6,8 @@ import (
 	"sync"
 	"time"
 
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
@@ -56,6 +58,7 @@ func (p *Publisher) View(in ads.ClientInfo) (ads.View, error) {
 		Dialer: p.newDialer(client, use),
 		// The listeners of an unsupported sidecar request route tables that do not exist.
 		KeepsListeners: !client.IsUnsupported(),
+		Module:         moduleFor(in.Node),
 		Closed:         func() { p.releaseNamespace(use) },
 	}
 	if p.compiler.NamesSpans(&client) {
@@ -99,6 +102,18 @@ func (p *Publisher) View(in ads.ClientInfo) (ads.View, error) {
 		onClose(&v, p.addRuntime(&client))
 	}
 	return v, nil
+}
+
+// moduleFor returns how a client gets the sidecar module, or nil if it is no sidecar.
+func moduleFor(node *corev3.Node) *ads.Module {
+	if !resources.RunsResources(node) {
+		return nil
+	}
+	m := &ads.Module{Without: resources.WithoutModule, Unsupported: resources.CheckModuleSupport(node)}
+	if m.Unsupported == nil {
+		m.Offer, m.Unsupported = resources.ModuleOffer()
+	}
+	return m
 }
 
 // spanService returns the service name of a sidecar's spans: the name of its workload, or of its pod if that is unknown.

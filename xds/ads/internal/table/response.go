@@ -25,18 +25,25 @@ type Response struct {
 	Count      int             // number of resources
 	Removed    []string        // delta only
 	Identifier string          // SotW only: control_plane.identifier, if any
-	// Listeners holds the resources of a listener response, for [Response.Rewrite].
-	Listeners []*xds.Resource
+
+	// The arguments of [Response.SetRewrittenEntries].
+	node    string
+	entries []*Entry
+	rewrite func(*xds.Resource) (*xds.Resource, error)
 }
 
 // SetEntries sets the resources of a response to the client with the given node id; see [BodyCache.BuffersFor].
 func (r *Response) SetEntries(c *BodyCache, node string, entries []*Entry, size int, delta bool) {
 	r.Resources, r.Count = c.BuffersFor(node, entries, size, delta), len(entries)
-	if r.Type == xds.Listener {
-		for _, e := range entries {
-			r.Listeners = append(r.Listeners, e.Resource)
-		}
-	}
+}
+
+// SetRewrittenEntries is like [Response.SetEntries], for a client that gets the result of rewrite in place of each
+// resource, under the same version. The response is complete only after [Response.Rewrite].
+func (r *Response) SetRewrittenEntries(node string, entries []*Entry, rewrite func(*xds.Resource) (*xds.Resource, error)) {
+	r.Count = len(entries)
+	r.node = node
+	r.entries = slices.Clone(entries)
+	r.rewrite = rewrite
 }
 
 // SetPieces sets a single resource, whose encoding is the concatenation of pieces. It does not copy them.
@@ -64,21 +71,26 @@ func (r *Response) SetPieces(name, version string, pieces [][]byte, delta bool) 
 	}
 }
 
-// Rewrite replaces each listener with the result of f, under the same version.
-func (r *Response) Rewrite(f func(*xds.Resource) (*xds.Resource, error), delta bool) error {
-	r.Resources = nil
-	for _, l := range r.Listeners {
-		own, err := f(l)
+// Rewrite does the work of [Response.SetRewrittenEntries], if there is any. It needs no locks.
+func (r *Response) Rewrite(delta bool) error {
+	if len(r.entries) == 0 {
+		return nil
+	}
+	var all []byte
+	for _, e := range r.entries {
+		own, err := r.rewrite(e.Resource)
 		if err != nil {
 			return err
 		}
-		own = own.WithVersion(l.Version)
-		body := own.SotW
+		own = own.WithVersion(e.Resource.Version)
 		if delta {
-			body = own.Delta
+			all = append(all, own.Delta...)
+		} else {
+			all = append(all, own.SotW...)
 		}
-		r.Resources = append(r.Resources, mem.SliceBuffer(body))
 	}
+	r.Resources = mem.BufferSlice{mem.SliceBuffer(clientkey.Replace(all, r.node))}
+	r.entries = nil
 	return nil
 }
 

@@ -133,6 +133,7 @@ func (cs Candidates) Endpoints(service string) []Endpoint {
 		if c := &cs[i]; c.NotCalled == "" && !c.lacks(service) {
 			e := c.Endpoint
 			e.StreamLimit = c.owner.StreamLimit(c.Pod)
+			e.AwaitsStreamLimit = c.owner.AwaitsStreamLimit()
 			es = append(es, e)
 		}
 	}

@@ -51,6 +51,8 @@ type Endpoint struct {
 	Avoided bool
 	// StreamLimit is the pod's [nodecache.Owner.StreamLimit].
 	StreamLimit uint8
+	// AwaitsStreamLimit is [nodecache.Owner.AwaitsStreamLimit].
+	AwaitsStreamLimit bool
 	// HashKey identifies the endpoint in consistent hashing, whatever its address and port. It is empty without hashing.
 	HashKey string
 	// Anywhere disables topology-aware routing, so that clients on all nodes hash over the same endpoints.

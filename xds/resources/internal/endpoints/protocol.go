@@ -108,6 +108,9 @@ func (c *Cluster) streamLimit() (lowest uint8) {
 	if c.Ref.IsTCP() {
 		return 0
 	}
+	if c.Policy.IsHashed() && c.awaitsStreamLimit() {
+		return 1 // Envoy would retry a refused call on another pod
+	}
 	if c.Policy != nil {
 		lowest = c.Policy.StreamsPerConnection
 	}
@@ -117,6 +120,21 @@ func (c *Cluster) streamLimit() (lowest uint8) {
 		}
 	}
 	return lowest
+}
+
+// awaitsStreamLimit reports whether no pod has told its stream limit yet. The pods of a new revision are assumed to have
+// the limit of the others, so that a rollout replaces no cluster.
+func (c *Cluster) awaitsStreamLimit() bool {
+	awaits := false
+	for i := range c.Endpoints {
+		e := &c.Endpoints[i]
+		if e.AwaitsStreamLimit {
+			awaits = true
+		} else if !e.LastResort {
+			return false
+		}
+	}
+	return awaits
 }
 
 // KeepStreamLimit keeps the current limit while the plan has no pods, so that scaling to zero replaces no cluster.

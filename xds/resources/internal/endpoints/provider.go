@@ -149,6 +149,7 @@ func OfProvider(service string, provider []*nodecache.Owner, node string) []Endp
 			}
 			e.applyHashing(policy)
 			e.StreamLimit = o.StreamLimit(t.Pod)
+			e.AwaitsStreamLimit = o.AwaitsStreamLimit()
 			es = append(es, e)
 		}
 	}

@@ -67,7 +67,7 @@ func hasFailed() *accesslogv3.AccessLogFilter {
 	// Envoy infers UNKNOWN from the HTTP status 200.
 	hasStatus := anyOf(headerIs("content-type", matchPrefix("application/grpc-web"), false),
 		statusIsNot(accesslogv3.GrpcStatusFilter_UNKNOWN))
-	return anyOf(allOf(contentIsGRPC(true), hasStatus), codeIsAtLeast(500), codeIs(http.StatusTooManyRequests), hasFlag())
+	return anyOf(allOf(contentIsGRPC(true), hasStatus), codeIsAtLeast(500), codeIs(http.StatusTooManyRequests), hasFlag(), wasCut(""))
 }
 
 func grpcLogger(filter *accesslogv3.AccessLogFilter, config *grpclogv3.HttpGrpcAccessLogConfig) *accesslogv3.AccessLog {

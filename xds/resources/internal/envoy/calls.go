@@ -46,11 +46,14 @@ func reportCalls(m *hcmv3.HttpConnectionManager, o ListenerOptions) {
 		return
 	}
 	const ok = accesslogv3.GrpcStatusFilter_OK
-	tag := callTag
-	if o.isRedirected {
-		tag.Flags += originalTag // empty for other calls, so that all listeners share their counters
+	tag, mayBeCut := callTag, callTag
+	mayBeCut.Flags += cutTag
+	if o.isRedirected { // the tag is empty for other calls, so that all listeners share their counters
+		tag.Flags += originalTag
+		mayBeCut.Flags += originalTag
 	}
-	succeeded, failed, connect, plain, open := tag, tag, tag, tag, tag
+	succeeded, open := tag, tag
+	failed, connect, plain := mayBeCut, mayBeCut, mayBeCut
 	succeeded.Code = "0" // GRPC_STATUS_NUMBER is empty for gRPC-Web
 	failed.Path = responseTag.AppendTo(methodPath) + rejectionTag
 	connect.Code, connect.Path = "HTTP %RESPONSE_CODE%", failed.Path

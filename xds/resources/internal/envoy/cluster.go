@@ -72,6 +72,9 @@ func sidecarCluster(plan *endpoints.Plan) (*clusterv3.Cluster, *upstreamv3.HttpP
 	c := newCluster(plan.Ref.Name, cmp.Or(p.ConnectTimeout, time.Second), nil)
 	c.AltStatName = statName(plan.Ref.Name)
 	setDiscovery(c, plan)
+	if !plan.Ref.IsTCP() {
+		c.TransportSocket = serverSocket()
+	}
 	if plan.Host != "" {
 		c.DnsLookupFamily = clusterv3.Cluster_ALL
 		ignoreRetryPriority(c)
@@ -96,6 +99,7 @@ func sidecarCluster(plan *endpoints.Plan) (*clusterv3.Cluster, *upstreamv3.HttpP
 		http2.InitialStreamWindowSize = number(tunnelWindow)
 	case clustername.Passthrough:
 		c.OutlierDetection, c.PerConnectionBufferLimitBytes = nil, number(tcpBuffer)
+		c.TransportSocket = tcpSocket()
 		markPassthrough(c)
 	}
 	if endpoints.HasRetryBudget(p) && plan.Ref.Kind != clustername.Mirror {

@@ -39,7 +39,11 @@ func http2Options(p *nodecache.Policy) *upstreamv3.HttpProtocolOptions {
 		// Calls that waited at the placeholder still carry its node header, which must be stripped.
 		o.HttpFilters = upstreamFilters(&mutationv3.HeaderMutation{Action: &mutationv3.HeaderMutation_Remove{Remove: NodeHeader}})
 	}
-	isolateInvalidMessages(o.GetExplicitHttpConfig().GetHttp2ProtocolOptions(), maxHeadersKb)
+	http2 := o.GetExplicitHttpConfig().GetHttp2ProtocolOptions()
+	isolateInvalidMessages(http2, maxHeadersKb)
+	// With its default codec, Envoy 1.40 crashes if an invalid response makes room on a full connection while another
+	// call is waiting. oghttp2 takes more CPU time.
+	http2.UseOghttp2Codec = wrapperspb.Bool(true)
 	return o
 }
 
@@ -49,16 +53,9 @@ const maxStreams = 100
 // spreadStreams makes [http2Options] open another connection at a server's stream limit, which is 0 if unknown. Envoy
 // does not wait for the server's SETTINGS, so the server would refuse part of a burst on a new connection, and the
 // retries would go to other pods.
-//
-// With its default codec, Envoy 1.40 crashes if an invalid response makes room on a full connection while another call is
-// waiting; see [isolateInvalidMessages]. Connections with a low limit are often full, so they use oghttp2. That takes
-// more CPU time, so the others keep the default.
 func spreadStreams(o *upstreamv3.HttpProtocolOptions, limit uint8) {
-	http2, streams := o.GetExplicitHttpConfig().GetHttp2ProtocolOptions(), min(cmp.Or(limit, maxStreams), maxStreams)
-	http2.MaxConcurrentStreams = number(uint32(streams))
-	if streams < maxStreams {
-		http2.UseOghttp2Codec = wrapperspb.Bool(true)
-	}
+	streams := min(cmp.Or(limit, maxStreams), maxStreams)
+	o.GetExplicitHttpConfig().GetHttp2ProtocolOptions().MaxConcurrentStreams = number(uint32(streams))
 }
 
 // An upstream connection is closed once its peer has acknowledged nothing for stallTimeout. Otherwise it would take

@@ -112,20 +112,9 @@ func ejectRefusing(c *clusterv3.Cluster, options *upstreamv3.HttpProtocolOptions
 }
 
 func lostItsConnection() *accesslogv3.AccessLogFilter {
-	failed := hasFlag("UF", "UC")
-	refused := &accesslogv3.AccessLogFilter{FilterSpecifier: &accesslogv3.AccessLogFilter_MetadataFilter{
-		MetadataFilter: &accesslogv3.MetadataFilter{
-			MatchIfKeyNotFound: no(),
-			Matcher: &matcherv3.MetadataMatcher{
-				Filter: refusedNamespace,
-				Path: []*matcherv3.MetadataMatcher_PathSegment{{
-					Segment: &matcherv3.MetadataMatcher_PathSegment_Key{Key: refusedKey},
-				}},
-				Value: &matcherv3.ValueMatcher{MatchPattern: &matcherv3.ValueMatcher_BoolMatch{BoolMatch: true}},
-			},
-		},
-	}}
-	return allOf(anyOf(failed, refused), logTypeIsNot(logdatav3.AccessLogType_DownstreamPeriodic))
+	isTrue := &matcherv3.ValueMatcher{MatchPattern: &matcherv3.ValueMatcher_BoolMatch{BoolMatch: true}}
+	failed := anyOf(hasFlag("UF", "UC"), metadataIs(refusedNamespace, refusedKey, isTrue), allOf(hasFlag("UR"), wasCut("UC")))
+	return allOf(failed, logTypeIsNot(logdatav3.AccessLogType_DownstreamPeriodic))
 }
 
 // connectionFailureLog returns the access log [ejection.LogName]. It is not buffered, because more calls may fail until

@@ -51,7 +51,7 @@ func InboundListener(ipv6 bool, o ListenerOptions) *listenerv3.Listener {
 	if o.FewStats {
 		dropRouterStats(m)
 	}
-	l := listener(name, host, mtls.Port, m)
+	l := listener(name, host, mtls.Port, keepEndings(m, inboundCalls)...)
 	l.TrafficDirection, l.StatPrefix = corev3.TrafficDirection_INBOUND, Inbound
 	l.ListenerFiltersTimeout = duration(handshakeTimeout)
 	l.ListenerFilters = []*listenerv3.ListenerFilter{{
@@ -137,6 +137,7 @@ func InboundCluster(policy *nodecache.Policy, streamLimit uint8) *clusterv3.Clus
 	c.ClusterDiscoveryType = &clusterv3.Cluster_Type{Type: clusterv3.Cluster_ORIGINAL_DST}
 	c.LbPolicy = clusterv3.Cluster_CLUSTER_PROVIDED
 	c.CleanupInterval = duration(5 * time.Minute)
+	c.TransportSocket = serverSocket()
 	c.CircuitBreakers = circuitBreakers(p)
 	c.CircuitBreakers.Thresholds[0].RetryBudget = nil // callers enforce their own budget
 	return c

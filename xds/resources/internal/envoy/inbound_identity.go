@@ -15,7 +15,6 @@ import (
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	statev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/common/set_filter_state/v3"
-	inspectorv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/listener/http_inspector/v3"
 	acceptstatev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/listener/set_filter_state/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	setstatev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/set_filter_state/v3"
@@ -32,8 +31,9 @@ import (
 )
 
 // A strict pod's gRPC server may trust the identity header, so its sidecar also sets the header inside tunnels. An HTTP
-// proxy would hide the server's GOAWAY and its crash from clients that do their own load balancing. Therefore identity.lua
-// edits only the header frames. Lua can see a connection's bytes only as the body of a CONNECT request:
+// proxy would hide the server's GOAWAY and its crash from clients that do their own load balancing. Therefore the
+// module's identity.c edits only the header frames. identity.lua does the same for CONNECT tunnels, and in a sidecar
+// without the module. Lua can see a connection's bytes only as the body of a CONNECT request:
 //
 //	CONNECT tunnel ───────────────────────────────────────────────────────┐
 //	raw tunnel ─▶ inbound-detect ─┬─ HTTP/2 or silent ─▶ inbound-connect ─┴▶ inbound-h2c (Lua) ─▶ application
@@ -105,10 +105,7 @@ func detectingListener() *listenerv3.Listener {
 	const spokeState, yes = "fingerpost.spoke", "yes"
 	l := internalListener(inboundDetect)
 	l.ListenerFiltersTimeout, l.ContinueOnListenerFiltersTimeout = duration(detectionTimeout), true
-	l.ListenerFilters = []*listenerv3.ListenerFilter{{
-		Name:       HTTPInspector,
-		ConfigType: &listenerv3.ListenerFilter_TypedConfig{TypedConfig: pack(&inspectorv3.HttpInspector{})},
-	}, {
+	l.ListenerFilters = []*listenerv3.ListenerFilter{httpInspector(), {
 		Name: "envoy.filters.listener.set_filter_state", // skipped after the timeout
 		ConfigType: &listenerv3.ListenerFilter_TypedConfig{TypedConfig: pack(&acceptstatev3.Config{
 			OnAccept: []*statev3.FilterStateValue{textState(spokeState, yes)},
@@ -122,7 +119,7 @@ func detectingListener() *listenerv3.Listener {
 		Name: InboundTunnels,
 		Filters: []*listenerv3.Filter{
 			restoreDestination(filterState(clusterState, InboundTunnels+stateFormat(suffixState))),
-			networkFilter(TCPProxy, inboundProxy(inboundDetect, unresolvedCluster)),
+			networkFilter(TCPProxy, applicationProxy(inboundDetect)),
 		},
 	}}
 	l.DefaultFilterChain = connectChain(inboundSilent)

@@ -1,6 +1,8 @@
 package envoy
 
 import (
+	"slices"
+
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
@@ -24,16 +26,33 @@ func addRawTunnels(l *listenerv3.Listener, host string, o ListenerOptions) {
 		}},
 	}
 	// The proxy waits for the rules to select a cluster, so a denied caller never reaches the application.
-	proxy := inboundProxy(Inbound, unresolvedCluster)
+	proxy := applicationProxy(Inbound)
 	proxy.UpstreamConnectMode = tcpv3.UpstreamConnectMode_ON_DOWNSTREAM_TLS_HANDSHAKE
 	proxy.MaxEarlyDataBytes = number(inboundBuffer)
 	logRawTunnels(proxy, o)
-	l.FilterChains = append(l.FilterChains, &listenerv3.FilterChain{
-		FilterChainMatch:              &listenerv3.FilterChainMatch{ApplicationProtocols: []string{mtls.TunnelProtocol}},
-		TransportSocket:               serverTLS(mtls.TunnelProtocol),
-		TransportSocketConnectTimeout: duration(handshakeTimeout),
-		Filters:                       []*listenerv3.Filter{setDestination(host), nameCaller(), rules, networkFilter(TCPProxy, proxy)},
-	})
+	chain := func(protocol string, marks ...*listenerv3.Filter) *listenerv3.FilterChain {
+		return &listenerv3.FilterChain{
+			FilterChainMatch:              &listenerv3.FilterChainMatch{ApplicationProtocols: []string{protocol}},
+			TransportSocket:               serverTLS(protocol),
+			TransportSocketConnectTimeout: duration(handshakeTimeout),
+			Filters: slices.Concat(
+				[]*listenerv3.Filter{setDestination(host), nameCaller(), moduleState(textState(hasModuleState, "y")), rules},
+				marks,
+				[]*listenerv3.Filter{moduleFilter("identity"), networkFilter(TCPProxy, proxy)},
+			),
+		}
+	}
+	marked := chain(mtls.MarkedTunnelProtocol, moduleFilter("tunnel-server"))
+	marked.Name = modulePrefix + "tunnel"
+	l.FilterChains = append(l.FilterChains, chain(mtls.TunnelProtocol), marked)
+}
+
+// applicationProxy returns a proxy to the application. Filter state selects its cluster.
+func applicationProxy(name string) *tcpv3.TcpProxy {
+	proxy := inboundProxy(name, unresolvedCluster)
+	proxy.MaxConnectAttempts = number(localAttempts)
+	proxy.BackoffOptions = &corev3.BackoffStrategy{BaseInterval: duration(localBackOff)}
+	return proxy
 }
 
 func inboundProxy(name, cluster string) *tcpv3.TcpProxy {

@@ -3,6 +3,7 @@ package envoy
 import (
 	"net/http"
 	"strconv"
+	"time"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
@@ -14,11 +15,19 @@ import (
 // InboundTunnels is the name of the [InboundTunnelCluster].
 const InboundTunnels = "inbound-tcp"
 
+// A tunnel retries a refused connection to the application for about a second. Its caller has already been accepted, and
+// software that retries a refusal, as in an election, often takes a close for the failure of its peer.
+const (
+	localAttempts = 16
+	localBackOff  = 20 * time.Millisecond // Envoy's random backoff grows to ten times this
+)
+
 // InboundTunnelCluster returns the cluster that connects tunnels to the application.
 func InboundTunnelCluster() *clusterv3.Cluster {
 	c := InboundCluster(nil, 0)
 	c.Name, c.ConnectTimeout, c.TypedExtensionProtocolOptions = InboundTunnels, duration(tcpConnectTimeout), nil
 	c.PerConnectionBufferLimitBytes = number(inboundBuffer)
+	c.TransportSocket = tcpSocket()
 	return c
 }
 
@@ -49,6 +58,11 @@ func connectRoute(cluster string) *routev3.Route {
 			ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: cluster},
 			Timeout:          duration(0),
 			IdleTimeout:      duration(0),
+			RetryPolicy: &routev3.RetryPolicy{
+				RetryOn:      "connect-failure",
+				NumRetries:   number(localAttempts - 1),
+				RetryBackOff: &routev3.RetryPolicy_RetryBackOff{BaseInterval: duration(localBackOff)},
+			},
 			UpgradeConfigs: []*routev3.RouteAction_UpgradeConfig{{
 				UpgradeType:   http.MethodConnect,
 				ConnectConfig: &routev3.RouteAction_UpgradeConfig_ConnectConfig{},

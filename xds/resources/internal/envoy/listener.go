@@ -63,17 +63,17 @@ type ListenerOptions struct {
 
 // EgressListener returns the listener to which an application sends its calls.
 func EgressListener(name, host string, port uint16, o ListenerOptions) *listenerv3.Listener {
-	return outboundListener(name, host, port, egressManager(o))
+	return outboundListener(name, host, port, keepEndings(egressManager(o), outboundCalls))
 }
 
 // outboundListener returns a listener for the pod's own application, which never sheds load.
-func outboundListener(name, host string, port uint16, m *hcmv3.HttpConnectionManager) *listenerv3.Listener {
-	l := listener(name, host, port, m)
+func outboundListener(name, host string, port uint16, filters []*listenerv3.Filter) *listenerv3.Listener {
+	l := listener(name, host, port, filters...)
 	l.BypassOverloadManager = true
 	return l
 }
 
-func listener(name, host string, port uint16, manager *hcmv3.HttpConnectionManager) *listenerv3.Listener {
+func listener(name, host string, port uint16, filters ...*listenerv3.Filter) *listenerv3.Listener {
 	return &listenerv3.Listener{
 		Name:             name,
 		Address:          tcpAddress(host, port),
@@ -87,10 +87,7 @@ func listener(name, host string, port uint16, manager *hcmv3.HttpConnectionManag
 				ExactBalance: &listenerv3.Listener_ConnectionBalanceConfig_ExactBalance{},
 			},
 		},
-		FilterChains: []*listenerv3.FilterChain{{Filters: []*listenerv3.Filter{{
-			Name:       ConnectionManager,
-			ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: pack(manager)},
-		}}}},
+		FilterChains: []*listenerv3.FilterChain{{Filters: filters}},
 	}
 }
 
@@ -308,6 +305,6 @@ const (
 	// streamWindow limits a stream's throughput to that many bytes per round trip.
 	streamWindow = 1 << 20
 	// loopbackWindow replaces it toward the pod's own application, where round trips are short. It is as large as the
-	// request allows, because a client that is further behind loses the end of a stream if the server disconnects.
+	// request allows, because a client that is further behind loses the end of a stream if an mTLS connection closes.
 	loopbackWindow = 384 << 10
 )

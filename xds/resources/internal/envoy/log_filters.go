@@ -46,6 +46,24 @@ func hasFlag(flags ...string) *accesslogv3.AccessLogFilter {
 	}}
 }
 
+// metadataIs matches calls whose dynamic metadata has the key, with a matching value.
+func metadataIs(namespace, key string, value *matcherv3.ValueMatcher) *accesslogv3.AccessLogFilter {
+	path := []*matcherv3.MetadataMatcher_PathSegment{{Segment: &matcherv3.MetadataMatcher_PathSegment_Key{Key: key}}}
+	return &accesslogv3.AccessLogFilter{FilterSpecifier: &accesslogv3.AccessLogFilter_MetadataFilter{
+		MetadataFilter: &accesslogv3.MetadataFilter{
+			MatchIfKeyNotFound: no(),
+			Matcher:            &matcherv3.MetadataMatcher{Filter: namespace, Path: path, Value: value},
+		},
+	}}
+}
+
+// wasCut matches calls that the module has ended in place of their server, for a cause whose flag starts with prefix.
+func wasCut(prefix string) *accesslogv3.AccessLogFilter {
+	return metadataIs(callstats.CutNamespace, callstats.CutKey, &matcherv3.ValueMatcher{
+		MatchPattern: &matcherv3.ValueMatcher_StringMatch{StringMatch: matchPrefix("," + prefix)},
+	})
+}
+
 func anyOf(filters ...*accesslogv3.AccessLogFilter) *accesslogv3.AccessLogFilter {
 	return &accesslogv3.AccessLogFilter{FilterSpecifier: &accesslogv3.AccessLogFilter_OrFilter{OrFilter: &accesslogv3.OrFilter{Filters: filters}}}
 }

@@ -18,13 +18,18 @@ import (
 // to the tunnel listener from this address. Without that chain, such a cluster would loop during a rollback.
 const legacySource = "127.0.6.8"
 
+// protocolsState is the filter state that replaces a cluster's ALPN protocols.
+const protocolsState = "envoy.network.application_protocols"
+
 // rawTunnelFilters returns the filters that send a connection through its own TLS connection.
 func rawTunnelFilters(o ListenerOptions) []*listenerv3.Filter {
 	const cluster = clustername.TunnelPrefix + redirectAddress + clustername.RawSuffix
 	proxy := tcpProxy(Tunnel)
 	countConnections(proxy, connectionTag(cluster), anyOf(allOf(hasConnected(), reachedPod()), failedToConnect()), o)
 	countUnanswered(proxy, cluster, o)
-	return tcpFilters(proxy, cluster, hashCaller(proxy))
+	// The listener offers the protocol, not the cluster, because a sidecar can keep a listener that cannot speak it.
+	offer := moduleState(filterState(protocolsState, mtls.MarkedTunnelProtocol+","+mtls.TunnelProtocol))
+	return append([]*listenerv3.Filter{offer, moduleFilter("tunnel-caller")}, tcpFilters(proxy, cluster, hashCaller(proxy))...)
 }
 
 // countUnanswered counts the tunnels that are [callstats.Unanswered]. The time limit excludes a client's spare

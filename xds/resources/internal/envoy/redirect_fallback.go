@@ -97,10 +97,11 @@ func addFallbackChain(l *listenerv3.Listener, o ListenerOptions) {
 	proxy := passthroughProxy(o)
 	proxy.ClusterSpecifier, proxy.OnDemand = &tcpv3.TcpProxy_Cluster{Cluster: clustername.Original}, nil
 	http := &listenerv3.FilterChain{Name: "http", Filters: l.FilterChains[0].GetFilters()}
-	passthrough := &listenerv3.FilterChain{Name: "passthrough", Filters: l.FilterChains[1].GetFilters()}
+	passthrough := &listenerv3.FilterChain{Name: "passthrough", TransportSocket: tcpSocket(), Filters: l.FilterChains[1].GetFilters()}
 	fallback := &listenerv3.FilterChain{
-		Name:    "fallback",
-		Filters: []*listenerv3.Filter{originalAddressFilter(), networkFilter(TCPProxy, proxy)},
+		Name:            "fallback",
+		TransportSocket: tcpSocket(),
+		Filters:         []*listenerv3.Filter{originalAddressFilter(), networkFilter(TCPProxy, proxy)},
 	}
 	l.FilterChains = []*listenerv3.FilterChain{http, passthrough, fallback}
 

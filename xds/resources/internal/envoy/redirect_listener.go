@@ -7,7 +7,6 @@ import (
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
-	inspectorv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/listener/http_inspector/v3"
 	"google.golang.org/protobuf/types/known/structpb"
 )
 
@@ -18,7 +17,7 @@ const HTTPInspector = "envoy.filters.listener.http_inspector"
 const redirectAddress = "%DOWNSTREAM_LOCAL_ADDRESS_WITHOUT_PORT%"
 
 // detectionTimeout is how long a sidecar waits for a client's first bytes, before it assumes that the server speaks
-// first.
+// first. The module has the same value.
 const detectionTimeout = time.Second
 
 // RedirectListener returns the listener for an application's redirected connections. It has its own route table,
@@ -28,7 +27,7 @@ func RedirectListener(port uint16, series uint32, o ListenerOptions) *listenerv3
 	// An injected sidecar's bootstrap has a second listener on this port, on the pod IP, for kubelet probes. Both need
 	// SO_REUSEPORT.
 	l.EnableReusePort = nil
-	detectProtocol(l, detectionTimeout, o)
+	detectProtocol(l, port, detectionTimeout, o)
 	addFallbackChain(l, o)
 	return l
 }
@@ -37,16 +36,16 @@ func RedirectListener(port uint16, series uint32, o ListenerOptions) *listenerv3
 // has no timeout, because clients open connections before they need them, or are slow to send their first bytes.
 func RoutedListener(port uint16, series uint32, o ListenerOptions) *listenerv3.Listener {
 	l := httpRedirectListener(Routed, port, series, o)
-	detectProtocol(l, 0, o)
+	detectProtocol(l, port, 0, o)
 	return l
 }
 
 // TunnelListener returns the listener that tunnels redirected connections over mTLS. It does not detect protocols, so
 // the server may speak first.
 func TunnelListener(port uint16, series uint32, o ListenerOptions) *listenerv3.Listener {
-	l := outboundListener(Tunnel, "0.0.0.0", port, nil)
+	l := outboundListener(Tunnel, "0.0.0.0", port, rawTunnelFilters(o))
 	l.PerConnectionBufferLimitBytes = number(tcpBuffer)
-	l.FilterChains[0].Filters = rawTunnelFilters(o)
+	l.FilterChains[0].TransportSocket = moduleSocket("tunnel")
 	l.FilterChains = append(l.FilterChains, legacyChain(o))
 	return forRedirection(l, series)
 }
@@ -58,7 +57,7 @@ func httpRedirectListener(name string, port uint16, series uint32, o ListenerOpt
 	// Otherwise Envoy rejects HTTP/1.0 requests without a Host header, which health checkers send.
 	m.HttpProtocolOptions.DefaultHostForHttp_10 = "unknown.invalid"
 	setRedirectRoutes(m, series)
-	l := outboundListener(name, "0.0.0.0", port, m)
+	l := outboundListener(name, "0.0.0.0", port, keepEndings(m, outboundCalls))
 	chain := l.FilterChains[0]
 	chain.Filters = slices.Insert(chain.Filters, 0, originalAddressFilter())
 	return forRedirection(l, series)
@@ -80,12 +79,13 @@ func toLoopback() *listenerv3.FilterChainMatch {
 
 // detectProtocol restricts a listener's filter chain to HTTP, and passes other connections through. A timeout of 0
 // means none.
-func detectProtocol(l *listenerv3.Listener, timeout time.Duration, o ListenerOptions) {
-	l.ListenerFilters = []*listenerv3.ListenerFilter{{
-		Name:       HTTPInspector,
-		ConfigType: &listenerv3.ListenerFilter_TypedConfig{TypedConfig: pack(&inspectorv3.HttpInspector{})},
-	}}
+func detectProtocol(l *listenerv3.Listener, port uint16, timeout time.Duration, o ListenerOptions) {
+	l.ListenerFilters = []*listenerv3.ListenerFilter{detectionFilter(port, timeout > 0)}
 	l.ListenerFiltersTimeout, l.ContinueOnListenerFiltersTimeout = duration(timeout), true
 	l.FilterChains[0].FilterChainMatch.ApplicationProtocols = []string{"h2c", "http/1.1", "http/1.0"}
-	l.FilterChains = append(l.FilterChains, &listenerv3.FilterChain{FilterChainMatch: toLoopback(), Filters: passthroughFilters(o)})
+	l.FilterChains = append(l.FilterChains, &listenerv3.FilterChain{
+		FilterChainMatch: toLoopback(),
+		TransportSocket:  tcpSocket(),
+		Filters:          passthroughFilters(o),
+	})
 }

@@ -49,6 +49,7 @@ func withLastAttempt(r *routev3.Route) *routev3.Route {
 // plaintext. The sidecar does not know that address, so the kernel restores it; see [redirection.OriginalPort].
 func OriginalClusters() []*clusterv3.Cluster {
 	grpc := originalCluster(clustername.OriginalGRPC, time.Second, http2Options(&nodecache.Policy{}))
+	grpc.TransportSocket = serverSocket()
 	closeStalledConnections(grpc)
 	other := originalCluster(clustername.Original, tcpConnectTimeout, withCallersProtocol(http2Options(&nodecache.Policy{})))
 	probeConnections(other)

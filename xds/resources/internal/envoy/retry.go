@@ -218,7 +218,8 @@ func circuitBreakers(p *nodecache.Policy) *clusterv3.CircuitBreakers {
 	}}}
 }
 
-// noRetryHeader is the only response header that stops Envoy's retries. [WithRetryRoutes] removes it.
+// noRetryHeader is the only response header that stops Envoy's retries. The module removes it from the
+// responses to which a sidecar has added it.
 const noRetryHeader = "x-envoy-ratelimited"
 
 // honorPushback leaves a response to the client if the server forbids or delays its retry (gRFC A6). Envoy cannot wait

@@ -18,7 +18,6 @@ import (
 // express. A route whose retries depend on a condition is preceded by a copy that tests the condition.
 func WithRetryRoutes(table *routev3.RouteConfiguration) *routev3.RouteConfiguration {
 	table = proto.CloneOf(table)
-	table.ResponseHeadersToRemove = append(table.ResponseHeadersToRemove, noRetryHeader)
 	for _, host := range table.GetVirtualHosts() {
 		var routes []*routev3.Route
 		for _, r := range host.GetRoutes() {

@@ -176,13 +176,13 @@ func NoTLSListener() *listenerv3.Listener {
 	}
 	host := VirtualHost(NoTLS, []string{"*"}, []*routev3.Route{refuse})
 	host.RequestBodyBufferLimit = wrapperspb.UInt64(64 << 10) // part of a listener, so it must never change
-	l := listener(NoTLS, "", 0, &hcmv3.HttpConnectionManager{
+	l := listener(NoTLS, "", 0, networkFilter(ConnectionManager, &hcmv3.HttpConnectionManager{
 		StatPrefix:  NoTLS,
 		HttpFilters: []*hcmv3.HttpFilter{router(true)},
 		RouteSpecifier: &hcmv3.HttpConnectionManager_RouteConfig{RouteConfig: &routev3.RouteConfiguration{
 			VirtualHosts: []*routev3.VirtualHost{host},
 		}},
-	})
+	}))
 	l.Address = noTLSAddress()
 	return l
 }

@@ -31,6 +31,12 @@ const (
 	clusterState    = "envoy.tcp_proxy.cluster"
 )
 
+// The filter state that [TunnelRules] shares with the module; see identity.c.
+const (
+	hasModuleState    = "fingerpost.has_module"    // exists if the connection has the module's identity filter
+	setsIdentityState = "fingerpost.sets_identity" // y if the tunnel needs the identity header
+)
+
 // TunnelRules returns the filter that makes the decisions of [authz.Rules.Decide] for raw tunnels, by selecting their
 // cluster. Envoy's network RBAC filter would wait for the caller's first bytes, after a server has sent its greeting.
 // An expression that fails selects no cluster. tunnels is as for [InboundTable], and addrs are the pod's addresses.
@@ -56,10 +62,11 @@ func TunnelRules(rules authz.Rules, tunnels []authz.Call, addrs []netip.Addr) *c
 	isMatched := celState(matchesState) + ".contains('y')"
 	ports, suffixes := portEntries(tunnels, addrs)
 	cluster := filterState(clusterState, "")
+	needsLua := "(" + portIs(setsIdentity) + " && !('" + hasModuleState + "' in filter_state))"
 	cluster.Value = withCEL(celFormat("%s || %s ? (%s ? %q : %q) : %q",
 		isMatched, otherwise(authz.Allowed, authz.ShadowRefused),
-		portIs(setsIdentity), inboundDetect, InboundTunnels, unresolvedCluster,
-	) + celFormat("%s ? '' : %s", portIs(setsIdentity), celState(suffixState)))
+		needsLua, inboundDetect, InboundTunnels, unresolvedCluster,
+	) + celFormat("%s ? '' : %s", needsLua, celState(suffixState)))
 	values := []*statev3.FilterStateValue{
 		textState(digitsState, fmt.Sprintf("%%FILTER_STATE(%s:PLAIN):%d%%", serverNameState, mtls.PortDigits)),
 		textState(portState, celLookup(digitsState, ports, "-")),
@@ -72,7 +79,9 @@ func TunnelRules(rules authz.Rules, tunnels []authz.Call, addrs []netip.Addr) *c
 		cluster,
 	}
 	if slices.ContainsFunc(tunnels, setsIdentity) {
-		values = append(values, shared(textState(identityState, identityFormat)))
+		values = append(values,
+			shared(textState(identityState, identityFormat)),
+			textState(setsIdentityState, celFormat("%s ? 'y' : 'n'", portIs(setsIdentity))))
 	}
 	return &corev3.TypedExtensionConfig{
 		Name:        InboundRules,

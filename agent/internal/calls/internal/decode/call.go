@@ -124,7 +124,7 @@ func (c *Call) setOutcome(e *accesslog.HTTPAccessLogEntry) {
 		c.Message = grpcMessage(e.GetResponse())
 	}
 	c.HasResponseData = c.HasResponse && e.GetResponse().GetResponseBodyBytes() > 0
-	c.LostConnection = common.GetResponseFlags().GetUpstreamConnectionTermination()
+	c.LostConnection = common.GetResponseFlags().GetUpstreamConnectionTermination() || hasAnyFlag(cutOf(common), "UC")
 	c.WasShed = common.GetResponseFlags().GetUpstreamOverflow() && end.flags == callstats.Shed
 
 	c.PassedDeadline = callstats.HasReachedDeadline(c.Duration, c.Timeout) && c.Counted.MayBeDeadline()

@@ -124,7 +124,7 @@ func endingOf(entry *accesslog.HTTPAccessLogEntry, p Protocol) ending {
 	e := ending{
 		Protocol:        p,
 		httpStatus:      response.GetResponseCode().GetValue(),
-		flags:           flagsOf(common.GetResponseFlags()),
+		flags:           callstats.KnownFlags(flagsOf(common.GetResponseFlags()) + cutOf(common)),
 		mayBeTranscoded: request.GetOriginalPath() != "" && resources.IsRouteBackend(common.GetUpstreamCluster()),
 	}
 	if e.Protocol == GRPC {
@@ -135,12 +135,18 @@ func endingOf(entry *accesslog.HTTPAccessLogEntry, p Protocol) ending {
 	return e
 }
 
+// cutOf returns the value of [callstats.CutKey], or "".
+func cutOf(common *accesslog.AccessLogCommon) string {
+	return common.GetMetadata().GetFilterMetadata()[callstats.CutNamespace].GetFields()[callstats.CutKey].GetStringValue()
+}
+
 // callerCanceled reports whether the response flags show that the caller ended the call. When grpc-go closes a channel,
 // its GOAWAY frame names one of its own streams, which Envoy reports as a protocol error.
 func callerCanceled(flags string) bool { return hasAnyFlag(flags, "DR", "DC", "DPE") }
 
 // responseWasCut reports whether the response flags show that the server or a timeout interrupted a call. If the
-// response has started, the sidecar then resets the stream, which a gRPC client reports as INTERNAL.
+// response has started and has no status, the sidecar has reset the stream, which
+// a gRPC client reports as INTERNAL.
 func responseWasCut(flags string) bool { return hasAnyFlag(flags, "UR", "UC", "UPE", "UT") }
 
 func hasAnyFlag(flags string, names ...string) bool {

@@ -49,8 +49,8 @@ func (o Outcome) MayBeDeadline() bool {
 		return o.Flags != ""
 	case callstats.StatusUnavailable, callstats.StatusInternal: // before and after the response headers
 		return o.Flags == "UR"
-	case callstats.StatusDeadlineExceeded: // in the server's trailers
-		return o.Flags == "" || callerCanceled(o.Flags)
+	case callstats.StatusDeadlineExceeded: // from the server, or from the sidecar module after a reset
+		return o.Flags == "" || o.Flags == "UR" || callerCanceled(o.Flags)
 	}
 	return false
 }
