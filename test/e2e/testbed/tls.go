@@ -252,6 +252,11 @@ func (p *TLSPod) StartSidecarEarly() *TLSPod {
 	return p
 }
 
+// DisableModule makes the pod's sidecar lack an extension that the module needs, once it starts.
+func (p *TLSPod) DisableModule() {
+	p.Envoy.Args = append(p.Envoy.Args, "--disable-extensions", "envoy.filters.network/envoy.filters.network.dynamic_modules")
+}
+
 // WithBootstrapVersion gives a pod's sidecar an earlier bootstrap version.
 func WithBootstrapVersion(version string) func(*corev1.Pod) {
 	return func(p *corev1.Pod) { p.Labels[oldSidecarLabel] = version }

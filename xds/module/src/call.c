@@ -9,6 +9,7 @@
 #include "caller.h"
 #include "frames.h"
 #include "messages.h"
+#include "timer.h"
 
 struct form {
 	bool is_outbound;
@@ -23,6 +24,7 @@ struct call {
 	bool is_grpc; // the response
 	bool has_data;
 	bool holds_trailers;
+	unsigned wait_ms; // until the next look at the request, while the trailers wait for its end
 	int full_buffers; // toward the caller
 	// What replaces the status of Envoy's own response, if the server did not respond.
 	const struct status *failure;
@@ -104,21 +106,34 @@ static bool take_cut(struct call *c, enum header_type type)
 	return true;
 }
 
-// may_end reports whether Envoy can be given the trailers. A large message that waits for the caller counts against the
-// budget only while its call exists.
-static bool may_end(struct call *c)
+// has_request_ended is for a response that has ended, after which Envoy no longer calls the hooks for the request.
+static bool has_request_ended(struct call *c)
 {
-	if (c->messages.unread > 0)
-		return false;
-	return c->request_ended || !c->has_data || !end_request(c->ticket);
+	struct timing timing = {};
+	stream_timing(c->envoy, &timing);
+	return timing.has_happened[REQUEST_ENDED];
 }
 
-static void release_trailers(struct call *c)
+// await_end_of_request returns false if the trailers need not or cannot wait. The request normally ends within the same
+// turn of the event loop. It takes longer if the caller is in the middle of a frame, or Envoy has a backlog.
+static bool await_end_of_request(struct call *c)
 {
-	if (c->holds_trailers && may_end(c)) {
-		c->holds_trailers = false;
-		stream_continue_response(c->envoy);
-	}
+	constexpr unsigned longest_wait_ms = 1000;
+	if (c->request_ended || !c->has_data || has_request_ended(c) || !end_request(c->ticket))
+		return false;
+	unsigned wait_ms = c->wait_ms;
+	c->wait_ms = min(2 * wait_ms + 1, longest_wait_ms);
+	if (wait_ms > 0)
+		return wake_after(&OF_STREAM, stream_scheduler(c->envoy), wait_ms);
+	wake_now(&OF_STREAM, stream_scheduler(c->envoy));
+	return true;
+}
+
+// must_hold_trailers also holds them behind a large message that waits for the caller, because that counts against the
+// budget only while its call exists.
+static bool must_hold_trailers(struct call *c)
+{
+	return c->messages.unread > 0 || await_end_of_request(c);
 }
 
 EXPORT const struct form *HOOK(http_filter_config_new)(void *, struct slice name, struct slice)
@@ -154,19 +169,13 @@ EXPORT enum filter_status HOOK(http_filter_request_headers)(void *, struct call 
 EXPORT enum filter_status HOOK(http_filter_request_body)(void *, struct call *c, bool end_stream)
 {
 	c->request_ended = end_stream;
-	if (!c->holds_trailers)
-		return CONTINUE;
-	release_trailers(c);
-	return STOP_AND_DISCARD; // the router has finished
+	return CONTINUE;
 }
 
 EXPORT enum filter_status HOOK(http_filter_request_trailers)(void *, struct call *c)
 {
 	c->request_ended = true;
-	if (!c->holds_trailers)
-		return CONTINUE;
-	release_trailers(c);
-	return STOP;
+	return CONTINUE;
 }
 
 // Envoy calls this before it responds in place of the server. If the response has begun, it resets the stream instead.
@@ -225,7 +234,7 @@ EXPORT enum filter_status HOOK(http_filter_response_trailers)(void *, struct cal
 	}
 	if (c->messages.held.length > 0 && equals(header(c, RESPONSE_TRAILERS, "grpc-status"), "0"))
 		set_status(c, RESPONSE_TRAILERS, status_of_reset(INTERNAL_ERROR)->code, "the last message is incomplete");
-	c->holds_trailers = !may_end(c);
+	c->holds_trailers = must_hold_trailers(c);
 	return c->holds_trailers ? STOP : CONTINUE;
 }
 
@@ -242,16 +251,16 @@ EXPORT void HOOK(http_filter_downstream_below_write_buffer_low_watermark)(void *
 	if (c->full_buffers > 0)
 		return;
 	set_caller_behind(&c->messages, false);
-	if (c->holds_trailers) { // Envoy is in the middle of a write
-		struct envoy_scheduler *scheduler = stream_scheduler(c->envoy);
-		stream_schedule(scheduler, 0);
-		stream_scheduler_free(scheduler);
-	}
+	if (c->holds_trailers) // Envoy is in the middle of a write
+		wake_now(&OF_STREAM, stream_scheduler(c->envoy));
 }
 
 EXPORT void HOOK(http_filter_scheduled)(void *, struct call *c, uint64_t)
 {
-	release_trailers(c);
+	if (!c->holds_trailers || must_hold_trailers(c))
+		return;
+	c->holds_trailers = false;
+	stream_continue_response(c->envoy);
 }
 
 // Envoy requires these hooks.

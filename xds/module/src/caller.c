@@ -14,6 +14,7 @@
 
 #include "filter.h"
 #include "frames.h"
+#include "timer.h"
 
 // The limit of the requests that are ENDING or MUTED. A gRPC client ends a stream when it has the trailers.
 constexpr size_t MAX_MUTED = 1 << 16;
@@ -329,9 +330,7 @@ bool end_request(struct ticket t)
 	r->state = ENDING;
 	c->ending++;
 	// Envoy is in the middle of a response, and must not parse a request now.
-	struct envoy_scheduler *scheduler = connection_scheduler(c->filter.envoy);
-	connection_schedule(scheduler, 0);
-	connection_scheduler_free(scheduler);
+	wake_now(&OF_CONNECTION, connection_scheduler(c->filter.envoy));
 	return true;
 }
 

@@ -84,6 +84,15 @@ enum header_type { REQUEST_HEADERS, RESPONSE_HEADERS = 2, RESPONSE_TRAILERS };
 enum body_type { RESPONSE_BODY = 2 };
 enum reset_reason { LOCAL_RESET };
 
+// The times of a stream's events, and whether each has happened.
+struct timing {
+	int64_t nanoseconds[19];
+	bool has_happened[19];
+};
+
+enum { REQUEST_ENDED = 5 }; // an index of struct timing
+
+void stream_timing(struct envoy_stream *, struct timing *) CALLBACK("http_get_timing_info");
 bool stream_header(struct envoy_stream *, enum header_type, struct slice name, struct slice *value, size_t index,
 		   size_t *count) CALLBACK("http_get_header");
 // A value without data removes the header.

@@ -9,13 +9,11 @@
 //
 //	caller:  data... token chunk... mark
 //	server:  MAGIC token chunk... mark
-#include <pthread.h>
-#include <stdlib.h>
 #include <sys/random.h>
-#include <time.h>
 
 #include "filter.h"
 #include "socket.h"
+#include "timer.h"
 
 #define MAGIC "\xf1ngerpost marks\n"
 
@@ -24,9 +22,9 @@ constexpr size_t TOKEN_SIZE = 16;
 constexpr size_t LENGTH_SIZE = 4;
 
 // A client may close before the banner has arrived. After more than SAFE_SIZE bytes, the close alert might not fit in
-// the socket's buffer, so the close waits for the banner. An older sidecar gets it after BANNER_TIMEOUT.
+// the socket's buffer, so the close waits for the banner. An older sidecar gets it after BANNER_TIMEOUT_MS.
 constexpr size_t SAFE_SIZE = 2048;
-static const struct timespec BANNER_TIMEOUT = {.tv_nsec = 200'000'000};
+constexpr unsigned BANNER_TIMEOUT_MS = 200;
 
 // A reader takes apart the chunks from the other sidecar.
 struct reader {
@@ -103,27 +101,6 @@ struct caller_end {
 	struct reader reader;
 };
 
-static void *wake_after_timeout(void *scheduler)
-{
-	nanosleep(&BANNER_TIMEOUT, nullptr);
-	connection_schedule(scheduler, 0);
-	connection_scheduler_free(scheduler);
-	return nullptr;
-}
-
-// start_timer returns false if it fails. Envoy gives modules no timers.
-static bool start_timer(struct filter *f)
-{
-	struct envoy_scheduler *scheduler = connection_scheduler(f->envoy);
-	pthread_t thread = {};
-	if (pthread_create(&thread, nullptr, wake_after_timeout, scheduler) != 0) {
-		connection_scheduler_free(scheduler);
-		return false;
-	}
-	pthread_detach(thread);
-	return true;
-}
-
 static void pass_waiting_close(struct filter *f)
 {
 	struct caller_end *c = (struct caller_end *)f;
@@ -143,7 +120,8 @@ static enum filter_status caller_read(struct filter *f, size_t length, bool end_
 	if (c->server == MARKED)
 		return write_chunk(f, &INCOMING, length, end_stream);
 	c->sent += length;
-	if (end_stream && c->server == UNKNOWN && c->sent > SAFE_SIZE && start_timer(f)) {
+	bool needs_banner = end_stream && c->server == UNKNOWN && c->sent > SAFE_SIZE;
+	if (needs_banner && wake_after(&OF_CONNECTION, connection_scheduler(f->envoy), BANNER_TIMEOUT_MS)) {
 		c->client = CLOSE_WAITS;
 		return forward(f, &INCOMING, false);
 	}

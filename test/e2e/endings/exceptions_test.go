@@ -1,0 +1,31 @@
+//go:build integration
+
+package endings_test
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"google.golang.org/grpc/codes"
+)
+
+// halfMessageRow is the row of differences.md for [call.isExcused].
+const halfMessageRow = "grpc-go reports `INTERNAL`"
+
+// isExcused reports whether a result differs in a way that Envoy forces. If the server's sidecar dies, the caller's
+// sidecar discards what its client has not read, which can leave that with half a message.
+func (c call) isExcused(proxied result) bool {
+	return c.Path == encrypted && c.Ending == losesSidecar && c.ClientIsBehind &&
+		c.Client == grpcGo && proxied.Code == codes.Internal
+}
+
+func TestExceptionIsDocumented(t *testing.T) {
+	page, err := os.ReadFile("../../../docs/reference/differences.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !strings.Contains(string(page), halfMessageRow) {
+		t.Errorf("differences.md has no row with %q", halfMessageRow)
+	}
+}
