@@ -156,6 +156,27 @@ print(sys.version)`),
 		always: []string{generate}, check: version("22", "22", "sh", "-c", "llvm-strip-22 --version || llvm-strip --version"),
 	},
 	{
+		name: "lld 22", debian: "lld-22",
+		always: []string{generate}, check: programs("ld.lld-22"),
+	},
+	{
+		name: "headers of libc for amd64", debian: "libc6-dev-amd64-cross",
+		always: []string{generate}, check: exists("/usr/x86_64-linux-gnu/include/stdlib.h"),
+	},
+	{
+		name: "headers of libc for arm64", debian: "libc6-dev-arm64-cross",
+		always: []string{generate}, check: exists("/usr/aarch64-linux-gnu/include/stdlib.h"),
+	},
+	{
+		name: "clang-tidy 22", debian: "clang-tidy-22 libc6-dev",
+		always: []string{lint, generate}, check: programs("clang-tidy-22"),
+	},
+	{
+		name: "clang 22 with its sanitizers (for the sidecar module)", debian: "clang-22 libclang-rt-22-dev libstdc++-12-dev",
+		always: []string{kernel},
+		check:  runs("sh", "-c", `test -e "$(clang-22 -print-runtime-dir)"/libclang_rt.fuzzer-"$(uname -m)".a`),
+	},
+	{
 		name: "headers of libbpf", debian: "libbpf-dev",
 		always: []string{generate}, check: exists("/usr/include/bpf/bpf_helpers.h"),
 	},

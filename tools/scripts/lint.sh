@@ -26,6 +26,8 @@ lint() {
 cache=${GOLANGCI_LINT_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/golangci-lint}/checkouts$PWD
 GOLANGCI_LINT_CACHE=$cache "$(path golangci-lint)" run --allow-parallel-runners ./... || fail=1
 
+lint 'xds/module/*.c' -- clang-tidy-22 --quiet
+
 lint '*.py' -- "$(path ruff)" check --no-cache --quiet
 
 eslint=$(path eslint)/node_modules

@@ -278,6 +278,15 @@ func (e *Envoy) Stop() {
 	e.p.Stop()
 }
 
+// Kill is like [Envoy.Stop], with SIGKILL.
+func (e *Envoy) Kill() {
+	e.ending()
+	e.p.Kill()
+}
+
+// Exited returns an error with the tail of the log if Envoy has exited.
+func (e *Envoy) Exited() error { return e.p.Exited() }
+
 // linkOrCopy hard-links bin to path and returns path. It copies the file if the paths are on different file systems.
 func linkOrCopy(bin, path string) (string, error) {
 	bin, err := filepath.EvalSymlinks(bin) // a link's target may be in a private directory

@@ -186,6 +186,9 @@ func (c call) run(t *testing.T, w *world) (control, proxied result, err error) {
 		return control, proxied, err
 	}
 	if c.ClientIsBehind {
+		if c.Server == grpcGo && (c.Ending == stopsGracefully || c.Ending == reachesAge) {
+			time.Sleep(time.Second) // it lingers before it closes a connection
+		}
 		time.Sleep(settleTime)
 		for _, s := range sides {
 			s.client.send(s.id, "read")
@@ -238,6 +241,9 @@ func (c call) end(server *peer, pods *pair, sides []*side) error {
 // agrees reports whether the proxied result is one that the control allows. If a call is cut while responses are in
 // flight, their number depends on the buffers on the way, so they only have to be right.
 func (c call) agrees(control, proxied result) bool {
+	if c.Ending.serverAction() == "finish" && proxied == (result{codes.OK, c.Responses}) {
+		return true // even if the control is cut, as a grpc-js client can be by its server's close
+	}
 	isComplete := c.Ending.serverAction() == "finish" || c.Ending == fails || c.isCaughtUp()
 	if isComplete && control.Responses == c.Responses {
 		return proxied == control
