@@ -128,7 +128,8 @@ func TestEnvoyAcceptsTheRouteTables(t *testing.T) {
 			l = decode(t, r, &listenerv3.Listener{})
 		}
 	}
-	filter := l.GetFilterChains()[0].GetFilters()[0]
+	filters := l.GetFilterChains()[0].GetFilters()
+	filter := filters[len(filters)-1]
 	var hcm hcmv3.HttpConnectionManager
 	if err := filter.GetTypedConfig().UnmarshalTo(&hcm); err != nil {
 		t.Fatal(err)
@@ -143,6 +144,11 @@ func TestEnvoyAcceptsTheRouteTables(t *testing.T) {
 	}
 	filter.ConfigType = &listenerv3.Filter_TypedConfig{TypedConfig: any}
 	b := &bootstrapv3.Bootstrap{StaticResources: &bootstrapv3.Bootstrap_StaticResources{Listeners: []*listenerv3.Listener{l}}}
+	offer, err := resources.ModuleOffer()
+	if err != nil {
+		t.Fatal(err)
+	}
+	b.StaticResources.Clusters = []*clusterv3.Cluster{decode(t, offer.Loader, &clusterv3.Cluster{})}
 	for id, r := range m.published {
 		if id.Type == xds.Cluster {
 			c := decode(t, r, &clusterv3.Cluster{})

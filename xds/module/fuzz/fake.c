@@ -17,7 +17,7 @@ struct slice next_bytes()
 	if (length < UINT8_MAX)
 		return take(&script, length % 64);
 	size_t size = next_byte() * unit;
-	memset(run, next_byte(), size);
+	memset(run, next_byte() | 1, size); // zeros would be thousands of empty frames
 	return (struct slice){run, size};
 }
 
@@ -30,7 +30,10 @@ static void buffer_insert(struct buffer *b, size_t index, struct slice bytes)
 {
 	if (bytes.length == 0)
 		return;
-	b->slices = resize(b->slices, (b->count + 1) * sizeof *b->slices);
+	if (b->count == b->capacity) {
+		b->capacity = 2 * b->capacity + 4;
+		b->slices = resize(b->slices, b->capacity * sizeof *b->slices);
+	}
 	memmove(b->slices + index + 1, b->slices + index, (b->count - index) * sizeof *b->slices);
 	b->slices[index] = copy(bytes);
 	b->count++;
@@ -51,7 +54,7 @@ void buffer_drain(struct buffer *b, size_t length)
 	b->count -= whole;
 	if (b->count == 0) {
 		free(b->slices);
-		b->slices = nullptr;
+		*b = (struct buffer){};
 		return;
 	}
 	memmove(b->slices, b->slices + whole, b->count * sizeof *b->slices);

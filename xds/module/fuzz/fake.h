@@ -19,6 +19,7 @@ struct slice next_bytes();
 struct buffer {
 	struct slice *slices;
 	size_t count;
+	size_t capacity;
 };
 
 void buffer_add(struct buffer *b, struct slice bytes);

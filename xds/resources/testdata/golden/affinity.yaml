@@ -2,7 +2,7 @@
 ---
 cds: "at/cart:80/shop.Cart"
 clients: [on-demand]
-digest: "_RYdVJVC_h8"
+digest: "1Mq6M_7oqRM"
 like: "at/cart:80/shop.Cart for on-demand in defaults"
 except:
   common_lb_config: {locality_weighted_lb_config: (removed)}
@@ -15,7 +15,7 @@ except:
 ---
 cds: "at/cart:80/shop.Cart"
 clients: [redirect+permissive]
-digest: "HO7nbHnslBs"
+digest: "oMspwFhb1A4"
 like: "at/cart:80/shop.Cart for redirect+permissive in defaults"
 except:
   common_lb_config: {locality_weighted_lb_config: (removed)}
@@ -40,13 +40,13 @@ except: {name: backend/shop/cart/80/shop.Cart}
 ---
 cds: "shop/shop.Cart"
 clients: [on-demand]
-digest: "hZgr-C-GDJU"
+digest: "OFmwyp5BmMY"
 like: "at/cart:80/shop.Cart for on-demand in affinity"
 except: {name: shop/shop.Cart, alt_stat_name: shop/shop_Cart}
 ---
 cds: "shop/shop.Cart"
 clients: [redirect+permissive]
-digest: "VX488O2uRIo"
+digest: "fvGwOVcXB_Y"
 like: "at/cart:80/shop.Cart for redirect+permissive in affinity"
 except: {name: shop/shop.Cart, alt_stat_name: shop/shop_Cart}
 ---
@@ -58,7 +58,7 @@ except: {name: shop/shop.Cart}
 ---
 cds: "tunnel/127.1.0.1"
 clients: [on-demand]
-digest: "SE8c4XVWOEk"
+digest: "HLHt-w2hbV0"
 like: "at/cart:80/shop.Cart for on-demand in affinity"
 except:
   name: tunnel/127.1.0.1
@@ -66,12 +66,13 @@ except:
   connect_timeout: 10s
   eds_cluster_config: {eds_config: {initial_fetch_timeout: 0s}}
   outlier_detection: {consecutive_5xx: 5, enforcing_consecutive_5xx: 100, split_external_local_origin_errors: (removed)}
+  transport_socket: (removed)
   typed_extension_protocol_options:
     envoy.extensions.upstreams.http.v3.HttpProtocolOptions: {explicit_http_config: {http2_protocol_options: {initial_stream_window_size: 16777216}}}
 ---
 cds: "tunnel/127.1.0.1"
 clients: [redirect+permissive]
-digest: "l_m5Sk_bdLY"
+digest: "vxIA1rc08Vo"
 like: "at/cart:80/shop.Cart for redirect+permissive in affinity"
 except:
   name: tunnel/127.1.0.1
@@ -79,6 +80,7 @@ except:
   connect_timeout: 10s
   eds_cluster_config: {eds_config: {initial_fetch_timeout: 0s}}
   outlier_detection: {consecutive_5xx: 5, enforcing_consecutive_5xx: 100, split_external_local_origin_errors: (removed)}
+  transport_socket: (removed)
   typed_extension_protocol_options:
     envoy.extensions.upstreams.http.v3.HttpProtocolOptions: {explicit_http_config: {http2_protocol_options: {initial_stream_window_size: 16777216}}}
 ---
@@ -204,15 +206,15 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+permissive]
-digest: "PgJJvsvduM8"
+digest: "08wwpirWalg"
 like: "capture/000005d9/4 for redirect+permissive in defaults"
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "R-RJhF3oHks"
+digest: "Nux5Uj925W8"
 like: "egress for on-demand in defaults"
 ---
 rds: "egress"
 clients: [redirect+permissive]
-digest: "qQqaIDiUGZ0"
+digest: "0v5jCWvs39E"
 like: "egress for redirect+permissive in defaults"

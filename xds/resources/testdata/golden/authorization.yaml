@@ -2,15 +2,20 @@
 ---
 cds: "inbound"
 clients: [strict]
-digest: "2cVC1phUxCk"
-like: "original for redirect in defaults"
+digest: "Gr-cNZOK-R8"
+like: "at/cart:80/ for redirect+permissive in defaults"
 except:
   name: inbound
+  alt_stat_name: (removed)
   circuit_breakers: {thresholds: [{retry_budget: (removed)}]}
   cleanup_interval: 300s
-  connect_timeout: 1s
-  typed_extension_protocol_options: {envoy.extensions.upstreams.http.v3.HttpProtocolOptions: {http_filters: (removed)}}
-  upstream_bind_config: (removed)
+  common_lb_config: (removed)
+  eds_cluster_config: (removed)
+  lb_policy: CLUSTER_PROVIDED
+  least_request_lb_config: (removed)
+  outlier_detection: (removed)
+  transport_socket_matches: (removed)
+  type: ORIGINAL_DST
   upstream_connection_options: (removed)
 ---
 cds: "inbound-connect"
@@ -48,7 +53,7 @@ except:
 ---
 cds: "inbound-h2c"
 clients: [strict]
-digest: "UfZTrMBGal4"
+digest: "dUwvGcs0lYI"
 resource:
   name: inbound-h2c
   alt_stat_name: inbound-tcp
@@ -58,6 +63,12 @@ resource:
   connect_timeout: 10s
   lb_policy: CLUSTER_PROVIDED
   per_connection_buffer_limit_bytes: 131072
+  transport_socket:
+    name: fingerpost.module.tcp
+    typed_config:
+      '@type': envoy.extensions.transport_sockets.dynamic_modules.v3.DynamicModuleTransportSocket
+      dynamic_module_config: {name: fingerpost1}
+      transport_socket_name: tcp
   type: ORIGINAL_DST
   typed_extension_protocol_options:
     envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
@@ -299,18 +310,18 @@ except:
 ---
 cds: "inbound-tcp"
 clients: [strict]
-digest: "WHVw7LWEntc"
+digest: "RVhxGxtpHCA"
 like: "inbound-h2c for strict in authorization"
 except: {name: inbound-tcp, alt_stat_name: (removed), typed_extension_protocol_options: (removed)}
 ---
 rds: "egress"
 clients: [strict]
-digest: "qQqaIDiUGZ0"
+digest: "0v5jCWvs39E"
 like: "egress for redirect+permissive in defaults"
 ---
 rds: "inbound"
 clients: [strict]
-digest: "9-hESKwKTxw"
+digest: "HQA8wAWdWmM"
 resource:
   name: inbound
   response_headers_to_add:
@@ -393,6 +404,7 @@ resource:
           route:
             cluster: inbound-tcp
             idle_timeout: 0s
+            retry_policy: {num_retries: 15, retry_back_off: {base_interval: 0.020s}, retry_on: connect-failure}
             timeout: 0s
             upgrade_configs: [{connect_config: {}, upgrade_type: CONNECT}]
           typed_per_filter_config:
@@ -414,6 +426,7 @@ resource:
           route:
             cluster: inbound-h2c
             idle_timeout: 0s
+            retry_policy: {num_retries: 15, retry_back_off: {base_interval: 0.020s}, retry_on: connect-failure}
             timeout: 0s
             upgrade_configs: [{connect_config: {}, upgrade_type: CONNECT}]
           typed_per_filter_config:
@@ -437,7 +450,7 @@ resource:
 ---
 ecds: "inbound-rules"
 clients: [strict]
-digest: "XY31AgzsnXA"
+digest: "d_aI9Bgs960"
 resource:
   name: inbound-rules
   typed_config:
@@ -500,7 +513,7 @@ resource:
             - name: envoy.formatter.cel
               typed_config: {'@type': envoy.extensions.formatter.cel.v3.Cel, cel_config: {enable_string_conversion: true}}
           text_format_source:
-            inline_string: '%CEL(string(filter_state[''fingerpost.matches'']).contains(''y'') || string(filter_state[''fingerpost.port'']) in [] ? (string(filter_state[''fingerpost.port'']) in [''50051''] ? "inbound-detect" : "inbound-tcp") : "unresolved")%%CEL(string(filter_state[''fingerpost.port'']) in [''50051''] ? '''' : string(filter_state[''fingerpost.suffix'']))%'
+            inline_string: '%CEL(string(filter_state[''fingerpost.matches'']).contains(''y'') || string(filter_state[''fingerpost.port'']) in [] ? ((string(filter_state[''fingerpost.port'']) in [''50051''] && !(''fingerpost.has_module'' in filter_state)) ? "inbound-detect" : "inbound-tcp") : "unresolved")%%CEL((string(filter_state[''fingerpost.port'']) in [''50051''] && !(''fingerpost.has_module'' in filter_state)) ? '''' : string(filter_state[''fingerpost.suffix'']))%'
         object_key: envoy.tcp_proxy.cluster
       - factory_key: envoy.hashable_string
         format_string:
@@ -508,3 +521,10 @@ resource:
             inline_string: By=%DOWNSTREAM_LOCAL_URI_SAN%;Hash=%DOWNSTREAM_PEER_FINGERPRINT_256%;URI=%DOWNSTREAM_PEER_URI_SAN%
         object_key: fingerpost.identity
         shared_with_upstream: TRANSITIVE
+      - factory_key: envoy.string
+        format_string:
+          formatters:
+            - name: envoy.formatter.cel
+              typed_config: {'@type': envoy.extensions.formatter.cel.v3.Cel, cel_config: {enable_string_conversion: true}}
+          text_format_source: {inline_string: '%CEL(string(filter_state[''fingerpost.port'']) in [''50051''] ? ''y'' : ''n'')%'}
+        object_key: fingerpost.sets_identity

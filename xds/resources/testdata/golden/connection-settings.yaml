@@ -2,7 +2,7 @@
 ---
 cds: "at/cart:80/shop.Cart"
 clients: [on-demand]
-digest: "ondUefCdK-Q"
+digest: "Zfc2lIDlIMY"
 like: "at/cart:80/shop.Cart for on-demand in defaults"
 except:
   circuit_breakers: {thresholds: [{max_pending_requests: 100, max_requests: 100}]}
@@ -30,7 +30,7 @@ except:
 ---
 cds: "at/cart:80/shop.Cart"
 clients: [permissive]
-digest: "aC0aAq7roQQ"
+digest: "SgkercmhWTA"
 like: "at/cart:80/shop.Cart for on-demand in connection-settings"
 except:
   least_request_lb_config: {active_request_bias: {runtime_key: 'fingerpost.tls_bias.at/cart:80/shop.Cart'}}
@@ -74,7 +74,7 @@ except: {name: backend/shop/cart/80/shop.Cart}
 ---
 cds: "shop/shop.Cart"
 clients: [on-demand]
-digest: "uoRh_K6GUNw"
+digest: "h632ye-igbQ"
 like: "at/cart:80/shop.Cart for on-demand in connection-settings"
 except:
   name: shop/shop.Cart
@@ -83,7 +83,7 @@ except:
 ---
 cds: "shop/shop.Cart"
 clients: [permissive]
-digest: "8zL-NaBpQeg"
+digest: "dHqdL7B2ePY"
 like: "at/cart:80/shop.Cart for permissive in connection-settings"
 except:
   name: shop/shop.Cart
@@ -146,10 +146,10 @@ like: "shop.Cart for proxyless in defaults"
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "R-RJhF3oHks"
+digest: "Nux5Uj925W8"
 like: "egress for on-demand in defaults"
 ---
 rds: "egress"
 clients: [permissive]
-digest: "qQqaIDiUGZ0"
+digest: "0v5jCWvs39E"
 like: "egress for redirect+permissive in defaults"

@@ -2,7 +2,7 @@
 ---
 cds: "at/cart.shop:80/"
 clients: [all]
-digest: "Gt1TQV03X24"
+digest: "2dAVcJCd8tc"
 resource:
   name: at/cart.shop:80/
   alt_stat_name: at/cart_shop:80/
@@ -33,6 +33,12 @@ resource:
     max_ejection_percent: 100
     max_ejection_time: 60s
     split_external_local_origin_errors: true
+  transport_socket:
+    name: fingerpost.module.server
+    typed_config:
+      '@type': envoy.extensions.transport_sockets.dynamic_modules.v3.DynamicModuleTransportSocket
+      dynamic_module_config: {name: fingerpost1}
+      transport_socket_name: server
   type: EDS
   typed_extension_protocol_options:
     envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
@@ -51,6 +57,7 @@ resource:
           max_outbound_control_frames: 2147483647
           max_outbound_frames: 2147483647
           override_stream_error_on_invalid_http_message: true
+          use_oghttp2_codec: true
         http_protocol_options:
           enable_trailers: true
           header_key_format:
@@ -63,7 +70,7 @@ resource:
 ---
 cds: "at/cart.shop:80/shop.Cart"
 clients: [all]
-digest: "WhSK_nhm258"
+digest: "mTwu8CbNRfY"
 like: "at/cart.shop:80/ for all in defaults"
 except:
   name: at/cart.shop:80/shop.Cart
@@ -85,12 +92,13 @@ except:
           max_outbound_control_frames: 2147483647
           max_outbound_frames: 2147483647
           override_stream_error_on_invalid_http_message: true
+          use_oghttp2_codec: true
       use_downstream_protocol_config: (removed)
   upstream_bind_config: {socket_options: [{name: "18", int_value: "20000", level: "6"}]}
 ---
 cds: "at/cart:80/"
 clients: [on-demand, limited, redirect]
-digest: "id00qTNrJvE"
+digest: "CyaetXBj82s"
 like: "at/cart.shop:80/ for all in defaults"
 except:
   name: at/cart:80/
@@ -99,7 +107,7 @@ except:
 ---
 cds: "at/cart:80/"
 clients: [redirect+permissive]
-digest: "3Qi1-I_u3y0"
+digest: "X129AQVKsSE"
 like: "at/cart:80/ for on-demand in defaults"
 except:
   least_request_lb_config: {active_request_bias: {runtime_key: 'fingerpost.tls_bias.at/cart:80/'}}
@@ -121,7 +129,7 @@ except:
 ---
 cds: "at/cart:80/shop.Cart"
 clients: [on-demand, limited, redirect]
-digest: "HafKz2qQ4Cs"
+digest: "WG-7b21-6-M"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: at/cart:80/shop.Cart
@@ -130,7 +138,7 @@ except:
 ---
 cds: "at/cart:80/shop.Cart"
 clients: [redirect+permissive]
-digest: "nVGtbhyxayk"
+digest: "EgWdd5eVOcY"
 like: "at/cart:80/shop.Cart for on-demand in defaults"
 except:
   least_request_lb_config: {active_request_bias: {runtime_key: 'fingerpost.tls_bias.at/cart:80/shop.Cart'}}
@@ -175,7 +183,7 @@ except: {name: backend/shop/cart/80/shop.Cart}
 ---
 cds: "original"
 clients: [redirect]
-digest: "fgmjpk0MXOk"
+digest: "nF0vkwTZ65A"
 like: "at/cart:80/ for redirect+permissive in defaults"
 except:
   name: original
@@ -187,6 +195,7 @@ except:
   lb_policy: CLUSTER_PROVIDED
   least_request_lb_config: (removed)
   outlier_detection: (removed)
+  transport_socket: (removed)
   transport_socket_matches: (removed)
   type: ORIGINAL_DST
   typed_extension_protocol_options:
@@ -213,32 +222,42 @@ except:
 ---
 cds: "original-grpc"
 clients: [redirect]
-digest: "ZTNORmEMItI"
-like: "original for redirect in defaults"
+digest: "HG96SbN1TEo"
+like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: original-grpc
-  connect_timeout: 1s
+  alt_stat_name: (removed)
+  cleanup_interval: 60s
+  common_lb_config: (removed)
+  eds_cluster_config: (removed)
+  lb_policy: CLUSTER_PROVIDED
+  least_request_lb_config: (removed)
+  outlier_detection: (removed)
+  type: ORIGINAL_DST
   typed_extension_protocol_options:
     envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
-      explicit_http_config:
-        http2_protocol_options:
-          connection_keepalive: {interval: 360s, timeout: 20s}
-          initial_connection_window_size: 2147483647
-          initial_stream_window_size: 1048576
-          max_concurrent_streams: 100
-          max_consecutive_inbound_frames_with_empty_payload: 2147483647
-          max_header_field_size_kb: 256
-          max_inbound_priority_frames_per_stream: 2147483647
-          max_inbound_window_update_frames_per_data_frame_sent: 2147483647
-          max_outbound_control_frames: 2147483647
-          max_outbound_frames: 2147483647
-          override_stream_error_on_invalid_http_message: true
-      use_downstream_protocol_config: (removed)
-  upstream_bind_config: {socket_options: [{name: "18", int_value: "20000", level: "6"}]}
+      http_filters:
+        - name: envoy.filters.http.lua
+          typed_config:
+            '@type': envoy.extensions.filters.http.lua.v3.Lua
+            default_source_code:
+              inline_string: |-
+                function envoy_on_request(call)
+                  local info = call:streamInfo()
+                  local metadata = info:dynamicMetadata()
+                  local attempt = ((metadata:get("fingerpost") or {}).attempt or 0) + 1
+                  metadata:set("fingerpost", "attempt", attempt)
+                  metadata:set("fingerpost", "original", ",@" .. info:downstreamLocalAddress())
+                  if attempt >= (call:metadata():get("last_attempt") or 3) then
+                    info:drainConnectionUponCompletion()
+                  end
+                end
+        - name: envoy.filters.http.upstream_codec
+          typed_config: {'@type': envoy.extensions.filters.http.upstream_codec.v3.UpstreamCodec}
 ---
 cds: "shop/shop.Cart"
 clients: [on-demand, all, limited, redirect]
-digest: "ztA0wvdPWG4"
+digest: "z7kk58ZZkyk"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: shop/shop.Cart
@@ -247,7 +266,7 @@ except:
 ---
 cds: "shop/shop.Cart"
 clients: [redirect+permissive]
-digest: "JxldQAtN-VM"
+digest: "xUWdOtDOcf8"
 like: "at/cart:80/shop.Cart for redirect+permissive in defaults"
 except:
   name: shop/shop.Cart
@@ -397,11 +416,10 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "362bnr-V5nY"
+digest: "3qoxGZXILIE"
 resource:
   name: capture/000005d9/4
   request_headers_to_remove: [fingerpost-to]
-  response_headers_to_remove: [x-envoy-ratelimited]
   typed_per_filter_config:
     fingerpost.close:
       '@type': envoy.extensions.filters.http.lua.v3.LuaPerRoute
@@ -822,11 +840,11 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+permissive]
-digest: "PgJJvsvduM8"
+digest: "08wwpirWalg"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]
-  response_headers_to_remove: [(1 unchanged), fingerpost-retry]
+  response_headers_to_remove: [fingerpost-retry]
   virtual_hosts:
     - name: capture
       routes:
@@ -858,7 +876,7 @@ except:
 ---
 rds: "egress"
 clients: [on-demand, redirect]
-digest: "R-RJhF3oHks"
+digest: "Nux5Uj925W8"
 resource:
   name: egress
   response_headers_to_add:
@@ -866,7 +884,6 @@ resource:
       header:
         key: grpc-status
         value: '%CEL(response.code_details.startsWith(''upstream_reset_before_response_started'') && double(response.headers[''proxy-connection'']) + 1.0 >= double(re.extract(request.headers[''grpc-timeout''], ''^[0-9]+'', r''\0'')) * {''H'': 3.6e6, ''M'': 6e4, ''S'': 1e3, ''m'': 1.0, ''u'': 1e-3, ''n'': 1e-6}[re.extract(request.headers[''grpc-timeout''], ''.$'', r''\0'')] ? ''4'' : '''')%'
-  response_headers_to_remove: [x-envoy-ratelimited]
   virtual_hosts:
     - name: egress
       domains: ['*']
@@ -1113,7 +1130,7 @@ resource:
 ---
 rds: "egress"
 clients: [all]
-digest: "mPSxQWWqOC8"
+digest: "OM2VgDOICtM"
 like: "egress for on-demand in defaults"
 except:
   virtual_hosts:
@@ -1132,7 +1149,7 @@ except:
 ---
 rds: "egress"
 clients: [limited]
-digest: "69xYLRHMWBs"
+digest: "I9ISfAJaVuM"
 like: "egress for all in defaults"
 except:
   virtual_hosts:
@@ -1149,13 +1166,13 @@ except:
 ---
 rds: "egress"
 clients: [redirect+permissive]
-digest: "qQqaIDiUGZ0"
+digest: "0v5jCWvs39E"
 like: "egress for on-demand in defaults"
 except:
   response_headers_to_add:
     - (1 unchanged)
     - {append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}
-  response_headers_to_remove: [(1 unchanged), fingerpost-retry]
+  response_headers_to_remove: [fingerpost-retry]
   virtual_hosts:
     - name: egress
       routes:

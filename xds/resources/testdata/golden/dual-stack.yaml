@@ -2,22 +2,22 @@
 ---
 cds: "original"
 clients: [redirect]
-digest: "fgmjpk0MXOk"
+digest: "nF0vkwTZ65A"
 like: "original for redirect in defaults"
 ---
 cds: "original-grpc"
 clients: [redirect]
-digest: "ZTNORmEMItI"
+digest: "HG96SbN1TEo"
 like: "original-grpc for redirect in defaults"
 ---
 cds: "shop/shop.Cart"
 clients: [redirect]
-digest: "ztA0wvdPWG4"
+digest: "z7kk58ZZkyk"
 like: "shop/shop.Cart for on-demand in defaults"
 ---
 cds: "to/127.1.0.1/shop.Cart"
 clients: [redirect]
-digest: "I5D31a9tsK8"
+digest: "IOcruEuINUU"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: to/127.1.0.1/shop.Cart
@@ -27,7 +27,7 @@ except:
 ---
 cds: "to/127.1.0.2/shop.Cart"
 clients: [redirect]
-digest: "EV8M9oA0vDo"
+digest: "DhZCu6GFiwg"
 like: "to/127.1.0.1/shop.Cart for redirect in dual-stack"
 except:
   name: to/127.1.0.2/shop.Cart
@@ -99,7 +99,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "2H8RGULVAck"
+digest: "OxrLanbhPaE"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   virtual_hosts:
@@ -123,5 +123,5 @@ except:
 ---
 rds: "egress"
 clients: [redirect]
-digest: "R-RJhF3oHks"
+digest: "Nux5Uj925W8"
 like: "egress for on-demand in defaults"

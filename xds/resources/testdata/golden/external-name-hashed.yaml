@@ -2,7 +2,7 @@
 ---
 cds: "shop/bank.Pay"
 clients: [on-demand]
-digest: "gO32VezITLI"
+digest: "GrbLzufDkAY"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: shop/bank.Pay
@@ -62,5 +62,5 @@ except:
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "R-RJhF3oHks"
+digest: "Nux5Uj925W8"
 like: "egress for on-demand in defaults"

@@ -2,7 +2,7 @@
 ---
 cds: "shop/bank.Pay"
 clients: [on-demand, permissive]
-digest: "WwsY6406UoA"
+digest: "kJ0wLZlr2fc"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: shop/bank.Pay
@@ -42,7 +42,7 @@ resource:
 ---
 cds: "shop/bank.Pay"
 clients: [strict]
-digest: "TJNI9vO74rI"
+digest: "QnvcLclfw2E"
 like: "shop/bank.Pay for on-demand in external-name"
 except:
   load_assignment:
@@ -74,10 +74,10 @@ except:
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "R-RJhF3oHks"
+digest: "Nux5Uj925W8"
 like: "egress for on-demand in defaults"
 ---
 rds: "egress"
 clients: [permissive, strict]
-digest: "qQqaIDiUGZ0"
+digest: "0v5jCWvs39E"
 like: "egress for redirect+permissive in defaults"

@@ -2,17 +2,17 @@
 ---
 cds: "at/cart.shop:80/"
 clients: [all]
-digest: "Gt1TQV03X24"
+digest: "2dAVcJCd8tc"
 like: "at/cart.shop:80/ for all in defaults"
 ---
 cds: "at/cart:80/"
 clients: [on-demand]
-digest: "id00qTNrJvE"
+digest: "CyaetXBj82s"
 like: "at/cart:80/ for on-demand in defaults"
 ---
 cds: "at/cart:80/"
 clients: [permissive, strict]
-digest: "3Qi1-I_u3y0"
+digest: "X129AQVKsSE"
 like: "at/cart:80/ for redirect+permissive in defaults"
 ---
 cds: "at/cart:80/shop.Cart"
@@ -85,7 +85,7 @@ except: {load_assignment: {endpoints: [(1 unchanged), (1 fewer)]}}
 ---
 cds: "at/stock.shop:80/"
 clients: [all]
-digest: "vKAdN_ExWqs"
+digest: "YMP9IONCfvs"
 like: "at/cart.shop:80/ for all in defaults"
 except:
   name: at/stock.shop:80/
@@ -94,7 +94,7 @@ except:
 ---
 cds: "at/stock.shop:80/shop.Stock"
 clients: [all]
-digest: "beEUe68kPRA"
+digest: "zMh96Uyp9xw"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: at/stock.shop:80/shop.Stock
@@ -103,7 +103,7 @@ except:
 ---
 cds: "at/stock:80/shop.Stock"
 clients: [on-demand]
-digest: "kso1Wc7-4FE"
+digest: "Pwqt9W8urzc"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: at/stock:80/shop.Stock
@@ -112,7 +112,7 @@ except:
 ---
 cds: "at/stock:80/shop.Stock"
 clients: [permissive, strict]
-digest: "JKyT_xOjMWg"
+digest: "uOltfbtADkc"
 like: "at/cart:80/shop.Cart for redirect+permissive in defaults"
 except:
   name: at/stock:80/shop.Stock
@@ -126,7 +126,7 @@ like: "backend/shop/cart/80 for proxyless in defaults"
 ---
 cds: "shop/shop.Stock"
 clients: [all]
-digest: "iv4Xq9ahKD0"
+digest: "kU8YMGgN3D8"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: shop/shop.Stock
@@ -238,15 +238,15 @@ except:
 ---
 rds: "egress"
 clients: [all]
-digest: "mPSxQWWqOC8"
+digest: "OM2VgDOICtM"
 like: "egress for all in defaults"
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "R-RJhF3oHks"
+digest: "Nux5Uj925W8"
 like: "egress for on-demand in defaults"
 ---
 rds: "egress"
 clients: [permissive, strict]
-digest: "qQqaIDiUGZ0"
+digest: "0v5jCWvs39E"
 like: "egress for redirect+permissive in defaults"

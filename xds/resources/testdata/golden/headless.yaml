@@ -2,7 +2,7 @@
 ---
 cds: "at/cart-2.cart:50051/shop.Cart"
 clients: [on-demand]
-digest: "ZfdRylwU1DY"
+digest: "WaiPPvvgDP0"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: at/cart-2.cart:50051/shop.Cart
@@ -11,7 +11,7 @@ except:
 ---
 cds: "at/cart:50051/shop.Cart"
 clients: [on-demand]
-digest: "a5wOdHK38mM"
+digest: "nnm0cXcHIDs"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: at/cart:50051/shop.Cart
@@ -66,5 +66,5 @@ like: "cart:80 for proxyless in defaults"
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "R-RJhF3oHks"
+digest: "Nux5Uj925W8"
 like: "egress for on-demand in defaults"

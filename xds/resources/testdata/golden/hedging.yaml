@@ -2,7 +2,7 @@
 ---
 cds: "at/cart.shop:80/"
 clients: [all]
-digest: "IRn_SJEkWlc"
+digest: "TSZLGn4ygys"
 like: "at/cart.shop:80/ for all in defaults"
 except:
   circuit_breakers: {thresholds: [{retry_budget: {min_retry_concurrency: 10}}]}
@@ -43,7 +43,7 @@ except:
 ---
 cds: "at/cart.shop:80/shop.Cart"
 clients: [all]
-digest: "Kk8Ns2mO6kk"
+digest: "8wf_SnzOg1E"
 like: "at/cart.shop:80/ for all in hedging"
 except:
   name: at/cart.shop:80/shop.Cart
@@ -72,12 +72,13 @@ except:
           max_outbound_control_frames: 2147483647
           max_outbound_frames: 2147483647
           override_stream_error_on_invalid_http_message: true
+          use_oghttp2_codec: true
       use_downstream_protocol_config: (removed)
   upstream_bind_config: {socket_options: [{name: "18", int_value: "20000", level: "6"}]}
 ---
 cds: "at/cart:80/shop.Cart"
 clients: [redirect]
-digest: "9596z2mRtGc"
+digest: "k3hnBOOC9Zc"
 like: "at/cart.shop:80/shop.Cart for all in hedging"
 except:
   name: at/cart:80/shop.Cart
@@ -86,7 +87,7 @@ except:
 ---
 cds: "at/cart:80/shop.Cart"
 clients: [redirect+permissive]
-digest: "-zNzYik0QJo"
+digest: "E0atjLYhnq8"
 like: "at/cart:80/shop.Cart for redirect in hedging"
 except:
   least_request_lb_config: {active_request_bias: {runtime_key: 'fingerpost.tls_bias.at/cart:80/shop.Cart'}}
@@ -124,7 +125,7 @@ except:
 ---
 cds: "at/front.shop:80/"
 clients: [all]
-digest: "d0ss1Z7S2AQ"
+digest: "t6M9BkgDLb0"
 like: "at/cart.shop:80/ for all in defaults"
 except:
   name: at/front.shop:80/
@@ -133,7 +134,7 @@ except:
 ---
 cds: "backend/shop/cart/80"
 clients: [all, redirect]
-digest: "bF9PyLZKKd8"
+digest: "uZvN0Ins1ps"
 like: "at/cart.shop:80/ for all in hedging"
 except:
   name: backend/shop/cart/80
@@ -151,7 +152,7 @@ except:
 ---
 cds: "backend/shop/cart/80"
 clients: [redirect+permissive]
-digest: "VgKCNfw7WEA"
+digest: "Z588FCngxA4"
 like: "at/cart:80/shop.Cart for redirect+permissive in hedging"
 except:
   name: backend/shop/cart/80
@@ -173,6 +174,7 @@ except:
           max_outbound_control_frames: 2147483647
           max_outbound_frames: 2147483647
           override_stream_error_on_invalid_http_message: true
+          use_oghttp2_codec: true
         http_protocol_options:
           enable_trailers: true
           header_key_format:
@@ -184,17 +186,17 @@ except:
 ---
 cds: "original"
 clients: [redirect]
-digest: "fgmjpk0MXOk"
+digest: "nF0vkwTZ65A"
 like: "original for redirect in defaults"
 ---
 cds: "original-grpc"
 clients: [redirect]
-digest: "ZTNORmEMItI"
+digest: "HG96SbN1TEo"
 like: "original-grpc for redirect in defaults"
 ---
 cds: "shop/shop.Cart"
 clients: [all, redirect]
-digest: "3wNFq7Tlbx4"
+digest: "2PVCU8pmGPQ"
 like: "at/cart.shop:80/shop.Cart for all in hedging"
 except:
   name: shop/shop.Cart
@@ -203,7 +205,7 @@ except:
 ---
 cds: "shop/shop.Cart"
 clients: [redirect+permissive]
-digest: "i6zakNKqOow"
+digest: "I4kUv_W21o4"
 like: "at/cart:80/shop.Cart for redirect+permissive in hedging"
 except:
   name: shop/shop.Cart
@@ -263,7 +265,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "Yc6Uvf9foIc"
+digest: "FkF4ull5rWU"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   cluster_specifier_plugins:
@@ -558,11 +560,11 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+permissive]
-digest: "H9v2L61Kfgs"
+digest: "A4_CZb2DrbQ"
 like: "capture/000005d9/4 for redirect in hedging"
 except:
   response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]
-  response_headers_to_remove: [(1 unchanged), fingerpost-retry]
+  response_headers_to_remove: [fingerpost-retry]
   virtual_hosts:
     - name: shop/cart
       routes:
@@ -633,7 +635,7 @@ except:
 ---
 rds: "egress"
 clients: [all]
-digest: "exuDgAoG-0s"
+digest: "t5s5GDhmLlw"
 resource:
   name: egress
   cluster_specifier_plugins:
@@ -716,7 +718,6 @@ resource:
       header:
         key: grpc-status
         value: '%CEL(response.code_details.startsWith(''upstream_reset_before_response_started'') && double(response.headers[''proxy-connection'']) + 1.0 >= double(re.extract(request.headers[''grpc-timeout''], ''^[0-9]+'', r''\0'')) * {''H'': 3.6e6, ''M'': 6e4, ''S'': 1e3, ''m'': 1.0, ''u'': 1e-3, ''n'': 1e-6}[re.extract(request.headers[''grpc-timeout''], ''.$'', r''\0'')] ? ''4'' : '''')%'
-  response_headers_to_remove: [x-envoy-ratelimited]
   virtual_hosts:
     - name: shop/front/80
       domains:
@@ -1081,7 +1082,7 @@ resource:
 ---
 rds: "egress"
 clients: [redirect]
-digest: "acPwx4oEkeY"
+digest: "uQvTit4tlvY"
 like: "egress for all in hedging"
 except:
   cluster_specifier_plugins:
@@ -1118,13 +1119,13 @@ except:
 ---
 rds: "egress"
 clients: [redirect+permissive]
-digest: "sCZlR9U-fJg"
+digest: "h37B053guX4"
 like: "egress for redirect in hedging"
 except:
   response_headers_to_add:
     - (1 unchanged)
     - {append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}
-  response_headers_to_remove: [(1 unchanged), fingerpost-retry]
+  response_headers_to_remove: [fingerpost-retry]
   virtual_hosts:
     - name: shop/front/80
       routes:

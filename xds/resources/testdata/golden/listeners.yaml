@@ -2,7 +2,7 @@
 ---
 cds: "at/vault.shop:80/"
 clients: [all-stats]
-digest: "mG8SOhspaIM"
+digest: "o9RElIdCmMY"
 like: "at/cart.shop:80/ for all in defaults"
 except:
   name: at/vault.shop:80/
@@ -11,7 +11,7 @@ except:
 ---
 cds: "at/vault.shop:80/shop.Vault"
 clients: [all-stats]
-digest: "sPdLnov5E6o"
+digest: "DYoQyi9Q21s"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: at/vault.shop:80/shop.Vault
@@ -20,15 +20,20 @@ except:
 ---
 cds: "inbound"
 clients: [ipv6+redirect+strict, redirect+strict+envoy-1.39]
-digest: "2cVC1phUxCk"
-like: "original for redirect in defaults"
+digest: "Gr-cNZOK-R8"
+like: "at/cart:80/ for redirect+permissive in defaults"
 except:
   name: inbound
+  alt_stat_name: (removed)
   circuit_breakers: {thresholds: [{retry_budget: (removed)}]}
   cleanup_interval: 300s
-  connect_timeout: 1s
-  typed_extension_protocol_options: {envoy.extensions.upstreams.http.v3.HttpProtocolOptions: {http_filters: (removed)}}
-  upstream_bind_config: (removed)
+  common_lb_config: (removed)
+  eds_cluster_config: (removed)
+  lb_policy: CLUSTER_PROVIDED
+  least_request_lb_config: (removed)
+  outlier_detection: (removed)
+  transport_socket_matches: (removed)
+  type: ORIGINAL_DST
   upstream_connection_options: (removed)
 ---
 cds: "inbound-connect"
@@ -66,7 +71,7 @@ except:
 ---
 cds: "inbound-h2c"
 clients: [ipv6+redirect+strict, redirect+strict+envoy-1.39]
-digest: "UfZTrMBGal4"
+digest: "dUwvGcs0lYI"
 resource:
   name: inbound-h2c
   alt_stat_name: inbound-tcp
@@ -76,6 +81,12 @@ resource:
   connect_timeout: 10s
   lb_policy: CLUSTER_PROVIDED
   per_connection_buffer_limit_bytes: 131072
+  transport_socket:
+    name: fingerpost.module.tcp
+    typed_config:
+      '@type': envoy.extensions.transport_sockets.dynamic_modules.v3.DynamicModuleTransportSocket
+      dynamic_module_config: {name: fingerpost1}
+      transport_socket_name: tcp
   type: ORIGINAL_DST
   typed_extension_protocol_options:
     envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
@@ -317,13 +328,13 @@ except:
 ---
 cds: "inbound-tcp"
 clients: [ipv6+redirect+strict, redirect+strict+envoy-1.39]
-digest: "WHVw7LWEntc"
+digest: "RVhxGxtpHCA"
 like: "inbound-h2c for ipv6+redirect+strict in listeners"
 except: {name: inbound-tcp, alt_stat_name: (removed), typed_extension_protocol_options: (removed)}
 ---
 cds: "shop/shop.Vault"
 clients: [all-stats]
-digest: "MyhwMkXJMio"
+digest: "5xqYRWQpL7w"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: shop/shop.Vault
@@ -372,7 +383,7 @@ resource:
 ---
 lds: "capture"
 clients: [ipv6+redirect+strict]
-digest: "Zg0KFYbT.hpTXw56v75g"
+digest: "Zg0KFYbT.eJuhV9pdUEI"
 resource:
   name: capture
   address: {socket_address: {address: 0.0.0.0, port_value: 15002}}
@@ -428,6 +439,11 @@ resource:
                   text_format_source:
                     inline_string: '%CEL(source.address.startsWith(''127.0.6.6:'') ? ''[::ffff:'' : '''')%%DOWNSTREAM_LOCAL_ADDRESS_WITHOUT_PORT%%CEL(source.address.startsWith(''127.0.6.6:'') ? '']'' : '''')%:0'
                 object_key: envoy.network.transport_socket.original_dst_address
+        - name: fingerpost.module.caller
+          typed_config:
+            '@type': envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+            dynamic_module_config: {name: fingerpost1}
+            filter_name: caller
         - name: envoy.filters.network.http_connection_manager
           typed_config:
             '@type': envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
@@ -488,6 +504,12 @@ resource:
                                               - status_code_filter:
                                                   comparison: {value: {default_value: 429, runtime_key: fingerpost.failed_code}}
                                               - {response_flag_filter: {}}
+                                              - metadata_filter:
+                                                  match_if_key_not_found: false
+                                                  matcher:
+                                                    filter: fingerpost
+                                                    path: [{key: cut}]
+                                                    value: {string_match: {prefix: ','}}
                                         - runtime_filter:
                                             percent_sampled: {}
                                             runtime_key: fingerpost.tap
@@ -582,14 +604,14 @@ resource:
                         name: total
                         tags:
                           - name: call
-                            value_format: '%GRPC_STATUS_NUMBER%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%'
+                            value_format: '%GRPC_STATUS_NUMBER%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%'
                       value_fixed: "1"
                   histograms:
                     - stat:
                         name: duration_ms
                         tags:
                           - name: call
-                            value_format: '%GRPC_STATUS_NUMBER%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%'
+                            value_format: '%GRPC_STATUS_NUMBER%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%'
                       unit: Milliseconds
                       value_format: '%DURATION%'
                   stats_scope: {enable_eviction: true, max_counters: 5000, max_histograms: 1500, prefix: calls, sharing_name: calls}
@@ -616,14 +638,14 @@ resource:
                         name: total
                         tags:
                           - name: call
-                            value_format: HTTP %RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%
+                            value_format: HTTP %RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%
                       value_fixed: "1"
                   histograms:
                     - stat:
                         name: duration_ms
                         tags:
                           - name: call
-                            value_format: HTTP %RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%
+                            value_format: HTTP %RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%
                       unit: Milliseconds
                       value_format: '%DURATION%'
                   stats_scope: {enable_eviction: true, max_counters: 5000, max_histograms: 1500, prefix: calls, sharing_name: calls}
@@ -651,7 +673,7 @@ resource:
                         name: http
                         tags:
                           - name: call
-                            value_format: '%RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|?,!%RESP(fingerpost-rejected):16%'
+                            value_format: '%RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|?,!%RESP(fingerpost-rejected):16%'
                       value_fixed: "1"
                   stats_scope: {enable_eviction: true, max_counters: 5000, max_histograms: 1500, prefix: calls, sharing_name: calls}
               - name: envoy.access_loggers.stats
@@ -693,6 +715,15 @@ resource:
                                   - metadata_filter:
                                       match_if_key_not_found: false
                                       matcher: {filter: fingerpost, path: [{key: refused}], value: {bool_match: true}}
+                                  - and_filter:
+                                      filters:
+                                        - {response_flag_filter: {flags: [UR]}}
+                                        - metadata_filter:
+                                            match_if_key_not_found: false
+                                            matcher:
+                                              filter: fingerpost
+                                              path: [{key: cut}]
+                                              value: {string_match: {prefix: ',UC'}}
                             - {log_type_filter: {exclude: true, types: [DownstreamPeriodic]}}
                       - runtime_filter: {percent_sampled: {}, runtime_key: fingerpost.reachable, use_independent_randomness: true}
                 typed_config:
@@ -730,6 +761,11 @@ resource:
               stream_reset_burst: "4294967295"
               stream_reset_rate: "4294967295"
             http_filters:
+              - name: fingerpost.module.outbound
+                typed_config:
+                  '@type': envoy.extensions.filters.http.dynamic_modules.v3.DynamicModuleFilter
+                  dynamic_module_config: {name: fingerpost1}
+                  filter_name: outbound
               - name: envoy.filters.http.grpc_json_transcoder
                 disabled: true
                 typed_config:
@@ -869,6 +905,12 @@ resource:
             idle_timeout: 0s
             on_demand: {odcds_config: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}, timeout: 30s}
             stat_prefix: passthrough
+      transport_socket:
+        name: fingerpost.module.tcp
+        typed_config:
+          '@type': envoy.extensions.transport_sockets.dynamic_modules.v3.DynamicModuleTransportSocket
+          dynamic_module_config: {name: fingerpost1}
+          transport_socket_name: tcp
     - name: fallback
       filters:
         - name: envoy.filters.network.set_filter_state
@@ -907,22 +949,32 @@ resource:
             cluster: original
             idle_timeout: 0s
             stat_prefix: passthrough
+      transport_socket:
+        name: fingerpost.module.tcp
+        typed_config:
+          '@type': envoy.extensions.transport_sockets.dynamic_modules.v3.DynamicModuleTransportSocket
+          dynamic_module_config: {name: fingerpost1}
+          transport_socket_name: tcp
   listener_filters:
-    - name: envoy.filters.listener.http_inspector
-      typed_config: {'@type': envoy.extensions.filters.listener.http_inspector.v3.HttpInspector}
+    - name: fingerpost.module.timed
+      typed_config:
+        '@type': envoy.extensions.filters.listener.dynamic_modules.v3.DynamicModuleListenerFilter
+        dynamic_module_config: {name: fingerpost1}
+        filter_config: {'@type': google.protobuf.StringValue, value: "15002"}
+        filter_name: timed
   listener_filters_timeout: 1s
   metadata: {filter_metadata: {fingerpost.dev/redirect: {series: 000005d9}}}
   traffic_direction: OUTBOUND
 ---
 lds: "capture"
 clients: [redirect+strict+envoy-1.39]
-digest: "Zg0KFYbT.SlN9Jsh34Gc"
+digest: "Zg0KFYbT.qTuRAB8TtQo"
 like: "capture for ipv6+redirect+strict in listeners"
 except:
   filter_chains:
     - name: http
       filters:
-        - (1 unchanged)
+        - (2 unchanged)
         - name: envoy.filters.network.http_connection_manager
           typed_config:
             access_log:
@@ -969,7 +1021,7 @@ except:
                     buffer_flush_interval: 0.500s
                     custom_tags:
                       - tag: calls.total
-                        value: '%GRPC_STATUS_NUMBER%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%'
+                        value: '%GRPC_STATUS_NUMBER%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%'
                     log_name: fingerpost-counters
               - name: envoy.access_loggers.http_grpc
                 filter:
@@ -997,7 +1049,7 @@ except:
                     buffer_flush_interval: 0.500s
                     custom_tags:
                       - tag: calls.total
-                        value: HTTP %RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%
+                        value: HTTP %RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%
                     log_name: fingerpost-counters
               - name: envoy.access_loggers.http_grpc
                 filter:
@@ -1026,7 +1078,7 @@ except:
                     buffer_flush_interval: 0.500s
                     custom_tags:
                       - tag: calls.http
-                        value: '%RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|?,!%RESP(fingerpost-rejected):16%'
+                        value: '%RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|?,!%RESP(fingerpost-rejected):16%'
                     log_name: fingerpost-counters
               - name: envoy.access_loggers.http_grpc
                 filter:
@@ -1058,7 +1110,7 @@ except:
                     log_name: fingerpost-counters
               - (1 unchanged)
             access_log_options: {access_log_flush_interval: 5s}
-            http_filters: [(3 unchanged), {name: envoy.filters.http.router, typed_config: {dynamic_stats: (removed)}}]
+            http_filters: [(4 unchanged), {name: envoy.filters.http.router, typed_config: {dynamic_stats: (removed)}}]
     - name: passthrough
       filters:
         - (1 unchanged)
@@ -1110,7 +1162,7 @@ except:
 ---
 lds: "capture-routed"
 clients: [ipv6+redirect+strict]
-digest: "sFvhqcL4.WIy9dKDzXX4"
+digest: "sFvhqcL4.FeCG1mMht70"
 resource:
   name: capture-routed
   address: {socket_address: {address: 0.0.0.0, port_value: 15004}}
@@ -1129,6 +1181,11 @@ resource:
                   text_format_source:
                     inline_string: '%CEL(source.address.startsWith(''127.0.6.6:'') ? ''[::ffff:'' : '''')%%DOWNSTREAM_LOCAL_ADDRESS_WITHOUT_PORT%%CEL(source.address.startsWith(''127.0.6.6:'') ? '']'' : '''')%:0'
                 object_key: envoy.network.transport_socket.original_dst_address
+        - name: fingerpost.module.caller
+          typed_config:
+            '@type': envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+            dynamic_module_config: {name: fingerpost1}
+            filter_name: caller
         - name: envoy.filters.network.http_connection_manager
           typed_config:
             '@type': envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
@@ -1189,6 +1246,12 @@ resource:
                                               - status_code_filter:
                                                   comparison: {value: {default_value: 429, runtime_key: fingerpost.failed_code}}
                                               - {response_flag_filter: {}}
+                                              - metadata_filter:
+                                                  match_if_key_not_found: false
+                                                  matcher:
+                                                    filter: fingerpost
+                                                    path: [{key: cut}]
+                                                    value: {string_match: {prefix: ','}}
                                         - runtime_filter:
                                             percent_sampled: {}
                                             runtime_key: fingerpost.tap
@@ -1283,14 +1346,14 @@ resource:
                         name: total
                         tags:
                           - name: call
-                            value_format: '%GRPC_STATUS_NUMBER%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%'
+                            value_format: '%GRPC_STATUS_NUMBER%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%'
                       value_fixed: "1"
                   histograms:
                     - stat:
                         name: duration_ms
                         tags:
                           - name: call
-                            value_format: '%GRPC_STATUS_NUMBER%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%'
+                            value_format: '%GRPC_STATUS_NUMBER%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%'
                       unit: Milliseconds
                       value_format: '%DURATION%'
                   stats_scope: {enable_eviction: true, max_counters: 5000, max_histograms: 1500, prefix: calls, sharing_name: calls}
@@ -1317,14 +1380,14 @@ resource:
                         name: total
                         tags:
                           - name: call
-                            value_format: HTTP %RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%
+                            value_format: HTTP %RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%
                       value_fixed: "1"
                   histograms:
                     - stat:
                         name: duration_ms
                         tags:
                           - name: call
-                            value_format: HTTP %RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%
+                            value_format: HTTP %RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%
                       unit: Milliseconds
                       value_format: '%DURATION%'
                   stats_scope: {enable_eviction: true, max_counters: 5000, max_histograms: 1500, prefix: calls, sharing_name: calls}
@@ -1352,7 +1415,7 @@ resource:
                         name: http
                         tags:
                           - name: call
-                            value_format: '%RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|?,!%RESP(fingerpost-rejected):16%'
+                            value_format: '%RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|?,!%RESP(fingerpost-rejected):16%'
                       value_fixed: "1"
                   stats_scope: {enable_eviction: true, max_counters: 5000, max_histograms: 1500, prefix: calls, sharing_name: calls}
               - name: envoy.access_loggers.stats
@@ -1394,6 +1457,15 @@ resource:
                                   - metadata_filter:
                                       match_if_key_not_found: false
                                       matcher: {filter: fingerpost, path: [{key: refused}], value: {bool_match: true}}
+                                  - and_filter:
+                                      filters:
+                                        - {response_flag_filter: {flags: [UR]}}
+                                        - metadata_filter:
+                                            match_if_key_not_found: false
+                                            matcher:
+                                              filter: fingerpost
+                                              path: [{key: cut}]
+                                              value: {string_match: {prefix: ',UC'}}
                             - {log_type_filter: {exclude: true, types: [DownstreamPeriodic]}}
                       - runtime_filter: {percent_sampled: {}, runtime_key: fingerpost.reachable, use_independent_randomness: true}
                 typed_config:
@@ -1431,6 +1503,11 @@ resource:
               stream_reset_burst: "4294967295"
               stream_reset_rate: "4294967295"
             http_filters:
+              - name: fingerpost.module.outbound
+                typed_config:
+                  '@type': envoy.extensions.filters.http.dynamic_modules.v3.DynamicModuleFilter
+                  dynamic_module_config: {name: fingerpost1}
+                  filter_name: outbound
               - name: envoy.filters.http.grpc_json_transcoder
                 disabled: true
                 typed_config:
@@ -1570,21 +1647,31 @@ resource:
             idle_timeout: 0s
             on_demand: {odcds_config: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}, timeout: 30s}
             stat_prefix: passthrough
+      transport_socket:
+        name: fingerpost.module.tcp
+        typed_config:
+          '@type': envoy.extensions.transport_sockets.dynamic_modules.v3.DynamicModuleTransportSocket
+          dynamic_module_config: {name: fingerpost1}
+          transport_socket_name: tcp
   listener_filters:
-    - name: envoy.filters.listener.http_inspector
-      typed_config: {'@type': envoy.extensions.filters.listener.http_inspector.v3.HttpInspector}
+    - name: fingerpost.module.patient
+      typed_config:
+        '@type': envoy.extensions.filters.listener.dynamic_modules.v3.DynamicModuleListenerFilter
+        dynamic_module_config: {name: fingerpost1}
+        filter_config: {'@type': google.protobuf.StringValue, value: "15004"}
+        filter_name: patient
   listener_filters_timeout: 0s
   metadata: {filter_metadata: {fingerpost.dev/redirect: {series: 000005d9}}}
   traffic_direction: OUTBOUND
 ---
 lds: "capture-routed"
 clients: [redirect+strict+envoy-1.39]
-digest: "sFvhqcL4.AEshZFtKfb4"
+digest: "sFvhqcL4.lGZ_ofhTIHA"
 like: "capture-routed for ipv6+redirect+strict in listeners"
 except:
   filter_chains:
     - filters:
-        - (1 unchanged)
+        - (2 unchanged)
         - name: envoy.filters.network.http_connection_manager
           typed_config:
             access_log:
@@ -1631,7 +1718,7 @@ except:
                     buffer_flush_interval: 0.500s
                     custom_tags:
                       - tag: calls.total
-                        value: '%GRPC_STATUS_NUMBER%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%'
+                        value: '%GRPC_STATUS_NUMBER%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%'
                     log_name: fingerpost-counters
               - name: envoy.access_loggers.http_grpc
                 filter:
@@ -1659,7 +1746,7 @@ except:
                     buffer_flush_interval: 0.500s
                     custom_tags:
                       - tag: calls.total
-                        value: HTTP %RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%
+                        value: HTTP %RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%
                     log_name: fingerpost-counters
               - name: envoy.access_loggers.http_grpc
                 filter:
@@ -1688,7 +1775,7 @@ except:
                     buffer_flush_interval: 0.500s
                     custom_tags:
                       - tag: calls.http
-                        value: '%RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|?,!%RESP(fingerpost-rejected):16%'
+                        value: '%RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|?,!%RESP(fingerpost-rejected):16%'
                     log_name: fingerpost-counters
               - name: envoy.access_loggers.http_grpc
                 filter:
@@ -1720,7 +1807,7 @@ except:
                     log_name: fingerpost-counters
               - (1 unchanged)
             access_log_options: {access_log_flush_interval: 5s}
-            http_filters: [(3 unchanged), {name: envoy.filters.http.router, typed_config: {dynamic_stats: (removed)}}]
+            http_filters: [(4 unchanged), {name: envoy.filters.http.router, typed_config: {dynamic_stats: (removed)}}]
     - filters:
         - (1 unchanged)
         - name: envoy.filters.network.tcp_proxy
@@ -1747,7 +1834,7 @@ except:
 ---
 lds: "capture-tunnel"
 clients: [ipv6+redirect+strict]
-digest: "lJu5sQ1m.PhwCSTY-k9I"
+digest: "lJu5sQ1m.jNwyrC-ZG9E"
 resource:
   name: capture-tunnel
   address: {socket_address: {address: 0.0.0.0, port_value: 15003}}
@@ -1757,6 +1844,17 @@ resource:
   filter_chains:
     - filter_chain_match: {prefix_ranges: [{address_prefix: 127.0.0.0, prefix_len: 8}]}
       filters:
+        - name: fingerpost.module.state
+          typed_config:
+            '@type': envoy.extensions.filters.network.set_filter_state.v3.Config
+            on_new_connection:
+              - format_string: {text_format_source: {inline_string: 'fingerpost-tcp-2,fingerpost-tcp'}}
+                object_key: envoy.network.application_protocols
+        - name: fingerpost.module.tunnel-caller
+          typed_config:
+            '@type': envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+            dynamic_module_config: {name: fingerpost1}
+            filter_name: tunnel-caller
         - name: envoy.filters.network.set_filter_state
           typed_config:
             '@type': envoy.extensions.filters.network.set_filter_state.v3.Config
@@ -1832,6 +1930,12 @@ resource:
             idle_timeout: 0s
             on_demand: {odcds_config: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}, timeout: 30s}
             stat_prefix: capture-tunnel
+      transport_socket:
+        name: fingerpost.module.tunnel
+        typed_config:
+          '@type': envoy.extensions.transport_sockets.dynamic_modules.v3.DynamicModuleTransportSocket
+          dynamic_module_config: {name: fingerpost1}
+          transport_socket_name: tunnel
     - filter_chain_match:
         prefix_ranges: [{address_prefix: 127.0.0.0, prefix_len: 8}]
         source_prefix_ranges: [{address_prefix: 127.0.6.8, prefix_len: 32}]
@@ -1882,12 +1986,12 @@ resource:
 ---
 lds: "capture-tunnel"
 clients: [redirect+strict+envoy-1.39]
-digest: "lJu5sQ1m.8q-L_yTnt_M"
+digest: "lJu5sQ1m.mYRdUbtuscc"
 like: "capture-tunnel for ipv6+redirect+strict in listeners"
 except:
   filter_chains:
     - filters:
-        - (1 unchanged)
+        - (3 unchanged)
         - name: envoy.filters.network.tcp_proxy
           typed_config:
             access_log:
@@ -1969,7 +2073,7 @@ except:
 ---
 lds: "egress"
 clients: [ipv6+redirect+strict]
-digest: "CdMhGffF.gPceAYznY40"
+digest: "CdMhGffF.hxQ7YL_r958"
 like: "capture-routed for ipv6+redirect+strict in listeners"
 except:
   name: egress
@@ -1978,6 +2082,7 @@ except:
   filter_chains:
     - filter_chain_match: (removed)
       filters:
+        - (1 unchanged)
         - name: envoy.filters.network.http_connection_manager
           typed_config:
             access_log:
@@ -2000,31 +2105,31 @@ except:
                     - stat:
                         tags:
                           - name: call
-                            value_format: '%GRPC_STATUS_NUMBER%|%RESPONSE_FLAGS%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%'
+                            value_format: '%GRPC_STATUS_NUMBER%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%'
                   histograms:
                     - stat:
                         tags:
                           - name: call
-                            value_format: '%GRPC_STATUS_NUMBER%|%RESPONSE_FLAGS%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%'
+                            value_format: '%GRPC_STATUS_NUMBER%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%'
               - name: envoy.access_loggers.stats
                 typed_config:
                   counters:
                     - stat:
                         tags:
                           - name: call
-                            value_format: HTTP %RESPONSE_CODE%|%RESPONSE_FLAGS%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%
+                            value_format: HTTP %RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%
                   histograms:
                     - stat:
                         tags:
                           - name: call
-                            value_format: HTTP %RESPONSE_CODE%|%RESPONSE_FLAGS%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%
+                            value_format: HTTP %RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%
               - name: envoy.access_loggers.stats
                 typed_config:
                   counters:
                     - stat:
                         tags:
                           - name: call
-                            value_format: '%RESPONSE_CODE%|%RESPONSE_FLAGS%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|?,!%RESP(fingerpost-rejected):16%'
+                            value_format: '%RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|?,!%RESP(fingerpost-rejected):16%'
               - (2 unchanged)
             early_header_mutation_extensions: (removed)
             http_protocol_options: {default_host_for_http_10: (removed)}
@@ -2039,19 +2144,20 @@ except:
 ---
 lds: "egress"
 clients: [all-stats]
-digest: "CdMhGffF.lp1YrKL5RQ0"
+digest: "CdMhGffF.3h11elYbbXk"
 like: "egress for ipv6+redirect+strict in listeners"
 except:
   filter_chains:
     - filters:
+        - (1 unchanged)
         - name: envoy.filters.network.http_connection_manager
           typed_config:
-            http_filters: [(2 unchanged), {name: envoy.filters.http.router, typed_config: {dynamic_stats: (removed)}}, (1 fewer)]
+            http_filters: [(3 unchanged), {name: envoy.filters.http.router, typed_config: {dynamic_stats: (removed)}}, (1 fewer)]
             local_reply_config: {mappers: [(3 unchanged), (2 fewer)]}
 ---
 lds: "egress"
 clients: [redirect+strict+envoy-1.39]
-digest: "CdMhGffF.jfifzZlErfM"
+digest: "CdMhGffF.TMHf9uHmrE0"
 like: "capture-routed for redirect+strict+envoy-1.39 in listeners"
 except:
   name: egress
@@ -2060,6 +2166,7 @@ except:
   filter_chains:
     - filter_chain_match: (removed)
       filters:
+        - (1 unchanged)
         - name: envoy.filters.network.http_connection_manager
           typed_config:
             access_log:
@@ -2073,17 +2180,17 @@ except:
                 typed_config:
                   common_config:
                     custom_tags:
-                      - value: '%GRPC_STATUS_NUMBER%|%RESPONSE_FLAGS%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%'
+                      - value: '%GRPC_STATUS_NUMBER%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%'
               - name: envoy.access_loggers.http_grpc
                 typed_config:
                   common_config:
                     custom_tags:
-                      - value: HTTP %RESPONSE_CODE%|%RESPONSE_FLAGS%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%
+                      - value: HTTP %RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%
               - name: envoy.access_loggers.http_grpc
                 typed_config:
                   common_config:
                     custom_tags:
-                      - value: '%RESPONSE_CODE%|%RESPONSE_FLAGS%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|?,!%RESP(fingerpost-rejected):16%'
+                      - value: '%RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|?,!%RESP(fingerpost-rejected):16%'
               - (2 unchanged)
             early_header_mutation_extensions: (removed)
             http_protocol_options: {default_host_for_http_10: (removed)}
@@ -2098,11 +2205,12 @@ except:
 ---
 lds: "egress"
 clients: [on-demand+envoy-1.36]
-digest: "CdMhGffF.GV0NiArVBe4"
+digest: "CdMhGffF.u83WTDY4zk0"
 like: "egress for redirect+strict+envoy-1.39 in listeners"
 except:
   filter_chains:
     - filters:
+        - (1 unchanged)
         - name: envoy.filters.network.http_connection_manager
           typed_config:
             access_log:
@@ -2141,6 +2249,12 @@ except:
                                         - status_code_filter:
                                             comparison: {value: {default_value: 429, runtime_key: fingerpost.failed_code}}
                                         - {response_flag_filter: {}}
+                                        - metadata_filter:
+                                            match_if_key_not_found: false
+                                            matcher:
+                                              filter: fingerpost
+                                              path: [{key: cut}]
+                                              value: {string_match: {prefix: ','}}
                                   - runtime_filter:
                                       percent_sampled: {}
                                       runtime_key: fingerpost.tap
@@ -2158,20 +2272,20 @@ except:
               - (5 fewer)
             access_log_options: (removed)
             http_filters:
-              - (3 unchanged)
+              - (4 unchanged)
               - name: envoy.filters.http.grpc_stats
                 typed_config: {'@type': envoy.extensions.filters.http.grpc_stats.v3.FilterConfig, stats_for_all_methods: false}
               - (1 unchanged)
 ---
 lds: "egress6"
 clients: [ipv6+redirect+strict]
-digest: "CdMhGffF.kCpZRLa46dg"
+digest: "CdMhGffF.Riz3UQRb2YU"
 like: "egress for ipv6+redirect+strict in listeners"
 except: {name: egress6, address: {socket_address: {address: '::1'}}}
 ---
 lds: "inbound"
 clients: [ipv6+redirect+strict]
-digest: "47DEQpj8.cfJZE1NqvMw"
+digest: "47DEQpj8.bnk3WJ5_fjU"
 resource:
   name: inbound
   address: {socket_address: {address: 0.0.0.0, port_value: 15008}}
@@ -2210,6 +2324,11 @@ resource:
                   text_format_source:
                     inline_string: '%CEL(re.extract(string(filter_state[''fingerpost.names'']), r''([^,]+)\.[^.,]+\.workload.fingerpost'', r''\1''))% (%DOWNSTREAM_PEER_URI_SAN%)'
                 object_key: fingerpost.caller
+        - name: fingerpost.module.caller
+          typed_config:
+            '@type': envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+            dynamic_module_config: {name: fingerpost1}
+            filter_name: caller
         - name: envoy.filters.network.http_connection_manager
           typed_config:
             '@type': envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
@@ -2391,6 +2510,11 @@ resource:
               stream_reset_burst: "2000"
               stream_reset_rate: "2000"
             http_filters:
+              - name: fingerpost.module.inbound
+                typed_config:
+                  '@type': envoy.extensions.filters.http.dynamic_modules.v3.DynamicModuleFilter
+                  dynamic_module_config: {name: fingerpost1}
+                  filter_name: inbound
               - name: envoy.filters.http.rbac
                 disabled: true
                 typed_config: {'@type': envoy.extensions.filters.http.rbac.v3.RBAC}
@@ -2531,10 +2655,22 @@ resource:
                   text_format_source:
                     inline_string: '%CEL(re.extract(string(filter_state[''fingerpost.names'']), r''([^,]+)\.[^.,]+\.workload.fingerpost'', r''\1''))% (%DOWNSTREAM_PEER_URI_SAN%)'
                 object_key: fingerpost.caller
+        - name: fingerpost.module.state
+          typed_config:
+            '@type': envoy.extensions.filters.network.set_filter_state.v3.Config
+            on_new_connection:
+              - factory_key: envoy.string
+                format_string: {text_format_source: {inline_string: y}}
+                object_key: fingerpost.has_module
         - name: inbound-rules
           config_discovery:
             config_source: {ads: {}, initial_fetch_timeout: 0s, resource_api_version: V3}
             type_urls: [envoy.extensions.filters.network.set_filter_state.v3.Config]
+        - name: fingerpost.module.identity
+          typed_config:
+            '@type': envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+            dynamic_module_config: {name: fingerpost1}
+            filter_name: identity
         - name: envoy.filters.network.tcp_proxy
           typed_config:
             '@type': envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy
@@ -2590,8 +2726,10 @@ resource:
                     log_name: fingerpost-tunnels
                     transport_api_version: V3
             access_log_options: {access_log_flush_interval: 5s, flush_access_log_on_connected: true}
+            backoff_options: {base_interval: 0.020s}
             cluster: unresolved
             idle_timeout: 0s
+            max_connect_attempts: 16
             max_early_data_bytes: 131072
             stat_prefix: inbound
             upstream_connect_mode: ON_DOWNSTREAM_TLS_HANDSHAKE
@@ -2601,6 +2739,138 @@ resource:
           '@type': envoy.extensions.transport_sockets.tls.v3.DownstreamTlsContext
           common_tls_context:
             alpn_protocols: [fingerpost-tcp]
+            combined_validation_context:
+              default_validation_context: {match_typed_subject_alt_names: [{matcher: {prefix: 'spiffe://cluster.local/ns/'}, san_type: URI}]}
+              validation_context_sds_secret_config: {name: trust, sds_config: {ads: {}, initial_fetch_timeout: 0s, resource_api_version: V3}}
+            tls_certificate_sds_secret_configs: [{name: certificate, sds_config: {ads: {}, initial_fetch_timeout: 0s, resource_api_version: V3}}]
+            tls_params: {tls_maximum_protocol_version: TLSv1_3, tls_minimum_protocol_version: TLSv1_3}
+          disable_stateful_session_resumption: true
+          disable_stateless_session_resumption: true
+          require_client_certificate: true
+      transport_socket_connect_timeout: 10s
+    - name: fingerpost.module.tunnel
+      filter_chain_match: {application_protocols: [fingerpost-tcp-2]}
+      filters:
+        - name: envoy.filters.network.connection_limit
+          typed_config:
+            '@type': envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit
+            max_connections: "65536"
+            stat_prefix: inbound
+        - name: envoy.filters.network.set_filter_state
+          typed_config:
+            '@type': envoy.extensions.filters.network.set_filter_state.v3.Config
+            on_new_connection:
+              - factory_key: envoy.string
+                format_string: {text_format_source: {inline_string: '%REQUESTED_SERVER_NAME%'}}
+                object_key: fingerpost.server_name
+              - format_string:
+                  text_format_source:
+                    inline_string: '%DOWNSTREAM_LOCAL_ADDRESS_WITHOUT_PORT%:%FILTER_STATE(fingerpost.server_name:PLAIN):5%'
+                object_key: envoy.network.transport_socket.original_dst_address
+        - name: envoy.filters.network.set_filter_state
+          typed_config:
+            '@type': envoy.extensions.filters.network.set_filter_state.v3.Config
+            on_downstream_tls_handshake:
+              - factory_key: envoy.string
+                format_string: {text_format_source: {inline_string: '%DOWNSTREAM_PEER_DNS_SAN%'}}
+                object_key: fingerpost.names
+              - factory_key: envoy.string
+                format_string:
+                  formatters:
+                    - name: envoy.formatter.cel
+                      typed_config: {'@type': envoy.extensions.formatter.cel.v3.Cel, cel_config: {enable_string_conversion: true}}
+                  text_format_source:
+                    inline_string: '%CEL(re.extract(string(filter_state[''fingerpost.names'']), r''([^,]+)\.[^.,]+\.workload.fingerpost'', r''\1''))% (%DOWNSTREAM_PEER_URI_SAN%)'
+                object_key: fingerpost.caller
+        - name: fingerpost.module.state
+          typed_config:
+            '@type': envoy.extensions.filters.network.set_filter_state.v3.Config
+            on_new_connection:
+              - factory_key: envoy.string
+                format_string: {text_format_source: {inline_string: y}}
+                object_key: fingerpost.has_module
+        - name: inbound-rules
+          config_discovery:
+            config_source: {ads: {}, initial_fetch_timeout: 0s, resource_api_version: V3}
+            type_urls: [envoy.extensions.filters.network.set_filter_state.v3.Config]
+        - name: fingerpost.module.tunnel-server
+          typed_config:
+            '@type': envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+            dynamic_module_config: {name: fingerpost1}
+            filter_name: tunnel-server
+        - name: fingerpost.module.identity
+          typed_config:
+            '@type': envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+            dynamic_module_config: {name: fingerpost1}
+            filter_name: identity
+        - name: envoy.filters.network.tcp_proxy
+          typed_config:
+            '@type': envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy
+            access_log:
+              - name: envoy.access_loggers.stats
+                filter:
+                  or_filter:
+                    filters:
+                      - {log_type_filter: {exclude: true, types: [TcpConnectionEnd]}}
+                      - {response_flag_filter: {flags: [NC, NR, UH, UO, URX]}}
+                typed_config:
+                  '@type': envoy.extensions.access_loggers.stats.v3.Config
+                  counters:
+                    - stat:
+                        name: inbound_tunnels
+                        tags:
+                          - name: call
+                            value_format: '%ACCESS_LOG_TYPE%|||%FILTER_STATE(fingerpost.enforced:PLAIN)%|%FILTER_STATE(fingerpost.shadow:PLAIN)%|%FILTER_STATE(fingerpost.caller:PLAIN)%|%FILTER_STATE(fingerpost.port:PLAIN)%'
+                      value_fixed: "1"
+                  stats_scope:
+                    enable_eviction: true
+                    max_counters: 2000
+                    max_histograms: 1500
+                    prefix: calls
+                    sharing_name: calls.inbound_tunnels
+              - name: envoy.access_loggers.stats
+                filter: {response_flag_filter: {flags: [NC, NR, UH, UO, URX]}}
+                typed_config:
+                  '@type': envoy.extensions.access_loggers.stats.v3.Config
+                  counters:
+                    - stat:
+                        name: inbound.refused
+                        tags: [{name: call, value_format: '|||%FILTER_STATE(fingerpost.enforced:PLAIN)%|||'}]
+                      value_fixed: "1"
+                  stats_scope:
+                    enable_eviction: true
+                    max_counters: 2000
+                    max_histograms: 1500
+                    prefix: calls
+                    sharing_name: calls.inbound.refused
+              - name: envoy.access_loggers.http_grpc
+                filter:
+                  and_filter:
+                    filters:
+                      - {log_type_filter: {types: [TcpPeriodic]}}
+                      - runtime_filter: {percent_sampled: {}, runtime_key: fingerpost.tunnels, use_independent_randomness: true}
+                typed_config:
+                  '@type': envoy.extensions.access_loggers.grpc.v3.HttpGrpcAccessLogConfig
+                  common_config:
+                    buffer_flush_interval: 0.500s
+                    filter_state_objects_to_log: [fingerpost.names]
+                    grpc_service: {envoy_grpc: {cluster_name: fingerpost}}
+                    log_name: fingerpost-tunnels
+                    transport_api_version: V3
+            access_log_options: {access_log_flush_interval: 5s, flush_access_log_on_connected: true}
+            backoff_options: {base_interval: 0.020s}
+            cluster: unresolved
+            idle_timeout: 0s
+            max_connect_attempts: 16
+            max_early_data_bytes: 131072
+            stat_prefix: inbound
+            upstream_connect_mode: ON_DOWNSTREAM_TLS_HANDSHAKE
+      transport_socket:
+        name: envoy.transport_sockets.tls
+        typed_config:
+          '@type': envoy.extensions.transport_sockets.tls.v3.DownstreamTlsContext
+          common_tls_context:
+            alpn_protocols: [fingerpost-tcp-2]
             combined_validation_context:
               default_validation_context: {match_typed_subject_alt_names: [{matcher: {prefix: 'spiffe://cluster.local/ns/'}, san_type: URI}]}
               validation_context_sds_secret_config: {name: trust, sds_config: {ads: {}, initial_fetch_timeout: 0s, resource_api_version: V3}}
@@ -2620,12 +2890,12 @@ resource:
 ---
 lds: "inbound"
 clients: [redirect+strict+envoy-1.39]
-digest: "47DEQpj8.1DBxgUVPJcA"
+digest: "47DEQpj8.5dsIdwL7eKA"
 like: "inbound for ipv6+redirect+strict in listeners"
 except:
   filter_chains:
     - filters:
-        - (3 unchanged)
+        - (4 unchanged)
         - name: envoy.filters.network.http_connection_manager
           typed_config:
             access_log:
@@ -2742,7 +3012,37 @@ except:
                     log_name: fingerpost-counters
               - (1 unchanged)
     - filters:
-        - (4 unchanged)
+        - (6 unchanged)
+        - name: envoy.filters.network.tcp_proxy
+          typed_config:
+            access_log:
+              - name: envoy.access_loggers.http_grpc
+                filter:
+                  and_filter: (removed)
+                  or_filter:
+                    filters:
+                      - {log_type_filter: {exclude: true, types: [TcpConnectionEnd]}}
+                      - {response_flag_filter: {flags: [NC, NR, UH, UO, URX]}}
+                typed_config:
+                  additional_response_trailers_to_log: [grpc-status]
+                  common_config:
+                    custom_tags:
+                      - tag: calls.inbound_tunnels
+                        value: '%ACCESS_LOG_TYPE%|||%FILTER_STATE(fingerpost.enforced:PLAIN)%|%FILTER_STATE(fingerpost.shadow:PLAIN)%|%FILTER_STATE(fingerpost.caller:PLAIN)%|%FILTER_STATE(fingerpost.port:PLAIN)%'
+                    filter_state_objects_to_log: (removed)
+                    log_name: fingerpost-counters
+              - name: envoy.access_loggers.http_grpc
+                filter: {and_filter: (removed), response_flag_filter: {flags: [NC, NR, UH, UO, URX]}}
+                typed_config:
+                  additional_response_trailers_to_log: [grpc-status]
+                  common_config:
+                    custom_tags: [{tag: calls.inbound.refused, value: '|||%FILTER_STATE(fingerpost.enforced:PLAIN)%|||'}]
+                    filter_state_objects_to_log: (removed)
+                    log_name: fingerpost-counters
+              - (1 unchanged)
+    - name: fingerpost.module.tunnel
+      filters:
+        - (7 unchanged)
         - name: envoy.filters.network.tcp_proxy
           typed_config:
             access_log:
@@ -2773,7 +3073,7 @@ except:
 ---
 lds: "inbound-connect"
 clients: [ipv6+redirect+strict, redirect+strict+envoy-1.39]
-digest: "47DEQpj8.gTlSHrE1BO0"
+digest: "47DEQpj8.zX7pZuBZkjo"
 resource:
   name: inbound-connect
   filter_chains:
@@ -2810,6 +3110,7 @@ resource:
                       route:
                         cluster_header: fingerpost-target
                         idle_timeout: 0s
+                        retry_policy: {num_retries: 15, retry_back_off: {base_interval: 0.020s}, retry_on: connect-failure}
                         timeout: 0s
                         upgrade_configs: [{connect_config: {}, upgrade_type: CONNECT}]
             stat_prefix: inbound-connect
@@ -2820,7 +3121,7 @@ resource:
 ---
 lds: "inbound-detect"
 clients: [ipv6+redirect+strict, redirect+strict+envoy-1.39]
-digest: "47DEQpj8.hRVA6bxLdA0"
+digest: "47DEQpj8.8RZ4gMImm8k"
 resource:
   name: inbound-detect
   continue_on_listener_filters_timeout: true
@@ -2883,8 +3184,10 @@ resource:
         - name: envoy.filters.network.tcp_proxy
           typed_config:
             '@type': envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy
+            backoff_options: {base_interval: 0.020s}
             cluster: unresolved
             idle_timeout: 0s
+            max_connect_attempts: 16
             stat_prefix: inbound-detect
   internal_listener: {}
   listener_filters:
@@ -2924,27 +3227,27 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [ipv6+redirect+strict, redirect+strict+envoy-1.39]
-digest: "PgJJvsvduM8"
+digest: "08wwpirWalg"
 like: "capture/000005d9/4 for redirect+permissive in defaults"
 ---
 rds: "egress"
 clients: [ipv6+redirect+strict, redirect+strict+envoy-1.39]
-digest: "qQqaIDiUGZ0"
+digest: "0v5jCWvs39E"
 like: "egress for redirect+permissive in defaults"
 ---
 rds: "egress"
 clients: [all-stats]
-digest: "mPSxQWWqOC8"
+digest: "OM2VgDOICtM"
 like: "egress for all in defaults"
 ---
 rds: "egress"
 clients: [on-demand+envoy-1.36]
-digest: "R-RJhF3oHks"
+digest: "Nux5Uj925W8"
 like: "egress for on-demand in defaults"
 ---
 rds: "inbound"
 clients: [ipv6+redirect+strict, redirect+strict+envoy-1.39]
-digest: "PV_G_ku3ji8"
+digest: "2CFnOvCVARw"
 resource:
   name: inbound
   response_headers_to_add:
@@ -2985,6 +3288,7 @@ resource:
           route:
             cluster: inbound-tcp
             idle_timeout: 0s
+            retry_policy: {num_retries: 15, retry_back_off: {base_interval: 0.020s}, retry_on: connect-failure}
             timeout: 0s
             upgrade_configs: [{connect_config: {}, upgrade_type: CONNECT}]
         - name: "50051"
@@ -2995,6 +3299,7 @@ resource:
           route:
             cluster: inbound-h2c
             idle_timeout: 0s
+            retry_policy: {num_retries: 15, retry_back_off: {base_interval: 0.020s}, retry_on: connect-failure}
             timeout: 0s
             upgrade_configs: [{connect_config: {}, upgrade_type: CONNECT}]
 ---
@@ -3016,7 +3321,7 @@ resource:
 ---
 ecds: "inbound-rules"
 clients: [ipv6+redirect+strict, redirect+strict+envoy-1.39]
-digest: "LG8aWXKb1hA"
+digest: "nfDCVvoCc8c"
 resource:
   name: inbound-rules
   typed_config:
@@ -3074,7 +3379,7 @@ resource:
             - name: envoy.formatter.cel
               typed_config: {'@type': envoy.extensions.formatter.cel.v3.Cel, cel_config: {enable_string_conversion: true}}
           text_format_source:
-            inline_string: '%CEL(string(filter_state[''fingerpost.matches'']).contains(''y'') || string(filter_state[''fingerpost.port'']) in [''9000'', ''50051''] ? (string(filter_state[''fingerpost.port'']) in [''50051''] ? "inbound-detect" : "inbound-tcp") : "unresolved")%%CEL(string(filter_state[''fingerpost.port'']) in [''50051''] ? '''' : string(filter_state[''fingerpost.suffix'']))%'
+            inline_string: '%CEL(string(filter_state[''fingerpost.matches'']).contains(''y'') || string(filter_state[''fingerpost.port'']) in [''9000'', ''50051''] ? ((string(filter_state[''fingerpost.port'']) in [''50051''] && !(''fingerpost.has_module'' in filter_state)) ? "inbound-detect" : "inbound-tcp") : "unresolved")%%CEL((string(filter_state[''fingerpost.port'']) in [''50051''] && !(''fingerpost.has_module'' in filter_state)) ? '''' : string(filter_state[''fingerpost.suffix'']))%'
         object_key: envoy.tcp_proxy.cluster
       - factory_key: envoy.hashable_string
         format_string:
@@ -3082,3 +3387,10 @@ resource:
             inline_string: By=%DOWNSTREAM_LOCAL_URI_SAN%;Hash=%DOWNSTREAM_PEER_FINGERPRINT_256%;URI=%DOWNSTREAM_PEER_URI_SAN%
         object_key: fingerpost.identity
         shared_with_upstream: TRANSITIVE
+      - factory_key: envoy.string
+        format_string:
+          formatters:
+            - name: envoy.formatter.cel
+              typed_config: {'@type': envoy.extensions.formatter.cel.v3.Cel, cel_config: {enable_string_conversion: true}}
+          text_format_source: {inline_string: '%CEL(string(filter_state[''fingerpost.port'']) in [''50051''] ? ''y'' : ''n'')%'}
+        object_key: fingerpost.sets_identity

@@ -2,7 +2,7 @@
 ---
 cds: "at/stock:80/shop.Stock"
 clients: [on-demand]
-digest: "P9LeGzM-mBs"
+digest: "49OE3yKEXO0"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: at/stock:80/shop.Stock
@@ -15,7 +15,7 @@ except:
 ---
 cds: "at/stock:80/shop.Stock"
 clients: [permissive]
-digest: "Pfm7gXUSz2M"
+digest: "arcJCKdC2uw"
 like: "at/cart:80/shop.Cart for redirect+permissive in defaults"
 except:
   name: at/stock:80/shop.Stock
@@ -40,7 +40,7 @@ except: {name: backend/shop/stock/80/shop.Stock}
 ---
 cds: "shop/shop.Cart"
 clients: [on-demand]
-digest: "y-_z1B50GRk"
+digest: "20TOFZpTLrE"
 like: "shop/shop.Cart for on-demand in defaults"
 except:
   lb_policy: (removed)
@@ -49,7 +49,7 @@ except:
 ---
 cds: "shop/shop.Cart"
 clients: [permissive]
-digest: "t7g4nA2239Y"
+digest: "PrRIAde4-Io"
 like: "shop/shop.Cart for redirect+permissive in defaults"
 except:
   lb_policy: (removed)
@@ -207,10 +207,10 @@ except:
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "R-RJhF3oHks"
+digest: "Nux5Uj925W8"
 like: "egress for on-demand in defaults"
 ---
 rds: "egress"
 clients: [permissive]
-digest: "qQqaIDiUGZ0"
+digest: "0v5jCWvs39E"
 like: "egress for redirect+permissive in defaults"

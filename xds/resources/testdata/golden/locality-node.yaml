@@ -2,12 +2,12 @@
 ---
 cds: "at/cart:80/shop.Cart"
 clients: [on-demand]
-digest: "HafKz2qQ4Cs"
+digest: "WG-7b21-6-M"
 like: "at/cart:80/shop.Cart for on-demand in defaults"
 ---
 cds: "shop/shop.Cart"
 clients: [on-demand]
-digest: "ztA0wvdPWG4"
+digest: "z7kk58ZZkyk"
 like: "shop/shop.Cart for on-demand in defaults"
 ---
 cds: "shop/shop.Cart"
@@ -103,5 +103,5 @@ like: "shop.Cart for proxyless in defaults"
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "R-RJhF3oHks"
+digest: "Nux5Uj925W8"
 like: "egress for on-demand in defaults"

@@ -2,7 +2,7 @@
 ---
 cds: "shop/shop.Cart"
 clients: [on-demand]
-digest: "ztA0wvdPWG4"
+digest: "z7kk58ZZkyk"
 like: "shop/shop.Cart for on-demand in defaults"
 ---
 eds: "shop/shop.Cart"
@@ -33,5 +33,5 @@ resource:
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "R-RJhF3oHks"
+digest: "Nux5Uj925W8"
 like: "egress for on-demand in defaults"

@@ -2,27 +2,27 @@
 ---
 cds: "at/cart.shop:80/"
 clients: [all]
-digest: "Gt1TQV03X24"
+digest: "2dAVcJCd8tc"
 like: "at/cart.shop:80/ for all in defaults"
 ---
 cds: "at/cart.shop:80/shop.Cart"
 clients: [all]
-digest: "WhSK_nhm258"
+digest: "mTwu8CbNRfY"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 ---
 cds: "at/cart:80/shop.Cart"
 clients: [on-demand]
-digest: "HafKz2qQ4Cs"
+digest: "WG-7b21-6-M"
 like: "at/cart:80/shop.Cart for on-demand in defaults"
 ---
 cds: "at/cart:80/shop.Cart"
 clients: [permissive]
-digest: "nVGtbhyxayk"
+digest: "EgWdd5eVOcY"
 like: "at/cart:80/shop.Cart for redirect+permissive in defaults"
 ---
 cds: "backend/shop/cart/80"
 clients: [all, on-demand]
-digest: "rXO-J-WVGmE"
+digest: "VU0O_g4_1nk"
 like: "at/cart:80/ for redirect+permissive in defaults"
 except:
   name: backend/shop/cart/80
@@ -33,7 +33,7 @@ except:
 ---
 cds: "backend/shop/cart/80"
 clients: [permissive]
-digest: "doEPHbI8cTk"
+digest: "xcjW6X-ePJE"
 like: "at/cart:80/ for redirect+permissive in defaults"
 except:
   name: backend/shop/cart/80
@@ -48,12 +48,12 @@ like: "backend/shop/cart/80 for proxyless in defaults"
 ---
 cds: "shop/shop.Cart"
 clients: [all, on-demand]
-digest: "ztA0wvdPWG4"
+digest: "z7kk58ZZkyk"
 like: "shop/shop.Cart for on-demand in defaults"
 ---
 cds: "shop/shop.Cart"
 clients: [permissive]
-digest: "JxldQAtN-VM"
+digest: "xUWdOtDOcf8"
 like: "shop/shop.Cart for redirect+permissive in defaults"
 ---
 cds: "shop/shop.Cart"
@@ -196,7 +196,7 @@ like: "shop.Cart for proxyless in defaults"
 ---
 rds: "egress"
 clients: [all]
-digest: "X2MGZ8xVBaU"
+digest: "EHRd6xsmP4I"
 like: "egress for all in defaults"
 except:
   virtual_hosts:
@@ -270,7 +270,7 @@ except:
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "Tsqc937C6WA"
+digest: "OQzWDLO-rfI"
 like: "egress for all in locality-zone"
 except:
   virtual_hosts:
@@ -339,13 +339,13 @@ except:
 ---
 rds: "egress"
 clients: [permissive]
-digest: "D89JlO0so7A"
+digest: "Z5dMaNo7j0c"
 like: "egress for on-demand in locality-zone"
 except:
   response_headers_to_add:
     - (1 unchanged)
     - {append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}
-  response_headers_to_remove: [(1 unchanged), fingerpost-retry]
+  response_headers_to_remove: [fingerpost-retry]
   virtual_hosts:
     - name: shop/cart/80
       routes:

@@ -2,12 +2,12 @@
 ---
 cds: "at/cart:80/shop.Cart"
 clients: [redirect+permissive, redirect+strict]
-digest: "nVGtbhyxayk"
+digest: "EgWdd5eVOcY"
 like: "at/cart:80/shop.Cart for redirect+permissive in defaults"
 ---
 cds: "backend/shop/cart/80"
 clients: [redirect+permissive, redirect+strict]
-digest: "doEPHbI8cTk"
+digest: "xcjW6X-ePJE"
 like: "at/cart:80/ for redirect+permissive in defaults"
 except:
   name: backend/shop/cart/80
@@ -17,12 +17,12 @@ except:
 ---
 cds: "shop/shop.Cart"
 clients: [redirect+permissive, redirect+strict]
-digest: "JxldQAtN-VM"
+digest: "xUWdOtDOcf8"
 like: "shop/shop.Cart for redirect+permissive in defaults"
 ---
 cds: "tcp/127.1.0.1"
 clients: [redirect+permissive, redirect+strict]
-digest: "qWbCCU3U7Gk"
+digest: "4HnDNWDbPQo"
 like: "at/cart:80/ for redirect+permissive in defaults"
 except:
   name: tcp/127.1.0.1
@@ -33,6 +33,7 @@ except:
   least_request_lb_config: (removed)
   outlier_detection: (removed)
   per_connection_buffer_limit_bytes: 131072
+  transport_socket: {name: fingerpost.module.tcp, typed_config: {transport_socket_name: tcp}}
   upstream_bind_config: {socket_options: [{name: "12", int_value: "4", level: "1"}]}
 ---
 eds: "at/cart:80/shop.Cart"
@@ -125,7 +126,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+permissive, redirect+strict]
-digest: "E_6rbLhn3io"
+digest: "fYRkPjJkh_U"
 like: "capture/000005d9/4 for redirect+permissive in defaults"
 except:
   virtual_hosts:
@@ -184,7 +185,7 @@ except:
 ---
 rds: "egress"
 clients: [redirect+permissive, redirect+strict]
-digest: "D89JlO0so7A"
+digest: "Z5dMaNo7j0c"
 like: "egress for redirect+permissive in defaults"
 except:
   virtual_hosts:

@@ -2,17 +2,17 @@
 ---
 cds: "at/cart:80/shop.Cart"
 clients: [on-demand]
-digest: "HafKz2qQ4Cs"
+digest: "WG-7b21-6-M"
 like: "at/cart:80/shop.Cart for on-demand in defaults"
 ---
 cds: "at/cart:80/shop.Cart"
 clients: [permissive, uncertified, strict]
-digest: "nVGtbhyxayk"
+digest: "EgWdd5eVOcY"
 like: "at/cart:80/shop.Cart for redirect+permissive in defaults"
 ---
 cds: "at/stock:80/shop.Stock"
 clients: [on-demand]
-digest: "kso1Wc7-4FE"
+digest: "Pwqt9W8urzc"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: at/stock:80/shop.Stock
@@ -21,7 +21,7 @@ except:
 ---
 cds: "at/stock:80/shop.Stock"
 clients: [permissive, uncertified, strict]
-digest: "JKyT_xOjMWg"
+digest: "uOltfbtADkc"
 like: "at/cart:80/shop.Cart for redirect+permissive in defaults"
 except:
   name: at/stock:80/shop.Stock
@@ -30,7 +30,7 @@ except:
 ---
 cds: "at/vault:80/shop.Vault"
 clients: [on-demand]
-digest: "hO6Dn_wB1XE"
+digest: "xlq12Xz1lYA"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: at/vault:80/shop.Vault
@@ -39,7 +39,7 @@ except:
 ---
 cds: "at/vault:80/shop.Vault"
 clients: [permissive, uncertified, strict]
-digest: "IQyHSzkMN0E"
+digest: "3pX1LtvUoGQ"
 like: "at/cart:80/shop.Cart for redirect+permissive in defaults"
 except:
   name: at/vault:80/shop.Vault
@@ -48,7 +48,7 @@ except:
 ---
 cds: "backend/shop/cart/80"
 clients: [on-demand]
-digest: "rXO-J-WVGmE"
+digest: "VU0O_g4_1nk"
 like: "at/cart:80/ for redirect+permissive in defaults"
 except:
   name: backend/shop/cart/80
@@ -59,7 +59,7 @@ except:
 ---
 cds: "backend/shop/cart/80"
 clients: [permissive, uncertified, strict]
-digest: "doEPHbI8cTk"
+digest: "xcjW6X-ePJE"
 like: "at/cart:80/ for redirect+permissive in defaults"
 except:
   name: backend/shop/cart/80
@@ -69,12 +69,12 @@ except:
 ---
 cds: "shop/shop.Cart"
 clients: [on-demand]
-digest: "ztA0wvdPWG4"
+digest: "z7kk58ZZkyk"
 like: "shop/shop.Cart for on-demand in defaults"
 ---
 cds: "shop/shop.Cart"
 clients: [permissive, uncertified, strict]
-digest: "JxldQAtN-VM"
+digest: "xUWdOtDOcf8"
 like: "shop/shop.Cart for redirect+permissive in defaults"
 ---
 eds: "at/cart:80/shop.Cart"
@@ -230,7 +230,7 @@ except: {cluster_name: shop/shop.Cart}
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "Tsqc937C6WA"
+digest: "OQzWDLO-rfI"
 like: "egress for on-demand in defaults"
 except:
   virtual_hosts:
@@ -305,13 +305,13 @@ except:
 ---
 rds: "egress"
 clients: [permissive, uncertified, strict]
-digest: "D89JlO0so7A"
+digest: "Z5dMaNo7j0c"
 like: "egress for on-demand in mtls"
 except:
   response_headers_to_add:
     - (1 unchanged)
     - {append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}
-  response_headers_to_remove: [(1 unchanged), fingerpost-retry]
+  response_headers_to_remove: [fingerpost-retry]
   virtual_hosts:
     - name: shop/cart/80
       routes:

@@ -2,17 +2,17 @@
 ---
 cds: "original"
 clients: [redirect]
-digest: "fgmjpk0MXOk"
+digest: "nF0vkwTZ65A"
 like: "original for redirect in defaults"
 ---
 cds: "original-grpc"
 clients: [redirect]
-digest: "ZTNORmEMItI"
+digest: "HG96SbN1TEo"
 like: "original-grpc for redirect in defaults"
 ---
 cds: "to/127.1.0.1/shop.Cart"
 clients: [redirect]
-digest: "I5D31a9tsK8"
+digest: "IOcruEuINUU"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: to/127.1.0.1/shop.Cart
@@ -22,7 +22,7 @@ except:
 ---
 cds: "to/127.1.0.2/shop.Stock"
 clients: [redirect]
-digest: "D9a4tZh5FbM"
+digest: "En97DLJ3sBM"
 like: "to/127.1.0.1/shop.Cart for redirect in multi-cluster"
 except:
   name: to/127.1.0.2/shop.Stock
@@ -62,7 +62,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "V-W6irll-aA"
+digest: "fFwk3lguFQA"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   virtual_hosts:
@@ -92,5 +92,5 @@ except:
 ---
 rds: "egress"
 clients: [redirect]
-digest: "R-RJhF3oHks"
+digest: "Nux5Uj925W8"
 like: "egress for on-demand in defaults"

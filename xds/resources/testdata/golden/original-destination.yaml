@@ -2,17 +2,17 @@
 ---
 cds: "original"
 clients: [redirect]
-digest: "fgmjpk0MXOk"
+digest: "nF0vkwTZ65A"
 like: "original for redirect in defaults"
 ---
 cds: "original-grpc"
 clients: [redirect]
-digest: "ZTNORmEMItI"
+digest: "HG96SbN1TEo"
 like: "original-grpc for redirect in defaults"
 ---
 lds: "capture"
 clients: [redirect]
-digest: "Zg0KFYbT.hpTXw56v75g"
+digest: "Zg0KFYbT.eJuhV9pdUEI"
 resource:
   name: capture
   address: {socket_address: {address: 0.0.0.0, port_value: 15002}}
@@ -68,6 +68,11 @@ resource:
                   text_format_source:
                     inline_string: '%CEL(source.address.startsWith(''127.0.6.6:'') ? ''[::ffff:'' : '''')%%DOWNSTREAM_LOCAL_ADDRESS_WITHOUT_PORT%%CEL(source.address.startsWith(''127.0.6.6:'') ? '']'' : '''')%:0'
                 object_key: envoy.network.transport_socket.original_dst_address
+        - name: fingerpost.module.caller
+          typed_config:
+            '@type': envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+            dynamic_module_config: {name: fingerpost1}
+            filter_name: caller
         - name: envoy.filters.network.http_connection_manager
           typed_config:
             '@type': envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
@@ -128,6 +133,12 @@ resource:
                                               - status_code_filter:
                                                   comparison: {value: {default_value: 429, runtime_key: fingerpost.failed_code}}
                                               - {response_flag_filter: {}}
+                                              - metadata_filter:
+                                                  match_if_key_not_found: false
+                                                  matcher:
+                                                    filter: fingerpost
+                                                    path: [{key: cut}]
+                                                    value: {string_match: {prefix: ','}}
                                         - runtime_filter:
                                             percent_sampled: {}
                                             runtime_key: fingerpost.tap
@@ -222,14 +233,14 @@ resource:
                         name: total
                         tags:
                           - name: call
-                            value_format: '%GRPC_STATUS_NUMBER%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%'
+                            value_format: '%GRPC_STATUS_NUMBER%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%'
                       value_fixed: "1"
                   histograms:
                     - stat:
                         name: duration_ms
                         tags:
                           - name: call
-                            value_format: '%GRPC_STATUS_NUMBER%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%'
+                            value_format: '%GRPC_STATUS_NUMBER%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%'
                       unit: Milliseconds
                       value_format: '%DURATION%'
                   stats_scope: {enable_eviction: true, max_counters: 5000, max_histograms: 1500, prefix: calls, sharing_name: calls}
@@ -256,14 +267,14 @@ resource:
                         name: total
                         tags:
                           - name: call
-                            value_format: HTTP %RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%
+                            value_format: HTTP %RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%
                       value_fixed: "1"
                   histograms:
                     - stat:
                         name: duration_ms
                         tags:
                           - name: call
-                            value_format: HTTP %RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%
+                            value_format: HTTP %RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%
                       unit: Milliseconds
                       value_format: '%DURATION%'
                   stats_scope: {enable_eviction: true, max_counters: 5000, max_histograms: 1500, prefix: calls, sharing_name: calls}
@@ -291,7 +302,7 @@ resource:
                         name: http
                         tags:
                           - name: call
-                            value_format: '%RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|?,!%RESP(fingerpost-rejected):16%'
+                            value_format: '%RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|?,!%RESP(fingerpost-rejected):16%'
                       value_fixed: "1"
                   stats_scope: {enable_eviction: true, max_counters: 5000, max_histograms: 1500, prefix: calls, sharing_name: calls}
               - name: envoy.access_loggers.stats
@@ -333,6 +344,15 @@ resource:
                                   - metadata_filter:
                                       match_if_key_not_found: false
                                       matcher: {filter: fingerpost, path: [{key: refused}], value: {bool_match: true}}
+                                  - and_filter:
+                                      filters:
+                                        - {response_flag_filter: {flags: [UR]}}
+                                        - metadata_filter:
+                                            match_if_key_not_found: false
+                                            matcher:
+                                              filter: fingerpost
+                                              path: [{key: cut}]
+                                              value: {string_match: {prefix: ',UC'}}
                             - {log_type_filter: {exclude: true, types: [DownstreamPeriodic]}}
                       - runtime_filter: {percent_sampled: {}, runtime_key: fingerpost.reachable, use_independent_randomness: true}
                 typed_config:
@@ -370,6 +390,11 @@ resource:
               stream_reset_burst: "4294967295"
               stream_reset_rate: "4294967295"
             http_filters:
+              - name: fingerpost.module.outbound
+                typed_config:
+                  '@type': envoy.extensions.filters.http.dynamic_modules.v3.DynamicModuleFilter
+                  dynamic_module_config: {name: fingerpost1}
+                  filter_name: outbound
               - name: envoy.filters.http.grpc_json_transcoder
                 disabled: true
                 typed_config:
@@ -509,6 +534,12 @@ resource:
             idle_timeout: 0s
             on_demand: {odcds_config: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}, timeout: 30s}
             stat_prefix: passthrough
+      transport_socket:
+        name: fingerpost.module.tcp
+        typed_config:
+          '@type': envoy.extensions.transport_sockets.dynamic_modules.v3.DynamicModuleTransportSocket
+          dynamic_module_config: {name: fingerpost1}
+          transport_socket_name: tcp
     - name: fallback
       filters:
         - name: envoy.filters.network.set_filter_state
@@ -547,16 +578,26 @@ resource:
             cluster: original
             idle_timeout: 0s
             stat_prefix: passthrough
+      transport_socket:
+        name: fingerpost.module.tcp
+        typed_config:
+          '@type': envoy.extensions.transport_sockets.dynamic_modules.v3.DynamicModuleTransportSocket
+          dynamic_module_config: {name: fingerpost1}
+          transport_socket_name: tcp
   listener_filters:
-    - name: envoy.filters.listener.http_inspector
-      typed_config: {'@type': envoy.extensions.filters.listener.http_inspector.v3.HttpInspector}
+    - name: fingerpost.module.timed
+      typed_config:
+        '@type': envoy.extensions.filters.listener.dynamic_modules.v3.DynamicModuleListenerFilter
+        dynamic_module_config: {name: fingerpost1}
+        filter_config: {'@type': google.protobuf.StringValue, value: "15002"}
+        filter_name: timed
   listener_filters_timeout: 1s
   metadata: {filter_metadata: {fingerpost.dev/redirect: {series: 000005d9}}}
   traffic_direction: OUTBOUND
 ---
 lds: "capture-routed"
 clients: [redirect]
-digest: "sFvhqcL4.WIy9dKDzXX4"
+digest: "sFvhqcL4.FeCG1mMht70"
 resource:
   name: capture-routed
   address: {socket_address: {address: 0.0.0.0, port_value: 15004}}
@@ -575,6 +616,11 @@ resource:
                   text_format_source:
                     inline_string: '%CEL(source.address.startsWith(''127.0.6.6:'') ? ''[::ffff:'' : '''')%%DOWNSTREAM_LOCAL_ADDRESS_WITHOUT_PORT%%CEL(source.address.startsWith(''127.0.6.6:'') ? '']'' : '''')%:0'
                 object_key: envoy.network.transport_socket.original_dst_address
+        - name: fingerpost.module.caller
+          typed_config:
+            '@type': envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+            dynamic_module_config: {name: fingerpost1}
+            filter_name: caller
         - name: envoy.filters.network.http_connection_manager
           typed_config:
             '@type': envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
@@ -635,6 +681,12 @@ resource:
                                               - status_code_filter:
                                                   comparison: {value: {default_value: 429, runtime_key: fingerpost.failed_code}}
                                               - {response_flag_filter: {}}
+                                              - metadata_filter:
+                                                  match_if_key_not_found: false
+                                                  matcher:
+                                                    filter: fingerpost
+                                                    path: [{key: cut}]
+                                                    value: {string_match: {prefix: ','}}
                                         - runtime_filter:
                                             percent_sampled: {}
                                             runtime_key: fingerpost.tap
@@ -729,14 +781,14 @@ resource:
                         name: total
                         tags:
                           - name: call
-                            value_format: '%GRPC_STATUS_NUMBER%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%'
+                            value_format: '%GRPC_STATUS_NUMBER%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%'
                       value_fixed: "1"
                   histograms:
                     - stat:
                         name: duration_ms
                         tags:
                           - name: call
-                            value_format: '%GRPC_STATUS_NUMBER%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%'
+                            value_format: '%GRPC_STATUS_NUMBER%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%'
                       unit: Milliseconds
                       value_format: '%DURATION%'
                   stats_scope: {enable_eviction: true, max_counters: 5000, max_histograms: 1500, prefix: calls, sharing_name: calls}
@@ -763,14 +815,14 @@ resource:
                         name: total
                         tags:
                           - name: call
-                            value_format: HTTP %RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%
+                            value_format: HTTP %RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%
                       value_fixed: "1"
                   histograms:
                     - stat:
                         name: duration_ms
                         tags:
                           - name: call
-                            value_format: HTTP %RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%
+                            value_format: HTTP %RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%
                       unit: Milliseconds
                       value_format: '%DURATION%'
                   stats_scope: {enable_eviction: true, max_counters: 5000, max_histograms: 1500, prefix: calls, sharing_name: calls}
@@ -798,7 +850,7 @@ resource:
                         name: http
                         tags:
                           - name: call
-                            value_format: '%RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|?,!%RESP(fingerpost-rejected):16%'
+                            value_format: '%RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%%DYNAMIC_METADATA(fingerpost:original)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|?,!%RESP(fingerpost-rejected):16%'
                       value_fixed: "1"
                   stats_scope: {enable_eviction: true, max_counters: 5000, max_histograms: 1500, prefix: calls, sharing_name: calls}
               - name: envoy.access_loggers.stats
@@ -840,6 +892,15 @@ resource:
                                   - metadata_filter:
                                       match_if_key_not_found: false
                                       matcher: {filter: fingerpost, path: [{key: refused}], value: {bool_match: true}}
+                                  - and_filter:
+                                      filters:
+                                        - {response_flag_filter: {flags: [UR]}}
+                                        - metadata_filter:
+                                            match_if_key_not_found: false
+                                            matcher:
+                                              filter: fingerpost
+                                              path: [{key: cut}]
+                                              value: {string_match: {prefix: ',UC'}}
                             - {log_type_filter: {exclude: true, types: [DownstreamPeriodic]}}
                       - runtime_filter: {percent_sampled: {}, runtime_key: fingerpost.reachable, use_independent_randomness: true}
                 typed_config:
@@ -877,6 +938,11 @@ resource:
               stream_reset_burst: "4294967295"
               stream_reset_rate: "4294967295"
             http_filters:
+              - name: fingerpost.module.outbound
+                typed_config:
+                  '@type': envoy.extensions.filters.http.dynamic_modules.v3.DynamicModuleFilter
+                  dynamic_module_config: {name: fingerpost1}
+                  filter_name: outbound
               - name: envoy.filters.http.grpc_json_transcoder
                 disabled: true
                 typed_config:
@@ -1016,16 +1082,26 @@ resource:
             idle_timeout: 0s
             on_demand: {odcds_config: {ads: {}, initial_fetch_timeout: 15s, resource_api_version: V3}, timeout: 30s}
             stat_prefix: passthrough
+      transport_socket:
+        name: fingerpost.module.tcp
+        typed_config:
+          '@type': envoy.extensions.transport_sockets.dynamic_modules.v3.DynamicModuleTransportSocket
+          dynamic_module_config: {name: fingerpost1}
+          transport_socket_name: tcp
   listener_filters:
-    - name: envoy.filters.listener.http_inspector
-      typed_config: {'@type': envoy.extensions.filters.listener.http_inspector.v3.HttpInspector}
+    - name: fingerpost.module.patient
+      typed_config:
+        '@type': envoy.extensions.filters.listener.dynamic_modules.v3.DynamicModuleListenerFilter
+        dynamic_module_config: {name: fingerpost1}
+        filter_config: {'@type': google.protobuf.StringValue, value: "15004"}
+        filter_name: patient
   listener_filters_timeout: 0s
   metadata: {filter_metadata: {fingerpost.dev/redirect: {series: 000005d9}}}
   traffic_direction: OUTBOUND
 ---
 lds: "egress"
 clients: [redirect]
-digest: "CdMhGffF.gPceAYznY40"
+digest: "CdMhGffF.hxQ7YL_r958"
 like: "capture-routed for redirect in original-destination"
 except:
   name: egress
@@ -1034,6 +1110,7 @@ except:
   filter_chains:
     - filter_chain_match: (removed)
       filters:
+        - (1 unchanged)
         - name: envoy.filters.network.http_connection_manager
           typed_config:
             access_log:
@@ -1056,31 +1133,31 @@ except:
                     - stat:
                         tags:
                           - name: call
-                            value_format: '%GRPC_STATUS_NUMBER%|%RESPONSE_FLAGS%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%'
+                            value_format: '%GRPC_STATUS_NUMBER%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%'
                   histograms:
                     - stat:
                         tags:
                           - name: call
-                            value_format: '%GRPC_STATUS_NUMBER%|%RESPONSE_FLAGS%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%'
+                            value_format: '%GRPC_STATUS_NUMBER%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%'
               - name: envoy.access_loggers.stats
                 typed_config:
                   counters:
                     - stat:
                         tags:
                           - name: call
-                            value_format: HTTP %RESPONSE_CODE%|%RESPONSE_FLAGS%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%
+                            value_format: HTTP %RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%
                   histograms:
                     - stat:
                         tags:
                           - name: call
-                            value_format: HTTP %RESPONSE_CODE%|%RESPONSE_FLAGS%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%
+                            value_format: HTTP %RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%
               - name: envoy.access_loggers.stats
                 typed_config:
                   counters:
                     - stat:
                         tags:
                           - name: call
-                            value_format: '%RESPONSE_CODE%|%RESPONSE_FLAGS%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|?,!%RESP(fingerpost-rejected):16%'
+                            value_format: '%RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|?,!%RESP(fingerpost-rejected):16%'
               - (2 unchanged)
             early_header_mutation_extensions: (removed)
             http_protocol_options: {default_host_for_http_10: (removed)}
@@ -1095,10 +1172,10 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "362bnr-V5nY"
+digest: "3qoxGZXILIE"
 like: "capture/000005d9/4 for redirect in defaults"
 ---
 rds: "egress"
 clients: [redirect]
-digest: "R-RJhF3oHks"
+digest: "Nux5Uj925W8"
 like: "egress for on-demand in defaults"

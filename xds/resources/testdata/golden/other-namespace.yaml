@@ -2,7 +2,7 @@
 ---
 cds: "at/users.auth:80/"
 clients: [all]
-digest: "9d1mScYZn1k"
+digest: "47vRcu7F0-k"
 like: "at/cart.shop:80/ for all in defaults"
 except:
   name: at/users.auth:80/
@@ -11,7 +11,7 @@ except:
 ---
 cds: "at/users.auth:80/auth.Users"
 clients: [all, on-demand]
-digest: "HhOeaHuTu6U"
+digest: "6jL0-yr9PI8"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: at/users.auth:80/auth.Users
@@ -20,7 +20,7 @@ except:
 ---
 cds: "at/web.shop:80/"
 clients: [all]
-digest: "SdFRDC0BZCM"
+digest: "1QJagvHYmlA"
 like: "at/cart.shop:80/ for all in defaults"
 except:
   name: at/web.shop:80/
@@ -41,7 +41,7 @@ except: {name: backend/auth/users/80/auth.Users}
 ---
 cds: "shop/auth.Users"
 clients: [all, on-demand]
-digest: "GTepPQYDxNU"
+digest: "3_GnVDxl1rs"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: shop/auth.Users
@@ -199,10 +199,10 @@ except:
 ---
 rds: "egress"
 clients: [all]
-digest: "mPSxQWWqOC8"
+digest: "OM2VgDOICtM"
 like: "egress for all in defaults"
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "R-RJhF3oHks"
+digest: "Nux5Uj925W8"
 like: "egress for on-demand in defaults"

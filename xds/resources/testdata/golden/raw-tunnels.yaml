@@ -13,6 +13,7 @@ except:
   least_request_lb_config: (removed)
   outlier_detection: {consecutive_5xx: 5, enforcing_consecutive_5xx: 100, split_external_local_origin_errors: (removed)}
   per_connection_buffer_limit_bytes: 131072
+  transport_socket: (removed)
   transport_socket_matches: [{name: tls, transport_socket: {typed_config: {common_tls_context: {alpn_protocols: [fingerpost-tcp]}}}}]
   typed_extension_protocol_options: (removed)
 ---
@@ -58,10 +59,10 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+strict]
-digest: "PgJJvsvduM8"
+digest: "08wwpirWalg"
 like: "capture/000005d9/4 for redirect+permissive in defaults"
 ---
 rds: "egress"
 clients: [redirect+strict]
-digest: "qQqaIDiUGZ0"
+digest: "0v5jCWvs39E"
 like: "egress for redirect+permissive in defaults"

@@ -2,17 +2,17 @@
 ---
 cds: "original"
 clients: [redirect]
-digest: "fgmjpk0MXOk"
+digest: "nF0vkwTZ65A"
 like: "original for redirect in defaults"
 ---
 cds: "original-grpc"
 clients: [redirect]
-digest: "ZTNORmEMItI"
+digest: "HG96SbN1TEo"
 like: "original-grpc for redirect in defaults"
 ---
 cds: "to/127.1.0.1"
 clients: [redirect]
-digest: "9W6xOu5f7V0"
+digest: "pj3b1bIQUcM"
 like: "at/cart.shop:80/ for all in defaults"
 except:
   name: to/127.1.0.1
@@ -22,7 +22,7 @@ except:
 ---
 cds: "to/127.1.0.1"
 clients: [redirect+permissive]
-digest: "IMz0tVWLk9s"
+digest: "tuZfAGn603E"
 like: "at/cart:80/ for redirect+permissive in defaults"
 except:
   name: to/127.1.0.1
@@ -32,7 +32,7 @@ except:
 ---
 cds: "to/127.1.0.1/grpc.health.any"
 clients: [redirect]
-digest: "wljLB54n8XE"
+digest: "Mf7-AtctHbI"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: to/127.1.0.1/grpc.health.any
@@ -42,7 +42,7 @@ except:
 ---
 cds: "to/127.1.0.1/grpc.health.any"
 clients: [redirect+permissive]
-digest: "ILCAU1xoZl8"
+digest: "ZFLl1EwW2Kk"
 like: "at/cart:80/shop.Cart for redirect+permissive in defaults"
 except:
   name: to/127.1.0.1/grpc.health.any
@@ -52,7 +52,7 @@ except:
 ---
 cds: "to/127.1.0.1/shop.Cart"
 clients: [redirect]
-digest: "I5D31a9tsK8"
+digest: "IOcruEuINUU"
 like: "to/127.1.0.1/grpc.health.any for redirect in redirect"
 except:
   name: to/127.1.0.1/shop.Cart
@@ -61,7 +61,7 @@ except:
 ---
 cds: "to/127.1.0.1/shop.Cart"
 clients: [redirect+permissive]
-digest: "RRy0-qYNft4"
+digest: "DQp1NsjlYo4"
 like: "to/127.1.0.1/grpc.health.any for redirect+permissive in redirect"
 except:
   name: to/127.1.0.1/shop.Cart
@@ -70,7 +70,7 @@ except:
 ---
 cds: "to/127.1.0.2/shop.Cart"
 clients: [redirect]
-digest: "hn9ymkCB5qo"
+digest: "21pGObXBVZw"
 like: "to/127.1.0.1/grpc.health.any for redirect in redirect"
 except:
   name: to/127.1.0.2/shop.Cart
@@ -95,7 +95,7 @@ except:
 ---
 cds: "to/127.1.0.2/shop.Cart"
 clients: [redirect+permissive]
-digest: "NJUZtgtqY0k"
+digest: "2u7g2jKcwU8"
 like: "to/127.1.0.1/grpc.health.any for redirect+permissive in redirect"
 except:
   name: to/127.1.0.2/shop.Cart
@@ -121,7 +121,7 @@ except:
 ---
 cds: "to/127.1.0.3/shop.Cart"
 clients: [redirect]
-digest: "89TSPtDvoTE"
+digest: "BMJGZwPQ638"
 like: "to/127.1.0.2/shop.Cart for redirect in redirect"
 except:
   name: to/127.1.0.3/shop.Cart
@@ -138,7 +138,7 @@ except:
 ---
 cds: "to/127.1.0.3/shop.Cart"
 clients: [redirect+permissive]
-digest: "7fITbbvuXe4"
+digest: "kMpCeIRwkDI"
 like: "to/127.1.0.2/shop.Cart for redirect+permissive in redirect"
 except:
   name: to/127.1.0.3/shop.Cart
@@ -258,20 +258,20 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "362bnr-V5nY"
+digest: "3qoxGZXILIE"
 like: "capture/000005d9/4 for redirect in defaults"
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+permissive]
-digest: "PgJJvsvduM8"
+digest: "08wwpirWalg"
 like: "capture/000005d9/4 for redirect+permissive in defaults"
 ---
 rds: "egress"
 clients: [redirect]
-digest: "R-RJhF3oHks"
+digest: "Nux5Uj925W8"
 like: "egress for on-demand in defaults"
 ---
 rds: "egress"
 clients: [redirect+permissive]
-digest: "qQqaIDiUGZ0"
+digest: "0v5jCWvs39E"
 like: "egress for redirect+permissive in defaults"

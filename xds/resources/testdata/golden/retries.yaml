@@ -2,7 +2,7 @@
 ---
 cds: "at/cart:80/shop.Cart"
 clients: [on-demand]
-digest: "H1QJxZKenr0"
+digest: "IxB8hJf1Wao"
 like: "at/cart:80/shop.Cart for on-demand in defaults"
 except:
   circuit_breakers: {thresholds: [{retry_budget: {budget_percent: {value: 30}, min_retry_concurrency: 10}}]}
@@ -51,7 +51,7 @@ except:
 ---
 cds: "at/cart:80/shop.Cart"
 clients: [permissive]
-digest: "54xr5zbaWUU"
+digest: "vTeam9Vcluo"
 like: "at/cart:80/shop.Cart for on-demand in retries"
 except:
   least_request_lb_config: {active_request_bias: {runtime_key: 'fingerpost.tls_bias.at/cart:80/shop.Cart'}}
@@ -102,7 +102,7 @@ like: "backend/shop/cart/80/shop.Cart for proxyless in defaults"
 ---
 cds: "shop/shop.Cart"
 clients: [on-demand]
-digest: "trP0ccXdfC4"
+digest: "bdkbnevfukQ"
 like: "at/cart:80/shop.Cart for on-demand in retries"
 except:
   name: shop/shop.Cart
@@ -111,7 +111,7 @@ except:
 ---
 cds: "shop/shop.Cart"
 clients: [permissive]
-digest: "mpTCavYX638"
+digest: "9OA0rRw1XQc"
 like: "at/cart:80/shop.Cart for permissive in retries"
 except:
   name: shop/shop.Cart
@@ -125,7 +125,7 @@ like: "shop/shop.Cart for proxyless in defaults"
 ---
 cds: "shop/shop.Stock"
 clients: [on-demand]
-digest: "oLE5maGMr7M"
+digest: "KDQzva-zK0E"
 like: "at/cart:80/shop.Cart for on-demand in retries"
 except:
   name: shop/shop.Stock
@@ -146,7 +146,7 @@ except:
 ---
 cds: "shop/shop.Stock"
 clients: [permissive]
-digest: "2_QUJOk9ha0"
+digest: "Q-8OSNcnX6M"
 like: "at/cart:80/shop.Cart for permissive in retries"
 except:
   name: shop/shop.Stock
@@ -287,10 +287,10 @@ except:
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "R-RJhF3oHks"
+digest: "Nux5Uj925W8"
 like: "egress for on-demand in defaults"
 ---
 rds: "egress"
 clients: [permissive]
-digest: "qQqaIDiUGZ0"
+digest: "0v5jCWvs39E"
 like: "egress for redirect+permissive in defaults"

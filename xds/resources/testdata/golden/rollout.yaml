@@ -2,17 +2,17 @@
 ---
 cds: "at/cart.shop:80/"
 clients: [all]
-digest: "Gt1TQV03X24"
+digest: "2dAVcJCd8tc"
 like: "at/cart.shop:80/ for all in defaults"
 ---
 cds: "at/cart.shop:80/shop.Cart"
 clients: [all]
-digest: "WhSK_nhm258"
+digest: "mTwu8CbNRfY"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 ---
 cds: "at/cart.shop:80/shop.Wishlist"
 clients: [all]
-digest: "ldsditVDR0Q"
+digest: "sKlpMreNlAs"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: at/cart.shop:80/shop.Wishlist
@@ -37,22 +37,22 @@ except: {name: backend/shop/cart/80/shop.Wishlist}
 ---
 cds: "original"
 clients: [redirect]
-digest: "fgmjpk0MXOk"
+digest: "nF0vkwTZ65A"
 like: "original for redirect in defaults"
 ---
 cds: "original-grpc"
 clients: [redirect]
-digest: "ZTNORmEMItI"
+digest: "HG96SbN1TEo"
 like: "original-grpc for redirect in defaults"
 ---
 cds: "shop/shop.Cart"
 clients: [all]
-digest: "ztA0wvdPWG4"
+digest: "z7kk58ZZkyk"
 like: "shop/shop.Cart for on-demand in defaults"
 ---
 cds: "shop/shop.Wishlist"
 clients: [all]
-digest: "yEggzSHIyYA"
+digest: "_lqPXMYqMjs"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: shop/shop.Wishlist
@@ -61,7 +61,7 @@ except:
 ---
 cds: "to/127.1.0.1/grpc.health.any"
 clients: [redirect]
-digest: "wljLB54n8XE"
+digest: "Mf7-AtctHbI"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: to/127.1.0.1/grpc.health.any
@@ -71,7 +71,7 @@ except:
 ---
 cds: "to/127.1.0.1/shop.Wishlist"
 clients: [redirect]
-digest: "0x6oxVGNu1w"
+digest: "M6engfz9OOw"
 like: "to/127.1.0.1/grpc.health.any for redirect in rollout"
 except:
   name: to/127.1.0.1/shop.Wishlist
@@ -213,7 +213,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "dUiW2F2Ub4E"
+digest: "HTjCNs18bxs"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   cluster_specifier_plugins:
@@ -466,10 +466,10 @@ except:
 ---
 rds: "egress"
 clients: [all]
-digest: "mPSxQWWqOC8"
+digest: "OM2VgDOICtM"
 like: "egress for all in defaults"
 ---
 rds: "egress"
 clients: [redirect]
-digest: "R-RJhF3oHks"
+digest: "Nux5Uj925W8"
 like: "egress for on-demand in defaults"

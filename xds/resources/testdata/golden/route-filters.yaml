@@ -2,7 +2,7 @@
 ---
 cds: "backend/shop/web/80"
 clients: [on-demand]
-digest: "zTGE4U2YR5w"
+digest: "hbcc7swjI60"
 like: "at/cart.shop:80/ for all in defaults"
 except:
   name: backend/shop/web/80
@@ -11,7 +11,7 @@ except:
 ---
 cds: "backend/shop/web/80"
 clients: [permissive]
-digest: "ysbkJFx-2y4"
+digest: "RBkDUsVuqSw"
 like: "at/cart:80/ for redirect+permissive in defaults"
 except:
   name: backend/shop/web/80
@@ -20,7 +20,7 @@ except:
 ---
 cds: "mirror/http/shop/canary/80"
 clients: [on-demand]
-digest: "XbqBG11QLdU"
+digest: "OCz-s-UUBOg"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: mirror/http/shop/canary/80
@@ -35,7 +35,7 @@ except:
 ---
 cds: "mirror/http/shop/canary/80"
 clients: [permissive]
-digest: "Lf-jIFE6NVo"
+digest: "D32jGwp06zE"
 like: "at/cart:80/shop.Cart for redirect+permissive in defaults"
 except:
   name: mirror/http/shop/canary/80
@@ -107,7 +107,7 @@ resource:
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "_LALrhFabf0"
+digest: "khXxwALCj88"
 like: "egress for on-demand in defaults"
 except:
   virtual_hosts:
@@ -198,13 +198,13 @@ except:
 ---
 rds: "egress"
 clients: [permissive]
-digest: "mXIfIb1o2FA"
+digest: "H1mOno_z72o"
 like: "egress for on-demand in route-filters"
 except:
   response_headers_to_add:
     - (1 unchanged)
     - {append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}
-  response_headers_to_remove: [(1 unchanged), fingerpost-retry]
+  response_headers_to_remove: [fingerpost-retry]
   virtual_hosts:
     - name: shop/web/80
       routes:

@@ -2,7 +2,7 @@
 ---
 cds: "backend/shop/cart/80"
 clients: [on-demand]
-digest: "9MPJ8CxXFkM"
+digest: "bmdTrYYgw6g"
 like: "at/cart:80/ for redirect+permissive in defaults"
 except:
   name: backend/shop/cart/80
@@ -48,7 +48,7 @@ except:
 ---
 cds: "backend/shop/cart/80"
 clients: [permissive]
-digest: "PXUY82Afhuw"
+digest: "peI-0YgN_qo"
 like: "backend/shop/cart/80 for on-demand in route-retries"
 except:
   least_request_lb_config: {active_request_bias: {runtime_key: fingerpost.tls_bias.backend/shop/cart/80}}
@@ -125,7 +125,7 @@ except:
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "W4p8V4L86dc"
+digest: "YpeT3Mgkg6s"
 like: "egress for on-demand in defaults"
 except:
   virtual_hosts:
@@ -173,13 +173,13 @@ except:
 ---
 rds: "egress"
 clients: [permissive]
-digest: "q4eU4qMy99k"
+digest: "Uk4kbeJpVF4"
 like: "egress for on-demand in route-retries"
 except:
   response_headers_to_add:
     - (1 unchanged)
     - {append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}
-  response_headers_to_remove: [(1 unchanged), fingerpost-retry]
+  response_headers_to_remove: [fingerpost-retry]
   virtual_hosts:
     - name: shop/cart/80
       routes:

@@ -2,7 +2,7 @@
 ---
 cds: "at/logs:80/shop.Logs"
 clients: [on-demand]
-digest: "TsNKQWqXxrM"
+digest: "--M73M8mpsE"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: at/logs:80/shop.Logs
@@ -11,7 +11,7 @@ except:
 ---
 cds: "at/stock:80/shop.Stock"
 clients: [on-demand]
-digest: "kso1Wc7-4FE"
+digest: "Pwqt9W8urzc"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: at/stock:80/shop.Stock
@@ -73,5 +73,5 @@ resource:
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "R-RJhF3oHks"
+digest: "Nux5Uj925W8"
 like: "egress for on-demand in defaults"

@@ -2,17 +2,17 @@
 ---
 cds: "at/cart.shop:80/"
 clients: [all]
-digest: "Gt1TQV03X24"
+digest: "2dAVcJCd8tc"
 like: "at/cart.shop:80/ for all in defaults"
 ---
 cds: "at/cart.shop:80/shop.Cart"
 clients: [all]
-digest: "WhSK_nhm258"
+digest: "mTwu8CbNRfY"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 ---
 cds: "fingerpost-tracing"
 clients: [all]
-digest: "JZWq-Fl-nXM"
+digest: "kH_HkRk3H8k"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: fingerpost-tracing
@@ -27,6 +27,7 @@ except:
     cluster_name: fingerpost-tracing
     endpoints: [{lb_endpoints: [{endpoint: {address: {socket_address: {address: collector.obs, port_value: 4317}}}}]}]
   outlier_detection: (removed)
+  transport_socket: (removed)
   type: STRICT_DNS
   upstream_bind_config: (removed)
   upstream_connection_options: (removed)
@@ -34,7 +35,7 @@ except:
 ---
 cds: "shop/shop.Cart"
 clients: [all]
-digest: "ztA0wvdPWG4"
+digest: "z7kk58ZZkyk"
 like: "shop/shop.Cart for on-demand in defaults"
 ---
 eds: "at/cart.shop:80/"
@@ -54,7 +55,7 @@ like: "shop/shop.Cart for on-demand in defaults"
 ---
 lds: "egress"
 clients: [all]
-digest: "eZoAwSGc-Rg"
+digest: "pLE_XPApP18"
 resource:
   name: egress
   address: {socket_address: {address: 127.0.0.1, port_value: 15001}}
@@ -63,6 +64,11 @@ resource:
   enable_reuse_port: false
   filter_chains:
     - filters:
+        - name: fingerpost.module.caller
+          typed_config:
+            '@type': envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+            dynamic_module_config: {name: fingerpost1}
+            filter_name: caller
         - name: envoy.filters.network.http_connection_manager
           typed_config:
             '@type': envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
@@ -123,6 +129,12 @@ resource:
                                               - status_code_filter:
                                                   comparison: {value: {default_value: 429, runtime_key: fingerpost.failed_code}}
                                               - {response_flag_filter: {}}
+                                              - metadata_filter:
+                                                  match_if_key_not_found: false
+                                                  matcher:
+                                                    filter: fingerpost
+                                                    path: [{key: cut}]
+                                                    value: {string_match: {prefix: ','}}
                                         - runtime_filter:
                                             percent_sampled: {}
                                             runtime_key: fingerpost.tap
@@ -217,14 +229,14 @@ resource:
                         name: total
                         tags:
                           - name: call
-                            value_format: '%GRPC_STATUS_NUMBER%|%RESPONSE_FLAGS%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%'
+                            value_format: '%GRPC_STATUS_NUMBER%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%'
                       value_fixed: "1"
                   histograms:
                     - stat:
                         name: duration_ms
                         tags:
                           - name: call
-                            value_format: '%GRPC_STATUS_NUMBER%|%RESPONSE_FLAGS%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%'
+                            value_format: '%GRPC_STATUS_NUMBER%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%'
                       unit: Milliseconds
                       value_format: '%DURATION%'
                   stats_scope: {enable_eviction: true, max_counters: 5000, max_histograms: 1500, prefix: calls, sharing_name: calls}
@@ -251,14 +263,14 @@ resource:
                         name: total
                         tags:
                           - name: call
-                            value_format: HTTP %RESPONSE_CODE%|%RESPONSE_FLAGS%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%
+                            value_format: HTTP %RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%
                       value_fixed: "1"
                   histograms:
                     - stat:
                         name: duration_ms
                         tags:
                           - name: call
-                            value_format: HTTP %RESPONSE_CODE%|%RESPONSE_FLAGS%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%
+                            value_format: HTTP %RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|%PATH(NQ:PATH):320%?%RESPONSE_CODE%,%TRAILER(grpc-status):3%,%RESP(grpc-status):3%,%REQ(x-envoy-original-path):1%,%RESP(content-type):17%,!%RESP(fingerpost-rejected):16%
                       unit: Milliseconds
                       value_format: '%DURATION%'
                   stats_scope: {enable_eviction: true, max_counters: 5000, max_histograms: 1500, prefix: calls, sharing_name: calls}
@@ -286,7 +298,7 @@ resource:
                         name: http
                         tags:
                           - name: call
-                            value_format: '%RESPONSE_CODE%|%RESPONSE_FLAGS%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|?,!%RESP(fingerpost-rejected):16%'
+                            value_format: '%RESPONSE_CODE%|%RESPONSE_FLAGS%%DYNAMIC_METADATA(fingerpost:cut)%|%UPSTREAM_METADATA(fingerpost:owner)%|%UPSTREAM_CLUSTER_RAW%|?,!%RESP(fingerpost-rejected):16%'
                       value_fixed: "1"
                   stats_scope: {enable_eviction: true, max_counters: 5000, max_histograms: 1500, prefix: calls, sharing_name: calls}
               - name: envoy.access_loggers.stats
@@ -328,6 +340,15 @@ resource:
                                   - metadata_filter:
                                       match_if_key_not_found: false
                                       matcher: {filter: fingerpost, path: [{key: refused}], value: {bool_match: true}}
+                                  - and_filter:
+                                      filters:
+                                        - {response_flag_filter: {flags: [UR]}}
+                                        - metadata_filter:
+                                            match_if_key_not_found: false
+                                            matcher:
+                                              filter: fingerpost
+                                              path: [{key: cut}]
+                                              value: {string_match: {prefix: ',UC'}}
                             - {log_type_filter: {exclude: true, types: [DownstreamPeriodic]}}
                       - runtime_filter: {percent_sampled: {}, runtime_key: fingerpost.reachable, use_independent_randomness: true}
                 typed_config:
@@ -357,6 +378,11 @@ resource:
               stream_reset_burst: "4294967295"
               stream_reset_rate: "4294967295"
             http_filters:
+              - name: fingerpost.module.outbound
+                typed_config:
+                  '@type': envoy.extensions.filters.http.dynamic_modules.v3.DynamicModuleFilter
+                  dynamic_module_config: {name: fingerpost1}
+                  filter_name: outbound
               - name: envoy.filters.http.grpc_json_transcoder
                 disabled: true
                 typed_config:
@@ -451,5 +477,5 @@ resource:
 ---
 rds: "egress"
 clients: [all]
-digest: "mPSxQWWqOC8"
+digest: "OM2VgDOICtM"
 like: "egress for all in defaults"

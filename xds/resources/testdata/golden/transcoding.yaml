@@ -2,7 +2,7 @@
 ---
 cds: "backend/shop/cart/80"
 clients: [on-demand]
-digest: "rXO-J-WVGmE"
+digest: "VU0O_g4_1nk"
 like: "at/cart:80/ for redirect+permissive in defaults"
 except:
   name: backend/shop/cart/80
@@ -13,7 +13,7 @@ except:
 ---
 cds: "backend/shop/cart/80/shop.Cart"
 clients: [on-demand]
-digest: "3Og7aWaYaJ0"
+digest: "4ZUV5KY5Adw"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: backend/shop/cart/80/shop.Cart
@@ -36,7 +36,7 @@ except: {cluster_name: backend/shop/cart/80/shop.Cart}
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "gH0Ie6egj8M"
+digest: "b7Kb6WklA3Y"
 like: "egress for on-demand in defaults"
 except:
   virtual_hosts:

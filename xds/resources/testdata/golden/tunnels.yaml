@@ -2,17 +2,17 @@
 ---
 cds: "original"
 clients: [redirect]
-digest: "fgmjpk0MXOk"
+digest: "nF0vkwTZ65A"
 like: "original for redirect in defaults"
 ---
 cds: "original-grpc"
 clients: [redirect]
-digest: "ZTNORmEMItI"
+digest: "HG96SbN1TEo"
 like: "original-grpc for redirect in defaults"
 ---
 cds: "tcp/127.1.0.1"
 clients: [redirect]
-digest: "dCeVV-SDX6s"
+digest: "IWEWqe6KMqo"
 like: "at/cart.shop:80/ for all in defaults"
 except:
   name: tcp/127.1.0.1
@@ -23,13 +23,14 @@ except:
   least_request_lb_config: (removed)
   outlier_detection: (removed)
   per_connection_buffer_limit_bytes: 131072
+  transport_socket: {name: fingerpost.module.tcp, typed_config: {transport_socket_name: tcp}}
   typed_extension_protocol_options:
     envoy.extensions.upstreams.http.v3.HttpProtocolOptions: {common_http_protocol_options: {idle_timeout: 10.500s}}
   upstream_bind_config: {socket_options: [{name: "12", int_value: "4", level: "1"}]}
 ---
 cds: "tcp/127.1.0.1"
 clients: [redirect+permissive, redirect+uncertified, redirect+strict]
-digest: "qWbCCU3U7Gk"
+digest: "4HnDNWDbPQo"
 like: "at/cart:80/ for redirect+permissive in defaults"
 except:
   name: tcp/127.1.0.1
@@ -40,17 +41,18 @@ except:
   least_request_lb_config: (removed)
   outlier_detection: (removed)
   per_connection_buffer_limit_bytes: 131072
+  transport_socket: {name: fingerpost.module.tcp, typed_config: {transport_socket_name: tcp}}
   upstream_bind_config: {socket_options: [{name: "12", int_value: "4", level: "1"}]}
 ---
 cds: "tcp/127.1.0.2"
 clients: [redirect]
-digest: "LLke-hfWc58"
+digest: "hsL04p2IjSg"
 like: "tcp/127.1.0.1 for redirect in tunnels"
 except: {name: tcp/127.1.0.2, alt_stat_name: tcp/127_1_0_2}
 ---
 cds: "tcp/127.1.0.2"
 clients: [redirect+permissive, redirect+uncertified, redirect+strict]
-digest: "fT-tjZixW38"
+digest: "EuII8Z0KT1s"
 like: "tcp/127.1.0.1 for redirect+permissive in tunnels"
 except: {name: tcp/127.1.0.2, alt_stat_name: tcp/127_1_0_2}
 ---
@@ -61,7 +63,7 @@ resource: {name: tcp/127.1.0.9, alt_stat_name: tcp/127_1_0_9, type: STATIC}
 ---
 cds: "tunnel/127.1.0.1"
 clients: [redirect]
-digest: "A4Y5vcpqAYw"
+digest: "sgPf5R7Ah38"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: tunnel/127.1.0.1
@@ -71,12 +73,13 @@ except:
   lb_policy: (removed)
   least_request_lb_config: (removed)
   outlier_detection: {consecutive_5xx: 5, enforcing_consecutive_5xx: 100, split_external_local_origin_errors: (removed)}
+  transport_socket: (removed)
   typed_extension_protocol_options:
     envoy.extensions.upstreams.http.v3.HttpProtocolOptions: {explicit_http_config: {http2_protocol_options: {initial_stream_window_size: 16777216}}}
 ---
 cds: "tunnel/127.1.0.1"
 clients: [redirect+permissive, redirect+uncertified, redirect+strict]
-digest: "Glpm_5NhcEo"
+digest: "I4SQoh4EopY"
 like: "at/cart:80/shop.Cart for redirect+permissive in defaults"
 except:
   name: tunnel/127.1.0.1
@@ -86,18 +89,19 @@ except:
   lb_policy: (removed)
   least_request_lb_config: (removed)
   outlier_detection: {consecutive_5xx: 5, enforcing_consecutive_5xx: 100, split_external_local_origin_errors: (removed)}
+  transport_socket: (removed)
   typed_extension_protocol_options:
     envoy.extensions.upstreams.http.v3.HttpProtocolOptions: {explicit_http_config: {http2_protocol_options: {initial_stream_window_size: 16777216}}}
 ---
 cds: "tunnel/127.1.0.2"
 clients: [redirect]
-digest: "cJiDyMdYIOM"
+digest: "2qYzW6Ji9Ro"
 like: "tunnel/127.1.0.1 for redirect in tunnels"
 except: {name: tunnel/127.1.0.2, alt_stat_name: tunnel/127_1_0_2}
 ---
 cds: "tunnel/127.1.0.2"
 clients: [redirect+permissive, redirect+uncertified, redirect+strict]
-digest: "McfjWXYu8uo"
+digest: "Bxn2mqQOTXY"
 like: "tunnel/127.1.0.1 for redirect+permissive in tunnels"
 except: {name: tunnel/127.1.0.2, alt_stat_name: tunnel/127_1_0_2}
 ---
@@ -159,20 +163,20 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "362bnr-V5nY"
+digest: "3qoxGZXILIE"
 like: "capture/000005d9/4 for redirect in defaults"
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+permissive, redirect+uncertified, redirect+strict]
-digest: "PgJJvsvduM8"
+digest: "08wwpirWalg"
 like: "capture/000005d9/4 for redirect+permissive in defaults"
 ---
 rds: "egress"
 clients: [redirect]
-digest: "R-RJhF3oHks"
+digest: "Nux5Uj925W8"
 like: "egress for on-demand in defaults"
 ---
 rds: "egress"
 clients: [redirect+permissive, redirect+uncertified, redirect+strict]
-digest: "qQqaIDiUGZ0"
+digest: "0v5jCWvs39E"
 like: "egress for redirect+permissive in defaults"

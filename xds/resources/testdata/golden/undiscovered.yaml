@@ -2,7 +2,7 @@
 ---
 cds: "at/cart.shop:80"
 clients: [all]
-digest: "sbNNR2oq0oY"
+digest: "dVAUBSZ8RSM"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: at/cart.shop:80
@@ -11,17 +11,17 @@ except:
 ---
 cds: "at/cart.shop:80/"
 clients: [all]
-digest: "Gt1TQV03X24"
+digest: "2dAVcJCd8tc"
 like: "at/cart.shop:80/ for all in defaults"
 ---
 cds: "at/cart.shop:80/shop.Cart"
 clients: [all]
-digest: "WhSK_nhm258"
+digest: "mTwu8CbNRfY"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 ---
 cds: "at/cart:80/shop.Other"
 clients: [permissive, strict]
-digest: "4124OSZVGdw"
+digest: "g4Gjau_Zurk"
 like: "at/cart:80/shop.Cart for redirect+permissive in defaults"
 except:
   name: at/cart:80/shop.Other
@@ -40,7 +40,7 @@ like: "backend/shop/cart/80/shop.Cart for proxyless in defaults"
 ---
 cds: "shop/shop.Cart"
 clients: [all]
-digest: "ztA0wvdPWG4"
+digest: "z7kk58ZZkyk"
 like: "shop/shop.Cart for on-demand in defaults"
 ---
 eds: "at/cart.shop:80"
@@ -116,10 +116,10 @@ like: "cart:80 for proxyless in defaults"
 ---
 rds: "egress"
 clients: [all]
-digest: "mPSxQWWqOC8"
+digest: "OM2VgDOICtM"
 like: "egress for all in defaults"
 ---
 rds: "egress"
 clients: [permissive, strict]
-digest: "qQqaIDiUGZ0"
+digest: "0v5jCWvs39E"
 like: "egress for redirect+permissive in defaults"

@@ -2,7 +2,7 @@
 ---
 cds: "at/canary.shop:80/"
 clients: [all]
-digest: "o0LNSrR4CWU"
+digest: "tVSKzcqzp2M"
 like: "at/cart.shop:80/ for all in defaults"
 except:
   name: at/canary.shop:80/
@@ -11,7 +11,7 @@ except:
 ---
 cds: "at/canary.shop:80/shop.Cart"
 clients: [all]
-digest: "isxNdZ-nQ38"
+digest: "Wp8KTqpBvds"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 except:
   name: at/canary.shop:80/shop.Cart
@@ -20,17 +20,17 @@ except:
 ---
 cds: "at/cart.shop:80/"
 clients: [all]
-digest: "Gt1TQV03X24"
+digest: "2dAVcJCd8tc"
 like: "at/cart.shop:80/ for all in defaults"
 ---
 cds: "at/cart.shop:80/shop.Cart"
 clients: [all]
-digest: "WhSK_nhm258"
+digest: "mTwu8CbNRfY"
 like: "at/cart.shop:80/shop.Cart for all in defaults"
 ---
 cds: "backend/shop/canary/80"
 clients: [all, redirect]
-digest: "Qwqlco506N0"
+digest: "XP2WoeoJ0J0"
 like: "at/cart:80/ for redirect+permissive in defaults"
 except:
   name: backend/shop/canary/80
@@ -41,7 +41,7 @@ except:
 ---
 cds: "backend/shop/canary/80"
 clients: [redirect+permissive]
-digest: "TRAc1z1Lo5w"
+digest: "Sk1Y1s5aZFc"
 like: "at/cart:80/ for redirect+permissive in defaults"
 except:
   name: backend/shop/canary/80
@@ -57,7 +57,7 @@ except: {name: backend/shop/canary/80}
 ---
 cds: "backend/shop/canary/80/shop.Cart"
 clients: [all, redirect]
-digest: "iqeCba3aaIc"
+digest: "yiG2jZ4aS8s"
 like: "backend/shop/canary/80 for all in weighted-routes"
 except:
   name: backend/shop/canary/80/shop.Cart
@@ -66,7 +66,7 @@ except:
 ---
 cds: "backend/shop/canary/80/shop.Cart"
 clients: [redirect+permissive]
-digest: "xabdmx0GZOg"
+digest: "AEnJK_bDZ4A"
 like: "backend/shop/canary/80 for redirect+permissive in weighted-routes"
 except:
   name: backend/shop/canary/80/shop.Cart
@@ -81,7 +81,7 @@ except: {name: backend/shop/canary/80/shop.Cart}
 ---
 cds: "backend/shop/cart/80/shop.Cart"
 clients: [all, redirect]
-digest: "rd9ETcN_UPo"
+digest: "iRJXtsxDnBY"
 like: "backend/shop/canary/80 for all in weighted-routes"
 except:
   name: backend/shop/cart/80/shop.Cart
@@ -90,7 +90,7 @@ except:
 ---
 cds: "backend/shop/cart/80/shop.Cart"
 clients: [redirect+permissive]
-digest: "8TVljTc4jj4"
+digest: "QmoS2WJK_4E"
 like: "backend/shop/canary/80 for redirect+permissive in weighted-routes"
 except:
   name: backend/shop/cart/80/shop.Cart
@@ -116,17 +116,17 @@ except: {name: 'nobody:no GRPCRoute of shop/cart/80 takes the call'}
 ---
 cds: "original"
 clients: [redirect]
-digest: "fgmjpk0MXOk"
+digest: "nF0vkwTZ65A"
 like: "original for redirect in defaults"
 ---
 cds: "original-grpc"
 clients: [redirect]
-digest: "ZTNORmEMItI"
+digest: "HG96SbN1TEo"
 like: "original-grpc for redirect in defaults"
 ---
 cds: "shop/shop.Cart"
 clients: [all]
-digest: "ztA0wvdPWG4"
+digest: "z7kk58ZZkyk"
 like: "shop/shop.Cart for on-demand in defaults"
 ---
 eds: "at/canary.shop:80/"
@@ -262,7 +262,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "GiW_SnmfGN4"
+digest: "dWC9_8D-CAE"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   virtual_hosts:
@@ -381,11 +381,11 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+permissive]
-digest: "C0H9dKzAAW4"
+digest: "e_SSwMO1JGM"
 like: "capture/000005d9/4 for redirect in weighted-routes"
 except:
   response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]
-  response_headers_to_remove: [(1 unchanged), fingerpost-retry]
+  response_headers_to_remove: [fingerpost-retry]
   virtual_hosts:
     - name: shop/cart/80
       routes:
@@ -439,7 +439,7 @@ except:
 ---
 rds: "egress"
 clients: [all]
-digest: "UFPcfj6hu40"
+digest: "_8_g-DnE-6w"
 like: "egress for all in defaults"
 except:
   virtual_hosts:
@@ -575,7 +575,7 @@ except:
 ---
 rds: "egress"
 clients: [redirect]
-digest: "Y4kozdAAmws"
+digest: "YS_WZ1rqvwE"
 like: "egress for all in weighted-routes"
 except:
   virtual_hosts:
@@ -644,13 +644,13 @@ except:
 ---
 rds: "egress"
 clients: [redirect+permissive]
-digest: "7DWS3J53oSM"
+digest: "MDrl7BPrlVw"
 like: "egress for redirect in weighted-routes"
 except:
   response_headers_to_add:
     - (1 unchanged)
     - {append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}
-  response_headers_to_remove: [(1 unchanged), fingerpost-retry]
+  response_headers_to_remove: [fingerpost-retry]
   virtual_hosts:
     - name: shop/cart/80
       routes:
