@@ -4,7 +4,7 @@ FROM node:26-bookworm-slim AS node
 FROM maven:3.10-eclipse-temurin-25 AS java
 FROM golang:1.27.5-bookworm AS go
 
-# Debian 12 has the clang and libbpf that generate the committed eBPF objects.
+# Debian 12 has the clang and libbpf that generate the committed eBPF objects and the sidecar module.
 FROM python:3.15-bookworm
 COPY --from=go /usr/local/go /usr/local/go
 COPY --from=rust /usr/local/cargo /usr/local/cargo
