@@ -44,9 +44,14 @@ type callAgent struct {
 func newCallAgent(t *testing.T, l net.Listener, opts ...grpc.ServerOption) *callAgent {
 	t.Helper()
 	a := &callAgent{counters: map[string]float64{}, histograms: map[string][]uint64{}}
+	offer, err := resources.ModuleOffer()
+	if err != nil {
+		t.Fatal(err)
+	}
+	module := &ads.Module{Offer: offer, Without: resources.WithoutModule}
 	a.ads = ads.New(ads.Options{View: func(c ads.ClientInfo) (ads.View, error) {
 		client, err := resources.ParseClient(c.Node)
-		return ads.View{Scopes: client.Scopes()}, err
+		return ads.View{Scopes: client.Scopes(), Module: module}, err
 	}})
 	s := ads.NewGRPCServer(a.ads, opts...)
 	metricsservice.RegisterMetricsServiceServer(s, a)

@@ -171,6 +171,11 @@ func (w *sidecar) render() []byte {
 			decode(t, r.Body, listener)
 		}
 	}
+	offer, err := resources.ModuleOffer()
+	if err != nil {
+		t.Fatal(err)
+	}
+	b.StaticResources.Clusters = append(b.StaticResources.Clusters, decode(t, offer.Loader.Body, &clusterv3.Cluster{}))
 	for name, c := range clusters {
 		if cla := assigned[name]; cla != nil {
 			c.ClusterDiscoveryType = &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC}
@@ -178,7 +183,8 @@ func (w *sidecar) render() []byte {
 		}
 		b.StaticResources.Clusters = append(b.StaticResources.Clusters, c)
 	}
-	filter := listener.GetFilterChains()[0].GetFilters()[0]
+	filters := listener.GetFilterChains()[0].GetFilters()
+	filter := filters[len(filters)-1]
 	hcm := decode(t, filter.GetTypedConfig(), &hcmv3.HttpConnectionManager{})
 	hcm.RouteSpecifier = &hcmv3.HttpConnectionManager_RouteConfig{RouteConfig: routes}
 	packed, err := anypb.New(hcm)

@@ -64,7 +64,7 @@ func startFrozenSidecar(t *testing.T, pods *endpointv3.ClusterLoadAssignment) (c
 	c.LoadAssignment = pods
 	l, call := cartListener(t)
 	text, err := protojson.Marshal(&bootstrapv3.Bootstrap{StaticResources: &bootstrapv3.Bootstrap_StaticResources{
-		Listeners: []*listenerv3.Listener{l}, Clusters: []*clusterv3.Cluster{c},
+		Listeners: []*listenerv3.Listener{l}, Clusters: []*clusterv3.Cluster{loaderCluster(t), c},
 	}})
 	check(t, err)
 	rig.StartEnvoy(t, string(text), rig.EnvoyOptions{}).WaitReady(t, time.Minute)
@@ -79,11 +79,11 @@ func cartListener(t *testing.T) (l *listenerv3.Listener, call func(path string) 
 	table.ValidateClusters = no()
 	AddTLSRetries(table)
 	port := rig.FreePort(t)
-	l = listener(Egress, "127.0.0.1", uint16(port), &hcmv3.HttpConnectionManager{
+	l = listener(Egress, "127.0.0.1", uint16(port), networkFilter(ConnectionManager, &hcmv3.HttpConnectionManager{
 		StatPrefix:     Egress,
 		HttpFilters:    []*hcmv3.HttpFilter{router(true)},
 		RouteSpecifier: &hcmv3.HttpConnectionManager_RouteConfig{RouteConfig: table},
-	})
+	}))
 	transport := &http.Transport{}
 	t.Cleanup(transport.CloseIdleConnections)
 	return l, func(path string) error {

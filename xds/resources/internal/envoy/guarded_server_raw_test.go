@@ -3,6 +3,7 @@ package envoy
 import (
 	"crypto/tls"
 	"io"
+	"slices"
 	"strconv"
 	"testing"
 
@@ -25,12 +26,13 @@ func (s *guardedServer) inlineTunnelRules(l *listenerv3.Listener, all []guard) {
 		chain.TransportSocket = l.FilterChains[0].TransportSocket
 		chain.FilterChainMatch.ApplicationProtocols = []string{strconv.Itoa(i)}
 		rules := TunnelRules(g.rules, s.tunnels(g), nil).GetTypedConfig()
-		chain.Filters[len(chain.Filters)-2].ConfigType = &listenerv3.Filter_TypedConfig{TypedConfig: rules}
+		at := slices.IndexFunc(chain.GetFilters(), func(f *listenerv3.Filter) bool { return f.GetName() == InboundRules })
+		chain.Filters[at].ConfigType = &listenerv3.Filter_TypedConfig{TypedConfig: rules}
 		l.FilterChains = append(l.FilterChains, chain)
 	}
 }
 
-// inboundBootstrap returns a static configuration with everything that an inbound listener needs.
+// inboundBootstrap returns a static configuration with everything that an inbound listener needs, except the module.
 func inboundBootstrap(l *listenerv3.Listener) *bootstrapv3.Bootstrap {
 	listeners, clusters := IdentityHops()
 	agent := staticCopy(InboundCluster(nil, 0), agentCluster, noTLSAddress())
@@ -51,6 +53,20 @@ func inboundBootstrap(l *listenerv3.Listener) *bootstrapv3.Bootstrap {
 			Name:           "static",
 			LayerSpecifier: &bootstrapv3.RuntimeLayer_StaticLayer{StaticLayer: &structpb.Struct{Fields: flags}},
 		}}},
+	}
+}
+
+// applyModule loads the module, or removes what needs it.
+func (s *guardedServer) applyModule(t *testing.T, r *bootstrapv3.Bootstrap_StaticResources) {
+	if !s.lacksModule {
+		r.Clusters = slices.Insert(r.Clusters, 0, loaderCluster(t))
+		return
+	}
+	for _, c := range r.GetClusters() {
+		ClusterWithoutModule(c)
+	}
+	for _, l := range r.GetListeners() {
+		check(t, ListenerWithoutModule(l))
 	}
 }
 

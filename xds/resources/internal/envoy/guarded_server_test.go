@@ -43,7 +43,8 @@ var callers = []mtls.Identity{
 // of its rules.
 type guardedServer struct {
 	*rig.Envoy
-	address string
+	address     string
+	lacksModule bool
 	// ports has the application's gRPC port, its other port that accepts tunnels, and a port that it does not declare.
 	ports    []uint16
 	accepted atomic.Int64 // connections to the application
@@ -165,7 +166,9 @@ func (s *guardedServer) start(t *testing.T, all ...guard) {
 		}},
 	}})
 	s.inlineTunnelRules(l, all)
-	text, err := protojson.Marshal(inboundBootstrap(l))
+	config := inboundBootstrap(l)
+	s.applyModule(t, config.GetStaticResources())
+	text, err := protojson.Marshal(config)
 	check(t, err)
 	s.Envoy = rig.StartEnvoy(t, string(text), rig.EnvoyOptions{})
 	s.WaitReady(t, time.Minute)

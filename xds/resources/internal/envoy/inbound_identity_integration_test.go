@@ -106,7 +106,10 @@ func describeFrame(t *testing.T, f *http2.Framer, d *hpack.Decoder) string {
 }
 
 func TestTunneledRequestsHaveOnlyTheCallersIdentity(t *testing.T) {
-	s := startIdentityServer(t)
+	withIdentityServers(t, checkTunneledIdentity)
+}
+
+func checkTunneledIdentity(t *testing.T, s identityServer) {
 	for i, way := range []string{byRaw, byRaw, byRaw, afterSilence, afterSilence, byConnect} {
 		r, caller := testseed.Rand(7, uint64(i)), callers[i%len(callers)]
 		sent, want := randomRequests(t, r, caller)
@@ -131,7 +134,10 @@ func TestTunneledRequestsHaveOnlyTheCallersIdentity(t *testing.T) {
 }
 
 func TestSlowReaderOnAStrictGRPCPortGetsEveryByte(t *testing.T) {
-	s := startIdentityServer(t)
+	withIdentityServers(t, checkSlowReader)
+}
+
+func checkSlowReader(t *testing.T, s identityServer) {
 	for _, c := range []struct{ way, first string }{{byRaw, http2.ClientPreface}, {byRaw, "\x00SQL"}, {afterSilence, "\x00SQL"}} {
 		const size = 12 << 20
 		client, server := s.open(t, c.way, callers[0], c.first)

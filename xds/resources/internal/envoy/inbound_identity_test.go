@@ -2,10 +2,12 @@ package envoy
 
 import (
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"io"
 	"net"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -21,12 +23,19 @@ type identityServer struct {
 	listener *net.TCPListener
 }
 
-func startIdentityServer(t *testing.T) identityServer {
+// withIdentityServers runs a test for both implementations: the module's identity.c, and identity.lua.
+func withIdentityServers(t *testing.T, test func(*testing.T, identityServer)) {
+	t.Run("module", func(t *testing.T) { test(t, startIdentityServer(t, false)) })
+	t.Run("Lua", func(t *testing.T) { test(t, startIdentityServer(t, true)) })
+}
+
+func startIdentityServer(t *testing.T, lacksModule bool) identityServer {
 	l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	check(t, err)
 	t.Cleanup(func() { l.Close() })
 	s := identityServer{newGuardedServer(t), l}
 	s.ports[0] = uint16(l.Addr().(*net.TCPAddr).Port)
+	s.lacksModule = lacksModule
 	s.start(t, guard{})
 	return s
 }
@@ -69,7 +78,10 @@ func (s identityServer) open(t *testing.T, way string, caller mtls.Identity, fir
 }
 
 func TestNothingFollowsAnInvalidHeaderBlock(t *testing.T) {
-	s := startIdentityServer(t)
+	withIdentityServers(t, checkInvalidHeaderBlocks)
+}
+
+func checkInvalidHeaderBlocks(t *testing.T, s identityServer) {
 	frame := func(kind http2.FrameType, flags http2.Flags, id uint32, payload string) string {
 		var out strings.Builder
 		check(t, http2.NewFramer(&out, nil).WriteRawFrame(kind, flags, id, []byte(payload)))
@@ -89,6 +101,12 @@ func TestNothingFollowsAnInvalidHeaderBlock(t *testing.T) {
 	} {
 		client, server := s.open(t, byRaw, callers[0], http2.ClientPreface)
 		fmt.Fprint(client, invalid, frame(http2.FrameHeaders, end, 3, forged))
+		if !s.lacksModule { // the module resets the tunnel
+			if got, err := io.ReadAll(server); len(got) > 0 || !errors.Is(err, syscall.ECONNRESET) {
+				t.Errorf("%s: the server received %.100q and %v, want only a reset", name, got, err)
+			}
+			continue
+		}
 		got := make([]byte, len(want))
 		_, err := io.ReadFull(server, got)
 		check(t, err)

@@ -43,7 +43,7 @@ const dynamicBootstrap = `{
       "retry_policy": {"retry_back_off": {"base_interval": "0.02s"}}
     }}]}
   },
-  "static_resources": {"listeners": [%s], "clusters": [{
+  "static_resources": {"listeners": [%s], "clusters": [%s, {
     "name": "ads",
     "http2_protocol_options": {},
     "load_assignment": {
@@ -167,7 +167,8 @@ func TestRetrySurvivesTheReplacementOfItsCluster(t *testing.T) {
 			near, socket := podsAt("", 1, refusingPod(t, &atomic.Int64{})), filepath.Join(dir, "ads")
 			agent, stop := serveADS(t, socket, cartUpdate(t, with(nodecache.Policy{ConnectTimeout: time.Minute}), near, far))
 			l, call := cartListener(t)
-			e := rig.StartEnvoy(t, fmt.Sprintf(dynamicBootstrap, c.api, protojson.Format(l), socket), rig.EnvoyOptions{})
+			config := fmt.Sprintf(dynamicBootstrap, c.api, protojson.Format(l), protojson.Format(loaderCluster(t)), socket)
+			e := rig.StartEnvoy(t, config, rig.EnvoyOptions{})
 			e.WaitReady(t, time.Minute)
 			ended := make(chan error, 1)
 			go func() { ended <- call("/") }()
