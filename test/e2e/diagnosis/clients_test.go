@@ -16,6 +16,7 @@ import (
 	"github.com/fingerpost/fingerpost/demo"
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
@@ -120,6 +121,24 @@ func untestedEnvoy(t *testing.T) *scene {
 		},
 		says:   []string{"call metrics fall back to the access log"},
 		remedy: func() { restartWith(nil) },
+	}
+}
+
+// Without /proc, Envoy rejects the module. Its calls succeed all the same.
+func sidecarWithoutProc(t *testing.T) *scene {
+	s := startShop(t)
+	sidecar, _ := s.connectWeb()
+	restartWith := func(options rig.EnvoyOptions) {
+		sidecar.Stop()
+		s.EnvoyOptions = options
+		sidecar, _ = s.connectWeb()
+	}
+	hideProc := []string{"unshare", "--map-root-user", "--mount", "sh", "-c", `mount -t tmpfs none /proc && exec "$@"`, "sh"}
+	return &scene{
+		target: localTarget(s.Node, explainWeb),
+		cause:  func() { restartWith(rig.EnvoyOptions{Wrapper: hideProc, Refuses: true}) },
+		says:   []string{"rejected the module", "/proc/self/fd"},
+		remedy: func() { restartWith(rig.EnvoyOptions{}) },
 	}
 }
 

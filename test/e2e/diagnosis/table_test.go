@@ -75,6 +75,7 @@ var table = []row{
 	{kind: diagnosis.TargetUnknown, views: ofClient, start: misspelledTarget},
 	{kind: diagnosis.ClientSlow, views: ofClient, start: frozenSidecar, isCommon: true},
 	{kind: diagnosis.ClientLimited, views: ofClient, start: untestedEnvoy},
+	{kind: diagnosis.ModuleMissing, views: ofClient, start: sidecarWithoutProc, isCommon: true},
 	{kind: diagnosis.SidecarUnsupported, views: allViews, start: unsupportedBootstrap, runsAlone: true},
 	{kind: diagnosis.SidecarStarved, views: allViews, start: throttledSidecar, runsAlone: true},
 	{kind: diagnosis.SidecarBypassed, views: ofClient, start: fedBypass("cannot-reset"), fedBecause: needsKernelRace},

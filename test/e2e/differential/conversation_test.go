@@ -75,8 +75,6 @@ func summarize(r io.Reader) (string, error) {
 	return fmt.Sprintf("%d bytes with checksum %08x", n, sum.Sum32()), err
 }
 
-var errNoEOF = errors.New("received everything but the EOF")
-
 // play plays the party's side, closes conn, and returns an error unless exactly the other party's content arrived.
 func (p party) play(conn *net.TCPConn, other party) error {
 	defer conn.Close()
@@ -106,7 +104,7 @@ func (p party) play(conn *net.TCPConn, other party) error {
 		err = errors.Join(fmt.Errorf("received %s, want %s", got, want), err)
 		conn.Close()
 	} else if err != nil {
-		err = fmt.Errorf("%w: %w", errNoEOF, err)
+		err = fmt.Errorf("received everything but the EOF: %w", err)
 	}
 	if err = errors.Join(err, <-sent); err != nil {
 		return err

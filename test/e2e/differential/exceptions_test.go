@@ -3,15 +3,12 @@
 package differential_test
 
 import (
-	"errors"
 	"net/http"
 	"os"
 	"slices"
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/fingerpost/fingerpost/internal/mtls"
 )
 
 const (
@@ -93,12 +90,6 @@ var outcomeExceptions = []exception{
 		},
 	},
 	{
-		name: "A stream that reaches its deadline can end with `INTERNAL`",
-		applies: func(c comparison) bool {
-			return c.call.Expires && (c.call.Kind == serverStream || c.call.Kind == bidiStream) && c.proxied.status == internal
-		},
-	},
-	{
 		name:    "`transfer-encoding`",
 		applies: func(c comparison) bool { return c.call.RequestHeader != "" || c.call.ResponseHeader != "" },
 	},
@@ -138,41 +129,8 @@ var outcomeExceptions = []exception{
 	},
 }
 
-// silentTunnel is the row for the connections that a strict pod's sidecar relays internally with HTTP/2 CONNECT.
-var silentTunnel = exception{name: "half-close closes both directions"}
-
 // awaitedClient is the row for a server that speaks first behind a ClusterIP, on a port that it declares as gRPC.
 var awaitedClient = exception{name: "forever if the port has a route or is known to be gRPC"}
-
-var undetectedClose = exception{name: "half-closes before its protocol is detected"}
-
-// lostClose is rare and random, so the conversation must succeed when it is repeated.
-var lostClose = exception{name: "Envoy does not retry its TLS close alert"}
-
-// mayHaveLostClose reports whether a party timed out at the end of enough bytes to fill a socket's send buffer.
-func mayHaveLostClose(c conversation, tr transcript) bool {
-	missesClose := func(err error, sender party) bool {
-		return errors.Is(err, errNoEOF) && errors.Is(err, os.ErrDeadlineExceeded) && sender.Size > 64<<10
-	}
-	return tr.isTunneled && (missesClose(tr.serverErr, c.Client) || missesClose(tr.clientErr, c.Server))
-}
-
-// excuseConversation returns the exception that covers a failed conversation, or nil.
-func excuseConversation(mode string, l lane, c conversation, tr transcript) *exception {
-	// Envoy's detection timeout can end slightly early, so the time alone does not identify a silent client.
-	waitsForServer := !c.Client.Opens && tr.acceptedAfter > 0
-	wasSilent := waitsForServer || tr.acceptedAfter >= time.Second // an overloaded machine can delay the first bytes
-	if mode == mtls.Strict && l.isGRPC && wasSilent && c.Server.Ending == halfCloses {
-		return &silentTunnel
-	}
-	isDetected := l.isGRPC && (l.byClusterIP || mode == mtls.Strict)
-	endsUnasked := c.Client.Ending == halfCloses && (c.Client.Opens || c.Client.Size == 0) ||
-		c.Client.Ending == closes && c.Server.Size == 0
-	if isDetected && endsUnasked && tr.acceptedAfter == 0 {
-		return &undetectedClose
-	}
-	return nil
-}
 
 // limitsFallback reports whether calls may need an ejection to get from dead pods to the ClusterIP.
 func (o options) limitsFallback() bool {
@@ -218,8 +176,7 @@ func TestExceptionsAreDocumented(t *testing.T) {
 	}
 	lines := strings.Split(string(page), "\n")
 	others := []exception{
-		{name: addedHeadersRow}, {name: identityHeader}, {name: unreadyRow},
-		silentTunnel, awaitedClient, undetectedClose, lostClose,
+		{name: addedHeadersRow}, {name: identityHeader}, {name: unreadyRow}, awaitedClient,
 	}
 	for _, e := range append(others, exceptions...) {
 		isRow := func(line string) bool { return strings.HasPrefix(line, "|") && strings.Contains(line, e.name) }

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"net"
 	"sync"
-	"time"
 
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 )
@@ -34,7 +33,6 @@ var lanes = []lane{
 type transcript struct {
 	clientErr, serverErr error
 	isTunneled           bool
-	acceptedAfter        time.Duration
 }
 
 func (tr transcript) err() error {
@@ -64,11 +62,11 @@ func (p *podPair) converse(ctx context.Context, l lane, c conversation) (tr tran
 	defer cancel()
 	context.AfterFunc(ctx, closeListener)
 
-	start, served := time.Now(), make(chan error)
+	served := make(chan error)
 	go func() {
 		conn, err := p.accept(listener)
 		if err == nil {
-			tr.acceptedAfter, tr.isTunneled = time.Since(start), peerIP(conn) == p.server.IP
+			tr.isTunneled = peerIP(conn) == p.server.IP
 			err = c.Server.play(conn.(*net.TCPConn), c.Client)
 		}
 		served <- err

@@ -135,19 +135,13 @@ func (w *mtlsWorld) compareConversation(l lane, c conversation) {
 	other.Go(func() { direct = w.direct.converse(w.t.Context(), l, c) })
 	proxied := w.proxied.converse(w.t.Context(), l, c)
 	other.Wait()
-	var excuse *exception
-	if mayHaveLostClose(c, proxied) {
-		excuse, proxied = &lostClose, w.proxied.converse(w.t.Context(), l, c)
-	}
 	switch {
 	case direct.err() != nil:
 		w.journal.failf("%s: the test is wrong: %+v fails directly:\n%v", l.name, c, direct.err())
 	case proxied.err() != nil:
-		if excuse = excuseConversation(w.mode, l, c, proxied); excuse == nil {
-			w.journal.failf("%s: %+v:\n%v", l.name, c, proxied.err())
-		}
+		w.journal.failf("%s: %+v:\n%v", l.name, c, proxied.err())
 	case !proxied.isTunneled && (w.mode == mtls.Strict || w.event.isHealthy()):
 		w.journal.failf("%s: %+v was in plaintext", l.name, c)
 	}
-	w.journal.count(excuse)
+	w.journal.count(nil)
 }

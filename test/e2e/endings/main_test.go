@@ -84,6 +84,9 @@ var knownFaults = map[string]history{
 		Path: encrypted, Client: grpcGo, Server: grpcGo, Ending: losesSidecar,
 		Responses: 1, Size: 10, Requests: 1, HalfCloses: true,
 	},
+	"a client of another protocol writes and closes": connection{
+		Path: passedThrough, Ender: client, Ending: finishes, Sent: 200, IsSudden: true,
+	},
 	"the server's sidecar is killed during a download": connection{
 		Path: tunnel, Ender: server, Ending: losesSidecar, Sent: 100_000,
 	},

@@ -117,3 +117,14 @@ func TestPushbackStopsRetries(t *testing.T) {
 		}
 	}
 }
+
+// The sidecar adds this header itself to stop its retries, and must remove only its own.
+func TestServersRateLimitHeaderReachesTheClient(t *testing.T) {
+	_, _, services := start(t, map[string]options{"cart": options{}.with(annotations.RetryOn, "unavailable")})
+	var trailer metadata.MD
+	ctx := metadata.AppendToOutgoingContext(testbed.WithTimeout(t), "trouble", "rate-limited")
+	_, err := demo.Say(ctx, services["cart"].conn, cart, grpc.Trailer(&trailer))
+	if status.Code(err) != codes.ResourceExhausted || trailer["x-envoy-ratelimited"] == nil {
+		t.Errorf("got %v with the trailer %v", err, trailer)
+	}
+}

@@ -88,6 +88,9 @@ func (s *service) misbehave(ctx context.Context, request any, _ *grpc.UnaryServe
 	case "hang":
 		<-ctx.Done()
 		return nil, status.FromContextError(ctx.Err()).Err()
+	case "rate-limited":
+		_ = grpc.SetTrailer(ctx, metadata.Pairs("x-envoy-ratelimited", "true"))
+		return nil, status.Error(codes.ResourceExhausted, "over the quota")
 	case "pushback":
 		_ = grpc.SetTrailer(ctx, metadata.Pairs("grpc-retry-pushback-ms", "-1"))
 		fallthrough

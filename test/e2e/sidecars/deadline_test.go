@@ -149,15 +149,13 @@ func (p *deadlinePath) check(t *testing.T) {
 	p.checkStreams(t)
 }
 
-// checkStreams verifies that streams which reach their deadline after a message end with DEADLINE_EXCEEDED. A busy
-// client can see the server's reset before its own timer, which is rare. A timer in the sidecar would reset every
-// second stream.
+// checkStreams verifies that streams which reach their deadline after a message end with DEADLINE_EXCEEDED, even if the
+// server's reset arrives before the client's own timer expires.
 func (p *deadlinePath) checkStreams(t *testing.T) {
-	const clients, streams, maxReset = 5, 20, 20
+	const clients, streams = 5, 20
 	conn := testbed.DialFrom(t, p.network, p.address, grpc.WithAuthority(p.authority))
 	defer conn.Close()
 	var calls sync.WaitGroup
-	var reset atomic.Int64
 	for range clients {
 		calls.Go(func() {
 			for range streams {
@@ -170,18 +168,13 @@ func (p *deadlinePath) checkStreams(t *testing.T) {
 					err = stream.RecvMsg(&emptypb.Empty{})
 				}
 				cancel()
-				if code := status.Code(err); code == codes.Internal {
-					reset.Add(1)
-				} else if code != codes.DeadlineExceeded {
+				if status.Code(err) != codes.DeadlineExceeded {
 					t.Errorf("a stream ended with %v", err)
 				}
 			}
 		})
 	}
 	calls.Wait()
-	if t.Logf("%d of %d streams were reset", reset.Load(), clients*streams); reset.Load() > maxReset {
-		t.Errorf("want at most %d", maxReset)
-	}
 }
 
 // deadlineServices are the Services in front of a hangingServer, with the rule of their HTTPRoute or a pod annotation.

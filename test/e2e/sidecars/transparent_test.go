@@ -338,7 +338,6 @@ var behaviours = []behaviour{
 			}
 			return status.Code(err).String()
 		},
-		throughSidecar: "Internal",
 	},
 }
 

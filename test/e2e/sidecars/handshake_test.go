@@ -1,0 +1,63 @@
+//go:build integration
+
+package sidecars_test
+
+import (
+	"errors"
+	"io"
+	"net"
+	"testing"
+
+	"golang.org/x/net/http2"
+
+	"github.com/fingerpost/fingerpost/internal/notify"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
+	"github.com/fingerpost/fingerpost/test/e2e/testbed"
+)
+
+// A gRPC client sends no call before the server's SETTINGS frame, so a direct connection loses none either.
+func TestCallIsRetriedIfTheServerStopsBeforeItsHandshake(t *testing.T) {
+	w, n := testbed.NewManifest(t), testbed.NewNode(t)
+	w.Serve("cart-1-a", []string{"shop.Cart"})
+	_, server := w.Serve("cart-1-b", []string{"shop.Cart"})
+	n.StartAgent(t, "--source", w.Write().Source()).WaitReady()
+	server.Stop()
+	dropped := dropFirstCall(t, server.Addr())
+	sidecar := n.StartSidecar(t, "delta", "prod/web")
+	rig.Eventually(t, testbed.Timeout, func() error {
+		if _, err := testbed.Call(t, sidecar.Conn, "shop.Cart"); err != nil {
+			t.Fatal(err)
+		}
+		if !notify.IsClosed(dropped) {
+			return errors.New("no call has reached the stopping server")
+		}
+		return nil
+	})
+}
+
+// dropFirstCall accepts one connection and sends nothing. When a call arrives, it closes the channel, and then the connection.
+func dropFirstCall(t *testing.T, addr string) <-chan struct{} {
+	l, err := net.Listen("tcp", addr)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { l.Close() })
+	dropped := make(chan struct{})
+	go func() {
+		conn, err := l.Accept()
+		if err != nil {
+			return
+		}
+		defer conn.Close()
+		l.Close()
+		_, err = io.CopyN(io.Discard, conn, int64(len(http2.ClientPreface)))
+		for framer := http2.NewFramer(nil, conn); err == nil; {
+			var frame http2.Frame
+			if frame, err = framer.ReadFrame(); err == nil && frame.Header().Type == http2.FrameData {
+				close(dropped)
+				return
+			}
+		}
+	}()
+	return dropped
+}
