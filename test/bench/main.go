@@ -122,7 +122,7 @@ type benchmark struct {
 // benchmarks lists the benchmarks in execution order.
 var benchmarks = []benchmark{
 	oneChange, propagation, flatness, start, watches, relist, sidecars, cost, tunnel, idle, redirected, greedy,
-	busyNode, lease, releaseCalls, releaseIdle, releaseStreams, releaseTunnel, balance, proxylessLatency, jvm, overload,
+	busyNode, lease, releaseCalls, releaseStrict, releaseIdle, releaseStreams, releaseTunnel, balance, proxylessLatency, jvm, overload,
 	rateLimit, scale, sizing,
 }
 

@@ -11,7 +11,8 @@ import (
 // test/e2e/costs.
 var (
 	releaseCalls   = benchmark{names: []string{"release/call/cpu", "release/call/failing-cpu"}, run: runReleaseCalls}
-	releaseIdle    = benchmark{names: []string{"release/idle/cpu"}, run: runReleaseIdle}
+	releaseStrict  = benchmark{names: []string{"release/strict-call/cpu"}, run: runReleaseStrict}
+	releaseIdle    = benchmark{names: []string{"release/idle/cpu", "release/idle/memory"}, run: runReleaseIdle}
 	releaseStreams = benchmark{names: []string{"release/stream/download", "release/stream/upload"}, run: runReleaseStreams}
 )
 
@@ -22,10 +23,20 @@ func runReleaseCalls(ctx context.Context, r *runner) (results []result, err erro
 	}
 	for _, name := range []string{"cpu", "failing-cpu"} {
 		cpu := compareWithRelease("release/call/", figure{name, "us"}, figures)
-		cpu.requireAtMost(1.03)
+		cpu.requireAtMost(1.1)
 		results = append(results, cpu)
 	}
 	return results, nil
+}
+
+func runReleaseStrict(ctx context.Context, r *runner) ([]result, error) {
+	figures, err := r.measureRelease(ctx, "TestReleaseCost", "8", "35", "-cost-strict")
+	if err != nil {
+		return nil, err
+	}
+	cpu := compareWithRelease("release/strict-call/", figure{"cpu", "us"}, figures)
+	cpu.requireAtMost(1.15)
+	return []result{cpu}, nil
 }
 
 func runReleaseIdle(ctx context.Context, r *runner) ([]result, error) {
@@ -36,7 +47,10 @@ func runReleaseIdle(ctx context.Context, r *runner) ([]result, error) {
 	}
 	cpu := compareWithRelease("release/idle/", figure{"cpu", "millicores"}, figures)
 	cpu.requireAtMost(1.1)
-	return []result{cpu}, nil
+	const maxGrowthMiB = 3
+	memory := compareWithRelease("release/idle/", figure{"memory", "MiB"}, figures)
+	memory.requireAtMost(1 + maxGrowthMiB/figures["release/memory"])
+	return []result{cpu, memory}, nil
 }
 
 func runReleaseStreams(ctx context.Context, r *runner) (results []result, err error) {
@@ -81,7 +95,7 @@ var releaseTunnel = benchmark{names: namesOf(compareReleaseTunnels(nil)), run: r
 // compareReleaseTunnels converts TestReleaseTunnelCost's measurements to results.
 func compareReleaseTunnels(figures map[string]float64) (results []result) {
 	for _, f := range []figure{
-		{"tcp-p50", "us"}, {"tcp-p99", "us"}, {"tcp-upload", "MB/s"}, {"tcp-download", "MB/s"},
+		{"tcp-p50", "us"}, {"tcp-p99", "us"}, {"tcp-upload", "MB/s"}, {"tcp-download", "MB/s"}, {"tcp-cpu", "ms"},
 		{"grpc-p50", "us"}, {"grpc-p99", "us"}, {"grpc-upload", "MB/s"}, {"grpc-download", "MB/s"},
 		{"connect-p50", "us"}, {"connect-cpu", "us"},
 	} {

@@ -21,12 +21,14 @@ import (
 	"testing"
 
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/encoding/protojson"
 	"sigs.k8s.io/yaml"
 
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
 	"github.com/fingerpost/fingerpost/xds/bootstrap"
+	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
 var (
@@ -34,13 +36,20 @@ var (
 	cpuRounds = flag.Int("cpu-rounds", 0, "TestProfile measures the CPU time of redirected calls in this many rounds")
 )
 
-const luaField = "inline_cluster_specifier_plugin"
+const (
+	luaField     = "inline_cluster_specifier_plugin"
+	moduleSocket = "fingerpost.module.server"
+)
 
 // parts are removed from a sidecar's configuration one at a time. Each key names a field or an extension.
 var parts = []struct {
 	name string
 	keys []string
 }{
+	{"oghttp2 toward the server", []string{"use_oghttp2_codec"}},
+	{"module: HTTP filter", []string{"fingerpost.module.outbound", "fingerpost.module.inbound"}},
+	{"module: network filter", []string{"fingerpost.module.caller"}},
+	{"module: socket to the server", []string{moduleSocket}},
 	{"reports: latencies", []string{"histograms"}},
 	{"reports: counters", []string{"envoy.access_loggers.stats", "access_log_options"}},
 	{"filters of the log of failed calls and of the access log", []string{"envoy.access_loggers.http_grpc", "envoy.access_loggers.stdout"}},
@@ -194,7 +203,7 @@ func (p *profile) remove(config any, keys []string) (count int) {
 	}
 	o, _ := config.(object)
 	for key, value := range o {
-		if isPart(key) {
+		if extension, _ := value.(object); isPart(key) || isPart(fmt.Sprint(extension["name"])) {
 			delete(o, key)
 			continue
 		}
@@ -220,8 +229,17 @@ func (p *profile) bootstrap() object {
 	b := p.parse(string(text))
 	p.remove(b, []string{"lds_config", "cds_config"})
 	static := field(b, "static_resources")
-	static["listeners"], static["clusters"] = p.listeners, append(static["clusters"].([]any), p.clusters...)
+	static["listeners"] = p.listeners
+	static["clusters"] = slices.Concat([]any{p.moduleLoader()}, static["clusters"].([]any), p.clusters)
 	return b
+}
+
+func (p *profile) moduleLoader() object {
+	offer, err := resources.ModuleOffer()
+	must(p.t, err)
+	cluster, err := offer.Loader.Body.UnmarshalNew()
+	must(p.t, err)
+	return p.parse(protojson.Format(cluster))
 }
 
 func (p *profile) startEnvoy(b object) *harness.Envoy {

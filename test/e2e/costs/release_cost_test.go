@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/procfs"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
@@ -31,6 +32,7 @@ var (
 	costSidecars = flag.Int("cost-sidecars", 1, "callers per agent in the comparisons with a release")
 	costStreams  = flag.Bool("cost-streams", false, "TestReleaseCost measures streams instead of unary calls")
 	costIdle     = flag.Bool("cost-idle", false, "TestReleaseCost measures sidecars without calls")
+	costStrict   = flag.Bool("cost-strict", false, "TestReleaseCost measures strict mTLS, and includes the servers' sidecars")
 )
 
 // failHeader makes the server of [startSide] fail a call.
@@ -46,8 +48,11 @@ func TestReleaseCost(t *testing.T) {
 		startSide(t, "current", testbed.Program),
 	}
 	measures := map[string]func(*way, *testing.T) float64{"cpu": (*way).cpuPerCall, "failing-cpu": (*way).cpuPerFailure}
+	if *costStrict {
+		delete(measures, "failing-cpu")
+	}
 	if *costIdle {
-		measures = map[string]func(*way, *testing.T) float64{"cpu": (*way).idleCPU}
+		measures = map[string]func(*way, *testing.T) float64{"cpu": (*way).idleCPU, "memory": (*way).memory}
 	}
 	if *costStreams {
 		measures = map[string]func(*way, *testing.T) float64{"download": (*way).download, "upload": (*way).upload}
@@ -84,6 +89,15 @@ func (w *way) idleCPU(t *testing.T) float64 {
 	before, began := envoyCPU(t, w.envoys...), time.Now()
 	time.Sleep(*idleTime)
 	return 1000 * (envoyCPU(t, w.envoys...) - before).Seconds() / time.Since(began).Seconds()
+}
+
+// memory returns the private memory of the caller's Envoy, in MiB. Its binary is shared by all sidecars of a node.
+func (w *way) memory(t *testing.T) float64 {
+	process, err := procfs.NewProc(w.envoys[0].Pid())
+	must(t, err)
+	status, err := process.NewStatus()
+	must(t, err)
+	return float64(status.RssAnon+status.RssShmem) / (1 << 20)
 }
 
 // comparePairs measures both sides of each pair in random order, and adds the figures. Side 0 is the release.
@@ -130,13 +144,24 @@ func startSide(t *testing.T, name, program string) (ways []*way) {
 	n := testbed.NewTLSNode(t, nil)
 	n.AgentProgram = program
 	n.RestartAgent()
-	server := n.NewPod("cart-1-a", mtls.Disabled).Serve(cartService, mtlsfixture.BulkStreams, grpc.UnaryInterceptor(failOnRequest))
-	address := n.AddService("cart", server)
+	mode := mtls.Disabled
+	if *costStrict {
+		mode = mtls.Strict
+	}
 	for i := range *costSidecars {
-		p := n.NewPod(fmt.Sprint("web-1-", i), mtls.Disabled)
-		e := startBootstrapped(n, p)
-		w := &way{name: name, service: cartService, conn: p.Dial(address), envoys: []*harness.Envoy{e}}
-		testbed.WaitAnsweredBy(t, w.conn, cartService, "cart-1-a")
+		server := n.NewPod(fmt.Sprint("cart", i, "-1-a"), mode)
+		caller := n.NewPod(fmt.Sprint("web-1-", i), mode)
+		w := &way{name: name, service: fmt.Sprint(cartService, i)}
+		server.Serve(w.service, mtlsfixture.BulkStreams, grpc.UnaryInterceptor(failOnRequest))
+		address := n.AddService(fmt.Sprint("cart", i), server)
+		if *costStrict {
+			w.envoys = []*harness.Envoy{startBootstrappedWithTLS(n, caller), startBootstrappedWithTLS(n, server)}
+		} else {
+			w.envoys = []*harness.Envoy{startBootstrapped(n, caller)}
+		}
+		caller.WaitRedirected(address)
+		w.conn = caller.Dial(address)
+		testbed.WaitAnsweredBy(t, w.conn, w.service, server.Pod.Name)
 		ways = append(ways, w)
 	}
 	return ways

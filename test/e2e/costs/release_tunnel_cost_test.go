@@ -117,11 +117,15 @@ func (p *tunnelPair) measureTCP(t *testing.T) map[string]float64 {
 		return timeEach(count, func() { must(t, transfer(p.tcp, up, down)) })
 	}
 	latencies := timed(300, small, small)
+	before := envoyCPU(t, p.envoys...)
+	upload, download := timed(1, large, small)[0], timed(1, small, large)[0]
+	cpu := envoyCPU(t, p.envoys...) - before
 	return map[string]float64{
 		"tcp-p50":      quantile(latencies, 0.5),
 		"tcp-p99":      quantile(latencies, 0.99),
-		"tcp-upload":   large / timed(1, large, small)[0],
-		"tcp-download": large / timed(1, small, large)[0],
+		"tcp-upload":   large / upload,
+		"tcp-download": large / download,
+		"tcp-cpu":      1000 * cpu.Seconds() * 1e9 / (2 * large), // milliseconds per GB
 	}
 }
 
