@@ -2,6 +2,7 @@ package resources
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"runtime"
 	"sync"
@@ -38,14 +39,12 @@ var ModuleOffer = sync.OnceValues(func() (*xds.ModuleOffer, error) {
 	return &xds.ModuleOffer{Loader: loader, Marker: marker}, nil
 })
 
-// RunsResources reports whether the client is a real Envoy, which cannot accept a resource that needs a missing module.
-func RunsResources(node *corev3.Node) bool {
-	return node.GetUserAgentName() == "envoy" && node.GetUserAgentBuildVersion().GetVersion() != nil
-}
-
-// CheckModuleSupport returns why an Envoy cannot load the module, as far as its node shows.
+// CheckModuleSupport returns why a client cannot load the module, as far as its node shows.
 func CheckModuleSupport(node *corev3.Node) error {
 	v := node.GetUserAgentBuildVersion().GetVersion()
+	if v == nil {
+		return errors.New("it reports no Envoy version")
+	}
 	if cmp.Or(cmp.Compare(v.GetMajorNumber(), 1), cmp.Compare(v.GetMinorNumber(), moduleEnvoyMinor)) < 0 {
 		return fmt.Errorf("it needs Envoy 1.%d or later, but the sidecar runs %d.%d",
 			moduleEnvoyMinor, v.GetMajorNumber(), v.GetMinorNumber())

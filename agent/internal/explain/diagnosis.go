@@ -25,7 +25,7 @@ func (e *Explainer) ProblemsOf(rows []Proxy) (all []diagnosis.Problem) {
 		}
 		if p, ok := unsupportedProblem(&rows[i]); ok {
 			all = append(all, p.For(subject))
-		} else if cause := rows[i].MissingModule; cause != nil {
+		} else if cause := rows[i].MissingModule; cause != nil && rows[i].Node.GetUserAgentName() == "envoy" {
 			all = append(all, diagnosis.ModuleMissing.Raise("the sidecar lacks its module: %s", cause.Error()).For(subject))
 		}
 		if rows[i].State == "" && e.Reports != nil && e.Reports.IsStalled(subject.String()) {

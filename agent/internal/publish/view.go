@@ -58,7 +58,7 @@ func (p *Publisher) View(in ads.ClientInfo) (ads.View, error) {
 		Dialer: p.newDialer(client, use),
 		// The listeners of an unsupported sidecar request route tables that do not exist.
 		KeepsListeners: !client.IsUnsupported(),
-		Module:         moduleFor(in.Node),
+		Module:         moduleFor(&client, in.Node),
 		Closed:         func() { p.releaseNamespace(use) },
 	}
 	if p.compiler.NamesSpans(&client) {
@@ -104,9 +104,12 @@ func (p *Publisher) View(in ads.ClientInfo) (ads.View, error) {
 	return v, nil
 }
 
-// moduleFor returns how a client gets the sidecar module, or nil if it is no sidecar.
-func moduleFor(node *corev3.Node) *ads.Module {
-	if !resources.RunsResources(node) {
+// moduleFor returns how a client gets the sidecar module, or nil if it gets the published resources. Those for proxyless
+// clients need no module. A real Envoy always has a name and a version, so a client that poses as one runs nothing.
+func moduleFor(client *resources.Client, node *corev3.Node) *ads.Module {
+	name := node.GetUserAgentName()
+	isSimulated := (name == "" || name == "envoy") && node.GetUserAgentVersionType() == nil
+	if client.Proxyless || isSimulated {
 		return nil
 	}
 	m := &ads.Module{Without: resources.WithoutModule, Unsupported: resources.CheckModuleSupport(node)}

@@ -82,11 +82,7 @@ func (s *clientUnderLoad) finish() {
 	if s.Envoy == nil {
 		return
 	}
-	for name, value := range s.Envoy.Stats("(cluster|listener)_(modified|removed)$") {
-		if value != "0" {
-			s.t.Errorf("%s is %s", name, value)
-		}
-	}
+	s.Envoy.CheckNothingReplaced()
 }
 
 // rounds is how often a test replaces the agent.

@@ -289,11 +289,7 @@ func TestAgentRestartRemovesNothingFromEnvoy(t *testing.T) {
 				w.Write()
 				testbed.WaitAnsweredBy(t, e.Conn, "shop.v1.Cart", "cart-1-a", "cart-1-b", "cart-1-c")
 				stop()
-				for name, value := range e.Stats("(cluster|listener)_(modified|removed)$") {
-					if value != "0" {
-						t.Errorf("%s is %s", name, value)
-					}
-				}
+				e.CheckNothingReplaced()
 				e.CheckInSync()
 			})
 		})
@@ -337,11 +333,7 @@ func TestHangingReflectionAfterRestartRemovesNothingFromEnvoy(t *testing.T) {
 		}
 		stopCart()
 		stopStock()
-		for name, value := range e.Stats("(cluster|listener)_(modified|removed)$") {
-			if value != "0" {
-				t.Errorf("%s is %s", name, value)
-			}
-		}
+		e.CheckNothingReplaced()
 		after := e.ConfigDump()
 		delete(dump, "dynamic_endpoint_configs prod/shop.v1.Stock")
 		delete(after, "dynamic_endpoint_configs prod/shop.v1.Stock")

@@ -130,10 +130,8 @@ func TestUnknownServiceOnDemandIsUnimplementedEachTime(t *testing.T) {
 			}
 		}
 	}
-	for _, key := range []string{"cluster_manager.cluster_removed"} {
-		if n, _ := e.Stat(key); n != 0 {
-			t.Errorf("%s is %d", key, n)
-		}
+	if n, _ := e.Stat("cluster_manager.cluster_removed"); n != 1 {
+		t.Errorf("%d clusters were removed, want only the module's loader", n)
 	}
 	e.CheckInSync()
 }

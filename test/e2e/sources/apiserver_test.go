@@ -304,11 +304,7 @@ func TestAgentServesWithoutTheAPIServer(t *testing.T) {
 	testbed.WaitMoreCalls(t, answered)
 	stop()
 	e.CheckInSync()
-	for name, value := range e.Stats("(cluster|listener)_(modified|removed)$") {
-		if value != "0" {
-			t.Errorf("%s is %s", name, value)
-		}
-	}
+	e.CheckNothingReplaced()
 	a.Run("status", "--check")
 	rig.Eventually(t, 2*testbed.Timeout, func() error {
 		code, body, err := a2.Get("/ready")

@@ -145,8 +145,7 @@ func cutOf(common *accesslog.AccessLogCommon) string {
 func callerCanceled(flags string) bool { return hasAnyFlag(flags, "DR", "DC", "DPE") }
 
 // responseWasCut reports whether the response flags show that the server or a timeout interrupted a call. If the
-// response has started and has no status, the sidecar has reset the stream, which
-// a gRPC client reports as INTERNAL.
+// response has started and has no status, the sidecar has reset the stream, which a gRPC client reports as INTERNAL.
 func responseWasCut(flags string) bool { return hasAnyFlag(flags, "UR", "UC", "UPE", "UT") }
 
 func hasAnyFlag(flags string, names ...string) bool {
