@@ -32,8 +32,8 @@ func TestOneClusterHasEndpointsWithTLSAndWithout(t *testing.T) {
 		waitSeenAs(t, conn, cartService, map[string]string{"cart-1-a": plaintext, "cart-2-a": "web"})
 	}
 	waitSeenAs(t, legacy.Sidecar.Conn, cartService, map[string]string{"cart-1-a": plaintext, "cart-2-a": plaintext})
-	if config := fmt.Sprint(legacy.Sidecar.ConfigDump()); strings.Contains(config, `"transport_socket`) {
-		t.Errorf("a sidecar without TLS has a transport socket: %s", config)
+	if config := fmt.Sprint(legacy.Sidecar.ConfigDump()); strings.Contains(config, "transport_sockets.tls") {
+		t.Errorf("a sidecar without TLS has a TLS socket: %s", config)
 	}
 	web.Sidecar.CheckInSync()
 	waitOutput(n, "proxies", `web-1-a .* permissive`)

@@ -268,8 +268,8 @@ func TestDetectedPortIsBalancedOnEveryNodeAfterOneReset(t *testing.T) {
 func TestDetectionChangesNothingForCallersWithMTLS(t *testing.T) {
 	n := testbed.NewTLSNode(t, nil)
 	installPolicies(n)
-	// The rule would allow web's calls, and deny those of ads, if the ports counted as gRPC.
-	kubectl(n, policyFor(n, authz.ModeEnforce, authz.Rule{}), "apply", "-f", "-")
+	// The rule would allow web's calls if the ports counted as gRPC.
+	kubectl(n, policyFor(n, authz.ModeShadow, authz.Rule{}), "apply", "-f", "-")
 	n.RestartAgent(balanceDetected)
 	cart := startUnmarked(n, "cart", mtls.Disabled, "cart-1-a", "cart-1-b")
 	stock := startUnmarked(n, "stock", mtls.Permissive, "stock-1-a")
@@ -290,7 +290,7 @@ func TestDetectionChangesNothingForCallersWithMTLS(t *testing.T) {
 	dialCounted(t, ads, stock).reach("stock-1-a").check(0, 1, 0)
 	tunneled.reach("stock-1-a").check(0, 1, 0)
 
-	t.Log("a strict server denies the detected port, until it is marked")
+	t.Log("an enforced policy denies the detected port, until it is marked")
 	waitVerdict := func(from *testbed.TLSPod, want codes.Code) {
 		t.Helper()
 		rig.Eventually(t, testbed.Timeout, func() error {
@@ -302,7 +302,7 @@ func TestDetectionChangesNothingForCallersWithMTLS(t *testing.T) {
 			return nil
 		})
 	}
-	kubectl(n, "", "label", "--overwrite", "pod/stock-1-a", mtls.Label+"="+mtls.Strict)
+	kubectl(n, policyFor(n, authz.ModeEnforce, authz.Rule{}), "apply", "-f", "-")
 	waitVerdict(web, codes.Unavailable)
 	kubectl(n, "", "patch", "service/stock", "-p", `{"spec":{"ports":[{"port":50051,"appProtocol":"grpc"}]}}`)
 	waitVerdict(web, codes.OK)

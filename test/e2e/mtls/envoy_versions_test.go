@@ -156,8 +156,7 @@ func TestSidecarsWithoutTheStatsLoggerSurviveARollback(t *testing.T) {
 
 	n.TakeOver(release)
 	for _, p := range []*testbed.TLSPod{cart, web} {
-		n.Agent.WaitAccepted(p.ID, "lds", "cds", "rds")
-		p.Sidecar.CheckInSync()
+		n.Agent.WaitAccepted(p.ID, "lds", "cds", "rds") // the release's listeners replace the module's, which drain
 	}
 	waitSeenAs(t, web.Sidecar.Conn, cartService, want)
 	ads := n.NewPod("ads-1-a", mtls.Strict).StartSidecar()

@@ -22,7 +22,7 @@ func TestCallIsRetriedIfTheServerStopsBeforeItsHandshake(t *testing.T) {
 	_, server := w.Serve("cart-1-b", []string{"shop.Cart"})
 	n.StartAgent(t, "--source", w.Write().Source()).WaitReady()
 	server.Stop()
-	dropped := dropFirstCall(t, server.Addr())
+	dropped := dropFirstConnection(t, server.Addr())
 	sidecar := n.StartSidecar(t, "delta", "prod/web")
 	rig.Eventually(t, testbed.Timeout, func() error {
 		if _, err := testbed.Call(t, sidecar.Conn, "shop.Cart"); err != nil {
@@ -35,8 +35,9 @@ func TestCallIsRetriedIfTheServerStopsBeforeItsHandshake(t *testing.T) {
 	})
 }
 
-// dropFirstCall accepts one connection and sends nothing. When a call arrives, it closes the channel, and then the connection.
-func dropFirstCall(t *testing.T, addr string) <-chan struct{} {
+// dropFirstConnection accepts one connection and sends nothing. When the client's preface arrives, it closes the channel, and
+// then the connection.
+func dropFirstConnection(t *testing.T, addr string) <-chan struct{} {
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
 		t.Fatal(err)
@@ -50,13 +51,8 @@ func dropFirstCall(t *testing.T, addr string) <-chan struct{} {
 		}
 		defer conn.Close()
 		l.Close()
-		_, err = io.CopyN(io.Discard, conn, int64(len(http2.ClientPreface)))
-		for framer := http2.NewFramer(nil, conn); err == nil; {
-			var frame http2.Frame
-			if frame, err = framer.ReadFrame(); err == nil && frame.Header().Type == http2.FrameData {
-				close(dropped)
-				return
-			}
+		if _, err := io.CopyN(io.Discard, conn, int64(len(http2.ClientPreface))); err == nil {
+			close(dropped)
 		}
 	}()
 	return dropped

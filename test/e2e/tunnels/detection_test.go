@@ -10,9 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/mtls"
-	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 	"github.com/fingerpost/fingerpost/test/harness"
@@ -35,14 +33,17 @@ var firstBytes = map[string]string{
 	"line break":         "\r\n",
 }
 
+// The port is only marked as gRPC. On one that is known to be gRPC, a sidecar would wait for the client.
 func TestOtherProtocolsPassThroughAGRPCPort(t *testing.T) {
 	n := testbed.NewTLSNode(t, nil)
 	start := func(id, mode string) string {
-		p := n.NewPod(id, mode, podtest.Annotation(annotations.Services, "50051="+cartService))
+		p := n.NewPod(id, mode)
 		if mode != mtls.Disabled {
 			p.StartSidecar()
 		}
-		return n.Expose(id, servicePort("grpc", 50051), serveEcho(t, p, 50051).SetReady()) + ":50051"
+		marked := servicePort("api", 7000)
+		marked.Ports[0].AppProtocol = new("kubernetes.io/h2c")
+		return n.Expose(id, marked, serveEcho(t, p, 7000).SetReady()) + ":7000"
 	}
 	plain, strict := start("plain-1-a", mtls.Disabled), start("strict-1-a", mtls.Strict)
 	legacy, web := n.NewPod("legacy-1-a", mtls.Disabled).StartSidecar(), n.NewPod("web-1-a", mtls.Permissive).StartSidecar()
@@ -51,6 +52,7 @@ func TestOtherProtocolsPassThroughAGRPCPort(t *testing.T) {
 		from    *testbed.TLSPod
 		to, way string
 	}{{legacy, plain, plaintext}, {web, plain, plaintext}, {web, strict, tunneled}, {bank, strict, tunneled}} {
+		path.from.WaitRedirected(path.to)
 		waitConnected(t, path.from, path.to, path.way)
 		t.Run(path.from.Pod.Name+" "+path.way, func(t *testing.T) {
 			for name, first := range firstBytes {

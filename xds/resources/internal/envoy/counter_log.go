@@ -32,9 +32,5 @@ func counterLog(name, tagFormat string) *grpclogv3.HttpGrpcAccessLogConfig {
 		// The agent ignores the bytes of a cluster without connections, so the entry must not arrive after them.
 		common.BufferSizeBytes = number(1)
 	}
-	return &grpclogv3.HttpGrpcAccessLogConfig{
-		CommonConfig: common,
-		// The agent does not read this. A rollback to v0.7.0 would replace a listener that lacks it.
-		AdditionalResponseTrailersToLog: []string{"grpc-status"},
-	}
+	return &grpclogv3.HttpGrpcAccessLogConfig{CommonConfig: common}
 }
