@@ -4,7 +4,9 @@ package demo
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"net"
 	"strings"
 	"sync"
@@ -188,7 +190,8 @@ func Chat(ctx context.Context, conn grpc.ClientConnInterface, service string) (*
 
 // Ask sends a text on the stream and returns the response, which begins with the name of the server.
 func (s *Stream) Ask(text string) (string, error) {
-	if err := s.SendMsg(wrapperspb.String(text)); err != nil {
+	// A send on a stream that has ended returns io.EOF, and only the receive has its status.
+	if err := s.SendMsg(wrapperspb.String(text)); err != nil && !errors.Is(err, io.EOF) {
 		return "", err
 	}
 	var out wrapperspb.StringValue

@@ -164,7 +164,7 @@ func (p *deadlinePath) checkStreams(t *testing.T) {
 				if err == nil {
 					_, err = stream.Ask("first")
 				}
-				if err == nil || errors.Is(err, io.EOF) { // a send on a stream that has ended returns io.EOF
+				if err == nil {
 					err = stream.RecvMsg(&emptypb.Empty{})
 				}
 				cancel()

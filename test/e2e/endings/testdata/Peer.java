@@ -151,6 +151,8 @@ public class Peer {
   }
 
   static void runClient() {
+    // grpc-java stops its event loop a second after the last channel, which can race with the next. This one never connects.
+    ManagedChannel keeper = Grpc.newChannelBuilder("127.0.0.1:1", InsecureChannelCredentials.create()).build();
     var calls = new HashMap<String, ClientCall<byte[], byte[]>>();
     for (String line = IO.readln(); line != null; line = IO.readln()) {
       String[] words = line.split(" ");
@@ -160,6 +162,7 @@ public class Peer {
         default -> calls.get(words[0]).cancel("as planned", null);
       }
     }
+    keeper.shutdown();
   }
 
   static void main(String[] args) throws IOException {
