@@ -151,7 +151,7 @@ func startSide(t *testing.T, name, program string) (ways []*way) {
 	for i := range *costSidecars {
 		server := n.NewPod(fmt.Sprint("cart", i, "-1-a"), mode)
 		caller := n.NewPod(fmt.Sprint("web-1-", i), mode)
-		w := &way{name: name, service: fmt.Sprint(cartService, i)}
+		w := &way{name: name, service: cartService}
 		server.Serve(w.service, mtlsfixture.BulkStreams, grpc.UnaryInterceptor(failOnRequest))
 		address := n.AddService(fmt.Sprint("cart", i), server)
 		if *costStrict {
