@@ -12,7 +12,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
+	"github.com/fingerpost/fingerpost/internal/annotations"
+	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
 	"github.com/fingerpost/fingerpost/internal/mtls"
+	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/mtlsfixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
@@ -50,6 +53,10 @@ type tunnelPair struct {
 // startTunnelSide starts a node on which a binary is the agent and generates the bootstraps.
 func startTunnelSide(t *testing.T, program string) (pairs []*tunnelPair) {
 	n := testbed.NewTLSNode(t, nil)
+	// Without this annotation, the release would use CONNECT tunnels, unlike in a cluster.
+	agent := podtest.NewAgent(n.Control.Namespace, "fingerpost-", "n1")
+	agent.Annotations = map[string]string{annotations.BootstrapVersion: fmt.Sprint(bootstrapversion.Latest)}
+	n.API.SetReady(t, n.API.CreatePod(t, agent), true, "192.0.2.1")
 	n.AgentProgram = program
 	n.RestartAgent()
 	for i := range *costSidecars {
