@@ -968,7 +968,7 @@ resource:
 ---
 lds: "capture"
 clients: [redirect+strict+envoy-1.39]
-digest: "Zg0KFYbT.qTuRAB8TtQo"
+digest: "Zg0KFYbT.8qnPvZEIQI8"
 like: "capture for ipv6+redirect+strict in listeners"
 except:
   filter_chains:
@@ -994,7 +994,7 @@ except:
                 typed_config:
                   additional_request_headers_to_log: (removed)
                   additional_response_headers_to_log: (removed)
-                  additional_response_trailers_to_log: [(1 unchanged), (1 fewer)]
+                  additional_response_trailers_to_log: (removed)
                   common_config:
                     buffer_flush_interval: 0.500s
                     custom_tags:
@@ -1016,7 +1016,7 @@ except:
                 typed_config:
                   additional_request_headers_to_log: (removed)
                   additional_response_headers_to_log: (removed)
-                  additional_response_trailers_to_log: [(1 unchanged), (1 fewer)]
+                  additional_response_trailers_to_log: (removed)
                   common_config:
                     buffer_flush_interval: 0.500s
                     custom_tags:
@@ -1044,7 +1044,7 @@ except:
                 typed_config:
                   additional_request_headers_to_log: (removed)
                   additional_response_headers_to_log: (removed)
-                  additional_response_trailers_to_log: [(1 unchanged), (1 fewer)]
+                  additional_response_trailers_to_log: (removed)
                   common_config:
                     buffer_flush_interval: 0.500s
                     custom_tags:
@@ -1073,7 +1073,7 @@ except:
                 typed_config:
                   additional_request_headers_to_log: (removed)
                   additional_response_headers_to_log: (removed)
-                  additional_response_trailers_to_log: [(1 unchanged), (1 fewer)]
+                  additional_response_trailers_to_log: (removed)
                   common_config:
                     buffer_flush_interval: 0.500s
                     custom_tags:
@@ -1101,7 +1101,7 @@ except:
                 typed_config:
                   additional_request_headers_to_log: (removed)
                   additional_response_headers_to_log: (removed)
-                  additional_response_trailers_to_log: [(1 unchanged), (1 fewer)]
+                  additional_response_trailers_to_log: (removed)
                   common_config:
                     buffer_flush_interval: 0.500s
                     custom_tags:
@@ -1125,7 +1125,6 @@ except:
                       - {response_flag_filter: {flags: [NC, NR, UH, UO, URX]}}
                 typed_config:
                   '@type': envoy.extensions.access_loggers.grpc.v3.HttpGrpcAccessLogConfig
-                  additional_response_trailers_to_log: [grpc-status]
                   common_config:
                     buffer_flush_interval: 0.500s
                     buffer_size_bytes: 1
@@ -1149,7 +1148,6 @@ except:
                       - {response_flag_filter: {flags: [NC, NR, UH, UO, URX]}}
                 typed_config:
                   '@type': envoy.extensions.access_loggers.grpc.v3.HttpGrpcAccessLogConfig
-                  additional_response_trailers_to_log: [grpc-status]
                   common_config:
                     buffer_flush_interval: 0.500s
                     buffer_size_bytes: 1
@@ -1666,7 +1664,7 @@ resource:
 ---
 lds: "capture-routed"
 clients: [redirect+strict+envoy-1.39]
-digest: "sFvhqcL4.lGZ_ofhTIHA"
+digest: "sFvhqcL4.c0lpPxvIJ-8"
 like: "capture-routed for ipv6+redirect+strict in listeners"
 except:
   filter_chains:
@@ -1691,7 +1689,7 @@ except:
                 typed_config:
                   additional_request_headers_to_log: (removed)
                   additional_response_headers_to_log: (removed)
-                  additional_response_trailers_to_log: [(1 unchanged), (1 fewer)]
+                  additional_response_trailers_to_log: (removed)
                   common_config:
                     buffer_flush_interval: 0.500s
                     custom_tags:
@@ -1713,7 +1711,7 @@ except:
                 typed_config:
                   additional_request_headers_to_log: (removed)
                   additional_response_headers_to_log: (removed)
-                  additional_response_trailers_to_log: [(1 unchanged), (1 fewer)]
+                  additional_response_trailers_to_log: (removed)
                   common_config:
                     buffer_flush_interval: 0.500s
                     custom_tags:
@@ -1741,7 +1739,7 @@ except:
                 typed_config:
                   additional_request_headers_to_log: (removed)
                   additional_response_headers_to_log: (removed)
-                  additional_response_trailers_to_log: [(1 unchanged), (1 fewer)]
+                  additional_response_trailers_to_log: (removed)
                   common_config:
                     buffer_flush_interval: 0.500s
                     custom_tags:
@@ -1770,7 +1768,7 @@ except:
                 typed_config:
                   additional_request_headers_to_log: (removed)
                   additional_response_headers_to_log: (removed)
-                  additional_response_trailers_to_log: [(1 unchanged), (1 fewer)]
+                  additional_response_trailers_to_log: (removed)
                   common_config:
                     buffer_flush_interval: 0.500s
                     custom_tags:
@@ -1798,7 +1796,7 @@ except:
                 typed_config:
                   additional_request_headers_to_log: (removed)
                   additional_response_headers_to_log: (removed)
-                  additional_response_trailers_to_log: [(1 unchanged), (1 fewer)]
+                  additional_response_trailers_to_log: (removed)
                   common_config:
                     buffer_flush_interval: 0.500s
                     custom_tags:
@@ -1821,7 +1819,6 @@ except:
                       - {response_flag_filter: {flags: [NC, NR, UH, UO, URX]}}
                 typed_config:
                   '@type': envoy.extensions.access_loggers.grpc.v3.HttpGrpcAccessLogConfig
-                  additional_response_trailers_to_log: [grpc-status]
                   common_config:
                     buffer_flush_interval: 0.500s
                     buffer_size_bytes: 1
@@ -1986,7 +1983,7 @@ resource:
 ---
 lds: "capture-tunnel"
 clients: [redirect+strict+envoy-1.39]
-digest: "lJu5sQ1m.mYRdUbtuscc"
+digest: "lJu5sQ1m.DUwssGibY7M"
 like: "capture-tunnel for ipv6+redirect+strict in listeners"
 except:
   filter_chains:
@@ -2010,7 +2007,6 @@ except:
                       - {response_flag_filter: {flags: [NC, NR, UH, UO, URX]}}
                 typed_config:
                   '@type': envoy.extensions.access_loggers.grpc.v3.HttpGrpcAccessLogConfig
-                  additional_response_trailers_to_log: [grpc-status]
                   common_config:
                     buffer_flush_interval: 0.500s
                     buffer_size_bytes: 1
@@ -2037,7 +2033,6 @@ except:
                             expression: has(upstream.tls_version)
                 typed_config:
                   '@type': envoy.extensions.access_loggers.grpc.v3.HttpGrpcAccessLogConfig
-                  additional_response_trailers_to_log: [grpc-status]
                   common_config:
                     buffer_flush_interval: 0.500s
                     buffer_size_bytes: 1
@@ -2060,7 +2055,6 @@ except:
                       - {response_flag_filter: {flags: [NC, NR, UH, UO, URX]}}
                 typed_config:
                   '@type': envoy.extensions.access_loggers.grpc.v3.HttpGrpcAccessLogConfig
-                  additional_response_trailers_to_log: [grpc-status]
                   common_config:
                     buffer_flush_interval: 0.500s
                     buffer_size_bytes: 1
@@ -2157,7 +2151,7 @@ except:
 ---
 lds: "egress"
 clients: [redirect+strict+envoy-1.39]
-digest: "CdMhGffF.TMHf9uHmrE0"
+digest: "CdMhGffF._Klhgd8aQLM"
 like: "capture-routed for redirect+strict+envoy-1.39 in listeners"
 except:
   name: egress
@@ -2890,7 +2884,7 @@ resource:
 ---
 lds: "inbound"
 clients: [redirect+strict+envoy-1.39]
-digest: "47DEQpj8.5dsIdwL7eKA"
+digest: "47DEQpj8.AALO2H1Xuf4"
 like: "inbound for ipv6+redirect+strict in listeners"
 except:
   filter_chains:
@@ -2902,7 +2896,6 @@ except:
               - name: envoy.access_loggers.http_grpc
                 filter: {and_filter: (removed), grpc_status_filter: {statuses: [OK]}}
                 typed_config:
-                  additional_response_trailers_to_log: [grpc-status]
                   common_config:
                     custom_tags:
                       - tag: calls.inbound.served
@@ -2924,7 +2917,6 @@ except:
                       - {header_filter: {header: {invert_match: true}}}
                       - {log_type_filter: {exclude: true, types: [DownstreamTunnelSuccessfullyEstablished]}}
                 typed_config:
-                  additional_response_trailers_to_log: [grpc-status]
                   common_config:
                     custom_tags:
                       - tag: calls.inbound.served
@@ -2946,7 +2938,6 @@ except:
                       - {header_filter: {header: {invert_match: true}}}
                       - {log_type_filter: {exclude: true, types: [DownstreamTunnelSuccessfullyEstablished]}}
                 typed_config:
-                  additional_response_trailers_to_log: [grpc-status]
                   common_config:
                     custom_tags:
                       - tag: calls.inbound.rejected
@@ -2968,7 +2959,6 @@ except:
                       - {header_filter: {header: {invert_match: true}}}
                       - {log_type_filter: {exclude: true, types: [DownstreamTunnelSuccessfullyEstablished]}}
                 typed_config:
-                  additional_response_trailers_to_log: [grpc-status]
                   common_config:
                     custom_tags:
                       - tag: calls.inbound.failed
@@ -2983,7 +2973,6 @@ except:
                       - {grpc_status_filter: {statuses: [PERMISSION_DENIED]}}
                       - {response_flag_filter: {flags: [RL]}}
                 typed_config:
-                  additional_response_trailers_to_log: [grpc-status]
                   common_config:
                     custom_tags:
                       - tag: calls.inbound.refused
@@ -3003,7 +2992,6 @@ except:
                         runtime_filter: (removed)
                       - (1 fewer)
                 typed_config:
-                  additional_response_trailers_to_log: [grpc-status]
                   common_config:
                     custom_tags:
                       - tag: calls.inbound_tunnels
@@ -3024,7 +3012,6 @@ except:
                       - {log_type_filter: {exclude: true, types: [TcpConnectionEnd]}}
                       - {response_flag_filter: {flags: [NC, NR, UH, UO, URX]}}
                 typed_config:
-                  additional_response_trailers_to_log: [grpc-status]
                   common_config:
                     custom_tags:
                       - tag: calls.inbound_tunnels
@@ -3034,7 +3021,6 @@ except:
               - name: envoy.access_loggers.http_grpc
                 filter: {and_filter: (removed), response_flag_filter: {flags: [NC, NR, UH, UO, URX]}}
                 typed_config:
-                  additional_response_trailers_to_log: [grpc-status]
                   common_config:
                     custom_tags: [{tag: calls.inbound.refused, value: '|||%FILTER_STATE(fingerpost.enforced:PLAIN)%|||'}]
                     filter_state_objects_to_log: (removed)
@@ -3054,7 +3040,6 @@ except:
                       - {log_type_filter: {exclude: true, types: [TcpConnectionEnd]}}
                       - {response_flag_filter: {flags: [NC, NR, UH, UO, URX]}}
                 typed_config:
-                  additional_response_trailers_to_log: [grpc-status]
                   common_config:
                     custom_tags:
                       - tag: calls.inbound_tunnels
@@ -3064,7 +3049,6 @@ except:
               - name: envoy.access_loggers.http_grpc
                 filter: {and_filter: (removed), response_flag_filter: {flags: [NC, NR, UH, UO, URX]}}
                 typed_config:
-                  additional_response_trailers_to_log: [grpc-status]
                   common_config:
                     custom_tags: [{tag: calls.inbound.refused, value: '|||%FILTER_STATE(fingerpost.enforced:PLAIN)%|||'}]
                     filter_state_objects_to_log: (removed)
