@@ -22,6 +22,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/fingerpost/fingerpost/agent/kube"
+	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/resources"
@@ -153,6 +154,7 @@ func reflectedPort(t testing.TB, descriptor []byte) nodecache.PortInfo {
 // adjust passes the inputs that are not in the directory to the compiler.
 func (r *scenarioRun) adjust() {
 	r.publish(r.c.Relocate(r.dir, r.store.Place()))
+	r.publish(r.c.SetHeadless(r.dir, numberedMembers(r.dir, r.Options.Number)))
 	r.publish(r.c.SetUncertifiedSince(r.dir, r.UncertifiedSince))
 	for cluster, byPod := range r.Adjustments {
 		pool, _ := r.c.PoolOf(r.dir, scenarioNamespace, cluster)
@@ -170,6 +172,26 @@ func (r *scenarioRun) adjust() {
 		s.SpillOver = r.SpillOver
 		r.publish(r.c.SetSteering(r.dir, pool, s))
 	}
+}
+
+// numberedMembers returns the headless Services that have opted in, with the members that have a redirect address.
+func numberedMembers(dir *nodecache.Directory, number func(netip.AddrPort) (netip.Addr, bool)) map[nodecache.Name]*redirection.Headless {
+	destinations := resources.NewDestinations(dir)
+	destinations.Apply(nil, dir.ServiceNames())
+	numbered := map[nodecache.Name]*redirection.Headless{}
+	for name, h := range destinations.Headless() {
+		var members []redirection.Member
+		for _, m := range h.Members {
+			var ok bool
+			if m.Number, ok = number(m.Addr); ok {
+				members = append(members, m)
+			}
+		}
+		if len(members) > 0 {
+			numbered[name] = &redirection.Headless{IsBalanced: true, Members: members}
+		}
+	}
+	return numbered
 }
 
 // connect adds the clients and their subscriptions.
@@ -196,7 +218,11 @@ func (r *scenarioRun) connect() {
 		case mode.OnDemand():
 			u, _ := r.c.RequestClusters(r.dir, ns, unknownSocket, r.Clusters, len(r.Clusters))
 			r.publish(u)
-			scopes = append(slices.Insert(scopes, 0, xds.UnreadyScope(ns, unknownSocket)), xds.FallbackScope(ns, unknownSocket))
+			if client.CallsHeadless = r.c.CallsHeadless(ns, r.Clusters); client.CallsHeadless {
+				scopes = client.Scopes()
+			}
+			hiding := append(client.ReentryScopes(), xds.UnreadyScope(ns, unknownSocket))
+			scopes = slices.Concat(hiding, scopes, []xds.Scope{xds.FallbackScope(ns, unknownSocket)})
 		case mode == resources.AllClusters:
 			r.publish(r.c.AuthorityClusters(r.dir, ns))
 			if pod := r.store.Pod(ns, r.Pod); pod != nil {
