@@ -5,8 +5,8 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
 	"github.com/fingerpost/fingerpost/nodecache"
-	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
-	"github.com/fingerpost/fingerpost/xds/resources/internal/envoy"
+	"github.com/fingerpost/fingerpost/xds/endpoints"
+	"github.com/fingerpost/fingerpost/xds/envoy"
 )
 
 // CalledService returns the Kubernetes Service behind a cluster used by a client in the namespace. It returns the zero

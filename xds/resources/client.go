@@ -16,8 +16,8 @@ import (
 	"github.com/fingerpost/fingerpost/internal/dataplane/grpclibrary"
 	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/xds"
+	"github.com/fingerpost/fingerpost/xds/envoy"
 	"github.com/fingerpost/fingerpost/xds/internal/agenttls"
-	"github.com/fingerpost/fingerpost/xds/resources/internal/envoy"
 )
 
 // Node metadata keys. All values are strings.

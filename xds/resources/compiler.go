@@ -1,8 +1,8 @@
 // Package resources compiles the owner directory into xDS resources. It reads directory views and returns [xds.Update]
 // values. It starts no goroutines, opens no connections and does not read the clock.
 //
-//	internal/endpoints  endpoint selection, and the plan of a cluster
-//	internal/envoy      builders for Envoy and gRPC clusters, listeners and routes
+//	../endpoints        endpoint selection, and the plan of a cluster
+//	../envoy            builders for Envoy and gRPC clusters, listeners and routes
 //	routetable          Gateway API route matching
 //	transcode           descriptors for the gRPC-JSON transcoder
 //
@@ -41,8 +41,8 @@ import (
 	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
-	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
-	"github.com/fingerpost/fingerpost/xds/resources/internal/envoy"
+	"github.com/fingerpost/fingerpost/xds/endpoints"
+	"github.com/fingerpost/fingerpost/xds/envoy"
 )
 
 const (

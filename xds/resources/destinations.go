@@ -8,7 +8,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/nodecache"
-	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
+	"github.com/fingerpost/fingerpost/xds/endpoints"
 )
 
 // Destinations tracks the addresses whose connections can be redirected to a sidecar, with their rules. The caller feeds

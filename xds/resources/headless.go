@@ -12,8 +12,8 @@ import (
 	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
-	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
-	"github.com/fingerpost/fingerpost/xds/resources/internal/envoy"
+	"github.com/fingerpost/fingerpost/xds/endpoints"
+	"github.com/fingerpost/fingerpost/xds/envoy"
 )
 
 // The route table for redirected calls lists the members of a [redirection.Headless] Service, so it changes with every pod.

@@ -6,7 +6,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
 	"github.com/fingerpost/fingerpost/nodecache"
-	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
+	"github.com/fingerpost/fingerpost/xds/endpoints"
 )
 
 // invalidation selects the clusters whose inputs have changed.

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/fingerpost/fingerpost/xds"
-	"github.com/fingerpost/fingerpost/xds/resources/internal/envoy"
+	"github.com/fingerpost/fingerpost/xds/envoy"
 )
 
 // listenerSet identifies one variant of the sidecar listeners.

@@ -8,8 +8,8 @@ import (
 	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
-	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
-	"github.com/fingerpost/fingerpost/xds/resources/internal/envoy"
+	"github.com/fingerpost/fingerpost/xds/endpoints"
+	"github.com/fingerpost/fingerpost/xds/envoy"
 )
 
 // A call to a Service whose rules a table lacks takes the default route, and requests its usual cluster. A waiting call

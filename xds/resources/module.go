@@ -12,8 +12,8 @@ import (
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 
 	"github.com/fingerpost/fingerpost/xds"
+	"github.com/fingerpost/fingerpost/xds/envoy"
 	"github.com/fingerpost/fingerpost/xds/module"
-	"github.com/fingerpost/fingerpost/xds/resources/internal/envoy"
 )
 
 // ModuleMarker is the name of the cluster that a sidecar holds if it has the module.

@@ -6,7 +6,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
-	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
+	"github.com/fingerpost/fingerpost/xds/endpoints"
 )
 
 // namespace is the compiler's state for one Kubernetes namespace.

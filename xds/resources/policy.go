@@ -2,7 +2,7 @@ package resources
 
 import (
 	"github.com/fingerpost/fingerpost/nodecache"
-	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
+	"github.com/fingerpost/fingerpost/xds/endpoints"
 )
 
 // ServicePolicy returns the traffic policy for calls to a Kubernetes Service, or nil for the defaults.

@@ -4,7 +4,7 @@ import (
 	"maps"
 
 	"github.com/fingerpost/fingerpost/xds"
-	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
+	"github.com/fingerpost/fingerpost/xds/endpoints"
 )
 
 // ProxylessSteering determines how proxyless clients balance their calls across a pool.

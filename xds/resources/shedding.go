@@ -3,7 +3,7 @@ package resources
 import (
 	"math"
 
-	"github.com/fingerpost/fingerpost/xds/resources/internal/envoy"
+	"github.com/fingerpost/fingerpost/xds/envoy"
 )
 
 // SheddingPolicy is the part of a pool's traffic policy that concerns load shedding.

@@ -10,8 +10,8 @@ import (
 	"github.com/fingerpost/fingerpost/internal/authz"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
-	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
-	"github.com/fingerpost/fingerpost/xds/resources/internal/envoy"
+	"github.com/fingerpost/fingerpost/xds/endpoints"
+	"github.com/fingerpost/fingerpost/xds/envoy"
 )
 
 // SidecarTLS holds the inputs for the resources that are private to one mTLS sidecar.

@@ -12,8 +12,8 @@ import (
 
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
+	"github.com/fingerpost/fingerpost/xds/envoy"
 	"github.com/fingerpost/fingerpost/xds/resources"
-	"github.com/fingerpost/fingerpost/xds/resources/internal/envoy"
 )
 
 func steering(adjustments ...resources.Adjustment) *resources.Steering {

@@ -9,8 +9,8 @@ import (
 	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
-	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
-	"github.com/fingerpost/fingerpost/xds/resources/internal/envoy"
+	"github.com/fingerpost/fingerpost/xds/endpoints"
+	"github.com/fingerpost/fingerpost/xds/envoy"
 )
 
 // compileTCP publishes a requested cluster for redirected connections that the sidecar does not parse. c.mu must be

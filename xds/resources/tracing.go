@@ -4,7 +4,7 @@ import (
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 
 	"github.com/fingerpost/fingerpost/xds"
-	"github.com/fingerpost/fingerpost/xds/resources/internal/envoy"
+	"github.com/fingerpost/fingerpost/xds/envoy"
 )
 
 // CheckSampleRate returns an error that describes the format if [Options.TracingSampleRate] is invalid.

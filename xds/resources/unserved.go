@@ -6,7 +6,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
 	"github.com/fingerpost/fingerpost/xds"
-	"github.com/fingerpost/fingerpost/xds/resources/internal/envoy"
+	"github.com/fingerpost/fingerpost/xds/envoy"
 )
 
 // Envoy requests a name only once, and never unsubscribes. So that a sidecar does not keep a cluster for everything that

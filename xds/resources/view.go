@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/fingerpost/fingerpost/nodecache"
-	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
+	"github.com/fingerpost/fingerpost/xds/endpoints"
 )
 
 // ServiceView describes a gRPC service for listings.

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/fingerpost/fingerpost/nodecache"
-	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
+	"github.com/fingerpost/fingerpost/xds/endpoints"
 	"github.com/fingerpost/fingerpost/xds/resources/routetable"
 )
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/fingerpost/fingerpost/nodecache"
-	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
+	"github.com/fingerpost/fingerpost/xds/endpoints"
 )
 
 // spreadEndpoints returns serving endpoints whose pods are named by their distance from the node n1 in zone z1.

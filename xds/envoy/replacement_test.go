@@ -28,8 +28,8 @@ import (
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads"
+	"github.com/fingerpost/fingerpost/xds/endpoints"
 	"github.com/fingerpost/fingerpost/xds/internal/priorities"
-	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
 )
 
 // dynamicBootstrap takes the API type, a listener and the ADS socket.

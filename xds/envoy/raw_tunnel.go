@@ -11,7 +11,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
 	"github.com/fingerpost/fingerpost/internal/mtls"
-	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
+	"github.com/fingerpost/fingerpost/xds/endpoints"
 )
 
 // legacySource selects the [legacyChain]. Agents of v0.7.0 can replace a raw tunnel cluster with one that leads back

@@ -17,8 +17,8 @@ import (
 	"github.com/fingerpost/fingerpost/internal/controller/protocol"
 	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
 	"github.com/fingerpost/fingerpost/nodecache"
+	"github.com/fingerpost/fingerpost/xds/endpoints"
 	"github.com/fingerpost/fingerpost/xds/internal/agenttls"
-	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
 )
 
 // NodeHeader is the request header in which a sidecar sends its node id to unknown.sock.

@@ -13,8 +13,8 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/fingerpost/fingerpost/nodecache"
+	"github.com/fingerpost/fingerpost/xds/endpoints"
 	"github.com/fingerpost/fingerpost/xds/internal/clientkey"
-	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
 )
 
 // The number of random endpoints that least request compares if the endpoints have no weights. More choices avoid busy

@@ -3,7 +3,7 @@ package envoy
 import (
 	"testing"
 
-	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
+	"github.com/fingerpost/fingerpost/xds/endpoints"
 )
 
 func TestAllConnectionsAreProbedButOnlyHTTP2CanStall(t *testing.T) {

@@ -21,7 +21,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
-	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
+	"github.com/fingerpost/fingerpost/xds/endpoints"
 )
 
 // servingPod starts an HTTP/2 server and returns its port.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/nodecache"
-	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
+	"github.com/fingerpost/fingerpost/xds/endpoints"
 )
 
 func TestEndpointWithoutTargetRefFollowsThePodAtItsAddress(t *testing.T) {

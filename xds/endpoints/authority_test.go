@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/fingerpost/fingerpost/nodecache"
-	"github.com/fingerpost/fingerpost/xds/resources/internal/endpoints"
+	"github.com/fingerpost/fingerpost/xds/endpoints"
 )
 
 func TestSpellingsOfAServiceHaveOneCanonicalAuthority(t *testing.T) {
