@@ -6,16 +6,17 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"regexp"
 	"testing"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
 	"github.com/fingerpost/fingerpost/internal/mtls"
-	"github.com/fingerpost/fingerpost/internal/testing/podtest"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/mtlsfixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
@@ -53,19 +54,15 @@ type tunnelPair struct {
 // startTunnelSide starts a node on which a binary is the agent and generates the bootstraps.
 func startTunnelSide(t *testing.T, program string) (pairs []*tunnelPair) {
 	n := testbed.NewTLSNode(t, nil)
-	// Without this annotation, the release would use CONNECT tunnels, unlike in a cluster.
-	agent := podtest.NewAgent(n.Control.Namespace, "fingerpost-", "n1")
-	agent.Annotations = map[string]string{annotations.BootstrapVersion: fmt.Sprint(bootstrapversion.Latest)}
-	n.API.SetReady(t, n.API.CreatePod(t, agent), true, "192.0.2.1")
 	n.AgentProgram = program
 	n.RestartAgent()
 	for i := range *costSidecars {
-		server := n.NewPod(fmt.Sprint("cart-1-", i), mtls.Strict, func(pod *corev1.Pod) {
+		server := n.NewPod(fmt.Sprint("cart-1-", i), mtls.Strict, withBootstrapVersion, func(pod *corev1.Pod) {
 			app := &pod.Spec.Containers[0]
 			app.Ports = append(app.Ports, corev1.ContainerPort{Name: "data", ContainerPort: transferPort})
 		})
 		listenForTransfers(t, server)
-		p := &tunnelPair{node: n, caller: n.NewPod(fmt.Sprint("web-1-", i), mtls.Strict)}
+		p := &tunnelPair{node: n, caller: n.NewPod(fmt.Sprint("web-1-", i), mtls.Strict, withBootstrapVersion)}
 		p.envoys = []*harness.Envoy{startBootstrappedWithTLS(n, p.caller), startBootstrappedWithTLS(n, server)}
 		server.Serve(cartService, mtlsfixture.BulkStreams)
 
@@ -78,9 +75,19 @@ func startTunnelSide(t *testing.T, program string) (pairs []*tunnelPair) {
 		t.Cleanup(func() { p.tcp.Close() })
 		p.grpc = way{name: program, service: cartService, conn: p.caller.Dial(server.IP + ":50051")}
 		testbed.WaitAnsweredBy(t, p.grpc.conn, cartService, server.Pod.Name)
+		if clusters := p.envoys[0].Admin(t, "/clusters"); !rawTunnelInUse.MatchString(clusters) {
+			t.Fatalf("%s uses no raw tunnel", program)
+		}
 		pairs = append(pairs, p)
 	}
 	return pairs
+}
+
+var rawTunnelInUse = regexp.MustCompile(`/raw::\S+:15008::cx_active::[1-9]`)
+
+// withBootstrapVersion annotates a pod as injection does. The release would otherwise use CONNECT tunnels to it.
+func withBootstrapVersion(pod *corev1.Pod) {
+	metav1.SetMetaDataAnnotation(&pod.ObjectMeta, annotations.BootstrapVersion, fmt.Sprint(bootstrapversion.Latest))
 }
 
 // startBootstrappedWithTLS is [startBootstrapped] for a pod with mTLS.
