@@ -2,7 +2,6 @@ package envoy
 
 import (
 	_ "embed"
-	"fmt"
 	"net/netip"
 	"time"
 
@@ -33,17 +32,15 @@ const closingAttempt = 5
 // interpreter for each pod.
 const closingFilter = "fingerpost.close"
 
-//go:embed closing.lua
-var closingCode string
-
 func addClosingFilter(options *upstreamv3.HttpProtocolOptions) {
 	addUpstreamFilter(options, httpFilter(closingFilter, &luav3.Lua{}))
 }
 
-func addClosingCode(table *routev3.RouteConfiguration) {
-	source := fmt.Sprintf("local KEY, LAST = %q, %d\n%s", closingFilter, closingAttempt, closingCode)
+// closingConfig returns a route table's configuration for the [closingFilter].
+func closingConfig() map[string]*anypb.Any {
+	source := luaCode([]luaVariable{{"KEY", closingFilter}, {"LAST", closingAttempt}}, closingCode)
 	code := &luav3.LuaPerRoute{Override: &luav3.LuaPerRoute_SourceCode{SourceCode: inline(source)}}
-	table.TypedPerFilterConfig = map[string]*anypb.Any{closingFilter: pack(code)}
+	return map[string]*anypb.Any{closingFilter: pack(code)}
 }
 
 // setClosing sets a route's metadata for [closingCode].

@@ -73,9 +73,12 @@ func startFrozenSidecar(t *testing.T, pods *endpointv3.ClusterLoadAssignment) (c
 
 // cartListener returns a listener that routes to the cluster "cart", and a function that makes a call through it.
 func cartListener(t *testing.T) (l *listenerv3.Listener, call func(path string) error) {
-	route := luaRoute("cart", "")
+	route := catchAllRoute("cart")
 	route.GetRoute().ClusterSpecifier = &routev3.RouteAction_Cluster{Cluster: "cart"}
-	table := RouteTable(nil, route)
+	table := &routev3.RouteConfiguration{
+		Name:         Egress,
+		VirtualHosts: []*routev3.VirtualHost{VirtualHost(Egress, []string{"*"}, []*routev3.Route{route})},
+	}
 	table.ValidateClusters = no()
 	AddTLSRetries(table)
 	port := rig.FreePort(t)

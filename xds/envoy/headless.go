@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"regexp"
 	"slices"
-	"strconv"
 
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	"google.golang.org/protobuf/proto"
@@ -14,32 +13,11 @@ import (
 	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/endpoints"
+	"github.com/fingerpost/fingerpost/xds/model"
 )
 
-//go:embed headless.lua
-var headlessCode string
-
-// HeadlessHost is the virtual host of the pod addresses that belong to the same headless Services.
-type HeadlessHost struct {
-	Name    string
-	Domains []string // from [RedirectDomain]
-	Ports   []HeadlessPort
-}
-
-// HeadlessPort describes the calls that name a headless Service and arrive at one port of its pods.
-type HeadlessPort struct {
-	Service nodecache.Name
-	PodPort uint16
-	// Authority is the result of [ServiceAuthority].
-	Authority string
-	// IsBalanced is false after the Service has opted out. Calls then still succeed, but end their connection.
-	IsBalanced bool
-	// Rules are the routes of the Service port's Gateway API rules, and Hedged its [HedgedRoutes]. At most one is set.
-	Rules, Hedged []*routev3.Route
-}
-
-// ServiceAuthority returns an expression for the authorities that name a Service for callers in a namespace, with any port.
-func ServiceAuthority(clusterDomain, namespace string, service nodecache.Name) string {
+// serviceAuthority returns an expression for the authorities that name a Service for callers in a namespace, with any port.
+func serviceAuthority(clusterDomain, namespace string, service nodecache.Name) string {
 	suffix := fmt.Sprintf(`(\.%s(\.svc(\.%s)?)?)`, regexp.QuoteMeta(service.Namespace), regexp.QuoteMeta(clusterDomain))
 	if service.Namespace == namespace {
 		suffix += "?"
@@ -47,39 +25,32 @@ func ServiceAuthority(clusterDomain, namespace string, service nodecache.Name) s
 	return "(?i)" + regexp.QuoteMeta(service.Name) + suffix + `\.?(:[0-9]+)?`
 }
 
-// addHeadlessHosts adds virtual hosts to a table that ends with its catch-all host, whose routes take the calls that name
-// no Service. code is the table's Lua code.
+// memberRoutes returns the routes for the pods of headless Services.
 //
 // Without a lease, the sidecar would miss new pods, and there is no ClusterIP to fall back to. Once a pod may be gone,
 // calls therefore end their connection, and the kernel leaves the next one alone. An earlier GOAWAY would use up the
 // client's lookup, of which gRPC allows one in 30 seconds. Rules stay in effect, as they do for a ClusterIP.
-func addHeadlessHosts(table *routev3.RouteConfiguration, hosts []HeadlessHost, code string) {
-	if len(hosts) == 0 {
-		return
+func (b *redirectTableBuilder) memberRoutes(d *model.Destination) []*routev3.Route {
+	// Unlike the fallback of other destinations, this one keeps a cluster without connections, which fails faster.
+	fallback := onlyForFallback(b.memberRoute("", true))
+	fallback.Name = redirectRoute
+	var routes []*routev3.Route
+	for _, m := range d.MemberOf {
+		routes = append(routes, b.serviceRoutes(&m)...)
 	}
-	last := len(table.GetVirtualHosts()) - 1
-	toPod := slices.Clone(table.GetVirtualHosts()[last].GetRoutes())
-	// Unlike the route that it replaces, this one keeps a cluster without connections, which fails faster.
-	toPod[0] = onlyForFallback(headlessRoute(table, code, "", true))
-	toPod[0].Name = redirectRoute
-	for i, h := range hosts {
-		var routes []*routev3.Route
-		for _, port := range h.Ports {
-			routes = append(routes, port.routes(table, code)...)
-		}
-		table.VirtualHosts = slices.Insert(table.VirtualHosts, last+i, VirtualHost(h.Name, h.Domains, append(routes, toPod...)))
-	}
+	return append(routes, fallback, sharedRoute(), b.byService)
 }
 
-// routes returns the routes of the calls that name the Service. It adds their Lua code to the table.
-func (p *HeadlessPort) routes(table *routev3.RouteConfiguration, code string) []*routev3.Route {
+// serviceRoutes returns the routes of the calls that name a headless Service.
+func (b *redirectTableBuilder) serviceRoutes(m *model.Membership) []*routev3.Route {
 	var routes []*routev3.Route
-	if p.IsBalanced && len(p.Rules) > 0 {
-		routes = p.ruleRoutes()
+	if m.IsBalanced && m.Rules == model.Loaded {
+		routes = ruleRoutes(m.Routes)
 	} else {
-		routes = p.defaultRoutes(table, code)
+		routes = b.balancedRoutes(m)
 	}
-	namesService := headerMatcher(":authority", matchValue(p.Authority, nodecache.MatchRegex))
+	authority := serviceAuthority(b.ClusterDomain, b.Namespace, m.Service)
+	namesService := headerMatcher(":authority", matchValue(authority, nodecache.MatchRegex))
 	for _, r := range routes {
 		if r.Match == nil { // it is encoded, and Envoy merges the two matches
 			r.Match = &routev3.RouteMatch{}
@@ -89,10 +60,9 @@ func (p *HeadlessPort) routes(table *routev3.RouteConfiguration, code string) []
 	return routes
 }
 
-// ruleRoutes returns copies of the rules, as in a virtual host of [WithoutOnDemand]. A call that matches none must not go on
-// to the dialed pod.
-func (p *HeadlessPort) ruleRoutes() (routes []*routev3.Route) {
-	for _, r := range p.Rules {
+// ruleRoutes returns copies of a Service's rules. A call that matches none must not go on to the dialed pod.
+func ruleRoutes(rules []*routev3.Route) (routes []*routev3.Route) {
+	for _, r := range rules {
 		r = proto.CloneOf(r)
 		proto.Merge(r, &routev3.Route{TypedPerFilterConfig: withoutOnDemand})
 		routes = append(routes, r)
@@ -103,15 +73,15 @@ func (p *HeadlessPort) ruleRoutes() (routes []*routev3.Route) {
 	})
 }
 
-// defaultRoutes returns the routes of a port without rules.
-func (p *HeadlessPort) defaultRoutes(table *routev3.RouteConfiguration, code string) []*routev3.Route {
-	clusters := clustername.ForAuthority(endpoints.CanonicalAuthority(p.Service, p.PodPort), "").Name
-	usual := headlessRoute(table, code, clusters, false)
-	if !p.IsBalanced {
+// balancedRoutes returns the routes to a Service's own clusters.
+func (b *redirectTableBuilder) balancedRoutes(m *model.Membership) []*routev3.Route {
+	clusters := clustername.ForAuthority(endpoints.CanonicalAuthority(m.Service, m.PodPort), "").Name
+	usual := b.memberRoute(clusters, false)
+	if !m.IsBalanced {
 		return []*routev3.Route{setClosing(usual, "always", "true")}
 	}
-	routes := []*routev3.Route{setClosing(onlyForFallback(headlessRoute(table, code, clusters, true)), "outage", clusters)}
-	for _, hedged := range p.Hedged {
+	routes := []*routev3.Route{setClosing(onlyForFallback(b.memberRoute(clusters, true)), "outage", clusters)}
+	for _, hedged := range m.Routes {
 		hedged = proto.CloneOf(hedged)
 		hedged.GetRoute().ClusterSpecifier = usual.GetRoute().GetClusterSpecifier()
 		routes = append(routes, hedged)
@@ -119,24 +89,19 @@ func (p *HeadlessPort) defaultRoutes(table *routev3.RouteConfiguration, code str
 	return append(routes, usual)
 }
 
-// headlessRoute returns a catch-all route to the clusters whose names begin with a prefix, or to the dialed pod if that is
-// empty. It adds the route's Lua code to the table, unless it is already there.
-func headlessRoute(table *routev3.RouteConfiguration, code, clusters string, isFallback bool) *routev3.Route {
-	name, service, originals := clusters+"headless", "nil", "nil, nil"
+// memberRoute returns a catch-all route to the clusters whose names begin with a prefix, or to the dialed pod if that is
+// empty.
+func (b *redirectTableBuilder) memberRoute(clusters string, isFallback bool) *routev3.Route {
+	plugin := clusters + "headless"
+	var service, original, originalGRPC any
 	if clusters != "" {
-		service = strconv.Quote(clusters)
+		service = clusters
 	}
 	if isFallback {
-		name, originals = name+"-fallback", fmt.Sprintf("%q, %q", clustername.Original, clustername.OriginalGRPC)
+		plugin += "-fallback"
+		original = clustername.Original
+		originalGRPC = clustername.OriginalGRPC
 	}
-	hasName := func(p *routev3.ClusterSpecifierPlugin) bool { return p.GetExtension().GetName() == name }
-	if !slices.ContainsFunc(table.ClusterSpecifierPlugins, hasName) {
-		source := fmt.Sprintf("local SERVICE, ORIGINAL, ORIGINAL_GRPC = %s, %s\n%s%s", service, originals, code, headlessCode)
-		plugin := luaRoute(name, source).GetRoute().GetInlineClusterSpecifierPlugin()
-		plugin.Extension.Name = name
-		table.ClusterSpecifierPlugins = append(table.ClusterSpecifierPlugins, plugin)
-	}
-	r := sharedDefaultRoute()
-	r.GetRoute().ClusterSpecifier = &routev3.RouteAction_ClusterSpecifierPlugin{ClusterSpecifierPlugin: name}
-	return r
+	variables := []luaVariable{{"SERVICE", service}, {"ORIGINAL", original}, {"ORIGINAL_GRPC", originalGRPC}}
+	return b.sharedLuaRoute(DefaultRoute, plugin, luaCode(variables, b.code, headlessCode))
 }

@@ -31,11 +31,12 @@ func LoopbackAuthorities() []string {
 }
 
 // HedgedRoutes returns the routes that hedge calls which the default route would handle. They are valid only in a
-// virtual host that is passed to [AddHedgedHosts].
+// [model.Destination] without rules.
 func HedgedRoutes(h endpoints.Hedging) []*routev3.Route {
 	var routes []*routev3.Route
 	for _, method := range h.Methods {
-		r := sharedDefaultRoute()
+		r := catchAllRoute(DefaultRoute)
+		r.GetRoute().ClusterSpecifier = &routev3.RouteAction_ClusterSpecifierPlugin{ClusterSpecifierPlugin: LuaClusterSpecifier}
 		if prefix, ok := strings.CutSuffix("/"+method, "*"); ok {
 			r.Match.PathSpecifier = &routev3.RouteMatch_Prefix{Prefix: prefix}
 		} else {
@@ -44,36 +45,6 @@ func HedgedRoutes(h endpoints.Hedging) []*routev3.Route {
 		routes = append(routes, hedge(r, h, method))
 	}
 	return routes
-}
-
-// sharedDefaultRoute returns a catch-all route that refers to the table's Lua code, because each copy of the code would
-// be another interpreter.
-func sharedDefaultRoute() *routev3.Route {
-	action := defaultAction()
-	action.ClusterSpecifier = &routev3.RouteAction_ClusterSpecifierPlugin{ClusterSpecifierPlugin: LuaClusterSpecifier}
-	return &routev3.Route{
-		Name:   DefaultRoute,
-		Match:  &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: "/"}},
-		Action: &routev3.Route_Route{Route: action},
-	}
-}
-
-// AddHedgedHosts adds virtual hosts with [HedgedRoutes] to a table that ends with its catch-all host. Their other calls
-// are routed like the catch-all host's. It does not modify the hosts.
-func AddHedgedHosts(table *routev3.RouteConfiguration, hosts []*routev3.VirtualHost) *routev3.RouteConfiguration {
-	if len(hosts) == 0 {
-		return table
-	}
-	last := len(table.GetVirtualHosts()) - 1
-	rest := proto.CloneOf(table.GetVirtualHosts()[last].GetRoutes()[0])
-	table.ClusterSpecifierPlugins = append(table.ClusterSpecifierPlugins, rest.GetRoute().GetInlineClusterSpecifierPlugin())
-	rest.GetRoute().ClusterSpecifier = sharedDefaultRoute().GetRoute().GetClusterSpecifier()
-	table.VirtualHosts[last].Routes = []*routev3.Route{rest}
-	for i, h := range hosts {
-		host := VirtualHost(h.GetName(), h.GetDomains(), append(slices.Clip(h.GetRoutes()), rest))
-		table.VirtualHosts = slices.Insert(table.VirtualHosts, last+i, host)
-	}
-	return table
 }
 
 // AllowsHedging reports whether a rule's calls may be hedged. Its own retries and per-attempt timeout would change

@@ -3,7 +3,7 @@
 //
 //	cluster.go   renders the plan of a cluster, with apicluster.go and assignment.go
 //	listener.go  sidecar listeners and API listeners
-//	route.go     the sidecar route table and its default route
+//	table.go     renders a model.Table, with route.go for the sidecar's port and redirect_table.go for redirected calls
 //	entry.go     Gateway API routes, with match.go and filter.go
 //	tls.go       mTLS changes to clusters and routes; inbound.go has the server side
 //	names.go     listener names and fixed cluster names

@@ -2,9 +2,6 @@ package envoy
 
 import (
 	_ "embed"
-	"fmt"
-	"slices"
-	"strings"
 
 	xdscorev3 "github.com/cncf/xds/go/xds/core/v3"
 	xdsmatcherv3 "github.com/cncf/xds/go/xds/type/matcher/v3"
@@ -32,9 +29,6 @@ import (
 // RuntimeMatcher is the name of the Envoy extension that selects a filter chain by a runtime key.
 const RuntimeMatcher = "envoy.matching.matchers.runtime_fraction"
 
-//go:embed redirect-fallback.lua
-var fallbackCode string
-
 // withoutLease matches while the sidecar has no lease. It never matches unless the bootstrap enables the fallback, so
 // sidecars with mTLS can share the configuration.
 func withoutLease() *corev3.RuntimeFractionalPercent {
@@ -44,38 +38,18 @@ func withoutLease() *corev3.RuntimeFractionalPercent {
 	}
 }
 
-// addFallbackRoutes adds the routes for a sidecar without a lease to all virtual hosts but the routed ones, which come
-// first. code is the table's Lua code. For kept, see [RedirectHosts].
-func addFallbackRoutes(table *routev3.RouteConfiguration, routed int, code string, kept []string) {
-	entries := make([]string, len(kept))
-	for i, cluster := range kept {
-		entries[i] = fmt.Sprintf("[%q] = true", cluster)
-	}
-	code = fmt.Sprintf("local FORGET_AFTER, KEPT = %.0f, {%s}\n%s", idleTimeout.Seconds(), strings.Join(entries, ", "), code)
-	hosts := table.GetVirtualHosts()[routed:]
-	byService, rest := hosts[:len(hosts)-1], hosts[len(hosts)-1]
-	rest.Routes = slices.Concat([]*routev3.Route{fallbackRoute(code, true)}, rest.GetRoutes())
-	if len(byService) == 0 {
-		return
-	}
-	plugin := fallbackRoute(code, false).GetRoute().GetInlineClusterSpecifierPlugin()
-	plugin.Extension.Name = "fallback"
-	table.ClusterSpecifierPlugins = append(table.ClusterSpecifierPlugins, plugin)
-	specifier := &routev3.RouteAction_ClusterSpecifierPlugin{ClusterSpecifierPlugin: plugin.Extension.Name}
-	for _, host := range byService {
-		var routes []*routev3.Route
-		for _, usual := range host.GetRoutes() {
-			r := proto.CloneOf(usual)
-			r.GetRoute().ClusterSpecifier = specifier
-			routes = append(routes, withLastAttempt(onlyForFallback(r)), usual)
-		}
-		host.Routes = routes
-	}
+// fallbackCode returns the Lua code for a sidecar without a lease. isShared is set if gRPC calls use their destination's
+// shared cluster.
+func (b *redirectTableBuilder) fallbackCode(isShared bool) string {
+	return luaCode(
+		[]luaVariable{{"SHARED", isShared}, {"ORIGINAL", clustername.Original}, {"ORIGINAL_GRPC", clustername.OriginalGRPC}},
+		luaCode([]luaVariable{{"FORGET_AFTER", int(idleTimeout.Seconds())}, {"KEPT", luaSet(b.Kept)}}, b.code, fallbackCode))
 }
 
-func fallbackRoute(code string, shared bool) *routev3.Route {
-	r := luaRoute(redirectRoute, fmt.Sprintf("local SHARED, ORIGINAL, ORIGINAL_GRPC = %t, %q, %q\n%s%s",
-		shared, clustername.Original, clustername.OriginalGRPC, code, fallbackCode))
+// fallbackFor returns the route that takes the calls of a route to per-service clusters while the sidecar has no lease.
+func (b *redirectTableBuilder) fallbackFor(usual *routev3.Route) *routev3.Route {
+	r := proto.CloneOf(usual)
+	r.GetRoute().ClusterSpecifier = b.sharedLuaRoute(redirectRoute, "fallback", b.fallbackCode(false)).GetRoute().GetClusterSpecifier()
 	return withLastAttempt(onlyForFallback(r))
 }
 

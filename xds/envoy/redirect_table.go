@@ -12,22 +12,14 @@ import (
 	earlyv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/http/early_header_mutation/header_mutation/v3"
 
 	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
+	"github.com/fingerpost/fingerpost/xds/model"
 )
 
 // RedirectHeader is the request header in which the redirect listener records the connection's redirect address, as
 // the name of the destination's shared cluster. It never leaves the sidecar.
 const RedirectHeader = "fingerpost-to"
 
-const (
-	redirectRoute = "by-address"
-	// splitHost is the virtual host of the destinations whose pods serve different gRPC services.
-	splitHost = "by-service"
-)
-
-// redirectCode is the Lua code that computes the cluster of a redirected call.
-//
-//go:embed redirect.lua
-var redirectCode string
+const redirectRoute = "by-address"
 
 // The text before and after the redirect address in [RedirectHeader].
 const domainPrefix, domainSuffix = clustername.RedirectedPrefix, "/" + clustername.SharedService
@@ -52,68 +44,65 @@ func setRedirectRoutes(m *hcmv3.HttpConnectionManager, series uint32) {
 // sidecars keep request this name, so its format must not change.
 func RedirectTableName(series uint32) string { return fmt.Sprintf("%s/%08x/4", Redirect, series) }
 
-// RedirectHosts are the destinations that the catch-all host of a [RedirectTable] does not handle. Their domains come
-// from [RedirectDomain].
-type RedirectHosts struct {
-	Routed []*routev3.VirtualHost
-	Hedged []*routev3.VirtualHost // see [AddHedgedHosts]
-	// Unloaded lists the domains whose rules the table lacks.
-	Unloaded []string
-	// Split lists the domains that need a cluster per gRPC service, because their pods serve different services.
-	Split []string
-	// Kept lists the clusters that keep their calls without a lease; see [endpoints.Cluster.NeedsOwnEndpoints].
-	Kept     []string
-	Headless []HeadlessHost
+// redirectTableBuilder renders the destinations of a [RedirectTable].
+type redirectTableBuilder struct {
+	tableBuilder
+	code string // computes the cluster for the dialed address and the called gRPC service
+	// byService is the catch-all route that runs code.
+	byService *routev3.Route
 }
 
-// RedirectTable returns the route table for redirected calls.
-func RedirectTable(series uint32, hosts RedirectHosts) *routev3.RouteConfiguration {
-	code := fmt.Sprintf("local FIRST, LAST = %d, %d\n%s", len(domainPrefix)+1, -len(domainSuffix)-1, redirectCode)
-	withRules := hosts.Routed
-	if len(hosts.Unloaded) > 0 {
-		withRules = append(slices.Clip(withRules), unloadedHost(hosts.Unloaded))
+// RedirectTable returns the route table for redirected calls, which the dialed address routes.
+func RedirectTable(series uint32, t model.Table) *routev3.RouteConfiguration {
+	b := redirectTableBuilder{
+		tableBuilder: tableBuilder{Table: t, out: &routev3.RouteConfiguration{
+			Name:                   RedirectTableName(series),
+			VhostHeader:            RedirectHeader,
+			RequestHeadersToRemove: []string{RedirectHeader},
+			TypedPerFilterConfig:   closingConfig(),
+		}},
+		code: luaCode([]luaVariable{{"FIRST", len(domainPrefix) + 1}, {"LAST", -len(domainSuffix) - 1}}, redirectCode),
 	}
-	table := redirectRoutes(RedirectTableName(series), code, withRules)
-	table.VhostHeader = RedirectHeader
-	rest := table.GetVirtualHosts()[len(withRules)]
-	rest.RequestBodyBufferLimit = bodyLimit()
-	byService := hosts.Hedged
-	if len(hosts.Split) > 0 {
-		byService = append(slices.Clip(byService), VirtualHost(splitHost, hosts.Split, nil))
+	b.byService = b.defaultRoute(redirectRoute, b.code)
+	for _, d := range t.Destinations {
+		var domains []string
+		for _, number := range d.Numbers {
+			domains = append(domains, RedirectDomain(number.String()))
+		}
+		host := b.addHost(&d, domains, b.routes(&d))
+		if d.Rules == model.Loaded {
+			host.TypedPerFilterConfig = withoutOnDemand
+		}
 	}
-	AddHedgedHosts(table, byService)
-	rest.Routes = slices.Concat([]*routev3.Route{sharedRoute()}, rest.GetRoutes())
-	addFallbackRoutes(table, len(withRules), code, hosts.Kept)
-	addHeadlessHosts(table, hosts.Headless, code)
-	addClosingCode(table)
-	return withElapsedHeader(table)
+	fallback := withLastAttempt(onlyForFallback(luaRoute(redirectRoute, b.fallbackCode(true))))
+	b.addHost(&model.Destination{Name: Redirect}, []string{"*"}, []*routev3.Route{fallback, sharedRoute(), b.byService})
+	return withElapsedHeader(b.finish())
+}
+
+// routes returns the routes of a destination's virtual host.
+func (b *redirectTableBuilder) routes(d *model.Destination) []*routev3.Route {
+	if len(d.MemberOf) > 0 {
+		return b.memberRoutes(d)
+	}
+	switch d.WithoutAgent() {
+	case model.Keep:
+		return d.Routes
+	case model.Wait:
+		r := sharedRoute()
+		r.Match.Grpc = nil // a re-entry cluster takes any protocol
+		return []*routev3.Route{r}
+	}
+	var routes []*routev3.Route
+	for _, usual := range append(slices.Clip(d.Routes), b.byService) {
+		routes = append(routes, b.fallbackFor(usual), usual)
+	}
+	return routes
 }
 
 // sharedRoute returns the route that sends gRPC calls to their destination's shared cluster, without Lua.
 func sharedRoute() *routev3.Route {
-	action := defaultAction()
-	action.ClusterSpecifier = &routev3.RouteAction_ClusterHeader{ClusterHeader: RedirectHeader}
-	return &routev3.Route{
-		Name: redirectRoute,
-		Match: &routev3.RouteMatch{
-			PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: "/"},
-			Grpc:          &routev3.RouteMatch_GrpcRouteMatchOptions{},
-		},
-		Action: &routev3.Route_Route{Route: action},
-	}
-}
-
-// redirectRoutes returns a route table with the given hosts, followed by a catch-all host that sends each call to its
-// destination's cluster.
-func redirectRoutes(name, code string, hosts []*routev3.VirtualHost) *routev3.RouteConfiguration {
-	rest := &routev3.VirtualHost{
-		Name:    Redirect,
-		Domains: []string{"*"},
-		Routes:  []*routev3.Route{luaRoute(redirectRoute, code)},
-	}
-	return &routev3.RouteConfiguration{
-		Name:                   name,
-		RequestHeadersToRemove: []string{RedirectHeader},
-		VirtualHosts:           append(slices.Clip(hosts), rest),
-	}
+	r := catchAllRoute(redirectRoute)
+	r.Match.Grpc = &routev3.RouteMatch_GrpcRouteMatchOptions{}
+	r.GetRoute().ClusterSpecifier = &routev3.RouteAction_ClusterHeader{ClusterHeader: RedirectHeader}
+	return r
 }

@@ -56,19 +56,10 @@ func ReentryCluster(name string, listener netip.AddrPort, hidesTrace bool) *clus
 	return c
 }
 
-// unloadedHost returns the virtual host of the redirected destinations whose rules a table lacks. Unlike the catch-all
-// host, it never falls back to the original destination, which would skip the rules.
-func unloadedHost(domains []string) *routev3.VirtualHost {
-	r := sharedRoute()
-	r.Match.Grpc = nil // a re-entry cluster takes any protocol
-	return VirtualHost("unloaded", domains, []*routev3.Route{r})
-}
-
-// AllowReentry prepares a table for the calls that come back from a [ReentryCluster]. Its first routed virtual hosts have
-// rules. The others fail such calls, which would otherwise loop. hidesTrace has the names of the hosts whose clusters hide
-// the trace. It modifies the table, but none of its virtual hosts.
-func AllowReentry(table *routev3.RouteConfiguration, routed int, hidesTrace map[string]bool) *routev3.RouteConfiguration {
-	guard := &routev3.Route{
+// reentryGuard returns the route that fails a call which comes back from a [ReentryCluster] and still finds no rules. The
+// call would otherwise loop.
+func reentryGuard() *routev3.Route {
+	return &routev3.Route{
 		Name: "reentry-guard",
 		Match: &routev3.RouteMatch{
 			PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: "/"},
@@ -79,33 +70,21 @@ func AllowReentry(table *routev3.RouteConfiguration, routed int, hidesTrace map[
 			Body:   inline(reentryFailure),
 		}},
 	}
-	for i, h := range table.GetVirtualHosts() {
-		switch {
-		case i >= routed:
-			h = proto.CloneOf(h)
-			h.Routes = slices.Insert(h.Routes, 0, guard)
-		case hidesTrace[h.GetName()]:
-			h = restoreTrace(proto.CloneOf(h))
-		}
-		table.VirtualHosts[i] = h
-	}
-	table.RequestHeadersToRemove = append(table.RequestHeadersToRemove, reentryHeader)
-	if len(hidesTrace) > 0 {
-		table.RequestHeadersToRemove = append(table.RequestHeadersToRemove, savedTraceHeader)
-	}
-	return table
 }
 
 // restoreTrace makes a virtual host forward the application's trace header, or none if it has sent none. Envoy cannot
 // remove a header conditionally, so all calls take the same steps: the route saves the header, the host removes and
 // restores it, and the table removes the copy. Envoy adds no header whose value is empty.
-func restoreTrace(h *routev3.VirtualHost) *routev3.VirtualHost {
+func restoreTrace(h *routev3.VirtualHost) {
+	var routes []*routev3.Route
 	for _, r := range h.GetRoutes() {
+		r = proto.CloneOf(r)
 		r.RequestHeadersToAdd = append(r.RequestHeadersToAdd, copyHeader(traceHeader, savedTraceHeader).GetAppend())
+		routes = append(routes, r)
 	}
+	h.Routes = routes
 	h.RequestHeadersToRemove = append(h.RequestHeadersToRemove, traceHeader)
 	h.RequestHeadersToAdd = append(h.RequestHeadersToAdd, copyHeader(savedTraceHeader, traceHeader).GetAppend())
-	return h
 }
 
 func copyHeader(from, to string) *mutationv3.HeaderMutation {

@@ -6,10 +6,10 @@ import (
 	"strconv"
 	"strings"
 
-	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
-	luav3 "github.com/envoyproxy/go-control-plane/envoy/extensions/router/cluster_specifiers/lua/v3"
 	"google.golang.org/protobuf/types/known/anypb"
+
+	"github.com/fingerpost/fingerpost/xds/model"
 )
 
 // The names of Envoy's extensions for routes.
@@ -25,24 +25,30 @@ const DefaultRoute = "by-name"
 // DefaultClusterDomain is the default cluster DNS domain.
 const DefaultClusterDomain = "cluster.local"
 
-// routesCode is the Lua code that computes a call's cluster.
-//
-//go:embed routes.lua
-var routesCode string
-
-// cacheCode is appended to routesCode and caches its results.
-//
-//go:embed cache.lua
-var cacheCode string
-
-// RouteByName returns the [DefaultRoute] for clients in the namespace. mode is all, on-demand or asking. Results are
-// cached only in on-demand mode, because in the others they depend on which clusters exist.
-func RouteByName(clusterDomain, namespace, mode string) *routev3.Route {
-	code := routeCode(clusterDomain, namespace, mode)
-	if mode == "on-demand" {
+// EgressTable returns the route table for calls to the sidecar's own port, which their authority routes. mode is all,
+// on-demand or asking.
+func EgressTable(t model.Table, mode string) *routev3.RouteConfiguration {
+	isOnDemand := mode != "all"
+	t.HasReentry = t.HasReentry && isOnDemand
+	b := tableBuilder{Table: t, out: &routev3.RouteConfiguration{Name: Egress}}
+	code := routeCode(t.ClusterDomain, t.Namespace, mode)
+	if mode == "on-demand" { // in the other modes, a result depends on which clusters exist
 		code += cacheCode
 	}
-	return luaRoute(DefaultRoute, code)
+	byName := b.defaultRoute(DefaultRoute, code)
+	for _, d := range t.Destinations {
+		switch {
+		case d.Rules == model.NoRules:
+			b.addHost(&d, d.Authorities, append(slices.Clip(d.Routes), byName))
+		case !isOnDemand:
+			b.addHost(&d, d.Authorities, d.Routes)
+		case d.Rules == model.Loaded:
+			b.addHost(&d, d.Authorities, d.Routes).TypedPerFilterConfig = withoutOnDemand
+		default: // the default route requests a cluster, which loads the rules
+		}
+	}
+	b.addHost(&model.Destination{Name: Egress}, []string{"*"}, []*routev3.Route{byName})
+	return WithDeadlineStatus(b.finish())
 }
 
 func routeCode(clusterDomain, namespace, mode string) string {
@@ -52,50 +58,9 @@ func routeCode(clusterDomain, namespace, mode string) string {
 		strings.ReplaceAll(routesCode, luaPattern.Replace(DefaultClusterDomain), luaPattern.Replace(clusterDomain))
 }
 
-// RouteTable returns a sidecar's route table: virtual hosts for Services with routes, and the default route for all
-// other calls.
-func RouteTable(hosts []*routev3.VirtualHost, defaultRoute *routev3.Route) *routev3.RouteConfiguration {
-	return &routev3.RouteConfiguration{
-		Name: Egress,
-		VirtualHosts: append(slices.Clip(hosts), &routev3.VirtualHost{
-			Name:                   Egress,
-			Domains:                []string{"*"},
-			Routes:                 []*routev3.Route{defaultRoute},
-			RequestBodyBufferLimit: bodyLimit(),
-		}),
-	}
-}
-
+// withoutOnDemand disables the on-demand filter for rules, whose backends arrive with them. A call to a missing backend
+// then fails as the rule specifies.
 var withoutOnDemand = map[string]*anypb.Any{OnDemandFilter: pack(&routev3.FilterConfig{Disabled: true})}
-
-// WithoutOnDemand returns a copy of a [VirtualHost] with the on-demand filter disabled. Its backends must be preloaded. A
-// call to a missing backend then fails as the route specifies.
-func WithoutOnDemand(h *routev3.VirtualHost) *routev3.VirtualHost {
-	h = VirtualHost(h.GetName(), h.GetDomains(), h.GetRoutes())
-	h.TypedPerFilterConfig = withoutOnDemand
-	return h
-}
-
-// luaRoute returns a catch-all route whose cluster is computed by the Lua code.
-func luaRoute(name, code string) *routev3.Route {
-	action := defaultAction()
-	action.ClusterSpecifier = &routev3.RouteAction_InlineClusterSpecifierPlugin{
-		InlineClusterSpecifierPlugin: &routev3.ClusterSpecifierPlugin{
-			Extension: &corev3.TypedExtensionConfig{
-				Name: LuaClusterSpecifier,
-				TypedConfig: pack(&luav3.LuaConfig{
-					SourceCode:     &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: code}},
-					DefaultCluster: UnknownCluster,
-				}),
-			},
-		},
-	}
-	return &routev3.Route{
-		Name:   name,
-		Match:  &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: "/"}},
-		Action: &routev3.Route_Route{Route: action},
-	}
-}
 
 // defaultAction returns a route action with the default timeouts and retries, and no cluster.
 func defaultAction() *routev3.RouteAction {

@@ -204,7 +204,7 @@ func (c *Compiler) choose(namespace string, p routedPort, call routetable.Call, 
 
 // previewHosts returns the virtual hosts that a namespace has once it has made a call. choice is nil if the call's
 // destination has no rules. c.mu must be held.
-func (c *Compiler) previewHosts(namespace string, choice *Choice) ([]routedHost, *tableQuota) {
+func (c *Compiler) previewHosts(namespace string, choice *Choice) ([]destination, *tableQuota) {
 	parents, quota := c.tableParents(namespace), c.newTableQuota(namespace, func(string, error) {})
 	if choice != nil && c.routed[choice.Service] != nil {
 		parents = oldestFirst(slices.Values(append(parents, c.routed[choice.Service])))

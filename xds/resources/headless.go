@@ -13,7 +13,7 @@ import (
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/endpoints"
-	"github.com/fingerpost/fingerpost/xds/envoy"
+	"github.com/fingerpost/fingerpost/xds/model"
 )
 
 // The route table for redirected calls lists the members of a [redirection.Headless] Service, so it changes with every pod.
@@ -180,9 +180,9 @@ type headlessPort struct {
 	port, podPort uint16
 }
 
-// headlessHosts returns a virtual host for each combination of Service ports that a member has. routed are the namespace's
-// other hosts. c.mu must be held for reading or writing.
-func (c *Compiler) headlessHosts(namespace string, services []nodecache.Name, routed []routedHost) []envoy.HeadlessHost {
+// memberDestinations returns a destination for each combination of Service ports that a member has. routed are the
+// namespace's other destinations. c.mu must be held for reading or writing.
+func (c *Compiler) memberDestinations(services []nodecache.Name, routed []destination) []model.Destination {
 	portsOf := map[netip.Addr][]headlessPort{}
 	for _, name := range services {
 		h := c.headless.byName[name]
@@ -193,15 +193,15 @@ func (c *Compiler) headlessHosts(namespace string, services []nodecache.Name, ro
 			portsOf[m.Number] = append(portsOf[m.Number], headlessPort{name, m.Port, m.Addr.Port()})
 		}
 	}
-	var hosts []envoy.HeadlessHost
+	var hosts []model.Destination
 	var combinations [][]headlessPort // of hosts
 	for _, number := range sortedKeys(portsOf, netip.Addr.Compare) {
 		i := slices.IndexFunc(combinations, func(ports []headlessPort) bool { return slices.Equal(ports, portsOf[number]) })
 		if i < 0 {
 			i, combinations = len(hosts), append(combinations, portsOf[number])
-			hosts = append(hosts, c.headlessHost(namespace, portsOf[number], routed))
+			hosts = append(hosts, c.memberDestination(portsOf[number], routed))
 		}
-		hosts[i].Domains = append(hosts[i].Domains, envoy.RedirectDomain(number.String()))
+		hosts[i].Numbers = append(hosts[i].Numbers, number)
 	}
 	return hosts
 }
@@ -213,26 +213,21 @@ func (c *Compiler) getsNewConnections(m redirection.Member) bool {
 	return number == m.Number && c.options.IsProxied != nil && c.options.IsProxied(m.Addr)
 }
 
-// headlessHost returns a virtual host without its domains. c.mu must be held for reading or writing.
-func (c *Compiler) headlessHost(namespace string, ports []headlessPort, routed []routedHost) envoy.HeadlessHost {
-	host := envoy.HeadlessHost{Name: "headless"}
+// memberDestination returns a destination without its numbers. c.mu must be held for reading or writing.
+func (c *Compiler) memberDestination(ports []headlessPort, routed []destination) model.Destination {
+	d := model.Destination{Name: "headless"}
 	for _, p := range ports {
-		host.Name += fmt.Sprintf("/%s:%d", p.service, p.podPort)
-		port := envoy.HeadlessPort{
-			Service:    p.service,
-			PodPort:    p.podPort,
-			Authority:  envoy.ServiceAuthority(c.options.ClusterDomain, namespace, p.service),
-			IsBalanced: c.headless.byName[p.service].IsBalanced,
+		d.Name += fmt.Sprintf("/%s:%d", p.service, p.podPort)
+		m := model.Membership{Service: p.service, PodPort: p.podPort, IsBalanced: c.headless.byName[p.service].IsBalanced}
+		// The destination of a port with rules precedes that of the Service's hedged methods.
+		i := slices.IndexFunc(routed, func(own destination) bool {
+			return own.Name == routedHostName(p.service, p.port) || own.Name == p.service.String()
+		})
+		if i >= 0 {
+			m.Rules = routed[i].Rules
+			m.Routes = routed[i].Routes
 		}
-		for _, h := range routed {
-			switch h.GetName() {
-			case routedHostName(p.service, p.port):
-				port.Rules = h.GetRoutes()
-			case p.service.String():
-				port.Hedged = h.GetRoutes()
-			}
-		}
-		host.Ports = append(host.Ports, port)
+		d.MemberOf = append(d.MemberOf, m)
 	}
-	return host
+	return d
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/endpoints"
 	"github.com/fingerpost/fingerpost/xds/envoy"
+	"github.com/fingerpost/fingerpost/xds/model"
 	"github.com/fingerpost/fingerpost/xds/resources/routetable"
 )
 
@@ -75,7 +76,7 @@ func (c *Compiler) affectsHedging(s *routedService) bool {
 
 // loopbackHosts returns the virtual host for hedged calls that are addressed only by gRPC service name, if there are
 // any. c.mu must be held for reading or writing.
-func (c *Compiler) loopbackHosts(q *tableQuota) []routedHost {
+func (c *Compiler) loopbackHosts(q *tableQuota) []destination {
 	ns := cmp.Or(c.namespaces[q.namespace], &namespace{})
 	hedging := map[string]endpoints.Hedging{}
 	var routes []*routev3.Route
@@ -89,19 +90,19 @@ func (c *Compiler) loopbackHosts(q *tableQuota) []routedHost {
 	if len(routes) == 0 {
 		return nil
 	}
-	host := envoy.VirtualHost(loopbackHost, envoy.LoopbackAuthorities(), routes)
-	return []routedHost{{VirtualHost: host, isDefault: true, hedging: hedging}}
+	d := model.Destination{Name: loopbackHost, Authorities: envoy.LoopbackAuthorities(), Routes: routes}
+	return []destination{{Destination: d, hedging: hedging}}
 }
 
 // hedgedHosts returns a virtual host for each hedged Service, for its ports without rules. Older Services get the quota
 // first. c.mu must be held for reading or writing.
-func (c *Compiler) hedgedHosts(q *tableQuota, routed []routedHost) []routedHost {
+func (c *Compiler) hedgedHosts(q *tableQuota, routed []destination) []destination {
 	if len(c.hedged) == 0 {
 		return nil
 	}
 	taken := map[string]bool{}
 	for _, h := range routed {
-		for _, a := range h.GetDomains() {
+		for _, a := range h.Authorities {
 			taken[a] = true
 		}
 	}
@@ -109,7 +110,7 @@ func (c *Compiler) hedgedHosts(q *tableQuota, routed []routedHost) []routedHost 
 		s := c.routed[name]
 		return s != nil && s.service != nil && s.service.Headless
 	}
-	var hosts []routedHost
+	var hosts []destination
 	for _, s := range oldestFirst(membersOf(c.hedged)) {
 		var authorities []string
 		var addrs []netip.AddrPort
@@ -125,11 +126,10 @@ func (c *Compiler) hedgedHosts(q *tableQuota, routed []routedHost) []routedHost 
 			}
 			addrs = append(addrs, p.addrs()...)
 		}
-		host := envoy.VirtualHost(s.service.Key().String(), authorities, envoy.HedgedRoutes(s.hedging))
-		if len(authorities) > 0 && q.spendOnHedging("Service", s.name, proto.Size(host)) {
-			hosts = append(hosts, routedHost{
-				VirtualHost: host, addrs: addrs, isDefault: true, hedging: map[string]endpoints.Hedging{"": s.hedging},
-			})
+		d := model.Destination{Name: s.name.String(), Authorities: authorities, Routes: envoy.HedgedRoutes(s.hedging)}
+		bytes := proto.Size(envoy.VirtualHost(d.Name, d.Authorities, d.Routes))
+		if len(authorities) > 0 && q.spendOnHedging("Service", s.name, bytes) {
+			hosts = append(hosts, destination{Destination: d, addrs: addrs, hedging: map[string]endpoints.Hedging{"": s.hedging}})
 		}
 	}
 	return hosts
@@ -152,7 +152,7 @@ func (c *Compiler) hedgingOf(e routetable.Entry, shares []envoy.Share) (h endpoi
 
 // hedgeEntry returns an entry's routes, each preceded by its hedged copies, and records the hedging in the host.
 // c.mu must be held for reading or writing.
-func (c *Compiler) hedgeEntry(q *tableQuota, host *routedHost, e routetable.Entry, shares []envoy.Share, routes []*routev3.Route) []*routev3.Route {
+func (c *Compiler) hedgeEntry(q *tableQuota, host *destination, e routetable.Entry, shares []envoy.Share, routes []*routev3.Route) []*routev3.Route {
 	h := c.hedgingOf(e, shares)
 	if h.IsZero() {
 		return routes
@@ -195,7 +195,7 @@ func (c *Compiler) HedgeDelay(call Call, choice *Choice) time.Duration {
 	}
 	hosts, _ := c.previewHosts(call.Namespace, choice)
 	for _, host := range hosts {
-		if h := host.hedging[key]; slices.Contains(host.GetDomains(), authority) && h.Covers(service+"/"+method) {
+		if h := host.hedging[key]; slices.Contains(host.Authorities, authority) && h.Covers(service+"/"+method) {
 			return h.Delay
 		}
 	}

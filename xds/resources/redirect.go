@@ -14,6 +14,7 @@ import (
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/endpoints"
 	"github.com/fingerpost/fingerpost/xds/envoy"
+	"github.com/fingerpost/fingerpost/xds/model"
 )
 
 // RedirectedCluster returns the cluster name for calls to the gRPC service on a connection with the given redirect
@@ -70,14 +71,14 @@ func redirectTableScope(namespace string) xds.Scope { return xds.TableScope(name
 
 // compileRedirectTable publishes a namespace's route tables for redirected calls. Routes are selected by the dialed
 // address, not by the authority. c.mu must be held.
-func (c *Compiler) compileRedirectTable(namespace string, routed []routedHost) {
+func (c *Compiler) compileRedirectTable(namespace string, routed []destination) {
 	if c.redirectSeries == 0 {
 		return
 	}
-	routed = slices.DeleteFunc(slices.Clone(routed), func(h routedHost) bool { return !h.isDefault && !h.isLoaded })
+	routed = slices.DeleteFunc(slices.Clone(routed), func(h destination) bool { return h.Rules == model.Unloaded })
 	consumed := c.consumedAddrs(namespace)
 	addrs := map[netip.AddrPort]bool{}
-	for _, h := range append(slices.Clip(routed), routedHost{addrs: c.splitAddrs()}, routedHost{addrs: consumed}) {
+	for _, h := range append(slices.Clip(routed), destination{addrs: c.splitAddrs()}, destination{addrs: consumed}) {
 		for _, addr := range h.addrs {
 			addrs[numbering.Key(addr)] = true
 		}
@@ -87,12 +88,12 @@ func (c *Compiler) compileRedirectTable(namespace string, routed []routedHost) {
 	if !c.preloadsAll() {
 		withRules = slices.Concat(c.routedAddrs.all(), consumed)
 	}
-	listing := func(headless []nodecache.Name) func([]routedHost) *routev3.RouteConfiguration {
-		return func(hosts []routedHost) *routev3.RouteConfiguration {
-			byAddress := c.redirectHosts(hosts, withRules)
-			byAddress.Kept = slices.Sorted(maps.Keys(c.kept[namespace]))
-			byAddress.Headless = c.headlessHosts(namespace, headless, hosts)
-			return c.allowReentry(envoy.RedirectTable(c.redirectSeries, byAddress), hosts, len(byAddress.Routed))
+	listing := func(headless []nodecache.Name) func([]destination) *routev3.RouteConfiguration {
+		return func(hosts []destination) *routev3.RouteConfiguration {
+			table := c.newTable(namespace)
+			table.Kept = slices.Sorted(maps.Keys(c.kept[namespace]))
+			table.Destinations = append(c.numberDestinations(hosts, withRules), c.memberDestinations(headless, hosts)...)
+			return envoy.RedirectTable(c.redirectSeries, table)
 		}
 	}
 	forAll, forCallers := c.listedHeadless(namespace)
@@ -104,7 +105,7 @@ func (c *Compiler) compileRedirectTable(namespace string, routed []routedHost) {
 	}
 }
 
-// setKept records whether a cluster for redirected calls is among [envoy.RedirectHosts.Kept]. c.mu must be held.
+// setKept records whether a cluster for redirected calls is among [model.Table.Kept]. c.mu must be held.
 func (c *Compiler) setKept(id requestID, isKept bool) {
 	if c.kept[id.namespace][id.name] == isKept {
 		return
@@ -169,28 +170,33 @@ func (c *Compiler) RefreshNumbers(dir Services, changed []redirection.Numbered) 
 	return c.takeUpdate()
 }
 
-// redirectHosts addresses the routed hosts, the other destinations withRules and the split destinations by their redirect
-// addresses. c.mu must be held.
-func (c *Compiler) redirectHosts(routed []routedHost, withRules []netip.AddrPort) envoy.RedirectHosts {
+// numberDestinations returns the destinations that have redirect addresses. It adds one for the other addresses withRules,
+// and one for the split addresses. c.mu must be held.
+func (c *Compiler) numberDestinations(all []destination, withRules []netip.AddrPort) []model.Destination {
 	taken := make(map[netip.Addr]bool, len(withRules)) // two Services can share an address while one is being deleted
-	takeDomains := func(addrs []netip.AddrPort) (domains []string) {
+	var numbered []model.Destination
+	add := func(d model.Destination, addrs []netip.AddrPort) {
 		for _, addr := range addrs {
 			if number, ok := c.options.Number(addr); ok && !taken[number] {
 				taken[number] = true
-				domains = append(domains, envoy.RedirectDomain(number.String()))
+				d.Numbers = append(d.Numbers, number)
 			}
 		}
-		return domains
-	}
-	var numbered []routedHost
-	for _, h := range routed {
-		if domains := takeDomains(h.addrs); len(domains) > 0 {
-			h.VirtualHost = envoy.VirtualHost(h.GetName(), domains, h.GetRoutes())
-			numbered = append(numbered, h)
+		if len(d.Numbers) > 0 {
+			numbered = append(numbered, d)
 		}
 	}
-	hosts := envoy.RedirectHosts{Unloaded: takeDomains(withRules)}
-	hosts.Split = takeDomains(c.splitAddrs())
-	hosts.Routed, hosts.Hedged = splitHosts(numbered, true)
-	return hosts
+	for _, d := range all {
+		if d.Rules == model.Loaded {
+			add(d.Destination, d.addrs)
+		}
+	}
+	add(model.Destination{Name: "unloaded", Rules: model.Unloaded}, withRules)
+	for _, d := range all {
+		if d.Rules == model.NoRules {
+			add(d.Destination, d.addrs)
+		}
+	}
+	add(model.Destination{Name: "by-service"}, c.splitAddrs())
+	return numbered
 }

@@ -102,31 +102,15 @@ func (c *Compiler) compileRouteTables(namespace string) {
 }
 
 // compileRouteTable publishes the route table of a namespace for one cluster mode. c.mu must be held.
-func (c *Compiler) compileRouteTable(namespace string, mode ClusterMode, routed []routedHost) {
+func (c *Compiler) compileRouteTable(namespace string, mode ClusterMode, routed []destination) {
 	if mode == NoTables {
 		return
 	}
-	c.publishTable(mode.scope(namespace), routed, func(routed []routedHost) *routev3.RouteConfiguration {
-		hosts, hedged := splitHosts(routed, mode.OnDemand())
-		byName := envoy.RouteByName(c.options.ClusterDomain, namespace, mode.String())
-		table := envoy.AddHedgedHosts(envoy.RouteTable(hosts, byName), hedged)
-		if mode.OnDemand() {
-			table = c.allowReentry(table, routed, len(hosts))
+	c.publishTable(mode.scope(namespace), routed, func(all []destination) *routev3.RouteConfiguration {
+		table := c.newTable(namespace)
+		for _, d := range all {
+			table.Destinations = append(table.Destinations, d.Destination)
 		}
-		return envoy.WithDeadlineStatus(table)
+		return envoy.EgressTable(table, mode.String())
 	})
-}
-
-// allowReentry is [envoy.AllowReentry] if sidecars can have re-entry clusters. c.mu must be held.
-func (c *Compiler) allowReentry(table *routev3.RouteConfiguration, hosts []routedHost, routed int) *routev3.RouteConfiguration {
-	if c.preloadsAll() {
-		return table
-	}
-	var hidesTrace map[string]bool
-	for _, h := range hosts {
-		if h.hidesTrace {
-			put(&hidesTrace, h.GetName(), true)
-		}
-	}
-	return envoy.AllowReentry(table, routed, hidesTrace)
 }

@@ -48,7 +48,7 @@ func (c *Compiler) addVariant(namespace string, client endpoints.Client, scopes 
 func (v variant) isTLS() bool { return v.client.TLS != "" }
 
 // publishTable publishes the route table that build returns for the hosts, with its mTLS variants. c.mu must be held.
-func (c *Compiler) publishTable(scope xds.Scope, hosts []routedHost, build func([]routedHost) *routev3.RouteConfiguration) {
+func (c *Compiler) publishTable(scope xds.Scope, hosts []destination, build func([]destination) *routev3.RouteConfiguration) {
 	table := envoy.WithRetryRoutes(build(hosts))
 	id := xds.ID{Type: xds.Route, Name: table.GetName(), Scope: scope}
 	old := c.published[id]

@@ -15,6 +15,7 @@ import (
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/endpoints"
 	"github.com/fingerpost/fingerpost/xds/envoy"
+	"github.com/fingerpost/fingerpost/xds/model"
 	"github.com/fingerpost/fingerpost/xds/resources/routetable"
 )
 
@@ -92,53 +93,39 @@ func (c *Compiler) routedPorts(namespace string, parents []*routedService) iter.
 	}
 }
 
-// routedHost is the virtual host of a port that has routes, or of a destination with hedged methods.
-type routedHost struct {
-	*routev3.VirtualHost
+// destination is a port that has routes, or a Service or gRPC service with hedged methods. Its numbers are set only in
+// the table for redirected calls.
+type destination struct {
+	model.Destination
 	addrs []netip.AddrPort // the ClusterIP addresses of its ports
-	// isDefault is set if the host has only hedged routes, and its calls go where the default route sends them.
-	isDefault bool
 	// hedging is keyed by entry name for a port with routes, by gRPC service for [loopbackHost], and otherwise by "".
 	hedging map[string]endpoints.Hedging
-	// tlsRoutes replaces the routes of a port for mTLS sidecars, because some are already encoded.
-	tlsRoutes  []*routev3.Route
-	backends   []clustername.Backend
-	isLoaded   bool // see [Compiler.isLoaded]
-	hidesTrace bool // see [Compiler.hidesTrace]
+	// tlsRoutes replaces the rules for mTLS sidecars, because some are already encoded.
+	tlsRoutes []*routev3.Route
+	backends  []clustername.Backend
 }
 
-// forTLS returns the hosts for mTLS sidecars.
-func forTLS(hosts []routedHost) []routedHost {
-	hosts = slices.Clone(hosts)
-	for i, h := range hosts {
-		if !h.isDefault {
-			hosts[i].VirtualHost = envoy.VirtualHost(h.GetName(), h.GetDomains(), h.tlsRoutes)
+// forTLS returns the destinations for mTLS sidecars.
+func forTLS(all []destination) []destination {
+	all = slices.Clone(all)
+	for i, d := range all {
+		if d.Rules != model.NoRules {
+			all[i].Routes = d.tlsRoutes
 		}
 	}
-	return hosts
+	return all
 }
 
-// splitHosts separates the hosts of ports with routes from the hosts that only hedge. hasOnDemand is set if the table's
-// listeners have the on-demand filter, in which case the rules that are not loaded are omitted.
-func splitHosts(all []routedHost, hasOnDemand bool) (routed, hedged []*routev3.VirtualHost) {
-	for _, h := range all {
-		switch {
-		case h.isDefault:
-			hedged = append(hedged, h.VirtualHost)
-		case !hasOnDemand:
-			routed = append(routed, h.VirtualHost)
-		case h.isLoaded:
-			routed = append(routed, envoy.WithoutOnDemand(h.VirtualHost))
-		}
-	}
-	return routed, hedged
+// newTable returns a namespace's table without destinations. c.mu must be held for reading or writing.
+func (c *Compiler) newTable(namespace string) model.Table {
+	return model.Table{Namespace: namespace, ClusterDomain: c.options.ClusterDomain, HasReentry: !c.preloadsAll()}
 }
 
 // agentBytesDivisor converts the size of rules in a sidecar to the agent's memory for all tables that hold them.
 const agentBytesDivisor = 4
 
 // virtualHosts returns the virtual hosts for a namespace's callers, and what they contain. c.mu must be held.
-func (c *Compiler) virtualHosts(namespace string) ([]routedHost, tableContents) {
+func (c *Compiler) virtualHosts(namespace string) ([]destination, tableContents) {
 	return c.buildVirtualHosts(c.tableParents(namespace), c.newTableQuota(namespace, func(name string, err error) {
 		c.options.Report(xds.ID{Type: xds.Route, Name: name, Scope: xds.NamespaceScope(namespace)}, err)
 	}))
@@ -146,7 +133,7 @@ func (c *Compiler) virtualHosts(namespace string) ([]routedHost, tableContents) 
 
 // buildVirtualHosts is like virtualHosts, with the rules of the given parents. It passes errors to the quota. c.mu must be
 // held.
-func (c *Compiler) buildVirtualHosts(parents []*routedService, quota *tableQuota) ([]routedHost, tableContents) {
+func (c *Compiler) buildVirtualHosts(parents []*routedService, quota *tableQuota) ([]destination, tableContents) {
 	namespace := quota.namespace
 	contents := tableContents{services: map[nodecache.Name]bool{}, backends: map[clustername.Backend]bool{}}
 	for _, s := range parents {
@@ -156,28 +143,37 @@ func (c *Compiler) buildVirtualHosts(parents []*routedService, quota *tableQuota
 			contents.loadedBytes += s.ruleBytes(namespace) / agentBytesDivisor
 		}
 	}
-	hosts := c.loopbackHosts(quota)
+	hedged := c.loopbackHosts(quota)
+	var all []destination
 	for p := range c.routedPorts(namespace, parents) {
-		host := c.buildRoutedHost(&p, quota)
-		host.isLoaded = contents.services[p.service.Key()]
-		host.hidesTrace = c.hidesTrace(c.routed[p.service.Key()])
-		for _, b := range host.backends {
-			contents.backends[b] = contents.backends[b] || host.isLoaded
+		d := c.buildRoutedHost(&p, quota)
+		isLoaded := contents.services[p.service.Key()]
+		if isLoaded {
+			d.Rules = model.Loaded
 		}
-		if err := envoy.VirtualHost(host.Name, host.Domains, envoy.WithoutEncoded(host.Routes)).ValidateAll(); err != nil {
-			quota.report(host.Name, err)
+		d.HidesTrace = c.hidesTrace(c.routed[p.service.Key()])
+		for _, b := range d.backends {
+			contents.backends[b] = contents.backends[b] || isLoaded
+		}
+		if err := envoy.VirtualHost(d.Name, d.Authorities, envoy.WithoutEncoded(d.Routes)).ValidateAll(); err != nil {
+			quota.report(d.Name, err)
 			continue
 		}
-		hosts = append(hosts, host)
+		all = append(all, d)
 	}
-	hosts = append(hosts, c.hedgedHosts(quota, hosts)...)
+	all = append(all, hedged...)
+	all = append(all, c.hedgedHosts(quota, all)...)
 	contents.limits = quota.limits()
-	return hosts, contents
+	return all, contents
 }
 
 // buildRoutedHost returns the virtual host of a port, for the quota's namespace. c.mu must be held.
-func (c *Compiler) buildRoutedHost(p *routedPort, quota *tableQuota) routedHost {
-	host := routedHost{addrs: p.addrs(), hedging: map[string]endpoints.Hedging{}}
+func (c *Compiler) buildRoutedHost(p *routedPort, quota *tableQuota) destination {
+	host := destination{
+		Destination: model.Destination{Name: p.virtualHost(), Authorities: p.authorities, Rules: model.Unloaded},
+		addrs:       p.addrs(),
+		hedging:     map[string]endpoints.Hedging{},
+	}
 	var transcoded, routes, tlsRoutes []*routev3.Route
 	for _, e := range p.table.Entries {
 		targets, d := envoy.TargetsOf(e, c.hasPort), c.descriptorsFor(e.Route.Kind, e.RouteRule())
@@ -206,13 +202,13 @@ func (c *Compiler) buildRoutedHost(p *routedPort, quota *tableQuota) routedHost 
 		rs = c.hedgeEntry(quota, &host, e, targets.Shares, rs)
 		routes, tlsRoutes = append(routes, rs...), append(tlsRoutes, rs...)
 	}
-	host.VirtualHost = envoy.VirtualHost(p.virtualHost(), p.authorities, slices.Concat(transcoded, routes))
+	host.Routes = slices.Concat(transcoded, routes)
 	host.tlsRoutes = slices.Concat(transcoded, tlsRoutes)
 	return host
 }
 
 // addBackends adds the valid targets, narrowed to each of the gRPC services.
-func (h *routedHost) addBackends(targets envoy.Targets, services ...string) {
+func (h *destination) addBackends(targets envoy.Targets, services ...string) {
 	for _, s := range targets.All() {
 		for _, service := range services {
 			if s.HasBackend() {

@@ -1,0 +1,93 @@
+// Package model describes destinations as the sidecars of one namespace see them. xds/resources builds these values from
+// the directory, and xds/envoy renders them:
+//
+//	directory ──▶ xds/resources ──model.Table──▶ xds/envoy ──▶ route tables
+//
+// A feature of the route tables is a field here. No feature edits the output of another.
+package model
+
+import (
+	"net/netip"
+
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+
+	"github.com/fingerpost/fingerpost/nodecache"
+)
+
+// Table has the destinations whose calls need more than the default route.
+type Table struct {
+	// Namespace is the namespace of the callers.
+	Namespace     string
+	ClusterDomain string
+	Destinations  []Destination
+	// Kept lists the clusters that keep their calls without an agent, although their destination has no rules. The dialed
+	// address cannot stand in for their endpoints.
+	Kept []string
+	// HasReentry is set if calls can wait for their rules, and then pass through the table a second time.
+	HasReentry bool
+}
+
+// Destination is a set of names and addresses whose calls are treated alike, such as one port of a Service.
+type Destination struct {
+	// Name is unique in a table, and becomes the name of a virtual host.
+	Name string
+	// Authorities select the destination for calls to the sidecar's own port.
+	Authorities []string
+	// Numbers are the redirect addresses that select the destination for redirected calls.
+	Numbers []netip.Addr
+	Rules   Rules
+	// Routes has the rules, or else the hedged methods. It can be empty unless the rules are loaded.
+	Routes []*routev3.Route
+	// HidesTrace is set if the second pass of a first call must have no span.
+	HidesTrace bool
+	// MemberOf is set if the numbers stand for pods of headless Services. A call that names one of these Services goes to
+	// that Service, and any other call goes to the dialed pod.
+	MemberOf []Membership
+}
+
+// Rules says whether Gateway API rules apply to the calls of a destination, and whether its callers have them.
+type Rules uint8
+
+const (
+	// NoRules sends calls to the destination's own endpoints.
+	NoRules Rules = iota
+	// Unloaded rules arrive after the namespace's first call, which waits for them.
+	Unloaded
+	// Loaded rules are in the namespace's tables, and their backends in its sidecars.
+	Loaded
+)
+
+// Membership is a port of a headless Service, as seen from the pods that listen on one port.
+type Membership struct {
+	Service nodecache.Name
+	PodPort uint16
+	// IsBalanced is false after the Service has opted out. Calls then still succeed, but end their connection.
+	IsBalanced bool
+	// Rules and Routes are those of the Service port's own [Destination].
+	Rules  Rules
+	Routes []*routev3.Route
+}
+
+// WithoutAgent is what a sidecar does with a redirected call while the agent is down.
+type WithoutAgent uint8
+
+const (
+	// Original sends the call to the dialed address, unless the sidecar's own endpoints are known to work.
+	Original WithoutAgent = iota
+	// Keep uses the last configuration.
+	Keep
+	// Wait holds the call until the agent returns.
+	Wait
+)
+
+// WithoutAgent returns what happens to the destination's calls while the agent is down. The dialed address would skip
+// its rules.
+func (d *Destination) WithoutAgent() WithoutAgent {
+	switch d.Rules {
+	case Loaded:
+		return Keep
+	case Unloaded:
+		return Wait
+	}
+	return Original
+}
