@@ -11,10 +11,8 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/fingerpost/fingerpost/daemonset/injection"
-	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/internal/dataplane/bootstrapversion"
 	"github.com/fingerpost/fingerpost/internal/mtls"
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
@@ -85,9 +83,11 @@ func startTunnelSide(t *testing.T, program string) (pairs []*tunnelPair) {
 
 var rawTunnelInUse = regexp.MustCompile(`/raw::\S+:15008::cx_active::[1-9]`)
 
-// withBootstrapVersion annotates a pod as injection does. The release would otherwise use CONNECT tunnels to it.
+// withBootstrapVersion gives a pod's sidecar the part of its arguments from which the release reads that it accepts raw
+// tunnels. The release would otherwise use CONNECT.
 func withBootstrapVersion(pod *corev1.Pod) {
-	metav1.SetMetaDataAnnotation(&pod.ObjectMeta, annotations.BootstrapVersion, fmt.Sprint(bootstrapversion.Latest))
+	sidecar := &pod.Spec.Containers[len(pod.Spec.Containers)-1]
+	sidecar.Args = []string{fmt.Sprintf(`{%q:"%d"}`, bootstrapversion.MetadataKey, bootstrapversion.Latest)}
 }
 
 // startBootstrappedWithTLS is [startBootstrapped] for a pod with mTLS.
