@@ -372,7 +372,7 @@ static struct io_result server_read(struct socket *socket)
 		return (struct io_result){.bytes = s->delivered};
 
 	deliver_and_clear(s, &s->partial);
-	struct io_result result = read_plain(socket);
+	struct io_result result = read_plain(socket, READ_SIZE);
 	result.bytes += s->delivered;
 	return result;
 }

@@ -2,13 +2,12 @@
 
 #include <stdlib.h>
 
-struct io_result read_plain(struct socket *s)
+struct io_result read_plain(struct socket *s, size_t first_size)
 {
-	constexpr size_t read_size = 128 << 10;
 	struct io_result result = {};
 	for (;;) {
 		size_t n = 0;
-		enum io_status status = socket_read_to_buffer(s->envoy, read_size, &n);
+		enum io_status status = socket_read_to_buffer(s->envoy, result.bytes == 0 ? first_size : READ_SIZE, &n);
 		result.bytes += n;
 		if (status == IO_FAILED)
 			result.action = CLOSE;

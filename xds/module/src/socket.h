@@ -24,8 +24,11 @@ struct socket_kind {
 
 extern const struct socket_kind SERVER_SOCKET, TCP_SOCKET, TUNNEL_SOCKET;
 
-// read_plain and write_plain do what Envoy's own plaintext socket does, except for the shutdown.
-struct io_result read_plain(struct socket *s);
+constexpr size_t READ_SIZE = 128 << 10;
+
+// read_plain and write_plain do what Envoy's own plaintext socket does, except for the shutdown. first_size limits the first
+// of the reads.
+struct io_result read_plain(struct socket *s, size_t first_size);
 struct io_result write_plain(struct socket *s);
 // get_unsent lists Envoy's write buffer. It works only during a write.
 void get_unsent(struct socket *s, struct slices *unsent);

@@ -10,6 +10,10 @@
 // A reset waits for this many turns of Envoy's event loop, in which the proxy sends the data that preceded it.
 constexpr int RESET_DELAY = 3;
 
+// A tunnel puts a length of 4 bytes before what was read. The first read fills the rest of that TLS record, so that each
+// later slice of 16 KiB is one record. Envoy would otherwise copy them all.
+constexpr size_t FIRST_READ_SIZE = (16 << 10) - 4;
+
 struct tcp {
 	struct socket socket;
 	bool read_ended;
@@ -48,7 +52,7 @@ static struct io_result tcp_read(struct socket *socket)
 	struct tcp *t = (struct tcp *)socket;
 	struct io_result result = {};
 	if (t->turns_since_reset == 0) {
-		result = read_plain(socket);
+		result = read_plain(socket, FIRST_READ_SIZE);
 		if (result.action == KEEP_OPEN && !result.end_stream)
 			return result;
 		if (result.action == KEEP_OPEN && !t->was_reset) {
