@@ -27,7 +27,7 @@ type KubeService struct {
 	NotReady bool
 	// Local is set if spec.internalTrafficPolicy is Local, which restricts calls to endpoints on the caller's node.
 	Local bool
-	// ClientIP is set if spec.sessionAffinity is ClientIP. See [KubeService.HasAffinity].
+	// ClientIP is set if spec.sessionAffinity is ClientIP.
 	ClientIP bool
 	// Idled is set if OpenShift has scaled the Service to zero, and wakes it when a packet reaches its ClusterIP.
 	Idled bool
@@ -93,8 +93,9 @@ const plaintextProtocol = "kubernetes.io/h2c"
 
 func isGRPCProtocol(name string) bool { return name == "grpc" || name == plaintextProtocol }
 
-// HasAffinity reports whether the Service has session affinity. As in Kubernetes, that requires a ClusterIP.
-func (s *KubeService) HasAffinity() bool { return s.ClientIP && !s.Headless && s.External == "" }
+// UsesKubeProxy reports whether the Service's connections pass through kube-proxy. Otherwise Kubernetes ignores the settings
+// that only kube-proxy reads: Local, ClientIP and Idled are never set, and topology hints do not apply.
+func (s *KubeService) UsesKubeProxy() bool { return !s.Headless && s.External == "" }
 
 // Key returns the Service's namespace and name.
 func (s *KubeService) Key() Name { return Name{s.Namespace, s.Name} }

@@ -117,7 +117,7 @@ func unhedgedServices(p *Policy, services []*ServicePorts) (lines []string) {
 	}
 	for _, s := range services {
 		switch ignored := "fingerpost.dev/hedge-delay is ignored for Service " + s.Name + ": "; {
-		case s.HasAffinity():
+		case s.ClientIP:
 			lines = append(lines, ignored+"hedging sends a call to a second pod, but its sessionAffinity allows only one")
 		case s.WaitForReady > 0:
 			lines = append(lines, ignored+"it has fingerpost.dev/wait-for-ready")

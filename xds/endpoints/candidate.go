@@ -82,9 +82,12 @@ func (r *Resolver) candidates(v *nodecache.ServiceView, number uint16, podPorts,
 // candidate builds the candidate for a Service endpoint. found reports whether the endpoint has the target port.
 func (r *Resolver) candidate(v *nodecache.ServiceView, e *nodecache.ServiceEndpoint, port uint16, found bool) Candidate {
 	c := Candidate{podView: e.Pod, Endpoint: Endpoint{
-		Addr: netip.AddrPortFrom(e.Addr, port), Pod: e.Pod.Pod, State: e.State, Node: e.Node, Zone: e.Zone, Hints: e.Hints,
+		Addr: netip.AddrPortFrom(e.Addr, port), Pod: e.Pod.Pod, State: e.State, Node: e.Node, Zone: e.Zone,
 		NodeLost: e.NodeState == nodecache.NodeLost,
 	}}
+	if v.UsesKubeProxy() {
+		c.Hints = e.Hints
+	}
 	if c.Pod != nil {
 		c.owner, c.Node, c.Zone = r.Owner(c.Pod.Owner), c.Pod.Node, e.Pod.Zone()
 	} else if pod, ok := r.findTLSPod(e); ok {

@@ -144,7 +144,7 @@ func OfProvider(service string, provider []*nodecache.Owner, node string) []Endp
 				continue // the slice has not arrived yet, or the Service does not select this pod
 			case t.Endpoint != nil && t.Endpoint.Service.Local && e.Node != node:
 				continue
-			case t.Endpoint != nil:
+			case t.Endpoint != nil && t.Endpoint.Service.UsesKubeProxy():
 				e.Hints = t.Endpoint.Hints
 			}
 			e.applyHashing(policy)
@@ -184,7 +184,7 @@ func ProviderPolicy(provider []*nodecache.Owner) *nodecache.Policy {
 	for _, o := range provider {
 		for _, s := range o.Behind {
 			wait = cmp.Or(wait, s.WaitForReady)
-			if s.HasAffinity() {
+			if s.ClientIP {
 				p = p.WithAffinity(true)
 			}
 		}

@@ -277,7 +277,7 @@ func (r *Resolver) ServicePolicy(service nodecache.Name, current *nodecache.Poli
 		p = current
 	}
 	v := r.Service(service)
-	return p.WithAffinity(v != nil && v.HasAffinity())
+	return p.WithAffinity(v != nil && v.ClientIP)
 }
 
 // Client is a kind of xDS client. The zero value is a sidecar without mTLS.

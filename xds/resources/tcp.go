@@ -26,7 +26,7 @@ func (c *Compiler) compileTCP(r *endpoints.Resolver, q *requestedCluster) {
 	cluster := endpoints.Cluster{Ref: q.ref}
 	if q.ref.IsTunnel() {
 		service := r.Service(t.Service)
-		cluster.Policy = envoy.TCPPolicy(service != nil && service.HasAffinity())
+		cluster.Policy = envoy.TCPPolicy(service != nil && service.ClientIP)
 		cluster.Endpoints = t.Candidates.TunnelEndpoints()
 	} else {
 		cluster.Policy, cluster.AnyProtocol = envoy.TCPPolicy(false), true

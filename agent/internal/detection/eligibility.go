@@ -24,7 +24,7 @@ const (
 
 // EligibilityOf returns the eligibility of a Service port.
 func EligibilityOf(dir *nodecache.Directory, s *nodecache.ServiceView, port nodecache.ServicePort) Eligibility {
-	if !isDetectable(port) || s.HasAffinity() {
+	if !isDetectable(port) || s.ClientIP {
 		return Ignored
 	}
 	result := Balanceable

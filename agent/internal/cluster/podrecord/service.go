@@ -30,9 +30,6 @@ func ConvertService(s *corev1.Service) *nodecache.KubeService {
 		Type:      intern(string(s.Spec.Type)),
 		Selects:   len(s.Spec.Selector) > 0,
 		NotReady:  s.Spec.PublishNotReadyAddresses,
-		Local:     ptr.Deref(s.Spec.InternalTrafficPolicy, "") == corev1.ServiceInternalTrafficPolicyLocal,
-		ClientIP:  s.Spec.SessionAffinity == corev1.ServiceAffinityClientIP,
-		Idled:     s.Annotations["idling.alpha.openshift.io/idled-at"] != "",
 		External:  strings.Clone(strings.TrimSuffix(s.Spec.ExternalName, ".")),
 		Created:   s.CreationTimestamp.UTC(),
 	}
@@ -49,6 +46,11 @@ func ConvertService(s *corev1.Service) *nodecache.KubeService {
 		} else if a, ok := parseAddr(ip); ok {
 			out.ClusterIPs = append(out.ClusterIPs, a)
 		}
+	}
+	if out.UsesKubeProxy() {
+		out.Local = ptr.Deref(s.Spec.InternalTrafficPolicy, "") == corev1.ServiceInternalTrafficPolicyLocal
+		out.ClientIP = s.Spec.SessionAffinity == corev1.ServiceAffinityClientIP
+		out.Idled = s.Annotations["idling.alpha.openshift.io/idled-at"] != ""
 	}
 	if families := s.Spec.IPFamilies; len(families) > 0 {
 		out.IPv6 = families[0] == corev1.IPv6Protocol
