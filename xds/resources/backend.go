@@ -76,12 +76,6 @@ func (r *routeUpdate) reloadBackends(s *routedService) {
 			r.dropsDescriptors = true
 		}
 	}
-	bytes := 0
-	if v := r.Service(s.name); v != nil {
-		bytes = len(uses) * max(len(v.Endpoints)-usualEndpoints, 0) * costOfEndpoint
-	}
-	r.c.preloading.add(wholeCluster, bytes-s.endpointBytes)
-	s.endpointBytes = bytes
 	r.c.compileBackends(r.Resolver, s, uses, true)
 }
 

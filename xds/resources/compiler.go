@@ -89,9 +89,8 @@ type Options struct {
 	// Locality is the topology-aware routing policy for pods that do not set one: even (the default), zone or node.
 	Locality string
 	// MaxPreloadedBackends is the number of route backends, with their usual rules and endpoints, up to which sidecars
-	// preload all routes. Beyond it, they load a Service's rules on their first call. Zero means no limit, and a negative
-	// value that nothing is preloaded. Unless it is zero, clients need [Client.OnDemandBackends] and
-	// [Client.ReentryScopes].
+	// preload the routes of their own namespace. They load all other rules on their first call. Zero preloads the routes of
+	// all namespaces, and a negative value none. Unless it is zero, clients need [Client.OnDemandBackends].
 	MaxPreloadedBackends int
 	// MaxRequestedBytes limits the memory for what one namespace's clients request by name; see
 	// [Compiler.RequestedBytes]. Zero means no limit.

@@ -145,13 +145,16 @@ func TestPacedLoadWithholdsItsCluster(t *testing.T) {
 	m.expect("a sidecar that already has the cluster", m.rules("shop"), "prod/a prod/b prod/c")
 }
 
-func TestOnlyFewRulesArePreloaded(t *testing.T) {
+func TestOnlyFewRulesOfTheSameNamespaceArePreloaded(t *testing.T) {
 	m := newCallingMesh(t, resources.Options{MaxPreloadedBackends: 2})
 	m.addRouted("prod", "web")
 	m.addRouted("shop", "cart")
 	m.compile()
+	m.expect("before a call", m.rules("shop"), "shop/cart")
+	m.expect("the backends before a call", m.backends("shop"), "shop/cart/80 []")
 	m.call("shop", "web.prod")
-	m.expect("in a small cluster", m.rules("prod"), "prod/web shop/cart")
+	m.expect("after a call", m.rules("shop"), "prod/web shop/cart")
+	m.expect("a namespace that calls nothing", m.rules("prod"), "prod/web")
 
 	for i := range 10 {
 		m.addRouted("shop", fmt.Sprint("s", i))
@@ -165,14 +168,7 @@ func TestOnlyFewRulesArePreloaded(t *testing.T) {
 	}
 	m.compile()
 	m.wait(time.Minute)
-	m.expect("shortly after the routes are gone", m.rules("prod"), "prod/web")
+	m.expect("shortly after the routes are gone", m.rules("shop"), "prod/web")
 	m.wait(5 * time.Minute)
-	m.expect("later", m.rules("prod"), "prod/web shop/cart")
-	if m.reentry("shop", "web.prod") != xds.InOrder {
-		t.Error("a re-entry cluster remains")
-	}
-
-	m.setEndpoints("web", 1000)
-	m.expect("with a large backend", m.rules("shop"), "prod/web shop/cart")
-	m.expect("the owner of a large backend", m.rules("prod"), "prod/web")
+	m.expect("later", m.rules("shop"), "prod/web shop/cart")
 }

@@ -2,9 +2,9 @@ package resources
 
 import "time"
 
-// While the cluster has few routes, every route table holds all rules, and first calls need no agent. While only the
-// table's own namespace has few, it holds the rules of that namespace. All other rules are loaded on demand; see
-// loaded_rules.go.
+// While a namespace has few routes, its own route tables hold their rules, and first calls need no agent. All other rules
+// are loaded on demand; see loaded_rules.go. Rules can contain header values, so a namespace gets those of another only
+// by calling its Service.
 const (
 	// bytesPerPreloadedBackend converts [Options.MaxPreloadedBackends] to a sidecar's memory. It has room for a backend
 	// and the matches that lead to it.
@@ -14,10 +14,7 @@ const (
 	resumePreloading = 5 * time.Minute
 )
 
-// wholeCluster is the key of all namespaces together in [preloading].
-const wholeCluster = ""
-
-// preloading has the size of the rules of each namespace, and of the wholeCluster.
+// preloading has the size of the rules of each namespace.
 type preloading map[string]*rulesSize
 
 // rulesSize is the memory that some rules and their backends would take in a sidecar.
@@ -27,11 +24,8 @@ type rulesSize struct {
 	fewSince   time.Time // when [Compiler.ExpireClusters] first saw that they fit again, or zero
 }
 
-// add adds bytes, which may be negative, to a namespace and to the wholeCluster.
+// add adds bytes, which may be negative, to a namespace.
 func (p preloading) add(namespace string, bytes int) {
-	if namespace != wholeCluster {
-		p.add(wholeCluster, bytes)
-	}
 	if p[namespace] == nil {
 		p[namespace] = &rulesSize{}
 	}
@@ -41,14 +35,14 @@ func (p preloading) add(namespace string, bytes int) {
 	}
 }
 
-// preloads reports whether the rules of a namespace, or of the wholeCluster, are preloaded. c.mu must be held for reading
-// or writing.
+// preloads reports whether a namespace's tables hold its own rules. c.mu must be held for reading or writing.
 func (c *Compiler) preloads(namespace string) bool {
 	size := c.preloading[namespace]
 	return c.options.MaxPreloadedBackends >= 0 && (size == nil || !size.isOnDemand)
 }
 
-func (c *Compiler) preloadsAll() bool { return c.preloads(wholeCluster) }
+// preloadsAll reports whether all tables hold all rules.
+func (c *Compiler) preloadsAll() bool { return c.options.MaxPreloadedBackends == 0 }
 
 // isPreloaded reports whether a namespace's tables hold a Service's rules even if nothing calls it. c.mu must be held for
 // reading or writing.
@@ -64,7 +58,7 @@ func (c *Compiler) fitsEverySidecar(size *rulesSize) bool {
 
 // stopPreloading switches the rules that have outgrown preloading to loading on demand.
 func (r *routeUpdate) stopPreloading() {
-	namespaces := map[string]bool{wholeCluster: true}
+	namespaces := map[string]bool{}
 	for name := range r.changed {
 		for namespace := range r.c.routed[name].rules.bytes {
 			namespaces[namespace] = true
@@ -97,14 +91,9 @@ func (c *Compiler) setOnDemand(namespace string, isOnDemand bool) {
 		return
 	}
 	c.preloading[namespace].isOnDemand = isOnDemand
-	in := invalidation{namespace: namespace}
-	for other := range c.modes {
-		if in.covers(other) {
-			c.markStale(other, staleTables|isUrgent)
-		}
-	}
+	c.markStale(namespace, staleTables|isUrgent)
 	for _, q := range c.requested {
-		if in.covers(q.namespace) {
+		if q.namespace == namespace {
 			c.dependents.mark(&q.dependent)
 		}
 	}

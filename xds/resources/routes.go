@@ -30,8 +30,7 @@ type routedService struct {
 	references map[clustername.Backend]int    // the number of namespaces whose tables have the backend
 	backends   map[clustername.Backend]*backend
 	// descriptors holds the descriptor hash for each HTTPRoute backend, or "" if there is nothing to transcode.
-	descriptors   map[clustername.Backend]string
-	endpointBytes int // its part of the cluster's [rulesSize]
+	descriptors map[clustername.Backend]string
 }
 
 // routeUpdate accumulates the routes and backends that a change affects. c.mu must be held while it is in use.

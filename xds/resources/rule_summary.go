@@ -13,9 +13,7 @@ import (
 
 // The memory that a sidecar needs for the parts of rules that [nodecache.Route.Cost] excludes, in bytes.
 const (
-	costOfBackend        = 128 << 10 // includes usualEndpoints
-	usualEndpoints       = 16
-	costOfEndpoint       = 4 << 10
+	costOfBackend        = 128 << 10 // with up to 16 endpoints
 	costOfDescriptorByte = 16
 )
 
