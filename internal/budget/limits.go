@@ -125,7 +125,7 @@ var (
 		Remedy: Clients.Remedy,
 	}
 	Requested = &Limit{
-		Name: "requested-names", Subject: "the clusters, rules and listeners that clients request by name",
+		Name: "requested-names", Subject: "the clusters and listeners that clients request by name",
 		Size: 96 * mib, FollowsMemory: true,
 		Room:   "about 10,000 names; they also count for the clients' limit",
 		Effect: "streams end",

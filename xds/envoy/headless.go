@@ -31,23 +31,43 @@ func serviceAuthority(clusterDomain, namespace string, service nodecache.Name) s
 // calls therefore end their connection, and the kernel leaves the next one alone. An earlier GOAWAY would use up the
 // client's lookup, of which gRPC allows one in 30 seconds. Rules stay in effect, as they do for a ClusterIP.
 func (b *redirectTableBuilder) memberRoutes(d *model.Destination) []*routev3.Route {
-	// Unlike the fallback of other destinations, this one keeps a cluster without connections, which fails faster.
-	fallback := onlyForFallback(b.memberRoute("", true))
-	fallback.Name = redirectRoute
-	var routes []*routev3.Route
+	routes := b.dialedPodRoutes(d)
+	for _, r := range routes {
+		r.Match.PathSpecifier = &routev3.RouteMatch_Path{Path: HealthWatch}
+	}
 	for _, m := range d.MemberOf {
 		routes = append(routes, b.serviceRoutes(&m)...)
 	}
-	return append(routes, fallback, sharedRoute(), b.byService)
+	return append(routes, b.dialedPodRoutes(d)...)
+}
+
+// HealthWatch is the method of gRPC's client-side health checking. Its result decides whether the client uses a connection,
+// so it must describe the pod that the connection has dialed.
+const HealthWatch = "/grpc.health.v1.Health/Watch"
+
+// dialedPodRoutes returns the catch-all routes to the dialed pod.
+func (b *redirectTableBuilder) dialedPodRoutes(d *model.Destination) (routes []*routev3.Route) {
+	if d.WithoutAgent() == model.Original {
+		// Unlike the fallback of other destinations, this one keeps a cluster without connections, which fails faster.
+		routes = append(routes, onlyForFallback(b.memberRoute("", true)))
+	}
+	routes = append(routes, b.memberRoute("", false))
+	for _, r := range routes {
+		r.Name = redirectRoute
+	}
+	return routes
 }
 
 // serviceRoutes returns the routes of the calls that name a headless Service.
 func (b *redirectTableBuilder) serviceRoutes(m *model.Membership) []*routev3.Route {
 	var routes []*routev3.Route
-	if m.IsBalanced && m.Rules == model.Loaded {
-		routes = ruleRoutes(m.Routes)
-	} else {
+	switch {
+	case !m.IsBalanced || m.Rules == model.NoRules:
 		routes = b.balancedRoutes(m)
+	case m.Rules == model.Loaded:
+		routes = ruleRoutes(m.Routes)
+	default:
+		routes = []*routev3.Route{reentryGuard(), loadingRoute()}
 	}
 	authority := serviceAuthority(b.ClusterDomain, b.Namespace, m.Service)
 	namesService := headerMatcher(":authority", matchValue(authority, nodecache.MatchRegex))
@@ -102,6 +122,11 @@ func (b *redirectTableBuilder) memberRoute(clusters string, isFallback bool) *ro
 		original = clustername.Original
 		originalGRPC = clustername.OriginalGRPC
 	}
-	variables := []luaVariable{{"SERVICE", service}, {"ORIGINAL", original}, {"ORIGINAL_GRPC", originalGRPC}}
+	variables := []luaVariable{
+		{"SERVICE", service},
+		{"MEMBER", clustername.MemberPrefix},
+		{"ORIGINAL", original},
+		{"ORIGINAL_GRPC", originalGRPC},
+	}
 	return b.sharedLuaRoute(DefaultRoute, plugin, luaCode(variables, b.code, headlessCode))
 }

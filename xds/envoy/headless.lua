@@ -1,5 +1,5 @@
--- Appended to redirect-v3.lua. SERVICE begins the names of a headless Service's clusters, and is nil for calls to the dialed
--- pod. ORIGINAL and ORIGINAL_GRPC are set for a sidecar without a lease.
+-- Appended to redirect.lua. SERVICE begins the names of a headless Service's clusters, and is nil for calls to the dialed
+-- pod, whose clusters begin with MEMBER. ORIGINAL and ORIGINAL_GRPC are set for a sidecar without a lease.
 local by_address = envoy_on_route
 
 function envoy_on_route(call)
@@ -7,8 +7,8 @@ function envoy_on_route(call)
   local service = string.match(name, "^to/[^/]*/(.*)$")
   if SERVICE ~= nil then
     name = SERVICE .. (service or "")
-  elseif service ~= nil then
-    name = call:headers():get("fingerpost-to")
+  else
+    name = string.gsub(service and call:headers():get("fingerpost-to") or name, "^to/", MEMBER)
   end
   local original = service and ORIGINAL_GRPC or ORIGINAL
   if original ~= nil and call:getCluster(name) == nil and call:getCluster(original) ~= nil then

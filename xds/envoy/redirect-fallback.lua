@@ -1,5 +1,5 @@
 
--- Appended to redirect-v3.lua. SHARED is set if gRPC calls use their destination's shared cluster.
+-- Appended to redirect.lua. SHARED is set if gRPC calls use their destination's shared cluster.
 local by_service = envoy_on_route
 
 -- The most connections that each cluster has had during this outage, as seen by this worker.

@@ -55,7 +55,7 @@ type redirectTableBuilder struct {
 // RedirectTable returns the route table for redirected calls, which the dialed address routes.
 func RedirectTable(series uint32, t model.Table) *routev3.RouteConfiguration {
 	b := redirectTableBuilder{
-		tableBuilder: tableBuilder{Table: t, out: &routev3.RouteConfiguration{
+		tableBuilder: tableBuilder{Table: t, hasReentry: true, out: &routev3.RouteConfiguration{
 			Name:                   RedirectTableName(series),
 			VhostHeader:            RedirectHeader,
 			RequestHeadersToRemove: []string{RedirectHeader},
@@ -88,9 +88,7 @@ func (b *redirectTableBuilder) routes(d *model.Destination) []*routev3.Route {
 	case model.Keep:
 		return d.Routes
 	case model.Wait:
-		r := sharedRoute()
-		r.Match.Grpc = nil // a re-entry cluster takes any protocol
-		return []*routev3.Route{r}
+		return []*routev3.Route{loadingRoute()}
 	}
 	var routes []*routev3.Route
 	for _, usual := range append(slices.Clip(d.Routes), b.byService) {
@@ -104,5 +102,12 @@ func sharedRoute() *routev3.Route {
 	r := catchAllRoute(redirectRoute)
 	r.Match.Grpc = &routev3.RouteMatch_GrpcRouteMatchOptions{}
 	r.GetRoute().ClusterSpecifier = &routev3.RouteAction_ClusterHeader{ClusterHeader: RedirectHeader}
+	return r
+}
+
+// loadingRoute returns the route that requests a destination's [ReentryCluster], which takes any protocol.
+func loadingRoute() *routev3.Route {
+	r := sharedRoute()
+	r.Match.Grpc = nil
 	return r
 }

@@ -3,7 +3,6 @@ package envoy
 import (
 	_ "embed"
 	"slices"
-	"strconv"
 	"strings"
 
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
@@ -29,8 +28,7 @@ const DefaultClusterDomain = "cluster.local"
 // on-demand or asking.
 func EgressTable(t model.Table, mode string) *routev3.RouteConfiguration {
 	isOnDemand := mode != "all"
-	t.HasReentry = t.HasReentry && isOnDemand
-	b := tableBuilder{Table: t, out: &routev3.RouteConfiguration{Name: Egress}}
+	b := tableBuilder{Table: t, out: &routev3.RouteConfiguration{Name: Egress}, hasReentry: isOnDemand}
 	code := routeCode(t.ClusterDomain, t.Namespace, mode)
 	if mode == "on-demand" { // in the other modes, a result depends on which clusters exist
 		code += cacheCode
@@ -53,9 +51,8 @@ func EgressTable(t model.Table, mode string) *routev3.RouteConfiguration {
 
 func routeCode(clusterDomain, namespace, mode string) string {
 	luaPattern := strings.NewReplacer(".", "%.", "-", "%-")
-	// Lua and Go quote a DNS label in the same way.
-	return "NAMESPACE = " + strconv.Quote(namespace) + "\n" + "MODE = " + strconv.Quote(mode) + "\n" +
-		strings.ReplaceAll(routesCode, luaPattern.Replace(DefaultClusterDomain), luaPattern.Replace(clusterDomain))
+	code := strings.ReplaceAll(routesCode, luaPattern.Replace(DefaultClusterDomain), luaPattern.Replace(clusterDomain))
+	return luaCode([]luaVariable{{"NAMESPACE", namespace}, {"MODE", mode}}, code)
 }
 
 // withoutOnDemand disables the on-demand filter for rules, whose backends arrive with them. A call to a missing backend

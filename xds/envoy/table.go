@@ -14,15 +14,18 @@ import (
 type tableBuilder struct {
 	model.Table
 	out *routev3.RouteConfiguration
+	// hasReentry is set if a call can wait for its destination, and then pass through the table a second time.
+	hasReentry bool
 }
 
 // addHost adds the virtual host of a destination. It does not modify the routes.
 func (b *tableBuilder) addHost(d *model.Destination, domains []string, routes []*routev3.Route) *routev3.VirtualHost {
-	if b.HasReentry && d.Rules != model.Loaded {
+	takesSecondPass := d.Rules == model.Loaded || len(d.MemberOf) > 0
+	if b.hasReentry && !takesSecondPass {
 		routes = slices.Concat([]*routev3.Route{reentryGuard()}, routes)
 	}
 	host := VirtualHost(d.Name, domains, routes)
-	if b.HasReentry && d.Rules == model.Loaded && d.HidesTrace {
+	if b.hasReentry && takesSecondPass && d.HidesTrace {
 		restoreTrace(host)
 	}
 	b.out.VirtualHosts = append(b.out.VirtualHosts, host)
@@ -31,7 +34,7 @@ func (b *tableBuilder) addHost(d *model.Destination, domains []string, routes []
 
 // finish returns the table, without the headers of calls that pass through it twice.
 func (b *tableBuilder) finish() *routev3.RouteConfiguration {
-	if !b.HasReentry {
+	if !b.hasReentry {
 		return b.out
 	}
 	b.out.RequestHeadersToRemove = append(b.out.RequestHeadersToRemove, reentryHeader)

@@ -8,6 +8,7 @@ package model
 
 import (
 	"net/netip"
+	"slices"
 
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 
@@ -23,8 +24,6 @@ type Table struct {
 	// Kept lists the clusters that keep their calls without an agent, although their destination has no rules. The dialed
 	// address cannot stand in for their endpoints.
 	Kept []string
-	// HasReentry is set if calls can wait for their rules, and then pass through the table a second time.
-	HasReentry bool
 }
 
 // Destination is a set of names and addresses whose calls are treated alike, such as one port of a Service.
@@ -41,7 +40,7 @@ type Destination struct {
 	// HidesTrace is set if the second pass of a first call must have no span.
 	HidesTrace bool
 	// MemberOf is set if the numbers stand for pods of headless Services. A call that names one of these Services goes to
-	// that Service, and any other call goes to the dialed pod.
+	// that Service. Health streams and any other calls go to the dialed pod.
 	MemberOf []Membership
 }
 
@@ -68,6 +67,12 @@ type Membership struct {
 	Routes []*routev3.Route
 }
 
+// hasRules reports whether rules apply to some calls of the destination, or of the Services of which it is a member.
+func (d *Destination) hasRules() bool {
+	isRouted := func(m Membership) bool { return m.IsBalanced && m.Rules != NoRules }
+	return d.Rules != NoRules || slices.ContainsFunc(d.MemberOf, isRouted)
+}
+
 // WithoutAgent is what a sidecar does with a redirected call while the agent is down.
 type WithoutAgent uint8
 
@@ -83,11 +88,11 @@ const (
 // WithoutAgent returns what happens to the destination's calls while the agent is down. The dialed address would skip
 // its rules.
 func (d *Destination) WithoutAgent() WithoutAgent {
-	switch d.Rules {
-	case Loaded:
-		return Keep
-	case Unloaded:
+	switch {
+	case d.Rules == Unloaded:
 		return Wait
+	case d.hasRules():
+		return Keep
 	}
 	return Original
 }

@@ -172,6 +172,8 @@ type Compiler struct {
 	stale  map[string]staleness
 	// tableAddrs holds the destinations whose redirect addresses are in each namespace's route tables.
 	tableAddrs map[string]map[netip.AddrPort]bool
+	// tableMembers holds the redirect addresses of the members that each namespace's route tables list.
+	tableMembers map[string]map[netip.Addr]bool
 	// redirectSeries identifies the current series of redirect addresses, or is 0 without redirection.
 	redirectSeries uint32
 	// split holds the addresses of the Service ports whose pods serve different gRPC services; see shared.go.
@@ -255,6 +257,7 @@ func New(o Options) (*Compiler, error) {
 		preloading:        preloading{},
 		backendBytes:      fairshare.Usage{},
 		tableAddrs:        map[string]map[netip.AddrPort]bool{},
+		tableMembers:      map[string]map[netip.Addr]bool{},
 		unserved:          newUnservedNames(),
 		split:             map[nodecache.Name][]netip.AddrPort{},
 		routed:            map[nodecache.Name]*routedService{},

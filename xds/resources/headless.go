@@ -6,7 +6,6 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
-	"strings"
 
 	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
 	"github.com/fingerpost/fingerpost/internal/redirection"
@@ -17,8 +16,9 @@ import (
 )
 
 // The route table for redirected calls lists the members of a [redirection.Headless] Service, so it changes with every pod.
-// Only the sidecars that have called a member therefore get such a table, and their first calls go to the dialed pod. A
-// Service whose rules are in a namespace's tables is listed for all of its sidecars, so that no call skips them.
+// Only the sidecars that have called a member therefore get such a table. Their first call waits for it, as for the rules
+// of a ClusterIP; see loaded_rules.go. A Service whose rules are in a namespace's tables is listed for all of its sidecars,
+// which can then call it without an agent.
 
 // costOfMember is a member's part of [tableContents.cost].
 const costOfMember = 64
@@ -31,7 +31,7 @@ type headlessIndex struct {
 
 type membership struct {
 	service nodecache.Name
-	pod     string // UID
+	redirection.Member
 }
 
 // headlessTableScope returns the scope of the table that hides the one in [redirectTableScope] for [Client.CallsHeadless].
@@ -49,39 +49,55 @@ func (c *Compiler) SetHeadless(dir Services, changed map[nodecache.Name]*redirec
 		if (c.headless.byName[name] == nil) != (current == nil) {
 			toggled = append(toggled, name)
 		}
+		c.markMembersStale(name)
 		for _, number := range c.headless.replace(name, current) {
 			maps.Copy(c.dependents.stale, c.dependents.bySubject[endpoints.Subject{Addr: number}])
 		}
-		for namespace := range c.modes {
-			if c.loaded[namespace][name] != nil || c.hasLoadedRules(namespace, name) {
-				c.markStale(namespace, staleSharedTable)
-			}
-		}
+		c.markMembersStale(name)
 	}
 	c.recompile(c.resolver(dir), invalidation{services: toggled})
 	return c.takeUpdate()
 }
 
-// replace replaces a Service, and returns the numbers that have joined or left it. current may be nil.
+// markMembersStale marks the tables that list a Service or one of its current members. c.mu must be held.
+func (c *Compiler) markMembersStale(service nodecache.Name) {
+	for namespace := range c.modes {
+		if c.loaded[namespace][service] != nil || c.hasLoadedRules(namespace, service) || c.listsMembersOf(namespace, service) {
+			c.markStale(namespace, staleSharedTable)
+		}
+	}
+}
+
+// listsMembersOf reports whether a namespace's tables list a member of a Service, possibly for the sake of another Service.
+// c.mu must be held for reading or writing.
+func (c *Compiler) listsMembersOf(namespace string, service nodecache.Name) bool {
+	h, listed := c.headless.byName[service], c.tableMembers[namespace]
+	return h != nil && len(listed) > 0 && slices.ContainsFunc(h.Members, func(m redirection.Member) bool { return listed[m.Number] })
+}
+
+// replace replaces a Service, and returns the numbers whose memberships have changed. current may be nil.
 func (x *headlessIndex) replace(name nodecache.Name, current *redirection.Headless) (changed []netip.Addr) {
-	left := map[netip.Addr]bool{}
-	for _, m := range cmp.Or(x.byName[name], &redirection.Headless{}).Members {
-		left[m.Number] = true
+	before, after := cmp.Or(x.byName[name], &redirection.Headless{}), cmp.Or(current, &redirection.Headless{})
+	left := map[redirection.Member]bool{}
+	for _, m := range before.Members {
+		left[m] = true
 	}
-	for _, m := range cmp.Or(current, &redirection.Headless{}).Members {
-		if left[m.Number] {
-			delete(left, m.Number)
-			continue
+	for _, m := range after.Members {
+		if !left[m] || before.IsBalanced != after.IsBalanced {
+			changed = append(changed, m.Number)
 		}
-		put(&x.byNumber, m.Number, append(x.byNumber[m.Number], membership{name, m.Pod}))
+		if !left[m] {
+			put(&x.byNumber, m.Number, append(x.byNumber[m.Number], membership{name, m}))
+			slices.SortFunc(x.byNumber[m.Number], func(a, b membership) int { return cmp.Compare(a.service.String(), b.service.String()) })
+		}
+		delete(left, m)
+	}
+	for m := range left {
+		x.byNumber[m.Number] = slices.DeleteFunc(x.byNumber[m.Number], func(other membership) bool { return other == membership{name, m} })
+		if len(x.byNumber[m.Number]) == 0 {
+			delete(x.byNumber, m.Number)
+		}
 		changed = append(changed, m.Number)
-	}
-	for number := range left {
-		x.byNumber[number] = slices.DeleteFunc(x.byNumber[number], func(m membership) bool { return m.service == name })
-		if len(x.byNumber[number]) == 0 {
-			delete(x.byNumber, number)
-		}
-		changed = append(changed, number)
 	}
 	delete(x.byName, name)
 	if current != nil {
@@ -90,17 +106,19 @@ func (x *headlessIndex) replace(name nodecache.Name, current *redirection.Headle
 	return changed
 }
 
-// resolveHeadless makes a namespace's tables list the headless Services to which a requested cluster belongs. The target
-// of a member's number becomes empty once another pod has its address. c.mu must be held.
+// namesHeadless reports whether a cluster is for the calls that name a headless Service with members. c.mu must be held for
+// reading or writing.
+func (c *Compiler) namesHeadless(ref clustername.Ref, t *endpoints.Target) bool {
+	return ref.Kind == clustername.Authority && !t.OnePod && c.headless.byName[t.Service] != nil
+}
+
+// resolveHeadless records whether a requested cluster belongs to a headless Service. The target of a member's number becomes
+// empty once another pod has its address. c.mu must be held.
 func (c *Compiler) resolveHeadless(q *requestedCluster, t *endpoints.Target) {
-	q.isHeadless = q.ref.Kind == clustername.Authority && !t.OnePod && c.headless.byName[t.Service] != nil
-	if q.isHeadless {
-		c.load(q.namespace, t.Service)
-	}
+	q.isHeadless = c.namesHeadless(q.ref, t)
 	for _, m := range c.headless.byNumber[q.ref.Number] {
 		q.isHeadless = true
-		c.load(q.namespace, m.service)
-		if len(t.Candidates) > 0 && t.Candidates[0].Pod.UID != m.pod {
+		if len(t.Candidates) > 0 && t.Candidates[0].Pod.UID != m.Pod {
 			*t = endpoints.Target{Subjects: t.Subjects, Reason: "the pod that this connection dialed no longer exists"}
 		}
 	}
@@ -148,7 +166,7 @@ func (c *Compiler) hasLoadedRules(namespace string, service nodecache.Name) bool
 	return s != nil && len(s.routes) > 0 && c.isLoaded(namespace, s)
 }
 
-// listedHeadless returns the headless Services that all sidecars of a namespace need, and those that its callers need, sorted.
+// listedHeadless returns the headless Services that all sidecars of a namespace need, and those that its callers need.
 // c.mu must be held for reading or writing.
 func (c *Compiler) listedHeadless(namespace string) (forAll, forCallers []nodecache.Name) {
 	for name := range c.headless.byName {
@@ -158,11 +176,7 @@ func (c *Compiler) listedHeadless(namespace string) (forAll, forCallers []nodeca
 			forCallers = append(forCallers, name)
 		}
 	}
-	forCallers = append(forCallers, forAll...)
-	byName := func(a, b nodecache.Name) int { return strings.Compare(a.String(), b.String()) }
-	slices.SortFunc(forAll, byName)
-	slices.SortFunc(forCallers, byName)
-	return forAll, forCallers
+	return forAll, append(forCallers, forAll...)
 }
 
 // headlessCost returns the size of the members in a namespace's largest table. c.mu must be held for reading or writing.
@@ -174,36 +188,52 @@ func (c *Compiler) headlessCost(namespace string) (cost int) {
 	return cost
 }
 
-// headlessPort is what the members of one Service port have in common, if their pods listen on the same port.
-type headlessPort struct {
-	service       nodecache.Name
-	port, podPort uint16
+// listedMemberships returns the memberships of a number that belong in route tables. c.mu must be held for reading or
+// writing.
+func (c *Compiler) listedMemberships(number netip.Addr) (listed []membership) {
+	for _, m := range c.headless.byNumber[number] {
+		// After its Service has opted out, a member's calls get GOAWAY, unless that would only bring the client back.
+		if c.headless.byName[m.service].IsBalanced || !c.getsNewConnections(m.Member) {
+			listed = append(listed, m)
+		}
+	}
+	return listed
 }
 
-// memberDestinations returns a destination for each combination of Service ports that a member has. routed are the
-// namespace's other destinations. c.mu must be held for reading or writing.
-func (c *Compiler) memberDestinations(services []nodecache.Name, routed []destination) []model.Destination {
-	portsOf := map[netip.Addr][]headlessPort{}
+// listedMembers returns the numbers that a table with some Services lists. c.mu must be held for reading or writing.
+func (c *Compiler) listedMembers(services []nodecache.Name) map[netip.Addr]bool {
+	numbers := map[netip.Addr]bool{}
 	for _, name := range services {
-		h := c.headless.byName[name]
-		for _, m := range h.Members {
-			if !h.IsBalanced && c.getsNewConnections(m) {
-				continue // GOAWAY would only bring the client back here
+		for _, m := range c.headless.byName[name].Members {
+			if len(c.listedMemberships(m.Number)) > 0 {
+				numbers[m.Number] = true
 			}
-			portsOf[m.Number] = append(portsOf[m.Number], headlessPort{name, m.Port, m.Addr.Port()})
 		}
 	}
-	var hosts []model.Destination
-	var combinations [][]headlessPort // of hosts
-	for _, number := range sortedKeys(portsOf, netip.Addr.Compare) {
-		i := slices.IndexFunc(combinations, func(ports []headlessPort) bool { return slices.Equal(ports, portsOf[number]) })
-		if i < 0 {
-			i, combinations = len(hosts), append(combinations, portsOf[number])
-			hosts = append(hosts, c.memberDestination(portsOf[number], routed))
+	return numbers
+}
+
+// memberDestinations returns a destination for each combination of Service ports that a member of the services has. That
+// includes its other Services, whose rules its calls could otherwise skip. routed are the namespace's other destinations.
+// c.mu must be held for reading or writing.
+func (c *Compiler) memberDestinations(namespace string, services []nodecache.Name, routed []destination) []model.Destination {
+	var all []model.Destination
+	indexByName := map[string]int{}
+	for _, number := range sortedKeys(c.listedMembers(services), netip.Addr.Compare) {
+		memberships := c.listedMemberships(number)
+		name := "headless"
+		for _, m := range memberships {
+			name += fmt.Sprintf("/%s/%d:%d", m.service, m.Port, m.Addr.Port())
 		}
-		hosts[i].Numbers = append(hosts[i].Numbers, number)
+		i, exists := indexByName[name]
+		if !exists {
+			i = len(all)
+			indexByName[name] = i
+			all = append(all, c.memberDestination(namespace, name, memberships, routed))
+		}
+		all[i].Numbers = append(all[i].Numbers, number)
 	}
-	return hosts
+	return all
 }
 
 // getsNewConnections reports whether the kernel still redirects to a member's number. If another pod has the member's
@@ -214,20 +244,23 @@ func (c *Compiler) getsNewConnections(m redirection.Member) bool {
 }
 
 // memberDestination returns a destination without its numbers. c.mu must be held for reading or writing.
-func (c *Compiler) memberDestination(ports []headlessPort, routed []destination) model.Destination {
-	d := model.Destination{Name: "headless"}
-	for _, p := range ports {
-		d.Name += fmt.Sprintf("/%s:%d", p.service, p.podPort)
-		m := model.Membership{Service: p.service, PodPort: p.podPort, IsBalanced: c.headless.byName[p.service].IsBalanced}
-		// The destination of a port with rules precedes that of the Service's hedged methods.
-		i := slices.IndexFunc(routed, func(own destination) bool {
-			return own.Name == routedHostName(p.service, p.port) || own.Name == p.service.String()
-		})
-		if i >= 0 {
-			m.Rules = routed[i].Rules
-			m.Routes = routed[i].Routes
+func (c *Compiler) memberDestination(namespace, name string, memberships []membership, routed []destination) model.Destination {
+	d := model.Destination{Name: name}
+	var services []nodecache.Name
+	for _, m := range memberships {
+		of := model.Membership{Service: m.service, PodPort: m.Addr.Port(), IsBalanced: c.headless.byName[m.service].IsBalanced}
+		ownName := m.service.String() // of its hedged methods
+		if s := c.routed[m.service]; s != nil && s.hasRules(namespace, m.Port) {
+			of.Rules = model.Unloaded
+			ownName = routedHostName(m.service, m.Port)
 		}
-		d.MemberOf = append(d.MemberOf, m)
+		if i := slices.IndexFunc(routed, func(own destination) bool { return own.Name == ownName }); i >= 0 {
+			of.Rules = routed[i].Rules
+			of.Routes = routed[i].Routes
+		}
+		d.MemberOf = append(d.MemberOf, of)
+		services = append(services, m.service)
 	}
+	d.HidesTrace = c.hidesTrace(services...)
 	return d
 }

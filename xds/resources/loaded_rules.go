@@ -12,8 +12,9 @@ import (
 	"github.com/fingerpost/fingerpost/xds/envoy"
 )
 
-// A call to a Service whose rules a table lacks takes the default route, and requests its usual cluster. A waiting call
-// keeps the table with which it started, so the sidecar receives:
+// A call to a destination that a table lacks takes the default route, and requests its usual cluster. The destination is a
+// Service with rules, or a member of a headless Service. A waiting call keeps the table with which it started, so the
+// sidecar receives:
 //
 //	the backends ─▶ the table with the rules ─ACK─▶ a re-entry cluster with the requested name
 //
@@ -33,9 +34,15 @@ type loadedRules struct {
 // reentryScope returns the scope of a namespace's re-entry clusters.
 func reentryScope(namespace string) xds.Scope { return xds.DemandScope(namespace + "#reentry") }
 
-// ReentryScopes returns the scopes that must precede all others of an on-demand client, unless
-// [Options.MaxPreloadedBackends] is zero.
+// memberReentryScope returns the scope of the re-entry clusters for members. It comes with [headlessTableScope], so a
+// sidecar cannot get such a cluster before the table that lists the member.
+func memberReentryScope(namespace string) xds.Scope { return reentryScope(namespace) + "/members" }
+
+// ReentryScopes returns the scopes that must precede all others of an on-demand client.
 func (c Client) ReentryScopes() []xds.Scope {
+	if c.CallsHeadless {
+		return []xds.Scope{memberReentryScope(c.Namespace), reentryScope(c.Namespace)}
+	}
 	return []xds.Scope{reentryScope(c.Namespace)}
 }
 
@@ -51,7 +58,7 @@ func (c *Compiler) holdsOrListsRules(namespace string, s *routedService) bool {
 	isConsumer := namespace != s.name.Namespace && len(s.rules.ports[namespace]) > 0
 	mustHold := len(s.routes) > 0 && (c.isLoaded(namespace, s) || c.needsAllRules(namespace))
 	_, holds := c.tables[namespace].services[s.name]
-	return holds || mustHold || isConsumer
+	return holds || mustHold || isConsumer || c.listsMembersOf(namespace, s.name)
 }
 
 // findRules returns the Service whose rules apply to the calls that request a cluster, or nil. It matches names as a
@@ -82,26 +89,60 @@ func (c *Compiler) findRules(namespace string, ref clustername.Ref, t *endpoints
 	return nil
 }
 
-// setRules makes a requested cluster load the rules of a Service and lead back to them, or stop doing so if s is nil.
-// c.mu must be held.
-func (c *Compiler) setRules(q *requestedCluster, s *routedService) {
-	if s != nil && c.isPreloaded(q.namespace, s) {
-		s = nil
-	}
-	if q.rules != nil {
-		delete(q.rules.requests, q)
-		q.rules = nil
-	}
-	if s == nil {
-		c.remove(xds.Cluster, q.name, reentryScope(q.namespace))
-		return
-	}
-	q.rules = c.load(q.namespace, s.name)
-	q.rules.requests[q] = struct{}{}
-	c.publishReentry(q, s.name)
+// entry is what the calls that request a cluster need from their namespace's tables.
+type entry struct {
+	// loads lists the Services whose rules and members the tables must hold.
+	loads []nodecache.Name
+	// reenters is set if the cluster leads back to the tables, which then decide where its calls go.
+	reenters bool
+	isMember bool
 }
 
-// load adds a Service's rules and members to a namespace's tables, as soon as the [TablePacer] allows. c.mu must be held.
+// findEntry returns the entry of a requested cluster. c.mu must be held for reading or writing.
+func (c *Compiler) findEntry(q *requestedCluster, t *endpoints.Target) entry {
+	if listed := c.listedMemberships(q.ref.Number); len(listed) > 0 {
+		e := entry{reenters: !q.ref.IsMember, isMember: true}
+		for _, m := range listed {
+			e.loads = append(e.loads, m.service)
+		}
+		return e
+	}
+	if s := c.findRules(q.namespace, q.ref, t); s != nil && !c.isPreloaded(q.namespace, s) {
+		return entry{loads: []nodecache.Name{s.name}, reenters: true}
+	}
+	if c.namesHeadless(q.ref, t) {
+		return entry{loads: []nodecache.Name{t.Service}}
+	}
+	return entry{}
+}
+
+// setEntry replaces the entry of a requested cluster, and publishes or removes its re-entry cluster. c.mu must be held.
+func (c *Compiler) setEntry(q *requestedCluster, e entry) {
+	for _, service := range q.entry.loads {
+		delete(c.loaded[q.namespace][service].requests, q)
+	}
+	q.entry = e
+	for _, service := range e.loads {
+		c.load(q.namespace, service).requests[q] = struct{}{}
+	}
+	forAll, forMembers := reentryScope(q.namespace), memberReentryScope(q.namespace)
+	switch {
+	case !e.reenters:
+		c.remove(xds.Cluster, q.name, forMembers)
+		c.remove(xds.Cluster, q.name, forAll)
+	case !e.isMember:
+		c.remove(xds.Cluster, q.name, forMembers)
+		c.publishReentry(q, forAll, xds.AfterRoutes)
+	default:
+		if !c.tableMembers[q.namespace][q.ref.Number] {
+			c.markStale(q.namespace, staleSharedTable|isUrgent)
+		}
+		c.publishReentry(q, forMembers, xds.AfterRoutes)
+		c.publishReentry(q, forAll, xds.Withheld) // hides the real cluster until the client has changed its table
+	}
+}
+
+// load adds a Service's rules and members to a namespace's tables, within the current update. c.mu must be held.
 func (c *Compiler) load(namespace string, service nodecache.Name) *loadedRules {
 	l := c.loaded[namespace][service]
 	if l == nil {
@@ -110,55 +151,45 @@ func (c *Compiler) load(namespace string, service nodecache.Name) *loadedRules {
 			c.loaded[namespace] = map[nodecache.Name]*loadedRules{}
 		}
 		c.loaded[namespace][service] = l
-		c.markStale(namespace, staleTables)
+		c.markStale(namespace, staleTables|isUrgent)
+	}
+	if c.hasLoadedRules(namespace, service) && !c.tables[namespace].services[service] { // it has just got its first route
+		c.markStale(namespace, staleTables|isUrgent)
 	}
 	l.idleSince = time.Time{}
 	return l
 }
 
-// publishReentry publishes a re-entry cluster. Until the tables hold the Service's rules, it only hides the real cluster.
-// c.mu must be held.
-func (c *Compiler) publishReentry(q *requestedCluster, service nodecache.Name) {
+// publishReentry publishes a re-entry cluster. c.mu must be held.
+func (c *Compiler) publishReentry(q *requestedCluster, scope xds.Scope, delivery xds.Delivery) {
 	listener := netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), c.options.EgressPort)
 	if q.ref.Number.IsValid() {
 		listener = netip.AddrPortFrom(q.ref.Number, c.options.CapturePort)
 	}
-	id := xds.ID{Type: xds.Cluster, Name: q.name, Scope: reentryScope(q.namespace)}
-	r := c.newResource(id, envoy.ReentryCluster(q.name, listener, c.hidesTrace(c.routed[service])))
+	id := xds.ID{Type: xds.Cluster, Name: q.name, Scope: scope}
+	r := c.newResource(id, envoy.ReentryCluster(q.name, listener, c.hidesTrace(q.entry.loads...)))
 	if r == nil {
 		return
 	}
-	r.Delivery = xds.AfterRoutes
-	q.isWaiting = !c.tables[q.namespace].services[service]
-	if q.isWaiting {
+	if delivery == xds.Withheld {
 		r = r.WithVersion(r.Version + "-waiting")
-		r.Delivery = xds.Withheld
 	}
+	r.Delivery = delivery
 	c.publishResource(r)
 }
 
-// hidesTrace reports whether the second pass of a first call to a Service must have no span. s may be nil.
-func (c *Compiler) hidesTrace(s *routedService) bool {
-	return c.tracing != nil && s != nil && !s.rules.usesTraceHeader
-}
-
-// releaseWaiting publishes the re-entry clusters that have waited for a namespace's tables. c.mu must be held.
-func (c *Compiler) releaseWaiting(namespace string) {
-	for name, l := range c.loaded[namespace] {
-		for q := range l.requests {
-			if q.isWaiting {
-				c.publishReentry(q, name)
-			}
-		}
-	}
+// hidesTrace reports whether the second pass of a first call to some Services must have no span. c.mu must be held for
+// reading or writing.
+func (c *Compiler) hidesTrace(services ...nodecache.Name) bool {
+	usesTraceHeader := func(name nodecache.Name) bool { return c.routed[name] != nil && c.routed[name].rules.usesTraceHeader }
+	return c.tracing != nil && !slices.ContainsFunc(services, usesTraceHeader)
 }
 
 // expireRules unloads the rules that no cluster has needed for keepRules. c.mu must be held.
 func (c *Compiler) expireRules(now time.Time) {
 	for namespace, loaded := range c.loaded {
 		for name, l := range loaded {
-			hasMembers := c.headless.byName[name] != nil && c.modes[namespace] != nil // their open connections request nothing
-			if len(l.requests) == 0 && !hasMembers && hasElapsed(&l.idleSince, now, keepRules) {
+			if len(l.requests) == 0 && hasElapsed(&l.idleSince, now, keepRules) {
 				delete(loaded, name)
 				c.markStale(namespace, staleTables)
 			}

@@ -9,6 +9,7 @@ import (
 
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 
+	"github.com/fingerpost/fingerpost/internal/budget"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/resources"
@@ -119,30 +120,24 @@ func TestRouteChangeSendsOnlyTheTablesThatHoldIt(t *testing.T) {
 	m.expect("the caller's backends", m.backends("shop"), "prod/canary/80 []")
 }
 
-func TestPacedLoadWithholdsItsCluster(t *testing.T) {
-	waiting := waitingNamespaces{}
-	m := newCallingMesh(t, resources.Options{MaxPreloadedBackends: -1, TablePacer: waiting})
-	for _, name := range []string{"a", "b", "c"} {
-		m.addRouted("prod", name)
+func TestFirstCallsNeitherWaitForThePacerNorPayForTheirRules(t *testing.T) {
+	m := newCallingMesh(t, resources.Options{MaxPreloadedBackends: -1, TablePacer: waitingNamespaces{"shop/clients": true}})
+	const services = 20
+	for i := range services {
+		m.addRouted("prod", fmt.Sprint("s", i))
 	}
 	m.compile()
-	m.call("shop", "a.prod")
-	m.call("shop", "b.prod")
-	m.call("prod", "b.prod")
-	m.expect("the caller that must wait", m.rules("shop"), "prod/a")
-	m.expect("another caller", m.rules("prod"), "prod/b")
-	if got := m.reentry("shop", "b.prod"); got != xds.Withheld {
-		t.Errorf("without its rules, the cluster has the delivery %d", got)
+	for i := range services {
+		service := fmt.Sprint("s", i, ".prod")
+		m.call("shop", service)
+		if got := len(strings.Fields(m.rules("shop"))); got != i+1 || m.reentry("shop", service) != xds.AfterRoutes {
+			t.Fatalf("after call %d, the table has %d Services, and the delivery is %d", i+1, got, m.reentry("shop", service))
+		}
 	}
-	clear(waiting)
-	m.compile()
-	if got := m.reentry("shop", "b.prod"); got != xds.AfterRoutes {
-		t.Errorf("with its rules, the cluster has the delivery %d", got)
+	// The limits page promises about 10,000 names.
+	if got, want := m.c.RequestedBytes("shop")/services, budget.Requested.Size/10_000; got > want {
+		t.Errorf("a name counts %d bytes, want at most %d", got, want)
 	}
-
-	u, _ := m.c.ResumeClusters(m.dir, "shop", "/sock", []string{clusterFor("c.prod")}, true)
-	m.publish(u)
-	m.expect("a sidecar that already has the cluster", m.rules("shop"), "prod/a prod/b prod/c")
 }
 
 func TestOnlyFewRulesOfTheSameNamespaceArePreloaded(t *testing.T) {

@@ -57,6 +57,7 @@ func (c *Compiler) removeRedirectTables(namespace string) {
 	c.remove(xds.Route, envoy.RedirectTableName(c.redirectSeries), redirectTableScope(namespace))
 	c.remove(xds.Route, envoy.RedirectTableName(c.redirectSeries), headlessTableScope(namespace))
 	delete(c.tableAddrs, namespace)
+	delete(c.tableMembers, namespace)
 }
 
 // RedirectTable returns the name of the route table for redirected calls.
@@ -92,11 +93,12 @@ func (c *Compiler) compileRedirectTable(namespace string, routed []destination) 
 		return func(hosts []destination) *routev3.RouteConfiguration {
 			table := c.newTable(namespace)
 			table.Kept = slices.Sorted(maps.Keys(c.kept[namespace]))
-			table.Destinations = append(c.numberDestinations(hosts, withRules), c.memberDestinations(headless, hosts)...)
+			table.Destinations = append(c.numberDestinations(hosts, withRules), c.memberDestinations(namespace, headless, hosts)...)
 			return envoy.RedirectTable(c.redirectSeries, table)
 		}
 	}
 	forAll, forCallers := c.listedHeadless(namespace)
+	c.tableMembers[namespace] = c.listedMembers(forCallers)
 	c.publishTable(redirectTableScope(namespace), routed, listing(forAll))
 	if len(forCallers) > len(forAll) {
 		c.publishTable(headlessTableScope(namespace), routed, listing(forCallers))

@@ -32,7 +32,7 @@ import (
 //	requested       a stream references it (*)          the cluster in DemandScope, if the name resolves
 //	placeholders    a stream references it              a placeholder in FallbackScope, which the cluster hides
 //	unserved        nothing serves it                   nothing; it expires the placeholder (unserved.go)
-//	loaded          rules apply to its calls            a re-entry cluster, which hides all others (loaded_rules.go)
+//	loaded          its calls need rules or members     a re-entry cluster, which hides all others (loaded_rules.go)
 //	dependents      it is in requested                  nothing; it finds the clusters to recompile after a change
 //
 // (*) The cluster of a gRPC service name is in NamespaceScope instead, whether or not it is requested.
@@ -68,9 +68,7 @@ type requestedCluster struct {
 	lastReady  endpoints.LastReady
 	isGone     bool // its destination does not exist
 	isHeadless bool // it belongs to a headless Service with members
-	// rules is set if it is a re-entry cluster. isWaiting is set while the tables lack them.
-	rules     *loadedRules
-	isWaiting bool
+	entry      entry
 }
 
 // RequestClusters compiles the named clusters for a client in the namespace whose unknown.sock is at socket. The
@@ -110,9 +108,6 @@ func (c *Compiler) ResumeClusters(dir Services, namespace, socket string, names 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	ids := slices.Collect(c.reference(dir, namespace, names))
-	if c.stale[namespace] != 0 {
-		c.markStale(namespace, isUrgent) // the client may already have the re-entry clusters
-	}
 	for _, id := range ids {
 		if accepted = append(accepted, id.name); c.isUnserved(id) && !c.unserved.wasDormant(id) {
 			room--
@@ -223,7 +218,7 @@ func (c *Compiler) releaseCluster(id requestID) {
 		c.dependents.remove(&q.dependent)
 		c.setReady(id)
 		c.removeCluster(id.name, xds.DemandScope(id.namespace))
-		c.setRules(q, nil)
+		c.setEntry(q, entry{})
 		c.setKept(id, false)
 		delete(c.requested, id)
 	}
@@ -259,7 +254,7 @@ func (c *Compiler) CountRequestedClusters() (found, missing int) {
 
 // isServed reports whether a cluster resolves to endpoints or rules. c.mu must be held for reading or writing.
 func (c *Compiler) isServed(id requestID) bool {
-	if q := c.requested[id]; q != nil && q.rules != nil {
+	if q := c.requested[id]; q != nil && q.entry.reenters {
 		return true
 	}
 	return c.hasCluster(id.name, xds.DemandScope(id.namespace)) || c.hasCluster(id.name, xds.NamespaceScope(id.namespace))
@@ -284,10 +279,10 @@ func (c *Compiler) resolveRequested(r *endpoints.Resolver, q *requestedCluster) 
 	}
 	if !q.ref.IsTCP() {
 		c.resolveHeadless(q, &t)
-		c.setRules(q, c.findRules(q.namespace, q.ref, &t))
+		c.setEntry(q, c.findEntry(q, &t))
 	}
 	c.dependents.set(&q.dependent, t.Subjects)
-	c.setGone(q, t.Reason != "" && q.rules == nil)
+	c.setGone(q, t.Reason != "" && !q.entry.reenters)
 	return t
 }
 

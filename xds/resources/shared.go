@@ -68,7 +68,7 @@ func (c *Compiler) SuccessorClusters(dir Services, client Client, requested []st
 	defer c.mu.RUnlock()
 	for _, name := range requested {
 		ref := clustername.Parse(name)
-		if ref.Kind != clustername.Redirected || ref.GRPC == "" {
+		if ref.Kind != clustername.Redirected || ref.GRPC == "" || ref.IsMember {
 			continue
 		}
 		switch to, known := c.options.Destination(ref.Number); {
@@ -125,7 +125,7 @@ func (c *Compiler) isShared(to netip.AddrPort) bool {
 // ClusterLabel returns a cluster's name for display. It omits the part of a shared cluster's name that only looks like
 // a gRPC service.
 func ClusterLabel(cluster string) string {
-	if ref := clustername.Parse(cluster); ref.IsShared() {
+	if ref := clustername.Parse(cluster); ref.IsShared() || ref.IsMember {
 		return RedirectedCluster(ref.Number, "")
 	}
 	return cluster

@@ -42,7 +42,6 @@ func (c *Compiler) setContents(namespace string, current tableContents) {
 	if current.services == nil {
 		delete(c.tables, namespace)
 	}
-	c.requestedUsage.add(namespace, current.loadedBytes-old.loadedBytes)
 
 	added, uncompiled := current.except(old), map[nodecache.Name]*routedService{}
 	for _, b := range added {

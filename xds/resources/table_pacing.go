@@ -6,8 +6,10 @@ import (
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
-// TablePacer limits how often the changes and first calls of one namespace make the compiler build route tables, and
-// sidecars load them. Endpoint updates wait for both. Its methods are called with the compiler's lock held.
+// TablePacer limits how often the changes of one namespace make the compiler build route tables, and sidecars load
+// them. Endpoint updates wait for both. Calls never wait for the pacer, because each Service is loaded only once.
+//
+// Its methods are called with the compiler's lock held.
 // The namespace in their arguments may have a suffix that selects another of its accounts.
 type TablePacer interface {
 	// MustWait reports whether the namespace's changes to route tables must be postponed. They apply in the first later
@@ -52,9 +54,8 @@ func (c *Compiler) chargeRebuild(causes map[string]bool, cost int) {
 	}
 }
 
-// loadDiscount divides the cost of a rebuild that loads rules. Calls wait for it, and it affects no other namespace's
-// sidecars.
-const loadDiscount = 8
+// ownDiscount divides the cost of a rebuild that affects no other namespace's sidecars.
+const ownDiscount = 8
 
 // spendOwnRebuild reports whether a namespace's tables may be rebuilt for the sake of its own clients, and if so charges
 // it. The account is not the one for its changes, so that neither delays the other. c.mu must be held.
@@ -68,7 +69,7 @@ func (c *Compiler) spendOwnRebuild(namespace string) bool {
 	}
 	cost := c.tables[namespace].cost + c.headlessCost(namespace)
 	if !c.needsAllRules(namespace) {
-		cost /= loadDiscount
+		cost /= ownDiscount
 	}
 	pacer.Rebuilt(account, cost)
 	return true

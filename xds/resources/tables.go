@@ -18,9 +18,7 @@ type tableContents struct {
 	services map[nodecache.Name]bool // whose rules the tables hold
 	backends map[clustername.Backend]bool
 	cost     int // in a sidecar, in bytes
-	// loadedBytes is charged to the namespace's clients, for the rules that they have loaded on demand.
-	loadedBytes int
-	limits      budget.Report
+	limits   budget.Report
 }
 
 // staleness says which of a namespace's tables must be rebuilt, and when.
@@ -98,7 +96,6 @@ func (c *Compiler) compileRouteTables(namespace string) {
 	}
 	c.compileRedirectTable(namespace, hosts)
 	c.setContents(namespace, contents)
-	c.releaseWaiting(namespace)
 }
 
 // compileRouteTable publishes the route table of a namespace for one cluster mode. c.mu must be held.

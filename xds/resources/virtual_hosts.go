@@ -118,11 +118,8 @@ func forTLS(all []destination) []destination {
 
 // newTable returns a namespace's table without destinations. c.mu must be held for reading or writing.
 func (c *Compiler) newTable(namespace string) model.Table {
-	return model.Table{Namespace: namespace, ClusterDomain: c.options.ClusterDomain, HasReentry: !c.preloadsAll()}
+	return model.Table{Namespace: namespace, ClusterDomain: c.options.ClusterDomain}
 }
-
-// agentBytesDivisor converts the size of rules in a sidecar to the agent's memory for all tables that hold them.
-const agentBytesDivisor = 4
 
 // virtualHosts returns the virtual hosts for a namespace's callers, and what they contain. c.mu must be held.
 func (c *Compiler) virtualHosts(namespace string) ([]destination, tableContents) {
@@ -139,9 +136,6 @@ func (c *Compiler) buildVirtualHosts(parents []*routedService, quota *tableQuota
 	for _, s := range parents {
 		contents.services[s.name] = c.isLoaded(namespace, s)
 		contents.cost += s.ruleBytes(namespace)
-		if contents.services[s.name] && !c.isPreloaded(namespace, s) {
-			contents.loadedBytes += s.ruleBytes(namespace) / agentBytesDivisor
-		}
 	}
 	hedged := c.loopbackHosts(quota)
 	var all []destination
@@ -151,7 +145,7 @@ func (c *Compiler) buildVirtualHosts(parents []*routedService, quota *tableQuota
 		if isLoaded {
 			d.Rules = model.Loaded
 		}
-		d.HidesTrace = c.hidesTrace(c.routed[p.service.Key()])
+		d.HidesTrace = !c.preloadsAll() && c.hidesTrace(p.service.Key())
 		for _, b := range d.backends {
 			contents.backends[b] = contents.backends[b] || isLoaded
 		}

@@ -217,15 +217,15 @@ func (r *clusterRequests) plainScopesLocked() []xds.Scope {
 	client := r.client
 	client.CallsHeadless = r.callsHeadless
 	if r.limitedMode {
-		return r.withPlaceholders(client.LimitedScopes())
+		return r.withPlaceholders(client, client.LimitedScopes())
 	}
-	return r.withPlaceholders(client.Scopes())
+	return r.withPlaceholders(client, client.Scopes())
 }
 
 // withPlaceholders prepends the scopes that hide real clusters: those of re-entry clusters, and of the placeholders for
 // clusters without endpoints.
-func (r *clusterRequests) withPlaceholders(scopes []xds.Scope) []xds.Scope {
-	return slices.Concat(r.client.ReentryScopes(), []xds.Scope{xds.UnreadyScope(r.client.Namespace, r.socket)}, scopes)
+func (r *clusterRequests) withPlaceholders(client resources.Client, scopes []xds.Scope) []xds.Scope {
+	return slices.Concat(client.ReentryScopes(), []xds.Scope{xds.UnreadyScope(client.Namespace, r.socket)}, scopes)
 }
 
 // learnLocked records clusters as dependencies of the workload if the client requested them itself and they are served.

@@ -79,7 +79,7 @@ func (p *Publisher) View(in ads.ClientInfo) (ads.View, error) {
 		p.addRequests(r)
 		onClose(&v, r.close)
 		v.Demand, v.Resume, v.Changed, v.Current = r, r.resume, r.changed, r.plainScopes
-		v.Scopes, v.Fallback = r.withPlaceholders(v.Scopes), xds.FallbackScope(client.Namespace, r.socket)
+		v.Scopes, v.Fallback = r.withPlaceholders(client, v.Scopes), xds.FallbackScope(client.Namespace, r.socket)
 		v.Wanted = func() []ads.InitialCluster { return p.initialClusters(r) }
 		if tls.Pod != nil {
 			p.addTLS(&v, r, tls, in)

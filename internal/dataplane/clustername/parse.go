@@ -35,10 +35,11 @@ func parse(name string) (Ref, bool) {
 	switch name[:len(first)+1] {
 	case authorityPrefix:
 		return parseAuthority(rest)
-	case RedirectedPrefix:
+	case RedirectedPrefix, MemberPrefix:
 		address, service, hasService := strings.Cut(rest, "/")
 		ref, ok := parseNumber(Redirected, address)
 		ref.GRPC = service
+		ref.IsMember = first+"/" == MemberPrefix
 		return ref, ok && (!hasService || isCallable(service))
 	case TunnelPrefix:
 		if address, isRaw := strings.CutSuffix(rest, RawSuffix); isRaw {

@@ -21,7 +21,7 @@ const (
 	Authority
 	// Undiscovered is at/HOST:PORT, a preloaded cluster for the gRPC services that have no Authority cluster.
 	Undiscovered
-	// Redirected is to/127.x.y.z[/pkg.Service], for redirected calls.
+	// Redirected is to/127.x.y.z[/pkg.Service], for redirected calls. It is member/127.x.y.z[/pkg.Service] with [Ref.IsMember].
 	Redirected
 	// Tunnel is tunnel/127.x.y.z, for redirected connections that are tunneled over mTLS with HTTP/2 CONNECT.
 	Tunnel
@@ -41,6 +41,7 @@ const (
 // because a namespace can have the same name; use [Parse].
 const (
 	RedirectedPrefix  = "to/"
+	MemberPrefix      = "member/"
 	TunnelPrefix      = "tunnel/"
 	PassthroughPrefix = "tcp/"
 
@@ -69,6 +70,9 @@ type Ref struct {
 	Service nodecache.Name
 	Port    uint16
 	Kind    Kind
+	// IsMember is set for the Redirected calls that stay with a dialed pod, although the route table lists that pod as a
+	// member of a headless Service. The address's usual cluster is for the calls of a table that does not list it yet.
+	IsMember bool
 }
 
 // ForService returns a [ByName] cluster.

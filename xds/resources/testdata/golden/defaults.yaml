@@ -416,10 +416,10 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "3qoxGZXILIE"
+digest: "k93vSdJ-4b4"
 resource:
   name: capture/000005d9/4
-  request_headers_to_remove: [fingerpost-to]
+  request_headers_to_remove: [fingerpost-to, fingerpost-reentry]
   typed_per_filter_config:
     fingerpost.close:
       '@type': envoy.extensions.filters.http.lua.v3.LuaPerRoute
@@ -493,6 +493,12 @@ resource:
       request_body_buffer_limit: "1048576"
       response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: proxy-connection, value: '%DURATION%'}}]
       routes:
+        - name: reentry-guard
+          direct_response:
+            body:
+              inline_string: 'fingerpost: the sidecar has not loaded the routes of this destination; check the sidecar with kubectl fingerpost proxies'
+            status: 503
+          match: {headers: [{name: fingerpost-reentry, present_match: true}], prefix: /}
         - name: by-address
           match:
             filter_state: [{key: envoy.network.transport_socket.original_dst_address, string_match: {contains: ':'}}]
@@ -552,7 +558,7 @@ resource:
                         return to .. suffix
                       end
 
-                      -- Appended to redirect-v3.lua. SHARED is set if gRPC calls use their destination's shared cluster.
+                      -- Appended to redirect.lua. SHARED is set if gRPC calls use their destination's shared cluster.
                       local by_service = envoy_on_route
 
                       -- The most connections that each cluster has had during this outage, as seen by this worker.
@@ -648,7 +654,7 @@ resource:
                         return to .. suffix
                       end
 
-                      -- Appended to redirect-v3.lua. SHARED is set if gRPC calls use their destination's shared cluster.
+                      -- Appended to redirect.lua. SHARED is set if gRPC calls use their destination's shared cluster.
                       local by_service = envoy_on_route
 
                       -- The most connections that each cluster has had during this outage, as seen by this worker.
@@ -840,7 +846,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+permissive]
-digest: "08wwpirWalg"
+digest: "lE2i9SRqXEQ"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]
@@ -848,6 +854,7 @@ except:
   virtual_hosts:
     - name: capture
       routes:
+        - (1 unchanged)
         - name: by-address
           route:
             retry_policy:
@@ -876,9 +883,10 @@ except:
 ---
 rds: "egress"
 clients: [on-demand, redirect]
-digest: "Nux5Uj925W8"
+digest: "tSowq9pwTkQ"
 resource:
   name: egress
+  request_headers_to_remove: [fingerpost-reentry]
   response_headers_to_add:
     - append_action: ADD_IF_ABSENT
       header:
@@ -890,6 +898,12 @@ resource:
       request_body_buffer_limit: "1048576"
       response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: proxy-connection, value: '%DURATION%'}}]
       routes:
+        - name: reentry-guard
+          direct_response:
+            body:
+              inline_string: 'fingerpost: the sidecar has not loaded the routes of this destination; check the sidecar with kubectl fingerpost proxies'
+            status: 503
+          match: {headers: [{name: fingerpost-reentry, present_match: true}], prefix: /}
         - name: by-name
           match:
             headers:
@@ -907,8 +921,7 @@ resource:
                   default_cluster: unknown
                   source_code:
                     inline_string: |
-                      NAMESPACE = "shop"
-                      MODE = "on-demand"
+                      local NAMESPACE, MODE = "shop", "on-demand"
                       local loopback = { ["127.0.0.1"] = true, ["localhost"] = true, ["[::1]"] = true }
 
                       local function infrastructure(service)
@@ -1023,8 +1036,7 @@ resource:
                   default_cluster: unknown
                   source_code:
                     inline_string: |
-                      NAMESPACE = "shop"
-                      MODE = "on-demand"
+                      local NAMESPACE, MODE = "shop", "on-demand"
                       local loopback = { ["127.0.0.1"] = true, ["localhost"] = true, ["[::1]"] = true }
 
                       local function infrastructure(service)
@@ -1130,43 +1142,53 @@ resource:
 ---
 rds: "egress"
 clients: [all]
-digest: "OM2VgDOICtM"
+digest: "9veSjgGDxME"
+like: "egress for on-demand in defaults"
+except:
+  request_headers_to_remove: (removed)
+  virtual_hosts:
+    - name: egress
+      routes:
+        - name: by-name
+          route:
+            inline_cluster_specifier_plugin:
+              extension:
+                typed_config: {source_code: {inline_string: ['local NAMESPACE, MODE = "shop", "all"', (66 unchanged), (23 fewer)]}}
+        - name: by-name
+          match: {headers: (removed)}
+          request_headers_to_add: (removed)
+          route:
+            inline_cluster_specifier_plugin:
+              extension:
+                typed_config: {source_code: {inline_string: ['local NAMESPACE, MODE = "shop", "all"', (66 unchanged), (23 fewer)]}}
+            retry_policy: {num_retries: 7, retry_priority: {typed_config: {update_frequency: 2}}}
+        - (1 fewer)
+---
+rds: "egress"
+clients: [limited]
+digest: "riW0eGmj6HA"
 like: "egress for on-demand in defaults"
 except:
   virtual_hosts:
     - name: egress
       routes:
+        - (1 unchanged)
         - name: by-name
           route:
             inline_cluster_specifier_plugin:
               extension:
-                typed_config: {source_code: {inline_string: [(1 unchanged), MODE = "all", (66 unchanged), (23 fewer)]}}
+                typed_config:
+                  source_code: {inline_string: ['local NAMESPACE, MODE = "shop", "asking"', (66 unchanged), (23 fewer)]}
         - name: by-name
           route:
             inline_cluster_specifier_plugin:
               extension:
-                typed_config: {source_code: {inline_string: [(1 unchanged), MODE = "all", (66 unchanged), (23 fewer)]}}
----
-rds: "egress"
-clients: [limited]
-digest: "I9ISfAJaVuM"
-like: "egress for all in defaults"
-except:
-  virtual_hosts:
-    - name: egress
-      routes:
-        - name: by-name
-          route:
-            inline_cluster_specifier_plugin:
-              extension: {typed_config: {source_code: {inline_string: [(1 unchanged), MODE = "asking", (66 unchanged)]}}}
-        - name: by-name
-          route:
-            inline_cluster_specifier_plugin:
-              extension: {typed_config: {source_code: {inline_string: [(1 unchanged), MODE = "asking", (66 unchanged)]}}}
+                typed_config:
+                  source_code: {inline_string: ['local NAMESPACE, MODE = "shop", "asking"', (66 unchanged), (23 fewer)]}
 ---
 rds: "egress"
 clients: [redirect+permissive]
-digest: "0v5jCWvs39E"
+digest: "TfVegNrsex4"
 like: "egress for on-demand in defaults"
 except:
   response_headers_to_add:
@@ -1176,6 +1198,7 @@ except:
   virtual_hosts:
     - name: egress
       routes:
+        - (1 unchanged)
         - name: by-name
           route:
             retry_policy:

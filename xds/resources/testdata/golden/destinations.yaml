@@ -34,6 +34,32 @@ except:
   upstream_connection_options: (removed)
   wait_for_warm_on_init: false
 ---
+cds: "member/127.1.0.4/grpc.health.any"
+clients: [redirect]
+digest: "1eIgwHL8gJY"
+like: "at/cart.shop:80/shop.Cart for all in defaults"
+except:
+  name: member/127.1.0.4/grpc.health.any
+  alt_stat_name: member/127_1_0_4/grpc_health_any
+  eds_cluster_config: {eds_config: {initial_fetch_timeout: 0s}}
+  least_request_lb_config: {active_request_bias: {runtime_key: fingerpost.bias.member/127.1.0.4/grpc.health.any}}
+  outlier_detection: (removed)
+  typed_extension_protocol_options:
+    envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
+      http_filters:
+        - {name: fingerpost.close, typed_config: {'@type': envoy.extensions.filters.http.lua.v3.Lua}}
+        - name: envoy.filters.http.upstream_codec
+          typed_config: {'@type': envoy.extensions.filters.http.upstream_codec.v3.UpstreamCodec}
+      retry_policy:
+        num_retries: 4
+        retry_back_off: {base_interval: 0.001s, max_interval: 0.001s}
+        retry_on: connect-failure,refused-stream,reset-before-request
+        retry_priority:
+          name: envoy.retry_priorities.previous_priorities
+          typed_config:
+            '@type': envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig
+            update_frequency: 2
+---
 cds: "original"
 clients: [redirect]
 digest: "nF0vkwTZ65A"
@@ -83,38 +109,25 @@ except:
 ---
 cds: "to/127.1.0.4/grpc.health.any"
 clients: [redirect]
-digest: "B5IZEpR7Ukk"
-like: "at/cart.shop:80/shop.Cart for all in defaults"
+digest: "AAgYzkELqPk"
+like: "to/127.1.0.1/grpc.health.any for redirect in destinations"
 except:
   name: to/127.1.0.4/grpc.health.any
   alt_stat_name: to/127_1_0_4/grpc_health_any
-  eds_cluster_config: {eds_config: {initial_fetch_timeout: 0s}}
-  least_request_lb_config: {active_request_bias: {runtime_key: fingerpost.bias.to/127.1.0.4/grpc.health.any}}
-  outlier_detection: (removed)
-  typed_extension_protocol_options:
-    envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
-      http_filters:
-        - {name: fingerpost.close, typed_config: {'@type': envoy.extensions.filters.http.lua.v3.Lua}}
-        - name: envoy.filters.http.upstream_codec
-          typed_config: {'@type': envoy.extensions.filters.http.upstream_codec.v3.UpstreamCodec}
-      retry_policy:
-        num_retries: 4
-        retry_back_off: {base_interval: 0.001s, max_interval: 0.001s}
-        retry_on: connect-failure,refused-stream,reset-before-request
-        retry_priority:
-          name: envoy.retry_priorities.previous_priorities
-          typed_config:
-            '@type': envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig
-            update_frequency: 2
+  load_assignment:
+    cluster_name: to/127.1.0.4/grpc.health.any
+    endpoints: [{lb_endpoints: [{endpoint: {address: {socket_address: {address: 127.1.0.4}}}}]}]
 ---
 cds: "to/127.1.0.5/grpc.health.any"
 clients: [redirect]
-digest: "YTt-Ex8aXWs"
-like: "to/127.1.0.4/grpc.health.any for redirect in destinations"
+digest: "sOn0DX3pBug"
+like: "to/127.1.0.1/grpc.health.any for redirect in destinations"
 except:
   name: to/127.1.0.5/grpc.health.any
   alt_stat_name: to/127_1_0_5/grpc_health_any
-  least_request_lb_config: {active_request_bias: {runtime_key: fingerpost.bias.to/127.1.0.5/grpc.health.any}}
+  load_assignment:
+    cluster_name: to/127.1.0.5/grpc.health.any
+    endpoints: [{lb_endpoints: [{endpoint: {address: {socket_address: {address: 127.1.0.5}}}}]}]
 ---
 eds: "backend/shop/loaded/80"
 clients: [redirect]
@@ -137,17 +150,11 @@ resource:
       priority: 1
   policy: {overprovisioning_factor: 10000}
 ---
-eds: "to/127.1.0.1/grpc.health.any"
+eds: "member/127.1.0.4/grpc.health.any"
 clients: [redirect]
-digest: "m8qAV4QjFik"
-like: "backend/shop/loaded/80 for redirect in destinations"
-except: {cluster_name: to/127.1.0.1/grpc.health.any}
----
-eds: "to/127.1.0.4/grpc.health.any"
-clients: [redirect]
-digest: "8SWTVSGIHXc"
+digest: "qFcOmhK3Ujo"
 resource:
-  cluster_name: to/127.1.0.4/grpc.health.any
+  cluster_name: member/127.1.0.4/grpc.health.any
   endpoints:
     - lb_endpoints:
         - endpoint: {address: {socket_address: {address: 10.0.4.1, port_value: 50051}}}
@@ -162,6 +169,18 @@ resource:
       load_balancing_weight: 1
       locality: {sub_zone: fallback/cluster-ip}
       priority: 1
+---
+eds: "to/127.1.0.1/grpc.health.any"
+clients: [redirect]
+digest: "m8qAV4QjFik"
+like: "backend/shop/loaded/80 for redirect in destinations"
+except: {cluster_name: to/127.1.0.1/grpc.health.any}
+---
+eds: "to/127.1.0.4/grpc.health.any"
+clients: [redirect]
+digest: "8SWTVSGIHXc"
+like: "member/127.1.0.4/grpc.health.any for redirect in destinations"
+except: {cluster_name: to/127.1.0.4/grpc.health.any}
 ---
 eds: "to/127.1.0.5/grpc.health.any"
 clients: [redirect]
@@ -185,7 +204,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "cS9C_6USfLE"
+digest: "urIMlxP2r_A"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   cluster_specifier_plugins:
@@ -278,7 +297,7 @@ except:
                 return to .. suffix
               end
 
-              -- Appended to redirect-v3.lua. SHARED is set if gRPC calls use their destination's shared cluster.
+              -- Appended to redirect.lua. SHARED is set if gRPC calls use their destination's shared cluster.
               local by_service = envoy_on_route
 
               -- The most connections that each cluster has had during this outage, as seen by this worker.
@@ -312,7 +331,7 @@ except:
           default_cluster: unknown
           source_code:
             inline_string: |
-              local SERVICE, ORIGINAL, ORIGINAL_GRPC = nil, "original", "original-grpc"
+              local SERVICE, MEMBER, ORIGINAL, ORIGINAL_GRPC = nil, "member/", "original", "original-grpc"
               local FIRST, LAST = 4, -17
               -- The ends of cluster names, by path. Callers can invent paths, so the cache is bounded.
               local suffixes, size = {}, 0
@@ -349,8 +368,8 @@ except:
                 end
                 return to .. suffix
               end
-              -- Appended to redirect-v3.lua. SERVICE begins the names of a headless Service's clusters, and is nil for calls to the dialed
-              -- pod. ORIGINAL and ORIGINAL_GRPC are set for a sidecar without a lease.
+              -- Appended to redirect.lua. SERVICE begins the names of a headless Service's clusters, and is nil for calls to the dialed
+              -- pod, whose clusters begin with MEMBER. ORIGINAL and ORIGINAL_GRPC are set for a sidecar without a lease.
               local by_address = envoy_on_route
 
               function envoy_on_route(call)
@@ -358,8 +377,70 @@ except:
                 local service = string.match(name, "^to/[^/]*/(.*)$")
                 if SERVICE ~= nil then
                   name = SERVICE .. (service or "")
-                elseif service ~= nil then
-                  name = call:headers():get("fingerpost-to")
+                else
+                  name = string.gsub(service and call:headers():get("fingerpost-to") or name, "^to/", MEMBER)
+                end
+                local original = service and ORIGINAL_GRPC or ORIGINAL
+                if original ~= nil and call:getCluster(name) == nil and call:getCluster(original) ~= nil then
+                  return original
+                end
+                return name
+              end
+    - extension:
+        name: headless
+        typed_config:
+          '@type': envoy.extensions.router.cluster_specifiers.lua.v3.LuaConfig
+          default_cluster: unknown
+          source_code:
+            inline_string: |
+              local SERVICE, MEMBER, ORIGINAL, ORIGINAL_GRPC = nil, "member/", nil, nil
+              local FIRST, LAST = 4, -17
+              -- The ends of cluster names, by path. Callers can invent paths, so the cache is bounded.
+              local suffixes, size = {}, 0
+
+              local function is_grpc(content_type)
+                local start = string.sub(content_type or "", 1, 17)
+                return start == "application/grpc" or start == "application/grpc+" or start == "application/grpc;"
+              end
+
+              -- FIRST and LAST delimit the redirect address in the header.
+              function envoy_on_route(call)
+                local headers = call:headers()
+                local to = headers:get("fingerpost-to")
+                if to == nil then
+                  return "unknown"
+                end
+                to = "to/" .. string.sub(to, FIRST, LAST)
+                if not is_grpc(headers:get("content-type")) then
+                  return to
+                end
+                local path = headers:get(":path") or ""
+                local suffix = suffixes[path]
+                if suffix == nil then
+                  suffix = string.match(path, "^(/[%a_][%w_.]*)/[%a_][%w_]*$")
+                  if suffix == nil or #suffix > 256 then
+                    return to
+                  end
+                  if #path <= 320 then
+                    if size == 500 then
+                      suffixes, size = {}, 0
+                    end
+                    suffixes[path], size = suffix, size + 1
+                  end
+                end
+                return to .. suffix
+              end
+              -- Appended to redirect.lua. SERVICE begins the names of a headless Service's clusters, and is nil for calls to the dialed
+              -- pod, whose clusters begin with MEMBER. ORIGINAL and ORIGINAL_GRPC are set for a sidecar without a lease.
+              local by_address = envoy_on_route
+
+              function envoy_on_route(call)
+                local name = by_address(call)
+                local service = string.match(name, "^to/[^/]*/(.*)$")
+                if SERVICE ~= nil then
+                  name = SERVICE .. (service or "")
+                else
+                  name = string.gsub(service and call:headers():get("fingerpost-to") or name, "^to/", MEMBER)
                 end
                 local original = service and ORIGINAL_GRPC or ORIGINAL
                 if original ~= nil and call:getCluster(name) == nil and call:getCluster(original) ~= nil then
@@ -374,7 +455,7 @@ except:
           default_cluster: unknown
           source_code:
             inline_string: |
-              local SERVICE, ORIGINAL, ORIGINAL_GRPC = "at/members.shop:50051/", nil, nil
+              local SERVICE, MEMBER, ORIGINAL, ORIGINAL_GRPC = "at/members.shop:50051/", "member/", nil, nil
               local FIRST, LAST = 4, -17
               -- The ends of cluster names, by path. Callers can invent paths, so the cache is bounded.
               local suffixes, size = {}, 0
@@ -411,8 +492,8 @@ except:
                 end
                 return to .. suffix
               end
-              -- Appended to redirect-v3.lua. SERVICE begins the names of a headless Service's clusters, and is nil for calls to the dialed
-              -- pod. ORIGINAL and ORIGINAL_GRPC are set for a sidecar without a lease.
+              -- Appended to redirect.lua. SERVICE begins the names of a headless Service's clusters, and is nil for calls to the dialed
+              -- pod, whose clusters begin with MEMBER. ORIGINAL and ORIGINAL_GRPC are set for a sidecar without a lease.
               local by_address = envoy_on_route
 
               function envoy_on_route(call)
@@ -420,8 +501,8 @@ except:
                 local service = string.match(name, "^to/[^/]*/(.*)$")
                 if SERVICE ~= nil then
                   name = SERVICE .. (service or "")
-                elseif service ~= nil then
-                  name = call:headers():get("fingerpost-to")
+                else
+                  name = string.gsub(service and call:headers():get("fingerpost-to") or name, "^to/", MEMBER)
                 end
                 local original = service and ORIGINAL_GRPC or ORIGINAL
                 if original ~= nil and call:getCluster(name) == nil and call:getCluster(original) ~= nil then
@@ -436,7 +517,7 @@ except:
           default_cluster: unknown
           source_code:
             inline_string: |
-              local SERVICE, ORIGINAL, ORIGINAL_GRPC = "at/members.shop:50051/", "original", "original-grpc"
+              local SERVICE, MEMBER, ORIGINAL, ORIGINAL_GRPC = "at/members.shop:50051/", "member/", "original", "original-grpc"
               local FIRST, LAST = 4, -17
               -- The ends of cluster names, by path. Callers can invent paths, so the cache is bounded.
               local suffixes, size = {}, 0
@@ -473,8 +554,8 @@ except:
                 end
                 return to .. suffix
               end
-              -- Appended to redirect-v3.lua. SERVICE begins the names of a headless Service's clusters, and is nil for calls to the dialed
-              -- pod. ORIGINAL and ORIGINAL_GRPC are set for a sidecar without a lease.
+              -- Appended to redirect.lua. SERVICE begins the names of a headless Service's clusters, and is nil for calls to the dialed
+              -- pod, whose clusters begin with MEMBER. ORIGINAL and ORIGINAL_GRPC are set for a sidecar without a lease.
               local by_address = envoy_on_route
 
               function envoy_on_route(call)
@@ -482,8 +563,8 @@ except:
                 local service = string.match(name, "^to/[^/]*/(.*)$")
                 if SERVICE ~= nil then
                   name = SERVICE .. (service or "")
-                elseif service ~= nil then
-                  name = call:headers():get("fingerpost-to")
+                else
+                  name = string.gsub(service and call:headers():get("fingerpost-to") or name, "^to/", MEMBER)
                 end
                 local original = service and ORIGINAL_GRPC or ORIGINAL
                 if original ~= nil and call:getCluster(name) == nil and call:getCluster(original) ~= nil then
@@ -491,7 +572,7 @@ except:
                 end
                 return name
               end
-  request_headers_to_remove: [(1 unchanged), fingerpost-reentry, fingerpost-traceparent]
+  request_headers_to_remove: [(2 unchanged), fingerpost-traceparent]
   virtual_hosts:
     - name: shop/loaded/80
       domains: [to/127.1.0.1/grpc.health.any]
@@ -770,17 +851,116 @@ except:
                   '@type': envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig
                   update_frequency: 2
             timeout: 0s
-    - name: headless/shop/members:50051
+    - name: headless/shop/members/80:50051
       domains: [to/127.1.0.4/grpc.health.any]
       request_body_buffer_limit: "1048576"
+      request_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: traceparent, value: '%REQ(fingerpost-traceparent)%'}}]
+      request_headers_to_remove: [traceparent]
       response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: proxy-connection, value: '%DURATION%'}}]
       routes:
-        - name: reentry-guard
-          direct_response:
-            body:
-              inline_string: 'fingerpost: the sidecar has not loaded the routes of this destination; check the sidecar with kubectl fingerpost proxies'
-            status: 503
-          match: {headers: [{name: fingerpost-reentry, present_match: true}], prefix: /}
+        - name: by-address
+          match:
+            filter_state: [{key: envoy.network.transport_socket.original_dst_address, string_match: {contains: ':'}}]
+            headers:
+              - {name: ':method', invert_match: true, string_match: {exact: POST}}
+              - {name: ':method', string_match: {safe_regex: {regex: GET|HEAD|OPTIONS}}}
+            path: /grpc.health.v1.Health/Watch
+            runtime_fraction: {default_value: {}, runtime_key: fingerpost.fallback}
+          request_headers_to_add:
+            - append_action: OVERWRITE_IF_EXISTS_OR_ADD
+              header: {key: fingerpost-traceparent, value: '%REQ(traceparent)%'}
+            - {header: {key: x-envoy-retry-on, value: reset}}
+          route:
+            cluster_specifier_plugin: headless-fallback
+            idle_timeout: 0s
+            retry_policy:
+              host_selection_retry_max_attempts: "1000"
+              num_retries: 7
+              retry_back_off: {base_interval: 0.025s, max_interval: 0.250s}
+              retry_host_predicate:
+                - name: envoy.retry_host_predicates.previous_hosts
+                  typed_config: {'@type': envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate}
+              retry_on: connect-failure,refused-stream,reset-before-request
+              retry_priority:
+                name: envoy.retry_priorities.previous_priorities
+                typed_config:
+                  '@type': envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig
+                  update_frequency: 2
+            timeout: 0s
+        - name: by-address
+          match:
+            filter_state: [{key: envoy.network.transport_socket.original_dst_address, string_match: {contains: ':'}}]
+            path: /grpc.health.v1.Health/Watch
+            runtime_fraction: {default_value: {}, runtime_key: fingerpost.fallback}
+          request_headers_to_add:
+            - append_action: OVERWRITE_IF_EXISTS_OR_ADD
+              header: {key: fingerpost-traceparent, value: '%REQ(traceparent)%'}
+          route:
+            cluster_specifier_plugin: headless-fallback
+            idle_timeout: 0s
+            retry_policy:
+              host_selection_retry_max_attempts: "1000"
+              num_retries: 7
+              retry_back_off: {base_interval: 0.025s, max_interval: 0.250s}
+              retry_host_predicate:
+                - name: envoy.retry_host_predicates.previous_hosts
+                  typed_config: {'@type': envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate}
+              retry_on: connect-failure,refused-stream,reset-before-request
+              retry_priority:
+                name: envoy.retry_priorities.previous_priorities
+                typed_config:
+                  '@type': envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig
+                  update_frequency: 2
+            timeout: 0s
+        - name: by-address
+          match:
+            headers:
+              - {name: ':method', invert_match: true, string_match: {exact: POST}}
+              - {name: ':method', string_match: {safe_regex: {regex: GET|HEAD|OPTIONS}}}
+            path: /grpc.health.v1.Health/Watch
+          request_headers_to_add:
+            - append_action: OVERWRITE_IF_EXISTS_OR_ADD
+              header: {key: fingerpost-traceparent, value: '%REQ(traceparent)%'}
+            - {header: {key: x-envoy-retry-on, value: reset}}
+          route:
+            cluster_specifier_plugin: headless
+            idle_timeout: 0s
+            retry_policy:
+              host_selection_retry_max_attempts: "1000"
+              num_retries: 3
+              retry_back_off: {base_interval: 0.025s, max_interval: 0.250s}
+              retry_host_predicate:
+                - name: envoy.retry_host_predicates.previous_hosts
+                  typed_config: {'@type': envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate}
+              retry_on: connect-failure,refused-stream,reset-before-request
+              retry_priority:
+                name: envoy.retry_priorities.previous_priorities
+                typed_config:
+                  '@type': envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig
+                  update_frequency: 3
+            timeout: 0s
+        - name: by-address
+          match: {path: /grpc.health.v1.Health/Watch}
+          request_headers_to_add:
+            - append_action: OVERWRITE_IF_EXISTS_OR_ADD
+              header: {key: fingerpost-traceparent, value: '%REQ(traceparent)%'}
+          route:
+            cluster_specifier_plugin: headless
+            idle_timeout: 0s
+            retry_policy:
+              host_selection_retry_max_attempts: "1000"
+              num_retries: 7
+              retry_back_off: {base_interval: 0.025s, max_interval: 0.250s}
+              retry_host_predicate:
+                - name: envoy.retry_host_predicates.previous_hosts
+                  typed_config: {'@type': envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate}
+              retry_on: connect-failure,refused-stream,reset-before-request
+              retry_priority:
+                name: envoy.retry_priorities.previous_priorities
+                typed_config:
+                  '@type': envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig
+                  update_frequency: 2
+            timeout: 0s
         - name: by-name
           match:
             filter_state: [{key: envoy.network.transport_socket.original_dst_address, string_match: {contains: ':'}}]
@@ -792,7 +972,10 @@ except:
             prefix: /
             runtime_fraction: {default_value: {}, runtime_key: fingerpost.fallback}
           metadata: {filter_metadata: {fingerpost.close: {outage: 'at/members.shop:50051/'}}}
-          request_headers_to_add: [{header: {key: x-envoy-retry-on, value: reset}}]
+          request_headers_to_add:
+            - append_action: OVERWRITE_IF_EXISTS_OR_ADD
+              header: {key: fingerpost-traceparent, value: '%REQ(traceparent)%'}
+            - {header: {key: x-envoy-retry-on, value: reset}}
           route:
             cluster_specifier_plugin: at/members.shop:50051/headless-fallback
             idle_timeout: 0s
@@ -819,6 +1002,9 @@ except:
             prefix: /
             runtime_fraction: {default_value: {}, runtime_key: fingerpost.fallback}
           metadata: {filter_metadata: {fingerpost.close: {outage: 'at/members.shop:50051/'}}}
+          request_headers_to_add:
+            - append_action: OVERWRITE_IF_EXISTS_OR_ADD
+              header: {key: fingerpost-traceparent, value: '%REQ(traceparent)%'}
           route:
             cluster_specifier_plugin: at/members.shop:50051/headless-fallback
             idle_timeout: 0s
@@ -843,6 +1029,9 @@ except:
                 string_match: {safe_regex: {regex: '(?i)members(\.shop(\.svc(\.cluster\.local)?)?)?\.?(:[0-9]+)?'}}
             path: /shop.Cart/Get
             runtime_fraction: {default_value: {}, runtime_key: fingerpost.reachable}
+          request_headers_to_add:
+            - append_action: OVERWRITE_IF_EXISTS_OR_ADD
+              header: {key: fingerpost-traceparent, value: '%REQ(traceparent)%'}
           route:
             cluster_specifier_plugin: at/members.shop:50051/headless
             hedge_policy: {hedge_on_per_try_timeout: true}
@@ -863,6 +1052,9 @@ except:
               - name: :authority
                 string_match: {safe_regex: {regex: '(?i)members(\.shop(\.svc(\.cluster\.local)?)?)?\.?(:[0-9]+)?'}}
             path: /shop.Cart/Get
+          request_headers_to_add:
+            - append_action: OVERWRITE_IF_EXISTS_OR_ADD
+              header: {key: fingerpost-traceparent, value: '%REQ(traceparent)%'}
           route:
             cluster_specifier_plugin: at/members.shop:50051/headless
             hedge_policy: {hedge_on_per_try_timeout: true}
@@ -890,7 +1082,10 @@ except:
               - name: :authority
                 string_match: {safe_regex: {regex: '(?i)members(\.shop(\.svc(\.cluster\.local)?)?)?\.?(:[0-9]+)?'}}
             prefix: /
-          request_headers_to_add: [{header: {key: x-envoy-retry-on, value: reset}}]
+          request_headers_to_add:
+            - append_action: OVERWRITE_IF_EXISTS_OR_ADD
+              header: {key: fingerpost-traceparent, value: '%REQ(traceparent)%'}
+            - {header: {key: x-envoy-retry-on, value: reset}}
           route:
             cluster_specifier_plugin: at/members.shop:50051/headless
             idle_timeout: 0s
@@ -914,6 +1109,9 @@ except:
               - name: :authority
                 string_match: {safe_regex: {regex: '(?i)members(\.shop(\.svc(\.cluster\.local)?)?)?\.?(:[0-9]+)?'}}
             prefix: /
+          request_headers_to_add:
+            - append_action: OVERWRITE_IF_EXISTS_OR_ADD
+              header: {key: fingerpost-traceparent, value: '%REQ(traceparent)%'}
           route:
             cluster_specifier_plugin: at/members.shop:50051/headless
             idle_timeout: 0s
@@ -939,7 +1137,10 @@ except:
               - {name: ':method', string_match: {safe_regex: {regex: GET|HEAD|OPTIONS}}}
             prefix: /
             runtime_fraction: {default_value: {}, runtime_key: fingerpost.fallback}
-          request_headers_to_add: [{header: {key: x-envoy-retry-on, value: reset}}]
+          request_headers_to_add:
+            - append_action: OVERWRITE_IF_EXISTS_OR_ADD
+              header: {key: fingerpost-traceparent, value: '%REQ(traceparent)%'}
+            - {header: {key: x-envoy-retry-on, value: reset}}
           route:
             cluster_specifier_plugin: headless-fallback
             idle_timeout: 0s
@@ -962,6 +1163,9 @@ except:
             filter_state: [{key: envoy.network.transport_socket.original_dst_address, string_match: {contains: ':'}}]
             prefix: /
             runtime_fraction: {default_value: {}, runtime_key: fingerpost.fallback}
+          request_headers_to_add:
+            - append_action: OVERWRITE_IF_EXISTS_OR_ADD
+              header: {key: fingerpost-traceparent, value: '%REQ(traceparent)%'}
           route:
             cluster_specifier_plugin: headless-fallback
             idle_timeout: 0s
@@ -980,33 +1184,17 @@ except:
                   update_frequency: 2
             timeout: 0s
         - name: by-address
-          match: {grpc: {}, prefix: /}
-          route:
-            cluster_header: fingerpost-to
-            idle_timeout: 0s
-            retry_policy:
-              host_selection_retry_max_attempts: "1000"
-              num_retries: 7
-              retry_back_off: {base_interval: 0.025s, max_interval: 0.250s}
-              retry_host_predicate:
-                - name: envoy.retry_host_predicates.previous_hosts
-                  typed_config: {'@type': envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate}
-              retry_on: connect-failure,refused-stream,reset-before-request
-              retry_priority:
-                name: envoy.retry_priorities.previous_priorities
-                typed_config:
-                  '@type': envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig
-                  update_frequency: 2
-            timeout: 0s
-        - name: by-address
           match:
             headers:
               - {name: ':method', invert_match: true, string_match: {exact: POST}}
               - {name: ':method', string_match: {safe_regex: {regex: GET|HEAD|OPTIONS}}}
             prefix: /
-          request_headers_to_add: [{header: {key: x-envoy-retry-on, value: reset}}]
+          request_headers_to_add:
+            - append_action: OVERWRITE_IF_EXISTS_OR_ADD
+              header: {key: fingerpost-traceparent, value: '%REQ(traceparent)%'}
+            - {header: {key: x-envoy-retry-on, value: reset}}
           route:
-            cluster_specifier_plugin: envoy.router.cluster_specifier_plugin.lua
+            cluster_specifier_plugin: headless
             idle_timeout: 0s
             retry_policy:
               host_selection_retry_max_attempts: "1000"
@@ -1024,8 +1212,11 @@ except:
             timeout: 0s
         - name: by-address
           match: {prefix: /}
+          request_headers_to_add:
+            - append_action: OVERWRITE_IF_EXISTS_OR_ADD
+              header: {key: fingerpost-traceparent, value: '%REQ(traceparent)%'}
           route:
-            cluster_specifier_plugin: envoy.router.cluster_specifier_plugin.lua
+            cluster_specifier_plugin: headless
             idle_timeout: 0s
             retry_policy:
               host_selection_retry_max_attempts: "1000"
@@ -1041,17 +1232,62 @@ except:
                   '@type': envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig
                   update_frequency: 2
             timeout: 0s
-    - name: headless/shop/routed-members:50051
+    - name: headless/shop/routed-members/80:50051
       domains: [to/127.1.0.5/grpc.health.any]
       request_body_buffer_limit: "1048576"
+      request_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: traceparent, value: '%REQ(fingerpost-traceparent)%'}}]
+      request_headers_to_remove: [traceparent]
       response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: proxy-connection, value: '%DURATION%'}}]
       routes:
-        - name: reentry-guard
-          direct_response:
-            body:
-              inline_string: 'fingerpost: the sidecar has not loaded the routes of this destination; check the sidecar with kubectl fingerpost proxies'
-            status: 503
-          match: {headers: [{name: fingerpost-reentry, present_match: true}], prefix: /}
+        - name: by-address
+          match:
+            headers:
+              - {name: ':method', invert_match: true, string_match: {exact: POST}}
+              - {name: ':method', string_match: {safe_regex: {regex: GET|HEAD|OPTIONS}}}
+            path: /grpc.health.v1.Health/Watch
+          request_headers_to_add:
+            - append_action: OVERWRITE_IF_EXISTS_OR_ADD
+              header: {key: fingerpost-traceparent, value: '%REQ(traceparent)%'}
+            - {header: {key: x-envoy-retry-on, value: reset}}
+          route:
+            cluster_specifier_plugin: headless
+            idle_timeout: 0s
+            retry_policy:
+              host_selection_retry_max_attempts: "1000"
+              num_retries: 3
+              retry_back_off: {base_interval: 0.025s, max_interval: 0.250s}
+              retry_host_predicate:
+                - name: envoy.retry_host_predicates.previous_hosts
+                  typed_config: {'@type': envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate}
+              retry_on: connect-failure,refused-stream,reset-before-request
+              retry_priority:
+                name: envoy.retry_priorities.previous_priorities
+                typed_config:
+                  '@type': envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig
+                  update_frequency: 3
+            timeout: 0s
+        - name: by-address
+          match: {path: /grpc.health.v1.Health/Watch}
+          request_headers_to_add:
+            - append_action: OVERWRITE_IF_EXISTS_OR_ADD
+              header: {key: fingerpost-traceparent, value: '%REQ(traceparent)%'}
+          route:
+            cluster_specifier_plugin: headless
+            idle_timeout: 0s
+            retry_policy:
+              host_selection_retry_max_attempts: "1000"
+              num_retries: 7
+              retry_back_off: {base_interval: 0.025s, max_interval: 0.250s}
+              retry_host_predicate:
+                - name: envoy.retry_host_predicates.previous_hosts
+                  typed_config: {'@type': envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate}
+              retry_on: connect-failure,refused-stream,reset-before-request
+              retry_priority:
+                name: envoy.retry_priorities.previous_priorities
+                typed_config:
+                  '@type': envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig
+                  update_frequency: 2
+            timeout: 0s
         - name: GRPCRoute/shop/routed-members/0/0
           match:
             headers:
@@ -1060,7 +1296,10 @@ except:
               - {name: ':method', invert_match: true, string_match: {exact: POST}}
               - {name: ':method', string_match: {safe_regex: {regex: GET|HEAD|OPTIONS}}}
             prefix: /
-          request_headers_to_add: [{header: {key: x-envoy-retry-on, value: reset}}]
+          request_headers_to_add:
+            - append_action: OVERWRITE_IF_EXISTS_OR_ADD
+              header: {key: fingerpost-traceparent, value: '%REQ(traceparent)%'}
+            - {header: {key: x-envoy-retry-on, value: reset}}
           route:
             cluster: backend/shop/loaded/80
             idle_timeout: 0s
@@ -1085,6 +1324,9 @@ except:
               - name: :authority
                 string_match: {safe_regex: {regex: '(?i)routed-members(\.shop(\.svc(\.cluster\.local)?)?)?\.?(:[0-9]+)?'}}
             prefix: /
+          request_headers_to_add:
+            - append_action: OVERWRITE_IF_EXISTS_OR_ADD
+              header: {key: fingerpost-traceparent, value: '%REQ(traceparent)%'}
           route:
             cluster: backend/shop/loaded/80
             idle_timeout: 0s
@@ -1109,82 +1351,21 @@ except:
               - name: :authority
                 string_match: {safe_regex: {regex: '(?i)routed-members(\.shop(\.svc(\.cluster\.local)?)?)?\.?(:[0-9]+)?'}}
             prefix: /
-        - name: by-address
-          match:
-            filter_state: [{key: envoy.network.transport_socket.original_dst_address, string_match: {contains: ':'}}]
-            headers:
-              - {name: ':method', invert_match: true, string_match: {exact: POST}}
-              - {name: ':method', string_match: {safe_regex: {regex: GET|HEAD|OPTIONS}}}
-            prefix: /
-            runtime_fraction: {default_value: {}, runtime_key: fingerpost.fallback}
-          request_headers_to_add: [{header: {key: x-envoy-retry-on, value: reset}}]
-          route:
-            cluster_specifier_plugin: headless-fallback
-            idle_timeout: 0s
-            retry_policy:
-              host_selection_retry_max_attempts: "1000"
-              num_retries: 7
-              retry_back_off: {base_interval: 0.025s, max_interval: 0.250s}
-              retry_host_predicate:
-                - name: envoy.retry_host_predicates.previous_hosts
-                  typed_config: {'@type': envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate}
-              retry_on: connect-failure,refused-stream,reset-before-request
-              retry_priority:
-                name: envoy.retry_priorities.previous_priorities
-                typed_config:
-                  '@type': envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig
-                  update_frequency: 2
-            timeout: 0s
-        - name: by-address
-          match:
-            filter_state: [{key: envoy.network.transport_socket.original_dst_address, string_match: {contains: ':'}}]
-            prefix: /
-            runtime_fraction: {default_value: {}, runtime_key: fingerpost.fallback}
-          route:
-            cluster_specifier_plugin: headless-fallback
-            idle_timeout: 0s
-            retry_policy:
-              host_selection_retry_max_attempts: "1000"
-              num_retries: 7
-              retry_back_off: {base_interval: 0.025s, max_interval: 0.250s}
-              retry_host_predicate:
-                - name: envoy.retry_host_predicates.previous_hosts
-                  typed_config: {'@type': envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate}
-              retry_on: connect-failure,refused-stream,reset-before-request
-              retry_priority:
-                name: envoy.retry_priorities.previous_priorities
-                typed_config:
-                  '@type': envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig
-                  update_frequency: 2
-            timeout: 0s
-        - name: by-address
-          match: {grpc: {}, prefix: /}
-          route:
-            cluster_header: fingerpost-to
-            idle_timeout: 0s
-            retry_policy:
-              host_selection_retry_max_attempts: "1000"
-              num_retries: 7
-              retry_back_off: {base_interval: 0.025s, max_interval: 0.250s}
-              retry_host_predicate:
-                - name: envoy.retry_host_predicates.previous_hosts
-                  typed_config: {'@type': envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate}
-              retry_on: connect-failure,refused-stream,reset-before-request
-              retry_priority:
-                name: envoy.retry_priorities.previous_priorities
-                typed_config:
-                  '@type': envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig
-                  update_frequency: 2
-            timeout: 0s
+          request_headers_to_add:
+            - append_action: OVERWRITE_IF_EXISTS_OR_ADD
+              header: {key: fingerpost-traceparent, value: '%REQ(traceparent)%'}
         - name: by-address
           match:
             headers:
               - {name: ':method', invert_match: true, string_match: {exact: POST}}
               - {name: ':method', string_match: {safe_regex: {regex: GET|HEAD|OPTIONS}}}
             prefix: /
-          request_headers_to_add: [{header: {key: x-envoy-retry-on, value: reset}}]
+          request_headers_to_add:
+            - append_action: OVERWRITE_IF_EXISTS_OR_ADD
+              header: {key: fingerpost-traceparent, value: '%REQ(traceparent)%'}
+            - {header: {key: x-envoy-retry-on, value: reset}}
           route:
-            cluster_specifier_plugin: envoy.router.cluster_specifier_plugin.lua
+            cluster_specifier_plugin: headless
             idle_timeout: 0s
             retry_policy:
               host_selection_retry_max_attempts: "1000"
@@ -1202,8 +1383,11 @@ except:
             timeout: 0s
         - name: by-address
           match: {prefix: /}
+          request_headers_to_add:
+            - append_action: OVERWRITE_IF_EXISTS_OR_ADD
+              header: {key: fingerpost-traceparent, value: '%REQ(traceparent)%'}
           route:
-            cluster_specifier_plugin: envoy.router.cluster_specifier_plugin.lua
+            cluster_specifier_plugin: headless
             idle_timeout: 0s
             retry_policy:
               host_selection_retry_max_attempts: "1000"
@@ -1221,34 +1405,19 @@ except:
             timeout: 0s
     - name: capture
       routes:
-        - name: reentry-guard
-          direct_response:
-            body:
-              inline_string: 'fingerpost: the sidecar has not loaded the routes of this destination; check the sidecar with kubectl fingerpost proxies'
-            status: 503
-          match: {headers: [{name: fingerpost-reentry, present_match: true}], prefix: /}
-        - (3 unchanged)
+        - (4 unchanged)
         - name: by-address
-          match:
-            headers:
-              - {name: ':method', invert_match: true, string_match: {exact: POST}}
-              - {name: ':method', string_match: {safe_regex: {regex: GET|HEAD|OPTIONS}}}
-          request_headers_to_add: [{header: {key: x-envoy-retry-on, value: reset}}]
           route:
             cluster_specifier_plugin: envoy.router.cluster_specifier_plugin.lua
             inline_cluster_specifier_plugin: (removed)
-            retry_policy: {num_retries: 3, retry_priority: {typed_config: {update_frequency: 3}}}
         - name: by-address
-          match: {filter_state: (removed), headers: (removed), runtime_fraction: (removed)}
-          metadata: (removed)
-          request_headers_to_add: (removed)
           route:
             cluster_specifier_plugin: envoy.router.cluster_specifier_plugin.lua
             inline_cluster_specifier_plugin: (removed)
 ---
 rds: "egress"
 clients: [redirect]
-digest: "hWrCI-TpLNY"
+digest: "E1qpALJRXXk"
 like: "capture/000005d9/4 for redirect in destinations"
 except:
   name: egress
@@ -1257,8 +1426,7 @@ except:
         typed_config:
           source_code:
             inline_string:
-              - NAMESPACE = "shop"
-              - MODE = "on-demand"
+              - local NAMESPACE, MODE = "shop", "on-demand"
               - local loopback = { ["127.0.0.1"] = true, ["localhost"] = true, ["[::1]"] = true }
               - (1 unchanged)
               - local function infrastructure(service)
@@ -1335,7 +1503,7 @@ except:
               - (2 unchanged)
               - '  return name'
               - (2 unchanged)
-    - (4 fewer)
+    - (5 fewer)
   request_headers_to_remove: [(2 unchanged), (1 fewer)]
   response_headers_to_add:
     - append_action: ADD_IF_ABSENT

@@ -99,12 +99,13 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "OxrLanbhPaE"
+digest: "m0zSVqNIkkM"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   virtual_hosts:
     - name: capture
       routes:
+        - (1 unchanged)
         - name: by-address
           route:
             inline_cluster_specifier_plugin:
@@ -123,5 +124,5 @@ except:
 ---
 rds: "egress"
 clients: [redirect]
-digest: "Nux5Uj925W8"
+digest: "tSowq9pwTkQ"
 like: "egress for on-demand in defaults"

@@ -238,15 +238,15 @@ except:
 ---
 rds: "egress"
 clients: [all]
-digest: "OM2VgDOICtM"
+digest: "9veSjgGDxME"
 like: "egress for all in defaults"
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "Nux5Uj925W8"
+digest: "tSowq9pwTkQ"
 like: "egress for on-demand in defaults"
 ---
 rds: "egress"
 clients: [permissive, strict]
-digest: "0v5jCWvs39E"
+digest: "TfVegNrsex4"
 like: "egress for redirect+permissive in defaults"

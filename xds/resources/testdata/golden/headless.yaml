@@ -66,5 +66,5 @@ like: "cart:80 for proxyless in defaults"
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "Nux5Uj925W8"
+digest: "tSowq9pwTkQ"
 like: "egress for on-demand in defaults"

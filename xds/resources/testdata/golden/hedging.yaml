@@ -265,7 +265,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "FkF4ull5rWU"
+digest: "PcefqaF81JY"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   cluster_specifier_plugins:
@@ -358,7 +358,7 @@ except:
                 return to .. suffix
               end
 
-              -- Appended to redirect-v3.lua. SHARED is set if gRPC calls use their destination's shared cluster.
+              -- Appended to redirect.lua. SHARED is set if gRPC calls use their destination's shared cluster.
               local by_service = envoy_on_route
 
               -- The most connections that each cluster has had during this outage, as seen by this worker.
@@ -391,6 +391,12 @@ except:
       request_body_buffer_limit: "1048576"
       response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: proxy-connection, value: '%DURATION%'}}]
       routes:
+        - name: reentry-guard
+          direct_response:
+            body:
+              inline_string: 'fingerpost: the sidecar has not loaded the routes of this destination; check the sidecar with kubectl fingerpost proxies'
+            status: 503
+          match: {headers: [{name: fingerpost-reentry, present_match: true}], prefix: /}
         - name: by-name
           match:
             filter_state: [{key: envoy.network.transport_socket.original_dst_address, string_match: {contains: ':'}}]
@@ -548,7 +554,7 @@ except:
             timeout: 0s
     - name: capture
       routes:
-        - (3 unchanged)
+        - (4 unchanged)
         - name: by-address
           route:
             cluster_specifier_plugin: envoy.router.cluster_specifier_plugin.lua
@@ -560,7 +566,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+permissive]
-digest: "A4_CZb2DrbQ"
+digest: "BlZhN_Wm6NQ"
 like: "capture/000005d9/4 for redirect in hedging"
 except:
   response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]
@@ -568,6 +574,7 @@ except:
   virtual_hosts:
     - name: shop/cart
       routes:
+        - (1 unchanged)
         - name: by-name
           route:
             retry_policy:
@@ -607,6 +614,7 @@ except:
               retry_on: connect-failure,refused-stream,reset-before-request,retriable-headers
     - name: capture
       routes:
+        - (1 unchanged)
         - name: by-address
           route:
             retry_policy:
@@ -635,7 +643,7 @@ except:
 ---
 rds: "egress"
 clients: [all]
-digest: "t5s5GDhmLlw"
+digest: "5uFksXK14ng"
 resource:
   name: egress
   cluster_specifier_plugins:
@@ -646,8 +654,7 @@ resource:
           default_cluster: unknown
           source_code:
             inline_string: |
-              NAMESPACE = "shop"
-              MODE = "all"
+              local NAMESPACE, MODE = "shop", "all"
               local loopback = { ["127.0.0.1"] = true, ["localhost"] = true, ["[::1]"] = true }
 
               local function infrastructure(service)
@@ -1082,7 +1089,7 @@ resource:
 ---
 rds: "egress"
 clients: [redirect]
-digest: "uQvTit4tlvY"
+digest: "8cKV1foO4Rs"
 like: "egress for all in hedging"
 except:
   cluster_specifier_plugins:
@@ -1090,8 +1097,7 @@ except:
         typed_config:
           source_code:
             inline_string:
-              - (1 unchanged)
-              - MODE = "on-demand"
+              - local NAMESPACE, MODE = "shop", "on-demand"
               - (66 unchanged)
               - -- The results of the function above for gRPC calls, by authority and path. Callers can invent both, so the cache is bounded.
               - local compute, clusters, size = envoy_on_route, {}, 0
@@ -1112,14 +1118,41 @@ except:
               - (2 unchanged)
               - '  return name'
               - (2 unchanged)
+  request_headers_to_remove: [fingerpost-reentry]
   virtual_hosts:
     - name: shop/front/80
       typed_per_filter_config: {envoy.filters.http.on_demand: {'@type': envoy.config.route.v3.FilterConfig, disabled: true}}
-    - (3 unchanged)
+    - name: loopback
+      routes:
+        - name: reentry-guard
+          direct_response:
+            body:
+              inline_string: 'fingerpost: the sidecar has not loaded the routes of this destination; check the sidecar with kubectl fingerpost proxies'
+            status: 503
+          match: {headers: [{name: fingerpost-reentry, present_match: true}], prefix: /}
+        - (4 unchanged)
+    - name: shop/cart
+      routes:
+        - name: reentry-guard
+          direct_response:
+            body:
+              inline_string: 'fingerpost: the sidecar has not loaded the routes of this destination; check the sidecar with kubectl fingerpost proxies'
+            status: 503
+          match: {headers: [{name: fingerpost-reentry, present_match: true}], prefix: /}
+        - (4 unchanged)
+    - name: egress
+      routes:
+        - name: reentry-guard
+          direct_response:
+            body:
+              inline_string: 'fingerpost: the sidecar has not loaded the routes of this destination; check the sidecar with kubectl fingerpost proxies'
+            status: 503
+          match: {headers: [{name: fingerpost-reentry, present_match: true}], prefix: /}
+        - (2 unchanged)
 ---
 rds: "egress"
 clients: [redirect+permissive]
-digest: "h37B053guX4"
+digest: "MigxB74u5QU"
 like: "egress for redirect in hedging"
 except:
   response_headers_to_add:
@@ -1152,6 +1185,7 @@ except:
               retry_on: connect-failure,refused-stream,reset-before-request,retriable-headers
     - name: loopback
       routes:
+        - (1 unchanged)
         - name: by-name
           route:
             retry_policy:
@@ -1175,6 +1209,7 @@ except:
               retry_on: connect-failure,refused-stream,reset-before-request,retriable-headers
     - name: shop/cart
       routes:
+        - (1 unchanged)
         - name: by-name
           route:
             retry_policy:
@@ -1198,6 +1233,7 @@ except:
               retry_on: connect-failure,refused-stream,reset-before-request,retriable-headers
     - name: egress
       routes:
+        - (1 unchanged)
         - name: by-name
           route:
             retry_policy:

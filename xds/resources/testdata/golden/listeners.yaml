@@ -3211,22 +3211,22 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [ipv6+redirect+strict, redirect+strict+envoy-1.39]
-digest: "08wwpirWalg"
+digest: "lE2i9SRqXEQ"
 like: "capture/000005d9/4 for redirect+permissive in defaults"
 ---
 rds: "egress"
 clients: [ipv6+redirect+strict, redirect+strict+envoy-1.39]
-digest: "0v5jCWvs39E"
+digest: "TfVegNrsex4"
 like: "egress for redirect+permissive in defaults"
 ---
 rds: "egress"
 clients: [all-stats]
-digest: "OM2VgDOICtM"
+digest: "9veSjgGDxME"
 like: "egress for all in defaults"
 ---
 rds: "egress"
 clients: [on-demand+envoy-1.36]
-digest: "Nux5Uj925W8"
+digest: "tSowq9pwTkQ"
 like: "egress for on-demand in defaults"
 ---
 rds: "inbound"

@@ -196,7 +196,7 @@ like: "shop.Cart for proxyless in defaults"
 ---
 rds: "egress"
 clients: [all]
-digest: "EHRd6xsmP4I"
+digest: "LvSI6YBrkp8"
 like: "egress for all in defaults"
 except:
   virtual_hosts:
@@ -270,76 +270,82 @@ except:
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "OQzWDLO-rfI"
-like: "egress for all in locality-zone"
+digest: "j5wX-sZABhs"
+like: "egress for on-demand in defaults"
 except:
   virtual_hosts:
     - name: shop/cart/80
-      typed_per_filter_config: {envoy.filters.http.on_demand: {'@type': envoy.config.route.v3.FilterConfig, disabled: true}}
-    - name: egress
+      domains:
+        - cart.shop
+        - cart.shop:80
+        - cart.shop.svc
+        - cart.shop.svc:80
+        - cart.shop.svc.cluster.local
+        - cart.shop.svc.cluster.local:80
+        - cart
+        - cart:80
+        - cart.shop.
+        - cart.shop.:80
+        - cart.shop.svc.
+        - cart.shop.svc.:80
+        - cart.shop.svc.cluster.local.
+        - cart.shop.svc.cluster.local.:80
+        - cart.
+        - cart.:80
+        - 10.96.0.1
+        - 10.96.0.1:80
+      request_body_buffer_limit: "1048576"
+      response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: proxy-connection, value: '%DURATION%'}}]
       routes:
-        - name: by-name
+        - name: GRPCRoute/shop/cart/0/0
+          match:
+            headers:
+              - {name: ':method', invert_match: true, string_match: {exact: POST}}
+              - {name: ':method', string_match: {safe_regex: {regex: GET|HEAD|OPTIONS}}}
+            prefix: /
+          request_headers_to_add: [{header: {key: x-envoy-retry-on, value: reset}}]
           route:
-            inline_cluster_specifier_plugin:
-              extension:
+            cluster: backend/shop/cart/80
+            idle_timeout: 0s
+            retry_policy:
+              host_selection_retry_max_attempts: "1000"
+              num_retries: 3
+              retry_back_off: {base_interval: 0.025s, max_interval: 0.250s}
+              retry_host_predicate:
+                - name: envoy.retry_host_predicates.previous_hosts
+                  typed_config: {'@type': envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate}
+              retry_on: connect-failure,refused-stream,reset-before-request
+              retry_priority:
+                name: envoy.retry_priorities.previous_priorities
                 typed_config:
-                  source_code:
-                    inline_string:
-                      - (1 unchanged)
-                      - MODE = "on-demand"
-                      - (66 unchanged)
-                      - -- The results of the function above for gRPC calls, by authority and path. Callers can invent both, so the cache is bounded.
-                      - local compute, clusters, size = envoy_on_route, {}, 0
-                      - (3 unchanged)
-                      - '  if not is_grpc(headers) then'
-                      - '    return compute(call)'
-                      - (1 unchanged)
-                      - '  local authority, path = headers:get(":authority") or "", headers:get(":path") or ""'
-                      - '  local name = clusters[authority] and clusters[authority][path]'
-                      - '  if name == nil then'
-                      - '    name = compute(call)'
-                      - '    if #authority + #path <= 320 then'
-                      - '      if size == 500 then'
-                      - '        clusters, size = {}, 0'
-                      - '      end'
-                      - '      clusters[authority] = clusters[authority] or {}'
-                      - '      clusters[authority][path], size = name, size + 1'
-                      - (2 unchanged)
-                      - '  return name'
-                      - (2 unchanged)
-        - name: by-name
+                  '@type': envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig
+                  update_frequency: 3
+            timeout: 0s
+        - name: GRPCRoute/shop/cart/0/0
+          match: {prefix: /}
           route:
-            inline_cluster_specifier_plugin:
-              extension:
+            cluster: backend/shop/cart/80
+            idle_timeout: 0s
+            retry_policy:
+              host_selection_retry_max_attempts: "1000"
+              num_retries: 7
+              retry_back_off: {base_interval: 0.025s, max_interval: 0.250s}
+              retry_host_predicate:
+                - name: envoy.retry_host_predicates.previous_hosts
+                  typed_config: {'@type': envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate}
+              retry_on: connect-failure,refused-stream,reset-before-request
+              retry_priority:
+                name: envoy.retry_priorities.previous_priorities
                 typed_config:
-                  source_code:
-                    inline_string:
-                      - (1 unchanged)
-                      - MODE = "on-demand"
-                      - (66 unchanged)
-                      - -- The results of the function above for gRPC calls, by authority and path. Callers can invent both, so the cache is bounded.
-                      - local compute, clusters, size = envoy_on_route, {}, 0
-                      - (3 unchanged)
-                      - '  if not is_grpc(headers) then'
-                      - '    return compute(call)'
-                      - (1 unchanged)
-                      - '  local authority, path = headers:get(":authority") or "", headers:get(":path") or ""'
-                      - '  local name = clusters[authority] and clusters[authority][path]'
-                      - '  if name == nil then'
-                      - '    name = compute(call)'
-                      - '    if #authority + #path <= 320 then'
-                      - '      if size == 500 then'
-                      - '        clusters, size = {}, 0'
-                      - '      end'
-                      - '      clusters[authority] = clusters[authority] or {}'
-                      - '      clusters[authority][path], size = name, size + 1'
-                      - (2 unchanged)
-                      - '  return name'
-                      - (2 unchanged)
+                  '@type': envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig
+                  update_frequency: 2
+            timeout: 0s
+      typed_per_filter_config: {envoy.filters.http.on_demand: {'@type': envoy.config.route.v3.FilterConfig, disabled: true}}
+    - (1 unchanged)
 ---
 rds: "egress"
 clients: [permissive]
-digest: "Z5dMaNo7j0c"
+digest: "K6CHJJIAbSU"
 like: "egress for on-demand in locality-zone"
 except:
   response_headers_to_add:
@@ -361,6 +367,7 @@ except:
               retry_on: connect-failure,refused-stream,reset-before-request,retriable-headers
     - name: egress
       routes:
+        - (1 unchanged)
         - name: by-name
           route:
             retry_policy:

@@ -126,7 +126,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+permissive, redirect+strict]
-digest: "fYRkPjJkh_U"
+digest: "yh1QrcRX_Ng"
 like: "capture/000005d9/4 for redirect+permissive in defaults"
 except:
   virtual_hosts:
@@ -185,7 +185,7 @@ except:
 ---
 rds: "egress"
 clients: [redirect+permissive, redirect+strict]
-digest: "Z5dMaNo7j0c"
+digest: "K6CHJJIAbSU"
 like: "egress for redirect+permissive in defaults"
 except:
   virtual_hosts:

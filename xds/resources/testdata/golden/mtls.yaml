@@ -230,7 +230,7 @@ except: {cluster_name: shop/shop.Cart}
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "OQzWDLO-rfI"
+digest: "j5wX-sZABhs"
 like: "egress for on-demand in defaults"
 except:
   virtual_hosts:
@@ -305,7 +305,7 @@ except:
 ---
 rds: "egress"
 clients: [permissive, uncertified, strict]
-digest: "Z5dMaNo7j0c"
+digest: "K6CHJJIAbSU"
 like: "egress for on-demand in mtls"
 except:
   response_headers_to_add:
@@ -327,6 +327,7 @@ except:
               retry_on: connect-failure,refused-stream,reset-before-request,retriable-headers
     - name: egress
       routes:
+        - (1 unchanged)
         - name: by-name
           route:
             retry_policy:

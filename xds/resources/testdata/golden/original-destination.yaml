@@ -1172,10 +1172,10 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "3qoxGZXILIE"
+digest: "k93vSdJ-4b4"
 like: "capture/000005d9/4 for redirect in defaults"
 ---
 rds: "egress"
 clients: [redirect]
-digest: "Nux5Uj925W8"
+digest: "tSowq9pwTkQ"
 like: "egress for on-demand in defaults"

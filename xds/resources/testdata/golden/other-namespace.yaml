@@ -199,10 +199,10 @@ except:
 ---
 rds: "egress"
 clients: [all]
-digest: "OM2VgDOICtM"
+digest: "9veSjgGDxME"
 like: "egress for all in defaults"
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "Nux5Uj925W8"
+digest: "tSowq9pwTkQ"
 like: "egress for on-demand in defaults"

@@ -316,7 +316,7 @@ except: {name: inbound-tcp, alt_stat_name: (removed), typed_extension_protocol_o
 ---
 rds: "egress"
 clients: [strict]
-digest: "0v5jCWvs39E"
+digest: "TfVegNrsex4"
 like: "egress for redirect+permissive in defaults"
 ---
 rds: "inbound"

@@ -59,10 +59,10 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+strict]
-digest: "08wwpirWalg"
+digest: "lE2i9SRqXEQ"
 like: "capture/000005d9/4 for redirect+permissive in defaults"
 ---
 rds: "egress"
 clients: [redirect+strict]
-digest: "0v5jCWvs39E"
+digest: "TfVegNrsex4"
 like: "egress for redirect+permissive in defaults"

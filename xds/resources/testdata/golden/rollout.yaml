@@ -213,7 +213,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "HTjCNs18bxs"
+digest: "qOyU-yY_s40"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   cluster_specifier_plugins:
@@ -306,7 +306,7 @@ except:
                 return to .. suffix
               end
 
-              -- Appended to redirect-v3.lua. SHARED is set if gRPC calls use their destination's shared cluster.
+              -- Appended to redirect.lua. SHARED is set if gRPC calls use their destination's shared cluster.
               local by_service = envoy_on_route
 
               -- The most connections that each cluster has had during this outage, as seen by this worker.
@@ -339,6 +339,12 @@ except:
       request_body_buffer_limit: "1048576"
       response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: proxy-connection, value: '%DURATION%'}}]
       routes:
+        - name: reentry-guard
+          direct_response:
+            body:
+              inline_string: 'fingerpost: the sidecar has not loaded the routes of this destination; check the sidecar with kubectl fingerpost proxies'
+            status: 503
+          match: {headers: [{name: fingerpost-reentry, present_match: true}], prefix: /}
         - name: by-address
           match:
             filter_state: [{key: envoy.network.transport_socket.original_dst_address, string_match: {contains: ':'}}]
@@ -434,6 +440,7 @@ except:
             timeout: 0s
     - name: capture
       routes:
+        - (1 unchanged)
         - name: by-address
           route:
             inline_cluster_specifier_plugin:
@@ -466,10 +473,10 @@ except:
 ---
 rds: "egress"
 clients: [all]
-digest: "OM2VgDOICtM"
+digest: "9veSjgGDxME"
 like: "egress for all in defaults"
 ---
 rds: "egress"
 clients: [redirect]
-digest: "Nux5Uj925W8"
+digest: "tSowq9pwTkQ"
 like: "egress for on-demand in defaults"

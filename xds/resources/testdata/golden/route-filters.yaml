@@ -107,7 +107,7 @@ resource:
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "khXxwALCj88"
+digest: "9p8G6I22OeM"
 like: "egress for on-demand in defaults"
 except:
   virtual_hosts:
@@ -198,7 +198,7 @@ except:
 ---
 rds: "egress"
 clients: [permissive]
-digest: "H1mOno_z72o"
+digest: "8nspNoh6pvU"
 like: "egress for on-demand in route-filters"
 except:
   response_headers_to_add:
@@ -221,6 +221,7 @@ except:
               retry_on: connect-failure,refused-stream,reset-before-request,retriable-headers
     - name: egress
       routes:
+        - (1 unchanged)
         - name: by-name
           route:
             retry_policy:

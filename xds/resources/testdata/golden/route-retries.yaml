@@ -125,7 +125,7 @@ except:
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "YpeT3Mgkg6s"
+digest: "73TJzP8CgLU"
 like: "egress for on-demand in defaults"
 except:
   virtual_hosts:
@@ -173,7 +173,7 @@ except:
 ---
 rds: "egress"
 clients: [permissive]
-digest: "Uk4kbeJpVF4"
+digest: "Z6l_IpDNOw4"
 like: "egress for on-demand in route-retries"
 except:
   response_headers_to_add:
@@ -190,6 +190,7 @@ except:
               retry_on: connect-failure,refused-stream,reset-before-request,reset,retriable-status-codes,unavailable,retriable-headers
     - name: egress
       routes:
+        - (1 unchanged)
         - name: by-name
           route:
             retry_policy:

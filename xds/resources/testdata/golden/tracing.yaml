@@ -477,5 +477,5 @@ resource:
 ---
 rds: "egress"
 clients: [all]
-digest: "OM2VgDOICtM"
+digest: "9veSjgGDxME"
 like: "egress for all in defaults"

@@ -36,7 +36,7 @@ except: {cluster_name: backend/shop/cart/80/shop.Cart}
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "b7Kb6WklA3Y"
+digest: "Oh2NZu5jpDU"
 like: "egress for on-demand in defaults"
 except:
   virtual_hosts:

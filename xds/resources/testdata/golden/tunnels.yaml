@@ -163,20 +163,20 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "3qoxGZXILIE"
+digest: "k93vSdJ-4b4"
 like: "capture/000005d9/4 for redirect in defaults"
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+permissive, redirect+uncertified, redirect+strict]
-digest: "08wwpirWalg"
+digest: "lE2i9SRqXEQ"
 like: "capture/000005d9/4 for redirect+permissive in defaults"
 ---
 rds: "egress"
 clients: [redirect]
-digest: "Nux5Uj925W8"
+digest: "tSowq9pwTkQ"
 like: "egress for on-demand in defaults"
 ---
 rds: "egress"
 clients: [redirect+permissive, redirect+uncertified, redirect+strict]
-digest: "0v5jCWvs39E"
+digest: "TfVegNrsex4"
 like: "egress for redirect+permissive in defaults"

@@ -116,10 +116,10 @@ like: "cart:80 for proxyless in defaults"
 ---
 rds: "egress"
 clients: [all]
-digest: "OM2VgDOICtM"
+digest: "9veSjgGDxME"
 like: "egress for all in defaults"
 ---
 rds: "egress"
 clients: [permissive, strict]
-digest: "0v5jCWvs39E"
+digest: "TfVegNrsex4"
 like: "egress for redirect+permissive in defaults"

@@ -157,5 +157,5 @@ except:
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "Nux5Uj925W8"
+digest: "tSowq9pwTkQ"
 like: "egress for on-demand in defaults"

@@ -262,7 +262,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "dWC9_8D-CAE"
+digest: "jEw6R3bGREs"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   virtual_hosts:
@@ -381,7 +381,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+permissive]
-digest: "e_SSwMO1JGM"
+digest: "e1Jkak3RQD8"
 like: "capture/000005d9/4 for redirect in weighted-routes"
 except:
   response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]
@@ -411,6 +411,7 @@ except:
               retry_on: connect-failure,refused-stream,reset-before-request,retriable-headers
     - name: capture
       routes:
+        - (1 unchanged)
         - name: by-address
           route:
             retry_policy:
@@ -439,7 +440,7 @@ except:
 ---
 rds: "egress"
 clients: [all]
-digest: "_8_g-DnE-6w"
+digest: "fVYGF5s8ouQ"
 like: "egress for all in defaults"
 except:
   virtual_hosts:
@@ -575,23 +576,34 @@ except:
 ---
 rds: "egress"
 clients: [redirect]
-digest: "YS_WZ1rqvwE"
+digest: "OR1crXEhX5o"
 like: "egress for all in weighted-routes"
 except:
+  request_headers_to_remove: [fingerpost-reentry]
   virtual_hosts:
     - name: shop/cart/80
       typed_per_filter_config: {envoy.filters.http.on_demand: {'@type': envoy.config.route.v3.FilterConfig, disabled: true}}
     - name: egress
       routes:
+        - name: reentry-guard
+          direct_response:
+            body:
+              inline_string: 'fingerpost: the sidecar has not loaded the routes of this destination; check the sidecar with kubectl fingerpost proxies'
+            status: 503
+          match: {headers: [{name: fingerpost-reentry, present_match: true}], prefix: /}
         - name: by-name
+          match:
+            headers:
+              - {name: ':method', invert_match: true, string_match: {exact: POST}}
+              - {name: ':method', string_match: {safe_regex: {regex: GET|HEAD|OPTIONS}}}
+          request_headers_to_add: [{header: {key: x-envoy-retry-on, value: reset}}]
           route:
             inline_cluster_specifier_plugin:
               extension:
                 typed_config:
                   source_code:
                     inline_string:
-                      - (1 unchanged)
-                      - MODE = "on-demand"
+                      - local NAMESPACE, MODE = "shop", "on-demand"
                       - (66 unchanged)
                       - -- The results of the function above for gRPC calls, by authority and path. Callers can invent both, so the cache is bounded.
                       - local compute, clusters, size = envoy_on_route, {}, 0
@@ -612,15 +624,17 @@ except:
                       - (2 unchanged)
                       - '  return name'
                       - (2 unchanged)
+            retry_policy: {num_retries: 3, retry_priority: {typed_config: {update_frequency: 3}}}
         - name: by-name
+          match: {headers: (removed)}
+          request_headers_to_add: (removed)
           route:
             inline_cluster_specifier_plugin:
               extension:
                 typed_config:
                   source_code:
                     inline_string:
-                      - (1 unchanged)
-                      - MODE = "on-demand"
+                      - local NAMESPACE, MODE = "shop", "on-demand"
                       - (66 unchanged)
                       - -- The results of the function above for gRPC calls, by authority and path. Callers can invent both, so the cache is bounded.
                       - local compute, clusters, size = envoy_on_route, {}, 0
@@ -641,10 +655,11 @@ except:
                       - (2 unchanged)
                       - '  return name'
                       - (2 unchanged)
+            retry_policy: {num_retries: 7, retry_priority: {typed_config: {update_frequency: 2}}}
 ---
 rds: "egress"
 clients: [redirect+permissive]
-digest: "MDrl7BPrlVw"
+digest: "eldGBjYwYlw"
 like: "egress for redirect in weighted-routes"
 except:
   response_headers_to_add:
@@ -676,6 +691,7 @@ except:
               retry_on: connect-failure,refused-stream,reset-before-request,retriable-headers
     - name: egress
       routes:
+        - (1 unchanged)
         - name: by-name
           route:
             retry_policy:

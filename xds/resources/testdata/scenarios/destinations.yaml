@@ -11,6 +11,7 @@ clusters:
   - to/127.1.0.1/grpc.health.any
   - to/127.1.0.4/grpc.health.any
   - to/127.1.0.5/grpc.health.any
+  - member/127.1.0.4/grpc.health.any
 ---
 apiVersion: v1
 kind: Service
