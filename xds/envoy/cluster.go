@@ -111,14 +111,13 @@ func sidecarCluster(plan *endpoints.Plan) (*clusterv3.Cluster, *upstreamv3.HttpP
 	if plan.IsDialedPod {
 		c.OutlierDetection, options.RetryPolicy = nil, dialedPodRetryPolicy()
 	}
-	if plan.IsDialedPod || plan.IsHeadless {
-		addClosingFilter(options)
-	}
-	if plan.ClosesCallers {
-		addUpstreamFilter(options, closeCallersFilter())
-	}
-	if plan.IsUnready {
-		addUpstreamLua(options, closeRetriedCallers)
+	switch {
+	case plan.ClosesCallers:
+		addUpstreamFilter(options, closingFilters(closeAlways)...)
+	case plan.IsUnready:
+		addUpstreamFilter(options, closingFilters(closeRetried)...)
+	case plan.IsDialedPod || plan.IsHeadless:
+		addUpstreamFilter(options, closingFilters(closeLast)...)
 	}
 	if plan.AnyProtocol {
 		options = withCallersProtocol(options)
@@ -161,12 +160,6 @@ func setDiscovery(c *clusterv3.Cluster, plan *endpoints.Plan) {
 	}
 }
 
-// closeCallersFilter returns an upstream filter that drains the application's connection. Unlike a route, it can be specific to
-// one destination without changing a table that all sidecars share.
-func closeCallersFilter() *hcmv3.HttpFilter {
-	return upstreamLua("function envoy_on_request(call) call:streamInfo():drainConnectionUponCompletion() end")
-}
-
 func addUpstreamLua(options *upstreamv3.HttpProtocolOptions, code string) {
 	addUpstreamFilter(options, upstreamLua(code))
 }
@@ -178,11 +171,11 @@ func upstreamLua(code string) *hcmv3.HttpFilter {
 	return httpFilter(upstreamLuaFilter, &luav3.Lua{DefaultSourceCode: inline(code)})
 }
 
-func addUpstreamFilter(options *upstreamv3.HttpProtocolOptions, filter *hcmv3.HttpFilter) {
+func addUpstreamFilter(options *upstreamv3.HttpProtocolOptions, filters ...*hcmv3.HttpFilter) {
 	if len(options.HttpFilters) == 0 {
 		options.HttpFilters = []*hcmv3.HttpFilter{upstreamCodec()}
 	}
-	options.HttpFilters = slices.Insert(options.HttpFilters, 0, filter)
+	options.HttpFilters = slices.Insert(options.HttpFilters, 0, filters...)
 }
 
 func upstreamCodec() *hcmv3.HttpFilter {
@@ -191,12 +184,17 @@ func upstreamCodec() *hcmv3.HttpFilter {
 
 // upstreamFilters returns upstream filters that apply request header mutations.
 func upstreamFilters(changes ...*mutationv3.HeaderMutation) []*hcmv3.HttpFilter {
-	return []*hcmv3.HttpFilter{
-		httpFilter("envoy.filters.http.header_mutation", &headermutationv3.HeaderMutation{
-			Mutations: &headermutationv3.Mutations{RequestMutations: changes},
-		}),
-		upstreamCodec(),
-	}
+	return []*hcmv3.HttpFilter{mutateRequest(changes...), upstreamCodec()}
+}
+
+func mutateRequest(changes ...*mutationv3.HeaderMutation) *hcmv3.HttpFilter {
+	return httpFilter("envoy.filters.http.header_mutation", &headermutationv3.HeaderMutation{
+		Mutations: &headermutationv3.Mutations{RequestMutations: changes},
+	})
+}
+
+func removeHeader(name string) *mutationv3.HeaderMutation {
+	return &mutationv3.HeaderMutation{Action: &mutationv3.HeaderMutation_Remove{Remove: name}}
 }
 
 func overwriteHeader(name, value string) *mutationv3.HeaderMutation {

@@ -8,9 +8,6 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
-	luav3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/lua/v3"
-	upstreamv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/upstreams/http/v3"
-	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
@@ -27,26 +24,6 @@ import (
 //
 // The kernel thus knows before the application reconnects, whether or not the agent is running.
 const closingAttempt = 5
-
-// closingFilter is an upstream filter that runs the route table's [closingCode]. Code in the cluster would cost an
-// interpreter for each pod.
-const closingFilter = "fingerpost.close"
-
-func addClosingFilter(options *upstreamv3.HttpProtocolOptions) {
-	addUpstreamFilter(options, httpFilter(closingFilter, &luav3.Lua{}))
-}
-
-// closingConfig returns a route table's configuration for the [closingFilter].
-func closingConfig() map[string]*anypb.Any {
-	source := luaCode([]luaVariable{{"KEY", closingFilter}, {"LAST", closingAttempt}}, closingCode)
-	code := &luav3.LuaPerRoute{Override: &luav3.LuaPerRoute_SourceCode{SourceCode: inline(source)}}
-	return map[string]*anypb.Any{closingFilter: pack(code)}
-}
-
-// setClosing sets a route's metadata for [closingCode].
-func setClosing(r *routev3.Route, key, value string) *routev3.Route {
-	return setLuaMetadata(r, closingFilter, key, structpb.NewStringValue(value))
-}
 
 // setLuaMetadata replaces a route's metadata with one value for the code of a Lua filter.
 func setLuaMetadata(r *routev3.Route, filter, key string, value *structpb.Value) *routev3.Route {

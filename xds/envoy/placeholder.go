@@ -6,7 +6,6 @@ import (
 	"time"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
-	mutationv3 "github.com/envoyproxy/go-control-plane/envoy/config/common/mutation_rules/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
@@ -36,7 +35,7 @@ func PlaceholderCluster(ref clustername.Ref, node, socket string) *clusterv3.Clu
 	}
 	filters := NodeHeaderFilters(node)
 	if ref.IsShared() { // its destination is gone, and a client that keeps its connection would not notice
-		filters = slices.Insert(filters, 0, closeCallersFilter())
+		filters = slices.Insert(filters, 0, closingFilters(closeAlways)...)
 	}
 	return placeholder(ref.Name, node, socket, filters)
 }
@@ -82,7 +81,7 @@ func placeholder(name, node, socket string, filters []*hcmv3.HttpFilter) *cluste
 // ClusterIP fallback has none, so servers do not receive the header.
 func endpointNodeFilters() []*hcmv3.HttpFilter {
 	return upstreamFilters(
-		&mutationv3.HeaderMutation{Action: &mutationv3.HeaderMutation_Remove{Remove: NodeHeader}},
+		removeHeader(NodeHeader),
 		overwriteHeader(NodeHeader, "%UPSTREAM_METADATA("+NodeHeader+":value)%"))
 }
 

@@ -416,7 +416,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "k93vSdJ-4b4"
+digest: "GBmkhf5HkzU"
 resource:
   name: capture/000005d9/4
   request_headers_to_remove: [fingerpost-to, fingerpost-reentry]
@@ -425,8 +425,9 @@ resource:
       '@type': envoy.extensions.filters.http.lua.v3.LuaPerRoute
       source_code:
         inline_string: |
-          local KEY, LAST = "fingerpost.close", 5
-          -- Sends GOAWAY to the application at attempt LAST of a call, or if the route's metadata under KEY asks for it.
+          local KEY, HEADER, LAST = "fingerpost.close", "fingerpost-close", 5
+          -- Sends GOAWAY to the application at attempt LAST of a call, or if the route's metadata under KEY or the cluster's HEADER
+          -- asks for it.
 
           -- By headless Service, while the sidecar has no lease: whether a pod may be gone, when the unanswered calls began, and
           -- since when GOAWAY has been waiting for a response.
@@ -464,6 +465,19 @@ resource:
             return attempt > 1 and metadata:get(KEY).is_later == true and now - outage.closing_since > UNANSWERED_MS
           end
 
+          -- When a server last responded, by the header of a cluster whose Service refuses connections.
+          local responded = {}
+          local REFUSED_AFTER_MS = 1000
+
+          -- Reports whether a cluster's header asks for GOAWAY; see the type closing in closing.go.
+          local function cluster_closes(when, attempt, now, metadata)
+            if when ~= nil and string.find(when, "^refused ") then
+              metadata:set(KEY, "refusing", when)
+              return now - (responded[when] or 0) > REFUSED_AFTER_MS
+            end
+            return when == "always" or (when == "retried" and attempt > 1)
+          end
+
           function envoy_on_request(call)
             local info, route = call:streamInfo(), call:metadata()
             local metadata = info:dynamicMetadata()
@@ -471,7 +485,8 @@ resource:
             metadata:set(KEY, "attempt", attempt)
             local service, now = route:get("outage"), call:timestamp()
             local is_stale = service ~= nil and may_be_stale(service, attempt, now, metadata)
-            if is_stale or attempt >= LAST or route:get("always") then
+            local closes = cluster_closes(call:headers():get(HEADER), attempt, now, metadata)
+            if closes or is_stale or attempt >= LAST or route:get("always") then
               info:drainConnectionUponCompletion()
             end
             if is_stale and must_fail(outages[service], attempt, now, metadata) then
@@ -480,9 +495,13 @@ resource:
           end
 
           function envoy_on_response(call)
+            local state = call:streamInfo():dynamicMetadata():get(KEY) or {}
+            if state.refusing ~= nil then
+              responded[state.refusing] = call:timestamp()
+            end
             local outage = outages[call:metadata():get("outage") or ""]
             if outage ~= nil then
-              outage.unanswered[call:streamInfo():dynamicMetadata():get(KEY).id or 0] = nil
+              outage.unanswered[state.id or 0] = nil
               outage.closing_since = nil
             end
           end
@@ -846,7 +865,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+permissive]
-digest: "lE2i9SRqXEQ"
+digest: "hvctjQqYuik"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]

@@ -204,7 +204,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "urIMlxP2r_A"
+digest: "zUPw5hqoNPI"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   cluster_specifier_plugins:

@@ -99,7 +99,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "m0zSVqNIkkM"
+digest: "AAKp7-vN748"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   virtual_hosts:

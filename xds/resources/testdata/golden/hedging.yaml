@@ -265,7 +265,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "PcefqaF81JY"
+digest: "OQvIkfS73yM"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   cluster_specifier_plugins:
@@ -566,7 +566,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+permissive]
-digest: "BlZhN_Wm6NQ"
+digest: "89iOPAkL2Xs"
 like: "capture/000005d9/4 for redirect in hedging"
 except:
   response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]

@@ -3211,7 +3211,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [ipv6+redirect+strict, redirect+strict+envoy-1.39]
-digest: "lE2i9SRqXEQ"
+digest: "hvctjQqYuik"
 like: "capture/000005d9/4 for redirect+permissive in defaults"
 ---
 rds: "egress"

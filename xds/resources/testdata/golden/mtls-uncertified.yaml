@@ -126,7 +126,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+permissive, redirect+strict]
-digest: "yh1QrcRX_Ng"
+digest: "MM-sIBypQpk"
 like: "capture/000005d9/4 for redirect+permissive in defaults"
 except:
   virtual_hosts:

@@ -62,7 +62,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "t7Nq3l0K-Mk"
+digest: "MJlAa583KMo"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   virtual_hosts:

@@ -1172,7 +1172,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "k93vSdJ-4b4"
+digest: "GBmkhf5HkzU"
 like: "capture/000005d9/4 for redirect in defaults"
 ---
 rds: "egress"

@@ -59,7 +59,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+strict]
-digest: "lE2i9SRqXEQ"
+digest: "hvctjQqYuik"
 like: "capture/000005d9/4 for redirect+permissive in defaults"
 ---
 rds: "egress"

@@ -121,7 +121,7 @@ except:
 ---
 cds: "to/127.1.0.3/shop.Cart"
 clients: [redirect]
-digest: "BMJGZwPQ638"
+digest: "YcDL2guxCe0"
 like: "to/127.1.0.2/shop.Cart for redirect in redirect"
 except:
   name: to/127.1.0.3/shop.Cart
@@ -130,15 +130,22 @@ except:
   typed_extension_protocol_options:
     envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
       http_filters:
-        - name: envoy.filters.http.lua
+        - name: envoy.filters.http.header_mutation
           typed_config:
-            '@type': envoy.extensions.filters.http.lua.v3.Lua
-            default_source_code: {inline_string: 'function envoy_on_request(call) call:streamInfo():drainConnectionUponCompletion() end'}
-        - (2 unchanged)
+            '@type': envoy.extensions.filters.http.header_mutation.v3.HeaderMutation
+            mutations:
+              request_mutations:
+                - append: {append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: fingerpost-close, value: always}}
+        - (1 unchanged)
+        - name: envoy.filters.http.header_mutation
+          typed_config:
+            '@type': envoy.extensions.filters.http.header_mutation.v3.HeaderMutation
+            mutations: {request_mutations: [{remove: fingerpost-close}]}
+        - (1 unchanged)
 ---
 cds: "to/127.1.0.3/shop.Cart"
 clients: [redirect+permissive]
-digest: "kMpCeIRwkDI"
+digest: "hBJypJcqTqg"
 like: "to/127.1.0.2/shop.Cart for redirect+permissive in redirect"
 except:
   name: to/127.1.0.3/shop.Cart
@@ -147,11 +154,18 @@ except:
   typed_extension_protocol_options:
     envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
       http_filters:
-        - name: envoy.filters.http.lua
+        - name: envoy.filters.http.header_mutation
           typed_config:
-            '@type': envoy.extensions.filters.http.lua.v3.Lua
-            default_source_code: {inline_string: 'function envoy_on_request(call) call:streamInfo():drainConnectionUponCompletion() end'}
-        - (2 unchanged)
+            '@type': envoy.extensions.filters.http.header_mutation.v3.HeaderMutation
+            mutations:
+              request_mutations:
+                - append: {append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: fingerpost-close, value: always}}
+        - (1 unchanged)
+        - name: envoy.filters.http.header_mutation
+          typed_config:
+            '@type': envoy.extensions.filters.http.header_mutation.v3.HeaderMutation
+            mutations: {request_mutations: [{remove: fingerpost-close}]}
+        - (1 unchanged)
 ---
 cds: "to/127.1.0.9/shop.Cart"
 clients: [redirect, redirect+permissive]
@@ -258,12 +272,12 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "k93vSdJ-4b4"
+digest: "GBmkhf5HkzU"
 like: "capture/000005d9/4 for redirect in defaults"
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+permissive]
-digest: "lE2i9SRqXEQ"
+digest: "hvctjQqYuik"
 like: "capture/000005d9/4 for redirect+permissive in defaults"
 ---
 rds: "egress"

@@ -213,7 +213,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "qOyU-yY_s40"
+digest: "uE2qGa1VyFg"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   cluster_specifier_plugins:

@@ -163,12 +163,12 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "k93vSdJ-4b4"
+digest: "GBmkhf5HkzU"
 like: "capture/000005d9/4 for redirect in defaults"
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+permissive, redirect+uncertified, redirect+strict]
-digest: "lE2i9SRqXEQ"
+digest: "hvctjQqYuik"
 like: "capture/000005d9/4 for redirect+permissive in defaults"
 ---
 rds: "egress"

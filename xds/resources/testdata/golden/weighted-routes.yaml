@@ -262,7 +262,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "jEw6R3bGREs"
+digest: "TnqXubSEbDI"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   virtual_hosts:
@@ -381,7 +381,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+permissive]
-digest: "e1Jkak3RQD8"
+digest: "MqXoNaQiva8"
 like: "capture/000005d9/4 for redirect in weighted-routes"
 except:
   response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]
