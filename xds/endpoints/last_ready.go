@@ -2,60 +2,140 @@ package endpoints
 
 import (
 	"maps"
+	"net/netip"
 	"slices"
 	"time"
 
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
-// readyTogether is how long before the last ready pod another pod may have become unready, and still keep its calls.
-// Probes of different pods notice a common cause at different times.
-const readyTogether = 30 * time.Second
+const (
+	// readyTogether is how long before the last ready pod another pod may have become unready, and still keep its calls.
+	// Probes of different pods notice a common cause at different times.
+	readyTogether = 30 * time.Second
+	// handover is the longest time for which a former leader is taken to stay ready beside its successor. With the default
+	// settings, a probe notices a change within 30 seconds.
+	handover = time.Minute
+)
 
-// LastReady remembers the pods of a Service port that were ready last. While no pod is ready, kube-proxy refuses new
-// connections, but those that are open keep working. The zero value remembers nothing.
+// LastReady remembers the pods of a Service port that were last ready together. kube-proxy refuses new connections while a
+// Service has no endpoint, but those that are open keep working, even after the Service is deleted. The zero value
+// remembers nothing.
 type LastReady struct {
-	ready   []string             // by UID
-	unready map[string]time.Time // when each ceased to be ready
+	service nodecache.Name
+	pods    map[string]*readyPod // by [Endpoint.ID]
 }
 
-// Update records the target's ready pods. If it has none, Update returns the candidates that were ready last and are
-// still there, as if they were serving.
-func (l *LastReady) Update(t *Target, now time.Time) (kept Candidates) {
-	ready := map[string]bool{}
-	for i := range t.Candidates {
-		if c := &t.Candidates[i]; c.NotCalled == "" {
-			ready[c.ID()] = true
-		}
+// readyPod is an endpoint that is ready, or was.
+type readyPod struct {
+	Endpoint
+	since time.Time // zero if it was ready from the start
+	until time.Time // zero while it is ready
+}
+
+// HasPods reports whether the last update has found a pod that open connections can use.
+func (l *LastReady) HasPods() bool { return len(l.pods) > 0 }
+
+// KeepOpenConnections records a target's ready pods. If it has none, and its calls do not wait for one, the pods that
+// were last ready together become its candidates, for as long as they run.
+func (r *Resolver) KeepOpenConnections(l *LastReady, t *Target, now time.Time) {
+	isOtherService := t.Service != (nodecache.Name{}) && t.Service != l.service
+	if t.OnePod || isOtherService { // the address has a new owner
+		*l = LastReady{service: t.Service}
 	}
-	for _, id := range l.ready {
-		if ready[id] {
+	if t.OnePod {
+		return
+	}
+	if hasReady := l.record(t.Candidates, now); hasReady {
+		return
+	}
+	var kept Candidates
+	for _, id := range slices.Sorted(maps.Keys(l.pods)) {
+		c, isRunning := r.findRunning(l.pods[id].Endpoint, t.Candidates)
+		if !isRunning {
+			delete(l.pods, id)
 			continue
 		}
-		if l.unready == nil {
-			l.unready = map[string]time.Time{}
-		}
-		l.unready[id] = now
+		kept = append(kept, c)
+		t.Subjects = append(t.Subjects, Subject{Owner: c.Pod.Owner})
 	}
-	if len(l.ready) > 0 {
-		maps.DeleteFunc(l.unready, func(id string, since time.Time) bool { return ready[id] || now.Sub(since) > readyTogether })
+	// If a pod is ready on another node, new connections are not refused, and would reach the kept pods too.
+	if len(kept) > 0 && !t.Candidates.anyReady() && !r.waitsForReady(t) {
+		t.Candidates = kept
+		t.IsUnready = true
+		t.Reason = ""
 	}
-	l.ready = slices.Collect(maps.Keys(ready))
-	if len(ready) > 0 {
-		return nil
-	}
-	for _, c := range t.Candidates {
-		if _, wasReady := l.unready[c.ID()]; wasReady && c.onlyFailsProbe() {
-			c.NotCalled, c.State = "", nodecache.Serving
-			kept = append(kept, c)
-		}
-	}
-	return kept
 }
 
-// onlyFailsProbe reports whether the candidate's pod would receive calls if it were ready.
-func (c *Candidate) onlyFailsProbe() bool {
-	isUnready := c.NotCalled == EndpointNotReady || c.NotCalled == PodNotServing
-	isRunning := c.Pod.Reason == "" || c.Pod.Reason == nodecache.ReasonNotReady
-	return isUnready && isRunning && c.Addr.IsValid() && !c.NodeLost && !c.podView.Shadowed
+// record updates the times of the pods, and reports whether any is ready.
+func (l *LastReady) record(cs Candidates, now time.Time) (hasReady bool) {
+	since := now
+	if l.pods == nil {
+		l.pods = map[string]*readyPod{}
+		since = time.Time{}
+	}
+	isReady := map[string]bool{}
+	for i := range cs {
+		c := &cs[i]
+		if c.NotCalled != "" {
+			continue
+		}
+		isReady[c.ID()] = true
+		if p := l.pods[c.ID()]; p == nil || !p.until.IsZero() {
+			l.pods[c.ID()] = &readyPod{since: since}
+		}
+		l.pods[c.ID()].Endpoint = c.Endpoint
+	}
+	var justEnded []*readyPod
+	for id, p := range l.pods {
+		if !isReady[id] && p.until.IsZero() {
+			p.until = now
+			justEnded = append(justEnded, p)
+		}
+	}
+	switch {
+	case len(isReady) > 0:
+		maps.DeleteFunc(l.pods, func(id string, p *readyPod) bool { return !isReady[id] && now.Sub(p.until) > readyTogether })
+	case len(justEnded) > 0:
+		l.keepCompanionsOf(justEnded, now)
+	}
+	return len(isReady) > 0
+}
+
+// keepCompanionsOf forgets the pods that were not ready together with the last ones. That includes a former leader, which
+// was ready beside its successor only during the handover.
+func (l *LastReady) keepCompanionsOf(last []*readyPod, now time.Time) {
+	oldest := slices.MinFunc(last, func(a, b *readyPod) int { return a.since.Compare(b.since) })
+	maps.DeleteFunc(l.pods, func(_ string, p *readyPod) bool {
+		isLast := p.until.Equal(now)
+		isCompanion := now.Sub(p.until) <= readyTogether && p.until.Sub(oldest.since) > handover
+		return !isLast && !isCompanion
+	})
+}
+
+// findRunning returns the candidate for an endpoint that was ready, as if it were serving, and whether it still runs. An
+// endpoint without a pod runs for as long as it is listed.
+func (r *Resolver) findRunning(e Endpoint, listed Candidates) (c Candidate, isRunning bool) {
+	pod, isKnown := r.dir.AnyPodView(e.Pod.UID)
+	if !isKnown {
+		i := slices.IndexFunc(listed, func(c Candidate) bool { return c.ID() == e.ID() && c.NotCalled == EndpointNotReady })
+		if i < 0 {
+			return Candidate{}, false
+		}
+		c = listed[i]
+		c.NotCalled = ""
+		c.State = nodecache.Serving
+		return c, !c.NodeLost
+	}
+	e.Pod = pod.Pod
+	e.State = nodecache.Serving
+	isStarted := pod.Reason == "" || pod.Reason == nodecache.ReasonNotReady
+	isReachable := pod.NodeState != nodecache.NodeLost && r.stillHas(pod, e.Addr.Addr())
+	return Candidate{Endpoint: e, podView: pod, owner: r.Owner(pod.Owner)}, isStarted && isReachable && !pod.IsTerminating()
+}
+
+// stillHas reports whether no other pod has taken over an address of a pod.
+func (r *Resolver) stillHas(pod nodecache.PodView, addr netip.Addr) bool {
+	at, isTaken := r.dir.PodViewAt(addr)
+	return !isTaken || at.UID == pod.UID
 }

@@ -15,8 +15,12 @@ const maxNamedPods = 3
 // RefusesCallers reports whether the target is a ClusterIP without ready endpoints, for which calls do not wait.
 // kube-proxy refuses connections to it, which makes clients fail over to another address or wait.
 func (r *Resolver) RefusesCallers(t *Target) bool {
-	waits := func(p *nodecache.Policy) bool { return p != nil && p.WaitForReady > 0 }
-	return t.ClusterIP.IsValid() && !t.Candidates.anyReady() && !waits(r.Policy(t, nil))
+	return t.ClusterIP.IsValid() && !t.Candidates.anyReady() && !r.waitsForReady(t)
+}
+
+func (r *Resolver) waitsForReady(t *Target) bool {
+	p := r.Policy(t, nil)
+	return p != nil && p.WaitForReady > 0
 }
 
 func (cs Candidates) anyReady() bool {

@@ -17,6 +17,7 @@ type Directory interface {
 	Service(nodecache.Name) *nodecache.ServiceView
 	ServiceAt(netip.Addr) (nodecache.Name, bool)
 	PodViewAt(netip.Addr) (nodecache.PodView, bool)
+	AnyPodView(uid string) (nodecache.PodView, bool)
 	PolicyBehind(nodecache.Name) (*nodecache.Policy, bool)
 }
 
@@ -67,7 +68,7 @@ type Target struct {
 	Candidates Candidates
 	// Pinned gives a Service's callers session affinity, even if the Service has none. It makes a pod's callers reconnect.
 	Pinned bool
-	// IsUnready is set if the candidates come from [LastReady.Update].
+	// IsUnready is set if the candidates come from [Resolver.KeepOpenConnections].
 	IsUnready bool
 	// ClusterIP is the Service's virtual address, or zero if it has none.
 	ClusterIP netip.AddrPort

@@ -133,6 +133,8 @@ type Services interface {
 	ServiceNames() []nodecache.Name
 	// PodView returns the pod with the given UID, if any.
 	PodView(uid string) (nodecache.PodView, bool)
+	// AnyPodView is like PodView, but also returns a pod that is not ready.
+	AnyPodView(uid string) (nodecache.PodView, bool)
 	// PodViewAt returns the pod with the given IP address, if any.
 	PodViewAt(netip.Addr) (nodecache.PodView, bool)
 	// RoutesOf returns the routes that have the Service as a parent, sorted by UID.

@@ -3,6 +3,7 @@ package resources
 import (
 	"cmp"
 	"iter"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -64,7 +65,7 @@ type requestedCluster struct {
 	ref     clustername.Ref
 	clients int
 	profile endpoints.Profile // of a shared cluster's pods; see [requestedCluster.keepProfile]
-	// lastReady is for redirected calls.
+	// lastReady is for redirected connections, including those to the members of a headless Service.
 	lastReady  endpoints.LastReady
 	isGone     bool // its destination does not exist
 	isHeadless bool // it belongs to a headless Service with members
@@ -281,9 +282,28 @@ func (c *Compiler) resolveRequested(r *endpoints.Resolver, q *requestedCluster) 
 		c.resolveHeadless(q, &t)
 		c.setEntry(q, c.findEntry(q, &t))
 	}
+	if q.ref.Kind == clustername.Redirected || q.ref.Kind == clustername.Passthrough || q.isHeadless {
+		r.KeepOpenConnections(&q.lastReady, &t, time.Now())
+	}
 	c.dependents.set(&q.dependent, t.Subjects)
 	c.setGone(q, t.Reason != "" && !q.entry.reenters)
 	return t
+}
+
+// KeptAddrs returns the addresses of the Services whose open connections still have pods. These Services may be deleted.
+func (c *Compiler) KeptAddrs() map[netip.Addr]bool {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	addrs := map[netip.Addr]bool{}
+	for _, q := range c.requested {
+		if !q.ref.Number.IsValid() || !q.lastReady.HasPods() {
+			continue
+		}
+		if to, ok := c.options.Destination(q.ref.Number); ok {
+			addrs[to.Addr()] = true
+		}
+	}
+	return addrs
 }
 
 // isNoLongerProxied reports whether only connections that are already open still use a cluster; see [Options.IsProxied].
@@ -318,12 +338,6 @@ func (c *Compiler) compileRequested(r *endpoints.Resolver, q *requestedCluster) 
 	// Only a redirected connection belongs to a single destination.
 	isRedirected := q.ref.Kind == clustername.Redirected
 	closes := isRedirected && r.RefusesCallers(&t)
-	if isRedirected {
-		lastReady := q.lastReady.Update(&t, time.Now())
-		if closes && len(lastReady) > 0 {
-			t.Candidates, t.IsUnready = lastReady, true
-		}
-	}
 	isNew := !c.hasCluster(q.name, scope)
 	cluster := r.TargetCluster(q.ref, &t, c.policyOf(q.name, scope))
 	if isRedirected && t.OnePod && q.ref.GRPC != "" {

@@ -166,7 +166,7 @@ func (l *redirectionLoop) write() {
 	l.r.writeDetected(l.detected.clients, !wasWritten || isSweepDue)
 	if isSweepDue {
 		l.sweptAt = time.Now()
-		l.r.sweep()
+		l.r.sweep(l.publisher.Compiler())
 	}
 }
 

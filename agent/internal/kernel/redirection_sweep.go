@@ -5,18 +5,20 @@ import (
 	"maps"
 	"net/netip"
 	"time"
+
+	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
 // sweep renews the heartbeat and removes the state of deleted pods. After three minutes without a heartbeat, the
 // kernel treats the agent as down.
-func (r *Redirection) sweep() {
+func (r *Redirection) sweep(compiler *resources.Compiler) {
 	if err := r.redirector.Renew(); err != nil {
 		r.log.Warn("failed to renew the heartbeat; redirection will stop soon", "error", err)
 	}
 	if err := r.forgetDeletedPods(); err != nil {
 		r.log.Warn("failed to remove deleted pods from redirection", "error", err)
 	}
-	if err := r.closeConnectionsToDeletedPods(); err != nil {
+	if err := r.closeConnectionsToDeletedPods(compiler.KeptAddrs()); err != nil {
 		r.log.Warn("failed to close connections to deleted pods", "error", err)
 	}
 }
@@ -70,11 +72,11 @@ func (r *Redirection) forgetDeletedPods() error {
 // closeConnectionsToDeletedPods closes proxied connections to pods and Services that no longer exist. Otherwise the sidecar
 // would fail every call on them with UNAVAILABLE, and a client with an open connection does not re-resolve. Terminating
 // pods are skipped so that they can finish their in-flight calls, and so are the connections that still lead to a headless
-// Service.
-func (r *Redirection) closeConnectionsToDeletedPods() error {
+// Service, or to the pods that a deleted Service has kept.
+func (r *Redirection) closeConnectionsToDeletedPods(kept map[netip.Addr]bool) error {
 	leadsToService := r.expireHeadless()
 	exists := func(addr netip.Addr) bool {
-		if leadsToService[addr] {
+		if leadsToService[addr] || kept[addr] {
 			return true
 		}
 		if _, service := r.o.Directory.ServiceAt(addr); service {
