@@ -7,3 +7,5 @@
 #define HEADLESS 2
 // See redirection.Rule.KnownGRPC.
 #define KNOWN_GRPC 4
+// See redirection.Rule.HasRules.
+#define HAS_RULES 8

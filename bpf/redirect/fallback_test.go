@@ -12,6 +12,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/bpf/redirect"
 	"github.com/fingerpost/fingerpost/internal/redirection"
+	"github.com/fingerpost/fingerpost/internal/testing/rig"
 )
 
 // fallBack connects as a user to the original destination of a number, and returns the greeting or "refused".
@@ -55,4 +56,24 @@ func TestSidecarThatFallsBackStaysRedirectedWithoutAnAgent(t *testing.T) {
 	same(t, p.reaches(users), "direct")
 	must(t, r.SetSidecar(p.cookie, redirection.Sidecar{FallsBack: true}))
 	same(t, p.reaches(users), "sidecar")
+}
+
+func TestNoConnectionSkipsTheRulesOfAMember(t *testing.T) {
+	n := newNode(t)
+	r := n.open()
+	p := n.podWithAllListeners(r)
+	must(t, errors.Join(r.SetSidecar(p.cookie, redirection.Sidecar{FallsBack: true}), r.Exit()))
+	setRule(t, r, redirection.Rule{Headless: true})
+	same(t, p.reaches(users), "direct")
+
+	setRule(t, r, redirection.Rule{Headless: true, HasRules: true})
+	same(t, p.reaches(users), "routed")
+	same(t, p.fallBack(r, 15001, users), "refused")
+	rig.Until(t, time.Minute, "the failed pod is proxied again", func() bool {
+		path := p.reaches(users)
+		if path == "direct" {
+			t.Fatal("a connection to a failed pod has skipped its rules")
+		}
+		return path == "routed"
+	})
 }

@@ -390,7 +390,7 @@ static __always_inline __u32 classify_caller(__u64 cookie, struct sidecar sideca
 // Reports whether a proxied connection goes to the listener that waits for its first bytes; see redirection.Rule.
 static __always_inline int waits_for_client(struct rule rule, struct sidecar sidecar)
 {
-	if (rule.routed & ROUTED)
+	if (rule.routed & (ROUTED | HAS_RULES))
 		return 1;
 	return (rule.routed & KNOWN_GRPC) && (!(sidecar.detects & FALLS_BACK) || agent_responds());
 }
@@ -408,7 +408,7 @@ static __always_inline struct target find_target(struct bpf_sock_addr *ctx, stru
 {
 	__u64 cookie = bpf_get_netns_cookie(ctx);
 	__u32 *uid = bpf_map_lookup_elem(&pods, &cookie);
-	__u32 exempt_uid, caller, tunneled, proxied, refused;
+	__u32 exempt_uid, caller, tunneled, proxied, refused, just_failed;
 	struct target t = {};
 	struct sidecar sidecar;
 	struct rule rule;
@@ -435,11 +435,17 @@ static __always_inline struct target find_target(struct bpf_sock_addr *ctx, stru
 	t.detected = (sidecar.detects & FALLS_BACK) && is_detected(rule.needs_detection, cookie, to, ctx->user_port);
 	proxied |= t.detected;
 	failed_at = find_failure(cookie, rule.address);
-	if ((rule.routed & HEADLESS) && !failed_at && (tunneled || agent_responds())) {
+	just_failed = failed_at && failed_at + REFUSE_FAILED_NS > bpf_ktime_get_ns();
+	if (rule.routed & HAS_RULES) { // a direct connection would skip them
+		record_member(cookie, to, ctx->user_port, 0, BPF_NOEXIST);
+		tunneled = 0;
+		proxied = !just_failed;
+		rule.refuse = ALL_CALLERS;
+	} else if ((rule.routed & HEADLESS) && !failed_at && (tunneled || agent_responds())) {
 		record_member(cookie, to, ctx->user_port, 0, BPF_ANY);
 		tunneled = 0;
 		proxied = 1;
-	} else if (caller != ALL_CALLERS && proxied && failed_at && failed_at + REFUSE_FAILED_NS > bpf_ktime_get_ns()) {
+	} else if (caller != ALL_CALLERS && proxied && just_failed) {
 		proxied = 0;
 		rule.refuse = TLS_CALLERS;
 	}
@@ -557,21 +563,25 @@ static __always_inline int is_fallback(struct bpf_sock_addr *ctx)
 }
 
 // Records a fallback, and reports whether it may proceed. It would be plaintext, so it is refused for a sidecar with mTLS.
+// It is also refused if it would skip the rules of a headless Service, which the sidecar may never have heard of.
 static __always_inline int allow_fallback(struct bpf_sock_addr *ctx, __u32 address)
 {
 	__u64 key[] = {bpf_get_netns_cookie(ctx), address};
 	__u64 now = bpf_ktime_get_ns();
 	struct number *n = find_number(address);
+	__u32 has_rules = 0;
 
 	bpf_map_update_elem(&failed_pods, key, &now, BPF_ANY);
 	if (n) {
+		__u16 port = n->destination.port;
 		struct ip to;
 
 		__builtin_memcpy(&to, n->destination.addr, sizeof(to));
-		record_member(key[0], to, n->destination.port, now, BPF_EXIST);
+		record_member(key[0], to, port, now, BPF_EXIST);
+		has_rules = find_rule(to, port).routed & HAS_RULES;
 	}
 	record_direct(ctx, ip_from4(address), 0);
-	return !bpf_map_lookup_elem(&tls_pods, &key[0]);
+	return !has_rules && !bpf_map_lookup_elem(&tls_pods, &key[0]);
 }
 
 // Reports whether a sidecar with mTLS is connecting to its own application. All callers of the pod share the ephemeral

@@ -13,9 +13,16 @@ import (
 )
 
 const (
-	detectedBit, detectedForSomeBit      = 2, 4    // see detected.h
-	routedBit, headlessBit, knownGRPCBit = 1, 2, 4 // see headless.h
-	detectsBit, fallsBackBit             = 1, 2    // see FALLS_BACK in redirect.c
+	detectedBit, detectedForSomeBit = 2, 4 // see detected.h
+	detectsBit, fallsBackBit        = 1, 2 // see FALLS_BACK in redirect.c
+)
+
+// The bits of rule.routed; see headless.h.
+const (
+	routedBit = 1 << iota
+	headlessBit
+	knownGRPCBit
+	hasRulesBit
 )
 
 // proxyAll is the rule of a destination that is only in the destinations map.
@@ -96,7 +103,8 @@ func encodeRule(address uint32, rule redirection.Rule) redirectRule {
 		Proxy:          uint32(rule.Proxy),
 		Refuse:         uint32(rule.Refuse),
 		NeedsDetection: flag(rule.NeedsDetection) | flag(rule.Detected)*detectedBit | flag(rule.DetectedForSome)*detectedForSomeBit,
-		Routed:         flag(rule.Routed)*routedBit | flag(rule.Headless)*headlessBit | flag(rule.KnownGRPC)*knownGRPCBit,
+		Routed: flag(rule.Routed)*routedBit | flag(rule.Headless)*headlessBit | flag(rule.KnownGRPC)*knownGRPCBit |
+			flag(rule.HasRules)*hasRulesBit,
 	}
 }
 
@@ -111,6 +119,7 @@ func (r redirectRule) decode() redirection.Rule {
 		Routed:          r.Routed&routedBit != 0,
 		KnownGRPC:       r.Routed&knownGRPCBit != 0,
 		Headless:        r.Routed&headlessBit != 0,
+		HasRules:        r.Routed&hasRulesBit != 0,
 	}
 }
 
@@ -190,7 +199,7 @@ func (r *Redirector) Path(cookie uint64, to netip.AddrPort) redirection.Path {
 	if rule.DetectedForSome && r.isDetected(cookie, to) {
 		rule.Detected = true
 	}
-	if rule.Headless && r.hasFailed(cookie, to) {
+	if rule.Headless && !rule.HasRules && r.hasFailed(cookie, to) {
 		rule.Headless = false
 	}
 	s := lookUp[redirectSidecar](r.maps[redirectMapSidecars], cookie)

@@ -71,6 +71,9 @@ type Rule struct {
 	// rule applies instead after a caller's sidecar has failed to reach the pod, and while the agent does not respond,
 	// unless the connection would need the agent for a tunnel.
 	Headless bool
+	// HasRules is set with Headless if a route applies to the member. Its connections are then always proxied, on
+	// [RoutedPort], and sidecars cannot fall back to it. They are refused for a second after the pod has failed.
+	HasRules bool
 }
 
 // ProxiesAny reports whether the rule proxies any caller.

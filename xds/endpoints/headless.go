@@ -11,18 +11,23 @@ import (
 
 // Members returns the members of a Service with [nodecache.KubeService.BalancesPods], sorted and without numbers, and
 // their rules. Pods that are not ready count, so that the kernel knows an address before DNS returns it.
-func (r *Resolver) Members(v *nodecache.ServiceView) (all []redirection.Member, rules []redirection.Destination) {
-	isKnownGRPC := map[netip.AddrPort]bool{}
+func (r *Resolver) Members(v *nodecache.ServiceView, routes []*nodecache.Route) (all []redirection.Member, rules []redirection.Destination) {
+	ruleOf := map[netip.AddrPort]redirection.Rule{}
 	r, v = r.Condense(v)
 	for _, port := range v.Ports {
 		if !isGRPC(port) {
 			continue
 		}
+		hasRules := hasRoute(v.KubeService, port, routes)
 		for _, ipv6 := range []bool{false, true} {
 			for _, c := range r.candidates(v, port.Port, false, ipv6) {
-				if c.isMemberOf(v) {
+				if c.isMemberOf(v, hasRules) {
 					all = append(all, redirection.Member{Addr: c.Addr, Port: port.Port, Pod: c.Pod.UID})
-					isKnownGRPC[c.Addr] = c.isKnownGRPC()
+					ruleOf[c.Addr] = redirection.Rule{
+						Headless:  true,
+						KnownGRPC: c.isKnownGRPC(),
+						HasRules:  hasRules || ruleOf[c.Addr].HasRules,
+					}
 				}
 			}
 		}
@@ -30,22 +35,21 @@ func (r *Resolver) Members(v *nodecache.ServiceView) (all []redirection.Member, 
 	slices.SortFunc(all, func(a, b redirection.Member) int { return cmp.Or(a.Addr.Compare(b.Addr), cmp.Compare(a.Port, b.Port)) })
 	all = slices.CompactFunc(all, func(a, b redirection.Member) bool { return a.Addr == b.Addr })
 	for _, m := range all {
-		rule := redirection.Rule{Headless: true, KnownGRPC: isKnownGRPC[m.Addr]}
-		rules = append(rules, redirection.Destination{Addr: m.Addr, Rule: rule})
+		rules = append(rules, redirection.Destination{Addr: m.Addr, Rule: ruleOf[m.Addr]})
 	}
 	return all, rules
 }
 
 // isMemberOf reports whether the candidate's address is redirected for a headless Service. An EndpointSlice can list any
 // address, so it must belong to a pod in the Service's namespace. A terminating pod gets no new proxied connections,
-// because they would stay usable after its server has stopped.
-func (c *Candidate) isMemberOf(v *nodecache.ServiceView) bool {
+// because they would stay usable after its server has stopped, unless a direct one would skip rules.
+func (c *Candidate) isMemberOf(v *nodecache.ServiceView, hasRules bool) bool {
 	pod := c.podView
 	if pod.Pod == nil || pod.Namespace != v.Namespace || pod.Shadowed || pod.HostNetwork {
 		return false
 	}
 	ownsAddr := pod.Addr == c.Addr.Addr() || slices.Contains(pod.More, c.Addr.Addr())
-	isLeaving := pod.IsTerminating() || pod.Reason == nodecache.ReasonDeleted
+	isLeaving := (pod.IsTerminating() && !hasRules) || pod.Reason == nodecache.ReasonDeleted
 	return ownsAddr && c.Addr.IsValid() && !isLeaving && !c.isExcluded() && c.speaksGRPC()
 }
 

@@ -59,7 +59,7 @@ func TestOnlyDeclaredServicesOrAResponseMakeAPortKnownGRPC(t *testing.T) {
 
 			r := c.resolver()
 			pod, _ := c.PodView("a-1")
-			_, members := r.Members(r.Service(nodecache.Name{Namespace: "prod", Name: "peers"}))
+			_, members := r.Members(r.Service(nodecache.Name{Namespace: "prod", Name: "peers"}), nil)
 			for kind, rules := range map[string][]redirection.Destination{
 				"Service": r.ServiceDestinations(endpoints.Security{}, r.Service(cart), nil, nil, endpoints.Detected{}),
 				"pod":     endpoints.Security{}.PodDestinations(c.Owner(pod.Owner), pod),

@@ -57,7 +57,7 @@ func headlessBypass(v *nodecache.ServiceView, port nodecache.ServicePort, cs Can
 	if !v.BalancesPods {
 		return routetable.HeadlessWithoutOptIn
 	}
-	if slices.ContainsFunc(cs, func(c Candidate) bool { return c.isMemberOf(v) }) {
+	if slices.ContainsFunc(cs, func(c Candidate) bool { return c.isMemberOf(v, true) }) {
 		return routetable.NoBypass
 	}
 	for _, c := range cs {

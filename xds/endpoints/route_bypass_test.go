@@ -77,7 +77,7 @@ func TestRouteBypassFollowsRedirection(t *testing.T) {
 				}
 			}
 			if v.Headless {
-				members, _ := c.resolver().Members(v)
+				members, _ := c.resolver().Members(v, nil)
 				isRedirected = len(members) > 0
 			}
 			if want := tc.want == routetable.NoBypass || tc.passesOn; isRedirected != want {

@@ -18,7 +18,7 @@ func (d *Destinations) reloadHeadless(r *endpoints.Resolver, name nodecache.Name
 	case v == nil || !v.Headless:
 		delete(d.members, name)
 	case v.BalancesPods:
-		current, rules = r.Members(v)
+		current, rules = r.Members(v, d.dir.RoutesOf(name))
 		d.members[name] = &redirection.Headless{IsBalanced: true, Members: current}
 	default:
 		d.members[name] = &redirection.Headless{}
@@ -49,6 +49,7 @@ func (d *Destinations) podAt(addr netip.AddrPort) redirection.Destination {
 	if d.ofMembers[addr] != nil {
 		to.Headless = true
 		to.KnownGRPC = d.ofMembers.at(addr).KnownGRPC
+		to.HasRules = slices.ContainsFunc(d.ofMembers[addr], func(r redirection.Rule) bool { return r.HasRules })
 	}
 	return to
 }
