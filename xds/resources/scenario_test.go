@@ -76,6 +76,12 @@ func readScenario(t testing.TB, name string) *scenario {
 	for _, name := range s.Include {
 		s.manifests = slices.Concat(read("manifests", name), separator, s.manifests)
 	}
+	s.useRedirects()
+	return s
+}
+
+// useRedirects completes the options with the node and its redirect addresses.
+func (s *scenario) useRedirects() {
 	s.Options.Here = "n1"
 	s.Options.Destination = func(number netip.Addr) (netip.AddrPort, bool) {
 		to, ok := s.Redirects[number]
@@ -89,7 +95,6 @@ func readScenario(t testing.TB, name string) *scenario {
 		}
 		return netip.Addr{}, false
 	}
-	return s
 }
 
 // scenarioRun feeds a scenario to a compiler, as the agent does.
