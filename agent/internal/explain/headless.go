@@ -6,12 +6,14 @@ import (
 	"fmt"
 
 	"github.com/fingerpost/fingerpost/nodecache"
+	"github.com/fingerpost/fingerpost/xds/envoy"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
 // namesHeadless reports whether an authority names a headless Service that has opted in, rather than one of its pods.
+// A health stream does not count, because it stays with the dialed pod.
 func (c *call) namesHeadless(to *resources.Resolution) bool {
-	return to.Pod == "" && c.Directory.BalancesPods(to.Service)
+	return to.Pod == "" && c.Directory.BalancesPods(to.Service) && c.Path != envoy.HealthWatch
 }
 
 // useHeadless treats a redirected call that names a headless Service like one to the sidecar's own address, whose clusters
