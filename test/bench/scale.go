@@ -44,6 +44,7 @@ var (
 			{"route-memory", "MiB", 1.15}, {"route-clusters", "clusters", 1},
 		}},
 		{"TestFirstCallCost", []scaleFigure{{"first-routed-call", "ms", 3}}},
+		{"TestManyRoutedServicesCost", []scaleFigure{{"later-routed-call", "ms", 2}}},
 		{"TestLargeServiceStartupCost", []scaleFigure{{"large-service-startup", "ms", 12}}},
 		{"TestDeletedNamespacesCost", []scaleFigure{{"deleted-namespaces", "ms", 1.2}}},
 		{"TestRolloutCost", []scaleFigure{{"rollout", "MB", 1.1}}},

@@ -152,6 +152,37 @@ func TestFirstCallCost(t *testing.T) {
 	record(t, "first-routed-call", median(times[1]))
 }
 
+// One sidecar calls routed Services in turn. The control is the first call to the tenth.
+func TestManyRoutedServicesCost(t *testing.T) {
+	const samples = 9 // around each position
+	n := newNode(t)
+	n.serve("")
+	var all []*fakecluster.Service
+	for i := range sized(2000, 40) {
+		s := n.cluster.AddService("other", fmt.Sprint("cart-", i), 1)
+		all = append(all, s.Route(canaryRules(s, s)...))
+	}
+	n.start()
+	c := n.addWeb()
+	settle(t, n.agent.Process.Process.Pid)
+	connected := n.agent.Proxies()[0].Connected
+	var times []float64
+	for _, s := range all {
+		conn := c.dial(s)
+		began := time.Now()
+		mustCall(t, conn, 1)
+		times = append(times, milliseconds(time.Since(began)))
+		must(t, conn.Close())
+	}
+	around := func(position int) float64 { return median(slices.Clone(times[position-1-samples/2:][:samples])) }
+	record(t, "later-routed-call/control", around(10))
+	record(t, "later-routed-call", around(len(all)/2))
+	time.Sleep(3 * time.Second) // the agent checks its limits every second
+	if now := n.agent.Proxies(); len(now) != 1 || !now[0].Connected.Equal(connected) {
+		t.Errorf("the sidecar has lost its stream of %v", connected)
+	}
+}
+
 // The control has a tenth of the pods.
 func TestLargeServiceStartupCost(t *testing.T) {
 	pods := sized(15000, 200)
