@@ -52,8 +52,12 @@ func (b *redirectTableBuilder) dialedPodRoutes(d *model.Destination) (routes []*
 		routes = append(routes, onlyForFallback(b.memberRoute("", true)))
 	}
 	routes = append(routes, b.memberRoute("", false))
+	isBalanced := slices.ContainsFunc(d.MemberOf, func(m model.Membership) bool { return m.IsBalanced })
 	for _, r := range routes {
 		r.Name = redirectRoute
+		if !isBalanced { // the next connection is direct
+			setClosing(r, "always", "true")
+		}
 	}
 	return routes
 }

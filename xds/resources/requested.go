@@ -282,8 +282,12 @@ func (c *Compiler) resolveRequested(r *endpoints.Resolver, q *requestedCluster) 
 		c.resolveHeadless(q, &t)
 		c.setEntry(q, c.findEntry(q, &t))
 	}
-	if q.ref.Kind == clustername.Redirected || q.ref.Kind == clustername.Passthrough || q.isHeadless {
+	isRedirected := q.ref.Kind == clustername.Redirected || q.ref.Kind == clustername.Passthrough
+	wasHeadless := t.Reason != "" && q.lastReady.HasPods() // a sidecar uses the cluster until it has its next table
+	if isRedirected || q.isHeadless || wasHeadless {
 		r.KeepOpenConnections(&q.lastReady, &t, time.Now())
+	} else {
+		q.lastReady = endpoints.LastReady{}
 	}
 	c.dependents.set(&q.dependent, t.Subjects)
 	c.setGone(q, t.Reason != "" && !q.entry.reenters)
@@ -307,8 +311,9 @@ func (c *Compiler) KeptAddrs() map[netip.Addr]bool {
 }
 
 // isNoLongerProxied reports whether only connections that are already open still use a cluster; see [Options.IsProxied].
+// For a member, the route table says so instead, because replacing the clusters of all pods would double their memory.
 func (c *Compiler) isNoLongerProxied(ref clustername.Ref) bool {
-	if ref.Kind != clustername.Redirected || c.options.IsProxied == nil {
+	if ref.Kind != clustername.Redirected || ref.IsMember || c.options.IsProxied == nil {
 		return false
 	}
 	to, ok := c.options.Destination(ref.Number)
@@ -343,7 +348,7 @@ func (c *Compiler) compileRequested(r *endpoints.Resolver, q *requestedCluster) 
 	if isRedirected && t.OnePod && q.ref.GRPC != "" {
 		cluster.DialPod(q.isHeadless)
 	}
-	cluster.IsHeadless = q.isHeadless && !isRedirected
+	cluster.IsHeadless = q.isHeadless && (!isRedirected || q.ref.IsMember)
 	c.setKept(q.requestID, isRedirected && cluster.NeedsOwnEndpoints())
 	c.publishCluster(q.namespace, scope, &cluster, plainSidecar)
 	es, last := cluster.Endpoints, endpoints.Endpoint{}

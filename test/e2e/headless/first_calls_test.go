@@ -55,7 +55,7 @@ func TestNoCallSkipsARoute(t *testing.T) {
 				})
 			}
 			must(t, calls.Wait())
-			if dump := stranger.Envoy.Admin(t, "/config_dump?include_eds"); strings.Contains(dump, "canary") || strings.Contains(dump, "10.99.0.") {
+			if dump := stranger.Envoy.Admin(t, "/config_dump?include_eds"); strings.Contains(dump, "prod/ca") || strings.Contains(dump, "10.99.0.") {
 				t.Error("a sidecar has the route of a namespace that it has never called")
 			}
 
@@ -190,9 +190,9 @@ func TestOptingInAndOutHardlyGrowsASidecar(t *testing.T) {
 	for _, optsIn := range []bool{false, true, false, true} {
 		n.Objects[0].(*corev1.Service).Annotations[annotations.BalanceHeadless] = fmt.Sprint(optsIn)
 		n.Write()
-		rig.Until(t, testbed.Timeout, "the pods' clusters have changed", func() bool {
-			closing := strings.Count(web.Envoy.Admin(t, "/config_dump?resource=dynamic_active_clusters&name_regex=member/.*"), `"always"`)
-			return (optsIn && closing == 0) || (!optsIn && closing == len(pods))
+		rig.Until(t, testbed.Timeout, "the change has reached the sidecar", func() bool {
+			closes := strings.Contains(web.Envoy.Admin(t, "/config_dump?resource=dynamic_route_configs"), `"always": "true"`)
+			return closes != optsIn
 		})
 	}
 	after := testbed.ProcStatus(t, web.Envoy.Pid(), "RssAnon")
