@@ -38,6 +38,7 @@ func (f *figures) funcs() template.FuncMap {
 		"quantity":       quantity,
 		"fields":         strings.Fields,
 		"minus":          func(a, b float64) float64 { return a - b },
+		"divide":         func(a, b float64) float64 { return a / b },
 	}
 }
 
