@@ -23,6 +23,20 @@ import (
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 )
 
+// startSidecar returns once a new agent has written its first rules, so that the pod 10.99.0.1 is redirected. It makes no call.
+func startSidecar(c *testbed.Caller) {
+	c.StartSidecar()
+	rig.Until(c.T, testbed.Timeout, "the pod is redirected", func() bool {
+		conn, err := c.Network.Dial(c.T.Context(), "tcp", "10.99.0.1:50051")
+		if err != nil {
+			return false
+		}
+		defer conn.Close()
+		_ = conn.(*net.TCPConn).SetLinger(0)
+		return conn.LocalAddr().(*net.TCPAddr).IP.IsLoopback()
+	})
+}
+
 // newRoutedNode returns a node with the headless Service cart, whose route sends all calls to the pod canary-1-a.
 func newRoutedNode(t *testing.T) *testbed.RedirectNode {
 	n := testbed.NewRedirectNode(t)
@@ -40,8 +54,8 @@ func TestNoCallSkipsARoute(t *testing.T) {
 			web := n.NewCallerIn(namespace, "web-1-a", "10.1.0.2")
 			stranger := n.NewCallerIn("strange", "batch-1-a", "10.1.0.3")
 			a := n.StartRedirectingAgent()
-			web.StartSidecar()
-			stranger.StartSidecar()
+			startSidecar(web)
+			startSidecar(stranger)
 
 			conn := web.Dial("10.99.0.1:50051", "cart.prod:50051")
 			var calls errgroup.Group
@@ -78,7 +92,7 @@ func TestFirstStreamsAreBalanced(t *testing.T) {
 	addHeadless(n, "cart", n.ServeAt("cart-1-a", "10.99.0.1", grpcService), n.ServeAt("cart-1-b", "10.99.0.2", grpcService))
 	web := n.NewCaller("web-1-a", "10.1.0.2")
 	n.StartRedirectingAgent()
-	web.StartSidecar()
+	startSidecar(web)
 	conn := web.Dial("10.99.0.1:50051", "cart")
 	var streams []*demo.Stream
 	for range 30 { // all open before any has a response
@@ -122,7 +136,7 @@ func TestHealthStreamsDescribeTheDialedPod(t *testing.T) {
 	addHeadless(n, "cart", pods...)
 	web := n.NewCaller("web-1-a", "10.1.0.2")
 	a := n.StartRedirectingAgent()
-	web.StartSidecar()
+	startSidecar(web)
 	for ip, want := range statuses {
 		client := healthpb.NewHealthClient(web.Dial(ip+":50051", "cart"))
 		for range 20 {
@@ -146,7 +160,7 @@ func TestOpenConnectionsSurviveAWrongSelector(t *testing.T) {
 	addHeadless(n, "cart", n.ServeAt("cart-1-a", "10.99.0.1", grpcService), n.ServeAt("cart-1-b", "10.99.0.2", grpcService))
 	web := n.NewCaller("web-1-a", "10.1.0.2")
 	n.StartRedirectingAgent()
-	web.StartSidecar()
+	startSidecar(web)
 	conn := web.Dial("10.99.0.1:50051", "cart")
 	checkReaches(t, "before", conn, "cart-1-a", "cart-1-b")
 	_, stop := testbed.CallConstantly(t, conn, grpcService)
@@ -181,7 +195,7 @@ func TestOptingInAndOutHardlyGrowsASidecar(t *testing.T) {
 	addHeadless(n, "cart", pods...)
 	web := n.NewCaller("web-1-a", "10.1.0.2")
 	n.StartRedirectingAgent()
-	web.StartSidecar()
+	startSidecar(web)
 	for _, pod := range pods {
 		_, err := testbed.Call(t, web.Dial(testbed.AddressOf(pod), pod.Status.PodIP), grpcService)
 		must(t, err)

@@ -40,7 +40,7 @@ func TestRoutesApplyFromTheFirstCall(t *testing.T) {
 		"  - matches: [{method: {service: "+grpcService+"}}]\n    backendRefs: [{name: canary, port: 80}]"))
 	web := n.NewCaller("web-1-a", "10.1.0.2")
 	a := n.StartRedirectingAgent()
-	web.StartSidecar()
+	startSidecar(web)
 
 	named := web.Dial("10.99.0.1:50051", "cart.prod:50051")
 	checkReaches(t, "by name", named, "canary-1-a")

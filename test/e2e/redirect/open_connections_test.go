@@ -21,6 +21,7 @@ func TestOpenConnectionsSurviveChangesOfTheirService(t *testing.T) {
 	web := n.NewCaller("web-1-a", "10.1.0.2")
 	n.StartRedirectingAgent()
 	web.StartSidecar()
+	WaitAnsweredBy(web, "10.96.0.10:80", service, "cart-1-a cart-1-b")
 	conn := web.Dial("10.96.0.10:80", "cart")
 	testbed.WaitAnsweredBy(t, conn, service, a.Name, b.Name)
 	_, stop := testbed.RepeatCall(t, func(int64) error {
