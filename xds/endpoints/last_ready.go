@@ -24,6 +24,7 @@ const (
 type LastReady struct {
 	service nodecache.Name
 	pods    map[string]*readyPod // by [Endpoint.ID]
+	isSplit bool
 }
 
 // readyPod is an endpoint that is ready, or was.
@@ -36,9 +37,13 @@ type readyPod struct {
 // HasPods reports whether the last update has found a pod that open connections can use.
 func (l *LastReady) HasPods() bool { return len(l.pods) > 0 }
 
+// IsSplit reports whether the pods served different gRPC services when they were last ready.
+func (l *LastReady) IsSplit() bool { return l.isSplit }
+
 // KeepOpenConnections records a target's ready pods. If it has none, and its calls do not wait for one, the pods that
-// were last ready together become its candidates, for as long as they run.
-func (r *Resolver) KeepOpenConnections(l *LastReady, t *Target, now time.Time) {
+// were last ready together become its candidates, for as long as they run. isShared is set if the target gets the calls of
+// all gRPC services, which pods with different services cannot share.
+func (r *Resolver) KeepOpenConnections(l *LastReady, t *Target, isShared bool, now time.Time) {
 	isOtherService := t.Service != (nodecache.Name{}) && t.Service != l.service
 	if t.OnePod || isOtherService { // the address has a new owner
 		*l = LastReady{service: t.Service}
@@ -47,6 +52,7 @@ func (r *Resolver) KeepOpenConnections(l *LastReady, t *Target, now time.Time) {
 		return
 	}
 	if hasReady := l.record(t.Candidates, now); hasReady {
+		_, l.isSplit = t.Candidates.Profile()
 		return
 	}
 	var kept Candidates
@@ -60,7 +66,8 @@ func (r *Resolver) KeepOpenConnections(l *LastReady, t *Target, now time.Time) {
 		t.Subjects = append(t.Subjects, Subject{Owner: c.Pod.Owner})
 	}
 	// If a pod is ready on another node, new connections are not refused, and would reach the kept pods too.
-	if len(kept) > 0 && !t.Candidates.anyReady() && !r.waitsForReady(t) {
+	canServe := len(kept) > 0 && (!isShared || !l.isSplit)
+	if canServe && !t.Candidates.anyReady() && !r.waitsForReady(t) {
 		t.Candidates = kept
 		t.IsUnready = true
 		t.Reason = ""

@@ -46,7 +46,7 @@ func (c *openConnection) setPods(letters string) {
 func (c *openConnection) kept() (pods string) {
 	r := c.resolver()
 	target := r.Resolve("prod", "10.96.0.1:80", "")
-	r.KeepOpenConnections(&c.last, &target, c.now)
+	r.KeepOpenConnections(&c.last, &target, true, c.now)
 	if !target.IsUnready || target.Reason != "" {
 		return ""
 	}
@@ -140,5 +140,18 @@ func TestReusedClusterIPKeepsNoPodOfTheFormerService(t *testing.T) {
 	c.service("stock", "10.96.0.1")
 	if got := c.kept(); got != "" {
 		t.Errorf("the calls to another Service reach %q", got)
+	}
+}
+
+func TestSharedClusterKeepsNoPodsWithDifferentServices(t *testing.T) {
+	c := newOpenConnection(t)
+	c.setPods("AB")
+	c.serves("a", cartService)
+	c.serves("b", otherService)
+	c.kept()
+	c.RemoveService(cart)
+	c.RemovePod("a")
+	if got := c.kept(); got != "" {
+		t.Errorf("calls to any gRPC service reach %q", got)
 	}
 }

@@ -61,6 +61,9 @@ func (t *Target) Narrow(p Profile) {
 // pending, the addresses in previous remain split and no address becomes split because of that pod. An ordinary rollout
 // therefore does not change the result.
 func (r *Resolver) SplitAddrs(v *nodecache.ServiceView, previous []netip.AddrPort) (addrs []netip.AddrPort) {
+	if v != nil && len(v.Endpoints) == 0 {
+		return previous // open connections keep their pods
+	}
 	if v == nil || r.hasIdenticalPods(v) {
 		return nil
 	}
@@ -81,9 +84,6 @@ func (r *Resolver) SplitAddrs(v *nodecache.ServiceView, previous []netip.AddrPor
 
 // hasIdenticalPods is a shortcut for the usual Service, whose endpoints are the pods of one revision.
 func (r *Resolver) hasIdenticalPods(v *nodecache.ServiceView) bool {
-	if len(v.Endpoints) == 0 {
-		return true
-	}
 	first := &v.Endpoints[0]
 	for i := range v.Endpoints {
 		e := &v.Endpoints[i]

@@ -3,9 +3,7 @@ package resources
 import (
 	"cmp"
 	"iter"
-	"net/netip"
 	"slices"
-	"time"
 
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 
@@ -62,11 +60,10 @@ func (a requestID) compare(b requestID) int {
 type requestedCluster struct {
 	dependent
 	requestID
-	ref     clustername.Ref
-	clients int
-	profile endpoints.Profile // of a shared cluster's pods; see [requestedCluster.keepProfile]
-	// lastReady is for redirected connections, including those to the members of a headless Service.
-	lastReady  endpoints.LastReady
+	ref        clustername.Ref
+	clients    int
+	profile    endpoints.Profile // of a shared cluster's pods; see [requestedCluster.keepProfile]
+	kept       *keptPods
 	isGone     bool // its destination does not exist
 	isHeadless bool // it belongs to a headless Service with members
 	entry      entry
@@ -185,6 +182,7 @@ func (c *Compiler) ensureRequested(r *endpoints.Resolver, id requestID, ref clus
 		c.trackServed(q.requestID)
 	}
 	c.requested[id] = q
+	c.holdKeptPods(q)
 	q.compile(r)
 	return q
 }
@@ -221,6 +219,7 @@ func (c *Compiler) releaseCluster(id requestID) {
 		c.removeCluster(id.name, xds.DemandScope(id.namespace))
 		c.setEntry(q, entry{})
 		c.setKept(id, false)
+		c.releaseKeptPods(q)
 		delete(c.requested, id)
 	}
 }
@@ -282,32 +281,10 @@ func (c *Compiler) resolveRequested(r *endpoints.Resolver, q *requestedCluster) 
 		c.resolveHeadless(q, &t)
 		c.setEntry(q, c.findEntry(q, &t))
 	}
-	isRedirected := q.ref.Kind == clustername.Redirected || q.ref.Kind == clustername.Passthrough
-	wasHeadless := t.Reason != "" && q.lastReady.HasPods() // a sidecar uses the cluster until it has its next table
-	if isRedirected || q.isHeadless || wasHeadless {
-		r.KeepOpenConnections(&q.lastReady, &t, time.Now())
-	} else {
-		q.lastReady = endpoints.LastReady{}
-	}
+	q.keepOpenConnections(r, &t)
 	c.dependents.set(&q.dependent, t.Subjects)
 	c.setGone(q, t.Reason != "" && !q.entry.reenters)
 	return t
-}
-
-// KeptAddrs returns the addresses of the Services whose open connections still have pods. These Services may be deleted.
-func (c *Compiler) KeptAddrs() map[netip.Addr]bool {
-	c.mu.RLock()
-	defer c.mu.RUnlock()
-	addrs := map[netip.Addr]bool{}
-	for _, q := range c.requested {
-		if !q.ref.Number.IsValid() || !q.lastReady.HasPods() {
-			continue
-		}
-		if to, ok := c.options.Destination(q.ref.Number); ok {
-			addrs[to.Addr()] = true
-		}
-	}
-	return addrs
 }
 
 // isNoLongerProxied reports whether only connections that are already open still use a cluster; see [Options.IsProxied].

@@ -5,7 +5,6 @@ package redirect_test
 import (
 	"fmt"
 	"net/netip"
-	"strings"
 	"testing"
 
 	"github.com/fingerpost/fingerpost/internal/testing/rig"
@@ -59,7 +58,8 @@ func TestCiliumCanDetachProgramsOfTheRootCgroup(t *testing.T) {
 
 // A redirected connection terminates at the sidecar, so it would stay open after its Service is deleted. The agent resets
 // it, which makes the client resolve the name again.
-func TestConnectionsToADeletedServiceEndWithItsPods(t *testing.T) {
+// Its pods serve different gRPC services, so they cannot keep the connection.
+func TestConnectionsToADeletedServiceAreReset(t *testing.T) {
 	n, one, _ := redirectedShop(t)
 	n.StartRedirectingAgent()
 	one.StartSidecar()
@@ -67,11 +67,6 @@ func TestConnectionsToADeletedServiceEndWithItsPods(t *testing.T) {
 	conn := one.Dial("10.96.0.10:80", "users")
 	testbed.WaitAnsweredBy(t, conn, "shop.Users", "users-1-a", "users-1-b")
 	n.Objects = nil
-	for _, pod := range n.Pods {
-		if strings.HasPrefix(pod.Name, "users-") {
-			testbed.Terminate(pod)
-		}
-	}
 	n.Write()
 	// The address is not redirected any more. The test's server still listens there, so a new connection reaches it.
 	testbed.WaitAnsweredBy(t, conn, "shop.Users", "directly")

@@ -8,14 +8,25 @@ import (
 
 	discoveryv1 "k8s.io/api/discovery/v1"
 
+	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
 )
 
 // kube-proxy leaves an open connection with its pod, whatever happens to the Service.
 func TestOpenConnectionsSurviveChangesOfTheirService(t *testing.T) {
+	testOpenConnection(t, nil)
+}
+
+// Hedged calls use a cluster per gRPC service, but only while their Service exists.
+func TestOpenConnectionsSurviveChangesOfAHedgedService(t *testing.T) {
+	testOpenConnection(t, map[string]string{annotations.HedgeDelay: "1s", annotations.IdempotentMethods: "shop.Cart/Say"})
+}
+
+func testOpenConnection(t *testing.T, podAnnotations map[string]string) {
 	const service = "shop.Cart"
 	n := testbed.NewRedirectNode(t)
 	a, b := n.ServeAt("cart-1-a", "10.99.0.1", service), n.ServeAt("cart-1-b", "10.99.0.2", service)
+	a.Annotations, b.Annotations = podAnnotations, podAnnotations
 	n.StartHostServer("directly", "10.96.0.10:80", service)
 	n.AddService("cart", []string{"10.96.0.10"}, a, b)
 	web := n.NewCaller("web-1-a", "10.1.0.2")
