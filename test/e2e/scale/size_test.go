@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 
 	"github.com/fingerpost/fingerpost/internal/mtls"
@@ -152,7 +153,7 @@ func TestFirstCallCost(t *testing.T) {
 	record(t, "first-routed-call", median(times[1]))
 }
 
-// One sidecar calls routed Services in turn. The control is the first call to the tenth.
+// One sidecar calls half of the routed Services in turn, and then the others together. The control is the first call to the tenth.
 func TestManyRoutedServicesCost(t *testing.T) {
 	const samples = 9 // around each position
 	n := newNode(t)
@@ -166,8 +167,9 @@ func TestManyRoutedServicesCost(t *testing.T) {
 	c := n.addWeb()
 	settle(t, n.agent.Process.Process.Pid)
 	connected := n.agent.Proxies()[0].Connected
+	inTurn := len(all)/2 + samples/2
 	var times []float64
-	for _, s := range all {
+	for _, s := range all[:inTurn] {
 		conn := c.dial(s)
 		began := time.Now()
 		mustCall(t, conn, 1)
@@ -177,6 +179,12 @@ func TestManyRoutedServicesCost(t *testing.T) {
 	around := func(position int) float64 { return median(slices.Clone(times[position-1-samples/2:][:samples])) }
 	record(t, "later-routed-call/control", around(10))
 	record(t, "later-routed-call", around(len(all)/2))
+	var calls errgroup.Group
+	calls.SetLimit(200)
+	for _, s := range all[inTurn:] {
+		calls.Go(callsOn(c.dial(s)))
+	}
+	must(t, calls.Wait())
 	time.Sleep(3 * time.Second) // the agent checks its limits every second
 	if now := n.agent.Proxies(); len(now) != 1 || !now[0].Connected.Equal(connected) {
 		t.Errorf("the sidecar has lost its stream of %v", connected)
