@@ -138,6 +138,7 @@ func (r *scenarioRun) load() {
 	}
 	r.dir.SetNodeStates(states)
 	r.compile()
+	r.publish(r.c.SetHeadless(r.dir, numberedMembers(r.dir, r.Options.Number)))
 	r.linkDescriptors(transcode.Link)
 	r.publish(r.c.MarkSynced())
 }
@@ -159,7 +160,6 @@ func reflectedPort(t testing.TB, descriptor []byte) nodecache.PortInfo {
 // adjust passes the inputs that are not in the directory to the compiler.
 func (r *scenarioRun) adjust() {
 	r.publish(r.c.Relocate(r.dir, r.store.Place()))
-	r.publish(r.c.SetHeadless(r.dir, numberedMembers(r.dir, r.Options.Number)))
 	r.publish(r.c.SetUncertifiedSince(r.dir, r.UncertifiedSince))
 	for cluster, byPod := range r.Adjustments {
 		pool, _ := r.c.PoolOf(r.dir, scenarioNamespace, cluster)
