@@ -49,7 +49,8 @@ func lastSlice(n *testbed.RedirectNode) *discoveryv1.EndpointSlice {
 func TestServiceWithoutEndpointsRefusesItsClients(t *testing.T) {
 	const addr = "10.96.0.10:80"
 	n := testbed.NewRedirectNode(t)
-	n.AddService("users", []string{"10.96.0.10"}, n.ServeAt("users-1-a", "10.77.5.1", "shop.Users"))
+	pod := n.ServeAt("users-1-a", "10.77.5.1", "shop.Users")
+	n.AddService("users", []string{"10.96.0.10"}, pod)
 	slice := lastSlice(n)
 	ready := slices.Clone(slice.Endpoints)
 	slice.Endpoints = nil
@@ -72,11 +73,13 @@ func TestServiceWithoutEndpointsRefusesItsClients(t *testing.T) {
 	testbed.WaitAnsweredBy(t, conn, "shop.Users", "users-1-a")
 
 	direct.Stop()
-	t.Log("the open connection ends, so that the client can fail over or wait")
+	t.Log("the open connection ends with its pod, so that the client can fail over or wait")
 	slice.Endpoints = nil
+	testbed.Terminate(pod)
 	n.Write()
 	testbed.WaitDisconnected(t, conn, "shop.Users")
 	slice.Endpoints = ready
+	pod.DeletionTimestamp = nil
 	n.Write()
 	if who, err := testbed.Call(t, conn, "shop.Users", grpc.WaitForReady(true)); who != "users-1-a" {
 		t.Errorf("a call with WaitForReady got %q, %v", who, err)
@@ -111,7 +114,8 @@ func TestServiceWithoutEndpointsRefusesItsClients(t *testing.T) {
 func TestServiceWithoutEndpointsClosesHTTPConnections(t *testing.T) {
 	const addr = "10.96.0.10:80"
 	n := testbed.NewRedirectNode(t)
-	n.AddService("users", []string{"10.96.0.10"}, n.ServeAt("users-1-a", "10.77.5.1", "shop.Users"))
+	pod := n.ServeAt("users-1-a", "10.77.5.1", "shop.Users")
+	n.AddService("users", []string{"10.96.0.10"}, pod)
 	slice := lastSlice(n)
 	n.Network.Claim(t, "10.96.0.10")
 	c := n.NewCaller("one-1-a", "10.77.6.1")
@@ -135,6 +139,7 @@ func TestServiceWithoutEndpointsClosesHTTPConnections(t *testing.T) {
 		t.Fatal(err)
 	}
 	slice.Endpoints = nil
+	testbed.Terminate(pod)
 	n.Write()
 	rig.Eventually(t, testbed.Timeout, func() error {
 		if err := request(); !errors.Is(err, syscall.ECONNREFUSED) {
