@@ -305,11 +305,13 @@ func TestServiceThatGetsPodsWhileTheAgentHangsIsReached(t *testing.T) {
 	WaitAnsweredBy(o.Caller, addr, "shop.Users", "users-1-a")
 	conn := o.Dial(addr, "users")
 	o.checkAnsweredBy(conn, "users-1-a")
+	testbed.Terminate(o.users)
 	setPods()
 	resume := a.Pause()
 	o.waitLease(false)
 	o.checkAnsweredBy(conn, kubeProxy)
 	resume()
+	o.users.DeletionTimestamp = nil
 	setPods(o.users)
 	testbed.WaitAnsweredBy(t, conn, "shop.Users", "users-1-a")
 }
