@@ -223,7 +223,7 @@ func TestFirstCallWhoseRulesAreRejectedSkipsNoRule(t *testing.T) {
 	var isTableBroken atomic.Bool
 	breakRule := breakTables(func() bool { return true }, `\p{Greek}`, `\p{Digit}`)
 	for name, fault := range map[string]func(*publish.Options){
-		"rule": breakRule, "table": breakTables(isTableBroken.Load, "NAMESPACE = ", "NAMESPACE ! "),
+		"rule": breakRule, "table": breakTables(isTableBroken.Load, "NAMESPACE, MODE = ", "NAMESPACE, MODE ! "),
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := serveWith(t, resources.Options{MaxPreloadedBackends: -1}, fault)
@@ -266,7 +266,7 @@ func TestSidecarWithoutARouteTableFailsItsProbe(t *testing.T) {
 		t.Run(c.tool+" until "+c.then, func(t *testing.T) {
 			var isFixed atomic.Bool
 			isBroken := func() bool { return !isFixed.Load() }
-			s := serveManually(t, breakTables(isBroken, "NAMESPACE = ", "NAMESPACE ! ")) // in the default route
+			s := serveManually(t, breakTables(isBroken, "NAMESPACE, MODE = ", "NAMESPACE, MODE ! ")) // in the default route
 			s.grantLeases(t)
 			s.addService(t, "shop", "cart")
 			s.publisher.PublishChanges()

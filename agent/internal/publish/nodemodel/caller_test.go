@@ -193,7 +193,7 @@ func (c *caller) endpointsLocked(cluster string) (ips []string) {
 func (c *caller) isLimited() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return bytes.Contains(c.held[xds.Route][resources.RouteName].GetResource().GetValue(), []byte(`MODE = "asking"`))
+	return bytes.Contains(c.held[xds.Route][resources.RouteName].GetResource().GetValue(), []byte(`, "asking"`))
 }
 
 // request fails the test unless the clusters lead to a pod.
