@@ -34,20 +34,14 @@ struct reader {
 	bool has_mark;
 };
 
-// read_chunks takes apart one slice of a buffer. following is the length of the later slices. Data that precedes a length
-// is passed on at once. Data that continues to the buffer's end needs no copy, and the result is how much of it there is.
-static size_t read_chunks(struct filter *f, const struct direction *d, struct reader *r, struct slice input, size_t following)
+// read_chunks appends the data in input to the buffer.
+static void read_chunks(struct filter *f, const struct direction *d, struct reader *r, struct slice input)
 {
 	while (input.length > 0 && !r->has_mark) {
-		size_t rest = input.length + following;
-		if (r->chunk_left >= rest) {
-			r->chunk_left -= rest;
-			return rest;
-		}
 		if (r->chunk_left > 0) {
 			struct slice data = take(&input, r->chunk_left);
 			r->chunk_left -= data.length;
-			d->inject(f->envoy, data, false);
+			d->append(f->envoy, data);
 			continue;
 		}
 		r->length[r->length_read++] = *take(&input, 1).data;
@@ -57,7 +51,6 @@ static size_t read_chunks(struct filter *f, const struct direction *d, struct re
 			r->has_mark = r->chunk_left == 0;
 		}
 	}
-	return 0;
 }
 
 // forward passes the buffer on, with another end_stream than Envoy has for it.
@@ -70,7 +63,7 @@ static enum filter_status forward(struct filter *f, const struct direction *d, b
 	return STOP;
 }
 
-// finish_chunks passes on the data that read_chunks has left in the buffer.
+// finish_chunks passes on what read_chunks has produced.
 static enum filter_status finish_chunks(struct filter *f, const struct direction *d, struct reader *r, bool end_stream)
 {
 	if (r->has_mark)
@@ -173,14 +166,10 @@ static enum filter_status caller_write(struct filter *f, size_t length, bool end
 
 	struct slices input;
 	get_slices(f, &OUTGOING, &input);
-	size_t following = length;
-	size_t kept = 0;
-	for (size_t i = 0; i < input.count && kept == 0; i++) {
-		following -= input.items[i].length;
-		kept = read_chunks(f, &OUTGOING, &c->reader, input.items[i], following);
-	}
+	for (size_t i = 0; i < input.count; i++)
+		read_chunks(f, &OUTGOING, &c->reader, input.items[i]);
 	release_slices(&input);
-	outgoing_drain(f->envoy, length - kept);
+	outgoing_drain(f->envoy, length);
 	if (c->reader.has_mark)
 		announce_close(connection_id(f->envoy), true);
 	return finish_chunks(f, &OUTGOING, &c->reader, end_stream);
@@ -225,11 +214,11 @@ static void send_banner(struct filter *f)
 // release_match passes on the bytes that only looked like the start of the token.
 static void release_match(struct server_end *s)
 {
-	incoming_inject(s->filter.envoy, (struct slice){s->token, s->matched}, false);
+	incoming_append(s->filter.envoy, (struct slice){s->token, s->matched});
 	s->matched = 0;
 }
 
-// read_until_token passes on the data before the token, and returns what follows the token.
+// read_until_token appends the data before the token to the buffer, and returns what follows the token.
 static struct slice read_until_token(struct server_end *s, struct slice input)
 {
 	while (input.length > 0 && s->matched < TOKEN_SIZE) {
@@ -240,8 +229,7 @@ static struct slice read_until_token(struct server_end *s, struct slice input)
 			release_match(s);
 		} else {
 			const uint8_t *start = memchr(input.data, s->token[0], input.length);
-			size_t plain = start ? (size_t)(start - input.data) : input.length;
-			incoming_inject(s->filter.envoy, take(&input, plain), false);
+			incoming_append(s->filter.envoy, take(&input, start ? (size_t)(start - input.data) : input.length));
 		}
 	}
 	return input;
@@ -252,14 +240,10 @@ static enum filter_status server_read(struct filter *f, size_t length, bool end_
 	struct server_end *s = (struct server_end *)f;
 	struct slices input;
 	get_slices(f, &INCOMING, &input);
-	size_t following = length;
-	size_t kept = 0;
-	for (size_t i = 0; i < input.count && kept == 0; i++) {
-		following -= input.items[i].length;
-		kept = read_chunks(f, &INCOMING, &s->reader, read_until_token(s, input.items[i]), following);
-	}
+	for (size_t i = 0; i < input.count; i++)
+		read_chunks(f, &INCOMING, &s->reader, read_until_token(s, input.items[i]));
 	release_slices(&input);
-	incoming_drain(f->envoy, length - kept);
+	incoming_drain(f->envoy, length);
 	if (s->matched == TOKEN_SIZE)
 		return finish_chunks(f, &INCOMING, &s->reader, end_stream);
 	if (end_stream)
