@@ -99,6 +99,9 @@ type Options struct {
 	BudgetFactor int
 	// TablePacer, if set, postpones frequent changes to the route tables.
 	TablePacer TablePacer
+	// PaceLoad, if set, runs a rebuild of a namespace's tables that first calls wait for. It may skip the rebuild, so that
+	// more calls share it, and must then call [Compiler.ResumeLoads] soon. It is called with the compiler's lock held.
+	PaceLoad func(namespace string, rebuild func())
 	// ExportAll exports every service to all namespaces, unless its pods have the export annotation.
 	ExportAll bool
 	// Here is the name of the local node, on which the clients run, or empty if unknown. Topology-aware routing and

@@ -125,24 +125,52 @@ func (c *Compiler) setEntry(q *requestedCluster, e entry) {
 	for _, service := range e.loads {
 		c.load(q.namespace, service).requests[q] = struct{}{}
 	}
-	forAll, forMembers := reentryScope(q.namespace), memberReentryScope(q.namespace)
-	switch {
-	case !e.reenters:
-		c.remove(xds.Cluster, q.name, forMembers)
-		c.remove(xds.Cluster, q.name, forAll)
-	case !e.isMember:
-		c.remove(xds.Cluster, q.name, forMembers)
-		c.publishReentry(q, forAll, xds.AfterRoutes)
-	default:
-		if !c.tableMembers[q.namespace][q.ref.Number] {
-			c.markStale(q.namespace, staleSharedTable|isUrgent)
-		}
-		c.publishReentry(q, forMembers, xds.AfterRoutes)
-		c.publishReentry(q, forAll, xds.Withheld) // hides the real cluster until the client has changed its table
+	if !e.reenters || !e.isMember {
+		c.remove(xds.Cluster, q.name, memberReentryScope(q.namespace))
+	}
+	q.isWaiting = false
+	if !e.reenters {
+		c.remove(xds.Cluster, q.name, reentryScope(q.namespace))
+		return
+	}
+	c.publishEntry(q)
+	if q.isWaiting {
+		c.markStale(q.namespace, staleTables|hasCalls)
 	}
 }
 
-// load adds a Service's rules and members to a namespace's tables, within the current update. c.mu must be held.
+// publishEntry publishes a re-entry cluster. Until the tables have its destination, it only hides the real cluster. c.mu
+// must be held.
+func (c *Compiler) publishEntry(q *requestedCluster) {
+	lacksRules := func(s nodecache.Name) bool {
+		return c.hasLoadedRules(q.namespace, s) && !c.tables[q.namespace].services[s]
+	}
+	lacksMember := q.entry.isMember && !c.tableMembers[q.namespace][q.ref.Number]
+	q.isWaiting = lacksMember || slices.ContainsFunc(q.entry.loads, lacksRules)
+	delivery := xds.AfterRoutes
+	if q.isWaiting {
+		delivery = xds.Withheld
+	}
+	if !q.entry.isMember {
+		c.publishReentry(q, reentryScope(q.namespace), delivery)
+		return
+	}
+	c.publishReentry(q, memberReentryScope(q.namespace), delivery)
+	c.publishReentry(q, reentryScope(q.namespace), xds.Withheld) // applies until the client has changed its table
+}
+
+// releaseWaiting publishes the re-entry clusters that have waited for a namespace's tables. c.mu must be held.
+func (c *Compiler) releaseWaiting(namespace string) {
+	for _, l := range c.loaded[namespace] {
+		for q := range l.requests {
+			if q.isWaiting {
+				c.publishEntry(q)
+			}
+		}
+	}
+}
+
+// load adds a Service's rules and members to a namespace's tables, as soon as [Options.PaceLoad] allows. c.mu must be held.
 func (c *Compiler) load(namespace string, service nodecache.Name) *loadedRules {
 	l := c.loaded[namespace][service]
 	if l == nil {
@@ -151,10 +179,7 @@ func (c *Compiler) load(namespace string, service nodecache.Name) *loadedRules {
 			c.loaded[namespace] = map[nodecache.Name]*loadedRules{}
 		}
 		c.loaded[namespace][service] = l
-		c.markStale(namespace, staleTables|isUrgent)
-	}
-	if c.hasLoadedRules(namespace, service) && !c.tables[namespace].services[service] { // it has just got its first route
-		c.markStale(namespace, staleTables|isUrgent)
+		c.markStale(namespace, staleTables|hasCalls)
 	}
 	l.idleSince = time.Time{}
 	return l

@@ -120,7 +120,7 @@ func TestRouteChangeSendsOnlyTheTablesThatHoldIt(t *testing.T) {
 	m.expect("the caller's backends", m.backends("shop"), "prod/canary/80 []")
 }
 
-func TestFirstCallsNeitherWaitForThePacerNorPayForTheirRules(t *testing.T) {
+func TestFirstCallsNeitherWaitForChangesNorPayForTheirRules(t *testing.T) {
 	m := newCallingMesh(t, resources.Options{MaxPreloadedBackends: -1, TablePacer: waitingNamespaces{"shop/clients": true}})
 	const services = 20
 	for i := range services {
@@ -138,6 +138,37 @@ func TestFirstCallsNeitherWaitForThePacerNorPayForTheirRules(t *testing.T) {
 	if got, want := m.c.RequestedBytes("shop")/services, budget.Requested.Size/10_000; got > want {
 		t.Errorf("a name counts %d bytes, want at most %d", got, want)
 	}
+}
+
+func TestPausedLoadsWithholdTheirClustersAndShareARebuild(t *testing.T) {
+	isPaused, rebuilds := true, 0
+	m := newCallingMesh(t, resources.Options{MaxPreloadedBackends: -1, PaceLoad: func(_ string, rebuild func()) {
+		if !isPaused {
+			rebuilds++
+			rebuild()
+		}
+	}})
+	for _, name := range []string{"a", "b", "c"} {
+		m.addRouted("prod", name)
+	}
+	m.compile()
+	m.call("shop", "a.prod")
+	m.call("shop", "b.prod")
+	m.expect("during the pause", m.rules("shop"), "")
+	if got := m.reentry("shop", "b.prod"); got != xds.Withheld {
+		t.Errorf("without its rules, the cluster has the delivery %d", got)
+	}
+	isPaused = false
+	m.publish(m.c.ResumeLoads())
+	m.expect("after the pause", m.rules("shop"), "prod/a prod/b")
+	if got := m.reentry("shop", "b.prod"); got != xds.AfterRoutes || rebuilds != 1 {
+		t.Errorf("after %d rebuilds, the cluster has the delivery %d", rebuilds, got)
+	}
+
+	isPaused = true
+	u, _ := m.c.ResumeClusters(m.dir, "shop", "/sock", []string{clusterFor("c.prod")}, true)
+	m.publish(u)
+	m.expect("a sidecar that already has the cluster", m.rules("shop"), "prod/a prod/b prod/c")
 }
 
 func TestOnlyFewRulesOfTheSameNamespaceArePreloaded(t *testing.T) {

@@ -67,6 +67,7 @@ type requestedCluster struct {
 	isGone     bool // its destination does not exist
 	isHeadless bool // it belongs to a headless Service with members
 	entry      entry
+	isWaiting  bool // its re-entry cluster is withheld, because the tables lack its destination
 }
 
 // RequestClusters compiles the named clusters for a client in the namespace whose unknown.sock is at socket. The
@@ -106,6 +107,9 @@ func (c *Compiler) ResumeClusters(dir Services, namespace, socket string, names 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	ids := slices.Collect(c.reference(dir, namespace, names))
+	if c.stale[namespace] != 0 {
+		c.markStale(namespace, isUrgent) // the client may already have the re-entry clusters
+	}
 	for _, id := range ids {
 		if accepted = append(accepted, id.name); c.isUnserved(id) && !c.unserved.wasDormant(id) {
 			room--

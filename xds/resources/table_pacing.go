@@ -7,7 +7,7 @@ import (
 )
 
 // TablePacer limits how often the changes of one namespace make the compiler build route tables, and sidecars load
-// them. Endpoint updates wait for both. Calls never wait for the pacer, because each Service is loaded only once.
+// them. Endpoint updates wait for both. For first calls, see [Options.PaceLoad].
 //
 // Its methods are called with the compiler's lock held.
 // The namespace in their arguments may have a suffix that selects another of its accounts.

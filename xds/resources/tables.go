@@ -9,6 +9,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/budget"
 	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
 	"github.com/fingerpost/fingerpost/nodecache"
+	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/envoy"
 )
 
@@ -27,7 +28,9 @@ type staleness uint8
 const (
 	staleSharedTable staleness = 1 << iota // only the table for redirected calls
 	staleTables
-	// Without isUrgent, the tables wait for the namespace's own account in the [TablePacer].
+	// With hasCalls, the tables wait only for [Options.PaceLoad], and with isUrgent not at all. Otherwise they wait for the
+	// namespace's own account in the [TablePacer].
+	hasCalls
 	isUrgent
 )
 
@@ -50,18 +53,32 @@ func (c *Compiler) urgencyOf(namespace string) staleness {
 // compileStaleTables rebuilds the stale tables that need not wait. c.mu must be held.
 func (c *Compiler) compileStaleTables() {
 	for _, namespace := range slices.Sorted(maps.Keys(c.stale)) {
-		stale := c.stale[namespace]
-		if stale&isUrgent == 0 && !c.spendOwnRebuild(namespace) {
-			continue
+		switch stale := c.stale[namespace]; {
+		case stale&(hasCalls|isUrgent) == hasCalls && c.options.PaceLoad != nil:
+			c.options.PaceLoad(namespace, func() { c.rebuildStale(namespace) })
+		case stale&(hasCalls|isUrgent) != 0 || c.spendOwnRebuild(namespace):
+			c.rebuildStale(namespace)
 		}
-		if stale&staleTables != 0 || !c.hasTables(namespace) {
-			c.compileRouteTables(namespace)
-			continue
-		}
-		delete(c.stale, namespace)
-		hosts, _ := c.virtualHosts(namespace)
-		c.compileRedirectTable(namespace, hosts)
 	}
+}
+
+// rebuildStale rebuilds the stale tables of a namespace. c.mu must be held.
+func (c *Compiler) rebuildStale(namespace string) {
+	if c.stale[namespace]&staleTables != 0 || !c.hasTables(namespace) {
+		c.compileRouteTables(namespace)
+		return
+	}
+	delete(c.stale, namespace)
+	hosts, _ := c.virtualHosts(namespace)
+	c.compileRedirectTable(namespace, hosts)
+	c.releaseWaiting(namespace)
+}
+
+// ResumeLoads rebuilds the tables that [Options.PaceLoad] has skipped, as far as it allows now.
+func (c *Compiler) ResumeLoads() xds.Update {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.takeUpdate()
 }
 
 // hasTables reports whether a namespace has clients that use route tables. c.mu must be held for reading or writing.
@@ -96,6 +113,7 @@ func (c *Compiler) compileRouteTables(namespace string) {
 	}
 	c.compileRedirectTable(namespace, hosts)
 	c.setContents(namespace, contents)
+	c.releaseWaiting(namespace)
 }
 
 // compileRouteTable publishes the route table of a namespace for one cluster mode. c.mu must be held.

@@ -126,6 +126,8 @@ func New(o Options, c resources.Options) (*Publisher, error) {
 	})
 	c.MaxRequestedBytes = p.requestedLimit
 	c.Report, c.TablePacer = p.reportInvalid, tablePacer{}
+	loads := &loadPacer{pauses: map[string]*loadPause{}, resume: func() { p.update(p.compiler.ResumeLoads) }}
+	c.PaceLoad = loads.pace
 	var err error
 	if p.compiler, err = resources.New(c); err != nil {
 		return nil, err
