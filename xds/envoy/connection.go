@@ -5,7 +5,6 @@ import (
 	"time"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
-	mutationv3 "github.com/envoyproxy/go-control-plane/envoy/config/common/mutation_rules/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	upstreamv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/upstreams/http/v3"
 	"google.golang.org/protobuf/types/known/wrapperspb"
@@ -37,7 +36,7 @@ func http2Options(p *nodecache.Policy) *upstreamv3.HttpProtocolOptions {
 	spreadStreams(o, maxStreams)
 	if p.WaitForReady > 0 {
 		// Calls that waited at the placeholder still carry its node header, which must be stripped.
-		o.HttpFilters = upstreamFilters(&mutationv3.HeaderMutation{Action: &mutationv3.HeaderMutation_Remove{Remove: NodeHeader}})
+		o.HttpFilters = upstreamFilters(removeHeader(NodeHeader))
 	}
 	http2 := o.GetExplicitHttpConfig().GetHttp2ProtocolOptions()
 	isolateInvalidMessages(http2, maxHeadersKb)

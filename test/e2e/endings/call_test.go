@@ -253,7 +253,7 @@ func (c call) agrees(control, proxied result) bool {
 
 func (c call) play(t *testing.T, w *world) error {
 	control, proxied, err := c.run(t, w)
-	if err != nil || c.agrees(control, proxied) || c.isExcused(control, proxied) {
+	if err != nil || c.agrees(control, proxied) || c.isExcused(proxied) {
 		return err
 	}
 	// A client's own timer can race with the server's reset, so the control has more than one result.

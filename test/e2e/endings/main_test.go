@@ -107,3 +107,26 @@ func TestModuleFixesTheKnownFaults(t *testing.T) {
 		})
 	}
 }
+
+// A grpc-js server that is forced to stop sends GOAWAY with CANCEL, and only grpc-js clients report that code.
+func TestForcedStopOfGRPCJS(t *testing.T) {
+	w := newWorld(t, true)
+	for _, path := range []path{plaintext, encrypted} {
+		for _, c := range []call{
+			{Client: grpcJS, Responses: 0},
+			{Client: grpcJS, Responses: 3},
+			{Client: grpcJS, Responses: 3, ClientIsBehind: true},
+			{Client: grpcGo, Responses: 3},
+		} {
+			c.Path = path
+			c.Server = grpcJS
+			c.Ending = stopsAbruptly
+			c.Requests = 1
+			c.Size = 10
+			if err := c.play(t, w); err != nil {
+				t.Errorf("%v\n%v", c, err)
+			}
+			w.repair()
+		}
+	}
+}

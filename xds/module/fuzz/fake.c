@@ -218,7 +218,9 @@ bool stream_header(struct envoy_stream *s, enum header_type, struct slice name, 
 	if (equals(name, "grpc-timeout"))
 		*value = s->timeout;
 	if (equals(name, "fingerpost-cut") && s->is_cut)
-		*value = text("UC");
+		*value = text(s->timeout.length % 2 == 0 ? "UC" : "UC-cancel");
+	if (equals(name, "user-agent"))
+		*value = s->timeout; // arbitrary bytes
 	return value->length > 0;
 }
 

@@ -88,8 +88,19 @@ static bool has_reached_deadline(struct call *c)
 // log_cut gives the access logs the response flag that Envoy would have set.
 static void log_cut(struct call *c, struct slice flag)
 {
-	bool is_lost = equals(flag, CONNECTION_LOST.flag);
+	bool is_lost = starts_with(flag, text(CONNECTION_LOST.flag));
 	stream_set_metadata(c->envoy, text("fingerpost"), text("cut"), text(is_lost ? ",UC" : ",UR"));
+}
+
+// takes_status_from_goaway reports whether the caller is grpc-js. The other libraries ignore the error code of GOAWAY.
+static bool takes_status_from_goaway(struct call *c)
+{
+	struct slice agent = header(c, REQUEST_HEADERS, "user-agent");
+	struct slice name = text("grpc-node-js/"); // an application can add its own name on either side
+	for (; agent.length > 0; take(&agent, 1))
+		if (starts_with(agent, name))
+			return true;
+	return false;
 }
 
 // take_cut reports whether a sidecar made up the status in the headers or trailers.
@@ -101,6 +112,8 @@ static bool take_cut(struct call *c, enum header_type type)
 	log_cut(c, flag);
 	if (c->is_grpc && has_reached_deadline(c))
 		set_status(c, type, DEADLINE_PASSED.code, DEADLINE_PASSED.message);
+	else if (c->is_grpc && equals(flag, CONNECTION_CANCELED.flag) && takes_status_from_goaway(c))
+		set_status(c, type, status_of_reset(CANCEL)->code, CONNECTION_CANCELED.message);
 	if (c->form->is_outbound)
 		remove_header(c, type, CUT_HEADER);
 	return true;

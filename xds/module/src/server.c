@@ -34,6 +34,7 @@ struct server {
 	uint32_t newest;     // the last stream that Envoy has started
 	bool has_gone_away;  // the server has sent GOAWAY
 	uint32_t last_taken; // the stream in that frame
+	bool has_canceled;   // its error code was CANCEL
 
 	// Toward the server. The offsets count from the start of the connection.
 	struct scanner scanner;
@@ -240,8 +241,10 @@ static bool on_response_frame(struct server *s, struct frame f, const uint8_t *p
 		s->is_in_header_block = (f.flags & END_HEADERS) == 0;
 	else if (s->is_in_header_block)
 		return true; // Envoy reports the error
-	if (f.type == GOAWAY && f.length >= 8)
+	if (f.type == GOAWAY && f.length >= 8) {
 		on_goaway(s, read32(payload) & INT32_MAX);
+		s->has_canceled = read32(payload + 4) == CANCEL;
+	}
 	if (f.type != HEADERS && f.type != RST_STREAM && !ends_stream(f))
 		return true;
 
@@ -294,8 +297,9 @@ static struct slice deliver_frames(struct server *s, struct slice input)
 static void end_streams(struct server *s)
 {
 	struct bytes frames = {};
+	const struct status *status = s->has_canceled ? &CONNECTION_CANCELED : &CONNECTION_LOST;
 	s->is_lost = true;
-	record_reset(id_of(&s->socket), &CONNECTION_LOST);
+	record_reset(id_of(&s->socket), status);
 	if (!s->has_settings)
 		append_frame(&frames, (struct frame){.type = SETTINGS}, (struct slice){});
 
@@ -310,7 +314,7 @@ static void end_streams(struct server *s)
 		if (stream->id > s->last_taken || stream->response_ended)
 			continue;
 		if (stream->has_response)
-			append_trailers(&frames, stream->id, &CONNECTION_LOST);
+			append_trailers(&frames, stream->id, status);
 		else
 			append_number_frame(&frames, (struct frame){.type = RST_STREAM, .stream = stream->id}, INTERNAL_ERROR);
 	}

@@ -3,6 +3,7 @@
 #include "frames.h"
 
 const struct status CONNECTION_LOST = {"14", "the connection to the server was lost", "UC"};
+const struct status CONNECTION_CANCELED = {"14", "the server closed the connection with CANCEL", "UC-cancel"};
 const struct status DEADLINE_PASSED = {"4", "the server reset the stream at its deadline", "UR"};
 
 const struct status *status_of_reset(uint32_t code)

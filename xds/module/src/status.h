@@ -3,7 +3,7 @@
 
 #include "bytes.h"
 
-// CUT_HEADER marks a status that a sidecar made up. Its value is the response flag that Envoy has for the cause.
+// CUT_HEADER marks a status that a sidecar made up. Its value starts with the response flag that Envoy has for the cause.
 #define CUT_HEADER "fingerpost-cut"
 
 struct status {
@@ -13,6 +13,8 @@ struct status {
 };
 
 extern const struct status CONNECTION_LOST;
+// CONNECTION_CANCELED is a connection that the server closed after GOAWAY with the error code CANCEL.
+extern const struct status CONNECTION_CANCELED;
 extern const struct status DEADLINE_PASSED;
 
 // status_of_reset returns what a gRPC client reports for an HTTP/2 error code, before its deadline.
