@@ -52,7 +52,7 @@ func (a *Agent) view(client ads.ClientInfo) (ads.View, error) {
 // servers returns the factories for the servers behind the sockets.
 func (a *Agent) servers(stopAgent func()) handover.Servers {
 	return handover.Servers{
-		Streams: a.server, Calls: a.calls, CanLease: a.canLease,
+		Streams: a.server, Calls: a.calls, CanLease: a.canLease, BeforeRevoking: a.publisher.MergeRules,
 		StopAgent: func() {
 			if a.publisher.StopSteering() {
 				time.Sleep(lastUpdateDelay)

@@ -142,7 +142,7 @@ type Resource struct {
 	// Delta is the resource encoded as a DeltaDiscoveryResponse field, including tag and length. SotW is the suffix of
 	// Delta that encodes it as a DiscoveryResponse field.
 	Delta, SotW []byte
-	// Delivery applies only to clusters without EDS. It must not change unless Version does.
+	// Delivery applies only to clusters without EDS, and to one route table of a client. It must not change unless Version does.
 	Delivery Delivery
 	// Keep is set by [Resource.KeptWhile], and nil otherwise.
 	Keep *KeepRule
@@ -155,7 +155,7 @@ type Delivery uint8
 const (
 	// InOrder sends a resource before those that can refer to it.
 	InOrder Delivery = iota
-	// AfterRoutes waits until the client has accepted its current route tables.
+	// AfterRoutes waits until the client has accepted its other route tables.
 	AfterRoutes
 	// Withheld waits until another version replaces the resource. It still hides those in later scopes.
 	Withheld

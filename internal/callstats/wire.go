@@ -52,6 +52,9 @@ const (
 	FallbackOwner = "+fallback"
 	// ReentryOwner is the owner of a sidecar's own listener. A call that was sent there is counted on its second pass.
 	ReentryOwner = "+reentry"
+	// RecentAddress is the address of the listener that only takes second passes. Their source address stands for the
+	// local address of their first pass.
+	RecentAddress = "127.0.0.2"
 )
 
 // Units of the latency histograms. Sidecars report the bucket bounds as [Bounds] converted to these units.

@@ -98,7 +98,7 @@ func (st *stream) nextResponses() (responses []table.Response, deadline, recheck
 			recheck = earliest(recheck, st.firstRequest.Add(st.server.opts.requestWait()))
 			continue
 		}
-		add(t, selection{additions: ready, removals: ready, without: st.types[t].searchedIDs()})
+		add(t, selection{additions: ready, removals: ready, without: st.heldBack(t)})
 	}
 	if ready {
 		if r, ok := st.nextSearchResponse(); ok {
@@ -116,6 +116,22 @@ func (st *stream) nextResponses() (responses []table.Response, deadline, recheck
 		recheck = earliest(recheck, st.awaitedCLAsUntil)
 	}
 	return responses, deadline, recheck
+}
+
+// heldBack returns the pending listeners, extensions or route tables that must not be sent yet. A table with
+// [xds.AfterRoutes] waits for the others, because Envoy applies the tables of one response in any order.
+func (st *stream) heldBack(t xds.Type) table.IDSet {
+	ts := &st.types[t]
+	held := ts.searchedIDs()
+	if t != xds.Route || ts.toSend.Count() < 2 {
+		return held
+	}
+	for id := range ts.toSend.All() {
+		if e := st.server.table.Resolve(t, id, &st.scopes, true); e != nil && e.Resource.Delivery == xds.AfterRoutes {
+			held.Set(id)
+		}
+	}
+	return held
 }
 
 // lateClusters returns the pending clusters whose [xds.Delivery] does not allow them to be sent yet.

@@ -1,6 +1,7 @@
 package ads
 
 import (
+	"errors"
 	"maps"
 	"slices"
 
@@ -16,8 +17,9 @@ type View struct {
 	// wildcard.
 	Demand Demand
 	// Resume, if set, replaces [Demand.Ask] for the first request of a client that has had an earlier stream. requested has
-	// the names that it subscribes to, and held the versions of its clusters.
-	Resume func(requested []string, held map[string]string) []xds.Scope
+	// the names that it subscribes to, and held the versions of its clusters. lacksModule is set if it has started without
+	// the module, although its Envoy supports it.
+	Resume func(requested []string, held map[string]string, lacksModule bool) []xds.Scope
 	// Dialer, if set, publishes the resources that the client subscribes to by name.
 	Dialer SubscriptionHandler
 	// Fallback is searched after Scopes and holds fallbacks for nonexistent clusters. A fallback replaces a cluster
@@ -230,11 +232,12 @@ func (st *stream) demandClusters(subscribe []string, held map[string]string) {
 	st.mu.Lock()
 	// A new Envoy subscribes to names only after its wildcard has had a response.
 	resumes := !st.types[xds.Cluster].requested && (len(held) > 0 || slices.Contains(subscribe, wildcard))
+	lacksModule := errors.Is(st.module.missing, errStartedWithoutModule)
 	st.mu.Unlock()
 	if !resumes || st.view.Resume == nil {
 		st.requestClusters(subscribe, true)
 		st.requestClusters(slices.Collect(maps.Keys(held)), false)
-	} else if scopes := st.view.Resume(withoutWildcard(subscribe), held); scopes != nil {
+	} else if scopes := st.view.Resume(withoutWildcard(subscribe), held, lacksModule); scopes != nil {
 		st.setDemandedScopes(scopes)
 	}
 }

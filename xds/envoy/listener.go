@@ -58,7 +58,7 @@ type ListenerOptions struct {
 	// FewStats is set if the bootstrap discards the router's statistics; see [dropRouterStats].
 	FewStats bool
 
-	isRedirected bool // the listener is for redirected connections
+	isRedirected bool // the listener takes redirected calls
 }
 
 // EgressListener returns the listener to which an application sends its calls.

@@ -6,6 +6,7 @@ import "regexp"
 const (
 	Egress   = "egress"
 	Egress6  = "egress6"
+	Recent   = "egress-recent"  // for the second pass of first calls
 	Redirect = "capture"        // for redirected connections
 	Routed   = "capture-routed" // for redirected connections to destinations with a route; shares Redirect's table
 	Tunnel   = "capture-tunnel" // for redirected connections that are tunneled

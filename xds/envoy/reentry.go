@@ -41,6 +41,11 @@ func ReentryCluster(name string, listener netip.AddrPort, hidesTrace bool) *clus
 		empty.GetAppend().KeepEmptyValue = true
 		headers = append(headers, copyHeader(traceHeader, savedTraceHeader), empty)
 	}
+	return loopbackCluster(name, listener, headers...)
+}
+
+// loopbackCluster returns a cluster whose calls pass through the sidecar a second time, with some headers changed.
+func loopbackCluster(name string, listener netip.AddrPort, headers ...*mutationv3.HeaderMutation) *clusterv3.Cluster {
 	options := withCallersProtocol(http2Options(&nodecache.Policy{}))
 	options.CommonHttpProtocolOptions.IdleTimeout = duration(reentryIdleTimeout)
 	options.RetryPolicy = &routev3.RetryPolicy{NumRetries: number(0)} // the second pass retries
@@ -49,6 +54,7 @@ func ReentryCluster(name string, listener netip.AddrPort, hidesTrace bool) *clus
 	c := newCluster(name, time.Second, options)
 	c.AltStatName = statName(name)
 	c.ClusterDiscoveryType = &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC}
+	c.TransportSocket = serverSocket()
 	ignoreRetryPriority(c)
 	c.CircuitBreakers = circuitBreakers(&nodecache.Policy{})
 	c.LoadAssignment = staticAssignment(name, tcpAddress(listener.Addr().String(), listener.Port()))

@@ -54,6 +54,9 @@ type Client struct {
 	BootstrapVersion int
 	// CallsHeadless selects the route table that lists the pods of headless Services; see [Compiler.CallsHeadless].
 	CallsHeadless bool
+	// IsFromEarlierRelease is set if the sidecar may have started under v0.7.0. Its calls then avoid the listener for recent
+	// rules, whose streams it would end ten minutes after a rollback. It is not part of the node.
+	IsFromEarlierRelease bool
 	// OnDemandBackends adds the scope of the backends that only clients with all clusters need; see
 	// [Options.MaxPreloadedBackends]. It is not part of the node.
 	OnDemandBackends bool
@@ -224,7 +227,7 @@ func (c Client) scopes(mode ClusterMode) []xds.Scope {
 	scopes := []xds.Scope{set.scope(listeners), mode.scope(c.Namespace)}
 	switch {
 	case mode.OnDemand():
-		scopes = append(scopes, xds.DemandScope(c.Namespace))
+		scopes = append(scopes, recentTableScope(c.Namespace), xds.DemandScope(c.Namespace))
 	case mode == AllClusters:
 		scopes = append(scopes, xds.AuthorityScope(c.Namespace))
 	}

@@ -34,6 +34,7 @@ import (
 	"sync"
 	"time"
 
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/fingerpost/fingerpost/internal/budget"
@@ -174,6 +175,7 @@ type Compiler struct {
 	modes  map[string]map[ClusterMode]struct{}
 	loaded map[string]map[nodecache.Name]*loadedRules
 	tables map[string]tableContents
+	recent map[string]*recentRules
 	stale  map[string]staleness
 	// tableAddrs holds the destinations whose redirect addresses are in each namespace's route tables.
 	tableAddrs map[string]map[netip.AddrPort]bool
@@ -257,6 +259,7 @@ func New(o Options) (*Compiler, error) {
 		modes:             map[string]map[ClusterMode]struct{}{},
 		loaded:            map[string]map[nodecache.Name]*loadedRules{},
 		tables:            map[string]tableContents{},
+		recent:            map[string]*recentRules{},
 		stale:             map[string]staleness{},
 		parents:           map[string]map[*routedService]struct{}{},
 		hedged:            map[string]map[*routedService]struct{}{},
@@ -300,12 +303,15 @@ func (c *Compiler) compileInitial() error {
 			{scopeOnDemandIPv6, envoy.Egress6, "::1", true},
 		} {
 			o := set.options(l.onDemand, c.tracing)
-			listener := c.sharePort(envoy.EgressListener(l.name, l.host, c.options.EgressPort, o))
-			r, err := xds.NewResource(xds.ID{Type: xds.Listener, Name: l.name, Scope: set.scope(l.scope)}, listener)
-			if err != nil {
+			if err := c.addListener(set.scope(l.scope), envoy.EgressListener(l.name, l.host, c.options.EgressPort, o)); err != nil {
 				return err
 			}
-			c.initial = append(c.initial, r.KeptWhile(xds.KeepRule{Settings: c.listenerSettings(c.options.EgressPort, 0)}))
+		}
+		if c.preloadsAll() {
+			continue
+		}
+		if err := c.addListener(set.scope(scopeOnDemand), envoy.RecentListener(c.options.EgressPort, set.options(true, nil))); err != nil {
+			return err
 		}
 	}
 	if c.tracing == nil {
@@ -314,6 +320,16 @@ func (c *Compiler) compileInitial() error {
 	r, err := xds.NewResource(xds.ID{Type: xds.Cluster, Name: envoy.TracingCluster}, c.tracing.Cluster())
 	c.initial = append(c.initial, r)
 	return err
+}
+
+// addListener adds a listener on the egress port to the initial resources.
+func (c *Compiler) addListener(scope xds.Scope, l *listenerv3.Listener) error {
+	r, err := xds.NewResource(xds.ID{Type: xds.Listener, Name: l.GetName(), Scope: scope}, c.sharePort(l))
+	if err != nil {
+		return err
+	}
+	c.initial = append(c.initial, r.KeptWhile(xds.KeepRule{Settings: c.listenerSettings(c.options.EgressPort, 0)}))
+	return nil
 }
 
 // Initial returns the resources that depend only on the options. Publish them before serving the first client.

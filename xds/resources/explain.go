@@ -287,7 +287,8 @@ func (c *Compiler) Resolve(dir Services, namespace, authority, service string) R
 	n := Resolution{Service: t.Service, Port: t.Port, Reason: t.Reason}
 	host, port := endpoints.SplitAuthority(authority)
 	c.mu.RLock()
-	n.HasRules = c.findRules(namespace, clustername.ForAuthority(host+port, service), &t) != nil
+	routed, _ := c.findRules(namespace, clustername.ForAuthority(host+port, service), &t)
+	n.HasRules = routed != nil
 	c.mu.RUnlock()
 	if t.Reason != "" {
 		return n

@@ -1,6 +1,7 @@
 package resources_test
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"testing"
@@ -12,6 +13,7 @@ import (
 // outboundListeners returns all variants of the outbound listeners.
 func outboundListeners(t *testing.T, o resources.Options, series uint32) map[xds.ID]*xds.Resource {
 	t.Helper()
+	o.MaxPreloadedBackends = cmp.Or(o.MaxPreloadedBackends, 50) // as in an agent
 	c := newWorldOf(t, o).c
 	redirected, err := c.RedirectListeners(series)
 	if err != nil {
@@ -30,7 +32,7 @@ func TestOnlySeriesPortsAndTracingReplaceListeners(t *testing.T) {
 	type options = resources.Options
 	const collector = "otlp:collector.obs:4317"
 	tracing := options{Tracing: collector}
-	egress := []string{"egress", "egress6"}
+	egress := []string{"egress", "egress6", "egress-recent"}
 	redirect := []string{"capture", "capture-routed", "capture-tunnel"}
 	both := slices.Concat(egress, redirect)
 	for _, c := range []struct {

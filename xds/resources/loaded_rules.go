@@ -19,6 +19,7 @@ import (
 //	the backends ─▶ the table with the rules ─ACK─▶ a re-entry cluster with the requested name
 //
 // The re-entry cluster leads back to the sidecar's listener, where the call matches the rules. Later calls pass only once.
+// To a Service with rules, there is a shorter way; see recent_rules.go.
 // The rules stay in the namespace's tables for as long as one of its sidecars has that cluster.
 
 // keepRules is how long rules outlive the last cluster that needs them. It covers reconnects and Jobs. A sidecar that has
@@ -40,10 +41,14 @@ func memberReentryScope(namespace string) xds.Scope { return reentryScope(namesp
 
 // ReentryScopes returns the scopes that must precede all others of an on-demand client.
 func (c Client) ReentryScopes() []xds.Scope {
+	var scopes []xds.Scope
 	if c.CallsHeadless {
-		return []xds.Scope{memberReentryScope(c.Namespace), reentryScope(c.Namespace)}
+		scopes = append(scopes, memberReentryScope(c.Namespace))
 	}
-	return []xds.Scope{reentryScope(c.Namespace)}
+	if !c.IsFromEarlierRelease {
+		scopes = append(scopes, recentReentryScope(c.Namespace))
+	}
+	return append(scopes, reentryScope(c.Namespace))
 }
 
 // isLoaded reports whether a namespace's on-demand tables must hold a Service's rules. c.mu must be held for reading or
@@ -61,10 +66,10 @@ func (c *Compiler) holdsOrListsRules(namespace string, s *routedService) bool {
 	return holds || mustHold || isConsumer || c.listsMembersOf(namespace, s.name)
 }
 
-// findRules returns the Service whose rules apply to the calls that request a cluster, or nil. It matches names as a
-// route table does, and adds the Services that could match to the target's subjects. c.mu must be held for reading or
+// findRules returns the Service and port whose rules apply to the calls that request a cluster, or nil. It matches names as
+// a route table does, and adds the Services that could match to the target's subjects. c.mu must be held for reading or
 // writing.
-func (c *Compiler) findRules(namespace string, ref clustername.Ref, t *endpoints.Target) *routedService {
+func (c *Compiler) findRules(namespace string, ref clustername.Ref, t *endpoints.Target) (*routedService, uint16) {
 	authority := c.authorityOf(ref)
 	for _, name := range endpoints.NamedServices(c.options.ClusterDomain, namespace, authority) {
 		if subject := (endpoints.Subject{Service: name}); !slices.Contains(t.Subjects, subject) {
@@ -82,11 +87,11 @@ func (c *Compiler) findRules(namespace string, ref clustername.Ref, t *endpoints
 			}
 			if ref.Number.IsValid() && port.Port == t.Port ||
 				slices.Contains(endpoints.Authorities(c.options.ClusterDomain, namespace, s.service, port), authority) {
-				return s
+				return s, port.Port
 			}
 		}
 	}
-	return nil
+	return nil, 0
 }
 
 // entry is what the calls that request a cluster need from their namespace's tables.
@@ -96,6 +101,8 @@ type entry struct {
 	// reenters is set if the cluster leads back to the tables, which then decide where its calls go.
 	reenters bool
 	isMember bool
+	// destination is the name of the Service port whose rules the calls need, unless they are for a member.
+	destination string
 }
 
 // findEntry returns the entry of a requested cluster. c.mu must be held for reading or writing.
@@ -107,8 +114,8 @@ func (c *Compiler) findEntry(q *requestedCluster, t *endpoints.Target) entry {
 		}
 		return e
 	}
-	if s := c.findRules(q.namespace, q.ref, t); s != nil && !c.isPreloaded(q.namespace, s) {
-		return entry{loads: []nodecache.Name{s.name}, reenters: true}
+	if s, port := c.findRules(q.namespace, q.ref, t); s != nil && !c.isPreloaded(q.namespace, s) {
+		return entry{loads: []nodecache.Name{s.name}, reenters: true, destination: routedHostName(s.name, port)}
 	}
 	if c.namesHeadless(q.ref, t) {
 		return entry{loads: []nodecache.Name{t.Service}}
@@ -122,9 +129,14 @@ func (c *Compiler) setEntry(q *requestedCluster, e entry) {
 		delete(c.loaded[q.namespace][service].requests, q)
 	}
 	q.entry = e
-	for _, service := range e.loads {
-		c.load(q.namespace, service).requests[q] = struct{}{}
+	need := staleTables | hasCalls
+	if e.destination != "" {
+		need = hasNewRules
 	}
+	for _, service := range e.loads {
+		c.load(q.namespace, service, need).requests[q] = struct{}{}
+	}
+	c.publishRecentEntry(q)
 	if !e.reenters || !e.isMember {
 		c.remove(xds.Cluster, q.name, memberReentryScope(q.namespace))
 	}
@@ -134,8 +146,8 @@ func (c *Compiler) setEntry(q *requestedCluster, e entry) {
 		return
 	}
 	c.publishEntry(q)
-	if q.isWaiting {
-		c.markStale(q.namespace, staleTables|hasCalls)
+	if q.isWaiting && !q.isRecent {
+		c.markStale(q.namespace, need)
 	}
 }
 
@@ -159,19 +171,22 @@ func (c *Compiler) publishEntry(q *requestedCluster) {
 	c.publishReentry(q, reentryScope(q.namespace), xds.Withheld) // applies until the client has changed its table
 }
 
-// releaseWaiting publishes the re-entry clusters that have waited for a namespace's tables. c.mu must be held.
+// releaseWaiting updates the re-entry clusters that depend on a change of a namespace's tables. c.mu must be held.
 func (c *Compiler) releaseWaiting(namespace string) {
 	for _, l := range c.loaded[namespace] {
 		for q := range l.requests {
 			if q.isWaiting {
 				c.publishEntry(q)
 			}
+			if q.isRecent != c.isRecent(q) {
+				c.publishRecentEntry(q)
+			}
 		}
 	}
 }
 
-// load adds a Service's rules and members to a namespace's tables, as soon as [Options.PaceLoad] allows. c.mu must be held.
-func (c *Compiler) load(namespace string, service nodecache.Name) *loadedRules {
+// load adds a Service's rules and members to a namespace's tables. c.mu must be held.
+func (c *Compiler) load(namespace string, service nodecache.Name, need staleness) *loadedRules {
 	l := c.loaded[namespace][service]
 	if l == nil {
 		l = &loadedRules{requests: map[*requestedCluster]struct{}{}}
@@ -179,7 +194,7 @@ func (c *Compiler) load(namespace string, service nodecache.Name) *loadedRules {
 			c.loaded[namespace] = map[nodecache.Name]*loadedRules{}
 		}
 		c.loaded[namespace][service] = l
-		c.markStale(namespace, staleTables|hasCalls)
+		c.markStale(namespace, need)
 	}
 	l.idleSince = time.Time{}
 	return l
@@ -236,7 +251,7 @@ func (c *Compiler) RouteClusters(dir Services, namespace string, ds []nodecache.
 		}
 		host, port := endpoints.SplitAuthority(d.Authority)
 		ref, t := clustername.ForAuthority(host+port, d.Service), c.resolver(dir).Resolve(namespace, d.Authority, d.Service)
-		if s := c.findRules(namespace, ref, &t); s != nil && !c.isPreloaded(namespace, s) {
+		if s, _ := c.findRules(namespace, ref, &t); s != nil && !c.isPreloaded(namespace, s) {
 			names = append(names, ref.Name)
 		}
 	}

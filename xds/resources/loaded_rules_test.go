@@ -7,11 +7,14 @@ import (
 	"testing"
 	"time"
 
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 
 	"github.com/fingerpost/fingerpost/internal/budget"
+	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
+	"github.com/fingerpost/fingerpost/xds/envoy"
 	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
@@ -54,10 +57,17 @@ func (m *callingMesh) wait(d time.Duration) {
 	m.publish(m.c.ExpireClusters(m.now))
 }
 
-// rules returns the Services whose rules a namespace's table holds.
+// rules returns the Services whose rules a namespace's main table holds.
 func (m *callingMesh) rules(namespace string) string {
+	return m.rulesIn(xds.ID{Type: xds.Route, Name: resources.RouteName, Scope: xds.TableScope(namespace, "on-demand")})
+}
+
+func (m *callingMesh) recentRules(namespace string) string {
+	return m.rulesIn(xds.ID{Type: xds.Route, Name: envoy.Recent, Scope: xds.TableScope(namespace, envoy.Recent)})
+}
+
+func (m *callingMesh) rulesIn(id xds.ID) string {
 	var names []string
-	id := xds.ID{Type: xds.Route, Name: resources.RouteName, Scope: xds.TableScope(namespace, "on-demand")}
 	for _, h := range decode(m.t, m.published[id], &routev3.RouteConfiguration{}).GetVirtualHosts() {
 		if name, ok := strings.CutSuffix(h.GetName(), "/80"); ok {
 			names = append(names, name)
@@ -67,14 +77,29 @@ func (m *callingMesh) rules(namespace string) string {
 	return strings.Join(names, " ")
 }
 
-// reentry returns the delivery of a re-entry cluster, or [xds.InOrder] if there is none.
-func (m *callingMesh) reentry(namespace, service string) xds.Delivery {
-	scope := resources.Client{Namespace: namespace}.ReentryScopes()[0]
-	if r := m.published[xds.ID{Type: xds.Cluster, Name: clusterFor(service), Scope: scope}]; r != nil {
-		return r.Delivery
+// entry returns the address to which a client's re-entry cluster leads, "withheld", or "" if there is none.
+func (m *callingMesh) entry(client resources.Client, service string) string {
+	for _, scope := range client.ReentryScopes() {
+		r := m.published[xds.ID{Type: xds.Cluster, Name: clusterFor(service), Scope: scope}]
+		switch {
+		case r == nil:
+		case r.Delivery == xds.Withheld:
+			return "withheld"
+		default:
+			endpoint := decode(m.t, r, &clusterv3.Cluster{}).GetLoadAssignment().GetEndpoints()[0].GetLbEndpoints()[0]
+			return endpoint.GetEndpoint().GetAddress().GetSocketAddress().GetAddress()
+		}
 	}
-	return xds.InOrder
+	return ""
 }
+
+var shopper = resources.Client{Namespace: "shop"}
+
+// The results of [callingMesh.entry].
+const (
+	toMainTable   = "127.0.0.1"
+	toRecentTable = callstats.RecentAddress
+)
 
 func TestRulesAreLoadedByACallAndExpireWithItsCluster(t *testing.T) {
 	m := newCallingMesh(t, resources.Options{MaxPreloadedBackends: -1})
@@ -83,13 +108,19 @@ func TestRulesAreLoadedByACallAndExpireWithItsCluster(t *testing.T) {
 	m.compile()
 	before := len(m.published)
 	m.call("shop", "web.prod")
+	m.expect("the main table at first", m.rules("shop"), "")
+	m.expect("the recent rules at first", m.recentRules("shop"), "prod/web")
+	m.expect("the backends at first", m.backends("shop"), "prod/web/80 []")
+	m.wait(time.Second)
+	m.expect("the main table after a second", m.rules("shop"), "prod/web")
+	m.expect("a call between its passes", m.recentRules("shop"), "prod/web")
+	m.expect("the cluster after a second", m.entry(shopper, "web.prod"), toRecentTable)
 	m.wait(time.Hour)
+	m.expect("the recent rules in the end", m.recentRules("shop"), "")
 	m.expect("the caller's rules", m.rules("shop"), "prod/web")
 	m.expect("the caller's backends", m.backends("shop"), "prod/web/80 []")
 	m.expect("the rules of another namespace", m.rules("prod"), "")
-	if got := m.reentry("shop", "web.prod"); got != xds.AfterRoutes {
-		t.Errorf("the cluster has the delivery %d", got)
-	}
+	m.expect("the cluster in the end", m.entry(shopper, "web.prod"), toMainTable)
 
 	m.publish(m.c.ReleaseClusters("shop", "/sock", []string{clusterFor("web.prod")}))
 	m.wait(time.Minute)
@@ -122,18 +153,37 @@ func TestRouteChangeSendsOnlyTheTablesThatHoldIt(t *testing.T) {
 
 func TestFirstCallsNeitherWaitForChangesNorPayForTheirRules(t *testing.T) {
 	m := newCallingMesh(t, resources.Options{MaxPreloadedBackends: -1, TablePacer: waitingNamespaces{"shop/clients": true}})
-	const services = 20
+	const services = 100
 	for i := range services {
 		m.addRouted("prod", fmt.Sprint("s", i))
 	}
 	m.compile()
+	rebuilds := 0
 	for i := range services {
-		service := fmt.Sprint("s", i, ".prod")
-		m.call("shop", service)
-		if got := len(strings.Fields(m.rules("shop"))); got != i+1 || m.reentry("shop", service) != xds.AfterRoutes {
-			t.Fatalf("after call %d, the table has %d Services, and the delivery is %d", i+1, got, m.reentry("shop", service))
+		before := m.rules("shop")
+		m.call("shop", fmt.Sprint("s", i, ".prod"))
+		if m.rules("shop") != before {
+			rebuilds++
+		}
+		tables := map[string][]string{
+			toMainTable:   strings.Fields(m.rules("shop")),
+			toRecentTable: strings.Fields(m.recentRules("shop")),
+		}
+		for called := range i + 1 {
+			entry := m.entry(shopper, fmt.Sprint("s", called, ".prod"))
+			if !slices.Contains(tables[entry], fmt.Sprint("prod/s", called)) {
+				t.Fatalf("after call %d, the cluster of Service %d leads to %q, which lacks its rules", i, called, entry)
+			}
+		}
+		if recent := len(tables[toRecentTable]); recent > 50 {
+			t.Fatalf("after call %d, the table of recent rules has %d Services", i, recent)
 		}
 	}
+	if rebuilds > services/20 {
+		t.Errorf("%d of %d first calls waited for the main table", rebuilds, services)
+	}
+	m.wait(time.Second)
+	m.wait(time.Minute)
 	// The limits page promises about 10,000 names.
 	if got, want := m.c.RequestedBytes("shop")/services, budget.Requested.Size/10_000; got > want {
 		t.Errorf("a name counts %d bytes, want at most %d", got, want)
@@ -148,27 +198,39 @@ func TestPausedLoadsWithholdTheirClustersAndShareARebuild(t *testing.T) {
 			rebuild()
 		}
 	}})
-	for _, name := range []string{"a", "b", "c"} {
-		m.addRouted("prod", name)
+	const services = 40 // more than the table of recent rules takes at once
+	for i := range services + 1 {
+		m.addRouted("prod", fmt.Sprint("s", i))
 	}
 	m.compile()
-	m.call("shop", "a.prod")
-	m.call("shop", "b.prod")
-	m.expect("during the pause", m.rules("shop"), "")
-	if got := m.reentry("shop", "b.prod"); got != xds.Withheld {
-		t.Errorf("without its rules, the cluster has the delivery %d", got)
+	for i := range services {
+		m.call("shop", fmt.Sprint("s", i+1, ".prod"))
 	}
+	m.expect("during the pause", m.rules("shop"), "")
+	m.expect("the last cluster during the pause", m.entry(shopper, "s40.prod"), "withheld")
 	isPaused = false
 	m.publish(m.c.ResumeLoads())
-	m.expect("after the pause", m.rules("shop"), "prod/a prod/b")
-	if got := m.reentry("shop", "b.prod"); got != xds.AfterRoutes || rebuilds != 1 {
-		t.Errorf("after %d rebuilds, the cluster has the delivery %d", rebuilds, got)
+	m.expect("the last cluster after the pause", m.entry(shopper, "s40.prod"), toMainTable)
+	if got := len(strings.Fields(m.rules("shop"))); got != services || rebuilds != 1 {
+		t.Errorf("after %d rebuilds, the table has %d Services", rebuilds, got)
 	}
 
 	isPaused = true
-	u, _ := m.c.ResumeClusters(m.dir, "shop", "/sock", []string{clusterFor("c.prod")}, true)
+	u, _ := m.c.ResumeClusters(m.dir, "shop", "/sock", []string{clusterFor("s0.prod")}, true)
 	m.publish(u)
-	m.expect("a sidecar that already has the cluster", m.rules("shop"), "prod/a prod/b prod/c")
+	m.expect("a sidecar that already has the cluster", m.entry(shopper, "s0.prod"), toMainTable)
+}
+
+func TestSidecarOfAnEarlierReleaseWaitsForTheMainTable(t *testing.T) {
+	m := newCallingMesh(t, resources.Options{MaxPreloadedBackends: -1})
+	m.addRouted("prod", "web")
+	m.compile()
+	m.call("shop", "web.prod")
+	earlier := resources.Client{Namespace: "shop", IsFromEarlierRelease: true}
+	m.expect("before the merge", m.entry(earlier, "web.prod"), "withheld")
+	m.publish(m.c.MergeRules())
+	m.expect("after the merge", m.entry(earlier, "web.prod"), toMainTable)
+	m.expect("the rules", m.rules("shop"), "prod/web")
 }
 
 func TestOnlyFewRulesOfTheSameNamespaceArePreloaded(t *testing.T) {
@@ -179,6 +241,7 @@ func TestOnlyFewRulesOfTheSameNamespaceArePreloaded(t *testing.T) {
 	m.expect("before a call", m.rules("shop"), "shop/cart")
 	m.expect("the backends before a call", m.backends("shop"), "shop/cart/80 []")
 	m.call("shop", "web.prod")
+	m.wait(time.Second)
 	m.expect("after a call", m.rules("shop"), "prod/web shop/cart")
 	m.expect("a namespace that calls nothing", m.rules("prod"), "prod/web")
 

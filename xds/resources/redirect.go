@@ -91,7 +91,7 @@ func (c *Compiler) compileRedirectTable(namespace string, routed []destination) 
 	}
 	listing := func(headless []nodecache.Name) func([]destination) *routev3.RouteConfiguration {
 		return func(hosts []destination) *routev3.RouteConfiguration {
-			table := c.newTable(namespace)
+			table := c.newTable(namespace, nil)
 			table.Kept = slices.Sorted(maps.Keys(c.kept[namespace]))
 			table.Destinations = append(c.numberDestinations(hosts, withRules), c.memberDestinations(namespace, headless, hosts)...)
 			return envoy.RedirectTable(c.redirectSeries, table)

@@ -68,6 +68,7 @@ type requestedCluster struct {
 	isHeadless bool // it belongs to a headless Service with members
 	entry      entry
 	isWaiting  bool // its re-entry cluster is withheld, because the tables lack its destination
+	isRecent   bool // another cluster hides that one; see recent_rules.go
 }
 
 // RequestClusters compiles the named clusters for a client in the namespace whose unknown.sock is at socket. The

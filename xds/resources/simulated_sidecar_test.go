@@ -3,6 +3,7 @@
 package resources_test
 
 import (
+	"bytes"
 	"net/netip"
 	"regexp"
 	"slices"
@@ -11,6 +12,7 @@ import (
 
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 
+	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/envoy"
@@ -83,8 +85,9 @@ func (s *simulatedSidecar) send(call redirectedCall, hasAgent bool) string {
 	if rule.Headless && !rule.HasRules && !hasAgent && !s.usesTLS {
 		return dialedAddress
 	}
+	table, domain := s.c.RedirectTable(), envoy.RedirectDomain(call.number.String())
 	for _, isSecondPass := range []bool{false, true} {
-		route := s.match(call, isSecondPass, !hasAgent && !s.usesTLS)
+		route := s.match(table, domain, call, isSecondPass, !hasAgent && !s.usesTLS)
 		if route.GetRoute() == nil {
 			return fails
 		}
@@ -115,17 +118,21 @@ func (s *simulatedSidecar) send(call redirectedCall, hasAgent bool) string {
 			return waits
 		case r.Delivery == xds.InOrder:
 			return cluster
+		case bytes.Contains(r.Body.GetValue(), []byte(callstats.RecentAddress)):
+			table = envoy.Recent
+			domain = string(destinationName.Find(r.Body.GetValue()))
 		}
 	}
 	return "loops"
 }
 
+// destinationName matches the header by which a cluster selects a host in the table of recent rules.
+var destinationName = regexp.MustCompile(`[a-z]+/[a-z]+/[0-9]+`)
+
 // match returns the route of a call, or nil.
-func (s *simulatedSidecar) match(call redirectedCall, isSecondPass, fallsBack bool) *routev3.Route {
-	hosts := decode(s.t, s.find(xds.Route, s.c.RedirectTable()), &routev3.RouteConfiguration{}).GetVirtualHosts()
-	i := slices.IndexFunc(hosts, func(h *routev3.VirtualHost) bool {
-		return slices.Contains(h.GetDomains(), envoy.RedirectDomain(call.number.String()))
-	})
+func (s *simulatedSidecar) match(table, domain string, call redirectedCall, isSecondPass, fallsBack bool) *routev3.Route {
+	hosts := decode(s.t, s.find(xds.Route, table), &routev3.RouteConfiguration{}).GetVirtualHosts()
+	i := slices.IndexFunc(hosts, func(h *routev3.VirtualHost) bool { return slices.Contains(h.GetDomains(), domain) })
 	if i < 0 {
 		i = slices.IndexFunc(hosts, func(h *routev3.VirtualHost) bool { return h.GetDomains()[0] == "*" })
 	}

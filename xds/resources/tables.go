@@ -32,6 +32,8 @@ const (
 	// namespace's own account in the [TablePacer].
 	hasCalls
 	isUrgent
+	// hasNewRules is for calls that wait only for rules, which the table of recent rules can take.
+	hasNewRules
 )
 
 // markStale makes [Compiler.takeUpdate] rebuild a namespace's tables, if it has any. c.mu must be held.
@@ -53,7 +55,10 @@ func (c *Compiler) urgencyOf(namespace string) staleness {
 // compileStaleTables rebuilds the stale tables that need not wait. c.mu must be held.
 func (c *Compiler) compileStaleTables() {
 	for _, namespace := range slices.Sorted(maps.Keys(c.stale)) {
+		c.takeNewRules(namespace)
 		switch stale := c.stale[namespace]; {
+		case stale == 0:
+			delete(c.stale, namespace)
 		case stale&(hasCalls|isUrgent) == hasCalls && c.options.PaceLoad != nil:
 			c.options.PaceLoad(namespace, func() { c.rebuildStale(namespace) })
 		case stale&(hasCalls|isUrgent) != 0 || c.spendOwnRebuild(namespace):
@@ -62,9 +67,22 @@ func (c *Compiler) compileStaleTables() {
 	}
 }
 
+// takeNewRules handles [hasNewRules]. The main tables take the rules if they must be rebuilt anyway. c.mu must be held.
+func (c *Compiler) takeNewRules(namespace string) {
+	stale := c.stale[namespace]
+	if stale&hasNewRules == 0 {
+		return
+	}
+	stale &^= hasNewRules
+	if stale&(hasCalls|isUrgent) != 0 || !c.loadRecent(namespace) {
+		stale |= staleTables | hasCalls
+	}
+	c.stale[namespace] = stale
+}
+
 // rebuildStale rebuilds the stale tables of a namespace. c.mu must be held.
 func (c *Compiler) rebuildStale(namespace string) {
-	if c.stale[namespace]&staleTables != 0 || !c.hasTables(namespace) {
+	if c.stale[namespace]&staleTables != 0 || !c.hasTables(namespace) || len(c.unmerged(namespace)) > 0 {
 		c.compileRouteTables(namespace)
 		return
 	}
@@ -91,6 +109,17 @@ func (c *Compiler) hasTables(namespace string) bool {
 	return false
 }
 
+// hasOnDemandClients reports whether a namespace has sidecars that request clusters. c.mu must be held for reading or
+// writing.
+func (c *Compiler) hasOnDemandClients(namespace string) bool {
+	for mode := range c.modes[namespace] {
+		if mode.OnDemand() {
+			return true
+		}
+	}
+	return false
+}
+
 // needsAllRules reports whether a namespace has sidecars that cannot request clusters. c.mu must be held for reading or
 // writing.
 func (c *Compiler) needsAllRules(namespace string) bool {
@@ -104,6 +133,7 @@ func (c *Compiler) compileRouteTables(namespace string) {
 	delete(c.stale, namespace)
 	if !c.hasTables(namespace) {
 		c.removeRedirectTables(namespace)
+		c.compileRecentTable(namespace, nil)
 		c.setContents(namespace, tableContents{})
 		return
 	}
@@ -112,6 +142,7 @@ func (c *Compiler) compileRouteTables(namespace string) {
 		c.compileRouteTable(namespace, mode, hosts)
 	}
 	c.compileRedirectTable(namespace, hosts)
+	c.compileRecentTable(namespace, hosts)
 	c.setContents(namespace, contents)
 	c.releaseWaiting(namespace)
 }
@@ -122,10 +153,6 @@ func (c *Compiler) compileRouteTable(namespace string, mode ClusterMode, routed 
 		return
 	}
 	c.publishTable(mode.scope(namespace), routed, func(all []destination) *routev3.RouteConfiguration {
-		table := c.newTable(namespace)
-		for _, d := range all {
-			table.Destinations = append(table.Destinations, d.Destination)
-		}
-		return envoy.EgressTable(table, mode.String())
+		return envoy.EgressTable(c.newTable(namespace, all), mode.String())
 	})
 }

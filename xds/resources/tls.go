@@ -33,7 +33,7 @@ func (c *Compiler) AddTLS(dir Services, namespace, socket string, plain []xds.Sc
 	varied := []xds.Scope{
 		xds.UnreadyScope(namespace, socket), xds.DemandScope(namespace), xds.NamespaceScope(namespace), xds.BackendScope(namespace),
 		OnDemand.scope(namespace), OnDemandLimited.scope(namespace), redirectTableScope(namespace),
-		onDemandBackendScope(namespace), headlessTableScope(namespace),
+		onDemandBackendScope(namespace), headlessTableScope(namespace), recentTableScope(namespace),
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -52,14 +52,26 @@ func (c *Compiler) publishTable(scope xds.Scope, hosts []destination, build func
 	table := envoy.WithRetryRoutes(build(hosts))
 	id := xds.ID{Type: xds.Route, Name: table.GetName(), Scope: scope}
 	old := c.published[id]
-	c.publish(id.Type, id.Name, scope, envoy.Table{RouteConfiguration: table})
+	c.publishTableVariant(scope, table)
 	for _, v := range c.variants[scope] {
 		isCurrent := c.published[id] == old && c.published[xds.ID{Type: id.Type, Name: id.Name, Scope: v.scope}] != nil
 		if v.isTLS() && !isCurrent {
 			secured := envoy.WithRetryRoutes(build(forTLS(hosts)))
 			envoy.AddTLSRetries(secured)
 			envoy.AlignStatusMessage(secured)
-			c.publish(id.Type, id.Name, v.scope, envoy.Table{RouteConfiguration: secured})
+			c.publishTableVariant(v.scope, secured)
 		}
 	}
+}
+
+// publishTableVariant publishes one variant of a route table. c.mu must be held.
+func (c *Compiler) publishTableVariant(scope xds.Scope, table *routev3.RouteConfiguration) {
+	r := c.newResource(xds.ID{Type: xds.Route, Name: table.GetName(), Scope: scope}, envoy.Table{RouteConfiguration: table})
+	if r == nil {
+		return
+	}
+	if r.Name == envoy.Recent {
+		r.Delivery = xds.AfterRoutes // it drops rules only after the main tables have them
+	}
+	c.publishResource(r)
 }

@@ -97,7 +97,8 @@ func (c *Compiler) routedPorts(namespace string, parents []*routedService) iter.
 // the table for redirected calls.
 type destination struct {
 	model.Destination
-	addrs []netip.AddrPort // the ClusterIP addresses of its ports
+	service nodecache.Name   // set if it has rules
+	addrs   []netip.AddrPort // the ClusterIP addresses of its ports
 	// hedging is keyed by entry name for a port with routes, by gRPC service for [loopbackHost], and otherwise by "".
 	hedging map[string]endpoints.Hedging
 	// tlsRoutes replaces the rules for mTLS sidecars, because some are already encoded.
@@ -116,28 +117,46 @@ func forTLS(all []destination) []destination {
 	return all
 }
 
-// newTable returns a namespace's table without destinations. c.mu must be held for reading or writing.
-func (c *Compiler) newTable(namespace string) model.Table {
-	return model.Table{Namespace: namespace, ClusterDomain: c.options.ClusterDomain}
+// newTable returns a namespace's table. c.mu must be held for reading or writing.
+func (c *Compiler) newTable(namespace string, all []destination) model.Table {
+	table := model.Table{Namespace: namespace, ClusterDomain: c.options.ClusterDomain}
+	for _, d := range all {
+		table.Destinations = append(table.Destinations, d.Destination)
+	}
+	return table
+}
+
+// reportingQuota returns the quota for building a namespace's tables. c.mu must be held.
+func (c *Compiler) reportingQuota(namespace string) *tableQuota {
+	return c.newTableQuota(namespace, func(name string, err error) {
+		c.options.Report(xds.ID{Type: xds.Route, Name: name, Scope: xds.NamespaceScope(namespace)}, err)
+	})
 }
 
 // virtualHosts returns the virtual hosts for a namespace's callers, and what they contain. c.mu must be held.
 func (c *Compiler) virtualHosts(namespace string) ([]destination, tableContents) {
-	return c.buildVirtualHosts(c.tableParents(namespace), c.newTableQuota(namespace, func(name string, err error) {
-		c.options.Report(xds.ID{Type: xds.Route, Name: name, Scope: xds.NamespaceScope(namespace)}, err)
-	}))
+	return c.buildVirtualHosts(c.tableParents(namespace), c.reportingQuota(namespace))
 }
 
 // buildVirtualHosts is like virtualHosts, with the rules of the given parents. It passes errors to the quota. c.mu must be
 // held.
 func (c *Compiler) buildVirtualHosts(parents []*routedService, quota *tableQuota) ([]destination, tableContents) {
+	hedged := c.loopbackHosts(quota)
+	all, contents := c.routedHosts(parents, quota)
+	all = append(all, hedged...)
+	all = append(all, c.hedgedHosts(quota, all)...)
+	contents.limits = quota.limits()
+	return all, contents
+}
+
+// routedHosts returns the virtual hosts for the rules of the given parents, and what they contain. c.mu must be held.
+func (c *Compiler) routedHosts(parents []*routedService, quota *tableQuota) ([]destination, tableContents) {
 	namespace := quota.namespace
 	contents := tableContents{services: map[nodecache.Name]bool{}, backends: map[clustername.Backend]bool{}}
 	for _, s := range parents {
 		contents.services[s.name] = c.isLoaded(namespace, s)
 		contents.cost += s.ruleBytes(namespace)
 	}
-	hedged := c.loopbackHosts(quota)
 	var all []destination
 	for p := range c.routedPorts(namespace, parents) {
 		d := c.buildRoutedHost(&p, quota)
@@ -155,9 +174,6 @@ func (c *Compiler) buildVirtualHosts(parents []*routedService, quota *tableQuota
 		}
 		all = append(all, d)
 	}
-	all = append(all, hedged...)
-	all = append(all, c.hedgedHosts(quota, all)...)
-	contents.limits = quota.limits()
 	return all, contents
 }
 
@@ -165,6 +181,7 @@ func (c *Compiler) buildVirtualHosts(parents []*routedService, quota *tableQuota
 func (c *Compiler) buildRoutedHost(p *routedPort, quota *tableQuota) destination {
 	host := destination{
 		Destination: model.Destination{Name: p.virtualHost(), Authorities: p.authorities, Rules: model.Unloaded},
+		service:     p.service.Key(),
 		addrs:       p.addrs(),
 		hedging:     map[string]endpoints.Hedging{},
 	}

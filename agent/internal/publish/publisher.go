@@ -247,6 +247,9 @@ func (p *Publisher) WaitForDescriptors(ctx context.Context) {
 // missing name is known not to exist.
 func (p *Publisher) MarkSynced() { p.update(p.compiler.MarkSynced) }
 
+// MergeRules lets sidecars use the rules that were just loaded under every name of their Service, without the agent.
+func (p *Publisher) MergeRules() { p.update(p.compiler.MergeRules) }
+
 // LearnDependencies records the clusters that workloads currently use, and expires unused ones.
 func (p *Publisher) LearnDependencies(now time.Time) {
 	p.mu.Lock()

@@ -44,6 +44,8 @@ type clusterRequests struct {
 	callsHeadless  bool            // see [resources.Client.CallsHeadless]
 	closed         bool
 	tls            *tlsStream // nil without mTLS
+
+	isFromEarlierRelease bool // see [resources.Client.IsFromEarlierRelease]
 }
 
 // RequestedClusters returns the on-demand clusters that clients requested for calls, by node ID.
@@ -72,6 +74,9 @@ func (r *clusterRequests) Ask(names []string, byClient bool) (scopes []xds.Scope
 		if added := r.selectNewLocked(batch); len(added) > 0 {
 			room := maxUnserved - r.countUnknownLocked()
 			r.acceptLocked(p.compiler.RequestClusters(p.o.Directory, r.client.Namespace, r.socket, added, room))
+			if r.isFromEarlierRelease {
+				p.publishLocked(p.compiler.MergeRules())
+			}
 		}
 		if byClient {
 			r.markCalledLocked(batch)
@@ -85,7 +90,7 @@ func (r *clusterRequests) Ask(names []string, byClient bool) (scopes []xds.Scope
 }
 
 // resume implements [ads.View.Resume].
-func (r *clusterRequests) resume(requested []string, held map[string]string) []xds.Scope {
+func (r *clusterRequests) resume(requested []string, held map[string]string, lacksModule bool) []xds.Scope {
 	p := r.publisher
 	add := func(names []string, areHeld bool) bool {
 		// Expired names make room for the next batch.
@@ -107,7 +112,11 @@ func (r *clusterRequests) resume(requested []string, held map[string]string) []x
 	}
 	r.markCalledLocked(requested)
 	_ = r.use.setPart(r.use.part) // a refusal ends the stream
-	return r.updateScopesLocked(r.allNamesLocked())
+	r.isFromEarlierRelease = lacksModule
+	if scopes := r.updateScopesLocked(r.allNamesLocked()); scopes != nil || !lacksModule {
+		return scopes
+	}
+	return r.scopesLocked()
 }
 
 // selectNewLocked returns the names that the client does not have yet, without duplicates, and as far as there is room.
@@ -183,6 +192,11 @@ func (r *clusterRequests) updateScopesLocked(names []string) []xds.Scope {
 	if !changed {
 		return nil
 	}
+	return r.scopesLocked()
+}
+
+// scopesLocked returns the client's scopes after a change.
+func (r *clusterRequests) scopesLocked() []xds.Scope {
 	notify.Wake(r.changed)
 	if r.tls != nil {
 		return r.tls.scopesLocked()
@@ -216,6 +230,7 @@ func (r *clusterRequests) plainScopes() ([]xds.Scope, error) {
 func (r *clusterRequests) plainScopesLocked() []xds.Scope {
 	client := r.client
 	client.CallsHeadless = r.callsHeadless
+	client.IsFromEarlierRelease = r.isFromEarlierRelease
 	if r.limitedMode {
 		return r.withPlaceholders(client, client.LimitedScopes())
 	}

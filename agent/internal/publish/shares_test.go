@@ -57,7 +57,7 @@ func TestStreamIsChargedForWhatItsNamesTake(t *testing.T) {
 		{"listeners", "svc%d.shop:80", proxyless, func(v ads.View, names []string) { v.Dialer.Ask(xds.Listener, names) }},
 		{"clusters", "backend/shop/svc%d/80", proxyless, func(v ads.View, names []string) { v.Dialer.Ask(xds.Cluster, names) }},
 		{"placeholders", "at/svc%d/pkg.A", sidecar("shop/a", "", true), func(v ads.View, names []string) { v.Demand.Ask(names, true) }},
-		{"expired names", "at/svc%d/pkg.A", sidecar("shop/a", "", true), func(v ads.View, names []string) { v.Resume(names, nil) }},
+		{"expired names", "at/svc%d/pkg.A", sidecar("shop/a", "", true), func(v ads.View, names []string) { v.Resume(names, nil, false) }},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			p := newSyncedPublisher(t)

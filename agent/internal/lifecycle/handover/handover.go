@@ -72,6 +72,8 @@ type Servers struct {
 	// CanLease reports whether the agent can serve the clusters of redirected calls. The channel, which may be nil, is
 	// closed when a false result may have changed.
 	CanLease func() (bool, <-chan struct{})
+	// BeforeRevoking publishes what sidecars must have once the agent is gone.
+	BeforeRevoking func()
 	// StopAgent is called once no sidecar relies on the agent's other components.
 	StopAgent func()
 }

@@ -42,6 +42,7 @@ func (h *Handover) grantLeases() (revoke func()) {
 func (h *Handover) revokeLeases() {
 	ctx, cancel := context.WithTimeout(context.Background(), revokeTimeout)
 	defer cancel()
+	h.servers.BeforeRevoking()
 	if h.servers.Streams.RevokeLeases(ctx) != nil {
 		h.o.Logger.Info("some sidecars did not acknowledge the revocation of their lease", "timeout", revokeTimeout)
 	}

@@ -72,14 +72,15 @@ like: "original-grpc for redirect in defaults"
 ---
 cds: "to/127.1.0.1/grpc.health.any"
 clients: [redirect]
-digest: "ljiAPdYnOi4"
-like: "original for redirect in defaults"
+digest: "662zsK-Ns9c"
+like: "at/cart.shop:80/ for all in defaults"
 except:
   name: to/127.1.0.1/grpc.health.any
   alt_stat_name: to/127_1_0_1/grpc_health_any
-  cleanup_interval: (removed)
-  connect_timeout: 1s
+  common_lb_config: (removed)
+  eds_cluster_config: (removed)
   lb_policy: MAGLEV
+  least_request_lb_config: (removed)
   load_assignment:
     cluster_name: to/127.1.0.1/grpc.health.any
     endpoints:
@@ -87,6 +88,7 @@ except:
           - endpoint: {address: {socket_address: {address: 127.1.0.1, port_value: 15002}}}
             metadata: {filter_metadata: {fingerpost: {owner: +reentry}}}
   maglev_lb_config: {table_size: "7"}
+  outlier_detection: (removed)
   type: STATIC
   typed_extension_protocol_options:
     envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
@@ -102,14 +104,14 @@ except:
                     append_action: OVERWRITE_IF_EXISTS_OR_ADD
                     header: {key: fingerpost-traceparent, value: '%REQ(traceparent)%'}
                 - append: {append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: traceparent}, keep_empty_value: true}
-        - (1 unchanged)
+        - name: envoy.filters.http.upstream_codec
+          typed_config: {'@type': envoy.extensions.filters.http.upstream_codec.v3.UpstreamCodec}
       retry_policy: {num_retries: 0}
-  upstream_bind_config: (removed)
   upstream_connection_options: (removed)
 ---
 cds: "to/127.1.0.4/grpc.health.any"
 clients: [redirect]
-digest: "AAgYzkELqPk"
+digest: "27gVmaZCa1s"
 like: "to/127.1.0.1/grpc.health.any for redirect in destinations"
 except:
   name: to/127.1.0.4/grpc.health.any
@@ -120,7 +122,7 @@ except:
 ---
 cds: "to/127.1.0.5/grpc.health.any"
 clients: [redirect]
-digest: "sOn0DX3pBug"
+digest: "vNV6Y0Xih40"
 like: "to/127.1.0.1/grpc.health.any for redirect in destinations"
 except:
   name: to/127.1.0.5/grpc.health.any
@@ -1920,3 +1922,24 @@ except:
                   '@type': envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig
                   update_frequency: 2
             timeout: 0s
+---
+rds: "egress-recent"
+clients: [redirect]
+digest: "Y1N3CIDDNLc"
+resource:
+  name: egress-recent
+  request_headers_to_remove: [fingerpost-reentry]
+  typed_per_filter_config: {envoy.filters.http.on_demand: {'@type': envoy.config.route.v3.FilterConfig, disabled: true}}
+  vhost_header: fingerpost-reentry
+  virtual_hosts:
+    - name: egress-recent
+      domains: ['*']
+      request_body_buffer_limit: "1048576"
+      response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: proxy-connection, value: '%DURATION%'}}]
+      routes:
+        - name: reentry-guard
+          direct_response:
+            body:
+              inline_string: 'fingerpost: the sidecar has not loaded the routes of this destination; check the sidecar with kubectl fingerpost proxies'
+            status: 503
+          match: {headers: [{name: fingerpost-reentry, present_match: true}], prefix: /}

@@ -91,7 +91,7 @@ func (c *Call) setRequest(e *accesslog.HTTPAccessLogEntry) {
 }
 
 func (c *Call) setDestination(common *accesslog.AccessLogCommon) {
-	c.Local = parseAddress(common.GetDownstreamLocalAddress()).Addr()
+	c.Local = localAddress(common)
 	c.Cluster, c.Endpoint = common.GetUpstreamCluster(), parseAddress(common.GetUpstreamRemoteAddress())
 	c.WasConnected = common.GetUpstreamLocalAddress() != nil
 	tried := common.GetMetadata().GetFilterMetadata()[callstats.AttemptsMetadata].GetFields()[callstats.AttemptsKey]

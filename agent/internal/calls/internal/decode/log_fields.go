@@ -22,12 +22,26 @@ func IsRestarted(e *accesslog.HTTPAccessLogEntry) bool {
 	return e.GetResponse().GetResponseCodeDetails() == "internal_redirect" || isReentry(e.GetCommonProperties())
 }
 
-// isReentry reports whether a sidecar has sent a call to the listener on which it arrived, or to its counterpart for
-// 127.0.0.1 or for ports without routes.
+var recentAddress = netip.MustParseAddr(callstats.RecentAddress)
+
+// localAddress returns the address at which a call has first entered the sidecar.
+func localAddress(common *accesslog.AccessLogCommon) netip.Addr {
+	local := parseAddress(common.GetDownstreamLocalAddress()).Addr()
+	if local == recentAddress {
+		return parseAddress(common.GetDownstreamDirectRemoteAddress()).Addr()
+	}
+	return local
+}
+
+// isReentry reports whether a sidecar has sent a call to [callstats.RecentAddress], to the listener on which it arrived,
+// or to that listener's counterpart for 127.0.0.1 or for ports without routes.
 func isReentry(common *accesslog.AccessLogCommon) bool {
 	to := parseAddress(common.GetUpstreamRemoteAddress())
 	if !to.Addr().IsLoopback() {
 		return false
+	}
+	if to.Addr() == recentAddress {
+		return true
 	}
 	listener := parseAddress(common.GetDownstreamLocalAddress())
 	hasAddress := to.Addr() == listener.Addr() || listener.Addr() == netip.IPv6Loopback()
