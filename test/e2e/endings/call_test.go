@@ -256,9 +256,11 @@ func (c call) play(t *testing.T, w *world) error {
 	if err != nil || c.agrees(control, proxied) || c.isExcused(proxied) {
 		return err
 	}
-	// A client's own timer can race with the server's reset, so the control has more than one result.
+	// A server's reset can race with the client's own timer, or with the server's close. The control then has more than one
+	// result.
+	isRace := c.Ending == expires || c.Ending == stopsAbruptly
 	controls := []result{control}
-	for c.Ending == expires && len(controls) < 10 {
+	for isRace && len(controls) < 10 {
 		if control, _, err = c.run(t, w); err != nil || c.agrees(control, proxied) {
 			return err
 		}
