@@ -157,7 +157,7 @@ func (c *Compiler) choose(namespace string, p routedPort, call routetable.Call, 
 	descriptors := c.descriptorsFor(e.Route.Kind, e.RouteRule())
 	quota := &tableQuota{}
 	if descriptors != nil {
-		_, quota = c.previewHosts(namespace, &out)
+		_, quota = c.previewHosts(namespace, out.Service)
 	}
 	switch {
 	case err != nil:
@@ -202,14 +202,15 @@ func (c *Compiler) choose(namespace string, p routedPort, call routetable.Call, 
 	return out
 }
 
-// previewHosts returns the virtual hosts that a namespace has once it has made a call. choice is nil if the call's
-// destination has no rules. c.mu must be held.
-func (c *Compiler) previewHosts(namespace string, choice *Choice) ([]destination, *tableQuota) {
+// previewHosts returns the virtual hosts that a namespace has once it has called some Services. c.mu must be held.
+func (c *Compiler) previewHosts(namespace string, called ...nodecache.Name) ([]destination, *tableQuota) {
 	parents, quota := c.tableParents(namespace), c.newTableQuota(namespace, func(string, error) {})
-	if choice != nil && c.routed[choice.Service] != nil {
-		parents = oldestFirst(slices.Values(append(parents, c.routed[choice.Service])))
+	for _, name := range called {
+		if s := c.routed[name]; s != nil {
+			parents = append(parents, s)
+		}
 	}
-	hosts, _ := c.buildVirtualHosts(parents, quota)
+	hosts, _ := c.buildVirtualHosts(oldestFirst(slices.Values(parents)), quota)
 	return hosts, quota
 }
 

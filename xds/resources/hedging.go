@@ -68,7 +68,35 @@ func (r *routeUpdate) reloadHedging(name nodecache.Name) {
 	}
 }
 
-// affectsHedging reports whether the hedged routes, which all tables have, depend on a Service. c.mu must be held for
+// loadsHedging reports whether a namespace gets a Service's hedged routes only by calling it. They name its methods. The
+// first call does not wait for them. c.mu must be held for reading or writing.
+func (c *Compiler) loadsHedging(namespace string, service nodecache.Name) bool {
+	s := c.routed[service]
+	return s != nil && !s.hedging.IsZero() && service.Namespace != namespace && !c.preloadsAll()
+}
+
+// hedgedServices returns the Services whose hedged routes a namespace's tables must hold, oldest first. c.mu must be held for
+// reading or writing.
+func (c *Compiler) hedgedServices(namespace string, parents []*routedService) []*routedService {
+	return slices.DeleteFunc(oldestFirst(membersOf(c.hedged)), func(s *routedService) bool {
+		isCalled := c.loaded[namespace][s.name] != nil || slices.Contains(parents, s)
+		return c.loadsHedging(namespace, s.name) && !isCalled && !c.needsAllRules(namespace)
+	})
+}
+
+// unsharedAddrs returns the destinations whose calls use a cluster per gRPC service. Those of a hedged Service do so from the
+// start, so that they need no other cluster once its routes have arrived. c.mu must be held for reading or writing.
+func (c *Compiler) unsharedAddrs() []netip.AddrPort {
+	addrs := c.splitAddrs()
+	for _, s := range oldestFirst(membersOf(c.hedged)) {
+		for _, port := range s.service.Ports {
+			addrs = append(addrs, (&routedPort{service: s.service, port: port}).addrs()...)
+		}
+	}
+	return addrs
+}
+
+// affectsHedging reports whether the hedged routes depend on a Service. c.mu must be held for
 // reading or writing.
 func (c *Compiler) affectsHedging(s *routedService) bool {
 	return !s.hedging.IsZero() || s.service != nil && c.hedged[s.name.Name] != nil
@@ -94,10 +122,10 @@ func (c *Compiler) loopbackHosts(q *tableQuota) []destination {
 	return []destination{{Destination: d, hedging: hedging}}
 }
 
-// hedgedHosts returns a virtual host for each hedged Service, for its ports without rules. Older Services get the quota
-// first. c.mu must be held for reading or writing.
-func (c *Compiler) hedgedHosts(q *tableQuota, routed []destination) []destination {
-	if len(c.hedged) == 0 {
+// hedgedHosts returns a virtual host for each of the hedged Services, for its ports without rules. They get the quota in
+// order. c.mu must be held for reading or writing.
+func (c *Compiler) hedgedHosts(q *tableQuota, services []*routedService, routed []destination) []destination {
+	if len(services) == 0 {
 		return nil
 	}
 	taken := map[string]bool{}
@@ -111,7 +139,7 @@ func (c *Compiler) hedgedHosts(q *tableQuota, routed []destination) []destinatio
 		return s != nil && s.service != nil && s.service.Headless
 	}
 	var hosts []destination
-	for _, s := range oldestFirst(membersOf(c.hedged)) {
+	for _, s := range services {
 		var authorities []string
 		var addrs []netip.AddrPort
 		for _, port := range s.service.Ports {
@@ -193,7 +221,15 @@ func (c *Compiler) HedgeDelay(call Call, choice *Choice) time.Duration {
 	}) {
 		return 0 // every backend of a rule must hedge
 	}
-	hosts, _ := c.previewHosts(call.Namespace, choice)
+	called := endpoints.NamedServices(c.options.ClusterDomain, call.Namespace, authority)
+	if choice != nil {
+		called = []nodecache.Name{choice.Service}
+	} else if addr, err := netip.ParseAddrPort(authority); err == nil && c.dir != nil {
+		if name, ok := c.dir.ServiceAt(addr.Addr()); ok {
+			called = append(called, name)
+		}
+	}
+	hosts, _ := c.previewHosts(call.Namespace, called...)
 	for _, host := range hosts {
 		if h := host.hedging[key]; slices.Contains(host.Authorities, authority) && h.Covers(service+"/"+method) {
 			return h.Delay

@@ -117,7 +117,7 @@ func (c *Compiler) findEntry(q *requestedCluster, t *endpoints.Target) entry {
 	if s, port := c.findRules(q.namespace, q.ref, t); s != nil && !c.isPreloaded(q.namespace, s) {
 		return entry{loads: []nodecache.Name{s.name}, reenters: true, destination: routedHostName(s.name, port)}
 	}
-	if c.namesHeadless(q.ref, t) {
+	if c.namesHeadless(q.ref, t) || c.loadsHedging(q.namespace, t.Service) {
 		return entry{loads: []nodecache.Name{t.Service}}
 	}
 	return entry{}

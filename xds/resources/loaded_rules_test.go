@@ -1,6 +1,7 @@
 package resources_test
 
 import (
+	"bytes"
 	"fmt"
 	"slices"
 	"strings"
@@ -221,6 +222,17 @@ func TestPausedLoadsWithholdTheirClustersAndShareARebuild(t *testing.T) {
 	m.expect("a sidecar that already has the cluster", m.entry(shopper, "s0.prod"), toMainTable)
 }
 
+// Its cluster leads to the main table, which it is about to receive.
+func TestReconnectingSidecarMergesRecentRules(t *testing.T) {
+	m := newCallingMesh(t, resources.Options{MaxPreloadedBackends: -1})
+	m.addRouted("prod", "web")
+	m.compile()
+	m.call("shop", "web.prod")
+	u, _ := m.c.ResumeClusters(m.dir, "shop", "/sock", []string{clusterFor("web.prod")}, true)
+	m.publish(u)
+	m.expect("the rules", m.rules("shop"), "prod/web")
+}
+
 func TestSidecarOfAnEarlierReleaseWaitsForTheMainTable(t *testing.T) {
 	m := newCallingMesh(t, resources.Options{MaxPreloadedBackends: -1})
 	m.addRouted("prod", "web")
@@ -231,6 +243,32 @@ func TestSidecarOfAnEarlierReleaseWaitsForTheMainTable(t *testing.T) {
 	m.publish(m.c.MergeRules())
 	m.expect("after the merge", m.entry(earlier, "web.prod"), toMainTable)
 	m.expect("the rules", m.rules("shop"), "prod/web")
+}
+
+func TestHedgedMethodsOfAnotherNamespaceArriveWithItsFirstCall(t *testing.T) {
+	m := newCallingMesh(t, resources.Options{MaxPreloadedBackends: 100})
+	m.podWithPolicy(web, "1-a", hedging("secret.S/Get"))
+	m.compile()
+	knows := func(namespace string) bool {
+		id := xds.ID{Type: xds.Route, Name: resources.RouteName, Scope: xds.TableScope(namespace, "on-demand")}
+		return bytes.Contains(m.published[id].Body.GetValue(), []byte("secret"))
+	}
+	if !knows("prod") || knows("shop") {
+		t.Errorf("before a call: its own namespace has the method: %t, and another: %t", knows("prod"), knows("shop"))
+	}
+	call := resources.Call{Namespace: "shop", Authority: "web.prod:80", Path: "/secret.S/Get"}
+	if got := m.c.HedgeDelay(call, nil); got != hedgeDelay {
+		t.Errorf("the explanation has the delay %v", got)
+	}
+	m.call("shop", "web.prod")
+	if !knows("shop") {
+		t.Error("the caller lacks the method")
+	}
+	m.publish(m.c.ReleaseClusters("shop", "/sock", []string{clusterFor("web.prod")}))
+	m.wait(time.Hour)
+	if knows("shop") {
+		t.Error("a former caller still has the method")
+	}
 }
 
 func TestOnlyFewRulesOfTheSameNamespaceArePreloaded(t *testing.T) {

@@ -79,7 +79,7 @@ func (c *Compiler) compileRedirectTable(namespace string, routed []destination) 
 	routed = slices.DeleteFunc(slices.Clone(routed), func(h destination) bool { return h.Rules == model.Unloaded })
 	consumed := c.consumedAddrs(namespace)
 	addrs := map[netip.AddrPort]bool{}
-	for _, h := range append(slices.Clip(routed), destination{addrs: c.splitAddrs()}, destination{addrs: consumed}) {
+	for _, h := range append(slices.Clip(routed), destination{addrs: c.unsharedAddrs()}, destination{addrs: consumed}) {
 		for _, addr := range h.addrs {
 			addrs[numbering.Key(addr)] = true
 		}
@@ -173,7 +173,7 @@ func (c *Compiler) RefreshNumbers(dir Services, changed []redirection.Numbered) 
 }
 
 // numberDestinations returns the destinations that have redirect addresses. It adds one for the other addresses withRules,
-// and one for the split addresses. c.mu must be held.
+// and one for the other [Compiler.unsharedAddrs]. c.mu must be held.
 func (c *Compiler) numberDestinations(all []destination, withRules []netip.AddrPort) []model.Destination {
 	taken := make(map[netip.Addr]bool, len(withRules)) // two Services can share an address while one is being deleted
 	var numbered []model.Destination
@@ -199,6 +199,6 @@ func (c *Compiler) numberDestinations(all []destination, withRules []netip.AddrP
 			add(d.Destination, d.addrs)
 		}
 	}
-	add(model.Destination{Name: "by-service"}, c.splitAddrs())
+	add(model.Destination{Name: "by-service"}, c.unsharedAddrs())
 	return numbered
 }

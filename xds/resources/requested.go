@@ -108,7 +108,7 @@ func (c *Compiler) ResumeClusters(dir Services, namespace, socket string, names 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	ids := slices.Collect(c.reference(dir, namespace, names))
-	if c.stale[namespace] != 0 {
+	if c.stale[namespace] != 0 || len(c.unmerged(namespace)) > 0 {
 		c.markStale(namespace, isUrgent) // the client may already have the re-entry clusters
 	}
 	for _, id := range ids {

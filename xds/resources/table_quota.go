@@ -9,8 +9,8 @@ import (
 	"github.com/fingerpost/fingerpost/xds/resources/routetable"
 )
 
-// Any client may call any Service, so every route table has the hedged routes of all namespaces. maxSharedHedging limits
-// the bytes of all other namespaces together. The copies that [envoy.WithRetryRoutes] adds do not count.
+// maxSharedHedging limits the bytes that the hedged routes of all other namespaces together take in a route table.
+// The copies that [envoy.WithRetryRoutes] adds do not count.
 const maxSharedHedging = 512 << 10
 
 // tableQuota accounts for the parts of one namespace's route tables whose size the routes do not determine: hedged

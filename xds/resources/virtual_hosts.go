@@ -144,7 +144,7 @@ func (c *Compiler) buildVirtualHosts(parents []*routedService, quota *tableQuota
 	hedged := c.loopbackHosts(quota)
 	all, contents := c.routedHosts(parents, quota)
 	all = append(all, hedged...)
-	all = append(all, c.hedgedHosts(quota, all)...)
+	all = append(all, c.hedgedHosts(quota, c.hedgedServices(quota.namespace, parents), all)...)
 	contents.limits = quota.limits()
 	return all, contents
 }
