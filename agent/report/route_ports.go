@@ -10,7 +10,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/resources"
-	"github.com/fingerpost/fingerpost/xds/resources/routetable"
+	"github.com/fingerpost/fingerpost/xds/routes/routetable"
 )
 
 // bypassTexts has the cause and the remedy of each bypass.

@@ -12,7 +12,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/text/format"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/resources"
-	"github.com/fingerpost/fingerpost/xds/resources/routetable"
+	"github.com/fingerpost/fingerpost/xds/routes/routetable"
 )
 
 // reasonConflicted marks a route that lost a Service port to a route of another kind (GEP-1294). The Gateway API module

@@ -5,7 +5,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/nodecache"
-	"github.com/fingerpost/fingerpost/xds/resources/routetable"
+	"github.com/fingerpost/fingerpost/xds/routes/routetable"
 )
 
 // RouteBypasses returns, for each port of a Service, why the connections that applications open to it skip its routes.

@@ -5,7 +5,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/endpoints"
-	"github.com/fingerpost/fingerpost/xds/resources/routetable"
+	"github.com/fingerpost/fingerpost/xds/routes/routetable"
 )
 
 func TestRouteBypassFollowsRedirection(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
 	"github.com/fingerpost/fingerpost/nodecache"
-	"github.com/fingerpost/fingerpost/xds/resources/routetable"
+	"github.com/fingerpost/fingerpost/xds/routes/routetable"
 )
 
 // APIRoutes returns an entry's routes for proxyless gRPC clients, or none if the entry cannot match a gRPC call. A

@@ -17,8 +17,8 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
 	"github.com/fingerpost/fingerpost/nodecache"
-	"github.com/fingerpost/fingerpost/xds/resources/routetable"
-	"github.com/fingerpost/fingerpost/xds/resources/transcode"
+	"github.com/fingerpost/fingerpost/xds/routes/routetable"
+	"github.com/fingerpost/fingerpost/xds/routes/transcode"
 )
 
 // maxWeight is the largest weight that the Gateway API allows.

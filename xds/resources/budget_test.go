@@ -17,8 +17,8 @@ import (
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/resources"
-	"github.com/fingerpost/fingerpost/xds/resources/routetable"
-	"github.com/fingerpost/fingerpost/xds/resources/transcode"
+	"github.com/fingerpost/fingerpost/xds/routes/routetable"
+	"github.com/fingerpost/fingerpost/xds/routes/transcode"
 )
 
 // refusals returns the problems of the compiler's limits.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/xds/envoy"
 	"github.com/fingerpost/fingerpost/xds/resources"
-	"github.com/fingerpost/fingerpost/xds/resources/routetable"
+	"github.com/fingerpost/fingerpost/xds/routes/routetable"
 )
 
 // combination is a Service cart, whose route sends all calls to the Service canary, and a sidecar in the namespace shop.

@@ -16,7 +16,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/agent/gateway"
 	"github.com/fingerpost/fingerpost/nodecache"
-	"github.com/fingerpost/fingerpost/xds/resources/routetable"
+	"github.com/fingerpost/fingerpost/xds/routes/routetable"
 )
 
 const infra = "gateway-conformance-infra"

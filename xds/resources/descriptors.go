@@ -12,8 +12,8 @@ import (
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/endpoints"
 	"github.com/fingerpost/fingerpost/xds/envoy"
-	"github.com/fingerpost/fingerpost/xds/resources/routetable"
-	"github.com/fingerpost/fingerpost/xds/resources/transcode"
+	"github.com/fingerpost/fingerpost/xds/routes/routetable"
+	"github.com/fingerpost/fingerpost/xds/routes/transcode"
 )
 
 // descriptorSet is the gRPC-JSON transcoder configuration derived from a port's descriptors.

@@ -15,7 +15,7 @@ import (
 	"github.com/fingerpost/fingerpost/xds/endpoints"
 	"github.com/fingerpost/fingerpost/xds/envoy"
 	"github.com/fingerpost/fingerpost/xds/model"
-	"github.com/fingerpost/fingerpost/xds/resources/routetable"
+	"github.com/fingerpost/fingerpost/xds/routes/routetable"
 )
 
 // loopbackHost is the name of the virtual host for hedged calls that are addressed only by gRPC service name.

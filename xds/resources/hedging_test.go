@@ -16,7 +16,7 @@ import (
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/resources"
-	"github.com/fingerpost/fingerpost/xds/resources/routetable"
+	"github.com/fingerpost/fingerpost/xds/routes/routetable"
 )
 
 const hedgeDelay = 20 * time.Millisecond

@@ -14,7 +14,7 @@ import (
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/endpoints"
 	"github.com/fingerpost/fingerpost/xds/envoy"
-	"github.com/fingerpost/fingerpost/xds/resources/routetable"
+	"github.com/fingerpost/fingerpost/xds/routes/routetable"
 )
 
 // A proxyless gRPC client requests a listener named after the target that it dials. A Service has too many possible

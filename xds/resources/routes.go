@@ -10,7 +10,7 @@ import (
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/endpoints"
 	"github.com/fingerpost/fingerpost/xds/envoy"
-	"github.com/fingerpost/fingerpost/xds/resources/routetable"
+	"github.com/fingerpost/fingerpost/xds/routes/routetable"
 )
 
 // routedService is a Service that affects route tables, as a route's parent or backend or by hedging. Its rules and

@@ -8,7 +8,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/envoy"
-	"github.com/fingerpost/fingerpost/xds/resources/routetable"
+	"github.com/fingerpost/fingerpost/xds/routes/routetable"
 )
 
 // The memory that a sidecar needs for the parts of rules that [nodecache.Route.Cost] excludes, in bytes.

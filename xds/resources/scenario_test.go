@@ -27,7 +27,7 @@ import (
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/envoy"
 	"github.com/fingerpost/fingerpost/xds/resources"
-	"github.com/fingerpost/fingerpost/xds/resources/transcode"
+	"github.com/fingerpost/fingerpost/xds/routes/transcode"
 )
 
 // scenario is the first document of a file in testdata/scenarios. The other documents are Kubernetes manifests. The

@@ -6,7 +6,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/budget"
 	"github.com/fingerpost/fingerpost/nodecache"
-	"github.com/fingerpost/fingerpost/xds/resources/routetable"
+	"github.com/fingerpost/fingerpost/xds/routes/routetable"
 )
 
 // maxSharedHedging limits the bytes that the hedged routes of all other namespaces together take in a route table.

@@ -13,8 +13,8 @@ import (
 
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
-	"github.com/fingerpost/fingerpost/xds/resources/routetable"
-	"github.com/fingerpost/fingerpost/xds/resources/transcode"
+	"github.com/fingerpost/fingerpost/xds/routes/routetable"
+	"github.com/fingerpost/fingerpost/xds/routes/transcode"
 )
 
 // withHTTPRules returns a port whose descriptors have HTTP rules, as far as the compiler reads

@@ -16,7 +16,7 @@ import (
 	"github.com/fingerpost/fingerpost/xds/endpoints"
 	"github.com/fingerpost/fingerpost/xds/envoy"
 	"github.com/fingerpost/fingerpost/xds/model"
-	"github.com/fingerpost/fingerpost/xds/resources/routetable"
+	"github.com/fingerpost/fingerpost/xds/routes/routetable"
 )
 
 // routedPort is a Service port that has routes.

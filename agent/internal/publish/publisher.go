@@ -31,7 +31,7 @@ import (
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads"
 	"github.com/fingerpost/fingerpost/xds/resources"
-	"github.com/fingerpost/fingerpost/xds/resources/transcode"
+	"github.com/fingerpost/fingerpost/xds/routes/transcode"
 )
 
 // Options configures a [Publisher]. All fields are required unless noted.

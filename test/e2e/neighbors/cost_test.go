@@ -12,7 +12,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/budget"
 	"github.com/fingerpost/fingerpost/test/e2e/internal/fixture"
 	"github.com/fingerpost/fingerpost/test/e2e/testbed"
-	"github.com/fingerpost/fingerpost/xds/resources/routetable"
+	"github.com/fingerpost/fingerpost/xds/routes/routetable"
 )
 
 // shapes are routes in which one term of the estimate dominates.

@@ -28,7 +28,7 @@ import (
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads"
 	"github.com/fingerpost/fingerpost/xds/envoy"
-	"github.com/fingerpost/fingerpost/xds/resources/transcode"
+	"github.com/fingerpost/fingerpost/xds/routes/transcode"
 )
 
 var descriptorCases = flag.Int("descriptors", 1000, "number of generated descriptors")

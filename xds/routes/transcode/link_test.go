@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 
 	"github.com/fingerpost/fingerpost/nodecache"
-	"github.com/fingerpost/fingerpost/xds/resources/transcode"
+	"github.com/fingerpost/fingerpost/xds/routes/transcode"
 )
 
 func get(path string) *annotations.HttpRule {

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/fingerpost/fingerpost/nodecache"
-	"github.com/fingerpost/fingerpost/xds/resources/routetable"
+	"github.com/fingerpost/fingerpost/xds/routes/routetable"
 )
 
 // Inside a gRPC path, an expression matches the same names as on its own.
