@@ -9,6 +9,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/annotations"
 	"github.com/fingerpost/fingerpost/nodecache"
+	"github.com/fingerpost/fingerpost/xds/endpoints"
 	"github.com/fingerpost/fingerpost/xds/resources"
 	"github.com/fingerpost/fingerpost/xds/routes/routetable"
 )
@@ -71,7 +72,7 @@ type bypassedPorts struct {
 func coverageOf(r *nodecache.Route, v *nodecache.ServiceView, ports []nodecache.ServicePort, dir resources.Services) portCoverage {
 	c := portCoverage{service: v.Key()}
 	routes := dir.RoutesOf(v.Key())
-	bypasses := resources.RouteBypasses(dir, v, routes)
+	bypasses := endpoints.NewResolver(dir, "", "").RouteBypasses(v, routes)
 	for _, port := range ports {
 		table := routetable.New(r.Namespace, v.Key(), port, routes)
 		isLost := slices.ContainsFunc(table.Conflicted, func(o *nodecache.Route) bool { return o.UID == r.UID })

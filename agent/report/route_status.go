@@ -11,7 +11,9 @@ import (
 	"github.com/fingerpost/fingerpost/agent/gateway"
 	"github.com/fingerpost/fingerpost/internal/text/format"
 	"github.com/fingerpost/fingerpost/nodecache"
+	"github.com/fingerpost/fingerpost/xds/endpoints"
 	"github.com/fingerpost/fingerpost/xds/resources"
+	"github.com/fingerpost/fingerpost/xds/routes"
 	"github.com/fingerpost/fingerpost/xds/routes/routetable"
 )
 
@@ -74,7 +76,7 @@ type ruleFault struct {
 // ruleFaults returns at most one fault per rule.
 func ruleFaults(r *nodecache.Route) []ruleFault {
 	var out []ruleFault
-	envoy := resources.UnsupportedRules(r)
+	envoy := routes.UnsupportedRules(r)
 	for i, rule := range r.Rules {
 		f := ruleFault{rule: ruleName(r, i), reason: gatewayv1.RouteReasonUnsupportedValue}
 		switch {
@@ -212,7 +214,7 @@ func backendProblem(b *nodecache.RouteBackend, services resources.Services) (gat
 	if v == nil {
 		return gatewayv1.RouteReasonBackendNotFound, fmt.Sprintf("Service %s not found; create it or fix backendRefs", b.Service)
 	}
-	if !resources.Callable(v.KubeService, b.Port) {
+	if !endpoints.Callable(v.KubeService, b.Port) {
 		if v.External != "" {
 			return gatewayv1.RouteReasonInvalidKind,
 				fmt.Sprintf("Service %s has unsupported type ExternalName; reference a Service with pods", b.Service)

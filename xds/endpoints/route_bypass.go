@@ -76,3 +76,9 @@ func headlessBypass(v *nodecache.ServiceView, port nodecache.ServicePort, cs Can
 }
 
 func (c Candidate) speaksTLS() bool { return c.protocol() == tlsProtocol }
+
+// Callable reports whether routes can send calls to the given port of s, which may be nil.
+func Callable(s *nodecache.KubeService, port uint16) bool {
+	_, ok := PortOf(s, port)
+	return ok
+}

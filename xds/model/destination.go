@@ -1,7 +1,7 @@
-// Package model describes destinations as the sidecars of one namespace see them. xds/resources builds these values from
+// Package model describes destinations as the sidecars of one namespace see them. xds/routes builds these values from
 // the directory, and xds/envoy renders them:
 //
-//	directory ──▶ xds/resources ──model.Table──▶ xds/envoy ──▶ route tables
+//	directory ──▶ xds/routes ──model.Table──▶ xds/envoy ──▶ route tables
 //
 // A feature of the route tables is a field here. No feature edits the output of another.
 package model
@@ -26,6 +26,24 @@ type Table struct {
 	Kept []string
 }
 
+// ForTLS returns the table for mTLS sidecars. It does not modify t.
+func (t Table) ForTLS() Table {
+	t.Destinations = slices.Clone(t.Destinations)
+	for i := range t.Destinations {
+		d := &t.Destinations[i]
+		if d.Rules != NoRules {
+			d.Routes = d.TLSRoutes
+		}
+		d.MemberOf = slices.Clone(d.MemberOf)
+		for j, m := range d.MemberOf {
+			if m.Rules != NoRules {
+				d.MemberOf[j].Routes = m.TLSRoutes
+			}
+		}
+	}
+	return t
+}
+
 // Destination is a set of names and addresses whose calls are treated alike, such as one port of a Service.
 type Destination struct {
 	// Name is unique in a table, and becomes the name of a virtual host.
@@ -37,6 +55,8 @@ type Destination struct {
 	Rules   Rules
 	// Routes has the rules, or else the hedged methods. It can be empty unless the rules are loaded.
 	Routes []*routev3.Route
+	// TLSRoutes replaces the rules for mTLS sidecars, because some are already encoded.
+	TLSRoutes []*routev3.Route
 	// HidesTrace is set if the second pass of a first call must have no span.
 	HidesTrace bool
 	// MemberOf is set if the numbers stand for pods of headless Services. A call that names one of these Services goes to
@@ -62,9 +82,9 @@ type Membership struct {
 	PodPort uint16
 	// IsBalanced is false after the Service has opted out. Calls then still succeed, but end their connection.
 	IsBalanced bool
-	// Rules and Routes are those of the Service port's own [Destination].
-	Rules  Rules
-	Routes []*routev3.Route
+	// These fields are those of the Service port's own [Destination].
+	Rules             Rules
+	Routes, TLSRoutes []*routev3.Route
 }
 
 // hasRules reports whether rules apply to some calls of the destination, or of the Services of which it is a member.

@@ -10,6 +10,7 @@ import (
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/endpoints"
 	"github.com/fingerpost/fingerpost/xds/envoy"
+	"github.com/fingerpost/fingerpost/xds/routes"
 )
 
 // backendEndpointBytes is the agent's memory for one endpoint of a [backend].
@@ -23,95 +24,46 @@ type backend struct {
 	// from their plan.
 	shared   []*xds.Resource
 	settings endpoints.Settings
-	use      backendUse
+	use      routes.BackendUse
 	// isReduced is set if the namespace of use has no room for all endpoints.
 	isReduced bool
 }
 
-// backendUse records whether any rule that references a backend has its own retries, or sends it transcoded calls.
-type backendUse struct {
-	namespace           string // of one of those rules
-	retries, transcodes bool
-	isGranted           bool // see [nodecache.RouteBackend.Granted]
-}
-
-// backendUses has the uses of one Service's backends.
-type backendUses map[clustername.Backend]backendUse
-
-// with combines two uses. All routes share a backend's cluster, so the routes of other namespaces shape it only if its
-// own namespace has none.
-func (u backendUse) with(other backendUse) backendUse {
-	switch {
-	case u.isGranted && !other.isGranted:
-		return u
-	case other.isGranted && !u.isGranted:
-		return other
-	}
-	return backendUse{
-		namespace:  max(u.namespace, other.namespace),
-		retries:    u.retries || other.retries,
-		transcodes: u.transcodes || other.transcodes,
-		isGranted:  u.isGranted,
-	}
-}
-
-// uses combines the uses by all routes, whether or not a table holds them, so that a backend does not change when other
-// rules are loaded.
-func (s *routedService) uses() backendUses {
-	all := backendUses{}
-	for _, uses := range s.usedBy {
-		for b, use := range uses {
-			all[b] = all[b].with(use)
-		}
-	}
-	return all
-}
-
-// reloadBackends updates what derives from a Service's endpoints and from the routes that reference it.
-func (r *routeUpdate) reloadBackends(s *routedService) {
-	uses := s.uses()
-	for b := range s.descriptors {
-		if _, ok := uses[b]; !ok {
-			delete(s.descriptors, b)
-			r.dropsDescriptors = true
-		}
-	}
-	r.c.compileBackends(r.Resolver, s, uses, true)
-}
-
 // compileBackends compiles the backends of a Service that tables reference. It keeps those that are already compiled,
 // unless again is set. c.mu must be held.
-func (c *Compiler) compileBackends(r *endpoints.Resolver, s *routedService, uses backendUses, again bool) {
-	for _, b := range sortedKeys(s.references, clustername.Backend.Compare) {
-		port, isCallable := endpoints.PortOf(s.service, b.Port)
+func (c *Compiler) compileBackends(r *endpoints.Resolver, name nodecache.Name, again bool) {
+	service, _ := c.routes.Service(name)
+	referenced, uses := c.routes.Backends(name)
+	for _, b := range referenced {
+		port, isCallable := endpoints.PortOf(service, b.Port)
 		use, isUsed := uses[b]
 		if !isCallable {
-			c.setBackend(s, b, nil)
+			c.setBackend(b, nil)
 			continue
 		}
-		if s.backends[b] != nil && !again {
+		if c.backends[name][b] != nil && !again {
 			continue
 		}
-		old := cmp.Or(s.backends[b], &backend{})
+		old := cmp.Or(c.backends[name][b], &backend{})
 		if !isUsed { // the tables that still reference it are about to change
 			use = old.use
 		}
-		view := cmp.Or(r.Service(s.name), &nodecache.ServiceView{KubeService: s.service}) // its deletion may be postponed
-		policy, t := r.ServicePolicy(s.name, old.policy).WithWaitForReady(0), r.ResolveBackend(view, b.Port)
+		view := cmp.Or(r.Service(name), &nodecache.ServiceView{KubeService: service}) // its deletion may be postponed
+		policy, t := r.ServicePolicy(name, old.policy).WithWaitForReady(0), r.ResolveBackend(view, b.Port)
 		compiled := &backend{
 			cluster:  endpoints.Cluster{Ref: b.Ref(), Policy: policy, Endpoints: t.Endpoints(b.GRPC)},
 			policy:   policy,
 			settings: old.settings,
 			use:      use,
 		}
-		compiled.cluster.AnyProtocol, compiled.cluster.MostlyHTTP2 = t.Candidates.BackendProtocol(b, port, use.transcodes)
+		compiled.cluster.AnyProtocol, compiled.cluster.MostlyHTTP2 = t.Candidates.BackendProtocol(b, port, use.Transcodes)
 		compiled.cluster.IsHeadless = view.BalancesPods && b.Mirror == ""
-		if use.retries {
+		if use.Retries {
 			compiled.cluster.Policy = envoy.WithoutRetries(policy)
 		}
 		c.limitEndpoints(compiled, old)
 		if c.renderBackend(compiled) {
-			c.setBackend(s, b, compiled)
+			c.setBackend(b, compiled)
 		}
 	}
 }
@@ -121,8 +73,8 @@ func (b *backend) endpointBytes() int { return backendEndpointBytes * len(b.clus
 // limitEndpoints reduces the endpoints of a backend that replaces old to the room that its namespace has. Its routes thus
 // stay in effect however many pods it has. c.mu must be held.
 func (c *Compiler) limitEndpoints(b, old *backend) {
-	room := c.scale.Of(budget.RouteEndpoints) - c.backendBytes[b.use.namespace]
-	if old.use.namespace == b.use.namespace {
+	room := c.scale.Of(budget.RouteEndpoints) - c.backendBytes[b.use.Namespace]
+	if old.use.Namespace == b.use.Namespace {
 		room += old.endpointBytes()
 	}
 	all := b.cluster.Endpoints
@@ -131,14 +83,47 @@ func (c *Compiler) limitEndpoints(b, old *backend) {
 }
 
 // setBackend replaces a compiled backend, or removes it if compiled is nil. c.mu must be held.
-func (c *Compiler) setBackend(s *routedService, name clustername.Backend, compiled *backend) {
-	if old := s.backends[name]; old != nil {
-		c.backendBytes.Add(old.use.namespace, -old.endpointBytes())
-		delete(s.backends, name)
+func (c *Compiler) setBackend(name clustername.Backend, compiled *backend) {
+	ofService := c.backends[name.Service]
+	if old := ofService[name]; old != nil {
+		c.backendBytes.Add(old.use.Namespace, -old.endpointBytes())
+		delete(ofService, name)
 	}
 	if compiled != nil {
-		c.backendBytes.Add(compiled.use.namespace, compiled.endpointBytes())
-		put(&s.backends, name, compiled)
+		c.backendBytes.Add(compiled.use.Namespace, compiled.endpointBytes())
+		put(&ofService, name, compiled)
+	}
+	c.backends[name.Service] = ofService
+	if len(ofService) == 0 {
+		delete(c.backends, name.Service)
+	}
+}
+
+// onDemandBackendScope returns the scope of the backends that a namespace's on-demand tables do not reference. The name
+// satisfies [xds.Scope.OnDemand], so only clients with all clusters receive them.
+func onDemandBackendScope(namespace string) xds.Scope { return xds.DemandScope("backend/" + namespace) }
+
+// backendScope returns the scope of a namespace's backend; see [routes.Index.HasBackend].
+func backendScope(namespace string, isLoaded bool) xds.Scope {
+	if isLoaded {
+		return xds.BackendScope(namespace)
+	}
+	return onDemandBackendScope(namespace)
+}
+
+// replaceBackends publishes the change in the backends of a namespace's tables. c.mu must be held.
+func (c *Compiler) replaceBackends(t *routes.Tables) {
+	for _, b := range t.Removed {
+		c.removeCluster(b.String(), backendScope(t.Namespace, b.IsLoaded))
+		if referenced, _ := c.routes.Backends(b.Service); !slices.Contains(referenced, b.Backend) {
+			c.setBackend(b.Backend, nil)
+		}
+	}
+	for _, b := range t.Added {
+		if c.backends[b.Service][b.Backend] == nil {
+			c.compileBackends(c.resolver(c.dir), b.Service, false)
+		}
+		c.publishBackend(t.Namespace, b.Backend)
 	}
 }
 
@@ -157,14 +142,18 @@ func (c *Compiler) renderBackend(b *backend) bool {
 	return true
 }
 
-// publishBackend publishes a backend to a namespace's clients, or removes it if it no longer exists. c.mu must be held.
+// publishBackend publishes a backend to a namespace whose tables reference it, or removes it if it no longer exists. c.mu
+// must be held.
 func (c *Compiler) publishBackend(namespace string, name clustername.Backend) {
-	scope, s := c.tables[namespace].scope(namespace, name), c.routed[name.Service]
-	if s == nil || s.backends[name] == nil {
+	isLoaded, isReferenced := c.routes.HasBackend(namespace, name)
+	if !isReferenced {
+		return
+	}
+	scope, b := backendScope(namespace, isLoaded), c.backends[name.Service][name]
+	if b == nil {
 		c.removeCluster(name.String(), scope)
 		return
 	}
-	b := s.backends[name]
 	if c.planner(namespace).Steering.Affects(&b.cluster) {
 		c.publishCluster(namespace, scope, &b.cluster, plainSidecar)
 		return

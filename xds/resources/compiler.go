@@ -3,8 +3,7 @@
 //
 //	../endpoints        endpoint selection, and the plan of a cluster
 //	../envoy            builders for Envoy and gRPC clusters, listeners and routes
-//	routetable          Gateway API route matching
-//	transcode           descriptors for the gRPC-JSON transcoder
+//	../routes           what belongs in each namespace's route tables
 //
 // This package tracks what is published, determines what a directory change affects, and recompiles only that:
 //
@@ -44,6 +43,7 @@ import (
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/endpoints"
 	"github.com/fingerpost/fingerpost/xds/envoy"
+	"github.com/fingerpost/fingerpost/xds/routes"
 )
 
 const (
@@ -89,9 +89,8 @@ type Options struct {
 	TracingSampleRate string
 	// Locality is the topology-aware routing policy for pods that do not set one: even (the default), zone or node.
 	Locality string
-	// MaxPreloadedBackends is the number of route backends, with their usual rules and endpoints, up to which sidecars
-	// preload the routes of their own namespace. They load all other rules on their first call. Zero preloads the routes of
-	// all namespaces, and a negative value none. Unless it is zero, clients need [Client.OnDemandBackends].
+	// MaxPreloadedBackends is [routes.Options.MaxPreloadedBackends]. Unless it is zero, clients need
+	// [Client.OnDemandBackends].
 	MaxPreloadedBackends int
 	// MaxRequestedBytes limits the memory for what one namespace's clients request by name; see
 	// [Compiler.RequestedBytes]. Zero means no limit.
@@ -99,7 +98,7 @@ type Options struct {
 	// BudgetFactor multiplies each namespace's budgets. Zero means 1.
 	BudgetFactor int
 	// TablePacer, if set, postpones frequent changes to the route tables.
-	TablePacer TablePacer
+	TablePacer routes.TablePacer
 	// PaceLoad, if set, runs a rebuild of a namespace's tables that first calls wait for. It may skip the rebuild, so that
 	// more calls share it, and must then call [Compiler.ResumeLoads] soon. It is called with the compiler's lock held.
 	PaceLoad func(namespace string, rebuild func())
@@ -171,45 +170,24 @@ type Compiler struct {
 	published map[xds.ID]*xds.Resource
 	settings  map[xds.ID]endpoints.Settings
 	update    xds.Update
-	// By namespace: the clients' cluster modes, the rules that they have loaded, and the state of their route tables.
+	// modes has the cluster modes of each namespace's clients.
 	modes  map[string]map[ClusterMode]struct{}
-	loaded map[string]map[nodecache.Name]*loadedRules
-	tables map[string]tableContents
-	recent map[string]*recentRules
-	stale  map[string]staleness
-	// tableAddrs holds the destinations whose redirect addresses are in each namespace's route tables.
-	tableAddrs map[string]map[netip.AddrPort]bool
-	// tableMembers holds the redirect addresses of the members that each namespace's route tables list.
-	tableMembers map[string]map[netip.Addr]bool
+	routes *routes.Index
 	// redirectSeries identifies the current series of redirect addresses, or is 0 without redirection.
 	redirectSeries uint32
-	// split holds the addresses of the Service ports whose pods serve different gRPC services; see shared.go.
-	split    map[nodecache.Name][]netip.AddrPort
-	unsplit  map[nodecache.Name]struct{} // those for which split has no room
-	headless headlessIndex
-	// kept has the clusters of each namespace for [Compiler.setKept].
-	kept map[string]map[string]bool
-	// routed holds the Services that affect route tables. parents indexes them by the namespaces of their routes, and
-	// hedged by their own.
-	routed          map[nodecache.Name]*routedService
-	parents, hedged map[string]map[*routedService]struct{}
-	routedAddrs     routedAddrs
-	preloading      preloading
-	backendBytes    fairshare.Usage // the endpoints of the compiled backends, by the namespace of their routes
-	dir             Services        // from which routed was loaded, for the backends that a table comes to need
-	// postponed holds the Services whose reload waits for a namespace; see [TablePacer].
-	postponed map[string]map[nodecache.Name]struct{}
-	// descriptors holds backend descriptors by hash. unlinked lists the ports whose descriptors are not linked yet.
-	descriptors map[string]*descriptorSet
-	unlinked    []*nodecache.PortInfo
+	// backends holds the backends that route tables reference, by Service. All namespaces share them.
+	backends     map[nodecache.Name]map[clustername.Backend]*backend
+	backendBytes fairshare.Usage // their endpoints, by the namespace of their routes
+	dir          Services        // from which the routes were loaded, for the backends that a table comes to need
 	// authorityClusters holds the clusters for clients that preload all clusters. Each scope belongs to a namespace or a
 	// dependency set.
 	authorityClusters map[xds.Scope]*authoritySet
 	dependencies      map[xds.Scope]*dependencySet
 	// Resources that clients requested by name, and what they depend on.
 	requested      map[requestID]*requestedCluster
-	keptPods       map[netip.Addr]*keptPods     // by redirect address
-	placeholders   map[requestID]map[string]int // client count by unknown.sock path
+	keptPods       map[netip.Addr]*keptPods                  // by redirect address
+	reentering     map[string]map[*requestedCluster]struct{} // by namespace
+	placeholders   map[requestID]map[string]int              // client count by unknown.sock path
 	unready        unreadyClusters
 	unserved       unservedNames
 	proxyless      map[proxylessID]*proxylessName
@@ -257,21 +235,10 @@ func New(o Options) (*Compiler, error) {
 		published:         map[xds.ID]*xds.Resource{},
 		settings:          map[xds.ID]endpoints.Settings{},
 		modes:             map[string]map[ClusterMode]struct{}{},
-		loaded:            map[string]map[nodecache.Name]*loadedRules{},
-		tables:            map[string]tableContents{},
-		recent:            map[string]*recentRules{},
-		stale:             map[string]staleness{},
-		parents:           map[string]map[*routedService]struct{}{},
-		hedged:            map[string]map[*routedService]struct{}{},
-		preloading:        preloading{},
+		backends:          map[nodecache.Name]map[clustername.Backend]*backend{},
+		reentering:        map[string]map[*requestedCluster]struct{}{},
 		backendBytes:      fairshare.Usage{},
-		tableAddrs:        map[string]map[netip.AddrPort]bool{},
-		tableMembers:      map[string]map[netip.Addr]bool{},
 		unserved:          newUnservedNames(),
-		split:             map[nodecache.Name][]netip.AddrPort{},
-		routed:            map[nodecache.Name]*routedService{},
-		postponed:         map[string]map[nodecache.Name]struct{}{},
-		descriptors:       map[string]*descriptorSet{},
 		authorityClusters: map[xds.Scope]*authoritySet{},
 		dependencies:      map[xds.Scope]*dependencySet{},
 		requested:         map[requestID]*requestedCluster{},
@@ -283,6 +250,19 @@ func New(o Options) (*Compiler, error) {
 		steering:          map[string]*namespaceSteering{},
 		dependents:        dependents{bySubject: map[endpoints.Subject]map[*dependent]struct{}{}, stale: map[*dependent]struct{}{}},
 	}
+	c.routes = routes.NewIndex(routes.Options{
+		ClusterDomain:        o.ClusterDomain,
+		Scale:                c.scale,
+		MaxPreloadedBackends: o.MaxPreloadedBackends,
+		HasTracing:           tracing != nil,
+		Number:               o.Number,
+		IsProxied:            o.IsProxied,
+		TablePacer:           o.TablePacer,
+		PaceLoad:             o.PaceLoad,
+		Report: func(namespace, name string, err error) {
+			o.Report(xds.ID{Type: xds.Route, Name: name, Scope: xds.NamespaceScope(namespace)}, err)
+		},
+	})
 	if err := c.compileInitial(); err != nil {
 		return nil, err
 	}
@@ -307,7 +287,7 @@ func (c *Compiler) compileInitial() error {
 				return err
 			}
 		}
-		if c.preloadsAll() {
+		if c.options.MaxPreloadedBackends == 0 { // no rules are loaded
 			continue
 		}
 		if err := c.addListener(set.scope(scopeOnDemand), envoy.RecentListener(c.options.EgressPort, set.options(true, nil))); err != nil {
@@ -356,13 +336,13 @@ func (c *Compiler) AddNamespace(name string, mode ClusterMode) (xds.Update, erro
 	case modes != nil:
 		if _, has := modes[mode]; !has {
 			modes[mode] = struct{}{}
-			c.compileRouteTables(name)
+			c.updateClients(name)
 		}
 	case len(c.modes) >= maxNamespaces:
 		return xds.Update{}, fmt.Errorf("failed to create a route table: clients already use the maximum of %d namespaces", maxNamespaces)
 	default:
 		c.modes[name] = map[ClusterMode]struct{}{mode: {}}
-		c.compileRouteTables(name)
+		c.updateClients(name)
 		c.compileImports(name)
 	}
 	// Proxyless clients have a mode that is not on demand.
@@ -399,12 +379,9 @@ func (c *Compiler) ApplyServices(dir Services, names []nodecache.Name) xds.Updat
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	r := c.resolver(dir)
-	routes := c.routeUpdate(r, dir)
-	names = append(c.takeDue(), names...)
-	for _, name := range names {
-		routes.reload(name)
-	}
-	routes.finish()
+	c.dir = dir
+	names, changes := c.routes.Reload(r, dir, names)
+	c.followRoutes(r, changes)
 	c.recompile(r, invalidation{services: names})
 	return c.takeUpdate()
 }
@@ -474,7 +451,7 @@ func (c *Compiler) remove(t xds.Type, name string, scope xds.Scope) {
 
 // takeUpdate rebuilds the stale tables, and returns the changes since the last update, in sending order. c.mu must be held.
 func (c *Compiler) takeUpdate() xds.Update {
-	c.compileStaleTables()
+	c.routes.Rebuild(c.publishTables)
 	u := c.update
 	c.update = xds.Update{}
 	// Drop resources that were replaced or removed within the same update.

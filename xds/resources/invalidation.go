@@ -57,17 +57,13 @@ func (c *Compiler) recompileServices(in *invalidation) {
 }
 
 func (c *Compiler) recompileBackends(in *invalidation) {
-	for _, name := range selectServices(in, c.routed) {
-		s := c.routed[name]
-		if s == nil {
-			continue
-		}
-		for _, b := range sortedKeys(s.backends, clustername.Backend.Compare) {
+	for _, name := range selectServices(in, c.backends) {
+		for _, b := range sortedKeys(c.backends[name], clustername.Backend.Compare) {
 			if in.all && in.namespace == "" { // an input that all namespaces share
-				c.renderBackend(s.backends[b])
+				c.renderBackend(c.backends[name][b])
 			}
-			for namespace, contents := range c.tables {
-				if _, ok := contents.backends[b]; ok && in.covers(namespace) {
+			for namespace := range c.modes {
+				if in.covers(namespace) {
 					c.publishBackend(namespace, b)
 				}
 			}

@@ -18,15 +18,13 @@ func (c *Compiler) Limits() (r budget.Report) {
 		r.Refusals = append(r.Refusals,
 			budget.Refusal{Limit: l, Size: c.scale.Of(l), Namespace: namespace, Kind: "Service", Name: name})
 	}
-	for _, contents := range c.tables {
-		r.Add(contents.limits)
-	}
+	r.Add(c.routes.Limits())
 
 	r.AddUsage(budget.RouteEndpoints, c.scale.Of(budget.RouteEndpoints), c.backendBytes)
-	for _, s := range c.routed {
-		for _, b := range s.backends {
+	for name, backends := range c.backends {
+		for _, b := range backends {
 			if b.isReduced {
-				refuse(budget.RouteEndpoints, b.use.namespace, s.name)
+				refuse(budget.RouteEndpoints, b.use.Namespace, name)
 			}
 		}
 	}
@@ -39,15 +37,6 @@ func (c *Compiler) Limits() (r budget.Report) {
 		}
 	}
 	r.AddUsage(budget.Preloaded, c.scale.Of(budget.Preloaded), preloaded)
-
-	split := fairshare.Usage{}
-	for name, addrs := range c.split {
-		split.Add(name.Namespace, len(addrs))
-	}
-	r.AddUsage(budget.SplitPorts, c.scale.Of(budget.SplitPorts), split)
-	for name := range c.unsplit {
-		refuse(budget.SplitPorts, name.Namespace, name)
-	}
 
 	if c.options.MaxRequestedBytes > 0 {
 		r.AddUsage(budget.Requested, c.options.MaxRequestedBytes, c.requestedUsage.bytes)

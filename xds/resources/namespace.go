@@ -7,13 +7,13 @@ import (
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/endpoints"
+	"github.com/fingerpost/fingerpost/xds/routes"
 )
 
 // namespace is the compiler's state for one Kubernetes namespace.
 type namespace struct {
 	owners   int // number of owners with a view
 	services map[string]*service
-	hedging  map[string]endpoints.Hedging // by gRPC service, if any of its methods is hedged
 	// mayServeMore holds the owners that may serve undiscovered gRPC services.
 	mayServeMore map[nodecache.OwnerKey]*nodecache.Owner
 	completeness [3]int           // number of owners by completeness
@@ -97,6 +97,22 @@ func (c *Compiler) updateCompleteness(name string) {
 	if ns.owners == 0 && c.modes[name] == nil {
 		delete(c.namespaces, name)
 	}
+}
+
+// updateHedging recomputes the hedging of a changed namespace's gRPC services. c.mu must be held.
+func (c *Compiler) updateHedging(name string, ns *namespace) {
+	var all map[string]routes.HedgedService
+	previous := c.routes.HedgedServices(name)
+	for service, s := range ns.services {
+		if !endpoints.Hedges(s.policy) {
+			continue
+		}
+		provider, _, _ := endpoints.FindProvider(service, c.ownersOf(serviceID{name, service}))
+		if h := endpoints.ProviderHedging(service, provider, previous[service].Hedging); !h.IsZero() {
+			put(&all, service, routes.HedgedService{Hedging: h, Provider: s.provider})
+		}
+	}
+	c.routes.SetHedgedServices(name, all)
 }
 
 // setCompleteness publishes the completeness of a scope, and reports whether it changed. c.mu must

@@ -193,16 +193,16 @@ func (c *Compiler) proxylessPolicy(r *endpoints.Resolver, namespace string, ref 
 // attachedRoutes translates the Gateway API routes attached to the target's port, or returns nil if there are none. It
 // adds the backend Services to the target's subjects. c.mu must be held.
 func (c *Compiler) attachedRoutes(r *endpoints.Resolver, namespace string, t *endpoints.Target) (routes []*routev3.Route) {
-	s := c.routed[t.Service]
-	if s == nil || s.service == nil || t.OnePod {
+	service, attached := c.routes.Service(t.Service)
+	if service == nil || t.OnePod {
 		return nil
 	}
-	t.Port = cmp.Or(t.Port, endpoints.DefaultPort(s.service))
-	i := slices.IndexFunc(s.service.Ports, func(p nodecache.ServicePort) bool { return p.Port == t.Port })
+	t.Port = cmp.Or(t.Port, endpoints.DefaultPort(service))
+	i := slices.IndexFunc(service.Ports, func(p nodecache.ServicePort) bool { return p.Port == t.Port })
 	if i < 0 {
 		return nil
 	}
-	table := routetable.New(namespace, t.Service, s.service.Ports[i], s.routes)
+	table := routetable.New(namespace, t.Service, service.Ports[i], attached)
 	if len(table.Entries) == 0 {
 		return nil
 	}
@@ -213,7 +213,7 @@ func (c *Compiler) attachedRoutes(r *endpoints.Resolver, namespace string, t *en
 			t.Subjects = append(t.Subjects, subject)
 		}
 		v := r.Service(name)
-		return clustername.IsDNSLabel(name.Namespace) && clustername.IsDNSLabel(name.Name) && port > 0 && (v == nil || Callable(v.KubeService, port))
+		return clustername.IsDNSLabel(name.Namespace) && clustername.IsDNSLabel(name.Name) && port > 0 && (v == nil || endpoints.Callable(v.KubeService, port))
 	}
 	policyOf := func(cluster string) *nodecache.Policy {
 		return c.proxylessPolicy(r, namespace, clustername.Parse(cluster))

@@ -25,7 +25,7 @@ func (c *Compiler) PruneNamespace(namespace string, modes []ClusterMode, callers
 	if !slices.Contains(modes, AllClusters) {
 		c.removeAuthoritySet(xds.AuthorityScope(namespace))
 	}
-	c.markStale(namespace, staleTables|isUrgent) // the remaining clients may need fewer rules
+	c.updateClients(namespace) // the remaining clients may need fewer rules
 	if len(c.modes[namespace]) == 0 {
 		c.removeNamespace(namespace)
 	}
@@ -40,10 +40,9 @@ func (c *Compiler) PruneNamespace(namespace string, modes []ClusterMode, callers
 	return c.takeUpdate()
 }
 
-// removeNamespace removes the backends, imports and remaining tables of a namespace without clients. c.mu must be held.
+// removeNamespace removes the imports of a namespace without clients. c.mu must be held.
 func (c *Compiler) removeNamespace(namespace string) {
 	delete(c.modes, namespace)
-	c.compileRouteTables(namespace)
 	services := c.namespaces[namespace].services
 	for _, name := range slices.Sorted(maps.Keys(services)) {
 		if len(services[name].owners) == 0 {

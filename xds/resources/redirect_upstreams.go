@@ -83,7 +83,7 @@ func (c *Compiler) destinationClusters(client *Client, to redirection.Destinatio
 
 // clusterServices returns the arguments of [RedirectedCluster] for destinationClusters.
 func (c *Compiler) clusterServices(to netip.AddrPort, cs endpoints.Candidates, service string) []string {
-	switch isShared := c.isShared(to); {
+	switch isShared := c.routes.IsShared(to); {
 	case isShared && service != "":
 		return []string{clustername.SharedService}
 	case isShared:

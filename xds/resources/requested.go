@@ -11,6 +11,7 @@ import (
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/endpoints"
 	"github.com/fingerpost/fingerpost/xds/envoy"
+	"github.com/fingerpost/fingerpost/xds/routes"
 )
 
 // One request for a cluster has state in three packages:
@@ -31,7 +32,7 @@ import (
 //	requested       a stream references it (*)          the cluster in DemandScope, if the name resolves
 //	placeholders    a stream references it              a placeholder in FallbackScope, which the cluster hides
 //	unserved        nothing serves it                   nothing; it expires the placeholder (unserved.go)
-//	loaded          its calls need rules or members     a re-entry cluster, which hides all others (loaded_rules.go)
+//	reentering      its calls need rules or members     a re-entry cluster, which hides all others (reentry.go)
 //	dependents      it is in requested                  nothing; it finds the clusters to recompile after a change
 //
 // (*) The cluster of a gRPC service name is in NamespaceScope instead, whether or not it is requested.
@@ -66,9 +67,9 @@ type requestedCluster struct {
 	kept       *keptPods
 	isGone     bool // its destination does not exist
 	isHeadless bool // it belongs to a headless Service with members
-	entry      entry
+	entry      routes.Entry
 	isWaiting  bool // its re-entry cluster is withheld, because the tables lack its destination
-	isRecent   bool // another cluster hides that one; see recent_rules.go
+	isRecent   bool // a cluster that leads to the table of recent rules hides that one
 }
 
 // RequestClusters compiles the named clusters for a client in the namespace whose unknown.sock is at socket. The
@@ -108,9 +109,7 @@ func (c *Compiler) ResumeClusters(dir Services, namespace, socket string, names 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	ids := slices.Collect(c.reference(dir, namespace, names))
-	if c.stale[namespace] != 0 || len(c.unmerged(namespace)) > 0 {
-		c.markStale(namespace, isUrgent) // the client may already have the re-entry clusters
-	}
+	c.routes.CatchUp(namespace) // the client may already have the re-entry clusters
 	for _, id := range ids {
 		if accepted = append(accepted, id.name); c.isUnserved(id) && !c.unserved.wasDormant(id) {
 			room--
@@ -222,8 +221,8 @@ func (c *Compiler) releaseCluster(id requestID) {
 		c.dependents.remove(&q.dependent)
 		c.setReady(id)
 		c.removeCluster(id.name, xds.DemandScope(id.namespace))
-		c.setEntry(q, entry{})
-		c.setKept(id, false)
+		c.setEntry(q, routes.Entry{})
+		c.routes.SetKept(id.namespace, id.name, false)
 		c.releaseKeptPods(q)
 		delete(c.requested, id)
 	}
@@ -259,7 +258,7 @@ func (c *Compiler) CountRequestedClusters() (found, missing int) {
 
 // isServed reports whether a cluster resolves to endpoints or rules. c.mu must be held for reading or writing.
 func (c *Compiler) isServed(id requestID) bool {
-	if q := c.requested[id]; q != nil && q.entry.reenters {
+	if q := c.requested[id]; q != nil && q.entry.Reenters {
 		return true
 	}
 	return c.hasCluster(id.name, xds.DemandScope(id.namespace)) || c.hasCluster(id.name, xds.NamespaceScope(id.namespace))
@@ -284,11 +283,11 @@ func (c *Compiler) resolveRequested(r *endpoints.Resolver, q *requestedCluster) 
 	}
 	if !q.ref.IsTCP() {
 		c.resolveHeadless(q, &t)
-		c.setEntry(q, c.findEntry(q, &t))
+		c.setEntry(q, c.routes.FindEntry(q.namespace, q.ref, c.authorityOf(q.ref), &t))
 	}
 	q.keepOpenConnections(r, &t)
 	c.dependents.set(&q.dependent, t.Subjects)
-	c.setGone(q, t.Reason != "" && !q.entry.reenters)
+	c.setGone(q, t.Reason != "" && !q.entry.Reenters)
 	return t
 }
 
@@ -317,7 +316,7 @@ func (c *Compiler) compileRequested(r *endpoints.Resolver, q *requestedCluster) 
 			c.setReady(q.requestID)
 		}
 		c.removeCluster(q.name, scope)
-		c.setKept(q.requestID, false)
+		c.routes.SetKept(q.namespace, q.name, false)
 		return
 	}
 	q.keepProfile(&t)
@@ -331,7 +330,7 @@ func (c *Compiler) compileRequested(r *endpoints.Resolver, q *requestedCluster) 
 		cluster.DialPod(q.isHeadless)
 	}
 	cluster.IsHeadless = q.isHeadless && (!isRedirected || q.ref.IsMember)
-	c.setKept(q.requestID, isRedirected && cluster.NeedsOwnEndpoints())
+	c.routes.SetKept(q.namespace, q.name, isRedirected && cluster.NeedsOwnEndpoints())
 	c.publishCluster(q.namespace, scope, &cluster, plainSidecar)
 	es, last := cluster.Endpoints, endpoints.Endpoint{}
 	if n := len(es) - 1; n >= 0 && es[n].LastResort {

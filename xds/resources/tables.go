@@ -1,95 +1,117 @@
 package resources
 
 import (
-	"maps"
 	"slices"
 
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 
-	"github.com/fingerpost/fingerpost/internal/budget"
-	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
-	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
+	"github.com/fingerpost/fingerpost/xds/endpoints"
 	"github.com/fingerpost/fingerpost/xds/envoy"
+	"github.com/fingerpost/fingerpost/xds/model"
+	"github.com/fingerpost/fingerpost/xds/routes"
 )
 
-// tableContents describes the published route tables of a namespace. In its maps, false stands for what only the tables
-// of clients that cannot request clusters have.
-type tableContents struct {
-	services map[nodecache.Name]bool // whose rules the tables hold
-	backends map[clustername.Backend]bool
-	cost     int // in a sidecar, in bytes
-	limits   budget.Report
+// redirectTableScope returns the scope of a namespace's route table for redirected calls.
+func redirectTableScope(namespace string) xds.Scope { return xds.TableScope(namespace, "redirected") }
+
+// headlessTableScope returns the scope of the table that hides the one in [redirectTableScope] for [Client.CallsHeadless].
+func headlessTableScope(namespace string) xds.Scope {
+	return xds.TableScope(namespace, "redirected/headless")
 }
 
-// staleness says which of a namespace's tables must be rebuilt, and when.
-type staleness uint8
+func recentTableScope(namespace string) xds.Scope { return xds.TableScope(namespace, envoy.Recent) }
 
-const (
-	staleSharedTable staleness = 1 << iota // only the table for redirected calls
-	staleTables
-	// With hasCalls, the tables wait only for [Options.PaceLoad], and with isUrgent not at all. Otherwise they wait for the
-	// namespace's own account in the [TablePacer].
-	hasCalls
-	isUrgent
-	// hasNewRules is for calls that wait only for rules, which the table of recent rules can take.
-	hasNewRules
-)
-
-// markStale makes [Compiler.takeUpdate] rebuild a namespace's tables, if it has any. c.mu must be held.
-func (c *Compiler) markStale(namespace string, s staleness) {
-	if c.modes[namespace] != nil {
-		c.stale[namespace] |= s
+// updateClients applies a change in the modes of a namespace's clients to its route tables. c.mu must be held.
+func (c *Compiler) updateClients(namespace string) {
+	var clients routes.Clients
+	for mode := range c.modes[namespace] {
+		if mode.OnDemand() {
+			clients.OnDemand = true
+		} else if mode == AllClusters {
+			clients.AllClusters = true
+		}
+	}
+	c.routes.SetClients(namespace, clients)
+	if !clients.OnDemand {
+		c.remove(xds.Route, envoy.Recent, recentTableScope(namespace))
+	}
+	if clients == (routes.Clients{}) {
+		c.removeRedirectTables(namespace)
 	}
 }
 
-// urgencyOf returns isUrgent if a change in the cluster may rebuild a namespace's tables immediately. Tables with all rules
-// of a large cluster are that large by the choice of their own clients. c.mu must be held.
-func (c *Compiler) urgencyOf(namespace string) staleness {
-	if c.needsAllRules(namespace) && !c.preloadsAll() {
-		return 0
+// publishTables publishes the rebuilt tables of a namespace, and the clusters that change with them. c.mu must be held.
+func (c *Compiler) publishTables(t *routes.Tables) {
+	for mode := range c.modes[t.Namespace] {
+		if t.Egress != nil && mode != NoTables {
+			c.publishTable(mode.scope(t.Namespace), t.Egress, func(table model.Table) *routev3.RouteConfiguration {
+				return envoy.EgressTable(table, mode.String())
+			})
+		}
 	}
-	return isUrgent
+	redirectTable := func(table model.Table) *routev3.RouteConfiguration {
+		return envoy.RedirectTable(c.redirectSeries, table)
+	}
+	if t.Redirect != nil {
+		c.publishTable(redirectTableScope(t.Namespace), t.Redirect, redirectTable)
+	}
+	if t.WithMembers != nil {
+		c.publishTable(headlessTableScope(t.Namespace), t.WithMembers, redirectTable)
+	} else if t.Redirect != nil {
+		c.remove(xds.Route, envoy.RedirectTableName(c.redirectSeries), headlessTableScope(t.Namespace))
+	}
+	if t.Recent != nil {
+		c.publishTable(recentTableScope(t.Namespace), t.Recent, envoy.RecentTable)
+	}
+	c.replaceBackends(t)
+	c.updateEntries(t.Namespace)
 }
 
-// compileStaleTables rebuilds the stale tables that need not wait. c.mu must be held.
-func (c *Compiler) compileStaleTables() {
-	for _, namespace := range slices.Sorted(maps.Keys(c.stale)) {
-		c.takeNewRules(namespace)
-		switch stale := c.stale[namespace]; {
-		case stale == 0:
-			delete(c.stale, namespace)
-		case stale&(hasCalls|isUrgent) == hasCalls && c.options.PaceLoad != nil:
-			c.options.PaceLoad(namespace, func() { c.rebuildStale(namespace) })
-		case stale&(hasCalls|isUrgent) != 0 || c.spendOwnRebuild(namespace):
-			c.rebuildStale(namespace)
+// publishTable renders and publishes a route table, with its mTLS variants. c.mu must be held.
+func (c *Compiler) publishTable(scope xds.Scope, t *model.Table, render func(model.Table) *routev3.RouteConfiguration) {
+	table := envoy.WithRetryRoutes(render(*t))
+	id := xds.ID{Type: xds.Route, Name: table.GetName(), Scope: scope}
+	old := c.published[id]
+	c.publishTableVariant(scope, table)
+	for _, v := range c.variants[scope] {
+		isCurrent := c.published[id] == old && c.published[xds.ID{Type: id.Type, Name: id.Name, Scope: v.scope}] != nil
+		if v.isTLS() && !isCurrent {
+			secured := envoy.WithRetryRoutes(render(t.ForTLS()))
+			envoy.AddTLSRetries(secured)
+			envoy.AlignStatusMessage(secured)
+			c.publishTableVariant(v.scope, secured)
 		}
 	}
 }
 
-// takeNewRules handles [hasNewRules]. The main tables take the rules if they must be rebuilt anyway. c.mu must be held.
-func (c *Compiler) takeNewRules(namespace string) {
-	stale := c.stale[namespace]
-	if stale&hasNewRules == 0 {
+// publishTableVariant publishes one variant of a route table. c.mu must be held.
+func (c *Compiler) publishTableVariant(scope xds.Scope, table *routev3.RouteConfiguration) {
+	r := c.newResource(xds.ID{Type: xds.Route, Name: table.GetName(), Scope: scope}, envoy.Table{RouteConfiguration: table})
+	if r == nil {
 		return
 	}
-	stale &^= hasNewRules
-	if stale&(hasCalls|isUrgent) != 0 || !c.loadRecent(namespace) {
-		stale |= staleTables | hasCalls
+	if r.Name == envoy.Recent {
+		r.Delivery = xds.AfterRoutes // it drops rules only after the main tables have them
 	}
-	c.stale[namespace] = stale
+	c.publishResource(r)
 }
 
-// rebuildStale rebuilds the stale tables of a namespace. c.mu must be held.
-func (c *Compiler) rebuildStale(namespace string) {
-	if c.stale[namespace]&staleTables != 0 || !c.hasTables(namespace) || len(c.unmerged(namespace)) > 0 {
-		c.compileRouteTables(namespace)
+// followRoutes compiles the backends that a change of the routes affects, and marks the requested clusters. c.mu must be
+// held.
+func (c *Compiler) followRoutes(r *endpoints.Resolver, changes routes.Changes) {
+	for _, name := range changes.Backends {
+		c.compileBackends(r, name, true)
+	}
+	c.recompileBackends(&invalidation{services: changes.Backends})
+	if len(changes.Callers) == 0 {
 		return
 	}
-	delete(c.stale, namespace)
-	hosts, _ := c.virtualHosts(namespace)
-	c.compileRedirectTable(namespace, hosts)
-	c.releaseWaiting(namespace)
+	for _, q := range c.requested {
+		if slices.Contains(changes.Callers, q.namespace) {
+			c.dependents.mark(&q.dependent)
+		}
+	}
 }
 
 // ResumeLoads rebuilds the tables that [Options.PaceLoad] has skipped, as far as it allows now.
@@ -99,60 +121,10 @@ func (c *Compiler) ResumeLoads() xds.Update {
 	return c.takeUpdate()
 }
 
-// hasTables reports whether a namespace has clients that use route tables. c.mu must be held for reading or writing.
-func (c *Compiler) hasTables(namespace string) bool {
-	for mode := range c.modes[namespace] {
-		if mode != NoTables {
-			return true
-		}
-	}
-	return false
-}
-
-// hasOnDemandClients reports whether a namespace has sidecars that request clusters. c.mu must be held for reading or
-// writing.
-func (c *Compiler) hasOnDemandClients(namespace string) bool {
-	for mode := range c.modes[namespace] {
-		if mode.OnDemand() {
-			return true
-		}
-	}
-	return false
-}
-
-// needsAllRules reports whether a namespace has sidecars that cannot request clusters. c.mu must be held for reading or
-// writing.
-func (c *Compiler) needsAllRules(namespace string) bool {
-	_, has := c.modes[namespace][AllClusters]
-	return has
-}
-
-// compileRouteTables publishes the route tables of a namespace that has clients, and adds or removes the clusters that
-// they reference. c.mu must be held.
-func (c *Compiler) compileRouteTables(namespace string) {
-	delete(c.stale, namespace)
-	if !c.hasTables(namespace) {
-		c.removeRedirectTables(namespace)
-		c.compileRecentTable(namespace, nil)
-		c.setContents(namespace, tableContents{})
-		return
-	}
-	hosts, contents := c.virtualHosts(namespace)
-	for mode := range c.modes[namespace] {
-		c.compileRouteTable(namespace, mode, hosts)
-	}
-	c.compileRedirectTable(namespace, hosts)
-	c.compileRecentTable(namespace, hosts)
-	c.setContents(namespace, contents)
-	c.releaseWaiting(namespace)
-}
-
-// compileRouteTable publishes the route table of a namespace for one cluster mode. c.mu must be held.
-func (c *Compiler) compileRouteTable(namespace string, mode ClusterMode, routed []destination) {
-	if mode == NoTables {
-		return
-	}
-	c.publishTable(mode.scope(namespace), routed, func(all []destination) *routev3.RouteConfiguration {
-		return envoy.EgressTable(c.newTable(namespace, all), mode.String())
-	})
+// MergeRules makes the main tables of all namespaces take over their recent rules now.
+func (c *Compiler) MergeRules() xds.Update {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.routes.MergeRules()
+	return c.takeUpdate()
 }

@@ -49,7 +49,7 @@ func (c *Compiler) AddTLS(dir Services, namespace, socket string, plain []xds.Sc
 		}
 	}
 	if c.addVariant(namespace, client, originals...) {
-		c.markStale(namespace, staleTables|isUrgent)
+		c.routes.Invalidate(namespace)
 		c.recompile(c.resolver(dir), invalidation{namespace: namespace, all: true})
 	}
 	return scopes, c.takeUpdate()

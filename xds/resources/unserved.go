@@ -158,9 +158,11 @@ func (c *Compiler) publishFallback(id requestID, socket string) {
 func (c *Compiler) ExpireClusters(now time.Time) xds.Update {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.expirePreloading(now)
-	c.expireRules(now)
-	c.expireRecent(now)
+	if changes := c.routes.Expire(now); len(changes.Callers) > 0 {
+		r := c.resolver(c.dir)
+		c.followRoutes(r, changes)
+		c.dependents.compileStale(r)
+	}
 	for id, n := range c.unserved.active {
 		keep := keepUnknown
 		switch q := c.requested[id]; {

@@ -26,6 +26,7 @@ import (
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/resources"
+	"github.com/fingerpost/fingerpost/xds/routes"
 )
 
 // Envoy rejects a whole route table over one invalid value, so invalid routes must be omitted and the others kept.
@@ -113,7 +114,7 @@ func TestEnvoyAcceptsTheRouteTables(t *testing.T) {
 		t.Errorf("only %d are left out", len(left))
 	}
 	for _, r := range []*nodecache.Route{timed, grpc} { // the reported status must match what is served
-		said := resources.UnsupportedRules(r)
+		said := routes.UnsupportedRules(r)
 		for i := range r.Rules {
 			if name := fmt.Sprintf("%s/%s/%d", r.Kind, r.Key(), i); (said[i] != nil) != left[name] {
 				t.Errorf("%s: said %v, left out %t", name, said[i], left[name])

@@ -11,6 +11,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds/resources"
+	"github.com/fingerpost/fingerpost/xds/routes"
 )
 
 // addBalancing adds how the client chooses among a target's endpoints, and their weights. p may be nil.
@@ -78,7 +79,7 @@ func describeBalancer(policy *nodecache.Policy, proxyless bool) phrase {
 }
 
 // addHedging adds the delay after which a sidecar hedges the call. choice is nil if no Gateway API route applies.
-func (c *call) addHedging(authority string, choice *resources.Choice) {
+func (c *call) addHedging(authority string, choice *routes.Choice) {
 	if c.proxyless || c.Code != codeOK {
 		return
 	}

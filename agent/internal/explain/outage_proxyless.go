@@ -22,6 +22,7 @@ import (
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/resources"
+	"github.com/fingerpost/fingerpost/xds/routes"
 )
 
 const (
@@ -174,7 +175,7 @@ func (k targetChecker) check(from, name string) TargetState {
 	return state
 }
 
-func (c *call) choose(path string) (resources.Choice, bool) {
+func (c *call) choose(path string) (routes.Choice, bool) {
 	form := map[string][]string{"path": {path}}
 	return c.Compiler.Choose(c.namespace, c.Authority, c.newRouteCall(form, true), true)
 }
@@ -218,15 +219,15 @@ func (c *call) hasUncheckedRule(service nodecache.Name, knowsMethods bool) bool 
 	return false
 }
 
-func (k targetChecker) routeMayWork(c *call, choice *resources.Choice) bool {
+func (k targetChecker) routeMayWork(c *call, choice *routes.Choice) bool {
 	if choice.Route == nil || choice.Flaw != "" {
 		return false
 	}
 	if _, fails := resources.UnsupportedByGRPC(&choice.Route.Rules[choice.Rule]); fails {
 		return false
 	}
-	return slices.ContainsFunc(choice.Shares, func(s resources.Share) bool {
-		return s.Cluster != "" && k.anyMayWork(c, forAnyProtocol(s.Endpoints(c.Directory)))
+	return slices.ContainsFunc(choice.Shares, func(s routes.Share) bool {
+		return s.Cluster != "" && k.anyMayWork(c, forAnyProtocol(c.Compiler.ShareEndpoints(c.Directory, &s)))
 	})
 }
 

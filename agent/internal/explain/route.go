@@ -10,12 +10,14 @@ import (
 
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
+	"github.com/fingerpost/fingerpost/xds/endpoints"
 	"github.com/fingerpost/fingerpost/xds/resources"
+	"github.com/fingerpost/fingerpost/xds/routes"
 )
 
 // explainRoutes predicts the result of a call to a Service with Gateway API routes. table is the xDS resource that
 // carries the routes.
-func (c *call) explainRoutes(choice *resources.Choice, table xds.ID) {
+func (c *call) explainRoutes(choice *routes.Choice, table xds.ID) {
 	at := phrasef("virtual host %q", qualified(choice.VirtualHost))
 	if c.proxyless {
 		at, choice.Text = phrasef("listener %q", relayed(table.Name)), "" // no sidecar, so no local reply
@@ -105,7 +107,7 @@ func (c *call) explainRoutes(choice *resources.Choice, table xds.ID) {
 // addMirrors adds the backends that the call is mirrored to.
 func (c *call) addMirrors(rule *nodecache.RouteRule) {
 	for _, b := range rule.Mirrors {
-		if v := c.Directory.Service(b.Service); b.Refused == "" && v != nil && resources.Callable(v.KubeService, b.Port) {
+		if v := c.Directory.Service(b.Service); b.Refused == "" && v != nil && endpoints.Callable(v.KubeService, b.Port) {
 			c.add(aboutMirror, "%.4g%% of calls are mirrored to %s", float64(b.Weight)/10_000, describeBackend(b))
 		} else {
 			c.add(aboutMirror, "no calls are mirrored: %s", c.explainBackend(b).cause).as(warning)
@@ -114,12 +116,12 @@ func (c *call) addMirrors(rule *nodecache.RouteRule) {
 }
 
 // setLocalReply sets the result to a local reply from the sidecar.
-func (c *call) setLocalReply(choice *resources.Choice, p problem) {
+func (c *call) setLocalReply(choice *routes.Choice, p problem) {
 	c.set(result{c.codeOf(choice.Status), relayed(choice.Text), p})
 }
 
 // addTranscoding adds whether the call is transcoded from JSON.
-func (c *call) addTranscoding(choice *resources.Choice) {
+func (c *call) addTranscoding(choice *routes.Choice) {
 	switch {
 	case choice.Transcoded != "":
 		c.add(aboutTranscoded, "to %s, using the backend's descriptors; a query parameter that is not a field of the request message fails with 400",
@@ -136,7 +138,7 @@ func (c *call) addTranscoding(choice *resources.Choice) {
 }
 
 // explainShare predicts the result of the calls that go to one backend of a rule.
-func (c *call) explainShare(choice *resources.Choice, s *resources.Share) (r result) {
+func (c *call) explainShare(choice *routes.Choice, s *routes.Share) (r result) {
 	b := s.Backend
 	share := taggedShare{Share: Share{Port: b.Port, Weight: s.Weight, Cluster: s.Cluster}}
 	if b.Service != (nodecache.Name{}) {
@@ -163,7 +165,7 @@ func (c *call) explainShare(choice *resources.Choice, s *resources.Share) (r res
 		shorten(phrasef("weight %d, %s", s.Weight, backend))
 	c.service = b.Service
 	c.backends = append(c.backends, b.Service.String())
-	to := c.addTarget(backend, b.Service, s.Called(), s.Endpoints(c.Directory))
+	to := c.addTarget(backend, b.Service, s.Target.GRPC, c.Compiler.ShareEndpoints(c.Directory, s))
 	if missing := c.findMissing(xds.ID{Type: xds.Cluster, Name: s.Cluster}, xds.ID{Type: xds.Endpoint, Name: s.Cluster}); missing.cause != "" {
 		return result{c.codeOf(choice.Missing), "", missing}
 	}
@@ -275,7 +277,7 @@ func (c *call) correctForHTTP() {
 
 // describeRefusals returns a line for each rule or backend of a route that is rejected or unsupported.
 func describeRefusals(r *nodecache.Route) (lines []phrase) {
-	unsupported := resources.UnsupportedRules(r)
+	unsupported := routes.UnsupportedRules(r)
 	for i := range r.Rules {
 		rule := &r.Rules[i]
 		name := describeRule(r, i)

@@ -12,7 +12,7 @@ import (
 	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/internal/text/format"
 	"github.com/fingerpost/fingerpost/nodecache"
-	"github.com/fingerpost/fingerpost/xds/resources"
+	"github.com/fingerpost/fingerpost/xds/routes"
 )
 
 // setting is an annotation or a field of a route that can end a call whose prediction is OK.
@@ -92,7 +92,7 @@ func (c *call) addRateLimitSetting(r *kube.Record, entry phrase) {
 
 // addRouteSettings records the timeouts and filters of the matching rule. Recorded calls have no headers, so it then
 // adds the timeouts of the rules that match on headers.
-func (c *call) addRouteSettings(choice *resources.Choice) {
+func (c *call) addRouteSettings(choice *routes.Choice) {
 	if choice.Route != nil {
 		rule := &choice.Route.Rules[choice.Rule]
 		name := describeRule(choice.Route, choice.Rule)
@@ -113,7 +113,7 @@ func (c *call) addRouteSettings(choice *resources.Choice) {
 }
 
 // routesFor returns the Service's routes of the kind in effect, except those of other consumers.
-func (c *call) routesFor(choice *resources.Choice) (routes []*nodecache.Route) {
+func (c *call) routesFor(choice *routes.Choice) (routes []*nodecache.Route) {
 	for _, r := range c.Directory.RoutesOf(choice.Service) {
 		if r.Kind == choice.Kind && (r.Namespace == c.namespace || r.Namespace == choice.Service.Namespace) {
 			routes = append(routes, r)

@@ -121,7 +121,7 @@ const (
 	tableCredit  = 4 * maxTableDebt
 )
 
-// tablePacer implements [resources.TablePacer]. It has the time at which each namespace is out of debt. The compiler's
+// tablePacer implements [routes.TablePacer]. It has the time at which each namespace is out of debt. The compiler's
 // lock guards it.
 type tablePacer map[string]time.Time
 

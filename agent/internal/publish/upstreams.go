@@ -17,7 +17,7 @@ func (p *Publisher) declaredUpstreams(client resources.Client) []string {
 		return nil
 	}
 	return append(p.compiler.RedirectedDependencyClusters(p.o.Directory, client, pod.Upstreams),
-		p.compiler.RouteClusters(p.o.Directory, client.Namespace, pod.Upstreams, nil)...)
+		p.compiler.RouteClusters(p.o.Directory, client.Namespace, pod.Upstreams)...)
 }
 
 // markUpstreamsLocked marks the sidecars whose declared upstreams may be among the changed Services.

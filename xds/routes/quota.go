@@ -1,4 +1,4 @@
-package resources
+package routes
 
 import (
 	"maps"
@@ -28,13 +28,13 @@ type tableQuota struct {
 	untranscoded     map[routetable.Entry]bool
 }
 
-func (c *Compiler) newTableQuota(namespace string, report func(name string, err error)) *tableQuota {
+func (x *Index) newTableQuota(namespace string, report func(name string, err error)) *tableQuota {
 	return &tableQuota{
 		namespace:        namespace,
 		report:           report,
 		hedging:          map[string]int{},
 		transcoding:      map[string]int{},
-		transcodingLimit: c.scale.Of(budget.Transcoding),
+		transcodingLimit: x.options.Scale.Of(budget.Transcoding),
 	}
 }
 

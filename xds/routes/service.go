@@ -1,4 +1,4 @@
-package resources
+package routes
 
 import (
 	"cmp"
@@ -13,11 +13,11 @@ import (
 	"github.com/fingerpost/fingerpost/xds/routes/routetable"
 )
 
-// routedService is a Service that affects route tables, as a route's parent or backend or by hedging. Its rules and
-// backends are compiled only while a table holds them, and all namespaces share the result.
-type routedService struct {
+// service is a Service that affects route tables, as a route's parent or backend or by hedging. Its rules are encoded only
+// while a table holds them, and all namespaces share the result.
+type service struct {
 	name    nodecache.Name
-	service *nodecache.KubeService // nil if the Service does not exist
+	object  *nodecache.KubeService // nil if the Service does not exist
 	hedging endpoints.Hedging
 
 	// As a parent:
@@ -28,16 +28,33 @@ type routedService struct {
 	// As a backend:
 	usedBy     map[nodecache.Name]backendUses // by the parent of the routes
 	references map[clustername.Backend]int    // the number of namespaces whose tables have the backend
-	backends   map[clustername.Backend]*backend
 	// descriptors holds the descriptor hash for each HTTPRoute backend, or "" if there is nothing to transcode.
 	descriptors map[clustername.Backend]string
 }
 
-// routeUpdate accumulates the routes and backends that a change affects. c.mu must be held while it is in use.
-type routeUpdate struct {
+// Reload reloads the given Services with their routes, and those whose postponed reload is due. It returns all of their
+// names. names may contain duplicates, deleted Services and Services without routes.
+func (x *Index) Reload(resolver *endpoints.Resolver, dir Directory, names []nodecache.Name) ([]nodecache.Name, Changes) {
+	r := x.newUpdate(resolver, dir)
+	names = append(x.takeDue(), names...)
+	for _, name := range names {
+		r.reload(name)
+	}
+	return names, r.finish()
+}
+
+// Service returns a Service and the routes attached to it, as the tables have them. The Service is nil if it does not exist
+// or affects no table.
+func (x *Index) Service(name nodecache.Name) (*nodecache.KubeService, []*nodecache.Route) {
+	s := cmp.Or(x.services[name], &service{})
+	return s.object, s.routes
+}
+
+// update accumulates the routes and backends that a change affects.
+type update struct {
 	*endpoints.Resolver
-	c   *Compiler
-	dir Services
+	x   *Index
+	dir Directory
 	// touched holds the Services whose backends may have changed, and changed those whose rules may have.
 	touched map[nodecache.Name]struct{}
 	changed map[nodecache.Name]struct{}
@@ -48,10 +65,9 @@ type routeUpdate struct {
 	causes            map[string]bool // the namespaces whose changes affect tables
 }
 
-func (c *Compiler) routeUpdate(r *endpoints.Resolver, dir Services) *routeUpdate {
-	c.dir = dir
-	return &routeUpdate{
-		Resolver: r, c: c, dir: dir,
+func (x *Index) newUpdate(r *endpoints.Resolver, dir Directory) *update {
+	return &update{
+		Resolver: r, x: x, dir: dir,
 		touched: map[nodecache.Name]struct{}{},
 		changed: map[nodecache.Name]struct{}{},
 		causes:  map[string]bool{},
@@ -60,15 +76,15 @@ func (c *Compiler) routeUpdate(r *endpoints.Resolver, dir Services) *routeUpdate
 
 // reload reloads a Service's routes, descriptors, hedging and split ports. Adding or removing a pod like the others does
 // not change the route tables.
-func (r *routeUpdate) reload(name nodecache.Name) {
+func (r *update) reload(name nodecache.Name) {
 	routes := r.dir.RoutesOf(name)
-	if !r.c.postpone(name.Namespace, name) {
+	if !r.x.postpone(name.Namespace, name) {
 		r.reloadService(name)
-	} else if r.c.routed[name] != nil {
+	} else if r.x.services[name] != nil {
 		r.touched[name] = struct{}{} // the endpoints of its backends never wait
 	}
-	changed := changedNamespaces(cmp.Or(r.c.routed[name], &routedService{}).routes, routes)
-	changed = slices.DeleteFunc(changed, func(namespace string) bool { return r.c.postpone(namespace, name) })
+	changed := changedNamespaces(cmp.Or(r.x.services[name], &service{}).routes, routes)
+	changed = slices.DeleteFunc(changed, func(namespace string) bool { return r.x.postpone(namespace, name) })
 	if len(changed) == 0 {
 		return
 	}
@@ -81,11 +97,11 @@ func (r *routeUpdate) reload(name nodecache.Name) {
 }
 
 // reloadService is reload without the routes.
-func (r *routeUpdate) reloadService(name nodecache.Name) {
+func (r *update) reloadService(name nodecache.Name) {
 	before := r.changesOfServices
 	r.reloadHedging(name)
 	r.reloadSplit(name)
-	if r.c.routed[name] != nil {
+	if r.x.services[name] != nil {
 		s := r.touch(name)
 		for b, old := range s.descriptors {
 			s.descriptors[b] = r.descriptorsOf(b)
@@ -100,27 +116,27 @@ func (r *routeUpdate) reloadService(name nodecache.Name) {
 	}
 }
 
-// touch reloads a Service and returns its routedService, creating it if necessary.
-func (r *routeUpdate) touch(name nodecache.Name) *routedService {
-	s := r.c.routed[name]
+// touch reloads a Service and returns its service, creating it if necessary.
+func (r *update) touch(name nodecache.Name) *service {
+	s := r.x.services[name]
 	if s == nil {
-		s = &routedService{name: name}
-		r.c.routed[name] = s
+		s = &service{name: name}
+		r.x.services[name] = s
 	}
 	r.touched[name] = struct{}{}
-	var service *nodecache.KubeService
+	var object *nodecache.KubeService
 	if v := r.Service(name); v != nil {
-		service = v.KubeService
+		object = v.KubeService
 	}
-	if s.service != service {
-		s.service = service
+	if s.object != object {
+		s.object = object
 		r.invalidate(s)
 	}
 	return s
 }
 
 // invalidate records that all rules which involve a Service may have changed.
-func (r *routeUpdate) invalidate(s *routedService) {
+func (r *update) invalidate(s *service) {
 	r.changesOfServices++
 	r.changed[s.name] = struct{}{}
 	for parent := range s.usedBy {
@@ -128,36 +144,36 @@ func (r *routeUpdate) invalidate(s *routedService) {
 	}
 }
 
-// finish compiles the backends of the touched Services, and marks the tables that hold changed rules as stale.
-func (r *routeUpdate) finish() {
-	c := r.c
+// finish marks the tables that hold changed rules as stale.
+func (r *update) finish() Changes {
+	x := r.x
 	for _, name := range slices.Collect(maps.Keys(r.changed)) { // summarize adds the backends that are new
-		r.summarize(c.routed[name])
+		r.summarize(x.services[name])
 	}
 	for name := range r.touched {
-		r.reloadBackends(c.routed[name])
+		r.forgetUnusedDescriptors(x.services[name])
 	}
-	r.stopPreloading()
+	changes := Changes{Backends: slices.Collect(maps.Keys(r.touched)), Callers: r.stopPreloading()}
 	r.markStaleTables()
-	c.recompileBackends(&invalidation{services: slices.Collect(maps.Keys(r.touched))})
 	for name := range r.touched {
-		r.dropsDescriptors = c.dropIfUnused(name) || r.dropsDescriptors
+		r.dropsDescriptors = x.dropIfUnused(name) || r.dropsDescriptors
 	}
 	if r.dropsDescriptors {
-		c.dropUnusedDescriptors()
+		x.dropUnusedDescriptors()
 	}
+	return changes
 }
 
 // markStaleTables charges the causes for the largest tables that must be rebuilt immediately.
-func (r *routeUpdate) markStaleTables() {
+func (r *update) markStaleTables() {
 	if len(r.changed) == 0 && r.stale == 0 {
 		return
 	}
-	c, largest := r.c, -1
-	for namespace := range c.modes {
+	x, largest := r.x, -1
+	for namespace := range x.callers {
 		stale := r.stale
 		for name := range r.changed {
-			if c.holdsOrListsRules(namespace, c.routed[name]) {
+			if x.holdsOrListsRules(namespace, x.services[name]) {
 				stale |= staleTables
 				break
 			}
@@ -165,43 +181,30 @@ func (r *routeUpdate) markStaleTables() {
 		if stale == 0 {
 			continue
 		}
-		c.markStale(namespace, stale|c.urgencyOf(namespace))
-		if c.urgencyOf(namespace) == isUrgent {
-			largest = max(largest, c.tables[namespace].cost)
+		x.markStale(namespace, stale|x.urgencyOf(namespace))
+		if x.urgencyOf(namespace) == isUrgent {
+			largest = max(largest, x.contents(namespace).cost)
 		}
 	}
 	if largest >= 0 {
-		c.chargeRebuild(r.causes, largest)
+		x.chargeRebuild(r.causes, largest)
 	}
 }
 
-// dropIfUnused forgets a Service that no longer affects route tables. It reports whether the Service had descriptors. c.mu
-// must be held.
-func (c *Compiler) dropIfUnused(name nodecache.Name) (hadDescriptors bool) {
-	s := c.routed[name]
-	if s == nil || len(s.routes)+len(s.usedBy)+len(s.references) > 0 || c.affectsHedging(s) {
+// dropIfUnused forgets a Service that no longer affects route tables. It reports whether the Service had descriptors.
+func (x *Index) dropIfUnused(name nodecache.Name) (hadDescriptors bool) {
+	s := x.services[name]
+	if s == nil || len(s.routes)+len(s.usedBy)+len(s.references) > 0 || x.affectsHedging(s) {
 		return false
 	}
-	delete(c.routed, name)
+	delete(x.services, name)
 	return len(s.descriptors) > 0
 }
 
-// hasPort reports whether a Service port is a valid route backend. c.mu must be held for reading or writing.
-func (c *Compiler) hasPort(name nodecache.Name, port uint16) bool {
-	s := c.routed[name]
-	return s != nil && Callable(s.service, port)
-}
-
-// Callable reports whether routes can send calls to the given port of s, which may be nil.
-func Callable(s *nodecache.KubeService, port uint16) bool {
-	_, ok := endpoints.PortOf(s, port)
-	return ok
-}
-
-// RouteBypasses returns, by port number, why applications' connections to a Service skip its routes. The result is the
-// same on all nodes that have the same objects and discovery results.
-func RouteBypasses(dir Services, v *nodecache.ServiceView, routes []*nodecache.Route) map[uint16]routetable.Bypass {
-	return endpoints.NewResolver(dir, "", "").RouteBypasses(v, routes)
+// hasPort reports whether a Service port is a valid route backend.
+func (x *Index) hasPort(name nodecache.Name, port uint16) bool {
+	s := x.services[name]
+	return s != nil && endpoints.Callable(s.object, port)
 }
 
 // UnsupportedRules returns the errors of the rules that Envoy would reject, by rule index. The calls of such a rule

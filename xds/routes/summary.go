@@ -1,4 +1,4 @@
-package resources
+package routes
 
 import (
 	"maps"
@@ -28,12 +28,12 @@ type ruleSummary struct {
 }
 
 // hasRules reports whether rules apply to the calls from a namespace to a port.
-func (s *routedService) hasRules(namespace string, port uint16) bool {
+func (s *service) hasRules(namespace string, port uint16) bool {
 	return slices.Contains(s.rules.ports[s.name.Namespace], port) || slices.Contains(s.rules.ports[namespace], port)
 }
 
 // ruleBytes returns the size of the rules that can apply to the calls from a namespace.
-func (s *routedService) ruleBytes(namespace string) int {
+func (s *service) ruleBytes(namespace string) int {
 	if namespace == s.name.Namespace {
 		return s.rules.bytes[namespace]
 	}
@@ -41,9 +41,9 @@ func (s *routedService) ruleBytes(namespace string) int {
 }
 
 // routedAddrs returns the ClusterIP addresses of the ports to which a namespace has attached routes.
-func (s *routedService) routedAddrs(namespace string) (addrs []netip.AddrPort) {
+func (s *service) routedAddrs(namespace string) (addrs []netip.AddrPort) {
 	for _, port := range s.rules.ports[namespace] {
-		for _, ip := range s.service.ClusterIPs {
+		for _, ip := range s.object.ClusterIPs {
 			addrs = append(addrs, netip.AddrPortFrom(ip, port))
 		}
 	}
@@ -51,11 +51,11 @@ func (s *routedService) routedAddrs(namespace string) (addrs []netip.AddrPort) {
 }
 
 // summarize recomputes the summary of a Service's routes, and the indexes that derive from it.
-func (r *routeUpdate) summarize(s *routedService) {
-	c, old := r.c, s.rules
+func (r *update) summarize(s *service) {
+	x, old := r.x, s.rules
 	r.touched[s.name] = struct{}{}
 	for _, name := range old.backends {
-		delete(c.routed[name].usedBy, s.name)
+		delete(x.services[name].usedBy, s.name)
 		r.touched[name] = struct{}{}
 	}
 	s.rules = ruleSummary{}
@@ -64,44 +64,44 @@ func (r *routeUpdate) summarize(s *routedService) {
 	}
 
 	for namespace, bytes := range old.bytes {
-		c.preloading.add(namespace, -bytes)
-		removeFromSet(c.parents, namespace, s)
+		x.preloading.add(namespace, -bytes)
+		removeFromSet(x.parents, namespace, s)
 	}
 	for namespace, bytes := range s.rules.bytes {
-		c.preloading.add(namespace, bytes)
-		addToSet(c.parents, namespace, s)
+		x.preloading.add(namespace, bytes)
+		addToSet(x.parents, namespace, s)
 	}
-	if c.routedAddrs.set(s.name, s.routedAddrs(s.name.Namespace)) && !c.preloadsAll() {
+	if x.routedAddrs.set(s.name, s.routedAddrs(s.name.Namespace)) && !x.preloadsAll() {
 		r.stale |= staleSharedTable
 	}
-	if c.affectsHedging(s) {
+	if x.affectsHedging(s) {
 		r.stale |= staleTables
 	}
 	for namespace := range old.ports { // its tables hold or list the Service, but may no longer
-		if namespace != s.name.Namespace && c.modes[namespace] != nil {
-			c.markStale(namespace, staleTables)
+		if namespace != s.name.Namespace {
+			x.markStale(namespace, staleTables)
 		}
 	}
 }
 
 // addRoute adds one of a Service's routes to its summary.
-func (r *routeUpdate) addRoute(s *routedService, route *nodecache.Route) {
+func (r *update) addRoute(s *service, route *nodecache.Route) {
 	if s.rules.bytes == nil {
 		s.rules.bytes, s.rules.ports = map[string]int{}, map[string][]uint16{}
 	}
-	if r.c.tracing != nil && envoy.UsesTraceHeader(route) {
+	if r.x.options.HasTracing && envoy.UsesTraceHeader(route) {
 		s.rules.usesTraceHeader = true
 	}
-	bytes, transcoding := route.CostOn(s.service), 0
+	bytes, transcoding := route.CostOn(s.object), 0
 	for i := range route.Rules {
 		bytes += costOfBackend * r.addBackends(s, route, &route.Rules[i])
-		d := r.c.descriptorsFor(route.Kind, &route.Rules[i])
+		d := r.x.descriptorsFor(route.Kind, &route.Rules[i])
 		for m := range route.Rules[i].Matches {
 			transcoding += d.cost(routetable.Entry{Route: route, Rule: i, Match: m})
 		}
 	}
 	if s.isNameable() {
-		for _, port := range s.service.Ports {
+		for _, port := range s.object.Ports {
 			if !routetable.Applies(route, s.name, port) {
 				continue
 			}
@@ -115,12 +115,12 @@ func (r *routeUpdate) addRoute(s *routedService, route *nodecache.Route) {
 }
 
 // isNameable reports whether the Service exists, and callers can name it.
-func (s *routedService) isNameable() bool {
-	return s.service != nil && clustername.IsDNSLabel(s.name.Name) && clustername.IsDNSLabel(s.name.Namespace)
+func (s *service) isNameable() bool {
+	return s.object != nil && clustername.IsDNSLabel(s.name.Name) && clustername.IsDNSLabel(s.name.Namespace)
 }
 
 // addBackends records the backends that a rule of the parent references, and returns how many of them are new to it.
-func (r *routeUpdate) addBackends(parent *routedService, route *nodecache.Route, rule *nodecache.RouteRule) (added int) {
+func (r *update) addBackends(parent *service, route *nodecache.Route, rule *nodecache.RouteRule) (added int) {
 	isGranted := map[clustername.Backend]bool{} // has all backends
 	for i, ref := range slices.Concat(rule.Backends, rule.Mirrors) {
 		if rule.Refused != "" || ref.Refused != "" || ref.Weight == 0 {
@@ -140,16 +140,16 @@ func (r *routeUpdate) addBackends(parent *routedService, route *nodecache.Route,
 		}
 	}
 	services := []string{""}
-	if d := r.c.descriptorsFor(route.Kind, rule); d != nil {
+	if d := r.x.descriptorsFor(route.Kind, rule); d != nil {
 		services = append(services, d.set.Services...)
 	}
 	for b, granted := range isGranted {
-		uses := r.c.routed[b.Service].usedBy[parent.name]
+		uses := r.x.services[b.Service].usedBy[parent.name]
 		added -= len(uses)
 		for _, service := range services {
 			b := b.For(service)
-			uses[b] = uses[b].with(backendUse{
-				namespace: route.Namespace, retries: rule.Retry != nil, transcodes: service != "", isGranted: granted,
+			uses[b] = uses[b].with(BackendUse{
+				Namespace: route.Namespace, Retries: rule.Retry != nil, Transcodes: service != "", isGranted: granted,
 			})
 		}
 		added += len(uses)
@@ -158,8 +158,8 @@ func (r *routeUpdate) addBackends(parent *routedService, route *nodecache.Route,
 }
 
 // addUser records that the routes of a parent reference a Service, and returns that Service.
-func (r *routeUpdate) addUser(name nodecache.Name, parent *routedService) *routedService {
-	s := r.c.routed[name]
+func (r *update) addUser(name nodecache.Name, parent *service) *service {
+	s := r.x.services[name]
 	if s == nil {
 		s = r.touch(name)
 	}

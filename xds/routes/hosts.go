@@ -1,4 +1,4 @@
-package resources
+package routes
 
 import (
 	"fmt"
@@ -12,7 +12,6 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
 	"github.com/fingerpost/fingerpost/nodecache"
-	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/endpoints"
 	"github.com/fingerpost/fingerpost/xds/envoy"
 	"github.com/fingerpost/fingerpost/xds/model"
@@ -44,24 +43,23 @@ func (p *routedPort) addrs() []netip.AddrPort {
 }
 
 // oldestFirst returns the Services that callers can name, oldest first.
-func oldestFirst(services iter.Seq[*routedService]) []*routedService {
-	all := slices.DeleteFunc(slices.Collect(services), func(s *routedService) bool { return !s.isNameable() })
-	slices.SortFunc(all, func(a, b *routedService) int { return a.service.Compare(b.service) })
+func oldestFirst(services iter.Seq[*service]) []*service {
+	all := slices.DeleteFunc(slices.Collect(services), func(s *service) bool { return !s.isNameable() })
+	slices.SortFunc(all, func(a, b *service) int { return a.object.Compare(b.object) })
 	return slices.Compact(all)
 }
 
-// tableParents returns the Services whose rules a namespace's tables must hold, oldest first. c.mu must be held for reading
-// or writing.
-func (c *Compiler) tableParents(namespace string) []*routedService {
-	if c.preloadsAll() || c.needsAllRules(namespace) {
-		return oldestFirst(membersOf(c.parents))
+// tableParents returns the Services whose rules a namespace's tables must hold, oldest first.
+func (x *Index) tableParents(namespace string) []*service {
+	if x.preloadsAll() || x.needsAllRules(namespace) {
+		return oldestFirst(membersOf(x.parents))
 	}
-	var parents []*routedService
-	if c.preloads(namespace) {
-		parents = slices.Collect(maps.Keys(c.parents[namespace]))
+	var parents []*service
+	if x.preloads(namespace) {
+		parents = slices.Collect(maps.Keys(x.parents[namespace]))
 	}
-	for name := range c.loaded[namespace] {
-		if s := c.routed[name]; s != nil && len(s.routes) > 0 {
+	for name := range x.loaded[namespace] {
+		if s := x.services[name]; s != nil && len(s.routes) > 0 {
 			parents = append(parents, s)
 		}
 	}
@@ -69,17 +67,17 @@ func (c *Compiler) tableParents(namespace string) []*routedService {
 }
 
 // routedPorts yields the ports of the parents that have routes for callers in the namespace. Two Services can share an
-// address while one is being deleted, in which case the first one wins. c.mu must be held for reading or writing.
-func (c *Compiler) routedPorts(namespace string, parents []*routedService) iter.Seq[routedPort] {
+// address while one is being deleted, in which case the first one wins.
+func (x *Index) routedPorts(namespace string, parents []*service) iter.Seq[routedPort] {
 	return func(yield func(routedPort) bool) {
 		taken := map[string]bool{}
 		for _, s := range parents {
-			for _, port := range s.service.Ports {
-				p := routedPort{service: s.service, port: port, table: routetable.New(namespace, s.service.Key(), port, s.routes)}
+			for _, port := range s.object.Ports {
+				p := routedPort{service: s.object, port: port, table: routetable.New(namespace, s.object.Key(), port, s.routes)}
 				if len(p.table.Entries) == 0 {
 					continue
 				}
-				for _, a := range endpoints.Authorities(c.options.ClusterDomain, namespace, s.service, port) {
+				for _, a := range endpoints.Authorities(x.options.ClusterDomain, namespace, s.object, port) {
 					if !taken[a] {
 						taken[a] = true
 						p.authorities = append(p.authorities, a)
@@ -100,71 +98,53 @@ type destination struct {
 	service nodecache.Name   // set if it has rules
 	addrs   []netip.AddrPort // the ClusterIP addresses of its ports
 	// hedging is keyed by entry name for a port with routes, by gRPC service for [loopbackHost], and otherwise by "".
-	hedging map[string]endpoints.Hedging
-	// tlsRoutes replaces the rules for mTLS sidecars, because some are already encoded.
-	tlsRoutes []*routev3.Route
-	backends  []clustername.Backend
+	hedging  map[string]endpoints.Hedging
+	backends []clustername.Backend
 }
 
-// forTLS returns the destinations for mTLS sidecars.
-func forTLS(all []destination) []destination {
-	all = slices.Clone(all)
-	for i, d := range all {
-		if d.Rules != model.NoRules {
-			all[i].Routes = d.tlsRoutes
-		}
-	}
-	return all
-}
-
-// newTable returns a namespace's table. c.mu must be held for reading or writing.
-func (c *Compiler) newTable(namespace string, all []destination) model.Table {
-	table := model.Table{Namespace: namespace, ClusterDomain: c.options.ClusterDomain}
+// newTable returns a namespace's table.
+func (x *Index) newTable(namespace string, all []destination) *model.Table {
+	table := &model.Table{Namespace: namespace, ClusterDomain: x.options.ClusterDomain}
 	for _, d := range all {
 		table.Destinations = append(table.Destinations, d.Destination)
 	}
 	return table
 }
 
-// reportingQuota returns the quota for building a namespace's tables. c.mu must be held.
-func (c *Compiler) reportingQuota(namespace string) *tableQuota {
-	return c.newTableQuota(namespace, func(name string, err error) {
-		c.options.Report(xds.ID{Type: xds.Route, Name: name, Scope: xds.NamespaceScope(namespace)}, err)
+// reportingQuota returns the quota for building a namespace's tables.
+func (x *Index) reportingQuota(namespace string) *tableQuota {
+	return x.newTableQuota(namespace, func(name string, err error) {
+		x.options.Report(namespace, name, err)
 	})
 }
 
-// virtualHosts returns the virtual hosts for a namespace's callers, and what they contain. c.mu must be held.
-func (c *Compiler) virtualHosts(namespace string) ([]destination, tableContents) {
-	return c.buildVirtualHosts(c.tableParents(namespace), c.reportingQuota(namespace))
-}
-
-// buildVirtualHosts is like virtualHosts, with the rules of the given parents. It passes errors to the quota. c.mu must be
-// held.
-func (c *Compiler) buildVirtualHosts(parents []*routedService, quota *tableQuota) ([]destination, tableContents) {
-	hedged := c.loopbackHosts(quota)
-	all, contents := c.routedHosts(parents, quota)
+// buildVirtualHosts returns the virtual hosts for the callers in the quota's namespace, with the rules of the given parents,
+// and what they contain. It passes errors to the quota.
+func (x *Index) buildVirtualHosts(parents []*service, quota *tableQuota) ([]destination, tableContents) {
+	hedged := x.loopbackHosts(quota)
+	all, contents := x.routedHosts(parents, quota)
 	all = append(all, hedged...)
-	all = append(all, c.hedgedHosts(quota, c.hedgedServices(quota.namespace, parents), all)...)
+	all = append(all, x.hedgedHosts(quota, x.hedgedServices(quota.namespace, parents), all)...)
 	contents.limits = quota.limits()
 	return all, contents
 }
 
-// routedHosts returns the virtual hosts for the rules of the given parents, and what they contain. c.mu must be held.
-func (c *Compiler) routedHosts(parents []*routedService, quota *tableQuota) ([]destination, tableContents) {
+// routedHosts returns the virtual hosts for the rules of the given parents, and what they contain.
+func (x *Index) routedHosts(parents []*service, quota *tableQuota) ([]destination, tableContents) {
 	namespace := quota.namespace
 	contents := tableContents{services: map[nodecache.Name]bool{}, backends: map[clustername.Backend]bool{}}
 	for _, s := range parents {
-		contents.services[s.name] = c.isLoaded(namespace, s)
+		contents.services[s.name] = x.isLoaded(namespace, s)
 		contents.cost += s.ruleBytes(namespace)
 	}
 	var all []destination
-	for p := range c.routedPorts(namespace, parents) {
-		d := c.buildRoutedHost(&p, quota)
+	for p := range x.routedPorts(namespace, parents) {
+		d := x.buildRoutedHost(&p, quota)
 		isLoaded := contents.services[p.service.Key()]
 		if isLoaded {
 			d.Rules = model.Loaded
 		}
-		d.HidesTrace = !c.preloadsAll() && c.hidesTrace(p.service.Key())
+		d.HidesTrace = !x.preloadsAll() && x.HidesTrace(p.service.Key())
 		for _, b := range d.backends {
 			contents.backends[b] = contents.backends[b] || isLoaded
 		}
@@ -177,8 +157,8 @@ func (c *Compiler) routedHosts(parents []*routedService, quota *tableQuota) ([]d
 	return all, contents
 }
 
-// buildRoutedHost returns the virtual host of a port, for the quota's namespace. c.mu must be held.
-func (c *Compiler) buildRoutedHost(p *routedPort, quota *tableQuota) destination {
+// buildRoutedHost returns the virtual host of a port, for the quota's namespace.
+func (x *Index) buildRoutedHost(p *routedPort, quota *tableQuota) destination {
 	host := destination{
 		Destination: model.Destination{Name: p.virtualHost(), Authorities: p.authorities, Rules: model.Unloaded},
 		service:     p.service.Key(),
@@ -187,13 +167,13 @@ func (c *Compiler) buildRoutedHost(p *routedPort, quota *tableQuota) destination
 	}
 	var transcoded, routes, tlsRoutes []*routev3.Route
 	for _, e := range p.table.Entries {
-		targets, d := envoy.TargetsOf(e, c.hasPort), c.descriptorsFor(e.Route.Kind, e.RouteRule())
+		targets, d := envoy.TargetsOf(e, x.hasPort), x.descriptorsFor(e.Route.Kind, e.RouteRule())
 		if d != nil && !quota.spendOnTranscoding(e, d) {
 			d = nil
 		}
 		host.addBackends(targets, "")
-		if d == nil && c.hedgingOf(e, targets.Shares).IsZero() {
-			if encoded, ok := c.routed[p.service.Key()].encode(e, targets); ok {
+		if d == nil && x.hedgingOf(e, targets.Shares).IsZero() {
+			if encoded, ok := x.services[p.service.Key()].encode(e, targets); ok {
 				routes, tlsRoutes = append(routes, encoded.plain...), append(tlsRoutes, encoded.tls...)
 				continue
 			}
@@ -202,7 +182,7 @@ func (c *Compiler) buildRoutedHost(p *routedPort, quota *tableQuota) destination
 		if d != nil && err == nil {
 			var extra []*routev3.Route
 			if extra, err = envoy.TranscodedRoutes(e, targets, d.set.Services); err == nil {
-				transcoded = append(transcoded, c.hedgeEntry(quota, &host, e, targets.Shares, extra)...)
+				transcoded = append(transcoded, x.hedgeEntry(quota, &host, e, targets.Shares, extra)...)
 				host.addBackends(targets, d.set.Services...)
 				enableTranscoder(rs, d)
 			}
@@ -210,11 +190,11 @@ func (c *Compiler) buildRoutedHost(p *routedPort, quota *tableQuota) destination
 		if err != nil && e.RouteRule().Refused == "" { // a refused rule was reported when it was parsed
 			quota.report(envoy.EntryName(e), err)
 		}
-		rs = c.hedgeEntry(quota, &host, e, targets.Shares, rs)
+		rs = x.hedgeEntry(quota, &host, e, targets.Shares, rs)
 		routes, tlsRoutes = append(routes, rs...), append(tlsRoutes, rs...)
 	}
 	host.Routes = slices.Concat(transcoded, routes)
-	host.tlsRoutes = slices.Concat(transcoded, tlsRoutes)
+	host.TLSRoutes = slices.Concat(transcoded, tlsRoutes)
 	return host
 }
 
@@ -248,7 +228,7 @@ type encodedEntry struct {
 }
 
 // encode returns the routes of one of the Service's entries, or false if the entry has an error.
-func (s *routedService) encode(e routetable.Entry, targets envoy.Targets) (encodedEntry, bool) {
+func (s *service) encode(e routetable.Entry, targets envoy.Targets) (encodedEntry, bool) {
 	sameBackend := func(a, b envoy.Share) bool { return a.Backend == b.Backend }
 	encoded, ok := s.encoded[e]
 	if ok && slices.EqualFunc(encoded.targets, targets.All(), sameBackend) {
