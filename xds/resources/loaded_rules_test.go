@@ -222,6 +222,18 @@ func TestPausedLoadsWithholdTheirClustersAndShareARebuild(t *testing.T) {
 	m.expect("a sidecar that already has the cluster", m.entry(shopper, "s0.prod"), toMainTable)
 }
 
+func TestDeletedRouteLeavesTheRecentRules(t *testing.T) {
+	m := newCallingMesh(t, resources.Options{MaxPreloadedBackends: -1})
+	m.addRouted("prod", "web")
+	m.compile()
+	m.call("shop", "web.prod")
+	m.dir.RemoveRoute("prod/web")
+	m.compile()
+	m.expect("the recent rules", m.recentRules("shop"), "")
+	m.expect("the backends", m.backends("shop"), "")
+	m.expect("the cluster", m.entry(shopper, "web.prod"), "")
+}
+
 // Its cluster leads to the main table, which it is about to receive.
 func TestReconnectingSidecarMergesRecentRules(t *testing.T) {
 	m := newCallingMesh(t, resources.Options{MaxPreloadedBackends: -1})

@@ -18,8 +18,8 @@ import (
 //	the backends ─▶ the table with the rules ─ACK─▶ a re-entry cluster with the requested name
 //
 // The re-entry cluster leads back to the sidecar's listener, where the call matches the rules. Later calls pass only once.
-// To a Service with rules, there is a shorter way; see recent.go.
-// The rules stay in the namespace's tables for as long as one of its sidecars has that cluster.
+// The rules stay in the namespace's tables for as long as one of its sidecars has that cluster. A call that needs only
+// rules normally takes a shorter way; see recent.go.
 
 // keepRules is how long rules outlive the last cluster that needs them. It covers reconnects and Jobs. A sidecar that has
 // used the rules without a cluster of its own then requests one.
@@ -40,8 +40,10 @@ func (x *Index) isLoaded(namespace string, s *service) bool {
 func (x *Index) holdsOrListsRules(namespace string, s *service) bool {
 	isConsumer := namespace != s.name.Namespace && len(s.rules.ports[namespace]) > 0
 	mustHold := len(s.routes) > 0 && (x.isLoaded(namespace, s) || x.needsAllRules(namespace))
-	_, holds := x.contents(namespace).services[s.name]
-	return holds || mustHold || isConsumer || x.listsMembersOf(namespace, s.name)
+	c := x.callers[namespace]
+	_, holds := c.contents.services[s.name]
+	isRecent := slices.Contains(c.recent.services, s.name)
+	return holds || isRecent || mustHold || isConsumer || x.listsMembersOf(namespace, s.name)
 }
 
 // findRules returns the Service and port whose rules apply to the calls that request a cluster, or nil. It matches names as
