@@ -15,6 +15,7 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/budget"
 	"github.com/fingerpost/fingerpost/internal/diagnosis"
+	"github.com/fingerpost/fingerpost/xds/model"
 )
 
 //go:embed templates
@@ -122,4 +123,29 @@ func withProblems(repo fs.FS) (string, error) {
 		lines = append(lines, row(code(k.Code), string(k.Severity), "["+k.Headline+"]("+link+")", remedy))
 	}
 	return withTable(repo, troubleshootingPage, lines)
+}
+
+const failureModesPage = "docs/concepts/failure-modes.md"
+
+// withAgentOutages returns the page on failure modes with the table of what happens without an agent.
+func withAgentOutages(repo fs.FS) (string, error) {
+	lines := []string{row("Destination", "Caller", "Used or preloaded before", "Otherwise"), "|---|---|---|---|"}
+	for _, to := range []struct {
+		name string
+		call model.Call
+	}{
+		{"ClusterIP or headless Service", model.Call{IsRedirected: true}},
+		{"ClusterIP with a route", model.Call{IsRedirected: true, HasRules: true}},
+		{"Headless Service with a route", model.Call{IsRedirected: true, IsMember: true, HasRules: true}},
+		{"Port 15001", model.Call{}},
+	} {
+		for _, caller := range []string{"without mTLS", "with mTLS"} {
+			first := to.call
+			first.UsesTLS = caller == "with mTLS"
+			later := first
+			later.IsKnown = true
+			lines = append(lines, row(to.name, caller, later.Outcome(), first.Outcome()))
+		}
+	}
+	return withTable(repo, failureModesPage, lines)
 }

@@ -48,6 +48,14 @@ func TestTableOfLimitsIsUpToDate(t *testing.T) {
 	golden.Check(t, root+"/"+limitsPage, text)
 }
 
+func TestTableOfAgentOutagesIsUpToDate(t *testing.T) {
+	text, err := withAgentOutages(os.DirFS(root))
+	if err != nil {
+		t.Fatal(err)
+	}
+	golden.Check(t, root+"/"+failureModesPage, text)
+}
+
 // A key that is missing from the table would be reported as unknown.
 func TestDocumentedPlacesAreThoseOfTheTable(t *testing.T) {
 	documented := map[string]annotations.Place{}

@@ -18,7 +18,7 @@ func (r *Resolver) Members(v *nodecache.ServiceView, routes []*nodecache.Route) 
 		if !isGRPC(port) {
 			continue
 		}
-		hasRules := hasRoute(v.KubeService, port, routes)
+		hasRules := needsSidecar(v.KubeService, port, routes)
 		for _, ipv6 := range []bool{false, true} {
 			for _, c := range r.candidates(v, port.Port, false, ipv6) {
 				if c.isMemberOf(v, hasRules) {

@@ -7,6 +7,8 @@ import (
 
 	"github.com/fingerpost/fingerpost/internal/redirection"
 	"github.com/fingerpost/fingerpost/nodecache"
+	"github.com/fingerpost/fingerpost/xds/model"
+	"github.com/fingerpost/fingerpost/xds/routes/routetable"
 )
 
 // Security is what redirection needs to know about certificates and authorization. The zero value means that all pods
@@ -134,7 +136,17 @@ func (s Security) portRule(
 		previous.Proxy = redirection.NoCallers // no query can correct the previous rule
 	}
 	rule := s.serviceRule(cs, hasRoute(v.KubeService, port, routes), isGRPC(port), v.WaitForReady > 0, previous)
+	if rule.Proxy == redirection.AllCallers && !rule.NeedsDetection && needsSidecar(v.KubeService, port, routes) {
+		rule.Routed = true
+	}
 	return forOtherClusters(rule, v, port, cs)
+}
+
+// needsSidecar reports whether the calls of some namespace to a proxied port must never go to the dialed address, not even
+// while the agent is down.
+func needsSidecar(service *nodecache.KubeService, port nodecache.ServicePort, routes []*nodecache.Route) bool {
+	hasRules := slices.ContainsFunc(routes, func(r *nodecache.Route) bool { return routetable.Applies(r, service.Key(), port) })
+	return model.Call{IsRedirected: true, HasRules: hasRules}.WithoutAgent() != model.Original
 }
 
 // serviceRule returns the rule for a Service port that no endpoint excludes. All callers are proxied if:
@@ -246,8 +258,8 @@ func (c Candidate) isExcluded() bool {
 // isReady reports whether the candidate receives calls, on some node.
 func (c *Candidate) isReady() bool { return c.NotCalled == "" || c.NotCalled == OtherNode }
 
-// hasRoute reports whether a route applies to the port. A route without a port applies to the ports marked as HTTP or
-// gRPC. It also applies to a Service's only port, unless that has another appProtocol.
+// hasRoute reports whether a route is a reason to proxy the port. A route without a port is one for the ports marked as HTTP
+// or gRPC. It is also one for a Service's only port, unless that has another appProtocol.
 func hasRoute(service *nodecache.KubeService, port nodecache.ServicePort, routes []*nodecache.Route) bool {
 	isImplied := isGRPC(port) || port.IsHTTP() || len(service.Ports) == 1 && port.AppProtocol == ""
 	return slices.ContainsFunc(routes, func(r *nodecache.Route) bool {

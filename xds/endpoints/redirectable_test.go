@@ -205,6 +205,11 @@ func TestServicePortsAreRedirectedOnlyIfNoEndpointWouldBreak(t *testing.T) {
 			edit: func(s *nodecache.KubeService) { s.Ports = append(s.Ports, nodecache.ServicePort{Name: "db", Port: 81}) },
 		},
 		{
+			name: "route for all ports, discovered gRPC port",
+			pods: answers{grpc}, route: &nodecache.RouteParent{}, want: true, isKnown: true,
+			edit: func(s *nodecache.KubeService) { s.Ports = append(s.Ports, nodecache.ServicePort{Name: "db", Port: 81}) },
+		},
+		{
 			name: "route for all ports, HTTP port",
 			pods: answers{other}, portName: "http-web", route: &nodecache.RouteParent{}, want: true,
 		},
@@ -236,7 +241,8 @@ func TestServicePortsAreRedirectedOnlyIfNoEndpointWouldBreak(t *testing.T) {
 			var routes []*nodecache.Route
 			if tc.route != nil {
 				tc.route.Kind, tc.route.Name = "Service", cart
-				routes = []*nodecache.Route{{Parents: []nodecache.RouteParent{*tc.route}}}
+				rules := []nodecache.RouteRule{{Matches: []nodecache.RouteMatch{{}}}}
+				routes = []*nodecache.Route{{Parents: []nodecache.RouteParent{*tc.route}, Rules: rules}}
 			}
 			var before, want rule
 			if tc.before {

@@ -3,7 +3,8 @@
 //
 //	directory ──▶ xds/routes ──model.Table──▶ xds/envoy ──▶ route tables
 //
-// A feature of the route tables is a field here. No feature edits the output of another.
+// A feature of the route tables is a field here. No feature edits the output of another. What happens while the agent is
+// down is decided by [Call.WithoutAgent], for the tables, the kernel's rules, explain call and the manual.
 package model
 
 import (
@@ -93,26 +94,7 @@ func (d *Destination) hasRules() bool {
 	return d.Rules != NoRules || slices.ContainsFunc(d.MemberOf, isRouted)
 }
 
-// WithoutAgent is what a sidecar does with a redirected call while the agent is down.
-type WithoutAgent uint8
-
-const (
-	// Original sends the call to the dialed address, unless the sidecar's own endpoints are known to work.
-	Original WithoutAgent = iota
-	// Keep uses the last configuration.
-	Keep
-	// Wait holds the call until the agent returns.
-	Wait
-)
-
-// WithoutAgent returns what happens to the destination's calls while the agent is down. The dialed address would skip
-// its rules.
+// WithoutAgent returns what a sidecar without mTLS does with the destination's redirected calls while the agent is down.
 func (d *Destination) WithoutAgent() WithoutAgent {
-	switch {
-	case d.Rules == Unloaded:
-		return Wait
-	case d.hasRules():
-		return Keep
-	}
-	return Original
+	return Call{IsRedirected: true, HasRules: d.hasRules(), IsKnown: d.Rules != Unloaded}.WithoutAgent()
 }

@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"iter"
 	"net/netip"
-	"slices"
 	"strings"
 	"testing"
 
 	"github.com/fingerpost/fingerpost/xds/envoy"
+	"github.com/fingerpost/fingerpost/xds/model"
 	"github.com/fingerpost/fingerpost/xds/resources"
 	"github.com/fingerpost/fingerpost/xds/routes/routetable"
 )
@@ -131,34 +131,38 @@ func TestNoCombinationSkipsARule(t *testing.T) {
 			if c.kind != withClusterIP {
 				withAgent = "at/cart." + c.namespace + ":50051"
 			}
-			withoutAgent := []string{withAgent, waits, dialedAddress}
 			choice, isRouted := s.c.Choose(scenarioNamespace, authority, routetable.Call{Path: path, Verb: "POST"}, true)
 			if isRouted != (c.route != "") {
 				t.Fatalf("explain finds a route: %t", isRouted)
 			}
 			if isRouted {
 				withAgent = choice.Shares[0].Cluster
-				withoutAgent = []string{"backend/" + c.namespace + "/canary/80", waits, fails}
 			}
-			check := func(when string, call redirectedCall, hasAgent bool, want ...string) {
+			outcomes := map[model.WithoutAgent]string{
+				model.Original: dialedAddress, model.Keep: withAgent, model.Wait: waits, model.Refuse: fails,
+			}
+			withoutAgent := func(isKnown bool) string { // as the manual and explain call promise
+				return outcomes[model.Call{
+					IsRedirected: true, IsMember: c.kind != withClusterIP, HasRules: isRouted, UsesTLS: c.usesTLS, IsKnown: isKnown,
+				}.WithoutAgent()]
+			}
+			isPreloaded := isRouted && (c.preloaded == 0 || c.preloaded > 0 && c.route == scenarioNamespace)
+			check := func(when string, call redirectedCall, hasAgent bool, want string) {
 				t.Helper()
-				got := s.send(call, hasAgent)
-				if !slices.ContainsFunc(want, func(prefix string) bool { return strings.HasPrefix(got, prefix) }) {
-					t.Errorf("%s: got %q, want one of %q", when, got, want)
+				if got := s.send(call, hasAgent); !strings.HasPrefix(got, want) {
+					t.Errorf("%s: got %q, want %q", when, got, want)
 				}
 			}
 
-			check("a first call without an agent", call, false, withoutAgent...)
+			check("a first call without an agent", call, false, withoutAgent(isPreloaded))
 			if c.kind == sharesItsPod {
 				check("a call to the other Service", redirectedCall{otherNumber, "stock." + c.namespace, path}, true, "at/stock.")
-				check("a first call without an agent, after that", call, false, withoutAgent...)
+				outcomes[model.Refuse] = waits
+				check("a first call without an agent, after that", call, false, withoutAgent(isPreloaded))
 			}
 			check("a first call", call, true, withAgent)
 			check("a second call", call, true, withAgent)
-			if isRouted {
-				withoutAgent = withoutAgent[:1]
-			}
-			check("a later call without an agent", call, false, withoutAgent...)
+			check("a later call without an agent", call, false, withoutAgent(true))
 			if c.kind != withClusterIP {
 				check("a call by address", redirectedCall{cartNumber, cartPod.String(), path}, true, "member/127.1.0.1")
 				check("a health stream", redirectedCall{cartNumber, authority, envoy.HealthWatch}, true, "member/127.1.0.1")

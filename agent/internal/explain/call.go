@@ -27,6 +27,7 @@ import (
 	"github.com/fingerpost/fingerpost/nodecache"
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/ads"
+	"github.com/fingerpost/fingerpost/xds/model"
 	"github.com/fingerpost/fingerpost/xds/resources"
 	"github.com/fingerpost/fingerpost/xds/routes/routetable"
 	"github.com/fingerpost/fingerpost/xds/unknown"
@@ -238,6 +239,7 @@ func (c *call) explain(form url.Values) {
 		}
 		c.addHedging(authority, nil)
 	}
+	c.addWithoutAgent(routed)
 	if c.Code != codeOK {
 		c.Do = cmp.Or(c.otherProtocol.advice, c.Do)
 	}
@@ -251,6 +253,23 @@ func (c *call) explain(form url.Values) {
 	if c.Cause = c.condition.cause + c.Cause; c.condition.advice.phrase != "" && c.Code == codeOK {
 		c.Do = c.condition.advice
 	}
+}
+
+// addWithoutAgent adds what would happen to a sidecar's call while the agent is down.
+func (c *call) addWithoutAgent(hasRules bool) {
+	if c.proxyless || !c.mode.OnDemand() {
+		return
+	}
+	first := model.Call{
+		IsRedirected: c.redirectNumber.IsValid() || c.headlessAuthority != "",
+		IsMember:     c.headlessAuthority != "",
+		HasRules:     hasRules,
+		UsesTLS:      c.tls != "",
+	}
+	later := first
+	later.IsKnown = true
+	c.add(aboutNoAgent, "while the agent is down, the call %s; if the sidecar has neither used nor preloaded the destination, it %s",
+		plain(later.Outcome()), plain(first.Outcome()))
 }
 
 // newRouteCall returns the attributes of the call that routes match on.

@@ -85,6 +85,7 @@ var (
 	aboutKnowledge = topic{label: "knowledge", level: detail}
 	aboutMarked    = topic{label: "marked", level: detail}
 	aboutNames     = topic{label: "names", level: detail}
+	aboutNoAgent   = topic{label: "no agent", level: detail}
 	aboutObserved  = topic{
 		label: "observed",
 		level: detail,
