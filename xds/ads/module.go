@@ -20,8 +20,8 @@ type Module struct {
 	// Offer is nil if the sidecar cannot load the module. Unsupported is then the reason.
 	Offer       *xds.ModuleOffer
 	Unsupported error
-	// Without returns the form of a cluster or listener for a sidecar that lacks the module. It is called without locks
-	// held, whenever such a resource is sent. The result keeps the original's version.
+	// Without returns the form of a cluster, listener or route table for a sidecar that lacks the module. It is called
+	// without locks held, whenever such a resource is sent. The result keeps the original's version.
 	Without func(*xds.Resource) (*xds.Resource, error)
 }
 

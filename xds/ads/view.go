@@ -259,7 +259,7 @@ func (st *stream) rewriteFunc(t xds.Type) func(*xds.Resource) (*xds.Resource, er
 	if t == xds.Listener && st.view.RewriteListener != nil {
 		steps = append(steps, st.view.RewriteListener)
 	}
-	if (t == xds.Listener || t == xds.Cluster) && st.module.missing != nil {
+	if (t == xds.Listener || t == xds.Cluster || t == xds.Route) && st.module.missing != nil {
 		steps = append(steps, st.view.Module.Without)
 	}
 	if len(steps) == 0 {

@@ -4,10 +4,9 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
-	"google.golang.org/protobuf/proto"
 )
 
-// CELFormatter is the name of the Envoy extension that [WithDeadlineStatus] requires.
+// CELFormatter is the name of the Envoy extension that [TableWithoutModule] requires.
 const CELFormatter = "envoy.formatter.cel"
 
 // callersDeadline limits a call only by the deadline in its grpc-timeout header. It is for proxyless clients.
@@ -34,22 +33,28 @@ const deadlineStatus = `%CEL(response.code_details.startsWith('upstream_reset_be
 	`[re.extract(request.headers['grpc-timeout'], '.$', r'\0')]` +
 	` ? '4' : '')%`
 
-// WithDeadlineStatus returns a copy of the route table that reports an upstream reset after the call's deadline as
-// DEADLINE_EXCEEDED, as a gRPC client does on a direct connection.
+// TableWithoutModule modifies a route table for a sidecar that lacks the module, so that it too reports an upstream reset
+// after the call's deadline as DEADLINE_EXCEEDED, as a gRPC client does on a direct connection.
 //
 // A gRPC server resets a stream when its deadline expires, and Envoy reports every reset as UNAVAILABLE, which clients
 // retry. That reply can reach the caller before the caller's own timer fires.
 //
 // Envoy applies the headers of a virtual host before those of the table, also to its own replies, and keeps a
 // grpc-status that is already set.
-func WithDeadlineStatus(table *routev3.RouteConfiguration) *routev3.RouteConfiguration {
-	table = withElapsedHeader(table)
-	table.ResponseHeadersToAdd = append(table.ResponseHeadersToAdd, deadlineStatusHeader())
-	return table
+func TableWithoutModule(table *routev3.RouteConfiguration) {
+	for _, host := range table.GetVirtualHosts() {
+		host.ResponseHeadersToAdd = append(host.ResponseHeadersToAdd, &corev3.HeaderValueOption{
+			Header:       &corev3.HeaderValue{Key: elapsedHeader, Value: "%DURATION%"},
+			AppendAction: corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD,
+		})
+	}
+	if name := table.GetName(); name == Egress || name == Inbound { // the other listeners have addDeadlineStatus
+		table.ResponseHeadersToAdd = append(table.ResponseHeadersToAdd, deadlineStatusHeader())
+	}
 }
 
-// addDeadlineStatus is [WithDeadlineStatus] for a listener whose route table is [withElapsedHeader]. It is cheaper,
-// because Envoy evaluates the expression only for its own replies.
+// addDeadlineStatus makes a listener add the status for [TableWithoutModule]. Unlike a table, it evaluates the expression
+// only for Envoy's own replies.
 func addDeadlineStatus(m *hcmv3.HttpConnectionManager) {
 	m.LocalReplyConfig = &hcmv3.LocalReplyConfig{Mappers: append(m.GetLocalReplyConfig().GetMappers(), &hcmv3.ResponseMapper{
 		Filter:       hasFlag(),
@@ -57,17 +62,6 @@ func addDeadlineStatus(m *hcmv3.HttpConnectionManager) {
 	})}
 }
 
-// withElapsedHeader returns a copy of the route table that sets [elapsedHeader].
-func withElapsedHeader(table *routev3.RouteConfiguration) *routev3.RouteConfiguration {
-	table = proto.CloneOf(table)
-	for _, host := range table.GetVirtualHosts() {
-		host.ResponseHeadersToAdd = append(host.ResponseHeadersToAdd, &corev3.HeaderValueOption{
-			Header:       &corev3.HeaderValue{Key: elapsedHeader, Value: "%DURATION%"},
-			AppendAction: corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD,
-		})
-	}
-	return table
-}
 
 func deadlineStatusHeader() *corev3.HeaderValueOption {
 	return &corev3.HeaderValueOption{

@@ -169,5 +169,5 @@ func InboundTable(rules authz.Rules, tunnels []authz.Call) *routev3.RouteConfigu
 		routes = append(routes, tunnelRoute(rules, tunnel))
 	}
 	host := VirtualHost(Inbound, []string{"*"}, routes)
-	return WithDeadlineStatus(&routev3.RouteConfiguration{Name: Inbound, VirtualHosts: []*routev3.VirtualHost{host}})
+	return &routev3.RouteConfiguration{Name: Inbound, VirtualHosts: []*routev3.VirtualHost{host}}
 }

@@ -38,7 +38,7 @@ func RecentTable(t model.Table) *routev3.RouteConfiguration {
 		table.VirtualHosts = append(table.VirtualHosts, VirtualHost(d.Name, []string{d.Name}, d.Routes))
 	}
 	table.VirtualHosts = append(table.VirtualHosts, VirtualHost(Recent, []string{"*"}, []*routev3.Route{reentryGuard()}))
-	return withElapsedHeader(table)
+	return table
 }
 
 // RecentCluster is like [ReentryCluster], but leads to a destination of the [RecentTable]. number is the redirect address

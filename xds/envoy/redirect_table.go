@@ -76,7 +76,7 @@ func RedirectTable(series uint32, t model.Table) *routev3.RouteConfiguration {
 	}
 	fallback := withLastAttempt(onlyForFallback(luaRoute(redirectRoute, b.fallbackCode(true))))
 	b.addHost(&model.Destination{Name: Redirect}, []string{"*"}, []*routev3.Route{fallback, sharedRoute(), b.byService})
-	return withElapsedHeader(b.finish())
+	return b.finish()
 }
 
 // routes returns the routes of a destination's virtual host.

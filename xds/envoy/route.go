@@ -46,7 +46,7 @@ func EgressTable(t model.Table, mode string) *routev3.RouteConfiguration {
 		}
 	}
 	b.addHost(&model.Destination{Name: Egress}, []string{"*"}, []*routev3.Route{byName})
-	return WithDeadlineStatus(b.finish())
+	return b.finish()
 }
 
 func routeCode(clusterDomain, namespace, mode string) string {

@@ -10,6 +10,7 @@ import (
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 
 	"github.com/fingerpost/fingerpost/xds"
 	"github.com/fingerpost/fingerpost/xds/envoy"
@@ -57,7 +58,7 @@ func CheckModuleSupport(node *corev3.Node) error {
 	return nil
 }
 
-// WithoutModule returns the form of a cluster or listener for a sidecar that lacks the module.
+// WithoutModule returns the form of a cluster, listener or route table for a sidecar that lacks the module.
 func WithoutModule(r *xds.Resource) (*xds.Resource, error) {
 	m, err := r.Body.UnmarshalNew()
 	if err != nil {
@@ -66,6 +67,8 @@ func WithoutModule(r *xds.Resource) (*xds.Resource, error) {
 	switch m := m.(type) {
 	case *clusterv3.Cluster:
 		envoy.ClusterWithoutModule(m)
+	case *routev3.RouteConfiguration:
+		envoy.TableWithoutModule(m)
 	case *listenerv3.Listener:
 		if err := envoy.ListenerWithoutModule(m); err != nil {
 			return nil, err

@@ -57,7 +57,6 @@ var parts = []struct {
 	{"header with the redirected address", []string{"early_header_mutation_extensions", "vhost_header", "request_headers_to_remove"}},
 	{"clusters on demand", []string{"envoy.filters.http.on_demand"}},
 	{"retries", []string{"retry_policy"}},
-	{"status of calls past their deadline", []string{"response_headers_to_add"}},
 	{"outlier detection, localities, disabled filters", []string{
 		"outlier_detection", "common_lb_config",
 		"envoy.filters.http.grpc_json_transcoder", "envoy.filters.http.stateful_session", "envoy.filters.http.rbac",

@@ -125,8 +125,8 @@ func (p *deadlinePath) connect(t *testing.T) *http.Client {
 	return client
 }
 
-// check verifies that 300 concurrent calls fail with DEADLINE_EXCEEDED if the server's timer expires first.
-func (p *deadlinePath) check(t *testing.T) {
+// checkCalls verifies that 300 concurrent calls fail with DEADLINE_EXCEEDED if the server's timer expires first.
+func (p *deadlinePath) checkCalls(t *testing.T) {
 	client := p.connect(t)
 	timeouts := []string{"30m", "29999u", "29999999n"}
 	var calls sync.WaitGroup
@@ -146,6 +146,10 @@ func (p *deadlinePath) check(t *testing.T) {
 	for result, n := range wrong {
 		t.Errorf("%d calls ended with status %s", n, result)
 	}
+}
+
+func (p *deadlinePath) check(t *testing.T) {
+	p.checkCalls(t)
 	p.checkStreams(t)
 }
 
@@ -311,6 +315,21 @@ spec:
 		return errors.New("the caller's sidecar does not have the route")
 	})
 	t.Run("timed", p.check)
+}
+
+// The route tables of these sidecars replace the status instead.
+func TestCallsWithoutTheModuleEndDeadlineExceeded(t *testing.T) {
+	server := &hangingServer{t: t}
+	n := testbed.NewTLSNode(t, nil)
+	for _, mode := range []string{mtls.Disabled, mtls.Strict} {
+		callee := n.NewPod(mode+"-1-a", mode, func(p *corev1.Pod) { annotateHangingPod(p, "") })
+		caller := n.NewPod(mode+"web-1-a", mode)
+		callee.DisableModule()
+		caller.DisableModule()
+		callee.StartSidecar().Serve(slowService, server.option(), server.streamOption())
+		p := &deadlinePath{network: caller.StartSidecar().Network, address: n.AddService(mode, callee)}
+		t.Run(mode, p.checkCalls)
+	}
 }
 
 func TestServerFailureBeforeTheDeadlineEndsUnavailable(t *testing.T) {

@@ -206,15 +206,15 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+permissive]
-digest: "hvctjQqYuik"
+digest: "cEUZEJsfP-g"
 like: "capture/000005d9/4 for redirect+permissive in defaults"
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "tSowq9pwTkQ"
+digest: "HR-3_wS69Es"
 like: "egress for on-demand in defaults"
 ---
 rds: "egress"
 clients: [redirect+permissive]
-digest: "TfVegNrsex4"
+digest: "SgqGkZj6s6E"
 like: "egress for redirect+permissive in defaults"

@@ -316,24 +316,18 @@ except: {name: inbound-tcp, alt_stat_name: (removed), typed_extension_protocol_o
 ---
 rds: "egress"
 clients: [strict]
-digest: "TfVegNrsex4"
+digest: "SgqGkZj6s6E"
 like: "egress for redirect+permissive in defaults"
 ---
 rds: "inbound"
 clients: [strict]
-digest: "HQA8wAWdWmM"
+digest: "xnHdolWFA64"
 resource:
   name: inbound
-  response_headers_to_add:
-    - append_action: ADD_IF_ABSENT
-      header:
-        key: grpc-status
-        value: '%CEL(response.code_details.startsWith(''upstream_reset_before_response_started'') && double(response.headers[''proxy-connection'']) + 1.0 >= double(re.extract(request.headers[''grpc-timeout''], ''^[0-9]+'', r''\0'')) * {''H'': 3.6e6, ''M'': 6e4, ''S'': 1e3, ''m'': 1.0, ''u'': 1e-3, ''n'': 1e-6}[re.extract(request.headers[''grpc-timeout''], ''.$'', r''\0'')] ? ''4'' : '''')%'
   virtual_hosts:
     - name: inbound
       domains: ['*']
       request_body_buffer_limit: "1048576"
-      response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: proxy-connection, value: '%DURATION%'}}]
       routes:
         - match:
             headers:

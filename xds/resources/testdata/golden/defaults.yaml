@@ -416,7 +416,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "GBmkhf5HkzU"
+digest: "aFws5gVJtA4"
 resource:
   name: capture/000005d9/4
   request_headers_to_remove: [fingerpost-to, fingerpost-reentry]
@@ -510,7 +510,6 @@ resource:
     - name: capture
       domains: ['*']
       request_body_buffer_limit: "1048576"
-      response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: proxy-connection, value: '%DURATION%'}}]
       routes:
         - name: reentry-guard
           direct_response:
@@ -865,7 +864,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+permissive]
-digest: "hvctjQqYuik"
+digest: "cEUZEJsfP-g"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]
@@ -902,20 +901,14 @@ except:
 ---
 rds: "egress"
 clients: [on-demand, redirect]
-digest: "tSowq9pwTkQ"
+digest: "HR-3_wS69Es"
 resource:
   name: egress
   request_headers_to_remove: [fingerpost-reentry]
-  response_headers_to_add:
-    - append_action: ADD_IF_ABSENT
-      header:
-        key: grpc-status
-        value: '%CEL(response.code_details.startsWith(''upstream_reset_before_response_started'') && double(response.headers[''proxy-connection'']) + 1.0 >= double(re.extract(request.headers[''grpc-timeout''], ''^[0-9]+'', r''\0'')) * {''H'': 3.6e6, ''M'': 6e4, ''S'': 1e3, ''m'': 1.0, ''u'': 1e-3, ''n'': 1e-6}[re.extract(request.headers[''grpc-timeout''], ''.$'', r''\0'')] ? ''4'' : '''')%'
   virtual_hosts:
     - name: egress
       domains: ['*']
       request_body_buffer_limit: "1048576"
-      response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: proxy-connection, value: '%DURATION%'}}]
       routes:
         - name: reentry-guard
           direct_response:
@@ -1161,7 +1154,7 @@ resource:
 ---
 rds: "egress"
 clients: [all]
-digest: "9veSjgGDxME"
+digest: "k_ojqMOkoFc"
 like: "egress for on-demand in defaults"
 except:
   request_headers_to_remove: (removed)
@@ -1185,7 +1178,7 @@ except:
 ---
 rds: "egress"
 clients: [limited]
-digest: "riW0eGmj6HA"
+digest: "KdoFqjoqS8U"
 like: "egress for on-demand in defaults"
 except:
   virtual_hosts:
@@ -1207,12 +1200,10 @@ except:
 ---
 rds: "egress"
 clients: [redirect+permissive]
-digest: "TfVegNrsex4"
+digest: "SgqGkZj6s6E"
 like: "egress for on-demand in defaults"
 except:
-  response_headers_to_add:
-    - (1 unchanged)
-    - {append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}
+  response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]
   response_headers_to_remove: [fingerpost-retry]
   virtual_hosts:
     - name: egress

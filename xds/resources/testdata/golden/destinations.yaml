@@ -206,7 +206,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "zUPw5hqoNPI"
+digest: "LE0n80ePdVA"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   cluster_specifier_plugins:
@@ -581,7 +581,6 @@ except:
       request_body_buffer_limit: "1048576"
       request_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: traceparent, value: '%REQ(fingerpost-traceparent)%'}}]
       request_headers_to_remove: [traceparent]
-      response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: proxy-connection, value: '%DURATION%'}}]
       routes:
         - name: GRPCRoute/shop/loaded/0/0
           match:
@@ -636,7 +635,6 @@ except:
     - name: unloaded
       domains: [to/127.1.0.2/grpc.health.any]
       request_body_buffer_limit: "1048576"
-      response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: proxy-connection, value: '%DURATION%'}}]
       routes:
         - name: reentry-guard
           direct_response:
@@ -690,7 +688,6 @@ except:
     - name: shop/hedged
       domains: [to/127.1.0.3/grpc.health.any]
       request_body_buffer_limit: "1048576"
-      response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: proxy-connection, value: '%DURATION%'}}]
       routes:
         - name: reentry-guard
           direct_response:
@@ -858,7 +855,6 @@ except:
       request_body_buffer_limit: "1048576"
       request_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: traceparent, value: '%REQ(fingerpost-traceparent)%'}}]
       request_headers_to_remove: [traceparent]
-      response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: proxy-connection, value: '%DURATION%'}}]
       routes:
         - name: by-address
           match:
@@ -1239,7 +1235,6 @@ except:
       request_body_buffer_limit: "1048576"
       request_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: traceparent, value: '%REQ(fingerpost-traceparent)%'}}]
       request_headers_to_remove: [traceparent]
-      response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: proxy-connection, value: '%DURATION%'}}]
       routes:
         - name: by-address
           match:
@@ -1419,7 +1414,7 @@ except:
 ---
 rds: "egress"
 clients: [redirect]
-digest: "E1qpALJRXXk"
+digest: "NoFcj4ixGsU"
 like: "capture/000005d9/4 for redirect in destinations"
 except:
   name: egress
@@ -1507,11 +1502,6 @@ except:
               - (2 unchanged)
     - (5 fewer)
   request_headers_to_remove: [(2 unchanged), (1 fewer)]
-  response_headers_to_add:
-    - append_action: ADD_IF_ABSENT
-      header:
-        key: grpc-status
-        value: '%CEL(response.code_details.startsWith(''upstream_reset_before_response_started'') && double(response.headers[''proxy-connection'']) + 1.0 >= double(re.extract(request.headers[''grpc-timeout''], ''^[0-9]+'', r''\0'')) * {''H'': 3.6e6, ''M'': 6e4, ''S'': 1e3, ''m'': 1.0, ''u'': 1e-3, ''n'': 1e-6}[re.extract(request.headers[''grpc-timeout''], ''.$'', r''\0'')] ? ''4'' : '''')%'
   typed_per_filter_config: (removed)
   vhost_header: (removed)
   virtual_hosts:
@@ -1556,7 +1546,6 @@ except:
       request_body_buffer_limit: "1048576"
       request_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: traceparent, value: '%REQ(fingerpost-traceparent)%'}}]
       request_headers_to_remove: [traceparent]
-      response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: proxy-connection, value: '%DURATION%'}}]
       routes:
         - name: GRPCRoute/shop/routed-members/0/0
           match:
@@ -1623,7 +1612,6 @@ except:
         - '[::1].'
         - '[::1].:*'
       request_body_buffer_limit: "1048576"
-      response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: proxy-connection, value: '%DURATION%'}}]
       routes:
         - name: reentry-guard
           direct_response:
@@ -1780,7 +1768,6 @@ except:
         - members.
         - members.:80
       request_body_buffer_limit: "1048576"
-      response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: proxy-connection, value: '%DURATION%'}}]
       routes:
         - name: reentry-guard
           direct_response:
@@ -1871,7 +1858,6 @@ except:
     - name: egress
       domains: ['*']
       request_body_buffer_limit: "1048576"
-      response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: proxy-connection, value: '%DURATION%'}}]
       routes:
         - name: reentry-guard
           direct_response:
@@ -1925,7 +1911,7 @@ except:
 ---
 rds: "egress-recent"
 clients: [redirect]
-digest: "Y1N3CIDDNLc"
+digest: "bV4cPaaUuWM"
 resource:
   name: egress-recent
   request_headers_to_remove: [fingerpost-reentry]
@@ -1935,7 +1921,6 @@ resource:
     - name: egress-recent
       domains: ['*']
       request_body_buffer_limit: "1048576"
-      response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: proxy-connection, value: '%DURATION%'}}]
       routes:
         - name: reentry-guard
           direct_response:

@@ -99,7 +99,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "AAKp7-vN748"
+digest: "SbASGLP-Ckk"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   virtual_hosts:
@@ -124,5 +124,5 @@ except:
 ---
 rds: "egress"
 clients: [redirect]
-digest: "tSowq9pwTkQ"
+digest: "HR-3_wS69Es"
 like: "egress for on-demand in defaults"

@@ -238,15 +238,15 @@ except:
 ---
 rds: "egress"
 clients: [all]
-digest: "9veSjgGDxME"
+digest: "k_ojqMOkoFc"
 like: "egress for all in defaults"
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "tSowq9pwTkQ"
+digest: "HR-3_wS69Es"
 like: "egress for on-demand in defaults"
 ---
 rds: "egress"
 clients: [permissive, strict]
-digest: "TfVegNrsex4"
+digest: "SgqGkZj6s6E"
 like: "egress for redirect+permissive in defaults"

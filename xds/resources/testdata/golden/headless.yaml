@@ -66,5 +66,5 @@ like: "cart:80 for proxyless in defaults"
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "tSowq9pwTkQ"
+digest: "HR-3_wS69Es"
 like: "egress for on-demand in defaults"

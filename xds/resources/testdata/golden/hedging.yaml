@@ -265,7 +265,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "OQvIkfS73yM"
+digest: "pQh6Nx7il2U"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   cluster_specifier_plugins:
@@ -389,7 +389,6 @@ except:
     - name: shop/cart
       domains: [to/127.1.0.1/grpc.health.any]
       request_body_buffer_limit: "1048576"
-      response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: proxy-connection, value: '%DURATION%'}}]
       routes:
         - name: reentry-guard
           direct_response:
@@ -566,7 +565,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+permissive]
-digest: "89iOPAkL2Xs"
+digest: "Iydzs4A7v-Y"
 like: "capture/000005d9/4 for redirect in hedging"
 except:
   response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]
@@ -643,7 +642,7 @@ except:
 ---
 rds: "egress"
 clients: [all]
-digest: "5uFksXK14ng"
+digest: "Pl6EkSaS6p4"
 resource:
   name: egress
   cluster_specifier_plugins:
@@ -720,11 +719,6 @@ resource:
                 end
                 return "unknown"
               end
-  response_headers_to_add:
-    - append_action: ADD_IF_ABSENT
-      header:
-        key: grpc-status
-        value: '%CEL(response.code_details.startsWith(''upstream_reset_before_response_started'') && double(response.headers[''proxy-connection'']) + 1.0 >= double(re.extract(request.headers[''grpc-timeout''], ''^[0-9]+'', r''\0'')) * {''H'': 3.6e6, ''M'': 6e4, ''S'': 1e3, ''m'': 1.0, ''u'': 1e-3, ''n'': 1e-6}[re.extract(request.headers[''grpc-timeout''], ''.$'', r''\0'')] ? ''4'' : '''')%'
   virtual_hosts:
     - name: shop/front/80
       domains:
@@ -747,7 +741,6 @@ resource:
         - 10.96.0.2
         - 10.96.0.2:80
       request_body_buffer_limit: "1048576"
-      response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: proxy-connection, value: '%DURATION%'}}]
       routes:
         - name: GRPCRoute/shop/front/0/0
           match:
@@ -853,7 +846,6 @@ resource:
         - '[::1].'
         - '[::1].:*'
       request_body_buffer_limit: "1048576"
-      response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: proxy-connection, value: '%DURATION%'}}]
       routes:
         - name: by-name
           match: {path: /shop.Cart/Get, runtime_fraction: {default_value: {}, runtime_key: fingerpost.reachable}}
@@ -956,7 +948,6 @@ resource:
         - 10.96.0.1
         - 10.96.0.1:80
       request_body_buffer_limit: "1048576"
-      response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: proxy-connection, value: '%DURATION%'}}]
       routes:
         - name: by-name
           match: {path: /shop.Cart/Get, runtime_fraction: {default_value: {}, runtime_key: fingerpost.reachable}}
@@ -1041,7 +1032,6 @@ resource:
     - name: egress
       domains: ['*']
       request_body_buffer_limit: "1048576"
-      response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: proxy-connection, value: '%DURATION%'}}]
       routes:
         - name: by-name
           match:
@@ -1089,7 +1079,7 @@ resource:
 ---
 rds: "egress"
 clients: [redirect]
-digest: "8cKV1foO4Rs"
+digest: "laNndn2gtp0"
 like: "egress for all in hedging"
 except:
   cluster_specifier_plugins:
@@ -1152,12 +1142,10 @@ except:
 ---
 rds: "egress"
 clients: [redirect+permissive]
-digest: "MigxB74u5QU"
+digest: "Il3vLo8CZ4c"
 like: "egress for redirect in hedging"
 except:
-  response_headers_to_add:
-    - (1 unchanged)
-    - {append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}
+  response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]
   response_headers_to_remove: [fingerpost-retry]
   virtual_hosts:
     - name: shop/front/80

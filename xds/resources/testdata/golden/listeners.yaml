@@ -3211,39 +3211,33 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [ipv6+redirect+strict, redirect+strict+envoy-1.39]
-digest: "hvctjQqYuik"
+digest: "cEUZEJsfP-g"
 like: "capture/000005d9/4 for redirect+permissive in defaults"
 ---
 rds: "egress"
 clients: [ipv6+redirect+strict, redirect+strict+envoy-1.39]
-digest: "TfVegNrsex4"
+digest: "SgqGkZj6s6E"
 like: "egress for redirect+permissive in defaults"
 ---
 rds: "egress"
 clients: [all-stats]
-digest: "9veSjgGDxME"
+digest: "k_ojqMOkoFc"
 like: "egress for all in defaults"
 ---
 rds: "egress"
 clients: [on-demand+envoy-1.36]
-digest: "tSowq9pwTkQ"
+digest: "HR-3_wS69Es"
 like: "egress for on-demand in defaults"
 ---
 rds: "inbound"
 clients: [ipv6+redirect+strict, redirect+strict+envoy-1.39]
-digest: "2CFnOvCVARw"
+digest: "0eaPqlrShFc"
 resource:
   name: inbound
-  response_headers_to_add:
-    - append_action: ADD_IF_ABSENT
-      header:
-        key: grpc-status
-        value: '%CEL(response.code_details.startsWith(''upstream_reset_before_response_started'') && double(response.headers[''proxy-connection'']) + 1.0 >= double(re.extract(request.headers[''grpc-timeout''], ''^[0-9]+'', r''\0'')) * {''H'': 3.6e6, ''M'': 6e4, ''S'': 1e3, ''m'': 1.0, ''u'': 1e-3, ''n'': 1e-6}[re.extract(request.headers[''grpc-timeout''], ''.$'', r''\0'')] ? ''4'' : '''')%'
   virtual_hosts:
     - name: inbound
       domains: ['*']
       request_body_buffer_limit: "1048576"
-      response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: proxy-connection, value: '%DURATION%'}}]
       routes:
         - match:
             headers:

@@ -207,10 +207,10 @@ except:
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "tSowq9pwTkQ"
+digest: "HR-3_wS69Es"
 like: "egress for on-demand in defaults"
 ---
 rds: "egress"
 clients: [permissive]
-digest: "TfVegNrsex4"
+digest: "SgqGkZj6s6E"
 like: "egress for redirect+permissive in defaults"

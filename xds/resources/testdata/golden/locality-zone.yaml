@@ -196,7 +196,7 @@ like: "shop.Cart for proxyless in defaults"
 ---
 rds: "egress"
 clients: [all]
-digest: "LvSI6YBrkp8"
+digest: "UItOO3HlkgI"
 like: "egress for all in defaults"
 except:
   virtual_hosts:
@@ -221,7 +221,6 @@ except:
         - 10.96.0.1
         - 10.96.0.1:80
       request_body_buffer_limit: "1048576"
-      response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: proxy-connection, value: '%DURATION%'}}]
       routes:
         - name: GRPCRoute/shop/cart/0/0
           match:
@@ -270,7 +269,7 @@ except:
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "j5wX-sZABhs"
+digest: "p5RJSNiV_mE"
 like: "egress for on-demand in defaults"
 except:
   virtual_hosts:
@@ -295,7 +294,6 @@ except:
         - 10.96.0.1
         - 10.96.0.1:80
       request_body_buffer_limit: "1048576"
-      response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: proxy-connection, value: '%DURATION%'}}]
       routes:
         - name: GRPCRoute/shop/cart/0/0
           match:
@@ -345,12 +343,10 @@ except:
 ---
 rds: "egress"
 clients: [permissive]
-digest: "K6CHJJIAbSU"
+digest: "SfiganVi87M"
 like: "egress for on-demand in locality-zone"
 except:
-  response_headers_to_add:
-    - (1 unchanged)
-    - {append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}
+  response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]
   response_headers_to_remove: [fingerpost-retry]
   virtual_hosts:
     - name: shop/cart/80

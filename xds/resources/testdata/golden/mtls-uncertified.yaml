@@ -126,14 +126,13 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+permissive, redirect+strict]
-digest: "MM-sIBypQpk"
+digest: "LE2-Q44hzVY"
 like: "capture/000005d9/4 for redirect+permissive in defaults"
 except:
   virtual_hosts:
     - name: shop/cart/80
       domains: [to/127.1.0.1/grpc.health.any]
       request_body_buffer_limit: "1048576"
-      response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: proxy-connection, value: '%DURATION%'}}]
       routes:
         - name: GRPCRoute/shop/cart/0/0
           match:
@@ -185,7 +184,7 @@ except:
 ---
 rds: "egress"
 clients: [redirect+permissive, redirect+strict]
-digest: "K6CHJJIAbSU"
+digest: "SfiganVi87M"
 like: "egress for redirect+permissive in defaults"
 except:
   virtual_hosts:
@@ -210,7 +209,6 @@ except:
         - 10.96.0.1
         - 10.96.0.1:80
       request_body_buffer_limit: "1048576"
-      response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: proxy-connection, value: '%DURATION%'}}]
       routes:
         - name: GRPCRoute/shop/cart/0/0
           match:

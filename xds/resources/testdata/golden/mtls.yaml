@@ -230,7 +230,7 @@ except: {cluster_name: shop/shop.Cart}
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "j5wX-sZABhs"
+digest: "p5RJSNiV_mE"
 like: "egress for on-demand in defaults"
 except:
   virtual_hosts:
@@ -255,7 +255,6 @@ except:
         - 10.96.0.1
         - 10.96.0.1:80
       request_body_buffer_limit: "1048576"
-      response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: proxy-connection, value: '%DURATION%'}}]
       routes:
         - name: GRPCRoute/shop/cart/0/0
           match:
@@ -305,12 +304,10 @@ except:
 ---
 rds: "egress"
 clients: [permissive, uncertified, strict]
-digest: "K6CHJJIAbSU"
+digest: "SfiganVi87M"
 like: "egress for on-demand in mtls"
 except:
-  response_headers_to_add:
-    - (1 unchanged)
-    - {append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}
+  response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]
   response_headers_to_remove: [fingerpost-retry]
   virtual_hosts:
     - name: shop/cart/80

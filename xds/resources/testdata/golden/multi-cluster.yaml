@@ -62,7 +62,7 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "MJlAa583KMo"
+digest: "pwrEkkEei2w"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   virtual_hosts:
@@ -93,5 +93,5 @@ except:
 ---
 rds: "egress"
 clients: [redirect]
-digest: "tSowq9pwTkQ"
+digest: "HR-3_wS69Es"
 like: "egress for on-demand in defaults"

@@ -1172,10 +1172,10 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "GBmkhf5HkzU"
+digest: "aFws5gVJtA4"
 like: "capture/000005d9/4 for redirect in defaults"
 ---
 rds: "egress"
 clients: [redirect]
-digest: "tSowq9pwTkQ"
+digest: "HR-3_wS69Es"
 like: "egress for on-demand in defaults"

@@ -199,10 +199,10 @@ except:
 ---
 rds: "egress"
 clients: [all]
-digest: "9veSjgGDxME"
+digest: "k_ojqMOkoFc"
 like: "egress for all in defaults"
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "tSowq9pwTkQ"
+digest: "HR-3_wS69Es"
 like: "egress for on-demand in defaults"

@@ -272,20 +272,20 @@ resource:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "GBmkhf5HkzU"
+digest: "aFws5gVJtA4"
 like: "capture/000005d9/4 for redirect in defaults"
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+permissive]
-digest: "hvctjQqYuik"
+digest: "cEUZEJsfP-g"
 like: "capture/000005d9/4 for redirect+permissive in defaults"
 ---
 rds: "egress"
 clients: [redirect]
-digest: "tSowq9pwTkQ"
+digest: "HR-3_wS69Es"
 like: "egress for on-demand in defaults"
 ---
 rds: "egress"
 clients: [redirect+permissive]
-digest: "TfVegNrsex4"
+digest: "SgqGkZj6s6E"
 like: "egress for redirect+permissive in defaults"

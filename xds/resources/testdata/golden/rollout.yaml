@@ -213,7 +213,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "uE2qGa1VyFg"
+digest: "MATLpXlGB94"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   cluster_specifier_plugins:
@@ -337,7 +337,6 @@ except:
     - name: by-service
       domains: [to/127.1.0.1/grpc.health.any]
       request_body_buffer_limit: "1048576"
-      response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: proxy-connection, value: '%DURATION%'}}]
       routes:
         - name: reentry-guard
           direct_response:
@@ -473,10 +472,10 @@ except:
 ---
 rds: "egress"
 clients: [all]
-digest: "9veSjgGDxME"
+digest: "k_ojqMOkoFc"
 like: "egress for all in defaults"
 ---
 rds: "egress"
 clients: [redirect]
-digest: "tSowq9pwTkQ"
+digest: "HR-3_wS69Es"
 like: "egress for on-demand in defaults"

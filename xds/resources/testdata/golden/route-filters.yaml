@@ -107,7 +107,7 @@ resource:
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "9p8G6I22OeM"
+digest: "gR9Acx7huAw"
 like: "egress for on-demand in defaults"
 except:
   virtual_hosts:
@@ -132,7 +132,6 @@ except:
         - 10.96.0.3
         - 10.96.0.3:80
       request_body_buffer_limit: "1048576"
-      response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: proxy-connection, value: '%DURATION%'}}]
       routes:
         - name: HTTPRoute/shop/web/0/0
           match: {path_separated_prefix: /old}
@@ -198,12 +197,10 @@ except:
 ---
 rds: "egress"
 clients: [permissive]
-digest: "8nspNoh6pvU"
+digest: "7NVP3uXjBzU"
 like: "egress for on-demand in route-filters"
 except:
-  response_headers_to_add:
-    - (1 unchanged)
-    - {append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}
+  response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]
   response_headers_to_remove: [fingerpost-retry]
   virtual_hosts:
     - name: shop/web/80

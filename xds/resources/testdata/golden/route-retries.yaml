@@ -125,7 +125,7 @@ except:
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "73TJzP8CgLU"
+digest: "ty0Y5reldKU"
 like: "egress for on-demand in defaults"
 except:
   virtual_hosts:
@@ -150,7 +150,6 @@ except:
         - 10.96.0.1
         - 10.96.0.1:80
       request_body_buffer_limit: "1048576"
-      response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: proxy-connection, value: '%DURATION%'}}]
       routes:
         - name: HTTPRoute/shop/cart/0/0
           match: {prefix: /}
@@ -173,12 +172,10 @@ except:
 ---
 rds: "egress"
 clients: [permissive]
-digest: "Z6l_IpDNOw4"
+digest: "CaI6BMLJz94"
 like: "egress for on-demand in route-retries"
 except:
-  response_headers_to_add:
-    - (1 unchanged)
-    - {append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}
+  response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]
   response_headers_to_remove: [fingerpost-retry]
   virtual_hosts:
     - name: shop/cart/80

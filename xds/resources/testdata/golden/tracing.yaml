@@ -477,5 +477,5 @@ resource:
 ---
 rds: "egress"
 clients: [all]
-digest: "9veSjgGDxME"
+digest: "k_ojqMOkoFc"
 like: "egress for all in defaults"

@@ -36,7 +36,7 @@ except: {cluster_name: backend/shop/cart/80/shop.Cart}
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "Oh2NZu5jpDU"
+digest: "cY5fHPAUfjA"
 like: "egress for on-demand in defaults"
 except:
   virtual_hosts:
@@ -61,7 +61,6 @@ except:
         - 10.96.0.1
         - 10.96.0.1:80
       request_body_buffer_limit: "1048576"
-      response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: proxy-connection, value: '%DURATION%'}}]
       routes:
         - name: HTTPRoute/shop/cart/0/0
           match: {headers: [{name: x-envoy-original-path, string_match: {prefix: /}}], prefix: /shop.Cart/}

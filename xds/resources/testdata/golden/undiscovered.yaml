@@ -116,10 +116,10 @@ like: "cart:80 for proxyless in defaults"
 ---
 rds: "egress"
 clients: [all]
-digest: "9veSjgGDxME"
+digest: "k_ojqMOkoFc"
 like: "egress for all in defaults"
 ---
 rds: "egress"
 clients: [permissive, strict]
-digest: "TfVegNrsex4"
+digest: "SgqGkZj6s6E"
 like: "egress for redirect+permissive in defaults"

@@ -99,5 +99,5 @@ like: "shop.Cart for proxyless in defaults"
 ---
 rds: "egress"
 clients: [on-demand]
-digest: "tSowq9pwTkQ"
+digest: "HR-3_wS69Es"
 like: "egress for on-demand in defaults"

@@ -262,14 +262,13 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect]
-digest: "TnqXubSEbDI"
+digest: "Iz7jXzh-0oM"
 like: "capture/000005d9/4 for redirect in defaults"
 except:
   virtual_hosts:
     - name: shop/cart/80
       domains: [to/127.1.0.1/grpc.health.any]
       request_body_buffer_limit: "1048576"
-      response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: proxy-connection, value: '%DURATION%'}}]
       routes:
         - name: GRPCRoute/shop/cart/1/0
           match:
@@ -381,7 +380,7 @@ except:
 ---
 rds: "capture/000005d9/4"
 clients: [redirect+permissive]
-digest: "MqXoNaQiva8"
+digest: "CTm9LZsEslk"
 like: "capture/000005d9/4 for redirect in weighted-routes"
 except:
   response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]
@@ -440,7 +439,7 @@ except:
 ---
 rds: "egress"
 clients: [all]
-digest: "fVYGF5s8ouQ"
+digest: "zmWM2-Rj-S0"
 like: "egress for all in defaults"
 except:
   virtual_hosts:
@@ -465,7 +464,6 @@ except:
         - 10.96.0.1
         - 10.96.0.1:80
       request_body_buffer_limit: "1048576"
-      response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: proxy-connection, value: '%DURATION%'}}]
       routes:
         - name: GRPCRoute/shop/cart/1/0
           match:
@@ -576,7 +574,7 @@ except:
 ---
 rds: "egress"
 clients: [redirect]
-digest: "OR1crXEhX5o"
+digest: "JgAz__FCrP4"
 like: "egress for all in weighted-routes"
 except:
   request_headers_to_remove: [fingerpost-reentry]
@@ -659,12 +657,10 @@ except:
 ---
 rds: "egress"
 clients: [redirect+permissive]
-digest: "eldGBjYwYlw"
+digest: "hZhwjSXMR-k"
 like: "egress for redirect in weighted-routes"
 except:
-  response_headers_to_add:
-    - (1 unchanged)
-    - {append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}
+  response_headers_to_add: [{append_action: OVERWRITE_IF_EXISTS_OR_ADD, header: {key: grpc-message, value: '%RESP(fingerpost-status-message)%'}}]
   response_headers_to_remove: [fingerpost-retry]
   virtual_hosts:
     - name: shop/cart/80
