@@ -17,7 +17,8 @@ type Cluster struct {
 	// Endpoints ends with the ClusterIP fallback, if there is one.
 	Endpoints []Endpoint
 	// See [Settings].
-	AnyProtocol, MostlyHTTP2, ClosesCallers, IsUnready, IsDialedPod, IsHeadless bool
+	AnyProtocol, MostlyHTTP2, ClosesCallers, IsUnready, IsDialedPod, IsHeadless, HasSessions bool
+	ClusterIP                                                                                ClusterIP
 
 	// The callers of a passthrough cluster that connect to their own tunnel listener instead.
 	Tunneled redirection.Callers
@@ -40,6 +41,7 @@ func (r *Resolver) TargetCluster(ref clustername.Ref, t *Target, current *nodeca
 		AnyProtocol:   service == "",
 		ClosesCallers: ref.Kind == clustername.Redirected && (t.IsTerminatingPod() || t.OnePod && t.Pinned),
 		IsUnready:     t.IsUnready,
+		ClusterIP:     t.VirtualAddrs(),
 	}
 }
 

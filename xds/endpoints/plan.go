@@ -1,6 +1,8 @@
 package endpoints
 
 import (
+	"net/netip"
+
 	"github.com/fingerpost/fingerpost/internal/dataplane/clustername"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
@@ -49,6 +51,10 @@ type Settings struct {
 	// IsHeadless is set if the calls may come through the addresses of a headless Service's pods. They end their connection
 	// if they reach no pod, so that the client resolves the name again.
 	IsHeadless bool
+	// ClusterIP is set for a sidecar without mTLS, even while that address is not among the endpoints.
+	ClusterIP ClusterIP
+	// HasSessions is set if a route with session persistence may use the cluster.
+	HasSessions bool
 	// StreamLimit is the lowest [Endpoint.StreamLimit] or that of the policy, or 0 if there is none.
 	StreamLimit uint8
 	// Choices is the number of endpoints that least request compares if they have no weights, or 0 for the default.
@@ -57,6 +63,12 @@ type Settings struct {
 	Weighing Weighing
 	// AvoidsLeastRequest is for proxyless clients, whose least request would count idle streams.
 	AvoidsLeastRequest bool
+}
+
+// ClusterIP is the virtual address of a Service port, as an [Endpoint] has it. The zero value means none.
+type ClusterIP struct {
+	Addr      netip.AddrPort
+	OtherAddr netip.Addr
 }
 
 // Equal reports whether the settings have the same values.

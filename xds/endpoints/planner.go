@@ -29,8 +29,12 @@ func (pl Planner) Plan(c *Cluster, client Client) Plan {
 		IsUnready:     c.IsUnready,
 		IsDialedPod:   c.IsDialedPod,
 		IsHeadless:    c.IsHeadless,
+		HasSessions:   c.HasSessions,
 		StreamLimit:   c.streamLimit(),
 	}}
+	if client == (Client{}) {
+		p.ClusterIP = c.ClusterIP
+	}
 	es, picking := pl.Steering.apply(c, client)
 	p.Bias = picking.Bias
 	if len(es) > 0 && es[0].Host != "" {

@@ -53,7 +53,8 @@ func (cs Candidates) Profile() (profile Profile, isSplit bool) {
 func (t *Target) Narrow(p Profile) {
 	rest := slices.DeleteFunc(slices.Clone(t.Candidates), func(c Candidate) bool { return slices.ContainsFunc(p, c.lacks) })
 	if len(rest) < len(t.Candidates) && len(rest.Endpoints("")) > 0 {
-		t.Candidates, t.ClusterIP = rest, netip.AddrPort{}
+		t.Candidates = rest
+		t.isNarrowed = true
 	}
 }
 

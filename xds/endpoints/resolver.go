@@ -77,7 +77,16 @@ type Target struct {
 	// Subjects are the target's inputs. The target must be resolved again when any of them changes.
 	Subjects []Subject
 
-	view *nodecache.ServiceView // nil unless the target is a whole Service
+	view       *nodecache.ServiceView // nil unless the target is a whole Service
+	isNarrowed bool                   // see [Target.Narrow]
+}
+
+// VirtualAddrs returns the target's ClusterIP in both IP families.
+func (t *Target) VirtualAddrs() ClusterIP {
+	if !t.ClusterIP.IsValid() {
+		return ClusterIP{}
+	}
+	return ClusterIP{Addr: t.ClusterIP, OtherAddr: AtService(t.view, t.ClusterIP).OtherAddr}
 }
 
 // IsTerminatingPod reports whether the target is a single pod that is being deleted.
@@ -244,7 +253,7 @@ func clusterIP(v *nodecache.ServiceView, port uint16, ipv6 bool) netip.AddrPort 
 func (t *Target) Endpoints(service string) []Endpoint {
 	es := t.Candidates.Endpoints(service)
 	rulesOut := func(c Candidate) bool { return c.lacks(service) || c.Addr == t.ClusterIP }
-	if t.ClusterIP.IsValid() && !slices.ContainsFunc(t.Candidates, rulesOut) {
+	if t.ClusterIP.IsValid() && !t.isNarrowed && !slices.ContainsFunc(t.Candidates, rulesOut) {
 		fallback := AtService(t.view, t.ClusterIP)
 		fallback.LastResort = true
 		es = append(es, fallback)

@@ -85,6 +85,9 @@ func sidecarCluster(plan *endpoints.Plan) (*clusterv3.Cluster, *upstreamv3.HttpP
 	if p.LoadShedding {
 		allowShedding(c)
 	}
+	if plan.ClusterIP.Addr.IsValid() {
+		watchPods(c, plan)
+	}
 	c.OutlierDetection = clusterOutlierDetection(plan, *p)
 	options := http2Options(p)
 	spreadStreams(options, plan.StreamLimit)

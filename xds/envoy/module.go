@@ -19,6 +19,7 @@ import (
 	setstatev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/set_filter_state/v3"
 	socketmodulev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/dynamic_modules/v3"
 	upstreamv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/upstreams/http/v3"
+	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/fingerpost/fingerpost/internal/callstats"
@@ -63,8 +64,14 @@ func moduleConfig() *modulesv3.DynamicModuleConfig {
 	return &modulesv3.DynamicModuleConfig{Name: module.Name}
 }
 
-func moduleSocket(name string) *corev3.TransportSocket {
-	config := &socketmodulev3.DynamicModuleTransportSocket{DynamicModuleConfig: moduleConfig(), TransportSocketName: name}
+func moduleSocket(name string) *corev3.TransportSocket { return configuredSocket(name, nil) }
+
+func configuredSocket(name string, value *anypb.Any) *corev3.TransportSocket {
+	config := &socketmodulev3.DynamicModuleTransportSocket{
+		DynamicModuleConfig:   moduleConfig(),
+		TransportSocketName:   name,
+		TransportSocketConfig: value,
+	}
 	return &corev3.TransportSocket{
 		Name:       modulePrefix + name,
 		ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: pack(config)},
@@ -74,6 +81,11 @@ func moduleSocket(name string) *corev3.TransportSocket {
 // serverSocket returns the plaintext socket for a cluster of HTTP requests; see server.c. A TCP proxy must not use it,
 // because it would take the application's HTTP/2 for Envoy's own.
 func serverSocket() *corev3.TransportSocket { return moduleSocket("server") }
+
+// serviceSocket is like [serverSocket], and tracks the connections to a Service port; see [addressList].
+func serviceSocket(addresses string) *corev3.TransportSocket {
+	return configuredSocket("server", pack(wrapperspb.String(addresses)))
+}
 
 // tcpSocket returns the socket between a TCP proxy and an application; see tcp.c.
 func tcpSocket() *corev3.TransportSocket { return moduleSocket("tcp") }
@@ -143,6 +155,7 @@ func ClusterWithoutModule(c *clusterv3.Cluster) {
 	if needsModule(c.GetTransportSocket()) {
 		c.TransportSocket = nil
 	}
+	removeFallback(c)
 }
 
 // ListenerWithoutModule modifies a listener for a sidecar that lacks the module.

@@ -114,6 +114,9 @@ func UnreadyCluster(name, node, socket string, u Unready, client endpoints.Clien
 			Priority:    1,
 		})
 	}
+	if client.TLS == "" { // an agent that hangs still accepts connections
+		setFallbackMetadata(c, endpoints.ClusterIP{Addr: u.Fallback.Addr}, emptyFallback)
+	}
 	c.OutlierDetection = outlierDetection(&nodecache.Policy{OutlierFailures: 1})
 	c.OutlierDetection.Interval, c.OutlierDetection.BaseEjectionTime = duration(time.Second), duration(time.Second)
 	c.OutlierDetection.MaxEjectionTime = duration(5 * time.Second)

@@ -5,6 +5,8 @@
 //	                         └▶ tcp.c ─▶ TCP proxy ─▶ tcp.c ─▶ server
 //	application ─▶ tcp.c ─▶ tunnel.c ══ mTLS ══▶ tunnel.c ─▶ identity.c ─▶ tcp.c ─▶ server
 //
+// fallback.c also sends calls to the ClusterIP while the agent is down.
+//
 // The agent delivers the module inside a Lua script, which Envoy runs when it receives it. A sidecar therefore needs no
 // file, no writable directory and no second image.
 package module

@@ -106,6 +106,10 @@ func (c *Compiler) compileBackends(r *endpoints.Resolver, s *routedService, uses
 		}
 		compiled.cluster.AnyProtocol, compiled.cluster.MostlyHTTP2 = t.Candidates.BackendProtocol(b, port, use.transcodes)
 		compiled.cluster.IsHeadless = view.BalancesPods && b.Mirror == ""
+		if b.Mirror == "" {
+			compiled.cluster.ClusterIP = t.VirtualAddrs()
+			compiled.cluster.HasSessions = c.hasSessions(s)
+		}
 		if use.retries {
 			compiled.cluster.Policy = envoy.WithoutRetries(policy)
 		}
@@ -114,6 +118,19 @@ func (c *Compiler) compileBackends(r *endpoints.Resolver, s *routedService, uses
 			c.setBackend(s, b, compiled)
 		}
 	}
+}
+
+// hasSessions reports whether a route that references a Service has session persistence. c.mu must be held.
+func (c *Compiler) hasSessions(s *routedService) bool {
+	hasSession := func(rule nodecache.RouteRule) bool { return rule.Session != nil }
+	for parent := range s.usedBy {
+		for _, route := range c.routed[parent].routes {
+			if slices.ContainsFunc(route.Rules, hasSession) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 func (b *backend) endpointBytes() int { return backendEndpointBytes * len(b.cluster.Endpoints) }

@@ -232,6 +232,10 @@ bool stream_body_append(struct envoy_stream *s, enum body_type, struct slice b) 
 bool stream_set_header(struct envoy_stream *, enum header_type, struct slice, struct slice) { return true; }
 void stream_set_metadata(struct envoy_stream *, struct slice, struct slice, struct slice) {}
 uint64_t stream_upstream_id(struct envoy_stream *) { return 0; }
+bool stream_metadata(struct envoy_stream *, enum metadata_source, struct slice, struct slice, struct slice *) { return false; }
+bool stream_prefer_endpoint(struct envoy_stream *, struct slice, bool) { return true; }
+uint64_t runtime_number(struct slice, uint64_t otherwise) { return otherwise; }
+void stream_continue_request(struct envoy_stream *) {}
 void stream_continue_response(struct envoy_stream *) {}
 void stream_reset(struct envoy_stream *, enum reset_reason, struct slice) {}
 

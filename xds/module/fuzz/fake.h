@@ -67,7 +67,8 @@ struct envoy_accepted {
 void free_connection(struct envoy_connection *c);
 
 // The module's hooks.
-const void *HOOK(transport_socket_factory_config_new)(void *, struct slice, struct slice, bool);
+void *HOOK(transport_socket_factory_config_new)(void *, struct slice, struct slice, bool);
+void HOOK(transport_socket_factory_config_destroy)(void *);
 void *HOOK(transport_socket_new)(const void *, struct envoy_socket *);
 struct io_result HOOK(transport_socket_do_read)(void *, void *);
 struct io_result HOOK(transport_socket_do_write)(void *, void *, bool);

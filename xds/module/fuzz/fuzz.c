@@ -46,7 +46,9 @@ static size_t next_limit()
 static void fuzz_server_socket()
 {
 	struct envoy_socket envoy = {};
-	void *s = HOOK(transport_socket_new)(HOOK(transport_socket_factory_config_new)(nullptr, text("server"), text(""), true), &envoy);
+	void *config = HOOK(transport_socket_factory_config_new)(nullptr, text("server"), text("10.96.0.1:80"), true);
+	void *s = HOOK(transport_socket_new)(config, &envoy);
+	HOOK(transport_socket_factory_config_destroy)(config);
 	struct bytes requests = {};
 	struct bytes all_requests = {};
 	struct bytes responses = {};

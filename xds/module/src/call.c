@@ -7,6 +7,7 @@
 #include <time.h>
 
 #include "caller.h"
+#include "fallback.h"
 #include "frames.h"
 #include "messages.h"
 #include "timer.h"
@@ -29,6 +30,7 @@ struct call {
 	// What replaces the status of Envoy's own response, if the server did not respond.
 	const struct status *failure;
 	struct messages messages;
+	struct fallback fallback;
 };
 
 static struct slice header(struct call *c, enum header_type type, const char *name)
@@ -73,6 +75,11 @@ static double timeout_of(struct slice value)
 	}
 	const char *unit = memchr(units, value.data[0], sizeof units);
 	return unit ? number * seconds[unit - units] : -1;
+}
+
+static int64_t start_ms(const struct call *c)
+{
+	return c->start.tv_sec * 1000 + c->start.tv_nsec / 1'000'000;
 }
 
 // has_reached_deadline allows for servers whose timers have a resolution of a millisecond.
@@ -170,12 +177,15 @@ EXPORT void HOOK(http_filter_destroy)(struct call *c)
 {
 	return_ticket(c->ticket);
 	free_messages(&c->messages);
+	release_service(c->fallback.service);
 	free(c);
 }
 
 EXPORT enum filter_status HOOK(http_filter_request_headers)(void *, struct call *c, bool end_stream)
 {
 	c->request_ended = end_stream;
+	if (c->form->is_outbound && !choose_endpoint(&c->fallback, c->envoy, start_ms(c)))
+		return STOP_ALL;
 	return CONTINUE;
 }
 
@@ -198,6 +208,8 @@ EXPORT enum filter_status HOOK(http_filter_local_reply)(void *, struct call *c, 
 		c->failure = recorded_reset(stream_upstream_id(c->envoy));
 		return CONTINUE;
 	}
+	if (starts_with(details, text("upstream_reset_before_response_started{remote_connection_failure")))
+		c->fallback.has_failed_to_connect = true;
 	if (!c->is_grpc || !starts_with(details, text("upstream_reset_after_response_started")))
 		return CONTINUE;
 	// This connection to the server does not have the module's socket, or Envoy itself has closed it.
@@ -270,15 +282,23 @@ EXPORT void HOOK(http_filter_downstream_below_write_buffer_low_watermark)(void *
 
 EXPORT void HOOK(http_filter_scheduled)(void *, struct call *c, uint64_t)
 {
+	if (c->fallback.is_waiting) {
+		resume_call(&c->fallback, c->envoy);
+		return;
+	}
 	if (!c->holds_trailers || must_hold_trailers(c))
 		return;
 	c->holds_trailers = false;
 	stream_continue_response(c->envoy);
 }
 
+EXPORT void HOOK(http_filter_stream_complete)(void *, struct call *c)
+{
+	call_ended(&c->fallback, c->envoy, start_ms(c));
+}
+
 // Envoy requires these hooks.
 EXPORT void HOOK(http_filter_config_destroy)() {}
-EXPORT void HOOK(http_filter_stream_complete)() {}
 EXPORT void HOOK(http_filter_http_callout_done)() {}
 EXPORT void HOOK(http_filter_http_stream_headers)() {}
 EXPORT void HOOK(http_filter_http_stream_data)() {}

@@ -18,7 +18,9 @@ struct envoy_listener;   // the configuration of a listener filter
 struct envoy_scheduler;
 
 enum event { REMOTE_CLOSE, LOCAL_CLOSE, CONNECTED };
-enum filter_status { CONTINUE, STOP, STOP_AND_DISCARD = 3 };
+enum filter_status { CONTINUE, STOP, STOP_AND_DISCARD = 3, STOP_ALL = 4 };
+
+uint64_t runtime_number(struct slice key, uint64_t otherwise) CALLBACK("get_runtime_int");
 
 // Transport sockets
 
@@ -83,6 +85,7 @@ void connection_scheduler_free(struct envoy_scheduler *) CALLBACK("network_filte
 enum header_type { REQUEST_HEADERS, RESPONSE_HEADERS = 2, RESPONSE_TRAILERS };
 enum body_type { RESPONSE_BODY = 2 };
 enum reset_reason { LOCAL_RESET };
+enum metadata_source { OF_CLUSTER = 2 };
 
 // The times of a stream's events, and whether each has happened.
 struct timing {
@@ -104,6 +107,12 @@ bool stream_body_drain(struct envoy_stream *, enum body_type, size_t) CALLBACK("
 bool stream_body_append(struct envoy_stream *, enum body_type, struct slice) CALLBACK("http_append_body");
 void stream_set_metadata(struct envoy_stream *, struct slice space, struct slice key, struct slice value)
 	CALLBACK("http_set_dynamic_metadata_string");
+bool stream_metadata(struct envoy_stream *, enum metadata_source, struct slice space, struct slice key, struct slice *value)
+	CALLBACK("http_get_metadata_string");
+// It applies only to a call's first attempt.
+bool stream_prefer_endpoint(struct envoy_stream *, struct slice address, bool is_strict)
+	CALLBACK("http_set_upstream_override_host");
+void stream_continue_request(struct envoy_stream *) CALLBACK("http_filter_continue_decoding");
 uint64_t stream_upstream_id(struct envoy_stream *) CALLBACK("http_get_upstream_connection_id");
 void stream_continue_response(struct envoy_stream *) CALLBACK("http_filter_continue_encoding");
 void stream_reset(struct envoy_stream *, enum reset_reason, struct slice details) CALLBACK("http_filter_reset_stream");

@@ -232,6 +232,7 @@ static void on_goaway(struct server *s, uint32_t last)
 	if (!s->has_gone_away || last < s->last_taken)
 		s->last_taken = last;
 	s->has_gone_away = true;
+	link_ended(&s->socket.link);
 }
 
 // on_response_frame returns the same as on_reset.

@@ -64,20 +64,36 @@ EXPORT const char *HOOK(program_init)()
 	return "v0.2.0"; // the version of Envoy's interface
 }
 
-EXPORT const struct socket_kind *HOOK(transport_socket_factory_config_new)(void *, struct slice name, struct slice, bool)
+struct config {
+	const struct socket_kind *kind;
+	struct service *service; // nullptr unless the cluster has a ClusterIP
+};
+
+EXPORT struct config *HOOK(transport_socket_factory_config_new)(void *, struct slice name, struct slice cluster_ips, bool)
 {
 	const struct socket_kind *kinds[] = {&SERVER_SOCKET, &TCP_SOCKET, &TUNNEL_SOCKET};
-	for (size_t i = 0; i < sizeof kinds / sizeof *kinds; i++)
-		if (equals(name, kinds[i]->name))
-			return kinds[i];
+	for (size_t i = 0; i < sizeof kinds / sizeof *kinds; i++) {
+		if (!equals(name, kinds[i]->name))
+			continue;
+		struct config *config = allocate(sizeof *config);
+		*config = (struct config){.kind = kinds[i], .service = hold_service(cluster_ips)};
+		return config;
+	}
 	return nullptr;
 }
 
-EXPORT struct socket *HOOK(transport_socket_new)(const struct socket_kind *kind, struct envoy_socket *envoy)
+EXPORT void HOOK(transport_socket_factory_config_destroy)(struct config *config)
 {
-	struct socket *s = allocate(kind->size);
-	s->kind = kind;
+	release_service(config->service);
+	free(config);
+}
+
+EXPORT struct socket *HOOK(transport_socket_new)(const struct config *config, struct envoy_socket *envoy)
+{
+	struct socket *s = allocate(config->kind->size);
+	s->kind = config->kind;
 	s->envoy = envoy;
+	link_connecting(&s->link, config->service);
 	return s;
 }
 
@@ -89,6 +105,7 @@ EXPORT void HOOK(transport_socket_set_callbacks)(void *, struct socket *s)
 
 EXPORT void HOOK(transport_socket_on_connected)(void *, struct socket *s)
 {
+	link_connected(&s->link, socket_fd(s->envoy));
 	socket_raise(s->envoy, CONNECTED);
 }
 
@@ -104,12 +121,14 @@ EXPORT struct io_result HOOK(transport_socket_do_write)(void *, struct socket *s
 
 EXPORT void HOOK(transport_socket_close)(void *, struct socket *s, enum event, bool is_reset)
 {
+	link_ended(&s->link);
 	if (s->kind->close)
 		s->kind->close(s, is_reset);
 }
 
 EXPORT void HOOK(transport_socket_destroy)(struct socket *s)
 {
+	link_ended(&s->link);
 	if (s->kind->destroy)
 		s->kind->destroy(s);
 	free(s);
@@ -126,6 +145,5 @@ EXPORT bool HOOK(transport_socket_start_secure_transport)(void *, void *)
 }
 
 // Envoy requires these hooks.
-EXPORT void HOOK(transport_socket_factory_config_destroy)(void *) {}
 EXPORT void HOOK(transport_socket_get_protocol)(void *, void *, struct slice *) {}
 EXPORT void HOOK(transport_socket_get_failure_reason)(void *, void *, struct slice *) {}

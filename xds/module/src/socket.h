@@ -2,6 +2,7 @@
 #pragma once
 
 #include "envoy.h"
+#include "fallback.h"
 
 struct socket_kind;
 
@@ -9,6 +10,7 @@ struct socket_kind;
 struct socket {
 	const struct socket_kind *kind;
 	struct envoy_socket *envoy;
+	struct link link;
 };
 
 struct socket_kind {
