@@ -58,6 +58,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/kernel"
 	"github.com/fingerpost/fingerpost/agent/internal/lifecycle/checkpoint"
 	"github.com/fingerpost/fingerpost/agent/internal/lifecycle/handover"
+	"github.com/fingerpost/fingerpost/agent/internal/lifecycle/keptpods"
 	"github.com/fingerpost/fingerpost/agent/internal/lifecycle/process"
 	"github.com/fingerpost/fingerpost/agent/internal/mtls/certificates"
 	"github.com/fingerpost/fingerpost/agent/internal/mtls/tlsclients"
@@ -325,6 +326,9 @@ func newAgent(c Config) (_ *Agent, err error) {
 		return nil, err
 	}
 	a.compiler = a.publisher.Compiler()
+	if err := keptpods.Load(a.compiler, c.StateDir); err != nil {
+		a.stateLog.Warn("cannot load the pods that open connections keep", "error", err)
+	}
 	a.limits = limits.Monitor{a.directory.Limits, a.publisher.Limits, a.clientBudget.Limits}
 	a.registry.MustRegister(a.limits)
 	if namespaces, all, _ := c.exportingNamespaces(); !all {

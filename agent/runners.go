@@ -8,6 +8,7 @@ import (
 	"github.com/fingerpost/fingerpost/agent/internal/admin"
 	"github.com/fingerpost/fingerpost/agent/internal/kernel"
 	"github.com/fingerpost/fingerpost/agent/internal/lifecycle/handover"
+	"github.com/fingerpost/fingerpost/agent/internal/lifecycle/keptpods"
 	"github.com/fingerpost/fingerpost/agent/internal/lifecycle/process"
 	"github.com/fingerpost/fingerpost/agent/internal/problems/limits"
 )
@@ -55,6 +56,9 @@ func (a *Agent) runners(stopOthers func()) []runner {
 		}},
 		{name: "detected-ports-file", disabled: !hasState, run: func(ctx context.Context) {
 			a.detected.Keep(ctx, c.StateDir, a.stateLog)
+		}},
+		{name: "kept-pods-file", disabled: !hasState, run: func(ctx context.Context) {
+			keptpods.Keep(ctx, a.compiler, c.StateDir, a.stateLog)
 		}},
 		{name: "refused-objects-file", disabled: !hasState, after: ready, run: func(ctx context.Context) {
 			limits.Keep(ctx, a.directory.Budget(), c.StateDir, a.stateLog)

@@ -19,6 +19,7 @@ type Cluster struct {
 	// See [Settings].
 	AnyProtocol, MostlyHTTP2, ClosesCallers, IsUnready, IsDialedPod, IsHeadless, HasSessions bool
 	ClusterIP                                                                                ClusterIP
+	Refusal                                                                                  Refusal
 
 	// The callers of a passthrough cluster that connect to their own tunnel listener instead.
 	Tunneled redirection.Callers
@@ -41,6 +42,7 @@ func (r *Resolver) TargetCluster(ref clustername.Ref, t *Target, current *nodeca
 		AnyProtocol:   service == "",
 		ClosesCallers: ref.Kind == clustername.Redirected && (t.IsTerminatingPod() || t.OnePod && t.Pinned),
 		IsUnready:     t.IsUnready,
+		Refusal:       t.Refusal,
 		ClusterIP:     t.VirtualAddrs(),
 	}
 }

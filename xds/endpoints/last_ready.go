@@ -22,9 +22,10 @@ const (
 // Service has no endpoint, but those that are open keep working, even after the Service is deleted. The zero value
 // remembers nothing.
 type LastReady struct {
-	service nodecache.Name
-	pods    map[string]*readyPod // by [Endpoint.ID]
-	isSplit bool
+	service   nodecache.Name
+	pods      map[string]*readyPod // by [Endpoint.ID]
+	isSplit   bool
+	keptSince time.Time // zero while a pod is ready
 }
 
 // readyPod is an endpoint that is ready, or was.
@@ -34,32 +35,53 @@ type readyPod struct {
 	until time.Time // zero while it is ready
 }
 
+// Refusal is for a sidecar that accepts new connections although their destination has no endpoints, as on port 15001 or
+// with a route. Their calls must not reach the pods that older connections keep. The zero value refuses nothing.
+type Refusal struct {
+	// SinceUnixMilli is when the destination lost its last endpoint.
+	SinceUnixMilli int64
+	// Reason is the status message.
+	Reason string
+}
+
 // HasPods reports whether the last update has found a pod that open connections can use.
 func (l *LastReady) HasPods() bool { return len(l.pods) > 0 }
+
+// IsKeeping reports whether there are pods, but none is ready.
+func (l *LastReady) IsKeeping() bool { return l.HasPods() && !l.keptSince.IsZero() }
 
 // IsSplit reports whether the pods served different gRPC services when they were last ready.
 func (l *LastReady) IsSplit() bool { return l.isSplit }
 
 // KeepOpenConnections records a target's ready pods. If it has none, and its calls do not wait for one, the pods that
 // were last ready together become its candidates, for as long as they run. isShared is set if the target gets the calls of
-// all gRPC services, which pods with different services cannot share.
-func (r *Resolver) KeepOpenConnections(l *LastReady, t *Target, isShared bool, now time.Time) {
+// all gRPC services, which pods with different services cannot share. It reports whether the pods have changed.
+func (r *Resolver) KeepOpenConnections(l *LastReady, t *Target, isShared bool, now time.Time) (hasChanged bool) {
 	isOtherService := t.Service != (nodecache.Name{}) && t.Service != l.service
 	if t.OnePod || isOtherService { // the address has a new owner
+		hasChanged = l.HasPods()
 		*l = LastReady{service: t.Service}
 	}
 	if t.OnePod {
-		return
+		return hasChanged
 	}
-	if hasReady := l.record(t.Candidates, now); hasReady {
+	hasReady, hasMoved := l.record(t.Candidates, now)
+	hasChanged = hasChanged || hasMoved
+	if hasReady {
+		wasSplit := l.isSplit
 		_, l.isSplit = t.Candidates.Profile()
-		return
+		l.keptSince = time.Time{}
+		return hasChanged || l.isSplit != wasSplit
+	}
+	if l.keptSince.IsZero() {
+		l.keptSince = now
 	}
 	var kept Candidates
 	for _, id := range slices.Sorted(maps.Keys(l.pods)) {
 		c, isRunning := r.findRunning(l.pods[id].Endpoint, t.Candidates)
 		if !isRunning {
 			delete(l.pods, id)
+			hasChanged = true
 			continue
 		}
 		kept = append(kept, c)
@@ -68,14 +90,16 @@ func (r *Resolver) KeepOpenConnections(l *LastReady, t *Target, isShared bool, n
 	// If a pod is ready on another node, new connections are not refused, and would reach the kept pods too.
 	canServe := len(kept) > 0 && (!isShared || !l.isSplit)
 	if canServe && !t.Candidates.anyReady() && !r.waitsForReady(t) {
+		t.Refusal = Refusal{SinceUnixMilli: l.keptSince.UnixMilli(), Reason: r.WhyNone(t)}
 		t.Candidates = kept
 		t.IsUnready = true
 		t.Reason = ""
 	}
+	return hasChanged
 }
 
-// record updates the times of the pods, and reports whether any is ready.
-func (l *LastReady) record(cs Candidates, now time.Time) (hasReady bool) {
+// record updates the times of the pods. It reports whether any is ready, and whether the readiness of any has changed.
+func (l *LastReady) record(cs Candidates, now time.Time) (hasReady, hasChanged bool) {
 	since := now
 	if l.pods == nil {
 		l.pods = map[string]*readyPod{}
@@ -90,6 +114,7 @@ func (l *LastReady) record(cs Candidates, now time.Time) (hasReady bool) {
 		isReady[c.ID()] = true
 		if p := l.pods[c.ID()]; p == nil || !p.until.IsZero() {
 			l.pods[c.ID()] = &readyPod{since: since}
+			hasChanged = true
 		}
 		l.pods[c.ID()].Endpoint = c.Endpoint
 	}
@@ -106,7 +131,7 @@ func (l *LastReady) record(cs Candidates, now time.Time) (hasReady bool) {
 	case len(justEnded) > 0:
 		l.keepCompanionsOf(justEnded, now)
 	}
-	return len(isReady) > 0
+	return len(isReady) > 0, hasChanged || len(justEnded) > 0
 }
 
 // keepCompanionsOf forgets the pods that were not ready together with the last ones. That includes a former leader, which

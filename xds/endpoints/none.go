@@ -20,7 +20,7 @@ func (r *Resolver) RefusesCallers(t *Target) bool {
 
 func (r *Resolver) waitsForReady(t *Target) bool {
 	p := r.Policy(t, nil)
-	return p != nil && p.WaitForReady > 0
+	return p != nil && p.WaitForReady > 0 && !t.isBackend
 }
 
 func (cs Candidates) anyReady() bool {

@@ -43,8 +43,10 @@ type Settings struct {
 	// ClosesCallers makes the sidecar send GOAWAY to an application that calls the cluster, as a server does when it
 	// shuts down.
 	ClosesCallers bool
-	// IsUnready is set if the pods only keep the calls of open connections. These get GOAWAY if the pods are gone.
+	// IsUnready is set if the pods only keep the calls of open connections. Without a Refusal, these get GOAWAY if the
+	// pods are gone.
 	IsUnready bool
+	Refusal   Refusal
 	// IsDialedPod is set for the redirected gRPC calls to a pod's address. If the pod cannot be reached, they fail at once
 	// and end their connection, and the next connection is not proxied.
 	IsDialedPod bool

@@ -27,6 +27,7 @@ func (pl Planner) Plan(c *Cluster, client Client) Plan {
 		MostlyHTTP2:   c.MostlyHTTP2,
 		ClosesCallers: c.ClosesCallers,
 		IsUnready:     c.IsUnready,
+		Refusal:       c.Refusal,
 		IsDialedPod:   c.IsDialedPod,
 		IsHeadless:    c.IsHeadless,
 		HasSessions:   c.HasSessions,

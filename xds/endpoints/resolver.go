@@ -70,6 +70,7 @@ type Target struct {
 	Pinned bool
 	// IsUnready is set if the candidates come from [Resolver.KeepOpenConnections].
 	IsUnready bool
+	Refusal   Refusal
 	// ClusterIP is the Service's virtual address, or zero if it has none.
 	ClusterIP netip.AddrPort
 	// Reason is set if the authority does not resolve to anything callable.
@@ -78,6 +79,7 @@ type Target struct {
 	Subjects []Subject
 
 	view       *nodecache.ServiceView // nil unless the target is a whole Service
+	isBackend  bool                   // of a route, whose calls never wait for a ready pod
 	isNarrowed bool                   // see [Target.Narrow]
 }
 
@@ -88,6 +90,9 @@ func (t *Target) VirtualAddrs() ClusterIP {
 	}
 	return ClusterIP{Addr: t.ClusterIP, OtherAddr: AtService(t.view, t.ClusterIP).OtherAddr}
 }
+
+// HasReady reports whether any candidate receives calls, on some node.
+func (t *Target) HasReady() bool { return t.Candidates.anyReady() }
 
 // IsTerminatingPod reports whether the target is a single pod that is being deleted.
 func (t *Target) IsTerminatingPod() bool {
@@ -144,7 +149,14 @@ func (r *Resolver) ResolvePort(service nodecache.Name, port uint16) Target {
 // ResolveBackend returns the target for a route backend, whose Service must exist. Unlike in an authority, the port
 // never refers to a pod port of a headless Service.
 func (r *Resolver) ResolveBackend(v *nodecache.ServiceView, port uint16) Target {
-	return Target{Candidates: r.candidates(v, port, false, v.IPv6), ClusterIP: clusterIP(v, port, v.IPv6), view: v}
+	return Target{
+		Service:    v.Key(),
+		Port:       port,
+		Candidates: r.candidates(v, port, false, v.IPv6),
+		ClusterIP:  clusterIP(v, port, v.IPv6),
+		isBackend:  true,
+		view:       v,
+	}
 }
 
 // resolveAddr resolves the IP address of a Service or pod.

@@ -9,7 +9,7 @@ import (
 )
 
 // closingFilter is an upstream filter that sends GOAWAY to the application. It runs the [closingCode] of the table for
-// redirected calls, because code in a cluster would cost an interpreter per worker and destination.
+// redirected calls; see cluster_script.go.
 const closingFilter = "fingerpost.close"
 
 // closingHeader passes a cluster's [closing] to the code, which cannot read the cluster. It never leaves the sidecar.
@@ -32,19 +32,15 @@ const (
 
 // closingFilters returns the upstream filters of a cluster whose calls can end the application's connection.
 func closingFilters(when closing) []*hcmv3.HttpFilter {
-	run := httpFilter(closingFilter, &luav3.Lua{})
 	if when == closeLast {
-		return []*hcmv3.HttpFilter{run}
+		return []*hcmv3.HttpFilter{httpFilter(closingFilter, &luav3.Lua{})}
 	}
-	set := mutateRequest(overwriteHeader(closingHeader, string(when)))
-	return []*hcmv3.HttpFilter{set, run, mutateRequest(removeHeader(closingHeader))}
+	return scriptFilters(string(when))
 }
 
-// closingConfig returns a route table's configuration for the [closingFilter].
+// closingConfig is the [scriptConfig] of the table for redirected calls.
 func closingConfig() map[string]*anypb.Any {
-	source := luaCode([]luaVariable{{"KEY", closingFilter}, {"HEADER", closingHeader}, {"LAST", closingAttempt}}, closingCode)
-	code := &luav3.LuaPerRoute{Override: &luav3.LuaPerRoute_SourceCode{SourceCode: inline(source)}}
-	return map[string]*anypb.Any{closingFilter: pack(code)}
+	return scriptConfig([]luaVariable{{"KEY", closingFilter}, {"LAST", closingAttempt}}, closingCode)
 }
 
 // setClosing sets a route's metadata for [closingCode].

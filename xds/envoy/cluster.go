@@ -108,7 +108,7 @@ func sidecarCluster(plan *endpoints.Plan) (*clusterv3.Cluster, *upstreamv3.HttpP
 	if endpoints.HasRetryBudget(p) && plan.Ref.Kind != clustername.Mirror {
 		honorPushback(options)
 		if p.IsAdaptive() && plan.IsWeighted() && plan.Host == "" {
-			listAttempts(options)
+			addUpstreamFilter(options, attemptFilters()...)
 		}
 	}
 	if plan.IsDialedPod {
@@ -117,6 +117,8 @@ func sidecarCluster(plan *endpoints.Plan) (*clusterv3.Cluster, *upstreamv3.HttpP
 	switch {
 	case plan.ClosesCallers:
 		addUpstreamFilter(options, closingFilters(closeAlways)...)
+	case plan.Refusal != endpoints.Refusal{}:
+		addUpstreamFilter(options, refusalFilters(plan.Refusal)...)
 	case plan.IsUnready:
 		addUpstreamFilter(options, closingFilters(closeRetried)...)
 	case plan.IsDialedPod || plan.IsHeadless:

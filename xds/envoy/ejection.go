@@ -9,6 +9,7 @@ import (
 	predicatev3 "github.com/envoyproxy/go-control-plane/envoy/config/common/matcher/v3"
 	logdatav3 "github.com/envoyproxy/go-control-plane/envoy/data/accesslog/v3"
 	grpclogv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/grpc/v3"
+	luav3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/lua/v3"
 	upstreamv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/upstreams/http/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 
@@ -81,8 +82,11 @@ func alwaysEject(d *clusterv3.OutlierDetection) {
 	d.EnforcingConsecutive_5Xx = d.GetEnforcingConsecutiveLocalOriginFailure()
 }
 
-// markRefused sets dynamic metadata for [connectionFailureLog] if a server's sidecar could not reach its application.
+// markRefused sets dynamic metadata for [connectionFailureLog] if a server's sidecar could not reach its application. It is
+// the code of refusedFilter, in the route tables of mTLS sidecars.
 const (
+	refusedFilter = "fingerpost.refused"
+
 	refusedNamespace, refusedKey = "fingerpost", "refused"
 
 	markRefused = `function envoy_on_response(call)
@@ -108,7 +112,7 @@ func ejectRefusing(c *clusterv3.Cluster, options *upstreamv3.HttpProtocolOptions
 			HttpResponseHeadersMatch: &predicatev3.HttpHeadersMatch{Headers: hasRetryHeader()},
 		}},
 	}
-	addUpstreamLua(options, markRefused)
+	addUpstreamFilter(options, httpFilter(refusedFilter, &luav3.Lua{}))
 }
 
 func lostItsConnection() *accesslogv3.AccessLogFilter {

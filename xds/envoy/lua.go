@@ -21,6 +21,8 @@ var (
 	headlessCode string
 	//go:embed closing.lua
 	closingCode string
+	//go:embed cluster.lua
+	clusterCode string
 )
 
 // luaVariable is a parameter of Lua code. Its value is nil, a bool, an int, a string or a [luaSet].

@@ -8,16 +8,13 @@ import (
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
-	luav3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/lua/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
-	upstreamv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/upstreams/http/v3"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	statuspb "google.golang.org/genproto/googleapis/rpc/status"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/fingerpost/fingerpost/internal/annotations"
-	"github.com/fingerpost/fingerpost/internal/callstats"
 	"github.com/fingerpost/fingerpost/nodecache"
 )
 
@@ -54,28 +51,6 @@ func retryInfoHeaders(limits []nodecache.RateLimit) []*corev3.HeaderValueOption 
 func AlignStatusMessage(table *routev3.RouteConfiguration) {
 	header := overwriteHeader("grpc-message", "%RESP("+statusMessageHeader+")%")
 	table.ResponseHeadersToAdd = append(table.ResponseHeadersToAdd, header.GetAppend())
-}
-
-// attemptHeader passes an attempt's endpoint to [appendAttempt], because Lua has no other access to it.
-const (
-	attemptHeader = "fingerpost-attempt"
-
-	appendAttempt = `local header, namespace, key = "` + attemptHeader + `", "` + callstats.AttemptsMetadata + `", "` +
-		callstats.AttemptsKey + `"
-function envoy_on_request(call)
-  local headers, metadata = call:headers(), call:streamInfo():dynamicMetadata()
-  local earlier, endpoint = metadata:get(namespace), headers:get(header) or ""
-  headers:remove(header)
-  metadata:set(namespace, key, earlier and earlier[key] .. "," .. endpoint or endpoint)
-end`
-)
-
-// listAttempts adds [callstats.AttemptsMetadata] to the calls of a cluster. The router's upstream log would cost the calls
-// of all clusters, and UPSTREAM_HOSTS_ATTEMPTED has only the last attempt of an HTTP request (verified with Envoy 1.40).
-func listAttempts(options *upstreamv3.HttpProtocolOptions) {
-	lua := &luav3.Lua{DefaultSourceCode: inline(appendAttempt), ClearRouteCache: no()}
-	addUpstreamFilter(options, httpFilter(upstreamLuaFilter, lua))
-	addUpstreamFilter(options, upstreamFilters(overwriteHeader(attemptHeader, "%UPSTREAM_HOST%"))[0])
 }
 
 // reportAbandonedRetries gives status 503, or UNAVAILABLE, to a call that outgrows [bodyLimit] while it waits for a

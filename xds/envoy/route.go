@@ -29,6 +29,7 @@ const DefaultClusterDomain = "cluster.local"
 func EgressTable(t model.Table, mode string) *routev3.RouteConfiguration {
 	isOnDemand := mode != "all"
 	b := tableBuilder{Table: t, out: &routev3.RouteConfiguration{Name: Egress}, hasReentry: isOnDemand}
+	b.out.TypedPerFilterConfig = scriptConfig(nil)
 	code := routeCode(t.ClusterDomain, t.Namespace, mode)
 	if mode == "on-demand" { // in the other modes, a result depends on which clusters exist
 		code += cacheCode

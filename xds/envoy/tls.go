@@ -14,6 +14,7 @@ import (
 	upstreamv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/upstreams/http/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/structpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
@@ -137,6 +138,10 @@ func tlsCluster(plan *endpoints.Plan) (*clusterv3.Cluster, *upstreamv3.HttpProto
 func AddTLSRetries(table *routev3.RouteConfiguration) {
 	// If an application forwarded this header, its own callers would retry calls that it has already processed.
 	table.ResponseHeadersToRemove = append(table.ResponseHeadersToRemove, RetryHeader)
+	if table.TypedPerFilterConfig == nil {
+		table.TypedPerFilterConfig = map[string]*anypb.Any{}
+	}
+	table.TypedPerFilterConfig[refusedFilter] = luaForFilter(markRefused)
 	for _, host := range table.GetVirtualHosts() {
 		for _, r := range host.GetRoutes() {
 			retryRefused(r.GetRoute().GetRetryPolicy())

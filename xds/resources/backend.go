@@ -98,6 +98,7 @@ func (c *Compiler) compileBackends(r *endpoints.Resolver, s *routedService, uses
 		}
 		view := cmp.Or(r.Service(s.name), &nodecache.ServiceView{KubeService: s.service}) // its deletion may be postponed
 		policy, t := r.ServicePolicy(s.name, old.policy).WithWaitForReady(0), r.ResolveBackend(view, b.Port)
+		c.keepBackend(r, s, b, &t)
 		compiled := &backend{
 			cluster:  endpoints.Cluster{Ref: b.Ref(), Policy: policy, Endpoints: t.Endpoints(b.GRPC)},
 			policy:   policy,
@@ -106,6 +107,7 @@ func (c *Compiler) compileBackends(r *endpoints.Resolver, s *routedService, uses
 		}
 		compiled.cluster.AnyProtocol, compiled.cluster.MostlyHTTP2 = t.Candidates.BackendProtocol(b, port, use.transcodes)
 		compiled.cluster.IsHeadless = view.BalancesPods && b.Mirror == ""
+		compiled.cluster.IsUnready, compiled.cluster.Refusal = t.IsUnready, t.Refusal
 		if b.Mirror == "" {
 			compiled.cluster.ClusterIP = t.VirtualAddrs()
 			compiled.cluster.HasSessions = c.hasSessions(s)
@@ -149,6 +151,9 @@ func (c *Compiler) limitEndpoints(b, old *backend) {
 
 // setBackend replaces a compiled backend, or removes it if compiled is nil. c.mu must be held.
 func (c *Compiler) setBackend(s *routedService, name clustername.Backend, compiled *backend) {
+	if compiled == nil {
+		c.releaseKeptBackend(name, cmp.Or(s.backends[name], &backend{}).cluster.ClusterIP)
+	}
 	if old := s.backends[name]; old != nil {
 		c.backendBytes.Add(old.use.namespace, -old.endpointBytes())
 		delete(s.backends, name)

@@ -206,7 +206,7 @@ type Compiler struct {
 	dependencies      map[xds.Scope]*dependencySet
 	// Resources that clients requested by name, and what they depend on.
 	requested      map[requestID]*requestedCluster
-	keptPods       map[netip.Addr]*keptPods     // by redirect address
+	keptPods       keptIndex
 	placeholders   map[requestID]map[string]int // client count by unknown.sock path
 	unready        unreadyClusters
 	unserved       unservedNames

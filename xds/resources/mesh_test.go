@@ -492,8 +492,8 @@ func TestBackendKeepsItsStreamLimitWithoutPods(t *testing.T) {
 	m.collect(m.pod("a", "10.0.0.1", nodecache.Serving), nodecache.PortInfo{Port: 1000, State: nodecache.PortNoReflection, StreamLimit: 8})
 	m.slices("prod", "web", rpc, "a")
 	check(8)
-	m.pod("a", "10.0.0.1", nodecache.Absent)
-	m.slices("prod", "web", rpc, "a")
+	m.dir.RemovePod("a")
+	m.dir.RemoveSlice(nodecache.Name{Namespace: "prod", Name: "web-a"})
 	check(8)
 	m.expect("backends", m.backends("prod"), "prod/web/80 []")
 }

@@ -285,7 +285,7 @@ func (c *Compiler) resolveRequested(r *endpoints.Resolver, q *requestedCluster) 
 		c.resolveHeadless(q, &t)
 		c.setEntry(q, c.findEntry(q, &t))
 	}
-	q.keepOpenConnections(r, &t)
+	c.keepOpenConnections(r, q, &t)
 	c.dependents.set(&q.dependent, t.Subjects)
 	c.setGone(q, t.Reason != "" && !q.entry.reenters)
 	return t

@@ -67,9 +67,10 @@ func TestRequestedClusterFollowsItsAuthority(t *testing.T) {
 			"10.0.0.1:7=10.0.0.1:7"},
 		{"and to serve it", func() { m.collect(nodecache.OwnerKey{UID: "rs-a"}, serves(1000, "pkg.A")) },
 			"10.0.0.1:7=10.0.0.1:7 10.96.0.1:80=10.0.0.1:1000 a.db=10.0.0.1:1000 web=10.0.0.1:1000"},
-		{"the Service has gone", func() { m.dir.RemoveService(name("web")) }, "10.0.0.1:7=10.0.0.1:7 a.db=10.0.0.1:1000"},
+		{"the Service has gone, and open connections keep its pod", func() { m.dir.RemoveService(name("web")) },
+			"10.0.0.1:7=10.0.0.1:7 10.96.0.1:80=10.0.0.1:1000 a.db=10.0.0.1:1000 web=10.0.0.1:1000"},
 		{"the headless one has an address", func() { m.serviceWithIP("prod/db", "10.96.0.1", port) },
-			"10.0.0.1:7=10.0.0.1:7 10.96.0.1:80=10.0.0.1:1000"},
+			"10.0.0.1:7=10.0.0.1:7 10.96.0.1:80=10.0.0.1:1000 web=10.0.0.1:1000"},
 		{"the pod has gone", func() { m.dir.RemovePod("a") }, "10.96.0.1:80="},
 	} {
 		step.do()

@@ -50,8 +50,9 @@ func (c *Compiler) roomForSplit(service nodecache.Name) int {
 // splitAddrs returns the split destinations, sorted. c.mu must be held for reading or writing.
 func (c *Compiler) splitAddrs() []netip.AddrPort {
 	addrs := slices.Concat(slices.Collect(maps.Values(c.split))...)
+	addrs = slices.AppendSeq(addrs, maps.Values(c.keptPods.split))
 	slices.SortFunc(addrs, netip.AddrPort.Compare)
-	return addrs
+	return slices.Compact(addrs)
 }
 
 // SplitDestinations returns the destinations whose pods serve different gRPC services, sorted.
@@ -119,7 +120,7 @@ func (c *Compiler) isShared(to netip.AddrPort) bool {
 			return false
 		}
 	}
-	return true
+	return !slices.Contains(slices.Collect(maps.Values(c.keptPods.split)), to)
 }
 
 // ClusterLabel returns a cluster's name for display. It omits the part of a shared cluster's name that only looks like

@@ -19,8 +19,8 @@ const sharedCluster = "to/127.1.0.0/grpc.health.any"
 // sharedMesh has the Service users, whose redirect address is 127.1.0.0. Its pod a serves pkg.A and pkg.B.
 type sharedMesh struct{ *mesh }
 
-func newSharedMesh(t *testing.T) sharedMesh {
-	m, number, to := sharedMesh{newMesh(t)}, netip.MustParseAddr("127.1.0.0"), netip.MustParseAddrPort("10.96.0.10:80")
+func newSharedCompiler(t testing.TB) *resources.Compiler {
+	number, to := netip.MustParseAddr("127.1.0.0"), netip.MustParseAddrPort("10.96.0.10:80")
 	c, err := resources.New(resources.Options{
 		Destination: func(a netip.Addr) (netip.AddrPort, bool) { return to, a == number },
 		Number:      func(a netip.AddrPort) (netip.Addr, bool) { return number, a == to },
@@ -31,7 +31,12 @@ func newSharedMesh(t *testing.T) sharedMesh {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m.c = c
+	return c
+}
+
+func newSharedMesh(t *testing.T) sharedMesh {
+	m := sharedMesh{newMesh(t)}
+	m.c = newSharedCompiler(t)
 	m.client("prod")
 	m.serviceWithIP("prod/users", "10.96.0.10", rpc)
 	m.slices("prod", "users", rpc, "a", "b")

@@ -53,6 +53,7 @@ func TestClusterWithoutEndpointsGetsAPlaceholderAfterTheGrace(t *testing.T) {
 	const both = unknownSocket + " 10.96.0.1"
 	check("with a pod", time.Hour, true, "")
 	m.dir.RemoveSlice(nodecache.Name{Namespace: "prod", Name: "web-a"})
+	m.dir.RemovePod("a")
 	m.compile()
 	check("the pod has just gone", 0, true, "")
 	check("within the grace", resources.UnreadyGrace-1, true, "")
@@ -60,6 +61,7 @@ func TestClusterWithoutEndpointsGetsAPlaceholderAfterTheGrace(t *testing.T) {
 	check("the API server is away", time.Second, false, "")
 	check("it is back", time.Second, true, "")
 	check("some seconds later", resources.UnreadyGrace, true, both)
+	m.pod("a", "10.0.0.1", nodecache.Serving)
 	m.slices("prod", "web", port, "a")
 	m.compile()
 	check("a pod is ready", 0, true, "")

@@ -160,6 +160,7 @@ func (c *Compiler) ExpireClusters(now time.Time) xds.Update {
 	defer c.mu.Unlock()
 	c.expirePreloading(now)
 	c.expireRules(now)
+	c.expireKeptPods(now)
 	for id, n := range c.unserved.active {
 		keep := keepUnknown
 		switch q := c.requested[id]; {

@@ -29,6 +29,7 @@ const (
 	ControllerOutage  Name = "controller-outage.json"
 	DetectedPorts     Name = "detected-ports.json"
 	HeadlessMembers   Name = "headless-services.json"
+	KeptPods          Name = "kept-pods.json"
 	RefusedObjects    Name = "refused-objects.json"
 )
 
@@ -47,6 +48,7 @@ var files = map[Name]struct {
 	ControllerOutage:  {title: "the record of the controller outage"},
 	DetectedPorts:     {title: "the file of detected ports"},
 	HeadlessMembers:   {title: "the file of headless Services"},
+	KeptPods:          {title: "the file of kept pods"},
 	RefusedObjects:    {title: "the file of refused objects"},
 }
 

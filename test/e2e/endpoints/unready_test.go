@@ -111,8 +111,11 @@ func TestCallWithoutAReadyPodFailsAtOnceWithTheReason(t *testing.T) {
 	stream := testbed.OpenStreamTo(t, n.byName, "shop.Cart", "cart-1-a")
 	testbed.SetNotReady(pod)
 	n.write()
-	n.waitRefused(t, n.byName, "port 80 of Service prod/cart has no ready pod: cart-1-a is not ready")
 	n.waitRefused(t, n.sidecar.Conn, "ReplicaSet/cart has no ready pod: cart-1-a is not ready")
+	n.waitRefused(t, n.DialSidecar(t, nil, "cart:80"), "port 80 of Service prod/cart has no ready pod: cart-1-a is not ready")
+	if who, err := testbed.Call(t, n.byName, "shop.Cart"); err != nil || who != "cart-1-a" {
+		t.Errorf("a call on an open connection is answered by %q: %v", who, err)
+	}
 	testbed.CheckStreamStays(t, stream, "cart-1-a")
 	if out := n.agent.Run("explain", "call", "-o", "wide", "--from", "prod/web", "--authority", "cart:80", "/shop.Cart/Say"); !strings.Contains(out, "UNAVAILABLE") {
 		t.Errorf("explain call:\n%s", out)
@@ -306,6 +309,40 @@ func TestServiceWithoutPodsIsReachedByClusterIPWithoutAnAgent(t *testing.T) {
 			t.Fatalf("call %d is answered by %q: %v", i, who, err)
 		}
 	}
+}
+
+// Envoy alone would retry a hashed call only on the pods. A server at the ClusterIP stands in for kube-proxy and a new pod.
+func TestHashedCallsReachTheClusterIPOnlyOnceTheirPodsAreGone(t *testing.T) {
+	t.Parallel()
+	n := newUnreadyNode(t, "")
+	pod, old := n.addPod("cart-1-a")
+	pod.Annotations = map[string]string{"fingerpost.dev/load-balancer": "hash:x-user", "fingerpost.dev/outlier-detection": "off"}
+	n.write()
+	n.sidecar.WaitFor(t, testbed.Timeout, func() error {
+		_, _ = testbed.Call(t, n.byName, "shop.Cart")
+		if clusters, _ := n.sidecar.Get("/config_dump?resource=dynamic_active_clusters"); !strings.Contains(clusters, `"hashed"`) {
+			return errors.New("the calls are not hashed")
+		}
+		return nil
+	})
+	testbed.WaitAnsweredBy(t, n.byName, "shop.Cart", "cart-1-a")
+	server, err := demo.StartSample("cart-2-a", n.service.Spec.ClusterIP+":80", []string{"shop.Cart"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(server.Stop)
+	n.agent.Stop()
+	check := func(want string) {
+		t.Helper()
+		for i := range 20 {
+			if who, err := testbed.Call(t, n.byName, "shop.Cart"); err != nil || who != want {
+				t.Fatalf("call %d is answered by %q, want %s: %v", i, who, want, err)
+			}
+		}
+	}
+	check("cart-1-a")
+	old.GracefulStop()
+	check("cart-2-a")
 }
 
 // The only pod is repeatedly added and removed. Each round makes calls both by Service name and by gRPC service name.
