@@ -28,7 +28,7 @@ func TestParsersSurviveFuzzing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	sources = slices.DeleteFunc(sources, func(name string) bool { return name == "src/timer.c" })
+	sources = slices.DeleteFunc(sources, func(name string) bool { return name == "src/timer.c" || name == "src/lease.c" })
 	flags := []string{"@compile_flags.txt", "-g", "-O1", "-fsanitize=fuzzer,address,undefined", "-fno-sanitize-recover=all", "-o", fuzzer}
 	if out, err := exec.CommandContext(t.Context(), rig.Program(t, "clang-22"), append(flags, sources...)...).CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)

@@ -340,7 +340,10 @@ func TestHashedCallsReachTheClusterIPOnlyOnceTheirPodsAreGone(t *testing.T) {
 			}
 		}
 	}
-	check("cart-1-a")
+	for range 10 { // the module looks at the lease four times a second
+		check("cart-1-a")
+		time.Sleep(100 * time.Millisecond)
+	}
 	old.GracefulStop()
 	check("cart-2-a")
 }

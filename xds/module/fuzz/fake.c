@@ -1,5 +1,6 @@
 #include "fake.h"
 
+#include "../src/lease.h"
 #include "../src/timer.h"
 
 struct slice script;
@@ -234,7 +235,6 @@ void stream_set_metadata(struct envoy_stream *, struct slice, struct slice, stru
 uint64_t stream_upstream_id(struct envoy_stream *) { return 0; }
 bool stream_metadata(struct envoy_stream *, enum metadata_source, struct slice, struct slice, struct slice *) { return false; }
 bool stream_prefer_endpoint(struct envoy_stream *, struct slice, bool) { return true; }
-uint64_t runtime_number(struct slice, uint64_t otherwise) { return otherwise; }
 void stream_continue_request(struct envoy_stream *) {}
 void stream_continue_response(struct envoy_stream *) {}
 void stream_reset(struct envoy_stream *, enum reset_reason, struct slice) {}
@@ -249,6 +249,14 @@ bool accepted_bytes(struct envoy_accepted *a, struct slice *first)
 
 int64_t accepted_fd(struct envoy_accepted *) { return -1; }
 void accepted_set_protocols(struct envoy_accepted *, struct slice *, size_t) {}
+
+// The sidecar always has its lease, so these replace lease.c.
+
+_Atomic int64_t lease_lost_ms;
+int64_t now_ms() { return 1; }
+struct watch *watch_lease(struct envoy_filter *) { return nullptr; }
+void end_watch(struct watch *) {}
+void check_lease() {}
 
 // The script decides when a filter wakes, so these replace timer.c.
 

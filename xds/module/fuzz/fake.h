@@ -82,7 +82,7 @@ enum filter_status HOOK(network_filter_write)(void *, void *, size_t, bool);
 void HOOK(network_filter_scheduled)(void *, void *, uint64_t);
 void HOOK(network_filter_destroy)(void *);
 
-const void *HOOK(http_filter_config_new)(void *, struct slice, struct slice);
+const void *HOOK(http_filter_config_new)(struct envoy_filter *, struct slice, struct slice);
 void *HOOK(http_filter_new)(const void *, struct envoy_stream *);
 enum filter_status HOOK(http_filter_local_reply)(void *, void *, uint32_t, struct slice, bool);
 enum filter_status HOOK(http_filter_response_headers)(void *, void *, bool);

@@ -269,7 +269,10 @@ static void start_calls(struct envoy_connection *)
 			continue;
 		c->envoy.is_grpc = next_byte() < 224;
 		c->envoy.timeout = take(&script, next_byte() % 11);
-		c->filter = HOOK(http_filter_new)(HOOK(http_filter_config_new)(nullptr, text("outbound"), text("")), &c->envoy);
+		static const void *form;
+		if (!form)
+			form = HOOK(http_filter_config_new)(nullptr, text("outbound"), text(""));
+		c->filter = HOOK(http_filter_new)(form, &c->envoy);
 		HOOK(http_filter_response_headers)(nullptr, c->filter, false);
 	}
 }

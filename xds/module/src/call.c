@@ -9,11 +9,13 @@
 #include "caller.h"
 #include "fallback.h"
 #include "frames.h"
+#include "lease.h"
 #include "messages.h"
 #include "timer.h"
 
 struct form {
 	bool is_outbound;
+	struct watch *lease; // only if it is
 };
 
 struct call {
@@ -75,11 +77,6 @@ static double timeout_of(struct slice value)
 	}
 	const char *unit = memchr(units, value.data[0], sizeof units);
 	return unit ? number * seconds[unit - units] : -1;
-}
-
-static int64_t start_ms(const struct call *c)
-{
-	return c->start.tv_sec * 1000 + c->start.tv_nsec / 1'000'000;
 }
 
 // has_reached_deadline allows for servers whose timers have a resolution of a millisecond.
@@ -156,13 +153,27 @@ static bool must_hold_trailers(struct call *c)
 	return c->messages.unread > 0 || await_end_of_request(c);
 }
 
-EXPORT const struct form *HOOK(http_filter_config_new)(void *, struct slice name, struct slice)
+EXPORT struct form *HOOK(http_filter_config_new)(struct envoy_filter *envoy, struct slice name, struct slice)
 {
-	static const struct form outbound = {.is_outbound = true};
-	static const struct form inbound = {};
-	if (equals(name, "outbound"))
-		return &outbound;
-	return equals(name, "inbound") ? &inbound : nullptr;
+	if (!equals(name, "outbound") && !equals(name, "inbound"))
+		return nullptr;
+	struct form *form = allocate(sizeof *form);
+	form->is_outbound = equals(name, "outbound");
+	if (form->is_outbound)
+		form->lease = watch_lease(envoy);
+	return form;
+}
+
+EXPORT void HOOK(http_filter_config_scheduled)(void *, struct form *, uint64_t)
+{
+	check_lease();
+}
+
+EXPORT void HOOK(http_filter_config_destroy)(struct form *form)
+{
+	if (form && form->lease)
+		end_watch(form->lease);
+	free(form);
 }
 
 EXPORT struct call *HOOK(http_filter_new)(const struct form *form, struct envoy_stream *envoy)
@@ -184,7 +195,7 @@ EXPORT void HOOK(http_filter_destroy)(struct call *c)
 EXPORT enum filter_status HOOK(http_filter_request_headers)(void *, struct call *c, bool end_stream)
 {
 	c->request_ended = end_stream;
-	if (c->form->is_outbound && !choose_endpoint(&c->fallback, c->envoy, start_ms(c)))
+	if (c->form->is_outbound && !choose_endpoint(&c->fallback, c->envoy))
 		return STOP_ALL;
 	return CONTINUE;
 }
@@ -294,11 +305,10 @@ EXPORT void HOOK(http_filter_scheduled)(void *, struct call *c, uint64_t)
 
 EXPORT void HOOK(http_filter_stream_complete)(void *, struct call *c)
 {
-	call_ended(&c->fallback, c->envoy, start_ms(c));
+	call_ended(&c->fallback, c->envoy);
 }
 
 // Envoy requires these hooks.
-EXPORT void HOOK(http_filter_config_destroy)() {}
 EXPORT void HOOK(http_filter_http_callout_done)() {}
 EXPORT void HOOK(http_filter_http_stream_headers)() {}
 EXPORT void HOOK(http_filter_http_stream_data)() {}

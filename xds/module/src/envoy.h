@@ -13,6 +13,7 @@
 struct envoy_socket;
 struct envoy_connection; // as one network filter sees it
 struct envoy_stream;     // as one HTTP filter sees it
+struct envoy_filter;     // the configuration of an HTTP filter
 struct envoy_accepted;   // a connection that a listener filter inspects
 struct envoy_listener;   // the configuration of a listener filter
 struct envoy_scheduler;
@@ -20,6 +21,7 @@ struct envoy_scheduler;
 enum event { REMOTE_CLOSE, LOCAL_CLOSE, CONNECTED };
 enum filter_status { CONTINUE, STOP, STOP_AND_DISCARD = 3, STOP_ALL = 4 };
 
+// It works only on the main thread.
 uint64_t runtime_number(struct slice key, uint64_t otherwise) CALLBACK("get_runtime_int");
 
 // Transport sockets
@@ -119,6 +121,10 @@ void stream_reset(struct envoy_stream *, enum reset_reason, struct slice details
 struct envoy_scheduler *stream_scheduler(struct envoy_stream *) CALLBACK("http_filter_scheduler_new");
 void stream_schedule(struct envoy_scheduler *, uint64_t event) CALLBACK("http_filter_scheduler_commit");
 void stream_scheduler_free(struct envoy_scheduler *) CALLBACK("http_filter_scheduler_delete");
+// Its events run on the main thread.
+struct envoy_scheduler *filter_scheduler(struct envoy_filter *) CALLBACK("http_filter_config_scheduler_new");
+void filter_schedule(struct envoy_scheduler *, uint64_t event) CALLBACK("http_filter_config_scheduler_commit");
+void filter_scheduler_free(struct envoy_scheduler *) CALLBACK("http_filter_config_scheduler_delete");
 
 // Listener filters
 

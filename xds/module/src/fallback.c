@@ -16,12 +16,11 @@
 #include <errno.h>
 #include <poll.h>
 #include <pthread.h>
-#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
-#include <time.h>
 #include <unistd.h>
 
+#include "lease.h"
 #include "timer.h"
 
 // SILENT_MS is longer than Envoy waits for the first address of a dual-stack pod, and shorter than its connect timeout.
@@ -29,17 +28,16 @@ constexpr int64_t SILENT_MS = 500;
 // PROBE_MS is how long a probe waits for the pod, and how long a call must have waited in vain to count.
 constexpr int64_t PROBE_MS = 150;
 
-// The names of a cluster's metadata, and of redirection.RuntimeFallback.
-#define METADATA "fingerpost.module.fallback"
-#define LEASE_KEY "fingerpost.fallback"
+// A sidecar notices this much later that its agent has crashed.
+constexpr int64_t LEASE_MS = 2000;
+
+#define METADATA "fingerpost.module.fallback" // of a cluster
 
 // What is known about a Service's pods in one outage.
 struct evidence {
-	uint64_t outage;
+	int64_t lease_lost_ms;
 	bool has_lost_pod;
 	bool has_failed_call;
-	bool has_suspect; // a pod that the next call must probe
-	union address suspect;
 };
 
 struct service {
@@ -48,6 +46,8 @@ struct service {
 	struct link *connecting;
 	size_t open; // connections to pods
 	struct evidence evidence;
+	union address suspect; // the pod whose connection ended last
+	int64_t suspect_ms; // when it did, or 0 once it has been probed
 	int probe; // a socket, or -1
 	size_t waiting; // calls, for that probe
 	int64_t probe_start_ms;
@@ -56,41 +56,9 @@ struct service {
 
 constexpr size_t BUCKETS = 256;
 
-// lock guards the Services, their links and the variables below.
+// lock guards the Services and their links.
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static struct service *services[BUCKETS];
-static uint64_t outage; // changes between outages
-static bool had_lease;
-static int64_t lease_checked_ms;
-
-// Until then, calls assume that the sidecar still has its lease, and take no lock.
-static _Atomic int64_t lease_trusted_until_ms;
-
-static int64_t now_ms()
-{
-	struct timespec now;
-	clock_gettime(CLOCK_MONOTONIC, &now);
-	return now.tv_sec * 1000 + now.tv_nsec / 1'000'000;
-}
-
-// has_lost_lease needs the lock. The lease sets its key to 0. Without it, the key is missing unless connections are
-// redirected, as it always is in a sidecar that cannot have a lease.
-static bool has_lost_lease(int64_t now)
-{
-	constexpr uint64_t missing = UINT64_MAX;
-	constexpr int64_t trust_ms = 100;
-	constexpr int64_t forget_after_ms = 300'000; // the agent may have been back in the meantime
-	uint64_t value = runtime_number(text(LEASE_KEY), missing);
-	if (value == 0)
-		had_lease = true;
-	bool is_lost = value == missing ? had_lease : value > 0;
-	if (!is_lost)
-		atomic_store_explicit(&lease_trusted_until_ms, now + trust_ms, memory_order_relaxed);
-	if (!is_lost || now - lease_checked_ms > forget_after_ms)
-		outage++;
-	lease_checked_ms = now;
-	return is_lost;
-}
 
 // Services
 
@@ -150,8 +118,9 @@ void release_service(struct service *s)
 // evidence_of returns the evidence of the current outage. It needs the lock.
 static struct evidence *evidence_of(struct service *s)
 {
-	if (s->evidence.outage != outage) {
-		s->evidence = (struct evidence){.outage = outage};
+	int64_t outage = lease_lost_ms;
+	if (s->evidence.lease_lost_ms != outage) {
+		s->evidence = (struct evidence){.lease_lost_ms = outage};
 		close_probe(s);
 	}
 	return &s->evidence;
@@ -235,18 +204,14 @@ void link_ended(struct link *l)
 		return;
 	int64_t now = now_ms();
 	pthread_mutex_lock(&lock);
-	if (l->is_open)
+	if (l->is_open) {
 		s->open--;
-	else
+		s->suspect = l->peer;
+		s->suspect_ms = now;
+	} else {
 		stop_connecting(l);
-	if (has_lost_lease(now)) {
-		struct evidence *e = evidence_of(s);
-		if (l->is_open) {
-			e->has_suspect = true;
-			e->suspect = l->peer;
-		} else if (now - l->start_ms >= SILENT_MS) {
-			e->has_lost_pod = true;
-		}
+		if (now - l->start_ms >= SILENT_MS)
+			evidence_of(s)->has_lost_pod = true;
 	}
 	pthread_mutex_unlock(&lock);
 	untrack(l);
@@ -257,10 +222,10 @@ void link_ended(struct link *l)
 // start_probe needs the lock, as do the next two functions.
 static void start_probe(struct service *s, struct evidence *e, int64_t now)
 {
-	e->has_suspect = false;
+	s->suspect_ms = 0;
 	s->probe_start_ms = now;
-	s->probe = socket(e->suspect.any.sa_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
-	if (s->probe >= 0 && connect(s->probe, &e->suspect.any, sizeof e->suspect) != 0 && errno != EINPROGRESS) {
+	s->probe = socket(s->suspect.any.sa_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+	if (s->probe >= 0 && connect(s->probe, &s->suspect.any, sizeof s->suspect) != 0 && errno != EINPROGRESS) {
 		e->has_lost_pod = true;
 		close_probe(s);
 	}
@@ -284,6 +249,8 @@ static enum choice decide(const struct fallback *f, int64_t now)
 {
 	struct service *s = f->service;
 	struct evidence *e = evidence_of(s);
+	if (e->lease_lost_ms == 0)
+		return PODS;
 	for (struct link *l = s->connecting; l; l = l->next)
 		if (now - l->start_ms >= SILENT_MS)
 			e->has_lost_pod = true;
@@ -291,7 +258,8 @@ static enum choice decide(const struct fallback *f, int64_t now)
 		return CLUSTER_IP;
 	if (f->is_hashed && s->open > 0)
 		return PODS;
-	if (e->has_suspect && !e->has_lost_pod && s->probe < 0 && !f->is_waiting)
+	bool has_suspect = s->suspect_ms != 0 && s->suspect_ms >= e->lease_lost_ms - LEASE_MS;
+	if (has_suspect && !e->has_lost_pod && s->probe < 0 && !f->is_waiting)
 		start_probe(s, e, now);
 	if (s->probe >= 0)
 		check_probe(s, e, now);
@@ -318,10 +286,10 @@ static void set_waiting(struct fallback *f, bool is_waiting)
 }
 
 // apply_choice returns false if the call must wait.
-static bool apply_choice(struct fallback *f, struct envoy_stream *envoy, int64_t now)
+static bool apply_choice(struct fallback *f, struct envoy_stream *envoy)
 {
 	pthread_mutex_lock(&lock);
-	enum choice choice = decide(f, now);
+	enum choice choice = decide(f, now_ms());
 	set_waiting(f, choice == UNDECIDED && wake_after(&OF_STREAM, stream_scheduler(envoy), 0));
 	pthread_mutex_unlock(&lock);
 	if (choice == CLUSTER_IP)
@@ -336,16 +304,10 @@ static struct slice metadata(struct envoy_stream *envoy, const char *key)
 	return value;
 }
 
-bool choose_endpoint(struct fallback *f, struct envoy_stream *envoy, int64_t now)
+bool choose_endpoint(struct fallback *f, struct envoy_stream *envoy)
 {
-	if (now < atomic_load_explicit(&lease_trusted_until_ms, memory_order_relaxed))
+	if (lease_lost_ms == 0)
 		return true;
-	pthread_mutex_lock(&lock);
-	bool is_lost = has_lost_lease(now);
-	pthread_mutex_unlock(&lock);
-	if (!is_lost)
-		return true;
-
 	struct slice addresses = metadata(envoy, "addresses");
 	struct slice kind = metadata(envoy, "kind");
 	if (addresses.length == 0)
@@ -356,24 +318,26 @@ bool choose_endpoint(struct fallback *f, struct envoy_stream *envoy, int64_t now
 	}
 	f->service = hold_service(addresses);
 	f->is_hashed = equals(kind, "hashed");
-	return apply_choice(f, envoy, now);
+	f->start_ms = now_ms();
+	return apply_choice(f, envoy);
 }
 
 void resume_call(struct fallback *f, struct envoy_stream *envoy)
 {
-	if (apply_choice(f, envoy, now_ms()))
+	if (apply_choice(f, envoy)) {
+		f->start_ms = now_ms();
 		stream_continue_request(envoy);
+	}
 }
 
-void call_ended(struct fallback *f, struct envoy_stream *envoy, int64_t start_ms)
+void call_ended(struct fallback *f, struct envoy_stream *envoy)
 {
 	if (!f->service || stream_upstream_id(envoy) != 0)
 		return;
-	int64_t now = now_ms();
-	bool has_failed = !f->is_waiting && (f->has_failed_to_connect || now - start_ms >= PROBE_MS);
+	bool has_failed = !f->is_waiting && (f->has_failed_to_connect || now_ms() - f->start_ms >= PROBE_MS);
 	pthread_mutex_lock(&lock);
 	set_waiting(f, false);
-	if (has_failed && has_lost_lease(now))
+	if (has_failed)
 		evidence_of(f->service)->has_failed_call = true;
 	pthread_mutex_unlock(&lock);
 }

@@ -36,16 +36,14 @@ void link_ended(struct link *l);
 // The state of one call.
 struct fallback {
 	struct service *service; // nullptr while the sidecar has a lease
+	int64_t start_ms;
 	bool is_hashed;
 	bool is_waiting; // for a probe
 	bool has_failed_to_connect;
 };
 
-// The times are milliseconds of CLOCK_MONOTONIC.
-//
 // choose_endpoint may send a call to the ClusterIP. It returns false if the call must wait, and then wakes it soon.
 // resume_call continues such a call.
-bool choose_endpoint(struct fallback *f, struct envoy_stream *envoy, int64_t now);
+bool choose_endpoint(struct fallback *f, struct envoy_stream *envoy);
 void resume_call(struct fallback *f, struct envoy_stream *envoy);
-// call_ended takes the time at which the call started.
-void call_ended(struct fallback *f, struct envoy_stream *envoy, int64_t start_ms);
+void call_ended(struct fallback *f, struct envoy_stream *envoy);

@@ -84,7 +84,8 @@ EXPORT struct config *HOOK(transport_socket_factory_config_new)(void *, struct s
 
 EXPORT void HOOK(transport_socket_factory_config_destroy)(struct config *config)
 {
-	release_service(config->service);
+	if (config)
+		release_service(config->service);
 	free(config);
 }
 
