@@ -22,7 +22,7 @@ type fallbackKind string
 const (
 	// balancedFallback applies as soon as one pod is gone.
 	balancedFallback fallbackKind = "balanced"
-	// hashedFallback applies once all connected pods are gone, or a call has failed.
+	// hashedFallback applies only if no pod has an HTTP/2 connection left, or a call has failed.
 	hashedFallback fallbackKind = "hashed"
 	// emptyFallback applies at once, because the cluster has no pods.
 	emptyFallback fallbackKind = "empty"

@@ -8,7 +8,7 @@
 //   - A connection attempt has had no response for SILENT_MS.
 //   - A call has ended without getting a connection.
 //
-// Hashed calls ignore the first two signs while any pod still has a connection. Envoy ignores the choice if the
+// Hashed calls ignore the first two signs while any pod still has an HTTP/2 connection. Envoy ignores the choice if the
 // ClusterIP is not an endpoint of the cluster.
 #include "fallback.h"
 
@@ -44,7 +44,7 @@ struct service {
 	struct service *next; // in its bucket
 	size_t holders;
 	struct link *connecting;
-	size_t open; // connections to pods
+	size_t open; // HTTP/2 connections to pods
 	struct evidence evidence;
 	union address suspect; // the pod whose connection ended last
 	int64_t suspect_ms; // when it did, or 0 once it has been probed
@@ -190,11 +190,22 @@ void link_connected(struct link *l, int fd)
 	stop_connecting(l);
 	if (is_pod) {
 		l->is_open = true;
+		l->is_counted = true;
 		l->service->open++;
 	}
 	pthread_mutex_unlock(&lock);
 	if (!is_pod)
 		untrack(l);
+}
+
+void link_has_no_goaway(struct link *l)
+{
+	if (!l->is_counted)
+		return;
+	pthread_mutex_lock(&lock);
+	l->is_counted = false;
+	l->service->open--;
+	pthread_mutex_unlock(&lock);
 }
 
 void link_ended(struct link *l)
@@ -204,8 +215,9 @@ void link_ended(struct link *l)
 		return;
 	int64_t now = now_ms();
 	pthread_mutex_lock(&lock);
-	if (l->is_open) {
+	if (l->is_counted)
 		s->open--;
+	if (l->is_open) {
 		s->suspect = l->peer;
 		s->suspect_ms = now;
 	} else {

@@ -25,11 +25,14 @@ struct link {
 	struct link *next; // among those that are connecting
 	int64_t start_ms;
 	bool is_open;
+	bool is_counted; // as a sign that its pod is alive
 	union address peer; // once it is open
 };
 
 void link_connecting(struct link *l, struct service *s);
 void link_connected(struct link *l, int fd);
+// link_has_no_goaway is for HTTP/1.1, whose WebSockets and downloads stay open while their pod shuts down.
+void link_has_no_goaway(struct link *l);
 // link_ended is for a connection that takes no more calls. It may be called again.
 void link_ended(struct link *l);
 

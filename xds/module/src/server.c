@@ -189,6 +189,7 @@ static struct io_result server_write(struct socket *socket, bool end_stream)
 	if (!s->is_other_protocol)
 		return write_http2(s);
 
+	link_has_no_goaway(&socket->link);
 	struct io_result result = write_plain(socket);
 	if (end_stream && !s->has_shut_down && socket_unsent_length(socket->envoy) == 0) {
 		s->has_shut_down = true;
