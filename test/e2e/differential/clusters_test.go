@@ -14,9 +14,10 @@ import (
 
 // endpoint is an endpoint of one of the sidecar's clusters.
 type endpoint struct {
-	cluster   string
-	addr      netip.Addr
-	isEjected bool
+	cluster    string
+	addr       netip.Addr
+	isEjected  bool
+	isDraining bool
 }
 
 // endpoints returns the sidecar's endpoints, or none if the sidecar is down.
@@ -26,7 +27,12 @@ func (w *world) endpoints() (all []endpoint) {
 		if host, flags, ok := strings.Cut(line, "::health_flags::"); ok {
 			cluster, address, _ := strings.Cut(host, "::")
 			addr, _ := netip.ParseAddrPort(address) // or a Unix socket
-			all = append(all, endpoint{cluster, addr.Addr(), strings.Contains(flags, "failed_outlier_check")})
+			all = append(all, endpoint{
+				cluster:    cluster,
+				addr:       addr.Addr(),
+				isEjected:  strings.Contains(flags, "failed_outlier_check"),
+				isDraining: strings.Contains(flags, "eds_status_draining"),
+			})
 		}
 	}
 	return all
@@ -35,6 +41,17 @@ func (w *world) endpoints() (all []endpoint) {
 // isOneOf reports whether the endpoint is one of the pods.
 func (e endpoint) isOneOf(pods []*pod) bool {
 	return slices.ContainsFunc(pods, func(p *pod) bool { return slices.Contains(p.addrs, e.addr) })
+}
+
+// noteClusters records what the sidecar has loaded for a Service with a route.
+func (p *player) noteClusters(endpoints []endpoint) {
+	p.hasRules = slices.ContainsFunc(endpoints, func(e endpoint) bool {
+		return strings.HasPrefix(e.cluster, "backend/prod/"+p.primary.name+"/")
+	})
+	ips := p.primary.clusterIPs()
+	p.hasPassthrough = slices.ContainsFunc(endpoints, func(e endpoint) bool {
+		return strings.HasPrefix(e.cluster, "tcp/") && e.addr == ips[len(ips)-1]
+	})
 }
 
 // checkSettings checks that the options for unreachable, hung and new pods have reached a cluster of the Service.

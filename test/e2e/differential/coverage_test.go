@@ -71,10 +71,16 @@ func TestDefaultSeedsReachTheRareSituations(t *testing.T) {
 			empty = r.change == scaleToZero || empty && r.change != scaleUp
 			healthy, waits := events[i].isHealthy(), plain && h.options.has(waitForReady)
 			note("a rollout without an agent", r.change == rollout && events[i].agentIsDown())
-			isSilent := r.change == rollout && events[i].agentIsDown() && h.survivesSilentPods()
+			isSilent := r.change == rollout && events[i].agentIsDown()
 			note("silent pods and a short deadline", isSilent && h.deadline < time.Second)
 			note("silent pods and a long deadline", isSilent && h.deadline > time.Second)
-			note("unready pods", r.failsReadiness && h.keepsUnreadyPods())
+			note("silent pods behind a route", isSilent && !plain)
+			note("silent pods with hashing", isSilent && h.options.has(hashing, affinity))
+			note("silent pods in two IP families", isSilent && (h.family == dualStack || h.family == ipv4Server))
+			note("a mishap behind a route", r.mishap != "" && !plain)
+			for _, m := range []mishap{unreadyPods, wrongSelector, deletion, recreation, newLeader} {
+				note(string(m), r.mishap == m)
+			}
 			note("a failover", r.change == scaleToZero && healthy && h.hasStandby && plain && !waits)
 			note("a call that waits for a pod", r.change == scaleUp && healthy && waits)
 			for _, c := range r.calls {

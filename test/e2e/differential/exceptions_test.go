@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"google.golang.org/grpc/codes"
 )
 
 const (
@@ -27,27 +29,19 @@ const addedHeadersRow = "Requests gain `x-forwarded-proto`, and responses `date`
 // identityHeader is not compared with mTLS.
 const identityHeader = "x-forwarded-client-cert"
 
-// The rows for [history.survivesSilentPods], [situation.mayUseClusterIP] and [history.keepsUnreadyPods].
-const (
-	silentRow    = "If all known pods are gone"
-	clusterIPRow = "without the server's annotations"
-	unreadyRow   = "While no pod is ready"
-)
+// clusterIPRow is the row for [situation.mayUseClusterIP].
+const clusterIPRow = "without the server's annotations"
 
-// survivesSilentPods reports whether calls get past silent addresses without an agent. Otherwise pods that are replaced
-// during an outage refuse connections.
-func (h history) survivesSilentPods() bool {
+// usesOriginal reports whether the sidecar falls back without trying the pods that it knows.
+func (h history) usesOriginal() bool {
 	isDualStack := h.family == dualStack || h.family == ipv4Server // the clients dial IPv6 first
 	return h.route == "" && !h.options.has(hashing, affinity) && !isDualStack
 }
 
 // mayUseClusterIP reports whether the sidecar may bypass a cluster that has no connection, or has lost one.
 func (s situation) mayUseClusterIP() bool {
-	return (s.event.agentIsDown() || s.during.agentIsDown() || s.during == sidecarHangs) && s.survivesSilentPods()
+	return (s.event.agentIsDown() || s.during.agentIsDown() || s.during == sidecarHangs) && s.usesOriginal()
 }
-
-// keepsUnreadyPods reports whether open connections keep calling pods that have all become unready.
-func (h history) keepsUnreadyPods() bool { return h.route == "" && !h.options.has(waitForReady) }
 
 // exception is a difference that the oracle accepts: a window around an event, or a row of differences.md.
 type exception struct {
@@ -66,7 +60,7 @@ var placementExceptions = []exception{
 	},
 	{
 		name:    clusterIPRow,
-		applies: func(c comparison) bool { return c.mayUseClusterIP() },
+		applies: func(c comparison) bool { return c.mayUseClusterIP() && c.proxied.attempts[0].viaKubeProxy },
 	},
 	{
 		name: "can eject a healthy pod",
@@ -90,40 +84,44 @@ var outcomeExceptions = []exception{
 		},
 	},
 	{
-		name:    "`transfer-encoding`",
-		applies: func(c comparison) bool { return c.call.RequestHeader != "" || c.call.ResponseHeader != "" },
-	},
-	{
-		name: silentRow,
+		name: "`transfer-encoding`",
 		applies: func(c comparison) bool {
-			isRoutedGet := c.route != "" && (c.call.Kind == webSocket || c.call.Kind == http1 && c.call.Idempotent)
-			isLarge := c.call.RequestSize > 1<<20
-			lostPriority := c.proxied.message == "no healthy upstream" // its last pod was ejected between two attempts
-			// Dead pods used up the other attempts.
-			metIdleClose := c.call.ClosesIdle && len(c.proxied.attempts) == 1
-			if metIdleClose {
-				c.proxied.attempts = nil
+			switch {
+			case c.call.RequestHeader != "":
+				return c.proxied.status == internal && len(c.proxied.attempts) == 0
+			case c.call.ResponseHeader != "":
+				return c.proxied.status == unavailable && len(c.proxied.attempts) > 0
 			}
-			return c.stale && !c.survivesSilentPods() && c.reachedNoPod() &&
-				(c.options.limitsFallback() || isLarge || metIdleClose || (isRoutedGet || lostPriority) && c.options.has(locality))
+			return false
 		},
 	},
 	{
-		name: "A new connection can miss that fallback",
-		applies: func(c comparison) bool { // other calls have enough attempts to get past two connect timeouts
-			return c.stale && c.call.NewConnection && c.options.limitsFallback() && c.reachedNoPod()
+		name: "the calls that find the old pods gone",
+		applies: func(c comparison) bool { // the pods do not stop at the same instant
+			return c.stale && c.isRollingOut && c.lostCalls == 0 && c.options.has(hashing, affinity) && c.reachedNoPod()
+		},
+	},
+	{
+		name: "a call whose attempt at the ClusterIP needs a retry",
+		applies: func(c comparison) bool {
+			isRetried := c.call.ClosesIdle || c.call.Code == codes.Unavailable && (c.options.has(retryOn) || c.isHedged())
+			reachedClusterIP := len(c.proxied.attempts) > 0 && c.proxied.attempts[0].viaKubeProxy
+			c.proxied.attempts = nil
+			return c.stale && !c.usesOriginal() && isRetried && reachedClusterIP && c.reachedNoPod()
 		},
 	},
 	{
 		name: "Some calls wait for an absent agent",
 		applies: func(c comparison) bool { // a slow machine can prolong the outage beyond the sidecar's patience
-			return c.needsAgent() && len(c.proxied.attempts) == 0 && c.proxied.took > 14*time.Second
+			return c.mustWait(c.call) && len(c.proxied.attempts) == 0 && c.proxied.took > 14*time.Second
 		},
 	},
 	{
 		name: "A connection that kube-proxy would refuse is accepted",
 		applies: func(c comparison) bool {
-			c.balanced = c.balanced && c.call.Kind != rawTCP // it may be the first such connection
+			if c.call.Kind == rawTCP { // it may be the first such connection
+				c.knowsPods, c.hasRules = false, false
+			}
 			return (c.acceptsInVain() || c.justEmptied && !c.hasStandby) && c.reachedNoPod()
 		},
 	},
@@ -132,19 +130,15 @@ var outcomeExceptions = []exception{
 // awaitedClient is the row for a server that speaks first behind a ClusterIP, on a port that it declares as gRPC.
 var awaitedClient = exception{name: "forever if the port has a route or is known to be gRPC"}
 
-// limitsFallback reports whether calls may need an ejection to get from dead pods to the ClusterIP.
-func (o options) limitsFallback() bool {
-	return o.has(hashing, affinity, hedging, retryOn, numRetries, retryBudget)
-}
+// needsAgent reports whether all calls wait until the agent is back, because the sidecar lacks their rules.
+func (s situation) needsAgent() bool { return s.route != "" && s.event.agentIsDown() && !s.hasRules }
 
-// keepsDeadPods reports whether calls need an ejection that never comes.
-func (s situation) keepsDeadPods() bool {
-	return s.stale && !s.survivesSilentPods() && s.options[outliers] == "off" && (s.options.limitsFallback() || s.options.has(waitForReady))
-}
-
-// needsAgent reports whether calls may wait until the agent is back.
-func (s situation) needsAgent() bool {
-	return s.route != "" && s.event.agentIsDown() || s.options.has(waitForReady) && s.event == agentHangs && s.justFilled
+// mustWait is like needsAgent, for one call. On a port with a route, other protocols need a cluster of their own.
+func (s situation) mustWait(c call) bool {
+	if c.Kind == rawTCP {
+		return s.route != "" && s.event.agentIsDown() && !s.hasPassthrough
+	}
+	return s.needsAgent()
 }
 
 // wasCut reports whether the call with a sidecar ended as if its connection had been closed.
@@ -164,7 +158,7 @@ func (s situation) acceptsInVain() bool {
 	case s.event.sidecarIsDown():
 		return false
 	case s.event.agentIsDown():
-		return s.empty || s.family == ipv4Server && !s.balanced
+		return s.empty || s.family == ipv4Server && !s.knowsPods && !s.hasRules
 	}
 	return s.empty && (s.route != "" || s.options.has(waitForReady))
 }
@@ -176,7 +170,7 @@ func TestExceptionsAreDocumented(t *testing.T) {
 	}
 	lines := strings.Split(string(page), "\n")
 	others := []exception{
-		{name: addedHeadersRow}, {name: identityHeader}, {name: unreadyRow}, awaitedClient,
+		{name: addedHeadersRow}, {name: identityHeader}, awaitedClient,
 	}
 	for _, e := range append(others, exceptions...) {
 		isRow := func(line string) bool { return strings.HasPrefix(line, "|") && strings.Contains(line, e.name) }

@@ -91,9 +91,8 @@ type history struct {
 type round struct {
 	change change
 	calls  []call
-	probes bool // whether to probe the promises of the options
-	// failsReadiness makes all pods unready for a while after the calls, although they keep serving.
-	failsReadiness bool
+	probes bool   // whether to probe the promises of the options
+	mishap mishap // follows the calls, if any
 }
 
 func (h history) String() string {
@@ -141,17 +140,22 @@ func generate(seed uint64) history {
 	return h
 }
 
-// addHardships draws the impatient client, its rollouts without an agent, and the failures of readiness probes.
+// addHardships draws the impatient client, its rollouts without an agent, and the mishaps.
 func (h *history) addHardships(r *rand.Rand, events []event) {
 	h.deadline, h.channels = pick(r, 300*time.Millisecond, time.Second, 2*time.Second, 10*time.Second), pick(r, 1, 1, 4)
 	empty := h.startsEmpty
 	for i := h.firstRound; i < len(events); i++ {
 		next := &h.rounds[i]
 		empty = next.change == scaleToZero || empty && next.change != scaleUp
-		if next.change == "" && !empty && i > h.firstRound && events[i].agentIsDown() && oneIn(r, 4) {
+		if next.change == "" && !empty && i > h.firstRound && events[i].agentIsDown() && oneIn(r, 3) {
 			next.change = rollout
 		}
-		next.failsReadiness = events[i] == agentRestarts && !empty && oneIn(r, 2)
+		if i > h.firstRound && events[i-1].agentIsDown() && !empty && oneIn(r, 2) {
+			next.mishap = pick(r, unreadyPods, wrongSelector, deletion, recreation, newLeader)
+		}
+		if h.options.has(waitForReady) && h.route == "" && !next.mishap.deletesService() {
+			next.mishap = "" // the option holds all calls
+		}
 	}
 }
 

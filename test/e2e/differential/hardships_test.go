@@ -6,8 +6,6 @@ import (
 	"context"
 	"sync"
 	"time"
-
-	"github.com/fingerpost/fingerpost/xds/resources"
 )
 
 const (
@@ -21,12 +19,16 @@ const (
 // pool is the channels of a sequential client.
 type pool []*client
 
-// openPools connects the channels of both clients before a rollout. It returns nil if they need not settle after it.
+// openPools connects the channels of the clients before a rollout. It returns nil if they need not settle after it.
 func (p *player) openPools() (pools []pool) {
-	if !p.isServed() || p.isWaitingForAgent() || p.event.agentIsDown() && !p.survivesSilentPods() {
+	if !p.isServed() || p.isWaitingForAgent() {
 		return nil
 	}
-	for _, first := range []*client{p.direct, p.proxied} {
+	clients := []*client{p.direct, p.proxied}
+	if p.usesEgress {
+		clients = append(clients, p.egress)
+	}
+	for _, first := range clients {
 		channels := pool{first}
 		for range p.channels - 1 {
 			channels = append(channels, first.fresh())
@@ -42,17 +44,21 @@ func (p *player) compareStalls() {
 	if p.pools == nil {
 		return
 	}
-	var stalls [2]time.Duration
+	stalls := make([]time.Duration, len(p.pools))
 	var clients sync.WaitGroup
 	for i, channels := range p.pools {
 		clients.Go(func() { stalls[i] = p.measureStall(channels) })
 	}
 	clients.Wait()
-	p.pools = nil
-	p.hadResets.Store(p.hadResets.Load() || stalls[1] > 0)
-	if stalls[1] > stalls[0]+extraStall {
-		p.journal.failf("after the rollout, the client with a sidecar was stalled for %v, and the direct one for %v", stalls[1], stalls[0])
+	for i, channels := range p.pools[1:] {
+		stalled := stalls[i+1]
+		p.hadResets.Store(p.hadResets.Load() || stalled > 0)
+		if stalled > stalls[0]+extraStall {
+			p.journal.failf("after the rollout, the client of %s with a sidecar was stalled for %v, and the direct one for %v",
+				channels[0].addresses, stalled, stalls[0])
+		}
 	}
+	p.pools = nil
 }
 
 // measureStall makes sequential calls until the client has settled, and closes its additional channels.
@@ -72,45 +78,4 @@ func (p *player) measureStall(channels pool) (stalled time.Duration) {
 		cl.close()
 	}
 	return stalled
-}
-
-// playReadinessFailures makes the pods of some Services unready for longer than a sidecar's retries could hide. The clients
-// keep calling on their open connections.
-func (w *world) playReadinessFailures(i int, e event) {
-	var affected []*player
-	for _, p := range w.players {
-		if p.rounds[i].failsReadiness && p.keepsUnreadyPods() && !p.journal.hasFailed() {
-			p.journal.logf("  all pods fail their readiness probe")
-			p.compare(p.ctx, p.situation, call{Kind: unary}) // both are connected
-			p.primary.failsReadiness, affected = true, append(affected, p)
-		}
-	}
-	if len(affected) == 0 {
-		return
-	}
-	w.publish(e)
-	var clients sync.WaitGroup
-	for _, p := range affected {
-		clients.Go(func() {
-			const pause = 250 * time.Millisecond
-			for range 2 * resources.UnreadyGrace / pause {
-				p.compare(p.ctx, p.situation, call{Kind: unary})
-				time.Sleep(pause)
-			}
-			p.primary.failsReadiness = false
-		})
-	}
-	clients.Wait()
-	w.publish(e)
-	for _, p := range affected {
-		clients.Go(func() {
-			p.await("new connections to be accepted", func() error {
-				cl := p.proxied.fresh()
-				defer cl.close()
-				return p.follows(cl, true)
-			})
-			p.settle()
-		})
-	}
-	clients.Wait()
 }

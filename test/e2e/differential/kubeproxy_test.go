@@ -32,12 +32,10 @@ func syncKubeProxy(t *testing.T, node *harness.Network, services []*service) {
 				for _, p := range s.silent {
 					fmt.Fprintf(&drops, "-A INPUT -d %s -p tcp --syn -j DROP\n", p.addrs[i])
 				}
-				if s.failsReadiness {
-					continue
-				}
-				for n, p := range s.ready {
+				backends := s.backends()
+				for n, p := range backends {
 					fmt.Fprintf(&rules, "-A PREROUTING -d %s -p tcp --dport %d", ip, servicePort)
-					fmt.Fprintf(&rules, " -m statistic --mode random --probability %f", 1/float64(len(s.ready)-n))
+					fmt.Fprintf(&rules, " -m statistic --mode random --probability %f", 1/float64(len(backends)-n))
 					fmt.Fprintf(&rules, " -j DNAT --to-destination %s\n", netip.AddrPortFrom(p.addrs[i], kubeProxyPort))
 				}
 			}

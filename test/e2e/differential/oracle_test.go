@@ -11,13 +11,19 @@ import (
 // situation is what the oracle knows about the moment of a call.
 type situation struct {
 	history
-	event       event // the node's last event
-	during      event // the event that happens while the call is in flight, if any
-	empty       bool  // the Service has no pods
-	justEmptied bool  // it lost them in this round
-	justFilled  bool  // it got its first pods in this round
-	stale       bool  // the pods have changed since the agent went down
+	event        event // the node's last event
+	during       event // the event that happens while the call is in flight, if any
+	empty        bool  // the Service has no pods
+	justEmptied  bool  // it lost them in this round
+	isRollingOut bool  // the call is one of a sequence while the old pods stop
+	stale        bool  // the pods have changed since the agent went down
 
+	// What the sidecar had loaded at the last event, if the Service has a route.
+	hasRules, hasPassthrough bool
+
+	knowsPods  bool // the sidecar has balanced calls across the current pods, or their predecessors
+	usesEgress bool // it has done so for a call to port 15001
+	leader     *pod // the only pod that is ready, or was last
 	balanced   bool // the sidecar has balanced calls across the current pods, and has no reason to stop
 	home       *pod // the pod that the default hash key first reached
 	mayEject   bool // the sidecar may have lost a connection or its lease
@@ -27,11 +33,16 @@ type situation struct {
 }
 
 func (s *situation) enter(e event) {
-	s.event, s.stale, s.justEmptied, s.justFilled, s.balanced = e, false, false, false, s.balanced && !e.sidecarIsDown()
+	s.event, s.stale, s.justEmptied = e, false, false
+	if e.sidecarIsDown() {
+		s.balanced, s.knowsPods, s.usesEgress = false, false, false
+	}
 }
 
 func (s *situation) apply(c change) {
-	s.justFilled = c == scaleUp
+	if c == scaleToZero {
+		s.knowsPods, s.usesEgress = false, false
+	}
 	s.empty, s.stale, s.balanced, s.home = c == scaleToZero, s.event.agentIsDown(), false, nil
 	s.justEmptied = s.empty
 }
@@ -40,11 +51,11 @@ func (s *situation) apply(c change) {
 func (s situation) hasServers() bool { return !s.empty || s.hasStandby }
 
 // isServed reports whether a call of the client with a sidecar must reach a pod.
-func (s situation) isServed() bool { return s.hasServers() && !s.acceptsInVain() && !s.keepsDeadPods() }
+func (s situation) isServed() bool { return s.hasServers() && !s.acceptsInVain() }
 
 // waitsForPod reports whether wait-for-ready may hold a call.
 func (s situation) waitsForPod() bool {
-	return (s.empty || s.keepsDeadPods()) && s.options.has(waitForReady) && !s.event.sidecarIsDown()
+	return s.empty && s.options.has(waitForReady) && !s.event.sidecarIsDown()
 }
 
 // comparison is a call with its two outcomes.
@@ -63,9 +74,21 @@ func (c comparison) verdict() (*exception, error) {
 	if err := c.checkAttempts(); err != nil {
 		return nil, err
 	}
+	if err := c.checkLeader(); err != nil {
+		return nil, err
+	}
 	moved, errMoved := c.excuse(c.checkPlacement(), placementExceptions)
 	differs, errDiffers := c.excuse(c.difference(), outcomeExceptions)
 	return cmp.Or(differs, moved), cmp.Or(errDiffers, errMoved)
+}
+
+func (c comparison) checkLeader() error {
+	for _, a := range c.proxied.attempts {
+		if c.leader != nil && a.pod != c.leader && !c.wasSilent {
+			return fmt.Errorf("the call did not go to the leader %s", c.leader.name)
+		}
+	}
+	return nil
 }
 
 // excuse returns the exception that covers err, or else err.

@@ -17,15 +17,17 @@ type player struct {
 	ctx              context.Context
 	primary, standby *service // standby may be nil
 	direct, proxied  *client
+	egress           *client // calls port 15001, beside the proxied client
 	journal          journal
 
 	// These describe the current pods in the current sidecar.
 	hadResets atomic.Bool // a call may have been reset or hedged, which Envoy counts as a connection failure
 	ejected   atomic.Bool // a pod was ejected for that reason
 
-	pools   []pool        // of the direct and the proxied client, during a rollout
-	traffic []func()      // each ends calls that are in flight, and checks them
-	waiting chan struct{} // closed when the calls that may wait for the agent have ended; nil without such calls
+	pools      []pool         // of the direct client and then the others, during a rollout
+	traffic    []func()       // each ends calls that are in flight, and checks them
+	waiting    chan struct{}  // closed when the calls that may wait for the agent have ended; nil without such calls
+	waitingTCP sync.WaitGroup // connections that wait for the agent, although the other calls do not
 }
 
 func newPlayer(w *world, h history) *player {
@@ -47,24 +49,52 @@ func newPlayer(w *world, h history) *player {
 	if p.primary = w.addService(s); !h.startsEmpty {
 		w.startRevision(p.primary)
 	}
-	addresses := p.primary.dialAddresses()
 	if h.hasStandby {
 		s.name, s.route = s.name+"-standby", ""
 		p.standby = w.addService(s)
 		w.startRevision(p.standby)
-		addresses = append(addresses, p.standby.dialAddresses()...)
 	}
-	p.direct = newClient(w.plain.Network, p.primary, addresses)
-	p.proxied = newClient(w.injected.Network, p.primary, addresses)
+	p.direct = newClient(w.plain.Network, p.primary, p.addresses())
+	p.proxied = newClient(w.injected.Network, p.primary, p.addresses())
+	p.egress = newClient(w.injected.Network, p.primary, []string{fmt.Sprint("127.0.0.1:", w.node.EgressPort)})
 	w.t.Cleanup(func() {
 		p.direct.close()
 		p.proxied.close()
+		p.egress.close()
 	})
 	return p
 }
 
-// compare makes a call with both clients, and passes the outcomes to the oracle.
+// addresses returns what the clients dial, in order.
+func (p *player) addresses() []string {
+	if p.hasStandby {
+		return append(p.primary.dialAddresses(), p.standby.dialAddresses()...)
+	}
+	return p.primary.dialAddresses()
+}
+
+// compare makes a call with both clients, and passes the outcomes to the oracle. A connection that must wait for the agent
+// continues in the background.
 func (p *player) compare(ctx context.Context, s situation, c call) {
+	if s.mustWait(c) && !s.needsAgent() {
+		direct, proxied := p.direct, p.proxied
+		p.waitingTCP.Go(func() { p.compareClients(p.ctx, s, c, direct, proxied) })
+		return
+	}
+	p.compareClients(ctx, s, c, p.direct, p.proxied)
+}
+
+// compareEgress compares a call to port 15001, if the sidecar can serve it. That port has no other address to try, and no
+// fallback for a first call.
+func (p *player) compareEgress(s situation) {
+	p.usesEgress = !s.empty && (s.event.isHealthy() || p.usesEgress)
+	if p.usesEgress {
+		s.balanced = false
+		p.compareClients(p.ctx, s, call{Kind: unary}, p.direct, p.egress)
+	}
+}
+
+func (p *player) compareClients(ctx context.Context, s situation, c call, directClient, proxiedClient *client) {
 	if p.journal.hasFailed() {
 		return
 	}
@@ -77,8 +107,8 @@ func (p *player) compare(ctx context.Context, s situation, c call) {
 	}
 	var direct []outcome
 	var other sync.WaitGroup
-	other.Go(func() { direct = p.direct.doAll(p.ctx, c) })
-	proxied := p.proxied.doAll(ctx, c)
+	other.Go(func() { direct = directClient.doAll(p.ctx, c) })
+	proxied := proxiedClient.doAll(ctx, c)
 	other.Wait()
 	for i := range direct {
 		if !p.judge(comparison{s, c, direct[i], proxied[i]}) {
@@ -141,6 +171,7 @@ func (p *player) playCalls(r round) {
 	p.journal.logf("  finish a stream that was open during these calls, and make another call")
 	finish()
 	p.compare(p.ctx, p.situation, call{Kind: unary})
+	p.compareEgress(p.situation)
 	if r.probes && p.balanced && !p.journal.hasFailed() {
 		p.probePromises()
 	}
@@ -160,17 +191,16 @@ func (p *player) startTraffic(e event) {
 	s, after := p.situation, p.situation
 	if s.during = e; e == "" {
 		s.apply(rollout)
+		s.isRollingOut = true
 	}
 	if after.enter(e); !s.isServed() || e == sidecarRestarts && !after.isServed() {
 		return
 	}
 	s.balanced = s.balanced && !e.sidecarIsDown()
-	kinds := []kind{bidiStream, webSocket, rawTCP}
-	if p.route != "" && p.event.agentIsDown() {
-		kinds = kinds[:1] // the others may wait for the agent
-	}
-	for _, k := range kinds {
-		p.traffic = append(p.traffic, p.hold(s, k))
+	for _, k := range []kind{bidiStream, webSocket, rawTCP} {
+		if !s.mustWait(call{Kind: k}) {
+			p.traffic = append(p.traffic, p.hold(s, k))
+		}
 	}
 	ctx, cancel := context.WithCancel(p.ctx)
 	var loop sync.WaitGroup
@@ -253,6 +283,7 @@ func (p *player) mayWaitForAgent(f func()) {
 func (p *player) isWaitingForAgent() bool { return p.waiting != nil }
 
 func (p *player) finishWaitingCalls() {
+	p.waitingTCP.Wait()
 	if p.isWaitingForAgent() {
 		<-p.waiting
 		p.waiting = nil

@@ -22,7 +22,7 @@ func (w *world) playRound(events []event, i int) {
 	w.playFirstCalls(i, e)
 	w.playChanges(i, e)
 	w.each(i, func(p *player) { p.mayWaitForAgent(func() { p.playCalls(p.rounds[i]) }) })
-	w.playReadinessFailures(i, e)
+	w.playMishaps(events, i)
 	if !e.sidecarIsDown() {
 		w.injected.Envoy.WaitReady(w.t, testbed.Timeout) // fails if it has crashed
 		w.checkEjections()
@@ -49,9 +49,11 @@ func (w *world) playEvent(i int, e event) {
 		}
 	})
 	w.apply(e)
+	endpoints := w.endpoints()
 	w.each(i, func(p *player) {
 		p.finishWaitingCalls()
 		p.journal.logf("round %d: %s", i, e)
+		p.noteClusters(endpoints)
 		if p.enter(e); e == sidecarRestarts {
 			p.forgetEjections()
 		}
@@ -86,7 +88,7 @@ func (w *world) playFirstCalls(i int, e event) {
 	w.each(i, func(p *player) {
 		switch {
 		case p.firstRound < i:
-		case p.route != "":
+		case p.needsAgent():
 			p.mayWaitForAgent(func() { p.playFirstCalls(p.ctx) })
 		default:
 			p.playFirstCalls(ctx)
@@ -104,9 +106,7 @@ func (w *world) playChanges(i int, e event) {
 		if c == rollout || c == scaleToZero {
 			s.terminating, s.ready = s.ready, nil
 		}
-		if p.survivesSilentPods() || e.isHealthy() {
-			s.silent = append(s.silent, s.terminating...)
-		}
+		s.silent = append(s.silent, s.terminating...)
 		if c == scaleToZero {
 			s.stopTerminatingPods()
 		} else if c != "" {

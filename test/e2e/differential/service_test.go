@@ -7,10 +7,12 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strconv"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/fingerpost/fingerpost/internal/annotations"
@@ -37,11 +39,13 @@ type service struct {
 	maxStreams uint32
 	attempts   *attemptLog
 
-	failsReadiness bool   // all pods do, but keep serving
-	silent         []*pod // former pods, whose addresses drop new connections
-	revision       int
-	ready          []*pod
-	terminating    []*pod
+	mishap      mishap // the current one, if any
+	leader      *pod   // if not nil, the other pods are unready
+	recreations int
+	silent      []*pod // former pods, whose addresses drop new connections
+	revision    int
+	ready       []*pod
+	terminating []*pod
 }
 
 func (s *service) authority() string { return fmt.Sprintf("%s.prod:%d", s.name, servicePort) }
@@ -57,7 +61,20 @@ func (s *service) addrs(addressRange byte, host int) (all []netip.Addr) {
 	return all
 }
 
-func (s *service) clusterIPs() []netip.Addr { return s.addrs(serviceRange, 1) }
+func (s *service) clusterIPs() []netip.Addr { return s.addrs(serviceRange, 1+s.recreations) }
+
+// passesProbe reports whether a running pod is ready.
+func (s *service) passesProbe(p *pod) bool {
+	return s.mishap != unreadyPods && s.mishap != newLeader && (s.leader == nil || p == s.leader)
+}
+
+// backends returns the pods to which kube-proxy sends new connections.
+func (s *service) backends() []*pod {
+	if s.mishap != "" {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(s.ready), func(p *pod) bool { return !s.passesProbe(p) })
+}
 
 // dialAddresses returns the addresses in the order in which clients try them.
 func (s *service) dialAddresses() (all []string) {
@@ -104,8 +121,22 @@ func (s *service) objects(t *testing.T) (all []any) {
 		object := s.podObject(p)
 		pods, all = append(pods, object), append(all, object)
 	}
+	if s.route != "" {
+		rules := fmt.Sprintf("  - backendRefs: [{name: %s, port: %d}]", s.name, servicePort)
+		all = append(all, testbed.NewRoute(t, s.route, "prod", s.name, s.name, rules))
+	}
+	if s.mishap.deletesService() {
+		return all
+	}
+	if s.mishap == wrongSelector {
+		pods = nil
+	}
 	objects := testbed.NewService(s.name, 0, "grpc", pods...)
 	svc := objects[0].(*corev1.Service)
+	svc.UID += types.UID(strconv.Itoa(s.recreations))
+	if s.mishap == wrongSelector {
+		svc.Spec.Selector = map[string]string{"app": "typo"}
+	}
 	svc.Spec.ClusterIP = s.clusterIPs()[0].String()
 	svc.Spec.Ports[0].TargetPort = intstr.FromInt32(targetPort)
 	svc.Spec.SessionAffinity = corev1.ServiceAffinity(s.options[affinity])
@@ -127,10 +158,6 @@ func (s *service) objects(t *testing.T) (all []any) {
 			slice.Endpoints = append(slice.Endpoints, e)
 		}
 		all = append(all, slice)
-	}
-	if s.route != "" {
-		rules := fmt.Sprintf("  - backendRefs: [{name: %s, port: %d}]", s.name, servicePort)
-		all = append(all, testbed.NewRoute(t, s.route, "prod", s.name, s.name, rules))
 	}
 	return append(all, svc)
 }
@@ -157,7 +184,7 @@ func (s *service) podObject(p *pod) *corev1.Pod {
 	if slices.Contains(s.terminating, p) {
 		testbed.Terminate(o)
 	}
-	if s.failsReadiness {
+	if !s.passesProbe(p) {
 		o.Status.Conditions[0].Status = corev1.ConditionFalse
 	}
 	return o

@@ -49,6 +49,7 @@ func (p *player) settle() {
 	case p.event.isHealthy() && p.isServed() && !p.ejected.Load():
 		p.balanced = p.await("balanced gRPC calls", func() error { return p.checkBalance(unary) }) &&
 			p.await("balanced HTTP requests", func() error { return p.checkBalance(http1) }) && !p.proxied.wasSilent.Load()
+		p.knowsPods = p.knowsPods || p.balanced && !p.empty
 	case !p.hasServers() && !p.acceptsInVain() && !p.justEmptied:
 		p.await("connections to be refused", func() error {
 			if o := p.proxied.do(p.ctx, call{Kind: http1}); o.status != refused {
